@@ -87,7 +87,7 @@ var layers = []struct {
 	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/*", []string{"cmd/shoal/internal/daemon"}},
 	{"cmd/shoal/*", nil},
-	{"cmd/shoal-init", nil}, // it is in memory with every container that has it
+	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/*"}},
 	// What looks at Shoal from outside, as a user does, uses nothing of its inside.
@@ -338,6 +338,9 @@ func TestNoSleep(t *testing.T) {
 // TestNoInit sees that nothing of ours runs before main, and that nobody registers himself somewhere.
 func TestNoInit(t *testing.T) {
 	for _, s := range sources(t) {
+		if s.name == "cmd/containerd-shim-shoal-v1/reaper.go" {
+			continue // Go has no other way to keep main on the main thread
+		}
 		for _, d := range s.file.Decls {
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" {
 				t.Errorf("%s: func init", s.set.Position(fn.Pos()))

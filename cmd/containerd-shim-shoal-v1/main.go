@@ -8,6 +8,9 @@ package main
 
 import (
 	"context"
+	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/manager"
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/task"
@@ -19,6 +22,29 @@ import (
 )
 
 func main() {
+	sigchld := make(chan os.Signal, 1)
+	registerTaskService(sigchld)
+
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		shims := cleaner{manager.NewShimManager("io.containerd.runc.v2")}
+		shim.RunShim(context.Background(), shims, func(c *shim.Config) { c.NoReaper = true })
+	}()
+
+	for {
+		select {
+		case <-sigchld:
+			reapChildren()
+		case <-done:
+			return
+		}
+	}
+}
+
+// registerTaskService registers the shim's one plugin. SIGCHLD goes to sigchld once the plugin has started; the
+// short-lived "start" and "delete" calls start no plugin and wait for their children themselves.
+func registerTaskService(sigchld chan<- os.Signal) {
 	// shim.RunShim starts whatever the packages linked in registered in their init; ours is the only plugin wanted.
 	registry.Reset()
 	registry.Register(&plugin.Registration{
@@ -34,10 +60,10 @@ func main() {
 			if err != nil {
 				return nil, err
 			}
+			signal.Notify(sigchld, syscall.SIGCHLD)
 			k := &keeper{kept: map[string]*kept{}}
 			k.TTRPCTaskService, err = task.NewTaskService(ic.Context, recorder{pub.(shim.Publisher), k}, stop.(shutdown.Service))
 			return k, err
 		},
 	})
-	shim.RunShim(context.Background(), cleaner{manager.NewShimManager("io.containerd.runc.v2")})
 }

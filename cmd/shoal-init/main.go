@@ -17,12 +17,16 @@ import (
 	"strings"
 	"syscall"
 	"unsafe"
+
+	"shoal.dev/shoal/internal/engine/containerd/children"
 )
 
 // foreground is the first argument of the second one of us, which a terminal needs; see inForeground.
 const foreground = "--foreground"
 
 func main() {
+	runtime.LockOSThread() // children.Reap must run on the thread that starts the command
+
 	argv := os.Args[1:]
 	if len(argv) > 2 && argv[0] == foreground {
 		inForeground(argv[1], argv[2:])
@@ -48,7 +52,11 @@ func main() {
 		case s := <-told:
 			_ = syscall.Kill(pid, s.(syscall.Signal)) // it may have ended, which is told next
 		case <-ended:
-			reap(pid)
+			children.Reap(func(child, exitCode int) {
+				if child == pid {
+					os.Exit(exitCode)
+				}
+			})
 		}
 	}
 }
@@ -97,24 +105,6 @@ func inForeground(path string, argv []string) {
 	_, _, _ = syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCSPGRP, uintptr(unsafe.Pointer(&group)))
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU) // for the command it is as it was: exec resets handlers
 	failed(path, syscall.Exec(path, argv, syscall.Environ()).(syscall.Errno))
-}
-
-// reap takes in all processes that have ended, and ends as the command if it is one of them.
-func reap(command int) {
-	for {
-		var st syscall.WaitStatus
-		pid, err := syscall.Wait4(-1, &st, syscall.WNOHANG, nil)
-		switch {
-		case err == syscall.EINTR:
-		case pid <= 0:
-			return
-		case pid == command && st.Signaled():
-			const signalled = 128 // a shell's
-			os.Exit(signalled + int(st.Signal()))
-		case pid == command:
-			os.Exit(st.ExitStatus())
-		}
-	}
 }
 
 // find looks a command up as execvp(3) does.

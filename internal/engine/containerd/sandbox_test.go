@@ -15,18 +15,25 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
+// buildTestProgram builds testdata/NAME once and returns a bind that makes it /NAME/NAME in a container.
+func (l *lab) buildTestProgram(t *testing.T, name string) string {
+	t.Helper()
+	dir := filepath.Join(l.dir, name)
+	if _, err := os.Stat(dir); err != nil {
+		cmd := exec.Command("go", "build", "-o", filepath.Join(dir, name), "./testdata/"+name)
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("build %s: %v\n%s", name, err, out)
+		}
+	}
+
+	return dir + ":/" + name + ":ro"
+}
+
 // probe runs testdata/probe in a container with these settings and returns what it says, by name.
 func (l *lab) probe(t *testing.T, h container.HostConfig) map[string]string {
 	t.Helper()
-	dir := filepath.Join(l.dir, "probe")
-	if _, err := os.Stat(dir); err != nil {
-		cmd := exec.Command("go", "build", "-o", filepath.Join(dir, "probe"), "./testdata/probe")
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("build the probe: %v\n%s", err, out)
-		}
-	}
-	h.Binds = append(h.Binds, dir+":/probe:ro")
+	h.Binds = append(h.Binds, l.buildTestProgram(t, "probe"))
 	code, out := l.output(t, engine.Spec{Config: &container.Config{Cmd: []string{"/probe/probe"}}, HostConfig: &h})
 	if code != 0 {
 		t.Fatalf("the probe ended with %d: %s", code, out)
