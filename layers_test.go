@@ -165,14 +165,17 @@ func files(t *testing.T) []string {
 		if d.IsDir() && slices.Contains([]string{".git", ".lab", "bin", "node_modules", "testdata"}, d.Name()) {
 			return fs.SkipDir
 		}
+
 		if d.Type().IsRegular() {
 			all = append(all, name)
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return all
 }
 
@@ -183,16 +186,20 @@ func sources(t *testing.T) []source {
 		if filepath.Ext(name) != ".go" {
 			continue
 		}
+
 		set := token.NewFileSet()
 		f, err := parser.ParseFile(set, name, nil, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		all = append(all, source{name, filepath.ToSlash(filepath.Dir(name)), strings.HasSuffix(name, "_test.go"), f, set})
 	}
+
 	if len(all) < 20 {
 		t.Fatalf("only %d Go files: is this the root of the repository?", len(all))
 	}
+
 	return all
 }
 
@@ -205,8 +212,10 @@ func (s source) imports(t *testing.T) []string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		paths = append(paths, p)
 	}
+
 	return paths
 }
 
@@ -235,6 +244,7 @@ func TestImportsPointDown(t *testing.T) {
 		if s.test {
 			continue // a test may use fakes and suites of others
 		}
+
 		row := slices.IndexFunc(layers, func(l struct {
 			pkg  string
 			uses []string
@@ -264,17 +274,20 @@ func TestPure(t *testing.T) {
 		if s.test || !fitsAny(pure, s.pkg) || strings.HasSuffix(s.pkg, "test") { // a suite or a harness is no planner
 			continue
 		}
+
 		for _, p := range s.imports(t) {
 			if slices.Contains(impureImports, p) {
 				t.Errorf("%s imports %s: %s depends on its arguments alone", s.name, p, s.pkg)
 			}
 		}
+
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if sel, ok := n.(*ast.SelectorExpr); ok {
 				if x, ok := sel.X.(*ast.Ident); ok && slices.Contains(impureCalls, x.Name+"."+sel.Sel.Name) {
 					t.Errorf("%s: %s.%s: %s depends on its arguments alone", s.set.Position(n.Pos()), x.Name, sel.Sel.Name, s.pkg)
 				}
 			}
+
 			return true
 		})
 	}
@@ -286,15 +299,18 @@ func TestPackagesAreDocumentedAndNamed(t *testing.T) {
 		if s.test && s.pkg != "." {
 			continue
 		}
+
 		documented[s.pkg] = documented[s.pkg] || s.file.Doc != nil && len(s.file.Doc.Text()) > 40
 		if name := s.file.Name.Name; slices.Contains(meaningless, name) {
 			t.Errorf("%s: a package is named for what it decides, not %s", s.name, name)
 		}
 	}
+
 	for pkg, ok := range documented {
 		if !ok {
 			t.Errorf("package %s has no doc that says what it decides, owns and never does", pkg)
 		}
+
 		if slices.Contains(meaningless, path.Base(pkg)) {
 			t.Errorf("folder %s: a package is named for what it decides", pkg)
 		}
@@ -320,16 +336,19 @@ func TestNoSleep(t *testing.T) {
 			bubbles[s.name] = true
 		}
 	}
+
 	for _, s := range all {
 		if !s.test || bubbles[s.name] || bubbles[s.pkg] && !s.hasTests() {
 			continue
 		}
+
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if sel, ok := n.(*ast.SelectorExpr); ok {
 				if x, ok := sel.X.(*ast.Ident); ok && x.Name == "time" && sel.Sel.Name == "Sleep" {
 					t.Errorf("%s: time.Sleep in a test: wait for a condition with a deadline", s.set.Position(n.Pos()))
 				}
 			}
+
 			return true
 		})
 	}
@@ -341,6 +360,7 @@ func TestNoInit(t *testing.T) {
 		if s.name == "cmd/containerd-shim-shoal-v1/reaper.go" {
 			continue // Go has no other way to keep main on the main thread
 		}
+
 		for _, d := range s.file.Decls {
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" {
 				t.Errorf("%s: func init", s.set.Position(fn.Pos()))
@@ -354,13 +374,16 @@ func TestNoPathsOfOneMachine(t *testing.T) {
 		if name == "layers_test.go" || name == ".git" { // in a second work tree, .git is a file with a path in it
 			continue
 		}
+
 		data, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if bytes.IndexByte(data, 0) >= 0 {
 			continue
 		}
+
 		lines := bufio.NewScanner(bytes.NewReader(data))
 		lines.Buffer(nil, 16<<20)
 		for n := 1; lines.Scan(); n++ {
@@ -368,6 +391,7 @@ func TestNoPathsOfOneMachine(t *testing.T) {
 				t.Errorf("%s:%d names %s, which nobody else has", name, n, found)
 			}
 		}
+
 		if err := lines.Err(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -66,7 +66,13 @@ func (r *Report) add(name, unit string, values ...float64) {
 			return
 		}
 	}
-	r.Figures = append(r.Figures, Figure{Name: name, Of: r.side, Unit: unit, Values: values})
+
+	r.Figures = append(r.Figures, Figure{
+		Name:   name,
+		Of:     r.side,
+		Unit:   unit,
+		Values: values,
+	})
 }
 
 // Print writes the report as a table.
@@ -80,12 +86,15 @@ func (r *Report) Print(w io.Writer) error {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t  %s: %s\n", number(f.Median()), number(slices.Min(f.Values)), number(slices.Max(f.Values)),
 			len(f.Values), f.Unit, r.ratio(f), f.Name, f.Of)
 	}
+
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	for _, f := range r.Failed {
 		fmt.Fprintln(w, "FAILED", f)
 	}
+
 	return nil
 }
 
@@ -102,12 +111,14 @@ func (r *Report) byName() []Figure {
 		if slices.ContainsFunc(out, func(f Figure) bool { return f.Name == first.Name }) {
 			continue
 		}
+
 		for _, f := range r.Figures {
 			if f.Name == first.Name {
 				out = append(out, f)
 			}
 		}
 	}
+
 	return out
 }
 
@@ -119,16 +130,20 @@ func (r *Report) ratio(f Figure) string {
 			if len(first.Values) != len(f.Values) {
 				return number(first.Median() / f.Median())
 			}
+
 			var runs Figure
 			for i, v := range f.Values {
 				runs.Values = append(runs.Values, first.Values[i]/v)
 			}
+
 			return number(runs.Median())
 		}
+
 		if first.Name == f.Name {
 			break
 		}
 	}
+
 	return ""
 }
 
@@ -148,10 +163,12 @@ func (r *Report) Save(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	data, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return "", err
 	}
+
 	file := filepath.Join(dir, r.When.UTC().Format("2006-01-02T150405Z")+"-"+r.Machine.Commit+".json")
 	return file, os.WriteFile(file, append(data, '\n'), 0o644)
 }
@@ -162,12 +179,15 @@ func ThisMachine() Machine {
 	if _, err := fmt.Sscanf(field("/proc/meminfo", "MemTotal"), "%d", &m.MemoryMB); err == nil {
 		m.MemoryMB /= 1024
 	}
+
 	if data, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 		m.Kernel = strings.TrimSpace(string(data))
 	}
+
 	if out, err := exec.Command("git", "describe", "--always", "--dirty").Output(); err == nil {
 		m.Commit = strings.TrimSpace(string(out))
 	}
+
 	return m
 }
 
@@ -177,10 +197,12 @@ func field(file, name string) string {
 	if err != nil {
 		return ""
 	}
+
 	for line := range strings.Lines(string(data)) {
 		if k, v, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(k) == name {
 			return strings.TrimSpace(v)
 		}
 	}
+
 	return ""
 }

@@ -35,7 +35,15 @@ func TestMedian(t *testing.T) {
 }
 
 func TestReport(t *testing.T) {
-	r := &Report{Command: "bench", When: time.Unix(0, 0).UTC(), Machine: Machine{Commit: "abc", Cores: 2}, Failed: []string{"leader: why"}}
+	r := &Report{
+		Command: "bench",
+		When:    time.Unix(0, 0).UTC(),
+		Machine: Machine{
+			Commit: "abc",
+			Cores:  2,
+		},
+		Failed: []string{"leader: why"},
+	}
 	r.side = "Shoal"
 	r.add("start", "s", 1.5)
 	r.add("start", "s", 0.5, 2.5)
@@ -47,23 +55,28 @@ func TestReport(t *testing.T) {
 	if err := r.Print(&table); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, w := range []string{"1.50   0.50   2.50      3", "start: Shoal\n     3.00   3.00   3.00      1      s    0.50  start: Docker 1\n", "120", "FAILED leader: why", "commit abc"} {
 		if !strings.Contains(table.String(), w) {
 			t.Errorf("%q is not in\n%s", w, &table)
 		}
 	}
+
 	file, err := r.Save(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	data, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var back Report
 	if err := json.Unmarshal(data, &back); err != nil {
 		t.Fatal(err)
 	}
+
 	if d := cmp.Diff(*r, back, cmp.AllowUnexported(Report{})); d != "" {
 		t.Error(d)
 	}
@@ -82,9 +95,11 @@ func TestKernelFigures(t *testing.T) {
 	if mb, err := PSS(os.Getpid()); err != nil || mb <= 0 {
 		t.Errorf("memory %v MB, %v", mb, err)
 	}
+
 	if d, err := machineCPU(); err != nil || d <= 0 {
 		t.Errorf("CPU of the machine %v, %v", d, err)
 	}
+
 	if m := ThisMachine(); m.Cores == 0 || m.MemoryMB == 0 || m.Kernel == "" {
 		t.Errorf("machine %+v", m)
 	}

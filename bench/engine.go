@@ -30,7 +30,10 @@ import (
 var idleCommand = []string{"sleep", "1000"}
 
 func createContainer(ctx context.Context, c *client.Client, cmd []string) (string, error) {
-	res, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Config: &container.Config{Image: shellImage, Cmd: cmd}})
+	res, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Config: &container.Config{
+		Image: shellImage,
+		Cmd:   cmd,
+	}})
 	return res.ID, err
 }
 
@@ -58,31 +61,38 @@ func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 		if _, err := lives(ctx, g, load.at, load.warms); err != nil {
 			return err
 		}
+
 		daemons, err := g.daemonCPU()
 		if err != nil {
 			return err
 		}
+
 		machine, err := machineCPU()
 		if err != nil {
 			return err
 		}
+
 		took, err := lives(ctx, g, load.at, load.a)
 		if err != nil {
 			return err
 		}
+
 		daemonsAfter, err := g.daemonCPU()
 		if err != nil {
 			return err
 		}
+
 		machineAfter, err := machineCPU()
 		if err != nil {
 			return err
 		}
+
 		n := float64(load.at * load.a)
 		r.add("container create, start, rm -f, "+load.name, "ms", ms(took)/n)
 		r.add("CPU of the machine for that, "+load.name, "ms", ms(machineAfter-machine)/n)
 		r.add("CPU of the daemons for that, "+load.name, "ms", ms(daemonsAfter-daemons)/n)
 	}
+
 	return nil
 }
 
@@ -106,6 +116,7 @@ func lives(ctx context.Context, g *rig, at, each int) (time.Duration, error) {
 			}
 		})
 	}
+
 	wg.Wait()
 	return time.Since(begin), errors.Join(errs...)
 }
@@ -120,6 +131,7 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 	if err != nil {
 		return err
 	}
+
 	var ids []string
 	defer func() {
 		for _, id := range ids {
@@ -131,32 +143,40 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		if err != nil {
 			return err
 		}
+
 		ids = append(ids, id)
 	}
+
 	after, err := g.daemonPSS(1)
 	if err != nil {
 		return err
 	}
+
 	shims := map[int]bool{}
 	for _, id := range ids {
 		res, err := c.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
 		if err != nil {
 			return err
 		}
+
 		shim, err := parent(res.Container.State.Pid)
 		if err != nil {
 			return err
 		}
+
 		shims[shim] = true
 	}
+
 	var sum float64
 	for pid := range shims {
 		mb, err := PSS(pid)
 		if err != nil {
 			return err
 		}
+
 		sum += mb
 	}
+
 	r.add(fmt.Sprintf("shim memory an idle container, of %d (PSS)", crowd), "MB", sum/crowd)
 	r.add(fmt.Sprintf("daemon memory an idle container, of %d (PSS)", crowd), "MB", (after-before)/crowd)
 	return nil
@@ -188,10 +208,12 @@ func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, removeContainer(ctx, c, id)) }()
+
 	ended := c.ContainerWait(ctx, id, client.ContainerWaitOptions{Condition: container.WaitConditionNextExit})
 	if _, err := c.ContainerStart(ctx, id, client.ContainerStartOptions{}); err != nil {
 		return err
 	}
+
 	select {
 	case res := <-ended.Result:
 		if res.StatusCode != 0 {
@@ -200,14 +222,17 @@ func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 	case err := <-ended.Error:
 		return err
 	}
+
 	first, _, err := readLog(ctx, c, id, "all", 1)
 	if err != nil {
 		return err
 	}
+
 	last, _, err := readLog(ctx, c, id, "1", 1)
 	if err != nil {
 		return err
 	}
+
 	r.add("log written", "MB/s", logBytes/1e6/last.Sub(first).Seconds())
 	begin := time.Now()
 	_, n, err := readLog(ctx, c, id, "all", 0)
@@ -217,6 +242,7 @@ func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 	if n != logBytes {
 		return fmt.Errorf("the log has %d bytes, not %d", n, logBytes)
 	}
+
 	r.add("log read", "MB/s", logBytes/1e6/time.Since(begin).Seconds())
 	return nil
 }
@@ -230,6 +256,7 @@ func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) 
 		return first, 0, err
 	}
 	defer body.Close()
+
 	in := bufio.NewReaderSize(body, 1<<20)
 	var head [8]byte // the stream, three zeros, the length of the frame
 	for i := 0; lines == 0 || i < lines; i++ {
@@ -238,26 +265,32 @@ func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) 
 		} else if err != nil {
 			return first, bytes, err
 		}
+
 		size := int(binary.BigEndian.Uint32(head[4:]))
 		if !o.Timestamps {
 			if _, err := in.Discard(size); err != nil {
 				return first, bytes, err
 			}
+
 			bytes += size
 			continue
 		}
+
 		frame := make([]byte, size)
 		if _, err := io.ReadFull(in, frame); err != nil {
 			return first, bytes, err
 		}
+
 		stamp, rest, _ := strings.Cut(string(frame), " ")
 		if i == 0 {
 			if first, err = time.Parse(time.RFC3339Nano, stamp); err != nil {
 				return first, bytes, err
 			}
 		}
+
 		bytes += len(rest)
 	}
+
 	return first, bytes, nil
 }
 
@@ -281,6 +314,7 @@ func thousand(ctx context.Context, g *rig, _ *Report) error {
 			}
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }
@@ -297,6 +331,7 @@ func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 	if err != nil {
 		return err
 	}
+
 	for range listings {
 		begin := time.Now()
 		res, err := g.clients[0].ContainerList(ctx, client.ContainerListOptions{All: true})
@@ -306,12 +341,15 @@ func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 		if len(res.Items) != many {
 			return fmt.Errorf("the list has %d containers, not %d", len(res.Items), many)
 		}
+
 		times.Values = append(times.Values, ms(time.Since(begin)))
 	}
+
 	after, err := g.daemonCPU()
 	if err != nil {
 		return err
 	}
+
 	r.add(fmt.Sprintf("ps -a of %d containers", many), "ms", times.Median())
 	r.add("CPU of the daemons for that", "ms", ms(after-before)/listings)
 	for _, name := range []string{"shoal", "clients/docker"} {
@@ -322,10 +360,13 @@ func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 			if out, err := cmd.CombinedOutput(); err != nil {
 				return fmt.Errorf("%s ps: %w: %s", name, err, out)
 			}
+
 			whole.Values = append(whole.Values, ms(time.Since(begin)))
 		}
+
 		r.add("the command of "+name, "ms", whole.Median())
 	}
+
 	return nil
 }
 
@@ -342,10 +383,12 @@ func bigImage(ctx context.Context, _ *rig, _ *Report) error {
 	if err != nil {
 		return err
 	}
+
 	ref, err := name.ParseReference(bigName, name.Insecure)
 	if err != nil {
 		return err
 	}
+
 	return remote.Write(ref, img, remote.WithContext(ctx), remote.WithTransport(lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport))
 }
 
@@ -356,15 +399,18 @@ func pulls(ctx context.Context, g *rig, r *Report, _ int) error {
 	if err != nil {
 		return err
 	}
+
 	begin := time.Now()
 	if err := pull(ctx, c, bigName); err != nil {
 		return err
 	}
+
 	took := time.Since(begin)
 	machineAfter, err := machineCPU()
 	if err != nil {
 		return err
 	}
+
 	r.add(fmt.Sprintf("pull of %d layers of %d MB", bigLayers, bigLayer>>20), "s", took.Seconds())
 	r.add("CPU of the machine for that", "s", (machineAfter - machine).Seconds())
 	_, err = c.ImageRemove(ctx, bigName, client.ImageRemoveOptions{})

@@ -17,11 +17,13 @@ func failover(ctx context.Context, g *rig, r *Report, run int) error {
 	if err != nil {
 		return err
 	}
+
 	at := lost%3 + 1
 	// The same manager may have to be asked who is there: all three take part, and have for a while.
 	if _, err := g.nodeIs(ctx, at, lost, swarm.NodeStateReady); err != nil {
 		return err
 	}
+
 	begin := time.Now()
 	if err := g.lab.Kill(ctx, g.base+lost); err != nil {
 		return err
@@ -29,20 +31,24 @@ func failover(ctx context.Context, g *rig, r *Report, run int) error {
 	if err := g.accepted(ctx, at, fmt.Sprintf("failover-%d", run)); err != nil {
 		return err
 	}
+
 	r.add("leader killed until the next change is accepted, alone", "s", time.Since(begin).Seconds())
 	if err := g.lab.Start(ctx, g.base+lost); err != nil {
 		return err
 	}
+
 	return poll(ctx, 20*time.Millisecond, func() error {
 		res, err := g.clients[at-1].NodeList(ctx, client.NodeListOptions{})
 		if err != nil {
 			return err
 		}
+
 		for _, n := range res.Items {
 			if n.Status.State != swarm.NodeStateReady || n.ManagerStatus == nil || n.ManagerStatus.Reachability != swarm.ReachabilityReachable {
 				return fmt.Errorf("%s is %s", n.Description.Hostname, n.Status.State)
 			}
 		}
+
 		return nil
 	})
 }
@@ -67,23 +73,35 @@ func membership(ctx context.Context, g *rig, r *Report, _ int) error {
 			return err
 		}
 	}
+
 	first := g.host(1).Addr
 	begin := time.Now()
-	if _, err := g.clients[0].SwarmInit(ctx, client.SwarmInitOptions{AdvertiseAddr: first, ListenAddr: "0.0.0.0:2377"}); err != nil {
+	if _, err := g.clients[0].SwarmInit(ctx, client.SwarmInitOptions{
+		AdvertiseAddr: first,
+		ListenAddr:    "0.0.0.0:2377",
+	}); err != nil {
 		return err
 	}
+
 	r.add("swarm init", "s", time.Since(begin).Seconds())
 	sw, err := g.clients[0].SwarmInspect(ctx, client.SwarmInspectOptions{})
 	if err != nil {
 		return err
 	}
+
 	for n, as := range map[int]struct{ role, token string }{2: {"manager", sw.Swarm.JoinTokens.Manager}, 3: {"worker", sw.Swarm.JoinTokens.Worker}} {
 		begin := time.Now()
-		o := client.SwarmJoinOptions{JoinToken: as.token, RemoteAddrs: []string{first + ":2377"}, ListenAddr: "0.0.0.0:2377"}
+		o := client.SwarmJoinOptions{
+			JoinToken:   as.token,
+			RemoteAddrs: []string{first + ":2377"},
+			ListenAddr:  "0.0.0.0:2377",
+		}
 		if _, err := g.clients[n-1].SwarmJoin(ctx, o); err != nil {
 			return err
 		}
+
 		r.add("swarm join as a "+as.role, "s", time.Since(begin).Seconds())
 	}
+
 	return nil
 }

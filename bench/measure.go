@@ -86,16 +86,20 @@ func Run(ctx context.Context, l *lab.Lab, o Options, r *Report) error {
 		if o.Only != nil && !o.Only.MatchString(m.name) {
 			continue
 		}
+
 		fmt.Fprintf(o.Out, "%s:", m.name)
 		if err := m.all(ctx, l, o, r); err != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
+
 			fmt.Fprintf(o.Out, " %v", err)
 			r.Failed = append(r.Failed, fmt.Sprintf("%s: %v", m.name, err))
 		}
+
 		fmt.Fprintln(o.Out)
 	}
+
 	return nil
 }
 
@@ -104,9 +108,11 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 	if len(sides) == 0 {
 		sides = []Side{{Name: "Shoal"}}
 	}
+
 	if m.alone() {
 		sides = sides[:1]
 	}
+
 	up, cancel := context.WithTimeout(ctx, measureWithin)
 	defer cancel()
 	rigs, err := newRigs(up, l, sides, m)
@@ -118,6 +124,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 	if err != nil {
 		return err
 	}
+
 	if m.prepare != nil {
 		for i, g := range rigs {
 			if err := m.prepare(up, g, r); err != nil {
@@ -125,6 +132,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 			}
 		}
 	}
+
 	for i := range o.Runs {
 		fmt.Fprintf(o.Out, " %d", i+1)
 		// In turn: what the machine does meanwhile falls on all sides alike.
@@ -138,6 +146,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -149,23 +158,28 @@ func idle(ctx context.Context, g *rig, r *Report, _ int) error {
 	if err != nil {
 		return err
 	}
+
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-wait.C:
 	}
+
 	after, err := g.daemonCPU()
 	if err != nil {
 		return err
 	}
+
 	r.add("idle CPU of a manager", "% of a core", 100*(after-before).Seconds()/settle.Seconds()/float64(len(g.clients)))
 	for n := range g.clients {
 		mb, err := g.daemonPSS(n + 1)
 		if err != nil {
 			return err
 		}
+
 		r.add("idle memory of a manager, engine included (PSS)", "MB", mb)
 	}
+
 	return nil
 }
 
@@ -177,10 +191,12 @@ func start(tasks int) func(context.Context, *rig, *Report, int) error {
 		if err != nil {
 			return err
 		}
+
 		machine, err := machineCPU()
 		if err != nil {
 			return err
 		}
+
 		begin := time.Now()
 		id, err := g.create(ctx, 1, fmt.Sprintf("start-%d", run), uint64(tasks))
 		if err != nil {
@@ -189,24 +205,29 @@ func start(tasks int) func(context.Context, *rig, *Report, int) error {
 		if err := g.running(ctx, 1, id, tasks, nil); err != nil {
 			return err
 		}
+
 		took := time.Since(begin)
 		daemonsAfter, err := g.daemonCPU()
 		if err != nil {
 			return err
 		}
+
 		machineAfter, err := machineCPU()
 		if err != nil {
 			return err
 		}
+
 		r.add(fmt.Sprintf("service create until %d run", tasks), "s", took.Seconds())
 		if tasks > 1 { // the kernel counts in hundredths of a second
 			r.add(fmt.Sprintf("CPU of all daemons a task started, of %d", tasks), "ms", ms(daemonsAfter-daemons)/float64(tasks))
 			r.add(fmt.Sprintf("CPU of the machine a task started, of %d", tasks), "ms", ms(machineAfter-machine)/float64(tasks))
 		}
+
 		begin = time.Now()
 		if err := g.remove(ctx, id); err != nil {
 			return err
 		}
+
 		r.add(fmt.Sprintf("service rm until %d are gone", tasks), "s", time.Since(begin).Seconds())
 		return nil
 	}
@@ -237,24 +258,29 @@ func creations(ctx context.Context, g *rig, r *Report, run int) error {
 			return err
 		}
 		defer c.Close()
+
 		wg.Go(func() {
 			for load.Err() == nil {
 				n := next.Add(1)
 				if n > maxCreations {
 					return
 				}
+
 				id, err := create(load, c, fmt.Sprintf("c%d-%d", run, n), 0)
 				if err != nil {
 					if load.Err() == nil {
 						errs <- err
 					}
+
 					return
 				}
+
 				done.Add(1)
 				ids <- id
 			}
 		})
 	}
+
 	wg.Wait()
 	took := time.Since(begin)
 	close(ids)
@@ -264,6 +290,7 @@ func creations(ctx context.Context, g *rig, r *Report, run int) error {
 		return err
 	default:
 	}
+
 	return g.removeAll(ctx, ids)
 }
 
@@ -281,10 +308,12 @@ func (r *rig) removeAll(ctx context.Context, ids <-chan string) error {
 			}
 		})
 	}
+
 	wg.Wait()
 	if err := failed.Load(); err != nil {
 		return *err
 	}
+
 	return nil
 }
 
@@ -305,11 +334,13 @@ func leaderLoss(ctx context.Context, g *rig, r *Report, run int) error {
 	if err != nil {
 		return err
 	}
+
 	at := lost%3 + 1
 	id, err := g.nodeIs(ctx, at, lost, swarm.NodeStateReady)
 	if err != nil {
 		return err
 	}
+
 	begin := time.Now()
 	if err := g.lab.Kill(ctx, g.base+lost); err != nil {
 		return err
@@ -317,6 +348,7 @@ func leaderLoss(ctx context.Context, g *rig, r *Report, run int) error {
 	if err := g.accepted(ctx, at, fmt.Sprintf("after-%d", run)); err != nil {
 		return err
 	}
+
 	r.add("leader killed until the next change is accepted", "s", time.Since(begin).Seconds())
 	return g.afterLoss(ctx, r, "leader", at, lost, id, begin)
 }
@@ -329,10 +361,12 @@ func workerLoss(ctx context.Context, g *rig, r *Report, _ int) error {
 	if err != nil {
 		return err
 	}
+
 	begin := time.Now()
 	if err := g.lab.Kill(ctx, g.base+lost); err != nil {
 		return err
 	}
+
 	return g.afterLoss(ctx, r, "worker", 1, lost, id, begin)
 }
 
@@ -341,10 +375,12 @@ func (r *rig) afterLoss(ctx context.Context, rep *Report, who string, at, lost i
 	if _, err := r.nodeIs(ctx, at, lost, swarm.NodeStateDown); err != nil {
 		return err
 	}
+
 	rep.add(who+" killed until its node is down", "s", time.Since(begin).Seconds())
 	if err := r.running(ctx, at, sixName, 6, map[string]bool{id: true}); err != nil {
 		return err
 	}
+
 	rep.add(who+" killed until its tasks run elsewhere", "s", time.Since(begin).Seconds())
 	if err := r.lab.Start(ctx, r.base+lost); err != nil {
 		return err
@@ -352,11 +388,13 @@ func (r *rig) afterLoss(ctx context.Context, rep *Report, who string, at, lost i
 	if _, err := r.nodeIs(ctx, at, lost, swarm.NodeStateReady); err != nil {
 		return err
 	}
+
 	for _, replicas := range []uint64{0, 6} {
 		if err := r.scale(ctx, at, replicas); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -371,12 +409,17 @@ func (r *rig) scale(ctx context.Context, at int, replicas uint64) error {
 		if s.Service.Spec.Mode.Replicated == nil {
 			return errors.New("it is not replicated")
 		}
+
 		s.Service.Spec.Mode.Replicated.Replicas = &replicas
-		_, err = c.ServiceUpdate(ctx, s.Service.ID, client.ServiceUpdateOptions{Version: s.Service.Version, Spec: s.Service.Spec})
+		_, err = c.ServiceUpdate(ctx, s.Service.ID, client.ServiceUpdateOptions{
+			Version: s.Service.Version,
+			Spec:    s.Service.Spec,
+		})
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
 	return r.running(ctx, at, sixName, int(replicas), nil)
 }

@@ -30,12 +30,14 @@ func Docker(ctx context.Context, dir string) (Side, error) {
 	if err != nil {
 		return Side{}, err
 	}
+
 	daemon, stamp := filepath.Join(dir, "dockerd"), filepath.Join(dir, "version")
 	if _, err := os.Stat(stamp); errors.Is(err, os.ErrNotExist) {
 		if err := fetchDocker(ctx, dir, daemon, stamp); err != nil {
 			return Side{}, fmt.Errorf("fetch the peer: %w", err)
 		}
 	}
+
 	version, err := os.ReadFile(stamp)
 	return Side{Name: "Docker " + strings.TrimSpace(string(version)), Daemon: daemon}, err
 }
@@ -48,6 +50,7 @@ func Tidy() func() error {
 	if _, err := os.Stat(leftover); !errors.Is(err, os.ErrNotExist) {
 		return func() error { return nil }
 	}
+
 	return func() error {
 		if err := os.RemoveAll(filepath.Join(leftover, "network")); err != nil {
 			return err
@@ -55,6 +58,7 @@ func Tidy() func() error {
 		if err := os.Remove(leftover); !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
+
 		return nil
 	}
 }
@@ -70,15 +74,18 @@ func fetch(ctx context.Context, dir, root string, packages []string) ([]string, 
 	if err := command(ctx, dir, "apt-get", append([]string{"download", "-q", "-o", "APT::Sandbox::User=root"}, packages...)...); err != nil {
 		return nil, err
 	}
+
 	debs, err := filepath.Glob(filepath.Join(dir, "*.deb"))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, d := range debs {
 		if err := command(ctx, dir, "dpkg", "-x", d, root); err != nil {
 			return nil, err
 		}
 	}
+
 	return debs, nil
 }
 
@@ -88,6 +95,7 @@ func fetchDocker(ctx context.Context, dir, daemon, stamp string) error {
 	if err != nil {
 		return err
 	}
+
 	// The alternatives that an installation would make.
 	for _, tool := range []string{"iptables", "ip6tables", "iptables-save", "iptables-restore"} {
 		link := filepath.Join(root, "usr", "sbin", tool)
@@ -95,13 +103,16 @@ func fetchDocker(ctx context.Context, dir, daemon, stamp string) error {
 			return err
 		}
 	}
+
 	if err := os.WriteFile(daemon, []byte(wrapper), 0o755); err != nil {
 		return err
 	}
+
 	out, err := exec.CommandContext(ctx, "dpkg-deb", "-f", debOf(debs, "docker.io_"), "Version").Output()
 	if err != nil {
 		return err
 	}
+
 	return os.WriteFile(stamp, out, 0o644)
 }
 

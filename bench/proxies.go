@@ -61,6 +61,7 @@ func fetchProxies(ctx context.Context, dir string) (root string, err error) {
 	if _, err := fetch(ctx, dir, root, proxyPackages); err != nil {
 		return "", fmt.Errorf("fetch the proxies: %w", err)
 	}
+
 	return root, os.WriteFile(stamp, nil, 0o644)
 }
 
@@ -71,10 +72,12 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 	if err != nil {
 		return nil, nil, err
 	}
+
 	libs, err := filepath.Glob(filepath.Join(root, "usr/lib/*-linux-gnu"))
 	if err != nil || len(libs) == 0 {
 		return nil, nil, fmt.Errorf("the libraries in %s: %q, %w", root, libs, err)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var ends []func() error
 	stop := func() {
@@ -93,18 +96,21 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 		if err := os.WriteFile(file, []byte(strings.NewReplacer("PORT", strconv.Itoa(p.port), "SERVER", server, "ROOT", root).Replace(p.config)), 0o644); err != nil {
 			return nil, nil, err
 		}
+
 		args := append([]string{"env", "LD_LIBRARY_PATH=" + libs[0], filepath.Join(root, p.args[0])}, p.args[1:]...)
 		cmd := r.lab.Command(ctx, r.base+1, append(args, file)...)
 		log, err := os.Create(file + ".log")
 		if err != nil {
 			return nil, nil, err
 		}
+
 		cmd.Stdout, cmd.Stderr = log, log
 		err = cmd.Start()
 		log.Close()
 		if err != nil {
 			return nil, nil, err
 		}
+
 		ends = append(ends, cmd.Wait)
 		to := net.JoinHostPort(r.host(1).Addr, strconv.Itoa(p.port))
 		up, done := context.WithTimeout(ctx, 10*time.Second)
@@ -117,5 +123,6 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 			return nil, nil, fmt.Errorf("%w: %s", errors.Join(err, rerr), text)
 		}
 	}
+
 	return proxies, stop, nil
 }

@@ -31,9 +31,11 @@ func newRigs(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*r
 			o.Daemons[i*m.nodes+n] = s.Daemon
 		}
 	}
+
 	if err := l.Up(ctx, o); err != nil {
 		return nil, err
 	}
+
 	var rigs []*rig
 	for i, s := range sides {
 		r := &rig{lab: l, base: i * m.nodes}
@@ -42,6 +44,7 @@ func newRigs(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*r
 			return rigs, fmt.Errorf("%s: %w", s.Name, err)
 		}
 	}
+
 	return rigs, nil
 }
 
@@ -52,6 +55,7 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 		if err != nil {
 			return err
 		}
+
 		r.clients = append(r.clients, c)
 		for _, image := range []string{helloImage, shellImage} {
 			if err := pull(ctx, c, image); err != nil {
@@ -59,27 +63,40 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 			}
 		}
 	}
+
 	if m.managers == 0 {
 		return nil
 	}
+
 	first := r.host(1).Addr
-	if _, err := r.clients[0].SwarmInit(ctx, client.SwarmInitOptions{AdvertiseAddr: first, ListenAddr: "0.0.0.0:2377"}); err != nil {
+	if _, err := r.clients[0].SwarmInit(ctx, client.SwarmInitOptions{
+		AdvertiseAddr: first,
+		ListenAddr:    "0.0.0.0:2377",
+	}); err != nil {
 		return err
 	}
+
 	sw, err := r.clients[0].SwarmInspect(ctx, client.SwarmInspectOptions{})
 	if err != nil {
 		return err
 	}
+
 	for n := 2; n <= m.nodes; n++ {
 		token := sw.Swarm.JoinTokens.Worker
 		if n <= m.managers {
 			token = sw.Swarm.JoinTokens.Manager
 		}
-		o := client.SwarmJoinOptions{JoinToken: token, RemoteAddrs: []string{first + ":2377"}, ListenAddr: "0.0.0.0:2377"}
+
+		o := client.SwarmJoinOptions{
+			JoinToken:   token,
+			RemoteAddrs: []string{first + ":2377"},
+			ListenAddr:  "0.0.0.0:2377",
+		}
 		if _, err := r.clients[n-1].SwarmJoin(ctx, o); err != nil {
 			return fmt.Errorf("%s joins: %w", r.host(n).Name, err)
 		}
 	}
+
 	// A first service shows that every node runs tasks.
 	id, err := r.create(ctx, 1, "first", uint64(2*m.nodes))
 	if err != nil {
@@ -88,6 +105,7 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 	if err := r.running(ctx, 1, id, 2*m.nodes, nil); err != nil {
 		return err
 	}
+
 	return r.remove(ctx, id)
 }
 
@@ -146,15 +164,18 @@ func (r *rig) runningOf(ctx context.Context, at int, f client.Filters, count int
 		if err != nil {
 			return err
 		}
+
 		on := 0
 		for _, t := range res.Items {
 			if t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning && !lost[t.NodeID] {
 				on++
 			}
 		}
+
 		if on != count {
 			return fmt.Errorf("%d of %d tasks run", on, count)
 		}
+
 		return nil
 	})
 }
@@ -171,16 +192,21 @@ func (r *rig) remove(ctx context.Context, service string) error {
 func (r *rig) emptied(ctx context.Context, label string) error {
 	for i, c := range r.clients {
 		err := poll(ctx, 20*time.Millisecond, func() error {
-			res, err := c.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", label)})
+			res, err := c.ContainerList(ctx, client.ContainerListOptions{
+				All:     true,
+				Filters: client.Filters{}.Add("label", label),
+			})
 			if err == nil && len(res.Items) > 0 {
 				err = fmt.Errorf("%d containers are left on node%d", len(res.Items), i+1)
 			}
+
 			return err
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -192,15 +218,18 @@ func (r *rig) nodeIs(ctx context.Context, at, n int, state swarm.NodeState) (str
 		if err != nil {
 			return err
 		}
+
 		for _, node := range res.Items {
 			if node.Description.Hostname == r.host(n).Name {
 				id = node.ID
 				if node.Status.State == state {
 					return nil
 				}
+
 				return fmt.Errorf("node%d is %s", n, node.Status.State)
 			}
 		}
+
 		return fmt.Errorf("there is no node%d", n)
 	})
 	return id, err
@@ -214,6 +243,7 @@ func (r *rig) leader(ctx context.Context) (int, error) {
 		if err != nil {
 			return err
 		}
+
 		for _, node := range res.Items {
 			if node.ManagerStatus != nil && node.ManagerStatus.Leader {
 				_, err := fmt.Sscanf(node.Description.Hostname, "node%d", &leader)
@@ -221,6 +251,7 @@ func (r *rig) leader(ctx context.Context) (int, error) {
 				return err
 			}
 		}
+
 		return errors.New("no leader")
 	})
 	return leader, err
@@ -240,9 +271,11 @@ func poll(ctx context.Context, every time.Duration, cond func() error) error {
 		if err == nil {
 			return nil
 		}
+
 		if ctx.Err() == nil {
 			last = err
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", ctx.Err(), last)
@@ -260,20 +293,24 @@ func (r *rig) daemons(n int) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	pids := []int{pid}
 	children, err := childrenOf(pid)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, f := range children {
 		child, err := strconv.Atoi(f)
 		if err != nil {
 			return nil, err
 		}
+
 		if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", child)); strings.TrimSpace(string(name)) == "containerd" {
 			pids = append(pids, child)
 		}
 	}
+
 	return pids, nil
 }
 
@@ -283,14 +320,17 @@ func childrenOf(pid int) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []string
 	for _, t := range threads {
 		data, err := os.ReadFile(t)
 		if err != nil {
 			continue // the thread has ended
 		}
+
 		all = append(all, strings.Fields(string(data))...)
 	}
+
 	return all, nil
 }
 
@@ -302,14 +342,17 @@ func (r *rig) daemonCPU() (time.Duration, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		for _, pid := range pids {
 			used, err := CPUTime(pid)
 			if err != nil {
 				return 0, err
 			}
+
 			sum += used
 		}
 	}
+
 	return sum, nil
 }
 
@@ -319,6 +362,7 @@ func CPUTime(pid int) (sum time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	_, after, _ := strings.Cut(string(data), ") ")
 	f := strings.Fields(after)
 	for _, i := range []int{11, 12} { // utime, stime
@@ -326,8 +370,10 @@ func CPUTime(pid int) (sum time.Duration, err error) {
 		if err != nil {
 			return 0, err
 		}
+
 		sum += time.Duration(ticks) * clockTick
 	}
+
 	return sum, nil
 }
 
@@ -337,14 +383,17 @@ func (r *rig) daemonPSS(n int) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var sum float64
 	for _, pid := range pids {
 		mb, err := PSS(pid)
 		if err != nil {
 			return 0, err
 		}
+
 		sum += mb
 	}
+
 	return sum, nil
 }
 
@@ -357,10 +406,12 @@ func machineCPU() (time.Duration, error) {
 			return time.Duration(ns), err
 		}
 	}
+
 	data, err := os.ReadFile("/sys/fs/cgroup/cpu.stat") // v2: "usage_usec 123" is the first line
 	if err != nil {
 		return 0, err
 	}
+
 	var us int64
 	_, err = fmt.Sscanf(string(data), "usage_usec %d", &us)
 	return time.Duration(us) * time.Microsecond, err

@@ -35,12 +35,18 @@ func rolling(ctx context.Context, g *rig, _ *Report) error {
 			return err
 		}
 	}
+
 	spec := replicated("rolling", updateTasks)
-	spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: updateAtATime, Monitor: updateMonitor, Order: swarm.UpdateOrderStopFirst}
+	spec.UpdateConfig = &swarm.UpdateConfig{
+		Parallelism: updateAtATime,
+		Monitor:     updateMonitor,
+		Order:       swarm.UpdateOrderStopFirst,
+	}
 	res, err := g.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 	if err != nil {
 		return err
 	}
+
 	return g.running(ctx, 1, res.ID, updateTasks, nil)
 }
 
@@ -51,27 +57,35 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 	if err != nil {
 		return err
 	}
+
 	spec := s.Service.Spec
 	spec.TaskTemplate.ContainerSpec.Image = []string{otherImage, helloImage}[run%2]
 	begin := time.Now()
-	if _, err := c.ServiceUpdate(ctx, s.Service.ID, client.ServiceUpdateOptions{Version: s.Service.Version, Spec: spec}); err != nil {
+	if _, err := c.ServiceUpdate(ctx, s.Service.ID, client.ServiceUpdateOptions{
+		Version: s.Service.Version,
+		Spec:    spec,
+	}); err != nil {
 		return err
 	}
+
 	err = poll(ctx, pace(updateTasks), func() error {
 		now, err := c.ServiceInspect(ctx, s.Service.ID, client.ServiceInspectOptions{})
 		if err != nil {
 			return err
 		}
+
 		// The status of the update before is there until this one begins.
 		st, old := now.Service.UpdateStatus, s.Service.UpdateStatus
 		if st == nil || st.State != swarm.UpdateStateCompleted || old != nil && old.StartedAt != nil && st.StartedAt.Equal(*old.StartedAt) {
 			return fmt.Errorf("the update is %+v", st)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	r.add(fmt.Sprintf("rolling update of %d tasks, %d at a time, %s monitored", updateTasks, updateAtATime, updateMonitor), "s", time.Since(begin).Seconds())
 	return g.running(ctx, 1, s.Service.ID, updateTasks, nil)
 }
@@ -84,32 +98,38 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	var file strings.Builder
 	file.WriteString("services:\n")
 	for i := range stackServices {
 		fmt.Fprintf(&file, "  s%02d:\n    image: %s\n    deploy: {replicas: %d}\n", i, helloImage, stackReplicas)
 	}
+
 	compose := filepath.Join(dir, "stack.yaml")
 	if err := os.WriteFile(compose, []byte(file.String()), 0o644); err != nil {
 		return err
 	}
+
 	docker := func(args ...string) error {
 		cmd := exec.CommandContext(ctx, filepath.Join(g.lab.Root, "bin", "clients", "docker"), args...)
 		cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+g.host(1).Socket, "DOCKER_CONFIG="+dir)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("docker %s: %w: %s", strings.Join(args, " "), err, out)
 		}
+
 		return nil
 	}
 	begin := time.Now()
 	if err := docker("stack", "deploy", "--detach", "--compose-file", compose, "bench"); err != nil {
 		return err
 	}
+
 	deployed := time.Since(begin)
 	tasks := stackServices * stackReplicas
 	if err := g.runningOf(ctx, 1, client.Filters{}.Add("label", "com.docker.stack.namespace=bench"), tasks, nil); err != nil {
 		return err
 	}
+
 	r.add(fmt.Sprintf("stack deploy of %d services until %d tasks run", stackServices, tasks), "s", time.Since(begin).Seconds())
 	r.add("its client's part of that", "s", deployed.Seconds())
 	if err := docker("stack", "rm", "bench"); err != nil {
@@ -118,11 +138,13 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 	if err := g.emptied(ctx, "com.docker.stack.namespace=bench"); err != nil {
 		return err
 	}
+
 	return poll(ctx, 100*time.Millisecond, func() error {
 		left, err := g.clients[0].NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("name", "bench_default")})
 		if err == nil && len(left.Items) > 0 {
 			err = errors.New("the stack's network is still there")
 		}
+
 		return err
 	})
 }
@@ -139,17 +161,20 @@ func writing(ctx context.Context, g *rig, _ *Report) error {
 	if err := g.running(ctx, 1, res.ID, logTasks, nil); err != nil {
 		return err
 	}
+
 	for _, c := range g.clients {
 		all, err := c.ContainerList(ctx, client.ContainerListOptions{Filters: client.Filters{}.Add("label", "com.docker.swarm.service.id="+res.ID)})
 		if err != nil {
 			return err
 		}
+
 		for _, task := range all.Items {
 			err := poll(ctx, 100*time.Millisecond, func() error {
 				_, n, err := readLog(ctx, c, task.ID, "all", 0)
 				if err == nil && n != logLines/logTasks*logLine {
 					err = fmt.Errorf("a task has written %d bytes", n)
 				}
+
 				return err
 			})
 			if err != nil {
@@ -157,6 +182,7 @@ func writing(ctx context.Context, g *rig, _ *Report) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -173,6 +199,7 @@ func serviceLogs(ctx context.Context, g *rig, r *Report, _ int) error {
 		return err
 	}
 	defer body.Close()
+
 	lines := counter{over: time.AfterFunc(quiet, cancel)}
 	if _, err := stdcopy.StdCopy(&lines, &lines, body); err != nil && ctx.Err() == nil {
 		return err
@@ -180,6 +207,7 @@ func serviceLogs(ctx context.Context, g *rig, r *Report, _ int) error {
 	if lines.n == 0 {
 		return errors.New("the log has no lines")
 	}
+
 	name := fmt.Sprintf("service logs of %d tasks, %d lines", logTasks, logLines)
 	r.add(name, "1000 lines/s", float64(lines.n)/1000/lines.last.Sub(begin).Seconds())
 	r.add(name+": that came", "", float64(lines.n))

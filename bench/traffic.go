@@ -53,11 +53,13 @@ func (w *way) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	w.bytes += took
 	one, err := requests(ctx, w, 1, trafficRequests)
 	if err != nil {
 		return err
 	}
+
 	w.one = append(w.one, one...)
 	begin := time.Now()
 	_, err = requests(ctx, w, trafficAtOnce, trafficCrowd/trafficAtOnce)
@@ -72,12 +74,17 @@ func trafficServices(ctx context.Context, r *rig, _ *Report) error {
 	if _, err := c.NetworkCreate(ctx, trafficNetwork, client.NetworkCreateOptions{Driver: "overlay"}); err != nil {
 		return err
 	}
+
 	for _, s := range []struct {
 		name, image string
 		args        []string
 		ports       []swarm.PortConfig
 	}{
-		{"server", helloImage, nil, []swarm.PortConfig{{Protocol: network.TCP, TargetPort: 80, PublishedPort: trafficPort}}},
+		{"server", helloImage, nil, []swarm.PortConfig{{
+			Protocol:      network.TCP,
+			TargetPort:    80,
+			PublishedPort: trafficPort,
+		}}},
 		{"asker", shellImage, idleCommand, nil},
 	} {
 		res, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: swarm.ServiceSpec{
@@ -96,6 +103,7 @@ func trafficServices(ctx context.Context, r *rig, _ *Report) error {
 			return err
 		}
 	}
+
 	// A task runs before every node's kernel knows it.
 	return poll(ctx, 20*time.Millisecond, func() error {
 		return lab.Within(r.namespace(), func() error { return ask(ctx, r.published(), nil) })
@@ -112,14 +120,17 @@ func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
 		return err
 	}
 	defer stop()
+
 	for range trafficRounds {
 		for _, w := range ways {
 			if err := w.measure(ctx); err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
 			}
 		}
+
 		slices.Reverse(ways)
 	}
+
 	for _, w := range ways {
 		slices.Sort(w.one)
 		from, way, _ := strings.Cut(w.name, ": ")
@@ -128,6 +139,7 @@ func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
 		r.Add(side+", "+way, "a request on a connection of its own, p50, "+from, "ms", ms(w.one[len(w.one)/2]))
 		r.Add(side+", "+way, "a request on a connection of its own, p99, "+from, "ms", ms(w.one[len(w.one)*99/100]))
 	}
+
 	return nil
 }
 
@@ -137,37 +149,63 @@ func (r *rig) ways(ctx context.Context) (ways []*way, stop func(), err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	asker, err := r.task(ctx, "asker")
 	if err != nil {
 		return nil, nil, err
 	}
+
 	host := r.namespace()
 	outside := "/run/netns/" + lab.ClientNamespace
 	direct, err := reachable(ctx, host, server.namespace)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	published := r.published()
 	ways = []*way{
 		{name: "from the node: mesh", from: host, to: published},
 		{name: "from the node: direct", from: host, to: direct},
 		{name: "from the node: direct again", from: host, to: direct},
-		{name: "from a container of the node: virtual address", from: asker.namespace, to: net.JoinHostPort(server.vip, "80")},
-		{name: "from a container of the node: direct", from: asker.namespace, to: net.JoinHostPort(server.address, "80")},
-		{name: "from a container of the node: direct again", from: asker.namespace, to: net.JoinHostPort(server.address, "80")},
+		{
+			name: "from a container of the node: virtual address",
+			from: asker.namespace,
+			to:   net.JoinHostPort(server.vip, "80"),
+		},
+		{
+			name: "from a container of the node: direct",
+			from: asker.namespace,
+			to:   net.JoinHostPort(server.address, "80"),
+		},
+		{
+			name: "from a container of the node: direct again",
+			from: asker.namespace,
+			to:   net.JoinHostPort(server.address, "80"),
+		},
 		{name: "from outside: mesh", from: outside, to: published},
-		{name: "from outside: mesh, by another node", from: outside, to: net.JoinHostPort(r.host(2).Addr, strconv.Itoa(trafficPort))},
+		{
+			name: "from outside: mesh, by another node",
+			from: outside,
+			to:   net.JoinHostPort(r.host(2).Addr, strconv.Itoa(trafficPort)),
+		},
 	}
 	proxies, stop, err := r.startProxies(ctx, direct)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, p := range proxies {
-		ways = append(ways, &way{name: "from outside: " + p.name, from: outside, to: net.JoinHostPort(r.host(1).Addr, strconv.Itoa(p.port))})
+		ways = append(ways, &way{
+			name: "from outside: " + p.name,
+			from: outside,
+			to:   net.JoinHostPort(r.host(1).Addr, strconv.Itoa(p.port)),
+		})
 	}
+
 	for i, w := range ways { // at most four of them ask from one namespace, one after the other in the list
 		w.own = &ports{first: 10000 + i%4*portsAWay}
 	}
+
 	return ways, stop, nil
 }
 
@@ -186,6 +224,7 @@ func (r *rig) task(ctx context.Context, service string) (where, error) {
 	if err != nil {
 		return where{}, err
 	}
+
 	tasks, err := c.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", service).Add("desired-state", "running")})
 	if err != nil {
 		return where{}, err
@@ -193,29 +232,35 @@ func (r *rig) task(ctx context.Context, service string) (where, error) {
 	if len(tasks.Items) != 1 || tasks.Items[0].Status.ContainerStatus == nil {
 		return where{}, fmt.Errorf("%d tasks of %s, want one that runs", len(tasks.Items), service)
 	}
+
 	t := tasks.Items[0]
 	con, err := c.ContainerInspect(ctx, t.Status.ContainerStatus.ContainerID, client.ContainerInspectOptions{})
 	if err != nil {
 		return where{}, err
 	}
+
 	w := where{namespace: fmt.Sprintf("/proc/%d/ns/net", con.Container.State.Pid)}
 	for _, a := range t.NetworksAttachments {
 		if a.Network.ID == net.Network.ID && len(a.Addresses) > 0 {
 			w.address = a.Addresses[0].Addr().String()
 		}
 	}
+
 	s, err := c.ServiceInspect(ctx, service, client.ServiceInspectOptions{})
 	if err != nil {
 		return where{}, err
 	}
+
 	for _, v := range s.Service.Endpoint.VirtualIPs {
 		if v.NetworkID == net.Network.ID {
 			w.vip = v.Addr.Addr().String()
 		}
 	}
+
 	if w.address == "" || w.vip == "" {
 		return where{}, fmt.Errorf("%s has the address %q and the virtual address %q on %s", service, w.address, w.vip, trafficNetwork)
 	}
+
 	return w, nil
 }
 
@@ -230,11 +275,13 @@ func reachable(ctx context.Context, host, container string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for _, a := range addrs {
 		p, err := netip.ParsePrefix(a.String())
 		if err != nil || !p.Addr().Is4() || p.Addr().IsLoopback() {
 			continue
 		}
+
 		to := netip.AddrPortFrom(p.Addr(), 80).String()
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		err = lab.Within(host, func() error { return ask(try, to, nil) })
@@ -243,6 +290,7 @@ func reachable(ctx context.Context, host, container string) (string, error) {
 			return to, nil
 		}
 	}
+
 	return "", fmt.Errorf("the host reaches none of the addresses %v", addrs)
 }
 
@@ -259,12 +307,15 @@ func requests(ctx context.Context, w *way, at, each int) ([]time.Duration, error
 					if err := ask(ctx, w.to, w.own); err != nil {
 						return err
 					}
+
 					took[i] = append(took[i], time.Since(begin))
 				}
+
 				return nil
 			})
 		})
 	}
+
 	wg.Wait()
 	return slices.Concat(took...), errors.Join(errs...)
 }
@@ -294,11 +345,13 @@ func dial(ctx context.Context, to string, from *ports) (net.Conn, error) {
 		if from == nil || !errors.Is(err, syscall.EADDRINUSE) {
 			break
 		}
+
 		conn, err = from.dialer().DialContext(ctx, "tcp", to)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	return conn, conn.SetDeadline(time.Now().Add(time.Minute))
 }
 
@@ -309,13 +362,16 @@ func ask(ctx context.Context, to string, from *ports) error {
 		return err
 	}
 	defer conn.Close()
+
 	if _, err := io.WriteString(conn, "GET /healthz HTTP/1.0\r\n\r\n"); err != nil {
 		return err
 	}
+
 	answer, err := io.ReadAll(conn)
 	if err == nil && !bytes.HasSuffix(answer, []byte("ok\n")) {
 		err = fmt.Errorf("%s answered %q", to, answer)
 	}
+
 	return err
 }
 
@@ -327,10 +383,12 @@ func download(ctx context.Context, w *way) (took time.Duration, err error) {
 			return err
 		}
 		defer conn.Close()
+
 		begin := time.Now()
 		if _, err := fmt.Fprintf(conn, "GET /zeros?bytes=%d HTTP/1.0\r\n\r\n", trafficBytes); err != nil {
 			return err
 		}
+
 		var n int64
 		for buf := make([]byte, 256<<10); ; {
 			k, err := conn.Read(buf)
@@ -342,9 +400,11 @@ func download(ctx context.Context, w *way) (took time.Duration, err error) {
 				return err
 			}
 		}
+
 		if n < trafficBytes {
 			return fmt.Errorf("%d bytes came of %d", n, trafficBytes)
 		}
+
 		took = time.Since(begin)
 		return nil
 	})

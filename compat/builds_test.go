@@ -22,9 +22,11 @@ func TestBuildx(t *testing.T) {
 	if err := os.MkdirAll(plugins, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Symlink(plugin, filepath.Join(plugins, "docker-buildx")); err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"key": "sesame",
@@ -44,6 +46,7 @@ CMD cat /files/key /files/nets
 			t.Fatal(err)
 		}
 	}
+
 	run := func(program string, args ...string) string {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -57,6 +60,7 @@ CMD cat /files/key /files/nets
 		if err := cmd.Run(); err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, &both)
 		}
+
 		return both.String()
 	}
 	must(t, s, "pull", "busybox")
@@ -64,21 +68,26 @@ CMD cat /files/key /files/nets
 	if got := run(docker, "run", "--rm", "made:1"); got != "sesamelo\n" {
 		t.Errorf("the image prints %q", got)
 	}
+
 	if got := run(docker, "build", "-t", "made:2", "--secret", "id=key,src="+filepath.Join(dir, "key"), dir); strings.Count(got, "CACHED") < 4 {
 		t.Errorf("the second build did it all again:\n%s", got)
 	}
+
 	out := filepath.Join(dir, "out")
 	run(docker, "buildx", "build", "--target", "files", "--secret", "id=key,src="+filepath.Join(dir, "key"), "-o", out, dir)
 	if data, err := os.ReadFile(filepath.Join(out, "key")); string(data) != "sesame" {
 		t.Errorf("what was built has %q, %v", data, err)
 	}
+
 	run(compose, "-p", "app", "-f", filepath.Join(dir, "compose.yml"), "build")
 	if got := run(docker, "run", "--rm", "app-app"); got != "sesamelo\n" {
 		t.Errorf("what Compose built prints %q", got)
 	}
+
 	if got := run(docker, "builder", "prune", "-af"); !strings.Contains(got, "Total") {
 		t.Errorf("prune: %s", got)
 	}
+
 	if got := must(t, s, "system", "df", "--format", "{{.Type}} {{.TotalCount}}"); !strings.Contains(got, "Build Cache 0") {
 		t.Errorf("left after prune: %s", got)
 	}

@@ -58,7 +58,10 @@ func eventually(t *testing.T, what string, cond func() error) {
 func authority(t *testing.T, dir, ca string, names ...string) {
 	t.Helper()
 	write := func(file, kind string, der []byte) {
-		if err := os.WriteFile(filepath.Join(dir, file), pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, file), pem.EncodeToMemory(&pem.Block{
+			Type:  kind,
+			Bytes: der,
+		}), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,24 +72,33 @@ func authority(t *testing.T, dir, ca string, names ...string) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c := &x509.Certificate{
-			SerialNumber: big.NewInt(int64(i + 1)), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
-			NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, BasicConstraintsValid: true,
-			IsCA: i == 0, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-			ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
+			SerialNumber:          big.NewInt(int64(i + 1)),
+			Subject:               pkix.Name{CommonName: name},
+			NotBefore:             time.Now().Add(-time.Hour),
+			NotAfter:              time.Now().Add(time.Hour),
+			KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+			BasicConstraintsValid: true,
+			IsCA:                  i == 0,
+			IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
+			ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 		}
 		if i == 0 {
 			parent, parentKey = c, key
 		}
+
 		der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, parentKey)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		write(name+".pem", "CERTIFICATE", der)
 		private, err := x509.MarshalPKCS8PrivateKey(key)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		write(name+"-key.pem", "PRIVATE KEY", private)
 	}
 }
@@ -105,13 +117,16 @@ func TestTLS(t *testing.T) {
 		if err := s.Configure(settings); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := s.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
+
 		eventually(t, "shoald ends", func() error {
 			if _, err := os.Stat(s.PIDFile); !os.IsNotExist(err) {
 				return fmt.Errorf("its pidfile is there (%v)", err)
 			}
+
 			return nil
 		})
 		return s.Start(t.Context())
@@ -119,22 +134,27 @@ func TestTLS(t *testing.T) {
 	if err := restart(map[string]any{"hosts": hosts}); err == nil || !strings.Contains(err.Error(), "whoever reaches the API is root on this machine") {
 		t.Fatalf("plain TCP that nobody asked for: %v", err)
 	}
+
 	secure := map[string]any{"hosts": hosts, "tlsverify": true, "tlscacert": file("ca"), "tlscert": file("server"), "tlskey": file("server-key")}
 	if err := s.Configure(secure); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	as := func(ca, cert string, args ...string) []string {
 		return append([]string{"-H", "tcp://127.0.0.1:2376", "--tlsverify", "--tlscacert", file(ca), "--tlscert", file(cert), "--tlskey", file(cert + "-key")}, args...)
 	}
 	if out, err := client(t, s, as("ca", "client", "info", "--format", "{{.Name}} {{len .Warnings}}")...); err != nil || out != s.Name+" 0" {
 		t.Errorf("a client with a certificate: %q, %v", out, err)
 	}
+
 	if out, err := client(t, s, as("ca", "client", "run", "--rm", "busybox", "echo", "over", "TLS")...); err != nil || !strings.HasSuffix(out, "over TLS") {
 		t.Errorf("attach over TLS: %q, %v", out, err)
 	}
+
 	for name, args := range map[string][]string{
 		"another CA's client": as("ca", "intruder", "ps"),
 		"another CA's server": as("stranger", "client", "ps"),
@@ -145,17 +165,21 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%s: %v, %s", name, err, out)
 		}
 	}
+
 	curl := s.Command("curl", "-sS", "--cacert", file("ca"), "https://127.0.0.1:2376/_ping")
 	if out, err := exec.CommandContext(t.Context(), curl[0], curl[1:]...).CombinedOutput(); err == nil || !strings.Contains(string(out), "certificate required") {
 		t.Errorf("no client certificate: %v, %s", err, out)
 	}
+
 	if err := restart(map[string]any{"hosts": hosts, "tls": false}); err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := client(t, s, "-H", "tcp://127.0.0.1:2376", "info")
 	if err != nil || !strings.Contains(out, "WARNING: API is accessible on http://127.0.0.1:2376 without encryption") {
 		t.Errorf("open by request: %v\n%s", err, out)
 	}
+
 	if log, err := os.ReadFile(s.Log); err != nil || !strings.Contains(string(log), "level=WARN msg=\"API is accessible on http://127.0.0.1:2376 without encryption") {
 		t.Errorf("the log does not warn: %v\n%s", err, log)
 	}
@@ -170,6 +194,7 @@ func TestReload(t *testing.T) {
 		if err := s.Configure(settings); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := s.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
@@ -180,6 +205,7 @@ func TestReload(t *testing.T) {
 			if log, err := os.ReadFile(s.Log); err != nil || !strings.Contains(string(log), text) {
 				return fmt.Errorf("it does not (%v)", err)
 			}
+
 			return nil
 		})
 	}
@@ -190,6 +216,7 @@ func TestReload(t *testing.T) {
 	if got := info(); got != "[zone=a] false "+mirror && got != "[zone=a] false "+strings.Replace(mirror, "/]", "]", 1) {
 		t.Fatalf("before: %s", got)
 	}
+
 	must(t, s, "pull", "-q", "busybox")
 	id := must(t, s, "run", "-d", "busybox", "sleep", "1000")
 
@@ -199,11 +226,13 @@ func TestReload(t *testing.T) {
 		if got := info(); got != "[zone=b] true []" {
 			return fmt.Errorf("info: %s", got)
 		}
+
 		return nil
 	})
 	if out, err := client(t, s, "-H", "unix://"+s.Socket, "pull", "hello:1"); err == nil {
 		t.Errorf("a mirror that is gone was asked: %s", out)
 	}
+
 	if got := must(t, s, "events", "--since", "1m", "--until", "-1s", "--filter", "event=reload", "--format", "{{.Type}} {{.Actor.Attributes.name}} {{.Actor.Attributes.labels}}"); got != `daemon `+s.Name+` ["zone=b"]` {
 		t.Errorf("the event: %s", got)
 	}
@@ -216,6 +245,7 @@ func TestReload(t *testing.T) {
 	if got := info(); got != "[zone=b] true []" {
 		t.Errorf("a bad file changed something: %s", got)
 	}
+
 	if got := must(t, s, "ps", "-q", "--no-trunc"); got != id {
 		t.Errorf("containers: %q, want %s", got, id)
 	}

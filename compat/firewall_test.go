@@ -42,6 +42,7 @@ func TestBesideDockerd(t *testing.T) {
 	if _, err := exec.LookPath("iptables-nft"); err != nil {
 		unable(t, "%v (make prereqs installs iptables)", err)
 	}
+
 	s := solo(t, l, nil)
 	sh := func(line string) string {
 		t.Helper()
@@ -49,6 +50,7 @@ func TestBesideDockerd(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", line, err, out)
 		}
+
 		return out
 	}
 	says := func(line, text string) {
@@ -57,6 +59,7 @@ func TestBesideDockerd(t *testing.T) {
 			if out, _ := inHost(t, l, s, line); !strings.Contains(out, text) {
 				return fmt.Errorf("it says\n%s", out)
 			}
+
 			return nil
 		})
 	}
@@ -83,6 +86,7 @@ func TestBesideDockerd(t *testing.T) {
 	if out, err := inHost(t, l, s, doctor); err == nil || !strings.Contains(out, "firewall") {
 		t.Errorf("the doctor's exit code is 0:\n%s", out)
 	}
+
 	if got := sh("nft -s list table ip filter; nft list table ip kube-proxy"); got != before {
 		t.Errorf("others' tables were changed unasked:\n%s\nbefore\n%s", got, before)
 	}
@@ -92,6 +96,7 @@ func TestBesideDockerd(t *testing.T) {
 		if err := s.Configure(settings); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := s.Signal(syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
@@ -103,6 +108,7 @@ func TestBesideDockerd(t *testing.T) {
 		if out := sh(status); strings.Contains(out, "chain") {
 			return fmt.Errorf("it says %s", out)
 		}
+
 		return nil
 	})
 	sh("iptables-nft -F DOCKER-USER") // a reload

@@ -36,20 +36,25 @@ func open(t *testing.T) *lab.Lab {
 	if testing.Short() {
 		unable(t, "real containers take their time, and -short was asked for")
 	}
+
 	if os.Geteuid() != 0 {
 		unable(t, "containers need root")
 	}
+
 	root, err := lab.FindRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := lab.Open(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := l.CheckBuilt(); err != nil {
 		unable(t, "%v", err)
 	}
+
 	return l
 }
 
@@ -64,6 +69,7 @@ func solo(t *testing.T, l *lab.Lab, settings map[string]any) *lab.Solo {
 				t.Logf("shoald printed:\n%s", log)
 			}
 		}
+
 		if err := s.Close(context.WithoutCancel(t.Context())); err != nil {
 			t.Errorf("removing the host: %v", err)
 		}
@@ -71,6 +77,7 @@ func solo(t *testing.T, l *lab.Lab, settings map[string]any) *lab.Solo {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -92,6 +99,7 @@ func TestDocker(t *testing.T) {
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("no scripts: %v", err)
 	}
+
 	for _, script := range scripts {
 		t.Run(strings.TrimSuffix(filepath.Base(script), ".txt"), func(t *testing.T) {
 			ours, stock := filepath.Join(t.TempDir(), "ours"), filepath.Join(t.TempDir(), "stock")
@@ -105,6 +113,7 @@ func TestDocker(t *testing.T) {
 				if err != nil {
 					t.Skip("there is no docker client on this machine")
 				}
+
 				play(t, l, script, client, "")
 			})
 		})
@@ -143,6 +152,7 @@ func compare(t *testing.T, ours, stock string) {
 		if err != nil {
 			t.Fatalf("the script did not get far: %v", err)
 		}
+
 		return transcript.Same(strings.ReplaceAll(string(data), filepath.Dir(file), ""))
 	}
 	if d := cmp.Diff(strings.Split(read(stock), "\n"), strings.Split(read(ours), "\n")); d != "" {

@@ -49,6 +49,7 @@ func TestPrometheus(t *testing.T) {
 	if err != nil {
 		unable(t, "%v (make prereqs installs prometheus)", err)
 	}
+
 	built(t, l, "docker")
 	s := solo(t, l, nil)
 	must(t, s, "swarm", "init", "--advertise-addr", "eth0")
@@ -61,6 +62,7 @@ func TestPrometheus(t *testing.T) {
 	if err := os.WriteFile(file, []byte(strings.ReplaceAll(discovery, "SOCKET", s.Socket)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	start(t, s, filepath.Join(dir, "log"), program, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+monitors, "--log.level=warn")
 	found := func(pool string, want int, labels ...string) func() error {
 		return func() error { return discovered(t.Context(), s, pool, want, labels) }
@@ -87,12 +89,14 @@ func start(t *testing.T, s *lab.Solo, log string, program ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	args := s.Command(program...)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill() // it may have ended
 		_ = cmd.Wait()
@@ -105,18 +109,26 @@ func start(t *testing.T, s *lab.Solo, log string, program ...string) {
 
 // discovered says what Prometheus lacks: so many targets in a pool that all have the labels.
 func discovered(ctx context.Context, s *lab.Solo, pool string, want int, labels []string) error {
-	c := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return lab.Dial(ctx, s.Namespace, "tcp", addr)
-	}}}
+	c := http.Client{
+		Timeout: 5 * time.Second,
+		Transport: &http.Transport{
+			DisableKeepAlives: true,
+			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				return lab.Dial(ctx, s.Namespace, "tcp", addr)
+			},
+		},
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+monitors+"/api/v1/targets?state=active", nil)
 	if err != nil {
 		return err
 	}
+
 	resp, err := c.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	var answer struct {
 		Data struct {
 			ActiveTargets []target `json:"activeTargets"`
@@ -125,11 +137,13 @@ func discovered(ctx context.Context, s *lab.Solo, pool string, want int, labels 
 	if err := json.NewDecoder(resp.Body).Decode(&answer); err != nil {
 		return err
 	}
+
 	n := 0
 	for _, a := range answer.Data.ActiveTargets {
 		if a.ScrapePool != pool {
 			continue
 		}
+
 		n++
 		for _, l := range labels {
 			if k, v, _ := strings.Cut(l, "="); a.DiscoveredLabels[k] != v {
@@ -137,8 +151,10 @@ func discovered(ctx context.Context, s *lab.Solo, pool string, want int, labels 
 			}
 		}
 	}
+
 	if n != want {
 		return fmt.Errorf("%d targets of %s, want %d", n, pool, want)
 	}
+
 	return nil
 }

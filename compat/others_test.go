@@ -24,6 +24,7 @@ func dockerPy(t *testing.T, l *lab.Lab, program string) {
 	if out, err := exec.CommandContext(t.Context(), python, "-c", "import docker").CombinedOutput(); err != nil {
 		unable(t, "there is no docker-py (make prereqs installs python3-docker): %v %s", err, out)
 	}
+
 	s := solo(t, l, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -44,6 +45,7 @@ func TestCompose(t *testing.T) {
 		if err != nil {
 			unable(t, "%v (make prereqs installs docker-compose)", err)
 		}
+
 		composed(t, l, "_", program)
 	})
 	t.Run("v2", func(t *testing.T) {
@@ -73,6 +75,7 @@ func composed(t *testing.T, l *lab.Lab, sep, program string) {
 		if err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, out)
 		}
+
 		return out
 	}
 	says := func(out string, patterns ...string) {
@@ -91,6 +94,7 @@ func composed(t *testing.T, l *lab.Lab, sep, program string) {
 		if out := run("logs", "client"); !strings.Contains(out, "client is done") {
 			return fmt.Errorf("its log is %s", out)
 		}
+
 		return nil
 	})
 	says(run("logs", "--no-color"), `web.*\| web is up`, `store.*\| store is up`, `client.*\| kept`)
@@ -99,9 +103,11 @@ func composed(t *testing.T, l *lab.Lab, sep, program string) {
 	if out, err := try("exec", "-T", "client", "ping", "-c", "1", "-W", "1", "store"); err == nil {
 		t.Errorf("a service of another network was reached:\n%s", out)
 	}
+
 	if out, err := try("exec", "-T", "web", "sh", "-c", "exit 4"); err == nil || err.Error() != "exit status 4" {
 		t.Errorf("the exit code of exec: %v %s", err, out)
 	}
+
 	says(run("run", "--rm", "-T", "web", "echo", "once"), "^once")
 	run("stop", "-t", "2", "store")
 	run("start", "store")
@@ -110,6 +116,7 @@ func composed(t *testing.T, l *lab.Lab, sep, program string) {
 	if got := must(t, s, "ps", "-q", "--filter", "label=com.docker.compose.service=store"); len(strings.Fields(got)) != 2 {
 		t.Errorf("containers of store: %q", got)
 	}
+
 	run("restart", "-t", "1", "web")
 	run("config")
 	says(run("top", "store"), "sleep|sh")

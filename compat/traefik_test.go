@@ -28,6 +28,7 @@ func TestTraefik(t *testing.T) {
 			if !strings.Contains(last, "Host(`web.test`)") || strings.Count(last, `"url":"http://10.`) != servers {
 				return fmt.Errorf("not a router with %d servers: %s", servers, last)
 			}
+
 			return nil
 		}
 	}

@@ -45,37 +45,46 @@ func anywhereByName(w *world) {
 			if got := w.shoal(n, "exec", name, "echo", "there"); got != "there" {
 				w.t.Errorf("node%d, exec in %s: %q", n, name, got)
 			}
+
 			if got := w.shoal(n, "logs", name); got != "hello" {
 				w.t.Errorf("node%d, logs of %s: %q", n, name, got)
 			}
 		}
+
 		if got, ok := w.docker(n, "exec", "-t", "web.1."+task, "tty"); ok && got != "/dev/pts/0" {
 			w.t.Errorf("node%d, the stock client's terminal is %q", n, got)
 		}
 	}
+
 	anywhereTerminal(w)
 	// Docker's inspect of a task's ID is the task's.
 	if got := w.shoal(2, "inspect", "--format", "{{.DesiredState}}", task); got != "running" {
 		w.t.Errorf("inspect of the task: %q", got)
 	}
+
 	file := filepath.Join(w.t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte("carried\n"), 0o644); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.shoal(2, "cp", file, "web.1:/tmp/there")
 	if got := w.shoal(3, "exec", "web.1", "cat", "/tmp/there"); got != "carried" {
 		w.t.Errorf("the file that was copied has %q", got)
 	}
+
 	w.shoal(3, "cp", "web.1:/tmp/there", file+"2")
 	if data, err := os.ReadFile(file + "2"); err != nil || string(data) != "carried\n" {
 		w.t.Errorf("it comes back as %q, %v", data, err)
 	}
+
 	if got := w.shoal(2, "top", "web.1"); !strings.Contains(got, "sleep 1000") {
 		w.t.Errorf("top: %s", got)
 	}
+
 	if got := w.shoal(2, "stats", "--no-stream", "--format", "{{.Name}}", "web.1"); got != "web.1."+task {
 		w.t.Errorf("stats: %q", got)
 	}
+
 	w.refused(2, []string{"No such container: web.2"}, "exec", "web.2", "true")
 	var failed interface{ ExitCode() int }
 	if _, err := w.try(2, "exec", "web.1", "sh", "-c", "exit 7"); err == nil || errors.As(err, &failed) && failed.ExitCode() != 7 {
@@ -90,6 +99,7 @@ func anywhereTerminal(w *world) {
 	if err != nil || derr != nil {
 		return
 	}
+
 	line := "stty cols 91 rows 17; " + docker + " -H unix://" + w.Host(2).Socket + " exec -it web.1 sh -c 'until [ \"$(stty size)\" = \"17 91\" ]; do sleep 0.1; done; tty; echo done'"
 	ctx, cancel := context.WithTimeout(w.t.Context(), 20*time.Second)
 	defer cancel()
@@ -104,14 +114,17 @@ func anywhereByNode(w *world) {
 		if got := w.shoal(n, "--node", "node4", "ps", "--format", "{{.Image}}"); !strings.HasPrefix(got, "busybox") {
 			w.t.Errorf("node%d, the containers of node4: %q", n, got)
 		}
+
 		if got := w.shoal(n, "--node", "node4", "info", "--format", "{{.Name}}"); got != "node4" {
 			w.t.Errorf("node%d: the node is %q", n, got)
 		}
 	}
+
 	w.shoal(1, "--node", "node4", "run", "-d", "--name", "alone", "busybox", "sleep", "1000")
 	if got := w.shoal(4, "exec", "alone", "echo", "here"); got != "here" {
 		w.t.Errorf("what was run from elsewhere says %q", got)
 	}
+
 	w.shoal(3, "--node", "node4", "rm", "-f", "alone")
 	w.refused(1, []string{"node nobody not found"}, "--node", "nobody", "ps")
 	w.refused(4, []string{"This node is not a swarm manager."}, "--node", "node1", "ps")
@@ -123,9 +136,11 @@ func anywhereSwarm(w *world) {
 	if lines := strings.Split(got, "\n"); len(lines) != 2 || lines[0] != "node2 own" || !strings.HasPrefix(lines[1], "node4 web.1.") {
 		w.t.Errorf("ps --swarm:\n%s", got)
 	}
+
 	if got := w.shoal(1, "ps", "--swarm"); !strings.HasPrefix(got, "NODE ") {
 		w.t.Errorf("ps --swarm:\n%s", got)
 	}
+
 	begun := fmt.Sprint(time.Now().Unix() - 60)
 	w.shoal(2, "rm", "-f", "own")
 	w.shoal(3, "exec", "web.1", "true")
@@ -136,9 +151,11 @@ func anywhereSwarm(w *world) {
 			w.t.Errorf("%s is not in the events:\n%s", want, events)
 		}
 	}
+
 	if !slices.IsSorted(lines) {
 		w.t.Errorf("the events are not in the order of time:\n%s", events)
 	}
+
 	if got := w.shoal(2, "top", "--no-stream", "--format", "{{range .Tasks}}{{.Node}} {{.Memory}}{{end}} {{len .Nodes}}"); !strings.HasPrefix(got, "node4 ") || strings.HasPrefix(got, "node4 0 ") || !strings.HasSuffix(got, " 4") {
 		w.t.Errorf("top: %q", got)
 	}
@@ -154,6 +171,7 @@ func anywhereTime(w *world) {
 			w.shoal(at, "exec", name, "true")
 			all = append(all, time.Since(began))
 		}
+
 		slices.Sort(all)
 		return all[len(all)/2]
 	}
@@ -188,6 +206,7 @@ func anywhereLeaderLoss(w *world) {
 			if err == nil && string(data) != want {
 				err = fmt.Errorf("it is %q, want %q", data, want)
 			}
+
 			return err
 		})
 	}
@@ -200,11 +219,13 @@ func anywhereLeaderLoss(w *world) {
 	if err := w.Kill(w.t.Context(), leader); err != nil {
 		w.t.Fatal(err)
 	}
+
 	changes()
 	e := <-command
 	if whole := strings.HasSuffix(e.out, "done"); whole != (e.err == nil) {
 		w.t.Errorf("the exec ended silently: %q, %v", e.out, e.err)
 	}
+
 	w.t.Logf("the exec: %q, %v", e.out, e.err)
 	// It can be said again, whoever leads.
 	w.until(20*time.Second, "the container can be reached again", func(context.Context) error {
@@ -220,14 +241,17 @@ func anywhereLeaderLoss(w *world) {
 	if err := <-service; err != nil {
 		w.t.Errorf("the end of the service's log: %v", err)
 	}
+
 	said("hello\ngoodbye\nhello\n")
 	l := <-logs
 	if strings.HasSuffix(l.out, "goodbye") != (l.err == nil) {
 		w.t.Errorf("the log that was followed ended silently: %q, %v", l.out, l.err)
 	}
+
 	if err := w.Start(w.t.Context(), leader); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.nodeIs(at, leader, "Ready", 20*time.Second)
 }
 
@@ -238,11 +262,13 @@ func (w *world) followInto(file string, n int, args ...string) <-chan error {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	cmd := exec.CommandContext(w.t.Context(), filepath.Join(w.Root, "bin", "shoal"), append([]string{"-H", "unix://" + w.Host(n).Socket}, args...)...)
 	cmd.Stdout = f
 	if err := cmd.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	ended := make(chan error, 1)
 	go func() {
 		ended <- cmd.Wait()

@@ -39,6 +39,7 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	if got, six := address(3, "three"), w.shoal(3, "inspect", "three", "--format", "{{.NetworkSettings.Networks.team.GlobalIPv6Address}}"); got != "10.30.0.77" || strings.TrimSpace(six) != "fd00:30::77" {
 		t.Errorf("three has %s and %s", got, six)
 	}
+
 	reaches(1, "one", "fd00:30::77")
 	reaches(1, "one", "two")
 	reaches(1, "one", "zwei")
@@ -69,6 +70,7 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 		if out, err := w.try(1, "exec", "one", "nslookup", "visitor", "127.0.0.11"); err == nil {
 			return fmt.Errorf("%s", out)
 		}
+
 		return nil
 	})
 
@@ -76,9 +78,11 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	if err := w.KillDaemon(t.Context(), 2); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Start(t.Context(), 2); err != nil {
 		t.Fatal(err)
 	}
+
 	reaches(3, "three", "two")
 	reaches(2, "two", "three")
 	if now := address(2, "two"); now != was {
@@ -89,12 +93,14 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	if err := w.Kill(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
+
 	reaches(2, "two", "three")
 	w.shoal(2, "restart", "-t", "0", "two")
 	reaches(2, "two", "three")
 	if now := address(2, "two"); now != was {
 		t.Errorf("restarted without a manager, two has %s instead of %s", now, was)
 	}
+
 	if err := w.Start(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -103,14 +109,17 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	if err := w.Kill(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Start(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.until(60*time.Second, "three runs again", func(context.Context) error {
 		out, err := w.try(3, "ps", "-q", "--filter", "name=three")
 		if err == nil && strings.TrimSpace(out) == "" {
 			err = fmt.Errorf("it does not run")
 		}
+
 		return err
 	})
 	reaches(2, "two", "three")

@@ -37,6 +37,7 @@ func TestAutolock(t *testing.T) {
 			if _, err := w.nodes(n); err != nil {
 				return err
 			}
+
 			// It also has a session, by which it is reached: without one for some seconds it would count as down.
 			_, err := w.try(1, "--node", w.Host(n).Name, "info")
 			return err
@@ -51,6 +52,7 @@ func TestAutolock(t *testing.T) {
 		if s := state(3); s != "locked" {
 			return fmt.Errorf("it is %s", s)
 		}
+
 		return nil
 	})
 	w.refused(3, []string{`Swarm is encrypted and needs to be unlocked before it can be used. Please use "shoal swarm unlock" to unlock it.`}, "node", "ls")
@@ -58,9 +60,11 @@ func TestAutolock(t *testing.T) {
 	if out, err := w.unlock(3, key); err == nil {
 		t.Errorf("the new key opens a disk that has not heard of it: %s", out)
 	}
+
 	if out, err := w.unlock(3, old); err != nil {
 		t.Fatalf("the old key: %v: %s", err, out)
 	}
+
 	active(3)
 	w.until(20*time.Second, "node3 has taken up the new key", func(context.Context) error {
 		restart(3)
@@ -68,11 +72,13 @@ func TestAutolock(t *testing.T) {
 		if err == nil {
 			return fmt.Errorf("the old one opens: %s", out)
 		}
+
 		return nil
 	})
 	if out, err := w.unlock(3, key); err != nil {
 		t.Fatalf("the new key: %v: %s", err, out)
 	}
+
 	active(3)
 
 	w.shoal(1, "node", "demote", w.Host(2).Name)
@@ -80,12 +86,14 @@ func TestAutolock(t *testing.T) {
 		if w.shoal(2, "info", "--format", "{{.Swarm.ControlAvailable}}") != "false" {
 			return fmt.Errorf("it is a manager")
 		}
+
 		return nil
 	})
 	restart(2)
 	if s := state(2); s != "active" {
 		t.Errorf("the worker is %s", s)
 	}
+
 	w.shoal(1, "node", "promote", w.Host(2).Name)
 	active(2)
 	w.until(20*time.Second, "the promoted node2 is locked", func(context.Context) error {
@@ -94,6 +102,7 @@ func TestAutolock(t *testing.T) {
 			active(2)
 			return fmt.Errorf("it is %s", s)
 		}
+
 		return nil
 	})
 	// Off for the one that is locked meanwhile, too.
@@ -101,6 +110,7 @@ func TestAutolock(t *testing.T) {
 	if out, err := w.unlock(2, key); err != nil {
 		t.Fatalf("the key of before: %v: %s", err, out)
 	}
+
 	active(2)
 	w.until(20*time.Second, "node2 needs no key", func(context.Context) error {
 		restart(2)
@@ -108,12 +118,14 @@ func TestAutolock(t *testing.T) {
 			_, err := w.unlock(2, key)
 			return fmt.Errorf("it is %s (%v)", s, err)
 		}
+
 		return nil
 	})
 	ids := map[string]bool{}
 	for _, k := range tasks {
 		ids[k.ID] = true
 	}
+
 	for _, k := range w.running(1, "hello", 3, 30*time.Second) {
 		if !ids[k.ID] {
 			t.Errorf("%s was restarted: %s on %s", k.Name, k.ID, k.Node)

@@ -23,6 +23,7 @@ func (w *world) changesBegun(at int) (ended func()) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			w.t.Fatal(err)
 		}
+
 		return path
 	}
 	w.shoal(at, "secret", "create", "pass", file("pass", "one"))
@@ -32,6 +33,7 @@ func (w *world) changesBegun(at int) (ended func()) {
 	for i := range deployed {
 		fmt.Fprintf(&stack, "  s%d: {image: busybox, deploy: {replicas: 0}}\n", i)
 	}
+
 	deploy := []string{"stack", "deploy", "--detach", "--resolve-image", "never", "-c", file("many.yaml", stack.String()), "many"}
 	rotate := []string{"secret", "rotate", "--quiet", "pass", file("next", "two")}
 	type end struct {
@@ -50,6 +52,7 @@ func (w *world) changesBegun(at int) (ended func()) {
 		if services() == 0 {
 			return fmt.Errorf("no service of it")
 		}
+
 		return nil
 	})
 	return func() {
@@ -60,18 +63,22 @@ func (w *world) changesBegun(at int) (ended func()) {
 		if e.err == nil && have != deployed {
 			w.t.Errorf("the deploy ended silently with %d of %d services: %s", have, deployed, e.out)
 		}
+
 		for what, args := range map[string][]string{"deploy": deploy, "rotation": rotate} {
 			w.until(60*time.Second, "the "+what+" is whole when it is said again", func(context.Context) error {
 				_, err := w.try(at, args...)
 				return err
 			})
 		}
+
 		if n := services(); n != deployed {
 			w.t.Errorf("the stack has %d services, want %d", n, deployed)
 		}
+
 		if got := w.shoal(at, "secret", "versions", "pass", "--format", "{{.Version}} {{.Services}}"); got != "2 [user]" && got != "2 [user]\n1 []" {
 			w.t.Errorf("the versions of the secret: %q", got)
 		}
+
 		w.shoal(at, "service", "rm", "user")
 		w.shoal(at, "stack", "rm", "many")
 	}

@@ -57,6 +57,7 @@ func TestChaos(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	w.swarm(chaosNodes, chaosManagers)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "10", "hello:1")
 	ctx, end := context.WithCancel(t.Context())
@@ -71,6 +72,7 @@ func TestChaos(t *testing.T) {
 			c.suffer(tr, tr.hold)
 		}
 	}
+
 	end()
 	wait()
 	t.Log(c.load.summary())
@@ -84,12 +86,14 @@ func (c *chaos) long(forSo string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("SHOAL_CHAOS_SEED"); s != "" {
 		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
 			c.t.Fatal(err)
 		}
 	}
+
 	c.rand = rand.New(rand.NewPCG(seed, seed))
 	fmt.Printf("chaos: %s with SHOAL_CHAOS_SEED=%d\n", d, seed)
 	c.calm()
@@ -97,6 +101,7 @@ func (c *chaos) long(forSo string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	all := slices.DeleteFunc(troubles(), func(tr trouble) bool { return !only.MatchString(tr.name) })
 	for until := time.Now().Add(d); time.Now().Before(until) && c.load.sound(); {
 		// Drawn before anything is waited for, so that a seed gives the same order however fast the machine is.
@@ -126,20 +131,24 @@ func (c *chaos) suffer(tr trouble, hold time.Duration) {
 	if err != nil {
 		c.t.Fatalf("%s: %v", tr.name, err)
 	}
+
 	select {
 	case <-time.After(hold):
 	case <-ctx.Done():
 	}
+
 	during := c.load.acknowledged() - before
 	if err := mend(ctx); err != nil {
 		c.t.Fatalf("the end of %s: %v", tr.name, err)
 	}
+
 	healing := time.Now()
 	after := c.load.acknowledged()
 	c.until(healWithin, "writes are taken after "+tr.name, func(context.Context) error {
 		if now := c.load.acknowledged(); now < after+2*chaosClients {
 			return fmt.Errorf("%d were", now-after)
 		}
+
 		return nil
 	})
 	line := fmt.Sprintf("%s for %s: %d writes meanwhile; healed %s after its end", tr.name, hold, during, time.Since(healing).Round(10*time.Millisecond))
@@ -166,13 +175,16 @@ func (c *chaos) audit() {
 			if err != nil {
 				return fmt.Errorf("%s: %w", a.name, err)
 			}
+
 			if i == 0 {
 				configs, services = cs, ss
 			}
+
 			if !diff.Equal(configs, cs) || !diff.Equal(services, ss) {
 				return fmt.Errorf("%s has %d configs and %d services, the first %d and %d, or they differ", a.name, len(cs), len(ss), len(configs), len(services))
 			}
 		}
+
 		return nil
 	})
 	if wrong := c.load.audit(configs, services); len(wrong) > 0 {
@@ -190,6 +202,7 @@ func (c *chaos) some(n int) []int {
 			picked = append(picked, i+1)
 		}
 	}
+
 	return picked
 }
 
@@ -200,11 +213,13 @@ func each(hosts []int, do, undo func(int) error) (func(context.Context) error, e
 			return nil, err
 		}
 	}
+
 	return func(context.Context) error {
 		var errs []error
 		for _, n := range hosts {
 			errs = append(errs, undo(n))
 		}
+
 		return errors.Join(errs...)
 	}, nil
 }

@@ -37,6 +37,7 @@ func secretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 		} else {
 			answer.Value, answer.DoNotReuse = []byte(req.SecretName+" of "+req.TaskName[:strings.LastIndex(req.TaskName, ".")]), true
 		}
+
 		if err := json.NewEncoder(w).Encode(answer); err != nil {
 			t.Error(err)
 		}
@@ -45,11 +46,13 @@ func secretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(dir, name+".sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	done := make(chan struct{})
 	go func() {
@@ -62,6 +65,7 @@ func secretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 		if err := srv.Close(); err != nil {
 			t.Error(err)
 		}
+
 		<-done
 	})
 	return fails
@@ -75,6 +79,7 @@ func TestSecretsOfADriver(t *testing.T) {
 	if got := w.shoal(1, "secret", "ls", "--format", "{{.Name}} {{.Driver}}"); got != "pass shoal-lab-vault" {
 		t.Errorf("secret ls: %q", got)
 	}
+
 	w.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1", "--restart-delay", "1s", "--secret", "pass",
 		"busybox:latest", "sh", "-c", "cat /run/secrets/pass; echo; exec sleep 1000")
 	says := func(text string) {
@@ -84,6 +89,7 @@ func TestSecretsOfADriver(t *testing.T) {
 			if !strings.Contains(out, "Rejected") || !strings.Contains(out, text) {
 				return fmt.Errorf("service ps: %s", out)
 			}
+
 			return nil
 		})
 	}
@@ -97,6 +103,7 @@ func TestSecretsOfADriver(t *testing.T) {
 		if !strings.Contains(out, "pass of web.1") || !strings.Contains(out, "pass of web.2") {
 			return fmt.Errorf("they say %q", out)
 		}
+
 		return nil
 	})
 }

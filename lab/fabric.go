@@ -29,6 +29,7 @@ func makeNamespace(ctx context.Context, namespace string, sysctls ...string) err
 	if err := ip(ctx, "netns add "+namespace, "-n "+namespace+" link set lo up"); err != nil {
 		return err
 	}
+
 	return inNamespace(namespace, func() error {
 		for _, s := range append(sysctls, "ipv4/ip_forward=0") {
 			key, value, _ := strings.Cut(s, "=")
@@ -38,6 +39,7 @@ func makeNamespace(ctx context.Context, namespace string, sysctls ...string) err
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -49,10 +51,12 @@ func makeHost(ctx context.Context, namespace, addr string) error {
 	if err := makeNamespace(ctx, namespace); err != nil {
 		return err
 	}
+
 	var b [4]byte
 	if _, err := fmt.Sscanf(addr, "%d.%d.%d.%d", &b[0], &b[1], &b[2], &b[3]); err != nil {
 		return fmt.Errorf("address %s: %w", addr, err)
 	}
+
 	mac := fmt.Sprintf("02:42:%02x:%02x:%02x:%02x", b[0], b[1], b[2], b[3])
 	port := portOf(namespace)
 	return ip(ctx,
@@ -81,6 +85,7 @@ func linkUp(ctx context.Context, namespace string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	_, flags, _ := strings.Cut(out, "<")
 	flags, _, _ = strings.Cut(flags, ">")
 	for f := range strings.SplitSeq(flags, ",") {
@@ -88,6 +93,7 @@ func linkUp(ctx context.Context, namespace string) (bool, error) {
 			return true, nil
 		}
 	}
+
 	return false, nil
 }
 
@@ -116,12 +122,14 @@ func namespaces() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var names []string
 	for _, e := range entries {
 		if ours.MatchString(e.Name()) {
 			names = append(names, e.Name())
 		}
 	}
+
 	return names, nil
 }
 

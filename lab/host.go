@@ -44,11 +44,13 @@ func writeConfig(h Host, logLevel string) error {
 			return err
 		}
 	}
+
 	if h.bindPath() != h.Socket {
 		if err := os.Symlink(h.bindPath(), h.Socket); err != nil {
 			return err
 		}
 	}
+
 	c := daemonConfig{
 		Hosts:    []string{"unix://" + h.bindPath()},
 		DataRoot: h.Data, ExecRoot: h.Run, PIDFile: h.PIDFile,
@@ -59,6 +61,7 @@ func writeConfig(h Host, logLevel string) error {
 	if err != nil {
 		return err
 	}
+
 	return os.WriteFile(h.Config, append(data, '\n'), 0o644)
 }
 
@@ -71,10 +74,12 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 	if _, err := os.Stat(nsPath(h.Namespace)); err != nil {
 		return fmt.Errorf("network namespace of %s: %w", h.Name, err)
 	}
+
 	exited, err := l.spawn(h.Namespace, h.Log, daemon, "--config-file", h.Config)
 	if err != nil {
 		return fmt.Errorf("start %s on %s: %w", filepath.Base(daemon), h.Name, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	err = Wait(ctx, filepath.Base(daemon)+" on "+h.Name+" answers", func(ctx context.Context) error {
@@ -88,6 +93,7 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 	if err != nil {
 		return fmt.Errorf("%w\nThe end of %s:\n%s", err, h.Log, tail(h.Log, 30))
 	}
+
 	return nil
 }
 
@@ -101,13 +107,16 @@ func (l *Lab) daemonOf(h Host) (string, error) {
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
+
 	shoald := l.Shoald
 	if !filepath.IsAbs(shoald) {
 		shoald = filepath.Join(l.Root, shoald)
 	}
+
 	if _, err := os.Stat(shoald); err != nil {
 		return "", fmt.Errorf("no daemon to start: %w (make build makes it)", err)
 	}
+
 	return shoald, nil
 }
 
@@ -124,6 +133,7 @@ func (l *Lab) spawnAs(env []string, namespace, log string, args ...string) (<-ch
 		return nil, err
 	}
 	defer out.Close()
+
 	// It outlives whoever starts it, so it has no context.
 	cmd := command(context.WithoutCancel(context.Background()), namespace, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = l.Root, out, out
@@ -132,6 +142,7 @@ func (l *Lab) spawnAs(env []string, namespace, log string, args ...string) (<-ch
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	exited := make(chan error, 1)
 	go func() { exited <- wait(cmd) }()
 	return exited, nil
@@ -162,6 +173,7 @@ func ping(ctx context.Context, socket string) error {
 	if target, err := os.Readlink(socket); err == nil {
 		socket = target // the link's own path may be too long for an address
 	}
+
 	c := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -172,17 +184,20 @@ func ping(ctx context.Context, socket string) error {
 	if err != nil {
 		return err
 	}
+
 	resp, err := c.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if _, err := io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<10)); err != nil {
 		return err
 	}
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("/_ping: %s", resp.Status)
 	}
+
 	return nil
 }
 
@@ -192,18 +207,22 @@ func (l *Lab) DaemonPID(n int) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	data, err := os.ReadFile(h.PIDFile)
 	if err != nil {
 		return 0, fmt.Errorf("shoald on %s does not run: %w", h.Name, err)
 	}
+
 	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", h.PIDFile, err)
 	}
+
 	// After a crash the number may be another process's by now.
 	if !alive(pid) || !isDaemon(pid) {
 		return 0, fmt.Errorf("shoald on %s does not run (process %d is gone)", h.Name, pid)
 	}
+
 	return pid, nil
 }
 
@@ -214,9 +233,11 @@ func (h Host) scope() (scope, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return s, err
 	}
+
 	if err == nil {
 		s.namespaces = []uint64{ino}
 	}
+
 	return s, nil
 }
 
@@ -236,6 +257,7 @@ func (l *Lab) Kill(ctx context.Context, n int) error {
 	if err := os.WriteFile(h.offFile(), nil, 0o644); err != nil {
 		return err
 	}
+
 	return h.clear(ctx)
 }
 
@@ -256,6 +278,7 @@ func (h Host) clear(ctx context.Context) error {
 	if err := removeCgroups(ctx, h.cgroup()); err != nil {
 		return err
 	}
+
 	return os.RemoveAll(h.Run)
 }
 
@@ -275,11 +298,13 @@ func (l *Lab) Start(ctx context.Context, n int) error {
 	if pid, err := l.DaemonPID(n); err == nil && !h.off() {
 		return fmt.Errorf("host %d is running: its shoald is process %d", n, pid)
 	}
+
 	if h.off() {
 		if err := h.boot(ctx); err != nil {
 			return err
 		}
 	}
+
 	return l.startDaemon(ctx, h)
 }
 
@@ -302,6 +327,7 @@ func (l *Lab) Boot(ctx context.Context, n int, program string) error {
 	if err := os.WriteFile(h.daemonFile(), []byte(program), 0o644); err != nil {
 		return err
 	}
+
 	return l.Start(ctx, n)
 }
 
@@ -319,6 +345,7 @@ func (h Host) boot(ctx context.Context) error {
 	if err := os.Remove(h.offFile()); err != nil && !os.IsNotExist(err) {
 		return err
 	}
+
 	return nil
 }
 

@@ -98,6 +98,7 @@ func FindRoot() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for d := dir; ; d = filepath.Dir(d) {
 		if _, err := os.Stat(filepath.Join(d, "go.mod")); err == nil {
 			return d, nil
@@ -138,10 +139,18 @@ func (l *Lab) Host(n int) Host {
 	name := fmt.Sprintf("node%d", n)
 	dir := filepath.Join(l.Dir(), name)
 	return Host{
-		N: n, Name: name, Namespace: prefix + name, Addr: nodeAddr(n).String(), Addr6: addr6(nodeAddr(n).String()), Dir: dir,
-		Socket: filepath.Join(dir, "shoal.sock"), Log: filepath.Join(dir, "shoald.log"),
-		PIDFile: filepath.Join(dir, "shoald.pid"), Data: filepath.Join(dir, "data"),
-		Run: filepath.Join(l.runDir(), name), Config: filepath.Join(dir, "daemon.json"),
+		N:         n,
+		Name:      name,
+		Namespace: prefix + name,
+		Addr:      nodeAddr(n).String(),
+		Addr6:     addr6(nodeAddr(n).String()),
+		Dir:       dir,
+		Socket:    filepath.Join(dir, "shoal.sock"),
+		Log:       filepath.Join(dir, "shoald.log"),
+		PIDFile:   filepath.Join(dir, "shoald.pid"),
+		Data:      filepath.Join(dir, "data"),
+		Run:       filepath.Join(l.runDir(), name),
+		Config:    filepath.Join(dir, "daemon.json"),
 	}
 }
 
@@ -172,8 +181,10 @@ func (l *Lab) Hosts() ([]Host, error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		hosts = append(hosts, h)
 	}
+
 	return hosts, nil
 }
 
@@ -189,6 +200,7 @@ func (l *Lab) host(n int) (Host, error) {
 	if n < 1 || n > len(hosts) {
 		return Host{}, fmt.Errorf("no host %d in this lab: it has hosts 1 to %d", n, len(hosts))
 	}
+
 	return hosts[n-1], nil
 }
 

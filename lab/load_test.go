@@ -79,20 +79,24 @@ func (a *api) do(ctx context.Context, method, path string, in, out any) error {
 	if err != nil {
 		return err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, "http://localhost"+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := a.http.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	data, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case resp.Header.Get(staleHeader) != "": // also that there is nothing
 		return errStale
@@ -103,18 +107,26 @@ func (a *api) do(ctx context.Context, method, path string, in, out any) error {
 		if strings.Contains(text, "out of sequence") {
 			return &refusal{resp.StatusCode, text}
 		}
+
 		return fmt.Errorf("%d: %s", resp.StatusCode, text)
 	case out == nil:
 		return nil
 	}
+
 	return json.Unmarshal(data, out)
 }
 
 func newLoad(w *world, managers int) *load {
-	l := &load{acked: map[string]string{}, unknown: map[string]bool{}, counts: map[string]*count{}, last: time.Now()}
+	l := &load{
+		acked:   map[string]string{},
+		unknown: map[string]bool{},
+		counts:  map[string]*count{},
+		last:    time.Now(),
+	}
 	for n := 1; n <= managers; n++ {
 		l.apis = append(l.apis, newAPI(w.Host(n).Name, w.Host(n).Socket))
 	}
+
 	return l
 }
 
@@ -127,6 +139,7 @@ func (l *load) start(ctx context.Context, t *testing.T, clients int) (wait func(
 		l.counter(t, own)
 		l.counts[own].own = true
 	}
+
 	var wg sync.WaitGroup
 	for c := range clients {
 		own := fmt.Sprintf("own%d", c)
@@ -140,6 +153,7 @@ func (l *load) start(ctx context.Context, t *testing.T, clients int) (wait func(
 				if i%4 == c%4 {
 					l.raise(ctx, other, "shared")
 				}
+
 				select {
 				case <-pause.C:
 				case <-ctx.Done():
@@ -147,6 +161,7 @@ func (l *load) start(ctx context.Context, t *testing.T, clients int) (wait func(
 			}
 		})
 	}
+
 	return wg.Wait
 }
 
@@ -165,12 +180,17 @@ type object struct {
 
 func (l *load) counter(t *testing.T, name string) {
 	t.Helper()
-	s := spec{Name: name, Labels: map[string]string{"n": "0"}, Mode: map[string]any{"Replicated": map[string]any{"Replicas": 0}},
-		TaskTemplate: map[string]any{"ContainerSpec": map[string]any{"Image": "hello:1"}}}
+	s := spec{
+		Name:         name,
+		Labels:       map[string]string{"n": "0"},
+		Mode:         map[string]any{"Replicated": map[string]any{"Replicas": 0}},
+		TaskTemplate: map[string]any{"ContainerSpec": map[string]any{"Image": "hello:1"}},
+	}
 	var made object
 	if err := l.apis[0].do(t.Context(), http.MethodPost, "/services/create", s, &made); err != nil {
 		t.Fatal(err)
 	}
+
 	l.counts[name] = &count{id: made.ID}
 }
 
@@ -190,6 +210,7 @@ func (l *load) create(ctx context.Context, a, other *api, name string) {
 		}, false)
 		return
 	}
+
 	l.book(func() { l.acked[name] = made.ID }, true)
 	var read object
 	err = other.do(ctx, http.MethodGet, "/configs/"+made.ID, nil, &read)
@@ -208,15 +229,18 @@ func (l *load) raise(ctx context.Context, a *api, name string) {
 	if err := a.do(ctx, http.MethodGet, "/services/"+c.id, nil, &s); err != nil {
 		return
 	}
+
 	var n int
 	if _, err := fmt.Sscan(s.Spec.Labels["n"], &n); err != nil {
 		return
 	}
+
 	if c.own && n < c.floor {
 		l.book(func() {
 			l.wrong = append(l.wrong, fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged", time.Now().Format(time.TimeOnly+".000"), name, n, s.Version.Index, a.name, c.floor))
 		}, false)
 	}
+
 	s.Spec.Labels["n"] = fmt.Sprint(n + 1)
 	err := a.do(ctx, http.MethodPost, fmt.Sprintf("/services/%s/update?version=%d", c.id, s.Version.Index), s.Spec, nil)
 	var no *refusal
@@ -278,21 +302,25 @@ func (l *load) audit(configs, services []object) []string {
 			say("%s is there %d times", name, found[name])
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(l.acked)) {
 		if found[name] == 0 {
 			say("%s was acknowledged and is lost", name)
 		}
 	}
+
 	for _, s := range services {
 		c := l.counts[s.Spec.Name]
 		if c == nil {
 			continue
 		}
+
 		var n int
 		if _, err := fmt.Sscan(s.Spec.Labels["n"], &n); err != nil || n < c.acked || n > c.acked+c.unknown {
 			say("service %s counts %d after %d acknowledged updates and %d of which it is not known", s.Spec.Name, n, c.acked, c.unknown)
 		}
 	}
+
 	return wrong
 }
 
@@ -304,6 +332,7 @@ func (l *load) summary() string {
 		unknown += c.unknown
 		conflict += c.conflict
 	}
+
 	return fmt.Sprintf("%d writes acknowledged, %d of unknown outcome, %d refused as out of sequence; longest time without an acknowledgement %s",
 		l.ops, unknown, conflict, l.gap.Round(10*time.Millisecond))
 }

@@ -39,10 +39,12 @@ func cloud(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	l, err := lab.Open(root)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), bootWithin)
 	defer cancel()
 	switch {
@@ -51,22 +53,27 @@ func cloud(args []string) error {
 		if err != nil {
 			return err
 		}
+
 		first, err := free(l)
 		if err != nil {
 			return err
 		}
+
 		g, ctx := errgroup.WithContext(ctx)
 		for i, zone := range strings.Split(args[1], ",") {
 			g.Go(func() error { return boot(ctx, l, first+i, zone, string(data)) })
 		}
+
 		return g.Wait()
 	case len(args) == 2 && args[0] == "terminate":
 		var n int
 		if _, err := fmt.Sscanf(args[1], "node%d", &n); err != nil {
 			return err
 		}
+
 		return l.Kill(ctx, n)
 	}
+
 	return fmt.Errorf("unknown: %q", args)
 }
 
@@ -76,11 +83,13 @@ func free(l *lab.Lab) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	for _, h := range hosts {
 		if _, err := os.Stat(program(h)); errors.Is(err, os.ErrNotExist) {
 			return h.N, nil
 		}
 	}
+
 	return 0, fmt.Errorf("all %d machines have been booted", len(hosts))
 }
 
@@ -92,6 +101,7 @@ func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 	if err != nil {
 		return err
 	}
+
 	h := l.Host(n)
 	if err := os.RemoveAll(h.Socket); err != nil {
 		return err
@@ -99,6 +109,7 @@ func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 	if err := os.Symlink(filepath.Join(h.Run, "shoal.sock"), h.Socket); err != nil {
 		return err
 	}
+
 	text := strings.NewReplacer("@DIR@", h.Dir, "@RUN@", h.Run, "@DATA@", h.Data, "@PIDFILE@", h.PIDFile, "@NAME@", h.Name, "@LOG@", h.Log, "@REGISTRY@", lab.Registry,
 		"@USERDATA@", base64.StdEncoding.EncodeToString([]byte(script))).Replace(machine)
 	if err := os.WriteFile(program(h), []byte(text), 0o755); err != nil {
@@ -107,6 +118,7 @@ func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 	if err := l.Boot(ctx, n, program(h)); err != nil {
 		return err
 	}
+
 	return lab.Wait(ctx, "the user data of "+h.Name+" has been run", func(context.Context) error {
 		_, err := os.Stat(filepath.Join(h.Dir, "booted"))
 		return err
@@ -128,21 +140,25 @@ func (w *world) bootAll() {
 			w.t.Fatalf("%s: %v\n%s", args, err, out)
 		}
 	}
+
 	template, err := os.ReadFile(filepath.Join(w.Root, "dist", "cloud-init.yaml"))
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	userData := strings.Replace(string(template), "SOURCE=", "SOURCE=file://"+archive, 1)
 	hosts, err := w.Hosts()
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(w.t.Context(), bootWithin)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
 		g.Go(func() error { return boot(ctx, w.Lab, h.N, "zone-a", userData) })
 	}
+
 	if err := g.Wait(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -156,16 +172,19 @@ func userScript(userData, zone string) (string, error) {
 	if !strings.HasPrefix(userData, "## template: jinja\n#cloud-config\n") {
 		return "", errors.New("this is no template of a cloud-config")
 	}
+
 	var unknown []string
 	filled := variable.ReplaceAllStringFunc(userData, func(v string) string {
 		if name := variable.FindStringSubmatch(v)[1]; name != "v1.availability_zone" {
 			unknown = append(unknown, name)
 		}
+
 		return zone
 	})
 	if len(unknown) > 0 {
 		return "", fmt.Errorf("unknown variables: %v", unknown)
 	}
+
 	var config struct {
 		Packages   []string
 		WriteFiles []struct{ Path, Permissions, Content string } `yaml:"write_files"`
@@ -176,17 +195,21 @@ func userScript(userData, zone string) (string, error) {
 	if err := dec.Decode(&config); err != nil {
 		return "", err
 	}
+
 	var b strings.Builder
 	for _, f := range config.WriteFiles {
 		mode := f.Permissions
 		if mode == "" {
 			mode = "0644"
 		}
+
 		fmt.Fprintf(&b, "mkdir -p %s\necho %s | base64 -d >%s\nchmod %s %s\n", filepath.Dir(f.Path),
 			base64.StdEncoding.EncodeToString([]byte(f.Content)), f.Path, mode, f.Path)
 	}
+
 	for _, r := range config.Run {
 		b.WriteString(r + "\n")
 	}
+
 	return b.String(), nil
 }

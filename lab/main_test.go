@@ -26,15 +26,19 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
+
 		return
 	}
+
 	if os.Getenv(cloudEnv) != "" {
 		if err := cloud(os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
+
 		return
 	}
+
 	os.Exit(m.Run())
 }
 
@@ -46,6 +50,7 @@ func dummy() error {
 	if err != nil {
 		return err
 	}
+
 	var c struct {
 		Hosts   []string `json:"hosts"`
 		Data    string   `json:"data-root"`
@@ -56,10 +61,12 @@ func dummy() error {
 	if err := json.Unmarshal(data, &c); err != nil {
 		return err
 	}
+
 	starts, err := os.OpenFile(filepath.Join(c.Data, "starts"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintln(starts, "start")
 	mark := filepath.Join(c.Run, "container")
 	if _, err := os.Stat(mark); os.IsNotExist(err) {
@@ -67,13 +74,16 @@ func dummy() error {
 			return err
 		}
 	}
+
 	if err := os.WriteFile(c.PIDFile, fmt.Appendln(nil, os.Getpid()), 0o644); err != nil {
 		return err
 	}
+
 	tcp, err := net.Listen("tcp", ":9000")
 	if err != nil {
 		return err
 	}
+
 	go func() {
 		for {
 			if c, err := tcp.Accept(); err == nil {
@@ -85,10 +95,12 @@ func dummy() error {
 	if err := os.RemoveAll(socket); err != nil {
 		return err
 	}
+
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		return err
 	}
+
 	return http.Serve(l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 }
 
@@ -101,28 +113,34 @@ func dummyContainer(dir, cgroup string) error {
 	if err := syscall.Mount("none", mnt, "tmpfs", 0, ""); err != nil {
 		return err
 	}
+
 	shim := exec.Command("sleep", "1000")
 	shim.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := shim.Start(); err != nil {
 		return err
 	}
+
 	container := exec.Command("sleep", "1000")
 	container.Env = []string{"PATH=/bin"} // a container has an environment of its own
 	container.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWNET}
 	if err := container.Start(); err != nil {
 		return err
 	}
+
 	trees, err := filepath.Glob("/sys/fs/cgroup/*/cgroup.procs")
 	if err != nil {
 		return err
 	}
+
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.procs"); err == nil {
 		trees = []string{"/sys/fs/cgroup/cgroup.procs"} // version 2 only
 	}
+
 	for _, t := range trees {
 		if strings.Contains(t, "/cpuset/") {
 			continue // takes no process before it has processors
 		}
+
 		dir := filepath.Join(filepath.Dir(t), cgroup, "c1")
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
@@ -131,6 +149,7 @@ func dummyContainer(dir, cgroup string) error {
 			return err
 		}
 	}
+
 	return os.WriteFile(filepath.Join(dir, "container"), fmt.Append(nil, container.Process.Pid), 0o644)
 }
 
@@ -147,6 +166,7 @@ func need(t *testing.T, l *lab.Lab) {
 			reason = err.Error()
 		}
 	}
+
 	if reason != "" {
 		unable(t, reason)
 	}

@@ -41,6 +41,7 @@ func TestManyNetworks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	services := networks * 5 / 2
 	patience := 30*time.Second + 2*time.Duration(services)*time.Second
 	w := newWorld(t, 3)
@@ -56,6 +57,7 @@ func TestManyNetworks(t *testing.T) {
 		if err := json.Unmarshal([]byte(body), &answer); err != nil || status != http.StatusCreated {
 			t.Fatalf("%s: %d %s", path, status, body)
 		}
+
 		return answer.ID
 	}
 	subnets := map[string]netip.Prefix{} // by the network's ID
@@ -65,6 +67,7 @@ func TestManyNetworks(t *testing.T) {
 		id := made("/networks/create", fmt.Sprintf(`{"Name": "net%d", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "%s"}]}}`, i, subnet))
 		subnets[id], ids = subnet, append(ids, id)
 	}
+
 	took(fmt.Sprintf("%d networks are created", networks))
 	on := make([][]string, networks) // the services of each network, by name
 	names := map[string]string{}     // by ID
@@ -75,6 +78,7 @@ func TestManyNetworks(t *testing.T) {
 			"ContainerSpec": {"Image": "busybox", "Command": ["sh", "-c", "echo %[1]s > /tmp/index.html; exec httpd -f -h /tmp"], "StopGracePeriod": 1}}}`, name, ids[a], ids[b]))] = name
 		on[a], on[b] = append(on[a], name), append(on[b], name)
 	}
+
 	took(fmt.Sprintf("%d services are created", services))
 	w.nodesKnow(subnets, services, patience)
 	took(fmt.Sprintf("%d tasks run on two networks each, and nodes know where", services))
@@ -84,8 +88,10 @@ func TestManyNetworks(t *testing.T) {
 		for i := range min(networks, 10) {
 			w.shoal(1, "service", "update", "--quiet", "--detach", "--force", "--update-parallelism", "0", fmt.Sprintf("s%d", i))
 		}
+
 		w.nodesKnow(subnets, services, patience)
 	}
+
 	took("two forced updates, and nodes know where their tasks are")
 	w.neighboursAnswer(names, on)
 	took("the requests again")
@@ -97,11 +103,13 @@ func TestManyNetworks(t *testing.T) {
 			t.Errorf("remove service: %d %s", status, body)
 		}
 	}
+
 	for _, id := range ids {
 		if status, body := w.api(1, http.MethodDelete, "/networks/"+id, ""); status != http.StatusNoContent {
 			t.Errorf("remove network: %d %s", status, body)
 		}
 	}
+
 	took("services and networks are removed")
 	w.until(patience, "no host has anything of them", func(context.Context) error {
 		for n := 1; n <= 3; n++ {
@@ -109,6 +117,7 @@ func TestManyNetworks(t *testing.T) {
 				return fmt.Errorf("node%d has %d network namespaces: %v", n, len(left), err)
 			}
 		}
+
 		return nil
 	})
 	took("no host has anything of them")
@@ -122,16 +131,19 @@ func (w *world) memory() string {
 		if err != nil {
 			return err.Error()
 		}
+
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		if err != nil {
 			return err.Error()
 		}
+
 		for line := range strings.Lines(string(text)) {
 			if v, ok := strings.CutPrefix(line, "VmRSS:"); ok {
 				all = append(all, strings.TrimSpace(v))
 			}
 		}
 	}
+
 	return strings.Join(all, ", ")
 }
 
@@ -144,11 +156,13 @@ func (w *world) neighboursAnswer(names map[string]string, on [][]string) {
 	if err := json.Unmarshal([]byte(body), &tasks); err != nil {
 		w.t.Fatal(err)
 	}
+
 	from := map[string]string{} // the network namespace of each service's task
 	for _, t := range tasks {
 		if t.Status.ContainerStatus == nil {
 			w.t.Fatalf("task %s has no container", t.ID)
 		}
+
 		for n := 1; n <= 3; n++ {
 			file := filepath.Join(w.Host(n).Run, "netns", t.Status.ContainerStatus.ContainerID)
 			if _, err := os.Stat(file); err == nil {
@@ -156,6 +170,7 @@ func (w *world) neighboursAnswer(names map[string]string, on [][]string) {
 			}
 		}
 	}
+
 	asking := errgroup.Group{}
 	asking.SetLimit(8)
 	for i, list := range on {
@@ -169,14 +184,17 @@ func (w *world) neighboursAnswer(names map[string]string, on [][]string) {
 					if err == nil && got != next {
 						return lab.GiveUp(fmt.Errorf("%q answers", got))
 					}
+
 					return err // its server may have just begun
 				})
 			})
 		}
 	}
+
 	if err := asking.Wait(); err != nil {
 		w.t.Error(err)
 	}
+
 	strangers := slices.DeleteFunc(slices.Concat(on...), func(s string) bool {
 		return slices.ContainsFunc(on, func(list []string) bool { return slices.Contains(list, s) && slices.Contains(list, "s0") })
 	})
@@ -204,16 +222,19 @@ func askByName(ctx context.Context, namespace, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addrs[0].String()+"/", nil)
 	if err != nil {
 		return "", err
 	}
+
 	resp, err := c.Do(req)
 	if err != nil {
 		return "", err
 	}
 	defer resp.Body.Close()
+
 	text, err := io.ReadAll(resp.Body)
 	return strings.TrimSpace(string(text)), err
 }
@@ -231,6 +252,7 @@ func (w *world) nodesKnow(networks map[string]netip.Prefix, count int, within ti
 			}
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(w.t.Context(), within)
 	defer cancel()
 	pause := time.NewTicker(time.Duration(4*count) * time.Millisecond) // asking costs a manager some 80 µs a task
@@ -240,6 +262,7 @@ func (w *world) nodesKnow(networks map[string]netip.Prefix, count int, within ti
 		if err == nil {
 			return
 		}
+
 		select {
 		case <-pause.C:
 		case <-ctx.Done():
@@ -258,6 +281,7 @@ func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, 
 	if err := json.Unmarshal([]byte(body), &tasks); err != nil || status != http.StatusOK {
 		return fmt.Errorf("%d: %w", status, err)
 	}
+
 	running := 0
 	live := map[netip.Addr]int{} // the number of the host
 	for _, t := range tasks {
@@ -272,9 +296,11 @@ func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, 
 			return fmt.Errorf("a task is %s, and %d run", t.Status.State, running)
 		}
 	}
+
 	if running != count {
 		return fmt.Errorf("%d tasks run", running)
 	}
+
 	for n := 1; n <= 3; n++ {
 		for id, subnet := range networks {
 			want, here := map[netip.Addr]bool{}, false
@@ -285,6 +311,7 @@ func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, 
 					want[a] = true
 				}
 			}
+
 			segment := filepath.Join(w.Host(n).Run, "netns", "net-"+id)
 			if _, err := os.Stat(segment); (err == nil) != here {
 				return fmt.Errorf("node%d has a part of %s: %t, and a task on it: %t", n, subnet, !here, here)
@@ -297,6 +324,7 @@ func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, 
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -306,34 +334,42 @@ func leadsTo(h *netlink.Handle, want map[netip.Addr]bool) error {
 	if err != nil {
 		return err
 	}
+
 	neighbours, err := h.NeighList(tunnel.Attrs().Index, netlink.FAMILY_V4)
 	if err != nil {
 		return err
 	}
+
 	entries, err := h.NeighList(tunnel.Attrs().Index, unix.AF_BRIDGE)
 	if err != nil {
 		return err
 	}
+
 	var asked, forwarded, expected []string
 	for a := range want {
 		expected = append(expected, net.HardwareAddr(network.MAC(a)).String())
 	}
+
 	for _, e := range neighbours {
 		if e.State&netlink.NUD_PERMANENT != 0 {
 			asked = append(asked, e.HardwareAddr.String())
 		}
 	}
+
 	for _, e := range entries {
 		if e.IP != nil {
 			forwarded = append(forwarded, e.HardwareAddr.String())
 		}
 	}
+
 	for _, l := range [][]string{asked, forwarded, expected} {
 		slices.Sort(l)
 	}
+
 	if !slices.Equal(asked, expected) || !slices.Equal(forwarded, expected) {
 		return fmt.Errorf("neighbours %v and forwarding entries %v, want %v", asked, forwarded, expected)
 	}
+
 	return nil
 }
 
@@ -344,10 +380,12 @@ func in(path string, look func(*netlink.Handle) error) error {
 		return err
 	}
 	defer ns.Close()
+
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
+
 	return look(h)
 }

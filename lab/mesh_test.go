@@ -28,6 +28,7 @@ func TestEncryptedMesh(t *testing.T) {
 		if code, text := w.api(1, "DELETE", "/networks/"+name, ""); code != 204 {
 			t.Fatalf("remove the mesh %s: %d %s", name, code, text)
 		}
+
 		w.shoal(1, append([]string{"network", "create", "--driver", "overlay", "--ingress"}, args...)...)
 	}
 	serve := func(what string) {
@@ -47,6 +48,7 @@ func TestEncryptedMesh(t *testing.T) {
 			if wire.saw(said) == 0 {
 				return errors.New("nothing yet")
 			}
+
 			return nil
 		})
 	}
@@ -55,6 +57,7 @@ func TestEncryptedMesh(t *testing.T) {
 	if code, text := w.api(1, "DELETE", "/networks/ingress", ""); code == 204 || !strings.Contains(text, "ingress network cannot be removed because service") {
 		t.Errorf("a mesh that is in use: %d %s", code, text)
 	}
+
 	w.shoal(1, "service", "rm", "hello")
 
 	remake("--opt", "encrypted", "sealed")
@@ -66,10 +69,12 @@ func TestEncryptedMesh(t *testing.T) {
 	if len(a.failed) > 0 || a.answers < 20 {
 		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q", a.answers, len(a.failed), a.failed[:min(10, len(a.failed))])
 	}
+
 	w.networksAgree()
 	if n := wire.saw(said); n > 0 {
 		t.Errorf("%d packets show answers on the encrypted mesh", n)
 	}
+
 	w.shoal(1, "service", "rm", "hello")
 
 	remake("plain")
@@ -81,6 +86,7 @@ func TestEncryptedMesh(t *testing.T) {
 				return fmt.Errorf("node%d has the namespace: %v", n, err)
 			}
 		}
+
 		return nil
 	})
 }

@@ -29,13 +29,16 @@ func (w *world) stopDaemon(n int) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.until(10*time.Second, "the daemon is gone", func(context.Context) error {
 		if _, err := w.DaemonPID(n); err == nil {
 			return errors.New("it is there")
 		}
+
 		return nil
 	})
 }
@@ -52,6 +55,7 @@ func TestAManagerMoves(t *testing.T) {
 		for n := 1; n <= 4; n++ {
 			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
+
 		return strings.Join(all, "\n")
 	}
 	found := func(n int, addr string) {
@@ -62,12 +66,15 @@ func TestAManagerMoves(t *testing.T) {
 				if want := addr + ":2377 reachable " + addr + " ready"; err == nil && strings.TrimSpace(out) != want {
 					err = fmt.Errorf("it is %s", out)
 				}
+
 				return err
 			})
 		}
+
 		if got := strings.TrimSpace(w.shoal(n, "info", "--format", "{{.Swarm.NodeAddr}}")); got != addr {
 			t.Errorf("node%d says that it is at %s", n, got)
 		}
+
 		for _, host := range []string{addr, w.Host(4).Addr} {
 			w.askAll(lab.ClientNamespace, "http://"+host+":8080/", 4, 30*time.Second)
 		}
@@ -80,6 +87,7 @@ func TestAManagerMoves(t *testing.T) {
 	if out := w.shoal(2, "swarm", "update", "--advertise-addr", "198.18.0.72"); !strings.Contains(out, "new address") {
 		t.Errorf("it says %s", out)
 	}
+
 	found(2, "198.18.0.72")
 
 	// It went while the daemon was off. The interface's name does as well.
@@ -88,6 +96,7 @@ func TestAManagerMoves(t *testing.T) {
 	if err := w.Start(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.shoal(3, "swarm", "update", "--advertise-addr", "eth0")
 	found(3, "198.18.0.73")
 
@@ -101,12 +110,14 @@ func TestAManagerMoves(t *testing.T) {
 			t.Fatalf("ip %v: %v: %s", args, err, out)
 		}
 	}
+
 	w.shoal(leader, "swarm", "update", "--advertise-addr", to)
 	found(leader, to)
 
 	if now := containers(); now != before {
 		t.Errorf("the containers were\n%s\nand are\n%s", before, now)
 	}
+
 	w.shoal(2, "service", "scale", "hello=5")
 	w.running(3, "hello", 5, 30*time.Second)
 }

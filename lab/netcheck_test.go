@@ -21,12 +21,14 @@ func (w *world) networksAgree() {
 	if err != nil {
 		w.t.Error(err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // the test's own has ended
 	defer cancel()
 	for _, h := range hosts {
 		if _, err := w.DaemonPID(h.N); err != nil {
 			continue
 		}
+
 		err := lab.Wait(ctx, "all nodes agree on the networks", func(ctx context.Context) error {
 			out, _ := w.Shoal(ctx, h.N, "network", "check", "--format", "json")
 			var found struct {
@@ -38,11 +40,13 @@ func (w *world) networksAgree() {
 			if json.Unmarshal([]byte(out), &found) != nil {
 				return lab.GiveUp(errCannotSay)
 			}
+
 			for _, n := range found.Networks {
 				if len(n.Differences) > 0 {
 					return fmt.Errorf("%s on %s: %s", n.Name, n.Hostname, strings.Join(n.Differences, "; "))
 				}
 			}
+
 			return nil
 		})
 		if errors.Is(err, errCannotSay) {
@@ -51,6 +55,7 @@ func (w *world) networksAgree() {
 		if err != nil {
 			w.t.Error(err)
 		}
+
 		return
 	}
 }
@@ -75,9 +80,11 @@ func TestNetworkCheck(t *testing.T) {
 			t.Errorf("%q is not in\n%s", line, out)
 		}
 	}
+
 	if out := w.shoal(1, "network", "check", "shop"); strings.Contains(out, "ingress") {
 		t.Errorf("the check of one network has another: %s", out)
 	}
+
 	w.refused(1, []string{"network gone not found"}, "network", "check", "gone")
 
 	// The daemon looks by itself every 5 s: it may be faster.
@@ -85,6 +92,7 @@ func TestNetworkCheck(t *testing.T) {
 		if out, err := exec.CommandContext(ctx, "ip", "netns", "exec", w.Host(2).Namespace, "nft", "flush", "ruleset").CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
+
 		out, err := w.try(1, "network", "check")
 		if err == nil {
 			return errors.New("nothing was found")
@@ -92,6 +100,7 @@ func TestNetworkCheck(t *testing.T) {
 		if !strings.Contains(out, "ruleset") {
 			return fmt.Errorf("%w: %s", err, out)
 		}
+
 		return nil
 	})
 	if out, err := w.try(1, "network", "check"); err != nil {
@@ -101,19 +110,23 @@ func TestNetworkCheck(t *testing.T) {
 	if err := w.Freeze(2); err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := w.try(1, "network", "check")
 	if err := w.Thaw(2); err != nil {
 		t.Fatal(err)
 	}
+
 	if joined := strings.Join(strings.Fields(out), " "); !strings.Contains(joined, "node2 does not answer:") && !strings.Contains(joined, "node2 is down") {
 		t.Errorf("of a frozen daemon: %v %s", err, out)
 	}
+
 	w.nodeIs(1, 2, "Ready", 30*time.Second)
 	w.until(20*time.Second, "all agree again", func(context.Context) error {
 		out, err := w.try(1, "network", "check")
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}
+
 		return err
 	})
 }

@@ -49,20 +49,24 @@ func Within(file string, fn func() error) error {
 			return
 		}
 		defer home.Close()
+
 		there, err := netns.GetFromPath(file)
 		if err != nil {
 			done <- fmt.Errorf("network namespace %s: %w", file, err)
 			return
 		}
 		defer there.Close()
+
 		if err := netns.Set(there); err != nil {
 			done <- fmt.Errorf("network namespace %s: %w", file, err)
 			return
 		}
+
 		err = fn()
 		if netns.Set(home) == nil {
 			runtime.UnlockOSThread()
 		}
+
 		done <- err
 	}()
 	return <-done

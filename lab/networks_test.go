@@ -26,6 +26,7 @@ func TestNetworks(t *testing.T) {
 			t.Fatalf("node%d is reached at %s", n, at)
 		}
 	}
+
 	follower := w.leader(1, 10*time.Second)%3 + 1
 	w.shoal(follower, "network", "create", "--driver", "overlay", "shop")
 	w.shoal(follower, "network", "create", "--driver", "overlay", "--internal", "--opt", "encrypted", "vault")
@@ -48,6 +49,7 @@ func TestNetworks(t *testing.T) {
 		if id = strings.TrimSpace(id); id == "" || strings.Contains(id, "\n") {
 			return "", fmt.Errorf("node%d has these containers of %s: %q", n, service, id)
 		}
+
 		return w.try(n, "exec", id, "sh", "-c", script)
 	}
 	// answers are how many different tasks answer at a name.
@@ -59,6 +61,7 @@ func TestNetworks(t *testing.T) {
 				who[h] = true
 			}
 		}
+
 		return len(who), err
 	}
 	reaches := func(n int, name string, want int) {
@@ -68,6 +71,7 @@ func TestNetworks(t *testing.T) {
 			if err == nil && got != want {
 				err = fmt.Errorf("%d do", got)
 			}
+
 			return err
 		})
 	}
@@ -76,6 +80,7 @@ func TestNetworks(t *testing.T) {
 			reaches(n, name, 4)
 		}
 	}
+
 	vip := strings.TrimSpace(w.shoal(1, "service", "inspect", "web", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}"))
 	for n := 1; n <= 3; n++ {
 		if out, err := in(n, "safe", "nslookup web 127.0.0.11; wget -q -O - http://"+vip+"/"); err == nil || strings.Contains(out, "hostname") {
@@ -97,6 +102,7 @@ func TestNetworks(t *testing.T) {
 		if wire.saw("said-in-the-open") == 0 {
 			return errors.New("nothing yet")
 		}
+
 		return nil
 	})
 
@@ -107,6 +113,7 @@ func TestNetworks(t *testing.T) {
 			if err == nil && strings.Contains(out, "lost") {
 				err = errors.New(out)
 			}
+
 			done <- err
 		}()
 		return done
@@ -116,6 +123,7 @@ func TestNetworks(t *testing.T) {
 	if err := <-load; err != nil {
 		t.Errorf("requests while tasks go: %v", err)
 	}
+
 	w.running(1, "web", 1, 20*time.Second)
 	w.shoal(1, "service", "scale", "--detach", "web=6")
 	w.running(1, "web", 6, 20*time.Second)
@@ -124,6 +132,7 @@ func TestNetworks(t *testing.T) {
 	if err := w.Kill(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	at := 1
 	w.nodeIs(at, 3, "Down", 30*time.Second)
 	w.running(at, "web", 6, 30*time.Second, 3)
@@ -132,6 +141,7 @@ func TestNetworks(t *testing.T) {
 	if err := w.Start(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.nodeIs(at, 3, "Ready", 30*time.Second)
 	reaches(3, "web", 6)
 
@@ -140,18 +150,22 @@ func TestNetworks(t *testing.T) {
 	if err := w.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.nodeIs(at, 3, "Down", 30*time.Second)
 	w.running(at, "web", 6, 30*time.Second, 3)
 	for range 2 {
 		w.shoal(1, "service", "update", "--quiet", "--force", "--update-parallelism", "0", "web")
 	}
+
 	if err := w.Heal(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.nodeIs(at, 3, "Ready", 30*time.Second)
 	for n := 1; n <= 3; n++ {
 		reaches(n, "web", 6)
 	}
+
 	say("safe", "safe", "said-in-secret")
 	if n := wire.saw("said-in-secret"); n > 0 {
 		t.Errorf("%d packets show what was said on the encrypted network", n)
@@ -168,8 +182,10 @@ func TestNetworks(t *testing.T) {
 				if err != nil {
 					return err
 				}
+
 				left = append(left, some...)
 			}
+
 			if len(left) > 0 {
 				return fmt.Errorf("node%d has %v", n, left)
 			}
@@ -177,6 +193,7 @@ func TestNetworks(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
 }

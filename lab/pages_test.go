@@ -55,12 +55,14 @@ func parsePage(text string) ([]command, error) {
 			inside, goesOn = false, false
 			continue
 		}
+
 		last := len(all) - 1
 		if goesOn {
 			all[last].text += "\n" + line
 			goesOn = strings.HasSuffix(line, `\`)
 			continue
 		}
+
 		m := prompt.FindStringSubmatch(line)
 		switch {
 		case m != nil:
@@ -72,6 +74,7 @@ func parsePage(text string) ([]command, error) {
 					return nil, err
 				}
 			}
+
 			all, goesOn = append(all, c), strings.HasSuffix(line, `\`)
 		case last < 0:
 			return nil, fmt.Errorf("line %d: output before the first command", i+1)
@@ -79,9 +82,11 @@ func parsePage(text string) ([]command, error) {
 			all[last].want = append(all[last].want, line)
 		}
 	}
+
 	if inside {
 		return nil, fmt.Errorf("a console block does not end")
 	}
+
 	return all, nil
 }
 
@@ -94,6 +99,7 @@ func matches(want []string, got string) error {
 				out = append(out, l)
 			}
 		}
+
 		return out
 	}
 	w := clean(want)
@@ -104,27 +110,34 @@ func matches(want []string, got string) error {
 			pattern.WriteString(`(?:[^\n]*\n)*`)
 			continue
 		}
+
 		for i, part := range strings.Split(line, "…") {
 			if i > 0 {
 				pattern.WriteString(`[^\n]*?`)
 			}
+
 			pattern.WriteString(regexp.QuoteMeta(part))
 		}
+
 		pattern.WriteString("\n")
 	}
+
 	pattern.WriteString(`$`)
 	re, err := regexp.Compile(pattern.String())
 	if err != nil {
 		return err
 	}
+
 	g := clean(strings.Split(got, "\n"))
 	text := ""
 	if len(g) > 0 {
 		text = strings.Join(g, "\n") + "\n"
 	}
+
 	if !re.MatchString(text) {
 		return fmt.Errorf("the page says\n\t%s\nand it printed\n\t%s", strings.Join(w, "\n\t"), strings.Join(g, "\n\t"))
 	}
+
 	return nil
 }
 
@@ -137,10 +150,12 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 		if c.host > 0 {
 			cmd.Env = append(cmd.Env, "DOCKER_HOST=unix://"+l.Host(c.host).Socket)
 		}
+
 		out, err := cmd.CombinedOutput()
 		if _, exited := err.(*exec.ExitError); exited {
 			err = nil // what it printed tells; a page may show a refusal
 		}
+
 		return string(out), err
 	}
 	for _, c := range all {
@@ -152,13 +167,16 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 				env = append(env, m[1]+"="+out)
 				return err
 			}
+
 			if !question.MatchString(c.text) {
 				out, err := once(ctx, c)
 				if err != nil {
 					return err
 				}
+
 				return matches(c.want, out)
 			}
+
 			ctx, cancel := context.WithTimeout(ctx, askAgainFor)
 			defer cancel()
 			return lab.Wait(ctx, "it answers as the page says", func(ctx context.Context) error {
@@ -166,6 +184,7 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 				if err != nil {
 					return err
 				}
+
 				return matches(c.want, out)
 			})
 		}()
@@ -175,6 +194,7 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 			return fmt.Errorf("line %d: %s: %w", c.line, c.text, err)
 		}
 	}
+
 	return nil
 }
 
@@ -183,10 +203,12 @@ func inside(l *lab.Lab, host int, args ...string) []string {
 	if host == 0 {
 		return args
 	}
+
 	pid, err := l.DaemonPID(host)
 	if _, machine := os.Stat(program(l.Host(host))); machine != nil || err != nil {
 		return args
 	}
+
 	path := filepath.Join(l.Host(host).Dir, "disk", "bin") + ":" + os.Getenv("PATH")
 	return append([]string{"nsenter", fmt.Sprintf("--target=%d", pid), "--mount", "--wd=" + l.Root, "env", "PATH=" + path, "DOCKER_HOST=unix:///run/shoal.sock"}, args...)
 }
@@ -201,6 +223,7 @@ func cloudCommands(t *testing.T) string {
 			t.Fatal(err)
 		}
 	}
+
 	return dir
 }
 
@@ -209,35 +232,43 @@ func TestPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if len(pages) == 0 {
 		t.Fatal("docs/patterns has no pages")
 	}
+
 	for _, p := range pages {
 		t.Run(strings.TrimSuffix(filepath.Base(p), ".md"), func(t *testing.T) {
 			text, err := os.ReadFile(p)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			all, err := parsePage(string(text))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if len(all) == 0 {
 				return // a page without commands, such as the index
 			}
+
 			if _, err := os.Stat(filepath.Join("..", "bin", "clients", "docker")); err != nil && bytes.Contains(text, []byte("$ docker ")) {
 				unable(t, "make clients makes the stock client, which the page uses: "+err.Error())
 			}
+
 			o := lab.Options{Nodes: 3}
 			if m := machines.FindSubmatch(text); m != nil {
 				o.Off = true
 				o.Nodes, _ = strconv.Atoi(string(m[1]))
 				t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
 			}
+
 			w := newWorldWith(t, o)
 			if m := machines.FindSubmatch(text); m != nil && len(m[2]) > 0 {
 				w.bootAll()
 			}
+
 			if err := runPage(t, w.Lab, all); err != nil {
 				t.Error(err)
 			}
@@ -250,10 +281,12 @@ func TestParsePage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := "[{4 1 shoal a \\\n    b [out 1]} {7 2 shoal c []} {8 0 curl x [out 2 out 3]}]"
 	if got := fmt.Sprint(all); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
+
 	for _, bad := range []string{"```console\nout\n```", "```console\n$ x\n"} {
 		if _, err := parsePage(bad); err == nil {
 			t.Errorf("no error for %q", bad)

@@ -30,28 +30,34 @@ func (s scope) processes() ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, t := range trees {
 		for _, pid := range cgroupProcesses(filepath.Join(t, s.cgroup)) {
 			found[pid] = true
 		}
 	}
+
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
 		if err != nil || found[pid] {
 			continue
 		}
+
 		found[pid] = s.within(pid) || s.marked(pid)
 	}
+
 	var pids []int
 	for pid, yes := range found {
 		if yes && pid > 1 && pid != os.Getpid() && alive(pid) {
 			pids = append(pids, pid)
 		}
 	}
+
 	slices.Sort(pids)
 	return pids, nil
 }
@@ -75,16 +81,19 @@ func (s scope) marked(pid int) bool {
 	if len(s.marks) == 0 || !sameNamespace(pid, "pid") {
 		return false
 	}
+
 	env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil {
 		return false
 	}
+
 	for v := range bytes.SplitSeq(env, []byte{0}) {
 		value, ok := strings.CutPrefix(string(v), hostMarker+"=")
 		if ok && (slices.Contains(s.marks, value) || slices.Contains(s.marks, "")) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -125,6 +134,7 @@ func killAll(ctx context.Context, s scope) error {
 		if err != nil {
 			return GiveUp(err)
 		}
+
 		slices.SortStableFunc(pids, func(a, b int) int {
 			switch da, db := isDaemon(a), isDaemon(b); {
 			case da && !db:
@@ -132,6 +142,7 @@ func killAll(ctx context.Context, s scope) error {
 			case db && !da:
 				return 1
 			}
+
 			return 0
 		})
 		for _, pid := range pids {
@@ -139,9 +150,11 @@ func killAll(ctx context.Context, s scope) error {
 				return GiveUp(fmt.Errorf("kill process %d: %w", pid, err))
 			}
 		}
+
 		if len(pids) > 0 {
 			return fmt.Errorf("%d processes are still there, the first is %d", len(pids), pids[0])
 		}
+
 		return nil
 	})
 }
@@ -165,15 +178,18 @@ func cgroupProcesses(dir string) []int {
 		if err != nil || !d.IsDir() {
 			return nil
 		}
+
 		procs, err := os.ReadFile(filepath.Join(path, "cgroup.procs"))
 		if err != nil {
 			return nil
 		}
+
 		for f := range strings.FieldsSeq(string(procs)) {
 			if pid, err := strconv.Atoi(f); err == nil && pid > 0 {
 				pids = append(pids, pid)
 			}
 		}
+
 		return nil
 	})
 	return pids
@@ -186,6 +202,7 @@ func removeCgroups(ctx context.Context, cgroup string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, t := range trees {
 		top := filepath.Join(t, cgroup)
 		err := Wait(ctx, "remove cgroup "+top, func(context.Context) error {
@@ -194,6 +211,7 @@ func removeCgroups(ctx context.Context, cgroup string) error {
 				if err == nil && d.IsDir() {
 					dirs = append(dirs, path)
 				}
+
 				return nil
 			})
 			for _, d := range slices.Backward(dirs) {
@@ -201,12 +219,14 @@ func removeCgroups(ctx context.Context, cgroup string) error {
 					return &os.PathError{Op: "rmdir", Path: d, Err: err}
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -216,6 +236,7 @@ func eachMount(fn func(point, kind string)) error {
 	if err != nil {
 		return err
 	}
+
 	for line := range strings.Lines(string(data)) {
 		// "36 35 98:0 /root /point rw,noatime shared:1 - ext3 /dev/root rw": proc_pid_mountinfo(5)
 		before, after, ok := strings.Cut(line, " - ")
@@ -224,6 +245,7 @@ func eachMount(fn func(point, kind string)) error {
 			fn(unescape(fields[4]), kind[0])
 		}
 	}
+
 	return nil
 }
 
@@ -243,10 +265,12 @@ func unmountBelow(dirs ...string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, p := range slices.Backward(points) {
 		if err := syscall.Unmount(p, syscall.MNT_DETACH); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
 			return &os.PathError{Op: "unmount", Path: p, Err: err}
 		}
 	}
+
 	return nil
 }

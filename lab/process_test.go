@@ -21,11 +21,13 @@ func stray() {
 		go stray() // on another thread: this one is taken
 		select {}
 	}
+
 	var st syscall.Stat_t
 	err := syscall.Unshare(syscall.CLONE_NEWNET)
 	if err == nil {
 		err = syscall.Stat(fmt.Sprintf("/proc/self/task/%d/ns/net", syscall.Gettid()), &st)
 	}
+
 	fmt.Println(st.Ino, err)
 	select {}
 }
@@ -35,15 +37,18 @@ func TestAStrayFirstThreadHidesNoProcess(t *testing.T) {
 	if os.Getenv(strayMode) != "" {
 		stray()
 	}
+
 	if os.Getuid() != 0 {
 		t.Skip("namespaces need root")
 	}
+
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), strayMode+"=1")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -51,12 +56,17 @@ func TestAStrayFirstThreadHidesNoProcess(t *testing.T) {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	}()
+
 	line, err := bufio.NewReader(out).ReadString('\n')
 	var home uint64
 	if n, _ := fmt.Sscanf(line, "%d <nil>", &home); n != 1 {
 		t.Fatalf("%q %v", line, err)
 	}
-	if pids, err := (scope{cgroup: "/none-such", namespaces: []uint64{home}}).processes(); err != nil || !slices.Equal(pids, []int{cmd.Process.Pid}) {
+
+	if pids, err := (scope{
+		cgroup:     "/none-such",
+		namespaces: []uint64{home},
+	}).processes(); err != nil || !slices.Equal(pids, []int{cmd.Process.Pid}) {
 		t.Errorf("found %v, %v; want %d", pids, err, cmd.Process.Pid)
 	}
 }
@@ -66,6 +76,7 @@ func TestAnotherMachinesLabIsLeftAlone(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("namespaces need root")
 	}
+
 	const mark = "the-test-of-marks"
 	for _, tt := range []struct {
 		name  string
@@ -83,6 +94,7 @@ func TestAnotherMachinesLabIsLeftAlone(t *testing.T) {
 				_ = cmd.Process.Kill()
 				_ = cmd.Wait()
 			}()
+
 			pids, err := scope{cgroup: "/none-such", marks: []string{mark}}.processes()
 			if err != nil || slices.Contains(pids, cmd.Process.Pid) != tt.found {
 				t.Errorf("found %v, %v; want process %d: %v", pids, err, cmd.Process.Pid, tt.found)

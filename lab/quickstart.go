@@ -42,8 +42,10 @@ func (l *Lab) Quickstart(ctx context.Context) error {
 		if err := st.do(ctx); err != nil {
 			return fmt.Errorf("quickstart, step %d (%s): %w", i+1, st.title, err)
 		}
+
 		l.say("   ✓ %.1f s", time.Since(begin).Seconds())
 	}
+
 	l.say(`
 The swarm is up after %.0f s, and stays up. Try
 
@@ -96,6 +98,7 @@ func (l *Lab) client(ctx context.Context, program, socket string, args ...string
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(l.Root, program)
 	}
+
 	cmd := exec.CommandContext(ctx, program, append([]string{"-H", "unix://" + socket}, args...)...)
 	cmd.Dir = l.Root
 	cmd.Env = append(daemonEnv(), "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
@@ -106,6 +109,7 @@ func (l *Lab) client(ctx context.Context, program, socket string, args ...string
 	if err != nil {
 		return text, &ClientError{Args: args, Output: strings.TrimSpace(errs.String()), Err: err}
 	}
+
 	return text, nil
 }
 
@@ -127,15 +131,18 @@ func (s *session) swarm(ctx context.Context) error {
 	if _, err := s.shoal(ctx, 1, "swarm", "init", "--advertise-addr", first.Addr); err != nil {
 		return err
 	}
+
 	token, err := s.shoal(ctx, 1, "swarm", "join-token", "-q", "worker")
 	if err != nil {
 		return err
 	}
+
 	for n := 2; n <= 3; n++ {
 		if _, err := s.shoal(ctx, n, "swarm", "join", "--token", token, first.Addr+":2377"); err != nil {
 			return err
 		}
 	}
+
 	_, err = s.shoal(ctx, 1, "node", "ls")
 	return err
 }
@@ -151,6 +158,7 @@ func (s *session) service(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -160,6 +168,7 @@ func (s *session) answers(ctx context.Context) error {
 	if _, err := exec.LookPath("curl"); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	seen := map[string]bool{}
@@ -174,25 +183,31 @@ func (s *session) answers(ctx context.Context) error {
 				if err != nil {
 					return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
 				}
+
 				a := parseAnswer(string(out))
 				if a["client"] != ClientAddr {
 					return GiveUp(fmt.Errorf("the task saw the client's address as %q, not %s", a["client"], ClientAddr))
 				}
+
 				here[a["hostname"]] = string(out)
 				seen[a["hostname"]] = true
 				last = fmt.Sprintf("hello %s from task %s to client %s", a["version"], a["hostname"], a["client"])
 			}
+
 			if len(here) < 2 {
 				return fmt.Errorf("only %q answered", slices.Collect(maps.Keys(here)))
 			}
+
 			last += fmt.Sprintf(" (%d different tasks in 8 answers)", len(here))
 			return nil
 		})
 		if err != nil {
 			return err
 		}
+
 		s.show(last)
 	}
+
 	s.l.say("  %d of 6 tasks have answered, on 3 hosts", len(seen))
 	return nil
 }
@@ -214,6 +229,7 @@ func (s *session) loss(ctx context.Context) error {
 	if err := s.l.Kill(ctx, 3); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	err := Wait(ctx, "six tasks run on the hosts that are left", func(ctx context.Context) error {
@@ -221,15 +237,18 @@ func (s *session) loss(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		running := 0
 		for _, t := range tasks {
 			if t.Node != "node3" && t.Desired == "Running" && strings.HasPrefix(t.State, "Running") {
 				running++
 			}
 		}
+
 		if running != 6 {
 			return fmt.Errorf("%d run", running)
 		}
+
 		return nil
 	})
 	if err != nil {
@@ -238,6 +257,7 @@ func (s *session) loss(ctx context.Context) error {
 	if _, err := s.shoal(ctx, 1, "node", "ls"); err != nil {
 		return err
 	}
+
 	_, err = s.shoal(ctx, 1, "service", "ps", "hello", "--filter", "desired-state=running")
 	return err
 }
@@ -254,14 +274,17 @@ func (l *Lab) Tasks(ctx context.Context, n int, service string) ([]Task, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	var tasks []Task
 	for line := range strings.Lines(out) {
 		f := strings.SplitN(strings.TrimSpace(line), "|", 7)
 		if len(f) != 7 {
 			return nil, errors.New("service ps printed " + line)
 		}
+
 		tasks = append(tasks, Task{f[0], f[1], f[2], f[3], f[4], f[5], f[6]})
 	}
+
 	return tasks, nil
 }
 
@@ -272,10 +295,12 @@ func (l *Lab) CheckBuilt() error {
 			return fmt.Errorf("%w (make build images makes it)", err)
 		}
 	}
+
 	for _, p := range []string{"ip", "nsenter", "unshare", "nft", "runc", "curl"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return fmt.Errorf("%w (make prereqs installs it)", err)
 		}
 	}
+
 	return nil
 }

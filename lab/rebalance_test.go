@@ -22,6 +22,7 @@ func TestRebalance(t *testing.T) {
 	if out := w.shoal(1, "service", "explain", "hello"); !strings.Contains(out, "\nnode3   1      0") {
 		t.Errorf("node3 is not where the next task would go:\n%s", out)
 	}
+
 	w.until(10*time.Second, "node3 has the port", func(context.Context) error {
 		_, err := w.ask(lab.ClientNamespace, fmt.Sprintf("http://[%s]:8080", w.Host(3).Addr6))
 		return err
@@ -36,6 +37,7 @@ func TestRebalance(t *testing.T) {
 		for _, t := range w.running(1, "hello", 6, 10*time.Second) {
 			ids = append(ids, t.ID+" "+t.Node)
 		}
+
 		slices.Sort(ids)
 		return ids
 	}
@@ -66,6 +68,7 @@ func (w *world) spread(service, want string) {
 		if err != nil {
 			return err
 		}
+
 		on := map[string]int{}
 		for line := range strings.Lines(out) {
 			f := strings.Fields(line)
@@ -75,15 +78,18 @@ func (w *world) spread(service, want string) {
 				return fmt.Errorf("a task is not running: %s", line)
 			}
 		}
+
 		var parts []string
 		for _, n := range []string{"node1", "node2", "node3"} {
 			if on[n] > 0 {
 				parts = append(parts, fmt.Sprint(on[n], " ", n))
 			}
 		}
+
 		if got := strings.Join(parts, " "); got != want {
 			return fmt.Errorf("it is %s", got)
 		}
+
 		return nil
 	})
 }

@@ -38,6 +38,7 @@ func TestForceNewCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	w.until(40*time.Second, "changes are refused", func(context.Context) error {
 		_, err := w.try(1, "service", "scale", "-d", "hello=9")
 		if err == nil {
@@ -46,6 +47,7 @@ func TestForceNewCluster(t *testing.T) {
 		if !strings.Contains(err.Error(), "does not have a leader") {
 			return err
 		}
+
 		return nil
 	})
 	w.until(40*time.Second, "without a leader no request goes to the lost nodes", func(context.Context) error {
@@ -54,6 +56,7 @@ func TestForceNewCluster(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
 	begin := time.Now()
@@ -63,9 +66,11 @@ func TestForceNewCluster(t *testing.T) {
 	if now := objects(1); now != had {
 		t.Errorf("the objects were\n%s\nand are\n%s", had, now)
 	}
+
 	if now := w.leader(1, time.Second); now != 1 {
 		t.Errorf("node%d leads", now)
 	}
+
 	// The worker finds the new swarm, and the tasks of the lost ones run elsewhere.
 	w.nodeIs(1, 4, "Ready", 20*time.Second)
 	w.nodeIs(1, 2, "Down", 30*time.Second)
@@ -79,6 +84,7 @@ func TestForceNewCluster(t *testing.T) {
 			}
 		}
 	}
+
 	w.askAll(lab.ClientNamespace, "http://198.18.0.1:8080", 8, 30*time.Second)
 
 	// A new manager joins, and the survivor's state is its state.
@@ -88,6 +94,7 @@ func TestForceNewCluster(t *testing.T) {
 		if err == nil && (!strings.Contains(out, "node1=Leader") || !strings.Contains(out, "node5=Reachable")) {
 			err = fmt.Errorf("they are %q", out)
 		}
+
 		return err
 	})
 	if now := objects(5); now != had {
@@ -100,6 +107,7 @@ func TestForceNewCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, n := range []int{2, 3} {
 		w.nodeIs(1, n, "Ready", 60*time.Second)
 		w.until(40*time.Second, fmt.Sprintf("node%d is a worker", n), func(context.Context) error {
@@ -107,12 +115,15 @@ func TestForceNewCluster(t *testing.T) {
 			if err == nil && strings.TrimSpace(out) != "false" {
 				err = fmt.Errorf("it says %s", out)
 			}
+
 			return err
 		})
 	}
+
 	if now := objects(1); now != had {
 		t.Errorf("after the return of a lost manager the objects are\n%s\nand were\n%s", now, had)
 	}
+
 	w.until(20*time.Second, "what node3 ran and others run now has ended there", func(context.Context) error {
 		now := containers(3)
 		for _, id := range strings.Fields(onLost) {
@@ -120,6 +131,7 @@ func TestForceNewCluster(t *testing.T) {
 				return fmt.Errorf("it still runs container %s", id)
 			}
 		}
+
 		return nil
 	})
 	w.running(1, "hello", 8, 20*time.Second)

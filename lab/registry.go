@@ -32,6 +32,7 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	quiet := log.New(io.Discard, "", 0)
 	h := registry.New(registry.Logger(quiet))
 	for _, i := range all {
@@ -40,16 +41,19 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 			if err != nil {
 				return err
 			}
+
 			// Straight into the handler: it does not listen before it has everything.
 			if err := remote.Write(ref, i.Image, remote.WithContext(ctx), remote.WithTransport(direct{h})); err != nil {
 				return fmt.Errorf("image %s: %w", r, err)
 			}
 		}
 	}
+
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
 	}
+
 	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(l) }()
@@ -82,15 +86,18 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(l.Root, dir)
 	}
+
 	if _, err := os.Stat(program); err != nil {
 		return fmt.Errorf("no registry to start: %w (make build makes it)", err)
 	}
+
 	logFile := filepath.Join(l.Dir(), "registry.log")
 	exited, err := l.spawn(RegistryNamespace, logFile, program, "registry", "-listen", Registry, "-images", dir,
 		"-pidfile", filepath.Join(l.Dir(), "registry.pid"))
 	if err != nil {
 		return fmt.Errorf("start the registry: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
 	client := HTTPClient(RegistryNamespace, 2*time.Second)
@@ -100,23 +107,28 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 			return GiveUp(fmt.Errorf("it ended: %v", err))
 		default:
 		}
+
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+Registry+"/v2/", nil)
 		if err != nil {
 			return err
 		}
+
 		resp, err := client.Do(req)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
 		if resp.StatusCode != http.StatusOK {
 			return errors.New(resp.Status)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("%w\nThe end of %s:\n%s", err, logFile, tail(logFile, 30))
 	}
+
 	return nil
 }
 

@@ -19,6 +19,7 @@ func TestRoles(t *testing.T) {
 		for n := 1; n <= 3; n++ {
 			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
+
 		return strings.Join(all, "\n")
 	}
 	before := containers()
@@ -32,6 +33,7 @@ func TestRoles(t *testing.T) {
 			if got := strings.Join(strings.Fields(out), " "); got != want {
 				return fmt.Errorf("they are %s", got)
 			}
+
 			return nil
 		})
 	}
@@ -42,6 +44,7 @@ func TestRoles(t *testing.T) {
 			if err == nil && strings.TrimSpace(out) != want {
 				err = fmt.Errorf("it says %s", out)
 			}
+
 			return err
 		})
 	}
@@ -60,6 +63,7 @@ func TestRoles(t *testing.T) {
 		if err == nil && (strings.Count(out, "Leader") != 1 || strings.Count(out, "Reachable") != 1) {
 			err = fmt.Errorf("they are %q", out)
 		}
+
 		return err
 	})
 	w.refused(1, []string{"This node is not a swarm manager"}, "node", "ls")
@@ -68,26 +72,31 @@ func TestRoles(t *testing.T) {
 	if err := w.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.until(20*time.Second, "a change without a majority is refused", func(ctx context.Context) error {
 		_, err := w.try(2, "node", "demote", "node2")
 		if err == nil {
 			t.Fatal("a manager was demoted without a majority")
 		}
+
 		for _, words := range []string{"does not have a leader", "can't remove manager", "did not confirm"} {
 			if strings.Contains(err.Error(), words) {
 				return nil
 			}
 		}
+
 		return err
 	})
 	if err := w.Heal(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
+
 	w.until(20*time.Second, "both managers are back", func(context.Context) error {
 		out, err := w.try(2, "node", "ls", "--format", "{{.Status}}")
 		if err == nil && strings.Count(out, "Ready") != 3 {
 			err = fmt.Errorf("they are %q", out)
 		}
+
 		return err
 	})
 	w.shoal(2, "node", "promote", "node1")
@@ -111,9 +120,11 @@ func TestRoles(t *testing.T) {
 					others = append(others, n)
 				}
 			}
+
 			if err == nil && (leader == 0 || len(others) != 2) {
 				err = fmt.Errorf("they are %q", out)
 			}
+
 			return err
 		})
 		return leader, others
@@ -125,6 +136,7 @@ func TestRoles(t *testing.T) {
 		if way == "follower" {
 			first, second = second, first
 		}
+
 		w.shoal(first, "node", "demote", name(first), name(second))
 		manages(first, "false")
 		manages(second, "false")
@@ -133,6 +145,7 @@ func TestRoles(t *testing.T) {
 			if got := strings.Fields(out); err == nil && (len(got) != 1 || got[0] != "Leader") {
 				err = fmt.Errorf("they are %q", out)
 			}
+
 			return err
 		})
 		w.refused(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
@@ -147,11 +160,13 @@ func TestRoles(t *testing.T) {
 	if err := w.Cut(t.Context(), others[0]); err != nil {
 		t.Fatal(err)
 	}
+
 	w.until(20*time.Second, "the manager is missed", func(context.Context) error {
 		out, err := w.try(leader, "node", "ls", "--format", "{{.ManagerStatus}}")
 		if err == nil && !strings.Contains(out, "Unreachable") {
 			err = fmt.Errorf("they are %q", out)
 		}
+
 		return err
 	})
 	w.refused(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"}, "node", "demote", name(others[1]))

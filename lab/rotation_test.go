@@ -30,6 +30,7 @@ func TestRotation(t *testing.T) {
 		for _, n := range nodes {
 			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
+
 		return strings.Join(all, "\n")
 	}
 	before := containers(1, 2, 3, 4)
@@ -45,12 +46,15 @@ func TestRotation(t *testing.T) {
 	if root == oldRoot || !strings.Contains(root, "BEGIN CERTIFICATE") {
 		t.Fatalf("the root after the rotation:\n%s", root)
 	}
+
 	if now := containers(1, 2, 3, 4); now != before {
 		t.Errorf("the containers were\n%s\nand are\n%s", before, now)
 	}
+
 	if got := w.shoal(2, "node", "ls", "--format", "{{.TLSStatus}}"); strings.Count(got, "Ready") != 4 {
 		t.Errorf("node ls says %q", got)
 	}
+
 	w.refused(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, w.Host(1).Addr+":2377")
 	w.shoal(5, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), w.Host(2).Addr+":2377")
 
@@ -58,39 +62,47 @@ func TestRotation(t *testing.T) {
 	if err := w.Kill(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
+
 	w.nodeIs(1, 4, "Down", 30*time.Second)
 	w.shoal(1, "swarm", "ca", "--rotate", "--detach")
 	if got := progress(1); got != "true" {
 		t.Errorf("a rotation is under way: %s", got)
 	}
+
 	leader := w.leader(1, 10*time.Second)
 	if err := w.Kill(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Start(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
+
 	other := leader%3 + 1
 	w.until(40*time.Second, "all but node4 have a certificate of the new root", func(context.Context) error {
 		out, err := w.try(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready") != 4 || !strings.Contains(out, "node4=Needs Rotation")) {
 			err = fmt.Errorf("%s", out)
 		}
+
 		return err
 	})
 	if got := progress(other); got != "true" {
 		t.Errorf("the rotation did not wait for node4: %s", got)
 	}
+
 	w.shoal(other, "service", "scale", "--detach", "hello=5") // and all the while changes are made
 	if err := w.Start(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
+
 	w.until(40*time.Second, "the rotation ends", func(context.Context) error {
 		under := progress(other) // before the list: nodes take up the new root once it is over
 		out, err := w.try(other, "node", "ls", "--format", "{{.Hostname}}={{.Status}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready=Ready") != 5 || under != "false") {
 			err = fmt.Errorf("%s", out)
 		}
+
 		return err
 	})
 	if w.shoal(1, "swarm", "ca") == root {
@@ -101,6 +113,7 @@ func TestRotation(t *testing.T) {
 	if err := w.Kill(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
+
 	w.shoal(other, "swarm", "ca", "--rotate", "--detach")
 	w.shoal(other, "node", "rm", "--force", "node4")
 	w.until(40*time.Second, "the rotation ends without node4", func(context.Context) error {
@@ -109,11 +122,13 @@ func TestRotation(t *testing.T) {
 		if err == nil && (strings.Count(out, "=Ready") != 4 || under != "false") {
 			err = fmt.Errorf("%s", out)
 		}
+
 		return err
 	})
 	if err := w.Start(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
+
 	w.until(20*time.Second, "node4 says what to do", func(context.Context) error {
 		out := w.shoal(4, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.Error}}")
 		for _, words := range []string{"error ", "rotated", "swarm leave", "swarm join --token"} {
@@ -121,6 +136,7 @@ func TestRotation(t *testing.T) {
 				return fmt.Errorf("%s", out)
 			}
 		}
+
 		return nil
 	})
 	w.shoal(4, "swarm", "leave")
@@ -132,13 +148,16 @@ func TestRotation(t *testing.T) {
 	if _, ok := w.docker(other, args...); !ok {
 		w.shoal(other, args...)
 	}
+
 	want, err := os.ReadFile(cert)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := w.shoal(1, "swarm", "ca"); strings.TrimSpace(got) != strings.TrimSpace(string(want)) {
 		t.Errorf("the root is\n%s\nand not the one that was brought:\n%s", got, want)
 	}
+
 	w.refused(1, []string{"the --ca-cert flag requires that a --ca-key flag"}, "swarm", "ca", "--rotate", "--ca-cert", cert)
 	w.refused(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
 }
@@ -150,18 +169,26 @@ func ownRoot(t *testing.T) (certFile, keyFile string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "Example Corp Root"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(5 * 365 * 24 * time.Hour), KeyUsage: x509.KeyUsageCertSign,
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "Example Corp Root"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(5 * 365 * 24 * time.Hour),
+		KeyUsage:              x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, c, &k.PublicKey, k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	secret, err := x509.MarshalECPrivateKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	certFile, keyFile = filepath.Join(t.TempDir(), "ca.pem"), filepath.Join(t.TempDir(), "ca.key")
 	if err := errors.Join(
 		os.WriteFile(certFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600),
@@ -169,5 +196,6 @@ func ownRoot(t *testing.T) (certFile, keyFile string) {
 	); err != nil {
 		t.Fatal(err)
 	}
+
 	return certFile, keyFile
 }

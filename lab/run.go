@@ -49,14 +49,17 @@ func Wait(ctx context.Context, what string, cond func(context.Context) error) er
 		if err == nil {
 			return nil
 		}
+
 		// What the end of ctx did to cond says nothing about what was waited for.
 		if ctx.Err() == nil || last == nil {
 			last = err
 		}
+
 		var final giveUp
 		if errors.As(err, &final) {
 			return fmt.Errorf("%s: %w", what, final.error)
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%s: not after %s: %w", what, time.Since(start).Round(100*time.Millisecond), last)

@@ -64,11 +64,13 @@ func sessionSwarm(w *world) {
 	if took := time.Since(begin); took > 40*time.Second {
 		w.t.Errorf("a join to an address where nobody is took %s to give up", took)
 	}
+
 	// The token's last part is its secret, the one before the digest of the swarm's root certificate.
 	parts := strings.Split(token, "-")
 	if len(parts) != 4 {
 		w.t.Fatalf("token %q", token)
 	}
+
 	for what, i := range map[string]int{"secret": 3, "digest": 2} {
 		wrong := slices.Clone(parts)
 		wrong[i] = strings.Repeat("0", len(wrong[i]))
@@ -77,12 +79,14 @@ func sessionSwarm(w *world) {
 			w.t.Errorf("after a token with a wrong %s the host is %s", what, got)
 		}
 	}
+
 	w.shoal(3, "swarm", "join", "--token", token, w.Host(1).Addr+":2377")
 	for n, want := range map[int]string{1: "active true", 2: "active false", 3: "active false"} {
 		if got := w.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != want {
 			w.t.Errorf("node%d is %q, want %q", n, got, want)
 		}
 	}
+
 	w.nodeIs(1, 3, "Ready", 10*time.Second)
 	if got := w.shoal(1, "node", "inspect", "self", "--format", "{{.Description.Hostname}} {{.Status.Addr}} {{.ManagerStatus.Leader}}"); got != "node1 198.18.0.1 true" {
 		w.t.Errorf("node inspect self: %q", got)
@@ -101,36 +105,45 @@ func sessionService(w *world) {
 	if out := w.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1"); len(out) != 25 {
 		w.t.Errorf("service create printed %q, not an ID", out)
 	}
+
 	on := map[string]int{}
 	for _, t := range w.running(1, "hello", 3, 30*time.Second) {
 		on[t.Node]++
 	}
+
 	if d := cmp.Diff(map[string]int{"node1": 1, "node2": 1, "node3": 1}, on); d != "" {
 		w.t.Errorf("the tasks are not spread:\n%s", d)
 	}
+
 	if got := w.shoal(1, "service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}"); got != "hello replicated 3/3 hello:1 *:8080->80/tcp" {
 		w.t.Errorf("service ls: %q", got)
 	}
+
 	all, err := images.Read(filepath.Join(w.Root, w.Images))
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	for _, i := range all {
 		if i.Name != "hello:1" {
 			continue
 		}
+
 		digest, err := i.Image.Digest()
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		if got, want := w.shoal(1, "service", "inspect", "hello", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}"), "hello:1@"+digest.String(); got != want {
 			w.t.Errorf("the image is %q, not pinned as %q", got, want)
 		}
 	}
+
 	// One that the command itself waits for.
 	if out := w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000"); len(out) != 25 {
 		w.t.Errorf("service create printed %q, not an ID", out)
 	}
+
 	w.running(1, "waits", 2, time.Second)
 	w.shoal(1, "service", "rm", "waits")
 }
@@ -144,6 +157,7 @@ func sessionServiceRefusals(w *world) {
 	if after := w.shoal(1, "service", "ls", "-q"); after != before {
 		w.t.Errorf("a refusal has left something: services %q, before %q", after, before)
 	}
+
 	// The name of the one whose port was taken is free.
 	w.shoal(1, "service", "create", "-d", "--name", "other", "--replicas", "0", "hello:1")
 	w.shoal(1, "service", "rm", "other")
@@ -182,6 +196,7 @@ func sessionBadRequests(w *world) {
 			}
 		})
 	}
+
 	if after := w.shoal(1, "service", "ls", "-q"); after != before {
 		w.t.Errorf("a bad request has left something: services %q, before %q", after, before)
 	}
@@ -195,6 +210,7 @@ func sessionClientAddress(w *world) {
 				w.t.Errorf("through %s, task %s saw the client as %s", h.Name, task, a["client"])
 			}
 		}
+
 		// From the host itself, by its address, by that of the loopback, and by another host's.
 		for _, addr := range []string{h.Addr, "127.0.0.1", w.Host(n%3 + 1).Addr} {
 			w.askAll(h.Namespace, "http://"+addr+":8080", 3, 20*time.Second)
@@ -216,10 +232,12 @@ func sessionStockClient(w *world) {
 		if !ok {
 			w.t.Skip("there is no docker client on this machine")
 		}
+
 		if d := cmp.Diff(w.shoal(1, args...), theirs); d != "" {
 			w.t.Errorf("%s: docker (+) shows another thing than shoal (-):\n%s", strings.Join(args, " "), d)
 		}
 	}
+
 	w.docker(1, "service", "create", "-d", "--name", "stock", "--replicas", "2", "busybox", "sleep", "1000")
 	w.running(1, "stock", 2, 20*time.Second)
 	w.docker(1, "service", "rm", "stock")
@@ -249,15 +267,18 @@ func sessionScale(w *world) {
 	if err := <-failed; err != nil {
 		w.t.Errorf("after %d answers, while tasks were removed: %v", asked.Load(), err)
 	}
+
 	if asked.Load() < 20 {
 		w.t.Errorf("only %d were asked while tasks were removed", asked.Load())
 	}
+
 	w.shoal(1, "service", "scale", "-d", "hello=0")
 	w.running(1, "hello", 0, 30*time.Second)
 	w.until(20*time.Second, "nobody answers any more", func(context.Context) error {
 		if a, err := w.ask(lab.ClientNamespace, "http://198.18.0.1:8080"); err == nil {
 			return fmt.Errorf("%s answers", a["hostname"])
 		}
+
 		return nil
 	})
 	w.shoal(1, "service", "scale", "hello=3")
@@ -273,35 +294,42 @@ func sessionKilledTask(w *world) {
 	if _, err := fmt.Sscanf(victim.Node, "node%d", &host); err != nil {
 		w.t.Fatal(err)
 	}
+
 	id := w.shoal(host, "container", "ls", "-q", "--filter", "label=com.docker.swarm.task.id="+victim.ID)
 	if id == "" {
 		w.t.Fatalf("no container of task %s on %s", victim.ID, victim.Node)
 	}
+
 	w.shoal(host, "container", "kill", id)
 	w.until(30*time.Second, "another task is in its place", func(ctx context.Context) error {
 		on, err := w.runningTasks(ctx, 1, "hello")
 		if err != nil {
 			return err
 		}
+
 		for _, t := range on {
 			if t.ID == victim.ID {
 				return errors.New("it is still thought to run")
 			}
 		}
+
 		if len(on) != 3 {
 			return fmt.Errorf("%d run", len(on))
 		}
+
 		return nil
 	})
 	all, err := w.Tasks(w.t.Context(), 1, "hello")
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	for _, t := range all {
 		if t.ID == victim.ID && (!strings.HasPrefix(t.State, "Failed") || !strings.Contains(t.Error, "137")) {
 			w.t.Errorf("the history says %q, %q", t.State, t.Error)
 		}
 	}
+
 	w.askAll(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
 }
 
@@ -313,13 +341,16 @@ func sessionSpec(w *world) {
 	if _, err := fmt.Sscanf(on[0].Node, "node%d", &host); err != nil {
 		w.t.Fatal(err)
 	}
+
 	id := w.shoal(host, "container", "ls", "-q", "--filter", "label=c=d")
 	if got := w.shoal(host, "logs", id); got != "blue one two words" {
 		w.t.Errorf("the container said %q", got)
 	}
+
 	if got := w.shoal(1, "service", "inspect", "spec", "--format", "{{.Spec.Labels}}"); got != "map[a:b]" {
 		w.t.Errorf("labels %q", got)
 	}
+
 	w.shoal(1, "service", "rm", "spec")
 }
 
@@ -327,6 +358,7 @@ func sessionRemove(w *world) {
 	if got := w.shoal(1, "service", "rm", "hello"); got != "hello" {
 		w.t.Errorf("service rm printed %q", got)
 	}
+
 	w.refused(1, []string{"no such service: hello"}, "service", "ps", "hello")
 	for n := 1; n <= 3; n++ {
 		w.until(20*time.Second, fmt.Sprintf("no container is left on node%d", n), func(context.Context) error {
@@ -337,12 +369,14 @@ func sessionRemove(w *world) {
 			if out != "" {
 				return fmt.Errorf("there are %q", out)
 			}
+
 			return nil
 		})
 		if a, err := w.ask(lab.ClientNamespace, "http://"+w.Host(n).Addr+":8080"); err == nil {
 			w.t.Errorf("%s still answers on node%d", a["hostname"], n)
 		}
 	}
+
 	// Its name and its port are free.
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--publish", "8080:80", "hello:2")
 	for _, a := range w.askAll(lab.ClientNamespace, "http://198.18.0.3:8080", 1, 20*time.Second) {

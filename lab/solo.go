@@ -35,22 +35,37 @@ type Solo struct {
 // could not be made.
 func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any) (*Solo, error) {
 	dir := filepath.Join(os.TempDir(), "solo-"+name)
-	s := &Solo{l: l, Registry: soloRegistry, cgroup: "/shoal-solo/" + name, Host: Host{
-		Name: "solo-" + name, Namespace: soloPrefix + name, Addr: soloAddr, Dir: dir, Socket: filepath.Join(dir, "s.sock"),
-		Log: filepath.Join(dir, "shoald.log"), PIDFile: filepath.Join(dir, "pid"), Data: filepath.Join(dir, "data"),
-		Run: filepath.Join(dir, "r"), Config: filepath.Join(dir, "daemon.json"),
-	}}
+	s := &Solo{
+		l:        l,
+		Registry: soloRegistry,
+		cgroup:   "/shoal-solo/" + name,
+		Host: Host{
+			Name:      "solo-" + name,
+			Namespace: soloPrefix + name,
+			Addr:      soloAddr,
+			Dir:       dir,
+			Socket:    filepath.Join(dir, "s.sock"),
+			Log:       filepath.Join(dir, "shoald.log"),
+			PIDFile:   filepath.Join(dir, "pid"),
+			Data:      filepath.Join(dir, "data"),
+			Run:       filepath.Join(dir, "r"),
+			Config:    filepath.Join(dir, "daemon.json"),
+		},
+	}
 	if _, err := os.Stat(nsPath(s.Namespace)); err == nil {
 		return s, fmt.Errorf("there is a network namespace %s already", s.Namespace)
 	}
+
 	for _, d := range []string{s.Data, s.Run} {
 		if err := os.MkdirAll(d, 0o711); err != nil {
 			return s, err
 		}
 	}
+
 	if err := makeNamespace(ctx, s.Namespace); err != nil {
 		return s, err
 	}
+
 	n := "-n " + s.Namespace
 	// Both ends of the wire are here: not every kernel has dummy interfaces.
 	err := ip(ctx, n+" link add eth0 type veth peer name end", n+" addr add "+soloAddr+"/24 dev eth0", n+" link set eth0 up", n+" link set end up")
@@ -63,6 +78,7 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 	if err := s.Configure(settings); err != nil {
 		return s, err
 	}
+
 	return s, s.Start(ctx)
 }
 
@@ -75,10 +91,12 @@ func (s *Solo) Configure(settings map[string]any) error {
 	for k, v := range settings {
 		all[k] = v
 	}
+
 	data, err := json.MarshalIndent(all, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	return os.WriteFile(s.Config, append(data, '\n'), 0o644)
 }
 
@@ -97,11 +115,13 @@ func (s *Solo) startRegistry(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return s.up(ctx, "the registry", log, exited, func(ctx context.Context) error {
 		c, err := Dial(ctx, s.Namespace, "tcp", s.Registry)
 		if err != nil {
 			return err
 		}
+
 		return c.Close()
 	})
 }
@@ -125,6 +145,7 @@ func (s *Solo) up(ctx context.Context, what, log string, exited <-chan error, an
 	if err != nil {
 		return fmt.Errorf("%w\nThe end of %s:\n%s", err, log, tail(log, 30))
 	}
+
 	return nil
 }
 
@@ -134,10 +155,12 @@ func (s *Solo) Signal(sig syscall.Signal) error {
 	if err != nil {
 		return err
 	}
+
 	var pid int
 	if _, err := fmt.Sscan(strings.TrimSpace(string(data)), &pid); err != nil {
 		return fmt.Errorf("%s: %w", s.PIDFile, err)
 	}
+
 	return syscall.Kill(pid, sig)
 }
 
@@ -154,18 +177,22 @@ func (s *Solo) Close(ctx context.Context) error {
 	if ino, err := inode(s.Namespace); err == nil {
 		all.namespaces = []uint64{ino}
 	}
+
 	err := killAll(ctx, all)
 	if err == nil {
 		err = unmountBelow(s.Dir)
 	}
+
 	if err == nil {
 		err = removeCgroups(ctx, s.cgroup)
 	}
+
 	if _, gone := os.Stat(nsPath(s.Namespace)); gone == nil {
 		err = errors.Join(err, ip(ctx, "netns del "+s.Namespace))
 	}
 	if err != nil {
 		return err // what is still mounted must not be emptied
 	}
+
 	return os.RemoveAll(s.Dir)
 }

@@ -27,15 +27,18 @@ func (w *world) tap(n int, texts ...string) *tap {
 		if fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
 			return err
 		}
+
 		link, err := net.InterfaceByName("eth0")
 		if err != nil {
 			return err
 		}
+
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: link.Index})
 	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	file := os.NewFile(uintptr(fd), "tap")
 	w.t.Cleanup(func() { _ = file.Close() })
 	p := &tap{seen: map[string]int{}}
@@ -46,6 +49,7 @@ func (w *world) tap(n int, texts ...string) *tap {
 			if err != nil {
 				return
 			}
+
 			for _, text := range texts {
 				if bytes.Contains(buf[:n], []byte(text)) {
 					p.mu.Lock()

@@ -49,6 +49,7 @@ func (w *world) asking(nodes int) *traffic {
 			}
 		})
 	}
+
 	return a
 }
 
@@ -60,6 +61,7 @@ func (a *traffic) book(begin time.Time, got answer, err error) {
 		a.failed = append(a.failed, begin.Format("15:04:05.000")+" "+err.Error())
 		return
 	}
+
 	a.answers++
 	a.versions[got["version"]]++
 }
@@ -73,9 +75,11 @@ func (w *world) undisturbed(what string, do func()) *traffic {
 	if len(a.failed) > 0 {
 		w.t.Errorf("%s: %d requests failed and %d were answered: %q", what, len(a.failed), a.answers, a.failed[:min(10, len(a.failed))])
 	}
+
 	if a.answers < 20 {
 		w.t.Errorf("%s: only %d requests were answered", what, a.answers)
 	}
+
 	return a
 }
 
@@ -92,6 +96,7 @@ func TestUpdatesLoseNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	w := newWorld(t, 3)
 	w.swarm(3, 1)
 	w.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "--update-monitor", "100ms", "hello:1")

@@ -42,17 +42,20 @@ func (l *Lab) endDaemon(ctx context.Context, n int, s syscall.Signal) error {
 	if err := syscall.Kill(pid, s); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, deadWithin)
 	defer cancel()
 	err = Wait(ctx, fmt.Sprintf("the daemon of host %d ends", n), func(context.Context) error {
 		if alive(pid) {
 			return fmt.Errorf("process %d is there", pid)
 		}
+
 		return nil
 	})
 	if err != nil {
 		_ = syscall.Kill(pid, syscall.SIGQUIT) // its log then says what it waits for
 	}
+
 	return err
 }
 
@@ -71,6 +74,7 @@ func (l *Lab) Worsen(ctx context.Context, n int, w Weather) error {
 	if err := l.Clear(ctx, n); err != nil {
 		return err
 	}
+
 	h := l.Host(n)
 	for _, end := range []struct{ namespace, dev string }{{FabricNamespace, portOf(h.Namespace)}, {h.Namespace, "eth0"}} {
 		table := weatherTable + "_" + end.dev
@@ -80,9 +84,11 @@ func (l *Lab) Worsen(ctx context.Context, n int, w Weather) error {
 			return err
 		}
 	}
+
 	if w.Rate == "" {
 		return nil
 	}
+
 	return run(ctx, "tc", "-n", FabricNamespace, "qdisc", "replace", "dev", portOf(h.Namespace), "root", "tbf",
 		"rate", w.Rate, "burst", "64kb", "latency", "300ms")
 }
@@ -93,6 +99,7 @@ func (l *Lab) Clear(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
+
 	for _, end := range []struct{ namespace, dev string }{{FabricNamespace, portOf(h.Namespace)}, {h.Namespace, "eth0"}} {
 		table := weatherTable + "_" + end.dev
 		// To add what is there is no error, to delete what is not is one.
@@ -100,9 +107,11 @@ func (l *Lab) Clear(ctx context.Context, n int) error {
 			return err
 		}
 	}
+
 	if err := run(ctx, "tc", "-n", FabricNamespace, "qdisc", "replace", "dev", portOf(h.Namespace), "root", "pfifo"); err != nil {
 		return err
 	}
+
 	return run(ctx, "tc", "-n", FabricNamespace, "qdisc", "del", "dev", portOf(h.Namespace), "root")
 }
 
@@ -121,10 +130,12 @@ func (l *Lab) SmallDisk(n int, bytes int) error {
 	if err := syscall.Mount("none", h.disk(), "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", bytes)); err != nil {
 		return fmt.Errorf("a disk for %s: %w", h.Name, err)
 	}
+
 	swarm := filepath.Join(h.Data, "swarm")
 	if err := os.Remove(swarm); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+
 	return os.Symlink(h.disk(), swarm)
 }
 
@@ -135,13 +146,16 @@ func (l *Lab) FillDisk(n int) error {
 		return err
 	}
 	defer f.Close()
+
 	block := make([]byte, 4<<10)
 	for err == nil {
 		_, err = f.Write(block)
 	}
+
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
+
 	return nil
 }
 

@@ -31,23 +31,28 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	if o.Nodes == 0 {
 		o.Nodes = 3
 	}
+
 	if o.Nodes < 1 || o.Nodes > MaxNodes {
 		return fmt.Errorf("a lab has 1 to %d hosts, not %d", MaxNodes, o.Nodes)
 	}
+
 	if o.LogLevel == "" {
 		o.LogLevel = "info"
 	}
+
 	unlock, err := lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	if err := l.down(ctx); err != nil {
 		return fmt.Errorf("remove the lab before: %w", err)
 	}
 	if err := os.MkdirAll(l.runDir(), 0o711); err != nil {
 		return err
 	}
+
 	// By this file a later clone finds ours.
 	if err := os.WriteFile(filepath.Join(l.runDir(), "lab"), []byte(l.Dir()), 0o644); err != nil {
 		return err
@@ -55,27 +60,32 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	if err := os.MkdirAll(l.Dir(), 0o755); err != nil {
 		return err
 	}
+
 	hosts := make([]Host, o.Nodes)
 	for i := range hosts {
 		hosts[i] = l.Host(i + 1)
 		if err := writeConfig(hosts[i], o.LogLevel); err != nil {
 			return err
 		}
+
 		if d := o.Daemons[i+1]; d != "" {
 			if err := os.WriteFile(hosts[i].daemonFile(), []byte(d), 0o644); err != nil {
 				return err
 			}
 		}
 	}
+
 	if err := makeFabric(ctx); err != nil {
 		return err
 	}
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return makeHost(ctx, ClientNamespace, ClientAddr) })
 	g.Go(func() error {
 		if err := makeHost(ctx, RegistryNamespace, RegistryAddr); err != nil {
 			return err
 		}
+
 		return l.startRegistry(ctx)
 	})
 	for _, h := range hosts {
@@ -86,9 +96,11 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 			if err := h.boot(ctx); err != nil {
 				return err
 			}
+
 			return l.startDaemon(ctx, h)
 		})
 	}
+
 	return g.Wait()
 }
 
@@ -108,25 +120,30 @@ func (l *Lab) down(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s := scope{cgroup: cgroupRoot, marks: []string{""}}
 	for _, n := range names {
 		if ino, err := inode(n); err == nil {
 			s.namespaces = append(s.namespaces, ino)
 		}
 	}
+
 	dead, cancel := context.WithTimeout(ctx, deadWithin)
 	defer cancel()
 	if err := killAll(dead, s); err != nil {
 		return err
 	}
+
 	dirs, err := labDirs()
 	if err != nil {
 		return err
 	}
+
 	dirs = append(dirs, l.Dir())
 	if err := unmountBelow(append(dirs, runRoot)...); err != nil {
 		return err
 	}
+
 	g, gctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		// The fabric goes last: with a port goes the link, and with the link what a dead connection still holds.
@@ -137,6 +154,7 @@ func (l *Lab) down(ctx context.Context) error {
 				}
 			}
 		}
+
 		return removeNamespace(gctx, FabricNamespace)
 	})
 	g.Go(func() error {
@@ -147,9 +165,11 @@ func (l *Lab) down(ctx context.Context) error {
 	for _, d := range dirs {
 		g.Go(func() error { return os.RemoveAll(d) })
 	}
+
 	if err := g.Wait(); err != nil {
 		return err
 	}
+
 	return removeRunDirs()
 }
 
@@ -159,17 +179,20 @@ func labDirs() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var dirs []string
 	for _, f := range files {
 		data, err := os.ReadFile(f)
 		if err != nil {
 			return nil, err
 		}
+
 		// Only what a lab can have made is removed.
 		if d := strings.TrimSpace(string(data)); filepath.IsAbs(d) && filepath.Base(d) == ".lab" {
 			dirs = append(dirs, d)
 		}
 	}
+
 	return dirs, nil
 }
 
@@ -179,6 +202,7 @@ func removeRunDirs() error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		if e.IsDir() {
 			if err := os.RemoveAll(filepath.Join(runRoot, e.Name())); err != nil {
@@ -186,6 +210,7 @@ func removeRunDirs() error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -197,10 +222,12 @@ func lock(ctx context.Context) (unlock func(), err error) {
 	if err := os.MkdirAll(runRoot, 0o711); err != nil {
 		return nil, err
 	}
+
 	f, err := os.OpenFile(filepath.Join(runRoot, "lock"), os.O_CREATE|os.O_RDWR|syscall.O_CLOEXEC, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	err = Wait(ctx, "another command is making or removing the lab", func(context.Context) error {
@@ -210,6 +237,7 @@ func lock(ctx context.Context) (unlock func(), err error) {
 		f.Close()
 		return nil, err
 	}
+
 	return func() { f.Close() }, nil
 }
 
@@ -226,6 +254,7 @@ func (l *Lab) Status(ctx context.Context) ([]Status, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []Status
 	for _, h := range hosts {
 		st := Status{Host: h, State: "up"}
@@ -238,7 +267,9 @@ func (l *Lab) Status(ctx context.Context) ([]Status, error) {
 		} else if !up {
 			st.State = "cut"
 		}
+
 		all = append(all, st)
 	}
+
 	return all, nil
 }

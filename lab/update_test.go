@@ -46,6 +46,7 @@ func TestRollingUpdate(t *testing.T) {
 		if !ok {
 			out = w.shoal(1, "service", "update", "--image", "hello:2", "hello")
 		}
+
 		if !strings.Contains(out, "converged") {
 			t.Errorf("the client does not say that the service has converged:\n%s", out)
 		}
@@ -84,12 +85,14 @@ func TestRollingUpdate(t *testing.T) {
 	for _, task := range w.running(1, "hello", 6, 10*time.Second) {
 		kept[task.ID] = true
 	}
+
 	lost := 0
 	for _, b := range before {
 		if !kept[b.ID] {
 			lost++
 		}
 	}
+
 	if lost == len(before) {
 		t.Error("none of the tasks that ran before the bad updates runs after them")
 	}
@@ -100,17 +103,20 @@ func TestRollingUpdate(t *testing.T) {
 			t.Errorf("task %s was not restarted by force", task.Name)
 		}
 	}
+
 	after := w.running(1, "hello", 6, time.Second)
 	w.shoal(1, "service", "update", "--quiet", "--label-add", "a=b", "--replicas", "7", "hello")
 	kept = map[string]bool{}
 	for _, task := range w.running(1, "hello", 7, 10*time.Second) {
 		kept[task.ID] = true
 	}
+
 	for _, b := range after {
 		if !kept[b.ID] {
 			t.Errorf("task %s was replaced for a label", b.Name)
 		}
 	}
+
 	w.refused(1, []string{"other flags may not be combined with --rollback"}, "service", "update", "--rollback", "--image", "hello:1", "hello")
 	w.shoal(1, "service", "create", "-d", "--name", "new", "--replicas", "0", "hello:1")
 	w.refused(1, []string{"does not have a previous spec"}, "service", "rollback", "new")

@@ -24,11 +24,13 @@ func buildNext(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-tags", "shoal_next", "-o", path, "../cmd/shoald")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+
 	return path
 }
 
@@ -42,15 +44,18 @@ func (w *world) replaceDaemon(n int, daemon string) error {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		return err
 	}
+
 	w.until(20*time.Second, fmt.Sprintf("the daemon of node%d ends", n), func(context.Context) error {
 		if now, err := w.DaemonPID(n); err == nil && now == pid {
 			return fmt.Errorf("it runs")
 		}
+
 		return nil
 	})
 	if err := os.WriteFile(filepath.Join(w.Host(n).Dir, "daemon"), []byte(daemon), 0o644); err != nil {
 		return err
 	}
+
 	return w.Start(w.t.Context(), n)
 }
 
@@ -85,6 +90,7 @@ func TestUpgrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := newWorld(t, 4)
 	w.swarm(3, 3)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
@@ -94,6 +100,7 @@ func TestUpgrade(t *testing.T) {
 		for n := 1; n <= 3; n++ {
 			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
+
 		return strings.Join(all, "\n")
 	}
 	before := containers()
@@ -101,47 +108,59 @@ func TestUpgrade(t *testing.T) {
 	if leader := w.leader(1, 10*time.Second); leader != 1 {
 		order = []int{leader, leader%3 + 1, (leader+1)%3 + 1}
 	}
+
 	// First the other way round and back: the followers are newer than the leader, and then nobody is.
 	for i, n := range order[1:] {
 		if err := w.replaceDaemon(n, next); err != nil {
 			t.Fatal(err)
 		}
+
 		w.nodeIs(order[0], n, "Ready", 20*time.Second)
 		w.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0", "--name", fmt.Sprintf("mixed%d", i), "hello:1")
 	}
+
 	w.shoal(1, "swarm", "update", "--task-history-limit", "7")
 	if l, err := w.level(order[1]); err != nil || l != 1 || w.hasMotto(order[1]) {
 		t.Errorf("with a manager of the old version the level is %d, %v", l, err)
 	}
+
 	if err := w.replaceDaemon(order[1], today); err != nil {
 		t.Fatalf("going back while the level is the old one: %v", err)
 	}
+
 	// Then the leader, and who is left.
 	for _, n := range order[:2] {
 		if l, err := w.level(order[2]); err != nil || l != 1 {
 			t.Errorf("before node%d has the next version the level is %d, %v", n, l, err)
 		}
+
 		if err := w.replaceDaemon(n, next); err != nil {
 			t.Fatal(err)
 		}
+
 		w.nodeIs(order[2], n, "Ready", 20*time.Second)
 	}
+
 	w.until(20*time.Second, "the swarm has the next level", func(context.Context) error {
 		l, err := w.level(order[2])
 		if err == nil && (l != 2 || !w.hasMotto(order[2])) {
 			err = fmt.Errorf("it is %d", l)
 		}
+
 		return err
 	})
 	if now := containers(); now != before {
 		t.Errorf("the containers were\n%s\nand are\n%s", before, now)
 	}
+
 	if got := w.shoal(2, "swarm", "health", "--format", "{{.Status}}"); strings.TrimSpace(got) != "ok" {
 		t.Errorf("the swarm is %s", got)
 	}
+
 	if got := w.shoal(3, "service", "ls", "-q"); len(strings.Fields(got)) != 3 {
 		t.Errorf("services %q", got)
 	}
+
 	// The old version is refused as a manager, taken as a worker, not promoted, and does not come back by a downgrade.
 	first := w.Host(order[0]).Addr + ":2377"
 	w.refused(4, []string{"knows feature level 1", "level 2", "install a newer version"}, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), first)
@@ -153,10 +172,12 @@ func TestUpgrade(t *testing.T) {
 		if pid, err := w.DaemonPID(order[1]); err == nil {
 			return fmt.Errorf("process %d", pid)
 		}
+
 		log, err := os.ReadFile(w.Host(order[1]).Log)
 		if err == nil && !bytes.Contains(log, []byte("older than the swarm")) {
 			err = fmt.Errorf("its log does not say why")
 		}
+
 		return err
 	})
 }

@@ -38,10 +38,12 @@ func newWorldWith(t *testing.T, o lab.Options) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := lab.Open(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	need(t, l)
 	w := &world{Lab: l, t: t}
 	t.Cleanup(func() {
@@ -53,6 +55,7 @@ func newWorldWith(t *testing.T, o lab.Options) *world {
 		} else {
 			w.networksAgree()
 		}
+
 		if err := l.Down(context.Background()); err != nil {
 			t.Error(err)
 		}
@@ -60,6 +63,7 @@ func newWorldWith(t *testing.T, o lab.Options) *world {
 	if err := l.Up(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -71,12 +75,14 @@ func (w *world) showLogs() {
 	if err != nil {
 		w.t.Log(err)
 	}
+
 	for _, h := range hosts {
 		data, err := os.ReadFile(h.Log)
 		if err != nil {
 			w.t.Log(err)
 			continue
 		}
+
 		w.t.Logf("The end of %s:\n%s", h.Log, data[max(0, len(data)-6000):])
 	}
 }
@@ -108,11 +114,13 @@ func (w *world) refused(n int, words []string, args ...string) {
 		w.t.Errorf("on node%d, shoal %s: not refused: %v\n%s", n, strings.Join(args, " "), err, out)
 		return
 	}
+
 	for _, word := range words {
 		if !strings.Contains(failed.Output, word) {
 			w.t.Errorf("on node%d, shoal %s: %q is not in the refusal:\n%s", n, strings.Join(args, " "), word, failed.Output)
 		}
 	}
+
 	if strings.Contains(failed.Output, "docker ") {
 		w.t.Errorf("the refusal speaks of docker:\n%s", failed.Output)
 	}
@@ -131,15 +139,18 @@ func (w *world) swarm(nodes, managers int) {
 	if w.six {
 		first = w.Host(1).Addr6
 	}
+
 	w.shoal(1, "swarm", "init", "--advertise-addr", first)
 	for n := 2; n <= nodes; n++ {
 		role := "worker"
 		if n <= managers {
 			role = "manager"
 		}
+
 		token := w.shoal(1, "swarm", "join-token", "-q", role)
 		w.shoal(n, "swarm", "join", "--token", token, net.JoinHostPort(first, "2377"))
 	}
+
 	w.until(20*time.Second, "all nodes are ready", func(context.Context) error {
 		nodes_, err := w.nodes(1)
 		if err != nil {
@@ -148,18 +159,22 @@ func (w *world) swarm(nodes, managers int) {
 		if len(nodes_) != nodes {
 			return fmt.Errorf("%d nodes", len(nodes_))
 		}
+
 		reachable := 0
 		for _, n := range nodes_ {
 			if n.status != "Ready" {
 				return fmt.Errorf("%s is %s", n.name, n.status)
 			}
+
 			if n.manager == "Leader" || n.manager == "Reachable" {
 				reachable++
 			}
 		}
+
 		if reachable != managers {
 			return fmt.Errorf("%d managers are reachable", reachable)
 		}
+
 		return nil
 	})
 }
@@ -172,14 +187,17 @@ func (w *world) nodes(at int) ([]node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []node
 	for line := range strings.Lines(out) {
 		f := strings.Split(strings.TrimSpace(line), "|")
 		if len(f) != 3 {
 			return nil, fmt.Errorf("node ls printed %q", line)
 		}
+
 		all = append(all, node{f[0], f[1], f[2]})
 	}
+
 	return all, nil
 }
 
@@ -192,11 +210,13 @@ func (w *world) nodeIs(at, n int, status string, within time.Duration) {
 		if err != nil {
 			return err
 		}
+
 		for _, o := range all {
 			if o.name == name && o.status == status {
 				return nil
 			}
 		}
+
 		return fmt.Errorf("nodes %v", all)
 	})
 }
@@ -210,12 +230,14 @@ func (w *world) leader(at int, within time.Duration) int {
 		if err != nil {
 			return err
 		}
+
 		for _, o := range all {
 			if o.manager == "Leader" {
 				_, err := fmt.Sscanf(o.name, "node%d", &leader)
 				return err
 			}
 		}
+
 		return fmt.Errorf("nodes %v", all)
 	})
 	return leader
@@ -227,12 +249,14 @@ func (w *world) runningTasks(ctx context.Context, at int, service string) ([]lab
 	if err != nil {
 		return nil, err
 	}
+
 	var on []lab.Task
 	for _, t := range all {
 		if t.Desired == "Running" && strings.HasPrefix(t.State, "Running") {
 			on = append(on, t)
 		}
 	}
+
 	return on, nil
 }
 
@@ -246,6 +270,7 @@ func (w *world) running(at int, service string, count int, within time.Duration,
 		if on, err = w.runningTasks(ctx, at, service); err != nil {
 			return err
 		}
+
 		slots := map[string]bool{}
 		for _, t := range on {
 			slots[t.Name] = true
@@ -255,9 +280,11 @@ func (w *world) running(at int, service string, count int, within time.Duration,
 				}
 			}
 		}
+
 		if len(on) != count || len(slots) != count {
 			return fmt.Errorf("%d run, in %d slots", len(on), len(slots))
 		}
+
 		return nil
 	})
 	return on
@@ -274,6 +301,7 @@ func (w *world) ask(namespace, url string) (answer, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return nil, err
@@ -281,12 +309,14 @@ func (w *world) ask(namespace, url string) (answer, error) {
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s: %s", url, resp.Status, body)
 	}
+
 	a := answer{}
 	for line := range strings.Lines(string(body)) {
 		if k, v, ok := strings.Cut(strings.TrimSpace(line), ": "); ok {
 			a[k] = v
 		}
 	}
+
 	return a, nil
 }
 
@@ -301,11 +331,14 @@ func (w *world) askAll(namespace, url string, count int, within time.Duration) m
 			if err != nil {
 				return err
 			}
+
 			seen[a["hostname"]] = a
 		}
+
 		if len(seen) != count {
 			return fmt.Errorf("%d have", len(seen))
 		}
+
 		return nil
 	})
 	return seen
@@ -325,19 +358,23 @@ func (w *world) api(n int, method, path, body string) (int, string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	if len(body) > 1<<20 { // a server that refuses a body closes the connection on whoever is still sending it
 		req.Header.Set("Expect", "100-continue")
 	}
+
 	resp, err := c.Do(req)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 16<<20))
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	return resp.StatusCode, string(data)
 }
 
@@ -348,11 +385,13 @@ func (w *world) docker(n int, args ...string) (out string, ok bool) {
 	if err != nil {
 		return "", false
 	}
+
 	cmd := exec.CommandContext(w.t.Context(), program, args...)
 	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+w.Host(n).Socket, "DOCKER_CONFIG="+filepath.Join(w.Dir(), "client"))
 	data, err := cmd.CombinedOutput()
 	if err != nil {
 		w.t.Fatalf("docker %s: %v\n%s", strings.Join(args, " "), err, data)
 	}
+
 	return strings.TrimSpace(string(data)), true
 }

@@ -58,10 +58,12 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 			return fmt.Errorf("ip %v: %w: %s", args, err, out)
 		}
 	}
+
 	dir, err := os.MkdirTemp("", "hollow-")
 	if err != nil {
 		return err
 	}
+
 	m := &hollowManager{dir: dir, client: &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var d net.Dialer
@@ -72,6 +74,7 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	if err := m.start(ctx, o.Profile); err != nil {
 		return err
 	}
+
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 	if err := m.fill(ctx, o, r); err != nil {
@@ -86,19 +89,23 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	if err := m.stop(); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	if err := m.start(ctx, o.Profile); err != nil {
 		return err
 	}
+
 	r.Add(o.side(), "restart until services are listed", "s", time.Since(began).Seconds())
 	used, err := bench.CPUTime(m.cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
+
 	r.Add(o.side(), "restart until services are listed, CPU", "s", used.Seconds())
 	if err := m.ready(ctx, o.Nodes); err != nil {
 		return err
 	}
+
 	r.Add(o.side(), "restart until every node is ready", "s", time.Since(began).Seconds())
 	return m.measure(ctx, o, r, "after a restart")
 }
@@ -109,13 +116,19 @@ func (o HollowOptions) side() string {
 
 // fill makes the swarm and waits until all of it runs.
 func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Report) error {
-	if err := m.call(ctx, "POST", "/swarm/init", swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: hollowAddr, Availability: swarm.NodeAvailabilityDrain}, nil); err != nil {
+	if err := m.call(ctx, "POST", "/swarm/init", swarm.InitRequest{
+		ListenAddr:    "0.0.0.0:2377",
+		AdvertiseAddr: hollowAddr,
+		Availability:  swarm.NodeAvailabilityDrain,
+	}, nil); err != nil {
 		return err
 	}
+
 	var sw swarm.Swarm
 	if err := m.call(ctx, "GET", "/swarm", nil, &sw); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(o.Out, "%d nodes join\n", o.Nodes)
 	m.nodes = make([]*hollowNode, o.Nodes)
 	joins, joining := errgroup.WithContext(ctx)
@@ -126,17 +139,20 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 			if err := h.join(joining, sw.JoinTokens.Worker); err != nil {
 				return err
 			}
+
 			m.nodes[i] = h
 			go h.run(ctx)
 			return nil
 		})
 	}
+
 	if err := joins.Wait(); err != nil {
 		return err
 	}
 	if err := m.ready(ctx, o.Nodes); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(o.Out, "%d services are created\n", o.Services)
 	began := time.Now()
 	var p planning
@@ -147,23 +163,28 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 			return m.call(creating, "POST", "/services/create", p.newService(fmt.Sprintf("service-%05d", i), uint64(o.Tasks/o.Services)).Spec, nil)
 		})
 	}
+
 	if err := creations.Wait(); err != nil {
 		return err
 	}
+
 	r.Add(o.side(), "services created a second, 32 clients", "/s", float64(o.Services)/time.Since(began).Seconds())
 	for {
 		services, err := m.services(ctx)
 		if err != nil {
 			return err
 		}
+
 		running := 0
 		for _, s := range services {
 			running += int(s.ServiceStatus.RunningTasks)
 		}
+
 		if running >= o.Tasks/o.Services*o.Services {
 			r.Add(o.side(), "all tasks running since the first creation", "s", time.Since(began).Seconds())
 			return nil
 		}
+
 		fmt.Fprintf(o.Out, "%d tasks run\n", running)
 		if err := pause(ctx, 2*time.Second); err != nil {
 			return err
@@ -182,12 +203,14 @@ func (m *hollowManager) ready(ctx context.Context, nodes int) error {
 		if err := m.call(ctx, "GET", "/nodes", nil, &list); err != nil {
 			return err
 		}
+
 		ready := 0
 		for _, n := range list {
 			if n.Status.State == swarm.NodeStateReady {
 				ready++
 			}
 		}
+
 		if ready > nodes { // and the manager
 			return nil
 		}
@@ -204,40 +227,49 @@ func (m *hollowManager) measure(ctx context.Context, o HollowOptions, r *bench.R
 	if err := pause(ctx, rest); err != nil {
 		return err
 	}
+
 	pid := m.cmd.Process.Pid
 	mb, err := bench.PSS(pid)
 	if err != nil {
 		return err
 	}
+
 	r.Add(o.side(), "memory of the manager (PSS) "+when, "MB", mb)
 	if o.Profile != "" {
 		if err := m.cmd.Process.Signal(syscall.SIGUSR1); err != nil {
 			return err
 		}
 	}
+
 	for _, q := range []struct{ name, path string }{{"service ls", "/services?status=true"}, {"node ls", "/nodes"}, {"service ps", "/tasks?filters=" + `{"service":["service-00001"]}`}} {
 		before, err := bench.CPUTime(pid)
 		if err != nil {
 			return err
 		}
+
 		for range o.Runs {
 			began := time.Now()
 			var list []json.RawMessage
 			if err := m.call(ctx, "GET", q.path, nil, &list); err != nil {
 				return err
 			}
+
 			r.Add(o.side(), q.name+" "+when, "ms", float64(time.Since(began).Microseconds())/1000)
 		}
+
 		after, err := bench.CPUTime(pid)
 		if err != nil {
 			return err
 		}
+
 		// What the manager does for its nodes at the same time is in it.
 		r.Add(o.side(), q.name+" "+when+", CPU of the manager, on average", "ms", float64((after-before).Milliseconds())/float64(o.Runs))
 	}
+
 	if mb, err = bench.PSS(pid); err != nil {
 		return err
 	}
+
 	r.Add(o.side(), "memory of the manager (PSS) "+when+" and these requests", "MB", mb)
 	return nil
 }
@@ -249,18 +281,22 @@ func (m *hollowManager) call(ctx context.Context, method, path string, in, out a
 		if err != nil {
 			return err
 		}
+
 		body = bytes.NewReader(data)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, "http://shoal/v1.52"+path, body)
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := m.client.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	data, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return err
@@ -271,6 +307,7 @@ func (m *hollowManager) call(ctx context.Context, method, path string, in, out a
 	if out == nil {
 		return nil
 	}
+
 	return json.Unmarshal(data, out)
 }
 
@@ -280,29 +317,35 @@ func (m *hollowManager) start(ctx context.Context, profile string) error {
 	if err != nil {
 		return err
 	}
+
 	log, err := os.OpenFile(filepath.Join(m.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	first := true
 	if _, err := os.Stat(filepath.Join(m.dir, "data", "swarm", "state.json")); err == nil {
 		first = false
 	}
+
 	m.cmd = exec.Command(self, ManagerCommand, m.dir, profile)
 	m.cmd.Stdout, m.cmd.Stderr = log, log
 	if err := m.cmd.Start(); err != nil {
 		return err
 	}
+
 	path := "/services"
 	if first {
 		path = "/info"
 	}
+
 	for {
 		err := m.call(ctx, "GET", path, nil, nil)
 		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-ctx.Done():
@@ -330,6 +373,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 	if err != nil {
 		return err
 	}
+
 	cfg := node.DefaultConfig()
 	cfg.Hosts = []string{"unix://" + filepath.Join(dir, "s")}
 	cfg.DataRoot, cfg.ExecRoot, cfg.Pidfile = filepath.Join(dir, "data"), filepath.Join(dir, "x"), ""
@@ -337,6 +381,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
+
 	if profile != "" {
 		stop, err := profiles(profile)
 		if err != nil {
@@ -344,6 +389,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 		}
 		defer stop()
 	}
+
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	return node.Run(ctx, cfg, cluster.NewID()[:8], log, node.Reloader{})
 }
@@ -360,6 +406,7 @@ func profiles(dir string) (stop func(), err error) {
 	if err := pprof.StartCPUProfile(f); err != nil {
 		return nil, err
 	}
+
 	asked := make(chan os.Signal, 1)
 	signal.Notify(asked, syscall.SIGUSR1)
 	go func() {

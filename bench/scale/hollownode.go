@@ -41,15 +41,22 @@ type hollowNode struct {
 func Join(ctx context.Context, nodes int, manager, token, addr string, dial link.Dialer) error {
 	joins, joining := errgroup.WithContext(ctx)
 	for i := range nodes {
-		h := &hollowNode{name: fmt.Sprintf("hollow-%d", i), manager: manager, addr: addr, dial: dial}
+		h := &hollowNode{
+			name:    fmt.Sprintf("hollow-%d", i),
+			manager: manager,
+			addr:    addr,
+			dial:    dial,
+		}
 		joins.Go(func() error {
 			err := h.join(joining, token)
 			if err == nil {
 				go h.run(ctx)
 			}
+
 			return err
 		})
 	}
+
 	return joins.Wait()
 }
 
@@ -59,10 +66,12 @@ func (h *hollowNode) join(ctx context.Context, token string) error {
 	if err != nil {
 		return err
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return err
 	}
+
 	for {
 		cert, root, err := h.ask(ctx, t, token, csr)
 		if err == nil {
@@ -70,9 +79,11 @@ func (h *hollowNode) join(ctx context.Context, token string) error {
 			if err != nil {
 				return err
 			}
+
 			h.identity = pki.NewHolder(id)
 			return nil
 		}
+
 		select {
 		case <-time.After(500*time.Millisecond + rand.N(time.Second)):
 		case <-ctx.Done():
@@ -89,26 +100,31 @@ func (h *hollowNode) ask(ctx context.Context, t pki.Token, token string, csr []b
 		return nil, nil, err
 	}
 	defer c.Close()
+
 	body, err := json.Marshal(map[string]any{
 		"Token": token, "CSR": csr, "Availability": swarm.NodeAvailabilityActive, "AdvertiseAddr": ":2377", "Description": h.description(),
 	})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://manager/join", bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := c.Client.Do(req)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer resp.Body.Close()
+
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var out struct {
 		NodeID string
 		Cert   []byte
@@ -116,6 +132,7 @@ func (h *hollowNode) ask(ctx context.Context, t pki.Token, token string, csr []b
 	if resp.StatusCode != http.StatusOK || json.Unmarshal(data, &out) != nil {
 		return nil, nil, fmt.Errorf("status %d: %s", resp.StatusCode, data)
 	}
+
 	h.id = out.NodeID
 	return out.Cert, c.RootPEM, nil
 }
@@ -139,18 +156,30 @@ func (h *hollowNode) run(ctx context.Context) {
 }
 
 func (h *hollowNode) session(ctx context.Context) error {
-	l, err := link.Dial(ctx, h.manager, link.DialConfig{Identity: h.identity, Dial: h.dial, Log: slog.New(slog.DiscardHandler), DeadAfter: time.Minute})
+	l, err := link.Dial(ctx, h.manager, link.DialConfig{
+		Identity:  h.identity,
+		Dial:      h.dial,
+		Log:       slog.New(slog.DiscardHandler),
+		DeadAfter: time.Minute,
+	})
 	if err != nil {
 		return err
 	}
 	defer l.Close()
+
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	resp, err := protocol.Open(ctx, l, protocol.PathSession, protocol.SessionRequest{Version: h.version.Load(), Epoch: 1, Description: h.description(), Addr: h.addr})
+	resp, err := protocol.Open(ctx, l, protocol.PathSession, protocol.SessionRequest{
+		Version:     h.version.Load(),
+		Epoch:       1,
+		Description: h.description(),
+		Addr:        h.addr,
+	})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	var beats sync.WaitGroup
 	defer beats.Wait()
 	defer end()
@@ -162,9 +191,11 @@ func (h *hollowNode) session(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if f.Mesh != nil {
 			h.heard.CompareAndSwap(0, time.Now().UnixNano())
 		}
+
 		h.version.Store(f.Version)
 		if err := h.report(ctx, l, f); err != nil {
 			return err
@@ -177,6 +208,7 @@ func (h *hollowNode) beat(ctx context.Context, rt http.RoundTripper) {
 		if _, err := protocol.Beat(ctx, rt, protocol.HeartbeatRequest{Applied: h.version.Load()}); err != nil {
 			return
 		}
+
 		select {
 		case <-time.After(protocol.DefaultHeartbeat * 9 / 10):
 		case <-ctx.Done():
@@ -193,23 +225,38 @@ func (h *hollowNode) report(ctx context.Context, rt http.RoundTripper, f *protoc
 		if !t.WantsToRun() {
 			want = swarm.TaskStateShutdown
 		}
+
 		if t.Held() || t.Ended() || h.tasks[t.ID] == want || !cluster.Before(t.Status.State, want) {
 			continue
 		}
+
 		h.tasks[t.ID] = want
 		statuses = append(statuses, protocol.TaskStatus{TaskID: t.ID, Status: swarm.TaskStatus{
-			State: want, Message: "started", Timestamp: f.Now, ContainerStatus: &swarm.ContainerStatus{ContainerID: t.ID + t.ID, PID: 4242},
+			State:     want,
+			Message:   "started",
+			Timestamp: f.Now,
+			ContainerStatus: &swarm.ContainerStatus{
+				ContainerID: t.ID + t.ID,
+				PID:         4242,
+			},
 		}})
 	}
+
 	for _, id := range f.Removed {
 		delete(h.tasks, id)
 	}
+
 	for len(statuses) > 0 {
 		n := min(len(statuses), protocol.MaxStatuses)
-		if err := protocol.Post(ctx, rt, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: h.id, Statuses: statuses[:n]}}}); err != nil {
+		if err := protocol.Post(ctx, rt, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
+			NodeID:   h.id,
+			Statuses: statuses[:n],
+		}}}); err != nil {
 			return err
 		}
+
 		statuses = statuses[n:]
 	}
+
 	return nil
 }

@@ -53,6 +53,7 @@ func Planning(ctx context.Context, o Options, r *bench.Report) error {
 			if !o.wants(sh.name + ", " + side) {
 				continue
 			}
+
 			for range o.Runs {
 				fmt.Fprintf(o.Out, "%s, %s\n", sh.name, side)
 				if err := sh.measure(ctx, side, r); err != nil {
@@ -61,6 +62,7 @@ func Planning(ctx context.Context, o Options, r *bench.Report) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -70,12 +72,14 @@ func (sh shape) measure(ctx context.Context, side string, r *bench.Report) (err 
 		return err
 	}
 	defer func() { err = errors.Join(err, done()) }()
+
 	if err := sh.before(ctx, p); err != nil {
 		return err
 	}
 	if err := p.lead(ctx); err != nil {
 		return err
 	}
+
 	had := p.count(func(t *cluster.Task) bool { return t.Status.State == sh.state })
 	runtime.GC()
 	cpu, allocated, began := processTime(), allocations(), time.Now()
@@ -85,6 +89,7 @@ func (sh shape) measure(ctx context.Context, side string, r *bench.Report) (err 
 	if err := p.settle(ctx); err != nil {
 		return err
 	}
+
 	took := time.Since(began)
 	r.Add(side, sh.name, "ms", float64(took.Microseconds())/1000)
 	r.Add(side, sh.name+", CPU", "ms", float64((processTime()-cpu).Microseconds())/1000)
@@ -92,6 +97,7 @@ func (sh shape) measure(ctx context.Context, side string, r *bench.Report) (err 
 	if n := p.count(func(t *cluster.Task) bool { return t.Status.State == sh.state }) - had; n != sh.tasks {
 		return fmt.Errorf("%d tasks are %s, %d should be", n, sh.state, sh.tasks)
 	}
+
 	return nil
 }
 
@@ -105,12 +111,15 @@ func shapes(o Options) []shape {
 	for _, tasks := range []int{10, 100, 1_000} {
 		all = append(all, one(o.size(1_000), o.size(tasks)))
 	}
+
 	for _, others := range []int{0, 1_000, 10_000, 100_000} {
 		all = append(all, beside(o.size(1_000), o.size(others+1)-1, 10))
 	}
+
 	for _, s := range [][2]int{{1_000, 1_000}, {1_000, 10_000}, {1_000, 100_000}, {100_000, 1_000}} {
 		all = append(all, loose(o.size(s[0]), o.size(s[1])))
 	}
+
 	return all
 }
 
@@ -148,6 +157,7 @@ func beside(nodes, others, tasks int) shape {
 			if err := p.lead(ctx); err != nil {
 				return err
 			}
+
 			return p.run(ctx)
 		},
 		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.newService("web", uint64(tasks))) },
@@ -183,6 +193,7 @@ func loose(nodes, tasks int) shape {
 				t.Status = swarm.TaskStatus{State: swarm.TaskStatePending, Timestamp: p.store.Now()}
 				all[i] = t
 			}
+
 			return p.put(ctx, all...)
 		},
 		tasks: tasks, state: swarm.TaskStateAssigned,

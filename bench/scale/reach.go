@@ -24,6 +24,7 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 	if _, err := m.told(ctx, func() error { return m.call(ctx, "POST", "/services/create", spec, &created) }); err != nil {
 		return err
 	}
+
 	for range reachRuns {
 		for _, c := range []struct {
 			replicas uint64
@@ -33,6 +34,7 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 			if err := m.call(ctx, "GET", "/services/"+created.ID, nil, &s); err != nil {
 				return err
 			}
+
 			s.Spec.Mode.Replicated.Replicas = &c.replicas
 			took, err := m.told(ctx, func() error {
 				return m.call(ctx, "POST", fmt.Sprintf("/services/%s/update?version=%d", created.ID, s.Version.Index), s.Spec, nil)
@@ -40,11 +42,13 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 			if err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
 			}
+
 			slices.Sort(took)
 			r.Add(o.side(), "request until the middle node hears of "+c.name, "ms", milliseconds(took[len(took)/2]))
 			r.Add(o.side(), "request until 99 % of the nodes hear of "+c.name, "ms", milliseconds(took[len(took)*99/100]))
 		}
 	}
+
 	return m.call(ctx, "DELETE", "/services/"+created.ID, nil, nil)
 }
 
@@ -56,10 +60,12 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 	for _, n := range m.nodes {
 		n.heard.Store(0)
 	}
+
 	began := time.Now()
 	if err := change(); err != nil {
 		return nil, err
 	}
+
 	took := make([]time.Duration, len(m.nodes))
 	for end := began.Add(10 * time.Second); ; {
 		missing := 0
@@ -67,12 +73,14 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 			if took[i] > 0 {
 				continue
 			}
+
 			if at := n.heard.Load(); at != 0 {
 				took[i] = time.Unix(0, at).Sub(began)
 			} else {
 				missing++
 			}
 		}
+
 		if missing == 0 {
 			break
 		}
@@ -83,6 +91,7 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 			return nil, err
 		}
 	}
+
 	// The manager's book of what the nodes have applied follows, and is not to be part of the next change.
 	return took, pause(ctx, time.Second)
 }

@@ -52,6 +52,7 @@ func newPlanning(ctx context.Context, onDisk bool) (p *planning, done func() err
 	} else {
 		store.NewLocal(p.store)
 	}
+
 	sw, ingress := &cluster.Swarm{}, &cluster.Network{}
 	sw.ID, ingress.ID = cluster.SingletonID, "ingress"
 	ingress.Spec.Name, ingress.Spec.Ingress = "ingress", true
@@ -65,31 +66,42 @@ func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
+
 	cons, err := consensus.Open(consensus.Config{
-		Dir: filepath.Join(dir, "raft"), NodeID: "manager", Addr: l.Addr().String(), Layer: layer{l}, Store: s,
-		Key: make([]byte, 32), Log: slog.New(slog.DiscardHandler),
+		Dir:    filepath.Join(dir, "raft"),
+		NodeID: "manager",
+		Addr:   l.Addr().String(),
+		Layer:  layer{l},
+		Store:  s,
+		Key:    make([]byte, 32),
+		Log:    slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	done = func() error {
 		err := cons.Close()
 		if rerr := os.RemoveAll(dir); err == nil {
 			err = rerr
 		}
+
 		return err
 	}
 	if err := cons.Bootstrap(); err != nil {
 		return nil, err
 	}
+
 	for {
 		if _, err := cons.ReadIndex(ctx); err == nil {
 			return done, nil
 		}
+
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
@@ -121,11 +133,14 @@ func (p *planning) put(ctx context.Context, records ...cluster.Object) error {
 		for i, o := range records[:n] {
 			groups[i].Changes = []store.Change{store.Create(o)}
 		}
+
 		if err := p.propose(ctx, groups); err != nil {
 			return err
 		}
+
 		records = records[n:]
 	}
+
 	return nil
 }
 
@@ -134,11 +149,13 @@ func (p *planning) propose(ctx context.Context, groups []store.Group) error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range errs {
 		if e != nil {
 			return e
 		}
 	}
+
 	return nil
 }
 
@@ -160,6 +177,7 @@ func (p *planning) nodes(ctx context.Context, count int) error {
 		n.DataPathAddr = netip.AddrFrom4([4]byte{192, 168, byte(i >> 8), byte(i)})
 		all[i] = n
 	}
+
 	return p.put(ctx, all...)
 }
 
@@ -177,11 +195,19 @@ func (p *planning) newService(name string, replicas uint64) *cluster.Service {
 			Isolation: "default", StopGracePeriod: new(10 * time.Second),
 		},
 		Resources: &swarm.ResourceRequirements{
-			Limits: &swarm.Limit{MemoryBytes: 64 << 20}, Reservations: &swarm.Resources{NanoCPUs: 1e7, MemoryBytes: 16 << 20},
+			Limits: &swarm.Limit{MemoryBytes: 64 << 20},
+			Reservations: &swarm.Resources{
+				NanoCPUs:    1e7,
+				MemoryBytes: 16 << 20,
+			},
 		},
-		RestartPolicy: &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionAny, Delay: new(5 * time.Second), MaxAttempts: new(uint64)},
-		Placement:     &swarm.Placement{Platforms: []swarm.Platform{{OS: "linux", Architecture: "amd64"}}},
-		Runtime:       swarm.RuntimeContainer,
+		RestartPolicy: &swarm.RestartPolicy{
+			Condition:   swarm.RestartPolicyConditionAny,
+			Delay:       new(5 * time.Second),
+			MaxAttempts: new(uint64),
+		},
+		Placement: &swarm.Placement{Platforms: []swarm.Platform{{OS: "linux", Architecture: "amd64"}}},
+		Runtime:   swarm.RuntimeContainer,
 	}
 	return s
 }
@@ -189,12 +215,16 @@ func (p *planning) newService(name string, replicas uint64) *cluster.Service {
 // lead begins a term of leadership and plans what there is to plan.
 func (p *planning) lead(ctx context.Context) error {
 	p.runner = reconcile.NewRunner(reconcile.Config{
-		Store: p.store, Observed: p, NewID: p.id, Log: slog.New(slog.DiscardHandler),
+		Store:    p.store,
+		Observed: p,
+		NewID:    p.id,
+		Log:      slog.New(slog.DiscardHandler),
 		Planners: []reconcile.Planner{liveness.Planner{}, service.Planner{}, address.Planner{}, placement.Planner{}, rebalance.Planner{}, reap.Planner{}},
 	})
 	if _, err := p.runner.Begin(ctx); err != nil {
 		return err
 	}
+
 	return p.settle(ctx)
 }
 
@@ -218,6 +248,7 @@ func (p *planning) run(ctx context.Context) error {
 		if t.Status.State != swarm.TaskStateAssigned {
 			continue
 		}
+
 		c := t.Clone().(*cluster.Task)
 		c.SetStatus(swarm.TaskStatus{
 			State: swarm.TaskStateRunning, Message: "started", Timestamp: p.store.Now(),
@@ -227,14 +258,17 @@ func (p *planning) run(ctx context.Context) error {
 			if err := p.propose(ctx, groups); err != nil {
 				return err
 			}
+
 			groups = groups[:0]
 		}
 	}
+
 	if len(groups) > 0 {
 		if err := p.propose(ctx, groups); err != nil {
 			return err
 		}
 	}
+
 	return p.settle(ctx)
 }
 

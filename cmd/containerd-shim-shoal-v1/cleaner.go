@@ -32,6 +32,7 @@ func removeSocket(id string) {
 	if err != nil {
 		return
 	}
+
 	b, err := os.ReadFile(filepath.Join(filepath.Dir(cwd), id, "bootstrap.json"))
 	var at struct {
 		Address string `json:"address"`
@@ -39,6 +40,7 @@ func removeSocket(id string) {
 	if err != nil || json.Unmarshal(b, &at) != nil || at.Address == "" {
 		return
 	}
+
 	_ = shim.RemoveSocket(at.Address) // it is gone if all went well
 }
 
@@ -47,10 +49,12 @@ func cleanAlready(ctx context.Context, id string) (st shim.StopStatus, ok bool) 
 	if err != nil {
 		return st, false
 	}
+
 	ns, err := namespaces.NamespaceRequired(ctx)
 	if err != nil {
 		return st, false
 	}
+
 	bundle := filepath.Join(filepath.Dir(cwd), id)
 	opts, err := runc.ReadOptions(bundle)
 	if err != nil || opts.GetRoot() == "" {
@@ -59,6 +63,7 @@ func cleanAlready(ctx context.Context, id string) (st shim.StopStatus, ok bool) 
 	if _, err := os.Stat(filepath.Join(opts.Root, ns, id)); !os.IsNotExist(err) {
 		return st, false
 	}
+
 	e, err := runc.ReadExitStatus(bundle)
 	if err != nil {
 		return st, false // it never ran, or was killed with its shim: the long way
@@ -66,8 +71,10 @@ func cleanAlready(ctx context.Context, id string) (st shim.StopStatus, ok bool) 
 	if err := mount.UnmountRecursive(filepath.Join(bundle, "rootfs"), 0); err != nil {
 		return st, false
 	}
+
 	if e.Timestamp.IsZero() {
 		e.Timestamp = time.Now()
 	}
+
 	return shim.StopStatus{Pid: e.Pid, ExitStatus: e.Status, ExitedAt: e.Timestamp}, true
 }

@@ -46,23 +46,28 @@ func (c *kept) offer(r *taskapi.CreateTaskRequest, closeStdin func()) (*hub, err
 		if err := syscall.Mkfifo(path, 0o600); err != nil && !errors.Is(err, os.ErrExist) {
 			return nil, err
 		}
+
 		// For reading, too: so it opens before the runtime has its end.
 		f, err := os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
 		if err != nil {
 			return nil, err
 		}
+
 		h.stdin, r.Stdin = f, path
 	}
+
 	if c.target.Attach == "" {
 		return h, nil
 	}
 	if err := os.Remove(c.target.Attach); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, errors.Join(err, h.closeInput())
 	}
+
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: c.target.Attach, Net: "unix"})
 	if err != nil {
 		return nil, errors.Join(err, h.closeInput())
 	}
+
 	h.l = l
 	go h.accept()
 	return h, nil
@@ -74,6 +79,7 @@ func (h *hub) accept() {
 		if err != nil {
 			return // the container has ended
 		}
+
 		l := &listener{conn: conn, queue: shimdata.NewQueue()}
 		h.mu.Lock()
 		if h.over {
@@ -81,9 +87,11 @@ func (h *hub) accept() {
 			conn.Close()
 			return
 		}
+
 		if h.rushed {
 			l.queue.Rush()
 		}
+
 		l.queue.Push(shimdata.AppendFrame(nil, shimdata.FrameHello, shimdata.Hello(time.Now())))
 		h.listeners[l] = struct{}{}
 		h.written.Go(func() { h.write(l) })
@@ -107,6 +115,7 @@ func (h *hub) write(l *listener) {
 			_, _ = l.conn.Write(shimdata.AppendFrame(nil, shimdata.FrameEnd, nil)) // or it has left
 			return
 		}
+
 		if _, err := l.conn.Write(b); err != nil {
 			return
 		}
@@ -125,11 +134,13 @@ func (h *hub) read(l *listener) {
 		if err != nil {
 			return
 		}
+
 		switch kind {
 		case shimdata.FrameStdin:
 			if h.stdin == nil {
 				continue
 			}
+
 			h.input.Lock()
 			_, _ = h.stdin.Write(data) // fails when the input was closed
 			h.input.Unlock()
@@ -158,11 +169,13 @@ func (h *hub) send(kind byte, data []byte) {
 		h.mu.Unlock()
 		return
 	}
+
 	to := make([]*listener, 0, len(h.listeners))
 	for l := range h.listeners {
 		to = append(to, l)
 	}
 	h.mu.Unlock()
+
 	b := shimdata.AppendFrame(nil, kind, data)
 	for _, l := range to {
 		l.queue.Push(b) // unless it has left
@@ -184,6 +197,7 @@ func (h *hub) end(patience time.Duration) {
 	if h.l != nil {
 		h.l.Close() // and removes the socket
 	}
+
 	h.mu.Lock()
 	h.over = true
 	for l := range h.listeners {
@@ -191,6 +205,7 @@ func (h *hub) end(patience time.Duration) {
 		_ = l.conn.SetWriteDeadline(time.Now().Add(patience))
 	}
 	h.mu.Unlock()
+
 	h.written.Wait()
 	_ = h.closeInput()
 }
@@ -216,10 +231,12 @@ func (c *kept) copy(stream string, r io.Reader) error {
 	if stream == "stderr" {
 		from.kind = shimdata.FrameStderr
 	}
+
 	if c.log == nil {
 		_, err := io.Copy(io.Discard, struct{ io.Reader }{from})
 		return err
 	}
+
 	return c.log.Copy(stream, from)
 }
 

@@ -61,15 +61,18 @@ func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*tas
 	if !ours {
 		return k.TTRPCTaskService.Create(ctx, r)
 	}
+
 	c := &kept{target: target, pidfd: -1}
 	if c.hub, err = c.offer(r, func() { k.closeStdin(r.ID) }); err != nil {
 		return nil, errgrpc.ToGRPC(fmt.Errorf("streams of container %s: %w", r.ID, err))
 	}
+
 	writers, err := c.open(ctx, r)
 	if err != nil {
 		c.hub.end(0)
 		return nil, errgrpc.ToGRPC(fmt.Errorf("log of container %s: %w", r.ID, err))
 	}
+
 	// The exit of a process that ends at once is recorded under its ID, so it must be known before the process runs.
 	k.mu.Lock()
 	k.kept[r.ID] = c
@@ -82,11 +85,13 @@ func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*tas
 		k.forget(r.ID)
 		return nil, err
 	}
+
 	if fd, err := unix.PidfdOpen(int(resp.Pid), 0); err == nil {
 		k.mu.Lock()
 		c.pidfd = fd
 		k.mu.Unlock()
 	}
+
 	c.oom = watchOOM(oomCounter(int(resp.Pid)))
 	return resp, nil
 }
@@ -101,6 +106,7 @@ func (k *keeper) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty
 			fd = c.pidfd
 		}
 		k.mu.Unlock()
+
 		if fd >= 0 {
 			switch err := unix.PidfdSendSignal(fd, unix.Signal(r.Signal), nil, 0); {
 			case err == nil:
@@ -110,6 +116,7 @@ func (k *keeper) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty
 			}
 		}
 	}
+
 	return k.TTRPCTaskService.Kill(ctx, r)
 }
 
@@ -124,10 +131,12 @@ func (k *keeper) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi
 		}
 		k.mu.Unlock()
 	}
+
 	resp, err := k.TTRPCTaskService.Delete(ctx, r)
 	if err == nil && r.ExecID == "" {
 		k.forget(r.ID)
 	}
+
 	return resp, err
 }
 
@@ -140,6 +149,7 @@ func (k *keeper) forget(id string) {
 	if c == nil {
 		return
 	}
+
 	done := make(chan struct{})
 	go func() { c.drain.Wait(); close(done) }()
 	select {
@@ -147,6 +157,7 @@ func (k *keeper) forget(id string) {
 	case <-time.After(drainTime):
 		log.L.Warnf("container %s: output not drained after %s", id, drainTime)
 	}
+
 	c.release()
 }
 
@@ -172,12 +183,14 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 		r.Stdout, r.Stderr = "", ""
 		return nil, nil
 	}
+
 	var writers []*os.File
 	defer func() {
 		if err != nil {
 			for _, w := range writers {
 				w.Close()
 			}
+
 			if c.log != nil {
 				c.log.Close()
 			}
@@ -188,20 +201,24 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 		delete(streams, "stderr") // a terminal has one stream
 		r.Stderr = ""
 	}
+
 	for name, field := range streams {
 		path := filepath.Join(r.Bundle, name+".fifo")
 		if err := syscall.Mkfifo(path, 0o600); err != nil && !errors.Is(err, os.ErrExist) {
 			return writers, err
 		}
+
 		rd, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 		if err != nil {
 			return writers, err
 		}
+
 		wr, err := os.OpenFile(path, os.O_WRONLY, 0)
 		if err != nil {
 			rd.Close()
 			return writers, err
 		}
+
 		writers = append(writers, wr)
 		*field = path
 		c.drain.Go(func() {
@@ -211,6 +228,7 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 			}
 		})
 	}
+
 	return writers, nil
 }
 
@@ -227,12 +245,16 @@ func (p recorder) Publish(ctx context.Context, topic string, e events.Event) err
 		p.k.mu.Unlock()
 		if c != nil {
 			err := shimdata.WriteExit(c.target.Exit, shimdata.Exit{
-				Pid: int(x.Pid), Code: int(x.ExitStatus), At: x.ExitedAt.AsTime(), OOMKilled: c.oom.killed(int(x.ExitStatus)),
+				Pid:       int(x.Pid),
+				Code:      int(x.ExitStatus),
+				At:        x.ExitedAt.AsTime(),
+				OOMKilled: c.oom.killed(int(x.ExitStatus)),
 			})
 			if err != nil {
 				log.G(ctx).WithError(err).Errorf("exit record of container %s", x.ContainerID)
 			}
 		}
 	}
+
 	return p.Publisher.Publish(ctx, topic, e)
 }

@@ -56,10 +56,12 @@ func registerTaskService(sigchld chan<- os.Signal) {
 			if err != nil {
 				return nil, err
 			}
+
 			stop, err := ic.GetByID(plugins.InternalPlugin, "shutdown")
 			if err != nil {
 				return nil, err
 			}
+
 			signal.Notify(sigchld, syscall.SIGCHLD)
 			k := &keeper{kept: map[string]*kept{}}
 			k.TTRPCTaskService, err = task.NewTaskService(ic.Context, recorder{pub.(shim.Publisher), k}, stop.(shutdown.Service))

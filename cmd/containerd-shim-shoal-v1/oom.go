@@ -30,10 +30,12 @@ func watchOOM(path string) *oomWatch {
 	if filepath.Base(path) != eventsV2 {
 		return w
 	}
+
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		return w
 	}
+
 	f := os.NewFile(uintptr(fd), "inotify")
 	conn, err := f.SyscallConn()
 	if err == nil {
@@ -43,6 +45,7 @@ func watchOOM(path string) *oomWatch {
 		f.Close()
 		return w
 	}
+
 	w.events = f
 	go func() {
 		defer f.Close()
@@ -61,10 +64,12 @@ func (w *oomWatch) look(fd uintptr) (gone bool) {
 		if err != nil || n <= 0 {
 			return w.gone
 		}
+
 		changed := false
 		for e := events[:n]; len(e) >= unix.SizeofInotifyEvent; e = e[unix.SizeofInotifyEvent:] {
 			changed = changed || binary.NativeEndian.Uint32(e[4:])&unix.IN_MODIFY != 0 // wd, mask, cookie, len
 		}
+
 		if count, ok := readOOM(w.path); ok {
 			w.seen = count
 		} else {
@@ -79,12 +84,14 @@ func (w *oomWatch) killed(code int) bool {
 	if w == nil {
 		return false
 	}
+
 	n, _ := readOOM(w.path)
 	if w.events != nil {
 		if conn, err := w.events.SyscallConn(); err == nil {
 			_ = conn.Control(func(fd uintptr) { w.look(fd) }) // it fails once all is known
 		}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return max(n, w.seen) > 0 || w.missed && code == 128+int(unix.SIGKILL)
@@ -100,6 +107,7 @@ func oomCounter(pid int) string {
 	if err != nil {
 		return ""
 	}
+
 	unified := ""
 	for line := range strings.Lines(string(b)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
@@ -111,6 +119,7 @@ func oomCounter(pid int) string {
 			unified = filepath.Join("/sys/fs/cgroup", f[2], eventsV2)
 		}
 	}
+
 	return unified
 }
 
@@ -121,11 +130,13 @@ func readOOM(path string) (n int64, ok bool) {
 		return 0, false
 	}
 	defer f.Close()
+
 	s := bufio.NewScanner(f)
 	for s.Scan() {
 		if text, found := strings.CutPrefix(s.Text(), "oom_kill "); found {
 			n, _ = strconv.ParseInt(text, 10, 64)
 		}
 	}
+
 	return n, s.Err() == nil
 }

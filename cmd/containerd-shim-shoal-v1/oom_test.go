@@ -30,9 +30,11 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 			for _, c := range test.counts {
 				write(c)
 			}
+
 			if err := os.Remove(path); err != nil {
 				t.Fatal(err)
 			}
+
 			for range 2 { // also when all was taken in
 				if got := w.killed(test.code); got != test.want {
 					t.Errorf("killed for want of memory: %t", got)
@@ -40,6 +42,7 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 			}
 		})
 	}
+
 	if (*oomWatch)(nil).killed(137) {
 		t.Error("a container that was not created was killed")
 	}

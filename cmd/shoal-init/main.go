@@ -31,6 +31,7 @@ func main() {
 	if len(argv) > 2 && argv[0] == foreground {
 		inForeground(argv[1], argv[2:])
 	}
+
 	// First of all, lest a signal finds only Go's runtime, and before the command runs, lest one is missed.
 	told, ended := make(chan os.Signal, 128), make(chan os.Signal, 1)
 	signal.Notify(told, forwarded()...)
@@ -39,13 +40,16 @@ func main() {
 	if len(argv) > 0 && argv[0] == "--" {
 		argv = argv[1:]
 	}
+
 	if len(argv) == 0 {
 		die(1, "usage: docker-init -- COMMAND [ARG...]")
 	}
+
 	path, err := find(argv[0])
 	if err != 0 {
 		failed(argv[0], err)
 	}
+
 	pid := start(path, argv)
 	for {
 		select {
@@ -70,6 +74,7 @@ func forwarded() []os.Signal {
 			syscall.SIGBUS, syscall.SIGABRT, syscall.SIGTRAP, syscall.SIGSYS, syscall.SIGTTIN, syscall.SIGTTOU:
 			return true
 		}
+
 		return false
 	}
 	const last = 64
@@ -79,21 +84,28 @@ func forwarded() []os.Signal {
 			list = append(list, s)
 		}
 	}
+
 	return list
 }
 
 // start runs the command and returns its process ID.
 func start(path string, argv []string) int {
-	attr := &syscall.ProcAttr{Env: syscall.Environ(), Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: true}}
+	attr := &syscall.ProcAttr{
+		Env:   syscall.Environ(),
+		Files: []uintptr{0, 1, 2},
+		Sys:   &syscall.SysProcAttr{Setpgid: true},
+	}
 	name := path
 	var group int32
 	if _, _, err := syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCGPGRP, uintptr(unsafe.Pointer(&group))); err == 0 {
 		name, argv = "/proc/self/exe", append([]string{os.Args[0], foreground, path}, argv...)
 	}
+
 	pid, err := syscall.ForkExec(name, argv, attr)
 	if err != nil {
 		failed(path, err.(syscall.Errno))
 	}
+
 	return pid
 }
 
@@ -112,26 +124,32 @@ func find(name string) (string, syscall.Errno) {
 	if strings.Contains(name, "/") {
 		return name, 0
 	}
+
 	path, ok := syscall.Getenv("PATH")
 	if !ok {
 		path = "/bin:/usr/bin"
 	}
+
 	err := syscall.ENOENT
 	for dir := range strings.SplitSeq(path, ":") {
 		if dir == "" {
 			dir = "."
 		}
+
 		file := dir + "/" + name
 		var st syscall.Stat_t
 		if syscall.Stat(file, &st) != nil {
 			continue
 		}
+
 		const executable = 1
 		if st.Mode&syscall.S_IFMT == syscall.S_IFREG && syscall.Access(file, executable) == nil {
 			return file, 0
 		}
+
 		err = syscall.EACCES
 	}
+
 	return "", err
 }
 

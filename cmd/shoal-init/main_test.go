@@ -31,6 +31,7 @@ func TestEndsAsTheCommand(t *testing.T) {
 	if err := os.WriteFile(file, []byte("no program"), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tc := range []struct {
 		name string
 		argv []string
@@ -55,11 +56,13 @@ func TestEndsAsTheCommand(t *testing.T) {
 			if tc.path != "" {
 				cmd.Env = append(cmd.Env, "PATH="+tc.path)
 			}
+
 			out, err := cmd.CombinedOutput()
 			var exit *exec.ExitError
 			if err != nil && !errors.As(err, &exit) {
 				t.Fatal(err)
 			}
+
 			if code := cmd.ProcessState.ExitCode(); code != tc.code || !strings.HasSuffix(string(out), tc.out) {
 				t.Errorf("exit code %d, %q", code, out)
 			}
@@ -73,20 +76,25 @@ func TestPassesSignalsOn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = cmd.Process.Kill() }()
+
 	said := make([]byte, 64)
 	if n, err := out.Read(said); err != nil || string(said[:n]) != "ready\n" {
 		t.Fatalf("%q, %v", said[:n], err)
 	}
+
 	if err := cmd.Process.Signal(syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
 	}
+
 	if n, err := out.Read(said); err != nil || string(said[:n]) != "usr1\n" {
 		t.Errorf("%q, %v", said[:n], err)
 	}
+
 	_ = cmd.Wait()
 	if code := cmd.ProcessState.ExitCode(); code != 5 {
 		t.Errorf("exit code %d", code)

@@ -26,10 +26,12 @@ func batch(link tun.Device) (tun.Device, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Without offloads the kernel gives packets that are cut up and have their checksums, so that the header says nothing.
 	if e := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, 0) }); e != nil || err != nil {
 		return nil, fmt.Errorf("switch offloads off: %w", errors.Join(e, err))
 	}
+
 	return &batched{link, raw}, nil
 }
 
@@ -47,6 +49,7 @@ func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error
 				n++
 			}
 		}
+
 		return true
 	})
 	switch {
@@ -55,5 +58,6 @@ func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error
 	case closed != nil, errors.Is(err, unix.EBADFD):
 		return 0, os.ErrClosed
 	}
+
 	return 0, err
 }

@@ -36,11 +36,13 @@ func run(args []string) error {
 	if len(args) != 3 {
 		return errors.New("usage: shoal-wireguard NAMESPACE INTERFACE SOCKET; shoald starts it")
 	}
+
 	debug.SetMemoryLimit(memoryLimit)
 	link, err := open(args[0], args[1])
 	if err != nil {
 		return err
 	}
+
 	// It would log every packet that cannot be sent while a link is down, into a file that nobody empties.
 	dev := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
 	defer dev.Close()
@@ -49,24 +51,28 @@ func run(args []string) error {
 		return err
 	}
 	defer control.Close()
+
 	go func() {
 		for {
 			c, err := control.Accept()
 			if err != nil {
 				return
 			}
+
 			go dev.IpcHandle(c)
 		}
 	}()
 	if err := dev.Up(); err != nil {
 		return err
 	}
+
 	end := make(chan os.Signal, 1)
 	signal.Notify(end, syscall.SIGINT, syscall.SIGTERM)
 	select {
 	case <-end:
 	case <-dev.Wait():
 	}
+
 	return nil
 }
 
@@ -79,22 +85,27 @@ func open(namespace, name string) (tun.Device, error) {
 		return nil, err
 	}
 	defer home.Close()
+
 	there, err := netns.GetFromPath(namespace)
 	if err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", namespace, err)
 	}
 	defer there.Close()
+
 	if err := netns.Set(there); err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", namespace, err)
 	}
+
 	fd, err := tunnel(name)
 	if err = errors.Join(err, netns.Set(home)); err != nil {
 		return nil, err
 	}
+
 	link, _, err := tun.CreateUnmonitoredTUNFromFD(fd)
 	if err != nil {
 		return nil, err
 	}
+
 	return batch(link)
 }
 
@@ -104,14 +115,17 @@ func tunnel(name string) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("open /dev/net/tun: %w", err)
 	}
+
 	request, err := unix.NewIfreq(name)
 	if err != nil {
 		return 0, err
 	}
+
 	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
 		return 0, fmt.Errorf("make interface %s: %w", name, err)
 	}
+
 	return fd, nil
 }
 

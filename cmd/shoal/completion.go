@@ -18,6 +18,7 @@ func completeNames(root *cobra.Command) {
 			if c.ValidArgsFunction != nil {
 				continue
 			}
+
 			_, args, _ := strings.Cut(c.Use, " ")
 			switch {
 			case named != nil && strings.Contains(args, object):

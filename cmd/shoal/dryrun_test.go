@@ -41,22 +41,31 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 	if err != nil {
 		return "", nil, err
 	}
+
 	e.Defer(stop)
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
 		return "", nil, err
 	}
+
 	e.Defer(func() { os.RemoveAll(dir) })
 	sock = filepath.Join(dir, "s.sock")
 	l, err := net.Listen("unix", sock)
 	if err != nil {
 		return "", nil, err
 	}
+
 	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
 	sw.Active = true
 	runs := serverdryrun.New(serverdryrun.Config{Control: ctl, Host: func() []network.Inspect { return nil }})
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: runs.Wrap(httpapi.New(httpapi.Config{
-		Containers: eng, Images: eng, Host: apitest.Host{}, Swarm: sw, Control: ctl, Networks: &ofSwarm{control: ctl}, DryRuns: runs,
+		Containers: eng,
+		Images:     eng,
+		Host:       apitest.Host{},
+		Swarm:      sw,
+		Control:    ctl,
+		Networks:   &ofSwarm{control: ctl},
+		DryRuns:    runs,
 	}))}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
@@ -106,6 +115,7 @@ func TestDryRunCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root, _, _ := newRoot(dc)
 	if missing := dryrun.Missing(root); len(missing) > 0 {
 		t.Errorf("there are no commands %q any more", missing)

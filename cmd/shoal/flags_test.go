@@ -51,21 +51,26 @@ func TestServiceFlags(t *testing.T) {
 				create = append(create, r.args)
 			}
 		}
+
 		for args := range createRefusals {
 			create = append(create, args)
 		}
+
 		for _, rows := range updateFlags {
 			for _, r := range rows {
 				update = append(update, r.args)
 			}
 		}
+
 		for args := range updateRefusals {
 			update = append(update, args)
 		}
+
 		dc, err := command.NewDockerCli(command.WithCombinedStreams(io.Discard))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		root := &cobra.Command{}
 		commands.AddCommands(root, dc)
 		for name, args := range map[string][]string{"create": create, "update": update} {
@@ -73,10 +78,12 @@ func TestServiceFlags(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			have := map[string]bool{}
 			for _, a := range strings.FieldsFunc(strings.Join(args, " "), func(r rune) bool { return r == ' ' || r == '=' }) {
 				have[a] = true
 			}
+
 			c.Flags().VisitAll(func(f *pflag.Flag) {
 				if !have["--"+f.Name] && f.Name != "help" {
 					t.Errorf("service %s --%s has no row", name, f.Name)
@@ -90,6 +97,7 @@ func TestServiceFlags(t *testing.T) {
 		if err != nil {
 			t.Skip("there is no docker client on this machine")
 		}
+
 		newFlagTest(t, path).run()
 	})
 }
@@ -122,15 +130,25 @@ func (w *nodes) api(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	sock := filepath.Join(dir, "s.sock")
 	l, err := net.Listen("unix", sock)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: httpapi.New(httpapi.Config{
-		Containers: eng, Images: eng, Events: eng, Usage: eng, Host: apitest.Host{}, Swarm: sw, Control: w.control, Networks: nets{&apitest.Networks{}}, Version: "0.1.0",
+		Containers: eng,
+		Images:     eng,
+		Events:     eng,
+		Usage:      eng,
+		Host:       apitest.Host{},
+		Swarm:      sw,
+		Control:    w.control,
+		Networks:   nets{&apitest.Networks{}},
+		Version:    "0.1.0",
 	})}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
@@ -144,20 +162,30 @@ func (w *nodes) api(t *testing.T) string {
 func newFlagTest(t *testing.T, client string) *flagTest {
 	w := newNodes(t)
 	t.Cleanup(w.stop)
-	f := &flagTest{T: t, nodes: w, client: client, work: t.TempDir(), sock: w.api(t), help: map[string]string{}}
+	f := &flagTest{
+		T:      t,
+		nodes:  w,
+		client: client,
+		work:   t.TempDir(),
+		sock:   w.api(t),
+		help:   map[string]string{},
+	}
 	for name, text := range map[string]string{"env": "B=file\n", "config.json": `{"auths": {"https://index.docker.io/v1/": {"auth": "YWRhOmxvdmVsYWNl"}}}`} {
 		if err := os.WriteFile(filepath.Join(f.work, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for _, name := range []string{"create", "update"} {
 		f.help[name], _ = f.cli("", "service", name, "--help")
 	}
+
 	f.must("", "swarm", "init")
 	for _, n := range []string{"1", "2"} {
 		f.must("bytes", "secret", "create", "s"+n, "-")
 		f.must("bytes", "config", "create", "c"+n, "-")
 	}
+
 	return f
 }
 
@@ -205,16 +233,19 @@ func (f *flagTest) run() {
 		f.must("", append(f.args("create", rows), "hello:1", "one")...)
 		f.arrive(name, "create", rows)
 	}
+
 	for i, rows := range updateFlags {
 		rows = f.known("update", rows)
 		f.must("", append(f.args("update", rows), "all")...)
 		f.arrive("all", fmt.Sprint("update ", i+1), rows)
 	}
+
 	refused := func(command string, refusals map[string]string, last ...string) {
 		for args, want := range refusals {
 			if !f.has(command, args) {
 				continue
 			}
+
 			out, err := f.cli("", slices.Concat([]string{"service", command, "--detach"}, strings.Fields(args), last)...)
 			if err == nil || !strings.Contains(out, want) {
 				f.Errorf("service %s %s: %v, %s", command, args, err, out)
@@ -239,16 +270,20 @@ func (f *flagTest) arrive(service, what string, rows []row) {
 			if r.at == "" {
 				continue
 			}
+
 			if got := a.show(r.at); got != r.want {
 				wrong = append(wrong, fmt.Sprintf("service %s: %s: %s is %s, want %s", what, r.args, r.at, got, r.want))
 			}
 		}
+
 		if len(wrong) == 0 {
 			return
 		}
+
 		if time.Now().After(deadline) {
 			f.Fatal(strings.Join(wrong, "\n"))
 		}
+
 		<-time.After(20 * time.Millisecond)
 	}
 }
@@ -256,35 +291,47 @@ func (f *flagTest) arrive(service, what string, rows []row) {
 // look finds the newest task of a service that has a container.
 func (f *flagTest) look(service string) *arrival {
 	snap := f.store.Snapshot()
-	a := &arrival{Container: &container.InspectResponse{Config: &container.Config{}, HostConfig: &container.HostConfig{}}, Task: &cluster.Task{}}
+	a := &arrival{
+		Container: &container.InspectResponse{
+			Config:     &container.Config{},
+			HostConfig: &container.HostConfig{},
+		},
+		Task: &cluster.Task{},
+	}
 	a.Service, _ = snap.ServiceByName(service)
 	if a.Service == nil {
 		f.Fatalf("there is no service %s", service)
 	}
+
 	found := false
 	for t := range snap.TasksByService(a.Service.ID) {
 		if !t.WantsToRun() {
 			continue
 		}
+
 		a.Tasks++
 		has := !cluster.Before(t.Status.State, swarm.TaskStateReady)
 		if t.Follows(a.Service) && (has || !found) && (has != found || t.CreatedAt.After(a.Task.CreatedAt)) {
 			a.Task, found = t, has
 		}
 	}
+
 	if auth, ok := store.Get[*cluster.Credentials](snap, a.Service.ID); ok {
 		a.Auth = auth.Auth
 	}
+
 	eng := f.engines[a.Task.NodeID]
 	if eng == nil || !found {
 		return a
 	}
+
 	if c, err := eng.Inspect(f.Context(), a.Task.Name()+"."+a.Task.ID); err == nil {
 		a.Container = c
 		for _, file := range eng.Files(c.ID) {
 			a.Files = append(a.Files, file.Target)
 		}
 	}
+
 	return a
 }
 
@@ -300,9 +347,11 @@ func (a *arrival) show(text string) string {
 	if err != nil {
 		return err.Error()
 	}
+
 	var b bytes.Buffer
 	if err := t.Execute(&b, a); err != nil {
 		return err.Error()
 	}
+
 	return b.String()
 }

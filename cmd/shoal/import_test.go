@@ -18,6 +18,7 @@ func TestImport(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		other, _, err := serveToySwarm(e)
 		e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir, "DOCKER_HOST=unix://"+sock, "OTHER=unix://"+other)
 		return err

@@ -71,22 +71,54 @@ func serve(e *testscript.Env, control httpapi.Control) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	sock := filepath.Join(dir, "s.sock")
 	l, err := net.Listen("unix", sock)
 	if err != nil {
 		return "", err
 	}
+
 	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
 	if control == nil {
 		control = sw
 	}
+
 	jobs, _ := control.(httpapi.Jobs)
-	eng.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("use docker run\n")}, {Stream: "stderr", Line: []byte("a complaint\n")}}
+	eng.Lines = []engine.LogLine{{
+		Stream: "stdout",
+		Line:   []byte("use docker run\n"),
+	}, {
+		Stream: "stderr",
+		Line:   []byte("a complaint\n"),
+	}}
 	sick := &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
-		{Check: "daemon", Level: doctor.OK, Found: "shoald 0.1.0 runs, in no swarm"}, {Check: "clock", Level: doctor.Failure, Found: "a minute off", Remedy: "timedatectl set-ntp true"},
+		{
+			Check: "daemon",
+			Level: doctor.OK,
+			Found: "shoald 0.1.0 runs, in no swarm",
+		}, {
+			Check:  "clock",
+			Level:  doctor.Failure,
+			Found:  "a minute off",
+			Remedy: "timedatectl set-ntp true",
+		},
 	}}}
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: httpapi.New(httpapi.Config{
-		Containers: eng, Images: eng, Disk: eng, Events: eng, Usage: eng, Host: apitest.Host{}, Swarm: sw, Upkeep: sw, Scheduler: sw, Jobs: jobs, Control: control, TaskLogs: sw, Networks: &apitest.Networks{}, Doctor: sick, Version: "0.1.0",
+		Containers: eng,
+		Images:     eng,
+		Disk:       eng,
+		Events:     eng,
+		Usage:      eng,
+		Host:       apitest.Host{},
+		Swarm:      sw,
+		Upkeep:     sw,
+		Scheduler:  sw,
+		Jobs:       jobs,
+		Control:    control,
+		TaskLogs:   sw,
+		Networks:   &apitest.Networks{},
+		Doctor:     sick,
+		Version:    "0.1.0",
 	})}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
@@ -122,6 +154,7 @@ func TestHelp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root, _, _ := newRoot(dc)
 	n := 0
 	var visit func(c *cobra.Command)
@@ -131,11 +164,13 @@ func TestHelp(t *testing.T) {
 		if err := c.Help(); err != nil {
 			t.Errorf("%s: %v", c.CommandPath(), err)
 		}
+
 		for line := range strings.Lines(out.String()) {
 			if dockerWord.MatchString(allowed.ReplaceAllString(line, "")) {
 				t.Errorf("%s --help says: %s", c.CommandPath(), line)
 			}
 		}
+
 		for _, child := range c.Commands() {
 			visit(child)
 		}
@@ -153,6 +188,7 @@ func TestTexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root, _, texts := newRoot(dc)
 	texts().Tree(root)
 	var visit func(c *cobra.Command)
@@ -164,6 +200,7 @@ func TestTexts(t *testing.T) {
 				t.Errorf("%s says: %s", c.CommandPath(), s)
 			}
 		}
+
 		for _, child := range c.Commands() {
 			visit(child)
 		}
@@ -188,6 +225,7 @@ func TestText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, _, texts := newRoot(dc)
 	for in, want := range map[string]string{
 		"docker image ls, docker image list, docker images": "shoal image ls, shoal image list, shoal images",
@@ -210,6 +248,7 @@ func TestText(t *testing.T) {
 			t.Errorf("%q becomes %q, want %q", in, got, want)
 		}
 	}
+
 	status := cli.StatusError{StatusCode: 125, Status: "docker: x"}
 	renamed := texts().Error(status)
 	var got cli.StatusError

@@ -45,6 +45,7 @@ func TestModes(t *testing.T) {
 				if cond != "shoal" {
 					return false, fmt.Errorf("unknown condition %s", cond)
 				}
+
 				return client == "shoal", nil
 			},
 			Cmds: map[string]func(*testscript.TestScript, bool, []string){
@@ -55,6 +56,7 @@ func TestModes(t *testing.T) {
 				if err != nil {
 					return err
 				}
+
 				e.Defer(stop)
 				return setup(e, client, ctl)
 			},
@@ -66,6 +68,7 @@ func TestModes(t *testing.T) {
 		if err != nil {
 			t.Skip("there is no docker client on this machine")
 		}
+
 		run(t, path)
 	})
 }
@@ -79,6 +82,7 @@ func until(ts *testscript.TestScript, _ bool, args []string) {
 		if err == nil && re.MatchString(out) {
 			return
 		}
+
 		if time.Now().After(deadline) {
 			ts.Fatalf("%s never says %s: %v\n%s%s", strings.Join(args[1:], " "), args[0], err, out, ts.ReadFile("stderr"))
 		}
@@ -107,17 +111,22 @@ func toySwarm() (ctl *control.Control, stop func(), err error) {
 			n.Description.Resources = swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30}
 			tx.Write(store.Create(n))
 		}
+
 		return nil
 	}); err != nil {
 		return nil, nil, err
 	}
+
 	ctl = control.New(noRegistry{})
 	ctl.Activate(&control.Manager{
 		NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil },
 		Leader: func() string { return "node1id" }, MayDemote: func(string) error { return nil },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
-		Store: s, Observed: toyObserved{s}, NewID: cluster.NewID, Log: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Store:    s,
+		Observed: toyObserved{s},
+		NewID:    cluster.NewID,
+		Log:      slog.New(slog.NewTextHandler(io.Discard, nil)),
 		Planners: []reconcile.Planner{schedule.Planner{}, service.Planner{}, address.Planner{}, gate.Planner{}, placement.Planner{}, reap.Planner{}},
 	})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -153,6 +162,7 @@ func toyNodes(ctx context.Context, s *store.Store) {
 				next[t.ID] = to
 			}
 		}
+
 		if len(next) > 0 {
 			// What another writer changed at the same time is looked at again.
 			_, err := s.Update(ctx, func(tx *store.Tx) error {
@@ -161,20 +171,28 @@ func toyNodes(ctx context.Context, s *store.Store) {
 					if !ok || toyNext(t) != next[id] {
 						continue
 					}
+
 					c := t.Clone().(*cluster.Task)
-					st := swarm.TaskStatus{State: next[id], Timestamp: s.Now(), ContainerStatus: &swarm.ContainerStatus{}}
+					st := swarm.TaskStatus{
+						State:           next[id],
+						Timestamp:       s.Now(),
+						ContainerStatus: &swarm.ContainerStatus{},
+					}
 					if st.State == swarm.TaskStateFailed {
 						st.Err = "task: non-zero exit (1)"
 					}
+
 					c.SetStatus(st, s.Now())
 					tx.Write(store.PutState(c))
 				}
+
 				return nil
 			})
 			if err != nil && ctx.Err() == nil && !errors.Is(err, context.Canceled) {
 				panic(err)
 			}
 		}
+
 		select {
 		case <-w.Ready():
 		case <-ctx.Done():
@@ -201,5 +219,6 @@ func toyNext(t *cluster.Task) swarm.TaskState {
 	case t.JobIteration == nil, slices.Equal(t.Spec.ContainerSpec.Args, []string{"sleep"}):
 		return now
 	}
+
 	return swarm.TaskStateComplete
 }

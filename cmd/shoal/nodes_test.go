@@ -59,6 +59,7 @@ func TestNodes(t *testing.T) {
 		if err != nil {
 			t.Skip("there is no docker client on this machine")
 		}
+
 		run(t, path)
 	})
 }
@@ -72,6 +73,7 @@ func untilSaid(ts *testscript.TestScript, _ bool, args []string) {
 		if err == nil && re.MatchString(out) {
 			return
 		}
+
 		if time.Now().After(deadline) {
 			ts.Fatalf("%s never says %s: %v\n%s%s", strings.Join(args[1:], " "), args[0], err, out, ts.ReadFile("stderr"))
 		}
@@ -110,10 +112,12 @@ func newNodes(t *testing.T) *nodes {
 			n.Status.State = swarm.NodeStateReady
 			tx.Write(store.Create(n))
 		}
+
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -124,7 +128,12 @@ func newNodes(t *testing.T) *nodes {
 			}
 		})
 	}
-	srv := dispatch.New(dispatch.Config{Store: w.store, NodeID: "m1", Log: log, Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil }})
+	srv := dispatch.New(dispatch.Config{
+		Store:  w.store,
+		NodeID: "m1",
+		Log:    log,
+		Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
+	})
 	srv.BecomeLeader()
 	run(srv.Run)
 	for _, name := range names {
@@ -133,28 +142,50 @@ func newNodes(t *testing.T) *nodes {
 		w.engines[name+"id"] = eng
 		dir := t.TempDir()
 		a := agent.New(agent.Config{
-			NodeID: name + "id", Engine: eng, Network: noKernel{}, StateDir: dir, Log: log,
+			NodeID:   name + "id",
+			Engine:   eng,
+			Network:  noKernel{},
+			StateDir: dir,
+			Log:      log,
 			Describe: func(context.Context) swarm.NodeDescription {
-				d := swarm.NodeDescription{Hostname: name, Platform: swarm.Platform{OS: "linux", Architecture: "x86_64"}}
-				d.Resources = swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30, GenericResources: []swarm.GenericResource{
-					{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "SSD", Value: 4}},
-				}}
+				d := swarm.NodeDescription{
+					Hostname: name,
+					Platform: swarm.Platform{
+						OS:           "linux",
+						Architecture: "x86_64",
+					},
+				}
+				d.Resources = swarm.Resources{
+					NanoCPUs:    4e9,
+					MemoryBytes: 8 << 30,
+					GenericResources: []swarm.GenericResource{
+						{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "SSD", Value: 4}},
+					},
+				}
 				return d
 			},
 			Connect: func(context.Context) (agent.Session, error) {
-				l := memhttp.Dial(t, srv.Handler(), link.Peer{SwarmID: "swarmid", NodeID: name + "id", Role: swarm.NodeRoleWorker})
+				l := memhttp.Dial(t, srv.Handler(), link.Peer{
+					SwarmID: "swarmid",
+					NodeID:  name + "id",
+					Role:    swarm.NodeRoleWorker,
+				})
 				return agent.Session{RoundTripper: l, Done: l.Done(), Close: l.Close}, nil
 			},
 		})
 		run(a.Run)
 	}
+
 	w.control = control.New(w.engines["node1id"])
 	w.control.Activate(&control.Manager{
 		NodeID: "node1id", Store: w.store, ReadBarrier: func(context.Context) error { return nil },
 		Leader: func() string { return "node1id" }, MayDemote: func(string) error { return errors.New("no") },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
-		Store: w.store, Observed: toyObserved{w.store}, NewID: cluster.NewID, Log: log,
+		Store:    w.store,
+		Observed: toyObserved{w.store},
+		NewID:    cluster.NewID,
+		Log:      log,
 		Planners: []reconcile.Planner{service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}},
 	})
 	run(runner.Run)

@@ -26,6 +26,7 @@ func TestStacks(t *testing.T) {
 	if err != nil {
 		t.Skip("there is no docker client on this machine")
 	}
+
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata/stacks",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "same": same, "both": both},
@@ -36,9 +37,11 @@ func TestStacks(t *testing.T) {
 				if err != nil {
 					return err
 				}
+
 				swarms[i] = ctl
 				e.Vars = append(e.Vars, name+"=unix://"+sock)
 			}
+
 			e.Values["swarms"] = swarms
 			e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir, "DOCKER="+stock)
 			return stackFiles(e.WorkDir)
@@ -53,6 +56,7 @@ func stackFiles(dir string) error {
 	for i := range 50 {
 		fmt.Fprintf(&fifty, "  s%02d:\n    image: hello:1\n    environment: {NUMBER: \"%d\"}\n    deploy: {replicas: 2}\n", i, i)
 	}
+
 	for name, data := range map[string][]byte{
 		"fifty.yaml":      []byte(fifty.String()),
 		"secret.fits":     bytes.Repeat([]byte{0xff}, cluster.MaxSecretSize-1),
@@ -64,6 +68,7 @@ func stackFiles(dir string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -74,11 +79,13 @@ func both(ts *testscript.TestScript, neg bool, args []string) {
 	if neg {
 		words, args = args[0], args[1:]
 	}
+
 	for _, c := range [][2]string{{"shoal", "OURS"}, {ts.Getenv("DOCKER"), "STOCK"}} {
 		err := ts.Exec(c[0], append([]string{"-H", ts.Getenv(c[1])}, args...)...)
 		if (err != nil) != neg {
 			ts.Fatalf("%s: %v", c[0], err)
 		}
+
 		if neg {
 			ts.Check(matches(words, ts.ReadFile("stderr"), filepath.Base(c[0])))
 		}
@@ -95,6 +102,7 @@ func same(ts *testscript.TestScript, _ bool, _ []string) {
 	if len(stock) == 0 {
 		ts.Fatalf("there is nothing to compare")
 	}
+
 	if d := cmp.Diff(stock, ours); d != "" {
 		ts.Fatalf("the stock client's swarm, and ours:\n%s", d)
 	}
@@ -107,40 +115,49 @@ func described(c *control.Control) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	networks, err := c.Networks(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	secrets, err := c.Secrets(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	configs, err := c.Configs(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	specs, names := map[string]any{}, []string{}
 	for _, s := range services {
 		specs["service "+s.Spec.Name] = s.Spec
 	}
+
 	for _, n := range networks {
 		names = append(names, n.ID, n.Name)
 		specs["network "+n.Name] = map[string]any{"driver": n.Driver, "labels": n.Labels, "attachable": n.Attachable, "internal": n.Internal}
 	}
+
 	for _, s := range secrets {
 		names = append(names, s.ID, s.Spec.Name)
 		specs["secret "+s.Spec.Name] = s.Spec
 	}
+
 	for _, s := range configs {
 		if s.Spec.Labels["shoal.stack.revision"] == "" { // which our client keeps beside
 			names = append(names, s.ID, s.Spec.Name)
 			specs["config "+s.Spec.Name] = s.Spec
 		}
 	}
+
 	data, err := json.Marshal(specs)
 	if err != nil {
 		return nil, err
 	}
+
 	out := map[string]any{}
 	return out, json.Unmarshal([]byte(strings.NewReplacer(names...).Replace(string(data))), &out)
 }

@@ -22,11 +22,13 @@ func supported(cmd *cobra.Command, dc *command.DockerCli) error {
 			return fmt.Errorf("%s requires API version %s, but the daemon's API version is %s", cmd.CommandPath(), v, dc.CurrentVersion())
 		}
 	}
+
 	var errs []error
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if !f.Changed {
 			return
 		}
+
 		if v := f.Annotations["version"]; len(v) == 1 && tooOld(v[0]) {
 			errs = append(errs, fmt.Errorf(`"--%s" requires API version %s, but the daemon's API version is %s`, f.Name, v[0], dc.CurrentVersion()))
 		}

@@ -54,6 +54,7 @@ func run(args []string) error {
 	if len(args) == 1 && args[0] == volume.Mounter {
 		return volume.MountOrdered(os.Stdin)
 	}
+
 	c, err := load(args)
 	if errors.Is(err, flag.ErrHelp) {
 		return nil
@@ -61,14 +62,17 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	if c.showVersion {
 		fmt.Println("shoald version", version)
 		return nil
 	}
+
 	if c.validate {
 		fmt.Println("configuration OK")
 		return nil
 	}
+
 	var level slog.LevelVar
 	level.Set(c.Level())
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: &level}))
@@ -76,10 +80,14 @@ func run(args []string) error {
 	defer stop()
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
-	return node.Run(ctx, c.Config, version, log, node.Reloader{Wanted: hup, Level: &level, Load: func() (node.Config, error) {
-		c, err := load(args)
-		return c.Config, err
-	}})
+	return node.Run(ctx, c.Config, version, log, node.Reloader{
+		Wanted: hup,
+		Level:  &level,
+		Load: func() (node.Config, error) {
+			c, err := load(args)
+			return c.Config, err
+		},
+	})
 }
 
 // command is what the command line asks for. The configuration is valid unless the version is asked for.
@@ -107,6 +115,7 @@ func load(args []string) (c command, err error) {
 		for _, name := range []string{"debug", "D"} {
 			fs.BoolVar(&cfg.Debug, name, cfg.Debug, "log everything, whatever -log-level is")
 		}
+
 		fs.BoolFunc("tls", "secure the API on TCP; implied by -tlsverify; -tls=false opens it to everybody", func(v string) error {
 			on, err := strconv.ParseBool(v)
 			cfg.TLS = &on
@@ -130,10 +139,12 @@ func load(args []string) (c command, err error) {
 			if !ok || key == "" {
 				return fmt.Errorf("bad attribute format: %s: a log option is KEY=VALUE", v)
 			}
+
 			cfg.LogOpts = maps.Clone(cfg.LogOpts)
 			if cfg.LogOpts == nil {
 				cfg.LogOpts = map[string]string{}
 			}
+
 			cfg.LogOpts[key] = value
 			return nil
 		})
@@ -156,15 +167,18 @@ func load(args []string) (c command, err error) {
 	if c.showVersion {
 		return c, nil
 	}
+
 	name := file
 	*cfg = node.DefaultConfig()
 	if err := cfg.LoadFile(name); err != nil && (name != defaultFile || !errors.Is(err, os.ErrNotExist)) {
 		return c, err
 	}
+
 	flags := flag.NewFlagSet("shoald", flag.ContinueOnError)
 	define(flags)
 	if err := flags.Parse(args); err != nil {
 		return c, err
 	}
+
 	return c, cfg.Validate()
 }

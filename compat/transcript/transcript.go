@@ -51,6 +51,7 @@ func eventually(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) < 1 {
 		ts.Fatalf("usage: eventually COMMAND ARGS...")
 	}
+
 	// What was tried in vain is no part of the transcript.
 	was := ts.Getenv(envFile)
 	ts.Setenv(envFile, "")
@@ -62,6 +63,7 @@ func eventually(ts *testscript.TestScript, _ bool, args []string) {
 		if err == nil {
 			return
 		}
+
 		if time.Now().After(deadline) {
 			ts.Fatalf("%v: not after %s: %v", args, patience, err)
 		}
@@ -95,10 +97,12 @@ func Record() {
 		if !errors.As(err, &exit) {
 			_, _ = io.WriteString(os.Stderr, err.Error()+"\n")
 		}
+
 		if code = cmd.ProcessState.ExitCode(); ctx.Err() != nil {
 			_, _ = io.WriteString(io.MultiWriter(os.Stderr, &errs), "the client was killed: it ran for "+bound.String()+"\n")
 		}
 	}
+
 	if file := os.Getenv(envFile); file != "" {
 		text := "$ " + strings.Join(os.Args[1:], " ") + "\n" + out.String() + section("stderr", errs.String()) + "exit " + strconv.Itoa(code) + "\n"
 		if err := appendTo(file, text); err != nil {
@@ -106,6 +110,7 @@ func Record() {
 			code = 125
 		}
 	}
+
 	os.Exit(code)
 }
 

@@ -36,6 +36,7 @@ func (a *Agent) watchOthers(ctx context.Context) error {
 	if a.cfg.Answers == nil {
 		return nil
 	}
+
 	a.trust(protocol.DefaultHeartbeat)
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -46,11 +47,13 @@ func (a *Agent) watchOthers(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		signs := a.net.wanted().Signs()
 		if time.Now().Before(*a.trusted.Load()) {
 			// A new leader needs some heartbeats to notice who is dead; until then those that were stay so.
 			maps.DeleteFunc(signs, func(node string, _ netip.AddrPort) bool { return missed[node] < looksMissed })
 		}
+
 		maps.DeleteFunc(missed, func(node string, _ int) bool { return !signs[node].IsValid() })
 		a.look(ctx, signs, missed)
 		gone := map[string]bool{}
@@ -59,6 +62,7 @@ func (a *Agent) watchOthers(ctx context.Context) error {
 				gone[node] = true
 			}
 		}
+
 		if a.net.avoid(gone) && len(gone) > 0 {
 			a.log.Warn("the swarm has no leader: new connections go to the nodes that answer", "node", a.cfg.NodeID, "without", slices.Sorted(maps.Keys(gone)))
 		}
@@ -80,9 +84,11 @@ func (a *Agent) look(ctx context.Context, signs map[string]netip.AddrPort, misse
 			if missed[node]++; there {
 				delete(missed, node)
 			}
+
 			return nil
 		})
 	}
+
 	_ = all.Wait() // they return none
 }
 
@@ -101,13 +107,16 @@ func (n *applier) avoid(gone map[string]bool) bool {
 	for node := range gone {
 		same = same && n.gone[node]
 	}
+
 	if same {
 		return false
 	}
+
 	n.gone, n.dirty = gone, true
 	select {
 	case n.wake <- struct{}{}:
 	default:
 	}
+
 	return true
 }

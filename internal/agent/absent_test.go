@@ -18,18 +18,33 @@ func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 	here, there := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 	d := network.Desired{Self: "n1", Ingress: &network.Ingress{
 		Endpoints: []network.Endpoint{{Addr: here, NodeID: "n1"}, {Addr: there, NodeID: "n2"}},
-		Ports:     []network.Port{{Protocol: "tcp", Published: 80, Backends: []network.Backend{{Addr: here, Port: 80}, {Addr: there, Port: 80}}}},
+		Ports: []network.Port{{
+			Protocol:  "tcp",
+			Published: 80,
+			Backends: []network.Backend{{
+				Addr: here,
+				Port: 80,
+			}, {
+				Addr: there,
+				Port: 80,
+			}},
+		}},
 	}}
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var dead atomic.Bool
-		a := New(Config{NodeID: "n1", Log: slog.New(slog.DiscardHandler), Answers: func(_ context.Context, at netip.AddrPort) bool {
-			if at != netip.AddrPortFrom(there, 80) {
-				t.Errorf("%s was asked", at)
-			}
-			return !dead.Load()
-		}})
+		a := New(Config{
+			NodeID: "n1",
+			Log:    slog.New(slog.DiscardHandler),
+			Answers: func(_ context.Context, at netip.AddrPort) bool {
+				if at != netip.AddrPortFrom(there, 80) {
+					t.Errorf("%s was asked", at)
+				}
+
+				return !dead.Load()
+			},
+		})
 		a.net.set(d, true, false)
 		go func() { _ = a.watchOthers(ctx) }()
 		synctest.Wait()

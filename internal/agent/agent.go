@@ -143,31 +143,40 @@ func New(cfg Config) *Agent {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	if cfg.OnNodes == nil {
 		cfg.OnNodes = func(*network.Ingress) {}
 	}
+
 	if cfg.OnManagers == nil {
 		cfg.OnManagers = func([]swarm.Peer) {}
 	}
+
 	if cfg.OnRole == nil {
 		cfg.OnRole = func(swarm.NodeRole) {}
 	}
+
 	if cfg.OnAttachments == nil {
 		cfg.OnAttachments = func([]cluster.Attachment) {}
 	}
+
 	if cfg.OnCertificate == nil {
 		cfg.OnCertificate = func(protocol.Certificate) {}
 	}
+
 	if cfg.Obstacle == nil {
 		cfg.Obstacle = func() string { return "" }
 	}
+
 	if cfg.OnClock == nil {
 		cfg.OnClock = func(time.Duration) {}
 	}
+
 	if cfg.Parallel <= 0 {
 		// A start waits about half its time for its shim and runc; more than two a CPU only take turns.
 		cfg.Parallel = max(4, 2*runtime.GOMAXPROCS(0))
 	}
+
 	return &Agent{
 		cfg: cfg, log: cfg.Log.With("node", cfg.NodeID),
 		slots: newSlots(cfg.Parallel),
@@ -185,6 +194,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		// Without it the agent believes the first manager it meets, which is better than no agent.
 		a.log.Warn("what the agent had seen of the swarm is lost", "error", err)
 	}
+
 	g, ctx := errgroup.WithContext(ctx)
 	a.seen, a.life = s, ctx // nothing else runs yet
 	g.Go(func() error { return a.net.run(ctx, a.log) })
@@ -208,18 +218,22 @@ func (a *Agent) keepSeen(ctx context.Context) error {
 		case <-ctx.Done():
 			done = true
 		}
+
 		a.mu.Lock()
 		s := a.seen
 		a.mu.Unlock()
 		if s == saved {
 			continue
 		}
+
 		if err := saveSeen(a.cfg.StateDir, s, s.Epoch != saved.Epoch); err != nil {
 			a.log.Warn("cannot keep what the agent has seen", "error", err)
 			continue
 		}
+
 		saved = s
 	}
+
 	return nil
 }
 

@@ -23,10 +23,35 @@ func TestATaskRunsAndEnds(t *testing.T) {
 		want swarm.TaskStatus
 	}{
 		{"well", container.State{}, swarm.TaskStatus{State: swarm.TaskStateComplete, Message: "finished"}},
-		{"badly", container.State{ExitCode: 3}, swarm.TaskStatus{State: swarm.TaskStateFailed, Message: "started", Err: "task: non-zero exit (3)"}},
-		{"without memory", container.State{ExitCode: 137, OOMKilled: true}, swarm.TaskStatus{State: swarm.TaskStateFailed, Message: "started", Err: "task: non-zero exit (137): OOM killed"}},
-		{"with the runtime's words", container.State{ExitCode: 127, Error: "exec failed"}, swarm.TaskStatus{State: swarm.TaskStateFailed, Message: "started", Err: "task: non-zero exit (127): exec failed"}},
-		{"with several lines", container.State{ExitCode: 127, Error: "exec failed:\tno such file\n\n  unmount: busy\r\n"}, swarm.TaskStatus{State: swarm.TaskStateFailed, Message: "started", Err: "task: non-zero exit (127): exec failed: no such file; unmount: busy"}},
+		{"badly", container.State{ExitCode: 3}, swarm.TaskStatus{
+			State:   swarm.TaskStateFailed,
+			Message: "started",
+			Err:     "task: non-zero exit (3)",
+		}},
+		{"without memory", container.State{
+			ExitCode:  137,
+			OOMKilled: true,
+		}, swarm.TaskStatus{
+			State:   swarm.TaskStateFailed,
+			Message: "started",
+			Err:     "task: non-zero exit (137): OOM killed",
+		}},
+		{"with the runtime's words", container.State{
+			ExitCode: 127,
+			Error:    "exec failed",
+		}, swarm.TaskStatus{
+			State:   swarm.TaskStateFailed,
+			Message: "started",
+			Err:     "task: non-zero exit (127): exec failed",
+		}},
+		{"with several lines", container.State{
+			ExitCode: 127,
+			Error:    "exec failed:\tno such file\n\n  unmount: busy\r\n",
+		}, swarm.TaskStatus{
+			State:   swarm.TaskStateFailed,
+			Message: "started",
+			Err:     "task: non-zero exit (127): exec failed: no such file; unmount: busy",
+		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -38,18 +63,22 @@ func TestATaskRunsAndEnds(t *testing.T) {
 				if st.ContainerStatus == nil || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid || st.Message != "started" {
 					t.Errorf("status %+v %+v, container %s", st, st.ContainerStatus, c.id)
 				}
+
 				b.eng.exit(name("a"), tc.exit)
 				got := b.await("a", tc.want.State)
 				if got.Message != tc.want.Message || got.Err != tc.want.Err || got.ContainerStatus.ExitCode != tc.exit.ExitCode {
 					t.Errorf("ended as %+v %+v", got, got.ContainerStatus)
 				}
+
 				settle(time.Minute)
 				if b.eng.get(name("a")) == nil {
 					t.Error("the container of an ended task went before its record")
 				}
+
 				if n := b.eng.count("Start"); n != 1 {
 					t.Errorf("started %d times", n)
 				}
+
 				b.remove("a")
 				b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
 			})
@@ -84,6 +113,7 @@ func TestImages(t *testing.T) {
 				if st.Err != tc.err || st.Message != tc.message {
 					t.Errorf("%q, %q", st.Err, st.Message)
 				}
+
 				if n := b.eng.count("Pull"); n != tc.pulls {
 					t.Errorf("%d pulls, want %d", n, tc.pulls)
 				}
@@ -102,21 +132,26 @@ func TestManyTasksAtOnce(t *testing.T) {
 		for i := range 40 {
 			tasks = append(tasks, newTask(fmt.Sprint("t", i), 0))
 		}
+
 		b.create(tasks...)
 		b.until("all run", func() bool { return b.eng.running() == 40 })
 		if n := b.eng.count("Pull"); n != 1 {
 			t.Errorf("%d pulls of one image", n)
 		}
+
 		if b.eng.maxStart != 4 {
 			t.Errorf("%d starts at the same time, want 4", b.eng.maxStart)
 		}
+
 		for i := range 40 {
 			b.await(fmt.Sprint("t", i), swarm.TaskStateRunning)
 		}
+
 		// A drain: everything is stopped at once, not one after the other.
 		for i := range 40 {
 			b.desire(fmt.Sprint("t", i), swarm.TaskStateShutdown)
 		}
+
 		b.until("none runs", func() bool { return b.eng.running() == 0 })
 		for i := range 40 {
 			b.await(fmt.Sprint("t", i), swarm.TaskStateShutdown)
@@ -139,6 +174,7 @@ func TestATaskWaitsForItsTime(t *testing.T) {
 		if s := b.status("a"); s.State != swarm.TaskStateReady || b.eng.count("Start") != 0 {
 			t.Errorf("started before its time: %+v", s)
 		}
+
 		settle(2 * time.Second)
 		if s := b.status("a"); s.State != swarm.TaskStateRunning {
 			t.Errorf("not started in time: %+v", s)
@@ -185,9 +221,11 @@ func TestAStopHasItsGracePeriod(t *testing.T) {
 				if d := time.Since(began); d < tc.want || d > tc.want+time.Second {
 					t.Errorf("it took %s", d)
 				}
+
 				if got := b.eng.get(name("a")); got == nil || *got.timeout != tc.want || st.ContainerStatus.ExitCode != 143 {
 					t.Errorf("container %+v, status %+v", got, st.ContainerStatus)
 				}
+
 				b.remove("a")
 				b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
 			})
@@ -234,6 +272,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 				done = true
 				return err
 			}
+
 			return nil
 		}
 	}
@@ -242,6 +281,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 			if m == method {
 				return err
 			}
+
 			return nil
 		}
 	}
@@ -269,6 +309,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 				if st := b.await("a", tc.state); st.Err != tc.err {
 					t.Errorf("error %q, want %q", st.Err, tc.err)
 				}
+
 				settle(time.Minute)
 				b.await("a", tc.state)
 				b.remove("a")
@@ -276,6 +317,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 			})
 		})
 	}
+
 	t.Run("a creation whose answer was lost", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBench(t)
@@ -290,6 +332,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 					b.eng.containers["lost"] = c
 					return away
 				}
+
 				return nil
 			})
 			b.create(newTask("a", 0))
@@ -312,6 +355,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 						return broken
 					}
 				}
+
 				return nil
 			}
 			b.eng.mu.Unlock()
@@ -338,13 +382,16 @@ func TestTheNetworkComesFirst(t *testing.T) {
 		if !held[name("a")] {
 			t.Error("the task was started before the network held its address")
 		}
+
 		if got := b.eng.get(name("a")).spec.Ingress.String(); got != "10.0.0.5" {
 			t.Errorf("the container has the address %s", got)
 		}
+
 		settle(5 * time.Second)
 		if got, want := b.srv.Applied("n1"), b.store.Index(); got != want {
 			t.Errorf("applied %d, want %d", got, want)
 		}
+
 		if d := b.net.get(); d.Self != "n1" || d.Version == 0 {
 			t.Errorf("applied %+v", d)
 		}
@@ -362,11 +409,13 @@ func TestATaskThatIsSentConnectionsGoesOn(t *testing.T) {
 		for _, id := range []string{"meshed", "plain"} {
 			b.change(id, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		}
+
 		b.await("plain", swarm.TaskStateShutdown)
 		settle(20 * time.Second)
 		if st := b.status("meshed"); st.State != swarm.TaskStateRunning {
 			t.Errorf("the task was stopped while nodes may send it connections: %+v", st)
 		}
+
 		b.change("meshed", func(t *cluster.Task) { t.Released = true })
 		b.await("meshed", swarm.TaskStateShutdown)
 	})
@@ -388,18 +437,22 @@ func TestANetworkThatFails(t *testing.T) {
 		if st := b.status("a"); st.State != swarm.TaskStateReady || st.Err != "the network of the node is not ready: nft: not permitted" {
 			t.Errorf("status %+v", st)
 		}
+
 		if got := b.srv.Applied("n1"); got != before {
 			t.Errorf("the node says that it holds version %d", got)
 		}
+
 		b.desire("old", swarm.TaskStateShutdown)
 		b.await("old", swarm.TaskStateShutdown)
 		if n := b.net.tries(); n > 30 {
 			t.Errorf("%d tries: there is no back-off", n)
 		}
+
 		b.net.fault(nil)
 		if st := b.await("a", swarm.TaskStateRunning); st.Err != "" {
 			t.Errorf("status %+v", st)
 		}
+
 		settle(5 * time.Second)
 		if got := b.srv.Applied("n1"); got != b.store.Index() {
 			t.Errorf("applied %d, want %d", got, b.store.Index())
@@ -433,6 +486,7 @@ func TestTimesAreTheSwarms(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b.store.Apply(b.store.Index()+1, data)
 		b.agent()
 		task := newTask("a", 0)
@@ -453,10 +507,18 @@ func TestTasksThatCannotRunSayWhy(t *testing.T) {
 		err  string
 	}{
 		{"a secret that is gone", func(s *swarm.TaskSpec) {
-			s.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: "x", SecretName: "pass", File: &swarm.SecretReferenceFileTarget{Name: "a"}}}
+			s.ContainerSpec.Secrets = []*swarm.SecretReference{{
+				SecretID:   "x",
+				SecretName: "pass",
+				File:       &swarm.SecretReferenceFileTarget{Name: "a"},
+			}}
 		}, "secret not found: pass"},
 		{"a config that is gone", func(s *swarm.TaskSpec) {
-			s.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigID: "x", ConfigName: "page", File: &swarm.ConfigReferenceFileTarget{Name: "a"}}}
+			s.ContainerSpec.Configs = []*swarm.ConfigReference{{
+				ConfigID:   "x",
+				ConfigName: "page",
+				File:       &swarm.ConfigReferenceFileTarget{Name: "a"},
+			}}
 		}, "config not found: page"},
 		{"a bad template", func(s *swarm.TaskSpec) { s.ContainerSpec.Hostname = "{{.Nothing}}" },
 			`expanding hostname failed: template: expansion:1:2: executing "expansion" at <.Nothing>: can't evaluate field Nothing in type *template.facts`},

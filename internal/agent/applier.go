@@ -38,7 +38,12 @@ type netState struct {
 }
 
 func newApplier(n Network) applier {
-	return applier{net: n, wake: make(chan struct{}, 1), changed: make(chan struct{}), told: make(chan struct{}, 1)}
+	return applier{
+		net:     n,
+		wake:    make(chan struct{}, 1),
+		changed: make(chan struct{}),
+		told:    make(chan struct{}, 1),
+	}
 }
 
 // set says what is wanted now. If it only has a newer version, the kernel need not be touched. With anew, versions
@@ -51,6 +56,7 @@ func (n *applier) set(d network.Desired, changed, anew bool) {
 	if anew {
 		n.state.applied = 0
 	}
+
 	select {
 	case n.wake <- struct{}{}:
 	default:
@@ -74,6 +80,7 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		n.mu.Lock()
 		d, dirty := n.want.Without(n.gone), n.dirty
 		n.dirty = false
@@ -82,9 +89,11 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 		if dirty {
 			err = n.apply(ctx, d)
 		}
+
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		retry = nil
 		n.mu.Lock()
 		before := n.state
@@ -94,11 +103,13 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 		} else {
 			n.dirty = true
 		}
+
 		if n.state.applied != before.applied || err != nil || before.err != nil {
 			close(n.changed)
 			n.changed = make(chan struct{})
 		}
 		n.mu.Unlock()
+
 		if err == nil {
 			if dirty {
 				select {
@@ -106,9 +117,11 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 				default:
 				}
 			}
+
 			again = applyAgain
 			continue
 		}
+
 		log.Error("the network cannot be brought to what is desired", "version", d.Version, "error", err, "again", again)
 		retry = time.After(again)
 		again = min(2*again, applyAgainMax)

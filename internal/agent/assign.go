@@ -19,33 +19,40 @@ func (a *Agent) assign(f *protocol.Frame, held map[string]string) {
 		if t.Attaches() {
 			continue
 		}
+
 		known[t.ID] = true
 		r := a.tasks[t.ID]
 		if r == nil {
 			a.begin(t, f.Version, held[t.ID])
 			continue
 		}
+
 		if r.update(t, f.Version) && f.Complete {
 			r.resend(t.Status)
 		}
 	}
+
 	for _, id := range f.Removed {
 		if r := a.tasks[id]; r != nil {
 			r.discard()
 		}
 	}
+
 	if !f.Complete {
 		return
 	}
+
 	for id, r := range a.tasks {
 		if !known[id] {
 			r.discard()
 		}
 	}
+
 	for id, c := range held {
 		if known[id] || a.tasks[id] != nil {
 			continue
 		}
+
 		// Its record is gone: all that is known of the task is its container.
 		a.log.Info("removing the container of a task that is not assigned any more", "task", id, "container", c)
 		t := &cluster.Task{}
@@ -60,18 +67,21 @@ func (a *Agent) takeAttachments(f *protocol.Frame) {
 	if f.Complete {
 		a.attached = map[string]cluster.Attachment{}
 	}
+
 	for _, t := range f.Tasks {
 		if at, ok := t.Attachment(); ok {
 			a.attached[t.ID] = at
 			changed = true
 		}
 	}
+
 	for _, id := range f.Removed {
 		if _, ok := a.attached[id]; ok {
 			delete(a.attached, id)
 			changed = true
 		}
 	}
+
 	if changed {
 		a.cfg.OnAttachments(slices.Collect(maps.Values(a.attached)))
 	}

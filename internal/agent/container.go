@@ -48,14 +48,17 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	if c == nil {
 		return engine.Spec{}, errdefs.ErrNotImplemented.WithMessage("the task has no container; plugins and network attachments as tasks are not there yet")
 	}
+
 	host, err := hostConfig(t, c)
 	if err != nil {
 		return engine.Spec{}, err
 	}
+
 	exposed, bindings, err := hostPorts(t)
 	if err != nil {
 		return engine.Spec{}, err
 	}
+
 	host.PortBindings = bindings
 	return engine.Spec{
 		Name: taskName(t),
@@ -86,6 +89,7 @@ func labels(t *cluster.Task, user map[string]string, nodeID string) map[string]s
 	for k, v := range user {
 		out[k] = v
 	}
+
 	out[labelTask] = ""
 	out[labelTaskID] = t.ID
 	out[labelTaskName] = taskName(t)
@@ -121,27 +125,34 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	if d := t.Spec.LogDriver; d != nil {
 		h.LogConfig = container.LogConfig{Type: d.Name, Config: d.Options}
 	}
+
 	if d := c.DNSConfig; d != nil {
 		h.DNS, h.DNSSearch, h.DNSOptions = d.Nameservers, d.Search, d.Options
 	}
+
 	for _, line := range c.Hosts {
 		f := strings.Fields(line)
 		if len(f) < 2 {
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid host %q: it needs an address and a name", line))
 		}
+
 		for _, name := range f[1:] {
 			h.ExtraHosts = append(h.ExtraHosts, name+":"+f[0])
 		}
 	}
+
 	if c.Privileges != nil {
 		h.SecurityOpt = securityOpt(c.Privileges)
 	}
+
 	if cluster.On(&t.Spec, cluster.HostNetwork) {
 		h.NetworkMode = "host"
 	}
+
 	if a := t.Access; a != nil {
 		h.Privileged, h.Devices = a.Privileged, a.Devices
 	}
+
 	return h, nil
 }
 
@@ -151,12 +162,14 @@ func resources(r *swarm.ResourceRequirements) container.Resources {
 	if r == nil {
 		return out
 	}
+
 	if l := r.Limits; l != nil {
 		out.NanoCPUs, out.Memory = l.NanoCPUs, l.MemoryBytes
 		if l.Pids > 0 {
 			out.PidsLimit = &l.Pids
 		}
 	}
+
 	if s := r.SwapBytes; s != nil && out.Memory > 0 {
 		// The engine counts memory and swap together.
 		out.MemorySwap = out.Memory + *s
@@ -164,6 +177,7 @@ func resources(r *swarm.ResourceRequirements) container.Resources {
 			out.MemorySwap = -1
 		}
 	}
+
 	out.MemorySwappiness = r.MemorySwappiness
 	return out
 }
@@ -173,6 +187,7 @@ func securityOpt(p *swarm.Privileges) []string {
 	if p.NoNewPrivileges {
 		out = append(out, "no-new-privileges=true")
 	}
+
 	if s := p.Seccomp; s != nil {
 		switch s.Mode {
 		case swarm.SeccompModeUnconfined:
@@ -181,18 +196,22 @@ func securityOpt(p *swarm.Privileges) []string {
 			out = append(out, "seccomp="+string(s.Profile))
 		}
 	}
+
 	if a := p.AppArmor; a != nil && a.Mode == swarm.AppArmorModeDisabled {
 		out = append(out, "apparmor=unconfined")
 	}
+
 	if s := p.SELinuxContext; s != nil {
 		if s.Disable {
 			out = append(out, "label=disable")
 		}
+
 		for _, kv := range [][2]string{{"user", s.User}, {"role", s.Role}, {"type", s.Type}, {"level", s.Level}} {
 			if kv[1] != "" {
 				out = append(out, "label="+kv[0]+":"+kv[1])
 			}
 		}
 	}
+
 	return out
 }

@@ -19,7 +19,12 @@ import (
 func TestContainerSpec(t *testing.T) {
 	grace, pids, swap, yes, swappiness := 1500*time.Millisecond, int64(9), int64(1<<20), true, int64(10)
 	unlimited := int64(-1)
-	bind := mount.Mount{Type: mount.TypeBind, Source: "/srv", Target: "/data", ReadOnly: true}
+	bind := mount.Mount{
+		Type:     mount.TypeBind,
+		Source:   "/srv",
+		Target:   "/data",
+		ReadOnly: true,
+	}
 	tmp := mount.Mount{Type: mount.TypeTmpfs, Target: "/tmp", TmpfsOptions: &mount.TmpfsOptions{SizeBytes: 1 << 20}}
 	for _, tc := range []struct {
 		name string
@@ -60,7 +65,10 @@ func TestContainerSpec(t *testing.T) {
 			s.HostConfig.MemorySwap, s.HostConfig.MemorySwappiness = 1<<26+1<<20, &swappiness
 		}},
 		{"swap without end", func(t *cluster.Task, _ *swarm.ContainerSpec) {
-			t.Spec.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{MemoryBytes: 1 << 26}, SwapBytes: &unlimited}
+			t.Spec.Resources = &swarm.ResourceRequirements{
+				Limits:    &swarm.Limit{MemoryBytes: 1 << 26},
+				SwapBytes: &unlimited,
+			}
 		}, func(s *engine.Spec) { s.HostConfig.Memory, s.HostConfig.MemorySwap = 1<<26, -1 }},
 		{"mounts", func(_ *cluster.Task, c *swarm.ContainerSpec) { c.Mounts, c.ReadOnly = []mount.Mount{bind, tmp}, true },
 			func(s *engine.Spec) {
@@ -85,7 +93,11 @@ func TestContainerSpec(t *testing.T) {
 		}},
 		{"names", func(_ *cluster.Task, c *swarm.ContainerSpec) {
 			c.Hosts = []string{"10.1.1.1 db db.local", "::1 six"}
-			c.DNSConfig = &swarm.DNSConfig{Nameservers: []netip.Addr{netip.MustParseAddr("9.9.9.9")}, Search: []string{"x"}, Options: []string{"ndots:1"}}
+			c.DNSConfig = &swarm.DNSConfig{
+				Nameservers: []netip.Addr{netip.MustParseAddr("9.9.9.9")},
+				Search:      []string{"x"},
+				Options:     []string{"ndots:1"},
+			}
 		}, func(s *engine.Spec) {
 			s.HostConfig.ExtraHosts = []string{"db:10.1.1.1", "db.local:10.1.1.1", "six:::1"}
 			s.HostConfig.DNS, s.HostConfig.DNSSearch, s.HostConfig.DNSOptions = []netip.Addr{netip.MustParseAddr("9.9.9.9")}, []string{"x"}, []string{"ndots:1"}
@@ -117,6 +129,7 @@ func TestContainerSpec(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if d := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 				t.Error(d)
 			}
@@ -130,12 +143,14 @@ func TestSlots(t *testing.T) {
 		if err := s.acquire(t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
+
 		var order []string
 		wait := func(ctx context.Context, name string, urgent bool) {
 			go func() {
 				if err := s.acquire(ctx, urgent); err != nil {
 					return
 				}
+
 				order = append(order, name)
 				s.release()
 			}()
@@ -153,6 +168,7 @@ func TestSlots(t *testing.T) {
 		if d := cmp.Diff([]string{"start 1", "start 2", "create 1"}, order); d != "" {
 			t.Error(d)
 		}
+
 		if s.free != 1 {
 			t.Errorf("%d slots are free at the end", s.free)
 		}
@@ -170,11 +186,13 @@ func TestReportNeverGoesBack(t *testing.T) {
 	if r.status.State != swarm.TaskStateReady || len(a.out.batch()) != 0 {
 		t.Errorf("the state went back: %+v", r.status)
 	}
+
 	// A manager takes news of the same state only with a later time, also from a clock that was set back.
 	r.report(swarm.TaskStateReady, "prepared", "", nil)
 	if r.status.Message != "prepared" || !r.status.Timestamp.After(later) {
 		t.Errorf("the time went back: %+v", r.status)
 	}
+
 	r.discard()
 	r.report(swarm.TaskStateRunning, "started", "", nil)
 	if r.status.State != swarm.TaskStateReady {

@@ -14,11 +14,13 @@ func (v *vault) credentials(t *cluster.Task) (auth *registry.AuthConfig, mark st
 	if !ok || t.Spec.ContainerSpec == nil {
 		return nil, ""
 	}
+
 	// What cannot be read counts as none: the registry says that it wants some.
 	all, err := f.Credentials()
 	if err != nil {
 		return nil, ""
 	}
+
 	mark = all[cluster.Repository(t.Spec.ContainerSpec.Image)]
 	if mark == "" {
 		return nil, ""
@@ -26,5 +28,6 @@ func (v *vault) credentials(t *cluster.Task) (auth *registry.AuthConfig, mark st
 	if auth, err = authconfig.Decode(mark); err != nil {
 		return nil, ""
 	}
+
 	return auth, mark
 }

@@ -27,6 +27,7 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 			if auth == nil || auth.Username != "ada" {
 				return errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")
 			}
+
 			return nil
 		}
 		b.use = eng
@@ -37,9 +38,13 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 		if st := b.await("a", swarm.TaskStateRejected); st.Err != "No such image: r.example/team/app:1" || !strings.Contains(st.Message, "no basic auth credentials") {
 			t.Errorf("without credentials: %+v", st)
 		}
+
 		ada := base64.URLEncoding.EncodeToString([]byte(`{"username":"ada","password":"p"}`))
 		b.update(func(tx *store.Tx) {
-			tx.Write(store.Create(&cluster.Credentials{ID: one.ServiceID, Auth: map[string]string{"r.example/team/app": ada, "r.example/team/bad": "%"}}))
+			tx.Write(store.Create(&cluster.Credentials{
+				ID:   one.ServiceID,
+				Auth: map[string]string{"r.example/team/app": ada, "r.example/team/bad": "%"},
+			}))
 		})
 		for id, image := range map[string]string{"b": "r.example/team/app:1", "c": "r.example/team/app:2"} {
 			n := newTask(id, 0)
@@ -47,6 +52,7 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 			b.create(n)
 			b.await(id, swarm.TaskStateRunning)
 		}
+
 		// Those of one repository are not another's.
 		for id, image := range map[string]string{"d": "r.example/team/other:1", "e": "r.example/team/bad:1"} {
 			n := newTask(id, 0)

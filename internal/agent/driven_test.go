@@ -39,6 +39,7 @@ func TestADriverGivesEachTaskItsSecret(t *testing.T) {
 		if err := eng.Offer("hello:1"); err != nil {
 			t.Fatal(err)
 		}
+
 		b.use = eng
 		var asked []string
 		b.driver = func(_ context.Context, s *cluster.Secret, task *cluster.Task) ([]byte, error) {
@@ -55,14 +56,22 @@ func TestADriverGivesEachTaskItsSecret(t *testing.T) {
 			if st.Err != "" {
 				t.Errorf("a task that runs says %q", st.Err)
 			}
+
 			want := []engine.File{
-				{Target: "/run/secrets/password", UID: 7, GID: 8, Mode: 0o400, Data: []byte("for " + id + " on host1")},
+				{
+					Target: "/run/secrets/password",
+					UID:    7,
+					GID:    8,
+					Mode:   0o400,
+					Data:   []byte("for " + id + " on host1"),
+				},
 				{Target: "/etc/page", Mode: 0o444, Data: []byte("for " + id + " on {{.Node.Hostname}}")},
 			}
 			if d := cmp.Diff(want, eng.Files(st.ContainerStatus.ContainerID)); d != "" {
 				t.Error(d)
 			}
 		}
+
 		// A new session asks for no task whose container is there.
 		b.link.Close()
 		settle(10 * time.Second)
@@ -84,6 +93,7 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 		if st := b.await("a", swarm.TaskStateRejected); st.Err != "secret pass: manager m1: plugin vault: sealed" {
 			t.Errorf("the task says %q", st.Err)
 		}
+
 		// One that hangs has a deadline, and a task that is not wanted any more does not wait for it.
 		b.driver = func(ctx context.Context, _ *cluster.Secret, _ *cluster.Task) ([]byte, error) {
 			<-ctx.Done()
@@ -97,6 +107,7 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 		if d := time.Since(began); d > 2*time.Second {
 			t.Errorf("a task that waits for its secret needed %v to stop", d)
 		}
+
 		if st := b.await("b", swarm.TaskStateRejected); !strings.Contains(st.Err, "deadline exceeded") {
 			t.Errorf("the task says %q", st.Err)
 		}

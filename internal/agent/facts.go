@@ -19,12 +19,15 @@ func (a *Agent) Facts() protocol.Facts {
 	if a.cfg.DiskFull != nil {
 		f.DiskFull = a.cfg.DiskFull()
 	}
+
 	if a.cfg.Encryption != nil {
 		f.Encryption = a.cfg.Encryption()
 	}
+
 	if a.cfg.Addrs != nil {
 		f.Addrs = a.cfg.Addrs()
 	}
+
 	return f
 }
 
@@ -39,16 +42,22 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, told prot
 		case <-ctx.Done():
 			return
 		}
+
 		now := a.Facts()
 		if now.DiskFull == told.DiskFull && now.Encryption == told.Encryption && slices.Equal(now.Addrs, told.Addrs) {
 			continue
 		}
+
 		now.Description = told.Description
-		err := post(ctx, rt, statusTimeout, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: a.cfg.NodeID, Facts: &now}}})
+		err := post(ctx, rt, statusTimeout, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
+			NodeID: a.cfg.NodeID,
+			Facts:  &now,
+		}}})
 		if err != nil { // said again with the next tick
 			a.log.Debug("reporting what changed of the node", "error", err)
 			continue
 		}
+
 		told = now
 	}
 }

@@ -21,6 +21,7 @@ func TestAFullDiskIsReported(t *testing.T) {
 			if n.DiskFull != want || n.Description.Hostname != "host1" {
 				t.Errorf("the node says %d and is %q, want %d", n.DiskFull, n.Description.Hostname, want)
 			}
+
 			return n.StateVersion
 		}
 		b.full.Store(91)
@@ -32,6 +33,7 @@ func TestAFullDiskIsReported(t *testing.T) {
 		if again := is(0); again != first {
 			t.Errorf("written again: version %d after %d", again, first)
 		}
+
 		b.full.Store(95)
 		is(95)
 		stop()

@@ -50,10 +50,17 @@ type fakeContainer struct {
 }
 
 func newFakeEngine(images ...string) *fakeEngine {
-	e := &fakeEngine{stopCode: 143, containers: map[string]*fakeContainer{}, images: map[string]bool{}, remote: map[string]bool{}, calls: map[string]int{}}
+	e := &fakeEngine{
+		stopCode:   143,
+		containers: map[string]*fakeContainer{},
+		images:     map[string]bool{},
+		remote:     map[string]bool{},
+		calls:      map[string]int{},
+	}
 	for _, i := range images {
 		e.images[i], e.remote[i] = true, true
 	}
+
 	return e
 }
 
@@ -93,6 +100,7 @@ func (e *fakeEngine) Create(ctx context.Context, s engine.Spec) (string, []strin
 	if _, err := e.find(s.Name); err == nil {
 		return "", nil, errdefs.ErrConflict.WithMessage("the name is taken")
 	}
+
 	e.serial++
 	c := &fakeContainer{id: fmt.Sprintf("c%03d", e.serial), spec: s, changed: make(chan struct{})}
 	c.state.Status = container.StateCreated
@@ -106,12 +114,14 @@ func (e *fakeEngine) Start(ctx context.Context, name string) error {
 		e.mu.Unlock()
 		return err
 	}
+
 	e.starting++
 	e.maxStart = max(e.maxStart, e.starting)
 	e.mu.Unlock()
 	if e.startTime > 0 {
 		time.Sleep(e.startTime)
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.starting--
@@ -119,14 +129,17 @@ func (e *fakeEngine) Start(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	if e.onStart != nil {
 		e.onStart(c.spec.Name)
 	}
+
 	e.serial++
 	s := container.State{Status: container.StateRunning, Running: true, Pid: 1000 + e.serial}
 	if c.spec.Config.Healthcheck != nil {
 		s.Health = &container.Health{Status: container.Starting}
 	}
+
 	c.set(s)
 	return nil
 }
@@ -136,11 +149,13 @@ func (e *fakeEngine) Stop(ctx context.Context, name string, o engine.StopOptions
 		e.mu.Unlock()
 		return err
 	}
+
 	c, err := e.find(name)
 	if err != nil || !c.state.Running {
 		e.mu.Unlock()
 		return err
 	}
+
 	c.timeout = o.Timeout
 	stubborn := c.stubborn
 	e.mu.Unlock()
@@ -151,6 +166,7 @@ func (e *fakeEngine) Stop(ctx context.Context, name string, o engine.StopOptions
 			return ctx.Err()
 		}
 	}
+
 	e.exit(name, container.State{ExitCode: e.stopCode})
 	return nil
 }
@@ -172,6 +188,7 @@ func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {
 	if err := e.call("Remove", name); err != nil {
 		return err
 	}
+
 	c, err := e.find(name)
 	if err != nil {
 		return err
@@ -179,6 +196,7 @@ func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {
 	if c.state.Running && !force {
 		return errdefs.ErrConflict.WithMessage("it runs")
 	}
+
 	delete(e.containers, c.id)
 	close(c.changed)
 	return nil
@@ -189,16 +207,19 @@ func (e *fakeEngine) Wait(ctx context.Context, name string, _ container.WaitCond
 	if err := e.call("Wait", name); err != nil {
 		return nil, err
 	}
+
 	c, err := e.find(name)
 	if err != nil {
 		return nil, err
 	}
+
 	out := make(chan engine.WaitResult, 1)
 	changed := c.changed
 	if !c.state.Running {
 		out <- engine.WaitResult{ExitCode: c.state.ExitCode}
 		return out, nil
 	}
+
 	go func() {
 		for {
 			select {
@@ -207,6 +228,7 @@ func (e *fakeEngine) Wait(ctx context.Context, name string, _ container.WaitCond
 				out <- engine.WaitResult{Err: ctx.Err()}
 				return
 			}
+
 			e.mu.Lock()
 			running, code := c.state.Running && e.containers[c.id] == c, c.state.ExitCode
 			changed = c.changed
@@ -233,12 +255,19 @@ func (e *fakeEngine) Inspect(ctx context.Context, name string) (*container.Inspe
 	if err := e.call("Inspect", name); err != nil {
 		return nil, err
 	}
+
 	c, err := e.find(name)
 	if err != nil {
 		return nil, err
 	}
+
 	s := c.state
-	return &container.InspectResponse{ID: c.id, Name: "/" + c.spec.Name, State: &s, Config: c.spec.Config}, nil
+	return &container.InspectResponse{
+		ID:     c.id,
+		Name:   "/" + c.spec.Name,
+		State:  &s,
+		Config: c.spec.Config,
+	}, nil
 }
 
 func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error) {
@@ -246,6 +275,7 @@ func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]containe
 	if err := e.call("List", ""); err != nil {
 		return nil, err
 	}
+
 	var out []container.Summary
 	for _, id := range slices.Sorted(maps.Keys(e.containers)) {
 		c := e.containers[id]
@@ -253,6 +283,7 @@ func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]containe
 			out = append(out, container.Summary{ID: id, Labels: c.spec.Config.Labels, State: c.state.Status})
 		}
 	}
+
 	return out, nil
 }
 
@@ -262,16 +293,19 @@ func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions,
 	if err != nil {
 		return err
 	}
+
 	select {
 	case <-time.After(e.pullTime):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.remote[ref] {
 		return errdefs.ErrNotFound.WithMessage("manifest unknown")
 	}
+
 	e.images[ref] = true
 	return nil
 }
@@ -293,19 +327,23 @@ func (e *fakeEngine) WaitHealth(ctx context.Context, name string, known containe
 			e.mu.Unlock()
 			return "", err
 		}
+
 		c, err := e.find(name)
 		if err != nil {
 			e.mu.Unlock()
 			return "", err
 		}
+
 		now, changed := container.NoHealthcheck, c.changed
 		if c.state.Health != nil {
 			now = c.state.Health.Status
 		}
 		e.mu.Unlock()
+
 		if now != known {
 			return now, nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -329,6 +367,7 @@ func (e *fakeEngine) health(name string, s container.HealthStatus) {
 	if err != nil {
 		panic(err)
 	}
+
 	st := c.state
 	st.Health = &container.Health{Status: s}
 	c.set(st)
@@ -342,7 +381,13 @@ func (e *fakeEngine) get(name string) *fakeContainer {
 	if err != nil {
 		return nil
 	}
-	return &fakeContainer{id: c.id, spec: c.spec, state: c.state, timeout: c.timeout}
+
+	return &fakeContainer{
+		id:      c.id,
+		spec:    c.spec,
+		state:   c.state,
+		timeout: c.timeout,
+	}
 }
 
 func (e *fakeEngine) count(method string) int {
@@ -360,6 +405,7 @@ func (e *fakeEngine) running() int {
 			n++
 		}
 	}
+
 	return n
 }
 

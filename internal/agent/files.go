@@ -32,9 +32,11 @@ func (v *vault) take(f *protocol.Frame) {
 	if f.Complete || v.files == nil {
 		v.files = make(map[string]protocol.File, len(f.Files))
 	}
+
 	for _, file := range f.Files {
 		v.files[file.ID] = file
 	}
+
 	if v.news != nil && (f.Complete || len(f.Files) > 0) {
 		close(v.news)
 		v.news = nil
@@ -54,6 +56,7 @@ func (v *vault) await(ctx context.Context, t *cluster.Task, say func(string)) er
 		if news == nil {
 			return nil
 		}
+
 		select {
 		case <-news:
 		case <-late.C:
@@ -76,12 +79,14 @@ func (v *vault) pending(t *cluster.Task) (what string, news <-chan struct{}) {
 				secrets++
 			}
 		}
+
 		for _, r := range c.Configs {
 			if v.files[r.ConfigID].Pending {
 				configs++
 			}
 		}
 	}
+
 	var all []string
 	for _, of := range []struct {
 		n    int
@@ -95,15 +100,19 @@ func (v *vault) pending(t *cluster.Task) (what string, news <-chan struct{}) {
 			all = append(all, fmt.Sprint(of.n, " ", of.what, "s"))
 		}
 	}
+
 	if v.files[t.ServiceID].Pending {
 		all = append(all, "the credentials for its image")
 	}
+
 	if len(all) == 0 {
 		return "", nil
 	}
+
 	if v.news == nil {
 		v.news = make(chan struct{})
 	}
+
 	return strings.Join(all, " and "), v.news
 }
 
@@ -118,7 +127,12 @@ func (v *vault) drop(ids []string) {
 func (v *vault) describe(nodeID string, d swarm.NodeDescription) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.node = template.Node{ID: nodeID, Hostname: d.Hostname, OS: d.Platform.OS, Architecture: d.Platform.Architecture}
+	v.node = template.Node{
+		ID:           nodeID,
+		Hostname:     d.Hostname,
+		OS:           d.Platform.OS,
+		Architecture: d.Platform.Architecture,
+	}
 }
 
 func (v *vault) get(id string) (protocol.File, bool) {
@@ -148,16 +162,19 @@ func (v *vault) container(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	if t.Spec.ContainerSpec == nil {
 		return containerSpec(t, nodeID)
 	}
+
 	c, err := template.Container(t, v.host())
 	if err != nil {
 		return engine.Spec{}, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
+
 	expanded := *t
 	expanded.Spec.ContainerSpec = c
 	spec, err := containerSpec(&expanded, nodeID)
 	if err != nil {
 		return engine.Spec{}, err
 	}
+
 	spec.Files, err = v.place(t, c)
 	return spec, err
 }
@@ -178,16 +195,19 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 		case file.Err != "":
 			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%s %s: %s", kind, name, file.Err))
 		}
+
 		var err error
 		if f.UID, err = cluster.FileOwner(uid); err == nil {
 			f.GID, err = cluster.FileOwner(gid)
 		}
+
 		if f.Data = file.Data; err == nil && file.Template {
 			f.Data, err = expand(t, v.host(), refs, file.Data)
 		}
 		if err != nil {
 			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("%s %s: %s", kind, name, err))
 		}
+
 		out = append(out, f)
 		return nil
 	}
@@ -195,19 +215,23 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 		if r.File == nil {
 			continue
 		}
+
 		f := engine.File{Target: cluster.SecretTarget(r.File.Name), Mode: r.File.Mode.Perm()}
 		if err := add("secret", r.SecretName, r.SecretID, f, r.File.UID, r.File.GID, template.Secret); err != nil {
 			return nil, err
 		}
 	}
+
 	for _, r := range c.Configs {
 		if r.File == nil {
 			continue
 		}
+
 		f := engine.File{Target: cluster.ConfigTarget(r.File.Name), Mode: r.File.Mode.Perm()}
 		if err := add("config", r.ConfigName, r.ConfigID, f, r.File.UID, r.File.GID, template.Config); err != nil {
 			return nil, err
 		}
 	}
+
 	return out, nil
 }

@@ -45,8 +45,24 @@ func withFiles(id string) *cluster.Task {
 	c.Args = []string{"sleep"}
 	c.Env = []string{"SLOT={{.Task.Slot}}"}
 	c.Hostname = "{{.Service.Name}}-{{.Node.Hostname}}"
-	c.Secrets = []*swarm.SecretReference{{SecretID: "s1", SecretName: "pass", File: &swarm.SecretReferenceFileTarget{Name: "password", UID: "7", GID: "8", Mode: 0o400}}}
-	c.Configs = []*swarm.ConfigReference{{ConfigID: "c1", ConfigName: "page", File: &swarm.ConfigReferenceFileTarget{Name: "etc/page", Mode: 0o444}}}
+	c.Secrets = []*swarm.SecretReference{{
+		SecretID:   "s1",
+		SecretName: "pass",
+		File: &swarm.SecretReferenceFileTarget{
+			Name: "password",
+			UID:  "7",
+			GID:  "8",
+			Mode: 0o400,
+		},
+	}}
+	c.Configs = []*swarm.ConfigReference{{
+		ConfigID:   "c1",
+		ConfigName: "page",
+		File: &swarm.ConfigReferenceFileTarget{
+			Name: "etc/page",
+			Mode: 0o444,
+		},
+	}}
 	return t
 }
 
@@ -58,6 +74,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 		if err := eng.Offer("hello:1"); err != nil {
 			t.Fatal(err)
 		}
+
 		b.use = eng
 		const canary = "canary-9e3d"
 		b.secret("s1", "pass", canary, nil)
@@ -66,16 +83,24 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 		b.create(withFiles("a"))
 		st := b.await("a", swarm.TaskStateRunning)
 		want := []engine.File{
-			{Target: "/run/secrets/password", UID: 7, GID: 8, Mode: 0o400, Data: []byte(canary)},
+			{
+				Target: "/run/secrets/password",
+				UID:    7,
+				GID:    8,
+				Mode:   0o400,
+				Data:   []byte(canary),
+			},
 			{Target: "/etc/page", Mode: 0o444, Data: []byte("slot 1 of web on host1: " + canary)},
 		}
 		if d := cmp.Diff(want, eng.Files(st.ContainerStatus.ContainerID)); d != "" {
 			t.Error(d)
 		}
+
 		in, err := eng.Inspect(t.Context(), st.ContainerStatus.ContainerID)
 		if err != nil || in.Config.Hostname != "web-host1" || in.Config.Env[0] != "SLOT=1" {
 			t.Errorf("inspect %+v, %v", in.Config, err)
 		}
+
 		// The agent writes what it has seen, and no secret.
 		settle(5 * time.Second)
 		stop()
@@ -83,21 +108,25 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 			if err != nil || d.IsDir() {
 				return err
 			}
+
 			data, err := os.ReadFile(path)
 			if strings.Contains(string(data), canary) {
 				t.Errorf("%s holds the secret", path)
 			}
+
 			return err
 		})
 		if err != nil {
 			t.Error(err)
 		}
+
 		// The next life takes the container over as it is.
 		b.agent()
 		settle(5 * time.Second)
 		if d := cmp.Diff(want, eng.Files(st.ContainerStatus.ContainerID)); d != "" {
 			t.Error(d)
 		}
+
 		b.desire("a", swarm.TaskStateShutdown)
 		b.await("a", swarm.TaskStateShutdown)
 		if left := eng.Files(st.ContainerStatus.ContainerID); left != nil {
@@ -117,8 +146,13 @@ func TestATaskWaitsForItsFiles(t *testing.T) {
 		for i := range 40 {
 			id := fmt.Sprintf("c%02d", i)
 			b.config(id, id, long, nil)
-			task.Spec.ContainerSpec.Configs = append(task.Spec.ContainerSpec.Configs, &swarm.ConfigReference{ConfigID: id, ConfigName: id, File: &swarm.ConfigReferenceFileTarget{Name: id}})
+			task.Spec.ContainerSpec.Configs = append(task.Spec.ContainerSpec.Configs, &swarm.ConfigReference{
+				ConfigID:   id,
+				ConfigName: id,
+				File:       &swarm.ConfigReferenceFileTarget{Name: id},
+			})
 		}
+
 		b.create(task)
 		b.await("a", swarm.TaskStateRunning)
 	})

@@ -49,7 +49,13 @@ type bench struct {
 }
 
 func newBench(t *testing.T) *bench {
-	b := &bench{t: t, store: store.New(), eng: newFakeEngine("hello:1", pinned), net: &fakeNetwork{}, dir: t.TempDir()}
+	b := &bench{
+		t:     t,
+		store: store.New(),
+		eng:   newFakeEngine("hello:1", pinned),
+		net:   &fakeNetwork{},
+		dir:   t.TempDir(),
+	}
 	store.NewLocal(b.store)
 	b.update(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Swarm{Epoch: 1}))
@@ -103,10 +109,18 @@ func (b *bench) agent() (stop func()) {
 	if b.use != nil {
 		eng = b.use
 	}
+
 	a := agent.New(agent.Config{
-		NodeID: "n1", Addr: "198.18.0.1", Engine: eng, Network: b.net, StateDir: b.dir, Connect: b.connect, Parallel: 4,
+		NodeID:   "n1",
+		Addr:     "198.18.0.1",
+		Engine:   eng,
+		Network:  b.net,
+		StateDir: b.dir,
+		Connect:  b.connect,
+		Parallel: 4,
 		Describe: func(context.Context) swarm.NodeDescription { return swarm.NodeDescription{Hostname: "host1"} },
-		DiskFull: func() int { return int(b.full.Load()) }, Listens: b.listens,
+		DiskFull: func() int { return int(b.full.Load()) },
+		Listens:  b.listens,
 		Connections: func() (map[netip.Addr]uint64, error) { // ten more with each measurement
 			return map[netip.Addr]uint64{netip.MustParseAddr("10.0.0.9"): b.asked.Add(1) * 10}, nil
 		},
@@ -125,12 +139,14 @@ func (b *bench) connect(ctx context.Context) (agent.Session, error) {
 	if b.down {
 		return agent.Session{}, errors.New("connection refused")
 	}
+
 	l := memhttp.Dial(b.t, b.handler, link.Peer{SwarmID: "s", NodeID: "n1", Role: swarm.NodeRoleWorker})
 	b.link = l
 	rt := http.RoundTripper(l)
 	if b.wrap != nil {
 		rt = b.wrap(rt)
 	}
+
 	return agent.Session{RoundTripper: rt, Done: l.Done(), Close: l.Close}, nil
 }
 
@@ -171,9 +187,11 @@ func newTask(id string, addr byte) *cluster.Task {
 	t.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
 	if addr > 0 {
 		t.NetworksAttachments = []swarm.NetworkAttachment{{
-			Network: swarm.Network{ID: "net"}, Addresses: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, addr}), 16)},
+			Network:   swarm.Network{ID: "net"},
+			Addresses: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, addr}), 16)},
 		}}
 	}
+
 	return t
 }
 
@@ -234,8 +252,10 @@ func (b *bench) until(what string, ok func() bool) {
 		if ok() {
 			return
 		}
+
 		time.Sleep(time.Millisecond)
 	}
+
 	t, _ := store.Get[*cluster.Task](b.store.Snapshot(), "a")
 	b.t.Fatalf("not within a minute: %s (task a: %+v)", what, t)
 }

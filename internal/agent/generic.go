@@ -17,13 +17,16 @@ func genericEnv(given []swarm.GenericResource) []string {
 		if d := r.DiscreteResourceSpec; d != nil {
 			values[d.Kind] = append(values[d.Kind], strconv.FormatInt(d.Value, 10))
 		}
+
 		if n := r.NamedResourceSpec; n != nil {
 			values[n.Kind] = append(values[n.Kind], n.Value)
 		}
 	}
+
 	var env []string
 	for _, kind := range slices.Sorted(maps.Keys(values)) {
 		env = append(env, strings.ToUpper("DOCKER_RESOURCE_"+kind)+"="+strings.Join(values[kind], ","))
 	}
+
 	return env
 }

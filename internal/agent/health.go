@@ -46,9 +46,11 @@ func (r *runner) followHealth(ctx context.Context, v *verdict) {
 			if pause(ctx, again) != nil {
 				return
 			}
+
 			again = min(2*again, engineAgainMax)
 			continue
 		}
+
 		again, known = engineAgain, now
 		switch now {
 		case container.NoHealthcheck:
@@ -82,6 +84,7 @@ func (r *runner) listens(up context.Context, in *container.InspectResponse) {
 	if r.a.cfg.Listens == nil || in.State.Health != nil || !meshAddr(r.spec()).IsValid() {
 		return
 	}
+
 	r.report(swarm.TaskStateStarting, "starting", "", running(in))
 	ctx, cancel := context.WithTimeout(up, listenWithin)
 	defer cancel()

@@ -31,11 +31,13 @@ func TestATaskRunsOnceItIsHealthy(t *testing.T) {
 		if st.State != swarm.TaskStateStarting || st.Message != "starting" || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid {
 			t.Errorf("before it is healthy: %+v %+v", st, st.ContainerStatus)
 		}
+
 		b.eng.health(name("a"), container.Healthy)
 		st = b.await("a", swarm.TaskStateRunning)
 		if st.Message != "started" || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid {
 			t.Errorf("healthy: %+v %+v", st, st.ContainerStatus)
 		}
+
 		settle(time.Minute)
 		b.desire("a", swarm.TaskStateShutdown)
 		b.await("a", swarm.TaskStateShutdown)
@@ -52,6 +54,7 @@ func TestUnhealthyTasksHoldNobodyUp(t *testing.T) {
 			task.ID = id
 			b.create(task)
 		}
+
 		b.until("all containers run", func() bool { return b.eng.running() == 6 })
 	})
 }
@@ -78,6 +81,7 @@ func TestUnhealthy(t *testing.T) {
 					b.eng.health(name("a"), container.Healthy)
 					b.await("a", swarm.TaskStateRunning)
 				}
+
 				// An engine that fails for a moment changes nothing.
 				fails := 3
 				b.eng.faults(func(method, _ string) error {
@@ -85,6 +89,7 @@ func TestUnhealthy(t *testing.T) {
 						fails--
 						return errors.New("no")
 					}
+
 					return nil
 				})
 				b.eng.health(name("a"), container.Unhealthy)
@@ -92,6 +97,7 @@ func TestUnhealthy(t *testing.T) {
 				if st.Err != tc.err || st.ContainerStatus.ExitCode != tc.code {
 					t.Errorf("%q, %+v", st.Err, st.ContainerStatus)
 				}
+
 				c := b.eng.get(name("a"))
 				if c.state.Running || c.timeout == nil || *c.timeout != 10*time.Second {
 					t.Errorf("stopped with %v: %+v", c.timeout, c.state)
@@ -147,9 +153,11 @@ func TestHealthWhileAway(t *testing.T) {
 				if st.State != tc.want {
 					t.Errorf("%+v", st)
 				}
+
 				if st.State == before.State && !st.Timestamp.Equal(before.Timestamp) {
 					t.Errorf("it is %s since %v, and not since %v: users would think that it was replaced", st.State, before.Timestamp, st.Timestamp)
 				}
+
 				if n := b.eng.count("Start"); n != 1 {
 					t.Errorf("started %d times", n)
 				}
@@ -165,6 +173,7 @@ func TestHealthThatCannotBeFollowed(t *testing.T) {
 			if method == "WaitHealth" {
 				return errdefs.ErrUnavailable
 			}
+
 			return nil
 		})
 		b.agent()
@@ -175,6 +184,7 @@ func TestHealthThatCannotBeFollowed(t *testing.T) {
 		if n := b.eng.count("WaitHealth"); n > 20 {
 			t.Errorf("asked %d times in a minute", n)
 		}
+
 		b.eng.faults(nil)
 		b.await("a", swarm.TaskStateRunning)
 	})
@@ -208,9 +218,11 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 					if pid != b.eng.get(name("a")).state.Pid {
 						t.Errorf("process %d was looked at", pid)
 					}
+
 					if first.IsZero() {
 						first = time.Now()
 					}
+
 					return time.Since(first) >= tc.listens, tc.fails
 				}
 				b.agent()
@@ -219,11 +231,13 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 				if tc.task.Spec.ContainerSpec.Healthcheck != nil {
 					b.eng.health(name("a"), container.Healthy)
 				}
+
 				began := time.Now()
 				b.await("a", swarm.TaskStateRunning)
 				if took := time.Since(began); took > tc.runs+30*time.Millisecond || tc.fails == nil && tc.asked && took < min(tc.listens, time.Second)-10*time.Millisecond {
 					t.Errorf("it runs after %s", took)
 				}
+
 				synctest.Wait()
 				if asked := !first.IsZero(); asked != tc.asked {
 					t.Errorf("its sockets were looked at: %v", asked)

@@ -20,25 +20,30 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 	if len(t.HostPorts) == 0 {
 		return nil, nil, nil
 	}
+
 	at, err := hostAddresses(t)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	exposed, bindings := network.PortSet{}, network.PortMap{}
 	for _, p := range t.HostPorts {
 		port, err := network.ParsePort(fmt.Sprintf("%d/%s", p.TargetPort, p.Protocol))
 		if err != nil {
 			return nil, nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid target port %d/%s: %s", p.TargetPort, p.Protocol, err))
 		}
+
 		exposed[port] = struct{}{}
 		for _, ip := range at {
 			b := network.PortBinding{HostIP: ip}
 			if p.PublishedPort != 0 {
 				b.HostPort = strconv.FormatUint(uint64(p.PublishedPort), 10)
 			}
+
 			bindings[port] = append(bindings[port], b)
 		}
 	}
+
 	return exposed, bindings, nil
 }
 
@@ -48,19 +53,23 @@ func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 	if err != nil || how == nil || len(how.At) == 0 {
 		return []netip.Addr{{}}, err
 	}
+
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("list the addresses of this node: %w", err)
 	}
+
 	var at []netip.Addr
 	for _, a := range all {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && how.Answers(p.Addr()) && !slices.Contains(at, p.Addr()) {
 			at = append(at, p.Addr())
 		}
 	}
+
 	if len(at) == 0 {
 		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("this node has no address of label %s=%s: constrain the service to nodes that do", cluster.LabelPublishAddress, t.Labels[cluster.LabelPublishAddress]))
 	}
+
 	return at, nil
 }
 
@@ -70,20 +79,26 @@ func portStatus(t *cluster.Task, in *container.InspectResponse) swarm.PortStatus
 	if len(t.HostPorts) == 0 || in.NetworkSettings == nil {
 		return st
 	}
+
 	for port, bindings := range in.NetworkSettings.Ports {
 		for _, b := range bindings {
 			n, err := strconv.ParseUint(b.HostPort, 10, 16)
 			if err != nil {
 				continue
 			}
+
 			p := swarm.PortConfig{
-				Protocol: port.Proto(), TargetPort: uint32(port.Num()), PublishedPort: uint32(n), PublishMode: swarm.PortConfigPublishModeHost,
+				Protocol:      port.Proto(),
+				TargetPort:    uint32(port.Num()),
+				PublishedPort: uint32(n),
+				PublishMode:   swarm.PortConfigPublishModeHost,
 			}
 			if !slices.Contains(st.Ports, p) {
 				st.Ports = append(st.Ports, p)
 			}
 		}
 	}
+
 	slices.SortFunc(st.Ports, swarm.PortConfig.Compare)
 	return st
 }

@@ -13,7 +13,12 @@ import (
 )
 
 func hostPort(protocol network.IPProtocol, target, published uint32) swarm.PortConfig {
-	return swarm.PortConfig{Protocol: protocol, TargetPort: target, PublishedPort: published, PublishMode: swarm.PortConfigPublishModeHost}
+	return swarm.PortConfig{
+		Protocol:      protocol,
+		TargetPort:    target,
+		PublishedPort: published,
+		PublishMode:   swarm.PortConfigPublishModeHost,
+	}
 }
 
 func TestHostPorts(t *testing.T) {
@@ -23,6 +28,7 @@ func TestHostPorts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	web, dns := network.MustParsePort("80/tcp"), network.MustParsePort("53/udp")
 	want := map[string][]string{"80/tcp": {"8080", "8081"}, "53/udp": {""}}
 	got := map[string][]string{}
@@ -31,12 +37,15 @@ func TestHostPorts(t *testing.T) {
 			got[p.String()] = append(got[p.String()], b.HostPort)
 		}
 	}
+
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
+
 	if _, ok := s.Config.ExposedPorts[dns]; !ok || len(s.Config.ExposedPorts) != 2 {
 		t.Errorf("exposed: %v", s.Config.ExposedPorts)
 	}
+
 	in := &container.InspectResponse{NetworkSettings: &container.NetworkSettings{Ports: network.PortMap{
 		web: {{HostPort: "8081"}, {HostPort: "8080"}}, dns: {{HostPort: "32768"}}, network.MustParsePort("443/tcp"): nil,
 	}}}
@@ -44,6 +53,7 @@ func TestHostPorts(t *testing.T) {
 	if d := cmp.Diff(ports, portStatus(k, in).Ports); d != "" {
 		t.Error(d)
 	}
+
 	k.HostPorts = nil
 	if st := portStatus(k, in); st.Ports != nil {
 		t.Errorf("a task that publishes nothing has %v", st)
@@ -59,9 +69,11 @@ func TestHostPortsAtAddresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if b := s.HostConfig.PortBindings[network.MustParsePort("80/tcp")]; len(b) != 1 || b[0].HostIP.String() != "127.0.0.1" || b[0].HostPort != "8080" {
 		t.Errorf("%v", b)
 	}
+
 	k.Labels[cluster.LabelPublishAddress] = "192.0.2.1"
 	if _, err = containerSpec(k, "n1"); err == nil || !strings.Contains(err.Error(), "this node has no address of label shoal.publish.address=192.0.2.1") {
 		t.Errorf("%v", err)
@@ -75,10 +87,19 @@ func TestAccess(t *testing.T) {
 	if err != nil || s.HostConfig.Privileged || s.HostConfig.Devices != nil {
 		t.Fatalf("without labels: %+v, %v", s.HostConfig, err)
 	}
-	k.Access = &cluster.Access{Privileged: true, Devices: []container.DeviceMapping{{PathOnHost: "/dev/a", PathInContainer: "/dev/b", CgroupPermissions: "r"}}}
+
+	k.Access = &cluster.Access{
+		Privileged: true,
+		Devices: []container.DeviceMapping{{
+			PathOnHost:        "/dev/a",
+			PathInContainer:   "/dev/b",
+			CgroupPermissions: "r",
+		}},
+	}
 	if s, err = containerSpec(k, "n1"); err != nil || !s.HostConfig.Privileged {
 		t.Fatalf("privileged: %+v, %v", s.HostConfig, err)
 	}
+
 	if d := cmp.Diff(k.Access.Devices, s.HostConfig.Devices); d != "" {
 		t.Error(d)
 	}

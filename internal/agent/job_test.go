@@ -19,6 +19,7 @@ func TestAJobsTaskRunsOnce(t *testing.T) {
 		if err := eng.Offer("hello:1"); err != nil {
 			t.Fatal(err)
 		}
+
 		b.use = eng
 		stop := b.agent()
 		task := newTask("job", 0)
@@ -31,6 +32,7 @@ func TestAJobsTaskRunsOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		stop()
 		settle(20 * time.Second)
 		b.agent()
@@ -39,6 +41,7 @@ func TestAJobsTaskRunsOnce(t *testing.T) {
 		if err != nil || again.State.Running || again.State.StartedAt != in.State.StartedAt {
 			t.Errorf("%+v, was %+v: %v", again, in.State, err)
 		}
+
 		if st := b.await("job", swarm.TaskStateComplete); st.Err != "" {
 			t.Errorf("%+v", st)
 		}

@@ -35,6 +35,7 @@ func (r *runner) up(ctx, up context.Context) error {
 	if err := context.Cause(up); err != nil {
 		return err
 	}
+
 	before := r.state()
 	if r.container == "" && !cluster.Before(before, swarm.TaskStateStarting) {
 		// It was started in an earlier life and nothing is left of it. It must not be started a second time.
@@ -42,24 +43,29 @@ func (r *runner) up(ctx, up context.Context) error {
 		if c := r.containerStatus(); c != nil && c.ContainerID != "" {
 			id = c.ContainerID
 		}
+
 		return errdefs.ErrNotFound.WithMessage("No such container: " + id)
 	}
+
 	found := container.StateCreated
 	if r.container != "" {
 		in, err := r.inspect(ctx)
 		if err != nil {
 			return err
 		}
+
 		found = in.State.Status
 		if in.State.Running && (before != swarm.TaskStateRunning || !r.knows(in)) {
 			r.started(in)
 		}
 	}
+
 	if found == container.StateCreated {
 		if err := r.start(ctx, up); err != nil {
 			return err
 		}
 	}
+
 	return r.watch(ctx, up)
 }
 
@@ -93,10 +99,12 @@ func (r *runner) start(ctx, up context.Context) error {
 		if err := r.a.vault.await(up, t, func(why string) { r.report(swarm.TaskStatePreparing, "preparing", why, nil) }); err != nil {
 			return err
 		}
+
 		spec, err := r.a.vault.container(t, r.a.cfg.NodeID)
 		if err != nil {
 			return err
 		}
+
 		join(t, &spec, r.a.networks())
 		pulled := r.a.pull(up, r.log, t)
 		if err := context.Cause(up); err != nil {
@@ -106,14 +114,17 @@ func (r *runner) start(ctx, up context.Context) error {
 			return err
 		}
 	}
+
 	r.report(swarm.TaskStateReady, "prepared", "", &swarm.ContainerStatus{ContainerID: r.container})
 	if err := r.due(up); err != nil {
 		return err
 	}
+
 	in, err := r.launch(ctx, up)
 	if err != nil {
 		return err
 	}
+
 	r.listens(up, in)
 	r.started(in)
 	return nil
@@ -125,10 +136,12 @@ func (r *runner) launch(ctx, up context.Context) (*container.InspectResponse, er
 		return nil, err
 	}
 	defer r.a.slots.release()
+
 	r.report(swarm.TaskStateStarting, "starting", "", nil)
 	if err := r.try(ctx, up, func(ctx context.Context) error { return r.a.cfg.Engine.Start(ctx, r.container) }); err != nil {
 		return nil, err
 	}
+
 	return r.inspect(ctx)
 }
 
@@ -156,6 +169,7 @@ func (a *Agent) pull(up context.Context, log interface{ Warn(string, ...any) }, 
 			return nil
 		}
 	}
+
 	// Who may pull what somebody else may is not known here: tasks share a pull if they have the same credentials.
 	auth, mark := a.vault.credentials(t)
 	done := a.pulls.DoChan(ref+" "+mark, func() (any, error) {
@@ -168,6 +182,7 @@ func (a *Agent) pull(up context.Context, log interface{ Warn(string, ...any) }, 
 		if res.Err != nil {
 			log.Warn("cannot pull the image", "image", ref, "error", res.Err)
 		}
+
 		return res.Err
 	case <-up.Done():
 		return context.Cause(up)
@@ -179,11 +194,13 @@ func (r *runner) create(ctx, up context.Context, spec engine.Spec, pulled error)
 		return err
 	}
 	defer r.a.slots.release()
+
 	err := r.try(ctx, up, func(ctx context.Context) error {
 		id, warnings, err := r.a.cfg.Engine.Create(ctx, spec)
 		for _, w := range warnings {
 			r.log.Warn("container created with a warning", "warning", w)
 		}
+
 		r.container = id
 		return err
 	})
@@ -201,8 +218,10 @@ func (r *runner) create(ctx, up context.Context, spec engine.Spec, pulled error)
 		if pulled == nil {
 			pulled = err
 		}
+
 		return &causeError{text, pulled}
 	}
+
 	return err
 }
 
@@ -214,16 +233,19 @@ func (r *runner) try(ctx, up context.Context, op func(context.Context) error) er
 		if err := context.Cause(up); err != nil {
 			return err
 		}
+
 		one, cancel := context.WithTimeout(ctx, startTimeout)
 		err := op(one)
 		cancel()
 		if err == nil || !errdefs.IsUnavailable(err) {
 			return err
 		}
+
 		r.log.Warn("the container engine is not available", "error", err, "again", again)
 		if err := pause(up, again); err != nil {
 			return err
 		}
+
 		again = min(2*again, engineAgainMax)
 	}
 }
@@ -250,6 +272,7 @@ func (r *runner) due(up context.Context) error {
 		default:
 			return r.network(up, meshAddr(t).IsValid())
 		}
+
 		select {
 		case <-changed:
 		case <-timer:
@@ -267,10 +290,12 @@ func (r *runner) network(up context.Context, member bool) error {
 		if st.applied >= r.version || st.err != nil && !member {
 			return nil
 		}
+
 		if st.err != nil && st.err.Error() != reported {
 			reported = st.err.Error()
 			r.report(swarm.TaskStateReady, "prepared", "the network of the node is not ready: "+reported, nil)
 		}
+
 		select {
 		case <-changed:
 		case <-up.Done():
@@ -295,16 +320,19 @@ func (r *runner) watch(ctx, up context.Context) error {
 			case <-up.Done():
 			}
 		}
+
 		if cause := context.Cause(up); cause != nil {
 			return cause
 		}
 		if errdefs.IsNotFound(err) {
 			return errdefs.ErrNotFound.WithMessage("No such container: " + r.container)
 		}
+
 		r.log.Warn("cannot wait for the container", "container", r.container, "error", err, "again", again)
 		if err := pause(up, again); err != nil {
 			return err
 		}
+
 		again = min(2*again, engineAgainMax)
 	}
 }
@@ -314,10 +342,12 @@ func (r *runner) exited(ctx context.Context, code int, unhealthy bool) error {
 	if unhealthy {
 		return &exitError{code: code, why: unhealthyContainer}
 	}
+
 	if code == 0 {
 		r.report(swarm.TaskStateComplete, "finished", "", &swarm.ContainerStatus{ContainerID: r.container})
 		return nil
 	}
+
 	e := &exitError{code: code}
 	if in, err := r.inspect(ctx); err == nil {
 		switch {
@@ -327,6 +357,7 @@ func (r *runner) exited(ctx context.Context, code int, unhealthy bool) error {
 			e.why = in.State.Error
 		}
 	}
+
 	return e
 }
 
@@ -354,17 +385,21 @@ func (r *runner) halt(ctx context.Context) bool {
 			r.container = in.ID
 		}
 	}
+
 	if r.container != "" {
 		if !r.quit(ctx) {
 			return false
 		}
+
 		if in, err := r.inspect(ctx); err == nil {
 			c = &swarm.ContainerStatus{ContainerID: r.container, ExitCode: in.State.ExitCode}
 		}
 	}
+
 	if !ended {
 		r.report(swarm.TaskStateShutdown, "shutdown", "", c)
 	}
+
 	return ctx.Err() == nil
 }
 
@@ -376,6 +411,7 @@ func (r *runner) quit(ctx context.Context) bool {
 		g = grace(t)
 		o.Timeout = &g
 	}
+
 	return r.must(ctx, "stop", func() error {
 		ctx, cancel := context.WithTimeout(ctx, g+killTime)
 		defer cancel()
@@ -388,11 +424,13 @@ func (r *runner) remove(ctx context.Context) {
 	if r.container == "" {
 		return
 	}
+
 	r.must(ctx, "remove", func() error {
 		if err := r.a.slots.acquire(ctx, false); err != nil {
 			return err
 		}
 		defer r.a.slots.release()
+
 		ctx, cancel := context.WithTimeout(ctx, startTimeout)
 		defer cancel()
 		return r.a.cfg.Engine.Purge(ctx, r.container, true)
@@ -409,6 +447,7 @@ func (r *runner) must(ctx context.Context, what string, op func() error) bool {
 		if ctx.Err() != nil {
 			return false
 		}
+
 		r.log.Error("cannot "+what+" the container", "container", r.container, "error", err, "again", again)
 		if pause(ctx, again) != nil {
 			return false

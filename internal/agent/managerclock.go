@@ -12,6 +12,7 @@ func (a *Agent) compareClock(sent, answered, manager time.Time) {
 	if manager.IsZero() {
 		return
 	}
+
 	ahead := sent.Add(answered.Sub(sent) / 2).Sub(manager)
 	a.cfg.OnClock(ahead)
 	offset := protocol.ClockOffset(ahead)

@@ -31,6 +31,7 @@ func loadSeen(dir string) (seen, error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return seen{}, fmt.Errorf("reading what the agent has seen from %s: %w", filepath.Join(dir, seenFile), err)
 	}
+
 	return s, nil
 }
 
@@ -40,14 +41,17 @@ func saveSeen(dir string, s seen, durable bool) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(dir, seenFile+".*")
 	if err != nil {
 		return fmt.Errorf("writing what the agent has seen: %w", err)
 	}
+
 	_, err = f.Write(b)
 	if durable {
 		err = errors.Join(err, f.Sync())
 	}
+
 	err = errors.Join(err, f.Close())
 	if err == nil {
 		err = os.Rename(f.Name(), filepath.Join(dir, seenFile))
@@ -56,5 +60,6 @@ func saveSeen(dir string, s seen, durable bool) error {
 		os.Remove(f.Name())
 		return fmt.Errorf("writing what the agent has seen: %w", err)
 	}
+
 	return nil
 }

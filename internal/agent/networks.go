@@ -34,15 +34,21 @@ func join(t *cluster.Task, s *engine.Spec, overlays []*network.Overlay) {
 		if !addr.IsValid() {
 			continue
 		}
+
 		if s.Networks == nil {
 			s.Networks = map[string]*apinetwork.EndpointSettings{}
 		}
-		e := &apinetwork.EndpointSettings{IPAMConfig: &apinetwork.EndpointIPAMConfig{IPv4Address: addr, IPv6Address: t.Address6(id)}}
+
+		e := &apinetwork.EndpointSettings{IPAMConfig: &apinetwork.EndpointIPAMConfig{
+			IPv4Address: addr,
+			IPv6Address: t.Address6(id),
+		}}
 		for _, n := range t.Spec.Networks {
 			if n.Target == id {
 				e.Aliases, e.DriverOpts = slices.Clone(n.Aliases), maps.Clone(n.DriverOpts)
 			}
 		}
+
 		s.Networks[id] = e
 		i := slices.IndexFunc(overlays, func(o *network.Overlay) bool { return o.ID == id })
 		internal = internal && i >= 0 && overlays[i].Internal
@@ -50,6 +56,7 @@ func join(t *cluster.Task, s *engine.Spec, overlays []*network.Overlay) {
 			first = id
 		}
 	}
+
 	if first != "" && internal {
 		s.HostConfig.NetworkMode = container.NetworkMode(first)
 	}

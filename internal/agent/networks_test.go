@@ -16,13 +16,19 @@ import (
 func taskOn(targets []string, attached map[string]string) *cluster.Task {
 	t := &cluster.Task{}
 	for _, id := range targets {
-		t.Spec.Networks = append(t.Spec.Networks, swarm.NetworkAttachmentConfig{Target: id, Aliases: []string{"alias-" + id}, DriverOpts: map[string]string{"for": id}})
+		t.Spec.Networks = append(t.Spec.Networks, swarm.NetworkAttachmentConfig{
+			Target:     id,
+			Aliases:    []string{"alias-" + id},
+			DriverOpts: map[string]string{"for": id},
+		})
 	}
+
 	for id, addr := range attached {
 		t.NetworksAttachments = append(t.NetworksAttachments, swarm.NetworkAttachment{
 			Network: swarm.Network{ID: id}, Addresses: []netip.Prefix{netip.MustParsePrefix(addr)},
 		})
 	}
+
 	return t
 }
 
@@ -53,12 +59,15 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 			if got := s.Ingress; tc.ingress == "" && got.IsValid() || tc.ingress != "" && got.String() != tc.ingress {
 				t.Errorf("on the mesh at %v, want %q", got, tc.ingress)
 			}
+
 			if s.HostConfig.NetworkMode != tc.mode {
 				t.Errorf("network mode %q, want %q", s.HostConfig.NetworkMode, tc.mode)
 			}
+
 			if len(s.Networks) != len(tc.on) {
 				t.Fatalf("on %v, want %v", s.Networks, tc.on)
 			}
+
 			for id, addr := range tc.on {
 				e := s.Networks[id]
 				if e == nil || e.IPAMConfig.IPv4Address.String() != addr || len(e.Aliases) != 1 || e.Aliases[0] != "alias-"+id || e.DriverOpts["for"] != id {

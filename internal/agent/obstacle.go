@@ -30,10 +30,12 @@ func (a *Agent) watchObstacle(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		now := a.cfg.Obstacle()
 		if now == said {
 			continue
 		}
+
 		said = now
 		a.mu.Lock()
 		all := slices.Collect(maps.Values(a.tasks))

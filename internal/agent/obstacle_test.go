@@ -18,8 +18,14 @@ func TestAnObstacleIsReported(t *testing.T) {
 		b.agent()
 		reached, alone, ended := newTask("reached", 0), newTask("alone", 0), newTask("ended", 0)
 		for _, k := range []*cluster.Task{reached, ended} {
-			k.HostPorts = []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080, Protocol: "tcp", PublishMode: swarm.PortConfigPublishModeHost}}
+			k.HostPorts = []swarm.PortConfig{{
+				TargetPort:    80,
+				PublishedPort: 8080,
+				Protocol:      "tcp",
+				PublishMode:   swarm.PortConfigPublishModeHost,
+			}}
 		}
+
 		b.create(reached, alone, ended)
 		says := func(want string) {
 			t.Helper()
@@ -28,6 +34,7 @@ func TestAnObstacleIsReported(t *testing.T) {
 			if st.State != swarm.TaskStateRunning || st.Message != "started" || st.Err != want || st.ContainerStatus.ContainerID == "" {
 				t.Errorf("it is %+v, want the error %q", st, want)
 			}
+
 			if st := b.status("alone"); st.State != swarm.TaskStateRunning || st.Err != "" {
 				t.Errorf("a task that nobody sends to: %+v", st)
 			}

@@ -69,8 +69,10 @@ func (o *outbox) batch() map[string]pendingStatus {
 		if len(out) == protocol.MaxStatuses {
 			break
 		}
+
 		out[id] = p
 	}
+
 	return out
 }
 
@@ -83,6 +85,7 @@ func (o *outbox) taken(sent map[string]pendingStatus) {
 			delete(o.pending, id)
 		}
 	}
+
 	if len(o.pending) > 0 {
 		o.poke()
 	}
@@ -99,14 +102,17 @@ func (o *outbox) send(ctx context.Context, rt http.RoundTripper, nodeID string, 
 		case <-ctx.Done():
 			return
 		}
+
 		sent := o.batch()
 		if len(sent) == 0 {
 			continue
 		}
+
 		rep := protocol.NodeReport{NodeID: nodeID, Statuses: make([]protocol.TaskStatus, 0, len(sent))}
 		for id, p := range sent {
 			rep.Statuses = append(rep.Statuses, protocol.TaskStatus{TaskID: id, Status: p.status})
 		}
+
 		err := post(ctx, rt, statusTimeout, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{rep}})
 		switch {
 		case err == nil:
@@ -121,12 +127,14 @@ func (o *outbox) send(ctx context.Context, rt http.RoundTripper, nodeID string, 
 			o.taken(sent)
 			continue
 		}
+
 		log.Debug("statuses were not taken", "error", err, "tasks", len(sent), "again", again)
 		select {
 		case <-time.After(again):
 		case <-ctx.Done():
 			return
 		}
+
 		again = min(2*again, statusAgainMax)
 		o.poke()
 	}

@@ -39,19 +39,23 @@ func TestALostSession(t *testing.T) {
 		if n := b.eng.running(); n != 1 || b.eng.count("Stop") != 1 { // the ended task's container is stopped once more
 			t.Errorf("%d containers run and %d were stopped while no manager was there", n, b.eng.count("Stop"))
 		}
+
 		if s := b.status("a").State; s != swarm.TaskStateRunning {
 			t.Fatalf("the swarm knows already: %s", s)
 		}
+
 		b.create(newTask("c", 0))
 		b.setDown(false)
 		began := time.Now()
 		if st := b.await("a", swarm.TaskStateFailed); st.Err != "task: non-zero exit (5)" {
 			t.Errorf("status %+v", st)
 		}
+
 		b.await("c", swarm.TaskStateRunning)
 		if d := time.Since(began); d > 1100*time.Millisecond {
 			t.Errorf("it took %s to come back", d)
 		}
+
 		if b.eng.count("Start") != 3 {
 			t.Errorf("%d starts", b.eng.count("Start"))
 		}
@@ -77,6 +81,7 @@ func TestAManagerThatFallsSilent(t *testing.T) {
 		if d := time.Since(began); d > 8*time.Second {
 			t.Errorf("it took %s to find another manager", d)
 		}
+
 		if n := b.connections(); n != dials+1 {
 			t.Errorf("%d connections", n-dials)
 		}
@@ -103,8 +108,11 @@ func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
 		if err := os.Remove(filepath.Join(b.dir, "agent.json")); err != nil {
 			t.Fatal(err)
 		}
+
 		srv := dispatch.New(dispatch.Config{
-			Store: behind, NodeID: "m2", Leader: func() (http.RoundTripper, bool, error) { return nil, false, errors.New("none") },
+			Store:  behind,
+			NodeID: "m2",
+			Leader: func() (http.RoundTripper, bool, error) { return nil, false, errors.New("none") },
 			Current: func(context.Context) error {
 				catchUp()
 				return nil
@@ -132,9 +140,11 @@ func TestAStatusThatWasUnderWay(t *testing.T) {
 						first = false
 						time.AfterFunc(time.Second, func() { b.setDown(true); b.setDown(false) })
 					}
+
 					<-r.Context().Done()
 					return nil, r.Context().Err()
 				}
+
 				return rt.RoundTrip(r)
 			})
 		}
@@ -158,12 +168,14 @@ func (l *lossy) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Path != protocol.PathStatus {
 		return l.next.RoundTrip(r)
 	}
+
 	var req protocol.StatusRequest
 	body, _ := r.GetBody()
 	b, _ := io.ReadAll(body)
 	if err := store.Unmarshal(b, &req); err != nil {
 		return nil, err
 	}
+
 	l.mu.Lock()
 	l.seen = append(l.seen, req.Nodes[0].Statuses...)
 	l.left--
@@ -174,6 +186,7 @@ func (l *lossy) RoundTrip(r *http.Request) (*http.Response, error) {
 		resp.Body.Close()
 		return nil, errors.New("connection reset by peer")
 	}
+
 	return resp, err
 }
 
@@ -198,9 +211,11 @@ func TestStatusesAreSentUntilTheyAreTaken(t *testing.T) {
 		if again < 5 || again > 40 {
 			t.Errorf("sent %d times again in 20 s", again)
 		}
+
 		if b.store.Index() != index {
 			t.Error("a status that came twice was written twice")
 		}
+
 		settle(5 * time.Second)
 		l.mu.Lock()
 		n = len(l.seen)
@@ -227,9 +242,11 @@ func TestASecondCompleteFrameChangesNothing(t *testing.T) {
 			b.setDown(false)
 			settle(3 * time.Second)
 		}
+
 		if n := b.connections(); n < 6 {
 			t.Fatalf("%d connections", n)
 		}
+
 		if b.eng.count("Start") != 1 || b.eng.count("Create") != 1 || b.eng.count("Stop") != 0 || b.store.Index() != index {
 			t.Errorf("calls %v, index %d, want %d", b.eng.calls, b.store.Index(), index)
 		}
@@ -247,6 +264,7 @@ func TestRestartOfTheDaemon(t *testing.T) {
 		for _, id := range []string{"lives", "dies", "unwanted", "removed", "lost"} {
 			b.await(id, swarm.TaskStateRunning)
 		}
+
 		b.await("waiting", swarm.TaskStateReady)
 		stop()
 		if n := b.eng.running(); n != 5 {
@@ -268,23 +286,28 @@ func TestRestartOfTheDaemon(t *testing.T) {
 		if n := b.eng.running(); n != 3 || b.eng.get(name("removed")) == nil {
 			t.Errorf("%d containers run: something was stopped before a manager said so", n)
 		}
+
 		b.setDown(false)
 		if st := b.await("dies", swarm.TaskStateFailed); st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 {
 			t.Errorf("dies: %+v", st)
 		}
+
 		b.await("unwanted", swarm.TaskStateShutdown)
 		b.await("waiting", swarm.TaskStateRunning)
 		if st := b.await("lost", swarm.TaskStateFailed); st.Err != "No such container: "+lost {
 			t.Errorf("lost: %+v", st)
 		}
+
 		b.until("the container without a task is gone", func() bool { return b.eng.get(name("removed")) == nil })
 		settle(time.Minute)
 		if st := b.status("lives"); st.State != swarm.TaskStateRunning {
 			t.Errorf("lives: %+v", st)
 		}
+
 		if b.eng.count("Start") != 6 || b.eng.count("Create") != 6 {
 			t.Errorf("something was started again: %v", b.eng.calls)
 		}
+
 		if b.eng.get(name("lives")) == nil || b.eng.get(name("dies")) == nil {
 			t.Error("a container of a task with a record is gone")
 		}
@@ -322,6 +345,7 @@ func rogue(f protocol.Frame) http.Handler {
 			w.WriteHeader(http.StatusNoContent)
 			return
 		}
+
 		f.Now = time.Now()
 		b, _ := protocol.Encode(&f)
 		w.Write(b)
@@ -349,16 +373,23 @@ func TestAManagerOfThePastIsNotBelieved(t *testing.T) {
 				b.await("a", swarm.TaskStateRunning)
 				settle(5 * time.Second)
 				// It knows nothing of the task.
-				f := protocol.Frame{Complete: true, Epoch: 1 + tc.epoch, Version: b.store.Index() + tc.version, HeartbeatPeriod: time.Second}
+				f := protocol.Frame{
+					Complete:        true,
+					Epoch:           1 + tc.epoch,
+					Version:         b.store.Index() + tc.version,
+					HeartbeatPeriod: time.Second,
+				}
 				if restart {
 					stop()
 				}
+
 				b.serve(rogue(f))
 				b.setDown(true)
 				b.setDown(false)
 				if restart {
 					b.agent()
 				}
+
 				settle(10 * time.Second)
 				if stopped := b.eng.running() == 0; stopped != tc.believed {
 					t.Errorf("%s, restart %v: believed %v, want %v", tc.name, restart, stopped, tc.believed)
@@ -413,8 +444,12 @@ func TestAManagerThatIsCutOff(t *testing.T) {
 		b.wrap = func(rt http.RoundTripper) http.RoundTripper {
 			return tripper(func(r *http.Request) (*http.Response, error) {
 				if cut.Load() && r.URL.Path == protocol.PathHeartbeat {
-					return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: io.NopCloser(strings.NewReader("cut off"))}, nil
+					return &http.Response{
+						StatusCode: http.StatusServiceUnavailable,
+						Body:       io.NopCloser(strings.NewReader("cut off")),
+					}, nil
 				}
+
 				return rt.RoundTrip(r)
 			})
 		}
@@ -423,10 +458,12 @@ func TestAManagerThatIsCutOff(t *testing.T) {
 		if n := b.connections(); n < 2 {
 			t.Errorf("%d connections after 8 s", n)
 		}
+
 		settle(10 * time.Minute)
 		if n := b.connections(); n > 40 {
 			t.Errorf("%d connections in 10 minutes", n)
 		}
+
 		cut.Store(false)
 		settle(time.Minute)
 		n := b.connections()
@@ -452,6 +489,7 @@ func TestHeartbeatsKeepTheNodeAlive(t *testing.T) {
 				t.Fatalf("last heard %s ago, %v", b.store.Now().Sub(at), ok)
 			}
 		}
+
 		b.update(func(tx *store.Tx) {
 			sw := tx.Swarm().Clone().(*cluster.Swarm)
 			sw.Spec.Dispatcher.HeartbeatPeriod = 500 * time.Millisecond
@@ -473,6 +511,7 @@ func TestADamagedMemoryIsNoReasonNotToRun(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(b.dir, "agent.json"), []byte("{"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		b.agent()
 		b.create(newTask("a", 0))
 		b.await("a", swarm.TaskStateRunning)
@@ -483,7 +522,12 @@ func TestADamagedMemoryIsNoReasonNotToRun(t *testing.T) {
 func TestAManagerThatSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		b.serve(rogue(protocol.Frame{Complete: true, Epoch: 1, Version: 1, HeartbeatPeriod: time.Second}))
+		b.serve(rogue(protocol.Frame{
+			Complete:        true,
+			Epoch:           1,
+			Version:         1,
+			HeartbeatPeriod: time.Second,
+		}))
 		b.agent()
 		settle(2500 * time.Millisecond)
 		b.serve(b.srv.Handler()) // from the next connection on, three periods and at most a second after the frame

@@ -37,8 +37,14 @@ type runner struct {
 
 func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *runner {
 	return &runner{
-		a: a, id: t.ID, log: a.log.With("task", t.ID, "service", t.ServiceName),
-		task: t, version: version, status: t.Status, container: containerID, changed: make(chan struct{}),
+		a:         a,
+		id:        t.ID,
+		log:       a.log.With("task", t.ID, "service", t.ServiceName),
+		task:      t,
+		version:   version,
+		status:    t.Status,
+		container: containerID,
+		changed:   make(chan struct{}),
 	}
 }
 
@@ -51,6 +57,7 @@ func (r *runner) update(t *cluster.Task, version uint64) bool {
 		r.version = version
 		return false
 	}
+
 	r.task = t
 	r.wakeLocked()
 	return true
@@ -111,18 +118,29 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	if cluster.Before(state, r.status.State) || r.gone {
 		return
 	}
+
 	at := r.a.clock.now()
 	if !at.After(r.status.Timestamp) {
 		at = r.status.Timestamp.Add(time.Nanosecond)
 	}
+
 	if c == nil {
 		c = r.status.ContainerStatus
 	}
+
 	ports := r.status.PortStatus
 	if cluster.Terminal(state) {
 		ports = swarm.PortStatus{} // the node has them back
 	}
-	r.status = swarm.TaskStatus{Timestamp: at, State: state, Message: oneLine(message), Err: oneLine(errText), ContainerStatus: c, PortStatus: ports}
+
+	r.status = swarm.TaskStatus{
+		Timestamp:       at,
+		State:           state,
+		Message:         oneLine(message),
+		Err:             oneLine(errText),
+		ContainerStatus: c,
+		PortStatus:      ports,
+	}
 	r.a.out.put(r.id, r.status)
 	r.log.Debug("task state", "state", state, "error", errText)
 }
@@ -155,6 +173,7 @@ func (r *runner) run(ctx context.Context) {
 			stop(errStop)
 		}
 		r.mu.Unlock()
+
 		err := r.up(ctx, up)
 		r.mu.Lock()
 		r.stop = nil
@@ -163,24 +182,29 @@ func (r *runner) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		if err != nil && !errors.Is(err, errStop) {
 			r.fail(err)
 		}
 	}
+
 	if !r.halt(ctx) {
 		return
 	}
+
 	for {
 		_, gone, changed := r.now()
 		if gone {
 			break
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return
 		}
 	}
+
 	r.a.out.drop(r.id)
 	r.remove(ctx)
 }
@@ -191,16 +215,19 @@ func (r *runner) fail(err error) {
 	if !cluster.Before(r.state(), swarm.TaskStateStarting) {
 		state = swarm.TaskStateFailed
 	}
+
 	var exit *exitError
 	var c *swarm.ContainerStatus
 	if errors.As(err, &exit) {
 		c = &swarm.ContainerStatus{ContainerID: r.container, ExitCode: exit.code}
 	}
+
 	var cause *causeError
 	message := r.message()
 	if errors.As(err, &cause) {
 		message += ": " + cause.cause.Error()
 	}
+
 	r.log.Info("task ended", "state", state, "error", err)
 	r.report(state, message, err.Error(), c)
 }

@@ -50,7 +50,10 @@ func BenchmarkHollowNodes(b *testing.B) {
 		for i := range nodes {
 			id := fmt.Sprintf("n%d", i)
 			a := agent.New(agent.Config{
-				NodeID: id, Engine: newFakeEngine("hello:1"), Network: &fakeNetwork{}, StateDir: b.TempDir(),
+				NodeID:   id,
+				Engine:   newFakeEngine("hello:1"),
+				Network:  &fakeNetwork{},
+				StateDir: b.TempDir(),
 				Describe: func(context.Context) swarm.NodeDescription { return swarm.NodeDescription{Hostname: id} },
 				Connect: func(context.Context) (agent.Session, error) {
 					l := memhttp.Dial(b, srv.Handler(), link.Peer{NodeID: id, Role: swarm.NodeRoleWorker})
@@ -59,12 +62,14 @@ func BenchmarkHollowNodes(b *testing.B) {
 			})
 			wg.Go(func() { a.Run(ctx) })
 		}
+
 		described := func() bool {
 			for n := range store.List[*cluster.Node](st.Snapshot()) {
 				if n.Description.Hostname == "" {
 					return false
 				}
 			}
+
 			return true
 		}
 		poll(b, described)
@@ -78,6 +83,7 @@ func BenchmarkHollowNodes(b *testing.B) {
 				tx.Write(store.Create(t))
 			})
 		}
+
 		all := func(want swarm.TaskState) func() bool {
 			return func() bool {
 				for t := range store.List[*cluster.Task](st.Snapshot()) {
@@ -85,6 +91,7 @@ func BenchmarkHollowNodes(b *testing.B) {
 						return false
 					}
 				}
+
 				return true
 			}
 		}
@@ -108,6 +115,7 @@ func BenchmarkHollowNodes(b *testing.B) {
 		case <-time.After(4 * time.Second):
 		case <-ctx.Done():
 		}
+
 		b.ReportMetric(float64((cpuTime(b)-cpu).Milliseconds())/time.Since(began).Seconds(), "idle-cpu-ms/s")
 		cancel()
 		wg.Wait()

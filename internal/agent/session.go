@@ -46,6 +46,7 @@ func (a *Agent) runSessions(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		again := againMin + rand.N(againMax-againMin)
 		a.log.Info("no session with a manager", "reason", err, "again", again.Round(time.Millisecond))
 		select {
@@ -64,9 +65,11 @@ func (a *Agent) session(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("connecting to a manager: %w", err)
 	}
+
 	if s.Close != nil {
 		defer s.Close()
 	}
+
 	ctx, end := context.WithCancelCause(ctx)
 	var helpers sync.WaitGroup // they end before the next session begins, so that its statuses come after theirs
 	defer helpers.Wait()
@@ -80,6 +83,7 @@ func (a *Agent) session(ctx context.Context) error {
 			}
 		}()
 	}
+
 	quiet := time.AfterFunc(openTimeout, func() { end(errQuiet) })
 	defer quiet.Stop()
 	a.mu.Lock()
@@ -90,12 +94,21 @@ func (a *Agent) session(ctx context.Context) error {
 	facts := a.Facts()
 	facts.Description = node
 	resp, err := protocol.Open(ctx, s.RoundTripper, protocol.PathSession, protocol.SessionRequest{
-		Epoch: had.Epoch, Version: had.Version, Begins: begins, Description: node, Addr: facts.Addr, Level: facts.Level, DiskFull: facts.DiskFull, Encryption: facts.Encryption, Addrs: facts.Addrs,
+		Epoch:       had.Epoch,
+		Version:     had.Version,
+		Begins:      begins,
+		Description: node,
+		Addr:        facts.Addr,
+		Level:       facts.Level,
+		DiskFull:    facts.DiskFull,
+		Encryption:  facts.Encryption,
+		Addrs:       facts.Addrs,
 	})
 	if err != nil {
 		return because(ctx, err)
 	}
 	defer resp.Body.Close()
+
 	frames := bufio.NewReaderSize(resp.Body, 32<<10)
 	period := time.Duration(0)
 	beat := make(chan time.Duration, 1)
@@ -107,21 +120,26 @@ func (a *Agent) session(ctx context.Context) error {
 		if first != f.Complete {
 			return errors.New("the manager sent a complete frame at the wrong place")
 		}
+
 		if f.HeartbeatPeriod > 0 && f.HeartbeatPeriod != period {
 			period = f.HeartbeatPeriod
 			select {
 			case <-beat:
 			default:
 			}
+
 			beat <- period
 		}
+
 		if period <= 0 {
 			period = protocol.DefaultHeartbeat
 		}
+
 		quiet.Stop() // what the agent itself needs for a frame is not the manager's silence
 		if err := a.take(ctx, f); err != nil {
 			return because(ctx, err)
 		}
+
 		quiet.Reset(quietPeriods * period)
 		if first {
 			a.log.Info("session with a manager", "version", f.Version, "tasks", len(f.Tasks))
@@ -168,10 +186,15 @@ func (a *Agent) heartbeats(ctx context.Context, rt http.RoundTripper, period tim
 		case <-ctx.Done():
 			return
 		}
+
 		next.Reset(beatEvery(period))
 		st, _ := a.net.get()
 		sent := time.Now()
-		want, err := sendBeat(ctx, rt, period, protocol.HeartbeatRequest{Applied: st.applied, Changed: changed, Clock: sent})
+		want, err := sendBeat(ctx, rt, period, protocol.HeartbeatRequest{
+			Applied: st.applied,
+			Changed: changed,
+			Clock:   sent,
+		})
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -208,6 +231,7 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	case f.Epoch > had.Epoch && !f.Complete:
 		return errors.New("the swarm's epoch changed within a session")
 	}
+
 	a.clock.hear(f.Now)
 	var held map[string]string
 	if f.Complete {
@@ -216,6 +240,7 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 			return err
 		}
 	}
+
 	if f.Managers != nil {
 		a.cfg.OnManagers(f.Managers)
 	}
@@ -227,18 +252,26 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 		if err != nil {
 			return err
 		}
+
 		if a.ingress = in; in != nil {
 			a.cfg.OnNodes(in)
 		}
 	}
+
 	overlays, err := f.ResolveOverlays(a.overlays)
 	if err != nil {
 		return err
 	}
+
 	a.overlays = overlays
 	a.seen, a.told = seen{f.Epoch, f.Version}, true
 	// A complete frame is applied even if nothing changed: it repairs what others broke.
-	a.net.set(network.Desired{Version: f.Version, Self: a.cfg.NodeID, Ingress: a.ingress, Overlays: overlays},
+	a.net.set(network.Desired{
+		Version:  f.Version,
+		Self:     a.cfg.NodeID,
+		Ingress:  a.ingress,
+		Overlays: overlays,
+	},
 		f.Mesh != nil || f.Complete || len(f.Overlays)+len(f.OverlaysGone) > 0, f.Epoch != had.Epoch)
 	a.vault.take(f)
 	a.assign(f, held)
@@ -250,15 +283,20 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 func (a *Agent) containers(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	list, err := a.cfg.Engine.List(ctx, engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTaskID}}})
+	list, err := a.cfg.Engine.List(ctx, engine.ListOptions{
+		All:     true,
+		Filters: map[string][]string{"label": {labelTaskID}},
+	})
 	if err != nil {
 		return nil, fmt.Errorf("listing the containers of tasks: %w", err)
 	}
+
 	out := make(map[string]string, len(list))
 	for _, c := range list {
 		if id := c.Labels[labelTaskID]; id != "" {
 			out[id] = c.ID
 		}
 	}
+
 	return out, nil
 }

@@ -22,12 +22,14 @@ func (s *slots) acquire(ctx context.Context, urgent bool) error {
 	if urgent {
 		q = 1
 	}
+
 	s.mu.Lock()
 	if s.free > 0 {
 		s.free--
 		s.mu.Unlock()
 		return nil
 	}
+
 	ch := make(chan struct{})
 	s.queue[q] = append(s.queue[q], ch)
 	s.mu.Unlock()
@@ -36,15 +38,18 @@ func (s *slots) acquire(ctx context.Context, urgent bool) error {
 		return nil
 	case <-ctx.Done():
 	}
+
 	s.mu.Lock()
 	i := slices.Index(s.queue[q], ch)
 	if i >= 0 {
 		s.queue[q] = slices.Delete(s.queue[q], i, i+1)
 	}
 	s.mu.Unlock()
+
 	if i < 0 {
 		s.release() // it came at the same moment
 	}
+
 	return context.Cause(ctx)
 }
 
@@ -58,5 +63,6 @@ func (s *slots) release() {
 			return
 		}
 	}
+
 	s.free++
 }

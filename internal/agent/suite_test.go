@@ -19,6 +19,7 @@ func TestOnTheEngineOfTheSuite(t *testing.T) {
 		if err := eng.Offer("hello:1"); err != nil {
 			t.Fatal(err)
 		}
+
 		b.use = eng
 		stop := b.agent()
 		for id, args := range map[string][]string{
@@ -28,27 +29,32 @@ func TestOnTheEngineOfTheSuite(t *testing.T) {
 			task.Spec.ContainerSpec.Args = args
 			b.create(task)
 		}
+
 		none := newTask("none", 0)
 		none.Spec.ContainerSpec.Image = "gone:1"
 		b.create(none)
 		if st := b.await("none", swarm.TaskStateRejected); st.Err != "No such image: gone:1" {
 			t.Errorf("none: %+v", st)
 		}
+
 		b.await("lives", swarm.TaskStateRunning)
 		b.await("later", swarm.TaskStateRunning)
 		b.await("ends", swarm.TaskStateComplete)
 		if st := b.await("fails", swarm.TaskStateFailed); st.Err != "task: non-zero exit (4)" {
 			t.Errorf("fails: %+v", st)
 		}
+
 		if st := b.await("starves", swarm.TaskStateFailed); st.Err != "task: non-zero exit (137): OOM killed" {
 			t.Errorf("starves: %+v", st)
 		}
+
 		stop()
 		settle(20 * time.Second)
 		b.agent()
 		if st := b.await("later", swarm.TaskStateFailed); st.Err != "task: non-zero exit (6)" {
 			t.Errorf("later: %+v", st)
 		}
+
 		began := time.Now()
 		b.desire("stubborn", swarm.TaskStateShutdown)
 		b.desire("lives", swarm.TaskStateShutdown)
@@ -56,13 +62,16 @@ func TestOnTheEngineOfTheSuite(t *testing.T) {
 		if d := time.Since(began); d > time.Second {
 			t.Errorf("a stop took %s", d)
 		}
+
 		b.await("stubborn", swarm.TaskStateShutdown)
 		if d := time.Since(began); d < 10*time.Second || d > 11*time.Second {
 			t.Errorf("a stop of a stubborn container took %s", d)
 		}
+
 		for _, id := range []string{"lives", "ends", "fails", "starves", "stubborn", "later", "none"} {
 			b.remove(id)
 		}
+
 		b.until("no container is left", func() bool {
 			u, err := eng.Usage(t.Context())
 			return err == nil && u.Running+u.Stopped == 0

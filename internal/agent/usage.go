@@ -53,6 +53,7 @@ func (m *meter) rate(task string, s *container.StatsResponse, connections uint64
 	if !known || took <= 0 || r.cpu < had.cpu { // another container
 		return u, false
 	}
+
 	// What the kernel takes back at once is no reason for more tasks: as docker stats shows it.
 	memory := s.MemoryStats.Usage
 	for _, k := range []string{"total_inactive_file", "inactive_file"} {
@@ -61,12 +62,17 @@ func (m *meter) rate(task string, s *container.StatsResponse, connections uint64
 			break
 		}
 	}
+
 	cpu := float64(r.cpu-had.cpu) / took.Seconds()
 	if connections >= had.connections { // otherwise they count from zero again
 		connections -= had.connections
 	}
+
 	return protocol.TaskUsage{
-		TaskID: task, NanoCPUs: int64(cpu), MemoryBytes: int64(memory), Connections: float64(connections) / took.Seconds(),
+		TaskID:      task,
+		NanoCPUs:    int64(cpu),
+		MemoryBytes: int64(memory),
+		Connections: float64(connections) / took.Seconds(),
 	}, true
 }
 
@@ -82,6 +88,7 @@ func (a *Agent) measure(ctx context.Context, rt http.RoundTripper) {
 		case <-ctx.Done():
 			return
 		}
+
 		m.mu.Lock()
 		services := m.services
 		m.mu.Unlock()
@@ -89,6 +96,7 @@ func (a *Agent) measure(ctx context.Context, rt http.RoundTripper) {
 			clear(m.before)
 			continue
 		}
+
 		one, cancel := context.WithTimeout(ctx, measureTimeout)
 		for used := range slices.Chunk(a.used(one, services), protocol.MaxStatuses) {
 			req := protocol.UsageRequest{NodeID: a.cfg.NodeID, Tasks: used}
@@ -96,6 +104,7 @@ func (a *Agent) measure(ctx context.Context, rt http.RoundTripper) {
 				a.log.Debug("what tasks use was not taken", "error", err)
 			}
 		}
+
 		cancel()
 	}
 }
@@ -108,6 +117,7 @@ func (a *Agent) used(ctx context.Context, services []string) []protocol.TaskUsag
 		runners = append(runners, r)
 	}
 	a.mu.Unlock()
+
 	var begun map[netip.Addr]uint64
 	if a.cfg.Connections != nil {
 		var err error
@@ -115,6 +125,7 @@ func (a *Agent) used(ctx context.Context, services []string) []protocol.TaskUsag
 			a.log.Debug("connections were not counted", "error", err)
 		}
 	}
+
 	var out []protocol.TaskUsage
 	seen := map[string]bool{}
 	for _, r := range runners {
@@ -123,20 +134,24 @@ func (a *Agent) used(ctx context.Context, services []string) []protocol.TaskUsag
 		if id == "" || !slices.Contains(services, t.ServiceID) {
 			continue
 		}
+
 		s, err := a.cfg.Engine.Stats(ctx, id)
 		if err != nil || s.Read.IsZero() {
 			continue // it ended meanwhile
 		}
+
 		seen[t.ID] = true
 		if u, ok := a.meter.rate(t.ID, s, begunTo(t, begun), time.Now()); ok {
 			out = append(out, u)
 		}
 	}
+
 	for id := range a.meter.before {
 		if !seen[id] {
 			delete(a.meter.before, id)
 		}
 	}
+
 	return out
 }
 

@@ -31,6 +31,7 @@ func TestTasksAreMeasured(t *testing.T) {
 		if u, ok := b.srv.Usage("a"); ok {
 			t.Errorf("nobody wants to know: %+v", u)
 		}
+
 		svc := &cluster.Service{}
 		svc.ID, svc.Spec.Labels = newTask("a", 0).ServiceID, map[string]string{cluster.LabelScaleMax: "3"}
 		b.update(func(tx *store.Tx) { tx.Write(store.Create(svc)) })
@@ -39,6 +40,7 @@ func TestTasksAreMeasured(t *testing.T) {
 		if !ok || u.NanoCPUs < 499e6 || u.NanoCPUs > 501e6 || u.MemoryBytes != 48<<20 || u.Connections != 1 || b.store.Now().Sub(u.At) > 11*time.Second {
 			t.Errorf("%+v %v", u, ok)
 		}
+
 		if u, ok := b.srv.Usage("b"); ok {
 			t.Errorf("of a service that is scaled by hand: %+v", u)
 		}

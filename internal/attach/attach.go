@@ -76,8 +76,16 @@ type Sandboxes struct {
 // New returns the network of host with no swarm yet; see [Sandboxes.Begin].
 func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 	return &Sandboxes{
-		Sandboxes: host, log: log, began: time.Now(), wake: make(chan struct{}, 1), ready: make(chan struct{}),
-		known: map[string]cluster.Attachment{}, fresh: map[string]bool{}, busy: map[string]bool{}, left: map[string]bool{}, idle: map[string]time.Time{},
+		Sandboxes: host,
+		log:       log,
+		began:     time.Now(),
+		wake:      make(chan struct{}, 1),
+		ready:     make(chan struct{}),
+		known:     map[string]cluster.Attachment{},
+		fresh:     map[string]bool{},
+		busy:      map[string]bool{},
+		left:      map[string]bool{},
+		idle:      map[string]time.Time{},
 	}
 }
 
@@ -98,15 +106,18 @@ func (s *Sandboxes) Take(list []cluster.Attachment) {
 			delete(s.known, id)
 		}
 	}
+
 	for _, a := range list {
 		s.known[a.TaskID] = a
 		delete(s.fresh, a.TaskID)
 	}
+
 	for id := range s.left {
 		if _, ok := s.known[id]; !ok {
 			delete(s.left, id)
 		}
 	}
+
 	s.poke()
 }
 
@@ -128,10 +139,12 @@ func (s *Sandboxes) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		ids, soon := s.unused(time.Now())
 		if err := s.giveBack(ctx, ids); err != nil && ctx.Err() == nil {
 			s.log.Debug("attachments are not given back yet", "error", err)
 		}
+
 		if again.Reset(returnAgain); soon {
 			again.Reset(grace)
 		}
@@ -144,6 +157,7 @@ func (s *Sandboxes) unused(now time.Time) (ids []string, soon bool) {
 	for _, n := range s.LocalNetworks() {
 		on[n.ID] = n.Containers
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	idle := map[string]time.Time{}
@@ -152,16 +166,19 @@ func (s *Sandboxes) unused(now time.Time) (ids []string, soon bool) {
 		if s.busy[a.ContainerID] || used && p.IPv4Address.Addr() == a.Addr {
 			continue
 		}
+
 		since, was := s.idle[id]
 		if !was {
 			since = now
 		}
+
 		if idle[id] = since; now.Sub(since) >= grace {
 			ids = append(ids, id)
 		} else {
 			soon = true
 		}
 	}
+
 	s.idle = idle
 	return ids, soon
 }
@@ -182,15 +199,18 @@ func (s *Sandboxes) giveBack(ctx context.Context, ids []string) error {
 	if len(ids) == 0 {
 		return nil
 	}
+
 	s.mu.Lock()
 	swarm := s.swarm
 	for _, id := range ids {
 		s.left[id] = true
 	}
 	s.mu.Unlock()
+
 	if swarm == nil {
 		return nil // it is tried again
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 	defer cancel()
 	err := swarm.Detach(ctx, ids)
@@ -205,6 +225,7 @@ func (s *Sandboxes) giveBack(ctx context.Context, ids []string) error {
 			delete(s.left, id)
 		}
 	}
+
 	return err
 }
 
@@ -215,17 +236,20 @@ func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 	if err == nil && called(n, ref) || err != nil && !errdefs.IsNotFound(err) && !errdefs.IsInvalidArgument(err) {
 		return n, err
 	}
+
 	s.mu.Lock()
 	swarm := s.swarm
 	s.mu.Unlock()
 	if swarm == nil {
 		return n, err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), findTimeout)
 	defer cancel()
 	if of, ferr := swarm.Find(ctx, ref); ferr == nil && (errdefs.IsNotFound(err) || called(of, ref)) {
 		return of, nil
 	}
+
 	return n, err
 }
 
@@ -237,12 +261,14 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 	if a.Task != "" || a.Networks == nil {
 		return s.Sandboxes.Attach(ctx, container, a)
 	}
+
 	s.setBusy(container, true)
 	defer s.setBusy(container, false)
 	wait := patience
 	if time.Since(s.began) < youth {
 		wait = patienceYoung
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	had := a.Networks
@@ -253,29 +279,37 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 		if err == nil && !called(n, r.Network) || errdefs.IsInvalidArgument(err) {
 			n, err = s.FindNetwork(r.Network)
 		}
+
 		if err == nil && n.Scope != "swarm" {
 			continue
 		}
+
 		var at cluster.Attachment
 		if err == nil {
 			at.NetworkID, at.Addr, at.Addr6 = n.ID, n.Containers[container].IPv4Address.Addr(), n.Containers[container].IPv6Address.Addr()
 		}
+
 		if !at.Addr.IsValid() || !at.Fits(r.Addr, r.Addr6) { // else it is there
 			got, err := s.place(waiting, container, a.Name, at.NetworkID, r)
 			if err != nil {
 				return engine.Sandbox{}, err
 			}
+
 			at = *got
 		}
+
 		a.Networks[i].Network, a.Networks[i].Addr, a.Networks[i].Addr6, places[at.NetworkID] = at.NetworkID, at.Addr, at.Addr6, at.Addr
 	}
+
 	sandbox, err := s.settle(ctx, waiting, container, a, places)
 	if err != nil {
 		return sandbox, err
 	}
+
 	if err := s.giveBack(ctx, s.others(container, places)); err != nil {
 		s.log.Debug("a container's last place is not given back yet", "container", container, "error", err)
 	}
+
 	return sandbox, nil
 }
 
@@ -298,14 +332,24 @@ func (s *Sandboxes) place(ctx context.Context, container, name, networkID string
 	case <-ctx.Done():
 		return nil, errLate(ctx)
 	}
-	ask := cluster.AttachRequest{TaskID: cluster.NewID(), ContainerID: container, Network: cmp.Or(networkID, r.Network), Addr: r.Addr, Addr6: r.Addr6, Names: r.Names}
+
+	ask := cluster.AttachRequest{
+		TaskID:      cluster.NewID(),
+		ContainerID: container,
+		Network:     cmp.Or(networkID, r.Network),
+		Addr:        r.Addr,
+		Addr6:       r.Addr6,
+		Names:       r.Names,
+	}
 	if len(ask.Names) == 0 {
 		ask.Names = []string{name}
 	}
+
 	had, ok := s.had(container, networkID, &ask)
 	if ok {
 		return had, nil
 	}
+
 	s.mu.Lock()
 	swarm := s.swarm
 	s.mu.Unlock()
@@ -324,6 +368,7 @@ func (s *Sandboxes) place(ctx context.Context, container, name, networkID string
 		case errdefs.IsInvalidArgument(err):
 			return nil, refused(r.Network, err.Error())
 		}
+
 		select {
 		case <-time.After(askAgain):
 		case <-ctx.Done():
@@ -346,6 +391,7 @@ func (s *Sandboxes) had(container, networkID string, ask *cluster.AttachRequest)
 			return &a, true
 		}
 	}
+
 	return nil, false
 }
 
@@ -358,6 +404,7 @@ func (s *Sandboxes) settle(ctx, waiting context.Context, container string, a eng
 				late = true
 			}
 		}
+
 		if !late {
 			with := a
 			with.Networks = s.withWayOut(a.Networks)
@@ -366,6 +413,7 @@ func (s *Sandboxes) settle(ctx, waiting context.Context, container string, a eng
 				return sandbox, err
 			}
 		}
+
 		select {
 		case <-time.After(lookAgain):
 		case <-waiting.Done():
@@ -399,9 +447,11 @@ func (s *Sandboxes) withWayOut(list []engine.EndpointRequest) []engine.EndpointR
 			wants = true
 		}
 	}
+
 	if !wants {
 		return list
 	}
+
 	return append(slices.Clone(list), engine.EndpointRequest{Network: local.Bridge})
 }
 

@@ -35,7 +35,12 @@ type swarmOf struct {
 }
 
 func newSwarm(host *fake.Network) *swarmOf {
-	return &swarmOf{host: host, held: map[string]cluster.Attachment{}, next: netip.MustParseAddr("10.9.0.10"), name: "team"}
+	return &swarmOf{
+		host: host,
+		held: map[string]cluster.Attachment{},
+		next: netip.MustParseAddr("10.9.0.10"),
+		name: "team",
+	}
 }
 
 func (s *swarmOf) Find(_ context.Context, ref string) (*apinetwork.Inspect, error) {
@@ -52,6 +57,7 @@ func (s *swarmOf) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster
 	if s.away != nil {
 		return nil, s.away
 	}
+
 	switch r.Network {
 	case s.name, "teamid":
 	case "closed":
@@ -59,13 +65,25 @@ func (s *swarmOf) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster
 	default:
 		return nil, errdefs.ErrNotFound.WithMessage("network " + r.Network + " not found")
 	}
-	a := cluster.Attachment{TaskID: r.TaskID, ContainerID: r.ContainerID, NetworkID: "teamid", Addr: r.Addr}
+
+	a := cluster.Attachment{
+		TaskID:      r.TaskID,
+		ContainerID: r.ContainerID,
+		NetworkID:   "teamid",
+		Addr:        r.Addr,
+	}
 	if !a.Addr.IsValid() {
 		a.Addr, s.next = s.next, s.next.Next()
 	}
+
 	s.put(a)
 	return &a, s.host.Apply(ctx, network.Desired{Overlays: []*network.Overlay{{
-		ID: "teamid", Name: s.name, Subnets: []network.Subnet{{Prefix: netip.MustParsePrefix("10.9.0.0/24"), Gateway: netip.MustParseAddr("10.9.0.1")}},
+		ID:   "teamid",
+		Name: s.name,
+		Subnets: []network.Subnet{{
+			Prefix:  netip.MustParsePrefix("10.9.0.0/24"),
+			Gateway: netip.MustParseAddr("10.9.0.1"),
+		}},
 	}}})
 }
 
@@ -75,9 +93,11 @@ func (s *swarmOf) Detach(_ context.Context, ids []string) error {
 	if s.away != nil {
 		return s.away
 	}
+
 	for _, id := range ids {
 		delete(s.held, id)
 	}
+
 	return nil
 }
 
@@ -143,34 +163,42 @@ func TestPlaces(t *testing.T) {
 		if n, err := a.FindNetwork("team"); err != nil || n.ID != "teamid" {
 			t.Errorf("%v %v", n, err)
 		}
+
 		sandbox, err := a.Attach(t.Context(), "c1", on("team"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		// The way out is the host's.
 		if got := drivers(sandbox); !slices.Equal(got, []string{"team eth0", "bridge eth1"}) {
 			t.Errorf("it is on %v", got)
 		}
+
 		if e := sandbox.On("team"); e.Addr != netip.MustParseAddr("10.9.0.10") {
 			t.Errorf("its address is %s", e.Addr)
 		}
+
 		s.tell(a)
 		if again, err := a.Attach(t.Context(), "c1", on("team", "bridge")); err != nil || again.On("team").Addr != sandbox.On("team").Addr || s.asks != 1 {
 			t.Errorf("%v %v, asked %d times", again, err, s.asks)
 		}
+
 		// Off the network again.
 		if _, err := a.Attach(t.Context(), "c1", on("bridge")); err != nil || len(s.holds()) != 0 {
 			t.Errorf("%v, the swarm holds %v", err, s.holds())
 		}
+
 		r := on("team")
 		r.Networks[0].Addr = netip.MustParseAddr("10.9.0.99")
 		if sandbox, err = a.Attach(t.Context(), "c1", r); err != nil || sandbox.On("team").Addr != r.Networks[0].Addr {
 			t.Errorf("%v %v", sandbox, err)
 		}
+
 		// One that ends keeps its place for a moment.
 		if err := a.Detach(t.Context(), "c1"); err != nil || len(s.holds()) != 1 {
 			t.Errorf("%v, the swarm holds %v", err, s.holds())
 		}
+
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if len(s.holds()) != 0 {
@@ -187,15 +215,18 @@ func TestANameThatAnIDBeginsWith(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s := newSwarm(host)
 		s.name = own.ID[:2]
 		a := begin(t, host, s)
 		if n, err := a.FindNetwork(s.name); err != nil || n.ID != "teamid" {
 			t.Errorf("%q is %v %v", s.name, n, err)
 		}
+
 		if n, err := a.FindNetwork(own.ID[:12]); err != nil || n.ID != own.ID {
 			t.Errorf("%q is %v %v", own.ID[:12], n, err)
 		}
+
 		if sandbox, err := a.Attach(t.Context(), "c1", on(s.name)); err != nil || sandbox.On("teamid") == nil {
 			t.Errorf("it is on %v: %v", drivers(sandbox), err)
 		}
@@ -216,6 +247,7 @@ func TestRefusals(t *testing.T) {
 				t.Errorf("%s: %v", network, err)
 			}
 		}
+
 		// A host that has just started waits longer than one that has not.
 		s.leave(errors.New("no manager"))
 		for _, want := range []time.Duration{90 * time.Second, 20 * time.Second} {
@@ -224,6 +256,7 @@ func TestRefusals(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "check manager logs: context deadline exceeded") || time.Since(began) != want {
 				t.Errorf("after %s: %v", time.Since(began), err)
 			}
+
 			time.Sleep(time.Minute)
 		}
 	})
@@ -253,8 +286,19 @@ func TestWhatNobodyHoldsIsGivenBack(t *testing.T) {
 		if _, err := a.Attach(t.Context(), "c1", on("team")); err != nil {
 			t.Fatal(err)
 		}
-		s.put(cluster.Attachment{TaskID: "lost", ContainerID: "c2", NetworkID: "teamid", Addr: netip.MustParseAddr("10.9.0.20")})
-		s.put(cluster.Attachment{TaskID: "old", ContainerID: "c1", NetworkID: "teamid", Addr: netip.MustParseAddr("10.9.0.21")})
+
+		s.put(cluster.Attachment{
+			TaskID:      "lost",
+			ContainerID: "c2",
+			NetworkID:   "teamid",
+			Addr:        netip.MustParseAddr("10.9.0.20"),
+		})
+		s.put(cluster.Attachment{
+			TaskID:      "old",
+			ContainerID: "c1",
+			NetworkID:   "teamid",
+			Addr:        netip.MustParseAddr("10.9.0.21"),
+		})
 		next := begin(t, host, s)
 		s.tell(next)
 		time.Sleep(2 * time.Second)
@@ -275,10 +319,12 @@ func TestAPlaceIsKeptWhileNoManagerAnswers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s.leave(attach.ErrAway)
 		if err := a.Detach(t.Context(), "c1"); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(time.Minute)
 		again, err := a.Attach(t.Context(), "c1", on("team"))
 		if err != nil || again.On("team").Addr != first.On("team").Addr {

@@ -34,8 +34,10 @@ func ParseAccess(labels map[string]string) (*Access, error) {
 		if err != nil {
 			return nil, invalid("invalid label %s=%s: it must be true or false", LabelPrivileged, v)
 		}
+
 		a.Privileged = on
 	}
+
 	if v := labels[LabelDevices]; v != "" {
 		inside := map[string]bool{}
 		for _, term := range strings.Split(v, ",") {
@@ -46,13 +48,16 @@ func ParseAccess(labels map[string]string) (*Access, error) {
 			if inside[d.PathInContainer] {
 				return nil, invalid("invalid label %s: duplicate device path in the container: %s", LabelDevices, d.PathInContainer)
 			}
+
 			inside[d.PathInContainer] = true
 			a.Devices = append(a.Devices, d)
 		}
 	}
+
 	if reflect.ValueOf(a).IsZero() {
 		return nil, nil
 	}
+
 	return &a, nil
 }
 
@@ -72,11 +77,13 @@ func parseDevice(term string) (container.DeviceMapping, error) {
 	case len(parts) > 3:
 		return d, invalid("invalid device specification: %s", term)
 	}
+
 	for _, p := range []string{d.PathOnHost, d.PathInContainer} {
 		if !path.IsAbs(p) {
 			return d, invalid("invalid device specification: %q is not an absolute path", p)
 		}
 	}
+
 	return d, nil
 }
 

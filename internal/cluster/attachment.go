@@ -40,6 +40,13 @@ func (t *Task) Attachment() (a Attachment, ok bool) {
 	if !t.Attaches() || len(t.NetworksAttachments) == 0 {
 		return a, false
 	}
+
 	id := t.NetworksAttachments[0].Network.ID
-	return Attachment{TaskID: t.ID, ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID, NetworkID: id, Addr: t.Address(id), Addr6: t.Address6(id)}, true
+	return Attachment{
+		TaskID:      t.ID,
+		ContainerID: t.Spec.NetworkAttachmentSpec.ContainerID,
+		NetworkID:   id,
+		Addr:        t.Address(id),
+		Addr6:       t.Address6(id),
+	}, true
 }

@@ -56,11 +56,14 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 				return nil, invalid("label %s: the service has no label %s", l, LabelScaleMax)
 			}
 		}
+
 		return nil, nil
 	}
+
 	if spec.Mode.Global != nil || spec.Mode.GlobalJob != nil || spec.Mode.ReplicatedJob != nil {
 		return nil, invalid("label %s: only replicated services are scaled", LabelScaleMax)
 	}
+
 	a := &Autoscale{Min: 1, DownWindow: defaultScaleDown, Tolerance: defaultTolerance}
 	for l, v := range spec.Labels {
 		name, ok := strings.CutPrefix(l, LabelAutoscale)
@@ -71,6 +74,7 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 			return nil, err
 		}
 	}
+
 	if a.Min > a.Max {
 		return nil, invalid("label %s: %d is more than %s, which is %d", LabelScaleMin, a.Min, LabelScaleMax, a.Max)
 	}
@@ -80,23 +84,28 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	if a.Connections > 0 && !publishes(spec) {
 		return nil, invalid("label %s: the service publishes no port on the routing mesh, where connections are counted", LabelScaleConns)
 	}
+
 	if r := spec.TaskTemplate.Resources; r != nil {
 		if r.Limits != nil {
 			a.PerCPU, a.PerMemory = r.Limits.NanoCPUs, r.Limits.MemoryBytes
 		}
+
 		if r.Reservations != nil && r.Reservations.NanoCPUs > 0 {
 			a.PerCPU = r.Reservations.NanoCPUs
 		}
+
 		if r.Reservations != nil && r.Reservations.MemoryBytes > 0 {
 			a.PerMemory = r.Reservations.MemoryBytes
 		}
 	}
+
 	if a.CPU > 0 && a.PerCPU == 0 {
 		return nil, invalid("label %s: percent of what? Set a CPU reservation or limit", LabelScaleCPU)
 	}
 	if a.Memory > 0 && a.PerMemory == 0 {
 		return nil, invalid("label %s: percent of what? Set a memory reservation or limit", LabelScaleMem)
 	}
+
 	return a, nil
 }
 
@@ -107,6 +116,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		if err != nil || n < 1 || n > maxReplicas {
 			return invalid("label %s: %q: must be a number from 1 to %d", label, value, maxReplicas)
 		}
+
 		*to = n
 		return nil
 	}
@@ -115,6 +125,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		if err != nil || !(n >= 1 && n <= maxPercent) {
 			return invalid("label %s: %q: must be percent, from 1 to %d", label, value, maxPercent)
 		}
+
 		*to = n
 		return nil
 	}
@@ -123,6 +134,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		if err != nil || d < 0 || d > maxScaleWindow {
 			return invalid("label %s: %q: must be a duration from 0s to %s", label, value, maxScaleWindow)
 		}
+
 		*to = d
 		return nil
 	}
@@ -140,6 +152,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		if err != nil || !(n > 0 && n <= maxConnections) {
 			return invalid("label %s: %q: must be connections a second, more than 0 and at most %d", label, value, maxConnections)
 		}
+
 		a.Connections = n
 		return nil
 	case "up-window":
@@ -155,9 +168,11 @@ func (a *Autoscale) set(label, name, value string) error {
 		if err != nil || !(t >= 0 && t < 1) {
 			return invalid("label %s: %q: must be a number from 0 to less than 1", label, value)
 		}
+
 		a.Tolerance = t
 		return nil
 	}
+
 	return invalid("label %s: it is not known", label)
 }
 
@@ -186,16 +201,20 @@ func (s *Service) Replicas() uint64 {
 	if m := s.Spec.Mode.Replicated; m != nil && m.Replicas != nil {
 		n = *m.Replicas
 	}
+
 	if n == 0 || !Autoscales(&s.Spec) {
 		return n
 	}
+
 	a, err := AutoscaleOf(&s.Spec)
 	if err != nil {
 		return n
 	}
+
 	if s.Scale != nil {
 		n = s.Scale.Replicas
 	}
+
 	return min(max(n, a.Min), a.Max)
 }
 
@@ -251,10 +270,16 @@ func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
 
 // Decide changes the number of replicas.
 func (s *ScaleStatus) Decide(n uint64, now time.Time, why string) {
-	s.Decisions = append(s.Decisions, ScaleDecision{At: now, From: s.Replicas, To: n, Reason: why})
+	s.Decisions = append(s.Decisions, ScaleDecision{
+		At:     now,
+		From:   s.Replicas,
+		To:     n,
+		Reason: why,
+	})
 	if over := len(s.Decisions) - maxScaleDecisions; over > 0 {
 		s.Decisions = s.Decisions[over:]
 	}
+
 	s.Replicas, s.ChangedAt = n, now
 }
 

@@ -31,6 +31,7 @@ func ParseConstraint(expr string) (Constraint, error) {
 			return Constraint{}, fmt.Errorf("constraint expected one operator from ==, !=")
 		}
 	}
+
 	key, value = strings.TrimSpace(key), strings.TrimSpace(value)
 	if !constraintKey.MatchString(key) {
 		return Constraint{}, fmt.Errorf("key '%s' is invalid", key)
@@ -38,6 +39,7 @@ func ParseConstraint(expr string) (Constraint, error) {
 	if !constraintValue.MatchString(value) {
 		return Constraint{}, fmt.Errorf("value '%s' is invalid", value)
 	}
+
 	return Constraint{Key: key, Not: op == "!=", Value: value}, nil
 }
 
@@ -85,6 +87,7 @@ func nodeFact(key string, n *Node) (value string, ok bool) {
 	case strings.EqualFold(key, "node.platform.arch"):
 		return n.Description.Platform.Architecture, true
 	}
+
 	return NodeLabel(key, n)
 }
 

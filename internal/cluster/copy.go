@@ -22,11 +22,13 @@ func copyInto(dst, src reflect.Value) {
 		dst.Set(src)
 		return
 	}
+
 	switch src.Kind() {
 	case reflect.Pointer:
 		if src.IsNil() {
 			return
 		}
+
 		dst.Set(reflect.New(src.Type().Elem()))
 		copyInto(dst.Elem(), src.Elem())
 	case reflect.Struct:
@@ -40,11 +42,13 @@ func copyInto(dst, src reflect.Value) {
 		if src.IsNil() {
 			return
 		}
+
 		dst.Set(reflect.MakeSlice(src.Type(), src.Len(), src.Len()))
 		if src.Type().Elem().Kind() == reflect.Uint8 { // a config has a million of them
 			reflect.Copy(dst, src)
 			return
 		}
+
 		for i := range src.Len() {
 			copyInto(dst.Index(i), src.Index(i))
 		}
@@ -52,6 +56,7 @@ func copyInto(dst, src reflect.Value) {
 		if src.IsNil() {
 			return
 		}
+
 		dst.Set(reflect.MakeMapWithSize(src.Type(), src.Len()))
 		for k, v := range src.Seq2() {
 			c := reflect.New(v.Type()).Elem()
@@ -86,6 +91,7 @@ func StateOf(o Object) Object {
 	default:
 		return o
 	}
+
 	*n.GetMeta(), *n.GetStateVersion() = *o.GetMeta(), *o.GetStateVersion()
 	n.MergeState(o)
 	return n

@@ -34,11 +34,13 @@ func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 	if text == "" {
 		return nil, nil
 	}
+
 	for term := range strings.SplitSeq(text, ",") {
 		name, condition, given := strings.Cut(strings.TrimSpace(term), ":")
 		if !given {
 			condition = ServiceStarted
 		}
+
 		switch {
 		case name == "":
 			return nil, invalid("invalid label %s=%s: a service has no name", LabelDependsOn, text)
@@ -48,8 +50,10 @@ func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 		case slices.ContainsFunc(out, func(d Dependency) bool { return d.Service == name }):
 			return nil, invalid("invalid label %s=%s: service %s is named twice", LabelDependsOn, text, name)
 		}
+
 		out = append(out, Dependency{name, condition})
 	}
+
 	return out, nil
 }
 

@@ -20,8 +20,10 @@ func ParseGenericResources(terms []string) ([]swarm.GenericResource, error) {
 		if !ok || kind == "" || value == "" || strings.Contains(value, "=") {
 			return nil, fmt.Errorf("could not parse GenericResource: incorrect term %s, missing '=' or malformed expression", term)
 		}
+
 		values[kind] = append(values[kind], value)
 	}
+
 	var out []swarm.GenericResource
 	for _, kind := range slices.Sorted(maps.Keys(values)) {
 		list := values[kind]
@@ -29,15 +31,25 @@ func ParseGenericResources(terms []string) ([]swarm.GenericResource, error) {
 			if n < 0 {
 				return nil, fmt.Errorf("could not parse GenericResource: cannot ask for negative resource %s", kind)
 			}
-			out = append(out, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: kind, Value: n}})
+
+			out = append(out, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+				Kind:  kind,
+				Value: n,
+			}})
 			continue
 		}
+
 		for _, name := range list {
 			if _, err := strconv.ParseInt(name, 10, 64); err == nil {
 				return nil, fmt.Errorf("could not parse GenericResource: malformed expression '%s=%s'", kind, list)
 			}
-			out = append(out, swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{Kind: kind, Value: name}})
+
+			out = append(out, swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{
+				Kind:  kind,
+				Value: name,
+			}})
 		}
 	}
+
 	return out, nil
 }

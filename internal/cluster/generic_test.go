@@ -16,10 +16,12 @@ func showGeneric(rs []swarm.GenericResource) string {
 		if d := r.DiscreteResourceSpec; d != nil {
 			out = append(out, fmt.Sprintf("%s:%d", d.Kind, d.Value))
 		}
+
 		if n := r.NamedResourceSpec; n != nil {
 			out = append(out, n.Kind+"="+n.Value)
 		}
 	}
+
 	return strings.Join(out, " ")
 }
 

@@ -22,6 +22,7 @@ func HostPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
 	if e == nil {
 		return nil
 	}
+
 	var out []swarm.PortConfig
 	for _, p := range e.Ports {
 		if p.PublishMode == swarm.PortConfigPublishModeHost {
@@ -29,6 +30,7 @@ func HostPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
 			out = append(out, p)
 		}
 	}
+
 	return out
 }
 

@@ -15,11 +15,13 @@ func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, tota
 		if t.DesiredState == swarm.TaskStateRemove || t.JobIteration == nil || t.JobIteration.Index != svc.JobStatus.JobIteration.Index {
 			continue
 		}
+
 		s := slots[t.SlotClaim()]
 		s.done = s.done || t.Status.State == swarm.TaskStateComplete
 		s.works = s.works || t.WantsToRun() && t.Status.State != swarm.TaskStateComplete
 		slots[t.SlotClaim()] = s
 	}
+
 	for _, s := range slots {
 		switch {
 		case s.done:
@@ -30,15 +32,18 @@ func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, tota
 			failed++
 		}
 	}
+
 	total = len(slots)
 	if j := svc.Spec.Mode.ReplicatedJob; j != nil {
 		total = 1
 		if j.MaxConcurrent != nil {
 			total = int(*j.MaxConcurrent)
 		}
+
 		if j.TotalCompletions != nil {
 			total = int(*j.TotalCompletions)
 		}
 	}
+
 	return done, failed, works, total
 }

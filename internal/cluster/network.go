@@ -49,19 +49,24 @@ func (n *Network) Subnets() []swarm.IPAMConfig {
 	if o == nil || len(o.Configs) == 0 {
 		o = n.Spec.IPAMOptions
 	}
+
 	if o == nil {
 		return nil
 	}
+
 	var out []swarm.IPAMConfig
 	for _, c := range o.Configs {
 		if !c.Subnet.IsValid() {
 			continue
 		}
+
 		if c.Subnet = c.Subnet.Masked(); !c.Gateway.IsValid() {
 			c.Gateway = c.Subnet.Addr().Next()
 		}
+
 		out = append(out, c)
 	}
+
 	return out
 }
 
@@ -111,27 +116,32 @@ func ValidateNetwork(r network.CreateRequest) error {
 	case !networkName.MatchString(r.Name):
 		return invalid("invalid network name: %q: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed", r.Name)
 	}
+
 	if r.IPAM != nil {
 		if err := validateIPAM(r.IPAM.Config); err != nil {
 			return err
 		}
 	}
+
 	if mtu, err := strconv.Atoi(r.Options[OptionMTU]); err == nil && mtu < minMTU6 && WantsIPv6(r) {
 		return invalid("invalid value %d for option %s: IPv6 needs %d at least", mtu, OptionMTU, minMTU6)
 	}
 	if err := validateEncryption(r); err != nil {
 		return err
 	}
+
 	if v, ok := r.Options[OptionMTU]; ok {
 		if mtu, err := strconv.Atoi(v); err != nil || mtu < minMTU || mtu > maxMTU {
 			return invalid("invalid value %q for option %s: it is a number of bytes from %d to %d", v, OptionMTU, minMTU, maxMTU)
 		}
 	}
+
 	if v, ok := r.Options[OptionVNI]; ok {
 		if vni, err := strconv.ParseUint(v, 10, 32); err != nil || vni == 0 || vni > MaxVNI {
 			return invalid("invalid value %q for option %s: it is one VXLAN identifier from 1 to %d", v, OptionVNI, MaxVNI)
 		}
 	}
+
 	return nil
 }
 
@@ -143,26 +153,33 @@ func validateIPAM(configs []network.IPAMConfig) error {
 		if j := slices.IndexFunc(configs[:i], func(o network.IPAMConfig) bool { return c.Subnet.IsValid() && o.Subnet.Overlaps(c.Subnet) }); j >= 0 {
 			bad("invalid subnet %s: it overlaps with %s", c.Subnet, configs[j].Subnet)
 		}
+
 		if !c.Subnet.IsValid() {
 			if c.IPRange.IsValid() || c.Gateway.IsValid() || len(c.AuxAddress) > 0 {
 				bad("invalid network config: a range, a gateway or an auxiliary address needs its subnet")
 			}
+
 			continue
 		}
+
 		if c.Subnet != c.Subnet.Masked() {
 			bad("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
 		}
+
 		if c.IPRange.IsValid() {
 			if c.IPRange != c.IPRange.Masked() {
 				bad("invalid ip-range %s: it should be %s", c.IPRange, c.IPRange.Masked())
 			}
+
 			if c.IPRange.Bits() < c.Subnet.Bits() || !c.Subnet.Contains(c.IPRange.Addr()) {
 				bad("invalid ip-range %s: parent subnet %s doesn't contain ip-range", c.IPRange, c.Subnet)
 			}
 		}
+
 		if c.Gateway.IsValid() && !c.Subnet.Contains(c.Gateway) {
 			bad("invalid gateway %s: parent subnet %s doesn't contain this address", c.Gateway, c.Subnet)
 		}
+
 		for name, a := range c.AuxAddress {
 			switch {
 			case !c.Subnet.Contains(a):
@@ -172,9 +189,11 @@ func validateIPAM(configs []network.IPAMConfig) error {
 			}
 		}
 	}
+
 	if len(errs) == 0 {
 		return nil
 	}
+
 	return invalid("invalid network config:\n%s", errors.Join(errs...))
 }
 
@@ -196,6 +215,7 @@ func UnsupportedNetwork(r network.CreateRequest) error {
 				missing{c.Subnet.IsValid() && c.Subnet.Addr().Is4() && (c.Subnet.Bits() > 29 || c.Subnet.Bits() < 8), "overlay networks with fewer than 8 or more than 16777216 addresses", "IPAM.Config.Subnet"})
 		}
 	}
+
 	return refuse(list)
 }
 

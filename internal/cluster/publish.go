@@ -61,6 +61,7 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 			return nil, err
 		}
 	}
+
 	for label, to := range map[string]*bool{LabelPublishMasquerade: &p.Masquerade, LabelSticky: &p.Sticky} {
 		if v, ok := labels[label]; ok {
 			if *to, err = strconv.ParseBool(v); err != nil {
@@ -68,9 +69,11 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 			}
 		}
 	}
+
 	if p.Equal(&Publishing{}) {
 		return nil, nil
 	}
+
 	return p, nil
 }
 
@@ -84,10 +87,13 @@ func addressesOf(list string) ([]netip.Prefix, error) {
 			if err != nil || a.Zone() != "" || a.IsUnspecified() {
 				return nil, invalid("invalid value %q of label %s: %q is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)", list, LabelPublishAddress, s)
 			}
+
 			p = netip.PrefixFrom(a, a.BitLen())
 		}
+
 		all = append(all, p.Masked())
 	}
+
 	slices.SortFunc(all, func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
@@ -97,6 +103,7 @@ func addressesOf(list string) ([]netip.Prefix, error) {
 			out = append(out, p)
 		}
 	}
+
 	return out, nil
 }
 

@@ -14,6 +14,7 @@ func TestPublishingOf(t *testing.T) {
 		for _, s := range list {
 			p.At = append(p.At, netip.MustParsePrefix(s))
 		}
+
 		return p
 	}
 	for name, c := range map[string]struct {
@@ -21,9 +22,12 @@ func TestPublishingOf(t *testing.T) {
 		want   *Publishing
 		err    string
 	}{
-		"none":            {map[string]string{"x": "y"}, nil, ""},
-		"all false":       {map[string]string{LabelSticky: "false", LabelPublishMasquerade: "0"}, nil, ""},
-		"both":            {map[string]string{LabelSticky: "true", LabelPublishMasquerade: "1"}, &Publishing{Sticky: true, Masquerade: true}, ""},
+		"none":      {map[string]string{"x": "y"}, nil, ""},
+		"all false": {map[string]string{LabelSticky: "false", LabelPublishMasquerade: "0"}, nil, ""},
+		"both": {map[string]string{LabelSticky: "true", LabelPublishMasquerade: "1"}, &Publishing{
+			Sticky:     true,
+			Masquerade: true,
+		}, ""},
 		"an address":      {map[string]string{LabelPublishAddress: "192.0.2.7"}, at("192.0.2.7/32"), ""},
 		"several, nested": {map[string]string{LabelPublishAddress: "192.0.2.7, 10.1.2.3/8,10.0.0.0/9,2001:db8::1"}, at("10.0.0.0/8", "192.0.2.7/32", "2001:db8::1/128"), ""},
 		"no address":      {map[string]string{LabelPublishAddress: "10.0.0.1,eth0"}, nil, `invalid value "10.0.0.1,eth0" of label shoal.publish.address: "eth0" is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)`},
@@ -35,16 +39,19 @@ func TestPublishingOf(t *testing.T) {
 			if d := cmp.Diff(c.want, got, cmpopts.EquateComparable(netip.Prefix{})); d != "" {
 				t.Error(d)
 			}
+
 			if said := ""; err != nil || c.err != "" {
 				if err != nil {
 					said = err.Error()
 				}
+
 				if said != c.err {
 					t.Errorf("%s\nwant %s", said, c.err)
 				}
 			}
 		})
 	}
+
 	if p := at("10.0.0.0/8"); !p.Answers(netip.MustParseAddr("10.9.9.9")) || p.Answers(netip.MustParseAddr("11.0.0.1")) || !(*Publishing)(nil).Answers(netip.MustParseAddr("11.0.0.1")) {
 		t.Error("Answers")
 	}

@@ -32,5 +32,6 @@ func validateRebalance(s *swarm.ServiceSpec) error {
 	case s.Mode.Global != nil, s.Mode.GlobalJob != nil, s.Mode.ReplicatedJob != nil:
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto))
 	}
+
 	return nil
 }

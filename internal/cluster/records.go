@@ -235,6 +235,7 @@ func New(k Kind) Object {
 	case KindCredentials:
 		return &Credentials{}
 	}
+
 	return nil
 }
 

@@ -50,11 +50,14 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 				return nil, invalid("label %s: the service has no label %s", l, LabelSchedule)
 			}
 		}
+
 		return nil, nil
 	}
+
 	if spec.Mode.ReplicatedJob == nil && spec.Mode.GlobalJob == nil {
 		return nil, invalid("label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
 	}
+
 	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[LabelTimezone], Deadline: DefaultDeadline}
 	var err error
 	if _, err := cron.Parse("@daily", s.Timezone); err != nil {
@@ -63,6 +66,7 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	if s.Schedule, err = cron.Parse(s.Text, s.Timezone); err != nil {
 		return nil, invalid("label %s: %q: %s", LabelSchedule, s.Text, err)
 	}
+
 	switch v := spec.Labels[LabelConcurrency]; v {
 	case "", ConcurrencyForbid:
 	case ConcurrencyReplace:
@@ -70,16 +74,19 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	default:
 		return nil, invalid("label %s: %q: must be %s or %s; runs of one service never overlap", LabelConcurrency, v, ConcurrencyForbid, ConcurrencyReplace)
 	}
+
 	if v, ok := spec.Labels[LabelDeadline]; ok {
 		if s.Deadline, err = time.ParseDuration(v); err != nil || s.Deadline < time.Second || s.Deadline > maxDeadline {
 			return nil, invalid("label %s: %q: must be a duration from 1s to %s", LabelDeadline, v, maxDeadline)
 		}
 	}
+
 	if v, ok := spec.Labels[LabelSuspend]; ok {
 		if s.Suspended, err = strconv.ParseBool(v); err != nil {
 			return nil, invalid("label %s: %q: must be true or false", LabelSuspend, v)
 		}
 	}
+
 	return s, nil
 }
 
@@ -150,10 +157,12 @@ func (s *ScheduleStatus) Last() *JobRun {
 	if s == nil {
 		return nil
 	}
+
 	for i := len(s.Runs) - 1; i >= 0; i-- {
 		if s.Runs[i].Run != 0 {
 			return &s.Runs[i]
 		}
 	}
+
 	return nil
 }

@@ -87,6 +87,7 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 	if err := validateObjectName(s.Name); err != nil {
 		return err
 	}
+
 	if d := s.Driver; d != nil {
 		if d.Name == "" {
 			return invalid("secret driver must have a name")
@@ -94,11 +95,14 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 		if len(s.Data) > 0 {
 			return invalid("when using secret driver secret data must be empty: the driver %s keeps it", d.Name)
 		}
+
 		return validateTemplating(s.Templating)
 	}
+
 	if len(s.Data) < 1 || len(s.Data) >= MaxSecretSize {
 		return invalid("secret data must be larger than 0 and less than %d bytes", MaxSecretSize)
 	}
+
 	return validateTemplating(s.Templating)
 }
 
@@ -147,6 +151,7 @@ func validateFiles(s *swarm.ServiceSpec) error {
 	if c == nil {
 		return nil
 	}
+
 	taken := map[string]string{} // name of what is placed there
 	for _, r := range c.Secrets {
 		switch {
@@ -157,10 +162,12 @@ func validateFiles(s *swarm.ServiceSpec) error {
 		case strings.Trim(r.File.Name, "/.") == "":
 			return invalid("malformed file secret reference, invalid target file name provided")
 		}
+
 		if err := validateFile("secret", r.SecretName, SecretTarget(r.File.Name), r.File.Name, r.File.UID, r.File.GID, taken); err != nil {
 			return err
 		}
 	}
+
 	for _, r := range c.Configs {
 		switch {
 		case r == nil || r.ConfigID == "" || r.ConfigName == "":
@@ -174,10 +181,12 @@ func validateFiles(s *swarm.ServiceSpec) error {
 		case strings.Trim(r.File.Name, "/.") == "":
 			return invalid("malformed file config reference, invalid target file name provided")
 		}
+
 		if err := validateFile("config", r.ConfigName, ConfigTarget(r.File.Name), r.File.Name, r.File.UID, r.File.GID, taken); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -185,12 +194,14 @@ func validateFile(kind, name, target, given, uid, gid string, taken map[string]s
 	if other, ok := taken[target]; ok {
 		return invalid("%s references '%s' and '%s' have a conflicting target: '%s'", kind, other, name, given)
 	}
+
 	taken[target] = name
 	for _, id := range []string{uid, gid} {
 		if _, err := FileOwner(id); err != nil {
 			return invalid("%s '%s': invalid owner %q of its file: a UID or GID must be a number", kind, name, id)
 		}
 	}
+
 	return nil
 }
 

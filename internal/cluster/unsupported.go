@@ -49,6 +49,7 @@ func missingTask(t *swarm.TaskSpec) []missing {
 			"log drivers other than " + strings.Join(drivers, ", "), "TaskTemplate.LogDriver",
 		})
 	}
+
 	return out
 }
 
@@ -56,6 +57,7 @@ func missingContainer(c *swarm.ContainerSpec) []missing {
 	if c == nil {
 		return nil
 	}
+
 	out := []missing{
 		{c.Privileges != nil && !simple(*c.Privileges), "credential specs and SELinux labels", "ContainerSpec.Privileges"},
 	}
@@ -65,6 +67,7 @@ func missingContainer(c *swarm.ContainerSpec) []missing {
 			fmt.Sprintf("mounts of type %q", string(m.Type)), "ContainerSpec.Mounts",
 		})
 	}
+
 	return out
 }
 

@@ -41,6 +41,7 @@ func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -53,6 +54,7 @@ func validateName(s *swarm.ServiceSpec) error {
 	case len(s.Name) > maxNameLength:
 		return invalid("name must be 63 characters or fewer")
 	}
+
 	return nil
 }
 
@@ -73,6 +75,7 @@ func validateRuntime(s *swarm.ServiceSpec) error {
 	default:
 		return invalid("unsupported runtime")
 	}
+
 	return nil
 }
 
@@ -81,6 +84,7 @@ func validateResources(s *swarm.ServiceSpec) error {
 	if r == nil {
 		return nil
 	}
+
 	var limit swarm.Limit
 	if r.Limits != nil {
 		limit = *r.Limits
@@ -91,6 +95,7 @@ func validateResources(s *swarm.ServiceSpec) error {
 			return invalid("invalid pids limit %d: must not be negative", limit.Pids)
 		}
 	}
+
 	if r.SwapBytes != nil && limit.MemoryBytes == 0 && *r.SwapBytes != 0 {
 		return invalid("You should always set the Memory limit when using Memoryswap limit, see usage")
 	}
@@ -103,6 +108,7 @@ func validateResources(s *swarm.ServiceSpec) error {
 	if err := validateAmounts(r.Reservations.NanoCPUs, r.Reservations.MemoryBytes); err != nil {
 		return err
 	}
+
 	for _, g := range r.Reservations.GenericResources {
 		switch d, n := g.DiscreteResourceSpec, g.NamedResourceSpec; {
 		case n != nil:
@@ -113,12 +119,14 @@ func validateResources(s *swarm.ServiceSpec) error {
 			return invalid("invalid argument for resource %s", d.Kind)
 		}
 	}
+
 	if limit.MemoryBytes > 0 && r.Reservations.MemoryBytes > limit.MemoryBytes {
 		return invalid("Minimum memory limit can not be less than memory reservation limit, see usage")
 	}
 	if limit.NanoCPUs > 0 && r.Reservations.NanoCPUs > limit.NanoCPUs {
 		return invalid("invalid cpu reservation %g: it is more than the limit %g", float64(r.Reservations.NanoCPUs)/1e9, float64(limit.NanoCPUs)/1e9)
 	}
+
 	return nil
 }
 
@@ -137,17 +145,20 @@ func validateRestartPolicy(s *swarm.ServiceSpec) error {
 	if p == nil {
 		return nil
 	}
+
 	switch p.Condition {
 	case "", swarm.RestartPolicyConditionNone, swarm.RestartPolicyConditionOnFailure, swarm.RestartPolicyConditionAny:
 	default:
 		return invalid("invalid RestartCondition: %q", string(p.Condition))
 	}
+
 	if p.Delay != nil && *p.Delay < 0 {
 		return invalid("TaskSpec: restart-delay cannot be negative")
 	}
 	if p.Window != nil && *p.Window < 0 {
 		return invalid("TaskSpec: restart-window cannot be negative")
 	}
+
 	return nil
 }
 
@@ -156,14 +167,17 @@ func validatePlacement(s *swarm.ServiceSpec) error {
 	if p == nil {
 		return nil
 	}
+
 	for _, e := range p.Constraints {
 		if _, err := ParseConstraint(e); err != nil {
 			return invalid("%s", err)
 		}
 	}
+
 	if p.MaxReplicas > math.MaxInt64 {
 		return invalid("max replicas per node must be non-negative")
 	}
+
 	return nil
 }
 
@@ -187,6 +201,7 @@ func validateContainer(s *swarm.ServiceSpec) error {
 	if err := validatePrivileges(c.Privileges); err != nil {
 		return err
 	}
+
 	targets := map[string]bool{}
 	for _, m := range c.Mounts {
 		if err := validateMount(m); err != nil {
@@ -195,12 +210,15 @@ func validateContainer(s *swarm.ServiceSpec) error {
 		if targets[m.Target] {
 			return invalid("ContainerSpec: duplicate mount point: %s", m.Target)
 		}
+
 		targets[m.Target] = true
 	}
+
 	h := c.Healthcheck
 	if h == nil {
 		return nil
 	}
+
 	for _, f := range []struct {
 		name  string
 		value time.Duration
@@ -209,9 +227,11 @@ func validateContainer(s *swarm.ServiceSpec) error {
 			return invalid("ContainerSpec: %s in HealthConfig cannot be less than 1ms", f.name)
 		}
 	}
+
 	if h.Retries < 0 {
 		return invalid("ContainerSpec: Retries in HealthConfig cannot be negative")
 	}
+
 	return nil
 }
 
@@ -220,6 +240,7 @@ func validatePrivileges(p *swarm.Privileges) error {
 	if p == nil {
 		return nil
 	}
+
 	if o := p.Seccomp; o != nil {
 		switch o.Mode {
 		case "", swarm.SeccompModeDefault, swarm.SeccompModeUnconfined:
@@ -235,9 +256,11 @@ func validatePrivileges(p *swarm.Privileges) error {
 			return invalid("ContainerSpec: invalid seccomp mode %q: must be default, unconfined or custom", o.Mode)
 		}
 	}
+
 	if o := p.AppArmor; o != nil && o.Mode != "" && o.Mode != swarm.AppArmorModeDefault && o.Mode != swarm.AppArmorModeDisabled {
 		return invalid("ContainerSpec: invalid AppArmor mode %q: must be default or disabled", o.Mode)
 	}
+
 	return nil
 }
 
@@ -247,9 +270,11 @@ func validateMount(m mount.Mount) error {
 	default:
 		return invalid("invalid MountType: %q", string(m.Type))
 	}
+
 	if b := m.BindOptions; b != nil && b.Propagation != "" && !slices.Contains(mount.Propagations, b.Propagation) {
 		return invalid("invalid MountPropagation: %q", string(b.Propagation))
 	}
+
 	switch {
 	case m.Target == "":
 		return invalid("invalid mount config for type %q: field Target must not be empty", string(m.Type))
@@ -264,6 +289,7 @@ func validateMount(m mount.Mount) error {
 	case m.Type == mount.TypeTmpfs && m.Source != "":
 		return invalid("invalid tmpfs source, source must be empty")
 	}
+
 	return nil
 }
 
@@ -274,9 +300,11 @@ func validateMode(s *swarm.ServiceSpec) error {
 			modes++
 		}
 	}
+
 	if modes > 1 {
 		return invalid("must specify only one service mode")
 	}
+
 	tooMany := func(n *uint64) bool { return n != nil && *n > math.MaxInt64 } // a negative number, cast
 	switch {
 	case s.Mode.Replicated != nil && tooMany(s.Mode.Replicated.Replicas):
@@ -288,6 +316,7 @@ func validateMode(s *swarm.ServiceSpec) error {
 	case (s.Mode.ReplicatedJob != nil || s.Mode.GlobalJob != nil) && s.UpdateConfig != nil:
 		return invalid("Jobs may not have an update config")
 	}
+
 	return nil
 }
 
@@ -296,16 +325,19 @@ func validateUpdates(s *swarm.ServiceSpec) error {
 		if u == nil {
 			continue
 		}
+
 		switch u.FailureAction {
 		case "", swarm.UpdateFailureActionPause, swarm.UpdateFailureActionContinue, swarm.UpdateFailureActionRollback:
 		default:
 			return invalid("unrecognized update failure action %s", u.FailureAction)
 		}
+
 		switch u.Order {
 		case "", swarm.UpdateOrderStopFirst, swarm.UpdateOrderStartFirst:
 		default:
 			return invalid("unrecognized update order %s", u.Order)
 		}
+
 		switch {
 		case u.Delay < 0:
 			return invalid("TaskSpec: update-delay cannot be negative")
@@ -315,6 +347,7 @@ func validateUpdates(s *swarm.ServiceSpec) error {
 			return invalid("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1")
 		}
 	}
+
 	return nil
 }
 
@@ -323,11 +356,13 @@ func validateEndpoint(s *swarm.ServiceSpec) error {
 	if e == nil {
 		return nil
 	}
+
 	switch e.Mode {
 	case "", swarm.ResolutionModeVIP, swarm.ResolutionModeDNSRR:
 	default:
 		return invalid("invalid resolution mode: %q", string(e.Mode))
 	}
+
 	type port struct {
 		protocol  network.IPProtocol
 		published uint32
@@ -339,11 +374,13 @@ func validateEndpoint(s *swarm.ServiceSpec) error {
 		default:
 			return invalid("invalid protocol: %q (must be tcp, udp or sctp)", string(p.Protocol))
 		}
+
 		switch p.PublishMode {
 		case "", swarm.PortConfigPublishModeIngress, swarm.PortConfigPublishModeHost:
 		default:
 			return invalid("invalid publish mode: %q (must be ingress or host)", string(p.PublishMode))
 		}
+
 		if p.TargetPort == 0 || p.TargetPort > maxPort {
 			return invalid("invalid target port %d: must be between 1 and %d", p.TargetPort, maxPort)
 		}
@@ -356,14 +393,18 @@ func validateEndpoint(s *swarm.ServiceSpec) error {
 		if p.PublishedPort == 0 {
 			continue
 		}
+
 		k := port{p.Protocol, p.PublishedPort}
 		if k.protocol == "" {
 			k.protocol = network.TCP
 		}
+
 		if seen[k] {
 			return invalid("EndpointSpec: duplicate published ports provided")
 		}
+
 		seen[k] = true
 	}
+
 	return nil
 }

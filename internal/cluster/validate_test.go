@@ -26,10 +26,15 @@ func spec(change ...func(*swarm.ServiceSpec)) swarm.ServiceSpec {
 	s.TaskTemplate.Placement = &swarm.Placement{}
 	s.Mode.Replicated = &swarm.ReplicatedService{Replicas: ptr(uint64(2))}
 	s.UpdateConfig = &swarm.UpdateConfig{}
-	s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}}
+	s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+		Protocol:      "tcp",
+		TargetPort:    80,
+		PublishedPort: 8080,
+	}}}
 	for _, f := range change {
 		f(&s)
 	}
+
 	return s
 }
 
@@ -44,7 +49,10 @@ func TestValidateServiceSpec(t *testing.T) {
 	}{
 		{"valid", func(*S) {}, ""},
 		{"minimal", func(s *S) {
-			*s = swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "a"}, TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "x"}}}
+			*s = swarm.ServiceSpec{
+				Annotations:  swarm.Annotations{Name: "a"},
+				TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "x"}},
+			}
 		}, ""},
 		{"no name", func(s *S) { s.Name = "" }, "meta: name must be provided"},
 		{"space in the name", func(s *S) { s.Name = "a b" }, "name must be valid as a DNS name component"},
@@ -58,16 +66,25 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"isolation", func(s *S) { s.TaskTemplate.ContainerSpec.Isolation = "hyperv" }, "invalid isolation (hyperv): linux only supports 'default'"},
 		{"digest", func(s *S) { s.TaskTemplate.ContainerSpec.Image = "hello:1@sha256:" + strings.Repeat("a", 64) }, ""},
 		{"named generic resource", func(s *S) {
-			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "UUID1"}}}
+			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{
+				Kind:  "gpu",
+				Value: "UUID1",
+			}}}
 		}, "invalid argument for resource gpu"},
 		{"negative generic resource", func(s *S) {
-			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "gpu", Value: -1}}}
+			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+				Kind:  "gpu",
+				Value: -1,
+			}}}
 		}, "invalid argument for resource gpu"},
 		{"empty generic resource", func(s *S) {
 			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{}}
 		}, "invalid argument for resource: it has no kind"},
 		{"generic resource", func(s *S) {
-			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "gpu", Value: 1}}}
+			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+				Kind:  "gpu",
+				Value: 1,
+			}}}
 		}, ""},
 		{"two modes", func(s *S) { s.Mode.Global = &swarm.GlobalService{} }, "must specify only one service mode"},
 		{"negative replicas", func(s *S) { s.Mode.Replicated.Replicas = ptr(^uint64(0)) }, "Number of replicas must be non-negative"},
@@ -111,11 +128,31 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"grace period", func(s *S) { s.TaskTemplate.ContainerSpec.StopGracePeriod = ptr(-time.Second) }, "ContainerSpec: stop-grace-period cannot be negative"},
 		{"health check", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Interval: 1} }, "ContainerSpec: Interval in HealthConfig cannot be less than 1ms"},
 		{"health retries", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Retries: -1} }, "ContainerSpec: Retries in HealthConfig cannot be negative"},
-		{"bind without source", mounts(mount.Mount{Type: "bind", Target: "/a"}), `invalid mount config for type "bind": field Source must not be empty`},
-		{"relative bind", mounts(mount.Mount{Type: "bind", Source: "b", Target: "/a"}), "invalid mount source, must be an absolute path: b"},
-		{"relative target", mounts(mount.Mount{Type: "tmpfs", Target: "a"}), "invalid mount target, must be an absolute path: a"},
-		{"mount on the root", mounts(mount.Mount{Type: "tmpfs", Target: "/a/.."}), `invalid mount config for type "tmpfs": invalid specification: destination can't be '/'`},
-		{"two mounts in one place", mounts(mount.Mount{Type: "tmpfs", Target: "/a"}, mount.Mount{Type: "bind", Source: "/b", Target: "/a"}), "ContainerSpec: duplicate mount point: /a"},
+		{"bind without source", mounts(mount.Mount{
+			Type:   "bind",
+			Target: "/a",
+		}), `invalid mount config for type "bind": field Source must not be empty`},
+		{"relative bind", mounts(mount.Mount{
+			Type:   "bind",
+			Source: "b",
+			Target: "/a",
+		}), "invalid mount source, must be an absolute path: b"},
+		{"relative target", mounts(mount.Mount{
+			Type:   "tmpfs",
+			Target: "a",
+		}), "invalid mount target, must be an absolute path: a"},
+		{"mount on the root", mounts(mount.Mount{
+			Type:   "tmpfs",
+			Target: "/a/..",
+		}), `invalid mount config for type "tmpfs": invalid specification: destination can't be '/'`},
+		{"two mounts in one place", mounts(mount.Mount{
+			Type:   "tmpfs",
+			Target: "/a",
+		}, mount.Mount{
+			Type:   "bind",
+			Source: "/b",
+			Target: "/a",
+		}), "ContainerSpec: duplicate mount point: /a"},
 		{"unknown mount", mounts(mount.Mount{Type: "floppy", Target: "/a"}), `invalid MountType: "floppy"`},
 		{"update delay", func(s *S) { s.UpdateConfig.Delay = -1 }, "TaskSpec: update-delay cannot be negative"},
 		{"update monitor", func(s *S) { s.UpdateConfig.Monitor = -1 }, "TaskSpec: update-monitor cannot be negative"},
@@ -124,12 +161,36 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"update order", func(s *S) { s.UpdateConfig.Order = "random" }, "unrecognized update order random"},
 		{"endpoint mode", func(s *S) { s.EndpointSpec.Mode = "x" }, `invalid resolution mode: "x"`},
 		{"dnsrr with ingress", func(s *S) { s.EndpointSpec.Mode = "dnsrr" }, "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"},
-		{"protocol", ports(swarm.PortConfig{Protocol: "icmp", TargetPort: 1}), `invalid protocol: "icmp" (must be tcp, udp or sctp)`},
-		{"publish mode", ports(swarm.PortConfig{PublishMode: "x", TargetPort: 1}), `invalid publish mode: "x" (must be ingress or host)`},
+		{"protocol", ports(swarm.PortConfig{
+			Protocol:   "icmp",
+			TargetPort: 1,
+		}), `invalid protocol: "icmp" (must be tcp, udp or sctp)`},
+		{"publish mode", ports(swarm.PortConfig{
+			PublishMode: "x",
+			TargetPort:  1,
+		}), `invalid publish mode: "x" (must be ingress or host)`},
 		{"no target port", ports(swarm.PortConfig{PublishedPort: 1}), "invalid target port 0: must be between 1 and 65535"},
-		{"published port", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 65536}), "invalid published port 65536: must be between 1 and 65535"},
-		{"published twice", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}), "EndpointSpec: duplicate published ports provided"},
-		{"published for two protocols", ports(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}), ""},
+		{"published port", ports(swarm.PortConfig{
+			TargetPort:    1,
+			PublishedPort: 65536,
+		}), "invalid published port 65536: must be between 1 and 65535"},
+		{"published twice", ports(swarm.PortConfig{
+			TargetPort:    1,
+			PublishedPort: 2,
+		}, swarm.PortConfig{
+			Protocol:      "tcp",
+			TargetPort:    3,
+			PublishedPort: 2,
+		}), "EndpointSpec: duplicate published ports provided"},
+		{"published for two protocols", ports(swarm.PortConfig{
+			Protocol:      "udp",
+			TargetPort:    1,
+			PublishedPort: 2,
+		}, swarm.PortConfig{
+			Protocol:      "tcp",
+			TargetPort:    3,
+			PublishedPort: 2,
+		}), ""},
 		{"two open ports", ports(swarm.PortConfig{TargetPort: 1}, swarm.PortConfig{TargetPort: 2}), ""},
 	}
 	for _, tt := range tests {
@@ -168,14 +229,32 @@ func TestUnsupported(t *testing.T) {
 		{"global", func(s *S) { s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }, ""},
 		{"replicated job", func(s *S) { s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}} }, ""},
 		{"global job", func(s *S) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, ""},
-		{"image mount", cs(func(c *swarm.ContainerSpec) { c.Mounts = []mount.Mount{{Type: "image", Source: "a", Target: "/a"}} }), `mounts of type "image"`},
-		{"cluster volume", cs(func(c *swarm.ContainerSpec) { c.Mounts = []mount.Mount{{Type: "cluster", Source: "a", Target: "/a"}} }), `mounts of type "cluster"`},
+		{"image mount", cs(func(c *swarm.ContainerSpec) {
+			c.Mounts = []mount.Mount{{
+				Type:   "image",
+				Source: "a",
+				Target: "/a",
+			}}
+		}), `mounts of type "image"`},
+		{"cluster volume", cs(func(c *swarm.ContainerSpec) {
+			c.Mounts = []mount.Mount{{
+				Type:   "cluster",
+				Source: "a",
+				Target: "/a",
+			}}
+		}), `mounts of type "cluster"`},
 		{"seccomp profile", cs(func(c *swarm.ContainerSpec) {
-			c.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte("{}")}}
+			c.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{
+				Mode:    swarm.SeccompModeCustom,
+				Profile: []byte("{}"),
+			}}
 		}), ""},
 		{"security switched off", cs(func(c *swarm.ContainerSpec) {
-			c.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined},
-				AppArmor: &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled}, SELinuxContext: &swarm.SELinuxContext{Disable: true}}
+			c.Privileges = &swarm.Privileges{
+				Seccomp:        &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined},
+				AppArmor:       &swarm.AppArmorOpts{Mode: swarm.AppArmorModeDisabled},
+				SELinuxContext: &swarm.SELinuxContext{Disable: true},
+			}
 		}), ""},
 		{"SELinux label", cs(func(c *swarm.ContainerSpec) {
 			c.Privileges = &swarm.Privileges{SELinuxContext: &swarm.SELinuxContext{Level: "s0"}}
@@ -233,17 +312,20 @@ func FuzzParseConstraint(f *testing.F) {
 	for _, s := range []string{"", "node.id==x", "a!=b==c", "node.ip == 10.0.0.0/8", "==", "a=="} {
 		f.Add(s)
 	}
+
 	n := &cluster.Node{}
 	f.Fuzz(func(t *testing.T, s string) {
 		c, err := cluster.ParseConstraint(s)
 		if err != nil {
 			return
 		}
+
 		c.Match(n) // must not panic
 		op := "=="
 		if c.Not {
 			op = "!="
 		}
+
 		again, err := cluster.ParseConstraint(c.Key + op + c.Value)
 		if err != nil || again != c {
 			t.Errorf("%q is %+v and then %+v, %v", s, c, again, err)
@@ -257,6 +339,7 @@ func FuzzServiceSpec(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(seed)
 	f.Add([]byte(`{"Name":"a","TaskTemplate":{"ContainerSpec":{"Image":"x","Mounts":[{}],"Privileges":{}}}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -264,6 +347,7 @@ func FuzzServiceSpec(f *testing.F) {
 		if json.Unmarshal(data, &s) != nil {
 			return
 		}
+
 		errV, errU := cluster.ValidateServiceSpec(s), cluster.Unsupported(s)
 		svc := &cluster.Service{}
 		svc.Spec = s
@@ -272,13 +356,16 @@ func FuzzServiceSpec(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		b, _ := json.Marshal(c)
 		if string(a) != string(b) {
 			t.Errorf("the copy differs:\n%s\n%s", a, b)
 		}
+
 		if e := cluster.ValidateServiceSpec(c.Spec); (e == nil) != (errV == nil) {
 			t.Errorf("judged %v and then %v", errV, e)
 		}
+
 		if e := cluster.Unsupported(c.Spec); (e == nil) != (errU == nil) {
 			t.Errorf("judged %v and then %v", errU, e)
 		}

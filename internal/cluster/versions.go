@@ -48,11 +48,13 @@ func FileIDs(t *swarm.TaskSpec) iter.Seq[string] {
 		if t.ContainerSpec == nil {
 			return
 		}
+
 		for _, r := range t.ContainerSpec.Secrets {
 			if !yield(r.SecretID) {
 				return
 			}
 		}
+
 		for _, r := range t.ContainerSpec.Configs {
 			if !yield(r.ConfigID) {
 				return

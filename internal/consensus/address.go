@@ -16,6 +16,7 @@ func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 		return err
 	}
 	defer end()
+
 	var have *Server
 	for _, s := range servers {
 		switch {
@@ -25,19 +26,23 @@ func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the address %s belongs to manager %s", addr, s.ID))
 		}
 	}
+
 	switch {
 	case have == nil:
 		return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("node %s is not one of the swarm's managers", id))
 	case have.Addr == addr:
 		return nil
 	}
+
 	change := c.raft.AddNonvoter // of a member that is known, both change the address only
 	if have.Voter {
 		change = c.raft.AddVoter
 	}
+
 	if err := c.wait(ctx, change(raft.ServerID(id), raft.ServerAddress(addr), 0, left)); err != nil {
 		return memberError("changing the address of", id, err)
 	}
+
 	c.transport.moved()
 	return nil
 }

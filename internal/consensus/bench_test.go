@@ -27,6 +27,7 @@ func BenchmarkPropose(b *testing.B) {
 							if i > int64(b.N) {
 								return
 							}
+
 							k := task(fmt.Sprintf("%s-%d", b.Name(), i))
 							k.Spec.ContainerSpec = nil
 							k.Annotations.Labels = map[string]string{"pad": string(make([]byte, 700))}
@@ -38,6 +39,7 @@ func BenchmarkPropose(b *testing.B) {
 						}
 					})
 				}
+
 				wg.Wait()
 				b.ReportMetric(float64(b.N)/time.Since(began).Seconds(), "writes/s")
 			})

@@ -28,16 +28,25 @@ func bubbleGroup(t *testing.T, dir string) ([]*member, []*raft.InmemTransport) {
 		m := &member{id: id, addr: id, store: store.New()}
 		var err error
 		m.Consensus, err = Open(Config{
-			Dir: filepath.Join(dir, id), NodeID: id, Addr: id, Transport: tr, Store: m.store, Key: testKey(), Log: slog.New(slog.DiscardHandler),
+			Dir:       filepath.Join(dir, id),
+			NodeID:    id,
+			Addr:      id,
+			Transport: tr,
+			Store:     m.store,
+			Key:       testKey(),
+			Log:       slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ms = append(ms, m)
 	}
+
 	for i := range ts {
 		mend(ts, i)
 	}
+
 	return ms, ts
 }
 
@@ -72,17 +81,21 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 		if err := ms[0].Bootstrap(); err != nil {
 			t.Fatal(err)
 		}
+
 		if !<-ms[0].LeadershipCh() {
 			t.Fatal("the first notice is a loss")
 		}
+
 		if d := time.Since(began); d > 10*time.Millisecond {
 			t.Errorf("a first manager led after %s", d)
 		}
+
 		for _, m := range ms[1:] {
 			if err := ms[0].AddVoter(t.Context(), m.id, m.addr); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		mustWrite(t, ms[0], "before")
 		if _, err := ms[0].ReadIndex(t.Context()); err != nil { // the first of a term does more than the next
 			t.Fatal(err)
@@ -118,18 +131,22 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 				}
 			}
 		}
+
 		healed := time.Since(began)
 		t.Logf("a new leader after %s", healed)
 		if healed > 4*time.Second { // one split vote may come between
 			t.Errorf("a new leader after %s", healed)
 		}
+
 		mustWrite(t, l, "during")
 		if err := <-lost; err == nil || errors.Is(err, store.ErrNotLeader) {
 			t.Errorf("a write on the wrong side: %v", err)
 		}
+
 		if <-ms[0].LeadershipCh() {
 			t.Error("the old leader does not say that it lost")
 		}
+
 		if err := <-read; !errors.Is(err, store.ErrNotLeader) {
 			t.Errorf("a read on the wrong side: %v", err)
 		}
@@ -139,14 +156,17 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 		if err := ms[0].store.WaitIndex(t.Context(), i); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range ms {
 			if err := m.store.WaitIndex(t.Context(), i); err != nil {
 				t.Fatal(err)
 			}
+
 			if !has(m, "before") || !has(m, "during") || !has(m, "after") || has(m, "lost") {
 				t.Errorf("%s has another history", m.id)
 			}
 		}
+
 		// The returned one does not upset the leader.
 		time.Sleep(time.Minute)
 		if !l.IsLeader() {
@@ -164,12 +184,14 @@ func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 			if err := ms[0].Bootstrap(); err != nil {
 				t.Fatal(err)
 			}
+
 			<-ms[0].LeadershipCh()
 			for _, m := range ms[1:] {
 				if err := ms[0].AddVoter(t.Context(), m.id, m.addr); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			time.Sleep(time.Second)
 			mustWrite(t, ms[0], "last") // the others have it and do not know that it is committed
 			cut(ts, 0)
@@ -180,16 +202,20 @@ func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 			case <-ms[2].LeadershipCh():
 				l = ms[2]
 			}
+
 			index, err := l.ReadIndex(t.Context())
 			if err != nil {
 				t.Error(err)
 			}
+
 			if err := l.store.WaitIndex(t.Context(), index); err != nil {
 				t.Error(err)
 			}
+
 			if !has(l, "last") {
 				t.Errorf("a read at %d misses an acknowledged write", index)
 			}
+
 			for _, m := range ms {
 				m.Close()
 			}
@@ -207,12 +233,14 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 			if err := ms[0].Bootstrap(); err != nil {
 				t.Fatal(err)
 			}
+
 			<-ms[0].LeadershipCh()
 			for _, m := range ms[1:] {
 				if err := ms[0].AddVoter(t.Context(), m.id, m.addr); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			time.Sleep(3 * time.Second)
 			cut(ts, 0)
 			ms[0].Close()
@@ -220,12 +248,14 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 			for !ms[1].IsLeader() && !ms[2].IsLeader() {
 				time.Sleep(10 * time.Millisecond)
 			}
+
 			d := time.Since(began)
 			worst, sum = max(worst, d), sum+d
 			ms[1].Close()
 			ms[2].Close()
 		})
 	}
+
 	t.Logf("mean %s, worst %s", sum/runs, worst)
 	// One heartbeat time-out, and now and then a split vote: 1.2 s, and the mean of so many runs spreads by 0.1 s.
 	if mean := sum / runs; mean > 1600*time.Millisecond || worst > 4*time.Second {
@@ -249,12 +279,14 @@ func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 		if err := ms[0].Bootstrap(); err != nil {
 			t.Fatal(err)
 		}
+
 		<-ms[0].LeadershipCh()
 		for _, m := range ms[1:] {
 			if err := ms[0].AddVoter(t.Context(), m.id, m.addr); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		for _, away := range []time.Duration{3 * time.Second, 30 * time.Second, 10 * time.Minute} {
 			cut(ts, 2)
 			i := mustWrite(t, ms[0], "away for "+away.String())
@@ -264,6 +296,7 @@ func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 			if err := ms[2].store.WaitIndex(t.Context(), i); err != nil {
 				t.Fatal(err)
 			}
+
 			if d := time.Since(began); d > time.Second {
 				t.Errorf("away for %s, it is behind for another %s", away, d)
 			}
@@ -286,14 +319,17 @@ func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 		if err := ms[0].Bootstrap(); err != nil {
 			t.Fatal(err)
 		}
+
 		<-ms[0].LeadershipCh()
 		if err := ms[0].AddVoter(t.Context(), ms[1].id, ms[1].addr); err != nil {
 			t.Fatal(err)
 		}
+
 		i := mustWrite(t, ms[0], "before")
 		if _, err := ms[0].ReadIndex(t.Context()); err != nil { // the first of a term is no question to the others
 			t.Fatal(err)
 		}
+
 		cut(ts, 1)
 		read := make(chan error, 1)
 		go func() {
@@ -301,12 +337,14 @@ func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 			if err == nil && got < i {
 				err = fmt.Errorf("read at %d, the write is %d", got, i)
 			}
+
 			read <- err
 		}()
 		time.Sleep(10 * time.Millisecond)
 		if err := ms[0].Remove(t.Context(), ms[1].id); err != nil {
 			t.Fatal(err)
 		}
+
 		select {
 		case err := <-read:
 			if err != nil {

@@ -32,43 +32,61 @@ func TestEntriesAreReplacedOnceThereIsRoom(t *testing.T) {
 	var d fullDisk
 	_, tr := raft.NewInmemTransport("m0")
 	c, err := Open(Config{
-		Dir: t.TempDir(), NodeID: "m0", Addr: "m0", Transport: tr, Store: store.New(), Key: testKey(), Probe: &d, Log: slog.New(slog.DiscardHandler),
+		Dir:       t.TempDir(),
+		NodeID:    "m0",
+		Addr:      "m0",
+		Transport: tr,
+		Store:     store.New(),
+		Key:       testKey(),
+		Probe:     &d,
+		Log:       slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	addr, leader := raft.NewInmemTransportWithTimeout("leader", 10*time.Second)
 	leader.Connect("m0", tr)
 	send := func(term, prev, prevTerm, to uint64) bool {
 		t.Helper()
 		r := raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("leader"), Addr: []byte(addr)},
-			Term:      term, PrevLogEntry: prev, PrevLogTerm: prevTerm,
+			RPCHeader: raft.RPCHeader{
+				ProtocolVersion: raft.ProtocolVersionMax,
+				ID:              []byte("leader"),
+				Addr:            []byte(addr),
+			},
+			Term: term, PrevLogEntry: prev, PrevLogTerm: prevTerm,
 		}
 		for i := prev + 1; i <= to; i++ {
 			r.Entries = append(r.Entries, &raft.Log{Index: i, Term: term, Type: raft.LogNoop})
 		}
+
 		var resp raft.AppendEntriesResponse
 		if err := leader.AppendEntries("m0", "m0", &r, &resp); err != nil {
 			t.Fatal(err)
 		}
+
 		return resp.Success
 	}
 	if !send(1, 0, 0, 9) {
 		t.Fatal("the first entries were not taken")
 	}
+
 	d.full.Store(true)
 	if send(2, 5, 1, 6) {
 		t.Fatal("an entry was taken without room for it")
 	}
+
 	if last, _ := c.logs.LastIndex(); last != c.raft.LastIndex() {
 		t.Errorf("the log ends with entry %d, and raft goes on from %d", last, c.raft.LastIndex())
 	}
+
 	d.full.Store(false)
 	if !send(2, 5, 1, 6) {
 		t.Error("with room again the entry is not taken")
 	}
+
 	if last, _ := c.logs.LastIndex(); last != 6 || c.raft.LastIndex() != 6 {
 		t.Errorf("the log ends with entry %d, and raft goes on from %d", last, c.raft.LastIndex())
 	}

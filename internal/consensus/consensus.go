@@ -81,10 +81,12 @@ func Open(c Config) (_ *Consensus, err error) {
 	if len(c.Key) != keySize {
 		return nil, fmt.Errorf("consensus: the key has %d bytes, it must have %d", len(c.Key), keySize)
 	}
+
 	c = c.withDefaults()
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("the folder of the swarm's log: %w", err)
 	}
+
 	log := c.Log.With("node", c.NodeID)
 	hlog := newHclog(log)
 	logs, err := openLogStore(filepath.Join(c.Dir, "log.db"), c.Key)
@@ -96,6 +98,7 @@ func Open(c Config) (_ *Consensus, err error) {
 			err = errors.Join(err, logs.Close())
 		}
 	}()
+
 	logs.log = log
 	snaps, err := openSnapshots(c.Dir, c.Key, hlog)
 	if err != nil {
@@ -108,12 +111,24 @@ func Open(c Config) (_ *Consensus, err error) {
 	inner := c.Transport
 	if inner == nil {
 		inner = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: c.Layer, MaxPool: 3, Timeout: rpcTimeout, Logger: hlog,
+			Stream:  c.Layer,
+			MaxPool: 3,
+			Timeout: rpcTimeout,
+			Logger:  hlog,
 		})
 	}
+
 	t := &Consensus{
-		cfg: c, log: log, transport: newTransport(inner), logs: logs, snaps: snaps, leading: newLeadership(), inflight: newInflight(),
-		changing: make(chan struct{}, 1), unwatch: make(chan struct{}), closed: make(chan struct{}),
+		cfg:       c,
+		log:       log,
+		transport: newTransport(inner),
+		logs:      logs,
+		snaps:     snaps,
+		leading:   newLeadership(),
+		inflight:  newInflight(),
+		changing:  make(chan struct{}, 1),
+		unwatch:   make(chan struct{}),
+		closed:    make(chan struct{}),
 	}
 	disk, state := c.probed(logs)
 	t.raft, err = raft.NewRaft(c.raftConfig(hlog, t.leading.notify), state, disk, disk, snaps, t.transport)
@@ -121,9 +136,11 @@ func Open(c Config) (_ *Consensus, err error) {
 		t.leading.close()
 		return nil, errors.Join(fmt.Errorf("starting raft: %w", err), t.transport.Close())
 	}
+
 	if s, err := t.Servers(); err == nil && soleVoter(s, c.NodeID) {
 		t.lookNow()
 	}
+
 	began := time.Now()
 	t.leaderless.Store(&began)
 	t.watching.Go(t.watchLeader)
@@ -137,10 +154,12 @@ func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
 	if err != nil {
 		return err
 	}
+
 	metas, err := snaps.List()
 	if err != nil {
 		return fmt.Errorf("listing the snapshots in %s: %w", snaps.dir, err)
 	}
+
 	term, err := logs.GetUint64(keyCurrentTerm)
 	switch {
 	case err != nil:
@@ -150,24 +169,29 @@ func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
 	case term == 0 && begun:
 		return fmt.Errorf("the swarm's log %s is empty and had entries before: it was lost or emptied", logs.path)
 	}
+
 	var damage error
 	for _, m := range metas {
 		if err := snaps.verify(m.ID); err != nil {
 			damage = errors.Join(damage, err)
 			continue
 		}
+
 		if first > m.Index+1 {
 			return errors.Join(damage, fmt.Errorf("the swarm's log in %s begins with entry %d and the newest good snapshot ends with %d: entries are missing",
 				logs.path, first, m.Index))
 		}
+
 		return nil
 	}
+
 	switch {
 	case damage != nil:
 		return damage
 	case first > 1:
 		return fmt.Errorf("the swarm's log in %s begins with entry %d and there is no snapshot in %s that has those before it", logs.path, first, snaps.dir)
 	}
+
 	return nil
 }
 
@@ -180,6 +204,7 @@ func (c *Consensus) Bootstrap() error {
 	if err != nil {
 		return fmt.Errorf("starting a new log: %w", err)
 	}
+
 	c.lookNow()
 	return nil
 }
@@ -241,9 +266,11 @@ func (c *Consensus) Stats() Stats {
 	if m, err := c.snaps.List(); err == nil && len(m) > 0 {
 		s.SnapshotIndex = m[0].Index
 	}
+
 	if c.IsLeader() {
 		s.LastContact = time.Now()
 	}
+
 	return s
 }
 

@@ -25,25 +25,31 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "it leads", m.IsLeader)
 	mustWrite(t, m, "t1")
 	if d := time.Since(began); d > time.Second {
 		t.Errorf("the first write took %s", d)
 	}
+
 	if got := <-m.LeadershipCh(); !got {
 		t.Error("the first notice is a loss")
 	}
+
 	if err := m.Bootstrap(); err == nil || !strings.Contains(err.Error(), "has the log of a swarm already") {
 		t.Errorf("second Bootstrap: %v", err)
 	}
+
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, ok := <-m.LeadershipCh(); ok {
 		if _, ok := <-m.LeadershipCh(); ok {
 			t.Error("Close left the channel open")
 		}
 	}
+
 	if _, err := write(t.Context(), m, "t2"); err == nil {
 		t.Error("a closed manager wrote")
 	}
@@ -54,6 +60,7 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	if d := time.Since(began); d > time.Second {
 		t.Errorf("the return took %s", d)
 	}
+
 	eventually(t, "it leads again", m.IsLeader)
 	mustWrite(t, m, "t3")
 }
@@ -64,19 +71,23 @@ func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "it leads", m.IsLeader)
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	began := time.Now()
 	for i := range 16 { // some got into its queue before
 		if _, err := write(t.Context(), m, fmt.Sprint("t", i)); err == nil {
 			t.Error("a closed manager wrote")
 		}
+
 		if _, err := m.ReadIndex(t.Context()); err == nil {
 			t.Error("a closed manager read")
 		}
 	}
+
 	if d := time.Since(began); d > operationTimeout/2 {
 		t.Errorf("they waited for %s", d)
 	}
@@ -87,9 +98,11 @@ func TestALeadersDeathIsHealedAndItReturnsWithItsState(t *testing.T) {
 	for i := range 20 {
 		mustWrite(t, ms[0], fmt.Sprint("a", i))
 	}
+
 	if err := ms[0].Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	l := leaderOf(t, ms[1:])
 	mustWrite(t, l, "b")
 	for i := range 20 {
@@ -97,14 +110,17 @@ func TestALeadersDeathIsHealedAndItReturnsWithItsState(t *testing.T) {
 			t.Fatalf("acknowledged write a%d is lost", i)
 		}
 	}
+
 	ms[0] = ms[0].restart(t)
 	eventually(t, "the returned one has all", func() bool { return has(ms[0], "b") && has(ms[0], "a19") })
 	if id, _, ok := ms[0].Leader(); !ok || id != l.id {
 		t.Errorf("the returned one sees leader %q, not %q", id, l.id)
 	}
+
 	if _, err := write(t.Context(), ms[0], "c"); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("a write on a follower: %v", err)
 	}
+
 	if _, err := ms[0].ReadIndex(t.Context()); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("ReadIndex on a follower: %v", err)
 	}
@@ -119,14 +135,17 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		f := ms[1+i%2]
 		if err := f.store.WaitIndex(t.Context(), index); err != nil {
 			t.Fatal(err)
 		}
+
 		if !has(f, id) {
 			t.Fatalf("the follower has entry %d and not %s", index, id)
 		}
 	}
+
 	// Concurrent readers share rounds and all get an answer.
 	var wg sync.WaitGroup
 	for range 64 {
@@ -136,6 +155,7 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -151,9 +171,11 @@ func TestALeaderWithoutAMajorityReadsAndWritesNothing(t *testing.T) {
 	} else if errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("the write reached a log and the error says that it did not: %v", err)
 	}
+
 	if _, err := ms[0].ReadIndex(ctx); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("ReadIndex without a majority: %v", err)
 	}
+
 	eventually(t, "it notices", func() bool { return !ms[0].IsLeader() })
 }
 
@@ -169,6 +191,7 @@ func TestProposeHonoursItsDeadline(t *testing.T) {
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("got %v", err)
 	}
+
 	if d := time.Since(began); d > 2*time.Second {
 		t.Errorf("it took %s", d)
 	}
@@ -179,34 +202,41 @@ func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
 	for i := range 150 {
 		mustWrite(t, ms[0], fmt.Sprint("t", i))
 	}
+
 	eventually(t, "the log is cut", func() bool { f, _ := ms[0].logs.FirstIndex(); return f > 50 })
 	late := start(t, "late", "127.0.0.1:0", t.TempDir(), ms[0].opts)
 	if err := ms[0].AddVoter(t.Context(), "late", late.addr); err != nil {
 		t.Fatal(err)
 	}
+
 	i := mustWrite(t, ms[0], "last")
 	if err := late.store.WaitIndex(t.Context(), i); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 150 {
 		if !has(late, fmt.Sprint("t", i)) {
 			t.Fatalf("t%d is missing", i)
 		}
 	}
+
 	// Back with a gap in its own log: away during more than the others keep.
 	if err := late.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	first, _ := ms[0].logs.FirstIndex()
 	for i := range 150 {
 		mustWrite(t, ms[0], fmt.Sprint("u", i))
 	}
+
 	eventually(t, "the log is cut again", func() bool { f, _ := ms[0].logs.FirstIndex(); return f > first+80 })
 	late = late.restart(t)
 	eventually(t, "it has all", func() bool { return has(late, "u149") && has(late, "t0") })
 	if err := late.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	late = late.restart(t) // log and snapshot fit together on the disk, too
 	eventually(t, "it still has all", func() bool { return has(late, "u149") && has(late, "t0") })
 }
@@ -222,9 +252,11 @@ func TestMembership(t *testing.T) {
 	if err := ms[0].AddVoter(t.Context(), "m1", ms[1].addr); err != nil {
 		t.Errorf("adding a member again: %v", err)
 	}
+
 	if err := ms[1].AddVoter(t.Context(), "x", "127.0.0.1:1"); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("adding on a follower: %v", err)
 	}
+
 	if err := ms[0].AddVoter(t.Context(), "x", ms[1].addr); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "belongs to manager m1") {
 		t.Errorf("adding with a used address: %v", err)
 	}
@@ -236,29 +268,36 @@ func TestMembership(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") || !strings.Contains(err.Error(), "does not answer") {
 		t.Errorf("adding a ghost: %v", err)
 	}
+
 	if s, _ := ms[0].Servers(); !cmp.Equal(s, want) {
 		t.Errorf("members after the ghost: %v", s)
 	}
+
 	mustWrite(t, ms[0], "a")
 
 	if err := ms[0].Transfer(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	l := leaderOf(t, ms)
 	if l == ms[0] {
 		t.Fatal("leadership was not handed over")
 	}
+
 	if err := l.Remove(t.Context(), "m0"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := l.Remove(t.Context(), "m0"); err != nil {
 		t.Errorf("removing again: %v", err)
 	}
+
 	rest := ms[1:]
 	other := rest[0]
 	if other == l {
 		other = rest[1]
 	}
+
 	other.Close()
 	eventually(t, "the loss is noticed", func() bool { return !l.Reachable(other.id) })
 	if l.IsLeader() {
@@ -271,20 +310,25 @@ func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
 	if err := ms[2].Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "the loss is noticed", func() bool { return !ms[0].Reachable("m2") })
 	err := ms[0].Remove(t.Context(), "m1")
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "loss of quorum (1 of the 2 other managers") && !strings.Contains(err.Error(), "loss of quorum") {
 		t.Errorf("removing the live one: %v", err)
 	}
+
 	if err := ms[0].Remove(t.Context(), "m2"); err != nil {
 		t.Errorf("removing the dead one: %v", err)
 	}
+
 	if err := ms[0].Remove(t.Context(), "m1"); err != nil {
 		t.Errorf("removing the last but one: %v", err)
 	}
+
 	if err := ms[0].Remove(t.Context(), "m0"); !errdefs.IsFailedPrecondition(err) {
 		t.Errorf("removing the last: %v", err)
 	}
+
 	mustWrite(t, ms[0], "a")
 }
 
@@ -299,12 +343,15 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 				if !m.IsLeader() {
 					continue
 				}
+
 				err := do(m)
 				if err != nil {
 					t.Log(err)
 				}
+
 				return err == nil
 			}
+
 			return false
 		})
 	}
@@ -313,6 +360,7 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 			if has(m, fmt.Sprint("big", i)) { // by a try that was not confirmed
 				return nil
 			}
+
 			k := task(fmt.Sprint("big", i))
 			k.Spec.ForceUpdate = uint64(i)
 			k.ServiceName = strings.Repeat("x", 1<<20)
@@ -320,6 +368,7 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 			return err
 		})
 	}
+
 	byLeader("a third manager is added", func(m *member) error { return m.AddVoter(t.Context(), "late", late.addr) })
 	eventually(t, "it has all", func() bool { return has(late, "big11") && has(late, "big0") })
 }
@@ -329,29 +378,35 @@ func TestNothingIsReadableOnTheDisk(t *testing.T) {
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "it leads", m.IsLeader)
 	for i := range 100 {
 		mustWrite(t, m, fmt.Sprint("t", i))
 	}
+
 	eventually(t, "there is a snapshot", func() bool { return m.Stats().SnapshotIndex > 20 })
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	files := 0
 	err := filepath.WalkDir(m.dir, func(p string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		files++
 		b, err := os.ReadFile(p)
 		if strings.Contains(string(b), canary) {
 			t.Errorf("%s has a record in plain text", p)
 		}
+
 		return err
 	})
 	if err != nil || files < 3 {
 		t.Fatalf("%d files, %v", files, err)
 	}
+
 	m = m.restart(t)
 	eventually(t, "all is back", func() bool { return has(m, "t0") && has(m, "t99") })
 }

@@ -25,10 +25,15 @@ func entries(from, to uint64) []*raft.Log {
 	var out []*raft.Log
 	for i := from; i <= to; i++ {
 		out = append(out, &raft.Log{
-			Index: i, Term: 1 + i/10, Type: raft.LogCommand, Data: fmt.Appendf(nil, "%s %d", canary, i),
-			Extensions: bytes.Repeat([]byte{7}, int(i%3)), AppendedAt: time.Unix(int64(i), 5),
+			Index:      i,
+			Term:       1 + i/10,
+			Type:       raft.LogCommand,
+			Data:       fmt.Appendf(nil, "%s %d", canary, i),
+			Extensions: bytes.Repeat([]byte{7}, int(i%3)),
+			AppendedAt: time.Unix(int64(i), 5),
 		})
 	}
+
 	return out
 }
 
@@ -49,20 +54,24 @@ func checkLog(t testing.TB, s *logStore, from, to uint64) {
 	if first != from || last != to {
 		t.Errorf("the log has %d to %d, want %d to %d", first, last, from, to)
 	}
+
 	for _, want := range entries(max(from, 1), to) {
 		var got raft.Log
 		if err := s.GetLog(want.Index, &got); err != nil {
 			t.Errorf("entry %d: %v", want.Index, err)
 			continue
 		}
+
 		if len(want.Extensions) == 0 {
 			want.Extensions = nil
 			got.Extensions = nil
 		}
+
 		if diff := cmp.Diff(*want, got); diff != "" {
 			t.Errorf("entry %d: %s", want.Index, diff)
 		}
 	}
+
 	var l raft.Log
 	for _, i := range []uint64{from - 1, to + 1} {
 		if err := s.GetLog(i, &l); !errors.Is(err, raft.ErrLogNotFound) {
@@ -97,42 +106,52 @@ func TestLogStore(t *testing.T) {
 			if err := errors.Join(s.StoreLogs(entries(1, 1000)), s.StoreLogs(entries(1001, n))); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := tt.do(s); err != nil {
 				t.Fatal(err)
 			}
+
 			checkLog(t, s, tt.from, tt.to)
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
+
 			s = openLog(t, path)
 			defer s.Close()
 			checkLog(t, s, tt.from, tt.to)
 		})
 	}
+
 	s := openLog(t, filepath.Join(t.TempDir(), "log.db"))
 	defer s.Close()
 	checkLog(t, s, 0, 0)
 	if err := s.StoreLogs(entries(1, 10)); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.DeleteRange(3, 5); err == nil {
 		t.Error("a deletion from the middle was accepted")
 	}
+
 	if err := s.StoreLogs([]*raft.Log{{Index: 11}, {Index: 13}}); err == nil {
 		t.Error("entries with a hole were accepted")
 	}
+
 	if err := errors.Join(s.SetUint64([]byte("a"), 7), s.Set([]byte("b"), []byte("x"))); err != nil {
 		t.Fatal(err)
 	}
+
 	a, err1 := s.GetUint64([]byte("a"))
 	none, err2 := s.GetUint64([]byte("none"))
 	b, err3 := s.Get([]byte("b"))
 	if err := errors.Join(err1, err2, err3); err != nil || a != 7 || none != 0 || string(b) != "x" {
 		t.Errorf("%d %d %q %v", a, none, b, err)
 	}
+
 	if _, err := s.GetUint64([]byte("b")); err == nil || !strings.Contains(err.Error(), `"b"`) {
 		t.Errorf("a number of one byte: %v", err)
 	}
+
 	if _, err := openLogStore(s.path, testKey()); err == nil || !strings.Contains(err.Error(), s.path+" is in use by another process") {
 		t.Errorf("opened twice: %v", err)
 	}
@@ -148,9 +167,11 @@ func madeLog(t testing.TB, n uint64) string {
 			t.Fatal(err)
 		}
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -161,6 +182,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := errors.Join(db.Update(func(tx *bbolt.Tx) error { return fn(tx.Bucket(bucketLog)) }), db.Close()); err != nil {
 				t.Fatal(err)
 			}
@@ -210,14 +232,17 @@ func TestADamagedLogIsNamed(t *testing.T) {
 				s.Close()
 				t.Fatal("it was opened")
 			}
+
 			if !strings.Contains(err.Error(), tt.want) || !strings.Contains(err.Error(), path) {
 				t.Errorf("%q does not say %q and %q", err, tt.want, path)
 			}
+
 			if strings.Contains(err.Error(), canary) {
 				t.Errorf("the error has a record in it: %v", err)
 			}
 		})
 	}
+
 	t.Run("another key", func(t *testing.T) {
 		path := madeLog(t, 10)
 		if _, err := openLogStore(path, make([]byte, keySize)); err == nil || !strings.Contains(err.Error(), "written with another key") {
@@ -229,6 +254,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 		if err := os.WriteFile(path, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		openLog(t, path).Close()
 	})
 }
@@ -240,14 +266,17 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var used int64
 	if err := errors.Join(db.View(func(tx *bbolt.Tx) error { used = tx.Size(); return nil }), db.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	good, err := os.ReadFile(made)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	good = good[:used] // what follows is room to grow
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -258,17 +287,20 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 		if i%2 == 0 { // the pages' headers are where it hurts
 			at = at/os.Getpagesize()*os.Getpagesize() + r.IntN(64)
 		}
+
 		b[at] ^= 1 << r.IntN(8)
 		path := filepath.Join(t.TempDir(), "log.db")
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		t.Logf("seed %d: byte %d", seed, at)
 		s, err := openLogStore(path, testKey())
 		if err != nil {
 			refused++
 			continue
 		}
+
 		opened++
 		first, _ := s.FirstIndex()
 		last, _ := s.LastIndex()
@@ -278,11 +310,14 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 				t.Errorf("byte %d: entry %d is %q, %v", at, j, l.Data, err)
 			}
 		}
+
 		if err := s.StoreLogs(entries(last+1, last+5)); err != nil {
 			t.Errorf("byte %d: %v", at, err)
 		}
+
 		s.Close()
 	}
+
 	t.Logf("%d opened, %d refused", opened, refused)
 	if refused == 0 {
 		t.Error("no damage was found")
@@ -295,19 +330,23 @@ func makeSnapshot(t testing.TB, dir string, index uint64, content []byte) string
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, tr := raft.NewInmemTransport("")
 	sink, err := s.Create(1, index, 3, raft.Configuration{}, 1, tr)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, part := range [][]byte{content[:len(content)/3], content[len(content)/3:]} {
 		if _, err := sink.Write(part); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := sink.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	return sink.ID()
 }
 
@@ -320,10 +359,12 @@ func TestSnapshotsComeBackAndHaveTheirSize(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		m, rc, err := s.Open(id)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := io.ReadAll(rc)
 		rc.Close()
 		if err != nil || !bytes.Equal(got, content) || m.Size != int64(size) || m.Index != 9 {
@@ -338,26 +379,31 @@ func TestASealedStreamShowsEveryChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	content := bytes.Repeat([]byte("0123456789"), 3*chunkSize/10)
 	w.Write(content)
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	read := func(data []byte, key []byte, binding string) error {
 		r, err := newSealReader(bytes.NewReader(data), key, []byte(binding))
 		if err != nil {
 			return err
 		}
+
 		got, err := io.ReadAll(r)
 		if !bytes.HasPrefix(content, got) {
 			t.Error("what came out was not checked")
 		}
+
 		return err
 	}
 	good := b.Bytes()
 	if err := read(good, testKey(), "binding"); err != nil {
 		t.Fatal(err)
 	}
+
 	head, sealed := len(snapshotMagic)+saltSize, chunkSize+tagSize
 	swapped := append(bytes.Clone(good[:head]), good[head+sealed:head+2*sealed]...)
 	swapped = append(append(swapped, good[head:head+sealed]...), good[head+2*sealed:]...)
@@ -393,39 +439,59 @@ func TestADamagedSnapshot(t *testing.T) {
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "it leads", m.IsLeader)
 	for i := 0; len(snapshotState(m)) < 2; i++ {
 		mustWrite(t, m, fmt.Sprint("t", i))
 	}
+
 	last := mustWrite(t, m, "last")
 	_ = last
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range snapshotState(m) {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(f, b[:len(b)-3], 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	c, err := Open(Config{
-		Dir: m.dir, NodeID: "m0", Addr: m.addr, Layer: listen(t, m.addr), Store: store.New(), Key: testKey(), Tuning: fast,
-		Log: slog.New(slog.DiscardHandler),
+		Dir:    m.dir,
+		NodeID: "m0",
+		Addr:   m.addr,
+		Layer:  listen(t, m.addr),
+		Store:  store.New(),
+		Key:    testKey(),
+		Tuning: fast,
+		Log:    slog.New(slog.DiscardHandler),
 	})
 	if err == nil {
 		c.Close()
 		t.Fatal("it was opened: entries are lost in silence")
 	}
+
 	if !strings.Contains(err.Error(), "is damaged") || !strings.Contains(err.Error(), m.dir) {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestOpenRefuses(t *testing.T) {
-	ok := Config{Dir: t.TempDir(), NodeID: "m", Addr: "a:1", Layer: tcpLayer{}, Store: store.New(), Key: testKey(), Log: slog.New(slog.DiscardHandler)}
+	ok := Config{
+		Dir:    t.TempDir(),
+		NodeID: "m",
+		Addr:   "a:1",
+		Layer:  tcpLayer{},
+		Store:  store.New(),
+		Key:    testKey(),
+		Log:    slog.New(slog.DiscardHandler),
+	}
 	for name, change := range map[string]func(*Config){
 		"no ID":     func(c *Config) { c.NodeID = "" },
 		"no store":  func(c *Config) { c.Store = nil },

@@ -26,10 +26,12 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 			entries = append(entries, store.Entry{Index: l.Index, Data: l.Data})
 		}
 	}
+
 	var results []*store.Result
 	if len(entries) > 0 {
 		results = f.store.ApplyAll(entries)
 	}
+
 	for i, l := range logs {
 		if l.Type == raft.LogCommand {
 			out[i], results = results[0], results[1:]
@@ -37,6 +39,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 			f.store.Advance(l.Index)
 		}
 	}
+
 	return out
 }
 

@@ -18,10 +18,12 @@ func smallDisk(t *testing.T, bytes int) string {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a small disk needs root")
 	}
+
 	dir := t.TempDir()
 	if err := unix.Mount("none", dir, "tmpfs", 0, fmt.Sprintf("size=%d", bytes)); err != nil {
 		t.Skip("mounting a small disk: ", err)
 	}
+
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
 			t.Error(err)
@@ -39,12 +41,15 @@ func fill(t *testing.T, dir string) (free func()) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	for err == nil {
 		_, err = f.Write(bytes.Repeat([]byte("x"), 4<<10))
 	}
+
 	if !errors.Is(err, unix.ENOSPC) {
 		t.Fatal(err)
 	}
+
 	return func() {
 		if err := os.Remove(name); err != nil {
 			t.Error(err)
@@ -66,16 +71,19 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 				if i == full {
 					at = filepath.Join(disk, "raft")
 				}
+
 				ms = append(ms, start(t, id, "127.0.0.1:0", at, nil))
 				if i == 0 {
 					if err := ms[0].Bootstrap(); err != nil {
 						t.Fatal(err)
 					}
+
 					eventually(t, "m0 leads", ms[0].IsLeader)
 				} else if err := ms[0].AddVoter(t.Context(), id, ms[i].addr); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			mustWrite(t, ms[0], "before")
 			free := fill(t, disk)
 			done := 0
@@ -90,6 +98,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 						if !m.IsLeader() {
 							continue
 						}
+
 						k := task(id)
 						k.ServiceName = string(bytes.Repeat([]byte("x"), 4<<10))
 						if _, err := writeRecord(t.Context(), m, k); err == nil {
@@ -98,6 +107,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 							t.Log(err)
 						}
 					}
+
 					return false
 				})
 				done++
@@ -112,9 +122,11 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 					}
 				}
 			}
+
 			if has(ms[full], "t59") {
 				t.Fatal("the full disk was not full enough")
 			}
+
 			free()
 			eventually(t, "the full one has all again", func() bool { return has(ms[full], "t59") && has(ms[full], "t0") && has(ms[full], "before") })
 		})
@@ -128,6 +140,7 @@ func TestAManagerOnAFullDiskCloses(t *testing.T) {
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "it leads", m.IsLeader)
 	mustWrite(t, m, "a")
 	free := fill(t, disk)
@@ -139,9 +152,11 @@ func TestAManagerOnAFullDiskCloses(t *testing.T) {
 		t.Fatalf("with the disk full: %v", err)
 	case <-time.After(100 * time.Millisecond):
 	}
+
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	free()
 	m = m.restart(t)
 	eventually(t, "it has what it had", func() bool { return has(m, "a") })
@@ -156,6 +171,7 @@ func TestATermIsKeptWhenThereIsRoomAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	free := fill(t, disk)
 	want := bytes.Repeat([]byte("x"), 2<<20)
 	written := make(chan error, 1)
@@ -165,10 +181,12 @@ func TestATermIsKeptWhenThereIsRoomAgain(t *testing.T) {
 		t.Fatalf("with the disk full: %v", err)
 	case <-time.After(100 * time.Millisecond):
 	}
+
 	free()
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := s.Get([]byte("term")); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}

@@ -24,11 +24,13 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 	for i := range counters {
 		mustWrite(t, ms[0], fmt.Sprint("n", i))
 	}
+
 	raise := func(ctx context.Context, m *member, id string) (n uint64, err error) {
 		old, ok := store.Get[*cluster.Task](m.store.Snapshot(), id)
 		if !ok {
 			return 0, store.ErrNotLeader
 		}
+
 		version := old.Version.Index
 		n = old.Spec.ForceUpdate + 1
 		_, err = m.store.Update(ctx, func(tx *store.Tx) error {
@@ -36,6 +38,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 			if now.Version.Index != version {
 				return errOutOfSequence
 			}
+
 			k := now.Clone().(*cluster.Task)
 			k.Spec.ForceUpdate = n
 			tx.Write(store.PutBoth(k))
@@ -60,6 +63,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 					if _, err := m.ReadIndex(ctx); err != nil {
 						continue
 					}
+
 					try, cancel := context.WithTimeout(ctx, 2*time.Second)
 					n, err := raise(try, m, id)
 					cancel()
@@ -68,6 +72,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 						if n <= floor {
 							t.Errorf("%s: %d was acknowledged after %d", id, n, floor)
 						}
+
 						floor = n
 						acked[i]++
 					case errors.Is(err, store.ErrNotLeader), errors.Is(err, errOutOfSequence):
@@ -78,6 +83,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 			}
 		})
 	}
+
 	exchanges := 8
 	for range exchanges {
 		l := leaderOf(t, ms)
@@ -96,6 +102,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 		case <-time.After(20 * time.Second):
 			t.Fatal("a manager does not close")
 		}
+
 		mu.Lock()
 		for i, m := range ms {
 			if m == l {
@@ -104,6 +111,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 		}
 		mu.Unlock()
 	}
+
 	stop()
 	wg.Wait()
 	l := leaderOf(t, ms)
@@ -113,5 +121,6 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 			t.Errorf("n%d is %d after %d acknowledged updates and %d of which it is not known", i, n, acked[i], unknown[i])
 		}
 	}
+
 	t.Log(acked, unknown)
 }

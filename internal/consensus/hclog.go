@@ -31,6 +31,7 @@ func slogLevel(l hclog.Level) slog.Level {
 	case hclog.Trace:
 		return slog.LevelDebug - 4
 	}
+
 	return slog.LevelDebug
 }
 
@@ -40,10 +41,12 @@ func (h hclogger) Log(level hclog.Level, msg string, args ...any) {
 	if l == slog.LevelError {
 		l = slog.LevelWarn
 	}
+
 	ctx := context.Background()
 	if !h.log.Enabled(ctx, l) {
 		return
 	}
+
 	// Raft's own names of members would hide ours.
 	args = slices.Clone(args)
 	for i := 0; i+1 < len(args); i += 2 {
@@ -51,6 +54,7 @@ func (h hclogger) Log(level hclog.Level, msg string, args ...any) {
 			args[i] = "member"
 		}
 	}
+
 	h.log.Log(ctx, l, "raft: "+strings.ToLower(msg[:min(1, len(msg))])+msg[min(1, len(msg)):], args...)
 }
 

@@ -59,15 +59,32 @@ type member struct {
 func start(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
 	t.Helper()
 	l := listen(t, addr)
-	m := &member{id: id, addr: l.Addr().String(), dir: dir, store: store.New(), opts: opts}
-	c := Config{Dir: dir, NodeID: id, Addr: m.addr, Layer: l, Store: m.store, Key: testKey(), Tuning: fast, Log: slog.New(slog.DiscardHandler)}
+	m := &member{
+		id:    id,
+		addr:  l.Addr().String(),
+		dir:   dir,
+		store: store.New(),
+		opts:  opts,
+	}
+	c := Config{
+		Dir:    dir,
+		NodeID: id,
+		Addr:   m.addr,
+		Layer:  l,
+		Store:  m.store,
+		Key:    testKey(),
+		Tuning: fast,
+		Log:    slog.New(slog.DiscardHandler),
+	}
 	if opts != nil {
 		opts(&c)
 	}
+
 	var err error
 	if m.Consensus, err = Open(c); err != nil {
 		t.Fatalf("opening %s: %v", id, err)
 	}
+
 	t.Cleanup(func() { m.Close() })
 	return m
 }
@@ -90,13 +107,16 @@ func group(t testing.TB, n int, opts func(*Config)) []*member {
 			if err := m.Bootstrap(); err != nil {
 				t.Fatal(err)
 			}
+
 			eventually(t, "m0 leads", m.IsLeader)
 			continue
 		}
+
 		if err := ms[0].AddVoter(t.Context(), id, m.addr); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return ms
 }
 
@@ -125,6 +145,7 @@ func leaderOf(t testing.TB, ms []*member) *member {
 				return true
 			}
 		}
+
 		return false
 	})
 	return l

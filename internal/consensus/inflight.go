@@ -47,6 +47,7 @@ func (f *inflight) drain(limit time.Duration) {
 	if none {
 		return
 	}
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {

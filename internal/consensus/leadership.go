@@ -35,6 +35,7 @@ func (l *leadership) run() {
 		if len(queue) > 0 {
 			out, next = l.out, queue[0]
 		}
+
 		select {
 		case v := <-l.notify:
 			l.since.Store(nil)
@@ -42,6 +43,7 @@ func (l *leadership) run() {
 				now := time.Now()
 				l.since.Store(&now)
 			}
+
 			queue = append(queue, v)
 		case out <- next:
 			queue = queue[1:]

@@ -78,13 +78,23 @@ var (
 // openLogStore opens or makes the file. It reads all of an existing one, which is bounded by the snapshots, and returns an error that
 // names the first thing that is damaged.
 func openLogStore(path string, key []byte) (*logStore, error) {
-	s := &logStore{path: path, key: key, ciphers: map[uint32]cipher.AEAD{}, log: slog.New(slog.DiscardHandler), closing: make(chan struct{})}
+	s := &logStore{
+		path:    path,
+		key:     key,
+		ciphers: map[uint32]cipher.AEAD{},
+		log:     slog.New(slog.DiscardHandler),
+		closing: make(chan struct{}),
+	}
 	if err := s.verify(); err != nil {
 		return nil, err
 	}
+
 	var err error
 	s.db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType, InitialMmapSize: 32 << 20,
+		Timeout:         lockTimeout,
+		NoFreelistSync:  true,
+		FreelistType:    bbolt.FreelistMapType,
+		InitialMmapSize: 32 << 20,
 	})
 	if err != nil {
 		return nil, s.openError(err)
@@ -92,6 +102,7 @@ func openLogStore(path string, key []byte) (*logStore, error) {
 	if err := s.begin(); err != nil {
 		return nil, errors.Join(err, s.db.Close())
 	}
+
 	return s, nil
 }
 
@@ -108,33 +119,40 @@ func (s *logStore) begin() error {
 	if _, err := rand.Read(salt); err != nil {
 		return err
 	}
+
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		for _, b := range [][]byte{bucketLog, bucketStable, bucketEpochs, bucketMeta} {
 			if _, err := tx.CreateBucketIfNotExists(b); err != nil {
 				return err
 			}
 		}
+
 		epochs := tx.Bucket(bucketEpochs)
 		if k, _ := epochs.Cursor().Last(); len(k) == 4 {
 			s.epoch = binary.BigEndian.Uint32(k)
 		}
+
 		s.epoch++
 		id := binary.BigEndian.AppendUint32(nil, s.epoch)
 		if err := errors.Join(s.addEpoch(id, salt), epochs.Put(id, salt)); err != nil {
 			return err
 		}
+
 		s.seal = s.ciphers[s.epoch]
 		c := tx.Bucket(bucketLog).Cursor()
 		if k, _ := c.First(); k != nil {
 			s.first = binary.BigEndian.Uint64(k)
 		}
+
 		if k, _ := c.Last(); k != nil {
 			s.last = binary.BigEndian.Uint64(k)
 		}
+
 		check, err := newCheck(s.key, salt)
 		if err != nil {
 			return err
 		}
+
 		return tx.Bucket(bucketMeta).Put(keyCheck, check)
 	})
 }
@@ -173,11 +191,13 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	if s.fromRecent(index, l) {
 		return nil
 	}
+
 	return s.db.View(func(tx *bbolt.Tx) error {
 		v := tx.Bucket(bucketLog).Get(indexKey(index))
 		if v == nil {
 			return raft.ErrLogNotFound
 		}
+
 		return s.open(index, v, l)
 	})
 }
@@ -202,6 +222,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
+
 	s.mu.RLock()
 	last := s.last
 	s.mu.RUnlock()
@@ -216,6 +237,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 				return err
 			}
 		}
+
 		b := tx.Bucket(bucketLog)
 		b.FillPercent = 0.95 // they come in order
 		if !hole && first <= last {
@@ -223,6 +245,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 				return err
 			}
 		}
+
 		for i, l := range logs {
 			if l.Index != first+uint64(i) {
 				return fmt.Errorf("entry %d follows on %d", l.Index, first+uint64(i)-1)
@@ -231,19 +254,23 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 				return err
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("writing entries %d to %d to %s: %w", first, logs[len(logs)-1].Index, s.path, err)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.first == 0 || hole || first < s.first {
 		s.first = first
 	}
+
 	if first <= s.last {
 		s.forget()
 	}
+
 	s.last = logs[len(logs)-1].Index
 	s.remember(logs)
 	return nil
@@ -254,17 +281,20 @@ func (s *logStore) remember(logs []*raft.Log) {
 	if n := len(s.recent); n > 0 && s.recent[n-1].Index+1 != logs[0].Index {
 		s.forget()
 	}
+
 	for _, l := range logs {
 		c := *l
 		s.recent = append(s.recent, &c)
 		s.recentSize += len(c.Data)
 	}
+
 	drop := 0
 	for drop < len(s.recent) && (len(s.recent)-drop > recentEntries || s.recentSize > recentBytes) {
 		s.recentSize -= len(s.recent[drop].Data)
 		s.recent[drop] = nil
 		drop++
 	}
+
 	s.recent = s.recent[drop:]
 }
 
@@ -282,12 +312,15 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	if first == 0 || low > high {
 		return nil
 	}
+
 	if low != first {
 		if high != last {
 			return fmt.Errorf("deleting entries %d to %d from the middle of the log, which has %d to %d", low, high, first, last)
 		}
+
 		return nil
 	}
+
 	s.mu.Lock()
 	s.forget()
 	s.mu.Unlock()
@@ -297,13 +330,16 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 		if err != nil {
 			return fmt.Errorf("deleting entries %d to %d from %s: %w", low, to, s.path, err)
 		}
+
 		s.mu.Lock()
 		if s.first = to + 1; to == s.last {
 			s.first, s.last = 0, 0
 		}
 		s.mu.Unlock()
+
 		low = to + 1
 	}
+
 	return nil
 }
 
@@ -328,6 +364,7 @@ func (s *logStore) sealed(l *raft.Log) []byte {
 	if !l.AppendedAt.IsZero() {
 		sec, nsec = l.AppendedAt.Unix(), l.AppendedAt.Nanosecond()
 	}
+
 	plain = binary.BigEndian.AppendUint64(plain, uint64(sec))
 	plain = binary.BigEndian.AppendUint32(plain, uint32(nsec))
 	plain = binary.BigEndian.AppendUint32(plain, uint32(len(l.Extensions)))
@@ -350,14 +387,17 @@ func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
 	if len(v) < sealPrefix+tagSize {
 		return nil, fmt.Errorf("it is cut off after %d bytes", len(v))
 	}
+
 	c := s.ciphers[binary.BigEndian.Uint32(v)]
 	if c == nil {
 		return nil, fmt.Errorf("its epoch %d is unknown", binary.BigEndian.Uint32(v))
 	}
+
 	p, err := c.Open(nil, nonce(0, binary.BigEndian.Uint64(v[4:])), v[sealPrefix:], binding)
 	if err != nil {
 		return nil, errSeal
 	}
+
 	return p, nil
 }
 
@@ -367,6 +407,7 @@ func (s *logStore) open(index uint64, v []byte, l *raft.Log) error {
 	if err == nil && len(p) < entryHeader {
 		err = fmt.Errorf("it has only %d bytes", len(p))
 	}
+
 	var ext int
 	if err == nil {
 		if ext = int(binary.BigEndian.Uint32(p[21:])); ext > len(p)-entryHeader {
@@ -376,14 +417,17 @@ func (s *logStore) open(index uint64, v []byte, l *raft.Log) error {
 	if err != nil {
 		return &damage{fmt.Sprintf("entry %d of the swarm's log %s", index, s.path), err}
 	}
+
 	*l = raft.Log{Index: index, Type: raft.LogType(p[0]), Term: binary.BigEndian.Uint64(p[1:])}
 	if sec, nsec := int64(binary.BigEndian.Uint64(p[9:])), binary.BigEndian.Uint32(p[17:]); sec != 0 || nsec != 0 {
 		l.AppendedAt = time.Unix(sec, int64(nsec))
 	}
+
 	body := p[entryHeader:]
 	if ext > 0 {
 		l.Extensions = slices.Clip(body[:ext])
 	}
+
 	l.Data = body[ext:]
 	return nil
 }
@@ -393,10 +437,12 @@ func (s *logStore) addEpoch(k, salt []byte) error {
 	if len(k) != 4 || len(salt) != saltSize {
 		return fmt.Errorf("its epoch %x is wrong", k)
 	}
+
 	c, err := deriveAEAD(s.key, salt, purposeLog)
 	if err != nil {
 		return err
 	}
+
 	s.ciphers[binary.BigEndian.Uint32(k)] = c
 	return nil
 }

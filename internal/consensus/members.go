@@ -32,10 +32,12 @@ func (c *Consensus) Servers() ([]Server, error) {
 	if err := f.Error(); err != nil {
 		return nil, fmt.Errorf("reading the members: %w", err)
 	}
+
 	var out []Server
 	for _, s := range f.Configuration().Servers {
 		out = append(out, Server{string(s.ID), string(s.Address), s.Suffrage == raft.Voter})
 	}
+
 	return out, nil
 }
 
@@ -60,6 +62,7 @@ func (c *Consensus) Meet() {
 			!slices.ContainsFunc(servers, func(s Server) bool { return !c.Reachable(s.ID) }) {
 			return
 		}
+
 		time.Sleep(catchUpPoll)
 	}
 }
@@ -73,6 +76,7 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 		return err
 	}
 	defer end()
+
 	known := false
 	for _, s := range servers {
 		switch {
@@ -84,6 +88,7 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("the address %s belongs to manager %s: remove that one first", addr, s.ID))
 		}
 	}
+
 	sid, saddr := raft.ServerID(id), raft.ServerAddress(addr)
 	// Only what it answers from now on counts.
 	c.transport.forget(sid)
@@ -92,6 +97,7 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 			return memberError("adding", id, err)
 		}
 	}
+
 	if err := c.catchUp(ctx, sid); err != nil {
 		err = fmt.Errorf("manager %s at %s was not added: it did not get the swarm's log from this one in time: %w", id, addr, err)
 		if known {
@@ -100,11 +106,14 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 		if undone := c.undo(sid); undone != nil {
 			return errors.Join(err, undone)
 		}
+
 		return errdefs.ErrFailedPrecondition.WithMessage(err.Error())
 	}
+
 	if err := c.wait(ctx, c.raft.AddVoter(sid, saddr, 0, left)); err != nil {
 		return memberError("adding", id, err)
 	}
+
 	return nil
 }
 
@@ -128,14 +137,17 @@ func (c *Consensus) catchUp(ctx context.Context, id raft.ServerID) error {
 		if p, ok := c.transport.contact(id); ok && p.lastLog >= target {
 			return nil
 		}
+
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 			if p, ok := c.transport.contact(id); ok {
 				return fmt.Errorf("it has %d of %d entries: %w", p.lastLog, target, context.Cause(ctx))
 			}
+
 			return fmt.Errorf("it does not answer: %w", context.Cause(ctx))
 		}
+
 		if !c.IsLeader() {
 			return store.ErrNotLeader
 		}
@@ -151,6 +163,7 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 		return err
 	}
 	defer end()
+
 	c.Meet()
 	var member, voter bool
 	rest, reachable := 0, 0
@@ -159,6 +172,7 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 			member, voter = true, s.Voter
 			continue
 		}
+
 		if s.Voter {
 			rest++
 			if c.Reachable(s.ID) {
@@ -166,6 +180,7 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 			}
 		}
 	}
+
 	switch {
 	case !member:
 		return nil
@@ -175,9 +190,11 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("can't remove member from the raft: this would result in a loss of quorum "+
 			"(%d of the %d other managers can be reached)", reachable, rest))
 	}
+
 	if err := c.wait(ctx, c.raft.RemoveServer(raft.ServerID(id), 0, left)); err != nil {
 		return memberError("removing", id, err)
 	}
+
 	c.transport.forget(raft.ServerID(id))
 	return nil
 }
@@ -192,6 +209,7 @@ func (c *Consensus) Transfer(ctx context.Context) error {
 	if err := c.wait(ctx, c.raft.LeadershipTransfer()); err != nil {
 		return fmt.Errorf("handing leadership to another manager: %w", err)
 	}
+
 	return nil
 }
 
@@ -206,6 +224,7 @@ func (c *Consensus) beginChange(ctx context.Context) (bounded context.Context, l
 		cancel()
 		return nil, 0, nil, nil, err
 	}
+
 	end = func() {
 		<-c.changing
 		cancel()
@@ -218,6 +237,7 @@ func (c *Consensus) beginChange(ctx context.Context) (bounded context.Context, l
 		end()
 		return nil, 0, nil, nil, err
 	}
+
 	return bounded, left, servers, end, nil
 }
 

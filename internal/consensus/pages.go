@@ -66,20 +66,28 @@ func openPages(r io.ReaderAt) (*pages, error) {
 			if _, err := r.ReadAt(b, i*int64(size)); err != nil {
 				continue
 			}
+
 			m := b[pageHeader:]
 			if !validMeta(m) || int(order.Uint32(m[8:])) != size || order.Uint16(b[8:]) != flagMeta {
 				continue
 			}
+
 			if best == nil || order.Uint64(m[48:]) > order.Uint64(best[48:]) {
 				best = m
 			}
 		}
 	}
+
 	if best == nil {
 		return nil, errors.New("it has no valid first page")
 	}
+
 	return &pages{
-		r: r, size: int(order.Uint32(best[8:])), root: order.Uint64(best[16:]), free: order.Uint64(best[32:]), high: order.Uint64(best[40:]),
+		r:    r,
+		size: int(order.Uint32(best[8:])),
+		root: order.Uint64(best[16:]),
+		free: order.Uint64(best[32:]),
+		high: order.Uint64(best[40:]),
 		seen: map[uint64]bool{},
 	}, nil
 }
@@ -95,24 +103,30 @@ func (p *pages) page(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.high {
 		return nil, fmt.Errorf("page %d is not one of its %d", id, p.high)
 	}
+
 	head := make([]byte, pageHeader)
 	if _, err := p.r.ReadAt(head, int64(id)*int64(p.size)); err != nil {
 		return nil, fmt.Errorf("it is cut off at page %d of %d: %w", id, p.high, err)
 	}
+
 	more := uint64(order.Uint32(head[12:]))
 	if order.Uint64(head) != id || id+more >= p.high {
 		return nil, fmt.Errorf("the header of page %d is wrong", id)
 	}
+
 	for i := id; i <= id+more; i++ {
 		if p.seen[i] {
 			return nil, fmt.Errorf("page %d is used twice", i)
 		}
+
 		p.seen[i] = true
 	}
+
 	b := make([]byte, int(more+1)*p.size)
 	if _, err := p.r.ReadAt(b, int64(id)*int64(p.size)); err != nil {
 		return nil, fmt.Errorf("it is cut off in page %d of %d: %w", id, p.high, err)
 	}
+
 	return b, nil
 }
 
@@ -138,6 +152,7 @@ func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error
 	if err != nil {
 		return err
 	}
+
 	switch order.Uint16(b[8:]) {
 	case flagLeaf:
 		return p.leaf(b, id, low, high, fn)
@@ -145,37 +160,45 @@ func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error
 	default:
 		return fmt.Errorf("page %d is of no known kind", id)
 	}
+
 	if depth >= maxDepth {
 		return fmt.Errorf("page %d is too deep", id)
 	}
+
 	n := int(order.Uint16(b[10:]))
 	if n == 0 {
 		return fmt.Errorf("page %d is empty", id)
 	}
+
 	keys, children := make([][]byte, n), make([]uint64, n)
 	for i := range n {
 		at := pageHeader + i*elementSize
 		if at+elementSize > len(b) {
 			return fmt.Errorf("page %d has too many elements", id)
 		}
+
 		e := b[at:]
 		if keys[i], _, err = slice(e, order.Uint32(e), order.Uint32(e[4:]), 0); err != nil {
 			return fmt.Errorf("element %d of page %d: %w", i, id, err)
 		}
+
 		children[i] = order.Uint64(e[8:])
 		if !between(keys[i], low, high) || i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0 {
 			return fmt.Errorf("element %d of page %d is out of order", i, id)
 		}
 	}
+
 	for i := range n {
 		upper := high
 		if i+1 < n {
 			upper = keys[i+1]
 		}
+
 		if err := p.tree(children[i], keys[i], upper, depth+1, fn); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -184,12 +207,14 @@ func (p *pages) leaf(b []byte, id uint64, low, high []byte, fn func(pair) error)
 	if len(b) < pageHeader || order.Uint16(b[8:]) != flagLeaf {
 		return fmt.Errorf("page %d is no leaf", id)
 	}
+
 	var last []byte
 	for i := range int(order.Uint16(b[10:])) {
 		at := pageHeader + i*elementSize
 		if at+elementSize > len(b) {
 			return fmt.Errorf("page %d has too many elements", id)
 		}
+
 		e := b[at:]
 		flags := order.Uint32(e)
 		k, v, err := slice(e, order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:]))
@@ -199,11 +224,13 @@ func (p *pages) leaf(b []byte, id uint64, low, high []byte, fn func(pair) error)
 		if !between(k, low, high) || i > 0 && bytes.Compare(last, k) >= 0 {
 			return fmt.Errorf("element %d of page %d is out of order", i, id)
 		}
+
 		last = k
 		if err := fn(pair{flags == flagBucket, k, v}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -225,18 +252,22 @@ func (p *pages) checkFree() error {
 	if p.free == noFreeList {
 		return nil
 	}
+
 	b, err := p.page(p.free)
 	if err != nil {
 		return err
 	}
+
 	n := int(order.Uint16(b[10:]))
 	if order.Uint16(b[8:]) != flagFree || n == 0xffff || pageHeader+8*n > len(b) {
 		return fmt.Errorf("page %d is no list of free pages", p.free)
 	}
+
 	for i := range n {
 		if id := order.Uint64(b[pageHeader+8*i:]); id < 2 || id >= p.high || p.seen[id] {
 			return fmt.Errorf("page %d is free and in use", id)
 		}
 	}
+
 	return nil
 }

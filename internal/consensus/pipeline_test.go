@@ -32,6 +32,7 @@ func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close()
+
 	sent := make(chan error, 1)
 	go func() {
 		for range 5 {
@@ -40,6 +41,7 @@ func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 				return
 			}
 		}
+
 		sent <- nil
 	}()
 	select {

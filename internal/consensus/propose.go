@@ -23,6 +23,7 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 	if err := ctx.Err(); err != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	ctx, cancel, left := withDeadline(ctx)
 	defer cancel()
 	f := c.raft.Apply(entry, left)
@@ -39,12 +40,15 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("the change was written here and not confirmed by a majority of the managers in time: %w", err)
 		}
+
 		return nil, fmt.Errorf("writing to the swarm's log: %w", err)
 	}
+
 	r, ok := f.Response().(*store.Result)
 	if !ok {
 		return nil, fmt.Errorf("the swarm's log gave a %T for a change", f.Response())
 	}
+
 	return r, nil
 }
 
@@ -68,6 +72,7 @@ func (c *Consensus) wait(ctx context.Context, f raft.Future) error {
 	if !c.inflight.begin() {
 		return raft.ErrRaftShutdown
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		defer c.inflight.end()
@@ -106,12 +111,14 @@ func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
 	if r.waiting == nil {
 		r.waiting = &read{done: make(chan struct{})}
 	}
+
 	mine := r.waiting
 	if !r.running {
 		r.running = true
 		go c.readRounds()
 	}
 	r.mu.Unlock()
+
 	select {
 	case <-mine.done:
 		return mine.index, mine.err
@@ -133,6 +140,7 @@ func (c *Consensus) readRounds() {
 			return
 		}
 		r.mu.Unlock()
+
 		round.index, round.err = c.readRound()
 		close(round.done)
 	}
@@ -150,9 +158,11 @@ func (c *Consensus) readRound() (uint64, error) {
 		if c.raft.CurrentTerm() != term {
 			return 0, store.ErrNotLeader
 		}
+
 		c.reads.term = term
 		return c.cfg.Store.Index(), nil
 	}
+
 	index := c.cfg.Store.Index()
 	for {
 		// A leader that has no majority stops leading within a heartbeat time-out, which is an answer, too. There is none at all from

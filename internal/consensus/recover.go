@@ -29,10 +29,12 @@ func Recover(ctx context.Context, c Config, amend Amend) error {
 		if err := checkHistory(logs, snaps, c.Begun); err != nil {
 			return err
 		}
+
 		f := &amending{fsm{store.New()}, ctx, amend}
 		if err := raft.RecoverCluster(c.withDefaults().raftConfig(newHclog(c.Log), nil), f, logs, logs, snaps, t, c.alone()); err != nil {
 			return fmt.Errorf("making the swarm's log in %s that of this manager alone: %w", c.Dir, err)
 		}
+
 		return nil
 	})
 }
@@ -46,15 +48,18 @@ func Seed(c Config, s *store.Store) error {
 		} else if old {
 			return fmt.Errorf("the folder %s has the log of a swarm already", c.Dir)
 		}
+
 		const term = 1
 		if err := logs.SetUint64(keyCurrentTerm, term); err != nil {
 			return err
 		}
+
 		snap := fsmSnapshot{s.Snapshot()}
 		sink, err := snaps.Create(raft.SnapshotVersionMax, snap.s.Index(), term, c.alone(), 1, t)
 		if err != nil {
 			return fmt.Errorf("writing the first snapshot: %w", err)
 		}
+
 		return snap.Persist(sink)
 	})
 }
@@ -67,15 +72,18 @@ func (c Config) offline(do func(*logStore, *snapshots, raft.Transport) error) (e
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return fmt.Errorf("the folder of the swarm's log: %w", err)
 	}
+
 	logs, err := openLogStore(filepath.Join(c.Dir, "log.db"), c.Key)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, logs.Close()) }()
+
 	snaps, err := openSnapshots(c.Dir, c.Key, newHclog(c.Log))
 	if err != nil {
 		return err
 	}
+
 	// Raft only wants to know how the transport writes an address.
 	_, t := raft.NewInmemTransport(raft.ServerAddress(c.Addr))
 	return do(logs, snaps, t)
@@ -105,5 +113,6 @@ func (a *amending) Snapshot() (raft.FSMSnapshot, error) {
 	if after := a.store.Index(); after > before+1 {
 		return nil, fmt.Errorf("the amendment wrote %d entries, it may write one", after-before)
 	}
+
 	return a.fsm.Snapshot()
 }

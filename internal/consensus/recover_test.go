@@ -24,6 +24,7 @@ func raiseEpoch(ctx context.Context, s *store.Store) error {
 			tx.Write(store.Create(sw))
 			return nil
 		}
+
 		sw := old.Clone().(*cluster.Swarm)
 		sw.Epoch++
 		tx.Write(store.PutState(sw))
@@ -33,7 +34,13 @@ func raiseEpoch(ctx context.Context, s *store.Store) error {
 }
 
 func (m *member) config(addr string) Config {
-	return Config{Dir: m.dir, NodeID: m.id, Addr: addr, Key: testKey(), Log: slog.New(slog.DiscardHandler)}
+	return Config{
+		Dir:    m.dir,
+		NodeID: m.id,
+		Addr:   addr,
+		Key:    testKey(),
+		Log:    slog.New(slog.DiscardHandler),
+	}
 }
 
 // alone checks that the member leads a group of itself and takes writes.
@@ -44,6 +51,7 @@ func (m *member) alone(t *testing.T, epoch uint64, newTask string) {
 	if d := cmp.Diff([]Server{{m.id, m.addr, true}}, servers); err != nil || d != "" {
 		t.Errorf("its group: %v %s", err, d)
 	}
+
 	mustWrite(t, m, newTask)
 	if sw := m.store.Snapshot().Swarm(); sw == nil || sw.Epoch != epoch {
 		t.Errorf("the epoch is not %d: %+v", epoch, sw)
@@ -62,21 +70,26 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 			for _, id := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
 				last = mustWrite(t, ms[0], id)
 			}
+
 			if err := survivor.store.WaitIndex(t.Context(), last); err != nil {
 				t.Fatal(err)
 			}
+
 			if opts != nil {
 				eventually(t, "a snapshot", func() bool { return survivor.Stats().SnapshotIndex > 0 })
 			}
+
 			ms[0].Close()
 			ms[2].Close()
 			eventually(t, "nobody leads", func() bool { _, _, ok := survivor.Leader(); return !ok })
 			if err := survivor.Close(); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := Recover(t.Context(), survivor.config(survivor.addr), raiseEpoch); err != nil {
 				t.Fatal(err)
 			}
+
 			alone := survivor.restart(t)
 			alone.alone(t, 1, "i")
 			for _, id := range []string{"a", "h", "i"} {
@@ -84,11 +97,13 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 					t.Errorf("%s is lost", id)
 				}
 			}
+
 			// Another manager joins it.
 			next := start(t, "m9", "127.0.0.1:0", t.TempDir(), opts)
 			if err := alone.AddVoter(t.Context(), next.id, next.addr); err != nil {
 				t.Fatal(err)
 			}
+
 			eventually(t, "the new one has the records", func() bool { return has(next, "a") && has(next, "i") })
 
 			// And once more, at another address, after a restart in between.
@@ -99,6 +114,7 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 			if err := Recover(t.Context(), again.config(again.addr), raiseEpoch); err != nil {
 				t.Fatal(err)
 			}
+
 			third := again.restart(t)
 			third.alone(t, 2, "j")
 			if !has(third, "a") || !has(third, "i") {
@@ -124,6 +140,7 @@ func TestAnEntryThatNoMajorityConfirmedIsKept(t *testing.T) {
 	if err := Recover(t.Context(), ms[0].config(ms[0].addr), raiseEpoch); err != nil {
 		t.Fatal(err)
 	}
+
 	m := ms[0].restart(t)
 	m.alone(t, 1, "after")
 	if !has(m, "confirmed") || !has(m, "unconfirmed") {
@@ -155,9 +172,11 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for i := 2 * os.Getpagesize(); i < len(data); i++ {
 				data[i] ^= 0xff
 			}
+
 			if err := os.WriteFile(path, data, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -171,24 +190,30 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 			if c.tear != nil {
 				c.tear(t, m)
 			}
+
 			conf := m.config(m.addr)
 			if name == "another key" {
 				conf.Key = make([]byte, keySize)
 			}
+
 			err := Recover(t.Context(), conf, c.amend)
 			if c.want == "" {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				m.restart(t).alone(t, 1, "b")
 				return
 			}
+
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("%v, want %q", err, c.want)
 			}
+
 			if name == "a changed log" {
 				return
 			}
+
 			old := m.restart(t)
 			eventually(t, "it has its record", func() bool { return has(old, "a") })
 			if old.store.Snapshot().Swarm() != nil {
@@ -196,6 +221,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("between the snapshot and the log", func(t *testing.T) {
 		m := group(t, 2, nil)[0]
 		mustWrite(t, m, "a")
@@ -204,13 +230,16 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := Recover(t.Context(), m.config(m.addr), raiseEpoch); err != nil {
 			t.Fatal(err)
 		}
+
 		// The crash came before the old log was deleted.
 		if err := os.WriteFile(filepath.Join(m.dir, "log.db"), kept, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		alone := m.restart(t)
 		alone.alone(t, 1, "b")
 		if !has(alone, "a") {
@@ -225,23 +254,28 @@ func TestSeed(t *testing.T) {
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task("a"))); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	l := listen(t, "127.0.0.1:0")
 	l.Close()
 	m := &member{id: "m0", addr: l.Addr().String(), dir: t.TempDir()}
 	if err := Seed(m.config(m.addr), s); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := Seed(m.config(m.addr), s); err == nil || !strings.Contains(err.Error(), "has the log of a swarm already") {
 		t.Errorf("a second seed: %v", err)
 	}
+
 	m = m.restart(t)
 	eventually(t, "it leads", m.IsLeader)
 	if i := mustWrite(t, m, "b"); i <= s.Index() {
 		t.Errorf("the index went back to %d", i)
 	}
+
 	m.Close()
 	if m = m.restart(t); !has(m, "a") {
 		t.Error("the record is lost")
 	}
+
 	eventually(t, "and what was written after", func() bool { return has(m, "b") })
 }

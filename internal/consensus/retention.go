@@ -23,9 +23,11 @@ func (c *Consensus) SetRetention(r Retention) error {
 	if r.Interval == 0 {
 		r.Interval = defaultSnapshotInterval
 	}
+
 	if err := c.snaps.retain(r.OldSnapshots); err != nil {
 		return err
 	}
+
 	c.reloading.Lock()
 	defer c.reloading.Unlock()
 	rc := c.raft.ReloadableConfig()
@@ -33,9 +35,11 @@ func (c *Consensus) SetRetention(r Retention) error {
 	if c.cfg.Tuning.TrailingLogs != 0 {
 		rc.TrailingLogs = c.cfg.Tuning.TrailingLogs
 	}
+
 	if err := c.raft.ReloadConfig(rc); err != nil {
 		return fmt.Errorf("changing how often snapshots are made: %w", err)
 	}
+
 	return nil
 }
 
@@ -50,6 +54,7 @@ func (s *snapshots) retain(old uint64) error {
 	if keep == s.keep {
 		return nil
 	}
+
 	inner, err := raft.NewFileSnapshotStoreWithLogger(s.parent, keep, s.log)
 	if err != nil {
 		return fmt.Errorf("the folder of the snapshots: %w", err)
@@ -57,6 +62,7 @@ func (s *snapshots) retain(old uint64) error {
 	if err := inner.ReapSnapshots(); err != nil {
 		return fmt.Errorf("removing old snapshots: %w", err)
 	}
+
 	s.inner.Store(inner)
 	s.keep = keep
 	return nil

@@ -25,10 +25,12 @@ func deriveAEAD(key, salt []byte, purpose string) (cipher.AEAD, error) {
 	if err != nil {
 		return nil, fmt.Errorf("deriving a key: %w", err)
 	}
+
 	b, err := aes.NewCipher(k)
 	if err != nil {
 		return nil, fmt.Errorf("deriving a key: %w", err)
 	}
+
 	return cipher.NewGCM(b)
 }
 

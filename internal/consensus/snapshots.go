@@ -50,18 +50,27 @@ func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshots, error)
 	if err != nil {
 		return nil, fmt.Errorf("the folder of the snapshots: %w", err)
 	}
-	s := &snapshots{parent: dir, dir: filepath.Join(dir, "snapshots"), key: key, log: log, keep: retained}
+
+	s := &snapshots{
+		parent: dir,
+		dir:    filepath.Join(dir, "snapshots"),
+		key:    key,
+		log:    log,
+		keep:   retained,
+	}
 	s.inner.Store(inner)
 	// What a crash left half-written is not listed and not removed by raft.
 	left, err := filepath.Glob(filepath.Join(s.dir, "*.tmp"))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, d := range left {
 		if err := os.RemoveAll(d); err != nil {
 			return nil, err
 		}
 	}
+
 	return s, nil
 }
 
@@ -71,10 +80,12 @@ func (s *snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 	if err != nil {
 		return nil, err
 	}
+
 	w, err := newSealWriter(sink, s.key, snapshotBinding(index, term))
 	if err != nil {
 		return nil, errors.Join(err, sink.Cancel())
 	}
+
 	return &sealedSink{sink, w}, nil
 }
 
@@ -93,10 +104,12 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshot %s in %s is damaged: %w", id, s.dir, err)
 	}
+
 	r, err := newSealReader(rc, s.key, snapshotBinding(m.Index, m.Term))
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("snapshot %s in %s is damaged: %w", id, s.dir, err), rc.Close())
 	}
+
 	m.Size = plainSize(m.Size)
 	return m, sealedSource{&nameErrors{r, "snapshot " + id + " in " + s.dir + " is damaged"}, rc}, nil
 }
@@ -170,6 +183,7 @@ func newSealWriter(w io.Writer, key, binding []byte) (*sealWriter, error) {
 	if _, err := rand.Read(salt); err != nil {
 		return nil, err
 	}
+
 	aead, err := deriveAEAD(key, salt, purposeSnapshot)
 	if err != nil {
 		return nil, err
@@ -177,7 +191,13 @@ func newSealWriter(w io.Writer, key, binding []byte) (*sealWriter, error) {
 	if _, err := w.Write(append([]byte(snapshotMagic), salt...)); err != nil {
 		return nil, err
 	}
-	return &sealWriter{w: w, aead: aead, binding: binding, buf: make([]byte, 0, chunkSize)}, nil
+
+	return &sealWriter{
+		w:       w,
+		aead:    aead,
+		binding: binding,
+		buf:     make([]byte, 0, chunkSize),
+	}, nil
 }
 
 func (s *sealWriter) Write(p []byte) (n int, err error) {
@@ -187,10 +207,12 @@ func (s *sealWriter) Write(p []byte) (n int, err error) {
 				return n, err
 			}
 		}
+
 		k := min(len(p), chunkSize-len(s.buf))
 		s.buf = append(s.buf, p[:k]...)
 		n, p = n+k, p[k:]
 	}
+
 	return n, nil
 }
 
@@ -226,11 +248,18 @@ func newSealReader(r io.Reader, key, binding []byte) (*sealReader, error) {
 	if !bytes.HasPrefix(head, []byte(snapshotMagic)) {
 		return nil, errors.New("it is not a snapshot of this version")
 	}
+
 	aead, err := deriveAEAD(key, head[len(snapshotMagic):], purposeSnapshot)
 	if err != nil {
 		return nil, err
 	}
-	return &sealReader{r: br, aead: aead, binding: binding, in: make([]byte, chunkSize+tagSize)}, nil
+
+	return &sealReader{
+		r:       br,
+		aead:    aead,
+		binding: binding,
+		in:      make([]byte, chunkSize+tagSize),
+	}, nil
 }
 
 func (s *sealReader) Read(p []byte) (int, error) {
@@ -241,8 +270,10 @@ func (s *sealReader) Read(p []byte) (int, error) {
 		if s.done {
 			return 0, io.EOF
 		}
+
 		s.err = s.next()
 	}
+
 	n := copy(p, s.plain)
 	s.plain = s.plain[n:]
 	return n, nil
@@ -253,20 +284,25 @@ func (s *sealReader) next() error {
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		return err
 	}
+
 	kind := byte(chunkMore)
 	if _, err := s.r.Peek(1); err != nil {
 		if !errors.Is(err, io.EOF) {
 			return err
 		}
+
 		kind, s.done = chunkLast, true
 	}
+
 	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.n), s.in[:k], s.binding) // in place: what was there has been read
 	if err != nil {
 		if kind == chunkLast {
 			return fmt.Errorf("it is cut off, or its last part (%d) was changed, or the key is another one", s.n)
 		}
+
 		return fmt.Errorf("part %d: %w", s.n, errSeal)
 	}
+
 	s.n++
 	s.plain = plain
 	return nil

@@ -28,12 +28,14 @@ func (s *logStore) Set(key, val []byte) error {
 		if waits%60 == 0 {
 			s.log.Error("the disk is full: this manager takes no part in the swarm's decisions until there is room", "file", s.path, "error", err)
 		}
+
 		select {
 		case <-time.After(fullAgain):
 		case <-s.closing:
 			// An error would end the program where it is being closed anyway. Raft counts its goroutines by defer.
 			runtime.Goexit()
 		}
+
 		if err = s.put(key, val); err == nil {
 			s.log.Info("the disk has room again: this manager takes part in the swarm's decisions", "file", s.path)
 		}
@@ -41,6 +43,7 @@ func (s *logStore) Set(key, val []byte) error {
 	if err != nil {
 		return fmt.Errorf("writing %q to %s: %w", key, s.path, err)
 	}
+
 	return nil
 }
 
@@ -59,6 +62,7 @@ func (s *logStore) Get(key []byte) (val []byte, err error) {
 		if v == nil {
 			return nil
 		}
+
 		val, err = s.openStable(key, v)
 		return err
 	})
@@ -92,6 +96,7 @@ func (s *logStore) GetUint64(key []byte) (uint64, error) {
 	case len(v) != 8:
 		return 0, fmt.Errorf("%q in the swarm's log %s is damaged: it has %d bytes", key, s.path, len(v))
 	}
+
 	return binary.BigEndian.Uint64(v), nil
 }
 
@@ -104,21 +109,25 @@ func (s *logStore) verify() (err error) {
 	if err != nil {
 		return err
 	}
-	defer f.Close()                                        // also gives back the lock
+	defer f.Close() // also gives back the lock
+
 	if fi, err := f.Stat(); err != nil || fi.Size() == 0 { // empty: the crash came before the first write
 		return err
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
 		return s.openError(berrors.ErrTimeout)
 	}
+
 	p, err := openPages(f)
 	if err == nil {
 		err = s.verifyPages(p)
 	}
+
 	var named *damage
 	if err != nil && !errors.As(err, &named) {
 		err = &damage{fmt.Sprintf("the swarm's log %s", s.path), err}
 	}
+
 	return err
 }
 
@@ -149,18 +158,21 @@ func (s *logStore) verifyPages(p *pages) error {
 		if !e.bucket {
 			return fmt.Errorf("it has %q beside its buckets", e.key)
 		}
+
 		buckets[string(e.key)] = bytes.Clone(e.value)
 		return nil
 	})
 	if err != nil || len(buckets) == 0 { // bbolt's own first write, and the crash came before ours
 		return err
 	}
+
 	read := func(name []byte, fn func(k, v []byte) error) {
 		if err == nil {
 			err = p.walkBucket(buckets[string(name)], func(e pair) error {
 				if e.bucket {
 					return fmt.Errorf("it has a bucket %q in %q", e.key, name)
 				}
+
 				return fn(e.key, e.value)
 			})
 		}
@@ -170,6 +182,7 @@ func (s *logStore) verifyPages(p *pages) error {
 	if err == nil && !checked {
 		err = errors.New("the check of its key is missing")
 	}
+
 	read(bucketEpochs, s.addEpoch)
 	read(bucketStable, func(k, v []byte) error { _, err := s.openStable(k, v); return err })
 	var prev uint64
@@ -178,16 +191,19 @@ func (s *logStore) verifyPages(p *pages) error {
 		if len(k) != 8 {
 			return fmt.Errorf("it has an entry under %q", k)
 		}
+
 		i := binary.BigEndian.Uint64(k)
 		if prev != 0 && i != prev+1 {
 			return fmt.Errorf("entry %d is missing", prev+1)
 		}
+
 		prev = i
 		return s.open(i, v, &l)
 	})
 	if err != nil {
 		return err
 	}
+
 	return p.checkFree()
 }
 
@@ -196,6 +212,7 @@ func (s *logStore) verifyKey(check []byte) error {
 	if len(check) != saltSize+tagSize {
 		return errors.New("the check of its key is cut off")
 	}
+
 	want, err := newCheck(s.key, check[:saltSize])
 	if err != nil {
 		return err
@@ -203,5 +220,6 @@ func (s *logStore) verifyKey(check []byte) error {
 	if !bytes.Equal(want, check) {
 		return fmt.Errorf("the check of its key fails: was it written with another key?")
 	}
+
 	return nil
 }

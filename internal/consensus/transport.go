@@ -45,7 +45,13 @@ type beat struct {
 var _ raft.WithPreVote = (*transport)(nil)
 
 func newTransport(inner raft.Transport) *transport {
-	return &transport{Transport: inner, peers: map[raft.ServerID]contact{}, beats: map[raft.ServerID]beat{}, moving: make(chan struct{}), closed: make(chan struct{})}
+	return &transport{
+		Transport: inner,
+		peers:     map[raft.ServerID]contact{},
+		beats:     map[raft.ServerID]beat{},
+		moving:    make(chan struct{}),
+		closed:    make(chan struct{}),
+	}
 }
 
 // contact returns what the member last answered since the last forget.
@@ -68,6 +74,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if heartbeat {
 		t.beating(id)
 	}
+
 	bound(args)
 	err := t.unlessMoved(resp, func(resp *raft.AppendEntriesResponse) error {
 		sent := *args // raft uses it again
@@ -79,6 +86,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	case !heartbeat:
 		t.awaitReturn(id)
 	}
+
 	return err
 }
 
@@ -152,6 +160,7 @@ func (t *transport) awaitReturn(id raft.ServerID) {
 		t.beats[id] = b
 	}
 	t.mu.Unlock()
+
 	look := time.NewTicker(goneAfter)
 	defer look.Stop()
 	for {
@@ -215,7 +224,11 @@ type pipeline struct {
 }
 
 func newPipeline(inner raft.AppendPipeline, moving <-chan struct{}) *pipeline {
-	p := &pipeline{AppendPipeline: inner, answers: make(chan raft.AppendFuture, pipelineSlack), closed: make(chan struct{})}
+	p := &pipeline{
+		AppendPipeline: inner,
+		answers:        make(chan raft.AppendFuture, pipelineSlack),
+		closed:         make(chan struct{}),
+	}
 	go p.collect(moving)
 	return p
 }

@@ -96,6 +96,7 @@ func (c Config) raftConfig(log hclog.Logger, notify chan<- bool) *raft.Config {
 	if r.TrailingLogs == 0 {
 		r.TrailingLogs = c.SnapshotInterval
 	}
+
 	r.ShutdownOnRemove = false // whoever opened closes
 	r.NoLegacyTelemetry = true
 	r.NotifyCh = notify

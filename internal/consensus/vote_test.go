@@ -18,30 +18,44 @@ func TestAVoteSurvivesACrash(t *testing.T) {
 		t.Helper()
 		_, tr := raft.NewInmemTransport("voter")
 		c, err := Open(Config{
-			Dir: dir, NodeID: "voter", Addr: "voter", Transport: tr, Store: store.New(), Key: testKey(), Log: slog.New(slog.DiscardHandler),
+			Dir:       dir,
+			NodeID:    "voter",
+			Addr:      "voter",
+			Transport: tr,
+			Store:     store.New(),
+			Key:       testKey(),
+			Log:       slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		addr, from := raft.NewInmemTransportWithTimeout(raft.ServerAddress(candidate), 10*time.Second)
 		from.Connect("voter", tr)
 		var resp raft.RequestVoteResponse
 		err = from.RequestVote("voter", "voter", &raft.RequestVoteRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(candidate), Addr: []byte(addr)},
-			Term:      5, LastLogIndex: 10, LastLogTerm: 4,
+			RPCHeader: raft.RPCHeader{
+				ProtocolVersion: raft.ProtocolVersionMax,
+				ID:              []byte(candidate),
+				Addr:            []byte(addr),
+			},
+			Term: 5, LastLogIndex: 10, LastLogTerm: 4,
 		}, &resp)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return resp.Granted
 	}
 	if !ask("a") {
 		t.Fatal("the first candidate of the term does not get the vote")
 	}
+
 	if ask("b") {
 		t.Error("another candidate of the same term got the vote after a restart")
 	}
+
 	if !ask("a") {
 		t.Error("the vote was forgotten")
 	}

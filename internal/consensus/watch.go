@@ -30,6 +30,7 @@ func (c *Consensus) watchLeader() {
 		case <-c.unwatch:
 			return
 		}
+
 		now := time.Now()
 		_, leader := c.raft.LeaderWithID()
 		switch since := c.leaderless.Load(); {
@@ -38,9 +39,11 @@ func (c *Consensus) watchLeader() {
 		case since == nil:
 			c.leaderless.Store(&now)
 		}
+
 		if w.over(c.raft.State() == raft.Follower && leader != "", c.raft.LastContact(), now.Sub(last)) {
 			c.lookNow()
 		}
+
 		last = now
 	}
 }
@@ -61,6 +64,7 @@ func (s *silence) over(follows bool, heard time.Time, pause time.Duration) bool 
 		s.heard, s.sum = heard, 0
 		return false
 	}
+
 	before := s.sum
 	s.sum += min(pause, s.most)
 	// Raft itself asks the wall clock, so what was not counted is no loss; a little more is, for the two to agree.

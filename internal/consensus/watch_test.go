@@ -18,6 +18,7 @@ func TestSilence(t *testing.T) {
 		for range n {
 			all = append(all, l)
 		}
+
 		return all
 	}
 	cases := map[string][]look{

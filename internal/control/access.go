@@ -21,10 +21,12 @@ func checkAccess(snap *store.Snapshot, s, old *cluster.Service) error {
 	if old != nil && reflect.DeepEqual(want, cluster.AccessOf(old)) {
 		return nil
 	}
+
 	what, label := "devices of its nodes", cluster.LabelDevices
 	if want.Privileged {
 		what, label = "privileged containers", cluster.LabelPrivileged
 	}
+
 	return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
 		"service %s asks for %s (label %s), which this swarm does not allow: its setting %s is off. \"shoal swarm update --allow-privileged\" turns it on; whoever may create services then has the nodes' root",
 		s.Spec.Name, what, label, cluster.LabelAllowPrivileged))

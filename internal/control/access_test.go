@@ -19,6 +19,7 @@ func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 		if label != "" {
 			sp.Labels = map[string]string{label: value}
 		}
+
 		return sp
 	}
 	allow := func(v string) {
@@ -39,6 +40,7 @@ func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 		if !ok {
 			t.Fatal(sp.Name)
 		}
+
 		_, err := c.UpdateService(t.Context(), sp.Name, svc.Version.Index, sp, o)
 		return err
 	}
@@ -62,9 +64,11 @@ func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 	if err := create(with("web", 1, cluster.LabelDevices, "fuse")); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a malformed device: %v", err)
 	}
+
 	if s.Index() != before {
 		t.Error("a refusal wrote something")
 	}
+
 	allow("true")
 	done("privileged, allowed", create(with("web", 2, cluster.LabelPrivileged, "true")))
 	done("a device, allowed", update(with("plain", 1, cluster.LabelDevices, "/dev/fuse"), control.UpdateOptions{}))

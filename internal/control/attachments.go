@@ -30,6 +30,7 @@ func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachReq
 	if r.TaskID == "" || r.ContainerID == "" || len(r.Names) == 0 {
 		return nil, invalid("an attachment needs an ID, a container and its name")
 	}
+
 	id := ""
 	if err := m.Update(ctx, func(tx *store.Tx) (err error) {
 		id, err = attach(tx, nodeID, r, m.Store.Now())
@@ -37,12 +38,14 @@ func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachReq
 	}); err != nil {
 		return nil, err
 	}
+
 	a, err := m.attached(ctx, id)
 	if err != nil {
 		undo, cancel := context.WithTimeout(withoutRequest(context.WithoutCancel(ctx)), giveUpTimeout)
 		defer cancel()
 		_ = c.Detach(undo, nodeID, []string{id}) // else the node does, which finds that nobody uses it
 	}
+
 	return a, err
 }
 
@@ -55,6 +58,7 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 	if !n.Spec.Attachable || n.Spec.Ingress {
 		return "", errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("network %s not manually attachable", r.Network))
 	}
+
 	node, ok := store.Get[*cluster.Node](tx.Snapshot, nodeID)
 	if !ok {
 		return "", notFound("node", nodeID)
@@ -62,10 +66,14 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 	if n.Encrypted() && !node.Encryption.Can() {
 		return "", invalid("network %s is encrypted, which is not possible on this node: %s", n.Spec.Name, node.Encryption.Refusal())
 	}
+
 	for t := range tx.TasksByNode(nodeID) {
 		switch {
 		case !t.Attaches() || t.Spec.NetworkAttachmentSpec.ContainerID != r.ContainerID || !slices.Contains(cluster.Targets(&t.Spec), n.ID):
-		case id == "" && (t.ID == r.TaskID || !r.Anew && cluster.Attachment{Addr: t.Address(n.ID), Addr6: t.Address6(n.ID)}.Fits(r.Addr, r.Addr6)):
+		case id == "" && (t.ID == r.TaskID || !r.Anew && cluster.Attachment{
+			Addr:  t.Address(n.ID),
+			Addr6: t.Address6(n.ID),
+		}.Fits(r.Addr, r.Addr6)):
 			id = t.ID
 			if !slices.Equal(t.Spec.Networks[0].Aliases, r.Names) {
 				c := t.Clone().(*cluster.Task)
@@ -76,9 +84,11 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 			tx.Write(store.Delete(t))
 		}
 	}
+
 	if id != "" {
 		return id, nil
 	}
+
 	t := &cluster.Task{ServiceName: r.Names[0], Asked: r.Addr, Asked6: r.Addr6}
 	t.ID, t.NodeID, t.DesiredState = r.TaskID, nodeID, swarm.TaskStateRunning
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: now}
@@ -105,6 +115,7 @@ func (m *Manager) attached(ctx context.Context, taskID string) (*cluster.Attachm
 		case t.Status.Err != "":
 			return nil, invalid("%s", t.Status.Err)
 		}
+
 		if err := m.Store.WaitIndex(ctx, snap.Index()+1); err != nil {
 			return nil, errdefs.ErrUnavailable.WithMessage("the swarm gave no address in time: " + NoLeader)
 		}
@@ -117,12 +128,14 @@ func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) e
 	if err != nil {
 		return err
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		for _, id := range taskIDs {
 			if t, ok := store.Get[*cluster.Task](tx.Snapshot, id); ok && t.Attaches() && t.NodeID == nodeID {
 				tx.Write(store.Delete(t))
 			}
 		}
+
 		return nil
 	})
 }

@@ -26,6 +26,7 @@ func rescale(s, old *cluster.Service, now time.Time) (warning string) {
 		s.Scale = nil
 		return ""
 	}
+
 	asked := *s.Spec.Mode.Replicated.Replicas
 	switch {
 	case asked == 0:
@@ -34,15 +35,18 @@ func rescale(s, old *cluster.Service, now time.Time) (warning string) {
 	case asked == old.Replicas():
 		return ""
 	}
+
 	n := min(max(asked, a.Min), a.Max)
 	if s.Scale == nil {
 		s.Scale = &cluster.ScaleStatus{Replicas: old.Replicas()}
 	}
+
 	s.Scale.Want(n, now, max(a.UpWindow, a.DownWindow))
 	s.Scale.Decide(n, now, "scaled by hand")
 	if n != asked {
 		return fmt.Sprintf("replicas %d is not from %d (label %s) to %d (label %s): the service has %d", asked, a.Min, cluster.LabelScaleMin, a.Max, cluster.LabelScaleMax, n)
 	}
+
 	return ""
 }
 
@@ -71,9 +75,20 @@ func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
 	if a == nil {
 		return nil, invalid("service %s is scaled by hand (it has no label %s)", s.Spec.Name, cluster.LabelScaleMax)
 	}
+
 	out := &ServiceScale{
-		ServiceID: s.ID, ServiceName: s.Spec.Name, Min: a.Min, Max: a.Max, CPU: a.CPU, Memory: a.Memory, Connections: a.Connections, UpWindow: a.UpWindow.String(),
-		DownWindow: a.DownWindow.String(), Tolerance: a.Tolerance, Replicas: s.Replicas(), Decisions: []cluster.ScaleDecision{},
+		ServiceID:   s.ID,
+		ServiceName: s.Spec.Name,
+		Min:         a.Min,
+		Max:         a.Max,
+		CPU:         a.CPU,
+		Memory:      a.Memory,
+		Connections: a.Connections,
+		UpWindow:    a.UpWindow.String(),
+		DownWindow:  a.DownWindow.String(),
+		Tolerance:   a.Tolerance,
+		Replicas:    s.Replicas(),
+		Decisions:   []cluster.ScaleDecision{},
 	}
 	if st := s.Scale; st != nil {
 		out.ChangedAt = st.ChangedAt
@@ -82,5 +97,6 @@ func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
 			out.Wanted = st.Wanted[n-1].Replicas
 		}
 	}
+
 	return out, nil
 }

@@ -64,11 +64,13 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		change(&s.Spec)
 		r, err := c.UpdateService(t.Context(), "web", s.Version.Index, s.Spec, control.UpdateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return r.Warnings
 	}
 	has := func(what string, want uint64) {
@@ -92,6 +94,7 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	has("scaled by usage", 5)
 	update(func(s *swarm.ServiceSpec) { s.Labels["a"] = "b" })
 	has("updated", 5)
@@ -100,6 +103,7 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 	if w := update(to(20)); len(w) != 1 || w[0] != "replicas 20 is not from 2 (label shoal.autoscale.min) to 8 (label shoal.autoscale.max): the service has 8" {
 		t.Errorf("warnings %q", w)
 	}
+
 	has("scaled too far", 8)
 	update(to(0))
 	has("scaled to nothing", 0)

@@ -97,13 +97,16 @@ func (c *Control) read(ctx context.Context) (*Manager, *store.Snapshot, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if err := m.ReadBarrier(ctx); err != nil {
 		mark, _ := ctx.Value(staleKey{}).(*atomic.Bool)
 		if !errors.Is(err, ErrStale) || mark == nil || m.Store.Snapshot().Swarm() == nil {
 			return nil, nil, err
 		}
+
 		mark.Store(true)
 	}
+
 	return m, m.Store.Snapshot(), nil
 }
 
@@ -147,10 +150,12 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 			return err
 		}
 		defer end()
+
 		if ctx, fn, err = m.once(ctx, r, fn); err != nil {
 			return err
 		}
 	}
+
 	refused := false
 	_, err := m.Store.Update(ctx, func(tx *store.Tx) error {
 		err := fn(tx)
@@ -161,14 +166,17 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 		if err := m.ReadBarrier(ctx); err != nil {
 			return err
 		}
+
 		_, err = m.Store.Update(ctx, fn)
 	}
+
 	switch {
 	case errors.Is(err, store.ErrNotLeader):
 		return errdefs.ErrUnavailable.WithMessage(NoLeader)
 	case errors.Is(err, context.DeadlineExceeded):
 		return errdefs.ErrUnavailable.WithMessage("the swarm did not confirm the change in time; it may still be made: " + NoLeader)
 	}
+
 	return err
 }
 
@@ -191,15 +199,18 @@ func find[T cluster.Object](s *store.Snapshot, kind, ref string, name func(T) st
 	if ref == "" {
 		return zero, notFound(kind, `""`)
 	}
+
 	var named, prefixed []T
 	for o := range store.List[T](s) {
 		if name(o) == ref {
 			named = append(named, o)
 		}
+
 		if strings.HasPrefix(o.Key(), ref) {
 			prefixed = append(prefixed, o)
 		}
 	}
+
 	for _, found := range [][]T{named, prefixed} {
 		switch len(found) {
 		case 0:
@@ -209,6 +220,7 @@ func find[T cluster.Object](s *store.Snapshot, kind, ref string, name func(T) st
 			return zero, invalid("%s %s is ambiguous (%d matches found)", kind, ref, len(found))
 		}
 	}
+
 	return zero, notFound(kind, ref)
 }
 

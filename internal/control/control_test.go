@@ -50,6 +50,7 @@ func newControl(t *testing.T, reg control.Distribution) (*control.Control, *stor
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	c := control.New(reg)
 	c.Activate(&control.Manager{
 		NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil },
@@ -73,7 +74,12 @@ func spec(name string, replicas uint64, ports ...swarm.PortConfig) swarm.Service
 }
 
 func port(published, target uint32) swarm.PortConfig {
-	return swarm.PortConfig{Protocol: "tcp", PublishedPort: published, TargetPort: target, PublishMode: swarm.PortConfigPublishModeIngress}
+	return swarm.PortConfig{
+		Protocol:      "tcp",
+		PublishedPort: published,
+		TargetPort:    target,
+		PublishMode:   swarm.PortConfigPublishModeIngress,
+	}
 }
 
 func mustCreate(t *testing.T, c *control.Control, s swarm.ServiceSpec) string {
@@ -92,6 +98,7 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	update := func(version uint64, change func(*swarm.ServiceSpec)) error {
 		sp := spec("web", 1, port(8080, 80))
 		change(&sp)
@@ -119,10 +126,19 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 		}(), errdefs.ErrFailedPrecondition, "service " + id + " does not have a previous spec"},
 		"unknown service": {c.RemoveService(t.Context(), "nope"), errdefs.ErrNotFound, "service nope not found"},
 		"unknown node":    {c.RemoveNode(t.Context(), "nope", true), errdefs.ErrNotFound, "node nope not found"},
-		"bad availability": {c.UpdateNode(t.Context(), "node1", 1, swarm.NodeSpec{Role: "manager", Availability: "maybe"}), errdefs.ErrInvalidArgument,
+		"bad availability": {c.UpdateNode(t.Context(), "node1", 1, swarm.NodeSpec{
+			Role:         "manager",
+			Availability: "maybe",
+		}), errdefs.ErrInvalidArgument,
 			`invalid Availability: "maybe"`},
-		"last manager":    {c.UpdateNode(t.Context(), "node1", 1, swarm.NodeSpec{Role: "worker", Availability: "active"}), errdefs.ErrFailedPrecondition, "last manager"},
-		"bad role":        {c.UpdateNode(t.Context(), "node1", 1, swarm.NodeSpec{Role: "king", Availability: "active"}), errdefs.ErrInvalidArgument, `invalid Role: "king"`},
+		"last manager": {c.UpdateNode(t.Context(), "node1", 1, swarm.NodeSpec{
+			Role:         "worker",
+			Availability: "active",
+		}), errdefs.ErrFailedPrecondition, "last manager"},
+		"bad role": {c.UpdateNode(t.Context(), "node1", 1, swarm.NodeSpec{
+			Role:         "king",
+			Availability: "active",
+		}), errdefs.ErrInvalidArgument, `invalid Role: "king"`},
 		"manager removed": {c.RemoveNode(t.Context(), "node1", true), errdefs.ErrFailedPrecondition, "is a cluster manager"},
 		"unknown filter": {func() error {
 			_, err := c.Services(t.Context(), map[string][]string{"color": {"red"}}, false)
@@ -136,6 +152,7 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 			}
 		})
 	}
+
 	if s.Index() != before {
 		t.Errorf("a refused request changed the store: entry %d, was %d", s.Index(), before)
 	}
@@ -148,23 +165,28 @@ func TestAPortIsFreeAgainAfterItsService(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// An update that drops a port frees it at once, and keeps the other.
 	if _, err := c.UpdateService(t.Context(), "web", svc.Version.Index, spec("web", 1, port(8081, 81)), control.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	mustCreate(t, c, spec("two", 0, port(8080, 80)))
 	if _, err := c.CreateService(t.Context(), spec("three", 0, port(8081, 80)), "", false); err == nil {
 		t.Error("port 8081 was given twice")
 	}
+
 	for _, name := range []string{"web", "two"} {
 		if err := c.RemoveService(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	mustCreate(t, c, spec("web", 0, port(8080, 80), port(8081, 80)))
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
+
 	for cl := range store.List[*cluster.Claim](s.Snapshot()) {
 		t.Errorf("claim %s of %s is left", cl.ID, cl.OwnerName)
 	}
@@ -177,12 +199,14 @@ func TestScale(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sp := svc.Spec
 	six := uint64(6)
 	sp.Mode.Replicated = &swarm.ReplicatedService{Replicas: &six}
 	if _, err := c.UpdateService(t.Context(), svc.ID, svc.Version.Index, sp, control.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := c.Service(t.Context(), svc.ID[:12], false)
 	if err != nil || *got.Spec.Mode.Replicated.Replicas != 6 || got.PreviousSpec == nil || *got.PreviousSpec.Mode.Replicated.Replicas != 1 {
 		t.Errorf("%+v %v", got, err)
@@ -200,10 +224,12 @@ func TestAnUpdateThatChangesNothingLeavesTheWayBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := c.UpdateService(t.Context(), "web", svc.Version.Index, next, control.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil || svc.PreviousSpec.TaskTemplate.ContainerSpec.Image != "hello:1" {
 		t.Errorf("the way back is %+v, %v", svc.PreviousSpec, err)
@@ -216,13 +242,16 @@ func TestImageIsPinnedOrWarnedOf(t *testing.T) {
 	if err != nil || len(r.Warnings) != 0 {
 		t.Fatal(r, err)
 	}
+
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if want := "hello:1@" + testDigest.String(); svc.Spec.TaskTemplate.ContainerSpec.Image != want {
 		t.Errorf("image %q, want %q", svc.Spec.TaskTemplate.ContainerSpec.Image, want)
 	}
+
 	c, _ = newControl(t, fakeRegistry{errors.New("no route")})
 	r, err = c.CreateService(t.Context(), spec("web", 1), "", true)
 	if err != nil || len(r.Warnings) != 1 || !strings.Contains(r.Warnings[0], "image hello:1 could not be accessed on a registry to record its digest") {
@@ -247,9 +276,11 @@ func TestTokensNeverComeBackAfterRotation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Annotations: swarm.Annotations{Name: "default"}}, control.RotateFlags{WorkerToken: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	after, err := c.Swarm(t.Context())
 	if err != nil || after.JoinTokens.Worker == s.JoinTokens.Worker || after.JoinTokens.Manager != s.JoinTokens.Manager {
 		t.Errorf("%+v %v", after.JoinTokens, err)
@@ -285,12 +316,14 @@ func TestUpdateAndRollback(t *testing.T) {
 	if want := "hello:2@" + testDigest.String(); v.Spec.TaskTemplate.ContainerSpec.Image != want || v.UpdateStatus != nil {
 		t.Errorf("image %s, want %s; status %+v, want none", v.Spec.TaskTemplate.ContainerSpec.Image, want, v.UpdateStatus)
 	}
+
 	other := mustCreate(t, c, spec("other", 1, port(8080, 80)))
 
 	// The way back wants the port that another service has now.
 	if err := update(swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}); err == nil || !strings.Contains(err.Error(), "already in use by service 'other' ("+other+")") {
 		t.Errorf("rolled back onto another's port: %v", err)
 	}
+
 	must(c.RemoveService(t.Context(), "other"))
 	must(update(swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}))
 	v = get()
@@ -298,6 +331,7 @@ func TestUpdateAndRollback(t *testing.T) {
 		v.UpdateStatus == nil || v.UpdateStatus.State != swarm.UpdateStateRollbackStarted || v.UpdateStatus.Message != "manually requested rollback" {
 		t.Errorf("%+v %+v", v.Spec, v.UpdateStatus)
 	}
+
 	if cl, ok := store.Get[*cluster.Claim](s.Snapshot(), cluster.ClaimPort("tcp", 8080)); !ok || cl.Owner != id {
 		t.Errorf("port 8080 is %+v's", cl)
 	}
@@ -309,6 +343,7 @@ func TestUpdateAndRollback(t *testing.T) {
 	if d := cmp.Diff(v.Spec.TaskTemplate, get().Spec.TaskTemplate); d != "" {
 		t.Error(d)
 	}
+
 	svc.Spec.TaskTemplate.ForceUpdate++
 	must(update(svc.Spec, control.UpdateOptions{}))
 	if get().Spec.TaskTemplate.ForceUpdate != 1 {
@@ -323,6 +358,7 @@ func TestTasksThatAreUpToDate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, image := range []string{"hello:1", "hello:0"} {
 		task := &cluster.Task{ServiceName: "web"}
 		task.ID, task.ServiceID, task.Slot, task.Spec = image, id, i+1, svc.Spec.TaskTemplate
@@ -331,12 +367,14 @@ func TestTasksThatAreUpToDate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for value, want := range map[string]int{"true": 1, "false": 2} {
 		got, err := c.Tasks(t.Context(), map[string][]string{"service": {"web"}, "_up-to-date": {value}})
 		if err != nil || len(got) != want || got[0].ID != "hello:1" && want == 1 {
 			t.Errorf("%s: %d tasks, want %d: %v", value, len(got), want, err)
 		}
 	}
+
 	if _, err := c.Tasks(t.Context(), map[string][]string{"_up-to-date": {"maybe"}}); err == nil {
 		t.Error("maybe is neither")
 	}

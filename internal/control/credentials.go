@@ -30,10 +30,12 @@ func authOf(snap *store.Snapshot, serviceID, image, encoded string) *registry.Au
 			encoded = c.Auth[cluster.Repository(image)]
 		}
 	}
+
 	a, err := authconfig.Decode(encoded)
 	if err != nil {
 		return &registry.AuthConfig{}
 	}
+
 	return a
 }
 
@@ -45,10 +47,12 @@ func keepAuth(tx *store.Tx, s, old *cluster.Service, encoded string) {
 	if encoded == "" && !known {
 		return
 	}
+
 	had := map[string]string{}
 	if known {
 		had = have.Auth
 	}
+
 	image := imageOf(s)
 	next := map[string]string{}
 	for _, i := range []string{image, previousImage(s)} {
@@ -56,6 +60,7 @@ func keepAuth(tx *store.Tx, s, old *cluster.Service, encoded string) {
 			next[cluster.Repository(i)] = auth
 		}
 	}
+
 	repository := cluster.Repository(image)
 	switch {
 	case encoded == emptyAuth:
@@ -67,6 +72,7 @@ func keepAuth(tx *store.Tx, s, old *cluster.Service, encoded string) {
 			next[repository] = auth
 		}
 	}
+
 	switch {
 	case known && len(next) == 0:
 		tx.Write(store.Delete(have))

@@ -33,12 +33,14 @@ func TestCredentialsOfAService(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	check := func(what string, want map[string]string) {
 		t.Helper()
 		var have map[string]string
 		if rec, ok := store.Get[*cluster.Credentials](s.Snapshot(), r.ID); ok {
 			have = rec.Auth
 		}
+
 		if d := cmp.Diff(want, have); d != "" {
 			t.Errorf("%s: %s", what, d)
 		}
@@ -76,11 +78,13 @@ func TestCredentialsOfAService(t *testing.T) {
 			t.Errorf("credentials %.10s: %v", o.EncodedAuth, err)
 		}
 	}
+
 	other := mustCreate(t, c, spec("other", 1))
 	svc, _ = store.Get[*cluster.Service](s.Snapshot(), other)
 	if _, err := c.UpdateService(t.Context(), other, svc.Version.Index, spec("other", 2), control.UpdateOptions{RegistryAuthFrom: swarm.RegistryAuthFromPreviousSpec}); !errdefs.IsInvalidArgument(err) || err.Error() != "service does not have a previous spec" {
 		t.Errorf("credentials of a specification that is not there: %v", err)
 	}
+
 	if got := s.Index(); got != before+1 {
 		t.Errorf("refusals wrote: %d", got-before)
 	}
@@ -89,6 +93,7 @@ func TestCredentialsOfAService(t *testing.T) {
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
+
 	check("removed", nil)
 }
 
@@ -119,37 +124,80 @@ func TestWhenAnUpdatePins(t *testing.T) {
 		want        string
 		warns       bool
 	}{
-		"another tag":               {from: "hello:1" + pinned, to: "hello:2", first: login("one"), want: "hello:2" + pinned},
-		"with new credentials":      {from: "hello:1" + pinned, to: "hello:2", auth: login("one"), want: "hello:2" + pinned},
-		"without credentials":       {from: "hello:1" + pinned, to: "hello:2", want: "hello:2", warns: true},
-		"the same":                  {from: "hello:1" + pinned, to: "hello:1" + pinned, want: "hello:1" + pinned},
-		"a digest of the user's":    {from: "hello:1" + pinned, to: "hello@sha256:" + strings.Repeat("1", 64), want: "hello@sha256:" + strings.Repeat("1", 64)},
-		"one that was never pinned": {from: "hello:1", to: "hello:2", first: login("one"), want: "hello:2"},
-		"an old client":             {from: "hello:1", to: "hello:2", first: login("one"), query: true, want: "hello:2" + pinned},
+		"another tag": {
+			from:  "hello:1" + pinned,
+			to:    "hello:2",
+			first: login("one"),
+			want:  "hello:2" + pinned,
+		},
+		"with new credentials": {
+			from: "hello:1" + pinned,
+			to:   "hello:2",
+			auth: login("one"),
+			want: "hello:2" + pinned,
+		},
+		"without credentials": {
+			from:  "hello:1" + pinned,
+			to:    "hello:2",
+			want:  "hello:2",
+			warns: true,
+		},
+		"the same": {from: "hello:1" + pinned, to: "hello:1" + pinned, want: "hello:1" + pinned},
+		"a digest of the user's": {
+			from: "hello:1" + pinned,
+			to:   "hello@sha256:" + strings.Repeat("1", 64),
+			want: "hello@sha256:" + strings.Repeat("1", 64),
+		},
+		"one that was never pinned": {
+			from:  "hello:1",
+			to:    "hello:2",
+			first: login("one"),
+			want:  "hello:2",
+		},
+		"an old client": {
+			from:  "hello:1",
+			to:    "hello:2",
+			first: login("one"),
+			query: true,
+			want:  "hello:2" + pinned,
+		},
 	} {
 		_, s := newControl(t, fakeRegistry{})
 		c := control.New(guarded{"one"})
-		c.Activate(&control.Manager{NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil }, Leader: func() string { return "node1id" }})
+		c.Activate(&control.Manager{
+			NodeID:      "node1id",
+			Store:       s,
+			ReadBarrier: func(context.Context) error { return nil },
+			Leader:      func() string { return "node1id" },
+		})
 		r, err := c.CreateService(t.Context(), at(tc.from), tc.first, false)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		svc, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
-		u, err := c.UpdateService(t.Context(), "web", svc.Version.Index, at(tc.to), control.UpdateOptions{EncodedAuth: tc.auth, QueryRegistry: tc.query})
+		u, err := c.UpdateService(t.Context(), "web", svc.Version.Index, at(tc.to), control.UpdateOptions{
+			EncodedAuth:   tc.auth,
+			QueryRegistry: tc.query,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		svc, _ = store.Get[*cluster.Service](s.Snapshot(), r.ID)
 		if got := svc.Spec.TaskTemplate.ContainerSpec.Image; got != tc.want || len(u.Warnings) > 0 != tc.warns {
 			t.Errorf("%s: %s, want %s; warnings %q", name, got, tc.want, u.Warnings)
 		}
+
 		if !tc.warns {
 			continue
 		}
+
 		// The way back from an image that could not be found is to what was there.
 		if _, err = c.UpdateService(t.Context(), "web", svc.Version.Index, at("hello:1"), control.UpdateOptions{EncodedAuth: login("one")}); err != nil {
 			t.Fatal(err)
 		}
+
 		svc, _ = store.Get[*cluster.Service](s.Snapshot(), r.ID)
 		if got := svc.Spec.TaskTemplate.ContainerSpec.Image; got != tc.from {
 			t.Errorf("%s, and back: %s, want %s", name, got, tc.from)

@@ -15,16 +15,19 @@ func checkDependencies(snap *store.Snapshot, s *cluster.Service) error {
 	if err != nil {
 		return err
 	}
+
 	for _, d := range deps {
 		if slices.Contains(d.Names(s.Spec.Labels), s.Spec.Name) {
 			return cycle([]string{s.Spec.Name, s.Spec.Name})
 		}
+
 		if on, ok := snap.DependedOn(s, d); ok {
 			if way := wayTo(snap, on, s.Spec.Name, map[string]bool{}); way != nil {
 				return cycle(append([]string{s.Spec.Name}, way...))
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -37,20 +40,24 @@ func wayTo(snap *store.Snapshot, from *cluster.Service, to string, seen map[stri
 	if seen[from.ID] {
 		return nil
 	}
+
 	seen[from.ID] = true
 	deps, err := cluster.ParseDependencies(from.Spec.Labels)
 	if err != nil {
 		return nil // control lets none of these in
 	}
+
 	for _, d := range deps {
 		if slices.Contains(d.Names(from.Spec.Labels), to) {
 			return []string{from.Spec.Name, to}
 		}
+
 		if on, ok := snap.DependedOn(from, d); ok {
 			if way := wayTo(snap, on, to, seen); way != nil {
 				return append([]string{from.Spec.Name}, way...)
 			}
 		}
 	}
+
 	return nil
 }

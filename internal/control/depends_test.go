@@ -22,6 +22,7 @@ func TestDependencyCycles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	before := s.Index()
 	for _, tc := range []struct{ name, on, want string }{
 		{"c", "a", "dependency cycle: shop_c -> shop_a -> shop_b -> shop_c"},
@@ -32,15 +33,18 @@ func TestDependencyCycles(t *testing.T) {
 			t.Errorf("%s on %s: %v", tc.name, tc.on, err)
 		}
 	}
+
 	b, _ := s.Snapshot().ServiceByName("shop_b")
 	sp := b.Clone().(*cluster.Service).Spec
 	sp.Labels[cluster.LabelDependsOn] = "a"
 	if _, err := c.UpdateService(t.Context(), b.ID, b.Version.Index, sp, control.UpdateOptions{}); err == nil || err.Error() != "dependency cycle: shop_b -> shop_a -> shop_b" {
 		t.Errorf("an update: %v", err)
 	}
+
 	if s.Index() != before {
 		t.Error("what is refused changed the store")
 	}
+
 	if err := create("c", "x"); err != nil {
 		t.Error(err)
 	}

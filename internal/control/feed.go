@@ -43,6 +43,7 @@ func (c *Control) Feed(ctx context.Context, of LogsOf) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := &Feed{m: m}
 	f.watch, f.snap = m.Store.Watch()
 	var spec *swarm.ContainerSpec
@@ -61,6 +62,7 @@ func (c *Control) Feed(ctx context.Context, of LogsOf) (*Feed, error) {
 		f.Close()
 		return nil, err
 	}
+
 	f.TTY = spec != nil && spec.TTY
 	return f, nil
 }
@@ -76,25 +78,31 @@ func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err 
 		if err != nil {
 			return nil, false, err
 		}
+
 		if changed = slices.ContainsFunc(events, f.concerns); changed {
 			f.snap = f.m.Store.Snapshot()
 		}
 	}
+
 	f.begun = true
 	if f.service == "" {
 		t, ok := store.Get[*cluster.Task](f.snap, f.task)
 		if !ok {
 			return nil, true, nil
 		}
+
 		return []*cluster.Task{t}, t.Ended(), nil
 	}
+
 	for t := range f.snap.TasksByService(f.service) {
 		tasks = append(tasks, t)
 	}
+
 	slices.SortStableFunc(tasks, func(a, b *cluster.Task) int {
 		if a.Slot != b.Slot {
 			return a.Slot - b.Slot
 		}
+
 		return strings.Compare(a.ID, b.ID)
 	})
 	_, there := store.Get[*cluster.Service](f.snap, f.service)
@@ -105,6 +113,7 @@ func (f *Feed) concerns(e store.Event) bool {
 	if e.Reset {
 		return true
 	}
+
 	switch e.Kind {
 	case cluster.KindService:
 		return e.ID == f.service
@@ -115,6 +124,7 @@ func (f *Feed) concerns(e store.Event) bool {
 			}
 		}
 	}
+
 	return false
 }
 

@@ -9,6 +9,7 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := New(c.images)
 	f.Activate(&Manager{
 		NodeID: m.NodeID, Store: m.Store.Fork(), ReadBarrier: func(context.Context) error { return nil },

@@ -18,27 +18,33 @@ func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 		if p.PublishedPort == 0 {
 			continue
 		}
+
 		if p.PublishMode != swarm.PortConfigPublishModeHost {
 			mesh[k] = true
 			continue
 		}
+
 		cl, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(k.Protocol, k.Port))
 		if ok && cl.Owner != s.ID {
 			return invalid("port '%d' is already in use by service '%s' (%s) as an ingress port", k.Port, cl.OwnerName, cl.Owner)
 		}
 	}
+
 	if len(mesh) == 0 {
 		return nil
 	}
+
 	for o := range store.List[*cluster.Service](snap) {
 		if o.ID == s.ID {
 			continue
 		}
+
 		for _, k := range cluster.FixedHostPorts(endpointSpec(o.Spec).Ports) {
 			if mesh[k] {
 				return invalid("port '%d' is already in use by service '%s' (%s) as a host-published port", k.Port, o.Spec.Name, o.ID)
 			}
 		}
 	}
+
 	return nil
 }

@@ -37,15 +37,18 @@ func TestHostPortConflicts(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, err, tt.text)
 		}
 	}
+
 	// A service does not conflict with itself: a port goes over from the mesh to the nodes and back.
 	svc, err := c.Service(t.Context(), "mesh", false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range []swarm.PortConfig{host(9090, 80), port(9090, 80)} {
 		if _, err := c.UpdateService(t.Context(), "mesh", svc.Version.Index, spec("mesh", 1, p), control.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
+
 		if svc, err = c.Service(t.Context(), "mesh", false); err != nil {
 			t.Fatal(err)
 		}

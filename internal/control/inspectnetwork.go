@@ -21,10 +21,12 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := find(snap, "network", ref, networkName)
 	if err != nil {
 		return nil, err
 	}
+
 	out := inspectNetwork(n)
 	out.Peers = []apinetwork.PeerInfo{}
 	if verbose {
@@ -35,22 +37,31 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 			}
 		}
 	}
+
 	for t := range snap.AttachedTasks() {
 		addr := t.Address(n.ID)
 		node, ok := store.Get[*cluster.Node](snap, t.NodeID)
 		if !addr.IsValid() || !ok {
 			continue
 		}
+
 		host, _ := netip.ParseAddr(node.Status.Addr)
 		p := apinetwork.PeerInfo{Name: node.Description.Hostname + "-" + node.ID[:min(12, len(node.ID))], IP: host}
 		if !slices.Contains(out.Peers, p) {
 			out.Peers = append(out.Peers, p)
 		}
+
 		if i, ok := out.Services[t.ServiceName]; ok && t.Status.State == swarm.TaskStateRunning {
-			i.Tasks = append(i.Tasks, apinetwork.Task{Name: taskName(t), EndpointID: t.ID, EndpointIP: addr, Info: map[string]string{"Host IP": node.Status.Addr}})
+			i.Tasks = append(i.Tasks, apinetwork.Task{
+				Name:       taskName(t),
+				EndpointID: t.ID,
+				EndpointIP: addr,
+				Info:       map[string]string{"Host IP": node.Status.Addr},
+			})
 			out.Services[t.ServiceName] = i
 		}
 	}
+
 	slices.SortFunc(out.Peers, func(a, b apinetwork.PeerInfo) int { return cmp.Compare(a.Name, b.Name) })
 	return &out, nil
 }
@@ -60,14 +71,17 @@ func serviceOn(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
 	if !slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), networkID) {
 		return nil
 	}
+
 	out := &apinetwork.ServiceInfo{Ports: []string{}, Tasks: []apinetwork.Task{}}
 	for _, v := range s.Endpoint.VirtualIPs {
 		if v.NetworkID == networkID && !out.VIP.IsValid() { // that of IPv4 comes first
 			out.VIP = v.Addr.Addr()
 		}
 	}
+
 	for _, p := range s.Endpoint.Ports {
 		out.Ports = append(out.Ports, fmt.Sprintf("Target: %d, Publish: %d", p.TargetPort, p.PublishedPort))
 	}
+
 	return out
 }

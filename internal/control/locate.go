@@ -29,10 +29,12 @@ func (c *Control) LocateNode(ctx context.Context, ref string) (id, name string, 
 	if err != nil {
 		return "", "", err
 	}
+
 	n, err := find(snap, "node", ref, nodeName)
 	if err != nil {
 		return "", "", err
 	}
+
 	return n.ID, NameOfNode(snap, n.ID), nil
 }
 
@@ -53,17 +55,21 @@ func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Plac
 	if err != nil {
 		return Place{}, err
 	}
+
 	t, err := findContainer(snap, ref, byTask)
 	if err != nil {
 		return Place{}, err
 	}
+
 	if containerOf(t) == "" {
 		text := fmt.Sprintf("task %s has no container: it is %s", taskName(t), t.Status.State)
 		if t.Status.Err != "" {
 			text += ": " + t.Status.Err
 		}
+
 		return Place{}, errdefs.ErrConflict.WithMessage(text)
 	}
+
 	return Place{t.NodeID, t.ID, containerOf(t)}, nil
 }
 
@@ -80,6 +86,7 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 		if t, ok := store.Get[*cluster.Task](snap, ref[dot+1:]); ok && taskName(t) == ref {
 			return t, nil
 		}
+
 		var best *cluster.Task
 		if s, ok := snap.ServiceByName(ref[:dot]); ok {
 			for t := range snap.TasksByService(s.ID) {
@@ -88,14 +95,18 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 				}
 			}
 		}
+
 		if best == nil {
 			return nil, none
 		}
+
 		return best, nil
 	}
+
 	if len(ref) < minPrefix {
 		return nil, none
 	}
+
 	var found *cluster.Task
 	for t := range store.List[*cluster.Task](snap) {
 		switch id := containerOf(t); {
@@ -108,9 +119,11 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 			found = t
 		}
 	}
+
 	if found == nil {
 		return nil, none
 	}
+
 	return found, nil
 }
 
@@ -126,10 +139,12 @@ func better(t, o *cluster.Task) bool {
 		case containerOf(t) != "":
 			return 1
 		}
+
 		return 0
 	}
 	if a, b := rank(t), rank(o); a != b {
 		return a > b
 	}
+
 	return t.CreatedAt.After(o.CreatedAt)
 }

@@ -39,13 +39,16 @@ func TestLocateTask(t *testing.T) {
 			if x.container != "" {
 				k.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: x.container}
 			}
+
 			tx.Write(store.Create(k))
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := control.New(nil)
 	c.Activate(&control.Manager{NodeID: "n1", Store: s, ReadBarrier: func(context.Context) error { return nil }})
 	for _, tt := range []struct {

@@ -18,6 +18,7 @@ func modeOf(m swarm.ServiceMode) string {
 	case m.GlobalJob != nil:
 		return "global-job"
 	}
+
 	return "replicated"
 }
 
@@ -31,6 +32,7 @@ func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 	case m.ReplicatedJob != nil && m.ReplicatedJob.MaxConcurrent != nil:
 		st.DesiredTasks = *m.ReplicatedJob.MaxConcurrent
 	}
+
 	completed := map[string]bool{} // by slot: a task on a node that was thought to be lost may complete one twice
 	global := m.Global != nil || m.GlobalJob != nil
 	for t := range snap.TasksByService(s.ID) {
@@ -38,20 +40,25 @@ func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 			if t.JobIteration == nil || t.JobIteration.Index != s.JobStatus.JobIteration.Index {
 				continue
 			}
+
 			if t.Status.State == swarm.TaskStateComplete {
 				completed[t.SlotClaim()] = true
 			}
 		}
+
 		if global && t.DesiredState == goal(s) && (s.JobStatus == nil || t.Status.State != swarm.TaskStateComplete) {
 			st.DesiredTasks++
 		}
+
 		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() {
 			continue
 		}
+
 		if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok && n.Status.State != swarm.NodeStateDown {
 			st.RunningTasks++
 		}
 	}
+
 	st.CompletedTasks = uint64(len(completed))
 	return st
 }
@@ -64,15 +71,20 @@ func showGivenUp(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
 		if s.UpdateStatus == nil && runsOut(s) {
 			out.UpdateStatus = ended(snap, s)
 		}
+
 		return
 	}
+
 	done, failed, works, total := cluster.JobProgress(s, snap.TasksByService(s.ID))
 	if failed == 0 || works > 0 || done+failed < total {
 		return
 	}
+
 	began := s.JobStatus.LastExecution
 	out.UpdateStatus = &swarm.UpdateStatus{
-		State: swarm.UpdateStatePaused, StartedAt: &began, Message: fmt.Sprintf("the job has ended: %d of %d tasks failed for good", failed, total),
+		State:     swarm.UpdateStatePaused,
+		StartedAt: &began,
+		Message:   fmt.Sprintf("the job has ended: %d of %d tasks failed for good", failed, total),
 	}
 }
 
@@ -91,9 +103,11 @@ func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 			slots[t.SlotClaim()] = t
 		}
 	}
+
 	if s.Spec.Mode.Replicated != nil && uint64(len(slots)) < s.Replicas() {
 		return nil
 	}
+
 	var failed, last *cluster.Task
 	count := 0
 	for _, t := range slots {
@@ -111,20 +125,30 @@ func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 		case t.Status.State != swarm.TaskStateComplete:
 			return nil // it was stopped
 		}
+
 		if last == nil || t.EndedAt.After(last.EndedAt) {
 			last = t
 		}
 	}
+
 	began := s.UpdatedAt
 	switch {
 	case failed != nil:
 		return &swarm.UpdateStatus{
-			State: swarm.UpdateStatePaused, StartedAt: &began, Message: fmt.Sprintf("%d of %d tasks failed for good: %s", count, len(slots), failed.Status.Err),
+			State:     swarm.UpdateStatePaused,
+			StartedAt: &began,
+			Message:   fmt.Sprintf("%d of %d tasks failed for good: %s", count, len(slots), failed.Status.Err),
 		}
 	case last != nil:
 		done := last.EndedAt
-		return &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: &began, CompletedAt: &done, Message: "the tasks have done their work, and are not started again"}
+		return &swarm.UpdateStatus{
+			State:       swarm.UpdateStateCompleted,
+			StartedAt:   &began,
+			CompletedAt: &done,
+			Message:     "the tasks have done their work, and are not started again",
+		}
 	}
+
 	return nil
 }
 
@@ -149,11 +173,14 @@ func wholeMode(m swarm.ServiceMode) swarm.ServiceMode {
 		if j.MaxConcurrent == nil {
 			j.MaxConcurrent = &one
 		}
+
 		if j.TotalCompletions == nil {
 			j.TotalCompletions = j.MaxConcurrent
 		}
+
 		m.ReplicatedJob = &j
 	}
+
 	return m
 }
 

@@ -28,20 +28,31 @@ func TestModesAreFilledIn(t *testing.T) {
 		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: number(1)}}},
 		"global":     {swarm.ServiceMode{Global: &swarm.GlobalService{}}, swarm.ServiceMode{Global: &swarm.GlobalService{}}},
 		"job": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: number(1), TotalCompletions: number(1)}}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+				MaxConcurrent:    number(1),
+				TotalCompletions: number(1),
+			}}},
 		"concurrent": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: number(3)}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: number(3), TotalCompletions: number(3)}}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+				MaxConcurrent:    number(3),
+				TotalCompletions: number(3),
+			}}},
 		"total": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: number(3)}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: number(1), TotalCompletions: number(3)}}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+				MaxConcurrent:    number(1),
+				TotalCompletions: number(3),
+			}}},
 	} {
 		mustCreate(t, c, inMode(name, tc.in))
 		svc, err := c.Service(t.Context(), name, false)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if d := cmp.Diff(tc.want, svc.Spec.Mode); d != "" {
 			t.Errorf("%s: %s", name, d)
 		}
+
 		if job := tc.want.ReplicatedJob != nil; (svc.JobStatus != nil) != job || job && svc.JobStatus.LastExecution.IsZero() {
 			t.Errorf("%s: job status %+v", name, svc.JobStatus)
 		}
@@ -55,6 +66,7 @@ func TestAModeNeverChanges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, spec("web", 3), control.UpdateOptions{})
 	if !errdefs.IsNotImplemented(err) || err.Error() != "service mode change is not allowed" {
 		t.Error(err)
@@ -71,18 +83,22 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if svc.JobStatus.JobIteration.Index != uint64(i) || svc.JobStatus.LastExecution.Before(last.LastExecution) || svc.UpdateStatus != nil {
 			t.Errorf("run %d: %+v, %+v", i, svc.JobStatus, svc.UpdateStatus)
 		}
+
 		last = *svc.JobStatus
 		if _, err := c.UpdateService(t.Context(), "web", svc.Version.Index, svc.Spec, o); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil || svc.JobStatus.JobIteration.Index != 3 || svc.UpdateStatus != nil {
 		t.Errorf("%+v %v", svc, err)
 	}
+
 	sp := svc.Spec
 	sp.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1}
 	if _, err := c.UpdateService(t.Context(), "web", svc.Version.Index, sp, control.UpdateOptions{}); !errdefs.IsInvalidArgument(err) || err.Error() != "Jobs may not have an update config" {
@@ -95,22 +111,29 @@ func TestASpecificationIsWhole(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	sp := spec("web", 1)
 	sp.UpdateConfig, sp.RollbackConfig = &swarm.UpdateConfig{Parallelism: 2}, &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
-	sp.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080}}} // as docker-py sends it
+	sp.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+		TargetPort:    80,
+		PublishedPort: 8080,
+	}}} // as docker-py sends it
 	mustCreate(t, c, sp)
 	list, err := c.Services(t.Context(), nil, false)
 	if err != nil || len(list) != 1 {
 		t.Fatal(list, err)
 	}
+
 	got := list[0].Spec
 	if u := got.UpdateConfig; u.FailureAction != "pause" || u.Order != "stop-first" || u.Parallelism != 2 {
 		t.Errorf("update config %+v", u)
 	}
+
 	if u := got.RollbackConfig; u.FailureAction != "pause" || u.Order != "start-first" {
 		t.Errorf("rollback config %+v", u)
 	}
+
 	if e := got.EndpointSpec; e.Mode != "vip" || e.Ports[0].Protocol != "tcp" || e.Ports[0].PublishMode != "ingress" {
 		t.Errorf("endpoint %+v", e)
 	}
+
 	if sp.UpdateConfig.Order != "" || sp.EndpointSpec.Ports[0].Protocol != "" {
 		t.Error("the caller's specification was changed")
 	}
@@ -124,10 +147,12 @@ func TestServiceStatus(t *testing.T) {
 		if node != "" {
 			k.NodeID = node
 		}
+
 		k.Status.State, k.DesiredState = state, desired
 		if run >= 0 {
 			k.JobIteration = &swarm.Version{Index: uint64(run)}
 		}
+
 		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(k)); return nil }); err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +162,10 @@ func TestServiceStatus(t *testing.T) {
 	task(g, 0, "node2id", "pending", "running", -1)
 	task(g, 0, "node3id", "shutdown", "shutdown", -1)
 	task(g, 0, "node1id", "failed", "shutdown", -1)
-	j := mustCreate(t, c, inMode("job", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: number(5), MaxConcurrent: number(2)}}))
+	j := mustCreate(t, c, inMode("job", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+		TotalCompletions: number(5),
+		MaxConcurrent:    number(2),
+	}}))
 	task(j, 0, "", "complete", "complete", 0)
 	task(j, 0, "", "complete", "shutdown", 0) // on a node that was thought to be lost
 	task(j, 1, "", "complete", "complete", 0)
@@ -151,10 +179,12 @@ func TestServiceStatus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := map[string]swarm.ServiceStatus{}
 	for _, v := range list {
 		got[v.Spec.Name] = *v.ServiceStatus
 	}
+
 	want := map[string]swarm.ServiceStatus{
 		"global":    {RunningTasks: 1, DesiredTasks: 2},
 		"job":       {RunningTasks: 1, DesiredTasks: 2, CompletedTasks: 2},
@@ -163,10 +193,12 @@ func TestServiceStatus(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
+
 	tasks, err := c.Tasks(t.Context(), map[string][]string{"service": {"global"}, "name": {g + ".node2id."}})
 	if err != nil || len(tasks) != 1 || !strings.HasPrefix(tasks[0].NodeID, "node2id") {
 		t.Errorf("%+v %v", tasks, err)
 	}
+
 	if tasks, err = c.Tasks(t.Context(), map[string][]string{"service": {"job"}, "desired-state": {"running"}}); err != nil || len(tasks) != 0 {
 		t.Errorf("tasks of a job count as running: %+v %v", tasks, err)
 	}

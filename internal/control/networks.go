@@ -33,12 +33,19 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 	n.Spec.Name, n.Spec.Labels, n.Spec.Ingress = "ingress", map[string]string{}, true
 	n.Spec.IPv6Enabled = true
 	n.Spec.DriverConfiguration = &swarm.Driver{Name: "overlay"}
-	n.DriverState = swarm.Driver{Name: "overlay", Options: map[string]string{cluster.OptionVNI: strconv.Itoa(IngressVNI)}}
+	n.DriverState = swarm.Driver{
+		Name:    "overlay",
+		Options: map[string]string{cluster.OptionVNI: strconv.Itoa(IngressVNI)},
+	}
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
 	for _, p := range []netip.Prefix{subnet, localSubnet(swarmID, IngressVNI)} {
 		n.IPAMOptions.Configs = append(n.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: p, Gateway: p.Addr().Next()})
 	}
-	n.Spec.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: slices.Clone(n.IPAMOptions.Configs)}
+
+	n.Spec.IPAMOptions = &swarm.IPAMOptions{
+		Driver:  swarm.Driver{Name: "default"},
+		Configs: slices.Clone(n.IPAMOptions.Configs),
+	}
 	return n
 }
 
@@ -48,10 +55,12 @@ func (c *Control) Networks(ctx context.Context) ([]apinetwork.Inspect, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out []apinetwork.Inspect
 	for n := range store.List[*cluster.Network](snap) {
 		out = append(out, inspectNetwork(n))
 	}
+
 	return out, nil
 }
 
@@ -67,9 +76,15 @@ func inspectNetwork(n *cluster.Network) apinetwork.Inspect {
 		for _, c := range n.IPAMOptions.Configs {
 			aux := maps.Clone(n.Reserved)
 			maps.DeleteFunc(aux, func(_ string, a netip.Addr) bool { return !c.Subnet.Contains(a) })
-			out.IPAM.Config = append(out.IPAM.Config, apinetwork.IPAMConfig{Subnet: c.Subnet, IPRange: c.Range, Gateway: c.Gateway, AuxAddress: aux})
+			out.IPAM.Config = append(out.IPAM.Config, apinetwork.IPAMConfig{
+				Subnet:     c.Subnet,
+				IPRange:    c.Range,
+				Gateway:    c.Gateway,
+				AuxAddress: aux,
+			})
 		}
 	}
+
 	return out
 }
 
@@ -85,6 +100,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 	if err := cluster.UnsupportedNetwork(r); err != nil {
 		return "", err
 	}
+
 	n := newNetwork(r)
 	n.ID = NewID(ctx)
 	var routed []netip.Prefix
@@ -93,6 +109,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 			return "", err
 		}
 	}
+
 	return n.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if o, ok := tx.IngressNetwork(); ok && r.Ingress {
 			return errdefs.ErrAlreadyExists.WithMessage(fmt.Sprintf("ingress network (%s) is already present", o.ID))
@@ -100,16 +117,23 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 		if _, ok := tx.NetworkByName(r.Name); ok || r.Name == "ingress" && !r.Ingress {
 			return errdefs.ErrAlreadyExists.WithMessage("network with name " + r.Name + " already exists")
 		}
+
 		n := n.Clone().(*cluster.Network)
 		if err := allocate(tx, n, routed); err != nil {
 			return err
 		}
+
 		tx.Write(store.Create(n))
-		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(cluster.KindNetwork, r.Name), Owner: n.ID, OwnerName: r.Name}))
+		tx.Write(store.Create(&cluster.Claim{
+			ID:        cluster.ClaimName(cluster.KindNetwork, r.Name),
+			Owner:     n.ID,
+			OwnerName: r.Name,
+		}))
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimVNI(n.VNI()), Owner: n.ID, OwnerName: r.Name}))
 		for _, a := range reserved(n) {
 			tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimAddr(n.ID, a), Owner: n.ID, OwnerName: r.Name}))
 		}
+
 		return nil
 	})
 }
@@ -129,6 +153,7 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	if n.Spec.Labels == nil {
 		n.Spec.Labels = map[string]string{}
 	}
+
 	n.Spec.Internal, n.Spec.Attachable, n.Spec.Ingress, n.Spec.Scope = r.Internal, r.Attachable, r.Ingress, "swarm"
 	n.Spec.DriverConfiguration = &swarm.Driver{Name: "overlay", Options: maps.Clone(r.Options)}
 	n.Spec.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
@@ -138,15 +163,22 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 			if !c.Subnet.IsValid() || c.Subnet.Addr().Is6() && !n.Spec.IPv6Enabled { // where IPv6 is off, its subnet means nothing, as in Docker
 				continue
 			}
-			n.Spec.IPAMOptions.Configs = append(n.Spec.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: c.Subnet, Range: c.IPRange, Gateway: c.Gateway})
+
+			n.Spec.IPAMOptions.Configs = append(n.Spec.IPAMOptions.Configs, swarm.IPAMConfig{
+				Subnet:  c.Subnet,
+				Range:   c.IPRange,
+				Gateway: c.Gateway,
+			})
 			for name, a := range c.AuxAddress {
 				if n.Reserved == nil {
 					n.Reserved = map[string]netip.Addr{}
 				}
+
 				n.Reserved[name] = a
 			}
 		}
 	}
+
 	return n
 }
 
@@ -157,20 +189,24 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 	if !known {
 		pools = &cluster.Claim{ID: cluster.ClaimPools}
 	}
+
 	pools = pools.Clone().(*cluster.Claim)
 	options := maps.Clone(n.Spec.DriverConfiguration.Options)
 	if options == nil {
 		options = map[string]string{}
 	}
+
 	if asked := options[cluster.OptionVNI]; asked == "" {
 		last, _ := strconv.ParseUint(pools.Owner, 10, 32)
 		vni, err := freeVNI(tx.Snapshot, uint32(last))
 		if err != nil {
 			return err
 		}
+
 		pools.Owner = strconv.FormatUint(uint64(vni), 10)
 		options[cluster.OptionVNI] = strconv.FormatUint(uint64(vni), 10)
 	}
+
 	n.DriverState = swarm.Driver{Name: "overlay", Options: options}
 	if c, taken := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimVNI(n.VNI())); taken {
 		return invalid("VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out", n.VNI(), c.OwnerName, cluster.OptionVNI)
@@ -178,11 +214,13 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 	if err := allocateSubnets(tx.Snapshot, n, pools, routed); err != nil {
 		return err
 	}
+
 	if known {
 		tx.Write(store.PutSpec(pools))
 	} else {
 		tx.Write(store.Create(pools))
 	}
+
 	return nil
 }
 
@@ -195,30 +233,37 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 		if o, ok := overlapping(snap, c.Subnet); ok {
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("invalid pool request: Pool overlaps with other one on this address space: %s is part of network %s", c.Subnet, o.Spec.Name))
 		}
+
 		four, six = four || c.Subnet.Addr().Is4(), six || c.Subnet.Addr().Is6()
 		configs = append(configs, c)
 	}
+
 	if !four {
 		last, _ := netip.ParsePrefix(pools.OwnerName)
 		subnet, err := freeSubnet(snap, last, routed)
 		if err != nil {
 			return err
 		}
+
 		pools.OwnerName = subnet.String()
 		configs = slices.Insert(configs, 0, swarm.IPAMConfig{Subnet: subnet})
 	}
+
 	if n.Spec.IPv6Enabled && !six {
 		subnet, err := freeSubnet6(snap, n.VNI())
 		if err != nil {
 			return err
 		}
+
 		configs = append(configs, swarm.IPAMConfig{Subnet: subnet})
 	}
+
 	for i := range configs {
 		if c := &configs[i]; !c.Gateway.IsValid() {
 			c.Gateway = c.Subnet.Addr().Next()
 		}
 	}
+
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}
 	mesh, _, _ := n.Subnet()
 	for _, c := range configs {
@@ -226,6 +271,7 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 			return invalid("invalid subnet %s: the routing mesh needs an address of it for each of %s", c.Subnet, mesh)
 		}
 	}
+
 	return nil
 }
 
@@ -245,12 +291,14 @@ func freeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
 	if s := snap.Swarm(); s != nil {
 		id = s.ID
 	}
+
 	for i := range 1 << 16 {
 		p := localSubnet(id, uint16(int(vni)+i))
 		if _, taken := overlapping(snap, p); !taken {
 			return p, nil
 		}
 	}
+
 	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage("every subnet of the swarm's local IPv6 prefix is in use: remove networks, or give this one a subnet")
 }
 
@@ -275,35 +323,41 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 			bits = int(s.SubnetSize)
 		}
 	}
+
 	taken := slices.Clone(routed)
 	for n := range store.List[*cluster.Network](snap) {
 		for _, c := range n.Subnets() {
 			taken = append(taken, c.Subnet)
 		}
 	}
+
 	for n := range store.List[*cluster.Node](snap) {
 		if a, err := netip.ParseAddr(n.Status.Addr); err == nil && a.Is4() {
 			taken = append(taken, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}
+
 	free := func(from, to netip.Prefix) (netip.Prefix, bool) { // after from, up to and with to
 		inside := !from.IsValid()
 		for _, pool := range pools {
 			if !pool.Addr().Is4() || pool.Bits() > bits {
 				continue
 			}
+
 			count := uint64(1) << (bits - pool.Bits())
 			for i := range count {
 				p := nth(pool, bits, (i+1)%count)
 				if inside && !slices.ContainsFunc(taken, p.Overlaps) {
 					return p, true
 				}
+
 				inside = inside || p == from
 				if to.IsValid() && p == to {
 					return netip.Prefix{}, false
 				}
 			}
 		}
+
 		return netip.Prefix{}, false
 	}
 	if p, ok := free(last, netip.Prefix{}); ok {
@@ -312,6 +366,7 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 	if p, ok := free(netip.Prefix{}, last); ok { // last is of other pools, or of the end of these
 		return p, nil
 	}
+
 	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage("could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network: remove networks, or give this one a subnet")
 }
 
@@ -347,10 +402,12 @@ func userOf(snap *store.Snapshot, t *cluster.Task) string {
 	if spec == nil {
 		return "task " + t.ID
 	}
+
 	where := t.NodeID
 	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok {
 		where = nodeName(n)
 	}
+
 	return fmt.Sprintf("container %.12s on node %s", spec.ContainerID, where)
 }
 
@@ -361,27 +418,33 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) er
 	if err != nil {
 		return err
 	}
+
 	if !unused {
 		m.awaitDetached(ctx, ref)
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		n, err := find(tx.Snapshot, "network", ref, networkName)
 		if err != nil {
 			return err
 		}
+
 		var users []string
 		for s := range store.List[*cluster.Service](tx.Snapshot) {
 			if n.Spec.Ingress && publishes(s) {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("ingress network cannot be removed because service %s depends on it", s.Spec.Name))
 			}
+
 			if slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), n.ID) {
 				users = append(users, s.Spec.Name)
 			}
 		}
+
 		if len(users) > 0 {
 			slices.Sort(users)
 			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s %s", n.Spec.Name, plural("service", len(users)), strings.Join(users, ", ")))
 		}
+
 		for t := range store.List[*cluster.Task](tx.Snapshot) {
 			// One that is stopping, or is about to because its service is gone, gives its node's part of the network back
 			// when it has ended.
@@ -392,19 +455,23 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) er
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s", n.Spec.Name, userOf(tx.Snapshot, t)))
 			}
 		}
+
 		tx.Write(store.Delete(n))
 		claims := []string{cluster.ClaimName(cluster.KindNetwork, n.Spec.Name), cluster.ClaimVNI(n.VNI())}
 		for _, a := range reserved(n) {
 			claims = append(claims, cluster.ClaimAddr(n.ID, a))
 		}
+
 		for _, id := range claims {
 			if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == n.ID {
 				tx.Write(store.Delete(cl))
 			}
 		}
+
 		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools); ok {
 			tx.Write(store.PutSpec(cl))
 		}
+
 		return nil
 	})
 }
@@ -426,6 +493,7 @@ func resolveNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 	if len(spec.TaskTemplate.Networks) == 0 {
 		return nil
 	}
+
 	list := slices.Clone(spec.TaskTemplate.Networks)
 	seen := map[string]bool{}
 	for i, a := range list {
@@ -435,6 +503,7 @@ func resolveNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 		if cluster.OfNode(a.Target) {
 			continue
 		}
+
 		n, err := find(snap, "network", a.Target, networkName)
 		if err != nil {
 			return err
@@ -445,9 +514,11 @@ func resolveNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 		if seen[n.ID] {
 			return invalid("network %s is named twice", n.Spec.Name)
 		}
+
 		seen[n.ID] = true
 		list[i].Target = n.ID
 	}
+
 	spec.TaskTemplate.Networks = list
 	return nil
 }

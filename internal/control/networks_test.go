@@ -55,6 +55,7 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 			t.Fatalf("%s: %v", r.Name, err)
 		}
 	}
+
 	want := map[string]string{"a": "10.0.1.0/24 4097", "mine": "10.0.2.0/23 4098", "b": "10.0.4.0/24 4099", "c": "10.0.5.0/24 4100", "vni": "10.0.6.0/24 5000"}
 	for name, w := range want {
 		n := record(t, s, name)
@@ -63,17 +64,21 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 			t.Errorf("%s has %s and gateway %s, want %s", name, got, gw, w)
 		}
 	}
+
 	list, err := c.Networks(t.Context())
 	if err != nil || len(list) != len(want)+1 { // the routing mesh, too
 		t.Fatalf("%d networks, %v", len(list), err)
 	}
+
 	// What a network had rests, because its containers may still be stopping, and is free again once the others are taken.
 	if err := c.RemoveNetwork(t.Context(), "a", false); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("again")); err != nil {
 		t.Fatal(err)
 	}
+
 	if p, _, _ := record(t, s, "again").Subnet(); p.String() != "10.0.7.0/24" || record(t, s, "again").VNI() != 4101 {
 		t.Errorf("%v %d", p, record(t, s, "again").VNI())
 	}
@@ -87,11 +92,13 @@ func TestPoolsGoRound(t *testing.T) {
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutSpec(sw)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	create := func(name string) string {
 		t.Helper()
 		if _, err := c.CreateNetwork(t.Context(), overlayRequest(name)); err != nil {
 			return err.Error()
 		}
+
 		p, _, _ := record(t, s, name).Subnet()
 		return p.String()
 	}
@@ -99,17 +106,21 @@ func TestPoolsGoRound(t *testing.T) {
 	for _, name := range []string{"a", "b", "c", "d"} {
 		got = append(got, create(name))
 	}
+
 	if want := []string{"10.9.1.0/24", "10.9.0.0/24", "10.8.0.0/24"}; !slices.Equal(got[:3], want) || !strings.Contains(got[3], "could not find an available, non-overlapping IPv4 address pool") {
 		t.Errorf("%q", got)
 	}
+
 	for _, name := range []string{"b", "a"} {
 		if err := c.RemoveNetwork(t.Context(), name, false); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if got := create("e"); got != "10.9.1.0/24" {
 		t.Errorf("after the last of the pools: %s", got)
 	}
+
 	if got := create("f"); got != "10.9.0.0/24" {
 		t.Errorf("then: %s", got)
 	}
@@ -125,9 +136,11 @@ func TestANetworkHasNoNodeInIt(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {
 		t.Fatal(err)
 	}
+
 	if p, _, _ := record(t, s, "a").Subnet(); p.String() != "10.0.2.0/24" {
 		t.Errorf("subnet %s has the node's own address", p)
 	}
@@ -146,6 +159,7 @@ func TestANetworkIsNotWhereTheHostHasAWay(t *testing.T) {
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {
 		t.Fatal(err)
 	}
+
 	if p, _, _ := record(t, s, "a").Subnet(); p.String() != "10.0.4.0/24" {
 		t.Errorf("subnet %s", p)
 	}
@@ -156,12 +170,14 @@ func TestRefusedNetworks(t *testing.T) {
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {
 		t.Fatal(err)
 	}
+
 	sp := spec("web", 1)
 	sp.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "a", Aliases: []string{"www"}}}
 	web := mustCreate(t, c, sp)
 	if svc, _ := c.Service(t.Context(), "web", false); svc.Spec.TaskTemplate.Networks[0].Target != record(t, s, "a").ID {
 		t.Errorf("the network's name was kept: %+v", svc.Spec.TaskTemplate.Networks)
 	}
+
 	id := record(t, s, "a").ID
 	create := func(r apinetwork.CreateRequest) error { _, err := c.CreateNetwork(t.Context(), r); return err }
 	service := func(targets ...string) error {
@@ -169,6 +185,7 @@ func TestRefusedNetworks(t *testing.T) {
 		for _, n := range targets {
 			sp.TaskTemplate.Networks = append(sp.TaskTemplate.Networks, swarm.NetworkAttachmentConfig{Target: n})
 		}
+
 		_, err := c.CreateService(t.Context(), sp, "", false)
 		return err
 	}
@@ -178,11 +195,14 @@ func TestRefusedNetworks(t *testing.T) {
 		is   func(error) bool
 		text string
 	}{
-		"no name":          {create(overlayRequest("")), errdefs.IsInvalidArgument, "name is empty"},
-		"bad name":         {create(overlayRequest("a b")), errdefs.IsInvalidArgument, `"a b"`},
-		"taken name":       {create(overlayRequest("a")), errdefs.IsAlreadyExists, "network with name a already exists"},
-		"ingress":          {create(overlayRequest("ingress")), errdefs.IsAlreadyExists, "network with name ingress already exists"},
-		"driver":           {create(apinetwork.CreateRequest{Name: "x", Driver: "macvlan"}), errdefs.IsNotImplemented, "Driver"},
+		"no name":    {create(overlayRequest("")), errdefs.IsInvalidArgument, "name is empty"},
+		"bad name":   {create(overlayRequest("a b")), errdefs.IsInvalidArgument, `"a b"`},
+		"taken name": {create(overlayRequest("a")), errdefs.IsAlreadyExists, "network with name a already exists"},
+		"ingress":    {create(overlayRequest("ingress")), errdefs.IsAlreadyExists, "network with name ingress already exists"},
+		"driver": {create(apinetwork.CreateRequest{
+			Name:   "x",
+			Driver: "macvlan",
+		}), errdefs.IsNotImplemented, "Driver"},
 		"unmasked subnet":  {create(overlayRequest("x", subnet("10.1.0.1/24"))), errdefs.IsInvalidArgument, "invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
 		"overlap":          {create(overlayRequest("x", subnet("10.0.0.0/16"))), errdefs.IsPermissionDenied, "Pool overlaps with other one on this address space: 10.0.0.0/16 is part of network a"},
 		"overlaps ingress": {create(overlayRequest("x", subnet("10.255.3.0/24"))), errdefs.IsPermissionDenied, "network ingress"},
@@ -210,37 +230,50 @@ func TestRefusedNetworks(t *testing.T) {
 			t.Errorf("%s: %v, want %q", name, tc.err, tc.text)
 		}
 	}
+
 	if s.Index() != before {
 		t.Errorf("a refusal changed something")
 	}
+
 	// A service that is gone leaves its network removable, although the planners have not told its tasks yet. Another
 	// service's task that still has what an update took from it keeps the network until it is to go.
 	other := mustCreate(t, c, spec("other", 1))
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
+
 	orphan := &cluster.Task{}
 	orphan.ID, orphan.ServiceID, orphan.NodeID, orphan.Status.State, orphan.DesiredState = "orphan", web, "node1id", swarm.TaskStateRunning, swarm.TaskStateRunning
-	orphan.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: id}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.4/24")}}}
+	orphan.NetworksAttachments = []swarm.NetworkAttachment{{
+		Network:   swarm.Network{ID: id},
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.4/24")},
+	}}
 	task := &cluster.Task{}
 	task.ServiceID = other
 	task.ID, task.NodeID, task.Status.State, task.DesiredState = "t", "node1id", swarm.TaskStateRunning, swarm.TaskStateRunning
-	task.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: id}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")}}}
+	task.NetworksAttachments = []swarm.NetworkAttachment{{
+		Network:   swarm.Network{ID: id},
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")},
+	}}
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); tx.Write(store.Create(orphan)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.RemoveNetwork(t.Context(), "a", false); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "in use by task t") {
 		t.Error(err)
 	}
+
 	have, _ := store.Get[*cluster.Task](s.Snapshot(), "t")
 	done := have.Clone().(*cluster.Task)
 	done.DesiredState = swarm.TaskStateRemove
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutSpec(done)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.RemoveNetwork(t.Context(), id, false); err != nil {
 		t.Error(err)
 	}
+
 	if slices.ContainsFunc(slices.Collect(store.List[*cluster.Claim](s.Snapshot())), func(c *cluster.Claim) bool { return c.Owner == id }) {
 		t.Error("a claim of the removed network is left")
 	}
@@ -259,11 +292,13 @@ func allocates(t *testing.T, s *store.Store) {
 			if err != nil {
 				return
 			}
+
 			for _, e := range events {
 				k, ok := e.New.(*cluster.Task)
 				if !ok || k.Status.State != swarm.TaskStateNew || k.Status.Err != "" {
 					continue
 				}
+
 				c := cluster.Fork(k)
 				if addr := k.Asked; addr == netip.MustParseAddr("10.5.0.66") {
 					c.Status.Err = "Address already in use"
@@ -271,9 +306,14 @@ func allocates(t *testing.T, s *store.Store) {
 					if !addr.IsValid() {
 						addr = netip.MustParseAddr("10.5.0.10")
 					}
-					c.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: k.Spec.Networks[0].Target}, Addresses: []netip.Prefix{netip.PrefixFrom(addr, 24)}}}
+
+					c.NetworksAttachments = []swarm.NetworkAttachment{{
+						Network:   swarm.Network{ID: k.Spec.Networks[0].Target},
+						Addresses: []netip.Prefix{netip.PrefixFrom(addr, 24)},
+					}}
 					c.Status.State = swarm.TaskStateRunning
 				}
+
 				if _, _, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.PutBoth(c)}}}); err != nil {
 					return
 				}
@@ -291,12 +331,19 @@ func TestAttachments(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	allocates(t, s)
 	ask := func(id string, change ...func(*cluster.AttachRequest)) cluster.AttachRequest {
-		r := cluster.AttachRequest{TaskID: id, ContainerID: "c1", Network: "team", Names: []string{"one", "alias"}}
+		r := cluster.AttachRequest{
+			TaskID:      id,
+			ContainerID: "c1",
+			Network:     "team",
+			Names:       []string{"one", "alias"},
+		}
 		for _, f := range change {
 			f(&r)
 		}
+
 		return r
 	}
 	addr := func(a string) func(*cluster.AttachRequest) {
@@ -330,32 +377,40 @@ func TestAttachments(t *testing.T) {
 		} else {
 			got = a.TaskID + " " + a.Addr.String()
 		}
+
 		if got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 		}
 	}
+
 	if tasks := slices.Collect(s.Snapshot().TasksByNode("node1id")); len(tasks) != 0 {
 		t.Errorf("one that was refused left %d tasks", len(tasks))
 	}
+
 	if _, err := c.Attach(t.Context(), "node1id", ask("t11")); err != nil {
 		t.Fatal(err)
 	}
+
 	for want, filter := range map[int]map[string][]string{0: nil, 1: {"runtime": {"attachment"}}} {
 		if list, err := c.Tasks(t.Context(), filter); err != nil || len(list) != want {
 			t.Errorf("%v lists %d tasks, %v", filter, len(list), err)
 		}
 	}
+
 	if err := c.Detach(t.Context(), "node2id", []string{"t11"}); err != nil || s.Snapshot().Index() == 0 {
 		t.Error(err)
 	}
+
 	if _, ok := store.Get[*cluster.Task](s.Snapshot(), "t11"); !ok {
 		t.Error("another node gave it back")
 	}
+
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := c.RemoveNetwork(short, "team", false); err == nil {
 		t.Error("a network that a container is on was removed")
 	}
+
 	go func() { _ = c.Detach(t.Context(), "node1id", []string{"t11", "t99"}) }()
 	if err := c.RemoveNetwork(t.Context(), "team", false); err != nil {
 		t.Error(err)
@@ -367,7 +422,9 @@ func TestReservedAddresses(t *testing.T) {
 	aux := func(a string) func(*apinetwork.CreateRequest) {
 		return func(r *apinetwork.CreateRequest) {
 			r.IPAM = &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{
-				Subnet: netip.MustParsePrefix("10.6.0.0/24"), Gateway: netip.MustParseAddr("10.6.0.1"), AuxAddress: map[string]netip.Addr{"printer": netip.MustParseAddr(a)},
+				Subnet:     netip.MustParsePrefix("10.6.0.0/24"),
+				Gateway:    netip.MustParseAddr("10.6.0.1"),
+				AuxAddress: map[string]netip.Addr{"printer": netip.MustParseAddr(a)},
 			}}}
 		}
 	}
@@ -378,20 +435,25 @@ func TestReservedAddresses(t *testing.T) {
 			t.Errorf("%s: %v", a, err)
 		}
 	}
+
 	id, err := c.CreateNetwork(t.Context(), overlayRequest("a", aux("10.6.0.5")))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	claim := cluster.ClaimAddr(id, netip.MustParseAddr("10.6.0.5"))
 	if cl, ok := store.Get[*cluster.Claim](s.Snapshot(), claim); !ok || cl.Owner != id {
 		t.Errorf("%+v", cl)
 	}
+
 	if i, err := c.Network(t.Context(), "a", false); err != nil || i.IPAM.Config[0].AuxAddress["printer"] != netip.MustParseAddr("10.6.0.5") {
 		t.Errorf("%+v %v", i, err)
 	}
+
 	if err := c.RemoveNetwork(t.Context(), "a", false); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, ok := store.Get[*cluster.Claim](s.Snapshot(), claim); ok {
 		t.Error("the address stays reserved")
 	}
@@ -405,15 +467,18 @@ func TestIngress(t *testing.T) {
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh)); !errdefs.IsAlreadyExists(err) || err.Error() != "ingress network ("+first+") is already present" {
 		t.Error(err)
 	}
+
 	web := &cluster.Service{}
 	web.ID, web.Spec.Name = "webid", "web"
 	web.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080}}}
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(web)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.RemoveNetwork(t.Context(), "ingress", false); !errdefs.IsFailedPrecondition(err) || err.Error() != "ingress network cannot be removed because service web depends on it" {
 		t.Error(err)
 	}
+
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		w, _ := store.Get[*cluster.Service](tx.Snapshot, "webid")
 		tx.Write(store.Delete(w))
@@ -421,14 +486,17 @@ func TestIngress(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.RemoveNetwork(t.Context(), "ingress", false); err != nil {
 		t.Fatal(err)
 	}
+
 	// Without one, no service comes to publish ports by it, and those that do not are as they were.
 	const words = "service needs ingress network, but no ingress network is present: make one by 'network create"
 	if _, err := c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), words) {
 		t.Errorf("a new service: %v", err)
 	}
+
 	id := mustCreate(t, c, spec("plain", 1))
 	before := s.Index()
 	update := func(sp swarm.ServiceSpec) error {
@@ -439,9 +507,11 @@ func TestIngress(t *testing.T) {
 	if err := update(spec("plain", 1, port(8080, 80))); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), words) || s.Index() != before {
 		t.Errorf("an update: %v", err)
 	}
+
 	if err := update(spec("plain", 2)); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh, subnet("10.11.0.0/16"))); err != nil || !record(t, s, "mine").Spec.Ingress {
 		t.Error(err)
 	}
@@ -453,6 +523,7 @@ func TestVerboseNetwork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	web := &cluster.Service{}
 	web.ID, web.Spec.Name = "webid", "web"
 	web.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: id}}
@@ -460,17 +531,23 @@ func TestVerboseNetwork(t *testing.T) {
 	k := &cluster.Task{ServiceName: "web"}
 	k.ID, k.ServiceID, k.NodeID, k.Slot, k.DesiredState = "t1", "webid", "node1id", 1, swarm.TaskStateRunning
 	k.Status.State = swarm.TaskStateRunning
-	k.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: id}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.3/24")}}}
+	k.NetworksAttachments = []swarm.NetworkAttachment{{
+		Network:   swarm.Network{ID: id},
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.3/24")},
+	}}
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(web)); tx.Write(store.Create(k)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	if i, err := c.Network(t.Context(), "a", false); err != nil || i.Services != nil || len(i.Peers) != 1 || i.Peers[0].Name != "node1-node1id" {
 		t.Errorf("%+v %v", i, err)
 	}
+
 	i, err := c.Network(t.Context(), "a", true)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if w := i.Services["web"]; w.VIP != netip.MustParseAddr("10.0.1.2") || len(w.Tasks) != 1 || w.Tasks[0].Name != "web.1.t1" || w.Tasks[0].EndpointIP != netip.MustParseAddr("10.0.1.3") {
 		t.Errorf("%+v", i.Services)
 	}
@@ -489,34 +566,43 @@ func TestNetworkFamilies(t *testing.T) {
 		for _, p := range list {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix(p)})
 		}
+
 		if _, err := c.CreateNetwork(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
+
 		n, err := c.Network(t.Context(), name, false)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out := fmt.Sprint(n.EnableIPv6)
 		for _, c := range n.IPAM.Config {
 			if c.Gateway != c.Subnet.Addr().Next() {
 				t.Errorf("gateway: %+v", c)
 			}
+
 			out += " " + c.Subnet.String()
 		}
+
 		return out
 	}
 	if got := subnets(nil, "10.50.0.0/24", "10.51.0.0/24"); got != "false 10.50.0.0/24 10.51.0.0/24" {
 		t.Errorf("several subnets: %s", got)
 	}
+
 	if got := subnets(&yes, "fd50::/64", "10.52.0.0/24"); got != "true fd50::/64 10.52.0.0/24" {
 		t.Errorf("one of each: %s", got)
 	}
+
 	if got := subnets(nil, "fd51::/64"); !strings.HasPrefix(got, "true 10.0.") || !strings.HasSuffix(got, " fd51::/64") {
 		t.Errorf("a subnet of IPv6 only: %s", got)
 	}
+
 	if got := subnets(&no, "fd52::/64", "10.53.0.0/24"); got != "false 10.53.0.0/24" {
 		t.Errorf("IPv6 that is off: %s", got)
 	}
+
 	one, two := subnets(&yes), subnets(&yes)
 	if !strings.HasPrefix(one, "true 10.0.") || !strings.Contains(one, " fd") || one == two || one[strings.Index(one, " fd"):] == two[strings.Index(two, " fd"):] {
 		t.Errorf("of the pools: %s, then %s", one, two)

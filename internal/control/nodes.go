@@ -19,18 +19,22 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 	if err != nil {
 		return nil, err
 	}
+
 	fl := filters(f)
 	if err := fl.known("id", "name", "label", "node.label", "membership", "role"); err != nil {
 		return nil, err
 	}
+
 	roles, err := fl.words("role", "worker", "manager")
 	if err != nil {
 		return nil, err
 	}
+
 	memberships, err := fl.words("membership", "accepted", "pending")
 	if err != nil {
 		return nil, err
 	}
+
 	out := []swarm.Node{}
 	for n := range store.List[*cluster.Node](snap) {
 		if fl.any("id", prefixOf(n.ID)) && fl.any("name", prefixOf(nodeName(n))) && fl.labels("node.label", n.Spec.Labels) &&
@@ -39,6 +43,7 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 			out = append(out, m.node(n, isStale(ctx)))
 		}
 	}
+
 	return out, nil
 }
 
@@ -55,6 +60,7 @@ func (f filters) words(key string, known ...string) ([]string, error) {
 			return nil, invalid("Invalid %s filter: '%s'", key, v)
 		}
 	}
+
 	return out, nil
 }
 
@@ -69,13 +75,16 @@ func (c *Control) Node(ctx context.Context, ref string) (*swarm.Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if ref == "self" {
 		ref = m.NodeID
 	}
+
 	n, err := find(snap, "node", ref, nodeName)
 	if err != nil {
 		return nil, err
 	}
+
 	out := m.node(n, isStale(ctx))
 	return &out, nil
 }
@@ -87,6 +96,7 @@ func (m *Manager) node(n *cluster.Node, stale bool) swarm.Node {
 	if n.DiskFull > 0 && out.Status.Message == "" {
 		out.Status.Message = fmt.Sprintf("the disk was found %d%% full: the node takes no new tasks", n.DiskFull)
 	}
+
 	if out.ManagerStatus != nil {
 		out.ManagerStatus.Leader = m.Leader() == n.ID
 		out.ManagerStatus.Reachability = swarm.ReachabilityReachable
@@ -94,12 +104,14 @@ func (m *Manager) node(n *cluster.Node, stale bool) swarm.Node {
 			out.ManagerStatus.Reachability = swarm.ReachabilityUnreachable
 		}
 	}
+
 	if stale && n.ID != m.NodeID {
 		out.Status.State, out.Status.Message = swarm.NodeStateUnknown, "the swarm has no leader that hears it; it was "+string(n.Status.State)
 		if out.ManagerStatus != nil {
 			out.ManagerStatus.Reachability = swarm.ReachabilityUnknown
 		}
 	}
+
 	return out
 }
 
@@ -110,10 +122,12 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 	if err != nil {
 		return err
 	}
+
 	spec.Role, spec.Availability = swarm.NodeRole(strings.ToLower(string(spec.Role))), swarm.NodeAvailability(strings.ToLower(string(spec.Availability)))
 	if err := checkAvailability(spec.Availability); err != nil {
 		return err
 	}
+
 	if n, err := find(m.Store.Snapshot(), "node", ref, nodeName); err == nil && n.Spec.Role == swarm.NodeRoleManager && spec.Role == swarm.NodeRoleWorker {
 		select {
 		case c.demoting <- struct{}{}:
@@ -122,6 +136,7 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 			return context.Cause(ctx)
 		}
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old, err := find(tx.Snapshot, "node", ref, nodeName)
 		if err != nil {
@@ -130,6 +145,7 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 		if old.Version.Index != version {
 			return outOfSequence()
 		}
+
 		switch {
 		case spec.Role != swarm.NodeRoleManager && spec.Role != swarm.NodeRoleWorker:
 			return invalid("invalid Role: %q", string(spec.Role))
@@ -143,6 +159,7 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 					"install a newer version on it", old.ID, old.LevelOf(), s.LevelOf()))
 			}
 		}
+
 		n := old.Clone().(*cluster.Node)
 		n.Spec = spec
 		tx.Write(store.PutSpec(n))
@@ -157,11 +174,13 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 	if err != nil {
 		return err
 	}
+
 	if n, err := find(m.Store.Snapshot(), "node", ref, nodeName); err == nil && n.Spec.Role != swarm.NodeRoleManager && m.Retired != nil {
 		if err := m.Retired(ctx, n.ID); err != nil {
 			return err
 		}
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		n, err := find(tx.Snapshot, "node", ref, nodeName)
 		if err != nil {
@@ -173,11 +192,13 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 		if !force && n.Status.State == swarm.NodeStateReady {
 			return errdefs.ErrFailedPrecondition.WithMessage("node " + n.ID + " is not down and can't be removed")
 		}
+
 		tx.Write(store.Delete(n))
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimRemoved(n.ID), Owner: n.ID, OwnerName: nodeName(n)}))
 		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimNodeIndex(n.Index)); ok && cl.Owner == n.ID {
 			tx.Write(store.Delete(cl))
 		}
+
 		return nil
 	})
 }

@@ -22,10 +22,12 @@ func TestFiltersOfNodes(t *testing.T) {
 			n.Description.Engine.Labels = map[string]string{"os": host[:2]}
 			tx.Write(store.Create(n))
 		}
+
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	type f = map[string][]string
 	for _, tc := range []struct {
 		name string
@@ -57,6 +59,7 @@ func TestFiltersOfNodes(t *testing.T) {
 			for _, n := range nodes {
 				ids = append(ids, n.ID)
 			}
+
 			slices.Sort(ids)
 			got := strings.Join(ids, " ")
 			if err != nil {
@@ -65,14 +68,17 @@ func TestFiltersOfNodes(t *testing.T) {
 					t.Errorf("the class of %v", err)
 				}
 			}
+
 			if got != tc.want {
 				t.Errorf("%s, want %s", got, tc.want)
 			}
 		})
 	}
+
 	if _, err := c.Tasks(t.Context(), f{"node": {"node1"}, "desired-state": {"Running", "shutdown"}}); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := c.Tasks(t.Context(), f{"desired-state": {"tired"}}); err == nil || err.Error() != "Invalid desired-state filter: 'tired'" {
 		t.Errorf("%v", err)
 	}
@@ -84,13 +90,16 @@ func TestANodesSpecificationInCapitals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n.Spec.Availability, n.Spec.Role = "Drain", "MANAGER"
 	if err := c.UpdateNode(t.Context(), n.ID, n.Version.Index, n.Spec); err != nil {
 		t.Fatal(err)
 	}
+
 	if n, err = c.Node(t.Context(), "node1"); err != nil || n.Spec.Availability != swarm.NodeAvailabilityDrain || n.Spec.Role != swarm.NodeRoleManager {
 		t.Errorf("%+v, %v", n, err)
 	}
+
 	for want, change := range map[string]func(*swarm.NodeSpec){
 		`invalid Availability: "asleep"`: func(s *swarm.NodeSpec) { s.Availability = "asleep" },
 		`invalid Role: "boss"`:           func(s *swarm.NodeSpec) { s.Role = "boss" },

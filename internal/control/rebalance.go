@@ -14,6 +14,7 @@ func (c *Control) RebalanceService(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		s, err := find(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
@@ -25,6 +26,7 @@ func (c *Control) RebalanceService(ctx context.Context, ref string) error {
 		if s.Rebalancing {
 			return nil
 		}
+
 		s = cluster.Fork(s)
 		s.Rebalancing = true
 		tx.Write(store.PutState(s))

@@ -21,6 +21,7 @@ func TestARefusalIsNotMadeFromAnOldReplica(t *testing.T) {
 			for _, o := range o {
 				tx.Write(store.Create(o))
 			}
+
 			return nil
 		})
 		return err
@@ -29,16 +30,23 @@ func TestARefusalIsNotMadeFromAnOldReplica(t *testing.T) {
 	late.ID, late.Spec.Name = "late", "late"
 	c := control.New(nil)
 	behind := true
-	c.Activate(&control.Manager{NodeID: "m1", Store: s, Leader: func() string { return "m1" }, ReadBarrier: func(context.Context) error {
-		if !behind {
-			return nil
-		}
-		behind = false
-		return arrive(late)
-	}})
+	c.Activate(&control.Manager{
+		NodeID: "m1",
+		Store:  s,
+		Leader: func() string { return "m1" },
+		ReadBarrier: func(context.Context) error {
+			if !behind {
+				return nil
+			}
+
+			behind = false
+			return arrive(late)
+		},
+	})
 	if err := c.RemoveService(t.Context(), "late"); err != nil {
 		t.Errorf("removing what was there all along: %v", err)
 	}
+
 	if err := c.RemoveService(t.Context(), "late"); !errdefs.IsNotFound(err) {
 		t.Errorf("removing it again: %v", err)
 	}

@@ -56,6 +56,7 @@ func (m *Manager) once(ctx context.Context, r Request, fn func(*store.Tx) error)
 			return ctx, fn, err
 		}
 	}
+
 	return store.WithRequest(ctx, r.ID), func(tx *store.Tx) error {
 		switch applied, known := m.Store.Applied(r.ID, r.Since); {
 		case applied:
@@ -63,6 +64,7 @@ func (m *Manager) once(ctx context.Context, r Request, fn func(*store.Tx) error)
 		case r.Try > 0 && !known:
 			return errdefs.ErrUnavailable.WithMessage("this manager does not know what was done before it began")
 		}
+
 		return fn(tx)
 	}, nil
 }
@@ -92,9 +94,11 @@ func (t *tries) begin(ctx context.Context, r Request) (end func(), err error) {
 		if t.of == nil {
 			t.of = map[string]*tried{}
 		}
+
 		q = &tried{writing: make(chan struct{}, 1)}
 		t.of[r.ID] = q
 	}
+
 	q.here++
 	q.last = max(q.last, r.Try)
 	t.mu.Unlock()
@@ -104,6 +108,7 @@ func (t *tries) begin(ctx context.Context, r Request) (end func(), err error) {
 		t.leave(r.ID, q)
 		return nil, context.Cause(ctx)
 	}
+
 	end = func() {
 		<-q.writing
 		t.leave(r.ID, q)
@@ -115,6 +120,7 @@ func (t *tries) begin(ctx context.Context, r Request) (end func(), err error) {
 		end()
 		return nil, errdefs.ErrUnavailable.WithMessage("the request was repeated meanwhile")
 	}
+
 	return end, nil
 }
 

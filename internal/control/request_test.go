@@ -29,60 +29,81 @@ func TestACreationIsMadeOnce(t *testing.T) {
 		if err == nil && r.ID != made.ID {
 			t.Errorf("the service is %s, want %s", r.ID, made.ID)
 		}
+
 		return err
 	}
 	if err := create(again); err != nil { // the first try is in nobody's log
 		t.Fatal(err)
 	}
+
 	index := s.Index()
 	if err := create(again); err != nil || s.Index() != index {
 		t.Errorf("what is there: %v, %d entries", err, s.Index()-index)
 	}
+
 	if err := create(control.Request{ID: cluster.NewID()}); !errdefs.IsAlreadyExists(err) {
 		t.Errorf("another request for the name: %v", err)
 	}
+
 	// Somebody has removed it since: it must not come back, by whichever try.
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := create(first); !errdefs.IsUnavailable(err) { // it comes late, and nobody waits for it
 		t.Error(err)
 	}
+
 	if err := create(again); err != nil {
 		t.Error(err)
 	}
+
 	for range store.List[*cluster.Service](s.Snapshot()) {
 		t.Error("the service is back")
 	}
+
 	// An update is done once, too, and is no update of a version that is gone.
 	svc := mustCreate(t, c, spec("api", 1))
 	have, err := c.Service(t.Context(), svc, false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	update := control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1}
 	for i := range 2 {
 		if _, err := c.UpdateService(control.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err != nil {
 			t.Errorf("update %d: %v", i, err)
 		}
 	}
+
 	update.ID = cluster.NewID()
 	if _, err := c.UpdateService(control.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err == nil || err.Error() != "update out of sequence" {
 		t.Errorf("another update of the old version: %v", err)
 	}
+
 	if err := c.RemoveService(t.Context(), "api"); err != nil {
 		t.Fatal(err)
 	}
+
 	// The same holds for secrets, configs and networks.
 	for kind, make := range map[string]func(control.Request) (string, error){
 		"secret": func(made control.Request) (string, error) {
-			return c.CreateSecret(control.WithRequest(t.Context(), made), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "a"}, Data: []byte("x")})
+			return c.CreateSecret(control.WithRequest(t.Context(), made), swarm.SecretSpec{
+				Annotations: swarm.Annotations{Name: "a"},
+				Data:        []byte("x"),
+			})
 		},
 		"config": func(made control.Request) (string, error) {
-			return c.CreateConfig(control.WithRequest(t.Context(), made), swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "a"}, Data: []byte("x")})
+			return c.CreateConfig(control.WithRequest(t.Context(), made), swarm.ConfigSpec{
+				Annotations: swarm.Annotations{Name: "a"},
+				Data:        []byte("x"),
+			})
 		},
 		"network": func(made control.Request) (string, error) {
-			return c.CreateNetwork(control.WithRequest(t.Context(), made), network.CreateRequest{Name: "a", Driver: "overlay"})
+			return c.CreateNetwork(control.WithRequest(t.Context(), made), network.CreateRequest{
+				Name:   "a",
+				Driver: "overlay",
+			})
 		},
 	} {
 		made := control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1}
@@ -108,6 +129,7 @@ func TestARotationIsDoneOnce(t *testing.T) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	}
+
 	if got := names(s); !slices.Equal(got, []string{"pass", "pass.v1"}) {
 		t.Errorf("secrets %v", got)
 	}
@@ -143,13 +165,16 @@ func TestALateTryMakesNothing(t *testing.T) {
 		if _, err := c.CreateService(control.WithRequest(t.Context(), r), spec("web", 1), "", false); !errdefs.IsAlreadyExists(err) {
 			t.Errorf("the second try: %v", err)
 		}
+
 		if err := c.RemoveService(t.Context(), other); err != nil {
 			t.Error(err)
 		}
+
 		close(registry.answer)
 		if err := <-first; !errdefs.IsUnavailable(err) {
 			t.Errorf("the first try: %v", err)
 		}
+
 		for range store.List[*cluster.Service](s.Snapshot()) {
 			t.Error("what was refused was made")
 		}
@@ -174,6 +199,7 @@ func TestAManagerThatCannotTellMakesNothing(t *testing.T) {
 	if !errors.Is(err, errdefs.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
+
 	made.Since = s.Index()
 	if _, err := c.CreateService(control.WithRequest(t.Context(), made), spec("web", 1), "", false); err != nil {
 		t.Error(err)

@@ -21,10 +21,12 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 	if cert == "" && key == "" && !forced {
 		return nil
 	}
+
 	had, ok := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
 	if !ok {
 		return errdefs.ErrUnavailable.WithMessage("this manager has not received the swarm's state yet: try again")
 	}
+
 	a := had.Clone().(*cluster.Authority)
 	var err error
 	if cert == "" && key == "" {
@@ -35,13 +37,16 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 	if err != nil {
 		return invalid("%s", err)
 	}
+
 	if a.Next != nil {
 		a.Next.Began = now
 	}
+
 	info, err := pki.TLSInfo(a)
 	if err != nil {
 		return err
 	}
+
 	s.TLSInfo, s.RootRotationInProgress = info, a.Next != nil
 	tx.Write(store.PutSpec(a))
 	return nil

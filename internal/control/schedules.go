@@ -47,6 +47,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 	if err != nil {
 		return 0, err
 	}
+
 	err = m.Update(ctx, func(tx *store.Tx) error {
 		old, err := find(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
@@ -55,6 +56,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 		if old.JobStatus == nil {
 			return invalid("service %s is not a job: only replicated-job and global-job services run", old.Spec.Name)
 		}
+
 		sched, err := cluster.ScheduleOf(&old.Spec)
 		if err != nil {
 			return err
@@ -62,6 +64,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 		if last := old.Schedule.Last(); sched != nil && !sched.Replace && last != nil && last.Result == cluster.RunRunning {
 			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("run %d of service %s is still at work, and its schedule forbids another beside it: wait for its end, or replace it with service update --force", last.Run, old.Spec.Name))
 		}
+
 		s := old.Clone().(*cluster.Service)
 		runAgain(s, m.Store.Now())
 		run = s.JobStatus.JobIteration.Index
@@ -73,6 +76,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 			run = s.JobStatus.JobIteration.Index
 		}
 	}
+
 	return run, err
 }
 
@@ -83,6 +87,7 @@ func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, err
 	if err != nil {
 		return nil, err
 	}
+
 	out := []JobSchedule{}
 	if ref == "" {
 		for s := range store.List[*cluster.Service](snap) {
@@ -90,16 +95,20 @@ func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, err
 				out = append(out, *j)
 			}
 		}
+
 		return out, nil
 	}
+
 	s, err := find(snap, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}
+
 	j := scheduleOf(s)
 	if j == nil {
 		return nil, invalid("service %s has no schedule (label %s)", s.Spec.Name, cluster.LabelSchedule)
 	}
+
 	return append(out, *j), nil
 }
 
@@ -109,18 +118,28 @@ func scheduleOf(s *cluster.Service) *JobSchedule {
 	if err != nil || sched == nil {
 		return nil
 	}
+
 	j := &JobSchedule{
-		ServiceID: s.ID, ServiceName: s.Spec.Name, Schedule: sched.Text, Timezone: sched.Timezone, Suspended: sched.Suspended,
-		Concurrency: cluster.ConcurrencyForbid, Deadline: sched.Deadline.String(), Runs: []cluster.JobRun{},
+		ServiceID:   s.ID,
+		ServiceName: s.Spec.Name,
+		Schedule:    sched.Text,
+		Timezone:    sched.Timezone,
+		Suspended:   sched.Suspended,
+		Concurrency: cluster.ConcurrencyForbid,
+		Deadline:    sched.Deadline.String(),
+		Runs:        []cluster.JobRun{},
 	}
 	if sched.Replace {
 		j.Concurrency = cluster.ConcurrencyReplace
 	}
+
 	if st := s.Schedule; st != nil && st.Schedule == sched.String() {
 		j.Next = st.Next
 	}
+
 	if s.Schedule != nil {
 		j.Runs = append(j.Runs, s.Schedule.Runs...)
 	}
+
 	return j
 }

@@ -59,6 +59,7 @@ func TestAScheduledJobWaits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return s
 	}
 	update := func(o control.UpdateOptions, change func(*swarm.ServiceSpec)) {
@@ -85,6 +86,7 @@ func TestAScheduledJobWaits(t *testing.T) {
 	if run, err := c.RunService(t.Context(), "nightly"); err != nil || run != 2 {
 		t.Errorf("run %d, %v", run, err)
 	}
+
 	at("run", 2, false)
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { delete(s.Labels, "shoal.schedule") })
 	at("no schedule any more", 2, false)
@@ -103,23 +105,29 @@ func TestAScheduledJobWaits(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.RunService(t.Context(), "nightly"); !errdefs.IsConflict(err) || !strings.HasPrefix(err.Error(), "run 3 of service nightly is still at work") {
 		t.Error(err)
 	}
+
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { s.Labels["shoal.schedule.concurrency"] = "replace" })
 	if run, err := c.RunService(t.Context(), "nightly"); err != nil || run != 4 {
 		t.Errorf("run %d, %v", run, err)
 	}
+
 	mustCreate(t, c, spec("web", 1))
 	if _, err := c.RunService(t.Context(), "web"); !errdefs.IsInvalidArgument(err) || err.Error() != "service web is not a job: only replicated-job and global-job services run" {
 		t.Error(err)
 	}
+
 	if _, err := c.RunService(t.Context(), "nope"); !errdefs.IsNotFound(err) {
 		t.Error(err)
 	}
+
 	if _, err := c.Schedules(t.Context(), "web"); !errdefs.IsInvalidArgument(err) {
 		t.Error(err)
 	}
+
 	all, err := c.Schedules(t.Context(), "")
 	if err != nil || len(all) != 1 || all[0].Schedule != "@daily" || all[0].Concurrency != "replace" || len(all[0].Runs) != 1 {
 		t.Errorf("%+v, %v", all, err)

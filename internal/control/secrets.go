@@ -24,16 +24,19 @@ func (c *Control) Secrets(ctx context.Context, f map[string][]string) ([]swarm.S
 	if err != nil {
 		return nil, err
 	}
+
 	out := []swarm.Secret{}
 	match, err := objectFilter(f)
 	if err != nil {
 		return nil, err
 	}
+
 	for s := range store.List[*cluster.Secret](snap) {
 		if match(s.ID, s.Spec.Annotations) {
 			out = append(out, s.Clone().(*cluster.Secret).Secret)
 		}
 	}
+
 	return out, nil
 }
 
@@ -43,16 +46,19 @@ func (c *Control) Configs(ctx context.Context, f map[string][]string) ([]swarm.C
 	if err != nil {
 		return nil, err
 	}
+
 	match, err := objectFilter(f)
 	if err != nil {
 		return nil, err
 	}
+
 	out := []swarm.Config{}
 	for o := range store.List[*cluster.Config](snap) {
 		if match(o.ID, o.Spec.Annotations) {
 			out = append(out, o.Clone().(*cluster.Config).Config)
 		}
 	}
+
 	return out, nil
 }
 
@@ -74,10 +80,12 @@ func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error)
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := find(snap, "secret", ref, secretName)
 	if err != nil {
 		return nil, err
 	}
+
 	return &s.Clone().(*cluster.Secret).Secret, nil
 }
 
@@ -87,10 +95,12 @@ func (c *Control) Config(ctx context.Context, ref string) (*swarm.Config, error)
 	if err != nil {
 		return nil, err
 	}
+
 	o, err := find(snap, "config", ref, configName)
 	if err != nil {
 		return nil, err
 	}
+
 	return &o.Clone().(*cluster.Config).Config, nil
 }
 
@@ -103,6 +113,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 	if err := cluster.ValidateSecretSpec(spec); err != nil {
 		return "", err
 	}
+
 	s := &cluster.Secret{}
 	s.ID, s.Spec = NewID(ctx), spec
 	s.Spec.Data = nil
@@ -110,9 +121,14 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 		if _, ok := tx.SecretByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("secret " + spec.Name + " already exists")
 		}
+
 		tx.Write(store.Create(s.Clone()))
 		createData(tx, s.ID, spec)
-		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, spec.Name), Owner: s.ID, OwnerName: spec.Name}))
+		tx.Write(store.Create(&cluster.Claim{
+			ID:        cluster.ClaimName(cluster.KindSecret, spec.Name),
+			Owner:     s.ID,
+			OwnerName: spec.Name,
+		}))
 		return nil
 	})
 }
@@ -133,14 +149,20 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 	if err := cluster.ValidateConfigSpec(spec); err != nil {
 		return "", err
 	}
+
 	o := &cluster.Config{}
 	o.ID, o.Spec = NewID(ctx), spec
 	return o.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.ConfigByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("config " + spec.Name + " already exists")
 		}
+
 		tx.Write(store.Create(o.Clone()))
-		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(cluster.KindConfig, spec.Name), Owner: o.ID, OwnerName: spec.Name}))
+		tx.Write(store.Create(&cluster.Claim{
+			ID:        cluster.ClaimName(cluster.KindConfig, spec.Name),
+			Owner:     o.ID,
+			OwnerName: spec.Name,
+		}))
 		return nil
 	})
 }
@@ -155,12 +177,14 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 	if err != nil {
 		return err
 	}
+
 	next := cluster.NewID() // should there be a new version
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old, err := find(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
 			return err
 		}
+
 		data, _ := store.Get[*cluster.SecretData](tx.Snapshot, old.ID)
 		switch {
 		case old.Version.Index != version:
@@ -171,8 +195,10 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 			if !redeployed(old.Spec.Labels, spec.Labels, old.Versioned) {
 				return onlyLabels()
 			}
+
 			return newSecret(tx, old, spec, next)
 		}
+
 		s := old.Clone().(*cluster.Secret)
 		s.Spec.Labels = spec.Labels
 		tx.Write(store.PutSpec(s))
@@ -186,12 +212,14 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 	if err != nil {
 		return err
 	}
+
 	next := cluster.NewID()
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old, err := find(tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return err
 		}
+
 		switch {
 		case old.Version.Index != version:
 			return outOfSequence()
@@ -201,8 +229,10 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 			if !redeployed(old.Spec.Labels, spec.Labels, old.Versioned) {
 				return onlyLabels()
 			}
+
 			return newConfig(tx, old, spec, next)
 		}
+
 		n := old.Clone().(*cluster.Config)
 		n.Spec.Labels = spec.Labels
 		tx.Write(store.PutSpec(n))
@@ -216,6 +246,7 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		s, err := find(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
@@ -226,10 +257,12 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		}); err != nil {
 			return err
 		}
+
 		tx.Write(store.Delete(s))
 		if data, ok := store.Get[*cluster.SecretData](tx.Snapshot, s.ID); ok {
 			tx.Write(store.Delete(data))
 		}
+
 		release(tx, cluster.ClaimName(cluster.KindSecret, s.Spec.Name), s.ID)
 		return nil
 	})
@@ -241,6 +274,7 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		o, err := find(tx.Snapshot, "config", ref, configName)
 		if err != nil {
@@ -251,6 +285,7 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 		}); err != nil {
 			return err
 		}
+
 		tx.Write(store.Delete(o))
 		release(tx, cluster.ClaimName(cluster.KindConfig, o.Spec.Name), o.ID)
 		return nil
@@ -272,9 +307,11 @@ func inUse(snap *store.Snapshot, kind, name string, uses func(*swarm.ContainerSp
 			users = append(users, s.Spec.Name)
 		}
 	}
+
 	if len(users) == 0 {
 		return nil
 	}
+
 	slices.Sort(users)
 	return invalid("%s '%s' is in use by the following %s: %s", kind, name, plural("service", len(users)), strings.Join(users, ", "))
 }
@@ -294,6 +331,7 @@ func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	if c == nil {
 		return nil
 	}
+
 	secrets, configs := map[string]string{}, map[string]string{} // names by ID
 	var missing []string
 	for _, r := range c.Secrets {
@@ -303,9 +341,11 @@ func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
 			missing = append(missing, r.SecretName)
 		}
 	}
+
 	if len(missing) > 0 {
 		return invalid("%s not found: %s", plural("secret", len(missing)), strings.Join(missing, ", "))
 	}
+
 	for _, r := range c.Configs {
 		if o, ok := store.Get[*cluster.Config](tx.Snapshot, r.ConfigID); ok && o.Answers(r.ConfigName, o.Spec.Name) {
 			configs[o.ID] = o.Spec.Name
@@ -313,9 +353,11 @@ func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
 			missing = append(missing, r.ConfigName)
 		}
 	}
+
 	if len(missing) > 0 {
 		return invalid("%s not found: %s", plural("config", len(missing)), strings.Join(missing, ", "))
 	}
+
 	hold(tx, cluster.KindSecret, secrets)
 	hold(tx, cluster.KindConfig, configs)
 	return nil

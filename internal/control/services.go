@@ -28,10 +28,12 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 	if err != nil {
 		return nil, err
 	}
+
 	fl := filters(f)
 	if err := fl.known("id", "name", "label", "mode", "runtime"); err != nil {
 		return nil, err
 	}
+
 	out := []swarm.Service{}
 	for s := range store.List[*cluster.Service](snap) {
 		if !fl.any("id", prefixOf(s.ID)) || !fl.any("name", prefixOf(s.Spec.Name)) || !fl.labels("label", s.Spec.Labels) ||
@@ -39,14 +41,17 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 			!fl.any("runtime", func(v string) bool { return v == "container" }) {
 			continue
 		}
+
 		api := s.Service // shares what its fields refer to: a list is only written out
 		showReplicas(&api, s)
 		showGivenUp(&api, snap, s)
 		if status {
 			api.ServiceStatus = statusOf(snap, s)
 		}
+
 		out = append(out, api)
 	}
+
 	return out, nil
 }
 
@@ -56,16 +61,19 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := find(snap, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}
+
 	out := s.Clone().(*cluster.Service).Service
 	showReplicas(&out, s)
 	showGivenUp(&out, snap, s)
 	if insertDefaults {
 		setDefaults(&out.Spec)
 	}
+
 	return &out, nil
 }
 
@@ -75,16 +83,19 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 	if err != nil {
 		return nil, err
 	}
+
 	spec = whole(spec)
 	if err := checkSpec(spec, auth); err != nil {
 		return nil, err
 	}
+
 	out := &swarm.ServiceCreateResponse{ID: NewID(ctx), Warnings: []string{}}
 	if queryRegistry {
 		if err := c.pin(ctx, &spec, authOf(m.Store.Snapshot(), "", "", auth)); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 		}
 	}
+
 	s := &cluster.Service{}
 	s.ID, s.Spec = out.ID, spec
 	s.Endpoint.Spec = endpointSpec(spec)
@@ -94,6 +105,7 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 			s.JobStatus.LastExecution = time.Time{}
 		}
 	}
+
 	return out, m.Update(ctx, func(tx *store.Tx) error {
 		if have, ok := tx.ServiceByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("name conflicts with an existing object: service " + have.Spec.Name + " already exists")
@@ -113,8 +125,13 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 		if err := checkMesh(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
+
 		tx.Write(store.Create(s.Clone()))
-		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(cluster.KindService, spec.Name), Owner: s.ID, OwnerName: spec.Name}))
+		tx.Write(store.Create(&cluster.Claim{
+			ID:        cluster.ClaimName(cluster.KindService, spec.Name),
+			Owner:     s.ID,
+			OwnerName: spec.Name,
+		}))
 		keepAuth(tx, s, nil, auth)
 		return claimPorts(tx, s, nil)
 	})
@@ -127,11 +144,13 @@ func checkSpec(spec swarm.ServiceSpec, auth string) error {
 	if err := template.Check(&spec); err != nil {
 		return invalid("%s", err)
 	}
+
 	if auth != "" {
 		if err := checkAuth(auth); err != nil {
 			return err
 		}
 	}
+
 	return cluster.Unsupported(spec)
 }
 
@@ -155,23 +174,27 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	if err := checkHostPorts(tx.Snapshot, s); err != nil {
 		return err
 	}
+
 	want := map[string]swarm.PortConfig{}
 	for _, p := range endpointSpec(s.Spec).Ports {
 		if p.PublishedPort != 0 && p.PublishMode != swarm.PortConfigPublishModeHost {
 			want[cluster.ClaimPort(protocol(p), p.PublishedPort)] = p
 		}
 	}
+
 	if old != nil {
 		for _, p := range endpointSpec(old.Spec).Ports { // not those that we chose: the service keeps them, or the planner frees them
 			id := cluster.ClaimPort(protocol(p), p.PublishedPort)
 			if _, keep := want[id]; keep {
 				continue
 			}
+
 			if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == s.ID {
 				tx.Write(store.Delete(cl))
 			}
 		}
 	}
+
 	for id, p := range want {
 		cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id)
 		if ok && cl.Owner == s.ID {
@@ -180,8 +203,10 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 		if ok {
 			return invalid("port '%d' is already in use by service '%s' (%s) as an ingress port", p.PublishedPort, cl.OwnerName, cl.Owner)
 		}
+
 		tx.Write(store.Create(&cluster.Claim{ID: id, Owner: s.ID, OwnerName: s.Spec.Name}))
 	}
+
 	return nil
 }
 
@@ -203,6 +228,7 @@ func (c *Control) pin(ctx context.Context, spec *swarm.ServiceSpec, auth *regist
 	if _, ok := named.(reference.Digested); ok {
 		return nil
 	}
+
 	tagged := reference.TagNameOnly(named)
 	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
 	defer cancel()
@@ -210,10 +236,12 @@ func (c *Control) pin(ctx context.Context, spec *swarm.ServiceSpec, auth *regist
 	if err != nil {
 		return fmt.Errorf("image %s could not be accessed on a registry to record its digest. Each node will access %s independently, possibly leading to different nodes running different versions of the image", image, image)
 	}
+
 	pinned, err := reference.WithDigest(tagged, di.Descriptor.Digest)
 	if err != nil {
 		return err
 	}
+
 	cs := *spec.TaskTemplate.ContainerSpec
 	cs.Image = reference.FamiliarString(pinned)
 	spec.TaskTemplate.ContainerSpec = &cs
@@ -236,6 +264,7 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 	if err != nil {
 		return nil, err
 	}
+
 	back := o.Rollback == "previous"
 	out := &swarm.ServiceUpdateResponse{Warnings: []string{}}
 	if !back {
@@ -243,10 +272,12 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		if err := checkSpec(spec, o.EncodedAuth); err != nil {
 			return nil, err
 		}
+
 		if err := c.pinChanged(ctx, m, ref, &spec, o); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 		}
 	}
+
 	var warnings []string // of the last try
 	defer func() { out.Warnings = append(out.Warnings, warnings...) }()
 	return out, m.Update(ctx, func(tx *store.Tx) error {
@@ -261,29 +292,38 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		if old.Version.Index != version {
 			return outOfSequence()
 		}
+
 		s := old.Clone().(*cluster.Service)
 		prev := s.Spec
 		if back {
 			if old.PreviousSpec == nil {
 				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
 			}
+
 			now := m.Store.Now()
 			s.Spec = *s.PreviousSpec
-			s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, Message: "manually requested rollback", StartedAt: &now}
+			s.UpdateStatus = &swarm.UpdateStatus{
+				State:     swarm.UpdateStateRollbackStarted,
+				Message:   "manually requested rollback",
+				StartedAt: &now,
+			}
 		} else {
 			s.Spec, s.UpdateStatus = spec, nil // the planner begins an update if there is something to do
 		}
+
 		if old.JobStatus != nil {
 			s.UpdateStatus = nil
 			if runsNow(&old.Spec, &s.Spec) {
 				runAgain(s, m.Store.Now())
 			}
 		}
+
 		if !back {
 			if w := rescale(s, old, m.Store.Now()); w != "" {
 				warnings = append(warnings, w)
 			}
 		}
+
 		if s.Spec.Name != old.Spec.Name {
 			return errdefs.ErrNotImplemented.WithMessage("renaming services is not supported")
 		}
@@ -305,12 +345,15 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		if err := checkMesh(tx.Snapshot, s, old); err != nil {
 			return err
 		}
+
 		if sameTemplate(s.Spec.TaskTemplate, old.Spec.TaskTemplate) {
 			s.Spec.TaskTemplate = old.Spec.TaskTemplate // said in other words it is no reason to restart tasks
 		}
+
 		if back || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) { // an update that changes nothing, such as to resume a paused one, leaves the way back
 			s.PreviousSpec = &prev
 		}
+
 		tx.Write(store.PutBoth(s.Clone()))
 		keepAuth(tx, s, old, o.EncodedAuth)
 		return claimPorts(tx, s, old)
@@ -330,6 +373,7 @@ func (c *Control) pinChanged(ctx context.Context, m *Manager, ref string, spec *
 	if !o.QueryRegistry && !pinned(old) {
 		return nil
 	}
+
 	return c.pin(ctx, spec, authOf(snap, old.ID, spec.TaskTemplate.ContainerSpec.Image, o.EncodedAuth))
 }
 
@@ -367,24 +411,29 @@ func (c *Control) RemoveService(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		s, err := find(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err
 		}
+
 		tx.Write(store.Delete(s))
 		if auth, ok := store.Get[*cluster.Credentials](tx.Snapshot, s.ID); ok {
 			tx.Write(store.Delete(auth))
 		}
+
 		ids := []string{cluster.ClaimName(cluster.KindService, s.Spec.Name)}
 		for _, p := range slices.Concat(endpointSpec(s.Spec).Ports, s.Endpoint.Ports) {
 			ids = append(ids, cluster.ClaimPort(protocol(p), p.PublishedPort))
 		}
+
 		for _, id := range ids {
 			if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == s.ID {
 				tx.Write(store.Delete(cl))
 			}
 		}
+
 		return nil
 	})
 }
@@ -398,43 +447,55 @@ func setDefaults(s *swarm.ServiceSpec) {
 			d := 10 * time.Second
 			cc.StopGracePeriod = &d
 		}
+
 		if cc.DNSConfig == nil {
 			cc.DNSConfig = &swarm.DNSConfig{}
 		}
+
 		if cc.Isolation == "" {
 			cc.Isolation = "default"
 		}
+
 		t.ContainerSpec = &cc
 	}
+
 	if t.Resources == nil {
 		t.Resources = &swarm.ResourceRequirements{}
 	}
+
 	r := swarm.RestartPolicy{}
 	if t.RestartPolicy != nil {
 		r = *t.RestartPolicy
 	}
+
 	if r.Condition == "" {
 		r.Condition = swarm.RestartPolicyConditionAny
 	}
+
 	if r.Delay == nil {
 		d := 5 * time.Second
 		r.Delay = &d
 	}
+
 	if r.MaxAttempts == nil {
 		r.MaxAttempts = new(uint64)
 	}
+
 	t.RestartPolicy = &r
 	if t.Placement == nil {
 		t.Placement = &swarm.Placement{}
 	}
+
 	if t.Runtime == "" {
 		t.Runtime = swarm.RuntimeContainer
 	}
+
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
 		if *u == nil && !isJob(s.Mode) { // a job may not have one, so that it must not be sent back with an update
 			*u = &swarm.UpdateConfig{Parallelism: 1, Monitor: 5 * time.Second}
 		}
 	}
+
 	*s = whole(*s)
 	e := endpointSpec(*s)
 	s.EndpointSpec = &e
@@ -452,6 +513,7 @@ func whole(s swarm.ServiceSpec) swarm.ServiceSpec {
 			*u = &c
 		}
 	}
+
 	if s.EndpointSpec != nil {
 		e := endpointSpec(s)
 		e.Ports = slices.Clone(e.Ports)
@@ -459,7 +521,9 @@ func whole(s swarm.ServiceSpec) swarm.ServiceSpec {
 			e.Ports[i].Protocol = cmp.Or(e.Ports[i].Protocol, network.TCP)
 			e.Ports[i].PublishMode = cmp.Or(e.Ports[i].PublishMode, swarm.PortConfigPublishModeIngress)
 		}
+
 		s.EndpointSpec = &e
 	}
+
 	return s
 }

@@ -17,10 +17,12 @@ func (c *Control) Swarm(ctx context.Context) (*swarm.Swarm, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := snap.Swarm()
 	if s == nil {
 		return nil, errdefs.ErrUnavailable.WithMessage("this manager has not received the swarm's state yet: try again")
 	}
+
 	return inspectSwarm(s), nil
 }
 
@@ -36,11 +38,13 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 	if err := checkSwarmSpec(spec); err != nil {
 		return err
 	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old := tx.Swarm()
 		if old == nil || old.Version.Index != version {
 			return outOfSequence()
 		}
+
 		s := old.Clone().(*cluster.Swarm)
 		s.NoteCertLife(spec.CAConfig.NodeCertExpiry)
 		s.Spec = spec
@@ -48,12 +52,15 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		if rotate.WorkerToken {
 			s.JoinTokens.Worker = pki.NewToken([]byte(s.TLSInfo.TrustRoot))
 		}
+
 		if rotate.ManagerToken {
 			s.JoinTokens.Manager = pki.NewToken([]byte(s.TLSInfo.TrustRoot))
 		}
+
 		if err := rotateAuthority(tx, old, s, m.Store.Now()); err != nil {
 			return err
 		}
+
 		tx.Write(store.PutBoth(s))
 		setUnlockKey(tx, spec.EncryptionConfig.AutoLockManagers, rotate.ManagerUnlockKey)
 		return nil
@@ -69,6 +76,7 @@ func checkSwarmSpec(spec swarm.Spec) error {
 	case spec.CAConfig.NodeCertExpiry != 0 && spec.CAConfig.NodeCertExpiry < pki.MinValidity:
 		return invalid("minimum certificate expiry time is: %s", pki.MinValidity)
 	}
+
 	return checkHeartbeat(spec.Dispatcher.HeartbeatPeriod)
 }
 

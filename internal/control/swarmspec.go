@@ -36,24 +36,30 @@ func SetSwarmDefaults(s *swarm.Spec) {
 	if s.Labels == nil {
 		s.Labels = map[string]string{}
 	}
+
 	if s.Orchestration.TaskHistoryRetentionLimit == nil {
 		n := int64(defaultHistory)
 		s.Orchestration.TaskHistoryRetentionLimit = &n
 	}
+
 	r := &s.Raft
 	if r.SnapshotInterval == 0 {
 		r.SnapshotInterval = defaultSnapshotInterval
 	}
+
 	if r.KeepOldSnapshots == nil {
 		r.KeepOldSnapshots = new(uint64)
 	}
+
 	if r.LogEntriesForSlowFollowers == 0 {
 		r.LogEntriesForSlowFollowers = defaultSlowFollowers
 	}
+
 	r.ElectionTick, r.HeartbeatTick = 10, 1 // they measure nothing here: consensus has time-outs of its own
 	if s.Dispatcher.HeartbeatPeriod == 0 {
 		s.Dispatcher.HeartbeatPeriod = defaultHeartbeat
 	}
+
 	if s.CAConfig.NodeCertExpiry == 0 {
 		s.CAConfig.NodeCertExpiry = pki.DefaultValidity
 	}
@@ -84,9 +90,11 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 	if size == 0 {
 		size = defaultSubnetSize
 	}
+
 	if size > MaxSubnetSize {
 		return nil, 0, netip.Prefix{}, invalid("subnet size is out of range: %d", size)
 	}
+
 	for _, p := range asked {
 		switch {
 		case !p.IsValid() || !p.Addr().Is4():
@@ -94,19 +102,24 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 		case int(size) < p.Bits():
 			return nil, 0, netip.Prefix{}, invalid("invalid CIDR: %q. Subnet size is too small for pool: %d", p, size)
 		}
+
 		for _, other := range pools {
 			if other.Overlaps(p) {
 				return nil, 0, netip.Prefix{}, invalid("invalid base pool %s: it overlaps the pool %s", p, other)
 			}
 		}
+
 		pools = append(pools, p.Masked())
 	}
+
 	if len(pools) == 0 {
 		if int(size) < defaultPool().Bits() {
 			return nil, 0, netip.Prefix{}, invalid("invalid CIDR: %q. Subnet size is too small for pool: %d", defaultPool(), size)
 		}
+
 		pools = []netip.Prefix{defaultPool()}
 	}
+
 	// The mesh needs an address for every task that publishes a port: the last quarter of a pool, at most as much as by default
 	// and at least one subnet, or what is free before that.
 	for _, p := range pools {
@@ -117,6 +130,7 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 			}
 		}
 	}
+
 	return nil, 0, netip.Prefix{}, invalid("no subnet of %v is free for the routing mesh: this host has addresses or name servers there; name another pool with --default-addr-pool", pools)
 }
 

@@ -57,8 +57,10 @@ func TestAddressPools(t *testing.T) {
 				if err == nil || !strings.HasPrefix(err.Error(), tc.refused) || !errdefs.IsInvalidArgument(err) {
 					t.Errorf("%v, %d, %s, %v", pools, bits, ingress, err)
 				}
+
 				return
 			}
+
 			if err != nil || !slices.Equal(pools, tc.want) || bits != tc.bits || ingress.String() != tc.ingress {
 				t.Errorf("%v, %d, %s, %v", pools, bits, ingress, err)
 			}
@@ -78,22 +80,30 @@ func TestNetworksComeFromTheSwarmsPools(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	var got []string
 	for {
-		id, err := c.CreateNetwork(t.Context(), network.CreateRequest{Name: "n" + string(rune('a'+len(got))), Driver: "overlay"})
+		id, err := c.CreateNetwork(t.Context(), network.CreateRequest{
+			Name:   "n" + string(rune('a'+len(got))),
+			Driver: "overlay",
+		})
 		if err != nil {
 			if !errdefs.IsResourceExhausted(err) {
 				t.Error(err)
 			}
+
 			break
 		}
+
 		n, ok := store.Get[*cluster.Network](s.Snapshot(), id)
 		if !ok {
 			t.Fatal("the network has no record")
 		}
+
 		p, _, _ := n.Subnet()
 		got = append(got, p.String())
 	}
+
 	slices.Sort(got)
 	if want := []string{"192.168.9.0/26", "192.168.9.128/26", "192.168.9.64/26"}; !slices.Equal(got, want) {
 		t.Errorf("the networks have %v, want %v", got, want)
@@ -106,6 +116,7 @@ func TestDataPathPort(t *testing.T) {
 			t.Errorf("%d: %d, %v", in, got, err)
 		}
 	}
+
 	for _, in := range []uint32{1, 1023, 49152, 65536 + 4789} {
 		if _, err := control.DataPathPort(in); err == nil || !strings.HasPrefix(err.Error(), "Datapath port number is not in valid range (1024-49151) : ") {
 			t.Errorf("%d: %v", in, err)
@@ -132,11 +143,13 @@ func TestSettingsOfASwarmThatCannotBe(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			before := s.Version
 			tc.change(&s.Spec)
 			if err := c.UpdateSwarm(t.Context(), s.Version.Index, s.Spec, control.RotateFlags{}); err == nil || err.Error() != tc.want {
 				t.Errorf("%v, want %s", err, tc.want)
 			}
+
 			if s, err = c.Swarm(t.Context()); err != nil || s.Version != before {
 				t.Errorf("it was changed: %v, %v", s, err)
 			}
@@ -150,13 +163,16 @@ func TestAnUpdateOfTheSwarmFillsInDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ten := int64(10)
 	if err := c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: &ten}}, control.RotateFlags{}); err != nil {
 		t.Fatal(err)
 	}
+
 	if s, err = c.Swarm(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if p := s.Spec; p.Name != "default" || *p.Orchestration.TaskHistoryRetentionLimit != 10 || p.Raft.SnapshotInterval != 10000 || p.Raft.KeepOldSnapshots == nil ||
 		p.Dispatcher.HeartbeatPeriod != 2*time.Second || p.CAConfig.NodeCertExpiry != 90*24*time.Hour {
 		t.Errorf("%+v", p)

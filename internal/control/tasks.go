@@ -18,15 +18,18 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 	if err != nil {
 		return nil, err
 	}
+
 	fl := filters(f)
 	if err := fl.known("id", "name", "service", "node", "label", "desired-state", "runtime", "_up-to-date"); err != nil {
 		return nil, err
 	}
+
 	desired, err := fl.words("desired-state", "new", "allocated", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running",
 		"complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 	if err != nil {
 		return nil, err
 	}
+
 	services := resolve(snap, fl["service"], "service", serviceName)
 	for i, n := range fl["node"] {
 		if n == "self" {
@@ -34,16 +37,19 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 			fl["node"][i] = m.NodeID
 		}
 	}
+
 	nodes := resolve(snap, fl["node"], "node", nodeName)
 	upToDate, err := fl.flag("_up-to-date")
 	if err != nil {
 		return nil, err
 	}
+
 	out := []swarm.Task{}
 	for _, t := range candidates(snap, services, nodes) {
 		if upToDate && !current(snap, t) {
 			continue
 		}
+
 		if fl.any("id", prefixOf(t.ID)) && fl.any("name", prefixOf(taskName(t))) && fl.labels("label", t.Labels) &&
 			fl.any("service", func(string) bool { return services[t.ServiceID] }) &&
 			fl.any("node", func(string) bool { return nodes[t.NodeID] }) &&
@@ -52,6 +58,7 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 			out = append(out, task(snap, t))
 		}
 	}
+
 	return out, nil
 }
 
@@ -68,13 +75,16 @@ func candidates(snap *store.Snapshot, services, nodes map[string]bool) (tasks []
 	if len(services)+len(nodes) == 0 {
 		return slices.Collect(store.List[*cluster.Task](snap))
 	}
+
 	ids, of := services, snap.TasksByService
 	if len(services) == 0 {
 		ids, of = nodes, snap.TasksByNode
 	}
+
 	for id := range ids {
 		tasks = slices.AppendSeq(tasks, of(id))
 	}
+
 	slices.SortFunc(tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
 	return tasks
 }
@@ -87,8 +97,10 @@ func (f filters) flag(key string) (bool, error) {
 		if err != nil {
 			return false, invalid("invalid filter '%s=%s'", key, v)
 		}
+
 		on = on || b
 	}
+
 	return on, nil
 }
 
@@ -108,6 +120,7 @@ func resolve[T cluster.Object](snap *store.Snapshot, refs []string, kind string,
 			ids[r] = true // tasks outlive their service and node
 		}
 	}
+
 	return ids
 }
 
@@ -129,10 +142,12 @@ func (c *Control) Task(ctx context.Context, ref string) (*swarm.Task, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t, err := find(snap, "task", ref, taskName)
 	if err != nil {
 		return nil, err
 	}
+
 	out := task(snap, t)
 	return &out, nil
 }

@@ -14,10 +14,12 @@ func (c *Control) UnlockKey(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID)
 	if !ok {
 		return "", nil
 	}
+
 	return pki.FormatUnlockKey(k.Bytes), nil
 }
 
@@ -29,14 +31,17 @@ func setUnlockKey(tx *store.Tx, lock, rotate bool) {
 	if lock == locked && !(lock && rotate) {
 		return
 	}
+
 	k := &cluster.UnlockKey{ID: cluster.SingletonID}
 	if known {
 		k = old.Clone().(*cluster.UnlockKey)
 	}
+
 	k.Bytes = nil
 	if lock {
 		k.Bytes = pki.NewUnlockKey()
 	}
+
 	if known {
 		tx.Write(store.PutSpec(k))
 	} else {

@@ -49,20 +49,28 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 		if had, ok := store.Get[*cluster.SecretData](tx.Snapshot, old.ID); ok && bytes.Equal(had.Data, data) {
 			return &Rotation{ID: old.ID, Version: old.NumberOf()}, nil
 		}
+
 		spec := old.Clone().(*cluster.Secret).Spec
 		spec.Data = data
 		if err := newSecret(tx, old, spec, id); err != nil {
 			return nil, err
 		}
+
 		next, _ := store.Get[*cluster.Secret](tx.Snapshot, id)
-		return &Rotation{ID: id, Version: next.Number, Updated: true, Services: updateUsers(tx, func(cs *swarm.ContainerSpec) (uses bool) {
-			for _, r := range cs.Secrets {
-				if r.SecretName == spec.Name {
-					r.SecretID, uses = id, true
+		return &Rotation{
+			ID:      id,
+			Version: next.Number,
+			Updated: true,
+			Services: updateUsers(tx, func(cs *swarm.ContainerSpec) (uses bool) {
+				for _, r := range cs.Secrets {
+					if r.SecretName == spec.Name {
+						r.SecretID, uses = id, true
+					}
 				}
-			}
-			return uses
-		})}, nil
+
+				return uses
+			}),
+		}, nil
 	})
 }
 
@@ -79,20 +87,28 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 		if bytes.Equal(old.Spec.Data, data) {
 			return &Rotation{ID: old.ID, Version: old.NumberOf()}, nil
 		}
+
 		spec := old.Clone().(*cluster.Config).Spec
 		spec.Data = data
 		if err := newConfig(tx, old, spec, id); err != nil {
 			return nil, err
 		}
+
 		next, _ := store.Get[*cluster.Config](tx.Snapshot, id)
-		return &Rotation{ID: id, Version: next.Number, Updated: true, Services: updateUsers(tx, func(cs *swarm.ContainerSpec) (uses bool) {
-			for _, r := range cs.Configs {
-				if r.ConfigName == spec.Name {
-					r.ConfigID, uses = id, true
+		return &Rotation{
+			ID:      id,
+			Version: next.Number,
+			Updated: true,
+			Services: updateUsers(tx, func(cs *swarm.ContainerSpec) (uses bool) {
+				for _, r := range cs.Configs {
+					if r.ConfigName == spec.Name {
+						r.ConfigID, uses = id, true
+					}
 				}
-			}
-			return uses
-		})}, nil
+
+				return uses
+			}),
+		}, nil
 	})
 }
 
@@ -102,6 +118,7 @@ func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (
 	if err != nil {
 		return nil, err
 	}
+
 	id := NewID(ctx)
 	err = m.Update(ctx, func(tx *store.Tx) (err error) {
 		out, err = fn(tx, id)
@@ -110,6 +127,7 @@ func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (
 	if err == nil && out == nil { // an earlier try of the request did it
 		out = rotated(m.Store.Snapshot(), id)
 	}
+
 	return out, err
 }
 
@@ -119,9 +137,11 @@ func rotated(snap *store.Snapshot, id string) *Rotation {
 	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
 		r.Version = s.NumberOf()
 	}
+
 	if c, ok := store.Get[*cluster.Config](snap, id); ok {
 		r.Version = c.NumberOf()
 	}
+
 	for s := range store.List[*cluster.Service](snap) {
 		for file := range cluster.FileIDs(&s.Spec.TaskTemplate) {
 			if file == id {
@@ -130,6 +150,7 @@ func rotated(snap *store.Snapshot, id string) *Rotation {
 			}
 		}
 	}
+
 	return r
 }
 
@@ -148,6 +169,7 @@ func newSecret(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id stri
 	if err := cluster.ValidateSecretSpec(spec); err != nil {
 		return err
 	}
+
 	prior, next := old.Clone().(*cluster.Secret), &cluster.Secret{}
 	prior.Versioned, prior.Spec.Name = older(old.Versioned, spec.Name, func(name string) bool {
 		_, taken := tx.SecretByName(name)
@@ -167,6 +189,7 @@ func newConfig(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id stri
 	if err := cluster.ValidateConfigSpec(spec); err != nil {
 		return err
 	}
+
 	prior, next := old.Clone().(*cluster.Config), &cluster.Config{}
 	prior.Versioned, prior.Spec.Name = older(old.Versioned, spec.Name, func(name string) bool {
 		_, taken := tx.ConfigByName(name)
@@ -199,6 +222,7 @@ func moveName(tx *store.Tx, kind cluster.Kind, name, to, olderName, old string) 
 	} else {
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, name), Owner: to, OwnerName: name}))
 	}
+
 	tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, olderName), Owner: old, OwnerName: olderName}))
 }
 
@@ -211,11 +235,13 @@ func updateUsers(tx *store.Tx, use func(*swarm.ContainerSpec) bool) []string {
 		if c := s.Spec.TaskTemplate.ContainerSpec; c == nil || !use(c) {
 			continue
 		}
+
 		prev := old.Clone().(*cluster.Service).Spec
 		s.PreviousSpec, s.UpdateStatus = &prev, nil // the planner begins the update
 		tx.Write(store.PutBoth(s))
 		ids = append(ids, s.ID)
 	}
+
 	return ids
 }
 
@@ -225,16 +251,25 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 	if err != nil {
 		return nil, err
 	}
+
 	of, err := find(snap, "secret", ref, secretName)
 	if err != nil {
 		return nil, err
 	}
+
 	var out []FileVersion
 	for s := range store.List[*cluster.Secret](snap) {
 		if s.Answers(of.NameOf(of.Spec.Name), s.Spec.Name) {
-			out = append(out, FileVersion{ID: s.ID, Name: s.Spec.Name, Version: s.NumberOf(), Current: s.VersionOf == "", Meta: s.Meta})
+			out = append(out, FileVersion{
+				ID:      s.ID,
+				Name:    s.Spec.Name,
+				Version: s.NumberOf(),
+				Current: s.VersionOf == "",
+				Meta:    s.Meta,
+			})
 		}
 	}
+
 	return versions(snap, out), nil
 }
 
@@ -244,16 +279,25 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion
 	if err != nil {
 		return nil, err
 	}
+
 	of, err := find(snap, "config", ref, configName)
 	if err != nil {
 		return nil, err
 	}
+
 	var out []FileVersion
 	for o := range store.List[*cluster.Config](snap) {
 		if o.Answers(of.NameOf(of.Spec.Name), o.Spec.Name) {
-			out = append(out, FileVersion{ID: o.ID, Name: o.Spec.Name, Version: o.NumberOf(), Current: o.VersionOf == "", Meta: o.Meta})
+			out = append(out, FileVersion{
+				ID:      o.ID,
+				Name:    o.Spec.Name,
+				Version: o.NumberOf(),
+				Current: o.VersionOf == "",
+				Meta:    o.Meta,
+			})
 		}
 	}
+
 	return versions(snap, out), nil
 }
 
@@ -270,7 +314,9 @@ func versions(snap *store.Snapshot, list []FileVersion) []FileVersion {
 				}
 			}
 		}
+
 		slices.Sort(list[i].Services)
 	}
+
 	return list
 }

@@ -32,6 +32,7 @@ func TestRotate(t *testing.T) {
 		sp.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(other, "other", "o"), secretRef(id, "pass", "p")}
 		mustCreate(t, c, sp)
 	}
+
 	mustCreate(t, c, spec("apart", 1))
 	secretOf := func(sp *swarm.ServiceSpec) string { return sp.TaskTemplate.ContainerSpec.Secrets[1].SecretID }
 
@@ -40,21 +41,26 @@ func TestRotate(t *testing.T) {
 	if err != nil || same.Updated || same.ID != first || same.Version != 1 || len(same.Services) != 0 || s.Index() != before {
 		t.Fatalf("the same bytes: %+v, %v", same, err)
 	}
+
 	r, err := c.RotateSecret(t.Context(), "pass", []byte("new"))
 	if err != nil || !r.Updated || r.Version != 2 || len(r.Services) != 2 {
 		t.Fatalf("%+v, %v", r, err)
 	}
+
 	if s.Index() != before+1 {
 		t.Error("a rotation is more than one write")
 	}
+
 	if got := names(s); !slices.Equal(got, []string{"other", "pass", "pass.v1"}) {
 		t.Errorf("secrets %v", got)
 	}
+
 	web, _ := s.Snapshot().ServiceByName("web")
 	apart, _ := s.Snapshot().ServiceByName("apart")
 	if secretOf(&web.Spec) != r.ID || secretOf(web.PreviousSpec) != first || apart.PreviousSpec != nil {
 		t.Errorf("web has %s after %s; apart had %v", secretOf(&web.Spec), secretOf(web.PreviousSpec), apart.PreviousSpec)
 	}
+
 	vs, err := c.SecretVersions(t.Context(), first) // named by an older one, all are listed
 	if err != nil || len(vs) != 2 || vs[0].ID != r.ID || !vs[0].Current || vs[1].Name != "pass.v1" || vs[1].Current || !slices.Equal(vs[0].Services, []string{"api", "web"}) || len(vs[1].Services) != 0 {
 		t.Errorf("versions %+v, %v", vs, err)
@@ -64,17 +70,21 @@ func TestRotate(t *testing.T) {
 	if _, err := c.UpdateService(t.Context(), "web", web.Version.Index, swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}); err != nil {
 		t.Fatal(err)
 	}
+
 	got, _ := c.Service(t.Context(), "web", false)
 	if secretOf(&got.Spec) != first {
 		t.Errorf("after a rollback web has %s", secretOf(&got.Spec))
 	}
+
 	got.Spec.Labels = map[string]string{"a": "b"}
 	if _, err := c.UpdateService(t.Context(), "web", got.Version.Index, got.Spec, control.UpdateOptions{}); err != nil {
 		t.Errorf("an update of a service with an older version: %v", err)
 	}
+
 	if err := c.RemoveSecret(t.Context(), "pass.v1"); err == nil || !strings.Contains(err.Error(), "in use by the following service: web") {
 		t.Errorf("removing the older version in use: %v", err)
 	}
+
 	// The next one takes along who went back. A name that is taken is passed over.
 	mustSecret(t, c, "pass.v2")
 	r, err = c.RotateSecret(t.Context(), "pass", []byte("third"))
@@ -110,6 +120,7 @@ func TestAStacksFileChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	sp := spec("shop_web", 1)
 	first, _ := s.Snapshot().ConfigByName("shop_page")
 	sp.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{configRef(first.ID, "shop_page", "/page")}
@@ -118,23 +129,29 @@ func TestAStacksFileChanges(t *testing.T) {
 	if err := c.UpdateConfig(t.Context(), plain.ID, plain.Version.Index, mk("page", "two", nil)); !errdefs.IsInvalidArgument(err) || err.Error() != "only updates to Labels are allowed" {
 		t.Errorf("a config of no stack: %v", err)
 	}
+
 	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, mk("shop_page", "two", map[string]string{cluster.LabelStack: "other"})); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("another stack's deploy: %v", err)
 	}
+
 	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, mk("shop_page", "two", labels)); err != nil {
 		t.Fatal(err)
 	}
+
 	now, _ := s.Snapshot().ConfigByName("shop_page")
 	if now.ID == first.ID || string(now.Spec.Data) != "two" || now.Number != 2 {
 		t.Errorf("now %+v", now)
 	}
+
 	web, _ := s.Snapshot().ServiceByName("shop_web")
 	if web.Spec.TaskTemplate.ContainerSpec.Configs[0].ConfigID != first.ID || web.PreviousSpec != nil {
 		t.Error("the deploy updates the service itself")
 	}
+
 	if err := c.UpdateConfig(t.Context(), now.ID, now.Version.Index, mk("shop_page", "two", labels)); err != nil {
 		t.Fatal(err)
 	}
+
 	if again, _ := s.Snapshot().ConfigByName("shop_page"); again.ID != now.ID {
 		t.Error("the same deploy again made a version")
 	}

@@ -39,10 +39,12 @@ func Parse(text, zone string) (*Schedule, error) {
 	if zone == "Local" { // of which node?
 		return nil, errors.New("unknown time zone Local")
 	}
+
 	loc, err := time.LoadLocation(zone)
 	if err != nil {
 		return nil, err
 	}
+
 	fields := strings.Fields(text)
 	switch {
 	case len(text) > maxLength:
@@ -52,10 +54,12 @@ func Parse(text, zone string) (*Schedule, error) {
 	case len(fields) == 0:
 		return nil, errors.New("it is empty")
 	}
+
 	s := &Schedule{zone: loc}
 	if s.spec, err = robfig.ParseStandard(strings.Join(fields, " ")); err != nil {
 		return nil, err
 	}
+
 	switch spec := s.spec.(type) {
 	case robfig.ConstantDelaySchedule:
 		s.every = spec.Delay // rounded to a second, and up to one
@@ -69,16 +73,19 @@ func Parse(text, zone string) (*Schedule, error) {
 		} else if fields[0] != "@hourly" {
 			hours = "0"
 		}
+
 		s.wall = !strings.HasPrefix(hours, "*") && hours != "?"
 		if spec.Location = loc; s.wall {
 			spec.Location = time.UTC
 		}
+
 		if spec.Next(time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
 			return nil, errors.New("it never comes")
 		}
 	default:
 		return nil, errors.New("it is not a schedule")
 	}
+
 	return s, nil
 }
 
@@ -90,10 +97,12 @@ func (s *Schedule) Next(since, after time.Time) time.Time {
 		if after.Before(since) {
 			return since.Add(s.every).UTC()
 		}
+
 		return since.Add((after.Sub(since)/s.every + 1) * s.every).UTC()
 	case !s.wall:
 		return s.spec.Next(after.In(s.zone)).UTC()
 	}
+
 	for w := onWall(after.In(s.zone)).Add(-overlap); ; {
 		if w = s.spec.Next(w); w.IsZero() {
 			return time.Time{}
@@ -110,6 +119,7 @@ func (s *Schedule) Latest(since, after, until time.Time) (at time.Time, ok bool)
 	if !in(s.Next(since, after)) {
 		return time.Time{}, false
 	}
+
 	low, high := after, until // the first time after low has come, that after high has not
 	for high.Sub(low) > time.Second {
 		if mid := low.Add(high.Sub(low) / 2); in(s.Next(since, mid)) {
@@ -118,10 +128,12 @@ func (s *Schedule) Latest(since, after, until time.Time) (at time.Time, ok bool)
 			high = mid
 		}
 	}
+
 	at = s.Next(since, low)
 	for next := s.Next(since, at); in(next); next = s.Next(since, at) {
 		at = next
 	}
+
 	return at, true
 }
 

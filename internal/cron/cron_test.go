@@ -43,12 +43,14 @@ func TestNext(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			since := at(t, "2026-01-01 00:00:00 +0000")
 			after := at(t, c.after)
 			for _, w := range c.want {
 				if got := s.Next(since, after); !got.Equal(at(t, w)) {
 					t.Fatalf("after %s comes %s, not %s", after, got, w)
 				}
+
 				after = at(t, w)
 			}
 		})
@@ -67,6 +69,7 @@ func TestLatest(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			after := at(t, c.after)
 			got, ok := s.Latest(after, after, at(t, c.until))
 			if ok != (c.want != "") || ok && !got.Equal(at(t, c.want)) {
@@ -103,22 +106,27 @@ func FuzzParse(f *testing.F) {
 	for _, s := range []string{"0 3 * * *", "*/5 1-3,7 ? JAN SUN", "@every 1h30m", "TZ=", "@", "0 0 29 2 *", "1/ * * * *"} {
 		f.Add(s, "Europe/Berlin", int64(1_800_000_000))
 	}
+
 	f.Fuzz(func(t *testing.T, text, zone string, unix int64) {
 		s, err := cron.Parse(text, zone)
 		if err != nil {
 			return
 		}
+
 		after := time.Unix(unix%4_000_000_000, 0)
 		next := s.Next(after, after)
 		if next.IsZero() {
 			return // a leap day is more than five years off around 2100
 		}
+
 		if !next.After(after) {
 			t.Fatalf("%q in %q: %s comes after %s", text, zone, next, after)
 		}
+
 		if got, ok := s.Latest(after, after, next); !ok || !got.Equal(next) {
 			t.Fatalf("%q in %q: the latest until %s is %s", text, zone, next, got)
 		}
+
 		if got, ok := s.Latest(after, after, next.Add(-1)); ok {
 			t.Fatalf("%q in %q: before %s comes %s", text, zone, next, got)
 		}

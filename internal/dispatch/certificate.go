@@ -25,10 +25,12 @@ func (s *Server) certificate(snap *store.Snapshot, node *cluster.Node) *protocol
 	if sw == nil {
 		return nil
 	}
+
 	c := &protocol.Certificate{Have: protocol.TLSDigest(node.Description.TLSInfo), Spread: s.spread()}
 	if node.Spec.Role == swarm.NodeRoleManager || s.managersHave(snap, sw) {
 		c.Want = protocol.TLSDigest(sw.TLSInfo)
 	}
+
 	return c
 }
 

@@ -39,18 +39,22 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 			if err != nil || resp.Certificate == nil {
 				t.Fatalf("%s: %+v, %v", id, resp, err)
 			}
+
 			return *resp.Certificate
 		}
 		if c := ask("m1"); !c.Wants(old) || c.Wants(next) || !c.Knows(old) || c.Spread <= 0 {
 			t.Errorf("a manager: %+v", c)
 		}
+
 		if c := ask("n1"); c.Wants(old) || !c.Knows(old) {
 			t.Errorf("a worker before the managers are done: %+v", c)
 		}
+
 		has("m1", next)
 		if c := ask("n1"); !c.Wants(old) || c.Wants(next) {
 			t.Errorf("a worker after the managers are done: %+v", c)
 		}
+
 		has("n1", next)
 		if c := ask("n1"); !c.Knows(next) || c.Knows(old) {
 			t.Errorf("a worker that is done: %+v", c)

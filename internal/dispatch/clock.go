@@ -12,10 +12,12 @@ func (s *Server) compareClock(node string, clock time.Time) {
 	if clock.IsZero() { // of a node that does not say
 		return
 	}
+
 	offset := protocol.ClockOffset(time.Until(clock))
 	if !s.setClockOffset(node, offset) {
 		return
 	}
+
 	s.live.reportNow()
 	if offset != 0 {
 		s.log.Warn("a node's clock differs from this manager's: set both by NTP", "node", node, "ahead", offset.Round(time.Second))
@@ -33,9 +35,11 @@ func (s *Server) setClockOffset(node string, offset time.Duration) bool {
 		h.offset = offset
 	}
 	s.live.mu.Unlock()
+
 	if news {
 		s.cfg.Notify(node)
 	}
+
 	return news
 }
 

@@ -20,16 +20,23 @@ func TestClocksOfNodesAreCompared(t *testing.T) {
 			if err != nil || resp.Clock.IsZero() {
 				t.Fatalf("%+v, %v", resp, err)
 			}
+
 			if got := srv.ClockOffset("n1"); (got - tt.want).Abs() > time.Second {
 				t.Errorf("a clock %s ahead: %s", tt.said, got)
 			}
 		}
-		if err := protocol.Post(t.Context(), w.dial(srv, "m1"), protocol.PathHeard, protocol.HeardRequest{Nodes: []protocol.Heard{{NodeID: "n1", ClockOffset: time.Hour}}}); err != nil {
+
+		if err := protocol.Post(t.Context(), w.dial(srv, "m1"), protocol.PathHeard, protocol.HeardRequest{Nodes: []protocol.Heard{{
+			NodeID:      "n1",
+			ClockOffset: time.Hour,
+		}}}); err != nil {
 			t.Fatal(err)
 		}
+
 		if got := srv.ClockOffset("n1"); got != time.Hour {
 			t.Errorf("what another manager heard: %s", got)
 		}
+
 		if got := srv.ClockOffset("n9"); got != 0 {
 			t.Errorf("a node that nobody heard: %s", got)
 		}

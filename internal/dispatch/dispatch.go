@@ -72,20 +72,25 @@ func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	if cfg.Notify == nil {
 		cfg.Notify = func(string) {}
 	}
+
 	if cfg.Current == nil {
 		cfg.Current = func(context.Context) error { return nil }
 	}
+
 	if cfg.Secret == nil {
 		cfg.Secret = func(context.Context, *cluster.Secret, *cluster.Service, *cluster.Task) ([]byte, error) {
 			return nil, errors.New("it can ask no drivers of secrets")
 		}
 	}
+
 	if cfg.Managers == nil {
 		cfg.Managers = func() []swarm.Peer { return nil }
 	}
+
 	return &Server{
 		cfg: cfg, log: cfg.Log,
 		live:     newLiveness(),

@@ -32,7 +32,13 @@ type driven struct {
 }
 
 func newDriven(ctx context.Context, ask func(context.Context, *store.Snapshot, *cluster.Secret, *cluster.Task) protocol.File, poke func()) *driven {
-	return &driven{ctx: ctx, ask: ask, poke: poke, files: map[string]protocol.File{}, news: map[string]struct{}{}}
+	return &driven{
+		ctx:   ctx,
+		ask:   ask,
+		poke:  poke,
+		files: map[string]protocol.File{},
+		news:  map[string]struct{}{},
+	}
 }
 
 // of returns the IDs of a task's files with those of secrets that a driver keeps replaced by the task's own, and asks for
@@ -49,9 +55,11 @@ func (d *driven) of(snap *store.Snapshot, t *cluster.Task, ids []string) []strin
 			if !slices.Contains(out, own) {
 				out = append(out, own)
 			}
+
 			d.fetch(snap, own, s, t)
 		}
 	}
+
 	return out
 }
 
@@ -61,6 +69,7 @@ func (d *driven) fetch(snap *store.Snapshot, own string, s *cluster.Secret, t *c
 	if _, ok := d.files[own]; ok {
 		return
 	}
+
 	d.files[own] = protocol.File{ID: own, Pending: true}
 	go func() {
 		ctx, cancel := context.WithTimeout(d.ctx, driverTimeout)
@@ -114,7 +123,9 @@ func (s *Server) askDriver(ctx context.Context, snap *store.Snapshot, secret *cl
 		if n, ok := store.Get[*cluster.Node](snap, name); ok && n.Description.Hostname != "" {
 			name = n.Description.Hostname
 		}
+
 		return protocol.File{Err: "manager " + name + ": " + strings.ToValidUTF8(err.Error(), "?")}
 	}
+
 	return protocol.File{Data: data, Template: secret.Spec.Templating != nil}
 }

@@ -33,17 +33,21 @@ func (f *files) set(snap *store.Snapshot, id string, t *cluster.Task) {
 			ids = append(ids, t.ServiceID)
 			f.refresh(t.ServiceID)
 		}
+
 		ids = slices.AppendSeq(ids, cluster.FileIDs(&t.Spec))
 		ids = f.driven.of(snap, t, ids)
 	}
+
 	had := f.byTask[id]
 	if slices.Equal(had, ids) {
 		return
 	}
+
 	if f.byTask == nil {
 		f.byTask, f.users = map[string][]string{}, map[string]map[string]struct{}{}
 		f.dirty, f.held = map[string]struct{}{}, map[string]uint64{}
 	}
+
 	for _, file := range had {
 		f.dirty[file] = struct{}{}
 		if delete(f.users[file], id); len(f.users[file]) == 0 {
@@ -51,13 +55,16 @@ func (f *files) set(snap *store.Snapshot, id string, t *cluster.Task) {
 			f.driven.forget(file)
 		}
 	}
+
 	for _, file := range ids {
 		f.dirty[file] = struct{}{}
 		if f.users[file] == nil {
 			f.users[file] = map[string]struct{}{}
 		}
+
 		f.users[file][id] = struct{}{}
 	}
+
 	if f.byTask[id] = ids; len(ids) == 0 {
 		delete(f.byTask, id)
 	}
@@ -80,6 +87,7 @@ func (f *files) take(snap *store.Snapshot) (send []protocol.File, drop []string,
 	for _, id := range f.driven.answered() {
 		f.refresh(id)
 	}
+
 	size := 0
 	for _, id := range slices.Sorted(maps.Keys(f.dirty)) {
 		had, held := f.held[id]
@@ -89,8 +97,10 @@ func (f *files) take(snap *store.Snapshot) (send []protocol.File, drop []string,
 			if !held {
 				send = append(send, protocol.File{ID: id, Pending: true})
 			}
+
 			continue
 		}
+
 		delete(f.dirty, id)
 		switch {
 		case wanted:
@@ -98,6 +108,7 @@ func (f *files) take(snap *store.Snapshot) (send []protocol.File, drop []string,
 			if !ok {
 				file, version, ok = payload(snap, id)
 			}
+
 			if ok && (!held || had != version) {
 				send = append(send, file)
 				size += len(file.Data)
@@ -108,6 +119,7 @@ func (f *files) take(snap *store.Snapshot) (send []protocol.File, drop []string,
 			delete(f.held, id)
 		}
 	}
+
 	return send, drop, more
 }
 
@@ -116,14 +128,17 @@ func payload(snap *store.Snapshot, id string) (f protocol.File, version uint64, 
 	if c, ok := store.Get[*cluster.Config](snap, id); ok {
 		return protocol.File{ID: id, Data: c.Spec.Data, Template: c.Spec.Templating != nil}, 0, true
 	}
+
 	if c, ok := store.Get[*cluster.Credentials](snap, id); ok {
 		file, err := protocol.CredentialsFile(id, c.Auth)
 		return file, c.Version.Index, err == nil
 	}
+
 	s, known := store.Get[*cluster.Secret](snap, id)
 	d, ok := store.Get[*cluster.SecretData](snap, id)
 	if !known || !ok {
 		return protocol.File{}, 0, false
 	}
+
 	return protocol.File{ID: id, Data: d.Data, Template: s.Spec.Templating != nil}, 0, true
 }

@@ -30,11 +30,21 @@ func config(w *world, id, payload string) {
 
 func using(t *cluster.Task, secrets, configs []string) *cluster.Task {
 	for _, id := range secrets {
-		t.Spec.ContainerSpec.Secrets = append(t.Spec.ContainerSpec.Secrets, &swarm.SecretReference{SecretID: id, SecretName: id, File: &swarm.SecretReferenceFileTarget{Name: id}})
+		t.Spec.ContainerSpec.Secrets = append(t.Spec.ContainerSpec.Secrets, &swarm.SecretReference{
+			SecretID:   id,
+			SecretName: id,
+			File:       &swarm.SecretReferenceFileTarget{Name: id},
+		})
 	}
+
 	for _, id := range configs {
-		t.Spec.ContainerSpec.Configs = append(t.Spec.ContainerSpec.Configs, &swarm.ConfigReference{ConfigID: id, ConfigName: id, File: &swarm.ConfigReferenceFileTarget{Name: id}})
+		t.Spec.ContainerSpec.Configs = append(t.Spec.ContainerSpec.Configs, &swarm.ConfigReference{
+			ConfigID:   id,
+			ConfigName: id,
+			File:       &swarm.ConfigReferenceFileTarget{Name: id},
+		})
 	}
+
 	return t
 }
 
@@ -62,26 +72,32 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 		if !f.Complete || !slices.Equal(fileIDs(f.Files), []string{"c1", "s1"}) || string(f.Files[1].Data) != "one" || f.Files[1].Template || !f.Files[0].Template {
 			t.Errorf("the complete frame has %v", f.Files)
 		}
+
 		// What it has is not sent again.
 		w.create(using(task("b", "n1", 0), []string{"s1", "s2"}, nil))
 		if f = ss.next(); !slices.Equal(fileIDs(f.Files), []string{"s2"}) || len(f.DroppedFiles) > 0 {
 			t.Errorf("with a second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
+
 		w.remove(w.task("b"))
 		if f = ss.next(); !slices.Equal(f.DroppedFiles, []string{"s2"}) || len(f.Files) > 0 {
 			t.Errorf("without the second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
+
 		// The end of a task, which the node itself reports, is enough.
 		if err := report(w.dial(srv, "n1"), "n1", status("a", swarm.TaskStateFailed, 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		if f = ss.next(); !slices.Equal(f.DroppedFiles, []string{"c1", "s1"}) || len(f.Tasks) > 0 {
 			t.Errorf("after the end of the last task: dropped %v, tasks %v", f.DroppedFiles, ids(f.Tasks))
 		}
+
 		w.change("w", func(t *cluster.Task) { t.Status.State = swarm.TaskStateAssigned })
 		if f = ss.next(); !slices.Equal(fileIDs(f.Files), []string{"s3"}) {
 			t.Errorf("after the assignment %v", f.Files)
 		}
+
 		w.change("w", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		if f = ss.next(); !slices.Equal(f.DroppedFiles, []string{"s3"}) {
 			t.Errorf("after the stop dropped %v", f.DroppedFiles)
@@ -115,6 +131,7 @@ func TestASecretReachesNoOtherNode(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					n += bytes.Count(b, canary)
 				default:
 					return n
@@ -124,6 +141,7 @@ func TestASecretReachesNoOtherNode(t *testing.T) {
 		if n := count(other); n != 0 {
 			t.Errorf("node n2 was sent the secret %d times", n)
 		}
+
 		if n := count(own); n != 1 {
 			t.Errorf("node n1 was sent the secret %d times, want once", n)
 		}
@@ -140,12 +158,14 @@ func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 			want = append(want, fmt.Sprintf("c%02d", i))
 			config(w, want[i], big)
 		}
+
 		w.create(using(task("a", "n1", 0), nil, want))
 		ss := mustOpen(t, w.dial(w.leader(), "n1"))
 		first, second := ss.next(), ss.next()
 		if !first.Complete || second.Complete || !slices.Equal(fileIDs(first.Files), want) || !slices.Equal(fileIDs(second.Files), want[32:]) {
 			t.Errorf("got %v and %v", fileIDs(first.Files), fileIDs(second.Files))
 		}
+
 		for i, f := range append(first.Files, second.Files...) { // the task waits for what is only announced
 			if announced := i >= 32 && i < 40; f.Pending != announced || (len(f.Data) == 0) != announced {
 				t.Errorf("file %d: pending %t, %d bytes", i, f.Pending, len(f.Data))
@@ -172,22 +192,26 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 		if f := ss.next(); len(f.Files) > 0 {
 			t.Errorf("a service without credentials has %v", f.Files)
 		}
+
 		elsewhere.next()
 		auth := func(f *protocol.Frame) string {
 			t.Helper()
 			if len(f.Files) != 1 || f.Files[0].ID != service {
 				t.Fatalf("the frame has %v", f.Files)
 			}
+
 			all, err := f.Files[0].Credentials()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			return all["docker.io/library/hello"]
 		}
 		w.create(&cluster.Credentials{ID: service, Auth: map[string]string{"docker.io/library/hello": "canary-1"}})
 		if got := auth(ss.next()); got != "canary-1" {
 			t.Errorf("new credentials are %q", got)
 		}
+
 		w.update(func(tx *store.Tx) {
 			c, _ := store.Get[*cluster.Credentials](tx.Snapshot, service)
 			c = c.Clone().(*cluster.Credentials)
@@ -197,14 +221,17 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 		if got := auth(ss.next()); got != "canary-2" {
 			t.Errorf("changed credentials are %q", got)
 		}
+
 		// A second task brings nothing that is there already, and another session begins with what there is.
 		w.create(task("b", "n1", 0))
 		if f := ss.next(); len(f.Files) > 0 {
 			t.Errorf("with a second task %v", f.Files)
 		}
+
 		if got := auth(mustOpen(t, w.dial(srv, "n1")).next()); got != "canary-2" {
 			t.Errorf("a new session has %q", got)
 		}
+
 		time.Sleep(10 * time.Second)
 		for {
 			select {
@@ -212,9 +239,11 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 				if len(f.Files) > 0 {
 					t.Errorf("a node without a task of the service was sent %v", f.Files)
 				}
+
 				continue
 			default:
 			}
+
 			break
 		}
 	})

@@ -43,6 +43,7 @@ func newWorld(t testing.TB, nodes ...string) *world {
 			if id[0] == 'm' {
 				n.Spec.Role = swarm.NodeRoleManager
 			}
+
 			n.DataPathAddr = netip.AddrFrom4([4]byte{198, 18, byte(i / 250), byte(i%250 + 1)})
 			n.IngressAddr = netip.AddrFrom4([4]byte{10, 0, 200 + byte(i/250), byte(i%250 + 1)})
 			tx.Write(store.Create(n))
@@ -70,6 +71,7 @@ func task(id, node string, n int) *cluster.Task {
 			Network: swarm.Network{ID: "net"}, Addresses: []netip.Prefix{netip.PrefixFrom(a, 16)},
 		}}
 	}
+
 	return t
 }
 
@@ -90,6 +92,7 @@ func (w *world) change(id string, fn func(*cluster.Task)) {
 		if !ok {
 			w.t.Fatalf("no task %s", id)
 		}
+
 		t = t.Clone().(*cluster.Task)
 		fn(t)
 		tx.Write(store.PutBoth(t))
@@ -125,6 +128,7 @@ func (w *world) server(rt http.RoundTripper) *dispatch.Server {
 	if rt == nil {
 		s.BecomeLeader()
 	}
+
 	return s
 }
 
@@ -164,6 +168,7 @@ func open(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*str
 		cancel()
 		return nil, err
 	}
+
 	s := &stream{t: t, frames: make(chan *protocol.Frame, 10_000), end: cancel}
 	t.Cleanup(cancel)
 	go func() {
@@ -175,6 +180,7 @@ func open(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*str
 			if err != nil {
 				return
 			}
+
 			s.frames <- f
 		}
 	}()
@@ -200,6 +206,7 @@ func (s *stream) next() *protocol.Frame {
 			if !ok {
 				s.t.Fatal("the session ended")
 			}
+
 			if f.Complete || len(f.Tasks)+len(f.Removed)+len(f.Overlays)+len(f.OverlaysGone)+len(f.Files)+len(f.DroppedFiles) > 0 || f.Mesh != nil || f.Managers != nil {
 				return f
 			}

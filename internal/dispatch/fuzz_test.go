@@ -21,21 +21,33 @@ func FuzzRequests(f *testing.F) {
 	w.create(task("a", "n1", 0), task("b", "n2", 0))
 	h := w.leader().Handler()
 	for _, msg := range []any{
-		protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: "n1", Statuses: []protocol.TaskStatus{status("a", swarm.TaskStateRunning, 1)}}}},
-		protocol.StatusRequest{Forwarded: true, Nodes: []protocol.NodeReport{{NodeID: "n2", Facts: &protocol.Facts{Addr: "x"}}}},
+		protocol.StatusRequest{Nodes: []protocol.NodeReport{{
+			NodeID:   "n1",
+			Statuses: []protocol.TaskStatus{status("a", swarm.TaskStateRunning, 1)},
+		}}},
+		protocol.StatusRequest{
+			Forwarded: true,
+			Nodes: []protocol.NodeReport{{
+				NodeID: "n2",
+				Facts:  &protocol.Facts{Addr: "x"},
+			}},
+		},
 		protocol.HeartbeatRequest{Applied: 3}, protocol.HeardRequest{Nodes: []protocol.Heard{{NodeID: "n2", Age: -1}}},
 	} {
 		b, err := store.Marshal(msg)
 		if err != nil {
 			f.Fatal(err)
 		}
+
 		f.Add(b)
 	}
+
 	ctx := link.WithPeer(context.Background(), link.Peer{NodeID: "n1", Role: swarm.NodeRoleWorker})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		for _, path := range []string{protocol.PathStatus, protocol.PathHeartbeat, protocol.PathHeard} {
 			h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(body)))
 		}
+
 		snap := w.store.Snapshot()
 		b, _ := store.Get[*cluster.Task](snap, "b")
 		n2, _ := store.Get[*cluster.Node](snap, "n2")

@@ -72,14 +72,17 @@ func (l *liveness) hear(node string, at time.Time, applied *uint64, local, gone 
 		h = &heard{}
 		l.nodes[node] = h
 	}
+
 	if at.Before(h.at) {
 		return 0
 	}
+
 	quiet := at.Sub(h.at)
 	h.at, h.local, h.gone = at, local, gone
 	if applied != nil {
 		h.applied = *applied
 	}
+
 	return quiet
 }
 
@@ -156,6 +159,7 @@ func (s *Server) serveGoodbye(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", peer.NodeID))
 		return
 	}
+
 	s.live.hear(peer.NodeID, time.Now(), nil, true, true)
 	s.live.reportNow()
 	s.cfg.Notify(peer.NodeID)
@@ -168,34 +172,43 @@ func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, errNoPeer)
 		return
 	}
+
 	var req protocol.HeartbeatRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("reading a heartbeat: %w", err))
 		return
 	}
+
 	snap := s.cfg.Store.Snapshot()
 	node, ok := store.Get[*cluster.Node](snap, peer.NodeID)
 	if !ok {
 		refuse(w, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", peer.NodeID))
 		return
 	}
+
 	s.heard(peer.NodeID, &req.Applied, false)
 	s.compareClock(peer.NodeID, req.Clock)
 	if req.Changed {
 		s.live.reportNow()
 		s.cfg.Notify(peer.NodeID)
 	}
+
 	if s.isCutOff(cutOff * heartbeat(snap)) {
 		refuse(w, http.StatusServiceUnavailable, errors.New("this manager does not reach the leader of the swarm"))
 		return
 	}
+
 	b, err := store.Marshal(protocol.HeartbeatResponse{
-		Role: node.Spec.Role, Certificate: s.certificate(snap, node), Clock: time.Now(), Measure: s.measured(snap, peer.NodeID),
+		Role:        node.Spec.Role,
+		Certificate: s.certificate(snap, node),
+		Clock:       time.Now(),
+		Measure:     s.measured(snap, peer.NodeID),
 	})
 	if err != nil {
 		refuse(w, http.StatusInternalServerError, err)
 		return
 	}
+
 	_, _ = w.Write(b) // the node is gone if this fails
 }
 
@@ -222,26 +235,32 @@ func (s *Server) serveHeard(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, fmt.Errorf("node %s is not a manager of the swarm", peer.NodeID))
 		return
 	}
+
 	var req protocol.HeardRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("reading whom a manager hears: %w", err))
 		return
 	}
+
 	if _, self, err := s.cfg.Leader(); err != nil || !self {
 		refuse(w, http.StatusServiceUnavailable, store.ErrNotLeader)
 		return
 	}
+
 	now, period := time.Now(), heartbeat(s.cfg.Store.Snapshot())
 	for _, h := range req.Nodes {
 		if h.Age < 0 || h.Age > forget {
 			continue
 		}
+
 		before, gone := s.Applied(h.NodeID), s.Gone(h.NodeID)
 		if s.live.hear(h.NodeID, now.Add(-h.Age), &h.Applied, false, h.Gone) > missed*period || h.Applied > before || h.Gone && !gone {
 			s.cfg.Notify(h.NodeID)
 		}
+
 		s.setClockOffset(h.NodeID, h.ClockOffset)
 	}
+
 	w.WriteHeader(http.StatusNoContent)
 }
 
@@ -262,6 +281,7 @@ func (s *Server) runHeard(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		err := s.reportHeard(ctx)
 		if err == nil {
 			s.live.mu.Lock()
@@ -278,10 +298,12 @@ func (s *Server) reportHeard(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	req := s.live.report()
 	if self {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for len(req.Nodes) > 0 {
@@ -291,6 +313,7 @@ func (s *Server) reportHeard(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -308,8 +331,15 @@ func (l *liveness) report() protocol.HeardRequest {
 		case age > forget:
 			delete(l.nodes, id)
 		case h.local:
-			req.Nodes = append(req.Nodes, protocol.Heard{NodeID: id, Age: age, Applied: h.applied, ClockOffset: h.offset, Gone: h.gone})
+			req.Nodes = append(req.Nodes, protocol.Heard{
+				NodeID:      id,
+				Age:         age,
+				Applied:     h.applied,
+				ClockOffset: h.offset,
+				Gone:        h.gone,
+			})
 		}
 	}
+
 	return req
 }

@@ -37,28 +37,33 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 		if _, ok := leader.LastHeard("n2"); ok {
 			t.Error("a node that said nothing was heard")
 		}
+
 		mustOpen(t, far)
 		time.Sleep(10 * time.Millisecond) // what is reported at once is reported together
 		synctest.Wait()
 		if at, ok := leader.LastHeard("n2"); !ok || w.store.Now().Sub(at) > 10*time.Millisecond {
 			t.Errorf("a session through a follower is not known at once: %v %v", at, ok)
 		}
+
 		heartbeat(t, near, 7)
 		heartbeat(t, far, 8)
 		synctest.Wait()
 		if leader.Applied("n1") != 7 {
 			t.Errorf("n1 holds %d", leader.Applied("n1"))
 		}
+
 		time.Sleep(1500 * time.Millisecond)
 		synctest.Wait()
 		if leader.Applied("n2") != 8 {
 			t.Errorf("n2 holds %d", leader.Applied("n2"))
 		}
+
 		for _, n := range []string{"n1", "n2"} {
 			if at, ok := leader.LastHeard(n); !ok || w.store.Now().Sub(at) != 1500*time.Millisecond {
 				t.Errorf("%s was heard %v ago, %v; want 1.5 s", n, w.store.Now().Sub(at), ok)
 			}
 		}
+
 		// What nobody hears grows old, whoever reports it.
 		time.Sleep(20 * time.Second)
 		if at, _ := leader.LastHeard("n2"); w.store.Now().Sub(at) != 21500*time.Millisecond {
@@ -79,14 +84,17 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 		if err := protocol.Post(t.Context(), l, protocol.PathGoodbye, struct{}{}); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(10 * time.Millisecond) // what is reported at once is reported together
 		synctest.Wait()
 		if !leader.Gone("n1") || leader.Applied("n1") != 7 {
 			t.Errorf("gone %v, holds %d", leader.Gone("n1"), leader.Applied("n1"))
 		}
+
 		if err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathGoodbye, struct{}{}); !protocol.Refused(err) {
 			t.Errorf("the goodbye of a stranger: %v", err)
 		}
+
 		// It is back, after all.
 		time.Sleep(time.Second)
 		mustOpen(t, w.dial(leader, "n1"))
@@ -105,6 +113,7 @@ func TestAStatusIsASignOfLife(t *testing.T) {
 		if err := report(w.dial(s, "n1"), "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, ok := s.LastHeard("n1"); !ok {
 			t.Error("it was not heard")
 		}
@@ -122,10 +131,12 @@ func TestANewLeaderTrustsNoAbsence(t *testing.T) {
 		if _, ok := s.LastHeard("n1"); ok {
 			t.Error("what was heard before the term counts")
 		}
+
 		time.Sleep(time.Second)
 		if d := w.store.Now().Sub(s.LeaderSince()); d != time.Second {
 			t.Errorf("leader for %s", d)
 		}
+
 		heartbeat(t, l, 3)
 		if _, ok := s.LastHeard("n1"); !ok {
 			t.Error("what is heard in the term does not count")
@@ -153,15 +164,19 @@ func TestAJumpOfTimeMakesNobodySilent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if r := w.store.Apply(w.store.Index()+1, data); r.Err != nil {
 			t.Fatal(r.Err)
 		}
+
 		if d := w.store.Now().Sub(before); d < time.Hour {
 			t.Fatalf("swarm time went on by %s only", d)
 		}
+
 		if at, ok := s.LastHeard("n1"); !ok || w.store.Now().Sub(at) != time.Second {
 			t.Errorf("heard %v ago", w.store.Now().Sub(at))
 		}
+
 		if d := w.store.Now().Sub(s.LeaderSince()); d != time.Second {
 			t.Errorf("leader for %s", d)
 		}
@@ -187,6 +202,7 @@ func TestNotifyOnNews(t *testing.T) {
 			if news != want {
 				t.Errorf("%s: %d calls, want %d", what, news, want)
 			}
+
 			news = 0
 		}
 		ss := mustOpen(t, l)
@@ -195,6 +211,7 @@ func TestNotifyOnNews(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			heartbeat(t, l, 0)
 		}
+
 		expect("heartbeats", 0)
 		ss.end()
 		expect("a session ends", 1)

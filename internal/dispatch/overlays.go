@@ -28,13 +28,20 @@ func nextOverlays(old overlays, list []*network.Overlay, changed touched, serial
 			next[id] = o
 		}
 	}
+
 	for _, o := range list {
 		if had := old[o.ID]; had != nil && had.value.Equal(o) {
 			next[o.ID] = had
 			continue
 		}
-		next[o.ID] = &overlay{serial: serial, value: o, bytes: sync.OnceValues(func() ([]byte, error) { return store.Marshal(o) })}
+
+		next[o.ID] = &overlay{
+			serial: serial,
+			value:  o,
+			bytes:  sync.OnceValues(func() ([]byte, error) { return store.Marshal(o) }),
+		}
 	}
+
 	return next
 }
 
@@ -43,17 +50,20 @@ func (all overlays) of(snap *store.Snapshot, node string) []string {
 	if len(all) == 0 {
 		return nil
 	}
+
 	var ids []string
 	for t := range snap.TasksByNode(node) {
 		if !assigned(t) || t.Ended() {
 			continue
 		}
+
 		for _, a := range t.NetworksAttachments {
 			if all[a.Network.ID] != nil && !slices.Contains(ids, a.Network.ID) {
 				ids = append(ids, a.Network.ID)
 			}
 		}
 	}
+
 	slices.Sort(ids)
 	return ids
 }
@@ -66,22 +76,27 @@ func (ss *session) sendOverlays(v *view, f *protocol.Frame) error {
 		if ss.overlays[id] == o.serial {
 			continue
 		}
+
 		b, err := o.bytes()
 		if err != nil {
 			return fmt.Errorf("encoding network %s: %w", o.value.Name, err)
 		}
+
 		f.Overlays = append(f.Overlays, b)
 		if ss.overlays == nil {
 			ss.overlays = map[string]uint64{}
 		}
+
 		ss.overlays[id] = o.serial
 	}
+
 	for id := range ss.overlays {
 		if !slices.Contains(want, id) {
 			f.OverlaysGone = append(f.OverlaysGone, id)
 			delete(ss.overlays, id)
 		}
 	}
+
 	slices.Sort(f.OverlaysGone)
 	return nil
 }
@@ -94,9 +109,11 @@ func (s *Server) Network(node string) *network.Desired {
 	if v == nil {
 		return nil
 	}
+
 	d := &network.Desired{Version: v.version, Self: node, Ingress: v.mesh.ingress}
 	for _, id := range v.overlays.of(v.snap, node) {
 		d.Overlays = append(d.Overlays, v.overlays[id].value)
 	}
+
 	return d
 }

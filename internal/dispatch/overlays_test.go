@@ -48,18 +48,22 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 				if !f.Complete && len(f.Overlays)+len(f.OverlaysGone) == 0 {
 					continue
 				}
+
 				var err error
 				if have, err = f.ResolveOverlays(have); err != nil {
 					t.Fatal(err)
 				}
+
 				var out []string
 				for _, o := range have {
 					s := o.ID + ":"
 					for _, e := range o.Endpoints {
 						s += " " + e.Addr.String()
 					}
+
 					out = append(out, s)
 				}
+
 				return out
 			}
 		}
@@ -118,9 +122,13 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 					v := &cluster.Service{}
 					v.ID, v.Spec.Name = id, pick("name", 4)
 					v.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: at}}
-					v.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: at, Addr: netip.MustParsePrefix(subnets[at] + "." + id[1:] + "/24")}}
+					v.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{
+						NetworkID: at,
+						Addr:      netip.MustParsePrefix(subnets[at] + "." + id[1:] + "/24"),
+					}}
 					return v
 				}
+
 				k := onNet(task(id, pick("n", 3), 0), at, subnets[at]+".1"+id[1:])
 				k.ServiceID, k.Status.State = pick("s", 3), []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
 				return k
@@ -136,6 +144,7 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 							}
 						}
 					}
+
 					switch old := o.(type) {
 					case nil:
 						tx.Write(store.Create(make(id)))
@@ -150,8 +159,10 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 				time.Sleep(time.Second)
 				snap := w.store.Snapshot()
 				all := network.DeriveOverlays(network.Input{
-					Nodes: slices.Collect(store.List[*cluster.Node](snap)), Services: slices.Collect(store.List[*cluster.Service](snap)),
-					Tasks: slices.Collect(store.List[*cluster.Task](snap)), Port: 4789,
+					Nodes:    slices.Collect(store.List[*cluster.Node](snap)),
+					Services: slices.Collect(store.List[*cluster.Service](snap)),
+					Tasks:    slices.Collect(store.List[*cluster.Task](snap)),
+					Port:     4789,
 				}, slices.Collect(store.List[*cluster.Network](snap)))
 				for _, node := range []string{"n1", "n2", "n3"} {
 					var want []*network.Overlay
@@ -160,6 +171,7 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 							want = append(want, o)
 						}
 					}
+
 					if got := s.Network(node).Overlays; !slices.EqualFunc(got, want, (*network.Overlay).Equal) {
 						t.Fatalf("seed %d: %s has %+v, want %+v", seed, node, got, want)
 					}

@@ -27,6 +27,7 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 				if i%8 == 0 {
 					node, addr = "n2", 1+g*each/8+i/8
 				}
+
 				rec := task(fmt.Sprintf("t%d-%d", g, i), node, addr)
 				index, err := w.store.Update(context.Background(), func(tx *store.Tx) error {
 					tx.Write(store.Create(rec))
@@ -35,12 +36,14 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
+
 				if node == "n1" {
 					made.Store(rec.ID, index)
 				}
 			}
 		})
 	}
+
 	got := map[string]bool{}
 	var mesh *network.Ingress
 	deadline := time.After(time.Minute)
@@ -51,24 +54,29 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 			if f == nil {
 				t.Fatal("the session ended")
 			}
+
 			for _, t := range f.Tasks {
 				got[t.ID] = true
 			}
+
 			if f.Mesh != nil {
 				var err error
 				if mesh, err = f.Mesh.Resolve(mesh); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			made.Range(func(id, index any) bool {
 				if index.(uint64) <= f.Version && !got[id.(string)] {
 					t.Fatalf("version %d was claimed without task %s of version %d", f.Version, id, index)
 				}
+
 				return true
 			})
 		case <-deadline:
 			t.Fatalf("%d of %d tasks and %d of %d endpoints arrived", len(got), ours, len(mesh.Endpoints), others)
 		}
 	}
+
 	wg.Wait()
 }

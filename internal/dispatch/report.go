@@ -55,11 +55,13 @@ func (r *reports) add(n *report) error {
 	if len(r.queue) >= maxQueue {
 		return errors.New("this manager has too many statuses to write")
 	}
+
 	r.queue = append(r.queue, n)
 	select {
 	case r.wake <- struct{}{}:
 	default:
 	}
+
 	return nil
 }
 
@@ -74,6 +76,7 @@ func (r *reports) take() []*report {
 			break
 		}
 	}
+
 	batch := r.queue[:i:i]
 	r.queue = r.queue[i:]
 	if len(r.queue) > 0 {
@@ -82,6 +85,7 @@ func (r *reports) take() []*report {
 		default:
 		}
 	}
+
 	return batch
 }
 
@@ -91,20 +95,24 @@ func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, errNoPeer)
 		return
 	}
+
 	var req protocol.StatusRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("reading a status request: %w", err))
 		return
 	}
+
 	snap := s.cfg.Store.Snapshot()
 	if err := mayReport(snap, peer, &req); err != nil {
 		s.log.Warn("status refused", "node", peer.NodeID, "error", err)
 		refuse(w, http.StatusForbidden, err)
 		return
 	}
+
 	if !req.Forwarded {
 		s.heard(peer.NodeID, nil, false)
 	}
+
 	waits := make([]*report, 0, len(req.Nodes))
 	for _, n := range req.Nodes {
 		rep := &report{NodeReport: n, forwarded: req.Forwarded, done: make(chan error, 1)}
@@ -112,14 +120,17 @@ func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) {
 			refuse(w, http.StatusServiceUnavailable, err)
 			return
 		}
+
 		waits = append(waits, rep)
 	}
+
 	for _, rep := range waits {
 		if err := rep.wait(r.Context()); err != nil {
 			refuse(w, http.StatusServiceUnavailable, err)
 			return
 		}
 	}
+
 	w.WriteHeader(http.StatusNoContent)
 }
 
@@ -138,10 +149,12 @@ func mayReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) e
 	if !isMember(snap, p.NodeID) {
 		return fmt.Errorf("node %s is not part of the swarm", p.NodeID)
 	}
+
 	manager := isManager(snap, p)
 	if req.Forwarded && !manager {
 		return fmt.Errorf("node %s is not a manager of the swarm", p.NodeID)
 	}
+
 	for _, n := range req.Nodes {
 		if n.NodeID != p.NodeID && !(manager && req.Forwarded) {
 			return fmt.Errorf("node %s may not report for node %s", p.NodeID, n.NodeID)
@@ -149,6 +162,7 @@ func mayReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) e
 		if manager && req.Forwarded {
 			continue // the manager has looked; one bad report must not hold up the others
 		}
+
 		for _, st := range n.Statuses {
 			if t, ok := store.Get[*cluster.Task](snap, st.TaskID); ok && t.NodeID != n.NodeID {
 				return fmt.Errorf("task %s is not assigned to node %s", st.TaskID, n.NodeID)
@@ -158,6 +172,7 @@ func mayReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) e
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -169,9 +184,11 @@ func (s *Server) describe(ctx context.Context, node string, f *protocol.Facts) {
 		if err == nil {
 			err = rep.wait(ctx)
 		}
+
 		if err == nil || ctx.Err() != nil {
 			return
 		}
+
 		select {
 		case <-time.After(describeAgain):
 		case <-ctx.Done():
@@ -189,23 +206,28 @@ func (s *Server) runReports(ctx context.Context) error {
 			for batch := s.in.take(); len(batch) > 0; batch = s.in.take() {
 				answer(batch, errStops)
 			}
+
 			return nil
 		}
+
 		batch := s.in.take()
 		if len(batch) == 0 {
 			continue
 		}
+
 		rt, self, err := s.cfg.Leader()
 		if err != nil {
 			answer(batch, fmt.Errorf("the swarm has no leader now: %w", err))
 			continue
 		}
+
 		one, cancel := context.WithTimeout(ctx, callTimeout)
 		if self {
 			answer(batch, s.commit(one, batch))
 		} else {
 			pass(one, rt, batch)
 		}
+
 		cancel()
 	}
 }
@@ -226,9 +248,11 @@ func pass(ctx context.Context, rt http.RoundTripper, batch []*report) {
 			r.done <- store.ErrNotLeader
 			continue
 		}
+
 		own = append(own, r)
 		req.Nodes = append(req.Nodes, r.NodeReport)
 	}
+
 	if len(own) > 0 {
 		answer(own, protocol.Post(ctx, rt, protocol.PathStatus, req))
 	}
@@ -242,6 +266,7 @@ func (s *Server) commit(ctx context.Context, batch []*report) error {
 		if len(groups) == 0 {
 			return nil
 		}
+
 		_, errs, err := s.cfg.Store.Propose(ctx, groups)
 		if err != nil {
 			return err
@@ -250,6 +275,7 @@ func (s *Server) commit(ctx context.Context, batch []*report) error {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("other writers of the same records always won: %w", conflict)
 }
 
@@ -268,13 +294,16 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 					continue
 				}
 			}
+
 			if t.NodeID != r.NodeID {
 				s.log.Warn("status of another node's task dropped", "task", st.TaskID, "node", r.NodeID)
 				continue
 			}
+
 			if !advances(t, &st) {
 				continue
 			}
+
 			if tasks[t.ID] == nil {
 				// Only the state part is written, so the rest need not travel through the log.
 				n := &cluster.Task{StateVersion: t.StateVersion, RunningAt: t.RunningAt, EndedAt: t.EndedAt}
@@ -282,27 +311,34 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 				t, tasks[t.ID] = n, n
 				order = append(order, store.PutState(n))
 			}
+
 			t.SetStatus(st.Status, now)
 		}
+
 		if r.Facts == nil {
 			continue
 		}
+
 		n := nodes[r.NodeID]
 		if n == nil {
 			had, ok := store.Get[*cluster.Node](snap, r.NodeID)
 			if !ok || had.Status.Addr == r.Facts.Addr && had.Level == r.Facts.Level && had.DiskFull == r.Facts.DiskFull && had.Encryption == r.Facts.Encryption && slices.Equal(had.Addrs, r.Facts.Addrs) && same(had.Description, r.Facts.Description) {
 				continue
 			}
+
 			n = had.Clone().(*cluster.Node)
 			nodes[n.ID] = n
 			order = append(order, store.PutState(n))
 		}
+
 		n.Description, n.Status.Addr, n.Level, n.DiskFull, n.Encryption, n.Addrs = r.Facts.Description, r.Facts.Addr, r.Facts.Level, r.Facts.DiskFull, r.Facts.Encryption, r.Facts.Addrs
 	}
+
 	groups := make([]store.Group, len(order))
 	for i, c := range order {
 		groups[i] = store.Group{Changes: []store.Change{c}, Why: "reported by the node"}
 	}
+
 	return groups
 }
 
@@ -317,6 +353,7 @@ func advances(t *cluster.Task, st *protocol.TaskStatus) bool {
 	case now.Timestamp.Before(had.Timestamp):
 		return false
 	}
+
 	return !same(had, now)
 }
 

@@ -50,13 +50,16 @@ func TestStatusNeverGoesBack(t *testing.T) {
 				if err != nil && tc.sent.Status.State != "dancing" {
 					t.Fatal(err)
 				}
+
 				want := tc.had.Status.Message
 				if tc.taken {
 					want = tc.sent.Status.Message
 				}
+
 				if got := w.task("a").Status.Message; got != want {
 					t.Errorf("the task is %q, want %q", got, want)
 				}
+
 				if wrote := w.store.Index() != before; wrote != tc.taken {
 					t.Errorf("written: %v, want %v", wrote, tc.taken)
 				}
@@ -73,6 +76,7 @@ func TestStatusWritesOnlyTheState(t *testing.T) {
 		if err := report(w.dial(w.leader(), "n1"), "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		got := w.task("a")
 		if got.Version != v || got.Spec.ContainerSpec == nil || len(got.NetworksAttachments) != 1 || got.DesiredState != swarm.TaskStateRunning {
 			t.Errorf("a status changed the specification: %+v", got)
@@ -102,12 +106,17 @@ func TestWhoMaySayWhat(t *testing.T) {
 				w := newWorld(t, "m1", "m2", "n1", "n2")
 				w.create(task("a", "n1", 0))
 				err := protocol.Post(t.Context(), w.dial(w.leader(), tc.peer), protocol.PathStatus, protocol.StatusRequest{
-					Nodes: []protocol.NodeReport{{NodeID: tc.node, Statuses: []protocol.TaskStatus{tc.st}}}, Forwarded: tc.forwarded,
+					Nodes: []protocol.NodeReport{{
+						NodeID:   tc.node,
+						Statuses: []protocol.TaskStatus{tc.st},
+					}},
+					Forwarded: tc.forwarded,
 				})
 				took := w.task("a").Status.State == swarm.TaskStateRunning
 				if tc.refusal == "" && (err != nil || !took) {
 					t.Errorf("not taken: %v", err)
 				}
+
 				if tc.refusal != "" && (!protocol.Refused(err) || err.Error() != tc.refusal || took) {
 					t.Errorf("error %q, taken %v; want %q", err, took, tc.refusal)
 				}
@@ -129,10 +138,14 @@ func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 		})
 		l := w.dial(w.leader(), "m2")
 		err := protocol.Post(t.Context(), l, protocol.PathStatus, protocol.StatusRequest{Forwarded: true,
-			Nodes: []protocol.NodeReport{{NodeID: "n1", Statuses: []protocol.TaskStatus{status("a", swarm.TaskStateRunning, 1)}}}})
+			Nodes: []protocol.NodeReport{{
+				NodeID:   "n1",
+				Statuses: []protocol.TaskStatus{status("a", swarm.TaskStateRunning, 1)},
+			}}})
 		if !protocol.Refused(err) {
 			t.Errorf("statuses: %v", err)
 		}
+
 		if err := protocol.Post(t.Context(), l, protocol.PathHeard, protocol.HeardRequest{}); !protocol.Refused(err) {
 			t.Errorf("whom it hears: %v", err)
 		}
@@ -148,13 +161,16 @@ func TestFollowerPassesOn(t *testing.T) {
 		if err := report(l, "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		if s := w.task("a").Status.State; s != swarm.TaskStateRunning {
 			t.Errorf("the task is %s", s)
 		}
+
 		d := swarm.NodeDescription{Hostname: "host1"}
 		if _, err := open(t, l, protocol.SessionRequest{Description: d, Addr: "198.18.0.9"}); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		n, _ := store.Get[*cluster.Node](w.store.Snapshot(), "n1")
 		if n.Description.Hostname != "host1" || n.Status.Addr != "198.18.0.9" {
@@ -175,6 +191,7 @@ func TestTheLeaderLooksAtWhatIsPassedOn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if a, b := w.task("a").Status.State, w.task("b").Status.State; a != swarm.TaskStateAssigned || b != swarm.TaskStateRunning {
 			t.Errorf("a is %s, b is %s", a, b)
 		}
@@ -211,11 +228,13 @@ func TestFactsAreWrittenOnce(t *testing.T) {
 			if _, err := open(t, l, protocol.SessionRequest{Description: d, Addr: "198.18.0.9"}); err != nil {
 				t.Fatal(err)
 			}
+
 			synctest.Wait()
 			if i == 0 {
 				index = w.store.Index()
 			}
 		}
+
 		if w.store.Index() != index {
 			t.Error("facts that did not change were written again")
 		}
@@ -244,10 +263,12 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 		for i := range n {
 			nodes = append(nodes, fmt.Sprint("n", i))
 		}
+
 		w := newWorld(t, nodes...)
 		for i := range n {
 			w.create(task(fmt.Sprint("t", i), fmt.Sprint("n", i), 0))
 		}
+
 		log := &slowLog{next: store.NewLocal(w.store)}
 		w.store.SetProposer(log)
 		srv := w.leader()
@@ -255,6 +276,7 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 		for i := range n {
 			links[i] = w.dial(srv, fmt.Sprint("n", i))
 		}
+
 		began := time.Now()
 		var wg sync.WaitGroup
 		for i := range n {
@@ -264,10 +286,12 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if log.entries > 3 || time.Since(began) > 50*time.Millisecond {
 			t.Errorf("%d entries and %s for %d nodes", log.entries, time.Since(began), n)
 		}
+
 		for i := range n {
 			if s := w.task(fmt.Sprint("t", i)).Status.State; s != swarm.TaskStateRunning {
 				t.Errorf("task %d is %s", i, s)
@@ -302,6 +326,7 @@ func TestAConflictIsTriedAgain(t *testing.T) {
 		if err := report(w.dial(srv, "n1"), "n1", status("a", swarm.TaskStateRunning, 2), status("b", swarm.TaskStateRunning, 2)); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, id := range []string{"a", "b"} {
 			if s := w.task(id).Status.State; s != swarm.TaskStateRunning {
 				t.Errorf("task %s is %s", id, s)
@@ -314,9 +339,13 @@ func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
 		w.create(task("a", "n1", 0))
-		s := dispatch.New(dispatch.Config{Store: w.store, NodeID: "m1", Leader: func() (http.RoundTripper, bool, error) {
-			return nil, false, errors.New("no quorum")
-		}})
+		s := dispatch.New(dispatch.Config{
+			Store:  w.store,
+			NodeID: "m1",
+			Leader: func() (http.RoundTripper, bool, error) {
+				return nil, false, errors.New("no quorum")
+			},
+		})
 		w.run(s)
 		l := w.dial(s, "n1")
 		err := report(l, "n1", status("a", swarm.TaskStateRunning, 1))
@@ -324,12 +353,14 @@ func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 		if !errors.As(err, &se) || se.Code != http.StatusServiceUnavailable {
 			t.Errorf("error %v", err)
 		}
+
 		beat := func() error {
 			return protocol.Post(t.Context(), l, protocol.PathHeartbeat, protocol.HeartbeatRequest{})
 		}
 		if err := beat(); err != nil {
 			t.Errorf("a heartbeat at first: %v", err)
 		}
+
 		time.Sleep(5 * time.Second)
 		if err := beat(); !errors.As(err, &se) || se.Code != http.StatusServiceUnavailable {
 			t.Errorf("a heartbeat of a manager that is cut off: %v", err)

@@ -74,23 +74,38 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, errNoPeer)
 		return
 	}
+
 	var req protocol.SessionRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("reading a session request: %w", err))
 		return
 	}
+
 	if code, err := s.admit(r.Context(), peer.NodeID, &req); err != nil {
 		refuse(w, code, err)
 		return
 	}
+
 	ctx, end := context.WithCancelCause(r.Context())
-	ss := &session{node: peer.NodeID, wake: make(chan struct{}, 1), end: end, sent: map[string]uint64{}}
+	ss := &session{
+		node: peer.NodeID,
+		wake: make(chan struct{}, 1),
+		end:  end,
+		sent: map[string]uint64{},
+	}
 	ss.files.driven = newDriven(ctx, s.askDriver, ss.poke)
 	v := s.begin(ss)
 	log := s.log.With("node", ss.node)
 	log.Debug("agent session began", "version", v.version)
 	s.heard(ss.node, nil, true)
-	go s.describe(ctx, ss.node, &protocol.Facts{Description: req.Description, Addr: req.Addr, Level: req.Level, DiskFull: req.DiskFull, Encryption: req.Encryption, Addrs: req.Addrs})
+	go s.describe(ctx, ss.node, &protocol.Facts{
+		Description: req.Description,
+		Addr:        req.Addr,
+		Level:       req.Level,
+		DiskFull:    req.DiskFull,
+		Encryption:  req.Encryption,
+		Addrs:       req.Addrs,
+	})
 
 	err := s.stream(ctx, w, ss, v)
 	end(err)
@@ -106,11 +121,13 @@ func (s *Server) admit(ctx context.Context, node string, req *protocol.SessionRe
 	if err := s.waitView(wait, 0); err != nil {
 		return http.StatusServiceUnavailable, errors.New("this manager is starting")
 	}
+
 	if req.Begins {
 		if err := s.cfg.Current(wait); err != nil {
 			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind the swarm: %w", err)
 		}
 	}
+
 	// A version counts within its epoch only.
 	have := epochOf(s.cfg.Store.Snapshot())
 	switch {
@@ -121,6 +138,7 @@ func (s *Server) admit(ctx context.Context, node string, req *protocol.SessionRe
 			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind what the node has seen: %w", err)
 		}
 	}
+
 	member, cancel := context.WithTimeout(ctx, memberWait)
 	defer cancel()
 	for {
@@ -130,8 +148,10 @@ func (s *Server) admit(ctx context.Context, node string, req *protocol.SessionRe
 			if err := s.waitView(wait, snap.Index()); err != nil {
 				return http.StatusServiceUnavailable, fmt.Errorf("this manager is busy: %w", err)
 			}
+
 			return 0, nil
 		}
+
 		if err := s.cfg.Store.WaitIndex(member, snap.Index()+1); err != nil {
 			return http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", node)
 		}
@@ -164,6 +184,7 @@ func (s *Server) finish(ss *session) {
 		delete(s.sessions, ss.node)
 	}
 	s.mu.Unlock()
+
 	if last {
 		s.live.reportNow()
 		s.cfg.Notify(ss.node)
@@ -188,6 +209,7 @@ func (s *Server) stream(ctx context.Context, w http.ResponseWriter, ss *session,
 	if err := s.send(ctx, w, f); err != nil {
 		return err
 	}
+
 	alive := time.NewTimer(ss.period / 2)
 	defer alive.Stop()
 	for {
@@ -202,6 +224,7 @@ func (s *Server) stream(ctx context.Context, w http.ResponseWriter, ss *session,
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		s.mu.Lock()
 		v, dirty := s.view, ss.dirty
 		ss.dirty = nil // it is this goroutine's now
@@ -216,6 +239,7 @@ func (s *Server) stream(ctx context.Context, w http.ResponseWriter, ss *session,
 		if err := s.send(ctx, w, f); err != nil {
 			return err
 		}
+
 		alive.Reset(ss.period / 2)
 	}
 }
@@ -227,6 +251,7 @@ func (ss *session) complete(v *view) (*protocol.Frame, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := &protocol.Frame{
 		Complete: true, Epoch: v.epoch, Version: v.version,
 		HeartbeatPeriod: v.period, Managers: v.managers, Mesh: m,
@@ -235,14 +260,17 @@ func (ss *session) complete(v *view) (*protocol.Frame, error) {
 		if !assigned(t) {
 			continue
 		}
+
 		f.Tasks = append(f.Tasks, t)
 		ss.sent[t.ID] = t.Version.Index
 		ss.files.set(v.snap, t.ID, t)
 	}
+
 	var more bool
 	if f.Files, _, more = ss.files.take(v.snap); more {
 		ss.poke()
 	}
+
 	return f, ss.sendOverlays(v, f)
 }
 
@@ -260,6 +288,7 @@ func (ss *session) next(v *view, dirty map[string]struct{}) (*protocol.Frame, bo
 		} else {
 			ss.files.set(v.snap, id, nil)
 		}
+
 		switch {
 		case ok && t.NodeID == ss.node && assigned(t):
 			if !sent || had != t.Version.Index {
@@ -271,26 +300,32 @@ func (ss *session) next(v *view, dirty map[string]struct{}) (*protocol.Frame, bo
 			delete(ss.sent, id)
 		}
 	}
+
 	slices.SortFunc(f.Tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
 	slices.Sort(f.Removed)
 	var more bool
 	if f.Files, f.DroppedFiles, more = ss.files.take(v.snap); more {
 		ss.poke()
 	}
+
 	var err error
 	if f.Mesh, err = v.mesh.since(ss.mesh); err != nil {
 		return nil, false, err
 	}
+
 	ss.mesh = v.mesh
 	if err := ss.sendOverlays(v, f); err != nil {
 		return nil, false, err
 	}
+
 	if v.period != ss.period {
 		f.HeartbeatPeriod, ss.period = v.period, v.period
 	}
+
 	if !slices.Equal(v.managers, ss.managers) {
 		f.Managers, ss.managers = v.managers, v.managers
 	}
+
 	changed := len(f.Tasks)+len(f.Removed)+len(f.Overlays)+len(f.OverlaysGone)+len(f.Files)+len(f.DroppedFiles) > 0 || f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }
@@ -305,6 +340,7 @@ func (s *Server) encode(ctx context.Context, f *protocol.Frame) ([]byte, error) 
 			return nil, context.Cause(ctx)
 		}
 	}
+
 	return protocol.Encode(f)
 }
 
@@ -314,6 +350,7 @@ func (s *Server) send(ctx context.Context, w http.ResponseWriter, f *protocol.Fr
 	if err != nil {
 		return err
 	}
+
 	c := http.NewResponseController(w)
 	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
@@ -321,6 +358,7 @@ func (s *Server) send(ctx context.Context, w http.ResponseWriter, f *protocol.Fr
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
+
 	return c.Flush()
 }
 

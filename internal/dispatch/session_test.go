@@ -33,20 +33,25 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 		if !f.Complete || f.Epoch != 1 || f.Version != w.store.Index() || f.HeartbeatPeriod != 2*time.Second {
 			t.Errorf("first frame %+v", f)
 		}
+
 		if d := cmp.Diff([]string{"a"}, ids(f.Tasks)); d != "" {
 			t.Error(d)
 		}
+
 		if d := cmp.Diff([]swarm.Peer{{NodeID: "m1", Addr: "198.18.0.1:2377"}}, f.Managers); d != "" {
 			t.Error(d)
 		}
+
 		w.create(task("b", "n1", 0), task("other2", "n2", 0))
 		if f := ss.next(); f.Complete || !slices.Equal(ids(f.Tasks), []string{"b"}) || f.Version != w.store.Index() {
 			t.Errorf("after a creation: %+v", f)
 		}
+
 		w.change("u", func(t *cluster.Task) { t.NodeID, t.Status.State = "n1", swarm.TaskStateAssigned })
 		if f := ss.next(); !slices.Equal(ids(f.Tasks), []string{"u"}) {
 			t.Errorf("after an assignment: %+v", f)
 		}
+
 		// A task that knows its node before it is assigned, as those of a global service do.
 		global := task("g", "n1", 0)
 		global.Status.State = swarm.TaskStatePending
@@ -61,14 +66,17 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 		if f := ss.next(); !slices.Equal(ids(f.Tasks), []string{"g"}) {
 			t.Errorf("after an assignment of the state only: %+v", f)
 		}
+
 		if err := report(w.dial(w.leader(), "n1"), "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		w.change("a", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		// The status alone is not sent back: the next frame is that of the desired state.
 		if f := ss.next(); !slices.Equal(ids(f.Tasks), []string{"a"}) || f.Tasks[0].DesiredState != swarm.TaskStateShutdown {
 			t.Errorf("after a stop: %+v", f)
 		}
+
 		w.remove(w.task("a"))
 		if f := ss.next(); !slices.Equal(f.Removed, []string{"a"}) {
 			t.Errorf("after a removal: %+v", f)
@@ -104,14 +112,17 @@ func TestKeepAliveCarriesTheVersion(t *testing.T) {
 			if d := time.Since(last); d > 2*time.Second {
 				t.Errorf("no frame for %s", d)
 			}
+
 			last = time.Now()
 			if len(f.Tasks) > 0 {
 				t.Errorf("another node's task: %v", ids(f.Tasks))
 			}
+
 			if f.Version == w.store.Index() {
 				return
 			}
 		}
+
 		t.Errorf("version %d never came", w.store.Index())
 	})
 }
@@ -142,6 +153,7 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 							if version = f.Version; f.Mesh == nil {
 								continue
 							}
+
 							var err error
 							if have, err = f.Mesh.Resolve(have); err != nil {
 								t.Fatal(err)
@@ -162,15 +174,18 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 					default:
 						w.change(id, func(t *cluster.Task) { t.Status.State = swarm.TaskStateRunning })
 					}
+
 					switch rng.IntN(12) {
 					case 0:
 						l.Stall()
 					case 1:
 						l.Resume()
 					}
+
 					if rng.IntN(3) == 0 {
 						time.Sleep(time.Duration(rng.IntN(20)) * time.Millisecond)
 					}
+
 					if i%10 == 9 {
 						l.Resume()
 						time.Sleep(3 * time.Second)
@@ -186,11 +201,13 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 						if version != snap.Index() {
 							t.Errorf("step %d: version %d, the store has %d", i, version, snap.Index())
 						}
+
 						if d := network.Diff(have, want); d != nil || want == nil {
 							t.Fatalf("step %d: the node is not where the records are: %s", i, d)
 						}
 					}
 				}
+
 				if frames < 5 {
 					t.Errorf("only %d frames: nothing was tested", frames)
 				}
@@ -209,11 +226,13 @@ func TestASlowAgentGetsTheSumOfChanges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		l.Stall()
 		for i := range 8 {
 			w.create(task(fmt.Sprint("t", i), "n2", i+1))
 			time.Sleep(100 * time.Millisecond)
 		}
+
 		l.Resume()
 		frames := 0
 		for len(have.Endpoints) < 8 {
@@ -222,10 +241,12 @@ func TestASlowAgentGetsTheSumOfChanges(t *testing.T) {
 			if have, err = f.Mesh.Resolve(have); err != nil {
 				t.Fatal(err)
 			}
+
 			if f.Version == w.store.Index() && len(have.Endpoints) != 8 {
 				t.Fatalf("at the newest version the node has %d of 8 endpoints", len(have.Endpoints))
 			}
 		}
+
 		if frames > 4 {
 			t.Errorf("%d frames: the session did not fall behind, nothing was tested", frames)
 		}
@@ -252,18 +273,21 @@ func TestManagerBehindCatchesUpOrRefuses(t *testing.T) {
 				if tc.after > 0 {
 					time.AfterFunc(tc.after, func() { w.store.Advance(want) })
 				}
+
 				began := time.Now()
 				ss, err := open(t, l, protocol.SessionRequest{Epoch: tc.epoch, Version: want})
 				var se *protocol.StatusError
 				if errors.As(err, &se); err != nil && (se == nil || se.Code != tc.code) || err == nil && tc.code != 0 {
 					t.Fatalf("error %v, want code %d", err, tc.code)
 				}
+
 				if d := time.Since(began); d > 6*time.Second {
 					t.Errorf("it took %s", d)
 				}
 				if err != nil {
 					return
 				}
+
 				if f := ss.next(); tc.epoch == 1 && f.Version < want {
 					t.Errorf("version %d was sent, the node has seen %d", f.Version, want)
 				}
@@ -281,11 +305,13 @@ func TestNewestSessionWins(t *testing.T) {
 		if !first.ended(time.Second) {
 			t.Error("the older session goes on")
 		}
+
 		w.create(task("a", "n1", 0))
 		second.next()
 		if f := second.next(); !slices.Equal(ids(f.Tasks), []string{"a"}) {
 			t.Errorf("the newer session got %+v", f)
 		}
+
 		if other.ended(time.Second) {
 			t.Error("another node's session ended")
 		}
@@ -300,6 +326,7 @@ func TestWhoMayHaveASession(t *testing.T) {
 		if !protocol.Refused(err) || !strings.Contains(err.Error(), "stranger is not part of the swarm") {
 			t.Errorf("a stranger: %v", err)
 		}
+
 		// A node whose record comes a moment after its certificate is let in.
 		time.AfterFunc(time.Second, func() {
 			n := &cluster.Node{}
@@ -327,9 +354,11 @@ func TestARestoredStoreBeginsSessionsAnew(t *testing.T) {
 		if err := w.store.Snapshot().Persist(&buf); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := w.store.Restore(strings.NewReader(buf.String())); err != nil {
 			t.Fatal(err)
 		}
+
 		if !ss.ended(time.Second) {
 			t.Error("the session goes on with a view of what is gone")
 		}
@@ -343,6 +372,7 @@ func TestASilentAgentIsGivenUp(t *testing.T) {
 		if ss.ended(19 * time.Second) {
 			t.Error("given up too early")
 		}
+
 		if !ss.ended(3 * time.Second) {
 			t.Error("never given up")
 		}

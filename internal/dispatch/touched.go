@@ -58,6 +58,7 @@ func (t *touched) add(e store.Event) {
 		if okA && okB && a.Version == b.Version && a.Status.State == b.Status.State {
 			return
 		}
+
 		for _, k := range []*cluster.Task{a, b} {
 			if k != nil {
 				for _, n := range k.NetworksAttachments {
@@ -72,9 +73,11 @@ func (t *touched) service(s *cluster.Service) {
 	for _, v := range s.Endpoint.VirtualIPs {
 		t.networks[v.NetworkID] = true
 	}
+
 	for _, n := range s.Spec.TaskTemplate.Networks {
 		t.networks[n.Target] = true
 	}
+
 	if len(s.Endpoint.Ports) > 0 {
 		t.networks[meshNetwork] = true
 	}

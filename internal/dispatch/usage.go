@@ -38,6 +38,7 @@ func (u *usage) take(task string, m cluster.Usage) {
 	if u.tasks == nil {
 		u.tasks = map[string]cluster.Usage{}
 	}
+
 	u.tasks[task] = m
 	if now := time.Now(); now.Sub(u.swept) > forgetUsage {
 		u.swept = now
@@ -67,17 +68,20 @@ func (s *Server) measured(snap *store.Snapshot, node string) []string {
 			}
 		}
 	}
+
 	scaled := s.use.scaled
 	s.use.mu.Unlock()
 	if len(scaled) == 0 {
 		return nil
 	}
+
 	here := map[string]bool{}
 	for t := range snap.TasksByNode(node) {
 		if scaled[t.ServiceID] {
 			here[t.ServiceID] = true
 		}
 	}
+
 	ids := slices.Sorted(maps.Keys(here))
 	return ids[:min(len(ids), protocol.MaxMeasured)]
 }
@@ -89,11 +93,13 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, errNoPeer)
 		return
 	}
+
 	var req protocol.UsageRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("reading what tasks used: %w", err))
 		return
 	}
+
 	snap := s.cfg.Store.Snapshot()
 	switch manager := isManager(snap, peer); {
 	case !isMember(snap, peer.NodeID):
@@ -106,6 +112,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("%d tasks are too many, at most %d", len(req.Tasks), protocol.MaxStatuses))
 		return
 	}
+
 	rt, self, err := s.cfg.Leader()
 	if err == nil && !self && req.Forwarded {
 		err = store.ErrNotLeader
@@ -114,6 +121,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusServiceUnavailable, err)
 		return
 	}
+
 	if !self {
 		ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
 		defer cancel()
@@ -122,15 +130,24 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 			refuse(w, http.StatusServiceUnavailable, err)
 			return
 		}
+
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
+
 	for _, u := range req.Tasks {
 		t, ok := store.Get[*cluster.Task](snap, u.TaskID)
 		if !ok || t.NodeID != req.NodeID || u.NanoCPUs < 0 || u.MemoryBytes < 0 || !(u.Connections >= 0) {
 			continue
 		}
-		s.use.take(u.TaskID, cluster.Usage{At: time.Now(), NanoCPUs: u.NanoCPUs, MemoryBytes: u.MemoryBytes, Connections: u.Connections})
+
+		s.use.take(u.TaskID, cluster.Usage{
+			At:          time.Now(),
+			NanoCPUs:    u.NanoCPUs,
+			MemoryBytes: u.MemoryBytes,
+			Connections: u.Connections,
+		})
 	}
+
 	w.WriteHeader(http.StatusNoContent)
 }

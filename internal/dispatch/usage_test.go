@@ -23,23 +23,44 @@ func TestUsageReachesTheLeader(t *testing.T) {
 			return protocol.Post(t.Context(), w.dial(follower, node), protocol.PathUsage, req)
 		}
 		if err := say("n1", protocol.UsageRequest{NodeID: "n1", Tasks: []protocol.TaskUsage{
-			{TaskID: "a", NanoCPUs: 5, MemoryBytes: 7, Connections: 2.5}, {TaskID: "b", NanoCPUs: 9}, {TaskID: "gone", NanoCPUs: 9}, {TaskID: "a", NanoCPUs: -1}, {TaskID: "a", Connections: -1},
+			{
+				TaskID:      "a",
+				NanoCPUs:    5,
+				MemoryBytes: 7,
+				Connections: 2.5,
+			}, {
+				TaskID:   "b",
+				NanoCPUs: 9,
+			}, {
+				TaskID:   "gone",
+				NanoCPUs: 9,
+			}, {
+				TaskID:   "a",
+				NanoCPUs: -1,
+			}, {
+				TaskID:      "a",
+				Connections: -1,
+			},
 		}}); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(20 * time.Second)
 		u, ok := leader.Usage("a")
 		if !ok || u.NanoCPUs != 5 || u.MemoryBytes != 7 || u.Connections != 2.5 || w.store.Now().Sub(u.At) != 20*time.Second {
 			t.Errorf("%+v %v", u, ok)
 		}
+
 		for _, id := range []string{"b", "gone"} {
 			if u, ok := leader.Usage(id); ok {
 				t.Errorf("%s: %+v", id, u)
 			}
 		}
+
 		if _, ok := follower.Usage("a"); ok {
 			t.Error("a follower keeps it")
 		}
+
 		for name, bad := range map[string]struct {
 			node string
 			req  protocol.UsageRequest
@@ -47,12 +68,16 @@ func TestUsageReachesTheLeader(t *testing.T) {
 			"for another":           {"n1", protocol.UsageRequest{NodeID: "n2"}},
 			"passed on by a worker": {"n1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}},
 			"no member":             {"n9", protocol.UsageRequest{NodeID: "n9"}},
-			"too many":              {"n1", protocol.UsageRequest{NodeID: "n1", Tasks: make([]protocol.TaskUsage, protocol.MaxStatuses+1)}},
+			"too many": {"n1", protocol.UsageRequest{
+				NodeID: "n1",
+				Tasks:  make([]protocol.TaskUsage, protocol.MaxStatuses+1),
+			}},
 		} {
 			if err := say(bad.node, bad.req); err == nil || !protocol.Refused(err) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		if err := say("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.Refused(err) {
 			t.Errorf("it is passed on twice: %v", err)
 		}
@@ -74,11 +99,13 @@ func TestNodesAreToldWhatToMeasure(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			return r.Measure
 		}
 		if got := told("n1"); got != nil {
 			t.Errorf("of a service that is scaled by hand: %v", got)
 		}
+
 		other := &cluster.Service{}
 		other.ID, other.Spec.Labels = "other", map[string]string{cluster.LabelScaleMax: "3"}
 		scaled := task("b", "n1", 2)
@@ -88,6 +115,7 @@ func TestNodesAreToldWhatToMeasure(t *testing.T) {
 		if d := cmp.Diff([]string{"other"}, told("n1")); d != "" {
 			t.Error(d)
 		}
+
 		if got := told("n2"); got != nil {
 			t.Errorf("a node without such tasks: %v", got)
 		}

@@ -54,6 +54,7 @@ func (s *Server) runViews(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s.publish(v, nil)
 	tick := time.NewTicker(time.Second) // the list of managers may change without a record
 	defer tick.Stop()
@@ -65,6 +66,7 @@ func (s *Server) runViews(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		began := time.Now()
 		// All events up to this index are queued, so that with them taken everything up to the version was seen. The
 		// snapshot comes last: it has all that the events speak of. It may have more, which the next events tell again.
@@ -78,16 +80,20 @@ func (s *Server) runViews(ctx context.Context) error {
 			if v, err = s.makeView(v, snap, last, touched{all: true}); err != nil {
 				return err
 			}
+
 			s.publish(v, nil)
 			continue
 		}
+
 		if v, err = s.makeView(v, snap, version, touchedBy(events)); err != nil {
 			return err
 		}
+
 		s.publish(v, events)
 		if len(events) == 0 {
 			continue
 		}
+
 		gap := min(max(minGap, gapFactor*time.Since(began)), maxGap)
 		select {
 		case <-time.After(gap):
@@ -99,22 +105,31 @@ func (s *Server) runViews(ctx context.Context) error {
 
 // makeView is the view of snap, of which all up to version was seen; old is the one before, or nil, since which so much changed.
 func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, changed touched) (*view, error) {
-	v := &view{snap: snap, version: version, period: heartbeat(snap), managers: slices.Clone(s.cfg.Managers())}
+	v := &view{
+		snap:     snap,
+		version:  version,
+		period:   heartbeat(snap),
+		managers: slices.Clone(s.cfg.Managers()),
+	}
 	if sw := snap.Swarm(); sw != nil {
 		v.epoch = sw.Epoch
 	}
+
 	slices.SortFunc(v.managers, func(a, b swarm.Peer) int {
 		if a.NodeID != b.NodeID {
 			return strings.Compare(a.NodeID, b.NodeID)
 		}
+
 		return strings.Compare(a.Addr, b.Addr)
 	})
 	if old != nil {
 		v.mesh, v.overlays, v.nets = old.mesh, old.overlays, old.nets
 	}
+
 	if changed.none() {
 		return v, nil
 	}
+
 	in := network.Input{
 		Nodes:    slices.Collect(store.List[*cluster.Node](snap)),
 		Services: slices.Collect(store.List[*cluster.Service](snap)),
@@ -129,6 +144,7 @@ func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, chang
 		v.overlays = o
 		v.nets++
 	}
+
 	return v, err
 }
 
@@ -137,6 +153,7 @@ func nextMesh(old mesh, in *network.Ingress) (mesh, error) {
 	if old.serial != 0 && old.ingress == nil && in == nil {
 		return old, nil
 	}
+
 	m := mesh{serial: old.serial + 1, ingress: in}
 	var err error
 	if old.ingress != nil && in != nil {
@@ -148,9 +165,11 @@ func nextMesh(old mesh, in *network.Ingress) (mesh, error) {
 			return old, fmt.Errorf("encoding a change of the routing mesh: %w", err)
 		}
 	}
+
 	if in != nil {
 		m.whole = sync.OnceValues(func() ([]byte, error) { return store.Marshal(in) })
 	}
+
 	return m, nil
 }
 
@@ -176,15 +195,18 @@ func (m *mesh) since(had mesh) (*protocol.Mesh, error) {
 	case had.ingress == nil || m.ingress == nil:
 		return m.all()
 	}
+
 	// The agent is more than one behind: it gets one change for all.
 	d := network.Diff(had.ingress, m.ingress)
 	if d == nil {
 		return nil, nil
 	}
+
 	b, err := store.Marshal(d)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a change of the routing mesh: %w", err)
 	}
+
 	return &protocol.Mesh{Delta: b}, nil
 }
 
@@ -202,11 +224,13 @@ func (s *Server) publish(v *view, events []store.Event) {
 			if onlyStatus(e) {
 				continue // it comes from the node itself
 			}
+
 			for _, o := range []cluster.Object{e.Old, e.New} {
 				t, ok := o.(*cluster.Task)
 				if !ok {
 					continue
 				}
+
 				if ss := s.sessions[t.NodeID]; ss != nil {
 					ss.mark(t.ID)
 				}
@@ -223,12 +247,14 @@ func (s *Server) publish(v *view, events []store.Event) {
 			}
 		}
 	}
+
 	if old == nil || old.mesh.serial != v.mesh.serial || old.nets != v.nets || old.period != v.period || !slices.Equal(old.managers, v.managers) {
 		for _, ss := range s.sessions {
 			ss.poke()
 		}
 	}
 	s.mu.Unlock()
+
 	for _, ss := range gone {
 		ss.end(errRemoved)
 	}
@@ -246,6 +272,7 @@ func (s *Server) waitView(ctx context.Context, version uint64) error {
 	if err := s.cfg.Store.WaitIndex(ctx, version); err != nil {
 		return err
 	}
+
 	for {
 		s.mu.Lock()
 		v, next := s.view, s.viewed
@@ -253,10 +280,12 @@ func (s *Server) waitView(ctx context.Context, version uint64) error {
 		if v != nil && v.version >= version {
 			return nil
 		}
+
 		select {
 		case s.refresh <- struct{}{}:
 		default:
 		}
+
 		select {
 		case <-next:
 		case <-ctx.Done():

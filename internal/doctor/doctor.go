@@ -99,7 +99,15 @@ type Facts struct {
 // DefaultFacts are those of a host without a daemon and with the default configuration.
 func DefaultFacts() Facts {
 	return Facts{
-		Port: 2377, Tunnels: 4789, Encrypted: 7946, Runtime: "runc", DataRoot: "/var/lib/shoal", Cleanup: 80, Full: 90, Relief: 5, MaxOffset: 30 * time.Second,
+		Port:      2377,
+		Tunnels:   4789,
+		Encrypted: 7946,
+		Runtime:   "runc",
+		DataRoot:  "/var/lib/shoal",
+		Cleanup:   80,
+		Full:      90,
+		Relief:    5,
+		MaxOffset: 30 * time.Second,
 	}
 }
 
@@ -141,8 +149,16 @@ func ThisHost() *Host {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
 	return &Host{
-		Root: os.DirFS("/"), Release: unix.ByteSliceToString(uts.Release[:]), Run: run, Owner: sockets.Owner, Disk: DiskOf, Synced: synced, MTU: mtuOf, Holder: holderOf,
-		Dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, Superuser: os.Geteuid() == 0,
+		Root:      os.DirFS("/"),
+		Release:   unix.ByteSliceToString(uts.Release[:]),
+		Run:       run,
+		Owner:     sockets.Owner,
+		Disk:      DiskOf,
+		Synced:    synced,
+		MTU:       mtuOf,
+		Holder:    holderOf,
+		Dial:      (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		Superuser: os.Geteuid() == 0,
 	}
 }
 
@@ -159,7 +175,12 @@ func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 
 // one is a report of one finding.
 func one(check string, level Level, remedy, format string, args ...any) []Finding {
-	return []Finding{{Check: check, Level: level, Found: fmt.Sprintf(format, args...), Remedy: remedy}}
+	return []Finding{{
+		Check:  check,
+		Level:  level,
+		Found:  fmt.Sprintf(format, args...),
+		Remedy: remedy,
+	}}
 }
 
 // read is the content of a small file below the root, without spaces around; ok is false if it cannot be read.
@@ -177,6 +198,7 @@ func run(ctx context.Context, input, name string, args ...string) ([]byte, error
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		err = fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(exit.Stderr))
 	}
+
 	return out, err
 }
 
@@ -188,7 +210,15 @@ func Nft(ctx context.Context, input string, args ...string) ([]byte, error) {
 // Question is what to ask of the packet filter of a host.
 func (h *Host) Question(f *Facts) firewall.Question {
 	bridged, _ := h.read("proc/sys/net/bridge/bridge-nf-call-iptables")
-	return firewall.Question{Uplink: h.uplink(), Bridged: bridged == "1", IPv6: f.IPv6, Ports: &firewall.Ports{Swarm: f.Port, Tunnels: f.Tunnels}}
+	return firewall.Question{
+		Uplink:  h.uplink(),
+		Bridged: bridged == "1",
+		IPv6:    f.IPv6,
+		Ports: &firewall.Ports{
+			Swarm:   f.Port,
+			Tunnels: f.Tunnels,
+		},
+	}
 }
 
 // DiskOf is the room on the disk of a folder, as others than root may use it.
@@ -197,10 +227,12 @@ func DiskOf(dir string) (Disk, error) {
 	if err := unix.Statfs(dir, &s); err != nil {
 		return Disk{}, err
 	}
+
 	percent := func(used, left uint64) int {
 		if used+left == 0 {
 			return 0
 		}
+
 		return int((used*100 + used + left - 1) / (used + left)) // rounded up, as df does
 	}
 	return Disk{
@@ -237,5 +269,6 @@ func holderOf(a netip.Addr) string {
 			return l.Name
 		}
 	}
+
 	return ""
 }

@@ -71,6 +71,7 @@ func (h *Host) kernel(context.Context, *Facts) []Finding {
 			unknown = append(unknown, f.option)
 			continue
 		}
+
 		missing = append(missing, fmt.Sprintf("%s (%s)", f.option, f.what))
 		if f.level == Failure {
 			level = Failure
@@ -78,17 +79,20 @@ func (h *Host) kernel(context.Context, *Facts) []Finding {
 			level = f.level
 		}
 	}
+
 	switch {
 	case len(missing) > 0:
 		remedy := "apt-get install linux-image-" + runtime.GOARCH
 		if load != "" {
 			remedy = "depmod -a " + h.Release
 		}
+
 		return one("kernel", level, remedy, "Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), load)
 	case len(unknown) > 0:
 		return one("kernel", Warning, "modprobe configs", "Linux %s does not say what it can: neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
 			h.Release, h.Release, strings.Join(unknown, ", "))
 	}
+
 	return one("kernel", OK, "", "Linux %s has all that is needed, says %s", h.Release, from)
 }
 
@@ -103,20 +107,24 @@ func (h *Host) options() (options map[string]string, from string) {
 			continue
 		}
 		defer f.Close()
+
 		var r io.Reader = f
 		if path.Ext(name) == ".gz" {
 			if r, err = gzip.NewReader(f); err != nil {
 				continue
 			}
 		}
+
 		options = map[string]string{}
 		for lines := bufio.NewScanner(io.LimitReader(r, maxConfig)); lines.Scan(); {
 			if k, v, ok := strings.Cut(lines.Text(), "="); ok {
 				options[k] = v
 			}
 		}
+
 		return options, "/" + name
 	}
+
 	return nil, "/sys/module"
 }
 
@@ -127,6 +135,7 @@ func (h *Host) modules() map[string]struct{} {
 	for _, d := range loaded {
 		all[d.Name()] = struct{}{}
 	}
+
 	for _, file := range []string{"modules.builtin", "modules.dep"} {
 		text, _ := h.read("lib/modules/" + h.Release + "/" + file)
 		for line := range strings.Lines(text) {
@@ -135,6 +144,7 @@ func (h *Host) modules() map[string]struct{} {
 			all[strings.ReplaceAll(name, "-", "_")] = struct{}{}
 		}
 	}
+
 	return all
 }
 
@@ -149,6 +159,7 @@ func (h *Host) cgroups(context.Context, *Facts) []Finding {
 				none = append(none, c)
 			}
 		}
+
 		return none
 	}
 	if text, ok := h.read("sys/fs/cgroup/cgroup.controllers"); ok {
@@ -156,32 +167,39 @@ func (h *Host) cgroups(context.Context, *Facts) []Finding {
 		if none := missing(have); len(none) > 0 {
 			return one(check, Failure, enable(none), "version 2, without %s: limits of containers by them are refused", strings.Join(none, ", "))
 		}
+
 		below, _ := h.read("sys/fs/cgroup/cgroup.subtree_control")
 		if none := missing(strings.Fields(below)); len(none) > 0 {
 			return one(check, Warning, "echo '+"+strings.Join(none, " +")+"' > /sys/fs/cgroup/cgroup.subtree_control",
 				"version 2, with %s; %s is not delegated to cgroups below the root yet", strings.Join(have, " "), strings.Join(none, ", "))
 		}
+
 		return one(check, OK, "", "version 2, with %s, delegated", strings.Join(have, " "))
 	}
+
 	text, ok := h.read("proc/cgroups")
 	if !ok {
 		return one(check, Failure, "mount -t cgroup2 cgroup2 /sys/fs/cgroup", "the kernel has none, or /proc is not mounted")
 	}
+
 	var have []string
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) == 4 && f[3] == "1" {
 			have = append(have, strings.Replace(f[0], "blkio", "io", 1)) // its name in version 1
 		}
 	}
+
 	if none := missing(have); len(none) > 0 {
 		return one(check, Failure, enable(none), "version 1, without %s: limits of containers by them are refused", strings.Join(none, ", "))
 	}
+
 	for _, c := range controllers() {
 		name := strings.Replace(c, "io", "blkio", 1)
 		if _, err := fs.Stat(h.Root, "sys/fs/cgroup/"+name); err != nil {
 			return one(check, Failure, fmt.Sprintf("mkdir -p /sys/fs/cgroup/%s && mount -t cgroup -o %s %s /sys/fs/cgroup/%s", name, name, name, name), "version 1, and %s is not mounted", name)
 		}
 	}
+
 	return one(check, OK, "", "version 1, with %s", strings.Join(have, " "))
 }
 
@@ -219,8 +237,10 @@ func (h *Host) programs(ctx context.Context, f *Facts) []Finding {
 				all = append(all, one(p.check, Warning, install, "version %s is older than %d.%d, the oldest that was tried", strings.TrimPrefix(m[0], "v"), p.atLeast[0], p.atLeast[1])...)
 				continue
 			}
+
 			all = append(all, one(p.check, OK, "", "version %s", strings.TrimPrefix(m[0], "v"))...)
 		}
 	}
+
 	return all
 }

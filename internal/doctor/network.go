@@ -41,6 +41,7 @@ func (h *Host) ports(_ context.Context, f *Facts) []Finding {
 		all = append(all, one(swarm, Failure, fmt.Sprintf("ss -ltnp 'sport = :%d'", f.Port),
 			"held by %s: 'swarm init' and 'swarm join' as a manager need it, or another one by --listen-addr", cmp.Or(owner, "a process that cannot be seen from here"))...)
 	}
+
 	tunnels := fmt.Sprintf("port %d/udp", f.Tunnels)
 	owner, held = h.Owner("udp", netip.IPv4Unspecified(), f.Tunnels)
 	switch {
@@ -52,6 +53,7 @@ func (h *Host) ports(_ context.Context, f *Facts) []Finding {
 	default:
 		all = append(all, one(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: no tunnels to other nodes, or another port by 'swarm init --data-path-port'", owner)...)
 	}
+
 	return all
 }
 
@@ -70,6 +72,7 @@ func (h *Host) encryption(_ context.Context, f *Facts) []Finding {
 	case loaded || options["CONFIG_WIREGUARD"] == "y":
 		return one(check, OK, "", "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.Encrypted)
 	}
+
 	return one(check, OK, "", "of encrypted networks: by WireGuard in user space, port %d/udp, which is far slower than the kernel's; this kernel has none", f.Encrypted)
 }
 
@@ -78,6 +81,7 @@ func (h *Host) firewall(ctx context.Context, f *Facts) []Finding {
 	if !h.Superuser {
 		return one(check, Warning, "sudo shoal doctor", "only root may read the packet filter")
 	}
+
 	nft := func(ctx context.Context, input string, args ...string) ([]byte, error) {
 		return h.Run(ctx, input, "nft", args...)
 	}
@@ -85,23 +89,28 @@ func (h *Host) firewall(ctx context.Context, f *Facts) []Finding {
 	if err != nil {
 		return one(check, Warning, "nft list ruleset", "%s", err)
 	}
+
 	var all []Finding
 	for _, o := range rules.Obstacles(h.Question(f)) {
 		level := Failure
 		if o.Possible {
 			level = Warning
 		}
+
 		all = append(all, one(check, level, o.Remedy, "%s", o.String())...)
 	}
+
 	if legacy, _ := h.read("proc/net/ip_tables_names"); strings.Contains(legacy, "filter") {
 		all = append(all, one(check, Warning, "iptables-legacy -S FORWARD", "there are rules of iptables-legacy, which cannot be read here: look whether they let packets of shoal+ through")...)
 	}
+
 	switch {
 	case len(all) > 0:
 		return all
 	case f.Managed:
 		return one(check, OK, "", `nobody drops what is forwarded; "firewall" is "manage"`)
 	}
+
 	return one(check, OK, "", "nobody drops what is forwarded")
 }
 
@@ -118,6 +127,7 @@ func (h *Host) forwarding(_ context.Context, f *Facts) []Finding {
 	default:
 		all = one("ip_forward", Failure, remedy, "%s cannot be read", name)
 	}
+
 	const bridge = "net.bridge.bridge-nf-call-iptables"
 	switch v, ok := h.read("proc/sys/net/bridge/bridge-nf-call-iptables"); {
 	case !ok:
@@ -146,6 +156,7 @@ func (h *Host) conntrack(context.Context, *Facts) []Finding {
 	if limit <= 0 {
 		return one(check, OK, "", "no limit of connections, or nobody has followed one yet")
 	}
+
 	used := count * 100 / limit
 	level := OK
 	switch {
@@ -156,6 +167,7 @@ func (h *Host) conntrack(context.Context, *Facts) []Finding {
 	default:
 		return one(check, OK, "", "%d of %d connections", count, limit)
 	}
+
 	return one(check, level, fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit), "%d of %d connections, %d %%: when all are used, new ones are dropped", count, limit, used)
 }
 
@@ -165,11 +177,13 @@ func (h *Host) uplink() string {
 	if !ok {
 		text, _ = h.read("proc/net/route")
 	}
+
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) > 7 && f[1] == "00000000" && f[7] == "00000000" {
 			return f[0]
 		}
 	}
+
 	return ""
 }
 
@@ -179,11 +193,13 @@ func (h *Host) uplink6() string {
 	if !ok {
 		text, _ = h.read("proc/net/ipv6_route")
 	}
+
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) == 10 && strings.Trim(f[0], "0") == "" && f[1] == "00" && f[9] != "lo" {
 			return f[9]
 		}
 	}
+
 	return ""
 }
 
@@ -194,32 +210,40 @@ func (h *Host) mtu(_ context.Context, f *Facts) []Finding {
 	if from.IsValid() {
 		name = h.Holder(from) // "" behind address translation
 	}
+
 	if name == "" {
 		name = h.uplink()
 	}
+
 	if name == "" {
 		if name = h.uplink6(); !from.IsValid() {
 			from = netip.IPv6Unspecified()
 		}
 	}
+
 	if name == "" {
 		return one(check, OK, "", "there is no default route whose interface would carry tunnels")
 	}
+
 	under, err := h.MTU(name)
 	if err != nil {
 		return one(check, Warning, "ip link show "+name, "that of %s cannot be read: %s", name, err)
 	}
+
 	room, sealed := under-overhead.Of(from, false), under-overhead.Of(from, true)
 	if room < minMTU {
 		return one(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for networks over several nodes, fewer than %d", name, under, room, minMTU)
 	}
+
 	mesh := room
 	if f.Sealed {
 		mesh = sealed
 	}
+
 	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > mesh {
 		return one(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh), "%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost", name, under, mesh, tunnel)
 	}
+
 	return one(check, OK, "", "%s has %d bytes, which leaves %d for networks over several nodes, and %d for encrypted ones", name, under, room, sealed)
 }
 
@@ -233,13 +257,16 @@ func (h *Host) peers(ctx context.Context, f *Facts) []Finding {
 			found[i] = h.peer(ctx, p, f)
 		}()
 	}
+
 	var all []Finding
 	for range f.Peers {
 		<-done
 	}
+
 	for _, p := range found {
 		all = append(all, p...)
 	}
+
 	return all
 }
 
@@ -248,6 +275,7 @@ func (h *Host) peer(ctx context.Context, peer string, f *Facts) []Finding {
 	if err != nil {
 		host, port = peer, strconv.Itoa(int(f.Port))
 	}
+
 	check := "peer " + host
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout+refusal)
 	defer cancel()
@@ -261,14 +289,17 @@ func (h *Host) peer(ctx context.Context, peer string, f *Facts) []Finding {
 		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), isTimeout(err):
 			why = "no answer: a packet filter between, or the host is off"
 		}
+
 		return one(check, Failure, remedy, "%s/tcp: %s", port, why)
 	}
+
 	took := time.Since(began).Round(100 * time.Microsecond)
 	_ = c.Close()
 	tunnels := strconv.Itoa(int(f.Tunnels))
 	if h.refuses(ctx, net.JoinHostPort(host, tunnels)) {
 		return one(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host), "%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no network over several nodes yet", port, took, tunnels)
 	}
+
 	return one(check, OK, "", "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)
 }
 
@@ -280,12 +311,14 @@ func (h *Host) refuses(ctx context.Context, addr string) bool {
 		return false
 	}
 	defer c.Close()
+
 	if _, err := c.Write(make([]byte, 8)); err != nil {
 		return false
 	}
 	if err := c.SetReadDeadline(time.Now().Add(refusal)); err != nil {
 		return false
 	}
+
 	_, err = c.Read(make([]byte, 1))
 	return errors.Is(err, syscall.ECONNREFUSED)
 }

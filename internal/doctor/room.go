@@ -14,6 +14,7 @@ func (h *Host) clock(_ context.Context, f *Facts) []Finding {
 			worst = &f.Clocks[i]
 		}
 	}
+
 	against := "no manager to compare with"
 	if worst != nil {
 		against = fmt.Sprintf("%s off that of %s", worst.Offset.Abs().Round(time.Millisecond), worst.Of)
@@ -21,12 +22,14 @@ func (h *Host) clock(_ context.Context, f *Facts) []Finding {
 			return one(check, Failure, remedy, "%s, more than %s: certificates and the order of logs suffer", against, f.MaxOffset)
 		}
 	}
+
 	switch ok, err := h.Synced(); {
 	case err != nil:
 		return one(check, Warning, "timedatectl", "the kernel does not say whether anybody keeps it: %s; %s", err, against)
 	case !ok:
 		return one(check, Warning, remedy, "nobody keeps it right, says the kernel; %s", against)
 	}
+
 	return one(check, OK, "", "kept right; %s", against)
 }
 
@@ -42,8 +45,10 @@ func (h *Host) disk(_ context.Context, f *Facts) []Finding {
 				return h.room(f, d, "/, where "+f.DataRoot+" will be,")
 			}
 		}
+
 		return one(check, Failure, "mkdir -p "+f.DataRoot, "%s cannot be looked at: %s", f.DataRoot, err)
 	}
+
 	return h.room(f, d, f.DataRoot)
 }
 
@@ -61,5 +66,6 @@ func (h *Host) room(f *Facts, d Disk, where string) []Finding {
 	case f.Cleanup > 0 && d.Used > f.Cleanup:
 		return one(check, Warning, prune, "%s; above %d %% images that no container has used for a day are removed", state, f.Cleanup)
 	}
+
 	return one(check, OK, "", "%s", state)
 }

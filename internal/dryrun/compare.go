@@ -45,12 +45,19 @@ func services(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	out, err := differences(before, after, "service", func(s *cluster.Service) (string, any) { return s.Spec.Name, s.Spec })
 	for s := range store.List[*cluster.Service](after) {
 		if runs(before, s) && !slices.ContainsFunc(out, func(c httpapi.DryRunChange) bool { return c.ID == s.ID }) {
-			out = append(out, httpapi.DryRunChange{Kind: "service", Action: "update", ID: s.ID, Name: s.Spec.Name})
+			out = append(out, httpapi.DryRunChange{
+				Kind:   "service",
+				Action: "update",
+				ID:     s.ID,
+				Name:   s.Spec.Name,
+			})
 		}
 	}
+
 	for i := range out {
 		out[i].Tasks = tasks(before, after, out[i].ID)
 	}
+
 	return out, err
 }
 
@@ -81,26 +88,40 @@ func differences[T cluster.Object](before, after *store.Snapshot, kind string, s
 	var out []httpapi.DryRunChange
 	for o := range store.List[T](after) {
 		name, spec := show(o)
-		c := httpapi.DryRunChange{Kind: kind, Action: "create", ID: o.Key(), Name: name}
+		c := httpapi.DryRunChange{
+			Kind:   kind,
+			Action: "create",
+			ID:     o.Key(),
+			Name:   name,
+		}
 		var from any
 		if old, ok := store.Get[T](before, o.Key()); ok {
 			c.Action = "update"
 			_, from = show(old)
 		}
+
 		var err error
 		if c.Fields, err = fields(from, spec); err != nil {
 			return nil, err
 		}
+
 		if c.Action == "create" || len(c.Fields) > 0 {
 			out = append(out, c)
 		}
 	}
+
 	for o := range store.List[T](before) {
 		if _, ok := store.Get[T](after, o.Key()); !ok {
 			name, _ := show(o)
-			out = append(out, httpapi.DryRunChange{Kind: kind, Action: "remove", ID: o.Key(), Name: name})
+			out = append(out, httpapi.DryRunChange{
+				Kind:   kind,
+				Action: "remove",
+				ID:     o.Key(),
+				Name:   name,
+			})
 		}
 	}
+
 	return out, nil
 }
 
@@ -112,11 +133,13 @@ func tasks(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
 		if !t.WantsToRun() || t.Ended() {
 			continue
 		}
+
 		running++
 		if stays && !t.Follows(svc) {
 			replaced++
 		}
 	}
+
 	out := &httpapi.DryRunTasks{Replaced: replaced}
 	switch {
 	case !stays:
@@ -130,5 +153,6 @@ func tasks(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
 		out.Started, out.Stopped = max(0, want-running), max(0, running-want)
 		out.Replaced = max(0, min(replaced, running-out.Stopped))
 	}
+
 	return out
 }

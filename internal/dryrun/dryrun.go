@@ -82,19 +82,27 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	base, err := forked.Snapshot(ctx)
 	if err != nil {
 		return "", err
 	}
-	x := &run{used: time.Now(), base: base, forked: forked, api: httpapi.New(httpapi.Config{
-		Control: forked, Networks: networks{forked, r.cfg.Host}, Log: r.cfg.Log,
-	})}
+
+	x := &run{
+		used:   time.Now(),
+		base:   base,
+		forked: forked,
+		api: httpapi.New(httpapi.Config{
+			Control: forked, Networks: networks{forked, r.cfg.Host}, Log: r.cfg.Log,
+		}),
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forgetLocked(x.used)
 	if len(r.runs) >= maxRuns {
 		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d dry runs are under way, and no more are kept at a time: try again in a minute", maxRuns))
 	}
+
 	id = cluster.NewID()
 	r.runs[id] = x
 	return id, nil
@@ -106,10 +114,12 @@ func (r *Runs) Changes(ctx context.Context, id string) ([]httpapi.DryRunChange, 
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := x.forked.Snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	return compare(x.base, after)
 }
 
@@ -138,6 +148,7 @@ func (r *Runs) find(id string) (*run, error) {
 	if !ok {
 		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("dry run %s not found: one ends %s after its last request, and with the daemon", id, idle))
 	}
+
 	x.used = now
 	return x, nil
 }

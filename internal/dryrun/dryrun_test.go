@@ -40,6 +40,7 @@ func managerOf(t *testing.T) (*Runs, http.Handler, *store.Store) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	ctl := control.New(noRegistry{})
 	ctl.Activate(&control.Manager{
 		NodeID: "n1", Store: s, ReadBarrier: func(context.Context) error { return nil },
@@ -56,6 +57,7 @@ func ask(t *testing.T, h http.Handler, id, method, path, body string) (int, stri
 	if id != "" {
 		req.Header.Set(Header, id)
 	}
+
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, req)
 	return w.Code, w.Body.String()
@@ -80,21 +82,26 @@ func TestCopies(t *testing.T) {
 	if code, out := ask(t, h, a, "POST", "/v1.52/services/create", web); code != http.StatusCreated {
 		t.Fatal(code, out)
 	}
+
 	if code, out := ask(t, h, a, "GET", "/v1.52/services", ""); code != http.StatusOK || !strings.Contains(out, `"web"`) {
 		t.Errorf("the copy does not have it: %d %s", code, out)
 	}
+
 	for _, other := range []string{b, ""} {
 		if code, out := ask(t, h, other, "GET", "/services", ""); code != http.StatusOK || strings.TrimSpace(out) != "[]" {
 			t.Errorf("another has it: %d %s", code, out)
 		}
 	}
+
 	if s.Index() != index {
 		t.Error("the swarm was written to")
 	}
+
 	changes, err := r.Changes(t.Context(), a)
 	if err != nil || len(changes) != 1 || changes[0].Kind != "service" || changes[0].Action != "create" || changes[0].Tasks.Started != 1 {
 		t.Errorf("%+v, %v", changes, err)
 	}
+
 	r.End(a)
 	if code, out := ask(t, h, a, "GET", "/services", ""); code != http.StatusNotFound {
 		t.Errorf("one that has ended answers %d %s", code, out)
@@ -107,6 +114,7 @@ func TestRefusals(t *testing.T) {
 	if code, out := ask(t, h, "", "POST", "/services/create", web); code != http.StatusCreated {
 		t.Fatal(code, out)
 	}
+
 	id := open(t, r)
 	for _, c := range []struct {
 		method, path, body string
@@ -125,6 +133,7 @@ func TestRefusals(t *testing.T) {
 			t.Errorf("%s %s: %d %s, want %d %s", c.method, c.path, code, out, c.code, c.want)
 		}
 	}
+
 	if changes, err := r.Changes(t.Context(), id); err != nil || len(changes) != 0 {
 		t.Errorf("refused requests changed %+v, %v", changes, err)
 	}
@@ -147,13 +156,16 @@ func TestBounds(t *testing.T) {
 		for range maxRuns - 1 {
 			open(t, r)
 		}
+
 		if _, err := r.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "16 dry runs are under way") {
 			t.Errorf("one too many: %v", err)
 		}
+
 		time.Sleep(idle)
 		if code, _ := ask(t, h, first, "GET", "/services", ""); code != http.StatusOK {
 			t.Errorf("after %s: %d", idle, code)
 		}
+
 		time.Sleep(time.Second)
 		if open(t, r); len(r.runs) != 2 {
 			t.Errorf("%d are kept, want the one that was asked for and the new one", len(r.runs))
@@ -164,7 +176,10 @@ func TestBounds(t *testing.T) {
 func TestFields(t *testing.T) {
 	two, three := uint64(2), uint64(3)
 	spec := func(n *uint64, env []string, args []string, ports ...swarm.PortConfig) swarm.ServiceSpec {
-		s := swarm.ServiceSpec{Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: n}}, EndpointSpec: &swarm.EndpointSpec{Ports: ports}}
+		s := swarm.ServiceSpec{
+			Mode:         swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: n}},
+			EndpointSpec: &swarm.EndpointSpec{Ports: ports},
+		}
 		s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Env: env, Args: args}
 		return s
 	}
@@ -175,25 +190,53 @@ func TestFields(t *testing.T) {
 		from, to any
 		want     []httpapi.DryRunField
 	}{
-		"equal":              {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
-		"a number":           {spec(&two, nil, nil), spec(&three, nil, nil), []httpapi.DryRunField{{Path: "Mode.Replicated.Replicas", From: "2", To: "3"}}},
+		"equal": {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
+		"a number": {spec(&two, nil, nil), spec(&three, nil, nil), []httpapi.DryRunField{{
+			Path: "Mode.Replicated.Replicas",
+			From: "2",
+			To:   "3",
+		}}},
 		"order of variables": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"B=2", "A=1"}, nil), nil},
 		"a variable": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"A=", "B=2"}, nil),
 			[]httpapi.DryRunField{{Path: "TaskTemplate.ContainerSpec.Env[A]", From: "1", To: `""`}}},
 		"order of arguments": {spec(&two, nil, []string{"a", "b"}), spec(&two, nil, []string{"b", "a"}), []httpapi.DryRunField{
-			{Path: "TaskTemplate.ContainerSpec.Args[0]", From: "a", To: "b"}, {Path: "TaskTemplate.ContainerSpec.Args[1]", From: "b", To: "a"}}},
+			{
+				Path: "TaskTemplate.ContainerSpec.Args[0]",
+				From: "a",
+				To:   "b",
+			}, {
+				Path: "TaskTemplate.ContainerSpec.Args[1]",
+				From: "b",
+				To:   "a",
+			}}},
 		"a port before another": {spec(&two, nil, nil, port(80, 8080)), spec(&two, nil, nil, port(443, 8443), port(80, 8080)), []httpapi.DryRunField{
-			{Path: "EndpointSpec.Ports[443/tcp].Protocol", To: "tcp"}, {Path: "EndpointSpec.Ports[443/tcp].PublishedPort", To: "8443"},
+			{
+				Path: "EndpointSpec.Ports[443/tcp].Protocol",
+				To:   "tcp",
+			}, {
+				Path: "EndpointSpec.Ports[443/tcp].PublishedPort",
+				To:   "8443",
+			},
 			{Path: "EndpointSpec.Ports[443/tcp].TargetPort", To: "443"}}},
 		"a port twice": {spec(&two, nil, nil, port(80, 8080)), spec(&two, nil, nil, port(80, 8080), port(80, 8081)), []httpapi.DryRunField{
-			{Path: "EndpointSpec.Ports[80/tcp#2].Protocol", To: "tcp"}, {Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort", To: "8081"},
+			{
+				Path: "EndpointSpec.Ports[80/tcp#2].Protocol",
+				To:   "tcp",
+			}, {
+				Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort",
+				To:   "8081",
+			},
 			{Path: "EndpointSpec.Ports[80/tcp#2].TargetPort", To: "80"}}},
-		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil}, []httpapi.DryRunField{{Path: "A", To: "true"}}},
+		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil}, []httpapi.DryRunField{{
+			Path: "A",
+			To:   "true",
+		}}},
 	} {
 		got, err := fields(c.from, c.to)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}

@@ -19,10 +19,12 @@ func fields(from, to any) ([]httpapi.DryRunField, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := flat(to)
 	if err != nil {
 		return nil, err
 	}
+
 	var out []httpapi.DryRunField
 	paths := maps.Clone(a)
 	maps.Copy(paths, b)
@@ -31,6 +33,7 @@ func fields(from, to any) ([]httpapi.DryRunField, error) {
 			out = append(out, httpapi.DryRunField{Path: p, From: a[p], To: b[p]})
 		}
 	}
+
 	return out, nil
 }
 
@@ -39,16 +42,19 @@ func flat(v any) (map[string]string, error) {
 	if v == nil {
 		return map[string]string{}, nil
 	}
+
 	text, err := json.Marshal(v)
 	if err != nil {
 		return nil, err
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.UseNumber()
 	var tree any
 	if err := dec.Decode(&tree); err != nil {
 		return nil, err
 	}
+
 	out := map[string]string{}
 	flatten(out, "", tree)
 	return out, nil
@@ -72,6 +78,7 @@ func flatten(out map[string]string, path string, v any) {
 			} else {
 				seen[name] = 1
 			}
+
 			flatten(out, path+"["+name+"]", value)
 		}
 	case string:
@@ -102,20 +109,24 @@ func element(i int, v any) (name string, value any) {
 			if val == "" {
 				return k, `""`
 			}
+
 			return k, val
 		}
 	case map[string]any:
 		if file, ok := v["File"].(map[string]any); ok && file["Name"] != nil {
 			return fmt.Sprint(file["Name"]), v
 		}
+
 		for _, n := range names {
 			if x, ok := v[n]; ok && x != "" {
 				if proto, ok := v["Protocol"]; ok && n == "TargetPort" {
 					return fmt.Sprintf("%v/%v", x, proto), v
 				}
+
 				return fmt.Sprint(x), v
 			}
 		}
 	}
+
 	return strconv.Itoa(i), v
 }

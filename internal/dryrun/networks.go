@@ -34,16 +34,19 @@ func (s networks) Networks(ctx context.Context, filters map[string][]string) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := s.all(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	out := []network.Inspect{}
 	for _, i := range all {
 		if f.Match(&i) {
 			out = append(out, i)
 		}
 	}
+
 	return out, nil
 }
 

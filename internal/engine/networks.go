@@ -106,9 +106,11 @@ func (s *Sandbox) way(gateway func(*Endpoint) netip.Addr) *Endpoint {
 		if e.Internal || !gateway(e).IsValid() {
 			continue
 		}
+
 		if best == nil || e.Priority > best.Priority || e.Priority == best.Priority && e.Network < best.Network {
 			best = e
 		}
 	}
+
 	return best
 }

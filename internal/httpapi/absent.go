@@ -31,9 +31,11 @@ func absentRoutes() []route {
 		if len(f) < 3 {
 			continue
 		}
+
 		text := strings.Join(f[2:], " ") + " is not supported: " + f[0] + " " + strings.ReplaceAll(f[1], "*", "") + " is not implemented by Shoal yet"
 		routes = append(routes, route{f[0], f[1], RequestTime, func(*call) error { return absent("%s", text) }})
 	}
+
 	return routes
 }
 

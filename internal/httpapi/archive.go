@@ -23,6 +23,7 @@ func (a *api) archiveRoutes() []route {
 			if err := need(a.Containers != nil, "containers"); err != nil {
 				return err
 			}
+
 			c.value = strings.TrimPrefix(c.value, "/")
 			return h(c)
 		}
@@ -33,10 +34,12 @@ func (a *api) archiveRoutes() []route {
 			if c.value == "" {
 				return invalid("bad parameter: name cannot be empty")
 			}
+
 			path := c.query.Get("path")
 			if path == "" {
 				return invalid("bad parameter: path cannot be empty")
 			}
+
 			return h(c, path)
 		})
 	}
@@ -73,10 +76,12 @@ func (a *api) getArchive(c *call, path string) error {
 		if err := setPathStat(c.w.Header(), st); err != nil {
 			return nil, err
 		}
+
 		c.w.Header().Set("Content-Type", "application/x-tar")
 		if !takesGzip(c.Header) {
 			return c.w, nil
 		}
+
 		c.w.Header().Set("Content-Encoding", "gzip")
 		packed = gzip.NewWriter(c.w)
 		return packed, nil
@@ -85,9 +90,11 @@ func (a *api) getArchive(c *call, path string) error {
 		c.w.Header().Del("Content-Encoding") // an error is plain
 		return err
 	}
+
 	if packed != nil {
 		return packed.Close()
 	}
+
 	return nil
 }
 
@@ -98,11 +105,13 @@ func takesGzip(h http.Header) bool {
 		if name = strings.TrimSpace(name); name != "gzip" {
 			continue
 		}
+
 		q, has := strings.CutPrefix(strings.ReplaceAll(params, " ", ""), "q=")
 		if weight, err := strconv.ParseFloat(q, 64); !has || err == nil && weight > 0 {
 			return true
 		}
 	}
+
 	return false
 }
 

@@ -35,22 +35,26 @@ func (a *api) attachContainer(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	var h *hijacked
 	o.Open = func() (engine.Streams, error) {
 		var err error
 		if h, err = c.hijack(info.Config == nil || !info.Config.Tty); err != nil {
 			return engine.Streams{}, err
 		}
+
 		return h.streams(), nil
 	}
 	err = a.Containers.Attach(c.Context(), c.value, o)
 	if h == nil {
 		return err
 	}
+
 	if err != nil && c.Context().Err() == nil {
 		a.Log.Error("attaching failed", "container", c.value, "error", err)
 		h.fail(err.Error())
 	}
+
 	h.close()
 	return nil
 }

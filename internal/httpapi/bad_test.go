@@ -17,7 +17,21 @@ import (
 
 func handler(e *apitest.Engine, s *apitest.Swarm) http.Handler {
 	return httpapi.New(httpapi.Config{
-		Containers: e, Images: e, Volumes: e, Disk: e, Events: e, Usage: e, Host: apitest.Host{}, Swarm: s, Upkeep: s, Scheduler: s, Jobs: s, Control: s, TaskLogs: s, Networks: &apitest.Networks{}, Version: "0.1.0",
+		Containers: e,
+		Images:     e,
+		Volumes:    e,
+		Disk:       e,
+		Events:     e,
+		Usage:      e,
+		Host:       apitest.Host{},
+		Swarm:      s,
+		Upkeep:     s,
+		Scheduler:  s,
+		Jobs:       s,
+		Control:    s,
+		TaskLogs:   s,
+		Networks:   &apitest.Networks{},
+		Version:    "0.1.0",
 	})
 }
 
@@ -29,12 +43,15 @@ func ask(t *testing.T, h http.Handler, method, path, contentType, body string, h
 	} else {
 		r = httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 	}
+
 	if contentType != "" {
 		r.Header.Set("Content-Type", contentType)
 	}
+
 	for i := 0; i+1 < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
+
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	return w
@@ -182,16 +199,20 @@ func TestBadInput(t *testing.T) {
 			if w := ask(t, h, "POST", "/services/create", js, `{"Name":"taken"}`); w.Code != 201 {
 				t.Fatal(w.Code, w.Body)
 			}
+
 			w := ask(t, h, c.method, c.path, c.contentType, c.body)
 			if w.Code != c.status {
 				t.Errorf("status %d, want %d; body %s", w.Code, c.status, w.Body)
 			}
+
 			if got := messageOf(t, w); !strings.HasPrefix(got, c.message) || c.message == "" {
 				t.Errorf("message %q, want %q…", got, c.message)
 			}
+
 			if ct := w.Header().Get("Content-Type"); ct != js {
 				t.Errorf("Content-Type %q", ct)
 			}
+
 			if len(s.ByName) != 1 || len(e.ByName) != 0 || len(e.ByRef) != 1 {
 				t.Errorf("bad input changed something: %d services, %d containers, %d images", len(s.ByName), len(e.ByName), len(e.ByRef))
 			}
@@ -258,6 +279,7 @@ func TestPanicDoesNotLeak(t *testing.T) {
 	if w.Code != 500 || messageOf(t, w) != "internal server error" {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
+
 	if !strings.Contains(log.String(), "secret internals") {
 		t.Errorf("the panic is not logged: %s", log.String())
 	}
@@ -270,6 +292,7 @@ func TestNoBackend(t *testing.T) {
 			t.Errorf("%s answers %d %s", path, w.Code, w.Body)
 		}
 	}
+
 	for _, path := range []string{"/_ping", "/version", "/info"} {
 		if w := ask(t, h, "GET", path, "", ""); w.Code != 200 {
 			t.Errorf("%s answers %d %s", path, w.Code, w.Body)
@@ -307,6 +330,7 @@ func TestPing(t *testing.T) {
 				h.Get("Docker-Experimental") != "false" || h.Get("Cache-Control") == "" || !strings.HasPrefix(h.Get("Server"), "Shoal/0.1.0") {
 				t.Errorf("%s: %s: %d %v", name, method, w.Code, h)
 			}
+
 			if want := map[string]string{"GET": "OK"}[method]; w.Body.String() != want {
 				t.Errorf("%s: body %q", method, w.Body)
 			}
@@ -342,6 +366,7 @@ func TestPullCredentials(t *testing.T) {
 		if w.Code != 200 {
 			t.Errorf("%s: %d %s", name, w.Code, w.Body)
 		}
+
 		if c.user == "" && e.Auth != nil || c.user != "" && (e.Auth == nil || e.Auth.Username != c.user) {
 			t.Errorf("%s: credentials %+v", name, e.Auth)
 		}
@@ -361,14 +386,17 @@ func TestContainerDefaults(t *testing.T) {
 	if w := ask(t, h, "POST", "/containers/create?name=a", js, `{"Image":"hello:1","HostConfig":{"NetworkMode":"default"}}`); w.Code != 201 {
 		t.Fatal(w.Code, w.Body)
 	}
+
 	if m := e.ByName["a"].Spec.HostConfig.NetworkMode; m != "bridge" {
 		t.Errorf("network mode %q", m)
 	}
+
 	for _, want := range []int{204, 304} {
 		if w := ask(t, h, "POST", "/containers/a/start", "", ""); w.Code != want {
 			t.Errorf("start: %d, want %d", w.Code, want)
 		}
 	}
+
 	for _, want := range []int{204, 304} {
 		if w := ask(t, h, "POST", "/containers/a/stop?t=1", "", ""); w.Code != want {
 			t.Errorf("stop: %d, want %d", w.Code, want)

@@ -27,6 +27,7 @@ func (a *api) buildRoutes() []route {
 			if err := need(a.Builder != nil, "builds"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -55,11 +56,13 @@ func (b *builds) begin(ctx context.Context, id string) (_ context.Context, end c
 	if id == "" {
 		return ctx, cancel
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.cancel == nil {
 		b.cancel = map[string]context.CancelFunc{}
 	}
+
 	b.cancel[id] = cancel
 	return ctx, func() {
 		cancel()
@@ -74,11 +77,13 @@ func (a *api) cancelBuild(c *call) error {
 	if id == "" {
 		return invalid("build ID not provided")
 	}
+
 	a.building.mu.Lock()
 	defer a.building.mu.Unlock()
 	if cancel, ok := a.building.cancel[id]; ok {
 		cancel()
 	}
+
 	return nil // one that has ended is as the client wants it
 }
 
@@ -87,10 +92,12 @@ func (a *api) build(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	// The context is read while the build reports already.
 	if err := http.NewResponseController(c.w).EnableFullDuplex(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
+
 	ctx, end := a.building.begin(c.Context(), c.query.Get("buildid"))
 	defer end()
 	out := &progress{out: lines{c}}
@@ -99,24 +106,29 @@ func (a *api) build(c *call) error {
 	if quiet {
 		report = io.Discard
 	}
+
 	id, err := a.Builder.Build(ctx, c.Body, *o, report)
 	if err != nil {
 		return out.end(err)
 	}
+
 	if quiet {
 		out.say(jsonstream.Message{Stream: id + "\n"})
 		return nil
 	}
+
 	result, err := json.Marshal(build.Result{ID: id})
 	if err != nil {
 		return err
 	}
+
 	out.say(jsonstream.Message{Aux: (*json.RawMessage)(&result)})
 	// Programs look for these words of Docker's first builder: docker-py finds the image by them.
 	out.say(jsonstream.Message{Stream: "Successfully built " + shortID(id) + "\n"})
 	for _, n := range o.Names {
 		out.say(jsonstream.Message{Stream: "Successfully tagged " + n + "\n"})
 	}
+
 	return nil
 }
 
@@ -139,8 +151,13 @@ func (s streamed) Write(b []byte) (int, error) {
 func buildOptions(c *call) (*engine.BuildOptions, error) {
 	q := c.query
 	o := &engine.BuildOptions{
-		Remote: q.Get("remote"), Dockerfile: q.Get("dockerfile"), Target: q.Get("target"), Network: q.Get("networkmode"), Hosts: q["extrahosts"],
-		NoCache: c.flag("nocache"), Pull: c.flag("pull"),
+		Remote:     q.Get("remote"),
+		Dockerfile: q.Get("dockerfile"),
+		Target:     q.Get("target"),
+		Network:    q.Get("networkmode"),
+		Hosts:      q["extrahosts"],
+		NoCache:    c.flag("nocache"),
+		Pull:       c.flag("pull"),
 	}
 	if c.flag("squash") {
 		return nil, absent("squashing an image is not supported: build it in several stages and copy the result into the last")
@@ -148,16 +165,20 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 	if v := q.Get("version"); v == string(build.BuilderBuildKit) {
 		return nil, absent("builds by session over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
 	}
+
 	for _, t := range q["t"] {
 		if t == "" {
 			continue
 		}
+
 		name, err := imageName(t, "")
 		if err != nil {
 			return nil, err
 		}
+
 		o.Names = append(o.Names, name)
 	}
+
 	for name, into := range map[string]any{"buildargs": &o.Args, "labels": &o.Labels, "cachefrom": &o.CacheFrom, "ulimits": &o.Ulimits} {
 		if v := q.Get(name); v != "" {
 			if err := json.Unmarshal([]byte(v), into); err != nil {
@@ -165,22 +186,26 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 			}
 		}
 	}
+
 	if v := q.Get("shmsize"); v != "" {
 		var err error
 		if o.ShmSize, err = strconv.ParseInt(v, 10, 64); err != nil {
 			return nil, invalid("invalid shmsize %q", v)
 		}
 	}
+
 	var err error
 	if o.Platform, err = parsePlatform(q.Get("platform")); err != nil {
 		return nil, err
 	}
+
 	if v := c.Header.Get("X-Registry-Config"); v != "" {
 		// As in Docker, what cannot be read counts as none.
 		if data, err := base64.URLEncoding.DecodeString(v); err == nil {
 			_ = json.Unmarshal(data, (*map[string]registry.AuthConfig)(&o.Auth))
 		}
 	}
+
 	return o, nil
 }
 
@@ -189,6 +214,7 @@ func (a *api) pruneBuilds(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	o := engine.PruneBuildOptions{All: c.flag("all")}
 	for name, into := range map[string]*int64{"keep-storage": &o.Reserved, "reserved-space": &o.Reserved, "max-used-space": &o.MaxUsed, "min-free-space": &o.MinFree} {
 		if v := c.query.Get(name); v != "" {
@@ -197,6 +223,7 @@ func (a *api) pruneBuilds(c *call) error {
 			}
 		}
 	}
+
 	for name, values := range filters {
 		for _, v := range values {
 			switch name {
@@ -205,6 +232,7 @@ func (a *api) pruneBuilds(c *call) error {
 				if err != nil {
 					return err
 				}
+
 				o.Unused = time.Since(t)
 			case "id", "parent", "type", "description", "inuse", "shared", "private":
 				if v == "" || v == "true" {
@@ -217,10 +245,12 @@ func (a *api) pruneBuilds(c *call) error {
 			}
 		}
 	}
+
 	report, err := a.Builder.PruneBuildCache(c.Context(), o)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, report)
 }
 
@@ -229,10 +259,12 @@ func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 	if proto := c.Header.Get("Upgrade"); proto != "h2c" {
 		return invalid("no upgrade to h2c in the request, but to %q", proto)
 	}
+
 	conn, rw, err := http.NewResponseController(c.w).Hijack()
 	if err != nil {
 		return fmt.Errorf("taking over the connection: %w", err)
 	}
+
 	c.w.status = http.StatusSwitchingProtocols
 	defer conn.Close()
 	if err := conn.SetDeadline(time.Time{}); err != nil { // the server's, for the head of a request
@@ -241,9 +273,11 @@ func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"); err != nil {
 		return nil
 	}
+
 	if err := serve(&readAhead{conn, buffered(conn, rw.Reader)}); err != nil {
 		a.Log.Warn("a build's connection", "path", c.URL.Path, "error", err)
 	}
+
 	return nil
 }
 

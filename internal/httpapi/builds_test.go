@@ -23,7 +23,14 @@ import (
 // building serves an API that has a builder.
 func building(b *apitest.Builder) http.Handler {
 	e := apitest.NewEngine()
-	return httpapi.New(httpapi.Config{Images: e, Disk: e, Builder: b, Host: apitest.Host{}, Swarm: apitest.NewSwarm(), Version: "0.1.0"})
+	return httpapi.New(httpapi.Config{
+		Images:  e,
+		Disk:    e,
+		Builder: b,
+		Host:    apitest.Host{},
+		Swarm:   apitest.NewSwarm(),
+		Version: "0.1.0",
+	})
 }
 
 // TestBuild sends everything that a client can say of a build.
@@ -33,22 +40,43 @@ func TestBuild(t *testing.T) {
 	if p, err := c.Ping(ctx, client.PingOptions{}); err != nil || p.BuilderVersion != build.BuilderBuildKit {
 		t.Errorf("ping: %+v, %v", p, err)
 	}
+
 	red := "red"
 	long := strings.Repeat("context ", 100_000) // more than the server would read ahead
 	res, err := c.ImageBuild(ctx, strings.NewReader(long), client.ImageBuildOptions{
-		Tags: []string{"a", "b:2"}, Dockerfile: "D", Target: "last", NoCache: true, PullParent: true, Remove: true, NetworkMode: "none", ExtraHosts: []string{"x:1.2.3.4"},
-		BuildArgs: map[string]*string{"COLOR": &red, "HOME": nil}, Labels: map[string]string{"l": "v"}, CacheFrom: []string{"c"}, ShmSize: 5,
-		Ulimits: []*container.Ulimit{{Name: "nofile", Soft: 1, Hard: 2}}, Platforms: []ocispec.Platform{{OS: "linux", Architecture: "amd64"}},
+		Tags:        []string{"a", "b:2"},
+		Dockerfile:  "D",
+		Target:      "last",
+		NoCache:     true,
+		PullParent:  true,
+		Remove:      true,
+		NetworkMode: "none",
+		ExtraHosts:  []string{"x:1.2.3.4"},
+		BuildArgs:   map[string]*string{"COLOR": &red, "HOME": nil},
+		Labels:      map[string]string{"l": "v"},
+		CacheFrom:   []string{"c"},
+		ShmSize:     5,
+		Ulimits: []*container.Ulimit{{
+			Name: "nofile",
+			Soft: 1,
+			Hard: 2,
+		}},
+		Platforms: []ocispec.Platform{{
+			OS:           "linux",
+			Architecture: "amd64",
+		}},
 		AuthConfigs: map[string]registry.AuthConfig{"r.test": {Username: "u", Password: "p"}},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := io.ReadAll(res.Body)
 	res.Body.Close()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := `{"stream":"#1 reading\n"}
 {"aux":{"ID":"` + apitest.BuiltID + `"}}
 {"stream":"Successfully built 0123456789ab\n"}
@@ -58,22 +86,43 @@ func TestBuild(t *testing.T) {
 	if got := strings.ReplaceAll(string(out), "\r\n", "\n"); got != want {
 		t.Errorf("the answer is\n%s", got)
 	}
+
 	if b.Context != long {
 		t.Errorf("the builder read %d bytes of %d", len(b.Context), len(long))
 	}
+
 	if d := cmp.Diff(engine.BuildOptions{
-		Names: []string{"a:latest", "b:2"}, Dockerfile: "D", Target: "last", NoCache: true, Pull: true, Network: "none", Hosts: []string{"x:1.2.3.4"},
-		Args: map[string]*string{"COLOR": &red, "HOME": nil}, Labels: map[string]string{"l": "v"}, CacheFrom: []string{"c"}, ShmSize: 5,
-		Ulimits: []*container.Ulimit{{Name: "nofile", Soft: 1, Hard: 2}}, Platform: &ocispec.Platform{OS: "linux", Architecture: "amd64"},
+		Names:      []string{"a:latest", "b:2"},
+		Dockerfile: "D",
+		Target:     "last",
+		NoCache:    true,
+		Pull:       true,
+		Network:    "none",
+		Hosts:      []string{"x:1.2.3.4"},
+		Args:       map[string]*string{"COLOR": &red, "HOME": nil},
+		Labels:     map[string]string{"l": "v"},
+		CacheFrom:  []string{"c"},
+		ShmSize:    5,
+		Ulimits: []*container.Ulimit{{
+			Name: "nofile",
+			Soft: 1,
+			Hard: 2,
+		}},
+		Platform: &ocispec.Platform{
+			OS:           "linux",
+			Architecture: "amd64",
+		},
 		Auth: map[string]registry.AuthConfig{"r.test": {Username: "u", Password: "p"}},
 	}, b.Asked); d != "" {
 		t.Error(d)
 	}
+
 	b.Fails = "exit code: 3"
 	w := ask(t, building(b), "POST", "/build?t=a", "application/x-tar", "x")
 	if got := w.Body.String(); w.Code != 200 || !strings.Contains(got, `{"errorDetail":{"message":"exit code: 3"},"error":"exit code: 3"}`) {
 		t.Errorf("a build that fails: %d %s", w.Code, got)
 	}
+
 	if w = ask(t, building(b), "POST", "/build?q=1", "application/x-tar", "x"); w.Code != 500 || messageOf(t, w) != "exit code: 3" {
 		t.Errorf("a quiet build that fails: %d %s", w.Code, w.Body)
 	}
@@ -100,9 +149,11 @@ func TestCancelBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer res.Body.Close()
+
 	if _, err := c.BuildCancel(ctx, "mine", client.BuildCancelOptions{}); err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := io.ReadAll(res.Body)
 	if err != nil || !bytes.Contains(out, []byte("context canceled")) {
 		t.Errorf("the build ended with %s, %v", out, err)
@@ -111,22 +162,41 @@ func TestCancelBuild(t *testing.T) {
 
 // TestBuildCache reads and prunes it.
 func TestBuildCache(t *testing.T) {
-	b := &apitest.Builder{Cache: []build.CacheRecord{{ID: "a", Size: 5, InUse: true}, {ID: "b", Size: 7}, {ID: "c", Size: 100, Shared: true}}}
+	b := &apitest.Builder{Cache: []build.CacheRecord{{
+		ID:    "a",
+		Size:  5,
+		InUse: true,
+	}, {
+		ID:   "b",
+		Size: 7,
+	}, {
+		ID:     "c",
+		Size:   100,
+		Shared: true,
+	}}}
 	c, ctx := dial(t, building(b))
 	du, err := c.DiskUsage(ctx, client.DiskUsageOptions{BuildCache: true, Verbose: true})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if u := du.BuildCache; u.TotalSize != 12 || u.Reclaimable != 7 || u.TotalCount != 3 || u.ActiveCount != 1 || len(u.Items) != 3 {
 		t.Errorf("usage: %+v", u)
 	}
-	report, err := c.BuildCachePrune(ctx, client.BuildCachePruneOptions{All: true, ReservedSpace: 9, Filters: client.Filters{}.Add("until", "24h").Add("type", "regular")})
+
+	report, err := c.BuildCachePrune(ctx, client.BuildCachePruneOptions{
+		All:           true,
+		ReservedSpace: 9,
+		Filters:       client.Filters{}.Add("until", "24h").Add("type", "regular"),
+	})
 	if err != nil || report.Report.SpaceReclaimed != 7 {
 		t.Errorf("prune: %+v, %v", report, err)
 	}
+
 	if p := b.Pruned; !p.All || p.Reserved != 9 || p.Unused.Round(time.Minute) != 24*time.Hour || len(p.Filters) != 1 || p.Filters[0] != "type==regular" {
 		t.Errorf("pruned: %+v", p)
 	}
+
 	if w := ask(t, building(b), "POST", `/build/prune?filters={"colour":["red"]}`, "", ""); w.Code != 400 || messageOf(t, w) != "invalid filter 'colour'" {
 		t.Errorf("an unknown filter: %d %s", w.Code, w.Body)
 	}
@@ -141,18 +211,23 @@ func TestBuildConnections(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", path, err)
 		}
+
 		got := make([]byte, 5)
 		if _, err := io.WriteString(conn, "hello"); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := io.ReadFull(conn, got); err != nil || string(got) != "hello" {
 			t.Errorf("%s: %q, %v", path, got, err)
 		}
+
 		conn.Close()
 	}
+
 	if got := http.Header(b.Session).Get("X-Docker-Expose-Session-Uuid"); got != "me" {
 		t.Errorf("the session is that of %q", got)
 	}
+
 	if w := ask(t, building(b), "POST", "/grpc", "", ""); w.Code != 400 {
 		t.Errorf("without an upgrade: %d %s", w.Code, w.Body)
 	}

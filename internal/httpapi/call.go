@@ -52,10 +52,12 @@ func (c *call) strictFlag(name string) (bool, error) {
 	if v == "" {
 		return false, nil
 	}
+
 	b, err := strconv.ParseBool(v)
 	if err != nil {
 		return false, invalid("invalid value for %s: %s", name, v)
 	}
+
 	return b, nil
 }
 
@@ -77,6 +79,7 @@ func parseFilters(s string) (map[string][]string, error) {
 	if s == "" {
 		return nil, nil
 	}
+
 	out := map[string][]string{}
 	var sets map[string]map[string]bool
 	if err := json.Unmarshal([]byte(s), &sets); err == nil {
@@ -86,6 +89,7 @@ func parseFilters(s string) (map[string][]string, error) {
 					out[k] = append(out[k], v)
 				}
 			}
+
 			slices.Sort(out[k])
 		}
 	} else {
@@ -93,15 +97,18 @@ func parseFilters(s string) (map[string][]string, error) {
 		if err := json.Unmarshal([]byte(s), &lists); err != nil {
 			return nil, invalid("invalid filter")
 		}
+
 		for k, list := range lists {
 			if len(list) > 0 {
 				out[k] = slices.Compact(slices.Sorted(slices.Values(list)))
 			}
 		}
 	}
+
 	if len(out) == 0 {
 		return nil, nil
 	}
+
 	return out, nil
 }
 
@@ -117,15 +124,18 @@ func parseTime(name, s string) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
 		return t, nil
 	}
+
 	whole, frac, _ := strings.Cut(s, ".")
 	sec, err := strconv.ParseInt(whole, 10, 64)
 	if err != nil || len(frac) > 9 || strings.Trim(frac, "0123456789") != "" {
 		return time.Time{}, invalid("invalid value for %q: %q is not a time in Unix seconds, of RFC 3339 or a duration", name, s)
 	}
+
 	nano, err := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64)
 	if err != nil { // ten digits fit
 		return time.Time{}, err
 	}
+
 	return time.Unix(sec, nano), nil
 }
 
@@ -156,6 +166,7 @@ func (c *call) wantJSON() error {
 	if ct == "" && (c.Body == nil || c.ContentLength == 0) {
 		return nil
 	}
+
 	t, _, err := mime.ParseMediaType(ct)
 	if err != nil {
 		return invalid("malformed Content-Type header (%s): %v", ct, err)
@@ -163,6 +174,7 @@ func (c *call) wantJSON() error {
 	if t != "application/json" {
 		return invalid("unsupported Content-Type header (%s): must be 'application/json'", ct)
 	}
+
 	return nil
 }
 
@@ -173,18 +185,22 @@ func (c *call) decode(v any) error {
 		_, _ = io.CopyN(io.Discard, c.Body, maxHeardOut)
 		return errTooLarge
 	}
+
 	var body io.Reader = http.MaxBytesReader(c.w, c.Body, MaxJSON)
 	if compat.Touches(c.route.key(), c.version) {
 		var raw json.RawMessage
 		if err := decodeOne(body, &raw); err != nil {
 			return err
 		}
+
 		b, err := compat.Request(c.route.key(), c.version, raw)
 		if err != nil {
 			return invalid("invalid JSON: %v", err)
 		}
+
 		body = bytes.NewReader(b)
 	}
+
 	return decodeOne(body, v)
 }
 
@@ -197,11 +213,14 @@ func decodeOne(r io.Reader, v any) error {
 		if errors.Is(err, io.EOF) {
 			return invalid("invalid JSON: got EOF while reading request body")
 		}
+
 		return invalid("invalid JSON: %v", err)
 	}
+
 	if d.More() {
 		return invalid("unexpected content after JSON")
 	}
+
 	return nil
 }
 
@@ -211,6 +230,7 @@ func (c *call) reply(status int, v any) error {
 	if err != nil {
 		return err
 	}
+
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	c.w.WriteHeader(status)
@@ -247,33 +267,42 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 			if err != nil {
 				return err
 			}
+
 			h.Set("Content-Type", "application/json")
 			if _, err := c.w.Write(text[:len(text)-1]); err != nil {
 				return nil // a client that went away is no error
 			}
+
 			b.Reset()
 			b.WriteByte('[')
 		}
+
 		if b.Len() > 1 {
 			b.WriteByte(',')
 		}
+
 		if text, ok := v.(encodedJSON); ok {
 			b.Write(text)
 			continue
 		}
+
 		if err := e.Encode(v); err != nil {
 			return err
 		}
+
 		b.Truncate(b.Len() - 1) // the end of the line
 	}
+
 	text, err := c.endPiece(&b)
 	if err != nil {
 		return err
 	}
+
 	if c.w.status == 0 {
 		h.Set("Content-Type", "application/json")
 		h.Set("Content-Length", strconv.Itoa(len(text)+1))
 	}
+
 	_, _ = c.w.Write(append(text, '\n'))
 	return nil
 }
@@ -285,10 +314,12 @@ func (c *call) endPiece(b *bytes.Buffer) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text = bytes.TrimSpace(text)
 	if c.w.status != 0 {
 		text[0] = ','
 	}
+
 	return text, nil
 }
 

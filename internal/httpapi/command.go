@@ -32,11 +32,14 @@ func (r *createRequest) request() container.CreateRequest {
 	if r.Config == nil && (r.Cmd != nil || r.Entrypoint != nil) {
 		r.Config = &container.Config{}
 	}
+
 	if r.Cmd != nil {
 		r.Config.Cmd = *r.Cmd
 	}
+
 	if r.Entrypoint != nil {
 		r.Config.Entrypoint = *r.Entrypoint
 	}
+
 	return r.CreateRequest
 }

@@ -26,21 +26,25 @@ func TestCreateForms(t *testing.T) {
 			if w := ask(t, handler(e, apitest.NewSwarm()), "POST", "/v"+test.version+"/containers/create?name=a", js, test.body); w.Code != 201 {
 				t.Fatal(w.Code, w.Body)
 			}
+
 			s := e.ByName["a"].Spec
 			mac := ""
 			if n := s.Networks["front"]; n != nil {
 				mac = n.MacAddress.String()
 			}
+
 			if got := fmt.Sprintf("%v %v %s %s %s", s.Config.Cmd, s.Config.Entrypoint, s.HostConfig.NetworkMode, s.HostConfig.IpcMode, mac); got != test.want {
 				t.Errorf("%q, want %q", got, test.want)
 			}
 		})
 	}
+
 	e := apitest.NewEngine()
 	h := handler(e, apitest.NewSwarm())
 	if w := ask(t, h, "POST", "/v1.43/containers/create?name=a", js, `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
 		t.Error("two link addresses:", w.Code, w.Body)
 	}
+
 	ask(t, h, "POST", "/containers/create?name=b", js, `{"Image":"hello:1"}`)
 	ask(t, h, "POST", "/containers/b/start", "", "")
 	var x container.ExecCreateResponse

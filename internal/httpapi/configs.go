@@ -23,10 +23,12 @@ func (a *api) listConfigs(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	configs, err := a.Control.Configs(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(configs))
 }
 
@@ -38,10 +40,12 @@ func (a *api) createConfig(c *call) error {
 	if spec.Templating != nil && !c.since(templatingSince) {
 		return invalid("config templating is not supported on the specified API version: %s", c.version)
 	}
+
 	id, err := a.Control.CreateConfig(c.Context(), spec)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, swarm.ConfigCreateResponse{ID: id})
 }
 
@@ -66,10 +70,12 @@ func (a *api) updateConfig(c *call) error {
 	if err := c.json(&spec); err != nil {
 		return err
 	}
+
 	version, err := c.objectVersion("config")
 	if err != nil {
 		return err
 	}
+
 	return a.Control.UpdateConfig(c.Context(), c.value, version, spec)
 }
 
@@ -78,10 +84,12 @@ func (a *api) rotateConfig(c *call) error {
 	if err := c.json(&r); err != nil {
 		return err
 	}
+
 	out, err := a.Control.RotateConfig(c.Context(), c.value, r.Data)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, out)
 }
 

@@ -24,6 +24,7 @@ func (a *api) containerRoutes() []route {
 			if err := need(a.Containers != nil, "containers"); err != nil {
 				return err
 			}
+
 			c.value = strings.TrimPrefix(c.value, "/")
 			return h(c)
 		}
@@ -54,25 +55,31 @@ func (a *api) listContainers(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	o := engine.ListOptions{All: c.flag("all"), Size: c.flag("size"), Filters: filters}
 	for _, old := range []string{"since", "before"} { // of before API 1.23, as filters
 		if v := c.query.Get(old); v != "" {
 			if o.Filters == nil {
 				o.Filters = map[string][]string{}
 			}
+
 			o.Filters[old] = []string{v}
 		}
 	}
+
 	if v := c.query.Get("limit"); v != "" {
 		if o.Limit, err = strconv.Atoi(v); err != nil {
 			return invalid("invalid value for limit: %s", v)
 		}
+
 		o.Limit = max(o.Limit, 0) // -1 is Docker's "no limit"
 	}
+
 	cs, err := a.Containers.List(c.Context(), o)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(a.listed.each(cs))
 }
 
@@ -83,39 +90,49 @@ func (a *api) createContainer(c *call) error {
 	if c.Body == nil {
 		return invalid("invalid JSON: got EOF while reading request body")
 	}
+
 	var body createRequest
 	if err := c.decode(&body); err != nil {
 		return err
 	}
+
 	r := body.request()
 	if r.Config == nil {
 		return invalid("config cannot be empty in order to create a container")
 	}
+
 	if r.HostConfig == nil {
 		r.HostConfig = &container.HostConfig{}
 	}
+
 	if m := r.HostConfig.NetworkMode; m == "" || m.IsDefault() {
 		r.HostConfig.NetworkMode = network.NetworkBridge
 	}
+
 	if r.HostConfig.IpcMode == "" && !c.since(40) {
 		r.HostConfig.IpcMode = container.IPCModeShareable
 	}
+
 	var networks map[string]*network.EndpointSettings
 	if r.NetworkingConfig != nil {
 		networks = r.NetworkingConfig.EndpointsConfig
 	}
+
 	if r.NetworkDisabled {
 		r.HostConfig.NetworkMode, networks = network.NetworkNone, nil
 	}
+
 	if len(body.MacAddress) > 0 && r.HostConfig.NetworkMode.IsPrivate() && !r.HostConfig.NetworkMode.IsNone() {
 		var err error
 		if networks, err = withMAC(networks, string(r.HostConfig.NetworkMode), body.MacAddress); err != nil {
 			return err
 		}
 	}
+
 	if !c.since(44) && len(networks) > 1 { // until then it was connected to others afterwards
 		return invalid("Container cannot be connected to network endpoints: %s", strings.Join(slices.Sorted(maps.Keys(networks)), ", "))
 	}
+
 	id, warnings, err := a.Containers.Create(c.Context(), engine.Spec{
 		Name:       strings.TrimPrefix(c.query.Get("name"), "/"),
 		Platform:   c.query.Get("platform"),
@@ -126,6 +143,7 @@ func (a *api) createContainer(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, container.CreateResponse{ID: id, Warnings: list(warnings)})
 }
 
@@ -135,13 +153,16 @@ func withMAC(networks map[string]*network.EndpointSettings, name string, mac net
 	if out == nil {
 		out = map[string]*network.EndpointSettings{}
 	}
+
 	s := &network.EndpointSettings{}
 	if out[name] != nil {
 		s = out[name].Copy()
 	}
+
 	if len(s.MacAddress) > 0 && !slices.Equal(s.MacAddress, mac) {
 		return nil, invalid("the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty")
 	}
+
 	s.MacAddress = mac
 	out[name] = s
 	return out, nil
@@ -152,13 +173,16 @@ func (a *api) inspectContainer(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	if c.flag("size") {
 		rw, rootFS, err := a.Containers.Size(c.Context(), r.ID)
 		if err != nil {
 			return err
 		}
+
 		r.SizeRw, r.SizeRootFs = &rw, &rootFS
 	}
+
 	if !c.since(45) && r.NetworkSettings != nil { // where old clients look whether it is connected as they want it
 		for name, e := range r.NetworkSettings.Networks {
 			if short := r.ID[:min(12, len(r.ID))]; container.NetworkMode(name).IsUserDefined() && !slices.Contains(e.Aliases, short) {
@@ -166,6 +190,7 @@ func (a *api) inspectContainer(c *call) error {
 			}
 		}
 	}
+
 	return c.reply(http.StatusOK, r)
 }
 
@@ -177,17 +202,21 @@ func (a *api) startContainer(c *call) error {
 	if c.query.Get("checkpoint") != "" {
 		return absent("starting a container from a checkpoint is not supported: it is not implemented by Shoal yet")
 	}
+
 	r, err := a.Containers.Inspect(c.Context(), c.value)
 	if err != nil {
 		return err
 	}
+
 	if r.State != nil && r.State.Running && !r.State.Paused { // what is paused has a refusal
 		c.w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+
 	if err := a.Containers.Start(c.Context(), c.value); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -198,14 +227,17 @@ func (c *call) stopOptions() (engine.StopOptions, error) {
 	if c.since(42) {
 		o.Signal = c.query.Get("signal")
 	}
+
 	if v := c.query.Get("t"); v != "" {
 		n, err := strconv.Atoi(v)
 		if err != nil {
 			return o, invalid("invalid value for t: %s", v)
 		}
+
 		d := time.Duration(n) * time.Second
 		o.Timeout = &d
 	}
+
 	return o, nil
 }
 
@@ -214,17 +246,21 @@ func (a *api) stopContainer(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	r, err := a.Containers.Inspect(c.Context(), c.value)
 	if err != nil {
 		return err
 	}
+
 	if r.State != nil && !r.State.Running && r.State.Status != container.StateRestarting {
 		c.w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+
 	if err := a.Containers.Stop(c.Context(), c.value, o); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -237,6 +273,7 @@ func (a *api) restartContainer(c *call) error {
 	if err := a.Containers.Restart(c.Context(), c.value, o); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -260,9 +297,11 @@ func (a *api) removeContainer(c *call) error {
 	case c.flag("v"):
 		remove = a.Containers.Purge
 	}
+
 	if err := remove(c.Context(), c.value, c.flag("force")); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -273,37 +312,46 @@ func (a *api) waitContainer(c *call) error {
 		if !slices.Contains([]container.WaitCondition{container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved}, v) {
 			return invalid("invalid condition: %q", string(v))
 		}
+
 		condition = v
 	}
+
 	ch, err := a.Containers.Wait(c.Context(), c.value, condition)
 	if err != nil {
 		return err
 	}
+
 	c.w.Header().Set("Content-Type", "application/json")
 	if c.since(30) {
 		c.w.Flush() // `docker run` starts the container once it has the headers
 	}
+
 	var res engine.WaitResult
 	select {
 	case r, ok := <-ch:
 		if !ok {
 			r.Err = errors.New("the wait ended before the container did")
 		}
+
 		res = r
 	case <-c.Context().Done():
 		return nil
 	}
+
 	out := container.WaitResponse{StatusCode: int64(res.ExitCode)}
 	if res.Err != nil {
 		if c.w.status == 0 && errdefs.IsNotFound(res.Err) {
 			return res.Err
 		}
+
 		out.Error = &container.WaitExitError{Message: res.Err.Error()}
 	}
+
 	b, err := c.encode(out)
 	if err != nil {
 		return err
 	}
+
 	_, _ = c.w.Write(b)
 	return nil
 }

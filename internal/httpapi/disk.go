@@ -28,6 +28,7 @@ func (a *api) diskUsage(c *call) error {
 	if err := need(a.Disk != nil, "the sizes of objects"); err != nil {
 		return err
 	}
+
 	o, builds := engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true}, true
 	if types, ok := c.query["type"]; ok && c.since(42) {
 		o, builds = engine.DiskUsageOptions{}, false
@@ -46,24 +47,29 @@ func (a *api) diskUsage(c *call) error {
 			}
 		}
 	}
+
 	verbose, old := true, true
 	if v := c.query.Get("verbose"); v != "" && c.since(52) {
 		var err error
 		if verbose, err = strconv.ParseBool(v); err != nil {
 			return invalid("invalid value for verbose: %s", v)
 		}
+
 		old = false
 	}
+
 	u, err := a.Disk.DiskUsage(c.Context(), o)
 	if err != nil {
 		return err
 	}
+
 	var cache []build.CacheRecord
 	if builds && a.Builder != nil {
 		if cache, err = a.Builder.BuildCache(c.Context()); err != nil {
 			return err
 		}
 	}
+
 	return c.reply(http.StatusOK, shownUsage(*u, cache, builds, verbose, old, c.since(52)))
 }
 
@@ -76,50 +82,63 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 		for n := range sum.Items {
 			sum.Items[n].Manifests = nil
 		}
+
 		if old {
 			all := list(sum.Items)
 			r.Images, r.LayersSize = &all, &sum.TotalSize
 		}
+
 		if !items {
 			sum.Items = nil
 		}
+
 		r.ImageUsage = &sum
 	}
+
 	if i := u.ContainerUsage; i != nil {
 		sum := *i
 		if old {
 			all := list(sum.Items)
 			r.Containers = &all
 		}
+
 		if !items {
 			sum.Items = nil
 		}
+
 		r.ContainerUsage = &sum
 	}
+
 	if i := u.VolumeUsage; i != nil {
 		sum := *i
 		if old {
 			all := list(sum.Items)
 			r.Volumes = &all
 		}
+
 		if !items {
 			sum.Items = nil
 		}
+
 		r.VolumeUsage = &sum
 	}
+
 	if builds {
 		r.BuildCacheUsage = buildUsage(cache)
 		if old {
 			all := list(cache)
 			r.BuildCache = &all
 		}
+
 		if !items {
 			r.BuildCacheUsage.Items = nil
 		}
 	}
+
 	if !sums {
 		r.DiskUsage = system.DiskUsage{}
 	}
+
 	return r
 }
 
@@ -130,6 +149,7 @@ func buildUsage(cache []build.CacheRecord) *build.DiskUsage {
 		if r.Shared {
 			continue
 		}
+
 		u.TotalSize += r.Size
 		if r.InUse {
 			u.ActiveCount++
@@ -137,5 +157,6 @@ func buildUsage(cache []build.CacheRecord) *build.DiskUsage {
 			u.Reclaimable += r.Size
 		}
 	}
+
 	return u
 }

@@ -20,31 +20,42 @@ func download(ctx context.Context, src string, stall time.Duration) (io.ReadClos
 	if !strings.Contains(src, "://") {
 		src = "http://" + src
 	}
+
 	u, err := url.Parse(src)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, invalid("cannot import from %q: it is neither - nor an http or https address", src)
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	silent := errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%s has been silent for %s", u.Host, stall))
-	d := &downloaded{stall: stall, cancel: cancel, ctx: ctx, timer: time.AfterFunc(stall, func() { cancel(silent) })}
+	d := &downloaded{
+		stall:  stall,
+		cancel: cancel,
+		ctx:    ctx,
+		timer:  time.AfterFunc(stall, func() { cancel(silent) }),
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), http.NoBody)
 	if err != nil {
 		cancel(nil)
 		return nil, invalid("%s", err)
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		defer cancel(nil)
 		if cause := context.Cause(ctx); cause != nil {
 			return nil, cause
 		}
+
 		return nil, errdefs.ErrUnavailable.WithMessage(err.Error())
 	}
+
 	d.body = resp.Body
 	if resp.StatusCode >= http.StatusBadRequest {
 		_ = d.Close()
 		return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("failed to GET %s with status %s", u.Redacted(), resp.Status))
 	}
+
 	return d, nil
 }
 

@@ -47,6 +47,7 @@ func TestDownload(t *testing.T) {
 				got, err = io.ReadAll(r)
 				r.Close()
 			}
+
 			if string(got) != c.want || c.err == "" && err != nil || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 				t.Errorf("%q, %v", got, err)
 			}

@@ -48,6 +48,7 @@ func (a *api) dryRunRoutes() []route {
 			if err := need(a.DryRuns != nil, "dry runs"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -57,6 +58,7 @@ func (a *api) dryRunRoutes() []route {
 			if err != nil {
 				return err
 			}
+
 			return c.reply(http.StatusOK, struct{ ID string }{id})
 		})),
 		get("/shoal/v1/dryruns/{id}", with(func(c *call) error {
@@ -64,6 +66,7 @@ func (a *api) dryRunRoutes() []route {
 			if err != nil {
 				return err
 			}
+
 			return c.replyEach(each(changes))
 		})),
 		del("/shoal/v1/dryruns/{id}", with(func(c *call) error {

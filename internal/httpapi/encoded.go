@@ -35,6 +35,7 @@ func (e *encodings) each(list []container.Summary) iter.Seq[any] {
 		e.byID = make(map[string]encoding, len(list))
 	}
 	e.mu.Unlock()
+
 	return func(yield func(any) bool) {
 		for i := range list {
 			if !yield(e.encode(&list[i])) {
@@ -49,19 +50,27 @@ func (e *encodings) encode(s *container.Summary) any {
 	if s.NetworkSettings == nil {
 		return s
 	}
-	now := encoding{of: s.NetworkSettings, status: s.Status, sizeRw: s.SizeRw, sizeRootFs: s.SizeRootFs}
+
+	now := encoding{
+		of:         s.NetworkSettings,
+		status:     s.Status,
+		sizeRw:     s.SizeRw,
+		sizeRootFs: s.SizeRootFs,
+	}
 	e.mu.Lock()
 	had := e.byID[s.ID]
 	e.mu.Unlock()
 	if had.of == now.of && had.status == now.status && had.sizeRw == now.sizeRw && had.sizeRootFs == now.sizeRootFs {
 		return encodedJSON(had.text)
 	}
+
 	var b bytes.Buffer
 	w := json.NewEncoder(&b)
 	w.SetEscapeHTML(false)
 	if w.Encode(s) != nil {
 		return s
 	}
+
 	now.text = bytes.TrimSpace(b.Bytes())
 	e.mu.Lock()
 	e.byID[s.ID] = now

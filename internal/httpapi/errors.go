@@ -37,6 +37,7 @@ func statusOf(err error) int {
 	if errors.As(err, &own) {
 		return own.status
 	}
+
 	switch {
 	case errdefs.IsNotFound(err):
 		return http.StatusNotFound
@@ -57,6 +58,7 @@ func statusOf(err error) int {
 	case errdefs.IsNotImplemented(err):
 		return http.StatusNotImplemented
 	}
+
 	return http.StatusInternalServerError
 }
 
@@ -67,22 +69,28 @@ func (a *api) fail(ctx context.Context, c *call, err error) {
 		if c.w.status == 0 {
 			writeError(c.w, c.Request, http.StatusServiceUnavailable, "the daemon stopped before this was done, or while it was: "+err.Error())
 		}
+
 		return
 	}
+
 	status := statusOf(err)
 	if status == http.StatusInternalServerError {
 		if errors.Is(err, context.DeadlineExceeded) && c.route.within > 0 {
 			err = fmt.Errorf("%s took longer than %s: %w", c.route.key(), c.route.within, err)
 		}
+
 		a.Log.Error("request failed", "method", c.Method, "path", c.URL.Path, "error", err)
 	}
+
 	if c.w.status != 0 {
 		panic(http.ErrAbortHandler)
 	}
+
 	if status == http.StatusNotModified {
 		c.w.WriteHeader(status)
 		return
 	}
+
 	writeError(c.w, c.Request, status, err.Error())
 }
 
@@ -91,6 +99,7 @@ func writeError(w *response, r *http.Request, status int, text string) {
 	if err != nil { // a string always marshals
 		b = []byte(`{"message":"internal server error"}`)
 	}
+
 	h := w.Header()
 	h.Del("Content-Length")
 	h.Set("Content-Type", "application/json")

@@ -47,10 +47,12 @@ func eventMatches(e engine.Event, filters map[string][]string) bool {
 				return strings.HasPrefix(e.ID, v) || strings.HasPrefix(e.Attributes["name"], v)
 			})
 		}
+
 		if !ok {
 			return false
 		}
 	}
+
 	return true
 }
 

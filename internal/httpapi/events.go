@@ -17,18 +17,22 @@ func (a *api) events(c *call) error {
 	if err := need(a.Events != nil, "events"); err != nil {
 		return err
 	}
+
 	since, err := parseTime("since", c.query.Get("since"))
 	if err != nil {
 		return err
 	}
+
 	until, err := parseTime("until", c.query.Get("until"))
 	if err != nil {
 		return err
 	}
+
 	now := time.Now()
 	if !until.IsZero() && until.Before(since) {
 		return invalid("`since` time (%s) cannot be after `until` time (%s)", c.query.Get("since"), c.query.Get("until"))
 	}
+
 	filters, err := c.filters()
 	if err != nil {
 		return err
@@ -43,10 +47,12 @@ func (a *api) events(c *call) error {
 		defer t.Stop()
 		expired = t.C
 	}
+
 	past, live := a.Events.Recall(c.Context(), since)
 	if since.IsZero() && until.IsZero() {
 		past = nil
 	}
+
 	s := eventStream{c: c, filters: filters, mediaType: c.streamType()}
 	c.w.Header().Set("Content-Type", s.mediaType)
 	c.w.Flush()
@@ -58,9 +64,11 @@ func (a *api) events(c *call) error {
 			return err
 		}
 	}
+
 	if !until.IsZero() && until.Before(now) {
 		return nil
 	}
+
 	for {
 		select {
 		case e, ok := <-live:
@@ -68,9 +76,11 @@ func (a *api) events(c *call) error {
 				if c.Context().Err() != nil {
 					return nil
 				}
+
 				// Whoever gets this must not take the stream for whole: [api.fail] cuts the connection.
 				return fmt.Errorf("the reader is more than %d events behind and was cut off", engine.MaxBehind)
 			}
+
 			if err := s.send(e); err != nil {
 				return err
 			}
@@ -94,13 +104,16 @@ func (s eventStream) send(e engine.Event) error {
 	if !eventMatches(e, s.filters) || e.Type == "image" && e.Action == "create" && !s.c.since(46) {
 		return nil
 	}
+
 	b, err := s.c.encode(message(e))
 	if err != nil {
 		return err
 	}
+
 	if s.mediaType == types.MediaTypeJSONSequence {
 		b = append([]byte{'\x1e'}, b...)
 	}
+
 	_, _ = s.c.w.Write(b)
 	s.c.w.Flush()
 	return nil
@@ -122,6 +135,7 @@ func message(e engine.Event) events.Message {
 	if attrs == nil {
 		attrs = map[string]string{}
 	}
+
 	return events.Message{
 		Type:     events.Type(e.Type),
 		Action:   events.Action(e.Action),
@@ -140,13 +154,16 @@ func (l lines) write(v any) error {
 	if err != nil {
 		return err
 	}
+
 	if l.c.w.status == 0 {
 		l.c.w.Header().Set("Content-Type", types.MediaTypeJSON)
 		l.c.w.WriteHeader(http.StatusOK)
 	}
+
 	if _, err = l.c.w.Write(append(b, '\r', '\n')); err != nil {
 		return err
 	}
+
 	l.c.w.Flush()
 	return nil
 }

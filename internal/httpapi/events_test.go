@@ -20,19 +20,66 @@ import (
 func past() []engine.Event {
 	labels := map[string]string{"name": "web", "image": "hello:1", "tier": "front"}
 	list := []engine.Event{
-		{Type: "image", Action: "pull", ID: "hello:1", Attributes: map[string]string{"name": "hello"}},
-		{Type: "container", Action: "create", ID: "c1", Attributes: labels},
-		{Type: "container", Action: "exec_start: sh -c x", ID: "c1", Attributes: labels},
-		{Type: "network", Action: "connect", ID: "n1", Attributes: map[string]string{"name": "bridge", "container": "c1"}},
-		{Type: "volume", Action: "create", ID: "data", Attributes: map[string]string{"driver": "local"}},
-		{Type: "container", Action: "die", ID: "c2", Attributes: map[string]string{"name": "job", "image": "busybox", "tier": "back"}},
-		{Type: "service", Action: "update", ID: "s1", Scope: "swarm", Attributes: map[string]string{"name": "api"}},
-		{Type: "daemon", Action: "reload", ID: "d1", Attributes: map[string]string{"name": "node1"}},
-		{Type: "container", Action: "health_status: healthy", ID: "c1", Attributes: labels},
+		{
+			Type:       "image",
+			Action:     "pull",
+			ID:         "hello:1",
+			Attributes: map[string]string{"name": "hello"},
+		},
+		{
+			Type:       "container",
+			Action:     "create",
+			ID:         "c1",
+			Attributes: labels,
+		},
+		{
+			Type:       "container",
+			Action:     "exec_start: sh -c x",
+			ID:         "c1",
+			Attributes: labels,
+		},
+		{
+			Type:       "network",
+			Action:     "connect",
+			ID:         "n1",
+			Attributes: map[string]string{"name": "bridge", "container": "c1"},
+		},
+		{
+			Type:       "volume",
+			Action:     "create",
+			ID:         "data",
+			Attributes: map[string]string{"driver": "local"},
+		},
+		{
+			Type:       "container",
+			Action:     "die",
+			ID:         "c2",
+			Attributes: map[string]string{"name": "job", "image": "busybox", "tier": "back"},
+		},
+		{
+			Type:       "service",
+			Action:     "update",
+			ID:         "s1",
+			Scope:      "swarm",
+			Attributes: map[string]string{"name": "api"},
+		},
+		{
+			Type:       "daemon",
+			Action:     "reload",
+			ID:         "d1",
+			Attributes: map[string]string{"name": "node1"},
+		},
+		{
+			Type:       "container",
+			Action:     "health_status: healthy",
+			ID:         "c1",
+			Attributes: labels,
+		},
 	}
 	for i := range list {
 		list[i].Time = time.Unix(1000+int64(i), 5)
 	}
+
 	return list
 }
 
@@ -83,8 +130,10 @@ func TestEventsOfThePast(t *testing.T) {
 				if err := d.Decode(&m); err != nil {
 					t.Fatal(err)
 				}
+
 				got = append(got, fmt.Sprint(m.TimeNano/1e9-1000))
 			}
+
 			if d := cmp.Diff(c.want, strings.Join(got, " ")); d != "" || w.Code != http.StatusOK {
 				t.Errorf("status %d: %s", w.Code, d)
 			}

@@ -27,18 +27,22 @@ func (a *api) createExec(c *call) error {
 	if err := c.json(&body); err != nil {
 		return err
 	}
+
 	r := body.ExecCreateRequest
 	r.Cmd = body.Cmd
 	if len(r.Cmd) == 0 {
 		return invalid("No exec command specified")
 	}
+
 	if !c.since(42) || !r.Tty {
 		r.ConsoleSize = nil
 	}
+
 	id, err := a.Containers.CreateExec(c.Context(), c.value, r)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, container.ExecCreateResponse{ID: id})
 }
 
@@ -50,24 +54,29 @@ func (a *api) startExec(c *call) error {
 	if r.ConsoleSize != nil && !r.Tty && c.since(42) {
 		return invalid("console size cannot be set without a terminal")
 	}
+
 	if !c.since(42) {
 		r.ConsoleSize = nil
 	}
+
 	var h *hijacked
 	o := engine.ExecStart{Detach: r.Detach, ConsoleSize: r.ConsoleSize, Open: func() (engine.Streams, error) {
 		var err error
 		if h, err = c.hijack(!r.Tty); err != nil {
 			return engine.Streams{}, err
 		}
+
 		return h.streams(), nil
 	}}
 	err := a.Containers.StartExec(c.Context(), c.value, o)
 	if h == nil {
 		return err
 	}
+
 	if err != nil && c.Context().Err() == nil {
 		h.fail(err.Error())
 	}
+
 	h.close()
 	return nil
 }

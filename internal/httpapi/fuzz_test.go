@@ -18,23 +18,28 @@ func FuzzFilters(f *testing.F) {
 	for _, s := range []string{"", "{}", "null", `{"label":{"a=b":true,"c":false}}`, `{"name":["b","a","a"]}`, `{"a":7}`, `[`, `{"a":{"b":1}}`} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		got, err := parseFilters(s)
 		if err != nil {
 			if !errdefs.IsInvalidArgument(err) || err.Error() != "invalid filter" || got != nil {
 				t.Fatalf("%q: %v, %v", s, got, err)
 			}
+
 			return
 		}
+
 		for k, vs := range got {
 			if len(vs) == 0 || !slices.IsSorted(vs) {
 				t.Fatalf("%q: values of %q are %q", s, k, vs)
 			}
 		}
+
 		b, err := json.Marshal(got)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := parseFilters(string(b))
 		if err != nil || len(again) != len(got) {
 			t.Fatalf("%q: read again: %v, %v", s, again, err)
@@ -46,14 +51,17 @@ func FuzzTime(f *testing.F) {
 	for _, s := range []string{"", "0", "1136073600.000000001", "-1", "1.", ".5", "1.-5", "9223372036854775808"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		got, err := parseTime("since", s)
 		if err != nil {
 			if !errdefs.IsInvalidArgument(err) || !got.IsZero() {
 				t.Fatalf("%q: %v, %v", s, got, err)
 			}
+
 			return
 		}
+
 		_ = got.Add(time.Second)
 	})
 }
@@ -104,15 +112,18 @@ func TestRoutes(t *testing.T) {
 		if seen[r.key()] {
 			t.Errorf("%s stands twice", r.key())
 		}
+
 		seen[r.key()] = true
 		path := r.pattern
 		for _, v := range []string{"{name*}", "{id}"} {
 			path = strings.ReplaceAll(path, v, "x")
 		}
+
 		if got, _ := rt.find(r.method, path); got == nil || got.key() != r.key() {
 			t.Errorf("%s %s finds %v", r.method, path, got)
 		}
 	}
+
 	for path, want := range map[string]string{
 		"/images/registry.example:5000/a/b:1/json": "registry.example:5000/a/b:1",
 		"/images/json/json":                        "json",
@@ -121,6 +132,7 @@ func TestRoutes(t *testing.T) {
 			t.Errorf("%s finds %v %q", path, r, v)
 		}
 	}
+
 	if r, _ := rt.find("GET", "/services/a/b"); r != nil {
 		t.Errorf("/services/a/b finds %s", r.key())
 	}

@@ -38,23 +38,27 @@ func (c *call) hijack(muxed bool) (*hijacked, error) {
 	if err != nil {
 		return nil, fmt.Errorf("taking over the connection: %w", err)
 	}
+
 	// No status is to be written by anybody else from here on.
 	c.w.status = http.StatusSwitchingProtocols
 	if err := conn.SetDeadline(time.Time{}); err != nil { // the server's, for the head of a request
 		conn.Close()
 		return nil, err
 	}
+
 	var head bytes.Buffer
 	mediaType := types.MediaTypeRawStream
 	if c.Header.Get("Upgrade") != "" {
 		if muxed && c.since(42) {
 			mediaType = types.MediaTypeMultiplexedStream
 		}
+
 		head.WriteString("HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n")
 	} else {
 		c.w.status = http.StatusOK
 		head.WriteString("HTTP/1.1 200 OK\r\n")
 	}
+
 	c.w.Header().Set("Content-Type", mediaType)
 	_ = c.w.Header().Write(&head) // a buffer takes all
 	head.WriteString("\r\n")
@@ -62,6 +66,7 @@ func (c *call) hijack(muxed bool) (*hijacked, error) {
 		conn.Close()
 		return nil, err
 	}
+
 	return &hijacked{conn: conn, in: buffered(conn, rw.Reader), muxed: muxed}, nil
 }
 
@@ -93,6 +98,7 @@ func (f frames) Write(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil // an empty frame tells a client nothing; some take it for output
 	}
+
 	f.h.mu.Lock()
 	defer f.h.mu.Unlock()
 	f.h.buf = append(f.h.buf[:0], frameHeader(f.stream, len(b))...)
@@ -100,6 +106,7 @@ func (f frames) Write(b []byte) (int, error) {
 	if _, err := f.h.conn.Write(f.h.buf); err != nil {
 		return 0, err
 	}
+
 	return len(b), nil
 }
 

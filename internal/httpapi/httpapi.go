@@ -64,9 +64,11 @@ func New(c Config) http.Handler {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+
 	if c.Version == "" {
 		c.Version = "dev"
 	}
+
 	a := &api{Config: c}
 	a.router = newRouter(a.routes())
 	return a
@@ -113,12 +115,15 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			if err, ok := p.(error); ok && errors.Is(err, http.ErrAbortHandler) {
 				panic(p)
 			}
+
 			a.Log.Error("request panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			if rw.status != 0 {
 				panic(http.ErrAbortHandler) // cut the stream, so that the client does not take it for whole
 			}
+
 			writeError(rw, r, http.StatusInternalServerError, "internal server error")
 		}
+
 		a.Log.Debug("request", "method", r.Method, "path", r.URL.Path, "status", rw.status, "took", time.Since(began))
 	}()
 
@@ -132,13 +137,21 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		rw.WriteHeader(http.StatusOK) // as Docker's daemon, whatever the path
 		return
 	}
+
 	text, path := splitVersion(r.URL.Path)
 	rt, value := a.router.find(r.Method, path)
 	if rt == nil {
 		writeError(rw, r, http.StatusNotFound, "page not found") // as Docker does for a wrong method, too
 		return
 	}
-	c := &call{Request: r, w: rw, route: rt, value: value, version: compat.Newest}
+
+	c := &call{
+		Request: r,
+		w:       rw,
+		route:   rt,
+		value:   value,
+		version: compat.Newest,
+	}
 	err := func() error {
 		if text != "" {
 			c.version = compat.Parse(text)
@@ -149,15 +162,18 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				return invalid("client version %s is too new. Maximum supported API version is %s", text, compat.Newest)
 			}
 		}
+
 		var err error
 		if c.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {
 			return invalid("%s", err)
 		}
+
 		if rt.within > 0 {
 			ctx, cancel := context.WithTimeout(r.Context(), rt.within)
 			defer cancel()
 			c.Request = r.WithContext(ctx)
 		}
+
 		return rt.handle(c)
 	}()
 	if err != nil {
@@ -173,10 +189,12 @@ func splitVersion(path string) (version, rest string) {
 	if !ok {
 		return "", path
 	}
+
 	version, rest, ok = strings.Cut(v, "/")
 	if !ok || version == "" || strings.Trim(version, "0123456789.") != "" {
 		return "", path
 	}
+
 	return version, "/" + rest
 }
 

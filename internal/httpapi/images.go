@@ -24,6 +24,7 @@ func (a *api) imageRoutes() []route {
 			if err := need(a.Images != nil, "images"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -50,6 +51,7 @@ func imageName(name, tag string) (string, error) {
 	if err != nil {
 		return "", invalid("%s", err)
 	}
+
 	if tag != "" {
 		if d, derr := digest.Parse(tag); derr == nil {
 			ref, err = reference.WithDigest(reference.TrimNamed(ref), d)
@@ -60,9 +62,11 @@ func imageName(name, tag string) (string, error) {
 			return "", invalid("%s", err)
 		}
 	}
+
 	if n := reference.FamiliarName(ref); n == "scratch" {
 		return "", errdefs.ErrPermissionDenied.WithMessage("'scratch' is a reserved name")
 	}
+
 	return reference.FamiliarString(reference.TagNameOnly(ref)), nil
 }
 
@@ -71,16 +75,23 @@ func (a *api) createImage(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	from := c.query.Get("fromImage")
 	if from == "" {
 		return a.importImage(c, platform)
 	}
+
 	ref, err := imageName(from, c.query.Get("tag"))
 	if err != nil {
 		return err
 	}
+
 	out := &progress{out: lines{c}}
-	err = a.Images.Pull(c.Context(), ref, engine.PullOptions{Auth: c.auth(), Platform: platform, AllTags: c.query.Get("tag") == "" && isBare(from)}, out.say)
+	err = a.Images.Pull(c.Context(), ref, engine.PullOptions{
+		Auth:     c.auth(),
+		Platform: platform,
+		AllTags:  c.query.Get("tag") == "" && isBare(from),
+	}, out.say)
 	return out.end(err)
 }
 
@@ -129,6 +140,7 @@ func hostPlatform(p string) bool {
 	case "aarch64":
 		arch = "arm64"
 	}
+
 	return os == runtime.GOOS && (arch == "" || arch == runtime.GOARCH)
 }
 
@@ -137,10 +149,12 @@ func (a *api) loadImage(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	names, err := a.Images.Load(c.Context(), c.Body)
 	if err != nil {
 		return err
 	}
+
 	for _, n := range names {
 		for i := range want {
 			if _, err := a.Images.InspectImage(c.Context(), n, &want[i]); errdefs.IsNotFound(err) {
@@ -150,19 +164,23 @@ func (a *api) loadImage(c *call) error {
 			}
 		}
 	}
+
 	out := lines{c}
 	for _, n := range names {
 		word := "Loaded image: "
 		if strings.HasPrefix(n, "sha256:") {
 			word = "Loaded image ID: "
 		}
+
 		if err := out.write(jsonstream.Message{Stream: word + n + "\n"}); err != nil {
 			return nil // the client is gone
 		}
 	}
+
 	if len(names) == 0 {
 		return invalid("the archive holds no image")
 	}
+
 	return nil
 }
 
@@ -171,26 +189,39 @@ func (a *api) listImages(c *call) error {
 	if err != nil {
 		return err
 	}
-	if v := c.query.Get("filter"); v != "" && c.version.Less(compat.Version{Major: 1, Minor: 25}) && len(filters["reference"]) == 0 {
+
+	if v := c.query.Get("filter"); v != "" && c.version.Less(compat.Version{
+		Major: 1,
+		Minor: 25,
+	}) && len(filters["reference"]) == 0 {
 		if filters == nil {
 			filters = map[string][]string{}
 		}
+
 		filters["reference"] = []string{v}
 	}
-	images, err := a.Images.Images(c.Context(), engine.ImageListOptions{All: c.flag("all"), SharedSize: c.since(42) && c.flag("shared-size"), Filters: filters})
+
+	images, err := a.Images.Images(c.Context(), engine.ImageListOptions{
+		All:        c.flag("all"),
+		SharedSize: c.since(42) && c.flag("shared-size"),
+		Filters:    filters,
+	})
 	if err != nil {
 		return err
 	}
+
 	for i := range images {
 		m := &images[i]
 		if !c.since(43) && len(m.RepoTags) == 0 && len(m.RepoDigests) == 0 {
 			m.RepoTags, m.RepoDigests = []string{"<none>:<none>"}, []string{"<none>@<none>"}
 		}
+
 		m.RepoTags, m.RepoDigests = list(m.RepoTags), list(m.RepoDigests)
 		if !c.since(47) || !c.flag("manifests") {
 			m.Manifests = nil
 		}
 	}
+
 	return c.replyEach(each(images))
 }
 
@@ -199,18 +230,22 @@ func (a *api) inspectImage(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	manifests := c.since(48) && c.flag("manifests")
 	if manifests && platform != nil {
 		return invalid("conflicting options: manifests and platform options cannot both be set")
 	}
+
 	m, err := a.Images.InspectImage(c.Context(), c.value, platform)
 	if err != nil {
 		return err
 	}
+
 	r := *m
 	if !manifests {
 		r.Manifests = nil
 	}
+
 	r.RepoTags, r.RepoDigests = list(r.RepoTags), list(r.RepoDigests)
 	return c.reply(http.StatusOK, &r)
 }
@@ -219,6 +254,7 @@ func (a *api) removeImage(c *call) error {
 	if strings.TrimSpace(c.value) == "" {
 		return invalid("image name cannot be blank")
 	}
+
 	for _, p := range c.query["platforms"] {
 		var v struct{ OS, Architecture string }
 		if err := json.Unmarshal([]byte(p), &v); err != nil {
@@ -228,10 +264,12 @@ func (a *api) removeImage(c *call) error {
 			return absent("removing an image's platform %s/%s is not supported: other platforms than this host's are not implemented by Shoal yet", v.OS, v.Architecture)
 		}
 	}
+
 	removed, err := a.Images.RemoveImage(c.Context(), c.value, c.flag("force"))
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(removed))
 }
 
@@ -240,9 +278,11 @@ func (a *api) distribution(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	d, err := a.Images.Distribution(c.Context(), ref, c.auth())
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, d)
 }

@@ -52,8 +52,10 @@ func readPlatforms(values []string) ([]ocispec.Platform, error) {
 		if p.OS == "" {
 			return nil, invalid("platform cannot be empty")
 		}
+
 		list = append(list, platforms.Normalize(p))
 	}
+
 	return list, nil
 }
 
@@ -73,6 +75,7 @@ func tagName(repo, tag string) (string, error) {
 	if repo == "" {
 		return "", nil
 	}
+
 	ref, err := reference.ParseNormalizedNamed(repo)
 	if err != nil {
 		return "", invalid("%s", err)
@@ -80,11 +83,13 @@ func tagName(repo, tag string) (string, error) {
 	if _, ok := ref.(reference.Digested); ok {
 		return "", invalid("cannot import digest reference")
 	}
+
 	if tag != "" {
 		if ref, err = reference.WithTag(ref, tag); err != nil {
 			return "", invalid("%s", err)
 		}
 	}
+
 	return reference.FamiliarString(reference.TagNameOnly(ref)), nil
 }
 
@@ -94,19 +99,28 @@ func (a *api) importImage(c *call, platform *ocispec.Platform) error {
 	if err != nil {
 		return err
 	}
+
 	message := c.query.Get("message")
 	if message == "" {
 		message = "Imported from " + src
 	}
+
 	archive, err := c.source(src)
 	if err != nil {
 		return err
 	}
 	defer archive.Close()
-	id, err := a.Images.Import(c.Context(), archive, engine.ImportOptions{Name: name, Message: message, Platform: platform, Changes: c.query["changes"]})
+
+	id, err := a.Images.Import(c.Context(), archive, engine.ImportOptions{
+		Name:     name,
+		Message:  message,
+		Platform: platform,
+		Changes:  c.query["changes"],
+	})
 	if err != nil {
 		return err
 	}
+
 	return lines{c}.write(jsonstream.Message{Status: id})
 }
 
@@ -116,12 +130,18 @@ func (a *api) pushImage(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	platform, err := c.platform(46)
 	if err != nil {
 		return err
 	}
+
 	out := &progress{out: lines{c}}
-	err = a.Images.Push(c.Context(), ref, engine.PushOptions{Auth: c.auth(), Platform: platform, AllTags: tag == "" && isBare(c.value)}, out.say)
+	err = a.Images.Push(c.Context(), ref, engine.PushOptions{
+		Auth:     c.auth(),
+		Platform: platform,
+		AllTags:  tag == "" && isBare(c.value),
+	}, out.say)
 	return out.end(err)
 }
 
@@ -136,6 +156,7 @@ func (a *api) tagImage(c *call) error {
 	if err := a.Images.TagImage(c.Context(), c.value, name); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusCreated)
 	return nil
 }
@@ -145,10 +166,12 @@ func (a *api) imageHistory(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	h, err := a.Images.ImageHistory(c.Context(), c.value, platform)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(h))
 }
 
@@ -157,17 +180,21 @@ func (a *api) saveImage(c *call) error {
 	if c.value != "" {
 		names = []string{c.value}
 	}
+
 	var all []string
 	for _, n := range names {
 		all = append(all, strings.Split(n, ",")...) // some clients join them
 	}
+
 	if len(all) == 0 {
 		return invalid("image name cannot be blank")
 	}
+
 	want, err := c.platforms()
 	if err != nil {
 		return err
 	}
+
 	c.w.Header().Set("Content-Type", "application/x-tar")
 	return a.Images.Save(c.Context(), all, want, c.w)
 }
@@ -177,10 +204,12 @@ func (a *api) pruneImages(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	r, err := a.Images.PruneImages(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, r)
 }
 
@@ -189,9 +218,11 @@ func (a *api) login(c *call) error {
 	if err := c.json(&auth); err != nil {
 		return err
 	}
+
 	token, err := a.Images.Login(c.Context(), &auth)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, registry.AuthResponse{Status: "Login Succeeded", IdentityToken: token})
 }

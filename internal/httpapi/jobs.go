@@ -31,6 +31,7 @@ func (a *api) jobRoutes() []route {
 			if err := need(a.Jobs != nil, "schedules"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -78,9 +79,11 @@ func (a *api) shown(ctx context.Context, s *swarm.Service) (any, error) {
 		scale, err := a.Scheduler.Autoscale(ctx, s.ID)
 		return shownService{Service: s, Autoscale: scale}, err
 	}
+
 	if a.Jobs == nil || !cluster.Scheduled(&s.Spec) {
 		return s, nil
 	}
+
 	out := shownService{Service: s}
 	all, err := a.Jobs.Schedules(ctx, s.ID)
 	switch {
@@ -89,5 +92,6 @@ func (a *api) shown(ctx context.Context, s *swarm.Service) (any, error) {
 	case len(all) == 1:
 		out.Schedule = &all[0]
 	}
+
 	return out, nil
 }

@@ -17,10 +17,12 @@ func TestJobs(t *testing.T) {
 		if w := ask(t, h, r[0], r[1], "", ""); w.Code != 503 || !strings.Contains(messageOf(t, w), "not a swarm manager") {
 			t.Errorf("%s on a node in no swarm: %d %s", r, w.Code, w.Body)
 		}
+
 		if w := ask(t, httpapi.New(httpapi.Config{}), r[0], r[1], "", ""); w.Code != 501 {
 			t.Errorf("%s without a backend: %d", r, w.Code)
 		}
 	}
+
 	sw.Active = true
 	nightly := swarm.Service{ID: "nightlyid"}
 	nightly.Spec.Name, nightly.Spec.Labels = "nightly", map[string]string{"shoal.schedule": "@daily"}
@@ -44,6 +46,7 @@ func TestJobs(t *testing.T) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
+
 	if w := ask(t, h, "GET", "/services/web", "", ""); strings.Contains(w.Body.String(), "Schedule") {
 		t.Errorf("a service without: %s", w.Body)
 	}
@@ -73,6 +76,7 @@ func TestAutoscale(t *testing.T) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
+
 	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/services/web/autoscale", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}

@@ -48,13 +48,16 @@ func (a *api) updateContainer(c *call) error {
 	if err := c.json(&u); err != nil {
 		return err
 	}
+
 	if !c.since(40) {
 		u.PidsLimit = nil // unknown to clients of that time
 	}
+
 	warnings, err := a.Containers.Update(c.Context(), c.value, u)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, container.UpdateResponse{Warnings: list(warnings)})
 }
 
@@ -63,10 +66,12 @@ func (a *api) pruneContainers(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	r, err := a.Containers.Prune(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	r.ContainersDeleted = list(r.ContainersDeleted)
 	return c.reply(http.StatusOK, r)
 }
@@ -79,6 +84,7 @@ func (a *api) containerStats(c *call) error {
 	if stream && oneShot {
 		return invalid("cannot have stream=true and one-shot=true")
 	}
+
 	s, err := a.Containers.Stats(c.Context(), c.value)
 	if err != nil {
 		return err
@@ -86,6 +92,7 @@ func (a *api) containerStats(c *call) error {
 	if !stream && (oneShot || s.Read.IsZero()) {
 		return c.reply(http.StatusOK, s)
 	}
+
 	id := s.ID // a name may be given to another
 	tick := time.NewTicker(statsPeriod)
 	defer tick.Stop()
@@ -94,22 +101,27 @@ func (a *api) containerStats(c *call) error {
 			return err
 		}
 	}
+
 	for {
 		select {
 		case <-tick.C:
 		case <-c.Context().Done():
 			return nil
 		}
+
 		before := s
 		if s, err = a.Containers.Stats(c.Context(), id); err != nil {
 			if stream {
 				return nil // it was removed: the stream ends, as in Docker
 			}
+
 			return err
 		}
+
 		if !s.Read.IsZero() && !before.Read.IsZero() {
 			s.PreRead, s.PreCPUStats = before.Read, before.CPUStats
 		}
+
 		if !stream {
 			return c.reply(http.StatusOK, s)
 		}
@@ -124,12 +136,15 @@ func (a *api) writeStats(c *call, s *container.StatsResponse) error {
 	if err != nil {
 		return err
 	}
+
 	if c.w.status == 0 {
 		c.w.Header().Set("Content-Type", "application/json")
 	}
+
 	if _, err := c.w.Write(b); err != nil {
 		return err
 	}
+
 	c.w.Flush()
 	return nil
 }

@@ -17,6 +17,7 @@ func BenchmarkContainerList(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	s := &http.Server{Handler: crowd(b, many), ReadHeaderTimeout: time.Minute}
 	go func() { _ = s.Serve(l) }()
 	defer s.Close()
@@ -25,6 +26,7 @@ func BenchmarkContainerList(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer c.Close()
+
 	b.ReportAllocs()
 	for b.Loop() {
 		r, err := c.ContainerList(b.Context(), client.ContainerListOptions{All: true})

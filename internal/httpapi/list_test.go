@@ -23,6 +23,7 @@ func crowd(t testing.TB, n int) http.Handler {
 	if err := e.Pull(t.Context(), "busybox", engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range n {
 		_, _, err := e.Create(t.Context(), engine.Spec{
 			Name:       fmt.Sprintf("c%d", i),
@@ -33,6 +34,7 @@ func crowd(t testing.TB, n int) http.Handler {
 			t.Fatal(err)
 		}
 	}
+
 	return httpapi.New(httpapi.Config{Containers: e})
 }
 
@@ -46,9 +48,11 @@ func TestLongList(t *testing.T) {
 		if err := json.Unmarshal(whole.Body.Bytes(), &list); err != nil || len(list) != many {
 			t.Fatalf("%s: %d containers, %v", version, len(list), err)
 		}
+
 		if whole.Header().Get("Content-Length") != "" || whole.Header().Get("Content-Type") != "application/json" {
 			t.Errorf("%s: the head of a long list is %v", version, whole.Header())
 		}
+
 		for _, c := range list {
 			name := c["Names"].([]any)[0].(string)
 			one := ask(t, h, "GET", "/v"+version+`/containers/json?all=1&filters={"name":["^`+name+`$"]}`, "", "")
@@ -56,17 +60,21 @@ func TestLongList(t *testing.T) {
 			if err := json.Unmarshal(one.Body.Bytes(), &alone); err != nil || len(alone) != 1 {
 				t.Fatalf("%s: %s is shown as %s, %v", version, name, one.Body, err)
 			}
+
 			if one.Header().Get("Content-Length") != fmt.Sprint(one.Body.Len()) {
 				t.Errorf("%s: a list of %d bytes has the length %s", version, one.Body.Len(), one.Header().Get("Content-Length"))
 			}
+
 			if d := cmp.Diff(alone[0], c); d != "" {
 				t.Errorf("%s: alone and in the list (+): %s", version, d)
 			}
+
 			if _, known := c["Health"]; known == differ {
 				t.Errorf("%s: field Health: %v", version, known)
 			}
 		}
 	}
+
 	if none := ask(t, h, "GET", "/containers/json", "", ""); none.Body.String() != "[]\n" {
 		t.Errorf("no container is shown as %q", none.Body)
 	}
@@ -81,10 +89,12 @@ func TestListAfterAChange(t *testing.T) {
 		if err := json.Unmarshal(ask(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "").Body.Bytes(), &list); err != nil {
 			t.Fatal(err)
 		}
+
 		out := map[string]string{}
 		for _, c := range list {
 			out[c.ID] = c.Names[0] + " " + string(c.State)
 		}
+
 		return out
 	}
 	want := names("1.56")
@@ -96,6 +106,7 @@ func TestListAfterAChange(t *testing.T) {
 			want[id] = "/renamed created" // its status is what it was
 		}
 	}
+
 	ask(t, h, "POST", "/containers/c1/rename?name=other", "", "")
 	ask(t, h, "POST", "/containers/c2/rename?name=renamed", "", "")
 	ask(t, h, "POST", "/containers/other/start", "", "")

@@ -29,17 +29,25 @@ const timestampFormat = "2006-01-02T15:04:05.000000000Z07:00"
 
 // logOptions reads what the routes of logs have in common.
 func (c *call) logOptions() (engine.LogOptions, error) {
-	o := engine.LogOptions{Stdout: c.flag("stdout"), Stderr: c.flag("stderr"), Follow: c.flag("follow"), Tail: -1}
+	o := engine.LogOptions{
+		Stdout: c.flag("stdout"),
+		Stderr: c.flag("stderr"),
+		Follow: c.flag("follow"),
+		Tail:   -1,
+	}
 	if !o.Stdout && !o.Stderr {
 		return o, invalid("Bad parameters: you must choose at least one stream")
 	}
+
 	var err error
 	if o.Since, err = parseTime("since", c.query.Get("since")); err != nil {
 		return o, err
 	}
+
 	if n, err := strconv.Atoi(c.query.Get("tail")); err == nil { // "all", and what is no number, is everything
 		o.Tail = n
 	}
+
 	return o, nil
 }
 
@@ -56,6 +64,7 @@ func (c *call) logWriter(tty bool) *logWriter {
 	if out.muxed && c.since(42) {
 		mediaType = types.MediaTypeMultiplexedStream
 	}
+
 	c.w.Header().Set("Content-Type", mediaType)
 	c.w.Flush()
 	return out
@@ -69,6 +78,7 @@ func (a *api) containerLogs(c *call) error {
 	if o.Until, err = parseTime("until", c.query.Get("until")); err != nil {
 		return err
 	}
+
 	info, err := a.Containers.Inspect(c.Context(), c.value)
 	if err != nil {
 		return err
@@ -76,12 +86,14 @@ func (a *api) containerLogs(c *call) error {
 	if info.HostConfig != nil && info.HostConfig.LogConfig.Type == "none" {
 		return errdefs.ErrNotImplemented.WithMessage("configured logging driver does not support reading")
 	}
+
 	out := c.logWriter(info.Config != nil && info.Config.Tty)
 	err = a.Containers.Logs(c.Context(), c.value, o, func(l engine.LogLine) error { return out.line(l, "") })
 	if err != nil && c.Context().Err() == nil {
 		a.Log.Error("reading logs failed", "container", c.value, "error", err)
 		out.fail(err)
 	}
+
 	out.close()
 	return nil
 }
@@ -107,17 +119,21 @@ func (l *logWriter) line(ll engine.LogLine, details string) error {
 	if l.timestamps {
 		b = append(ll.Time.UTC().AppendFormat(b, timestampFormat), ' ')
 	}
+
 	if l.details {
 		if b = append(b, details...); details != "" && len(ll.Attrs) > 0 {
 			b = append(b, ',')
 		}
+
 		b = append(appendAttrs(b, ll.Attrs), ' ')
 	}
+
 	b = append(b, ll.Line...)
 	stream := byte(frameStdout)
 	if ll.Stream == "stderr" {
 		stream = frameStderr
 	}
+
 	return l.frame(stream, b)
 }
 
@@ -150,13 +166,16 @@ func (l *logWriter) frame(stream byte, b []byte) error {
 			return err
 		}
 	}
+
 	if _, err := l.w.Write(b); err != nil {
 		return err
 	}
+
 	if !l.armed {
 		l.armed = true
 		time.AfterFunc(flushAfter, l.send)
 	}
+
 	return nil
 }
 

@@ -16,7 +16,12 @@ import (
 func TestClientLogDetails(t *testing.T) {
 	e := apitest.NewEngine()
 	e.Lines = []engine.LogLine{
-		{Stream: "stdout", Time: time.Unix(1, 0), Line: []byte("a\n"), Attrs: map[string]string{"tag": "x/y", "colour": "red & blue"}},
+		{
+			Stream: "stdout",
+			Time:   time.Unix(1, 0),
+			Line:   []byte("a\n"),
+			Attrs:  map[string]string{"tag": "x/y", "colour": "red & blue"},
+		},
 		{Stream: "stdout", Time: time.Unix(2, 0), Line: []byte("b\n")},
 	}
 	c := running(t, e, true)
@@ -25,20 +30,26 @@ func TestClientLogDetails(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(r)
 		if string(b) != want || err != nil {
 			t.Errorf("details %v: %q, %v; want %q", details, b, err, want)
 		}
+
 		r.Close()
 	}
 }
 
 func TestClientNoLog(t *testing.T) {
 	c, ctx := dial(t, handler(apitest.NewEngine(), apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "hello:1"},
-		HostConfig: &container.HostConfig{LogConfig: container.LogConfig{Type: "none"}}}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
+		Name:       "a",
+		Config:     &container.Config{Image: "hello:1"},
+		HostConfig: &container.HostConfig{LogConfig: container.LogConfig{Type: "none"}},
+	}); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := c.ContainerLogs(ctx, "a", client.ContainerLogsOptions{ShowStdout: true})
 	const want = "Error response from daemon: configured logging driver does not support reading"
 	if !errdefs.IsNotImplemented(err) || err.Error() != want {

@@ -12,6 +12,7 @@ func (a *api) networkRoutes() []route {
 			if err := need(a.Networks != nil, "networks"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -31,6 +32,7 @@ func (a *api) listNetworks(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	networks, err := a.Networks.Networks(c.Context(), filters)
 	if err != nil {
 		return err
@@ -38,10 +40,12 @@ func (a *api) listNetworks(c *call) error {
 	if !c.since(28) { // until then the list held what inspect shows
 		return c.replyEach(each(networks))
 	}
+
 	out := make([]network.Summary, len(networks))
 	for i, n := range networks {
 		out[i] = network.Summary{Network: n.Network}
 	}
+
 	return c.reply(http.StatusOK, out)
 }
 
@@ -50,10 +54,12 @@ func (a *api) inspectNetwork(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	n, err := a.Networks.Network(c.Context(), c.value, c.query.Get("scope"), verbose)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, n)
 }
 
@@ -62,13 +68,16 @@ func (a *api) createNetwork(c *call) error {
 	if err := c.json(&r); err != nil {
 		return err
 	}
+
 	if !c.since(48) { // until then it meant nothing
 		r.EnableIPv4 = nil
 	}
+
 	made, err := a.Networks.CreateNetwork(c.Context(), r)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, made)
 }
 
@@ -85,10 +94,12 @@ func (a *api) pruneNetworks(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	r, err := a.Networks.PruneNetworks(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	r.NetworksDeleted = list(r.NetworksDeleted)
 	return c.reply(http.StatusOK, r)
 }
@@ -104,6 +115,7 @@ func (a *api) connectNetwork(c *call) error {
 	if err := a.Networks.Connect(c.Context(), c.value, r.Container, r.EndpointConfig); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusOK)
 	return nil
 }
@@ -119,6 +131,7 @@ func (a *api) disconnectNetwork(c *call) error {
 	if err := a.Networks.Disconnect(c.Context(), c.value, r.Container, r.Force); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusOK)
 	return nil
 }

@@ -20,10 +20,12 @@ func (a *api) listNodes(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	nodes, err := a.Control.Nodes(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(nodes))
 }
 
@@ -44,9 +46,11 @@ func (a *api) updateNode(c *call) error {
 	if err := c.json(&spec); err != nil {
 		return err
 	}
+
 	version, err := c.objectVersion("node")
 	if err != nil {
 		return err
 	}
+
 	return a.Control.UpdateNode(c.Context(), c.value, version, spec)
 }

@@ -31,7 +31,10 @@ func TestServiceRefusals(t *testing.T) {
 	}
 	limits := func(cpu, memory int64) func(*S) {
 		return func(s *S) {
-			s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: cpu, MemoryBytes: memory}}
+			s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{
+				NanoCPUs:    cpu,
+				MemoryBytes: memory,
+			}}
 		}
 	}
 	reserve := func(r swarm.Resources) func(*S) {
@@ -103,24 +106,49 @@ func TestServiceRefusals(t *testing.T) {
 		{"negative pids", func(s *S) {
 			s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{Pids: -1}}
 		}, 400, "invalid pids limit -1: must not be negative"},
-		{"a named generic resource", reserve(swarm.Resources{GenericResources: []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "GPU", Value: "a"}}}}), 400, "invalid argument for resource GPU"},
-		{"a negative generic resource", reserve(swarm.Resources{GenericResources: []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "GPU", Value: -1}}}}), 400, "invalid argument for resource GPU"},
+		{"a named generic resource", reserve(swarm.Resources{GenericResources: []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{
+			Kind:  "GPU",
+			Value: "a",
+		}}}}), 400, "invalid argument for resource GPU"},
+		{"a negative generic resource", reserve(swarm.Resources{GenericResources: []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+			Kind:  "GPU",
+			Value: -1,
+		}}}}), 400, "invalid argument for resource GPU"},
 		{"a restart condition", restart(swarm.RestartPolicy{Condition: "sometimes"}), 400, `invalid RestartCondition: "sometimes"`},
 		{"a negative restart delay", restart(swarm.RestartPolicy{Delay: &minus}), 400, "TaskSpec: restart-delay cannot be negative"},
 		{"a negative restart window", restart(swarm.RestartPolicy{Window: &minus}), 400, "TaskSpec: restart-window cannot be negative"},
 		{"a constraint without an operator", constraint("node.role>manager"), 400, "constraint expected one operator from ==, !="},
 		{"a constraint's key", constraint("1a==b"), 400, "key '1a' is invalid"},
 		{"a constraint's value", constraint("node.role=="), 400, "value '' is invalid"},
-		{"a duplicated target", mounts(mount.Mount{Type: "tmpfs", Target: "/a"}, mount.Mount{Type: "bind", Source: "/b", Target: "/a"}), 400, "ContainerSpec: duplicate mount point: /a"},
+		{"a duplicated target", mounts(mount.Mount{
+			Type:   "tmpfs",
+			Target: "/a",
+		}, mount.Mount{
+			Type:   "bind",
+			Source: "/b",
+			Target: "/a",
+		}), 400, "ContainerSpec: duplicate mount point: /a"},
 		{"an unknown seccomp mode", privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: "strict"}}), 400, `ContainerSpec: invalid seccomp mode "strict": must be default, unconfined or custom`},
-		{"a seccomp profile that is none", privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: "custom", Profile: []byte("none")}}), 400, "ContainerSpec: Decoding seccomp profile failed: invalid character 'o' in literal null (expecting 'u')"},
+		{"a seccomp profile that is none", privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{
+			Mode:    "custom",
+			Profile: []byte("none"),
+		}}), 400, "ContainerSpec: Decoding seccomp profile failed: invalid character 'o' in literal null (expecting 'u')"},
 		{"no seccomp profile", privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: "custom"}}), 400, "ContainerSpec: Decoding seccomp profile failed: unexpected end of JSON input"},
 		{"a seccomp profile without its mode", privileges(swarm.Privileges{Seccomp: &swarm.SeccompOpts{Profile: []byte("{}")}}), 400, `ContainerSpec: a seccomp profile needs the seccomp mode "custom", not ""`},
 		{"an unknown AppArmor mode", privileges(swarm.Privileges{AppArmor: &swarm.AppArmorOpts{Mode: "off"}}), 400, `ContainerSpec: invalid AppArmor mode "off": must be default or disabled`},
 		{"an unknown mount", mounts(mount.Mount{Type: "floppy", Target: "/a"}), 400, `invalid MountType: "floppy"`},
-		{"an unknown propagation", mounts(mount.Mount{Type: "bind", Source: "/b", Target: "/a", BindOptions: &mount.BindOptions{Propagation: "wide"}}), 400, `invalid MountPropagation: "wide"`},
+		{"an unknown propagation", mounts(mount.Mount{
+			Type:        "bind",
+			Source:      "/b",
+			Target:      "/a",
+			BindOptions: &mount.BindOptions{Propagation: "wide"},
+		}), 400, `invalid MountPropagation: "wide"`},
 		{"a mount without a target", mounts(mount.Mount{Type: "tmpfs"}), 400, `invalid mount config for type "tmpfs": field Target must not be empty`},
-		{"a relative bind", mounts(mount.Mount{Type: "bind", Source: "b", Target: "/a"}), 400, "invalid mount source, must be an absolute path: b"},
+		{"a relative bind", mounts(mount.Mount{
+			Type:   "bind",
+			Source: "b",
+			Target: "/a",
+		}), 400, "invalid mount source, must be an absolute path: b"},
 		{"a short health interval", health(container.HealthConfig{Interval: 1}), 400, "ContainerSpec: Interval in HealthConfig cannot be less than 1ms"},
 		{"a short health timeout", health(container.HealthConfig{Timeout: 1}), 400, "ContainerSpec: Timeout in HealthConfig cannot be less than 1ms"},
 		{"a short start period", health(container.HealthConfig{StartPeriod: 1}), 400, "ContainerSpec: StartPeriod in HealthConfig cannot be less than 1ms"},
@@ -128,7 +156,10 @@ func TestServiceRefusals(t *testing.T) {
 		{"negative health retries", health(container.HealthConfig{Retries: -1}), 400, "ContainerSpec: Retries in HealthConfig cannot be negative"},
 		{"a negative grace period", of(func(c *swarm.ContainerSpec) { c.StopGracePeriod = &minus }), 400, "ContainerSpec: stop-grace-period cannot be negative"},
 		{"a template", of(func(c *swarm.ContainerSpec) { c.Hostname = "{{.Nothing}}" }), 400, "expanding hostname failed: "},
-		{"two modes", mode(swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}, Global: &swarm.GlobalService{}}), 400, "must specify only one service mode"},
+		{"two modes", mode(swarm.ServiceMode{
+			Replicated: &swarm.ReplicatedService{},
+			Global:     &swarm.GlobalService{},
+		}), 400, "must specify only one service mode"},
 		{"negative replicas", mode(swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &negative}}), 400, "Number of replicas must be non-negative"},
 		{"negative concurrency", mode(swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &negative}}), 400, "Maximum concurrent jobs must not be negative"},
 		{"negative completions", mode(swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: &negative}}), 400, "Total completed jobs must not be negative"},
@@ -142,26 +173,98 @@ func TestServiceRefusals(t *testing.T) {
 		{"an update order", updates(swarm.UpdateConfig{Order: "random"}), 400, "unrecognized update order random"},
 		{"a rollback's failure action", func(s *S) { s.RollbackConfig = &swarm.UpdateConfig{FailureAction: "cry"} }, 400, "unrecognized update failure action cry"},
 		{"dnsrr with the routing mesh", func(s *S) {
-			s.EndpointSpec = &swarm.EndpointSpec{Mode: "dnsrr", Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 81}}}
+			s.EndpointSpec = &swarm.EndpointSpec{
+				Mode: "dnsrr",
+				Ports: []swarm.PortConfig{{
+					TargetPort:    80,
+					PublishedPort: 81,
+				}},
+			}
 		}, 400, "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"},
-		{"a port published twice", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{TargetPort: 3, PublishedPort: 2}), 400, "EndpointSpec: duplicate published ports provided"},
-		{"a port that is taken", ports(swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}), 400, "port '8080' is already in use by service 'other' (OTHER) as an ingress port"},
-		{"a host's port that is taken", ports(swarm.PortConfig{TargetPort: 80, PublishedPort: 8080, PublishMode: "host"}), 400, "port '8080' is already in use by service 'other' (OTHER) as an ingress port"},
-		{"a port of hosts", ports(swarm.PortConfig{TargetPort: 80, PublishedPort: 9090}), 400, "port '9090' is already in use by service 'other' (OTHER) as a host-published port"},
-		{"a port out of range", ports(swarm.PortConfig{TargetPort: 80, PublishedPort: 65536}), 400, "invalid published port 65536: must be between 1 and 65535"},
+		{"a port published twice", ports(swarm.PortConfig{
+			TargetPort:    1,
+			PublishedPort: 2,
+		}, swarm.PortConfig{
+			TargetPort:    3,
+			PublishedPort: 2,
+		}), 400, "EndpointSpec: duplicate published ports provided"},
+		{"a port that is taken", ports(swarm.PortConfig{
+			TargetPort:    80,
+			PublishedPort: 8080,
+		}), 400, "port '8080' is already in use by service 'other' (OTHER) as an ingress port"},
+		{"a host's port that is taken", ports(swarm.PortConfig{
+			TargetPort:    80,
+			PublishedPort: 8080,
+			PublishMode:   "host",
+		}), 400, "port '8080' is already in use by service 'other' (OTHER) as an ingress port"},
+		{"a port of hosts", ports(swarm.PortConfig{
+			TargetPort:    80,
+			PublishedPort: 9090,
+		}), 400, "port '9090' is already in use by service 'other' (OTHER) as a host-published port"},
+		{"a port out of range", ports(swarm.PortConfig{
+			TargetPort:    80,
+			PublishedPort: 65536,
+		}), 400, "invalid published port 65536: must be between 1 and 65535"},
 		{"a malformed secret", secrets(&swarm.SecretReference{File: at("a")}), 400, "malformed secret reference"},
-		{"a secret without a target", secrets(&swarm.SecretReference{SecretID: "s1", SecretName: "one"}), 400, "malformed secret reference, no target provided"},
-		{"a secret without a name", secrets(&swarm.SecretReference{SecretID: "s1", SecretName: "one", File: at("")}), 400, "malformed file secret reference, invalid target file name provided"},
-		{"two secrets in one place", secrets(&swarm.SecretReference{SecretID: "s1", SecretName: "one", File: at("x")}, &swarm.SecretReference{SecretID: "s2", SecretName: "two", File: at("x")}), 400,
+		{"a secret without a target", secrets(&swarm.SecretReference{
+			SecretID:   "s1",
+			SecretName: "one",
+		}), 400, "malformed secret reference, no target provided"},
+		{"a secret without a name", secrets(&swarm.SecretReference{
+			SecretID:   "s1",
+			SecretName: "one",
+			File:       at(""),
+		}), 400, "malformed file secret reference, invalid target file name provided"},
+		{"two secrets in one place", secrets(&swarm.SecretReference{
+			SecretID:   "s1",
+			SecretName: "one",
+			File:       at("x"),
+		}, &swarm.SecretReference{
+			SecretID:   "s2",
+			SecretName: "two",
+			File:       at("x"),
+		}), 400,
 			"secret references 'one' and 'two' have a conflicting target: 'x'"},
-		{"an unknown secret", secrets(&swarm.SecretReference{SecretID: "s1", SecretName: "one", File: at("x")}), 400, "secret not found: one"},
-		{"unknown secrets", secrets(&swarm.SecretReference{SecretID: "s1", SecretName: "one", File: at("x")}, &swarm.SecretReference{SecretID: "s2", SecretName: "two", File: at("y")}), 400, "secrets not found: one, two"},
+		{"an unknown secret", secrets(&swarm.SecretReference{
+			SecretID:   "s1",
+			SecretName: "one",
+			File:       at("x"),
+		}), 400, "secret not found: one"},
+		{"unknown secrets", secrets(&swarm.SecretReference{
+			SecretID:   "s1",
+			SecretName: "one",
+			File:       at("x"),
+		}, &swarm.SecretReference{
+			SecretID:   "s2",
+			SecretName: "two",
+			File:       at("y"),
+		}), 400, "secrets not found: one, two"},
 		{"a malformed config", configs(&swarm.ConfigReference{File: in("a")}), 400, "malformed config reference"},
-		{"a config without a target", configs(&swarm.ConfigReference{ConfigID: "c1", ConfigName: "one"}), 400, "invalid Config: either File or Runtime should be set"},
-		{"a config with two targets", configs(&swarm.ConfigReference{ConfigID: "c1", ConfigName: "one", File: in("a"), Runtime: &swarm.ConfigReferenceRuntimeTarget{}}), 400, "invalid Config: cannot specify both File and Runtime"},
-		{"two configs in one place", configs(&swarm.ConfigReference{ConfigID: "c1", ConfigName: "one", File: in("x")}, &swarm.ConfigReference{ConfigID: "c2", ConfigName: "two", File: in("x")}), 400,
+		{"a config without a target", configs(&swarm.ConfigReference{
+			ConfigID:   "c1",
+			ConfigName: "one",
+		}), 400, "invalid Config: either File or Runtime should be set"},
+		{"a config with two targets", configs(&swarm.ConfigReference{
+			ConfigID:   "c1",
+			ConfigName: "one",
+			File:       in("a"),
+			Runtime:    &swarm.ConfigReferenceRuntimeTarget{},
+		}), 400, "invalid Config: cannot specify both File and Runtime"},
+		{"two configs in one place", configs(&swarm.ConfigReference{
+			ConfigID:   "c1",
+			ConfigName: "one",
+			File:       in("x"),
+		}, &swarm.ConfigReference{
+			ConfigID:   "c2",
+			ConfigName: "two",
+			File:       in("x"),
+		}), 400,
 			"config references 'one' and 'two' have a conflicting target: 'x'"},
-		{"an unknown config", configs(&swarm.ConfigReference{ConfigID: "c1", ConfigName: "one", File: in("x")}), 400, "config not found: one"},
+		{"an unknown config", configs(&swarm.ConfigReference{
+			ConfigID:   "c1",
+			ConfigName: "one",
+			File:       in("x"),
+		}), 400, "config not found: one"},
 		{"an unknown network", network("nowhere"), 404, "network nowhere not found"},
 		{"the routing mesh's network", network("ingress"), 400, `Service cannot be explicitly attached to the ingress network "ing"`},
 		{"what Windows has", of(func(c *swarm.ContainerSpec) { c.Isolation = "hyperv" }), 400, "invalid isolation (hyperv): linux only supports 'default'"},
@@ -179,20 +282,33 @@ func TestServiceRefusals(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	c := control.New(nil)
 	c.Activate(&control.Manager{
-		NodeID: "m1", Store: s, ReadBarrier: func(context.Context) error { return nil }, Leader: func() string { return "m1" },
-		MayDemote: func(string) error { return errdefs.ErrUnavailable },
+		NodeID:      "m1",
+		Store:       s,
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      func() string { return "m1" },
+		MayDemote:   func(string) error { return errdefs.ErrUnavailable },
 	})
 	eng := apitest.NewEngine()
-	h := httpapi.New(httpapi.Config{Containers: eng, Images: eng, Control: c, Version: "0.1.0"})
+	h := httpapi.New(httpapi.Config{
+		Containers: eng,
+		Images:     eng,
+		Control:    c,
+		Version:    "0.1.0",
+	})
 	spec := func(name string, change func(*S)) string {
-		sp := S{Annotations: swarm.Annotations{Name: name}, TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}}}
+		sp := S{
+			Annotations:  swarm.Annotations{Name: name},
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}},
+		}
 		change(&sp)
 		b, err := json.Marshal(sp)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return string(b)
 	}
 	create := func(name string, change func(*S)) *cluster.Service {
@@ -200,13 +316,22 @@ func TestServiceRefusals(t *testing.T) {
 		if w := ask(t, h, "POST", "/services/create", js, spec(name, change)); w.Code != 201 {
 			t.Fatalf("%s: %d %s", name, w.Code, w.Body)
 		}
+
 		svc, ok := s.Snapshot().ServiceByName(name)
 		if !ok {
 			t.Fatal(name)
 		}
+
 		return svc
 	}
-	other := create("other", ports(swarm.PortConfig{TargetPort: 80, PublishedPort: 8080}, swarm.PortConfig{TargetPort: 80, PublishedPort: 9090, PublishMode: "host"}))
+	other := create("other", ports(swarm.PortConfig{
+		TargetPort:    80,
+		PublishedPort: 8080,
+	}, swarm.PortConfig{
+		TargetPort:    80,
+		PublishedPort: 9090,
+		PublishMode:   "host",
+	}))
 	web := create("web", func(*S) {})
 	global := create("everywhere", mode(swarm.ServiceMode{Global: &swarm.GlobalService{}}))
 	before := s.Index()
@@ -217,6 +342,7 @@ func TestServiceRefusals(t *testing.T) {
 		if got := messageOf(t, w); w.Code != status || got != want && !(strings.HasSuffix(want, " ") && strings.HasPrefix(got, want)) {
 			t.Errorf("%s: POST %s: %d %q, want %d %q", name, path, w.Code, got, status, want)
 		}
+
 		if now := s.Index(); now != before {
 			t.Errorf("%s: the refusal wrote something", name)
 			before = now
@@ -238,6 +364,7 @@ func TestServiceRefusals(t *testing.T) {
 	} {
 		refused("the name "+name, "/services/create", spec(name, plain), 400, want)
 	}
+
 	refused("a name that is taken", "/services/create", spec("web", plain), 409, "name conflicts with an existing object: service web already exists")
 	refused("an old version", update(web, web.Version.Index-1), spec("web", plain), 500, "update out of sequence")
 	refused("no version", "/services/"+web.ID+"/update", spec("web", plain), 400, "invalid service version '': strconv.ParseUint: parsing \"\": invalid syntax")

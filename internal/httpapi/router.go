@@ -56,10 +56,12 @@ func newRouter(routes []route) *router {
 			rt.fixed[r.key()] = r
 			continue
 		}
+
 		name, suffix, _ := strings.Cut(rest, "}")
 		k := r.method + " " + first(r.pattern)
 		rt.variable[k] = append(rt.variable[k], variable{prefix, suffix, strings.HasSuffix(name, "*"), r})
 	}
+
 	return rt
 }
 
@@ -68,15 +70,18 @@ func (rt *router) find(method, path string) (*route, string) {
 	if r := rt.fixed[method+" "+path]; r != nil {
 		return r, ""
 	}
+
 	for _, v := range rt.variable[method+" "+first(path)] {
 		if len(path) < len(v.prefix)+len(v.suffix) || !strings.HasPrefix(path, v.prefix) || !strings.HasSuffix(path, v.suffix) {
 			continue
 		}
+
 		value := path[len(v.prefix) : len(path)-len(v.suffix)]
 		if v.many || value != "" && !strings.Contains(value, "/") {
 			return v.route, value
 		}
 	}
+
 	return nil, ""
 }
 

@@ -27,6 +27,7 @@ func (a *api) schedulerRoutes() []route {
 			if err := need(a.Scheduler != nil, "services"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}

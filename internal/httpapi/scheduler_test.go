@@ -21,16 +21,19 @@ func TestExplain(t *testing.T) {
 	if code, body := explain("web"); code != 503 || !strings.Contains(body, "not a swarm manager") {
 		t.Errorf("on a node in no swarm: %d %s", code, body)
 	}
+
 	sw.Active = true
 	if code, body := explain("web"); code != 404 || !strings.Contains(body, "service web not found") {
 		t.Errorf("no service: %d %s", code, body)
 	}
+
 	ask(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	code, body := explain("web")
 	var got cluster.Explanation
 	if err := json.Unmarshal([]byte(body), &got); err != nil || code != 200 || got.ServiceName != "web" || len(got.Nodes) != 2 || got.Nodes[1].Filter != "resources" {
 		t.Errorf("%d %v %s", code, err, body)
 	}
+
 	if w := ask(t, httpapi.New(httpapi.Config{}), http.MethodGet, "/shoal/v1/services/web/explain", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
@@ -43,6 +46,7 @@ func TestRebalance(t *testing.T) {
 	for name, mode := range map[string]string{"web": `{"Replicated":{}}`, "everywhere": `{"Global":{}}`} {
 		ask(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"`+name+`","Mode":`+mode+`,"TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	}
+
 	for name, want := range map[string]struct {
 		code int
 		text string
@@ -56,6 +60,7 @@ func TestRebalance(t *testing.T) {
 			t.Errorf("%s: %d %s", name, w.Code, w.Body)
 		}
 	}
+
 	if len(sw.Rebalances) == 0 {
 		t.Error("nothing was asked for")
 	}

@@ -29,10 +29,12 @@ func (a *api) listSecrets(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	secrets, err := a.Control.Secrets(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(secrets))
 }
 
@@ -44,10 +46,12 @@ func (a *api) createSecret(c *call) error {
 	if spec.Templating != nil && !c.since(templatingSince) {
 		return invalid("secret templating is not supported on the specified API version: %s", c.version)
 	}
+
 	id, err := a.Control.CreateSecret(c.Context(), spec)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, swarm.SecretCreateResponse{ID: id})
 }
 
@@ -72,10 +76,12 @@ func (a *api) updateSecret(c *call) error {
 	if err := c.json(&spec); err != nil {
 		return err
 	}
+
 	version, err := c.objectVersion("secret")
 	if err != nil {
 		return err
 	}
+
 	return a.Control.UpdateSecret(c.Context(), c.value, version, spec)
 }
 
@@ -84,10 +90,12 @@ func (a *api) rotateSecret(c *call) error {
 	if err := c.json(&r); err != nil {
 		return err
 	}
+
 	out, err := a.Control.RotateSecret(c.Context(), c.value, r.Data)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, out)
 }
 

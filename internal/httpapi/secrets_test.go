@@ -16,49 +16,76 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
 	c, ctx := dial(t, handler(apitest.NewEngine(), s))
-	spec := swarm.SecretSpec{Annotations: swarm.Annotations{Name: "pass", Labels: map[string]string{"a": "1"}}, Data: []byte("hunter2")}
+	spec := swarm.SecretSpec{
+		Annotations: swarm.Annotations{
+			Name:   "pass",
+			Labels: map[string]string{"a": "1"},
+		},
+		Data: []byte("hunter2"),
+	}
 	made, err := c.SecretCreate(ctx, client.SecretCreateOptions{Spec: spec})
 	if err != nil || len(made.ID) != 25 {
 		t.Fatalf("create %+v, %v", made, err)
 	}
+
 	got, err := c.SecretInspect(ctx, "pass", client.SecretInspectOptions{})
 	if err != nil || got.Secret.ID != made.ID || got.Secret.Spec.Data != nil || bytes.Contains(got.Raw, []byte("aHVudGVyMg")) {
 		t.Fatalf("inspect %s, %v", got.Raw, err)
 	}
+
 	next := got.Secret.Spec
 	next.Labels = map[string]string{"a": "2"}
-	if _, err := c.SecretUpdate(ctx, made.ID, client.SecretUpdateOptions{Version: got.Secret.Version, Spec: next}); err != nil {
+	if _, err := c.SecretUpdate(ctx, made.ID, client.SecretUpdateOptions{
+		Version: got.Secret.Version,
+		Spec:    next,
+	}); err != nil {
 		t.Fatal(err)
 	}
+
 	next.Data = []byte("other")
 	got, _ = c.SecretInspect(ctx, made.ID, client.SecretInspectOptions{})
-	if _, err := c.SecretUpdate(ctx, made.ID, client.SecretUpdateOptions{Version: got.Secret.Version, Spec: next}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "only updates to Labels are allowed") {
+	if _, err := c.SecretUpdate(ctx, made.ID, client.SecretUpdateOptions{
+		Version: got.Secret.Version,
+		Spec:    next,
+	}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "only updates to Labels are allowed") {
 		t.Errorf("new bytes: %v", err)
 	}
+
 	ls, err := c.SecretList(ctx, client.SecretListOptions{Filters: client.Filters{}.Add("label", "a=2").Add("names", "pass")})
 	if err != nil || len(ls.Items) != 1 || ls.Items[0].Spec.Labels["a"] != "2" {
 		t.Errorf("list %+v, %v", ls, err)
 	}
+
 	if _, err := c.SecretRemove(ctx, "pass", client.SecretRemoveOptions{}); err != nil {
 		t.Error(err)
 	}
 
-	conf, err := c.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: swarm.ConfigSpec{Annotations: swarm.Annotations{Name: "page"}, Data: []byte("hello")}})
+	conf, err := c.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: swarm.ConfigSpec{
+		Annotations: swarm.Annotations{Name: "page"},
+		Data:        []byte("hello"),
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	in, err := c.ConfigInspect(ctx, "page", client.ConfigInspectOptions{})
 	if err != nil || in.Config.ID != conf.ID || string(in.Config.Spec.Data) != "hello" {
 		t.Fatalf("inspect %+v, %v", in, err)
 	}
+
 	in.Config.Spec.Labels = map[string]string{"x": "y"}
-	if _, err := c.ConfigUpdate(ctx, conf.ID, client.ConfigUpdateOptions{Version: in.Config.Version, Spec: in.Config.Spec}); err != nil {
+	if _, err := c.ConfigUpdate(ctx, conf.ID, client.ConfigUpdateOptions{
+		Version: in.Config.Version,
+		Spec:    in.Config.Spec,
+	}); err != nil {
 		t.Error(err)
 	}
+
 	confs, err := c.ConfigList(ctx, client.ConfigListOptions{Filters: client.Filters{}.Add("name", "pa")})
 	if err != nil || len(confs.Items) != 1 || confs.Items[0].Spec.Labels["x"] != "y" {
 		t.Errorf("list %+v, %v", confs, err)
 	}
+
 	if _, err := c.ConfigRemove(ctx, "page", client.ConfigRemoveOptions{}); err != nil {
 		t.Error(err)
 	}
@@ -73,6 +100,7 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 		if w := ask(t, h, "POST", "/"+kind+"s/create", js, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
 			t.Fatalf("create answers %d %s", w.Code, w.Body)
 		}
+
 		for _, c := range []struct {
 			name, method, path, body string
 			status                   int
@@ -100,12 +128,14 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 				if c.body == "" {
 					contentType = ""
 				}
+
 				w := ask(t, h, c.method, "/"+kind+"s"+c.path, contentType, c.body)
 				if w.Code != c.status || !strings.HasPrefix(messageOf(t, w), c.message) {
 					t.Errorf("answers %d %s", w.Code, w.Body)
 				}
 			})
 		}
+
 		w := ask(t, h, "POST", "/v1.36/"+kind+"s/create", js, `{"Name":"b","Data":"eA==","Templating":{"Name":"golang"}}`)
 		if w.Code != 400 || messageOf(t, w) != kind+" templating is not supported on the specified API version: 1.36" {
 			t.Errorf("an old client's template: %d %s", w.Code, w.Body)
@@ -122,10 +152,12 @@ func TestRotate(t *testing.T) {
 		if w := ask(t, h, "POST", base+"/a/rotate", js, `{"Data":"eA=="}`); w.Code != 503 {
 			t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
 		}
+
 		s.Active = true
 		if w := ask(t, h, "POST", "/"+kind+"s/create", js, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
 			t.Fatalf("create answers %d %s", w.Code, w.Body)
 		}
+
 		for _, c := range []struct {
 			name, method, path, body string
 			status                   int
@@ -144,6 +176,7 @@ func TestRotate(t *testing.T) {
 			if c.body == "" {
 				contentType = ""
 			}
+
 			if w := ask(t, h, c.method, base+c.path, contentType, c.body); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 				t.Errorf("%s, %s: %d %s", kind, c.name, w.Code, w.Body)
 			}

@@ -23,16 +23,19 @@ func (a *api) listServices(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	var status bool
 	if c.since(41) {
 		if status, err = c.strictFlag("status"); err != nil {
 			return err
 		}
 	}
+
 	services, err := a.Control.Services(c.Context(), filters, status)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(services))
 }
 
@@ -41,14 +44,17 @@ func (a *api) inspectService(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	s, err := a.Control.Service(c.Context(), c.value, defaults)
 	if err != nil {
 		return err
 	}
+
 	out, err := a.shown(c.Context(), s)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, out)
 }
 
@@ -60,10 +66,12 @@ func (a *api) createService(c *call) error {
 	if err := c.json(&spec); err != nil {
 		return err
 	}
+
 	r, err := a.Control.CreateService(c.Context(), spec, c.Header.Get(registry.AuthHeader), c.queryRegistry())
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, r)
 }
 
@@ -72,10 +80,12 @@ func (a *api) updateService(c *call) error {
 	if err := c.json(&spec); err != nil {
 		return err
 	}
+
 	version, err := c.objectVersion("service")
 	if err != nil {
 		return err
 	}
+
 	o := UpdateOptions{
 		EncodedAuth:      c.Header.Get(registry.AuthHeader),
 		RegistryAuthFrom: swarm.RegistryAuthSource(c.query.Get("registryAuthFrom")),
@@ -87,15 +97,18 @@ func (a *api) updateService(c *call) error {
 	default:
 		return invalid("unrecognized rollback option %s", o.Rollback)
 	}
+
 	switch o.RegistryAuthFrom {
 	case "", swarm.RegistryAuthFromSpec, swarm.RegistryAuthFromPreviousSpec:
 	default:
 		return invalid("unsupported registryAuthFrom value: %s", o.RegistryAuthFrom)
 	}
+
 	r, err := a.Control.UpdateService(c.Context(), c.value, version, spec, o)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, r)
 }
 

@@ -12,6 +12,7 @@ func (a *api) swarmRoutes() []route {
 			if err := need(a.Swarm != nil, "swarms"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -41,10 +42,12 @@ func (a *api) initSwarm(c *call) error {
 	if err := c.json(&r); err != nil {
 		return err
 	}
+
 	id, err := a.Swarm.Init(c.Context(), r)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, id)
 }
 
@@ -89,10 +92,12 @@ func (a *api) updateSwarm(c *call) error {
 	if err := c.json(&spec); err != nil {
 		return err
 	}
+
 	version, err := c.objectVersion("swarm")
 	if err != nil {
 		return err
 	}
+
 	var rotate RotateFlags
 	for name, flag := range map[string]*bool{
 		"rotateWorkerToken":      &rotate.WorkerToken,
@@ -103,5 +108,6 @@ func (a *api) updateSwarm(c *call) error {
 			return err
 		}
 	}
+
 	return a.Control.UpdateSwarm(c.Context(), version, spec, rotate)
 }

@@ -40,11 +40,13 @@ func (a *api) ping(c *call) error {
 	if a.Builder != nil {
 		h.Set("Builder-Version", string(build.BuilderBuildKit))
 	}
+
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	if c.Method == http.MethodHead {
 		h.Set("Content-Length", "0")
 		return nil
 	}
+
 	_, _ = c.w.Write([]byte("OK"))
 	return nil
 }
@@ -78,6 +80,7 @@ func (a *api) version(c *call) error {
 		// What the machine does not tell is left out: a client asks for the version first of all.
 		host, _ = a.Host.Info(c.Context())
 	}
+
 	kernel := host.KernelVersion
 	var parts []system.ComponentVersion
 	for _, p := range []struct{ name, version string }{
@@ -87,6 +90,7 @@ func (a *api) version(c *call) error {
 			parts = append(parts, system.ComponentVersion{Name: path.Base(p.name), Version: p.version})
 		}
 	}
+
 	return c.reply(http.StatusOK, system.VersionResponse{
 		Platform:      system.PlatformInfo{Name: "Shoal"},
 		Version:       a.Version,
@@ -120,15 +124,18 @@ func (a *api) info(c *call) error {
 			return err
 		}
 	}
+
 	if a.Usage != nil {
 		u, err := a.Usage.Usage(c.Context())
 		if err != nil {
 			return err
 		}
+
 		i.ContainersRunning, i.ContainersPaused, i.ContainersStopped = u.Running, u.Paused, u.Stopped
 		i.Containers = u.Running + u.Paused + u.Stopped
 		i.Images = u.Images
 	}
+
 	i.Swarm = a.swarmInfo(c.Context())
 	i.Warnings = append(list(i.Warnings), i.Swarm.Warnings...)
 	i.ServerVersion = a.Version

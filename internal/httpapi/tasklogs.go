@@ -14,10 +14,12 @@ func (a *api) logsOf(c *call, of LogsOf) error {
 	if err := need(a.TaskLogs != nil, "logs of services"); err != nil {
 		return err
 	}
+
 	o, err := c.logOptions()
 	if err != nil {
 		return err
 	}
+
 	var out *logWriter
 	err = a.TaskLogs.TaskLogs(c.Context(), of, o, func(tty bool) { out = c.logWriter(tty) }, func(l TaskLine) error {
 		return out.line(l.LogLine, attributes(l))
@@ -25,10 +27,12 @@ func (a *api) logsOf(c *call, of LogsOf) error {
 	if out == nil {
 		return err
 	}
+
 	if err != nil && c.Context().Err() == nil {
 		a.Log.Warn("the logs of tasks are not whole", "service", of.Service, "task", of.Task, "error", err)
 		out.fail(err)
 	}
+
 	out.close()
 	return nil
 }

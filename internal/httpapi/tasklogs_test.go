@@ -19,35 +19,56 @@ func TestTaskLogs(t *testing.T) {
 	h := handler(apitest.NewEngine(), s)
 	c, ctx := dial(t, h)
 	for _, spec := range []swarm.ServiceSpec{
-		{Annotations: swarm.Annotations{Name: "web"}, TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}}},
-		{Annotations: swarm.Annotations{Name: "term"}, TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1", TTY: true}}},
+		{
+			Annotations:  swarm.Annotations{Name: "web"},
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}},
+		},
+		{
+			Annotations: swarm.Annotations{Name: "term"},
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{
+				Image: "hello:1",
+				TTY:   true,
+			}},
+		},
 	} {
 		if _, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	logs, err := c.ServiceLogs(ctx, "web", client.ServiceLogsOptions{ShowStdout: true, ShowStderr: true, Details: true, Timestamps: true})
+
+	logs, err := c.ServiceLogs(ctx, "web", client.ServiceLogsOptions{
+		ShowStdout: true,
+		ShowStderr: true,
+		Details:    true,
+		Timestamps: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out, errs bytes.Buffer
 	if _, err := stdcopy.StdCopy(&out, &errs, logs); err != nil {
 		t.Fatal(err)
 	}
+
 	const attrs = "com.docker.swarm.node.id=node1id,com.docker.swarm.service.id=webid,com.docker.swarm.task.id=webidtask1 "
 	if got, want := out.String(), "2023-11-14T22:13:20.000000000Z "+attrs+"hello from web\n"; got != want {
 		t.Errorf("stdout %q, want %q", got, want)
 	}
+
 	if got, want := errs.String(), "2023-11-14T22:13:20.000000001Z "+attrs+"a complaint\n"; got != want {
 		t.Errorf("stderr %q, want %q", got, want)
 	}
+
 	task, err := c.TaskLogs(ctx, "termidtask1", client.TaskLogsOptions{ShowStdout: true})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if b, err := io.ReadAll(task); err != nil || string(b) != "hello from term\n" {
 		t.Errorf("a terminal's log: %q, %v", b, err)
 	}
+
 	for _, c := range []struct {
 		path    string
 		status  int

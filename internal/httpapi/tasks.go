@@ -15,10 +15,12 @@ func (a *api) listTasks(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	tasks, err := a.Control.Tasks(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	return c.replyEach(each(tasks))
 }
 

@@ -23,6 +23,7 @@ func TestUnlock(t *testing.T) {
 	if code, body := ask("GET", "/v1.56/swarm/unlockkey", ""); code != http.StatusOK || body != `{"UnlockKey":"`+apitest.UnlockKeys[0]+`"}` {
 		t.Errorf("the key: %d %s", code, body)
 	}
+
 	s.Locked = true
 	for _, c := range []struct {
 		name, key string

@@ -43,6 +43,7 @@ func (a *api) upkeepRoutes() []route {
 			if err := need(a.Upkeep != nil, "swarms"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -87,10 +88,13 @@ func (a *api) restoreSwarm(c *call) error {
 	if ct := c.Header.Get("Content-Type"); ct != backupType {
 		return invalid("unsupported Content-Type header (%s): must be '%s'", ct, backupType)
 	}
+
 	// A body comes as slowly as its disk and its link are: the server's own time-outs are for requests without one.
 	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{})
 	id, err := a.Upkeep.Restore(c.Context(), RestoreRequest{
-		ListenAddr: c.query.Get("listen"), AdvertiseAddr: c.query.Get("advertise"), DataPathAddr: c.query.Get("datapath"),
+		ListenAddr:    c.query.Get("listen"),
+		AdvertiseAddr: c.query.Get("advertise"),
+		DataPathAddr:  c.query.Get("datapath"),
 	}, http.MaxBytesReader(c.w, c.Body, MaxBackup))
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 		return &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a backup may have at most %d bytes", MaxBackup)}
@@ -98,5 +102,6 @@ func (a *api) restoreSwarm(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, id)
 }

@@ -22,12 +22,14 @@ func TestHealth(t *testing.T) {
 	if w := ask(t, h, "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 503 || !strings.Contains(messageOf(t, w), "not a swarm manager") {
 		t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
 	}
+
 	sw.Active = true
 	w := ask(t, h, "GET", "/shoal/v1/swarm/health", "", "")
 	var got httpapi.SwarmHealth
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 || !got.Managers[0].Leader {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
 	}
+
 	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
@@ -52,6 +54,7 @@ func TestCheckNetworks(t *testing.T) {
 		if w.Code != c.status || c.message != "" && !strings.HasPrefix(messageOf(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
+
 		var got httpapi.NetworkCheck
 		if err := json.Unmarshal(w.Body.Bytes(), &got); c.status == 200 && (err != nil || len(got.Networks) != 1 || got.Networks[0].Name != "shop") {
 			t.Errorf("%s: %v %s", c.name, err, w.Body)
@@ -87,11 +90,13 @@ func TestBackupAndRestore(t *testing.T) {
 	if w := ask(t, h, "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(messageOf(t, w), "not a swarm manager") {
 		t.Errorf("a backup of no swarm: %d %s", w.Code, w.Body)
 	}
+
 	sw.Active = true
 	got := ask(t, h, "GET", "/shoal/v1/swarm/backup", "", "")
 	if got.Code != 200 || got.Header().Get("Content-Type") != backupType {
 		t.Fatalf("a backup: %d %v", got.Code, got.Header())
 	}
+
 	for _, c := range []struct {
 		name, path, contentType, body string
 		active                        bool
@@ -111,9 +116,11 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
+
 	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
+
 	// One that fails on the way is cut off, not ended.
 	sw.ByName[apitest.Torn] = swarm.Service{}
 	srv := httptest.NewServer(h)
@@ -123,6 +130,7 @@ func TestBackupAndRestore(t *testing.T) {
 		return // cut off before the head: as good
 	}
 	defer resp.Body.Close()
+
 	if _, err := io.ReadAll(resp.Body); err == nil {
 		t.Error("a backup that failed ended well")
 	}

@@ -12,6 +12,7 @@ func (a *api) volumeRoutes() []route {
 			if err := need(a.Volumes != nil, "volumes"); err != nil {
 				return err
 			}
+
 			return h(c)
 		}
 	}
@@ -29,10 +30,12 @@ func (a *api) listVolumes(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	vs, err := a.Volumes.Volumes(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusOK, volume.ListResponse{Volumes: list(vs), Warnings: []string{}})
 }
 
@@ -41,10 +44,12 @@ func (a *api) createVolume(c *call) error {
 	if err := c.json(&r); err != nil {
 		return err
 	}
+
 	v, err := a.Volumes.CreateVolume(c.Context(), r)
 	if err != nil {
 		return err
 	}
+
 	return c.reply(http.StatusCreated, v)
 }
 
@@ -64,6 +69,7 @@ func (a *api) removeVolume(c *call) error {
 	if err := a.Volumes.RemoveVolume(c.Context(), c.value, force); err != nil {
 		return err
 	}
+
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -73,16 +79,20 @@ func (a *api) pruneVolumes(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	if !c.since(42) { // until then named volumes went too
 		if filters == nil {
 			filters = map[string][]string{}
 		}
+
 		filters["all"] = []string{"true"}
 	}
+
 	r, err := a.Volumes.PruneVolumes(c.Context(), filters)
 	if err != nil {
 		return err
 	}
+
 	r.VolumesDeleted = list(r.VolumesDeleted)
 	return c.reply(http.StatusOK, r)
 }

@@ -18,13 +18,20 @@ func (a *api) attachSocket(c *call) error {
 	if c.since(42) {
 		stdin, stdout, stderr = c.flag("stdin"), c.flag("stdout"), c.flag("stderr")
 	}
+
 	if _, err := a.Containers.Inspect(c.Context(), c.value); err != nil {
 		return err
 	}
+
 	ended := make(chan struct{})
 	defer close(ended)
 	return a.Containers.Attach(c.Context(), c.value, engine.AttachOptions{
-		Stdin: stdin, Stdout: stdout, Stderr: stderr, Logs: c.flag("logs"), Stream: c.flag("stream"), DetachKeys: c.query.Get("detachKeys"),
+		Stdin:      stdin,
+		Stdout:     stdout,
+		Stderr:     stderr,
+		Logs:       c.flag("logs"),
+		Stream:     c.flag("stream"),
+		DetachKeys: c.query.Get("detachKeys"),
 		Open: func() (engine.Streams, error) {
 			conn, err := c.websocket(ended)
 			return engine.Streams{Stdin: conn, Stdout: conn, Stderr: conn}, err
@@ -39,6 +46,7 @@ func (c *call) websocket(ended <-chan struct{}) (*websocket.Conn, error) {
 		if c.since(28) {
 			conn.PayloadType = websocket.BinaryFrame
 		}
+
 		conns <- conn
 		<-ended
 	}}

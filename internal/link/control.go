@@ -79,10 +79,12 @@ func (c *control) write(done <-chan struct{}, deadAfter time.Duration) {
 				return
 			}
 		}
+
 		var wait time.Duration
 		if out, wait = c.take(); len(out) > 0 {
 			continue
 		}
+
 		timer.Reset(wait)
 		select {
 		case <-timer.C:
@@ -101,6 +103,7 @@ func (c *control) read(stop func(id uint32)) error {
 		if _, err := io.ReadFull(c.s, f[:]); err != nil {
 			return err
 		}
+
 		n := binary.BigEndian.Uint32(f[1:])
 		switch f[0] {
 		case frameBeat:

@@ -36,17 +36,25 @@ func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
 	if c.DeadAfter == 0 {
 		c.DeadAfter = DefaultDeadAfter
 	}
+
 	s, err := dialManager(ctx, c.Dial, addr, protoLink, c.Identity.Get(), c.DeadAfter)
 	if err != nil {
 		return nil, err
 	}
+
 	lc := linkConfig{
-		peer: s.peer, until: s.until, client: true, handler: c.Handler, deadAfter: c.DeadAfter, log: c.Log,
+		peer:      s.peer,
+		until:     s.until,
+		client:    true,
+		handler:   c.Handler,
+		deadAfter: c.DeadAfter,
+		log:       c.Log,
 	}
 	l, err := newLink(s.raw, s.conn, lc)
 	if err != nil {
 		return nil, fmt.Errorf("opening a link to the manager at %s: %w", addr, err)
 	}
+
 	l.run(lc)
 	return l, nil
 }
@@ -74,6 +82,7 @@ func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*Join
 	if err != nil {
 		return nil, err
 	}
+
 	j.LocalAddr = conn.LocalAddr()
 	j.first.Store(&conn) // serves the first request
 	j.transport = &http.Transport{
@@ -81,12 +90,16 @@ func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*Join
 			if c := j.first.Swap(nil); c != nil {
 				return *c, nil
 			}
+
 			return (&JoinClient{}).dial(ctx, dial, addr, t)
 		},
 		DisableCompression: true,
 		IdleConnTimeout:    joinTimeout / 2,
 	}
-	j.Client = &http.Client{Transport: j.transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	j.Client = &http.Client{
+		Transport:     j.transport,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	return j, nil
 }
 
@@ -115,11 +128,13 @@ func (j *JoinClient) verify(certs []*x509.Certificate, t pki.Token) error {
 	if len(certs) < 2 {
 		return errors.New("what answers there is no manager of a swarm: it shows no certificate authority")
 	}
+
 	root := certs[len(certs)-1]
 	pem := pki.RootPEM(root)
 	if !t.Matches(pem) {
 		return fmt.Errorf("remote CA does not match fingerprint. Expected: %s", hex.EncodeToString(t.Digest[:]))
 	}
+
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
 	p, err := pki.PeerOf(certs[:len(certs)-1], roots, time.Now())
@@ -129,6 +144,7 @@ func (j *JoinClient) verify(certs []*x509.Certificate, t pki.Token) error {
 	if p.Role != swarm.NodeRoleManager {
 		return fmt.Errorf("node %s is not a manager", p.NodeID)
 	}
+
 	j.RootPEM, j.Manager = pem, p
 	return nil
 }

@@ -35,14 +35,18 @@ func TestRaftOfAnEpochThatIsOverIsRefused(t *testing.T) {
 		if err == nil {
 			c.Close()
 		}
+
 		if (err == nil) != tc.ok {
 			t.Errorf("a manager of epoch %d with one of epoch %d: %v", tc.theirs, tc.mine, err)
 		}
+
 		if !tc.ok && (err == nil || !strings.Contains(err.Error(), "manager m2 is of epoch")) {
 			t.Errorf("the refusal says %v", err)
 		}
+
 		<-accepted
 	}
+
 	for protos, want := range map[string]uint64{"": 0, "shoal-raft/1": 0, "shoal-epoch/7": 7, "shoal-epoch/x": 0, "shoal-epoch/99999999999999999999": 0} {
 		if got := epochIn([]string{"shoal-raft/1", protos}); got != want {
 			t.Errorf("%q says epoch %d", protos, got)

@@ -41,14 +41,17 @@ func (s *testSwarm) nodeAt(nodeID string, role swarm.NodeRole, validity time.Dur
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	cert, err := pki.Sign(s.ca, csr, s.id, nodeID, role, validity, at)
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	id, err := pki.NewIdentity(key, cert, s.ca.Cert)
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return pki.NewHolder(id)
 }
 
@@ -76,11 +79,13 @@ func serve(t testing.TB, c ServerConfig) *Server {
 	if c.Listener == nil && c.ListenAddr == "" {
 		c.ListenAddr = "127.0.0.1:0"
 	}
+
 	c.Log = quiet
 	s, err := NewServer(c)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
@@ -112,10 +117,12 @@ func get(t testing.TB, l *Link, path string) string {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(b)
 }
 
@@ -148,6 +155,7 @@ func newProxy(t testing.TB, to string) *proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := &proxy{Listener: l, to: to}
 	var all sync.WaitGroup
 	var conns sync.Map
@@ -157,11 +165,13 @@ func newProxy(t testing.TB, to string) *proxy {
 			if err != nil {
 				return
 			}
+
 			out, err := net.Dial("tcp", to)
 			if err != nil {
 				in.Close()
 				continue
 			}
+
 			conns.Store(in, true)
 			conns.Store(out, true)
 			all.Go(func() { p.pass(in, out) })
@@ -187,8 +197,10 @@ func (p *proxy) pass(from, to net.Conn) {
 			if !cut {
 				to.Close()
 			}
+
 			return
 		}
+
 		if !cut {
 			if _, err := to.Write(buf[:n]); err != nil {
 				from.Close()

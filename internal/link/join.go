@@ -40,6 +40,7 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 	if h == nil {
 		h = http.NotFoundHandler()
 	}
+
 	return &joinServer{
 		conns: make(chan net.Conn), log: log,
 		srv: &http.Server{
@@ -110,12 +111,14 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
+
 	// The address first: one that asks too often does not use up what is there for all.
 	if !l.host(host, time.Now()).Allow() || !l.all.Allow() {
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, fmt.Sprintf("too many requests to join from %s: try again in a second", host), http.StatusTooManyRequests)
 		return
 	}
+
 	l.next.ServeHTTP(w, r)
 }
 
@@ -128,6 +131,7 @@ func (l *limiter) host(host string, now time.Time) *rate.Limiter {
 		h = &hostLimit{rate: rate.NewLimiter(joinHostRate, joinHostMax)}
 		l.hosts[host] = h
 	}
+
 	h.last = now
 	return h.rate
 }
@@ -137,11 +141,13 @@ func (l *limiter) forget(now time.Time) {
 	if len(l.hosts) < maxHosts {
 		return
 	}
+
 	for k, h := range l.hosts {
 		if now.Sub(h.last) > time.Minute {
 			delete(l.hosts, k)
 		}
 	}
+
 	if len(l.hosts) >= maxHosts {
 		clear(l.hosts)
 	}

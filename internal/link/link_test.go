@@ -28,20 +28,24 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 	if got := get(t, l, "/"); got != "sw1/w1/worker" {
 		t.Errorf("the manager sees %q", got)
 	}
+
 	if p := l.Peer(); p != (Peer{SwarmID: "sw1", NodeID: "m1", Role: swarm.NodeRoleManager}) {
 		t.Errorf("the worker sees %+v", p)
 	}
+
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
 	back, _ := srv.Link("w1")
 	if got := get(t, back, "/"); got != "sw1/m1/manager" {
 		t.Errorf("the worker sees %q", got)
 	}
+
 	// The newest counts, and the older one takes over when it is gone.
 	second := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: who})
 	eventually(t, "both are known", func() bool { return len(srv.Links()) == 2 })
 	if newest, _ := srv.Link("w1"); newest == back {
 		t.Error("the older link counts")
 	}
+
 	second.Close()
 	eventually(t, "the older one counts again", func() bool { x, _ := srv.Link("w1"); return x == back })
 	srv.Disconnect("w1")
@@ -49,6 +53,7 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 	if err := l.Err(); err == nil || !strings.Contains(err.Error(), "the link to node m1 ended") {
 		t.Errorf("Err: %v", err)
 	}
+
 	if _, err := l.Client().Get("http://peer/"); err == nil {
 		t.Error("a request over an ended link went through")
 	}
@@ -62,6 +67,7 @@ func TestWhoIsRefused(t *testing.T) {
 		if p.NodeID == "gone" {
 			return gone
 		}
+
 		return nil
 	}})
 	worker := serve(t, ServerConfig{Identity: s.worker("w9"), Handler: who})
@@ -96,6 +102,7 @@ func TestWhoIsRefused(t *testing.T) {
 				l.Close()
 				t.Fatal("it was let in")
 			}
+
 			for _, w := range tt.want {
 				if !strings.Contains(err.Error(), w) {
 					t.Errorf("%q does not say %q", err, w)
@@ -103,6 +110,7 @@ func TestWhoIsRefused(t *testing.T) {
 			}
 		})
 	}
+
 	if n := len(srv.Links()); n != 0 {
 		t.Errorf("%d links", n)
 	}
@@ -116,14 +124,17 @@ func TestTLSWithoutACertificateReachesNothing(t *testing.T) {
 		if proto != "" {
 			c.NextProtos = []string{proto}
 		}
+
 		conn, err := tls.Dial("tcp", srv.Addr().String(), c)
 		if err != nil {
 			continue
 		}
+
 		conn.SetDeadline(time.Now().Add(10 * time.Second))
 		if n, err := conn.Read(make([]byte, 1)); err == nil {
 			t.Errorf("%q: %d bytes", proto, n)
 		}
+
 		conn.Close()
 	}
 }
@@ -134,6 +145,7 @@ func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	s := newSwarm(t, "sw1")
 	tok, _ := pki.ParseToken(pki.NewToken(s.ca.Cert))
 	free, _ := net.Listen("tcp", "127.0.0.1:0")
@@ -156,41 +168,53 @@ func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
 
 func TestJoining(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who, Join: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if _, ok := PeerFrom(r.Context()); ok {
-			t.Error("a stranger has a peer")
-		}
-		b, err := io.ReadAll(r.Body)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
-			return
-		}
-		fmt.Fprintf(w, "%s %d", r.URL.Path, len(b))
-	})})
+	srv := serve(t, ServerConfig{
+		Identity: s.manager("m1"),
+		Handler:  who,
+		Join: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if _, ok := PeerFrom(r.Context()); ok {
+				t.Error("a stranger has a peer")
+			}
+
+			b, err := io.ReadAll(r.Body)
+			if err != nil {
+				http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
+				return
+			}
+
+			fmt.Fprintf(w, "%s %d", r.URL.Path, len(b))
+		}),
+	})
 	tok, err := pki.ParseToken(pki.NewToken(s.ca.Cert))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	j, err := JoinDial(t.Context(), nil, srv.Addr().String(), tok)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer j.Close()
+
 	if !bytes.Equal(j.RootPEM, s.ca.Cert) || j.Manager.NodeID != "m1" || j.LocalAddr == nil {
 		t.Errorf("got %+v", j)
 	}
+
 	for range 2 { // the first connection and a new one
 		resp, err := j.Client.Post("http://manager/join", "text/plain", strings.NewReader("abc"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		if string(b) != "/join 3" {
 			t.Errorf("got %q", b)
 		}
+
 		j.Close()
 	}
+
 	resp, err := j.Client.Post("http://manager/join", "text/plain", bytes.NewReader(make([]byte, joinBody+1)))
 	if err == nil {
 		resp.Body.Close()
@@ -198,16 +222,19 @@ func TestJoining(t *testing.T) {
 			t.Errorf("a large body: %s", resp.Status)
 		}
 	}
+
 	var refused bool
 	for range joinHostMax + 20 {
 		resp, err := j.Client.Get("http://manager/x")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		io.Copy(io.Discard, resp.Body)
 		resp.Body.Close()
 		refused = refused || resp.StatusCode == http.StatusTooManyRequests
 	}
+
 	if !refused {
 		t.Error("nothing was refused")
 	}
@@ -217,6 +244,7 @@ func TestJoining(t *testing.T) {
 	if want := fmt.Sprintf("remote CA does not match fingerprint. Expected: %x", wrong.Digest); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("wrong digest: %v", err)
 	}
+
 	// A man in the middle shows the right root and a certificate that it did not sign.
 	other := newSwarm(t, "sw1").manager("m1").Get()
 	fake := *other
@@ -230,9 +258,13 @@ func TestJoining(t *testing.T) {
 func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const dead = 400 * time.Millisecond
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), DeadAfter: dead, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		<-r.Context().Done()
-	})})
+	srv := serve(t, ServerConfig{
+		Identity:  s.manager("m1"),
+		DeadAfter: dead,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			<-r.Context().Done()
+		}),
+	})
 	p := newProxy(t, srv.Addr().String())
 	l := dial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: dead})
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
@@ -246,9 +278,11 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 		t.Fatalf("an idle link died: %v", back.Err())
 	case <-idle:
 	}
+
 	if age := time.Since(back.LastReceived()); age > dead {
 		t.Errorf("last received %s ago", age)
 	}
+
 	failed := make(chan error, 1)
 	go func() {
 		_, err := l.Client().Get("http://peer/")
@@ -262,27 +296,35 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 		case <-time.After(10 * time.Second):
 			t.Fatal("the dead peer is not noticed")
 		}
+
 		if err := x.Err(); !strings.Contains(err.Error(), "was not heard for") {
 			t.Errorf("Err: %v", err)
 		}
 	}
+
 	if d := time.Since(began); d < dead/2 || d > 5*dead {
 		t.Errorf("noticed after %s", d)
 	}
+
 	if err := <-failed; err == nil {
 		t.Error("the request under way did not fail")
 	}
+
 	eventually(t, "the server forgets it", func() bool { _, ok := srv.Link("w1"); return !ok })
 }
 
 func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const size = 64 << 20
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), DeadAfter: time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/big" {
-			io.CopyN(w, zeros{}, size)
-		}
-	})})
+	srv := serve(t, ServerConfig{
+		Identity:  s.manager("m1"),
+		DeadAfter: time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/big" {
+				io.CopyN(w, zeros{}, size)
+			}
+		}),
+	})
 	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: time.Second})
 	var wg sync.WaitGroup
 	for range 3 {
@@ -293,11 +335,13 @@ func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 				return
 			}
 			defer resp.Body.Close()
+
 			if n, err := io.Copy(io.Discard, resp.Body); n != size || err != nil {
 				t.Errorf("%d bytes, %v", n, err)
 			}
 		})
 	}
+
 	for range 10 {
 		began := time.Now()
 		get(t, l, "/small")
@@ -305,6 +349,7 @@ func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 			t.Errorf("a small request took %s beside large ones", d)
 		}
 	}
+
 	wg.Wait()
 }
 
@@ -324,15 +369,18 @@ func TestARenewedCertificateCountsForNewConnections(t *testing.T) {
 	if got := get(t, second, "/"); got != "sw1/w1/worker" {
 		t.Errorf("got %q", got)
 	}
+
 	// The first goes when the certificate that it was opened with does.
 	select {
 	case <-l.Done():
 	case <-time.After(10 * time.Second):
 		t.Fatal("a link outlives its certificate")
 	}
+
 	if second.Err() != nil {
 		t.Errorf("the second link: %v", second.Err())
 	}
+
 	eventually(t, "the server keeps the second", func() bool { return len(srv.Links()) == 1 })
 }
 
@@ -345,6 +393,7 @@ func TestRaftLayer(t *testing.T) {
 	if lb.Addr().String() != "203.0.113.7:2377" {
 		t.Errorf("advertised %s", lb.Addr())
 	}
+
 	go func() {
 		c, err := la.Accept()
 		if err == nil {
@@ -357,27 +406,34 @@ func TestRaftLayer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	c.Write([]byte("hello"))
 	got := make([]byte, 5)
 	if _, err := io.ReadFull(c, got); err != nil || string(got) != "hello" {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	if _, err := w.RaftLayer().Dial(raft.ServerAddress(a.Addr().String()), 5*time.Second); err == nil || !strings.Contains(err.Error(), "not a manager") {
 		t.Errorf("a worker: %v", err)
 	}
+
 	a.Disconnect("m2")
 	if _, err := c.Read(got); err == nil {
 		t.Error("Disconnect left the connection open")
 	}
+
 	if err := la.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := la.Accept(); err == nil {
 		t.Error("Accept after Close")
 	}
+
 	if a.RaftLayer() == la {
 		t.Error("a closed layer was given out")
 	}
+
 	// The port goes on without it.
 	l := dial(t, a.Addr().String(), DialConfig{Identity: s.worker("w2")})
 	if got := get(t, l, "/"); got != "sw1/w2/worker" {
@@ -407,6 +463,7 @@ func TestHeadersAreBounded(t *testing.T) {
 			t.Errorf("got %s", resp.Status)
 		}
 	}
+
 	if got := get(t, l, "/"); got != "sw1/w1/worker" {
 		t.Errorf("the link is broken: %q", got)
 	}
@@ -415,7 +472,10 @@ func TestHeadersAreBounded(t *testing.T) {
 func TestMoreRequestsThanStreamsWait(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	release := make(chan struct{})
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release })})
+	srv := serve(t, ServerConfig{
+		Identity: s.manager("m1"),
+		Handler:  http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }),
+	})
 	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	var wg sync.WaitGroup
 	for range maxStreams + 400 {
@@ -425,9 +485,11 @@ func TestMoreRequestsThanStreamsWait(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			resp.Body.Close()
 		})
 	}
+
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
 	back, _ := srv.Link("w1")
 	eventually(t, "all slots are taken", func() bool {
@@ -436,6 +498,7 @@ func TestMoreRequestsThanStreamsWait(t *testing.T) {
 		if len(back.streams) > maxStreams+1 {
 			t.Errorf("%d streams", len(back.streams))
 		}
+
 		return len(back.streams) >= maxStreams
 	})
 	close(release)

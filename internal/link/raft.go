@@ -35,6 +35,7 @@ func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Co
 	if err != nil {
 		return nil, err
 	}
+
 	c := newRaftConn(s.raw, s.conn, nil, s.peer, s.until)
 	c.stop = context.AfterFunc(r.open, func() { _ = s.raw.Close() })
 	return c, nil
@@ -88,7 +89,10 @@ type raftConn struct {
 
 func newRaftConn(raw *wireConn, conn net.Conn, s *Server, p Peer, until time.Time) *raftConn {
 	return &raftConn{
-		Conn: conn, raw: raw, server: s, peer: p,
+		Conn:   conn,
+		raw:    raw,
+		server: s,
+		peer:   p,
 		// The peer dials again with the certificate that it has by then.
 		expiry: time.AfterFunc(time.Until(until), func() { _ = raw.Close() }),
 	}
@@ -99,11 +103,13 @@ func (c *raftConn) Close() error {
 	if c.stop != nil {
 		c.stop()
 	}
+
 	if c.server != nil {
 		c.server.mu.Lock()
 		delete(c.server.pipes, c)
 		c.server.mu.Unlock()
 	}
+
 	return c.raw.Close()
 }
 
@@ -121,5 +127,6 @@ func (s *Server) takeRaft(ctx context.Context, c *raftConn) error {
 		case <-ctx.Done():
 		}
 	}
+
 	return errors.Join(errors.New("this manager takes no part in Raft now"), c.Close())
 }

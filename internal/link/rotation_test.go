@@ -20,6 +20,7 @@ func TestLinksDuringARotation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.ca = s.ca.Clone().(*cluster.Authority)
 	s.ca.Next = next
 	manager := s.manager("m1")
@@ -31,6 +32,7 @@ func TestLinksDuringARotation(t *testing.T) {
 		if err == nil {
 			err = l.Close()
 		}
+
 		return err
 	}
 	join := func(root []byte) error {
@@ -39,10 +41,12 @@ func TestLinksDuringARotation(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c, err := JoinDial(t.Context(), nil, addr, tok)
 		if err == nil {
 			c.Close()
 		}
+
 		return err
 	}
 	carried := s.worker("carried")
@@ -51,26 +55,32 @@ func TestLinksDuringARotation(t *testing.T) {
 			t.Errorf("during the rotation, with a certificate %s: %v", name, err)
 		}
 	}
+
 	if err := join(s.ca.Cert); err != nil {
 		t.Errorf("joining during the rotation: %v", err)
 	}
+
 	old := s.ca.Cert
 	s.ca.Finish(&cluster.Swarm{})
 	if err := join(s.ca.Cert); err != nil {
 		t.Errorf("joining right after it, through a manager that has not heard of the end: %v", err)
 	}
+
 	manager.Set(s.manager("m1").Get())
 	if err := dial(carried); err != nil {
 		t.Errorf("after it, with a certificate from before the end: %v", err)
 	}
+
 	err = dial(early)
 	var refused *RefusedError
 	if !errors.As(err, &refused) || !strings.Contains(refused.Reason, "node early") || !strings.Contains(refused.Reason, "rotated") {
 		t.Errorf("after it, with a certificate of the old root: %v", err)
 	}
+
 	if err := join(s.ca.Cert); err != nil {
 		t.Errorf("joining after it: %v", err)
 	}
+
 	if err := join(old); err == nil || !strings.Contains(err.Error(), "remote CA does not match fingerprint") {
 		t.Errorf("joining after it with an old token: %v", err)
 	}
@@ -89,9 +99,11 @@ func TestClocksThatDiffer(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
+
 		if _, err := l.Client().Get("http://manager/"); err != nil {
 			t.Errorf("%s: the link ended: %v", name, err)
 		}
+
 		l.Close()
 	}
 }

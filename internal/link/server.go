@@ -72,6 +72,7 @@ func NewServer(c ServerConfig) (*Server, error) {
 	if c.DeadAfter == 0 {
 		c.DeadAfter = DefaultDeadAfter
 	}
+
 	l := c.Listener
 	if l == nil {
 		var err error
@@ -79,12 +80,18 @@ func NewServer(c ServerConfig) (*Server, error) {
 			return nil, fmt.Errorf("listening for other nodes: %w", err)
 		}
 	}
+
 	if c.AdvertiseAddr == "" {
 		c.AdvertiseAddr = l.Addr().String()
 	}
+
 	return &Server{
-		cfg: c, listener: l, join: newJoinServer(c.Join, c.Log), gate: newGate(),
-		links: map[string][]*Link{}, pipes: map[*raftConn]struct{}{},
+		cfg:      c,
+		listener: l,
+		join:     newJoinServer(c.Join, c.Log),
+		gate:     newGate(),
+		links:    map[string][]*Link{},
+		pipes:    map[*raftConn]struct{}{},
 	}, nil
 }
 
@@ -107,8 +114,10 @@ func (s *Server) Run(ctx context.Context) error {
 			if err == nil {
 				_ = c.Close()
 			}
+
 			return nil
 		}
+
 		if errors.Is(err, net.ErrClosed) {
 			return fmt.Errorf("listening for other nodes: %w", err)
 		}
@@ -118,15 +127,18 @@ func (s *Server) Run(ctx context.Context) error {
 			case <-time.After(backoff):
 			case <-ctx.Done():
 			}
+
 			backoff = min(2*backoff, time.Second)
 			continue
 		}
+
 		backoff = time.Millisecond
 		host := hostOf(c.RemoteAddr())
 		if !s.gate.enter(host) {
 			_ = c.Close()
 			continue
 		}
+
 		s.conns.Go(func() {
 			defer s.gate.leave(host)
 			if err := s.handle(ctx, c); err != nil {
@@ -143,6 +155,7 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 	if id == nil {
 		return errors.New("this node has no certificate of a swarm")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	raw := newWireConn(c, s.cfg.DeadAfter)
@@ -157,21 +170,26 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return err
 	}
+
 	state := conn.ConnectionState()
 	proto := state.NegotiatedProtocol
 	if proto == protoJoin {
 		return s.join.take(ctx, conn)
 	}
+
 	peer, err := verify(id, state.PeerCertificates, time.Now())
 	if err == nil && proto == protoRaft && peer.Role != swarm.NodeRoleManager {
 		err = fmt.Errorf("node %s is not a manager", peer.NodeID)
 	}
+
 	if err == nil && proto == protoRaft {
 		err = s.checkEpoch(peer, epoch)
 	}
+
 	if err == nil && s.cfg.Admit != nil {
 		err = s.cfg.Admit(peer)
 	}
+
 	if werr := withDeadline(ctx, conn, func() error { return writeWelcome(conn, err) }); err == nil {
 		err = werr
 	}
@@ -181,6 +199,7 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 	if proto == protoRaft {
 		return s.takeRaft(ctx, newRaftConn(raw, conn, s, peer, validUntil(state.PeerCertificates[0])))
 	}
+
 	return s.takeLink(raw, conn, peer, validUntil(state.PeerCertificates[0]))
 }
 
@@ -199,27 +218,35 @@ func (s *Server) serverTLS(id *pki.Identity, h *tls.ClientHelloInfo) (*tls.Confi
 			if s.cfg.Root != nil {
 				root = s.cfg.Root()
 			}
+
 			cert, err := id.WithRoot(root)
 			c.Certificates = []tls.Certificate{cert}
 			return c, err
 		}
 	}
+
 	return nil, errors.New("the client speaks none of our protocols")
 }
 
 func (s *Server) takeLink(raw *wireConn, conn *tls.Conn, peer Peer, until time.Time) error {
 	lc := linkConfig{
-		peer: peer, until: until, handler: s.cfg.Handler, deadAfter: s.cfg.DeadAfter, log: s.cfg.Log,
+		peer:      peer,
+		until:     until,
+		handler:   s.cfg.Handler,
+		deadAfter: s.cfg.DeadAfter,
+		log:       s.cfg.Log,
 	}
 	l, err := newLink(raw, conn, lc)
 	if err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
 		return l.Close()
 	}
+
 	s.links[peer.NodeID] = append(s.links[peer.NodeID], l)
 	s.mu.Unlock()
 	context.AfterFunc(l.ctx, func() { s.dropLink(l) })
@@ -275,9 +302,11 @@ func (s *Server) Disconnect(nodeID string) {
 		}
 	}
 	s.mu.Unlock()
+
 	for _, l := range links {
 		_ = l.Close()
 	}
+
 	for _, p := range pipes {
 		_ = p.Close()
 	}
@@ -290,14 +319,17 @@ func (s *Server) closeAll() {
 	for id := range s.links {
 		nodes = append(nodes, id)
 	}
+
 	for p := range s.pipes {
 		nodes = append(nodes, p.peer.NodeID)
 	}
+
 	layer := s.raft
 	s.mu.Unlock()
 	for _, id := range nodes {
 		s.Disconnect(id)
 	}
+
 	if layer != nil {
 		_ = layer.Close()
 	}

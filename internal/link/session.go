@@ -55,7 +55,12 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	yc.LogOutput = nil
 	yc.Logger = slog.NewLogLogger(c.log.Handler(), slog.LevelDebug)
 
-	l := &Link{peer: c.peer, conn: raw, streams: map[uint32]*stream{}, early: map[uint32]struct{}{}}
+	l := &Link{
+		peer:    c.peer,
+		conn:    raw,
+		streams: map[uint32]*stream{},
+		early:   map[uint32]struct{}{},
+	}
 	var err error
 	var first *yamux.Stream
 	mc := &muxConn{Conn: conn, raw: raw}
@@ -74,8 +79,10 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 		if l.mux != nil {
 			_ = l.mux.Close()
 		}
+
 		return nil, err
 	}
+
 	l.control = newControl(first)
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.transport = &http.Transport{
@@ -105,6 +112,7 @@ func (l *Link) serve(c linkConfig) {
 	if h == nil {
 		h = http.NotFoundHandler()
 	}
+
 	srv := &http.Server{
 		Handler:           h,
 		ReadHeaderTimeout: headerTimeout,
@@ -135,6 +143,7 @@ func (l *Link) watch(deadAfter time.Duration, until time.Time) {
 				l.end(fmt.Errorf("node %s at %s was not heard for %s", l.peer.NodeID, l.conn.RemoteAddr(), quiet.Round(10*time.Millisecond)))
 				return
 			}
+
 			silence.Reset(deadAfter - quiet)
 		case <-expires.C:
 			l.end(fmt.Errorf("the certificate that node %s connected with expired at %s", l.peer.NodeID, until.UTC().Format(time.RFC3339)))
@@ -156,9 +165,11 @@ func (l *Link) end(cause error) {
 	if l.ctx.Err() != nil {
 		return
 	}
+
 	if cause == nil {
 		cause = ErrClosed
 	}
+
 	l.cancel(cause)
 	_ = l.conn.Close() // first, so that nothing below waits for a peer that does not answer
 	_ = l.mux.Close()
@@ -200,8 +211,10 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 		if r.Body != nil {
 			_ = r.Body.Close()
 		}
+
 		return nil, err
 	}
+
 	if r.URL.Scheme != "http" || r.URL.Host == "" {
 		r = r.Clone(r.Context())
 		r.URL.Scheme = "http"
@@ -209,12 +222,16 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 			r.URL.Host = l.peer.NodeID
 		}
 	}
+
 	return l.transport.RoundTrip(r)
 }
 
 // Client is an HTTP client for the peer. It follows no redirects: a peer must not send us elsewhere.
 func (l *Link) Client() *http.Client {
-	return &http.Client{Transport: l, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	return &http.Client{
+		Transport:     l,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 }
 
 // DialContext opens a stream to the peer's HTTP server, for those who write requests themselves (hijacking). The
@@ -234,6 +251,7 @@ func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 		if r.err != nil {
 			return nil, errors.Join(fmt.Errorf("opening a stream to node %s: %w", l.peer.NodeID, r.err), l.Err())
 		}
+
 		return l.add(r.s, nil), nil
 	case <-ctx.Done():
 		go func() {
@@ -254,12 +272,14 @@ func (l *Link) add(y *yamux.Stream, release func()) *stream {
 	if release != nil {
 		l.highest = max(l.highest, id)
 	}
+
 	_, stopped := l.early[id]
 	delete(l.early, id)
 	l.mu.Unlock()
 	if stopped {
 		s.stop()
 	}
+
 	return s
 }
 
@@ -277,9 +297,11 @@ func (l *Link) stopStream(id uint32) {
 		if len(l.early) >= maxStreams { // of streams that yamux turned away
 			clear(l.early)
 		}
+
 		l.early[id] = struct{}{}
 	}
 	l.mu.Unlock()
+
 	if s != nil {
 		s.stop()
 	}
@@ -297,11 +319,13 @@ func (a *streamListener) Accept() (net.Conn, error) {
 	case <-a.l.ctx.Done():
 		return nil, context.Cause(a.l.ctx)
 	}
+
 	s, err := a.l.mux.AcceptStream()
 	if err != nil {
 		<-a.l.ctx.Done() // watch knows why
 		return nil, context.Cause(a.l.ctx)
 	}
+
 	return a.l.add(s, func() { <-a.slots }), nil
 }
 

@@ -39,6 +39,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	if s.closed.Load() {
 		return 0, net.ErrClosed
 	}
+
 	n, err := s.Stream.Read(p)
 	switch {
 	case err == nil:
@@ -52,6 +53,7 @@ func (s *stream) Read(p []byte) (int, error) {
 		s.sawEnd.Store(true)
 		return n, io.EOF
 	}
+
 	return n, s.translate(err)
 }
 
@@ -65,6 +67,7 @@ func (s *stream) Write(p []byte) (n int, err error) {
 		if s.stopped.Load() {
 			return n, syscall.EPIPE
 		}
+
 		k, err := s.Stream.Write(part)
 		n += k
 		if err != nil {
@@ -92,6 +95,7 @@ func (s *stream) translate(err error) error {
 	case errors.Is(err, yamux.ErrStreamClosed):
 		return net.ErrClosed
 	}
+
 	return err
 }
 
@@ -107,6 +111,7 @@ func (s *stream) Close() error {
 		if !s.sawEnd.Load() {
 			s.link.control.stop(s.StreamID())
 		}
+
 		s.link.remove(s)
 		if s.release != nil {
 			s.release()

@@ -48,6 +48,7 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			c := resp.Body.(io.ReadWriteCloser)
 			defer c.Close()
 			go func() {
@@ -58,11 +59,13 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if want := append(bytes.Clone(data), fmt.Sprintf("end %d", len(data))...); !bytes.Equal(got, want) {
 				t.Errorf("%d bytes came back of %d", len(got), len(want))
 			}
 		})
 	}
+
 	t.Run("through a reverse proxy", func(t *testing.T) {
 		front := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "peer"})
 		front.Transport = l
@@ -71,6 +74,7 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go hs.Serve(ln)
 		defer hs.Close()
 		c, err := net.Dial("tcp", ln.Addr().String())
@@ -78,12 +82,14 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		upgradeRequest("http://x/exec").Write(c)
 		br := bufio.NewReader(c)
 		resp, err := http.ReadResponse(br, nil)
 		if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
 			t.Fatalf("%v %v", resp, err)
 		}
+
 		go func() {
 			c.Write(data)
 			c.(*net.TCPConn).CloseWrite()
@@ -98,23 +104,27 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	stopped := make(chan error, 1)
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c, rw, _ := w.(http.Hijacker).Hijack()
-		defer c.Close()
-		fmt.Fprint(rw, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
-		rw.Flush()
-		for { // like logs -f of a busy container, whose reader went away
-			if _, err := c.Write(make([]byte, 32<<10)); err != nil {
-				stopped <- err
-				return
+	srv := serve(t, ServerConfig{
+		Identity: s.manager("m1"),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c, rw, _ := w.(http.Hijacker).Hijack()
+			defer c.Close()
+			fmt.Fprint(rw, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+			rw.Flush()
+			for { // like logs -f of a busy container, whose reader went away
+				if _, err := c.Write(make([]byte, 32<<10)); err != nil {
+					stopped <- err
+					return
+				}
 			}
-		}
-	})})
+		}),
+	})
 	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	io.ReadFull(resp.Body, make([]byte, 100))
 	resp.Body.Close()
 	select {
@@ -122,6 +132,7 @@ func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Fatal("the writer hangs")
 	}
+
 	eventually(t, "yamux forgets the stream", func() bool { return l.mux.NumStreams() == 1 })
 	back, _ := srv.Link("w1")
 	eventually(t, "yamux forgets the stream there", func() bool { return back.mux.NumStreams() == 1 })
@@ -130,23 +141,28 @@ func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const size = 512 << 10 // fits in a window, so that the writer does not wait for the reader
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c, rw, _ := w.(http.Hijacker).Hijack()
-		fmt.Fprint(rw, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
-		rw.Flush()
-		c.Write(make([]byte, size))
-		c.Close() // without having read the client's direction to its end
-	})})
+	srv := serve(t, ServerConfig{
+		Identity: s.manager("m1"),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c, rw, _ := w.(http.Hijacker).Hijack()
+			fmt.Fprint(rw, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
+			rw.Flush()
+			c.Write(make([]byte, size))
+			c.Close() // without having read the client's direction to its end
+		}),
+	})
 	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	for range 20 {
 		resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		n, err := io.Copy(io.Discard, resp.Body)
 		if n != size || err != nil {
 			t.Fatalf("%d bytes of %d, %v", n, size, err)
 		}
+
 		resp.Body.Close()
 	}
 }
@@ -154,11 +170,14 @@ func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	began, ended := make(chan struct{}), make(chan struct{})
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		close(began)
-		<-r.Context().Done()
-		close(ended)
-	})})
+	srv := serve(t, ServerConfig{
+		Identity: s.manager("m1"),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			close(began)
+			<-r.Context().Done()
+			close(ended)
+		}),
+	})
 	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	ctx, cancel := context.WithCancel(t.Context())
 	r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://peer/", nil)
@@ -166,6 +185,7 @@ func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 	if _, err := l.RoundTrip(r); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
+
 	select {
 	case <-ended:
 	case <-time.After(10 * time.Second):
@@ -181,6 +201,7 @@ func TestABrokenLinkIsNotTheOrderlyEndOfAStream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv.Disconnect("w1")
 	if _, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v", err)

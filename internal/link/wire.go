@@ -29,13 +29,19 @@ type wireConn struct {
 // newWireConn sets the connection's timers: what was sent and not acknowledged for deadAfter ends it.
 func newWireConn(c net.Conn, deadAfter time.Duration) *wireConn {
 	if t, ok := c.(*net.TCPConn); ok {
-		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: deadAfter, Interval: deadAfter, Count: 2})
+		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{
+			Enable:   true,
+			Idle:     deadAfter,
+			Interval: deadAfter,
+			Count:    2,
+		})
 		if rc, err := t.SyscallConn(); err == nil {
 			_ = rc.Control(func(fd uintptr) {
 				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadAfter.Milliseconds()))
 			})
 		}
 	}
+
 	return &wireConn{Conn: c, began: time.Now()}
 }
 
@@ -86,17 +92,21 @@ func (m *muxConn) Write(p []byte) (int, error) {
 			m.buf, m.waiting = append(m.buf[:0], p...), true
 			return len(p), nil
 		}
+
 		return m.Conn.Write(p)
 	}
+
 	m.waiting = false
 	if len(p) <= muxJoin {
 		m.buf = append(m.buf, p...)
 		p = nil
 	}
+
 	n := len(m.buf) - muxHeader
 	if _, err := m.Conn.Write(m.buf); err != nil || p == nil {
 		return n, err
 	}
+
 	return m.Conn.Write(p)
 }
 
@@ -122,9 +132,11 @@ func writeWelcome(c net.Conn, refusal error) error {
 		if errors.As(refusal, &cut) {
 			b[0] = codeSuperseded
 		}
+
 		binary.BigEndian.PutUint16(b[1:], uint16(len(text)))
 		b = append(b, text...)
 	}
+
 	_, err := c.Write(b)
 	return err
 }
@@ -135,10 +147,12 @@ func readWelcome(c net.Conn) error {
 	if _, err := io.ReadFull(c, head[:]); err != nil {
 		return err
 	}
+
 	n := binary.BigEndian.Uint16(head[1:])
 	if n > maxReason || head[0] > codeSuperseded {
 		return errors.New("what answers there is no manager of a swarm")
 	}
+
 	text := make([]byte, n)
 	if _, err := io.ReadFull(c, text); err != nil {
 		return err
@@ -146,6 +160,7 @@ func readWelcome(c net.Conn) error {
 	if head[0] != codeWelcome {
 		return &RefusedError{Reason: string(text), Superseded: head[0] == codeSuperseded}
 	}
+
 	return nil
 }
 
@@ -166,6 +181,7 @@ func verify(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, e
 	if len(certs) == 0 {
 		return Peer{}, errors.New("no certificate was presented")
 	}
+
 	p, err := pki.PeerOf(certs, id.Roots, now)
 	switch {
 	case err != nil && id.Former(certs[0]):
@@ -173,9 +189,11 @@ func verify(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, e
 	case err != nil:
 		return Peer{}, err
 	}
+
 	if p.SwarmID != id.SwarmID {
 		return Peer{}, fmt.Errorf("node %s is one of swarm %s, not of %s", p.NodeID, p.SwarmID, id.SwarmID)
 	}
+
 	return p, nil
 }
 
@@ -201,6 +219,7 @@ func dialManager(ctx context.Context, dial Dialer, addr, proto string, id *pki.I
 	if id == nil {
 		return nil, errors.New("this node has no certificate of a swarm")
 	}
+
 	s := &secured{}
 	c := baseTLS(proto)
 	c.NextProtos = append(c.NextProtos, hints...)
@@ -211,15 +230,18 @@ func dialManager(ctx context.Context, dial Dialer, addr, proto string, id *pki.I
 		if err == nil && s.peer.Role != swarm.NodeRoleManager {
 			err = fmt.Errorf("node %s is not a manager", s.peer.NodeID)
 		}
+
 		if err == nil {
 			s.until = validUntil(cs.PeerCertificates[0])
 		}
+
 		return err
 	}
 	var err error
 	if s.raw, s.conn, err = dialTLS(ctx, dial, addr, c, deadAfter); err != nil {
 		return nil, err
 	}
+
 	err = withDeadline(ctx, s.conn, func() error { return readWelcome(s.conn) })
 	if err != nil {
 		var refused *RefusedError
@@ -228,8 +250,10 @@ func dialManager(ctx context.Context, dial Dialer, addr, proto string, id *pki.I
 		} else {
 			err = fmt.Errorf("the manager at %s did not take this node: %w", addr, err)
 		}
+
 		return nil, errors.Join(err, s.raw.Close())
 	}
+
 	return s, nil
 }
 
@@ -253,6 +277,7 @@ func dialTLS(ctx context.Context, dial Dialer, addr string, c *tls.Config, deadA
 	if err != nil {
 		return nil, nil, unreachable(addr, began, err)
 	}
+
 	w := newWireConn(raw, deadAfter)
 	conn := tls.Client(w, c)
 	if err := conn.HandshakeContext(ctx); err != nil {
@@ -261,8 +286,10 @@ func dialTLS(ctx context.Context, dial Dialer, addr string, c *tls.Config, deadA
 		if errors.As(err, &ne) && ne.Timeout() || errors.Is(err, context.DeadlineExceeded) {
 			return nil, nil, unreachable(addr, began, err)
 		}
+
 		return nil, nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
 	}
+
 	return w, conn, nil
 }
 
@@ -276,9 +303,11 @@ func withDeadline(ctx context.Context, c net.Conn, fn func() error) error {
 	if d, ok := ctx.Deadline(); ok && d.Before(limit) {
 		limit = d
 	}
+
 	if err := c.SetDeadline(limit); err != nil {
 		return err
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(past) })
 	err := fn()
 	if !stop() && err == nil {
@@ -287,5 +316,6 @@ func withDeadline(ctx context.Context, c net.Conn, fn func() error) error {
 	if err != nil {
 		return err
 	}
+
 	return c.SetDeadline(time.Time{})
 }

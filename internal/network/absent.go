@@ -11,20 +11,24 @@ func (d Desired) Without(gone map[string]bool) Desired {
 	if len(gone) == 0 {
 		return d
 	}
+
 	if d.Ingress != nil {
 		in, lost := *d.Ingress, endpointsOn(d.Ingress.Endpoints, gone)
 		in.Ports = slices.Clone(in.Ports)
 		for i, p := range in.Ports {
 			in.Ports[i].Backends = slices.DeleteFunc(slices.Clone(p.Backends), func(b Backend) bool { return lost[b.Addr] })
 		}
+
 		d.Ingress = &in
 	}
+
 	d.Overlays = slices.Clone(d.Overlays)
 	for i, old := range d.Overlays {
 		lost := endpointsOn(old.Endpoints, gone)
 		if len(lost) == 0 {
 			continue
 		}
+
 		remain := func(addrs []netip.Addr) []netip.Addr {
 			return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return lost[a] })
 		}
@@ -33,11 +37,14 @@ func (d Desired) Without(gone map[string]bool) Desired {
 		for j := range o.VIPs {
 			o.VIPs[j].Backends = remain(o.VIPs[j].Backends)
 		}
+
 		for j := range o.Names {
 			o.Names[j].Addrs = remain(o.Names[j].Addrs)
 		}
+
 		d.Overlays[i] = &o
 	}
+
 	return d
 }
 
@@ -58,12 +65,14 @@ func (d Desired) Signs() map[string]netip.AddrPort {
 	if d.Ingress == nil {
 		return out
 	}
+
 	on := map[netip.Addr]string{}
 	for _, e := range d.Ingress.Endpoints {
 		if e.NodeID != d.Self {
 			on[e.Addr] = e.NodeID
 		}
 	}
+
 	for _, p := range d.Ingress.Ports {
 		for _, b := range p.Backends {
 			if node := on[b.Addr]; node != "" && p.Protocol == "tcp" {
@@ -71,5 +80,6 @@ func (d Desired) Signs() map[string]netip.AddrPort {
 			}
 		}
 	}
+
 	return out
 }

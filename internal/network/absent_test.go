@@ -27,9 +27,11 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 	if diff := cmp.Diff(make([]Backend{{a, 80}}, []netip.Addr{a}), d.Without(map[string]bool{"n2": true}), equal); diff != "" {
 		t.Error(diff)
 	}
+
 	if diff := cmp.Diff(whole(), d, equal); diff != "" {
 		t.Errorf("what it was made of has changed: %s", diff)
 	}
+
 	if diff := cmp.Diff(map[string]netip.AddrPort{"n2": netip.AddrPortFrom(b, 80)}, d.Signs(), equal); diff != "" {
 		t.Error(diff)
 	}

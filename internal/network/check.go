@@ -44,6 +44,7 @@ func Differences(want, have Desired) []Finding {
 	for _, o := range have.Overlays {
 		told[o.ID] = o
 	}
+
 	for _, o := range want.Overlays {
 		had := told[o.ID]
 		delete(told, o.ID)
@@ -54,9 +55,11 @@ func Differences(want, have Desired) []Finding {
 			say(o.ID, compareOverlays(o, had))
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(told)) {
 		say(id, []string{"the node was told of it and has no task on it"})
 	}
+
 	return out
 }
 
@@ -87,6 +90,7 @@ func compare[T any](what string, want, have []T, key func(T) string) []string {
 		for _, x := range list {
 			out[key(x)] = strings.TrimSpace(fmt.Sprintf("%+v", x))
 		}
+
 		return out
 	}
 	a, b := texts(want), texts(have)
@@ -105,5 +109,6 @@ func compare[T any](what string, want, have []T, key func(T) string) []string {
 			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node was told %s", what, k, w, h))
 		}
 	}
+
 	return out
 }

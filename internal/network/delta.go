@@ -55,8 +55,10 @@ func Diff(old, new *Ingress) *Delta {
 		if old == nil {
 			return nil
 		}
+
 		return &Delta{Gone: true}
 	}
+
 	d := &Delta{}
 	if old == nil {
 		d.Head = new.head()
@@ -64,6 +66,7 @@ func Diff(old, new *Ingress) *Delta {
 	} else if *old.head() != *new.head() {
 		d.Head = new.head()
 	}
+
 	d.DropNodes, d.PutNodes = diff(old.Nodes, new.Nodes, func(n Node) string { return n.ID })
 	d.DropOwn, d.PutOwn = diff(old.Own, new.Own, itself)
 	d.DropEndpoints, d.PutEndpoints = diff(old.Endpoints, new.Endpoints, func(e Endpoint) netip.Addr { return e.Addr })
@@ -71,6 +74,7 @@ func Diff(old, new *Ingress) *Delta {
 	if d.Head == nil && len(d.DropNodes)+len(d.PutNodes)+len(d.DropOwn)+len(d.PutOwn)+len(d.DropEndpoints)+len(d.PutEndpoints)+len(d.Ports) == 0 {
 		return nil
 	}
+
 	return d
 }
 
@@ -83,13 +87,16 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 	case d.Gone:
 		return nil
 	}
+
 	out := &Ingress{}
 	if old != nil {
 		*out = *old
 	}
+
 	if h := d.Head; h != nil {
 		out.Subnet, out.Subnet6, out.VNI, out.Port, out.Encrypted = h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted
 	}
+
 	out.Nodes = patch(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
 	out.Own = patch(out.Own, d.DropOwn, d.PutOwn, itself, netip.Addr.Compare)
 	out.Endpoints = patch(out.Endpoints, d.DropEndpoints, d.PutEndpoints, func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
@@ -105,11 +112,13 @@ func (d *Delta) String() string {
 	case d.Gone:
 		return "no routing mesh any more"
 	}
+
 	s := fmt.Sprintf("nodes +%d -%d, endpoints +%d -%d, ports %d",
 		len(d.PutNodes), len(d.DropNodes), len(d.PutEndpoints), len(d.DropEndpoints), len(d.Ports))
 	if h := d.Head; h != nil {
 		s = fmt.Sprintf("subnet %s, %s, VNI %d, port %d, encrypted: %v, ", h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted) + s
 	}
+
 	return s
 }
 
@@ -130,17 +139,21 @@ func diff[K, V comparable](old, new []V, key func(V) K) (drop []K, put []V) {
 	for _, v := range old {
 		had[key(v)] = v
 	}
+
 	for _, v := range new {
 		if o, ok := had[key(v)]; !ok || o != v {
 			put = append(put, v)
 		}
+
 		delete(had, key(v))
 	}
+
 	for _, v := range old {
 		if _, gone := had[key(v)]; gone {
 			drop = append(drop, key(v))
 		}
 	}
+
 	return drop, put
 }
 
@@ -149,16 +162,20 @@ func patch[K, V comparable](old []V, drop []K, put []V, key func(V) K, order fun
 	if len(drop)+len(put) == 0 {
 		return old
 	}
+
 	all := make(map[K]V, len(old)+len(put))
 	for _, v := range old {
 		all[key(v)] = v
 	}
+
 	for _, k := range drop {
 		delete(all, k)
 	}
+
 	for _, v := range put {
 		all[key(v)] = v
 	}
+
 	return slices.SortedFunc(maps.Values(all), func(a, b V) int { return order(key(a), key(b)) })
 }
 
@@ -169,6 +186,7 @@ func diffPorts(old, new []Port) []PortDelta {
 	for _, p := range old {
 		had[p.key()] = p
 	}
+
 	var out []PortDelta
 	for _, p := range new {
 		o, ok := had[p.key()]
@@ -179,11 +197,13 @@ func diffPorts(old, new []Port) []PortDelta {
 			out = append(out, d)
 		}
 	}
+
 	for _, p := range old {
 		if _, gone := had[p.key()]; gone {
 			out = append(out, PortDelta{Protocol: p.Protocol, Published: p.Published, Gone: true})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b PortDelta) int {
 		return comparePorts(portKey{a.Protocol, a.Published}, portKey{b.Protocol, b.Published})
 	})
@@ -194,17 +214,21 @@ func patchPorts(old []Port, deltas []PortDelta) []Port {
 	if len(deltas) == 0 {
 		return old
 	}
+
 	all := make(map[portKey]Port, len(old))
 	for _, p := range old {
 		all[p.key()] = p
 	}
+
 	for _, d := range deltas {
 		k := portKey{d.Protocol, d.Published}
 		if d.Gone {
 			delete(all, k)
 			continue
 		}
+
 		all[k] = Port{d.Protocol, d.Published, patch(all[k].Backends, d.Drop, d.Put, itself, compareBackends), d.Publishing}
 	}
+
 	return slices.SortedFunc(maps.Values(all), func(a, b Port) int { return comparePorts(a.key(), b.key()) })
 }

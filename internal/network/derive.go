@@ -36,27 +36,44 @@ func Derive(in Input) *Ingress {
 	if !ok {
 		return nil
 	}
-	ing := &Ingress{Subnet: subnet, Subnet6: subnet6(in.Network), VNI: vni, Port: in.Port, Encrypted: in.Network.Encrypted()}
+
+	ing := &Ingress{
+		Subnet:    subnet,
+		Subnet6:   subnet6(in.Network),
+		VNI:       vni,
+		Port:      in.Port,
+		Encrypted: in.Network.Encrypted(),
+	}
 	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: may take new connections
 	for _, n := range in.Nodes {
 		u := underlay(n)
 		if n.Index == 0 || !subnet.Contains(n.IngressAddr) || !u.IsValid() {
 			continue
 		}
-		on := Node{ID: n.ID, Index: n.Index, Underlay: u, Addr: n.IngressAddr, Six: slices.ContainsFunc(n.Addrs, netip.Addr.Is6)}
+
+		on := Node{
+			ID:       n.ID,
+			Index:    n.Index,
+			Underlay: u,
+			Addr:     n.IngressAddr,
+			Six:      slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
+		}
 		if ing.Encrypted {
 			if on.Seal = sealOf(n); on.Seal == (Seal{}) {
 				continue
 			}
 		}
+
 		ing.Nodes = append(ing.Nodes, on)
 		for _, a := range n.Addrs {
 			if !a.IsLoopback() && a != u {
 				ing.Own = append(ing.Own, a)
 			}
 		}
+
 		reachable[n.ID] = n.Status.State != swarm.NodeStateDown && (!ing.Encrypted || n.Encryption.Can())
 	}
+
 	slices.SortFunc(ing.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(ing.Own, netip.Addr.Compare)
 	ing.Own = slices.Compact(ing.Own)
@@ -69,12 +86,14 @@ func Derive(in Input) *Ingress {
 		if t.NodeID == "" || !a.IsValid() || t.Ended() || taken[a] {
 			continue
 		}
+
 		taken[a] = true
 		ing.Endpoints = append(ing.Endpoints, Endpoint{Addr: a, NodeID: t.NodeID})
 		if t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && reachable[t.NodeID] {
 			byService[t.ServiceID] = append(byService[t.ServiceID], a)
 		}
 	}
+
 	slices.SortFunc(ing.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })
 	ing.Ports = ports(in.Services, byService)
 	return ing
@@ -91,15 +110,18 @@ func ports(services []*cluster.Service, backends map[string][]netip.Addr) []Port
 			if c.PublishMode == swarm.PortConfigPublishModeHost || !inRange(c.PublishedPort) || !inRange(c.TargetPort) || taken[k] {
 				continue
 			}
+
 			taken[k] = true
 			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: how}
 			for _, a := range backends[s.ID] {
 				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})
 			}
+
 			slices.SortFunc(p.Backends, compareBackends)
 			out = append(out, p)
 		}
 	}
+
 	slices.SortFunc(out, func(a, b Port) int { return comparePorts(a.key(), b.key()) })
 	return out
 }

@@ -52,7 +52,12 @@ func service(id string, ports ...swarm.PortConfig) *cluster.Service {
 }
 
 func published(protocol string, target, port uint32) swarm.PortConfig {
-	return swarm.PortConfig{Protocol: mobynet.IPProtocol(protocol), TargetPort: target, PublishedPort: port, PublishMode: swarm.PortConfigPublishModeIngress}
+	return swarm.PortConfig{
+		Protocol:      mobynet.IPProtocol(protocol),
+		TargetPort:    target,
+		PublishedPort: port,
+		PublishMode:   swarm.PortConfigPublishModeIngress,
+	}
 }
 
 func TestDerive(t *testing.T) {
@@ -66,7 +71,12 @@ func TestDerive(t *testing.T) {
 		Services: []*cluster.Service{
 			service("web", published("tcp", 80, 8080), published("udp", 53, 5353)),
 			service("idle", published("", 80, 8081)),
-			service("host", swarm.PortConfig{Protocol: "tcp", TargetPort: 80, PublishedPort: 8082, PublishMode: swarm.PortConfigPublishModeHost}),
+			service("host", swarm.PortConfig{
+				Protocol:      "tcp",
+				TargetPort:    80,
+				PublishedPort: 8082,
+				PublishMode:   swarm.PortConfigPublishModeHost,
+			}),
 		},
 		Tasks: []*cluster.Task{
 			task("runs", "web", "n1", "10.0.0.11", run, run),
@@ -88,15 +98,56 @@ func TestDerive(t *testing.T) {
 	in.Nodes[1].Addrs = []netip.Addr{addr("::1")}
 	web := func(port uint16) []Backend { return []Backend{{addr("10.0.0.10"), port}, {addr("10.0.0.11"), port}} }
 	want := &Ingress{
-		Subnet: netip.MustParsePrefix("10.0.0.0/24"), Subnet6: netip.MustParsePrefix("fd07::/64"), VNI: 4096, Port: 4789,
+		Subnet:  netip.MustParsePrefix("10.0.0.0/24"),
+		Subnet6: netip.MustParsePrefix("fd07::/64"),
+		VNI:     4096,
+		Port:    4789,
 		Nodes: []Node{
-			{ID: "n1", Index: 1, Underlay: addr("192.0.2.1"), Addr: addr("10.0.0.1"), Six: true}, {ID: "n2", Index: 2, Underlay: addr("192.0.2.2"), Addr: addr("10.0.0.2"), Six: true},
-			{ID: "n3", Index: 3, Underlay: addr("198.51.100.3"), Addr: addr("10.0.0.3")},
+			{
+				ID:       "n1",
+				Index:    1,
+				Underlay: addr("192.0.2.1"),
+				Addr:     addr("10.0.0.1"),
+				Six:      true,
+			}, {
+				ID:       "n2",
+				Index:    2,
+				Underlay: addr("192.0.2.2"),
+				Addr:     addr("10.0.0.2"),
+				Six:      true,
+			},
+			{
+				ID:       "n3",
+				Index:    3,
+				Underlay: addr("198.51.100.3"),
+				Addr:     addr("10.0.0.3"),
+			},
 		},
 		Own: addrs("203.0.113.9", "2001:db8::1"),
 		Endpoints: []Endpoint{
-			{Addr: addr("10.0.0.10"), NodeID: "n3"}, {Addr: addr("10.0.0.11"), NodeID: "n1"}, {Addr: addr("10.0.0.12"), NodeID: "n2"}, {Addr: addr("10.0.0.13"), NodeID: "n1"},
-			{Addr: addr("10.0.0.14"), NodeID: "n1"}, {Addr: addr("10.0.0.15"), NodeID: "n1"}, {Addr: addr("10.0.0.18"), NodeID: "unnumbered"},
+			{
+				Addr:   addr("10.0.0.10"),
+				NodeID: "n3",
+			}, {
+				Addr:   addr("10.0.0.11"),
+				NodeID: "n1",
+			}, {
+				Addr:   addr("10.0.0.12"),
+				NodeID: "n2",
+			}, {
+				Addr:   addr("10.0.0.13"),
+				NodeID: "n1",
+			},
+			{
+				Addr:   addr("10.0.0.14"),
+				NodeID: "n1",
+			}, {
+				Addr:   addr("10.0.0.15"),
+				NodeID: "n1",
+			}, {
+				Addr:   addr("10.0.0.18"),
+				NodeID: "unnumbered",
+			},
 		},
 		Ports: []Port{{"tcp", 8080, web(80), nil}, {"tcp", 8081, nil, nil}, {"udp", 5353, web(53), nil}},
 	}
@@ -108,22 +159,47 @@ func TestDerive(t *testing.T) {
 // TestDeriveEncrypted: an encrypted mesh has the nodes' keys, not the nodes that have told none, and no new connections for those that
 // fail to encrypt.
 func TestDeriveEncrypted(t *testing.T) {
-	in := Input{Network: ingressNetwork(), Port: 4789, Services: []*cluster.Service{service("web", published("tcp", 80, 8080))}}
+	in := Input{
+		Network:  ingressNetwork(),
+		Port:     4789,
+		Services: []*cluster.Service{service("web", published("tcp", 80, 8080))},
+	}
 	in.Network.DriverState.Options[cluster.OptionEncrypted] = ""
-	for i, e := range []cluster.Encryption{{Key: "a", Port: 7946}, {}, {Key: "c", Port: 7947, Failure: "no /dev/net/tun"}} {
+	for i, e := range []cluster.Encryption{{
+		Key:  "a",
+		Port: 7946,
+	}, {}, {
+		Key:     "c",
+		Port:    7947,
+		Failure: "no /dev/net/tun",
+	}} {
 		n := node(fmt.Sprintf("n%d", i+1), uint16(i+1), swarm.NodeStateReady)
 		n.Encryption = e
 		in.Nodes = append(in.Nodes, n)
 		in.Tasks = append(in.Tasks, task("t"+n.ID, "web", n.ID, fmt.Sprintf("10.0.0.%d", 11+i), swarm.TaskStateRunning, swarm.TaskStateRunning))
 	}
+
 	got, addr := Derive(in), netip.MustParseAddr
 	want := []Node{
-		{ID: "n1", Index: 1, Underlay: addr("192.0.2.1"), Addr: addr("10.0.0.1"), Seal: Seal{1, "a", 7946}},
-		{ID: "n3", Index: 3, Underlay: addr("192.0.2.3"), Addr: addr("10.0.0.3"), Seal: Seal{3, "c", 7947}},
+		{
+			ID:       "n1",
+			Index:    1,
+			Underlay: addr("192.0.2.1"),
+			Addr:     addr("10.0.0.1"),
+			Seal:     Seal{1, "a", 7946},
+		},
+		{
+			ID:       "n3",
+			Index:    3,
+			Underlay: addr("192.0.2.3"),
+			Addr:     addr("10.0.0.3"),
+			Seal:     Seal{3, "c", 7947},
+		},
 	}
 	if d := cmp.Diff(want, got.Nodes, byValue); d != "" || !got.Encrypted {
 		t.Error(got.Encrypted, d)
 	}
+
 	if d := cmp.Diff([]Backend{{addr("10.0.0.11"), 80}}, got.Ports[0].Backends, byValue); d != "" {
 		t.Error(d)
 	}
@@ -148,12 +224,14 @@ func inputs(t *rapid.T) Input {
 	if pick("encrypted", 2) == 0 {
 		in.Network.DriverState.Options[cluster.OptionEncrypted] = ""
 	}
+
 	for i := range pick("nodes", 4) {
 		n := node(fmt.Sprintf("n%d", i), uint16(i), []swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}[pick("down", 1)])
 		n.Encryption = cluster.Encryption{Key: []string{"", "a", "b"}[pick("key", 2)], Port: 7946}
 		n.Addrs = addrs([][]string{nil, {"203.0.113.1"}, {"::1", "fd01::1"}, {"::1", "fd01::1", "fd01::2"}}[pick("own addresses", 3)]...)
 		in.Nodes = append(in.Nodes, n)
 	}
+
 	for i := range pick("services", 3) {
 		s := service(fmt.Sprintf("s%d", i))
 		s.Spec.Labels = []map[string]string{nil, nil, {cluster.LabelSticky: "true"}, {cluster.LabelPublishAddress: "192.0.2.0/30"}}[pick("labels", 3)]
@@ -161,14 +239,17 @@ func inputs(t *rapid.T) Input {
 			s.Endpoint.Ports = append(s.Endpoint.Ports,
 				published([]string{"tcp", "udp", ""}[pick("proto", 2)], uint32(80+pick("target", 1)), uint32(8080+pick("port", 3))))
 		}
+
 		in.Services = append(in.Services, s)
 	}
+
 	states := []swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateStarting, swarm.TaskStateFailed}
 	wants := []swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateShutdown}
 	for i := range pick("tasks", 8) {
 		in.Tasks = append(in.Tasks, task(fmt.Sprintf("t%d", i), fmt.Sprintf("s%d", pick("service", 3)), fmt.Sprintf("n%d", pick("node", 4)),
 			fmt.Sprintf("10.0.0.%d", 10+pick("addr", 9)), states[pick("state", 2)], wants[pick("wants", 1)]))
 	}
+
 	return in
 }
 
@@ -204,24 +285,30 @@ func TestDeltaMakesTheOneOutOfTheOther(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		d := Diff(a, b)
 		wire, err := store.Marshal(d)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var received *Delta
 		if err := store.Unmarshal(wire, &received); err != nil {
 			t.Fatal(err)
 		}
+
 		if diff := cmp.Diff(b, received.Apply(a), byValue); diff != "" {
 			t.Fatalf("%v: %s", d, diff)
 		}
+
 		if after, _ := store.Marshal(a); string(before) != string(after) {
 			t.Fatal("Apply changed the state that it was applied to")
 		}
+
 		if a.Equal(b) != (d == nil) || !b.Equal(received.Apply(a)) {
 			t.Fatalf("Equal is %v, the difference is %v", a.Equal(b), d)
 		}
+
 		if Diff(b, b) != nil {
 			t.Fatalf("a difference between a state and itself: %v", Diff(b, b))
 		}
@@ -230,10 +317,15 @@ func TestDeltaMakesTheOneOutOfTheOther(t *testing.T) {
 
 func TestDeltaIsSmall(t *testing.T) {
 	mesh := func(backends int) *Ingress {
-		in := Input{Network: ingressNetwork(), Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady)}, Services: []*cluster.Service{service("web", published("tcp", 80, 8080))}}
+		in := Input{
+			Network:  ingressNetwork(),
+			Nodes:    []*cluster.Node{node("n1", 1, swarm.NodeStateReady)},
+			Services: []*cluster.Service{service("web", published("tcp", 80, 8080))},
+		}
 		for i := range backends {
 			in.Tasks = append(in.Tasks, task(fmt.Sprintf("t%03d", i), "web", "n1", fmt.Sprintf("10.0.0.%d", 10+i), swarm.TaskStateRunning, swarm.TaskStateRunning))
 		}
+
 		return Derive(in)
 	}
 	d := Diff(mesh(100), mesh(99))

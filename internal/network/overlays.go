@@ -85,10 +85,12 @@ func (o *Overlay) Equal(p *Overlay) bool {
 	if o == p || o == nil || p == nil {
 		return o == p
 	}
+
 	a, b := *o, *p // reflection looks at the rest, whatever that is: it takes its time with what is long
 	for _, x := range []*Overlay{&a, &b} {
 		x.Peers, x.Endpoints, x.VIPs, x.Names = nil, nil, nil, nil
 	}
+
 	return slices.Equal(o.Peers, p.Peers) && slices.Equal(o.Endpoints, p.Endpoints) && slices.EqualFunc(o.VIPs, p.VIPs, VIP.Equal) &&
 		slices.EqualFunc(o.Names, p.Names, Name.Equal) && reflect.DeepEqual(a, b)
 }
@@ -113,26 +115,55 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 		if _, _, ok := n.Subnet(); n.Spec.Ingress || !ok || n.VNI() == 0 {
 			continue
 		}
+
 		var subnets []Subnet
 		for _, c := range n.Subnets() {
 			subnets = append(subnets, Subnet{c.Subnet, c.Gateway})
 		}
+
 		slices.SortStableFunc(subnets, func(a, b Subnet) int { return cmp.Compare(a.Prefix.Addr().BitLen(), b.Prefix.Addr().BitLen()) })
-		d.networks[n.ID] = &overlayParts{peers: map[string]Peer{}, taken: map[netip.Addr]bool{}, running: map[string][]netip.Addr{}, names: map[string][]netip.Addr{}, aliases: map[string]bool{}, hosts: map[string][]netip.Addr{}, overlay: Overlay{
-			ID: n.ID, Name: n.Spec.Name, Subnets: subnets, VNI: n.VNI(), Port: in.Port, MTU: n.MTU(), Internal: n.Spec.Internal, Encrypted: n.Encrypted(),
-		}}
+		d.networks[n.ID] = &overlayParts{
+			peers:   map[string]Peer{},
+			taken:   map[netip.Addr]bool{},
+			running: map[string][]netip.Addr{},
+			names:   map[string][]netip.Addr{},
+			aliases: map[string]bool{},
+			hosts:   map[string][]netip.Addr{},
+			overlay: Overlay{
+				ID:        n.ID,
+				Name:      n.Spec.Name,
+				Subnets:   subnets,
+				VNI:       n.VNI(),
+				Port:      in.Port,
+				MTU:       n.MTU(),
+				Internal:  n.Spec.Internal,
+				Encrypted: n.Encrypted(),
+			},
+		}
 	}
+
 	if len(d.networks) == 0 {
 		return nil
 	}
+
 	for _, n := range in.Nodes {
 		if u := underlay(n); u.IsValid() {
-			d.nodes[n.ID] = peerState{peer: Peer{NodeID: n.ID, Underlay: u}, seal: sealOf(n), reachable: n.Status.State != swarm.NodeStateDown, record: n}
+			d.nodes[n.ID] = peerState{
+				peer: Peer{
+					NodeID:   n.ID,
+					Underlay: u,
+				},
+				seal:      sealOf(n),
+				reachable: n.Status.State != swarm.NodeStateDown,
+				record:    n,
+			}
 		}
 	}
+
 	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), func(a, b *cluster.Task) int { return cmp.Compare(a.ID, b.ID) }) {
 		d.task(t)
 	}
+
 	for _, s := range slices.SortedFunc(slices.Values(in.Services), func(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) }) {
 		for _, n := range s.Spec.TaskTemplate.Networks {
 			if p := d.networks[n.Target]; p != nil {
@@ -140,12 +171,14 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			}
 		}
 	}
+
 	var out []*Overlay
 	for _, p := range d.networks {
 		if len(p.overlay.Endpoints) > 0 {
 			out = append(out, p.finish())
 		}
 	}
+
 	slices.SortFunc(out, func(a, b *Overlay) int { return cmp.Compare(a.ID, b.ID) })
 	return out
 }
@@ -196,16 +229,19 @@ func (d *deriving) task(t *cluster.Task) {
 	if !ok || t.Ended() {
 		return
 	}
+
 	for _, a := range t.NetworksAttachments {
 		p := d.networks[a.Network.ID]
 		addr := t.Address(a.Network.ID)
 		if p == nil || !addr.IsValid() || p.taken[addr] { // claims rule the last out
 			continue
 		}
+
 		peer, ok := n.on(&p.overlay)
 		if !ok {
 			continue
 		}
+
 		p.taken[addr] = true
 		addrs := []netip.Addr{addr}
 		addr6 := t.Address6(a.Network.ID)
@@ -213,24 +249,29 @@ func (d *deriving) task(t *cluster.Task) {
 			p.taken[addr6] = true
 			addrs = append(addrs, addr6)
 		}
+
 		p.overlay.Endpoints = append(p.overlay.Endpoints, Endpoint{Addr: addr, Addr6: addr6, NodeID: t.NodeID})
 		p.peers[t.NodeID] = peer
 		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || !n.reachable {
 			continue
 		}
+
 		if t.Attaches() {
 			for _, n := range t.Spec.Networks {
 				for i, name := range n.Aliases {
 					p.name(name, i > 0, addrs...)
 				}
 			}
+
 			continue
 		}
+
 		p.running[t.ServiceID] = append(p.running[t.ServiceID], addrs...)
 		slot := strconv.Itoa(t.Slot)
 		if t.Slot == 0 {
 			slot = t.NodeID
 		}
+
 		p.name(t.ServiceName+"."+slot+"."+t.ID, false, addrs...)
 		for _, h := range hostNames(t, n.record) {
 			p.hosts[h] = append(p.hosts[h], addrs...)
@@ -247,10 +288,17 @@ func hostNames(t *cluster.Task, n *cluster.Node) []string {
 	if c := t.Status.ContainerStatus; c != nil && len(c.ContainerID) >= shortID {
 		names = append(names, strings.ToLower(c.ContainerID[:shortID]))
 	}
-	at := template.Node{ID: n.ID, Hostname: n.Description.Hostname, OS: n.Description.Platform.OS, Architecture: n.Description.Platform.Architecture}
+
+	at := template.Node{
+		ID:           n.ID,
+		Hostname:     n.Description.Hostname,
+		OS:           n.Description.Platform.OS,
+		Architecture: n.Description.Platform.Architecture,
+	}
 	if h := strings.ToLower(template.Hostname(t, at)); h != "" && !slices.Contains(names, h) {
 		names = append(names, h)
 	}
+
 	return names
 }
 
@@ -278,12 +326,15 @@ func (p *overlayParts) service(s *cluster.Service, aliases []string) {
 					v.Backends = append(v.Backends, a)
 				}
 			}
+
 			o.VIPs = append(o.VIPs, v)
 		}
 	}
+
 	if at == nil {
 		at = running
 	}
+
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(aliases), s.Spec.Name)))) {
 		p.name(n, n != s.Spec.Name, at...)
 		p.name("tasks."+n, true, running...)
@@ -298,13 +349,16 @@ func (p *overlayParts) finish() *Overlay {
 			p.name(name, true, addrs...)
 		}
 	}
+
 	for _, peer := range p.peers {
 		o.Peers = append(o.Peers, peer)
 	}
+
 	for name, addrs := range p.names {
 		slices.SortFunc(addrs, netip.Addr.Compare)
 		o.Names = append(o.Names, Name{name, slices.Compact(addrs), p.aliases[name]})
 	}
+
 	slices.SortFunc(o.Peers, func(a, b Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	slices.SortFunc(o.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })
 	slices.SortFunc(o.VIPs, func(a, b VIP) int { return a.Addr.Compare(b.Addr) })

@@ -31,8 +31,12 @@ func serviceOn(id, networkID, vip string, aliases ...string) *cluster.Service {
 	s.ID, s.Spec.Name = id, id+"-Name"
 	s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: networkID, Aliases: aliases}}
 	if vip != "" {
-		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: networkID, Addr: netip.MustParsePrefix(vip + "/24")}}
+		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{
+			NetworkID: networkID,
+			Addr:      netip.MustParsePrefix(vip + "/24"),
+		}}
 	}
+
 	return s
 }
 
@@ -69,14 +73,49 @@ func TestDeriveOverlays(t *testing.T) {
 	}
 	got := DeriveOverlays(in, []*cluster.Network{overlayNetwork("b", "10.2.0.0/24", "4098"), overlayNetwork("a", "10.1.0.0/24", "4097"), ingress})
 	want := []*Overlay{{
-		ID: "a", Name: "name-of-a", Subnets: []Subnet{{netip.MustParsePrefix("10.1.0.0/24"), netip.MustParseAddr("10.1.0.1")}}, VNI: 4097, Port: 4789, MTU: 1400,
-		Peers: []Peer{{NodeID: "down", Underlay: netip.MustParseAddr("192.0.2.3")}, {NodeID: "n1", Underlay: netip.MustParseAddr("192.0.2.1")}, {NodeID: "n2", Underlay: netip.MustParseAddr("192.0.2.2")}},
+		ID:      "a",
+		Name:    "name-of-a",
+		Subnets: []Subnet{{netip.MustParsePrefix("10.1.0.0/24"), netip.MustParseAddr("10.1.0.1")}},
+		VNI:     4097,
+		Port:    4789,
+		MTU:     1400,
+		Peers: []Peer{{
+			NodeID:   "down",
+			Underlay: netip.MustParseAddr("192.0.2.3"),
+		}, {
+			NodeID:   "n1",
+			Underlay: netip.MustParseAddr("192.0.2.1"),
+		}, {
+			NodeID:   "n2",
+			Underlay: netip.MustParseAddr("192.0.2.2"),
+		}},
 		Endpoints: []Endpoint{
-			{Addr: netip.MustParseAddr("10.1.0.10"), NodeID: "n2"}, {Addr: netip.MustParseAddr("10.1.0.11"), NodeID: "n1"}, {Addr: netip.MustParseAddr("10.1.0.12"), NodeID: "n2"},
-			{Addr: netip.MustParseAddr("10.1.0.13"), NodeID: "down"}, {Addr: netip.MustParseAddr("10.1.0.15"), NodeID: "n1"}, {Addr: netip.MustParseAddr("10.1.0.20"), NodeID: "n1"},
+			{
+				Addr:   netip.MustParseAddr("10.1.0.10"),
+				NodeID: "n2",
+			}, {
+				Addr:   netip.MustParseAddr("10.1.0.11"),
+				NodeID: "n1",
+			}, {
+				Addr:   netip.MustParseAddr("10.1.0.12"),
+				NodeID: "n2",
+			},
+			{
+				Addr:   netip.MustParseAddr("10.1.0.13"),
+				NodeID: "down",
+			}, {
+				Addr:   netip.MustParseAddr("10.1.0.15"),
+				NodeID: "n1",
+			}, {
+				Addr:   netip.MustParseAddr("10.1.0.20"),
+				NodeID: "n1",
+			},
 			{Addr: netip.MustParseAddr("10.1.0.30"), NodeID: "n2"},
 		},
-		VIPs: []VIP{{Addr: netip.MustParseAddr("10.1.0.2"), Backends: addrs("10.1.0.10", "10.1.0.11")}, {Addr: netip.MustParseAddr("10.1.0.3")}},
+		VIPs: []VIP{{
+			Addr:     netip.MustParseAddr("10.1.0.2"),
+			Backends: addrs("10.1.0.10", "10.1.0.11"),
+		}, {Addr: netip.MustParseAddr("10.1.0.3")}},
 		Names: []Name{
 			{"gone-name.1.t9", addrs("10.1.0.30"), false},
 			{"none-name", addrs("10.1.0.3"), false},
@@ -95,10 +134,12 @@ func TestDeriveOverlays(t *testing.T) {
 	if d := cmp.Diff(want, got, byValue); d != "" {
 		t.Error(d)
 	}
+
 	again := DeriveOverlays(in, []*cluster.Network{overlayNetwork("a", "10.1.0.0/24", "4097")})
 	if !again[0].Equal(got[0]) {
 		t.Error("the same records gave another network")
 	}
+
 	in.Tasks[0].DesiredState = shut
 	if DeriveOverlays(in, []*cluster.Network{overlayNetwork("a", "10.1.0.0/24", "4097")})[0].Equal(got[0]) {
 		t.Error("a task that is to stop changed nothing")
@@ -118,10 +159,12 @@ func TestHostNames(t *testing.T) {
 		k.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: "0123456789a" + string(rune('a'+i)) + "beyond"}
 		in.Tasks = append(in.Tasks, k)
 	}
+
 	got := map[string][]netip.Addr{}
 	for _, n := range DeriveOverlays(in, []*cluster.Network{overlayNetwork("a", "10.1.0.0/24", "4097")})[0].Names {
 		got[n.Name] = n.Addrs
 	}
+
 	for name, want := range map[string][]netip.Addr{
 		"db-1": addrs("10.1.0.10"), "db-2": addrs("10.1.0.11"), "web-name": addrs("10.1.0.3"), "twin": addrs("10.1.0.14", "10.1.0.15"),
 		"0123456789aa": addrs("10.1.0.10"), "{{.broken": nil, "": nil,
@@ -157,7 +200,15 @@ func TestEncryptedOverlay(t *testing.T) {
 	n := overlayNetwork("a", "10.1.0.0/24", "4097")
 	n.DriverState.Options[cluster.OptionEncrypted] = ""
 	got := DeriveOverlays(in, []*cluster.Network{n})[0]
-	if d := cmp.Diff([]Peer{{NodeID: "can", Underlay: netip.MustParseAddr("192.0.2.1"), Seal: Seal{Index: 1, Key: "key", Port: 7946}}}, got.Peers, byValue); d != "" || !got.Encrypted || len(got.Endpoints) != 1 {
+	if d := cmp.Diff([]Peer{{
+		NodeID:   "can",
+		Underlay: netip.MustParseAddr("192.0.2.1"),
+		Seal: Seal{
+			Index: 1,
+			Key:   "key",
+			Port:  7946,
+		},
+	}}, got.Peers, byValue); d != "" || !got.Encrypted || len(got.Endpoints) != 1 {
 		t.Error(d, got)
 	}
 }
@@ -168,23 +219,44 @@ func TestFamilies(t *testing.T) {
 	n := overlayNetwork("a", "fd01::/64", "4097")
 	n.IPAMOptions.Configs = append(n.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.0.0/24")})
 	web := serviceOn("web", "a", "10.1.0.2")
-	web.Endpoint.VirtualIPs = append(web.Endpoint.VirtualIPs, swarm.EndpointVirtualIP{NetworkID: "a", Addr: netip.MustParsePrefix("fd01::2/64")})
+	web.Endpoint.VirtualIPs = append(web.Endpoint.VirtualIPs, swarm.EndpointVirtualIP{
+		NetworkID: "a",
+		Addr:      netip.MustParsePrefix("fd01::2/64"),
+	})
 	one := on(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1)
 	one.NetworksAttachments[0].Addresses = append(one.NetworksAttachments[0].Addresses, netip.MustParsePrefix("fd01::11/64"))
-	got := DeriveOverlays(Input{Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady)}, Services: []*cluster.Service{web}, Tasks: []*cluster.Task{one}}, []*cluster.Network{n})
+	got := DeriveOverlays(Input{
+		Nodes:    []*cluster.Node{node("n1", 1, swarm.NodeStateReady)},
+		Services: []*cluster.Service{web},
+		Tasks:    []*cluster.Task{one},
+	}, []*cluster.Network{n})
 	if len(got) != 1 {
 		t.Fatalf("%+v", got)
 	}
+
 	o := got[0]
 	if d := cmp.Diff([]Subnet{{netip.MustParsePrefix("10.1.0.0/24"), netip.MustParseAddr("10.1.0.1")}, {netip.MustParsePrefix("fd01::/64"), netip.MustParseAddr("fd01::1")}}, o.Subnets, byValue); d != "" {
 		t.Error(d)
 	}
-	if d := cmp.Diff([]Endpoint{{Addr: addrs("10.1.0.11")[0], Addr6: addrs("fd01::11")[0], NodeID: "n1"}}, o.Endpoints, byValue); d != "" {
+
+	if d := cmp.Diff([]Endpoint{{
+		Addr:   addrs("10.1.0.11")[0],
+		Addr6:  addrs("fd01::11")[0],
+		NodeID: "n1",
+	}}, o.Endpoints, byValue); d != "" {
 		t.Error(d)
 	}
-	if d := cmp.Diff([]VIP{{Addr: addrs("10.1.0.2")[0], Backends: addrs("10.1.0.11")}, {Addr: addrs("fd01::2")[0], Backends: addrs("fd01::11")}}, o.VIPs, byValue); d != "" {
+
+	if d := cmp.Diff([]VIP{{
+		Addr:     addrs("10.1.0.2")[0],
+		Backends: addrs("10.1.0.11"),
+	}, {
+		Addr:     addrs("fd01::2")[0],
+		Backends: addrs("fd01::11"),
+	}}, o.VIPs, byValue); d != "" {
 		t.Error(d)
 	}
+
 	if d := cmp.Diff([]Name{{"tasks.web-name", addrs("10.1.0.11", "fd01::11"), true}, {"web-name", addrs("10.1.0.2", "fd01::2"), false}, {"web-name.1.t1", addrs("10.1.0.11", "fd01::11"), false}}, o.Names, byValue); d != "" {
 		t.Error(d)
 	}

@@ -13,7 +13,14 @@ func (i *Ingress) Six() *Ingress {
 	if i == nil || !i.Subnet6.IsValid() {
 		return nil
 	}
-	out := &Ingress{Subnet: i.Subnet6, VNI: i.VNI, Port: i.Port, Encrypted: i.Encrypted, Own: i.Own}
+
+	out := &Ingress{
+		Subnet:    i.Subnet6,
+		VNI:       i.VNI,
+		Port:      i.Port,
+		Encrypted: i.Encrypted,
+		Own:       i.Own,
+	}
 	can := make(map[string]bool, len(i.Nodes))
 	for _, n := range i.Nodes {
 		if n.Six {
@@ -21,6 +28,7 @@ func (i *Ingress) Six() *Ingress {
 			out.Nodes = append(out.Nodes, n)
 		}
 	}
+
 	there := make(map[netip.Addr]netip.Addr, len(i.Endpoints))
 	for _, e := range i.Endpoints {
 		if can[e.NodeID] {
@@ -29,6 +37,7 @@ func (i *Ingress) Six() *Ingress {
 			out.Endpoints = append(out.Endpoints, Endpoint{Addr: a, NodeID: e.NodeID})
 		}
 	}
+
 	for _, p := range i.Ports {
 		var backends []Backend
 		for _, b := range p.Backends {
@@ -36,9 +45,11 @@ func (i *Ingress) Six() *Ingress {
 				backends = append(backends, Backend{a, b.Port})
 			}
 		}
+
 		p.Backends = backends
 		out.Ports = append(out.Ports, p)
 	}
+
 	return out
 }
 
@@ -52,10 +63,12 @@ func Twin(a netip.Addr, from, to netip.Prefix) netip.Addr {
 	} else {
 		host >>= to.Bits()
 	}
+
 	binary.BigEndian.PutUint32(whole[12:], binary.BigEndian.Uint32(whole[12:])|binary.BigEndian.Uint32(far[12:])&host)
 	if to.Addr().Is4() {
 		return netip.AddrFrom16(whole).Unmap()
 	}
+
 	return netip.AddrFrom16(whole)
 }
 

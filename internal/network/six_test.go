@@ -12,20 +12,39 @@ import (
 func TestSix(t *testing.T) {
 	addr := netip.MustParseAddr
 	i := &Ingress{
-		Subnet: netip.MustParsePrefix("10.255.0.0/16"), Subnet6: netip.MustParsePrefix("fd07::/64"), VNI: 4096, Port: 4789,
-		Nodes:     []Node{{ID: "has", Index: 1, Underlay: addr("192.0.2.1"), Addr: addr("10.255.0.2"), Six: true}, {ID: "lacks", Index: 2, Underlay: addr("192.0.2.2"), Addr: addr("10.255.0.3")}},
+		Subnet:  netip.MustParsePrefix("10.255.0.0/16"),
+		Subnet6: netip.MustParsePrefix("fd07::/64"),
+		VNI:     4096,
+		Port:    4789,
+		Nodes: []Node{{
+			ID:       "has",
+			Index:    1,
+			Underlay: addr("192.0.2.1"),
+			Addr:     addr("10.255.0.2"),
+			Six:      true,
+		}, {
+			ID:       "lacks",
+			Index:    2,
+			Underlay: addr("192.0.2.2"),
+			Addr:     addr("10.255.0.3"),
+		}},
 		Own:       addrs("2001:db8::1"),
 		Endpoints: []Endpoint{{Addr: addr("10.255.1.4"), NodeID: "has"}, {Addr: addr("10.255.1.5"), NodeID: "lacks"}},
 		Ports:     []Port{{"tcp", 8080, []Backend{{addr("10.255.1.4"), 80}, {addr("10.255.1.5"), 80}}, nil}, {"tcp", 8081, []Backend{{addr("10.255.1.5"), 80}}, nil}},
 	}
 	want := &Ingress{
-		Subnet: netip.MustParsePrefix("fd07::/64"), VNI: 4096, Port: 4789, Nodes: i.Nodes[:1], Own: i.Own,
+		Subnet:    netip.MustParsePrefix("fd07::/64"),
+		VNI:       4096,
+		Port:      4789,
+		Nodes:     i.Nodes[:1],
+		Own:       i.Own,
 		Endpoints: []Endpoint{{Addr: addr("fd07::104"), NodeID: "has"}},
 		Ports:     []Port{{"tcp", 8080, []Backend{{addr("fd07::104"), 80}}, nil}, {"tcp", 8081, nil, nil}},
 	}
 	if d := cmp.Diff(want, i.Six(), byValue); d != "" {
 		t.Error(d)
 	}
+
 	if i.Subnet6 = (netip.Prefix{}); i.Six() != nil || (*Ingress)(nil).Six() != nil {
 		t.Error("a mesh without a subnet of IPv6 has IPv6")
 	}

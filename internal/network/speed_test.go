@@ -17,10 +17,12 @@ func BenchmarkOverlays(b *testing.B) {
 	for i := range 3 {
 		in.Nodes = append(in.Nodes, node(fmt.Sprint("n", i), uint16(i+1), swarm.NodeStateReady))
 	}
+
 	var networks []*cluster.Network
 	for i := range 200 {
 		networks = append(networks, overlayNetwork(fmt.Sprint("net", i), fmt.Sprintf("10.1.%d.0/24", i), fmt.Sprint(5000+i)))
 	}
+
 	for i := range 500 {
 		id, at := fmt.Sprint("s", i), i%200
 		in.Services = append(in.Services, serviceOn(id, networks[at].ID, fmt.Sprintf("10.1.%d.%d", at, 10+i/200)))
@@ -29,6 +31,7 @@ func BenchmarkOverlays(b *testing.B) {
 			in.Tasks = append(in.Tasks, on(t, networks[at].ID, fmt.Sprintf("10.1.%d.%d", at, 100+i/200*2+k), k+1))
 		}
 	}
+
 	old := DeriveOverlays(in, networks)
 	b.ReportAllocs()
 	for b.Loop() {

@@ -29,21 +29,25 @@ func Sticky(backends []netip.Addr) []int {
 		sum *= 0xbf58476d1ce4e5b9
 		orders[i] = order{uint32(sum>>32) % StickySlots, uint32(sum)%(StickySlots-1) + 1}
 	}
+
 	slots := make([]int, StickySlots)
 	for i := range slots {
 		slots[i] = -1
 	}
+
 	for left := StickySlots; left > 0; {
 		for i := range orders {
 			o := &orders[i]
 			for slots[o.next] >= 0 {
 				o.next = (o.next + o.step) % StickySlots
 			}
+
 			slots[o.next] = i
 			if left--; left == 0 {
 				break
 			}
 		}
 	}
+
 	return slots
 }

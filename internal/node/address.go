@@ -31,6 +31,7 @@ func resolveListen(s string) (string, error) {
 	if s == "" {
 		return net.JoinHostPort("0.0.0.0", DefaultPort), nil
 	}
+
 	host, port := splitPort(s)
 	a, err := hostAddr(host, badListen)
 	if err != nil {
@@ -39,6 +40,7 @@ func resolveListen(s string) (string, error) {
 	if port != "0" && !validPort(port) { // 0 is any: tests
 		return "", badAddress(badListen, s)
 	}
+
 	return net.JoinHostPort(a.String(), port), nil
 }
 
@@ -49,16 +51,20 @@ func resolveAdvertise(s, listen string) (string, error) {
 		if a, err := netip.ParseAddr(listenHost); err == nil && !a.IsUnspecified() {
 			return listen, nil
 		}
+
 		a, err := onlyAddr()
 		if err != nil {
 			return "", err
 		}
+
 		return net.JoinHostPort(a.String(), listenPort), nil
 	}
+
 	host, port := s, listenPort
 	if h, p, err := net.SplitHostPort(s); err == nil {
 		host, port = h, p
 	}
+
 	a, err := hostAddr(host, badAdvertise)
 	if err != nil {
 		return "", err
@@ -66,6 +72,7 @@ func resolveAdvertise(s, listen string) (string, error) {
 	if a.IsUnspecified() || !validPort(port) {
 		return "", badAddress(badAdvertise, s)
 	}
+
 	return net.JoinHostPort(a.String(), port), nil
 }
 
@@ -110,12 +117,14 @@ func interfaceAddr(ifi *net.Interface) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
+
 	switch len(found) {
 	case 0:
 		return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("interface %s has no usable IPv4 or IPv6 address", ifi.Name))
 	case 1:
 		return found[0], nil
 	}
+
 	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("interface %s has more than one %s address (%s)", ifi.Name, network.FamilyOf(found[0]), joinAnd(found)))
 }
 
@@ -133,19 +142,23 @@ func onlyAddr() (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
+
 	var found []candidate
 	for _, ifi := range all {
 		if ifi.Flags&net.FlagUp == 0 || ifi.Flags&net.FlagLoopback != 0 || strings.HasPrefix(ifi.Name, "shoal") {
 			continue
 		}
+
 		addrs, err := hostAddrs(&ifi)
 		if err != nil {
 			continue // the interface went away
 		}
+
 		for _, a := range addrs {
 			found = append(found, candidate{a, ifi.Name})
 		}
 	}
+
 	return choose(found)
 }
 
@@ -154,6 +167,7 @@ func choose(found []candidate) (netip.Addr, error) {
 	if len(found) == 1 {
 		return found[0].addr, nil
 	}
+
 	text := "could not find the system's IP address"
 	if len(found) > 1 {
 		text = "could not choose an IP address to advertise since this system has multiple addresses "
@@ -163,12 +177,14 @@ func choose(found []candidate) (netip.Addr, error) {
 			one = one && c.on == found[0].on
 			addrs = append(addrs, c.addr)
 		}
+
 		if one {
 			text += fmt.Sprintf("on interface %s (%s)", found[0].on, joinAnd(addrs))
 		} else {
 			text += fmt.Sprintf("on different interfaces (%s)", joinAnd(found))
 		}
 	}
+
 	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(text)
 }
 
@@ -183,8 +199,10 @@ func joinAnd[T fmt.Stringer](all []T) string {
 		default:
 			b.WriteString(", ")
 		}
+
 		b.WriteString(v.String())
 	}
+
 	return b.String()
 }
 
@@ -194,6 +212,7 @@ func hostAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var four, six []netip.Addr
 	for _, a := range addrs {
 		switch p, err := netip.ParsePrefix(a.String()); {
@@ -204,8 +223,10 @@ func hostAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 			six = append(six, p.Addr())
 		}
 	}
+
 	if len(four) > 0 {
 		return four, nil
 	}
+
 	return six, nil
 }

@@ -61,14 +61,17 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 			if err == nil {
 				_, err = (&Node{}).initPools(&r)
 			}
+
 			if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.HasPrefix(err.Error(), tc.want)) {
 				t.Errorf("%v, want %q", err, tc.want)
 			}
+
 			if tc.want != "" && !errdefs.IsInvalidArgument(err) && !errdefs.IsNotImplemented(err) {
 				t.Errorf("the class of %v", err)
 			}
 		})
 	}
+
 	if _, _, err := (&Node{}).joinRequest(swarm.JoinRequest{Availability: "asleep"}); err == nil || err.Error() != `invalid Availability: "asleep"` {
 		t.Errorf("joining: %v", err)
 	}

@@ -58,11 +58,13 @@ func (n *Node) anywhere(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		to, err := m.reach(r.Context(), d.nodeID, m.managers())
 		if err != nil {
 			unavailable(w, d.gone(err))
 			return
 		}
+
 		p := relay(to, enginePrefix+d.path)
 		p.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) { unavailable(w, d.gone(err)) }
 		p.ModifyResponse = d.answered
@@ -90,23 +92,28 @@ func (n *Node) destination(m *manager, r *http.Request) (*destination, error) {
 		if err != nil {
 			return nil, err // of a node that is not a manager, too
 		}
+
 		return &destination{nodeID: id, name: shown, path: r.URL.Path}, nil
 	}
+
 	if m == nil || r.Header.Get(dryrun.Header) != "" {
 		return nil, nil // a dry run touches no container
 	}
 	if p := execPath.FindStringSubmatch(r.URL.Path); p != nil {
 		return &destination{p[3], control.NameOfNode(m.store.Snapshot(), p[3]), p[1] + p[2] + p[4], p[4] == "/json"}, nil
 	}
+
 	p := containerPath.FindStringSubmatch(r.URL.Path)
 	// Without a verb only DELETE has a name: the others are /containers/json, create and prune.
 	if p == nil || p[3] == "" && r.Method != http.MethodDelete {
 		return nil, nil
 	}
+
 	ref := p[2]
 	if _, err := n.engine.Inspect(r.Context(), ref); !errdefs.IsNotFound(err) {
 		return nil, nil // a container of this node comes first
 	}
+
 	// Docker's `inspect` asks for a container first, and then for a task: the ID of a task is that of the task.
 	at, err := n.control.LocateTask(r.Context(), ref, p[3] != "/json")
 	switch {
@@ -115,6 +122,7 @@ func (n *Node) destination(m *manager, r *http.Request) (*destination, error) {
 	case err != nil:
 		return nil, nil // this node has the words for a container that is not there
 	}
+
 	shown := control.NameOfNode(m.store.Snapshot(), at.NodeID)
 	return &destination{at.NodeID, shown, p[1] + at.ContainerID + p[3], p[3] == "/exec"}, nil
 }
@@ -133,20 +141,24 @@ func (d *destination) nameExec(resp *http.Response) error {
 	if err != nil {
 		return err
 	}
+
 	resp.Body.Close()
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(body, &fields); err != nil {
 		return fmt.Errorf("reading its answer: %w", err)
 	}
+
 	for _, key := range []string{"Id", "ID"} {
 		var id string
 		if json.Unmarshal(fields[key], &id) == nil && id != "" {
 			fields[key] = json.RawMessage(`"` + id + "." + d.nodeID + `"`)
 		}
 	}
+
 	if body, err = json.Marshal(fields); err != nil {
 		return err
 	}
+
 	resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 	resp.Header.Set("Content-Length", fmt.Sprint(len(body)))
 	return nil
@@ -159,6 +171,7 @@ func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request, path string) 
 		answer(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may use a node's API"))
 		return
 	}
+
 	r = r.Clone(r.Context())
 	r.Header.Del(NodeHeader)
 	r.URL.Path, r.URL.RawPath = path, ""
@@ -170,7 +183,10 @@ func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request, path string) 
 func markBroken(resp *http.Response) error {
 	rwc, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode == http.StatusSwitchingProtocols && ok {
-		resp.Body = &breakable{ReadWriteCloser: rwc, muxed: resp.Header.Get("Content-Type") == types.MediaTypeMultiplexedStream}
+		resp.Body = &breakable{
+			ReadWriteCloser: rwc,
+			muxed:           resp.Header.Get("Content-Type") == types.MediaTypeMultiplexedStream,
+		}
 	}
 	return nil
 }
@@ -190,19 +206,23 @@ func (b *breakable) Read(p []byte) (int, error) {
 		if err == nil || err == io.EOF || errors.Is(err, context.Canceled) {
 			return n, err
 		}
+
 		b.err = err
 		b.last = []byte("\r\nshoal: the stream broke off: " + err.Error() + "\r\n")
 		if b.muxed { // a frame on stderr, see httpapi
 			head := []byte{2, 0, 0, 0, 0, 0, byte(len(b.last) >> 8), byte(len(b.last))}
 			b.last = append(head, b.last...)
 		}
+
 		if n > 0 {
 			return n, nil
 		}
 	}
+
 	if len(b.last) == 0 {
 		return 0, b.err
 	}
+
 	n := copy(p, b.last)
 	b.last = b.last[n:]
 	return n, nil

@@ -28,10 +28,13 @@ func (n *Node) listen() ([]net.Listener, error) {
 			for _, l := range out {
 				l.Close()
 			}
+
 			return nil, fmt.Errorf("opening %s: %w", h, err)
 		}
+
 		out = append(out, l)
 	}
+
 	return out, nil
 }
 
@@ -39,18 +42,22 @@ func (n *Node) listenAt(host string) (net.Listener, error) {
 	if path, ok := strings.CutPrefix(host, "unix://"); ok {
 		return listenUnix(path, n.cfg.SocketGroup)
 	}
+
 	addr, err := n.cfg.tcpAddr(host)
 	if err != nil {
 		return nil, err
 	}
+
 	secure, err := n.cfg.serverTLS()
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := net.Listen("tcp", addr)
 	if err != nil || secure == nil {
 		return l, err
 	}
+
 	return tls.NewListener(l, secure), nil
 }
 
@@ -59,26 +66,31 @@ func listenUnix(path, group string) (net.Listener, error) {
 		c.Close()
 		return nil, errors.New("another daemon answers on it")
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, err
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+
 	// The socket gets its mode by chmod: the umask is the process's, not a thread's. Until then its folder's owner
 	// could connect, which is root.
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, err
 	}
+
 	gid := 0
 	if g, err := user.LookupGroup(group); err == nil {
 		gid, _ = strconv.Atoi(g.Gid)
 	}
+
 	if err := errors.Join(os.Chown(path, 0, gid), os.Chmod(path, 0o660)); err != nil {
 		l.Close()
 		return nil, err
 	}
+
 	return l, nil
 }
 
@@ -100,5 +112,6 @@ func serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger
 	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
+
 	return nil
 }

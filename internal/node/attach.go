@@ -34,15 +34,18 @@ func (m *manager) attachRoute(n *Node) http.HandlerFunc {
 		if !read(w, r, &req) {
 			return
 		}
+
 		peer, ok := link.PeerFrom(r.Context())
 		if !ok {
 			answer(w, nil, errdefs.ErrPermissionDenied.WithMessage("only members may ask this"))
 			return
 		}
+
 		passed := req.NodeID != "" && m.isManager(peer)
 		if !passed {
 			req.NodeID = peer.NodeID
 		}
+
 		var out attachResponse
 		here := func(ctx context.Context) (err error) {
 			out, err = n.serveAttach(ctx, req)
@@ -51,10 +54,12 @@ func (m *manager) attachRoute(n *Node) http.HandlerFunc {
 		if passed {
 			r = identified(r)
 		}
+
 		if passed || req.Find != "" {
 			answer(w, &out, here(r.Context()))
 			return
 		}
+
 		answer(w, &out, m.onLeader(r.Context(), here, pathAttach, &req, &out))
 	}
 }
@@ -68,6 +73,7 @@ func (n *Node) serveAttach(ctx context.Context, r attachRequest) (out attachResp
 	default:
 		out.Network, err = n.control.Network(ctx, r.Find, false)
 	}
+
 	return out, err
 }
 
@@ -82,15 +88,18 @@ func (s attachments) ask(ctx context.Context, r attachRequest) (out attachRespon
 	case m == nil:
 		return out, errdefs.ErrNotFound.WithMessage("this node is not part of a swarm")
 	}
+
 	l := m.link.Load()
 	if l == nil {
 		return out, attach.ErrAway
 	}
+
 	select {
 	case <-l.Done():
 		return out, attach.ErrAway
 	default:
 	}
+
 	return out, post(ctx, l.Client(), pathAttach, &r, &out)
 }
 
@@ -132,10 +141,12 @@ func (n *Node) leaveNetworks(ctx context.Context) {
 		if i.Scope != "swarm" {
 			continue
 		}
+
 		for id := range i.Containers {
 			if c, err := n.engine.Inspect(ctx, id); err != nil || c.Config.Labels[labelTask] != "" {
 				continue
 			}
+
 			if err := n.engine.Disconnect(ctx, i.ID, id, true); err != nil {
 				n.log.Warn("a container stays on a network of the swarm", "container", id, "network", i.Name, "error", err)
 			}

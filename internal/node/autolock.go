@@ -97,16 +97,19 @@ func (s *state) write(dir string, id *pki.Identity) error {
 			return err
 		}
 	}
+
 	// A write that a crash cut off may have left a key that is readable.
 	left, err := filepath.Glob(filepath.Join(dir, ".node.pem.*"))
 	if err != nil {
 		return err
 	}
+
 	for _, f := range left {
 		if err := os.Remove(f); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -119,10 +122,12 @@ func (s *state) becomes(role swarm.NodeRole, dir string, id *pki.Identity) error
 		s.RaftKey = newRaftKey()
 		return errors.Join(os.RemoveAll(log), s.write(dir, id)) // a log from before is of another key
 	}
+
 	s.RaftKey, s.Bootstrap = nil, false
 	if err := s.write(dir, id); err != nil {
 		return err
 	}
+
 	return os.RemoveAll(log)
 }
 
@@ -143,20 +148,24 @@ func (m *member) relock() (sealed bool, err error) {
 	if m.manager == nil {
 		return false, nil
 	}
+
 	k, ok := store.Get[*cluster.UnlockKey](m.manager.store.Snapshot(), cluster.SingletonID)
 	if !ok {
 		return false, nil
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if k.Version.Index <= m.st.LockVersion {
 		return false, nil
 	}
+
 	next := m.st
 	next.UnlockKey, next.LockVersion = slices.Clone(k.Bytes), k.Version.Index
 	if err := next.write(m.dir, m.identity.Get()); err != nil {
 		return false, fmt.Errorf("taking up the swarm's unlock key: %w", err)
 	}
+
 	sealed = len(m.st.UnlockKey) == 0 && len(next.UnlockKey) > 0
 	m.st.Lock = next.Lock
 	return sealed, nil
@@ -179,6 +188,7 @@ func (m *member) keepLocked(ctx context.Context, n *Node) error {
 				n.log.Info("the certificate was not replaced when the manager was locked; it is when it is next renewed", "node", m.st.NodeID, "error", err)
 			}
 		}
+
 		select {
 		case <-w.Ready():
 			w.Take()
@@ -227,16 +237,20 @@ func (n *Node) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 		case m.manager == nil:
 			return errdefs.ErrUnavailable.WithMessage(control.NotManager)
 		}
+
 		return errdefs.ErrConflict.WithMessage("swarm is not locked")
 	}
+
 	key, err := pki.ParseUnlockKey(r.UnlockKey)
 	if err != nil {
 		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
+
 	open, err := st.unlock(key)
 	if err != nil {
 		return errdefs.ErrUnauthenticated.WithMessage("swarm could not be unlocked: invalid key provided")
 	}
+
 	id, err := pki.LoadIdentity(n.swarmDir(), open.RaftKey)
 	var m *member
 	if err == nil {
@@ -245,6 +259,7 @@ func (n *Node) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	if err != nil {
 		return fmt.Errorf("swarm component could not be started: %w", err)
 	}
+
 	n.locked.Store(nil)
 	m.resumeVote(n)
 	n.log.Info("this manager was unlocked", "node", st.NodeID)
@@ -259,6 +274,7 @@ func (n *Node) leaveLocked(ctx context.Context, st *state, force bool) error {
 	if !force {
 		return errdefs.ErrUnavailable.WithMessage("Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")
 	}
+
 	n.control.Deactivate(control.NotInSwarm)
 	n.locked.Store(nil)
 	return n.forgetSwarm(ctx)
@@ -282,8 +298,12 @@ func lockedInfo(st *state) swarm.Info {
 	if st.damage != "" {
 		how = swarm.LocalNodeStateError
 	}
+
 	return swarm.Info{
-		NodeID: st.NodeID, NodeAddr: host, LocalNodeState: how, Error: st.absence(),
+		NodeID:         st.NodeID,
+		NodeAddr:       host,
+		LocalNodeState: how,
+		Error:          st.absence(),
 		RemoteManagers: slices.Clone(st.Managers),
 	}
 }

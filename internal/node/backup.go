@@ -35,28 +35,41 @@ func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.
 	if err := n.inNoSwarm(); err != nil {
 		return "", err
 	}
-	st, err := n.initState(&swarm.InitRequest{ListenAddr: r.ListenAddr, AdvertiseAddr: r.AdvertiseAddr, DataPathAddr: r.DataPathAddr})
+
+	st, err := n.initState(&swarm.InitRequest{
+		ListenAddr:    r.ListenAddr,
+		AdvertiseAddr: r.AdvertiseAddr,
+		DataPathAddr:  r.DataPathAddr,
+	})
 	if err != nil {
 		return "", err
 	}
+
 	records, err := store.ReadBackup(backup)
 	if errors.Is(err, store.ErrNoBackup) {
 		return "", errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	} else if err != nil {
 		return "", fmt.Errorf("reading the backup: %w", err)
 	}
+
 	id, err := restored(ctx, st, records, n.describe(ctx))
 	if err != nil {
 		return "", err
 	}
+
 	m, err := n.begin(st, id, func() error {
 		return consensus.Seed(consensus.Config{
-			Dir: filepath.Join(n.swarmDir(), "raft"), NodeID: st.NodeID, Addr: st.AdvertiseAddr, Key: st.RaftKey, Log: n.log,
+			Dir:    filepath.Join(n.swarmDir(), "raft"),
+			NodeID: st.NodeID,
+			Addr:   st.AdvertiseAddr,
+			Key:    st.RaftKey,
+			Log:    n.log,
 		}, records)
 	})
 	if err != nil {
 		return "", err
 	}
+
 	err = m.manager.waitToLead(ctx)
 	if err == nil {
 		err = m.manager.catchUp(ctx)
@@ -64,6 +77,7 @@ func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("becoming the leader of the restored swarm: %w", err), n.abandon(m))
 	}
+
 	n.log.Warn("the swarm was restored from a backup", "node", st.NodeID, "version", records.Index())
 	return st.NodeID, nil
 }
@@ -80,36 +94,49 @@ func restored(ctx context.Context, st *state, records *store.Store, d swarm.Node
 	if s.Beyond() {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one", s.LevelOf(), cluster.Level))
 	}
+
 	st.SwarmID, st.Bootstrap = s.ID, false
 	if k, ok := store.Get[*cluster.UnlockKey](old, cluster.SingletonID); ok {
 		st.UnlockKey, st.LockVersion = k.Bytes, k.Version.Index
 	}
+
 	if s.DataPathPort != 0 {
 		st.DataPathPort = uint16(s.DataPathPort)
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return nil, err
 	}
+
 	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, validity(s), time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
 	}
+
 	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
 	}
+
 	d.TLSInfo = id.TLSInfo()
-	self, err := newNode(st.NodeID, st.Role, &joinRequest{AdvertiseAddr: st.AdvertiseAddr, DataPathAddr: st.DataPathAddr, Description: d, Level: cluster.Level})
+	self, err := newNode(st.NodeID, st.Role, &joinRequest{
+		AdvertiseAddr: st.AdvertiseAddr,
+		DataPathAddr:  st.DataPathAddr,
+		Description:   d,
+		Level:         cluster.Level,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	self.Status.State = swarm.NodeStateReady
 	store.NewLocal(records)
 	_, err = records.Update(ctx, func(tx *store.Tx) error {
 		if err := beginEpoch(tx, st.NodeID); err != nil {
 			return err
 		}
+
 		tx.Write(store.Create(self))
 		return nil
 	})

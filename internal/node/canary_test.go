@@ -100,34 +100,54 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert, err := pki.Sign(ca, csr, "sw", "m1", swarm.NodeRoleManager, time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		t.Fatal(err)
 	}
-	srv, err := link.NewServer(link.ServerConfig{ListenAddr: "127.0.0.1:0", Identity: pki.NewHolder(id), Handler: http.NotFoundHandler(), Log: log})
-	if err != nil {
-		t.Fatal(err)
-	}
-	run(srv.Run)
-	s := store.New()
-	cons, err := consensus.Open(consensus.Config{
-		Dir: dir, NodeID: "m1", Addr: srv.Addr().String(), Layer: srv.RaftLayer(), Store: s, Key: newRaftKey(), SnapshotInterval: 20, Tuning: consensus.Tuning{SnapshotCheck: 100 * time.Millisecond}, Log: log,
+
+	srv, err := link.NewServer(link.ServerConfig{
+		ListenAddr: "127.0.0.1:0",
+		Identity:   pki.NewHolder(id),
+		Handler:    http.NotFoundHandler(),
+		Log:        log,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	run(srv.Run)
+	s := store.New()
+	cons, err := consensus.Open(consensus.Config{
+		Dir:              dir,
+		NodeID:           "m1",
+		Addr:             srv.Addr().String(),
+		Layer:            srv.RaftLayer(),
+		Store:            s,
+		Key:              newRaftKey(),
+		SnapshotInterval: 20,
+		Tuning:           consensus.Tuning{SnapshotCheck: 100 * time.Millisecond},
+		Log:              log,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	stopLog := run(cons.Run)
 	if err := cons.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, "the manager leads", cons.IsLeader)
 	write := func(objects ...cluster.Object) {
 		t.Helper()
@@ -135,6 +155,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 			for _, o := range objects {
 				tx.Write(store.Create(o))
 			}
+
 			return nil
 		}); err != nil {
 			t.Fatal(err)
@@ -155,12 +176,24 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		if a == nil || a.Password != canary {
 			return errors.New("who are you?")
 		}
+
 		return nil
 	}
 	c := control.New(nil)
-	c.Activate(&control.Manager{NodeID: "m1", Store: s, ReadBarrier: func(context.Context) error { return nil }, Leader: func() string { return "m1" }})
+	c.Activate(&control.Manager{
+		NodeID:      "m1",
+		Store:       s,
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      func() string { return "m1" },
+	})
 	api := httpapi.New(httpapi.Config{
-		Containers: eng, Images: eng, Volumes: eng, Events: eng, Usage: eng, Control: c, Log: log,
+		Containers: eng,
+		Images:     eng,
+		Volumes:    eng,
+		Events:     eng,
+		Usage:      eng,
+		Control:    c,
+		Log:        log,
 		TaskLogs: &tasklog.Reader{Tasks: c, Reach: func(context.Context, string) (http.RoundTripper, error) {
 			return memhttp.Dial(t, tasklog.Handler(eng), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
 		}},
@@ -171,18 +204,28 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		if strings.HasPrefix(path, "/services/") {
 			r.Header.Set("X-Registry-Auth", auth)
 		}
+
 		w := httptest.NewRecorder()
 		api.ServeHTTP(w, r)
 		fmt.Fprintln(&answered, method, path, w.Code, w.Body)
 		return w.Body.String()
 	}
-	d := dispatch.New(dispatch.Config{Store: s, NodeID: "m1", Log: log, Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil }})
+	d := dispatch.New(dispatch.Config{
+		Store:  s,
+		NodeID: "m1",
+		Log:    log,
+		Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
+	})
 	d.BecomeLeader()
 	run(d.Run)
 	own := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker})
 	other := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n2", Role: swarm.NodeRoleWorker})
 	a := agent.New(agent.Config{
-		NodeID: "n1", Engine: eng, Network: noNetwork{}, StateDir: agentDir, Log: log,
+		NodeID:   "n1",
+		Engine:   eng,
+		Network:  noNetwork{},
+		StateDir: agentDir,
+		Log:      log,
 		Describe: func(context.Context) swarm.NodeDescription { return swarm.NodeDescription{Hostname: "host1"} },
 		Connect:  func(context.Context) (agent.Session, error) { return agent.Session{RoundTripper: own}, nil },
 	})
@@ -194,6 +237,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 			return err
 		}
 		defer resp.Body.Close()
+
 		_, err = io.Copy(&sent, resp.Body)
 		return err
 	})
@@ -204,12 +248,14 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	if !ok {
 		t.Fatal(answered.text())
 	}
+
 	for _, body := range []string{
 		`{"Name":"pass","Data":"` + encoded + `"}`, `{"Name":"_","Data":"` + encoded + `"}`, `{"Name":"x","Data":"` + encoded, `{"Name":7,"Data":"` + encoded + `"}`,
 		`{"Name":"x","Data":"` + encoded + `%"}`, `{"Name":"x","Data":"` + encoded + `","Templating":{"Name":"y"}}`, `{"Name":"x","Data":"` + encoded + `","Driver":{"Name":"y"}}`,
 	} {
 		ask("POST", "/secrets/create", body)
 	}
+
 	ask("POST", "/secrets/"+sec.ID+"/update?version=1", `{"Name":"pass","Data":"`+encoded+`"}`)
 	ask("POST", fmt.Sprintf("/secrets/%s/update?version=%d", sec.ID, sec.Version.Index), `{"Name":"other","Data":"`+encoded+`"}`)
 	ref := `{"File":{"Name":"pass","UID":"0","GID":"0","Mode":292},"SecretID":"` + sec.ID + `","SecretName":"pass"}`
@@ -218,6 +264,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	if !ok {
 		t.Fatal(answered.text())
 	}
+
 	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index-1), `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index), `{"Name":"","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	task := &cluster.Task{ServiceName: "web"}
@@ -230,11 +277,13 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		if got.Status.ContainerStatus != nil {
 			container = got.Status.ContainerStatus.ContainerID
 		}
+
 		return got.Status.State == swarm.TaskStateRunning
 	})
 	if got := eng.Files(container); len(got) != 1 || string(got[0].Data) != canary {
 		t.Fatalf("the task has not got its secret: %v", got)
 	}
+
 	for _, path := range []string{
 		"/services/" + svc.ID, "/secrets", "/secrets/pass", "/secrets/" + sec.ID, "/configs", "/services", "/services/web?insertDefaults=true", "/tasks", "/tasks/task1", "/swarm",
 		"/nodes", "/nodes/n1", "/services/web/logs?stdout=1&stderr=1&details=1", "/tasks/task1/logs?stdout=1", "/containers/json?all=1", "/containers/" + container + "/json",
@@ -242,17 +291,21 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	} {
 		ask("GET", path, "")
 	}
+
 	ask("DELETE", "/secrets/pass", "")
 	if !strings.Contains(answered.text(), "secret 'pass' is in use by the following service: web") {
 		t.Error("the removal of a secret in use was not refused")
 	}
+
 	for i := range 60 { // so that there is a snapshot with it
 		write(&cluster.Claim{ID: fmt.Sprint("filler", i)})
 	}
+
 	until(t, "there is a snapshot", func() bool { return cons.Stats().SnapshotIndex > 20 })
 	for range s.Snapshot().TasksByNode("n2") {
 		t.Fatal("node n2 has a task")
 	}
+
 	until(t, "node n2 heard something", func() bool { return sent.text() != "" })
 	stopLog()
 
@@ -262,12 +315,14 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	if logged.text() == "" {
 		t.Error("nothing was logged")
 	}
+
 	files := 0
 	for _, dir := range []string{dir, agentDir} {
 		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() {
 				return err
 			}
+
 			b, err := os.ReadFile(path)
 			files++
 			clean(path, string(b))
@@ -277,6 +332,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if files < 3 {
 		t.Errorf("only %d files were looked at", files)
 	}

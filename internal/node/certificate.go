@@ -38,14 +38,17 @@ func (m *member) onCertificate(n *Node) func(protocol.Certificate) {
 			m.reissueWithin(c.Spread)
 			return
 		}
+
 		if c.Knows(have) || !m.certs.telling.CompareAndSwap(false, true) {
 			return
 		}
+
 		n.run(func(ctx context.Context) error {
 			defer m.certs.telling.Store(false)
 			if err := m.tellFacts(ctx, n); err != nil && ctx.Err() == nil {
 				n.log.Debug("the swarm was not told of the node's certificate", "node", m.st.NodeID, "error", err)
 			}
+
 			return nil
 		})
 	}
@@ -59,6 +62,7 @@ func (m *member) reissueWithin(spread time.Duration) {
 	if m.certs.waiting || now.Before(m.certs.next) {
 		return
 	}
+
 	m.certs.waiting = true
 	time.AfterFunc(rand.N(max(spread, 1)), func() {
 		m.certs.mu.Lock()
@@ -77,6 +81,7 @@ func (m *member) tellFacts(ctx context.Context, n *Node) error {
 	if l == nil || a == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
 	facts := a.Facts()

@@ -90,9 +90,17 @@ type Config struct {
 // DefaultConfig is a plain machine's.
 func DefaultConfig() Config {
 	return Config{
-		Hosts: []string{"unix:///run/shoal.sock"}, DataRoot: "/var/lib/shoal", ExecRoot: "/run/shoal", Pidfile: "/run/shoal.pid",
-		LogLevel: "info", Runtime: "runc", SocketGroup: "shoal", DiskCleanup: 80, DiskFull: 90,
-		EncryptedPort: overlay.DefaultEncryptedPort, ContainerDefaults: ContainerDefaults{CDISpecDirs: []string{"/etc/cdi", "/var/run/cdi"}},
+		Hosts:             []string{"unix:///run/shoal.sock"},
+		DataRoot:          "/var/lib/shoal",
+		ExecRoot:          "/run/shoal",
+		Pidfile:           "/run/shoal.pid",
+		LogLevel:          "info",
+		Runtime:           "runc",
+		SocketGroup:       "shoal",
+		DiskCleanup:       80,
+		DiskFull:          90,
+		EncryptedPort:     overlay.DefaultEncryptedPort,
+		ContainerDefaults: ContainerDefaults{CDISpecDirs: []string{"/etc/cdi", "/var/run/cdi"}},
 	}
 }
 
@@ -102,14 +110,17 @@ func (c *Config) LoadFile(path string) error {
 	if err != nil {
 		return err
 	}
+
 	fail := func(err error) error { return fmt.Errorf("unable to configure shoald with file %s: %w", path, err) }
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil
 	}
+
 	given := map[string]json.RawMessage{}
 	if err := json.Unmarshal(data, &given); err != nil {
 		return fail(err)
 	}
+
 	byKey(c, func(key string, _ any) { delete(given, key) })
 	var passed []string
 	for _, key := range slices.Sorted(maps.Keys(given)) {
@@ -118,13 +129,16 @@ func (c *Config) LoadFile(path string) error {
 			delete(given, key)
 		}
 	}
+
 	if len(given) > 0 {
 		return fail(fmt.Errorf("the following directives don't match any configuration option: %s", strings.Join(slices.Sorted(maps.Keys(given)), ", ")))
 	}
+
 	next := *c
 	if err := json.Unmarshal(data, &next); err != nil {
 		return fail(err)
 	}
+
 	*c = next
 	c.Unneeded = passed
 	return nil
@@ -135,6 +149,7 @@ func (c *Config) Validate() error {
 	if len(c.Hosts) == 0 {
 		return errors.New(`no hosts to listen on: set "hosts", for example to ["unix:///run/shoal.sock"]`)
 	}
+
 	for _, h := range c.Hosts {
 		if strings.HasPrefix(h, "tcp://") {
 			if _, err := c.tcpAddr(h); err != nil {
@@ -144,32 +159,40 @@ func (c *Config) Validate() error {
 			return fmt.Errorf("host %q: give it as unix://PATH or tcp://ADDRESS:PORT", h)
 		}
 	}
+
 	if _, err := c.serverTLS(); err != nil {
 		return err
 	}
+
 	for _, p := range []*string{&c.DataRoot, &c.ExecRoot} {
 		if *p == "" {
 			return errors.New("data-root and exec-root must not be empty")
 		}
+
 		abs, err := filepath.Abs(*p)
 		if err != nil {
 			return err
 		}
+
 		*p = abs
 	}
+
 	for _, l := range c.Labels {
 		if k, _, ok := strings.Cut(l, "="); !ok || k == "" {
 			return fmt.Errorf("bad attribute format: %s: a label is KEY=VALUE", l)
 		}
 	}
+
 	if _, err := cluster.ParseGenericResources(c.GenericResources); err != nil {
 		return err
 	}
+
 	for key, v := range map[string]int{"disk-cleanup": c.DiskCleanup, "disk-full": c.DiskFull} {
 		if v < 0 || v > 100 {
 			return fmt.Errorf("%s: %d: give percent of the disk, or 0 for never", key, v)
 		}
 	}
+
 	if c.EncryptedPort < 1 || c.EncryptedPort > 65535 {
 		return fmt.Errorf("encrypted-port: %d: give a UDP port from 1 to 65535", c.EncryptedPort)
 	}
@@ -182,21 +205,25 @@ func (c *Config) Validate() error {
 	if p, err := netip.ParsePrefix(c.FixedCIDRv6); c.FixedCIDRv6 != "" && (err != nil || !p.Addr().Is6() || p.Bits() > 120) {
 		return fmt.Errorf("fixed-cidr-v6: %q: give a subnet of IPv6, such as fd00:1::/64", c.FixedCIDRv6)
 	}
+
 	for _, m := range c.RegistryMirrors {
 		if u, err := url.Parse(m); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 			return fmt.Errorf("invalid mirror: %q is not an http or https URL", m)
 		}
 	}
+
 	for _, r := range c.InsecureRegistries {
 		if host, _, err := net.SplitHostPort(r); strings.Contains(r, "://") || err == nil && host == "" {
 			return fmt.Errorf("insecure registry %q: give it as HOST or HOST:PORT", r)
 		}
 	}
+
 	for _, p := range c.AddressPools {
 		if err := p.Check(); err != nil {
 			return fmt.Errorf("default-address-pools: %w", err)
 		}
 	}
+
 	if _, err := c.argvs(); err != nil {
 		return err
 	}
@@ -206,25 +233,31 @@ func (c *Config) Validate() error {
 	if err := new(slog.Level).UnmarshalText([]byte(c.LogLevel)); err != nil {
 		return fmt.Errorf("log level %q: choose debug, info, warn or error", c.LogLevel)
 	}
+
 	if c.CgroupParent == "" {
 		c.CgroupParent = "/shoal"
 		if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
 			c.CgroupParent = "shoal.slice"
 		}
 	}
+
 	for path, name := range map[*string]string{&c.Shim: "containerd-shim-shoal-v1", &c.InitPath: "shoal-init", &c.Encrypter: "shoal-wireguard"} {
 		if *path != "" {
 			continue
 		}
+
 		self, err := os.Executable()
 		if err != nil {
 			return err
 		}
+
 		*path = filepath.Join(filepath.Dir(self), name)
 	}
+
 	if _, err := os.Stat(c.Shim); err != nil {
 		return fmt.Errorf("the shim is missing: %w: install it beside shoald or set \"shim\"", err)
 	}
+
 	return nil
 }
 

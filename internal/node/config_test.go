@@ -30,6 +30,7 @@ func TestConfigIsRefusedByName(t *testing.T) {
 	if err := ok.Validate(); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, tc := range map[string]struct {
 		change func(*Config)
 		text   string
@@ -54,12 +55,22 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		"mirror":            {func(c *Config) { c.RegistryMirrors = []string{"mirror:5000"} }, `invalid mirror: "mirror:5000"`},
 		"insecure registry": {func(c *Config) { c.InsecureRegistries = []string{"http://r:5000"} }, `insecure registry "http://r:5000"`},
 		"runtime type":      {func(c *Config) { c.Runtimes = map[string]system.Runtime{"runsc": {Type: "io.containerd.runsc.v1"}} }, "runtime runsc: containerd's runtimes"},
-		"address pool":      {func(c *Config) { c.AddressPools = []local.Pool{{Base: netip.MustParsePrefix("10.0.0.0/16"), Size: 8}} }, "default-address-pools: invalid pools size: 8"},
-		"shm size":          {func(c *Config) { c.ShmSize = "much" }, `default-shm-size: "much"`},
-		"ulimit":            {func(c *Config) { c.Ulimits = map[string]*container.Ulimit{"fish": {Soft: 1, Hard: 1}} }, "default-ulimits: invalid ulimit type: fish"},
-		"seccomp":           {func(c *Config) { c.SeccompProfile = "/nowhere/profile" }, "seccomp-profile: open /nowhere/profile"},
-		"log level":         {func(c *Config) { c.LogLevel = "chatty" }, `log level "chatty"`},
-		"shim":              {func(c *Config) { c.Shim = "/nowhere/shim" }, "the shim is missing"},
+		"address pool": {func(c *Config) {
+			c.AddressPools = []local.Pool{{
+				Base: netip.MustParsePrefix("10.0.0.0/16"),
+				Size: 8,
+			}}
+		}, "default-address-pools: invalid pools size: 8"},
+		"shm size": {func(c *Config) { c.ShmSize = "much" }, `default-shm-size: "much"`},
+		"ulimit": {func(c *Config) {
+			c.Ulimits = map[string]*container.Ulimit{"fish": {
+				Soft: 1,
+				Hard: 1,
+			}}
+		}, "default-ulimits: invalid ulimit type: fish"},
+		"seccomp":   {func(c *Config) { c.SeccompProfile = "/nowhere/profile" }, "seccomp-profile: open /nowhere/profile"},
+		"log level": {func(c *Config) { c.LogLevel = "chatty" }, `log level "chatty"`},
+		"shim":      {func(c *Config) { c.Shim = "/nowhere/shim" }, "the shim is missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := valid(t)
@@ -83,9 +94,11 @@ func TestDaemonJSON(t *testing.T) {
 	if err := c.LoadFile(file); err != nil {
 		t.Fatal(err)
 	}
+
 	if c.DataRoot != "/data" || c.Runtime != "runc" || c.labels()["zone"] != "a" {
 		t.Errorf("%+v", c)
 	}
+
 	for text, want := range map[string]string{
 		`{"data-rot": "/x", "data-root": "/x", "also": 1}`: "the following directives don't match any configuration option: also, data-rot",
 		`{"data-root": 7}`:       "cannot unmarshal number",
@@ -98,6 +111,7 @@ func TestDaemonJSON(t *testing.T) {
 			t.Errorf("%s: %v, want %q; the data is at %s", text, err, want, c.DataRoot)
 		}
 	}
+
 	// One that served dockerd.
 	write(`{"live-restore": true, "storage-driver": "overlay2", "dns": ["192.0.2.1"], "default-ulimits": {"nofile": {"Name": "nofile", "Hard": 64000, "Soft": 64000}},
 		"default-runtime": "nvidia", "runtimes": {"nvidia": {"args": [], "path": "nvidia-container-runtime"}}}`)
@@ -105,14 +119,17 @@ func TestDaemonJSON(t *testing.T) {
 	if err := old.LoadFile(file); err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := old.hostConfig()
 	if err != nil || len(h.DNS) != 1 || len(h.Ulimits) != 1 || h.Ulimits[0].Hard != 64000 || old.Runtimes["nvidia"].Path != "nvidia-container-runtime" {
 		t.Errorf("%+v, %v", h, err)
 	}
+
 	if d := cmp.Diff([]string{`"live-restore" in the configuration is not needed: containers always outlive the daemon`,
 		`"storage-driver" in the configuration is not needed: there is one, overlayfs`}, old.notices()); d != "" {
 		t.Error(d)
 	}
+
 	write("\n")
 	if err := c.LoadFile(file); err != nil || c.DataRoot != "/data" {
 		t.Errorf("an empty file: %v, %s", err, c.DataRoot)
@@ -126,10 +143,12 @@ func TestWhatNeedsARestart(t *testing.T) {
 	if got := restartKeys(&a, &b); len(got) != 0 {
 		t.Errorf("live keys are said to need a restart: %v", got)
 	}
+
 	b.DataRoot, b.Hosts, b.TLS = "/other", []string{"unix:///other"}, new(bool)
 	if d := cmp.Diff([]string{"data-root", "hosts", "tls"}, restartKeys(&a, &b)); d != "" {
 		t.Error(d)
 	}
+
 	want := map[string]string{"name": hostname(), "debug": "true", "log-level": "warn", "labels": `["a=b"]`, "registry-mirrors": `["http://m"]`,
 		"insecure-registries": `["r"]`, "firewall": "manage"}
 	if d := cmp.Diff(want, liveAttributes(&b)); d != "" {
@@ -159,6 +178,7 @@ func TestTCP(t *testing.T) {
 		if err != nil || got != tc.want {
 			t.Errorf("%s: %q, %v; want %s", tc.host, got, err, tc.want)
 		}
+
 		if w := strings.Join(c.openDoors(), "\n"); (w == "") != (tc.warns == "") || !strings.Contains(w, tc.warns) {
 			t.Errorf("%s warns %q, want %q", tc.host, w, tc.warns)
 		}
@@ -185,11 +205,13 @@ func TestAddresses(t *testing.T) {
 			} else {
 				got, err = resolveAdvertise(tc.in, "0.0.0.0:2377")
 			}
+
 			if (err != nil) != (tc.want == "error") || err == nil && got != tc.want {
 				t.Errorf("%q, %v; want %s", got, err, tc.want)
 			}
 		})
 	}
+
 	if got, err := resolveAdvertise("", "198.18.0.7:2377"); err != nil || got != "198.18.0.7:2377" {
 		t.Errorf("the listen address is not advertised: %q, %v", got, err)
 	}

@@ -29,19 +29,27 @@ func (m *member) connect(n *Node) func(context.Context) (agent.Session, error) {
 				addrs = slices.Concat(others, addrs[:len(addrs)-len(others)])
 			}
 		}
+
 		l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
-			l, err := link.Dial(ctx, addr, link.DialConfig{Identity: m.identity, Handler: n.serveManagers(), Dial: n.machine.Dial, Log: n.log})
+			l, err := link.Dial(ctx, addr, link.DialConfig{
+				Identity: m.identity,
+				Handler:  n.serveManagers(),
+				Dial:     n.machine.Dial,
+				Log:      n.log,
+			})
 			if err == nil || !slices.Contains(others, addr) {
 				m.judge(n, err)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
 			}
+
 			return l, nil
 		})
 		if err != nil {
 			return agent.Session{}, err
 		}
+
 		m.misses.Store(0)
 		m.link.Store(l)
 		return agent.Session{RoundTripper: l, Done: l.Done(), Close: func() { l.Close() }}, nil
@@ -78,12 +86,14 @@ func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, 
 			if r.err == nil {
 				return r.link, nil
 			}
+
 			if err == nil {
 				err = r.err
 			} else {
 				err = fmt.Errorf("%w; %w", err, r.err)
 			}
 		}
+
 		if len(addrs) > 0 {
 			addr := addrs[0]
 			addrs = addrs[1:]
@@ -95,9 +105,11 @@ func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, 
 			next.Reset(nextAfter)
 		}
 	}
+
 	if err == nil {
 		err = errors.New("this node knows no manager of its swarm")
 	}
+
 	return first, err
 }
 
@@ -106,15 +118,18 @@ func (m *member) nextManagers() []string {
 	if m.manager != nil {
 		return []string{loopback(m.manager.server.Addr().String())}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.st.Managers) == 0 {
 		return nil
 	}
+
 	at := int(m.nextAddr.Add(1)) % len(m.st.Managers)
 	var addrs []string
 	for _, p := range slices.Concat(m.st.Managers[at:], m.st.Managers[:at]) {
 		addrs = append(addrs, p.Addr)
 	}
+
 	return addrs
 }

@@ -56,19 +56,23 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 					} else {
 						<-time.After(takes)
 					}
+
 					if takes < 0 {
 						return fakeLink{}, errors.New("no " + addr)
 					}
+
 					return fakeLink{addr, closed}, nil
 				})
 				if took := time.Since(began); l.addr != c.got || took != c.after || (err == nil) != (c.err == "") || err != nil && err.Error() != c.err {
 					t.Errorf("%q after %s, %v", l.addr, took, err)
 				}
+
 				if c.late != "" {
 					if which := <-closed; which != c.late {
 						t.Errorf("%s was closed", which)
 					}
 				}
+
 				synctest.Wait()
 				if len(closed) > 0 {
 					t.Errorf("%s was closed", <-closed)

@@ -81,17 +81,25 @@ func (d *ContainerDefaults) argvs() (map[string][]string, error) {
 
 // hostConfig is the rest as the engine takes it.
 func (d *ContainerDefaults) hostConfig() (*container.HostConfig, error) {
-	h := &container.HostConfig{CgroupnsMode: d.CgroupnsMode, DNS: d.DNS, DNSSearch: d.DNSSearch, DNSOptions: d.DNSOptions}
+	h := &container.HostConfig{
+		CgroupnsMode: d.CgroupnsMode,
+		DNS:          d.DNS,
+		DNSSearch:    d.DNSSearch,
+		DNSOptions:   d.DNSOptions,
+	}
 	if !d.CgroupnsMode.Valid() {
 		return nil, fmt.Errorf("invalid default cgroup namespace (%s), use \"host\" or \"private\"", d.CgroupnsMode)
 	}
+
 	if d.ShmSize != "" {
 		n, err := units.RAMInBytes(d.ShmSize)
 		if err != nil || n <= 0 {
 			return nil, fmt.Errorf("default-shm-size: %q: give a size, such as \"64M\"", d.ShmSize)
 		}
+
 		h.ShmSize = n
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(d.Ulimits)) {
 		u := d.Ulimits[name]
 		if u == nil {
@@ -100,11 +108,14 @@ func (d *ContainerDefaults) hostConfig() (*container.HostConfig, error) {
 		if _, err := units.ParseUlimit(fmt.Sprintf("%s=%d:%d", name, u.Soft, u.Hard)); err != nil {
 			return nil, fmt.Errorf("default-ulimits: %w", err)
 		}
+
 		h.Ulimits = append(h.Ulimits, &container.Ulimit{Name: name, Soft: u.Soft, Hard: u.Hard})
 	}
+
 	if d.NoNewPrivileges {
 		h.SecurityOpt = append(h.SecurityOpt, "no-new-privileges=true")
 	}
+
 	switch p := d.SeccompProfile; p {
 	case "", "builtin":
 	case "unconfined":
@@ -114,7 +125,9 @@ func (d *ContainerDefaults) hostConfig() (*container.HostConfig, error) {
 		if err != nil {
 			return nil, fmt.Errorf("seccomp-profile: %w", err)
 		}
+
 		h.SecurityOpt = append(h.SecurityOpt, "seccomp="+string(text))
 	}
+
 	return h, nil
 }

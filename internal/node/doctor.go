@@ -49,6 +49,7 @@ func (n *Node) Examine(ctx context.Context, peers []string) *doctor.Report {
 		if at, err := netip.ParseAddrPort(m.st.ListenAddr); err == nil {
 			f.Port = at.Port()
 		}
+
 		f.Peers = append(f.Peers, m.others()...)
 		f.Clocks = n.clocks(ctx, m)
 		if a := m.agent.Load(); a != nil {
@@ -58,6 +59,7 @@ func (n *Node) Examine(ctx context.Context, peers []string) *doctor.Report {
 			}
 		}
 	}
+
 	report := doctor.ThisHost().Examine(ctx, f)
 	report.Findings = append([]doctor.Finding{n.self()}, report.Findings...)
 	return report
@@ -73,6 +75,7 @@ func (m *member) others() []string {
 			all = append(all, p.Addr)
 		}
 	}
+
 	return all
 }
 
@@ -94,6 +97,7 @@ func (n *Node) self() doctor.Finding {
 			found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+": "+err.Error(), "shoal swarm health"
 		}
 	}
+
 	return found
 }
 
@@ -103,17 +107,21 @@ func (n *Node) clocks(ctx context.Context, m *member) []doctor.Clock {
 		if ahead := m.ahead.Load(); ahead != nil {
 			return []doctor.Clock{{Of: "the manager that this node is connected to", Offset: -*ahead}}
 		}
+
 		return nil
 	}
+
 	h, err := n.Health(ctx)
 	if err != nil {
 		return nil // the daemon's own line says it
 	}
+
 	var all []doctor.Clock
 	for _, o := range h.Managers {
 		if o.Reachable && o.ID != m.st.NodeID {
 			all = append(all, doctor.Clock{Of: "manager " + o.Hostname, Offset: o.ClockOffset})
 		}
 	}
+
 	return all
 }

@@ -32,6 +32,7 @@ func (m *member) onNodes(in *network.Ingress) {
 			addrs = append(addrs, net.JoinHostPort(n.Underlay.String(), port))
 		}
 	}
+
 	m.nodes.Store(&addrs)
 	select {
 	case m.moreNodes <- struct{}{}:
@@ -47,6 +48,7 @@ func (m *member) keepNodes(ctx context.Context, n *Node) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		addrs := slices.Clone(*m.nodes.Load())
 		m.mu.Lock()
 		if !sampled(m.st.Nodes, addrs) {
@@ -57,6 +59,7 @@ func (m *member) keepNodes(ctx context.Context, n *Node) error {
 			}
 		}
 		m.mu.Unlock()
+
 		select {
 		case <-time.After(keepNodesEvery):
 		case <-ctx.Done():
@@ -79,6 +82,7 @@ func (m *member) elsewhere() []string {
 	if len(all) == 0 {
 		return nil
 	}
+
 	at := int(m.nextOther.Add(othersAtOnce)) % len(all)
 	all = slices.Concat(all[at:], all[:at])
 	return all[:min(len(all), othersAtOnce)]

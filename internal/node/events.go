@@ -20,12 +20,14 @@ func (m *manager) announce(ctx context.Context, report func(engine.Event)) error
 		if err == nil && m.store.WaitIndex(ctx, index) == nil {
 			break
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(100 * time.Millisecond): // an election may be under way
 		}
 	}
+
 	w, _ := m.store.Watch()
 	defer w.Close()
 	for {
@@ -33,10 +35,12 @@ func (m *manager) announce(ctx context.Context, report func(engine.Event)) error
 		if err != nil {
 			return nil // the daemon ends
 		}
+
 		for _, c := range changes {
 			if e, ok := swarmEvent(c); ok {
 				report(e)
 			}
+
 			for _, e := range runEvents(c) {
 				report(e)
 			}
@@ -46,7 +50,12 @@ func (m *manager) announce(ctx context.Context, report func(engine.Event)) error
 
 // swarmEvent is what Docker reports of a record's change; its attributes tell what an update changed.
 func swarmEvent(c store.Event) (engine.Event, bool) {
-	e := engine.Event{ID: c.ID, Scope: "swarm", Action: string(events.ActionUpdate), Attributes: map[string]string{}}
+	e := engine.Event{
+		ID:         c.ID,
+		Scope:      "swarm",
+		Action:     string(events.ActionUpdate),
+		Attributes: map[string]string{},
+	}
 	now := c.New
 	switch {
 	case c.Reset:
@@ -56,6 +65,7 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 	case c.Old == nil:
 		e.Action = string(events.ActionCreate)
 	}
+
 	a := attributes(e.Attributes)
 	switch now := now.(type) {
 	case *cluster.Node:
@@ -63,6 +73,7 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 		if a["name"] = now.Spec.Name; now.Spec.Name == "" {
 			a["name"] = now.Description.Hostname
 		}
+
 		if old, _ := c.Old.(*cluster.Node); old != nil && c.New != nil {
 			a.ofNode(old, now)
 		}
@@ -84,6 +95,7 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 	default:
 		return e, false
 	}
+
 	return e, true
 }
 
@@ -110,9 +122,11 @@ func (a attributes) ofService(old, now *cluster.Service) {
 			a["reason"] = st.Decisions[len(st.Decisions)-1].Reason
 		}
 	}
+
 	if now.UpdateStatus == nil {
 		return
 	}
+
 	if old.UpdateStatus == nil {
 		a["updatestate.new"] = string(now.UpdateStatus.State)
 	} else {

@@ -40,27 +40,63 @@ func specimens() []cluster.Object {
 	s := &cluster.Service{}
 	s.ID, s.Spec.Name, s.Spec.Labels = "service1", "web", map[string]string{"a": "b", "empty": ""}
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &zero}
-	s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1", Env: []string{"A=b"}, StopGracePeriod: &interval,
-		Mounts: []mount.Mount{{Type: mount.TypeVolume, Source: "v", Target: "/v"}}}
+	s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
+		Image:           "hello:1",
+		Env:             []string{"A=b"},
+		StopGracePeriod: &interval,
+		Mounts:          []mount.Mount{{Type: mount.TypeVolume, Source: "v", Target: "/v"}},
+	}
 	s.Spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 0, MaxFailureRatio: 0.25}
-	s.Endpoint.Ports = []swarm.PortConfig{{Protocol: network.TCP, TargetPort: 80, PublishedPort: 8080, PublishMode: swarm.PortConfigPublishModeIngress}}
+	s.Endpoint.Ports = []swarm.PortConfig{{
+		Protocol:      network.TCP,
+		TargetPort:    80,
+		PublishedPort: 8080,
+		PublishMode:   swarm.PortConfigPublishModeIngress,
+	}}
 	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: &at, CompletedAt: &at}
 	global := &cluster.Service{}
 	global.ID, global.Spec.Name, global.Spec.Mode.Global = "service2", "agent", &swarm.GlobalService{}
-	k := &cluster.Task{ServiceName: "web", SpecVersion: 7, StartAt: at, Released: true, Attempt: 3, RunningAt: at, EndedAt: at,
-		HostPorts: []swarm.PortConfig{{TargetPort: 53}}}
+	k := &cluster.Task{
+		ServiceName: "web",
+		SpecVersion: 7,
+		StartAt:     at,
+		Released:    true,
+		Attempt:     3,
+		RunningAt:   at,
+		EndedAt:     at,
+		HostPorts:   []swarm.PortConfig{{TargetPort: 53}},
+	}
 	k.ID, k.ServiceID, k.Slot, k.NodeID, k.DesiredState = "task1", "service1", 1, "w1", swarm.TaskStateRunning
-	k.Status = swarm.TaskStatus{Timestamp: at, State: swarm.TaskStateRunning, Message: "started", ContainerStatus: &swarm.ContainerStatus{ContainerID: "c", PID: 9}}
+	k.Status = swarm.TaskStatus{
+		Timestamp: at,
+		State:     swarm.TaskStateRunning,
+		Message:   "started",
+		ContainerStatus: &swarm.ContainerStatus{
+			ContainerID: "c",
+			PID:         9,
+		},
+	}
 	k.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")}}}
 	n := &cluster.Network{}
 	n.ID, n.Spec.Name, n.DriverState.Options = "network1", "backend", map[string]string{"vni": "4097"}
-	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.0.1.0/24"), Gateway: netip.MustParseAddr("10.0.1.1")}}}
-	c := &cluster.Claim{ID: cluster.ClaimRemoved("gone"), Owner: "gone", OwnerName: "node9", ReleasedAt: 12}
+	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{
+		Subnet:  netip.MustParsePrefix("10.0.1.0/24"),
+		Gateway: netip.MustParseAddr("10.0.1.1"),
+	}}}
+	c := &cluster.Claim{
+		ID:         cluster.ClaimRemoved("gone"),
+		Owner:      "gone",
+		OwnerName:  "node9",
+		ReleasedAt: 12,
+	}
 	secret := &cluster.Secret{}
 	secret.ID, secret.Spec.Name = "secret1", "password"
 	config := &cluster.Config{}
 	config.ID, config.Spec.Name, config.Spec.Data = "config1", "settings", []byte{0, 1, 0xff, '\n'}
-	return []cluster.Object{s, global, k, n, c, secret, &cluster.SecretData{ID: "secret1", Data: []byte("of no use to anybody\x00\xff")}, config,
+	return []cluster.Object{s, global, k, n, c, secret, &cluster.SecretData{
+		ID:   "secret1",
+		Data: []byte("of no use to anybody\x00\xff"),
+	}, config,
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
 }
@@ -76,6 +112,7 @@ func writeFolder(t *testing.T, dir string) {
 			for _, o := range objects {
 				tx.Write(store.Create(o.Clone()))
 			}
+
 			return nil
 		}); err != nil {
 			t.Fatal(err)
@@ -86,22 +123,30 @@ func writeFolder(t *testing.T, dir string) {
 	if err := m.store.Snapshot().Backup(&backup); err != nil {
 		t.Fatal(err)
 	}
+
 	m.stop()
 	records, err := store.ReadBackup(&backup)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	st := *m.st
 	st.Managers = []swarm.Peer{{NodeID: st.NodeID, Addr: st.AdvertiseAddr}}
 	if err := errors.Join(st.save(dir), pki.SaveIdentity(dir, m.id, nil), consensus.Seed(consensus.Config{
-		Dir: filepath.Join(dir, "raft"), NodeID: st.NodeID, Addr: st.AdvertiseAddr, Key: st.RaftKey, Log: m.n.log,
+		Dir:    filepath.Join(dir, "raft"),
+		NodeID: st.NodeID,
+		Addr:   st.AdvertiseAddr,
+		Key:    st.RaftKey,
+		Log:    m.n.log,
 	}, records)); err != nil {
 		t.Fatal(err)
 	}
+
 	again := openTestManager(t, dir, &st, m.id)
 	if err := again.waitToLead(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	write(again.store, all[len(all)/2:])
 	// A rotation of the root is under way.
 	if _, err := again.store.Update(t.Context(), func(tx *store.Tx) error {
@@ -113,6 +158,7 @@ func writeFolder(t *testing.T, dir string) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	text := asText(t, again.store.Snapshot())
 	have := map[cluster.Kind]bool{}
 	each(again.store.Snapshot(), func(o cluster.Object) { have[o.Kind()] = true })
@@ -121,6 +167,7 @@ func writeFolder(t *testing.T, dir string) {
 			t.Fatalf("there is no %s: add one to specimens", k)
 		}
 	}
+
 	again.stop()
 	trim(t, filepath.Join(dir, "raft", "log.db"))
 	if err := os.WriteFile(filepath.Join(dir, "records.json"), text, 0o644); err != nil {
@@ -135,6 +182,7 @@ func trim(t *testing.T, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const page = 4096
 	size := (len(bytes.TrimRight(b, "\x00")) + page) / page * page
 	if err := os.WriteFile(path, b[:size], 0o600); err != nil {
@@ -151,10 +199,12 @@ func asText(t *testing.T, snap *store.Snapshot) []byte {
 	if len(out) == 0 {
 		t.Fatal("there are no records")
 	}
+
 	text, err := json.MarshalIndent(out, "", " ")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return append(text, '\n')
 }
 
@@ -186,30 +236,37 @@ func takeUp(t *testing.T, from string, damage func(dir string)) (dir string, m *
 	if err := os.CopyFS(dir, os.DirFS(from)); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
 			err = os.Chmod(path, 0o600) // git knows no modes but one bit
 		}
+
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if damage != nil {
 		damage(dir)
 	}
+
 	st, err := loadState(dir)
 	if err != nil {
 		return dir, nil, err
 	}
+
 	id, err := pki.LoadIdentity(dir, st.RaftKey)
 	if err != nil {
 		return dir, nil, err
 	}
+
 	n := &Node{log: slog.New(slog.DiscardHandler), control: control.New(nil)}
 	opened, err := n.openManager(dir, st, pki.NewHolder(id))
 	if err != nil {
 		return dir, nil, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -229,35 +286,44 @@ func TestEveryFormatLoads(t *testing.T) {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		writeFolder(t, dir)
 	}
+
 	folders, err := filepath.Glob("testdata/format-*")
 	if err != nil || len(folders) == 0 {
 		t.Fatalf("%d folders, %v", len(folders), err)
 	}
+
 	for _, from := range folders {
 		t.Run(filepath.Base(from), func(t *testing.T) {
 			_, m, err := takeUp(t, from, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := m.waitToLead(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := m.catchUp(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+
 			want, err := os.ReadFile(filepath.Join(from, "records.json"))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if d := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(string(asText(t, m.store.Snapshot())), "\n")); d != "" {
 				t.Errorf("records are not as they were:\n%s", d)
 			}
+
 			// It is a swarm that goes on: its certificates are made, and changes taken.
 			if _, err := m.reissue(renewRequest{NodeID: "w1", CSR: request(t)}); err != nil {
 				t.Error(err)
 			}
+
 			if err := pki.ValidAt(m.peers.identity.Get(), time.Now()); err != nil {
 				t.Error(err)
 			}
@@ -274,13 +340,16 @@ func damaged(t *testing.T, from string) {
 			rel, _ := filepath.Rel(from, path)
 			files = append(files, rel)
 		}
+
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if len(files) < 5 { // state.json, node.pem, root.pem, the log, a snapshot
 		t.Fatalf("only %v", files)
 	}
+
 	for _, file := range files {
 		for name, change := range map[string]func([]byte) []byte{
 			"cut off": func(b []byte) []byte { return b[:len(b)/2] },
@@ -295,6 +364,7 @@ func damaged(t *testing.T, from string) {
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					before = change(b)
 					if err := os.WriteFile(path, before, 0o600); err != nil {
 						t.Fatal(err)
@@ -304,12 +374,15 @@ func damaged(t *testing.T, from string) {
 					m.stop()
 					t.Fatal("it was taken up")
 				}
+
 				if !strings.Contains(err.Error(), dir) {
 					t.Errorf("the error does not say where the damage is: %v", err)
 				}
+
 				if len(before) == 0 && filepath.Base(file) == "log.db" {
 					return // made anew, and refused as long as there is a snapshot
 				}
+
 				if after, err := os.ReadFile(filepath.Join(dir, file)); err != nil || !bytes.Equal(before, after) {
 					t.Errorf("the file was changed: %v", err)
 				}

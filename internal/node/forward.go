@@ -35,12 +35,14 @@ func changesSwarm(r *http.Request) bool {
 	if r.Method != http.MethodPost && r.Method != http.MethodDelete && r.Method != http.MethodPut {
 		return false
 	}
+
 	path := apiVersion.ReplaceAllString(r.URL.Path, "")
 	for _, p := range []string{"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/"} {
 		if strings.HasPrefix(path, p) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -63,14 +65,17 @@ func (m *manager) change(next http.Handler, w http.ResponseWriter, r *http.Reque
 		unavailable(w, err.Error())
 		return
 	}
+
 	if !m.waitLeader(r.Context(), m.patience()) {
 		unavailable(w, m.noLeader(r.Context()))
 		return
 	}
+
 	if m.cons.IsLeader() {
 		next.ServeHTTP(w, r)
 		return
 	}
+
 	m.toItsAPI().ServeHTTP(w, r)
 }
 
@@ -103,15 +108,18 @@ func (n *Node) serveForwarded(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "only managers forward requests", http.StatusForbidden)
 		return
 	}
+
 	r.URL.Path = strings.TrimPrefix(r.URL.Path, apiPrefix)
 	if !changesSwarm(r) {
 		http.Error(w, "only changes of the swarm are forwarded", http.StatusForbidden)
 		return
 	}
+
 	if err := m.mayChange(); err != nil {
 		unavailable(w, err.Error())
 		return
 	}
+
 	n.api.ServeHTTP(w, identified(r))
 }
 
@@ -137,6 +145,7 @@ func (m *manager) waitLeader(ctx context.Context, d time.Duration) bool {
 		if _, _, ok := m.cons.Leader(); ok {
 			return true
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -27,15 +27,18 @@ func (m *member) sayGoodbye(ctx context.Context, n *Node) error {
 	if err := n.killTasks(ctx); err != nil {
 		return err
 	}
+
 	var addrs []string
 	for _, p := range m.st.Managers {
 		if p.NodeID != m.st.NodeID {
 			addrs = append(addrs, p.Addr)
 		}
 	}
+
 	if len(addrs) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
 	l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
@@ -44,6 +47,7 @@ func (m *member) sayGoodbye(ctx context.Context, n *Node) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(protocol.Post(ctx, l, protocol.PathGoodbye, struct{}{}), l.Close())
 }
 
@@ -53,19 +57,23 @@ func (n *Node) killTasks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var group errgroup.Group
 	group.SetLimit(killsTogether)
 	for _, c := range list {
 		if c.State != container.StateRunning {
 			continue
 		}
+
 		group.Go(func() error {
 			err := n.engine.Kill(ctx, c.ID, "SIGKILL")
 			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) {
 				return nil // it has ended
 			}
+
 			return err
 		})
 	}
+
 	return group.Wait()
 }

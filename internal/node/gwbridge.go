@@ -22,6 +22,7 @@ func (s networks) withGwbridge(all []network.Inspect) []network.Inspect {
 	if i < 0 || s.n.member.Load() == nil && s.n.locked.Load() == nil || slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == gwbridge }) {
 		return all
 	}
+
 	out := all[i]
 	sum := sha256.Sum256([]byte(out.ID + gwbridge))
 	out.Name, out.ID, out.Options = gwbridge, hex.EncodeToString(sum[:]), maps.Clone(out.Options)

@@ -14,8 +14,10 @@ func (m *member) noteLog(ctx context.Context, n *Node) error {
 			if err == nil {
 				return nil
 			}
+
 			n.log.Warn("it is not noted yet that this manager has the swarm's log", "node", m.st.NodeID, "error", err)
 		}
+
 		select {
 		case <-w.Ready():
 			w.Take()
@@ -31,11 +33,13 @@ func (m *member) saveHasLog() error {
 	if m.st.HasLog {
 		return nil
 	}
+
 	next := m.st
 	next.HasLog = true
 	if err := next.save(m.dir); err != nil {
 		return err
 	}
+
 	m.st.HasLog = true
 	return nil
 }

@@ -53,15 +53,23 @@ type selfReport struct {
 // report is this manager's. dir is on the disk that is looked at.
 func (m *manager) report(id *pki.Identity, dir string) selfReport {
 	stats := m.cons.Stats()
-	r := selfReport{LastIndex: stats.LastIndex, LastContact: -1, NotBefore: id.NotBefore(), NotAfter: id.NotAfter(), Now: time.Now()}
+	r := selfReport{
+		LastIndex:   stats.LastIndex,
+		LastContact: -1,
+		NotBefore:   id.NotBefore(),
+		NotAfter:    id.NotAfter(),
+		Now:         time.Now(),
+	}
 	r.Leader, _, _ = m.cons.Leader()
 	if !stats.LastContact.IsZero() {
 		r.LastContact = max(0, time.Since(stats.LastContact))
 	}
+
 	var fs unix.Statfs_t
 	if unix.Statfs(dir, &fs) == nil {
 		r.DiskFree, r.DiskTotal = fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize)
 	}
+
 	return r
 }
 
@@ -82,10 +90,12 @@ func (n *Node) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	case m.manager == nil:
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
+
 	servers, err := m.manager.cons.Servers()
 	if err != nil {
 		return nil, err
 	}
+
 	self := m.manager.report(m.identity.Get(), m.dir)
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
@@ -96,22 +106,26 @@ func (n *Node) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 			reports[i] = &self
 			continue
 		}
+
 		asked.Go(func() {
 			var r selfReport
 			l, err := m.manager.peers.to(ctx, s.Addr)
 			if err == nil {
 				err = post(ctx, l.Client(), pathHealth, struct{}{}, &r)
 			}
+
 			if err == nil {
 				reports[i] = &r
 			}
 		})
 	}
+
 	asked.Wait()
 	h := judge(m.manager.store.Snapshot(), servers, reports, time.Now())
 	if err := m.manager.mayChange(); err != nil {
 		h.Status, h.Reasons = httpapi.StatusNoQuorum, slices.Insert(h.Reasons, 0, err.Error())
 	}
+
 	return h, nil
 }
 
@@ -121,36 +135,49 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 	if s := snap.Swarm(); s != nil {
 		h.Epoch, h.Level = cluster.EpochNumber(s.Epoch), s.LevelOf()
 	}
+
 	var newest uint64
 	says := map[string]int{} // how many say who leads
 	for i, r := range reports {
 		if r == nil {
 			continue
 		}
+
 		newest = max(newest, r.LastIndex)
 		if r.Leader != "" && servers[i].Voter {
 			says[r.Leader]++
 		}
 	}
+
 	for i, s := range servers {
-		m := httpapi.ManagerHealth{ID: s.ID, Addr: s.Addr, Voter: s.Voter, LastContact: -1}
+		m := httpapi.ManagerHealth{
+			ID:          s.ID,
+			Addr:        s.Addr,
+			Voter:       s.Voter,
+			LastContact: -1,
+		}
 		if n, ok := store.Get[*cluster.Node](snap, s.ID); ok {
 			m.Hostname = n.Description.Hostname
 		}
+
 		if s.Voter {
 			h.Voters++
 		}
+
 		if r := reports[i]; r != nil {
 			m.Reachable = true
 			if s.Voter {
 				h.Reachable++
 			}
+
 			m.Lag, m.LastContact = newest-r.LastIndex, r.LastContact
 			m.CertificateNotAfter, m.CertificateLate = r.NotAfter, late(r, now)
 			m.DiskFree, m.DiskTotal, m.ClockOffset = r.DiskFree, r.DiskTotal, r.Now.Sub(now)
 		}
+
 		h.Managers = append(h.Managers, m)
 	}
+
 	h.Quorum = h.Voters/2 + 1
 	h.Tolerance = max(0, h.Reachable-h.Quorum)
 	for id, n := range says {
@@ -158,22 +185,26 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 			h.Leader = id
 		}
 	}
+
 	for i := range h.Managers {
 		m := &h.Managers[i]
 		m.Leader = m.ID == h.Leader
 		h.Reasons = append(h.Reasons, complaints(m)...)
 	}
+
 	h.Reasons = append(h.Reasons, expected(snap, servers)...)
 	slices.SortFunc(h.Managers, func(a, b httpapi.ManagerHealth) int {
 		if a.Hostname != b.Hostname {
 			return strings.Compare(a.Hostname, b.Hostname)
 		}
+
 		return strings.Compare(a.ID, b.ID)
 	})
 	h.Status = httpapi.StatusOK
 	if len(h.Reasons) > 0 {
 		h.Status = httpapi.StatusDegraded
 	}
+
 	switch {
 	case h.Reachable < h.Quorum:
 		h.Status = httpapi.StatusNoQuorum
@@ -182,6 +213,7 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 		h.Status = httpapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, "no manager is the leader for a majority: an election may be under way")
 	}
+
 	return h
 }
 
@@ -207,9 +239,11 @@ func complaints(m *httpapi.ManagerHealth) []string {
 	if name == "" {
 		name = m.ID
 	}
+
 	if !m.Reachable {
 		return []string{fmt.Sprintf("manager %s at %s cannot be reached", name, m.Addr)}
 	}
+
 	var out []string
 	say := func(bad bool, format string, args ...any) {
 		if bad {

@@ -25,31 +25,61 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 	if err := unix.Uname(&uts); err != nil {
 		return system.Info{}, err
 	}
+
 	cpus, mem := resources()
 	info := system.Info{
-		ID: n.id, Name: hostname(), Driver: "overlayfs", LoggingDriver: n.cfg.logDriver(), CgroupDriver: "cgroupfs",
-		CgroupVersion: cgroupVersion(), KernelVersion: unix.ByteSliceToString(uts.Release[:]), OperatingSystem: osName(),
-		OSType: runtime.GOOS, Architecture: machine(uts), NCPU: cpus, MemTotal: mem, DockerRootDir: n.cfg.DataRoot,
-		DefaultRuntime: n.cfg.Runtime, InitBinary: filepath.Base(n.cfg.InitPath), Labels: n.current().Labels, MemoryLimit: true, SwapLimit: true, CPUShares: true, CPUSet: true,
-		CPUCfsPeriod: true, CPUCfsQuota: true, PidsLimit: true, OomKillDisable: true, IPv4Forwarding: true,
-		LiveRestoreEnabled: true, IndexServerAddress: "https://index.docker.io/v1/",
-		SecurityOptions: containerd.SecurityOptions(n.cfg.SeccompProfile),
+		ID:                 n.id,
+		Name:               hostname(),
+		Driver:             "overlayfs",
+		LoggingDriver:      n.cfg.logDriver(),
+		CgroupDriver:       "cgroupfs",
+		CgroupVersion:      cgroupVersion(),
+		KernelVersion:      unix.ByteSliceToString(uts.Release[:]),
+		OperatingSystem:    osName(),
+		OSType:             runtime.GOOS,
+		Architecture:       machine(uts),
+		NCPU:               cpus,
+		MemTotal:           mem,
+		DockerRootDir:      n.cfg.DataRoot,
+		DefaultRuntime:     n.cfg.Runtime,
+		InitBinary:         filepath.Base(n.cfg.InitPath),
+		Labels:             n.current().Labels,
+		MemoryLimit:        true,
+		SwapLimit:          true,
+		CPUShares:          true,
+		CPUSet:             true,
+		CPUCfsPeriod:       true,
+		CPUCfsQuota:        true,
+		PidsLimit:          true,
+		OomKillDisable:     true,
+		IPv4Forwarding:     true,
+		LiveRestoreEnabled: true,
+		IndexServerAddress: "https://index.docker.io/v1/",
+		SecurityOptions:    containerd.SecurityOptions(n.cfg.SeccompProfile),
 	}
 	if n.cfg.systemdCgroup() {
 		info.CgroupDriver = "systemd"
 	}
+
 	info.RegistryConfig = &registry.ServiceConfig{
 		InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
-		IndexConfigs:          map[string]*registry.IndexInfo{"docker.io": {Name: "docker.io", Mirrors: n.current().RegistryMirrors, Secure: true, Official: true}},
-		Mirrors:               n.current().RegistryMirrors,
+		IndexConfigs: map[string]*registry.IndexInfo{"docker.io": {
+			Name:     "docker.io",
+			Mirrors:  n.current().RegistryMirrors,
+			Secure:   true,
+			Official: true,
+		}},
+		Mirrors: n.current().RegistryMirrors,
 	}
 	for _, r := range n.current().InsecureRegistries {
 		if p, err := netip.ParsePrefix(r); err == nil {
 			info.RegistryConfig.InsecureRegistryCIDRs = append(info.RegistryConfig.InsecureRegistryCIDRs, p)
 			continue
 		}
+
 		info.RegistryConfig.IndexConfigs[r] = &registry.IndexInfo{Name: r, Mirrors: []string{}}
 	}
+
 	info.ContainerdCommit.ID, info.RuncCommit.ID, info.InitCommit.ID = n.parts.containerd, n.parts.runtime, n.version
 	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxies()
 	info.NFd = openFiles()
@@ -57,14 +87,17 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 	for _, w := range n.cfg.openDoors() {
 		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print them as they are
 	}
+
 	info.CDISpecDirs = n.cfg.CDISpecDirs
 	info.Runtimes = map[string]system.RuntimeWithStatus{n.cfg.Runtime: {Runtime: system.Runtime{Path: n.cfg.Runtime}}}
 	for name, r := range n.cfg.Runtimes {
 		info.Runtimes[name] = system.RuntimeWithStatus{Runtime: r}
 	}
+
 	if n.cfg.DefaultRuntime != "" {
 		info.DefaultRuntime = n.cfg.DefaultRuntime
 	}
+
 	info.Plugins.Network = []string{"bridge", "host", "null", "overlay"}
 	info.Plugins.Log = slices.Sorted(slices.Values(append(logship.Names(), "json-file", "local", "none")))
 	info.Plugins.Volume = []string{"local"}
@@ -104,12 +137,14 @@ func osName() string {
 		if err != nil {
 			continue
 		}
+
 		for line := range strings.Lines(string(data)) {
 			if v, ok := strings.CutPrefix(strings.TrimSpace(line), "PRETTY_NAME="); ok {
 				return strings.Trim(v, `"'`)
 			}
 		}
 	}
+
 	return "Linux"
 }
 
@@ -126,6 +161,7 @@ func (n *Node) describe(context.Context) swarm.NodeDescription {
 	for _, name := range logship.Names() {
 		plugins = append(plugins, swarm.PluginDescription{Type: "Log", Name: name})
 	}
+
 	return swarm.NodeDescription{
 		Hostname:  hostname(),
 		Platform:  swarm.Platform{Architecture: machine(uts), OS: runtime.GOOS},

@@ -43,39 +43,48 @@ func (n *Node) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 	} else if n.locked.Load() != nil && r.ForceNewCluster {
 		return "", errdefs.ErrUnavailable.WithMessage(n.locked.Load().absence())
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, initTimeout)
 	defer cancel()
 	if err := n.inNoSwarm(); err != nil {
 		return "", err
 	}
+
 	st, err := n.initState(&r)
 	if err != nil {
 		return "", err
 	}
+
 	ingress, err := n.initPools(&r)
 	if err != nil {
 		return "", err
 	}
+
 	ca, err := pki.NewAuthority(time.Now())
 	if err != nil {
 		return "", err
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return "", err
 	}
+
 	validity := r.Spec.CAConfig.NodeCertExpiry
 	if validity == 0 {
 		validity = pki.DefaultValidity
 	}
+
 	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, validity, time.Now())
 	if err != nil {
 		return "", err
 	}
+
 	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		return "", err
 	}
+
 	m, err := n.begin(st, id, nil)
 	if err != nil {
 		return "", err
@@ -83,6 +92,7 @@ func (n *Node) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 	if err := m.manager.found(ctx, &r, st, ingress, ca, id.TLSInfo(), n.describe(ctx)); err != nil {
 		return "", errors.Join(err, n.abandon(m))
 	}
+
 	return st.NodeID, nil
 }
 
@@ -104,31 +114,44 @@ func (n *Node) initState(r *swarm.InitRequest) (*state, error) {
 	if err == nil {
 		err = control.CheckSwarmSpec(r.Spec)
 	}
+
 	if err == nil {
 		r.Availability, err = control.NodeAvailability(r.Availability)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	listen, err := resolveListen(r.ListenAddr)
 	if err != nil {
 		return nil, err
 	}
+
 	advertise, err := resolveAdvertise(r.AdvertiseAddr, listen)
 	if err != nil {
 		return nil, err
 	}
+
 	dataPath, err := resolveDataPath(r.DataPathAddr)
 	if err != nil {
 		return nil, err
 	}
+
 	st := &state{
-		SwarmID: cluster.NewID(), NodeID: cluster.NewID(), Role: swarm.NodeRoleManager, ListenAddr: listen, AdvertiseAddr: advertise,
-		DataPathAddr: dataPath, DataPathPort: dataPort, RaftKey: newRaftKey(), Bootstrap: true,
+		SwarmID:       cluster.NewID(),
+		NodeID:        cluster.NewID(),
+		Role:          swarm.NodeRoleManager,
+		ListenAddr:    listen,
+		AdvertiseAddr: advertise,
+		DataPathAddr:  dataPath,
+		DataPathPort:  dataPort,
+		RaftKey:       newRaftKey(),
+		Bootstrap:     true,
 	}
 	if r.AutoLockManagers || r.Spec.EncryptionConfig.AutoLockManagers {
 		st.UnlockKey = pki.NewUnlockKey()
 	}
+
 	st.Managers = []swarm.Peer{{NodeID: st.NodeID, Addr: st.AdvertiseAddr}}
 	return st, nil
 }
@@ -140,15 +163,18 @@ func (n *Node) begin(st *state, id *pki.Identity, seed func() error) (*member, e
 	if err == nil && seed != nil {
 		err = seed()
 	}
+
 	if err == nil {
 		err = errors.Join(pki.SaveIdentity(n.swarmDir(), id, st.identitySeal()), st.save(n.swarmDir()))
 	}
+
 	if err == nil {
 		var m *member
 		if m, err = n.start(st, id); err == nil {
 			return m, nil
 		}
 	}
+
 	return nil, errors.Join(err, emptyDir(n.swarmDir()))
 }
 
@@ -169,6 +195,7 @@ func (m *manager) found(ctx context.Context, r *swarm.InitRequest, st *state, in
 	if err := m.waitToLead(ctx); err != nil {
 		return fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
+
 	s := &cluster.Swarm{}
 	s.ID, s.Epoch, s.Level, s.TLSInfo = st.SwarmID, 1, cluster.Level, tls
 	s.Spec = r.Spec
@@ -178,24 +205,35 @@ func (m *manager) found(ctx context.Context, r *swarm.InitRequest, st *state, in
 	s.JoinTokens = swarm.JoinTokens{Worker: pki.NewToken(ca.Cert), Manager: pki.NewToken(ca.Cert)}
 	d.TLSInfo = tls
 	self, err := newNode(st.NodeID, st.Role, &joinRequest{
-		Availability: r.Availability, AdvertiseAddr: st.AdvertiseAddr, DataPathAddr: st.DataPathAddr, Description: d, Level: cluster.Level,
+		Availability:  r.Availability,
+		AdvertiseAddr: st.AdvertiseAddr,
+		DataPathAddr:  st.DataPathAddr,
+		Description:   d,
+		Level:         cluster.Level,
 	})
 	if err != nil {
 		return err
 	}
+
 	self.Status.State = swarm.NodeStateReady
 	ingress := control.NewIngress(ingressSubnet, s.ID)
 	_, err = m.store.Update(ctx, func(tx *store.Tx) error {
 		for _, o := range []cluster.Object{
 			s, ca, self, ingress,
-			&cluster.Claim{ID: cluster.ClaimName(cluster.KindNetwork, "ingress"), Owner: ingress.ID, OwnerName: "ingress"},
+			&cluster.Claim{
+				ID:        cluster.ClaimName(cluster.KindNetwork, "ingress"),
+				Owner:     ingress.ID,
+				OwnerName: "ingress",
+			},
 			&cluster.Claim{ID: cluster.ClaimVNI(4096), Owner: ingress.ID, OwnerName: "ingress"},
 		} {
 			tx.Write(store.Create(o.Clone()))
 		}
+
 		if len(st.UnlockKey) > 0 {
 			tx.Write(store.Create(&cluster.UnlockKey{ID: cluster.SingletonID, Bytes: st.UnlockKey}))
 		}
+
 		return nil
 	})
 	return err
@@ -211,6 +249,7 @@ func (m *manager) waitToLead(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
+
 	return nil
 }
 
@@ -223,6 +262,7 @@ func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
 	if err := n.inNoSwarm(); err != nil {
 		return err
 	}
+
 	token, err := pki.ParseToken(r.JoinToken)
 	if err != nil {
 		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
@@ -230,14 +270,17 @@ func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
 	if len(r.RemoteAddrs) == 0 {
 		return errdefs.ErrInvalidArgument.WithMessage("at least 1 RemoteAddr is required to join")
 	}
+
 	req, listen, err := n.joinRequest(r)
 	if err != nil {
 		return err
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return err
 	}
+
 	req.CSR = csr
 	var refused []string
 	for _, remote := range r.RemoteAddrs {
@@ -246,12 +289,15 @@ func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
 		if err == nil {
 			return n.becomeMember(ctx, key, root, listen, r.RemoteAddrs, req, resp)
 		}
+
 		// Another manager of the same swarm would say the same.
 		if errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err) {
 			return err
 		}
+
 		refused = append(refused, err.Error())
 	}
+
 	return errdefs.ErrUnavailable.WithMessage(strings.Join(refused, "; "))
 }
 
@@ -260,14 +306,17 @@ func (n *Node) joinRequest(r swarm.JoinRequest) (*joinRequest, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
+
 	dataPath, err := resolveDataPath(r.DataPathAddr)
 	if err != nil {
 		return nil, "", err
 	}
+
 	availability, err := control.NodeAvailability(r.Availability)
 	if err != nil {
 		return nil, "", err
 	}
+
 	_, port := splitPort(listen)
 	advertise := net.JoinHostPort("", port) // the manager fills in the address that it sees
 	if r.AdvertiseAddr != "" {
@@ -275,9 +324,14 @@ func (n *Node) joinRequest(r swarm.JoinRequest) (*joinRequest, string, error) {
 			return nil, "", err
 		}
 	}
+
 	return &joinRequest{
-		Token: r.JoinToken, Availability: availability, AdvertiseAddr: advertise, DataPathAddr: dataPath,
-		Description: n.describe(context.Background()), Level: cluster.Level,
+		Token:         r.JoinToken,
+		Availability:  availability,
+		AdvertiseAddr: advertise,
+		DataPathAddr:  dataPath,
+		Description:   n.describe(context.Background()),
+		Level:         cluster.Level,
 	}, listen, nil
 }
 
@@ -290,10 +344,12 @@ func (n *Node) askToJoin(ctx context.Context, addr string, token pki.Token, req 
 		return nil, nil, err
 	}
 	defer c.Close()
+
 	var resp joinResponse
 	if err := post(ctx, c.Client, pathJoin, req, &resp); err != nil {
 		return nil, nil, err
 	}
+
 	return &resp, c.RootPEM, nil
 }
 
@@ -303,20 +359,30 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 	if err != nil {
 		return fmt.Errorf("the manager's answer: %w", err)
 	}
+
 	st := &state{
-		SwarmID: resp.SwarmID, NodeID: resp.NodeID, Role: resp.Role, ListenAddr: listen, AdvertiseAddr: resp.AdvertiseAddr,
-		DataPathAddr: req.DataPathAddr, DataPathPort: resp.DataPathPort, Managers: resp.Managers,
+		SwarmID:       resp.SwarmID,
+		NodeID:        resp.NodeID,
+		Role:          resp.Role,
+		ListenAddr:    listen,
+		AdvertiseAddr: resp.AdvertiseAddr,
+		DataPathAddr:  req.DataPathAddr,
+		DataPathPort:  resp.DataPathPort,
+		Managers:      resp.Managers,
 	}
 	for _, remote := range by {
 		host, port := splitPort(remote)
 		st.JoinedBy = append(st.JoinedBy, net.JoinHostPort(host, port))
 	}
+
 	if st.Role == swarm.NodeRoleManager {
 		st.RaftKey, st.UnlockKey, st.LockVersion = newRaftKey(), resp.UnlockKey, resp.LockVersion
 	}
+
 	if off := time.Since(resp.Clock); !resp.Clock.IsZero() && off.Abs() > protocol.MaxClockOffset {
 		n.log.Warn("the clock of this node differs from the manager's: set both by NTP", "node", st.NodeID, "ahead", off.Round(time.Second))
 	}
+
 	m, err := n.begin(st, id, nil)
 	if err != nil {
 		return err
@@ -324,6 +390,7 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 	if m.manager == nil {
 		return nil
 	}
+
 	m.changing.Store(true) // this is its way to a vote: it looks for no other
 	err = m.manager.enlist(ctx, st)
 	m.changing.Store(false)
@@ -337,8 +404,10 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 		if err := m.manager.askOthers(forget, pathResign, resignRequest{Forget: true}); err != nil {
 			n.log.Warn("the swarm keeps a record of this node, which did not join it", "node", st.NodeID, "error", err)
 		}
+
 		return errors.Join(fmt.Errorf("joining the swarm's managers: %w", err), n.abandon(m))
 	}
+
 	// The others may count on its vote already, and lack a majority for ever if it forgot the swarm now.
 	n.log.Warn("joining the swarm's managers takes longer than the request may: it goes on", "node", st.NodeID, "error", err)
 	n.run(func(ctx context.Context) error {
@@ -358,19 +427,23 @@ func (m *manager) enlist(ctx context.Context, st *state) error {
 	if d, ok := ctx.Deadline(); ok {
 		req.Within = max(time.Until(d)*3/4, time.Millisecond) // the refusal is to arrive in time
 	}
+
 	var errs []error
 	for _, peer := range st.Managers {
 		l, err := m.peers.to(ctx, peer.Addr)
 		if err == nil {
 			err = post(ctx, l.Client(), pathVoter, req, nil)
 		}
+
 		if err == nil {
 			return m.readBarrier(ctx)
 		}
 		if forGood(err) {
 			return err
 		}
+
 		errs = append(errs, fmt.Errorf("%s: %w", peer.Addr, err))
 	}
+
 	return errors.Join(errs...)
 }

@@ -37,6 +37,7 @@ func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancelCause(r.Context())
 	stop := t.m.whileLeads(ctx, id, cancel)
 	resp, err := l.RoundTrip(r.WithContext(ctx))
@@ -47,12 +48,15 @@ func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if deposed {
 			return nil, errUnheard
 		}
+
 		return nil, unheard(err)
 	}
+
 	if resp.StatusCode == http.StatusSwitchingProtocols {
 		context.AfterFunc(r.Context(), func() { cancel(nil) }) // its body must stay one that can be written to
 		return resp, nil
 	}
+
 	resp.Body = &lastRead{resp.Body, cancel}
 	return resp, nil
 }
@@ -91,6 +95,7 @@ func (m *manager) toLeader(ctx context.Context) (string, *link.Link, error) {
 		if !ok {
 			return "", nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
+
 		dial, abandon := context.WithCancelCause(within)
 		stop := m.whileLeads(dial, id, abandon)
 		l, err := m.peers.to(dial, addr)
@@ -99,10 +104,12 @@ func (m *manager) toLeader(ctx context.Context) (string, *link.Link, error) {
 		if err == nil {
 			return id, l, nil
 		}
+
 		select {
 		case <-time.After(leaderPoll):
 		case <-within.Done():
 		}
+
 		if within.Err() != nil || !m.waitLeader(within, leaderWait) {
 			return "", nil, errdefs.ErrUnavailable.WithMessage("the swarm's leader at " + addr + " cannot be reached: " + err.Error())
 		}
@@ -127,6 +134,7 @@ func (m *manager) whileLeads(ctx context.Context, id string, end context.CancelC
 				end(errDeposed)
 				return
 			}
+
 			select {
 			case <-tick.C:
 			case <-ctx.Done():

@@ -27,6 +27,7 @@ func foundGroup(t *testing.T) []*testManager {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first.Close()
 	all := []*testManager{foundSwarmAt(t, first.Addr().String())}
 	ca, _ := store.Get[*cluster.Authority](all[0].store.Snapshot(), cluster.SingletonID)
@@ -35,16 +36,26 @@ func foundGroup(t *testing.T) []*testManager {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		addr := l.Addr().String()
 		l.Close()
-		st := &state{SwarmID: "sw", NodeID: id, Role: swarm.NodeRoleManager, ListenAddr: addr, AdvertiseAddr: addr, RaftKey: newRaftKey()}
+		st := &state{
+			SwarmID:       "sw",
+			NodeID:        id,
+			Role:          swarm.NodeRoleManager,
+			ListenAddr:    addr,
+			AdvertiseAddr: addr,
+			RaftKey:       newRaftKey(),
+		}
 		m := openTestManager(t, t.TempDir(), st, identity(t, ca, "sw", id))
 		if err := all[0].cons.AddVoter(t.Context(), id, addr); err != nil {
 			t.Fatal(err)
 		}
+
 		until(t, id+" knows who leads", func() bool { got, _, _ := m.cons.Leader(); return got == "m1" })
 		all = append(all, m)
 	}
+
 	return all
 }
 
@@ -54,6 +65,7 @@ func TestAManagerThatEndsHandsOver(t *testing.T) {
 	if ms[0].cons.IsLeader() {
 		t.Error("it still leads")
 	}
+
 	until(t, "another leads", func() bool { return ms[1].cons.IsLeader() || ms[2].cons.IsLeader() })
 	alone := foundSwarm(t)
 	began := time.Now()
@@ -71,12 +83,14 @@ func TestWhoMayTellAnAgentThatBegins(t *testing.T) {
 	if err := m.current(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	ms[0].stop()
 	ms[1].stop()
 	until(t, "nobody leads", func() bool { _, _, ok := m.cons.Leader(); return !ok })
 	if err := m.current(t.Context()); err != nil {
 		t.Errorf("one that knew everything: %v", err)
 	}
+
 	m.stop()
 	m = openTestManager(t, m.dir, m.st, m.id)
 	if err := m.current(t.Context()); !errors.Is(err, control.ErrStale) {
@@ -89,7 +103,10 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	ms := foundGroup(t)
 	asked := make(chan struct{})
 	frozen, err := link.NewServer(link.ServerConfig{
-		ListenAddr: "127.0.0.1:0", AdvertiseAddr: "127.0.0.1:1", Identity: pki.NewHolder(ms[0].id), Log: slog.New(slog.DiscardHandler),
+		ListenAddr:    "127.0.0.1:0",
+		AdvertiseAddr: "127.0.0.1:1",
+		Identity:      pki.NewHolder(ms[0].id),
+		Log:           slog.New(slog.DiscardHandler),
 		Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			close(asked)
 			<-r.Context().Done()
@@ -98,12 +115,17 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go func() { _ = frozen.Run(t.Context()) }()
-	l, err := link.Dial(t.Context(), frozen.Addr().String(), link.DialConfig{Identity: pki.NewHolder(ms[1].id), Log: slog.New(slog.DiscardHandler)})
+	l, err := link.Dial(t.Context(), frozen.Addr().String(), link.DialConfig{
+		Identity: pki.NewHolder(ms[1].id),
+		Log:      slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	_, addr, _ := ms[1].cons.Leader()
 	ms[1].peers.byAddr[addr] = &peerLink{link: l, dialing: make(chan struct{}, 1)}
 
@@ -115,12 +137,14 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 			resp.Body.Close()
 			err = errors.New("it was answered")
 		}
+
 		failed <- err
 	}()
 	<-asked
 	if err := ms[0].cons.Transfer(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case err := <-failed:
 		if !strings.Contains(err.Error(), consensus.ErrUnknownOutcome.Error()) {
@@ -129,6 +153,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatal("it waits for the old leader")
 	}
+
 	// What is asked next goes to the new one, and an answer can be read to its end.
 	until(t, "the new leader answers", func() bool {
 		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://leader"+pathReadIndex, nil)
@@ -137,6 +162,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 			return false
 		}
 		defer resp.Body.Close()
+
 		body, err := io.ReadAll(resp.Body)
 		return err == nil && resp.StatusCode == http.StatusOK && strings.Contains(string(body), "Index")
 	})

@@ -22,6 +22,7 @@ func (m *manager) keepLevel(ctx context.Context) error {
 		if _, _, err := w.Next(ctx); err != nil {
 			return nil // the daemon ends
 		}
+
 		snap = m.store.Snapshot()
 	}
 }

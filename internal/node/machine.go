@@ -68,6 +68,7 @@ func (m *Machine) wait(ctx context.Context, at time.Time, wake <-chan struct{}) 
 		if left <= 0 {
 			return ctx.Err()
 		}
+
 		select {
 		case <-time.After(min(left, clockLook)):
 		case <-wake:
@@ -129,11 +130,18 @@ func RunOn(ctx context.Context, m Machine, cfg Config, log *slog.Logger, ready f
 	if err := os.MkdirAll(filepath.Join(cfg.DataRoot, "swarm"), 0o700); err != nil {
 		return err
 	}
+
 	id, err := engineID(cfg.DataRoot)
 	if err != nil {
 		return err
 	}
-	n := &Node{cfg: cfg, version: "simulated", log: log, id: id}
+
+	n := &Node{
+		cfg:     cfg,
+		version: "simulated",
+		log:     log,
+		id:      id,
+	}
 	n.live.Store(&cfg)
 	n.wire(m)
 	defer n.close()

@@ -29,6 +29,7 @@ func TestAClockThatIsSetWhileSomethingWaits(t *testing.T) {
 		if err := <-done; err != nil || time.Since(began) != time.Hour {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
+
 		began = time.Now()
 		ahead.Store(int64(time.Hour)) // it is to say two hours more, and is put back
 		done = wait(t.Context(), began.Add(2*time.Hour), nil)
@@ -36,12 +37,14 @@ func TestAClockThatIsSetWhileSomethingWaits(t *testing.T) {
 		if err := <-done; err != nil || time.Since(began) != 2*time.Hour {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
+
 		wake := make(chan struct{}, 1)
 		done = wait(t.Context(), time.Now().Add(time.Hour), wake)
 		wake <- struct{}{}
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		done = wait(ctx, time.Now().Add(time.Hour), nil)
 		cancel()

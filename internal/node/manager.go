@@ -55,39 +55,77 @@ type manager struct {
 // openManager opens the port and the log. Nothing is served before run.
 func (n *Node) openManager(dir string, st *state, id *pki.Holder) (*manager, error) {
 	n.certifyAlone(dir, st, id)
-	m := &manager{st: st, log: n.log, store: store.New(), peers: newPeers(id, n.serveManagers(), n.machine.Dial, n.log), cut: newCutOff()}
+	m := &manager{
+		st:    st,
+		log:   n.log,
+		store: store.New(),
+		peers: newPeers(id, n.serveManagers(), n.machine.Dial, n.log),
+		cut:   newCutOff(),
+	}
 	m.store.SetClock(n.machine.Clock)
 	m.control = &control.Manager{
-		NodeID: st.NodeID, Store: m.store, ReadBarrier: m.readBarrier, MayDemote: m.mayDemote, Retired: m.retired, Routed: n.machine.Routed,
+		NodeID:      st.NodeID,
+		Store:       m.store,
+		ReadBarrier: m.readBarrier,
+		MayDemote:   m.mayDemote,
+		Retired:     m.retired,
+		Routed:      n.machine.Routed,
 		Leader: func() string {
 			id, _, _ := m.cons.Leader()
 			return id
 		},
 	}
 	m.dispatch = dispatch.New(dispatch.Config{
-		Store: m.store, NodeID: st.NodeID, Leader: m.leader, DataPathPort: st.DataPathPort, Managers: m.managers, Notify: m.poke, Current: m.current,
-		Secret: plugin.New(plugin.Sockets, plugin.Specs()).Secret, Log: n.log,
+		Store:        m.store,
+		NodeID:       st.NodeID,
+		Leader:       m.leader,
+		DataPathPort: st.DataPathPort,
+		Managers:     m.managers,
+		Notify:       m.poke,
+		Current:      m.current,
+		Secret:       plugin.New(plugin.Sockets, plugin.Specs()).Secret,
+		Log:          n.log,
 	})
 	listener, err := n.machine.listen(st.ListenAddr)
 	if err != nil {
 		return nil, err
 	}
+
 	m.server, err = n.openPort(dir, link.ServerConfig{
-		Listener: listener, ListenAddr: st.ListenAddr, Dial: n.machine.Dial, AdvertiseAddr: st.AdvertiseAddr, Identity: id, Root: m.root, Handler: m.routes(n), Join: m.joinRoutes(),
-		Admit: m.admit, Epoch: m.epoch, OnSuperseded: m.superseded, Log: n.log,
+		Listener:      listener,
+		ListenAddr:    st.ListenAddr,
+		Dial:          n.machine.Dial,
+		AdvertiseAddr: st.AdvertiseAddr,
+		Identity:      id,
+		Root:          m.root,
+		Handler:       m.routes(n),
+		Join:          m.joinRoutes(),
+		Admit:         m.admit,
+		Epoch:         m.epoch,
+		OnSuperseded:  m.superseded,
+		Log:           n.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("opening the swarm's port %s: %w", st.ListenAddr, err)
 	}
+
 	m.cons, err = consensus.Open(consensus.Config{
-		Dir: filepath.Join(dir, "raft"), NodeID: st.NodeID, Addr: st.AdvertiseAddr, Layer: m.server.RaftLayer(), Store: m.store,
-		Key: st.RaftKey, Begun: st.HasLog, Probe: n.machine.Probe, Log: n.log,
+		Dir:    filepath.Join(dir, "raft"),
+		NodeID: st.NodeID,
+		Addr:   st.AdvertiseAddr,
+		Layer:  m.server.RaftLayer(),
+		Store:  m.store,
+		Key:    st.RaftKey,
+		Begun:  st.HasLog,
+		Probe:  n.machine.Probe,
+		Log:    n.log,
 	})
 	if err != nil {
 		closed, cancel := context.WithCancel(context.Background())
 		cancel()
 		return nil, errors.Join(fmt.Errorf("opening the swarm's log: %w", err), m.server.Run(closed))
 	}
+
 	return m, nil
 }
 
@@ -135,9 +173,11 @@ func (m *manager) lead(ctx context.Context) error {
 				stop()
 				stop = nil
 			}
+
 			if !ok {
 				return nil
 			}
+
 			m.log.Info("leadership of the swarm", "node", m.st.NodeID, "leading", leading)
 			if leading && m.cut.by() == nil {
 				stop = m.startPlanning(ctx)
@@ -146,6 +186,7 @@ func (m *manager) lead(ctx context.Context) error {
 			if stop != nil {
 				stop()
 			}
+
 			return nil // this membership plans no more
 		}
 	}
@@ -156,7 +197,10 @@ func (m *manager) startPlanning(ctx context.Context) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	runner := reconcile.NewRunner(reconcile.Config{
-		Store: m.store, Observed: m.dispatch, NewID: cluster.NewID, Log: m.log,
+		Store:    m.store,
+		Observed: m.dispatch,
+		NewID:    cluster.NewID,
+		Log:      m.log,
 		Planners: []reconcile.Planner{liveness.Planner{}, schedule.Planner{}, autoscale.Planner{}, service.Planner{}, address.Planner{}, gate.Planner{}, placement.Planner{}, rebalance.Planner{}, reap.Planner{}, authority.Planner{}, level.Planner{}},
 	})
 	m.runner.Store(runner)
@@ -167,6 +211,7 @@ func (m *manager) startPlanning(ctx context.Context) func() {
 		if err := m.catchUp(ctx); err != nil {
 			return // leadership was lost, or the daemon ends
 		}
+
 		// Nodes are heard from here on: none can have a session with a manager that is behind it.
 		m.dispatch.BecomeLeader()
 		go m.dismiss(ctx)
@@ -198,6 +243,7 @@ func (m *manager) catchUp(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-time.After(50 * time.Millisecond):
@@ -222,10 +268,12 @@ func (m *manager) managers() []swarm.Peer {
 	if err != nil {
 		return nil
 	}
+
 	var out []swarm.Peer
 	for _, s := range servers {
 		out = append(out, swarm.Peer{NodeID: s.ID, Addr: s.Addr})
 	}
+
 	return out
 }
 
@@ -249,6 +297,7 @@ func (m *manager) expel(ctx context.Context) error {
 		if err != nil {
 			return nil // the daemon ends
 		}
+
 		for _, e := range events {
 			if e.Kind == cluster.KindNode && e.New == nil {
 				m.server.Disconnect(e.ID)
@@ -268,14 +317,17 @@ func (m *manager) readBarrier(ctx context.Context) error {
 				m.informed.Store(true)
 				return nil
 			}
+
 			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("this manager is behind the swarm's leader (entry %d of %d): try again or ask another manager", m.store.Index(), index))
 		}
+
 		select {
 		case <-ctx.Done():
 			m.log.Debug("read barrier", "error", err)
 			if context.Cause(ctx) != context.DeadlineExceeded {
 				return context.Cause(ctx)
 			}
+
 			return stale{sync.OnceValue(func() string { return m.noLeader(context.WithoutCancel(ctx)) })}
 		case <-time.After(50 * time.Millisecond): // an election may be under way
 		}

@@ -76,16 +76,19 @@ func (n *Node) resume(context.Context) error {
 	if err != nil || st == nil {
 		return err
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if st.isLocked() {
 		n.comeUpLocked(st)
 		return nil
 	}
+
 	id, err := pki.LoadIdentity(n.swarmDir(), st.RaftKey)
 	if err != nil {
 		return err
 	}
+
 	m, err := n.start(st, id)
 	switch {
 	case err == nil:
@@ -94,24 +97,34 @@ func (n *Node) resume(context.Context) error {
 		n.comeUpDamaged(st, err)
 		return nil
 	}
+
 	return err
 }
 
 // start begins a membership whose state and identity are on disk. n.mu is held.
 func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
-	m := &member{st: *st, dir: n.swarmDir(), identity: pki.NewHolder(id), reissue: make(chan struct{}, 1), moreNodes: make(chan struct{}, 1), done: make(chan struct{})}
+	m := &member{
+		st:        *st,
+		dir:       n.swarmDir(),
+		identity:  pki.NewHolder(id),
+		reissue:   make(chan struct{}, 1),
+		moreNodes: make(chan struct{}, 1),
+		done:      make(chan struct{}),
+	}
 	if st.Role == swarm.NodeRoleManager {
 		var err error
 		if m.manager, err = n.openManager(m.dir, st, m.identity); err != nil {
 			return nil, err
 		}
 	}
+
 	n.member.Store(m)
 	if m.manager == nil {
 		n.control.Deactivate(control.NotManager)
 	} else {
 		n.control.Activate(m.manager.control)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
 	go func() {
@@ -126,14 +139,17 @@ func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
 			if m.manager != nil {
 				m.manager.handOver(ctx)
 			}
+
 			cancel()
 			<-m.done
 			return nil
 		case <-m.done:
 		}
+
 		if m.err != nil && ctx.Err() == nil {
 			return fmt.Errorf("the membership in the swarm failed: %w", m.err)
 		}
+
 		return nil
 	})
 	return m, nil
@@ -149,14 +165,32 @@ func (m *member) run(ctx context.Context, n *Node) error {
 		group.Go(func() error { return m.keepLocked(ctx, n) })
 		group.Go(func() error { return m.noteLog(ctx, n) })
 	}
+
 	host, _, _ := net.SplitHostPort(m.st.AdvertiseAddr)
 	room := newRoom(n)
 	group.Go(func() error { return room.run(ctx) })
 	a := agent.New(agent.Config{
-		NodeID: m.st.NodeID, Addr: host, Engine: n.engine, Network: n.kernel, Describe: m.describe(n),
-		Connect: m.connect(n), OnManagers: m.saveManagers(n), OnNodes: m.onNodes, OnRole: m.onRole(n), OnCertificate: m.onCertificate(n), OnAttachments: n.machine.onAttachments(), StateDir: m.dir, Log: n.log,
-		DiskFull: room.diskFull, Encryption: n.encryption, Addrs: n.machine.Addrs, Connections: n.kernel.Connections, Obstacle: n.firewall.Complaint, Listens: n.machine.Listens, Answers: n.machine.Answers,
-		OnClock: func(ahead time.Duration) { m.ahead.Store(&ahead) },
+		NodeID:        m.st.NodeID,
+		Addr:          host,
+		Engine:        n.engine,
+		Network:       n.kernel,
+		Describe:      m.describe(n),
+		Connect:       m.connect(n),
+		OnManagers:    m.saveManagers(n),
+		OnNodes:       m.onNodes,
+		OnRole:        m.onRole(n),
+		OnCertificate: m.onCertificate(n),
+		OnAttachments: n.machine.onAttachments(),
+		StateDir:      m.dir,
+		Log:           n.log,
+		DiskFull:      room.diskFull,
+		Encryption:    n.encryption,
+		Addrs:         n.machine.Addrs,
+		Connections:   n.kernel.Connections,
+		Obstacle:      n.firewall.Complaint,
+		Listens:       n.machine.Listens,
+		Answers:       n.machine.Answers,
+		OnClock:       func(ahead time.Duration) { m.ahead.Store(&ahead) },
 	})
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })
@@ -190,6 +224,7 @@ func (m *member) saveManagers(n *Node) func([]swarm.Peer) {
 		if len(managers) == 0 {
 			return
 		}
+
 		managers = slices.Clone(managers)
 		rand.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
 		m.mu.Lock()
@@ -215,11 +250,13 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	if m.manager != nil && !force {
 		return errdefs.ErrUnavailable.WithMessage(leaveWarning(m.manager))
 	}
+
 	if m.manager != nil {
 		if err := m.manager.resign(ctx); err != nil {
 			n.log.Warn("the other managers go on counting this one towards their majority", "node", m.st.NodeID, "error", err)
 		}
 	}
+
 	n.leaveNetworks(ctx)
 	n.control.Deactivate(control.NotInSwarm)
 	m.cancel()
@@ -228,10 +265,12 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	case <-ctx.Done():
 		return errdefs.ErrUnavailable.WithMessage("leaving the swarm takes longer than this request may: it goes on")
 	}
+
 	n.member.Store(nil)
 	if err := m.sayGoodbye(ctx, n); err != nil {
 		n.log.Info("the managers will miss this node's heartbeats", "node", m.st.NodeID, "error", err)
 	}
+
 	return n.forgetSwarm(ctx)
 }
 
@@ -263,12 +302,14 @@ func (n *Node) removeTasks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, c := range list {
 		if err := n.engine.Purge(ctx, c.ID, true); err != nil && !errdefs.IsNotFound(err) {
 			errs = append(errs, err)
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -277,10 +318,12 @@ func emptyDir(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, e := range entries {
 		errs = append(errs, os.RemoveAll(filepath.Join(dir, e.Name())))
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -289,10 +332,12 @@ func (n *Node) swarmInfo() swarm.Info {
 	if st := n.locked.Load(); st != nil {
 		return lockedInfo(st)
 	}
+
 	m := n.member.Load()
 	if m == nil {
 		return swarm.Info{LocalNodeState: swarm.LocalNodeStateInactive, RemoteManagers: []swarm.Peer{}}
 	}
+
 	m.mu.Lock()
 	host, _, _ := net.SplitHostPort(m.st.AdvertiseAddr)
 	info := swarm.Info{
@@ -305,27 +350,33 @@ func (n *Node) swarmInfo() swarm.Info {
 	} else {
 		info.Error = m.hindered()
 	}
+
 	if m.manager == nil {
 		return info
 	}
+
 	snap := m.manager.store.Snapshot()
 	if s := snap.Swarm(); s != nil {
 		c := s.Clone().(*cluster.Swarm).ClusterInfo
 		c.Spec.CAConfig.SigningCAKey = ""
 		info.Cluster = &c
 	}
+
 	for node := range store.List[*cluster.Node](snap) {
 		info.Nodes++
 		if node.Spec.Role == swarm.NodeRoleManager {
 			info.Managers++
 		}
 	}
+
 	info.RemoteManagers = m.manager.managers()
 	if _, _, ok := m.manager.cons.Leader(); !ok && info.Error == "" {
 		info.Error = control.NoLeader
 	}
+
 	if err := m.manager.mayChange(); err != nil {
 		info.Error = err.Error()
 	}
+
 	return info
 }

@@ -48,11 +48,13 @@ func (n *Node) ownNetwork(w http.ResponseWriter, r *http.Request) {
 		answer(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
 		return
 	}
+
 	m := n.member.Load()
 	if m == nil || m.agent.Load() == nil {
 		answer(w, nil, errdefs.ErrUnavailable.WithMessage("the node's agent does not run yet"))
 		return
 	}
+
 	var out ownNetwork
 	found, err := n.kernel.Check(r.Context())
 	told, failed := m.agent.Load().Network()
@@ -60,6 +62,7 @@ func (n *Node) ownNetwork(w http.ResponseWriter, r *http.Request) {
 	if err = cmp.Or(err, failed); err != nil {
 		out.Failed = err.Error()
 	}
+
 	answer(w, out, nil)
 }
 
@@ -70,25 +73,35 @@ func (n *Node) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkC
 		_, err := n.control.Networks(ctx)
 		return nil, cmp.Or(err, errdefs.ErrUnavailable.WithMessage(control.NotManager))
 	}
+
 	all, err := n.control.Networks(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	only := ""
 	if ref != "" {
 		i, err := local.Pick(all, ref, "swarm")
 		if err != nil {
 			return nil, err
 		}
+
 		only = i.ID
 	}
-	c := &checking{only: only, names: map[string]string{}, down: map[string]bool{}, out: &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{}}}
+
+	c := &checking{
+		only:  only,
+		names: map[string]string{},
+		down:  map[string]bool{},
+		out:   &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{}},
+	}
 	for _, i := range all {
 		c.names[i.ID] = i.Name
 		if i.Ingress {
 			c.ingress = i.ID
 		}
 	}
+
 	var up []httpapi.SilentNode
 	for node := range store.List[*cluster.Node](m.store.Snapshot()) {
 		who := httpapi.SilentNode{NodeID: node.ID, Hostname: node.Description.Hostname}
@@ -98,8 +111,10 @@ func (n *Node) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkC
 			c.down[node.ID] = true
 			continue
 		}
+
 		up = append(up, who)
 	}
+
 	var asked sync.WaitGroup
 	for _, who := range up {
 		asked.Go(func() {
@@ -107,6 +122,7 @@ func (n *Node) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkC
 			c.add(who, found, want, err)
 		})
 	}
+
 	asked.Wait()
 	slices.SortFunc(c.out.Networks, func(a, b httpapi.NetworkOnNode) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.NodeID, b.NodeID))
@@ -114,6 +130,7 @@ func (n *Node) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkC
 	for _, list := range [][]httpapi.SilentNode{c.out.Silent, c.out.Down} {
 		slices.SortFunc(list, func(a, b httpapi.SilentNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	}
+
 	return c.out, nil
 }
 
@@ -132,6 +149,7 @@ func (m *manager) compareNetwork(ctx context.Context, nodeID string) (found []ne
 		if want = m.dispatch.Network(nodeID); want == nil {
 			return nil, nil, errdefs.ErrUnavailable.WithMessage("this manager is starting")
 		}
+
 		var differ []network.Finding
 		if err == nil {
 			found = append(found, own.Found...)
@@ -139,16 +157,19 @@ func (m *manager) compareNetwork(ctx context.Context, nodeID string) (found []ne
 			if own.Failed != "" {
 				differ = append(differ, network.Finding{What: "the kernel does not hold what the node was told: " + own.Failed})
 			}
+
 			if len(differ) == 0 {
 				return found, want, nil
 			}
 		}
+
 		select {
 		case <-again.C:
 		case <-ctx.Done():
 			if err != nil {
 				return nil, nil, err
 			}
+
 			return append(found, differ...), want, nil
 		}
 	}
@@ -159,18 +180,22 @@ func (m *manager) askNetwork(ctx context.Context, nodeID string) (out ownNetwork
 	if err != nil {
 		return out, err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+pathOwnNetwork, nil)
 	if err != nil {
 		return out, err
 	}
+
 	resp, err := to.RoundTrip(req)
 	if err != nil {
 		return out, err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		return out, fmt.Errorf("it answered %s", resp.Status)
 	}
+
 	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrame)).Decode(&out)
 }
 
@@ -193,26 +218,38 @@ func (c *checking) add(who httpapi.SilentNode, found []network.Finding, want *ne
 		c.out.Silent = append(c.out.Silent, who)
 		return
 	}
+
 	by := map[string][]string{}
 	if want.Ingress != nil {
 		by[c.ingress] = []string{}
 	}
+
 	for _, o := range want.Overlays {
 		by[o.ID] = []string{}
 	}
+
 	for _, f := range found {
 		if c.down[f.Node] {
 			continue
 		}
+
 		id := f.Network
 		if id == network.MeshNetwork {
 			id = c.ingress
 		}
+
 		by[id] = append(by[id], f.What)
 	}
+
 	for id, what := range by {
 		if c.only == "" || id == c.only {
-			c.out.Networks = append(c.out.Networks, httpapi.NetworkOnNode{ID: id, Name: cmp.Or(c.names[id], id), NodeID: who.NodeID, Hostname: who.Hostname, Differences: what})
+			c.out.Networks = append(c.out.Networks, httpapi.NetworkOnNode{
+				ID:          id,
+				Name:        cmp.Or(c.names[id], id),
+				NodeID:      who.NodeID,
+				Hostname:    who.Hostname,
+				Differences: what,
+			})
 		}
 	}
 }

@@ -23,6 +23,7 @@ func (s networks) all(ctx context.Context) []network.Inspect {
 	if err != nil {
 		return all // with those of the swarm that are on this host
 	}
+
 	// One that was removed stays on this host until its last container has ended. Its name may be another one's by now.
 	all = slices.DeleteFunc(all, func(l network.Inspect) bool {
 		return l.Scope == "swarm" && !slices.ContainsFunc(ofSwarm, func(i network.Inspect) bool { return i.ID == l.ID })
@@ -33,9 +34,11 @@ func (s networks) all(ctx context.Context) []network.Inspect {
 			all = append(all, i)
 			continue
 		}
+
 		i.Containers = all[at].Containers
 		all[at] = i
 	}
+
 	return all
 }
 
@@ -45,12 +48,14 @@ func (s networks) Networks(ctx context.Context, filters map[string][]string) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	out := []network.Inspect{}
 	for _, i := range s.all(ctx) {
 		if f.Match(&i) {
 			out = append(out, i)
 		}
 	}
+
 	return out, nil
 }
 
@@ -62,13 +67,16 @@ func (s networks) Network(ctx context.Context, ref, scope string, verbose bool) 
 		i.ID, i.Name, i.Driver, i.Scope = ref, ref, ref, scope
 		return i, nil
 	}
+
 	i, err := local.Pick(s.all(ctx), ref, scope)
 	if err != nil || i.Scope != "swarm" {
 		return i, err
 	}
+
 	if more, err := s.n.control.Network(ctx, i.ID, verbose); err == nil {
 		i.Peers, i.Services = more.Peers, more.Services
 	}
+
 	return i, nil
 }
 
@@ -79,11 +87,14 @@ func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*
 		if err != nil {
 			return nil, err
 		}
+
 		return &network.CreateResponse{ID: out.ID}, nil
 	}
+
 	if err := refuseGwbridge(r.Name); err != nil {
 		return nil, err
 	}
+
 	if all, err := s.n.control.Networks(ctx); err == nil {
 		for _, i := range all {
 			if i.Name == r.Name {
@@ -91,10 +102,12 @@ func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*
 			}
 		}
 	}
+
 	i, err := s.n.engine.CreateNetwork(ctx, r)
 	if err != nil {
 		return nil, err
 	}
+
 	return &network.CreateResponse{ID: i.ID}, nil
 }
 
@@ -104,13 +117,16 @@ func (s networks) RemoveNetwork(ctx context.Context, ref string) error {
 	if err != nil {
 		return err
 	}
+
 	if i.Scope == "swarm" {
 		_, err := s.n.onLeader(ctx, networkRequest{Remove: i.ID})
 		return err
 	}
+
 	if i.Name == gwbridge {
 		return errdefs.ErrPermissionDenied.WithMessage(gwbridge + " is a pre-defined network and cannot be removed")
 	}
+
 	return s.n.engine.RemoveNetwork(ctx, i.ID)
 }
 
@@ -120,14 +136,17 @@ func (s networks) PruneNetworks(ctx context.Context, filters map[string][]string
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := s.n.control.Networks(ctx)
 	if err != nil {
 		return out, nil // a worker, or no swarm
 	}
+
 	list, err := ledger.Prunable(all, filters)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, i := range list {
 		switch _, err := s.n.onLeader(ctx, networkRequest{Remove: i.ID, Unused: true}); {
 		case err == nil:
@@ -136,6 +155,7 @@ func (s networks) PruneNetworks(ctx context.Context, filters map[string][]string
 			return nil, err
 		} // else somebody uses it
 	}
+
 	return out, nil
 }
 
@@ -164,6 +184,7 @@ func (n *Node) onLeader(ctx context.Context, r networkRequest) (out networkRespo
 	if m == nil {
 		return n.changeNetwork(ctx, r) // it says why it cannot
 	}
+
 	err = m.onLeader(ctx, func(ctx context.Context) (err error) {
 		out, err = n.changeNetwork(ctx, r)
 		return err

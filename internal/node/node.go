@@ -62,24 +62,33 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, relo
 			return err
 		}
 	}
+
 	id, err := engineID(cfg.DataRoot)
 	if err != nil {
 		return err
 	}
+
 	if cfg.Pidfile != "" {
 		if err := os.WriteFile(cfg.Pidfile, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644); err != nil {
 			return fmt.Errorf("writing the pidfile: %w", err)
 		}
 		defer os.Remove(cfg.Pidfile)
 	}
+
 	containerd.RedirectLogs(log)
-	n := &Node{cfg: cfg, version: version, log: log, id: id}
+	n := &Node{
+		cfg:     cfg,
+		version: version,
+		log:     log,
+		id:      id,
+	}
 	n.live.Store(&cfg)
 	n.firewall = n.newKeeper()
 	n.parts = findParts(ctx, cfg.Runtime)
 	for _, w := range append(cfg.openDoors(), cfg.notices()...) {
 		log.Warn(w)
 	}
+
 	listeners, err := n.listen()
 	if err != nil {
 		return err
@@ -88,12 +97,14 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, relo
 		return err
 	}
 	defer n.close()
+
 	return n.work(ctx, func(api http.Handler) {
 		n.run(n.firewall.Run)
 		n.run(func(ctx context.Context) error { return n.reloads(ctx, reload) })
 		for _, l := range listeners {
 			n.run(func(ctx context.Context) error { return serve(ctx, l, api, log) })
 		}
+
 		log.Info("shoald is ready", "version", version, "hosts", cfg.Hosts)
 	})
 }
@@ -107,15 +118,18 @@ func (n *Node) work(ctx context.Context, ready func(http.Handler)) error {
 	if err := n.resume(ctx); err != nil {
 		return fmt.Errorf("taking up the membership in the swarm: %w", err)
 	}
+
 	if a := n.machine.Attach; a != nil {
 		a.Begin(attachments{n})
 		n.run(a.Run)
 	}
+
 	ready(n.anywhere(n.own()))
 	err := group.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil
 	}
+
 	return err
 }
 
@@ -125,31 +139,69 @@ func (n *Node) own() http.Handler { return n.tried.Wrap(n.forward(n.api)) }
 // open opens what every node has: the network, the engine and the API.
 func (n *Node) open(ctx context.Context) error {
 	kernel, err := overlay.Open(ctx, overlay.Config{
-		StateDir: filepath.Join(n.cfg.DataRoot, "network"), NetnsDir: filepath.Join(n.cfg.ExecRoot, "netns"), HostID: n.id, Log: n.log, Pools: n.cfg.AddressPools,
-		Encrypter: n.cfg.Encrypter, EncryptedPort: uint16(n.cfg.EncryptedPort), Subnet: n.cfg.subnet(), IPv6: n.cfg.IPv6, Subnet6: n.cfg.subnet6(),
+		StateDir:      filepath.Join(n.cfg.DataRoot, "network"),
+		NetnsDir:      filepath.Join(n.cfg.ExecRoot, "netns"),
+		HostID:        n.id,
+		Log:           n.log,
+		Pools:         n.cfg.AddressPools,
+		Encrypter:     n.cfg.Encrypter,
+		EncryptedPort: uint16(n.cfg.EncryptedPort),
+		Subnet:        n.cfg.subnet(),
+		IPv6:          n.cfg.IPv6,
+		Subnet6:       n.cfg.subnet6(),
 	})
 	if err != nil {
 		return fmt.Errorf("opening the network: %w", err)
 	}
+
 	sandboxes := attach.New(kernel, n.log)
 	runtimes, err := n.cfg.argvs()
 	if err != nil {
 		return err
 	}
+
 	defaults, err := n.cfg.hostConfig()
 	if err != nil {
 		return err
 	}
+
 	eng, err := containerd.Open(ctx, containerd.Config{
-		Root: filepath.Join(n.cfg.DataRoot, "engine"), State: filepath.Join(n.cfg.ExecRoot, "c"), Namespace: "shoal",
-		ShimPath: n.cfg.Shim, Init: n.cfg.Init, InitPath: n.cfg.InitPath, Runtime: n.cfg.Runtime, Socket: n.cfg.socket(), CgroupParent: n.cfg.CgroupParent, SystemdCgroup: n.cfg.systemdCgroup(), Sandboxes: sandboxes,
-		InsecureRegistries: n.cfg.InsecureRegistries, Mirrors: n.cfg.RegistryMirrors, CertsDirs: certsDirs(),
-		Runtimes: runtimes, DefaultRuntime: n.cfg.DefaultRuntime, Defaults: defaults, CDISpecDirs: n.cfg.CDISpecDirs, LogDriver: n.cfg.LogDriver, LogOpts: n.cfg.LogOpts, Log: n.log,
+		Root:               filepath.Join(n.cfg.DataRoot, "engine"),
+		State:              filepath.Join(n.cfg.ExecRoot, "c"),
+		Namespace:          "shoal",
+		ShimPath:           n.cfg.Shim,
+		Init:               n.cfg.Init,
+		InitPath:           n.cfg.InitPath,
+		Runtime:            n.cfg.Runtime,
+		Socket:             n.cfg.socket(),
+		CgroupParent:       n.cfg.CgroupParent,
+		SystemdCgroup:      n.cfg.systemdCgroup(),
+		Sandboxes:          sandboxes,
+		InsecureRegistries: n.cfg.InsecureRegistries,
+		Mirrors:            n.cfg.RegistryMirrors,
+		CertsDirs:          certsDirs(),
+		Runtimes:           runtimes,
+		DefaultRuntime:     n.cfg.DefaultRuntime,
+		Defaults:           defaults,
+		CDISpecDirs:        n.cfg.CDISpecDirs,
+		LogDriver:          n.cfg.LogDriver,
+		LogOpts:            n.cfg.LogOpts,
+		Log:                n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("opening the engine: %w", err)
 	}
-	n.wire(Machine{Engine: eng, Builder: eng.Builder(), Kernel: kernel, Attach: sandboxes, Listens: sockets.Listens, Routed: kernel.Routed, Addrs: kernel.Addrs, Answers: answers})
+
+	n.wire(Machine{
+		Engine:  eng,
+		Builder: eng.Builder(),
+		Kernel:  kernel,
+		Attach:  sandboxes,
+		Listens: sockets.Listens,
+		Routed:  kernel.Routed,
+		Addrs:   kernel.Addrs,
+		Answers: answers,
+	})
 	return nil
 }
 
@@ -160,8 +212,28 @@ func (n *Node) wire(m Machine) {
 	n.control = control.New(eng)
 	n.tried = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
-		Version: n.version, Containers: eng, Images: eng, Volumes: eng, Disk: eng, Events: eng, Usage: eng, Builder: m.Builder, Host: host{n}, Swarm: n, Upkeep: n, Scheduler: n, Jobs: n.control, Control: n.control,
-		Networks: networks{n}, Doctor: n, TaskLogs: &tasklog.Reader{Tasks: n.control, Reach: n.reachNode}, DryRuns: n.tried, Log: n.log,
+		Version:    n.version,
+		Containers: eng,
+		Images:     eng,
+		Volumes:    eng,
+		Disk:       eng,
+		Events:     eng,
+		Usage:      eng,
+		Builder:    m.Builder,
+		Host:       host{n},
+		Swarm:      n,
+		Upkeep:     n,
+		Scheduler:  n,
+		Jobs:       n.control,
+		Control:    n.control,
+		Networks:   networks{n},
+		Doctor:     n,
+		TaskLogs: &tasklog.Reader{
+			Tasks: n.control,
+			Reach: n.reachNode,
+		},
+		DryRuns: n.tried,
+		Log:     n.log,
 	})
 }
 
@@ -191,6 +263,7 @@ func engineID(root string) (string, error) {
 	if !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
+
 	id := cluster.NewID()
 	return id, writeFile(path, []byte(id+"\n"))
 }

@@ -25,6 +25,7 @@ func findParts(ctx context.Context, runtime string) parts {
 			}
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	// "runc version 1.1.5+ds1\ncommit: ...": the last word of the first line.
@@ -32,6 +33,7 @@ func findParts(ctx context.Context, runtime string) parts {
 	if first := strings.Fields(firstLine(string(out))); err == nil && len(first) > 0 {
 		p.runtime = first[len(first)-1]
 	}
+
 	return p
 }
 
@@ -58,12 +60,15 @@ func withoutPassword(proxy string) string {
 	if !ok {
 		scheme, rest = "", proxy
 	}
+
 	if at := strings.LastIndex(rest, "@"); at >= 0 {
 		rest = "xxxxx:xxxxx@" + rest[at+1:]
 	}
+
 	if scheme != "" {
 		return scheme + "://" + rest
 	}
+
 	return rest
 }
 

@@ -38,7 +38,13 @@ type peerLink struct {
 }
 
 func newPeers(id *pki.Holder, handler http.Handler, dial link.Dialer, log *slog.Logger) *peers {
-	return &peers{identity: id, handler: handler, dial: dial, log: log, byAddr: map[string]*peerLink{}}
+	return &peers{
+		identity: id,
+		handler:  handler,
+		dial:     dial,
+		log:      log,
+		byAddr:   map[string]*peerLink{},
+	}
 }
 
 // to returns a live link to the manager at addr.
@@ -48,24 +54,28 @@ func (p *peers) to(ctx context.Context, addr string) (*link.Link, error) {
 		p.mu.Unlock()
 		return nil, errPeersClosed
 	}
+
 	pl := p.byAddr[addr]
 	if pl == nil {
 		pl = &peerLink{dialing: make(chan struct{}, 1)}
 		p.byAddr[addr] = pl
 	}
 	p.mu.Unlock()
+
 	select {
 	case pl.dialing <- struct{}{}:
 		defer func() { <-pl.dialing }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("connecting to the manager at %s, which somebody else tries already: %w", addr, context.Cause(ctx))
 	}
+
 	p.mu.Lock()
 	closed := p.closed
 	p.mu.Unlock()
 	if closed {
 		return nil, errPeersClosed
 	}
+
 	if pl.link != nil {
 		select {
 		case <-pl.link.Done():
@@ -73,12 +83,19 @@ func (p *peers) to(ctx context.Context, addr string) (*link.Link, error) {
 			return pl.link, nil
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	l, err := link.Dial(ctx, addr, link.DialConfig{Identity: p.identity, Handler: p.handler, Dial: p.dial, Log: p.log})
+	l, err := link.Dial(ctx, addr, link.DialConfig{
+		Identity: p.identity,
+		Handler:  p.handler,
+		Dial:     p.dial,
+		Log:      p.log,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	pl.link = l
 	return l, nil
 }
@@ -95,11 +112,13 @@ func (p *peers) dropHomeless(onHost func(netip.Addr) bool) {
 		default:
 			continue // it is being made anew
 		}
+
 		if pl.link != nil {
 			if a, err := netip.ParseAddrPort(pl.link.LocalAddr().String()); err == nil && !onHost(a.Addr().Unmap()) {
 				pl.link.Close()
 			}
 		}
+
 		<-pl.dialing
 	}
 }
@@ -108,11 +127,17 @@ func (p *peers) dropHomeless(onHost func(netip.Addr) bool) {
 func (p *peers) at(ctx context.Context, addr string) (nodeID string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	l, err := link.Dial(ctx, addr, link.DialConfig{Identity: p.identity, Handler: p.handler, Dial: p.dial, Log: p.log})
+	l, err := link.Dial(ctx, addr, link.DialConfig{
+		Identity: p.identity,
+		Handler:  p.handler,
+		Dial:     p.dial,
+		Log:      p.log,
+	})
 	if err != nil {
 		return "", err
 	}
 	defer l.Close()
+
 	return l.Peer().NodeID, nil
 }
 
@@ -129,6 +154,7 @@ func (p *peers) close() {
 		if pl.link != nil {
 			pl.link.Close()
 		}
+
 		<-pl.dialing
 	}
 }

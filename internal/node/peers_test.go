@@ -36,9 +36,11 @@ func TestNobodyWaitsForTheEndOfLinks(t *testing.T) {
 		if _, err := p.to(t.Context(), "192.0.2.2:2377"); !errors.Is(err, errPeersClosed) || time.Since(began) > 0 {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}
+
 		if err := <-dialed; err == nil {
 			t.Error("the dial has succeeded")
 		}
+
 		<-closed
 		if took := time.Since(began); took > dialTimeout {
 			t.Errorf("closing took %s", took)

@@ -25,6 +25,7 @@ func (m *manager) noLeader(ctx context.Context) string {
 	if err != nil || len(servers) == 0 {
 		return control.NoLeader
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	var voters int
@@ -34,6 +35,7 @@ func (m *manager) noLeader(ctx context.Context) string {
 		if !s.Voter {
 			continue
 		}
+
 		voters++
 		asked.Go(func() {
 			if s.ID == m.st.NodeID {
@@ -43,6 +45,7 @@ func (m *manager) noLeader(ctx context.Context) string {
 			}
 		})
 	}
+
 	asked.Wait()
 	return fmt.Sprintf("%s (%d of %d managers can be reached from here; %d are needed)", control.NoLeader, reachable.Load(), voters, voters/2+1)
 }

@@ -54,6 +54,7 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 	case addr == "":
 		return badAddress(badAdvertise, addr)
 	}
+
 	m.mu.Lock()
 	next := m.st
 	m.mu.Unlock()
@@ -61,6 +62,7 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 	if err != nil || advertise == next.AdvertiseAddr {
 		return err
 	}
+
 	stays := next.ListenAddr
 	next.move(advertise, assigned)
 	if next.ListenAddr == stays {
@@ -77,6 +79,7 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 			}
 		}
 	}
+
 	m.manager.handOver(ctx)
 	m.cancel()
 	<-m.done
@@ -87,14 +90,17 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 		next = m.st // as before
 		n.log.Error("keeping this manager's new address", "node", next.NodeID, "error", err)
 	}
+
 	began, err := n.start(&next, m.identity.Get())
 	if err != nil {
 		n.beginAnew(err)
 		return err
 	}
+
 	if next.AdvertiseAddr != advertise {
 		return errors.New("the new address could not be kept on the disk, and is not used")
 	}
+
 	n.log.Info("this manager has another address", "node", next.NodeID, "addr", advertise)
 	return began.manager.settled(ctx)
 }
@@ -110,11 +116,14 @@ func (s *state) move(advertise string, onHost func(netip.Addr) bool) {
 		if a, err := netip.ParseAddr(host); err == nil && onHost(a) {
 			to = a
 		}
+
 		s.ListenAddr = net.JoinHostPort(to.String(), port)
 	}
+
 	if a, err := netip.ParseAddr(host); err == nil && s.DataPathAddr.IsValid() && s.DataPathAddr.String() == oldHost {
 		s.DataPathAddr = a
 	}
+
 	s.AdvertiseAddr = advertise
 	s.Managers = slices.Clone(s.Managers)
 	for i := range s.Managers {
@@ -143,21 +152,26 @@ func (m *manager) tell(ctx context.Context, req addressRequest) error {
 	if m.cons.IsLeader() {
 		return m.setAddress(ctx, req)
 	}
+
 	m.peers.dropHomeless(assigned)
 	errs := []error{errdefs.ErrUnavailable.WithMessage(control.NoLeader)}
 	for _, p := range m.managers() {
 		if p.NodeID == m.st.NodeID {
 			continue
 		}
+
 		l, err := m.peers.to(ctx, p.Addr)
 		if err == nil {
 			err = post(ctx, l.Client(), pathAddress, req, nil)
 		}
+
 		if err == nil || errdefs.IsInvalidArgument(err) {
 			return err
 		}
+
 		errs = append(errs, fmt.Errorf("%s: %w", p.Addr, err))
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -167,10 +181,12 @@ func (m *manager) setAddress(ctx context.Context, req addressRequest) error {
 	if err != nil {
 		return badAddress(badAdvertise, req.Addr)
 	}
+
 	addr, err := netip.ParseAddr(host)
 	if err != nil {
 		return badAddress(badAdvertise, req.Addr)
 	}
+
 	l, err := m.peers.to(ctx, req.Addr)
 	if err != nil {
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("manager %s is not found at %s, so its address is not changed: %s", req.NodeID, req.Addr, err))
@@ -181,6 +197,7 @@ func (m *manager) setAddress(ctx context.Context, req addressRequest) error {
 	if err := m.cons.SetAddress(ctx, req.NodeID, req.Addr); err != nil {
 		return err
 	}
+
 	_, err = m.store.Update(ctx, func(tx *store.Tx) error {
 		old, ok := store.Get[*cluster.Node](tx.Snapshot, req.NodeID)
 		if !ok {
@@ -189,6 +206,7 @@ func (m *manager) setAddress(ctx context.Context, req addressRequest) error {
 		if old.ManagerStatus != nil && old.ManagerStatus.Addr == req.Addr {
 			return nil
 		}
+
 		node := old.Clone().(*cluster.Node)
 		if node.ManagerStatus != nil {
 			// Tunnels follow unless they have an address of their own.
@@ -196,6 +214,7 @@ func (m *manager) setAddress(ctx context.Context, req addressRequest) error {
 				node.DataPathAddr = addr.Unmap()
 			}
 		}
+
 		node.ManagerStatus = &swarm.ManagerStatus{Addr: req.Addr}
 		node.Status.Addr = addr.Unmap().String()
 		tx.Write(store.PutBoth(node))
@@ -221,12 +240,14 @@ func (m *manager) keepAddress(ctx context.Context) error {
 		if ok && addr == m.st.AdvertiseAddr {
 			return nil
 		}
+
 		if ok {
 			if err := m.tell(ctx, addressRequest{m.st.NodeID, m.st.AdvertiseAddr}); err != nil && ctx.Err() == nil {
 				m.log.Warn("the swarm looks for this manager at its old address and could not be told the new one", "node", m.st.NodeID, "old", addr,
 					"new", m.st.AdvertiseAddr, "error", err, "again", tellAgain)
 			}
 		}
+
 		select {
 		case <-time.After(tellAgain):
 		case <-ctx.Done():
@@ -245,6 +266,7 @@ func (m *manager) settled(ctx context.Context) error {
 		if addr, ok := m.ownAddr(); ok && addr == m.st.AdvertiseAddr && m.readBarrier(ctx) == nil {
 			return nil
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -263,6 +285,7 @@ func (n *Node) openPort(dir string, c link.ServerConfig) (*link.Server, error) {
 	if _, noLog := os.Stat(filepath.Join(dir, "raft", "log.db")); noLog != nil {
 		return nil, err // it has never been a manager there
 	}
+
 	_, port, _ := net.SplitHostPort(c.ListenAddr)
 	n.log.Error(`this manager's listen address is not one of the host's any more, and no other node reaches it: give it another with "shoal swarm update --advertise-addr"`,
 		"addr", c.ListenAddr)

@@ -39,10 +39,16 @@ func TestWhereAManagerListensThatMoves(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			old := []swarm.Peer{{NodeID: "m1", Addr: "198.51.100.1:2377"}, {NodeID: "m2", Addr: "198.51.100.7:2377"}}
-			s := state{NodeID: "m1", ListenAddr: tc.listen, AdvertiseAddr: "198.51.100.1:2377", Managers: old}
+			s := state{
+				NodeID:        "m1",
+				ListenAddr:    tc.listen,
+				AdvertiseAddr: "198.51.100.1:2377",
+				Managers:      old,
+			}
 			if tc.data != "" {
 				s.DataPathAddr = netip.MustParseAddr(tc.data)
 			}
+
 			s.move(tc.to, onHost)
 			if s.ListenAddr != tc.wantListen || s.AdvertiseAddr != tc.to || s.DataPathAddr.String() != tc.wantData ||
 				s.Managers[0].Addr != tc.to || s.Managers[1].Addr != "198.51.100.7:2377" || old[0].Addr != "198.51.100.1:2377" {
@@ -72,6 +78,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 		if err := now.settled(t.Context()); err != nil {
 			t.Fatalf("%s: %v", id, err)
 		}
+
 		for other, m := range all {
 			until(t, other+" looks for "+id+" at its new address", func() bool {
 				for _, p := range m.managers() {
@@ -80,6 +87,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 						return ok && n.ManagerStatus != nil && n.ManagerStatus.Addr == st.AdvertiseAddr && n.Status.Addr == "127.0.0.1"
 					}
 				}
+
 				return false
 			})
 		}
@@ -87,21 +95,31 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 	move("m1") // the only one; it is its own leader
 	m1 = all["m1"]
 	for _, id := range []string{"m2", "m3"} {
-		st := &state{SwarmID: "sw", NodeID: id, Role: swarm.NodeRoleManager, ListenAddr: addr[id], AdvertiseAddr: addr[id], RaftKey: newRaftKey()}
+		st := &state{
+			SwarmID:       "sw",
+			NodeID:        id,
+			Role:          swarm.NodeRoleManager,
+			ListenAddr:    addr[id],
+			AdvertiseAddr: addr[id],
+			RaftKey:       newRaftKey(),
+		}
 		all[id] = openTestManager(t, t.TempDir(), st, identity(t, ca, "sw", id))
 		if id == "m3" {
 			n, err := newNode(id, swarm.NodeRoleManager, &joinRequest{AdvertiseAddr: addr[id]})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := m1.store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil }); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if err := m1.cons.AddVoter(t.Context(), id, addr[id]); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for name, bad := range map[string]addressRequest{
 		"nobody is there":     {"m2", freeAddr(t, "127.0.0.1")},
 		"another is there":    {"m2", addr["m3"]},
@@ -112,12 +130,15 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if err := m1.cons.SetAddress(t.Context(), "m2", addr["m3"]); err == nil || !strings.Contains(err.Error(), "belongs to manager m3") {
 		t.Errorf("an address that is taken: %v", err)
 	}
+
 	if err := m1.cons.SetAddress(t.Context(), "m9", "127.0.0.1:1"); !errdefs.IsNotFound(err) {
 		t.Errorf("a manager that there is not: %v", err)
 	}
+
 	move("m3") // a follower
 	for id, m := range all {
 		if m.cons.IsLeader() {
@@ -125,12 +146,14 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 			break
 		}
 	}
+
 	until(t, "the swarm takes changes", func() bool {
 		for _, m := range all {
 			if m.cons.IsLeader() {
 				return m.setManagerStatus(t.Context(), "w1", nil) == nil && m.readBarrier(t.Context()) == nil
 			}
 		}
+
 		return false
 	})
 }
@@ -146,12 +169,15 @@ func TestAManagerWhoseListenAddressIsGoneComesUp(t *testing.T) {
 	if host, _, _ := net.SplitHostPort(again.server.Addr().String()); host != "127.0.0.1" {
 		t.Errorf("it listens on %s", again.server.Addr())
 	}
+
 	if err := again.waitToLead(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := m.n.openManager(t.TempDir(), &st, pki.NewHolder(m.id)); err == nil {
 		t.Error("a new manager listens on an address that is not the host's")
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := again.keepAddress(ctx); err != nil {

@@ -32,16 +32,19 @@ func (n *Node) forceNewCluster(ctx context.Context, m *member, r swarm.InitReque
 	if m.manager == nil {
 		return "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
+
 	m.mu.Lock()
 	old := m.st
 	m.mu.Unlock()
 	if err := m.manager.mayBeAlone(); err != nil {
 		return "", err
 	}
+
 	next, err := aloneState(old, &r)
 	if err != nil {
 		return "", err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, recoverTimeout)
 	defer cancel()
 	n.log.Warn("making a new swarm of this manager alone", "node", old.NodeID)
@@ -52,15 +55,21 @@ func (n *Node) forceNewCluster(ctx context.Context, m *member, r swarm.InitReque
 	old.Lock, next.Lock = m.st.Lock, m.st.Lock // it may have changed until now
 	m.mu.Unlock()
 	err = consensus.Recover(ctx, consensus.Config{
-		Dir: filepath.Join(m.dir, "raft"), NodeID: next.NodeID, Addr: next.AdvertiseAddr, Key: next.RaftKey, Log: n.log,
+		Dir:    filepath.Join(m.dir, "raft"),
+		NodeID: next.NodeID,
+		Addr:   next.AdvertiseAddr,
+		Key:    next.RaftKey,
+		Log:    n.log,
 	}, cutTo(&next))
 	if err == nil {
 		err = next.save(m.dir)
 	}
+
 	st := &next
 	if err != nil {
 		st = &old // what is on the disk is the old swarm, or the new one at the address that it has anyway
 	}
+
 	began, startErr := n.start(st, m.identity.Get())
 	if startErr != nil {
 		// There is no membership now that could be ended or repaired: the daemon starts anew.
@@ -73,6 +82,7 @@ func (n *Node) forceNewCluster(ctx context.Context, m *member, r swarm.InitReque
 	if err := began.manager.waitToLead(ctx); err != nil {
 		return "", fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
+
 	return next.NodeID, began.manager.catchUp(ctx)
 }
 
@@ -82,11 +92,13 @@ func (m *manager) mayBeAlone() error {
 	if err != nil {
 		return err
 	}
+
 	leader, _, ok := m.cons.Leader()
 	if ok && len(servers) > 1 {
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("the swarm has a leader, %s, and a majority of its %d managers: --force-new-cluster is for one that has lost it. "+
 			"To have fewer managers, use \"docker node demote\"", leader, len(servers)))
 	}
+
 	return nil
 }
 
@@ -98,22 +110,28 @@ func aloneState(st state, r *swarm.InitRequest) (state, error) {
 		if err != nil {
 			return state{}, err
 		}
+
 		st.ListenAddr = listen
 	}
+
 	if r.AdvertiseAddr != "" {
 		advertise, err := resolveAdvertise(r.AdvertiseAddr, st.ListenAddr)
 		if err != nil {
 			return state{}, err
 		}
+
 		st.AdvertiseAddr = advertise
 	}
+
 	if r.DataPathAddr != "" {
 		addr, err := resolveDataPath(r.DataPathAddr)
 		if err != nil {
 			return state{}, err
 		}
+
 		st.DataPathAddr = addr
 	}
+
 	st.Managers = []swarm.Peer{{NodeID: st.NodeID, Addr: st.AdvertiseAddr}}
 	return st, nil
 }
@@ -126,10 +144,12 @@ func cutTo(st *state) consensus.Amend {
 			if !ok {
 				return fmt.Errorf("the swarm's records do not have this node, %s", st.NodeID)
 			}
+
 			self := old.Clone().(*cluster.Node)
 			if err := placeManager(self, st); err != nil {
 				return err
 			}
+
 			tx.Write(store.PutBoth(self))
 			return beginEpoch(tx, st.NodeID)
 		})
@@ -143,16 +163,20 @@ func placeManager(node *cluster.Node, st *state) error {
 	if err != nil {
 		return err
 	}
+
 	if node.ManagerStatus == nil || node.ManagerStatus.Addr != st.AdvertiseAddr {
 		dataPath, err := resolveDataPath(host)
 		if err != nil {
 			return err
 		}
+
 		node.DataPathAddr = dataPath
 	}
+
 	if st.DataPathAddr.IsValid() {
 		node.DataPathAddr = st.DataPathAddr
 	}
+
 	node.Spec.Role = swarm.NodeRoleManager
 	node.Status.State, node.Status.Addr = swarm.NodeStateReady, host
 	node.ManagerStatus = &swarm.ManagerStatus{Addr: st.AdvertiseAddr}
@@ -166,6 +190,7 @@ func beginEpoch(tx *store.Tx, manager string) error {
 	if old == nil {
 		return errors.New("the records have no swarm's settings")
 	}
+
 	s := old.Clone().(*cluster.Swarm)
 	s.Epoch = cluster.NextEpoch(s.Epoch, rand.Uint32())
 	tx.Write(store.PutState(s))
@@ -173,10 +198,12 @@ func beginEpoch(tx *store.Tx, manager string) error {
 		if node.ID == manager || node.Spec.Role != swarm.NodeRoleManager && node.ManagerStatus == nil {
 			continue
 		}
+
 		n := node.Clone().(*cluster.Node)
 		n.Spec.Role, n.ManagerStatus = swarm.NodeRoleWorker, nil
 		tx.Write(store.PutBoth(n))
 	}
+
 	return nil
 }
 
@@ -201,13 +228,16 @@ func (m *member) lookForSuccessor(ctx context.Context, n *Node) error {
 			case <-m.manager.cut.off:
 			case <-ctx.Done():
 			}
+
 			continue
 		}
+
 		if ctx.Err() == nil && n.member.Load() == m && m.changing.CompareAndSwap(false, true) {
 			ask := m.askAny
 			if cut != nil {
 				ask = m.askAt(cut.addr) // others of the past would say that all is well
 			}
+
 			// Not as part of this membership, which it would end.
 			n.run(func(ctx context.Context) error {
 				defer m.changing.Store(false)
@@ -215,14 +245,17 @@ func (m *member) lookForSuccessor(ctx context.Context, n *Node) error {
 				if err == nil {
 					return nil
 				}
+
 				m.judge(n, err)
 				n.log.Debug("no manager says that the swarm goes on without this one", "node", m.st.NodeID, "error", err)
 				if cut == nil {
 					m.voteAgain(ctx, n, err)
 				}
+
 				return nil
 			})
 		}
+
 		if cut != nil {
 			select {
 			case <-time.After(roleAgain):
@@ -230,5 +263,6 @@ func (m *member) lookForSuccessor(ctx context.Context, n *Node) error {
 			}
 		}
 	}
+
 	return nil
 }

@@ -42,6 +42,7 @@ func (m *member) judge(n *Node, err error) {
 	default:
 		return // not reached: that says nothing
 	}
+
 	if old := m.refusal.Swap(&why); old == nil || *old != why {
 		n.log.Error("the swarm does not take this node any more", "node", m.st.NodeID, "reason", m.trouble())
 	}
@@ -53,6 +54,7 @@ func (m *member) trouble() string {
 	if p := m.refusal.Load(); p != nil {
 		why = *p
 	}
+
 	id := m.identity.Get()
 	switch now := time.Now(); {
 	case m.manager != nil && why == "":
@@ -64,14 +66,17 @@ func (m *member) trouble() string {
 	default:
 		why = strings.ToUpper(why[:1]) + why[1:] + "."
 	}
+
 	leave := "docker swarm leave"
 	if m.manager != nil {
 		leave += " --force"
 	}
+
 	role := "worker"
 	if m.st.Role == swarm.NodeRoleManager {
 		role = "manager"
 	}
+
 	return fmt.Sprintf("%s Here: \"%s\"; on a manager: \"docker swarm join-token %s\"; then here: \"docker swarm join --token TOKEN MANAGER:%s\"", why, leave, role, DefaultPort)
 }
 
@@ -93,11 +98,13 @@ func (n *Node) certifyAlone(dir string, st *state, holder *pki.Holder) {
 	if why == nil {
 		return
 	}
+
 	id, err := n.certifyFromLog(dir, st)
 	if err != nil {
 		n.log.Error("this manager's certificate is of no use, and it could not make itself another", "node", st.NodeID, "because", why, "error", err)
 		return
 	}
+
 	holder.Set(id)
 	n.log.Warn("this manager made itself a certificate with the authority's key in its log", "node", st.NodeID, "because", why, "expires", id.NotAfter())
 }
@@ -106,19 +113,26 @@ func (n *Node) certifyFromLog(dir string, st *state) (*pki.Identity, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), recoverTimeout)
 	defer cancel()
 	records, err := consensus.Records(ctx, consensus.Config{
-		Dir: filepath.Join(dir, "raft"), NodeID: st.NodeID, Addr: st.AdvertiseAddr, Key: st.RaftKey, Log: n.log,
+		Dir:    filepath.Join(dir, "raft"),
+		NodeID: st.NodeID,
+		Addr:   st.AdvertiseAddr,
+		Key:    st.RaftKey,
+		Log:    n.log,
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	key, resp, err := certify(records.Snapshot(), st)
 	if err != nil {
 		return nil, err
 	}
+
 	id, err := pki.NewIdentity(key, resp.Cert, resp.Root)
 	if err != nil {
 		return nil, err
 	}
+
 	return id, pki.SaveIdentity(dir, id, st.identitySeal())
 }
 
@@ -132,10 +146,12 @@ func certify(snap *store.Snapshot, st *state) (key []byte, resp *renewResponse, 
 	if n, ok := store.Get[*cluster.Node](snap, st.NodeID); !ok || n.Spec.Role != swarm.NodeRoleManager {
 		return nil, nil, errdefs.ErrNotFound.WithMessage("node " + st.NodeID + " is no manager of this swarm")
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return nil, nil, err
 	}
+
 	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, swarm.NodeRoleManager, validity(s), time.Now())
 	return key, &renewResponse{Cert: cert, Role: swarm.NodeRoleManager, Root: ca.Cert}, err
 }

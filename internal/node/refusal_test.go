@@ -24,14 +24,17 @@ func issued(t *testing.T, ca *cluster.Authority, nodeID string, role swarm.NodeR
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert, err := pki.Sign(ca, csr, "sw", nodeID, role, time.Hour, time.Now().Add(-ago))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return id
 }
 
@@ -45,28 +48,40 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	if pki.ValidAt(old, time.Now()) == nil {
 		t.Fatal("the certificate is good")
 	}
+
 	if err := pki.SaveIdentity(m.dir, old, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	again := openTestManager(t, m.dir, m.st, old)
 	now := again.peers.identity.Get()
 	if err := pki.ValidAt(now, time.Now()); err != nil || now.NodeID != "m1" || now.Role != swarm.NodeRoleManager {
 		t.Fatalf("it has the certificate of %+v: %v", now.Peer, err)
 	}
+
 	if saved, err := pki.LoadIdentity(m.dir, nil); err != nil || !saved.NotAfter().Equal(now.NotAfter()) {
 		t.Errorf("it is not on the disk: %v", err)
 	}
+
 	if err := again.waitToLead(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := again.catchUp(t.Context()); err != nil || again.store.Snapshot().Swarm() == nil {
 		t.Errorf("the records are gone: %v", err)
 	}
+
 	// One that runs while its certificate ends, and can ask nobody, does the same.
-	running := &member{st: *m.st, dir: m.dir, identity: pki.NewHolder(old), manager: again.manager}
+	running := &member{
+		st:       *m.st,
+		dir:      m.dir,
+		identity: pki.NewHolder(old),
+		manager:  again.manager,
+	}
 	if role, err := running.renewAlone(); err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
 		t.Errorf("it has none: %s, %v", role, err)
 	}
+
 	again.stop()
 	// One that is no manager by its own log gets nothing.
 	st := *m.st
@@ -84,15 +99,20 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	other, err := pki.NewAuthority(time.Now().Add(-24 * time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	mixed := *issued(t, ca, "n1", swarm.NodeRoleWorker, 0)
 	mixed.Roots = issued(t, other, "m9", swarm.NodeRoleManager, 0).Roots
 	unknown := pki.ValidAt(&mixed, time.Now())
 	good, over := issued(t, ca, "n1", swarm.NodeRoleWorker, 0), issued(t, ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
-	refused := fmt.Errorf("connecting: %w", &link.RefusedError{Addr: "198.51.100.1:2377", Reason: "node n1 was removed from the swarm"})
+	refused := fmt.Errorf("connecting: %w", &link.RefusedError{
+		Addr:   "198.51.100.1:2377",
+		Reason: "node n1 was removed from the swarm",
+	})
 	way := []string{`"docker swarm leave"`, "docker swarm join-token worker", "docker swarm join --token TOKEN"}
 	for name, tt := range map[string]struct {
 		id   *pki.Identity
@@ -113,28 +133,35 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 			for range 3 {
 				m.judge(n, tt.err)
 			}
+
 			n.member.Store(m)
 			info := n.swarmInfo()
 			if len(tt.want) == 0 {
 				if info.Error != "" || info.LocalNodeState != swarm.LocalNodeStateActive {
 					t.Errorf("%+v", info)
 				}
+
 				return
 			}
+
 			for _, w := range tt.want {
 				if !strings.Contains(info.Error, w) {
 					t.Errorf("%q does not say %q", info.Error, w)
 				}
 			}
+
 			if info.LocalNodeState != swarm.LocalNodeStateError {
 				t.Errorf("the state is %s", info.LocalNodeState)
 			}
+
 			if got := strings.Count(log.String(), "level=ERROR"); tt.err == refused && got != 1 {
 				t.Errorf("said %d times:\n%s", got, log.String())
 			}
+
 			if err := n.Join(t.Context(), swarm.JoinRequest{}); err == nil || !strings.Contains(err.Error(), "already part of a swarm") || !strings.Contains(err.Error(), way[0]) {
 				t.Errorf("a join says %v", err)
 			}
+
 			m.judge(n, nil)
 			if tt.id == good && m.trouble() != "" {
 				t.Error("it is not over when a manager takes the node")

@@ -38,6 +38,7 @@ func (n *Node) serveManagers() http.Handler {
 			n.serveEngine(w, r, "/"+path)
 			return
 		}
+
 		rest.ServeHTTP(w, r)
 	})
 }
@@ -57,6 +58,7 @@ func (m *manager) routeNodes(mux *http.ServeMux) {
 		if !read(w, r, &req) {
 			return
 		}
+
 		_, ok := m.server.Link(req.NodeID)
 		answer(w, linkedResponse{ok}, nil)
 	}))
@@ -67,6 +69,7 @@ func (m *manager) routeNodes(mux *http.ServeMux) {
 			unavailable(w, "node "+id+" has no connection to this manager")
 			return
 		}
+
 		relay(l, "/"+path).ServeHTTP(w, r)
 	}))
 }
@@ -105,6 +108,7 @@ func (m *manager) reach(ctx context.Context, nodeID string, managers []swarm.Pee
 	if _, ok := store.Get[*cluster.Node](m.store.Snapshot(), nodeID); !ok {
 		return nil, errdefs.ErrUnavailable.WithMessage("it is not part of the swarm any more")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	found := make(chan *link.Link, len(managers))
@@ -113,6 +117,7 @@ func (m *manager) reach(ctx context.Context, nodeID string, managers []swarm.Pee
 		if p.NodeID == m.st.NodeID {
 			continue
 		}
+
 		asked++
 		go func() {
 			var out linkedResponse
@@ -120,17 +125,21 @@ func (m *manager) reach(ctx context.Context, nodeID string, managers []swarm.Pee
 			if err == nil {
 				err = post(ctx, l.Client(), pathLinked, linkedRequest{nodeID}, &out)
 			}
+
 			if err != nil || !out.Linked {
 				l = nil
 			}
+
 			found <- l
 		}()
 	}
+
 	for range asked {
 		if l := <-found; l != nil {
 			return relayed{l, nodeID}, nil
 		}
 	}
+
 	return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("none of the %d managers that were asked has a connection to it", asked+1))
 }
 

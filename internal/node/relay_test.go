@@ -30,19 +30,23 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	identity := func(id string, role swarm.NodeRole) *pki.Holder {
 		key, csr, err := pki.NewRequest()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		cert, err := pki.Sign(ca, csr, "sw", id, role, time.Hour, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		i, err := pki.NewIdentity(key, cert, ca.Cert)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return pki.NewHolder(i)
 	}
 	eng := fake.New()
@@ -51,8 +55,13 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	if err := eng.Pull(t.Context(), "hello:1", engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	id, _, err := eng.Create(t.Context(), engine.Spec{
-		Config:     &container.Config{Image: "hello:1", Cmd: strings.Fields("print hello; sleep"), Labels: map[string]string{"com.docker.swarm.task.id": "t1"}},
+		Config: &container.Config{
+			Image:  "hello:1",
+			Cmd:    strings.Fields("print hello; sleep"),
+			Labels: map[string]string{"com.docker.swarm.task.id": "t1"},
+		},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 	})
 	if err == nil {
@@ -72,26 +81,43 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			if n[0] == 'm' {
 				node.Spec.Role = swarm.NodeRoleManager
 			}
+
 			tx.Write(store.Create(node))
 		}
+
 		task := &cluster.Task{}
 		task.ID, task.NodeID, task.Spec.ContainerSpec = "t1", "w1", &swarm.ContainerSpec{}
-		task.Status = swarm.TaskStatus{State: swarm.TaskStateRunning, ContainerStatus: &swarm.ContainerStatus{ContainerID: id}}
+		task.Status = swarm.TaskStatus{
+			State:           swarm.TaskStateRunning,
+			ContainerStatus: &swarm.ContainerStatus{ContainerID: id},
+		}
 		tx.Write(store.Create(task))
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	managers := map[string]*manager{}
 	var peers []swarm.Peer
 	for _, name := range []string{"m1", "m2"} {
 		holder := identity(name, swarm.NodeRoleManager)
-		m := &manager{st: &state{NodeID: name}, store: s, log: log, peers: newPeers(holder, nil, nil, log)}
+		m := &manager{
+			st:    &state{NodeID: name},
+			store: s,
+			log:   log,
+			peers: newPeers(holder, nil, nil, log),
+		}
 		mux := http.NewServeMux()
 		m.routeNodes(mux)
-		if m.server, err = link.NewServer(link.ServerConfig{ListenAddr: "127.0.0.1:0", Identity: holder, Handler: mux, Log: log}); err != nil {
+		if m.server, err = link.NewServer(link.ServerConfig{
+			ListenAddr: "127.0.0.1:0",
+			Identity:   holder,
+			Handler:    mux,
+			Log:        log,
+		}); err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
 		go func() { done <- m.server.Run(ctx) }()
@@ -99,17 +125,24 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		managers[name] = m
 		peers = append(peers, swarm.Peer{NodeID: name, Addr: m.server.Addr().String()})
 	}
+
 	worker := identity("w1", swarm.NodeRoleWorker)
-	l, err := link.Dial(t.Context(), peers[1].Addr, link.DialConfig{Identity: worker, Handler: tasklog.Handler(eng), Log: log})
+	l, err := link.Dial(t.Context(), peers[1].Addr, link.DialConfig{
+		Identity: worker,
+		Handler:  tasklog.Handler(eng),
+		Log:      log,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { l.Close() })
 	linked := func() bool { _, ok := managers["m2"].server.Link("w1"); return ok }
 	for deadline := time.Now().Add(10 * time.Second); !linked(); {
 		if time.Now().After(deadline) {
 			t.Fatal("the worker's link is not known")
 		}
+
 		<-time.After(5 * time.Millisecond)
 	}
 
@@ -121,7 +154,11 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		}}
 		var got []string
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(bool) {}, func(l control.TaskLine) error {
+		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, engine.LogOptions{
+			Stdout: true,
+			Follow: true,
+			Tail:   -1,
+		}, func(bool) {}, func(l control.TaskLine) error {
 			got = append(got, l.NodeID+" "+string(l.Line))
 			return io.EOF // enough
 		})
@@ -130,12 +167,15 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			t.Errorf("%s: %q, %v", asked, got, err)
 		}
 	}
+
 	if _, err := managers["m1"].reach(t.Context(), "w2", peers); err == nil || !strings.Contains(err.Error(), "none of the 2 managers that were asked has a connection to it") {
 		t.Errorf("a node without a link: %v", err)
 	}
+
 	if _, err := managers["m1"].reach(t.Context(), "gone", peers); err == nil || !strings.Contains(err.Error(), "not part of the swarm any more") {
 		t.Errorf("a node that was removed: %v", err)
 	}
+
 	// A worker reaches no other node through a manager, and a manager reaches nothing but the log.
 	for _, path := range []string{relayPrefix + "w1" + tasklog.Path, pathLinked} {
 		resp, err := l.Client().Post("http://manager"+path, "application/json", strings.NewReader(`{"NodeID":"w1"}`))
@@ -143,10 +183,12 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			t.Errorf("a worker asks %s: %+v, %v", path, resp, err)
 		}
 	}
+
 	to, err := managers["m1"].peers.to(t.Context(), peers[1].Addr)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	resp, err := to.Client().Get("http://manager" + relayPrefix + "w1/containers/json")
 	if err != nil || resp.StatusCode != http.StatusNotFound {
 		t.Errorf("another route of the node: %+v, %v", resp, err)

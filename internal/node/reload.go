@@ -38,6 +38,7 @@ func (n *Node) reloads(ctx context.Context, r Reloader) error {
 			return nil
 		case <-r.Wanted:
 		}
+
 		next, err := r.Load()
 		if err == nil {
 			err = n.engine.SetRegistries(next.InsecureRegistries, next.RegistryMirrors)
@@ -46,9 +47,11 @@ func (n *Node) reloads(ctx context.Context, r Reloader) error {
 			n.log.Error("the configuration cannot be reloaded and stays as it is", "error", err)
 			continue
 		}
+
 		if later := restartKeys(&n.cfg, &next); len(later) > 0 {
 			n.log.Warn("configuration that takes effect only when shoald is restarted", "keys", strings.Join(later, ", "))
 		}
+
 		now := n.cfg
 		now.Debug, now.LogLevel, now.Labels = next.Debug, next.LogLevel, next.Labels
 		now.InsecureRegistries, now.RegistryMirrors = next.InsecureRegistries, next.RegistryMirrors
@@ -58,7 +61,10 @@ func (n *Node) reloads(ctx context.Context, r Reloader) error {
 		r.Level.Set(now.Level())
 		n.log.Info("configuration reloaded", "labels", now.Labels, "log-level", now.Level())
 		n.engine.Announce(engine.Event{
-			Type: string(events.DaemonEventType), Action: string(events.ActionReload), ID: n.id, Attributes: liveAttributes(&now),
+			Type:       string(events.DaemonEventType),
+			Action:     string(events.ActionReload),
+			ID:         n.id,
+			Attributes: liveAttributes(&now),
 		})
 	}
 }

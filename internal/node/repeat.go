@@ -75,6 +75,7 @@ func once(ctx context.Context, since uint64, try func(context.Context) fate) boo
 		if f := try(control.WithRequest(ctx, r)); f == known || f == away && r.Try == 0 {
 			return true
 		}
+
 		select {
 		case <-time.After(leaderPoll):
 		case <-within.Done():
@@ -91,6 +92,7 @@ func serveOnce(w http.ResponseWriter, r *http.Request, since uint64, change http
 		change(w, r)
 		return
 	}
+
 	var first, last *kept
 	if !once(r.Context(), since, func(ctx context.Context) fate {
 		try := r.Clone(ctx)
@@ -100,13 +102,16 @@ func serveOnce(w http.ResponseWriter, r *http.Request, since uint64, change http
 		if first == nil {
 			first = last
 		}
+
 		if last.status < http.StatusBadRequest {
 			return known
 		}
+
 		return fateOf(last.body.String(), last.status == http.StatusServiceUnavailable)
 	}) {
 		last = first // it says that nobody knows
 	}
+
 	last.to(w)
 }
 
@@ -118,13 +123,16 @@ func doOnce(ctx context.Context, since uint64, change func(context.Context) erro
 		if first == nil {
 			first = last
 		}
+
 		if last == nil {
 			return known
 		}
+
 		return fateOf(last.Error(), errdefs.IsUnavailable(last))
 	}) {
 		return last
 	}
+
 	return first
 }
 

@@ -69,6 +69,7 @@ func TestChangesAreRepeated(t *testing.T) {
 					if b, err := io.ReadAll(r.Body); err != nil || string(b) != "{}" || r.ContentLength != 2 {
 						t.Errorf("try %d has the body %q of %d, %v", c.n, b, r.ContentLength, err)
 					}
+
 					a := c.next(r.Context(), tc.replies)
 					w.WriteHeader(a.status)
 					_, _ = io.WriteString(w, a.text)
@@ -117,6 +118,7 @@ func TestARequestsIdentityTravels(t *testing.T) {
 	if got, ok := control.RequestOf(identified(there).Context()); !ok || got != want {
 		t.Errorf("got %+v", got)
 	}
+
 	identify(there) // as of a client that made one up
 	if _, ok := control.RequestOf(identified(there).Context()); ok {
 		t.Error("a client chose its request's identity")

@@ -36,14 +36,17 @@ func (m *manager) resignRoute(n *Node) http.HandlerFunc {
 		if !read(w, r, &req) {
 			return
 		}
+
 		if p, _ := link.PeerFrom(r.Context()); req.NodeID == "" {
 			req.NodeID = p.NodeID
 		}
+
 		answer(w, struct{}{}, m.onLeader(r.Context(), func(ctx context.Context) error {
 			err := m.release(ctx, req)
 			if err == nil && req.Forget {
 				err = n.control.RemoveNode(ctx, req.NodeID, true)
 			}
+
 			return err
 		}, pathResign, req, nil))
 	}
@@ -57,11 +60,13 @@ func (m *manager) release(ctx context.Context, req resignRequest) error {
 	if err := m.mayDemote(req.NodeID); err != nil {
 		return err
 	}
+
 	_, err := m.store.Update(ctx, func(tx *store.Tx) error {
 		old, ok := store.Get[*cluster.Node](tx.Snapshot, req.NodeID)
 		if !ok || old.Spec.Role == swarm.NodeRoleWorker {
 			return nil
 		}
+
 		n := old.Clone().(*cluster.Node)
 		n.Spec.Role = swarm.NodeRoleWorker
 		tx.Write(store.PutSpec(n))
@@ -70,9 +75,11 @@ func (m *manager) release(ctx context.Context, req resignRequest) error {
 	if err == nil {
 		err = m.cons.Remove(ctx, req.NodeID)
 	}
+
 	if err == nil {
 		err = m.setManagerStatus(ctx, req.NodeID, nil)
 	}
+
 	return err
 }
 
@@ -83,6 +90,7 @@ func (m *manager) resign(ctx context.Context) error {
 	if err != nil || len(servers) < 2 {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
 	for {
@@ -94,12 +102,14 @@ func (m *manager) resign(ctx context.Context) error {
 		} else if err = m.askOthers(ctx, pathResign, resignRequest{}); err == nil {
 			return nil
 		}
+
 		if errdefs.IsPermissionDenied(err) {
 			return nil // it is no manager any more: an answer got lost
 		}
 		if forGood(err) {
 			return err
 		}
+
 		select {
 		case <-time.After(leaderPoll):
 		case <-ctx.Done():
@@ -114,17 +124,21 @@ func (m *manager) askOthers(ctx context.Context, path string, in any) error {
 	if len(others) == 0 {
 		return errdefs.ErrUnavailable.WithMessage("this manager knows no other")
 	}
+
 	var errs []error
 	for _, p := range others {
 		l, err := m.peers.to(ctx, p.Addr)
 		if err == nil {
 			err = post(ctx, l.Client(), path, in, nil)
 		}
+
 		if err == nil || forGood(err) {
 			return err
 		}
+
 		errs = append(errs, fmt.Errorf("%s: %w", p.Addr, err))
 	}
+
 	return errors.Join(errs...)
 }
 

@@ -38,6 +38,7 @@ func (m *manager) keepRetention(ctx context.Context) error {
 				}
 			}
 		}
+
 		select {
 		case <-w.Ready():
 			w.Take()

@@ -56,16 +56,19 @@ func (m *manager) reissue(req renewRequest) (renewResponse, error) {
 	if s == nil || !ok || !member {
 		return renewResponse{}, errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a member of this swarm")
 	}
+
 	// A manager that is demoted stays one until it is out of the consensus: if it stopped before, the others might lack
 	// the majority to take it out.
 	role := node.Spec.Role
 	if m.counts(node.ID) {
 		role = swarm.NodeRoleManager
 	}
+
 	cert, err := pki.Sign(ca, req.CSR, s.ID, node.ID, role, validity(s), time.Now())
 	if err != nil {
 		return renewResponse{}, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
+
 	return renewResponse{cert, role, ca.Cert}, nil
 }
 
@@ -83,10 +86,12 @@ func (m *member) renewals(ctx context.Context, n *Node) error {
 		if n.machine.wait(ctx, at, m.reissue) != nil {
 			return nil // the membership ends
 		}
+
 		role, err := m.renew(ctx, m.askAny)
 		if err != nil && m.manager != nil && pki.ValidAt(m.identity.Get(), n.machine.now()) != nil {
 			role, err = m.renewAlone()
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -113,10 +118,12 @@ func (m *member) renew(ctx context.Context, ask asker) (swarm.NodeRole, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var resp renewResponse
 	if err := ask(ctx, pathRenew, renewRequest{CSR: csr}, &resp); err != nil {
 		return "", err
 	}
+
 	return m.use(key, &resp)
 }
 
@@ -125,6 +132,7 @@ func (m *member) use(key []byte, resp *renewResponse) (swarm.NodeRole, error) {
 	if len(resp.Root) == 0 {
 		resp.Root = m.identity.Get().RootPEM
 	}
+
 	id, err := pki.NewIdentity(key, resp.Cert, resp.Root)
 	if err != nil {
 		return "", fmt.Errorf("the manager's answer: %w", err)
@@ -135,6 +143,7 @@ func (m *member) use(key []byte, resp *renewResponse) (swarm.NodeRole, error) {
 	if err := m.keepIdentity(id); err != nil {
 		return "", err
 	}
+
 	return id.Role, nil
 }
 
@@ -160,8 +169,10 @@ func (m *member) askAny(ctx context.Context, path string, in, out any) error {
 		if l == nil {
 			return errors.New("there is no connection to a manager")
 		}
+
 		return post(ctx, l.Client(), path, in, out)
 	}
+
 	m.mu.Lock()
 	peers := m.st.Managers
 	m.mu.Unlock()
@@ -171,24 +182,30 @@ func (m *member) askAny(ctx context.Context, path string, in, out any) error {
 			addrs = append(addrs, p.Addr)
 		}
 	}
+
 	var errs []error
 	for _, addr := range slices.Concat(addrs, m.elsewhere()) {
 		l, err := m.manager.peers.to(ctx, addr)
 		if err == nil {
 			err = post(ctx, l.Client(), path, in, out)
 		}
+
 		if err == nil {
 			return nil
 		}
+
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
+
 	l, err := m.manager.peers.to(ctx, loopback(m.manager.server.Addr().String()))
 	if err == nil {
 		err = post(ctx, l.Client(), path, in, out)
 	}
+
 	if err == nil {
 		return nil
 	}
+
 	return errors.Join(append(errs, err)...)
 }
 
@@ -199,10 +216,12 @@ func (m *member) onRole(n *Node) func(swarm.NodeRole) {
 		if want == "" {
 			return
 		}
+
 		m.want.Store(&want)
 		if want == m.st.Role || !m.changing.CompareAndSwap(false, true) {
 			return
 		}
+
 		n.run(func(ctx context.Context) error {
 			defer m.changing.Store(false)
 			defer m.hindrance.Store(nil)
@@ -211,6 +230,7 @@ func (m *member) onRole(n *Node) func(swarm.NodeRole) {
 				if err == nil || ctx.Err() != nil {
 					return nil
 				}
+
 				m.hinder(n, err)
 				m.voteAgain(ctx, n, err)
 				select {
@@ -221,6 +241,7 @@ func (m *member) onRole(n *Node) func(swarm.NodeRole) {
 					return nil
 				}
 			}
+
 			return nil
 		})
 	}
@@ -258,6 +279,7 @@ func (n *Node) changeRole(ctx context.Context, m *member, want swarm.NodeRole, a
 			return err
 		}
 	}
+
 	role, err := m.renew(ctx, ask)
 	if err != nil {
 		return fmt.Errorf("getting a certificate: %w", err)
@@ -265,11 +287,13 @@ func (n *Node) changeRole(ctx context.Context, m *member, want swarm.NodeRole, a
 	if role != want {
 		return fmt.Errorf("%w as a %s", errCountedOn, role)
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.member.Load() != m {
 		return nil // it left meanwhile
 	}
+
 	m.cancel()
 	<-m.done
 	m.mu.Lock()
@@ -282,6 +306,7 @@ func (n *Node) changeRole(ctx context.Context, m *member, want swarm.NodeRole, a
 	if err != nil {
 		return errors.Join(err, n.stay(&was, m))
 	}
+
 	n.log.Info("the node changed its role", "node", st.NodeID, "role", want)
 	if next.manager != nil {
 		n.run(func(ctx context.Context) error {
@@ -289,6 +314,7 @@ func (n *Node) changeRole(ctx context.Context, m *member, want swarm.NodeRole, a
 			return nil
 		})
 	}
+
 	return nil
 }
 
@@ -333,6 +359,7 @@ func (m *member) enlistLater(ctx context.Context, n *Node) {
 		if err == nil {
 			return
 		}
+
 		n.log.Warn("joining the swarm's managers", "node", m.st.NodeID, "error", err, "again", roleAgain)
 		select {
 		case <-time.After(roleAgain):
@@ -352,17 +379,20 @@ func (m *manager) mayDemote(id string) error {
 	if err != nil {
 		return err
 	}
+
 	snap := m.store.Snapshot()
 	rest, reachable := 0, 0
 	for _, s := range servers {
 		if s.ID == id || !s.Voter || demoted(snap, s.ID) {
 			continue
 		}
+
 		rest++
 		if m.cons.Reachable(s.ID) {
 			reachable++
 		}
 	}
+
 	if rest == 0 {
 		return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
 	}
@@ -370,6 +400,7 @@ func (m *manager) mayDemote(id string) error {
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, and a majority of %d is needed: "+
 			"bring managers back first", id, rest, reachable, need))
 	}
+
 	return nil
 }
 
@@ -389,6 +420,7 @@ func (m *manager) retired(ctx context.Context, id string) error {
 		if !m.cons.IsLeader() {
 			return fmt.Errorf("node %s was not removed by this manager: %w", id, consensus.ErrUnknownOutcome)
 		}
+
 		select {
 		case <-time.After(leaderPoll):
 		case <-ctx.Done():
@@ -426,6 +458,7 @@ func (m *manager) dismiss(ctx context.Context) {
 			if m.dismissAll(ctx) {
 				due = time.After(roleAgain)
 			}
+
 			known = len(m.leaving())
 		case <-ctx.Done():
 			return
@@ -440,6 +473,7 @@ func (m *manager) leaving() []string {
 	if err != nil {
 		return nil // it does not lead any more
 	}
+
 	snap := m.store.Snapshot()
 	var out []string
 	for _, s := range servers {
@@ -447,6 +481,7 @@ func (m *manager) leaving() []string {
 			out = append(out, s.ID)
 		}
 	}
+
 	place := func(id string) int {
 		switch {
 		case id == m.st.NodeID:
@@ -454,6 +489,7 @@ func (m *manager) leaving() []string {
 		case m.cons.Reachable(id):
 			return 1
 		}
+
 		return 0
 	}
 	slices.SortStableFunc(out, func(a, b string) int { return place(a) - place(b) })
@@ -469,11 +505,13 @@ func (m *manager) dismissAll(ctx context.Context) (again bool) {
 		} else if err = m.cons.Remove(ctx, id); err == nil {
 			err = m.setManagerStatus(ctx, id, nil)
 		}
+
 		if err != nil && ctx.Err() == nil {
 			m.log.Warn("dismissing a manager", "node", id, "error", err, "again", roleAgain)
 			again = true
 		}
 	}
+
 	return again
 }
 
@@ -483,6 +521,7 @@ func (m *manager) setManagerStatus(ctx context.Context, id string, status *swarm
 		if !ok || old.ManagerStatus == nil && status == nil {
 			return nil
 		}
+
 		n := old.Clone().(*cluster.Node)
 		n.ManagerStatus = status
 		tx.Write(store.PutState(n))

@@ -24,12 +24,14 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 			if ok {
 				n = old.Clone().(*cluster.Node)
 			}
+
 			n.Spec.Role = r
 			if ok {
 				tx.Write(store.PutSpec(n))
 			} else {
 				tx.Write(store.Create(n))
 			}
+
 			return nil
 		})
 		if err != nil {
@@ -39,25 +41,31 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 	for _, id := range []string{"m1", "m2", "m3"} {
 		role(id, swarm.NodeRoleManager)
 	}
+
 	until(t, "the others are heard", func() bool { return leader.cons.Reachable("m2") && leader.cons.Reachable("m3") })
 	for _, id := range []string{"m2", "m3"} {
 		if err := leader.mayDemote(id); err != nil {
 			t.Fatalf("%s: %v", id, err)
 		}
+
 		role(id, swarm.NodeRoleWorker)
 		if !leader.isManager(link.Peer{NodeID: id, Role: swarm.NodeRoleManager}) {
 			t.Errorf("%s may pass nothing on any more, and is in the consensus", id)
 		}
 	}
+
 	if err := leader.mayDemote("m1"); !errdefs.IsFailedPrecondition(err) || err.Error() != "attempting to demote the last manager of the swarm" {
 		t.Errorf("the last one: %v", err)
 	}
+
 	if leader.dismissAll(t.Context()) {
 		t.Error("not all were dismissed")
 	}
+
 	if left := leader.managers(); len(left) != 1 || left[0].NodeID != "m1" {
 		t.Errorf("left are %v", left)
 	}
+
 	if leader.isManager(link.Peer{NodeID: "m2", Role: swarm.NodeRoleManager}) {
 		t.Error("m2 is out of the consensus and still acts as a manager")
 	}

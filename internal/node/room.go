@@ -45,7 +45,14 @@ type room struct {
 }
 
 func newRoom(n *Node) *room {
-	return &room{cleanup: n.cfg.DiskCleanup, full: n.cfg.DiskFull, engine: n.engine, used: func() (int, error) { return diskUsed(n.cfg.DataRoot) }, now: time.Now, log: n.log}
+	return &room{
+		cleanup: n.cfg.DiskCleanup,
+		full:    n.cfg.DiskFull,
+		engine:  n.engine,
+		used:    func() (int, error) { return diskUsed(n.cfg.DataRoot) },
+		now:     time.Now,
+		log:     n.log,
+	}
 }
 
 // diskUsed is how much of the disk under a folder is used, in percent of what others than root may use, rounded up as by df.
@@ -62,6 +69,7 @@ func (r *room) run(ctx context.Context) error {
 		if err := r.look(ctx); err != nil && ctx.Err() == nil {
 			r.log.Warn("making room on the disk", "error", err)
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -78,10 +86,12 @@ func (r *room) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	err = r.clean(ctx, used)
 	if again, e := r.used(); e == nil {
 		used = again // what was removed counts
 	}
+
 	was := r.diskFull()
 	switch {
 	case r.full > 0 && used > r.full && was == 0:
@@ -91,6 +101,7 @@ func (r *room) look(ctx context.Context) error {
 		r.refused.Store(0)
 		r.log.Info("the disk has room: the node takes tasks again", "used", used)
 	}
+
 	return err
 }
 
@@ -100,33 +111,40 @@ func (r *room) clean(ctx context.Context, used int) error {
 	if err != nil {
 		return err
 	}
+
 	inUse := map[string]bool{}
 	for _, c := range containers {
 		inUse[c.ImageID] = true
 	}
+
 	images, err := r.engine.Images(ctx, engine.ImageListOptions{})
 	if err != nil {
 		return err
 	}
+
 	idle := map[string]time.Time{}
 	var old []imagetypes.Summary
 	for _, i := range images {
 		if inUse[i.ID] {
 			continue
 		}
+
 		since, ok := r.idle[i.ID]
 		if !ok {
 			since = r.now()
 		}
+
 		idle[i.ID] = since
 		if r.now().Sub(since) >= imageIdle {
 			old = append(old, i)
 		}
 	}
+
 	r.idle = idle
 	if r.cleanup == 0 {
 		return nil
 	}
+
 	slices.SortFunc(old, func(a, b imagetypes.Summary) int {
 		return cmp.Or(idle[a.ID].Compare(idle[b.ID]), cmp.Compare(a.ID, b.ID))
 	})
@@ -134,16 +152,19 @@ func (r *room) clean(ctx context.Context, used int) error {
 		if used <= r.cleanup {
 			return nil
 		}
+
 		if err := r.remove(ctx, i); err != nil {
 			// A container may have begun to use it; the next one may still go.
 			r.log.Warn("removing an image that nobody uses", "image", i.ID, "error", err)
 			continue
 		}
+
 		r.log.Info("removed an image that nobody uses: the disk is nearly full", "image", i.ID, "names", i.RepoTags, "used", used)
 		if used, err = r.used(); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -154,11 +175,13 @@ func (r *room) remove(ctx context.Context, i imagetypes.Summary) error {
 	if len(refs) == 0 {
 		refs = []string{i.ID}
 	}
+
 	for _, ref := range refs {
 		// A repository's last tag takes its digest along.
 		if _, err := r.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}
 	}
+
 	return nil
 }

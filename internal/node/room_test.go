@@ -50,10 +50,12 @@ func (d *disk) RemoveImage(_ context.Context, ref string, force bool) ([]imagety
 	if at < 0 {
 		return nil, errdefs.ErrNotFound
 	}
+
 	i := &d.images[at]
 	if force || ref == d.refuse || i.ID == ref && len(i.RepoTags)+len(i.RepoDigests) > 1 {
 		return nil, errors.New("conflict")
 	}
+
 	d.gone = append(d.gone, ref)
 	repo := func(name string) string { return name[:strings.IndexAny(name, ":@")] }
 	i.RepoTags = slices.DeleteFunc(slices.Clone(i.RepoTags), func(t string) bool { return t == ref })
@@ -63,21 +65,40 @@ func (d *disk) RemoveImage(_ context.Context, ref string, force bool) ([]imagety
 	if i.ID == ref || len(i.RepoTags)+len(i.RepoDigests) == 0 {
 		d.images = slices.Delete(d.images, at, at+1)
 	}
+
 	return nil, nil
 }
 
 func TestRoom(t *testing.T) {
 	d := &disk{other: 60, images: []imagetypes.Summary{
-		{ID: "used", RepoTags: []string{"used:1"}}, {ID: "two", RepoTags: []string{"two:1", "two:2"}, RepoDigests: []string{"two@2"}}, {ID: "one", RepoTags: []string{"one:1"}}, {ID: "untagged"},
+		{
+			ID:       "used",
+			RepoTags: []string{"used:1"},
+		}, {
+			ID:          "two",
+			RepoTags:    []string{"two:1", "two:2"},
+			RepoDigests: []string{"two@2"},
+		}, {
+			ID:       "one",
+			RepoTags: []string{"one:1"},
+		}, {ID: "untagged"},
 	}}
 	now := time.Now()
-	r := &room{cleanup: 80, full: 90, engine: d, used: d.used, now: func() time.Time { return now }, log: slog.New(slog.DiscardHandler)}
+	r := &room{
+		cleanup: 80,
+		full:    90,
+		engine:  d,
+		used:    d.used,
+		now:     func() time.Time { return now },
+		log:     slog.New(slog.DiscardHandler),
+	}
 	step := func(after time.Duration, other int, using []string, full int, gone ...string) {
 		t.Helper()
 		now, d.other, d.using, d.gone = now.Add(after), other, using, nil
 		if err := r.look(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		if !slices.Equal(d.gone, gone) || r.diskFull() != full {
 			t.Errorf("removed %v, want %v; full: %d, want %d", d.gone, gone, r.diskFull(), full)
 		}
@@ -94,12 +115,21 @@ func TestRoom(t *testing.T) {
 	step(time.Hour, 89, used, 91) // 90: not low enough
 	step(time.Hour, 84, used, 0)
 	step(time.Hour, 89, used, 0) // 90 is not above
-	d.images = append(d.images, imagetypes.Summary{ID: "a", RepoTags: []string{"a:1"}}, imagetypes.Summary{ID: "b", RepoTags: []string{"b:1"}})
+	d.images = append(d.images, imagetypes.Summary{
+		ID:       "a",
+		RepoTags: []string{"a:1"},
+	}, imagetypes.Summary{
+		ID:       "b",
+		RepoTags: []string{"b:1"},
+	})
 	d.refuse = "a:1"
 	step(time.Hour, 70, nil, 0)
 	step(25*time.Hour, 78, used, 0, "b:1") // a container has just begun to use one of them
 	// What services pin has no tag, and may come from two repositories.
-	d.images, d.refuse = append(d.images, imagetypes.Summary{ID: "pinned", RepoDigests: []string{"mirror/pinned@1", "pinned@1"}}), ""
+	d.images, d.refuse = append(d.images, imagetypes.Summary{
+		ID:          "pinned",
+		RepoDigests: []string{"mirror/pinned@1", "pinned@1"},
+	}), ""
 	d.using = append(used, "a")
 	step(time.Hour, 70, d.using, 0)
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")

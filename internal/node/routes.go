@@ -92,6 +92,7 @@ func (m *manager) routes(n *Node) http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		out, err := m.issue(r.Context(), &req)
 		answer(w, out, err)
 	}))
@@ -100,11 +101,13 @@ func (m *manager) routes(n *Node) http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		peer, ok := link.PeerFrom(r.Context())
 		if !ok {
 			answer(w, nil, errdefs.ErrPermissionDenied.WithMessage("only members may ask this"))
 			return
 		}
+
 		req.NodeID = peer.NodeID // whatever it says: a node asks for itself
 		var out renewResponse
 		err := m.onLeader(r.Context(), func(context.Context) (err error) {
@@ -118,6 +121,7 @@ func (m *manager) routes(n *Node) http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		out, err := m.reissue(req)
 		answer(w, out, err)
 	}))
@@ -126,6 +130,7 @@ func (m *manager) routes(n *Node) http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		answer(w, struct{}{}, m.addVoter(r.Context(), req))
 	}))
 	mux.Handle("POST "+pathAddress, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
@@ -133,6 +138,7 @@ func (m *manager) routes(n *Node) http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		answer(w, struct{}{}, m.onLeader(r.Context(), func(ctx context.Context) error { return m.setAddress(ctx, req) }, pathAddress, req, nil))
 	}))
 	mux.Handle("POST "+pathResign, m.managersOnly(m.resignRoute(n)))
@@ -142,6 +148,7 @@ func (m *manager) routes(n *Node) http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		out, err := n.changeNetwork(r.Context(), req)
 		answer(w, out, err)
 	}))
@@ -182,6 +189,7 @@ func (m *manager) joinRoutes() http.Handler {
 		if !read(w, r, &req) {
 			return
 		}
+
 		req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, r.RemoteAddr)
 		var out joinResponse
 		err := m.onLeader(r.Context(), func(ctx context.Context) error {
@@ -189,6 +197,7 @@ func (m *manager) joinRoutes() http.Handler {
 			if err == nil {
 				out = *got
 			}
+
 			return err
 		}, pathIssue, &req, &out)
 		answer(w, out, err)
@@ -217,6 +226,7 @@ func (m *manager) onLeader(ctx context.Context, here func(context.Context) error
 		if m.cons.IsLeader() {
 			return here(ctx)
 		}
+
 		return m.askLeader(ctx, path, in, out)
 	})
 }
@@ -234,6 +244,7 @@ func (m *manager) issue(ctx context.Context, req *joinRequest) (*joinResponse, e
 		if s == nil {
 			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
+
 		role, err := roleOf(s, req.Token)
 		if err != nil {
 			return err
@@ -241,6 +252,7 @@ func (m *manager) issue(ctx context.Context, req *joinRequest) (*joinResponse, e
 		if err := checkLevel(s, role, req.Level); err != nil {
 			return err
 		}
+
 		node, err := newNode(id, role, req)
 		if err != nil {
 			return err
@@ -248,6 +260,7 @@ func (m *manager) issue(ctx context.Context, req *joinRequest) (*joinResponse, e
 		if out, err = m.admission(tx.Snapshot, node, req); err != nil {
 			return err
 		}
+
 		tx.Write(store.Create(node))
 		return nil
 	})
@@ -257,11 +270,13 @@ func (m *manager) issue(ctx context.Context, req *joinRequest) (*joinResponse, e
 		if !ok {
 			return nil, errdefs.ErrNotFound.WithMessage("node " + id + " was removed while it joined")
 		}
+
 		out, err = m.admission(snap, node, req)
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	m.log.Info("a node joined the swarm", "node", out.NodeID, "role", out.Role, "addr", out.AdvertiseAddr)
 	return out, nil
 }
@@ -273,17 +288,26 @@ func (m *manager) admission(snap *store.Snapshot, node *cluster.Node, req *joinR
 	if s == nil || !ok {
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 	}
+
 	cert, err := pki.Sign(ca, req.CSR, s.ID, node.ID, node.Spec.Role, validity(s), now)
 	if err != nil {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
+
 	out := &joinResponse{
-		SwarmID: s.ID, NodeID: node.ID, Role: node.Spec.Role, Cert: cert, AdvertiseAddr: req.AdvertiseAddr,
-		DataPathPort: uint16(s.DataPathPort), Managers: m.managers(), Clock: now,
+		SwarmID:       s.ID,
+		NodeID:        node.ID,
+		Role:          node.Spec.Role,
+		Cert:          cert,
+		AdvertiseAddr: req.AdvertiseAddr,
+		DataPathPort:  uint16(s.DataPathPort),
+		Managers:      m.managers(),
+		Clock:         now,
 	}
 	if k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID); ok && node.Spec.Role == swarm.NodeRoleManager {
 		out.UnlockKey, out.LockVersion = k.Bytes, k.Version.Index
 	}
+
 	return out, nil
 }
 
@@ -305,25 +329,30 @@ func newNode(id string, role swarm.NodeRole, req *joinRequest) (*cluster.Node, e
 	if err != nil {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("advertise address %q: %s", req.AdvertiseAddr, err))
 	}
+
 	addr, err := netip.ParseAddr(host)
 	if err != nil {
 		return nil, errdefs.ErrInvalidArgument.WithMessage("advertise address must be a non-zero IP address: " + host)
 	}
+
 	n := &cluster.Node{DataPathAddr: req.DataPathAddr}
 	if !n.DataPathAddr.IsValid() {
 		n.DataPathAddr = addr.Unmap()
 	}
+
 	n.ID = id
 	n.Spec = swarm.NodeSpec{Role: role, Availability: req.Availability}
 	n.Spec.Labels = map[string]string{}
 	if n.Spec.Availability == "" {
 		n.Spec.Availability = swarm.NodeAvailabilityActive
 	}
+
 	n.Description, n.Level = req.Description, req.Level
 	n.Status = swarm.NodeStatus{State: swarm.NodeStateUnknown, Addr: addr.Unmap().String()}
 	if role == swarm.NodeRoleManager {
 		n.ManagerStatus = &swarm.ManagerStatus{Addr: req.AdvertiseAddr}
 	}
+
 	return n, nil
 }
 
@@ -334,21 +363,26 @@ func (m *manager) addVoter(ctx context.Context, req voterRequest) error {
 		if !ok || node.Spec.Role != swarm.NodeRoleManager {
 			return errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a manager of this swarm")
 		}
+
 		if req.Within > 0 {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, req.Within)
 			defer cancel()
 		}
+
 		if id, err := m.peers.at(ctx, req.Addr); err != nil || id != req.NodeID {
 			if err == nil {
 				err = errors.New("that is node " + id)
 			}
+
 			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 				"manager %s is not found at %s (%s): give it an address where the other managers reach it, with --advertise-addr", req.NodeID, req.Addr, err))
 		}
+
 		if err := m.cons.AddVoter(ctx, req.NodeID, req.Addr); err != nil {
 			return err
 		}
+
 		return m.setManagerStatus(ctx, req.NodeID, &swarm.ManagerStatus{Addr: req.Addr})
 	}, pathVoter, req, nil)
 }
@@ -387,11 +421,14 @@ func answer(w http.ResponseWriter, v any, err error) {
 				status = c.status
 			}
 		}
+
 		if errors.Is(err, store.ErrNotLeader) {
 			status, err = http.StatusServiceUnavailable, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
+
 		v = errorBody{err.Error()}
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v) // the peer is gone if this fails
@@ -403,10 +440,12 @@ func post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	if err != nil {
 		return err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://manager"+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	identify(req)
 	resp, err := c.Do(req)
@@ -415,27 +454,34 @@ func post(ctx context.Context, c *http.Client, path string, in, out any) error {
 		if errors.As(err, &where) {
 			return where.Err // the URL says nothing: the connection chose the peer
 		}
+
 		return err
 	}
 	defer resp.Body.Close()
+
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if err != nil {
 		return err
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		var e errorBody
 		if json.Unmarshal(data, &e) != nil || e.Message == "" {
 			e.Message = fmt.Sprintf("the manager answered %s", resp.Status)
 		}
+
 		for _, c := range classes {
 			if c.status == resp.StatusCode {
 				return c.class.WithMessage(e.Message)
 			}
 		}
+
 		return errors.New(e.Message)
 	}
+
 	if out == nil {
 		return nil
 	}
+
 	return json.Unmarshal(data, out)
 }

@@ -57,6 +57,7 @@ func TestTokensMakeRoles(t *testing.T) {
 		if role != want || (err == nil) != (want != "") {
 			t.Errorf("token %q: %s, %v", token, role, err)
 		}
+
 		if err != nil && token != "" && strings.Contains(err.Error(), token) {
 			t.Errorf("the refusal shows the token: %v", err)
 		}
@@ -72,6 +73,7 @@ func TestAManagersRoutesAreForManagers(t *testing.T) {
 		if role != "" {
 			r = r.WithContext(link.WithPeer(r.Context(), link.Peer{NodeID: "w", Role: role}))
 		}
+
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code != http.StatusForbidden || called {
@@ -106,10 +108,12 @@ func TestNewNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n.Status.Addr != "198.18.0.2" || n.DataPathAddr != netip.MustParseAddr("198.18.0.2") || n.ManagerStatus.Addr != "198.18.0.2:2377" ||
 		n.Spec.Availability != swarm.NodeAvailabilityActive {
 		t.Errorf("%+v", n)
 	}
+
 	if _, err := newNode("id", swarm.NodeRoleWorker, &joinRequest{AdvertiseAddr: "example:2377"}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a name is no address: %v", err)
 	}
@@ -121,14 +125,20 @@ func TestANodeJoinsOnce(t *testing.T) {
 	joins := control.Request{ID: cluster.NewID(), Since: m.store.Index(), Try: 1}
 	before := len(slices.Collect(store.List[*cluster.Node](m.store.Snapshot())))
 	for range 2 {
-		out, err := m.issue(control.WithRequest(t.Context(), joins), &joinRequest{Token: m.store.Snapshot().Swarm().JoinTokens.Worker, AdvertiseAddr: "198.51.100.9:2377", CSR: request(t)})
+		out, err := m.issue(control.WithRequest(t.Context(), joins), &joinRequest{
+			Token:         m.store.Snapshot().Swarm().JoinTokens.Worker,
+			AdvertiseAddr: "198.51.100.9:2377",
+			CSR:           request(t),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if out.NodeID != joins.ID || out.Role != swarm.NodeRoleWorker || len(out.Cert) == 0 {
 			t.Errorf("it is told %+v", out)
 		}
 	}
+
 	if n := len(slices.Collect(store.List[*cluster.Node](m.store.Snapshot()))); n != before+1 {
 		t.Errorf("%d nodes joined", n-before)
 	}
@@ -146,6 +156,7 @@ func TestARemovedNodeIsNotAdmitted(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	m := &manager{store: s}
 	for _, tc := range []struct {
 		peer link.Peer
@@ -166,24 +177,39 @@ func TestStateIsKeptAndDamageIsNamed(t *testing.T) {
 	if s, err := loadState(dir); s != nil || err != nil {
 		t.Fatal(s, err)
 	}
+
 	want := &state{
-		SwarmID: "s", NodeID: "n", Role: swarm.NodeRoleManager, ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "198.18.0.1:2377",
-		DataPathAddr: netip.MustParseAddr("198.18.1.1"), DataPathPort: 4789, Managers: []swarm.Peer{{NodeID: "n", Addr: "198.18.0.1:2377"}},
-		RaftKey: newRaftKey(), Bootstrap: true,
+		SwarmID:       "s",
+		NodeID:        "n",
+		Role:          swarm.NodeRoleManager,
+		ListenAddr:    "0.0.0.0:2377",
+		AdvertiseAddr: "198.18.0.1:2377",
+		DataPathAddr:  netip.MustParseAddr("198.18.1.1"),
+		DataPathPort:  4789,
+		Managers: []swarm.Peer{{
+			NodeID: "n",
+			Addr:   "198.18.0.1:2377",
+		}},
+		RaftKey:   newRaftKey(),
+		Bootstrap: true,
 	}
 	if err := want.save(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := loadState(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if d := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{}), cmpopts.IgnoreUnexported(state{})); d != "" {
 		t.Error(d)
 	}
+
 	if err := writeFile(statePath(dir), []byte(`{"SwarmID": "s`)); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := loadState(dir); err == nil || !strings.Contains(err.Error(), filepath.Join(dir, "state.json")) {
 		t.Errorf("damage is not named: %v", err)
 	}
@@ -194,18 +220,22 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert, err := pki.Sign(ca, csr, "s", "n", swarm.NodeRoleWorker, 90*24*time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := pki.NewIdentity(key, cert, ca.Cert)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seen := map[time.Time]bool{}
 	for range 1000 {
 		at := renewAt(id)
@@ -213,8 +243,10 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 		if at.Before(id.NotBefore().Add(life/2)) || at.After(id.NotBefore().Add(4*life/5)) {
 			t.Fatalf("a certificate from %s to %s is renewed at %s", id.NotBefore(), id.NotAfter(), at)
 		}
+
 		seen[at] = true
 	}
+
 	if len(seen) < 900 {
 		t.Errorf("%d different times of 1000: nodes would ask at once", len(seen))
 	}

@@ -24,10 +24,12 @@ func runEvents(c store.Event) []engine.Event {
 	if s == nil || s.Schedule == nil {
 		return nil
 	}
+
 	var had []cluster.JobRun
 	if old, _ := c.Old.(*cluster.Service); old != nil && old.Schedule != nil {
 		had = old.Schedule.Runs
 	}
+
 	var out []engine.Event
 	for _, r := range s.Schedule.Runs {
 		old, known := cluster.JobRun{}, false
@@ -36,16 +38,25 @@ func runEvents(c store.Event) []engine.Event {
 				old, known = o, true
 			}
 		}
+
 		add := func(action string) {
-			e := engine.Event{Type: string(events.ServiceEventType), Action: action, ID: s.ID, Scope: "swarm", Attributes: map[string]string{"name": s.Spec.Name}}
+			e := engine.Event{
+				Type:       string(events.ServiceEventType),
+				Action:     action,
+				ID:         s.ID,
+				Scope:      "swarm",
+				Attributes: map[string]string{"name": s.Spec.Name},
+			}
 			for k, v := range map[string]string{"run": strconv.FormatUint(r.Run, 10), "scheduled": r.Scheduled.Format(time.RFC3339), "reason": r.Reason} {
 				if v != "" && !(k == "run" && r.Run == 0) && !(k == "scheduled" && r.Scheduled.IsZero()) {
 					e.Attributes[k] = v
 				}
 			}
+
 			if action == actionRunEnd {
 				e.Attributes["result"] = string(r.Result)
 			}
+
 			out = append(out, e)
 		}
 		switch {
@@ -57,9 +68,11 @@ func runEvents(c store.Event) []engine.Event {
 		case !known:
 			add(actionRunStart)
 		}
+
 		if r.Result != cluster.RunRunning {
 			add(actionRunEnd)
 		}
 	}
+
 	return out
 }

@@ -24,10 +24,17 @@ func TestRunEvents(t *testing.T) {
 	skip := cluster.JobRun{Scheduled: at.Add(time.Hour), Result: cluster.RunSkipped, Reason: "run 1 is still at work"}
 	hand := cluster.JobRun{Run: 2, Result: cluster.RunRunning, Reason: "by hand"}
 	event := func(action string, attrs ...string) engine.Event {
-		e := engine.Event{Type: "service", Action: action, ID: "s1", Scope: "swarm", Attributes: map[string]string{"name": "nightly"}}
+		e := engine.Event{
+			Type:       "service",
+			Action:     action,
+			ID:         "s1",
+			Scope:      "swarm",
+			Attributes: map[string]string{"name": "nightly"},
+		}
 		for i := 0; i < len(attrs); i += 2 {
 			e.Attributes[attrs[i]] = attrs[i+1]
 		}
+
 		return e
 	}
 	const three, four = "2026-01-01T03:00:00Z", "2026-01-01T04:00:00Z"
@@ -47,6 +54,7 @@ func TestRunEvents(t *testing.T) {
 		if c.old != nil {
 			e.Old = c.old
 		}
+
 		if d := cmp.Diff(c.want, runEvents(e)); d != "" {
 			t.Errorf("%s: %s", name, d)
 		}

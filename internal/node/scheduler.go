@@ -33,10 +33,12 @@ func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale
 	if err != nil {
 		return nil, err
 	}
+
 	out, err := control.ScaleOf(svc)
 	if err != nil {
 		return nil, err
 	}
+
 	if r := m.runner.Load(); r != nil {
 		for _, why := range r.Reasons() {
 			if why.Planner == (autoscale.Planner{}).Name() && string(why.Key) == svc.ID {
@@ -44,6 +46,7 @@ func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale
 			}
 		}
 	}
+
 	return out, nil
 }
 
@@ -53,14 +56,17 @@ func (n *Node) serviceRecord(ctx context.Context, ref string) (*manager, *store.
 	if err != nil {
 		return nil, nil, nil, err
 	}
+
 	m := n.manager()
 	if m == nil {
 		return nil, nil, nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
+
 	snap := m.store.Snapshot()
 	svc, ok := store.Get[*cluster.Service](snap, found.ID)
 	if !ok {
 		return nil, nil, nil, errdefs.ErrNotFound.WithMessage("service " + ref + " not found")
 	}
+
 	return m, snap, svc, nil
 }

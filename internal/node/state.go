@@ -54,10 +54,12 @@ func loadState(dir string) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var s state
 	if err := json.Unmarshal(data, &s); err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", statePath(dir), err)
 	}
+
 	return &s, nil
 }
 
@@ -77,6 +79,7 @@ func writeFile(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(data)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -84,9 +87,11 @@ func writeFile(path string, data []byte) error {
 	if err := os.Rename(tmp, path); err != nil {
 		return err
 	}
+
 	d, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(d.Sync(), d.Close())
 }

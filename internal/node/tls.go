@@ -25,22 +25,27 @@ func (c *Config) serverTLS() (*tls.Config, error) {
 	if !c.secured() {
 		return nil, nil
 	}
+
 	o := tlsconfig.Options{CertFile: c.TLSCert, KeyFile: c.TLSKey}
 	for key, file := range map[string]string{"tlscert": c.TLSCert, "tlskey": c.TLSKey} {
 		if file == "" {
 			return nil, fmt.Errorf("TLS on TCP needs %q, the path of a PEM file", key)
 		}
 	}
+
 	if c.TLSVerify {
 		if c.TLSCACert == "" {
 			return nil, fmt.Errorf("tlsverify needs %q, the path of a PEM file: whose clients are served", "tlscacert")
 		}
+
 		o.CAFile, o.ClientAuth, o.ExclusiveRootPools = c.TLSCACert, tls.RequireAndVerifyClientCert, true
 	}
+
 	config, err := tlsconfig.Server(o)
 	if err != nil {
 		return nil, fmt.Errorf("TLS on TCP: %w", err)
 	}
+
 	config.NextProtos = []string{"http/1.1"} // attach takes the connection over, which HTTP/2 has no way for
 	return config, nil
 }
@@ -51,9 +56,11 @@ func (c *Config) tcpAddr(host string) (string, error) {
 	if !c.secured() && c.TLS == nil {
 		return "", fmt.Errorf(`host %q: whoever reaches the API is root on this machine: set "tlsverify" with "tlscacert", "tlscert" and "tlskey", or, to open it to everybody, "tls": false (--tls=false)`, host)
 	}
+
 	if addr == "" {
 		addr = "127.0.0.1"
 	}
+
 	name, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		name, port = strings.Trim(addr, "[]"), plainPort
@@ -61,9 +68,11 @@ func (c *Config) tcpAddr(host string) (string, error) {
 			port = tlsPort
 		}
 	}
+
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || strings.ContainsAny(name, "/ ") {
 		return "", fmt.Errorf("host %q: give it as tcp://ADDRESS:PORT", host)
 	}
+
 	return net.JoinHostPort(name, port), nil
 }
 
@@ -80,5 +89,6 @@ func (c *Config) openDoors() []string {
 			all = append(all, "API is accessible on http://"+addr+" without encryption: access to it is equivalent to root access on the host")
 		}
 	}
+
 	return all
 }

@@ -16,10 +16,12 @@ func (m *member) resumeVote(n *Node) {
 	if m.manager == nil {
 		return
 	}
+
 	servers, err := m.manager.cons.Servers()
 	if err != nil || !lacksVote(m.st.NodeID, m.st.Managers, servers) {
 		return
 	}
+
 	n.log.Info("asking for the vote that this manager has not got yet", "node", m.st.NodeID)
 	n.run(func(ctx context.Context) error {
 		m.enlistLater(ctx, n)
@@ -43,6 +45,7 @@ func (m *member) voteAgain(ctx context.Context, n *Node, refusal error) {
 	if _, _, ok := m.manager.cons.Leader(); ok {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, enlistTimeout)
 	defer cancel()
 	m.mu.Lock()
@@ -52,5 +55,6 @@ func (m *member) voteAgain(ctx context.Context, n *Node, refusal error) {
 		n.log.Debug("asking for the vote again", "node", st.NodeID, "error", err)
 		return
 	}
+
 	n.log.Info("this manager has its vote again", "node", st.NodeID)
 }

@@ -44,10 +44,12 @@ func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the node's certificate and key: %w", err)
 	}
+
 	root, err := parseRoot(rootPEM)
 	if err != nil {
 		return nil, err
 	}
+
 	id := &Identity{
 		Cert: cert, RootPEM: bytes.Clone(rootPEM), Roots: x509.NewCertPool(),
 		keyPEM: bytes.Clone(keyPEM), certPEM: bytes.Clone(certPEM),
@@ -60,6 +62,7 @@ func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 	if id.Peer, err = PeerOf(id.chain, id.Roots, cert.Leaf.NotBefore.Add(time.Second)); err != nil {
 		return nil, err
 	}
+
 	id.tlsInfo = id.readTLSInfo(root)
 	return id, nil
 }
@@ -86,15 +89,18 @@ func SaveIdentity(dir string, id *Identity, seal []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("saving the node's identity: %w", err)
 	}
+
 	// The root first: a node file without a root is useless. Where the root is another than before, the certificate before was
 	// of the new root already, by way of the cross-signed one.
 	if err := writeFile(filepath.Join(dir, rootFile), id.RootPEM); err != nil {
 		return err
 	}
+
 	key := id.keyPEM
 	if seal != nil {
 		key = encodePEM(pemSealedKey, Seal(seal, key, purposeNodeKey))
 	}
+
 	both := append(bytes.Clone(id.certPEM), key...)
 	return writeFile(filepath.Join(dir, nodeFile), both)
 }
@@ -106,10 +112,12 @@ func LoadIdentity(dir string, seal []byte) (*Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the node's identity: %w", err)
 	}
+
 	root, err := os.ReadFile(filepath.Join(dir, rootFile))
 	if err != nil {
 		return nil, fmt.Errorf("reading the swarm's root certificate: %w", err)
 	}
+
 	var certPEM, keyPEM []byte
 	for block, rest := pem.Decode(both); block != nil; block, rest = pem.Decode(rest) {
 		switch block.Type {
@@ -120,15 +128,18 @@ func LoadIdentity(dir string, seal []byte) (*Identity, error) {
 			if err != nil {
 				return nil, fmt.Errorf("the node's private key in %s: %w", filepath.Join(dir, nodeFile), err)
 			}
+
 			keyPEM = append(keyPEM, key...)
 		default:
 			keyPEM = append(keyPEM, pem.EncodeToMemory(block)...)
 		}
 	}
+
 	id, err := NewIdentity(keyPEM, certPEM, root)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", filepath.Join(dir, nodeFile), err)
 	}
+
 	return id, nil
 }
 
@@ -144,6 +155,7 @@ func writeFile(path string, data []byte) (err error) {
 		return err
 	}
 	defer os.Remove(f.Name()) // fails after the rename, as it should
+
 	_, err = f.Write(data)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -151,10 +163,12 @@ func writeFile(path string, data []byte) (err error) {
 	if err := os.Rename(f.Name(), path); err != nil {
 		return err
 	}
+
 	d, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(d.Sync(), d.Close())
 }
 
@@ -181,10 +195,12 @@ func (id *Identity) WithRoot(rootPEM []byte) (tls.Certificate, error) {
 	if rootPEM == nil {
 		rootPEM = id.RootPEM
 	}
+
 	root, err := parseRoot(rootPEM)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
+
 	c := id.Cert
 	c.Certificate = append(slices.Clone(id.Cert.Certificate), root.Raw)
 	return c, nil

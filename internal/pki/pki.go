@@ -56,10 +56,12 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("making the swarm's root key: %w", err)
 	}
+
 	serial, err := newSerial()
 	if err != nil {
 		return nil, err
 	}
+
 	tmpl := &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: rootName},
@@ -71,10 +73,12 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("signing the swarm's root certificate: %w", err)
 	}
+
 	keyPEM, err := encodeKey(key)
 	if err != nil {
 		return nil, err
 	}
+
 	return &cluster.Authority{ID: cluster.SingletonID, Cert: encodePEM(pemCertificate, der), PrivateKey: keyPEM}, nil
 }
 
@@ -85,6 +89,7 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("making the node's key: %w", err)
 	}
+
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
 		return nil, nil, fmt.Errorf("making the certificate request: %w", err)
@@ -92,6 +97,7 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	if keyPEM, err = encodeKey(key); err != nil {
 		return nil, nil, err
 	}
+
 	return keyPEM, encodePEM(pemRequest, der), nil
 }
 
@@ -106,29 +112,36 @@ func Sign(a *cluster.Authority, csrPEM []byte, swarmID, nodeID string, role swar
 	if swarmID == "" || nodeID == "" || validity <= 0 {
 		return nil, fmt.Errorf("a certificate for node %q of swarm %q that is valid for %s cannot be signed", nodeID, swarmID, validity)
 	}
+
 	csr, err := parseRequest(csrPEM)
 	if err != nil {
 		return nil, err
 	}
+
 	root, key, chain, err := signer(a)
 	if err != nil {
 		return nil, err
 	}
+
 	serial, err := newSerial()
 	if err != nil {
 		return nil, err
 	}
+
 	notBefore, notAfter := later(now.Add(-backdate), root.NotBefore), earlier(now.Add(validity), root.NotAfter)
 	if a.Next != nil { // until the end it is good by way of the present root
 		trusted, err := parseRoot(a.Cert)
 		if err != nil {
 			return nil, err
 		}
+
 		notBefore, notAfter = later(notBefore, trusted.NotBefore), earlier(notAfter, trusted.NotAfter)
 	}
+
 	if !notAfter.After(now) {
 		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now", stamp(root.NotAfter), stamp(now))
 	}
+
 	tmpl := &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{ou}, Organization: []string{swarmID}},
@@ -142,6 +155,7 @@ func Sign(a *cluster.Authority, csrPEM []byte, swarmID, nodeID string, role swar
 	if err != nil {
 		return nil, fmt.Errorf("signing the certificate of node %s: %w", nodeID, err)
 	}
+
 	return append(encodePEM(pemCertificate, der), chain...), nil
 }
 
@@ -151,10 +165,12 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 	if len(chain) == 0 || chain[0] == nil {
 		return Peer{}, errors.New("no certificate was presented")
 	}
+
 	cert, between := chain[0], x509.NewCertPool()
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
+
 	name := cert.Subject.CommonName
 	at, ok := lenient(cert, now)
 	switch {
@@ -166,29 +182,38 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 		return Peer{}, fmt.Errorf("the certificate of node %s expired at %s and it is %s here: the node was away for too long, or a clock is wrong; "+
 			"set the clock, or let the node leave and join again", name, stamp(cert.NotAfter), stamp(now))
 	}
+
 	_, err := cert.Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: between, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Roots:         roots,
+		Intermediates: between,
+		CurrentTime:   at,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 	if err != nil {
 		return Peer{}, fmt.Errorf("the certificate of node %s is not of this swarm: %w", name, err)
 	}
+
 	p := Peer{NodeID: name}
 	if len(cert.Subject.Organization) == 1 {
 		p.SwarmID = cert.Subject.Organization[0]
 	}
+
 	ou := ""
 	if len(cert.Subject.OrganizationalUnit) == 1 {
 		ou = cert.Subject.OrganizationalUnit[0]
 	}
+
 	switch ou {
 	case ouManager:
 		p.Role = swarm.NodeRoleManager
 	case ouWorker:
 		p.Role = swarm.NodeRoleWorker
 	}
+
 	if p.NodeID == "" || p.SwarmID == "" || p.Role == "" || cert.VerifyHostname(ou) != nil || cert.VerifyHostname(p.NodeID) != nil {
 		return Peer{}, fmt.Errorf("the certificate names no node of a swarm: %s", cert.Subject)
 	}
+
 	return p, nil
 }
 
@@ -206,14 +231,17 @@ func parseRequest(csrPEM []byte) (*x509.CertificateRequest, error) {
 	if len(csrPEM) > maxRequest {
 		return nil, fmt.Errorf("the certificate request has %d bytes, at most %d are accepted", len(csrPEM), maxRequest)
 	}
+
 	block, _ := pem.Decode(csrPEM)
 	if block == nil || block.Type != pemRequest {
 		return nil, errors.New("the certificate request is not PEM")
 	}
+
 	csr, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("the certificate request cannot be read: %w", err)
 	}
+
 	switch k := csr.PublicKey.(type) {
 	case *ecdsa.PublicKey:
 		if k.Curve != elliptic.P256() && k.Curve != elliptic.P384() {
@@ -224,9 +252,11 @@ func parseRequest(csrPEM []byte) (*x509.CertificateRequest, error) {
 	default:
 		return nil, fmt.Errorf("the certificate request has a key of the type %T; ECDSA is accepted", k)
 	}
+
 	if err := csr.CheckSignature(); err != nil {
 		return nil, fmt.Errorf("the certificate request is not signed with its own key: %w", err)
 	}
+
 	return csr, nil
 }
 
@@ -235,6 +265,7 @@ func parseRoot(rootPEM []byte) (*x509.Certificate, error) {
 	if block == nil || block.Type != pemCertificate {
 		return nil, errors.New("the swarm's root certificate is not PEM")
 	}
+
 	root, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("the swarm's root certificate cannot be read: %w", err)
@@ -242,6 +273,7 @@ func parseRoot(rootPEM []byte) (*x509.Certificate, error) {
 	if !root.IsCA {
 		return nil, fmt.Errorf("the certificate %q is not one of an authority", root.Subject.CommonName)
 	}
+
 	return root, nil
 }
 

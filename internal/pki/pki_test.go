@@ -52,10 +52,12 @@ func parse(t testing.TB, certPEM []byte) *x509.Certificate {
 	if b == nil || len(rest) > 0 {
 		t.Fatalf("not one PEM block: %s", certPEM)
 	}
+
 	c, err := x509.ParseCertificate(b.Bytes)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -71,9 +73,11 @@ func TestNewAuthority(t *testing.T) {
 	if !ok || key.Curve != elliptic.P256() {
 		t.Errorf("key %T", c.PublicKey)
 	}
+
 	if c.Subject.CommonName != "swarm-ca" || !c.IsCA || c.MaxPathLen != 1 {
 		t.Errorf("subject %s, CA %v", c.Subject, c.IsCA)
 	}
+
 	if got := c.NotAfter.Sub(testNow); got != 20*365*24*time.Hour {
 		t.Errorf("valid for %s", got)
 	}
@@ -85,22 +89,28 @@ func TestTokens(t *testing.T) {
 	if !regexp.MustCompile(`^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$`).MatchString(text) {
 		t.Fatalf("token %q", text)
 	}
+
 	tok, err := ParseToken(text)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if !tok.Matches(a.Cert) || tok.Matches(b.Cert) {
 		t.Error("the token matches the wrong root")
 	}
+
 	if tok.String() != text || NewToken(a.Cert) == text {
 		t.Error("String or the secret is wrong")
 	}
+
 	if tok.Fingerprint() != RootDigest(a.Cert) || !strings.HasPrefix(tok.Fingerprint(), "sha256:") {
 		t.Errorf("fingerprint %s", tok.Fingerprint())
 	}
+
 	if !SecretEqual(text, text) || SecretEqual(text, NewToken(a.Cert)) || SecretEqual("", "") {
 		t.Error("SecretEqual is wrong")
 	}
+
 	// A digest of zeros has its 50 characters.
 	if s := (Token{Secret: strings.Repeat("0", 25)}).String(); len(s) != len(text) {
 		t.Errorf("token %q", s)
@@ -140,6 +150,7 @@ func FuzzParseToken(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if tok.String() != s {
 			t.Errorf("%q came back as %q", s, tok)
 		}
@@ -152,24 +163,36 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// A request that asks for everything.
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
-		Subject:         pkix.Name{CommonName: "evil", OrganizationalUnit: []string{"swarm-manager"}, Organization: []string{"other"}},
-		DNSNames:        []string{"swarm-manager", "evil"},
-		ExtraExtensions: []pkix.Extension{{Id: []int{2, 5, 29, 19}, Critical: true, Value: []byte{0x30, 3, 1, 1, 0xff}}}, // CA:TRUE
+		Subject: pkix.Name{
+			CommonName:         "evil",
+			OrganizationalUnit: []string{"swarm-manager"},
+			Organization:       []string{"other"},
+		},
+		DNSNames: []string{"swarm-manager", "evil"},
+		ExtraExtensions: []pkix.Extension{{
+			Id:       []int{2, 5, 29, 19},
+			Critical: true,
+			Value:    []byte{0x30, 3, 1, 1, 0xff},
+		}}, // CA:TRUE
 	}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	certPEM, err := Sign(a, encodePEM("CERTIFICATE REQUEST", der), "sw", "n1", swarm.NodeRoleWorker, 24*time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := parse(t, certPEM)
 	if c.IsCA || c.Subject.CommonName != "n1" || c.Subject.OrganizationalUnit[0] != "swarm-worker" || c.Subject.Organization[0] != "sw" ||
 		strings.Join(c.DNSNames, " ") != "swarm-worker n1" || len(c.ExtKeyUsage) != 2 || !key.PublicKey.Equal(c.PublicKey) {
 		t.Errorf("signed %s, names %v, CA %v, usage %v", c.Subject, c.DNSNames, c.IsCA, c.ExtKeyUsage)
 	}
+
 	p, err := PeerOf([]*x509.Certificate{c}, poolOf(t, a), testNow)
 	if want := (Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker}); err != nil || p != want {
 		t.Errorf("%+v, %v", p, err)
@@ -186,6 +209,7 @@ func TestSignRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, edKey, _ := ed25519.GenerateKey(rand.Reader)
 	p521, _ := ecdsa.GenerateKey(elliptic.P521(), rand.Reader)
 	with := func(k any) []byte {
@@ -193,6 +217,7 @@ func TestSignRefuses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return encodePEM("CERTIFICATE REQUEST", der)
 	}
 	tests := []struct {
@@ -219,7 +244,10 @@ func TestSignRefuses(t *testing.T) {
 		{"no node", a, csr, "sw", "", "worker", time.Hour, testNow, "cannot be signed"},
 		{"no validity", a, csr, "sw", "n", "worker", 0, testNow, "cannot be signed"},
 		{"expired root", a, csr, "sw", "n", "worker", time.Hour, testNow.Add(21 * 365 * 24 * time.Hour), "root certificate expired at 2046-"},
-		{"foreign key", &cluster.Authority{Cert: a.Cert, PrivateKey: other.PrivateKey}, csr, "sw", "n", "worker", time.Hour, testNow, "does not belong"},
+		{"foreign key", &cluster.Authority{
+			Cert:       a.Cert,
+			PrivateKey: other.PrivateKey,
+		}, csr, "sw", "n", "worker", time.Hour, testNow, "does not belong"},
 		{"no key", &cluster.Authority{Cert: a.Cert}, csr, "sw", "n", "worker", time.Hour, testNow, "it is missing"},
 		{"no root", &cluster.Authority{PrivateKey: a.PrivateKey}, csr, "sw", "n", "worker", time.Hour, testNow, "not PEM"},
 	}
@@ -241,6 +269,7 @@ func TestPeerOf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return parse(t, c)
 	}
 	good := sign(testNow, time.Hour)
@@ -249,11 +278,16 @@ func TestPeerOf(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	custom := func(change func(*x509.Certificate)) *x509.Certificate {
 		k, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		c := &x509.Certificate{
 			SerialNumber: big.NewInt(5), NotBefore: testNow.Add(-time.Hour), NotAfter: testNow.Add(time.Hour),
-			Subject:     pkix.Name{CommonName: "n1", OrganizationalUnit: []string{"swarm-manager"}, Organization: []string{"sw"}},
+			Subject: pkix.Name{
+				CommonName:         "n1",
+				OrganizationalUnit: []string{"swarm-manager"},
+				Organization:       []string{"sw"},
+			},
 			DNSNames:    []string{"swarm-manager", "n1"},
 			ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 		}
@@ -262,6 +296,7 @@ func TestPeerOf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out, _ := x509.ParseCertificate(der)
 		return out
 	}
@@ -293,11 +328,14 @@ func TestPeerOf(t *testing.T) {
 				if want := (Peer{"sw", "n1", swarm.NodeRoleManager}); err != nil || p != want {
 					t.Errorf("%+v, %v", p, err)
 				}
+
 				return
 			}
+
 			if err == nil {
 				t.Fatalf("accepted as %+v", p)
 			}
+
 			for _, w := range tt.want {
 				if !strings.Contains(err.Error(), w) {
 					t.Errorf("%q does not say %q", err, w)
@@ -314,10 +352,12 @@ func identity(t testing.TB, a *cluster.Authority) *Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := NewIdentity(key, cert, a.Cert)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return id
 }
 
@@ -327,36 +367,44 @@ func TestIdentityOnTheDisk(t *testing.T) {
 	if _, err := LoadIdentity(dir, nil); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without files: %v", err)
 	}
+
 	first, second := identity(t, a), identity(t, a)
 	for _, id := range []*Identity{first, second} { // the second replaces the first
 		if err := SaveIdentity(dir, id, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := LoadIdentity(dir, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got.Peer != id.Peer || !got.Cert.Leaf.Equal(id.Cert.Leaf) || !bytes.Equal(got.RootPEM, a.Cert) || !got.Roots.Equal(id.Roots) {
 			t.Errorf("%+v came back", got.Peer)
 		}
 	}
+
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) != 2 {
 		t.Fatalf("%d files, %v", len(files), err)
 	}
+
 	for _, f := range files {
 		if i, _ := f.Info(); i.Mode().Perm() != 0o600 {
 			t.Errorf("%s has mode %v", f.Name(), i.Mode())
 		}
 	}
+
 	if i, _ := os.Stat(dir); i.Mode().Perm() != 0o700 {
 		t.Errorf("the folder has mode %v", i.Mode())
 	}
+
 	path := filepath.Join(dir, nodeFile)
 	b, _ := os.ReadFile(path)
 	if err := os.WriteFile(path, b[:len(b)/2], 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := LoadIdentity(dir, nil); err == nil || !strings.Contains(err.Error(), path+" is damaged") {
 		t.Errorf("cut off: %v", err)
 	}
@@ -370,6 +418,7 @@ func TestNewIdentityRefusesWhatDoesNotBelongTogether(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, in := range map[string][3][]byte{
 		"foreign key":  {foreign, cert, a.Cert},
 		"foreign root": {key, cert, other.Cert},
@@ -388,15 +437,18 @@ func TestHolder(t *testing.T) {
 	if h.Get() != nil {
 		t.Error("an empty holder holds something")
 	}
+
 	id := identity(t, authority(t))
 	h.Set(id)
 	if h.Get() != id || NewHolder(id).Get() != id {
 		t.Error("the holder lost it")
 	}
+
 	c, err := id.WithRoot(nil)
 	if err != nil || len(c.Certificate) != 2 || sha256.Sum256(RootPEM(parse(t, encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
 		t.Errorf("WithRoot: %v", err)
 	}
+
 	if len(id.Cert.Certificate) != 1 {
 		t.Error("WithRoot changed the identity")
 	}

@@ -37,6 +37,7 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	if len(keyPEM) > 0 && len(certPEM) == 0 {
 		return nil, errors.New("if a signing CA key is provided, the signing CA cert must also be provided")
 	}
+
 	block, rest := pem.Decode(certPEM)
 	if block == nil {
 		return nil, errors.New("could not parse the desired CA certificate")
@@ -44,15 +45,18 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	if more, _ := pem.Decode(rest); more != nil {
 		return nil, errors.New("the desired CA certificate cannot contain multiple certificates")
 	}
+
 	next := &cluster.Authority{Cert: encodePEM(block.Type, block.Bytes)}
 	root, err := parseRoot(next.Cert)
 	if err != nil {
 		return nil, fmt.Errorf("could not parse the desired CA certificate: %w", err)
 	}
+
 	key, err := parseKey(keyPEM)
 	if err != nil {
 		return nil, fmt.Errorf("the key of the desired CA certificate: %w", err)
 	}
+
 	switch k := key.(type) {
 	case *ecdsa.PrivateKey:
 		if k.Curve == elliptic.P224() {
@@ -65,13 +69,16 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	default:
 		return nil, errors.New("the key of the desired CA certificate is neither ECDSA nor RSA")
 	}
+
 	if next.PrivateKey, err = encodeKey(key); err != nil {
 		return nil, err
 	}
+
 	own, err := parseRoot(a.Cert)
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case !samePublic(key.Public(), root.PublicKey):
 		return nil, errors.New("the key does not belong to the desired CA certificate")
@@ -89,6 +96,7 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 		//lint:ignore ST1005 Docker's words
 		return nil, errors.New("Cannot update to a cert with an identical key")
 	}
+
 	return newNext(a, next, now)
 }
 
@@ -97,9 +105,13 @@ func newNext(a, next *cluster.Authority, now time.Time) (*cluster.NextRoot, erro
 	if err != nil {
 		return nil, err
 	}
+
 	return &cluster.NextRoot{
-		Cert: next.Cert, PrivateKey: next.PrivateKey, CrossSigned: cross, Began: now,
-		Tokens: swarm.JoinTokens{Worker: NewToken(next.Cert), Manager: NewToken(next.Cert)},
+		Cert:        next.Cert,
+		PrivateKey:  next.PrivateKey,
+		CrossSigned: cross,
+		Began:       now,
+		Tokens:      swarm.JoinTokens{Worker: NewToken(next.Cert), Manager: NewToken(next.Cert)},
 	}, nil
 }
 
@@ -112,27 +124,38 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 	if root.MaxPathLen == 0 && root.MaxPathLenZero {
 		return nil, errors.New("the swarm's root certificate permits no authority beneath it (pathlen:0): it cannot vouch for another root")
 	}
+
 	next, err := parseRoot(nextPEM)
 	if err != nil {
 		return nil, err
 	}
+
 	serial, err := newSerial()
 	if err != nil {
 		return nil, err
 	}
+
 	tmpl := &x509.Certificate{
-		SerialNumber: serial, RawSubject: next.RawSubject, SubjectKeyId: next.SubjectKeyId, AuthorityKeyId: root.SubjectKeyId,
-		NotBefore: later(root.NotBefore, next.NotBefore), NotAfter: earlier(root.NotAfter, next.NotAfter),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		SerialNumber:          serial,
+		RawSubject:            next.RawSubject,
+		SubjectKeyId:          next.SubjectKeyId,
+		AuthorityKeyId:        root.SubjectKeyId,
+		NotBefore:             later(root.NotBefore, next.NotBefore),
+		NotAfter:              earlier(root.NotAfter, next.NotAfter),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	if !tmpl.NotAfter.After(now) {
 		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now", stamp(root.NotAfter), stamp(now))
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, root, next.PublicKey, key)
 	if err != nil {
 		return nil, fmt.Errorf("cross-signing the new root certificate: %w", err)
 	}
+
 	return encodePEM(pemCertificate, der), nil
 }
 
@@ -152,6 +175,7 @@ func parseAuthority(certPEM, keyPEM []byte) (*x509.Certificate, crypto.Signer, e
 	if err != nil {
 		return nil, nil, err
 	}
+
 	key, err := parseKey(keyPEM)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the swarm's root key: %w", err)
@@ -159,6 +183,7 @@ func parseAuthority(certPEM, keyPEM []byte) (*x509.Certificate, crypto.Signer, e
 	if !samePublic(key.Public(), root.PublicKey) {
 		return nil, nil, errors.New("the swarm's root key does not belong to its certificate")
 	}
+
 	return root, key, nil
 }
 
@@ -173,9 +198,11 @@ func parseKey(keyPEM []byte) (crypto.Signer, error) {
 			break
 		}
 	}
+
 	if block.Headers["DEK-Info"] != "" || block.Type == "ENCRYPTED PRIVATE KEY" {
 		return nil, errors.New("it is encrypted; give it without a passphrase")
 	}
+
 	var key any
 	var err error
 	switch block.Type {
@@ -186,10 +213,12 @@ func parseKey(keyPEM []byte) (crypto.Signer, error) {
 	default:
 		key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
 	}
+
 	s, ok := key.(crypto.Signer)
 	if err != nil || !ok {
 		return nil, errors.New("it cannot be read")
 	}
+
 	return s, nil
 }
 
@@ -204,7 +233,12 @@ func TLSInfo(a *cluster.Authority) (swarm.TLSInfo, error) {
 	if err != nil {
 		return swarm.TLSInfo{}, err
 	}
-	return swarm.TLSInfo{TrustRoot: string(a.Cert), CertIssuerSubject: signs.RawSubject, CertIssuerPublicKey: signs.RawSubjectPublicKeyInfo}, nil
+
+	return swarm.TLSInfo{
+		TrustRoot:           string(a.Cert),
+		CertIssuerSubject:   signs.RawSubject,
+		CertIssuerPublicKey: signs.RawSubjectPublicKeyInfo,
+	}, nil
 }
 
 // TLSInfo is what the API shows of a node's certificate. The issuer's key is that of whoever signed it: the link in its
@@ -238,8 +272,10 @@ func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
 		if err != nil {
 			return nil, fmt.Errorf("the node's certificate: %w", err)
 		}
+
 		out = append(out, c)
 	}
+
 	return out, nil
 }
 

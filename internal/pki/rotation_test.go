@@ -27,10 +27,12 @@ func nodeOf(t *testing.T, a *cluster.Authority, name string) *Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := NewIdentity(key, cert, a.Cert)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return id
 }
 
@@ -61,6 +63,7 @@ func TestWhoTakesWhomDuringARotation(t *testing.T) {
 	if string(replaced.Next.Cert) == string(a1.Next.Cert) {
 		t.Fatal("the same root again")
 	}
+
 	stages := map[string]*Identity{
 		"before": nodeOf(t, a0, "before"), "during": nodeOf(t, a1, "during"), "replaced": nodeOf(t, replaced, "replaced"),
 		"after": nodeOf(t, a2, "after"), "next": nodeOf(t, a3, "next"),
@@ -78,26 +81,32 @@ func TestWhoTakesWhomDuringARotation(t *testing.T) {
 			}
 		}
 	}
+
 	if !stages["after"].Former(stages["before"].Cert.Leaf) {
 		t.Error("a certificate of the root before is not known as such")
 	}
+
 	if stages["after"].Former(nodeOf(t, authority(t), "stranger").Cert.Leaf) || stages["before"].Former(stages["before"].Cert.Leaf) {
 		t.Error("a stranger's certificate counts as one of the root before")
 	}
+
 	for name, want := range map[string]*cluster.Authority{"before": a0, "during": a1, "after": a2} {
 		info, err := TLSInfo(want)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got := stages[name].TLSInfo()
 		if got.TrustRoot != info.TrustRoot || string(got.CertIssuerPublicKey) != string(info.CertIssuerPublicKey) || string(got.CertIssuerSubject) != string(info.CertIssuerSubject) {
 			t.Errorf("%s: the node shows another authority than the swarm", name)
 		}
 	}
+
 	tok, err := ParseToken(shown.JoinTokens.Worker)
 	if err != nil || !tok.Matches(a2.Cert) || shown.TLSInfo.TrustRoot != string(a2.Cert) || shown.RootRotationInProgress {
 		t.Errorf("after the end: token %v, %+v", err, shown)
 	}
+
 	chain, err := stages["after"].WithRoot(nil)
 	if err != nil || string(chain.Certificate[len(chain.Certificate)-1]) != string(parse(t, a2.Cert).Raw) {
 		t.Errorf("the root is not the last of the chain: %v", err)
@@ -112,20 +121,24 @@ func TestARotationAwayFromANewRoot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		key, err := encodeKey(k)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		next, err := BringNext(a, foreign(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(from) }), key, testNow)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		during := a.Clone().(*cluster.Authority)
 		during.Next = next
 		id := nodeOf(t, during, "n1")
 		if _, err := PeerOf(id.chain, nodeOf(t, a, "n2").Roots, testNow.Add(-9*time.Minute)); err != nil { // a clock that is behind
 			t.Error(err)
 		}
+
 		a, _ = finish(during)
 		nodeOf(t, a, "n1")
 	}
@@ -137,6 +150,7 @@ func TestIdentitiesOfARotationOnTheDisk(t *testing.T) {
 	if err := SaveIdentity(dir, id, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := LoadIdentity(dir, nil)
 	if err != nil || len(got.Cert.Certificate) != 2 || string(got.TLSInfo().CertIssuerPublicKey) != string(id.TLSInfo().CertIssuerPublicKey) {
 		t.Errorf("%v", err)
@@ -147,14 +161,19 @@ func TestIdentitiesOfARotationOnTheDisk(t *testing.T) {
 func foreign(t *testing.T, key crypto.Signer, change func(*x509.Certificate)) []byte {
 	t.Helper()
 	c := &x509.Certificate{
-		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "corp", Organization: []string{"Corp"}},
-		NotBefore: testNow.Add(-time.Hour), NotAfter: testNow.Add(5 * 365 * 24 * time.Hour), IsCA: true, BasicConstraintsValid: true,
+		SerialNumber:          big.NewInt(7),
+		Subject:               pkix.Name{CommonName: "corp", Organization: []string{"Corp"}},
+		NotBefore:             testNow.Add(-time.Hour),
+		NotAfter:              testNow.Add(5 * 365 * 24 * time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
 	}
 	change(c)
 	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return encodePEM(pemCertificate, der)
 }
 
@@ -164,21 +183,25 @@ func TestBringNext(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	none := func(*x509.Certificate) {}
 	sec1, err := x509.MarshalECPrivateKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert, key := foreign(t, k, none), encodePEM("EC PRIVATE KEY", sec1)
 	pkcs1 := encodePEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(r))
 	ownKey, err := parseKey(a.PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tests := []struct {
 		name      string
 		cert, key []byte
@@ -192,7 +215,11 @@ func TestBringNext(t *testing.T) {
 		{"two", append(append([]byte{}, cert...), cert...), key, "cannot contain multiple certificates"},
 		{"a leaf", foreign(t, k, func(c *x509.Certificate) { c.IsCA = false }), key, "not one of an authority"},
 		{"another's key", cert, pkcs1, "does not belong"},
-		{"an encrypted key", cert, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Headers: map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"}, Bytes: sec1}), "encrypted"},
+		{"an encrypted key", cert, pem.EncodeToMemory(&pem.Block{
+			Type:    "EC PRIVATE KEY",
+			Headers: map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"},
+			Bytes:   sec1,
+		}), "encrypted"},
 		{"soon over", foreign(t, k, func(c *x509.Certificate) { c.NotAfter = testNow.Add(300 * 24 * time.Hour) }), key, "CA certificate expires too soon"},
 		{"not yet", foreign(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(time.Hour) }), key, "valid only from"},
 		{"the end of a chain", foreign(t, k, func(c *x509.Certificate) { c.MaxPathLenZero = true }), key, "could never be rotated again"},
@@ -205,11 +232,13 @@ func TestBringNext(t *testing.T) {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("%v, want %q", err, tt.want)
 				}
+
 				return
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			during := a.Clone().(*cluster.Authority)
 			during.Next = next
 			id := nodeOf(t, during, "n1")
@@ -221,6 +250,7 @@ func TestBringNext(t *testing.T) {
 			}
 		})
 	}
+
 	if next, err := BringNext(a, a.Cert, a.PrivateKey, testNow); err != nil || next != nil {
 		t.Errorf("the swarm's own root: %v, %v", next, err)
 	}

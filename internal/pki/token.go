@@ -70,15 +70,18 @@ func ParseToken(s string) (Token, error) {
 	if len(parts) != 4 || parts[0] != tokenPrefix || parts[1] != tokenVersion || len(parts[2]) != digestLength || len(parts[3]) != secretLength {
 		return Token{}, ErrToken
 	}
+
 	for _, p := range parts[2:] {
 		if strings.Trim(p, "0123456789abcdefghijklmnopqrstuvwxyz") != "" {
 			return Token{}, ErrToken
 		}
 	}
+
 	n, ok := new(big.Int).SetString(parts[2], base36)
 	if !ok || n.BitLen() > 8*sha256.Size {
 		return Token{}, ErrToken
 	}
+
 	t := Token{Secret: parts[3]}
 	n.FillBytes(t.Digest[:])
 	return t, nil

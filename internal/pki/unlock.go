@@ -47,10 +47,12 @@ func ParseUnlockKey(s string) ([]byte, error) {
 	if !ok || len(text) != base64.RawStdEncoding.EncodedLen(unlockKeySize) {
 		return nil, errors.New("invalid key string")
 	}
+
 	key, err := base64.RawStdEncoding.DecodeString(text)
 	if err != nil {
 		return nil, errors.New("invalid key string")
 	}
+
 	return key, nil
 }
 
@@ -71,15 +73,18 @@ func Open(key, sealed []byte, purpose string) ([]byte, error) {
 	if len(key) == 0 || len(sealed) < 1+sealSalt || sealed[0] != sealVersion {
 		return nil, ErrSeal
 	}
+
 	salt := bytes.Clone(sealed[1 : 1+sealSalt])
 	a, err := sealCipher(key, salt, purpose)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSeal, err)
 	}
+
 	plain, err := a.Open(nil, make([]byte, a.NonceSize()), sealed[1+sealSalt:], nil)
 	if err != nil {
 		return nil, ErrSeal
 	}
+
 	return plain, nil
 }
 
@@ -88,9 +93,11 @@ func sealCipher(key, salt []byte, purpose string) (cipher.AEAD, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := aes.NewCipher(k)
 	if err != nil {
 		return nil, err
 	}
+
 	return cipher.NewGCM(b)
 }

@@ -70,6 +70,7 @@ func (p *Plugins) find(name string) (endpoint, error) {
 	if name == "" || name != filepath.Base(name) || name[0] == '.' {
 		return e, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid name of a plugin: %q", name))
 	}
+
 	// Each may be in a folder of the plugin's name.
 	places := func(dir, ext string) []string {
 		return []string{filepath.Join(dir, name+ext), filepath.Join(dir, name, name+ext)}
@@ -79,6 +80,7 @@ func (p *Plugins) find(name string) (endpoint, error) {
 			return endpoint{Addr: "unix://" + path}, nil
 		}
 	}
+
 	for _, dir := range p.specs {
 		for _, path := range slices.Concat(places(dir, ".spec"), places(dir, ".json")) {
 			b, err := os.ReadFile(path)
@@ -88,14 +90,17 @@ func (p *Plugins) find(name string) (endpoint, error) {
 			case err != nil:
 				return e, fmt.Errorf("reading where plugin %s listens: %w", name, err)
 			}
+
 			if e.Addr = strings.TrimSpace(string(b)); strings.HasSuffix(path, ".json") {
 				if err := json.Unmarshal(b, &e); err != nil {
 					return e, fmt.Errorf("reading where plugin %s listens: %s: %w", name, path, err)
 				}
 			}
+
 			return e, nil
 		}
 	}
+
 	return e, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("plugin %q not found: there is no %s, nor a .spec or .json file of that name in %s",
 		name, filepath.Join(p.sockets, name+".sock"), strings.Join(p.specs, " or ")))
 }
@@ -106,6 +111,7 @@ func (e endpoint) client() (*http.Transport, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
+
 	rt := &http.Transport{}
 	switch u.Scheme {
 	case "unix":
@@ -118,9 +124,15 @@ func (e endpoint) client() (*http.Transport, string, error) {
 		return rt, "http://" + u.Host, nil
 	case "https":
 		t := e.TLSConfig
-		rt.TLSClientConfig, err = tlsconfig.Client(tlsconfig.Options{InsecureSkipVerify: t.InsecureSkipVerify, CAFile: t.CAFile, CertFile: t.CertFile, KeyFile: t.KeyFile})
+		rt.TLSClientConfig, err = tlsconfig.Client(tlsconfig.Options{
+			InsecureSkipVerify: t.InsecureSkipVerify,
+			CAFile:             t.CAFile,
+			CertFile:           t.CertFile,
+			KeyFile:            t.KeyFile,
+		})
 		return rt, "https://" + u.Host, err
 	}
+
 	return nil, "", fmt.Errorf("its address %q begins with none of unix://, tcp://, http:// and https://", e.Addr)
 }
 
@@ -133,15 +145,18 @@ func (p *Plugins) Call(ctx context.Context, name, kind, method string, in, out a
 	case <-ctx.Done():
 		return fmt.Errorf("plugin %s: %w", name, ctx.Err())
 	}
+
 	e, err := p.find(name)
 	if err != nil {
 		return err
 	}
+
 	rt, base, err := e.client()
 	if err != nil {
 		return fmt.Errorf("plugin %s: %w", name, err)
 	}
 	defer rt.CloseIdleConnections()
+
 	var is struct{ Implements []string }
 	if err := post(ctx, rt, base+"/Plugin.Activate", nil, &is); err != nil {
 		return fmt.Errorf("plugin %s: %w", name, err)
@@ -152,6 +167,7 @@ func (p *Plugins) Call(ctx context.Context, name, kind, method string, in, out a
 	if err := post(ctx, rt, base+"/"+method, in, out); err != nil {
 		return fmt.Errorf("plugin %s: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -162,16 +178,19 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 			return err
 		}
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, addr, body)
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Accept", mimeType)
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
 		return unanswered(ctx, err)
 	}
 	defer resp.Body.Close()
+
 	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	switch {
 	case err != nil:
@@ -179,6 +198,7 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 	case len(answer) > maxAnswer:
 		return fmt.Errorf("its answer has more than %d bytes", maxAnswer)
 	}
+
 	// What cannot be read is not shown: it may have a secret in it.
 	var failed struct{ Err string }
 	if json.Unmarshal(answer, &failed) == nil && failed.Err != "" {
@@ -190,6 +210,7 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 	if json.Unmarshal(answer, out) != nil {
 		return fmt.Errorf("its answer to %s is not as the protocol wants it", req.URL.Path)
 	}
+
 	return nil
 }
 

@@ -39,9 +39,11 @@ func (d *driver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
+
 		if d.status != 0 {
 			w.WriteHeader(d.status)
 		}
+
 		fmt.Fprint(w, d.answer)
 	default:
 		http.NotFound(w, r)
@@ -54,10 +56,12 @@ func listen(t *testing.T, h http.Handler, path string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv := httptest.NewUnstartedServer(h)
 	srv.Listener.Close()
 	srv.Listener = l
@@ -74,7 +78,12 @@ func secretOf(driver string) *cluster.Secret {
 func aTask() (*cluster.Service, *cluster.Task) {
 	svc := &cluster.Service{}
 	svc.Spec.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR, Ports: []swarm.PortConfig{
-		{Protocol: network.UDP, TargetPort: 53, PublishedPort: 5353, PublishMode: swarm.PortConfigPublishModeHost},
+		{
+			Protocol:      network.UDP,
+			TargetPort:    53,
+			PublishedPort: 5353,
+			PublishMode:   swarm.PortConfigPublishModeHost,
+		},
 	}}
 	t := &cluster.Task{ServiceName: "web"}
 	t.ID, t.ServiceID, t.Slot, t.NodeID, t.Labels = "t1", "svc", 2, "n1", map[string]string{"tier": "db"}
@@ -91,6 +100,7 @@ func TestADriverIsAskedAsBySwarm(t *testing.T) {
 	if err != nil || string(got) != "hunter2" {
 		t.Errorf("the value is %q, %v", got, err)
 	}
+
 	want := map[string]any{
 		"SecretName": "pass", "SecretLabels": map[string]any{"path": "kv/pass"},
 		"ServiceID": "svc", "ServiceName": "web", "ServiceHostname": "h", "ServiceLabels": map[string]any{"tier": "db"},
@@ -123,6 +133,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	p := plugin.New(sockets, []string{"/nonexistent", specs})
 	for name, want := range map[string]string{
 		"below": "", "unix": "", "tcp": "", "tls": "",
@@ -138,6 +149,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("plugin %s: %v, want %q", name, err, want)
 		}
+
 		if name == "gone" && !errdefs.IsNotFound(err) {
 			t.Errorf("%v is no NotFound", err)
 		}
@@ -153,7 +165,10 @@ func TestAnswersThatAreNoSecret(t *testing.T) {
 	}{
 		{"an error", driver{answer: `{"Err":"no such key"}`}, "plugin vault: no such key"},
 		{"an error with a status", driver{answer: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
-		{"a status", driver{answer: `{"Value":"Y2FuYXJ5"}`, status: 500}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
+		{"a status", driver{
+			answer: `{"Value":"Y2FuYXJ5"}`,
+			status: 500,
+		}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
 		{"no base64", driver{answer: `{"Value":"canary!"}`}, "plugin vault: its answer to /SecretProvider.GetSecret is not as the protocol wants it"},
 		{"nothing", driver{answer: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
 		{"too much", driver{answer: strings.Repeat("canary", 1<<18)}, "plugin vault: its answer has more than 1048576 bytes"},
@@ -163,6 +178,7 @@ func TestAnswersThatAreNoSecret(t *testing.T) {
 			if tc.driver.implements == "" {
 				tc.driver.implements = "secretprovider"
 			}
+
 			dir := t.TempDir()
 			listen(t, &tc.driver, filepath.Join(dir, "vault.sock"))
 			svc, task := aTask()

@@ -49,9 +49,11 @@ func (p *Plugins) Secret(ctx context.Context, s *cluster.Secret, svc *cluster.Se
 	if c := t.Spec.ContainerSpec; c != nil {
 		req.TaskImage, req.ServiceHostname = c.Image, c.Hostname
 	}
+
 	if svc != nil && svc.Spec.EndpointSpec != nil {
 		req.ServiceEndpointSpec = endpointOf(svc.Spec.EndpointSpec)
 	}
+
 	// The driver's DoNotReuse asks for no more than what is done anyway: each task's value is asked for by itself.
 	var answer struct{ Value []byte }
 	if err := p.Call(ctx, s.Spec.Driver.Name, "secretprovider", "SecretProvider.GetSecret", req, &answer); err != nil {
@@ -60,6 +62,7 @@ func (p *Plugins) Secret(ctx context.Context, s *cluster.Secret, svc *cluster.Se
 	if n := len(answer.Value); n < 1 || n >= cluster.MaxSecretSize {
 		return nil, fmt.Errorf("plugin %s gave %d bytes: secret data must be larger than 0 and less than %d bytes", s.Spec.Driver.Name, n, cluster.MaxSecretSize)
 	}
+
 	return answer.Value, nil
 }
 
@@ -68,6 +71,7 @@ func endpointOf(e *swarm.EndpointSpec) *endpointSpec {
 	if e.Mode == swarm.ResolutionModeDNSRR {
 		out.Mode = 1
 	}
+
 	for _, p := range e.Ports {
 		c := portConfig{Name: p.Name, TargetPort: p.TargetPort, PublishedPort: p.PublishedPort}
 		switch p.Protocol {
@@ -76,10 +80,13 @@ func endpointOf(e *swarm.EndpointSpec) *endpointSpec {
 		case network.SCTP:
 			c.Protocol = 2
 		}
+
 		if p.PublishMode == swarm.PortConfigPublishModeHost {
 			c.PublishMode = 1
 		}
+
 		out.Ports = append(out.Ports, c)
 	}
+
 	return out
 }

@@ -87,6 +87,7 @@ func (r *Runner) commit(ctx context.Context, work []planned) error {
 	for i, w := range work {
 		groups[i] = w.group
 	}
+
 	pctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	index, errs, err := r.cfg.Store.Propose(pctx, groups)
@@ -101,6 +102,7 @@ func (r *Runner) commit(ctx context.Context, work []planned) error {
 		if err := r.commit(ctx, work[:half]); err != nil {
 			return err
 		}
+
 		return r.commit(ctx, work[half:])
 	default:
 		r.cfg.Log.Warn("a plan was not committed, or not known to be; planning again", "error", err, "groups", len(work))
@@ -109,8 +111,10 @@ func (r *Runner) commit(ctx context.Context, work []planned) error {
 		for _, w := range work {
 			w.failed++
 		}
+
 		return nil
 	}
+
 	r.outcomesMu.Lock()
 	defer r.outcomesMu.Unlock()
 	for i, w := range work {
@@ -119,9 +123,11 @@ func (r *Runner) commit(ctx context.Context, work []planned) error {
 		} else {
 			w.failed++
 		}
+
 		if r.cfg.Log.Enabled(ctx, slog.LevelDebug) {
 			r.cfg.Log.Debug("planned", "planner", w.queue.planner.Name(), "key", w.key, "why", w.group.Why, "index", index, "conflict", errs[i])
 		}
 	}
+
 	return nil
 }

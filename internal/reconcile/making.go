@@ -43,16 +43,20 @@ func (m *making) begin(p planned) bool {
 		if !ok {
 			continue
 		}
+
 		if m.at == nil {
 			m.at = map[string]made{}
 		}
+
 		m.at[t.ID] = made{len(m.groups), i, len(m.tasks)}
 		m.tasks = append(m.tasks, t)
 		began = true
 	}
+
 	if began {
 		m.groups = append(m.groups, p)
 	}
+
 	return began
 }
 
@@ -64,9 +68,11 @@ func (m *making) goOn(g store.Group) bool {
 			of = &t
 		}
 	}
+
 	if of == nil {
 		return false
 	}
+
 	into := &m.groups[of.group].group
 	into.Why += ", " + g.Why
 	for _, c := range g.Changes {
@@ -76,6 +82,7 @@ func (m *making) goOn(g store.Group) bool {
 			into.Changes = append(into.Changes, c)
 		}
 	}
+
 	return true
 }
 
@@ -89,6 +96,7 @@ func (e Env) Waiting(snap *store.Snapshot, state swarm.TaskState) iter.Seq[*clus
 				return
 			}
 		}
+
 		for _, t := range e.made {
 			if t.Status.State == state && !yield(t) {
 				return

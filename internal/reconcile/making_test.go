@@ -38,9 +38,11 @@ func TestTasksAreMadeAtOnce(t *testing.T) {
 		if !ok {
 			continue
 		}
+
 		if e.Old != nil {
 			t.Errorf("task %s was written twice", k.Name())
 		}
+
 		addrs[k.Address("ing").String()] = true
 		if k.NodeID == "n1" && k.Status.State == swarm.TaskStateAssigned {
 			placed++
@@ -48,6 +50,7 @@ func TestTasksAreMadeAtOnce(t *testing.T) {
 			t.Errorf("%s is %+v", k.Name(), k.Status)
 		}
 	}
+
 	if placed != 4 || len(addrs) != 5 { // the node has four CPUs
 		t.Errorf("%d tasks have a node, with %d addresses", placed, len(addrs))
 	}
@@ -106,10 +109,12 @@ func TestATaskThatIsBeingMade(t *testing.T) {
 			if c.taken {
 				claim(s, "seat")
 			}
+
 			var also []store.Change
 			if c.also != nil {
 				also = c.also(s)
 			}
+
 			f := &finisher{}
 			r := runner(s, maker(also...), f)
 			defer r.Close()
@@ -117,6 +122,7 @@ func TestATaskThatIsBeingMade(t *testing.T) {
 			if !slices.Equal(f.saw, c.saw) {
 				t.Errorf("a later planner saw %q, want %q", f.saw, c.saw)
 			}
+
 			k, made := store.Get[*cluster.Task](s.Store.Snapshot(), "new")
 			if made != c.made || made && (k.NodeID != "") != (c.saw != nil) {
 				t.Errorf("made: %v, %+v", made, k)

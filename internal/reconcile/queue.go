@@ -39,10 +39,12 @@ func (q *queue) take(now time.Time) []Key {
 			rest = append(rest, k)
 			continue
 		}
+
 		keys = append(keys, k)
 		delete(q.dirty, k)
 		delete(q.notBefore, k)
 	}
+
 	q.order = rest
 	return keys
 }
@@ -56,13 +58,16 @@ func (q *queue) done(k Key, committed, failed int, now time.Time) {
 	if failed == 0 || committed > 0 {
 		delete(q.failures, k)
 	}
+
 	if failed == 0 {
 		return
 	}
+
 	q.mark(k)
 	if committed > 0 {
 		return
 	}
+
 	n := q.failures[k]
 	q.failures[k] = n + 1
 	if n > 0 {
@@ -80,5 +85,6 @@ func (q *queue) next(now time.Time) time.Time {
 			return now
 		}
 	}
+
 	return next
 }

@@ -80,6 +80,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for {
 		next, err := r.Step(ctx, r.cfg.Store.Now())
 		if err != nil {
@@ -131,6 +132,7 @@ func (r *Runner) pause(ctx context.Context, d time.Duration, err error) error {
 	if errors.Is(err, store.ErrNotLeader) {
 		return err
 	}
+
 	r.cfg.Log.Warn("cannot plan yet", "error", err)
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -148,12 +150,15 @@ func (r *Runner) wait(ctx context.Context, next time.Time) error {
 	if !next.IsZero() {
 		d = min(d, next.Sub(r.cfg.Store.Now()))
 	}
+
 	if d <= 0 {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		return nil
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -163,6 +168,7 @@ func (r *Runner) wait(ctx context.Context, next time.Time) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	return nil
 }
 
@@ -186,6 +192,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 	if r.watch == nil {
 		r.start()
 	}
+
 	events, _ := r.watch.Take()
 	snap := r.cfg.Store.Snapshot()
 	r.mark(snap, events)
@@ -196,6 +203,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		for _, t := range commits.tasks {
 			q.mark(q.planner.Keys(snap, store.Event{Kind: cluster.KindTask, ID: t.ID, New: t})...)
 		}
+
 		for _, key := range q.take(now) {
 			env.made = commits.tasks
 			p := q.planner.Plan(snap, key, env)
@@ -206,15 +214,19 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 			commits.add(o, p.Groups)
 		}
 	}
+
 	if err := commits.finish(); err != nil {
 		return time.Time{}, err
 	}
+
 	for _, o := range keys {
 		o.queue.done(o.key, o.committed, o.failed, now)
 	}
+
 	for _, q := range r.queues {
 		next = earlier(next, q.next(now))
 	}
+
 	return next, nil
 }
 
@@ -224,10 +236,12 @@ func (r *Runner) mark(snap *store.Snapshot, events []store.Event) {
 			r.markAll(snap)
 			continue
 		}
+
 		for _, q := range r.queues {
 			q.mark(q.planner.Keys(snap, e)...)
 		}
 	}
+
 	r.pokesMu.Lock()
 	pokes := r.pokes
 	r.pokes = nil
@@ -269,6 +283,7 @@ func (r *Runner) Reasons() []Reason {
 			out = append(out, Reason{k.Planner, k.Key, t})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b Reason) int {
 		return strings.Compare(a.Planner+"\x00"+string(a.Key)+"\x00"+a.Text, b.Planner+"\x00"+string(b.Key)+"\x00"+b.Text)
 	})

@@ -60,7 +60,11 @@ func (f *fake) count() int {
 
 func runner(s *plantest.Swarm, ps ...reconcile.Planner) *reconcile.Runner {
 	return reconcile.NewRunner(reconcile.Config{
-		Store: s.Store, Observed: s, Planners: ps, NewID: cluster.NewID, Log: slog.New(slog.DiscardHandler),
+		Store:    s.Store,
+		Observed: s,
+		Planners: ps,
+		NewID:    cluster.NewID,
+		Log:      slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -92,9 +96,11 @@ func TestStepPlansWhatIsDirty(t *testing.T) {
 	if next := step(t, r, s.At); !next.IsZero() {
 		t.Errorf("steps again at %v", next)
 	}
+
 	if got := fmt.Sprint(f.plans); got != "[old a b]" {
 		t.Errorf("planned %s", got)
 	}
+
 	r.Poke("fake", "p", "p")
 	r.Poke("other", "q")
 	step(t, r, s.At)
@@ -114,6 +120,7 @@ func TestTimers(t *testing.T) {
 		case 2:
 			return reconcile.Plan{Again: at.Add(time.Hour), Reasons: []string{"still not"}}
 		}
+
 		return reconcile.Plan{}
 	}}
 	r := runner(s, f)
@@ -121,20 +128,25 @@ func TestTimers(t *testing.T) {
 	if next := step(t, r, s.At); !next.Equal(at) {
 		t.Errorf("next %v, want %v", next, at)
 	}
+
 	if got := fmt.Sprint(r.Reasons()); got != "[{fake a not yet}]" {
 		t.Error(got)
 	}
+
 	step(t, r, at.Add(-1))
 	if f.count() != 1 {
 		t.Error("planned before its time")
 	}
+
 	if next := step(t, r, at); !next.Equal(at.Add(time.Hour)) || f.count() != 2 {
 		t.Errorf("next %v after %d plans", next, f.count())
 	}
+
 	claim(s, "b") // other keys leave the timer alone
 	if next := step(t, r, at); !next.Equal(at.Add(time.Hour)) {
 		t.Errorf("next %v", next)
 	}
+
 	plantest.Change(s, "a", func(c *cluster.Claim) { c.Owner = "x" })
 	if next := step(t, r, at); !next.IsZero() || len(r.Reasons()) != 0 {
 		t.Errorf("a plan without a time clears the timer: next %v, %v", next, r.Reasons())
@@ -162,6 +174,7 @@ func TestConflictsAreTriedAgainAndRest(t *testing.T) {
 		if k != "k" {
 			return reconcile.Plan{}
 		}
+
 		return reconcile.Plan{Groups: []store.Group{create("taken")}}
 	}}
 	r := runner(s, f)
@@ -173,9 +186,11 @@ func TestConflictsAreTriedAgainAndRest(t *testing.T) {
 		waits = append(waits, next.Sub(now).String())
 		now = next
 	}
+
 	if got := strings.Join(waits, " "); got != "0s 10ms 20ms 40ms 80ms 160ms" {
 		t.Errorf("waits %s", got)
 	}
+
 	before := f.count()
 	step(t, r, now.Add(-time.Millisecond)) // still resting
 	if f.count() != before {
@@ -190,6 +205,7 @@ func TestProgressDoesNotRest(t *testing.T) {
 		if k != "taken" {
 			return reconcile.Plan{}
 		}
+
 		return reconcile.Plan{Groups: []store.Group{create("taken"), create(fmt.Sprint("new", n))}}
 	}}
 	r := runner(s, f)
@@ -210,6 +226,7 @@ func TestErrors(t *testing.T) {
 		if _, ok := store.Get[*cluster.Claim](snap, "done"); ok {
 			return reconcile.Plan{}
 		}
+
 		return reconcile.Plan{Groups: []store.Group{create("done")}}
 	}}
 	r := runner(s, f)
@@ -217,11 +234,13 @@ func TestErrors(t *testing.T) {
 	if next := step(t, r, s.At); !next.Equal(s.At) {
 		t.Error("an unknown outcome is not tried again")
 	}
+
 	p.err = nil
 	step(t, r, s.At)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), "done"); !ok {
 		t.Error("not done when the line was back")
 	}
+
 	p.err = store.ErrNotLeader
 	plantest.Get[*cluster.Claim](s, "done")
 	f.plan = func(*store.Snapshot, reconcile.Key, int) reconcile.Plan {
@@ -240,12 +259,14 @@ func TestEntriesStayUnderTheLimit(t *testing.T) {
 		if n > 1 {
 			return reconcile.Plan{}
 		}
+
 		var p reconcile.Plan
 		for i := range 300 {
 			g := create(fmt.Sprint("big", i))
 			g.Changes[0].Value.(*cluster.Claim).OwnerName = strings.Repeat("x", 100_000)
 			p.Groups = append(p.Groups, g)
 		}
+
 		return p
 	}}
 	r := runner(s, f)
@@ -265,6 +286,7 @@ func TestRun(t *testing.T) {
 			if k == "late" && time.Now().Before(due) {
 				return reconcile.Plan{Again: due}
 			}
+
 			return reconcile.Plan{}
 		}
 		r := runner(s, f)
@@ -278,16 +300,19 @@ func TestRun(t *testing.T) {
 		if n := f.count(); n != 2 {
 			t.Errorf("%d plans, want 2", n)
 		}
+
 		r.Poke("fake", "x")
 		synctest.Wait()
 		if n := f.count(); n != 3 {
 			t.Errorf("%d plans after a poke, want 3", n)
 		}
+
 		time.Sleep(31 * time.Second)
 		synctest.Wait()
 		if n := f.count(); n != 4 {
 			t.Errorf("%d plans after the timer, want 4", n)
 		}
+
 		lost := errors.New("leadership lost")
 		cancel(lost)
 		if err := <-done; !errors.Is(err, lost) {
@@ -322,12 +347,15 @@ func assigned(t testing.TB, s *store.Store, id string, n int) {
 				have++
 			}
 		}
+
 		if have == n {
 			return
 		}
+
 		if _, _, err := w.Next(ctx); err != nil {
 			t.Fatalf("%d of %d tasks assigned: %v", have, n, err)
 		}
+
 		snap = s.Snapshot()
 	}
 }
@@ -347,6 +375,7 @@ func BenchmarkCreate(b *testing.B) {
 				s.Node(id)
 				s.Heard[id] = time.Now().Add(time.Hour)
 			}
+
 			r := runner(s, planners()...)
 			ctx, cancel := context.WithCancel(b.Context())
 			done := make(chan error, 1)
@@ -356,10 +385,14 @@ func BenchmarkCreate(b *testing.B) {
 				k++
 				id := fmt.Sprint("web", k)
 				s.Service(id, n, func(v *cluster.Service) {
-					v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80}}}
+					v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+						Protocol:   "tcp",
+						TargetPort: 80,
+					}}}
 				})
 				assigned(b, s.Store, id, int(n))
 			}
+
 			cancel()
 			<-done
 		})

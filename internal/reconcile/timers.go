@@ -22,9 +22,11 @@ func (t *timers) set(k Key, at time.Time) {
 		delete(t.at, k)
 		return
 	}
+
 	if t.at[k].Equal(at) {
 		return
 	}
+
 	t.at[k] = at
 	heap.Push(&t.heap, timer{at, k})
 }

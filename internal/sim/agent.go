@@ -59,24 +59,30 @@ func (a *agent) step() {
 	if !a.alive {
 		return
 	}
+
 	m := a.w.leader
 	now := m.store.Now()
 	if a.connected && now.Sub(a.beat) >= liveness.DefaultPeriod/2 {
 		a.beat = now
 	}
+
 	if a.connected {
 		m.heard[a.id] = now
 		a.contact = now
 	}
+
 	if a.w.rng.IntN(100) < a.slow {
 		return
 	}
+
 	if a.connected {
 		a.fetch()
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(a.tasks)) {
 		a.advance(a.tasks[id], now)
 	}
+
 	if a.connected {
 		a.report(now)
 	}
@@ -88,46 +94,63 @@ func (a *agent) fetch() {
 	if a.w.chance(50) {
 		m = a.w.managers[a.w.rng.IntN(len(a.w.managers))]
 	}
+
 	if a.w.chance(70) {
 		m.catchUp()
 	}
+
 	if m.store.Index() < a.seen {
 		return // it waits until the manager has caught up
 	}
+
 	snap := m.store.Snapshot()
 	if _, ok := store.Get[*cluster.Node](snap, a.id); !ok {
 		return // a manager that does not know a node tells it nothing
 	}
+
 	a.seen = snap.Index()
 	assigned := map[string]*cluster.Task{}
 	for t := range snap.TasksByNode(a.id) {
 		if !placed(t) {
 			continue
 		}
+
 		assigned[t.ID] = t
 	}
+
 	for id := range a.tasks { // the order does not matter
 		if assigned[id] == nil {
 			delete(a.tasks, id) // it stops and removes what it is not to run
 		}
 	}
+
 	for id, t := range assigned {
 		l := a.tasks[id]
 		if l == nil {
 			if t.Ended() {
 				continue
 			}
-			l = &local{id: id, job: t.JobIteration != nil, bad: t.Spec.ContainerSpec.Image == badImage, state: swarm.TaskStateAssigned, reported: swarm.TaskStateAssigned}
+
+			l = &local{
+				id:       id,
+				job:      t.JobIteration != nil,
+				bad:      t.Spec.ContainerSpec.Image == badImage,
+				state:    swarm.TaskStateAssigned,
+				reported: swarm.TaskStateAssigned,
+			}
 			a.tasks[id] = l
 		}
+
 		for _, p := range t.HostPorts {
 			l.port = fmt.Sprint(p.Protocol, p.PublishedPort)
 		}
+
 		l.desired, l.held = t.DesiredState, t.Held()
 		for _, n := range t.NetworksAttachments {
 			l.addr = n.Addresses[0].Addr().String()
 		}
 	}
+
 	a.routes = map[string]string{}
 	for t := range store.List[*cluster.Task](snap) {
 		if placed(t) && !t.Ended() {
@@ -138,6 +161,7 @@ func (a *agent) fetch() {
 			}
 		}
 	}
+
 	a.fresh = true
 	a.w.leader.appl[a.id] = a.seen
 	a.w.checkRoutes(a)
@@ -164,10 +188,12 @@ func (a *agent) advance(l *local, now time.Time) {
 			if w.rng.IntN(3) == 0 || l.job && !w.chance(40) {
 				l.state = swarm.TaskStateComplete
 			}
+
 			if l.job && l.state == swarm.TaskStateComplete {
 				w.stats.Completed++
 				break
 			}
+
 			w.stats.Failed++
 		}
 	default:
@@ -175,20 +201,25 @@ func (a *agent) advance(l *local, now time.Time) {
 			if l.state == swarm.TaskStateReady && l.desired == swarm.TaskStateReady || l.running() {
 				break
 			}
+
 			if l.state == swarm.TaskStatePreparing && (l.bad && w.faults || w.chance(5)) {
 				l.state = swarm.TaskStateRejected
 				break
 			}
+
 			l.state = life[slices.Index(life, l.state)+1]
 		}
+
 		if l.running() {
 			w.stats.Started++
 			if w.chance(25) || l.job {
 				l.exitAt = now.Add(time.Duration(w.rng.IntN(20_000)) * time.Millisecond)
 			}
+
 			if l.job {
 				l.exitAt = l.exitAt.Add(-l.exitAt.Sub(now) * 3 / 4)
 			}
+
 			w.checkContainers(a, l)
 		}
 	}
@@ -205,26 +236,32 @@ func (a *agent) report(now time.Time) {
 				continue // otherwise it comes twice
 			}
 		}
+
 		if a.lossy && w.rng.IntN(2) == 0 {
 			continue // lost on the way; it is sent again
 		}
+
 		states[id] = l.state
 	}
+
 	if len(states) == 0 {
 		return
 	}
+
 	ok := w.update("", func(tx *store.Tx) error {
 		for _, id := range slices.Sorted(maps.Keys(states)) {
 			t, found := store.Get[*cluster.Task](tx.Snapshot, id)
 			if !found || t.NodeID != a.id || !cluster.Before(t.Status.State, states[id]) || t.Ended() {
 				continue
 			}
+
 			c := t.Clone().(*cluster.Task)
 			st := c.Status
 			st.State, st.Timestamp = states[id], now
 			c.SetStatus(st, now)
 			tx.Write(store.PutState(c))
 		}
+
 		return nil
 	})
 	for _, id := range slices.Sorted(maps.Keys(states)) {

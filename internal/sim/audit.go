@@ -17,7 +17,12 @@ type Audit struct {
 
 // NewAudit returns an auditor of an empty log. note is told what happens, violate what must not.
 func NewAudit(note, violate func(string)) *Audit {
-	w := &world{start: time.Now(), agents: map[string]*agent{}, onNote: note, onViolation: violate}
+	w := &world{
+		start:       time.Now(),
+		agents:      map[string]*agent{},
+		onNote:      note,
+		onViolation: violate,
+	}
 	w.truth = newTruth(w)
 	return &Audit{w}
 }
@@ -47,22 +52,27 @@ func (a *Audit) Compare(s *store.Snapshot) error {
 	if s.Index() < mine.Index() {
 		return fmt.Errorf("it has entry %d of %d", s.Index(), mine.Index())
 	}
+
 	var x, y records
 	if err := errors.Join(mine.Persist(&x), s.Persist(&y)); err != nil {
 		return err
 	}
+
 	for i := 1; i < max(len(x), len(y)); i++ { // the first is the header
 		var committed, has string
 		if i < len(x) {
 			committed = x[i]
 		}
+
 		if i < len(y) {
 			has = y[i]
 		}
+
 		if committed != has {
 			return fmt.Errorf("it has %.300q where %.300q was committed", has, committed)
 		}
 	}
+
 	return nil
 }
 

@@ -38,6 +38,7 @@ func (tr *truth) apply(index uint64, entry []byte) *store.Result {
 	if res.Err != nil {
 		tr.w.violate("%v", res.Err)
 	}
+
 	events, _ := tr.watch.Take()
 	after := tr.store.Snapshot()
 	for _, e := range events {
@@ -50,6 +51,7 @@ func (tr *truth) apply(index uint64, entry []byte) *store.Result {
 			tr.service(before, e)
 		}
 	}
+
 	tr.state(after)
 	return res
 }
@@ -69,36 +71,46 @@ func (tr *truth) task(before, after *store.Snapshot, e store.Event) {
 		if _, there := store.Get[*cluster.Node](after, old.NodeID); there && placed(old) && !old.Ended() {
 			w.violate("task %s was deleted while node %s may run it", old.ID, old.NodeID)
 		}
+
 		return
 	}
+
 	if old == nil {
 		w.note("  + task %s of %s.%s, desired %s, %s", t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
 		if svc, ok := store.Get[*cluster.Service](after, t.ServiceID); ok {
 			tr.parallel(before, after, svc, t)
 			tr.created(before, svc, t)
 		}
+
 		tr.placed(after, t)
 		return
 	}
+
 	if cluster.Before(t.DesiredState, old.DesiredState) {
 		w.violate("the desired state of task %s went back from %s to %s", t.ID, old.DesiredState, t.DesiredState)
 	}
+
 	if cluster.Before(t.Status.State, old.Status.State) {
 		w.violate("the state of task %s went back from %s to %s", t.ID, old.Status.State, t.Status.State)
 	}
+
 	if old.NodeID != "" && t.NodeID != old.NodeID {
 		w.violate("task %s moved from node %s to %s", t.ID, old.NodeID, t.NodeID)
 	}
+
 	if old.DesiredState != t.DesiredState {
 		w.note("  ~ task %s of %s.%s: desired %s, was %s (%s)", t.ID, t.ServiceID, slotName(t), t.DesiredState, old.DesiredState, t.Status.State)
 	}
+
 	if !old.Moving && t.Moving {
 		w.note("  ~ task %s of %s.%s: moves", t.ID, t.ServiceID, slotName(t))
 		tr.moves(after, t)
 	}
+
 	if !placed(old) {
 		tr.placed(after, t)
 	}
+
 	if old.WantsToRun() && !t.WantsToRun() && !old.Ended() {
 		tr.stopped(before, after, t)
 	}
@@ -109,28 +121,34 @@ func (tr *truth) placed(snap *store.Snapshot, t *cluster.Task) {
 	if !placed(t) || t.Ended() {
 		return
 	}
+
 	tr.w.note("  ~ task %s of %s.%s: on node %s", t.ID, t.ServiceID, slotName(t), t.NodeID)
 	if tr.w.o.Late {
 		return
 	}
+
 	n, ok := store.Get[*cluster.Node](snap, t.NodeID)
 	if !ok || tr.unknown(n) {
 		return
 	}
+
 	if !nodeReady(n) || n.Spec.Availability != swarm.NodeAvailabilityActive {
 		tr.w.violate("task %s was placed on node %s, which is %s and %s", t.ID, n.ID, n.Status.State, n.Spec.Availability)
 	}
+
 	for _, e := range t.Spec.Placement.Constraints {
 		if c, err := cluster.ParseConstraint(e); err != nil || !c.Match(n) {
 			tr.w.violate("task %s was placed on node %s against %s", t.ID, n.ID, e)
 		}
 	}
+
 	var own uint64
 	for o := range snap.TasksByNode(n.ID) {
 		if o.ServiceID == t.ServiceID && placed(o) && o.WantsToRun() && !o.Ended() {
 			own++
 		}
 	}
+
 	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && own > limit {
 		tr.w.violate("node %s runs %d tasks of service %s, at most %d", n.ID, own, t.ServiceID, limit)
 	}
@@ -142,14 +160,17 @@ func (tr *truth) stopped(snap, after *store.Snapshot, t *cluster.Task) {
 	if !ok || tr.unknown(svc) || tr.w.o.Late {
 		return
 	}
+
 	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); t.NodeID != "" {
 		if !ok || tr.unknown(n) || n.Status.State == swarm.NodeStateDown || n.Spec.Availability == swarm.NodeAvailabilityDrain {
 			return
 		}
 	}
+
 	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok && !suits(n, t) {
 		return
 	}
+
 	if svc.Spec.Mode.Replicated != nil {
 		slots := map[int]bool{}
 		for o := range snap.TasksByService(svc.ID) {
@@ -157,16 +178,19 @@ func (tr *truth) stopped(snap, after *store.Snapshot, t *cluster.Task) {
 				slots[o.Slot] = true
 			}
 		}
+
 		if uint64(len(slots)) > svc.Replicas() && t.DesiredState == swarm.TaskStateRemove {
 			return
 		}
 	}
+
 	if svc.JobStatus != nil && stoppedByJob(snap, svc, t) {
 		return
 	}
 	if stoppedByMove(after, svc, t) || tr.stoppedByUpdate(snap, after, svc, t) {
 		return
 	}
+
 	tr.w.violate("task %s of %s.%s was stopped (desired %s) without a reason", t.ID, t.ServiceID, slotName(t), t.DesiredState)
 }
 
@@ -177,11 +201,13 @@ func (tr *truth) node(e store.Event) {
 	if n == nil || old != nil && old.Status.State == n.Status.State {
 		return
 	}
+
 	tr.w.note("  ~ node %s is %s", n.ID, n.Status.State)
 	a := tr.w.agents[n.ID]
 	if n.Status.State != swarm.NodeStateDown || a == nil {
 		return
 	}
+
 	tr.w.stats.Downs++
 	if silent := time.Since(a.contact); silent < liveness.Silence(liveness.DefaultPeriod) && !tr.w.o.Late {
 		tr.w.violate("node %s was declared down after %v", n.ID, silent)
@@ -202,11 +228,14 @@ func (tr *truth) state(snap *store.Snapshot) {
 			if other := slots[k]; other != "" && !startFirst(snap, t, taskOf(snap, other)) {
 				w.violate("tasks %s and %s both hold slot %s.%s", other, t.ID, t.ServiceID, slotName(t))
 			}
+
 			slots[k] = t.ID
 		}
+
 		if t.Ended() {
 			continue
 		}
+
 		if placed(t) && t.Spec.Resources != nil {
 			used[t.NodeID] += t.Spec.Resources.Reservations.NanoCPUs
 			for _, r := range t.GenericResources {
@@ -214,24 +243,29 @@ func (tr *truth) state(snap *store.Snapshot) {
 				if other := gpus[gpu]; other != "" && !w.o.Late {
 					w.violate("tasks %s and %s share gpu %s", other, t.ID, gpu)
 				}
+
 				gpus[gpu] = t.ID
 			}
 		}
+
 		for _, p := range t.HostPorts {
 			port := fmt.Sprint(t.NodeID, " ", p.Protocol, p.PublishedPort)
 			if other := onPort[port]; placed(t) && other != "" && !w.o.Late {
 				w.violate("tasks %s and %s have one port of a node: %s", other, t.ID, port)
 			}
+
 			if placed(t) {
 				onPort[port] = t.ID
 			}
 		}
+
 		for _, a := range t.NetworksAttachments {
 			for _, p := range a.Addresses {
 				addr := p.Addr()
 				if other := addrs[addr.String()]; other != "" {
 					w.violate("tasks %s and %s share address %s", other, t.ID, addr)
 				}
+
 				addrs[addr.String()] = t.ID
 				c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(a.Network.ID, addr))
 				if !ok || c.Owner != t.ID || c.ReleasedAt != 0 {
@@ -240,24 +274,30 @@ func (tr *truth) state(snap *store.Snapshot) {
 			}
 		}
 	}
+
 	indexes := map[uint16]string{}
 	for n := range store.List[*cluster.Node](snap) {
 		if !w.o.Late && used[n.ID] > n.Description.Resources.NanoCPUs {
 			w.violate("node %s has %d billionths of a CPU reserved of %d", n.ID, used[n.ID], n.Description.Resources.NanoCPUs)
 		}
+
 		if n.Index != 0 {
 			if other := indexes[n.Index]; other != "" {
 				w.violate("nodes %s and %s share number %d", other, n.ID, n.Index)
 			}
+
 			indexes[n.Index] = n.ID
 		}
+
 		if n.IngressAddr.IsValid() {
 			if other := addrs[n.IngressAddr.String()]; other != "" {
 				w.violate("node %s and %s share address %s", n.ID, other, n.IngressAddr)
 			}
+
 			addrs[n.IngressAddr.String()] = n.ID
 		}
 	}
+
 	ports := map[string]string{}
 	for s := range store.List[*cluster.Service](snap) {
 		w.checkJob(snap, s)
@@ -265,16 +305,19 @@ func (tr *truth) state(snap *store.Snapshot) {
 			if p.PublishMode == swarm.PortConfigPublishModeHost {
 				continue
 			}
+
 			k := cluster.ClaimPort(string(p.Protocol), p.PublishedPort)
 			if other := ports[k]; other != "" {
 				w.violate("services %s and %s share %s", other, s.ID, k)
 			}
+
 			ports[k] = s.ID
 			if c, ok := store.Get[*cluster.Claim](snap, k); !ok || c.Owner != s.ID {
 				w.violate("service %s has %s without its claim: %+v", s.ID, k, c)
 			}
 		}
 	}
+
 	for _, a := range w.sorted() {
 		w.checkRoutes(a)
 	}
@@ -288,6 +331,7 @@ func (w *world) checkRoutes(a *agent) {
 	if !ok || !nodeReady(n) || !a.fresh {
 		return
 	}
+
 	for addr, task := range a.routes {
 		for _, network := range []string{ingressID, overlayID} {
 			if c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(network, netip.MustParseAddr(addr))); ok && c.Owner != task {
@@ -304,9 +348,11 @@ func (w *world) checkContainers(a *agent, l *local) {
 			w.violate("containers of tasks %s and %s on %s both publish %s", l.id, o.id, a.id, l.port)
 		}
 	}
+
 	if l.addr == "" {
 		return
 	}
+
 	for _, b := range w.sorted() {
 		for _, o := range b.tasks {
 			if o != l && o.running() && o.addr == l.addr && b.alive {
@@ -324,17 +370,21 @@ func (w *world) unsettled() string {
 			if n.Status.State != swarm.NodeStateDown {
 				return fmt.Sprintf("node %s is dead and %q", n.ID, n.Status.State)
 			}
+
 			continue
 		}
+
 		if !nodeReady(n) || n.Index == 0 || !n.IngressAddr.IsValid() {
 			return fmt.Sprintf("node %s is %q with number %d and address %v", n.ID, n.Status.State, n.Index, n.IngressAddr)
 		}
 	}
+
 	for t := range store.List[*cluster.Task](snap) {
 		if why := w.unsettledTask(snap, t); why != "" {
 			return fmt.Sprintf("task %s of %s.%s (%s, desired %s, node %q, %q): %s", t.ID, t.ServiceID, slotName(t), t.Status.State, t.DesiredState, t.NodeID, t.Status.Err, why)
 		}
 	}
+
 	for s := range store.List[*cluster.Service](snap) {
 		if why := unsettledUpdate(snap, s); why != "" {
 			return why
@@ -343,14 +393,17 @@ func (w *world) unsettled() string {
 			return why
 		}
 	}
+
 	if why := w.unbalanced(snap); why != "" {
 		return why
 	}
+
 	for c := range store.List[*cluster.Claim](snap) {
 		if why := leaked(snap, c); why != "" {
 			return fmt.Sprintf("claim %s of %s: %s", c.ID, c.Owner, why)
 		}
 	}
+
 	return ""
 }
 
@@ -367,24 +420,30 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 	if !t.WantsToRun() && !t.Ended() && w.dead(t.NodeID) {
 		return "" // nobody can stop it
 	}
+
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok {
 		return "its service is gone"
 	}
+
 	if !t.WantsToRun() {
 		if !t.Ended() {
 			return "it has not ended"
 		}
+
 		return ""
 	}
+
 	if t.Status.State == swarm.TaskStateComplete && t.DesiredState == swarm.TaskStateComplete {
 		return ""
 	}
+
 	if t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning {
 		a := w.agents[t.NodeID]
 		if a == nil || !a.alive || a.tasks[t.ID] == nil || !a.tasks[t.ID].running() {
 			return "its node does not run it"
 		}
+
 		n, _ := store.Get[*cluster.Node](snap, t.NodeID)
 		if n.Spec.Availability == swarm.NodeAvailabilityDrain {
 			return "its node is drained"
@@ -392,19 +451,24 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 		if !suits(n, t) {
 			return "its node does not suit it"
 		}
+
 		return ""
 	}
+
 	if t.Status.State == swarm.TaskStateNew && strings.HasPrefix(t.Status.Err, "could not find an available IP") {
 		return ""
 	}
+
 	if t.Status.State == swarm.TaskStatePending && (strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != "") {
 		for n := range store.List[*cluster.Node](snap) {
 			if (!t.Global || n.ID == t.NodeID) && fits(snap, svc, t, n) {
 				return "it fits on node " + n.ID
 			}
 		}
+
 		return ""
 	}
+
 	return "it does not run"
 }
 
@@ -416,6 +480,7 @@ func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluste
 	if !suits(n, t) {
 		return false
 	}
+
 	var used int64
 	var own uint64
 	gpus := len(n.Description.Resources.GenericResources)
@@ -423,23 +488,28 @@ func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluste
 		if o.Ended() || !placed(o) {
 			continue
 		}
+
 		if o.Spec.Resources != nil {
 			used += o.Spec.Resources.Reservations.NanoCPUs
 			gpus -= len(o.Spec.Resources.Reservations.GenericResources)
 		}
+
 		if o.ServiceID == svc.ID && o.WantsToRun() {
 			own++
 		}
+
 		if sharePort(o, t) {
 			return false
 		}
 	}
+
 	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && own >= limit {
 		return false
 	}
 	if t.Spec.Resources != nil && len(t.Spec.Resources.Reservations.GenericResources) > gpus {
 		return false
 	}
+
 	return t.Spec.Resources == nil || used+t.Spec.Resources.Reservations.NanoCPUs <= n.Description.Resources.NanoCPUs
 }
 
@@ -448,18 +518,22 @@ func leaked(snap *store.Snapshot, c *cluster.Claim) string {
 	if c.ReleasedAt != 0 {
 		return "it is released and not deleted"
 	}
+
 	if t := taskOf(snap, c.Owner); t != nil {
 		if strings.HasPrefix(c.ID, "addr/") && t.Ended() {
 			return "its task has ended"
 		}
+
 		return ""
 	}
+
 	if _, ok := store.Get[*cluster.Node](snap, c.Owner); ok {
 		return ""
 	}
 	if _, ok := store.Get[*cluster.Service](snap, c.Owner); ok {
 		return ""
 	}
+
 	if strings.HasPrefix(c.ID, "slot/") { // the slot's last task takes it along
 		for t := range store.List[*cluster.Task](snap) {
 			if c.ID == t.SlotClaim() {
@@ -467,6 +541,7 @@ func leaked(snap *store.Snapshot, c *cluster.Claim) string {
 			}
 		}
 	}
+
 	return "its owner is gone"
 }
 
@@ -478,6 +553,7 @@ func (w *world) checkSettled() {
 			w.violate("%s has other records than the log says", m.name)
 		}
 	}
+
 	snap := w.leader.store.Snapshot()
 	env := reconcile.Env{Now: w.leader.store.Now(), NewID: w.newID, Observed: w.leader}
 	for _, a := range w.sorted() {
@@ -485,6 +561,7 @@ func (w *world) checkSettled() {
 			w.leader.heard[a.id] = env.Now
 		}
 	}
+
 	for _, p := range w.o.Planners {
 		for _, k := range p.AllKeys(snap) {
 			for _, g := range p.Plan(snap, k, env).Groups {
@@ -492,6 +569,7 @@ func (w *world) checkSettled() {
 			}
 		}
 	}
+
 	for s := range store.List[*cluster.Service](snap) {
 		for t := range snap.TasksByService(s.ID) {
 			rp := t.Spec.RestartPolicy
@@ -499,18 +577,22 @@ func (w *world) checkSettled() {
 				w.violate("task %s is attempt %d of at most %d", t.ID, t.Attempt, *rp.MaxAttempts)
 			}
 		}
+
 		w.checkHistory(snap, s)
 	}
+
 	for _, a := range w.sorted() {
 		if !a.alive {
 			continue
 		}
+
 		for _, l := range a.tasks {
 			t := taskOf(snap, l.id)
 			if l.running() && (t == nil || t.NodeID != a.id || !t.WantsToRun()) {
 				w.violate("node %s runs task %s, which it should not", a.id, l.id)
 			}
 		}
+
 		if a.seen == 0 {
 			w.violate("node %s has never had the state", a.id)
 		}
@@ -533,18 +615,22 @@ func (w *world) checkHistory(snap *store.Snapshot, s *cluster.Service) {
 	if n := snap.Swarm().Spec.Orchestration.TaskHistoryRetentionLimit; n != nil {
 		limit = uint64(*n)
 	}
+
 	if rolling(s) {
 		limit = max(limit, 1) // an update counts the slots whose tasks failed
 	}
+
 	if rp := s.Spec.TaskTemplate.RestartPolicy; rp != nil && rp.MaxAttempts != nil {
 		limit = max(limit, *rp.MaxAttempts+1)
 	}
+
 	ended := map[string]uint64{}
 	for t := range snap.TasksByService(s.ID) {
 		if t.Ended() {
 			ended[t.SlotClaim()]++
 		}
 	}
+
 	for _, n := range slices.Sorted(maps.Keys(ended)) {
 		if have := ended[n]; have > limit+1 {
 			w.violate("%s has %d ended tasks, the limit is %d", n, have, limit)

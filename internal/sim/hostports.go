@@ -10,7 +10,12 @@ import (
 // hostPort is a port that a service publishes on its tasks' nodes: few, so that services get into each other's way, and
 // none that the routing mesh has.
 func hostPort(n uint32) swarm.PortConfig {
-	return swarm.PortConfig{Protocol: "tcp", TargetPort: 80, PublishedPort: 9000 + n, PublishMode: swarm.PortConfigPublishModeHost}
+	return swarm.PortConfig{
+		Protocol:      "tcp",
+		TargetPort:    80,
+		PublishedPort: 9000 + n,
+		PublishMode:   swarm.PortConfigPublishModeHost,
+	}
 }
 
 // hostPorts lets a new service publish a port on its tasks' nodes.
@@ -44,17 +49,21 @@ func inTheWay(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
 	if t.Global {
 		return true
 	}
+
 	for n := range store.List[*cluster.Node](snap) {
 		if !nodeReady(n) || n.Spec.Availability != swarm.NodeAvailabilityActive || !meets(n, s.Spec.TaskTemplate.Placement) {
 			continue
 		}
+
 		free := true
 		for o := range snap.TasksByNode(n.ID) {
 			free = free && (o.Ended() || !sharePort(o, t))
 		}
+
 		if free {
 			return false
 		}
 	}
+
 	return true
 }

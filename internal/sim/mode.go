@@ -28,6 +28,7 @@ func (w *world) mode(s *cluster.Service) string {
 		w.stats.Modes[3]++
 		return "--mode global-job" + w.schedule(s)
 	}
+
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
 	w.stats.Modes[0]++
 	return fmt.Sprintf("--replicas %d", n) + w.autoscale(s)
@@ -38,10 +39,12 @@ func (w *world) again(s *cluster.Service) {
 	if s.JobStatus == nil {
 		return
 	}
+
 	s.UpdateStatus = nil
 	if cluster.Scheduled(&s.Spec) && s.Spec.TaskTemplate.ForceUpdate <= s.PreviousSpec.TaskTemplate.ForceUpdate {
 		return
 	}
+
 	s.JobStatus.JobIteration.Index++
 	s.JobStatus.LastExecution = w.leader.store.Now()
 	w.stats.Runs++
@@ -55,6 +58,7 @@ func (w *world) label(n *cluster.Node) {
 		if !ok {
 			return nil
 		}
+
 		c := n.Clone().(*cluster.Node)
 		c.Spec.Labels = map[string]string{"zone": zone}
 		w.stats.Relabeled++
@@ -103,15 +107,19 @@ func (tr *truth) created(before *store.Snapshot, svc *cluster.Service, t *cluste
 	if w.o.Late || tr.unknown(svc) {
 		return
 	}
+
 	if !current(svc, t) || (svc.JobStatus != nil) != (t.JobIteration != nil) {
 		w.violate("task %s is of run %v of service %s, which is at %v", t.ID, t.JobIteration, svc.ID, svc.JobStatus)
 	}
+
 	if j := svc.Spec.Mode.ReplicatedJob; j != nil && uint64(t.Slot) >= *j.TotalCompletions {
 		w.violate("task %s has slot %d of job %s, which has %d", t.ID, t.Slot, svc.ID, *j.TotalCompletions)
 	}
+
 	if rests(svc) {
 		w.violate("task %s of service %s is of no run: %+v", t.ID, svc.ID, svc.Schedule)
 	}
+
 	if svc.JobStatus != nil {
 		for o := range before.TasksByService(svc.ID) {
 			if o.SlotClaim() == t.SlotClaim() && current(svc, o) && o.Status.State == swarm.TaskStateComplete && !tr.unknown(o) {
@@ -119,16 +127,20 @@ func (tr *truth) created(before *store.Snapshot, svc *cluster.Service, t *cluste
 			}
 		}
 	}
+
 	if !t.Global {
 		return
 	}
+
 	n, ok := store.Get[*cluster.Node](before, t.NodeID)
 	if ok && tr.unknown(n) {
 		return
 	}
+
 	if !ok || n.Status.State == swarm.NodeStateDown || n.Spec.Availability != swarm.NodeAvailabilityActive || !suits(n, t) {
 		w.violate("task %s of global service %s was made for node %s, which is not for it", t.ID, svc.ID, t.NodeID)
 	}
+
 	if svc.JobStatus != nil && n.CreatedAt.After(svc.JobStatus.LastExecution) {
 		w.violate("task %s of global job %s is on node %s, which came after the job began", t.ID, svc.ID, t.NodeID)
 	}
@@ -139,11 +151,13 @@ func stoppedByJob(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) b
 	if j := svc.Spec.Mode.ReplicatedJob; !current(svc, t) || j != nil && uint64(t.Slot) >= *j.TotalCompletions {
 		return true
 	}
+
 	for o := range snap.TasksByService(svc.ID) {
 		if o.SlotClaim() == t.SlotClaim() && current(svc, o) && o.Status.State == swarm.TaskStateComplete {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -153,12 +167,14 @@ func (w *world) checkJob(snap *store.Snapshot, s *cluster.Service) {
 	if j == nil || w.o.Late {
 		return
 	}
+
 	working := uint64(0)
 	for t := range snap.TasksByService(s.ID) {
 		if current(s, t) && t.WantsToRun() && !t.Ended() {
 			working++
 		}
 	}
+
 	if working > *j.MaxConcurrent {
 		w.violate("%d tasks of job %s are at work, at most %d", working, s.ID, *j.MaxConcurrent)
 	}
@@ -178,6 +194,7 @@ func finished(t *cluster.Task) bool {
 	case rp.Condition == swarm.RestartPolicyConditionOnFailure && t.Status.State == swarm.TaskStateComplete:
 		return true
 	}
+
 	return rp.MaxAttempts != nil && t.Attempt >= *rp.MaxAttempts && (t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected || t.Status.State == swarm.TaskStateComplete)
 }
 
@@ -192,16 +209,19 @@ func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
 		if !current(s, t) || t.DesiredState == swarm.TaskStateRemove {
 			continue
 		}
+
 		st := out[t.SlotClaim()]
 		if st == nil {
 			st = &slotState{}
 			out[t.SlotClaim()] = st
 		}
+
 		c, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
 		st.live = st.live || t.WantsToRun() && !t.Ended()
 		st.done = st.done || s.JobStatus != nil && t.Status.State == swarm.TaskStateComplete
 		st.finished = st.finished || ok && c.Owner == t.ID && finished(t)
 	}
+
 	return out
 }
 
@@ -214,6 +234,7 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 		if uint64(len(slots)) != s.Replicas() {
 			return fmt.Sprintf("service %s has %d slots, not %d", s.ID, len(slots), s.Replicas())
 		}
+
 		return ""
 	case m.ReplicatedJob != nil:
 		live, ended := uint64(0), uint64(0)
@@ -225,27 +246,34 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 				ended++
 			}
 		}
+
 		if rests(s) {
 			if live > 0 {
 				return fmt.Sprintf("job %s has %d slots at work between its runs", s.ID, live)
 			}
+
 			return ""
 		}
+
 		if want := min(*m.ReplicatedJob.TotalCompletions-ended, *m.ReplicatedJob.MaxConcurrent); live != want {
 			return fmt.Sprintf("job %s has %d slots at work and %d that have ended, of %d", s.ID, live, ended, *m.ReplicatedJob.TotalCompletions)
 		}
+
 		return ""
 	}
+
 	for n := range store.List[*cluster.Node](snap) {
 		st := slots[cluster.ClaimSlotNode(s.ID, n.ID)]
 		if st == nil {
 			st = &slotState{}
 		}
+
 		delete(slots, cluster.ClaimSlotNode(s.ID, n.ID))
 		wanted := nodeReady(n) && n.Spec.Availability == swarm.NodeAvailabilityActive && meets(n, s.Spec.TaskTemplate.Placement)
 		if s.JobStatus != nil && (n.CreatedAt.After(s.JobStatus.LastExecution) || rests(s)) {
 			wanted = false
 		}
+
 		switch {
 		case wanted && !st.live && !st.done && !st.finished:
 			return fmt.Sprintf("global service %s has no task on node %s", s.ID, n.ID)
@@ -253,8 +281,10 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 			return fmt.Sprintf("global service %s has a task on node %s, which is not for it", s.ID, n.ID)
 		}
 	}
+
 	for k := range slots {
 		return fmt.Sprintf("global service %s has %s, whose node is gone", s.ID, k)
 	}
+
 	return ""
 }

@@ -25,6 +25,7 @@ func (w *world) rebalance(id string) {
 		if !ok || s.Spec.Mode.Replicated == nil {
 			return fmt.Errorf("rebalance can only be used with replicated mode")
 		}
+
 		c := s.Clone().(*cluster.Service)
 		c.Rebalancing = true
 		tx.Write(store.PutState(c))
@@ -39,23 +40,28 @@ func (tr *truth) moves(after *store.Snapshot, t *cluster.Task) {
 	if !ok || tr.unknown(svc) || tr.w.o.Late {
 		return
 	}
+
 	tr.w.stats.Moved++
 	if !svc.Rebalancing && svc.Spec.Labels[cluster.LabelRebalance] != cluster.RebalanceAuto {
 		tr.w.violate("task %s moves and nobody wants service %s to be balanced", t.ID, svc.ID)
 	}
+
 	if rolling(svc) {
 		tr.w.violate("task %s moves during an update of service %s", t.ID, svc.ID)
 	}
+
 	limit := uint64(1)
 	if svc.Spec.UpdateConfig != nil {
 		limit = svc.Spec.UpdateConfig.Parallelism
 	}
+
 	busy := map[int]bool{}
 	for o := range after.TasksByService(svc.ID) {
 		if tr.known(o) && o.WantsToRun() && (o.Moving || o.Status.State != swarm.TaskStateRunning) || o.ID == t.ID {
 			busy[o.Slot] = true
 		}
 	}
+
 	if limit > 0 && uint64(len(busy)) > limit {
 		tr.w.violate("%d slots of service %s are being replaced or moved, at most %d: %v", len(busy), svc.ID, limit, busy)
 	}
@@ -76,6 +82,7 @@ func stoppedByMove(after *store.Snapshot, svc *cluster.Service, t *cluster.Task)
 	if u := svc.Spec.UpdateConfig; u != nil && u.Order == swarm.UpdateOrderStopFirst {
 		return true
 	}
+
 	o := taskOf(after, c.Owner)
 	return o == nil || o.Status.State == swarm.TaskStateRunning
 }
@@ -86,17 +93,24 @@ func (w *world) unbalanced(snap *store.Snapshot) string {
 		if p.Name() != "rebalance" {
 			continue
 		}
+
 		for _, k := range p.AllKeys(snap) {
-			if plan := p.Plan(snap, k, reconcile.Env{Now: w.leader.store.Now(), NewID: w.newID, Observed: w.leader}); len(plan.Groups) > 0 {
+			if plan := p.Plan(snap, k, reconcile.Env{
+				Now:      w.leader.store.Now(),
+				NewID:    w.newID,
+				Observed: w.leader,
+			}); len(plan.Groups) > 0 {
 				return fmt.Sprintf("service %s: %s", k, plan.Groups[0].Why)
 			}
 		}
 	}
+
 	for s := range store.List[*cluster.Service](snap) {
 		if why := w.uneven(snap, s); why != "" {
 			return why
 		}
 	}
+
 	return ""
 }
 
@@ -106,6 +120,7 @@ func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
 	if !s.Rebalances() || s.UpdateStatus != nil && s.UpdateStatus.State != swarm.UpdateStateCompleted && s.UpdateStatus.State != swarm.UpdateStateRollbackCompleted {
 		return ""
 	}
+
 	own, failed := map[string]int{}, map[string]int{}
 	var ts []*cluster.Task
 	for t := range snap.TasksByService(s.ID) {
@@ -119,17 +134,20 @@ func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
 			failed[t.NodeID]++
 		}
 	}
+
 	for _, t := range ts {
 		from, _ := store.Get[*cluster.Node](snap, t.NodeID)
 		if rp := t.Spec.RestartPolicy; rp != nil && rp.Condition == swarm.RestartPolicyConditionNone || len(t.Spec.Placement.Preferences) > 0 ||
 			from == nil || !nodeReady(from) || from.Spec.Availability != swarm.NodeAvailabilityActive {
 			continue
 		}
+
 		for n := range store.List[*cluster.Node](snap) {
 			if own[from.ID]-own[n.ID] >= 2 && failed[n.ID] < 5 && fits(snap, s, t, n) {
 				return fmt.Sprintf("node %s has %d tasks of service %s and %s could have more than its %d", from.ID, own[from.ID], s.ID, n.ID, own[n.ID])
 			}
 		}
 	}
+
 	return ""
 }

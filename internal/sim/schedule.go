@@ -14,17 +14,21 @@ func (w *world) schedule(s *cluster.Service) string {
 	if w.rng.IntN(2) == 0 {
 		return ""
 	}
+
 	s.JobStatus = &swarm.JobStatus{}
 	l := map[string]string{cluster.LabelSchedule: fmt.Sprintf("@every %ds", 5+w.rng.IntN(30))}
 	if w.rng.IntN(2) == 0 {
 		l[cluster.LabelConcurrency] = cluster.ConcurrencyReplace
 	}
+
 	if w.rng.IntN(3) == 0 {
 		l[cluster.LabelDeadline] = "2s"
 	}
+
 	if !w.faults { // a swarm in which jobs come and go never settles
 		l[cluster.LabelSuspend] = "true"
 	}
+
 	s.Spec.Labels = l
 	return fmt.Sprintf(" --label %v", l)
 }
@@ -35,6 +39,7 @@ func (w *world) calm() {
 		if !cluster.Scheduled(&s.Spec) {
 			continue
 		}
+
 		w.update("service update --schedule-suspend "+s.ID, func(tx *store.Tx) error {
 			c := s.Clone().(*cluster.Service)
 			for _, spec := range []*swarm.ServiceSpec{&c.Spec, c.PreviousSpec} {
@@ -42,6 +47,7 @@ func (w *world) calm() {
 					spec.Labels[cluster.LabelSuspend] = "true"
 				}
 			}
+
 			tx.Write(store.PutBoth(c))
 			return nil
 		})
@@ -53,6 +59,7 @@ func (w *world) suspend(id string) {
 	if !w.faults {
 		return
 	}
+
 	every := fmt.Sprintf("@every %ds", 5+w.rng.IntN(30))
 	again := w.rng.IntN(3) == 0
 	w.update("service update --schedule-… "+id, func(tx *store.Tx) error {
@@ -60,6 +67,7 @@ func (w *world) suspend(id string) {
 		if !ok || !cluster.Scheduled(&s.Spec) {
 			return fmt.Errorf("no such schedule")
 		}
+
 		c := s.Clone().(*cluster.Service)
 		prev := s.Clone().(*cluster.Service).Spec
 		c.PreviousSpec = &prev
@@ -70,6 +78,7 @@ func (w *world) suspend(id string) {
 		} else {
 			c.Spec.Labels[cluster.LabelSuspend] = "true"
 		}
+
 		tx.Write(store.PutBoth(c))
 		return nil
 	})
@@ -90,41 +99,51 @@ func (tr *truth) run(before *store.Snapshot, old, s *cluster.Service) {
 	if s.Schedule == nil {
 		return
 	}
+
 	working := 0
 	for i, r := range s.Schedule.Runs {
 		if r.Result == cluster.RunRunning {
 			working++
 		}
+
 		for _, o := range s.Schedule.Runs[:i] {
 			if r.Run != 0 && r.Run == o.Run || !r.Scheduled.IsZero() && !r.Scheduled.After(o.Scheduled) {
 				w.violate("service %s has two runs for one: %+v and %+v", s.ID, o, r)
 			}
 		}
 	}
+
 	if working > 1 {
 		w.violate("service %s has %d runs at work: %+v", s.ID, working, s.Schedule.Runs)
 	}
+
 	if s.Schedule.Next.Before(s.Schedule.Since) && !s.Schedule.Next.IsZero() {
 		w.violate("service %s runs next at %s, before %s", s.ID, s.Schedule.Next, s.Schedule.Since)
 	}
+
 	last, had := s.Schedule.Last(), (*cluster.JobRun)(nil)
 	if old != nil {
 		had = old.Schedule.Last()
 	}
+
 	if n := len(s.Schedule.Runs); n > 0 && s.Schedule.Runs[n-1].Result == cluster.RunSkipped {
 		w.stats.Skipped++
 	}
+
 	if last == nil || last.Scheduled.IsZero() || had != nil && had.Run == last.Run {
 		return
 	}
+
 	w.note("  ~ service %s: run %d of %s", s.ID, last.Run, last.Scheduled)
 	w.stats.Scheduled++
 	if last.StartedAt.Before(last.Scheduled) || s.JobStatus.JobIteration.Index != last.Run {
 		w.violate("service %s is at %+v after run %+v", s.ID, s.JobStatus, last)
 	}
+
 	if s.Spec.Labels[cluster.LabelConcurrency] == cluster.ConcurrencyReplace || tr.unknown(old) || old.Schedule.Last() == nil {
 		return
 	}
+
 	for t := range before.TasksByService(s.ID) { // under forbid none of the run before may be at work
 		if had != nil && t.JobIteration != nil && t.JobIteration.Index == had.Run && t.WantsToRun() && !t.Ended() && !tr.unknown(t) {
 			w.violate("run %d of service %s began while task %s of run %d was at work", last.Run, s.ID, t.ID, had.Run)

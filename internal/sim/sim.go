@@ -115,16 +115,25 @@ func Run(seed uint64, o Options) (stats Stats, err error) {
 	if o.Steps == 0 {
 		o.Steps = 100
 	}
+
 	if o.Managers == 0 {
 		o.Managers = 3
 	}
+
 	if o.Nodes == 0 {
 		o.Nodes = 5
 	}
+
 	if o.Planners == nil {
 		o.Planners = Planners()
 	}
-	w := &world{rng: rand.New(rand.NewPCG(seed, 1)), o: o, start: time.Now(), agents: map[string]*agent{}}
+
+	w := &world{
+		rng:    rand.New(rand.NewPCG(seed, 1)),
+		o:      o,
+		start:  time.Now(),
+		agents: map[string]*agent{},
+	}
 	defer func() {
 		stats = w.stats
 		if r := recover(); r != nil {
@@ -132,6 +141,7 @@ func Run(seed uint64, o Options) (stats Stats, err error) {
 			if !ok { // keep the stack
 				panic(fmt.Sprintf("seed %d: %v", seed, r))
 			}
+
 			err = &Failure{Seed: seed, What: string(v), Steps: w.trace}
 		}
 	}()
@@ -140,12 +150,14 @@ func Run(seed uint64, o Options) (stats Stats, err error) {
 	for range o.Steps {
 		w.step()
 	}
+
 	w.heal()
 	w.settle()
 	for range 2 { // and it still does what users say, now that nothing else happens that could wake it
 		w.user()
 		w.settle()
 	}
+
 	return w.stats, nil
 }
 
@@ -163,15 +175,18 @@ func (w *world) step() {
 	case n < 43:
 		w.changeLeader()
 	}
+
 	w.deliverLate()
 	for range w.rng.IntN(4) {
 		w.plan()
 	}
+
 	for _, a := range w.sorted() {
 		if w.rng.IntN(3) > 0 {
 			a.step()
 		}
 	}
+
 	for range w.rng.IntN(3) {
 		w.plan()
 	}
@@ -191,6 +206,7 @@ func (w *world) heal() {
 	if len(agents) > 2 && w.rng.IntN(2) == 0 {
 		dead = w.rng.IntN(len(agents))
 	}
+
 	for i, a := range agents {
 		a.slow, a.lossy = 0, false
 		if i == dead {
@@ -198,6 +214,7 @@ func (w *world) heal() {
 			a.alive, a.connected = false, false
 			continue
 		}
+
 		a.alive = true
 		a.connect()
 	}
@@ -213,17 +230,22 @@ func (w *world) settle() {
 		for _, a := range w.sorted() {
 			a.step()
 		}
+
 		w.plan()
 		if why = w.unsettled(); why == "" && time.Since(begun) < scaleTime && w.autoscales() {
 			why = "usage may still ask for another number of replicas"
 		}
+
 		if why == "" {
 			break
 		}
+
 		w.sleep(200)
 	}
+
 	if why != "" {
 		w.violate("not settled %v after the last fault: %s", settleTime, why)
 	}
+
 	w.checkSettled()
 }

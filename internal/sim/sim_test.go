@@ -31,8 +31,10 @@ func TestSimulator(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return
 	}
+
 	shards := uint64(runtime.GOMAXPROCS(0))
 	var mu sync.Mutex
 	var sum sim.Stats
@@ -45,6 +47,7 @@ func TestSimulator(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					mu.Lock()
 					sum.Add(stats)
 					mu.Unlock()
@@ -65,6 +68,7 @@ func TestALongRunHasEverything(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, n := range map[string]int{
 		"replicated services": stats.Modes[0], "global services": stats.Modes[1], "replicated jobs": stats.Modes[2], "global jobs": stats.Modes[3],
 		"updated tasks": stats.Updated, "paused updates": stats.Paused, "rollbacks": stats.Rollbacks, "drained nodes": stats.Drained,

@@ -18,6 +18,7 @@ func (w *world) updateConfig() *swarm.UpdateConfig {
 	if w.rng.IntN(4) == 0 {
 		return nil
 	}
+
 	return &swarm.UpdateConfig{
 		Parallelism:     uint64(w.rng.IntN(4)),
 		Delay:           time.Duration(w.rng.IntN(3)) * time.Second,
@@ -59,11 +60,13 @@ func (w *world) updateService(id string) {
 		image := fmt.Sprintf("hello:%d", 1+w.rng.IntN(3))
 		what, change = "--image "+image, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = image }
 	}
+
 	w.update(fmt.Sprintf("service update %s %s", what, id), func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
 		if !ok {
 			return fmt.Errorf("no such service")
 		}
+
 		c := s.Clone().(*cluster.Service)
 		prev := s.Clone().(*cluster.Service).Spec
 		if change != nil {
@@ -73,10 +76,12 @@ func (w *world) updateService(id string) {
 			if s.PreviousSpec == nil {
 				return fmt.Errorf("service %s does not have a previous spec", id)
 			}
+
 			now := w.leader.store.Now()
 			c.Spec = *c.PreviousSpec
 			c.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now}
 		}
+
 		c.PreviousSpec = &prev
 		w.again(c)
 		tx.Write(store.PutBoth(c))
@@ -116,8 +121,10 @@ func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Ser
 			// It stood in for its successor, which runs or has finished, or for which it need not wait any more.
 			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning || updateRules(svc).Order != swarm.UpdateOrderStartFirst
 		}
+
 		successor = o != nil && o.WantsToRun()
 	}
+
 	if !successor || sameTemplate(svc, t) {
 		return false
 	}
@@ -127,10 +134,12 @@ func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Ser
 	if old.Status.State != swarm.TaskStateRunning {
 		return true
 	}
+
 	rules := updateRules(svc)
 	if rules.Order == swarm.UpdateOrderStartFirst && !inTheWay(before, svc, old) {
 		tr.w.violate("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
 	}
+
 	return true
 }
 
@@ -141,10 +150,12 @@ func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t
 	if rules.Parallelism == 0 || !rolling(svc) || tr.unknown(svc) || tr.w.o.Late || !sameTemplate(svc, t) {
 		return
 	}
+
 	had, ok := store.Get[*cluster.Claim](before, t.SlotClaim())
 	if !ok {
 		return
 	}
+
 	replaced := taskOf(before, had.Owner)
 	if replaced == nil || !replaced.WantsToRun() || sameTemplate(svc, replaced) || replaced.Status.State != swarm.TaskStateRunning || tr.unknown(replaced) {
 		return // nobody loses anything by it
@@ -152,11 +163,13 @@ func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t
 	if n, ok := store.Get[*cluster.Node](before, replaced.NodeID); !ok || tr.unknown(n) || n.Status.State == swarm.NodeStateDown || n.Spec.Availability == swarm.NodeAvailabilityDrain || !suits(n, replaced) {
 		return
 	}
+
 	busy := map[string]bool{}
 	for o := range after.TasksByService(svc.ID) {
 		if !sameTemplate(svc, o) || o.Attempt > 0 || o.CreatedAt.Before(*svc.UpdateStatus.StartedAt) || !o.WantsToRun() || o.Global && paused(before, o.NodeID) {
 			continue // an update does not wait for a paused node
 		}
+
 		switch {
 		case o.Ended():
 		case o.Status.State != swarm.TaskStateRunning:
@@ -165,9 +178,11 @@ func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t
 			busy[o.SlotClaim()] = true
 		}
 	}
+
 	if uint64(len(busy)) > rules.Parallelism {
 		tr.w.violate("service %s has %d slots in work, at most %d: %v since %v by %s", svc.ID, len(busy), rules.Parallelism, busy, svc.UpdateStatus.StartedAt.Sub(tr.w.start), t.ID)
 	}
+
 	tr.w.stats.Updated++
 }
 
@@ -176,16 +191,20 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 	if s.JobStatus != nil {
 		return ""
 	}
+
 	stuck, old := false, ""
 	for t := range snap.TasksByService(s.ID) {
 		if !t.WantsToRun() || t.Global && paused(snap, t.NodeID) {
 			continue
 		}
+
 		if !sameTemplate(s, t) {
 			old = t.ID
 		}
+
 		stuck = stuck || t.Status.State != swarm.TaskStateRunning // a task without room holds the update up
 	}
+
 	switch st := s.UpdateStatus; {
 	case st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused), stuck:
 	case rolling(s):
@@ -193,6 +212,7 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 	case old != "" && updateRules(s).Order != swarm.UpdateOrderStartFirst:
 		return fmt.Sprintf("task %s of service %s has an older template", old, s.ID)
 	}
+
 	return ""
 }
 
@@ -204,22 +224,26 @@ func startFirst(snap *store.Snapshot, a, b *cluster.Task) bool {
 	if !ok || c.Owner != a.ID && c.Owner != b.ID {
 		return false
 	}
+
 	holders := 0
 	for t := range snap.TasksByService(a.ServiceID) {
 		if t.SlotClaim() == a.SlotClaim() && t.WantsToRun() {
 			holders++
 		}
 	}
+
 	if a.Moving || b.Moving {
 		return holders == 2
 	}
 	if holders > 2 || !there {
 		return holders == 2 // the service is gone, and they soon are
 	}
+
 	allowed := func(c *swarm.UpdateConfig) bool { return c != nil && c.Order == swarm.UpdateOrderStartFirst }
 	if allowed(svc.Spec.UpdateConfig) || allowed(svc.Spec.RollbackConfig) {
 		return true
 	}
+
 	// The configuration has just changed, and no plan knows it yet.
 	return svc.PreviousSpec == nil || allowed(svc.PreviousSpec.UpdateConfig) || allowed(svc.PreviousSpec.RollbackConfig)
 }
@@ -232,9 +256,11 @@ func (tr *truth) service(before *store.Snapshot, e store.Event) {
 		tr.run(before, old, s)
 		tr.scaled(old, s)
 	}
+
 	if s == nil || s.UpdateStatus == nil || old != nil && old.UpdateStatus != nil && old.UpdateStatus.State == s.UpdateStatus.State {
 		return
 	}
+
 	tr.w.note("  ~ service %s: %s", s.ID, s.UpdateStatus.State)
 	switch s.UpdateStatus.State {
 	case swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused:

@@ -21,6 +21,7 @@ func networks(small bool) []*cluster.Network {
 	if small {
 		bits, bits6 = 26, 122
 	}
+
 	mesh, overlay := &cluster.Network{}, &cluster.Network{}
 	mesh.ID, overlay.ID = ingressID, overlayID
 	mesh.Spec.Name, overlay.Spec.Name = "ingress", "overlay"
@@ -42,12 +43,26 @@ func (w *world) addNode() {
 	n.Description.Resources = swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30}
 	if w.rng.IntN(2) == 0 {
 		n.Description.Resources.GenericResources = []swarm.GenericResource{
-			{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "U1"}}, {NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "U2"}},
+			{NamedResourceSpec: &swarm.NamedGenericResource{
+				Kind:  "gpu",
+				Value: "U1",
+			}}, {NamedResourceSpec: &swarm.NamedGenericResource{
+				Kind:  "gpu",
+				Value: "U2",
+			}},
 		}
 	}
+
 	w.update("node "+n.ID+" joins", func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil })
 	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); ok { // also if the answer was lost
-		w.agents[n.ID] = &agent{w: w, id: n.ID, alive: true, connected: true, contact: time.Now(), tasks: map[string]*local{}}
+		w.agents[n.ID] = &agent{
+			w:         w,
+			id:        n.ID,
+			alive:     true,
+			connected: true,
+			contact:   time.Now(),
+			tasks:     map[string]*local{},
+		}
 	}
 }
 
@@ -56,11 +71,13 @@ func (w *world) removeNode(n *cluster.Node) {
 	if n.Status.State != swarm.NodeStateDown {
 		return
 	}
+
 	w.update("node rm "+n.ID, func(tx *store.Tx) error {
 		n, ok := store.Get[*cluster.Node](tx.Snapshot, n.ID)
 		if ok && n.Status.State == swarm.NodeStateDown {
 			tx.Write(store.Delete(n))
 		}
+
 		return nil
 	})
 	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); !ok {
@@ -74,10 +91,12 @@ func (w *world) user() {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		services = append(services, s)
 	}
+
 	var nodes []*cluster.Node
 	for n := range store.List[*cluster.Node](w.snapshot()) {
 		nodes = append(nodes, n)
 	}
+
 	n := nodes[w.rng.IntN(len(nodes))]
 	switch k := w.rng.IntN(20); {
 	case len(services) > 0 && w.faults && w.rng.IntN(4) == 0:
@@ -103,11 +122,13 @@ func (w *world) user() {
 			if !ok {
 				return nil
 			}
+
 			c := n.Clone().(*cluster.Node)
 			c.Spec.Availability = av
 			if av == swarm.NodeAvailabilityDrain {
 				w.stats.Drained++
 			}
+
 			tx.Write(store.PutSpec(c))
 			return nil
 		})
@@ -140,6 +161,7 @@ func (w *world) createService() {
 		n := uint64(1 + w.rng.IntN(3))
 		t.RestartPolicy.MaxAttempts = &n
 	}
+
 	t.Placement = &swarm.Placement{}
 	switch w.rng.IntN(5) {
 	case 0:
@@ -149,38 +171,65 @@ func (w *world) createService() {
 	case 2:
 		t.Placement.Preferences = []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}}}
 	}
+
 	if w.rng.IntN(2) == 0 && t.Resources == nil {
 		t.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: int64(1+w.rng.IntN(3)) * 5e8}}
 	}
+
 	if t.Resources != nil && w.rng.IntN(4) == 0 {
-		t.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "gpu", Value: 1}}}
+		t.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+			Kind:  "gpu",
+			Value: 1,
+		}}}
 	}
+
 	if s.JobStatus == nil {
 		s.Spec.UpdateConfig, s.Spec.RollbackConfig = w.updateConfig(), w.updateConfig()
 	}
+
 	var claims []store.Change
 	switch w.rng.IntN(4) {
 	case 2:
 		w.hostPorts(s)
 	case 0:
 		p := uint32(8080 + w.rng.IntN(6))
-		s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: p, PublishMode: swarm.PortConfigPublishModeIngress}}}
-		claims = append(claims, store.Create(&cluster.Claim{ID: cluster.ClaimPort("tcp", p), Owner: s.ID, OwnerName: s.Spec.Name}))
+		s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+			Protocol:      "tcp",
+			TargetPort:    80,
+			PublishedPort: p,
+			PublishMode:   swarm.PortConfigPublishModeIngress,
+		}}}
+		claims = append(claims, store.Create(&cluster.Claim{
+			ID:        cluster.ClaimPort("tcp", p),
+			Owner:     s.ID,
+			OwnerName: s.Spec.Name,
+		}))
 	case 1:
-		s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishMode: swarm.PortConfigPublishModeIngress}}}
+		s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+			Protocol:    "tcp",
+			TargetPort:  80,
+			PublishMode: swarm.PortConfigPublishModeIngress,
+		}}}
 	default:
 		t.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}
 	}
-	claims = append(claims, store.Create(&cluster.Claim{ID: cluster.ClaimName(cluster.KindService, s.Spec.Name), Owner: s.ID, OwnerName: s.Spec.Name}))
+
+	claims = append(claims, store.Create(&cluster.Claim{
+		ID:        cluster.ClaimName(cluster.KindService, s.Spec.Name),
+		Owner:     s.ID,
+		OwnerName: s.Spec.Name,
+	}))
 	w.update(fmt.Sprintf("service create %s %s (%s)", s.Spec.Name, what, s.ID), func(tx *store.Tx) error {
 		for _, c := range claims {
 			if old, ok := store.Get[*cluster.Claim](tx.Snapshot, c.ID); ok {
 				return fmt.Errorf("%s is in use by %s", c.ID, old.OwnerName)
 			}
 		}
+
 		for _, c := range claims {
 			tx.Write(store.Create(c.Value.Clone()))
 		}
+
 		tx.Write(store.Create(s.Clone()))
 		return nil
 	})
@@ -193,10 +242,12 @@ func (w *world) scale(id string, n uint64, rival bool) {
 			rival = false
 			w.scale(id, uint64(w.rng.IntN(9)), false)
 		}
+
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
 		if !ok {
 			return fmt.Errorf("no such service")
 		}
+
 		c := s.Clone().(*cluster.Service)
 		prev := s.Clone().(*cluster.Service).Spec
 		c.PreviousSpec, c.UpdateStatus = &prev, nil
@@ -216,6 +267,7 @@ func (w *world) scale(id string, n uint64, rival bool) {
 		default:
 			return fmt.Errorf("scale can only be used with replicated or replicated-job mode")
 		}
+
 		w.again(c)
 		tx.Write(store.PutBoth(c))
 		return nil
@@ -229,12 +281,14 @@ func (w *world) removeService(id string) {
 		if !ok {
 			return fmt.Errorf("no such service")
 		}
+
 		tx.Write(store.Delete(s))
 		for c := range store.List[*cluster.Claim](tx.Snapshot) {
 			if c.Owner == id {
 				tx.Write(store.Delete(c))
 			}
 		}
+
 		return nil
 	})
 }
@@ -269,6 +323,7 @@ func (w *world) back(a *agent) {
 	if a.connected {
 		return
 	}
+
 	w.note("%s is back (power was out: %v)", a.id, !a.alive)
 	if !a.alive {
 		for _, l := range a.tasks {
@@ -276,8 +331,10 @@ func (w *world) back(a *agent) {
 				l.state = swarm.TaskStateFailed
 			}
 		}
+
 		a.routes = nil
 	}
+
 	a.alive = true
 	a.connect()
 }

@@ -90,18 +90,21 @@ func (w *world) boot() {
 		m.store.SetProposer(m)
 		w.managers = append(w.managers, m)
 	}
+
 	w.lead(w.managers[0])
 	s := &cluster.Swarm{}
 	s.ID = "swarm-id"
 	if n := int64(w.rng.IntN(4)); n < 3 {
 		s.Spec.Orchestration.TaskHistoryRetentionLimit = &n
 	}
+
 	w.update("swarm init", func(tx *store.Tx) error { tx.Write(store.Create(s)); return nil })
 	all := networks(w.rng.IntN(4) == 0)
 	w.update("networks", func(tx *store.Tx) error {
 		for _, n := range all {
 			tx.Write(store.Create(n.Clone()))
 		}
+
 		return nil
 	})
 	for range w.o.Nodes {
@@ -116,13 +119,18 @@ func (w *world) lead(m *manager) {
 	if old := w.leader; old != nil && old != m {
 		old.zombie = true
 	}
+
 	w.leader = m
 	m.stop()
 	m.zombie, m.begun = false, false
 	m.since = m.store.Now()
 	m.heard, m.appl = map[string]time.Time{}, map[string]uint64{}
 	m.runner = reconcile.NewRunner(reconcile.Config{
-		Store: m.store, Observed: m, Planners: w.o.Planners, NewID: w.newID, Log: slog.New(slog.DiscardHandler),
+		Store:    m.store,
+		Observed: m,
+		Planners: w.o.Planners,
+		NewID:    w.newID,
+		Log:      slog.New(slog.DiscardHandler),
 	})
 	for _, a := range w.sorted() {
 		if a.connected {
@@ -145,10 +153,12 @@ func (w *world) changeLeader() {
 			others = append(others, m)
 		}
 	}
+
 	if w.rng.IntN(4) == 0 || len(others) == 0 {
 		w.lead(w.leader) // it lost leadership and won again
 		return
 	}
+
 	w.lead(others[w.rng.IntN(len(others))])
 }
 
@@ -161,13 +171,16 @@ func (w *world) plan() {
 			}
 		}
 	}
+
 	m := w.leader
 	if !m.begun {
 		if _, err := m.runner.Begin(context.Background()); err != nil {
 			return
 		}
+
 		m.begun = true
 	}
+
 	for range 4 { // the rounds that follow each other at once
 		m.catchUp()
 		w.truth.round = uint64(len(w.log))
@@ -175,6 +188,7 @@ func (w *world) plan() {
 		if err != nil || m != w.leader || m.runner == nil {
 			return
 		}
+
 		if next.IsZero() || next.After(m.store.Now()) {
 			if m.store.Index() == w.truth.round {
 				return
@@ -194,8 +208,10 @@ func (m *manager) Propose(_ context.Context, entry []byte) (*store.Result, error
 			w.note("%s: an old leader's entry is on its way", m.name)
 			return nil, errUnknown
 		}
+
 		return nil, store.ErrNotLeader
 	}
+
 	m.catchUp()
 	switch {
 	case w.chance(1):
@@ -211,6 +227,7 @@ func (m *manager) Propose(_ context.Context, entry []byte) (*store.Result, error
 		w.changeLeader()
 		return nil, errUnknown
 	}
+
 	res := w.append(entry)
 	m.catchUp()
 	return res, nil
@@ -226,6 +243,7 @@ func (w *world) append(entry []byte) *store.Result {
 			w.stats.Conflicts++
 		}
 	}
+
 	return res
 }
 
@@ -256,6 +274,7 @@ func (w *world) update(what string, fn func(*store.Tx) error) bool {
 			w.note("%s", what)
 		}
 	}
+
 	return err == nil
 }
 

@@ -33,6 +33,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	if err == nil {
 		err = s.Persist(io.MultiWriter(w, sum, tee))
 	}
+
 	tee.CloseWithError(io.ErrUnexpectedEOF)
 	if rerr := <-read; err == nil && rerr != nil {
 		err = fmt.Errorf("reading the backup back: %w", rerr)
@@ -40,6 +41,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	again := sha256.New()
 	if _, err := io.WriteString(again, backupMagic); err != nil {
 		return err
@@ -50,6 +52,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	if !bytes.Equal(again.Sum(nil), sum.Sum(nil)) {
 		return errors.New("the backup was read back with other records than it was written with")
 	}
+
 	_, err = w.Write(sum.Sum(nil))
 	return err
 }
@@ -63,13 +66,16 @@ func ReadBackup(r io.Reader) (*Store, error) {
 		if err != nil && t.err != nil && !errors.Is(t.err, ErrNoBackup) {
 			return nil, t.err
 		}
+
 		return nil, fmt.Errorf("%w: it does not begin as a backup of Shoal does", ErrNoBackup)
 	}
+
 	s := New()
 	err := s.Restore(t)
 	if err == nil {
 		_, err = io.Copy(io.Discard, t)
 	}
+
 	switch {
 	case t.err != nil:
 		return nil, t.err
@@ -80,6 +86,7 @@ func ReadBackup(r io.Reader) (*Store, error) {
 	case s.Index() == 0:
 		return nil, fmt.Errorf("%w: it is of no version of a swarm", ErrNoBackup)
 	}
+
 	return s, nil
 }
 
@@ -98,21 +105,25 @@ func (t *trailed) Read(p []byte) (int, error) {
 	if t.trailer != nil {
 		return 0, io.EOF
 	}
+
 	want := min(len(p), t.r.Size()-sha256.Size)
 	ahead, err := t.r.Peek(want + sha256.Size)
 	if err != nil && !errors.Is(err, io.EOF) {
 		t.err = err
 		return 0, err
 	}
+
 	if len(ahead) < sha256.Size {
 		t.err = fmt.Errorf("%w: it is cut off", ErrNoBackup)
 		return 0, t.err
 	}
+
 	n := copy(p, ahead[:len(ahead)-sha256.Size])
 	if n == 0 && len(p) > 0 {
 		t.trailer = bytes.Clone(ahead)
 		return 0, io.EOF
 	}
+
 	t.sum.Write(p[:n])
 	_, err = t.r.Discard(n)
 	return n, err

@@ -25,15 +25,18 @@ func backedUp(t testing.TB) (*store.Store, []byte) {
 			k.ID, k.DesiredState = id, swarm.TaskStateRunning
 			tx.Write(store.Create(k))
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var b bytes.Buffer
 	if err := s.Snapshot().Backup(&b); err != nil {
 		t.Fatal(err)
 	}
+
 	return s, b.Bytes()
 }
 
@@ -46,15 +49,18 @@ func TestABackupComesBackWhole(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		var again bytes.Buffer
 		if err := got.Snapshot().Backup(&again); err != nil || !bytes.Equal(again.Bytes(), b) || got.Index() != s.Index() {
 			t.Errorf("%s: the records are others (%v)", name, err)
 		}
 	}
+
 	broken := errors.New("the disk is full")
 	if err := s.Snapshot().Backup(failing{broken}); !errors.Is(err, broken) {
 		t.Errorf("a writer that fails: %v", err)
 	}
+
 	if _, err := store.ReadBackup(iotest.ErrReader(broken)); !errors.Is(err, broken) {
 		t.Errorf("a reader that fails: %v", err)
 	}
@@ -70,12 +76,14 @@ func TestABackupThatWasChangedIsRefused(t *testing.T) {
 		if _, err := store.ReadBackup(bytes.NewReader(b[:n])); !errors.Is(err, store.ErrNoBackup) {
 			t.Fatalf("cut off after %d of %d bytes: %v", n, len(b), err)
 		}
+
 		changed := bytes.Clone(b)
 		changed[n] ^= 0x41
 		if _, err := store.ReadBackup(bytes.NewReader(changed)); !errors.Is(err, store.ErrNoBackup) {
 			t.Fatalf("byte %d changed: %v", n, err)
 		}
 	}
+
 	if _, err := store.ReadBackup(bytes.NewReader(append(bytes.Clone(b), 0))); !errors.Is(err, store.ErrNoBackup) {
 		t.Errorf("a byte too many: %v", err)
 	}
@@ -90,6 +98,7 @@ func FuzzReadBackup(f *testing.F) {
 		if _, err := store.ReadBackup(bytes.NewReader(in)); err != nil && !errors.Is(err, store.ErrNoBackup) {
 			t.Error(err)
 		}
+
 		// Without the digest in the way.
 		_ = store.New().Restore(bytes.NewReader(in))
 	})

@@ -48,7 +48,12 @@ type Group struct {
 
 // Create makes a record that must not exist.
 func Create(o cluster.Object) Change {
-	return Change{Kind: o.Kind(), ID: o.Key(), Parts: PartSpec | PartState, Value: o}
+	return Change{
+		Kind:  o.Kind(),
+		ID:    o.Key(),
+		Parts: PartSpec | PartState,
+		Value: o,
+	}
 }
 
 // PutSpec writes a record's specification part.
@@ -62,14 +67,23 @@ func PutBoth(o cluster.Object) Change { return put(o, PartSpec|PartState) }
 
 func put(o cluster.Object, p Part) Change {
 	return Change{
-		Kind: o.Kind(), ID: o.Key(), Parts: p, Value: o,
-		Expect: o.GetMeta().Version.Index, ExpectState: *o.GetStateVersion(),
+		Kind:        o.Kind(),
+		ID:          o.Key(),
+		Parts:       p,
+		Value:       o,
+		Expect:      o.GetMeta().Version.Index,
+		ExpectState: *o.GetStateVersion(),
 	}
 }
 
 // Delete removes a record if its specification is still at the version of o.
 func Delete(o cluster.Object) Change {
-	return Change{Kind: o.Kind(), ID: o.Key(), Delete: true, Expect: o.GetMeta().Version.Index}
+	return Change{
+		Kind:   o.Kind(),
+		ID:     o.Key(),
+		Delete: true,
+		Expect: o.GetMeta().Version.Index,
+	}
 }
 
 // String is the change in one line: what tests, logs and explanations print.
@@ -127,11 +141,13 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 			}
 		}
 	}
+
 	events := make([]Event, 0, changes)
 	for i, e := range decoded {
 		if e == nil {
 			continue
 		}
+
 		last = results[i]
 		last.Groups = make([]error, len(e.Groups))
 		for k, g := range e.Groups {
@@ -139,25 +155,31 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 			if last.Groups[k] = err; err != nil {
 				continue
 			}
+
 			for n, c := range g.Changes {
 				if n > 0 { // what is there now: a change before may be of the same record
 					old = t.get(c.Kind, c.ID)
 				}
+
 				ev := applyOne(t, last.Index, e.At, c, old)
 				l.change(ev.Old, ev.New)
 				events = append(events, ev)
 			}
 		}
+
 		if e.Request != "" && !slices.ContainsFunc(last.Groups, func(err error) bool { return err != nil }) {
 			s.requests.note(last.Index, e.Request)
 		}
+
 		if e.At.After(at) {
 			at = e.At
 		}
 	}
+
 	if last == nil {
 		return results
 	}
+
 	l.write(t)
 	s.tables = t
 	s.advance(last.Index, at)
@@ -176,10 +198,12 @@ func (s *Store) decode(entries []Entry) ([]*entry, []*Result) {
 		if decoded[i] = s.underway.take(e.Data); decoded[i] != nil {
 			continue
 		}
+
 		read := func() (err error) {
 			if decoded[i], err = decodeEntry(e.Data, s.known); err != nil {
 				results[i].Err = fmt.Errorf("entry %d of the swarm's log cannot be read: %w", e.Index, err)
 			}
+
 			return nil // the others are read all the same
 		}
 		if len(entries) == 1 {
@@ -188,6 +212,7 @@ func (s *Store) decode(entries []Entry) ([]*entry, []*Result) {
 			all.Go(read)
 		}
 	}
+
 	_ = all.Wait()
 	return decoded, results
 }
@@ -218,10 +243,12 @@ func check(t *tables, g Group) (first cluster.Object, err error) {
 		if i == 0 {
 			first = old
 		}
+
 		var spec, state uint64
 		if old != nil {
 			spec, state = old.GetMeta().Version.Index, *old.GetStateVersion()
 		}
+
 		if (c.Delete || c.Parts&PartSpec != 0) && spec != c.Expect {
 			return nil, &ConflictError{c.Kind, c.ID, c.Expect, spec}
 		}
@@ -232,6 +259,7 @@ func check(t *tables, g Group) (first cluster.Object, err error) {
 			return nil, &ConflictError{c.Kind, c.ID, c.ExpectState, state}
 		}
 	}
+
 	return first, nil
 }
 
@@ -241,6 +269,7 @@ func applyOne(t *tables, index uint64, at time.Time, c Change, old cluster.Objec
 		t.remove(old)
 		return Event{Kind: c.Kind, ID: c.ID, Old: old}
 	}
+
 	o := c.Value
 	m := o.GetMeta()
 	switch {
@@ -260,6 +289,12 @@ func applyOne(t *tables, index uint64, at time.Time, c Change, old cluster.Objec
 		*o.GetStateVersion() = index
 		m.CreatedAt, m.UpdatedAt, m.Version.Index = old.GetMeta().CreatedAt, at, index
 	}
+
 	t.put(old, o)
-	return Event{Kind: c.Kind, ID: c.ID, Old: old, New: o}
+	return Event{
+		Kind: c.Kind,
+		ID:   c.ID,
+		Old:  old,
+		New:  o,
+	}
 }

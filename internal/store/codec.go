@@ -38,6 +38,7 @@ func newDecMode() cbor.DecMode {
 	if err != nil {
 		panic("store: decoding options: " + err.Error())
 	}
+
 	return m
 }
 
@@ -96,7 +97,14 @@ func (v *view) UnmarshalCBOR(data []byte) error {
 // encodeEntry returns the entry's encoding, and the entry as decodeEntry reads it from that. It refuses what Apply could not
 // apply.
 func encodeEntry(e *entry, known *interned) (data []byte, own *entry, err error) {
-	w := wireEntry[wireOut]{Format: entryFormat, Entry: wireGroups[wireOut]{At: e.At, Request: e.Request, Groups: make([]wireGroup[wireOut], len(e.Groups))}}
+	w := wireEntry[wireOut]{
+		Format: entryFormat,
+		Entry: wireGroups[wireOut]{
+			At:      e.At,
+			Request: e.Request,
+			Groups:  make([]wireGroup[wireOut], len(e.Groups)),
+		},
+	}
 	own = &entry{At: e.At, Request: e.Request, Groups: make([]Group, len(e.Groups))}
 	m := memo{}
 	for i, g := range e.Groups {
@@ -107,12 +115,15 @@ func encodeEntry(e *entry, known *interned) (data []byte, own *entry, err error)
 				return nil, nil, err
 			}
 		}
+
 		w.Entry.Groups[i].Changes, own.Groups[i].Changes = out, changes
 	}
+
 	data, err = encMode.Marshal(w)
 	if err == nil && !readable(data) {
 		err = errors.New("the change has a text that is not UTF-8")
 	}
+
 	return data, own, err
 }
 
@@ -125,6 +136,7 @@ func decodeEntry(data []byte, known *interned) (*entry, error) {
 	if w.Format != entryFormat {
 		return nil, fmt.Errorf("format %d; this version of Shoal reads format %d", w.Format, entryFormat)
 	}
+
 	e := &entry{At: w.Entry.At, Request: w.Entry.Request, Groups: make([]Group, len(w.Entry.Groups))}
 	for i, g := range w.Entry.Groups {
 		changes := make([]Change, len(g.Changes))
@@ -133,18 +145,28 @@ func decodeEntry(data []byte, known *interned) (*entry, error) {
 				return nil, err
 			}
 		}
+
 		e.Groups[i].Changes = changes
 	}
+
 	return e, nil
 }
 
 func (c *Change) read(w *wireIn, known *interned) (err error) {
-	*c = Change{Kind: w.Kind, ID: w.ID, Delete: w.Delete, Parts: w.Parts, Expect: w.Expect, ExpectState: w.ExpectState}
+	*c = Change{
+		Kind:        w.Kind,
+		ID:          w.ID,
+		Delete:      w.Delete,
+		Parts:       w.Parts,
+		Expect:      w.Expect,
+		ExpectState: w.ExpectState,
+	}
 	if cluster.New(w.Kind) != nil && !w.Delete {
 		if c.Value, err = known.decode(w.Kind, w.Value); err != nil {
 			return fmt.Errorf("%s %q: %w", w.Kind, w.ID, err)
 		}
 	}
+
 	return c.check()
 }
 
@@ -158,5 +180,6 @@ func (c *Change) check() error {
 	case !c.Delete && (c.Value.Key() != c.ID || c.ID == "" || c.Parts == 0 || c.Parts > PartSpec|PartState):
 		return fmt.Errorf("change of %s %q with record %q and parts %d", c.Kind, c.ID, c.Value.Key(), c.Parts)
 	}
+
 	return nil
 }

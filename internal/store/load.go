@@ -35,11 +35,13 @@ func (l loads) add(o cluster.Object, sign int) {
 	if !ok || !t.TakesRoom() {
 		return
 	}
+
 	d := l[t.NodeID]
 	if d == nil {
 		d = &Load{NodeID: t.NodeID}
 		l[t.NodeID] = d
 	}
+
 	r := cluster.Reservations(&t.Spec)
 	d.Tasks += sign
 	d.NanoCPUs += int64(sign) * r.NanoCPUs
@@ -54,6 +56,7 @@ func (l loads) write(t *tables) {
 			d.NanoCPUs += had.NanoCPUs
 			d.MemoryBytes += had.MemoryBytes
 		}
+
 		if d.Tasks == 0 {
 			t.loads.Delete(id)
 		} else {

@@ -33,6 +33,7 @@ func (l *Local) Propose(ctx context.Context, entry []byte) (*Result, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	mine := &waiting{data: entry}
 	l.waitingMu.Lock()
 	l.waiting = append(l.waiting, mine)
@@ -42,6 +43,7 @@ func (l *Local) Propose(ctx context.Context, entry []byte) (*Result, error) {
 	if mine.result == nil {
 		l.apply()
 	}
+
 	return mine.result, nil
 }
 
@@ -54,6 +56,7 @@ func (l *Local) apply() {
 	for i, w := range all {
 		entries[i] = Entry{l.s.Index() + 1 + uint64(i), w.data}
 	}
+
 	for i, r := range l.s.ApplyAll(entries) {
 		all[i].result = r
 	}

@@ -32,17 +32,21 @@ func TestSwarmTimeComesBackToTheClock(t *testing.T) {
 		if d := time.Until(last); d != 10*time.Minute {
 			t.Fatalf("swarm time is %v ahead", d)
 		}
+
 		for i := range 101 {
 			time.Sleep(time.Minute)
 			if i%10 == 0 {
 				write(time.Now().String())
 			}
+
 			now := s.Now()
 			if d := now.Sub(last); d < 54*time.Second {
 				t.Fatalf("after %d minutes, a minute has %v", i+1, d)
 			}
+
 			last = now
 		}
+
 		if d := time.Until(last); d != 0 {
 			t.Errorf("swarm time is still %v ahead", d)
 		}

@@ -46,6 +46,7 @@ func (m memo) asRead(c Change, known *interned) (own Change, value any, err erro
 	if err := c.check(); err != nil || c.Delete {
 		return c, nil, err
 	}
+
 	switch o := c.Value.(type) {
 	case *cluster.Task:
 		n := *o
@@ -54,6 +55,7 @@ func (m memo) asRead(c Change, known *interned) (own Change, value any, err erro
 			known.shareTask(&n)                    // its texts come from a node, those of a plan from records
 			o = cluster.StateOf(o).(*cluster.Task) // the rest is not written
 		}
+
 		value, err = m.encodable(o)
 		return c, value, err
 	case *cluster.Claim:
@@ -61,14 +63,17 @@ func (m memo) asRead(c Change, known *interned) (own Change, value any, err erro
 		c.Value = &n
 		return c, o, nil
 	}
+
 	o := c.Value
 	if c.Parts == PartState {
 		o = cluster.StateOf(o)
 	}
+
 	data, err := encMode.Marshal(o)
 	if err != nil {
 		return c, nil, err
 	}
+
 	c.Value, err = known.decode(c.Kind, data)
 	return c, cbor.RawMessage(data), err
 }
@@ -84,10 +89,12 @@ func readable(data []byte) bool {
 			if n > 27 || len(data) <= size {
 				return false
 			}
+
 			var b [8]byte
 			copy(b[8-size:], data[1:])
 			n = binary.BigEndian.Uint64(b[:])
 		}
+
 		data = data[1+size:]
 		if major != 2 && major != 3 { // neither bytes nor a text: a number, or the head of what follows
 			continue
@@ -95,7 +102,9 @@ func readable(data []byte) bool {
 		if n > uint64(len(data)) || major == 3 && !utf8.Valid(data[:n]) {
 			return false
 		}
+
 		data = data[n:]
 	}
+
 	return true
 }

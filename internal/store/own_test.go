@@ -48,6 +48,7 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 			if rapid.Bool().Draw(t, "no time") {
 				return time.Time{}
 			}
+
 			return time.Unix(rapid.Int64Range(0, 2e9).Draw(t, "s"), rapid.Int64Range(0, 999_999_999).Draw(t, "ns")).In(time.FixedZone("", rapid.IntRange(-12, 12).Draw(t, "zone")*3600))
 		})
 		fill := func(o cluster.Object) {
@@ -58,7 +59,10 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 				o.DesiredState = rapid.SampledFrom(desired).Draw(rt, "desired")
 				if rapid.Bool().Draw(rt, "more") {
 					o.Labels = map[string]string{"k": text.Draw(rt, "label")}
-					o.Spec.ContainerSpec = &swarm.ContainerSpec{Image: text.Draw(rt, "image"), Env: []string{text.Draw(rt, "env")}}
+					o.Spec.ContainerSpec = &swarm.ContainerSpec{
+						Image: text.Draw(rt, "image"),
+						Env:   []string{text.Draw(rt, "env")},
+					}
 					o.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: text.Draw(rt, "container")}
 					o.Status.PortStatus.Ports = []swarm.PortConfig{}
 					o.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")}}}
@@ -84,33 +88,41 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 				} else {
 					o = cluster.Fork(o)
 				}
+
 				fill(o)
 				c := store.PutBoth(o)
 				if c.Expect != 0 {
 					c = rapid.SampledFrom([]store.Change{c, store.PutSpec(o), store.PutState(o), store.Delete(o)}).Draw(rt, "change")
 				}
+
 				groups = append(groups, store.Group{Changes: []store.Change{c}})
 			}
+
 			if _, _, err := l.own.Propose(t.Context(), groups); err != nil {
 				rt.Fatal(err)
 			}
+
 			for _, g := range groups { // who proposed them has them still
 				if o := g.Changes[0].Value; o != nil {
 					fill(o)
 					o.GetMeta().Version.Index = 99
 				}
 			}
+
 			if !bytes.Equal(persisted(rt, l.own), persisted(rt, l.other)) {
 				rt.Fatal("the leader has other records than the others")
 			}
+
 			had = map[cluster.Kind]map[string]cluster.Object{cluster.KindTask: {}, cluster.KindClaim: {}, cluster.KindService: {}}
 			snap := l.other.Snapshot()
 			for o := range store.List[*cluster.Task](snap) {
 				had[o.Kind()][o.ID] = o
 			}
+
 			for o := range store.List[*cluster.Claim](snap) {
 				had[o.Kind()][o.ID] = o
 			}
+
 			for o := range store.List[*cluster.Service](snap) {
 				had[o.Kind()][o.ID] = o
 			}
@@ -122,23 +134,36 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 func TestWhatNobodyCouldReadIsNotProposed(t *testing.T) {
 	s := newStore(t)
 	for name, c := range map[string]store.Change{
-		"a text that is not UTF-8":         store.Create(&cluster.Claim{ID: "a", Owner: "\xff"}),
-		"a long one":                       store.Create(&cluster.Claim{ID: "a", Owner: strings.Repeat("ä", 70_000) + "\xc3"}),
-		"one of another kind":              store.Create(&cluster.SecretData{ID: "a\xff"}),
-		"no ID":                            store.Create(&cluster.Claim{}),
-		"another ID":                       {Kind: cluster.KindClaim, ID: "b", Parts: store.PartSpec, Value: &cluster.Claim{ID: "a"}},
+		"a text that is not UTF-8": store.Create(&cluster.Claim{ID: "a", Owner: "\xff"}),
+		"a long one": store.Create(&cluster.Claim{
+			ID:    "a",
+			Owner: strings.Repeat("ä", 70_000) + "\xc3",
+		}),
+		"one of another kind": store.Create(&cluster.SecretData{ID: "a\xff"}),
+		"no ID":               store.Create(&cluster.Claim{}),
+		"another ID": {
+			Kind:  cluster.KindClaim,
+			ID:    "b",
+			Parts: store.PartSpec,
+			Value: &cluster.Claim{ID: "a"},
+		},
 		"a deletion of what was not there": store.Delete(&cluster.Claim{ID: "a"}),
 	} {
 		if _, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{c}}}); err == nil {
 			t.Errorf("%s: it was proposed: %v", name, errs)
 		}
 	}
+
 	if s.Index() != 0 {
 		t.Errorf("%d entries were proposed", s.Index())
 	}
+
 	for _, n := range []int{0, 23, 24, 255, 256, 65_535, 65_536} {
 		id := fmt.Sprint(n)
-		if _, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Create(&cluster.SecretData{ID: id, Data: bytes.Repeat([]byte{0xff}, n)})}}}); err != nil || errs[0] != nil {
+		if _, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Create(&cluster.SecretData{
+			ID:   id,
+			Data: bytes.Repeat([]byte{0xff}, n),
+		})}}}); err != nil || errs[0] != nil {
 			t.Errorf("%d bytes: %v %v", n, err, errs)
 		}
 	}

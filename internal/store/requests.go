@@ -34,11 +34,13 @@ func (r *requests) note(index uint64, id string) {
 	if r.ids == nil {
 		r.ids = map[string]struct{}{}
 	}
+
 	if len(r.order) == maxRequests {
 		delete(r.ids, r.order[0].id)
 		r.since = r.order[0].index
 		r.order = r.order[1:]
 	}
+
 	r.ids[id] = struct{}{}
 	r.order = append(r.order, request{id, index})
 }

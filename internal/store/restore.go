@@ -27,9 +27,11 @@ func (in *interned) decodeAll(batch []snapshotRecord) ([]cluster.Object, error) 
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return out, all.Wait()
 }
 
@@ -37,6 +39,7 @@ func (in *interned) restore(r *snapshotRecord) (cluster.Object, error) {
 	if cluster.New(r.Kind) == nil {
 		return nil, fmt.Errorf("the snapshot has a record of unknown kind %q", strings.ToValidUTF8(string(r.Kind), "?"))
 	}
+
 	o, err := in.decode(r.Kind, r.Data)
 	if err != nil {
 		return nil, fmt.Errorf("reading a %s of the snapshot: %w", r.Kind, err)
@@ -44,6 +47,7 @@ func (in *interned) restore(r *snapshotRecord) (cluster.Object, error) {
 	if o.Key() == "" {
 		return nil, fmt.Errorf("the snapshot has a %s without an ID", r.Kind)
 	}
+
 	return o, nil
 }
 
@@ -57,6 +61,7 @@ func (s *Store) Restore(r io.Reader) error {
 	if h.Format != snapshotFormat {
 		return fmt.Errorf("the snapshot has format %d; this version of Shoal reads format %d", h.Format, snapshotFormat)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, l, known := newTables(), loads{}, newInterned(math.MaxInt)
@@ -71,16 +76,19 @@ func (s *Store) Restore(r io.Reader) error {
 				break
 			}
 		}
+
 		records, err := known.decodeAll(batch[:n])
 		if err != nil {
 			return err
 		}
+
 		for _, o := range records {
 			old := t.get(o.Kind(), o.Key())
 			l.change(old, o)
 			t.put(old, o)
 		}
 	}
+
 	l.write(t)
 	s.tables = t
 	s.at, s.requests = time.Time{}, requests{since: h.Index}

@@ -49,6 +49,7 @@ func (m memo) encodable(o cluster.Object) (any, error) {
 	if !ok {
 		return o, nil
 	}
+
 	k := keyOf(&t.Spec)
 	b, ok := m[k]
 	if !ok {
@@ -56,8 +57,10 @@ func (m memo) encodable(o cluster.Object) (any, error) {
 		if b, err = encMode.Marshal(t.Spec); err != nil {
 			return nil, err
 		}
+
 		m[k] = b
 	}
+
 	return taskOut{t, b}, nil
 }
 
@@ -87,7 +90,12 @@ type interned struct {
 const maxInterned = 10_000
 
 func newInterned(limit int) *interned {
-	return &interned{limit: limit, specs: map[string]*swarm.TaskSpec{}, labels: map[string]map[string]string{}, texts: map[string]string{}}
+	return &interned{
+		limit:  limit,
+		specs:  map[string]*swarm.TaskSpec{},
+		labels: map[string]map[string]string{},
+		texts:  map[string]string{},
+	}
 }
 
 // decode reads a record of a known kind.
@@ -96,24 +104,29 @@ func (in *interned) decode(k cluster.Kind, data []byte) (cluster.Object, error) 
 		o := cluster.New(k)
 		return o, decMode.Unmarshal(data, o)
 	}
+
 	t := &cluster.Task{}
 	w := taskIn{Task: t}
 	if err := decMode.Unmarshal(data, &w); err != nil {
 		return nil, err
 	}
+
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	spec, err := sharedValue(in.specs, w.Spec, in.limit)
 	if err != nil {
 		return nil, err
 	}
+
 	labels, err := sharedValue(in.labels, w.Labels, in.limit)
 	if err != nil {
 		return nil, err
 	}
+
 	if spec != nil {
 		t.Spec = *spec
 	}
+
 	t.Labels = labels
 	in.share(t)
 	return t, nil
@@ -134,9 +147,11 @@ func (in *interned) share(t *cluster.Task) {
 			if len(in.texts) >= in.limit {
 				clear(in.texts)
 			}
+
 			in.texts[*s] = *s
 			continue
 		}
+
 		*s = known
 	}
 }
@@ -146,6 +161,7 @@ func sharedValue[T any](known map[string]T, data []byte, limit int) (v T, err er
 	if len(data) == 0 {
 		return v, nil
 	}
+
 	v, ok := known[string(data)]
 	if ok {
 		return v, nil
@@ -153,9 +169,11 @@ func sharedValue[T any](known map[string]T, data []byte, limit int) (v T, err er
 	if err := decMode.Unmarshal(data, &v); err != nil {
 		return v, err
 	}
+
 	if len(known) >= limit {
 		clear(known)
 	}
+
 	known[string(data)] = v
 	return v, nil
 }

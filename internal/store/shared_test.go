@@ -20,7 +20,10 @@ func shared(id string, spec swarm.TaskSpec) *cluster.Task {
 // Tasks whose specification is encoded once for all have the encoding that each has by itself, also where specifications
 // differ in one part only.
 func TestWhatIsEncodedOnceIsEncodedTheSame(t *testing.T) {
-	spec := swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}, Networks: []swarm.NetworkAttachmentConfig{{Target: "n1"}, {Target: "n2"}}}
+	spec := swarm.TaskSpec{
+		ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"},
+		Networks:      []swarm.NetworkAttachmentConfig{{Target: "n1"}, {Target: "n2"}},
+	}
 	fewer, forced, placed, bare := spec, spec, spec, swarm.TaskSpec{}
 	fewer.Networks = spec.Networks[:1]
 	forced.ForceUpdate = 1
@@ -32,14 +35,17 @@ func TestWhatIsEncodedOnceIsEncodedTheSame(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := Marshal(v)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if want, err := Marshal(k); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("task %d: %x, by itself %x (%v)", i, got, want, err)
 		}
 	}
+
 	if len(m) != 5 {
 		t.Errorf("%d specifications were encoded, there are 5", len(m))
 	}
@@ -54,10 +60,12 @@ func TestTasksShareWhatIsEqual(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o, err := in.decode(cluster.KindTask, b)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return o.(*cluster.Task)
 	}
 	spec := func(image string) swarm.TaskSpec {
@@ -67,14 +75,17 @@ func TestTasksShareWhatIsEqual(t *testing.T) {
 	if a.Spec.ContainerSpec != b.Spec.ContainerSpec || a.ID != "a" || b.ID != "b" {
 		t.Error("two tasks of one specification do not share it")
 	}
+
 	if c.Spec.ContainerSpec.Image != "hello:2" {
 		t.Errorf("the other specification is %+v", c.Spec.ContainerSpec)
 	}
+
 	n := a.Clone().(*cluster.Task)
 	n.Spec.ContainerSpec.Image, n.Labels["a"] = "other", "other"
 	if b.Spec.ContainerSpec.Image != "hello:1" || b.Labels["a"] != "b" {
 		t.Errorf("a change of a clone is seen in another task: %+v", b)
 	}
+
 	if d := decode(shared("d", spec("hello:3"))); d.Spec.ContainerSpec.Image != "hello:3" || len(in.specs) != 1 {
 		t.Errorf("%+v, with %d remembered of at most 2", d.Spec.ContainerSpec, len(in.specs))
 	}
@@ -85,17 +96,23 @@ func TestAStatusTravelsAlone(t *testing.T) {
 	k := shared("t", swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a-long-name-of-an-image"}})
 	k.Version.Index, k.StateVersion = 7, 8
 	k.Status.State = swarm.TaskStateRunning
-	data, _, err := encodeEntry(&entry{At: time.Unix(1, 0), Groups: []Group{{Changes: []Change{PutState(k)}}}}, newInterned(1))
+	data, _, err := encodeEntry(&entry{
+		At:     time.Unix(1, 0),
+		Groups: []Group{{Changes: []Change{PutState(k)}}},
+	}, newInterned(1))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if bytes.Contains(data, []byte("a-long-name-of-an-image")) {
 		t.Error("the entry has the specification")
 	}
+
 	e, err := decodeEntry(data, newInterned(1))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := e.Groups[0].Changes[0]
 	if got := c.Value.(*cluster.Task); got.Status.State != swarm.TaskStateRunning || c.ExpectState != 8 || got.ID != "t" {
 		t.Errorf("%+v", c)

@@ -27,10 +27,12 @@ func Get[T cluster.Object](s *Snapshot, id string) (T, bool) {
 	if id == "" {
 		return zero, false
 	}
+
 	o := s.t.get(zero.Kind(), id)
 	if o == nil {
 		return zero, false
 	}
+
 	return o.(T), true
 }
 
@@ -191,6 +193,7 @@ func (s *Snapshot) Persist(w io.Writer) error {
 	if err := enc.Encode(snapshotHeader{snapshotFormat, s.index, s.at}); err != nil {
 		return err
 	}
+
 	m := memo{}
 	for _, k := range cluster.Kinds() {
 		for o := range s.t.list(k, "", "") {
@@ -198,6 +201,7 @@ func (s *Snapshot) Persist(w io.Writer) error {
 			if err != nil {
 				return err
 			}
+
 			data, err := Marshal(v)
 			if err != nil {
 				return err
@@ -207,5 +211,6 @@ func (s *Snapshot) Persist(w io.Writer) error {
 			}
 		}
 	}
+
 	return enc.Encode(snapshotRecord{})
 }

@@ -58,7 +58,13 @@ type Store struct {
 
 // New returns an empty store without a proposer.
 func New() *Store {
-	return &Store{tables: newTables(), changed: make(chan struct{}), watchers: map[*Watcher]struct{}{}, known: newInterned(maxInterned), underway: newUnderway()}
+	return &Store{
+		tables:   newTables(),
+		changed:  make(chan struct{}),
+		watchers: map[*Watcher]struct{}{},
+		known:    newInterned(maxInterned),
+		underway: newUnderway(),
+	}
 }
 
 // SetProposer says where writes go from now on.
@@ -93,13 +99,16 @@ func (s *Store) nowLocked() time.Time {
 	if s.wall != nil {
 		wall = s.wall()
 	}
+
 	if s.at.IsZero() {
 		return wall.UTC().Round(0)
 	}
+
 	passed := now.Sub(s.atSince)
 	if t := s.at.Add(passed - passed/catchUp); t.After(wall) {
 		return t.UTC().Round(0)
 	}
+
 	return wall.UTC().Round(0)
 }
 
@@ -119,6 +128,7 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 		if have >= index {
 			return nil
 		}
+
 		select {
 		case <-ch:
 		case <-ctx.Done():
@@ -151,6 +161,7 @@ func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) 
 		if len(tx.changes) == 0 {
 			return tx.index, nil
 		}
+
 		index, errs, err := s.Propose(ctx, []Group{{Changes: tx.changes}})
 		if err != nil {
 			return 0, err
@@ -158,8 +169,10 @@ func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) 
 		if errs[0] == nil {
 			return index, nil
 		}
+
 		conflict = errs[0]
 	}
+
 	return 0, fmt.Errorf("update out of sequence: %w", conflict)
 }
 
@@ -172,6 +185,7 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 	if p == nil {
 		return 0, nil, ErrNotLeader
 	}
+
 	data, own, err := encodeEntry(&entry{At: s.Now(), Request: requestOf(ctx), Groups: groups}, s.known)
 	if err != nil {
 		return 0, nil, err
@@ -179,6 +193,7 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 	if len(data) > maxEntry {
 		return 0, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), maxEntry)
 	}
+
 	s.underway.add(data, own)
 	r, err := p.Propose(ctx, data)
 	s.underway.take(data) // whoever applies it from now on reads it
@@ -188,6 +203,7 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 	if r.Err != nil {
 		return 0, nil, r.Err
 	}
+
 	return r.Index, r.Groups, nil
 }
 

@@ -27,10 +27,17 @@ func fullTask(id string) *cluster.Task {
 	delay := 5 * time.Second
 	t := &cluster.Task{}
 	t.ID, t.ServiceID, t.Slot, t.NodeID = id, "svc", 3, "n1"
-	t.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1", Env: []string{"A=1"}, Labels: map[string]string{"a": "b"}}
+	t.Spec.ContainerSpec = &swarm.ContainerSpec{
+		Image:  "hello:1",
+		Env:    []string{"A=1"},
+		Labels: map[string]string{"a": "b"},
+	}
 	t.Spec.RestartPolicy = &swarm.RestartPolicy{Delay: &delay}
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateRunning, Timestamp: time.Unix(1, 123456789).UTC()}
-	t.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: "net"}, Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")}}}
+	t.NetworksAttachments = []swarm.NetworkAttachment{{
+		Network:   swarm.Network{ID: "net"},
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")},
+	}}
 	t.StartAt = time.Unix(2, 5).UTC()
 	return t
 }
@@ -53,32 +60,39 @@ func TestRecordsSurviveTheLogAndASnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var buf bytes.Buffer
 	if err := s.Snapshot().Persist(&buf); err != nil {
 		t.Fatal(err)
 	}
+
 	other := store.New()
 	if err := other.Restore(&buf); err != nil {
 		t.Fatal(err)
 	}
+
 	if other.Index() != s.Index() {
 		t.Errorf("index %d, want %d", other.Index(), s.Index())
 	}
+
 	for _, st := range []*store.Store{s, other} {
 		got, ok := store.Get[*cluster.Task](st.Snapshot(), "t1")
 		if !ok {
 			t.Fatal("the task is gone")
 		}
+
 		ignore := cmpopts.IgnoreFields(swarm.Meta{}, "Version", "CreatedAt", "UpdatedAt")
 		addr := cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })
 		ip := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
 		if d := cmp.Diff(fullTask("t1"), got, ignore, addr, ip, cmpopts.IgnoreFields(cluster.Task{}, "StateVersion")); d != "" {
 			t.Error(d)
 		}
+
 		w, ok := st.Snapshot().ServiceByName("web")
 		if !ok || w.Spec.Mode.Replicated == nil || w.Spec.Mode.Replicated.Replicas == nil || *w.Spec.Mode.Replicated.Replicas != 0 {
 			t.Errorf("zero replicas did not survive: %+v", w)
 		}
+
 		if g, _ := st.Snapshot().ServiceByName("glob"); g.Spec.Mode.Global == nil {
 			t.Error("global mode did not survive")
 		}
@@ -91,6 +105,7 @@ func TestStatusesDoNotDisturbPlans(t *testing.T) {
 	if _, err := s.Update(ctx, func(tx *store.Tx) error { tx.Write(store.Create(fullTask("t1"))); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	old, _ := store.Get[*cluster.Task](s.Snapshot(), "t1")
 	plan := old.Clone().(*cluster.Task)
 	plan.DesiredState = swarm.TaskStateShutdown
@@ -103,10 +118,12 @@ func TestStatusesDoNotDisturbPlans(t *testing.T) {
 			t.Fatalf("change %d: %v %v", i, err, errs)
 		}
 	}
+
 	got, _ := store.Get[*cluster.Task](s.Snapshot(), "t1")
 	if got.Status.State != swarm.TaskStateFailed || got.DesiredState != swarm.TaskStateShutdown {
 		t.Errorf("state %s, desired %s", got.Status.State, got.DesiredState)
 	}
+
 	_, errs, err := s.Propose(ctx, []store.Group{{Changes: []store.Change{store.PutState(status)}}})
 	var conflict *store.ConflictError
 	if err != nil || !errors.As(errs[0], &conflict) {
@@ -125,13 +142,16 @@ func TestGroupsApplyWholeOrNotAtAll(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if errs[0] != nil || errs[1] == nil || errs[2] != nil {
 		t.Errorf("%v", errs)
 	}
+
 	var ids []string
 	for c := range store.List[*cluster.Claim](s.Snapshot()) {
 		ids = append(ids, c.ID)
 	}
+
 	if d := cmp.Diff([]string{"a", "b", "d"}, ids); d != "" {
 		t.Error(d)
 	}
@@ -144,16 +164,19 @@ func TestWatcherMissesNothing(t *testing.T) {
 	if snap.Index() != 0 {
 		t.Fatal(snap.Index())
 	}
+
 	for range 3 {
 		id := cluster.NewID()
 		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(&cluster.Claim{ID: id})); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	events, index, err := w.Next(t.Context())
 	if err != nil || len(events) != 3 || index != s.Index() {
 		t.Errorf("%v %d %v", events, index, err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, err := w.Next(ctx); !errors.Is(err, context.Canceled) {
@@ -166,15 +189,18 @@ func TestRestoreRefusesDamage(t *testing.T) {
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(fullTask("t1"))); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	var buf bytes.Buffer
 	if err := s.Snapshot().Persist(&buf); err != nil {
 		t.Fatal(err)
 	}
+
 	for n := range buf.Len() {
 		if err := s.Restore(bytes.NewReader(buf.Bytes()[:n])); err == nil {
 			t.Fatalf("a snapshot cut at %d of %d bytes was taken", n, buf.Len())
 		}
 	}
+
 	if _, ok := store.Get[*cluster.Task](s.Snapshot(), "t1"); !ok {
 		t.Error("a refused snapshot changed the store")
 	}
@@ -188,14 +214,17 @@ func TestTasksComeInTheOrderOfTheirSlots(t *testing.T) {
 			task.Slot = slot
 			tx.Write(store.Create(task))
 		}
+
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	var got []int
 	for task := range s.Snapshot().TasksByService("svc") {
 		got = append(got, task.Slot)
 	}
+
 	if d := cmp.Diff([]int{1, 2, 2, 10, 300, 70_000}, got); d != "" {
 		t.Error(d)
 	}

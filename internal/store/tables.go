@@ -63,12 +63,14 @@ func newSchema() (s tableSet) {
 				if t := o.(*cluster.Task); len(t.NetworksAttachments) > 0 && !t.Ended() {
 					return byAttached
 				}
+
 				return ""
 			}},
 			{name: byHeld, of: func(o cluster.Object) string {
 				if o.(*cluster.Task).Held() {
 					return byHeld
 				}
+
 				return ""
 			}},
 		},
@@ -78,12 +80,22 @@ func newSchema() (s tableSet) {
 				if len(o.(*cluster.Service).Unmet()) > 0 {
 					return byWaiting
 				}
+
 				return ""
 			}},
 		},
-		cluster.KindNetwork: {{name: byName, of: func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name }}},
-		cluster.KindSecret:  {{name: byName, of: func(o cluster.Object) string { return o.(*cluster.Secret).Spec.Name }}},
-		cluster.KindConfig:  {{name: byName, of: func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name }}},
+		cluster.KindNetwork: {{
+			name: byName,
+			of:   func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name },
+		}},
+		cluster.KindSecret: {{
+			name: byName,
+			of:   func(o cluster.Object) string { return o.(*cluster.Secret).Spec.Name },
+		}},
+		cluster.KindConfig: {{
+			name: byName,
+			of:   func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name },
+		}},
 	}
 	for _, k := range cluster.Kinds() {
 		t := table{kind: k, id: s.trees}
@@ -93,8 +105,10 @@ func newSchema() (s tableSet) {
 			s.trees++
 			t.indexes = append(t.indexes, i)
 		}
+
 		s.tables = append(s.tables, t)
 	}
+
 	return s
 }
 
@@ -131,20 +145,28 @@ func (t *table) tree(index string) int {
 	if index == "" {
 		return t.id
 	}
+
 	for _, i := range t.indexes {
 		if i.name == index {
 			return i.tree
 		}
 	}
+
 	panic("store: records of kind " + string(t.kind) + " have no index " + index)
 }
 
 // newTables are empty tables that may be written to.
 func newTables() *tables {
-	t := &tables{trees: make([]*tree, schema.trees), own: make([]bool, schema.trees), loads: &btree.Map[string, *Load]{}, copying: &sync.Mutex{}}
+	t := &tables{
+		trees:   make([]*tree, schema.trees),
+		own:     make([]bool, schema.trees),
+		loads:   &btree.Map[string, *Load]{},
+		copying: &sync.Mutex{},
+	}
 	for i := range t.trees {
 		t.trees[i], t.own[i] = btree.NewMap[string, cluster.Object](degree), true
 	}
+
 	return t
 }
 
@@ -152,7 +174,12 @@ func newTables() *tables {
 func (t *tables) fork() *tables {
 	t.copying.Lock()
 	defer t.copying.Unlock()
-	return &tables{trees: append([]*tree(nil), t.trees...), own: make([]bool, len(t.trees)), loads: t.loads.Copy(), copying: t.copying}
+	return &tables{
+		trees:   append([]*tree(nil), t.trees...),
+		own:     make([]bool, len(t.trees)),
+		loads:   t.loads.Copy(),
+		copying: t.copying,
+	}
 }
 
 // publish ends the writing. Who publishes the store's tables holds its lock.
@@ -198,9 +225,11 @@ func (t *tables) put(old, o cluster.Object) {
 		if old != nil {
 			was = i.key(old)
 		}
+
 		if was != "" && was != is {
 			t.writable(i.tree).Delete(was)
 		}
+
 		if is != "" {
 			t.writable(i.tree).Set(is, o)
 		}
@@ -225,14 +254,17 @@ func (i *index) key(o cluster.Object) string {
 	if v == "" {
 		return ""
 	}
+
 	if t, ok := o.(*cluster.Task); ok {
 		service, slot := t.ServiceID, [4]byte{}
 		if i.name == byService {
 			service = ""
 		}
+
 		binary.BigEndian.PutUint32(slot[:], uint32(t.Slot))
 		return v + "\x00" + service + string(slot[:]) + t.ID
 	}
+
 	return v + "\x00" + o.Key()
 }
 
@@ -246,6 +278,7 @@ func (t *tables) list(k cluster.Kind, index, prefix string) iter.Seq[cluster.Obj
 			tr = tr.Copy()
 			t.copying.Unlock()
 		}
+
 		tr.Ascend(prefix, func(key string, o cluster.Object) bool { return strings.HasPrefix(key, prefix) && yield(o) })
 	}
 }

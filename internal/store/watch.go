@@ -74,6 +74,7 @@ func (s *Store) notify(index uint64, events []Event) {
 	if len(events) == 0 {
 		return
 	}
+
 	for w := range s.watchers {
 		w.mu.Lock()
 		w.queue = append(w.queue, events)

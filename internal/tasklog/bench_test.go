@@ -23,16 +23,24 @@ import (
 type talkers int
 
 func (talkers) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {
-	return &container.InspectResponse{ID: name, Config: &container.Config{Labels: map[string]string{"com.docker.swarm.task.id": name}}}, nil
+	return &container.InspectResponse{
+		ID:     name,
+		Config: &container.Config{Labels: map[string]string{"com.docker.swarm.task.id": name}},
+	}, nil
 }
 
 func (n talkers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
 	line := []byte("a line of a log that is about as long as the lines of logs are wont to be, with a date\n")
 	for i := range int(n) {
-		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000, int64(i)*1000), Line: line}); err != nil {
+		if err := each(engine.LogLine{
+			Stream: "stdout",
+			Time:   time.Unix(1700000000, int64(i)*1000),
+			Line:   line,
+		}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -49,14 +57,19 @@ func BenchmarkManyLines(b *testing.B) {
 		for i := range tasks {
 			t := &cluster.Task{}
 			t.ID, t.ServiceID, t.NodeID = fmt.Sprint("t", i), "svc", "n1"
-			t.Status = swarm.TaskStatus{State: swarm.TaskStateRunning, ContainerStatus: &swarm.ContainerStatus{ContainerID: t.ID}}
+			t.Status = swarm.TaskStatus{
+				State:           swarm.TaskStateRunning,
+				ContainerStatus: &swarm.ContainerStatus{ContainerID: t.ID},
+			}
 			tx.Write(store.Create(t))
 		}
+
 		return nil
 	})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	c := control.New(nil)
 	c.Activate(&control.Manager{NodeID: "m1", Store: s, ReadBarrier: func(context.Context) error { return nil }})
 	h := tasklog.Handler(talkers(lines))
@@ -68,10 +81,16 @@ func BenchmarkManyLines(b *testing.B) {
 		r.URL.Host = srv.Listener.Addr().String()
 		return http.DefaultTransport.RoundTrip(r)
 	})
-	reader := &tasklog.Reader{Tasks: c, Reach: func(context.Context, string) (http.RoundTripper, error) { return to, nil }}
+	reader := &tasklog.Reader{
+		Tasks: c,
+		Reach: func(context.Context, string) (http.RoundTripper, error) { return to, nil },
+	}
 	for b.Loop() {
 		got := 0
-		err := reader.TaskLogs(b.Context(), control.LogsOf{Service: "web"}, engine.LogOptions{Stdout: true, Tail: -1}, func(bool) {}, func(control.TaskLine) error {
+		err := reader.TaskLogs(b.Context(), control.LogsOf{Service: "web"}, engine.LogOptions{
+			Stdout: true,
+			Tail:   -1,
+		}, func(bool) {}, func(control.TaskLine) error {
 			got++
 			return nil
 		})
@@ -79,6 +98,7 @@ func BenchmarkManyLines(b *testing.B) {
 			b.Fatalf("%d lines, %v", got, err)
 		}
 	}
+
 	b.ReportMetric(float64(b.N)*tasks*lines/b.Elapsed().Seconds(), "lines/s")
 }
 

@@ -34,15 +34,18 @@ func Handler(c Containers) http.Handler {
 			http.Error(w, "only managers may read the logs of tasks", http.StatusForbidden)
 			return
 		}
+
 		if r.Method != http.MethodPost || r.URL.Path != Path {
 			http.NotFound(w, r)
 			return
 		}
+
 		req, err := decodeRequest(w, r)
 		if err != nil {
 			http.Error(w, "reading a request for a log: "+err.Error(), http.StatusBadRequest)
 			return
 		}
+
 		in, err := c.Inspect(r.Context(), req.ContainerID)
 		if err == nil && (in.Config == nil || in.Config.Labels[labelTask] != req.TaskID) {
 			err = errdefs.ErrNotFound.WithMessage("container " + req.ContainerID + " is not of task " + req.TaskID)
@@ -52,9 +55,11 @@ func Handler(c Containers) http.Handler {
 			if errdefs.IsNotFound(err) {
 				status = http.StatusNotFound
 			}
+
 			http.Error(w, err.Error(), status)
 			return
 		}
+
 		send(w, func(each func(engine.LogLine) error) error {
 			return c.Logs(r.Context(), in.ID, req.Options, each)
 		})
@@ -72,6 +77,7 @@ func send(w http.ResponseWriter, read func(each func(engine.LogLine) error) erro
 		if l.Stream == "stderr" {
 			kind = recordStderr
 		}
+
 		buf = appendRecord(buf[:0], kind, l.Time, l.Line)
 		return s.write(buf)
 	})
@@ -80,6 +86,7 @@ func send(w http.ResponseWriter, read func(each func(engine.LogLine) error) erro
 	} else {
 		buf = appendRecord(buf[:0], recordEnd, time.Time{}, nil)
 	}
+
 	_ = s.write(buf) // the manager is gone if this fails, as if the flush does
 	s.close()
 }
@@ -100,10 +107,12 @@ func (s *sender) write(b []byte) error {
 	if _, err := s.w.Write(b); err != nil {
 		return err
 	}
+
 	if !s.armed {
 		s.armed = true
 		time.AfterFunc(flushAfter, s.flush)
 	}
+
 	return nil
 }
 

@@ -51,10 +51,19 @@ func (r *Reader) TaskLogs(ctx context.Context, of control.LogsOf, o engine.LogOp
 		return err
 	}
 	defer feed.Close()
+
 	open(feed.TTY)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m := &merger{r: r, feed: feed, opts: o, each: each, in: make(chan arrival), seen: map[string]bool{}, warned: map[string]time.Time{}}
+	m := &merger{
+		r:      r,
+		feed:   feed,
+		opts:   o,
+		each:   each,
+		in:     make(chan arrival),
+		seen:   map[string]bool{},
+		warned: map[string]time.Time{},
+	}
 	return m.run(ctx)
 }
 
@@ -87,6 +96,7 @@ func (m *merger) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	m.take(ctx, tasks)
 	m.begun = true
 	var more chan news
@@ -101,6 +111,7 @@ func (m *merger) run(ctx context.Context) error {
 			m.watch(ctx, more)
 		}()
 	}
+
 	for {
 		wait, err := m.emit()
 		if err != nil {
@@ -109,10 +120,12 @@ func (m *merger) run(ctx context.Context) error {
 		if len(m.open) == 0 && len(m.heads) == 0 && more == nil {
 			return m.incomplete()
 		}
+
 		var timer <-chan time.Time
 		if wait > 0 {
 			timer = time.After(wait)
 		}
+
 		select {
 		case a := <-m.in:
 			m.arrive(a)
@@ -120,6 +133,7 @@ func (m *merger) run(ctx context.Context) error {
 			if n.err != nil {
 				return n.err
 			}
+
 			m.take(ctx, n.tasks)
 			if n.last {
 				more = nil
@@ -141,6 +155,7 @@ func (m *merger) watch(ctx context.Context, out chan<- news) {
 		case <-ctx.Done():
 			return
 		}
+
 		if n.last || n.err != nil {
 			return
 		}
@@ -157,20 +172,32 @@ func (m *merger) take(ctx context.Context, tasks []*cluster.Task) {
 		if m.opts.Follow && cluster.Before(t.Status.State, swarm.TaskStateRunning) {
 			continue // it is told again when it runs
 		}
+
 		m.seen[t.ID] = true
 		name, down, member := m.feed.Node(t.NodeID)
 		if !member && t.Ended() {
 			continue // its log went with its node
 		}
+
 		if len(m.open) >= maxTasks {
 			m.omitted++
 			continue
 		}
-		s := &source{r: m.r, task: t, opts: m.opts, out: m.in, took: make(chan struct{}, 1), since: time.Now(), patient: settleOpen}
+
+		s := &source{
+			r:       m.r,
+			task:    t,
+			opts:    m.opts,
+			out:     m.in,
+			took:    make(chan struct{}, 1),
+			since:   time.Now(),
+			patient: settleOpen,
+		}
 		s.node, s.down = name, down
 		if m.begun { // all that it wrote is new
 			s.opts.Tail = -1
 		}
+
 		m.open = append(m.open, s)
 		go s.run(ctx)
 	}
@@ -189,6 +216,7 @@ func (m *merger) arrive(a arrival) {
 			s.took <- struct{}{}
 			return
 		}
+
 		m.warned[s.task.NodeID] = time.Now()
 		s.head = []control.TaskLine{s.line(engine.LogLine{Stream: "stderr", Time: m.r.now(), Line: []byte(a.warning)})}
 		heap.Push(&m.heads, s)
@@ -206,6 +234,7 @@ func (m *merger) emit() (time.Duration, error) {
 		if wait := m.wait(); wait != 0 {
 			return max(wait, 0), nil
 		}
+
 		// As long as a source has the oldest line, the others need not be looked at.
 		s := m.heads[0]
 		var bound time.Time
@@ -214,6 +243,7 @@ func (m *merger) emit() (time.Duration, error) {
 				bound = m.heads[i].head[0].Time
 			}
 		}
+
 		for {
 			l := s.head[0]
 			s.head = s.head[1:]
@@ -224,14 +254,17 @@ func (m *merger) emit() (time.Duration, error) {
 				break
 			}
 		}
+
 		if len(s.head) > 0 {
 			heap.Fix(&m.heads, 0)
 			continue
 		}
+
 		heap.Pop(&m.heads)
 		s.since, s.patient = time.Now(), settle
 		s.took <- struct{}{}
 	}
+
 	return 0, nil
 }
 
@@ -244,6 +277,7 @@ func (m *merger) wait() time.Duration {
 	if !m.opts.Follow {
 		return -1
 	}
+
 	var longest time.Duration
 	now := time.Now()
 	for _, s := range m.open {
@@ -251,6 +285,7 @@ func (m *merger) wait() time.Duration {
 			longest = max(longest, s.patient-now.Sub(s.since))
 		}
 	}
+
 	return longest
 }
 
@@ -259,9 +294,11 @@ func (m *merger) incomplete() error {
 	if m.omitted > 0 {
 		m.whys = append(m.whys, fmt.Sprintf("%d more tasks have logs, and at most %d are read at a time", m.omitted, maxTasks))
 	}
+
 	if len(m.whys) == 0 {
 		return nil
 	}
+
 	slices.Sort(m.whys)
 	return errdefs.ErrUnavailable.WithMessage("warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
 		strings.Join(slices.Compact(m.whys), ", "))

@@ -92,21 +92,28 @@ func (s *source) read(ctx context.Context) string {
 		case errdefs.IsPermissionDenied(err):
 			return fmt.Sprintf("node %s: %s", s.node, err)
 		}
+
 		now := time.Now()
 		if broken.IsZero() || s.last != before || s.equal != first {
 			broken, said, again = now, false, againMin
 		}
+
 		if s.down || now.Sub(broken) >= patience {
 			text := fmt.Sprintf("node %s is not available: %s", s.node, err)
 			if !s.opts.Follow {
 				return text
 			}
+
 			if !said {
 				said = true
-				s.tell(ctx, arrival{from: s, warning: "shoal: the log of this task cannot be read now, and is tried again: " + text + "\n"})
+				s.tell(ctx, arrival{
+					from:    s,
+					warning: "shoal: the log of this task cannot be read now, and is tried again: " + text + "\n",
+				})
 				s.wait(ctx)
 			}
 		}
+
 		select {
 		case <-time.After(again):
 		case <-ctx.Done():
@@ -116,7 +123,12 @@ func (s *source) read(ctx context.Context) string {
 }
 
 func (s *source) line(l engine.LogLine) control.TaskLine {
-	return control.TaskLine{LogLine: l, NodeID: s.task.NodeID, ServiceID: s.task.ServiceID, TaskID: s.task.ID}
+	return control.TaskLine{
+		LogLine:   l,
+		NodeID:    s.task.NodeID,
+		ServiceID: s.task.ServiceID,
+		TaskID:    s.task.ID,
+	}
 }
 
 // wait waits until the merger has used up what it got.
@@ -136,14 +148,17 @@ func (s *source) stream(ctx context.Context) error {
 	if !s.last.IsZero() { // go on behind the last line
 		o.Since, o.Tail, skip = s.last, -1, s.equal
 	}
+
 	body, err := s.open(ctx, o)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
+
 	if !s.tell(ctx, arrival{from: s}) {
 		return context.Cause(ctx)
 	}
+
 	br := bufio.NewReaderSize(body, 32<<10)
 	var batch []control.TaskLine
 	size, pending := 0, false // pending: the merger has a batch
@@ -154,10 +169,12 @@ func (s *source) stream(ctx context.Context) error {
 				skip--
 				continue
 			}
+
 			skip = 0
 			if !l.Time.Equal(s.last) {
 				s.last, s.equal = l.Time, 0
 			}
+
 			s.equal++
 			batch = append(batch, s.line(l))
 			size += len(l.Line) + 100
@@ -165,22 +182,27 @@ func (s *source) stream(ctx context.Context) error {
 				continue
 			}
 		}
+
 		if len(batch) > 0 {
 			if pending {
 				s.wait(ctx)
 			}
+
 			if !s.tell(ctx, arrival{from: s, lines: batch}) {
 				return context.Cause(ctx)
 			}
+
 			batch, size, pending = nil, 0, true
 		}
 		if err != nil {
 			if pending {
 				s.wait(ctx)
 			}
+
 			if err == io.EOF {
 				return nil
 			}
+
 			return err
 		}
 	}
@@ -192,10 +214,16 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 	if err != nil {
 		return nil, err
 	}
-	b, err := json.Marshal(request{TaskID: s.task.ID, ContainerID: s.task.Status.ContainerStatus.ContainerID, Options: o})
+
+	b, err := json.Marshal(request{
+		TaskID:      s.task.ID,
+		ContainerID: s.task.Status.ContainerStatus.ContainerID,
+		Options:     o,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	late := time.AfterFunc(openTimeout, cancel)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+Path, bytes.NewReader(b))
@@ -203,6 +231,7 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 		cancel()
 		return nil, err
 	}
+
 	resp, err := rt.RoundTrip(req)
 	if !late.Stop() && err == nil {
 		resp.Body.Close()
@@ -212,6 +241,7 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 		cancel()
 		return nil, err
 	}
+
 	if resp.StatusCode == http.StatusOK {
 		return &body{resp.Body, cancel}, nil
 	}
@@ -222,6 +252,7 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 	if class := classes[resp.StatusCode]; class != nil {
 		return nil, fmt.Errorf("%s: %w", message, class)
 	}
+
 	return nil, fmt.Errorf("it answered %s: %s", resp.Status, message)
 }
 

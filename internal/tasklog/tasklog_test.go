@@ -40,9 +40,20 @@ type lab struct {
 }
 
 func newLab(t *testing.T, nodes ...string) *lab {
-	l := &lab{T: t, store: store.New(), control: control.New(nil), engines: map[string]*fake.Engine{}, links: map[string]*memhttp.Link{}, down: map[string]bool{}}
+	l := &lab{
+		T:       t,
+		store:   store.New(),
+		control: control.New(nil),
+		engines: map[string]*fake.Engine{},
+		links:   map[string]*memhttp.Link{},
+		down:    map[string]bool{},
+	}
 	store.NewLocal(l.store)
-	l.control.Activate(&control.Manager{NodeID: "m1", Store: l.store, ReadBarrier: func(context.Context) error { return nil }})
+	l.control.Activate(&control.Manager{
+		NodeID:      "m1",
+		Store:       l.store,
+		ReadBarrier: func(context.Context) error { return nil },
+	})
 	l.write(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Swarm{}))
 		s := &cluster.Service{}
@@ -62,9 +73,11 @@ func newLab(t *testing.T, nodes ...string) *lab {
 		if err := e.Pull(t.Context(), "hello:1", engine.PullOptions{}, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		l.engines[id] = e
 		l.connect(id)
 	}
+
 	return l
 }
 
@@ -72,7 +85,10 @@ func (l *lab) connect(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.down[node] = false
-	l.links[node] = memhttp.Dial(l, tasklog.Handler(l.engines[node]), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
+	l.links[node] = memhttp.Dial(l, tasklog.Handler(l.engines[node]), link.Peer{
+		NodeID: "m1",
+		Role:   swarm.NodeRoleManager,
+	})
 }
 
 // cut breaks the connection; with away, the node cannot be reached until connect.
@@ -108,7 +124,11 @@ func (l *lab) run(task, node, command string) string {
 	l.Helper()
 	e := l.engines[node]
 	id, _, err := e.Create(l.Context(), engine.Spec{
-		Config:     &container.Config{Image: "hello:1", Cmd: strings.Fields(command), Labels: map[string]string{"com.docker.swarm.task.id": task}},
+		Config: &container.Config{
+			Image:  "hello:1",
+			Cmd:    strings.Fields(command),
+			Labels: map[string]string{"com.docker.swarm.task.id": task},
+		},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 	})
 	if err == nil {
@@ -117,10 +137,14 @@ func (l *lab) run(task, node, command string) string {
 	if err != nil {
 		l.Fatal(err)
 	}
+
 	l.write(func(tx *store.Tx) {
 		t := &cluster.Task{ServiceName: "web"}
 		t.ID, t.ServiceID, t.NodeID, t.Slot, t.DesiredState = task, "svc", node, 1, swarm.TaskStateRunning
-		t.Status = swarm.TaskStatus{State: swarm.TaskStateRunning, ContainerStatus: &swarm.ContainerStatus{ContainerID: id}}
+		t.Status = swarm.TaskStatus{
+			State:           swarm.TaskStateRunning,
+			ContainerStatus: &swarm.ContainerStatus{ContainerID: id},
+		}
 		tx.Write(store.Create(t))
 	})
 	return id
@@ -194,12 +218,15 @@ func TestLinesOfTwoNodesAreInTheOrderOfTime(t *testing.T) {
 		if d := cmp.Diff([]string{"a 1", "b 2", "a 3", "b 4", "a 5", "b 6"}, got); d != "" || err != nil {
 			t.Errorf("%v %s", err, d)
 		}
+
 		if got, err = l.logs(t.Context(), control.LogsOf{Service: "svc"}, engine.LogOptions{Tail: 1}); !slices.Equal(got, []string{"a 5", "b 6"}) || err != nil {
 			t.Errorf("the last lines: %q, %v", got, err)
 		}
+
 		if got, err = l.logs(t.Context(), control.LogsOf{Task: "b"}, all); !slices.Equal(got, []string{"b 2", "b 4", "b 6"}) || err != nil {
 			t.Errorf("one task: %q, %v", got, err)
 		}
+
 		for _, of := range []control.LogsOf{{Service: "none"}, {Task: "none"}} {
 			if _, err := l.logs(t.Context(), of, all); !errdefs.IsNotFound(err) {
 				t.Errorf("%+v: %v", of, err)
@@ -219,19 +246,23 @@ func TestManyLinesOfManyTasks(t *testing.T) {
 				steps = append(steps, fmt.Sprintf("print %d", j), "sleep 100ms")
 				want = append(want, fmt.Sprintf("%s %d", id, j))
 			}
+
 			l.run(id, []string{"n1", "n2"}[i%2], strings.Join(steps, "; "))
 			time.Sleep(time.Millisecond)
 		}
+
 		time.Sleep(time.Minute)
 		got, err := l.logs(t.Context(), control.LogsOf{Service: "web"}, all)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i := 1; i < len(got); i++ {
 			if i%40 != 0 && got[i] < got[i-1] {
 				t.Fatalf("line %d is %q after %q", i, got[i], got[i-1])
 			}
 		}
+
 		slices.Sort(got)
 		slices.Sort(want)
 		if d := cmp.Diff(want, got); d != "" {
@@ -256,6 +287,7 @@ func TestFollow(t *testing.T) {
 		if err := <-f.done; !errors.Is(err, context.Canceled) {
 			t.Errorf("a client that went: %v", err)
 		}
+
 		// The follow of one task ends with it.
 		l.run("d", "n2", "print x; sleep 5s; exit 1")
 		one := l.follow(control.LogsOf{Task: "d"}, all)
@@ -285,12 +317,14 @@ func TestABrokenConnectionLosesAndDoublesNothing(t *testing.T) {
 		if got := f.have(); len(got) != 4 || !strings.Contains(got[3], "node host-n1 (n1) is not available: no manager has a connection to it") {
 			t.Errorf("while it is away: %q", got)
 		}
+
 		l.connect("n1")
 		time.Sleep(20 * time.Second)
 		got := f.have()
 		if len(got) == 6 {
 			got = slices.Delete(got, 3, 4)
 		}
+
 		if d := cmp.Diff([]string{"a 1", "a 1", "a 2", "a 3", "a 4"}, got); d != "" {
 			t.Error(d)
 		}
@@ -306,11 +340,15 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 		if err := l.engines["n1"].Remove(t.Context(), gone, true); err != nil {
 			t.Fatal(err)
 		}
+
 		l.cut("n2", true)
 		l.write(func(tx *store.Tx) { // a task of a node that was removed
 			t := &cluster.Task{}
 			t.ID, t.ServiceID, t.NodeID = "d", "svc", "n9"
-			t.Status = swarm.TaskStatus{State: swarm.TaskStateOrphaned, ContainerStatus: &swarm.ContainerStatus{ContainerID: "x"}}
+			t.Status = swarm.TaskStatus{
+				State:           swarm.TaskStateOrphaned,
+				ContainerStatus: &swarm.ContainerStatus{ContainerID: "x"},
+			}
 			tx.Write(store.Create(t))
 		})
 		l.run("e", "n2", "print there, too; sleep")
@@ -320,9 +358,11 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 			"node host-n2 (n2) is not available: no manager has a connection to it" {
 			t.Errorf("%q, %v", got, err)
 		}
+
 		if d := time.Since(began); d > 10*time.Second {
 			t.Errorf("it took %s", d)
 		}
+
 		// Followed, it is said once, whatever number of tasks the node has.
 		f := l.follow(control.LogsOf{Service: "web"}, all)
 		time.Sleep(20 * time.Second)
@@ -341,7 +381,10 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			path, body string
 			status     int
 		}{
-			"a worker":          {link.Peer{NodeID: "n2", Role: swarm.NodeRoleWorker}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
+			"a worker": {link.Peer{
+				NodeID: "n2",
+				Role:   swarm.NodeRoleWorker,
+			}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
 			"nobody":            {link.Peer{}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
 			"another task":      {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"TaskID":"b","ContainerID":"` + id + `"}`, 404},
 			"no task":           {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"ContainerID":"` + id + `"}`, 400},
@@ -356,10 +399,12 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			if err != nil || resp.StatusCode != c.status {
 				t.Errorf("%s: %+v, %v", name, resp, err)
 			}
+
 			if err == nil {
 				resp.Body.Close()
 			}
 		}
+
 		time.Sleep(time.Second) // the server hears out who sends too much
 	})
 }
@@ -370,30 +415,44 @@ func TestAnyBytes(t *testing.T) {
 	for i := range every {
 		every[i] = byte(i)
 	}
+
 	var want [][]byte
 	for i := range 40 {
 		want = append(want, slices.Repeat([]byte{byte('a' + i%26)}, 64<<10), every, []byte{0}, []byte("\xff\xfe\n"), slices.Repeat([]byte{0x1b, 0, 1, 0}, 16<<10))
 	}
+
 	for name, follow := range map[string]bool{"once": false, "followed": true} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, "n1")
 			l.run("t1", "n1", "sleep")
 			l.run("t2", "n1", "sleep")
-			link := memhttp.Dial(t, tasklog.Handler(writers{l.engines["n1"], want}), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
-			r := &tasklog.Reader{Tasks: l.control, Reach: func(context.Context, string) (http.RoundTripper, error) { return link, nil }}
+			link := memhttp.Dial(t, tasklog.Handler(writers{l.engines["n1"], want}), link.Peer{
+				NodeID: "m1",
+				Role:   swarm.NodeRoleManager,
+			})
+			r := &tasklog.Reader{
+				Tasks: l.control,
+				Reach: func(context.Context, string) (http.RoundTripper, error) { return link, nil },
+			}
 			got := map[string][][]byte{}
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			err := r.TaskLogs(ctx, control.LogsOf{Service: "web"}, engine.LogOptions{Stdout: true, Follow: follow, Tail: -1}, func(bool) {}, func(line control.TaskLine) error {
+			err := r.TaskLogs(ctx, control.LogsOf{Service: "web"}, engine.LogOptions{
+				Stdout: true,
+				Follow: follow,
+				Tail:   -1,
+			}, func(bool) {}, func(line control.TaskLine) error {
 				got[line.TaskID] = append(got[line.TaskID], line.Line)
 				if follow && len(got["t1"]) == len(want) && len(got["t2"]) == len(want) {
 					cancel()
 				}
+
 				return nil
 			})
 			if err != nil && !follow {
 				t.Fatal(err)
 			}
+
 			for _, task := range []string{"t1", "t2"} {
 				if !slices.EqualFunc(got[task], want, slices.Equal) {
 					t.Errorf("%s: %d lines of %d, or others", task, len(got[task]), len(want))
@@ -411,9 +470,14 @@ type writers struct {
 
 func (w writers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
 	for i, line := range w.lines {
-		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000+int64(i), 0), Line: line}); err != nil {
+		if err := each(engine.LogLine{
+			Stream: "stdout",
+			Time:   time.Unix(1700000000+int64(i), 0),
+			Line:   line,
+		}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

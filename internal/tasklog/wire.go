@@ -69,10 +69,12 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return engine.LogLine{}, errCut
 	}
+
 	n := binary.BigEndian.Uint32(head[9:])
 	if n > maxLine {
 		return engine.LogLine{}, fmt.Errorf("the node sent a line of %d bytes, at most %d", n, maxLine)
 	}
+
 	l := engine.LogLine{Time: time.Unix(0, int64(binary.BigEndian.Uint64(head[1:]))).UTC()}
 	if n <= uint32(r.Size()) {
 		l.Line = make([]byte, n)
@@ -85,6 +87,7 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 			return l, errCut
 		}
 	}
+
 	switch head[0] {
 	case recordStdout:
 		l.Stream = "stdout"
@@ -97,6 +100,7 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 	default:
 		return l, fmt.Errorf("the node sent an unknown record %d", head[0])
 	}
+
 	return l, nil
 }
 

@@ -23,10 +23,12 @@ func FuzzReadRecord(f *testing.F) {
 			if err != nil {
 				return
 			}
+
 			if len(l.Line) > len(data) || l.Stream != "stdout" && l.Stream != "stderr" {
 				t.Fatalf("%q gives %+v", data, l)
 			}
 		}
+
 		t.Fatalf("%q never ends", data)
 	})
 }
@@ -39,15 +41,18 @@ func TestAStreamWithoutAnEndWasCutOff(t *testing.T) {
 	if l, err := readRecord(r); err != nil || l.Stream != "stderr" || !l.Time.Equal(at) || !bytes.Equal(l.Line, long) {
 		t.Fatalf("%s, %v", l.Stream, err)
 	}
+
 	if _, err := readRecord(r); err != io.EOF {
 		t.Errorf("the end is %v", err)
 	}
+
 	for _, n := range []int{0, 5, headerSize, 50_000, len(whole) - 1} {
 		r := bufio.NewReader(bytes.NewReader(whole[:n]))
 		_, err := readRecord(r)
 		if err == nil {
 			_, err = readRecord(r)
 		}
+
 		if !errors.Is(err, errCut) {
 			t.Errorf("cut after %d bytes: %v", n, err)
 		}

@@ -52,6 +52,7 @@ func factsOf(t *cluster.Task, n Node) *facts {
 	if t.Slot != 0 {
 		f.Task.Slot = strconv.Itoa(t.Slot)
 	}
+
 	f.Task.Name = t.ServiceName + "." + f.Task.Slot + "." + t.ID
 	return f
 }
@@ -71,6 +72,7 @@ func Container(t *cluster.Task, n Node) (*swarm.ContainerSpec, error) {
 	if c.Hostname, err = expand(f, c.Hostname, nil); err != nil {
 		return nil, fmt.Errorf("expanding hostname failed: %w", err)
 	}
+
 	return &c, nil
 }
 
@@ -91,9 +93,15 @@ func Check(spec *swarm.ServiceSpec) error {
 	if spec.TaskTemplate.ContainerSpec == nil {
 		return nil
 	}
+
 	t := &cluster.Task{ServiceName: spec.Name}
 	t.ID, t.ServiceID, t.Slot, t.Labels, t.Spec = "taskid", "serviceid", 1, spec.Labels, spec.TaskTemplate
-	_, err := Container(t, Node{ID: "nodeid", Hostname: "nodehostname", OS: "os", Architecture: "architecture"})
+	_, err := Container(t, Node{
+		ID:           "nodeid",
+		Hostname:     "nodehostname",
+		OS:           "os",
+		Architecture: "architecture",
+	})
 	return err
 }
 
@@ -101,18 +109,22 @@ func expandEnv(f *facts, env []string) ([]string, error) {
 	if !templated(env...) {
 		return env, nil
 	}
+
 	out := make([]string, len(env))
 	for i, kv := range env {
 		key, value, has := strings.Cut(kv, "=")
 		if out[i] = kv; !has {
 			continue
 		}
+
 		v, err := expand(f, value, nil)
 		if err != nil {
 			return nil, fmt.Errorf("expanding env %q: %w", kv, err)
 		}
+
 		out[i] = key + "=" + v
 	}
+
 	return out, nil
 }
 
@@ -126,22 +138,28 @@ func expandMounts(f *facts, mounts []mount.Mount) ([]mount.Mount, error) {
 		if m.Target, err = expand(f, m.Target, nil); err != nil {
 			return nil, fmt.Errorf("expanding mount target %q: %w", m.Target, err)
 		}
+
 		if m.VolumeOptions != nil {
 			v := *m.VolumeOptions
 			if v.Labels, err = expandMap(f, v.Labels); err != nil {
 				return nil, fmt.Errorf("expanding volume labels: %w", err)
 			}
+
 			if v.DriverConfig != nil {
 				d := *v.DriverConfig
 				if d.Options, err = expandMap(f, d.Options); err != nil {
 					return nil, fmt.Errorf("expanding volume driver config: %w", err)
 				}
+
 				v.DriverConfig = &d
 			}
+
 			m.VolumeOptions = &v
 		}
+
 		out = append(out, m)
 	}
+
 	return out, nil
 }
 
@@ -149,6 +167,7 @@ func expandMap(f *facts, in map[string]string) (map[string]string, error) {
 	if in == nil {
 		return nil, nil
 	}
+
 	out := make(map[string]string, len(in))
 	for k, v := range in {
 		var err error
@@ -156,6 +175,7 @@ func expandMap(f *facts, in map[string]string) (map[string]string, error) {
 			return nil, fmt.Errorf("expanding map entry %q=%q: %w", k, v, err)
 		}
 	}
+
 	return out, nil
 }
 
@@ -195,6 +215,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 	if err != nil {
 		return nil, false, err
 	}
+
 	s, err := expand(factsOf(t, n), string(payload), template.FuncMap{
 		"secret": func(target string) (string, error) {
 			secret = true
@@ -206,6 +227,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 					return string(b), nil
 				}
 			}
+
 			return "", fmt.Errorf("secret target %s not found", target)
 		},
 		"config": func(target string) (string, error) {
@@ -217,6 +239,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 					return string(b), nil
 				}
 			}
+
 			return "", fmt.Errorf("config target %s not found", target)
 		},
 		"env": func(name string) string {
@@ -225,6 +248,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 					return v
 				}
 			}
+
 			return ""
 		},
 	})
@@ -236,16 +260,19 @@ func expand(f *facts, text string, more template.FuncMap) (string, error) {
 	if !templated(text) {
 		return text, nil
 	}
+
 	w := &work{left: maxWork}
 	tmpl, err := template.New("expansion").Option("missingkey=error").Funcs(w.functions()).Funcs(more).Parse(text)
 	if err != nil {
 		return "", err
 	}
+
 	w.count(tmpl)
 	out := &bounded{}
 	if err := tmpl.Execute(out, f); err != nil {
 		return "", err
 	}
+
 	return out.b.String(), nil
 }
 

@@ -22,15 +22,31 @@ func task() *cluster.Task {
 		Hostname: "{{.Node.Hostname}}-{{.Task.Slot}}",
 		Mounts: []mount.Mount{{
 			Type: mount.TypeVolume, Source: "data-{{.Task.Slot}}", Target: "/{{.Service.Name}}",
-			VolumeOptions: &mount.VolumeOptions{Labels: map[string]string{"of": "{{.Service.ID}}"}, DriverConfig: &mount.Driver{Options: map[string]string{"o": "{{.Node.ID}}"}}},
+			VolumeOptions: &mount.VolumeOptions{
+				Labels:       map[string]string{"of": "{{.Service.ID}}"},
+				DriverConfig: &mount.Driver{Options: map[string]string{"o": "{{.Node.ID}}"}},
+			},
 		}},
-		Secrets: []*swarm.SecretReference{{SecretID: "sec1", SecretName: "pass", File: &swarm.SecretReferenceFileTarget{Name: "password"}}},
-		Configs: []*swarm.ConfigReference{{ConfigID: "con1", ConfigName: "page", File: &swarm.ConfigReferenceFileTarget{Name: "/etc/page"}}},
+		Secrets: []*swarm.SecretReference{{
+			SecretID:   "sec1",
+			SecretName: "pass",
+			File:       &swarm.SecretReferenceFileTarget{Name: "password"},
+		}},
+		Configs: []*swarm.ConfigReference{{
+			ConfigID:   "con1",
+			ConfigName: "page",
+			File:       &swarm.ConfigReferenceFileTarget{Name: "/etc/page"},
+		}},
 	}
 	return t
 }
 
-var node = template.Node{ID: "n1", Hostname: "host1", OS: "linux", Architecture: "x86_64"}
+var node = template.Node{
+	ID:           "n1",
+	Hostname:     "host1",
+	OS:           "linux",
+	Architecture: "x86_64",
+}
 
 func files() template.Files {
 	get := func(want, data string) func(string) ([]byte, bool) {
@@ -46,19 +62,25 @@ func TestContainer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := *task().Spec.ContainerSpec
 	want.Env = []string{"NAME=web.3.t1", "PLAIN=x", "UNSET"}
 	want.Hostname = "host1-3"
 	want.Mounts = []mount.Mount{{
 		Type: mount.TypeVolume, Source: "data-3", Target: "/web",
-		VolumeOptions: &mount.VolumeOptions{Labels: map[string]string{"of": "s1"}, DriverConfig: &mount.Driver{Options: map[string]string{"o": "n1"}}},
+		VolumeOptions: &mount.VolumeOptions{
+			Labels:       map[string]string{"of": "s1"},
+			DriverConfig: &mount.Driver{Options: map[string]string{"o": "n1"}},
+		},
 	}}
 	if d := cmp.Diff(&want, got); d != "" {
 		t.Error(d)
 	}
+
 	if d := cmp.Diff(before.(*cluster.Task).Spec, in.Spec); d != "" {
 		t.Errorf("the task was changed: %s", d)
 	}
+
 	in.Slot = 0
 	if got, err = template.Container(in, node); err != nil || got.Hostname != "host1-n1" {
 		t.Errorf("a task of a global service: %q, %v", got.Hostname, err)
@@ -77,6 +99,7 @@ func TestPayloads(t *testing.T) {
 		if err != nil || string(got) != want {
 			t.Errorf("%s gives %q, %v", text, got, err)
 		}
+
 		if got, err = template.Secret(task(), node, files(), []byte(text)); err != nil || string(got) != want {
 			t.Errorf("as a secret %s gives %q, %v", text, got, err)
 		}
@@ -105,11 +128,13 @@ func TestTemplatesThatCannotBe(t *testing.T) {
 			}
 		})
 	}
+
 	spec := &swarm.ServiceSpec{}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Hostname: "{{.Nothing}}"}
 	if err := template.Check(spec); err == nil || !strings.HasPrefix(err.Error(), "expanding hostname failed: ") {
 		t.Errorf("a bad host name: %v", err)
 	}
+
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Env: []string{`A={{secret "password"}}`}}
 	if err := template.Check(spec); err == nil || !strings.Contains(err.Error(), `function "secret" not defined`) {
 		t.Errorf("a secret in the environment: %v", err)
@@ -133,6 +158,7 @@ func TestErrorsShowNoSecret(t *testing.T) {
 		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", text, err)
 		}
+
 		_, err = template.Secret(task(), node, files(), []byte("top "+text+" {{ secretstuff"))
 		if err == nil || strings.Contains(err.Error(), "stuff") {
 			t.Errorf("a secret that is no template: %v", err)
@@ -144,12 +170,14 @@ func FuzzPayload(f *testing.F) {
 	for _, s := range []string{`{{.Service.Name}}`, `{{env "NAME"}}{{secret "password"}}`, `{{range 9}}{{.}}{{end}}`, doubling(), `{{with $x := print "a"}}{{$x}}{{end}}`, `{{block "a" .}}{{break}}{{end}}`} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		a, errA := template.Config(task(), node, files(), text)
 		b, errB := template.Secret(task(), node, files(), text)
 		if (errA == nil) != (errB == nil) || !bytes.Equal(a, b) && errA == nil {
 			t.Fatalf("%q: %q, %v and %q, %v", text, a, errA, b, errB)
 		}
+
 		if errB != nil && strings.Contains(errB.Error(), "hunter2") {
 			t.Fatalf("%q: %v", text, errB)
 		}

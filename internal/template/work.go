@@ -56,6 +56,7 @@ func (w *work) functions() template.FuncMap {
 			if len(s) == 0 {
 				return "", nil
 			}
+
 			return w.result(strings.Join(s[1:], s[0]))
 		},
 		"print":    counted(fmt.Sprint),
@@ -67,6 +68,7 @@ func (w *work) functions() template.FuncMap {
 			if !narrow(format) {
 				return "", errWidth
 			}
+
 			return w.result(fmt.Sprintf(format, args...))
 		},
 	}
@@ -77,6 +79,7 @@ func narrow(format string) bool {
 	if len(format) > maxFormat {
 		return false
 	}
+
 	digits, in := 0, false
 	for _, c := range format {
 		switch {
@@ -95,6 +98,7 @@ func narrow(format string) bool {
 			in = false
 		}
 	}
+
 	return true
 }
 
@@ -113,6 +117,7 @@ func countList(l *parse.ListNode, step parse.Node) {
 	if l == nil {
 		return
 	}
+
 	for _, n := range l.Nodes {
 		switch n := n.(type) {
 		case *parse.IfNode:
@@ -126,5 +131,6 @@ func countList(l *parse.ListNode, step parse.Node) {
 			countList(n.ElseList, step)
 		}
 	}
+
 	l.Nodes = append([]parse.Node{step}, l.Nodes...)
 }

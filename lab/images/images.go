@@ -47,6 +47,7 @@ func Hello(version, program string) (Image, error) {
 	if err != nil {
 		return Image{}, err
 	}
+
 	img, err := build([]entry{
 		dir("etc"), file("etc/passwd", 0o644, []byte("root:x:0:0:root:/:/hello\nnobody:x:65534:65534:nobody:/:/hello\n")),
 		dir("tmp", 0o1777), file("hello", 0o755, bin),
@@ -65,10 +66,12 @@ func Busybox(program string) (Image, error) {
 	if err != nil {
 		return Image{}, fmt.Errorf("%w (the package busybox-static brings it)", err)
 	}
+
 	applets, err := exec.Command(program, "--list").Output()
 	if err != nil {
 		return Image{}, fmt.Errorf("%s --list: %w", program, err)
 	}
+
 	entries := []entry{
 		dir("bin"), file("bin/busybox", 0o755, bin),
 		dir("dev"), dir("etc"),
@@ -82,6 +85,7 @@ func Busybox(program string) (Image, error) {
 			entries = append(entries, link("bin/"+filepath.Base(a), "busybox"))
 		}
 	}
+
 	img, err := build(entries, v1.Config{
 		Cmd: []string{"sh"},
 		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
@@ -104,11 +108,21 @@ func dir(name string, mode ...int64) entry {
 }
 
 func file(name string, mode int64, data []byte) entry {
-	return entry{header: tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: mode, Size: int64(len(data))}, data: data}
+	return entry{header: tar.Header{
+		Typeflag: tar.TypeReg,
+		Name:     name,
+		Mode:     mode,
+		Size:     int64(len(data)),
+	}, data: data}
 }
 
 func link(name, target string) entry {
-	return entry{header: tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target, Mode: 0o777}}
+	return entry{header: tar.Header{
+		Typeflag: tar.TypeSymlink,
+		Name:     name,
+		Linkname: target,
+		Mode:     0o777,
+	}}
 }
 
 // build makes an image of one layer for this machine's platform.
@@ -124,25 +138,30 @@ func build(entries []entry, config v1.Config) (v1.Image, error) {
 			return nil, fmt.Errorf("%s: %w", e.header.Name, err)
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
+
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(buf.Bytes())), nil
 	}, tarball.WithMediaType(types.OCILayer), tarball.WithCompressedCaching)
 	if err != nil {
 		return nil, err
 	}
+
 	img := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	img, err = mutate.Append(img, mutate.Addendum{Layer: layer, History: v1.History{
 		Created: v1.Time{Time: epoch}, CreatedBy: "shoal lab images"}})
 	if err != nil {
 		return nil, err
 	}
+
 	cf, err := img.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	cf = cf.DeepCopy()
 	cf.Created, cf.Config = v1.Time{Time: epoch}, config
 	cf.OS, cf.Architecture = "linux", runtime.GOARCH
@@ -159,19 +178,23 @@ func Write(dir string, i Image) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	final := filepath.Join(dir, strings.ReplaceAll(i.Name, ":", "-"))
 	tmp, err := os.MkdirTemp(dir, ".new-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(tmp)
+
 	if err := os.Chmod(tmp, 0o755); err != nil {
 		return err
 	}
+
 	p, err := layout.Write(tmp, empty.Index)
 	if err != nil {
 		return err
 	}
+
 	err = p.AppendImage(i.Image, layout.WithPlatform(v1.Platform{OS: "linux", Architecture: runtime.GOARCH}),
 		layout.WithAnnotations(map[string]string{annotationRef: full.TagStr(), annotationName: full.Name()}))
 	if err != nil {
@@ -180,6 +203,7 @@ func Write(dir string, i Image) error {
 	if err := os.RemoveAll(final); err != nil {
 		return err
 	}
+
 	return os.Rename(tmp, final)
 }
 
@@ -192,29 +216,35 @@ func Read(dir string) ([]Image, error) {
 	if len(indexes) == 0 {
 		return nil, fmt.Errorf("no images in %s: make images makes them", dir)
 	}
+
 	var images []Image
 	for _, f := range indexes {
 		idx, err := layout.ImageIndexFromPath(filepath.Dir(f))
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f, err)
 		}
+
 		m, err := idx.IndexManifest()
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f, err)
 		}
+
 		for _, d := range m.Manifests {
 			full, err := fullName(d.Annotations[annotationName])
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f, err)
 			}
+
 			img, err := idx.Image(d.Digest)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f, err)
 			}
+
 			familiar := strings.TrimPrefix(full.RepositoryStr(), "library/") + ":" + full.TagStr()
 			images = append(images, Image{Name: familiar, Image: img})
 		}
 	}
+
 	return images, nil
 }
 

@@ -45,20 +45,25 @@ func TestReproducible(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			b, err := tt.make(fakeBusybox)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			c, err := tt.make(fakeBusybox + "# changed\n")
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if a.Name != tt.name {
 				t.Errorf("name %q", a.Name)
 			}
+
 			if digest(t, a) != digest(t, b) {
 				t.Error("the same program made two digests")
 			}
+
 			if digest(t, a) == digest(t, c) {
 				t.Error("another program made the same digest")
 			}
@@ -75,27 +80,34 @@ func TestLayout(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := Write(dir, i); err != nil {
 			t.Fatal(err)
 		}
+
 		want[i.Name] = digest(t, i)
 	}
+
 	all, err := Read(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if len(all) != len(want) {
 		t.Errorf("%d images, want %d", len(all), len(want))
 	}
+
 	for _, i := range all {
 		if want[i.Name] != digest(t, i) {
 			t.Errorf("%s has digest %s, want %q", i.Name, digest(t, i), want[i.Name])
 		}
 	}
+
 	var buf bytes.Buffer
 	if err := Tar(&buf, filepath.Join(dir, "hello-1")); err != nil {
 		t.Fatal(err)
 	}
+
 	found := map[string]bool{}
 	for r := tar.NewReader(&buf); ; {
 		h, err := r.Next()
@@ -105,13 +117,16 @@ func TestLayout(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		found[h.Name] = true
 	}
+
 	for _, f := range []string{"oci-layout", "index.json"} {
 		if !found[f] {
 			t.Errorf("no %s in the tar stream", f)
 		}
 	}
+
 	if _, err := Read(t.TempDir()); err == nil {
 		t.Error("an empty folder has images")
 	}

@@ -40,10 +40,12 @@ func run(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	root, err := lab.FindRoot()
 	if err != nil {
 		return err
 	}
+
 	l, err := lab.Open(root)
 	if err != nil {
 		return err
@@ -51,13 +53,16 @@ func run(ctx context.Context) (err error) {
 	if err := l.CheckBuilt(); err != nil {
 		return err
 	}
+
 	if *peer {
 		docker, err := bench.Docker(ctx, filepath.Join(root, "bin", "peer"))
 		if err != nil {
 			return fmt.Errorf("%w (with -peer=false Shoal is measured alone)", err)
 		}
+
 		o.Sides = []bench.Side{{Name: "Shoal"}, docker}
 	}
+
 	if !*keep {
 		tidy := bench.Tidy()
 		defer func() {
@@ -66,7 +71,12 @@ func run(ctx context.Context) (err error) {
 			}
 		}()
 	}
-	r := &bench.Report{Command: "bench " + strings.Join(os.Args[1:], " "), When: time.Now(), Machine: bench.ThisMachine()}
+
+	r := &bench.Report{
+		Command: "bench " + strings.Join(os.Args[1:], " "),
+		When:    time.Now(),
+		Machine: bench.ThisMachine(),
+	}
 	interrupted := bench.Run(ctx, l, o, r)
 	if err := r.Print(os.Stdout); err != nil {
 		return err
@@ -74,13 +84,16 @@ func run(ctx context.Context) (err error) {
 	if interrupted != nil { // what there is has been shown, and is not kept
 		return interrupted
 	}
+
 	file, err := r.Save(*results)
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("\nkept in", file)
 	if len(r.Failed) > 0 {
 		return fmt.Errorf("%d measurements gave no figure", len(r.Failed))
 	}
+
 	return nil
 }

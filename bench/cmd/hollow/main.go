@@ -35,6 +35,7 @@ func run(ctx context.Context) error {
 	if len(os.Args) == 4 && os.Args[1] == scale.ManagerCommand {
 		return scale.RunManager(ctx, os.Args[2], os.Args[3])
 	}
+
 	o := scale.HollowOptions{Out: os.Stderr}
 	flag.IntVar(&o.Nodes, "nodes", 200, "how many nodes join")
 	flag.IntVar(&o.Services, "services", 10_000, "how many services there are")
@@ -48,13 +49,19 @@ func run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		c := exec.CommandContext(ctx, self, os.Args[1:]...)
 		c.Stdout, c.Stderr, c.Env = os.Stdout, os.Stderr, append(os.Environ(), alone+"=1")
 		c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
 		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS}
 		return c.Run()
 	}
-	r := &bench.Report{Command: "hollow " + strings.Join(os.Args[1:], " "), When: time.Now(), Machine: bench.ThisMachine()}
+
+	r := &bench.Report{
+		Command: "hollow " + strings.Join(os.Args[1:], " "),
+		When:    time.Now(),
+		Machine: bench.ThisMachine(),
+	}
 	err := scale.Hollow(ctx, o, r)
 	if perr := r.Print(os.Stdout); err != nil || perr != nil {
 		return errors.Join(err, perr)
@@ -62,10 +69,12 @@ func run(ctx context.Context) error {
 	if *results == "" {
 		return nil
 	}
+
 	file, err := r.Save(*results)
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("\nkept in", file)
 	return nil
 }

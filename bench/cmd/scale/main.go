@@ -42,39 +42,51 @@ func run(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if *profile != "" {
 		f, err := os.Create(*profile)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
+
 		if err := pprof.StartCPUProfile(f); err != nil {
 			return err
 		}
 		defer pprof.StopCPUProfile()
 	}
+
 	if *allocs != "" {
 		runtime.MemProfileRate = 64 << 10 // before anything large is made, as its doc asks
 	}
-	r := &bench.Report{Command: "scale " + strings.Join(os.Args[1:], " "), When: time.Now(), Machine: bench.ThisMachine()}
+
+	r := &bench.Report{
+		Command: "scale " + strings.Join(os.Args[1:], " "),
+		When:    time.Now(),
+		Machine: bench.ThisMachine(),
+	}
 	if err := scale.Planning(ctx, o, r); err != nil {
 		return err
 	}
+
 	if *allocs != "" {
 		if err := writeAllocs(*allocs); err != nil {
 			return err
 		}
 	}
+
 	if err := r.Print(os.Stdout); err != nil {
 		return err
 	}
 	if *results == "" {
 		return nil
 	}
+
 	file, err := r.Save(*results)
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("\nkept in", file)
 	return nil
 }

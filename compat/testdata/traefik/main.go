@@ -24,10 +24,12 @@ func main() {
 	if err := p.Init(); err != nil {
 		log.Fatal(err)
 	}
+
 	found := make(chan dynamic.Message)
 	if err := p.Provide(found, safe.NewPool(context.Background())); err != nil {
 		log.Fatal(err)
 	}
+
 	out := json.NewEncoder(os.Stdout)
 	for m := range found {
 		if err := out.Encode(m.Configuration.HTTP); err != nil {

@@ -103,6 +103,7 @@ func (c *conn) wait() error {
 	if ch == nil {
 		return nil
 	}
+
 	select {
 	case <-ch:
 		return nil

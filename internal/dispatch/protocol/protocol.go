@@ -133,17 +133,21 @@ func (m *Mesh) Resolve(old *network.Ingress) (*network.Ingress, error) {
 		if err := store.Unmarshal(m.Ingress, in); err != nil {
 			return nil, fmt.Errorf("reading the routing mesh: %w", err)
 		}
+
 		return in, nil
 	case m.Delta != nil:
 		if old == nil {
 			return nil, errors.New("a change of the routing mesh, but there is none")
 		}
+
 		d := &network.Delta{}
 		if err := store.Unmarshal(m.Delta, d); err != nil {
 			return nil, fmt.Errorf("reading a change of the routing mesh: %w", err)
 		}
+
 		return d.Apply(old), nil
 	}
+
 	return nil, nil
 }
 
@@ -152,12 +156,14 @@ func (f *Frame) ResolveOverlays(old []*network.Overlay) ([]*network.Overlay, err
 	if !f.Complete && len(f.Overlays)+len(f.OverlaysGone) == 0 {
 		return old, nil
 	}
+
 	all := map[string]*network.Overlay{}
 	if !f.Complete {
 		for _, o := range old {
 			all[o.ID] = o
 		}
 	}
+
 	for _, b := range f.Overlays {
 		o := &network.Overlay{}
 		if err := store.Unmarshal(b, o); err != nil {
@@ -166,11 +172,14 @@ func (f *Frame) ResolveOverlays(old []*network.Overlay) ([]*network.Overlay, err
 		if o.ID == "" {
 			return nil, errors.New("a network without an ID")
 		}
+
 		all[o.ID] = o
 	}
+
 	for _, id := range f.OverlaysGone {
 		delete(all, id)
 	}
+
 	return slices.SortedFunc(maps.Values(all), func(a, b *network.Overlay) int { return strings.Compare(a.ID, b.ID) }), nil
 }
 
@@ -272,6 +281,7 @@ func Encode(f *Frame) ([]byte, error) {
 	if len(b) > MaxFrame {
 		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", len(b), MaxFrame)
 	}
+
 	out := make([]byte, 4+len(b))
 	binary.BigEndian.PutUint32(out, uint32(len(b)))
 	copy(out[4:], b)
@@ -284,27 +294,33 @@ func Read(r io.Reader) (*Frame, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
+
 	n := binary.BigEndian.Uint32(head[:])
 	if n > MaxFrame {
 		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", n, MaxFrame)
 	}
+
 	// The buffer grows with what arrives, so that a length alone allocates nothing.
 	var buf bytes.Buffer
 	if _, err := io.CopyN(&buf, r, int64(n)); err != nil {
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}
+
 		return nil, err
 	}
+
 	f := &Frame{}
 	if err := store.Unmarshal(buf.Bytes(), f); err != nil {
 		return nil, fmt.Errorf("reading a frame: %w", err)
 	}
+
 	for _, t := range f.Tasks {
 		if t == nil || t.ID == "" {
 			return nil, errors.New("a frame has a task without an ID")
 		}
 	}
+
 	return f, nil
 }
 
@@ -328,10 +344,12 @@ func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*htt
 	if err != nil {
 		return nil, fmt.Errorf("encoding a request: %w", err)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://manager"+path, bytes.NewReader(b))
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header.Set("Content-Type", "application/cbor")
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
@@ -341,6 +359,7 @@ func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*htt
 		return resp, nil
 	}
 	defer resp.Body.Close()
+
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096))
 	return nil, &StatusError{resp.StatusCode, strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))}
 }
@@ -365,10 +384,12 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 	if err != nil {
 		return out, err
 	}
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxBeat))
 	if err = errors.Join(err, resp.Body.Close()); err != nil || len(b) == 0 { // a manager may have nothing to say
 		return out, err
 	}
+
 	return out, store.Unmarshal(b, &out)
 }
 

@@ -25,19 +25,34 @@ import (
 func sample(t testing.TB) *protocol.Frame {
 	in := &network.Ingress{
 		Subnet: netip.MustParsePrefix("10.0.0.0/24"), VNI: 4096, Port: 4789,
-		Nodes:     []network.Node{{ID: "n1", Index: 1, Underlay: netip.MustParseAddr("198.18.0.1"), Addr: netip.MustParseAddr("10.0.0.2")}},
+		Nodes: []network.Node{{
+			ID:       "n1",
+			Index:    1,
+			Underlay: netip.MustParseAddr("198.18.0.1"),
+			Addr:     netip.MustParseAddr("10.0.0.2"),
+		}},
 		Endpoints: []network.Endpoint{{Addr: netip.MustParseAddr("10.0.0.5"), NodeID: "n1"}},
 	}
 	b, err := store.Marshal(in)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	task := &cluster.Task{ServiceName: "web", StartAt: time.Unix(5, 7).UTC()}
 	task.ID, task.DesiredState = "a", swarm.TaskStateRunning
 	return &protocol.Frame{
-		Complete: true, Epoch: 2, Version: 9, Now: time.Unix(1, 2).UTC(), HeartbeatPeriod: time.Second,
-		Managers: []swarm.Peer{{NodeID: "m1", Addr: "198.18.0.1:2377"}}, Tasks: []*cluster.Task{task}, Removed: []string{"b"},
-		Mesh: &protocol.Mesh{Ingress: b},
+		Complete:        true,
+		Epoch:           2,
+		Version:         9,
+		Now:             time.Unix(1, 2).UTC(),
+		HeartbeatPeriod: time.Second,
+		Managers: []swarm.Peer{{
+			NodeID: "m1",
+			Addr:   "198.18.0.1:2377",
+		}},
+		Tasks:   []*cluster.Task{task},
+		Removed: []string{"b"},
+		Mesh:    &protocol.Mesh{Ingress: b},
 	}
 }
 
@@ -62,15 +77,18 @@ func TestFramesArriveAsTheyWere(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, want := range []*protocol.Frame{first, second} {
 		got, err := protocol.Read(&buf)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if d := cmp.Diff(want, got, byValue); d != "" {
 			t.Error(d)
 		}
 	}
+
 	if _, err := protocol.Read(&buf); err != io.EOF {
 		t.Errorf("at the end: %v", err)
 	}
@@ -95,8 +113,10 @@ func TestBadFrames(t *testing.T) {
 				if err := write(&buf, &protocol.Frame{Tasks: []*cluster.Task{{}}}); err != nil {
 					t.Fatal(err)
 				}
+
 				tc.data, tc.want = buf.Bytes(), "a frame has a task without an ID"
 			}
+
 			_, err := protocol.Read(bytes.NewReader(tc.data))
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("error %v, want %q", err, tc.want)
@@ -113,6 +133,7 @@ func TestALengthAloneAllocatesNothing(t *testing.T) {
 	if _, err := protocol.Read(bytes.NewReader(data)); err == nil {
 		t.Error("a frame of nothing was read")
 	}
+
 	runtime.ReadMemStats(&after)
 	got := after.TotalAlloc - before.TotalAlloc
 	if got > 64<<10 {
@@ -126,22 +147,27 @@ func TestMeshResolves(t *testing.T) {
 	if err != nil || in.VNI != 4096 {
 		t.Fatalf("%+v, %v", in, err)
 	}
+
 	next := *in
 	next.Endpoints = nil
 	b, err := store.Marshal(network.Diff(in, &next))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := (&protocol.Mesh{Delta: b}).Resolve(in)
 	if err != nil || network.Diff(got, &next) != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
+
 	if got, err := (&protocol.Mesh{}).Resolve(in); got != nil || err != nil {
 		t.Errorf("no mesh any more: %+v, %v", got, err)
 	}
+
 	if _, err := (&protocol.Mesh{Delta: b}).Resolve(nil); err == nil {
 		t.Error("a change of nothing was taken")
 	}
+
 	for _, m := range []protocol.Mesh{{Ingress: []byte("x")}, {Delta: []byte("x")}} {
 		if _, err := m.Resolve(in); err == nil {
 			t.Errorf("nonsense was taken: %+v", m)
@@ -164,11 +190,13 @@ func TestRequests(t *testing.T) {
 	if err := protocol.Post(t.Context(), rt, "/x", protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: "n1"}}}); err != nil {
 		t.Error(err)
 	}
+
 	var se *protocol.StatusError
 	err := protocol.Post(t.Context(), rt, "/x", protocol.StatusRequest{})
 	if !errors.As(err, &se) || se.Code != 503 || se.Text != "later" || protocol.Refused(err) {
 		t.Errorf("an answer to try again: %v", err)
 	}
+
 	err = protocol.Post(t.Context(), rt, "/x", strings.Repeat("x", protocol.MaxRequest+1))
 	if !protocol.Refused(err) || !strings.Contains(err.Error(), "too large") {
 		t.Errorf("a large request: %v", err)
@@ -187,6 +215,7 @@ func FuzzRead(f *testing.F) {
 	if err := write(&buf, sample(f)); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(buf.Bytes())
 	f.Add([]byte{0, 0, 0, 1, 0xa0})
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -194,14 +223,17 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if fr.Mesh != nil {
 			fr.Mesh.Resolve(nil)
 			fr.Mesh.Resolve(&network.Ingress{})
 		}
+
 		var out bytes.Buffer
 		if err := write(&out, fr); err != nil {
 			t.Fatalf("what was read cannot be written: %v", err)
 		}
+
 		if _, err := protocol.Read(&out); err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}

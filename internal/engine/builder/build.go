@@ -35,36 +35,50 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 		if err != nil {
 			return "", err
 		}
+
 		names = append(names, ref.String())
 	}
+
 	attrs, err := frontendAttrs(&o)
 	if err != nil {
 		return "", err
 	}
+
 	k, err := b.start()
 	if err != nil {
 		return "", err
 	}
+
 	if o.Remote == "" {
 		var done func()
 		attrs["context"], done = b.contexts.add(archive)
 		defer done()
 	}
+
 	opt := buildkit.SolveOpt{
 		Frontend: "dockerfile.v0", FrontendAttrs: attrs,
-		Exports: []buildkit.ExportEntry{{Type: buildkit.ExporterImage, Attrs: map[string]string{string(exptypes.OptKeyName): strings.Join(names, ",")}}},
+		Exports: []buildkit.ExportEntry{{
+			Type:  buildkit.ExporterImage,
+			Attrs: map[string]string{string(exptypes.OptKeyName): strings.Join(names, ",")},
+		}},
 		Session: []session.Attachable{authprovider.NewDockerAuthProvider(authprovider.DockerAuthProviderConfig{AuthConfigProvider: credentials(&o)})},
 	}
 	for _, from := range o.CacheFrom {
-		opt.CacheImports = append(opt.CacheImports, buildkit.CacheOptionsEntry{Type: "registry", Attrs: map[string]string{"ref": from}})
+		opt.CacheImports = append(opt.CacheImports, buildkit.CacheOptionsEntry{
+			Type:  "registry",
+			Attrs: map[string]string{"ref": from},
+		})
 	}
+
 	if o.Network == "host" {
 		opt.AllowedEntitlements = []string{string(entitlements.EntitlementNetworkHost)}
 	}
+
 	display, err := progressui.NewDisplay(report, progressui.PlainMode)
 	if err != nil {
 		return "", err
 	}
+
 	var (
 		status = make(chan *buildkit.SolveStatus)
 		result *buildkit.SolveResponse
@@ -82,8 +96,10 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
+
 		return "", buildError(err)
 	}
+
 	return result.ExporterResponse[exptypes.ExporterImageDigestKey], nil
 }
 
@@ -99,25 +115,31 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 	if o.Pull {
 		a["image-resolve-mode"] = "pull"
 	}
+
 	for key, value := range map[string]string{"context": o.Remote, "filename": o.Dockerfile, "target": o.Target} {
 		if value != "" {
 			a[key] = value
 		}
 	}
+
 	for name, value := range o.Args {
 		if value != nil {
 			a["build-arg:"+name] = *value
 		}
 	}
+
 	for name, value := range o.Labels {
 		a["label:"+name] = value
 	}
+
 	if o.NoCache {
 		a["no-cache"] = ""
 	}
+
 	if o.Platform != nil {
 		a["platform"] = platforms.FormatAll(*o.Platform)
 	}
+
 	switch o.Network {
 	case "", "default", "bridge":
 	case "none", "host":
@@ -125,32 +147,40 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 	default:
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "network mode %q not supported by a build: use default, none or host", o.Network)
 	}
+
 	if o.ShmSize > 0 {
 		a["shm-size"] = strconv.FormatInt(o.ShmSize, 10)
 	}
+
 	var hosts, limits []string
 	for _, h := range o.Hosts {
 		name, addr, ok := strings.Cut(h, ":")
 		if !ok || name == "" || addr == "" {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "bad format for add-host: %q", h)
 		}
+
 		hosts = append(hosts, name+"="+strings.Trim(addr, "[]"))
 	}
+
 	for _, u := range o.Ulimits {
 		limits = append(limits, fmt.Sprintf("%s=%d:%d", u.Name, u.Soft, u.Hard))
 	}
+
 	for key, values := range map[string][]string{"add-hosts": hosts, "ulimit": limits} {
 		if len(values) == 0 {
 			continue
 		}
+
 		var line strings.Builder
 		w := csv.NewWriter(&line)
 		if err := w.Write(values); err != nil {
 			return nil, err
 		}
+
 		w.Flush()
 		a[key] = strings.TrimSpace(line.String())
 	}
+
 	return a, nil
 }
 
@@ -160,12 +190,21 @@ func credentials(o *engine.BuildOptions) authprovider.AuthConfigProvider {
 		if host == authprovider.DockerHubRegistryHost {
 			host = authprovider.DockerHubConfigfileKey
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(o.Auth)) {
 			a := o.Auth[name]
 			if name == host || strings.TrimSuffix(strings.TrimPrefix(name, "https://"), "/") == host {
-				return types.AuthConfig{Username: a.Username, Password: a.Password, Auth: a.Auth, ServerAddress: a.ServerAddress, IdentityToken: a.IdentityToken, RegistryToken: a.RegistryToken}, nil
+				return types.AuthConfig{
+					Username:      a.Username,
+					Password:      a.Password,
+					Auth:          a.Auth,
+					ServerAddress: a.ServerAddress,
+					IdentityToken: a.IdentityToken,
+					RegistryToken: a.RegistryToken,
+				}, nil
 			}
 		}
+
 		return types.AuthConfig{}, nil
 	}
 }

@@ -88,6 +88,7 @@ func (b *Builder) Close() error {
 	if b.kit == nil {
 		return nil
 	}
+
 	k := b.kit
 	b.kit = nil
 	k.stop()
@@ -109,6 +110,7 @@ func (b *Builder) start() (*kit, error) {
 	if err := os.MkdirAll(b.cfg.steps(), 0o700); err != nil {
 		return nil, err
 	}
+
 	k := &kit{conns: newConns()}
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
@@ -120,6 +122,7 @@ func (b *Builder) start() (*kit, error) {
 		stop()
 		return nil, fmt.Errorf("start BuildKit: %w; its cache, %s, can be removed", err, b.cfg.Root)
 	}
+
 	k.server = grpc.NewServer(grpc.UnaryInterceptor(grpcerrors.UnaryServerInterceptor), grpc.StreamInterceptor(grpcerrors.StreamServerInterceptor),
 		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize), grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize))
 	k.control.Register(k.server)
@@ -134,6 +137,7 @@ func (b *Builder) start() (*kit, error) {
 		k.server.Stop()
 		return nil, errors.Join(fmt.Errorf("start BuildKit: %w", err), k.control.Close())
 	}
+
 	b.kit = k
 	return k, nil
 }

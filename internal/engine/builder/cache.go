@@ -21,7 +21,11 @@ const (
 // keep is the policy by which the cache is cleaned after builds.
 func keep() []buildkit.PruneInfo {
 	return []buildkit.PruneInfo{
-		{Filter: []string{"type==source.local,type==exec.cachemount,type==source.git.checkout"}, KeepDuration: sourcesTime, MaxUsedSpace: maxSources},
+		{
+			Filter:       []string{"type==source.local,type==exec.cachemount,type==source.git.checkout"},
+			KeepDuration: sourcesTime,
+			MaxUsedSpace: maxSources,
+		},
 		{KeepDuration: longestCache, MaxUsedSpace: maxCache},
 		{MaxUsedSpace: maxCache},
 		{All: true, MaxUsedSpace: maxCache},
@@ -40,21 +44,33 @@ func (b *Builder) BuildCache(ctx context.Context) ([]build.CacheRecord, error) {
 	if b.unused() {
 		return nil, nil
 	}
+
 	k, err := b.start()
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := k.client.DiskUsage(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	records := make([]build.CacheRecord, len(all))
 	for i, u := range all {
 		records[i] = build.CacheRecord{
-			ID: u.ID, Parents: u.Parents, Type: string(u.RecordType), Description: u.Description, InUse: u.InUse, Shared: u.Shared, Size: u.Size,
-			CreatedAt: u.CreatedAt, LastUsedAt: u.LastUsedAt, UsageCount: u.UsageCount,
+			ID:          u.ID,
+			Parents:     u.Parents,
+			Type:        string(u.RecordType),
+			Description: u.Description,
+			InUse:       u.InUse,
+			Shared:      u.Shared,
+			Size:        u.Size,
+			CreatedAt:   u.CreatedAt,
+			LastUsedAt:  u.LastUsedAt,
+			UsageCount:  u.UsageCount,
 		}
 	}
+
 	return records, nil
 }
 
@@ -64,20 +80,24 @@ func (b *Builder) PruneBuildCache(ctx context.Context, o engine.PruneBuildOption
 	if b.unused() {
 		return report, nil
 	}
+
 	k, err := b.start()
 	if err != nil {
 		return nil, err
 	}
+
 	gone := make(chan buildkit.UsageInfo)
 	done := make(chan error, 1)
 	opts := []buildkit.PruneOption{buildkit.WithFilter(o.Filters), buildkit.WithKeepOpt(o.Unused, o.Reserved, o.MaxUsed, o.MinFree)}
 	if o.All {
 		opts = append(opts, buildkit.PruneAll)
 	}
+
 	go func() { done <- k.client.Prune(ctx, gone, opts...); close(gone) }()
 	for u := range gone {
 		report.CachesDeleted = append(report.CachesDeleted, u.ID)
 		report.SpaceReclaimed += uint64(u.Size)
 	}
+
 	return report, <-done
 }

@@ -53,6 +53,7 @@ func (c *conns) serve(ctx context.Context, conn net.Conn) error {
 	case <-c.closed:
 		return net.ErrClosed
 	}
+
 	select {
 	case <-watched.done:
 		return nil

@@ -41,11 +41,23 @@ func (c *contexts) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Host != contextHost {
 		return tracing.DefaultTransport.RoundTrip(r)
 	}
-	answer := &http.Response{Status: "200 OK", StatusCode: http.StatusOK, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}, ContentLength: -1, Request: r, Body: http.NoBody}
+
+	answer := &http.Response{
+		Status:        "200 OK",
+		StatusCode:    http.StatusOK,
+		Proto:         "HTTP/1.1",
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        http.Header{},
+		ContentLength: -1,
+		Request:       r,
+		Body:          http.NoBody,
+	}
 	if r.Method != http.MethodGet {
 		answer.Status, answer.StatusCode = "405 Method Not Allowed", http.StatusMethodNotAllowed
 		return answer, nil
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	id := r.URL.Path[1:]
@@ -53,6 +65,7 @@ func (c *contexts) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !ok {
 		return nil, fmt.Errorf("the context %s was read already, or its client is gone", id)
 	}
+
 	delete(c.open, id)
 	answer.Body = io.NopCloser(u)
 	return answer, nil

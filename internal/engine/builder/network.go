@@ -40,12 +40,14 @@ func (s *slots) clean(ctx context.Context) error {
 	if s.sandboxes == nil {
 		return nil
 	}
+
 	var errs []error
 	for range maxSteps {
 		id := <-s.free
 		errs = append(errs, s.sandboxes.Detach(ctx, id))
 		s.free <- id
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -54,6 +56,7 @@ func (s *slots) New(ctx context.Context, _ string, _ network.NamespaceOptions) (
 	if s.sandboxes == nil {
 		return network.NewNoneProvider().New(ctx, "", network.NamespaceOptions{})
 	}
+
 	select {
 	case id := <-s.free:
 		box, err := s.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
@@ -62,6 +65,7 @@ func (s *slots) New(ctx context.Context, _ string, _ network.NamespaceOptions) (
 			s.free <- id
 			return nil, err
 		}
+
 		return &place{slots: s, id: id, path: box.NetNS}, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
@@ -80,7 +84,10 @@ type place struct {
 
 // Set implements network.Namespace.
 func (p *place) Set(s *specs.Spec) error {
-	return oci.WithLinuxNamespace(specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: p.path})(context.Background(), nil, nil, s)
+	return oci.WithLinuxNamespace(specs.LinuxNamespace{
+		Type: specs.NetworkNamespace,
+		Path: p.path,
+	})(context.Background(), nil, nil, s)
 }
 
 // Sample implements network.Namespace: nothing is measured.

@@ -26,12 +26,14 @@ func (c *Config) endSteps(ctx context.Context) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	errs := []error{err}
 	for _, e := range entries {
 		if e.IsDir() {
 			errs = append(errs, c.endStep(ctx, e.Name()))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -41,13 +43,16 @@ func (c *Config) endStep(ctx context.Context, id string) error {
 	if out, err := exec.CommandContext(ctx, c.Runtime, "delete", "--force", id).CombinedOutput(); err != nil {
 		return fmt.Errorf("end build step %s: %w: %s", id, err, bytes.TrimSpace(out))
 	}
+
 	root := filepath.Join(c.steps(), id, "rootfs")
 	if err := unix.Unmount(root, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("unmount %s: %w", root, err)
 	}
+
 	// Not with all that is in it: should it be mounted still, that is the cache.
 	if err := os.Remove(root); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	return os.RemoveAll(filepath.Join(c.steps(), id))
 }

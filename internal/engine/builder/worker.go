@@ -63,42 +63,51 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 	if err != nil {
 		return nil, err
 	}
+
 	opened = append(opened, opt.MetadataStore)
 	made, err := base.NewWorker(ctx, opt)
 	if err != nil {
 		return nil, err
 	}
+
 	// The contexts that clients send are read where URLs are.
 	urls, err := http.NewSource(http.Opt{CacheAccessor: made.CacheMgr, Transport: &b.contexts})
 	if err != nil {
 		return nil, err
 	}
+
 	made.SourceManager.Register(urls)
 	workers := &worker.Controller{}
 	if err := workers.Add(&engineWorker{made}); err != nil {
 		return nil, err
 	}
+
 	gatewayFrontend, err := gateway.NewGatewayFrontend(workers.Infos(), nil)
 	if err != nil {
 		return nil, err
 	}
+
 	store, err := bboltcachestorage.NewStore(filepath.Join(b.cfg.Root, "cache.db"))
 	if err != nil {
 		return nil, err
 	}
+
 	opened = append(opened, store)
 	history, err := boltutil.SafeOpen(filepath.Join(b.cfg.Root, "history.db"), 0o600, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	opened = append(opened, history)
 	return control.NewController(control.Opt{
-		SessionManager: sessions, WorkerController: workers,
+		SessionManager:   sessions,
+		WorkerController: workers,
 		Frontends: map[string]frontend.Frontend{
 			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
 			"gateway.v0":    gatewayFrontend, // # syntax=…
 		},
-		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)), CacheStore: store,
+		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)),
+		CacheStore:   store,
 		ResolveCacheExporterFuncs: map[string]remotecache.ResolveCacheExporterFunc{
 			"inline": inlinecache.ResolveCacheExporterFunc(), "local": localcache.ResolveCacheExporterFunc(sessions),
 			"registry": registrycache.ResolveCacheExporterFunc(sessions, b.cfg.Registries),
@@ -107,9 +116,12 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 			"local":    localcache.ResolveCacheImporterFunc(sessions),
 			"registry": registrycache.ResolveCacheImporterFunc(sessions, made.ContentStore(), b.cfg.Registries),
 		},
-		Entitlements: []string{string(entitlements.EntitlementNetworkHost)}, // as Docker's daemon
-		HistoryDB:    history, LeaseManager: made.LeaseManager(), ContentStore: made.ContentStore(), GarbageCollect: made.GarbageCollect,
-		GracefulStop: ctx.Done(),
+		Entitlements:   []string{string(entitlements.EntitlementNetworkHost)}, // as Docker's daemon
+		HistoryDB:      history,
+		LeaseManager:   made.LeaseManager(),
+		ContentStore:   made.ContentStore(),
+		GarbageCollect: made.GarbageCollect,
+		GracefulStop:   ctx.Done(),
 	})
 }
 
@@ -119,6 +131,7 @@ func sayVersion() {
 	if !ok {
 		return
 	}
+
 	for _, m := range info.Deps {
 		if m.Path == "github.com/moby/buildkit" {
 			version.Version = m.Version
@@ -133,6 +146,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
+
 	networks := map[pb.NetMode]network.Provider{
 		pb.NetMode_UNSET: b.slots, pb.NetMode_HOST: network.NewHostProvider(), pb.NetMode_NONE: network.NewNoneProvider(),
 	}
@@ -140,6 +154,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
+
 	run, err := runcexecutor.New(runcexecutor.Opt{
 		Root: b.cfg.steps(), CommandCandidates: []string{b.cfg.Runtime}, DefaultCgroupParent: b.cfg.CgroupParent,
 		ProcessMode: oci.ProcessSandbox, ApparmorProfile: profile,
@@ -148,32 +163,47 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
+
 	host, err := os.Hostname()
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
+
 	// Last, since nobody would close it.
 	md, err := metadata.NewStore(filepath.Join(root, "metadata.db"))
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
+
 	lm := leaseutil.WithNamespace(c.LeasesService(), b.cfg.Namespace)
 	content := snapshot.NewContentStore(c.ContentStore(), b.cfg.Namespace)
 	differ := &differ{c.DiffService(), b.cfg.Namespace}
 	return base.WorkerOpt{
-		ID: id, Root: root, Labels: map[string]string{label.Executor: "oci", label.Snapshotter: b.cfg.Snapshotter, label.Hostname: host},
-		Platforms: []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())}, GCPolicy: keep(),
-		NetworkProviders: networks, Executor: run, ParallelismSem: semaphore.NewWeighted(maxSteps),
-		Snapshotter:  snapshot.NewSnapshotter(b.cfg.Snapshotter, c.SnapshotService(b.cfg.Snapshotter), b.cfg.Namespace, nil),
-		ContentStore: content, Applier: differ, Differ: differ, ImageStore: &store{c.ImageService(), b.cfg.Namespace, b.cfg.Name}, RegistryHosts: b.cfg.Registries,
-		LeaseManager: lm, GarbageCollect: func(ctx context.Context) (gc.Stats, error) {
+		ID:               id,
+		Root:             root,
+		Labels:           map[string]string{label.Executor: "oci", label.Snapshotter: b.cfg.Snapshotter, label.Hostname: host},
+		Platforms:        []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())},
+		GCPolicy:         keep(),
+		NetworkProviders: networks,
+		Executor:         run,
+		ParallelismSem:   semaphore.NewWeighted(maxSteps),
+		Snapshotter:      snapshot.NewSnapshotter(b.cfg.Snapshotter, c.SnapshotService(b.cfg.Snapshotter), b.cfg.Namespace, nil),
+		ContentStore:     content,
+		Applier:          differ,
+		Differ:           differ,
+		ImageStore:       &store{c.ImageService(), b.cfg.Namespace, b.cfg.Name},
+		RegistryHosts:    b.cfg.Registries,
+		LeaseManager:     lm,
+		GarbageCollect: func(ctx context.Context) (gc.Stats, error) {
 			l, err := lm.Create(ctx, leases.WithRandomID())
 			if err != nil {
 				return nil, err
 			}
+
 			return nil, lm.Delete(ctx, l, leases.SynchronousDelete)
 		},
-		MetadataStore: md, MountPoolRoot: filepath.Join(root, "mounts"),
+		MetadataStore: md,
+		MountPoolRoot: filepath.Join(root, "mounts"),
 	}, nil
 }
 

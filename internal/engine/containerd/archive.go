@@ -43,10 +43,12 @@ func (e *Engine) ReadFiles(ctx context.Context, name, file string, open func(con
 		return err
 	}
 	defer v.end()
+
 	st, err := v.root.Stat(file)
 	if err != nil {
 		return fileError(err, file, name)
 	}
+
 	w, err := open(st)
 	if err != nil {
 		return err
@@ -54,6 +56,7 @@ func (e *Engine) ReadFiles(ctx context.Context, name, file string, open func(con
 	if err := v.root.Pack(ctx, w, file); err != nil {
 		return fileError(err, file, name)
 	}
+
 	e.ledger.Report(v.container, "archive-path", nil)
 	return nil
 }
@@ -65,23 +68,28 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 		return err
 	}
 	defer v.end()
+
 	to, err := v.root.Folder(file)
 	if err != nil {
 		return fileError(err, file, name)
 	}
 	defer to.Close()
+
 	if to.ReadOnly() {
 		return readOnlyError(v.container, to.Path)
 	}
+
 	opts := rootfs.UnpackOptions{KeepKinds: o.KeepKinds}
 	if o.OwnerUser && v.container.Config.User != "" {
 		if opts.Owner, err = userIn(v.root, v.container.Config.User); err != nil {
 			return err
 		}
 	}
+
 	if err := to.Unpack(ctx, archive, opts); err != nil {
 		return fileError(err, file, name)
 	}
+
 	e.ledger.Report(v.container, "extract-to-dir", nil)
 	return nil
 }
@@ -104,20 +112,24 @@ func userIn(root *rootfs.Root, name string) (*rootfs.Owner, error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}
+
 		return string(b), err
 	}
 	passwd, err := read("/etc/passwd")
 	if err != nil {
 		return nil, err
 	}
+
 	group, err := read("/etc/group")
 	if err != nil {
 		return nil, err
 	}
+
 	u, err := user.GetExecUser(name, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
 	}
+
 	return &rootfs.Owner{UID: u.Uid, GID: u.Gid}, nil
 }
 
@@ -128,6 +140,7 @@ func (e *Engine) Export(ctx context.Context, name string, w io.Writer) error {
 		defer v.end()
 		err = v.root.Export(ctx, w)
 	}
+
 	switch {
 	case err == nil:
 		e.ledger.Report(v.container, "export", nil)
@@ -135,6 +148,7 @@ func (e *Engine) Export(ctx context.Context, name string, w io.Writer) error {
 	case errdefs.IsNotFound(err) || errdefs.IsConflict(err):
 		return err
 	}
+
 	return ledger.Errorf(errdefs.ErrInternal, "Error exporting container %s: %s", name, err)
 }
 
@@ -144,10 +158,12 @@ func (e *Engine) Changes(ctx context.Context, name string) ([]container.Filesyst
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := e.layersOf(e.scope(ctx), c)
 	if err != nil {
 		return nil, err
 	}
+
 	return l.Changes(ctx)
 }
 
@@ -157,10 +173,12 @@ func (e *Engine) layersOf(ctx context.Context, c *ledger.Container) (rootfs.Laye
 	if err != nil {
 		return rootfs.Layers{}, err
 	}
+
 	dirs := layers(m)
 	if len(dirs) == 0 {
 		return rootfs.Layers{}, fmt.Errorf("container %s has no root file system", c.ID)
 	}
+
 	return rootfs.Layers{Upper: dirs[0], Lower: dirs[1:], Hidden: mountpoints()}, nil
 }
 

@@ -71,9 +71,11 @@ func (w *waiting) add(id string) chan *line {
 	if w.byID == nil {
 		w.byID = map[string]map[chan *line]struct{}{}
 	}
+
 	if w.byID[id] == nil {
 		w.byID[id] = map[chan *line]struct{}{}
 	}
+
 	w.byID[id][ch] = struct{}{}
 	return ch
 }
@@ -86,6 +88,7 @@ func (w *waiting) leave(id string, ch chan *line) {
 		delete(w.byID, id)
 	}
 	w.mu.Unlock()
+
 	select {
 	case l := <-ch:
 		if l != nil {
@@ -135,6 +138,7 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*line, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	end, _ := ctx.Deadline()
 	_ = conn.SetReadDeadline(end)
 	kind, data, err := shimdata.ReadFrame(conn, make([]byte, shimdata.MaxFrame))
@@ -143,14 +147,17 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*line, error) {
 		if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 			return nil, nil
 		}
+
 		return nil, fmt.Errorf("the shim of container %s greets with %d: %w", id[:12], kind, err)
 	}
+
 	_ = conn.SetReadDeadline(time.Time{})
 	at, err := shimdata.HelloTime(data)
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
+
 	return &line{conn: conn, since: at, queue: shimdata.NewQueue()}, nil
 }
 
@@ -160,12 +167,14 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	if err != nil {
 		return err
 	}
+
 	switch c.State.Status {
 	case container.StatePaused:
 		return ledger.Errorf(errdefs.ErrConflict, "container %s is paused, unpause the container before attach", name)
 	case container.StateRestarting:
 		return ledger.Errorf(errdefs.ErrConflict, "container %s is restarting, wait until the container is running", name)
 	}
+
 	keys, err := escape.Parse(o.DetachKeys)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Invalid detach keys (%s) provided", o.DetachKeys)
@@ -173,13 +182,16 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	if o.Logs && c.HostConfig.LogConfig.Type != "json-file" {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
 	}
+
 	if !o.Stream {
 		s, err := o.Open()
 		if err != nil {
 			return err
 		}
+
 		return e.replay(ctx, c, o, s, time.Time{})
 	}
+
 	// Those who wait are in the list before the state is looked at, and a start looks at the list after it has set the
 	// state: nobody is missed.
 	ch := e.waiting.add(c.ID)
@@ -189,59 +201,76 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	if err != nil {
 		return err
 	}
+
 	if now.Running() {
 		e.waiting.leave(c.ID, ch)
 		if l, err = e.dialShim(ctx, c.ID); err != nil {
 			return fmt.Errorf("attach to container %s: %w", c.ID[:12], err)
 		}
+
 		if l != nil {
 			defer l.conn.Close()
 		}
 	}
+
 	e.ledger.Report(c, "attach", nil)
 	s, err := o.Open()
 	if err != nil {
 		return err
 	}
+
 	until := time.Time{}
 	if l != nil {
 		until = l.since
 	}
+
 	if o.Logs {
 		if err := e.replay(ctx, c, o, s, until); err != nil {
 			return err
 		}
 	}
+
 	if l == nil && !now.Running() {
 		select {
 		case l = <-ch:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		if l != nil {
 			defer l.conn.Close()
 		}
 	}
+
 	if l == nil {
 		return nil // it will not run, or has ended since it was looked at
 	}
+
 	return e.converse(ctx, c, o, s, l, keys)
 }
 
 // replay writes what the container's log holds, up to a time unless that is zero.
 func (e *Engine) replay(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, until time.Time) error {
-	lo := engine.LogOptions{Stdout: o.Stdout, Stderr: o.Stderr, Until: until, Tail: -1}
+	lo := engine.LogOptions{
+		Stdout: o.Stdout,
+		Stderr: o.Stderr,
+		Until:  until,
+		Tail:   -1,
+	}
 	if !lo.Stdout && !lo.Stderr {
 		return nil
 	}
+
 	return e.Logs(ctx, c.ID, lo, func(ll engine.LogLine) error {
 		w := s.Stdout
 		if ll.Stream == "stderr" {
 			w = s.Stderr
 		}
+
 		if w == nil {
 			return nil
 		}
+
 		_, err := w.Write(ll.Line)
 		return err
 	})
@@ -262,21 +291,25 @@ func (e *Engine) converse(ctx context.Context, c *ledger.Container, o engine.Att
 		once := c.Config.StdinOnce && !c.Config.Tty
 		go func() { left <- l.input(s.Stdin, c.Config.Tty, once, keys) }()
 	}
+
 	for {
 		select {
 		case err := <-out:
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
+
 			return err
 		case err := <-left:
 			if errors.Is(err, errStdinOver) {
 				left = nil
 				continue // its output is still wanted
 			}
+
 			if err == nil {
 				e.ledger.Report(c, "detach", nil)
 			}
+
 			return nil
 		}
 	}
@@ -301,6 +334,7 @@ func (l *line) output(o engine.AttachOptions, s engine.Streams) error {
 		if !more {
 			return nil
 		}
+
 		var w io.Writer
 		switch {
 		case b[0] == shimdata.FrameStdout && o.Stdout:
@@ -308,6 +342,7 @@ func (l *line) output(o engine.AttachOptions, s engine.Streams) error {
 		case b[0] == shimdata.FrameStderr && o.Stderr:
 			w = s.Stderr
 		}
+
 		if w == nil {
 			continue
 		}
@@ -323,6 +358,7 @@ func (l *line) input(r io.Reader, tty, once bool, keys []byte) error {
 	if tty {
 		r = escape.NewReader(r, keys)
 	}
+
 	buf := make([]byte, 16<<10)
 	var frame []byte
 	for {
@@ -333,6 +369,7 @@ func (l *line) input(r io.Reader, tty, once bool, keys []byte) error {
 				return errStdinOver // the container has ended, which its output will say
 			}
 		}
+
 		switch {
 		case err == nil:
 		case errors.Is(err, escape.ErrDetached):

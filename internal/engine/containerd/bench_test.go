@@ -19,9 +19,11 @@ func BenchmarkContainer(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		if err := l.engine.Start(b.Context(), id); err != nil {
 			b.Fatal(err)
 		}
+
 		if err := l.engine.Remove(b.Context(), id, true); err != nil {
 			b.Fatal(err)
 		}

@@ -27,13 +27,16 @@ func (e *Engine) bindOptions(c *ledger.Container, m container.MountPoint) ([]str
 			o = *asked.BindOptions
 		}
 	}
+
 	list := []string{"rbind"}
 	if o.NonRecursive {
 		list = []string{"bind"}
 	}
+
 	if m.Propagation != "" {
 		list = append(list, string(m.Propagation))
 	}
+
 	if m.RW {
 		return append(list, "rw"), nil
 	}
@@ -43,12 +46,15 @@ func (e *Engine) bindOptions(c *ledger.Container, m container.MountPoint) ([]str
 	if o.ReadOnlyNonRecursive {
 		return append(list, "ro"), nil
 	}
+
 	if err := e.recursiveReadOnly(); err != nil {
 		if o.ReadOnlyForceRecursive {
 			return nil, err
 		}
+
 		return append(list, "ro"), nil
 	}
+
 	return append(list, "rro"), nil
 }
 
@@ -60,6 +66,7 @@ func (e *Engine) recursiveReadOnly() error {
 			e.rro.err = ledger.Errorf(errdefs.ErrNotImplemented, "recursive read-only mounts need Linux 5.12")
 			return
 		}
+
 		var can struct {
 			MountOptions []string `json:"mountOptions"`
 		}
@@ -67,6 +74,7 @@ func (e *Engine) recursiveReadOnly() error {
 		if err == nil {
 			err = json.Unmarshal(out, &can)
 		}
+
 		if err != nil || !slices.Contains(can.MountOptions, "rro") {
 			e.rro.err = ledger.Errorf(errdefs.ErrNotImplemented, "the runtime %s does not support recursive read-only mounts", e.cfg.Runtime)
 		}
@@ -82,6 +90,7 @@ func rootPropagation(c *ledger.Container) (string, error) {
 		if m.Type != mounttypes.TypeBind {
 			continue
 		}
+
 		p := strings.TrimPrefix(string(m.Propagation), "r")
 		var needs []string
 		switch p {
@@ -92,14 +101,17 @@ func rootPropagation(c *ledger.Container) (string, error) {
 		default:
 			continue
 		}
+
 		real, err := filepath.EvalSymlinks(m.Source)
 		if err != nil {
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 		}
+
 		info, err := mount.Lookup(real)
 		if err != nil {
 			return "", fmt.Errorf("look for the mount of %s: %w", m.Source, err)
 		}
+
 		is := func(o string) bool {
 			return slices.ContainsFunc(needs, func(n string) bool { return strings.HasPrefix(o, n) })
 		}
@@ -107,11 +119,13 @@ func rootPropagation(c *ledger.Container) (string, error) {
 			what := map[string]string{"shared": "a shared", "slave": "a shared or slave"}[p]
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "path %s is mounted on %s but it is not %s mount", m.Source, info.Mountpoint, what)
 		}
+
 		if p == "shared" {
 			root = "shared"
 		} else if root == "" {
 			root = "rslave"
 		}
 	}
+
 	return root, nil
 }

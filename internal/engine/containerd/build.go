@@ -18,13 +18,20 @@ func (e *Engine) Builder() engine.Builder { return e.builder }
 // building says what a builder with that folder works on.
 func (e *Engine) building(root string) builder.Config {
 	return builder.Config{
-		Root: root, Containerd: e.client, Namespace: e.cfg.Namespace, Snapshotter: snapshotter,
-		Registries: func(host string) ([]docker.RegistryHost, error) { return e.registries.pullHosts(host, nil) },
-		Name:       e.nameBuilt, Sandboxes: e.cfg.Sandboxes, Runtime: e.cfg.Runtime, CgroupParent: e.cfg.CgroupParent,
+		Root:         root,
+		Containerd:   e.client,
+		Namespace:    e.cfg.Namespace,
+		Snapshotter:  snapshotter,
+		Registries:   func(host string) ([]docker.RegistryHost, error) { return e.registries.pullHosts(host, nil) },
+		Name:         e.nameBuilt,
+		Sandboxes:    e.cfg.Sandboxes,
+		Runtime:      e.cfg.Runtime,
+		CgroupParent: e.cfg.CgroupParent,
 		AppArmor: func() (string, error) {
 			if !e.host.apparmor {
 				return "", nil
 			}
+
 			return defaultAppArmor, loadAppArmor()
 		},
 		Log: e.cfg.Log,
@@ -44,8 +51,10 @@ func (e *Engine) nameBuilt(ctx context.Context, name string, target ocispec.Desc
 		if err != nil {
 			return err
 		}
+
 		name = ref.String()
 	}
+
 	target = ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}
 	e.known.forget(target.Digest)
 	e.using.mu.Lock()

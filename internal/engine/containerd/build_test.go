@@ -32,24 +32,39 @@ func contextOf(t *testing.T, files map[string]string) io.Reader {
 	for n := range files {
 		names = append(names, n)
 	}
+
 	slices.Sort(names) // links first
 	for _, n := range names {
-		h := &tar.Header{Name: n, Mode: 0o644, Size: int64(len(files[n])), Typeflag: tar.TypeReg}
-		if link, ok := strings.CutPrefix(n, "@"); ok {
-			h = &tar.Header{Name: link, Linkname: files[n], Typeflag: tar.TypeSymlink, Mode: 0o777}
+		h := &tar.Header{
+			Name:     n,
+			Mode:     0o644,
+			Size:     int64(len(files[n])),
+			Typeflag: tar.TypeReg,
 		}
+		if link, ok := strings.CutPrefix(n, "@"); ok {
+			h = &tar.Header{
+				Name:     link,
+				Linkname: files[n],
+				Typeflag: tar.TypeSymlink,
+				Mode:     0o777,
+			}
+		}
+
 		if err := w.WriteHeader(h); err != nil {
 			t.Fatal(err)
 		}
+
 		if h.Typeflag == tar.TypeReg {
 			if _, err := io.WriteString(w, files[n]); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	return &b
 }
 
@@ -61,9 +76,11 @@ func (l *lab) build(t *testing.T, o engine.BuildOptions, files map[string]string
 		for _, n := range o.Names {
 			_, _ = l.engine.RemoveImage(ctx, n, true) // or it was not built
 		}
+
 		if _, err := l.engine.PruneImages(ctx, map[string][]string{"dangling": {"true"}}); err != nil {
 			t.Error(err)
 		}
+
 		if _, err := l.engine.Builder().PruneBuildCache(ctx, engine.PruneBuildOptions{All: true}); err != nil {
 			t.Error(err)
 		}
@@ -88,30 +105,40 @@ ENV PLACE=here
 CMD cat /from/color /from/user /page; echo $PLACE
 `, "page": "a page\n"}
 	red := "red"
-	o := engine.BuildOptions{Names: []string{"built:1", "built"}, Args: map[string]*string{"COLOR": &red}, Labels: map[string]string{"made": "here"}}
+	o := engine.BuildOptions{
+		Names:  []string{"built:1", "built"},
+		Args:   map[string]*string{"COLOR": &red},
+		Labels: map[string]string{"made": "here"},
+	}
 	id, said, err := l.build(t, o, files)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, said)
 	}
+
 	i, err := l.engine.InspectImage(t.Context(), "built:1", nil)
 	if err != nil || i.ID != id || i.Config.Labels["made"] != "here" || !slices.Equal(i.RepoTags, []string{"built:1", "built:latest"}) {
 		t.Errorf("inspect: %+v, %v; want %s", i, err, id)
 	}
+
 	if code, out := l.output(t, engine.Spec{Config: &container.Config{Image: "built"}}); code != 0 || out != "red\n0\na page\nhere\n" {
 		t.Errorf("it prints %q and ends with %d", out, code)
 	}
+
 	if _, said, err = l.build(t, o, files); err != nil || strings.Count(said, " CACHED") < 3 {
 		t.Errorf("again: %v\n%s", err, said)
 	}
+
 	files["page"] = "another\n"
 	next, _, err := l.build(t, o, files)
 	if err != nil || next == id {
 		t.Fatalf("another page: %s, %v", next, err)
 	}
+
 	// Who has lost its name is still there.
 	if i, err := l.engine.InspectImage(t.Context(), id, nil); err != nil || len(i.RepoTags) != 0 {
 		t.Errorf("the image before: %+v, %v", i, err)
 	}
+
 	cache, err := l.engine.Builder().BuildCache(t.Context())
 	if err != nil || len(cache) == 0 {
 		t.Errorf("the cache: %v, %v", cache, err)
@@ -152,6 +179,7 @@ func TestBuildCannotEscape(t *testing.T) {
 	if err := os.Mkdir(outside, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	const dockerfile = "FROM busybox:test\nCOPY . /all\n"
 	for name, files := range map[string]map[string]string{
 		"by dots":   {"Dockerfile": dockerfile, "../../../../../../../.." + outside + "/x": "x"},
@@ -190,6 +218,7 @@ func TestBuildIsCancelled(t *testing.T) {
 	if ctx.Err() == nil || err == nil {
 		t.Fatalf("the build ended with %v before it was cancelled", err)
 	}
+
 	if !poll(20*time.Second, func() bool { return len(l.processes("sleep\x001000")) == 0 }) {
 		t.Error("the step goes on")
 	}
@@ -211,20 +240,25 @@ func TestBuildsCutOff(t *testing.T) {
 	if !poll(20*time.Second, runs) {
 		t.Fatal("the step does not begin")
 	}
+
 	builder.New(t.Context(), cfg)
 	if !poll(20*time.Second, func() bool { return !runs() }) {
 		t.Error("the step runs on")
 		cancel()
 	}
+
 	if err := <-ended; err == nil {
 		t.Error("a build whose step was killed succeeds")
 	}
+
 	if _, err := first.PruneBuildCache(t.Context(), engine.PruneBuildOptions{All: true}); err != nil {
 		t.Error(err)
 	}
+
 	if err := first.Close(); err != nil {
 		t.Error(err)
 	}
+
 	if left, err := filepath.Glob(filepath.Join(cfg.Root, "steps", "*", "config.json")); err != nil || len(left) > 0 {
 		t.Errorf("left: %v, %v", left, err)
 	}
@@ -239,13 +273,16 @@ func TestBuildKitCannotStart(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(root, 0o700), os.Symlink("/nowhere/cache.db", bad)); err != nil {
 		t.Fatal(err)
 	}
+
 	b := builder.New(t.Context(), l.engine.building(root))
 	if _, err := b.BuildCache(t.Context()); err == nil || !strings.Contains(err.Error(), root+", can be removed") {
 		t.Errorf("it starts with %v", err)
 	}
+
 	if err := os.Remove(bad); err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := b.BuildCache(t.Context())

@@ -29,22 +29,27 @@ func (e *Engine) requestDevices(h *container.HostConfig, s *specs.Spec) error {
 	if len(h.DeviceRequests) == 0 {
 		return nil
 	}
+
 	dirs := e.cfg.CDISpecDirs
 	if dirs == nil {
 		dirs = cdiSpecDirs()
 	}
+
 	known, err := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false))
 	if err != nil {
 		return fmt.Errorf("CDI device injection failed: %w", err)
 	}
+
 	var names []string
 	for _, r := range h.DeviceRequests {
 		more, err := deviceNames(r, slices.ContainsFunc(known.ListDevices(), func(name string) bool { return strings.HasPrefix(name, gpuKind+"=") }))
 		if err != nil {
 			return err
 		}
+
 		names = append(names, more...)
 	}
+
 	if missing, err := known.InjectDevices(s, names...); err != nil {
 		for _, name := range missing { // a description that is broken says more than that the device is not there
 			vendor, _, _ := strings.Cut(name, "/")
@@ -52,8 +57,10 @@ func (e *Engine) requestDevices(h *container.HostConfig, s *specs.Spec) error {
 				err = errors.Join(append([]error{err}, known.GetSpecErrors(d)...)...)
 			}
 		}
+
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "CDI device injection failed: %s", err)
 	}
+
 	return nil
 }
 
@@ -62,6 +69,7 @@ func deviceNames(r container.DeviceRequest, gpus bool) ([]string, error) {
 	if r.Driver == "cdi" {
 		return r.DeviceIDs, nil
 	}
+
 	wanted := slices.ContainsFunc(r.Capabilities, func(all []string) bool { return slices.Contains(all, "gpu") })
 	switch {
 	case !wanted || !gpus || r.Driver != "" && r.Driver != "nvidia":
@@ -71,14 +79,17 @@ func deviceNames(r container.DeviceRequest, gpus bool) ([]string, error) {
 	case r.Count < 0:
 		return []string{gpuKind + "=all"}, nil
 	}
+
 	ids := r.DeviceIDs
 	for i := range r.Count {
 		ids = append(ids, strconv.Itoa(i))
 	}
+
 	var names []string
 	for _, id := range ids {
 		names = append(names, gpuKind+"="+id)
 	}
+
 	return names, nil
 }
 

@@ -23,6 +23,7 @@ func TestDeviceRequests(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "nvidia.json"), []byte(spec), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	was := l.engine.cfg.CDISpecDirs
 	l.engine.cfg.CDISpecDirs = []string{dir}
 	t.Cleanup(func() { l.engine.cfg.CDISpecDirs = was })
@@ -33,34 +34,81 @@ func TestDeviceRequests(t *testing.T) {
 		want    string // what the container says
 		refused string
 	}{
-		"by name":        {request: container.DeviceRequest{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=1"}}, want: "gpu-1 1\n1\n"},
-		"all GPUs":       {request: container.DeviceRequest{Count: -1, Capabilities: gpu}, want: "gpu-all 1\n1\n"},
-		"two GPUs":       {request: container.DeviceRequest{Count: 2, Capabilities: gpu}, want: "gpu-0 gpu-1 2\n1\n1\n"},
-		"a GPU":          {request: container.DeviceRequest{DeviceIDs: []string{"0"}, Capabilities: gpu}, want: "gpu-0 1\n1\n"},
-		"one not there":  {request: container.DeviceRequest{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=7"}}, refused: "CDI device injection failed: unresolvable CDI devices nvidia.com/gpu=7"},
-		"another driver": {request: container.DeviceRequest{Driver: "fish", Count: 1, Capabilities: gpu}, refused: `could not select device driver "fish" with capabilities: [[gpu]]`},
+		"by name": {
+			request: container.DeviceRequest{
+				Driver:    "cdi",
+				DeviceIDs: []string{"nvidia.com/gpu=1"},
+			},
+			want: "gpu-1 1\n1\n",
+		},
+		"all GPUs": {request: container.DeviceRequest{Count: -1, Capabilities: gpu}, want: "gpu-all 1\n1\n"},
+		"two GPUs": {
+			request: container.DeviceRequest{
+				Count:        2,
+				Capabilities: gpu,
+			},
+			want: "gpu-0 gpu-1 2\n1\n1\n",
+		},
+		"a GPU": {
+			request: container.DeviceRequest{
+				DeviceIDs:    []string{"0"},
+				Capabilities: gpu,
+			},
+			want: "gpu-0 1\n1\n",
+		},
+		"one not there": {
+			request: container.DeviceRequest{
+				Driver:    "cdi",
+				DeviceIDs: []string{"nvidia.com/gpu=7"},
+			},
+			refused: "CDI device injection failed: unresolvable CDI devices nvidia.com/gpu=7",
+		},
+		"another driver": {
+			request: container.DeviceRequest{
+				Driver:       "fish",
+				Count:        1,
+				Capabilities: gpu,
+			},
+			refused: `could not select device driver "fish" with capabilities: [[gpu]]`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := engine.Spec{Config: &container.Config{Cmd: cmd}, HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{test.request}}}}
+			s := engine.Spec{
+				Config:     &container.Config{Cmd: cmd},
+				HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{test.request}}},
+			}
 			if test.refused == "" {
 				if _, got := l.output(t, s); got != test.want {
 					t.Errorf("%q; want %q", got, test.want)
 				}
+
 				return
 			}
+
 			err := l.engine.Start(t.Context(), l.made(t, s))
 			if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.refused) {
 				t.Errorf("%v; want %q", err, test.refused)
 			}
 		})
 	}
+
 	l.engine.cfg.CDISpecDirs = []string{t.TempDir()}
-	id := l.made(t, engine.Spec{Config: &container.Config{Cmd: cmd}, HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{{Count: -1, Capabilities: gpu}}}}})
+	id := l.made(t, engine.Spec{
+		Config: &container.Config{Cmd: cmd},
+		HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{{
+			Count:        -1,
+			Capabilities: gpu,
+		}}}},
+	})
 	if err := l.engine.Start(t.Context(), id); err == nil || err.Error() != `could not select device driver "" with capabilities: [[gpu]]` {
 		t.Errorf("no GPUs: %v", err)
 	}
-	_, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test"}, HostConfig: &container.HostConfig{Resources: container.Resources{
-		DeviceRequests: []container.DeviceRequest{{Driver: "cdi", DeviceIDs: []string{"gpu0"}}}}}})
+
+	_, _, err := l.engine.Create(t.Context(), engine.Spec{
+		Config: &container.Config{Image: "busybox:test"},
+		HostConfig: &container.HostConfig{Resources: container.Resources{
+			DeviceRequests: []container.DeviceRequest{{Driver: "cdi", DeviceIDs: []string{"gpu0"}}}}},
+	})
 	if !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a name that is none: %v", err)
 	}

@@ -25,15 +25,18 @@ func hostTLS(dirs []string, host string) (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		for _, f := range files {
 			if c == nil {
 				c = &tls.Config{MinVersion: tls.VersionTLS12}
 			}
+
 			if err := addCert(c, dir, f.Name()); err != nil {
 				return nil, err
 			}
 		}
 	}
+
 	return c, nil
 }
 
@@ -45,11 +48,13 @@ func addCert(c *tls.Config, dir, name string) error {
 		if err != nil {
 			return err
 		}
+
 		if c.RootCAs == nil {
 			if c.RootCAs, err = x509.SystemCertPool(); err != nil {
 				c.RootCAs = x509.NewCertPool()
 			}
 		}
+
 		if !c.RootCAs.AppendCertsFromPEM(b) {
 			return fmt.Errorf("%s holds no certificate", filepath.Join(dir, name))
 		}
@@ -61,11 +66,13 @@ func addCert(c *tls.Config, dir, name string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
 		}
+
 		c.Certificates = append(c.Certificates, pair)
 	case ".key":
 		if _, err := os.Stat(filepath.Join(dir, base+".cert")); err != nil {
 			return fmt.Errorf("missing client certificate %s.cert for key %s", base, name)
 		}
 	}
+
 	return nil
 }

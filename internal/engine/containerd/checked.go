@@ -36,6 +36,7 @@ func (c checked) RoundTrip(r *http.Request) (*http.Response, error) {
 	if resp.ContentLength > docker.MaxManifestSize {
 		return nil, errors.Join(tooLong(r), resp.Body.Close())
 	}
+
 	resp.Body = &manifestBody{resp.Body, r, docker.MaxManifestSize}
 	return resp, nil
 }
@@ -70,5 +71,6 @@ func (c checked) explain(r *http.Request, err error) error {
 	case errors.As(err, &plain) && string(plain.RecordHeader[:]) == "HTTP/":
 		return fmt.Errorf("%w (if the registry %s is to be used without TLS, add it to insecure-registries)", http.ErrSchemeMismatch, r.URL.Host)
 	}
+
 	return err
 }

@@ -37,6 +37,7 @@ func (e *Engine) collectGarbage(ctx context.Context) {
 			return
 		case <-e.garbage:
 		}
+
 		wait := time.NewTimer(collectDelay)
 		select {
 		case <-ctx.Done():
@@ -44,6 +45,7 @@ func (e *Engine) collectGarbage(ctx context.Context) {
 			return
 		case <-wait.C:
 		}
+
 		if err := e.collect(ctx); err != nil && ctx.Err() == nil {
 			e.cfg.Log.Warn("cannot free what removed containers held; the next removal tries again", "error", err)
 		}

@@ -25,10 +25,12 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 	if err != nil {
 		return "", err
 	}
+
 	cfg, err := committedConfig(c, o)
 	if err != nil {
 		return "", err
 	}
+
 	if o.Pause && c.State.Status == container.StateRunning {
 		if err := e.Pause(ctx, c.ID); err == nil {
 			defer func() {
@@ -40,19 +42,23 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 			return "", err
 		}
 	}
+
 	c, unlock, err := e.ledger.Lock(ctx, c.ID)
 	if err != nil {
 		return "", err
 	}
+
 	if c.Running() {
 		unlock() // its files stay where they are, and whoever stops it need not wait
 	} else {
 		defer unlock()
 	}
+
 	_, parent, err := e.imageOf(ctx, c)
 	if err != nil {
 		return "", err
 	}
+
 	ctx, release, err := e.client.WithLease(ctx) // what nothing refers to yet is not collected
 	if err != nil {
 		return "", err
@@ -62,10 +68,12 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 			e.cfg.Log.Warn("cannot let go of a lease", "container", c.ID, "error", err)
 		}
 	}()
+
 	target, err := e.commitContent(ctx, c, parent, cfg, o)
 	if err != nil {
 		return "", fmt.Errorf("commit container %s: %w", c.ID, err)
 	}
+
 	id := target.Digest.String()
 	e.ledger.ReportCommit(c, id, o)
 	return id, nil
@@ -77,10 +85,12 @@ func committedConfig(c *ledger.Container, o engine.CommitOptions) (*container.Co
 	if from == nil {
 		from = c.Config
 	}
+
 	cfg, err := dockerfile.Apply(from, o.Changes)
 	if err != nil {
 		return nil, err
 	}
+
 	return ledger.Merged(cfg, c.Config)
 }
 
@@ -90,28 +100,43 @@ func (e *Engine) commitContent(ctx context.Context, c *ledger.Container, parent 
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
+
 	now := time.Now().UTC()
 	made := dockerspec.DockerOCIImage{
-		Image: ocispec.Image{Created: &now, Author: o.Author, Platform: parent.image.Platform, RootFS: ocispec.RootFS{Type: "layers"}},
+		Image: ocispec.Image{
+			Created:  &now,
+			Author:   o.Author,
+			Platform: parent.image.Platform,
+			RootFS:   ocispec.RootFS{Type: "layers"},
+		},
 	}
 	if made.Author == "" {
 		made.Author = parent.image.Author
 	}
+
 	made.Config = ledger.ImageConfig(cfg)
-	made.History = append(append(made.History, parent.image.History...), ocispec.History{Created: &now, CreatedBy: strings.Join(c.Config.Cmd, " "),
-		Author: made.Author, Comment: o.Comment, EmptyLayer: layer == nil})
+	made.History = append(append(made.History, parent.image.History...), ocispec.History{
+		Created:    &now,
+		CreatedBy:  strings.Join(c.Config.Cmd, " "),
+		Author:     made.Author,
+		Comment:    o.Comment,
+		EmptyLayer: layer == nil,
+	})
 	made.RootFS.DiffIDs = append(made.RootFS.DiffIDs, parent.image.RootFS.DiffIDs...)
 	n := newImage{image: made}
 	if o.Ref != nil {
 		n.name = o.Ref.String()
 	}
+
 	for _, l := range parent.layers {
 		n.layers = append(n.layers, l.Descriptor)
 	}
+
 	if layer != nil {
 		n.image.RootFS.DiffIDs = append(n.image.RootFS.DiffIDs, diffID)
 		n.layers = append(n.layers, *layer)
 	}
+
 	return e.makeImage(ctx, n)
 }
 
@@ -121,10 +146,12 @@ func (e *Engine) commitLayer(ctx context.Context, c *ledger.Container) (_ *ocisp
 	if err != nil {
 		return nil, "", err
 	}
+
 	changes, err := l.Changes(ctx)
 	if err != nil || len(changes) == 0 {
 		return nil, "", err
 	}
+
 	d, diffID, err := e.writeLayer(ctx, func(w io.Writer) error { return l.Archive(ctx, w, changes) })
 	return &d, diffID, err
 }

@@ -12,8 +12,14 @@ func TestConformance(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	remote := l.push(t, "team/busybox:1", img)
 	enginetest.Run(t, func(t *testing.T) enginetest.Fixture {
-		return enginetest.Fixture{Engine: l.engine, Image: "busybox:test", Remote: remote, Command: script}
+		return enginetest.Fixture{
+			Engine:  l.engine,
+			Image:   "busybox:test",
+			Remote:  remote,
+			Command: script,
+		}
 	})
 }

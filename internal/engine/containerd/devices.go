@@ -41,19 +41,29 @@ func deviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
 		if m == nil {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid device cgroup rule format: '%s'", r)
 		}
+
 		var numbers [2]int64
 		for i, what := range []string{"major", "minor"} {
 			numbers[i] = -1 // any
 			if m[2+i] == "*" {
 				continue
 			}
+
 			var err error
 			if numbers[i], err = strconv.ParseInt(m[2+i], 10, 64); err != nil {
 				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid %s value in device cgroup rule format: '%s'", what, r)
 			}
 		}
-		out = append(out, specs.LinuxDeviceCgroup{Allow: true, Type: m[1], Major: &numbers[0], Minor: &numbers[1], Access: m[4]})
+
+		out = append(out, specs.LinuxDeviceCgroup{
+			Allow:  true,
+			Type:   m[1],
+			Major:  &numbers[0],
+			Minor:  &numbers[1],
+			Access: m[4],
+		})
 	}
+
 	return out, nil
 }
 
@@ -65,27 +75,39 @@ func addDevices(h *container.HostConfig, s *specs.Spec) error {
 		if inside == "" {
 			inside = d.PathOnHost
 		}
+
 		if access == "" {
 			access = "rwm"
 		}
+
 		if h.Privileged && inside == d.PathOnHost {
 			continue
 		}
+
 		found, err := devicesAt(d.PathOnHost, inside)
 		if err != nil {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "error gathering device information while adding custom device %q: %s", d.PathOnHost, err)
 		}
+
 		for _, f := range found {
 			s.Linux.Devices = append(s.Linux.Devices, f)
 			if !h.Privileged {
 				s.Linux.Resources.Devices = append(s.Linux.Resources.Devices,
-					specs.LinuxDeviceCgroup{Allow: true, Type: f.Type, Major: &f.Major, Minor: &f.Minor, Access: access})
+					specs.LinuxDeviceCgroup{
+						Allow:  true,
+						Type:   f.Type,
+						Major:  &f.Major,
+						Minor:  &f.Minor,
+						Access: access,
+					})
 			}
 		}
 	}
+
 	if h.Privileged {
 		return nil
 	}
+
 	rules, err := deviceRules(h.DeviceCgroupRules)
 	s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, rules...)
 	return err
@@ -97,27 +119,33 @@ func devicesAt(onHost, inside string) ([]specs.LinuxDevice, error) {
 	if err != nil {
 		real = onHost // whose absence is told below
 	}
+
 	one, err := oci.DeviceFromPath(real)
 	if err == nil {
 		one.Path = inside
 		return []specs.LinuxDevice{*one}, nil
 	}
+
 	if !errors.Is(err, oci.ErrNotADevice) {
 		return nil, err
 	}
+
 	var list []specs.LinuxDevice
 	_ = filepath.WalkDir(real, func(p string, _ fs.DirEntry, werr error) error {
 		if werr != nil {
 			return nil // gone meanwhile
 		}
+
 		if d, derr := oci.DeviceFromPath(p); derr == nil {
 			d.Path = path.Join(inside, strings.TrimPrefix(p, real))
 			list = append(list, *d)
 		}
+
 		return nil
 	})
 	if len(list) == 0 {
 		return nil, err
 	}
+
 	return list, nil
 }

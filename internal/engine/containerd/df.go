@@ -18,22 +18,28 @@ func (e *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*sys
 		if err != nil {
 			return nil, err
 		}
+
 		u.ContainerUsage = ledger.ContainerUsage(list)
 	}
+
 	if o.Images {
 		list, err := e.Images(ctx, engine.ImageListOptions{SharedSize: true})
 		if err != nil {
 			return nil, err
 		}
+
 		total, err := e.imageBytes(ctx, list)
 		if err != nil {
 			return nil, err
 		}
+
 		u.ImageUsage = ledger.ImageUsage(list, total)
 	}
+
 	if o.Volumes {
 		u.VolumeUsage = e.volumes.Usage(ctx)
 	}
+
 	return u, ctx.Err()
 }
 
@@ -46,10 +52,13 @@ func (e *Engine) imageBytes(ctx context.Context, list []image.Summary) (sum int6
 		if err != nil {
 			continue // removed meanwhile
 		}
+
 		all.add(*i.Descriptor, variants)
 	}
+
 	for _, n := range all {
 		sum += n
 	}
+
 	return sum, ctx.Err()
 }

@@ -27,9 +27,11 @@ func (e *Engine) onHost(source string) string {
 	} else if rest, ok := strings.CutPrefix(clean, dockerRoot); ok && (rest == "" || rest[0] == '/') {
 		ours = e.cfg.Root + rest
 	}
+
 	if ours == "" || exists(source) || !exists(ours) {
 		return source
 	}
+
 	return ours
 }
 
@@ -44,14 +46,17 @@ func (e *Engine) renewSockets(ctx context.Context) {
 	if e.cfg.Socket == "" {
 		return
 	}
+
 	for _, c := range e.ledger.All() {
 		if !c.Running() {
 			continue
 		}
+
 		for _, m := range c.Mounts {
 			if m.Type != mounttypes.TypeBind || !e.isSocket(m.Source) {
 				continue
 			}
+
 			if err := e.remount(ctx, c, m.Destination, m.RW); err != nil {
 				e.cfg.Log.Warn("a container has the API's socket of the last daemon: restart it", "container", c.ID, "path", m.Destination, "error", err)
 			}
@@ -75,18 +80,22 @@ func (e *Engine) remount(ctx context.Context, c *ledger.Container, dest string, 
 		return err
 	}
 	defer ns.Close()
+
 	fd, err := unix.OpenTree(unix.AT_FDCWD, e.cfg.Socket, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
+
 	attr := unix.MountAttr{Propagation: unix.MS_PRIVATE}
 	if !rw {
 		attr.Attr_set = unix.MOUNT_ATTR_RDONLY
 	}
+
 	if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH, &attr); err != nil {
 		return err
 	}
+
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // and never unlocked: the thread ends with the function, in the namespace that it is in
@@ -100,6 +109,7 @@ func (e *Engine) remount(ctx context.Context, c *ledger.Container, dest string, 
 			if err := unix.Unmount(dest, unix.MNT_DETACH); err != nil {
 				return fmt.Errorf("unmount the old socket: %w", err)
 			}
+
 			return unix.MoveMount(fd, "", unix.AT_FDCWD, dest, unix.MOVE_MOUNT_F_EMPTY_PATH)
 		}()
 	}()

@@ -21,12 +21,14 @@ func answering(t *testing.T, path, word string) (stop func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
+
 			fmt.Fprint(c, word)
 			c.Close()
 		}
@@ -41,23 +43,33 @@ func TestDockerPaths(t *testing.T) {
 	if exists("/var/run/docker.sock") || exists(dockerRoot) {
 		t.Skip("this host has a Docker, whose files would be meant")
 	}
+
 	stop := answering(t, l.engine.cfg.Socket, "first")
 	defer func() { stop() }()
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"sleep", "1000"}}, HostConfig: &container.HostConfig{
-		NetworkMode: "none", Binds: []string{"/var/run/docker.sock:/a.sock:ro", "/var/lib/docker/containers:/logs:ro"},
-		Mounts: []mount.Mount{{Type: mount.TypeBind, Source: "/run/docker.sock", Target: "/var/run/docker.sock"}},
-	}})
+	id, _, err := l.engine.Create(t.Context(), engine.Spec{
+		Config: &container.Config{
+			Image: "busybox:test",
+			Cmd:   []string{"sleep", "1000"},
+		},
+		HostConfig: &container.HostConfig{
+			NetworkMode: "none", Binds: []string{"/var/run/docker.sock:/a.sock:ro", "/var/lib/docker/containers:/logs:ro"},
+			Mounts: []mount.Mount{{Type: mount.TypeBind, Source: "/run/docker.sock", Target: "/var/run/docker.sock"}},
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = l.engine.Purge(t.Context(), id, true) })
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
+
 	i, err := l.engine.Inspect(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := fmt.Sprintf("/proc/%d/root", i.State.Pid)
 	says := func(want string) {
 		t.Helper()
@@ -67,6 +79,7 @@ func TestDockerPaths(t *testing.T) {
 				t.Errorf("%s: %v", path, err)
 				continue
 			}
+
 			var word [10]byte
 			n, _ := c.Read(word[:])
 			c.Close()
@@ -79,6 +92,7 @@ func TestDockerPaths(t *testing.T) {
 	if !exists(filepath.Join(root, "logs", id)) {
 		t.Error("the containers' folders are not below /logs")
 	}
+
 	stop()
 	stop = answering(t, l.engine.cfg.Socket, "second")
 	l.engine.renewSockets(l.engine.scope(t.Context()))
@@ -87,14 +101,17 @@ func TestDockerPaths(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n := strings.Count(string(mounts), ".sock "); n != 2*2 { // the source and the place, of two
 		t.Errorf("sockets are named %d times among the container's mounts, want 4:\n%s", n, mounts)
 	}
+
 	for _, m := range i.Mounts {
 		if strings.HasPrefix(m.Source, l.dir) {
 			t.Errorf("inspect shows %s, not what was asked for", m.Source)
 		}
 	}
+
 	for _, line := range strings.Split(string(mounts), "\n") {
 		if f := strings.Fields(line); len(f) > 5 && f[4] == "/a.sock" && !strings.HasPrefix(f[5], "ro") {
 			t.Errorf("/a.sock is not read-only any more: %s", line)

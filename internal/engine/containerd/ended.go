@@ -17,10 +17,12 @@ func (e *Engine) hasEnded(c *ledger.Container) bool {
 	if _, err := shimdata.ReadExit(e.exitPath(c.ID)); err == nil {
 		return true
 	}
+
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.State.Pid))
 	if err != nil {
 		return true
 	}
+
 	// The state follows the program's name, which may hold anything, in parentheses (proc_pid_stat(5)).
 	state := stat[bytes.LastIndexByte(stat, ')')+1:]
 	return bytes.HasPrefix(state, []byte(" Z")) || bytes.HasPrefix(state, []byte(" X"))

@@ -95,6 +95,7 @@ func (c *Config) Validate() error {
 			return fmt.Errorf("engine: %s %q is not an absolute path", name, path)
 		}
 	}
+
 	if len(c.State) > maxState {
 		return fmt.Errorf("engine: State %q is longer than %d characters; sockets below it would have paths too long for the kernel",
 			c.State, maxState)
@@ -114,6 +115,7 @@ func (c *Config) Validate() error {
 	if err := checkLog(container.LogConfig{Type: c.LogDriver, Config: c.LogOpts}); err != nil {
 		return fmt.Errorf("failed to set log opts: %w", err)
 	}
+
 	_, err := newRegistries(c)
 	return err
 }
@@ -163,38 +165,52 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+
 	regs, err := newRegistries(&cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, dir := range []string{filepath.Join(cfg.Root, "containers"), cfg.State, filepath.Join(cfg.State, "a"), cfg.probesDir()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := cfg.writeWrappers(); err != nil {
 		return nil, err
 	}
+
 	// The streams of commands that another daemon began lead nowhere any more.
 	if err := os.RemoveAll(filepath.Join(cfg.State, "e")); err != nil {
 		return nil, err
 	}
+
 	// containerd's parts live until Stop, whatever becomes of the context of Open.
 	srv, cl, err := startServer(context.WithoutCancel(ctx), &cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	e := &Engine{
-		cfg: cfg, server: srv, client: cl,
-		containers: cl.ContainerService(), tasks: cl.TaskService(), snapshots: cl.SnapshotService(snapshotter),
-		images: cl.ImageService(), ledger: ledger.New(), registries: regs, host: probeHost(),
-		garbage: make(chan struct{}, 1),
+		cfg:        cfg,
+		server:     srv,
+		client:     cl,
+		containers: cl.ContainerService(),
+		tasks:      cl.TaskService(),
+		snapshots:  cl.SnapshotService(snapshotter),
+		images:     cl.ImageService(),
+		ledger:     ledger.New(),
+		registries: regs,
+		host:       probeHost(),
+		garbage:    make(chan struct{}, 1),
 	}
 	e.life, e.endLife = context.WithCancel(context.WithoutCancel(ctx))
 	err = e.openVolumes()
 	if err == nil {
 		err = e.load(e.scope(ctx))
 	}
+
 	if err == nil {
 		e.builder = builder.New(ctx, e.building(filepath.Join(cfg.Root, "build")))
 		e.renewSockets(e.scope(ctx))
@@ -205,6 +221,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		srv.Stop()
 		return nil, err
 	}
+
 	return e, nil
 }
 
@@ -222,11 +239,13 @@ func (e *Engine) Run(ctx context.Context) error {
 	for _, c := range e.ledger.All() {
 		e.ship(c)
 	}
+
 	e.resume(gctx, g)
 	err := g.Wait()
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	return err
 }
 
@@ -253,10 +272,12 @@ func (e *Engine) Usage(ctx context.Context) (engine.Usage, error) {
 	if err != nil {
 		return u, err
 	}
+
 	ids := map[string]bool{}
 	for _, i := range list {
 		ids[i.Target.Digest.String()] = true
 	}
+
 	u.Images = len(ids)
 	return u, nil
 }

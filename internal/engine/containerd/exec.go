@@ -56,6 +56,7 @@ func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) 
 	if err != nil {
 		return err
 	}
+
 	t := time.NewTimer(resizeWait)
 	defer t.Stop()
 	select {
@@ -65,9 +66,11 @@ func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) 
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	if ex.Ended() {
 		return ledger.Errorf(errdefs.ErrConflict, "exec command %s is not running", id)
 	}
+
 	return e.orEnded(ex.Container, e.resize(ctx, ex.Container.ID, ex.ID, height, width))
 }
 
@@ -87,10 +90,17 @@ func (e *Engine) resize(ctx context.Context, id, exec string, height, width uint
 	if height > 0xffff || width > 0xffff {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid terminal size: %d rows and %d columns", height, width)
 	}
-	_, err := e.tasks.ResizePty(e.scope(ctx), &tasks.ResizePtyRequest{ContainerID: id, ExecID: exec, Width: uint32(width), Height: uint32(height)})
+
+	_, err := e.tasks.ResizePty(e.scope(ctx), &tasks.ResizePtyRequest{
+		ContainerID: id,
+		ExecID:      exec,
+		Width:       uint32(width),
+		Height:      uint32(height),
+	})
 	if err != nil {
 		return fmt.Errorf("resize the terminal of container %s: %w", id[:12], errgrpc.ToNative(err))
 	}
+
 	return nil
 }
 
@@ -100,10 +110,12 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	if err != nil {
 		return err
 	}
+
 	streams, err := ex.Open(e.ledger, o)
 	if err != nil {
 		return err
 	}
+
 	// What runs is not the caller's to end: neither its context nor its connection stop it.
 	life := e.scope(e.life)
 	p, err := e.launch(life, ex, o, streams)
@@ -112,6 +124,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 		ex.Failed(execExitCode(err))
 		return err
 	}
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -120,10 +133,12 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	if o.Detach {
 		return nil
 	}
+
 	left := make(chan error, 1)
 	if streams.Stdin != nil {
 		go func() { left <- p.feed(streams.Stdin, ex.Keys, func() { e.closeStdin(life, ex) }) }()
 	}
+
 	select {
 	case <-ended:
 		return nil
@@ -135,12 +150,15 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 				p.mute()
 				return context.Cause(ctx)
 			}
+
 			return nil
 		}
+
 		p.mute()
 		if err == nil {
 			e.ledger.Report(ex.Container, "exec_detach", map[string]string{"execID": ex.ID})
 		}
+
 		return nil
 	case <-ctx.Done():
 		p.mute()
@@ -162,13 +180,16 @@ func (e *Engine) launch(ctx context.Context, ex *ledger.Exec, o engine.ExecStart
 	if err != nil {
 		return nil, err
 	}
+
 	if size := o.ConsoleSize; size != nil && ex.Request.Tty {
 		proc.ConsoleSize = &specs.Box{Height: size[0], Width: size[1]}
 	}
+
 	spec, err := typeurl.MarshalAnyToProto(proc)
 	if err != nil {
 		return nil, err
 	}
+
 	dir := filepath.Join(e.cfg.State, "e", ex.ID)
 	p, err := openPipes(dir, ex.Request.Tty, s)
 	if err != nil {
@@ -179,18 +200,31 @@ func (e *Engine) launch(ctx context.Context, ex *ledger.Exec, o engine.ExecStart
 			p.close()
 		}
 	}()
-	req := &tasks.ExecProcessRequest{ContainerID: c.ID, ExecID: ex.ID, Terminal: ex.Request.Tty, Spec: spec,
-		Stdin: p.paths["stdin"], Stdout: p.paths["stdout"], Stderr: p.paths["stderr"]}
+
+	req := &tasks.ExecProcessRequest{
+		ContainerID: c.ID,
+		ExecID:      ex.ID,
+		Terminal:    ex.Request.Tty,
+		Spec:        spec,
+		Stdin:       p.paths["stdin"],
+		Stdout:      p.paths["stdout"],
+		Stderr:      p.paths["stderr"],
+	}
 	if _, err := e.tasks.Exec(ctx, req); err != nil {
 		return nil, errgrpc.ToNative(err)
 	}
+
 	r, err := e.tasks.Start(ctx, &tasks.StartRequest{ContainerID: c.ID, ExecID: ex.ID})
 	if err != nil {
 		cctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 		defer cancel()
-		_, _ = e.tasks.DeleteProcess(cctx, &tasks.DeleteProcessRequest{ContainerID: c.ID, ExecID: ex.ID}) // it may not exist
+		_, _ = e.tasks.DeleteProcess(cctx, &tasks.DeleteProcessRequest{
+			ContainerID: c.ID,
+			ExecID:      ex.ID,
+		}) // it may not exist
 		return nil, errgrpc.ToNative(err)
 	}
+
 	p.started()
 	ex.Started(int(r.Pid))
 	return p, nil
@@ -206,11 +240,13 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *pipes) {
 	} else if c, ferr := e.ledger.Find(ex.Container.ID); ferr != nil || !c.Running() {
 		code = 137 // it went with its container
 	}
+
 	if ctx.Err() != nil { // the daemon ends; the command does not
 		p.mute()
 		p.close()
 		return
 	}
+
 	p.drain()
 	ex.End(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
 	p.close()
@@ -230,21 +266,26 @@ func (e *Engine) execProcess(ctx context.Context, c *ledger.Container, r *contai
 	if err != nil {
 		return nil, err
 	}
+
 	var spec specs.Spec
 	if err := typeurl.UnmarshalTo(rec.Spec, &spec); err != nil {
 		return nil, err
 	}
+
 	p := spec.Process
 	if p == nil || p.Capabilities == nil {
 		return nil, fmt.Errorf("container %s has no record of how it was started", c.ID[:12])
 	}
+
 	p.Terminal, p.Args, p.ConsoleSize, p.CommandLine = r.Tty, r.Cmd, nil, ""
 	if r.Tty && r.ConsoleSize != nil {
 		p.ConsoleSize = &specs.Box{Height: r.ConsoleSize[0], Width: r.ConsoleSize[1]}
 	}
+
 	if r.WorkingDir != "" {
 		p.Cwd = r.WorkingDir
 	}
+
 	cfg, own := *c.Config, *c
 	cfg.Tty, cfg.Env = r.Tty, append(append([]string{}, cfg.Env...), r.Env...)
 	own.Config = &cfg
@@ -254,16 +295,19 @@ func (e *Engine) execProcess(ctx context.Context, c *ledger.Container, r *contai
 			return nil, err
 		}
 	}
+
 	caps := p.Capabilities.Bounding
 	if r.Privileged {
 		if caps, err = cap.Current(); err != nil {
 			return nil, err
 		}
 	}
+
 	p.Capabilities = &specs.LinuxCapabilities{Bounding: caps}
 	if p.User.UID == 0 {
 		p.Capabilities.Permitted, p.Capabilities.Effective = caps, caps
 	}
+
 	return p, nil
 }
 
@@ -273,19 +317,23 @@ func execUser(pid int, name string, own specs.User) (specs.User, error) {
 	if err != nil {
 		return own, err
 	}
+
 	group, err := readInside(pid, "etc/group")
 	if err != nil {
 		return own, err
 	}
+
 	u, err := user.GetExecUser(name, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
 	if err != nil {
 		return own, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
 	}
+
 	n := specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: own.Umask}
 	n.AdditionalGids = []uint32{n.GID} // as its container's
 	for _, g := range u.Sgids {
 		n.AdditionalGids = append(n.AdditionalGids, uint32(g))
 	}
+
 	return n, nil
 }
 
@@ -297,6 +345,7 @@ func readInside(pid int, name string) (string, error) {
 		return "", fmt.Errorf("the container's file system: %w", err)
 	}
 	defer unix.Close(root)
+
 	fd, err := unix.Openat2(root, name, &unix.OpenHow{Flags: unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY,
 		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
@@ -305,11 +354,13 @@ func readInside(pid int, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("/%s in the container: %w", name, err)
 	}
+
 	f := os.NewFile(uintptr(fd), name)
 	defer f.Close()
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "/%s in the container is no file", name)
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, maxAccounts))
 	return string(b), err
 }
@@ -321,11 +372,13 @@ func execError(err error) error {
 	if at < 0 {
 		return err
 	}
+
 	text = strings.TrimSuffix(strings.TrimSpace(text[at:]), ": unknown") + ": unknown"
 	class := error(errdefs.ErrInternal)
 	if code := exitCodeOf(text); code == 126 || code == 127 {
 		class = errdefs.ErrInvalidArgument
 	}
+
 	return ledger.Errorf(class, "%s", text)
 }
 

@@ -22,10 +22,12 @@ func (e *Engine) writeFiles(c *ledger.Container) error {
 	if err != nil {
 		return err
 	}
+
 	hosts, err := hostsFile(c, e.ledger.LinkedHosts(c))
 	if err != nil {
 		return err
 	}
+
 	for name, text := range map[string][]byte{
 		"hostname":    []byte(c.Config.Hostname + "\n"),
 		"hosts":       hosts,
@@ -36,6 +38,7 @@ func (e *Engine) writeFiles(c *ledger.Container) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -46,17 +49,20 @@ func hostResolver(path, systemd string) ([]byte, error) {
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
+
 	var servers []string
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "nameserver" {
 			servers = append(servers, f[1])
 		}
 	}
+
 	if slices.Equal(servers, []string{"127.0.0.53"}) {
 		if behind, err := os.ReadFile(systemd); err == nil {
 			return behind, nil
 		}
 	}
+
 	return text, nil
 }
 
@@ -67,11 +73,13 @@ func (e *Engine) relink(ctx context.Context, id string) {
 		if err != nil {
 			continue // it is gone, and so is its file
 		}
+
 		if c.Running() {
 			if err := e.writeFiles(c); err != nil {
 				e.cfg.Log.Warn("cannot tell a container the new address of one that it has a link to", "container", c.ID, "error", err)
 			}
 		}
+
 		unlock()
 	}
 }
@@ -84,11 +92,13 @@ func hostsFile(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, err
 		if err != nil && !os.IsNotExist(err) {
 			return nil, err
 		}
+
 		b.Write(own)
 	} else {
 		b.WriteString("127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\tip6-localnet\n" +
 			"ff00::\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n")
 	}
+
 	for _, h := range c.HostConfig.ExtraHosts {
 		name, ip, ok := strings.Cut(h, ":")
 		if ok && ip == "host-gateway" {
@@ -98,25 +108,31 @@ func hostsFile(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, err
 				ip = gw.Gateway6.String()
 			}
 		}
+
 		if _, err := netip.ParseAddr(strings.Trim(ip, "[]")); !ok || err != nil {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid IP address in add-host: %q", ip)
 		}
+
 		fmt.Fprintf(&b, "%s\t%s\n", strings.Trim(ip, "[]"), name)
 	}
+
 	for _, p := range c.State.Sandbox.Endpoints {
 		names := c.Config.Hostname
 		if c.Config.Domainname != "" {
 			names = c.Config.Hostname + "." + c.Config.Domainname + " " + names
 		}
+
 		for _, a := range []netip.Addr{p.Addr, p.Addr6} {
 			if a.IsValid() {
 				fmt.Fprintf(&b, "%s\t%s\n", a, names)
 			}
 		}
 	}
+
 	for _, addr := range slices.SortedFunc(maps.Keys(linked), netip.Addr.Compare) {
 		fmt.Fprintf(&b, "%s\t%s\n", addr, strings.Join(linked[addr], " "))
 	}
+
 	return b.Bytes(), nil
 }
 
@@ -132,12 +148,14 @@ func resolvConf(c *ledger.Container, host []byte) []byte {
 	if served {
 		b.WriteString("nameserver " + nameServer + "\n")
 	}
+
 	dots := slices.ContainsFunc(h.DNSOptions, setsDots)
 	for line := range strings.Lines(string(host)) {
 		f := strings.Fields(line)
 		if len(f) < 2 {
 			continue
 		}
+
 		switch f[0] {
 		case "nameserver":
 			ip, err := netip.ParseAddr(f[1])
@@ -152,26 +170,33 @@ func resolvConf(c *ledger.Container, host []byte) []byte {
 			if len(h.DNSOptions) > 0 {
 				continue
 			}
+
 			dots = dots || slices.ContainsFunc(f[1:], setsDots)
 		default:
 			continue
 		}
+
 		b.WriteString(strings.Join(f, " ") + "\n")
 	}
+
 	for _, ip := range h.DNS {
 		if !served {
 			fmt.Fprintf(&b, "nameserver %s\n", ip)
 		}
 	}
+
 	if len(h.DNSSearch) > 0 && h.DNSSearch[0] != "." {
 		fmt.Fprintf(&b, "search %s\n", strings.Join(h.DNSSearch, " "))
 	}
+
 	if len(h.DNSOptions) > 0 {
 		fmt.Fprintf(&b, "options %s\n", strings.Join(h.DNSOptions, " "))
 	}
+
 	if served && !dots { // a container's name has none
 		b.WriteString("options ndots:0\n")
 	}
+
 	return b.Bytes()
 }
 

@@ -31,14 +31,17 @@ func (e *Engine) placeFiles(c *ledger.Container, files []engine.File) error {
 	if len(files) == 0 {
 		return nil
 	}
+
 	dir := e.filesDir(c.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+
 	size := 64 << 10
 	for _, f := range files {
 		size += len(f.Data) + fileOverhead
 	}
+
 	// Memory that is swapped out is on a disk: kernels from 6.4 on can keep a tmpfs from it.
 	const flags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	options := fmt.Sprintf("mode=0700,size=%d", size)
@@ -49,12 +52,14 @@ func (e *Engine) placeFiles(c *ledger.Container, files []engine.File) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("mounting memory for the files of container %s: %w", c.ID[:12], err), os.Remove(dir))
 	}
+
 	for i, f := range files {
 		path := e.filePath(c.ID, i)
 		err := os.WriteFile(path, f.Data, 0o600)
 		if err == nil {
 			err = os.Chown(path, f.UID, f.GID)
 		}
+
 		if err == nil {
 			err = os.Chmod(path, f.Mode.Perm())
 		}
@@ -62,6 +67,7 @@ func (e *Engine) placeFiles(c *ledger.Container, files []engine.File) error {
 			return fmt.Errorf("placing %s in container %s: %w", f.Target, c.ID[:12], err)
 		}
 	}
+
 	return nil
 }
 
@@ -92,13 +98,16 @@ func (e *Engine) dropFilesOf(id string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, f := range list {
 		err = errors.Join(err, os.Truncate(filepath.Join(dir, f.Name()), 0))
 	}
+
 	// EINVAL: nothing is mounted there.
 	if uerr := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); uerr != nil && !errors.Is(uerr, unix.EINVAL) {
 		return errors.Join(err, fmt.Errorf("unmount %s: %w", dir, uerr))
 	}
+
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
@@ -108,10 +117,12 @@ func (e *Engine) sweepFiles(known map[string]bool) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, d := range list {
 		if !known[d.Name()] {
 			err = errors.Join(err, e.dropFilesOf(d.Name()))
 		}
 	}
+
 	return err
 }

@@ -19,6 +19,7 @@ func TestHostResolver(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		return path
 	}
 	behind := write("behind", "nameserver 192.0.2.1\n")
@@ -49,7 +50,10 @@ func TestResolvConf(t *testing.T) {
 		{"names", container.HostConfig{}, true, "nameserver 127.0.0.11\nsearch example.com\noptions rotate\noptions ndots:0\n"},
 		{"own server", container.HostConfig{DNS: own}, false, "search example.com\noptions rotate\nnameserver 198.51.100.1\n"},
 		{"names and an own server", container.HostConfig{DNS: own}, true, "nameserver 127.0.0.11\nsearch example.com\noptions rotate\noptions ndots:0\n"},
-		{"names and own dots", container.HostConfig{DNSOptions: []string{"ndots:3"}, DNSSearch: []string{"."}}, true, "nameserver 127.0.0.11\noptions ndots:3\n"},
+		{"names and own dots", container.HostConfig{
+			DNSOptions: []string{"ndots:3"},
+			DNSSearch:  []string{"."},
+		}, true, "nameserver 127.0.0.11\noptions ndots:3\n"},
 	} {
 		c := &ledger.Container{HostConfig: &test.h, State: ledger.State{Sandbox: engine.Sandbox{Names: test.names}}}
 		if got := string(resolvConf(c, []byte(host))); got != test.want {

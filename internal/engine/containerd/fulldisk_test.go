@@ -35,13 +35,21 @@ func fullSurvivor() {
 	go func() { done <- e.Run(ctx) }()
 	must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("full")))))
 	create := func(name string, cmd ...string) (string, error) {
-		id, _, err := e.Create(ctx, engine.Spec{Name: name, Config: &container.Config{Image: "busybox:test", Cmd: cmd}, HostConfig: &container.HostConfig{NetworkMode: "none"}})
+		id, _, err := e.Create(ctx, engine.Spec{
+			Name: name,
+			Config: &container.Config{
+				Image: "busybox:test",
+				Cmd:   cmd,
+			},
+			HostConfig: &container.HostConfig{NetworkMode: "none"},
+		})
 		return id, err
 	}
 	run := func(id string) string {
 		if err := e.Start(ctx, id); err != nil {
 			return err.Error()
 		}
+
 		r := <-must(e.Wait(ctx, id, container.WaitConditionNotRunning))
 		return fmt.Sprint("exit ", r.ExitCode)
 	}
@@ -53,12 +61,14 @@ func fullSurvivor() {
 				list = append(list, strings.TrimPrefix(f, dir))
 			}
 		}
+
 		return list
 	}
 	text := func(err error) string {
 		if err == nil {
 			return "done"
 		}
+
 		return err.Error()
 	}
 	waiting := must(create("waiting", "true"))
@@ -80,6 +90,7 @@ func fullSurvivor() {
 	if err == nil {
 		r.Again = run(id)
 	}
+
 	cancel()
 	must(0, <-done)
 	fmt.Println("REPORT " + string(must(json.Marshal(r))))
@@ -92,18 +103,22 @@ func TestFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { cleanUp(dir) })
 	root := filepath.Join(dir, "root")
 	if err := os.Mkdir(root, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := unix.Mount("disk", root, "tmpfs", 0, "size=40m"); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = unix.Unmount(root, unix.MNT_DETACH) })
 	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0])
@@ -113,26 +128,32 @@ func TestFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	_, report, _ := bytes.Cut(out, []byte("REPORT "))
 	var r fullDisk
 	if err := json.Unmarshal(report, &r); err != nil {
 		t.Fatalf("%s: %v", out, err)
 	}
+
 	const cause = "no space left on device"
 	if r.Fill != "exit 7" {
 		t.Errorf("the container that fills the disk: %s", r.Fill)
 	}
+
 	for what, said := range map[string]string{"create": r.Create, "load": r.Load} {
 		if !strings.Contains(said, cause) {
 			t.Errorf("%s: %s; want %q", what, said, cause)
 		}
 	}
+
 	if r.Start != "exit 0" && !strings.Contains(r.Start, cause) {
 		t.Errorf("start: %s", r.Start)
 	}
+
 	if len(r.After) > len(r.Before) {
 		t.Errorf("held before %q and after %q", r.Before, r.After)
 	}
+
 	if r.Remove != "done" || r.Again != "exit 0" {
 		t.Errorf("removal: %s; then another container: %s", r.Remove, r.Again)
 	}

@@ -14,7 +14,13 @@ func FuzzLogEntry(f *testing.F) {
 	f.Add([]byte(`{"log":"x\n","stream":"stdout","time":"2026-01-02T03:04:05Z"}`))
 	f.Add([]byte(`{"log":`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := logReader{o: engine.LogOptions{Stdout: true, Stderr: true}, each: func(engine.LogLine) error { return nil }}
+		r := logReader{
+			o: engine.LogOptions{
+				Stdout: true,
+				Stderr: true,
+			},
+			each: func(engine.LogLine) error { return nil },
+		}
 		if err := r.entry(b); err != nil {
 			t.Errorf("%q: %v", b, err)
 		}

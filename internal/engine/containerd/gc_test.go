@@ -23,9 +23,11 @@ func (l *lab) stored(t *testing.T) (sum int64) {
 					sum += i.Size()
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return sum
 }
 
@@ -42,6 +44,7 @@ func TestRemovalFreesTheDisk(t *testing.T) {
 			if _, err := l.engine.RemoveImage(ctx, ref, false); err != nil {
 				return err
 			}
+
 			_, err := l.engine.PruneImages(ctx, nil)
 			return err
 		},
@@ -51,20 +54,25 @@ func TestRemovalFreesTheDisk(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := l.engine.collect(l.engine.scope(ctx)); err != nil {
 				t.Fatal(err)
 			}
+
 			before := l.stored(t)
 			ref := l.push(t, "gc/"+name+":1", img)
 			if err := l.engine.Pull(ctx, ref, engine.PullOptions{}, nil); err != nil {
 				t.Fatal(err)
 			}
+
 			if got := l.stored(t); got <= before {
 				t.Fatalf("a pull took %d bytes", got-before)
 			}
+
 			if err := remove(ref); err != nil {
 				t.Fatal(err)
 			}
+
 			if got := l.stored(t); got > before {
 				t.Errorf("%d bytes are still taken", got-before)
 			}
@@ -81,6 +89,7 @@ func TestPullRemoveCreateAtOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ref := l.push(t, "race/a:1", img)
 	var wg sync.WaitGroup
 	made := make(chan string, 100)
@@ -96,7 +105,13 @@ func TestPullRemoveCreateAtOnce(t *testing.T) {
 			}
 		})
 		wg.Go(func() {
-			id, _, err := l.engine.Create(ctx, engine.Spec{Config: &container.Config{Image: ref, Cmd: []string{"true"}}, HostConfig: &container.HostConfig{NetworkMode: "none"}})
+			id, _, err := l.engine.Create(ctx, engine.Spec{
+				Config: &container.Config{
+					Image: ref,
+					Cmd:   []string{"true"},
+				},
+				HostConfig: &container.HostConfig{NetworkMode: "none"},
+			})
 			if err == nil {
 				made <- id
 			} else if !errdefs.IsNotFound(err) {
@@ -104,15 +119,18 @@ func TestPullRemoveCreateAtOnce(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	close(made)
 	for id := range made {
 		if err := l.engine.Start(ctx, id); err != nil {
 			t.Errorf("start: %v", err)
 		}
+
 		if err := l.engine.Remove(context.WithoutCancel(ctx), id, true); err != nil {
 			t.Error(err)
 		}
 	}
+
 	_, _ = l.engine.RemoveImage(ctx, ref, true)
 }

@@ -42,14 +42,17 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	if k == nil {
 		return
 	}
+
 	if c.State.Status != container.StateRunning {
 		e.probes.Stop(c.ID)
 		return
 	}
+
 	h := c.State.Health
 	if h == nil { // it was started before there were health checks
 		h = k.Begin(nil)
 	}
+
 	e.probes.Start(e.life, c.ID, health.Watch{
 		Check: k, Started: c.State.StartedAt, Health: h,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
@@ -67,28 +70,37 @@ func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Heal
 		return
 	}
 	defer unlock()
+
 	if ctx.Err() != nil { // it was paused or has ended, which is done with the lock held
 		return
 	}
+
 	n, actions := ledger.Probed(c, h)
 	if len(actions) > 0 {
 		if err := e.save(e.scope(ctx), n, nil); err != nil && ctx.Err() == nil {
 			e.cfg.Log.Warn("cannot record the health of a container", "container", id, "error", err)
 		}
 	}
+
 	e.ledger.Put(n, actions...)
 }
 
 // probe runs a health check's command in a container; see health.Probe.
 func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.Writer, running func()) (int, error) {
-	ex, err := e.execs.Add(e.ledger, id, container.ExecCreateRequest{Cmd: k.Command, AttachStdout: true, AttachStderr: true})
+	ex, err := e.execs.Add(e.ledger, id, container.ExecCreateRequest{
+		Cmd:          k.Command,
+		AttachStdout: true,
+		AttachStderr: true,
+	})
 	if err != nil {
 		return 0, err
 	}
 	defer e.execs.Forget(ex.ID)
+
 	if _, err := e.execs.Begin(e.ledger, ex.ID); err != nil {
 		return 0, err
 	}
+
 	ex.Begun(e.ledger)
 	mark := filepath.Join(e.cfg.probesDir(), id+"."+ex.ID)
 	if err := os.WriteFile(mark, nil, 0o600); err != nil {
@@ -99,6 +111,7 @@ func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.W
 			_ = os.Remove(mark)
 		}
 	}()
+
 	// A start that has begun is not cut off, or nobody would know what became of it.
 	life := e.scope(e.life)
 	p, err := e.launch(life, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
@@ -107,6 +120,7 @@ func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.W
 		ex.Failed(execExitCode(err))
 		return 0, err
 	}
+
 	running()
 	ended := make(chan struct{})
 	go func() {
@@ -120,9 +134,11 @@ func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.W
 		e.endProbe(id, ex.ID, ex.Inspect().Pid)
 		<-ended
 	}
+
 	if code := ex.Inspect().ExitCode; code != nil {
 		return *code, nil
 	}
+
 	return 0, fmt.Errorf("health check of container %s: nobody knows how it ended", id[:12])
 }
 
@@ -137,16 +153,19 @@ func (e *Engine) endProbe(id, exec string, pid int) {
 		if err != nil {
 			break
 		}
+
 		found := false
 		for _, p := range r.Processes {
 			if sid, err := unix.Getsid(int(p.Pid)); err == nil && sid == pid {
 				found = unix.Kill(int(p.Pid), unix.SIGKILL) == nil || found
 			}
 		}
+
 		if !found {
 			break
 		}
 	}
+
 	// Once more for a container whose processes cannot be listed; a process that has ended is no error.
 	_, _ = e.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: exec, Signal: uint32(unix.SIGKILL)})
 }
@@ -157,12 +176,15 @@ func (e *Engine) resumeHealth() error {
 	if err != nil {
 		return err
 	}
+
 	for _, d := range list {
 		e.probes.old = append(e.probes.old, d.Name())
 	}
+
 	for _, c := range e.ledger.All() {
 		e.watchHealth(c)
 	}
+
 	return nil
 }
 
@@ -173,6 +195,7 @@ func (e *Engine) endOldProbes(ctx context.Context) {
 		if !ok || ctx.Err() != nil {
 			continue
 		}
+
 		if r := e.findProbe(ctx, id, exec); r != nil && r.Process.GetPid() != 0 {
 			e.endProbe(id, exec, int(r.Process.Pid))
 			dctx, cancel := context.WithTimeout(ctx, cleanTimeout)
@@ -180,6 +203,7 @@ func (e *Engine) endOldProbes(ctx context.Context) {
 			_, _ = e.tasks.DeleteProcess(dctx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: exec})
 			cancel()
 		}
+
 		_ = os.Remove(filepath.Join(e.cfg.probesDir(), name))
 	}
 }
@@ -197,11 +221,13 @@ func (e *Engine) findProbe(ctx context.Context, id, exec string) *tasks.GetRespo
 		if err == nil {
 			return r
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(oldProbeAgain):
 		}
 	}
+
 	return nil
 }

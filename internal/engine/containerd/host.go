@@ -26,6 +26,7 @@ func probeHost() host {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &own); err == nil {
 		h.files = min(h.files, own.Max)
 	}
+
 	h.limits = probeLimits()
 	h.probeSecurity()
 	return h

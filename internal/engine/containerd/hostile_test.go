@@ -36,6 +36,7 @@ func (l *lab) hostile(t *testing.T, spoil func(w http.ResponseWriter, r *http.Re
 		if armed.Load() && spoil(w, r, inner) {
 			return
 		}
+
 		inner.ServeHTTP(w, r)
 	}))
 	t.Cleanup(srv.Close)
@@ -44,14 +45,17 @@ func (l *lab) hostile(t *testing.T, spoil func(w http.ResponseWriter, r *http.Re
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ref = srv.Listener.Addr().String() + "/sea/monster:1"
 	n, err := name.ParseReference(ref, name.Insecure)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := remote.Write(n, img); err != nil {
 		t.Fatal(err)
 	}
+
 	armed.Store(true)
 	return ref, img
 }
@@ -72,10 +76,12 @@ func (l *lab) traces(t *testing.T) traces {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ls, err := l.engine.client.LeasesService().List(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return traces{len(ingests), len(ls), runtime.NumGoroutine()}
 }
 
@@ -93,6 +99,7 @@ func (l *lab) cleanAfter(t *testing.T) {
 			if err := l.engine.collect(l.engine.scope(context.Background())); err != nil {
 				return false
 			}
+
 			after = l.traces(t)
 			return after.Ingests <= before.Ingests && after.Leases <= before.Leases && after.Goroutines <= before.Goroutines+2
 		}) {
@@ -126,6 +133,7 @@ func TestHostileRegistry(t *testing.T) {
 			if !isBlob(r) {
 				return false
 			}
+
 			sendPart(w, r, honest, 0.5)
 			hang(r)
 			return true
@@ -134,6 +142,7 @@ func TestHostileRegistry(t *testing.T) {
 			if !isBlob(r) {
 				return false
 			}
+
 			sendPart(w, r, honest, 0)
 			panic(http.ErrAbortHandler)
 		}, "cannot pull REF: ", errdefs.IsUnavailable},
@@ -141,6 +150,7 @@ func TestHostileRegistry(t *testing.T) {
 			if !isBlob(r) {
 				return false
 			}
+
 			rec := httptest.NewRecorder()
 			honest.ServeHTTP(rec, r)
 			b := rec.Body.Bytes()
@@ -152,6 +162,7 @@ func TestHostileRegistry(t *testing.T) {
 			if !isBlob(r) {
 				return false
 			}
+
 			w.WriteHeader(http.StatusOK)
 			for junk := make([]byte, 64<<10); ; {
 				if _, err := w.Write(junk); err != nil {
@@ -163,6 +174,7 @@ func TestHostileRegistry(t *testing.T) {
 			if !isManifest(r) || r.Method != http.MethodGet {
 				return false
 			}
+
 			_, _ = io.WriteString(w, `{"schemaVersion":2}`)
 			return true
 		}, "cannot pull REF: ", errdefs.IsUnavailable},
@@ -170,6 +182,7 @@ func TestHostileRegistry(t *testing.T) {
 			if !isManifest(r) {
 				return false
 			}
+
 			h := w.Header()
 			h.Set("Content-Type", "application/vnd.oci.image.manifest.v1+json")
 			h.Set("Docker-Content-Digest", "sha256:"+strings.Repeat("a", 64))
@@ -182,16 +195,19 @@ func TestHostileRegistry(t *testing.T) {
 					}
 				}
 			}
+
 			return true
 		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the most that is read", errdefs.IsUnavailable},
 		{"a manifest that does not end", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			if !isManifest(r) {
 				return false
 			}
+
 			w.Header().Set("Content-Type", "application/vnd.oci.image.manifest.v1+json")
 			if r.Method != http.MethodGet {
 				return true
 			}
+
 			for junk := make([]byte, 64<<10); ; {
 				if _, err := w.Write(junk); err != nil {
 					return true
@@ -212,6 +228,7 @@ func TestHostileRegistry(t *testing.T) {
 				_ = json.NewEncoder(w).Encode(map[string]string{"token": "t"})
 				return true
 			}
+
 			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token",service="x"`)
 			http.Error(w, `{"errors":[{"code":"UNAUTHORIZED"}]}`, http.StatusUnauthorized)
 			return true
@@ -240,10 +257,12 @@ func TestHostileRegistry(t *testing.T) {
 			if ctx.Err() != nil {
 				t.Fatalf("the pull went on until its context ended: %v", err)
 			}
+
 			words := strings.NewReplacer("REF", ref, "REPO", strings.TrimSuffix(ref, ":1"), "HOST", host).Replace(test.words)
 			if err == nil || !test.class(err) || !inOrder(err.Error(), strings.Split(words, ".*")) {
 				t.Errorf("error %v; want %q", err, words)
 			}
+
 			if _, err := l.engine.InspectImage(t.Context(), ref, nil); !errdefs.IsNotFound(err) {
 				t.Errorf("something of the image is here: %v", err)
 			}
@@ -283,6 +302,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 		if !isBlob(r) {
 			return false
 		}
+
 		waits <- struct{}{}
 		hang(r)
 		return true
@@ -311,6 +331,7 @@ func TestPullGoesOn(t *testing.T) {
 		if !isBlob(r) {
 			return false
 		}
+
 		if r.Header.Get("Range") != "" {
 			ranges.Add(1)
 			whole := httptest.NewRecorder()
@@ -320,9 +341,11 @@ func TestPullGoesOn(t *testing.T) {
 			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(whole.Body.Bytes()))
 			return true
 		}
+
 		if cuts.Add(1) > 2 {
 			return false
 		}
+
 		sendPart(w, r, honest, 0.5)
 		panic(http.ErrAbortHandler)
 	})
@@ -331,9 +354,11 @@ func TestPullGoesOn(t *testing.T) {
 	if err != nil && !strings.Contains(err.Error(), "unpack") && !strings.Contains(err.Error(), "extract") && !strings.Contains(err.Error(), "tar") {
 		t.Errorf("pull: %v", err)
 	}
+
 	if cuts.Load() < 1 || ranges.Load() == 0 {
 		t.Errorf("%d cuts, %d requests for the rest", cuts.Load(), ranges.Load())
 	}
+
 	if err == nil {
 		if _, err := l.engine.RemoveImage(t.Context(), ref, true); err != nil {
 			t.Error(err)
@@ -354,6 +379,7 @@ func TestPushStalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _, _ = l.engine.RemoveImage(context.Background(), ref, false) }()
+
 	err := l.engine.Push(t.Context(), ref, engine.PushOptions{}, nil)
 	if !errdefs.IsUnavailable(err) || !inOrder(err.Error(), []string{"cannot push " + ref, srv.Listener.Addr().String() + " has been silent for 300ms"}) {
 		t.Errorf("push: %v", err)
@@ -371,6 +397,7 @@ func TestPatience(t *testing.T) {
 			case <-r.Context().Done():
 				return
 			}
+
 			_, _ = io.WriteString(w, "x")
 			_ = http.NewResponseController(w).Flush()
 		}
@@ -383,10 +410,12 @@ func TestPatience(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	b := make([]byte, 1)
 	if _, err := resp.Body.Read(b); err != nil {
 		t.Fatal(err)
 	}
+
 	<-time.After(2 * limit) // nobody reads
 	for range 3 {
 		go func() { step <- struct{}{} }()
@@ -394,11 +423,13 @@ func TestPatience(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	srv2 := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { hang(r) }))
 	defer srv2.Close()
 	defer srv2.CloseClientConnections()
 	if _, err := c.Get(srv2.URL); !errors.Is(err, errStalled) {
 		t.Errorf("a server that is silent: %v", err)
 	}
+
 	http.DefaultClient.CloseIdleConnections()
 }

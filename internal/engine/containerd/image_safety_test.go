@@ -27,7 +27,12 @@ import (
 func TestLayersStayInside(t *testing.T) {
 	l := real(t)
 	header := func(typ byte, name, to string) *tar.Header {
-		return &tar.Header{Typeflag: typ, Name: name, Linkname: to, Mode: 0o777}
+		return &tar.Header{
+			Typeflag: typ,
+			Name:     name,
+			Linkname: to,
+			Mode:     0o777,
+		}
 	}
 	up := strings.Repeat("../", 30)
 	for name, layers := range map[string]func(host string) [][]*tar.Header{
@@ -66,7 +71,13 @@ func TestLayersStayInside(t *testing.T) {
 			return [][]*tar.Header{{header(tar.TypeReg, ".wh...", ""), header(tar.TypeReg, "a/.wh...", "")}}
 		},
 		"a device, written to": func(host string) [][]*tar.Header {
-			return [][]*tar.Header{{{Typeflag: tar.TypeBlock, Name: "d", Devmajor: 7, Devminor: 250, Mode: 0o666}, header(tar.TypeReg, "d", "")}}
+			return [][]*tar.Header{{{
+				Typeflag: tar.TypeBlock,
+				Name:     "d",
+				Devmajor: 7,
+				Devminor: 250,
+				Mode:     0o666,
+			}, header(tar.TypeReg, "d", "")}}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -75,34 +86,41 @@ func TestLayersStayInside(t *testing.T) {
 			if err := os.WriteFile(secret, []byte("the host's"), 0o600); err != nil {
 				t.Fatal(err)
 			}
+
 			img, err := busybox("safety " + name)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, headers := range layers(host) {
 				layer, err := tarLayer(func(w *tar.Writer) error {
 					for _, h := range headers {
 						if h.Typeflag == tar.TypeReg {
 							h.Size = 3
 						}
+
 						if err := w.WriteHeader(h); err != nil {
 							return err
 						}
+
 						if h.Typeflag == tar.TypeReg {
 							if _, err := io.WriteString(w, "new"); err != nil {
 								return err
 							}
 						}
 					}
+
 					return nil
 				})
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				if img, err = mutate.AppendLayers(img, layer); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			ref := "team/safety-" + strings.ToLower(strings.NewReplacer(" ", "-", ",", "", "'", "").Replace(name)) + ":1"
 			pulled := l.push(t, ref, img)
 			t.Logf("pull: %v", l.engine.Pull(t.Context(), pulled, engine.PullOptions{}, nil))
@@ -129,15 +147,18 @@ func (l *lab) liar(t *testing.T, digest string, lie func([]byte) []byte) string 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proxy := httputil.NewSingleHostReverseProxy(to)
 	proxy.ModifyResponse = func(r *http.Response) error {
 		if r.Request.Method != http.MethodGet || !strings.HasSuffix(r.Request.URL.Path, digest) {
 			return nil
 		}
+
 		b, err := io.ReadAll(r.Body)
 		if err != nil {
 			return err
 		}
+
 		b = lie(b)
 		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(b)), int64(len(b))
 		r.Header.Del("Content-Length")
@@ -172,6 +193,7 @@ func TestWrongDigests(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			ref := l.push(t, "team/digests-"+strings.ReplaceAll(name, " ", "-")+":1", img)
 			t.Cleanup(func() { _, _ = l.engine.RemoveImage(t.Context(), ref, true) })
 			_, repo, _ := strings.Cut(ref, "/")
@@ -179,55 +201,67 @@ func TestWrongDigests(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			d, err := img.Digest()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			asked := l.liar(t, test.of(m, d), test.lie) + "/" + repo
 			t.Cleanup(func() { _, _ = l.engine.RemoveImage(t.Context(), asked, true) })
 			err = l.engine.Pull(t.Context(), asked, engine.PullOptions{}, nil)
 			if err == nil {
 				t.Error("it was pulled")
 			}
+
 			t.Log(err)
 			if _, err := l.engine.InspectImage(t.Context(), asked, nil); err == nil {
 				t.Error("it is here")
 			}
+
 			if name == "a layer cut short" {
 				return // the next pull goes on where it was cut, which the tests' registry does not know how to
 			}
+
 			// What the liar sent must not stand in the way of the truth.
 			if err := l.engine.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
 				t.Errorf("from an honest registry: %v", err)
 			}
 		})
 	}
+
 	t.Run("another layer than the configuration says", func(t *testing.T) {
 		img, err := busybox("other layer")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		cf, err := img.ConfigFile()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		cf = cf.DeepCopy()
 		cf.RootFS.DiffIDs[1] = v1.Hash{Algorithm: "sha256", Hex: strings.Repeat("a", 64)}
 		b, err := json.Marshal(cf)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		bad := &configured{img, b}
 		pulled := l.push(t, "team/diffid:1", bad)
 		if err := l.engine.Pull(t.Context(), pulled, engine.PullOptions{}, nil); err == nil || !strings.Contains(err.Error(), "diff id") {
 			t.Errorf("pull: %v", err)
 		}
+
 		if _, err := l.engine.InspectImage(t.Context(), pulled, nil); err == nil {
 			t.Error("the pulled image is here")
 		}
+
 		if _, err := l.engine.Load(t.Context(), dockerArchive("diffid:1", bad)); err == nil || !strings.Contains(err.Error(), "diff id") {
 			t.Errorf("load: %v", err)
 		}
+
 		if _, err := l.engine.InspectImage(t.Context(), "diffid:1", nil); err == nil {
 			t.Error("the loaded image is here")
 		}

@@ -32,48 +32,59 @@ func (e *Engine) Load(ctx context.Context, r io.Reader) ([]string, error) {
 		return nil, err
 	}
 	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+
 	tar, err := compression.DecompressStream(r)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 	defer tar.Close()
+
 	store := e.client.ContentStore()
 	index, err := archive.ImportIndex(ctx, store, tar)
 	if err != nil {
 		if cerr := ctx.Err(); cerr != nil {
 			return nil, cerr
 		}
+
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
+
 	// Content of other platforms may be missing; labels are set on what is there.
 	keep := images.SetChildrenLabels(store, func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if d.Size > maxManifest && !images.IsLayerType(d.MediaType) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s of type %s has %d bytes", d.Digest, d.MediaType, d.Size)
 		}
+
 		children, err := images.Children(ctx, store, d)
 		if errdefs.IsNotFound(err) {
 			return nil, images.ErrSkipDesc
 		}
+
 		return children, err
 	})
 	if err := images.Walk(ctx, keep, index); err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
+
 	var idx ocispec.Index
 	if err := e.readJSON(ctx, index, &idx); err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
+
 	names := []string{}
 	for _, m := range idx.Manifests {
 		if _, ok := m.Annotations[images.AnnotationManifestSubject]; ok {
 			continue // about another, not an image
 		}
+
 		shown, err := e.loadOne(ctx, m)
 		if err != nil {
 			return names, err
 		}
+
 		names = append(names, shown)
 	}
+
 	return names, nil
 }
 
@@ -85,24 +96,29 @@ func (e *Engine) loadOne(ctx context.Context, d ocispec.Descriptor) (shown strin
 	if err != nil {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s is not complete: %s", target.Digest, err)
 	}
+
 	name, id := archiveName(d.Annotations), target.Digest.String()
 	if name == "" {
 		name = ledger.Dangling + id
 	}
+
 	if !info.ready && (info.platform.OS == "" || platforms.Default().Match(info.platform)) {
 		if err := e.unpack(ctx, images.Image{Name: name, Target: target}, info); err != nil {
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: unpack %s: %s", target.Digest, err)
 		}
 	}
+
 	e.using.mu.Lock()
 	defer e.using.mu.Unlock()
 	if err := e.name(ctx, name, target, ""); err != nil {
 		return "", err
 	}
+
 	e.ledger.ReportImage(id, id, "load", info.image.Config.Labels)
 	if shown = ledger.FamiliarImage(name); shown == "" {
 		shown = id
 	}
+
 	return shown, nil
 }
 
@@ -115,10 +131,12 @@ func archiveName(annotations map[string]string) string {
 			return ""
 		}
 	}
+
 	n, err := ledger.ParseImageTag(name)
 	if err != nil {
 		return ""
 	}
+
 	return n.String()
 }
 
@@ -129,6 +147,7 @@ func (e *Engine) Save(ctx context.Context, refs []string, want []ocispec.Platfor
 		return err
 	}
 	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+
 	opts := []archive.ExportOpt{archive.WithSkipNonDistributableBlobs(), archive.WithSkipMissing(e.client.ContentStore())}
 	first := hereFirst{platforms.Default(), map[string]bool{}}
 	var saved [][]*imageInfo
@@ -138,6 +157,7 @@ func (e *Engine) Save(ctx context.Context, refs []string, want []ocispec.Platfor
 		if err != nil {
 			return err
 		}
+
 		for _, img := range found {
 			target, err := e.saveTarget(ctx, img, want)
 			if err != nil {
@@ -146,18 +166,22 @@ func (e *Engine) Save(ctx context.Context, refs []string, want []ocispec.Platfor
 			if err := e.holdContent(ctx, img.Target); err != nil {
 				return err
 			}
+
 			all, err := e.variants(ctx, img.Target)
 			if err != nil {
 				return err
 			}
+
 			if images.IsIndexType(target.MediaType) { // there is something to choose
 				saved = append(saved, all)
 				first.learn(all)
 			}
+
 			opts = append(opts, archive.WithManifest(target, exportNames(img.Name)...))
 			ids[img.Target.Digest.String()] = e.labels(ctx, img.Target)
 		}
 	}
+
 	if len(want) > 0 {
 		opts = append(opts, archive.WithPlatform(platforms.Ordered(want...)))
 	} else {
@@ -166,15 +190,19 @@ func (e *Engine) Save(ctx context.Context, refs []string, want []ocispec.Platfor
 			opts = append(opts, archive.WithSkipDockerManifest())
 		}
 	}
+
 	if err := e.client.Export(ctx, w, opts...); err != nil {
 		if cerr := ctx.Err(); cerr != nil {
 			return cerr
 		}
+
 		return fmt.Errorf("save %s: %w", strings.Join(refs, ", "), err)
 	}
+
 	for id, labels := range ids {
 		e.ledger.ReportImage(id, id, "save", labels)
 	}
+
 	return nil
 }
 
@@ -196,27 +224,33 @@ func (e *Engine) toSave(ctx context.Context, ref string) ([]images.Image, error)
 		if lerr != nil {
 			return nil, lerr
 		}
+
 		var found []images.Image
 		for _, i := range list {
 			n, perr := reference.ParseNormalizedNamed(i.Name)
 			if perr != nil || strings.HasPrefix(i.Name, ledger.Dangling) || n.Name() != named.Name() {
 				continue
 			}
+
 			if _, ok := n.(reference.Tagged); ok {
 				found = append(found, i)
 			}
 		}
+
 		if len(found) == 0 {
 			return nil, noSuchImage(reference.FamiliarString(reference.TagNameOnly(named)))
 		}
+
 		return found, nil
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	if _, ok := named.(reference.Digested); ok || byID {
 		img.Name = ""
 	}
+
 	return []images.Image{img}, nil
 }
 
@@ -229,13 +263,16 @@ func (e *Engine) saveTarget(ctx context.Context, img images.Image, want []ocispe
 		if err != nil {
 			return target, err
 		}
+
 		if len(want) == 1 {
 			target = info.desc
 		}
 	}
+
 	if _, err := e.info(ctx, img.Target); err != nil { // nothing of it is here
 		return target, err
 	}
+
 	target.Annotations, target.Platform = nil, nil
 	return target, nil
 }
@@ -287,39 +324,59 @@ func (e *Engine) Import(ctx context.Context, r io.Reader, o engine.ImportOptions
 		if err != nil {
 			return "", err
 		}
+
 		name = n.String()
 	}
+
 	config, err := dockerfile.Apply(&container.Config{}, o.Changes)
 	if err != nil {
 		return "", err
 	}
+
 	platform := platforms.DefaultSpec()
 	if o.Platform != nil {
 		platform = *o.Platform
 	}
+
 	ctx, done, err := e.client.WithLease(e.scope(ctx))
 	if err != nil {
 		return "", err
 	}
 	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+
 	tar, err := compression.DecompressStream(r)
 	if err != nil {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 	defer tar.Close()
+
 	layer, diffID, err := e.writeLayer(ctx, func(w io.Writer) error { _, err := io.Copy(w, tar); return err })
 	if err != nil {
 		return "", importError(ctx, err)
 	}
+
 	at := now()
-	target, err := e.makeImage(ctx, newImage{name: name, action: "tag", layers: []ocispec.Descriptor{layer}, image: dockerspec.DockerOCIImage{
-		Image: ocispec.Image{Created: at, Platform: platform, RootFS: ocispec.RootFS{Type: "layers", DiffIDs: []digest.Digest{diffID}},
-			History: []ocispec.History{{Created: at, Comment: o.Message}}},
-		Config: ledger.ImageConfig(config),
-	}})
+	target, err := e.makeImage(ctx, newImage{
+		name:   name,
+		action: "tag",
+		layers: []ocispec.Descriptor{layer},
+		image: dockerspec.DockerOCIImage{
+			Image: ocispec.Image{
+				Created:  at,
+				Platform: platform,
+				RootFS: ocispec.RootFS{
+					Type:    "layers",
+					DiffIDs: []digest.Digest{diffID},
+				},
+				History: []ocispec.History{{Created: at, Comment: o.Message}},
+			},
+			Config: ledger.ImageConfig(config),
+		},
+	})
 	if err != nil {
 		return "", importError(ctx, err)
 	}
+
 	id := target.Digest.String()
 	e.ledger.ReportImage(id, id, "import", config.Labels)
 	return id, nil

@@ -27,6 +27,7 @@ func (e *Engine) byID(ctx context.Context) (map[digest.Digest]*named, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := map[digest.Digest]*named{}
 	for _, i := range list {
 		n := all[i.Target.Digest]
@@ -34,19 +35,27 @@ func (e *Engine) byID(ctx context.Context) (map[digest.Digest]*named, error) {
 			n = &named{target: i.Target}
 			all[i.Target.Digest] = n
 		}
+
 		n.names = append(n.names, i.Name)
 		if i.CreatedAt.After(n.created) {
 			n.created = i.CreatedAt
 		}
 	}
+
 	for _, n := range all {
 		slices.Sort(n.names)
 	}
+
 	return all, nil
 }
 
 func (n *named) facts(info *imageInfo) ledger.ImageFacts {
-	return ledger.ImageFacts{Names: n.names, Labels: info.image.Config.Labels, Created: created(info, n.created), Came: n.created}
+	return ledger.ImageFacts{
+		Names:   n.names,
+		Labels:  info.image.Config.Labels,
+		Created: created(info, n.created),
+		Came:    n.created,
+	}
 }
 
 // created is when an image was built, or came here if it does not say.
@@ -65,15 +74,18 @@ func (e *Engine) Images(ctx context.Context, o engine.ImageListOptions) ([]image
 		if err != nil {
 			return time.Time{}, err
 		}
+
 		return created(info, img.CreatedAt), nil
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := e.byID(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	users := e.users()
 	list := []image.Summary{}
 	layers := layerCount{}
@@ -85,15 +97,18 @@ func (e *Engine) Images(ctx context.Context, o engine.ImageListOptions) ([]image
 			e.cfg.Log.Warn("an image is not complete", "image", id.String(), "error", err)
 			info = &imageInfo{}
 		}
+
 		layers.add(variants)
 		names := filter(n.facts(info))
 		if len(names) == 0 {
 			continue
 		}
+
 		labels := info.image.Config.Labels
 		if labels == nil {
 			labels = map[string]string{}
 		}
+
 		s := image.Summary{ID: id.String(), Created: created(info, n.created).Unix(), Labels: labels,
 			SharedSize: -1, Containers: int64(len(users[id.String()])), Descriptor: &n.target}
 		s.RepoTags, s.RepoDigests = ledger.ImageTags(s.ID, names)
@@ -101,15 +116,18 @@ func (e *Engine) Images(ctx context.Context, o engine.ImageListOptions) ([]image
 		consists[s.ID] = variants
 		list = append(list, s)
 	}
+
 	for i := range list {
 		if o.SharedSize {
 			list[i].SharedSize = layers.shared(consists[list[i].ID])
 		}
 	}
+
 	slices.SortFunc(list, func(a, b image.Summary) int {
 		if a.Created != b.Created {
 			return int(b.Created - a.Created)
 		}
+
 		return strings.Compare(a.ID, b.ID)
 	})
 	return list, nil
@@ -149,7 +167,12 @@ func chains(variants []*imageInfo) map[string]int64 {
 // manifests shows what an image consists of, and how many bytes that is.
 func manifests(variants []*imageInfo, users []*ledger.Container) (list []image.ManifestSummary, size int64) {
 	for _, i := range variants {
-		m := image.ManifestSummary{ID: i.desc.Digest.String(), Descriptor: i.desc, Available: i.here, Kind: image.ManifestKindImage}
+		m := image.ManifestSummary{
+			ID:         i.desc.Digest.String(),
+			Descriptor: i.desc,
+			Available:  i.here,
+			Kind:       image.ManifestKindImage,
+		}
 		m.Size.Content, m.Size.Total = i.size, i.size+i.unpacked
 		if i.about != "" {
 			m.Kind, m.AttestationData = image.ManifestKindAttestation, &image.AttestationProperties{For: i.about}
@@ -162,9 +185,11 @@ func manifests(variants []*imageInfo, users []*ledger.Container) (list []image.M
 				}
 			}
 		}
+
 		size += m.Size.Total
 		list = append(list, m)
 	}
+
 	return list, size
 }
 
@@ -184,14 +209,17 @@ func (e *Engine) InspectImage(ctx context.Context, ref string, platform *ocispec
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := e.namesOf(ctx, img)
 	if err != nil {
 		return nil, err
 	}
+
 	variants, err := e.variants(ctx, img.Target)
 	if err != nil {
 		return nil, err
 	}
+
 	id := img.Target.Digest.String()
 	r := &image.InspectResponse{
 		ID: id, Created: created(info, n.created).UTC().Format(time.RFC3339Nano), Author: info.image.Author,
@@ -205,12 +233,15 @@ func (e *Engine) InspectImage(ctx context.Context, ref string, platform *ocispec
 	if platform != nil {
 		r.Size = info.size + info.unpacked
 	}
+
 	for _, d := range info.image.RootFS.DiffIDs {
 		r.RootFS.Layers = append(r.RootFS.Layers, d.String())
 	}
+
 	if h := info.image.History; len(h) > 0 {
 		r.Comment = h[len(h)-1].Comment
 	}
+
 	return r, nil
 }
 
@@ -233,10 +264,12 @@ func (e *Engine) ImageHistory(ctx context.Context, ref string, platform *ocispec
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := e.namesOf(ctx, img)
 	if err != nil {
 		return nil, err
 	}
+
 	list := []image.HistoryResponseItem{}
 	layers := info.layers
 	for _, h := range info.image.History {
@@ -244,15 +277,19 @@ func (e *Engine) ImageHistory(ctx context.Context, ref string, platform *ocispec
 		if h.Created != nil {
 			i.Created = h.Created.Unix()
 		}
+
 		if !h.EmptyLayer && len(layers) > 0 {
 			i.Size, layers = layers[0].size, layers[1:]
 		}
+
 		list = append(list, i)
 	}
+
 	slices.Reverse(list)
 	if len(list) > 0 {
 		list[0].ID = img.Target.Digest.String()
 		list[0].Tags, _ = ledger.ImageTags(list[0].ID, n.names)
 	}
+
 	return list, nil
 }

@@ -36,16 +36,19 @@ func (e *Engine) prepareImages(ctx context.Context, id string, mounts []containe
 		if m.Type != mounttypes.TypeImage {
 			continue
 		}
+
 		img, info, done, err := e.useImage(ctx, m.Source, "")
 		if err != nil {
 			return err
 		}
+
 		err = e.prepare(ctx, imageSnapshot(id, i), img, info)
 		done()
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -55,14 +58,17 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 	if err != nil {
 		return nil, fmt.Errorf("image %s: %w", c.Mounts[i].Source, err)
 	}
+
 	at, sub := e.volumeSource(c, i), c.Subpaths[c.Mounts[i].Destination]
 	whole := at
 	if sub != "" {
 		whole += "-image"
 	}
+
 	if err := os.MkdirAll(whole, 0o700); err != nil {
 		return nil, err
 	}
+
 	unmount := func() error { return errors.Join(mount.UnmountAll(whole, unix.MNT_DETACH), os.Remove(whole)) }
 	if err := mount.All(layers, whole); err != nil {
 		return nil, errors.Join(fmt.Errorf("mount image %s: %w", c.Mounts[i].Source, err), unmount())
@@ -70,9 +76,11 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 	if sub == "" {
 		return unmount, nil
 	}
+
 	part, err := volume.Source(whole, sub, at)
 	if err != nil {
 		return nil, errors.Join(err, unmount())
 	}
+
 	return func() error { return errors.Join(part(), unmount()) }, nil
 }

@@ -24,12 +24,14 @@ func (e *Engine) TagImage(ctx context.Context, ref, name string) error {
 	if err != nil {
 		return err
 	}
+
 	e.using.mu.Lock()
 	defer e.using.mu.Unlock()
 	img, err := e.lookUp(ctx, ref)
 	if err != nil {
 		return err
 	}
+
 	return e.name(ctx, tag.String(), img.Target, "tag")
 }
 
@@ -40,23 +42,28 @@ func (e *Engine) name(ctx context.Context, name string, target ocispec.Descripto
 	if err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
+
 	if err == nil && old.Target.Digest != target.Digest {
 		if err := e.keep(ctx, old); err != nil {
 			return err
 		}
 	}
+
 	if old.Target.Digest != target.Digest {
 		if err := e.putImage(ctx, name, target); err != nil {
 			return fmt.Errorf("name image %s: %w", target.Digest, err)
 		}
 	}
+
 	if strings.HasPrefix(name, ledger.Dangling) {
 		return nil
 	}
+
 	id := target.Digest.String()
 	if action != "" {
 		e.ledger.ReportImage(id, ledger.FamiliarImage(name), action, e.labels(ctx, target))
 	}
+
 	return e.dropName(ctx, ledger.Dangling+id)
 }
 
@@ -115,10 +122,12 @@ func (e *Engine) removeNames(ctx context.Context, ref string, force bool) (out [
 	if err != nil {
 		return nil, false, err
 	}
+
 	n, err := e.namesOf(ctx, img)
 	if err != nil {
 		return nil, false, err
 	}
+
 	id := img.Target.Digest
 	plan, err := ledger.PlanRemoval(ref, id.String(), !isID(id, ref), n.names, e.users()[id.String()], force)
 	if err != nil {
@@ -128,12 +137,14 @@ func (e *Engine) removeNames(ctx context.Context, ref string, force bool) (out [
 		return nil, false, ledger.Errorf(errdefs.ErrConflict,
 			"conflict: unable to delete %s (cannot be forced) - image is being used by a container that is being created", id.Encoded()[:12])
 	}
+
 	ctx = context.WithoutCancel(ctx) // half of it would be neither
 	if plan.Keep {
 		if err := e.putImage(ctx, ledger.Dangling+id.String(), n.target); err != nil {
 			return nil, false, err
 		}
 	}
+
 	out = []image.DeleteResponse{}
 	for _, name := range plan.Drop {
 		if plan.Keep && strings.HasPrefix(name, ledger.Dangling) {
@@ -143,9 +154,11 @@ func (e *Engine) removeNames(ctx context.Context, ref string, force bool) (out [
 			return out, false, err
 		}
 	}
+
 	if !plan.Last || plan.Keep {
 		return out, false, nil
 	}
+
 	e.known.forget(id)
 	e.ledger.ReportImage(id.String(), id.String(), "delete", nil)
 	return append(out, image.DeleteResponse{Deleted: id.String()}), true, nil
@@ -179,6 +192,7 @@ func (e *Engine) PruneImages(ctx context.Context, filters map[string][]string) (
 		return nil, ledger.Errorf(errdefs.ErrConflict, "a prune operation is already running")
 	}
 	defer e.pruning.Unlock()
+
 	r := &image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
 	was := holdings{}
 	if err := e.pruneNames(ctx, danglingOnly, pass, r, was); err != nil {
@@ -190,6 +204,7 @@ func (e *Engine) PruneImages(ctx context.Context, filters map[string][]string) (
 	if r.SpaceReclaimed, err = e.freed(ctx, was); err != nil {
 		return r, err
 	}
+
 	e.ledger.ReportImagePrune(r.SpaceReclaimed)
 	return r, nil
 }
@@ -201,6 +216,7 @@ func (e *Engine) pruneNames(ctx context.Context, danglingOnly bool, pass func(le
 	if err != nil {
 		return err
 	}
+
 	var names []ledger.ImageName
 	passes := map[string]bool{}
 	for id, n := range all {
@@ -208,35 +224,42 @@ func (e *Engine) pruneNames(ctx context.Context, danglingOnly bool, pass func(le
 		if err != nil {
 			info = &imageInfo{}
 		}
+
 		passes[id.String()] = e.using.making[id] == 0 && pass(n.facts(info))
 		for _, name := range n.names {
 			names = append(names, ledger.ImageName{Name: name, ID: id.String()})
 		}
 	}
+
 	drop := ledger.PlanPrune(names, e.users(), danglingOnly, func(n ledger.ImageName) bool { return passes[n.ID] })
 	left := map[digest.Digest]int{}
 	for id, n := range all {
 		left[id] = len(n.names)
 	}
+
 	for _, d := range drop {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		id := digest.Digest(d.ID)
 		variants, err := e.variants(ctx, all[id].target)
 		if err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}
+
 		was.add(all[id].target, variants)
 		if err := e.untag(ctx, images.Image{Name: d.Name, Target: all[id].target}, &r.ImagesDeleted); err != nil {
 			return err
 		}
+
 		if left[id]--; left[id] == 0 {
 			e.known.forget(id)
 			e.ledger.ReportImage(d.ID, d.ID, "delete", nil)
 			r.ImagesDeleted = append(r.ImagesDeleted, image.DeleteResponse{Deleted: d.ID})
 		}
 	}
+
 	return nil
 }
 
@@ -250,6 +273,7 @@ func (h holdings) add(target ocispec.Descriptor, variants []*imageInfo) {
 			h[b.Digest.String()] = b.Size
 		}
 	}
+
 	for chain, size := range chains(variants) {
 		h["/"+chain] = size
 	}
@@ -264,11 +288,13 @@ func (e *Engine) freed(ctx context.Context, was holdings) (sum uint64, err error
 		} else {
 			_, err = e.client.ContentStore().Info(ctx, digest.Digest(key))
 		}
+
 		if errdefs.IsNotFound(err) {
 			sum += uint64(was[key])
 		} else if err != nil {
 			return sum, errors.Join(fmt.Errorf("disk space that was freed: %w", err))
 		}
 	}
+
 	return sum, nil
 }

@@ -75,9 +75,11 @@ func (c *imageCache) put(d digest.Digest, all []*imageInfo, turn int) {
 	if c.turn != turn {
 		return
 	}
+
 	if c.by == nil {
 		c.by = map[digest.Digest][]*imageInfo{}
 	}
+
 	c.by[d] = all
 }
 
@@ -107,13 +109,16 @@ func (e *Engine) variants(ctx context.Context, target ocispec.Descriptor) ([]*im
 	if all != nil {
 		return all, nil
 	}
+
 	all, err := e.readVariants(ctx, target, 0)
 	if err != nil {
 		return nil, err
 	}
+
 	if best := pick(all, nil); best != nil && best.ready {
 		e.known.put(target.Digest, all, turn)
 	}
+
 	return all, nil
 }
 
@@ -122,24 +127,30 @@ func (e *Engine) readVariants(ctx context.Context, d ocispec.Descriptor, depth i
 		i, err := e.readManifest(ctx, d)
 		return []*imageInfo{i}, err
 	}
+
 	var index ocispec.Index
 	if err := e.readJSON(ctx, d, &index); err != nil {
 		if errdefs.IsNotFound(err) && depth > 0 {
 			return nil, nil
 		}
+
 		return nil, fmt.Errorf("index %s: %w", d.Digest, err)
 	}
+
 	if depth == maxIndexDepth {
 		return nil, nil
 	}
+
 	var all []*imageInfo
 	for _, m := range index.Manifests {
 		more, err := e.readVariants(ctx, m, depth+1)
 		if err != nil {
 			return nil, err
 		}
+
 		all = append(all, more...)
 	}
+
 	return all, nil
 }
 
@@ -151,12 +162,14 @@ func (e *Engine) readManifest(ctx context.Context, d ocispec.Descriptor) (*image
 	if d.Platform != nil {
 		i.platform = platforms.Normalize(*d.Platform)
 	}
+
 	var m ocispec.Manifest
 	if err := e.readJSON(ctx, d, &m); errdefs.IsNotFound(err) {
 		return i, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("manifest %s: %w", d.Digest, err)
 	}
+
 	i.size, i.here = d.Size, true
 	i.blobs = []ocispec.Descriptor{d}
 	for _, b := range append([]ocispec.Descriptor{m.Config}, m.Layers...) {
@@ -169,15 +182,18 @@ func (e *Engine) readManifest(ctx context.Context, d ocispec.Descriptor) (*image
 			i.blobs = append(i.blobs, b)
 		}
 	}
+
 	if !i.here || i.about != "" {
 		return i, nil
 	}
 	if err := e.readJSON(ctx, m.Config, &i.image); err != nil {
 		return nil, fmt.Errorf("configuration of image %s: %w", d.Digest, err)
 	}
+
 	if d.Platform == nil {
 		i.platform = platforms.Normalize(i.image.Platform)
 	}
+
 	i.config = inherited(&i.image)
 	ids := i.image.RootFS.DiffIDs
 	i.chain, i.ready = identity.ChainID(ids).String(), true
@@ -186,14 +202,17 @@ func (e *Engine) readManifest(ctx context.Context, d ocispec.Descriptor) (*image
 		if n < len(m.Layers) {
 			l.Descriptor = m.Layers[n]
 		}
+
 		if u, err := e.snapshots.Usage(ctx, l.chain); err == nil {
 			l.size = u.Size
 		} else {
 			i.ready = false
 		}
+
 		i.unpacked += l.size
 		i.layers = append(i.layers, l)
 	}
+
 	return i, nil
 }
 
@@ -204,21 +223,26 @@ func pick(all []*imageInfo, want *ocispec.Platform) *imageInfo {
 	if want != nil {
 		match = platforms.OnlyStrict(*want)
 	}
+
 	var best, first *imageInfo
 	for _, i := range all {
 		if !i.here || i.about != "" {
 			continue
 		}
+
 		if first == nil {
 			first = i
 		}
+
 		if match.Match(i.platform) && (best == nil || match.Less(i.platform, best.platform)) {
 			best = i
 		}
 	}
+
 	if best == nil && want == nil {
 		return first
 	}
+
 	return best
 }
 
@@ -236,22 +260,35 @@ func (e *Engine) infoFor(ctx context.Context, ref string, target ocispec.Descrip
 	if i := pick(all, want); i != nil {
 		return i, nil
 	}
+
 	what := "any platform"
 	if want != nil {
 		what = "the specified platform (" + platforms.FormatAll(*want) + ")"
 	}
+
 	return nil, ledger.Errorf(errdefs.ErrNotFound, "image with reference %s was found but does not provide %s", ref, what)
 }
 
 func inherited(i *dockerspec.DockerOCIImage) *container.Config {
 	c := i.Config
-	out := &container.Config{User: c.User, Env: c.Env, Cmd: c.Cmd, Entrypoint: c.Entrypoint, WorkingDir: c.WorkingDir,
-		Labels: c.Labels, StopSignal: c.StopSignal, Healthcheck: c.Healthcheck, ExposedPorts: network.PortSet{}, Volumes: c.Volumes}
+	out := &container.Config{
+		User:         c.User,
+		Env:          c.Env,
+		Cmd:          c.Cmd,
+		Entrypoint:   c.Entrypoint,
+		WorkingDir:   c.WorkingDir,
+		Labels:       c.Labels,
+		StopSignal:   c.StopSignal,
+		Healthcheck:  c.Healthcheck,
+		ExposedPorts: network.PortSet{},
+		Volumes:      c.Volumes,
+	}
 	for p := range c.ExposedPorts {
 		if port, err := network.ParsePort(p); err == nil {
 			out.ExposedPorts[port] = struct{}{}
 		}
 	}
+
 	return out
 }
 
@@ -285,16 +322,19 @@ func (e *Engine) useImage(ctx context.Context, ref, platform string) (img images
 	if err != nil {
 		return img, nil, nil, err
 	}
+
 	u := &e.using
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if img, info, err = e.findImageFor(ctx, ref, want); err != nil {
 		return img, nil, nil, err
 	}
+
 	id := img.Target.Digest
 	if u.making == nil {
 		u.making = map[digest.Digest]int{}
 	}
+
 	u.making[id]++
 	return img, info, func() {
 		u.mu.Lock()
@@ -311,15 +351,18 @@ func (e *Engine) imageOf(ctx context.Context, c *ledger.Container) (images.Image
 	if err != nil {
 		return img, nil, err
 	}
+
 	all, err := e.variants(ctx, img.Target)
 	if err != nil {
 		return img, nil, err
 	}
+
 	for _, i := range all {
 		if c.Manifest != nil && i.here && i.desc.Digest == c.Manifest.Digest {
 			return img, i, nil
 		}
 	}
+
 	info, err := e.infoFor(ctx, c.ImageID, img.Target, nil)
 	return img, info, err
 }
@@ -336,11 +379,13 @@ func (e *Engine) lookUp(ctx context.Context, ref string) (images.Image, error) {
 	if ref == "" {
 		return images.Image{}, ledger.Errorf(errdefs.ErrInvalidArgument, "no image specified")
 	}
+
 	shown := ref
 	if named, err := ledger.ParseImageName(ref); err == nil && !strings.HasPrefix(ref, "sha256:") {
 		if img, err := e.images.Get(ctx, named.String()); !errdefs.IsNotFound(err) {
 			return img, err
 		}
+
 		shown = reference.FamiliarString(named)
 		if d, ok := named.(reference.Digested); ok {
 			// Another name of the same repository may have brought the content.
@@ -352,10 +397,12 @@ func (e *Engine) lookUp(ctx context.Context, ref string) (images.Image, error) {
 	} else if err != nil && !hexID.MatchString(ref) {
 		return images.Image{}, err
 	}
+
 	if hexID.MatchString(ref) {
 		prefix := "sha256:" + strings.TrimPrefix(ref, "sha256:")
 		return e.byTarget(ctx, shown, func(i images.Image) bool { return strings.HasPrefix(i.Target.Digest.String(), prefix) })
 	}
+
 	return images.Image{}, noSuchImage(shown)
 }
 
@@ -368,6 +415,7 @@ func (e *Engine) byTarget(ctx context.Context, ref string, is func(images.Image)
 	if err != nil {
 		return images.Image{}, err
 	}
+
 	var found *images.Image
 	for i := range list {
 		if !is(list[i]) {
@@ -376,11 +424,14 @@ func (e *Engine) byTarget(ctx context.Context, ref string, is func(images.Image)
 		if found != nil && found.Target.Digest != list[i].Target.Digest {
 			return images.Image{}, ledger.Errorf(errdefs.ErrInvalidArgument, "image ID prefix %q is ambiguous", ref)
 		}
+
 		found = &list[i]
 	}
+
 	if found == nil {
 		return images.Image{}, noSuchImage(ref)
 	}
+
 	return *found, nil
 }
 
@@ -391,13 +442,16 @@ func (e *Engine) prepare(ctx context.Context, id string, img images.Image, info 
 		if err = e.unpack(ctx, img, info); err == nil {
 			_, err = e.snapshots.Prepare(ctx, id, info.chain)
 		}
+
 		if errdefs.IsNotFound(err) {
 			return noSuchImage(shownName(img, img.Target.Digest.String()))
 		}
 	}
+
 	if err != nil && !errdefs.IsAlreadyExists(err) {
 		return fmt.Errorf("root file system of container %s: %w", id[:12], err)
 	}
+
 	return nil
 }
 

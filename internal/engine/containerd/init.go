@@ -24,8 +24,14 @@ func (e *Engine) addInit(c *ledger.Container, s *specs.Spec) error {
 	if st, err := os.Stat(e.cfg.InitPath); !filepath.IsAbs(e.cfg.InitPath) || err != nil || !st.Mode().IsRegular() || st.Mode()&0o111 == 0 {
 		return ledger.Errorf(errdefs.ErrInternal, "the init process %q, which --init needs, is not an executable file on this host: install shoal-init there or set \"init-path\"", e.cfg.InitPath)
 	}
+
 	s.Process.Args = slices.Concat([]string{initInside, "--"}, s.Process.Args)
 	// After all others: a volume at /sbin must not hide it.
-	s.Mounts = append(s.Mounts, specs.Mount{Destination: initInside, Type: "bind", Source: e.cfg.InitPath, Options: []string{"bind", "rprivate", "ro"}})
+	s.Mounts = append(s.Mounts, specs.Mount{
+		Destination: initInside,
+		Type:        "bind",
+		Source:      e.cfg.InitPath,
+		Options:     []string{"bind", "rprivate", "ro"},
+	})
 	return nil
 }

@@ -94,14 +94,17 @@ func startServer(ctx context.Context, c *Config) (_ *server.Server, _ *client.Cl
 	if err := server.CreateTopLevelDirectories(cfg); err != nil {
 		return nil, nil, err
 	}
+
 	s, err := server.New(ctx, cfg)
 	if err != nil {
 		return nil, nil, fmt.Errorf("start containerd: %w", err)
 	}
+
 	if err := s.Start(ctx); err != nil {
 		s.Stop()
 		return nil, nil, fmt.Errorf("start containerd: %w", err)
 	}
+
 	s.Wait()
 	cl := inProcess.got
 	inProcess.got = nil
@@ -109,5 +112,6 @@ func startServer(ctx context.Context, c *Config) (_ *server.Server, _ *client.Cl
 		s.Stop()
 		return nil, nil, errors.New("start containerd: its client plugin did not start")
 	}
+
 	return s, cl, nil
 }

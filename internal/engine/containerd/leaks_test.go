@@ -29,6 +29,7 @@ func (l *lab) leaksNothing(t *testing.T) {
 					more = append(more, fmt.Sprintf("%s: %d, were %d", what, n, before[what]))
 				}
 			}
+
 			return len(more) == 0
 		})
 		if !ok {
@@ -49,6 +50,7 @@ func (l *lab) holdings(t *testing.T) map[string]int {
 		found, _ := filepath.Glob(pattern)
 		n["cgroups"] += len(found)
 	}
+
 	err := l.engine.snapshots.Walk(l.engine.scope(context.Background()), func(context.Context, snapshots.Info) error {
 		n["snapshots"]++
 		return nil
@@ -56,22 +58,26 @@ func (l *lab) holdings(t *testing.T) map[string]int {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = filepath.WalkDir(filepath.Join(l.dir, "st"), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return nil // gone meanwhile
 		}
+
 		switch d.Type() {
 		case fs.ModeNamedPipe:
 			n["FIFOs"]++
 		case fs.ModeSocket:
 			n["sockets"]++
 		}
+
 		return nil
 	})
 	for _, dir := range []string{"root/containers", "st/runc/*", "st/shm", "st/m"} {
 		found, _ := filepath.Glob(filepath.Join(l.dir, dir, "*"))
 		n["folders in "+dir] = len(found)
 	}
+
 	n["processes"] = len(l.processes(""))
 	return n
 }
@@ -85,10 +91,12 @@ func (l *lab) processes(word string) (pids []int) {
 		if !strings.HasPrefix(exe, l.dir+"/shim") && !strings.Contains(string(cg), ":"+cgroupParent(l.dir)+"/") {
 			continue
 		}
+
 		if line, _ := os.ReadFile(filepath.Join(p, "cmdline")); strings.Contains(string(line), word) {
 			pid, _ := strconv.Atoi(filepath.Base(p))
 			pids = append(pids, pid)
 		}
 	}
+
 	return pids
 }

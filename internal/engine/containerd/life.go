@@ -38,17 +38,21 @@ func (e *Engine) freeze(ctx context.Context, name, verb string, to func(*ledger.
 		return err
 	}
 	defer unlock()
+
 	n, err := to(c)
 	if err != nil {
 		return err
 	}
+
 	ctx = e.scope(ctx)
 	if err := errgrpc.ToNative(do(ctx, c.ID)); err != nil {
 		return e.orEnded(c, fmt.Errorf("cannot %s container %s: %w", verb, c.ID, err))
 	}
+
 	if err := e.save(ctx, n, nil); err != nil {
 		e.cfg.Log.Warn("cannot record that a container was paused or unpaused", "container", c.ID, "error", err)
 	}
+
 	e.ledger.Put(n, ledger.Action{Name: verb})
 	e.watchHealth(n)
 	return nil
@@ -61,14 +65,17 @@ func (e *Engine) Rename(ctx context.Context, name, to string) error {
 		return err
 	}
 	defer unlock()
+
 	err = e.ledger.Rename(c, to, func(n *ledger.Container) error { return e.save(e.scope(ctx), n, nil) })
 	if err != nil || !c.Running() || !e.usesSandbox(c) {
 		return err
 	}
+
 	n, err := e.ledger.Find(c.ID)
 	if err != nil {
 		return err
 	}
+
 	_, err = e.attach(ctx, n) // others find it by its new name
 	return err
 }
@@ -90,34 +97,41 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 		return nil, err
 	}
 	defer unlock()
+
 	n, err := ledger.Updated(c, u)
 	if err != nil {
 		return nil, err
 	}
+
 	warnings, err := e.host.limits.fit(&n.HostConfig.Resources, true)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx = e.scope(ctx)
 	if c.Running() {
 		want, err := e.resources(n.HostConfig)
 		if err != nil {
 			return nil, err
 		}
+
 		want.Devices = nil // they are not changed
 		res, err := typeurl.MarshalAny(want)
 		if err != nil {
 			return nil, err
 		}
+
 		_, err = e.tasks.Update(ctx, &tasks.UpdateTaskRequest{ContainerID: c.ID,
 			Resources: &anypb.Any{TypeUrl: res.GetTypeUrl(), Value: res.GetValue()}})
 		if err = errgrpc.ToNative(err); err != nil && !e.hasEnded(c) { // it has them when it starts again
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)
 		}
 	}
+
 	if err := e.save(ctx, n, nil); err != nil {
 		return nil, err
 	}
+
 	e.ledger.Put(n, ledger.Action{Name: "update"})
 	return append(warnings, e.warnings(n.HostConfig)...), nil
 }
@@ -129,11 +143,13 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 	if err != nil {
 		return r, err
 	}
+
 	for _, c := range list {
 		rw, _, err := e.Size(ctx, c.ID)
 		if err == nil {
 			err = e.Remove(ctx, c.ID, false)
 		}
+
 		switch {
 		case err == nil:
 			r.ContainersDeleted = append(r.ContainersDeleted, c.ID)
@@ -144,6 +160,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 			e.cfg.Log.Warn("cannot remove a container that is not used", "container", c.ID, "error", err)
 		}
 	}
+
 	e.ledger.ReportPrune(strconv.FormatUint(r.SpaceReclaimed, 10))
 	return r, nil
 }
@@ -154,14 +171,17 @@ func (e *Engine) Size(ctx context.Context, name string) (rw, rootFS int64, err e
 	if err != nil {
 		return 0, 0, err
 	}
+
 	ctx = e.scope(ctx)
 	u, err := e.snapshots.Usage(ctx, c.ID)
 	if err != nil && !errdefs.IsNotFound(err) {
 		return 0, 0, fmt.Errorf("size of container %s: %w", c.ID, err)
 	}
+
 	rw, rootFS = u.Size, u.Size
 	if _, info, err := e.imageOf(ctx, c); err == nil {
 		rootFS += info.unpacked
 	}
+
 	return rw, rootFS, nil
 }

@@ -41,11 +41,24 @@ func probeLimits() limits {
 		has := func(c string) bool { return slices.Contains(strings.Fields(text("cgroup.controllers")), c) }
 		mem, cpu, io := has("memory"), has("cpu"), has("io")
 		return limits{
-			memory: mem, swap: mem, reservation: mem, pids: has("pids"), shares: cpu, cfs: cpu,
-			cpuset: has("cpuset"), cpus: text("cpuset.cpus.effective"), mems: text("cpuset.mems.effective"),
-			weight: io, weightDevice: io, readBps: io, writeBps: io, readIOps: io, writeIOps: io,
+			memory:       mem,
+			swap:         mem,
+			reservation:  mem,
+			pids:         has("pids"),
+			shares:       cpu,
+			cfs:          cpu,
+			cpuset:       has("cpuset"),
+			cpus:         text("cpuset.cpus.effective"),
+			mems:         text("cpuset.mems.effective"),
+			weight:       io,
+			weightDevice: io,
+			readBps:      io,
+			writeBps:     io,
+			readIOps:     io,
+			writeIOps:    io,
 		}
 	}
+
 	return limits{
 		memory: is("memory/memory.limit_in_bytes"), swap: is("memory/memory.memsw.limit_in_bytes"),
 		reservation: is("memory/memory.soft_limit_in_bytes"), swappiness: is("memory/memory.swappiness"),
@@ -64,6 +77,7 @@ func (l *limits) fit(r *container.Resources, update bool) (warnings []string, er
 	if v := r.MemorySwappiness; v != nil && *v == -1 {
 		r.MemorySwappiness = nil // the API's "leave it"
 	}
+
 	drop := func(missing bool, words string, clear func()) {
 		if missing {
 			warnings = append(warnings, words)
@@ -82,12 +96,14 @@ func (l *limits) fit(r *container.Resources, update bool) (warnings []string, er
 		drop(*r.OomKillDisable, "Your kernel does not support OomKillDisable. OomKillDisable discarded.", func() {})
 		r.OomKillDisable = nil
 	}
+
 	drop(r.OomKillDisable != nil && *r.OomKillDisable && r.Memory == 0,
 		"OOM killer is disabled for the container, but no memory limit is set, this can result in the system running out of resources.", func() {})
 	if r.PidsLimit != nil && !l.pids {
 		drop(*r.PidsLimit > 0, "Your kernel does not support PIDs limit capabilities or the cgroup is not mounted. PIDs limit discarded.", func() {})
 		r.PidsLimit = nil
 	}
+
 	drop(r.CPUShares > 0 && !l.shares, "Your kernel does not support CPU shares or the cgroup is not mounted. Shares discarded.", func() { r.CPUShares = 0 })
 	drop((r.CPUPeriod != 0 || r.CPUQuota != 0) && !l.cfs, "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded.",
 		func() { r.CPUPeriod, r.CPUQuota = 0, 0 })
@@ -147,6 +163,7 @@ func (l *limits) refuse(r *container.Resources, update bool) error {
 	case r.BlkioWeight > 0 && (r.BlkioWeight < 10 || r.BlkioWeight > 1000):
 		return bad("Range of blkio weight is from 10 to 1000")
 	}
+
 	for _, x := range []struct{ what, asked, there, words string }{
 		{"cpuset cpus", r.CpusetCpus, l.cpus, "Requested CPUs are not available - requested %s, available: %s"},
 		{"cpuset mems", r.CpusetMems, l.mems, "Requested memory nodes are not available - requested %s, available: %s"},
@@ -154,20 +171,24 @@ func (l *limits) refuse(r *container.Resources, update bool) error {
 		if x.asked == "" {
 			continue
 		}
+
 		asked, err := parseList(x.asked)
 		if err != nil {
 			return bad("Invalid value %s for %s: %s", x.asked, x.what, err)
 		}
+
 		there, err := parseList(x.there)
 		if err != nil {
 			continue // the kernel will say
 		}
+
 		for _, a := range asked {
 			if !within(a, there) {
 				return bad(x.words, x.asked, x.there)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -184,11 +205,14 @@ func parseList(s string) ([]span, error) {
 		if err == nil && ranged {
 			last, err = strconv.ParseUint(b, 10, 13)
 		}
+
 		if err != nil || last < first {
 			return nil, fmt.Errorf("invalid format: %s", s)
 		}
+
 		out = append(out, span{int(first), int(last)})
 	}
+
 	return out, nil
 }
 
@@ -207,15 +231,18 @@ func blockIO(r *container.Resources) (*specs.LinuxBlockIO, error) {
 	if r.BlkioWeight > 0 {
 		b.Weight = &r.BlkioWeight
 	}
+
 	for _, d := range r.BlkioWeightDevice {
 		major, minor, err := deviceNumber(d.Path)
 		if err != nil {
 			return nil, err
 		}
+
 		w := specs.LinuxWeightDevice{Weight: &d.Weight}
 		w.Major, w.Minor = major, minor
 		b.WeightDevice = append(b.WeightDevice, w)
 	}
+
 	for _, x := range []struct {
 		from []*blkiodev.ThrottleDevice
 		to   *[]specs.LinuxThrottleDevice
@@ -228,11 +255,13 @@ func blockIO(r *container.Resources) (*specs.LinuxBlockIO, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			t := specs.LinuxThrottleDevice{Rate: d.Rate}
 			t.Major, t.Minor = major, minor
 			*x.to = append(*x.to, t)
 		}
 	}
+
 	return &b, nil
 }
 
@@ -258,16 +287,20 @@ func (e *Engine) resources(h *container.HostConfig) (*specs.LinuxResources, erro
 			if swap == 0 {
 				swap = doubled(h.Memory)
 			}
+
 			r.Memory.Swap = &swap
 		}
 	}
+
 	if h.MemoryReservation > 0 {
 		r.Memory.Reservation = &h.MemoryReservation
 	}
+
 	if v := h.MemorySwappiness; v != nil && *v >= 0 {
 		n := uint64(*v)
 		r.Memory.Swappiness = &n
 	}
+
 	switch {
 	case h.NanoCPUs > 0:
 		period, quota := uint64(100000), h.NanoCPUs/10000
@@ -277,28 +310,35 @@ func (e *Engine) resources(h *container.HostConfig) (*specs.LinuxResources, erro
 			period := uint64(h.CPUPeriod)
 			r.CPU.Period = &period
 		}
+
 		if h.CPUQuota != 0 {
 			r.CPU.Quota = &h.CPUQuota
 		}
 	}
+
 	if h.CPUShares > 0 {
 		shares := uint64(h.CPUShares)
 		r.CPU.Shares = &shares
 	}
+
 	if h.CPURealtimePeriod > 0 {
 		period := uint64(h.CPURealtimePeriod)
 		r.CPU.RealtimePeriod = &period
 	}
+
 	if h.CPURealtimeRuntime != 0 {
 		r.CPU.RealtimeRuntime = &h.CPURealtimeRuntime
 	}
+
 	if h.PidsLimit != nil {
 		limit := *h.PidsLimit
 		if limit <= 0 {
 			limit = -1
 		}
+
 		r.Pids = &specs.LinuxPids{Limit: &limit}
 	}
+
 	var err error
 	r.BlockIO, err = blockIO(&h.Resources)
 	return r, err

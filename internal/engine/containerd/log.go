@@ -46,20 +46,25 @@ func (h toSlog) Fire(e *logrus.Entry) error {
 	case logrus.DebugLevel, logrus.TraceLevel:
 		level = slog.LevelDebug
 	}
+
 	if slices.Contains(noise(), e.Message) {
 		level = slog.LevelDebug
 	}
+
 	ctx := e.Context
 	if ctx == nil {
 		ctx = context.Background()
 	}
+
 	attrs := make([]any, 0, 2*len(e.Data))
 	for k, v := range e.Data {
 		if err, ok := v.(error); ok {
 			v = err.Error()
 		}
+
 		attrs = append(attrs, k, v)
 	}
+
 	h.to.Log(ctx, level, e.Message, attrs...)
 	return nil
 }

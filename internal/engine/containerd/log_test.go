@@ -43,16 +43,23 @@ func TestLogRotation(t *testing.T) {
 			if err := l.engine.Start(t.Context(), id); err != nil {
 				t.Fatal(err)
 			}
+
 			for _, follow := range []bool{true, false} {
 				n := 0
-				err := l.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Follow: follow, Tail: -1}, func(line engine.LogLine) error {
+				err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+					Stdout: true,
+					Follow: follow,
+					Tail:   -1,
+				}, func(line engine.LogLine) error {
 					want := fmt.Sprintf("line %d\n", n)
 					if n == 400 {
 						want = "unfinished"
 					}
+
 					if string(line.Line) != want {
 						return fmt.Errorf("got %q; want %q", line.Line, want)
 					}
+
 					n++
 					return nil
 				})
@@ -60,22 +67,29 @@ func TestLogRotation(t *testing.T) {
 					t.Errorf("read %d lines, following %v, %v; want 401", n, follow, err)
 				}
 			}
+
 			var tail []string
-			err := l.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: 300}, func(line engine.LogLine) error {
+			err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+				Stdout: true,
+				Tail:   300,
+			}, func(line engine.LogLine) error {
 				tail = append(tail, string(line.Line))
 				return nil
 			})
 			if err != nil || len(tail) != 300 || tail[0] != "line 101\n" {
 				t.Errorf("the tail has %d lines, %v", len(tail), err)
 			}
+
 			files, err := filepath.Glob(filepath.Join(l.dir, "root", "containers", id, "*log*"))
 			if err != nil || len(files) < 3 {
 				t.Errorf("log files %q, %v; want several", files, err)
 			}
+
 			for _, f := range files {
 				if st, err := os.Stat(f); err != nil || st.Size() > 70<<10 {
 					t.Errorf("%s: %v, %v", f, st, err)
 				}
+
 				if zipped := strings.HasSuffix(f, ".gz"); zipped != (name != "json-file" && !strings.HasSuffix(f, ".log")) {
 					t.Errorf("%s: is it compressed?", f)
 				}
@@ -94,8 +108,13 @@ func TestLogOfAnyBytes(t *testing.T) {
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
+
 	var got strings.Builder
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(line engine.LogLine) error {
+	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+		Stdout: true,
+		Follow: true,
+		Tail:   -1,
+	}, func(line engine.LogLine) error {
 		got.Write(line.Line)
 		return nil
 	})
@@ -107,14 +126,23 @@ func TestLogOfAnyBytes(t *testing.T) {
 // What the options of the log say about each line, and where there is no log.
 func TestLogOptions(t *testing.T) {
 	l := real(t)
-	c := &container.Config{Cmd: []string{"sh", "-c", "echo x"}, Labels: map[string]string{"colour": "red", "size": "big", "other": "1"}, Env: []string{"FISH=cod", "SHIP=a b"}}
+	c := &container.Config{
+		Cmd:    []string{"sh", "-c", "echo x"},
+		Labels: map[string]string{"colour": "red", "size": "big", "other": "1"},
+		Env:    []string{"FISH=cod", "SHIP=a b"},
+	}
 	h := logs("json-file", "labels=colour,absent", "labels-regex=^si", "env=FISH", "env-regex=^SH", "tag={{.Name}}/{{.ID}}/{{.ImageName}}")
 	id := l.made(t, engine.Spec{Name: "tagged", Config: c, HostConfig: &h})
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
+
 	var got []map[string]string
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(line engine.LogLine) error {
+	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+		Stdout: true,
+		Follow: true,
+		Tail:   -1,
+	}, func(line engine.LogLine) error {
 		got = append(got, line.Attrs)
 		return nil
 	})
@@ -122,16 +150,22 @@ func TestLogOptions(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, d)
 	}
+
 	for driver, path := range map[string]string{"json-file": filepath.Join(l.dir, "root", "containers", "ID", "ID-json.log"), "local": "", "none": ""} {
 		h := logs(driver)
 		id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo x"}}, HostConfig: &h})
 		if i, err := l.engine.Inspect(t.Context(), id); err != nil || i.LogPath != strings.ReplaceAll(path, "ID", id) {
 			t.Errorf("%s: LogPath %q, %v; want %q", driver, i.LogPath, err, path)
 		}
+
 		if err := l.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
-		err := l.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: -1}, func(engine.LogLine) error { return nil })
+
+		err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+			Stdout: true,
+			Tail:   -1,
+		}, func(engine.LogLine) error { return nil })
 		if driver == "none" && (!errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading") || driver != "none" && err != nil {
 			t.Errorf("%s: %v", driver, err)
 		}
@@ -169,22 +203,37 @@ func TestLogTargets(t *testing.T) {
 			t.Errorf("%v: %v; want %q", test.c.LogConfig, err, test.words)
 		}
 	}
+
 	for _, ok := range []container.HostConfig{logs("none", "what=ever"), logs("local", "compress=false", "max-file=1"), logs("json-file", "mode=blocking"), logs("")} {
 		if err := checkLog(ok.LogConfig); err != nil {
 			t.Errorf("%v: %v", ok.LogConfig, err)
 		}
 	}
-	if got, err := logTarget(&ledger.Container{Config: &container.Config{}, HostConfig: &container.HostConfig{LogConfig: container.LogConfig{Type: "local"}}}); err != nil ||
+
+	if got, err := logTarget(&ledger.Container{
+		Config:     &container.Config{},
+		HostConfig: &container.HostConfig{LogConfig: container.LogConfig{Type: "local"}},
+	}); err != nil ||
 		got.MaxSize != 20<<20 || got.MaxFile != 5 || !got.Compress {
 		t.Errorf("local: %+v, %v", got, err)
 	}
+
 	e := &Engine{cfg: Config{LogDriver: "local", LogOpts: map[string]string{"max-size": "1m", "tag": "t"}}}
 	for _, test := range []struct {
 		c    container.LogConfig
 		want container.LogConfig
 	}{
-		{container.LogConfig{}, container.LogConfig{Type: "local", Config: map[string]string{"max-size": "1m", "tag": "t"}}},
-		{container.LogConfig{Type: "local", Config: map[string]string{"max-size": "2m"}}, container.LogConfig{Type: "local", Config: map[string]string{"max-size": "2m", "tag": "t"}}},
+		{container.LogConfig{}, container.LogConfig{
+			Type:   "local",
+			Config: map[string]string{"max-size": "1m", "tag": "t"},
+		}},
+		{container.LogConfig{
+			Type:   "local",
+			Config: map[string]string{"max-size": "2m"},
+		}, container.LogConfig{
+			Type:   "local",
+			Config: map[string]string{"max-size": "2m", "tag": "t"},
+		}},
 		{container.LogConfig{Type: "json-file"}, container.LogConfig{Type: "json-file", Config: map[string]string{}}},
 	} {
 		before := maps.Clone(test.c.Config)
@@ -200,7 +249,12 @@ func FuzzLogTag(f *testing.F) {
 	f.Add(`{{truncate .FullID -1}}{{pad "x" 9 9}}{{split .Command " "}}`)
 	f.Add(`{{define "a"}}{{template "a"}}{{end}}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		c := &ledger.Container{ID: strings.Repeat("a", 64), Config: &container.Config{Cmd: []string{"x"}}, HostConfig: &container.HostConfig{}, Created: time.Unix(0, 0)}
+		c := &ledger.Container{
+			ID:         strings.Repeat("a", 64),
+			Config:     &container.Config{Cmd: []string{"x"}},
+			HostConfig: &container.HostConfig{},
+			Created:    time.Unix(0, 0),
+		}
 		if tag, err := logTag(c, text); err == nil && len(tag) > longestTag {
 			t.Errorf("%q: a tag of %d bytes", text, len(tag))
 		}

@@ -51,23 +51,28 @@ func (r *logReader) kept() ([]numbered, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			if i == 0 {
 				before = id
 			}
+
 			if id == "" {
 				absent++
 				continue
 			}
+
 			absent = 0
 			if find(files, id) < 0 {
 				files = append(files, numbered{id, i})
 			}
 		}
+
 		after, err := r.identity(0)
 		if err != nil || after == before {
 			return files, err
 		}
 	}
+
 	return nil, fmt.Errorf("%s: its files are renamed faster than they can be listed", r.path)
 }
 
@@ -98,22 +103,28 @@ func (r *logReader) open(n numbered) (*logFile, error) {
 		if err == nil && f.id == n.id {
 			return f, nil
 		}
+
 		if err == nil {
 			err = f.Close()
 		}
+
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
+
 		files, err := r.kept()
 		if err != nil {
 			return nil, err
 		}
+
 		i := find(files, n.id)
 		if i < 0 {
 			return nil, nil
 		}
+
 		n = files[i]
 	}
+
 	return nil, fmt.Errorf("%s: its files are renamed faster than they can be opened", r.path)
 }
 
@@ -125,24 +136,29 @@ func (r *logReader) next() (ok bool, err error) {
 		if err != nil {
 			return false, err
 		}
+
 		own := len(files)
 		if r.file != nil {
 			if i := find(files, r.file.id); i >= 0 {
 				own = i
 			}
 		}
+
 		if own == 0 {
 			return false, nil
 		}
+
 		f, err := r.open(files[own-1])
 		if err != nil {
 			return false, err
 		}
+
 		if f != nil {
 			r.use(f)
 			return true, nil
 		}
 	}
+
 	return false, nil
 }
 
@@ -162,23 +178,38 @@ func openLog(path string) (*logFile, error) {
 		if err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
+
 		return &logFile{File: f, id: id, text: f}, nil
 	}
+
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	if f, err = os.Open(path + shimdata.Compressed); err != nil {
 		return nil, err
 	}
+
 	z, err := gzip.NewReader(f)
 	if err != nil { // the machine went down before it was on the disk: nothing is in it
 		id, err := shimdata.IdentityOf(f)
 		if err != nil {
 			return nil, errors.Join(err, f.Close())
 		}
-		return &logFile{File: f, id: id, text: strings.NewReader(""), whole: true}, nil
+
+		return &logFile{
+			File:  f,
+			id:    id,
+			text:  strings.NewReader(""),
+			whole: true,
+		}, nil
 	}
-	return &logFile{File: f, id: shimdata.Identity(z.Comment), text: z, whole: true}, nil
+
+	return &logFile{
+		File:  f,
+		id:    shimdata.Identity(z.Comment),
+		text:  z,
+		whole: true,
+	}, nil
 }
 
 // entries counts those up to the file's present end.
@@ -201,11 +232,13 @@ func (f *logFile) rewind() error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil || !f.whole {
 		return err
 	}
+
 	z, err := gzip.NewReader(f)
 	if err != nil { // as in openLog
 		f.text = strings.NewReader("")
 		return nil
 	}
+
 	f.text = z
 	return nil
 }
@@ -222,15 +255,18 @@ func newDirWatch(dir string) (*dirWatch, error) {
 		if fd, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
 			return nil, fmt.Errorf("watch %s: %w", dir, err)
 		}
+
 		return watchOf(fd), nil // never ready: the look now and then remains
 	}
 	if err != nil {
 		return nil, fmt.Errorf("watch %s: %w", dir, err)
 	}
+
 	if _, err := unix.InotifyAddWatch(fd, dir, unix.IN_MODIFY|unix.IN_CREATE|unix.IN_MOVED_TO); err != nil {
 		unix.Close(fd)
 		return nil, fmt.Errorf("watch %s: %w", dir, err)
 	}
+
 	return watchOf(fd), nil
 }
 
@@ -243,6 +279,7 @@ func watchOf(fd int) *dirWatch {
 			if _, err := w.f.Read(buf); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
+
 			select {
 			case w.changed <- struct{}{}:
 			default:

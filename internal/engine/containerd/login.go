@@ -27,6 +27,7 @@ func (e *Engine) Login(ctx context.Context, auth *registry.AuthConfig) (string, 
 	if err != nil {
 		return "", err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, loginTime)
 	defer cancel()
 	token := ""
@@ -34,29 +35,36 @@ func (e *Engine) Login(ctx context.Context, auth *registry.AuthConfig) (string, 
 	if err != nil {
 		return "", err
 	}
+
 	at := h.Scheme + "://" + h.Host + h.Path + "/"
 	resp, err := e.registries.do(ctx, h, "/")
 	if err != nil {
 		if ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 			return "", context.Cause(ctx)
 		}
+
 		if refused(err) {
 			why, _ := registrySays(err)
 			if why == "" {
 				why = err.Error()
 			}
+
 			return "", ledger.Errorf(errdefs.ErrUnauthenticated, "Get %q: unauthorized: %s", at, why)
 		}
+
 		return "", ledger.Errorf(errdefs.ErrUnavailable, "%s", err)
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		class := error(errdefs.ErrUnavailable)
 		if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
 			class = errdefs.ErrUnauthenticated
 		}
+
 		return "", ledger.Errorf(class, "login attempt to %s failed with status: %d %s", at, resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
+
 	return token, nil
 }
 
@@ -65,17 +73,21 @@ func loginHost(address string) (string, error) {
 	if address == "" {
 		return dockerIO, nil
 	}
+
 	if !strings.HasPrefix(address, "https://") && !strings.HasPrefix(address, "http://") {
 		address = "https://" + address
 	}
+
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unable to parse server address: %q", address)
 	}
+
 	switch u.Host {
 	case "index.docker.io", "registry-1.docker.io", dockerIO:
 		return dockerIO, nil
 	}
+
 	return u.Host, nil
 }
 
@@ -88,12 +100,14 @@ func (r *registries) tags(ctx context.Context, name reference.Named, auth *regis
 	if err != nil {
 		return nil, err
 	}
+
 	for _, h := range hosts {
 		var all []string
 		if all, err = r.tagsAt(ctx, h, name); err == nil || ctx.Err() != nil {
 			return all, err
 		}
 	}
+
 	return nil, err // of the registry itself, the last
 }
 
@@ -106,6 +120,7 @@ func (r *registries) tagsAt(ctx context.Context, h docker.RegistryHost, name ref
 		if err != nil {
 			return nil, err
 		}
+
 		var page struct{ Tags []string }
 		path = ""
 		if resp.StatusCode == http.StatusOK {
@@ -118,6 +133,7 @@ func (r *registries) tagsAt(ctx context.Context, h docker.RegistryHost, name ref
 				err = errdefs.ErrNotFound.WithMessage("no such repository")
 			}
 		}
+
 		_ = resp.Body.Close()
 		if err != nil {
 			return nil, err
@@ -126,6 +142,7 @@ func (r *registries) tagsAt(ctx context.Context, h docker.RegistryHost, name ref
 			return nil, ledger.Errorf(errdefs.ErrResourceExhausted, "the repository %s has more than %d tags", name.Name(), maxTags)
 		}
 	}
+
 	return all, nil
 }
 
@@ -135,13 +152,16 @@ func nextPage(resp *http.Response, prefix string) string {
 	if !ok {
 		return ""
 	}
+
 	u, err := resp.Request.URL.Parse(link)
 	if err != nil || u.Host != resp.Request.URL.Host {
 		return ""
 	}
+
 	rest, ok := strings.CutPrefix(u.RequestURI(), prefix)
 	if !ok {
 		return ""
 	}
+
 	return rest
 }

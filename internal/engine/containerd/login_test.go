@@ -37,16 +37,19 @@ func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.token(w, r)
 		return
 	}
+
 	u, p, basic := r.BasicAuth()
 	token, bearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if !d.bearer && basic && u == guest && p == password || d.bearer && bearer && allows(token, r) {
 		d.inner.ServeHTTP(w, r)
 		return
 	}
+
 	challenge := `Basic realm="sea"`
 	if d.bearer {
 		challenge = fmt.Sprintf(`Bearer realm="http://%s/token",service="sea"`, r.Host)
 	}
+
 	w.Header().Set("WWW-Authenticate", challenge)
 	refuse(w, "authentication required")
 }
@@ -72,14 +75,17 @@ func (d *door) token(w http.ResponseWriter, r *http.Request) {
 	default:
 		known = basic && u == guest && p == password
 	}
+
 	if !known {
 		refuse(w, "incorrect username or password")
 		return
 	}
+
 	answer := map[string]string{"access_token": "for:" + strings.Join(r.Form["scope"], " ")}
 	if r.Form.Get("access_type") == "offline" || r.Form.Get("offline_token") == "true" {
 		answer["refresh_token"] = pass
 	}
+
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
@@ -90,11 +96,13 @@ func allows(token string, r *http.Request) bool {
 	if !ok || repo == "" {
 		return ok
 	}
+
 	name, _, _ := strings.Cut(action, "/")
 	want := "pull"
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		want = "push"
 	}
+
 	return slices.ContainsFunc(strings.Fields(scopes), func(s string) bool {
 		rest, ok := strings.CutPrefix(s, "repository:"+repo+"/"+name+":")
 		return ok && slices.Contains(strings.Split(rest, ","), want)
@@ -115,12 +123,21 @@ func (d *door) serve(t *testing.T) (host string) {
 func TestLogin(t *testing.T) {
 	l := real(t)
 	l.cleanAfter(t)
-	basic, bearer, old := (&door{}).serve(t), (&door{bearer: true}).serve(t), (&door{bearer: true, noPost: true}).serve(t)
+	basic, bearer, old := (&door{}).serve(t), (&door{bearer: true}).serve(t), (&door{
+		bearer: true,
+		noPost: true,
+	}).serve(t)
 	hotel := httptest.NewServer(http.NotFoundHandler())
 	defer hotel.Close()
 	closed := httptest.NewServer(http.NotFoundHandler())
 	closed.Close()
-	right, wrong := apiregistry.AuthConfig{Username: guest, Password: password}, apiregistry.AuthConfig{Username: guest, Password: "air"}
+	right, wrong := apiregistry.AuthConfig{
+		Username: guest,
+		Password: password,
+	}, apiregistry.AuthConfig{
+		Username: guest,
+		Password: "air",
+	}
 	for _, test := range []struct {
 		name, at string
 		auth     apiregistry.AuthConfig
@@ -180,14 +197,20 @@ func TestCredentials(t *testing.T) {
 				if r.Header.Get("Authorization") != "" {
 					t.Error("the credentials went to another host")
 				}
+
 				plain.ServeHTTP(w, r)
 			}))
 			defer depot.Close()
 			host := (&door{bearer: bearer, inner: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if isBlob(r) {
-					http.Redirect(w, r, (&url.URL{Scheme: "http", Host: strings.Replace(depot.Listener.Addr().String(), "127.0.0.1", "localhost", 1), Path: r.URL.Path}).String(), http.StatusTemporaryRedirect)
+					http.Redirect(w, r, (&url.URL{
+						Scheme: "http",
+						Host:   strings.Replace(depot.Listener.Addr().String(), "127.0.0.1", "localhost", 1),
+						Path:   r.URL.Path,
+					}).String(), http.StatusTemporaryRedirect)
 					return
 				}
+
 				plain.ServeHTTP(w, r)
 			})}).serve(t)
 			ref := host + "/deep/sea:1"
@@ -195,51 +218,65 @@ func TestCredentials(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := l.engine.Load(t.Context(), dockerArchive(ref, img)); err != nil {
 				t.Fatal(err)
 			}
+
 			right := &apiregistry.AuthConfig{Username: guest, Password: password}
-			bad := map[string]*apiregistry.AuthConfig{"none": nil, "wrong": {Username: guest, Password: "air"}, "wrong token": {RegistryToken: "x"}}
+			bad := map[string]*apiregistry.AuthConfig{"none": nil, "wrong": {
+				Username: guest,
+				Password: "air",
+			}, "wrong token": {RegistryToken: "x"}}
 			for what, auth := range bad {
 				err := l.engine.Push(t.Context(), ref, engine.PushOptions{Auth: auth}, nil)
 				if !errdefs.IsUnauthorized(err) || !strings.HasPrefix(err.Error(), "push access denied, repository does not exist or may require authorization: ") {
 					t.Errorf("push, credentials %s: %v", what, err)
 				}
 			}
+
 			if err := l.engine.Push(t.Context(), ref, engine.PushOptions{Auth: right}, nil); err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := l.engine.RemoveImage(t.Context(), ref, false); err != nil {
 				t.Fatal(err)
 			}
+
 			for what, auth := range bad {
 				err := l.engine.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
 				if !errdefs.IsNotFound(err) || !strings.HasPrefix(err.Error(), "pull access denied for "+host+"/deep/sea, repository does not exist or may require 'docker login': ") {
 					t.Errorf("pull, credentials %s: %v", what, err)
 				}
+
 				if _, err := l.engine.Distribution(t.Context(), ref, auth); err == nil {
 					t.Errorf("distribution, credentials %s: no error", what)
 				}
 			}
+
 			good := []*apiregistry.AuthConfig{right}
 			if bearer {
 				good = append(good, &apiregistry.AuthConfig{IdentityToken: pass}, &apiregistry.AuthConfig{RegistryToken: "for:repository:deep/sea:pull"})
 			} else {
 				good = append(good, &apiregistry.AuthConfig{Auth: "ZmlzaDp3YXRlcg=="}) // as configuration files have it
 			}
+
 			for _, auth := range good {
 				if _, err := l.engine.Distribution(t.Context(), ref, auth); err != nil {
 					t.Errorf("distribution with %+v: %v", auth, err)
 				}
+
 				for _, o := range []engine.PullOptions{{Auth: auth}, {Auth: auth, AllTags: true}} {
 					if err := l.engine.Pull(t.Context(), ref, o, nil); err != nil {
 						t.Errorf("pull with %+v: %v", o, err)
 					}
 				}
+
 				if _, err := l.engine.RemoveImage(t.Context(), ref, false); err != nil {
 					t.Error(err)
 				}
 			}
+
 			if !elsewhere.Load() {
 				t.Error("no layer was fetched")
 			}

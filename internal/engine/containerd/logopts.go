@@ -39,13 +39,16 @@ func (e *Engine) mergedLog(c container.LogConfig) container.LogConfig {
 	if def == "" {
 		def = logJSON
 	}
+
 	if c.Type == "" {
 		c.Type = def
 	}
+
 	merged := map[string]string{}
 	if c.Type == def {
 		maps.Copy(merged, e.cfg.LogOpts)
 	}
+
 	maps.Copy(merged, c.Config)
 	c.Config = merged
 	return c
@@ -67,21 +70,26 @@ func logTarget(c *ledger.Container) (t shimdata.Target, err error) {
 		if opts, err = keptLike(c); err != nil {
 			return t, err
 		}
+
 		driver = logLocal
 	}
+
 	t.MaxFile = 1
 	if driver == logNone {
 		return t, nil
 	}
+
 	mode := container.LogMode(opts["mode"])
 	switch mode {
 	case container.LogModeUnset, container.LogModeBlocking, container.LogModeNonBlock:
 	default:
 		return bad("logger: logging mode not supported: %s", mode)
 	}
+
 	if mode == container.LogModeNonBlock {
 		t.Buffer = bufferSize
 	}
+
 	if s, ok := opts["max-buffer-size"]; ok {
 		if mode != container.LogModeNonBlock {
 			return bad("logger: max-buffer-size option is only supported with 'mode=%s'", container.LogModeNonBlock)
@@ -90,6 +98,7 @@ func logTarget(c *ledger.Container) (t shimdata.Target, err error) {
 			return bad("error parsing option max-buffer-size: invalid size: '%s'", s)
 		}
 	}
+
 	words := "unknown log opt '%s' for json-file log driver"
 	switch driver {
 	case "", logJSON:
@@ -99,6 +108,7 @@ func logTarget(c *ledger.Container) (t shimdata.Target, err error) {
 	default:
 		return bad("logger: no log driver named '%s' is registered", driver)
 	}
+
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
 		v := opts[k]
 		switch k {
@@ -125,6 +135,7 @@ func logTarget(c *ledger.Container) (t shimdata.Target, err error) {
 			return bad(words, k)
 		}
 	}
+
 	switch {
 	case t.MaxSize == 0 && t.MaxFile > 1:
 		return bad("max-file cannot be set without max-size")
@@ -133,13 +144,16 @@ func logTarget(c *ledger.Container) (t shimdata.Target, err error) {
 	case t.Compress && (t.MaxFile == 1 || t.MaxSize == 0):
 		return bad("compress cannot be true when max-file is less than 2 or max-size is not set")
 	}
+
 	attrs, err := logAttrs(c, opts)
 	if err != nil {
 		return bad("%s", err)
 	}
+
 	if len(attrs) > 0 {
 		t.Attrs, err = json.Marshal(attrs)
 	}
+
 	return t, err
 }
 
@@ -155,6 +169,7 @@ func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, e
 			env[k] = v
 		}
 	}
+
 	for _, x := range []struct {
 		opt  string
 		from map[string]string
@@ -164,30 +179,37 @@ func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, e
 				attrs[k] = v
 			}
 		}
+
 		pattern := opts[x.opt+"-regex"]
 		if pattern == "" {
 			continue
 		}
+
 		re, err := regexp.Compile(pattern)
 		if err != nil {
 			return nil, err
 		}
+
 		for k, v := range x.from {
 			if re.MatchString(k) {
 				attrs[k] = v
 			}
 		}
 	}
+
 	if opts["tag"] == "" {
 		return attrs, nil
 	}
+
 	tag, err := logTag(c, opts["tag"])
 	if err != nil {
 		return nil, err
 	}
+
 	if tag != "" {
 		attrs["tag"] = tag
 	}
+
 	return attrs, nil
 }
 
@@ -230,28 +252,42 @@ func logTag(c *ledger.Container, text string) (string, error) {
 			if s == "" || before < 0 || after < 0 || before+after > longestTag {
 				return s, nil
 			}
+
 			return strings.Repeat(" ", before) + s + strings.Repeat(" ", after), nil
 		},
 	}).Parse(text)
 	if err != nil {
 		return "", err
 	}
+
 	for _, part := range t.Templates() {
 		if part.Tree != nil && repeats(part.Root) {
 			return "", fmt.Errorf("template: log-tag: range, template and block are not supported in a tag")
 		}
 	}
+
 	argv := c.Argv()
-	s := &logSubject{Config: c.HostConfig.LogConfig.Config, ContainerID: c.ID, ContainerName: c.Name, ContainerImageID: c.ImageID,
-		ContainerImageName: c.Config.Image, ContainerCreated: c.Created, ContainerEnv: c.Config.Env, ContainerLabels: c.Config.Labels,
-		LogPath: c.LogPath(), DaemonName: "docker"}
+	s := &logSubject{
+		Config:             c.HostConfig.LogConfig.Config,
+		ContainerID:        c.ID,
+		ContainerName:      c.Name,
+		ContainerImageID:   c.ImageID,
+		ContainerImageName: c.Config.Image,
+		ContainerCreated:   c.Created,
+		ContainerEnv:       c.Config.Env,
+		ContainerLabels:    c.Config.Labels,
+		LogPath:            c.LogPath(),
+		DaemonName:         "docker",
+	}
 	if len(argv) > 0 {
 		s.ContainerEntrypoint, s.ContainerArgs = argv[0], argv[1:]
 	}
+
 	var out limited
 	if err := t.Execute(&out, s); err != nil {
 		return "", err
 	}
+
 	return string(out), nil
 }
 
@@ -267,6 +303,7 @@ func repeats(n parse.Node) bool {
 	case *parse.RangeNode, *parse.TemplateNode:
 		return true
 	}
+
 	return false
 }
 

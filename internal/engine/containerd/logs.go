@@ -22,6 +22,7 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 	if !o.Stdout && !o.Stderr {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Bad parameters: you must choose at least one stream")
 	}
+
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return err
@@ -29,6 +30,7 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 	if t := c.HostConfig.LogConfig; t.Type != logJSON && t.Type != logLocal && (!logship.Is(t.Type) || t.Config["cache-disabled"] == "true") {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
 	}
+
 	var ended <-chan engine.WaitResult
 	if o.Follow && c.Running() {
 		// From here on an end is not missed; if it has come already, the wait says so at once.
@@ -38,6 +40,7 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 			return err
 		}
 	}
+
 	r := &logReader{path: c.LogPath(), o: o, each: each}
 	defer r.close()
 	return r.run(ctx, ended)
@@ -66,6 +69,7 @@ func (r *logReader) run(ctx context.Context, ended <-chan engine.WaitResult) err
 			return err
 		}
 	}
+
 	var watch *dirWatch
 	if ended != nil {
 		var err error
@@ -74,18 +78,22 @@ func (r *logReader) run(ctx context.Context, ended <-chan engine.WaitResult) err
 		}
 		defer watch.close()
 	}
+
 	for over := ended == nil; ; {
 		if err := r.advance(ctx); err != nil {
 			return endOf(err)
 		}
+
 		if r.idle != nil {
 			if err := r.idle(); err != nil {
 				return err
 			}
 		}
+
 		if over {
 			return nil
 		}
+
 		select {
 		case <-ended: // the log was complete before the container counted as ended: one more look is enough
 			over = true
@@ -106,6 +114,7 @@ func (r *logReader) seekTail(n int) error {
 	if err != nil {
 		return err
 	}
+
 	for _, file := range files {
 		f, err := r.open(file)
 		if err != nil {
@@ -114,6 +123,7 @@ func (r *logReader) seekTail(n int) error {
 		if f == nil {
 			return nil
 		}
+
 		here, err := f.entries()
 		if err == nil && here >= n {
 			if err = f.rewind(); err == nil {
@@ -122,12 +132,15 @@ func (r *logReader) seekTail(n int) error {
 				return nil
 			}
 		}
+
 		f.Close()
 		if err != nil {
 			return err
 		}
+
 		n -= here
 	}
+
 	return nil
 }
 
@@ -157,17 +170,21 @@ func (r *logReader) advance(ctx context.Context) error {
 			return err
 		}
 	}
+
 	own, err := r.file.Stat()
 	if err != nil {
 		return err
 	}
+
 	if !r.file.whole && own.Size() < r.read { // emptied in place
 		if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
+
 		r.br.Reset(r.file)
 		r.part, r.read, r.past = nil, 0, 0
 	}
+
 	for {
 		// What is written to a file ends before it is renamed: whoever has seen it renamed reads it to its end.
 		newest, err := r.identity(0)
@@ -180,6 +197,7 @@ func (r *logReader) advance(ctx context.Context) error {
 		if newest == r.file.id {
 			return nil
 		}
+
 		ok, err := r.next()
 		if err != nil || !ok {
 			return err
@@ -199,6 +217,7 @@ func (r *logReader) drain(ctx context.Context) error {
 			if err := r.entry(r.part); err != nil {
 				return err
 			}
+
 			r.part = r.part[:0]
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
@@ -219,6 +238,7 @@ func (r *logReader) entry(b []byte) error {
 		r.skip--
 		return nil
 	}
+
 	var e shimdata.Entry
 	if json.Unmarshal(b, &e) != nil {
 		return nil
@@ -232,9 +252,11 @@ func (r *logReader) entry(b []byte) error {
 	if e.Stream == "stdout" && !r.o.Stdout || e.Stream == "stderr" && !r.o.Stderr {
 		return nil
 	}
+
 	line := engine.LogLine{Stream: e.Stream, Time: e.Time, Line: []byte(e.Log)}
 	if len(e.Attrs) > 0 && json.Unmarshal(e.Attrs, &line.Attrs) != nil {
 		line.Attrs = nil
 	}
+
 	return r.each(line)
 }

@@ -22,9 +22,59 @@ func TestTailThroughRotations(t *testing.T) {
 		first       int // line of what must be there
 		compressed  bool
 	}{
-		{tail: 0, turns: 0, first: 30}, {tail: 5, turns: 0, first: 25}, {tail: 15, turns: 0, first: 15}, {tail: 30, turns: 0, first: 0}, {tail: 99, turns: 0, first: 0},
-		{tail: 5, turns: 1, first: 25}, {tail: 15, turns: 1, first: 15}, {tail: 25, turns: 1, first: 5}, {tail: 15, turns: 2, first: 15}, {tail: 5, turns: 3, first: 25},
-		{tail: 15, turns: 1, first: 15, compressed: true}, {tail: 25, turns: 0, first: 5, compressed: true},
+		{
+			tail:  0,
+			turns: 0,
+			first: 30,
+		}, {
+			tail:  5,
+			turns: 0,
+			first: 25,
+		}, {
+			tail:  15,
+			turns: 0,
+			first: 15,
+		}, {
+			tail:  30,
+			turns: 0,
+			first: 0,
+		}, {
+			tail:  99,
+			turns: 0,
+			first: 0,
+		},
+		{
+			tail:  5,
+			turns: 1,
+			first: 25,
+		}, {
+			tail:  15,
+			turns: 1,
+			first: 15,
+		}, {
+			tail:  25,
+			turns: 1,
+			first: 5,
+		}, {
+			tail:  15,
+			turns: 2,
+			first: 15,
+		}, {
+			tail:  5,
+			turns: 3,
+			first: 25,
+		},
+		{
+			tail:       15,
+			turns:      1,
+			first:      15,
+			compressed: true,
+		}, {
+			tail:       25,
+			turns:      0,
+			first:      5,
+			compressed: true,
+		},
 	} {
 		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "log")
@@ -35,6 +85,7 @@ func TestTailThroughRotations(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer f.Close()
+
 				for range 10 {
 					fmt.Fprintf(f, `{"log":"%d\n","stream":"stdout","time":"2026-01-01T00:00:00Z"}`+"\n", line)
 					line++
@@ -49,6 +100,7 @@ func TestTailThroughRotations(t *testing.T) {
 						}
 					}
 				}
+
 				write()
 			}
 			write()
@@ -58,6 +110,7 @@ func TestTailThroughRotations(t *testing.T) {
 				compress(t, path+".1")
 				compress(t, path+".2")
 			}
+
 			var got []string
 			r := &logReader{path: path, o: engine.LogOptions{Stdout: true}, each: func(l engine.LogLine) error {
 				got = append(got, strings.TrimSpace(string(l.Line)))
@@ -67,16 +120,20 @@ func TestTailThroughRotations(t *testing.T) {
 			if err := r.seekTail(test.tail); err != nil {
 				t.Fatal(err)
 			}
+
 			for range test.turns {
 				turn()
 			}
+
 			if err := r.advance(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+
 			least := test.tail
 			if least > 30 {
 				least = 30
 			}
+
 			if len(got) < least || len(got) > 0 && got[0] != fmt.Sprint(test.first) {
 				t.Errorf("%d lines, want at least %d from %d on: %q", len(got), least, test.first, got)
 			}
@@ -107,6 +164,7 @@ func TestFollowThroughAGap(t *testing.T) {
 				if err := r.advance(t.Context()); err != nil {
 					t.Fatal(err)
 				}
+
 				if s := strings.Join(got, " "); s != want {
 					t.Fatalf("read %q; want %q", s, want)
 				}
@@ -118,18 +176,22 @@ func TestFollowThroughAGap(t *testing.T) {
 				if at >= gap {
 					at++
 				}
+
 				if i == 5 {
 					if err := os.Rename(path, r.name(6)); err != nil {
 						t.Fatal(err)
 					}
 				}
+
 				write(at, i)
 			}
+
 			advance("0 1 2 3 4 5")
 			if gap == 0 {
 				write(0, 6)
 				advance("0 1 2 3 4 5 6")
 			}
+
 			var all []string
 			again := &logReader{path: path, o: r.o, each: func(l engine.LogLine) error {
 				all = append(all, strings.TrimSpace(string(l.Line)))
@@ -151,6 +213,7 @@ func TestFollowARushOfRotations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wrote := make(chan error, 1)
 	go func() {
 		in, out := io.Pipe()
@@ -159,6 +222,7 @@ func TestFollowARushOfRotations(t *testing.T) {
 		for i := range lines {
 			fmt.Fprintln(out, i)
 		}
+
 		out.Close()
 		wrote <- errors.Join(<-copied, w.Close())
 	}()
@@ -167,6 +231,7 @@ func TestFollowARushOfRotations(t *testing.T) {
 		if s := strings.TrimSpace(string(l.Line)); s != fmt.Sprint(n) {
 			return fmt.Errorf("read %s; want %d", s, n)
 		}
+
 		n++
 		return nil
 	}}
@@ -177,13 +242,16 @@ func TestFollowARushOfRotations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			over = true
 		default:
 		}
+
 		if err := r.advance(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if n != lines {
 		t.Errorf("read %d lines; want %d", n, lines)
 	}
@@ -195,19 +263,23 @@ func compress(t *testing.T, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := os.Create(path + shimdata.Compressed)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	z := gzip.NewWriter(f)
 	z.Comment = path
 	if _, err := z.Write(b); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := z.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}

@@ -67,14 +67,17 @@ func TestMain(m *testing.M) {
 		default:
 			survivor(mode)
 		}
+
 		return
 	}
+
 	// Later the main thread, whose namespace that path shows, may be in one that a test makes.
 	shared.hostNS, _ = os.Readlink("/proc/self/ns/net")
 	code := m.Run()
 	if shared.stop != nil {
 		shared.stop()
 	}
+
 	os.Exit(code)
 }
 
@@ -83,11 +86,13 @@ func unable() string {
 	if os.Getuid() != 0 {
 		return "containers need root"
 	}
+
 	for _, p := range []string{"runc", "/bin/busybox"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return p + " is not installed"
 		}
 	}
+
 	return ""
 }
 
@@ -97,6 +102,7 @@ func real(t testing.TB) *lab {
 	if testing.Short() {
 		t.Skip("real containers take their time")
 	}
+
 	shared.once.Do(func() {
 		if shared.skip = unable(); shared.skip == "" {
 			shared.stop, shared.broken = shared.start()
@@ -105,18 +111,26 @@ func real(t testing.TB) *lab {
 	if shared.skip != "" {
 		t.Skip(shared.skip)
 	}
+
 	if shared.broken != nil {
 		t.Fatal(shared.broken)
 	}
+
 	return &shared
 }
 
 func testConfig(dir string) Config {
 	return Config{
-		Root: filepath.Join(dir, "root"), State: filepath.Join(dir, "st"), Namespace: "shoalt-engine",
-		ShimPath: filepath.Join(dir, "shim"), InitPath: filepath.Join(dir, "init"), Runtime: "runc", CgroupParent: cgroupParent(dir), Socket: filepath.Join(dir, "api.sock"),
-		Sandboxes: &testNet{dir: filepath.Join(dir, "netns")},
-		Log:       slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Root:         filepath.Join(dir, "root"),
+		State:        filepath.Join(dir, "st"),
+		Namespace:    "shoalt-engine",
+		ShimPath:     filepath.Join(dir, "shim"),
+		InitPath:     filepath.Join(dir, "init"),
+		Runtime:      "runc",
+		CgroupParent: cgroupParent(dir),
+		Socket:       filepath.Join(dir, "api.sock"),
+		Sandboxes:    &testNet{dir: filepath.Join(dir, "netns")},
+		Log:          slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}
 }
 
@@ -131,21 +145,25 @@ func (l *lab) start() (stop func(), err error) {
 	if l.dir, err = os.MkdirTemp("/tmp", "shoalt-e-"); err != nil {
 		return stop, err
 	}
+
 	undo = append(undo, func() { cleanUp(l.dir) })
 	if out, err := exec.Command("go", "build", "-o", filepath.Join(l.dir, "shim"), "shoal.dev/shoal/cmd/containerd-shim-shoal-v1").CombinedOutput(); err != nil {
 		return stop, fmt.Errorf("build the shim: %w\n%s", err, out)
 	}
+
 	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(l.dir, "init"), "shoal.dev/shoal/cmd/shoal-init")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return stop, fmt.Errorf("build the init process: %w\n%s", err, out)
 	}
+
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	ctx, cancel := context.WithCancel(context.Background())
 	if l.engine, err = Open(ctx, testConfig(l.dir)); err != nil {
 		cancel()
 		return stop, err
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- l.engine.Run(ctx) }()
 	undo = append(undo, func() {
@@ -161,10 +179,12 @@ func (l *lab) start() (stop func(), err error) {
 	if err != nil {
 		return stop, err
 	}
+
 	names, err := l.engine.Load(ctx, dockerArchive("busybox:test", img))
 	if err != nil || len(names) != 1 || names[0] != "busybox:test" {
 		return stop, fmt.Errorf("load: %q, %w", names, err)
 	}
+
 	return stop, nil
 }
 
@@ -180,6 +200,7 @@ func endAll(dir string) {
 				list = append(list, pid)
 			}
 		}
+
 		return list
 	}
 	poll(10*time.Second, func() bool {
@@ -187,6 +208,7 @@ func endAll(dir string) {
 		for _, pid := range list {
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
+
 		return len(list) == 0
 	})
 	mounts, _ := os.ReadFile("/proc/self/mounts")
@@ -210,6 +232,7 @@ func cleanUp(dir string) {
 			}
 		}
 	}
+
 	if err := os.RemoveAll(dir); err != nil {
 		fmt.Fprintln(os.Stderr, "clean up:", err)
 	}
@@ -228,6 +251,7 @@ func poll(limit time.Duration, is func() bool) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -249,10 +273,12 @@ func (n *testNet) Attach(ctx context.Context, id string, a engine.Attachment) (e
 			return engine.Sandbox{}, errdefs.ErrConflict.WithMessage("Bind for 0.0.0.0:666 failed: port is already allocated")
 		}
 	}
+
 	sb, err := n.Network.Attach(ctx, id, a)
 	if err != nil {
 		return sb, err
 	}
+
 	sb.NetNS = path
 	if _, err := os.Stat(path); err == nil {
 		return sb, nil
@@ -263,6 +289,7 @@ func (n *testNet) Attach(ctx context.Context, id string, a engine.Attachment) (e
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		return sb, err
 	}
+
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked: the thread, and its namespace, end with the goroutine
@@ -270,6 +297,7 @@ func (n *testNet) Attach(ctx context.Context, id string, a engine.Attachment) (e
 			done <- err
 			return
 		}
+
 		done <- unix.Mount(fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid()), path, "", unix.MS_BIND, "")
 	}()
 	return sb, <-done
@@ -281,10 +309,12 @@ func (n *testNet) Detach(ctx context.Context, id string) error {
 	if err := n.Network.Detach(ctx, id); err != nil {
 		return err
 	}
+
 	path := filepath.Join(n.dir, id)
 	if err := unix.Unmount(path, unix.MNT_DETACH); err != nil {
 		return nil
 	}
+
 	n.got = append(n.got, "detach "+id)
 	return os.Remove(path)
 }
@@ -295,25 +325,34 @@ func busybox(mark string) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	base, err := tarLayer(func(w *tar.Writer) error {
 		for _, d := range []string{"bin", "etc", "proc", "sys", "dev", "tmp", "home"} {
 			if err := w.WriteHeader(&tar.Header{Name: d + "/", Typeflag: tar.TypeDir, Mode: 0o755}); err != nil {
 				return err
 			}
 		}
+
 		if err := tarFile(w, "bin/busybox", 0o755, bin); err != nil {
 			return err
 		}
+
 		for _, l := range []string{"sh", "sleep", "cat", "id", "env", "ls", "hostname", "true", "mount", "grep", "dd", "touch", "pwd", "test", "rm"} {
-			if err := w.WriteHeader(&tar.Header{Name: "bin/" + l, Typeflag: tar.TypeSymlink, Linkname: "busybox"}); err != nil {
+			if err := w.WriteHeader(&tar.Header{
+				Name:     "bin/" + l,
+				Typeflag: tar.TypeSymlink,
+				Linkname: "busybox",
+			}); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	top, err := tarLayer(func(w *tar.Writer) error {
 		return errors.Join(
 			tarFile(w, "etc/passwd", 0o644, []byte("root:x:0:0::/root:/bin/sh\nfish:x:1000:1000::/home:/bin/sh\n")),
@@ -323,25 +362,38 @@ func busybox(mark string) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	img := mutate.ConfigMediaType(mutate.MediaType(empty.Image, ggcr.OCIManifestSchema1), ggcr.OCIConfigJSON)
 	if img, err = mutate.AppendLayers(img, base, top); err != nil {
 		return nil, err
 	}
+
 	cf, err := img.ConfigFile()
 	if err != nil {
 		return nil, err
 	}
+
 	cf = cf.DeepCopy()
 	cf.Architecture, cf.OS = runtime.GOARCH, "linux"
-	cf.Config = v1.Config{Cmd: []string{"sh"}, Env: []string{"PATH=/bin", "FROM=image"}, Labels: map[string]string{"of": "image"},
-		ExposedPorts: map[string]struct{}{"80/tcp": {}}}
+	cf.Config = v1.Config{
+		Cmd:          []string{"sh"},
+		Env:          []string{"PATH=/bin", "FROM=image"},
+		Labels:       map[string]string{"of": "image"},
+		ExposedPorts: map[string]struct{}{"80/tcp": {}},
+	}
 	return mutate.ConfigFile(img, cf)
 }
 
 func tarFile(w *tar.Writer, name string, mode int64, b []byte) error {
-	if err := w.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: mode, Size: int64(len(b))}); err != nil {
+	if err := w.WriteHeader(&tar.Header{
+		Name:     name,
+		Typeflag: tar.TypeReg,
+		Mode:     mode,
+		Size:     int64(len(b)),
+	}); err != nil {
 		return err
 	}
+
 	_, err := w.Write(b)
 	return err
 }
@@ -363,6 +415,7 @@ func dockerArchive(ref string, img v1.Image) io.Reader {
 		if err == nil {
 			err = tarball.Write(n, img, w)
 		}
+
 		w.CloseWithError(err)
 	}()
 	return r
@@ -375,9 +428,11 @@ func (l *lab) push(t *testing.T, repo string, img v1.Image) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := remote.Write(ref, img); err != nil {
 		t.Fatal(err)
 	}
+
 	return l.registry + "/" + repo
 }
 
@@ -388,6 +443,7 @@ func script(steps ...string) []string {
 		// The first process of a PID namespace has no default actions: it ends by a signal only if it says so.
 		b.WriteString("for s in 1:HUP 2:INT 10:USR1 15:TERM; do trap \"exit $((128 + ${s%:*}))\" ${s#*:}; done\n")
 	}
+
 	for _, s := range steps {
 		verb, arg, _ := strings.Cut(s, " ")
 		switch verb {
@@ -409,6 +465,7 @@ func script(steps ...string) []string {
 			}
 		}
 	}
+
 	return []string{"sh", "-c", b.String()}
 }
 

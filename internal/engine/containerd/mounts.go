@@ -28,70 +28,147 @@ const defaultShmSize = 64 << 20
 func (e *Engine) mounts(c *ledger.Container) ([]specs.Mount, error) {
 	h := c.HostConfig
 	list := []specs.Mount{
-		{Destination: "/proc", Type: "proc", Source: "proc", Options: []string{"nosuid", "noexec", "nodev"}},
-		{Destination: "/dev", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "strictatime", "mode=755", "size=65536k"}},
-		{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}},
-		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: []string{"nosuid", "noexec", "nodev", "ro"}},
-		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{"nosuid", "noexec", "nodev", "ro"}},
-		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: []string{"nosuid", "noexec", "nodev"}},
+		{
+			Destination: "/proc",
+			Type:        "proc",
+			Source:      "proc",
+			Options:     []string{"nosuid", "noexec", "nodev"},
+		},
+		{
+			Destination: "/dev",
+			Type:        "tmpfs",
+			Source:      "tmpfs",
+			Options:     []string{"nosuid", "strictatime", "mode=755", "size=65536k"},
+		},
+		{
+			Destination: "/dev/pts",
+			Type:        "devpts",
+			Source:      "devpts",
+			Options:     []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"},
+		},
+		{
+			Destination: "/sys",
+			Type:        "sysfs",
+			Source:      "sysfs",
+			Options:     []string{"nosuid", "noexec", "nodev", "ro"},
+		},
+		{
+			Destination: "/sys/fs/cgroup",
+			Type:        "cgroup",
+			Source:      "cgroup",
+			Options:     []string{"nosuid", "noexec", "nodev", "ro"},
+		},
+		{
+			Destination: "/dev/mqueue",
+			Type:        "mqueue",
+			Source:      "mqueue",
+			Options:     []string{"nosuid", "noexec", "nodev"},
+		},
 	}
 	shm, err := e.shmSource(c)
 	switch {
 	case err != nil:
 		return nil, err
 	case shm != "":
-		list = append(list, specs.Mount{Destination: "/dev/shm", Type: "bind", Source: shm, Options: []string{"rbind", "rprivate", "rw"}})
+		list = append(list, specs.Mount{
+			Destination: "/dev/shm",
+			Type:        "bind",
+			Source:      shm,
+			Options:     []string{"rbind", "rprivate", "rw"},
+		})
 	case !h.IpcMode.IsNone():
 		list = append(list, specs.Mount{Destination: "/dev/shm", Type: "tmpfs", Source: "shm",
 			Options: []string{"nosuid", "noexec", "nodev", "mode=1777", fmt.Sprintf("size=%d", h.ShmSize)}})
 	}
+
 	put := func(m specs.Mount) {
 		list = slices.DeleteFunc(list, func(o specs.Mount) bool { return o.Destination == m.Destination })
 		list = append(list, m)
 	}
 	files := e.etcDir(c)
 	for _, name := range []string{"hostname", "hosts", "resolv.conf"} {
-		put(specs.Mount{Destination: "/etc/" + name, Type: "bind", Source: filepath.Join(files, name), Options: []string{"rbind", "rprivate", writable(!h.ReadonlyRootfs)}})
+		put(specs.Mount{
+			Destination: "/etc/" + name,
+			Type:        "bind",
+			Source:      filepath.Join(files, name),
+			Options:     []string{"rbind", "rprivate", writable(!h.ReadonlyRootfs)},
+		})
 	}
+
 	for dest, opts := range h.Tmpfs {
-		put(specs.Mount{Destination: path.Clean(dest), Type: "tmpfs", Source: "tmpfs", Options: tmpfsOptions(opts)})
+		put(specs.Mount{
+			Destination: path.Clean(dest),
+			Type:        "tmpfs",
+			Source:      "tmpfs",
+			Options:     tmpfsOptions(opts),
+		})
 	}
+
 	created := map[string]bool{}
 	for _, m := range h.Mounts {
 		if m.Type == mounttypes.TypeTmpfs {
-			put(specs.Mount{Destination: path.Clean(m.Target), Type: "tmpfs", Source: "tmpfs", Options: tmpfsMount(m)})
+			put(specs.Mount{
+				Destination: path.Clean(m.Target),
+				Type:        "tmpfs",
+				Source:      "tmpfs",
+				Options:     tmpfsMount(m),
+			})
 		}
+
 		if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
 			created[path.Clean(m.Target)] = true // its source must exist
 		}
 	}
+
 	for i, m := range c.Mounts {
 		if m.Type == mounttypes.TypeVolume || m.Type == mounttypes.TypeImage {
-			put(specs.Mount{Destination: m.Destination, Type: "bind", Source: e.volumeSource(c, i), Options: []string{"rbind", "rprivate", writable(m.RW)}})
+			put(specs.Mount{
+				Destination: m.Destination,
+				Type:        "bind",
+				Source:      e.volumeSource(c, i),
+				Options:     []string{"rbind", "rprivate", writable(m.RW)},
+			})
 			continue
 		}
+
 		if m.Type != mounttypes.TypeBind {
 			continue
 		}
+
 		source := e.onHost(m.Source)
 		if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) {
 			if created[m.Destination] {
 				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
 			}
+
 			// --volume makes a missing source, --mount does not.
 			if err := os.MkdirAll(m.Source, 0o755); err != nil {
 				return nil, err
 			}
 		}
+
 		options, err := e.bindOptions(c, m)
 		if err != nil {
 			return nil, err
 		}
-		put(specs.Mount{Destination: m.Destination, Type: "bind", Source: source, Options: options})
+
+		put(specs.Mount{
+			Destination: m.Destination,
+			Type:        "bind",
+			Source:      source,
+			Options:     options,
+		})
 	}
+
 	for i, target := range c.Files {
-		put(specs.Mount{Destination: target, Type: "bind", Source: e.filePath(c.ID, i), Options: []string{"bind", "rprivate", "ro", "nosuid", "nodev"}})
+		put(specs.Mount{
+			Destination: target,
+			Type:        "bind",
+			Source:      e.filePath(c.ID, i),
+			Options:     []string{"bind", "rprivate", "ro", "nosuid", "nodev"},
+		})
 	}
+
 	slices.SortStableFunc(list, func(a, b specs.Mount) int {
 		return strings.Count(a.Destination, "/") - strings.Count(b.Destination, "/")
 	})
@@ -112,9 +189,11 @@ func tmpfsOptions(opts string) []string {
 		if o == "" {
 			continue
 		}
+
 		// "exec" undoes "noexec".
 		list = append(slices.DeleteFunc(list, func(s string) bool { return s == o || s == "no"+o }), o)
 	}
+
 	return list
 }
 
@@ -124,13 +203,16 @@ func tmpfsMount(m mounttypes.Mount) []string {
 		if o.SizeBytes > 0 {
 			list = append(list, fmt.Sprintf("size=%d", o.SizeBytes))
 		}
+
 		if o.Mode != 0 {
 			list = append(list, fmt.Sprintf("mode=%o", o.Mode))
 		}
+
 		for _, kv := range o.Options {
 			list = append(list, strings.Join(kv, "="))
 		}
 	}
+
 	return list
 }
 
@@ -153,6 +235,7 @@ func layers(rootfs []mount.Mount) []string {
 		if m.Type == "bind" {
 			dirs = append(dirs, m.Source)
 		}
+
 		for _, o := range m.Options {
 			if d, ok := strings.CutPrefix(o, "upperdir="); ok {
 				dirs = append([]string{d}, dirs...)
@@ -161,6 +244,7 @@ func layers(rootfs []mount.Mount) []string {
 			}
 		}
 	}
+
 	return dirs
 }
 
@@ -171,6 +255,7 @@ func readLayer(dir, name string) (text string, found bool, err error) {
 		return "", false, err
 	}
 	defer root.Close()
+
 	st, err := root.Stat(name)
 	if err != nil {
 		return "", false, nil // absent, or a link out of the layer, which no layer of ours should follow
@@ -181,11 +266,13 @@ func readLayer(dir, name string) (text string, found bool, err error) {
 	if !st.Mode().IsRegular() {
 		return "", true, nil
 	}
+
 	f, err := root.Open(name)
 	if err != nil {
 		return "", false, err
 	}
 	defer f.Close()
+
 	const limit = 4 << 20 // no sane user data base is larger
 	b, err := io.ReadAll(io.LimitReader(f, limit))
 	return string(b), true, err

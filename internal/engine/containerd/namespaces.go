@@ -24,6 +24,7 @@ func (e *Engine) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error)
 	if !h.UTSMode.IsHost() {
 		add(specs.UTSNamespace, "")
 	}
+
 	switch {
 	case h.IpcMode.IsHost():
 	case h.IpcMode.IsContainer():
@@ -31,10 +32,12 @@ func (e *Engine) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error)
 		if err != nil {
 			return nil, err
 		}
+
 		add(specs.IPCNamespace, of(d, "ipc"))
 	default:
 		add(specs.IPCNamespace, "")
 	}
+
 	switch {
 	case h.PidMode.IsHost():
 	case h.PidMode.IsContainer():
@@ -42,10 +45,12 @@ func (e *Engine) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error)
 		if err != nil {
 			return nil, err
 		}
+
 		add(specs.PIDNamespace, of(d, "pid"))
 	default:
 		add(specs.PIDNamespace, "")
 	}
+
 	switch {
 	case h.NetworkMode.IsHost():
 	case h.NetworkMode.IsContainer():
@@ -53,13 +58,16 @@ func (e *Engine) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error)
 		if err != nil {
 			return nil, err
 		}
+
 		add(specs.NetworkNamespace, of(d, "net"))
 	default:
 		add(specs.NetworkNamespace, c.State.Sandbox.NetNS)
 	}
+
 	if h.CgroupnsMode.IsPrivate() {
 		add(specs.CgroupNamespace, "")
 	}
+
 	return list, nil
 }
 
@@ -101,8 +109,10 @@ func (e *Engine) shmSource(c *ledger.Container) (string, error) {
 		if err != nil {
 			return "", err
 		}
+
 		return e.shmSource(d)
 	}
+
 	return "", nil
 }
 
@@ -114,14 +124,17 @@ func (e *Engine) mountShm(c *ledger.Container) error {
 	if err := e.unmountShm(c.ID); err != nil { // a daemon that died left it
 		return err
 	}
+
 	dir := e.shmDir(c.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+
 	opts := fmt.Sprintf("mode=1777,size=%d", c.HostConfig.ShmSize)
 	if err := unix.Mount("shm", dir, "tmpfs", unix.MS_NOEXEC|unix.MS_NOSUID|unix.MS_NODEV, opts); err != nil {
 		return errors.Join(fmt.Errorf("mounting shm tmpfs: %w", err), os.Remove(dir))
 	}
+
 	return nil
 }
 
@@ -152,10 +165,12 @@ func (e *Engine) sweepShm() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, d := range list {
 		if c, ferr := e.ledger.Find(d.Name()); ferr != nil || !c.Running() {
 			err = errors.Join(err, e.unmountShm(d.Name()))
 		}
 	}
+
 	return err
 }

@@ -79,12 +79,14 @@ func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledg
 		if err != nil {
 			return engine.Sandbox{}, err
 		}
+
 		return e.cfg.Sandboxes.Attach(ctx, c.ID, a)
 	}
 	return func(c, n *ledger.Container) (*ledger.Container, error) {
 		if !c.Running() {
 			return n, e.save(ctx, n, nil)
 		}
+
 		sandbox, err := attach(n)
 		if err == nil {
 			n = n.Placed(sandbox)
@@ -95,6 +97,7 @@ func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledg
 				e.cfg.Log.Warn("cannot put a container back on its networks", "container", c.ID, "error", uerr)
 			}
 		}
+
 		return n, err
 	}
 }

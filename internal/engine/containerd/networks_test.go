@@ -26,18 +26,26 @@ func (l *lab) hostNet(t *testing.T) {
 	if _, err := exec.LookPath("nft"); err != nil {
 		t.Skip("needs the program nft")
 	}
+
 	name := fmt.Sprintf("shoalt-engine-%d", os.Getpid())
 	for _, argv := range [][]string{{"netns", "add", name}, {"-n", name, "link", "set", "lo", "up"}} {
 		if out, err := exec.Command("ip", argv...).CombinedOutput(); err != nil {
 			t.Fatalf("ip %q: %v: %s", argv, err, out)
 		}
 	}
+
 	t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", name).Run() })
 	dir := t.TempDir()
-	k, err := overlay.Open(t.Context(), overlay.Config{StateDir: filepath.Join(dir, "state"), NetnsDir: filepath.Join(dir, "netns"), NetNS: "/run/netns/" + name, Log: l.engine.cfg.Log})
+	k, err := overlay.Open(t.Context(), overlay.Config{
+		StateDir: filepath.Join(dir, "state"),
+		NetnsDir: filepath.Join(dir, "netns"),
+		NetNS:    "/run/netns/" + name,
+		Log:      l.engine.cfg.Log,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	was := l.engine.cfg.Sandboxes
 	l.engine.cfg.Sandboxes = k
 	t.Cleanup(func() {
@@ -45,6 +53,7 @@ func (l *lab) hostNet(t *testing.T) {
 		if err := k.Down(context.Background()); err != nil {
 			t.Error(err)
 		}
+
 		_ = k.Close()
 	})
 }
@@ -59,12 +68,19 @@ func TestHostNetworks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	start := func(name, mode string, on map[string]*network.EndpointSettings, cmd string) string {
 		t.Helper()
-		id := l.made(t, engine.Spec{Name: name, Config: &container.Config{Cmd: []string{"sh", "-c", cmd}}, HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(mode)}, Networks: on})
+		id := l.made(t, engine.Spec{
+			Name:       name,
+			Config:     &container.Config{Cmd: []string{"sh", "-c", cmd}},
+			HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(mode)},
+			Networks:   on,
+		})
 		if err := l.engine.Start(ctx, id); err != nil {
 			t.Fatal(err)
 		}
+
 		return id
 	}
 	const serve = "mkdir -p /tmp/www && hostname > /tmp/www/index.html && exec httpd -f -p 80 -h /tmp/www"
@@ -95,18 +111,21 @@ func TestHostNetworks(t *testing.T) {
 	for _, name := range []string{"web", "www", "WEB", "web.front", web[:12]} {
 		until("by "+name, fetch(name), "0 "+web[:12])
 	}
+
 	is("ping", in("client", "ping -c 1 -W 2 www > /dev/null && echo fine"), "0 fine")
 	is("resolv.conf", in("client", "grep -c 'nameserver 127.0.0.11' /etc/resolv.conf; grep -c ndots:0 /etc/resolv.conf"), "0 1\n1")
 	is("db is on another network", in("client", fetch("db")), "0")
 	if err := l.engine.Connect(ctx, "back", "client", nil); err != nil {
 		t.Fatal(err)
 	}
+
 	until("connected", fetch("db")+" | wc -c", "0 13")
 	is("interfaces", in("client", "ls /sys/class/net"), "0 eth0\neth1\nlo")
 	i, err := l.engine.Inspect(ctx, client)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, n := range []string{"front", "back"} {
 		e := i.NetworkSettings.Networks[n]
 		is("/etc/hosts", in("client", "grep -c '"+e.IPAddress.String()+"' /etc/hosts"), "0 1")
@@ -114,18 +133,22 @@ func TestHostNetworks(t *testing.T) {
 			t.Errorf("names on %s: %q", n, e.DNSNames)
 		}
 	}
+
 	if err := l.engine.Rename(ctx, "web", "shop"); err != nil {
 		t.Fatal(err)
 	}
+
 	is("renamed", in("client", fetch("shop")), "0 "+web[:12])
 	if err := l.engine.Disconnect(ctx, "front", "client", false); err != nil {
 		t.Fatal(err)
 	}
+
 	is("disconnected", in("client", fetch("shop")), "0")
 	is("the other network stays", in("client", fetch("db")+" | wc -c"), "0 13")
 	if err := l.engine.Restart(ctx, "client", engine.StopOptions{Signal: "KILL"}); err != nil {
 		t.Fatal(err)
 	}
+
 	until("after a restart", fetch("db")+" | wc -c", "0 13")
 	is("one interface", in("client", "ls /sys/class/net"), "0 eth0\nlo")
 
@@ -134,32 +157,49 @@ func TestHostNetworks(t *testing.T) {
 	if i, err := l.engine.cfg.Sandboxes.FindNetwork("back"); err == nil {
 		fixed = netip.AddrFrom4([4]byte{172, i.IPAM.Config[0].Subnet.Addr().As4()[1], 0, 99})
 	}
-	start("fixed", "back", map[string]*network.EndpointSettings{"back": {IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: fixed}, MacAddress: network.HardwareAddr(net.HardwareAddr{2, 0, 0, 0, 0, 7})}}, "exec sleep 1000")
+
+	start("fixed", "back", map[string]*network.EndpointSettings{"back": {
+		IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: fixed},
+		MacAddress: network.HardwareAddr(net.HardwareAddr{2, 0, 0, 0, 0, 7}),
+	}}, "exec sleep 1000")
 	is("address", in("fixed", "ip -o addr show eth0 | grep -c '"+fixed.String()+"/16'; cat /sys/class/net/eth0/address"), "0 1\n02:00:00:00:00:07")
 	// Links, on the network without a name server.
 	start("store", "bridge", nil, serve)
-	app := l.made(t, engine.Spec{Name: "app", Config: &container.Config{Cmd: []string{"sleep", "1000"}}, HostConfig: &container.HostConfig{NetworkMode: "bridge", Links: []string{"store:db"}}})
+	app := l.made(t, engine.Spec{
+		Name:   "app",
+		Config: &container.Config{Cmd: []string{"sleep", "1000"}},
+		HostConfig: &container.HostConfig{
+			NetworkMode: "bridge",
+			Links:       []string{"store:db"},
+		},
+	})
 	if err := l.engine.Start(ctx, app); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"db", "store"} {
 		if got := ""; !poll(10*time.Second, func() bool { got = in("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
 			t.Errorf("linked as %s: %q; /etc/hosts: %s", name, got, in("app", "cat /etc/hosts"))
 		}
 	}
+
 	if err := l.engine.Stop(ctx, "store", engine.StopOptions{Signal: "KILL"}); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(l.engine.cfg.containerDir(app), "hosts"), []byte("192.0.2.1 db\n"), 0o644); err != nil { // as if its address had been another
 		t.Fatal(err)
 	}
+
 	if err := l.engine.Start(ctx, "store"); err != nil {
 		t.Fatal(err)
 	}
+
 	store, err := l.engine.Inspect(ctx, "store")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	is("linked to one that has started again", in("app", "grep -w db /etc/hosts | cut -f1"), "0 "+store.NetworkSettings.Networks["bridge"].IPAddress.String())
 
 	is("by its name", in("client", "ping -c 1 -W 2 fixed | grep -c "+fixed.String()+": || ping -c 1 -W 2 fixed"), "0 1")

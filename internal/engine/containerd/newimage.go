@@ -36,6 +36,7 @@ func (e *Engine) writeLayer(ctx context.Context, fill func(io.Writer) error) (d 
 		return d, "", err
 	}
 	defer w.Close()
+
 	plain := digest.Canonical.Digester()
 	z, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	if err != nil {
@@ -47,15 +48,18 @@ func (e *Engine) writeLayer(ctx context.Context, fill func(io.Writer) error) (d 
 	if err := z.Close(); err != nil {
 		return d, "", err
 	}
+
 	st, err := w.Status()
 	if err != nil {
 		return d, "", err
 	}
+
 	d = ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayerGzip, Digest: w.Digest(), Size: st.Offset}
 	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(map[string]string{labels.LabelUncompressed: plain.Digest().String()}))
 	if errdefs.IsAlreadyExists(err) {
 		err = nil
 	}
+
 	return d, plain.Digest(), err
 }
 
@@ -65,26 +69,32 @@ func (e *Engine) makeImage(ctx context.Context, n newImage) (ocispec.Descriptor,
 	if err != nil {
 		return config, err
 	}
+
 	refs := map[string]string{"containerd.io/gc.ref.content.config": config.Digest.String()}
 	for i, l := range n.layers {
 		refs[fmt.Sprintf("containerd.io/gc.ref.content.l.%d", i)] = l.Digest.String()
 	}
+
 	target, err := e.writeJSON(ctx, ocispec.MediaTypeImageManifest, ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2},
 		MediaType: ocispec.MediaTypeImageManifest, Config: config, Layers: n.layers}, refs)
 	if err != nil {
 		return target, err
 	}
+
 	info, err := e.info(ctx, target)
 	if err != nil {
 		return target, err
 	}
+
 	name := n.name
 	if name == "" {
 		name = ledger.Dangling + target.Digest.String()
 	}
+
 	if err := e.unpack(ctx, images.Image{Name: name, Target: target}, info); err != nil {
 		return target, err
 	}
+
 	e.using.mu.Lock()
 	defer e.using.mu.Unlock()
 	return target, e.name(ctx, name, target, n.action)

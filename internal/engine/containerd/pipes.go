@@ -57,6 +57,7 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *pipes, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
+
 	p := &pipes{dir: dir, tty: tty, paths: map[string]string{}}
 	defer func() {
 		if err != nil {
@@ -73,11 +74,13 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *pipes, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		// For reading, too: so it opens before the shim has its end, and a write never fails for want of a reader.
 		if p.stdin, err = os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0); err != nil {
 			return nil, err
 		}
 	}
+
 	for _, out := range []struct {
 		name string
 		to   io.Writer
@@ -85,24 +88,29 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *pipes, err error) {
 		if tty && out.name == "stderr" {
 			continue
 		}
+
 		path, err := make(out.name)
 		if err != nil {
 			return nil, err
 		}
+
 		r, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 		if err != nil {
 			return nil, err
 		}
+
 		p.readers = append(p.readers, r)
 		w, err := os.OpenFile(path, os.O_WRONLY, 0)
 		if err != nil {
 			return nil, err
 		}
+
 		p.writers = append(p.writers, w)
 		to := &sink{w: out.to}
 		p.sinks = append(p.sinks, to)
 		p.copies.Go(func() { p.copy(to, r) })
 	}
+
 	return p, nil
 }
 
@@ -112,6 +120,7 @@ func (p *pipes) copy(to *sink, r *os.File) {
 		if p.ended.Load() {
 			_ = r.SetReadDeadline(time.Now().Add(drainQuiet))
 		}
+
 		n, err := r.Read(buf)
 		_, _ = to.Write(buf[:n]) // never fails
 		if err != nil {
@@ -136,11 +145,14 @@ func (p *pipes) feed(r io.Reader, keys []byte, closeStdin func()) error {
 		if errors.Is(err, escape.ErrDetached) {
 			return nil
 		}
+
 		if err == nil {
 			err = io.EOF
 		}
+
 		return err
 	}
+
 	// Not by splice, which would need both ends to be files: the client's bytes may be buffered.
 	_, _ = io.Copy(struct{ io.Writer }{p.stdin}, r) // the command reads no more: its end will be seen
 	p.stdin.Close()
@@ -171,9 +183,11 @@ func (p *pipes) close() {
 		for _, r := range p.readers {
 			r.Close()
 		}
+
 		if p.stdin != nil {
 			p.stdin.Close()
 		}
+
 		os.RemoveAll(p.dir)
 	})
 }

@@ -34,17 +34,28 @@ func policySurvivor(mode string) {
 		must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("survivor")))))
 		for name, policy := range policed() {
 			must(0, func() error {
-				id, _, err := e.Create(ctx, engine.Spec{Name: name, Config: &container.Config{Image: "busybox:test", Cmd: script("sleep")},
-					HostConfig: &container.HostConfig{NetworkMode: "none", RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyMode(policy)}}})
+				id, _, err := e.Create(ctx, engine.Spec{
+					Name: name,
+					Config: &container.Config{
+						Image: "busybox:test",
+						Cmd:   script("sleep"),
+					},
+					HostConfig: &container.HostConfig{
+						NetworkMode:   "none",
+						RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyMode(policy)},
+					},
+				})
 				must(id, err)
 				if err := e.Start(ctx, id); err != nil || !strings.HasPrefix(name, "halted") {
 					return err
 				}
+
 				grace := time.Duration(0)
 				return e.Stop(ctx, id, engine.StopOptions{Timeout: &grace})
 			}())
 		}
 	}
+
 	state := map[string]string{}
 	is := func() bool {
 		for name := range policed() {
@@ -54,12 +65,14 @@ func policySurvivor(mode string) {
 				state[name] = fmt.Sprint("running ", i.State.Pid)
 			}
 		}
+
 		n := 0
 		for _, s := range state {
 			if strings.HasPrefix(s, "running") {
 				n++
 			}
 		}
+
 		return n >= 4
 	}
 	poll(20*time.Second, is)
@@ -75,10 +88,12 @@ func TestPolicies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { cleanUp(dir) })
 	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
+
 	daemon := func(mode string) (kill func(), pids map[string]int, state map[string]string) {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), "SHOAL_ENGINE_TEST="+mode, "SHOAL_ENGINE_TEST_DIR="+dir)
@@ -87,9 +102,11 @@ func TestPolicies(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		kill = func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }
 		t.Cleanup(kill)
 		for s := bufio.NewScanner(out); s.Scan(); {
@@ -97,9 +114,11 @@ func TestPolicies(t *testing.T) {
 			if !ok {
 				continue
 			}
+
 			if err := json.Unmarshal([]byte(text), &state); err != nil {
 				t.Fatal(err)
 			}
+
 			pids = map[string]int{}
 			for name, s := range state {
 				if _, err := fmt.Sscanf(s, "running %d", new(int)); err == nil {
@@ -108,8 +127,10 @@ func TestPolicies(t *testing.T) {
 					pids[name], state[name] = pid, "running"
 				}
 			}
+
 			return kill, pids, state
 		}
+
 		t.Fatalf("%s ended without a state", mode)
 		return nil, nil, nil
 	}
@@ -118,22 +139,26 @@ func TestPolicies(t *testing.T) {
 	if d := cmp.Diff(want, state); d != "" {
 		t.Errorf("at first (-want +got):\n%s", d)
 	}
+
 	kill()
 	for _, pid := range pids {
 		if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 			t.Error(err)
 		}
 	}
+
 	kill, _, state = daemon("policy-second")
 	want = map[string]string{"always": "running", "halted-always": "running", "unless": "running", "halted-unless": "exited", "failing": "running", "plain": "exited"}
 	if d := cmp.Diff(want, state); d != "" {
 		t.Errorf("after the daemon was away (-want +got):\n%s", d)
 	}
+
 	kill()
 	endAll(dir)
 	if err := os.RemoveAll(filepath.Join(dir, "st")); err != nil {
 		t.Fatal(err)
 	}
+
 	_, _, state = daemon("policy-third")
 	if d := cmp.Diff(want, state); d != "" {
 		t.Errorf("after a reboot (-want +got):\n%s", d)

@@ -36,26 +36,32 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 	if err != nil {
 		return err
 	}
+
 	if report == nil {
 		report = func(jsonstream.Message) {}
 	}
+
 	if !o.AllTags {
 		return e.pullOne(ctx, name, &o, report)
 	}
+
 	tags, err := e.registries.tags(ctx, name, o.Auth)
 	if err != nil {
 		return pullError(name, o.Platform, err)
 	}
+
 	for _, t := range tags {
 		tagged, err := reference.WithTag(reference.TrimNamed(name), t)
 		if err != nil {
 			e.cfg.Log.Warn("a registry has a tag that is none", "repository", name.Name(), "tag", t)
 			continue
 		}
+
 		if err := e.pullOne(ctx, tagged, &o, report); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -68,6 +74,7 @@ func (e *Engine) pullOne(ctx context.Context, name reference.Named, o *engine.Pu
 			return nil
 		}
 	}
+
 	// Tasks of one service start together; the first one pulls.
 	release, ok := e.pulls.lock(name.String(), ctx.Done())
 	if !ok {
@@ -83,10 +90,12 @@ func (e *Engine) pullOne(ctx context.Context, name reference.Named, o *engine.Pu
 	if err != nil {
 		return pullError(name, o.Platform, err)
 	}
+
 	tag := target.Digest.String()
 	if t, ok := name.(reference.Tagged); ok {
 		tag = t.Tag()
 	}
+
 	report(jsonstream.Message{ID: tag, Status: "Pulling from " + reference.Path(name)})
 	old, err := e.images.Get(ctx, name.String())
 	same := err == nil && old.Target.Digest == target.Digest
@@ -95,10 +104,12 @@ func (e *Engine) pullOne(ctx context.Context, name reference.Named, o *engine.Pu
 			return pullError(name, o.Platform, err)
 		}
 	}
+
 	status := "Image is up to date for "
 	if !same {
 		status = "Downloaded newer image for "
 	}
+
 	e.ledger.ReportImage(familiar, reference.FamiliarName(name), "pull", e.labels(ctx, target))
 	report(jsonstream.Message{Status: "Digest: " + target.Digest.String()})
 	report(jsonstream.Message{Status: "Status: " + status + familiar})
@@ -111,10 +122,12 @@ func (e *Engine) complete(ctx context.Context, target ocispec.Descriptor, want *
 	if err != nil {
 		return false
 	}
+
 	if want == nil && images.IsIndexType(target.MediaType) {
 		host := platforms.DefaultSpec()
 		want = &host
 	}
+
 	i := pick(all, want)
 	return i != nil && i.ready
 }
@@ -145,18 +158,22 @@ func (e *Engine) fetch(ctx context.Context, name reference.Named, target ocispec
 		if err == nil {
 			break
 		}
+
 		if attempt == pullAttempts || !isCut(err) || ctx.Err() != nil {
 			e.dropRefused(ctx, err)
 			return err
 		}
+
 		e.cfg.Log.Info("a pull was cut off and goes on", "image", name.String(), "error", err)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		pause *= 2
 	}
+
 	p.finish()
 	e.using.mu.Lock()
 	defer e.using.mu.Unlock()
@@ -168,6 +185,7 @@ func (e *Engine) fetchOnce(ctx context.Context, name reference.Named, target oci
 	if want != nil {
 		match = platforms.Only(*want)
 	}
+
 	pctx, stop := context.WithCancel(ctx)
 	watched := make(chan struct{})
 	go func() { defer close(watched); p.watch(pctx) }()
@@ -193,13 +211,16 @@ func (e *Engine) dropRefused(ctx context.Context, refused error) {
 	if !ok {
 		return
 	}
+
 	ref, err := strconv.QuotedPrefix(rest)
 	if err == nil {
 		ref, err = strconv.Unquote(ref)
 	}
+
 	if err == nil {
 		err = e.client.ContentStore().Abort(context.WithoutCancel(ctx), ref)
 	}
+
 	if err != nil && !errdefs.IsNotFound(err) {
 		e.cfg.Log.Warn("cannot drop what a registry sent", "error", err)
 	}
@@ -247,6 +268,7 @@ func (p *progress) wrap(h images.Handler) images.Handler {
 		if desc.Size > maxManifest && !images.IsLayerType(desc.MediaType) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s of type %s has %d bytes; more than %d are not read", desc.Digest, desc.MediaType, desc.Size, maxManifest)
 		}
+
 		children, err := h.Handle(ctx, desc)
 		if err == nil && images.IsManifestType(desc.MediaType) {
 			p.mu.Lock()
@@ -255,10 +277,12 @@ func (p *progress) wrap(h images.Handler) images.Handler {
 			if merr != nil {
 				return children, err
 			}
+
 			for _, c := range m.Layers {
 				if p.layers[c.Digest] != nil {
 					continue
 				}
+
 				l := &transfer{size: c.Size}
 				_, serr := p.store.Info(ctx, c.Digest)
 				l.here = serr == nil
@@ -271,6 +295,7 @@ func (p *progress) wrap(h images.Handler) images.Handler {
 				}
 			}
 		}
+
 		return children, err
 	})
 }
@@ -285,16 +310,19 @@ func (p *progress) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		running, err := p.store.ListStatuses(ctx)
 		if err != nil {
 			continue
 		}
+
 		p.mu.Lock()
 		for _, d := range p.order {
 			l := p.layers[d]
 			if l.here || l.done {
 				continue
 			}
+
 			i := slices.IndexFunc(running, func(s content.Status) bool { return strings.Contains(s.Ref, d.String()) })
 			if i >= 0 && running[i].Offset != l.got {
 				l.started, l.got = true, running[i].Offset
@@ -326,9 +354,11 @@ func (p *progress) finish() {
 		if l.here {
 			continue
 		}
+
 		if !l.done {
 			p.downloaded(d, l)
 		}
+
 		p.say(d, "Pull complete", nil)
 	}
 }
@@ -339,21 +369,29 @@ func (e *Engine) Distribution(ctx context.Context, ref string, auth *registry.Au
 	if err != nil {
 		return nil, err
 	}
+
 	resolver := e.registries.resolver(auth, nil)
 	resolved, target, err := resolver.Resolve(ctx, name.String())
 	if err != nil {
 		return nil, pullError(name, nil, err)
 	}
+
 	fetcher, err := resolver.Fetcher(ctx, resolved)
 	if err != nil {
 		return nil, pullError(name, nil, err)
 	}
-	out := &registry.DistributionInspect{Descriptor: ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}}
+
+	out := &registry.DistributionInspect{Descriptor: ocispec.Descriptor{
+		MediaType: target.MediaType,
+		Digest:    target.Digest,
+		Size:      target.Size,
+	}}
 	read := func(d ocispec.Descriptor, v any) error {
 		// What is here by its digest need not be asked for again: registries are far, and some count what is fetched.
 		if e.readJSON(e.scope(ctx), d, v) == nil {
 			return nil
 		}
+
 		return fetchJSON(ctx, fetcher, d, v)
 	}
 	var m struct {
@@ -363,18 +401,22 @@ func (e *Engine) Distribution(ctx context.Context, ref string, auth *registry.Au
 	if err := read(target, &m); err != nil {
 		return nil, pullError(name, nil, err)
 	}
+
 	if images.IsIndexType(target.MediaType) {
 		for _, d := range m.Manifests {
 			if d.Platform != nil {
 				out.Platforms = append(out.Platforms, *d.Platform)
 			}
 		}
+
 		return out, nil
 	}
+
 	var p ocispec.Platform
 	if err := read(m.Config, &p); err != nil {
 		return nil, pullError(name, nil, err)
 	}
+
 	out.Platforms = []ocispec.Platform{p}
 	return out, nil
 }
@@ -386,6 +428,7 @@ func fetchJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v a
 		return err
 	}
 	defer r.Close()
+
 	const limit = 8 << 20 // the largest manifest that registries accept is half of that
 	b, err := io.ReadAll(io.LimitReader(r, limit))
 	if err != nil {
@@ -394,5 +437,6 @@ func fetchJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v a
 	if got := d.Digest.Algorithm().FromBytes(b); got != d.Digest {
 		return fmt.Errorf("the registry sent %s instead of %s", got, d.Digest)
 	}
+
 	return json.Unmarshal(b, v)
 }

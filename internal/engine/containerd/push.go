@@ -30,31 +30,38 @@ func (e *Engine) Push(ctx context.Context, ref string, o engine.PushOptions, rep
 	if err != nil {
 		return err
 	}
+
 	if report == nil {
 		report = func(jsonstream.Message) {}
 	}
+
 	report(jsonstream.Message{Status: "The push refers to repository [" + name.Name() + "]"})
 	if !o.AllTags {
 		return e.pushOne(ctx, name, &o, report)
 	}
+
 	list, err := e.images.List(ctx)
 	if err != nil {
 		return err
 	}
+
 	any := false
 	for _, i := range list {
 		n, err := reference.ParseNormalizedNamed(i.Name)
 		if err != nil || n.Name() != name.Name() || strings.HasPrefix(i.Name, ledger.Dangling) {
 			continue
 		}
+
 		any = true
 		if err := e.pushOne(ctx, n, &o, report); err != nil {
 			return err
 		}
 	}
+
 	if !any {
 		return ledger.Errorf(errdefs.ErrNotFound, "An image does not exist locally with the tag: %s", reference.FamiliarName(name))
 	}
+
 	return nil
 }
 
@@ -64,6 +71,7 @@ func (e *Engine) pushOne(ctx context.Context, name reference.Named, o *engine.Pu
 		return err
 	}
 	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+
 	img, err := e.images.Get(ctx, name.String())
 	if errdefs.IsNotFound(err) {
 		return ledger.Errorf(errdefs.ErrNotFound, "tag does not exist: %s", reference.FamiliarString(name))
@@ -71,6 +79,7 @@ func (e *Engine) pushOne(ctx context.Context, name reference.Named, o *engine.Pu
 	if err != nil {
 		return err
 	}
+
 	target, err := e.present(ctx, img, o.Platform)
 	if err != nil {
 		return err
@@ -78,16 +87,19 @@ func (e *Engine) pushOne(ctx context.Context, name reference.Named, o *engine.Pu
 	if err := e.holdContent(ctx, target); err != nil {
 		return err
 	}
+
 	tracker := docker.NewInMemoryTracker()
 	resolver := e.registries.resolver(o.Auth, tracker)
 	at := name.String() // with the digest, so that the tag is put on this manifest and on none below it
 	if _, ok := name.(reference.Digested); !ok {
 		at += "@" + target.Digest.String()
 	}
+
 	pusher, err := resolver.Pusher(ctx, at)
 	if err != nil {
 		return pushError(name, err)
 	}
+
 	p := &pushing{tracker: tracker, report: report}
 	pctx, stop := context.WithCancel(ctx)
 	watched := make(chan struct{})
@@ -99,13 +111,16 @@ func (e *Engine) pushOne(ctx context.Context, name reference.Named, o *engine.Pu
 	if err != nil {
 		return pushError(name, err)
 	}
+
 	if target.Digest != img.Target.Digest && o.Platform == nil {
 		report(jsonstream.Message{Aux: pushedInstead(img.Target, target)})
 	}
+
 	e.remember(ctx, name, target)
 	if t, ok := name.(reference.Tagged); ok {
 		report(jsonstream.Message{Status: fmt.Sprintf("%s: digest: %s size: %d", t.Tag(), target.Digest, target.Size)})
 	}
+
 	e.ledger.ReportImage(reference.FamiliarString(name), reference.FamiliarName(name), "push", e.labels(ctx, img.Target))
 	return nil
 }
@@ -119,19 +134,23 @@ func (e *Engine) present(ctx context.Context, img images.Image, want *ocispec.Pl
 	if want == nil && !slices.ContainsFunc(all, func(i *imageInfo) bool { return !i.here }) {
 		return img.Target, nil
 	}
+
 	info, err := e.infoFor(ctx, shownName(img, img.Name), img.Target, want)
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
+
 	here := 0
 	for _, i := range all {
 		if i.here && i.about == "" {
 			here++
 		}
 	}
+
 	if want == nil && here > 1 && !platforms.Default().Match(info.platform) {
 		return ocispec.Descriptor{}, ledger.Errorf(errdefs.ErrConflict, "multiple matching manifests found but no specific platform requested")
 	}
+
 	return info.desc, nil
 }
 
@@ -141,7 +160,10 @@ func (e *Engine) holdContent(ctx context.Context, target ocispec.Descriptor) err
 	if !ok {
 		return nil
 	}
-	return e.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{ID: target.Digest.String(), Type: "content"})
+	return e.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{
+		ID:   target.Digest.String(),
+		Type: "content",
+	})
 }
 
 // remember notes that a registry has content, so that a push to another of its repositories need not send it again.
@@ -165,6 +187,7 @@ func pushedInstead(index, manifest ocispec.Descriptor) *json.RawMessage {
 	if err != nil {
 		return nil
 	}
+
 	raw := json.RawMessage(b)
 	return &raw
 }
@@ -189,6 +212,7 @@ func (p *pushing) wrap(h images.Handler) images.Handler {
 			}
 			p.mu.Unlock()
 		}
+
 		return h.Handle(ctx, d)
 	})
 }
@@ -227,13 +251,16 @@ func (p *pushing) look(ctx context.Context) {
 		default:
 			m.Status, m.Progress = "Pushing", &jsonstream.Progress{Current: s.Offset, Total: s.Total}
 		}
+
 		key := m.Status
 		if m.Progress != nil {
 			key = fmt.Sprint(m.Progress.Current)
 		}
+
 		if p.said == nil {
 			p.said = map[string]string{}
 		}
+
 		if p.said[m.ID] != key {
 			p.said[m.ID] = key
 			p.report(m)

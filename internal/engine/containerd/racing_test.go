@@ -23,6 +23,7 @@ func TestRacingTheEnd(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		return e.StartExec(ctx, x, engine.ExecStart{Detach: true})
 	}
 	grace := time.Duration(0)
@@ -42,17 +43,27 @@ func TestRacingTheEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range 2 {
-				id, _, err := e.Create(ctx, engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: script("sleep 100ms"), Tty: true}, HostConfig: &container.HostConfig{NetworkMode: "none"}})
+				id, _, err := e.Create(ctx, engine.Spec{
+					Config: &container.Config{
+						Image: "busybox:test",
+						Cmd:   script("sleep 100ms"),
+						Tty:   true,
+					},
+					HostConfig: &container.HostConfig{NetworkMode: "none"},
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				ended, err := e.Wait(ctx, id, container.WaitConditionNextExit)
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				if err := e.Start(ctx, id); err != nil {
 					t.Fatal(err)
 				}
+
 				var wg sync.WaitGroup
 				over := make(chan struct{})
 				for range 2 {
@@ -62,17 +73,20 @@ func TestRacingTheEnd(t *testing.T) {
 								t.Error(fmt.Errorf("%T: %w", err, err))
 								return
 							}
+
 							select {
 							case <-over:
 								return
 							default:
 							}
+
 							if name == "pause" {
 								_ = e.Unpause(ctx, id)
 							}
 						}
 					})
 				}
+
 				<-ended
 				close(over)
 				wg.Wait()
@@ -88,17 +102,23 @@ func TestRacingTheEnd(t *testing.T) {
 func TestCutOffStart(t *testing.T) {
 	l := real(t)
 	l.leaksNothing(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test"}, HostConfig: &container.HostConfig{NetworkMode: "none"}})
+	id, _, err := l.engine.Create(t.Context(), engine.Spec{
+		Config:     &container.Config{Image: "busybox:test"},
+		HostConfig: &container.HostConfig{NetworkMode: "none"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := "/sys/fs/cgroup/pids" // a hierarchy of v1
 	if _, err := os.Stat(root); err != nil {
 		root = "/sys/fs/cgroup"
 	}
+
 	if err := os.MkdirAll(filepath.Join(root, cgroupParent(l.dir), id), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := l.engine.Purge(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}

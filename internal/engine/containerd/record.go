@@ -45,17 +45,26 @@ func (e *Engine) insert(ctx context.Context, c *ledger.Container, image string) 
 	if err != nil {
 		return err
 	}
+
 	runtime, err := typeurl.MarshalAny(e.runtimeOptions(c))
 	if err != nil {
 		return err
 	}
+
 	spec, err := typeurl.MarshalAny(&specs.Spec{}) // a record needs one; the real one is made at each start
 	if err != nil {
 		return err
 	}
+
 	_, err = e.containers.Create(ctx, containers.Container{
-		ID: c.ID, Image: image, Snapshotter: snapshotter, SnapshotKey: c.ID, Spec: spec, Extensions: ext, Labels: imageReferences(c),
-		Runtime: containers.RuntimeInfo{Name: e.cfg.ShimPath, Options: runtime},
+		ID:          c.ID,
+		Image:       image,
+		Snapshotter: snapshotter,
+		SnapshotKey: c.ID,
+		Spec:        spec,
+		Extensions:  ext,
+		Labels:      imageReferences(c),
+		Runtime:     containers.RuntimeInfo{Name: e.cfg.ShimPath, Options: runtime},
 	})
 	return err
 }
@@ -66,13 +75,16 @@ func (e *Engine) save(ctx context.Context, c *ledger.Container, spec *specs.Spec
 	if err != nil {
 		return err
 	}
+
 	rec, fields := containers.Container{ID: c.ID, Extensions: ext}, []string{"extensions." + extension}
 	if spec != nil {
 		if rec.Spec, err = typeurl.MarshalAny(spec); err != nil {
 			return err
 		}
+
 		fields = append(fields, "spec")
 	}
+
 	_, err = e.containers.Update(ctx, rec, fields...)
 	return err
 }
@@ -93,10 +105,12 @@ func (e *Engine) load(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list containers: %w", err)
 	}
+
 	running, err := e.runningTasks(ctx)
 	if err != nil {
 		return fmt.Errorf("list tasks: %w", err)
 	}
+
 	known := map[string]bool{}
 	for _, rec := range list {
 		ext := rec.Extensions[extension]
@@ -104,10 +118,12 @@ func (e *Engine) load(ctx context.Context) error {
 			e.cfg.Log.Warn("containerd holds a container that is not ours", "container", rec.ID)
 			continue
 		}
+
 		var c ledger.Container
 		if err := json.Unmarshal(ext.GetValue(), &c); err != nil {
 			return fmt.Errorf("record of container %s: %w", rec.ID, err)
 		}
+
 		known[c.ID] = true
 		e.ledger.Add(&c, "")
 		e.volumes.Hold(c.ID, c.Mounts, c.Running())
@@ -116,16 +132,20 @@ func (e *Engine) load(ctx context.Context) error {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)
 			}
 		}
+
 		if c.Running() {
 			e.catchUp(ctx, &c, running[c.ID])
 		}
 	}
+
 	if err := e.volumes.Settle(); err != nil {
 		e.cfg.Log.Warn("cannot unmount volumes that nothing uses", "error", err)
 	}
+
 	if err := e.sweepShm(); err != nil {
 		e.cfg.Log.Warn("cannot unmount shared memory that nothing uses", "error", err)
 	}
+
 	return errors.Join(e.sweep(known), e.sweepFiles(known))
 }
 
@@ -135,12 +155,14 @@ func (e *Engine) runningTasks(ctx context.Context) (map[string]*tasktypes.Proces
 	if err != nil {
 		return nil, errgrpc.ToNative(err)
 	}
+
 	found := map[string]*tasktypes.Process{}
 	for _, t := range r.Tasks {
 		if t.Status == tasktypes.Status_RUNNING || t.Status == tasktypes.Status_PAUSED {
 			found[t.ID] = t
 		}
 	}
+
 	return found, nil
 }
 
@@ -156,12 +178,14 @@ func (e *Engine) catchUp(ctx context.Context, c *ledger.Container, task *tasktyp
 		if task.Status == tasktypes.Status_PAUSED {
 			n.State.Status = container.StatePaused
 		}
+
 		if c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil { // the network may have forgotten it; the namespace has not
 			if n.State.Sandbox, err = e.attach(ctx, c); err != nil {
 				e.cfg.Log.Warn("cannot attach a running container to the network", "container", c.ID, "error", err)
 				n.State.Sandbox = c.State.Sandbox
 			}
 		}
+
 		e.ledger.Put(&n)
 	default: // the machine, or the shim, went down with it
 		e.ended(ctx, c, shimdata.Exit{Code: exitUnknown, At: time.Now()})
@@ -175,11 +199,13 @@ func (e *Engine) sweep(known map[string]bool) error {
 	if err != nil {
 		return err
 	}
+
 	for _, d := range list {
 		if !known[d.Name()] {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, d.Name())))
 		}
 	}
+
 	return err
 }
 
@@ -197,6 +223,7 @@ func (e *Engine) ended(ctx context.Context, c *ledger.Container, exit shimdata.E
 		// What remains of it would only hinder a next start, and that tries again.
 		e.cfg.Log.Warn("cannot clean up after a container", "container", c.ID, "error", err)
 	}
+
 	_ = os.Remove(e.cfg.attachPath(c.ID)) // a shim that was killed leaves it
 	e.dropFiles(c)
 	n := ledger.Ended(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
@@ -204,12 +231,14 @@ func (e *Engine) ended(ctx context.Context, c *ledger.Container, exit shimdata.E
 		// A disk that is full does not bring it back to life; the next daemon finds out by itself that it has ended.
 		e.cfg.Log.Error("cannot record the end of a container", "container", c.ID, "error", err)
 	}
+
 	networked := c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil
 	if networked { // before anybody hears of the end: who takes its place may want its ports
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 			e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)
 		}
 	}
+
 	e.ledger.Put(n, ledger.EndActions(n)...)
 	e.unmountVolumes(c)
 	e.dropShm(c)

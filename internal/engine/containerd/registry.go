@@ -35,8 +35,14 @@ type registries struct {
 }
 
 func newRegistries(c *Config) (*registries, error) {
-	r := &registries{mu: new(sync.RWMutex), hosts: map[string]bool{}, certs: c.CertsDirs, stall: engine.StallTime, strict: docker.DefaultHTTPTransport(nil),
-		lax: docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true})}
+	r := &registries{
+		mu:     new(sync.RWMutex),
+		hosts:  map[string]bool{},
+		certs:  c.CertsDirs,
+		stall:  engine.StallTime,
+		strict: docker.DefaultHTTPTransport(nil),
+		lax:    docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true}),
+	}
 	for _, s := range append([]string{"127.0.0.0/8", "::1/128"}, c.InsecureRegistries...) {
 		if p, err := netip.ParsePrefix(s); err == nil {
 			r.networks = append(r.networks, p)
@@ -46,13 +52,16 @@ func newRegistries(c *Config) (*registries, error) {
 			r.hosts[s] = true
 		}
 	}
+
 	for _, s := range c.Mirrors {
 		u, err := url.Parse(s)
 		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 			return nil, fmt.Errorf("engine: mirror %q is not an http or https URL", s)
 		}
+
 		r.mirrors = append(r.mirrors, u)
 	}
+
 	return r, nil
 }
 
@@ -64,6 +73,7 @@ func (e *Engine) SetRegistries(insecure, mirrors []string) error {
 	if err != nil {
 		return err
 	}
+
 	r := e.registries
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,27 +93,34 @@ func (r *registries) insecure(host string) bool {
 	if r.hosts[host] {
 		return true
 	}
+
 	name, _, err := net.SplitHostPort(host)
 	if err != nil {
 		name = host
 	}
+
 	if name == "localhost" {
 		return true
 	}
+
 	ip, err := netip.ParseAddr(strings.Trim(name, "[]"))
 	for _, p := range r.networks {
 		if err == nil && p.Contains(ip.Unmap()) {
 			return true
 		}
 	}
+
 	return false
 }
 
 // resolver looks references up with the given credentials.
 func (r *registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTracker) remotes.Resolver {
-	return docker.NewResolver(docker.ResolverOptions{Tracker: tracker, Hosts: func(host string) ([]docker.RegistryHost, error) {
-		return r.pullHosts(host, auth)
-	}})
+	return docker.NewResolver(docker.ResolverOptions{
+		Tracker: tracker,
+		Hosts: func(host string) ([]docker.RegistryHost, error) {
+			return r.pullHosts(host, auth)
+		},
+	})
 }
 
 // pullHosts is where to ask for what a registry has, in this order: its mirrors, then itself. Only the latter gets to see
@@ -116,12 +133,19 @@ func (r *registries) pullHosts(host string, auth *registry.AuthConfig) ([]docker
 			if err != nil {
 				return nil, err
 			}
+
 			client := &http.Client{Transport: transport}
-			list = append(list, docker.RegistryHost{Client: client, Host: m.Host, Scheme: m.Scheme,
+			list = append(list, docker.RegistryHost{
+				Client:       client,
+				Host:         m.Host,
+				Scheme:       m.Scheme,
 				Capabilities: docker.HostCapabilityPull | docker.HostCapabilityResolve,
-				Path:         strings.TrimSuffix(m.Path, "/") + "/v2", Authorizer: &turns{Authorizer: docker.NewDockerAuthorizer(docker.WithAuthClient(client))}})
+				Path:         strings.TrimSuffix(m.Path, "/") + "/v2",
+				Authorizer:   &turns{Authorizer: docker.NewDockerAuthorizer(docker.WithAuthClient(client))},
+			})
 		}
 	}
+
 	own, err := r.own(host, auth, nil)
 	return append(list, own), err
 }
@@ -135,14 +159,22 @@ func (r *registries) own(host string, auth *registry.AuthConfig, refreshed docke
 	if err != nil {
 		return docker.RegistryHost{}, err
 	}
-	h := docker.RegistryHost{Host: host, Scheme: "https", Path: "/v2", Client: &http.Client{Transport: transport},
-		Capabilities: docker.HostCapabilityPull | docker.HostCapabilityResolve | docker.HostCapabilityPush}
+
+	h := docker.RegistryHost{
+		Host:         host,
+		Scheme:       "https",
+		Path:         "/v2",
+		Client:       &http.Client{Transport: transport},
+		Capabilities: docker.HostCapabilityPull | docker.HostCapabilityResolve | docker.HostCapabilityPush,
+	}
 	if host == dockerIO {
 		h.Host = "registry-1.docker.io"
 	}
+
 	if auth != nil && auth.RegistryToken != "" {
 		h.Header = http.Header{"Authorization": {"Bearer " + auth.RegistryToken}}
 	}
+
 	opts := []docker.AuthorizerOpt{docker.WithAuthClient(h.Client), docker.WithAuthCreds(func(string) (string, string, error) {
 		user, secret := credentials(auth)
 		return user, secret, nil
@@ -150,6 +182,7 @@ func (r *registries) own(host string, auth *registry.AuthConfig, refreshed docke
 	if refreshed != nil {
 		opts = append(opts, docker.WithFetchRefreshToken(refreshed))
 	}
+
 	h.Authorizer = &turns{Authorizer: docker.NewDockerAuthorizer(opts...)}
 	return h, nil
 }
@@ -173,6 +206,7 @@ func (r *registries) transport(host string) (http.RoundTripper, error) {
 	if r.insecure(host) {
 		return checked{docker.NewHTTPFallback(patient{r.lax, r.stall}), nil}, nil
 	}
+
 	c, err := hostTLS(r.certs, host)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrUnavailable, "certificates of the registry %s: %s", host, err)
@@ -180,6 +214,7 @@ func (r *registries) transport(host string) (http.RoundTripper, error) {
 	if c == nil {
 		return checked{patient{r.strict, r.stall}, r.certs}, nil
 	}
+
 	return checked{patient{docker.DefaultHTTPTransport(c), r.stall}, r.certs}, nil
 }
 
@@ -191,21 +226,26 @@ func (r *registries) do(ctx context.Context, h docker.RegistryHost, path string)
 		if err != nil {
 			return nil, err
 		}
+
 		if h.Header != nil {
 			req.Header = h.Header.Clone()
 		}
+
 		if err := h.Authorizer.Authorize(ctx, req); err != nil {
 			return nil, err
 		}
+
 		resp, err := h.Client.Do(req)
 		if err != nil {
 			return nil, err
 		}
+
 		asked = append(asked, resp)
 		const most = 3 // requests: without credentials, with them, and with those that replace expired ones
 		if resp.StatusCode != http.StatusUnauthorized || len(asked) == most || h.Header != nil {
 			return resp, nil
 		}
+
 		_ = resp.Body.Close()
 		if err := h.Authorizer.AddResponses(ctx, asked); err != nil {
 			return resp, nil // the refusal says more than what went wrong about it
@@ -226,6 +266,7 @@ func credentials(auth *registry.AuthConfig) (user, secret string) {
 			return user, secret
 		}
 	}
+
 	return auth.Username, auth.Password
 }
 
@@ -246,11 +287,13 @@ func (l *keyedLock) lock(key string, done <-chan struct{}) (release func(), ok b
 	if l.held == nil {
 		l.held = map[string]*keyed{}
 	}
+
 	k := l.held[key]
 	if k == nil {
 		k = &keyed{turn: make(chan struct{}, 1)}
 		l.held[key] = k
 	}
+
 	k.users++
 	l.mu.Unlock()
 	leave := func() {

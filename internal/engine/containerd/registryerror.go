@@ -32,20 +32,25 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 		if want != nil {
 			p = platforms.FormatAll(*want)
 		}
+
 		return ledger.Errorf(errdefs.ErrNotFound, "no matching manifest for %s in the manifest list entries: %s", p, text)
 	case refused(err):
 		return ledger.Errorf(errdefs.ErrNotFound, "pull access denied for %s, repository does not exist or may require 'docker login': %s",
 			reference.FamiliarName(name), text)
 	}
+
 	if answer := registryAnswer(err); answer != nil {
 		if !errdefs.IsUnknown(answer) {
 			return answer
 		}
+
 		text = answer.Error()
 	}
+
 	if errdefs.IsNotFound(err) {
 		return ledger.Errorf(errdefs.ErrNotFound, "manifest for %s not found: manifest unknown", ref)
 	}
+
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
 }
 
@@ -63,6 +68,7 @@ func pushError(name reference.Named, err error) error {
 			return answer
 		}
 	}
+
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot push %s: %s", reference.FamiliarString(name), err)
 }
 
@@ -100,6 +106,7 @@ func registrySays(err error) (said string, class error) {
 			list = docker.Errors{one}
 		}
 	}
+
 	var words []string
 	class = errdefs.ErrUnknown
 	for _, entry := range list {
@@ -108,13 +115,16 @@ func registrySays(err error) (said string, class error) {
 			words = append(words, entry.Error())
 			continue
 		}
+
 		message := d.Message
 		if message == "" {
 			message = d.Code.Message()
 		}
+
 		if detail, ok := d.Detail.(string); ok {
 			message += " - " + detail
 		}
+
 		words = append(words, message)
 		switch d.Code {
 		case docker.ErrorCodeUnsupported:
@@ -129,6 +139,7 @@ func registrySays(err error) (said string, class error) {
 			class = errdefs.ErrResourceExhausted
 		}
 	}
+
 	return strings.Join(slices.Compact(words), "\n"), class
 }
 

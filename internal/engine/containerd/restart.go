@@ -24,6 +24,7 @@ func (e *Engine) resume(ctx context.Context, g *errgroup.Group) {
 			started[c.ID] = make(chan struct{})
 		}
 	}
+
 	for _, c := range all {
 		switch {
 		case c.HostConfig.AutoRemove && !c.Active() && !c.State.FinishedAt.IsZero():
@@ -40,11 +41,13 @@ func (e *Engine) resume(ctx context.Context, g *errgroup.Group) {
 						}
 					}
 				}
+
 				slots <- struct{}{}
 				defer func() { <-slots }()
 				if err := e.Start(ctx, c.ID); err != nil && ctx.Err() == nil && !errdefs.IsNotFound(err) {
 					e.cfg.Log.Warn("cannot start a container with the daemon", "container", c.ID, "error", err)
 				}
+
 				return nil
 			})
 		case c.Again(c):
@@ -60,6 +63,7 @@ func (e *Engine) again(ctx context.Context, id string) {
 	if err != nil || !planned.Again(planned) {
 		return
 	}
+
 	t := time.NewTimer(planned.State.Backoff)
 	defer t.Stop()
 	select {
@@ -67,14 +71,17 @@ func (e *Engine) again(ctx context.Context, id string) {
 	case <-ctx.Done():
 		return
 	}
+
 	c, unlock, err := e.ledger.Lock(ctx, id)
 	if err != nil {
 		return
 	}
+
 	if !c.Again(planned) {
 		unlock()
 		return
 	}
+
 	err = e.startLocked(ctx, c, true)
 	unlock()
 	if err == nil {

@@ -37,24 +37,29 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+
 	if c.State.Status == container.StatePaused {
 		unlock()
 		return ledger.Errorf(errdefs.ErrConflict, "cannot start a paused container, try unpause instead")
 	}
+
 	if c.Active() {
 		unlock()
 		return nil
 	}
+
 	err = e.startLocked(ctx, c, false)
 	unlock()
 	if err == nil {
 		e.relink(ctx, c.ID)
 	}
+
 	if err != nil && c.HostConfig.AutoRemove {
 		cctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 		defer cancel()
 		e.autoRemove(cctx, c.ID)
 	}
+
 	return err
 }
 
@@ -69,6 +74,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 		if f.State.Status == container.StateRestarting { // a restart that fails is the last, as in Docker
 			f.State.Status = container.StateExited
 		}
+
 		f.State.Error, f.State.ExitCode = err.Error(), startExitCode(err)
 		cctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 		defer cancel()
@@ -76,18 +82,23 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 			if derr := e.cfg.Sandboxes.Detach(cctx, c.ID); derr != nil {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", derr)
 			}
+
 			e.ledger.ReportEndpoints(c.ID, n.State.Sandbox, engine.Sandbox{})
 		}
+
 		if serr := e.save(cctx, &f, nil); serr != nil {
 			e.cfg.Log.Warn("cannot record why a container did not start", "container", c.ID, "error", serr)
 		}
+
 		e.ledger.Put(&f)
 		e.dismissWaiting(c.ID)
 		if !errdefs.IsUnavailable(err) { // it is not tried again
 			e.dropFiles(c)
 		}
+
 		return err
 	}
+
 	e.ledger.Put(&n, ledger.Action{Name: "start"})
 	e.watchHealth(&n)
 	e.ship(&n)
@@ -105,6 +116,7 @@ func (e *Engine) attach(ctx context.Context, c *ledger.Container) (engine.Sandbo
 	if err != nil {
 		return engine.Sandbox{}, err
 	}
+
 	s, err := e.cfg.Sandboxes.Attach(ctx, c.ID, a)
 	if errdefs.IsConflict(err) {
 		return s, fmt.Errorf("failed to set up container networking: driver failed programming external connectivity on endpoint %s (%s): %w", c.Name, c.ID, err)
@@ -112,6 +124,7 @@ func (e *Engine) attach(ctx context.Context, c *ledger.Container) (engine.Sandbo
 	if err != nil {
 		return s, fmt.Errorf("failed to set up container networking: %w", err)
 	}
+
 	return s, nil
 }
 
@@ -127,18 +140,22 @@ func (e *Engine) start(ctx context.Context, n *ledger.Container) (err error) {
 	if err := e.checkFiles(n); err != nil {
 		return err
 	}
+
 	rootfs, err := e.rootfs(ctx, n)
 	if err != nil {
 		return err
 	}
+
 	if e.usesSandbox(n) {
 		sandbox, err := e.attach(ctx, n)
 		if err != nil {
 			return err
 		}
+
 		*n = *n.Placed(sandbox)
 		e.ledger.ReportEndpoints(n.ID, engine.Sandbox{}, n.State.Sandbox)
 	}
+
 	if n.HostConfig.NetworkMode.IsContainer() {
 		err = e.adopt(n)
 	} else {
@@ -155,11 +172,13 @@ func (e *Engine) start(ctx context.Context, n *ledger.Container) (err error) {
 			e.dropShm(n)
 		}
 	}()
+
 	volumesReady, err := e.mountVolumes(ctx, n)
 	if err != nil {
 		return err
 	}
 	defer func() { volumesReady(err == nil) }()
+
 	spec, err := e.spec(ctx, n, rootfs)
 	if err != nil {
 		return err
@@ -167,31 +186,42 @@ func (e *Engine) start(ctx context.Context, n *ledger.Container) (err error) {
 	if err := os.Remove(e.exitPath(n.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	// "Running" goes down before anything runs: should the daemon die in between, catchUp finds out how far it came.
 	if err := e.save(ctx, n, spec); err != nil {
 		return err
 	}
+
 	target, err := logTarget(n)
 	if err != nil {
 		return err
 	}
+
 	target.Exit, target.Log, target.Attach, target.Stdin = e.exitPath(n.ID), n.LogPath(), e.cfg.attachPath(n.ID), n.Config.OpenStdin
 	req := &tasks.CreateTaskRequest{ContainerID: n.ID, Terminal: n.Config.Tty, Stdout: target.URL()}
 	for _, m := range rootfs {
-		req.Rootfs = append(req.Rootfs, &types.Mount{Type: m.Type, Source: m.Source, Target: m.Target, Options: m.Options})
+		req.Rootfs = append(req.Rootfs, &types.Mount{
+			Type:    m.Type,
+			Source:  m.Source,
+			Target:  m.Target,
+			Options: m.Options,
+		})
 	}
+
 	_, err = e.tasks.Create(ctx, req)
 	if err = errgrpc.ToNative(err); errdefs.IsAlreadyExists(err) {
 		// The last end could not be cleaned up; now it must.
 		if _, derr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: n.ID}); derr != nil {
 			return startError(errgrpc.ToNative(derr))
 		}
+
 		_, err = e.tasks.Create(ctx, req)
 		err = errgrpc.ToNative(err)
 	}
 	if err != nil {
 		return startError(err)
 	}
+
 	e.connectWaiting(ctx, n.ID)
 	r, err := e.tasks.Start(ctx, &tasks.StartRequest{ContainerID: n.ID})
 	if err != nil {
@@ -200,8 +230,10 @@ func (e *Engine) start(ctx context.Context, n *ledger.Container) (err error) {
 		if _, derr := e.tasks.Delete(cctx, &tasks.DeleteTaskRequest{ContainerID: n.ID}); derr != nil {
 			e.cfg.Log.Warn("cannot clean up after a container that did not start", "container", n.ID, "error", derr)
 		}
+
 		return startError(errgrpc.ToNative(err))
 	}
+
 	n.State.Pid = int(r.Pid)
 	return nil
 }
@@ -212,6 +244,7 @@ func (e *Engine) rootfs(ctx context.Context, c *ledger.Container) ([]mount.Mount
 	if !errdefs.IsNotFound(err) {
 		return m, err
 	}
+
 	img, info, err := e.imageOf(ctx, c)
 	if err != nil {
 		return nil, err
@@ -219,6 +252,7 @@ func (e *Engine) rootfs(ctx context.Context, c *ledger.Container) ([]mount.Mount
 	if err := e.prepare(ctx, c.ID, img, info); err != nil {
 		return nil, err
 	}
+
 	return e.snapshots.Mounts(ctx, c.ID)
 }
 
@@ -240,16 +274,19 @@ func exitCodeOf(text string) int {
 	if strings.Contains(text, "unable to retrieve OCI runtime error") { // it was the runtime that ended, and left no word
 		return 128
 	}
+
 	for _, s := range []string{"executable file not found", "no such file or directory", "no such file"} {
 		if strings.Contains(text, s) {
 			return 127
 		}
 	}
+
 	for _, s := range []string{"permission denied", "is a directory", "not a directory", "exec format error"} {
 		if strings.Contains(text, s) {
 			return 126
 		}
 	}
+
 	return 128
 }
 
@@ -265,6 +302,7 @@ func (e *Engine) follow(ctx context.Context, g *errgroup.Group) error {
 			}
 		}
 	}
+
 	for {
 		select {
 		case ev := <-events:
@@ -272,9 +310,14 @@ func (e *Engine) follow(ctx context.Context, g *errgroup.Group) error {
 			if err != nil {
 				continue
 			}
+
 			if x, ok := v.(*apievents.TaskExit); ok && x.ID == x.ContainerID {
 				g.Go(func() error {
-					e.handleExit(ctx, x.ContainerID, shimdata.Exit{Pid: int(x.Pid), Code: int(x.ExitStatus), At: x.ExitedAt.AsTime()})
+					e.handleExit(ctx, x.ContainerID, shimdata.Exit{
+						Pid:  int(x.Pid),
+						Code: int(x.ExitStatus),
+						At:   x.ExitedAt.AsTime(),
+					})
 					return nil
 				})
 			}
@@ -282,6 +325,7 @@ func (e *Engine) follow(ctx context.Context, g *errgroup.Group) error {
 			if ctx.Err() != nil {
 				return nil
 			}
+
 			return fmt.Errorf("containerd's events ended: %w", err)
 		case <-ctx.Done():
 			return nil
@@ -295,20 +339,24 @@ func (e *Engine) handleExit(ctx context.Context, id string, told shimdata.Exit) 
 	if err != nil {
 		return
 	}
+
 	if !c.Running() || told.Pid != 0 && c.State.Pid != 0 && told.Pid != c.State.Pid {
 		unlock()
 		return
 	}
+
 	// The shim's record also says whether the memory ran out; without one the shim itself was killed.
 	if exit, err := shimdata.ReadExit(e.exitPath(id)); err == nil {
 		told = exit
 	}
+
 	e.ended(ctx, c, told)
 	unlock()
 	if c.HostConfig.AutoRemove && !c.State.Keep {
 		e.autoRemove(ctx, id)
 		return
 	}
+
 	e.again(ctx, id)
 }
 

@@ -27,6 +27,7 @@ func (c *Config) program(runtime string) (path string, err error) {
 	case runtime == "" || runtime == runc || runtime == "io.containerd.runc.v2":
 		return c.Runtime, nil
 	}
+
 	return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unknown or invalid runtime name: %s", runtime)
 }
 
@@ -43,9 +44,11 @@ func (c *Config) checkRuntimes() error {
 			return fmt.Errorf("invalid runtime name %q", name)
 		}
 	}
+
 	if _, err := c.program(c.DefaultRuntime); err != nil {
 		return fmt.Errorf("specified default runtime '%s' does not exist", c.DefaultRuntime)
 	}
+
 	return nil
 }
 
@@ -55,6 +58,7 @@ func (c *Config) writeWrappers() error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
+
 	for name, argv := range c.Runtimes {
 		if len(argv) < 2 {
 			continue
@@ -62,14 +66,17 @@ func (c *Config) writeWrappers() error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
+
 		line := "exec"
 		for _, a := range argv {
 			line += " '" + strings.ReplaceAll(a, "'", `'\''`) + "'"
 		}
+
 		if err := os.WriteFile(c.wrapper(name), []byte("#!/bin/sh\n"+line+` "$@"`+"\n"), 0o700); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -78,39 +85,48 @@ func (c *Config) withDefaults(h *container.HostConfig) {
 	if h.Runtime == "" {
 		h.Runtime = c.DefaultRuntime
 	}
+
 	d := c.Defaults
 	if d == nil {
 		return
 	}
+
 	if h.ShmSize == 0 {
 		h.ShmSize = d.ShmSize
 	}
+
 	if h.CgroupnsMode == "" && (!h.Privileged || cgroups.Mode() == cgroups.Unified) {
 		h.CgroupnsMode = d.CgroupnsMode
 	}
+
 	if !h.NetworkMode.IsContainer() {
 		if len(h.DNS) == 0 {
 			h.DNS = d.DNS
 		}
+
 		if len(h.DNSSearch) == 0 {
 			h.DNSSearch = d.DNSSearch
 		}
+
 		if len(h.DNSOptions) == 0 {
 			h.DNSOptions = d.DNSOptions
 		}
 	}
+
 	h.Ulimits = slices.Clone(h.Ulimits)
 	for _, u := range d.Ulimits {
 		if !slices.ContainsFunc(h.Ulimits, func(own *container.Ulimit) bool { return own.Name == u.Name }) {
 			h.Ulimits = append(h.Ulimits, u)
 		}
 	}
+
 	h.SecurityOpt = slices.Clone(h.SecurityOpt)
 	for _, o := range d.SecurityOpt {
 		key := optionName(o)
 		if key == "seccomp" && h.Privileged { // a privileged container has no profile
 			continue
 		}
+
 		if !slices.ContainsFunc(h.SecurityOpt, func(own string) bool { return optionName(own) == key }) {
 			h.SecurityOpt = append(h.SecurityOpt, o)
 		}

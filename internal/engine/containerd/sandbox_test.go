@@ -38,12 +38,14 @@ func (l *lab) probe(t *testing.T, h container.HostConfig) map[string]string {
 	if code != 0 {
 		t.Fatalf("the probe ended with %d: %s", code, out)
 	}
+
 	said := map[string]string{}
 	for line := range strings.Lines(out) {
 		if i := strings.LastIndex(line, " "); i > 0 {
 			said[line[:i]] = strings.TrimSpace(line[i:])
 		}
 	}
+
 	return said
 }
 
@@ -63,6 +65,7 @@ func TestSandbox(t *testing.T) {
 		"quotactl", "reboot", "swapon", "acct", "syslog", "settimeofday"} {
 		want[call] = refused
 	}
+
 	got := l.probe(t, container.HostConfig{})
 	for name, answer := range got {
 		switch {
@@ -76,6 +79,7 @@ func TestSandbox(t *testing.T) {
 			want[name] = refused
 		}
 	}
+
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("by default (-want +got):\n%s", d)
 	}
@@ -88,6 +92,7 @@ func TestSandbox(t *testing.T) {
 			t.Errorf("without seccomp, %s: %s; want %s", name, open[name], answer)
 		}
 	}
+
 	for _, name := range []string{"keyctl", "clone3", "io_uring_setup"} {
 		if open[name] == got[name] {
 			t.Errorf("without seccomp, %s is still %s", name, open[name])
@@ -101,11 +106,13 @@ func TestSandbox(t *testing.T) {
 			t.Errorf("privileged, %s: %s", name, all[name])
 		}
 	}
+
 	for name, answer := range all {
 		if strings.HasPrefix(name, "write to ") && answer != "done" {
 			t.Errorf("privileged, %s: %s", name, answer)
 		}
 	}
+
 	if all["sight of /proc/interrupts"] != "bytes" || all["keyctl"] == refused {
 		t.Errorf("privileged: /proc/interrupts %s, keyctl %s", all["sight of /proc/interrupts"], all["keyctl"])
 	}
@@ -120,6 +127,7 @@ func TestSandboxSight(t *testing.T) {
 	if err := os.WriteFile(score, []byte("300"), 0); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := os.WriteFile(score, []byte("0"), 0); err != nil {
 			t.Error(err)
@@ -135,21 +143,42 @@ func TestSandboxSight(t *testing.T) {
 	if is("/proc/kcore") { // a link to it, if the kernel has one
 		core = "core\n"
 	}
+
 	for _, test := range []struct {
 		name, sh, want string
 		h              container.HostConfig
 	}{
 		{name: "score", sh: "cat /proc/self/oom_score_adj", want: "0\n"},
-		{name: "capabilities", sh: "grep '^Cap' /proc/self/status", want: "CapInh:\t0000000000000000\nCapPrm:\t00000000a80425fb\n" +
-			"CapEff:\t00000000a80425fb\nCapBnd:\t00000000a80425fb\nCapAmb:\t0000000000000000\n"},
+		{
+			name: "capabilities",
+			sh:   "grep '^Cap' /proc/self/status",
+			want: "CapInh:\t0000000000000000\nCapPrm:\t00000000a80425fb\n" +
+				"CapEff:\t00000000a80425fb\nCapBnd:\t00000000a80425fb\nCapAmb:\t0000000000000000\n",
+		},
 		{name: "seccomp", sh: "grep '^Seccomp:' /proc/self/status", want: "Seccomp:\t2\n"},
-		{name: "devices", sh: "ls /dev", want: core + "fd\nfull\nmqueue\nnull\nptmx\npts\nrandom\nshm\nstderr\nstdin\nstdout\ntty\nurandom\nzero\n"},
+		{
+			name: "devices",
+			sh:   "ls /dev",
+			want: core + "fd\nfull\nmqueue\nnull\nptmx\npts\nrandom\nshm\nstderr\nstdin\nstdout\ntty\nurandom\nzero\n",
+		},
 		{name: "groups", sh: "grep '^Groups:' /proc/self/status", want: "Groups:\t0 \n"},
-		{name: "cgroups are read-only", sh: "for d in /sys/fs/cgroup/*/; do mkdir $d/x 2>&1 | grep -v Read-only; done; ls -d /sys/fs/cgroup/*/ | grep -c . >/dev/null && echo looked", want: "looked\n"},
-		{name: "writable cgroups", sh: "for d in /sys/fs/cgroup/memory /sys/fs/cgroup; do test -d $d && mkdir $d/x && rmdir $d/x && echo made && break; done",
-			want: "made\n", h: container.HostConfig{SecurityOpt: []string{"writable-cgroups"}}},
-		{name: "nothing is masked", sh: "cat /proc/interrupts | grep -c CPU0; mount | grep -c ' /proc/'", want: "1\n0\n",
-			h: container.HostConfig{MaskedPaths: []string{}, ReadonlyPaths: []string{}}},
+		{
+			name: "cgroups are read-only",
+			sh:   "for d in /sys/fs/cgroup/*/; do mkdir $d/x 2>&1 | grep -v Read-only; done; ls -d /sys/fs/cgroup/*/ | grep -c . >/dev/null && echo looked",
+			want: "looked\n",
+		},
+		{
+			name: "writable cgroups",
+			sh:   "for d in /sys/fs/cgroup/memory /sys/fs/cgroup; do test -d $d && mkdir $d/x && rmdir $d/x && echo made && break; done",
+			want: "made\n",
+			h:    container.HostConfig{SecurityOpt: []string{"writable-cgroups"}},
+		},
+		{
+			name: "nothing is masked",
+			sh:   "cat /proc/interrupts | grep -c CPU0; mount | grep -c ' /proc/'",
+			want: "1\n0\n",
+			h:    container.HostConfig{MaskedPaths: []string{}, ReadonlyPaths: []string{}},
+		},
 	} {
 		if got := sight(test.sh, test.h); got != test.want {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
@@ -163,12 +192,14 @@ func TestSandboxSight(t *testing.T) {
 		if strings.HasPrefix(f[1], "/etc/") || f[1] == "/" || strings.HasPrefix(f[1], "/sys/fs/cgroup/") {
 			continue
 		}
+
 		flags := strings.Split(f[3], ",")
 		flags = slices.DeleteFunc(flags, func(o string) bool {
 			return strings.HasPrefix(o, "nr_") || strings.HasPrefix(o, "huge") || o == "inode64" || strings.HasPrefix(o, "uid=")
 		})
 		got[f[1]] = f[2] + " " + strings.Join(flags, ",")
 	}
+
 	want := map[string]string{
 		"/proc":       "proc rw,nosuid,nodev,noexec,relatime",
 		"/dev":        "tmpfs rw,nosuid,size=65536k,mode=755",
@@ -181,23 +212,28 @@ func TestSandboxSight(t *testing.T) {
 		if !is(p) {
 			continue
 		}
+
 		want[p] = "proc ro,nosuid,nodev,noexec,relatime"
 	}
+
 	for p, m := range maps.Clone(got) {
 		switch {
 		case slices.Contains(maskedPaths(), p):
 			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") { // a folder is masked by an empty one, a file by null
 				t.Errorf("%s is masked by %s", p, m)
 			}
+
 			delete(got, p)
 		case p == "/sys/fs/cgroup":
 			// Of cgroup v1 this is a tmpfs of the container's own, which runc leaves writable; what is mounted in it is not.
 			if m != "tmpfs rw,nosuid,nodev,noexec,relatime,mode=755" && !strings.HasPrefix(m, "cgroup2 ro,nosuid,nodev,noexec") {
 				t.Errorf("%s: %s", p, m)
 			}
+
 			delete(got, p)
 		}
 	}
+
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("mounts (-want +got):\n%s", d)
 	}

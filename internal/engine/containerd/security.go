@@ -65,20 +65,24 @@ func (e *Engine) securityOptions(h *container.HostConfig) (security, error) {
 		case "disable":
 			continue // SELinux, of which we set nothing
 		}
+
 		sep := "="
 		if !strings.Contains(opt, sep) {
 			sep = ":" // Docker's old form
 		}
+
 		key, value, ok := strings.Cut(opt, sep)
 		if !ok {
 			return bad("invalid --security-opt 1: %q", opt)
 		}
+
 		switch key {
 		case "no-new-privileges", "writable-cgroups":
 			yes, err := strconv.ParseBool(value)
 			if err != nil {
 				return bad("invalid --security-opt 2: %q", opt)
 			}
+
 			if key == "writable-cgroups" {
 				o.writableCgroups = &yes
 			} else {
@@ -96,9 +100,11 @@ func (e *Engine) securityOptions(h *container.HostConfig) (security, error) {
 			return bad("invalid --security-opt 2: %q", opt)
 		}
 	}
+
 	if o.apparmor != "" && o.apparmor != unconfined && !e.host.apparmor {
 		return bad("AppArmor is not enabled in your kernel, cannot use the AppArmor profile %q", o.apparmor)
 	}
+
 	if o.custom() {
 		if !e.host.seccomp {
 			return bad("seccomp is not enabled in your kernel, cannot run a custom seccomp profile")
@@ -107,6 +113,7 @@ func (e *Engine) securityOptions(h *container.HostConfig) (security, error) {
 			return o, err
 		}
 	}
+
 	return o, nil
 }
 
@@ -121,6 +128,7 @@ func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 	if len(profile) > largestProfile {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Decoding seccomp profile failed: it is larger than %d bytes", largestProfile)
 	}
+
 	// The library trusts that no rule is null.
 	var rules struct {
 		Syscalls []json.RawMessage `json:"syscalls"`
@@ -132,10 +140,12 @@ func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 			}
 		}
 	}
+
 	f, err := seccomp.LoadProfile(profile, s)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
+
 	return f, nil
 }
 
@@ -147,31 +157,38 @@ func (e *Engine) privileges(ctx context.Context, c *ledger.Container, s *specs.S
 	if err != nil {
 		return err
 	}
+
 	s.Process.Capabilities = &specs.LinuxCapabilities{Bounding: caps}
 	if s.Process.User.UID == 0 {
 		s.Process.Capabilities.Permitted, s.Process.Capabilities.Effective = caps, caps
 	}
+
 	if h.Privileged {
 		if err := oci.ApplyOpts(ctx, nil, nil, s, oci.WithHostDevices, oci.WithAllDevicesAllowed, oci.WithWriteableSysfs); err != nil {
 			return err
 		}
 	}
+
 	if err := addDevices(h, s); err != nil {
 		return err
 	}
+
 	o, err := e.securityOptions(h)
 	if err != nil {
 		return err
 	}
+
 	writable := h.Privileged
 	if o.writableCgroups != nil {
 		writable = *o.writableCgroups
 	}
+
 	if writable {
 		if err := oci.ApplyOpts(ctx, nil, nil, s, oci.WithWriteableCgroupfs); err != nil {
 			return err
 		}
 	}
+
 	s.Process.NoNewPrivileges = o.noNewPrivileges
 	switch {
 	case o.seccomp == unconfined, !e.host.seccomp:
@@ -186,6 +203,7 @@ func (e *Engine) privileges(ctx context.Context, c *ledger.Container, s *specs.S
 	if s.Process.ApparmorProfile = e.appArmorProfile(h, o); s.Process.ApparmorProfile != defaultAppArmor {
 		return nil
 	}
+
 	return loadAppArmor()
 }
 
@@ -211,6 +229,7 @@ func (e *Engine) appArmorProfile(h *container.HostConfig, o security) string {
 	case h.Privileged:
 		return unconfined
 	}
+
 	return defaultAppArmor
 }
 
@@ -220,18 +239,22 @@ func capabilities(h *container.HostConfig) ([]string, error) {
 	if current, err := cap.Current(); err == nil {
 		all = current
 	}
+
 	caps := defaultCaps()
 	for i := range caps {
 		caps[i] = "CAP_" + caps[i]
 	}
+
 	add, addAll, err := normalCaps(all, h.CapAdd)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid CapAdd: %s", err)
 	}
+
 	drop, dropAll, err := normalCaps(all, h.CapDrop)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid CapDrop: %s", err)
 	}
+
 	dropped := func(k string) bool { return slices.Contains(drop, k) }
 	switch {
 	case h.Privileged:
@@ -241,6 +264,7 @@ func capabilities(h *container.HostConfig) ([]string, error) {
 	case dropAll:
 		caps = nil
 	}
+
 	caps = append(slices.DeleteFunc(caps, dropped), add...)
 	slices.Sort(caps)
 	return slices.Compact(caps), nil
@@ -254,17 +278,21 @@ func normalCaps(available, list []string) (out []string, all bool, err error) {
 			all = true
 			continue
 		}
+
 		if !strings.HasPrefix(k, "CAP_") {
 			k = "CAP_" + k
 		}
+
 		switch {
 		case !slices.Contains(cap.Known(), k):
 			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "unknown capability: %q", k)
 		case !slices.Contains(available, k):
 			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "capability not supported by your kernel or not available in the current environment: %q", k)
 		}
+
 		out = append(out, k)
 	}
+
 	return out, all, nil
 }
 
@@ -283,11 +311,14 @@ func SecurityOptions(seccomp string) []string {
 	if h.apparmor {
 		out = append(out, "name=apparmor")
 	}
+
 	if h.seccomp {
 		out = append(out, "name=seccomp,profile="+cmp.Or(seccomp, "builtin"))
 	}
+
 	if cgroups.Mode() == cgroups.Unified {
 		out = append(out, "name=cgroupns")
 	}
+
 	return out
 }

@@ -53,6 +53,7 @@ func (e *Engine) ship(c *ledger.Container) {
 	if !logship.Is(c.HostConfig.LogConfig.Type) {
 		return
 	}
+
 	s := &e.shipments
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,9 +61,11 @@ func (e *Engine) ship(c *ledger.Container) {
 		x.again = true
 		return
 	}
+
 	if s.byID == nil {
 		s.byID = map[string]*shipment{}
 	}
+
 	ctx, cancel := context.WithCancel(e.life)
 	x := &shipment{cancel: cancel, done: make(chan struct{})}
 	s.byID[c.ID] = x
@@ -77,6 +80,7 @@ func (e *Engine) ship(c *ledger.Container) {
 				s.mu.Unlock()
 				return
 			}
+
 			x.again = false
 			s.mu.Unlock()
 		}
@@ -91,10 +95,12 @@ func (e *Engine) shipLastLines(ctx context.Context, id string) {
 	if x == nil {
 		return
 	}
+
 	patience := shipLast
 	if x.away.Load() {
 		patience = shipLastAway
 	}
+
 	t := time.NewTimer(patience)
 	defer t.Stop()
 	select {
@@ -103,6 +109,7 @@ func (e *Engine) shipLastLines(ctx context.Context, id string) {
 	case <-t.C:
 	case <-ctx.Done():
 	}
+
 	e.cfg.Log.Warn("a container is removed before a log server took its last lines", "container", id)
 	x.cancel()
 	<-x.done
@@ -114,6 +121,7 @@ func (e *Engine) shipRun(ctx context.Context, id string, away *atomic.Bool) {
 	if err != nil {
 		return
 	}
+
 	log := e.cfg.Log.With("container", id, "driver", c.HostConfig.LogConfig.Type)
 	to, err := openShip(c)
 	if err != nil {
@@ -121,11 +129,13 @@ func (e *Engine) shipRun(ctx context.Context, id string, away *atomic.Bool) {
 		return
 	}
 	defer to.Close()
+
 	w := &waybill{path: filepath.Join(c.Dir, "sent")}
 	if err := w.load(); err != nil {
 		log.Warn("a container's lines are sent to its log server once more", "error", err)
 	}
 	defer w.save()
+
 	for pause := shipAgain; ; pause = min(2*pause, shipPause) {
 		before := w.at
 		err := e.shipFrom(ctx, c, to, w, func() {
@@ -136,12 +146,15 @@ func (e *Engine) shipRun(ctx context.Context, id string, away *atomic.Bool) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
+
 		if w.at != before {
 			pause = shipAgain
 		}
+
 		if !away.Swap(true) {
 			log.Warn("a log server does not take a container's lines; they are kept and sent again", "error", err)
 		}
+
 		w.save()
 		t := time.NewTimer(pause)
 		select {
@@ -159,6 +172,7 @@ func (e *Engine) shipFrom(ctx context.Context, c *ledger.Container, to logship.S
 	if err != nil {
 		return nil // removed
 	}
+
 	var ended <-chan engine.WaitResult
 	if c.Running() {
 		wctx, cancel := context.WithCancel(ctx)
@@ -167,6 +181,7 @@ func (e *Engine) shipFrom(ctx context.Context, c *ledger.Container, to logship.S
 			return nil
 		}
 	}
+
 	var lines []engine.LogLine
 	r := &logReader{path: c.LogPath(), o: engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}}
 	defer r.close()
@@ -177,6 +192,7 @@ func (e *Engine) shipFrom(ctx context.Context, c *ledger.Container, to logship.S
 		if err := to.Send(ctx, lines); err != nil {
 			return err
 		}
+
 		lines = lines[:0]
 		taken()
 		w.set(r.position())
@@ -186,6 +202,7 @@ func (e *Engine) shipFrom(ctx context.Context, c *ledger.Container, to logship.S
 		if lines = append(lines, l); len(lines) == shipBatch {
 			return send()
 		}
+
 		return nil
 	}
 	r.idle = send
@@ -194,6 +211,7 @@ func (e *Engine) shipFrom(ctx context.Context, c *ledger.Container, to logship.S
 	} else if lost {
 		e.cfg.Log.Warn("lines of a container were removed from its log before a log server took them", "container", c.ID)
 	}
+
 	return r.run(ctx, ended)
 }
 
@@ -211,18 +229,22 @@ func (r *logReader) seekTo(p logPosition) (lost bool, err error) {
 	if p.File == "" {
 		return false, nil
 	}
+
 	files, err := r.kept()
 	if err != nil {
 		return false, err
 	}
+
 	i := find(files, p.File)
 	if i < 0 {
 		return true, nil
 	}
+
 	f, err := r.open(files[i])
 	if err != nil || f == nil {
 		return f == nil, err
 	}
+
 	r.use(f)
 	r.read, err = io.CopyN(io.Discard, r.br, p.Offset)
 	r.past = r.read
@@ -231,8 +253,10 @@ func (r *logReader) seekTo(p logPosition) (lost bool, err error) {
 			r.br.Reset(f.text)
 			r.read, r.past = 0, 0
 		}
+
 		return true, err
 	}
+
 	return false, err
 }
 
@@ -276,19 +300,29 @@ func (w *waybill) save() {
 // openShip is the way to c's log server.
 func openShip(c *ledger.Container) (logship.Sender, error) {
 	opts := maps.Clone(c.HostConfig.LogConfig.Config)
-	about := logship.Container{ID: c.ID, Name: c.Name, ImageID: c.ImageID, Image: c.Config.Image, Created: c.Created, Command: strings.Join(c.Argv(), " ")}
+	about := logship.Container{
+		ID:      c.ID,
+		Name:    c.Name,
+		ImageID: c.ImageID,
+		Image:   c.Config.Image,
+		Created: c.Created,
+		Command: strings.Join(c.Argv(), " "),
+	}
 	tag := opts["tag"]
 	if tag == "" {
 		tag = "{{.ID}}"
 	}
+
 	var err error
 	if about.Tag, err = logTag(c, tag); err != nil {
 		return nil, err
 	}
+
 	delete(opts, "tag")
 	if about.Extra, err = logAttrs(c, opts); err != nil {
 		return nil, err
 	}
+
 	return logship.Open(c.HostConfig.LogConfig.Type, c.HostConfig.LogConfig.Config, about)
 }
 
@@ -301,6 +335,7 @@ func keptLike(c *ledger.Container) (map[string]string, error) {
 	if err := to.Close(); err != nil {
 		return nil, fmt.Errorf("log server: %w", err)
 	}
+
 	opts := map[string]string{}
 	for k, v := range c.HostConfig.LogConfig.Config {
 		switch k {
@@ -310,5 +345,6 @@ func keptLike(c *ledger.Container) (map[string]string, error) {
 			opts[k] = v
 		}
 	}
+
 	return opts, nil
 }

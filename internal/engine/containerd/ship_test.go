@@ -24,6 +24,7 @@ func logServer(t *testing.T, socket string) (next func(time.Duration) string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { l.Close() })
 	lines := make(chan string, 10_000)
 	go func() {
@@ -62,10 +63,12 @@ func TestLogServer(t *testing.T) {
 		if err := l.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
+
 		done, err := l.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if r := <-done; r.ExitCode != 0 || r.Err != nil {
 			t.Fatalf("%+v", r)
 		}
@@ -74,6 +77,7 @@ func TestLogServer(t *testing.T) {
 	if got := strings.Count(l.log(t, id), "line "); got != 400 {
 		t.Errorf("%d lines can be read here; want 400", got)
 	}
+
 	next := logServer(t, socket)
 	expect := func(from, to int) {
 		t.Helper()
@@ -99,17 +103,27 @@ func TestLogServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l.engine.ship(c)
 
 	// What a container writes last arrives although it is removed at its end.
-	short := l.made(t, engine.Spec{Name: "short", Config: &container.Config{Cmd: count(1000, 1100)}, HostConfig: &container.HostConfig{LogConfig: h.LogConfig, AutoRemove: true}})
+	short := l.made(t, engine.Spec{
+		Name:   "short",
+		Config: &container.Config{Cmd: count(1000, 1100)},
+		HostConfig: &container.HostConfig{
+			LogConfig:  h.LogConfig,
+			AutoRemove: true,
+		},
+	})
 	gone, err := l.engine.Wait(t.Context(), short, container.WaitConditionRemoved)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := l.engine.Start(t.Context(), short); err != nil {
 		t.Fatal(err)
 	}
+
 	<-gone
 	expect(1000, 1100)
 	if got := next(100 * time.Millisecond); got != "" {
@@ -126,20 +140,30 @@ func TestLogServerAway(t *testing.T) {
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: -1}, func(engine.LogLine) error { return nil })
+
+	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+		Stdout: true,
+		Tail:   -1,
+	}, func(engine.LogLine) error { return nil })
 	if !errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading" {
 		t.Errorf("logs: %v", err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), shipLast)
 	defer cancel()
 	if err := l.engine.Remove(ctx, id, true); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := os.Stat(l.engine.cfg.containerDir(id)); !os.IsNotExist(err) {
 		t.Errorf("its folder is there: %v", err)
 	}
+
 	bad := logs("gelf")
-	_, _, err = l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test"}, HostConfig: &bad})
+	_, _, err = l.engine.Create(t.Context(), engine.Spec{
+		Config:     &container.Config{Image: "busybox:test"},
+		HostConfig: &bad,
+	})
 	if !errdefs.IsInvalidArgument(err) || err.Error() != "gelf-address is a required parameter" {
 		t.Errorf("create: %v", err)
 	}
@@ -159,14 +183,23 @@ func TestPositionInAHalfWrittenLog(t *testing.T) {
 	}
 	read := func(from logPosition) (got string, to logPosition) {
 		t.Helper()
-		r := &logReader{path: path, o: engine.LogOptions{Stdout: true, Tail: -1}, each: func(l engine.LogLine) error { got += string(l.Line); return nil }}
+		r := &logReader{
+			path: path,
+			o: engine.LogOptions{
+				Stdout: true,
+				Tail:   -1,
+			},
+			each: func(l engine.LogLine) error { got += string(l.Line); return nil },
+		}
 		defer r.close()
 		if lost, err := r.seekTo(from); lost || err != nil {
 			t.Fatalf("lost %v, %v", lost, err)
 		}
+
 		if err := r.run(t.Context(), nil); err != nil {
 			t.Fatal(err)
 		}
+
 		return got, r.position()
 	}
 	write(entry("one") + entry("two")[:20])
@@ -174,6 +207,7 @@ func TestPositionInAHalfWrittenLog(t *testing.T) {
 	if got != "one\n" {
 		t.Errorf("first %q", got)
 	}
+
 	write(entry("one") + entry("two") + entry("three"))
 	if got, _ := read(at); got != "two\nthree\n" {
 		t.Errorf("then %q", got)

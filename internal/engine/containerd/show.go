@@ -16,6 +16,7 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	if err != nil {
 		return nil, err
 	}
+
 	r := e.ledger.Inspect(c)
 	r.Driver = snapshotter
 	r.ExecIDs = e.execs.Of(c.ID)
@@ -23,6 +24,7 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	if o, err := e.securityOptions(c.HostConfig); err == nil {
 		r.AppArmorProfile = e.appArmorProfile(c.HostConfig, o)
 	}
+
 	files := e.etcDir(c)
 	r.HostnamePath = filepath.Join(files, "hostname")
 	r.HostsPath = filepath.Join(files, "hosts")
@@ -38,21 +40,25 @@ func (e *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Su
 		if err != nil {
 			return nil
 		}
+
 		return []string{img.Target.Digest.String()}
 	})
 	if err != nil || !o.Size {
 		return list, err
 	}
+
 	for i := range list {
 		u, err := e.snapshots.Usage(ctx, list[i].ID)
 		if err != nil {
 			continue // removed meanwhile
 		}
+
 		list[i].SizeRw = u.Size
 		list[i].SizeRootFs = u.Size
 		if _, info, err := e.findImage(ctx, list[i].ImageID); err == nil {
 			list[i].SizeRootFs += info.unpacked
 		}
 	}
+
 	return list, nil
 }

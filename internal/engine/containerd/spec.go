@@ -45,10 +45,12 @@ func (e *Engine) spec(ctx context.Context, c *ledger.Container, rootfs []mount.M
 	if err != nil {
 		return nil, err
 	}
+
 	resources, err := e.resources(h)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &specs.Spec{
 		Version:     specs.Version,
 		Hostname:    c.Config.Hostname,
@@ -67,6 +69,7 @@ func (e *Engine) spec(ctx context.Context, c *ledger.Container, rootfs []mount.M
 	if h.UTSMode.IsHost() {
 		s.Hostname, s.Domainname = "", ""
 	}
+
 	if s.Process, err = e.process(c, rootfs); err != nil {
 		return nil, err
 	}
@@ -79,23 +82,27 @@ func (e *Engine) spec(ctx context.Context, c *ledger.Container, rootfs []mount.M
 	if err := e.addInit(c, s); err != nil {
 		return nil, err
 	}
+
 	if h.NetworkMode.IsPrivate() {
 		// Docker's: a service may bind port 80 and ping whatever its user.
 		if s.Linux.Sysctl == nil {
 			s.Linux.Sysctl = map[string]string{}
 		}
+
 		for k, v := range map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"} {
 			if _, set := s.Linux.Sysctl[k]; !set {
 				s.Linux.Sysctl[k] = v
 			}
 		}
 	}
+
 	if err := e.privileges(ctx, c, s); err != nil {
 		return nil, err
 	}
 	if err := e.requestDevices(h, s); err != nil {
 		return nil, err
 	}
+
 	return s, nil
 }
 
@@ -118,35 +125,46 @@ func (e *Engine) process(c *ledger.Container, rootfs []mount.Mount) (*specs.Proc
 		Cwd:         c.Config.WorkingDir,
 		Env:         environment(c),
 		OOMScoreAdj: &h.OomScoreAdj,
-		Rlimits:     []specs.POSIXRlimit{{Type: "RLIMIT_NOFILE", Soft: min(softFiles, e.host.files), Hard: e.host.files}},
+		Rlimits: []specs.POSIXRlimit{{
+			Type: "RLIMIT_NOFILE",
+			Soft: min(softFiles, e.host.files),
+			Hard: e.host.files,
+		}},
 	}
 	if p.Cwd == "" {
 		p.Cwd = "/"
 	}
+
 	if c.Config.Tty && h.ConsoleSize[0] > 0 {
 		p.ConsoleSize = &specs.Box{Height: h.ConsoleSize[0], Width: h.ConsoleSize[1]}
 	}
+
 	for _, u := range h.Ulimits {
 		kind := "RLIMIT_" + strings.ToUpper(u.Name)
 		p.Rlimits = slices.DeleteFunc(p.Rlimits, func(r specs.POSIXRlimit) bool { return r.Type == kind })
 		p.Rlimits = append(p.Rlimits, specs.POSIXRlimit{Type: kind, Soft: uint64(u.Soft), Hard: uint64(u.Hard)})
 	}
+
 	passwd, err := readRootfs(rootfs, "etc/passwd")
 	if err != nil {
 		return nil, err
 	}
+
 	group, err := readRootfs(rootfs, "etc/group")
 	if err != nil {
 		return nil, err
 	}
+
 	u, err := user.GetExecUser(c.Config.User, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
 	}
+
 	more, err := user.GetAdditionalGroups(h.GroupAdd, strings.NewReader(group))
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find group …"
 	}
+
 	p.User = specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: h.Umask}
 	p.User.AdditionalGids = []uint32{p.User.GID} // Docker's: a group that a file shuts out cannot be left behind
 	for _, g := range append(u.Sgids, more...) {
@@ -154,6 +172,7 @@ func (e *Engine) process(c *ledger.Container, rootfs []mount.Mount) (*specs.Proc
 			p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(g))
 		}
 	}
+
 	return p, nil
 }
 
@@ -163,6 +182,7 @@ func environment(c *ledger.Container) []string {
 	if c.Config.Tty {
 		env = append(env, "TERM=xterm")
 	}
+
 	for _, kv := range c.Config.Env {
 		key, _, has := strings.Cut(kv, "=")
 		same := func(s string) bool { k, _, _ := strings.Cut(s, "="); return k == key }
@@ -174,5 +194,6 @@ func environment(c *ledger.Container) []string {
 			env = append(env, kv)
 		}
 	}
+
 	return env
 }

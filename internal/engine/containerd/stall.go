@@ -22,12 +22,18 @@ var errStalled = errors.New("stalled")
 // RoundTrip implements http.RoundTripper.
 func (p patient) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context())
-	w := &watchdog{limit: p.limit, host: r.URL.Host, ctx: ctx, cancel: cancel,
-		timer: time.AfterFunc(p.limit, func() { cancel(errStalled) })}
+	w := &watchdog{
+		limit:  p.limit,
+		host:   r.URL.Host,
+		ctx:    ctx,
+		cancel: cancel,
+		timer:  time.AfterFunc(p.limit, func() { cancel(errStalled) }),
+	}
 	r = r.Clone(ctx)
 	if r.Body != nil && r.Body != http.NoBody {
 		r.Body = &sent{r.Body, w}
 	}
+
 	resp, err := p.next.RoundTrip(r)
 	w.answered.Store(true)
 	w.timer.Stop()
@@ -36,6 +42,7 @@ func (p patient) RoundTrip(r *http.Request) (*http.Response, error) {
 		cancel(nil)
 		return nil, err
 	}
+
 	resp.Body = &received{resp.Body, w}
 	return resp, nil
 }

@@ -26,29 +26,35 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	if err != nil {
 		return nil, err
 	}
+
 	s := &container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: "linux"}
 	if !c.Running() {
 		return s, nil
 	}
+
 	err = readCgroups("/", c.State.Pid, s)
 	if err == nil {
 		s.CPUStats.SystemUsage, err = systemCPU("/proc/stat")
 	}
+
 	if err == nil && e.usesSandbox(c) {
 		s.Networks, err = readNetDev(fmt.Sprintf("/proc/%d/net/dev", c.State.Pid))
 	}
+
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ESRCH) { // it ended meanwhile
 		return &container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: "linux"}, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("statistics of container %s: %w", c.ID, err)
 	}
+
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err == nil { // "no limit" is the machine's memory, as in Docker
 		if total := uint64(info.Totalram) * uint64(info.Unit); s.MemoryStats.Limit == 0 || s.MemoryStats.Limit > total {
 			s.MemoryStats.Limit = total
 		}
 	}
+
 	s.Read, s.CPUStats.OnlineCPUs = time.Now().UTC(), uint32(cpus())
 	return s, nil
 }
@@ -59,6 +65,7 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 	if err != nil {
 		return err
 	}
+
 	base := filepath.Join(root, "sys/fs/cgroup")
 	v1, readers := false, readersV1()
 	for line := range strings.Lines(string(b)) {
@@ -66,6 +73,7 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 		if len(f) < 3 {
 			continue
 		}
+
 		for controller := range strings.SplitSeq(f[1], ",") {
 			if read := readers[controller]; read != nil {
 				v1 = true
@@ -75,11 +83,13 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 			}
 		}
 	}
+
 	for line := range strings.Lines(string(b)) {
 		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok && !v1 {
 			return readV2(filepath.Join(base, path), s)
 		}
 	}
+
 	return nil
 }
 
@@ -91,21 +101,28 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 			if u.TotalUsage, err = number(dir, "cpuacct.usage"); err != nil {
 				return err
 			}
+
 			split, err := pairs(dir, "cpuacct.stat")
 			if err != nil {
 				return err
 			}
+
 			u.UsageInUsermode, u.UsageInKernelmode = split["user"]*uint64(clockTick), split["system"]*uint64(clockTick)
 			b, err := os.ReadFile(filepath.Join(dir, "cpuacct.usage_percpu"))
 			for f := range strings.FieldsSeq(string(b)) {
 				n, _ := strconv.ParseUint(f, 10, 64)
 				u.PercpuUsage = append(u.PercpuUsage, n)
 			}
+
 			return err
 		},
 		"cpu": func(dir string, s *container.StatsResponse) error {
 			m, err := pairs(dir, "cpu.stat")
-			s.CPUStats.ThrottlingData = container.ThrottlingData{Periods: m["nr_periods"], ThrottledPeriods: m["nr_throttled"], ThrottledTime: m["throttled_time"]}
+			s.CPUStats.ThrottlingData = container.ThrottlingData{
+				Periods:          m["nr_periods"],
+				ThrottledPeriods: m["nr_throttled"],
+				ThrottledTime:    m["throttled_time"],
+			}
 			return err
 		},
 		"memory": func(dir string, s *container.StatsResponse) (err error) {
@@ -115,9 +132,11 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 					return err
 				}
 			}
+
 			if m.Failcnt, err = number(dir, "memory.failcnt"); err != nil {
 				return err
 			}
+
 			m.Stats, err = pairs(dir, "memory.stat")
 			return err
 		},
@@ -131,10 +150,12 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 				if *field, err = blkioV1(filepath.Join(dir, file+"_recursive")); errors.Is(err, fs.ErrNotExist) {
 					*field, err = blkioV1(filepath.Join(dir, file))
 				}
+
 				if err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return err
 				}
 			}
+
 			return nil
 		},
 	}
@@ -153,15 +174,25 @@ func readV2(dir string, s *container.StatsResponse) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
+
 		return err
 	}
 	cpu, err := pairs(dir, "cpu.stat")
 	if err != nil {
 		return err
 	}
+
 	usec := uint64(time.Microsecond)
-	s.CPUStats.CPUUsage = container.CPUUsage{TotalUsage: cpu["usage_usec"] * usec, UsageInUsermode: cpu["user_usec"] * usec, UsageInKernelmode: cpu["system_usec"] * usec}
-	s.CPUStats.ThrottlingData = container.ThrottlingData{Periods: cpu["nr_periods"], ThrottledPeriods: cpu["nr_throttled"], ThrottledTime: cpu["throttled_usec"] * usec}
+	s.CPUStats.CPUUsage = container.CPUUsage{
+		TotalUsage:        cpu["usage_usec"] * usec,
+		UsageInUsermode:   cpu["user_usec"] * usec,
+		UsageInKernelmode: cpu["system_usec"] * usec,
+	}
+	s.CPUStats.ThrottlingData = container.ThrottlingData{
+		Periods:          cpu["nr_periods"],
+		ThrottledPeriods: cpu["nr_throttled"],
+		ThrottledTime:    cpu["throttled_usec"] * usec,
+	}
 	m := &s.MemoryStats
 	if m.Usage, err = number(dir, "memory.current"); optional(err) != nil {
 		return err
@@ -172,14 +203,17 @@ func readV2(dir string, s *container.StatsResponse) error {
 	if m.Stats, err = pairs(dir, "memory.stat"); optional(err) != nil {
 		return err
 	}
+
 	events, err := pairs(dir, "memory.events")
 	if optional(err) != nil {
 		return err
 	}
+
 	m.Failcnt = events["oom"]
 	if err := optional(readPids(dir, s)); err != nil {
 		return err
 	}
+
 	s.BlkioStats.IoServiceBytesRecursive, err = ioV2(filepath.Join(dir, "io.stat"))
 	return optional(err)
 }
@@ -190,14 +224,17 @@ func number(dir, file string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	text := strings.TrimSpace(string(b))
 	if text == "max" {
 		return 0, nil
 	}
+
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", file, err)
 	}
+
 	return n, nil
 }
 
@@ -207,6 +244,7 @@ func pairs(dir, file string) (map[string]uint64, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := map[string]uint64{}
 	for line := range strings.Lines(string(b)) {
 		if f := strings.Fields(line); len(f) == 2 {
@@ -215,6 +253,7 @@ func pairs(dir, file string) (map[string]uint64, error) {
 			}
 		}
 	}
+
 	return m, nil
 }
 
@@ -227,12 +266,14 @@ func blkioV1(path string) ([]container.BlkioStatEntry, error) {
 		if len(f) != 3 {
 			continue // the total of all devices
 		}
+
 		var x container.BlkioStatEntry
 		if _, err := fmt.Sscanf(f[0]+" "+f[2], "%d:%d %d", &x.Major, &x.Minor, &x.Value); err == nil {
 			x.Op = f[1]
 			list = append(list, x)
 		}
 	}
+
 	return list, err
 }
 
@@ -246,6 +287,7 @@ func ioV2(path string) ([]container.BlkioStatEntry, error) {
 		if _, err := fmt.Sscanf(dev, "%d:%d", &x.Major, &x.Minor); err != nil {
 			continue
 		}
+
 		for f := range strings.FieldsSeq(rest) {
 			key, value, _ := strings.Cut(f, "=")
 			if x.Op = map[string]string{"rbytes": "read", "wbytes": "write"}[key]; x.Op != "" {
@@ -254,6 +296,7 @@ func ioV2(path string) ([]container.BlkioStatEntry, error) {
 			}
 		}
 	}
+
 	return list, err
 }
 
@@ -264,19 +307,23 @@ func systemCPU(path string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	line, _, _ := strings.Cut(string(b), "\n")
 	f := strings.Fields(line)
 	if len(f) < 8 || f[0] != "cpu" {
 		return 0, fmt.Errorf("%s begins with %q", path, line)
 	}
+
 	var sum uint64
 	for _, v := range f[1:8] {
 		n, err := strconv.ParseUint(v, 10, 64)
 		if err != nil {
 			return 0, fmt.Errorf("%s: %w", path, err)
 		}
+
 		sum += n
 	}
+
 	return sum * uint64(clockTick), nil
 }
 
@@ -287,6 +334,7 @@ func readNetDev(path string) (map[string]container.NetworkStats, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	m := map[string]container.NetworkStats{}
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
@@ -295,9 +343,19 @@ func readNetDev(path string) (map[string]container.NetworkStats, error) {
 		if name = strings.TrimSpace(name); !ok || name == "lo" || len(v) < 12 {
 			continue
 		}
+
 		n := func(i int) uint64 { x, _ := strconv.ParseUint(v[i], 10, 64); return x }
-		m[name] = container.NetworkStats{RxBytes: n(0), RxPackets: n(1), RxErrors: n(2), RxDropped: n(3),
-			TxBytes: n(8), TxPackets: n(9), TxErrors: n(10), TxDropped: n(11)}
+		m[name] = container.NetworkStats{
+			RxBytes:   n(0),
+			RxPackets: n(1),
+			RxErrors:  n(2),
+			RxDropped: n(3),
+			TxBytes:   n(8),
+			TxPackets: n(9),
+			TxErrors:  n(10),
+			TxDropped: n(11),
+		}
 	}
+
 	return m, lines.Err()
 }

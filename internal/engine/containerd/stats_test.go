@@ -21,14 +21,17 @@ func tree(t *testing.T, files string) string {
 		if !ok {
 			continue
 		}
+
 		path := filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(path, []byte(strings.ReplaceAll(text, "|", "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return root
 }
 
@@ -65,16 +68,57 @@ func TestCgroupStats(t *testing.T) {
 		want container.StatsResponse
 	}{
 		"v2": {v2, container.StatsResponse{
-			CPUStats:    container.CPUStats{CPUUsage: container.CPUUsage{TotalUsage: 30000, UsageInUsermode: 20000, UsageInKernelmode: 10000}, ThrottlingData: throttled},
-			MemoryStats: container.MemoryStats{Usage: 4096, Failcnt: 5, Stats: map[string]uint64{"anon": 1, "inactive_file": 2}},
-			PidsStats:   container.PidsStats{Current: 6, Limit: 9},
-			BlkioStats:  container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{Major: 8, Op: "read", Value: 10}, {Major: 8, Op: "write", Value: 20}}},
+			CPUStats: container.CPUStats{
+				CPUUsage: container.CPUUsage{
+					TotalUsage:        30000,
+					UsageInUsermode:   20000,
+					UsageInKernelmode: 10000,
+				},
+				ThrottlingData: throttled,
+			},
+			MemoryStats: container.MemoryStats{
+				Usage:   4096,
+				Failcnt: 5,
+				Stats:   map[string]uint64{"anon": 1, "inactive_file": 2},
+			},
+			PidsStats: container.PidsStats{Current: 6, Limit: 9},
+			BlkioStats: container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{
+				Major: 8,
+				Op:    "read",
+				Value: 10,
+			}, {
+				Major: 8,
+				Op:    "write",
+				Value: 20,
+			}}},
 		}},
 		"v1": {v1, container.StatsResponse{
-			CPUStats:    container.CPUStats{CPUUsage: container.CPUUsage{TotalUsage: 30000, PercpuUsage: []uint64{10000, 20000}, UsageInUsermode: 2e7, UsageInKernelmode: 1e7}, ThrottlingData: throttled},
-			MemoryStats: container.MemoryStats{Usage: 4096, MaxUsage: 8192, Limit: 9223372036854771712, Failcnt: 5, Stats: map[string]uint64{"total_inactive_file": 2}},
-			PidsStats:   container.PidsStats{Current: 6},
-			BlkioStats: container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{Major: 8, Op: "Read", Value: 10}, {Major: 8, Op: "Write", Value: 20}},
+			CPUStats: container.CPUStats{
+				CPUUsage: container.CPUUsage{
+					TotalUsage:        30000,
+					PercpuUsage:       []uint64{10000, 20000},
+					UsageInUsermode:   2e7,
+					UsageInKernelmode: 1e7,
+				},
+				ThrottlingData: throttled,
+			},
+			MemoryStats: container.MemoryStats{
+				Usage:    4096,
+				MaxUsage: 8192,
+				Limit:    9223372036854771712,
+				Failcnt:  5,
+				Stats:    map[string]uint64{"total_inactive_file": 2},
+			},
+			PidsStats: container.PidsStats{Current: 6},
+			BlkioStats: container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{
+				Major: 8,
+				Op:    "Read",
+				Value: 10,
+			}, {
+				Major: 8,
+				Op:    "Write",
+				Value: 20,
+			}},
 				IoServicedRecursive: []container.BlkioStatEntry{}},
 		}},
 	} {
@@ -83,11 +127,13 @@ func TestCgroupStats(t *testing.T) {
 			if err := readCgroups(test.root, 7, &got); err != nil {
 				t.Fatal(err)
 			}
+
 			if d := cmp.Diff(test.want, got); d != "" {
 				t.Errorf("(-want +got):\n%s", d)
 			}
 		})
 	}
+
 	if err := readCgroups(v1, 8, &container.StatsResponse{}); !os.IsNotExist(err) {
 		t.Errorf("a process that is gone: %v", err)
 	}
@@ -99,7 +145,17 @@ func TestNetDev(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]container.NetworkStats{"eth0": {RxBytes: 100, RxPackets: 2, RxErrors: 3, RxDropped: 4, TxBytes: 500, TxPackets: 6, TxErrors: 7, TxDropped: 8}}
+
+	want := map[string]container.NetworkStats{"eth0": {
+		RxBytes:   100,
+		RxPackets: 2,
+		RxErrors:  3,
+		RxDropped: 4,
+		TxBytes:   500,
+		TxPackets: 6,
+		TxErrors:  7,
+		TxDropped: 8,
+	}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
@@ -111,15 +167,21 @@ func TestParsePS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &container.TopResponse{Titles: []string{"UID", "PID", "PPID", "CMD"}, Processes: [][]string{{"root", "7", "1", "sh -c a b"}, {"-", "-", "-", "thread"}}}
+
+	want := &container.TopResponse{
+		Titles:    []string{"UID", "PID", "PPID", "CMD"},
+		Processes: [][]string{{"root", "7", "1", "sh -c a b"}, {"-", "-", "-", "thread"}},
+	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
+
 	for _, bad := range []string{"", "UID CMD\n", "PID CMD\nx y\n"} {
 		if _, err := parsePS(bad, nil); err == nil {
 			t.Errorf("%q was read", bad)
 		}
 	}
+
 	for args, ok := range map[string]bool{"aux": true, "-eo pid,args": true, "-o pid=x": false, "-eo uid=pid": false, "-opid=": false} {
 		if err := checkPSArgs(strings.Fields(args)); (err == nil) != ok {
 			t.Errorf("%q: %v", args, err)
@@ -131,19 +193,25 @@ func TestParsePS(t *testing.T) {
 func TestSize(t *testing.T) {
 	l := real(t)
 	ctx := t.Context()
-	id, _, err := l.engine.Create(ctx, engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"dd", "if=/dev/zero", "of=/big", "bs=1024", "count=512"}},
+	id, _, err := l.engine.Create(ctx, engine.Spec{Config: &container.Config{
+		Image: "busybox:test",
+		Cmd:   []string{"dd", "if=/dev/zero", "of=/big", "bs=1024", "count=512"},
+	},
 		HostConfig: &container.HostConfig{NetworkMode: "none"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = l.engine.Remove(t.Context(), id, true) })
 	ch, err := l.engine.Wait(ctx, id, container.WaitConditionNextExit)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := l.engine.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
+
 	<-ch
 	rw, rootFS, err := l.engine.Size(ctx, id)
 	if err != nil || rw < 512<<10 || rw > 600<<10 || rootFS < rw+1<<20 {

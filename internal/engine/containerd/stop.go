@@ -42,11 +42,13 @@ func (e *Engine) signal(ctx context.Context, c *ledger.Container, s unix.Signal)
 	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) && !e.hasEnded(c) {
 		return fmt.Errorf("cannot kill container %s: %w", c.ID[:12], err)
 	}
+
 	if n, err := e.ledger.Find(c.ID); err == nil && n.State.Status == container.StatePaused && ledger.Ends(n, s) {
 		if err := e.Unpause(ctx, c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) { // the signal arrives when it goes on
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -65,23 +67,28 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 	if err != nil {
 		return err
 	}
+
 	if c.Active() && !force {
 		unlock()
 		return ledger.Running(c)
 	}
+
 	for c.Running() {
 		unlock() // its end takes the lock
 		if err := e.Kill(ctx, c.ID, "SIGKILL"); err != nil && !errdefs.IsConflict(err) {
 			return err
 		}
+
 		if c, unlock, err = e.ledger.Lock(ctx, c.ID); err != nil {
 			if errdefs.IsNotFound(err) {
 				return nil // it was to go at its end
 			}
+
 			return err
 		}
 	}
 	defer unlock()
+
 	ctx = e.scope(ctx)
 	if e.usesSandbox(c) {
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
@@ -90,9 +97,11 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 	}
 	// With the record the snapshot loses what keeps it.
 	defer e.litter()
+
 	if err := e.containers.Delete(ctx, c.ID); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("remove container %s: %w", c.ID[:12], err)
 	}
+
 	e.shipLastLines(ctx, c.ID)
 	e.dropFiles(c)
 	e.dropCgroups(c)
@@ -109,6 +118,7 @@ func (e *Engine) dropCgroups(c *ledger.Container) {
 	if e.cfg.SystemdCgroup {
 		return
 	}
+
 	for _, root := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/*"} { // cgroup v2, and each hierarchy of v1
 		left, _ := filepath.Glob(root + e.cgroupPath(c)) // the pattern is one
 		for _, dir := range left {

@@ -25,15 +25,18 @@ func (l *lab) up(t *testing.T, spec engine.Spec, text string) string {
 	if spec.Config == nil {
 		spec.Config = &container.Config{}
 	}
+
 	spec.Config.Image, spec.Config.Cmd = "busybox:test", []string{"sh", "-c", text}
 	if spec.HostConfig == nil {
 		spec.HostConfig = &container.HostConfig{}
 	}
+
 	spec.HostConfig.NetworkMode = "none"
 	id, _, err := l.engine.Create(t.Context(), spec)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := l.engine.Remove(context.Background(), id, true); err != nil && !errdefs.IsNotFound(err) {
 			t.Error(err)
@@ -42,6 +45,7 @@ func (l *lab) up(t *testing.T, spec engine.Spec, text string) string {
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
+
 	return id
 }
 
@@ -71,21 +75,28 @@ func (l *lab) run(t *testing.T, name string, r container.ExecCreateRequest, o en
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out both
 	o.Open = func() (engine.Streams, error) { return engine.Streams{Stdin: in, Stdout: &out, Stderr: &out}, nil }
 	if err := l.engine.StartExec(t.Context(), id, o); err != nil {
 		fmt.Fprintln(&out, err)
 	}
+
 	i, err := l.engine.InspectExec(t.Context(), id)
 	if err != nil || i.ExitCode == nil {
 		t.Fatalf("inspect: %+v, %v", i, err)
 	}
+
 	return out.String(), *i.ExitCode
 }
 
 func TestExecSettings(t *testing.T) {
 	l := real(t)
-	id := l.up(t, engine.Spec{Config: &container.Config{User: "fish", Env: []string{"A=1", "B=2"}, WorkingDir: "/tmp"}}, "sleep 1000")
+	id := l.up(t, engine.Spec{Config: &container.Config{
+		User:       "fish",
+		Env:        []string{"A=1", "B=2"},
+		WorkingDir: "/tmp",
+	}}, "sleep 1000")
 	caps := "grep -E 'CapEff|CapBnd' /proc/self/status | busybox tr -d '\\n'"
 	const ordinary = "CapEff:\t00000000a80425fbCapBnd:\t00000000a80425fb"
 	for _, c := range []struct {
@@ -97,13 +108,30 @@ func TestExecSettings(t *testing.T) {
 	}{
 		{"the container's own", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "id; pwd; echo $A $B; exit 3"}}, engine.ExecStart{},
 			"uid=1000(fish) gid=1000(fish) groups=1000(fish),2000(water)\n/tmp\n1 2\n", 3},
-		{"others", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "id; pwd; echo $A $B $C $HOME"}, User: "root", WorkingDir: "/etc", Env: []string{"B=3", "C=4"}}, engine.ExecStart{},
+		{"others", container.ExecCreateRequest{
+			Cmd:        []string{"sh", "-c", "id; pwd; echo $A $B $C $HOME"},
+			User:       "root",
+			WorkingDir: "/etc",
+			Env:        []string{"B=3", "C=4"},
+		}, engine.ExecStart{},
 			"uid=0(root) gid=0(root) groups=0(root)\n/etc\n1 3 4 /root\n", 0},
-		{"a number", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "id -u; id -g"}, User: "7:8"}, engine.ExecStart{}, "7\n8\n", 0},
-		{"nobody", container.ExecCreateRequest{Cmd: []string{"id"}, User: "shark"}, engine.ExecStart{}, "unable to find user shark: no matching entries in passwd file\n", 126},
+		{"a number", container.ExecCreateRequest{
+			Cmd:  []string{"sh", "-c", "id -u; id -g"},
+			User: "7:8",
+		}, engine.ExecStart{}, "7\n8\n", 0},
+		{"nobody", container.ExecCreateRequest{
+			Cmd:  []string{"id"},
+			User: "shark",
+		}, engine.ExecStart{}, "unable to find user shark: no matching entries in passwd file\n", 126},
 		{"no capabilities without root", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}}, engine.ExecStart{}, strings.Replace(ordinary, "a80425fb", "00000000", 1), 0},
-		{"root's", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0"}, engine.ExecStart{}, ordinary, 0},
-		{"a terminal", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "test -t 0 && busybox stty size; echo $TERM"}, Tty: true}, engine.ExecStart{ConsoleSize: &[2]uint{33, 77}}, "33 77\r\nxterm\r\n", 0},
+		{"root's", container.ExecCreateRequest{
+			Cmd:  []string{"sh", "-c", caps},
+			User: "0",
+		}, engine.ExecStart{}, ordinary, 0},
+		{"a terminal", container.ExecCreateRequest{
+			Cmd: []string{"sh", "-c", "test -t 0 && busybox stty size; echo $TERM"},
+			Tty: true,
+		}, engine.ExecStart{ConsoleSize: &[2]uint{33, 77}}, "33 77\r\nxterm\r\n", 0},
 		{"not executable", container.ExecCreateRequest{Cmd: []string{"/etc"}}, engine.ExecStart{},
 			"OCI runtime exec failed: exec failed: unable to start container process: exec: \"/etc\": permission denied: unknown\n", 126},
 		{"killed", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "kill -9 $$"}}, engine.ExecStart{}, "", 137},
@@ -115,16 +143,23 @@ func TestExecSettings(t *testing.T) {
 				defer w.Close()
 				in = r
 			}
+
 			out, code := l.run(t, id, c.r, c.o, in)
 			if out != c.want || code != c.code {
 				t.Errorf("%q, %d; want %q, %d", out, code, c.want, c.code)
 			}
 		})
 	}
-	out, code := l.run(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0", Privileged: true}, engine.ExecStart{}, nil)
+
+	out, code := l.run(t, id, container.ExecCreateRequest{
+		Cmd:        []string{"sh", "-c", caps},
+		User:       "0",
+		Privileged: true,
+	}, engine.ExecStart{}, nil)
 	if code != 0 || strings.Contains(out, "a80425fb") {
 		t.Errorf("privileged: %q, %d", out, code)
 	}
+
 	if left, _ := filepath.Glob(filepath.Join(l.engine.cfg.State, "e", "*")); len(left) > 0 {
 		t.Errorf("streams are left: %q", left)
 	}
@@ -137,6 +172,7 @@ func TestExecUserFromInside(t *testing.T) {
 	if err := os.WriteFile(secret, []byte("spy:x:4321:4321::/:/bin/sh\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, how := range map[string]string{
 		"a link":   "ln -sf " + secret + " /etc/passwd",
 		"dots":     "ln -sf ../../../../../../../.." + secret + " /etc/passwd",
@@ -149,7 +185,11 @@ func TestExecUserFromInside(t *testing.T) {
 			if !poll(10*time.Second, func() bool { return len(l.log(t, id)) > 0 }) {
 				t.Fatal("it is not ready")
 			}
-			if out, code := l.run(t, id, container.ExecCreateRequest{Cmd: []string{"id"}, User: "spy"}, engine.ExecStart{}, nil); code != 126 || strings.Contains(out, "4321") {
+
+			if out, code := l.run(t, id, container.ExecCreateRequest{
+				Cmd:  []string{"id"},
+				User: "spy",
+			}, engine.ExecStart{}, nil); code != 126 || strings.Contains(out, "4321") {
 				t.Errorf("%q, %d", out, code)
 			}
 		})
@@ -165,6 +205,7 @@ func TestExecLeavesAProcess(t *testing.T) {
 	if out != "started\n" || code != 0 {
 		t.Errorf("%q, %d", out, code)
 	}
+
 	if took := time.Since(begin); took > 5*drainQuiet {
 		t.Errorf("it took %s", took)
 	}
@@ -188,10 +229,14 @@ func (s *slow) Write(b []byte) (int, error) {
 func TestExecSlowClient(t *testing.T) {
 	l := real(t)
 	id := l.up(t, engine.Spec{}, "sleep 1000")
-	x, err := l.engine.CreateExec(t.Context(), id, container.ExecCreateRequest{Cmd: []string{"busybox", "seq", "1", "20000"}, AttachStdout: true})
+	x, err := l.engine.CreateExec(t.Context(), id, container.ExecCreateRequest{
+		Cmd:          []string{"busybox", "seq", "1", "20000"},
+		AttachStdout: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := &slow{gate: make(chan struct{})}
 	timer := time.AfterFunc(drainQuiet+time.Second, func() { close(s.gate) })
 	defer timer.Stop()
@@ -199,6 +244,7 @@ func TestExecSlowClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n := strings.Count(s.got.String(), "\n"); n != 20000 {
 		t.Errorf("got %d of 20000 lines", n)
 	}
@@ -207,24 +253,33 @@ func TestExecSlowClient(t *testing.T) {
 // TestStuckClient reads nothing at all: the container waits for it, and is killed; its log is whole, and it ends.
 func TestStuckClient(t *testing.T) {
 	l := real(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"busybox", "seq", "1", "2000000"}},
+	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
+		Image: "busybox:test",
+		Cmd:   []string{"busybox", "seq", "1", "2000000"},
+	},
 		HostConfig: &container.HostConfig{NetworkMode: "none"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := &slow{gate: make(chan struct{})}
 	defer close(s.gate)
 	opened, done := make(chan struct{}), make(chan error, 1)
 	go func() {
-		done <- l.engine.Attach(t.Context(), id, engine.AttachOptions{Stream: true, Stdout: true, Open: func() (engine.Streams, error) {
-			close(opened)
-			return engine.Streams{Stdout: s}, nil
-		}})
+		done <- l.engine.Attach(t.Context(), id, engine.AttachOptions{
+			Stream: true,
+			Stdout: true,
+			Open: func() (engine.Streams, error) {
+				close(opened)
+				return engine.Streams{Stdout: s}, nil
+			},
+		})
 	}()
 	<-opened
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
+
 	size := 0
 	poll(2*time.Second, func() bool { // it stands still when the client is a few MB behind
 		now := len(l.log(t, id))
@@ -235,14 +290,17 @@ func TestStuckClient(t *testing.T) {
 	if i, err := l.engine.Inspect(t.Context(), id); err != nil || !i.State.Running {
 		t.Fatalf("it did not wait for the client: %+v, %v", i.State, err)
 	}
+
 	begin := time.Now()
 	if err := l.engine.Kill(t.Context(), id, "KILL"); err != nil {
 		t.Fatal(err)
 	}
+
 	// The runtime in the shim waits 10 s for output, and then throws it away.
 	if took := time.Since(begin); took > 8*time.Second {
 		t.Errorf("it ended %s after it was killed: not all can be in the log", took)
 	}
+
 	log := l.log(t, id)
 	n := 0
 	for line := range strings.Lines(log) {
@@ -251,12 +309,15 @@ func TestStuckClient(t *testing.T) {
 			t.Fatalf("line %d of the log is %q", n, line)
 		}
 	}
+
 	if len(log) < size {
 		t.Errorf("the log shrank from %d to %d bytes", size, len(log))
 	}
+
 	if err := l.engine.Remove(t.Context(), id, false); err != nil {
 		t.Error(err)
 	}
+
 	select {
 	case err := <-done:
 		t.Errorf("the attachment ended although its client hangs: %v", err)
@@ -267,22 +328,37 @@ func TestStuckClient(t *testing.T) {
 // TestAttachWithoutLog is the log driver none.
 func TestAttachWithoutLog(t *testing.T) {
 	l := real(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c", "echo heard"}},
+	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
+		Image: "busybox:test",
+		Cmd:   []string{"sh", "-c", "echo heard"},
+	},
 		HostConfig: &container.HostConfig{NetworkMode: "none", LogConfig: container.LogConfig{Type: "none"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.engine.Remove(t.Context(), id, true)
+
 	var out bytes.Buffer
 	open := func() (engine.Streams, error) {
 		return engine.Streams{Stdout: &out}, l.engine.Start(t.Context(), id)
 	}
-	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{Stream: true, Logs: true, Stdout: true, Open: open}); !errdefs.IsNotImplemented(err) {
+	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{
+		Stream: true,
+		Logs:   true,
+		Stdout: true,
+		Open:   open,
+	}); !errdefs.IsNotImplemented(err) {
 		t.Errorf("with its log: %v", err)
 	}
-	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{Stream: true, Stdout: true, Open: open}); err != nil || out.String() != "heard\n" {
+
+	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{
+		Stream: true,
+		Stdout: true,
+		Open:   open,
+	}); err != nil || out.String() != "heard\n" {
 		t.Errorf("%q, %v", out.String(), err)
 	}
+
 	if left, err := os.Stat(l.engine.cfg.attachPath(id)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the socket is left: %v, %v", left, err)
 	}
@@ -293,25 +369,35 @@ func TestAttachWithoutLog(t *testing.T) {
 func TestAttachSlowClient(t *testing.T) {
 	l := real(t)
 	const lines = 300000 // 2 MB, more than one side holds
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"busybox", "seq", "1", fmt.Sprint(lines)}},
+	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
+		Image: "busybox:test",
+		Cmd:   []string{"busybox", "seq", "1", fmt.Sprint(lines)},
+	},
 		HostConfig: &container.HostConfig{NetworkMode: "none"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.engine.Remove(context.Background(), id, true)
+
 	s := &slow{gate: make(chan struct{})}
 	ended, err := l.engine.Wait(t.Context(), id, container.WaitConditionNextExit)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		<-ended
 		time.AfterFunc(7*time.Second, func() { close(s.gate) })
 	}()
 	open := func() (engine.Streams, error) { return engine.Streams{Stdout: s}, l.engine.Start(t.Context(), id) }
-	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{Stream: true, Stdout: true, Open: open}); err != nil {
+	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{
+		Stream: true,
+		Stdout: true,
+		Open:   open,
+	}); err != nil {
 		t.Fatal(err)
 	}
+
 	for who, n := range map[string]int{"the client": strings.Count(s.got.String(), "\n"), "the log": strings.Count(l.log(t, id), "\n")} {
 		if n != lines {
 			t.Errorf("%s has %d of %d lines", who, n, lines)

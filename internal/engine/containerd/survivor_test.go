@@ -44,8 +44,14 @@ func survivor(mode string) {
 	if mode == "first" {
 		must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("survivor")))))
 		run := func(name, net string, steps ...string) {
-			id, _, err := e.Create(ctx, engine.Spec{Name: name, Config: &container.Config{Image: "busybox:test", Cmd: script(steps...)},
-				HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(net)}})
+			id, _, err := e.Create(ctx, engine.Spec{
+				Name: name,
+				Config: &container.Config{
+					Image: "busybox:test",
+					Cmd:   script(steps...),
+				},
+				HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(net)},
+			})
 			must(id, err)
 			must(id, e.Start(ctx, id))
 		}
@@ -53,8 +59,19 @@ func survivor(mode string) {
 		run("later", "bridge", "print a", "sleep 4s", "print b", "exit 8")
 		run("gone", "none", "sleep")
 		secret := must(func() (string, error) {
-			id, _, err := e.Create(ctx, engine.Spec{Name: "secret", Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"}},
-				HostConfig: &container.HostConfig{NetworkMode: "none"}, Files: []engine.File{{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("hunter2\n")}}})
+			id, _, err := e.Create(ctx, engine.Spec{
+				Name: "secret",
+				Config: &container.Config{
+					Image: "busybox:test",
+					Cmd:   []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"},
+				},
+				HostConfig: &container.HostConfig{NetworkMode: "none"},
+				Files: []engine.File{{
+					Target: "/run/secrets/pass",
+					Mode:   0o400,
+					Data:   []byte("hunter2\n"),
+				}},
+			})
 			return id, err
 		}())
 		must(secret, e.Start(ctx, secret))
@@ -62,6 +79,7 @@ func survivor(mode string) {
 		fmt.Println("READY", i.State.Pid)
 		<-ctx.Done()
 	}
+
 	var all []report
 	for _, name := range []string{"meanwhile", "later", "gone", "secret"} {
 		i := must(e.Inspect(ctx, name))
@@ -69,19 +87,26 @@ func survivor(mode string) {
 		if n := i.NetworkSettings.Networks["bridge"]; n != nil {
 			r.IP = n.IPAddress.String()
 		}
+
 		must(0, (<-must(e.Wait(ctx, name, container.WaitConditionNotRunning))).Err)
 		i = must(e.Inspect(ctx, name))
 		r.Status, r.Code, r.Error, r.OOM = string(i.State.Status), i.State.ExitCode, i.State.Error, i.State.OOMKilled
 		r.At = must(time.Parse(time.RFC3339Nano, i.State.FinishedAt))
-		must(0, e.Logs(ctx, name, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}, func(l engine.LogLine) error {
+		must(0, e.Logs(ctx, name, engine.LogOptions{
+			Stdout: true,
+			Stderr: true,
+			Tail:   -1,
+		}, func(l engine.LogLine) error {
 			r.Lines = append(r.Lines, l.Stream+" "+strings.TrimSpace(string(l.Line)))
 			return nil
 		}))
 		if err := e.Remove(ctx, name, false); err != nil {
 			r.Removed = err.Error()
 		}
+
 		all = append(all, r)
 	}
+
 	cancel()
 	must(0, <-done)
 	fmt.Println("REPORT " + string(must(json.Marshal(all))))
@@ -93,10 +118,12 @@ func TestSurvivesKill(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { cleanUp(dir) })
 	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
+
 	daemon := func(mode string) (*exec.Cmd, *bufio.Scanner) {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), "SHOAL_ENGINE_TEST="+mode, "SHOAL_ENGINE_TEST_DIR="+dir)
@@ -105,9 +132,11 @@ func TestSurvivesKill(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 		return cmd, bufio.NewScanner(out)
 	}
@@ -118,6 +147,7 @@ func TestSurvivesKill(t *testing.T) {
 				return rest
 			}
 		}
+
 		t.Fatalf("the daemon ended without %s", prefix)
 		return ""
 	}
@@ -126,36 +156,60 @@ func TestSurvivesKill(t *testing.T) {
 	if _, err := fmt.Sscan(line(out, "READY"), &pid); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = first.Process.Kill()
 	_ = first.Wait()
 	killed := time.Now()
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil { // a program that ends by itself, badly
 		t.Fatal(err)
 	}
+
 	// The first container ends while there is no daemon: its exit record appears.
 	exits := filepath.Join(dir, "root", "containers", "*", "exit.json")
 	if !poll(30*time.Second, func() bool { found, _ := filepath.Glob(exits); return len(found) == 2 }) {
 		t.Fatal("no exit record appeared")
 	}
+
 	_, out = daemon("second")
 	var got []report
 	if err := json.Unmarshal([]byte(line(out, "REPORT")), &got); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range got {
 		if got[i].At.Before(killed.Add(-5*time.Second)) || got[i].At.After(time.Now()) {
 			t.Errorf("%s ended at %s", got[i].Name, got[i].At)
 		}
+
 		if got[i].Name != "later" && got[i].Name != "secret" && got[i].At.After(killed.Add(3*time.Second)) {
 			t.Errorf("%s is said to have ended at %s, which is when it was looked for", got[i].Name, got[i].At)
 		}
+
 		got[i].At = time.Time{}
 	}
+
 	want := []report{
-		{Name: "meanwhile", Status: "exited", Code: 7, Lines: []string{"stdout one", "stderr two"}},
-		{Name: "later", Status: "exited", Code: 8, Waited: true, IP: "172.18.0.2", Lines: []string{"stdout a", "stdout b"}},
+		{
+			Name:   "meanwhile",
+			Status: "exited",
+			Code:   7,
+			Lines:  []string{"stdout one", "stderr two"},
+		},
+		{
+			Name:   "later",
+			Status: "exited",
+			Code:   8,
+			Waited: true,
+			IP:     "172.18.0.2",
+			Lines:  []string{"stdout a", "stdout b"},
+		},
 		{Name: "gone", Status: "exited", Code: 137},
-		{Name: "secret", Status: "exited", Lines: []string{"stdout hunter2"}, Waited: true},
+		{
+			Name:   "secret",
+			Status: "exited",
+			Lines:  []string{"stdout hunter2"},
+			Waited: true,
+		},
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("second daemon (-want +got):\n%s", d)

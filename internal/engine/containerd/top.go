@@ -24,9 +24,11 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 	if len(args) == 0 {
 		args = []string{"-ef"}
 	}
+
 	if err := checkPSArgs(args); err != nil {
 		return nil, err
 	}
+
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return nil, err
@@ -34,25 +36,31 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 	if err := ledger.NotRunning(c); err != nil {
 		return nil, err
 	}
+
 	r, err := e.tasks.ListPids(e.scope(ctx), &tasks.ListPidsRequest{ContainerID: c.ID})
 	if err != nil {
 		return nil, e.orEnded(c, fmt.Errorf("processes of container %s: %w", c.ID, errgrpc.ToNative(err)))
 	}
+
 	pids := map[int]bool{}
 	for _, p := range r.Processes {
 		pids[int(p.Pid)] = true
 	}
+
 	out, err := exec.CommandContext(ctx, "ps", args...).Output()
 	if err != nil {
 		if errors.Is(err, exec.ErrNotFound) {
 			return nil, ledger.Errorf(errdefs.ErrNotImplemented, "listing a container's processes needs the program ps on the host (package procps)")
 		}
+
 		text := err.Error()
 		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 			text = string(bytes.TrimSpace(exit.Stderr))
 		}
+
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "error running ps: %s", text)
 	}
+
 	return parsePS(string(out), pids)
 }
 
@@ -75,6 +83,7 @@ func parsePS(out string, pids map[int]bool) (*container.TopResponse, error) {
 	if col < 0 {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Couldn't find PID field in ps output")
 	}
+
 	top := &container.TopResponse{Titles: titles, Processes: [][]string{}}
 	mine := false
 	for _, line := range lines[1:] {
@@ -82,21 +91,27 @@ func parsePS(out string, pids map[int]bool) (*container.TopResponse, error) {
 		if len(f) <= col {
 			continue
 		}
+
 		// The line of a thread belongs to the process above it, and has a dash for its PID.
 		if f[col] != "-" {
 			pid, err := strconv.Atoi(f[col])
 			if err != nil {
 				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Unexpected pid '%s': %s", f[col], err)
 			}
+
 			mine = pids[pid]
 		}
+
 		if !mine {
 			continue
 		}
+
 		if n := len(titles); len(f) > n {
 			f = append(f[:n-1:n-1], strings.Join(f[n-1:], " "))
 		}
+
 		top.Processes = append(top.Processes, f)
 	}
+
 	return top, nil
 }

@@ -47,27 +47,46 @@ func certificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.
 	if err != nil {
 		t.Fatal(err)
 	}
-	form := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: strings.Join(names, " ")}, DNSNames: names,
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: parent == nil, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
+
+	form := &x509.Certificate{
+		SerialNumber:          big.NewInt(time.Now().UnixNano()),
+		Subject:               pkix.Name{CommonName: strings.Join(names, " ")},
+		DNSNames:              names,
+		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
+		IsCA:                  parent == nil,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
 	signer, by := form, any(key)
 	if parent != nil {
 		if signer, err = x509.ParseCertificate(parent.Certificate[0]); err != nil {
 			t.Fatal(err)
 		}
+
 		by = parent.PrivateKey
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, form, signer, key.Public(), by)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key},
-		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
+		pem.EncodeToMemory(&pem.Block{
+			Type:  "CERTIFICATE",
+			Bytes: der,
+		}), pem.EncodeToMemory(&pem.Block{
+			Type:  "PRIVATE KEY",
+			Bytes: pkcs8,
+		})
 }
 
 // tlsRegistry is the lab's registry behind TLS.
@@ -112,33 +131,43 @@ func TestCertificates(t *testing.T) {
 			if test.wants {
 				c.ClientAuth, c.ClientCAs = tls.RequireAndVerifyClientCert, pool
 			}
+
 			host := l.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))), c)
 			dir := t.TempDir()
 			if err := os.Mkdir(filepath.Join(dir, host), 0o700); err != nil {
 				t.Fatal(err)
 			}
+
 			for n, b := range test.files {
 				if err := os.WriteFile(filepath.Join(dir, host, n), b, 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			l.with(t, func(r *registries) { r.certs, r.networks = []string{dir}, nil })
 			ref := host + "/deep/sea:1"
 			if err := l.engine.TagImage(t.Context(), "busybox:test", ref); err != nil {
 				t.Fatal(err)
 			}
+
 			pushed := l.engine.Push(t.Context(), ref, engine.PushOptions{}, nil)
 			if _, err := l.engine.RemoveImage(t.Context(), ref, false); err != nil {
 				t.Fatal(err)
 			}
+
 			pulled := l.engine.Pull(t.Context(), ref, engine.PullOptions{}, nil)
-			_, login := l.engine.Login(t.Context(), &apiregistry.AuthConfig{ServerAddress: host, Username: "fish", Password: "water"})
+			_, login := l.engine.Login(t.Context(), &apiregistry.AuthConfig{
+				ServerAddress: host,
+				Username:      "fish",
+				Password:      "water",
+			})
 			words := strings.NewReplacer("HOST", host, "DIR", dir).Replace(test.words)
 			for what, err := range map[string]error{"push": pushed, "pull": pulled, "login": login} {
 				if test.class == nil && err != nil || test.class != nil && (err == nil || !test.class(err) || !strings.Contains(err.Error(), words)) {
 					t.Errorf("%s: %v; want %q", what, err, words)
 				}
 			}
+
 			if pulled == nil {
 				if _, err := l.engine.RemoveImage(t.Context(), ref, false); err != nil {
 					t.Error(err)
@@ -160,18 +189,22 @@ func TestInsecureRegistries(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _, _ = l.engine.RemoveImage(context.Background(), ref, false) }()
+
 			l.with(t, func(r *registries) { r.hosts, r.networks = map[string]bool{host: true}, nil })
 			if err := l.engine.Push(t.Context(), ref, engine.PushOptions{}, nil); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := l.engine.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
 				t.Error(err)
 			}
+
 			l.with(t, func(r *registries) { r.hosts = nil })
 			words := "certificate signed by unknown authority"
 			if what == "plain" {
 				words = "http: server gave HTTP response to HTTPS client (if the registry " + host + " is to be used without TLS, add it to insecure-registries)"
 			}
+
 			for what, err := range map[string]error{"push": l.engine.Push(t.Context(), ref, engine.PushOptions{}, nil), "pull": l.engine.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
 				if err == nil || !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), words) {
 					t.Errorf("%s from one that is not to be trusted: %v", what, err)
@@ -200,9 +233,11 @@ func TestMirrorsFallBack(t *testing.T) {
 				asked = append(asked, who)
 			}
 			mu.Unlock()
+
 			if who != "hub" && r.Header.Get("Authorization") != "" {
 				t.Errorf("%s was sent credentials", who)
 			}
+
 			h.ServeHTTP(w, r)
 		})
 	}
@@ -220,6 +255,7 @@ func TestMirrorsFallBack(t *testing.T) {
 			http.NotFound(w, r)
 			return
 		}
+
 		_, _ = io.WriteString(w, "<html>welcome to the hotel</html>")
 	})))
 	defer portal.Close()
@@ -227,13 +263,16 @@ func TestMirrorsFallBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := l.engine.Load(t.Context(), dockerArchive("school/hub:1", img)); err != nil {
 		t.Fatal(err)
 	}
+
 	r, err := newRegistries(&Config{Mirrors: []string{down.URL, empty.URL, portal.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.strict = docker.DefaultHTTPTransport(&tls.Config{RootCAs: poolOf(t, authority)})
 	r.strict.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, hub)
@@ -243,21 +282,27 @@ func TestMirrorsFallBack(t *testing.T) {
 	if err := l.engine.Push(t.Context(), "school/hub:1", engine.PushOptions{Auth: auth}, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := whoWasAsked(); got != "hub" {
 		t.Errorf("a push asked %q", got)
 	}
+
 	if _, err := l.engine.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := l.engine.Pull(t.Context(), "school/hub:1", engine.PullOptions{Auth: auth}, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := whoWasAsked(); !strings.HasPrefix(got, "empty portal hub") {
 		t.Errorf("a pull asked %q", got)
 	}
+
 	if _, err := l.engine.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
 		t.Error(err)
 	}
+
 	err = l.engine.Pull(t.Context(), "school/none:1", engine.PullOptions{Auth: auth}, nil)
 	if !errdefs.IsNotFound(err) || err.Error() != "manifest for school/none:1 not found: manifest unknown" {
 		t.Errorf("what nobody has: %v", err)

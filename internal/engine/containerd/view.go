@@ -47,20 +47,24 @@ func (e *Engine) open(ctx context.Context, name string, running func(context.Con
 	if err != nil {
 		return nil, err
 	}
+
 	if c.Running() {
 		defer unlock()
 		f, err := running(ctx, c)
 		if err != nil {
 			return nil, err
 		}
+
 		root := rootfs.New(f)
 		return &view{c, root, func() { _ = root.Close() }}, nil
 	}
+
 	f, unmounted, err := e.stoppedFiles(ctx, c, volumes)
 	if err != nil {
 		unlock()
 		return nil, err
 	}
+
 	root := rootfs.New(f)
 	return &view{c, root, func() { _ = root.Close(); unmounted(); unlock() }}, nil
 }
@@ -80,18 +84,22 @@ func (e *Engine) processFile(ctx context.Context, c *ledger.Container, name stri
 		return nil, ended
 	}
 	defer unix.Close(proc)
+
 	r, err := e.tasks.Get(ctx, &tasks.GetRequest{ContainerID: c.ID})
 	if err != nil {
 		return nil, fmt.Errorf("files of container %s: %w", c.ID, errgrpc.ToNative(err))
 	}
+
 	p := r.Process
 	if c.State.Pid == 0 || int(p.GetPid()) != c.State.Pid || p.GetStatus() != tasktypes.Status_RUNNING && p.GetStatus() != tasktypes.Status_PAUSED {
 		return nil, ended
 	}
+
 	fd, err := unix.Openat(proc, name, flags|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, ended
 	}
+
 	return os.NewFile(uintptr(fd), name+" of "+c.ID), nil
 }
 
@@ -103,11 +111,13 @@ func (e *Engine) runningRootfs(_ context.Context, c *ledger.Container) (*os.File
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
+
 	var st unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, dir, unix.AT_SYMLINK_NOFOLLOW, 0, &st); err != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
 		unix.Close(fd)
 		return nil, ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	}
+
 	return os.NewFile(uintptr(fd), "root of "+c.ID), nil
 }
 
@@ -119,16 +129,19 @@ func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	dir := filepath.Join(e.mountDir(), c.ID+"-files")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, nil, err
 	}
+
 	unmounted = func() {}
 	defer func() {
 		uerr := mount.UnmountAll(dir, unix.MNT_DETACH)
 		if uerr == nil {
 			uerr = os.Remove(dir)
 		}
+
 		if err = errors.Join(err, uerr); err != nil {
 			unmounted()
 			_ = f.Close() // nil is no file
@@ -140,11 +153,13 @@ func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes 
 	if err := unix.Mount("", dir, "", unix.MS_PRIVATE, ""); err != nil {
 		return nil, nil, err
 	}
+
 	if volumes {
 		done, err := e.mountVolumes(ctx, c)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		unmounted = func() { e.unmountVolumes(c) }
 		err = e.mountInto(dir, c)
 		done(true) // the copies have what they need; unmounted lets go of the volumes
@@ -152,16 +167,19 @@ func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes 
 			return nil, nil, err
 		}
 	}
+
 	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err != nil {
 		return nil, nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
+
 	if c.HostConfig.ReadonlyRootfs {
 		if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}); err != nil {
 			unix.Close(fd)
 			return nil, nil, err
 		}
 	}
+
 	return os.NewFile(uintptr(fd), "root of "+c.ID), unmounted, nil
 }
 
@@ -172,12 +190,14 @@ func (e *Engine) mountInto(dir string, c *ledger.Container) error {
 	if err != nil {
 		return err
 	}
+
 	root := rootfs.New(top)
 	defer root.Close()
 	order := make([]int, len(c.Mounts))
 	for i := range order {
 		order[i] = i
 	}
+
 	slices.SortStableFunc(order, func(a, b int) int {
 		return strings.Count(c.Mounts[a].Destination, "/") - strings.Count(c.Mounts[b].Destination, "/")
 	})
@@ -192,10 +212,12 @@ func (e *Engine) mountInto(dir string, c *ledger.Container) error {
 		default:
 			continue
 		}
+
 		if err := mountAt(root, source, m.Destination, m.RW); err != nil {
 			return fmt.Errorf("mount %s at %s: %w", source, m.Destination, err)
 		}
 	}
+
 	return nil
 }
 
@@ -208,21 +230,26 @@ func mountAt(root *rootfs.Root, source, dest string, rw bool) error {
 		return err
 	}
 	defer unix.Close(fd)
+
 	attr := unix.MountAttr{Propagation: unix.MS_PRIVATE} // or our unmounting would be the host's
 	if !rw {
 		attr.Attr_set = unix.MOUNT_ATTR_RDONLY
 	}
+
 	if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr); err != nil {
 		return err
 	}
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
+
 	at, err := root.Mountpoint(dest, st.Mode&unix.S_IFMT == unix.S_IFDIR)
 	if err != nil {
 		return err
 	}
 	defer at.Close()
+
 	return unix.MoveMount(fd, "", int(at.Fd()), "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH)
 }

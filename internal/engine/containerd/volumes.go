@@ -37,6 +37,7 @@ func clearMounts(dir string) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	real, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err
@@ -44,6 +45,7 @@ func clearMounts(dir string) error {
 	if err := mount.UnmountRecursive(real, unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount what is below %s: %w", dir, err)
 	}
+
 	return os.RemoveAll(dir)
 }
 
@@ -62,6 +64,7 @@ func (e *Engine) populate(ctx context.Context, c *ledger.Container, mounts []vol
 		if err != nil {
 			return err
 		}
+
 		dir := filepath.Join(e.mountDir(), c.ID)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
@@ -71,11 +74,14 @@ func (e *Engine) populate(ctx context.Context, c *ledger.Container, mounts []vol
 				err = errors.Join(err, uerr)
 				return
 			}
+
 			err = errors.Join(err, os.Remove(dir))
 		}()
+
 		if err := mount.All(readOnly(layers), dir); err != nil {
 			return err
 		}
+
 		return f(dir)
 	})
 }
@@ -104,18 +110,22 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 	if err := e.volumes.Mount(ctx, c.ID, c.Mounts); err != nil {
 		return nil, err
 	}
+
 	var opened []func() error
 	done = func(started bool) {
 		var errs []error
 		for _, closed := range opened {
 			errs = append(errs, closed())
 		}
+
 		if len(opened) > 0 {
 			errs = append(errs, os.Remove(filepath.Join(e.mountDir(), c.ID)))
 		}
+
 		if err := errors.Join(errs...); err != nil {
 			e.cfg.Log.Warn("cannot unmount an image or a part of a volume", "container", c.ID, "error", err)
 		}
+
 		if !started {
 			e.unmountVolumes(c)
 		}
@@ -134,8 +144,10 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 			done(false)
 			return nil, err
 		}
+
 		opened = append(opened, closed)
 	}
+
 	return done, nil
 }
 

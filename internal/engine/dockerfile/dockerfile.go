@@ -38,21 +38,25 @@ func Apply(c *container.Config, changes []string) (*container.Config, error) {
 	if len(text) > maxChanges {
 		return nil, bad("the changes have %d bytes, more than %d", len(text), maxChanges)
 	}
+
 	file, err := parser.Parse(strings.NewReader(text))
 	if err != nil {
 		return nil, bad("%s", err)
 	}
+
 	for _, n := range file.AST.Children {
 		if !slices.Contains(allowed, strings.ToLower(n.Value)) {
 			return nil, bad("%s is not a valid change command", n.Value)
 		}
 	}
+
 	lex := shell.NewLex(file.EscapeToken)
 	for _, n := range file.AST.Children {
 		command, err := instructions.ParseCommand(n)
 		if err != nil {
 			return nil, bad("%s", err)
 		}
+
 		if x, ok := command.(instructions.SupportsSingleWordExpansion); ok {
 			err := x.Expand(func(word string) (string, error) {
 				s, _, err := lex.ProcessWord(word, shell.EnvsFromSlice(out.Env))
@@ -62,10 +66,12 @@ func Apply(c *container.Config, changes []string) (*container.Config, error) {
 				return nil, bad("%s", err)
 			}
 		}
+
 		if err := apply(out, command); err != nil {
 			return nil, err
 		}
 	}
+
 	return out, nil
 }
 
@@ -109,6 +115,7 @@ func apply(c *container.Config, command instructions.Command) error {
 			if v == "" {
 				return bad("VOLUME specified can not be an empty string")
 			}
+
 			put(&c.Volumes, v, struct{}{})
 		}
 	case *instructions.ExposeCommand:
@@ -117,12 +124,14 @@ func apply(c *container.Config, command instructions.Command) error {
 		if _, err := ledger.ParseSignal(i.Signal); err != nil {
 			return err
 		}
+
 		c.StopSignal = i.Signal
 	case *instructions.HealthCheckCommand:
 		c.Healthcheck = i.Health
 	case *instructions.OnbuildCommand:
 		c.OnBuild = append(c.OnBuild, i.Expression)
 	}
+
 	return nil
 }
 
@@ -151,12 +160,15 @@ func expose(c *container.Config, ports []string) error {
 		if err != nil {
 			return bad("%s", err)
 		}
+
 		for n := range r.All() {
 			if c.ExposedPorts == nil {
 				c.ExposedPorts = network.PortSet{}
 			}
+
 			c.ExposedPorts[n] = struct{}{}
 		}
 	}
+
 	return nil
 }

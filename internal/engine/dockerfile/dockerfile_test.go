@@ -23,7 +23,10 @@ func TestApply(t *testing.T) {
 		{"none", container.Config{User: "a"}, nil, container.Config{User: "a"}},
 		{"a list", container.Config{}, []string{`CMD ["a", "b c"]`}, container.Config{Cmd: []string{"a", "b c"}}},
 		{"a shell", container.Config{}, []string{"cmd a b"}, container.Config{Cmd: []string{"/bin/sh", "-c", "a b"}}},
-		{"the image's shell", container.Config{Shell: []string{"ash"}}, []string{"CMD a"}, container.Config{Shell: []string{"ash"}, Cmd: []string{"ash", "a"}}},
+		{"the image's shell", container.Config{Shell: []string{"ash"}}, []string{"CMD a"}, container.Config{
+			Shell: []string{"ash"},
+			Cmd:   []string{"ash", "a"},
+		}},
 		{"an entry point ends the command", container.Config{Cmd: []string{"x"}}, []string{`ENTRYPOINT ["/a"]`}, container.Config{Entrypoint: []string{"/a"}}},
 		{"variables", container.Config{Env: []string{"A=1", "B=2"}}, []string{"ENV A=$B C='x y'", "ENV D ${A}z"},
 			container.Config{Env: []string{"B=2", "A=2", "C=x y", "D=2z"}}},
@@ -41,6 +44,7 @@ func TestApply(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if d := cmp.Diff(&test.want, got, cmpopts.EquateComparable(network.Port{}), cmpopts.EquateEmpty()); d != "" {
 				t.Errorf("-want +got:\n%s", d)
 			}

@@ -27,13 +27,16 @@ func archive(entries ...string) io.Reader {
 		if h.Size = int64(len(text)); strings.HasSuffix(e, "/") {
 			h.Typeflag, h.Mode = tar.TypeDir, 0o750
 		}
+
 		if err := errors.Join(w.WriteHeader(h), writeAll(w, text)); err != nil {
 			panic(err) // memory does not fail
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		panic(err)
 	}
+
 	return &b
 }
 
@@ -51,14 +54,17 @@ func (s *suite) entries(r io.Reader) []string {
 		if err != nil {
 			s.Fatalf("archive: %v", err)
 		}
+
 		b, err := io.ReadAll(t)
 		if err != nil {
 			s.Fatalf("archive: %v", err)
 		}
+
 		name := h.Name
 		if h.Typeflag == tar.TypeReg {
 			name += "=" + string(b)
 		}
+
 		list = append(list, name)
 	}
 }
@@ -85,10 +91,12 @@ func (s *suite) changes(id string) []string {
 	if err != nil {
 		s.Fatalf("changes: %v", err)
 	}
+
 	got := []string{}
 	for _, c := range list {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Path))
 	}
+
 	return got
 }
 
@@ -105,15 +113,18 @@ func archives(s *suite) {
 		if err != nil || st.Name != "two" || st.Size != 2 || st.Mode != 0o640 || !st.Mtime.Equal(time.Unix(1e9, 0)) {
 			s.Errorf("stat, %s: %+v, %v", when, st, err)
 		}
+
 		st, err = s.Engine.StatFile(s.ctx, id, "/tmp/sub")
 		if err != nil || !st.Mode.IsDir() || st.Mode.Perm() != 0o750 {
 			s.Errorf("stat of a folder, %s: %+v, %v", when, st, err)
 		}
+
 		s.same("changes, "+when, s.changes(id), []string{"C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
 		var b bytes.Buffer
 		if err := s.Engine.Export(s.ctx, id, &b); err != nil {
 			s.Errorf("export, %s: %v", when, err)
 		}
+
 		all := s.entries(&b)
 		for _, want := range []string{"etc/", "etc/mark=local", "tmp/sub/two=22"} {
 			if !slices.Contains(all, want) {
@@ -128,16 +139,19 @@ func archives(s *suite) {
 	if err := s.Engine.Pause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
+
 	look("paused")
 	if err := s.Engine.Unpause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
+
 	s.put(id, "/etc", "mark=changed")
 	s.same("changes", s.changes(id), []string{"C /etc", "C /etc/mark", "C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
 	s.put(id, "/etc", "mark=local")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.wait(id)
 	s.same("the file after the end", s.get(id, "/tmp/one"), []string{"one=1"})
 	s.put(id, "/tmp", "one=one")
@@ -172,6 +186,7 @@ func archivesBadInput(s *suite) {
 	if err := s.Engine.WriteFiles(s.ctx, id, "/tmp", strings.NewReader("no archive, but long enough to be taken for a header of one"+strings.Repeat(".", 512)), engine.WriteOptions{}); err == nil {
 		s.Error("what is no archive was taken for one")
 	}
+
 	ro := s.create(engine.Spec{HostConfig: &container.HostConfig{ReadonlyRootfs: true}}, "print ready", "sleep")
 	for _, when := range []string{"before the start", "running"} {
 		err := s.Engine.WriteFiles(s.ctx, ro, "/tmp", archive("a=1"), engine.WriteOptions{})

@@ -25,6 +25,7 @@ func pause(s *suite) {
 	if err := s.Engine.Pause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
+
 	i := s.inspect(id)
 	s.same("state", []any{string(i.State.Status), i.State.Running, i.State.Paused, i.State.Pid != 0}, []any{"paused", true, true, true})
 	s.same("listed", s.list(false, map[string][]string{"status": {"paused"}, "id": {id}}), []string{"frozen"})
@@ -34,6 +35,7 @@ func pause(s *suite) {
 	if err := s.Engine.Unpause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("state", string(s.inspect(id).State.Status), "running")
 	// A paused container can be stopped: the signal lets it go on.
 	for _, end := range []func() error{
@@ -44,10 +46,12 @@ func pause(s *suite) {
 		if err := s.Engine.Pause(s.ctx, id); err != nil {
 			s.Fatal(err)
 		}
+
 		if err := end(); err != nil {
 			s.Fatal(err)
 		}
 	}
+
 	var got []string
 	for e := range ch {
 		if e.ID == id {
@@ -56,6 +60,7 @@ func pause(s *suite) {
 			}
 		}
 	}
+
 	s.same("events", got[:4], []string{"create", "start", "pause", "unpause"})
 	for _, err := range []error{s.Engine.Pause(s.ctx, "nobody"), s.Engine.Unpause(s.ctx, "nobody")} {
 		s.refused(err, errdefs.IsNotFound, "No such container: nobody")
@@ -80,9 +85,11 @@ func rename(s *suite) {
 	} {
 		s.refused(s.Engine.Rename(s.ctx, "r-old", to), want.class, want.words)
 	}
+
 	if err := s.Engine.Rename(s.ctx, "r-old", "/r-new"); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("name", s.inspect("r-new").Name, "/r-new")
 	_, err := s.Engine.Inspect(s.ctx, "r-old")
 	s.refused(err, errdefs.IsNotFound, "No such container: r-old")
@@ -93,6 +100,7 @@ func rename(s *suite) {
 			break
 		}
 	}
+
 	s.refused(s.Engine.Rename(s.ctx, "nobody", "somebody"), errdefs.IsNotFound, "No such container: nobody")
 }
 
@@ -106,26 +114,33 @@ func top(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("titles", r.Titles, []string{"UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"})
 	pid := fmt.Sprint(s.inspect(id).State.Pid)
 	if !slices.ContainsFunc(r.Processes, func(p []string) bool { return len(p) == 8 && p[1] == pid }) {
 		s.Errorf("the first process, %s, is not among %q", pid, r.Processes)
 	}
+
 	if len(r.Processes) > 3 {
 		s.Errorf("processes of others are among %q", r.Processes)
 	}
+
 	_, err = s.Engine.Top(s.ctx, "nobody", nil)
 	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
 }
 
 func stats(s *suite) {
-	id := s.create(engine.Spec{Name: "measured", HostConfig: &container.HostConfig{Resources: container.Resources{Memory: 64 << 20}}}, "print ready", "sleep")
+	id := s.create(engine.Spec{
+		Name:       "measured",
+		HostConfig: &container.HostConfig{Resources: container.Resources{Memory: 64 << 20}},
+	}, "print ready", "sleep")
 	sample := func() *container.StatsResponse {
 		s.Helper()
 		r, err := s.Engine.Stats(s.ctx, id)
 		if err != nil {
 			s.Fatal(err)
 		}
+
 		return r
 	}
 	r := sample()
@@ -137,10 +152,12 @@ func stats(s *suite) {
 	if one.Read.IsZero() || one.MemoryStats.Usage == 0 || one.PidsStats.Current == 0 || one.CPUStats.CPUUsage.TotalUsage == 0 || one.CPUStats.SystemUsage == 0 || one.CPUStats.OnlineCPUs == 0 {
 		s.Errorf("sample %+v", one)
 	}
+
 	two := sample()
 	if two.CPUStats.CPUUsage.TotalUsage < one.CPUStats.CPUUsage.TotalUsage || two.CPUStats.SystemUsage < one.CPUStats.SystemUsage || two.Read.Before(one.Read) {
 		s.Errorf("a later sample is smaller: %+v, %+v", one, two)
 	}
+
 	_, err := s.Engine.Stats(s.ctx, "nobody")
 	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
 }
@@ -154,18 +171,25 @@ func update(s *suite) {
 		_, err := s.Engine.Update(s.ctx, id, u)
 		return err
 	}
-	if err := change(container.UpdateConfig{Resources: container.Resources{Memory: 96 << 20, NanoCPUs: 5e8, PidsLimit: &pids}}); err != nil {
+	if err := change(container.UpdateConfig{Resources: container.Resources{
+		Memory:    96 << 20,
+		NanoCPUs:  5e8,
+		PidsLimit: &pids,
+	}}); err != nil {
 		s.Fatal(err)
 	}
+
 	if err := change(container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "always"}}); err != nil {
 		s.Fatal(err)
 	}
+
 	h := s.inspect(id).HostConfig
 	s.same("settings", []any{h.Memory, h.NanoCPUs, *h.PidsLimit, string(h.RestartPolicy.Name)}, []any{int64(96 << 20), int64(5e8), pids, "always"})
 	r, err := s.Engine.Stats(s.ctx, id)
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("the kernel's limit", r.MemoryStats.Limit, uint64(96<<20))
 	s.refused(change(container.UpdateConfig{Resources: container.Resources{Memory: 1 << 20}}), errdefs.IsInvalidArgument, "Minimum memory limit allowed is 6MB")
 	s.refused(change(container.UpdateConfig{Resources: container.Resources{CPUQuota: 1000}}), errdefs.IsConflict, "CPU Quota cannot be updated as NanoCPUs has already been set")
@@ -174,6 +198,7 @@ func update(s *suite) {
 	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil { // which does not mean that it is to end
 		s.Fatal(err)
 	}
+
 	s.restarts(id, 1) // the new policy holds
 	once := s.create(engine.Spec{HostConfig: &container.HostConfig{AutoRemove: true}}, "sleep")
 	_, err = s.Engine.Update(s.ctx, once, container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "always"}})
@@ -195,6 +220,7 @@ func prune(s *suite) {
 		if err != nil {
 			s.Fatal(err)
 		}
+
 		return r
 	}
 	s.same("until an hour ago", mine(map[string][]string{"until": {"1h"}}).ContainersDeleted, []string{})
@@ -214,6 +240,7 @@ func size(s *suite) {
 	if err != nil || rw < 0 || rootFS < rw {
 		s.Errorf("size %d of %d, %v", rw, rootFS, err)
 	}
+
 	_, _, err = s.Engine.Size(s.ctx, "nobody")
 	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
 	for _, f := range []map[string][]string{{"expose": {"x"}}, {"publish": {"80-x"}}} {
@@ -222,6 +249,7 @@ func size(s *suite) {
 			s.Errorf("filter %v: %v", f, err)
 		}
 	}
+
 	s.same("not exposed", s.list(true, map[string][]string{"expose": {"7000-7001/udp"}, "id": {id}}), []string{})
 	s.same("not published", s.list(true, map[string][]string{"publish": {"80"}, "id": {id}}), []string{})
 }

@@ -144,20 +144,25 @@ func (s *suite) create(spec engine.Spec, steps ...string) string {
 	if spec.Config == nil {
 		spec.Config = &container.Config{}
 	}
+
 	if spec.Config.Image == "" {
 		spec.Config.Image = s.Image
 	}
+
 	if spec.HostConfig == nil {
 		spec.HostConfig = &container.HostConfig{}
 	}
+
 	if spec.HostConfig.NetworkMode == "" {
 		spec.HostConfig.NetworkMode = "none"
 	}
+
 	spec.Config.Entrypoint, spec.Config.Cmd = []string{""}, s.Command(steps...)
 	id, _, err := s.Engine.Create(s.ctx, spec)
 	if err != nil {
 		s.Fatalf("create: %v", err)
 	}
+
 	s.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
@@ -235,6 +240,7 @@ func (s *suite) lines(id string, o engine.LogOptions) []string {
 	if err != nil {
 		s.Fatalf("logs: %v", err)
 	}
+
 	return got
 }
 
@@ -259,10 +265,12 @@ func (s *suite) list(all bool, filters map[string][]string) []string {
 	if err != nil {
 		s.Fatalf("list %v: %v", filters, err)
 	}
+
 	names := []string{}
 	for _, c := range list {
 		names = append(names, strings.TrimPrefix(c.Names[0], "/"))
 	}
+
 	return names
 }
 

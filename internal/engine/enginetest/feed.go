@@ -17,6 +17,7 @@ func eventsRecalled(s *suite) {
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
+
 	var got []string
 	take := func(e engine.Event) {
 		if e.ID == id {
@@ -26,12 +27,14 @@ func eventsRecalled(s *suite) {
 	for _, e := range past {
 		take(e)
 	}
+
 	for e := range live {
 		take(e)
 		if e.ID == id && e.Action == "destroy" {
 			break
 		}
 	}
+
 	s.same("events of the past and the present", got, []string{"create", "start", "kill", "die", "destroy"})
 	cancel()
 	for range live {
@@ -42,9 +45,11 @@ func eventsRecalled(s *suite) {
 	if len(since) == 0 || since[len(since)-1].Action != all[len(all)-1].Action || since[0].Time.Before(all[len(all)-1].Time) {
 		s.Errorf("since the last event: %+v", since)
 	}
+
 	for i := range engine.KeptEvents {
 		s.Engine.Announce(engine.Event{Type: "daemon", Action: "reload", ID: strconv.Itoa(i)})
 	}
+
 	all, _ = s.Engine.Recall(ctx, time.Time{})
 	s.same("events that are kept", len(all), engine.KeptEvents)
 	s.same("the oldest of them", all[0].ID, "0")
@@ -57,12 +62,24 @@ func eventsAnnounced(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	live := s.Engine.Events(ctx)
-	s.Engine.Announce(engine.Event{Type: "service", Action: "update", ID: "s1", Scope: "swarm", Attributes: map[string]string{"name": "web"}})
-	s.Engine.Announce(engine.Event{Type: "service", Action: "remove", ID: "s1", Scope: "swarm"})
+	s.Engine.Announce(engine.Event{
+		Type:       "service",
+		Action:     "update",
+		ID:         "s1",
+		Scope:      "swarm",
+		Attributes: map[string]string{"name": "web"},
+	})
+	s.Engine.Announce(engine.Event{
+		Type:   "service",
+		Action: "remove",
+		ID:     "s1",
+		Scope:  "swarm",
+	})
 	first, second := <-live, <-live
 	if first.Action != "update" || first.Scope != "swarm" || first.Attributes["name"] != "web" || first.Time.IsZero() {
 		s.Errorf("%+v", first)
 	}
+
 	if second.Action != "remove" || second.Time.Before(first.Time) {
 		s.Errorf("%+v after %+v", second, first)
 	}
@@ -81,13 +98,16 @@ func eventsTooSlow(s *suite) {
 			s.Fatalf("event %s came, want %d", e.ID, i)
 		}
 	}
+
 	next := 0
 	for e := range slow {
 		if e.ID != strconv.Itoa(next) {
 			s.Fatalf("event %s came, want %d: what a slow reader gets has no gap", e.ID, next)
 		}
+
 		next++
 	}
+
 	if ctx.Err() != nil || next == n {
 		s.Errorf("the slow reader got %d of %d events and was not cut off (%v)", next, n, ctx.Err())
 	}

@@ -22,14 +22,27 @@ func files(s *suite) {
 		"a mode with setuid": {{Target: "/a", Mode: 0o444 | fs.ModeSetuid}},
 	} {
 		_, _, err := s.Engine.Create(s.ctx, engine.Spec{
-			Config: &container.Config{Image: s.Image}, HostConfig: &container.HostConfig{NetworkMode: "none"}, Files: bad,
+			Config:     &container.Config{Image: s.Image},
+			HostConfig: &container.HostConfig{NetworkMode: "none"},
+			Files:      bad,
 		})
 		if !errdefs.IsInvalidArgument(err) {
 			s.Errorf("%s: %v", name, err)
 		}
 	}
+
 	id := s.create(engine.Spec{Files: []engine.File{
-		{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("canary-31f0")}, {Target: "/etc/deep/in/conf", UID: 7, GID: 8, Mode: 0o444, Data: []byte("x")},
+		{
+			Target: "/run/secrets/pass",
+			Mode:   0o400,
+			Data:   []byte("canary-31f0"),
+		}, {
+			Target: "/etc/deep/in/conf",
+			UID:    7,
+			GID:    8,
+			Mode:   0o444,
+			Data:   []byte("x"),
+		},
 	}}, "print started", "exit 0")
 	s.start(id)
 	s.same("exit code", s.wait(id), 0)
@@ -37,10 +50,12 @@ func files(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	b, err := json.Marshal(in)
 	if err != nil || strings.Contains(string(b), "canary") {
 		s.Errorf("inspect shows a file: %s, %v", b, err)
 	}
+
 	if err := s.Engine.Start(s.ctx, id); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "were in memory only and are gone") {
 		s.Errorf("a second start: %v", err)
 	}

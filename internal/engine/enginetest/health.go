@@ -13,7 +13,12 @@ import (
 
 // quick is a health check that probes every 50 ms.
 func quick(test ...string) *container.HealthConfig {
-	return &container.HealthConfig{Test: test, Interval: 50 * time.Millisecond, Timeout: 10 * time.Second, Retries: 2}
+	return &container.HealthConfig{
+		Test:     test,
+		Interval: 50 * time.Millisecond,
+		Timeout:  10 * time.Second,
+		Retries:  2,
+	}
 }
 
 // probed starts a container with a health check of steps.
@@ -50,6 +55,7 @@ func healthy(s *suite) {
 	if h := s.inspect(id).State.Health; h != nil {
 		s.Errorf("before the start: %+v", h)
 	}
+
 	s.same("before the start", s.health(id, ""), container.NoHealthcheck)
 	s.start(id)
 	s.same("after the start", s.health(id, container.NoHealthcheck), container.Starting)
@@ -58,12 +64,14 @@ func healthy(s *suite) {
 	if h == nil || h.Status != container.Healthy || h.FailingStreak != 0 || len(h.Log) == 0 {
 		s.Fatalf("inspect: %+v", h)
 	}
+
 	r := h.Log[len(h.Log)-1]
 	s.same("result", []any{r.ExitCode, r.Output, r.End.Before(r.Start)}, []any{0, "fine\n", false})
 	sum := s.summary(id)
 	if !strings.HasSuffix(sum.Status, " (healthy)") || sum.Health == nil || sum.Health.Status != container.Healthy {
 		s.Errorf("ps: %q %+v", sum.Status, sum.Health)
 	}
+
 	s.same("filter healthy", len(s.list(false, map[string][]string{"id": {id}, "health": {"healthy"}})), 1)
 	s.same("filter none", len(s.list(false, map[string][]string{"id": {id}, "health": {"none", "unhealthy", "starting"}})), 0)
 	var got []string
@@ -72,6 +80,7 @@ func healthy(s *suite) {
 		if e.ID != id {
 			continue
 		}
+
 		action, _, probe := strings.Cut(e.Action, ":")
 		if probe && strings.HasPrefix(action, "exec_") {
 			exec = e.Attributes["execID"]
@@ -79,13 +88,16 @@ func healthy(s *suite) {
 		} else {
 			got = append(got, e.Action)
 		}
+
 		if action == "exec_die" {
 			s.same("attributes", []string{e.Attributes["execID"], e.Attributes["exitCode"]}, []string{exec, "0"})
 		}
+
 		if action == "health_status" {
 			break
 		}
 	}
+
 	s.same("events", got, []string{"create", "start", "exec_create", "exec_start", "exec_die", "health_status: healthy"})
 	s.until("five results, not more", func() bool { return len(s.inspect(id).State.Health.Log) == 5 })
 	last := func() time.Time { log := s.inspect(id).State.Health.Log; return log[len(log)-1].Start }
@@ -93,22 +105,26 @@ func healthy(s *suite) {
 		before := last()
 		s.until("one more result", func() bool { return last().After(before) })
 	}
+
 	s.same("results", len(s.inspect(id).State.Health.Log), 5)
 
 	// Probes end with the container; a start begins anew.
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("after the end", s.health(id, ""), container.Healthy)
 	if st := s.summary(id).Status; strings.Contains(st, "healthy") {
 		s.Errorf("ps after the end: %q", st)
 	}
+
 	s.start(id)
 	s.same("after another start", s.health(id, container.Healthy), container.Starting)
 	s.same("then", s.health(id, container.Starting), container.Healthy)
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
+
 	_, err := s.Engine.WaitHealth(s.ctx, id, "")
 	s.refused(err, errdefs.IsNotFound, "No such container: "+id)
 }
@@ -120,9 +136,11 @@ func unhealthy(s *suite) {
 	if h.FailingStreak < 2 || h.Log[0].ExitCode != 7 || h.Log[0].Output != "bad\n" {
 		s.Errorf("inspect: %+v %+v", h, h.Log[0])
 	}
+
 	if st := s.summary(id).Status; !strings.HasSuffix(st, " (unhealthy)") {
 		s.Errorf("ps: %q", st)
 	}
+
 	id = s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: quick("CMD-SHELL", "exit 1")}})
 	s.same("health by a shell", s.health(id, container.Starting), container.Unhealthy)
 }
@@ -144,16 +162,19 @@ func probePaused(s *suite) {
 	if err := s.Engine.Pause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
+
 	log := s.inspect(id).State.Health.Log
 	ctx, cancel := context.WithTimeout(s.ctx, 300*time.Millisecond)
 	defer cancel()
 	if h, err := s.Engine.WaitHealth(ctx, id, container.Healthy); err == nil {
 		s.Errorf("health of a frozen container: %s", h)
 	}
+
 	s.same("results while frozen", s.inspect(id).State.Health.Log, log)
 	if err := s.Engine.Unpause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
+
 	s.until("it is probed again", func() bool {
 		now := s.inspect(id).State.Health.Log
 		return now[len(now)-1].Start.After(log[len(log)-1].Start)
@@ -174,10 +195,15 @@ func healthBadInput(s *suite) {
 	} {
 		h := quick("CMD", "x")
 		tc.edit(h)
-		_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{Image: s.Image, Cmd: s.Command("sleep"), Healthcheck: h},
+		_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{
+			Image:       s.Image,
+			Cmd:         s.Command("sleep"),
+			Healthcheck: h,
+		},
 			HostConfig: &container.HostConfig{NetworkMode: "none"}})
 		s.refused(err, errdefs.IsInvalidArgument, tc.want)
 	}
+
 	id := s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: quick("NONE")}})
 	s.same("switched off", s.health(id, ""), container.NoHealthcheck)
 	if h := s.inspect(id).State.Health; h != nil {

@@ -20,10 +20,15 @@ import (
 // imported makes an image that is like no other.
 func (s *suite) imported(name string, changes ...string) string {
 	s.Helper()
-	id, err := s.Engine.Import(s.ctx, s.archive(), engine.ImportOptions{Name: name, Changes: changes, Message: "made by " + s.Name()})
+	id, err := s.Engine.Import(s.ctx, s.archive(), engine.ImportOptions{
+		Name:    name,
+		Changes: changes,
+		Message: "made by " + s.Name(),
+	})
 	if err != nil {
 		s.Fatalf("import %s: %v", name, err)
 	}
+
 	s.Cleanup(func() { _, _ = s.Engine.RemoveImage(s.cleanUp(), id, true) })
 	return id
 }
@@ -33,13 +38,20 @@ func (s *suite) archive() io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	text := s.Name()
-	err := w.WriteHeader(&tar.Header{Name: "file", Typeflag: tar.TypeReg, Mode: 0o644, Size: int64(len(text))})
+	err := w.WriteHeader(&tar.Header{
+		Name:     "file",
+		Typeflag: tar.TypeReg,
+		Mode:     0o644,
+		Size:     int64(len(text)),
+	})
 	if err == nil {
 		_, err = io.WriteString(w, text)
 	}
+
 	if err := errors.Join(err, w.Close()); err != nil {
 		s.Fatal(err)
 	}
+
 	return &b
 }
 
@@ -49,10 +61,12 @@ func (s *suite) tags(filters map[string][]string) []string {
 	if err != nil {
 		s.Fatalf("images %v: %v", filters, err)
 	}
+
 	tags := []string{}
 	for _, i := range list {
 		tags = append(tags, i.RepoTags...)
 	}
+
 	slices.Sort(tags)
 	return tags
 }
@@ -64,6 +78,7 @@ func tagImage(s *suite) {
 			s.Fatal(err)
 		}
 	}
+
 	s.same("tags", s.image(a).RepoTags, []string{"tag/a:1", "tag/a:2", "tag/c:latest"})
 	_, err := s.Engine.RemoveImage(s.ctx, a, false)
 	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+a[7:19]+" (must be forced) - image is referenced in multiple repositories")
@@ -72,13 +87,16 @@ func tagImage(s *suite) {
 	if err := s.Engine.TagImage(s.ctx, b, "tag/c:latest"); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("tags of the other", s.image("tag/c").RepoTags, []string{"tag/b:1", "tag/c:latest"})
 	if err := s.Engine.TagImage(s.ctx, a, "tag/b:1"); err != nil {
 		s.Fatal(err)
 	}
+
 	if err := s.Engine.TagImage(s.ctx, a, "tag/c:latest"); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("tags of what lost its names", s.image(b).RepoTags, []string{})
 	s.same("removal of what has no name", s.removed(b), []string{"Deleted: " + b})
 	s.same("removal of one name", s.removed("tag/c"), []string{"Untagged: tag/c:latest"})
@@ -86,6 +104,7 @@ func tagImage(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("removal by force", removalLines(gone), []string{"Untagged: tag/a:1", "Untagged: tag/a:2", "Untagged: tag/b:1", "Deleted: " + a})
 
 	for name, words := range map[string]string{
@@ -94,6 +113,7 @@ func tagImage(s *suite) {
 	} {
 		s.refused(s.Engine.TagImage(s.ctx, s.Image, name), errdefs.IsInvalidArgument, words)
 	}
+
 	s.refused(s.Engine.TagImage(s.ctx, "missing:7", "a:1"), errdefs.IsNotFound, "No such image: missing:7")
 }
 
@@ -104,6 +124,7 @@ func imageFilters(s *suite) {
 	if err := s.Engine.TagImage(s.ctx, id, "filter/a:2"); err != nil {
 		s.Fatal(err)
 	}
+
 	for _, test := range []struct {
 		filters map[string][]string
 		want    []string
@@ -123,15 +144,18 @@ func imageFilters(s *suite) {
 	} {
 		s.same("images", s.tags(test.filters), test.want)
 	}
+
 	list, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{"dangling": {"1"}, "label": {"colour"}}})
 	if err != nil || len(list) != 1 || list[0].Labels["colour"] != "none" {
 		s.Errorf("images without a name: %+v, %v", list, err)
 	}
+
 	for filter, words := range map[string]string{"dangling=maybe": "invalid filter 'dangling=", "until=yesterdayish": "invalid filter 'until=", "reference=[": "invalid filter 'reference="} {
 		key, value, _ := strings.Cut(filter, "=")
 		_, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{key: {value}}})
 		s.refused(err, errdefs.IsInvalidArgument, words)
 	}
+
 	_, err = s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{"since": {"missing:7"}}})
 	s.refused(err, errdefs.IsNotFound, "No such image: missing:7")
 }
@@ -144,6 +168,7 @@ func imageHistory(s *suite) {
 	} else {
 		s.same("tags", h[0].Tags, []string{"history:1"})
 	}
+
 	_, err = s.Engine.ImageHistory(s.ctx, "missing:7", nil)
 	s.refused(err, errdefs.IsNotFound, "No such image: missing:7")
 }
@@ -154,6 +179,7 @@ func imagePlatforms(s *suite) {
 	if i, err := s.Engine.InspectImage(s.ctx, s.Image, own); err != nil || i.ID != here.ID || len(i.Manifests) != 1 || !i.Manifests[0].Available {
 		s.Errorf("inspect for this host: %+v, %v", i, err)
 	}
+
 	const words = "image with reference %s was found but does not provide the specified platform (linux/s390x)"
 	other := &ocispec.Platform{OS: "linux", Architecture: "s390x"}
 	want := strings.ReplaceAll(words, "%s", s.Image)
@@ -161,7 +187,11 @@ func imagePlatforms(s *suite) {
 	s.refused(err, errdefs.IsNotFound, want)
 	_, err = s.Engine.ImageHistory(s.ctx, s.Image, other)
 	s.refused(err, errdefs.IsNotFound, want)
-	_, _, err = s.Engine.Create(s.ctx, engine.Spec{Platform: "linux/s390x", Config: &container.Config{Image: s.Image}, HostConfig: &container.HostConfig{NetworkMode: "none"}})
+	_, _, err = s.Engine.Create(s.ctx, engine.Spec{
+		Platform:   "linux/s390x",
+		Config:     &container.Config{Image: s.Image},
+		HostConfig: &container.HostConfig{NetworkMode: "none"},
+	})
 	s.refused(err, errdefs.IsNotFound, want)
 	_, _, err = s.Engine.Create(s.ctx, engine.Spec{Platform: "a/b/c/d", Config: &container.Config{Image: s.Image}})
 	s.refused(err, errdefs.IsInvalidArgument, `invalid platform "a/b/c/d"`)
@@ -173,10 +203,18 @@ func pruneImages(s *suite) {
 	if err := s.Engine.TagImage(s.ctx, used, "prune/used:2"); err != nil {
 		s.Fatal(err)
 	}
-	id, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{Image: "prune/used:1", Cmd: []string{"x"}}, HostConfig: &container.HostConfig{NetworkMode: "none"}})
+
+	id, _, err := s.Engine.Create(s.ctx, engine.Spec{
+		Config: &container.Config{
+			Image: "prune/used:1",
+			Cmd:   []string{"x"},
+		},
+		HostConfig: &container.HostConfig{NetworkMode: "none"},
+	})
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.Cleanup(func() { _ = s.Engine.Remove(s.cleanUp(), id, true) })
 	idle := s.imported("prune/idle:1", "LABEL prune=yes", "ENV IDLE=1")
 	bare := s.imported("", "LABEL prune=yes", "ENV BARE=1")
@@ -188,9 +226,11 @@ func pruneImages(s *suite) {
 		if err != nil {
 			s.Fatal(err)
 		}
+
 		if (r.SpaceReclaimed > 0) != slices.ContainsFunc(removalLines(r.ImagesDeleted), func(l string) bool { return strings.HasPrefix(l, "Deleted: ") }) {
 			s.Errorf("%d bytes reclaimed, removed %v", r.SpaceReclaimed, r.ImagesDeleted)
 		}
+
 		return removalLines(r.ImagesDeleted)
 	}
 	mine := func(more ...string) map[string][]string {
@@ -199,6 +239,7 @@ func pruneImages(s *suite) {
 			k, v, _ := strings.Cut(m, "=")
 			f[k] = append(f[k], v)
 		}
+
 		return f
 	}
 	s.same("nothing is that old", prune(mine("until=1h")), []string{})
@@ -221,16 +262,20 @@ func saveAndLoad(s *suite) {
 	if file.Len() > 0 {
 		s.Errorf("%d bytes were written though an image is missing", file.Len())
 	}
+
 	if err := s.Engine.Save(s.ctx, []string{"save/a:1", "save/b:1"}, nil, &file); err != nil {
 		s.Fatal(err)
 	}
+
 	for _, ref := range []string{"save/a:1", "save/b:1"} {
 		s.removed(ref)
 	}
+
 	names, err := s.Engine.Load(s.ctx, &file)
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	slices.Sort(names)
 	s.same("loaded", names, []string{"save/a:1", "save/b:1"})
 	s.same("IDs", []string{s.image("save/a:1").ID, s.image("save/b:1").ID}, []string{a, b})
@@ -249,6 +294,7 @@ func importImage(s *suite) {
 		_, err := s.Engine.Import(s.ctx, s.archive(), o)
 		s.refused(err, errdefs.IsInvalidArgument, "")
 	}
+
 	s.same("images after refusals", len(s.tags(nil)), before)
 }
 
@@ -266,6 +312,7 @@ func push(s *suite) {
 	if err := s.Engine.Push(s.ctx, repo+":1", engine.PushOptions{}, say); err != nil {
 		s.Fatal(err)
 	}
+
 	has("The push refers to repository [" + repo + "]")
 	has("Pushed")
 	has("1: digest: " + id + " size: ")
@@ -273,18 +320,22 @@ func push(s *suite) {
 	if err := s.Engine.TagImage(s.ctx, id, repo+":2"); err != nil {
 		s.Fatal(err)
 	}
+
 	if err := s.Engine.Push(s.ctx, repo, engine.PushOptions{AllTags: true}, say); err != nil {
 		s.Fatal(err)
 	}
+
 	has("Layer already exists")
 	has("1: digest: " + id)
 	has("2: digest: " + id)
 	if _, err := s.Engine.RemoveImage(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
+
 	if err := s.Engine.Pull(s.ctx, repo, engine.PullOptions{AllTags: true}, nil); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("what was pushed", s.image(id).RepoTags, []string{repo + ":1", repo + ":2"})
 	s.refused(s.Engine.Push(s.ctx, repo+":3", engine.PushOptions{}, nil), errdefs.IsNotFound, "tag does not exist: "+repo+":3")
 	s.refused(s.Engine.Push(s.ctx, repo+"/none", engine.PushOptions{AllTags: true}, nil), errdefs.IsNotFound,
@@ -297,22 +348,27 @@ func imageEvents(s *suite) {
 	if err := s.Engine.TagImage(s.ctx, id, "events:2"); err != nil {
 		s.Fatal(err)
 	}
+
 	var file bytes.Buffer
 	if err := s.Engine.Save(s.ctx, []string{"events:2"}, nil, &file); err != nil {
 		s.Fatal(err)
 	}
+
 	s.removed("events:2")
 	s.removed("events:1")
 	if _, err := s.Engine.Load(s.ctx, &file); err != nil {
 		s.Fatal(err)
 	}
+
 	s.removed("events:2")
 	if _, err := s.Engine.PruneImages(s.ctx, map[string][]string{"label": {"none=1"}}); err != nil {
 		s.Fatal(err)
 	}
+
 	if err := s.Engine.Pull(s.ctx, s.Remote, engine.PullOptions{}, nil); err != nil {
 		s.Fatal(err)
 	}
+
 	remote := s.image(s.Remote)
 	s.removed(s.Remote)
 	name := s.Remote[:strings.LastIndexByte(s.Remote, ':')]
@@ -337,6 +393,7 @@ func imageEvents(s *suite) {
 		if want.Attributes != nil {
 			s.same("attributes of "+want.Action, got.Attributes, want.Attributes)
 		}
+
 		if want.Action == "pull" {
 			s.same("name of what was pulled", got.Attributes["name"], name)
 		}
@@ -350,26 +407,32 @@ func diskUsage(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.Cleanup(func() { _ = s.Engine.RemoveVolume(s.cleanUp(), v.Name, true) })
 	u, err := s.Engine.DiskUsage(s.ctx, engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true})
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	c, i, vol := u.ContainerUsage, u.ImageUsage, u.VolumeUsage
 	if c == nil || c.ActiveCount == 0 || int(c.TotalCount) != len(c.Items) || !slices.ContainsFunc(c.Items, func(x container.Summary) bool { return x.ID == id }) {
 		s.Errorf("containers: %+v", c)
 	}
+
 	if vol == nil || int(vol.TotalCount) != len(vol.Items) || !slices.ContainsFunc(vol.Items, func(x volume.Volume) bool { return x.Name == v.Name && x.UsageData != nil && x.UsageData.RefCount == 0 }) {
 		s.Errorf("volumes: %+v", vol)
 	}
+
 	if i == nil || i.ActiveCount == 0 || int(i.TotalCount) != len(i.Items) || i.TotalSize == 0 || i.Reclaimable == 0 || i.Reclaimable >= i.TotalSize {
 		s.Fatalf("images: %+v", i)
 	}
+
 	for _, img := range i.Items {
 		if img.SharedSize < 0 || img.Containers < 0 || img.ID == spare && (img.Containers != 0 || img.Size == 0) {
 			s.Errorf("image %+v", img)
 		}
 	}
+
 	if u, err = s.Engine.DiskUsage(s.ctx, engine.DiskUsageOptions{Volumes: true}); err != nil || u.ContainerUsage != nil || u.ImageUsage != nil || u.VolumeUsage == nil {
 		s.Errorf("usage of volumes alone: %+v, %v", u, err)
 	}

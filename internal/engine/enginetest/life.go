@@ -17,40 +17,53 @@ import (
 
 func lifecycle(s *suite) {
 	before := time.Now().Add(-time.Second)
-	id := s.create(engine.Spec{Name: "life", Config: &container.Config{Labels: map[string]string{"a": "b"}, Env: []string{"X=1"}}}, "print ready", "sleep")
+	id := s.create(engine.Spec{
+		Name: "life",
+		Config: &container.Config{
+			Labels: map[string]string{"a": "b"},
+			Env:    []string{"X=1"},
+		},
+	}, "print ready", "sleep")
 	i := s.inspect("life")
 	s.same("state after create", []any{i.ID, i.Name, string(i.State.Status), i.State.Running, i.State.Pid}, []any{id, "/life", "created", false, 0})
 	s.same("label", i.Config.Labels["a"], "b")
 	if !slices.Contains(i.Config.Env, "X=1") {
 		s.Errorf("environment %q lacks X=1", i.Config.Env)
 	}
+
 	s.start(id)
 	s.start(id) // does nothing
 	i = s.inspect(id[:10])
 	if string(i.State.Status) != "running" || !i.State.Running || i.State.Pid == 0 {
 		s.Errorf("state after start: %+v", i.State)
 	}
+
 	if at, err := time.Parse(time.RFC3339Nano, i.State.StartedAt); err != nil || at.Before(before) {
 		s.Errorf("started at %q: %v", i.State.StartedAt, err)
 	}
+
 	s.ready(id, 1)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
+
 	i = s.inspect(id)
 	s.same("state after stop", []any{string(i.State.Status), i.State.Running, i.State.ExitCode, i.State.Pid}, []any{"exited", false, 143, 0})
 	if at, err := time.Parse(time.RFC3339Nano, i.State.FinishedAt); err != nil || at.Before(before) {
 		s.Errorf("finished at %q: %v", i.State.FinishedAt, err)
 	}
+
 	s.start(id)
 	s.same("last end after another start", s.inspect(id).State.FinishedAt, i.State.FinishedAt)
 	if err := s.Engine.Kill(s.ctx, id, "KILL"); err != nil {
 		s.Fatal(err)
 	}
+
 	s.wait(id)
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
+
 	_, err := s.Engine.Inspect(s.ctx, id)
 	s.refused(err, errdefs.IsNotFound, "No such container: "+id)
 }
@@ -70,15 +83,18 @@ func waitConditions(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	removed, err := s.Engine.Wait(s.ctx, id, container.WaitConditionRemoved)
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	select {
 	case r := <-next:
 		s.Fatalf("next-exit before the start: %+v", r)
 	default:
 	}
+
 	s.start(id)
 	s.same("next-exit", s.result(next), 4)
 	s.same("not-running, of a container that ended", s.wait(id), 4)
@@ -87,9 +103,11 @@ func waitConditions(s *suite) {
 		s.Fatalf("removed before the removal: %+v", r)
 	default:
 	}
+
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("removed", s.result(removed), 4)
 	_, err = s.Engine.Wait(s.ctx, id, "never")
 	s.refused(err, errdefs.IsInvalidArgument, "invalid condition")
@@ -102,6 +120,7 @@ func waitContext(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	cancel()
 	if r := <-ch; r.Err == nil {
 		s.Errorf("wait gave %+v when its context ended", r)
@@ -116,9 +135,11 @@ func names(s *suite) {
 			s.Errorf("inspect %q gave %s", name, i.ID)
 		}
 	}
+
 	if n := s.inspect(made).Name; len(n) < 3 {
 		s.Errorf("made-up name %q", n)
 	}
+
 	_, err := s.Engine.Inspect(s.ctx, "nobody")
 	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
 	for _, err := range []error{
@@ -128,6 +149,7 @@ func names(s *suite) {
 	} {
 		s.refused(err, errdefs.IsNotFound, "No such container: nobody")
 	}
+
 	_, err = s.Engine.Wait(s.ctx, "nobody", "")
 	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
 }
@@ -146,6 +168,7 @@ func nameConflict(s *suite) {
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
+
 	s.create(engine.Spec{Name: "taken"}, "sleep")
 }
 
@@ -186,6 +209,7 @@ func badInput(s *suite) {
 			(&suite{T: t, Fixture: s.Fixture, ctx: s.ctx}).refused(err, test.class, test.words)
 		})
 	}
+
 	s.same("containers left by refused creations", s.list(true, map[string][]string{"name": {"^bad$"}}), []string{})
 }
 
@@ -196,8 +220,10 @@ func kill(s *suite) {
 			s.Errorf("kill %q: %v", signal, err)
 			continue
 		}
+
 		s.same("exit code after "+signal, s.wait(id), code)
 	}
+
 	id := s.run("exit 0")
 	s.wait(id)
 	s.refused(s.Engine.Kill(s.ctx, id, ""), errdefs.IsConflict, "is not running")
@@ -209,19 +235,23 @@ func stop(s *suite) {
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Errorf("stop of a container that never ran: %v", err)
 	}
+
 	s.start(id)
 	s.ready(id, 1)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{Signal: "SIGINT"}); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("exit code", s.wait(id), 130)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Errorf("second stop: %v", err)
 	}
+
 	own := s.sleeper(engine.Spec{Config: &container.Config{StopSignal: "SIGUSR1"}})
 	if err := s.Engine.Stop(s.ctx, own, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("exit code of the container's own signal", s.wait(own), 138)
 }
 
@@ -233,9 +263,11 @@ func stopStubborn(s *suite) {
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{Timeout: &grace}); err != nil {
 		s.Fatal(err)
 	}
+
 	if took := time.Since(begin); took < grace {
 		s.Errorf("killed after %s, before the grace of %s", took, grace)
 	}
+
 	s.same("exit code", s.wait(id), 137)
 }
 
@@ -246,6 +278,7 @@ func restart(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.start(id)
 	s.same("second", s.result(next), 6)
 	s.same("log of both runs", s.lines(id, both), []string{"out: again", "out: again"})
@@ -260,6 +293,7 @@ func remove(s *suite) {
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
+
 	s.refused(s.Engine.Remove(s.ctx, id, true), errdefs.IsNotFound, "No such container")
 }
 
@@ -269,6 +303,7 @@ func autoRemove(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.start(id)
 	s.same("exit code", s.result(removed), 2)
 	_, err = s.Engine.Inspect(s.ctx, id)
@@ -278,38 +313,47 @@ func autoRemove(s *suite) {
 func events(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	ch := s.Engine.Events(ctx)
-	id := s.create(engine.Spec{Name: "event", Config: &container.Config{Labels: map[string]string{"k": "v"}}}, "print ready", "sleep")
+	id := s.create(engine.Spec{
+		Name:   "event",
+		Config: &container.Config{Labels: map[string]string{"k": "v"}},
+	}, "print ready", "sleep")
 	s.start(id)
 	s.ready(id, 1)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
+
 	s.start(id)
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
+
 	var got []string
 	var last time.Time
 	for e := range ch {
 		if e.ID != id {
 			continue
 		}
+
 		what := e.Action
 		for _, k := range []string{"signal", "exitCode"} {
 			if v, ok := e.Attributes[k]; ok {
 				what += " " + v
 			}
 		}
+
 		got = append(got, what)
 		s.same("attributes of "+what, []string{e.Type, e.Attributes["name"], e.Attributes["image"], e.Attributes["k"]},
 			[]string{"container", "event", s.Image, "v"})
 		if e.Time.Before(last) {
 			s.Errorf("%s happened at %s, before the event before it", what, e.Time)
 		}
+
 		if last = e.Time; e.Action == "destroy" {
 			break
 		}
 	}
+
 	s.same("events", got, []string{"create", "start", "kill 15", "die 143", "stop", "start", "kill 9", "die 137", "destroy"})
 	cancel()
 	for range ch {

@@ -12,9 +12,19 @@ import (
 )
 
 func filters(s *suite) {
-	first := s.create(engine.Spec{Name: "f-first", Config: &container.Config{Labels: map[string]string{"tier": "web", "set": "f"}}}, "sleep")
-	s.create(engine.Spec{Name: "f-second", Config: &container.Config{Labels: map[string]string{"tier": "db", "set": "f"}}, HostConfig: &container.HostConfig{Annotations: map[string]string{"of": "x", "io": "y"}}}, "exit 5")
-	third := s.create(engine.Spec{Name: "f-third", Config: &container.Config{Labels: map[string]string{"set": "f"}}}, "sleep")
+	first := s.create(engine.Spec{
+		Name:   "f-first",
+		Config: &container.Config{Labels: map[string]string{"tier": "web", "set": "f"}},
+	}, "sleep")
+	s.create(engine.Spec{
+		Name:       "f-second",
+		Config:     &container.Config{Labels: map[string]string{"tier": "db", "set": "f"}},
+		HostConfig: &container.HostConfig{Annotations: map[string]string{"of": "x", "io": "y"}},
+	}, "exit 5")
+	third := s.create(engine.Spec{
+		Name:   "f-third",
+		Config: &container.Config{Labels: map[string]string{"set": "f"}},
+	}, "sleep")
 	s.start("f-first")
 	s.start("f-second")
 	s.wait("f-second")
@@ -52,9 +62,11 @@ func filters(s *suite) {
 		if test.filters == nil {
 			test.filters = map[string][]string{}
 		}
+
 		test.filters["label"] = append(test.filters["label"], "set=f")
 		s.same(fmt.Sprintf("all %v, %v", test.all, test.filters), s.list(test.all, test.filters), test.want)
 	}
+
 	_, err := s.Engine.List(s.ctx, engine.ListOptions{Filters: map[string][]string{"colour": {"red"}}})
 	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
 	_, err = s.Engine.List(s.ctx, engine.ListOptions{Filters: map[string][]string{"status": {"well"}}})
@@ -71,6 +83,7 @@ func limit(s *suite) {
 	if err != nil || len(list) != 2 {
 		s.Fatalf("%d containers, %v; want 2", len(list), err)
 	}
+
 	s.same("newest two", []string{list[0].Names[0], list[1].Names[0]}, []string{"/l-new", "/l-mid"})
 	s.same("status", list[0].Status, "Created")
 }
@@ -88,6 +101,7 @@ func logs(s *suite) {
 	if err := s.Engine.Logs(s.ctx, id, both, func(l engine.LogLine) error { times = append(times, l.Time); return nil }); err != nil || len(times) != 3 {
 		s.Fatalf("%d lines, %v; want 3", len(times), err)
 	}
+
 	for name, test := range map[string]struct {
 		o    engine.LogOptions
 		want []string
@@ -105,6 +119,7 @@ func logs(s *suite) {
 	} {
 		s.same(name, s.lines(id, test.o), test.want)
 	}
+
 	err := s.Engine.Logs(s.ctx, id, engine.LogOptions{}, nil)
 	s.refused(err, errdefs.IsInvalidArgument, "you must choose at least one stream")
 	boom := fmt.Errorf("boom")

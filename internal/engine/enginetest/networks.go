@@ -18,11 +18,14 @@ import (
 func (s *suite) network(name, subnet string, labels map[string]string) string {
 	s.Helper()
 	n, err := s.Engine.CreateNetwork(s.ctx, network.CreateRequest{
-		Name: name, Labels: labels, IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}},
+		Name:   name,
+		Labels: labels,
+		IPAM:   &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}},
 	})
 	if err != nil {
 		s.Fatalf("create network: %v", err)
 	}
+
 	s.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
@@ -58,6 +61,7 @@ func networks(s *suite) {
 	if err := s.Engine.RemoveNetwork(s.ctx, id[:10]); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("list after", s.networkNames(), before)
 	for _, want := range []string{"create", "destroy"} {
 		e := <-events
@@ -71,7 +75,10 @@ func networksOfContainers(s *suite) {
 	front, back := s.network("net-front", "10.202.0.0/24", nil), s.network("net-back", "10.203.0.0/24", nil)
 	addr := netip.MustParseAddr
 	at := func(a string) *network.EndpointSettings {
-		return &network.EndpointSettings{IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: addr(a)}, Aliases: []string{"web"}}
+		return &network.EndpointSettings{
+			IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: addr(a)},
+			Aliases:    []string{"web"},
+		}
 	}
 	places := func(id string) map[string]*network.EndpointSettings { return s.inspect(id).NetworkSettings.Networks }
 	names := func(id string) []string { return slices.Sorted(maps.Keys(places(id))) }
@@ -98,15 +105,18 @@ func networksOfContainers(s *suite) {
 	if err := s.Engine.Disconnect(s.ctx, "net-back", id, false); err != nil {
 		s.Fatal(err)
 	}
+
 	if err := s.Engine.Connect(s.ctx, "bridge", id, nil); err != nil {
 		s.Fatal(err)
 	}
+
 	for _, want := range [][]string{{"disconnect", back, "net-back"}, {"connect", "", "bridge"}} {
 		e := <-events
 		if e.Type != "network" || e.Action != want[0] || want[1] != "" && e.ID != want[1] || e.Attributes["name"] != want[2] || e.Attributes["container"] != id {
 			s.Errorf("event %+v; want %q", e, want)
 		}
 	}
+
 	cancel()
 	s.same("after a change", names(id), []string{"bridge", "net-front"})
 	s.same("others stay", places(id)["net-front"].IPAddress == addr("10.202.0.50"), true)
@@ -120,6 +130,7 @@ func networksOfContainers(s *suite) {
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.wait(id)
 	s.until("its address is free", func() bool { return s.Engine.Start(s.ctx, other) == nil })
 	e = places(id)["net-front"]
@@ -127,14 +138,19 @@ func networksOfContainers(s *suite) {
 
 	s.same("by network ID after the end", s.list(true, map[string][]string{"network": {front}, "name": {"net-one"}}), []string{"net-one"})
 
-	missing := s.create(engine.Spec{Name: "net-three", HostConfig: &container.HostConfig{NetworkMode: "net-later"}}, "sleep")
+	missing := s.create(engine.Spec{
+		Name:       "net-three",
+		HostConfig: &container.HostConfig{NetworkMode: "net-later"},
+	}, "sleep")
 	s.refused(s.Engine.Start(s.ctx, missing), errdefs.IsNotFound, "failed to set up container networking: network net-later not found")
 	if err := s.Engine.Disconnect(s.ctx, "net-later", missing, true); err != nil {
 		s.Error(err)
 	}
+
 	if err := s.Engine.Connect(s.ctx, "net-front", missing, nil); err != nil {
 		s.Error(err)
 	}
+
 	s.start(missing)
 	s.same("connected before the start", places(missing)["net-front"].IPAddress.IsValid(), true)
 
@@ -144,10 +160,12 @@ func networksOfContainers(s *suite) {
 	if err := s.Engine.Disconnect(s.ctx, "none", alone, false); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("on none but none", len(names(alone)), 0)
 	if err := s.Engine.Connect(s.ctx, "net-front", alone, nil); err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("on a network after none", places(alone)["net-front"].IPAddress.IsValid(), true)
 }
 
@@ -170,6 +188,7 @@ func networksPrune(s *suite) {
 		if err != nil {
 			s.Fatal(err)
 		}
+
 		s.same(fmt.Sprint(test.filters), r.NetworksDeleted, test.gone)
 	}
 }

@@ -13,7 +13,10 @@ import (
 )
 
 func policy(name container.RestartPolicyMode, most int) engine.Spec {
-	return engine.Spec{HostConfig: &container.HostConfig{RestartPolicy: container.RestartPolicy{Name: name, MaximumRetryCount: most}}}
+	return engine.Spec{HostConfig: &container.HostConfig{RestartPolicy: container.RestartPolicy{
+		Name:              name,
+		MaximumRetryCount: most,
+	}}}
 }
 
 // restarts waits until a container has been restarted n times by its policy.
@@ -46,11 +49,14 @@ func restartPolicies(s *suite) {
 			if took := time.Since(began); took < 300*time.Millisecond {
 				s.Errorf("%s: the third restart was due within %s; the delays before it are 100 and 200 ms", test.name, took)
 			}
+
 			if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 				s.Fatalf("%s: %v", test.name, err)
 			}
+
 			continue
 		}
+
 		s.until(test.name+" exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
 		s.same(test.name+": restarts", s.inspect(id).RestartCount, test.restarts)
 		s.same(test.name+": runs", len(s.lines(id, both)), test.restarts+1)
@@ -72,6 +78,7 @@ func restartEvents(s *suite) {
 			break
 		}
 	}
+
 	s.same("events", got, []string{"create", "start", "die 5", "start", "die 5"})
 	s.until("exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
 	s.start(id) // a user's start begins to count anew
@@ -94,16 +101,20 @@ func stopWhileRestarting(s *suite) {
 	if list := s.list(false, map[string][]string{"id": {id}}); len(list) != 1 {
 		s.Errorf("a container that restarts is not among the running: %v", list)
 	}
+
 	ch, err := s.Engine.Wait(s.ctx, id, container.WaitConditionNotRunning)
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	if err := s.Engine.Remove(s.ctx, id, false); err == nil || !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "stop the container before removing") {
 		s.Errorf("removal of an active container: %v", err)
 	}
+
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
+
 	s.result(ch)
 	i = s.inspect(id)
 	s.same("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting}, []any{"exited", false, false})
@@ -113,6 +124,7 @@ func stopWhileRestarting(s *suite) {
 	case <-time.After(time.Second):
 	case <-s.ctx.Done():
 	}
+
 	i = s.inspect(id)
 	s.same("a second later", []any{string(i.State.Status), i.RestartCount}, []any{"exited", runs})
 	s.start(id)
@@ -132,14 +144,17 @@ func stopEndsPolicy(s *suite) {
 		if err := end(id); err != nil {
 			s.Fatalf("%s: %v", name, err)
 		}
+
 		s.same("state after "+name, string(s.inspect(id).State.Status), "exited")
 		s.same("restarts after "+name, s.inspect(id).RestartCount, 0)
 	}
+
 	// A signal that is not meant to end it leaves the policy as it is.
 	id := s.sleeper(policy("always", 0))
 	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil {
 		s.Fatal(err)
 	}
+
 	s.restarts(id, 1)
 }
 
@@ -153,12 +168,14 @@ func userRestart(s *suite) {
 	if err := s.Engine.Restart(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
+
 	s.ready(id, 2)
 	i := s.inspect(id)
 	s.same("state", []any{string(i.State.Status), i.RestartCount}, []any{"running", 0})
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
+
 	var got []string
 	for e := range ch {
 		if e.ID == id {
@@ -168,9 +185,11 @@ func userRestart(s *suite) {
 			}
 		}
 	}
+
 	if want := []string{"create", "start", "kill", "die", "stop", "start", "restart", "kill", "die"}; len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
 		s.Errorf("events %v; want %v and then stop and destroy in either order", got, want)
 	}
+
 	s.refused(s.Engine.Restart(s.ctx, "nobody", engine.StopOptions{}), errdefs.IsNotFound, "No such container: nobody")
 	again := s.run("exit 0")
 	s.wait(again)

@@ -66,6 +66,7 @@ func (s *suite) attach(name string, o engine.AttachOptions) *client {
 			s.Fatalf("attach: %v", err)
 		}
 	}
+
 	return c
 }
 
@@ -101,10 +102,12 @@ func (s *suite) startExec(id, input string) (out, errOut string, code int) {
 	if err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Open: c.open}); err != nil {
 		s.Fatalf("start exec: %v", err)
 	}
+
 	i, err := s.Engine.InspectExec(s.ctx, id)
 	if err != nil || i.Running || i.ExitCode == nil {
 		s.Fatalf("inspect exec after its end: %+v, %v", i, err)
 	}
+
 	return c.out.String(), c.err.String(), *i.ExitCode
 }
 
@@ -122,6 +125,7 @@ func exec(s *suite) {
 	if err != nil {
 		s.Fatal(err)
 	}
+
 	s.same("before the start", []any{i.Running, i.ExitCode == nil, i.ContainerID, i.OpenStdin}, []any{false, true, name, true})
 	out, errOut, code := s.startExec(id, "")
 	s.same("exec", []any{out, errOut, code}, []any{"hello\n", "oh\n", 3})
@@ -134,6 +138,7 @@ func exec(s *suite) {
 	if out != input || code != 4 {
 		s.Errorf("cat gave %d of %d bytes back and ended with %d", len(out), len(input), code)
 	}
+
 	// What is not asked for is not there.
 	r := cmd("cat", "print x", "warn y")
 	r.AttachStdin, r.AttachStderr = false, false
@@ -159,6 +164,7 @@ func exec(s *suite) {
 	if err := s.Engine.Kill(s.ctx, name, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.refused(s.Engine.StartExec(s.ctx, late, engine.ExecStart{Detach: true}), errdefs.IsConflict, "container "+name+" is not running")
 	_, err = s.Engine.CreateExec(s.ctx, name, cmd("exit 0"))
 	s.refused(err, errdefs.IsConflict, "container "+name+" is not running")
@@ -172,6 +178,7 @@ func execMissing(s *suite) {
 	if want := `OCI runtime exec failed: exec failed: unable to start container process: exec: "missing-program": executable file not found in $PATH: unknown`; err == nil || err.Error() != want {
 		s.Errorf("error %v; want %s", err, want)
 	}
+
 	i, err := s.Engine.InspectExec(s.ctx, id)
 	if err != nil || i.Running || i.ExitCode == nil || *i.ExitCode != 127 {
 		s.Errorf("inspect: %+v, %v; want exit code 127", i, err)
@@ -199,11 +206,13 @@ func execDetach(s *suite) {
 	if err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}); err != nil {
 		s.Fatal(err)
 	}
+
 	var got []string
 	for e := range events {
 		if e.ID != name || !strings.HasPrefix(e.Action, "exec_") {
 			continue
 		}
+
 		action, _, _ := strings.Cut(e.Action, ":")
 		s.same("execID of "+action, e.Attributes["execID"], id)
 		if got = append(got, action); action == "exec_die" {
@@ -211,6 +220,7 @@ func execDetach(s *suite) {
 			break
 		}
 	}
+
 	s.same("events", got, []string{"exec_create", "exec_start", "exec_die"})
 	i, err := s.Engine.InspectExec(s.ctx, id)
 	if err != nil || i.ExitCode == nil || *i.ExitCode != 6 {
@@ -230,14 +240,17 @@ func execOutlives(s *suite) {
 	if err := <-c.done; !errors.Is(err, context.Canceled) {
 		s.Errorf("start: %v; want that it was cancelled", err)
 	}
+
 	i, err := s.Engine.InspectExec(s.ctx, id)
 	if err != nil || !i.Running || i.Pid == 0 {
 		s.Errorf("the command does not run on: %+v, %v", i, err)
 	}
+
 	s.refused(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" is already running")
 	if err := s.Engine.Kill(s.ctx, name, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.until("it ended with its container", func() bool {
 		i, err := s.Engine.InspectExec(s.ctx, id)
 		return err == nil && !i.Running && i.ExitCode != nil && *i.ExitCode == 137
@@ -273,11 +286,13 @@ func attachStdin(s *suite) {
 	if _, err := io.WriteString(c.in, input); err != nil {
 		s.Fatal(err)
 	}
+
 	c.in.Close()
 	s.ended(c)
 	if got := c.out.String(); got != input {
 		s.Errorf("cat gave %d of %d bytes back", len(got), len(input))
 	}
+
 	s.same("exit code", s.wait(id), 7)
 }
 
@@ -293,14 +308,17 @@ func attachTwice(s *suite) {
 		if _, err := io.WriteString(c.in, word); err != nil {
 			s.Fatal(err)
 		}
+
 		s.until("the container answers", func() bool { return c.out.String() == word })
 		c.in.Close()
 		s.ended(c)
 		s.same("still running", s.inspect(id).State.Running, true)
 	}
+
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.ended(listener)
 	s.same("who only listened heard all", listener.out.String(), "first\nsecond\n")
 }
@@ -316,10 +334,12 @@ func attachDetach(s *suite) {
 	if err := s.Engine.Resize(s.ctx, id, 30, 100); err != nil {
 		s.Errorf("resize: %v", err)
 	}
+
 	c := s.attach(id, engine.AttachOptions{Stream: true, Stdin: true, DetachKeys: "ctrl-x,y"})
 	if _, err := io.WriteString(c.in, "ab\n\x18y"); err != nil {
 		s.Fatal(err)
 	}
+
 	s.ended(c)
 	s.same("still running", s.inspect(id).State.Running, true)
 	for e := range events {
@@ -327,12 +347,18 @@ func attachDetach(s *suite) {
 			break
 		}
 	}
+
 	bad := newClient()
-	s.refused(s.Engine.Attach(s.ctx, id, engine.AttachOptions{Stream: true, DetachKeys: "ab", Open: bad.open}), errdefs.IsInvalidArgument, "Invalid detach keys (ab) provided")
+	s.refused(s.Engine.Attach(s.ctx, id, engine.AttachOptions{
+		Stream:     true,
+		DetachKeys: "ab",
+		Open:       bad.open,
+	}), errdefs.IsInvalidArgument, "Invalid detach keys (ab) provided")
 	s.refused(s.Engine.Attach(s.ctx, "nobody", engine.AttachOptions{Open: bad.open}), errdefs.IsNotFound, "No such container: nobody")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
+
 	s.refused(s.Engine.Resize(s.ctx, id, 1, 1), errdefs.IsConflict, "container "+id+" is not running")
 }
 

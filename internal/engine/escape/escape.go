@@ -23,6 +23,7 @@ func Parse(keys string) ([]byte, error) {
 	if keys == "" {
 		keys = Default
 	}
+
 	var out []byte
 	for key := range strings.SplitSeq(keys, ",") {
 		name, ctrl := strings.CutPrefix(strings.ToLower(key), "ctrl-")
@@ -39,6 +40,7 @@ func Parse(keys string) ([]byte, error) {
 			return nil, fmt.Errorf("unknown character: '%s'", key)
 		}
 	}
+
 	return out, nil
 }
 
@@ -64,6 +66,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 		if r.err != nil {
 			return 0, r.err
 		}
+
 		n, err := r.r.Read(r.buf)
 		r.err = err
 		r.scan(r.buf[:n])
@@ -72,6 +75,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 			r.matched = 0
 		}
 	}
+
 	n := copy(p, r.out)
 	r.out = r.out[n:]
 	return n, nil
@@ -83,6 +87,7 @@ func (r *Reader) scan(b []byte) {
 		r.out = append(r.out, b...)
 		return
 	}
+
 	for _, c := range b {
 		// On a mismatch the longest end of what was held that still begins the sequence stays held.
 		for r.matched > 0 && c != r.keys[r.matched] {
@@ -91,13 +96,16 @@ func (r *Reader) scan(b []byte) {
 			for keep > 0 && !bytes.HasSuffix(held, r.keys[:keep]) {
 				keep--
 			}
+
 			r.out = append(r.out, held[:r.matched-keep]...)
 			r.matched = keep
 		}
+
 		if c != r.keys[r.matched] {
 			r.out = append(r.out, c)
 			continue
 		}
+
 		if r.matched++; r.matched == len(r.keys) {
 			r.err = ErrDetached
 			r.matched = 0

@@ -18,6 +18,7 @@ func TestParse(t *testing.T) {
 			t.Errorf("Parse(%q) = %q, %v; want %q", in, got, err, want)
 		}
 	}
+
 	for _, in := range []string{",", "ab", "ctrl-", "ctrl-1", "ctrl-aa", "a,", "é"} {
 		if got, err := Parse(in); err == nil {
 			t.Errorf("Parse(%q) = %q", in, got)
@@ -61,6 +62,7 @@ func FuzzReader(f *testing.F) {
 		if len(keys) == 0 {
 			want, found = in, false
 		}
+
 		var out bytes.Buffer
 		_, err := io.Copy(&out, NewReader(iotest.OneByteReader(bytes.NewReader(in)), keys))
 		if !bytes.Equal(out.Bytes(), want) || errors.Is(err, ErrDetached) != found {

@@ -34,7 +34,13 @@ func base() tree {
 	for _, dir := range []string{"/", "/bin", "/etc", "/tmp"} {
 		t[dir] = file{head: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755, ModTime: time.Unix(0, 0)}}
 	}
-	t["/etc/mark"] = file{tar.Header{Typeflag: tar.TypeReg, Mode: 0o644, Size: 5, ModTime: time.Unix(0, 0)}, "local"}
+
+	t["/etc/mark"] = file{tar.Header{
+		Typeflag: tar.TypeReg,
+		Mode:     0o644,
+		Size:     5,
+		ModTime:  time.Unix(0, 0),
+	}, "local"}
 	return t
 }
 
@@ -59,12 +65,14 @@ func (e *Engine) findFile(name, p string) (*ledger.Container, tree, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	t := e.tree(c)
 	if _, ok := t[path.Join("/", p)]; !ok {
 		return c, t, ledger.Errorf(errdefs.ErrNotFound, "Could not find the file %s in container %s", p, name)
 	}
+
 	return c, t, nil
 }
 
@@ -79,7 +87,13 @@ func (e *Engine) StatFile(_ context.Context, name, p string) (container.PathStat
 
 func (t tree) stat(p string) container.PathStat {
 	f := t[p]
-	return container.PathStat{Name: path.Base(p), Size: f.head.Size, Mode: f.head.FileInfo().Mode(), Mtime: f.head.ModTime, LinkTarget: f.head.Linkname}
+	return container.PathStat{
+		Name:       path.Base(p),
+		Size:       f.head.Size,
+		Mode:       f.head.FileInfo().Mode(),
+		Mtime:      f.head.ModTime,
+		LinkTarget: f.head.Linkname,
+	}
 }
 
 // ReadFiles implements engine.Archives.
@@ -88,6 +102,7 @@ func (e *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 	if err != nil {
 		return err
 	}
+
 	p = path.Join("/", p)
 	w, err := open(t.stat(p))
 	if err != nil {
@@ -96,6 +111,7 @@ func (e *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 	if err := t.pack(w, p, strings.TrimPrefix(path.Base(p), "/"), true); err != nil {
 		return err
 	}
+
 	e.ledger.Report(c, "archive-path", nil)
 	return nil
 }
@@ -108,14 +124,17 @@ func (t tree) pack(w io.Writer, p, base string, top bool) error {
 		if !ok || at == p && !top || rest != "" && rest[0] != '/' {
 			continue
 		}
+
 		f := t[at]
 		h := f.head
 		if h.Name = base + rest; base == "" {
 			h.Name = strings.TrimPrefix(rest, "/")
 		}
+
 		if h.Typeflag == tar.TypeDir {
 			h.Name += "/"
 		}
+
 		if err := a.WriteHeader(&h); err != nil {
 			return err
 		}
@@ -123,6 +142,7 @@ func (t tree) pack(w io.Writer, p, base string, top bool) error {
 			return err
 		}
 	}
+
 	return a.Close()
 }
 
@@ -132,6 +152,7 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	if err != nil {
 		return err
 	}
+
 	to := path.Join("/", p)
 	if old[to].head.Typeflag != tar.TypeDir {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "extraction point is not a directory")
@@ -139,6 +160,7 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	if c.HostConfig.ReadonlyRootfs {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "container rootfs is marked read-only")
 	}
+
 	t := maps.Clone(old)
 	err = t.unpack(archive, to, o.KeepKinds)
 	e.mu.Lock()
@@ -147,6 +169,7 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	if err != nil {
 		return err
 	}
+
 	e.ledger.Report(c, "extract-to-dir", nil)
 	return nil
 }
@@ -160,10 +183,12 @@ func (t tree) unpack(archive io.Reader, to string, keepKinds bool) error {
 		if err != nil {
 			return err
 		}
+
 		name := path.Clean(h.Name)
 		if !filepath.IsLocal(name) {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid entry name %q", h.Name)
 		}
+
 		at := path.Join(to, name)
 		was, ok := t[at]
 		isDir, wasDir := h.Typeflag == tar.TypeDir, was.head.Typeflag == tar.TypeDir
@@ -175,16 +200,20 @@ func (t tree) unpack(archive io.Reader, to string, keepKinds bool) error {
 		case ok && !isDir:
 			maps.DeleteFunc(t, func(p string, _ file) bool { return strings.HasPrefix(p, at+"/") })
 		}
+
 		for dir := path.Dir(at); ; dir = path.Dir(dir) {
 			if _, ok := t[dir]; ok {
 				break
 			}
+
 			t[dir] = file{head: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}}
 		}
+
 		var data bytes.Buffer
 		if _, err := io.Copy(&data, a); err != nil {
 			return err
 		}
+
 		t[at] = file{*h, data.String()}
 	}
 }
@@ -198,6 +227,7 @@ func (e *Engine) Export(_ context.Context, name string, w io.Writer) error {
 	if err := t.pack(w, "/", "", false); err != nil {
 		return err
 	}
+
 	e.ledger.Report(c, "export", nil)
 	return nil
 }
@@ -208,6 +238,7 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 	if err != nil {
 		return nil, err
 	}
+
 	e.mu.Lock()
 	was := e.imageTree(c.ImageID)
 	e.mu.Unlock()
@@ -229,14 +260,17 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 			note(p, container.ChangeModify)
 		}
 	}
+
 	for p := range was {
 		if _, ok := t[p]; !ok {
 			note(p, container.ChangeDelete)
 		}
 	}
+
 	list := []container.FilesystemChange{}
 	for _, p := range slices.Sorted(maps.Keys(kinds)) {
 		list = append(list, container.FilesystemChange{Path: p, Kind: kinds[p]})
 	}
+
 	return list, nil
 }

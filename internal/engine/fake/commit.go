@@ -26,10 +26,12 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	if err != nil {
 		return "", err
 	}
+
 	from := o.Config
 	if from == nil {
 		from = c.Config
 	}
+
 	cfg, err := dockerfile.Apply(from, o.Changes)
 	if err != nil {
 		return "", err
@@ -37,12 +39,19 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	if cfg, err = ledger.Merged(cfg, c.Config); err != nil {
 		return "", err
 	}
+
 	id := "sha256:" + newID()
 	e.mu.Lock()
-	m := &made{files: maps.Clone(t), config: cfg, author: o.Author, layers: e.layersOf(c.ImageID)}
+	m := &made{
+		files:  maps.Clone(t),
+		config: cfg,
+		author: o.Author,
+		layers: e.layersOf(c.ImageID),
+	}
 	if e.trees[c.ID] != nil {
 		m.layers = append(m.layers, digestOf("layer of "+id))
 	}
+
 	e.made[id] = m
 	p := e.picture(id)
 	p.config, p.created, p.comment = *cfg, time.Now(), o.Comment
@@ -50,6 +59,7 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	if o.Ref != nil {
 		image = o.Ref.String()
 	}
+
 	e.name(image, id)
 	e.mu.Unlock()
 	e.ledger.ReportCommit(c, id, o)

@@ -73,8 +73,18 @@ var _ engine.Engine = (*Engine)(nil)
 // New returns an engine that holds no image.
 func New() *Engine {
 	l := ledger.New()
-	return &Engine{ledger: l, volumes: volume.Memory(l.ReportVolume), runs: map[string]*run{}, files: map[string][]engine.File{}, local: map[string]string{}, remote: map[string]string{}, pictures: map[string]*picture{}, nextPid: 100,
-		trees: map[string]tree{}, made: map[string]*made{}}
+	return &Engine{
+		ledger:   l,
+		volumes:  volume.Memory(l.ReportVolume),
+		runs:     map[string]*run{},
+		files:    map[string][]engine.File{},
+		local:    map[string]string{},
+		remote:   map[string]string{},
+		pictures: map[string]*picture{},
+		nextPid:  100,
+		trees:    map[string]tree{},
+		made:     map[string]*made{},
+	}
 }
 
 // Close ends all containers without a word, as a machine that loses power does. No timer is left.
@@ -105,6 +115,7 @@ func (e *Engine) Crash(name string, code int) error {
 	if !c.Running() {
 		return ledger.Errorf(errdefs.ErrConflict, "container %s is not running", name)
 	}
+
 	e.end(c.ID, code, false)
 	return nil
 }
@@ -129,6 +140,7 @@ func (e *Engine) Usage(context.Context) (engine.Usage, error) {
 	for _, id := range e.local {
 		ids[id] = true
 	}
+
 	u.Images = len(ids)
 	return u, nil
 }
@@ -138,12 +150,15 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	if s.Config == nil {
 		return "", nil, ledger.Errorf(errdefs.ErrInvalidArgument, "config cannot be empty in order to create a container")
 	}
+
 	if s.HostConfig == nil {
 		s.HostConfig = &container.HostConfig{}
 	}
+
 	if err := check(s.Config, s.HostConfig); err != nil {
 		return "", nil, err
 	}
+
 	var err error
 	if s.HostConfig, err = e.ledger.WithDonors(s.HostConfig); err != nil {
 		return "", nil, err
@@ -151,24 +166,29 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	if err := ledger.CheckFiles(s.Files); err != nil {
 		return "", nil, err
 	}
+
 	want, err := ledger.ParsePlatform(s.Platform)
 	if err != nil {
 		return "", nil, err
 	}
+
 	e.mu.Lock()
 	image, err := e.findFor(s.Config.Image, want)
 	e.mu.Unlock()
 	if err != nil {
 		return "", nil, err
 	}
+
 	cfg, err := ledger.Merged(s.Config, e.imageConfig(image))
 	if err != nil {
 		return "", nil, err
 	}
+
 	mounts, err := volume.Plan(cfg, s.HostConfig, volume.Host{Container: e.ledger.Find})
 	if err != nil {
 		return "", nil, err
 	}
+
 	for _, m := range mounts {
 		if m.Type == mount.TypeImage {
 			e.mu.Lock()
@@ -179,34 +199,53 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 			}
 		}
 	}
+
 	networks, err := ledger.Networks(s.HostConfig, s.Networks, e.findNetwork)
 	if err != nil {
 		return "", nil, err
 	}
+
 	id := newID()
 	name, err := e.ledger.Reserve(s.Name, id)
 	if err != nil {
 		return "", nil, err
 	}
+
 	points, err := e.volumes.Claim(ctx, id, mounts)
 	if err != nil {
 		e.ledger.Release(name, id)
 		return "", nil, err
 	}
+
 	if cfg.Hostname == "" {
 		cfg.Hostname = id[:12]
 	}
+
 	h := *s.HostConfig
 	if h.NetworkMode = container.NetworkMode(ledger.NetworkName(h.NetworkMode)); h.RestartPolicy.Name == "" {
 		h.RestartPolicy.Name = container.RestartPolicyDisabled
 	}
-	e.ledger.Add(&ledger.Container{ID: id, Name: name, Created: time.Now(), Config: cfg, HostConfig: &h, ImageID: image,
-		Ingress: s.Ingress, Networks: networks, Mounts: points, Subpaths: volume.Subpaths(mounts), Files: engine.Targets(s.Files), State: ledger.State{Status: container.StateCreated}}, "create")
+
+	e.ledger.Add(&ledger.Container{
+		ID:         id,
+		Name:       name,
+		Created:    time.Now(),
+		Config:     cfg,
+		HostConfig: &h,
+		ImageID:    image,
+		Ingress:    s.Ingress,
+		Networks:   networks,
+		Mounts:     points,
+		Subpaths:   volume.Subpaths(mounts),
+		Files:      engine.Targets(s.Files),
+		State:      ledger.State{Status: container.StateCreated},
+	}, "create")
 	if len(s.Files) > 0 {
 		e.mu.Lock()
 		e.files[id] = s.Files
 		e.mu.Unlock()
 	}
+
 	return id, []string{}, nil
 }
 
@@ -243,6 +282,7 @@ func check(c *container.Config, h *container.HostConfig) error {
 	if _, err := ledger.PortRequests(nil, h); err != nil {
 		return err
 	}
+
 	return nil
 }
 
@@ -278,10 +318,12 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 	if !o.Stdout && !o.Stderr {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Bad parameters: you must choose at least one stream")
 	}
+
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return err
 	}
+
 	follow := o.Follow && c.Running()
 	next := -1
 	for {
@@ -291,11 +333,13 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 			e.mu.Unlock()
 			return nil // it never ran, or is gone
 		}
+
 		if next < 0 {
 			if next = 0; o.Tail >= 0 {
 				next = max(0, len(r.log)-o.Tail)
 			}
 		}
+
 		lines, grown := r.log[next:], r.grown
 		next = len(r.log)
 		cur, err := e.ledger.Find(c.ID)
@@ -312,9 +356,11 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 				return err
 			}
 		}
+
 		if !follow || !running {
 			return nil
 		}
+
 		select {
 		case <-grown:
 		case <-ctx.Done():

@@ -24,6 +24,7 @@ func TestConformance(t *testing.T) {
 		if err := errors.Join(e.AddImage("busybox:test"), e.Offer("registry.test/team/busybox:1")); err != nil {
 			t.Fatal(err)
 		}
+
 		return enginetest.Fixture{Engine: e, Image: "busybox:test", Remote: "registry.test/team/busybox:1",
 			Command: func(steps ...string) []string { return []string{strings.Join(steps, "; ")} }}
 	})
@@ -50,20 +51,28 @@ func TestVirtualTime(t *testing.T) {
 		if err := e.Pull(t.Context(), "web:1", engine.PullOptions{}, nil); err != nil {
 			t.Fatal(err)
 		}
-		id, _, err := e.Create(t.Context(), engine.Spec{Config: &container.Config{Image: "web:1", Cmd: []string{"sleep", "1h;", "exit", "9"}}})
+
+		id, _, err := e.Create(t.Context(), engine.Spec{Config: &container.Config{
+			Image: "web:1",
+			Cmd:   []string{"sleep", "1h;", "exit", "9"},
+		}})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := e.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
+
 		ch, err := e.Wait(t.Context(), id, container.WaitConditionNotRunning)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if r := <-ch; r.ExitCode != 9 || r.Err != nil {
 			t.Errorf("ended with %+v; want 9", r)
 		}
+
 		if took := time.Since(begin); took != time.Hour+time.Minute+time.Second {
 			t.Errorf("took %s; want 1h1m1s", took)
 		}
@@ -79,27 +88,34 @@ func TestSpoiling(t *testing.T) {
 	if err := e.Pull(ctx, "web:1", engine.PullOptions{}, nil); !errors.Is(err, boom) {
 		t.Errorf("pull: %v; want boom", err)
 	}
+
 	if err := e.AddImage("web:1"); err != nil {
 		t.Fatal(err)
 	}
+
 	id, _, err := e.Create(ctx, engine.Spec{Config: &container.Config{Image: "web:1", Cmd: []string{"/hello"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	e.FailStarts(boom)
 	if err := e.Start(ctx, id); !errors.Is(err, boom) {
 		t.Errorf("start: %v; want boom", err)
 	}
+
 	e.FailStarts(nil)
 	if err := e.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := e.Crash(id, 11); err != nil {
 		t.Fatal(err)
 	}
+
 	if i, err := e.Inspect(ctx, id); err != nil || i.State.ExitCode != 11 || i.State.Running {
 		t.Errorf("after the crash: %+v, %v", i.State, err)
 	}
+
 	if err := e.Crash(id, 11); err == nil {
 		t.Error("a container that had ended crashed again")
 	}

@@ -23,10 +23,12 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	if k == nil {
 		return
 	}
+
 	if c.State.Status != container.StateRunning {
 		e.watches.Stop(c.ID)
 		return
 	}
+
 	e.watches.Start(context.Background(), c.ID, health.Watch{
 		Check: k, Started: c.State.StartedAt, Health: c.State.Health,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
@@ -38,6 +40,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 				return
 			}
 			defer unlock()
+
 			e.mu.Lock() // what ends a container does not take its lock
 			defer e.mu.Unlock()
 			if c, err = e.ledger.Find(c.ID); err == nil && ctx.Err() == nil {
@@ -50,14 +53,20 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 
 // probe runs a health check: steps like those of a container, without a shell.
 func (e *Engine) probe(ctx context.Context, c *ledger.Container, out io.Writer, running func()) (int, error) {
-	ex, err := e.execs.Add(e.ledger, c.ID, container.ExecCreateRequest{Cmd: c.Config.Healthcheck.Test[1:], AttachStdout: true, AttachStderr: true})
+	ex, err := e.execs.Add(e.ledger, c.ID, container.ExecCreateRequest{
+		Cmd:          c.Config.Healthcheck.Test[1:],
+		AttachStdout: true,
+		AttachStderr: true,
+	})
 	if err != nil {
 		return 0, err
 	}
 	defer e.execs.Forget(ex.ID)
+
 	if _, err := e.execs.Begin(e.ledger, ex.ID); err != nil {
 		return 0, err
 	}
+
 	ex.Begun(e.ledger)
 	ex.Started(1000)
 	running()

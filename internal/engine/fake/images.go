@@ -80,8 +80,10 @@ func (e *Engine) findLocked(ref string) (string, error) {
 		if id, ok := e.local[n.String()]; ok {
 			return id, nil
 		}
+
 		shown = reference.FamiliarString(n)
 	}
+
 	hex := strings.TrimPrefix(ref, "sha256:")
 	for name, id := range e.local {
 		if hex != "" && strings.HasPrefix(id, "sha256:"+hex) {
@@ -91,9 +93,11 @@ func (e *Engine) findLocked(ref string) (string, error) {
 			return id, nil
 		}
 	}
+
 	if err != nil && !strings.HasPrefix(ref, "sha256:") {
 		return "", err
 	}
+
 	return "", ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", shown)
 }
 
@@ -131,7 +135,12 @@ func (e *Engine) name(name, id string) {
 
 func (e *Engine) facts(id string) ledger.ImageFacts {
 	p := e.picture(id)
-	return ledger.ImageFacts{Names: e.names(id), Labels: p.config.Labels, Created: p.created, Came: p.created}
+	return ledger.ImageFacts{
+		Names:   e.names(id),
+		Labels:  p.config.Labels,
+		Created: p.created,
+		Came:    p.created,
+	}
 }
 
 // users are the containers of each image.
@@ -152,11 +161,13 @@ func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.S
 		if err != nil {
 			return time.Time{}, err
 		}
+
 		return e.picture(id).created, nil
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	seen := map[string]bool{}
 	users := e.users()
 	list := []image.Summary{}
@@ -164,24 +175,36 @@ func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.S
 		if seen[id] {
 			continue
 		}
+
 		seen[id] = true
 		names := filter(e.facts(id))
 		if len(names) == 0 {
 			continue
 		}
+
 		p := e.picture(id)
-		s := image.Summary{ID: id, Labels: map[string]string{}, Created: p.created.Unix(), Size: imageSize, SharedSize: -1, Containers: int64(len(users[id]))}
+		s := image.Summary{
+			ID:         id,
+			Labels:     map[string]string{},
+			Created:    p.created.Unix(),
+			Size:       imageSize,
+			SharedSize: -1,
+			Containers: int64(len(users[id])),
+		}
 		maps.Copy(s.Labels, p.config.Labels)
 		if o.SharedSize {
 			s.SharedSize = 0
 		}
+
 		s.RepoTags, s.RepoDigests = ledger.ImageTags(id, names)
 		list = append(list, s)
 	}
+
 	slices.SortFunc(list, func(a, b image.Summary) int {
 		if a.Created != b.Created {
 			return int(b.Created - a.Created)
 		}
+
 		return strings.Compare(a.ID, b.ID)
 	})
 	return list, nil
@@ -195,16 +218,33 @@ func (e *Engine) InspectImage(_ context.Context, ref string, want *ocispec.Platf
 	if err != nil {
 		return nil, err
 	}
+
 	p := e.picture(id)
-	r := &image.InspectResponse{ID: id, Os: platform.OS, Architecture: platform.Architecture, Size: imageSize, Comment: p.comment,
-		Config: &dockerspec.DockerOCIImageConfig{}, Created: p.created.Format(time.RFC3339)}
+	r := &image.InspectResponse{
+		ID:           id,
+		Os:           platform.OS,
+		Architecture: platform.Architecture,
+		Size:         imageSize,
+		Comment:      p.comment,
+		Config:       &dockerspec.DockerOCIImageConfig{},
+		Created:      p.created.Format(time.RFC3339),
+	}
 	*r.Config = ledger.ImageConfig(&p.config)
 	r.RootFS = image.RootFS{Type: "layers", Layers: e.layersOf(id)}
 	if m := e.made[id]; m != nil {
 		r.Author = m.author
 	}
+
 	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, e.names(id))
-	m := image.ManifestSummary{ID: id, Available: true, Kind: image.ManifestKindImage, ImageData: &image.ImageProperties{Platform: platform, Containers: []string{}}}
+	m := image.ManifestSummary{
+		ID:        id,
+		Available: true,
+		Kind:      image.ManifestKindImage,
+		ImageData: &image.ImageProperties{
+			Platform:   platform,
+			Containers: []string{},
+		},
+	}
 	r.Manifests = []image.ManifestSummary{m}
 	return r, nil
 }
@@ -217,8 +257,14 @@ func (e *Engine) ImageHistory(_ context.Context, ref string, want *ocispec.Platf
 	if err != nil {
 		return nil, err
 	}
+
 	p := e.picture(id)
-	h := image.HistoryResponseItem{ID: id, Comment: p.comment, Created: p.created.Unix(), Size: imageSize}
+	h := image.HistoryResponseItem{
+		ID:      id,
+		Comment: p.comment,
+		Created: p.created.Unix(),
+		Size:    imageSize,
+	}
 	h.Tags, _ = ledger.ImageTags(id, e.names(id))
 	return []image.HistoryResponseItem{h}, nil
 }
@@ -229,12 +275,14 @@ func (e *Engine) TagImage(_ context.Context, ref, name string) error {
 	if err != nil {
 		return err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	id, err := e.findLocked(ref)
 	if err != nil {
 		return err
 	}
+
 	e.name(tag.String(), id)
 	e.ledger.ReportImage(id, reference.FamiliarString(tag), "tag", e.picture(id).config.Labels)
 	return nil
@@ -248,21 +296,26 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 	if err != nil {
 		return nil, err
 	}
+
 	byID := strings.HasPrefix(strings.TrimPrefix(id, "sha256:"), strings.TrimPrefix(ref, "sha256:"))
 	plan, err := ledger.PlanRemoval(ref, id, !byID, e.names(id), e.users()[id], force)
 	if err != nil {
 		return nil, err
 	}
+
 	if plan.Keep {
 		e.local[ledger.Dangling+id] = id
 	}
+
 	out := []image.DeleteResponse{}
 	for _, name := range plan.Drop {
 		e.dropName(name, id, &out)
 	}
+
 	if !plan.Last || plan.Keep {
 		return out, nil
 	}
+
 	return append(out, e.deleted(id)), nil
 }
 
@@ -288,12 +341,14 @@ func (e *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 	if err != nil {
 		return nil, err
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var all []ledger.ImageName
 	for name, id := range e.local {
 		all = append(all, ledger.ImageName{Name: name, ID: id})
 	}
+
 	r := &image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
 	drop := ledger.PlanPrune(all, e.users(), danglingOnly, func(n ledger.ImageName) bool { return pass(e.facts(n.ID)) })
 	for _, n := range drop {
@@ -303,6 +358,7 @@ func (e *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 			r.ImagesDeleted = append(r.ImagesDeleted, e.deleted(n.ID))
 		}
 	}
+
 	e.ledger.ReportImagePrune(r.SpaceReclaimed)
 	return r, nil
 }

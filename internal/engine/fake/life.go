@@ -19,11 +19,13 @@ func (e *Engine) change(ctx context.Context, name, action string, to func(*ledge
 		return err
 	}
 	defer unlock()
+
 	n, err := to(c)
 	if err == nil {
 		e.ledger.Put(n, ledger.Action{Name: action})
 		e.watchHealth(n)
 	}
+
 	return err
 }
 
@@ -44,18 +46,22 @@ func (e *Engine) Rename(ctx context.Context, name, to string) error {
 		return err
 	}
 	defer unlock()
+
 	err = e.ledger.Rename(c, to, func(*ledger.Container) error { return nil })
 	if err != nil || !c.Running() || !e.usesSandbox(c) {
 		return err
 	}
+
 	n, err := e.ledger.Find(c.ID)
 	if err != nil {
 		return err
 	}
+
 	a, err := n.Attachment()
 	if err == nil {
 		_, err = e.Sandboxes.Attach(ctx, n.ID, a)
 	}
+
 	return err
 }
 
@@ -73,6 +79,7 @@ func (e *Engine) Top(_ context.Context, name string, _ []string) (*container.Top
 	if err != nil {
 		return nil, err
 	}
+
 	return &container.TopResponse{Titles: []string{"UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"},
 		Processes: [][]string{{"root", strconv.Itoa(c.State.Pid), "1", "0", "00:00", "?", "00:00:00", strings.Join(c.Argv(), " ")}}}, nil
 }
@@ -83,6 +90,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	if err != nil {
 		return nil, err
 	}
+
 	s := &container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: "linux"}
 	if c.Running() {
 		now := time.Now()
@@ -92,10 +100,12 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		if c.HostConfig.Memory > 0 {
 			s.MemoryStats.Limit = uint64(c.HostConfig.Memory)
 		}
+
 		s.CPUStats.OnlineCPUs = 1
 		s.CPUStats.CPUUsage.TotalUsage = uint64(now.Sub(c.State.StartedAt))
 		s.CPUStats.SystemUsage = uint64(now.UnixNano())
 	}
+
 	return s, nil
 }
 
@@ -118,6 +128,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 	if err != nil {
 		return r, err
 	}
+
 	for _, c := range list {
 		if err := e.Remove(ctx, c.ID, false); err == nil {
 			r.ContainersDeleted = append(r.ContainersDeleted, c.ID)
@@ -125,6 +136,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 			return r, err
 		}
 	}
+
 	e.ledger.ReportPrune("0")
 	return r, nil
 }

@@ -76,14 +76,17 @@ func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledg
 		if !c.Running() || !e.usesSandbox(c) {
 			return n, nil
 		}
+
 		a, err := n.Attachment()
 		if err != nil {
 			return nil, err
 		}
+
 		sandbox, err := e.Sandboxes.Attach(ctx, n.ID, a)
 		if err != nil {
 			return nil, err
 		}
+
 		return n.Placed(sandbox), nil
 	}
 }

@@ -30,6 +30,7 @@ func (e *Engine) offered(n reference.Named, auth *registry.AuthConfig) (string, 
 			return "", err
 		}
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.failPulls != nil {
@@ -38,14 +39,17 @@ func (e *Engine) offered(n reference.Named, auth *registry.AuthConfig) (string, 
 	if id, ok := e.remote[n.String()]; ok {
 		return id, nil
 	}
+
 	for name, id := range e.remote {
 		if id == idOf(n) && strings.HasPrefix(name, n.Name()) {
 			return id, nil
 		}
 	}
+
 	if e.AnyImage {
 		return idOf(n), nil
 	}
+
 	return "", ledger.Errorf(errdefs.ErrNotFound, "manifest for %s not found: manifest unknown", reference.FamiliarString(n))
 }
 
@@ -55,15 +59,18 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 	if err != nil {
 		return err
 	}
+
 	if report == nil {
 		report = func(jsonstream.Message) {}
 	}
+
 	if p := o.Platform; p != nil && (p.OS != platform.OS || p.Architecture != platform.Architecture) {
 		return ledger.Errorf(errdefs.ErrNotFound, "no matching manifest for %s/%s in the manifest list entries", p.OS, p.Architecture)
 	}
 	if !o.AllTags {
 		return e.pullOne(ctx, n, o.Auth, report)
 	}
+
 	e.mu.Lock()
 	var tags []string
 	for name := range e.remote {
@@ -72,6 +79,7 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 		}
 	}
 	e.mu.Unlock()
+
 	slices.Sort(tags)
 	for _, name := range tags {
 		n, err := reference.ParseNormalizedNamed(name)
@@ -82,6 +90,7 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -93,14 +102,17 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 		report(jsonstream.Message{Status: "Status: Image is up to date for " + familiar})
 		return nil
 	}
+
 	id, err := e.offered(n, auth)
 	if err != nil {
 		return err
 	}
+
 	tag := id
 	if t, ok := n.(reference.Tagged); ok {
 		tag = t.Tag()
 	}
+
 	report(jsonstream.Message{ID: tag, Status: "Pulling from " + reference.Path(n)})
 	e.mu.Lock()
 	same := e.local[n.String()] == id
@@ -109,10 +121,18 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 	if !same {
 		layer := layerOf(id)
 		report(jsonstream.Message{ID: layer, Status: "Pulling fs layer"})
-		report(jsonstream.Message{ID: layer, Status: "Downloading", Progress: &jsonstream.Progress{Current: 1, Total: 1}})
+		report(jsonstream.Message{
+			ID:     layer,
+			Status: "Downloading",
+			Progress: &jsonstream.Progress{
+				Current: 1,
+				Total:   1,
+			},
+		})
 		if err := pause(ctx, e.PullTime); err != nil {
 			return err
 		}
+
 		report(jsonstream.Message{ID: layer, Status: "Download complete"})
 		report(jsonstream.Message{ID: layer, Status: "Pull complete"})
 		e.mu.Lock()
@@ -120,6 +140,7 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 		e.mu.Unlock()
 		status = "Downloaded newer image for "
 	}
+
 	e.ledger.ReportImage(familiar, reference.FamiliarName(n), "pull", nil)
 	report(jsonstream.Message{Status: "Digest: " + id})
 	report(jsonstream.Message{Status: "Status: " + status + familiar})
@@ -134,9 +155,11 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 	if err != nil {
 		return err
 	}
+
 	if report == nil {
 		report = func(jsonstream.Message) {}
 	}
+
 	report(jsonstream.Message{Status: "The push refers to repository [" + n.Name() + "]"})
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -148,32 +171,39 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 				names = append(names, name)
 			}
 		}
+
 		if len(names) == 0 {
 			return ledger.Errorf(errdefs.ErrNotFound, "An image does not exist locally with the tag: %s", reference.FamiliarName(n))
 		}
 	}
+
 	for _, name := range names {
 		id, ok := e.local[name]
 		if !ok {
 			return ledger.Errorf(errdefs.ErrNotFound, "tag does not exist: %s", ledger.FamiliarImage(name))
 		}
+
 		status := "Pushed"
 		for _, other := range e.remote {
 			if other == id {
 				status = "Layer already exists"
 			}
 		}
+
 		e.remote[name] = id
 		report(jsonstream.Message{ID: layerOf(id), Status: status})
 		r, err := reference.ParseNormalizedNamed(name)
 		if err != nil {
 			return err
 		}
+
 		if t, ok := r.(reference.Tagged); ok {
 			report(jsonstream.Message{Status: fmt.Sprintf("%s: digest: %s size: 1", t.Tag(), id)})
 		}
+
 		e.ledger.ReportImage(reference.FamiliarString(r), reference.FamiliarName(r), "push", nil)
 	}
+
 	return nil
 }
 
@@ -183,10 +213,12 @@ func (e *Engine) Distribution(_ context.Context, ref string, auth *registry.Auth
 	if err != nil {
 		return nil, err
 	}
+
 	id, err := e.offered(n, auth)
 	if err != nil {
 		return nil, err
 	}
+
 	return &registry.DistributionInspect{
 		Descriptor: ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: digest.Digest(id), Size: 1},
 		Platforms:  []ocispec.Platform{platform},
@@ -208,6 +240,7 @@ func (e *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	names := []string{}
 	for line := range strings.Lines(string(b)) {
 		name, id, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -215,15 +248,18 @@ func (e *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 		if err != nil {
 			return names, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 		}
+
 		if id == "" {
 			id = idOf(n)
 		}
+
 		e.mu.Lock()
 		e.name(n.String(), id)
 		e.mu.Unlock()
 		names = append(names, reference.FamiliarString(n))
 		e.ledger.ReportImage(id, id, "load", nil)
 	}
+
 	return names, nil
 }
 
@@ -237,14 +273,18 @@ func (e *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w 
 		if err != nil {
 			return err
 		}
+
 		ids = append(ids, id)
 	}
+
 	for i, id := range ids {
 		if _, err := fmt.Fprintf(w, "%s %s\n", refs[i], id); err != nil {
 			return err
 		}
+
 		e.ledger.ReportImage(id, id, "save", nil)
 	}
+
 	return nil
 }
 
@@ -254,22 +294,27 @@ func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 	if err != nil {
 		return "", err
 	}
+
 	name := ""
 	if o.Name != "" {
 		n, err := ledger.ParseImageTag(o.Name)
 		if err != nil {
 			return "", err
 		}
+
 		name = n.String()
 	}
+
 	b, err := io.ReadAll(r)
 	if err != nil {
 		return "", err
 	}
+
 	id := fmt.Sprintf("sha256:%x", sha256.Sum256(fmt.Append(b, o.Changes, o.Message)))
 	if name == "" {
 		name = ledger.Dangling + id
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	p := e.picture(id)
@@ -278,6 +323,7 @@ func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 	if shown := ledger.FamiliarImage(name); shown != "" {
 		e.ledger.ReportImage(id, shown, "tag", config.Labels)
 	}
+
 	e.ledger.ReportImage(id, id, "import", config.Labels)
 	return id, nil
 }
@@ -290,17 +336,22 @@ func (e *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*sys
 		if err != nil {
 			return nil, err
 		}
+
 		u.ContainerUsage = ledger.ContainerUsage(list)
 	}
+
 	if o.Images {
 		list, err := e.Images(ctx, engine.ImageListOptions{SharedSize: true})
 		if err != nil {
 			return nil, err
 		}
+
 		u.ImageUsage = ledger.ImageUsage(list, int64(len(list))*imageSize)
 	}
+
 	if o.Volumes {
 		u.VolumeUsage = e.volumes.Usage(ctx)
 	}
+
 	return u, ctx.Err()
 }

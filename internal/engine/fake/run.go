@@ -36,12 +36,14 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 		return err
 	}
 	defer unlock()
+
 	if c.State.Status == container.StatePaused {
 		return ledger.Errorf(errdefs.ErrConflict, "cannot start a paused container, try unpause instead")
 	}
 	if c.Active() {
 		return nil
 	}
+
 	return e.start(ctx, c, false)
 }
 
@@ -50,6 +52,7 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 	if err := pause(ctx, e.StartTime); err != nil {
 		return err
 	}
+
 	n := *c
 	n.State = c.Started(time.Now(), byPolicy)
 	e.mu.Lock()
@@ -57,12 +60,14 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 	if err == nil && len(c.Files) > 0 && e.files[c.ID] == nil {
 		err = ledger.FilesGone(c)
 	}
+
 	e.nextPid++
 	n.State.Pid = e.nextPid
 	e.mu.Unlock()
 	if err == nil {
 		err = e.ledger.CanJoin(c)
 	}
+
 	if err == nil && e.usesSandbox(c) {
 		var a engine.Attachment
 		var sandbox engine.Sandbox
@@ -74,8 +79,10 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 		} else {
 			n = *n.Placed(sandbox)
 		}
+
 		e.ledger.ReportEndpoints(c.ID, engine.Sandbox{}, n.State.Sandbox)
 	}
+
 	if err == nil {
 		err = e.volumes.Mount(ctx, c.ID, c.Mounts)
 	}
@@ -84,22 +91,27 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 			_ = e.Sandboxes.Detach(ctx, c.ID) // the start's error is the one to tell
 			e.ledger.ReportEndpoints(c.ID, n.State.Sandbox, engine.Sandbox{})
 		}
+
 		f := *c
 		if f.State.Status == container.StateRestarting {
 			f.State.Status = container.StateExited
 		}
+
 		f.State.Error, f.State.ExitCode = err.Error(), 128
 		if !errdefs.IsUnavailable(err) {
 			e.mu.Lock()
 			delete(e.files, c.ID)
 			e.mu.Unlock()
 		}
+
 		e.ledger.Put(&f)
 		if c.HostConfig.AutoRemove {
 			e.drop(c, true)
 		}
+
 		return err
 	}
+
 	e.ledger.Put(&n, ledger.Action{Name: "start"})
 	e.watchHealth(&n)
 	e.mu.Lock()
@@ -108,6 +120,7 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 		r = &run{grown: make(chan struct{})}
 		e.runs[c.ID] = r
 	}
+
 	r.steps, r.stubborn = steps(c.Argv()), false
 	r.input, r.noInput = nil, !c.Config.OpenStdin
 	r.begin++
@@ -125,6 +138,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -140,6 +154,7 @@ func steps(argv []string) []string {
 	for i := range list {
 		list[i] = strings.TrimSpace(list[i])
 	}
+
 	known := func(s string) bool {
 		verb, _, _ := strings.Cut(s, " ")
 		return slices.Contains([]string{"print", "warn", "sleep", "stubborn", "exit", "oom", "cat"}, verb)
@@ -147,6 +162,7 @@ func steps(argv []string) []string {
 	if !slices.ContainsFunc(list, known) {
 		return []string{"sleep"}
 	}
+
 	return list
 }
 
@@ -159,6 +175,7 @@ func (e *Engine) advance(id string, r *run, begin int) {
 			e.end(id, 0, false)
 			return
 		}
+
 		verb, arg, _ := strings.Cut(r.steps[0], " ")
 		r.steps = r.steps[1:]
 		switch verb {
@@ -174,6 +191,7 @@ func (e *Engine) advance(id string, r *run, begin int) {
 				close(r.grown)
 				r.grown = make(chan struct{})
 			}
+
 			if !r.noInput {
 				r.steps = append([]string{"cat"}, r.steps...)
 				e.mu.Unlock()
@@ -186,6 +204,7 @@ func (e *Engine) advance(id string, r *run, begin int) {
 				r.timer = time.AfterFunc(d, func() { e.advance(id, r, begin) })
 			}
 			e.mu.Unlock()
+
 			return
 		case "oom":
 			e.mu.Unlock()
@@ -210,10 +229,12 @@ func (e *Engine) end(id string, code int, oom bool) {
 		e.mu.Unlock()
 		return
 	}
+
 	r.begin++
 	if r.timer != nil {
 		r.timer.Stop()
 	}
+
 	e.watches.Stop(id)
 	n := ledger.Ended(c, code, time.Now(), oom)
 	delete(e.files, id)
@@ -224,11 +245,13 @@ func (e *Engine) end(id string, code int, oom bool) {
 		r.timer = time.AfterFunc(n.State.Backoff, func() { e.again(n) })
 	}
 	e.mu.Unlock()
+
 	_ = e.volumes.Unmount(id, c.Mounts) // in memory it cannot fail
 	if c.State.Sandbox.NetNS != "" {
 		_ = e.Sandboxes.Detach(context.Background(), id)
 		e.ledger.ReportEndpoints(id, c.State.Sandbox, engine.Sandbox{})
 	}
+
 	if c.HostConfig.AutoRemove && !c.State.Keep {
 		e.drop(c, true)
 	}
@@ -258,6 +281,7 @@ func (e *Engine) drop(c *ledger.Container, volumes bool) {
 		if r.timer != nil {
 			r.timer.Stop()
 		}
+
 		delete(e.runs, c.ID)
 		r.begin += 2 // whoever waits for a start or an end has it
 		close(r.grown)
@@ -298,6 +322,7 @@ func (e *Engine) signal(c *ledger.Container, n int) {
 			}
 		}
 	}
+
 	if !ignored {
 		e.end(c.ID, 128+n, false)
 	}
@@ -324,19 +349,23 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 		return err
 	}
 	defer unlock()
+
 	if c.Active() && !force {
 		return ledger.Running(c)
 	}
+
 	if c.Running() {
 		h := ledger.Halted(c)
 		e.ledger.Put(h)
 		e.signal(h, 9)
 	}
+
 	if e.usesSandbox(c) {
 		if err := e.Sandboxes.Detach(ctx, c.ID); err != nil {
 			return err
 		}
 	}
+
 	e.drop(c, volumes)
 	return nil
 }

@@ -25,32 +25,39 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	if err != nil {
 		return err
 	}
+
 	keys, err := escape.Parse(o.DetachKeys)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Invalid detach keys (%s) provided", o.DetachKeys)
 	}
+
 	e.mu.Lock()
 	r := e.runs[c.ID]
 	if r == nil {
 		r = &run{grown: make(chan struct{})}
 		e.runs[c.ID] = r
 	}
+
 	next, last := len(r.log), r.begin
 	if o.Logs {
 		next = 0
 	}
+
 	if now, err := e.ledger.Find(c.ID); err == nil && !now.Running() {
 		last++ // it starts first
 	}
 	e.mu.Unlock()
+
 	s, err := o.Open()
 	if err != nil {
 		return err
 	}
+
 	left := make(chan error, 1)
 	if o.Stdin && s.Stdin != nil {
 		go func() { left <- e.input(c, r, s.Stdin, keys) }()
 	}
+
 	for {
 		e.mu.Lock()
 		lines, grown, ended := slices.Clone(r.log[next:]), r.grown, r.begin > last
@@ -65,15 +72,18 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 				return nil // the client has gone
 			}
 		}
+
 		if ended || !o.Stream {
 			return nil
 		}
+
 		select {
 		case <-grown:
 		case err := <-left:
 			if left = nil; err == nil {
 				e.ledger.Report(c, "detach", nil)
 			}
+
 			if !errors.Is(err, errOver) {
 				return nil
 			}
@@ -90,6 +100,7 @@ func (e *Engine) input(c *ledger.Container, r *run, from io.Reader, keys []byte)
 	if c.Config.Tty {
 		from = escape.NewReader(from, keys)
 	}
+
 	buf := make([]byte, 4096)
 	for {
 		n, err := from.Read(buf)
@@ -102,6 +113,7 @@ func (e *Engine) input(c *ledger.Container, r *run, from io.Reader, keys []byte)
 		if cats {
 			e.advance(c.ID, r, begin)
 		}
+
 		switch {
 		case errors.Is(err, escape.ErrDetached):
 			return nil
@@ -156,15 +168,18 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	if err != nil {
 		return err
 	}
+
 	s, err := ex.Open(e.ledger, o)
 	if err != nil {
 		return err
 	}
+
 	if strings.HasPrefix(ex.Request.Cmd[0], "missing") {
 		ex.Failed(127)
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "OCI runtime exec failed: exec failed: unable to start container process: "+
 			"exec: %q: executable file not found in $PATH: unknown", ex.Request.Cmd[0])
 	}
+
 	ex.Started(1000)
 	ended := make(chan error, 1)
 	go func() {
@@ -173,11 +188,13 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 		if errors.Is(err, escape.ErrDetached) {
 			e.ledger.Report(ex.Container, "exec_detach", map[string]string{"execID": ex.ID})
 		}
+
 		ended <- nil
 	}()
 	if o.Detach {
 		return nil
 	}
+
 	select {
 	case err := <-ended:
 		return err
@@ -204,10 +221,12 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 			if s.Stdin == nil {
 				continue
 			}
+
 			from := s.Stdin
 			if ex.Request.Tty {
 				from = escape.NewReader(from, ex.Keys)
 			}
+
 			var all bytes.Buffer
 			_, err = all.ReadFrom(from)
 			say(s.Stdout, all.Bytes())
@@ -219,15 +238,18 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 			if d, err := time.ParseDuration(arg); err == nil {
 				sctx, cancel = context.WithTimeout(ctx, d)
 			}
+
 			gone, werr := e.ledger.Wait(sctx, ex.Container.ID, container.WaitConditionNotRunning)
 			if werr == nil {
 				werr = (<-gone).Err
 			}
+
 			cancel()
 			if werr == nil || ctx.Err() != nil {
 				return 137, err // with its container
 			}
 		}
 	}
+
 	return 0, err
 }

@@ -44,7 +44,14 @@ func Of(c *container.Config) *Check {
 	if h == nil || len(h.Test) < 2 {
 		return nil
 	}
-	k := &Check{Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod, StartInterval: h.StartInterval, Retries: h.Retries}
+
+	k := &Check{
+		Interval:      h.Interval,
+		Timeout:       h.Timeout,
+		StartPeriod:   h.StartPeriod,
+		StartInterval: h.StartInterval,
+		Retries:       h.Retries,
+	}
 	switch h.Test[0] {
 	case "CMD":
 		k.Command = h.Test[1:]
@@ -53,10 +60,12 @@ func Of(c *container.Config) *Check {
 		if len(shell) == 0 {
 			shell = []string{"/bin/sh", "-c"}
 		}
+
 		k.Command = slices.Concat(shell, h.Test[1:])
 	default: // NONE, and what nobody knows
 		return nil
 	}
+
 	def(&k.Interval, defaultInterval)
 	def(&k.Timeout, defaultTimeout)
 	def(&k.StartInterval, defaultStartInterval)
@@ -76,6 +85,7 @@ func Validate(h *container.HealthConfig) error {
 	if h == nil {
 		return nil
 	}
+
 	bad := func(format string, args ...any) error {
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 	}
@@ -87,12 +97,14 @@ func Validate(h *container.HealthConfig) error {
 			return bad("%s in Healthcheck cannot be less than %s", d.name, shortest)
 		}
 	}
+
 	if h.Retries < 0 {
 		return bad("Retries in Healthcheck cannot be negative")
 	}
 	if len(h.Test) == 1 && (h.Test[0] == "CMD" || h.Test[0] == "CMD-SHELL") {
 		return bad("Test in Healthcheck has no command after %s", h.Test[0])
 	}
+
 	return nil
 }
 
@@ -103,12 +115,15 @@ func Merged(own, image *container.HealthConfig) *container.HealthConfig {
 		if own == nil {
 			return image
 		}
+
 		return own
 	}
+
 	m := *own
 	if len(m.Test) == 0 {
 		m.Test = image.Test
 	}
+
 	def(&m.Interval, image.Interval)
 	def(&m.Timeout, image.Timeout)
 	def(&m.StartPeriod, image.StartPeriod)
@@ -154,5 +169,6 @@ func (k *Check) Judge(h *container.Health, r *container.HealthcheckResult, start
 			n.Status = container.Unhealthy
 		}
 	}
+
 	return n
 }

@@ -27,11 +27,43 @@ func TestOf(t *testing.T) {
 		{"unknown kind", container.Config{Healthcheck: &container.HealthConfig{Test: []string{"HTTP", "/"}}}, nil},
 		{"no command", container.Config{Healthcheck: &container.HealthConfig{Test: []string{"CMD"}}}, nil},
 		{"defaults", container.Config{Healthcheck: &container.HealthConfig{Test: []string{"CMD", "a", "b"}}},
-			&Check{Command: []string{"a", "b"}, Interval: 30 * time.Second, Timeout: 30 * time.Second, StartInterval: 5 * time.Second, Retries: 3}},
-		{"shell", container.Config{Healthcheck: &container.HealthConfig{Test: []string{"CMD-SHELL", "a b"}, Interval: 1e6, Timeout: 2e6, StartPeriod: 3e6, StartInterval: 4e6, Retries: 5}},
-			&Check{Command: []string{"/bin/sh", "-c", "a b"}, Interval: 1e6, Timeout: 2e6, StartPeriod: 3e6, StartInterval: 4e6, Retries: 5}},
-		{"the image's shell", container.Config{Shell: []string{"/bin/ash", "-ec"}, Healthcheck: &container.HealthConfig{Test: []string{"CMD-SHELL", "a"}, Retries: 1}},
-			&Check{Command: []string{"/bin/ash", "-ec", "a"}, Interval: 30 * time.Second, Timeout: 30 * time.Second, StartInterval: 5 * time.Second, Retries: 1}},
+			&Check{
+				Command:       []string{"a", "b"},
+				Interval:      30 * time.Second,
+				Timeout:       30 * time.Second,
+				StartInterval: 5 * time.Second,
+				Retries:       3,
+			}},
+		{"shell", container.Config{Healthcheck: &container.HealthConfig{
+			Test:          []string{"CMD-SHELL", "a b"},
+			Interval:      1e6,
+			Timeout:       2e6,
+			StartPeriod:   3e6,
+			StartInterval: 4e6,
+			Retries:       5,
+		}},
+			&Check{
+				Command:       []string{"/bin/sh", "-c", "a b"},
+				Interval:      1e6,
+				Timeout:       2e6,
+				StartPeriod:   3e6,
+				StartInterval: 4e6,
+				Retries:       5,
+			}},
+		{"the image's shell", container.Config{
+			Shell: []string{"/bin/ash", "-ec"},
+			Healthcheck: &container.HealthConfig{
+				Test:    []string{"CMD-SHELL", "a"},
+				Retries: 1,
+			},
+		},
+			&Check{
+				Command:       []string{"/bin/ash", "-ec", "a"},
+				Interval:      30 * time.Second,
+				Timeout:       30 * time.Second,
+				StartInterval: 5 * time.Second,
+				Retries:       1,
+			}},
 	} {
 		if d := cmp.Diff(tc.want, Of(&tc.cfg)); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tc.name, d)
@@ -40,7 +72,14 @@ func TestOf(t *testing.T) {
 }
 
 func TestMerged(t *testing.T) {
-	image := &container.HealthConfig{Test: []string{"CMD", "i"}, Interval: 1, Timeout: 2, StartPeriod: 3, StartInterval: 4, Retries: 5}
+	image := &container.HealthConfig{
+		Test:          []string{"CMD", "i"},
+		Interval:      1,
+		Timeout:       2,
+		StartPeriod:   3,
+		StartInterval: 4,
+		Retries:       5,
+	}
 	for _, tc := range []struct {
 		name       string
 		own, image *container.HealthConfig
@@ -49,8 +88,25 @@ func TestMerged(t *testing.T) {
 		{"nothing", nil, nil, nil},
 		{"the image's", nil, image, image},
 		{"its own", image, nil, image},
-		{"another command", &container.HealthConfig{Test: []string{"NONE"}}, image, &container.HealthConfig{Test: []string{"NONE"}, Interval: 1, Timeout: 2, StartPeriod: 3, StartInterval: 4, Retries: 5}},
-		{"other times", &container.HealthConfig{Interval: 9, Retries: 9}, image, &container.HealthConfig{Test: []string{"CMD", "i"}, Interval: 9, Timeout: 2, StartPeriod: 3, StartInterval: 4, Retries: 9}},
+		{"another command", &container.HealthConfig{Test: []string{"NONE"}}, image, &container.HealthConfig{
+			Test:          []string{"NONE"},
+			Interval:      1,
+			Timeout:       2,
+			StartPeriod:   3,
+			StartInterval: 4,
+			Retries:       5,
+		}},
+		{"other times", &container.HealthConfig{
+			Interval: 9,
+			Retries:  9,
+		}, image, &container.HealthConfig{
+			Test:          []string{"CMD", "i"},
+			Interval:      9,
+			Timeout:       2,
+			StartPeriod:   3,
+			StartInterval: 4,
+			Retries:       9,
+		}},
 	} {
 		if d := cmp.Diff(tc.want, Merged(tc.own, tc.image)); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tc.name, d)
@@ -117,13 +173,19 @@ func watch(t *testing.T, k *Check, p *probes, d time.Duration) []string {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	var all Watches
-	all.Start(ctx, "c", Watch{Check: k, Started: time.Now(), Health: k.Begin(nil), Probe: p.run, Publish: func(_ context.Context, h *container.Health) {
-		r := h.Log[len(h.Log)-1]
-		got = append(got, fmt.Sprintf("%s %d %d %s", h.Status, h.FailingStreak, r.ExitCode, r.Output))
-		if len(h.Log) > maxLog {
-			t.Errorf("%d results are kept", len(h.Log))
-		}
-	}})
+	all.Start(ctx, "c", Watch{
+		Check:   k,
+		Started: time.Now(),
+		Health:  k.Begin(nil),
+		Probe:   p.run,
+		Publish: func(_ context.Context, h *container.Health) {
+			r := h.Log[len(h.Log)-1]
+			got = append(got, fmt.Sprintf("%s %d %d %s", h.Status, h.FailingStreak, r.ExitCode, r.Output))
+			if len(h.Log) > maxLog {
+				t.Errorf("%d results are kept", len(h.Log))
+			}
+		},
+	})
 	<-ctx.Done()
 	all.Settle(time.Hour)
 	synctest.Wait()
@@ -132,8 +194,19 @@ func watch(t *testing.T, k *Check, p *probes, d time.Duration) []string {
 
 func TestWatch(t *testing.T) {
 	const s = time.Second
-	every := &Check{Interval: 10 * s, Timeout: 3 * s, StartInterval: 2 * s, Retries: 2}
-	period := &Check{Interval: 10 * s, Timeout: 3 * s, StartPeriod: 5 * s, StartInterval: 2 * s, Retries: 2}
+	every := &Check{
+		Interval:      10 * s,
+		Timeout:       3 * s,
+		StartInterval: 2 * s,
+		Retries:       2,
+	}
+	period := &Check{
+		Interval:      10 * s,
+		Timeout:       3 * s,
+		StartPeriod:   5 * s,
+		StartInterval: 2 * s,
+		Retries:       2,
+	}
 	for _, tc := range []struct {
 		name  string
 		k     *Check
@@ -167,6 +240,7 @@ func TestWatch(t *testing.T) {
 					return 0, errors.New("what is too much is to be swallowed")
 				}
 			}
+
 			return 0, nil
 		}, ends(0)}, []string{"healthy 0 0 " + strings.Repeat("\x00", 4096) + "...", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "},
 			[]time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
@@ -178,6 +252,7 @@ func TestWatch(t *testing.T) {
 				if d := cmp.Diff(tc.want, got); d != "" {
 					t.Errorf("published (-want +got):\n%s", d)
 				}
+
 				if d := cmp.Diff(tc.began, p.began); d != "" {
 					t.Errorf("probed at (-want +got):\n%s", d)
 				}
@@ -192,8 +267,17 @@ func TestStop(t *testing.T) {
 		var w Watches
 		var got []string
 		c := func(name string, p Probe) Watch {
-			return Watch{Check: &Check{Interval: time.Second, Timeout: time.Hour, Retries: 1}, Started: time.Now(), Health: &container.Health{}, Probe: p,
-				Publish: func(context.Context, *container.Health) { got = append(got, name) }}
+			return Watch{
+				Check: &Check{
+					Interval: time.Second,
+					Timeout:  time.Hour,
+					Retries:  1,
+				},
+				Started: time.Now(),
+				Health:  &container.Health{},
+				Probe:   p,
+				Publish: func(context.Context, *container.Health) { got = append(got, name) },
+			}
 		}
 		killed := 0
 		w.Start(t.Context(), "a", c("a", func(ctx context.Context, _ io.Writer, running func()) (int, error) {
@@ -208,6 +292,7 @@ func TestStop(t *testing.T) {
 		if killed != 1 {
 			t.Error("the probe of the watch before runs on")
 		}
+
 		time.Sleep(2500 * time.Millisecond)
 		w.Stop("a")
 		w.Stop("nobody")
@@ -218,6 +303,7 @@ func TestStop(t *testing.T) {
 		if d := cmp.Diff([]string{"again", "again"}, got); d != "" {
 			t.Error(d)
 		}
+
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
 		w.Start(over, "c", c("c", ends(0)))

@@ -53,10 +53,12 @@ func (w *Watch) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		r := w.once(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+
 		w.Health = w.Check.Judge(w.Health, r, w.Started)
 		w.Publish(ctx, w.Health)
 		t.Reset(w.Check.Delay(w.Health.Status, time.Since(w.Started)))
@@ -76,6 +78,7 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 			return r
 		}
 	}
+
 	pctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out, done, begun := &output{}, make(chan outcome, 1), make(chan struct{})
@@ -97,6 +100,7 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 			} else {
 				r.ExitCode, r.Output = o.code, out.String()
 			}
+
 			return r
 		case <-limit.C:
 			cancel()
@@ -105,10 +109,12 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 				r.Output = fmt.Sprintf("the health check did not start within %s", startTime)
 				return r
 			}
+
 			r.Output = fmt.Sprintf("Health check exceeded timeout (%v)", w.Check.Timeout)
 			if s := out.String(); s != "" {
 				r.Output += ": " + s
 			}
+
 			return r
 		case <-ctx.Done():
 			w.await(done)
@@ -144,6 +150,7 @@ func (o *output) Write(p []byte) (int, error) {
 		o.b.Write(p[:room])
 		return len(p), nil
 	}
+
 	return o.b.Write(p)
 }
 
@@ -170,13 +177,16 @@ func (w *Watches) Start(ctx context.Context, id string, c Watch) {
 	if stop := w.stop[id]; stop != nil {
 		stop()
 	}
+
 	if ctx.Err() != nil {
 		return
 	}
+
 	ctx, stop := context.WithCancel(ctx)
 	if w.stop == nil {
 		w.stop = map[string]context.CancelFunc{}
 	}
+
 	w.stop[id] = stop
 	w.running.Go(func() { c.run(ctx) })
 }

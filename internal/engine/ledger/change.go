@@ -27,6 +27,7 @@ func Paused(c *Container) (*Container, error) {
 	if err := NotRunning(c); err != nil {
 		return nil, err
 	}
+
 	n := *c
 	n.State.Status = container.StatePaused
 	return &n, nil
@@ -52,14 +53,17 @@ func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) er
 	case c.Name:
 		return Errorf(errdefs.ErrInvalidArgument, "Renaming a container with the same name as its current name")
 	}
+
 	to, err := l.Reserve(to, c.ID)
 	if err != nil {
 		class := error(errdefs.ErrConflict)
 		if errdefs.IsInvalidArgument(err) {
 			class = errdefs.ErrInvalidArgument
 		}
+
 		return Errorf(class, "Error when allocating new name: %s", err)
 	}
+
 	n := *c
 	n.Name = to
 	drop := to
@@ -67,11 +71,13 @@ func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) er
 		drop = c.Name
 		l.Put(&n, Action{Name: "rename", Attributes: map[string]string{"oldName": "/" + c.Name}})
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.names[drop] == c.ID {
 		delete(l.names, drop)
 	}
+
 	return err
 }
 
@@ -83,13 +89,16 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	if err := container.ValidateRestartPolicy(u.RestartPolicy); err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
+
 	h := *c.HostConfig
 	if u.RestartPolicy.Name != "" {
 		if h.AutoRemove && !u.RestartPolicy.IsNone() {
 			return nil, refuse(errdefs.ErrConflict, "Restart policy cannot be updated because AutoRemove is enabled for the container")
 		}
+
 		h.RestartPolicy = u.RestartPolicy
 	}
+
 	switch {
 	case u.NanoCPUs != 0 && h.CPUPeriod > 0:
 		return nil, refuse(errdefs.ErrConflict, "Nano CPUs cannot be updated as CPU Period has already been set")
@@ -102,6 +111,7 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	case u.Memory != 0 && u.MemorySwap == 0 && h.MemorySwap > 0 && u.Memory > h.MemorySwap:
 		return nil, refuse(errdefs.ErrConflict, "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time")
 	}
+
 	set(&h.CPUShares, u.CPUShares)
 	set(&h.NanoCPUs, u.NanoCPUs)
 	set(&h.CPUPeriod, u.CPUPeriod)
@@ -135,31 +145,37 @@ func (l *Ledger) Prunable(filters map[string][]string, now time.Time) ([]*Contai
 			if len(values) != 1 {
 				return nil, Errorf(errdefs.ErrInvalidArgument, "more than one until filter specified")
 			}
+
 			t, err := parseUntil(values[0], now)
 			if err != nil {
 				return nil, err
 			}
+
 			until = t
 		default:
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", key)
 		}
 	}
+
 	var list []*Container
 next:
 	for _, c := range l.All() {
 		if c.Active() || c.Created.After(until) {
 			continue
 		}
+
 		for _, v := range filters["label"] {
 			if !MatchLabel(c.Config.Labels, v) {
 				continue next
 			}
 		}
+
 		for _, v := range filters["label!"] {
 			if MatchLabel(c.Config.Labels, v) {
 				continue next
 			}
 		}
+
 		list = append(list, c)
 	}
 	return list, nil

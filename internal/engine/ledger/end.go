@@ -28,17 +28,21 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 	if err != nil {
 		return err
 	}
+
 	signal, grace, err := StopSettings(c, o)
 	if err != nil {
 		return err
 	}
+
 	waited := c.State.Status == container.StateRestarting
 	if c, err = l.halt(ctx, c, by); err != nil || !c.Running() {
 		if err == nil && waited {
 			l.Report(c, "stop", nil)
 		}
+
 		return err
 	}
+
 	// Waiting begins before the signal, and without the container's lock, which its end takes.
 	wctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -49,12 +53,14 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 	if err := by.Signal(ctx, c, signal); err != nil {
 		return err
 	}
+
 	var deadline <-chan time.Time
 	if grace >= 0 {
 		t := time.NewTimer(grace)
 		defer t.Stop()
 		deadline = t.C
 	}
+
 	select {
 	case r := <-done:
 		if r.Err != nil {
@@ -68,9 +74,11 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 			return err
 		}
 	}
+
 	if n, err := l.Find(c.ID); err == nil {
 		l.Report(n, "stop", nil)
 	}
+
 	return nil
 }
 
@@ -79,10 +87,12 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 	if signal == "" {
 		signal = "SIGKILL"
 	}
+
 	s, err := ParseSignal(signal)
 	if err != nil {
 		return err
 	}
+
 	c, err := l.Find(name)
 	if err != nil {
 		return err
@@ -90,14 +100,17 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 	if !c.Active() {
 		return Errorf(errdefs.ErrConflict, "cannot kill container: %s: container %s is not running", name, c.ID)
 	}
+
 	if Ends(c, s) {
 		if c, err = l.halt(ctx, c, by); err != nil || !c.Running() {
 			return err
 		}
 	}
+
 	if s != unix.SIGKILL {
 		return by.Signal(ctx, c, s)
 	}
+
 	// Docker returns from a SIGKILL when the container is gone.
 	done, err := l.Wait(ctx, c.ID, container.WaitConditionNotRunning)
 	if err != nil {
@@ -106,6 +119,7 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 	if err := by.Signal(ctx, c, s); err != nil {
 		return err
 	}
+
 	return awaitKilled(c, done)
 }
 
@@ -126,20 +140,24 @@ func (l *Ledger) halt(ctx context.Context, c *Container, by Ending) (*Container,
 	if !c.Active() || c.HostConfig.RestartPolicy.IsNone() {
 		return c, nil
 	}
+
 	c, unlock, err := l.Lock(ctx, c.ID)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	if !c.Active() {
 		return c, nil
 	}
+
 	n := Halted(c)
 	if by.Save != nil {
 		if err := by.Save(ctx, n); err != nil {
 			return nil, err
 		}
 	}
+
 	l.Put(n)
 	return n, nil
 }
@@ -150,11 +168,13 @@ func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, 
 	if err != nil {
 		return err
 	}
+
 	if c.HostConfig.AutoRemove && c.Running() {
 		n := *c
 		n.State.Keep = true
 		l.Put(&n)
 	}
+
 	unlock()
 	if err := e.Stop(ctx, c.ID, o); err != nil {
 		return err
@@ -162,8 +182,10 @@ func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, 
 	if err := e.Start(ctx, c.ID); err != nil {
 		return err
 	}
+
 	if c, err := l.Find(c.ID); err == nil {
 		l.Report(c, "restart", nil)
 	}
+
 	return nil
 }

@@ -23,11 +23,14 @@ func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
 		if !validInterface.MatchString(name) || name == "lo" {
 			return fmt.Errorf("invalid interface name: %q", name)
 		}
+
 		r.Interface = name
 	}
+
 	if o[optionSysctls] == "" {
 		return nil
 	}
+
 	r.Sysctls = map[string]string{}
 	for s := range strings.SplitSeq(o[optionSysctls], ",") {
 		name, value, ok := strings.Cut(s, "=")
@@ -36,7 +39,9 @@ func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
 		if !ok || strings.Contains(name, "/") || len(f) != 5 || f[0] != "net" || f[1] != "ipv4" && f[1] != "ipv6" && f[1] != "mpls" || !strings.EqualFold(f[3], "IFNAME") {
 			return fmt.Errorf("unrecognised network interface sysctl '%s'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'", s)
 		}
+
 		r.Sysctls[strings.Join([]string{f[0], f[1], f[2], engine.IFNAME, f[4]}, "/")] = value
 	}
+
 	return nil
 }

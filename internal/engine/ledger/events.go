@@ -59,6 +59,7 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 			case <-ctx.Done():
 				return
 			}
+
 			s.mu.Lock()
 			batch, over := s.queue, s.over
 			s.queue = nil
@@ -70,6 +71,7 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 					return
 				}
 			}
+
 			if over {
 				return
 			}
@@ -89,7 +91,12 @@ func (l *Ledger) Report(c *Container, action string, attrs map[string]string) {
 func (l *Ledger) ReportVolume(name, action string, attrs map[string]string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.emit(engine.Event{Type: "volume", Action: action, ID: name, Attributes: attrs})
+	l.emit(engine.Event{
+		Type:       "volume",
+		Action:     action,
+		ID:         name,
+		Attributes: attrs,
+	})
 }
 
 func (l *Ledger) emitContainer(c *Container, action string, attrs map[string]string) {
@@ -97,9 +104,15 @@ func (l *Ledger) emitContainer(c *Container, action string, attrs map[string]str
 	if a == nil {
 		a = map[string]string{}
 	}
+
 	maps.Copy(a, attrs)
 	a["name"], a["image"] = c.Name, c.Config.Image
-	l.emit(engine.Event{Type: "container", Action: action, ID: c.ID, Attributes: a})
+	l.emit(engine.Event{
+		Type:       "container",
+		Action:     action,
+		ID:         c.ID,
+		Attributes: a,
+	})
 }
 
 func (l *Ledger) emit(e engine.Event) {
@@ -108,10 +121,12 @@ func (l *Ledger) emit(e engine.Event) {
 	if e.Time.Before(l.lastRun) {
 		e.Time = l.lastRun
 	}
+
 	l.lastRun = e.Time
 	if len(l.past) == engine.KeptEvents {
 		l.past = slices.Delete(l.past, 0, 1)
 	}
+
 	l.past = append(l.past, e)
 	for s := range l.subs {
 		s.mu.Lock()
@@ -119,6 +134,7 @@ func (l *Ledger) emit(e engine.Event) {
 			s.queue = append(s.queue, e)
 		}
 		s.mu.Unlock()
+
 		select {
 		case s.more <- struct{}{}:
 		default:

@@ -43,15 +43,18 @@ func (l *Ledger) Active(name string) (*Container, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch c.State.Status {
 	case container.StatePaused:
 		return nil, Errorf(errdefs.ErrConflict, "container %s is paused, unpause the container before exec", c.ID)
 	case container.StateRestarting:
 		return nil, Errorf(errdefs.ErrConflict, "container %s is restarting, wait until the container is running", c.ID)
 	}
+
 	if !c.Running() {
 		return nil, Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	}
+
 	return c, nil
 }
 
@@ -64,25 +67,36 @@ func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exe
 	if len(r.Cmd) == 0 {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "No exec command specified")
 	}
+
 	keys, err := escape.Parse(r.DetachKeys)
 	if err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "Invalid escape keys (%s) provided", r.DetachKeys)
 	}
+
 	for _, kv := range r.Env {
 		if kv == "" || kv[0] == '=' {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid environment variable: %s", kv)
 		}
 	}
-	ex := &Exec{ID: NewID(), Container: c, Request: r, Keys: keys, started: make(chan struct{})}
+
+	ex := &Exec{
+		ID:        NewID(),
+		Container: c,
+		Request:   r,
+		Keys:      keys,
+		started:   make(chan struct{}),
+	}
 	x.mu.Lock()
 	if x.byID == nil {
 		x.byID = map[string]*Exec{}
 	}
+
 	for id, old := range x.byID {
 		if old.expired() {
 			delete(x.byID, id)
 		}
 	}
+
 	x.byID[ex.ID] = ex
 	x.mu.Unlock()
 	l.Report(c, "exec_create: "+strings.Join(r.Cmd, " "), map[string]string{"execID": ex.ID})
@@ -115,6 +129,7 @@ func (x *Execs) Of(container string) []string {
 			ids = append(ids, id)
 		}
 	}
+
 	return ids
 }
 
@@ -135,10 +150,12 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := l.Active(ex.Container.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	switch {
@@ -149,6 +166,7 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 	case c.State.Pid != ex.Container.State.Pid: // it was prepared for an earlier run, and what it needs may differ now
 		return nil, Errorf(errdefs.ErrConflict, "container %s was restarted since exec command %s was created", c.ID, ex.ID)
 	}
+
 	ex.begun = true
 	return ex, nil
 }
@@ -169,16 +187,20 @@ func (ex *Exec) Open(l *Ledger, o engine.ExecStart) (s engine.Streams, err error
 			return engine.Streams{}, err
 		}
 	}
+
 	r := &ex.Request
 	if !r.AttachStdin {
 		s.Stdin = nil
 	}
+
 	if !r.AttachStdout {
 		s.Stdout = nil
 	}
+
 	if !r.AttachStderr {
 		s.Stderr = nil
 	}
+
 	ex.Begun(l)
 	return s, nil
 }
@@ -232,10 +254,23 @@ func (ex *Exec) Inspect() *container.ExecInspectResponse {
 	if user == "" {
 		user = ex.Container.Config.User
 	}
+
 	return &container.ExecInspectResponse{
-		ID: ex.ID, Running: ex.running, ExitCode: ex.code, Pid: ex.pid, ContainerID: ex.Container.ID,
-		OpenStdin: r.AttachStdin, OpenStdout: r.AttachStdout, OpenStderr: r.AttachStderr, DetachKeys: ex.Keys,
-		ProcessConfig: &container.ExecProcessConfig{Tty: r.Tty, Entrypoint: r.Cmd[0], Arguments: append([]string{}, r.Cmd[1:]...),
-			Privileged: &privileged, User: user},
+		ID:          ex.ID,
+		Running:     ex.running,
+		ExitCode:    ex.code,
+		Pid:         ex.pid,
+		ContainerID: ex.Container.ID,
+		OpenStdin:   r.AttachStdin,
+		OpenStdout:  r.AttachStdout,
+		OpenStderr:  r.AttachStderr,
+		DetachKeys:  ex.Keys,
+		ProcessConfig: &container.ExecProcessConfig{
+			Tty:        r.Tty,
+			Entrypoint: r.Cmd[0],
+			Arguments:  append([]string{}, r.Cmd[1:]...),
+			Privileged: &privileged,
+			User:       user,
+		},
 	}
 }

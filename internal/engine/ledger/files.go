@@ -23,8 +23,10 @@ func CheckFiles(files []engine.File) error {
 		case f.Mode&^fs.ModePerm != 0:
 			return Errorf(errdefs.ErrInvalidArgument, "invalid mode %o of the file %s: only permissions may be given", uint32(f.Mode), f.Target)
 		}
+
 		taken[f.Target] = true
 	}
+
 	return nil
 }
 

@@ -92,6 +92,7 @@ func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) 
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", key)
 		}
 	}
+
 	all := o.All || o.Limit > 0 || len(o.Filters["status"])+len(o.Filters["before"])+len(o.Filters["since"]) > 0
 	ancestors := map[string]bool{}
 	for _, ref := range o.Filters["ancestor"] {
@@ -99,6 +100,7 @@ func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) 
 			ancestors[id] = true
 		}
 	}
+
 	known := l.All()
 	list := make([]*Container, 0, len(known))
 	for _, c := range known {
@@ -108,6 +110,7 @@ func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) 
 		if len(o.Filters["ancestor"]) > 0 && !ancestors[c.ImageID] {
 			continue
 		}
+
 		ok, err := l.pass(c, o.Filters)
 		if err != nil {
 			return nil, err
@@ -115,11 +118,13 @@ func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) 
 		if !ok {
 			continue
 		}
+
 		list = append(list, c)
 		if o.Limit > 0 && len(list) == o.Limit {
 			break
 		}
 	}
+
 	return l.summaries(list), nil
 }
 
@@ -128,20 +133,24 @@ func (l *Ledger) pass(c *Container, want map[string][]string) (bool, error) {
 		if key == "ancestor" || len(values) == 0 {
 			continue
 		}
+
 		passed := 0
 		for _, v := range values {
 			ok, err := filters[key](l, c, v)
 			if err != nil {
 				return false, err
 			}
+
 			if ok {
 				passed++
 			}
 		}
+
 		if passed == 0 || (key == "label" || key == "annotation") && passed < len(values) {
 			return false, nil
 		}
 	}
+
 	return true, nil
 }
 

@@ -33,16 +33,19 @@ func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.He
 			l.mu.Unlock()
 			return "", err
 		}
+
 		now := e.c.Health()
 		name = e.c.ID // it may get another name
 		if e.probed == nil {
 			e.probed = make(chan struct{})
 		}
+
 		probed := e.probed
 		l.mu.Unlock()
 		if now != known {
 			return now, nil
 		}
+
 		select {
 		case <-probed:
 		case <-ctx.Done():
@@ -65,7 +68,12 @@ func healthShown(c *Container) *container.Health {
 	if h == nil {
 		return nil
 	}
-	return &container.Health{Status: h.Status, FailingStreak: h.FailingStreak, Log: append([]*container.HealthcheckResult{}, h.Log...)}
+
+	return &container.Health{
+		Status:        h.Status,
+		FailingStreak: h.FailingStreak,
+		Log:           append([]*container.HealthcheckResult{}, h.Log...),
+	}
 }
 
 // healthSummary is c's as `ps` shows it.

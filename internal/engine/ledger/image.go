@@ -12,16 +12,30 @@ import (
 // ImageConfig is the part of a container's settings that an image of it has.
 func ImageConfig(c *container.Config) dockerspec.DockerOCIImageConfig {
 	out := dockerspec.DockerOCIImageConfig{
-		ImageConfig: ocispec.ImageConfig{User: c.User, Env: c.Env, Entrypoint: c.Entrypoint, Cmd: c.Cmd, Volumes: c.Volumes,
-			WorkingDir: c.WorkingDir, Labels: c.Labels, StopSignal: c.StopSignal},
-		DockerOCIImageConfigExt: dockerspec.DockerOCIImageConfigExt{Healthcheck: c.Healthcheck, OnBuild: c.OnBuild, Shell: c.Shell},
+		ImageConfig: ocispec.ImageConfig{
+			User:       c.User,
+			Env:        c.Env,
+			Entrypoint: c.Entrypoint,
+			Cmd:        c.Cmd,
+			Volumes:    c.Volumes,
+			WorkingDir: c.WorkingDir,
+			Labels:     c.Labels,
+			StopSignal: c.StopSignal,
+		},
+		DockerOCIImageConfigExt: dockerspec.DockerOCIImageConfigExt{
+			Healthcheck: c.Healthcheck,
+			OnBuild:     c.OnBuild,
+			Shell:       c.Shell,
+		},
 	}
 	for p := range c.ExposedPorts {
 		if out.ExposedPorts == nil {
 			out.ExposedPorts = map[string]struct{}{}
 		}
+
 		out.ExposedPorts[p.String()] = struct{}{}
 	}
+
 	return out
 }
 

@@ -45,6 +45,7 @@ func ParseImageTag(name string) (reference.NamedTagged, error) {
 	if _, ok := n.(reference.Digested); ok {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "cannot import digest reference")
 	}
+
 	t, ok := reference.TagNameOnly(n).(reference.NamedTagged)
 	if !ok {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "unexpected reference: %q", name)
@@ -52,6 +53,7 @@ func ParseImageTag(name string) (reference.NamedTagged, error) {
 	if reference.FamiliarName(t) == digest.Canonical.String() {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "refusing to create an ambiguous tag using digest algorithm as name")
 	}
+
 	return t, nil
 }
 
@@ -96,29 +98,35 @@ func PlanRemoval(ref, id string, byName bool, names []string, users []*Container
 	if byName {
 		named, _ = ParseImageName(ref)
 	}
+
 	same := sameReferences(named, names)
 	if byName && len(same) < len(names) {
 		return &Removal{Drop: same}, nil
 	}
+
 	all := &Removal{Drop: names, Last: true}
 	if byName && len(users) > 0 {
 		if !force {
 			return refuse(reference.FamiliarString(named), "must be forced", "container %s is using its referenced image %s", users[0].ID[:12], short)
 		}
+
 		all.Keep = true
 		return all, nil
 	}
+
 	for _, c := range users {
 		if c.Running() {
 			return refuse(short, "cannot be forced", "image is being used by running container %s", c.ID[:12])
 		}
 	}
+
 	if len(users) > 0 && !force {
 		return refuse(short, "must be forced", "image is being used by stopped container %s", users[0].ID[:12])
 	}
 	if !force && len(same) < len(names) {
 		return refuse(short, "must be forced", "image is referenced in multiple repositories")
 	}
+
 	return all, nil
 }
 
@@ -133,12 +141,15 @@ func sameReferences(named reference.Named, names []string) []string {
 			same = append(same, name)
 			continue
 		}
+
 		if named == nil {
 			named = n
 		}
+
 		if n.Name() != named.Name() {
 			continue
 		}
+
 		want, tagged := named.(reference.Tagged)
 		switch t, ok := n.(reference.Tagged); {
 		case !tagged, ok && t.Tag() == want.Tag():
@@ -149,9 +160,11 @@ func sameReferences(named reference.Named, names []string) []string {
 			digests = append(digests, name)
 		}
 	}
+
 	if !others {
 		same = append(same, digests...)
 	}
+
 	return same
 }
 
@@ -168,14 +181,17 @@ func PlanPrune(all []ImageName, users map[string][]*Container, danglingOnly bool
 		if slices.ContainsFunc(users[n.ID], func(c *Container) bool { return needs(c, n) }) {
 			continue
 		}
+
 		drop = append(drop, n)
 	}
+
 	slices.SortFunc(drop, func(a, b ImageName) int { return strings.Compare(a.Name, b.Name) })
 	return slices.DeleteFunc(drop, func(n ImageName) bool {
 		if count[n.ID] > 1 {
 			count[n.ID]--
 			return false
 		}
+
 		return len(users[n.ID]) > 0
 	})
 }
@@ -184,15 +200,18 @@ func needs(c *Container, n ImageName) bool {
 	if strings.HasPrefix(n.Name, Dangling) {
 		return true
 	}
+
 	ref, err := reference.ParseNormalizedNamed(c.Config.Image)
 	if err != nil {
 		return false
 	}
+
 	if t, ok := ref.(reference.NamedTagged); ok { // of a name with a tag and a digest, both
 		if plain, err := reference.WithTag(reference.TrimNamed(ref), t.Tag()); err == nil && plain.String() == n.Name {
 			return true
 		}
 	}
+
 	named, err := ParseImageName(c.Config.Image)
 	return err == nil && named.String() == n.Name
 }
@@ -226,6 +245,7 @@ func ImagePruneFilter(filters map[string][]string, now time.Time) (danglingOnly 
 			return false, nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'dangling=[%s]'", v)
 		}
 	}
+
 	delete(rest, "dangling") // false means "also others" here
 	f, err := imageFilter(rest, pruneFilters, now, nil)
 	return danglingOnly, func(i ImageFacts) bool { return len(f(i)) > 0 }, err
@@ -238,6 +258,7 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 		if !slices.Contains(known, key) {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", key)
 		}
+
 		for _, v := range filters[key] {
 			switch key {
 			case "dangling":
@@ -245,6 +266,7 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 				if err != nil || len(filters[key]) > 1 {
 					return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'dangling=%s'", filters[key])
 				}
+
 				name = append(name, func(n string) bool { return strings.HasPrefix(n, Dangling) == want })
 			case "label", "label!":
 				want := key == "label"
@@ -254,24 +276,28 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 				if err != nil {
 					return nil, err
 				}
+
 				image = append(image, func(i ImageFacts) bool { return i.Came.Before(t) })
 			case "before", "since":
 				t, err := find(v)
 				if err != nil {
 					return nil, err
 				}
+
 				image = append(image, func(i ImageFacts) bool {
 					return key == "before" && i.Created.Before(t) || key == "since" && i.Created.After(t)
 				})
 			}
 		}
 	}
+
 	if patterns := filters["reference"]; len(patterns) > 0 {
 		for _, p := range patterns {
 			if _, err := reference.FamiliarMatch(p, someName); err != nil {
 				return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'reference=%s': %s", p, err)
 			}
 		}
+
 		name = append(name, func(n string) bool {
 			ref, err := reference.ParseNormalizedNamed(n)
 			return err == nil && slices.ContainsFunc(patterns, func(p string) bool {
@@ -280,12 +306,14 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 			})
 		})
 	}
+
 	return func(i ImageFacts) []string {
 		for _, f := range image {
 			if !f(i) {
 				return nil
 			}
 		}
+
 		return slices.DeleteFunc(slices.Clone(i.Names), func(n string) bool {
 			return slices.ContainsFunc(name, func(f func(string) bool) bool { return !f(n) })
 		})
@@ -303,13 +331,16 @@ func ImageTags(id string, names []string) (tags, digests []string) {
 		if err != nil || strings.HasPrefix(name, Dangling) {
 			continue
 		}
+
 		if t, ok := n.(reference.NamedTagged); ok {
 			tags = append(tags, reference.FamiliarString(t))
 		}
+
 		if d := reference.FamiliarName(n) + "@" + id; !slices.Contains(digests, d) {
 			digests = append(digests, d)
 		}
 	}
+
 	slices.Sort(tags)
 	slices.Sort(digests)
 	return tags, digests
@@ -323,12 +354,21 @@ func (l *Ledger) ReportImage(id, name, action string, labels map[string]string) 
 	a := map[string]string{}
 	maps.Copy(a, labels)
 	a["name"] = name
-	l.emit(engine.Event{Type: "image", Action: action, ID: id, Attributes: a})
+	l.emit(engine.Event{
+		Type:       "image",
+		Action:     action,
+		ID:         id,
+		Attributes: a,
+	})
 }
 
 // ReportImagePrune reports how many bytes a prune of images has freed.
 func (l *Ledger) ReportImagePrune(reclaimed uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.emit(engine.Event{Type: "image", Action: "prune", Attributes: map[string]string{"reclaimed": strconv.FormatUint(reclaimed, 10)}})
+	l.emit(engine.Event{
+		Type:       "image",
+		Action:     "prune",
+		Attributes: map[string]string{"reclaimed": strconv.FormatUint(reclaimed, 10)},
+	})
 }

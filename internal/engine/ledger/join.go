@@ -15,23 +15,29 @@ func (l *Ledger) WithDonors(h *container.HostConfig) (*container.HostConfig, err
 		if err != nil {
 			return nil, err
 		}
+
 		n.PidMode = container.PidMode("container:" + c.ID)
 	}
+
 	if n.IpcMode.IsContainer() {
 		c, err := l.Find(n.IpcMode.Container())
 		if err != nil {
 			return nil, err
 		}
+
 		n.IpcMode = container.IpcMode("container:" + c.ID)
 	}
+
 	if n.NetworkMode.IsContainer() {
 		if c, err := l.Find(n.NetworkMode.ConnectedContainer()); err == nil {
 			n.NetworkMode = container.NetworkMode("container:" + c.ID)
 		}
 	}
+
 	if err := l.withLinked(&n); err != nil {
 		return nil, err
 	}
+
 	return &n, nil
 }
 
@@ -42,18 +48,22 @@ func Donors(c *Container) []string {
 	if m := c.HostConfig.PidMode; m.IsContainer() {
 		list = append(list, m.Container())
 	}
+
 	if m := c.HostConfig.IpcMode; m.IsContainer() {
 		list = append(list, m.Container())
 	}
+
 	if m := c.HostConfig.NetworkMode; m.IsContainer() {
 		list = append(list, m.ConnectedContainer())
 	}
+
 	if linksHosts(c.HostConfig) {
 		for _, s := range c.HostConfig.Links {
 			to, _ := link(s)
 			list = append(list, to)
 		}
 	}
+
 	return list
 }
 
@@ -73,6 +83,7 @@ func (l *Ledger) CanJoin(c *Container) error {
 			}
 		}
 	}
+
 	return l.canLink(c)
 }
 
@@ -90,6 +101,7 @@ func (l *Ledger) NetworkDonor(c *Container) (*Container, error) {
 	case !d.Running():
 		return nil, Errorf(errdefs.ErrConflict, "cannot join network namespace of a non running container: container %s is %s", d.Name, d.State.Status)
 	}
+
 	return d, nil
 }
 
@@ -110,6 +122,7 @@ func (l *Ledger) IPCDonor(c *Container) (*Container, error) {
 		return nil, Errorf(errdefs.ErrInvalidArgument,
 			"%s: container %s: non-shareable IPC (hint: use IpcMode:shareable for the donor container)", what, name)
 	}
+
 	return d, nil
 }
 

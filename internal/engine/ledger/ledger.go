@@ -119,11 +119,13 @@ func (l *Ledger) Reserve(name, id string) (string, error) {
 		return "", Errorf(errdefs.ErrInvalidArgument,
 			"Invalid container name (%s), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed", name)
 	}
+
 	name = strings.TrimPrefix(name, "/")
 	if owner := l.names[name]; owner != "" {
 		return "", Errorf(errdefs.ErrConflict, "Conflict. The container name %q is already in use by container %q. "+
 			"You have to remove (or rename) that container to be able to reuse that name.", "/"+name, owner)
 	}
+
 	l.names[name] = id
 	return name, nil
 }
@@ -157,15 +159,18 @@ func (l *Ledger) Put(c *Container, actions ...Action) {
 	if e == nil {
 		return
 	}
+
 	ended := e.c.Running() && !c.Running() || e.c.Active() && !c.Active()
 	probed := e.c.Health() != c.Health()
 	e.c = c
 	for _, a := range actions {
 		l.emitContainer(c, a.Name, a.Attributes)
 	}
+
 	if ended {
 		e.tell(engine.WaitResult{ExitCode: c.State.ExitCode}, container.WaitConditionNotRunning, container.WaitConditionNextExit)
 	}
+
 	if probed {
 		e.tellHealth()
 	}
@@ -185,6 +190,7 @@ func (l *Ledger) Drop(id string) {
 	if e == nil {
 		return
 	}
+
 	delete(l.byID, id)
 	delete(l.names, e.c.Name)
 	l.emitContainer(e.c, "destroy", nil)
@@ -217,12 +223,14 @@ func (l *Ledger) find(name string) (*entry, error) {
 	if e := l.byID[name]; e != nil {
 		return e, nil
 	}
+
 	plain := strings.TrimPrefix(name, "/")
 	if id := l.names[plain]; id != "" {
 		if e := l.byID[id]; e != nil {
 			return e, nil
 		}
 	}
+
 	var found *entry
 	if plain != "" {
 		for id, e := range l.byID {
@@ -230,13 +238,16 @@ func (l *Ledger) find(name string) (*entry, error) {
 				if found != nil {
 					return nil, Errorf(errdefs.ErrInvalidArgument, "Multiple IDs found with provided prefix: %s", name)
 				}
+
 				found = e
 			}
 		}
 	}
+
 	if found == nil {
 		return nil, Errorf(errdefs.ErrNotFound, "No such container: %s", name)
 	}
+
 	return found, nil
 }
 
@@ -248,11 +259,13 @@ func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), err
 	if err != nil {
 		return nil, nil, err
 	}
+
 	select {
 	case e.lock <- struct{}{}:
 	case <-ctx.Done():
 		return nil, nil, context.Cause(ctx)
 	}
+
 	unlock := func() { <-e.lock }
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -260,6 +273,7 @@ func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), err
 		unlock()
 		return nil, nil, Errorf(errdefs.ErrNotFound, "No such container: %s", name)
 	}
+
 	return e.c, unlock, nil
 }
 
@@ -272,17 +286,20 @@ func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitConditi
 	default:
 		return nil, Errorf(errdefs.ErrInvalidArgument, "invalid condition: %q", string(on))
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	e, err := l.find(name)
 	if err != nil {
 		return nil, err
 	}
+
 	w := &waiter{on: on, ch: make(chan engine.WaitResult, 1)}
 	if on == container.WaitConditionNotRunning && !e.c.Active() {
 		w.ch <- engine.WaitResult{ExitCode: e.c.State.ExitCode}
 		return w.ch, nil
 	}
+
 	e.waiters[w] = struct{}{}
 	context.AfterFunc(ctx, func() {
 		l.mu.Lock()
@@ -303,10 +320,12 @@ func (l *Ledger) All() []*Container {
 	for _, e := range l.byID {
 		all = append(all, e.c)
 	}
+
 	slices.SortFunc(all, func(a, b *Container) int {
 		if c := b.Created.Compare(a.Created); c != 0 {
 			return c
 		}
+
 		return strings.Compare(a.ID, b.ID)
 	})
 	return all
@@ -325,6 +344,7 @@ func (l *Ledger) Usage() engine.Usage {
 			u.Stopped++
 		}
 	}
+
 	return u
 }
 
@@ -335,29 +355,37 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 	if img == nil {
 		img = &container.Config{}
 	}
+
 	if m.User == "" {
 		m.User = img.User
 	}
+
 	if m.WorkingDir == "" {
 		m.WorkingDir = img.WorkingDir
 	}
+
 	if m.StopSignal == "" {
 		m.StopSignal = img.StopSignal
 	}
+
 	if err := health.Validate(c.Healthcheck); err != nil {
 		return nil, err
 	}
+
 	m.Healthcheck = health.Merged(c.Healthcheck, img.Healthcheck)
 	// A new entrypoint drops the image's command; [""] means none at all.
 	if len(m.Entrypoint) == 0 {
 		if len(m.Cmd) == 0 {
 			m.Cmd = slices.Clone(img.Cmd)
 		}
+
 		m.Entrypoint = slices.Clone(img.Entrypoint)
 	}
+
 	if len(m.Entrypoint) == 1 && m.Entrypoint[0] == "" {
 		m.Entrypoint = nil
 	}
+
 	m.Env = slices.Clone(c.Env)
 	for _, e := range img.Env {
 		key, _, _ := strings.Cut(e, "=")
@@ -365,10 +393,12 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 			m.Env = append(m.Env, e)
 		}
 	}
+
 	m.Labels = maps.Clone(img.Labels)
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}
+
 	maps.Copy(m.Labels, c.Labels)
 	m.ExposedPorts = maps.Clone(img.ExposedPorts)
 	m.Volumes = maps.Clone(img.Volumes)
@@ -376,17 +406,22 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 		if m.Volumes == nil {
 			m.Volumes = map[string]struct{}{}
 		}
+
 		m.Volumes[v] = struct{}{}
 	}
+
 	for p := range c.ExposedPorts {
 		if m.ExposedPorts == nil {
 			m.ExposedPorts = map[portKey]struct{}{}
 		}
+
 		m.ExposedPorts[p] = struct{}{}
 	}
+
 	if len(m.Entrypoint)+len(m.Cmd) == 0 {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "no command specified")
 	}
+
 	return &m, nil
 }
 

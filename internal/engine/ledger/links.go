@@ -26,12 +26,14 @@ func (l *Ledger) withLinked(h *container.HostConfig) error {
 	if !linksHosts(h) {
 		return nil
 	}
+
 	links := make([]string, 0, len(h.Links))
 	for _, s := range h.Links {
 		to, alias := link(s)
 		if to == "" || alias == "" || strings.Contains(alias, ":") {
 			return Errorf(errdefs.ErrInvalidArgument, "bad format for links: %s", s)
 		}
+
 		c, err := l.Find(to)
 		for err == nil && c.HostConfig.NetworkMode.IsContainer() {
 			to = c.HostConfig.NetworkMode.ConnectedContainer()
@@ -43,8 +45,10 @@ func (l *Ledger) withLinked(h *container.HostConfig) error {
 		if c.HostConfig.NetworkMode.IsHost() {
 			return Errorf(errdefs.ErrInvalidArgument, "conflicting options: host type networking can't be used with links. This would result in undefined behavior")
 		}
+
 		links = append(links, c.ID+":"+alias)
 	}
+
 	h.Links = links
 	return nil
 }
@@ -58,8 +62,10 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 		if _, err := l.Find(name); err != nil {
 			return err
 		}
+
 		return Errorf(errdefs.ErrInternal, "Conflict, cannot remove the default link name of the container")
 	}
+
 	c, unlock, err := l.Lock(ctx, path[:i])
 	if errdefs.IsNotFound(err) {
 		return gone
@@ -68,6 +74,7 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 		return err
 	}
 	defer unlock()
+
 	h := *c.HostConfig
 	h.Links = slices.DeleteFunc(slices.Clone(h.Links), func(s string) bool {
 		_, alias := link(s)
@@ -76,11 +83,13 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 	if !linksHosts(c.HostConfig) || len(h.Links) == len(c.HostConfig.Links) {
 		return gone
 	}
+
 	n := *c
 	n.HostConfig = &h
 	if err := save(&n); err != nil {
 		return err
 	}
+
 	l.Put(&n)
 	return nil
 }
@@ -90,6 +99,7 @@ func (l *Ledger) linked(c *Container) map[string]*Container {
 	if !linksHosts(c.HostConfig) {
 		return nil
 	}
+
 	all := map[string]*Container{}
 	for _, s := range c.HostConfig.Links {
 		to, alias := link(s)
@@ -97,6 +107,7 @@ func (l *Ledger) linked(c *Container) map[string]*Container {
 			all[alias] = other
 		}
 	}
+
 	return all
 }
 
@@ -110,6 +121,7 @@ func (l *Ledger) canLink(c *Container) error {
 			return Errorf(errdefs.ErrConflict, "Cannot link to /%s, as it does not belong to the default network", to.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -121,12 +133,14 @@ func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 		if !to.Running() || p == nil {
 			continue
 		}
+
 		for _, name := range []string{alias, to.Config.Hostname, to.Name} {
 			if !slices.Contains(hosts[p.Addr], name) {
 				hosts[p.Addr] = append(hosts[p.Addr], name)
 			}
 		}
 	}
+
 	return hosts
 }
 
@@ -147,8 +161,10 @@ func (l *Ledger) Inspect(c *Container) *container.InspectResponse {
 		for alias, to := range linked {
 			h.Links = append(h.Links, fmt.Sprintf("/%s:/%s/%s", to.Name, c.Name, alias))
 		}
+
 		slices.Sort(h.Links)
 		r.HostConfig = &h
 	}
+
 	return r
 }

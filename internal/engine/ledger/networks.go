@@ -35,31 +35,39 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 				return nil, errShared()
 			}
 		}
+
 		return nil, nil
 	}
+
 	out := map[string]*network.EndpointSettings{}
 	for ref, s := range want {
 		if ref == network.NetworkDefault {
 			ref = network.NetworkBridge
 		}
+
 		n := known(find, ref)
 		name := ref
 		if n != nil {
 			name = n.Name
 		}
+
 		s, err := checked(name, n, s)
 		if err != nil {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid config for network %s: %s", ref, err)
 		}
+
 		out[name] = s
 	}
+
 	name := mode
 	if n := known(find, mode); n != nil {
 		name = n.Name
 	}
+
 	if out[name] == nil {
 		out[name] = &network.EndpointSettings{}
 	}
+
 	if len(out) > 1 {
 		if h.NetworkMode.IsHost() || out[network.NetworkHost] != nil {
 			return nil, errShared()
@@ -68,11 +76,13 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 			return nil, errPrivate()
 		}
 	}
+
 	for name, s := range out {
 		if n := known(find, name); n != nil && !container.NetworkMode(name).IsUserDefined() {
 			s.NetworkID = n.ID // it stays
 		}
 	}
+
 	return out, nil
 }
 
@@ -100,9 +110,14 @@ func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*net
 	if s == nil {
 		return &network.EndpointSettings{}, nil
 	}
+
 	out := &network.EndpointSettings{
-		IPAMConfig: s.IPAMConfig.Copy(), Links: slices.Clone(s.Links), Aliases: slices.Clone(s.Aliases), DriverOpts: maps.Clone(s.DriverOpts),
-		GwPriority: s.GwPriority, MacAddress: slices.Clone(s.MacAddress),
+		IPAMConfig: s.IPAMConfig.Copy(),
+		Links:      slices.Clone(s.Links),
+		Aliases:    slices.Clone(s.Aliases),
+		DriverOpts: maps.Clone(s.DriverOpts),
+		GwPriority: s.GwPriority,
+		MacAddress: slices.Clone(s.MacAddress),
 	}
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -123,32 +138,40 @@ func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*net
 				}
 			}
 		}
+
 		for i, a := range c.LinkLocalIPs {
 			if c.LinkLocalIPs[i] = a.Unmap(); !a.Unmap().IsLinkLocalUnicast() {
 				bad("invalid link-local IP address: %s", a)
 			}
 		}
 	}
+
 	if !own && len(out.Aliases) > 0 {
 		bad("network-scoped aliases are only supported for user-defined networks")
 	}
+
 	if !own && len(out.Links) > 0 {
 		bad("links are only supported for user-defined networks")
 	}
+
 	if m := out.MacAddress; len(m) > 0 && (len(m) != 6 || m[0]&1 != 0) {
 		bad("invalid MAC address: %s", m)
 	}
+
 	for _, l := range out.Links {
 		if to, alias := link(l); to == "" || alias == "" {
 			bad("invalid link: %q", l)
 		}
 	}
+
 	if err := endpointOptions(out.DriverOpts, &engine.EndpointRequest{}); err != nil {
 		bad("%w", err)
 	}
+
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("invalid endpoint settings:\n%w", errors.Join(errs...))
 	}
+
 	return out, nil
 }
 
@@ -174,10 +197,18 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	if c.Networks[network.NetworkNone] != nil { // a namespace of its own, with nothing in it
 		return engine.Attachment{Name: c.Name, Networks: []engine.EndpointRequest{}, Resolvers: c.HostConfig.DNS}, nil
 	}
-	a := engine.Attachment{Name: c.Name, Task: c.Config.Labels[labelTask], Ingress: c.Ingress, Ports: ports, Resolvers: c.HostConfig.DNS}
+
+	a := engine.Attachment{
+		Name:      c.Name,
+		Task:      c.Config.Labels[labelTask],
+		Ingress:   c.Ingress,
+		Ports:     ports,
+		Resolvers: c.HostConfig.DNS,
+	}
 	if c.Networks == nil { // of before there were others than the bridge
 		return a, nil
 	}
+
 	a.Networks = []engine.EndpointRequest{}
 	first := NetworkName(c.HostConfig.NetworkMode)
 	names := slices.SortedFunc(maps.Keys(c.Networks), func(a, b string) int { // that of the mode is eth0
@@ -189,21 +220,27 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 		if s.IPAMConfig != nil {
 			r.Addr, r.Addr6, r.LinkLocal = s.IPAMConfig.IPv4Address, s.IPAMConfig.IPv6Address, s.IPAMConfig.LinkLocalIPs
 		}
+
 		if len(s.MacAddress) > 0 {
 			r.MAC = s.MacAddress.String()
 		}
+
 		for _, l := range s.Links {
 			to, alias := link(l)
 			if r.Links == nil {
 				r.Links = map[string]string{}
 			}
+
 			r.Links[alias] = to
 		}
+
 		if err := endpointOptions(s.DriverOpts, &r); err != nil {
 			return a, err
 		}
+
 		a.Networks = append(a.Networks, r)
 	}
+
 	return a, nil
 }
 
@@ -220,12 +257,14 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 	if !container.NetworkMode(name).IsUserDefined() {
 		return nil
 	}
+
 	var out []string
 	for _, n := range slices.Concat([]string{c.Name}, aliases, []string{c.ID[:12], c.Config.Hostname}) {
 		if n != "" && !slices.Contains(out, n) {
 			out = append(out, n)
 		}
 	}
+
 	return out
 }
 
@@ -247,10 +286,12 @@ func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, forc
 		return err
 	}
 	defer unlock()
+
 	found, err := find(ref)
 	if err != nil && (c.Running() && !force || !errdefs.IsNotFound(err)) {
 		return err
 	}
+
 	n, err := change(c, found)
 	if err != nil {
 		return err
@@ -258,6 +299,7 @@ func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, forc
 	if n, err = rewire(c, n); err != nil {
 		return err
 	}
+
 	l.Put(n)
 	l.ReportEndpoints(n.ID, c.State.Sandbox, n.State.Sandbox)
 	return nil
@@ -273,6 +315,7 @@ func connected(c *Container, ref string, n *network.Inspect, s *network.Endpoint
 	if n != nil {
 		name = n.Name
 	}
+
 	mode := c.HostConfig.NetworkMode
 	switch {
 	case name == network.NetworkHost && !mode.IsHost():
@@ -282,24 +325,30 @@ func connected(c *Container, ref string, n *network.Inspect, s *network.Endpoint
 	case len(c.Networks) > 0 && (name == network.NetworkNone) != (c.Networks[network.NetworkNone] != nil):
 		return nil, errPrivate()
 	}
+
 	settings, err := checked(name, n, s)
 	if err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
+
 	if c.Networks[name] != nil {
 		if c.Running() {
 			return nil, Errorf(errdefs.ErrPermissionDenied, "endpoint with name %s already exists in network %s", c.Name, name)
 		}
+
 		return c, nil
 	}
+
 	out := *c
 	out.Networks = maps.Clone(c.Networks)
 	if out.Networks == nil {
 		out.Networks = map[string]*network.EndpointSettings{NetworkName(mode): {}}
 	}
+
 	if n != nil && !container.NetworkMode(name).IsUserDefined() {
 		settings.NetworkID = n.ID // it stays
 	}
+
 	out.Networks[name] = settings
 	return &out, nil
 }
@@ -310,6 +359,7 @@ func disconnected(c *Container, ref string, n *network.Inspect) (*Container, err
 	if n != nil {
 		name = n.Name
 	}
+
 	switch {
 	case c.HostConfig.NetworkMode.IsHost() && name == network.NetworkHost:
 		return nil, Errorf(errdefs.ErrInvalidArgument, "cannot disconnect container from host network - container was created in host network mode")
@@ -317,13 +367,16 @@ func disconnected(c *Container, ref string, n *network.Inspect) (*Container, err
 		if c.Running() {
 			return nil, Errorf(errdefs.ErrInternal, "container %s is not connected to network %s", c.ID, name)
 		}
+
 		return nil, Errorf(errdefs.ErrInternal, "container %s is not connected to the network %s", c.ID, name)
 	}
+
 	out := *c
 	out.Networks = maps.Clone(c.Networks)
 	if out.Networks == nil {
 		out.Networks = map[string]*network.EndpointSettings{}
 	}
+
 	delete(out.Networks, name)
 	return &out, nil
 }
@@ -339,6 +392,7 @@ func (c *Container) Placed(s engine.Sandbox) *Container {
 			n.Networks[p.Network] = e
 		}
 	}
+
 	return &n
 }
 
@@ -348,6 +402,7 @@ func endpoints(c *Container) map[string]*network.EndpointSettings {
 	if all == nil && !c.HostConfig.NetworkMode.IsContainer() {
 		all = map[string]*network.EndpointSettings{NetworkName(c.HostConfig.NetworkMode): {}}
 	}
+
 	out := make(map[string]*network.EndpointSettings, len(all))
 	for name, s := range all {
 		e := s.Copy()
@@ -356,11 +411,14 @@ func endpoints(c *Container) map[string]*network.EndpointSettings {
 			if mac, err := net.ParseMAC(p.MAC); err == nil {
 				e.MacAddress = network.HardwareAddr(mac)
 			}
+
 			e.GlobalIPv6Address, e.GlobalIPv6PrefixLen, e.IPv6Gateway = p.Addr6, p.Bits6, p.Gateway6
 		}
+
 		e.DNSNames = c.dnsNames(name, s.Aliases)
 		out[name] = e
 	}
+
 	return out
 }
 
@@ -372,6 +430,7 @@ func (l *Ledger) PruneNetworks(all []network.Inspect, filters map[string][]strin
 	if err != nil {
 		return nil, err
 	}
+
 	out := &network.PruneReport{NetworksDeleted: []string{}}
 	for _, n := range list {
 		switch err := remove(n.ID); {
@@ -381,6 +440,7 @@ func (l *Ledger) PruneNetworks(all []network.Inspect, filters map[string][]strin
 			return nil, err
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.emit(engine.Event{Type: "network", Action: "prune", Attributes: map[string]string{"reclaimed": "0"}})
@@ -397,6 +457,7 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 			if len(values) > 1 {
 				return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter: 'until' cannot be specified more than once")
 			}
+
 			var err error
 			if until, err = parseUntil(values[0], time.Now()); err != nil {
 				return nil, err
@@ -405,6 +466,7 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", k)
 		}
 	}
+
 	lacks := func(n network.Inspect) func(string) bool {
 		return func(v string) bool { return !MatchLabel(n.Labels, v) }
 	}
@@ -416,8 +478,10 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 			len(want["label!"]) > 0 && !slices.ContainsFunc(want["label!"], lacks(n)) {
 			continue
 		}
+
 		out = append(out, n)
 	}
+
 	return out, nil
 }
 
@@ -425,7 +489,12 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 func (l *Ledger) ReportNetwork(n *network.Inspect, action string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.emit(engine.Event{Type: "network", Action: action, ID: n.ID, Attributes: map[string]string{"name": n.Name, "type": n.Driver}})
+	l.emit(engine.Event{
+		Type:       "network",
+		Action:     action,
+		ID:         n.ID,
+		Attributes: map[string]string{"name": n.Name, "type": n.Driver},
+	})
 }
 
 // ReportEndpoints reports which networks a container came to, and which it left.
@@ -437,9 +506,15 @@ func (l *Ledger) ReportEndpoints(container string, old, now engine.Sandbox) {
 			if o := others.On(p.NetworkID); o != nil && o.ID == p.ID {
 				continue
 			}
-			l.emit(engine.Event{Type: "network", Action: action, ID: p.NetworkID, Attributes: map[string]string{
-				"container": container, "name": p.Network, "type": p.Driver,
-			}})
+
+			l.emit(engine.Event{
+				Type:   "network",
+				Action: action,
+				ID:     p.NetworkID,
+				Attributes: map[string]string{
+					"container": container, "name": p.Network, "type": p.Driver,
+				},
+			})
 		}
 	}
 	report("disconnect", old.Endpoints, &now)

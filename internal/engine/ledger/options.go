@@ -18,6 +18,7 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	if err := checkJoinedNetwork(c, h); err != nil {
 		return err
 	}
+
 	const longest = 64 // HOST_NAME_MAX of the kernel
 	switch {
 	case h.UTSMode.IsHost() && c.Hostname != "":
@@ -51,16 +52,19 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	case len(h.StorageOpt) > 0:
 		return bad("--storage-opt is supported only for overlay over xfs with 'pquota' mount option")
 	}
+
 	for k := range h.Annotations {
 		if k == "" {
 			return bad("invalid Annotations: the empty string is not permitted as an annotation key")
 		}
 	}
+
 	for _, e := range h.ExtraHosts {
 		if err := checkExtraHost(e); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -69,6 +73,7 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 	if h.NetworkMode != "container" && !h.NetworkMode.IsContainer() {
 		return nil
 	}
+
 	for _, x := range []struct {
 		is    bool
 		words string
@@ -85,6 +90,7 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 			return Errorf(errdefs.ErrInvalidArgument, "%s", x.words)
 		}
 	}
+
 	return nil
 }
 
@@ -97,11 +103,14 @@ func checkExtraHost(e string) error {
 	if ip == "host-gateway" {
 		return nil
 	}
+
 	if len(ip) > 2 && ip[0] == '[' && ip[len(ip)-1] == ']' {
 		ip = ip[1 : len(ip)-1]
 	}
+
 	if _, err := netip.ParseAddr(ip); err != nil {
 		return Errorf(errdefs.ErrInvalidArgument, "invalid IP address in add-host: %q", ip)
 	}
+
 	return nil
 }

@@ -22,21 +22,26 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 		if !p.IsValid() || p.Num() == 0 {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid port specification: %q", p.String())
 		}
+
 		for _, b := range bindings {
 			r := engine.PortRequest{Port: p, HostIP: b.HostIP.Unmap()}
 			if r.HostIP == netip.IPv6Loopback() {
 				return nil, Errorf(errdefs.ErrNotImplemented, "not implemented yet: a port published at ::1, from where the kernel leads to no container: publish %s at 127.0.0.1", p)
 			}
+
 			var err error
 			if r.First, r.Last, err = portRange(b.HostPort); err != nil {
 				return nil, err
 			}
+
 			list = append(list, r)
 		}
+
 		if len(bindings) == 0 {
 			list = append(list, engine.PortRequest{Port: p})
 		}
 	}
+
 	if h.PublishAllPorts {
 		for p := range exposed {
 			if _, set := h.PortBindings[p]; !set {
@@ -44,12 +49,14 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 			}
 		}
 	}
+
 	// Those that leave a choice come last, so that they do not take what another one needs.
 	slices.SortFunc(list, func(a, b engine.PortRequest) int {
 		free := func(r engine.PortRequest) int {
 			if r.First == 0 {
 				return 1 << 16
 			}
+
 			return int(r.Last - r.First)
 		}
 		return cmp.Or(cmp.Compare(free(a), free(b)), cmp.Compare(a.Port.String(), b.Port.String()), a.HostIP.Compare(b.HostIP), cmp.Compare(a.First, b.First))
@@ -57,6 +64,7 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 	if !h.NetworkMode.IsPrivate() {
 		return nil, nil
 	}
+
 	return list, nil
 }
 
@@ -65,15 +73,18 @@ func portRange(s string) (first, last uint16, err error) {
 	if s == "" || s == "0" {
 		return 0, 0, nil
 	}
+
 	from, to, is := strings.Cut(s, "-")
 	if !is {
 		to = from
 	}
+
 	a, aerr := strconv.ParseUint(from, 10, 16)
 	b, berr := strconv.ParseUint(to, 10, 16)
 	if aerr != nil || berr != nil || a == 0 || b < a {
 		return 0, 0, Errorf(errdefs.ErrInvalidArgument, "invalid port specification: %q", s)
 	}
+
 	return uint16(a), uint16(b), nil
 }
 
@@ -83,16 +94,20 @@ func portMap(c *Container) network.PortMap {
 	for p := range c.Config.ExposedPorts {
 		m[p] = nil
 	}
+
 	for p := range c.HostConfig.PortBindings {
 		m[p] = nil
 	}
+
 	for _, p := range c.State.Sandbox.Ports {
 		b := network.PortBinding{HostIP: p.HostIP}
 		if p.HostPort != 0 {
 			b.HostPort = strconv.Itoa(int(p.HostPort))
 		}
+
 		m[p.Port] = append(m[p.Port], b)
 	}
+
 	return m
 }
 
@@ -101,9 +116,15 @@ func ports(c *Container) []container.PortSummary {
 	list := []container.PortSummary{}
 	for _, p := range c.State.Sandbox.Ports {
 		if p.HostPort != 0 {
-			list = append(list, container.PortSummary{IP: p.HostIP, PrivatePort: p.Port.Num(), PublicPort: p.HostPort, Type: string(p.Port.Proto())})
+			list = append(list, container.PortSummary{
+				IP:          p.HostIP,
+				PrivatePort: p.Port.Num(),
+				PublicPort:  p.HostPort,
+				Type:        string(p.Port.Proto()),
+			})
 		}
 	}
+
 	private := func(p network.Port) {
 		s := container.PortSummary{PrivatePort: p.Num(), Type: string(p.Proto())}
 		if !slices.ContainsFunc(list, func(o container.PortSummary) bool { return o.PrivatePort == s.PrivatePort && o.Type == s.Type }) {
@@ -113,9 +134,11 @@ func ports(c *Container) []container.PortSummary {
 	for p := range c.Config.ExposedPorts {
 		private(p)
 	}
+
 	for p := range c.HostConfig.PortBindings {
 		private(p)
 	}
+
 	slices.SortFunc(list, func(a, b container.PortSummary) int {
 		return cmp.Or(cmp.Compare(a.PrivatePort, b.PrivatePort), cmp.Compare(a.Type, b.Type), a.IP.Compare(b.IP), cmp.Compare(a.PublicPort, b.PublicPort))
 	})

@@ -25,13 +25,19 @@ func (c *Container) Active() bool {
 // Started is the state of a container that runs from now on. A user's start, unlike a restart by policy, forgets
 // earlier restarts.
 func (c *Container) Started(now time.Time, byPolicy bool) State {
-	s := State{Status: container.StateRunning, StartedAt: now, FinishedAt: c.State.FinishedAt} // the last end stays to be seen
+	s := State{
+		Status:     container.StateRunning,
+		StartedAt:  now,
+		FinishedAt: c.State.FinishedAt,
+	} // the last end stays to be seen
 	if byPolicy {
 		s.Restarts, s.Backoff = c.State.Restarts, c.State.Backoff
 	}
+
 	if k := health.Of(c.Config); k != nil {
 		s.Health = k.Begin(c.State.Health)
 	}
+
 	return s
 }
 
@@ -43,9 +49,11 @@ func Ended(c *Container, code int, at time.Time, oom bool) *Container {
 	if c.State.Stopped || !c.policyWants(code) {
 		return &n
 	}
+
 	if n.State.Backoff = min(2*c.State.Backoff, restartMost); c.State.Backoff == 0 || at.Sub(c.State.StartedAt) >= restartCalm {
 		n.State.Backoff = restartFirst
 	}
+
 	n.State.Status = container.StateRestarting
 	n.State.Restarts++
 	return &n

@@ -56,12 +56,15 @@ func (l *Ledger) summaries(all []*Container) []container.Summary {
 		if e == nil { // removed meanwhile
 			e = &entry{}
 		}
+
 		if e.shown.of != c { // a container that changes is another one
 			e.shown = shown{c, summary(c)}
 		}
+
 		list[i] = e.shown.summary
 		list[i].Status = statusText(&c.State, now)
 	}
+
 	return list
 }
 
@@ -85,9 +88,11 @@ func summary(c *Container) container.Summary {
 	if s.Labels == nil {
 		s.Labels = map[string]string{}
 	}
+
 	if s.Mounts == nil {
 		s.Mounts = []container.MountPoint{}
 	}
+
 	return s
 }
 
@@ -98,10 +103,12 @@ func Inspect(c *Container) *container.InspectResponse {
 	if len(argv) > 0 {
 		path, args = argv[0], argv[1:]
 	}
+
 	mounts := c.Mounts
 	if mounts == nil {
 		mounts = []container.MountPoint{}
 	}
+
 	return &container.InspectResponse{
 		ID:      c.ID,
 		Created: c.Created.UTC().Format(time.RFC3339Nano),
@@ -151,6 +158,7 @@ func command(argv []string) string {
 			b.WriteString(" " + a)
 		}
 	}
+
 	return b.String()
 }
 
@@ -165,6 +173,7 @@ func statusText(s *State, now time.Time) string {
 		case s.Health.Status == container.Starting:
 			return up + " (health: starting)"
 		}
+
 		return up + " (" + string(s.Health.Status) + ")"
 	case container.StatePaused:
 		return "Up " + units.HumanDuration(now.Sub(s.StartedAt)) + " (Paused)"

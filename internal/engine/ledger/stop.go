@@ -23,15 +23,19 @@ func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 	if name == "" {
 		name = c.Config.StopSignal
 	}
+
 	if name == "" {
 		name = "SIGTERM"
 	}
+
 	if c.Config.StopTimeout != nil {
 		grace = time.Duration(*c.Config.StopTimeout) * time.Second
 	}
+
 	if o.Timeout != nil {
 		grace = *o.Timeout
 	}
+
 	s, err := ParseSignal(name)
 	return s, grace, err
 }
@@ -49,19 +53,24 @@ func ParseSignal(s string) (unix.Signal, error) {
 		if n <= 0 || n > 64 {
 			return 0, invalid
 		}
+
 		return unix.Signal(n), nil
 	}
+
 	name := strings.TrimPrefix(strings.ToUpper(s), "SIG")
 	const realtimeMin, realtimeMax = 34, 64 // glibc's, which Docker's names mean
 	if off, ok := strings.CutPrefix(name, "RTMIN"); ok {
 		if n, err := strconv.Atoi("0" + strings.TrimPrefix(off, "+")); err == nil && realtimeMin+n <= realtimeMax {
 			return unix.Signal(realtimeMin + n), nil
 		}
+
 		return 0, invalid
 	}
+
 	if n := unix.SignalNum("SIG" + name); n != 0 {
 		return n, nil
 	}
+
 	return 0, invalid
 }
 

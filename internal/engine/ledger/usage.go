@@ -18,18 +18,25 @@ func ContainerUsage(list []container.Summary) *container.DiskUsage {
 			u.Reclaimable += c.SizeRw
 		}
 	}
+
 	return u
 }
 
 // ImageUsage sums up images that take total bytes together. What no container uses can be reclaimed.
 func ImageUsage(list []image.Summary, total int64) *image.DiskUsage {
-	u := &image.DiskUsage{TotalCount: int64(len(list)), TotalSize: total, Reclaimable: total, Items: list}
+	u := &image.DiskUsage{
+		TotalCount:  int64(len(list)),
+		TotalSize:   total,
+		Reclaimable: total,
+		Items:       list,
+	}
 	for i := range list {
 		if list[i].Containers > 0 {
 			u.ActiveCount++
 			u.Reclaimable -= list[i].Size - list[i].SharedSize
 		}
 	}
+
 	u.Reclaimable = max(u.Reclaimable, 0)
 	return u
 }

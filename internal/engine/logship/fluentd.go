@@ -33,20 +33,28 @@ func openFluentd(opts map[string]string, c Container) (Sender, error) {
 	if at == "" {
 		at = "tcp://127.0.0.1:" + port
 	}
+
 	if !bytes.Contains([]byte(at), []byte("://")) { // of old, an address alone
 		at = "tcp://" + at
 	}
+
 	network, addr, err := address("fluentd-address", at, port, "tcp", "tls", "unix")
 	if err != nil {
 		return nil, err
 	}
-	f := &fluentd{wire: wire{dial: plain(network, addr)}, tag: c.Tag, about: map[string]string{"container_id": c.ID, "container_name": "/" + c.Name}}
+
+	f := &fluentd{
+		wire:  wire{dial: plain(network, addr)},
+		tag:   c.Tag,
+		about: map[string]string{"container_id": c.ID, "container_name": "/" + c.Name},
+	}
 	maps.Copy(f.about, c.Extra)
 	if network == "tls" {
 		f.dial = func(ctx context.Context) (net.Conn, error) {
 			return (&tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS12}}).DialContext(ctx, "tcp", addr)
 		}
 	}
+
 	flags := map[string]*bool{"fluentd-sub-second-precision": &f.precise, "fluentd-request-ack": &f.ack, "fluentd-async": new(bool), "fluentd-async-connect": new(bool)}
 	for k, to := range flags {
 		if v, set := opts[k]; set {
@@ -55,6 +63,7 @@ func openFluentd(opts map[string]string, c Container) (Sender, error) {
 			}
 		}
 	}
+
 	return f, nil
 }
 
@@ -63,6 +72,7 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 	if len(lines) == 0 {
 		return nil
 	}
+
 	var m msgpack
 	m.array(3)
 	m.text(f.tag)
@@ -75,19 +85,23 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 		if partial(l) {
 			record["partial_message"] = "true"
 		}
+
 		m.texts(record)
 	}
+
 	options := map[string]string{}
 	if f.ack {
 		var id [16]byte
 		rand.Read(id[:]) // never fails
 		options["chunk"] = base64.StdEncoding.EncodeToString(id[:])
 	}
+
 	m.texts(options)
 	return f.use(ctx, func(conn net.Conn) error {
 		if _, err := conn.Write(m.b); err != nil || !f.ack {
 			return err
 		}
+
 		var want msgpack
 		want.texts(map[string]string{"ack": options["chunk"]})
 		got := make([]byte, len(want.b))
@@ -96,11 +110,14 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 			if err != nil {
 				return fmt.Errorf("the server does not confirm: %w", err)
 			}
+
 			n += k
 		}
+
 		if !bytes.Contains(got, []byte(options["chunk"])) {
 			return fmt.Errorf("the server confirms something else")
 		}
+
 		return nil
 	})
 }
@@ -125,6 +142,7 @@ func (m *msgpack) text(s string) {
 	default:
 		m.b = binary.BigEndian.AppendUint32(append(m.b, 0xdb), uint32(n))
 	}
+
 	m.b = append(m.b, s...)
 }
 
@@ -134,6 +152,7 @@ func (m *msgpack) texts(all map[string]string) {
 	} else {
 		m.b = binary.BigEndian.AppendUint32(append(m.b, 0xdf), uint32(n))
 	}
+
 	for _, k := range slices.Sorted(maps.Keys(all)) {
 		m.text(k)
 		m.text(all[k])

@@ -34,23 +34,32 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 	if opts["gelf-address"] == "" {
 		return nil, invalid("gelf-address is a required parameter")
 	}
+
 	network, addr, err := address("gelf-address", opts["gelf-address"], "", "udp", "tcp")
 	if err != nil {
 		return nil, err
 	}
+
 	host, err := hostname()
 	if err != nil {
 		return nil, err
 	}
-	g := &gelf{wire: wire{dial: plain(network, addr)}, udp: network == "udp", host: host, about: map[string]any{
-		"_container_id": c.ID, "_container_name": c.Name, "_image_id": c.ImageID, "_image_name": c.Image,
-		"_command": c.Command, "_tag": c.Tag, "_created": c.Created.UTC().Format(time.RFC3339Nano),
-	}}
+
+	g := &gelf{
+		wire: wire{dial: plain(network, addr)},
+		udp:  network == "udp",
+		host: host,
+		about: map[string]any{
+			"_container_id": c.ID, "_container_name": c.Name, "_image_id": c.ImageID, "_image_name": c.Image,
+			"_command": c.Command, "_tag": c.Tag, "_created": c.Created.UTC().Format(time.RFC3339Nano),
+		},
+	}
 	for k, v := range c.Extra {
 		if k != "id" { // "_id" is the server's own
 			g.about["_"+k] = v
 		}
 	}
+
 	for _, k := range []string{"gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay"} {
 		if v, set := opts[k]; set {
 			if n, err := strconv.Atoi(v); g.udp || err != nil || n < 0 {
@@ -58,16 +67,19 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 			}
 		}
 	}
+
 	level := gzip.BestSpeed
 	if v, set := opts["gelf-compression-level"]; set {
 		if level, err = strconv.Atoi(v); !g.udp || err != nil || level < gzip.DefaultCompression || level > gzip.BestCompression {
 			return nil, invalid("unknown value %q for log opt \"gelf-compression-level\" for gelf log driver", v)
 		}
 	}
+
 	kind, set := opts["gelf-compression-type"]
 	if set && !g.udp {
 		return nil, invalid("compression is only supported on UDP")
 	}
+
 	switch kind {
 	case "", "gzip":
 		if g.udp {
@@ -79,6 +91,7 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 	default:
 		return nil, invalid("unknown value %q for log opt \"gelf-compression-type\" for gelf log driver", kind)
 	}
+
 	return g, nil
 }
 
@@ -92,6 +105,7 @@ func compressed(open func(io.Writer) (io.WriteCloser, error)) func([]byte) ([]by
 		if _, err := w.Write(b); err != nil {
 			return nil, err
 		}
+
 		err = w.Close()
 		return out.Bytes(), err
 	}
@@ -116,26 +130,32 @@ func (g *gelf) Send(ctx context.Context, lines []engine.LogLine) error {
 			if text(l) == "" {
 				continue // the server refuses it
 			}
+
 			m, err := g.message(l)
 			if err != nil {
 				return err
 			}
+
 			if !g.udp {
 				all.Write(append(m, 0))
 				continue
 			}
+
 			if g.compress != nil {
 				if m, err = g.compress(m); err != nil {
 					return err
 				}
 			}
+
 			if err := sendChunks(conn, m); err != nil {
 				return err
 			}
 		}
+
 		if all.Len() == 0 {
 			return nil
 		}
+
 		_, err := conn.Write(all.Bytes())
 		return err
 	})
@@ -146,10 +166,12 @@ func sendChunks(conn net.Conn, m []byte) error {
 		_, err := conn.Write(m)
 		return err
 	}
+
 	n := (len(m) + gelfChunk - 1) / gelfChunk
 	if n > gelfChunks {
 		return nil // no server takes it; lines are cut far below that, so it is the labels
 	}
+
 	head := []byte{0x1e, 0x0f, 0, 0, 0, 0, 0, 0, 0, 0, 0, byte(n)}
 	rand.Read(head[2:10]) // never fails
 	for i := range n {
@@ -159,5 +181,6 @@ func sendChunks(conn net.Conn, m []byte) error {
 			return err
 		}
 	}
+
 	return nil
 }

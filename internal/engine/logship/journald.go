@@ -45,6 +45,7 @@ func journal(socket string, c Container) *journald {
 			about[k] = v
 		}
 	}
+
 	return &journald{wire: wire{dial: plain("unixgram", socket)}, about: about}
 }
 
@@ -69,10 +70,12 @@ func (j *journald) Send(ctx context.Context, lines []engine.LogLine) error {
 			if partial(l) {
 				fields["CONTAINER_PARTIAL_MESSAGE"] = "true"
 			}
+
 			if _, err := conn.Write(entry(fields)); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -86,9 +89,11 @@ func entry(fields map[string]string) []byte {
 			b.WriteString(k + "=" + v + "\n")
 			continue
 		}
+
 		b.WriteString(k + "\n")
 		b.Write(binary.LittleEndian.AppendUint64(nil, uint64(len(v))))
 		b.WriteString(v + "\n")
 	}
+
 	return b.Bytes()
 }

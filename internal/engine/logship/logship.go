@@ -75,11 +75,13 @@ func Open(name string, opts map[string]string, c Container) (Sender, error) {
 	if !ok {
 		return nil, invalid("logger: no log driver named '%s' is registered", name)
 	}
+
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
 		if !slices.Contains(common, k) && !slices.Contains(d.options, k) {
 			return nil, invalid("unknown log opt '%s' for %s log driver", k, name)
 		}
 	}
+
 	return d.open(opts, c)
 }
 
@@ -98,24 +100,30 @@ func address(option, s, port string, schemes ...string) (network, addr string, e
 	if err != nil || !slices.Contains(schemes, u.Scheme) {
 		return "", "", invalid("%s should be in form proto://address (%s), got %q", option, strings.Join(schemes, ", "), s)
 	}
+
 	if strings.HasPrefix(u.Scheme, "unix") {
 		if u.Path == "" {
 			return "", "", invalid("%s: %q names no socket", option, s)
 		}
+
 		return u.Scheme, u.Path, nil
 	}
+
 	if u.Path != "" && u.Path != "/" {
 		return "", "", invalid("%s: %q has a path, but a server has none", option, s)
 	}
 	if u.Hostname() == "" {
 		return "", "", invalid("%s: %q names no host", option, s)
 	}
+
 	if p := u.Port(); p != "" {
 		port = p
 	}
+
 	if port == "" {
 		return "", "", invalid("%s: %q names no port", option, s)
 	}
+
 	return u.Scheme, net.JoinHostPort(u.Hostname(), port), nil
 }
 
@@ -138,8 +146,10 @@ func (w *wire) use(ctx context.Context, f func(net.Conn) error) error {
 		if err != nil {
 			return err
 		}
+
 		w.conn = conn
 	}
+
 	deadline, _ := ctx.Deadline() // it has one
 	err := w.conn.SetDeadline(deadline)
 	if err == nil {
@@ -150,6 +160,7 @@ func (w *wire) use(ctx context.Context, f func(net.Conn) error) error {
 	if err != nil {
 		err = errors.Join(err, w.Close())
 	}
+
 	return err
 }
 

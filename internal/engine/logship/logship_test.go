@@ -25,7 +25,16 @@ import (
 var at = time.Date(2026, 3, 4, 5, 6, 7, 891234567, time.UTC)
 
 func subject() Container {
-	return Container{ID: strings.Repeat("ab", 32), Name: "web", ImageID: "sha256:1", Image: "hello:1", Command: "/hello -v", Created: at, Tag: "abababababab", Extra: map[string]string{"tier": "front"}}
+	return Container{
+		ID:      strings.Repeat("ab", 32),
+		Name:    "web",
+		ImageID: "sha256:1",
+		Image:   "hello:1",
+		Command: "/hello -v",
+		Created: at,
+		Tag:     "abababababab",
+		Extra:   map[string]string{"tier": "front"},
+	}
 }
 
 func lines(texts ...string) (all []engine.LogLine) {
@@ -42,6 +51,7 @@ func packets(t *testing.T, network, addr string) (at string, next func() []byte)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { l.Close() })
 	return l.LocalAddr().String(), func() []byte {
 		t.Helper()
@@ -49,10 +59,12 @@ func packets(t *testing.T, network, addr string) (at string, next func() []byte)
 		if err := l.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
 			t.Fatal(err)
 		}
+
 		n, _, err := l.ReadFrom(b)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return b[:n]
 	}
 }
@@ -64,6 +76,7 @@ func connections(t *testing.T, network, addr string) (at string, next func() net
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { l.Close() })
 	conns := make(chan net.Conn, 4)
 	go func() {
@@ -79,6 +92,7 @@ func connections(t *testing.T, network, addr string) (at string, next func() net
 			if err := conn.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
+
 			return conn
 		case <-time.After(10 * time.Second):
 			t.Fatal("nobody connects")
@@ -93,10 +107,12 @@ func send(t *testing.T, driver string, opts map[string]string, l ...engine.LogLi
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { s.Close() })
 	if err := s.Send(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -105,6 +121,7 @@ func TestSyslog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stamp := at.Local().Format(time.Stamp)
 	for format, want := range map[string]string{
 		"":             `^<30>` + stamp + ` abababababab\[\d+\]: one$`,
@@ -117,10 +134,12 @@ func TestSyslog(t *testing.T) {
 		if got := next(); !regexp.MustCompile(want).Match(got) {
 			t.Errorf("format %q: %q; want %s", format, got, want)
 		}
+
 		if got := next(); !bytes.HasPrefix(got, []byte("<27>")) { // an error
 			t.Errorf("format %q: %q", format, got)
 		}
 	}
+
 	// Over TCP each has an end; a connection that broke is made anew.
 	addr, conns := connections(t, "tcp", "127.0.0.1:0")
 	s := send(t, "syslog", map[string]string{"syslog-address": "tcp://" + addr, "syslog-facility": "local3"}, lines("one\n", "two\n")...)
@@ -131,16 +150,20 @@ func TestSyslog(t *testing.T) {
 			t.Errorf("%q, %v; want %s", got, err, want)
 		}
 	}
+
 	conn.Close()
 	deadline := time.Now().Add(10 * time.Second)
 	for s.Send(t.Context(), lines("three\n")) == nil && time.Now().Before(deadline) {
 	}
+
 	if err := s.Send(t.Context(), lines("four\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := bufio.NewReader(conns()).ReadString('\n'); err != nil || !strings.HasSuffix(got, ": four\n") {
 		t.Errorf("after the connection broke: %q, %v", got, err)
 	}
+
 	// The host's own socket.
 	socket := filepath.Join(t.TempDir(), "log")
 	_, next := packets(t, "unixgram", socket)
@@ -155,6 +178,7 @@ func TestGELF(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := func(text string, level int) string {
 		b, _ := json.Marshal(map[string]any{"version": "1.1", "host": host, "short_message": text, "level": level, "timestamp": json.Number("1772600767.891"),
 			"_container_id": subject().ID, "_container_name": "web", "_image_id": "sha256:1", "_image_name": "hello:1", "_command": "/hello -v",
@@ -167,10 +191,12 @@ func TestGELF(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		text, err := io.ReadAll(z)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return string(text)
 	}
 	addr, next := packets(t, "udp", "127.0.0.1:0")
@@ -180,6 +206,7 @@ func TestGELF(t *testing.T) {
 			t.Error(d)
 		}
 	}
+
 	// What does not fit into a packet comes in several.
 	long := strings.Repeat("long ", 1000)
 	send(t, "gelf", map[string]string{"gelf-address": "udp://" + addr, "gelf-compression-type": "none"}, lines(long+"\n")...)
@@ -189,12 +216,15 @@ func TestGELF(t *testing.T) {
 		if len(b) > 1420 || b[0] != 0x1e || b[1] != 0x0f || int(b[10]) != i {
 			t.Fatalf("chunk %d: %d bytes, %x", i, len(b), b[:12])
 		}
+
 		count = int(b[11])
 		whole = append(whole, b[12:]...)
 	}
+
 	if d := cmp.Diff(want(long, 6), string(whole)); d != "" {
 		t.Error(d)
 	}
+
 	at, conns := connections(t, "tcp", "127.0.0.1:0")
 	send(t, "gelf", map[string]string{"gelf-address": "tcp://" + at}, lines("one\n", "two\n")...)
 	r := bufio.NewReader(conns())
@@ -213,6 +243,7 @@ func unpack(t *testing.T, r *bufio.Reader) any {
 		if _, err := io.ReadFull(r, b); err != nil {
 			t.Fatal(err)
 		}
+
 		return b
 	}
 	list := func(n int) []any {
@@ -220,6 +251,7 @@ func unpack(t *testing.T, r *bufio.Reader) any {
 		for range n {
 			all = append(all, unpack(t, r))
 		}
+
 		return all
 	}
 	dict := func(n int) map[string]any {
@@ -228,6 +260,7 @@ func unpack(t *testing.T, r *bufio.Reader) any {
 			k := fmt.Sprint(unpack(t, r))
 			all[k] = unpack(t, r)
 		}
+
 		return all
 	}
 	switch c := take(1)[0]; {
@@ -274,10 +307,12 @@ func TestFluentd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	many := make([]string, 40)
 	for i := range many {
 		many[i] = strings.Repeat("x", 400*i) + "\n"
 	}
+
 	many[39] = "cut off"
 	for _, honest := range []bool{false, true} {
 		sent := make(chan error, 1)
@@ -288,12 +323,14 @@ func TestFluentd(t *testing.T) {
 		if len(events) != 40 || events[39].([]any)[0] != at || events[39].([]any)[1].(map[string]any)["partial_message"] != "true" {
 			t.Errorf("%d events, the last %v", len(events), events[len(events)-1])
 		}
+
 		chunk := got[2].(map[string]any)["chunk"].(string)
 		if honest {
 			fmt.Fprintf(conn, "\x81\xa3ack\xb8%s", chunk) // 24 characters
 		} else {
 			conn.Close()
 		}
+
 		if err := <-sent; (err == nil) != honest {
 			t.Errorf("confirmed: %v; error %v", honest, err)
 		}
@@ -303,11 +340,18 @@ func TestFluentd(t *testing.T) {
 func TestJournald(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "journal")
 	_, next := packets(t, "unixgram", socket)
-	j := journal(socket, Container{ID: subject().ID, Name: "web", Tag: "t", Image: "i", Extra: map[string]string{"com.example.a-b": "two\nlines", "_": "x"}})
+	j := journal(socket, Container{
+		ID:    subject().ID,
+		Name:  "web",
+		Tag:   "t",
+		Image: "i",
+		Extra: map[string]string{"com.example.a-b": "two\nlines", "_": "x"},
+	})
 	defer j.Close()
 	if err := j.Send(t.Context(), lines("one\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	want := "COM_EXAMPLE_A_B\n\x09\x00\x00\x00\x00\x00\x00\x00two\nlines\nCONTAINER_ID=abababababab\nCONTAINER_ID_FULL=" + subject().ID + "\nCONTAINER_NAME=web\nCONTAINER_TAG=t\n" +
 		"IMAGE_NAME=i\nMESSAGE=one\nPRIORITY=6\nSYSLOG_IDENTIFIER=t\nSYSLOG_TIMESTAMP=2026-03-04T05:06:07.891234567Z\n"
 	if d := cmp.Diff(want, string(next())); d != "" {

@@ -23,12 +23,14 @@ func facility(s string) (int, error) {
 	if s == "" {
 		s = "daemon"
 	}
+
 	if i := slices.Index(facilities, s); i >= 0 {
 		return i, nil
 	}
 	if n, err := strconv.Atoi(s); err == nil && n >= 0 && n < len(facilities) {
 		return n, nil
 	}
+
 	return 0, invalid("invalid syslog facility")
 }
 
@@ -67,39 +69,52 @@ func openSyslog(opts map[string]string, c Container) (Sender, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	format, ok := syslogFormats()[opts["syslog-format"]]
 	if !ok {
 		return nil, invalid("invalid syslog format")
 	}
+
 	host, err := hostname()
 	if err != nil {
 		return nil, err
 	}
-	s := &syslog{priority: f << 3, host: host, tag: c.Tag, format: format}
+
+	s := &syslog{
+		priority: f << 3,
+		host:     host,
+		tag:      c.Tag,
+		format:   format,
+	}
 	if opts["syslog-address"] == "" {
 		s.dial = localSyslog
 		return s, nil
 	}
+
 	network, addr, err := address("syslog-address", opts["syslog-address"], "514", "udp", "tcp", "tcp+tls", "unix", "unixgram")
 	if err != nil {
 		return nil, err
 	}
+
 	s.stream = network != "udp" && network != "unixgram"
 	s.dial = plain(network, addr)
 	if network == "unix" { // what the host has there may be of either kind
 		s.dial = func(ctx context.Context) (net.Conn, error) { return eitherUnix(ctx, addr) }
 		s.stream = false // see Send
 	}
+
 	if network == "tcp+tls" {
 		config, err := syslogTLS(opts)
 		if err != nil {
 			return nil, err
 		}
+
 		s.counted = opts["syslog-format"] == "rfc5424" || opts["syslog-format"] == "rfc5424micro"
 		s.dial = func(ctx context.Context) (net.Conn, error) {
 			return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", addr)
 		}
 	}
+
 	return s, nil
 }
 
@@ -111,18 +126,22 @@ func syslogTLS(opts map[string]string) (*tls.Config, error) {
 		if err != nil {
 			return nil, invalid("syslog-tls-ca-cert: %s", err)
 		}
+
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, invalid("syslog-tls-ca-cert: %s holds no certificate", file)
 		}
 	}
+
 	if opts["syslog-tls-cert"] != "" || opts["syslog-tls-key"] != "" {
 		cert, err := tls.LoadX509KeyPair(opts["syslog-tls-cert"], opts["syslog-tls-key"])
 		if err != nil {
 			return nil, invalid("syslog-tls-cert: %s", err)
 		}
+
 		config.Certificates = []tls.Certificate{cert}
 	}
+
 	return config, nil
 }
 
@@ -162,9 +181,11 @@ func (s *syslog) Send(ctx context.Context, lines []engine.LogLine) error {
 				}
 			}
 		}
+
 		if b.Len() == 0 {
 			return nil
 		}
+
 		_, err := conn.Write(b.Bytes())
 		return err
 	})

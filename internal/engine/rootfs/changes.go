@@ -36,12 +36,14 @@ func (l Layers) Changes(ctx context.Context) ([]container.FilesystemChange, erro
 		return nil, err
 	}
 	defer unix.Close(upper)
+
 	c := comparer{ctx: ctx, hidden: map[string]bool{}}
 	for _, p := range l.Hidden {
 		for ; p != "/" && p != "."; p = path.Dir(p) {
 			c.hidden[p] = true
 		}
 	}
+
 	var lower []int
 	defer func() { closeAll(lower) }()
 	for _, dir := range l.Lower {
@@ -49,11 +51,14 @@ func (l Layers) Changes(ctx context.Context) ([]container.FilesystemChange, erro
 		if err != nil {
 			return nil, err
 		}
+
 		lower = append(lower, fd)
 	}
+
 	if err := c.folder(upper, lower, "/", 0); err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(c.list, func(a, b container.FilesystemChange) int { return strings.Compare(a.Path, b.Path) })
 	return c.list, nil
 }
@@ -100,10 +105,12 @@ func (c *comparer) folder(upper int, lower []int, at string, depth int) error {
 	if depth >= maxDepth {
 		return fmt.Errorf("%s is more than %d folders deep", at, maxDepth)
 	}
+
 	return names(upper, func(name string) error {
 		if c.ctx.Err() != nil {
 			return context.Cause(c.ctx)
 		}
+
 		fd, err := openat2(upper, name, unix.O_PATH|unix.O_NOFOLLOW, plain)
 		if gone(err) {
 			return nil
@@ -112,11 +119,13 @@ func (c *comparer) folder(upper int, lower []int, at string, depth int) error {
 			return err
 		}
 		defer unix.Close(fd)
+
 		was, err := below(lower, name)
 		if err != nil {
 			return err
 		}
 		defer was.close()
+
 		return c.compare(fd, was, path.Join(at, name), depth)
 	})
 }
@@ -126,17 +135,21 @@ func (c *comparer) compare(fd int, was *old, at string, depth int) error {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
+
 	if whiteout(&st) {
 		if was != nil {
 			c.add(container.ChangeDelete, at)
 		}
+
 		return nil
 	}
+
 	for _, attr := range []string{"trusted.overlay.redirect", "trusted.overlay.metacopy"} {
 		if _, err := unix.Getxattr(proc(fd), attr, nil); err == nil {
 			return ledger.Errorf(errdefs.ErrNotImplemented, "%s was moved by an overlay with redirect_dir or metacopy, which are not supported", at)
 		}
 	}
+
 	begin := len(c.list)
 	switch {
 	case was == nil:
@@ -144,6 +157,7 @@ func (c *comparer) compare(fd int, was *old, at string, depth int) error {
 	case differs(&was.st, &st) || capabilityOf(fd) != capabilityOf(was.fd):
 		c.add(container.ChangeModify, at)
 	}
+
 	own := len(c.list)
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
 		opaque := opaque(fd)
@@ -151,24 +165,30 @@ func (c *comparer) compare(fd int, was *old, at string, depth int) error {
 		if was != nil && !opaque {
 			lower = was.folders
 		}
+
 		if was != nil && opaque {
 			if err := c.replaced(fd, was.folders, at); err != nil {
 				return err
 			}
+
 			lower = was.folders
 		}
+
 		if err := c.folder(fd, lower, at, depth+1); err != nil {
 			return err
 		}
+
 		if own == begin && len(c.list) > own {
 			c.list = slices.Insert(c.list, begin, container.FilesystemChange{Kind: container.ChangeModify, Path: at})
 		}
 	} else if st.Size > 0 {
 		return nil
 	}
+
 	if was == nil && c.hidden[at] && len(c.list) == own {
 		c.list = c.list[:begin]
 	}
+
 	return nil
 }
 
@@ -184,15 +204,18 @@ func (c *comparer) replaced(upper int, lower []int, at string) error {
 			if seen[name] {
 				return nil
 			}
+
 			seen[name] = true
 			var st unix.Stat_t
 			if unix.Fstatat(upper, name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil {
 				return nil // it is compared like any other
 			}
+
 			was, err := below(lower, name)
 			if err != nil || was == nil {
 				return err
 			}
+
 			was.close()
 			c.add(container.ChangeDelete, path.Join(at, name))
 			return nil
@@ -201,6 +224,7 @@ func (c *comparer) replaced(upper int, lower []int, at string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -212,6 +236,7 @@ func below(lower []int, name string) (*old, error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
+
 		var st unix.Stat_t
 		if err == nil {
 			err = unix.Fstat(fd, &st)
@@ -220,22 +245,27 @@ func below(lower []int, name string) (*old, error) {
 			was.close()
 			return nil, err
 		}
+
 		folder := st.Mode&unix.S_IFMT == unix.S_IFDIR
 		if whiteout(&st) || was != nil && !folder {
 			unix.Close(fd)
 			return was, nil
 		}
+
 		if was == nil {
 			was = &old{st: st, fd: fd}
 		}
+
 		if !folder {
 			return was, nil
 		}
+
 		was.folders = append(was.folders, fd)
 		if opaque(fd) {
 			return was, nil
 		}
 	}
+
 	return was, nil
 }
 
@@ -256,6 +286,7 @@ func differs(a, b *unix.Stat_t) bool {
 	if a.Mode&unix.S_IFMT == unix.S_IFDIR {
 		return false
 	}
+
 	// A layer's archive has whole seconds.
 	sameTime := a.Mtim.Sec == b.Mtim.Sec && (a.Mtim.Nsec == b.Mtim.Nsec || a.Mtim.Nsec == 0 || b.Mtim.Nsec == 0)
 	return a.Size != b.Size || !sameTime
@@ -268,23 +299,32 @@ func (l Layers) Archive(ctx context.Context, w io.Writer, changes []container.Fi
 		return err
 	}
 	defer dir.Close()
+
 	k := newPacker(ctx, w)
 	for _, c := range changes {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		name := c.Path[1:]
 		if c.Kind == container.ChangeDelete {
-			h := &tar.Header{Typeflag: tar.TypeReg, Name: path.Join(path.Dir(name), ".wh."+path.Base(name)), Mode: 0o600}
+			h := &tar.Header{
+				Typeflag: tar.TypeReg,
+				Name:     path.Join(path.Dir(name), ".wh."+path.Base(name)),
+				Mode:     0o600,
+			}
 			if err := k.w.WriteHeader(h); err != nil {
 				return err
 			}
+
 			continue
 		}
+
 		if err := k.changed(int(dir.Fd()), name); err != nil && !gone(err) {
 			return err
 		}
 	}
+
 	return k.w.Close()
 }
 
@@ -294,6 +334,7 @@ func (k *packer) changed(dir int, name string) error {
 		return err
 	}
 	defer unix.Close(fd)
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
@@ -301,5 +342,6 @@ func (k *packer) changed(dir int, name string) error {
 	if whiteout(&st) { // removed since it was listed; what the layer says of it then is what it was before
 		return nil
 	}
+
 	return k.one(fd, &st, name)
 }

@@ -21,16 +21,20 @@ func decompress(r io.Reader) (_ io.Reader, done func(), err error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, nil, err
 	}
+
 	if compression.Detect(head) == compression.Zstd {
 		z, err := zstd.NewReader(b, zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderConcurrency(1))
 		if err != nil {
 			return nil, nil, err
 		}
+
 		return z, z.Close, nil
 	}
+
 	d, err := compression.DecompressStream(b)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return d, func() { _ = d.Close() }, nil
 }

@@ -31,11 +31,13 @@ func newJail(t *testing.T) *jail {
 	if os.Getuid() != 0 {
 		t.Skip("owners and devices need root")
 	}
+
 	top := t.TempDir()
 	j := &jail{T: t, dir: filepath.Join(top, "root"), outside: filepath.Join(top, "outside")}
 	for _, dir := range []string{j.dir, j.outside, filepath.Join(j.dir, "etc"), filepath.Join(j.dir, "tmp")} {
 		j.must(os.Mkdir(dir, 0o755))
 	}
+
 	j.must(os.WriteFile(filepath.Join(j.outside, "secret"), []byte(secret), 0o600))
 	j.must(os.WriteFile(filepath.Join(j.dir, "etc", "mark"), []byte("inside"), 0o644))
 	f, err := os.Open(j.dir)
@@ -65,6 +67,7 @@ func (j *jail) intact() {
 	if err := errors.Join(err, serr, derr); err != nil || st.Sys().(*syscall.Stat_t).Nlink != 1 || len(list) != 1 || string(b) != secret || st.Mode().Perm() != 0o600 || dir.Mode().Perm() != 0o755 {
 		j.Errorf("outside has changed: %v, %q, %v", list, b, err)
 	}
+
 	if list, err := os.ReadDir(filepath.Dir(j.dir)); err != nil || len(list) != 2 {
 		j.Errorf("beside the root is %v, %v", list, err)
 	}
@@ -89,21 +92,26 @@ func pack(headers ...*tar.Header) []byte {
 		if n.Mode == 0 {
 			n.Mode = 0o777
 		}
+
 		text := ""
 		if n.Typeflag == tar.TypeReg {
 			text = "new"
 		}
+
 		n.Size = int64(len(text))
 		if err := w.WriteHeader(&n); err != nil {
 			panic(err)
 		}
+
 		if _, err := io.WriteString(w, text); err != nil {
 			panic(err)
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		panic(err)
 	}
+
 	return b.Bytes()
 }
 
@@ -124,22 +132,27 @@ func TestReadEscapes(t *testing.T) {
 		if b, err := j.root.ReadFile(p, 100); err == nil {
 			t.Errorf("%s was read: %q", p, b)
 		}
+
 		for _, asked := range []string{p, p + "/", p + "/."} {
 			var b bytes.Buffer
 			if err := j.root.Pack(t.Context(), &b, asked); err == nil && strings.Contains(b.String(), secret) {
 				t.Errorf("%s was packed", asked)
 			}
+
 			if st, err := j.root.Stat(asked); err == nil && st.Mode.IsRegular() {
 				t.Errorf("%s was looked at: %+v", asked, st)
 			}
+
 			if f, err := j.root.Folder(filepath.Dir(asked)); err == nil {
 				if f.Path != "/" && f.Path != "/tmp" {
 					t.Errorf("%s is the folder %s", asked, f.Path)
 				}
+
 				f.Close()
 			}
 		}
 	}
+
 	var all bytes.Buffer
 	j.must(os.Remove(filepath.Join(j.dir, "hard")))
 	if err := j.root.Export(t.Context(), &all); err != nil || strings.Contains(all.String(), secret) {
@@ -153,14 +166,17 @@ func TestLinkTargets(t *testing.T) {
 	for _, l := range [][2]string{{"/etc", "a"}, {"../../../etc/mark", "b"}, {"a/mark", "c"}, {"/missing/x", "d"}, {"d", "e"}, {"f", "f"}} {
 		j.link(l[0], l[1])
 	}
+
 	for name, want := range map[string]string{"a": "/etc", "b": "/etc/mark", "c": "/etc/mark", "d": "/missing/x", "e": "/missing/x"} {
 		if st, err := j.root.Stat(name); err != nil || st.LinkTarget != want || st.Mode&os.ModeSymlink == 0 || st.Name != name {
 			t.Errorf("%s: %+v, %v; want %s", name, st, err, want)
 		}
 	}
+
 	if st, err := j.root.Stat("a/"); err != nil || !st.Mode.IsDir() || st.Name != "a" {
 		t.Errorf("a/: %+v, %v", st, err)
 	}
+
 	if _, err := j.root.Stat("f/"); !errors.Is(err, unix.ELOOP) {
 		t.Errorf("a link to itself: %v", err)
 	}
@@ -172,15 +188,18 @@ func TestMagicLinks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := New(host)
 	defer root.Close()
 	for _, p := range []string{"/proc/self/root/etc", "/proc/self/cwd", "/proc/self/exe", "/proc/self/fd/0", "/proc/version", "/proc", "/proc/self", "/sys/kernel", "/proc/thread-self/root/"} {
 		if st, err := root.Stat(p); err == nil {
 			t.Errorf("%s was looked at: %+v", p, st)
 		}
+
 		if _, err := root.ReadFile(p, 1<<30); err == nil {
 			t.Errorf("%s was read", p)
 		}
+
 		if f, err := root.Folder(p); err == nil {
 			f.Close()
 			t.Errorf("%s was opened to write to", p)
@@ -212,7 +231,10 @@ func TestWriteEscapes(t *testing.T) {
 			return []*tar.Header{up(tar.TypeSymlink, "l", "../outside"), regular("l/secret")}
 		}, "no such file", ""},
 		{"an absolute link of the archive's", nil, func(j *jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeSymlink, "l", j.outside), {Typeflag: tar.TypeDir, Name: "l/"}, regular("l/new")}
+			return []*tar.Header{up(tar.TypeSymlink, "l", j.outside), {
+				Typeflag: tar.TypeDir,
+				Name:     "l/",
+			}, regular("l/new")}
 		}, "", "l/new"},
 		{"a link in the file's place", func(j *jail) { j.link("../outside/secret", "f") }, func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a link in a folder's place", func(j *jail) { j.link("../outside", "d") }, func(*jail) []*tar.Header {
@@ -237,10 +259,22 @@ func TestWriteEscapes(t *testing.T) {
 		{"a device in the file's place", func(j *jail) { j.must(unix.Mknod(j.dir+"/f", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3)))) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a device of the archive's, written to", nil, func(*jail) []*tar.Header {
-			return []*tar.Header{{Typeflag: tar.TypeBlock, Name: "f", Devmajor: 7, Devminor: 250}, regular("f")}
+			return []*tar.Header{{
+				Typeflag: tar.TypeBlock,
+				Name:     "f",
+				Devmajor: 7,
+				Devminor: 250,
+			}, regular("f")}
 		}, "", "f"},
 		{"a link with a mode", nil, func(*jail) []*tar.Header {
-			return []*tar.Header{{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside", Mode: 0o777, Uid: 7, ModTime: time.Unix(5, 0)}}
+			return []*tar.Header{{
+				Typeflag: tar.TypeSymlink,
+				Name:     "l",
+				Linkname: "../outside",
+				Mode:     0o777,
+				Uid:      7,
+				ModTime:  time.Unix(5, 0),
+			}}
 		}, "", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -248,10 +282,12 @@ func TestWriteEscapes(t *testing.T) {
 			if test.before != nil {
 				test.before(j)
 			}
+
 			err := j.unpack("/", UnpackOptions{}, test.archive(j)...)
 			if test.refused == "" && err != nil || test.refused != "" && (err == nil || !strings.Contains(err.Error(), test.refused)) {
 				t.Errorf("error %v, want %q", err, test.refused)
 			}
+
 			j.intact()
 			if test.inside != "" {
 				p := filepath.Join(j.dir, strings.Replace(test.inside, "HERE", j.outside, 1))
@@ -259,6 +295,7 @@ func TestWriteEscapes(t *testing.T) {
 				if err != nil || !st.Mode().IsRegular() {
 					t.Fatalf("%s: %v, %v", test.inside, st, err)
 				}
+
 				if b, err := os.ReadFile(p); string(b) != "new" {
 					t.Errorf("%s: %q, %v", test.inside, b, err)
 				}
@@ -271,11 +308,20 @@ func TestWriteEscapes(t *testing.T) {
 func TestWriteStaysInFolder(t *testing.T) {
 	j := newJail(t)
 	j.link("../etc", "tmp/rel")
-	for _, h := range []*tar.Header{regular("../etc/mark"), regular("rel/mark"), {Typeflag: tar.TypeLink, Name: "h", Linkname: "../etc/mark"}, {Typeflag: tar.TypeLink, Name: "h", Linkname: "rel/mark"}} {
+	for _, h := range []*tar.Header{regular("../etc/mark"), regular("rel/mark"), {
+		Typeflag: tar.TypeLink,
+		Name:     "h",
+		Linkname: "../etc/mark",
+	}, {
+		Typeflag: tar.TypeLink,
+		Name:     "h",
+		Linkname: "rel/mark",
+	}} {
 		if err := j.unpack("/tmp", UnpackOptions{}, h); err == nil {
 			t.Errorf("%s, %s: unpacked", h.Name, h.Linkname)
 		}
 	}
+
 	if b, err := j.root.ReadFile("/etc/mark", 10); string(b) != "inside" {
 		t.Errorf("%q, %v", b, err)
 	}
@@ -315,6 +361,7 @@ func TestReadRace(t *testing.T) {
 				t.Fatalf("read %q", b)
 			}
 		}
+
 		for _, p := range []string{"/x", "/x/", "/x/secret"} {
 			var b bytes.Buffer
 			_ = j.root.Pack(t.Context(), &b, p)
@@ -322,11 +369,13 @@ func TestReadRace(t *testing.T) {
 				t.Fatalf("packed %s", p)
 			}
 		}
+
 		var b bytes.Buffer
 		if _ = j.root.Export(t.Context(), &b); strings.Contains(b.String(), secret) {
 			t.Fatal("exported")
 		}
 	}
+
 	if inside == 0 {
 		t.Error("the race was never won by the folder: nothing was tried")
 	}
@@ -352,6 +401,7 @@ func TestWriteOverLink(t *testing.T) {
 	for range races {
 		_ = j.unpack("/", UnpackOptions{}, regular("f"))
 	}
+
 	j.intact()
 }
 
@@ -360,11 +410,16 @@ func TestWriteRace(t *testing.T) {
 	j.swap()
 	good := 0
 	for range races {
-		if err := j.unpack("/", UnpackOptions{}, regular("x/secret"), regular("x/new"), &tar.Header{Typeflag: tar.TypeFifo, Name: "x/pipe"}); err == nil {
+		if err := j.unpack("/", UnpackOptions{}, regular("x/secret"), regular("x/new"), &tar.Header{
+			Typeflag: tar.TypeFifo,
+			Name:     "x/pipe",
+		}); err == nil {
 			good++
 		}
+
 		_ = j.unpack("/x", UnpackOptions{}, regular("secret"), regular("sub/new"))
 	}
+
 	j.intact()
 	if good == 0 {
 		t.Error("the race was never won by the folder: nothing was tried")
@@ -385,6 +440,7 @@ func TestSameFileAtOnce(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if b, err := os.ReadFile(filepath.Join(j.dir, "f")); err != nil || string(b) != "new" {
 		t.Errorf("left is %q, %v", b, err)
@@ -403,6 +459,7 @@ func TestDepth(t *testing.T) {
 		j.must(err)
 		fd = next
 	}
+
 	unix.Close(fd)
 	if err := j.root.Export(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), "folders deep") {
 		t.Errorf("export: %v", err)
@@ -410,7 +467,11 @@ func TestDepth(t *testing.T) {
 }
 
 func FuzzUnpack(f *testing.F) {
-	f.Add(pack(regular("a"), &tar.Header{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside"}, regular("l/secret")))
+	f.Add(pack(regular("a"), &tar.Header{
+		Typeflag: tar.TypeSymlink,
+		Name:     "l",
+		Linkname: "../outside",
+	}, regular("l/secret")))
 	f.Add(pack(&tar.Header{Typeflag: tar.TypeLink, Name: "h", Linkname: "etc/mark"}, regular("../x")))
 	f.Add([]byte("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"))
 	f.Add([]byte("BZh91AY&SY"))

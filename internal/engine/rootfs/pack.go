@@ -30,10 +30,12 @@ func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
 		return err
 	}
 	defer unix.Close(fd)
+
 	base := path.Base(p)
 	if base == "/" {
 		base = ""
 	}
+
 	k := newPacker(ctx, w)
 	k.devices, err = r.where(fd)
 	if err != nil {
@@ -42,6 +44,7 @@ func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
 	if err := k.add(fd, base, 0); err != nil {
 		return err
 	}
+
 	return k.w.Close()
 }
 
@@ -79,6 +82,7 @@ func (k *packer) add(fd int, name string, depth int) error {
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return nil
 	}
+
 	return k.below(fd, name+"/", depth)
 }
 
@@ -87,14 +91,17 @@ func (k *packer) below(fd int, prefix string, depth int) error {
 	if depth >= maxDepth {
 		return fmt.Errorf("%s is more than %d folders deep", prefix, maxDepth)
 	}
+
 	var dir unix.Stat_t
 	if err := unix.Fstat(fd, &dir); err != nil {
 		return err
 	}
+
 	return names(fd, func(name string) error {
 		if err := k.ctx.Err(); err != nil {
 			return context.Cause(k.ctx)
 		}
+
 		child, err := openat2(fd, name, unix.O_PATH|unix.O_NOFOLLOW, plain)
 		if gone(err) {
 			return nil
@@ -103,16 +110,20 @@ func (k *packer) below(fd int, prefix string, depth int) error {
 			return err
 		}
 		defer unix.Close(child)
+
 		var st unix.Stat_t
 		if err := unix.Fstat(child, &st); err != nil {
 			return err
 		}
+
 		if st.Dev != dir.Dev && (ofKernel(child) || depth == 0 && k.devices == "/" && name == "dev") {
 			if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 				return nil
 			}
+
 			return k.one(child, &st, prefix+name)
 		}
+
 		return k.add(child, prefix+name, depth+1)
 	})
 }
@@ -123,6 +134,7 @@ func names(fd int, each func(string) error) error {
 	if err != nil {
 		return &fs.PathError{Op: "open", Path: proc(fd), Err: err}
 	}
+
 	d := os.NewFile(uintptr(n), "folder")
 	defer d.Close()
 	const atOnce = 1 << 16
@@ -134,6 +146,7 @@ func names(fd int, each func(string) error) error {
 				return err
 			}
 		}
+
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -145,8 +158,14 @@ func names(fd int, each func(string) error) error {
 
 // one writes one entry. Sockets have none.
 func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
-	h := &tar.Header{Name: name, Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid),
-		ModTime: time.Unix(st.Mtim.Unix()).Truncate(time.Second), Format: tar.FormatPAX}
+	h := &tar.Header{
+		Name:    name,
+		Mode:    int64(st.Mode & 0o7777),
+		Uid:     int(st.Uid),
+		Gid:     int(st.Gid),
+		ModTime: time.Unix(st.Mtim.Unix()).Truncate(time.Second),
+		Format:  tar.FormatPAX,
+	}
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFDIR:
 		h.Typeflag, h.Name = tar.TypeDir, name+"/"
@@ -155,6 +174,7 @@ func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
 		if err != nil {
 			return err
 		}
+
 		h.Typeflag, h.Linkname = tar.TypeSymlink, to
 	case unix.S_IFREG:
 		return k.file(fd, st, h)
@@ -165,10 +185,12 @@ func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
 		if st.Mode&unix.S_IFMT == unix.S_IFBLK {
 			h.Typeflag = tar.TypeBlock
 		}
+
 		h.Devmajor, h.Devminor = int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev))
 	default:
 		return nil
 	}
+
 	return k.w.WriteHeader(h)
 }
 
@@ -180,28 +202,34 @@ func (k *packer) file(fd int, st *unix.Stat_t, h *tar.Header) error {
 			h.Typeflag, h.Linkname = tar.TypeLink, first
 			return k.w.WriteHeader(h)
 		}
+
 		if len(k.seen) < maxSeen {
 			k.seen[id] = h.Name
 		}
 	}
+
 	f, err := reopen(fd)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	if v := capabilityOf(fd); v != "" {
 		h.PAXRecords = map[string]string{"SCHILY.xattr." + capability: v}
 	}
+
 	h.Size = st.Size
 	if err := k.w.WriteHeader(h); err != nil {
 		return err
 	}
+
 	// A file that grows meanwhile is cut, one that shrinks is filled up with zeros, as tar does: what comes after it
 	// in the archive must stay readable.
 	n, err := io.Copy(k.w, io.LimitReader(f, st.Size))
 	if err == nil && n < st.Size {
 		_, err = io.CopyN(k.w, zeros{}, st.Size-n)
 	}
+
 	return err
 }
 

@@ -61,6 +61,7 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 	if flags&unix.O_CREAT != 0 {
 		how.Mode = 0o600
 	}
+
 	// The kernel says EAGAIN when a rename kept it from seeing whether ".." leads out. Whoever renames all the time
 	// gets no answer.
 	const tries = 128
@@ -74,6 +75,7 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 			break
 		}
 	}
+
 	return -1, &fs.PathError{Op: "open", Path: name, Err: err}
 }
 
@@ -87,6 +89,7 @@ func Clean(p string) string {
 	case strings.HasSuffix(p, "/"):
 		abs += "/"
 	}
+
 	return abs
 }
 
@@ -96,10 +99,12 @@ func (r *Root) lookUp(p string) (int, error) {
 	if err != nil {
 		return -1, err
 	}
+
 	if ofKernel(fd) {
 		unix.Close(fd)
 		return -1, &fs.PathError{Op: "open", Path: p, Err: unix.ENOENT}
 	}
+
 	return fd, nil
 }
 
@@ -119,10 +124,12 @@ func (r *Root) where(fd int) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	top, err := os.Readlink(proc(r.fd()))
 	if err != nil {
 		return "", err
 	}
+
 	return path.Join("/", strings.TrimPrefix(full, strings.TrimSuffix(top, "/"))), nil
 }
 
@@ -138,14 +145,22 @@ func (r *Root) Stat(p string) (container.PathStat, error) {
 		return container.PathStat{}, err
 	}
 	defer unix.Close(fd)
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return container.PathStat{}, err
 	}
-	s := container.PathStat{Name: path.Base(p), Size: st.Size, Mode: fileMode(st.Mode), Mtime: time.Unix(st.Mtim.Unix())}
+
+	s := container.PathStat{
+		Name:  path.Base(p),
+		Size:  st.Size,
+		Mode:  fileMode(st.Mode),
+		Mtime: time.Unix(st.Mtim.Unix()),
+	}
 	if st.Mode&unix.S_IFMT == unix.S_IFLNK {
 		s.LinkTarget = r.follow(p)
 	}
+
 	return s, nil
 }
 
@@ -157,22 +172,28 @@ func (r *Root) follow(p string) string {
 			if at, err := r.where(fd); err == nil {
 				return at
 			}
+
 			return p
 		}
+
 		fd, err := openat2(r.fd(), p, unix.O_PATH|unix.O_NOFOLLOW, scoped)
 		if err != nil {
 			return p
 		}
+
 		to, err := readlink(fd)
 		unix.Close(fd)
 		if err != nil {
 			return p
 		}
+
 		if !path.IsAbs(to) {
 			to = path.Join(path.Dir(p), to)
 		}
+
 		p = path.Clean(to)
 	}
+
 	return p
 }
 
@@ -192,6 +213,7 @@ func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer unix.Close(fd)
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, err
@@ -202,16 +224,19 @@ func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 	if st.Size > limit {
 		return nil, fmt.Errorf("%s has %d bytes, more than %d", p, st.Size, limit)
 	}
+
 	f, err := reopen(fd)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	b := make([]byte, st.Size)
 	n, err := f.ReadAt(b, 0)
 	if n == len(b) || errors.Is(err, io.EOF) {
 		err = nil
 	}
+
 	return b[:n], err
 }
 
@@ -238,6 +263,7 @@ func (r *Root) Mountpoint(p string, folder bool) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return os.NewFile(uintptr(fd), p), nil
 }
 
@@ -256,15 +282,18 @@ func makeFolders(dir int, p string) (int, error) {
 	if !errors.Is(err, fs.ErrNotExist) || path.Dir(p) == p {
 		return fd, err
 	}
+
 	up, err := makeFolders(dir, path.Dir(p))
 	if err != nil {
 		return -1, err
 	}
 	defer unix.Close(up)
+
 	const implied = 0o755 // Docker's
 	if err := unix.Mkdirat(up, path.Base(p), implied); err != nil && err != unix.EEXIST {
 		return -1, &fs.PathError{Op: "mkdir", Path: p, Err: err}
 	}
+
 	return openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, scoped)
 }
 
@@ -285,11 +314,13 @@ func fileMode(m uint32) fs.FileMode {
 	case unix.S_IFCHR:
 		mode |= fs.ModeDevice | fs.ModeCharDevice
 	}
+
 	for bit, flag := range map[uint32]fs.FileMode{unix.S_ISUID: fs.ModeSetuid, unix.S_ISGID: fs.ModeSetgid, unix.S_ISVTX: fs.ModeSticky} {
 		if m&bit != 0 {
 			mode |= flag
 		}
 	}
+
 	return mode
 }
 

@@ -38,6 +38,7 @@ func TestRoundTrip(t *testing.T) {
 	for _, p := range []string{"/f", "/p", "/n", "/s", ""} {
 		j.must(os.Chtimes(d+p, time.Unix(1e9, 0), time.Unix(1e9, 0)))
 	}
+
 	var b bytes.Buffer
 	j.must(j.root.Pack(t.Context(), &b, "/tmp/d"))
 	archive := bytes.Clone(b.Bytes())
@@ -47,13 +48,16 @@ func TestRoundTrip(t *testing.T) {
 		if errors.Is(err, io.EOF) {
 			break
 		}
+
 		j.must(err)
 		names = append(names, fmt.Sprintf("%c %s %s", h.Typeflag, h.Name, h.Linkname))
 	}
+
 	want := []string{"5 d/ ", "0 d/f ", "1 d/g d/f", "2 d/l /nowhere", "3 d/n ", "6 d/p ", "0 d/s "}
 	if diff := cmp.Diff(want, names); diff != "" {
 		t.Error(diff)
 	}
+
 	to, err := j.root.Folder("/etc")
 	j.must(err)
 	defer to.Close()
@@ -66,10 +70,12 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("%s was %+v, is %+v", p, was, is)
 		}
 	}
+
 	var cap [32]byte
 	if n, err := unix.Getxattr(filepath.Join(j.dir, "etc", "d", "g"), capability, cap[:]); n != 20 {
 		t.Errorf("capability of %d bytes, %v", n, err)
 	}
+
 	j.must(to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{Owner: &Owner{11, 12}}))
 	for _, p := range []string{"d", "d/l", "d/s", "d/g"} {
 		var is unix.Stat_t
@@ -93,8 +99,10 @@ func TestNames(t *testing.T) {
 			if err != nil {
 				break
 			}
+
 			names = append(names, h.Name)
 		}
+
 		if got := strings.Join(names, " "); got != want {
 			t.Errorf("%s: %s, want %s", p, got, want)
 		}
@@ -107,20 +115,31 @@ func TestFolder(t *testing.T) {
 	if f, err := j.root.Folder("tmp/l"); err != nil || f.Path != "/etc" || f.ReadOnly() {
 		t.Errorf("%+v, %v", f, err)
 	}
+
 	if _, err := j.root.Folder("/etc/mark"); !errdefs.IsInvalidArgument(err) || err.Error() != "extraction point is not a directory" {
 		t.Errorf("a file: %v", err)
 	}
+
 	if _, err := j.root.Folder("/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("nothing: %v", err)
 	}
+
 	keep := UnpackOptions{KeepKinds: true}
 	if err := j.unpack("/", keep, regular("etc")); !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite directory "etc" with non-directory "/"` {
 		t.Errorf("a file for a folder: %v", err)
 	}
-	if err := j.unpack("/etc", keep, &tar.Header{Typeflag: tar.TypeDir, Name: "mark/"}); !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite non-directory "mark" with directory "/etc"` {
+
+	if err := j.unpack("/etc", keep, &tar.Header{
+		Typeflag: tar.TypeDir,
+		Name:     "mark/",
+	}); !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite non-directory "mark" with directory "/etc"` {
 		t.Errorf("a folder for a file: %v", err)
 	}
-	if err := j.unpack("/etc", keep, regular("mark"), &tar.Header{Typeflag: tar.TypeDir, Name: "new/"}, regular("new/deep/er")); err != nil {
+
+	if err := j.unpack("/etc", keep, regular("mark"), &tar.Header{
+		Typeflag: tar.TypeDir,
+		Name:     "new/",
+	}, regular("new/deep/er")); err != nil {
 		t.Errorf("what keeps the kinds: %v", err)
 	}
 }
@@ -141,17 +160,20 @@ func TestMountpoint(t *testing.T) {
 			t.Errorf("%s: %v", m.p, err)
 			continue
 		}
+
 		f.Close()
 		if st, err := os.Lstat(filepath.Join(j.dir, m.made)); err != nil || st.IsDir() != m.folder {
 			t.Errorf("%s: %v, %v", m.p, st, err)
 		}
 	}
+
 	for _, p := range []string{"/tmp/out/x", "/tmp/out"} {
 		if f, err := j.root.Mountpoint(p, true); err == nil {
 			f.Close()
 			t.Errorf("%s was made", p)
 		}
 	}
+
 	j.intact()
 }
 
@@ -186,12 +208,14 @@ func TestCompressed(t *testing.T) {
 			t.Logf("%s is not installed: not tried", name)
 			continue
 		}
+
 		j.must(err)
 		to, err := j.root.Folder("/tmp")
 		j.must(err)
 		if err := to.Unpack(t.Context(), bytes.NewReader(b), UnpackOptions{}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+
 		to.Close()
 		if err := os.Remove(filepath.Join(j.dir, "tmp", "f")); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -250,18 +274,24 @@ func TestChanges(t *testing.T) {
 	up("etc/hosts", "")
 	up("etc/hostname", "written")
 	up("new/deep/er", "x")
-	l := Layers{Upper: j.dir + "/up", Lower: []string{j.dir + "/mid", j.dir + "/low"}, Hidden: []string{"/proc", "/etc/hosts", "/etc/hostname"}}
+	l := Layers{
+		Upper:  j.dir + "/up",
+		Lower:  []string{j.dir + "/mid", j.dir + "/low"},
+		Hidden: []string{"/proc", "/etc/hosts", "/etc/hostname"},
+	}
 	list, err := l.Changes(t.Context())
 	j.must(err)
 	var got []string
 	for _, c := range list {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Path))
 	}
+
 	want := []string{"C /b", "D /b/gone", "C /c", "D /c/one", "A /c/three", "C /c/two", "A /d", "A /d/new", "C /e", "A /e/old", "D /e/young",
 		"A /etc", "A /etc/hostname", "C /kind", "A /kind/inside", "A /new", "A /new/deep", "A /new/deep/er", "D /tree"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
+
 	var b bytes.Buffer
 	j.must(l.Archive(t.Context(), &b, list))
 	var names []string
@@ -270,8 +300,10 @@ func TestChanges(t *testing.T) {
 		if err != nil {
 			break
 		}
+
 		names = append(names, h.Name)
 	}
+
 	wantNames := []string{"b/", "b/.wh.gone", "c/", "c/.wh.one", "c/three", "c/two", "d/", "d/new", "e/", "e/old", "e/.wh.young",
 		"etc/", "etc/hostname", "kind/", "kind/inside", "new/", "new/deep/", "new/deep/er", ".wh.tree"}
 	if diff := cmp.Diff(wantNames, names); diff != "" {

@@ -41,6 +41,7 @@ func (r *Root) Folder(p string) (*Folder, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := &Folder{fd: fd, asked: Clean(p)}
 	var st unix.Stat_t
 	err = unix.Fstat(fd, &st)
@@ -57,6 +58,7 @@ func (r *Root) Folder(p string) (*Folder, error) {
 		f.Close()
 		return nil, err
 	}
+
 	return f, nil
 }
 
@@ -76,12 +78,14 @@ func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions)
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
 	defer done()
+
 	u := unpacker{Folder: f, options: o}
 	for t := tar.NewReader(r); ; {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
 			return u.setTimes()
 		}
+
 		if err == nil && ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
@@ -112,6 +116,7 @@ func (u *unpacker) entry(h *tar.Header, content io.Reader) error {
 	if h.Typeflag == tar.TypeXGlobalHeader {
 		return nil
 	}
+
 	name := path.Clean(strings.TrimLeft(h.Name, "/"))
 	if name == "." {
 		return nil
@@ -119,14 +124,17 @@ func (u *unpacker) entry(h *tar.Header, content io.Reader) error {
 	if !filepath.IsLocal(name) {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid entry name %q", h.Name)
 	}
+
 	dir, err := makeFolders(u.fd, path.Dir(name))
 	if err != nil {
 		return err
 	}
 	defer unix.Close(dir)
+
 	if ofKernel(dir) {
 		return &fs.PathError{Op: "create", Path: name, Err: unix.EPERM}
 	}
+
 	for tries := 0; ; tries++ {
 		// What the container, or another archive, makes at the same place in this moment is replaced as well.
 		if err = u.put(dir, name, h, content); !errors.Is(err, fs.ErrExist) || tries == mostTries {
@@ -145,6 +153,7 @@ func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) e
 	if err != nil {
 		return err
 	}
+
 	switch h.Typeflag {
 	case tar.TypeReg:
 		return u.file(dir, base, h, content)
@@ -152,6 +161,7 @@ func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) e
 		if !there {
 			err = unix.Mkdirat(dir, base, 0o700)
 		}
+
 		u.date(name, h.ModTime)
 	case tar.TypeSymlink:
 		err = unix.Symlinkat(h.Linkname, dir, base)
@@ -169,11 +179,13 @@ func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) e
 	if err != nil {
 		return &fs.PathError{Op: "create", Path: name, Err: err}
 	}
+
 	fd, err := openat2(dir, base, unix.O_PATH|unix.O_NOFOLLOW, plain)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
+
 	return u.describe(fd, h)
 }
 
@@ -190,6 +202,7 @@ func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, e
 	if err != nil {
 		return false, &fs.PathError{Op: "stat", Path: name, Err: err}
 	}
+
 	was := st.Mode&unix.S_IFMT == unix.S_IFDIR
 	switch {
 	case was && folder:
@@ -202,13 +215,16 @@ func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, e
 		if err := unix.Unlinkat(dir, base, 0); err != nil && err != unix.ENOENT {
 			return false, &fs.PathError{Op: "remove", Path: name, Err: err}
 		}
+
 		return false, nil
 	}
+
 	root, err := os.OpenRoot(proc(dir)) // removes without following links, folder by folder
 	if err != nil {
 		return false, err
 	}
 	defer root.Close()
+
 	return false, root.RemoveAll(base)
 }
 
@@ -217,11 +233,13 @@ func (u *unpacker) file(dir int, base string, h *tar.Header, content io.Reader) 
 	if err != nil {
 		return err
 	}
+
 	f := os.NewFile(uintptr(fd), h.Name)
 	_, err = io.Copy(f, content)
 	if err == nil {
 		err = u.describe(fd, h)
 	}
+
 	return errors.Join(err, f.Close())
 }
 
@@ -231,14 +249,22 @@ func (u *unpacker) link(dir int, base, to string) error {
 	if target == "." || !filepath.IsLocal(target) {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid hardlink target %q", to)
 	}
+
 	from, err := openat2(u.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY, scoped)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(from)
+
 	if err := unix.Linkat(from, path.Base(target), dir, base, 0); err != nil {
-		return &os.LinkError{Op: "link", Old: to, New: base, Err: err}
+		return &os.LinkError{
+			Op:  "link",
+			Old: to,
+			New: base,
+			Err: err,
+		}
 	}
+
 	return nil
 }
 
@@ -249,12 +275,14 @@ func (u *unpacker) describe(fd int, h *tar.Header) error {
 	if u.options.Owner != nil {
 		owner = *u.options.Owner
 	}
+
 	if err := unix.Fchownat(fd, "", owner.UID, owner.GID, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return &fs.PathError{Op: "chown", Path: h.Name, Err: err}
 	}
 	if h.Typeflag == tar.TypeSymlink {
 		return nil
 	}
+
 	for key, value := range h.PAXRecords {
 		attr, ok := strings.CutPrefix(key, "SCHILY.xattr.")
 		if !ok {
@@ -264,9 +292,11 @@ func (u *unpacker) describe(fd int, h *tar.Header) error {
 			return &fs.PathError{Op: "setxattr", Path: h.Name, Err: err}
 		}
 	}
+
 	if err := unix.Chmod(proc(fd), uint32(h.Mode&0o7777)); err != nil {
 		return &fs.PathError{Op: "chmod", Path: h.Name, Err: err}
 	}
+
 	return setTime(fd, h.ModTime)
 }
 
@@ -275,10 +305,12 @@ func setTime(fd int, at time.Time) error {
 	if at.Unix() < 0 || at.Unix() > 1<<33 {
 		at = time.Unix(0, 0)
 	}
+
 	ts := unix.NsecToTimespec(at.UnixNano())
 	if err := unix.UtimesNanoAt(unix.AT_FDCWD, proc(fd), []unix.Timespec{ts, ts}, 0); err != nil {
 		return &fs.PathError{Op: "utimes", Path: proc(fd), Err: err}
 	}
+
 	return nil
 }
 
@@ -296,12 +328,14 @@ func (u *unpacker) setTimes() error {
 		if err != nil {
 			continue // it was replaced
 		}
+
 		err = setTime(fd, d.at)
 		unix.Close(fd)
 		if err != nil {
 			return err
 		}
 	}
+
 	u.folders = u.folders[:0]
 	return nil
 }

@@ -37,25 +37,31 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 	if h.VolumeDriver != "" && h.VolumeDriver != driver {
 		return nil, ledger.Errorf(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", h.VolumeDriver, h.VolumeDriver)
 	}
+
 	inherited, err := fromOthers(h.VolumesFrom, host)
 	if err != nil {
 		return nil, err
 	}
+
 	var own []Mount
 	for _, b := range h.Binds {
 		m, err := parseBind(b)
 		if err != nil {
 			return nil, err
 		}
+
 		own = append(own, m)
 	}
+
 	for i := range h.Mounts {
 		m, err := parseMount(&h.Mounts[i], host)
 		if err != nil {
 			return nil, err
 		}
+
 		own = append(own, m)
 	}
+
 	at := func(list []Mount, dest string) bool {
 		return slices.ContainsFunc(list, func(m Mount) bool { return m.Destination == dest })
 	}
@@ -64,6 +70,7 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", m.Destination)
 		}
 	}
+
 	for dest := range h.Tmpfs {
 		if path.Clean(dest) == "/" {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid specification: destination can't be '/'")
@@ -75,6 +82,7 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", dest)
 		}
 	}
+
 	list := slices.DeleteFunc(inherited, func(m Mount) bool { return at(own, m.Destination) })
 	list = append(list, own...)
 	for _, dest := range slices.Sorted(maps.Keys(cfg.Volumes)) {
@@ -85,8 +93,15 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 		if _, tmpfs := h.Tmpfs[dest]; tmpfs || at(list, clean) {
 			continue
 		}
-		list = append(list, Mount{MountPoint: container.MountPoint{Type: mount.TypeVolume, Driver: driver, Destination: clean, RW: true}})
+
+		list = append(list, Mount{MountPoint: container.MountPoint{
+			Type:        mount.TypeVolume,
+			Driver:      driver,
+			Destination: clean,
+			RW:          true,
+		}})
 	}
+
 	return list, nil
 }
 
@@ -98,23 +113,28 @@ func fromOthers(names []string, host Host) ([]Mount, error) {
 		if name == "" || has && !slices.Contains([]string{"ro", "rw", "z", "Z"}, mode) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volumes-from specification: '%s'", spec)
 		}
+
 		c, err := host.Container(name)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, m := range c.Mounts {
 			if m.Type != mount.TypeVolume && m.Type != mount.TypeBind {
 				continue
 			}
+
 			m.RW = m.RW && mode != "ro"
 			list = slices.DeleteFunc(list, func(o Mount) bool { return o.Destination == m.Destination })
 			n := Mount{MountPoint: m, nocopy: true}
 			if sub := c.Subpaths[m.Destination]; sub != "" {
 				n.Options = &mount.VolumeOptions{Subpath: sub}
 			}
+
 			list = append(list, n)
 		}
 	}
+
 	return list, nil
 }
 
@@ -128,7 +148,13 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 	if !path.IsAbs(m.Target) || path.Clean(m.Target) == "/" {
 		return invalid("invalid mount target, must be an absolute path other than /: %s", m.Target)
 	}
-	p := Mount{MountPoint: container.MountPoint{Type: m.Type, Source: m.Source, Destination: path.Clean(m.Target), RW: !m.ReadOnly}}
+
+	p := Mount{MountPoint: container.MountPoint{
+		Type:        m.Type,
+		Source:      m.Source,
+		Destination: path.Clean(m.Target),
+		RW:          !m.ReadOnly,
+	}}
 	for _, o := range []struct {
 		set  bool
 		what string
@@ -143,6 +169,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 			return invalid("field %s must not be specified", o.what)
 		}
 	}
+
 	switch m.Type {
 	case mount.TypeBind:
 		if m.Source == "" {
@@ -154,20 +181,24 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 		if (m.BindOptions == nil || !m.BindOptions.CreateMountpoint) && host.Exists != nil && !host.Exists(m.Source) {
 			return invalid("bind source path does not exist: %s", m.Source)
 		}
+
 		p.Propagation = mount.PropagationRPrivate
 		if m.BindOptions != nil && m.BindOptions.Propagation != "" {
 			if p.Propagation = m.BindOptions.Propagation; !slices.Contains(mount.Propagations, p.Propagation) {
 				return invalid("invalid propagation mode: %s", p.Propagation)
 			}
 		}
+
 		if o := m.BindOptions; o != nil && o.ReadOnlyNonRecursive && o.ReadOnlyForceRecursive {
 			return invalid("mount options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive")
 		}
+
 		return p, nil
 	case mount.TypeTmpfs:
 		if m.Source != "" {
 			return invalid("field Source must not be specified")
 		}
+
 		if m.TmpfsOptions != nil {
 			for _, o := range m.TmpfsOptions.Options {
 				if len(o) < 1 || len(o) > 2 {
@@ -178,6 +209,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 				}
 			}
 		}
+
 		return p, nil
 	case mount.TypeVolume:
 		p.Source, p.Name, p.Driver, p.Mode, p.Options = "", m.Source, driver, "z", m.VolumeOptions
@@ -193,25 +225,31 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 				return Mount{}, ledger.Errorf(errdefs.ErrNotFound, "create %s: error looking up volume plugin %s: plugin %q not found", m.Source, d.Name, d.Name)
 			}
 		}
+
 		if m.Source != "" && !validName.MatchString(m.Source) {
 			return invalid("%q includes invalid characters for a local volume name, only %q are allowed. "+
 				"If you intended to pass a host directory, use absolute path", m.Source, "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 		}
+
 		return p, nil
 	case mount.TypeImage:
 		if m.Source == "" {
 			return invalid("field Source must not be empty")
 		}
+
 		if o := m.ImageOptions; o != nil {
 			if outside(o.Subpath) {
 				return invalid("invalid mount options: %q: subpath must be a relative path within the image", o.Subpath)
 			}
+
 			p.Options = &mount.VolumeOptions{Subpath: o.Subpath}
 		}
+
 		return p, nil
 	case mount.TypeCluster:
 		return Mount{}, ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: mounts of type %q", string(m.Type))
 	}
+
 	return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "mount type unknown: %q", string(m.Type))
 }
 
@@ -226,16 +264,24 @@ func parseBind(b string) (Mount, error) {
 	if len(f) < 2 || len(f) > 3 || f[0] == "" || f[1] == "" {
 		return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volume specification: '%s'", b)
 	}
-	m := Mount{MountPoint: container.MountPoint{Type: mount.TypeBind, Source: path.Clean(f[0]), Destination: path.Clean(f[1]), RW: true}}
+
+	m := Mount{MountPoint: container.MountPoint{
+		Type:        mount.TypeBind,
+		Source:      path.Clean(f[0]),
+		Destination: path.Clean(f[1]),
+		RW:          true,
+	}}
 	if !path.IsAbs(f[0]) {
 		if !validName.MatchString(f[0]) {
 			return m, ledger.Errorf(errdefs.ErrInvalidArgument, "create %s: %q includes invalid characters for a local volume name, only %q are allowed. "+
 				"If you intended to pass a host directory, use absolute path", f[0], f[0], "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 		}
+
 		m.Type, m.Source, m.Name, m.Driver, m.Mode = mount.TypeVolume, "", f[0], driver, "z"
 	} else {
 		m.Propagation = mount.PropagationRPrivate
 	}
+
 	if !path.IsAbs(f[1]) || path.Clean(f[1]) == "/" {
 		return m, ledger.Errorf(errdefs.ErrInvalidArgument,
 			"invalid volume specification: '%s': invalid mount config for type %q: invalid mount path: '%s' mount path must be absolute", b, string(m.Type), f[1])
@@ -243,6 +289,7 @@ func parseBind(b string) (Mount, error) {
 	if len(f) < 3 {
 		return m, nil
 	}
+
 	m.Mode = f[2]
 	for o := range strings.SplitSeq(f[2], ",") {
 		switch {
@@ -257,6 +304,7 @@ func parseBind(b string) (Mount, error) {
 			return m, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volume specification: '%s': invalid mode: %s", b, f[2])
 		}
 	}
+
 	return m, nil
 }
 
@@ -268,8 +316,10 @@ func Subpaths(mounts []Mount) map[string]string {
 			if out == nil {
 				out = map[string]string{}
 			}
+
 			out[m.Destination] = m.Options.Subpath
 		}
 	}
+
 	return out
 }

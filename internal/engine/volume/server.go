@@ -56,6 +56,7 @@ func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string
 	if err != nil {
 		return err
 	}
+
 	c := exec.CommandContext(ctx, "/proc/self/exe", Mounter)
 	var said bytes.Buffer
 	c.Stdin, c.Stderr = bytes.NewReader(in), &said // the options may have a password, which arguments would show
@@ -75,9 +76,11 @@ func server(m ctrmount.Mount) string {
 			return host
 		}
 	}
+
 	if rest, ok := strings.CutPrefix(m.Source, "//"); ok {
 		host, _, _ := strings.Cut(rest, "/")
 		return host
 	}
+
 	return ""
 }

@@ -17,11 +17,13 @@ func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 		all = append(all, s.byName[name])
 	}
 	s.mu.Unlock()
+
 	u := &volume.DiskUsage{TotalCount: int64(len(all)), Items: []volume.Volume{}}
 	for _, e := range all {
 		if ctx.Err() != nil {
 			break
 		}
+
 		v := s.show(e)
 		s.mu.Lock()
 		users := int64(len(e.users))
@@ -30,16 +32,19 @@ func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 		if len(e.Options) == 0 {
 			size = int64(s.size(e))
 		}
+
 		v.UsageData = &volume.UsageData{RefCount: users, Size: size}
 		u.Items = append(u.Items, *v)
 		if users > 0 {
 			u.ActiveCount++
 		}
+
 		if size > 0 {
 			if u.TotalSize += size; users == 0 {
 				u.Reclaimable += size
 			}
 		}
 	}
+
 	return u
 }

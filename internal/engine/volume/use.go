@@ -32,6 +32,7 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 	for _, m := range mounts {
 		named = append(named, m.Name)
 	}
+
 	for _, m := range mounts {
 		p := m.MountPoint
 		if p.Type == mount.TypeVolume {
@@ -42,14 +43,18 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 					r.Driver, r.DriverOpts = o.DriverConfig.Name, o.DriverConfig.Options
 				}
 			}
+
 			e, err := s.claim(ctx, r, id)
 			if err != nil {
 				return nil, errors.Join(err, s.Release(ctx, id, points, true, named...))
 			}
+
 			p.Name, p.Source, p.Driver = e.Name, s.data(e.Name), driver
 		}
+
 		points = append(points, p)
 	}
+
 	return points, nil
 }
 
@@ -61,6 +66,7 @@ func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
 		if p.Type != mount.TypeVolume || err != nil {
 			continue
 		}
+
 		s.mu.Lock()
 		e.users[id] = true
 		s.mu.Unlock()
@@ -80,6 +86,7 @@ func (s *Store) Settle() error {
 		all = append(all, e)
 	}
 	s.mu.Unlock()
+
 	var errs []error
 	for _, e := range all {
 		e.work.Lock()
@@ -88,6 +95,7 @@ func (s *Store) Settle() error {
 		}
 		e.work.Unlock()
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -100,6 +108,7 @@ func (s *Store) Release(_ context.Context, id string, points []container.MountPo
 		if p.Type != mount.TypeVolume || err != nil {
 			continue
 		}
+
 		errs = append(errs, s.let(e, id))
 		s.mu.Lock()
 		delete(e.users, id)
@@ -107,10 +116,12 @@ func (s *Store) Release(_ context.Context, id string, points []container.MountPo
 		if _, unnamed := e.Labels[anonymous]; !anonymousToo || !unnamed || slices.Contains(named, p.Name) {
 			continue
 		}
+
 		if err := s.remove(e); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
 			errs = append(errs, err)
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -121,9 +132,11 @@ func Named(h *container.HostConfig) []string {
 		name, _, _ := strings.Cut(b, ":")
 		names = append(names, name)
 	}
+
 	for _, m := range h.Mounts {
 		names = append(names, m.Source)
 	}
+
 	return names
 }
 
@@ -138,6 +151,7 @@ func (s *Store) Mount(ctx context.Context, id string, points []container.MountPo
 			return errors.Join(err, s.Unmount(id, points[:i]))
 		}
 	}
+
 	return nil
 }
 
@@ -146,21 +160,25 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 	if err != nil {
 		return err
 	}
+
 	e.work.Lock()
 	defer e.work.Unlock()
 	if e.gone {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", p.Name)
 	}
+
 	if len(e.holds) == 0 {
 		if err := s.mount(ctx, e); err != nil {
 			return err
 		}
 	}
+
 	if !e.holds[id] {
 		e.holds[id] = true
 		s.report(p.Name, "mount", map[string]string{"driver": driver, "container": id, "destination": p.Destination,
 			"read/write": fmt.Sprint(p.RW), "propagation": string(p.Propagation)})
 	}
+
 	return nil
 }
 
@@ -181,11 +199,13 @@ func (s *Store) let(e *entry, id string) error {
 	if !e.holds[id] {
 		return nil
 	}
+
 	delete(e.holds, id)
 	s.report(e.Name, "unmount", map[string]string{"driver": driver, "container": id})
 	if len(e.holds) > 0 {
 		return nil
 	}
+
 	return s.unmount(e)
 }
 
@@ -194,21 +214,25 @@ func (s *Store) mount(ctx context.Context, e *entry) error {
 	if s.dir == "" {
 		return nil
 	}
+
 	if len(e.Options) > 0 {
 		if is, err := mounted(s.data(e.Name)); err != nil || is {
 			return err
 		}
 	}
+
 	if _, err := os.Stat(s.data(e.Name)); err != nil {
 		return ledger.Errorf(errdefs.ErrNotFound, "the folder of the volume %s is missing: %s", e.Name, err)
 	}
 	if len(e.Options) == 0 {
 		return nil
 	}
+
 	m, err := mountOf(ctx, e.Options, net.DefaultResolver.LookupNetIP)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "failed to mount local volume: error resolving passed in network volume address: %s", err)
 	}
+
 	if from := server(m); from != "" {
 		err = mountServed(ctx, from, m, s.data(e.Name))
 	} else {
@@ -220,9 +244,11 @@ func (s *Store) mount(ctx context.Context, e *entry) error {
 				m.Options[i] = "password=********"
 			}
 		}
+
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "failed to mount local volume: mount %s:%s, type: %s, data: %s: %s",
 			m.Source, s.data(e.Name), m.Type, strings.Join(m.Options, ","), err)
 	}
+
 	return nil
 }
 
@@ -233,16 +259,20 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 		if a, err := netip.ParseAddr(host); err == nil {
 			return a.String(), nil
 		}
+
 		all, err := lookup(ctx, "ip", host)
 		if err != nil {
 			return "", err
 		}
+
 		for i := range all {
 			all[i] = all[i].Unmap()
 		}
+
 		if i := slices.IndexFunc(all, netip.Addr.Is4); i >= 0 { // as in Docker
 			return all[i].String(), nil
 		}
+
 		return all[0].String(), nil
 	}
 	m := ctrmount.Mount{Type: options["type"], Source: options["device"]}
@@ -253,20 +283,25 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 			if err != nil {
 				return m, err
 			}
+
 			o, named = "addr="+ip, true
 		}
+
 		if o != "" {
 			m.Options = append(m.Options, o)
 		}
 	}
+
 	if rest, ok := strings.CutPrefix(m.Source, "//"); ok && m.Type == "cifs" && !named {
 		host, share, _ := strings.Cut(rest, "/")
 		ip, err := resolve(host)
 		if err != nil {
 			return m, err
 		}
+
 		m.Source = "//" + ip + "/" + share
 	}
+
 	return m, nil
 }
 
@@ -281,6 +316,7 @@ func (s *Store) unmount(e *entry) error {
 	if err := unix.Unmount(s.data(e.Name), unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount volume %s: %w", e.Name, err)
 	}
+
 	return nil
 }
 
@@ -294,6 +330,7 @@ func mounted(dir string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	at, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(filepath.Join(parent, filepath.Base(dir))))
 	return len(at) > 0, err
 }
@@ -304,6 +341,7 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 	if s.dir == "" {
 		return nil
 	}
+
 	var todo []container.MountPoint
 	for i, m := range mounts {
 		whole := m.Options == nil || m.Options.Subpath == ""
@@ -313,9 +351,11 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 			}
 		}
 	}
+
 	if len(todo) == 0 {
 		return nil
 	}
+
 	return rootfs(func(root string) error {
 		for _, p := range todo {
 			src, err := fs.RootPath(root, p.Destination)
@@ -328,14 +368,17 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 			if err := s.mountOne(ctx, id, p); err != nil {
 				return err
 			}
+
 			e, err := s.find(p.Name)
 			if err == nil {
 				err = s.fill(e, src)
 			}
+
 			if err = errors.Join(err, s.Unmount(id, []container.MountPoint{p})); err != nil {
 				return fmt.Errorf("copy the image's %s into volume %s: %w", p.Destination, p.Name, err)
 			}
 		}
+
 		return nil
 	})
 }
@@ -349,6 +392,7 @@ func (s *Store) fill(e *entry, src string) error {
 	if len(e.holds) > 1 {
 		return nil
 	}
+
 	data := s.data(e.Name)
 	if empty, err := isEmpty(data); err != nil || !empty {
 		return err
@@ -356,19 +400,23 @@ func (s *Store) fill(e *entry, src string) error {
 	if len(e.Options) > 0 { // on another file system, where no rename leads
 		return fs.CopyDir(data, src)
 	}
+
 	tmp, err := os.MkdirTemp(s.dir, ".copy-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(tmp)
+
 	staged := filepath.Join(tmp, dataName)
 	if err := fs.CopyDir(staged, src); err != nil {
 		return err
 	}
+
 	// Not os.Rename, which refuses folders.
 	if err := unix.Rename(staged, data); err != nil && !errors.Is(err, unix.ENOTEMPTY) && !errors.Is(err, unix.EEXIST) {
 		return err
 	}
+
 	return nil
 }
 
@@ -378,10 +426,12 @@ func isEmpty(dir string) (bool, error) {
 		return false, err
 	}
 	defer d.Close()
+
 	_, err = d.Readdirnames(1)
 	if errors.Is(err, io.EOF) {
 		return true, nil
 	}
+
 	return false, err
 }
 
@@ -393,16 +443,19 @@ func Source(dir, subpath, at string) (closed func() error, err error) {
 		return nil, &os.PathError{Op: "open", Path: dir, Err: err}
 	}
 	defer unix.Close(base)
+
 	fd, err := unix.Openat2(base, subpath, &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS})
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot access path %s: %s", filepath.Join(dir, subpath), err)
 	}
 	defer unix.Close(fd)
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, err
 	}
+
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
 		err = os.MkdirAll(at, 0o700)
 	} else if err = os.MkdirAll(filepath.Dir(at), 0o700); err == nil {
@@ -414,5 +467,6 @@ func Source(dir, subpath, at string) (closed func() error, err error) {
 	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), at, "", unix.MS_BIND, ""); err != nil {
 		return nil, errors.Join(fmt.Errorf("mount %s: %w", filepath.Join(dir, subpath), err), os.Remove(at))
 	}
+
 	return func() error { return errors.Join(unix.Unmount(at, unix.MNT_DETACH), os.Remove(at)) }, nil
 }

@@ -79,17 +79,21 @@ func Open(dir string, r Report) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o701); err != nil {
 		return nil, err
 	}
+
 	list, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, d := range list {
 		if strings.HasPrefix(d.Name(), ".") {
 			if err := os.RemoveAll(filepath.Join(dir, d.Name())); err != nil {
 				return nil, err
 			}
+
 			continue
 		}
+
 		b, err := os.ReadFile(filepath.Join(dir, d.Name(), recordName))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // not ours
@@ -97,12 +101,15 @@ func Open(dir string, r Report) (*Store, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		var rec record
 		if err := json.Unmarshal(b, &rec); err != nil || rec.Name != d.Name() {
 			return nil, fmt.Errorf("the record of the volume %s in %s cannot be read: restore or remove it", d.Name(), dir)
 		}
+
 		s.byName[rec.Name] = newEntry(rec)
 	}
+
 	return s, nil
 }
 
@@ -131,6 +138,7 @@ func check(r volume.CreateRequest) error {
 	if r.Driver != "" && r.Driver != driver {
 		return bad(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", r.Driver, r.Driver)
 	}
+
 	switch {
 	case len(r.Name) == 1:
 		return bad(errdefs.ErrInvalidArgument, "volume name is too short, names should be at least two alphanumeric characters")
@@ -140,6 +148,7 @@ func check(r volume.CreateRequest) error {
 	case len(r.Name) > maxName:
 		return bad(errdefs.ErrInvalidArgument, "volume name is too long: it has %d characters and may have %d", len(r.Name), maxName)
 	}
+
 	needs := map[string][]string{"type": {"device"}, "device": {"type"}, "o": {"type", "device"}}
 	for _, k := range slices.Sorted(maps.Keys(r.DriverOpts)) {
 		if k == "size" {
@@ -148,12 +157,14 @@ func check(r volume.CreateRequest) error {
 		if needs[k] == nil {
 			return bad(errdefs.ErrInvalidArgument, "invalid option: %q", k)
 		}
+
 		for _, other := range needs[k] {
 			if _, ok := r.DriverOpts[other]; !ok {
 				return bad(errdefs.ErrInvalidArgument, "missing required option: %q", other)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -167,15 +178,19 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 		if r.Labels == nil {
 			r.Labels = map[string]string{}
 		}
+
 		r.Labels[anonymous] = ""
 	}
+
 	if err := check(r); err != nil {
 		return nil, err
 	}
+
 	for {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		s.mu.Lock()
 		e := s.byName[r.Name]
 		if e != nil {
@@ -183,18 +198,27 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 				e.users[user] = true
 			}
 			s.mu.Unlock()
+
 			e.work.Lock() // until it is made, or removed
 			gone := e.gone
 			e.work.Unlock()
 			if gone {
 				continue
 			}
+
 			return e, nil
 		}
-		e = newEntry(record{Name: r.Name, Created: time.Now().UTC(), Labels: r.Labels, Options: r.DriverOpts})
+
+		e = newEntry(record{
+			Name:    r.Name,
+			Created: time.Now().UTC(),
+			Labels:  r.Labels,
+			Options: r.DriverOpts,
+		})
 		if user != "" {
 			e.users[user] = true
 		}
+
 		e.work.Lock()
 		s.byName[r.Name] = e
 		s.mu.Unlock()
@@ -207,6 +231,7 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 		if err != nil {
 			return nil, fmt.Errorf("create %s: %w", r.Name, err)
 		}
+
 		s.report(r.Name, "create", map[string]string{"driver": driver})
 		return e, nil
 	}
@@ -225,10 +250,12 @@ func (s *Store) write(rec *record) (err error) {
 	if s.dir == "" {
 		return nil
 	}
+
 	b, err := json.Marshal(rec)
 	if err != nil {
 		return err
 	}
+
 	tmp, err := os.MkdirTemp(s.dir, ".new-")
 	if err != nil {
 		return err
@@ -238,6 +265,7 @@ func (s *Store) write(rec *record) (err error) {
 			_ = os.RemoveAll(tmp)
 		}
 	}()
+
 	if err := os.Chmod(tmp, 0o701); err != nil {
 		return err
 	}
@@ -247,10 +275,12 @@ func (s *Store) write(rec *record) (err error) {
 	if err := os.Chmod(filepath.Join(tmp, dataName), 0o755); err != nil { // whatever the umask
 		return err
 	}
+
 	f, err := os.OpenFile(filepath.Join(tmp, recordName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(b)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -258,6 +288,7 @@ func (s *Store) write(rec *record) (err error) {
 	if err := os.Rename(tmp, s.path(rec.Name)); err != nil {
 		return err
 	}
+
 	return syncDir(s.dir)
 }
 
@@ -292,8 +323,13 @@ func (s *Store) Inspect(_ context.Context, name string) (*volume.Volume, error) 
 
 func (s *Store) show(e *entry) *volume.Volume {
 	return &volume.Volume{
-		Name: e.Name, Driver: driver, Scope: "local", Mountpoint: s.data(e.Name), Labels: maps.Clone(e.Labels),
-		Options: maps.Clone(e.Options), CreatedAt: e.Created.Format(time.RFC3339),
+		Name:       e.Name,
+		Driver:     driver,
+		Scope:      "local",
+		Mountpoint: s.data(e.Name),
+		Labels:     maps.Clone(e.Labels),
+		Options:    maps.Clone(e.Options),
+		CreatedAt:  e.Created.Format(time.RFC3339),
 	}
 }
 
@@ -315,12 +351,14 @@ func (s *Store) remove(e *entry) error {
 	if e.gone {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", e.Name)
 	}
+
 	s.mu.Lock()
 	if len(e.users) > 0 {
 		users := slices.Sorted(maps.Keys(e.users))
 		s.mu.Unlock()
 		return ledger.Errorf(errdefs.ErrConflict, "remove %s: volume is in use - [%s]", e.Name, strings.Join(users, ", "))
 	}
+
 	// From here on a claim of the same name waits for the lock that we hold, and then makes a new volume.
 	delete(s.byName, e.Name)
 	s.mu.Unlock()
@@ -330,6 +368,7 @@ func (s *Store) remove(e *entry) error {
 		s.mu.Unlock()
 		return fmt.Errorf("remove %s: %w", e.Name, err)
 	}
+
 	e.gone = true
 	s.report(e.Name, "destroy", map[string]string{"driver": driver})
 	return nil
@@ -342,14 +381,17 @@ func (s *Store) erase(e *entry) error {
 	if err := s.unmount(e); err != nil { // or its files on another file system would go
 		return err
 	}
+
 	tmp, err := os.MkdirTemp(s.dir, ".gone-")
 	if err != nil {
 		return err
 	}
+
 	if err := os.Rename(s.path(e.Name), filepath.Join(tmp, "v")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		_ = os.Remove(tmp)
 		return err
 	}
+
 	return os.RemoveAll(tmp)
 }
 
@@ -382,6 +424,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", k)
 		}
 	}
+
 	for k, values := range f { // also if there is no volume to ask it of
 		for _, v := range values {
 			if _, err := filters[k](&entry{}, false, v); err != nil {
@@ -389,6 +432,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 			}
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := []volume.Volume{}
@@ -402,16 +446,20 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 				if err != nil {
 					return nil, err
 				}
+
 				if ok {
 					n++
 				}
 			}
+
 			passes = passes && (n > 0 && k != "label" || n == len(values))
 		}
+
 		if passes {
 			list = append(list, *s.show(e))
 		}
 	}
+
 	return list, nil
 }
 
@@ -422,6 +470,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", k)
 		}
 	}
+
 	all := false
 	for _, v := range f["all"] {
 		switch v {
@@ -432,6 +481,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid filter 'all=[%s]'", v)
 		}
 	}
+
 	s.mu.Lock()
 	var idle []*entry
 	for _, name := range slices.Sorted(maps.Keys(s.byName)) {
@@ -442,24 +492,30 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 			slices.ContainsFunc(f["label!"], func(v string) bool { return ledger.MatchLabel(e.Labels, v) }) {
 			continue
 		}
+
 		idle = append(idle, e)
 	}
 	s.mu.Unlock()
+
 	r := &volume.PruneReport{VolumesDeleted: []string{}}
 	for _, e := range idle {
 		if err := ctx.Err(); err != nil {
 			return r, err
 		}
+
 		size := s.size(e)
 		if err := s.remove(e); err != nil {
 			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) { // somebody was quicker
 				continue
 			}
+
 			return r, err
 		}
+
 		r.VolumesDeleted = append(r.VolumesDeleted, e.Name)
 		r.SpaceReclaimed += size
 	}
+
 	s.report("", "prune", map[string]string{"reclaimed": fmt.Sprint(r.SpaceReclaimed)})
 	return r, nil
 }
@@ -469,13 +525,16 @@ func (s *Store) size(e *entry) (sum uint64) {
 	if s.dir == "" || len(e.Options) > 0 {
 		return 0
 	}
+
 	_ = filepath.WalkDir(s.data(e.Name), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return nil // what cannot be read does not count
 		}
+
 		if i, err := d.Info(); err == nil {
 			sum += uint64(i.Size())
 		}
+
 		return nil
 	})
 	return sum

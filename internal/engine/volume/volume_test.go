@@ -34,46 +34,58 @@ func TestReopen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(v.Mountpoint, "f"), []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	// What a daemon that died leaves: a volume half made, one half removed, a copy half done, and somebody's folder.
 	for _, left := range []string{".new-1/_data", ".gone-1/v/_data", ".copy-1/_data", "foreign"} {
 		if err := os.MkdirAll(filepath.Join(dir, left), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	s = open(t, dir)
 	got, err := s.Inspect(t.Context(), "data")
 	if d := cmp.Diff(v, got); err != nil || d != "" {
 		t.Errorf("%v\n%s", err, d)
 	}
+
 	if list, err := s.List(t.Context(), nil); err != nil || len(list) != 1 {
 		t.Errorf("%+v, %v", list, err)
 	}
+
 	if left, err := filepath.Glob(filepath.Join(dir, ".*-*")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %q", left)
 	}
+
 	points := []container.MountPoint{{Type: mount.TypeVolume, Name: "data"}}
 	s.Hold("c1", points, true)
 	if err := s.Remove(t.Context(), "data", true); !errdefs.IsConflict(err) || err.Error() != "remove data: volume is in use - [c1]" {
 		t.Error(err)
 	}
+
 	if err := s.Release(t.Context(), "c1", points, true); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.Remove(t.Context(), "data", false); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, "data")); !errors.Is(err, os.ErrNotExist) {
 		t.Error("the files are still there")
 	}
+
 	if err := os.MkdirAll(filepath.Join(dir, "torn"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, "torn", recordName), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := Open(dir, nil); err == nil || !strings.Contains(err.Error(), "torn") {
 		t.Errorf("a record that cannot be read: %v", err)
 	}
@@ -84,36 +96,44 @@ func TestSourceStaysInside(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("mounting needs root")
 	}
+
 	dir, at := t.TempDir(), filepath.Join(t.TempDir(), "m", "0")
 	for name, target := range map[string]string{"up": "..", "abs": "/etc", "deep": "sub/../../.."} {
 		if err := os.Symlink(target, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.MkdirAll(filepath.Join(dir, "sub"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, "sub", "f"), []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, sub := range []string{"up", "abs", "deep", "missing", "../x", "/etc"} {
 		if closed, err := Source(dir, sub, at); err == nil {
 			t.Errorf("%s was mounted: %v", sub, closed())
 		}
 	}
+
 	for _, sub := range []string{"sub", "sub/f"} {
 		closed, err := Source(dir, sub, at)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if sub == "sub" {
 			if b, err := os.ReadFile(filepath.Join(at, "f")); err != nil || string(b) != "x" {
 				t.Errorf("%q, %v", b, err)
 			}
 		}
+
 		if err := closed(); err != nil {
 			t.Error(err)
 		}
+
 		if _, err := os.Stat(at); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is still there", at)
 		}
@@ -126,9 +146,11 @@ func TestFillIsAllOrNothing(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(src, "d"), 0o751); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := errors.Join(os.Chmod(src, os.ModeSticky|0o777), os.WriteFile(filepath.Join(src, "d", "f"), []byte("x"), 0o640), os.Symlink("d/f", filepath.Join(src, "l"))); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, test := range []struct {
 		name     string
 		before   func(e *entry)
@@ -143,18 +165,22 @@ func TestFillIsAllOrNothing(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			test.before(e)
 			if err := s.fill(e, src); err != nil {
 				t.Fatal(err)
 			}
+
 			st, err := os.Stat(s.data(e.Name))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			link, _ := os.Readlink(filepath.Join(s.data(e.Name), "l"))
 			if got := link == "d/f" && st.Mode()&os.ModeSticky != 0 && st.Mode().Perm() == 0o777; got != test.populate {
 				t.Errorf("populated: %v, mode %v, link %q", got, st.Mode(), link)
 			}
+
 			if left, _ := filepath.Glob(filepath.Join(s.dir, ".copy-*")); len(left) > 0 {
 				t.Errorf("left behind: %q", left)
 			}
@@ -166,14 +192,17 @@ func FuzzParseBind(f *testing.F) {
 	for _, s := range []string{"/a:/b", "/a:/b:ro,rshared", "ab:/b", "a:/b", "/a:/", ":", "/a:/b:x", "data:/x:nocopy,ro", "../x:/y"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		m, err := parseBind(s)
 		if err != nil {
 			return
 		}
+
 		if !path.IsAbs(m.Destination) || m.Destination == "/" {
 			t.Errorf("%q became %+v", s, m)
 		}
+
 		if m.Type == mount.TypeBind && !path.IsAbs(m.Source) || m.Type == mount.TypeVolume && (m.Source != "" || strings.ContainsAny(m.Name, "/\x00") || strings.HasPrefix(m.Name, ".")) {
 			t.Errorf("%q became %+v", s, m)
 		}
@@ -190,6 +219,7 @@ func TestVolumesOnServers(t *testing.T) {
 		if all := hosts[host]; all != nil {
 			return all, nil
 		}
+
 		return nil, errors.New("lookup " + host + ": no such host")
 	}
 	for name, test := range map[string]struct{ kind, device, o, source, options, err string }{
@@ -207,8 +237,10 @@ func TestVolumesOnServers(t *testing.T) {
 				if err == nil || err.Error() != test.err {
 					t.Errorf("error %v", err)
 				}
+
 				return
 			}
+
 			if got := strings.Join(m.Options, ","); err != nil || m.Type != test.kind || m.Source != test.source || got != test.options {
 				t.Errorf("%s %s %s, %v", m.Type, m.Source, got, err)
 			}
@@ -218,10 +250,14 @@ func TestVolumesOnServers(t *testing.T) {
 
 func TestAFailedMountShowsNoPassword(t *testing.T) {
 	s := open(t, t.TempDir())
-	_, err := s.Create(t.Context(), volume.CreateRequest{Name: "secret", DriverOpts: map[string]string{"type": "no-such-type", "device": "x", "o": "username=u,password=hush"}})
+	_, err := s.Create(t.Context(), volume.CreateRequest{
+		Name:       "secret",
+		DriverOpts: map[string]string{"type": "no-such-type", "device": "x", "o": "username=u,password=hush"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = s.Mount(t.Context(), "c1", []container.MountPoint{{Type: mount.TypeVolume, Name: "secret"}})
 	if err == nil || strings.Contains(err.Error(), "hush") || !strings.Contains(err.Error(), "data: username=u,password=********: ") {
 		t.Error(err)
@@ -233,7 +269,10 @@ func TestServer(t *testing.T) {
 	for _, test := range []struct{ options, source, want string }{
 		{"rw,addr=192.0.2.7", ":/export", "192.0.2.7"}, {"username=u", "//192.0.2.8/share/x", "192.0.2.8"}, {"size=1m", "tmpfs", ""}, {"bind", "/srv", ""},
 	} {
-		if got := server(ctrmount.Mount{Source: test.source, Options: strings.Split(test.options, ",")}); got != test.want {
+		if got := server(ctrmount.Mount{
+			Source:  test.source,
+			Options: strings.Split(test.options, ","),
+		}); got != test.want {
 			t.Errorf("%s %s: %q", test.source, test.options, got)
 		}
 	}

@@ -28,20 +28,24 @@ func (f *Engine) stat(name, p string) (container.PathStat, error) {
 	if _, err := f.find(name); err != nil {
 		return container.PathStat{}, err
 	}
+
 	at := path.Join("/", p)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if text, ok := f.Files.Text[at]; ok {
 		return container.PathStat{Name: path.Base(at), Size: int64(len(text)), Mode: 0o644}, nil
 	}
+
 	for other := range f.Files.Text {
 		if strings.HasPrefix(other, strings.TrimSuffix(at, "/")+"/") {
 			return container.PathStat{Name: path.Base(at), Mode: fs.ModeDir | 0o755}, nil
 		}
 	}
+
 	if at == "/" || at == "/tmp" {
 		return container.PathStat{Name: path.Base(at), Mode: fs.ModeDir | 0o755}, nil
 	}
+
 	return container.PathStat{}, errdefs.ErrNotFound.WithMessage("Could not find the file " + p + " in container " + name)
 }
 
@@ -56,10 +60,12 @@ func (f *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 	if err != nil {
 		return err
 	}
+
 	w, err := open(st)
 	if err != nil {
 		return err
 	}
+
 	return f.pack(w, path.Join("/", p), path.Base(path.Join("/", p)))
 }
 
@@ -72,19 +78,27 @@ func (f *Engine) pack(w io.Writer, at, base string) error {
 			return err
 		}
 	}
+
 	for _, p := range slices.Sorted(maps.Keys(f.Files.Text)) {
 		rest, ok := strings.CutPrefix(p, strings.TrimSuffix(at, "/"))
 		if !ok || rest != "" && rest[0] != '/' {
 			continue
 		}
+
 		text := f.Files.Text[p]
-		if err := a.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: base + rest, Mode: 0o644, Size: int64(len(text))}); err != nil {
+		if err := a.WriteHeader(&tar.Header{
+			Typeflag: tar.TypeReg,
+			Name:     base + rest,
+			Mode:     0o644,
+			Size:     int64(len(text)),
+		}); err != nil {
 			return err
 		}
 		if _, err := io.WriteString(a, text); err != nil {
 			return err
 		}
 	}
+
 	return a.Close()
 }
 
@@ -97,6 +111,7 @@ func (f *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	if !st.Mode.IsDir() {
 		return errdefs.ErrInvalidArgument.WithMessage("extraction point is not a directory")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.Files.Wrote = o
@@ -108,10 +123,12 @@ func (f *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 		if err != nil {
 			return err
 		}
+
 		b, err := io.ReadAll(a)
 		if err != nil {
 			return err
 		}
+
 		if h.Typeflag == tar.TypeReg {
 			f.Files.Text[path.Join("/", p, h.Name)] = string(b)
 		}
@@ -131,11 +148,13 @@ func (f *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 	if _, err := f.find(name); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var list []container.FilesystemChange
 	for _, p := range slices.Sorted(maps.Keys(f.Files.Text)) {
 		list = append(list, container.FilesystemChange{Kind: container.ChangeAdd, Path: p})
 	}
+
 	return list, nil
 }

@@ -32,20 +32,24 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 	if _, err := io.WriteString(report, "#1 reading\n"); err != nil {
 		return "", err
 	}
+
 	data, err := io.ReadAll(archive)
 	if err != nil {
 		return "", err
 	}
+
 	if b.Waits {
 		<-ctx.Done()
 		return "", context.Cause(ctx)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.Asked, b.Context = o, string(data)
 	if b.Fails != "" {
 		return "", errors.New(b.Fails)
 	}
+
 	return BuiltID, nil
 }
 

@@ -18,11 +18,13 @@ func (f *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	if err != nil {
 		return "", err
 	}
+
 	for _, change := range o.Changes {
 		if strings.HasPrefix(change, "FROM") {
 			return "", errdefs.ErrInvalidArgument.WithMessage("FROM is not a valid change command")
 		}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.Committed = o
@@ -31,5 +33,6 @@ func (f *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 		n := reference.FamiliarString(o.Ref)
 		f.ByRef[n] = image.Summary{ID: id, RepoTags: []string{n}}
 	}
+
 	return id, nil
 }

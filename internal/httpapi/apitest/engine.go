@@ -69,8 +69,12 @@ func NewEngine() *Engine {
 		frozen:  map[string]bool{},
 		volumes: &volumes{volume.Memory(func(string, string, map[string]string) {})},
 		ByName:  map[string]*Container{},
-		ByRef:   map[string]image.Summary{"hello:1": {ID: "sha256:" + strings.Repeat("a", 64), RepoTags: []string{"hello:1"}, Size: 1 << 40}},
-		Feed:    make(chan engine.Event, 16),
+		ByRef: map[string]image.Summary{"hello:1": {
+			ID:       "sha256:" + strings.Repeat("a", 64),
+			RepoTags: []string{"hello:1"},
+			Size:     1 << 40,
+		}},
+		Feed: make(chan engine.Event, 16),
 	}
 }
 
@@ -83,9 +87,11 @@ func (f *Engine) find(name string) (*Container, error) {
 			c = other
 		}
 	}
+
 	if c == nil {
 		return nil, errdefs.ErrNotFound.WithMessage("No such container: " + name)
 	}
+
 	return c, nil
 }
 
@@ -98,6 +104,7 @@ func (f *Engine) Create(_ context.Context, s engine.Spec) (string, []string, err
 	if _, ok := f.ByName[s.Name]; ok {
 		return "", nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The container name %q is already in use", "/"+s.Name))
 	}
+
 	c := &Container{id: digest.FromString(s.Name).Encoded(), Spec: s, exited: make(chan struct{})}
 	f.ByName[s.Name] = c
 	return c.id, nil, nil
@@ -125,12 +132,14 @@ func (f *Engine) end(name string, code int) error {
 	if err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c.running {
 		c.running, c.code = false, code
 		close(c.exited)
 	}
+
 	return nil
 }
 
@@ -139,11 +148,13 @@ func (f *Engine) Remove(_ context.Context, name string, force bool) error {
 	if err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c.running && !force {
 		return errdefs.ErrConflict.WithMessage("cannot remove container \"" + name + "\": container is running: stop the container before removing or force remove")
 	}
+
 	delete(f.ByName, c.Spec.Name)
 	return nil
 }
@@ -159,6 +170,7 @@ func (f *Engine) Wait(ctx context.Context, name string, _ container.WaitConditio
 	if err != nil {
 		return nil, err
 	}
+
 	ch := make(chan engine.WaitResult, 1)
 	go func() {
 		select {
@@ -175,10 +187,15 @@ func (f *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	if err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return &container.InspectResponse{
-		ID: c.id, Name: "/" + c.Spec.Name, State: &container.State{Running: c.running}, Config: c.Spec.Config, HostConfig: c.Spec.HostConfig,
+		ID:                      c.id,
+		Name:                    "/" + c.Spec.Name,
+		State:                   &container.State{Running: c.running},
+		Config:                  c.Spec.Config,
+		HostConfig:              c.Spec.HostConfig,
 		ImageManifestDescriptor: &ocispec.Descriptor{Size: 7},
 		NetworkSettings: &container.NetworkSettings{Networks: map[string]*network.EndpointSettings{
 			"bridge": {EndpointID: "ep1", IPPrefixLen: 16},
@@ -190,15 +207,18 @@ func (f *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Su
 	if f.Panics {
 		panic("secret internals")
 	}
+
 	if f.Slow {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
+
 	for k := range o.Filters {
 		if k != "name" && k != "label" {
 			return nil, errdefs.ErrInvalidArgument.WithMessage("invalid filter '" + k + "'")
 		}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var out []container.Summary
@@ -207,6 +227,7 @@ func (f *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Su
 			out = append(out, container.Summary{ID: c.id, Names: []string{"/" + name}, Image: c.Spec.Config.Image})
 		}
 	}
+
 	return out, nil
 }
 
@@ -219,17 +240,20 @@ func (f *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 			return err
 		}
 	}
+
 	if o.Follow {
 		c, err := f.find(name)
 		if err != nil {
 			return err
 		}
+
 		select {
 		case <-c.exited:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+
 	return nil
 }
 
@@ -238,10 +262,12 @@ func (f *Engine) Pull(_ context.Context, ref string, o engine.PullOptions, repor
 	if strings.HasPrefix(ref, "absent") {
 		return errdefs.ErrNotFound.WithMessage("pull access denied for absent, repository does not exist or may require 'docker login'")
 	}
+
 	report(jsonstream.Message{Status: "Pulling from library/" + ref, ID: "1"})
 	if strings.HasPrefix(ref, "broken") {
 		return errdefs.ErrUnavailable.WithMessage("the registry went away")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ByRef[ref] = image.Summary{RepoTags: []string{ref}}
@@ -279,7 +305,13 @@ func (f *Engine) InspectImage(_ context.Context, ref string, p *ocispec.Platform
 	if p != nil && p.Architecture != "amd64" {
 		return nil, errdefs.ErrNotFound.WithMessage("image with reference " + ref + " was found but does not provide the specified platform (" + p.OS + "/" + p.Architecture + ")")
 	}
-	return &image.InspectResponse{ID: i.ID, RepoTags: i.RepoTags, Size: i.Size, Manifests: []image.ManifestSummary{{ID: i.ID}}}, nil
+
+	return &image.InspectResponse{
+		ID:        i.ID,
+		RepoTags:  i.RepoTags,
+		Size:      i.Size,
+		Manifests: []image.ManifestSummary{{ID: i.ID}},
+	}, nil
 }
 
 func (f *Engine) RemoveImage(_ context.Context, ref string, _ bool) ([]image.DeleteResponse, error) {

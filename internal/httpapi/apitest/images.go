@@ -38,7 +38,13 @@ func (f *Engine) ImageHistory(_ context.Context, ref string, _ *ocispec.Platform
 	if err != nil {
 		return nil, err
 	}
-	return []image.HistoryResponseItem{{ID: i.ID, CreatedBy: "COPY hello /", Size: 3, Tags: i.RepoTags}}, nil
+
+	return []image.HistoryResponseItem{{
+		ID:        i.ID,
+		CreatedBy: "COPY hello /",
+		Size:      3,
+		Tags:      i.RepoTags,
+	}}, nil
 }
 
 func (f *Engine) TagImage(_ context.Context, ref, name string) error {
@@ -48,6 +54,7 @@ func (f *Engine) TagImage(_ context.Context, ref, name string) error {
 	if err != nil {
 		return err
 	}
+
 	i.RepoTags = []string{name}
 	f.ByRef[name] = i
 	return nil
@@ -63,6 +70,7 @@ func (f *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 			return nil, errdefs.ErrInvalidArgument.WithMessage("invalid filter '" + k + "'")
 		}
 	}
+
 	if len(filters["dangling"]) == 1 && filters["dangling"][0] == "false" {
 		for name := range maps.Clone(f.ByRef) {
 			if name != "hello:1" {
@@ -72,6 +80,7 @@ func (f *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 			}
 		}
 	}
+
 	return r, nil
 }
 
@@ -84,6 +93,7 @@ func (f *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w 
 			return err
 		}
 	}
+
 	_, err := io.WriteString(w, strings.Join(refs, "\n"))
 	return err
 }
@@ -97,6 +107,7 @@ func (f *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 	if len(b) == 0 {
 		return "", errdefs.ErrInvalidArgument.WithMessage("cannot import: unexpected EOF")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	id := "sha256:" + strings.Repeat("c", 64)
@@ -117,6 +128,7 @@ func (f *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 	if _, ok := f.ByRef[ref]; !ok && !o.AllTags {
 		return errdefs.ErrNotFound.WithMessage("tag does not exist: " + ref)
 	}
+
 	report(jsonstream.Message{ID: "aaaaaaaaaaaa", Status: "Pushed"})
 	report(jsonstream.Message{Status: fmt.Sprintf("1: digest: sha256:%s size: 7", strings.Repeat("a", 64))})
 	return nil
@@ -141,21 +153,37 @@ func (f *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*sys
 		if err != nil {
 			return nil, err
 		}
-		u.ContainerUsage = &container.DiskUsage{TotalCount: int64(len(list)), TotalSize: 11, Reclaimable: 11, Items: list}
+
+		u.ContainerUsage = &container.DiskUsage{
+			TotalCount:  int64(len(list)),
+			TotalSize:   11,
+			Reclaimable: 11,
+			Items:       list,
+		}
 	}
+
 	if o.Images {
 		list, err := f.Images(ctx, engine.ImageListOptions{})
 		if err != nil {
 			return nil, err
 		}
-		u.ImageUsage = &image.DiskUsage{TotalCount: int64(len(list)), TotalSize: 12 << 20, Reclaimable: 3 << 20, Items: list}
+
+		u.ImageUsage = &image.DiskUsage{
+			TotalCount:  int64(len(list)),
+			TotalSize:   12 << 20,
+			Reclaimable: 3 << 20,
+			Items:       list,
+		}
 	}
+
 	if o.Volumes {
 		list, err := f.Volumes(ctx, nil)
 		if err != nil {
 			return nil, err
 		}
+
 		u.VolumeUsage = &volume.DiskUsage{TotalCount: int64(len(list)), Items: list}
 	}
+
 	return u, nil
 }

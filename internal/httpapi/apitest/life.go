@@ -32,11 +32,13 @@ func (f *Engine) freeze(name string, paused bool, refusal string) error {
 	if err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.frozen[c.id] == paused {
 		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(refusal, c.id))
 	}
+
 	f.frozen[c.id] = paused
 	return nil
 }
@@ -46,11 +48,13 @@ func (f *Engine) Rename(_ context.Context, name, to string) error {
 	if err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if to == "" {
 		return errdefs.ErrInvalidArgument.WithMessage("Neither old nor new names may be empty")
 	}
+
 	delete(f.ByName, c.Spec.Name)
 	c.Spec.Name = to
 	f.ByName[to] = c
@@ -66,7 +70,10 @@ func (f *Engine) Top(_ context.Context, name string, args []string) (*container.
 	if _, err := f.find(name); err != nil {
 		return nil, err
 	}
-	return &container.TopResponse{Titles: []string{"PID", "ARGS"}, Processes: [][]string{{"7", strings.Join(args, "+")}}}, nil
+	return &container.TopResponse{
+		Titles:    []string{"PID", "ARGS"},
+		Processes: [][]string{{"7", strings.Join(args, "+")}},
+	}, nil
 }
 
 // Stats counts the samples in the CPU's time.
@@ -75,6 +82,7 @@ func (f *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	if err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := &container.StatsResponse{ID: c.id, Name: "/" + c.Spec.Name, OSType: "linux"}
@@ -83,6 +91,7 @@ func (f *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		s.Read = time.Unix(int64(f.samples), 0)
 		s.CPUStats.CPUUsage.TotalUsage = uint64(f.samples)
 	}
+
 	return s, nil
 }
 
@@ -91,12 +100,14 @@ func (f *Engine) Update(_ context.Context, name string, u container.UpdateConfig
 	if err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	h := container.HostConfig{}
 	if c.Spec.HostConfig != nil {
 		h = *c.Spec.HostConfig
 	}
+
 	h.Resources, h.RestartPolicy = u.Resources, u.RestartPolicy
 	c.Spec.HostConfig = &h
 	return nil, nil
@@ -111,14 +122,17 @@ func (f *Engine) Prune(_ context.Context, filters map[string][]string) (containe
 		if k != "label" {
 			return r, errdefs.ErrInvalidArgument.WithMessage("invalid filter '" + k + "'")
 		}
+
 		return r, nil
 	}
+
 	for name, c := range f.ByName {
 		if !c.running {
 			delete(f.ByName, name)
 			r.ContainersDeleted = append(r.ContainersDeleted, c.id)
 		}
 	}
+
 	return r, nil
 }
 

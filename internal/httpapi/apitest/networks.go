@@ -38,12 +38,14 @@ func (n *networks) PruneNetworks(ctx context.Context, filters map[string][]strin
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid filter '%s'", k))
 		}
 	}
+
 	out := &network.PruneReport{}
 	for _, i := range n.net.LocalNetworks() {
 		if n.RemoveNetwork(ctx, i.ID) == nil {
 			out.NetworksDeleted = append(out.NetworksDeleted, i.Name)
 		}
 	}
+
 	return out, nil
 }
 
@@ -62,12 +64,14 @@ func (n *Networks) Networks(_ context.Context, filters map[string][]string) ([]n
 	if err != nil {
 		return nil, err
 	}
+
 	var out []network.Inspect
 	for _, i := range n.net.LocalNetworks() {
 		if f.Match(&i) {
 			out = append(out, i)
 		}
 	}
+
 	return out, nil
 }
 

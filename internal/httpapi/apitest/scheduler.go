@@ -18,15 +18,43 @@ func (f *Swarm) Explain(ctx context.Context, name string) (*cluster.Explanation,
 	if err != nil {
 		return nil, err
 	}
+
 	return &cluster.Explanation{
 		ServiceID: s.ID, ServiceName: s.Spec.Name, Rebalancing: f.rebalancing(name),
 		Nodes: []cluster.NodeVerdict{
-			{ID: "node1id", Hostname: "node1", Rank: 1, Score: cluster.NodeScore{Own: 1, Tasks: 3, Failures: 5, Avoided: true,
-				Spread: []cluster.SpreadGroup{{Label: "node.labels.zone", Value: "a", Tasks: 1}}}},
-			{ID: "node2id", Hostname: "node2", Filter: "resources", Refusal: "memory: 8GiB asked, 2GiB free"},
+			{
+				ID:       "node1id",
+				Hostname: "node1",
+				Rank:     1,
+				Score: cluster.NodeScore{
+					Own:      1,
+					Tasks:    3,
+					Failures: 5,
+					Avoided:  true,
+					Spread:   []cluster.SpreadGroup{{Label: "node.labels.zone", Value: "a", Tasks: 1}},
+				},
+			},
+			{
+				ID:       "node2id",
+				Hostname: "node2",
+				Filter:   "resources",
+				Refusal:  "memory: 8GiB asked, 2GiB free",
+			},
 		},
-		Waiting:  []cluster.WaitingTasks{{Reason: "no suitable node (insufficient resources on 1 node)", Tasks: []string{"task1id", "task2id"}}},
-		Failures: []cluster.TaskFailures{{NodeID: "node1id", Hostname: "node1", State: "failed", Err: "task: non-zero exit (3)", ExitCode: 3, Count: 5, Last: time.Now().Add(-2 * time.Minute), LastTask: "task0id"}},
+		Waiting: []cluster.WaitingTasks{{
+			Reason: "no suitable node (insufficient resources on 1 node)",
+			Tasks:  []string{"task1id", "task2id"},
+		}},
+		Failures: []cluster.TaskFailures{{
+			NodeID:   "node1id",
+			Hostname: "node1",
+			State:    "failed",
+			Err:      "task: non-zero exit (3)",
+			ExitCode: 3,
+			Count:    5,
+			Last:     time.Now().Add(-2 * time.Minute),
+			LastTask: "task0id",
+		}},
 	}, nil
 }
 
@@ -39,6 +67,7 @@ func (f *Swarm) Rebalance(ctx context.Context, name string) error {
 	if s.Spec.Mode.Replicated == nil {
 		return errdefs.ErrInvalidArgument.WithMessage("rebalance can only be used with replicated mode")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.Rebalances = append(f.Rebalances, name, name)
@@ -62,6 +91,7 @@ func (f *Swarm) Autoscale(ctx context.Context, ref string) (*httpapi.ServiceScal
 	if err != nil {
 		return nil, err
 	}
+
 	rec := &cluster.Service{Service: *s}
 	at := time.Unix(1700000000, 0).UTC()
 	rec.Scale = &cluster.ScaleStatus{Replicas: 1, Wanted: []cluster.ScalePoint{{At: at, Replicas: 3}}}
@@ -70,6 +100,7 @@ func (f *Swarm) Autoscale(ctx context.Context, ref string) (*httpapi.ServiceScal
 	if err != nil {
 		return nil, err
 	}
+
 	out.Why = "cpu 50% of 50%: 3 wanted"
 	return out, nil
 }

@@ -23,6 +23,7 @@ func (f *Swarm) files() (*control.Control, error) {
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	f.kept.once.Do(func() {
 		s := store.New()
 		store.NewLocal(s)
@@ -34,8 +35,14 @@ func (f *Swarm) files() (*control.Control, error) {
 		if err != nil {
 			panic(err) // a store without a log fails at nothing
 		}
+
 		f.kept.real = control.New(nil)
-		f.kept.real.Activate(&control.Manager{NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil }, Leader: func() string { return "node1id" }})
+		f.kept.real.Activate(&control.Manager{
+			NodeID:      "node1id",
+			Store:       s,
+			ReadBarrier: func(context.Context) error { return nil },
+			Leader:      func() string { return "node1id" },
+		})
 	})
 	return f.kept.real, nil
 }

@@ -29,14 +29,17 @@ func (f *Engine) CreateExec(_ context.Context, name string, r container.ExecCrea
 	if err != nil {
 		return "", err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !c.running {
 		return "", errdefs.ErrConflict.WithMessage("container " + c.id + " is not running")
 	}
+
 	if f.Execs == nil {
 		f.Execs = map[string]*Exec{}
 	}
+
 	id := fmt.Sprintf("exec%d", len(f.Execs)+1)
 	f.Execs[id] = &Exec{Request: r, name: c.id}
 	return id, nil
@@ -59,6 +62,7 @@ func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) err
 	if x.code.Load() != nil {
 		return errdefs.ErrConflict.WithMessage("exec command " + id + " has already run")
 	}
+
 	x.Start = o
 	code := 3
 	defer x.code.Store(&code)
@@ -68,6 +72,7 @@ func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) err
 			return err
 		}
 	}
+
 	switch x.Request.Cmd[0] {
 	case "missing":
 		code = 127
@@ -81,6 +86,7 @@ func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) err
 			err = werr
 		}
 	}
+
 	x.code.Store(&code)
 	return err
 }
@@ -110,22 +116,27 @@ func (f *Engine) Attach(_ context.Context, name string, o engine.AttachOptions) 
 	if o.DetachKeys == "bad" {
 		return errdefs.ErrInvalidArgument.WithMessage("Invalid detach keys (bad) provided")
 	}
+
 	s, err := o.Open()
 	if err != nil {
 		return err
 	}
+
 	for _, l := range f.Lines {
 		w := s.Stdout
 		if l.Stream == "stderr" {
 			w = s.Stderr
 		}
+
 		if _, err := w.Write(l.Line); err != nil {
 			return err
 		}
 	}
+
 	if o.Stdin {
 		_, err = io.Copy(s.Stdout, s.Stdin)
 	}
+
 	return err
 }
 
@@ -137,6 +148,7 @@ func (f *Engine) Resize(_ context.Context, name string, height, width uint) erro
 	if !c.running {
 		return errdefs.ErrConflict.WithMessage("container " + c.id + " is not running")
 	}
+
 	c.Size = [2]uint{height, width}
 	return nil
 }

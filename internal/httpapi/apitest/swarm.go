@@ -20,7 +20,12 @@ import (
 type Host struct{}
 
 func (Host) Info(context.Context) (system.Info, error) {
-	return system.Info{Name: "node1", KernelVersion: "6.1", NCPU: 2, ContainerdCommit: system.Commit{ID: "abc"}}, nil
+	return system.Info{
+		Name:             "node1",
+		KernelVersion:    "6.1",
+		NCPU:             2,
+		ContainerdCommit: system.Commit{ID: "abc"},
+	}, nil
 }
 
 // Swarm is a swarm of one node with a running task for each service. It is in memory; a Worker knows nothing.
@@ -72,7 +77,14 @@ func (f *Swarm) Info(context.Context) swarm.Info {
 	if f.Locked {
 		return swarm.Info{NodeID: "node1id", LocalNodeState: swarm.LocalNodeStateLocked}
 	}
-	return swarm.Info{NodeID: "node1id", LocalNodeState: swarm.LocalNodeStateActive, ControlAvailable: !f.Worker, Nodes: 1, Managers: 1}
+
+	return swarm.Info{
+		NodeID:           "node1id",
+		LocalNodeState:   swarm.LocalNodeStateActive,
+		ControlAvailable: !f.Worker,
+		Nodes:            1,
+		Managers:         1,
+	}
 }
 
 func (f *Swarm) manager() error {
@@ -86,9 +98,16 @@ func (f *Swarm) Swarm(context.Context) (*swarm.Swarm, error) {
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	info := swarm.ClusterInfo{ID: "swarm1"}
 	info.Spec.EncryptionConfig.AutoLockManagers = f.Autolock
-	return &swarm.Swarm{ClusterInfo: info, JoinTokens: swarm.JoinTokens{Worker: "SWMTKN-1-w", Manager: "SWMTKN-1-m"}}, nil
+	return &swarm.Swarm{
+		ClusterInfo: info,
+		JoinTokens: swarm.JoinTokens{
+			Worker:  "SWMTKN-1-w",
+			Manager: "SWMTKN-1-m",
+		},
+	}, nil
 }
 
 func (f *Swarm) UpdateSwarm(_ context.Context, _ uint64, spec swarm.Spec, r httpapi.RotateFlags) error {
@@ -106,11 +125,18 @@ func (f *Swarm) Nodes(_ context.Context, filters map[string][]string) ([]swarm.N
 // TheNode is the swarm's only one.
 func TheNode() swarm.Node {
 	return swarm.Node{
-		ID:            "node1id",
-		Spec:          swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive},
-		Description:   swarm.NodeDescription{Hostname: "node1", Engine: swarm.EngineDescription{EngineVersion: "0.1.0"}},
-		Status:        swarm.NodeStatus{State: swarm.NodeStateReady},
-		ManagerStatus: &swarm.ManagerStatus{Leader: true, Reachability: swarm.ReachabilityReachable, Addr: "198.51.100.1:2377"},
+		ID:   "node1id",
+		Spec: swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive},
+		Description: swarm.NodeDescription{
+			Hostname: "node1",
+			Engine:   swarm.EngineDescription{EngineVersion: "0.1.0"},
+		},
+		Status: swarm.NodeStatus{State: swarm.NodeStateReady},
+		ManagerStatus: &swarm.ManagerStatus{
+			Leader:       true,
+			Reachability: swarm.ReachabilityReachable,
+			Addr:         "198.51.100.1:2377",
+		},
 	}
 }
 
@@ -133,6 +159,7 @@ func (f *Swarm) Services(_ context.Context, filters map[string][]string, status 
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var out []swarm.Service
@@ -141,8 +168,10 @@ func (f *Swarm) Services(_ context.Context, filters map[string][]string, status 
 		if status {
 			s.ServiceStatus = &swarm.ServiceStatus{RunningTasks: 1, DesiredTasks: 1}
 		}
+
 		out = append(out, s)
 	}
+
 	return out, nil
 }
 
@@ -150,6 +179,7 @@ func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, e
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range f.ByName {
@@ -157,6 +187,7 @@ func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, e
 			return &s, nil
 		}
 	}
+
 	return nil, errdefs.ErrNotFound.WithMessage("service " + id + " not found")
 }
 
@@ -164,20 +195,24 @@ func (f *Swarm) CreateService(_ context.Context, spec swarm.ServiceSpec, _ strin
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.Query = query
 	if _, ok := f.ByName[spec.Name]; ok {
 		return nil, errdefs.ErrAlreadyExists.WithMessage("name conflicts with an existing object: service " + spec.Name + " already exists")
 	}
+
 	if r := spec.Mode.Replicated; r != nil && r.Replicas == nil {
 		one := uint64(1)
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &one}
 	}
+
 	svc := swarm.Service{ID: spec.Name + "id", Spec: spec, Meta: swarm.Meta{Version: swarm.Version{Index: 7}}}
 	if spec.EndpointSpec != nil {
 		svc.Endpoint = swarm.Endpoint{Spec: *spec.EndpointSpec, Ports: spec.EndpointSpec.Ports}
 	}
+
 	f.ByName[spec.Name] = svc
 	return &swarm.ServiceCreateResponse{ID: spec.Name + "id"}, nil
 }
@@ -190,6 +225,7 @@ func (f *Swarm) UpdateService(ctx context.Context, id string, version uint64, sp
 	if s.Version.Index != version {
 		return nil, fmt.Errorf("update out of sequence")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.Options = o
@@ -213,19 +249,26 @@ func (f *Swarm) Tasks(_ context.Context, filters map[string][]string) ([]swarm.T
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var out []swarm.Task
 	for _, s := range f.ByName {
 		out = append(out, taskOf(s))
 	}
+
 	return out, nil
 }
 
 func taskOf(s swarm.Service) swarm.Task {
 	return swarm.Task{
-		ID: s.ID + "task1", ServiceID: s.ID, NodeID: "node1id", Slot: 1, Spec: s.Spec.TaskTemplate, DesiredState: swarm.TaskStateRunning,
-		Status: swarm.TaskStatus{State: swarm.TaskStateRunning, Timestamp: time.Unix(1700000000, 0)},
+		ID:           s.ID + "task1",
+		ServiceID:    s.ID,
+		NodeID:       "node1id",
+		Slot:         1,
+		Spec:         s.Spec.TaskTemplate,
+		DesiredState: swarm.TaskStateRunning,
+		Status:       swarm.TaskStatus{State: swarm.TaskStateRunning, Timestamp: time.Unix(1700000000, 0)},
 	}
 }
 

@@ -21,6 +21,7 @@ func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOpt
 	if err := f.manager(); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	var found bool
 	var lines []httpapi.TaskLine
@@ -31,12 +32,17 @@ func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOpt
 		if s.ID != of.Service && name != of.Service && t.ID != of.Task {
 			continue
 		}
+
 		found, broken = true, name == BrokenLogs
 		tty = s.Spec.TaskTemplate.ContainerSpec.TTY
 		add := func(stream, text string) {
 			lines = append(lines, httpapi.TaskLine{
-				LogLine: engine.LogLine{Stream: stream, Time: time.Unix(1700000000, int64(len(lines))).UTC(), Line: []byte(text + "\n")},
-				NodeID:  t.NodeID, ServiceID: s.ID, TaskID: t.ID,
+				LogLine: engine.LogLine{
+					Stream: stream,
+					Time:   time.Unix(1700000000, int64(len(lines))).UTC(),
+					Line:   []byte(text + "\n"),
+				},
+				NodeID: t.NodeID, ServiceID: s.ID, TaskID: t.ID,
 			})
 		}
 		add("stdout", "hello from "+name)
@@ -46,16 +52,20 @@ func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOpt
 		}
 	}
 	f.mu.Unlock()
+
 	if !found {
 		if of.Task != "" {
 			return errdefs.ErrNotFound.WithMessage("task " + of.Task + " not found")
 		}
+
 		return errdefs.ErrNotFound.WithMessage("service " + of.Service + " not found")
 	}
+
 	open(tty)
 	if o.Tail >= 0 && o.Tail < len(lines) {
 		lines = lines[len(lines)-o.Tail:]
 	}
+
 	for _, l := range lines {
 		if l.Stream == "stdout" && !o.Stdout || l.Stream == "stderr" && !o.Stderr || l.Time.Before(o.Since) {
 			continue
@@ -64,8 +74,10 @@ func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOpt
 			return err
 		}
 	}
+
 	if broken {
 		return errors.New("warning: incomplete log stream. some logs could not be retrieved for the following reasons: node n2 is not available")
 	}
+
 	return nil
 }

@@ -30,6 +30,7 @@ func (f *Swarm) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	case r.UnlockKey != UnlockKeys[0]:
 		return errdefs.ErrUnauthenticated.WithMessage("swarm could not be unlocked: invalid key provided")
 	}
+
 	f.Locked = false
 	return nil
 }

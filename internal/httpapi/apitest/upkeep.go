@@ -29,6 +29,7 @@ func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
 	if err := f.manager(); err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	_, torn := f.ByName[Torn]
 	f.mu.Unlock()
@@ -36,10 +37,12 @@ func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
 	if torn {
 		b = b[:12]
 	}
+
 	_, err := w.Write(b)
 	if torn {
 		err = errors.New("the manager stopped")
 	}
+
 	return err
 }
 
@@ -51,6 +54,7 @@ func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Rea
 	if strings.Contains(r.AdvertiseAddr, "/") {
 		return "", errdefs.ErrInvalidArgument.WithMessage("advertise address must be a non-zero IP address or network interface (with optional port number)")
 	}
+
 	b, err := io.ReadAll(body)
 	if err != nil {
 		return "", err
@@ -58,6 +62,7 @@ func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Rea
 	if string(b) != string(backup("records")) {
 		return "", errdefs.ErrInvalidArgument.WithMessage("not a backup that can be used")
 	}
+
 	f.Active = true
 	return "node1id", nil
 }
@@ -78,28 +83,49 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	if err := f.manager(); err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	h := &httpapi.SwarmHealth{
-		Status: httpapi.StatusOK, Reasons: []string{}, Leader: "node1id", Epoch: 1, Voters: 1, Quorum: 1, Reachable: 1,
+		Status:    httpapi.StatusOK,
+		Reasons:   []string{},
+		Leader:    "node1id",
+		Epoch:     1,
+		Voters:    1,
+		Quorum:    1,
+		Reachable: 1,
 		Managers: []httpapi.ManagerHealth{{
-			ID: "node1id", Hostname: "node1", Addr: "198.51.100.1:2377", Voter: true, Leader: true, Reachable: true,
-			CertificateNotAfter: time.Now().Add(time.Hour * 24 * 90), DiskFree: 30e9, DiskTotal: 40e9,
+			ID:                  "node1id",
+			Hostname:            "node1",
+			Addr:                "198.51.100.1:2377",
+			Voter:               true,
+			Leader:              true,
+			Reachable:           true,
+			CertificateNotAfter: time.Now().Add(time.Hour * 24 * 90),
+			DiskFree:            30e9,
+			DiskTotal:           40e9,
 		}},
 	}
 	lose := func(status string, n int, why string) {
 		h.Status, h.Reasons, h.Voters, h.Quorum = status, append(h.Reasons, why), h.Voters+n, 2
 		for i := range n {
-			h.Managers = append(h.Managers, httpapi.ManagerHealth{ID: fmt.Sprintf("lost%d", i), Addr: "198.51.100.9:2377", Voter: true, LastContact: -1})
+			h.Managers = append(h.Managers, httpapi.ManagerHealth{
+				ID:          fmt.Sprintf("lost%d", i),
+				Addr:        "198.51.100.9:2377",
+				Voter:       true,
+				LastContact: -1,
+			})
 		}
 	}
 	if _, ok := f.ByName[Torn]; ok {
 		lose(httpapi.StatusDegraded, 1, "manager lost0 at 198.51.100.9:2377 cannot be reached")
 	}
+
 	if _, ok := f.ByName["lonely"]; ok {
 		lose(httpapi.StatusNoQuorum, 2, "1 of 3 managers can be reached and 2 are needed: changes are refused")
 		h.Leader = ""
 	}
+
 	return h, nil
 }
 
@@ -111,13 +137,25 @@ func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCh
 	if ref != "" && ref != "shop" {
 		return nil, errdefs.ErrNotFound.WithMessage("network " + ref + " not found")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	at := httpapi.NetworkOnNode{ID: "shopid", Name: "shop", NodeID: "node1id", Hostname: "node1", Differences: []string{}}
+	at := httpapi.NetworkOnNode{
+		ID:          "shopid",
+		Name:        "shop",
+		NodeID:      "node1id",
+		Hostname:    "node1",
+		Differences: []string{},
+	}
 	out := &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{at}}
 	if _, ok := f.ByName[Torn]; ok {
 		out.Networks[0].Differences = []string{"way to 10.0.1.3"}
-		out.Silent = []httpapi.SilentNode{{NodeID: "node2id", Hostname: "node2", Why: "it has no connection to a manager"}}
+		out.Silent = []httpapi.SilentNode{{
+			NodeID:   "node2id",
+			Hostname: "node2",
+			Why:      "it has no connection to a manager",
+		}}
 	}
+
 	return out, nil
 }

@@ -97,24 +97,30 @@ func apply(rules []Rule, route string, v Version, body []byte) ([]byte, error) {
 	if !v.Less(Newest) {
 		return body, nil
 	}
+
 	var doc *node
 	for i := range rules {
 		r := &rules[i]
 		if r.Route != route || !v.Less(r.Below) {
 			continue
 		}
+
 		if doc == nil {
 			doc = &node{text: bytes.TrimSpace(body)}
 		}
+
 		with, err := json.Marshal(r.With)
 		if err != nil {
 			return nil, fmt.Errorf("the rule for %s of %s: %w", r.Path, route, err)
 		}
+
 		walk(doc, strings.Split(r.Path, "."), r, with)
 	}
+
 	if doc == nil {
 		return body, nil
 	}
+
 	return append(doc.appendTo(make([]byte, 0, len(body)+len(body)/8)), '\n'), nil
 }
 
@@ -125,18 +131,23 @@ func walk(n *node, path []string, r *Rule, with []byte) {
 		for _, p := range n.parts {
 			walk(p.value, path[1:], r, with)
 		}
+
 		return
 	}
+
 	if !n.object() {
 		return
 	}
+
 	name := path[0]
 	if len(path) > 1 {
 		if next := n.get(name); next != nil {
 			walk(next, path[1:], r, with)
 		}
+
 		return
 	}
+
 	switch r.Do {
 	case Drop:
 		n.drop(name)
@@ -153,6 +164,7 @@ func walk(n *node, path []string, r *Rule, with []byte) {
 				return
 			}
 		}
+
 		if n.get(name) == nil {
 			n.set(name, from)
 		}

@@ -44,6 +44,7 @@ func TestResponse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if diff := cmp.Diff(c.want, sorted(t, got)); diff != "" {
 				t.Error(diff)
 			}
@@ -56,16 +57,19 @@ func sorted(t *testing.T, b []byte) string {
 	if len(b) == 0 || b[len(b)-1] != '\n' {
 		return string(b)
 	}
+
 	var v any
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	if err := d.Decode(&v); err != nil {
 		t.Fatalf("%v in %s", err, b)
 	}
+
 	out, err := json.Marshal(v)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(out)
 }
 
@@ -89,9 +93,11 @@ func TestRequest(t *testing.T) {
 			t.Errorf("%s: %s, %v", version, got, err)
 		}
 	}
+
 	if !Touches("POST /services/create", Parse("1.40")) || Touches("POST /services/create", Newest) || Touches("GET /info", Parse("1.30")) {
 		t.Error("Touches is wrong")
 	}
+
 	if _, err := Request("POST /services/create", Parse("1.40"), []byte("{")); err == nil {
 		t.Error("broken JSON passes")
 	}
@@ -106,12 +112,14 @@ func TestAnyJSON(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		v := Version{1, rapid.IntRange(24, 56).Draw(t, "minor")}
 		route := rapid.SampledFrom(responseRules).Draw(t, "rule").Route
 		once, err := Response(route, v, doc)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		twice, err := Response(route, v, once)
 		if err != nil || trim(twice) != trim(once) {
 			t.Fatalf("%s at %s of %s: %s, then %s, %v", route, v, doc, once, twice, err)
@@ -138,10 +146,12 @@ func TestTakenApart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		spaced, err := json.MarshalIndent(v, " ", "\t")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		n := &node{text: spaced}
 		all(n)
 		if got := n.appendTo(nil); !bytes.Equal(got, want) {

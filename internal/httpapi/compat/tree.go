@@ -33,6 +33,7 @@ func (n *node) open() {
 	if t == nil || t[0] != '{' && t[0] != '[' {
 		return
 	}
+
 	n.text, n.array = nil, t[0] == '['
 	for i := space(t, 1); t[i] != '}' && t[i] != ']'; {
 		var p part
@@ -41,6 +42,7 @@ func (n *node) open() {
 			p.name = t[i:end]
 			i = space(t, space(t, end)+1) // over the colon
 		}
+
 		end := skip(t, i)
 		p.value = &node{text: t[i:end]}
 		n.parts = append(n.parts, p)
@@ -61,14 +63,17 @@ func (n *node) get(name string) *node {
 	if !n.object() {
 		return nil
 	}
+
 	for _, p := range slices.Backward(n.parts) {
 		if p.is(name) {
 			if string(p.value.text) == "null" {
 				return nil
 			}
+
 			return p.value
 		}
 	}
+
 	return nil
 }
 
@@ -87,20 +92,25 @@ func (n *node) appendTo(b []byte) []byte {
 	if n.text != nil {
 		return append(b, n.text...)
 	}
+
 	ends := "{}"
 	if n.array {
 		ends = "[]"
 	}
+
 	b = append(b, ends[0])
 	for i, p := range n.parts {
 		if i > 0 {
 			b = append(b, ',')
 		}
+
 		if !n.array {
 			b = append(append(b, p.name...), ':')
 		}
+
 		b = p.value.appendTo(b)
 	}
+
 	return append(b, ends[1])
 }
 
@@ -122,6 +132,7 @@ func skip(t []byte, i int) int {
 					i++
 				}
 			}
+
 			i++
 		case '{', '[':
 			depth++
@@ -134,13 +145,16 @@ func skip(t []byte, i int) int {
 			if depth > 0 {
 				continue
 			}
+
 			for i < len(t) && bytes.IndexByte([]byte(",]} \t\n\r"), t[i]) < 0 { // a number, true, false or null
 				i++
 			}
 		}
+
 		if depth == 0 {
 			break
 		}
 	}
+
 	return i
 }

@@ -133,10 +133,12 @@ func Open(cfg Config) (*Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
+
 	t := &Table{cfg: cfg, conn: conn}
 	if err := cfg.In(func() (err error) { t.six, err = hasIPv6(); return err }); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
+
 	return t, nil
 }
 
@@ -176,9 +178,11 @@ func (t *Table) Publish(ctx context.Context, s State) error {
 			return err
 		}
 	}
+
 	if err := t.nft(ctx, publishText(s, six)); err != nil {
 		return err
 	}
+
 	return t.moveFlows(nil, s)
 }
 
@@ -203,10 +207,12 @@ func (t *Table) Apply(ctx context.Context, want State) error {
 			}
 		}
 	}
+
 	if err := t.moveFlows(old, want); err != nil {
 		t.have = nil // the next Apply looks at every port again
 		return err
 	}
+
 	return nil
 }
 
@@ -218,16 +224,19 @@ func (t *Table) Check() (bool, error) {
 	if t.have == nil {
 		return false, nil
 	}
+
 	var ok bool
 	err := t.cfg.In(func() (err error) {
 		if ok, err = t.seal.Intact(t.tables()); err != nil || !ok {
 			return err
 		}
+
 		return t.seal.Settle(t.tables())
 	})
 	if err != nil || !ok {
 		t.have = nil
 	}
+
 	return ok && err == nil, err
 }
 
@@ -255,6 +264,7 @@ func (t *Table) replace(ctx context.Context, want State) error {
 	if err := t.cfg.In(func() error { return t.seal.PutAndRead(t.tables()) }); err != nil {
 		return err
 	}
+
 	t.have = &want
 	return nil
 }
@@ -274,21 +284,25 @@ func (t *Table) update(old, want State) error {
 		if changed, err = t.transact(old, want); err != nil {
 			return err
 		}
+
 		if !changed { // what differs is no matter of rules
 			t.have = &want
 			return nil
 		}
+
 		err = t.cfg.In(func() (err error) {
 			ok, err = t.seal.Step()
 			return err
 		})
 	}
+
 	switch {
 	case err != nil:
 		return err
 	case !ok:
 		return errForeign
 	}
+
 	t.have = &want
 	return nil
 }

@@ -21,21 +21,25 @@ func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 	if t.have == nil || t.have.Mesh == nil {
 		return nil, nil
 	}
+
 	out := map[netip.Addr]uint64{}
 	for _, f := range t.have.families() {
 		m := t.have.mesh(f.Family)
 		if m == nil {
 			continue
 		}
+
 		all, err := t.conn.GetSetElements(&nftables.Set{Table: f.table(), Name: countedSet, KeyType: f.typ})
 		if err != nil {
 			return nil, fmt.Errorf("read the counters of nftables: %w", err)
 		}
+
 		for _, e := range all {
 			if addr, ok := netip.AddrFromSlice(e.Key); ok && e.Counter != nil {
 				out[network.Twin(addr, m.Subnet, t.have.Mesh.Subnet)] += e.Counter.Packets
 			}
 		}
 	}
+
 	return out, nil
 }

@@ -29,21 +29,26 @@ func (t *Table) moveFlowsOf(family network.Family, old *State, want State) error
 	if len(changed) == 0 {
 		return nil
 	}
+
 	addrs, err := t.cfg.Netlink.AddrList(nil, int(family))
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
 	}
+
 	f := staleFlow{ports: changed, local: make(map[netip.Addr]bool, len(addrs))}
 	for _, a := range addrs {
 		f.local[addrOf(a.IP)] = true
 	}
+
 	n, err := t.cfg.Netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(family), f)
 	if err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}
+
 	if n > 0 {
 		t.cfg.Log.Info("UDP flows moved to other tasks", "flows", n)
 	}
+
 	return nil
 }
 
@@ -55,6 +60,7 @@ func changedUDP(f network.Family, old *State, want State) map[uint16]network.Por
 	if old != nil {
 		before = udpPorts(f, *old)
 	}
+
 	after := udpPorts(f, want)
 	for p, was := range before {
 		now, stays := after[p]
@@ -65,6 +71,7 @@ func changedUDP(f network.Family, old *State, want State) map[uint16]network.Por
 			delete(after, p)
 		}
 	}
+
 	return after
 }
 
@@ -77,6 +84,7 @@ func udpPorts(f network.Family, s State) map[uint16]network.Port {
 			}
 		}
 	}
+
 	for _, p := range s.Published {
 		if p.Protocol == "udp" && network.FamilyOf(p.To.Addr()) == f { // the list of the mesh is not ours to append to
 			o := out[p.Port]
@@ -84,6 +92,7 @@ func udpPorts(f network.Family, s State) map[uint16]network.Port {
 			out[p.Port] = o
 		}
 	}
+
 	return out
 }
 
@@ -98,6 +107,7 @@ func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if flow.Forward.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
+
 	port, ours := f.ports[flow.Forward.DstPort]
 	dst, src := addrOf(flow.Forward.DstIP), addrOf(flow.Reverse.SrcIP)
 	if !ours || !f.local[dst] && !dst.IsLoopback() {
@@ -106,5 +116,6 @@ func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if !port.Publishing.Answers(dst) { // the port is the host's own there
 		return src != dst
 	}
+
 	return !slices.Contains(port.Backends, network.Backend{Addr: src, Port: flow.Reverse.SrcPort})
 }

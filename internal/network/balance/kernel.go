@@ -31,6 +31,7 @@ func (t *Table) nft(ctx context.Context, text string) error {
 		case err != nil:
 			return fmt.Errorf("nft: %w: %s", err, bytes.TrimSpace(out))
 		}
+
 		return nil
 	})
 }
@@ -39,11 +40,22 @@ func (t *Table) nft(ctx context.Context, text string) error {
 func (t *Table) tables() []ruleset.Table {
 	sets := []string{"zones", "marks", "nodes", "ports", "closed", "bound", "published", "direct", "vnis", "senders"}
 	list := []ruleset.Table{
-		{Family: byte(nftables.TableFamilyIPv4), Name: tableName, Sets: sets, Passing: []string{countedSet}},
+		{
+			Family:  byte(nftables.TableFamilyIPv4),
+			Name:    tableName,
+			Sets:    sets,
+			Passing: []string{countedSet},
+		},
 		{Family: byte(nftables.TableFamilyNetdev), Name: tableName, Sets: []string{"peers"}},
 	}
 	if t.six {
-		list = append(list, ruleset.Table{Family: byte(nftables.TableFamilyIPv6), Name: tableName, Sets: sets, Passing: []string{countedSet}})
+		list = append(list, ruleset.Table{
+			Family:  byte(nftables.TableFamilyIPv6),
+			Name:    tableName,
+			Sets:    sets,
+			Passing: []string{countedSet},
+		})
 	}
+
 	return list
 }

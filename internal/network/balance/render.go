@@ -102,23 +102,34 @@ func elementsOf(s State) elements {
 	e := elements{peers: map[uint32]hwAddr{}, of: map[network.Family]familyElements{}}
 	for _, f := range network.Families {
 		e.of[f] = familyElements{
-			zones: map[hwAddr]uint16{}, marks: map[uint16]uint32{}, nodes: map[netip.Addr]struct{}{},
-			open: map[portKey]network.Port{}, closed: map[portKey]struct{}{}, masked: map[netip.Addr]struct{}{},
-			published: map[portKey]netip.AddrPort{}, bound: map[boundKey]netip.AddrPort{}, direct: map[boundKey]struct{}{}, vnis: map[vni]struct{}{}, senders: map[Tunnel]struct{}{},
+			zones:     map[hwAddr]uint16{},
+			marks:     map[uint16]uint32{},
+			nodes:     map[netip.Addr]struct{}{},
+			open:      map[portKey]network.Port{},
+			closed:    map[portKey]struct{}{},
+			masked:    map[netip.Addr]struct{}{},
+			published: map[portKey]netip.AddrPort{},
+			bound:     map[boundKey]netip.AddrPort{},
+			direct:    map[boundKey]struct{}{},
+			vnis:      map[vni]struct{}{},
+			senders:   map[Tunnel]struct{}{},
 		}
 		if m := s.mesh(f); m != nil {
 			e.of[f].mesh(f, m)
 		}
 	}
+
 	if s.Mesh != nil {
 		for _, n := range s.Mesh.Nodes {
 			e.peers[markOf(n)] = hwAddr(network.MAC(n.Addr))
 		}
 	}
+
 	for _, t := range s.Tunnels {
 		h := e.of[network.FamilyOf(t.From)]
 		h.vnis[vni(t.VNI)], h.senders[t] = struct{}{}, struct{}{}
 	}
+
 	for _, p := range s.Published {
 		k, h := portKey{p.Protocol, p.Port}, e.of[network.FamilyOf(p.To.Addr())]
 		switch {
@@ -129,11 +140,13 @@ func elementsOf(s State) elements {
 			h.bound[boundKey{p.IP, k}] = p.To
 		}
 	}
+
 	for _, d := range s.Direct {
 		if protocols[d.Protocol] != 0 {
 			e.of[network.FamilyOf(d.At.Addr())].direct[boundKey{d.At.Addr(), portKey{d.Protocol, d.At.Port()}}] = struct{}{}
 		}
 	}
+
 	return e
 }
 
@@ -147,22 +160,26 @@ func (e familyElements) mesh(f network.Family, m *network.Ingress) {
 			e.nodes[n.Underlay] = struct{}{}
 		}
 	}
+
 	for _, a := range m.Own {
 		if network.FamilyOf(a) == f {
 			e.nodes[a] = struct{}{}
 		}
 	}
+
 	for _, p := range m.Ports {
 		k := portKey{p.Protocol, p.Published}
 		if protocols[p.Protocol] == 0 {
 			continue
 		}
+
 		switch {
 		case len(p.Backends) > 0:
 			e.open[k] = p
 		case p.Publishing == nil || len(p.Publishing.At) == 0:
 			e.closed[k] = struct{}{}
 		}
+
 		if p.Publishing != nil && p.Publishing.Masquerade {
 			for _, b := range p.Backends {
 				e.masked[b.Addr] = struct{}{}
@@ -187,12 +204,14 @@ func sameElements(a, b State) bool {
 	if !slices.Equal(a.Published, b.Published) || !slices.Equal(a.Direct, b.Direct) || !slices.Equal(a.Tunnels, b.Tunnels) {
 		return false
 	}
+
 	for _, f := range network.Families {
 		m, n := a.mesh(f), b.mesh(f)
 		if m != nil && !(slices.Equal(m.Nodes, n.Nodes) && slices.Equal(m.Own, n.Own) && slices.EqualFunc(m.Ports, n.Ports, network.Port.Equal)) {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -210,10 +229,12 @@ func render(s State, six bool) string {
 			writeMesh(&b, f, s, e.of[f.Family])
 		}
 	}
+
 	if s.Mesh != nil {
 		fmt.Fprintf(&b, "define ANYCAST = %s\n%s", hwAddr(anycast), peersText)
 		writeElements(&b, "netdev shoal peers", e.peers, func(a hwAddr) string { return " : " + a.String() })
 	}
+
 	return b.String()
 }
 
@@ -226,9 +247,11 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 		// Tasks have the family to answer by only: others are not to find a way out by it, which the rest does not have.
 		fmt.Fprintf(b, "chain mesh-forward {\n%s saddr %s ct state new reject with icmpv6 no-route\n}\n", f.ip, subnet)
 	}
+
 	for _, p := range slices.SortedFunc(maps.Keys(e.open), comparePorts) {
 		fmt.Fprintf(b, "chain %s {\n%s\n}\n", p.chain(), f.pickText(p, e.open[p]))
 	}
+
 	b.WriteString("}\n")
 	none := func(struct{}) string { return "" }
 	writeElements(b, table+" zones", e.zones, func(z uint16) string { return fmt.Sprintf(" : %d", z) })
@@ -240,6 +263,7 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	for p := range e.open {
 		targets[p] = p
 	}
+
 	writeElements(b, table+" ports", targets, func(p portKey) string { return " : goto " + p.chain() })
 }
 
@@ -267,6 +291,7 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 		if all[set] == nil {
 			all[set] = map[string]struct{}{}
 		}
+
 		all[set][element] = struct{}{}
 	}
 	for _, r := range bridges {
@@ -275,24 +300,30 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 		if r.Together {
 			add("together", name+" . "+name)
 		}
+
 		if r.Internal {
 			add("internal", name)
 		}
+
 		for _, i := range strings.FieldsFunc(r.Trusted, func(r rune) bool { return r == ':' }) {
 			add("trusted", fmt.Sprintf("%q . %s", i, name))
 		}
+
 		for _, side := range r.Sides {
 			p := side.Subnet
 			if !p.IsValid() || network.FamilyOf(p.Addr()) != f.Family {
 				continue
 			}
+
 			add("subnets", p.Masked().String())
 			if side.Routed {
 				add("routed", name)
 			}
+
 			if side.Open {
 				add("open", name)
 			}
+
 			switch {
 			case side.Masquerade && side.Source.IsValid():
 				add("sources", fmt.Sprintf("%s : %s", p.Masked(), side.Source))
@@ -301,6 +332,7 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 			}
 		}
 	}
+
 	for _, set := range slices.Sorted(maps.Keys(all)) {
 		writeElements(b, f.ip+" shoal "+set, all[set], func(struct{}) string { return "" })
 	}
@@ -330,14 +362,17 @@ func publishText(s State, six bool) string {
 			for _, set := range []string{"bridges", "subnets", "together", "internal", "masqueraded", "routed", "open", "trusted", "direct"} {
 				fmt.Fprintf(&b, "flush set %s %s %s\n", f.ip, tableName, set)
 			}
+
 			fmt.Fprintf(&b, "flush map %[1]s %[2]s published\nflush map %[1]s %[2]s bound\nflush map %[1]s %[2]s sources\n", f.ip, tableName)
 		case len(s.families()) == 1:
 			continue
 		default:
 			fmt.Fprintf(&b, "table %[1]s %[2]s\ndelete table %[1]s %[2]s\n%[3]s", f.ip, tableName, f.words(baseText))
 		}
+
 		writeHost(&b, f, s, e.of[f.Family])
 	}
+
 	return b.String()
 }
 
@@ -350,8 +385,10 @@ func (f family) pickText(p portKey, port network.Port) string {
 		if len(at) > 0 {
 			fmt.Fprintf(&b, "%s daddr != { %s } ", f.ip, strings.Join(at, ", "))
 		}
+
 		b.WriteString("return\n")
 	}
+
 	backends := port.Backends
 	fmt.Fprintf(&b, "meta l4proto %s dnat to ", p.protocol)
 	if port.Publishing != nil && port.Publishing.Sticky {
@@ -360,12 +397,15 @@ func (f family) pickText(p portKey, port network.Port) string {
 	} else {
 		fmt.Fprintf(&b, "numgen random mod %d map {", len(backends))
 	}
+
 	for i, t := range backends {
 		if i > 0 {
 			b.WriteByte(',')
 		}
+
 		fmt.Fprintf(&b, " %d : %s . %d", i, t.Addr, t.Port)
 	}
+
 	b.WriteString(" }\ndrop")
 	return b.String()
 }
@@ -375,11 +415,13 @@ func (f family) addressesOf(port network.Port) (at []string, some bool) {
 	if port.Publishing == nil || len(port.Publishing.At) == 0 {
 		return nil, false
 	}
+
 	for _, p := range port.Publishing.At {
 		if network.FamilyOf(p.Addr()) == f.Family {
 			at = append(at, p.String())
 		}
 	}
+
 	return at, true
 }
 
@@ -389,11 +431,13 @@ func slotsOf(backends []network.Backend) []network.Backend {
 	for i, b := range backends {
 		addrs[i] = b.Addr
 	}
+
 	slots := network.Sticky(addrs)
 	out := make([]network.Backend, len(slots))
 	for i, k := range slots {
 		out[i] = backends[k]
 	}
+
 	return out
 }
 
@@ -405,10 +449,12 @@ func writeElements[K comparable, V any](b *strings.Builder, set string, all map[
 	if len(all) == 0 {
 		return
 	}
+
 	lines := make([]string, 0, len(all))
 	for k, v := range all {
 		lines = append(lines, fmt.Sprint(k)+value(v))
 	}
+
 	slices.Sort(lines)
 	fmt.Fprintf(b, "add element %s { %s }\n", set, strings.Join(lines, ", "))
 }

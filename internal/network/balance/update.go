@@ -39,6 +39,7 @@ func (t *Table) transact(old, want State) (changed bool, err error) {
 		if old.mesh(f.Family) == nil { // then there are no other sets
 			continue
 		}
+
 		changeSet(w, w.set("zones", true), a.zones, b.zones, func(k hwAddr) []byte { return k[:] }, native16)
 		changeSet(w, w.set("marks", true), a.marks, b.marks, native16, native32)
 		changeSet(w, w.set("nodes", false), a.nodes, b.nodes, addr, none)
@@ -46,13 +47,16 @@ func (t *Table) transact(old, want State) (changed bool, err error) {
 		changeSet(w, w.set("masked", false), a.masked, b.masked, addr, none)
 		w.ports(a.open, b.open)
 	}
+
 	if old.Mesh != nil {
 		w.table = &nftables.Table{Family: nftables.TableFamilyNetdev, Name: tableName}
 		changeSet(w, w.set("peers", true), a.peers, b.peers, native32, func(v hwAddr) []byte { return v[:] })
 	}
+
 	if w.err == nil && !w.changed {
 		return false, nil
 	}
+
 	return true, t.flush(w)
 }
 
@@ -62,10 +66,12 @@ func (t *Table) flush(w *writer) error {
 		t.discard()
 		return w.err
 	}
+
 	if err := t.conn.Flush(); err != nil {
 		t.discard()
 		return fmt.Errorf("change nftables: %w", err)
 	}
+
 	return nil
 }
 
@@ -107,15 +113,18 @@ func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, k
 			del = append(del, nftables.SetElement{Key: key(k), Val: val(v)})
 		}
 	}
+
 	for k, v := range want {
 		if o, ok := old[k]; !ok || o != v {
 			add = append(add, nftables.SetElement{Key: key(k), Val: val(v)})
 		}
 	}
+
 	w.changed = w.changed || len(del)+len(add) > 0
 	if len(del) > 0 {
 		w.note(w.conn.SetDeleteElements(s, del))
 	}
+
 	if len(add) > 0 {
 		w.note(w.conn.SetAddElements(s, add))
 	}
@@ -125,7 +134,13 @@ func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, k
 func (w *writer) ports(old, want map[portKey]network.Port) {
 	ports := w.set("ports", true)
 	element := func(p portKey) []nftables.SetElement {
-		return []nftables.SetElement{{Key: portBytes(p), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: p.chain()}}}
+		return []nftables.SetElement{{
+			Key: portBytes(p),
+			VerdictData: &expr.Verdict{
+				Kind:  expr.VerdictGoto,
+				Chain: p.chain(),
+			},
+		}}
 	}
 	for p := range old {
 		if _, stays := want[p]; !stays {
@@ -136,18 +151,21 @@ func (w *writer) ports(old, want map[portKey]network.Port) {
 			w.conn.DelChain(chain)
 		}
 	}
+
 	for p, port := range want {
 		chain := &nftables.Chain{Table: w.table, Name: p.chain()}
 		was, had := old[p]
 		if had && was.Equal(port) {
 			continue
 		}
+
 		w.changed = true
 		if had {
 			w.conn.FlushChain(chain)
 		} else {
 			w.conn.AddChain(chain)
 		}
+
 		w.limit(chain, port)
 		w.pick(chain, p, port)
 		if !had {
@@ -162,13 +180,23 @@ func (w *writer) limit(chain *nftables.Chain, port network.Port) {
 	if !some {
 		return
 	}
+
 	leave := &expr.Verdict{Kind: expr.VerdictReturn}
 	if len(at) == 0 {
 		w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: []expr.Any{leave}})
 		return
 	}
+
 	w.nextID++
-	set := &nftables.Set{Table: w.table, ID: w.nextID, Name: "__set%d", Anonymous: true, Constant: true, Interval: true, KeyType: w.typ}
+	set := &nftables.Set{
+		Table:     w.table,
+		ID:        w.nextID,
+		Name:      "__set%d",
+		Anonymous: true,
+		Constant:  true,
+		Interval:  true,
+		KeyType:   w.typ,
+	}
 	var elements []nftables.SetElement
 	for _, s := range at {
 		first, behind, err := nftables.NetFirstAndLastIP(s)
@@ -176,15 +204,27 @@ func (w *writer) limit(chain *nftables.Chain, port network.Port) {
 			w.note(err)
 			return
 		}
+
 		elements = append(elements, nftables.SetElement{Key: first})
 		if end, ok := netip.AddrFromSlice(behind); ok && end.Next().IsValid() {
 			elements = append(elements, nftables.SetElement{Key: end.Next().AsSlice(), IntervalEnd: true})
 		}
 	}
+
 	w.note(w.conn.AddSet(set, elements))
 	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: []expr.Any{
-		&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: w.destination, Len: w.typ.Bytes},
-		&expr.Lookup{SourceRegister: regFirst, SetName: set.Name, SetID: set.ID, Invert: true},
+		&expr.Payload{
+			DestRegister: regFirst,
+			Base:         expr.PayloadBaseNetworkHeader,
+			Offset:       w.destination,
+			Len:          w.typ.Bytes,
+		},
+		&expr.Lookup{
+			SourceRegister: regFirst,
+			SetName:        set.Name,
+			SetID:          set.ID,
+			Invert:         true,
+		},
 		leave,
 	}})
 }
@@ -196,32 +236,59 @@ func (w *writer) pick(chain *nftables.Chain, p portKey, port network.Port) {
 	if port.Publishing != nil && port.Publishing.Sticky {
 		backends, choice = slotsOf(backends), ruleset.BySource(w.Family)
 	}
+
 	target, err := nftables.ConcatSetType(w.typ, nftables.TypeInetService)
 	if err != nil {
 		w.note(err)
 		return
 	}
+
 	w.nextID++ // unique in the transaction; the library's own counter is shared by all connections without a lock
 	m := &nftables.Set{
-		Table: w.table, ID: w.nextID, Name: "__map%d", Anonymous: true, Constant: true, IsMap: true,
-		KeyType: nftables.TypeInteger, DataType: target,
+		Table:     w.table,
+		ID:        w.nextID,
+		Name:      "__map%d",
+		Anonymous: true,
+		Constant:  true,
+		IsMap:     true,
+		KeyType:   nftables.TypeInteger,
+		DataType:  target,
 	}
 	elements := make([]nftables.SetElement, len(backends))
 	for i, b := range backends {
-		elements[i] = nftables.SetElement{Key: native32(uint32(i)), Val: targetBytes(netip.AddrPortFrom(b.Addr, b.Port))}
+		elements[i] = nftables.SetElement{
+			Key: native32(uint32(i)),
+			Val: targetBytes(netip.AddrPortFrom(b.Addr, b.Port)),
+		}
 	}
+
 	w.note(ruleset.AddMap(w.conn, m, elements))
 	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: append(append([]expr.Any{
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regFirst},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: []byte{protocols[p.protocol]}},
 	}, choice...),
-		&expr.Lookup{SourceRegister: regFirst, DestRegister: regFirst, IsDestRegSet: true, SetName: m.Name, SetID: m.ID},
+		&expr.Lookup{
+			SourceRegister: regFirst,
+			DestRegister:   regFirst,
+			IsDestRegSet:   true,
+			SetName:        m.Name,
+			SetID:          m.ID,
+		},
 		&expr.NAT{
-			Type: expr.NATTypeDestNAT, Family: w.nat,
-			RegAddrMin: regFirst, RegAddrMax: regFirst, RegProtoMin: w.portReg, RegProtoMax: w.portReg, Specified: true,
+			Type:        expr.NATTypeDestNAT,
+			Family:      w.nat,
+			RegAddrMin:  regFirst,
+			RegAddrMax:  regFirst,
+			RegProtoMin: w.portReg,
+			RegProtoMax: w.portReg,
+			Specified:   true,
 		},
 	)})
-	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}})
+	w.conn.AddRule(&nftables.Rule{
+		Table: w.table,
+		Chain: chain,
+		Exprs: []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}},
+	})
 }
 
 // portBytes is the key of a published port in the sets and maps of ports.

@@ -20,17 +20,20 @@ func (s *Session) respond(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 	if q == nil || q.Response {
 		return nil
 	}
+
 	limit := limitOf(q, overTCP)
 	r := s.resolve(ctx, q, overTCP)
 	if opt := q.IsEdns0(); opt != nil {
 		if r.IsEdns0() == nil {
 			r.SetEdns0(maxUDP, opt.Do())
 		}
+
 		if opt.Version() != 0 {
 			r = fail(q, dns.RcodeBadVers)
 			r.SetEdns0(maxUDP, false)
 		}
 	}
+
 	r.Compress = true
 	r.Truncate(limit)
 	return r
@@ -55,6 +58,7 @@ func (s *Session) resolve(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 	if len(q.Question) != 1 {
 		return fail(q, dns.RcodeFormatError)
 	}
+
 	names, asker := s.server.names.Load(), s.asker.Load()
 	question := q.Question[0]
 	if question.Qclass == dns.ClassINET || question.Qclass == dns.ClassANY {
@@ -62,6 +66,7 @@ func (s *Session) resolve(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 			return r
 		}
 	}
+
 	return s.forward(ctx, asker, q, overTCP)
 }
 
@@ -73,23 +78,28 @@ func local(names *Names, asker *Asker, q *dns.Msg) *dns.Msg {
 		if !ok {
 			return nil
 		}
+
 		name, own := names.Reverse(asker, addr)
 		if !own {
 			return nil
 		}
+
 		if name == "" {
 			r := fail(q, dns.RcodeNameError)
 			r.Authoritative = true
 			return r
 		}
+
 		r := reply(q)
 		r.Answer = []dns.RR{&dns.PTR{Hdr: header(question.Name, dns.TypePTR), Ptr: dns.Fqdn(name)}}
 		return r
 	}
+
 	addrs, known := names.Lookup(asker, question.Name)
 	if !known {
 		return nil
 	}
+
 	r := reply(q) // of another type than it has: the name is there, the data is not
 	for _, a := range shuffled(addrs) {
 		any := question.Qtype == dns.TypeANY
@@ -100,6 +110,7 @@ func local(names *Names, asker *Asker, q *dns.Msg) *dns.Msg {
 			r.Answer = append(r.Answer, &dns.AAAA{Hdr: header(question.Name, dns.TypeAAAA), AAAA: a.AsSlice()})
 		}
 	}
+
 	return r
 }
 
@@ -113,7 +124,12 @@ func shuffled(addrs []netip.Addr) []netip.Addr {
 }
 
 func header(name string, kind uint16) dns.RR_Header {
-	return dns.RR_Header{Name: name, Rrtype: kind, Class: dns.ClassINET, Ttl: ttl}
+	return dns.RR_Header{
+		Name:   name,
+		Rrtype: kind,
+		Class:  dns.ClassINET,
+		Ttl:    ttl,
+	}
 }
 
 // reply begins an answer from the table, which nobody knows better.

@@ -22,10 +22,30 @@ var addr = netip.MustParseAddr
 // table is two networks, of which "front" has two containers of one alias.
 func table() *Names {
 	return NewNames([]Record{
-		{Network: "n1", NetworkName: "front", Names: []string{"web1", "Web", "a1b2c3d4e5f6", "my.host"}, Addrs: []netip.Addr{addr("10.1.0.2")}},
-		{Network: "n1", NetworkName: "front", Names: []string{"web2", "web"}, Addrs: []netip.Addr{addr("10.1.0.3")}},
-		{Network: "n2", NetworkName: "back", Names: []string{"db", "db"}, Addrs: []netip.Addr{addr("10.2.0.2"), addr("fd00::2")}},
-		{Network: "n2", NetworkName: "back", Names: []string{"web"}, Addrs: []netip.Addr{addr("10.2.0.9")}},
+		{
+			Network:     "n1",
+			NetworkName: "front",
+			Names:       []string{"web1", "Web", "a1b2c3d4e5f6", "my.host"},
+			Addrs:       []netip.Addr{addr("10.1.0.2")},
+		},
+		{
+			Network:     "n1",
+			NetworkName: "front",
+			Names:       []string{"web2", "web"},
+			Addrs:       []netip.Addr{addr("10.1.0.3")},
+		},
+		{
+			Network:     "n2",
+			NetworkName: "back",
+			Names:       []string{"db", "db"},
+			Addrs:       []netip.Addr{addr("10.2.0.2"), addr("fd00::2")},
+		},
+		{
+			Network:     "n2",
+			NetworkName: "back",
+			Names:       []string{"web"},
+			Addrs:       []netip.Addr{addr("10.2.0.9")},
+		},
 		{Network: "n2", NetworkName: "back", Names: []string{"nobody"}},
 	})
 }
@@ -63,6 +83,7 @@ func shown(r *dns.Msg) string {
 			out = append(out, v.Ptr)
 		}
 	}
+
 	slices.Sort(out)
 	return strings.TrimSpace(dns.RcodeToString[r.Rcode] + " " + strings.Join(out, " "))
 }
@@ -110,10 +131,12 @@ func TestAnswers(t *testing.T) {
 		if got := shown(r); got != test.want {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
 		}
+
 		if r.Id != q.Id || !r.Response || !r.RecursionAvailable && test.want != "FORMERR" || (q.IsEdns0() == nil) != (r.IsEdns0() == nil) {
 			t.Errorf("%s: %v", test.name, r)
 		}
 	}
+
 	if r := session(asker()).respond(t.Context(), &dns.Msg{MsgHdr: dns.MsgHdr{Response: true}}, false); r != nil {
 		t.Errorf("an answer is answered: %v", r)
 	}
@@ -136,8 +159,14 @@ func TestTruncation(t *testing.T) {
 	for i := range 200 {
 		many = append(many, netip.AddrFrom4([4]byte{10, 1, 1, byte(i)}))
 	}
+
 	x := session(asker("n1"))
-	x.server.Set(NewNames([]Record{{Network: "n1", NetworkName: "front", Names: []string{"many"}, Addrs: many}}))
+	x.server.Set(NewNames([]Record{{
+		Network:     "n1",
+		NetworkName: "front",
+		Names:       []string{"many"},
+		Addrs:       many,
+	}}))
 	for _, test := range []struct {
 		q    *dns.Msg
 		tcp  bool
@@ -168,11 +197,14 @@ func TestTable(t *testing.T) {
 			for range rapid.IntRange(0, 3).Draw(t, "names") {
 				r.Names = append(r.Names, rapid.SampledFrom([]string{"a", "B", "c.d", "b"}).Draw(t, "name"))
 			}
+
 			if rapid.Bool().Draw(t, "addressed") {
 				r.Addrs = append(r.Addrs, netip.AddrFrom4([4]byte{10, byte(n), 0, byte(rapid.IntRange(1, 6).Draw(t, "addr"))}))
 			}
+
 			records = append(records, r)
 		}
+
 		n := NewNames(records)
 		for _, id := range []string{"id0", "id1", "id2"} {
 			for _, name := range []string{"a", "b", "c.d", "e"} {
@@ -188,6 +220,7 @@ func TestTable(t *testing.T) {
 						}
 					}
 				}
+
 				for _, asked := range []string{name, strings.ToUpper(name) + ".", name + ".net" + id[2:]} {
 					if got, known := n.Lookup(&Asker{Networks: []string{id}}, asked); known != exists || !slices.Equal(got, want) {
 						t.Fatalf("%s on %s: %v %t; want %v %t", asked, id, got, known, want, exists)
@@ -205,14 +238,17 @@ func upstream(t *testing.T, h dns.HandlerFunc) netip.AddrPort {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := netip.MustParseAddrPort(udp.LocalAddr().String())
 	tcp, err := net.Listen("tcp4", at.String())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, s := range []*dns.Server{{PacketConn: udp, Handler: h}, {Listener: tcp, Handler: h}} {
 		go func() { _ = s.ActivateAndServe() }()
 	}
+
 	t.Cleanup(func() { _ = udp.Close(); _ = tcp.Close() })
 	return at
 }
@@ -263,6 +299,7 @@ func TestForward(t *testing.T) {
 			if got := shown(r); got != test.want || r.Id != q.Id || r.Question[0] != q.Question[0] {
 				t.Errorf("%s (TCP %t): %q; want %q", test.name, tcp, got, test.want)
 			}
+
 			if got := shown(session(a).respond(t.Context(), question("web1", dns.TypeA), tcp)); got != "NOERROR 10.1.0.2" {
 				t.Errorf("%s: a container's name: %s", test.name, got)
 			}
@@ -282,6 +319,7 @@ func TestForwardIsBounded(t *testing.T) {
 			case <-release:
 			case <-ctx.Done():
 			}
+
 			return nil, errors.New("no way there")
 		}}
 	x := session(a)
@@ -290,6 +328,7 @@ func TestForwardIsBounded(t *testing.T) {
 	for range maxPerAsker {
 		go func() { done <- shown(x.respond(ctx, question("www.example.com", dns.TypeA), false)) }()
 	}
+
 	deadline := time.After(10 * time.Second)
 	for waiting.Load() < maxPerAsker {
 		select {
@@ -298,18 +337,22 @@ func TestForwardIsBounded(t *testing.T) {
 		case <-time.After(time.Millisecond):
 		}
 	}
+
 	if got := shown(x.respond(ctx, question("www.example.com", dns.TypeA), false)); got != "REFUSED" {
 		t.Errorf("one too many: %s", got)
 	}
+
 	if got := shown(x.respond(ctx, question("web1", dns.TypeA), false)); got != "NOERROR 10.1.0.2" {
 		t.Errorf("a container's name meanwhile: %s", got)
 	}
+
 	cancel()
 	for range maxPerAsker {
 		if got := <-done; got != "SERVFAIL" {
 			t.Errorf("at the end: %s", got)
 		}
 	}
+
 	close(release)
 }
 
@@ -319,10 +362,12 @@ func TestServe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tcp, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := New(Config{Log: slog.New(slog.DiscardHandler)})
 	s.Set(table())
 	x := s.Serve(asker("n1"), udp, tcp)
@@ -330,11 +375,16 @@ func TestServe(t *testing.T) {
 		_, _ = c.Write([]byte("not a question"))
 		_ = c.Close()
 	}
+
 	ask := func(net, at string) string {
-		r, _, err := (&dns.Client{Net: net, Timeout: 5 * time.Second}).ExchangeContext(t.Context(), question("web1", dns.TypeA), at)
+		r, _, err := (&dns.Client{
+			Net:     net,
+			Timeout: 5 * time.Second,
+		}).ExchangeContext(t.Context(), question("web1", dns.TypeA), at)
 		if err != nil {
 			return err.Error()
 		}
+
 		return shown(r)
 	}
 	for proto, at := range map[string]string{"udp": udp.LocalAddr().String(), "tcp": tcp.Addr().String()} {
@@ -342,13 +392,16 @@ func TestServe(t *testing.T) {
 			t.Errorf("%s: %s", proto, got)
 		}
 	}
+
 	x.Set(asker("n2"))
 	if got := ask("udp", udp.LocalAddr().String()); got != "NXDOMAIN" {
 		t.Errorf("on another network: %s", got)
 	}
+
 	if err := x.Close(); err != nil {
 		t.Error(err)
 	}
+
 	if got := ask("tcp", tcp.Addr().String()); !strings.Contains(got, "refused") {
 		t.Errorf("after the end: %s", got)
 	}
@@ -364,26 +417,32 @@ func FuzzRespond(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
+
 		f.Add(b, false)
 		f.Add(b, true)
 	}
+
 	x := session(asker("n1", "n2"))
 	f.Fuzz(func(t *testing.T, packet []byte, tcp bool) {
 		q := new(dns.Msg)
 		if err := q.Unpack(packet); err != nil {
 			return
 		}
+
 		r := x.respond(t.Context(), q, tcp)
 		if q.Response != (r == nil) {
 			t.Fatalf("%v is answered by %v", q, r)
 		}
+
 		if r == nil {
 			return
 		}
+
 		b, err := r.Pack()
 		if err != nil {
 			return // the server answers SERVFAIL
 		}
+
 		if r.Id != q.Id || !r.Response || len(b) > limitOf(q, tcp) {
 			t.Fatalf("%d bytes: %v answers %v", len(b), r, q)
 		}

@@ -34,12 +34,14 @@ func HostServers(path string) []netip.AddrPort {
 	if err != nil {
 		return nil
 	}
+
 	var out []netip.AddrPort
 	for _, s := range c.Servers {
 		if a, err := netip.ParseAddr(s); err == nil {
 			out = append(out, netip.AddrPortFrom(a, 53))
 		}
 	}
+
 	return out
 }
 
@@ -49,9 +51,11 @@ func (s *Session) forward(ctx context.Context, asker *Asker, q *dns.Msg, overTCP
 	if asker.Servers.List != nil {
 		servers = asker.Servers.List()
 	}
+
 	if len(servers) == 0 {
 		return fail(q, dns.RcodeNameError)
 	}
+
 	servers = servers[:min(len(servers), maxServers)]
 	select {
 	case s.waiting <- struct{}{}:
@@ -59,6 +63,7 @@ func (s *Session) forward(ctx context.Context, asker *Asker, q *dns.Msg, overTCP
 	default:
 		return fail(q, dns.RcodeRefused)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 	select {
@@ -67,6 +72,7 @@ func (s *Session) forward(ctx context.Context, asker *Asker, q *dns.Msg, overTCP
 	case <-ctx.Done():
 		return fail(q, dns.RcodeServerFailure)
 	}
+
 	var last *dns.Msg
 	for range rounds {
 		for _, server := range servers {
@@ -75,20 +81,25 @@ func (s *Session) forward(ctx context.Context, asker *Asker, q *dns.Msg, overTCP
 				if ctx.Err() != nil {
 					break
 				}
+
 				s.server.cfg.Log.Debug("a name server does not answer", "server", server, "error", err)
 				continue
 			}
+
 			switch r.Rcode {
 			case dns.RcodeServerFailure, dns.RcodeRefused, dns.RcodeNotImplemented: // another one may know
 				last = r
 				continue
 			}
+
 			return r
 		}
+
 		if last != nil { // all that answer refuse
 			return last
 		}
 	}
+
 	return fail(q, dns.RcodeServerFailure)
 }
 
@@ -98,6 +109,7 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 	if overTCP {
 		network = "tcp"
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
 	c, err := dial(ctx, network, server.String())
@@ -105,11 +117,16 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 		return nil, err
 	}
 	defer c.Close()
+
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	ask := q.Copy()
 	ask.Id = dns.Id()
-	client := &dns.Client{Net: network, Timeout: serverTimeout, UDPSize: dns.MaxMsgSize} // some servers send more than they are asked for
+	client := &dns.Client{
+		Net:     network,
+		Timeout: serverTimeout,
+		UDPSize: dns.MaxMsgSize,
+	} // some servers send more than they are asked for
 	r, _, err := client.ExchangeWithConnContext(ctx, ask, &dns.Conn{Conn: c})
 	if err != nil {
 		return nil, err
@@ -117,6 +134,7 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 	if len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, q.Question[0].Name) || r.Question[0].Qtype != q.Question[0].Qtype {
 		return nil, dns.ErrId
 	}
+
 	r.Id, r.Question = q.Id, q.Question
 	return r, nil
 }

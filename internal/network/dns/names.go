@@ -46,28 +46,34 @@ func NewNames(records []Record) *Names {
 			z = &zone{strings.ToLower(r.NetworkName), map[string][]netip.Addr{}, map[netip.Addr]string{}}
 			n.zones[r.Network] = z
 		}
+
 		for i, name := range r.Names {
 			if i > 0 && slices.Contains(r.Names[:i], name) {
 				continue
 			}
+
 			name = strings.ToLower(name)
 			have, known := z.addrs[name]
 			if !known {
 				have = []netip.Addr{}
 			}
+
 			for _, a := range r.Addrs {
 				if !slices.Contains(have, a) {
 					have = append(have, a)
 				}
 			}
+
 			z.addrs[name] = have
 		}
+
 		for _, a := range r.Addrs {
 			if len(r.Names) > 0 && z.names[a] == "" {
 				z.names[a] = r.Names[0] + "." + r.NetworkName
 			}
 		}
 	}
+
 	return n
 }
 
@@ -102,25 +108,30 @@ func (n *Names) Lookup(a *Asker, name string) (addrs []netip.Addr, known bool) {
 			break
 		}
 	}
+
 	var zones []*zone
 	for _, id := range a.Networks {
 		if z := n.zones[id]; z != nil {
 			if addrs, known = z.addrs[name]; known {
 				return addrs, true
 			}
+
 			zones = append(zones, z)
 		}
 	}
+
 	for i := range name {
 		if name[i] != '.' {
 			continue
 		}
+
 		for _, z := range zones {
 			if addrs, known = z.addrs[name[:i]]; known && z.name == name[i+1:] {
 				return addrs, true
 			}
 		}
 	}
+
 	return nil, false
 }
 
@@ -152,7 +163,9 @@ func reverseAddr(name string) (netip.Addr, bool) {
 		if err != nil || len(parts) != 32 || len(b) != 16 {
 			return netip.Addr{}, false
 		}
+
 		return netip.AddrFrom16([16]byte(b)), true
 	}
+
 	return netip.Addr{}, false
 }

@@ -54,7 +54,13 @@ type Session struct {
 // Serve answers the asker on the sockets, which are the session's from now on, until Close.
 func (s *Server) Serve(a *Asker, udp net.PacketConn, tcp net.Listener) *Session {
 	ctx, end := context.WithCancel(context.Background())
-	x := &Session{server: s, waiting: make(chan struct{}, maxPerAsker), udp: udp, tcp: tcp, end: end}
+	x := &Session{
+		server:  s,
+		waiting: make(chan struct{}, maxPerAsker),
+		udp:     udp,
+		tcp:     tcp,
+		end:     end,
+	}
 	x.asker.Store(a)
 	handler := func(overTCP bool) dns.Handler {
 		return dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
@@ -62,6 +68,7 @@ func (s *Server) Serve(a *Asker, udp net.PacketConn, tcp net.Listener) *Session 
 			if r == nil {
 				return
 			}
+
 			if err := w.WriteMsg(r); err != nil && ctx.Err() == nil {
 				// What cannot be packed came from a server; the client shall not wait for it.
 				_ = w.WriteMsg(fail(q, dns.RcodeServerFailure))
@@ -69,8 +76,18 @@ func (s *Server) Serve(a *Asker, udp net.PacketConn, tcp net.Listener) *Session 
 		})
 	}
 	for _, d := range []*dns.Server{
-		{PacketConn: udp, Handler: handler(false), UDPSize: maxUDP, ReadTimeout: wakeEvery},
-		{Listener: netutil.LimitListener(tcp, maxConns), Handler: handler(true), ReadTimeout: idleTimeout, IdleTimeout: func() time.Duration { return idleTimeout }},
+		{
+			PacketConn:  udp,
+			Handler:     handler(false),
+			UDPSize:     maxUDP,
+			ReadTimeout: wakeEvery,
+		},
+		{
+			Listener:    netutil.LimitListener(tcp, maxConns),
+			Handler:     handler(true),
+			ReadTimeout: idleTimeout,
+			IdleTimeout: func() time.Duration { return idleTimeout },
+		},
 	} {
 		go func() {
 			if err := d.ActivateAndServe(); err != nil && ctx.Err() == nil && !errors.Is(err, net.ErrClosed) {
@@ -78,6 +95,7 @@ func (s *Server) Serve(a *Asker, udp net.PacketConn, tcp net.Listener) *Session 
 			}
 		}()
 	}
+
 	return x
 }
 

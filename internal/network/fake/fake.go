@@ -47,6 +47,7 @@ func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 	if err := n.refusal(ctx); err != nil {
 		return err
 	}
+
 	n.desired = d
 	n.applied++
 	n.takeOverlays(d.Overlays)
@@ -72,30 +73,40 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 	if id == "" {
 		return engine.Sandbox{}, fmt.Errorf("invalid container ID %q: %w", id, errdefs.ErrInvalidArgument)
 	}
+
 	a := n.attached[id]
 	a.ingress = want.Ingress
 	var err error
 	if a.endpoints, err = n.place(id, want, a.endpoints); err != nil {
 		return engine.Sandbox{}, err
 	}
+
 	if n.attached == nil {
 		n.attached = map[string]attachment{}
 	}
+
 	if !slices.Equal(a.asked, want.Ports) {
 		n.book.Release(id)
 		var swarm []network.Port
 		if n.desired.Ingress != nil {
 			swarm = n.desired.Ingress.Ports
 		}
+
 		a.asked = want.Ports
-		if a.ports, err = n.book.Take(ports.Holder{ID: id, Name: want.Name, At: ports.Everywhere(&engine.Sandbox{Endpoints: a.endpoints})}, want.Ports, swarm, nil); err != nil {
+		if a.ports, err = n.book.Take(ports.Holder{
+			ID:   id,
+			Name: want.Name,
+			At:   ports.Everywhere(&engine.Sandbox{Endpoints: a.endpoints}),
+		}, want.Ports, swarm, nil); err != nil {
 			a.asked = nil
 		}
 	}
+
 	n.attached[id] = a
 	if err != nil {
 		return engine.Sandbox{}, err
 	}
+
 	return engine.Sandbox{NetNS: "/fake/netns/" + id, Endpoints: slices.Clone(a.endpoints), Ports: a.ports}, nil
 }
 
@@ -106,10 +117,12 @@ func (n *Network) Detach(ctx context.Context, id string) error {
 	if err := n.refusal(ctx); err != nil {
 		return err
 	}
+
 	n.book.Release(id)
 	for _, e := range n.attached[id].endpoints {
 		n.networks.Leave(e.NetworkID, e.ID)
 	}
+
 	delete(n.attached, id)
 	return nil
 }

@@ -31,6 +31,7 @@ func (n *Network) takeOverlays(list []*network.Overlay) {
 		here[o.ID] = true
 		n.nets().PutOverlay(local.Overlay(o))
 	}
+
 	for _, x := range n.nets().All() {
 		if x.OfSwarm() && !here[x.ID] {
 			n.nets().DropOverlay(x.ID)
@@ -50,10 +51,12 @@ func (n *Network) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 	if err := n.refusal(ctx); err != nil {
 		return nil, err
 	}
+
 	made, err := n.nets().Create(n.newID(), r, local.Taken{}, time.Now())
 	if err != nil {
 		return nil, err
 	}
+
 	out := n.nets().Inspect(made.ID)
 	return &out, nil
 }
@@ -65,10 +68,12 @@ func (n *Network) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.In
 	if err := n.refusal(ctx); err != nil {
 		return nil, err
 	}
+
 	gone, err := n.nets().Remove(ref)
 	if err != nil {
 		return nil, err
 	}
+
 	return &apinetwork.Inspect{Network: gone.Network}, nil
 }
 
@@ -101,6 +106,7 @@ func (n *Network) place(id string, want engine.Attachment, had []engine.Endpoint
 	if list == nil {
 		list = []engine.EndpointRequest{{Network: local.Bridge}}
 	}
+
 	var now, fresh []engine.Endpoint
 	for _, r := range list {
 		x, err := n.nets().Find(r.Network)
@@ -121,16 +127,20 @@ func (n *Network) place(id string, want engine.Attachment, had []engine.Endpoint
 			for _, e := range fresh {
 				n.networks.Leave(e.NetworkID, e.ID)
 			}
+
 			return had, err
 		}
+
 		e.Names, e.Priority = r.Names, r.Priority
 		now = append(now, e)
 	}
+
 	for _, e := range had {
 		if !slices.ContainsFunc(now, func(o engine.Endpoint) bool { return o.ID == e.ID }) {
 			n.networks.Leave(e.NetworkID, e.ID)
 		}
 	}
+
 	for i := range now {
 		for k := 0; now[i].Interface == ""; k++ {
 			name := fmt.Sprintf("eth%d", k)
@@ -139,28 +149,47 @@ func (n *Network) place(id string, want engine.Attachment, had []engine.Endpoint
 			}
 		}
 	}
+
 	return now, nil
 }
 
 func (n *Network) join(id, name string, x local.Network, r engine.EndpointRequest) (engine.Endpoint, error) {
-	p := local.Endpoint{ID: n.newID(), Container: id, Name: name, Addr: r.Addr, Addr6: r.Addr6}
+	p := local.Endpoint{
+		ID:        n.newID(),
+		Container: id,
+		Name:      name,
+		Addr:      r.Addr,
+		Addr6:     r.Addr6,
+	}
 	if r.MAC != "" {
 		mac, err := net.ParseMAC(r.MAC)
 		if err != nil {
 			return engine.Endpoint{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid MAC address: %s", r.MAC))
 		}
+
 		p.MAC = apinetwork.HardwareAddr(mac)
 	}
+
 	p, err := n.networks.Join(x.ID, p, func(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) })
 	if err != nil {
 		return engine.Endpoint{}, err
 	}
+
 	e := engine.Endpoint{
-		ID: p.ID, NetworkID: x.ID, Network: x.Name, Driver: x.Driver, MAC: p.MAC.String(), Internal: x.Internal,
-		Addr: p.Addr, Bits: max(0, x.Within(p.Addr).Bits()), Addr6: p.Addr6, Bits6: max(0, x.Within(p.Addr6).Bits()),
+		ID:        p.ID,
+		NetworkID: x.ID,
+		Network:   x.Name,
+		Driver:    x.Driver,
+		MAC:       p.MAC.String(),
+		Internal:  x.Internal,
+		Addr:      p.Addr,
+		Bits:      max(0, x.Within(p.Addr).Bits()),
+		Addr6:     p.Addr6,
+		Bits6:     max(0, x.Within(p.Addr6).Bits()),
 	}
 	if !x.Internal && !x.OfSwarm() {
 		e.Gateway, e.Gateway6 = x.Gateway(network.IPv4), x.Gateway(network.IPv6)
 	}
+
 	return e, nil
 }

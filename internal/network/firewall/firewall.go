@@ -44,10 +44,12 @@ func (o *Obstacle) String() string {
 	if o.Possible {
 		verb = "may drop"
 	}
+
 	by := ""
 	if o.Owner != "" {
 		by = " (" + o.Owner + ")"
 	}
+
 	return fmt.Sprintf("chain %s of table %s %s%s %s %s, by %s", o.Chain, o.Family, o.Table, by, verb, strings.Join(o.What, " and "), o.Why)
 }
 
@@ -70,27 +72,80 @@ type Question struct {
 func (q *Question) packets() []packet {
 	const box, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
-		{what: "what containers send", hook: "forward", in: box, out: q.Uplink, proto: "tcp"},
-		{what: "what is sent to published ports", hook: "forward", in: q.Uplink, out: box, proto: "tcp", dnat: true},
-		{what: "what goes to tasks of other nodes", hook: "forward", in: q.Uplink, out: tunnel, proto: "tcp", dnat: true},
-		{what: "what comes from other nodes for tasks", hook: "forward", in: tunnel, out: box, proto: "tcp"},
-		{what: "what comes from other nodes for tasks", hook: "prerouting", in: tunnel, proto: "tcp", astray: true},
+		{
+			what:  "what containers send",
+			hook:  "forward",
+			in:    box,
+			out:   q.Uplink,
+			proto: "tcp",
+		},
+		{
+			what:  "what is sent to published ports",
+			hook:  "forward",
+			in:    q.Uplink,
+			out:   box,
+			proto: "tcp",
+			dnat:  true,
+		},
+		{
+			what:  "what goes to tasks of other nodes",
+			hook:  "forward",
+			in:    q.Uplink,
+			out:   tunnel,
+			proto: "tcp",
+			dnat:  true,
+		},
+		{
+			what:  "what comes from other nodes for tasks",
+			hook:  "forward",
+			in:    tunnel,
+			out:   box,
+			proto: "tcp",
+		},
+		{
+			what:   "what comes from other nodes for tasks",
+			hook:   "prerouting",
+			in:     tunnel,
+			proto:  "tcp",
+			astray: true,
+		},
 	}
 	if q.Bridged {
-		all = append(all, packet{what: "what containers send each other", hook: "forward", in: box, out: box, proto: "tcp"})
+		all = append(all, packet{
+			what:  "what containers send each other",
+			hook:  "forward",
+			in:    box,
+			out:   box,
+			proto: "tcp",
+		})
 	}
+
 	if q.IPv6 {
 		for _, p := range slices.Clone(all) {
 			p.what, p.six = p.what+" over IPv6", true
 			all = append(all, p)
 		}
 	}
+
 	if q.Ports != nil {
 		all = append(all,
-			packet{what: fmt.Sprintf("the swarm's port %d/tcp", q.Ports.Swarm), hook: "input", in: q.Uplink, proto: "tcp", port: q.Ports.Swarm},
-			packet{what: fmt.Sprintf("tunnels, port %d/udp", q.Ports.Tunnels), hook: "input", in: q.Uplink, proto: "udp", port: q.Ports.Tunnels},
+			packet{
+				what:  fmt.Sprintf("the swarm's port %d/tcp", q.Ports.Swarm),
+				hook:  "input",
+				in:    q.Uplink,
+				proto: "tcp",
+				port:  q.Ports.Swarm,
+			},
+			packet{
+				what:  fmt.Sprintf("tunnels, port %d/udp", q.Ports.Tunnels),
+				hook:  "input",
+				in:    q.Uplink,
+				proto: "udp",
+				port:  q.Ports.Tunnels,
+			},
 		)
 	}
+
 	return all
 }
 
@@ -103,22 +158,34 @@ func (r *Ruleset) Obstacles(q Question) []Obstacle {
 			if p.hook != base.hook || base.family == "ip" && p.six || base.family == "ip6" && !p.six {
 				continue
 			}
+
 			typical := walk{rules: r, packet: p}
 			if typical.base(base) != drops {
 				continue
 			}
+
 			if found == nil {
-				found = &Obstacle{Family: base.family, Table: base.table, Chain: base.name, Owner: r.owner(base), Why: typical.culprit, Possible: true}
+				found = &Obstacle{
+					Family:   base.family,
+					Table:    base.table,
+					Chain:    base.name,
+					Owner:    r.owner(base),
+					Why:      typical.culprit,
+					Possible: true,
+				}
 			}
+
 			found.What = append(found.What, p.what)
 			sure := walk{rules: r, packet: p, careful: true}
 			found.Possible = found.Possible && sure.base(base) != drops
 		}
+
 		if found != nil {
 			found.Remedy = remedy(found, base.hook, q.Ports)
 			all = append(all, *found)
 		}
 	}
+
 	return all
 }
 
@@ -144,6 +211,7 @@ func (r *Ruleset) owner(c *chain) string {
 	case has(ufwForward), has(ufwForward6):
 		return "ufw"
 	}
+
 	return ""
 }
 
@@ -160,9 +228,11 @@ func remedy(o *Obstacle, hook string, ports *Ports) string {
 		case o.Family == "ip" && o.Table == "filter" && o.Chain == "INPUT":
 			return each("iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT", p.Swarm, p.Tunnels)
 		}
+
 		at := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
 		return each("%s tcp dport %d accept && %s udp dport %d accept", at, p.Swarm, at, p.Tunnels)
 	}
+
 	at := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
 	switch {
 	case o.Owner == "firewalld" && hook == "prerouting":
@@ -178,6 +248,7 @@ func remedy(o *Obstacle, hook string, ports *Ports) string {
 	case o.Family != "inet" && o.Table == "filter" && o.Chain == "FORWARD":
 		return iptables(o.Family, o.Chain)
 	}
+
 	return each(`%s iifname '"%s"' accept && %s oifname '"%s"' accept`, at, interfaces, at, interfaces)
 }
 

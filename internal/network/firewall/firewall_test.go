@@ -26,15 +26,18 @@ func newHost(t *testing.T, needs ...string) *host {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: makes network namespaces")
 	}
+
 	for _, p := range append(needs, "nft", "ip", "nsenter") {
 		if _, err := exec.LookPath(p); err != nil {
 			t.Skipf("needs the program %s", p)
 		}
 	}
+
 	h := &host{t, fmt.Sprintf("shoalt-fw-%d-%d", os.Getpid(), hosts.Add(1))}
 	if out, err := exec.Command("ip", "netns", "add", h.name).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", h.name).Run() })
 	return h
 }
@@ -165,12 +168,18 @@ func TestObstacles(t *testing.T) {
 		want  []string
 	}{
 		"nothing": {rules: "true"},
-		"dockerd": {rules: dockerd, want: []string{"chain FORWARD of table ip filter (docker) drops " + forwarded + ", by its policy; " +
-			"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"}},
+		"dockerd": {
+			rules: dockerd,
+			want: []string{"chain FORWARD of table ip filter (docker) drops " + forwarded + ", by its policy; " +
+				"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
+		},
 		"dockerd with that": {rules: dockerd + "iptables-nft -I DOCKER-USER -i shoal+ -j ACCEPT\niptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT"},
-		"dockerd with half of that": {rules: dockerd + "iptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT", want: []string{
-			"chain FORWARD of table ip filter (docker) drops what containers send, by its policy; " +
-				"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"}},
+		"dockerd with half of that": {
+			rules: dockerd + "iptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT",
+			want: []string{
+				"chain FORWARD of table ip filter (docker) drops what containers send, by its policy; " +
+					"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
+		},
 		"ufw": {rules: ufw, q: Question{Ports: &Ports{2377, 4789}}, want: []string{
 			"chain INPUT of table ip filter (ufw) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by its policy; run: ufw allow 2377/tcp && ufw allow 4789/udp",
 			"chain FORWARD of table ip filter (ufw) drops " + forwarded + ", by its policy; run: ufw route allow in on shoal+ && ufw route allow out on shoal+"}},
@@ -185,32 +194,66 @@ func TestObstacles(t *testing.T) {
 			"chain filter_PREROUTING of table inet firewalld (firewalld) drops what comes from other nodes for tasks over IPv6, by a rule of it; " +
 				"run: sed -i 's/^IPv6_rpfilter=.*/IPv6_rpfilter=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload"}},
 		"the same without IPv6": {rules: rpfilter},
-		"a loose one":           {rules: strings.ReplaceAll(rpfilter, ". mark . iif", ". mark"), q: Question{IPv6: true}},
-		"a user's": {rules: strings.ReplaceAll(strings.ReplaceAll(rpfilter, "firewalld", "own"), "meta nfproto ipv6", ""), want: []string{
-			"chain filter_PREROUTING of table inet own drops what comes from other nodes for tasks, by a rule of it; " +
-				`run: nft insert rule inet own filter_PREROUTING iifname '"shoal*"' accept`}},
+		"a loose one": {
+			rules: strings.ReplaceAll(rpfilter, ". mark . iif", ". mark"),
+			q:     Question{IPv6: true},
+		},
+		"a user's": {
+			rules: strings.ReplaceAll(strings.ReplaceAll(rpfilter, "firewalld", "own"), "meta nfproto ipv6", ""),
+			want: []string{
+				"chain filter_PREROUTING of table inet own drops what comes from other nodes for tasks, by a rule of it; " +
+					`run: nft insert rule inet own filter_PREROUTING iifname '"shoal*"' accept`},
+		},
 		"kube-proxy": {rules: kubeProxy},
-		"own rules": {rules: own, want: []string{"chain forward of table inet filter drops " + forwarded + ", by its policy; " +
-			`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`}},
-		"an address that may be ours": {rules: own + "nft add rule inet filter forward ip saddr 10.0.0.0/8 accept", want: []string{
-			"chain forward of table inet filter may drop " + forwarded + ", by its policy; " +
-				`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`}},
-		"a set of interfaces":  {rules: own + `nft add rule inet filter forward iifname '{ "eth0", "shoal-gw", "shoal-vx" }' accept`, q: Question{Uplink: "eth0"}},
-		"the way out is known": {rules: own + `nft add rule inet filter forward iifname eth0 accept; nft add rule inet filter forward iifname '"shoal*"' accept`, q: Question{Uplink: "eth0"}},
-		"bridged": {rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`, q: Question{Bridged: true}, want: []string{
-			"chain forward of table inet filter drops what containers send each other, by a rule of it; " +
-				`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`}},
+		"own rules": {
+			rules: own,
+			want: []string{"chain forward of table inet filter drops " + forwarded + ", by its policy; " +
+				`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+		},
+		"an address that may be ours": {
+			rules: own + "nft add rule inet filter forward ip saddr 10.0.0.0/8 accept",
+			want: []string{
+				"chain forward of table inet filter may drop " + forwarded + ", by its policy; " +
+					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+		},
+		"a set of interfaces": {
+			rules: own + `nft add rule inet filter forward iifname '{ "eth0", "shoal-gw", "shoal-vx" }' accept`,
+			q:     Question{Uplink: "eth0"},
+		},
+		"the way out is known": {
+			rules: own + `nft add rule inet filter forward iifname eth0 accept; nft add rule inet filter forward iifname '"shoal*"' accept`,
+			q:     Question{Uplink: "eth0"},
+		},
+		"bridged": {
+			rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
+			q:     Question{Bridged: true},
+			want: []string{
+				"chain forward of table inet filter drops what containers send each other, by a rule of it; " +
+					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+		},
 		"not bridged": {rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`},
 		"IPv6 only":   {rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`},
-		"IPv6 only, with it": {rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`, q: Question{IPv6: true}, want: []string{
-			"chain forward of table ip6 filter drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
-				`run: nft insert rule ip6 filter forward iifname '"shoal*"' accept && nft insert rule ip6 filter forward oifname '"shoal*"' accept`}},
-		"dockerd's for IPv6": {rules: `ip6tables-nft -P FORWARD DROP; ip6tables-nft -N DOCKER-USER; ip6tables-nft -A FORWARD -j DOCKER-USER`, q: Question{IPv6: true}, want: []string{
-			"chain FORWARD of table ip6 filter (docker) drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
-				"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"}},
-		"both, of which one family may pass": {rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`, q: Question{IPv6: true}, want: []string{
-			"chain forward of table inet filter drops what containers send over IPv6, by a rule of it; " +
-				`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`}},
+		"IPv6 only, with it": {
+			rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`,
+			q:     Question{IPv6: true},
+			want: []string{
+				"chain forward of table ip6 filter drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
+					`run: nft insert rule ip6 filter forward iifname '"shoal*"' accept && nft insert rule ip6 filter forward oifname '"shoal*"' accept`},
+		},
+		"dockerd's for IPv6": {
+			rules: `ip6tables-nft -P FORWARD DROP; ip6tables-nft -N DOCKER-USER; ip6tables-nft -A FORWARD -j DOCKER-USER`,
+			q:     Question{IPv6: true},
+			want: []string{
+				"chain FORWARD of table ip6 filter (docker) drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
+					"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"},
+		},
+		"both, of which one family may pass": {
+			rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
+			q:     Question{IPv6: true},
+			want: []string{
+				"chain forward of table inet filter drops what containers send over IPv6, by a rule of it; " +
+					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+		},
 		"a table of ours": {rules: `nft 'table ip shoal { chain forward { type filter hook forward priority -1; policy drop; }; }'`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -218,12 +261,14 @@ func TestObstacles(t *testing.T) {
 			if strings.Contains(c.rules, "iptables-nft") {
 				needs = append(needs, "iptables-nft")
 			}
+
 			h := newHost(t, needs...)
 			h.sh(c.rules)
 			var got []string
 			for _, o := range h.obstacles(c.q) {
 				got = append(got, o.String()+"; run: "+o.Remedy)
 			}
+
 			if !slices.Equal(got, c.want) {
 				t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(c.want, "\n"))
 			}
@@ -240,6 +285,7 @@ func TestRemedies(t *testing.T) {
 			for _, o := range h.obstacles(Question{}) {
 				h.sh(strings.ReplaceAll(o.Remedy, "iptables ", "iptables-nft "))
 			}
+
 			if left := h.obstacles(Question{}); len(left) > 0 {
 				t.Errorf("still in the way: %v", left)
 			}
@@ -248,10 +294,14 @@ func TestRemedies(t *testing.T) {
 }
 
 func (h *host) keeper(manage bool) *Keeper {
-	return NewKeeper(Config{Nft: h.nft, Question: func() Question { return Question{IPv6: true} }, Generation: func() (uint32, error) {
-		// Every look counts as a change: the kernel's number is of another namespace.
-		return uint32(hosts.Add(1)), nil
-	}}, manage)
+	return NewKeeper(Config{
+		Nft:      h.nft,
+		Question: func() Question { return Question{IPv6: true} },
+		Generation: func() (uint32, error) {
+			// Every look counts as a change: the kernel's number is of another namespace.
+			return uint32(hosts.Add(1)), nil
+		},
+	}, manage)
 }
 
 func (h *host) look(k *Keeper) {
@@ -284,24 +334,29 @@ func TestKeeperManages(t *testing.T) {
 			if got := k.Complaint(); got != "" {
 				t.Errorf("still in the way: %s", got)
 			}
+
 			ours := func() int { return strings.Count(h.sh("nft list chain "+c.chain), comment) }
 			if ours() != 2 {
 				t.Errorf("%d rules of ours in %s, want 2", ours(), c.chain)
 			}
+
 			var rest []string
 			for line := range strings.Lines(h.sh("nft -s list ruleset")) {
 				if !strings.Contains(line, comment) {
 					rest = append(rest, line)
 				}
 			}
+
 			if strings.Join(rest, "") != before {
 				t.Errorf("more than our rules changed:\n%s\nbefore\n%s", strings.Join(rest, ""), before)
 			}
+
 			if strings.HasPrefix(c.chain, "ip ") {
 				if out := h.sh("iptables-nft -S"); strings.Count(out, "shoal+") != 2 {
 					t.Errorf("iptables does not show our rules as its own:\n%s", out)
 				}
 			}
+
 			h.look(k)
 			if ours() != 2 {
 				t.Errorf("%d rules of ours after a second look", ours())
@@ -349,10 +404,12 @@ func TestKeeperLooksWhenSomethingChanged(t *testing.T) {
 			t.Errorf("generation %d: %d lists, %v, want %d", gen, lists, err, step.want)
 		}
 	}
+
 	k.Manage(true)
 	if err := k.Look(t.Context()); err != nil || lists != 3 {
 		t.Errorf("after a change of mind: %d lists, %v", lists, err)
 	}
+
 	if (*Keeper)(nil).Complaint() != "" {
 		t.Error("no keeper complains")
 	}
@@ -368,11 +425,13 @@ func FuzzParse(f *testing.F) {
 	} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(_ *testing.T, data []byte) {
 		r, err := Parse(data)
 		if err != nil {
 			return
 		}
+
 		for _, manage := range []bool{false, true} {
 			_ = r.change(r.Obstacles(Question{Uplink: "eth0", Bridged: true, Ports: &Ports{2377, 4789}}), manage)
 		}

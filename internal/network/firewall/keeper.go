@@ -80,9 +80,11 @@ func (k *Keeper) Complaint() string {
 			worst = o
 		}
 	}
+
 	if worst.What == nil {
 		return ""
 	}
+
 	return worst.String() + "; run: " + worst.Remedy
 }
 
@@ -101,6 +103,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			failed = err.Error()
 			k.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through", "error", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -115,28 +118,34 @@ func (k *Keeper) Look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	k.mu.Lock()
 	manage, known := k.manage, k.looked && k.gen == gen
 	k.mu.Unlock()
 	if known {
 		return nil
 	}
+
 	q := k.cfg.Question()
 	rules, err := Read(ctx, k.cfg.Nft)
 	if err != nil {
 		return err
 	}
+
 	found := rules.Obstacles(q)
 	if script := rules.change(found, manage); script != "" {
 		if _, err := k.cfg.Nft(ctx, script, "-f", "-"); err != nil {
 			return fmt.Errorf("change the chains of other programs: %w", err)
 		}
+
 		k.cfg.Log.Info("changed the chains of other programs", "manage", manage, "rules", strings.TrimSpace(script))
 		if rules, err = Read(ctx, k.cfg.Nft); err != nil {
 			return err
 		}
+
 		found = rules.Obstacles(q)
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, o := range found {
@@ -144,6 +153,7 @@ func (k *Keeper) Look(ctx context.Context) error {
 			k.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(), "remedy", o.Remedy)
 		}
 	}
+
 	// If the rules changed meanwhile, ours included, the next look reads them again.
 	k.gen, k.looked, k.obstacles = gen, k.manage == manage, found
 	return nil
@@ -156,21 +166,26 @@ func (r *Ruleset) change(found []Obstacle, manage bool) string {
 		for _, m := range r.own {
 			fmt.Fprintf(&script, "delete rule %s %s %s handle %d\n", m.family, m.table, m.name, m.handle)
 		}
+
 		return script.String()
 	}
+
 	for _, o := range found {
 		at, ok := o.door()
 		if !ok || r.chains[at] == nil || slices.ContainsFunc(r.own, func(m mark) bool { return m.chainKey == at }) {
 			continue
 		}
+
 		sides := []string{"iifname", "oifname"}
 		if r.chains[at].hook == "prerouting" { // where it is not known yet by which it leaves
 			sides = sides[:1]
 		}
+
 		for _, side := range sides {
 			fmt.Fprintf(&script, "insert rule %s %s %s %s %s counter accept comment %s\n", at.family, at.table, at.name, side, quote(interfaces), quote(comment))
 		}
 	}
+
 	return script.String()
 }
 
@@ -184,6 +199,7 @@ func (o *Obstacle) door() (chainKey, bool) {
 	case o.Owner == "firewalld" && (o.Chain == firewalldForward || o.Chain == firewalldArrival):
 		return chainKey{o.Family, o.Table, o.Chain}, true
 	}
+
 	return chainKey{}, false
 }
 

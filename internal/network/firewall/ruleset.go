@@ -50,6 +50,7 @@ func Parse(data []byte) (*Ruleset, error) {
 	if len(data) > maxRuleset {
 		return nil, fmt.Errorf("the host's packet filter has more than %d MB of rules", maxRuleset>>20)
 	}
+
 	var list struct {
 		Nftables []struct {
 			Chain *struct{ Family, Table, Name, Hook, Policy string }
@@ -63,12 +64,15 @@ func Parse(data []byte) (*Ruleset, error) {
 	if err := json.Unmarshal(data, &list); err != nil {
 		return nil, fmt.Errorf("read what nft lists: %w", err)
 	}
+
 	r := &Ruleset{chains: map[chainKey]*chain{}}
 	for _, o := range list.Nftables {
 		switch {
 		case o.Chain != nil && o.Chain.Table != ownTable && filters(o.Chain.Family):
 			c := &chain{
-				chainKey: chainKey{o.Chain.Family, o.Chain.Table, o.Chain.Name}, hook: o.Chain.Hook, drop: o.Chain.Policy == "drop",
+				chainKey: chainKey{o.Chain.Family, o.Chain.Table, o.Chain.Name},
+				hook:     o.Chain.Hook,
+				drop:     o.Chain.Policy == "drop",
 			}
 			r.chains[c.chainKey] = c
 			if c.hook != "" {
@@ -79,11 +83,13 @@ func Parse(data []byte) (*Ruleset, error) {
 			if c := r.chains[k]; c != nil {
 				c.rules = append(c.rules, o.Rule.Expr)
 			}
+
 			if o.Rule.Comment == comment && identifier.MatchString(k.table+k.name) {
 				r.own = append(r.own, mark{k, o.Rule.Handle})
 			}
 		}
 	}
+
 	return r, nil
 }
 

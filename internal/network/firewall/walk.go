@@ -70,6 +70,7 @@ func (w *walk) chain(c *chain, depth int) fate {
 	if got, ok := w.seen[c]; ok || depth > maxDepth || c.name == ufwNotLocal {
 		return got
 	}
+
 	w.seen[c] = passes // one that leads to itself, which the kernel refuses, ends
 	got := passes
 	for _, exprs := range c.rules {
@@ -79,6 +80,7 @@ func (w *walk) chain(c *chain, depth int) fate {
 			break
 		}
 	}
+
 	w.seen[c] = got
 	return got
 }
@@ -107,11 +109,13 @@ func (w *walk) rule(c *chain, exprs []map[string]any, depth int) (fate, bool) {
 					return f, true
 				}
 			}
+
 			if holds == no {
 				return passes, false
 			}
 		}
 	}
+
 	return passes, false
 }
 
@@ -125,14 +129,17 @@ func (w *walk) verdict(c *chain, kind string, v any, holds answer, depth int) (f
 		if holds != yes {
 			return passes, false
 		}
+
 		return w.dropped(c), true
 	case "return":
 		return passes, takes
 	}
+
 	to := w.rules.chains[chainKey{c.family, c.table, text(v, "target")}]
 	if to == nil || holds == no {
 		return passes, false
 	}
+
 	was := w.culprit
 	got := w.chain(to, depth+1)
 	switch {
@@ -141,6 +148,7 @@ func (w *walk) verdict(c *chain, kind string, v any, holds answer, depth int) (f
 	case got == drops:
 		w.culprit = was
 	}
+
 	return passes, kind == "goto" && holds == yes
 }
 
@@ -160,6 +168,7 @@ func (w *walk) verdictMap(c *chain, v any, holds answer, depth int) (fate, bool)
 		if len(pair) != 2 {
 			continue
 		}
+
 		verdict, _ := pair[1].(map[string]any)
 		hit := min(holds, w.compare(m["key"], pair[0]))
 		for kind, to := range verdict {
@@ -167,10 +176,12 @@ func (w *walk) verdictMap(c *chain, v any, holds answer, depth int) (fate, bool)
 				return f, true
 			}
 		}
+
 		if hit == yes {
 			return passes, false
 		}
 	}
+
 	return passes, false
 }
 
@@ -181,10 +192,12 @@ func (w *walk) match(v any) answer {
 	if op != "==" && op != "!=" && op != "in" {
 		return maybe
 	}
+
 	got := w.anyOf(m["left"], m["right"])
 	if op == "!=" && got != maybe {
 		return yes - got
 	}
+
 	return got
 }
 
@@ -194,16 +207,19 @@ func (w *walk) anyOf(left, right any) answer {
 	if m, ok := right.(map[string]any); ok && m["set"] != nil {
 		list, several = elements(right), true
 	}
+
 	if name, ok := right.(string); ok && strings.HasPrefix(name, "@") {
 		return maybe
 	}
 	if !several {
 		return w.compare(left, right)
 	}
+
 	got := no
 	for _, e := range list {
 		got = max(got, w.compare(left, e))
 	}
+
 	return got
 }
 
@@ -223,6 +239,7 @@ func (w *walk) compare(left, value any) answer {
 	if masked, ok := l["&"].([]any); ok && len(masked) == 2 && text(masked[0], "ct") != "" && masked[1] == value {
 		return w.compare(masked[0], value)
 	}
+
 	switch {
 	case text(l["fib"], "result") == "oif" && value == false: // missing
 		flags, _ := l["fib"].(map[string]any)["flags"].([]any)
@@ -248,6 +265,7 @@ func (w *walk) compare(left, value any) answer {
 	case text(l["payload"], "field") == "dport":
 		return w.portIs(text(l["payload"], "protocol"), value)
 	}
+
 	return maybe
 }
 
@@ -257,10 +275,12 @@ func (w *walk) compareAll(parts []any, value any) answer {
 	if len(values) != len(parts) {
 		return maybe
 	}
+
 	got := yes
 	for i := range parts {
 		got = min(got, w.compare(parts[i], values[i]))
 	}
+
 	return got
 }
 
@@ -270,15 +290,19 @@ func interfaceIs(name string, value any) answer {
 	if !ok {
 		return maybe
 	}
+
 	if name == "" {
 		if strings.HasPrefix(pattern, "shoal") || pattern == "lo" {
 			return no
 		}
+
 		return maybe
 	}
+
 	if begin, ok := strings.CutSuffix(pattern, "*"); ok {
 		return is(strings.HasPrefix(name, begin))
 	}
+
 	return is(name == pattern)
 }
 
@@ -289,6 +313,7 @@ func (w *walk) portIs(proto string, value any) answer {
 	if w.packet.port == 0 {
 		return maybe
 	}
+
 	switch v := value.(type) {
 	case float64:
 		return is(v == float64(w.packet.port))
@@ -301,6 +326,7 @@ func (w *walk) portIs(proto string, value any) answer {
 			}
 		}
 	}
+
 	return maybe
 }
 

@@ -27,21 +27,26 @@ func (b *Book) Join(networkID string, p Endpoint, mac func(netip.Addr) network.H
 	if _, there := e.endpoints[p.ID]; there {
 		return p, conflict("endpoint %s is on the network %s already", p.ID, e.Name)
 	}
+
 	shared := e.Driver == "ipvlan"
 	if shared && len(p.MAC) > 0 {
 		return p, invalid("ipvlan interfaces do not support custom mac address assignment")
 	}
+
 	var err error
 	if p.Addr, err = e.give(shoalnet.IPv4, p.Addr); err != nil {
 		return p, err
 	}
+
 	if p.Addr6, err = e.give(shoalnet.IPv6, p.Addr6); err != nil {
 		e.back(p.Addr)
 		return p, err
 	}
+
 	if len(p.MAC) == 0 && !shared {
 		p.MAC = mac(p.Addrs()[0])
 	}
+
 	e.endpoints[p.ID] = p
 	return p, nil
 }
@@ -52,6 +57,7 @@ func (b *Book) Leave(networkID, endpointID string) {
 	if e == nil {
 		return
 	}
+
 	if p, there := e.endpoints[endpointID]; there {
 		delete(e.endpoints, endpointID)
 		for _, a := range p.Addrs() {

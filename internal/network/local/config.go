@@ -15,12 +15,14 @@ func parseConfig(id string, r network.CreateRequest, now time.Time) (Network, er
 	if r.Internal || r.Attachable || r.Ingress || r.Scope != "" {
 		return Network{}, forbidden("configuration network can only contain network specific fields. Network operator fields like [ ingress | internal | attachable | scope ] are not supported.")
 	}
+
 	r.Driver = "" // the client says bridge; which one it is for is said later
 	n, err := parse(id, r, now)
 	n.Driver, n.ConfigOnly = "null", true
 	if n.IPAM.Config = nil; r.IPAM != nil {
 		n.IPAM.Config = r.IPAM.Config
 	}
+
 	return n, err
 }
 
@@ -32,16 +34,19 @@ func (b *Book) configured(r network.CreateRequest) (network.CreateRequest, error
 	if r.ConfigOnly {
 		return r, forbidden("a configuration network cannot depend on another configuration network")
 	}
+
 	is := func(b *bool, v bool) bool { return b != nil && *b == v }
 	i := r.IPAM
 	if is(r.EnableIPv4, false) || is(r.EnableIPv6, true) || len(r.Options) > 0 ||
 		i != nil && (len(i.Config) > 0 || len(i.Options) > 0 || i.Driver != "" && i.Driver != "default") {
 		return r, forbidden("user specified configurations are not supported if the network depends on a configuration network")
 	}
+
 	e := b.named(r.ConfigFrom.Network)
 	if e == nil || !e.ConfigOnly {
 		return r, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("configuration network %q not found", r.ConfigFrom.Network))
 	}
+
 	r.EnableIPv4, r.EnableIPv6, r.IPAM, r.Options = &e.EnableIPv4, &e.EnableIPv6, &e.IPAM, e.Options
 	labels := maps.Clone(e.Labels)
 	maps.Copy(labels, r.Labels)

@@ -17,6 +17,7 @@ func NewFilter(want map[string][]string) (Filter, error) {
 		if !slices.Contains(known, k) {
 			return nil, invalid("invalid filter '%s'", k)
 		}
+
 		for _, v := range values {
 			switch {
 			case k == "dangling" && len(values) > 1:
@@ -28,6 +29,7 @@ func NewFilter(want map[string][]string) (Filter, error) {
 			}
 		}
 	}
+
 	return Filter(want), nil
 }
 
@@ -38,6 +40,7 @@ func (f Filter) Match(n *network.Inspect) bool {
 		if len(values) == 0 {
 			continue
 		}
+
 		ok := func(v string) bool {
 			switch k {
 			case "dangling":
@@ -54,6 +57,7 @@ func (f Filter) Match(n *network.Inspect) bool {
 			case "type":
 				return predefined == (v == "builtin")
 			}
+
 			return hasLabel(n.Labels, v)
 		}
 		var pass bool
@@ -62,10 +66,12 @@ func (f Filter) Match(n *network.Inspect) bool {
 		} else {
 			pass = slices.ContainsFunc(values, ok)
 		}
+
 		if !pass {
 			return false
 		}
 	}
+
 	return true
 }
 

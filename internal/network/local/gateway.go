@@ -75,6 +75,7 @@ func (n *Network) checkGateway() error {
 		case m == modeIsolated && !n.Internal:
 			return invalid("gateway mode 'isolated' can only be used for an internal network")
 		}
+
 		o := optionsSource[f]
 		if v := n.Options[o]; v != "" {
 			if a, err := netip.ParseAddr(v); err != nil || shoalnet.FamilyOf(a) != f || a.IsUnspecified() {
@@ -82,10 +83,12 @@ func (n *Network) checkGateway() error {
 			}
 		}
 	}
+
 	for _, name := range n.Trusted() {
 		if !validBridge.MatchString(name) {
 			return invalid("invalid interface %q in %s", name, optionTrusted)
 		}
 	}
+
 	return nil
 }

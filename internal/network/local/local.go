@@ -68,18 +68,31 @@ func NewBook(host, bridgeName string, now time.Time, bridge ...netip.Prefix) *Bo
 	b := &Book{nets: map[string]*entry{}, host: host}
 	for name, driver := range map[string]string{Bridge: "bridge", Host: "host", None: "null"} {
 		n := Network{network.Network{
-			Name: name, ID: idOf(host, name), Created: now, Scope: "local", Driver: driver, EnableIPv4: true,
-			IPAM: network.IPAM{Driver: "default"}, Options: map[string]string{}, Labels: map[string]string{},
+			Name:       name,
+			ID:         idOf(host, name),
+			Created:    now,
+			Scope:      "local",
+			Driver:     driver,
+			EnableIPv4: true,
+			IPAM:       network.IPAM{Driver: "default"},
+			Options:    map[string]string{},
+			Labels:     map[string]string{},
 		}}
 		if name == Bridge {
 			for _, p := range bridge {
-				n.IPAM.Config = append(n.IPAM.Config, network.IPAMConfig{Subnet: p.Masked(), Gateway: p.Masked().Addr().Next()})
+				n.IPAM.Config = append(n.IPAM.Config, network.IPAMConfig{
+					Subnet:  p.Masked(),
+					Gateway: p.Masked().Addr().Next(),
+				})
 			}
+
 			n.EnableIPv6 = n.Has(shoalnet.IPv6)
 			n.Options[optionBridge], n.Options["com.docker.network.bridge.default_bridge"] = bridgeName, "true"
 		}
+
 		b.insert(n)
 	}
+
 	return b
 }
 
@@ -111,6 +124,7 @@ func (b *Book) Add(n Network) error {
 	if b.nets[n.ID] != nil || b.named(n.Name) != nil {
 		return conflict("network with name %s already exists", n.Name)
 	}
+
 	b.insert(n)
 	return nil
 }
@@ -140,18 +154,21 @@ func (b *Book) find(ref string) (*entry, error) {
 	if e := b.named(ref); e != nil {
 		return e, nil
 	}
+
 	var found []*entry
 	for id, e := range b.nets {
 		if ref != "" && strings.HasPrefix(id, ref) {
 			found = append(found, e)
 		}
 	}
+
 	switch len(found) {
 	case 0:
 		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", ref))
 	case 1:
 		return found[0], nil
 	}
+
 	return nil, invalid("network %s is ambiguous (%d matches found based on ID prefix)", ref, len(found))
 }
 
@@ -171,20 +188,27 @@ func (b *Book) Inspect(id string) network.Inspect {
 	if e == nil {
 		return network.Inspect{}
 	}
+
 	out := network.Inspect{Network: e.Network.Network, Containers: map[string]network.EndpointResource{}}
 	out.Options, out.Labels = maps.Clone(e.Options), maps.Clone(e.Labels)
 	out.IPAM.Config = slices.Clone(e.IPAM.Config)
 	for _, p := range e.endpoints {
 		out.Containers[p.Container] = network.EndpointResource{
-			Name: p.Name, EndpointID: p.ID, MacAddress: p.MAC, IPv4Address: e.Within(p.Addr), IPv6Address: e.Within(p.Addr6),
+			Name:        p.Name,
+			EndpointID:  p.ID,
+			MacAddress:  p.MAC,
+			IPv4Address: e.Within(p.Addr),
+			IPv6Address: e.Within(p.Addr6),
 		}
 	}
+
 	if len(e.pools) > 0 {
 		out.Status = &network.Status{IPAM: network.IPAMStatus{Subnets: network.SubnetStatuses{}}}
 		for _, p := range e.pools {
 			out.Status.IPAM.Subnets[p.Subnet] = p.status()
 		}
 	}
+
 	return out
 }
 
@@ -200,6 +224,7 @@ func (b *Book) Create(id string, r network.CreateRequest, taken Taken, now time.
 	if err != nil {
 		return Network{}, err
 	}
+
 	n, err := parse(id, r, now)
 	if r.ConfigOnly {
 		n, err = parseConfig(id, r, now)
@@ -210,22 +235,26 @@ func (b *Book) Create(id string, r network.CreateRequest, taken Taken, now time.
 	if b.named(n.Name) != nil {
 		return Network{}, conflict("network with name %s already exists", n.Name)
 	}
+
 	if n.ConfigOnly {
 		b.insert(n)
 		return n, nil
 	}
+
 	for _, e := range b.nets {
 		if e.Bridged() && n.Bridged() && e.BridgeName() == n.BridgeName() {
 			return Network{}, forbidden("cannot create network %s (%s): conflicts with network %s (%s): networks have same bridge name",
 				n.ID, n.BridgeName(), e.ID, e.BridgeName())
 		}
 	}
+
 	used := slices.Clone(taken.Swarm)
 	for _, e := range b.nets {
 		if !e.ConfigOnly {
 			used = append(used, e.Subnets()...)
 		}
 	}
+
 	for i := range n.IPAM.Config {
 		c := &n.IPAM.Config[i]
 		if c.Subnet.IsValid() {
@@ -235,13 +264,16 @@ func (b *Book) Create(id string, r network.CreateRequest, taken Taken, now time.
 		} else if c.Subnet, err = freePool(b.defaults(i == 0 && n.EnableIPv4), append(slices.Clip(used), taken.Host...)); err != nil {
 			return Network{}, err
 		}
+
 		if !c.Gateway.IsValid() {
 			if c.Gateway, err = defaultGateway(*c); err != nil {
 				return Network{}, err
 			}
 		}
+
 		used = append(used, c.Subnet)
 	}
+
 	b.insert(n)
 	return n, nil
 }
@@ -286,6 +318,7 @@ func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
 	if len(pools) == 0 {
 		return Pools
 	}
+
 	return func(yield func(netip.Prefix) bool) {
 		for _, p := range pools {
 			base := p.Base.Addr().As4()
@@ -324,6 +357,7 @@ func Pools(yield func(netip.Prefix) bool) {
 			return
 		}
 	}
+
 	for n := 0; n < 256; n += 16 {
 		if !yield(netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 168, byte(n), 0}), 20)) {
 			return
@@ -340,14 +374,17 @@ func (b *Book) Remove(ref string) (Network, error) {
 	if Predefined(e.Name) {
 		return Network{}, forbidden("%s is a pre-defined network and cannot be removed", e.Name)
 	}
+
 	if len(e.endpoints) > 0 {
 		var users []string
 		for _, p := range e.endpoints {
 			users = append(users, fmt.Sprintf("name:%q id:%q", p.Name, p.ID[:min(12, len(p.ID))]))
 		}
+
 		slices.Sort(users)
 		return Network{}, forbidden("error while removing network: network %s has active endpoints (%s)", e.Name, strings.Join(users, ", "))
 	}
+
 	if e.ConfigOnly {
 		for _, o := range b.nets {
 			if o.ConfigFrom.Network == e.Name {
@@ -355,6 +392,7 @@ func (b *Book) Remove(ref string) (Network, error) {
 			}
 		}
 	}
+
 	delete(b.nets, e.ID)
 	return e.Network, nil
 }

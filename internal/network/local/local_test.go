@@ -43,55 +43,203 @@ func TestRefusals(t *testing.T) {
 		{"no name", network.CreateRequest{Name: " "}, errdefs.IsInvalidArgument, "invalid name: name is empty"},
 		{"predefined", network.CreateRequest{Name: "none"}, errdefs.IsPermissionDenied, "operation is not permitted on predefined none network "},
 		{"taken", network.CreateRequest{Name: "there"}, errdefs.IsConflict, "network with name there already exists"},
-		{"a second host network", network.CreateRequest{Name: "a", Driver: "host"}, errdefs.IsPermissionDenied, `only one instance of "host" network is allowed`},
-		{"overlay", network.CreateRequest{Name: "a", Driver: "overlay"}, errdefs.IsInvalidArgument, "a network of the driver overlay is the swarm's, not one host's"},
-		{"a long prefix", network.CreateRequest{Name: "a", Options: map[string]string{"com.docker.network.container_iface_prefix": "abcdefghijklm"}}, errdefs.IsInvalidArgument, `invalid prefix of interfaces "abcdefghijklm"`},
-		{"ipvlan of no mode", network.CreateRequest{Name: "a", Driver: "ipvlan", Options: map[string]string{"ipvlan_mode": "l4"}}, errdefs.IsInvalidArgument, "requested ipvlan mode 'l4' is not valid, 'l2' mode is the ipvlan driver default"},
-		{"ipvlan of no flag", network.CreateRequest{Name: "a", Driver: "ipvlan", Options: map[string]string{"ipvlan_flag": "x"}}, errdefs.IsInvalidArgument, "requested ipvlan flag 'x' is not valid, 'bridge' is the ipvlan driver default"},
-		{"macvlan on loopback", network.CreateRequest{Name: "a", Driver: "macvlan", Options: map[string]string{"parent": "lo"}}, errdefs.IsInvalidArgument, "loopback interface is not a valid macvlan parent link"},
-		{"macvlan of no mode", network.CreateRequest{Name: "a", Driver: "macvlan", Options: map[string]string{"parent": "eth0", "macvlan_mode": "x"}}, errdefs.IsInvalidArgument, "requested macvlan mode 'x' is not valid, 'bridge' mode is the macvlan driver default"},
-		{"unknown driver", network.CreateRequest{Name: "a", Driver: "rex"}, errdefs.IsNotFound, "could not find plugin rex in v1 plugin registry: plugin not found"},
-		{"unknown IPAM driver", network.CreateRequest{Name: "a", IPAM: &network.IPAM{Driver: "rex"}}, errdefs.IsInvalidArgument, `invalid ipam driver: "rex"`},
-		{"no IP", network.CreateRequest{Name: "a", EnableIPv4: &no}, errdefs.IsInvalidArgument, "IPv4 or IPv6 must be enabled"},
-		{"IPv6 gateway outside", network.CreateRequest{Name: "a", EnableIPv6: &yes, IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::/64"), Gateway: addr("fd01:1::1")})}, errdefs.IsInvalidArgument, "invalid gateway fd01:1::1: parent subnet fd01::/64 doesn't contain this address"},
-		{"gateway of another family", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::/64"), Gateway: addr("10.1.2.1")})}, errdefs.IsInvalidArgument, "invalid gateway 10.1.2.1: parent subnet is an IPv6 block"},
-		{"IPv6 host bits", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::3/64")})}, errdefs.IsInvalidArgument, "invalid subnet fd01::3/64: it should be fd01::/64"},
-		{"IPv6 overlap", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("fd05:0:0:1::/64")})}, errdefs.IsPermissionDenied, "invalid pool request: Pool overlaps with other one on this address space"},
-		{"two subnets of IPv6", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::/64")}, network.IPAMConfig{Subnet: prefix("fd02::/64")})}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
-		{"overlap", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.6.0/24")})}, errdefs.IsPermissionDenied, "invalid pool request: Pool overlaps with other one on this address space"},
-		{"overlap with the bridge", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("172.18.4.0/24")})}, errdefs.IsPermissionDenied, "invalid pool request"},
-		{"overlap with the swarm", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.255.0.0/24")})}, errdefs.IsPermissionDenied, "invalid pool request"},
-		{"host bits", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.3/24")})}, errdefs.IsInvalidArgument, "invalid network config:\ninvalid subnet 10.1.2.3/24: it should be 10.1.2.0/24"},
-		{"two subnets", network.CreateRequest{Name: "a", IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: prefix("10.1.0.0/24")}, {Subnet: prefix("10.2.0.0/24")}}}}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
-		{"gateway outside", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), Gateway: addr("10.1.3.1")})}, errdefs.IsInvalidArgument, "invalid gateway 10.1.3.1: parent subnet 10.1.2.0/24 doesn't contain this address"},
-		{"range outside", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), IPRange: prefix("10.1.3.0/25")})}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.3.0/25: parent subnet 10.1.2.0/24 doesn't contain ip-range"},
-		{"range too large", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), IPRange: prefix("10.1.0.0/16")})}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.0.0/16: CIDR block is bigger than its parent subnet 10.1.2.0/24"},
-		{"auxiliary outside", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), AuxAddress: map[string]netip.Addr{"x": addr("10.1.3.1")}})}, errdefs.IsInvalidArgument, "invalid auxiliary address x: parent subnet 10.1.2.0/24 doesn't contain this address"},
-		{"gateway without a subnet", network.CreateRequest{Name: "a", IPAM: asks(network.IPAMConfig{Gateway: addr("10.1.3.1")})}, errdefs.IsInvalidArgument, "invalid subnet"},
-		{"MTU", network.CreateRequest{Name: "a", Options: map[string]string{optionMTU: "x"}}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.driver.mtu value: x ("},
-		{"negative MTU", network.CreateRequest{Name: "a", Options: map[string]string{optionMTU: "-1"}}, errdefs.IsInvalidArgument, "invalid MTU number: -1"},
-		{"flag", network.CreateRequest{Name: "a", Options: map[string]string{optionICC: "x"}}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.bridge.enable_icc value: x ("},
-		{"host address", network.CreateRequest{Name: "a", Options: map[string]string{optionHostBinding: "x"}}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.bridge.host_binding_ipv4 value: x (nil ip)"},
-		{"bridge's name", network.CreateRequest{Name: "a", Options: map[string]string{optionBridge: `a" drop`}}, errdefs.IsInvalidArgument, "invalid bridge name"},
-		{"bridge of another", network.CreateRequest{Name: "a", Options: map[string]string{optionBridge: "shoal-gw"}}, errdefs.IsPermissionDenied, "networks have same bridge name"},
-		{"gateway mode", network.CreateRequest{Name: "a", Options: map[string]string{"com.docker.network.bridge.gateway_mode_ipv4": "x"}}, errdefs.IsInvalidArgument, "unknown gateway mode x"},
-		{"isolated and not internal", network.CreateRequest{Name: "a", Options: map[string]string{"com.docker.network.bridge.gateway_mode_ipv4": "isolated"}}, errdefs.IsInvalidArgument, "gateway mode 'isolated' can only be used for an internal network"},
-		{"address to leave by", network.CreateRequest{Name: "a", Options: map[string]string{"com.docker.network.host_ipv4": "fd00::1"}}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.host_ipv4 value: fd00::1 (not an address of IPv4)"},
-		{"trusted interface", network.CreateRequest{Name: "a", Options: map[string]string{"com.docker.network.bridge.trusted_host_interfaces": `eth0:a" drop`}}, errdefs.IsInvalidArgument, "invalid interface"},
-		{"configuration that is internal", network.CreateRequest{Name: "a", ConfigOnly: true, Internal: true}, errdefs.IsPermissionDenied, "configuration network can only contain network specific fields."},
-		{"configuration of a configuration", network.CreateRequest{Name: "a", ConfigOnly: true, ConfigFrom: &network.ConfigReference{Network: "b"}}, errdefs.IsPermissionDenied, "a configuration network cannot depend on another configuration network"},
-		{"no such configuration", network.CreateRequest{Name: "a", ConfigFrom: &network.ConfigReference{Network: "there"}}, errdefs.IsNotFound, `configuration network "there" not found`},
-		{"configured twice", network.CreateRequest{Name: "a", ConfigFrom: &network.ConfigReference{Network: "b"}, Options: map[string]string{"x": "y"}}, errdefs.IsPermissionDenied, "user specified configurations are not supported if the network depends on a configuration network"},
+		{"a second host network", network.CreateRequest{
+			Name:   "a",
+			Driver: "host",
+		}, errdefs.IsPermissionDenied, `only one instance of "host" network is allowed`},
+		{"overlay", network.CreateRequest{
+			Name:   "a",
+			Driver: "overlay",
+		}, errdefs.IsInvalidArgument, "a network of the driver overlay is the swarm's, not one host's"},
+		{"a long prefix", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{"com.docker.network.container_iface_prefix": "abcdefghijklm"},
+		}, errdefs.IsInvalidArgument, `invalid prefix of interfaces "abcdefghijklm"`},
+		{"ipvlan of no mode", network.CreateRequest{
+			Name:    "a",
+			Driver:  "ipvlan",
+			Options: map[string]string{"ipvlan_mode": "l4"},
+		}, errdefs.IsInvalidArgument, "requested ipvlan mode 'l4' is not valid, 'l2' mode is the ipvlan driver default"},
+		{"ipvlan of no flag", network.CreateRequest{
+			Name:    "a",
+			Driver:  "ipvlan",
+			Options: map[string]string{"ipvlan_flag": "x"},
+		}, errdefs.IsInvalidArgument, "requested ipvlan flag 'x' is not valid, 'bridge' is the ipvlan driver default"},
+		{"macvlan on loopback", network.CreateRequest{
+			Name:    "a",
+			Driver:  "macvlan",
+			Options: map[string]string{"parent": "lo"},
+		}, errdefs.IsInvalidArgument, "loopback interface is not a valid macvlan parent link"},
+		{"macvlan of no mode", network.CreateRequest{
+			Name:    "a",
+			Driver:  "macvlan",
+			Options: map[string]string{"parent": "eth0", "macvlan_mode": "x"},
+		}, errdefs.IsInvalidArgument, "requested macvlan mode 'x' is not valid, 'bridge' mode is the macvlan driver default"},
+		{"unknown driver", network.CreateRequest{
+			Name:   "a",
+			Driver: "rex",
+		}, errdefs.IsNotFound, "could not find plugin rex in v1 plugin registry: plugin not found"},
+		{"unknown IPAM driver", network.CreateRequest{
+			Name: "a",
+			IPAM: &network.IPAM{Driver: "rex"},
+		}, errdefs.IsInvalidArgument, `invalid ipam driver: "rex"`},
+		{"no IP", network.CreateRequest{
+			Name:       "a",
+			EnableIPv4: &no,
+		}, errdefs.IsInvalidArgument, "IPv4 or IPv6 must be enabled"},
+		{"IPv6 gateway outside", network.CreateRequest{
+			Name:       "a",
+			EnableIPv6: &yes,
+			IPAM: asks(network.IPAMConfig{
+				Subnet:  prefix("fd01::/64"),
+				Gateway: addr("fd01:1::1"),
+			}),
+		}, errdefs.IsInvalidArgument, "invalid gateway fd01:1::1: parent subnet fd01::/64 doesn't contain this address"},
+		{"gateway of another family", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{
+				Subnet:  prefix("fd01::/64"),
+				Gateway: addr("10.1.2.1"),
+			}),
+		}, errdefs.IsInvalidArgument, "invalid gateway 10.1.2.1: parent subnet is an IPv6 block"},
+		{"IPv6 host bits", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::3/64")}),
+		}, errdefs.IsInvalidArgument, "invalid subnet fd01::3/64: it should be fd01::/64"},
+		{"IPv6 overlap", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("fd05:0:0:1::/64")}),
+		}, errdefs.IsPermissionDenied, "invalid pool request: Pool overlaps with other one on this address space"},
+		{"two subnets of IPv6", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::/64")}, network.IPAMConfig{Subnet: prefix("fd02::/64")}),
+		}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
+		{"overlap", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.6.0/24")}),
+		}, errdefs.IsPermissionDenied, "invalid pool request: Pool overlaps with other one on this address space"},
+		{"overlap with the bridge", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("172.18.4.0/24")}),
+		}, errdefs.IsPermissionDenied, "invalid pool request"},
+		{"overlap with the swarm", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("10.255.0.0/24")}),
+		}, errdefs.IsPermissionDenied, "invalid pool request"},
+		{"host bits", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.3/24")}),
+		}, errdefs.IsInvalidArgument, "invalid network config:\ninvalid subnet 10.1.2.3/24: it should be 10.1.2.0/24"},
+		{"two subnets", network.CreateRequest{
+			Name: "a",
+			IPAM: &network.IPAM{Config: []network.IPAMConfig{{Subnet: prefix("10.1.0.0/24")}, {Subnet: prefix("10.2.0.0/24")}}},
+		}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
+		{"gateway outside", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{
+				Subnet:  prefix("10.1.2.0/24"),
+				Gateway: addr("10.1.3.1"),
+			}),
+		}, errdefs.IsInvalidArgument, "invalid gateway 10.1.3.1: parent subnet 10.1.2.0/24 doesn't contain this address"},
+		{"range outside", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{
+				Subnet:  prefix("10.1.2.0/24"),
+				IPRange: prefix("10.1.3.0/25"),
+			}),
+		}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.3.0/25: parent subnet 10.1.2.0/24 doesn't contain ip-range"},
+		{"range too large", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{
+				Subnet:  prefix("10.1.2.0/24"),
+				IPRange: prefix("10.1.0.0/16"),
+			}),
+		}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.0.0/16: CIDR block is bigger than its parent subnet 10.1.2.0/24"},
+		{"auxiliary outside", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{
+				Subnet:     prefix("10.1.2.0/24"),
+				AuxAddress: map[string]netip.Addr{"x": addr("10.1.3.1")},
+			}),
+		}, errdefs.IsInvalidArgument, "invalid auxiliary address x: parent subnet 10.1.2.0/24 doesn't contain this address"},
+		{"gateway without a subnet", network.CreateRequest{
+			Name: "a",
+			IPAM: asks(network.IPAMConfig{Gateway: addr("10.1.3.1")}),
+		}, errdefs.IsInvalidArgument, "invalid subnet"},
+		{"MTU", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{optionMTU: "x"},
+		}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.driver.mtu value: x ("},
+		{"negative MTU", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{optionMTU: "-1"},
+		}, errdefs.IsInvalidArgument, "invalid MTU number: -1"},
+		{"flag", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{optionICC: "x"},
+		}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.bridge.enable_icc value: x ("},
+		{"host address", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{optionHostBinding: "x"},
+		}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.bridge.host_binding_ipv4 value: x (nil ip)"},
+		{"bridge's name", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{optionBridge: `a" drop`},
+		}, errdefs.IsInvalidArgument, "invalid bridge name"},
+		{"bridge of another", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{optionBridge: "shoal-gw"},
+		}, errdefs.IsPermissionDenied, "networks have same bridge name"},
+		{"gateway mode", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{"com.docker.network.bridge.gateway_mode_ipv4": "x"},
+		}, errdefs.IsInvalidArgument, "unknown gateway mode x"},
+		{"isolated and not internal", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{"com.docker.network.bridge.gateway_mode_ipv4": "isolated"},
+		}, errdefs.IsInvalidArgument, "gateway mode 'isolated' can only be used for an internal network"},
+		{"address to leave by", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{"com.docker.network.host_ipv4": "fd00::1"},
+		}, errdefs.IsInvalidArgument, "failed to parse com.docker.network.host_ipv4 value: fd00::1 (not an address of IPv4)"},
+		{"trusted interface", network.CreateRequest{
+			Name:    "a",
+			Options: map[string]string{"com.docker.network.bridge.trusted_host_interfaces": `eth0:a" drop`},
+		}, errdefs.IsInvalidArgument, "invalid interface"},
+		{"configuration that is internal", network.CreateRequest{
+			Name:       "a",
+			ConfigOnly: true,
+			Internal:   true,
+		}, errdefs.IsPermissionDenied, "configuration network can only contain network specific fields."},
+		{"configuration of a configuration", network.CreateRequest{
+			Name:       "a",
+			ConfigOnly: true,
+			ConfigFrom: &network.ConfigReference{Network: "b"},
+		}, errdefs.IsPermissionDenied, "a configuration network cannot depend on another configuration network"},
+		{"no such configuration", network.CreateRequest{
+			Name:       "a",
+			ConfigFrom: &network.ConfigReference{Network: "there"},
+		}, errdefs.IsNotFound, `configuration network "there" not found`},
+		{"configured twice", network.CreateRequest{
+			Name:       "a",
+			ConfigFrom: &network.ConfigReference{Network: "b"},
+			Options:    map[string]string{"x": "y"},
+		}, errdefs.IsPermissionDenied, "user specified configurations are not supported if the network depends on a configuration network"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			b := book()
-			if _, err := b.Create(id(1), network.CreateRequest{Name: "there", IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.0.0/16")}, network.IPAMConfig{Subnet: prefix("fd05::/48")})}, Taken{}, now); err != nil {
+			if _, err := b.Create(id(1), network.CreateRequest{
+				Name: "there",
+				IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.0.0/16")}, network.IPAMConfig{Subnet: prefix("fd05::/48")}),
+			}, Taken{}, now); err != nil {
 				t.Fatal(err)
 			}
+
 			_, err := b.Create(id(2), test.r, Taken{Swarm: []netip.Prefix{prefix("10.255.0.0/16")}}, now)
 			if !test.is(err) || !strings.HasPrefix(err.Error(), test.words) && !strings.Contains(err.Error(), test.words) {
 				t.Errorf("%v; want %q", err, test.words)
 			}
+
 			if len(b.All()) != 4 {
 				t.Errorf("left: %v", b.All())
 			}
@@ -110,13 +258,17 @@ func TestPools(t *testing.T) {
 			if !errdefs.IsInvalidArgument(err) || err.Error() != "all predefined address pools have been fully subnetted" {
 				t.Error(err)
 			}
+
 			break
 		}
+
 		if n.Gateway(shoalnet.IPv4) != n.Subnets()[0].Addr().Next() || n.BridgeName() != "shoal-"+n.ID[:9] || len(n.BridgeName()) > 15 {
 			t.Errorf("%+v", n)
 		}
+
 		got = append(got, n.Subnets()[0].String())
 	}
+
 	if len(got) != 12+15 || got[0] != "172.19.0.0/16" || got[1] != "172.21.0.0/16" || got[12] != "192.168.16.0/20" || got[26] != "192.168.240.0/20" {
 		t.Errorf("%d: %q", len(got), got)
 	}
@@ -133,11 +285,14 @@ func TestOwnPools(t *testing.T) {
 			got = append(got, err.Error())
 			break
 		}
+
 		got = append(got, n.Subnets()[0].String())
 	}
+
 	if want := []string{"10.10.0.0/24", "10.10.1.0/24", "192.168.0.0/29", "all predefined address pools have been fully subnetted"}; !slices.Equal(got, want) {
 		t.Errorf("%q; want %q", got, want)
 	}
+
 	for _, p := range []Pool{{}, {prefix("10.10.0.0/16"), 8}, {prefix("10.10.0.0/16"), 31}, {netip.MustParsePrefix("10.10.0.1/16"), 24}} {
 		if p.Check() == nil {
 			t.Errorf("%+v is valid", p)
@@ -152,11 +307,13 @@ func TestFind(t *testing.T) {
 			t.Errorf("%s was created at %s", n.Name, n.Created)
 		}
 	}
+
 	for i, name := range []string{"one", "two", id(1)[:6]} {
 		if _, err := b.Create(id(i+1), network.CreateRequest{Name: name}, Taken{}, now); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for ref, want := range map[string]string{
 		"one": id(1), id(2): id(2), id(2)[:5]: id(2), id(1)[:6]: id(3), "bridge": idOf("host", "bridge"),
 		"": "network  not found", "o": "network o not found", "0000": "network 0000 is ambiguous (3 matches found based on ID prefix)",
@@ -165,6 +322,7 @@ func TestFind(t *testing.T) {
 		if err != nil {
 			n.ID = err.Error()
 		}
+
 		if n.ID != want {
 			t.Errorf("%q: %s; want %s", ref, n.ID, want)
 		}
@@ -187,6 +345,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 	if rapid.Bool().Draw(t, "ranged") && c.Subnet.Bits() < base.BitLen()-2 {
 		c.IPRange = netip.PrefixFrom(base, rapid.IntRange(c.Subnet.Bits(), base.BitLen()-2).Draw(t, "range"))
 	}
+
 	c.AuxAddress = map[string]netip.Addr{"a": last}
 	b := book()
 	four := f == shoalnet.IPv4
@@ -194,6 +353,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 	if err != nil {
 		t.Skip(err)
 	}
+
 	have := map[string]netip.Addr{}
 	for i := range rapid.IntRange(1, 80).Draw(t, "steps") {
 		name := fmt.Sprint("e", i)
@@ -203,25 +363,30 @@ func addresses(t *rapid.T, base netip.Addr) {
 				delete(have, e)
 				break
 			}
+
 			continue
 		}
+
 		var asked netip.Addr
 		if rapid.IntRange(0, 4).Draw(t, "static") == 0 {
 			bytes := base.AsSlice()
 			bytes[len(bytes)-1] = byte(rapid.IntRange(0, 255).Draw(t, "addr"))
 			asked, _ = netip.AddrFromSlice(bytes)
 		}
+
 		want := Endpoint{ID: name, Container: name, Name: name}
 		if four {
 			want.Addr = asked
 		} else {
 			want.Addr6 = asked
 		}
+
 		p, err := b.Join(n.ID, want, mac)
 		inUse := asked == n.Gateway(f) || asked == last
 		for _, a := range have {
 			inUse = inUse || a == asked
 		}
+
 		if asked.IsValid() && (err == nil) == (inUse || asked.Less(first) || last.Less(asked)) {
 			t.Fatalf("%s asked for: %v", asked, err)
 		}
@@ -229,19 +394,24 @@ func addresses(t *rapid.T, base netip.Addr) {
 			if free := b.Inspect(n.ID).Status.IPAM.Subnets[c.Subnet].DynamicIPsAvailable; !asked.IsValid() && free != 0 {
 				t.Fatalf("%v with %d free", err, free)
 			}
+
 			continue
 		}
+
 		got := p.Addrs()
 		if len(got) != 1 || got[0] == n.Gateway(f) || got[0] == last || got[0].Less(first) || last.Less(got[0]) || !asked.IsValid() && c.IPRange.IsValid() && !c.IPRange.Contains(got[0]) {
 			t.Fatalf("%s of %+v", got, c)
 		}
+
 		for e, a := range have {
 			if a == got[0] {
 				t.Fatalf("%s and %s have %s", e, name, a)
 			}
 		}
+
 		have[name] = got[0]
 	}
+
 	i := b.Inspect(n.ID)
 	if len(i.Containers) != len(have) || (len(have) > 0) != b.InUse(n.ID) {
 		t.Fatalf("%d containers, want %d", len(i.Containers), len(have))
@@ -261,9 +431,18 @@ func TestFamilies(t *testing.T) {
 		{"IPv4 only", network.CreateRequest{}, "172.19.0.0/16", "172.19.0.2"},
 		{"both, of the pools", network.CreateRequest{EnableIPv6: &yes}, "172.19.0.0/16 fd63:47b0:172c::/64", "172.19.0.2 fd63:47b0:172c::2"},
 		{"a subnet alone asks for IPv6", network.CreateRequest{IPAM: asks(six)}, "172.19.0.0/16 fd07::/64", "172.19.0.2 fd07::1"},
-		{"the subnet of what is off", network.CreateRequest{EnableIPv6: &no, IPAM: asks(six)}, "172.19.0.0/16", "172.19.0.2"},
-		{"both subnets, in any order", network.CreateRequest{EnableIPv6: &yes, IPAM: asks(six, network.IPAMConfig{Subnet: prefix("10.7.0.0/24")})}, "10.7.0.0/24 fd07::/64", "10.7.0.2 fd07::1"},
-		{"IPv6 only", network.CreateRequest{EnableIPv4: &no, EnableIPv6: &yes}, "fd63:47b0:172c::/64", "fd63:47b0:172c::2"},
+		{"the subnet of what is off", network.CreateRequest{
+			EnableIPv6: &no,
+			IPAM:       asks(six),
+		}, "172.19.0.0/16", "172.19.0.2"},
+		{"both subnets, in any order", network.CreateRequest{
+			EnableIPv6: &yes,
+			IPAM:       asks(six, network.IPAMConfig{Subnet: prefix("10.7.0.0/24")}),
+		}, "10.7.0.0/24 fd07::/64", "10.7.0.2 fd07::1"},
+		{"IPv6 only", network.CreateRequest{
+			EnableIPv4: &no,
+			EnableIPv6: &yes,
+		}, "fd63:47b0:172c::/64", "fd63:47b0:172c::2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			b := book()
@@ -272,21 +451,29 @@ func TestFamilies(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if got := strings.Trim(fmt.Sprint(n.Subnets()), "[]"); got != test.want || n.EnableIPv4 != n.Has(shoalnet.IPv4) || n.EnableIPv6 != n.Has(shoalnet.IPv6) {
 				t.Errorf("%+v; want %s", n, test.want)
 			}
+
 			p, err := b.Join(n.ID, Endpoint{ID: "e", Container: "c"}, mac)
 			if got := strings.Trim(fmt.Sprint(p.Addrs()), "[]"); err != nil || got != test.got {
 				t.Errorf("%s, %v; want %s", got, err, test.got)
 			}
+
 			if e := b.Inspect(n.ID).Containers["c"]; e.IPv4Address.Addr() != p.Addr || e.IPv6Address.Addr() != p.Addr6 {
 				t.Errorf("%+v", e)
 			}
+
 			// A refusal of one family leaves nothing of the other.
 			if _, err := b.Join(n.ID, Endpoint{ID: "f", Addr6: addr("fdff::1")}, mac); !errdefs.IsInvalidArgument(err) {
 				t.Error(err)
 			}
-			if q, err := b.Join(n.ID, Endpoint{ID: "f", Addr: addr("172.19.0.3")}, mac); n.EnableIPv4 && n.Subnets()[0].Contains(addr("172.19.0.3")) && err != nil {
+
+			if q, err := b.Join(n.ID, Endpoint{
+				ID:   "f",
+				Addr: addr("172.19.0.3"),
+			}, mac); n.EnableIPv4 && n.Subnets()[0].Contains(addr("172.19.0.3")) && err != nil {
 				t.Errorf("%+v %v", q, err)
 			}
 		})
@@ -299,15 +486,18 @@ func TestAddressRests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []netip.Addr
 	for range 3 {
 		p, err := b.Join(n.ID, Endpoint{ID: "e"}, mac)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got = append(got, p.Addr)
 		b.Leave(n.ID, "e")
 	}
+
 	if want := []netip.Addr{addr("172.19.0.2"), addr("172.19.0.3"), addr("172.19.0.4")}; !slices.Equal(got, want) {
 		t.Errorf("%v; want %v", got, want)
 	}
@@ -316,8 +506,24 @@ func TestAddressRests(t *testing.T) {
 func TestFilter(t *testing.T) {
 	used := network.Inspect{Containers: map[string]network.EndpointResource{"c": {}}}
 	used.Name, used.ID, used.Driver, used.Scope, used.Labels = "used", "aa11", "bridge", "local", map[string]string{"k": "v", "l": ""}
-	all := []network.Inspect{used, {Network: network.Network{Name: "unused", ID: "bb22", Driver: "bridge", Scope: "local"}},
-		{Network: network.Network{Name: "host", ID: "cc33", Driver: "host", Scope: "local"}}, {Network: network.Network{Name: "ingress", ID: "dd44", Driver: "overlay", Scope: "swarm", Ingress: true}}}
+	all := []network.Inspect{used, {Network: network.Network{
+		Name:   "unused",
+		ID:     "bb22",
+		Driver: "bridge",
+		Scope:  "local",
+	}},
+		{Network: network.Network{
+			Name:   "host",
+			ID:     "cc33",
+			Driver: "host",
+			Scope:  "local",
+		}}, {Network: network.Network{
+			Name:    "ingress",
+			ID:      "dd44",
+			Driver:  "overlay",
+			Scope:   "swarm",
+			Ingress: true,
+		}}}
 	for _, test := range []struct {
 		f    Filter
 		want string
@@ -338,12 +544,14 @@ func TestFilter(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var got []string
 		for _, n := range all {
 			if f.Match(&n) {
 				got = append(got, n.Name)
 			}
 		}
+
 		if strings.Join(got, " ") != test.want {
 			t.Errorf("%v: %q; want %q", test.f, got, test.want)
 		}

@@ -79,5 +79,6 @@ func (n *Network) checkParent() error {
 	if n.Parent() == "lo" {
 		return invalid("loopback interface is not a valid %s parent link", n.Driver)
 	}
+
 	return nil
 }

@@ -22,10 +22,15 @@ func TestParents(t *testing.T) {
 		"a name with a point": {"macvlan", map[string]string{"parent": "lan.guests"}, "lan.guests bridge 0 false"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, err := book().Create(id(1), network.CreateRequest{Name: "a", Driver: test.driver, Options: test.options}, Taken{}, now)
+			n, err := book().Create(id(1), network.CreateRequest{
+				Name:    "a",
+				Driver:  test.driver,
+				Options: test.options,
+			}, Taken{}, now)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			_, vlan := n.VLAN()
 			if got := fmt.Sprint(n.Parent(), " ", n.ParentMode(), " ", vlan, " ", n.Closed()); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
@@ -38,18 +43,27 @@ func TestParents(t *testing.T) {
 func TestSeveralSubnets(t *testing.T) {
 	b := book()
 	n, err := b.Create(id(1), network.CreateRequest{Name: "a", Driver: "ipvlan", IPAM: asks(
-		network.IPAMConfig{Subnet: prefix("10.1.0.0/24")}, network.IPAMConfig{Subnet: prefix("10.2.0.0/24"), Gateway: addr("10.2.0.254")},
+		network.IPAMConfig{Subnet: prefix("10.1.0.0/24")}, network.IPAMConfig{
+			Subnet:  prefix("10.2.0.0/24"),
+			Gateway: addr("10.2.0.254"),
+		},
 	)}, Taken{}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := b.Join(n.ID, Endpoint{ID: "p", Addr: addr("10.2.0.7")}, mac)
 	if err != nil || n.GatewayOf(p.Addr) != addr("10.2.0.254") || len(p.MAC) > 0 {
 		t.Errorf("%+v by %s, %v", p, n.GatewayOf(p.Addr), err)
 	}
-	if _, err := b.Join(n.ID, Endpoint{ID: "q", MAC: mac(p.Addr)}, mac); !errdefs.IsInvalidArgument(err) || err.Error() != "ipvlan interfaces do not support custom mac address assignment" {
+
+	if _, err := b.Join(n.ID, Endpoint{
+		ID:  "q",
+		MAC: mac(p.Addr),
+	}, mac); !errdefs.IsInvalidArgument(err) || err.Error() != "ipvlan interfaces do not support custom mac address assignment" {
 		t.Errorf("with a MAC address of its own: %v", err)
 	}
+
 	_, err = b.Create(id(2), network.CreateRequest{Name: "b", Driver: "macvlan", IPAM: asks(
 		network.IPAMConfig{Subnet: prefix("10.3.0.0/24")}, network.IPAMConfig{Subnet: prefix("10.3.0.0/25")},
 	)}, Taken{}, now)

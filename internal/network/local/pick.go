@@ -24,15 +24,18 @@ func Pick(all []network.Inspect, ref, scope string) (*network.Inspect, error) {
 			found = append(found, x)
 		}
 	}
+
 	by := "name"
 	if len(named) == 0 {
 		named, by = found, "ID prefix"
 	}
+
 	switch len(named) {
 	case 1:
 		return named[0], nil
 	case 0:
 		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", ref))
 	}
+
 	return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s is ambiguous (%d matches found based on %s)", ref, len(named), by))
 }

@@ -26,9 +26,11 @@ func newPool(c network.IPAMConfig) *pool {
 	if c.Gateway.IsValid() {
 		p.used[c.Gateway] = true
 	}
+
 	for _, a := range c.AuxAddress {
 		p.used[a] = true
 	}
+
 	return p
 }
 
@@ -37,12 +39,14 @@ func bounds(p netip.Prefix) (first, last netip.Addr) {
 	if !p.IsValid() {
 		return netip.Addr{}, netip.Addr{}
 	}
+
 	p = p.Masked()
 	first = p.Addr()
 	b := first.AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 0x80 >> (i % 8)
 	}
+
 	last, _ = netip.AddrFromSlice(b)
 	if first.BitLen()-p.Bits() > 1 { // its own address, which of IPv6 is any router's, and that of broadcasts
 		first = first.Next()
@@ -50,6 +54,7 @@ func bounds(p netip.Prefix) (first, last netip.Addr) {
 			last = last.Prev()
 		}
 	}
+
 	return first, last
 }
 
@@ -60,6 +65,7 @@ func (p *pool) span() (first, last netip.Addr) {
 	if !r.IsValid() {
 		return first, last
 	}
+
 	low, high := bounds(r)
 	if r.Addr().BitLen()-r.Bits() > 1 && r.Bits() > p.Subnet.Bits() { // inside the subnet, a range has no addresses of its own
 		low = low.Prev()
@@ -67,12 +73,15 @@ func (p *pool) span() (first, last netip.Addr) {
 			high = high.Next()
 		}
 	}
+
 	if first.Less(low) {
 		first = low
 	}
+
 	if high.Less(last) {
 		last = high
 	}
+
 	return first, last
 }
 
@@ -100,11 +109,13 @@ func (p *pool) next() (netip.Addr, bool) {
 		if a = a.Next(); a.Less(first) || last.Less(a) {
 			a = first
 		}
+
 		if !p.used[a] && !last.Less(a) {
 			p.used[a], p.cursor = true, a
 			return a, true
 		}
 	}
+
 	return netip.Addr{}, false
 }
 
@@ -115,21 +126,25 @@ func (p *pool) status() network.SubnetStatus {
 	if last.Is4() && first != p.Subnet.Masked().Addr() {
 		in++
 	}
+
 	for a := range p.used { // an address outside of the subnet's hosts is not counted twice
 		if a.Less(first) || last.Less(a) {
 			in--
 		}
 	}
+
 	low, high := p.span()
 	free := count(low, high)
 	if free == math.MaxUint64 {
 		return network.SubnetStatus{IPsInUse: in, DynamicIPsAvailable: free}
 	}
+
 	for a := range p.used {
 		if !a.Less(low) && !high.Less(a) {
 			free--
 		}
 	}
+
 	return network.SubnetStatus{IPsInUse: in, DynamicIPsAvailable: free}
 }
 
@@ -164,16 +179,20 @@ func (e *entry) give(f shoalnet.Family, asked netip.Addr) (netip.Addr, error) {
 				return asked, p.take(asked)
 			}
 		}
+
 		return asked, errElsewhere(asked)
 	}
+
 	for _, p := range pools {
 		if a, ok := p.next(); ok {
 			return a, nil
 		}
 	}
+
 	if len(pools) == 0 {
 		return netip.Addr{}, nil
 	}
+
 	return netip.Addr{}, unavailable("no available %s addresses on the network %s (%s, %d containers)", f, e.Name, subnetsText(pools), len(e.endpoints))
 }
 

@@ -127,15 +127,24 @@ var validBridge = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,14}$`)
 // parse checks a request as far as it can be without knowing other networks.
 func parse(id string, r network.CreateRequest, now time.Time) (Network, error) {
 	n := Network{network.Network{
-		ID: id, Name: r.Name, Created: now, Scope: "local", Driver: "bridge", Internal: r.Internal, Attachable: r.Attachable,
-		Options: maps.Clone(r.Options), Labels: maps.Clone(r.Labels),
+		ID:         id,
+		Name:       r.Name,
+		Created:    now,
+		Scope:      "local",
+		Driver:     "bridge",
+		Internal:   r.Internal,
+		Attachable: r.Attachable,
+		Options:    maps.Clone(r.Options),
+		Labels:     maps.Clone(r.Labels),
 	}}
 	if n.Options == nil {
 		n.Options = map[string]string{}
 	}
+
 	if n.Labels == nil {
 		n.Labels = map[string]string{}
 	}
+
 	_, onParent := sublinks[r.Driver]
 	switch {
 	case Predefined(r.Name):
@@ -151,26 +160,32 @@ func parse(id string, r network.CreateRequest, now time.Time) (Network, error) {
 	case r.Scope != "" && r.Scope != "local":
 		return n, invalid("invalid scope %q: a network of one host is local", r.Scope)
 	}
+
 	if err := errors.Join(checkOptions(n.Options), n.checkGateway()); err != nil {
 		return n, err
 	}
+
 	if onParent {
 		n.Driver = r.Driver
 		if err := n.checkParent(); err != nil {
 			return n, err
 		}
 	}
+
 	n.IPAM = network.IPAM{Driver: "default", Options: map[string]string{}}
 	var pools []network.IPAMConfig
 	if r.IPAM != nil {
 		if d := r.IPAM.Driver; d != "" && d != "default" {
 			return n, invalid("invalid ipam driver: %q", d)
 		}
+
 		n.IPAM.Options, pools = r.IPAM.Options, r.IPAM.Config
 	}
+
 	if r.ConfigFrom != nil {
 		n.ConfigFrom = *r.ConfigFrom
 	}
+
 	return n, n.takePools(pools, r.EnableIPv4, r.EnableIPv6)
 }
 
@@ -182,6 +197,7 @@ func (n *Network) takePools(asked []network.IPAMConfig, four, six *bool) error {
 	if !n.EnableIPv4 && !n.EnableIPv6 {
 		return invalid("IPv4 or IPv6 must be enabled")
 	}
+
 	enabled := map[shoalnet.Family]bool{shoalnet.IPv4: n.EnableIPv4, shoalnet.IPv6: n.EnableIPv6}
 	asked = slices.DeleteFunc(slices.Clone(asked), func(c network.IPAMConfig) bool {
 		return c.Subnet.IsValid() && !enabled[shoalnet.FamilyOf(c.Subnet.Addr())]
@@ -189,10 +205,12 @@ func (n *Network) takePools(asked []network.IPAMConfig, four, six *bool) error {
 	if err := checkPools(asked); err != nil {
 		return err
 	}
+
 	for _, f := range shoalnet.Families {
 		if !enabled[f] {
 			continue
 		}
+
 		found := false
 		for _, c := range asked {
 			if !c.Subnet.IsValid() || shoalnet.FamilyOf(c.Subnet.Addr()) != f {
@@ -201,13 +219,16 @@ func (n *Network) takePools(asked []network.IPAMConfig, four, six *bool) error {
 			if found && n.Bridged() {
 				return forbidden("bridge driver doesn't support multiple subnets")
 			}
+
 			found = true
 			n.IPAM.Config = append(n.IPAM.Config, c)
 		}
+
 		if !found {
 			n.IPAM.Config = append(n.IPAM.Config, network.IPAMConfig{})
 		}
 	}
+
 	return nil
 }
 
@@ -222,6 +243,7 @@ func checkOptions(options map[string]string) error {
 			}
 		}
 	}
+
 	if v, is := options[optionMTU]; is {
 		mtu, err := strconv.Atoi(v)
 		if err != nil {
@@ -231,17 +253,20 @@ func checkOptions(options map[string]string) error {
 			return invalid("invalid MTU number: %d", mtu)
 		}
 	}
+
 	if v, is := options[optionHostBinding]; is {
 		if a, err := netip.ParseAddr(v); err != nil || !a.Is4() {
 			return bad(optionHostBinding, errors.New("nil ip"))
 		}
 	}
+
 	if v := options[optionPrefix]; v != "" && (len(v) > 12 || !validBridge.MatchString(v)) { // a number needs room
 		return invalid("invalid prefix of interfaces %q: at most 12 letters, digits, '_', '.' and '-'", v)
 	}
 	if v, is := options[optionBridge]; is && v != "" && !validBridge.MatchString(v) {
 		return invalid("invalid bridge name %q: at most 15 letters, digits, '_', '.' and '-'", v)
 	}
+
 	return nil
 }
 
@@ -255,12 +280,14 @@ func checkPools(list []network.IPAMConfig) error {
 			if c.IPRange.IsValid() || c.Gateway.IsValid() || len(c.AuxAddress) > 0 {
 				bad("invalid subnet: a gateway, ip-range or auxiliary address needs one")
 			}
+
 			continue
 		case c.Subnet != c.Subnet.Masked():
 			bad("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
 		case c.Subnet.Bits() < 8 || c.Subnet.Addr().IsMulticast() || c.Subnet.Addr().IsLoopback() || c.Subnet.Addr().Is4In6():
 			bad("invalid subnet %s: it is not a network of hosts", c.Subnet)
 		}
+
 		if r := c.IPRange; r.IsValid() {
 			if f := shoalnet.FamilyOf(c.Subnet.Addr()); shoalnet.FamilyOf(r.Addr()) != f {
 				bad("invalid ip-range %s: parent subnet is an %s block", r, f)
@@ -268,17 +295,21 @@ func checkPools(list []network.IPAMConfig) error {
 				if r.Bits() < c.Subnet.Bits() {
 					bad("invalid ip-range %s: CIDR block is bigger than its parent subnet %s", r, c.Subnet)
 				}
+
 				if r != r.Masked() {
 					bad("invalid ip-range %s: it should be %s", r, r.Masked())
 				}
+
 				if !c.Subnet.Overlaps(r) {
 					bad("invalid ip-range %s: parent subnet %s doesn't contain ip-range", r, c.Subnet)
 				}
 			}
 		}
+
 		if err := within(c.Gateway, c.Subnet); err != nil {
 			bad("invalid gateway %s: %w", c.Gateway, err)
 		}
+
 		for name, a := range c.AuxAddress {
 			if err := within(a, c.Subnet); err != nil {
 				bad("invalid auxiliary address %s: %w", name, err)
@@ -287,9 +318,11 @@ func checkPools(list []network.IPAMConfig) error {
 			}
 		}
 	}
+
 	if len(errs) > 0 {
 		return invalid("invalid network config:\n%s", errors.Join(errs...))
 	}
+
 	return nil
 }
 
@@ -302,5 +335,6 @@ func within(a netip.Addr, subnet netip.Prefix) error {
 	case !subnet.Contains(a):
 		return fmt.Errorf("parent subnet %s doesn't contain this address", subnet)
 	}
+
 	return nil
 }

@@ -11,16 +11,25 @@ import (
 // Overlay is a network of the swarm as a record of this host.
 func Overlay(o *shoalnet.Overlay) Network {
 	n := Network{network.Network{
-		Name: o.Name, ID: o.ID, Scope: "swarm", Driver: "overlay", EnableIPv4: true, Internal: o.Internal,
-		IPAM: network.IPAM{Driver: "default"}, Options: map[string]string{}, Labels: map[string]string{},
+		Name:       o.Name,
+		ID:         o.ID,
+		Scope:      "swarm",
+		Driver:     "overlay",
+		EnableIPv4: true,
+		Internal:   o.Internal,
+		IPAM:       network.IPAM{Driver: "default"},
+		Options:    map[string]string{},
+		Labels:     map[string]string{},
 	}}
 	for _, s := range o.Subnets {
 		n.IPAM.Config = append(n.IPAM.Config, network.IPAMConfig{Subnet: s.Prefix, Gateway: s.Gateway})
 	}
+
 	n.EnableIPv6 = n.Has(shoalnet.IPv6)
 	if o.MTU != 0 {
 		n.Options[optionMTU] = strconv.Itoa(o.MTU)
 	}
+
 	return n
 }
 

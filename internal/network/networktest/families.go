@@ -16,7 +16,10 @@ import (
 func families(t *testing.T, n Network) {
 	yes, no := true, false
 	for name, r := range map[string]apinetwork.CreateRequest{
-		"both": {EnableIPv6: &yes, IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix("fd91::/64")}}}},
+		"both": {
+			EnableIPv6: &yes,
+			IPAM:       &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix("fd91::/64")}}},
+		},
 		"six":  {EnableIPv4: &no, EnableIPv6: &yes},
 		"four": {},
 	} {
@@ -25,6 +28,7 @@ func families(t *testing.T, n Network) {
 			t.Fatal(err)
 		}
 	}
+
 	addr := netip.MustParseAddr
 	on := func(id string, ports []engine.PortRequest, want ...engine.EndpointRequest) (engine.Sandbox, error) {
 		return n.Attach(t.Context(), id, engine.Attachment{Name: id, Networks: want, Ports: ports})
@@ -34,35 +38,71 @@ func families(t *testing.T, n Network) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	e := a.On("both")
 	if e.Addr6 != addr("fd91::77") || e.Bits6 != 64 || e.Gateway6 != addr("fd91::1") || !e.Addr.Is4() || !e.Gateway.Is4() || a.Gateway() != e || a.Gateway6() != e {
 		t.Errorf("on both: %+v", a)
 	}
-	if want := []engine.PublishedPort{{Port: web, HostIP: anywhere, HostPort: 28100}, {Port: web, HostIP: netip.IPv6Unspecified(), HostPort: 28100}}; !reflect.DeepEqual(a.Ports, want) {
+
+	if want := []engine.PublishedPort{{
+		Port:     web,
+		HostIP:   anywhere,
+		HostPort: 28100,
+	}, {
+		Port:     web,
+		HostIP:   netip.IPv6Unspecified(),
+		HostPort: 28100,
+	}}; !reflect.DeepEqual(a.Ports, want) {
 		t.Errorf("ports of both: %+v", a.Ports)
 	}
+
 	if i, err := n.FindNetwork("both"); err != nil || !i.EnableIPv6 || i.Containers["a"].IPv6Address != netip.MustParsePrefix("fd91::77/64") {
 		t.Errorf("%+v %v", i, err)
 	}
-	if _, err := on("b", nil, engine.EndpointRequest{Network: "both", Addr6: addr("fd91::77")}); !errdefs.IsPermissionDenied(err) {
+
+	if _, err := on("b", nil, engine.EndpointRequest{
+		Network: "both",
+		Addr6:   addr("fd91::77"),
+	}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("a taken address: %v", err)
 	}
-	if _, err := on("b", nil, engine.EndpointRequest{Network: "four", Addr6: addr("fd91::78")}); !errdefs.IsInvalidArgument(err) {
+
+	if _, err := on("b", nil, engine.EndpointRequest{
+		Network: "four",
+		Addr6:   addr("fd91::78"),
+	}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("an address of IPv6 on a network without it: %v", err)
 	}
+
 	b, err := on("b", nil, engine.EndpointRequest{Network: "six"}, engine.EndpointRequest{Network: "four"})
 	if err != nil || b.On("six").Addr.IsValid() || !b.On("six").Addr6.Is6() || b.Gateway6() != b.On("six") || b.Gateway() != b.On("four") {
 		t.Errorf("a way out of each family: %+v %v", b, err)
 	}
 
 	// The same port of IPv6 is another one's, and a port is no use where nothing can be led to.
-	if c, err := on("c", []engine.PortRequest{{Port: web, First: 28101, Last: 28101, HostIP: anywhere}}, engine.EndpointRequest{Network: "four"}); err != nil || len(c.Ports) != 1 {
+	if c, err := on("c", []engine.PortRequest{{
+		Port:   web,
+		First:  28101,
+		Last:   28101,
+		HostIP: anywhere,
+	}}, engine.EndpointRequest{Network: "four"}); err != nil || len(c.Ports) != 1 {
 		t.Errorf("%+v %v", c, err)
 	}
-	if d, err := on("d", []engine.PortRequest{{Port: web, First: 28101, Last: 28101}}, engine.EndpointRequest{Network: "six"}); err != nil || len(d.Ports) != 1 || !d.Ports[0].HostIP.Is6() {
+
+	if d, err := on("d", []engine.PortRequest{{
+		Port:  web,
+		First: 28101,
+		Last:  28101,
+	}}, engine.EndpointRequest{Network: "six"}); err != nil || len(d.Ports) != 1 || !d.Ports[0].HostIP.Is6() {
 		t.Errorf("%+v %v", d, err)
 	}
-	_, err = on("e", []engine.PortRequest{{Port: web, First: 28102, Last: 28102, HostIP: netip.IPv6Unspecified()}}, engine.EndpointRequest{Network: "four"})
+
+	_, err = on("e", []engine.PortRequest{{
+		Port:   web,
+		First:  28102,
+		Last:   28102,
+		HostIP: netip.IPv6Unspecified(),
+	}}, engine.EndpointRequest{Network: "four"})
 	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "cannot publish port 80/tcp at ::, because the container has no IPv6 address: put it on a network with IPv6") {
 		t.Errorf("a port of IPv6 for a container without: %v", err)
 	}

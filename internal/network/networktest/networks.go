@@ -18,11 +18,14 @@ func networks(t *testing.T, n Network) {
 	create := func(name, subnet string, internal bool) string {
 		t.Helper()
 		i, err := n.CreateNetwork(t.Context(), apinetwork.CreateRequest{
-			Name: name, Internal: internal, IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}},
+			Name:     name,
+			Internal: internal,
+			IPAM:     &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return i.ID
 	}
 	on := func(id string, want ...engine.EndpointRequest) (engine.Sandbox, error) {
@@ -33,6 +36,7 @@ func networks(t *testing.T, n Network) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return s
 	}
 	refused := func(what, words string, is func(error) bool, err error) {
@@ -47,10 +51,12 @@ func networks(t *testing.T, n Network) {
 	if e := one.On(front); e == nil || e.Addr != addr("10.91.0.77") || e.MAC != "02:00:00:00:00:01" || e.Gateway != addr("10.91.0.1") || e.Interface != "eth0" {
 		t.Errorf("on one network: %+v", one)
 	}
+
 	both := must(on("a", engine.EndpointRequest{Network: back}, engine.EndpointRequest{Network: front[:12]}))
 	if e := both.On("back"); e == nil || e.Interface != "eth1" || e.Gateway.IsValid() || !e.Internal || both.On("front").ID != one.On("front").ID || both.Gateway().Network != "front" {
 		t.Errorf("on two networks: %+v", both)
 	}
+
 	none := must(on("b", []engine.EndpointRequest{}...))
 	if none.NetNS == "" {
 		t.Errorf("nil is the bridge: %+v", none)
@@ -74,21 +80,26 @@ func networks(t *testing.T, n Network) {
 	if e := left.On("back"); len(left.Endpoints) != 1 || e.Interface != "eth1" || e.ID != both.On("back").ID || left.Gateway() != nil {
 		t.Errorf("after it left a network: %+v", left)
 	}
+
 	if i, err := n.RemoveNetwork(t.Context(), front[:5]); err != nil || i.Name != "front" || i.ID != front {
 		t.Errorf("removal: %+v, %v", i, err)
 	}
+
 	_, err = n.RemoveNetwork(t.Context(), "front")
 	refused("removal again", "network front not found", errdefs.IsNotFound, err)
 	if err := errors.Join(n.Detach(t.Context(), "a"), n.Detach(t.Context(), "b"), n.Detach(t.Context(), "c")); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := n.RemoveNetwork(t.Context(), back); err != nil {
 		t.Error(err)
 	}
+
 	var names []string
 	for _, i := range n.LocalNetworks() {
 		names = append(names, i.Name)
 	}
+
 	if !slices.Equal(names, []string{"bridge", "host", "none"}) {
 		t.Errorf("left: %v", names)
 	}

@@ -30,9 +30,11 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 		if again := attach(t, n, "c", none); !reflect.DeepEqual(again, first) {
 			t.Errorf("%+v, then %+v", first, again)
 		}
+
 		if again := attach(t, n, "c", netip.MustParseAddr("10.77.0.11")); !reflect.DeepEqual(again, first) {
 			t.Errorf("with an ingress address %+v, without %+v", again, first)
 		}
+
 		e := first.Endpoints[0]
 		p := netip.PrefixFrom(e.Gateway, e.Bits).Masked()
 		if first.NetNS == "" || e.Network != "bridge" || e.Interface != "eth0" || !p.Contains(e.Addr) || e.Addr == e.Gateway || e.MAC != network.MAC(e.Addr).String() {
@@ -53,9 +55,11 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 					t.Errorf("%+v %v", s, err)
 					return
 				}
+
 				seen[s.Endpoints[0].Addr], seen[s.NetNS] = true, true
 			})
 		}
+
 		all.Wait()
 	})
 	t.Run("detach frees, and an address rests", func(t *testing.T) {
@@ -63,12 +67,14 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 		if err := n.Detach(t.Context(), "never attached"); err != nil {
 			t.Error(err)
 		}
+
 		first := attach(t, n, "c", none)
 		for range 2 {
 			if err := n.Detach(t.Context(), "c"); err != nil {
 				t.Error(err)
 			}
 		}
+
 		if s := attach(t, n, "c", none); s.Endpoints[0].Addr == first.Endpoints[0].Addr {
 			t.Errorf("%s is used again at once", s.Endpoints[0].Addr)
 		}
@@ -78,12 +84,43 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 	t.Run("published ports", func(t *testing.T) { published(t, open(t)) })
 	t.Run("any state follows any", func(t *testing.T) {
 		n := open(t)
-		self := network.Node{ID: "n1", Index: 1, Underlay: netip.MustParseAddr("198.18.77.1"), Addr: netip.MustParseAddr("10.77.0.1")}
-		empty := &network.Ingress{Subnet: netip.MustParsePrefix("10.77.0.0/24"), VNI: 4177, Port: 4789, Nodes: []network.Node{self}}
-		other := &network.Ingress{Subnet: netip.MustParsePrefix("10.78.0.0/24"), VNI: 4178, Port: 4790, Nodes: []network.Node{self}}
+		self := network.Node{
+			ID:       "n1",
+			Index:    1,
+			Underlay: netip.MustParseAddr("198.18.77.1"),
+			Addr:     netip.MustParseAddr("10.77.0.1"),
+		}
+		empty := &network.Ingress{
+			Subnet: netip.MustParsePrefix("10.77.0.0/24"),
+			VNI:    4177,
+			Port:   4789,
+			Nodes:  []network.Node{self},
+		}
+		other := &network.Ingress{
+			Subnet: netip.MustParsePrefix("10.78.0.0/24"),
+			VNI:    4178,
+			Port:   4790,
+			Nodes:  []network.Node{self},
+		}
 		full := *empty
-		full.Endpoints = []network.Endpoint{{Addr: netip.MustParseAddr("10.77.0.11"), NodeID: "n1"}, {Addr: netip.MustParseAddr("10.77.0.12"), NodeID: "unknown"}}
-		full.Ports = []network.Port{{Protocol: "tcp", Published: 80, Backends: []network.Backend{{Addr: netip.MustParseAddr("10.77.0.11"), Port: 80}}}, {Protocol: "udp", Published: 53}}
+		full.Endpoints = []network.Endpoint{{
+			Addr:   netip.MustParseAddr("10.77.0.11"),
+			NodeID: "n1",
+		}, {
+			Addr:   netip.MustParseAddr("10.77.0.12"),
+			NodeID: "unknown",
+		}}
+		full.Ports = []network.Port{{
+			Protocol:  "tcp",
+			Published: 80,
+			Backends: []network.Backend{{
+				Addr: netip.MustParseAddr("10.77.0.11"),
+				Port: 80,
+			}},
+		}, {
+			Protocol:  "udp",
+			Published: 53,
+		}}
 		unnumbered := full
 		unnumbered.Nodes = nil
 		for i, ing := range []*network.Ingress{nil, empty, &full, &full, other, &unnumbered, &full, nil, &full} {
@@ -99,6 +136,7 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 		if _, err := n.Attach(ctx, "c", engine.Attachment{}); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
+
 		if _, err := n.Attach(t.Context(), "", engine.Attachment{}); err == nil {
 			t.Error("a container without an ID is attached")
 		}

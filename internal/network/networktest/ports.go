@@ -46,7 +46,15 @@ func published(t *testing.T, n Network) {
 	}
 
 	a, err := take("a", at(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
-	both := []engine.PublishedPort{{Port: web, HostIP: anywhere, HostPort: 28080}, {Port: dns, HostIP: anywhere, HostPort: 28080}}
+	both := []engine.PublishedPort{{
+		Port:     web,
+		HostIP:   anywhere,
+		HostPort: 28080,
+	}, {
+		Port:     dns,
+		HostIP:   anywhere,
+		HostPort: 28080,
+	}}
 	is("two protocols", a, err, both...)
 	again, err := take("a", at(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
 	is("attached again", again, err, both...)
@@ -54,11 +62,25 @@ func published(t *testing.T, n Network) {
 	_, err = take("b", at(28081), at(28080))
 	refused("a taken port", "Bind for 0.0.0.0:28080 failed: port is already allocated: container box-a has it", err)
 	detach("b")
-	_, err = take("b", engine.PortRequest{Port: web, HostIP: localhost, First: 28080, Last: 28080})
+	_, err = take("b", engine.PortRequest{
+		Port:   web,
+		HostIP: localhost,
+		First:  28080,
+		Last:   28080,
+	})
 	refused("a taken port at one address", "Bind for 127.0.0.1:28080 failed: port is already allocated", err)
 	detach("b")
-	b, err := take("b", engine.PortRequest{Port: web, HostIP: localhost, First: 28081, Last: 28081})
-	is("a port that a refused one gave back", b, err, engine.PublishedPort{Port: web, HostIP: localhost, HostPort: 28081})
+	b, err := take("b", engine.PortRequest{
+		Port:   web,
+		HostIP: localhost,
+		First:  28081,
+		Last:   28081,
+	})
+	is("a port that a refused one gave back", b, err, engine.PublishedPort{
+		Port:     web,
+		HostIP:   localhost,
+		HostPort: 28081,
+	})
 	_, err = take("c", at(28081))
 	refused("all addresses of a port that is taken at one", "Bind for 0.0.0.0:28081 failed: port is already allocated", err)
 	detach("c")
@@ -69,6 +91,7 @@ func published(t *testing.T, n Network) {
 	if err != nil || len(any1.Ports) != 2 || any1.Ports[0].HostPort < 32768 || any1.Ports[1].HostPort > 60999 {
 		t.Errorf("any ports: %+v, %v", any1.Ports, err)
 	}
+
 	any2, err := take("e", engine.PortRequest{Port: web})
 	if err != nil || len(any2.Ports) != 1 || any2.Ports[0].HostPort == any1.Ports[0].HostPort {
 		t.Errorf("any ports of another: %+v, %v", any2.Ports, err)
@@ -76,15 +99,34 @@ func published(t *testing.T, n Network) {
 
 	detach("a")
 	moved, err := take("b", at(28080))
-	is("other ports for the same container", moved, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28080})
+	is("other ports for the same container", moved, err, engine.PublishedPort{
+		Port:     web,
+		HostIP:   anywhere,
+		HostPort: 28080,
+	})
 	f, err := take("f", at(28081))
 	is("a port that was let go", f, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28081})
 
-	self := network.Node{ID: "n1", Index: 1, Underlay: netip.MustParseAddr("198.18.77.1"), Addr: netip.MustParseAddr("10.77.0.1")}
-	ing := &network.Ingress{Subnet: netip.MustParsePrefix("10.77.0.0/24"), VNI: 4177, Port: 4789, Nodes: []network.Node{self}, Ports: []network.Port{{Protocol: "tcp", Published: 28090}}}
+	self := network.Node{
+		ID:       "n1",
+		Index:    1,
+		Underlay: netip.MustParseAddr("198.18.77.1"),
+		Addr:     netip.MustParseAddr("10.77.0.1"),
+	}
+	ing := &network.Ingress{
+		Subnet: netip.MustParsePrefix("10.77.0.0/24"),
+		VNI:    4177,
+		Port:   4789,
+		Nodes:  []network.Node{self},
+		Ports: []network.Port{{
+			Protocol:  "tcp",
+			Published: 28090,
+		}},
+	}
 	if err := n.Apply(t.Context(), network.Desired{Self: "n1", Ingress: ing}); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = take("g", at(28090))
 	refused("a port of the swarm", "port is already allocated: a service of the swarm publishes it", err)
 }

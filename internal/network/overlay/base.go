@@ -46,6 +46,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, err
 	}
+
 	now := chosen{Subnet: kept.Subnet.Masked()}
 	if own := k.cfg.Subnet.Masked(); own.IsValid() && now.Subnet.IsValid() && now.Subnet != own {
 		switch idle, err := k.dropIdleBridge(); {
@@ -57,20 +58,24 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 			k.cfg.Log.Warn("the bridge keeps its subnet while containers are on it", "subnet", now.Subnet, "wanted", own)
 		}
 	}
+
 	if !now.Subnet.IsValid() {
 		if now.Subnet, err = k.findSubnet(); err != nil {
 			return nil, err
 		}
 	}
+
 	if k.cfg.IPv6 {
 		if now.Subnet6 = k.cfg.Subnet6.Masked(); !now.Subnet6.IsValid() {
 			now.Subnet6 = kept.Subnet6.Masked()
 		}
+
 		if !now.Subnet6.IsValid() {
 			used, err := k.Routed()
 			if err != nil {
 				return nil, err
 			}
+
 			for p := range local.Pools6(k.cfg.HostID) {
 				if now.Subnet6 = p; !slices.ContainsFunc(used, p.Overlaps) {
 					break
@@ -78,13 +83,16 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 			}
 		}
 	}
+
 	out := []netip.Prefix{now.Subnet}
 	if now.Subnet6.IsValid() {
 		out = append(out, now.Subnet6)
 	}
+
 	if now == kept {
 		return out, nil
 	}
+
 	return out, writeJSON(k.subnetFile(), now)
 }
 
@@ -97,6 +105,7 @@ func (k *Kernel) dropIdleBridge() (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("find the bridge %s: %w", k.cfg.BridgeName, err)
 	}
+
 	links, err := k.nl.LinkList()
 	if err != nil {
 		return false, fmt.Errorf("list interfaces: %w", err)
@@ -107,6 +116,7 @@ func (k *Kernel) dropIdleBridge() (bool, error) {
 	if err := k.nl.LinkDel(br); err != nil {
 		return false, fmt.Errorf("remove the bridge %s: %w", k.cfg.BridgeName, err)
 	}
+
 	return true, nil
 }
 
@@ -116,25 +126,31 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 			return prefixOf(addrs[0].IPNet).Masked(), nil
 		}
 	}
+
 	used, err := k.Routed()
 	if err != nil {
 		return netip.Prefix{}, err
 	}
+
 	if own := k.cfg.Subnet.Masked(); own.IsValid() {
 		if !slices.ContainsFunc(used, own.Overlaps) {
 			return own, nil
 		}
+
 		k.cfg.Log.Warn("the host is in the subnet that the bridge was to have: it gets another one", "wanted", own)
 	}
+
 	var first, last netip.Prefix
 	for c := range local.Subnets(k.cfg.Pools) {
 		if !slices.ContainsFunc(used, c.Overlaps) {
 			return c, nil
 		}
+
 		if last = c; !first.IsValid() {
 			first = c
 		}
 	}
+
 	return netip.Prefix{}, fmt.Errorf("no free subnet for the bridge %s: the host is in each of %s to %s", k.cfg.BridgeName, first, last)
 }
 
@@ -148,18 +164,22 @@ func (k *Kernel) Routed() ([]netip.Prefix, error) {
 			used = append(used, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}
+
 	for _, f := range network.Families {
 		addrs, err := k.nl.AddrList(nil, int(f))
 		if err != nil {
 			return nil, fmt.Errorf("list addresses: %w", err)
 		}
+
 		routes, err := k.nl.RouteList(nil, int(f))
 		if err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
 		}
+
 		for _, a := range addrs {
 			used = append(used, prefixOf(a.IPNet))
 		}
+
 		for _, r := range routes {
 			onLink := r.Gw == nil && r.Via == nil && len(r.MultiPath) == 0
 			ours := r.Protocol == routeProtocol // to tasks, whose subnets are known otherwise
@@ -168,6 +188,7 @@ func (k *Kernel) Routed() ([]netip.Prefix, error) {
 			}
 		}
 	}
+
 	return used, nil
 }
 
@@ -178,15 +199,18 @@ func (k *Kernel) ensureBase() error {
 			return err
 		}
 	}
+
 	return k.host.in(func() error {
 		changed, err := setSysctl("net/ipv4/ip_forward", "1")
 		if err != nil {
 			return fmt.Errorf("containers need the host to forward packets: %w", err)
 		}
+
 		if changed {
 			k.note("net.ipv4.ip_forward")
 			k.cfg.Log.Info("net.ipv4.ip_forward was 0 and is now 1: containers need the host to forward their packets")
 		}
+
 		return nil
 	})
 }
@@ -199,18 +223,26 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 			addrs = append(addrs, n.Within(n.Gateway(f)))
 		}
 	}
+
 	first := cmp.Or(n.Gateway(network.IPv4), n.Gateway(network.IPv6))
 	if n.Has(network.IPv6) {
 		if err := k.ensureForward6(); err != nil {
 			return err
 		}
 	}
+
 	six := n.Has(network.IPv6)
 	if n.Name == local.Bridge && k.six {
 		six, addrs = true, append(addrs, linkGateway)
 	}
+
 	l, err := k.ensureLink(&netlink.Bridge{
-		LinkAttrs:         netlink.LinkAttrs{Name: n.BridgeName(), MTU: bridgeMTU(n), HardwareAddr: network.MAC(first), TxQLen: -1},
+		LinkAttrs: netlink.LinkAttrs{
+			Name:         n.BridgeName(),
+			MTU:          bridgeMTU(n),
+			HardwareAddr: network.MAC(first),
+			TxQLen:       -1,
+		},
 		MulticastSnooping: new(bool),
 	})
 	if err != nil {
@@ -225,11 +257,13 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 	if err := k.ensureUp(l); err != nil {
 		return err
 	}
+
 	for _, a := range addrs {
 		if err := k.ensureConnected(l, a); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -248,10 +282,12 @@ func (k *Kernel) ensureForward6() error {
 		if err != nil || string(on) != "0\n" {
 			return err
 		}
+
 		taking, err := filepath.Glob("/proc/sys/net/ipv6/conf/*/accept_ra")
 		if err != nil {
 			return err
 		}
+
 		for _, file := range taking {
 			if v, err := os.ReadFile(file); err == nil && string(v) == "1\n" {
 				if err := os.WriteFile(file, []byte("2"), 0o644); err != nil {
@@ -259,9 +295,11 @@ func (k *Kernel) ensureForward6() error {
 				}
 			}
 		}
+
 		if _, err := setSysctl(all, "1"); err != nil {
 			return fmt.Errorf("containers need the host to forward packets of IPv6: %w", err)
 		}
+
 		k.note("net.ipv6.conf.all.forwarding")
 		k.cfg.Log.Info("net.ipv6.conf.all.forwarding was 0 and is now 1: containers need the host to forward their packets")
 		return nil
@@ -285,16 +323,19 @@ func (k *Kernel) ensureSettings(dev string, six bool) error {
 		if all, err := os.ReadFile("/proc/sys/net/ipv4/conf/all/rp_filter"); err == nil && string(all) == "0\n" {
 			filter = "0"
 		}
+
 		settings := [][2]string{{"ipv4/%s/route_localnet", "1"}, {"ipv4/%s/rp_filter", filter}, {"ipv4/%s/send_redirects", "0"}}
 		if six {
 			own := settings6
 			if dev == k.cfg.BridgeName || dev == k.cfg.TunnelName { // the bridge has linkGateway
 				own = meshSettings6
 			}
+
 			settings = append(settings, own...)
 		} else {
 			settings = append(settings, [2]string{"ipv6/%s/disable_ipv6", "1"})
 		}
+
 		for _, s := range settings {
 			name := fmt.Sprintf("net/"+s[0], "conf/"+dev)
 			changed, err := setSysctl(name, s[1])
@@ -304,10 +345,12 @@ func (k *Kernel) ensureSettings(dev string, six bool) error {
 			if err != nil {
 				return err
 			}
+
 			if changed {
 				k.note("%s", name)
 			}
 		}
+
 		return nil
 	})
 }
@@ -321,6 +364,7 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 		if err := k.nl.LinkAdd(want); err != nil {
 			return nil, fmt.Errorf("make interface %s: %w", a.Name, err)
 		}
+
 		l, err = k.nl.LinkByName(a.Name)
 	}
 	if err != nil {
@@ -329,18 +373,21 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	if l.Type() != want.Type() {
 		return nil, fmt.Errorf("interface %s is of type %s, not %s: remove or rename it", a.Name, l.Type(), want.Type())
 	}
+
 	if l.Attrs().HardwareAddr.String() != a.HardwareAddr.String() {
 		k.note("link address of %s", a.Name)
 		if err := k.nl.LinkSetHardwareAddr(l, a.HardwareAddr); err != nil {
 			return nil, fmt.Errorf("set link address of %s: %w", a.Name, err)
 		}
 	}
+
 	if l.Attrs().MTU != a.MTU {
 		k.note("MTU of %s", a.Name)
 		if err := k.nl.LinkSetMTU(l, a.MTU); err != nil {
 			return nil, fmt.Errorf("set MTU of %s to %d: %w", a.Name, a.MTU, err)
 		}
 	}
+
 	return l, nil
 }
 
@@ -352,26 +399,31 @@ func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 		if err != nil {
 			return err
 		}
+
 		for _, a := range have {
 			p := prefixOf(a.IPNet)
 			if there[p] = true; slices.Contains(addrs, p) || f == network.IPv6 && p.Addr().IsLinkLocalUnicast() {
 				continue
 			}
+
 			k.note("address %s of %s", p, l.Attrs().Name)
 			if err := k.nl.AddrDel(l, &a); err != nil {
 				return fmt.Errorf("remove address %s of %s: %w", p, l.Attrs().Name, err)
 			}
 		}
 	}
+
 	for _, p := range addrs {
 		if there[p] {
 			continue
 		}
+
 		k.note("address %s of %s", p, l.Attrs().Name)
 		if err := k.nl.AddrReplace(l, address(p)); err != nil {
 			return fmt.Errorf("give %s the address %s: %w", l.Attrs().Name, p, err)
 		}
 	}
+
 	return nil
 }
 
@@ -395,13 +447,17 @@ func (k *Kernel) ensureUp(l netlink.Link) error {
 
 // ensureConnected sees that the host has the route to a bridge's subnet.
 func (k *Kernel) ensureConnected(l netlink.Link, addr netip.Prefix) error {
-	have, err := k.nl.RouteListFiltered(int(network.FamilyOf(addr.Addr())), &netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(addr.Masked())}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
+	have, err := k.nl.RouteListFiltered(int(network.FamilyOf(addr.Addr())), &netlink.Route{
+		LinkIndex: l.Attrs().Index,
+		Dst:       ipNet(addr.Masked()),
+	}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
 	}
 	if len(have) > 0 {
 		return nil
 	}
+
 	k.note("route %s", addr.Masked())
 	return connected(k.nl, l, addr)
 }
@@ -414,6 +470,7 @@ func (k *Kernel) removeLink(name string) error {
 	if err != nil {
 		return err
 	}
+
 	k.note("interface %s", name)
 	return k.nl.LinkDel(l)
 }
@@ -444,9 +501,11 @@ func writeJSON(path string, v any) error {
 	if err != nil {
 		return err
 	}
+
 	tmp := path + ".tmp"
 	if err := os.WriteFile(tmp, data, 0o600); err != nil {
 		return err
 	}
+
 	return os.Rename(tmp, path)
 }

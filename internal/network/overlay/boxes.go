@@ -94,8 +94,14 @@ type boxes struct {
 // loadBoxes reads what is known from before.
 func loadBoxes(cfg Config, bridge []netip.Prefix, host *space, six bool, nl *netlink.Handle, s *segments) (*boxes, error) {
 	b := &boxes{
-		cfg: cfg, host: host, six: six, nl: nl, names: dns.New(dns.Config{Log: cfg.Log}), segments: s, byID: map[string]*box{},
-		nets: local.NewBook(cfg.HostID, cfg.BridgeName, time.Now(), bridge...),
+		cfg:      cfg,
+		host:     host,
+		six:      six,
+		nl:       nl,
+		names:    dns.New(dns.Config{Log: cfg.Log}),
+		segments: s,
+		byID:     map[string]*box{},
+		nets:     local.NewBook(cfg.HostID, cfg.BridgeName, time.Now(), bridge...),
 	}
 	b.nets.Pools = cfg.Pools
 	if err := b.loadNetworks(); err != nil {
@@ -104,37 +110,45 @@ func loadBoxes(cfg Config, bridge []netip.Prefix, host *space, six bool, nl *net
 	if err := os.MkdirAll(b.dir(), 0o700); err != nil {
 		return nil, err
 	}
+
 	files, err := os.ReadDir(b.dir())
 	if err != nil {
 		return nil, err
 	}
+
 	for _, f := range files {
 		path := filepath.Join(b.dir(), f.Name())
 		if strings.HasSuffix(f.Name(), ".tmp") {
 			_ = os.Remove(path)
 			continue
 		}
+
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
+
 		x := &box{}
 		if err := json.Unmarshal(data, x); err != nil || x.ID != f.Name() || !b.resume(x) {
 			cfg.Log.Warn("a container's network cannot be read; it gets a new one when it starts again", "file", path)
 			_ = os.Remove(path)
 			continue
 		}
+
 		if now, err := json.Marshal(x); err != nil || !bytes.Equal(now, data) { // it was given other addresses
 			if err := writeJSON(path, x); err != nil {
 				return nil, err
 			}
+
 			x.moved = true
 		}
+
 		b.byID[x.ID] = x
 		for _, p := range x.Ports {
 			b.book.Add(ports.Holder{ID: x.ID, Name: x.Name}, p)
 		}
 	}
+
 	b.renew()
 	return b, nil
 }
@@ -146,19 +160,30 @@ func (b *boxes) resume(x *box) bool {
 		if !n.Within(p.Addr6).IsValid() { // the bridge's may be others than before, or none
 			p.Addr6 = netip.Addr{}
 		}
+
 		if err == nil {
 			var got local.Endpoint
-			got, err = b.nets.Join(n.ID, local.Endpoint{ID: p.ID, Container: x.ID, Name: x.Name, Addr: p.Addr, Addr6: p.Addr6, MAC: p.MAC}, macOf)
+			got, err = b.nets.Join(n.ID, local.Endpoint{
+				ID:        p.ID,
+				Container: x.ID,
+				Name:      x.Name,
+				Addr:      p.Addr,
+				Addr6:     p.Addr6,
+				MAC:       p.MAC,
+			}, macOf)
 			p.Addr6 = got.Addr6
 		}
 		if err != nil {
 			for _, p := range x.Endpoints[:i] {
 				b.nets.Leave(p.NetworkID, p.ID)
 			}
+
 			return false
 		}
+
 		p.net = n
 	}
+
 	return true
 }
 
@@ -187,8 +212,10 @@ func (p *endpoint) linkLocal() []netip.Prefix {
 		if a.Is6() {
 			bits = 64
 		}
+
 		out = append(out, netip.PrefixFrom(a, bits))
 	}
+
 	return out
 }
 
@@ -222,12 +249,24 @@ func (x *box) sandbox() *engine.Sandbox {
 
 func (p *endpoint) shown() engine.Endpoint {
 	e := engine.Endpoint{
-		ID: p.ID, NetworkID: p.NetworkID, Network: p.net.Name, Driver: p.net.Driver, Interface: p.Inside,
-		Addr: p.Addr, Bits: max(0, p.net.Within(p.Addr).Bits()), Addr6: p.Addr6, Bits6: max(0, p.net.Within(p.Addr6).Bits()), MAC: p.MAC.String(), Internal: p.net.Internal, Names: slices.Clone(p.Names), Priority: p.Priority,
+		ID:        p.ID,
+		NetworkID: p.NetworkID,
+		Network:   p.net.Name,
+		Driver:    p.net.Driver,
+		Interface: p.Inside,
+		Addr:      p.Addr,
+		Bits:      max(0, p.net.Within(p.Addr).Bits()),
+		Addr6:     p.Addr6,
+		Bits6:     max(0, p.net.Within(p.Addr6).Bits()),
+		MAC:       p.MAC.String(),
+		Internal:  p.net.Internal,
+		Names:     slices.Clone(p.Names),
+		Priority:  p.Priority,
 	}
 	if !p.net.Closed() { // as those of the swarm are: the way out is the network bridge
 		e.Gateway, e.Gateway6 = p.net.GatewayOf(p.Addr), p.net.GatewayOf(p.Addr6)
 	}
+
 	return e
 }
 
@@ -238,9 +277,11 @@ func (x *box) way(f network.Family) *endpoint {
 	if f == network.IPv6 {
 		g = s.Gateway6()
 	}
+
 	if g == nil {
 		return nil
 	}
+
 	return x.on(g.NetworkID)
 }
 
@@ -271,6 +312,7 @@ func (b *boxes) reserve(id string, a engine.Attachment) (*box, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		x.mu.Lock()
 		b.mu.Lock()
 		current := b.byID[id] == x
@@ -279,14 +321,17 @@ func (b *boxes) reserve(id string, a engine.Attachment) (*box, error) {
 			x.mu.Unlock()
 			continue
 		}
+
 		if err := b.place(x, a); err != nil {
 			x.mu.Unlock()
 			return nil, err
 		}
+
 		if err := writeJSON(b.file(id), x); err != nil {
 			x.mu.Unlock()
 			return nil, err
 		}
+
 		return x, nil
 	}
 }
@@ -297,11 +342,13 @@ func (b *boxes) find(id string) (*box, error) {
 	if b.closed {
 		return nil, errDown()
 	}
+
 	x := b.byID[id]
 	if x == nil {
 		x = &box{ID: id}
 		b.byID[id] = x
 	}
+
 	return x, nil
 }
 
@@ -311,6 +358,7 @@ func (b *boxes) place(x *box, a engine.Attachment) error {
 	if want == nil {
 		want = []engine.EndpointRequest{{Network: local.Bridge}}
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	had := x.Endpoints
@@ -324,23 +372,29 @@ func (b *boxes) place(x *box, a engine.Attachment) error {
 			if slices.ContainsFunc(now, func(p *endpoint) bool { return p.NetworkID == n.ID }) {
 				return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", a.Name, n.Name))
 			}
+
 			p := x.on(n.ID)
 			if p == nil || r.Addr.IsValid() && r.Addr != p.Addr || r.Addr6.IsValid() && r.Addr6 != p.Addr6 || r.MAC != "" && r.MAC != p.MAC.String() {
 				if p, err = b.join(x, a.Name, n, r); err != nil {
 					return err
 				}
+
 				fresh = append(fresh, p)
 			}
+
 			now = append(now, p)
 		}
+
 		return nameInterfaces(now, want)
 	}()
 	if err != nil {
 		for _, p := range fresh {
 			b.nets.Leave(p.NetworkID, p.ID)
 		}
+
 		return err
 	}
+
 	for _, p := range had {
 		if !slices.Contains(now, p) {
 			b.nets.Leave(p.NetworkID, p.ID)
@@ -351,14 +405,17 @@ func (b *boxes) place(x *box, a engine.Attachment) error {
 			}
 		}
 	}
+
 	for i, r := range want {
 		p := now[i]
 		p.Names, p.Links, p.Priority, p.Sysctls, p.LinkLocal = r.Names, r.Links, r.Priority, r.Sysctls, r.LinkLocal
 		b.nets.Rename(p.NetworkID, p.ID, a.Name)
 	}
+
 	if x.Ingress != a.Ingress {
 		b.forgetNeighbour(x)
 	}
+
 	x.Name, x.Endpoints, x.Ingress, x.Ingress6, x.Resolvers = a.Name, now, a.Ingress, b.twin(a.Ingress, netip.Addr{}), slices.Clone(a.Resolvers)
 	b.renew()
 	return nil
@@ -366,21 +423,38 @@ func (b *boxes) place(x *box, a engine.Attachment) error {
 
 // join takes a place on a network. b.mu is held.
 func (b *boxes) join(x *box, name string, n local.Network, r engine.EndpointRequest) (*endpoint, error) {
-	p := local.Endpoint{ID: newID(), Container: x.ID, Name: name, Addr: r.Addr, Addr6: r.Addr6}
+	p := local.Endpoint{
+		ID:        newID(),
+		Container: x.ID,
+		Name:      name,
+		Addr:      r.Addr,
+		Addr6:     r.Addr6,
+	}
 	if r.MAC != "" {
 		mac, err := net.ParseMAC(r.MAC)
 		if err != nil || len(mac) != 6 {
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid MAC address: %s", r.MAC))
 		}
+
 		p.MAC = apinetwork.HardwareAddr(mac)
 	}
+
 	p, err := b.nets.Join(n.ID, p, macOf)
 	if err != nil {
 		return nil, err
 	}
+
 	var random [4]byte
 	_, _ = rand.Read(random[:]) // never fails on Linux
-	return &endpoint{ID: p.ID, NetworkID: n.ID, Addr: p.Addr, Addr6: p.Addr6, MAC: p.MAC, Outside: "shoal-" + hex.EncodeToString(random[:]), net: n}, nil
+	return &endpoint{
+		ID:        p.ID,
+		NetworkID: n.ID,
+		Addr:      p.Addr,
+		Addr6:     p.Addr6,
+		MAC:       p.MAC,
+		Outside:   "shoal-" + hex.EncodeToString(random[:]),
+		net:       n,
+	}, nil
 }
 
 func (b *boxes) all() []*box {

@@ -29,6 +29,7 @@ func TestBridgeSubnetCanBeChosen(t *testing.T) {
 	if who, _, err := ask(a.space, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
 		t.Errorf("the container: %q %v", who, err)
 	}
+
 	l.must(h.k.Detach(t.Context(), a.id))
 	l.sh(a.space, "ip", "link", "del", "eth0") // which this test keeps alive by holding the namespace
 	again("without it", "10.201.0.1/24", "10.201.0.1/24")
@@ -43,6 +44,7 @@ func TestWhereTheHostIs(t *testing.T) {
 	for _, r := range []string{"0.0.0.0/1 via 198.18.77.250", "128.0.0.0/1 via 198.18.77.250", "10.0.0.0/8 via 198.18.77.250", "10.60.0.0/16 dev shoal-gw"} {
 		l.sh(h.space, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
 	}
+
 	after, err := h.k.Routed()
 	l.must(err)
 	for _, p := range before {
@@ -50,8 +52,10 @@ func TestWhereTheHostIs(t *testing.T) {
 		if i < 0 {
 			t.Fatalf("%v, before %v", after, before)
 		}
+
 		after = slices.Delete(after, i, i+1)
 	}
+
 	if len(after) != 1 || after[0].String() != "10.60.0.0/16" {
 		t.Errorf("the host is in %v by its new routes", after)
 	}
@@ -66,6 +70,7 @@ func TestAHostInTheMesh(t *testing.T) {
 	if err != nil || len(found) > 0 {
 		t.Fatal(found, err)
 	}
+
 	l.sh(h.space, "ip", "addr", "add", "10.77.0.129/25", "dev", "lo")
 	found, err = h.k.Check(t.Context())
 	if err != nil || len(found) != 1 || !strings.HasPrefix(found[0].What, "the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {

@@ -36,6 +36,7 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 		}
 		defer c.Close()
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
 	var mu sync.Mutex
@@ -54,6 +55,7 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 			}
 		})
 	}
+
 	count := func() int { mu.Lock(); defer mu.Unlock(); return served }
 	after := func(n int) { l.eventually("load goes on", func() bool { return count() >= n || ctx.Err() != nil }) }
 	after(50)
@@ -61,6 +63,7 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 		l.apply(pub{"tcp", 8080, l.boxes[1:]})
 		l.apply(pub{"tcp", 8080, l.boxes})
 	}
+
 	l.apply(pub{"tcp", 8080, l.boxes[1:]})
 	after(count() + 20) // connections that were on their way have arrived
 	before := l.boxes[0].accepted.Load()
@@ -70,6 +73,7 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 	if n := l.boxes[0].accepted.Load() - before; n != 0 {
 		t.Errorf("the removed backend got %d of the new connections", n)
 	}
+
 	for _, c := range kept {
 		if id, seen, err := c.ask(); err != nil || id != "c1" || seen.String() != clientAddr {
 			t.Errorf("established connection: %s %s %v", id, seen, err)
@@ -93,12 +97,14 @@ func TestUDPFlowsMoveWhenTheirBackendGoes(t *testing.T) {
 				t.Fatalf("a flow moves by itself: %s, then %s, %v", first, id, err)
 			}
 		}
+
 		rest := slices.DeleteFunc(slices.Clone(l.boxes), func(b *labBox) bool { return b.id == first })
 		l.apply(pub{"udp", 8080, rest})
 		id, _, err := c.ask()
 		if err != nil || id == first {
 			t.Errorf("%s: still answered by %s: %v", from.to, id, err)
 		}
+
 		other := id
 		l.apply(pub{"udp", 8080, l.boxes}) // a backend that comes takes no flow from others
 		if id, _, err := c.ask(); err != nil || id != other {
@@ -115,6 +121,7 @@ func TestUDPFlowFromBeforeThePortWasPublished(t *testing.T) {
 	for range 3 {
 		_, _, _ = c.ask() // refused by the host, and yet a flow of conntrack's
 	}
+
 	l.apply(pub{"udp", 7000, l.boxes[:1]})
 	if id, _, err := c.ask(); err != nil || id != "c1" {
 		t.Errorf("%s %v", id, err)
@@ -131,19 +138,23 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("Apply of the same state: %s", d)
 	}
+
 	l.must(h.k.Repair(t.Context()))
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" || len(h.k.did) > 0 {
 		t.Errorf("Repair of what is right: %v %s", h.k.did, d)
 	}
+
 	// Somebody else's change of the rulesets makes ours be looked at, and left alone.
 	l.sh(h.space, "nft", "add table ip other")
 	l.must(h.k.Repair(t.Context()))
 	if len(h.k.did) > 0 {
 		t.Errorf("Repair after a change of others: %v", h.k.did)
 	}
+
 	if _, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.boxes[0].ingress}); err != nil {
 		t.Error(err)
 	}
+
 	l.sh(h.space, "nft", "delete table ip other")
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("Attach of what is attached: %s", d)
@@ -174,9 +185,11 @@ func TestDriftIsRepaired(t *testing.T) {
 				}
 			}
 		}
+
 		if _, _, err := ask(h.space, "tcp", "", "127.0.0.1:8082"); err != nil {
 			return fmt.Errorf("loopback: %w", err)
 		}
+
 		_, _, err := ask(l.boxes[0].space, "tcp", "", h.addr+":8082")
 		return err
 	}
@@ -210,10 +223,12 @@ func normal(dump string) string {
 	} {
 		dump = regexp.MustCompile(re.find).ReplaceAllString(dump, re.put)
 	}
+
 	lines := strings.Split(dump, "\n")
 	for i := range lines {
 		lines[i] = strings.Join(strings.Fields(lines[i]), " ")
 	}
+
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
 }
@@ -230,33 +245,46 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 		for i := 2; i < 6; i++ {
 			if r.IntN(3) > 0 {
 				ing.Nodes = append(ing.Nodes, network.Node{
-					ID: fmt.Sprintf("n%d", i), Index: uint16(i + r.IntN(2)*10), Underlay: netip.AddrFrom4([4]byte{198, 18, 77, byte(i + r.IntN(2)*10)}), Addr: netip.AddrFrom4([4]byte{10, 77, 0, byte(i + r.IntN(2)*100)}), Six: r.IntN(4) > 0,
+					ID:       fmt.Sprintf("n%d", i),
+					Index:    uint16(i + r.IntN(2)*10),
+					Underlay: netip.AddrFrom4([4]byte{198, 18, 77, byte(i + r.IntN(2)*10)}),
+					Addr:     netip.AddrFrom4([4]byte{10, 77, 0, byte(i + r.IntN(2)*100)}),
+					Six:      r.IntN(4) > 0,
 				})
 			}
 		}
+
 		for i := 20; i < 40; i++ {
 			if r.IntN(3) > 0 {
-				ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: netip.AddrFrom4([4]byte{10, 77, 0, byte(i)}), NodeID: fmt.Sprintf("n%d", 1+r.IntN(5))})
+				ing.Endpoints = append(ing.Endpoints, network.Endpoint{
+					Addr:   netip.AddrFrom4([4]byte{10, 77, 0, byte(i)}),
+					NodeID: fmt.Sprintf("n%d", 1+r.IntN(5)),
+				})
 			}
 		}
+
 		for _, proto := range []string{"sctp", "tcp", "udp"} {
 			for p := range 4 {
 				if r.IntN(4) == 0 {
 					continue
 				}
+
 				q := network.Port{Protocol: proto, Published: uint16(8080 + p)}
 				if r.IntN(3) == 0 {
 					q.Publishing = &cluster.Publishing{Sticky: r.IntN(4) == 0, Masquerade: r.IntN(2) == 0}
 					q.Publishing.At = [][]netip.Prefix{nil, {netip.MustParsePrefix("198.18.77.0/25"), netip.MustParsePrefix("203.0.113.7/32")}, {netip.MustParsePrefix("2001:db8::/32")}}[r.IntN(3)]
 				}
+
 				for _, e := range ing.Endpoints {
 					if r.IntN(4) == 0 {
 						q.Backends = append(q.Backends, network.Backend{Addr: e.Addr, Port: uint16(80 + r.IntN(2))})
 					}
 				}
+
 				ing.Ports = append(ing.Ports, q)
 			}
 		}
+
 		return d
 	}
 	// The two ways differ in how nft prints the numbers of a pick, which are 0 to N-1 in either byte order.
@@ -275,11 +303,13 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 		if step%5 != 0 {
 			continue
 		}
+
 		got := dump()
 		l.must(h.k.Repair(t.Context()))
 		if len(h.k.did) > 0 {
 			t.Fatalf("step %d: a full comparison finds %v", step, h.k.did)
 		}
+
 		h.k.table.Forget()
 		l.must(h.k.Repair(t.Context()))
 		if diff := cmp.Diff(dump(), got); diff != "" {
@@ -302,6 +332,7 @@ func TestRestart(t *testing.T) {
 		l.must(err)
 		open = append(open, c)
 	}
+
 	check := func(when string) {
 		t.Helper()
 		for i, c := range open {
@@ -309,6 +340,7 @@ func TestRestart(t *testing.T) {
 				t.Errorf("%s: connection %d: %s %v", when, i, seen, err)
 			}
 		}
+
 		if _, _, err := ask(l.client, "tcp", "", h.addr+":8082"); err != nil {
 			t.Errorf("%s: new connection: %v", when, err)
 		}
@@ -321,15 +353,18 @@ func TestRestart(t *testing.T) {
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("Open changed something: %s", d)
 	}
+
 	sb, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.boxes[0].ingress})
 	if err != nil || sb.Endpoints[0].Addr != l.boxes[0].addr {
 		t.Errorf("the container's address was %s and is %s: %v", l.boxes[0].addr, sb.Endpoints[0].Addr, err)
 	}
+
 	l.must(h.k.Apply(t.Context(), l.desired(h, pubs...)))
 	check("after the first Apply")
 	if d := cmp.Diff(normal(before), normal(l.dumpHost(h))); d != "" {
 		t.Errorf("the first Apply changed something: %s", d)
 	}
+
 	other, err := h.k.Attach(t.Context(), "new", engine.Attachment{})
 	if err != nil || other.Endpoints[0].Addr == sb.Endpoints[0].Addr {
 		t.Errorf("a new container's address is %s: %v", other.Endpoints[0].Addr, err)
@@ -353,23 +388,28 @@ func TestDownLeavesNothing(t *testing.T) {
 	if _, _, err := ask(l.client, "tcp", "", h.addr+":8080"); err != nil {
 		t.Fatal(err)
 	}
+
 	if !strings.Contains(l.sh(h.space, "nft", "list", "ruleset"), "docker-like") {
 		t.Error("the other table is gone")
 	}
+
 	// Leaving the swarm keeps containers as they are.
 	l.must(h.k.Apply(t.Context(), network.Desired{Self: h.id}))
 	if s := l.dumpHost(h); strings.Contains(s, "shoal-vx:") || strings.Contains(s, "10.77.0.11 dev shoal-gw scope") || !strings.Contains(s, "shoal-gw:") {
 		t.Errorf("after leaving: %s", s)
 	}
+
 	l.must(h.k.Down(t.Context()))
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("left behind: %s", d)
 	}
+
 	for _, dir := range []string{h.cfg.NetnsDir, h.cfg.StateDir} {
 		if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 			t.Errorf("left behind in %s: %v %v", dir, files, err)
 		}
 	}
+
 	if _, err := h.k.Attach(t.Context(), "late", engine.Attachment{}); err == nil {
 		t.Error("Attach after Down succeeds")
 	}
@@ -387,6 +427,7 @@ func TestSubnetAvoidsTheHosts(t *testing.T) {
 	if want := netip.MustParsePrefix("172.20.0.0/16"); !want.Contains(box.addr) {
 		t.Errorf("address %s, want one of %s", box.addr, want)
 	}
+
 	l.sh(h.space, "ip", "addr", "del", "172.19.0.1/30", "dev", "eth0")
 	l.must(h.k.Close())
 	l.open(h)
@@ -409,6 +450,7 @@ func TestNodeOfAnotherFamilyIsSaidAndTheRestWorks(t *testing.T) {
 	if err := l.hosts[0].k.Apply(t.Context(), d); err == nil || !strings.Contains(err.Error(), "no tunnel leads from 198.18.77.1 to 2001:db8::3, the address of node n3") {
 		t.Error(err)
 	}
+
 	for range 8 {
 		if id, _, err := ask(l.client, "tcp", "", l.hosts[0].addr+":8080"); err != nil || id == "c3" {
 			t.Errorf("%s %v", id, err)
@@ -424,6 +466,7 @@ func TestAttachAndDetach(t *testing.T) {
 			t.Errorf("container ID %q is taken", id)
 		}
 	}
+
 	l.must(k.Detach(t.Context(), "never attached"))
 	seen := map[netip.Addr]bool{}
 	for i := range 20 { // an address rests before it is used again
@@ -432,10 +475,12 @@ func TestAttachAndDetach(t *testing.T) {
 		if seen[sb.Endpoints[0].Addr] {
 			t.Errorf("round %d: %s again", i, sb.Endpoints[0].Addr)
 		}
+
 		seen[sb.Endpoints[0].Addr] = true
 		l.must(k.Detach(t.Context(), "c"))
 		l.must(k.Detach(t.Context(), "c"))
 	}
+
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	at := map[netip.Addr]string{}
@@ -448,15 +493,18 @@ func TestAttachAndDetach(t *testing.T) {
 			if other, taken := at[sb.Endpoints[0].Addr]; err != nil || taken && other != id {
 				t.Errorf("%s and %s have %s: %v", id, other, sb.Endpoints[0].Addr, err)
 			}
+
 			at[sb.Endpoints[0].Addr] = id
 		})
 	}
+
 	wg.Wait()
 	// Another address on the mesh replaces the first.
 	for _, a := range []string{"10.77.0.50", "10.77.0.51"} {
 		_, err := k.Attach(t.Context(), "p0", engine.Attachment{Ingress: netip.MustParseAddr(a)})
 		l.must(err)
 	}
+
 	x := k.boxes.byID["p0"]
 	s, err := openSpace(k.boxes.netnsOf(x))
 	l.must(err)
@@ -465,9 +513,11 @@ func TestAttachAndDetach(t *testing.T) {
 	if strings.Contains(out, "10.77.0.50") || !strings.Contains(out, "10.77.0.51/32") {
 		t.Error(out)
 	}
+
 	for i := range 12 {
 		l.must(k.Detach(t.Context(), fmt.Sprintf("p%d", i)))
 	}
+
 	l.eventually("interfaces are gone", func() bool { return !strings.Contains(l.sh(l.hosts[0].space, "ip", "link"), "master shoal-gw") })
 }
 

@@ -16,18 +16,22 @@ func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 			}
 		}
 	}
+
 	for i, h := range l.hosts {
 		got, err := h.k.Connections()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := uint64(0)
 		if i == 0 {
 			want = 6
 		}
+
 		if n := got[l.boxes[0].ingress]; n != want || len(got) > 1 {
 			t.Errorf("%s: %v, want %d", h.id, got, want)
 		}
+
 		l.sh(h.space, "nft", "add table ip other") // so that ours is looked at
 		l.must(h.k.Repair(t.Context()))
 		if len(h.k.did) > 0 {

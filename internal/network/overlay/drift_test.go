@@ -31,7 +31,13 @@ func TestDrift(t *testing.T) {
 		l.change(id, func(o *network.Overlay) {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: ip(addr), NodeID: h.id})
 		})
-		return l.runOn(h, name, engine.Attachment{Ingress: ip(ingress), Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: ip(addr)}}})
+		return l.runOn(h, name, engine.Attachment{
+			Ingress: ip(ingress),
+			Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+				Network: id,
+				Addr:    ip(addr),
+			}},
+		})
 	}
 	h := l.hosts[0]
 	boxes := []*labBox{join(h, "c1", "10.1.1.11", "10.77.0.11"), join(h, "c2", "10.1.1.12", "10.77.0.12"), join(l.hosts[1], "c3", "10.1.1.13", "10.77.0.13")}
@@ -44,6 +50,7 @@ func TestDrift(t *testing.T) {
 		d.Ingress = l.desired(h, pub{"tcp", 8080, boxes[2:]}).Ingress
 		l.must(h.k.Apply(t.Context(), d))
 	}
+
 	inner, err := openSpace(h.k.segmentPath(id))
 	l.must(err)
 	defer inner.close()
@@ -56,6 +63,7 @@ func TestDrift(t *testing.T) {
 		} {
 			b.WriteString(passing.ReplaceAllString(itself.ReplaceAllString(l.sh(spaces[where], argv...), ""), ""))
 		}
+
 		return b.String()
 	}
 	works := func(when string) {
@@ -66,10 +74,12 @@ func TestDrift(t *testing.T) {
 					t.Errorf("%s: %s asks %s: %q %v", when, b.id, to, who, err)
 				}
 			}
+
 			if got := resolve(b.space, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.2" {
 				t.Errorf("%s: %s asks for a name: %s", when, b.id, got)
 			}
 		}
+
 		if who, seen, err := ask(l.client, "tcp", "", h.addr+":8080"); who != "c3" || seen.String() != clientAddr {
 			t.Errorf("%s: a client asks: %q %v %v", when, who, seen, err)
 		}
@@ -128,15 +138,18 @@ func TestDrift(t *testing.T) {
 		for where := range spaces {
 			before[where] = dump(where)
 		}
+
 		damage := strings.ReplaceAll(c.damage, "$SUBNET", h.k.subnet.String())
 		l.sh(spaces[c.where], strings.Fields(damage)...)
 		if dump(c.where) == before[c.where] {
 			t.Fatalf("%s in %s changes nothing", damage, c.where)
 		}
+
 		l.must(h.k.Repair(t.Context()))
 		if len(h.k.did) == 0 {
 			t.Errorf("%s in %s: nothing was found", damage, c.where)
 		}
+
 		for where := range spaces {
 			diff := ""
 			same := func() bool {
@@ -144,6 +157,7 @@ func TestDrift(t *testing.T) {
 				if where == c.where || where == c.also {
 					was, is = unstable.ReplaceAllString(was, ""), unstable.ReplaceAllString(is, "")
 				}
+
 				diff = cmp.Diff(slices.Sorted(strings.Lines(was)), slices.Sorted(strings.Lines(is)))
 				return diff == ""
 			}
@@ -151,10 +165,12 @@ func TestDrift(t *testing.T) {
 				t.Errorf("%s in %s changes %s:\n%s", damage, c.where, where, diff)
 			}
 		}
+
 		l.must(h.k.Repair(t.Context()))
 		if len(h.k.did) > 0 {
 			t.Errorf("%s in %s: repaired twice: %v", damage, c.where, h.k.did)
 		}
+
 		works("after " + damage + " in " + c.where)
 		if t.Failed() {
 			t.FailNow()
@@ -173,10 +189,12 @@ func TestDriftOfOneself(t *testing.T) {
 	} {
 		l.sh(boxes[0].space, strings.Fields(own)...)
 	}
+
 	l.must(k.Repair(t.Context()))
 	if len(k.did) > 0 {
 		t.Errorf("repaired: %v", k.did)
 	}
+
 	out := l.sh(boxes[0].space, "ip", "route") + l.sh(boxes[0].space, "ip", "addr") + l.sh(boxes[0].space, "nft", "list", "ruleset")
 	for _, own := range []string{"10.99.0.1/24", "10.98.0.0/16", "table ip mine", "default via 10.1.1.12"} {
 		if !strings.Contains(out, own) {

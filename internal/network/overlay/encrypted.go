@@ -87,9 +87,11 @@ func (k *Kernel) Seal() (network.Seal, error) {
 	case now.up || isSpace(k.cipher.path): // also from before a restart: then the port is its own
 		return s, nil
 	}
+
 	if err := k.mayEncrypt(); err != nil {
 		return s, err
 	}
+
 	return s, k.host.in(func() error { return free(s.Port) })
 }
 
@@ -101,6 +103,7 @@ func (k *Kernel) mayEncrypt() error {
 	if _, err := os.Stat("/sys/module/wireguard"); err == nil {
 		return nil
 	}
+
 	_, device := os.Stat("/dev/net/tun")
 	_, program := os.Stat(k.cfg.Encrypter)
 	if device == nil && program == nil {
@@ -109,6 +112,7 @@ func (k *Kernel) mayEncrypt() error {
 	if k.cipher.inKernel() {
 		return nil
 	}
+
 	return fmt.Errorf("the kernel has no WireGuard, and in user space it does not work: %w", cmp.Or(program, device))
 }
 
@@ -130,12 +134,14 @@ func (k *Kernel) freed(ctx context.Context, port uint16) (err error) {
 		if err = k.host.in(func() error { return free(port) }); err == nil {
 			return nil
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+
 	return err
 }
 
@@ -147,11 +153,13 @@ func (k *Kernel) encrypted() map[string][]network.Peer {
 			all[network.MeshNetwork] = append(all[network.MeshNetwork], n.Peer())
 		}
 	}
+
 	for _, o := range k.want.Overlays {
 		if o.Encrypted {
 			all[o.ID] = o.Peers
 		}
 	}
+
 	return all
 }
 
@@ -175,22 +183,27 @@ func (k *Kernel) applyCipher(ctx context.Context, check bool) error {
 		k.sealed = nil
 		return nil
 	}
+
 	if !check && slices.Equal(c.have, peers) {
 		return nil
 	}
+
 	c.have = nil
 	err := k.ensureCipher(ctx, peers)
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return err // newer records are there: it says nothing about the host
 	}
+
 	if k.sealed = err; err == nil {
 		c.have = peers
 		c.now.Store(&cipherState{up: true})
 		return nil
 	}
+
 	if was := c.now.Load().failed; was == nil || was.Error() != err.Error() {
 		k.cfg.Log.Error("encrypted networks do not work on this host", "error", err)
 	}
+
 	c.now.Store(&cipherState{failed: err, when: time.Now()})
 	return nil
 }
@@ -200,38 +213,50 @@ func (k *Kernel) ensureCipher(ctx context.Context, peers []network.Peer) error {
 	if i < 0 {
 		return errors.New("the swarm does not know this host's key yet")
 	}
+
 	self, c := peers[i], &k.cipher
 	want := wireguard.Settings{Port: self.Seal.Port}
 	var known bool
 	if want.Private, known = c.keys.Private(self.Seal.Key); !known {
 		return errors.New("the swarm knows a key of this host that it does not have any more: it is being told the new one")
 	}
+
 	for _, p := range peers {
 		if p.NodeID != self.NodeID {
-			want.Peers = append(want.Peers, wireguard.Peer{Public: p.Seal.Key, Endpoint: netip.AddrPortFrom(p.Underlay, p.Seal.Port), Addr: sealedAddr(p)})
+			want.Peers = append(want.Peers, wireguard.Peer{
+				Public:   p.Seal.Key,
+				Endpoint: netip.AddrPortFrom(p.Underlay, p.Seal.Port),
+				Addr:     sealedAddr(p),
+			})
 		}
 	}
+
 	if err := k.openCipher(); err != nil {
 		return err
 	}
+
 	l, err := k.ensureWireGuard(ctx, want.Port)
 	if err != nil {
 		return err
 	}
+
 	w, err := k.wayOf(true, self)
 	if err != nil {
 		return err
 	}
+
 	if mtu := w.mtu + overhead.VXLAN; l.Attrs().MTU != mtu {
 		k.note("MTU of %s", c.link.Name)
 		if err := c.nl.LinkSetMTU(l, mtu); err != nil {
 			return fmt.Errorf("MTU of %s: %w", c.link.Name, err)
 		}
 	}
+
 	addr := netip.PrefixFrom(sealedAddr(self), cipherSubnet.Bits())
 	if err := k.ensureSealedAddr(l, addr); err != nil {
 		return fmt.Errorf("address of %s: %w", c.link.Name, err)
 	}
+
 	var changed []string
 	err = c.space.in(func() (err error) {
 		changed, err = c.link.Apply(ctx, want)
@@ -240,28 +265,36 @@ func (k *Kernel) ensureCipher(ctx context.Context, peers []network.Peer) error {
 	for _, what := range changed {
 		k.note("WireGuard's %s", what)
 	}
+
 	if len(changed) > 0 {
 		select {
 		case c.changed <- struct{}{}:
 		default: // it is known already
 		}
 	}
+
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return errors.Join(err, c.link.Stop()) // a program that hangs; the next look starts another
 	}
 	if err != nil {
 		return err
 	}
+
 	if l.Attrs().Flags&net.FlagUp == 0 {
 		k.note("state of %s", c.link.Name)
 		if err := c.nl.LinkSetUp(l); err != nil {
 			return err
 		}
 	}
-	ways, err := c.nl.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(cipherSubnet)}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
+
+	ways, err := c.nl.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{
+		LinkIndex: l.Attrs().Index,
+		Dst:       ipNet(cipherSubnet),
+	}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
 	if err != nil || len(ways) > 0 {
 		return err
 	}
+
 	k.note("route %s by %s", cipherSubnet, c.link.Name)
 	return connected(c.nl, l, addr)
 }
@@ -276,11 +309,13 @@ func (k *Kernel) greet(ctx context.Context) {
 				return
 			}
 		}
+
 		select {
 		case <-time.After(greetAgain):
 		case <-ctx.Done():
 			return
 		}
+
 		k.mu.Lock()
 		waiting = false
 		if s := k.cipher.space; s != nil {
@@ -303,12 +338,14 @@ func (k *Kernel) ensureSealedAddr(l netlink.Link, addr netip.Prefix) error {
 	if err != nil || len(have) == 1 && prefixOf(have[0].IPNet) == addr {
 		return err
 	}
+
 	k.note("address of %s", l.Attrs().Name)
 	for _, a := range have {
 		if err := nl.AddrDel(l, &a); err != nil {
 			return err
 		}
 	}
+
 	return nl.AddrReplace(l, &netlink.Addr{IPNet: ipNet(addr)})
 }
 
@@ -325,6 +362,7 @@ func (k *Kernel) openCipher() error {
 	if c.space != nil && isSpace(c.path) {
 		return nil
 	}
+
 	k.closeCipher()
 	if !isSpace(c.path) {
 		k.note("namespace of encrypted networks")
@@ -332,6 +370,7 @@ func (k *Kernel) openCipher() error {
 			return err
 		}
 	}
+
 	s, err := openSpace(c.path)
 	if err != nil {
 		return err
@@ -339,6 +378,7 @@ func (k *Kernel) openCipher() error {
 	if c.nl, err = netlink.NewHandleAt(s.ns, unix.NETLINK_ROUTE); err != nil {
 		return errors.Join(err, s.close())
 	}
+
 	c.space = s
 	return nil
 }
@@ -350,9 +390,11 @@ func (k *Kernel) ensureWireGuard(ctx context.Context, port uint16) (netlink.Link
 	if err == nil && (l.Type() == "wireguard" || c.link.Serves()) {
 		return l, nil
 	}
+
 	if err == nil {
 		err = c.nl.LinkDel(l)
 	}
+
 	if err != nil && !isNotFound(err) {
 		return nil, err
 	}
@@ -362,6 +404,7 @@ func (k *Kernel) ensureWireGuard(ctx context.Context, port uint16) (netlink.Link
 	if err := k.freed(ctx, port); err != nil {
 		return nil, err
 	}
+
 	k.note("WireGuard interface %s", c.link.Name)
 	// Its packets are sent and received where it is made.
 	dev := &netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: c.link.Name, TxQLen: -1}}
@@ -382,6 +425,7 @@ func (k *Kernel) ensureWireGuard(ctx context.Context, port uint16) (netlink.Link
 	default:
 		return nil, fmt.Errorf("make the WireGuard interface %s: %w", c.link.Name, err)
 	}
+
 	return c.nl.LinkByName(c.link.Name)
 }
 
@@ -394,17 +438,21 @@ func (k *Kernel) dropCipher() error {
 	if err := k.openCipher(); err != nil {
 		return err
 	}
+
 	l, err := c.nl.LinkByName(c.link.Name)
 	if err == nil {
 		err = c.nl.LinkDel(l)
 	}
+
 	if err != nil && !isNotFound(err) {
 		return err
 	}
+
 	k.closeCipher()
 	if c.now.Load().up {
 		c.now.Store(&cipherState{})
 	}
+
 	return dropSpace(c.path)
 }
 
@@ -432,11 +480,14 @@ func (k *Kernel) wayOf(encrypted bool, self network.Peer) (w way, err error) {
 		if w.mtu, w.local, err = k.underlay(self.Underlay); err != nil {
 			return w, err
 		}
+
 		k.ways[self.Underlay] = w
 	}
+
 	if encrypted {
 		w.nl, w.local = k.cipher.nl, sealedAddr(self).AsSlice()
 	}
+
 	w.mtu -= overhead.Of(self.Underlay, encrypted)
 	return w, nil
 }
@@ -455,14 +506,17 @@ func (k *Kernel) unheard(ctx context.Context) (out []network.Finding) {
 	if k.want == nil || len(k.partners()) == 0 {
 		return nil
 	}
+
 	all := k.encrypted()
 	networks := slices.Sorted(maps.Keys(all))
 	if k.sealed != nil {
 		for _, id := range networks {
 			out = append(out, network.Finding{Network: id, What: fmt.Sprintf("the node cannot encrypt: %v", k.sealed)})
 		}
+
 		return out
 	}
+
 	var silent []string
 	err := c.space.in(func() (err error) {
 		silent, err = c.link.Silent(ctx)
@@ -471,13 +525,19 @@ func (k *Kernel) unheard(ctx context.Context) (out []network.Finding) {
 	if err != nil {
 		return []network.Finding{{What: "WireGuard: " + err.Error()}}
 	}
+
 	for _, id := range networks {
 		for _, p := range all[id] {
 			if slices.Contains(silent, p.Seal.Key) {
-				out = append(out, network.Finding{Network: id, Node: p.NodeID, What: fmt.Sprintf("node %s at %s does not answer: is %d/udp open between the nodes?", p.NodeID, p.Underlay, p.Seal.Port)})
+				out = append(out, network.Finding{
+					Network: id,
+					Node:    p.NodeID,
+					What:    fmt.Sprintf("node %s at %s does not answer: is %d/udp open between the nodes?", p.NodeID, p.Underlay, p.Seal.Port),
+				})
 			}
 		}
 	}
+
 	return out
 }
 

@@ -26,6 +26,7 @@ func (l *lab) remake(sealed bool) {
 			l.t.Errorf("without a mesh, %s goes on encrypting", h.id)
 		}
 	}
+
 	l.sealed = sealed
 	l.applySame()
 }
@@ -37,9 +38,11 @@ func (l *lab) applySame() {
 	for i, b := range l.boxes {
 		pubs = append(pubs, pub{"tcp", uint16(8081 + i), []*labBox{b}})
 	}
+
 	for i, b := range l.boxes {
 		pubs = append(pubs, pub{"udp", uint16(8081 + i), []*labBox{b}})
 	}
+
 	l.apply(pubs...)
 }
 
@@ -69,6 +72,7 @@ func TestEncryptedMesh(t *testing.T) {
 	for _, proto := range []string{"tcp", "udp"} {
 		testEveryWay(t, l, proto)
 	}
+
 	l.agree("at first")
 
 	lasting, err := dial(l.client, "tcp", "", through)
@@ -86,6 +90,7 @@ func TestEncryptedMesh(t *testing.T) {
 		for _, h := range who {
 			l.must(h.k.RenewKey())
 		}
+
 		goesOn("before others know the new key")
 		l.applySame()
 		goesOn("with new keys")
@@ -94,6 +99,7 @@ func TestEncryptedMesh(t *testing.T) {
 				t.Errorf("%s has another key: %v", n.ID, got)
 			}
 		}
+
 		l.agree("with new keys")
 	}
 
@@ -104,6 +110,7 @@ func TestEncryptedMesh(t *testing.T) {
 	if _, err := h.k.Seal(); err != nil {
 		t.Errorf("right after its restart the host says that it cannot encrypt: %v", err)
 	}
+
 	l.applySame()
 	goesOn("after its restart")
 	l.agree("after its restart")
@@ -116,14 +123,18 @@ func TestEncryptedMesh(t *testing.T) {
 		for cmd := range strings.SplitSeq(damage, ";") {
 			l.sh(h.space, strings.Fields(cmd)...)
 		}
+
 		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
+
 		if err := l.tell(l.client, through, "said in secret"); err != nil {
 			t.Errorf("after %s: %v", damage, err)
 		}
+
 		l.agree("after " + damage)
 	}
+
 	l.must(h.k.cipher.link.Stop())
 	l.must(dropSpace(h.k.cipher.path))
 	l.eventually("in a new namespace it passes again", func() bool {
@@ -159,10 +170,12 @@ func TestMeshCannotEncrypt(t *testing.T) {
 	if _, _, err := ask(l.client, "tcp", "", h.addr+":8082"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("another node's task: %v", err)
 	}
+
 	const words = "the node cannot encrypt: port 7946/udp is in use by process "
 	if found, err := h.k.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork || !strings.HasPrefix(found[0].What, words) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
+
 	l.must(taken.Close())
 	l.must(h.k.Repair(context.WithoutCancel(t.Context())))
 	check("with encryption")
@@ -184,11 +197,13 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 		l.late(h, slow, 7946)
 		running.Go(func() { _ = h.k.Run(ctx) })
 	}
+
 	renew := func(who ...*labHost) {
 		t.Helper()
 		for _, h := range who {
 			l.must(h.k.RenewKey())
 		}
+
 		var all sync.WaitGroup
 		for _, h := range l.hosts {
 			d := l.desired(h)
@@ -197,12 +212,14 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 					d.Ingress.Nodes[i].Seal.Port = slow
 				}
 			}
+
 			all.Go(func() {
 				if err := h.k.Apply(ctx, d); err != nil {
 					t.Error(err)
 				}
 			})
 		}
+
 		all.Wait()
 	}
 	c, err := dial(l.client, "tcp", "", l.hosts[0].addr+":8082")
@@ -226,6 +243,7 @@ func (l *lab) late(h *labHost, port, to int) {
 		if err != nil {
 			return nil, err
 		}
+
 		l.t.Cleanup(func() { _ = c.Close() })
 		return c.(*net.UDPConn), nil
 	}
@@ -236,6 +254,7 @@ func (l *lab) late(h *labHost, port, to int) {
 			if err != nil {
 				return
 			}
+
 			by, at := to(who)
 			p := bytes.Clone(buf[:n])
 			time.AfterFunc(30*time.Millisecond, func() { _, _ = by.WriteToUDPAddrPort(p, at) })
@@ -253,9 +272,11 @@ func (l *lab) late(h *labHost, port, to int) {
 				l.t.Error(err)
 				return front, who
 			}
+
 			backs[who] = back
 			go pass(back, func(netip.AddrPort) (*net.UDPConn, netip.AddrPort) { return front, who })
 		}
+
 		return back, inner
 	})
 }

@@ -74,6 +74,7 @@ func (l *lab) tap() *tap {
 			if err != nil {
 				return
 			}
+
 			w.mu.Lock()
 			w.packets = append(w.packets, bytes.Clone(buf[:n]))
 			w.mu.Unlock()
@@ -93,6 +94,7 @@ func (w *tap) saw(text string) (n int) {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -103,10 +105,12 @@ func (l *lab) tell(from *space, to, text string) error {
 		return err
 	}
 	defer c.Close()
+
 	_ = c.SetDeadline(time.Now().Add(patience))
 	if _, err := fmt.Fprintln(c, text); err != nil {
 		return err
 	}
+
 	_, _, err = c.answer()
 	return err
 }
@@ -146,11 +150,13 @@ func TestEncrypted(t *testing.T) {
 			t.Errorf("while the daemon is away: %q %v", got, err)
 		}
 	}
+
 	l.open(h)
 	l.applyAll()
 	if got, _, err := lasting.ask(); got != "b" {
 		t.Errorf("after its restart: %q %v", got, err)
 	}
+
 	agree()
 
 	// Hosts get another key, one alone or both at once, and go over to it when they hear of it.
@@ -159,6 +165,7 @@ func TestEncrypted(t *testing.T) {
 		for _, h := range who {
 			l.must(h.k.RenewKey())
 		}
+
 		agree()
 		l.change(secret, func(*network.Overlay) {})
 		changed := 0
@@ -167,9 +174,11 @@ func TestEncrypted(t *testing.T) {
 				changed++
 			}
 		}
+
 		if got, _, err := lasting.ask(); got != "b" || changed != len(who) {
 			t.Errorf("after a change of %d keys: %q %v", changed, got, err)
 		}
+
 		agree()
 	}
 
@@ -184,9 +193,11 @@ func TestEncrypted(t *testing.T) {
 		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
+
 		l.eventually("after "+damage+" it passes again", func() bool { return l.tell(a.space, "10.1.1.12:80", "said in secret") == nil })
 		agree()
 	}
+
 	l.must(dropSpace(h.k.cipher.path))
 	l.must(h.k.Repair(t.Context()))
 	l.eventually("in a new namespace it passes again", func() bool {
@@ -220,21 +231,25 @@ func TestCannotEncrypt(t *testing.T) {
 	if err == nil || !strings.HasPrefix(err.Error(), words) {
 		t.Errorf("the port is taken: %v", err)
 	}
+
 	at := netip.MustParseAddr("10.1.1.11")
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = []network.Endpoint{{Addr: at, NodeID: h.id}} })
 	ask := engine.Attachment{Networks: []engine.EndpointRequest{{Network: secret, Addr: at}}}
 	if _, err := h.k.Attach(t.Context(), "a", ask); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the network is encrypted, which does not work on this node: "+words) {
 		t.Errorf("a container on the network: %v", err)
 	}
+
 	if found, err := h.k.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != secret || !strings.HasPrefix(found[0].What, "the node cannot encrypt: "+words) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
+
 	l.runIn(h, "b", open, "10.1.2.11")
 	l.must(taken.Close())
 	l.must(h.k.Repair(t.Context()))
 	if _, err := h.k.Seal(); err != nil {
 		t.Errorf("the port is free: %v", err)
 	}
+
 	if _, err := h.k.Attach(t.Context(), "a", ask); err != nil {
 		t.Error(err)
 	}
@@ -245,6 +260,7 @@ func TestCannotEncrypt(t *testing.T) {
 	if _, err := os.Stat("/sys/module/wireguard"); err == nil {
 		t.Skip("this kernel needs no program")
 	}
+
 	if _, err := h.k.Seal(); err == nil || err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
 		t.Errorf("the program is missing: %v", err)
 	}

@@ -26,12 +26,14 @@ func (g *segment) answer6(mtu int) error {
 	if mtu < least {
 		return fmt.Errorf("IPv6 needs an MTU of %d, and a tunnel from this host has %d: make the network without IPv6, or raise the MTU of the host's interface", least, mtu)
 	}
+
 	return (&space{g.ns}).in(func() error {
 		for _, s := range [][2]string{{"addr_gen_mode", "1"}, {"disable_ipv6", "0"}} {
 			if _, err := setSysctl("net/ipv6/conf/"+segmentTunnel+"/"+s[0], s[1]); err != nil {
 				return fmt.Errorf("IPv6 of the tunnel: %w", err)
 			}
 		}
+
 		return nil
 	})
 }
@@ -42,17 +44,20 @@ func remote(o *network.Overlay, self string) map[netip.Addr]far {
 	for _, p := range o.Peers {
 		at[p.NodeID] = end(o.Encrypted, p)
 	}
+
 	out := make(map[netip.Addr]far, len(o.Endpoints))
 	for _, e := range o.Endpoints {
 		u := at[e.NodeID]
 		if e.NodeID == self || u.BitLen() != at[self].BitLen() || !e.Addr.Is4() {
 			continue
 		}
+
 		out[e.Addr] = far{macArray(e.Addr), u}
 		if e.Addr6.IsValid() {
 			out[e.Addr6] = far{mac: macArray(e.Addr)}
 		}
 	}
+
 	return out
 }
 
@@ -60,17 +65,37 @@ func remote(o *network.Overlay, self string) map[netip.Addr]far {
 // the tunnel; and that it is behind the tunnel.
 func entries(tunnel int, a netip.Addr, f far) []*netlink.Neigh {
 	mac := net.HardwareAddr(f.mac[:])
-	answer := &netlink.Neigh{LinkIndex: tunnel, Family: int(network.FamilyOf(a)), State: netlink.NUD_PERMANENT, IP: a.AsSlice(), HardwareAddr: mac}
+	answer := &netlink.Neigh{
+		LinkIndex:    tunnel,
+		Family:       int(network.FamilyOf(a)),
+		State:        netlink.NUD_PERMANENT,
+		IP:           a.AsSlice(),
+		HardwareAddr: mac,
+	}
 	if a.Is6() {
 		return []*netlink.Neigh{answer}
 	}
-	behind := &netlink.Neigh{LinkIndex: tunnel, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF, HardwareAddr: mac}
+
+	behind := &netlink.Neigh{
+		LinkIndex:    tunnel,
+		Family:       unix.AF_BRIDGE,
+		State:        netlink.NUD_PERMANENT,
+		Flags:        netlink.NTF_SELF,
+		HardwareAddr: mac,
+	}
 	if f.underlay.IsValid() {
 		behind.IP = f.underlay.AsSlice()
 	}
+
 	return []*netlink.Neigh{
 		behind,
-		{LinkIndex: tunnel, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER, HardwareAddr: mac},
+		{
+			LinkIndex:    tunnel,
+			Family:       unix.AF_BRIDGE,
+			State:        netlink.NUD_NOARP,
+			Flags:        netlink.NTF_MASTER,
+			HardwareAddr: mac,
+		},
 		answer,
 	}
 }
@@ -84,33 +109,41 @@ func (g *segment) dump(tunnel int) (map[netip.Addr]far, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
+
 		for _, n := range known {
 			a, ok := netip.AddrFromSlice(n.IP)
 			if a = a.Unmap(); !ok || n.State&netlink.NUD_PERMANENT == 0 || len(n.HardwareAddr) != 6 || a.IsMulticast() {
 				continue
 			}
+
 			mac := [6]byte(n.HardwareAddr)
 			if a.Is4() {
 				if mac != macArray(a) {
 					continue
 				}
+
 				parts[a]++
 			}
+
 			out[a] = far{mac: mac}
 		}
 	}
+
 	forwards, err := g.nl.NeighList(tunnel, unix.AF_BRIDGE)
 	if err != nil {
 		return nil, fmt.Errorf("list forwarding entries: %w", err)
 	}
+
 	for _, f := range forwards {
 		if len(f.HardwareAddr) != 6 || f.LinkIndex != tunnel || f.Flags&netlink.NTF_MASTER != 0 && f.State&netlink.NUD_PERMANENT != 0 {
 			continue // the last is the device's own, which is drawn and may look like one of ours
 		}
+
 		a := netip.AddrFrom4([4]byte(f.HardwareAddr[2:])) // see network.MAC
 		if [6]byte(f.HardwareAddr) != macArray(a) {
 			continue
 		}
+
 		parts[a]++
 		if u := addrOf(f.IP); u.IsValid() {
 			out[a] = far{macArray(a), u}
@@ -118,11 +151,13 @@ func (g *segment) dump(tunnel int) (map[netip.Addr]far, error) {
 			out[a] = far{mac: macArray(a)}
 		}
 	}
+
 	for a, n := range parts {
 		if n < 3 {
 			out[a] = far{mac: macArray(a)}
 		}
 	}
+
 	return out, nil
 }
 
@@ -132,6 +167,7 @@ func (g *segment) put(tunnel int, have, want map[netip.Addr]far, note func(strin
 		if was, ok := have[a]; ok && was == f {
 			continue
 		}
+
 		note("way to %s", a)
 		for _, n := range entries(tunnel, a, f) {
 			if err := g.nl.NeighSet(n); err != nil {
@@ -139,6 +175,7 @@ func (g *segment) put(tunnel int, have, want map[netip.Addr]far, note func(strin
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -148,6 +185,7 @@ func (g *segment) drop(tunnel int, have, want map[netip.Addr]far, note func(stri
 		if _, stays := want[a]; stays {
 			continue
 		}
+
 		note("way to %s", a)
 		for _, n := range entries(tunnel, a, f) {
 			if err := g.nl.NeighDel(n); err != nil && !isGone(err) {
@@ -155,5 +193,6 @@ func (g *segment) drop(tunnel int, have, want map[netip.Addr]far, note func(stri
 			}
 		}
 	}
+
 	return nil
 }

@@ -20,9 +20,15 @@ func TestGateways(t *testing.T) {
 	for _, s := range []*space{l.client, far.space} {
 		l.sh(s, "ip", "route", "add", "10.61.0.0/16", "via", h.addr)
 	}
+
 	l.run(far, "out", "", request("80/tcp", "", 8080))
 	on := func(name, subnet string, options map[string]string, ports ...engine.PortRequest) *labBox {
-		l.network(h, apinetwork.CreateRequest{Name: name, Options: options, Internal: name == "isolated", IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}}})
+		l.network(h, apinetwork.CreateRequest{
+			Name:     name,
+			Options:  options,
+			Internal: name == "isolated",
+			IPAM:     &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}},
+		})
 		a := at(name)
 		a.Name, a.Ports = name, ports
 		return l.runOn(h, name, a)
@@ -43,6 +49,7 @@ func TestGateways(t *testing.T) {
 	if err != nil || len(sb.Ports) != 1 || sb.Ports[0].HostPort != 0 {
 		t.Errorf("a routed container's ports: %+v, %v", sb.Ports, err)
 	}
+
 	for _, b := range []*labBox{isolated, inhibited} {
 		n, err := h.k.FindNetwork(b.id)
 		l.must(err)
@@ -69,14 +76,17 @@ func TestGateways(t *testing.T) {
 				t.Errorf("%s: %s %s at its own address: %q, %v", when, c.proto, c.to.id, id, err)
 			}
 		}
+
 		if id, _, err := ask(l.client, "tcp", "", h.addr+":8080"); id != "open" {
 			t.Errorf("%s: the port of the host leads to %q, %v", when, id, err)
 		}
+
 		for b, want := range map[*labBox]string{routed: routed.addr.String(), open: h.addr, plain: second} {
 			if _, seen, err := ask(b.space, "tcp", "", far.addr+":8080"); err != nil || seen.String() != want {
 				t.Errorf("%s: %s leaves with %s, %v; want %s", when, b.id, seen, err, want)
 			}
 		}
+
 		if out := l.sh(l.client, "busybox", "ping", "-c1", "-W2", routed.addr.String()); !strings.Contains(out, " 0% packet loss") {
 			t.Errorf("%s: a routed container does not answer: %s", when, out)
 		}
@@ -111,8 +121,11 @@ func TestGatewaysOfIPv6(t *testing.T) {
 		{"isolated", "fd61:3::/64", false, ""},
 	} {
 		n := l.network(h, apinetwork.CreateRequest{
-			Name: test.mode, EnableIPv6: &yes, Internal: test.mode == "isolated", Options: map[string]string{"com.docker.network.bridge.gateway_mode_ipv6": test.mode},
-			IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(test.subnet)}}},
+			Name:       test.mode,
+			EnableIPv6: &yes,
+			Internal:   test.mode == "isolated",
+			Options:    map[string]string{"com.docker.network.bridge.gateway_mode_ipv6": test.mode},
+			IPAM:       &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(test.subnet)}}},
 		})
 		a := at(test.mode)
 		a.Networks[0].Addr6 = netip.MustParsePrefix(test.subnet).Addr().Next().Next()
@@ -122,17 +135,21 @@ func TestGatewaysOfIPv6(t *testing.T) {
 		if works := err == nil && id == test.mode && seen.String() == client6; works != test.direct {
 			t.Errorf("%s: at its own address: %q saw %s, %v", test.mode, id, seen, err)
 		}
+
 		id, _, err = ask(l.client, "tcp", "", "["+h.addr6()+"]:8080")
 		if works := err == nil && id == test.mode; works != (test.mode == "nat") {
 			t.Errorf("%s: at the host's port: %q, %v", test.mode, id, err)
 		}
+
 		_, seen, err = ask(b.space, "tcp", "", "["+far.addr6()+"]:8080")
 		if err == nil && seen.String() != test.leaves || err != nil && test.leaves != "" {
 			t.Errorf("%s: it leaves with %s, %v; want %q", test.mode, seen, err, test.leaves)
 		}
+
 		if out := l.sh(h.space, "ip", "-o", "-6", "addr", "show", "dev", "shoal-"+n.ID[:9], "scope", "global"); (out == "") != (test.mode == "isolated") {
 			t.Errorf("%s: the host's address on it: %q", test.mode, out)
 		}
+
 		l.must(h.k.Detach(t.Context(), test.mode))
 	}
 }

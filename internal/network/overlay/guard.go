@@ -61,15 +61,18 @@ func (g *segment) guard(p *endpoint) error {
 	if len(p.MAC) != 6 {
 		return fmt.Errorf("link address %s has %d bytes", p.MAC, len(p.MAC))
 	}
+
 	s := sender{[6]byte(p.MAC), p.Addr, p.Addr6}
 	g.guardMu.Lock()
 	defer g.guardMu.Unlock()
 	if g.senders[p.Outside] == s {
 		return nil
 	}
+
 	if g.senders == nil {
 		g.senders = map[string]sender{}
 	}
+
 	g.senders[p.Outside] = s
 	return g.writeGuards()
 }
@@ -81,16 +84,19 @@ func (g *segment) checkGuards(note func(string, ...any)) error {
 	if len(g.senders) == 0 {
 		return nil
 	}
+
 	var ok bool
 	err := (&space{g.ns}).in(func() (err error) {
 		if ok, err = g.seal.Intact(guardTables()); err != nil || !ok {
 			return err
 		}
+
 		return g.seal.Settle(guardTables())
 	})
 	if err != nil || ok {
 		return err
 	}
+
 	note("ruleset")
 	return g.writeGuards()
 }
@@ -101,27 +107,39 @@ func (g *segment) writeGuards() error {
 	if err != nil {
 		return fmt.Errorf("list interfaces: %w", err)
 	}
+
 	there := map[string]bool{}
 	for _, l := range links {
 		there[l.Attrs().Name] = true
 	}
+
 	maps.DeleteFunc(g.senders, func(name string, _ sender) bool { return !there[name] })
 	conn, err := nftables.New(nftables.WithNetNSFd(int(g.ns)), nftables.WithSockOptions(ruleset.Roomy))
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
+
 	t := &nftables.Table{Family: nftables.TableFamilyBridge, Name: guardTable}
 	conn.AddTable(t) // one can only be deleted if it is there
 	conn.DelTable(t)
 	conn.AddTable(t)
-	in := conn.AddChain(&nftables.Chain{Table: t, Name: "in", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityFilter})
+	in := conn.AddChain(&nftables.Chain{
+		Table:    t,
+		Name:     "in",
+		Type:     nftables.ChainTypeFilter,
+		Hooknum:  nftables.ChainHookPrerouting,
+		Priority: nftables.ChainPriorityFilter,
+	})
 	for i, name := range slices.Sorted(maps.Keys(g.senders)) {
 		s := g.senders[name]
 		port := conn.AddChain(&nftables.Chain{Table: t, Name: fmt.Sprintf("port-%d", i)})
 		rule := func(c *nftables.Chain, verdict expr.Verdict, exprs ...[]expr.Any) {
 			conn.AddRule(&nftables.Rule{Table: t, Chain: c, Exprs: append(slices.Concat(exprs...), &verdict)})
 		}
-		rule(in, expr.Verdict{Kind: expr.VerdictGoto, Chain: port.Name}, isMeta(expr.MetaKeyIIFNAME, append([]byte(name), make([]byte, unix.IFNAMSIZ-len(name))...)))
+		rule(in, expr.Verdict{
+			Kind:  expr.VerdictGoto,
+			Chain: port.Name,
+		}, isMeta(expr.MetaKeyIIFNAME, append([]byte(name), make([]byte, unix.IFNAMSIZ-len(name))...)))
 		own := isAt(expr.PayloadBaseLLHeader, etherSource, s.mac[:])
 		rule(port, expr.Verdict{Kind: expr.VerdictAccept}, own, isProtocol(unix.ETH_P_IP), isAt(expr.PayloadBaseNetworkHeader, ipSource, s.addr.AsSlice()))
 		rule(port, expr.Verdict{Kind: expr.VerdictAccept}, own, isProtocol(unix.ETH_P_ARP),
@@ -136,22 +154,33 @@ func (g *segment) writeGuards() error {
 				rule(port, expr.Verdict{Kind: expr.VerdictAccept}, own, six, says(neighbourSays), isAt(expr.PayloadBaseNetworkHeader, ip6Source, a.AsSlice()),
 					isAt(expr.PayloadBaseTransportHeader, neighbourOwner, a.AsSlice()))
 			}
+
 			rule(port, expr.Verdict{Kind: expr.VerdictDrop}, six, says(neighbourSays))
 			for _, a := range []netip.Addr{s.addr6, s.link()} {
 				rule(port, expr.Verdict{Kind: expr.VerdictAccept}, own, six, isAt(expr.PayloadBaseNetworkHeader, ip6Source, a.AsSlice()))
 			}
 		}
+
 		rule(port, expr.Verdict{Kind: expr.VerdictDrop})
 	}
+
 	g.seal.Break()
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("change nftables: %w", err)
 	}
+
 	return (&space{g.ns}).in(g.seal.Put)
 }
 
 func isMeta(key expr.MetaKey, value []byte) []expr.Any {
-	return []expr.Any{&expr.Meta{Key: key, Register: regFirst}, &expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: value}}
+	return []expr.Any{&expr.Meta{
+		Key:      key,
+		Register: regFirst,
+	}, &expr.Cmp{
+		Op:       expr.CmpOpEq,
+		Register: regFirst,
+		Data:     value,
+	}}
 }
 
 func isProtocol(etherType uint16) []expr.Any {
@@ -160,7 +189,12 @@ func isProtocol(etherType uint16) []expr.Any {
 
 func isAt(base expr.PayloadBase, offset uint32, value []byte) []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: regFirst, Base: base, Offset: offset, Len: uint32(len(value))},
+		&expr.Payload{
+			DestRegister: regFirst,
+			Base:         base,
+			Offset:       offset,
+			Len:          uint32(len(value)),
+		},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: bytes.Clone(value)},
 	}
 }

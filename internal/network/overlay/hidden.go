@@ -16,6 +16,7 @@ func (k *Kernel) hidden(was, now *network.Ingress) []network.Finding {
 	if now == nil {
 		return nil
 	}
+
 	known := map[string]bool{}
 	name := func(p network.Port) string { return fmt.Sprintf("%d/%s", p.Published, p.Protocol) }
 	if was != nil {
@@ -23,10 +24,12 @@ func (k *Kernel) hidden(was, now *network.Ingress) []network.Finding {
 			known[name(p)] = true
 		}
 	}
+
 	var found []network.Finding
 	if was == nil || was.Subnet != now.Subnet {
 		found = k.within(now.Subnet)
 	}
+
 	_ = k.host.in(func() error {
 		held := map[string]map[uint16]bool{}
 		for _, p := range now.Ports {
@@ -34,17 +37,21 @@ func (k *Kernel) hidden(was, now *network.Ingress) []network.Finding {
 			if known[name(p)] || p.Publishing != nil && len(p.Publishing.At) > 0 {
 				continue
 			}
+
 			if held[p.Protocol] == nil {
 				held[p.Protocol] = sockets.Ports(p.Protocol)
 			}
+
 			if !held[p.Protocol][p.Published] {
 				continue
 			}
+
 			if owner, still := sockets.Owner(p.Protocol, netip.IPv4Unspecified(), p.Published); still {
 				found = append(found, network.Finding{Network: network.MeshNetwork, What: fmt.Sprintf(
 					"%s listens on port %s, which a service publishes on every node: connections go to the service", cmp.Or(owner, "a process"), name(p))})
 			}
 		}
+
 		return nil
 	})
 	return found
@@ -56,9 +63,11 @@ func (k *Kernel) within(mesh netip.Prefix) (found []network.Finding) {
 	if err != nil {
 		return nil // whoever looks next says so
 	}
+
 	for i := range used {
 		used[i] = used[i].Masked()
 	}
+
 	slices.SortFunc(used, netip.Prefix.Compare)
 	for _, p := range slices.Compact(used) {
 		if p.Overlaps(mesh) && !p.IsSingleIP() {
@@ -66,6 +75,7 @@ func (k *Kernel) within(mesh netip.Prefix) (found []network.Finding) {
 				"the host is in %s, which overlaps the routing mesh's subnet %s: a task may hide what has its address there; make the ingress network anew with another subnet", p, mesh)})
 		}
 	}
+
 	return found
 }
 
@@ -76,8 +86,10 @@ func (k *Kernel) warnOfHidden(was *network.Desired) {
 		if was.Ingress.Equal(k.want.Ingress) {
 			return
 		}
+
 		before = was.Ingress
 	}
+
 	for _, f := range k.hidden(before, k.want.Ingress) {
 		k.cfg.Log.Warn("the routing mesh hides a part of this host", "reason", f.What)
 	}

@@ -20,13 +20,17 @@ func TestIdleConnectionsLive(t *testing.T) {
 	named := l.runIn(l.hosts[1], "named", id, "10.1.1.12")
 	server := l.run(l.hosts[1], "server", "10.77.0.12")
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     netip.MustParseAddr("10.1.1.2"),
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")},
+		}}
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)
 		d.Ingress = l.desired(h, pub{"tcp", 8080, []*labBox{server}}).Ingress
 		l.must(h.k.Apply(t.Context(), d))
 	}
+
 	for _, c := range []struct {
 		from *space
 		to   string
@@ -42,6 +46,7 @@ func TestIdleConnectionsLive(t *testing.T) {
 		if by, _, err := conn.ask(); err != nil || by != c.by {
 			t.Fatalf("%s: %q, %v", c.to, by, err)
 		}
+
 		port := netip.MustParseAddrPort(conn.LocalAddr().String()).Port()
 		for who, at := range c.way {
 			h, err := netlink.NewHandleAt(at.ns, unix.NETLINK_NETFILTER)
@@ -54,11 +59,13 @@ func TestIdleConnectionsLive(t *testing.T) {
 				if f.Forward.Protocol != unix.IPPROTO_TCP || f.Forward.SrcPort != port {
 					continue
 				}
+
 				found = true
 				if left := time.Duration(f.TimeOut) * time.Second; left < 24*time.Hour {
 					t.Errorf("%s forgets a connection to %s after %v", who, c.to, left)
 				}
 			}
+
 			if !found {
 				t.Errorf("%s does not know the connection to %s", who, c.to)
 			}

@@ -30,10 +30,12 @@ func (x *box) write(inside *space, rules func() error) error {
 		if err != nil {
 			return err
 		}
+
 		x.seal.Break()
 		if err := rules(); err != nil || !ok {
 			return err
 		}
+
 		return x.seal.Put()
 	})
 }
@@ -58,6 +60,7 @@ func (b *boxes) repairInside(x *box, note func(string, ...any)) error {
 		return err
 	}
 	defer inside.close()
+
 	var laid, ruled bool
 	err = inside.in(func() (err error) {
 		if laid, err = x.laid(); err != nil {
@@ -66,6 +69,7 @@ func (b *boxes) repairInside(x *box, note func(string, ...any)) error {
 		if ruled, err = x.seal.Intact(insideTables()); err != nil || !ruled {
 			return err
 		}
+
 		return x.seal.Settle(insideTables())
 	})
 	switch {
@@ -78,6 +82,7 @@ func (b *boxes) repairInside(x *box, note func(string, ...any)) error {
 		note("ruleset of container %s", x.ID)
 		return errors.Join(x.renewRules(inside), b.setVirtual(x), b.serve(x))
 	}
+
 	return nil
 }
 
@@ -88,16 +93,19 @@ func (x *box) laid() (bool, error) {
 		return false, err
 	}
 	defer h.Close()
+
 	links, err := h.LinkList()
 	if err != nil {
 		return false, fmt.Errorf("list interfaces: %w", err)
 	}
+
 	up := map[string]int{}
 	for _, l := range links {
 		if l.Attrs().Flags&net.FlagUp != 0 {
 			up[l.Attrs().Name] = l.Attrs().Index
 		}
 	}
+
 	type place struct {
 		link int
 		what netip.Prefix
@@ -108,13 +116,16 @@ func (x *box) laid() (bool, error) {
 		if err != nil {
 			return false, fmt.Errorf("list addresses: %w", err)
 		}
+
 		for _, a := range addrs {
 			have[place{a.LinkIndex, prefixOf(a.IPNet)}] = true
 		}
+
 		routes, err := h.RouteListFiltered(int(f), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 		if err != nil {
 			return false, fmt.Errorf("list routes: %w", err)
 		}
+
 		out := false // there is some default route; it may be of the container's choice
 		for _, r := range routes {
 			if isDefault(&r) {
@@ -123,16 +134,19 @@ func (x *box) laid() (bool, error) {
 				ways[place{r.LinkIndex, prefixOf(r.Dst)}] = true
 			}
 		}
+
 		if p, _ := x.exit(f); !out && p != nil {
 			return false, nil
 		}
 	}
+
 	for _, p := range x.Endpoints {
 		for _, own := range p.addrs() {
 			at := up[p.Inside]
 			if at == 0 || !have[place{at, own}] {
 				return false, nil
 			}
+
 			for _, s := range append(p.others(own.Addr()), own.Masked()) {
 				if !ways[place{at, s}] {
 					return false, nil
@@ -140,6 +154,7 @@ func (x *box) laid() (bool, error) {
 			}
 		}
 	}
+
 	for _, p := range x.Endpoints {
 		for _, own := range p.linkLocal() {
 			if !have[place{up[p.Inside], own}] {
@@ -147,6 +162,7 @@ func (x *box) laid() (bool, error) {
 			}
 		}
 	}
+
 	for _, a := range x.ingress() {
 		home := x.home()
 		at := up[home.Inside]
@@ -155,6 +171,7 @@ func (x *box) laid() (bool, error) {
 			return false, nil
 		}
 	}
+
 	return true, nil
 }
 
@@ -184,13 +201,21 @@ func connected(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) error {
 
 // onLink makes the route to a subnet whose addresses are on the link, from an address of the link.
 func onLink(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
-	r := &netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(subnet), Src: from.AsSlice(), Scope: netlink.SCOPE_LINK, Protocol: unix.RTPROT_KERNEL}
+	r := &netlink.Route{
+		LinkIndex: l.Attrs().Index,
+		Dst:       ipNet(subnet),
+		Src:       from.AsSlice(),
+		Scope:     netlink.SCOPE_LINK,
+		Protocol:  unix.RTPROT_KERNEL,
+	}
 	if from.Is6() {
 		r.Src, r.Priority = nil, addrPriority
 	}
+
 	if err := nl.RouteReplace(r); err != nil {
 		return fmt.Errorf("route to %s: %w", subnet, err)
 	}
+
 	return nil
 }
 

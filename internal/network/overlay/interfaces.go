@@ -24,8 +24,10 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 		if has(name) {
 			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the container already has an interface %s", p.net.Name, name))
 		}
+
 		p.Inside = name
 	}
+
 	for _, p := range all {
 		for i := 0; p.Inside == ""; i++ {
 			if name := fmt.Sprintf("%s%d", p.net.Prefix(), i); !has(name) {
@@ -33,6 +35,7 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -41,6 +44,7 @@ func (p *endpoint) tune(inside *space) error {
 	if len(p.Sysctls) == 0 {
 		return nil
 	}
+
 	return inside.in(func() error {
 		for path, value := range p.Sysctls {
 			path = strings.Replace(path, engine.IFNAME, p.Inside, 1)
@@ -48,6 +52,7 @@ func (p *endpoint) tune(inside *space) error {
 				return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %s=%s: %s", strings.ReplaceAll(path, "/", "."), value, err))
 			}
 		}
+
 		return nil
 	})
 }

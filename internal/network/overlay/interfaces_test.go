@@ -18,7 +18,11 @@ func TestInterfaces(t *testing.T) {
 	for _, n := range []string{"a", "b", "c"} {
 		l.network(h, apinetwork.CreateRequest{Name: n})
 	}
-	l.network(h, apinetwork.CreateRequest{Name: "d", Options: map[string]string{"com.docker.network.container_iface_prefix": "wan"}})
+
+	l.network(h, apinetwork.CreateRequest{
+		Name:    "d",
+		Options: map[string]string{"com.docker.network.container_iface_prefix": "wan"},
+	})
 	wanted := at("a", "b", "c", "d")
 	wanted.Networks[1].Interface = "eth0"
 	wanted.Networks[2].Interface = "lan0"
@@ -29,6 +33,7 @@ func TestInterfaces(t *testing.T) {
 		if out := l.sh(c.space, "ls", "/proc/sys/net/ipv4/conf"); strings.Join(strings.Fields(out), " ") != "all default eth0 eth1 lan0 lo wan0" {
 			t.Errorf("%s: interfaces %s", when, out)
 		}
+
 		if out := l.sh(c.space, "cat", "/proc/sys/net/ipv4/conf/lan0/log_martians"); out != "1\n" {
 			t.Errorf("%s: log_martians of lan0 is %q", when, out)
 		}
@@ -43,14 +48,17 @@ func TestInterfaces(t *testing.T) {
 	if _, err := h.k.Attach(t.Context(), "y", twice); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "already has an interface lan0") {
 		t.Errorf("two interfaces of one name: %v", err)
 	}
+
 	unknown := at("a")
 	unknown.Networks[0].Sysctls = map[string]string{"net/ipv4/conf/" + engine.IFNAME + "/nothing": "1"}
 	if _, err := h.k.Attach(t.Context(), "z", unknown); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "sysctl net.ipv4.conf.eth0.nothing=1") {
 		t.Errorf("an unknown sysctl: %v", err)
 	}
+
 	for _, id := range []string{"x", "y", "z"} {
 		l.must(h.k.Detach(t.Context(), id))
 	}
+
 	for _, n := range []string{"a", "b", "c", "d"} {
 		_, err := h.k.RemoveNetwork(t.Context(), n)
 		l.must(err)
@@ -67,6 +75,7 @@ func TestLinkLocal(t *testing.T) {
 		for _, s := range addrs {
 			a.Networks[0].LinkLocal = append(a.Networks[0].LinkLocal, netip.MustParseAddr(s))
 		}
+
 		return l.runOn(h, id, a)
 	}
 	a, b := on("a", "169.254.34.68", "fe80::68"), on("b", "169.254.34.69", "fe80::69")
@@ -77,6 +86,7 @@ func TestLinkLocal(t *testing.T) {
 				t.Errorf("%s: %s: %q, %v", when, to, id, err)
 			}
 		}
+
 		if _, seen, err := ask(b.space, "tcp", "", a.addr.String()+":80"); seen != b.addr {
 			t.Errorf("%s: it is seen as %s, %v", when, seen, err)
 		}

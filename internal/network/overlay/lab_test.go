@@ -91,14 +91,22 @@ func newLab(t testing.TB, hosts int) *lab {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: makes network namespaces")
 	}
+
 	if _, err := exec.LookPath("nft"); err != nil {
 		t.Skip("needs the program nft")
 	}
+
 	l := &lab{t: t}
 	prefix := fmt.Sprintf("shoalt-net-%d-%d-", os.Getpid(), labCount.Add(1))
 	l.wire = l.space(prefix + "wire")
 	wire := l.handle(l.wire)
-	l.must(wire.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0", TxQLen: -1}, MulticastSnooping: new(bool)}))
+	l.must(wire.LinkAdd(&netlink.Bridge{
+		LinkAttrs: netlink.LinkAttrs{
+			Name:   "br0",
+			TxQLen: -1,
+		},
+		MulticastSnooping: new(bool),
+	}))
 	br, err := wire.LinkByName("br0")
 	l.must(err)
 	l.must(wire.LinkSetUp(br))
@@ -117,7 +125,11 @@ func newLab(t testing.TB, hosts int) *lab {
 	l.client = l.space(prefix + "client")
 	plugIn(l.client, "client", clientAddr)
 	for i := 1; i <= hosts; i++ {
-		h := &labHost{id: fmt.Sprintf("n%d", i), addr: fmt.Sprintf("198.18.77.%d", i), name: fmt.Sprintf("%sh%d", prefix, i)}
+		h := &labHost{
+			id:   fmt.Sprintf("n%d", i),
+			addr: fmt.Sprintf("198.18.77.%d", i),
+			name: fmt.Sprintf("%sh%d", prefix, i),
+		}
 		h.space = l.space(h.name)
 		plugIn(h.space, h.id, h.addr)
 		dir := t.TempDir()
@@ -129,6 +141,7 @@ func newLab(t testing.TB, hosts int) *lab {
 		t.Cleanup(func() { l.must(errors.Join(h.k.Down(context.Background()), h.k.Close())) })
 		l.hosts = append(l.hosts, h)
 	}
+
 	return l
 }
 
@@ -187,6 +200,7 @@ func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
 	if len(sb.Endpoints) > 0 {
 		b.addr = sb.Endpoints[0].Addr
 	}
+
 	b.space, err = openSpace(sb.NetNS)
 	l.must(err)
 	var tcp net.Listener
@@ -195,6 +209,7 @@ func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
 		if tcp, err = net.Listen("tcp", ":80"); err != nil {
 			return err
 		}
+
 		udp, err = net.ListenPacket("udp", ":80")
 		return err
 	}))
@@ -205,6 +220,7 @@ func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
 			if err != nil {
 				return
 			}
+
 			b.accepted.Add(1)
 			go b.serve(c)
 		}
@@ -216,6 +232,7 @@ func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
 			if err != nil {
 				return
 			}
+
 			b.datagram.Add(1)
 			_, _ = fmt.Fprintf(writerTo{udp, from}, "%s %s\n", id, from)
 		}
@@ -239,12 +256,14 @@ func (b *labBox) serve(c net.Conn) {
 		if err != nil {
 			return
 		}
+
 		var n int64
 		if _, err := fmt.Sscanf(line, "put %d", &n); err == nil {
 			if _, err := io.CopyN(io.Discard, r, n); err != nil {
 				return
 			}
 		}
+
 		if _, err := fmt.Fprintf(c, "%s %s\n", b.id, c.RemoteAddr()); err != nil {
 			return
 		}
@@ -260,28 +279,45 @@ type pub struct {
 
 // desired is the state with all hosts, all containers and the ports.
 func (l *lab) desired(h *labHost, pubs ...pub) network.Desired {
-	ing := &network.Ingress{Subnet: netip.MustParsePrefix(labSubnet), Subnet6: netip.MustParsePrefix(labSubnet6), VNI: labVNI, Port: 4789, Encrypted: l.sealed}
+	ing := &network.Ingress{
+		Subnet:    netip.MustParsePrefix(labSubnet),
+		Subnet6:   netip.MustParsePrefix(labSubnet6),
+		VNI:       labVNI,
+		Port:      4789,
+		Encrypted: l.sealed,
+	}
 	for i, h := range l.hosts {
-		n := network.Node{ID: h.id, Index: uint16(i + 1), Underlay: h.underlay(), Addr: netip.AddrFrom4([4]byte{10, 77, 0, byte(i + 1)}), Six: true}
+		n := network.Node{
+			ID:       h.id,
+			Index:    uint16(i + 1),
+			Underlay: h.underlay(),
+			Addr:     netip.AddrFrom4([4]byte{10, 77, 0, byte(i + 1)}),
+			Six:      true,
+		}
 		if l.sealed {
 			n.Seal = h.seal(i)
 		}
+
 		ing.Nodes = append(ing.Nodes, n)
 		ing.Own = append(ing.Own, slices.DeleteFunc(h.k.Addrs(), netip.Addr.IsLoopback)...)
 	}
+
 	for _, b := range l.boxes {
 		if b.ingress.IsValid() {
 			ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: b.ingress, NodeID: b.host.id})
 		}
 	}
+
 	slices.SortFunc(ing.Endpoints, func(a, b network.Endpoint) int { return a.Addr.Compare(b.Addr) })
 	for _, p := range pubs {
 		q := network.Port{Protocol: p.protocol, Published: p.port}
 		for _, b := range p.boxes {
 			q.Backends = append(q.Backends, network.Backend{Addr: b.ingress, Port: 80})
 		}
+
 		ing.Ports = append(ing.Ports, q)
 	}
+
 	return network.Desired{Version: 1, Self: h.id, Ingress: ing}
 }
 
@@ -319,6 +355,7 @@ func dial(s *space, proto, from, to string) (*conn, error) {
 			d.LocalAddr = net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from))
 		}
 	}
+
 	var c net.Conn
 	err := s.in(func() (err error) {
 		c, err = d.Dial(proto, to)
@@ -327,6 +364,7 @@ func dial(s *space, proto, from, to string) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &conn{Conn: c, r: bufio.NewReader(c)}, nil
 }
 
@@ -356,9 +394,11 @@ func ask(s *space, proto, from, to string) (string, netip.Addr, error) {
 		return "", netip.Addr{}, err
 	}
 	defer c.Close()
+
 	if t, ok := c.Conn.(*net.TCPConn); ok {
 		_ = t.SetLinger(0)
 	}
+
 	return c.ask()
 }
 
@@ -383,6 +423,7 @@ func (l *lab) comesTrue(within time.Duration, cond func() bool) bool {
 		case <-tick.C:
 		}
 	}
+
 	return true
 }
 
@@ -397,6 +438,7 @@ func (l *lab) sh(s *space, argv ...string) string {
 		if out, err = cmd.Output(); err != nil {
 			err = fmt.Errorf("%v: %w: %s%s", argv, err, out, &said)
 		}
+
 		return err
 	}))
 	return string(out)
@@ -414,8 +456,10 @@ func (l *lab) dumpHost(h *labHost) string {
 		if argv[0] == "bridge" && !strings.Contains(b.String(), "shoal-vx:") {
 			continue
 		}
+
 		fmt.Fprintf(&b, "# %v\n%s", argv, l.sh(h.space, argv...))
 	}
+
 	return itself.ReplaceAllString(b.String(), "")
 }
 

@@ -78,7 +78,13 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 	if d.Ingress == nil {
 		return &mesh{}, nil
 	}
-	m := &mesh{routes: map[netip.Addr]netip.Addr{}, peers: map[netip.Addr]netip.Addr{}, fallback: map[netip.Prefix]bool{d.Ingress.Subnet.Masked(): true}, answers: true}
+
+	m := &mesh{
+		routes:   map[netip.Addr]netip.Addr{},
+		peers:    map[netip.Addr]netip.Addr{},
+		fallback: map[netip.Prefix]bool{d.Ingress.Subnet.Masked(): true},
+		answers:  true,
+	}
 	var bad error
 	ing := *d.Ingress
 	ing.Nodes, ing.Ports = nil, nil
@@ -87,11 +93,13 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 	if i < 0 { // not numbered yet; it will be within moments
 		return &mesh{}, nil
 	}
+
 	for _, n := range d.Ingress.Nodes {
 		if own := d.Ingress.Nodes[i].Underlay; !n.Addr.Is4() || n.Underlay.BitLen() != own.BitLen() {
 			bad = errors.Join(bad, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("no tunnel leads from %s to %s, the address of node %s: give both nodes addresses of one family by --data-path-addr", own, n.Underlay, n.ID)))
 			continue
 		}
+
 		ing.Nodes = append(ing.Nodes, n)
 		hops[n.ID] = n.Addr
 		if n.ID == d.Self {
@@ -101,11 +109,13 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 			m.peers[n.Addr] = end(ing.Encrypted, n.Peer())
 		}
 	}
+
 	for _, e := range d.Ingress.Endpoints {
 		if hop, ok := hops[e.NodeID]; ok && e.Addr.Is4() {
 			m.routes[e.Addr] = hop
 		}
 	}
+
 	for _, p := range d.Ingress.Ports {
 		reachable := make([]network.Backend, 0, len(p.Backends))
 		for _, b := range p.Backends {
@@ -113,13 +123,16 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 				reachable = append(reachable, b)
 			}
 		}
+
 		p.Backends = reachable
 		ing.Ports = append(ing.Ports, p)
 	}
+
 	m.ingress = &ing
 	if six {
 		m.addSix(hops)
 	}
+
 	return m, bad
 }
 
@@ -128,12 +141,14 @@ func (m *mesh) addSix(hops map[string]netip.Addr) {
 	if m.six = m.ingress.Six(); m.six == nil {
 		return
 	}
+
 	m.fallback[m.six.Subnet.Masked()] = true
 	for _, n := range m.six.Nodes {
 		if n.ID != m.self.ID {
 			m.peers[hopOf(network.IPv6, n.Addr)] = netip.Addr{}
 		}
 	}
+
 	for _, e := range m.six.Endpoints {
 		m.routes[e.Addr] = hopOf(network.IPv6, hops[e.NodeID])
 	}
@@ -154,12 +169,18 @@ func (m *mesh) sameDevice(want *mesh) bool {
 
 // withoutTunnel is what is left of m when its tunnel device is gone.
 func (m *mesh) withoutTunnel() *mesh {
-	left := &mesh{ingress: m.ingress, routes: map[netip.Addr]netip.Addr{}, fallback: m.fallback, stray: m.stray}
+	left := &mesh{
+		ingress:  m.ingress,
+		routes:   map[netip.Addr]netip.Addr{},
+		fallback: m.fallback,
+		stray:    m.stray,
+	}
 	for a, hop := range m.routes {
 		if !hop.IsValid() {
 			left.routes[a] = hop
 		}
 	}
+
 	return left
 }
 
@@ -170,13 +191,23 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 			return false, err
 		}
 	}
+
 	w, err := k.wayOf(want.ingress.Encrypted, want.self.Peer())
 	if err != nil {
 		return false, err
 	}
+
 	dev := &netlink.Vxlan{
-		LinkAttrs: netlink.LinkAttrs{Name: k.cfg.TunnelName, MTU: w.mtu, HardwareAddr: network.MAC(want.self.Addr), TxQLen: -1},
-		VxlanId:   int(want.ingress.VNI), Port: int(want.ingress.Port), SrcAddr: w.local, UDPCSum: true,
+		LinkAttrs: netlink.LinkAttrs{
+			Name:         k.cfg.TunnelName,
+			MTU:          w.mtu,
+			HardwareAddr: network.MAC(want.self.Addr),
+			TxQLen:       -1,
+		},
+		VxlanId: int(want.ingress.VNI),
+		Port:    int(want.ingress.Port),
+		SrcAddr: w.local,
+		UDPCSum: true,
 	}
 	before := 0
 	old, err := k.nl.LinkByName(k.cfg.TunnelName)
@@ -189,20 +220,25 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 				return false, err
 			}
 		}
+
 		if ok && (v.VxlanId != dev.VxlanId || v.Port != dev.Port || !comesFrom(v, w.local) || v.Learning || !leads) {
 			if err := k.removeLink(k.cfg.TunnelName); err != nil {
 				return false, fmt.Errorf("replace interface %s: %w", k.cfg.TunnelName, err)
 			}
+
 			old = nil
 		}
+
 		fresh = ok && v.Attrs().HardwareAddr.String() != dev.HardwareAddr.String()
 	}
+
 	if old == nil {
 		k.note("interface %s", k.cfg.TunnelName)
 		if _, err := w.makeTunnel(dev, k.nl, k.host.ns, k.cfg.TunnelName); err != nil {
 			return false, fmt.Errorf("make interface %s: %w", k.cfg.TunnelName, err)
 		}
 	}
+
 	l, err := k.ensureLink(dev)
 	if err != nil {
 		return false, err
@@ -210,6 +246,7 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 	if err := k.ensureSettings(l.Attrs().Name, want.six != nil); err != nil {
 		return false, err
 	}
+
 	addrs := []netip.Prefix{netip.PrefixFrom(want.self.Addr, 32)}
 	if want.six != nil {
 		addrs = append(addrs, netip.PrefixFrom(network.Twin(want.self.Addr, want.ingress.Subnet, want.six.Subnet), 128))
@@ -217,18 +254,22 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 			return false, err
 		}
 	}
+
 	if err := k.ensureAddrs(l, addrs...); err != nil {
 		return false, err
 	}
+
 	// A device that goes down loses its routes and neighbours too.
 	fresh = fresh || l.Attrs().Index != before || l.Attrs().Flags&net.FlagUp == 0
 	if err := k.ensureUp(l); err != nil {
 		return false, err
 	}
+
 	bridge, err := k.nl.LinkByName(k.cfg.BridgeName)
 	if err != nil {
 		return false, err
 	}
+
 	want.links = links{bridge: bridge.Attrs().Index, tunnel: l.Attrs().Index, mtu: w.mtu}
 	return fresh, nil
 }
@@ -258,19 +299,24 @@ func (k *Kernel) underlay(a netip.Addr) (mtu int, local net.IP, err error) {
 	if err != nil {
 		return 0, nil, fmt.Errorf("list addresses: %w", err)
 	}
+
 	for _, h := range addrs {
 		if prefixOf(h.IPNet).Addr() != a {
 			continue
 		}
+
 		l, err := k.nl.LinkByIndex(h.LinkIndex)
 		if err != nil {
 			return 0, nil, err
 		}
+
 		return min(l.Attrs().MTU, 65535), a.AsSlice(), nil
 	}
+
 	if a.Is6() { // the device has to know that much
 		local = net.IPv6unspecified
 	}
+
 	return maxMTU, local, nil
 }
 
@@ -289,6 +335,7 @@ func (k *Kernel) put(have, want *mesh) error {
 		if was, ok := have.peers[a]; ok && was == underlay {
 			continue
 		}
+
 		k.note("neighbour %s", a)
 		for _, n := range neighbours(at.tunnel, a, underlay) {
 			if err := k.nl.NeighSet(n); err != nil {
@@ -296,50 +343,65 @@ func (k *Kernel) put(have, want *mesh) error {
 			}
 		}
 	}
+
 	for p := range want.fallback {
 		if have.fallback[p] {
 			continue
 		}
+
 		k.note("route %s", p)
 		if err := k.nl.RouteReplace(fallbackRoute(p)); err != nil {
 			return fmt.Errorf("route to %s: %w", p, err)
 		}
 	}
+
 	for a, hop := range want.routes {
 		if was, ok := have.routes[a]; ok && was == hop {
 			continue
 		}
+
 		k.note("route %s", a)
 		if err := k.nl.RouteReplace(taskRoute(at, a, hop)); err != nil {
 			return fmt.Errorf("route to task address %s: %w", a, err)
 		}
 	}
+
 	if have.answers {
 		return nil
 	}
+
 	k.note("route of answers")
 	for _, f := range want.families() {
 		if err := k.putAnswers(f, at); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
 // putAnswers sends answers that the ruleset has marked into the tunnel.
 func (k *Kernel) putAnswers(f network.Family, at links) error {
 	hop := hopOf(f, anycastAddr)
-	any := &netlink.Neigh{LinkIndex: at.tunnel, Family: int(f), State: netlink.NUD_PERMANENT, IP: hop.AsSlice(), HardwareAddr: balance.Anycast()}
+	any := &netlink.Neigh{
+		LinkIndex:    at.tunnel,
+		Family:       int(f),
+		State:        netlink.NUD_PERMANENT,
+		IP:           hop.AsSlice(),
+		HardwareAddr: balance.Anycast(),
+	}
 	if err := k.nl.NeighSet(any); err != nil {
 		return fmt.Errorf("neighbour %s: %w", hop, err)
 	}
 	if err := k.nl.RouteReplace(answerRoute(f, at.tunnel)); err != nil {
 		return fmt.Errorf("default route of table %d: %w", answerTable, err)
 	}
+
 	rules, err := k.ourRules(f)
 	if err != nil {
 		return err
 	}
+
 	there := false
 	for _, r := range rules {
 		if !there && k.isAnswerRule(r) {
@@ -348,12 +410,14 @@ func (k *Kernel) putAnswers(f network.Family, at links) error {
 			return fmt.Errorf("remove rule %v: %w", r, err)
 		}
 	}
+
 	if there {
 		return nil
 	}
 	if err := k.nl.RuleAdd(k.answerRule(f)); err != nil {
 		return fmt.Errorf("rule for answers: %w", err)
 	}
+
 	return nil
 }
 
@@ -364,26 +428,31 @@ func (k *Kernel) drop(have, want *mesh) error {
 		if _, stays := want.routes[a]; stays {
 			continue
 		}
+
 		k.note("route %s", a)
 		if err := k.nl.RouteDel(taskRoute(at, a, hop)); err != nil && !isGone(err) {
 			return fmt.Errorf("remove route to %s: %w", a, err)
 		}
 	}
+
 	for p := range have.fallback {
 		if !want.fallback[p] {
 			have.stray = append(have.stray, *fallbackRoute(p))
 		}
 	}
+
 	for _, r := range have.stray {
 		k.note("route %s", r.Dst)
 		if err := k.nl.RouteDel(&r); err != nil && !isGone(err) {
 			return fmt.Errorf("remove route to %s: %w", r.Dst, err)
 		}
 	}
+
 	for a, underlay := range have.peers {
 		if _, stays := want.peers[a]; stays {
 			continue
 		}
+
 		k.note("neighbour %s", a)
 		for _, n := range neighbours(at.tunnel, a, underlay) {
 			if err := k.nl.NeighDel(n); err != nil && !isGone(err) {
@@ -391,6 +460,7 @@ func (k *Kernel) drop(have, want *mesh) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -399,7 +469,10 @@ func (k *Kernel) removeMesh() error {
 	errs := []error{k.removeLink(k.cfg.TunnelName)}
 	for _, f := range k.families() {
 		for _, table := range []int{unix.RT_TABLE_MAIN, answerTable} {
-			routes, err := k.nl.RouteListFiltered(int(f), &netlink.Route{Protocol: routeProtocol, Table: table}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+			routes, err := k.nl.RouteListFiltered(int(f), &netlink.Route{
+				Protocol: routeProtocol,
+				Table:    table,
+			}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 			errs = append(errs, err)
 			for _, r := range routes {
 				k.note("route %s", r.Dst)
@@ -408,6 +481,7 @@ func (k *Kernel) removeMesh() error {
 				}
 			}
 		}
+
 		rules, err := k.ourRules(f)
 		errs = append(errs, err)
 		for _, r := range rules {
@@ -415,6 +489,7 @@ func (k *Kernel) removeMesh() error {
 			errs = append(errs, k.nl.RuleDel(&r))
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -424,31 +499,62 @@ func isGone(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err
 // first to add.
 func neighbours(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 	mac := hopMAC(a)
-	known := &netlink.Neigh{LinkIndex: tunnel, Family: int(network.FamilyOf(a)), State: netlink.NUD_PERMANENT, IP: a.AsSlice(), HardwareAddr: mac}
+	known := &netlink.Neigh{
+		LinkIndex:    tunnel,
+		Family:       int(network.FamilyOf(a)),
+		State:        netlink.NUD_PERMANENT,
+		IP:           a.AsSlice(),
+		HardwareAddr: mac,
+	}
 	if a.Is6() {
 		return []*netlink.Neigh{known}
 	}
-	forward := &netlink.Neigh{LinkIndex: tunnel, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF, HardwareAddr: mac}
+
+	forward := &netlink.Neigh{
+		LinkIndex:    tunnel,
+		Family:       unix.AF_BRIDGE,
+		State:        netlink.NUD_PERMANENT,
+		Flags:        netlink.NTF_SELF,
+		HardwareAddr: mac,
+	}
 	if underlay.IsValid() {
 		forward.IP = underlay.AsSlice()
 	}
+
 	return []*netlink.Neigh{forward, known}
 }
 
 func taskRoute(at links, a, hop netip.Addr) *netlink.Route {
-	r := &netlink.Route{LinkIndex: at.bridge, Dst: host(a), Scope: netlink.SCOPE_LINK, Protocol: routeProtocol}
+	r := &netlink.Route{
+		LinkIndex: at.bridge,
+		Dst:       host(a),
+		Scope:     netlink.SCOPE_LINK,
+		Protocol:  routeProtocol,
+	}
 	if hop.IsValid() {
 		r.LinkIndex, r.Gw, r.Scope, r.Flags = at.tunnel, hop.AsSlice(), netlink.SCOPE_UNIVERSE, int(netlink.FLAG_ONLINK)
 	}
+
 	return r
 }
 
 func fallbackRoute(subnet netip.Prefix) *netlink.Route {
-	return &netlink.Route{Dst: ipNet(subnet), Type: unix.RTN_UNREACHABLE, Priority: fallbackMetric, Protocol: routeProtocol}
+	return &netlink.Route{
+		Dst:      ipNet(subnet),
+		Type:     unix.RTN_UNREACHABLE,
+		Priority: fallbackMetric,
+		Protocol: routeProtocol,
+	}
 }
 
 func answerRoute(f network.Family, tunnel int) *netlink.Route {
-	return &netlink.Route{LinkIndex: tunnel, Gw: hopOf(f, anycastAddr).AsSlice(), Table: answerTable, Flags: int(netlink.FLAG_ONLINK), Protocol: routeProtocol}
+	return &netlink.Route{
+		LinkIndex: tunnel,
+		Gw:        hopOf(f, anycastAddr).AsSlice(),
+		Table:     answerTable,
+		Flags:     int(netlink.FLAG_ONLINK),
+		Protocol:  routeProtocol,
+	}
 }
 
 func (k *Kernel) answerRule(f network.Family) *netlink.Rule {

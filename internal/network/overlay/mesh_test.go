@@ -30,6 +30,7 @@ func meshLab(t *testing.T) *lab {
 			pubs = append(pubs, pub{p, uint16(8081 + i), []*labBox{b}})
 		}
 	}
+
 	pubs = append(pubs, pub{"tcp", 8080, l.boxes}, pub{"udp", 8080, l.boxes}, pub{"tcp", 8089, nil}, pub{"udp", 8089, nil})
 	l.apply(pubs...)
 	return l
@@ -47,9 +48,11 @@ func TestMesh(t *testing.T) {
 					if errors.Is(err, os.ErrNotExist) {
 						t.Skip("the kernel has no br_netfilter")
 					}
+
 					return err
 				}))
 			}
+
 			for _, proto := range []string{"tcp", "udp"} {
 				t.Run(proto, func(t *testing.T) { testEveryWay(t, l, proto) })
 			}
@@ -64,6 +67,7 @@ func TestMeshOverTheOtherFamily(t *testing.T) {
 	for _, h := range l.hosts {
 		h.six = true
 	}
+
 	l.canEncrypt()
 	for _, sealed := range []bool{false, true} {
 		l.remake(sealed)
@@ -93,6 +97,7 @@ func testEveryWay(t *testing.T, l *lab, proto string) {
 			if i == j {
 				own, own6 = h.addr, h.addr6()
 			}
+
 			expect("client", l.client, net.JoinHostPort(h.addr, port), box, clientAddr)
 			expect(h.id+" itself", h.space, net.JoinHostPort(h.addr, port), box, own)
 			expect(h.id+" by loopback", h.space, net.JoinHostPort("127.0.0.1", port), box, "")
@@ -119,8 +124,10 @@ func TestOneSourcePortThroughSeveralNodes(t *testing.T) {
 			if err != nil {
 				t.Fatalf("through %s: %v", h.id, err)
 			}
+
 			open = append(open, c)
 		}
+
 		for range 2 {
 			for i, c := range open {
 				if id, seen, err := c.ask(); err != nil || id != box.id || seen.String() != clientAddr {
@@ -128,6 +135,7 @@ func TestOneSourcePortThroughSeveralNodes(t *testing.T) {
 				}
 			}
 		}
+
 		for _, c := range open {
 			_ = c.Conn.(*net.TCPConn).SetLinger(0)
 			_ = c.Close()
@@ -149,6 +157,7 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 			}
 		}
 	}
+
 	if _, _, err := ask(l.client, "tcp", "", h.addr+":8090"); !isTimeout(err) {
 		t.Errorf("the firewall of the test does not work: %v", err)
 	}
@@ -165,16 +174,20 @@ func TestConnectionsSpreadEvenly(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", how, err)
 			}
+
 			count[id]++
 		}
+
 		chi := 0.0
 		for _, b := range l.boxes {
 			d := count[b.id] - n/3
 			chi += d * d / (n / 3)
 		}
+
 		if chi > 20.7 { // the upper bound of χ² with two degrees of freedom in 99.997 % of all runs
 			t.Errorf("%s: %v, χ² = %.1f", how, count, chi)
 		}
+
 		l.apply(pub{"tcp", 8080, l.boxes[:1]})
 		l.apply(pub{"tcp", 8080, l.boxes})
 	}
@@ -193,21 +206,26 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		if got := segmentSize(t, c.Conn); got > 1410 { // the tunnel's MTU less the headers
 			t.Errorf("%s sends segments of %d bytes", name, got)
 		}
+
 		start := time.Now()
 		_ = c.SetDeadline(start.Add(10 * time.Second))
 		if _, err = fmt.Fprintf(c, "put %d\n", size); err == nil {
 			_, err = c.Write(make([]byte, size))
 		}
+
 		var id string
 		if err == nil {
 			id, _, err = c.answer()
 		}
+
 		if took := time.Since(start); err != nil || id != "c2" || took > 3*time.Second {
 			t.Errorf("%s: 8 MiB took %v: %s %v", name, took, id, err)
 		}
+
 		_ = c.Close()
 	}
 }
@@ -230,19 +248,27 @@ func TestOutsidersReachTasksByPublishedPortsOnly(t *testing.T) {
 	eth, err := client.LinkByName("eth0")
 	l.must(err)
 	for _, n := range []string{labSubnet, "172.18.0.0/16"} {
-		l.must(client.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Dst: ipNet(netip.MustParsePrefix(n)), Gw: net.ParseIP(l.hosts[0].addr)}))
+		l.must(client.RouteAdd(&netlink.Route{
+			LinkIndex: eth.Attrs().Index,
+			Dst:       ipNet(netip.MustParsePrefix(n)),
+			Gw:        net.ParseIP(l.hosts[0].addr),
+		}))
 	}
+
 	for _, to := range []netip.Addr{box.ingress, box.addr, l.boxes[1].ingress} {
 		if _, _, err := ask(l.client, "tcp", "", netip.AddrPortFrom(to, 80).String()); !isTimeout(err) {
 			t.Errorf("client to %s: %v", to, err)
 		}
 	}
+
 	if _, _, err := ask(l.boxes[2].space, "tcp", "", netip.AddrPortFrom(box.ingress, 80).String()); !isTimeout(err) {
 		t.Errorf("container to another task's address: %v", err)
 	}
+
 	if _, _, err := ask(l.client, "tcp", "", l.hosts[0].addr+":8081"); err != nil {
 		t.Errorf("the published port: %v", err)
 	}
+
 	if _, _, err := ask(l.hosts[0].space, "tcp", "", "10.77.0.99:80"); err == nil || isTimeout(err) {
 		t.Errorf("an address of the mesh without a task is not refused at once: %v", err)
 	}
@@ -260,6 +286,7 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	} else {
 		_ = c.Close()
 	}
+
 	// A container that may change its routes can send packets to 127.0.0.1 over its gateway.
 	in := l.handle(box.space)
 	lo, err := in.LinkByName("lo")
@@ -267,7 +294,11 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	eth, err := in.LinkByName("eth0")
 	l.must(err)
 	l.must(in.AddrDel(lo, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("127.0.0.1/8"))}))
-	l.must(in.RouteAdd(&netlink.Route{LinkIndex: eth.Attrs().Index, Dst: ipNet(netip.MustParsePrefix("127.0.0.0/8")), Gw: net.ParseIP("172.18.0.1")}))
+	l.must(in.RouteAdd(&netlink.Route{
+		LinkIndex: eth.Attrs().Index,
+		Dst:       ipNet(netip.MustParsePrefix("127.0.0.0/8")),
+		Gw:        net.ParseIP("172.18.0.1"),
+	}))
 	l.must(box.in(func() error { _, err := setSysctl("net/ipv4/conf/eth0/route_localnet", "1"); return err }))
 	if _, err := dial(box.space, "tcp", box.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
 		t.Errorf("container to the host's loopback: %v", err)
@@ -280,15 +311,29 @@ func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 	// The client makes itself a tunnel end with the address of a node inside.
 	client := l.handle(l.client)
 	l.must(client.LinkAdd(&netlink.Vxlan{
-		LinkAttrs: netlink.LinkAttrs{Name: "vx", TxQLen: -1, HardwareAddr: network.MAC(netip.MustParseAddr("10.77.0.1"))},
-		VxlanId:   labVNI, Port: 4789, Group: net.ParseIP(victim.addr),
+		LinkAttrs: netlink.LinkAttrs{
+			Name:         "vx",
+			TxQLen:       -1,
+			HardwareAddr: network.MAC(netip.MustParseAddr("10.77.0.1")),
+		},
+		VxlanId: labVNI, Port: 4789, Group: net.ParseIP(victim.addr),
 	}))
 	vx, err := client.LinkByName("vx")
 	l.must(err)
 	l.must(client.LinkSetUp(vx))
 	hop := netip.MustParseAddr("10.77.0.2")
-	l.must(client.NeighSet(&netlink.Neigh{LinkIndex: vx.Attrs().Index, State: netlink.NUD_PERMANENT, IP: hop.AsSlice(), HardwareAddr: network.MAC(hop)}))
-	l.must(client.RouteAdd(&netlink.Route{LinkIndex: vx.Attrs().Index, Dst: host(box.ingress), Gw: hop.AsSlice(), Flags: int(netlink.FLAG_ONLINK)}))
+	l.must(client.NeighSet(&netlink.Neigh{
+		LinkIndex:    vx.Attrs().Index,
+		State:        netlink.NUD_PERMANENT,
+		IP:           hop.AsSlice(),
+		HardwareAddr: network.MAC(hop),
+	}))
+	l.must(client.RouteAdd(&netlink.Route{
+		LinkIndex: vx.Attrs().Index,
+		Dst:       host(box.ingress),
+		Gw:        hop.AsSlice(),
+		Flags:     int(netlink.FLAG_ONLINK),
+	}))
 	send := func() {
 		c, err := dial(l.client, "udp", "", netip.AddrPortFrom(box.ingress, 80).String())
 		l.must(err)
@@ -304,6 +349,7 @@ func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 	if n := box.datagram.Load(); n != 1 {
 		t.Errorf("%d datagrams arrived, want the asked one only", n)
 	}
+
 	// The same from an address that is a node's arrives, so it was not something else that stopped it.
 	d := l.desired(victim, pub{"udp", 8082, []*labBox{box}})
 	d.Ingress.Nodes[0].Underlay = netip.MustParseAddr(clientAddr)

@@ -17,41 +17,51 @@ func (k *Kernel) dump(want *mesh) (*mesh, error) {
 	if want.ingress == nil {
 		return m, nil
 	}
+
 	var at links
 	if l, err := k.nl.LinkByName(k.cfg.BridgeName); err == nil {
 		at.bridge = l.Attrs().Index
 	}
+
 	if l, err := k.nl.LinkByName(k.cfg.TunnelName); err == nil {
 		at.tunnel = l.Attrs().Index
 	}
+
 	for _, f := range k.families() {
 		routes, err := k.nl.RouteListFiltered(int(f), &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
 		if err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
 		}
+
 		for _, r := range routes {
 			k.sortRoute(m, r, at)
 		}
 	}
+
 	if at.tunnel == 0 {
 		return m, nil
 	}
+
 	var err error
 	if m.peers, err = k.dumpPeers(at.tunnel); err != nil {
 		return nil, err
 	}
+
 	m.answers = true
 	for _, f := range want.families() {
 		ok, err := k.answers(f, at.tunnel)
 		if err != nil {
 			return nil, err
 		}
+
 		_, anycast := m.peers[hopOf(f, anycastAddr)]
 		m.answers = m.answers && ok && anycast
 	}
+
 	for _, f := range network.Families {
 		delete(m.peers, hopOf(f, anycastAddr))
 	}
+
 	return m, nil
 }
 
@@ -71,6 +81,7 @@ func (k *Kernel) sortRoute(m *mesh, r netlink.Route, at links) {
 	if r.Dst != nil {
 		dst = prefixOf(r.Dst)
 	}
+
 	switch {
 	case r.Type == unix.RTN_UNREACHABLE && dst.IsValid():
 		m.fallback[dst] = true
@@ -92,12 +103,15 @@ func (k *Kernel) dumpPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
+
 		neighbours = append(neighbours, list...)
 	}
+
 	forwards, err := k.nl.NeighList(tunnel, unix.AF_BRIDGE)
 	if err != nil {
 		return nil, fmt.Errorf("list forwarding entries: %w", err)
 	}
+
 	peers := map[netip.Addr]netip.Addr{}
 	known := map[string]netip.Addr{}
 	for _, n := range neighbours {
@@ -105,27 +119,33 @@ func (k *Kernel) dumpPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 		if !a.IsValid() || n.State&netlink.NUD_PERMANENT == 0 {
 			continue
 		}
+
 		if a.Is4() {
 			known[n.HardwareAddr.String()] = a
 		} else if a != hopOf(network.IPv6, anycastAddr) && n.HardwareAddr.String() != hopMAC(a).String() {
 			continue // it is told anew
 		}
+
 		peers[a] = netip.Addr{}
 	}
+
 	for _, f := range forwards {
 		if len(f.HardwareAddr) != 6 {
 			continue
 		}
+
 		h := f.HardwareAddr
 		a := netip.AddrFrom4([4]byte(h[2:])) // see network.MAC
 		if h.String() != network.MAC(a).String() {
 			continue
 		}
+
 		if _, half := peers[a]; half && known[h.String()] == a {
 			peers[a] = addrOf(f.IP)
 		} else {
 			peers[a] = netip.Addr{}
 		}
 	}
+
 	return peers, nil
 }

@@ -40,6 +40,7 @@ func (b *boxes) asker(x *box) *dns.Asker {
 		case q:
 			return 1
 		}
+
 		return 0
 	})
 	for _, p := range list {
@@ -47,16 +48,19 @@ func (b *boxes) asker(x *box) *dns.Asker {
 			a.Networks = append(a.Networks, p.NetworkID)
 			a.Subnets = append(a.Subnets, p.net.Subnets()...)
 		}
+
 		for alias, to := range p.Links {
 			a.Links[alias] = to
 		}
 	}
+
 	switch {
 	case len(x.Resolvers) > 0: // the container's own, which it may reach without a way out
 		var servers []netip.AddrPort
 		for _, r := range x.Resolvers {
 			servers = append(servers, netip.AddrPortFrom(r, dnsPort))
 		}
+
 		path := b.netnsOf(x)
 		a.Servers.List = func() []netip.AddrPort { return servers }
 		a.Servers.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -65,6 +69,7 @@ func (b *boxes) asker(x *box) *dns.Asker {
 				return nil, err
 			}
 			defer inside.close()
+
 			return dialIn(ctx, inside, network, addr)
 		}
 	case way != nil: // from the host, which also reaches servers on its own loopback
@@ -73,6 +78,7 @@ func (b *boxes) asker(x *box) *dns.Asker {
 			return dialIn(ctx, b.host, network, addr)
 		}
 	}
+
 	return a
 }
 
@@ -94,19 +100,23 @@ func (b *boxes) serve(x *box) error {
 	} else if !x.named() {
 		return nil
 	}
+
 	inside, err := openSpace(b.netnsOf(x))
 	if err != nil {
 		return err
 	}
 	defer inside.close()
+
 	if x.session == nil {
 		if err := b.listen(x, inside); err != nil {
 			return fmt.Errorf("name server: %w", err)
 		}
 	}
+
 	if err := x.write(inside, func() error { return redirect(int(inside.ns), x.servers[0], x.servers[1]) }); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
+
 	x.redirected = true
 	return nil
 }
@@ -120,14 +130,17 @@ func (b *boxes) listen(x *box, inside *space) error {
 		if udp, err = net.ListenPacket("udp4", dns.Addr+":0"); err != nil {
 			return err
 		}
+
 		if tcp, err = net.Listen("tcp4", dns.Addr+":0"); err != nil {
 			_ = udp.Close()
 		}
+
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
 	x.servers, x.redirected = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}, false
 	x.session = b.names.Serve(b.asker(x), udp, tcp)
 	return nil
@@ -147,28 +160,50 @@ func redirect(ns int, udp, tcp uint16) error {
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
+
 	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: namesTable})
 	c.FlushTable(t)
 	chain := c.AddChain(&nftables.Chain{
-		Table: t, Name: "output", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityNATDest,
+		Table:    t,
+		Name:     "output",
+		Type:     nftables.ChainTypeNAT,
+		Hooknum:  nftables.ChainHookOutput,
+		Priority: nftables.ChainPriorityNATDest,
 	})
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
 	for proto, port := range map[byte]uint16{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
 		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4}, // the destination
+			&expr.Payload{
+				DestRegister: 1,
+				Base:         expr.PayloadBaseNetworkHeader,
+				Offset:       16,
+				Len:          4,
+			}, // the destination
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: addr},
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{proto}},
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, // and its port
+			&expr.Payload{
+				DestRegister: 1,
+				Base:         expr.PayloadBaseTransportHeader,
+				Offset:       2,
+				Len:          2,
+			}, // and its port
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, dnsPort)},
 			&expr.Immediate{Register: 1, Data: addr},
 			&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, port)},
-			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1, RegProtoMin: 2},
+			&expr.NAT{
+				Type:        expr.NATTypeDestNAT,
+				Family:      unix.NFPROTO_IPV4,
+				RegAddrMin:  1,
+				RegProtoMin: 2,
+			},
 		}})
 	}
+
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("change nftables: %w", err)
 	}
+
 	return nil
 }
 
@@ -203,9 +238,15 @@ func (b *boxes) renew() {
 	for _, x := range b.byID {
 		for _, p := range x.Endpoints {
 			if p.net.Named() && !p.net.OfSwarm() {
-				list = append(list, dns.Record{Network: p.NetworkID, NetworkName: p.net.Name, Names: p.Names, Addrs: addrsOf(p)})
+				list = append(list, dns.Record{
+					Network:     p.NetworkID,
+					NetworkName: p.net.Name,
+					Names:       p.Names,
+					Addrs:       addrsOf(p),
+				})
 			}
 		}
 	}
+
 	b.names.Set(dns.Join(append(b.segments.names(), dns.NewNames(list))...))
 }

@@ -29,16 +29,22 @@ func resolve(s *space, proto, name string, kind uint16) string {
 			return err
 		}
 		defer c.Close()
-		r, _, err = (&mdns.Client{Net: proto, Timeout: patience}).ExchangeWithConn(new(mdns.Msg).SetQuestion(mdns.Fqdn(name), kind), &mdns.Conn{Conn: c})
+
+		r, _, err = (&mdns.Client{
+			Net:     proto,
+			Timeout: patience,
+		}).ExchangeWithConn(new(mdns.Msg).SetQuestion(mdns.Fqdn(name), kind), &mdns.Conn{Conn: c})
 		return err
 	})
 	if err != nil {
 		return err.Error()
 	}
+
 	var out []string
 	for _, rr := range r.Answer {
 		out = append(out, strings.TrimPrefix(rr.String(), rr.Header().String()))
 	}
+
 	slices.Sort(out)
 	return strings.TrimSpace(mdns.RcodeToString[r.Rcode] + " " + strings.Join(out, " "))
 }
@@ -52,17 +58,26 @@ func (l *lab) nameServer(s *space, at, says string) {
 		if udp, err = net.ListenPacket("udp4", at+":53"); err != nil {
 			return err
 		}
+
 		tcp, err = net.Listen("tcp4", at+":53")
 		return err
 	}))
 	h := mdns.HandlerFunc(func(w mdns.ResponseWriter, q *mdns.Msg) {
 		r := new(mdns.Msg).SetReply(q)
-		r.Answer = []mdns.RR{&mdns.A{Hdr: mdns.RR_Header{Name: q.Question[0].Name, Rrtype: mdns.TypeA, Class: mdns.ClassINET}, A: net.ParseIP(says)}}
+		r.Answer = []mdns.RR{&mdns.A{
+			Hdr: mdns.RR_Header{
+				Name:   q.Question[0].Name,
+				Rrtype: mdns.TypeA,
+				Class:  mdns.ClassINET,
+			},
+			A: net.ParseIP(says),
+		}}
 		_ = w.WriteMsg(r)
 	})
 	for _, s := range []*mdns.Server{{PacketConn: udp, Handler: h}, {Listener: tcp, Handler: h}} {
 		go func() { _ = s.ActivateAndServe() }()
 	}
+
 	l.t.Cleanup(func() { _ = udp.Close(); _ = tcp.Close() })
 }
 
@@ -84,6 +99,7 @@ func TestNames(t *testing.T) {
 	for _, r := range []apinetwork.CreateRequest{{Name: "front"}, {Name: "back"}, {Name: "inner", Internal: true}} {
 		l.network(h, r)
 	}
+
 	web := l.runOn(h, "web", called("front", "web", "www"))
 	linked := called("front", "two", "www")
 	linked.Networks[0].Links = map[string]string{"db": "web"}
@@ -123,11 +139,13 @@ func TestNames(t *testing.T) {
 				}
 			}
 		}
+
 		b := web.addr.As4()
 		reverse := fmt.Sprintf("%d.%d.%d.%d.in-addr.arpa", b[3], b[2], b[1], b[0])
 		if got := resolve(two.space, "udp", reverse, mdns.TypePTR); got != "NOERROR web.front." {
 			t.Errorf("%s: the name of an address: %q", when, got)
 		}
+
 		if got := resolve(two.space, "udp", "www", mdns.TypeA); !strings.Contains(got, web.addr.String()) || !strings.Contains(got, two.addr.String()) {
 			t.Errorf("%s: an alias of two: %q", when, got)
 		}
@@ -145,6 +163,7 @@ func TestNames(t *testing.T) {
 		if err == nil && !strings.Contains(r.String(), "203.0.113.1") {
 			err = errors.New(r.String())
 		}
+
 		return err
 	})
 	if err != nil {
@@ -155,22 +174,27 @@ func TestNames(t *testing.T) {
 	if got := resolve(two.space, "udp", "web", mdns.TypeA); strings.HasPrefix(got, "NOERROR") {
 		t.Errorf("somebody answers while the daemon is away: %q", got)
 	}
+
 	l.open(h)
 	check("after a restart")
 
 	if _, err := h.k.Attach(t.Context(), "web", called("front", "renamed")); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := resolve(two.space, "udp", "renamed", mdns.TypeA); got != "NOERROR "+web.addr.String() {
 		t.Errorf("a new name: %q", got)
 	}
+
 	if got := resolve(two.space, "udp", "web", mdns.TypeA); got != "NOERROR 203.0.113.53" {
 		t.Errorf("the old name: %q", got)
 	}
+
 	l.must(h.k.Detach(t.Context(), "web"))
 	if got := resolve(two.space, "udp", "www", mdns.TypeA); got != "NOERROR "+two.addr.String() {
 		t.Errorf("after its end: %q", got)
 	}
+
 	_, err = h.k.Attach(t.Context(), "short", called("front", "short"))
 	l.must(err)
 	outside := h.k.boxes.byID["short"].Endpoints[0].Outside
@@ -180,6 +204,7 @@ func TestNames(t *testing.T) {
 	if sb, err := h.k.Attach(t.Context(), "plain", at("bridge", "front")); err != nil || !sb.Names {
 		t.Errorf("%+v, %v", sb, err)
 	}
+
 	if got := resolve(plain.space, "udp", "two", mdns.TypeA); got != "NOERROR "+two.addr.String() {
 		t.Errorf("from the bridge and another network: %q", got)
 	}
@@ -198,32 +223,39 @@ func TestAtOnce(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				a, err := k.Attach(t.Context(), name+"a", called(name, "a"))
 				b, berr := k.Attach(t.Context(), name+"b", called(name, "b"))
 				if err = errors.Join(err, berr); err != nil {
 					t.Error(err)
 					return
 				}
+
 				s, err := openSpace(b.NetNS)
 				if err != nil {
 					t.Error(err)
 					return
 				}
+
 				if got := resolve(s, "udp", "a", mdns.TypeA); got != "NOERROR "+a.Endpoints[0].Addr.String() {
 					t.Errorf("%s: %q", name, got)
 				}
+
 				if _, err := k.RemoveNetwork(t.Context(), name); !errdefs.IsPermissionDenied(err) {
 					t.Errorf("%s is removed while used: %v", name, err)
 				}
+
 				if err := errors.Join(s.close(), k.Repair(t.Context()), k.Detach(t.Context(), name+"a"), k.Detach(t.Context(), name+"b")); err != nil {
 					t.Error(err)
 				}
+
 				if _, err := k.RemoveNetwork(t.Context(), name); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
+
 	all.Wait()
 	if got := k.LocalNetworks(); len(got) != 3 {
 		t.Errorf("left: %+v", got)
@@ -244,9 +276,11 @@ func BenchmarkAttachNamed(b *testing.B) {
 				if _, err := h.k.Attach(b.Context(), id, called(network, id)); err != nil {
 					b.Fatal(err)
 				}
+
 				attached += time.Since(begin)
 				l.must(h.k.Detach(b.Context(), id))
 			}
+
 			b.ReportMetric(float64(attached.Microseconds())/float64(b.N), "µs/attach")
 		})
 	}

@@ -35,28 +35,34 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.subnet.IsValid() {
 		return nil, errDown()
 	}
+
 	var taken local.Taken
 	var err error
 	if taken.Host, err = k.Routed(); err != nil {
 		return nil, err
 	}
+
 	if k.want != nil && k.want.Ingress != nil {
 		taken.Swarm = append(taken.Swarm, k.want.Ingress.Subnet)
 	} // the book has the other networks of the swarm that are on this host
+
 	n, err := k.boxes.makeNetwork(r, taken, func(n local.Network) error {
 		if _, err := k.nl.LinkByName(n.BridgeName()); n.Bridged() && err == nil {
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("cannot create network %s (%s): the host has an interface of that name", n.ID, n.BridgeName()))
 		}
+
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case n.Bridged():
 		err = errors.Join(k.ensureBridge(n), k.republish(ctx))
@@ -66,6 +72,7 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 	if err != nil {
 		return nil, errors.Join(err, k.dropNetwork(context.WithoutCancel(ctx), n))
 	}
+
 	out := k.boxes.inspect(n.ID)
 	return &out, nil
 }
@@ -75,16 +82,19 @@ func (k *Kernel) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Ins
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	n, err := k.boxes.removeNetwork(ref)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := k.dropNetwork(ctx, n); err != nil {
 		k.boxes.restoreNetwork(n)
 		return nil, fmt.Errorf("error while removing network: %w", err)
 	}
+
 	return &apinetwork.Inspect{Network: n.Network}, nil
 }
 
@@ -97,14 +107,17 @@ func (k *Kernel) dropNetwork(ctx context.Context, n local.Network) error {
 			return err
 		}
 	}
+
 	if n.Bridged() {
 		if err := k.republish(ctx); err != nil {
 			return err
 		}
 	}
+
 	if err := os.Remove(k.boxes.networkFile(n.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	return nil
 }
 
@@ -143,30 +156,36 @@ func (b *boxes) loadNetworks() error {
 	if err := os.MkdirAll(b.networksDir(), 0o700); err != nil {
 		return err
 	}
+
 	files, err := os.ReadDir(b.networksDir())
 	if err != nil {
 		return err
 	}
+
 	for _, f := range files {
 		path := filepath.Join(b.networksDir(), f.Name())
 		if strings.HasSuffix(f.Name(), ".tmp") {
 			_ = os.Remove(path)
 			continue
 		}
+
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
+
 		var n local.Network
 		if err := json.Unmarshal(data, &n); err != nil || n.ID != f.Name() {
 			return fmt.Errorf("the record of a network in %s cannot be read: restore or remove it", path)
 		}
+
 		if n.OfSwarm() {
 			b.nets.PutOverlay(n)
 		} else if err := b.nets.Add(n); err != nil {
 			return fmt.Errorf("the record of a network in %s: %w", path, err)
 		}
 	}
+
 	return nil
 }
 
@@ -178,12 +197,14 @@ func (b *boxes) makeNetwork(r apinetwork.CreateRequest, taken local.Taken, check
 	if err != nil {
 		return n, err
 	}
+
 	if err = check(n); err == nil {
 		err = writeJSON(b.networkFile(n.ID), n)
 	}
 	if err != nil {
 		_, _ = b.nets.Remove(n.ID) // nobody can be on it yet
 	}
+
 	return n, err
 }
 
@@ -232,12 +253,25 @@ func (b *boxes) networks() []local.Network {
 func (b *boxes) bridges() []balance.Bridge {
 	var out []balance.Bridge
 	for _, n := range b.networks() {
-		b := balance.Bridge{Name: n.BridgeName(), Together: n.Together(), Internal: n.Internal, Trusted: strings.Join(n.Trusted(), ":")}
+		b := balance.Bridge{
+			Name:     n.BridgeName(),
+			Together: n.Together(),
+			Internal: n.Internal,
+			Trusted:  strings.Join(n.Trusted(), ":"),
+		}
 		for i, p := range n.Subnets() { // one of a family at most
 			f := network.FamilyOf(p.Addr())
-			b.Sides[i] = balance.Side{Subnet: p, Masquerade: n.Masquerade(f), Source: n.Source(f), Routed: n.Routed(f), Open: n.Open(f)}
+			b.Sides[i] = balance.Side{
+				Subnet:     p,
+				Masquerade: n.Masquerade(f),
+				Source:     n.Source(f),
+				Routed:     n.Routed(f),
+				Open:       n.Open(f),
+			}
 		}
+
 		out = append(out, b)
 	}
+
 	return out
 }

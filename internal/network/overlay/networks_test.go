@@ -33,7 +33,10 @@ func TestNetworks(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
 	l.network(h, apinetwork.CreateRequest{Name: "front"})
-	l.network(h, apinetwork.CreateRequest{Name: "back", Options: map[string]string{"com.docker.network.driver.mtu": "1400"}})
+	l.network(h, apinetwork.CreateRequest{
+		Name:    "back",
+		Options: map[string]string{"com.docker.network.driver.mtu": "1400"},
+	})
 	l.network(h, apinetwork.CreateRequest{Name: "inner", Internal: true})
 	l.network(h, apinetwork.CreateRequest{Name: "apart", Options: map[string]string{
 		"com.docker.network.bridge.enable_icc": "false", "com.docker.network.bridge.name": "mine0", "com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}})
@@ -49,6 +52,7 @@ func TestNetworks(t *testing.T) {
 	if out := l.sh(boxes["b1"].space, "ip", "link", "show", "eth0"); !strings.Contains(out, "mtu 1400") {
 		t.Error(out)
 	}
+
 	check := func(when string) {
 		t.Helper()
 		addrs := map[string]string{}
@@ -58,6 +62,7 @@ func TestNetworks(t *testing.T) {
 				addrs[id+"@"+p.net.Name] = p.Addr.String() + ":80"
 			}
 		}
+
 		var all sync.WaitGroup // what is dropped takes its time to be seen
 		defer all.Wait()
 		reach := func(from, to string, want string) {
@@ -66,6 +71,7 @@ func TestNetworks(t *testing.T) {
 				if want == "" && err == nil {
 					t.Errorf("%s: %s reaches %s: %s", when, from, to, id)
 				}
+
 				if want != "" && (err != nil || id != want) {
 					t.Errorf("%s: %s asks %s: %q, %v", when, from, to, id, err)
 				}
@@ -81,14 +87,17 @@ func TestNetworks(t *testing.T) {
 		} {
 			reach(no[0], addrs[no[1]], "")
 		}
+
 		for _, from := range []string{"f2", "b1", "old", "a1", "both"} { // published ports, through the host
 			reach(from, h.addr+":8080", "f1")
 		}
+
 		reach("i1", h.addr+":8080", "")
 		reach("i1", "198.18.77.250:7", "")
 		if id, seen, err := ask(l.client, "tcp", "", h.addr+":8080"); err != nil || id != "f1" || seen.String() != clientAddr {
 			t.Errorf("%s: from outside: %q %s %v", when, id, seen, err)
 		}
+
 		all.Go(func() {
 			if _, _, err := ask(l.client, "tcp", "", h.addr+":8081"); err == nil {
 				t.Errorf("%s: what is bound to loopback is reached from outside", when)
@@ -97,6 +106,7 @@ func TestNetworks(t *testing.T) {
 		if id, _, err := ask(h.space, "tcp", "", "127.0.0.1:8081"); err != nil || id != "a1" {
 			t.Errorf("%s: on the host: %q, %v", when, id, err)
 		}
+
 		for _, from := range []string{"f1", "b1", "both", "a2"} { // out, with the host's address
 			out := l.sh(boxes[from].space, "ip", "route", "get", clientAddr)
 			if !strings.Contains(out, "via") {
@@ -126,6 +136,7 @@ func TestNetworks(t *testing.T) {
 	if got := h.k.LocalNetworks(); len(got) != 7 {
 		t.Errorf("networks after a restart: %+v", got)
 	}
+
 	if n, err := h.k.RemoveNetwork(t.Context(), "front"); err == nil || !errdefs.IsPermissionDenied(err) {
 		t.Errorf("%+v, %v", n, err)
 	}
@@ -140,12 +151,15 @@ func TestNetworks(t *testing.T) {
 			t.Errorf("%s asks a service: %q, %v", from, id, err)
 		}
 	}
+
 	if _, _, err := ask(boxes["i1"].space, "tcp", "", h.addr+":8090"); err == nil {
 		t.Error("an internal network reaches a service")
 	}
+
 	if _, _, err := ask(boxes["f1"].space, "tcp", "", "10.77.0.11:80"); err == nil {
 		t.Error("a container reaches a task past its port")
 	}
+
 	l.must(h.k.Close())
 	l.open(h) // before the first Apply, the mesh is from before
 	l.network(h, apinetwork.CreateRequest{Name: "late"})
@@ -154,6 +168,7 @@ func TestNetworks(t *testing.T) {
 	if id, _, err := ask(boxes["l1"].space, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
 		t.Errorf("a new network's container asks a service: %q, %v", id, err)
 	}
+
 	if _, _, err := ask(boxes["l1"].space, "tcp", "", boxes["f2"].addr.String()+":80"); err == nil {
 		t.Error("a new network is not apart")
 	}
@@ -161,11 +176,13 @@ func TestNetworks(t *testing.T) {
 	for id := range boxes {
 		l.must(h.k.Detach(t.Context(), id))
 	}
+
 	names := []string{bridge("front"), bridge("back"), bridge("inner"), "mine0", bridge("late")}
 	for _, n := range []string{"front", "back", "inner", "apart", "late"} {
 		_, err := h.k.RemoveNetwork(t.Context(), n)
 		l.must(err)
 	}
+
 	for _, name := range names {
 		if out := l.sh(h.space, "ip", "link"); strings.Contains(out, name+":") {
 			t.Errorf("%s is left: %s", name, out)
@@ -180,6 +197,7 @@ func TestConnect(t *testing.T) {
 	for _, n := range []string{"a", "b"} {
 		l.network(h, apinetwork.CreateRequest{Name: n})
 	}
+
 	inner := l.network(h, apinetwork.CreateRequest{Name: "inner", Internal: true})
 	ports := []engine.PortRequest{request("80/tcp", "", 8080)}
 	first := at("a")
@@ -194,9 +212,11 @@ func TestConnect(t *testing.T) {
 		if got := way(); want == "" && got != "" || !strings.Contains(got, want) {
 			t.Errorf("%s: the way out is %q; want %q", what, got, want)
 		}
+
 		if id, _, err := ask(l.client, "tcp", "", h.addr+":8080"); (want != "") != (err == nil) || err == nil && id != "c" {
 			t.Errorf("%s: its port: %q, %v", what, id, err)
 		}
+
 		return sb
 	}
 	one := again("the same", "dev eth0", at("a"))
@@ -204,6 +224,7 @@ func TestConnect(t *testing.T) {
 	if two.Endpoints[0].ID != one.Endpoints[0].ID || two.Endpoints[1].Interface != "eth1" {
 		t.Errorf("%+v, then %+v", one, two)
 	}
+
 	prio := at("a", "b")
 	prio.Networks[1].Priority = 1
 	again("by priority", "dev eth1", prio)
@@ -211,6 +232,7 @@ func TestConnect(t *testing.T) {
 	if out := l.sh(c.space, "ip", "link"); strings.Contains(out, "eth0") {
 		t.Error(out)
 	}
+
 	again("back to the first", "dev eth0", at("a", "b"))
 	again("internal only", "", at("inner"))
 	if inner.Internal {
@@ -218,6 +240,7 @@ func TestConnect(t *testing.T) {
 			t.Error(out)
 		}
 	}
+
 	again("nothing at all", "", at())
 	fixed := at("a")
 	fixed.Networks[0].Addr = netip.MustParseAddr("172.19.0.200")

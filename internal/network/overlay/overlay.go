@@ -98,6 +98,7 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 			return nil, err
 		}
 	}
+
 	k := &Kernel{cfg: cfg}
 	defer func() {
 		if err != nil {
@@ -113,14 +114,22 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	if k.nl, err = netlink.NewHandleAt(k.host.ns, netlinkFamilies...); err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
-	k.table, err = balance.Open(balance.Config{NetNS: int(k.host.ns), In: k.host.in, Netlink: k.nl, Log: cfg.Log})
+
+	k.table, err = balance.Open(balance.Config{
+		NetNS:   int(k.host.ns),
+		In:      k.host.in,
+		Netlink: k.nl,
+		Log:     cfg.Log,
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	bridge, err := k.chooseSubnets()
 	if err != nil {
 		return nil, err
 	}
+
 	k.subnet = bridge[0]
 	if err = k.loadCipher(); err != nil {
 		return nil, err
@@ -131,6 +140,7 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	if err = k.loadSegments(); err != nil {
 		return nil, err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k, k.reconcile(ctx)
@@ -140,18 +150,23 @@ func setDefaults(cfg *Config) {
 	if cfg.BridgeName == "" {
 		cfg.BridgeName = "shoal-gw"
 	}
+
 	if cfg.TunnelName == "" {
 		cfg.TunnelName = "shoal-vx"
 	}
+
 	if cfg.ResolvConf == "" {
 		cfg.ResolvConf = "/etc/resolv.conf"
 	}
+
 	if cfg.EncryptedPort == 0 {
 		cfg.EncryptedPort = DefaultEncryptedPort
 	}
+
 	if cfg.CheckEvery == 0 {
 		cfg.CheckEvery = 5 * time.Second
 	}
+
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
@@ -178,18 +193,22 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	if err := k.applyCipher(ctx, false); err != nil {
 		return err
 	}
+
 	if was != nil && was.Self == d.Self && was.Ingress.Equal(d.Ingress) {
 		if err := k.table.Apply(ctx, k.rules(k.have)); err != nil {
 			k.have = nil
 			return err
 		}
+
 		return errors.Join(k.bad, k.applyOverlays(ctx, false))
 	}
+
 	want, bad := meshOf(d, k.six, k.sealed)
 	if err := k.apply(ctx, want, k.have); err != nil {
 		k.have = nil
 		return err
 	}
+
 	k.bad = bad
 	return errors.Join(bad, k.applyOverlays(ctx, false))
 }
@@ -229,6 +248,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
+
 		var did []network.Finding
 		var err error
 		// One that gave way to a change is made up for at the next time, whatever comes: what others break is repaired in 10 s.
@@ -239,6 +259,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 		if gaveWay {
 			err = nil
 		}
+
 		switch {
 		case err != nil && ctx.Err() == nil && err.Error() != failed:
 			failed = err.Error()
@@ -259,19 +280,24 @@ func (k *Kernel) Close() error {
 	if k.boxes != nil {
 		k.boxes.silence()
 	}
+
 	if k.table != nil {
 		errs = append(errs, k.table.Close())
 	}
+
 	for _, g := range k.segments.all() {
 		g.close()
 	}
+
 	k.closeCipher()
 	if k.nl != nil {
 		k.nl.Close()
 	}
+
 	if k.host != nil {
 		errs = append(errs, k.host.close())
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -286,6 +312,7 @@ func (k *Kernel) Down(ctx context.Context) error {
 	for _, n := range k.boxes.records() {
 		errs = append(errs, k.dropLink(n))
 	}
+
 	errs = append(errs, os.RemoveAll(k.boxes.networksDir()), os.RemoveAll(k.subnetFile()), os.RemoveAll(k.keysFile()))
 	k.subnet = netip.Prefix{}
 	return errors.Join(errs...)
@@ -297,36 +324,46 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 	if !k.subnet.IsValid() {
 		return fmt.Errorf("the network of this host was taken down: %w", errdefs.ErrUnavailable)
 	}
+
 	had := k.have
 	k.have = nil
 	if err := k.ensureBase(); err != nil {
 		return err
 	}
+
 	if err := k.boxes.repair(ctx, k.note); err != nil {
 		if ctx.Err() != nil && len(k.did) == 0 { // it gave way, and all was well so far
 			k.have = had
 		}
+
 		return err
 	}
+
 	intact, err := k.table.Check()
 	if err != nil {
 		return err
 	}
+
 	if k.want == nil { // no Apply yet: what is there from before is better than nothing
 		if mesh, err := k.table.HasMesh(); err != nil || mesh {
 			return err
 		}
+
 		return k.table.Apply(ctx, k.rules(&mesh{}))
 	}
+
 	if !intact {
 		k.note("ruleset")
 	}
+
 	if err := k.applyCipher(ctx, true); err != nil {
 		if len(k.did) == 0 { // likewise
 			k.have = had
 		}
+
 		return err
 	}
+
 	want, bad := meshOf(*k.want, k.six, k.sealed)
 	have, err := k.dump(want)
 	if err != nil {
@@ -335,6 +372,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 	if err := k.apply(ctx, want, have); err != nil {
 		return err
 	}
+
 	k.bad = bad
 	return errors.Join(bad, k.applyOverlays(ctx, true))
 }
@@ -354,14 +392,17 @@ func (k *Kernel) apply(ctx context.Context, want, have *mesh) error {
 		if err := k.table.Apply(ctx, k.rules(&mesh{})); err != nil {
 			return err
 		}
+
 		if have.ingress != nil {
 			if err := k.removeMesh(); err != nil {
 				return err
 			}
 		}
+
 		k.have = want
 		return nil
 	}
+
 	if have.sameDevice(want) {
 		want.links = have.links
 	} else {
@@ -369,16 +410,19 @@ func (k *Kernel) apply(ctx context.Context, want, have *mesh) error {
 		if err != nil {
 			return err
 		}
+
 		if fresh { // what hung on an old device went with it
 			k.table.Forget()
 			have = have.withoutTunnel()
 		}
 	}
+
 	if k.boxes.onMesh(want.subnets()) {
 		if err := k.boxes.repair(ctx, k.note); err != nil {
 			return err
 		}
 	}
+
 	if err := k.put(have, want); err != nil {
 		return err
 	}
@@ -388,33 +432,48 @@ func (k *Kernel) apply(ctx context.Context, want, have *mesh) error {
 	if err := k.drop(have, want); err != nil {
 		return err
 	}
+
 	k.have = want
 	return nil
 }
 
 func (k *Kernel) rules(m *mesh) balance.State {
-	s := balance.State{Bridge: k.cfg.BridgeName, Tunnel: k.cfg.TunnelName, Bridges: k.boxes.bridges(), MTU: m.links.mtu, Mesh: m.ingress, Mesh6: m.six, Published: k.boxes.published(), Direct: k.boxes.direct()}
+	s := balance.State{
+		Bridge:    k.cfg.BridgeName,
+		Tunnel:    k.cfg.TunnelName,
+		Bridges:   k.boxes.bridges(),
+		MTU:       m.links.mtu,
+		Mesh:      m.ingress,
+		Mesh6:     m.six,
+		Published: k.boxes.published(),
+		Direct:    k.boxes.direct(),
+	}
 	if m.ingress != nil {
 		s.TunnelPort = m.ingress.Port // one for the whole swarm
 		for _, n := range m.ingress.Nodes {
 			if m.ingress.Encrypted {
 				break // its tunnels do not pass through the host's rules
 			}
+
 			s.Tunnels = append(s.Tunnels, balance.Tunnel{VNI: m.ingress.VNI, From: n.Underlay})
 		}
 	}
+
 	if k.want == nil {
 		return s
 	}
+
 	for _, o := range k.want.Overlays {
 		if o.Encrypted {
 			continue // likewise
 		}
+
 		s.TunnelPort = o.Port
 		for _, p := range o.Peers {
 			s.Tunnels = append(s.Tunnels, balance.Tunnel{VNI: o.VNI, From: p.Underlay})
 		}
 	}
+
 	return s
 }
 

@@ -30,6 +30,7 @@ func (k *Kernel) applyOverlays(ctx context.Context, check bool) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		wanted[o.ID] = true
 		if o.Encrypted {
 			// Without encryption there is no network, and containers are refused; the host's others are not held up.
@@ -38,21 +39,25 @@ func (k *Kernel) applyOverlays(ctx context.Context, check bool) error {
 				continue
 			}
 		}
+
 		if err := k.applyOverlay(o, check); err != nil {
 			errs = append(errs, fmt.Errorf("network %s: %w", o.Name, err))
 		}
 	}
+
 	for _, g := range k.segments.all() {
 		if !wanted[g.id] {
 			errs = append(errs, k.dropSegment(g))
 		}
 	}
+
 	for _, n := range k.boxes.overlays() {
 		if !wanted[n.ID] && k.segments.get(n.ID) == nil { // it never got as far
 			_, err := k.boxes.dropOverlay(n.ID)
 			errs = append(errs, err)
 		}
 	}
+
 	errs = append(errs, k.dropCipher())
 	return errors.Join(errs...)
 }
@@ -65,6 +70,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, check bool) error {
 			return nil
 		}
 	}
+
 	i := slices.IndexFunc(o.Peers, func(p network.Peer) bool { return p.NodeID == k.want.Self })
 	if i < 0 {
 		return errdefs.ErrUnavailable.WithMessage("the swarm knows no address for tunnels to this node yet")
@@ -72,15 +78,18 @@ func (k *Kernel) applyOverlay(o *network.Overlay, check bool) error {
 	if err := k.boxes.putOverlay(o); err != nil {
 		return err
 	}
+
 	if g == nil {
 		var err error
 		if g, err = k.openSegment(o.ID); err != nil {
 			return err
 		}
+
 		k.segments.mu.Lock()
 		k.segments.byID[o.ID] = g
 		k.segments.mu.Unlock()
 	}
+
 	g.mu.Lock()
 	have := g.have
 	g.have = nil // until all is done
@@ -90,15 +99,18 @@ func (k *Kernel) applyOverlay(o *network.Overlay, check bool) error {
 	if err != nil {
 		return err
 	}
+
 	mtu, fresh, err := k.devices(g, o, o.Peers[i], links)
 	if err != nil {
 		return err
 	}
+
 	if fresh {
 		if links, err = g.links(true); err != nil {
 			return err
 		}
 	}
+
 	at := links[segmentTunnel].Attrs().Index
 	if look || fresh {
 		if have, err = g.dump(at); err != nil {
@@ -107,30 +119,37 @@ func (k *Kernel) applyOverlay(o *network.Overlay, check bool) error {
 	} else {
 		links = nil
 	}
+
 	want := remote(o, k.want.Self)
 	if err := g.put(at, have, want, k.note); err != nil {
 		return err
 	}
+
 	g.mu.Lock()
 	same := g.o == o
 	if g.mtu = mtu; !same {
 		g.o, g.vips, g.names = o, virtual.Arrange(g.vips, o.VIPs), namesOf(o)
 	}
 	g.mu.Unlock()
+
 	if !same {
 		k.boxes.renewNow()
 	}
+
 	if err := k.boxes.revise(o.ID, links, k.note); err != nil {
 		return err
 	}
+
 	if check {
 		if err := g.checkGuards(k.note); err != nil {
 			return err
 		}
 	}
+
 	if err := g.drop(at, have, want, k.note); err != nil {
 		return err
 	}
+
 	g.mu.Lock()
 	g.have = want
 	g.mu.Unlock()
@@ -143,6 +162,7 @@ func (k *Kernel) dropSegment(g *segment) error {
 	if err != nil || !gone {
 		return err
 	}
+
 	k.segments.mu.Lock()
 	delete(k.segments.byID, g.id)
 	k.segments.mu.Unlock()
@@ -164,12 +184,15 @@ func (k *Kernel) loadSegments() error {
 		if !isSpace(k.segmentPath(n.ID)) {
 			continue // the host was restarted
 		}
+
 		g, err := k.openSegment(n.ID)
 		if err != nil {
 			return fmt.Errorf("network %s: %w", n.Name, err)
 		}
+
 		k.segments.byID[n.ID] = g
 	}
+
 	return nil
 }
 
@@ -180,6 +203,7 @@ func (k *Kernel) clearSegments() error {
 		g.close()
 		errs = append(errs, dropSpace(g.path))
 	}
+
 	k.segments.mu.Lock()
 	defer k.segments.mu.Unlock()
 	k.segments.byID = map[string]*segment{}
@@ -197,6 +221,7 @@ func (b *boxes) putOverlay(o *network.Overlay) error {
 			return err
 		}
 	}
+
 	b.nets.PutOverlay(n)
 	return nil
 }
@@ -211,6 +236,7 @@ func (b *boxes) dropOverlay(id string) (bool, error) {
 	if err := os.Remove(b.networkFile(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
+
 	return true, nil
 }
 
@@ -224,6 +250,7 @@ func (b *boxes) overlays() []local.Network {
 			out = append(out, n)
 		}
 	}
+
 	return out
 }
 
@@ -238,6 +265,7 @@ func (b *boxes) revise(networkID string, links linkMap, note func(string, ...any
 		}
 	}
 	b.mu.Unlock()
+
 	errs := make([]error, len(boxes))
 	var noting sync.Mutex
 	noteOne := func(format string, args ...any) {
@@ -253,6 +281,7 @@ func (b *boxes) revise(networkID string, links linkMap, note func(string, ...any
 			return nil // the others are revised all the same
 		})
 	}
+
 	_ = all.Wait()
 	return errors.Join(errs...)
 }
@@ -271,6 +300,7 @@ func (b *boxes) reviseOne(x *box, networkID string, links linkMap, note func(str
 	if links == nil || links.has(p) {
 		return b.setVirtual(x)
 	}
+
 	note("network of container %s", x.ID)
 	return b.plug(x)
 }
@@ -281,10 +311,12 @@ func (b *boxes) plugOverlay(x *box, p *endpoint, ns netns.NsHandle, in *netlink.
 	if g == nil {
 		return errdefs.ErrUnavailable.WithMessage("it is not on this node yet")
 	}
+
 	_, mtu := g.overlay()
 	if mtu == 0 {
 		mtu = g.mtuBefore() // after a restart, until a manager says more
 	}
+
 	inside, err := in.LinkByName(p.Inside)
 	if isNotFound(err) {
 		if old, err := g.nl.LinkByName(p.Outside); err == nil {
@@ -292,6 +324,7 @@ func (b *boxes) plugOverlay(x *box, p *endpoint, ns netns.NsHandle, in *netlink.
 				return err
 			}
 		}
+
 		v := netlink.NewVeth(netlink.LinkAttrs{Name: p.Outside, MTU: mtu, TxQLen: -1})
 		v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns), uint32(mtu)
 		if err = g.nl.LinkAdd(v); err == nil {
@@ -301,31 +334,37 @@ func (b *boxes) plugOverlay(x *box, p *endpoint, ns netns.NsHandle, in *netlink.
 	if err != nil {
 		return err
 	}
+
 	bridge, err := g.nl.LinkByName(segmentBridge)
 	if err != nil {
 		return fmt.Errorf("bridge: %w", err)
 	}
+
 	out, err := g.nl.LinkByName(p.Outside)
 	if isNotFound(err) { // its namespace was made anew: so must be the pair
 		if err := in.LinkDel(inside); err != nil {
 			return err
 		}
+
 		return b.plugOverlay(x, p, ns, in)
 	}
 	if err != nil {
 		return err
 	}
+
 	if out.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := g.nl.LinkSetMaster(out, bridge); err != nil {
 			return err
 		}
 	}
+
 	if err := g.guard(p); err != nil {
 		return err
 	}
 	if err := g.nl.LinkSetUp(out); err != nil {
 		return err
 	}
+
 	return b.plugInside(x, p, ns, in, inside)
 }
 
@@ -337,6 +376,7 @@ func (b *boxes) setVirtual(x *box) error {
 		if !p.net.OfSwarm() {
 			continue
 		}
+
 		if g := b.segments.get(p.NetworkID); g != nil {
 			g.mu.Lock()
 			known = known || g.o != nil
@@ -344,25 +384,31 @@ func (b *boxes) setVirtual(x *box) error {
 			g.mu.Unlock()
 		}
 	}
+
 	if !known { // of before a restart, until a manager says more
 		return nil
 	}
+
 	slices.SortFunc(vips, func(a, b network.VIP) int { return a.Addr.Compare(b.Addr) })
 	if x.virtual && slices.EqualFunc(x.vips, vips, network.VIP.Equal) {
 		return nil
 	}
+
 	inside, err := openSpace(b.netnsOf(x))
 	if err != nil {
 		return err
 	}
 	defer inside.close()
+
 	write := func() error { return virtual.Apply(inside.ns, vips) }
 	if x.virtual {
 		write = func() error { return virtual.Change(inside.ns, x.vips, vips) }
 	}
+
 	if err := x.write(inside, write); err != nil {
 		return fmt.Errorf("virtual addresses of container %s: %w", x.ID, err)
 	}
+
 	x.vips, x.virtual = vips, true
 	return nil
 }

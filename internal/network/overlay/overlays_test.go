@@ -32,8 +32,14 @@ func newOverlayLab(t testing.TB, hosts int) *overlayLab {
 func (l *overlayLab) net(n int) string {
 	id := fmt.Sprintf("net%dxxxxxxxxxxxxxxxxxxxxx", n)
 	l.nets[id] = &network.Overlay{
-		ID: id, Name: fmt.Sprintf("net%d", n), VNI: uint32(4200 + n), Port: 4789,
-		Subnets: []network.Subnet{{Prefix: netip.MustParsePrefix(fmt.Sprintf("10.1.%d.0/24", n)), Gateway: netip.MustParseAddr(fmt.Sprintf("10.1.%d.1", n))}},
+		ID:   id,
+		Name: fmt.Sprintf("net%d", n),
+		VNI:  uint32(4200 + n),
+		Port: 4789,
+		Subnets: []network.Subnet{{
+			Prefix:  netip.MustParsePrefix(fmt.Sprintf("10.1.%d.0/24", n)),
+			Gateway: netip.MustParseAddr(fmt.Sprintf("10.1.%d.1", n)),
+		}},
 	}
 	return id
 }
@@ -56,9 +62,11 @@ func (l *overlayLab) change(id string, fn func(*network.Overlay)) {
 			if o.Encrypted {
 				p.Seal = h.seal(i)
 			}
+
 			o.Peers = append(o.Peers, p)
 		}
 	}
+
 	l.nets[id] = &o
 	l.applyAll()
 }
@@ -86,8 +94,16 @@ func (l *overlayLab) applyAll() {
 func (l *overlayLab) runIn(h *labHost, name, id, addr string) *labBox {
 	l.t.Helper()
 	a := netip.MustParseAddr(addr)
-	l.change(id, func(o *network.Overlay) { o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, NodeID: h.id}) })
-	return l.runOn(h, name, engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: a}}})
+	l.change(id, func(o *network.Overlay) {
+		o.Endpoints = append(o.Endpoints, network.Endpoint{
+			Addr:   a,
+			NodeID: h.id,
+		})
+	})
+	return l.runOn(h, name, engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+		Network: id,
+		Addr:    a,
+	}}})
 }
 
 func (l *overlayLab) reaches(from *labBox, to string, want string, seen string) {
@@ -147,6 +163,7 @@ func TestOverlay(t *testing.T) {
 	if got, _, err := c.answer(); got != "c2" {
 		t.Errorf("after %d bytes: %q %v", size, got, err)
 	}
+
 	// Networks are apart, and neither the hosts nor others are on them.
 	other := l.net(2)
 	stranger := l.runIn(l.hosts[1], "stranger", other, "10.1.2.11")
@@ -164,6 +181,7 @@ func TestOverlayVirtualAddress(t *testing.T) {
 		for _, i := range list {
 			out = append(out, netip.MustParseAddr(fmt.Sprintf("10.1.1.1%d", i)))
 		}
+
 		return out
 	}
 	set := func(list ...int) {
@@ -178,12 +196,14 @@ func TestOverlayVirtualAddress(t *testing.T) {
 			l.must(err)
 			got[who]++
 		}
+
 		for _, b := range boxes {
 			if got[b.id] < 10 { // 30 each; four and a half standard deviations are 20
 				t.Errorf("from %s: %v", from.id, got)
 			}
 		}
 	}
+
 	stays, err := dial(boxes[0].space, "tcp", "", "10.1.1.2:80")
 	l.must(err)
 	defer stays.Close()
@@ -195,13 +215,16 @@ func TestOverlayVirtualAddress(t *testing.T) {
 			t.Fatalf("a new connection went to %q: %v", who, err)
 		}
 	}
+
 	if who, _, err := stays.ask(); who != first {
 		t.Errorf("a connection to %s went to %q: %v", first, who, err)
 	}
+
 	set()
 	if _, err := dial(boxes[0].space, "tcp", "", "10.1.1.2:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("without a backend: %v", err)
 	}
+
 	// Who comes to the network later gets what is true then.
 	set(3)
 	late := l.runIn(l.hosts[1], "late", id, "10.1.1.19")
@@ -237,24 +260,34 @@ func TestOverlayNames(t *testing.T) {
 	}
 	a := func(s string) netip.Addr { return netip.MustParseAddr(s) }
 	names(network.Name{Name: "tasks.web", Addrs: []netip.Addr{a("10.1.1.11"), a("10.1.1.12")}, Alias: true},
-		network.Name{Name: "web", Addrs: []netip.Addr{a("10.1.1.2")}}, network.Name{Name: "web.1.t", Addrs: []netip.Addr{a("10.1.1.11")}})
+		network.Name{
+			Name:  "web",
+			Addrs: []netip.Addr{a("10.1.1.2")},
+		}, network.Name{
+			Name:  "web.1.t",
+			Addrs: []netip.Addr{a("10.1.1.11")},
+		})
 	for _, b := range boxes {
 		for name, want := range map[string]string{"web": "10.1.1.2", "WEB": "10.1.1.2", "tasks.web": "10.1.1.11 10.1.1.12", "web.1.t": "10.1.1.11"} {
 			if got := resolve(b.space, "udp", name, mdns.TypeA); got != "NOERROR "+want {
 				t.Errorf("%s asks for %s: %q, want %q", b.id, name, got, want)
 			}
 		}
+
 		if got := resolve(b.space, "tcp", "11.1.1.10.in-addr.arpa", mdns.TypePTR); got != "NOERROR web.1.t.net1." {
 			t.Errorf("%s asks whose address it is: %q", b.id, got)
 		}
 	}
+
 	if got := resolve(stranger.space, "udp", "web", mdns.TypeA); strings.Contains(got, "10.1.1.") {
 		t.Errorf("a container of another network finds %q", got)
 	}
+
 	names(network.Name{Name: "web", Addrs: []netip.Addr{a("10.1.1.3")}})
 	if got := resolve(boxes[0].space, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.3" {
 		t.Errorf("after a change: %q", got)
 	}
+
 	if got := resolve(boxes[0].space, "udp", "tasks.web", mdns.TypeA); strings.Contains(got, "10.1.1.") {
 		t.Errorf("a name that is gone: %q", got)
 	}
@@ -274,6 +307,7 @@ func TestOverlayIsRepaired(t *testing.T) {
 	if len(k.did) > 0 {
 		t.Fatalf("what was right was repaired: %v", k.did)
 	}
+
 	for name, damage := range map[string]func() error{
 		"tunnel":         func() error { return g.nl.LinkDel(link(segmentTunnel)) },
 		"tunnel down":    func() error { return g.nl.LinkSetDown(link(segmentTunnel)) },
@@ -294,6 +328,7 @@ func TestOverlayIsRepaired(t *testing.T) {
 			t.Fatalf("after: %s", name)
 		}
 	}
+
 	l.must(k.Repair(t.Context()))
 	if len(k.did) > 0 {
 		t.Errorf("what was repaired is repaired again: %v", k.did)
@@ -303,7 +338,10 @@ func TestOverlayIsRepaired(t *testing.T) {
 func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     netip.MustParseAddr("10.1.1.2"),
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")},
+		}}
 	})
 	c, err := dial(boxes[0].space, "tcp", "", "10.1.1.2:80")
 	l.must(err)
@@ -313,6 +351,7 @@ func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	if who, _, err := c.ask(); who != "c3" {
 		t.Fatalf("without a daemon: %q %v", who, err)
 	}
+
 	l.open(h)
 	l.allReachAll(boxes) // before a manager says anything
 	l.reaches(boxes[0], "10.1.1.2", "c3", "10.1.1.11")
@@ -320,8 +359,12 @@ func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	if who, _, err := c.ask(); who != "c3" {
 		t.Errorf("after a restart: %q %v", who, err)
 	}
+
 	l.allReachAll(boxes)
-	sb, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: netip.MustParseAddr("10.1.1.11")}}})
+	sb, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+		Network: id,
+		Addr:    netip.MustParseAddr("10.1.1.11"),
+	}}})
 	if err != nil || sb.On(id) == nil || sb.On(id).Addr.String() != "10.1.1.11" {
 		t.Errorf("%+v %v", sb.Endpoints, err)
 	}
@@ -337,6 +380,7 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 	if !isSpace(h.k.segmentPath(id)) {
 		t.Fatal("the network went before its container")
 	}
+
 	l.must(h.k.Detach(t.Context(), "c1"))
 	l.must(h.k.Repair(t.Context()))
 	for _, path := range []string{h.k.segmentPath(id), h.k.boxes.networkFile(id)} {
@@ -344,10 +388,15 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	_, err := h.k.Attach(t.Context(), "early", engine.Attachment{Networks: []engine.EndpointRequest{{Network: id, Addr: netip.MustParseAddr("10.1.1.11")}}})
+
+	_, err := h.k.Attach(t.Context(), "early", engine.Attachment{Networks: []engine.EndpointRequest{{
+		Network: id,
+		Addr:    netip.MustParseAddr("10.1.1.11"),
+	}}})
 	if !errdefs.IsNotFound(err) {
 		t.Errorf("a container on a network that is not here: %v", err)
 	}
+
 	l.must(h.k.Detach(t.Context(), "early"))
 }
 
@@ -357,11 +406,17 @@ func TestManyOnOneHost(t *testing.T) {
 	h, id := l.hosts[0], l.net(1)
 	l.change(id, func(o *network.Overlay) {
 		for i := range 100 {
-			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}), NodeID: h.id})
+			o.Endpoints = append(o.Endpoints, network.Endpoint{
+				Addr:   netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
+				NodeID: h.id,
+			})
 		}
 	})
 	for i, e := range l.nets[id].Endpoints {
-		if _, err := h.k.Attach(t.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{Network: id, Addr: e.Addr}}}); err != nil {
+		if _, err := h.k.Attach(t.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
+			Network: id,
+			Addr:    e.Addr,
+		}}}); err != nil {
 			t.Fatalf("container %d: %v", i+1, err)
 		}
 	}

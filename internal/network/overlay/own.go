@@ -23,6 +23,7 @@ func (k *Kernel) Addrs() []netip.Addr {
 	if err != nil {
 		return nil
 	}
+
 	counts := map[int]bool{} // by the interface's number
 	var out []netip.Addr
 	for _, h := range all {
@@ -30,24 +31,29 @@ func (k *Kernel) Addrs() []netip.Addr {
 		if a == netip.IPv6Loopback() {
 			out = append(out, a)
 		}
+
 		if a.IsLoopback() || a.IsLinkLocalUnicast() {
 			continue
 		}
+
 		yes, known := counts[h.LinkIndex]
 		if !known {
 			l, err := k.nl.LinkByIndex(h.LinkIndex)
 			yes = err == nil && !strings.HasPrefix(l.Attrs().Name, "shoal") && !ofDocker.MatchString(l.Attrs().Name)
 			counts[h.LinkIndex] = yes
 		}
+
 		if yes {
 			out = append(out, a)
 		}
 	}
+
 	slices.SortFunc(out, netip.Addr.Compare) // those of IPv4 first
 	out = slices.Compact(out)
 	six := slices.IndexFunc(out, netip.Addr.Is6)
 	if six < 0 {
 		six = len(out)
 	}
+
 	return slices.Concat(out[:min(six, mostOwn)], out[six:min(len(out), six+mostOwn)])
 }

@@ -27,6 +27,7 @@ func parent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 	if !isNotFound(err) {
 		return l, err
 	}
+
 	attrs := netlink.LinkAttrs{Name: n.Parent(), TxQLen: -1}
 	l = &netlink.Dummy{LinkAttrs: attrs}
 	if !n.Nowhere() {
@@ -40,15 +41,18 @@ func parent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 		case id < 1 || id > maxVLAN:
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s, and it is not the name of a VLAN from 1 to %d, as %s.10 is", n.Name, n.Parent(), maxVLAN, on))
 		}
+
 		attrs.ParentIndex = base.Attrs().Index
 		l = &netlink.Vlan{LinkAttrs: attrs, VlanId: id}
 	}
+
 	if err := nl.LinkAdd(l); err != nil {
 		return nil, fmt.Errorf("network %s: make the interface %s (%s): %w", n.Name, n.Parent(), l.Type(), err)
 	}
 	if err := errors.Join(nl.LinkSetAlias(l, madeHere), nl.LinkSetUp(l)); err != nil {
 		return nil, errors.Join(fmt.Errorf("network %s: interface %s: %w", n.Name, n.Parent(), err), nl.LinkDel(l))
 	}
+
 	return l, nil
 }
 
@@ -60,10 +64,12 @@ func (k *Kernel) dropLink(n local.Network) error {
 	if n.Parent() == "" {
 		return nil
 	}
+
 	l, err := k.nl.LinkByName(n.Parent())
 	if isNotFound(err) || err == nil && l.Attrs().Alias != madeHere {
 		return nil
 	}
+
 	return errors.Join(err, k.removeLink(n.Parent()))
 }
 
@@ -82,18 +88,30 @@ func (b *boxes) connectDirectly(p *endpoint, ns netns.NsHandle, in *netlink.Hand
 	if err != nil {
 		return err
 	}
+
 	attrs := netlink.LinkAttrs{
-		Name: p.Outside, ParentIndex: on.Attrs().Index, HardwareAddr: net.HardwareAddr(p.MAC), MTU: p.net.MTU(), Namespace: netlink.NsFd(ns), TxQLen: -1,
+		Name:         p.Outside,
+		ParentIndex:  on.Attrs().Index,
+		HardwareAddr: net.HardwareAddr(p.MAC),
+		MTU:          p.net.MTU(),
+		Namespace:    netlink.NsFd(ns),
+		TxQLen:       -1,
 	}
 	var l netlink.Link = &netlink.Macvlan{LinkAttrs: attrs, Mode: macvlanModes[p.net.ParentMode()]}
 	if p.net.Driver == "ipvlan" {
-		l = &netlink.IPVlan{LinkAttrs: attrs, Mode: ipvlanModes[p.net.ParentMode()], Flag: ipvlanFlags[p.net.ParentFlag()]}
+		l = &netlink.IPVlan{
+			LinkAttrs: attrs,
+			Mode:      ipvlanModes[p.net.ParentMode()],
+			Flag:      ipvlanFlags[p.net.ParentFlag()],
+		}
 	}
+
 	if err := b.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // from before a crash
 		return fmt.Errorf("make an interface (%s) on %s: %w", l.Type(), p.net.Parent(), err)
 	}
 	if l, err = in.LinkByName(p.Outside); err != nil {
 		return err
 	}
+
 	return in.LinkSetName(l, p.Inside)
 }

@@ -17,14 +17,22 @@ import (
 func TestMacvlan(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	lan := apinetwork.CreateRequest{Name: "lan", Driver: "macvlan", Options: map[string]string{"parent": "eth0"}, IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{
-		Subnet: netip.MustParsePrefix("198.18.77.0/24"), IPRange: netip.MustParsePrefix("198.18.77.128/26"), Gateway: netip.MustParseAddr(clientAddr),
-	}}}}
+	lan := apinetwork.CreateRequest{
+		Name:    "lan",
+		Driver:  "macvlan",
+		Options: map[string]string{"parent": "eth0"},
+		IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{
+			Subnet:  netip.MustParsePrefix("198.18.77.0/24"),
+			IPRange: netip.MustParsePrefix("198.18.77.128/26"),
+			Gateway: netip.MustParseAddr(clientAddr),
+		}}},
+	}
 	nowhere := lan
 	nowhere.Options = map[string]string{"parent": "eth7"}
 	if _, err := h.k.CreateNetwork(t.Context(), nowhere); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the host has no interface eth7") {
 		t.Errorf("on an interface that is not there: %v", err)
 	}
+
 	l.network(h, lan)
 	l.network(h, apinetwork.CreateRequest{Name: "own"})
 	a, b := l.runOn(h, "a", at("lan")), l.runOn(h, "b", at("lan", "own"))
@@ -33,6 +41,7 @@ func TestMacvlan(t *testing.T) {
 	if sb, err := h.k.Attach(t.Context(), "a", published); err != nil || len(sb.Ports) > 0 {
 		t.Errorf("a port that nobody can reach is published: %+v, %v", sb.Ports, err)
 	}
+
 	check := func(when string) {
 		t.Helper()
 		for _, c := range []*labBox{a, b} {
@@ -40,9 +49,11 @@ func TestMacvlan(t *testing.T) {
 				t.Errorf("%s: the outside asks %s: %q %s %v", when, c.id, id, seen, err)
 			}
 		}
+
 		if id, seen, err := ask(a.space, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 			t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 		}
+
 		if out := l.sh(a.space, "ip", "route", "show", "default"); !strings.Contains(out, "via "+clientAddr+" dev eth0") {
 			t.Errorf("%s: the way out is %q", when, out)
 		}
@@ -57,12 +68,15 @@ func TestMacvlan(t *testing.T) {
 	if _, err := h.k.Attach(t.Context(), "b", at("own")); err != nil {
 		t.Error(err)
 	}
+
 	if out := l.sh(b.space, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
 		t.Errorf("after it was disconnected: %s", out)
 	}
+
 	for _, id := range []string{"a", "b"} {
 		l.must(h.k.Detach(t.Context(), id))
 	}
+
 	_, err := h.k.RemoveNetwork(t.Context(), "lan")
 	l.must(err)
 }
@@ -87,18 +101,25 @@ func TestParentsThatAreMade(t *testing.T) {
 			l := newLab(t, 1)
 			h := l.hosts[0]
 			client := netip.MustParseAddr("10.99.0.254")
-			r := apinetwork.CreateRequest{Name: "lan", Driver: test.driver, Options: test.options, IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{
-				Subnet: netip.MustParsePrefix("10.99.0.0/24"), Gateway: client,
-			}}}}
+			r := apinetwork.CreateRequest{
+				Name:    "lan",
+				Driver:  test.driver,
+				Options: test.options,
+				IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{
+					Subnet: netip.MustParsePrefix("10.99.0.0/24"), Gateway: client,
+				}}},
+			}
 			made := func() string { return l.sh(h.space, "ip", "-br", "link") }
 			if _, err := h.k.CreateNetwork(t.Context(), r); errors.Is(err, unix.EOPNOTSUPP) {
 				if now := made(); test.parent != "" && strings.Contains(now, test.parent) {
 					t.Errorf("a refused network leaves %s", now)
 				}
+
 				t.Skip("not with this kernel:", err)
 			} else if err != nil {
 				t.Fatal(err)
 			}
+
 			if test.out && test.parent != "" {
 				l.sh(l.client, "ip", "link", "add", "link", "eth0", "name", "vlan", "type", "vlan", "id", "10")
 				l.sh(l.client, "ip", "link", "set", "vlan", "up")
@@ -108,21 +129,26 @@ func TestParentsThatAreMade(t *testing.T) {
 			} else if test.out {
 				l.sh(l.client, "ip", "addr", "add", client.String()+"/24", "dev", "eth0")
 			}
+
 			if _, err := h.k.Attach(t.Context(), "a", at("lan")); errors.Is(err, unix.EOPNOTSUPP) {
 				t.Skip("not with this kernel:", err)
 			}
+
 			a, b := l.runOn(h, "a", at("lan")), l.runOn(h, "b", at("lan"))
 			check := func(when string) {
 				t.Helper()
 				if id, seen, err := ask(a.space, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 					t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 				}
+
 				if !test.out {
 					if way := l.sh(a.space, "ip", "route", "show", "default"); way != "" {
 						t.Errorf("%s: a way out to nowhere: %s", when, way)
 					}
+
 					return
 				}
+
 				if id, _, err := ask(l.client, "tcp", "", a.addr.String()+":80"); err != nil || id != "a" {
 					t.Errorf("%s: the outside asks a: %q %v", when, id, err)
 				}
@@ -134,12 +160,15 @@ func TestParentsThatAreMade(t *testing.T) {
 						l.sh(h.space, "ip", "link", "del", own)
 					}
 				}
+
 				l.must(h.k.Repair(t.Context()))
 				check("after a repair")
 			}
+
 			for _, id := range []string{"a", "b"} {
 				l.must(h.k.Detach(t.Context(), id))
 			}
+
 			_, err := h.k.RemoveNetwork(t.Context(), "lan")
 			l.must(err)
 			if now := made(); test.parent != "" && strings.Contains(now, test.parent) {

@@ -24,22 +24,27 @@ func (b *boxes) plug(x *box) error {
 		if err := makeSpace(path, setUpInside); err != nil {
 			return err
 		}
+
 		x.seal.Break()
 	}
+
 	inside, err := openSpace(path)
 	if err != nil {
 		return err
 	}
 	defer inside.close()
+
 	ns := inside.ns
 	if err := x.renewRules(inside); err != nil {
 		return err
 	}
+
 	in, err := netlink.NewHandleAt(ns, netlinkFamilies[0])
 	if err != nil {
 		return err
 	}
 	defer in.Close()
+
 	for _, name := range x.left {
 		if l, err := b.nl.LinkByName(name); err == nil {
 			if err := b.nl.LinkDel(l); err != nil {
@@ -47,6 +52,7 @@ func (b *boxes) plug(x *box) error {
 			}
 		}
 	}
+
 	x.left = nil
 	for _, name := range x.leftInside {
 		if l, err := in.LinkByName(name); err == nil {
@@ -55,6 +61,7 @@ func (b *boxes) plug(x *box) error {
 			}
 		}
 	}
+
 	x.leftInside = nil
 	for _, p := range x.Endpoints {
 		if err := b.plugOne(x, p, ns, in); err != nil {
@@ -64,6 +71,7 @@ func (b *boxes) plug(x *box) error {
 			return err
 		}
 	}
+
 	x.moved = false
 	if err := b.setVirtual(x); err != nil {
 		return err
@@ -71,6 +79,7 @@ func (b *boxes) plug(x *box) error {
 	if err := b.route(x, in); err != nil {
 		return err
 	}
+
 	return b.serve(x)
 }
 
@@ -79,6 +88,7 @@ func (b *boxes) plugOne(x *box, p *endpoint, ns netns.NsHandle, in *netlink.Hand
 	if p.net.OfSwarm() {
 		return b.plugOverlay(x, p, ns, in)
 	}
+
 	inside, err := in.LinkByName(p.Inside)
 	if isNotFound(err) {
 		if p.net.Bridged() {
@@ -86,6 +96,7 @@ func (b *boxes) plugOne(x *box, p *endpoint, ns netns.NsHandle, in *netlink.Hand
 		} else {
 			err = b.connectDirectly(p, ns, in)
 		}
+
 		if err == nil {
 			inside, err = in.LinkByName(p.Inside)
 		}
@@ -93,11 +104,13 @@ func (b *boxes) plugOne(x *box, p *endpoint, ns netns.NsHandle, in *netlink.Hand
 	if err != nil {
 		return err
 	}
+
 	if p.net.Bridged() {
 		if err := b.plugOutside(x, p); err != nil {
 			return err
 		}
 	}
+
 	return b.plugInside(x, p, ns, in, inside)
 }
 
@@ -107,15 +120,18 @@ func setUpInside() error {
 	if _, err := setSysctl("net/ipv6/conf/default/disable_ipv6", "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	h, err := netlink.NewHandle(netlinkFamilies[0])
 	if err != nil {
 		return err
 	}
 	defer h.Close()
+
 	lo, err := h.LinkByName("lo")
 	if err != nil {
 		return err
 	}
+
 	return h.LinkSetUp(lo)
 }
 
@@ -126,10 +142,12 @@ func (b *boxes) connect(p *endpoint, ns netns.NsHandle) error {
 			return err
 		}
 	}
+
 	mtu := p.net.MTU()
 	if mtu == 0 {
 		mtu = b.mtu()
 	}
+
 	v := netlink.NewVeth(netlink.LinkAttrs{Name: p.Outside, MTU: mtu, TxQLen: -1})
 	v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns), uint32(mtu)
 	return b.nl.LinkAdd(v)
@@ -141,6 +159,7 @@ func (b *boxes) mtu() int {
 	if err != nil {
 		return maxMTU
 	}
+
 	for _, r := range routes {
 		if r.Dst != nil && prefixOf(r.Dst).Bits() > 0 {
 			continue
@@ -149,6 +168,7 @@ func (b *boxes) mtu() int {
 			return min(l.Attrs().MTU, maxMTU)
 		}
 	}
+
 	return maxMTU
 }
 
@@ -157,42 +177,51 @@ func (b *boxes) plugOutside(x *box, p *endpoint) error {
 	if err != nil {
 		return fmt.Errorf("bridge %s: %w", p.net.BridgeName(), err)
 	}
+
 	out, err := b.nl.LinkByName(p.Outside)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", p.Outside, err)
 	}
+
 	if out.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := b.nl.LinkSetIP6AddrGenMode(out, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: a port has no address
 			b.cfg.Log.Debug("IPv6 addresses of interface stay on", "interface", p.Outside, "error", err)
 		}
+
 		if err := b.nl.LinkSetMaster(out, bridge); err != nil {
 			return err
 		}
+
 		// Where bridged frames pass the host's IP rules (net.bridge.bridge-nf-call-iptables, often on), the kernel
 		// hands what is load-balanced back to its sender directly to the port that it came from.
 		if err := b.nl.LinkSetHairpin(out, true); err != nil {
 			return fmt.Errorf("hairpin mode of %s: %w", p.Outside, err)
 		}
+
 		if !p.net.Together() {
 			if err := b.nl.LinkSetIsolated(out, true); err != nil {
 				return fmt.Errorf("isolation of %s: %w", p.Outside, err)
 			}
 		}
 	}
+
 	if out.Attrs().Flags&net.FlagUp == 0 {
 		if err := b.nl.LinkSetUp(out); err != nil {
 			return err
 		}
 	}
+
 	if p != x.home() {
 		return nil
 	}
+
 	// The address may have been another container's a moment ago; its link address is not asked for but told.
 	for _, a := range x.ingress() {
 		if err := b.nl.NeighSet(neighbour(bridge, a, p)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -210,10 +239,12 @@ func (b *boxes) forgetNeighbour(x *box) {
 	if err != nil || len(own) == 0 {
 		return
 	}
+
 	all, err := told(b.nl, bridge.Attrs().Index, b.families())
 	if err != nil {
 		return
 	}
+
 	for _, a := range own {
 		if want := neighbour(bridge, a, x.home()); all[a] == want.HardwareAddr.String() {
 			_ = b.nl.NeighDel(want)
@@ -244,17 +275,20 @@ func (b *boxes) plugInside(x *box, p *endpoint, ns netns.NsHandle, in *netlink.H
 			return err
 		}
 	}
+
 	addrs := append(p.addrs(), p.linkLocal()...) // the first of a family is what the container sends from
 	if p == x.home() {
 		for _, a := range x.ingress() {
 			addrs = append(addrs, prefixOf(host(a)))
 		}
 	}
+
 	for _, f := range x.families() {
 		have, err := in.AddrList(eth, int(f))
 		if err != nil {
 			return err
 		}
+
 		for _, a := range have {
 			if own := prefixOf(a.IPNet); !slices.Contains(addrs, own) && !(f == network.IPv6 && own.Addr().IsLinkLocalUnicast()) {
 				if err := in.AddrDel(eth, &a); err != nil {
@@ -263,24 +297,29 @@ func (b *boxes) plugInside(x *box, p *endpoint, ns netns.NsHandle, in *netlink.H
 			}
 		}
 	}
+
 	for _, a := range addrs {
 		if err := in.AddrReplace(eth, address(a)); err != nil {
 			return fmt.Errorf("address %s: %w", a.Addr(), err)
 		}
 	}
+
 	if err := in.LinkSetUp(eth); err != nil {
 		return err
 	}
+
 	for _, a := range p.addrs() {
 		if err := connected(in, eth, a); err != nil {
 			return err
 		}
+
 		for _, s := range p.others(a.Addr()) {
 			if err := onLink(in, eth, a.Addr(), s); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -313,6 +352,7 @@ func (b *boxes) routeOf(f network.Family, x *box, in *netlink.Handle) error {
 		if err != nil {
 			return fmt.Errorf("list routes: %w", err)
 		}
+
 		for _, r := range all {
 			if isDefault(&r) {
 				if err := in.RouteDel(&r); err != nil && !isGone(err) {
@@ -320,12 +360,15 @@ func (b *boxes) routeOf(f network.Family, x *box, in *netlink.Handle) error {
 				}
 			}
 		}
+
 		return nil
 	}
+
 	eth, err := in.LinkByName(p.Inside)
 	if err != nil {
 		return err
 	}
+
 	// A server on UDP that is bound to no address answers from the one that the route says. It was asked at its ingress
 	// address, so it has to be that, also on the way to the bridge, from where the host's own requests come.
 	way := &netlink.Route{LinkIndex: eth.Attrs().Index, Gw: gw.AsSlice()}
@@ -333,15 +376,22 @@ func (b *boxes) routeOf(f network.Family, x *box, in *netlink.Handle) error {
 	if i := slices.IndexFunc(own, func(a netip.Addr) bool { return network.FamilyOf(a) == f }); i >= 0 && p == x.home() {
 		way.Src = own[i].AsSlice()
 		if gw != linkGateway.Addr() { // which asks nobody: the host's other addresses do
-			bridge := &netlink.Route{LinkIndex: eth.Attrs().Index, Dst: host(gw), Scope: netlink.SCOPE_LINK, Src: way.Src}
+			bridge := &netlink.Route{
+				LinkIndex: eth.Attrs().Index,
+				Dst:       host(gw),
+				Scope:     netlink.SCOPE_LINK,
+				Src:       way.Src,
+			}
 			if err := in.RouteReplace(bridge); err != nil {
 				return fmt.Errorf("route to %s: %w", gw, err)
 			}
 		}
 	}
+
 	if err := in.RouteReplace(way); err != nil {
 		return fmt.Errorf("default route: %w", err)
 	}
+
 	return nil
 }
 
@@ -353,6 +403,7 @@ func (b *boxes) unplug(x *box) error {
 	if !current {
 		return nil
 	}
+
 	b.forgetNeighbour(x)
 	x.silence() // its sockets would keep the namespace
 	if err := dropSpace(b.netnsOf(x)); err != nil {
@@ -361,12 +412,14 @@ func (b *boxes) unplug(x *box) error {
 	if err := os.Remove(b.file(x.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.byID, x.ID)
 	for _, p := range x.Endpoints {
 		b.nets.Leave(p.NetworkID, p.ID)
 	}
+
 	b.book.Release(x.ID)
 	b.renew()
 	return nil
@@ -385,6 +438,7 @@ func (b *boxes) look() (o outside, err error) {
 	if err != nil {
 		return o, fmt.Errorf("list interfaces: %w", err)
 	}
+
 	o = outside{index: make(map[string]int, len(list)), master: make(map[string]int, len(list))}
 	for _, l := range list {
 		o.index[l.Attrs().Name] = l.Attrs().Index
@@ -392,9 +446,11 @@ func (b *boxes) look() (o outside, err error) {
 			o.master[l.Attrs().Name] = l.Attrs().MasterIndex
 		}
 	}
+
 	if o.neighbours, err = told(b.nl, o.index[b.cfg.BridgeName], b.families()); err != nil {
 		return o, err
 	}
+
 	return o, nil
 }
 
@@ -415,14 +471,17 @@ func (b *boxes) repair(ctx context.Context, note func(string, ...any)) error {
 	if err != nil {
 		return err
 	}
+
 	for _, x := range b.all() {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		if err := b.repairOne(x, &o, note); err != nil {
 			b.cfg.Log.Error("a container's network cannot be repaired", "container", x.ID, "error", err)
 		}
 	}
+
 	return nil
 }
 
@@ -437,6 +496,7 @@ func (b *boxes) repairOne(x *box, o *outside, note func(string, ...any)) (err er
 		if x.Ingress6.IsValid() {
 			b.forgetNeighbour(x)
 		}
+
 		x.Ingress6, x.moved = own, true
 		if err := writeJSON(b.file(x.ID), x); err != nil {
 			b.mu.Unlock()
@@ -444,18 +504,22 @@ func (b *boxes) repairOne(x *box, o *outside, note func(string, ...any)) (err er
 		}
 	}
 	b.mu.Unlock()
+
 	if !current || !isSpace(b.netnsOf(x)) {
 		return nil
 	}
+
 	if !o.plugged(x) { // it may have come since the host was looked at
 		if *o, err = b.look(); err != nil {
 			return err
 		}
 	}
+
 	if x.moved || x.named() && x.session == nil || !o.plugged(x) {
 		note("network of container %s", x.ID)
 		return b.plug(x)
 	}
+
 	return b.repairInside(x, note)
 }
 
@@ -472,8 +536,10 @@ func (b *boxes) clear() error {
 				errs = append(errs, b.nl.LinkDel(l))
 			}
 		}
+
 		errs = append(errs, b.unplug(x))
 		x.mu.Unlock()
 	}
+
 	return errors.Join(append(errs, os.RemoveAll(b.dir()))...)
 }

@@ -27,6 +27,7 @@ func (b *boxes) takePorts(x *box, want []engine.PortRequest, swarm []network.Por
 	}) {
 		return nil
 	}
+
 	hosts, own := x.split(want)
 	b.mu.Lock()
 	b.book.Release(x.ID)
@@ -35,6 +36,7 @@ func (b *boxes) takePorts(x *box, want []engine.PortRequest, swarm []network.Por
 	if err != nil {
 		want, own = nil, nil
 	}
+
 	x.Asked, x.Ports = slices.Clone(want), append(got, own...)
 	b.mu.Unlock()
 	return errors.Join(err, writeJSON(b.file(x.ID), x))
@@ -58,15 +60,18 @@ func (x *box) split(want []engine.PortRequest) (hosts []engine.PortRequest, own 
 				if f == network.IPv6 {
 					all = netip.IPv6Unspecified()
 				}
+
 				own = append(own, engine.PublishedPort{Port: r.Port, HostIP: all})
 			default:
 				left++
 			}
 		}
+
 		if left > 0 {
 			hosts = append(hosts, r)
 		}
 	}
+
 	return hosts, own
 }
 
@@ -79,10 +84,14 @@ func (b *boxes) direct() []balance.Direct {
 		for _, p := range x.Ports {
 			f := network.FamilyOf(p.HostIP)
 			if way := x.way(f); way != nil && (way.net.Routed(f) || len(way.net.Trusted()) > 0) {
-				list = append(list, balance.Direct{Protocol: string(p.Port.Proto()), At: netip.AddrPortFrom(way.addr(f), p.Port.Num())})
+				list = append(list, balance.Direct{
+					Protocol: string(p.Port.Proto()),
+					At:       netip.AddrPortFrom(way.addr(f), p.Port.Num()),
+				})
 			}
 		}
 	}
+
 	slices.SortFunc(list, func(a, b balance.Direct) int {
 		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), a.At.Compare(b.At))
 	})
@@ -100,12 +109,14 @@ func (x *box) bound(want []engine.PortRequest) []engine.PortRequest {
 	if way == nil || !way.net.HostBinding().IsValid() {
 		return want
 	}
+
 	want = slices.Clone(want)
 	for i := range want {
 		if !want[i].HostIP.IsValid() {
 			want[i].HostIP = way.net.HostBinding()
 		}
 	}
+
 	return want
 }
 
@@ -121,11 +132,16 @@ func (b *boxes) published() []balance.Published {
 			if way == nil || !way.net.Bridged() || p.HostPort == 0 { // nothing comes in through the host, as in Docker
 				continue
 			}
+
 			list = append(list, balance.Published{
-				Protocol: string(p.Port.Proto()), IP: p.HostIP, Port: p.HostPort, To: netip.AddrPortFrom(way.addr(f), p.Port.Num()),
+				Protocol: string(p.Port.Proto()),
+				IP:       p.HostIP,
+				Port:     p.HostPort,
+				To:       netip.AddrPortFrom(way.addr(f), p.Port.Num()),
 			})
 		}
 	}
+
 	slices.SortFunc(list, func(a, b balance.Published) int {
 		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port), a.IP.Compare(b.IP))
 	})
@@ -159,6 +175,7 @@ func (k *Kernel) republish(ctx context.Context) error {
 	case k.want != nil:
 		return k.reconcile(ctx)
 	}
+
 	// No Apply yet: a mesh from before a restart goes on untouched.
 	there, err := k.table.HasMesh()
 	if err != nil {
@@ -167,6 +184,7 @@ func (k *Kernel) republish(ctx context.Context) error {
 	if there {
 		return k.table.Publish(ctx, k.rules(&mesh{}))
 	}
+
 	return k.table.Apply(ctx, k.rules(&mesh{}))
 }
 
@@ -184,20 +202,24 @@ func (k *Kernel) probe(protocol string, ip netip.Addr, port uint16) error {
 		if ip.Is6() {
 			version = "6" // which leaves the port's IPv4 side alone
 		}
+
 		switch protocol {
 		case "tcp":
 			l, err := net.ListenTCP("tcp"+version, net.TCPAddrFromAddrPort(at))
 			if err != nil {
 				return err
 			}
+
 			return l.Close()
 		case "udp":
 			c, err := net.ListenUDP("udp"+version, net.UDPAddrFromAddrPort(at))
 			if err != nil {
 				return err
 			}
+
 			return c.Close()
 		}
+
 		return nil
 	})
 	var errno unix.Errno
@@ -205,7 +227,9 @@ func (k *Kernel) probe(protocol string, ip netip.Addr, port uint16) error {
 		if owner != "" {
 			return fmt.Errorf("%w: %s has it", errno, owner)
 		}
+
 		return errno
 	}
+
 	return err
 }

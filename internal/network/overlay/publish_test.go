@@ -72,6 +72,7 @@ func TestPublish(t *testing.T) {
 	if err != nil || len(again.Ports) != len(ports) {
 		t.Errorf("attached again: %+v, %v", again, err)
 	}
+
 	check("after a restart")
 
 	task := l.run(h, "task", "10.77.0.11")
@@ -80,6 +81,7 @@ func TestPublish(t *testing.T) {
 	if id, _, err := ask(l.client, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
 		t.Errorf("the swarm's port: %q, %v", id, err)
 	}
+
 	l.must(h.k.Close())
 	l.open(h) // before the first Apply, the mesh is from before
 	late := l.run(h, "late", "", request("80/tcp", "", 8083))
@@ -89,6 +91,7 @@ func TestPublish(t *testing.T) {
 			t.Errorf("%s: %q, %v", port, id, err)
 		}
 	}
+
 	l.apply(pub{"tcp", 8090, []*labBox{task}})
 	l.must(h.k.Detach(t.Context(), late.id))
 	check("after another one went")
@@ -110,6 +113,7 @@ func TestPublishBesideProcesses(t *testing.T) {
 		if tcp, err = net.Listen("tcp4", "127.0.0.1:9000"); err != nil {
 			return err
 		}
+
 		udp, err = net.ListenPacket("udp4", ":9001")
 		return err
 	}))
@@ -125,8 +129,10 @@ func TestPublishBesideProcesses(t *testing.T) {
 		if !errdefs.IsConflict(err) || !strings.Contains(err.Error(), test.words) {
 			t.Errorf("%v; want %q", err, test.words)
 		}
+
 		l.must(h.k.Detach(t.Context(), "c"))
 	}
+
 	// The routing mesh cannot ask before it takes them: it says whose they were.
 	web := l.run(h, "web", "10.77.0.11")
 	l.apply(pub{"tcp", 9000, []*labBox{web}}, pub{"tcp", 9002, []*labBox{web}}, pub{"udp", 9001, []*labBox{web}})
@@ -135,6 +141,7 @@ func TestPublishBesideProcesses(t *testing.T) {
 	if len(found) != 2 || !strings.HasPrefix(found[0].What, "process overlay.test (") || !strings.HasSuffix(found[0].What, " listens on port 9000/tcp, which a service publishes on every node: connections go to the service") {
 		t.Errorf("%v", found)
 	}
+
 	l.apply()
 	l.must(tcp.Close())
 	l.must(udp.Close())

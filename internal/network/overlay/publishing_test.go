@@ -19,6 +19,7 @@ func TestPublishing(t *testing.T) {
 	for i := range 6 {
 		boxes = append(boxes, l.run(l.hosts[i%2], fmt.Sprintf("c%d", i), fmt.Sprintf("10.77.0.%d", 20+i)))
 	}
+
 	other := l.run(l.hosts[1], "other", "10.77.0.40")
 	apply := func(how *cluster.Publishing, to []*labBox) {
 		t.Helper()
@@ -27,6 +28,7 @@ func TestPublishing(t *testing.T) {
 			for i := range d.Ingress.Ports[:2] {
 				d.Ingress.Ports[i].Publishing = how
 			}
+
 			l.must(h.k.Apply(t.Context(), d))
 		}
 	}
@@ -38,15 +40,19 @@ func TestPublishing(t *testing.T) {
 		if _, _, err := ask(l.client, proto, "", a.addr+":8080"); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s at another address: %v", proto, err)
 		}
+
 		if _, seen, err := ask(l.client, proto, "", b.addr+":8080"); err != nil || seen.String() != clientAddr {
 			t.Errorf("%s at the address: %v %v", proto, seen, err)
 		}
+
 		if _, _, err := ask(l.client, proto, "", "["+a.addr6()+"]:8080"); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s at another address of IPv6: %v", proto, err)
 		}
+
 		if _, seen, err := ask(l.client, proto, "", "["+b.addr6()+"]:8080"); err != nil || seen.String() != client6 {
 			t.Errorf("%s at the address of IPv6: %v %v", proto, seen, err)
 		}
+
 		if _, _, err := ask(a.space, proto, "", "127.0.0.1:8080"); err != nil {
 			t.Errorf("%s at the loopback: %v", proto, err)
 		}
@@ -60,14 +66,17 @@ func TestPublishing(t *testing.T) {
 				l.must(h.k.Repair(t.Context()))
 			}
 		}
+
 		for range 8 { // on either host
 			if id, seen, err := ask(l.client, "tcp", "", a.addr+":8080"); err != nil || seen.String() == clientAddr {
 				t.Errorf("%s: %s sees %v, %v", how, id, seen, err)
 			}
 		}
+
 		if id, seen, err := ask(l.client, "tcp", "", "["+a.addr6()+"]:8080"); err != nil || seen.String() == client6 {
 			t.Errorf("%s: over IPv6 %s sees %v, %v", how, id, seen, err)
 		}
+
 		if _, seen, err := ask(l.client, "tcp", "", a.addr+":8081"); err != nil || seen.String() != clientAddr {
 			t.Errorf("%s: another service's task sees %v, %v", how, seen, err)
 		}
@@ -80,6 +89,7 @@ func TestPublishing(t *testing.T) {
 				t.Errorf("%s: over IPv6 to %s and not to %s, %v", how, id, six, err)
 			}
 		}
+
 		mine, _, err := ask(l.client, "tcp", "", a.addr+":8080")
 		l.must(err)
 		stays := func(to ...string) {
@@ -101,8 +111,10 @@ func TestPublishing(t *testing.T) {
 				left = append(boxes[:i:i], boxes[i+1:]...)
 				break
 			}
+
 			left = append(left, x)
 		}
+
 		apply(&cluster.Publishing{Sticky: true}, left)
 		stays(a.addr)
 	}
@@ -114,16 +126,20 @@ func TestPublishing(t *testing.T) {
 		for _, h := range l.hosts {
 			l.sh(h.space, "ip", "route", "add", clientNumber(i).String(), "via", clientAddr)
 		}
+
 		first := ""
 		for _, h := range l.hosts {
 			id, _, err := ask(l.client, "tcp", netip.AddrPortFrom(clientNumber(i), 0).String(), h.addr+":8080")
 			if err != nil || first != "" && id != first {
 				t.Errorf("client %v: %s, then %s, %v", clientNumber(i), first, id, err)
 			}
+
 			first = id
 		}
+
 		used[first] = true
 	}
+
 	if len(used) < 3 {
 		t.Errorf("20 clients use %d of 5 tasks", len(used))
 	}

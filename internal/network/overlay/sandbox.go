@@ -22,10 +22,12 @@ func (k *Kernel) Attach(ctx context.Context, id string, a engine.Attachment) (en
 	if err := ctx.Err(); err != nil {
 		return engine.Sandbox{}, err
 	}
+
 	sb, err := k.attach(id, a, k.swarmPorts())
 	if err != nil || len(sb.Ports) == 0 {
 		return sb, err
 	}
+
 	return sb, k.publish(ctx)
 }
 
@@ -37,17 +39,20 @@ func (k *Kernel) attach(id string, a engine.Attachment, swarm []network.Port) (e
 			}
 		}
 	}
+
 	x, err := k.boxes.reserve(id, a)
 	if err != nil {
 		return engine.Sandbox{}, err
 	}
 	defer x.mu.Unlock()
+
 	if err := k.boxes.takePorts(x, a.Ports, swarm, k.probe); err != nil {
 		return engine.Sandbox{}, err
 	}
 	if err := k.boxes.plug(x); err != nil {
 		return engine.Sandbox{}, fmt.Errorf("network of container %s: %w", id, err)
 	}
+
 	return k.boxes.sandbox(x), nil
 }
 
@@ -60,6 +65,7 @@ func (k *Kernel) Detach(ctx context.Context, id string) error {
 	if x == nil {
 		return nil
 	}
+
 	x.mu.Lock()
 	published := len(x.Ports) > 0
 	err := k.boxes.unplug(x)
@@ -67,5 +73,6 @@ func (k *Kernel) Detach(ctx context.Context, id string) error {
 	if published && err == nil {
 		err = k.publish(ctx)
 	}
+
 	return err
 }

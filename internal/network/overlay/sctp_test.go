@@ -40,6 +40,7 @@ func (l *lab) rawSCTP(s *space, of string) net.PacketConn {
 	if strings.Contains(of, ":") {
 		network, all = "ip6:132", "::"
 	}
+
 	var c net.PacketConn
 	l.must(s.in(func() (err error) {
 		c, err = net.ListenPacket(network, all)
@@ -59,13 +60,17 @@ func TestSCTP(t *testing.T) {
 	server := l.run(l.hosts[1], "server", "10.77.0.12")
 	named := l.runIn(l.hosts[1], "named", id, "10.1.1.12")
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     netip.MustParseAddr("10.1.1.2"),
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")},
+		}}
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)
 		d.Ingress = l.desired(h, pub{"sctp", 9900, []*labBox{server}}).Ingress
 		l.must(h.k.Apply(t.Context(), d))
 	}
+
 	for _, c := range []struct {
 		name       string
 		from       *space
@@ -88,6 +93,7 @@ func TestSCTP(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %s: %v", c.name, who, err)
 			}
+
 			return buf[:n], a.String()
 		}
 		_, err := client.WriteTo(sctpPacket(40000, c.port, sctpInit, 0, 7), &net.IPAddr{IP: net.ParseIP(c.to)})
@@ -96,6 +102,7 @@ func TestSCTP(t *testing.T) {
 		if to := binary.BigEndian.Uint16(got[2:]); to != c.serverPort || from != c.seen || got[12] != sctpInit {
 			t.Errorf("%s: the task is asked at port %d by %s with chunk %d", c.name, to, from, got[12])
 		}
+
 		_, err = task.WriteTo(sctpPacket(c.serverPort, 40000, sctpInitAck, 7, 9), &net.IPAddr{IP: net.ParseIP(from)})
 		l.must(err)
 		got, from = receive(client, "the client")

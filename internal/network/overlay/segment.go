@@ -88,13 +88,19 @@ func (s *segments) names() (out []*dns.Names) {
 func namesOf(o *network.Overlay) *dns.Names {
 	var out, shared []dns.Record
 	for _, n := range o.Names {
-		r := dns.Record{Network: o.ID, NetworkName: o.Name, Names: []string{n.Name}, Addrs: n.Addrs}
+		r := dns.Record{
+			Network:     o.ID,
+			NetworkName: o.Name,
+			Names:       []string{n.Name},
+			Addrs:       n.Addrs,
+		}
 		if n.Alias {
 			shared = append(shared, r)
 		} else {
 			out = append(out, r)
 		}
 	}
+
 	return dns.NewNames(append(out, shared...))
 }
 
@@ -120,14 +126,17 @@ func (k *Kernel) openSegment(id string) (*segment, error) {
 			return nil, err
 		}
 	}
+
 	var err error
 	if g.ns, err = netns.GetFromPath(g.path); err != nil {
 		return nil, err
 	}
+
 	if g.nl, err = netlink.NewHandleAt(g.ns, unix.NETLINK_ROUTE); err != nil {
 		_ = g.ns.Close()
 		return nil, err
 	}
+
 	return g, nil
 }
 
@@ -138,12 +147,14 @@ func setUpSegment() error {
 			return err
 		}
 	}
+
 	// Where the kernel has it, bridged frames would pass the namespace's IP rules, and its conntrack.
 	for _, name := range []string{"net/bridge/bridge-nf-call-iptables", "net/bridge/bridge-nf-call-ip6tables"} {
 		if _, err := setSysctl(name, "0"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -158,11 +169,14 @@ func (g *segment) links(all bool) (linkMap, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list interfaces: %w", err)
 		}
+
 		for _, l := range list {
 			out[l.Attrs().Name] = l
 		}
+
 		return out, nil
 	}
+
 	for _, name := range []string{segmentBridge, segmentTunnel} {
 		if l, err := g.nl.LinkByName(name); err == nil {
 			out[name] = l
@@ -170,6 +184,7 @@ func (g *segment) links(all bool) (linkMap, error) {
 			return nil, fmt.Errorf("interface %s: %w", name, err)
 		}
 	}
+
 	return out, nil
 }
 
@@ -186,14 +201,24 @@ func (k *Kernel) devices(g *segment, o *network.Overlay, self network.Peer, link
 	if err != nil {
 		return 0, false, err
 	}
+
 	mtu = w.mtu
 	if o.MTU != 0 {
 		mtu = min(mtu, o.MTU)
 	}
+
 	bridge, tunnel := links[segmentBridge], links[segmentTunnel]
 	if bridge == nil {
 		k.note("bridge of network %s", o.Name)
-		bridge = &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: segmentBridge, MTU: mtu, HardwareAddr: network.MAC(o.Subnets[0].Gateway), TxQLen: -1}, MulticastSnooping: new(bool)}
+		bridge = &netlink.Bridge{
+			LinkAttrs: netlink.LinkAttrs{
+				Name:         segmentBridge,
+				MTU:          mtu,
+				HardwareAddr: network.MAC(o.Subnets[0].Gateway),
+				TxQLen:       -1,
+			},
+			MulticastSnooping: new(bool),
+		}
 		if err = g.nl.LinkAdd(bridge); err == nil {
 			bridge, err = g.nl.LinkByName(segmentBridge)
 		}
@@ -201,32 +226,45 @@ func (k *Kernel) devices(g *segment, o *network.Overlay, self network.Peer, link
 	if err != nil {
 		return 0, false, fmt.Errorf("bridge: %w", err)
 	}
+
 	if bridge.Attrs().Flags&net.FlagUp == 0 {
 		k.note("state of the bridge of network %s", o.Name)
 		if err := g.nl.LinkSetUp(bridge); err != nil {
 			return 0, false, err
 		}
 	}
+
 	if tunnel != nil {
 		v, ok := tunnel.(*netlink.Vxlan)
 		if !ok || v.VxlanId != int(o.VNI) || v.Port != int(o.Port) || !comesFrom(v, w.local) || !v.Proxy || v.Attrs().MTU != mtu {
 			if err := g.nl.LinkDel(tunnel); err != nil {
 				return 0, false, err
 			}
+
 			tunnel = nil
 		}
 	}
+
 	if tunnel == nil {
 		k.note("tunnel of network %s", o.Name)
 		fresh = true
 		tunnel, err = w.makeTunnel(&netlink.Vxlan{
-			LinkAttrs: netlink.LinkAttrs{Name: "shoal-" + o.ID[:min(9, len(o.ID))], MTU: mtu, TxQLen: -1}, // with the most that a name may have, 15 characters
-			VxlanId:   int(o.VNI), Port: int(o.Port), SrcAddr: w.local, UDPCSum: true, Proxy: true,
+			LinkAttrs: netlink.LinkAttrs{
+				Name:   "shoal-" + o.ID[:min(9, len(o.ID))],
+				MTU:    mtu,
+				TxQLen: -1,
+			}, // with the most that a name may have, 15 characters
+			VxlanId: int(o.VNI),
+			Port:    int(o.Port),
+			SrcAddr: w.local,
+			UDPCSum: true,
+			Proxy:   true,
 		}, g.nl, g.ns, segmentTunnel)
 	}
 	if err != nil {
 		return 0, false, fmt.Errorf("tunnel: %w", err)
 	}
+
 	if tunnel.Attrs().MasterIndex != bridge.Attrs().Index {
 		fresh = true
 		if err := g.nl.LinkSetMaster(tunnel, bridge); err != nil {
@@ -236,11 +274,13 @@ func (k *Kernel) devices(g *segment, o *network.Overlay, self network.Peer, link
 			return 0, false, err
 		}
 	}
+
 	if slices.ContainsFunc(o.Subnets, func(s network.Subnet) bool { return s.Prefix.Addr().Is6() }) {
 		if err := g.answer6(mtu); err != nil {
 			return 0, false, err
 		}
 	}
+
 	if tunnel.Attrs().Flags&net.FlagUp == 0 {
 		k.note("state of the tunnel of network %s", o.Name)
 		fresh = true
@@ -248,6 +288,7 @@ func (k *Kernel) devices(g *segment, o *network.Overlay, self network.Peer, link
 			return 0, false, err
 		}
 	}
+
 	return mtu, fresh, nil
 }
 
@@ -267,12 +308,15 @@ func (w way) makeTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns netns.NsHandl
 			return nil, err
 		}
 	}
+
 	if err := w.nl.LinkAdd(dev); err != nil {
 		if errors.Is(err, unix.EEXIST) {
 			return nil, fmt.Errorf("the host has another tunnel with the VXLAN identifier %d on port %d: remove it, or give the network another identifier: %w", dev.VxlanId, dev.Port, err)
 		}
+
 		return nil, err
 	}
+
 	made, err := w.nl.LinkByName(dev.Name)
 	if err != nil {
 		return nil, err
@@ -280,6 +324,7 @@ func (w way) makeTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns netns.NsHandl
 	if err := w.nl.LinkSetNsFd(made, int(ns)); err != nil {
 		return nil, errors.Join(err, w.nl.LinkDel(made))
 	}
+
 	moved, err := to.LinkByName(dev.Name)
 	if err != nil {
 		return nil, err
@@ -287,5 +332,6 @@ func (w way) makeTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns netns.NsHandl
 	if err := to.LinkSetName(moved, name); err != nil {
 		return nil, err
 	}
+
 	return to.LinkByName(name)
 }

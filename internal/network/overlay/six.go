@@ -24,6 +24,7 @@ func (k *Kernel) hasIPv6() (has bool, err error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
+
 		has = string(off) == "0\n"
 		return err
 	})
@@ -53,6 +54,7 @@ func (b *boxes) twin(ingress, had netip.Addr) netip.Addr {
 	case !b.mesh[1].IsValid():
 		return netip.Addr{}
 	}
+
 	return network.Twin(ingress, b.mesh[0], b.mesh[1])
 }
 
@@ -89,11 +91,13 @@ func told(nl *netlink.Handle, link int, families []network.Family) (map[netip.Ad
 		if err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
+
 		for _, n := range known {
 			if a := addrOf(n.IP); a.IsValid() && n.State&netlink.NUD_PERMANENT != 0 {
 				out[a] = n.HardwareAddr.String()
 			}
 		}
 	}
+
 	return out, nil
 }

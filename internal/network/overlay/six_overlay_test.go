@@ -15,15 +15,23 @@ import (
 func (l *overlayLab) dual(id string, n int, name string, hosts ...*labHost) (boxes []*labBox) {
 	l.t.Helper()
 	l.change(id, func(o *network.Overlay) {
-		o.Subnets = append(o.Subnets, network.Subnet{Prefix: netip.MustParsePrefix(fmt.Sprintf("fd0%d::/64", n)), Gateway: netip.MustParseAddr(fmt.Sprintf("fd0%d::1", n))})
+		o.Subnets = append(o.Subnets, network.Subnet{
+			Prefix:  netip.MustParsePrefix(fmt.Sprintf("fd0%d::/64", n)),
+			Gateway: netip.MustParseAddr(fmt.Sprintf("fd0%d::1", n)),
+		})
 	})
 	for i, h := range hosts {
 		a, a6 := netip.MustParseAddr(fmt.Sprintf("10.1.%d.1%d", n, i+1)), netip.MustParseAddr(fmt.Sprintf("fd0%d::1%d", n, i+1))
 		l.change(id, func(o *network.Overlay) {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, Addr6: a6, NodeID: h.id})
 		})
-		boxes = append(boxes, l.runOn(h, fmt.Sprint(name, i+1), engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: a, Addr6: a6}}}))
+		boxes = append(boxes, l.runOn(h, fmt.Sprint(name, i+1), engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+			Network: id,
+			Addr:    a,
+			Addr6:   a6,
+		}}}))
 	}
+
 	return boxes
 }
 
@@ -43,6 +51,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 				}
 			}
 		}
+
 		if t.Failed() {
 			t.Fatal(when)
 		}
@@ -51,7 +60,13 @@ func TestOverlayTwoFamilies(t *testing.T) {
 
 	vip, vip6 := netip.MustParseAddr("10.1.1.2"), netip.MustParseAddr("fd01::2")
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: vip, Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}}, {Addr: vip6, Backends: []netip.Addr{netip.MustParseAddr("fd01::12")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     vip,
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")},
+		}, {
+			Addr:     vip6,
+			Backends: []netip.Addr{netip.MustParseAddr("fd01::12")},
+		}}
 	})
 	l.reaches(boxes[0], "[fd01::2]", "c2", "fd01::11")
 	l.reaches(boxes[0], "10.1.1.2", "c2", "10.1.1.11")
@@ -83,12 +98,15 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	for range 10 {
 		_, _ = fmt.Fprintln(u, "?")
 	}
+
 	if who, _, err := ask(boxes[0].space, "udp", "[fd01::11]:0", "[fd01::12]:80"); who != "c2" { // comes after it
 		t.Errorf("as itself: %q %v", who, err)
 	}
+
 	if boxes[1].datagram.Load() != before+1 {
 		t.Error("what c1 sends as fd01::99 arrives")
 	}
+
 	l.sh(boxes[0].space, "ip", "addr", "del", "fd01::99/128", "dev", "eth1")
 
 	inner, err := openSpace(l.hosts[0].k.segmentPath(id))
@@ -97,6 +115,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	if out := l.sh(inner, "ip", "-6", "neigh", "show", "nud", "permanent"); strings.Count(out, "fd01::") != 1 {
 		t.Errorf("neighbours: %s", out)
 	}
+
 	l.sh(inner, "ip", "-6", "neigh", "flush", "nud", "permanent", "dev", segmentTunnel)
 	l.must(l.hosts[0].k.Repair(t.Context()))
 	check("after its neighbours were lost")
@@ -116,13 +135,17 @@ func TestOverlaySubnets(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	id := l.net(1)
 	l.change(id, func(o *network.Overlay) {
-		o.Subnets = append(o.Subnets, network.Subnet{Prefix: netip.MustParsePrefix("10.3.0.0/24"), Gateway: netip.MustParseAddr("10.3.0.1")})
+		o.Subnets = append(o.Subnets, network.Subnet{
+			Prefix:  netip.MustParsePrefix("10.3.0.0/24"),
+			Gateway: netip.MustParseAddr("10.3.0.1"),
+		})
 	})
 	addrs := []string{"10.1.1.11", "10.3.0.12", "10.3.0.13"}
 	var boxes []*labBox
 	for i, a := range addrs {
 		boxes = append(boxes, l.runIn(l.hosts[i%2], fmt.Sprint("c", i+1), id, a))
 	}
+
 	check := func() {
 		t.Helper()
 		for i, from := range boxes {
@@ -163,6 +186,7 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		l.sh(h.space, "ip", "addr", "add", h.addr6()+"/64", "dev", "eth0", "nodad")
 		l.sh(h.space, "ip", "route", "add", clientAddr, "dev", "eth0") // answers to it go by the other host
 	}
+
 	l.sh(l.hosts[0].space, "ip", "addr", "add", l.hosts[0].addr+"/24", "dev", "eth0")
 	boxes := l.dual(l.net(1), 1, "c", l.hosts[0], l.hosts[1])
 	task := l.run(l.hosts[1], "task", "10.77.0.11")
@@ -171,9 +195,11 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		d.Ingress = l.desired(h, pub{"tcp", 8080, []*labBox{task}}).Ingress
 		l.must(h.k.Apply(t.Context(), d))
 	}
+
 	if out := l.sh(l.hosts[0].space, "ip", "-d", "link", "show", "shoal-vx"); !strings.Contains(out, "mtu 1430") || !strings.Contains(out, "local fd77::1") {
 		t.Errorf("the tunnel: %s", out)
 	}
+
 	const size = 1 << 20
 	for _, c := range []struct {
 		from *space
@@ -189,14 +215,17 @@ func TestTunnelsOverIPv6(t *testing.T) {
 			t.Errorf("to %s: %v", c.to, err)
 			continue
 		}
+
 		_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
 		_, err = fmt.Fprintf(conn, "put %d\n%s", size, make([]byte, size))
 		l.must(err)
 		if who, seen, err := conn.answer(); err != nil || who != c.who || c.seen != "" && seen.String() != c.seen {
 			t.Errorf("to %s: %q sees %s, %v", c.to, who, seen, err)
 		}
+
 		_ = conn.Close()
 	}
+
 	l.must(l.hosts[0].k.Repair(t.Context()))
 	if did := l.hosts[0].k.did; len(did) > 0 {
 		t.Errorf("a repair of what is right does %v", did)

@@ -42,7 +42,11 @@ func TestTwoFamilies(t *testing.T) {
 	l.six()
 	h := l.hosts[0]
 	yes, no := true, false
-	dual := l.network(h, apinetwork.CreateRequest{Name: "dual", EnableIPv6: &yes, IPAM: &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix("fd10::/64")}}}})
+	dual := l.network(h, apinetwork.CreateRequest{
+		Name:       "dual",
+		EnableIPv6: &yes,
+		IPAM:       &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix("fd10::/64")}}},
+	})
 	l.network(h, apinetwork.CreateRequest{Name: "six", EnableIPv4: &no, EnableIPv6: &yes})
 	l.network(h, apinetwork.CreateRequest{Name: "four"})
 	l.network(h, apinetwork.CreateRequest{Name: "inner", EnableIPv6: &yes, Internal: true})
@@ -52,6 +56,7 @@ func TestTwoFamilies(t *testing.T) {
 		for i := range a.Networks {
 			a.Networks[i].Names = []string{id}
 		}
+
 		return l.runOn(h, id, a)
 	}
 	asked := []engine.PortRequest{request("80/tcp", "", 8080), request("80/udp", "", 8080), request("80/tcp", "fd77::1", 8082)}
@@ -92,28 +97,35 @@ func TestTwoFamilies(t *testing.T) {
 			if test.who == "" && !strict {
 				continue
 			}
+
 			all.Go(func() {
 				who, seen, err := ask(test.from, test.proto, "", test.to)
 				if test.who != "" && err != nil { // where an address was gone, the kernel forgets its connections a moment later
 					who, seen, err = ask(test.from, test.proto, "", test.to)
 				}
+
 				if test.who == "" && err == nil || test.who != "" && (err != nil || who != test.who || seen.String() != test.seen) {
 					t.Errorf("%s: %s: %q saw %s, %v; want %q, %s", when, test.name, who, seen, err, test.who, test.seen)
 				}
 			})
 		}
+
 		if _, _, err := ask(h.space, "tcp", "", "[::1]:8080"); !errors.Is(err, unix.ECONNREFUSED) { // so that localhost is tried on IPv4 next
 			t.Errorf("%s: a port at ::1: %v", when, err)
 		}
+
 		if out := l.sh(four.space, "ip", "-6", "addr", "show", "dev", "eth0"); out != "" {
 			t.Errorf("%s: a network without IPv6 has it: %s", when, out)
 		}
+
 		if out := l.sh(a.space, "ip", "-6", "route", "show", "default"); !strings.Contains(out, "via fd10::1") {
 			t.Errorf("%s: the way out: %q", when, out)
 		}
+
 		if got := resolve(b.space, "udp", "a", mdns.TypeAAAA); got != "NOERROR "+six(a, "dual") {
 			t.Errorf("%s: name: %q", when, got)
 		}
+
 		reverse, err := mdns.ReverseAddr(six(a, "dual"))
 		l.must(err)
 		if got := resolve(b.space, "udp", reverse, mdns.TypePTR); got != "NOERROR a.dual." {
@@ -137,6 +149,7 @@ func TestTwoFamilies(t *testing.T) {
 			return
 		}
 		defer c.Close()
+
 		seen <- c.RemoteAddr().(*net.TCPAddr).IP.String()
 	}()
 	c, err := dial(a.space, "tcp", "", "["+client6+"]:81")
@@ -145,6 +158,7 @@ func TestTwoFamilies(t *testing.T) {
 	if got := <-seen; got != "fd77::1" {
 		t.Errorf("outside sees %s", got)
 	}
+
 	bridge, err := h.k.boxes.nets.Find(dual.ID)
 	l.must(err)
 	for _, damage := range [][]string{
@@ -155,16 +169,19 @@ func TestTwoFamilies(t *testing.T) {
 		l.must(h.k.Repair(t.Context()))
 		check("after "+strings.Join(damage, " "), damage[0] == "nft")
 	}
+
 	for _, damage := range [][]string{{"ip", "-6", "addr", "flush", "dev", "eth0", "scope", "global"}, {"ip", "-6", "route", "del", "default"}} {
 		l.sh(a.space, damage...)
 		l.must(h.k.Repair(t.Context()))
 		check("inside after "+strings.Join(damage, " "), false)
 	}
+
 	whole := l.dumpHost(h)
 	l.must(h.k.Repair(t.Context()))
 	if again := l.dumpHost(h); again != whole {
 		t.Errorf("a repair of what is right changes it:\n%s\n%s", whole, again)
 	}
+
 	l.must(h.k.Close())
 	l.open(h)
 	check("after a restart", true)
@@ -193,12 +210,14 @@ func TestBridgeGetsIPv6(t *testing.T) {
 		if subnet != "" {
 			h.cfg.Subnet6 = netip.MustParsePrefix(subnet)
 		}
+
 		l.open(h)
 		for _, x := range []*labBox{a, b} {
 			out := l.sh(x.space, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global")
 			if strings.Count(out, "/64") != min(1, len(want)) || !strings.Contains(out, want) {
 				t.Errorf("%s: %s has %q; want one in %q", what, x.id, out, want)
 			}
+
 			if who, _, err := ask(x.space, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
 				t.Errorf("%s: IPv4: %q %v", what, who, err)
 			}
@@ -210,11 +229,13 @@ func TestBridgeGetsIPv6(t *testing.T) {
 	if now := l.sh(b.space, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global"); now != first {
 		t.Errorf("%q, then %q", first, now)
 	}
+
 	again("another subnet", true, "fd33::/64", " fd33::")
 	late := l.run(h, "late", "", request("80/tcp", "", 8081))
 	if who, seen, err := ask(l.client, "tcp", "", "[fd77::1]:8081"); err != nil || who != "late" || seen.String() != client6 {
 		t.Errorf("a port: %q %s %v", who, seen, err)
 	}
+
 	l.must(h.k.Detach(t.Context(), late.id))
 	again("off", false, "", "")
 }
@@ -231,11 +252,13 @@ func TestHostWithoutIPv6(t *testing.T) {
 	if out := l.sh(h.space, "ip", "-6", "addr"); out != "" || slices.ContainsFunc(h.k.Addrs(), netip.Addr.Is6) {
 		t.Errorf("it has IPv6: %s %v", out, h.k.Addrs())
 	}
+
 	for _, h := range l.hosts {
 		if who, seen, err := ask(l.client, "tcp", "", h.addr+":8080"); err != nil || who != "c1" || seen.String() != clientAddr {
 			t.Errorf("through %s: %s sees %s, %v", h.id, who, seen, err)
 		}
 	}
+
 	l.must(h.k.Repair(t.Context()))
 	if len(h.k.did) > 0 {
 		t.Errorf("a repair of what is right does %v", h.k.did)

@@ -55,10 +55,12 @@ func onThread(fn func() error) error {
 			done <- err
 			return
 		}
+
 		err = fn()
 		if back := netns.Set(own); back == nil {
 			runtime.UnlockOSThread()
 		}
+
 		_ = own.Close()
 		done <- err
 	}()
@@ -71,6 +73,7 @@ func makeSpace(path string, setup func() error) error {
 	if err != nil {
 		return err
 	}
+
 	_ = f.Close()
 	return onThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -82,6 +85,7 @@ func makeSpace(path string, setup func() error) error {
 		if err := unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, ""); err != nil {
 			return fmt.Errorf("bind network namespace to %s: %w", path, err)
 		}
+
 		return nil
 	})
 }
@@ -99,9 +103,11 @@ func dropSpace(path string) error {
 			return fmt.Errorf("unbind network namespace %s: %w", path, err)
 		}
 	}
+
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	return nil
 }
 
@@ -116,5 +122,6 @@ func setSysctl(name, value string) (bool, error) {
 	if strings.TrimSpace(string(old)) == value {
 		return false, nil
 	}
+
 	return true, os.WriteFile(path, []byte(value), 0o644)
 }

@@ -23,17 +23,28 @@ func bigDesired(h *labHost, nodes, ports int) network.Desired {
 	for i := range nodes {
 		mesh = mesh.Next()
 		u := netip.AddrFrom4([4]byte{198, 18, byte(77 + i/250), byte(1 + i%250)})
-		ing.Nodes = append(ing.Nodes, network.Node{ID: fmt.Sprintf("n%d", i+1), Index: uint16(i + 1), Underlay: u, Addr: mesh})
+		ing.Nodes = append(ing.Nodes, network.Node{
+			ID:       fmt.Sprintf("n%d", i+1),
+			Index:    uint16(i + 1),
+			Underlay: u,
+			Addr:     mesh,
+		})
 	}
+
 	for p := range ports {
 		q := network.Port{Protocol: "tcp", Published: uint16(10000 + p)}
 		for b := range 10 {
 			mesh = mesh.Next()
-			ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: mesh, NodeID: fmt.Sprintf("n%d", 1+(p+b)%nodes)})
+			ing.Endpoints = append(ing.Endpoints, network.Endpoint{
+				Addr:   mesh,
+				NodeID: fmt.Sprintf("n%d", 1+(p+b)%nodes),
+			})
 			q.Backends = append(q.Backends, network.Backend{Addr: mesh, Port: 80})
 		}
+
 		ing.Ports = append(ing.Ports, q)
 	}
+
 	return network.Desired{Self: h.id, Ingress: ing}
 }
 
@@ -125,14 +136,24 @@ func BenchmarkBackend(b *testing.B) {
 	h, id := l.hosts[0], l.net(1)
 	o := *l.nets[id]
 	o.Subnets[0].Prefix = netip.MustParsePrefix("10.1.0.0/16")
-	o.Peers = []network.Peer{{NodeID: h.id, Underlay: netip.MustParseAddr(h.addr)}, {NodeID: "other", Underlay: netip.MustParseAddr("198.18.77.200")}}
+	o.Peers = []network.Peer{{
+		NodeID:   h.id,
+		Underlay: netip.MustParseAddr(h.addr),
+	}, {
+		NodeID:   "other",
+		Underlay: netip.MustParseAddr("198.18.77.200"),
+	}}
 	v := network.VIP{Addr: netip.MustParseAddr("10.1.0.2")}
 	for i := range tasks {
 		a := netip.AddrFrom4([4]byte{10, 1, byte(8 + i>>8), byte(i)})
 		v.Backends = append(v.Backends, a)
 		o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, NodeID: "other"})
-		o.Names = append(o.Names, network.Name{Name: fmt.Sprintf("web.%04d.abcdefghijklmnopqrstuvwxy", i), Addrs: []netip.Addr{a}})
+		o.Names = append(o.Names, network.Name{
+			Name:  fmt.Sprintf("web.%04d.abcdefghijklmnopqrstuvwxy", i),
+			Addrs: []netip.Addr{a},
+		})
 	}
+
 	o.VIPs = []network.VIP{v}
 	less := o
 	less.Endpoints, less.Names = o.Endpoints[1:], o.Names[1:]
@@ -141,15 +162,20 @@ func BenchmarkBackend(b *testing.B) {
 	states[0].Overlays, states[1].Overlays = []*network.Overlay{&less}, []*network.Overlay{&o}
 	l.must(h.k.Apply(b.Context(), states[1]))
 	for i := range containers {
-		_, err := h.k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{Network: id, Addr: netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)})}}})
+		_, err := h.k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
+			Network: id,
+			Addr:    netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
+		}}})
 		l.must(err)
 	}
+
 	var before, after unix.Rusage
 	l.must(unix.Getrusage(unix.RUSAGE_SELF, &before))
 	n := 0
 	for ; b.Loop(); n++ {
 		l.must(h.k.Apply(b.Context(), states[n%2]))
 	}
+
 	l.must(unix.Getrusage(unix.RUSAGE_SELF, &after))
 	used := after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano()
 	b.ReportMetric(float64(used)/float64(n)/1e6, "CPU-ms/op")
@@ -162,22 +188,42 @@ func BenchmarkNetworks(b *testing.B) {
 	l := newOverlayLab(b, 1)
 	h := l.hosts[0]
 	d := l.desired(h)
-	peers := []network.Peer{{NodeID: h.id, Underlay: netip.MustParseAddr(h.addr)}, {NodeID: "other", Underlay: netip.MustParseAddr("198.18.77.200")}}
+	peers := []network.Peer{{
+		NodeID:   h.id,
+		Underlay: netip.MustParseAddr(h.addr),
+	}, {
+		NodeID:   "other",
+		Underlay: netip.MustParseAddr("198.18.77.200"),
+	}}
 	for i := range networks {
 		at := func(last int) netip.Addr { return netip.AddrFrom4([4]byte{10, 1, byte(i), byte(last)}) }
 		o := &network.Overlay{
-			ID: fmt.Sprintf("net%03dxxxxxxxxxxxxxxxxxxx", i), Name: fmt.Sprint("net", i), Subnets: []network.Subnet{{Prefix: netip.PrefixFrom(at(0), 24), Gateway: at(1)}},
-			VNI: uint32(5000 + i), Port: 4789, Peers: peers, Endpoints: []network.Endpoint{{Addr: at(100), NodeID: h.id}},
+			ID:   fmt.Sprintf("net%03dxxxxxxxxxxxxxxxxxxx", i),
+			Name: fmt.Sprint("net", i),
+			Subnets: []network.Subnet{{
+				Prefix:  netip.PrefixFrom(at(0), 24),
+				Gateway: at(1),
+			}},
+			VNI:   uint32(5000 + i),
+			Port:  4789,
+			Peers: peers,
+			Endpoints: []network.Endpoint{{
+				Addr:   at(100),
+				NodeID: h.id,
+			}},
 		}
 		for k := range endpoints/networks - 1 {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: at(101 + k), NodeID: "other"})
 		}
+
 		for k := range services/networks + i%2 {
 			o.VIPs = append(o.VIPs, network.VIP{Addr: at(10 + k), Backends: []netip.Addr{at(101), at(102)}})
 			o.Names = append(o.Names, network.Name{Name: fmt.Sprint("service", k), Addrs: []netip.Addr{at(10 + k)}})
 		}
+
 		d.Overlays = append(d.Overlays, o)
 	}
+
 	cpu := func() float64 {
 		var u unix.Rusage
 		l.must(unix.Getrusage(unix.RUSAGE_SELF, &u))
@@ -187,12 +233,19 @@ func BenchmarkNetworks(b *testing.B) {
 	l.must(h.k.Apply(b.Context(), d))
 	applied, made := cpu(), memory(b)
 	for i, o := range d.Overlays {
-		_, err := h.k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{Network: o.ID, Addr: o.Endpoints[0].Addr}}})
+		_, err := h.k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
+			Network: o.ID,
+			Addr:    o.Endpoints[0].Addr,
+		}}})
 		l.must(err)
 	}
+
 	attached, full := cpu(), memory(b)
 	less := *d.Overlays[7]
-	less.VIPs = []network.VIP{{Addr: less.VIPs[0].Addr, Backends: less.VIPs[0].Backends[1:]}, less.VIPs[1], less.VIPs[2]}
+	less.VIPs = []network.VIP{{
+		Addr:     less.VIPs[0].Addr,
+		Backends: less.VIPs[0].Backends[1:],
+	}, less.VIPs[1], less.VIPs[2]}
 	with := d
 	with.Overlays = append([]*network.Overlay{}, d.Overlays...)
 	with.Overlays[7] = &less
@@ -202,6 +255,7 @@ func BenchmarkNetworks(b *testing.B) {
 		for ; b.Loop(); n++ {
 			l.must(h.k.Apply(b.Context(), states[n%2]))
 		}
+
 		b.ReportMetric((cpu()-before)/float64(n), "CPU-ms/op")
 	})
 	b.Run("check", func(b *testing.B) {
@@ -209,6 +263,7 @@ func BenchmarkNetworks(b *testing.B) {
 		for ; b.Loop(); n++ {
 			l.must(h.k.Repair(b.Context()))
 		}
+
 		b.ReportMetric((cpu()-before)/float64(n), "CPU-ms/op")
 		b.ReportMetric((applied-began)/networks, "CPU-ms/network")
 		b.ReportMetric((attached-applied)/networks, "CPU-ms/container")
@@ -227,14 +282,17 @@ func memory(b *testing.B) float64 {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	for line := range strings.Lines(string(data)) {
 		if f := strings.Fields(line); slices.Contains([]string{"SUnreclaim:", "Percpu:", "VmallocUsed:"}, f[0]) {
 			kb, err := strconv.ParseFloat(f[1], 64)
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			sum += kb
 		}
 	}
+
 	return sum
 }

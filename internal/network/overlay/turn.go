@@ -34,6 +34,7 @@ func (t *turn) compare(ctx context.Context, stubborn bool, fn func(context.Conte
 	if stubborn {
 		return false, fn(ctx)
 	}
+
 	mine, end := context.WithCancel(ctx)
 	defer end()
 	t.giveWay.Store(&end)
@@ -41,6 +42,7 @@ func (t *turn) compare(ctx context.Context, stubborn bool, fn func(context.Conte
 	if t.waiting.Load() > 0 { // who came before the line above
 		end()
 	}
+
 	err = fn(mine)
 	return err != nil && mine.Err() != nil && ctx.Err() == nil, err
 }

@@ -23,6 +23,7 @@ func TestTurn(t *testing.T) {
 	if !gaveWay || err == nil {
 		t.Errorf("%v, %v", gaveWay, err)
 	}
+
 	<-began
 	gaveWay, err = turn.compare(t.Context(), true, func(ctx context.Context) error {
 		turn.waiting.Add(1)
@@ -32,6 +33,7 @@ func TestTurn(t *testing.T) {
 	if gaveWay || err != nil {
 		t.Errorf("%v, %v", gaveWay, err)
 	}
+
 	turn.waiting.Add(1) // it came before the comparison could be told to end
 	if gaveWay, _ = turn.compare(t.Context(), false, context.Context.Err); !gaveWay {
 		t.Error("who waited already is not let in")

@@ -20,7 +20,11 @@ func TestForeignTunnel(t *testing.T) {
 	// The client outside has a tunnel like a node's, with all addresses right.
 	nl := l.handle(l.client)
 	o := l.nets[id]
-	l.must(nl.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "vx", HardwareAddr: network.MAC(netip.MustParseAddr("10.1.1.66")), TxQLen: -1},
+	l.must(nl.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{
+		Name:         "vx",
+		HardwareAddr: network.MAC(netip.MustParseAddr("10.1.1.66")),
+		TxQLen:       -1,
+	},
 		VxlanId: int(o.VNI), Port: int(o.Port), SrcAddr: netip.MustParseAddr(clientAddr).AsSlice()}))
 	vx, err := nl.LinkByName("vx")
 	l.must(err)
@@ -31,6 +35,7 @@ func TestForeignTunnel(t *testing.T) {
 			l.must(nl.NeighSet(n))
 		}
 	}
+
 	send := func() {
 		t.Helper()
 		c, err := dial(l.client, "udp", "", at.String()+":80")
@@ -51,10 +56,12 @@ func TestForeignTunnel(t *testing.T) {
 	if arrives() {
 		t.Error("what a host sends that is no node arrives")
 	}
+
 	l.change(id, func(o *network.Overlay) { o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2")}} })
 	if arrives() {
 		t.Error("after a change of the network, what a host sends that is no node arrives")
 	}
+
 	// The test would see it: with the host among the nodes it arrives.
 	d := l.desiredOn(l.hosts[0])
 	grown := *d.Overlays[0]
@@ -80,6 +87,7 @@ func TestSpoof(t *testing.T) {
 		l.sh(b.space, "sysctl", "-q", "-w", "net.ipv6.conf.eth1.disable_ipv6=0")
 		l.sh(b.space, "ip", "addr", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth1", "nodad")
 	}
+
 	var six net.PacketConn
 	l.must(near.in(func() (err error) {
 		six, err = net.ListenPacket("udp6", "[::]:81")
@@ -95,6 +103,7 @@ func TestSpoof(t *testing.T) {
 		for range 10 {
 			_, _ = fmt.Fprintln(c, "?")
 		}
+
 		l.reaches(from, addr, to.id, "10.1.1.11") // comes after it
 		return to.datagram.Load() > before+1
 	}
@@ -106,9 +115,11 @@ func TestSpoof(t *testing.T) {
 				return err
 			}
 			defer c.Close()
+
 			for range 10 {
 				_, _ = fmt.Fprintln(c, "?")
 			}
+
 			return nil
 		}))
 		_ = six.SetReadDeadline(time.Now().Add(patience / 4))
@@ -122,9 +133,11 @@ func TestSpoof(t *testing.T) {
 			}
 		}
 	}
+
 	if sixArrives() {
 		t.Error("IPv6 arrives on a network without it")
 	}
+
 	inner, err := openSpace(l.hosts[0].k.segmentPath(id))
 	l.must(err)
 	defer inner.close()

@@ -66,8 +66,10 @@ func (b *Book) Take(c Holder, want []engine.PortRequest, swarm []network.Port, p
 			b.Release(c.ID)
 			return nil, err
 		}
+
 		got = append(got, p...)
 	}
+
 	return got, nil
 }
 
@@ -76,13 +78,16 @@ func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe P
 	if len(at) == 0 {
 		at = []netip.Addr{netip.IPv4Unspecified()}
 	}
+
 	if r.HostIP.IsValid() {
 		if !slices.ContainsFunc(at, func(a netip.Addr) bool { return a.BitLen() == r.HostIP.BitLen() }) {
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("cannot publish port %s at %s, because the container has no %[3]s address: put it on a network with %[3]s",
 				r.Port, r.HostIP, network.FamilyOf(r.HostIP)))
 		}
+
 		at = []netip.Addr{r.HostIP}
 	}
+
 	first, n := r.First, int(r.Last-r.First)+1
 	low := first
 	if first == 0 {
@@ -91,6 +96,7 @@ func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe P
 			first = firstAny
 		}
 	}
+
 	var err error
 	for i := range n {
 		port := low + uint16((int(first-low)+i)%n)
@@ -100,21 +106,27 @@ func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe P
 			if err = b.refusal(p, swarm, probe); err != nil {
 				break
 			}
+
 			got = append(got, p)
 		}
+
 		if err == nil {
 			if r.First == 0 {
 				b.cursor = port
 			}
+
 			for _, p := range got {
 				b.Add(c, p)
 			}
+
 			return got, nil
 		}
 	}
+
 	if r.First == 0 {
 		err = refused("all ports are allocated")
 	}
+
 	return nil, err
 }
 
@@ -131,20 +143,24 @@ func (b *Book) refusal(p engine.PublishedPort, swarm []network.Port, probe Probe
 			if h.name != "" {
 				return refused("Bind for %s failed: port is already allocated: container %s has it", at, h.name)
 			}
+
 			return refused("Bind for %s failed: port is already allocated", at)
 		}
 	}
+
 	for _, s := range swarm {
 		if s.Protocol == protocol && s.Published == p.HostPort {
 			return refused("Bind for %s failed: port is already allocated: a service of the swarm publishes it", at)
 		}
 	}
+
 	if probe == nil {
 		return nil
 	}
 	if err := probe(protocol, p.HostIP, p.HostPort); err != nil {
 		return refused("failed to bind host port for %s:%s: %s", at, p.Port, err)
 	}
+
 	return nil
 }
 
@@ -166,6 +182,7 @@ func (b *Book) Release(id string) {
 				left = append(left, h)
 			}
 		}
+
 		if len(left) == 0 {
 			delete(b.held, k)
 		} else {

@@ -66,6 +66,7 @@ func (s *Seal) Intact(tables []Table) (bool, error) {
 	if !s.set {
 		return false, nil
 	}
+
 	gen, err := Generation()
 	if err != nil || gen == s.gen {
 		return err == nil, err
@@ -73,10 +74,12 @@ func (s *Seal) Intact(tables []Table) (bool, error) {
 	if s.print == nil {
 		return false, nil
 	}
+
 	print, err := fingerprint(tables)
 	if err != nil || !bytes.Equal(print, s.print) {
 		return false, err
 	}
+
 	s.gen = gen
 	return true, nil
 }
@@ -86,6 +89,7 @@ func (s *Seal) Settle(tables []Table) error {
 	if s.print != nil {
 		return nil
 	}
+
 	print, err := fingerprint(tables)
 	if err != nil {
 		return err
@@ -93,6 +97,7 @@ func (s *Seal) Settle(tables []Table) error {
 	if gen, err := Generation(); err != nil || gen != s.gen {
 		return err // somebody writes at this moment; the next time will do
 	}
+
 	s.print = print
 	return nil
 }
@@ -124,17 +129,20 @@ func Generation() (uint32, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read the generation of nftables: %w", err)
 	}
+
 	for _, m := range msgs {
 		attrs, err := nl.ParseRouteAttr(m[nfHeader:])
 		if err != nil {
 			return 0, fmt.Errorf("read the generation of nftables: %w", err)
 		}
+
 		for _, a := range attrs {
 			if a.Attr.Type == unix.NFTA_GEN_ID {
 				return binary.BigEndian.Uint32(a.Value), nil
 			}
 		}
 	}
+
 	return 0, errors.New("read the generation of nftables: no answer")
 }
 
@@ -147,22 +155,26 @@ func fingerprint(tables []Table) ([]byte, error) {
 			if err != nil {
 				return nil, fmt.Errorf("read nftables: %w", err)
 			}
+
 			for _, m := range msgs {
 				if kind != unix.NFT_MSG_GETSET || !t.passes(m) {
 					h.Write(m)
 				}
 			}
 		}
+
 		for _, name := range t.Sets {
 			all, err := t.elements(name)
 			if err != nil {
 				return nil, fmt.Errorf("read nftables: %w", err)
 			}
+
 			for _, e := range all {
 				h.Write(e)
 			}
 		}
 	}
+
 	return h.Sum(nil), nil
 }
 
@@ -182,6 +194,7 @@ func (t Table) dump(kind int) ([][]byte, error) {
 	if kind == unix.NFT_MSG_GETRULE || kind == unix.NFT_MSG_GETSET {
 		attrs = append(attrs, t.attr()) // others take no filter
 	}
+
 	msgs, err := message(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...).Execute(unix.NETLINK_NETFILTER, 0)
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
@@ -189,16 +202,19 @@ func (t Table) dump(kind int) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var ours [][]byte
 	for _, m := range msgs {
 		parsed, err := nl.ParseRouteAttr(m[nfHeader:])
 		if err != nil {
 			return nil, err
 		}
+
 		if len(parsed) > 0 && parsed[0].Attr.Type == attrTable && nl.BytesToString(parsed[0].Value) == t.Name {
 			ours = append(ours, m[nfHeader:])
 		}
 	}
+
 	return ours, nil
 }
 
@@ -212,25 +228,30 @@ func (t Table) elements(name string) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all [][]byte
 	for _, m := range msgs {
 		attrs, err := nl.ParseRouteAttr(m[nfHeader:])
 		if err != nil {
 			return nil, err
 		}
+
 		for _, a := range attrs {
 			if a.Attr.Type&^unix.NLA_F_NESTED != attrElementList {
 				continue
 			}
+
 			list, err := nl.ParseRouteAttr(a.Value)
 			if err != nil {
 				return nil, err
 			}
+
 			for _, e := range list {
 				all = append(all, e.Value)
 			}
 		}
 	}
+
 	slices.SortFunc(all, bytes.Compare)
 	return all, nil
 }

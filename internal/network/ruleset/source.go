@@ -15,8 +15,14 @@ func BySource(f network.Family) []expr.Any {
 	if f == network.IPv6 {
 		offset, bytes = 8, 16 // RFC 8200
 	}
+
 	return []expr.Any{
-		&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: bytes},
+		&expr.Payload{
+			DestRegister: regFirst,
+			Base:         expr.PayloadBaseNetworkHeader,
+			Offset:       offset,
+			Len:          bytes,
+		},
 		&expr.Hash{
 			SourceRegister: regFirst, DestRegister: regFirst, Length: bytes,
 			Modulus: network.StickySlots, Seed: network.StickySeed, Type: expr.HashTypeJenkins,

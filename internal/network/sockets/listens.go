@@ -18,6 +18,7 @@ func Listens(pid int) (bool, error) {
 			if err != nil && (version == "" || !os.IsNotExist(err)) { // a kernel may have no IPv6
 				return false, err
 			}
+
 			for line := range strings.Lines(string(data)) {
 				s, ok := parseSocket(line)
 				if ok && s.state == open && s.addr != loopback && (len(s.addr) != 8 || !strings.HasSuffix(s.addr, "7F")) {
@@ -26,5 +27,6 @@ func Listens(pid int) (bool, error) {
 			}
 		}
 	}
+
 	return false, nil
 }

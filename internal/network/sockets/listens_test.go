@@ -14,6 +14,7 @@ func TestListens(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a network namespace needs root")
 	}
+
 	for _, tc := range []struct {
 		name, network, addr string
 		want                bool
@@ -30,6 +31,7 @@ func TestListens(t *testing.T) {
 				if got, err := Listens(unix.Gettid()); got || err != nil {
 					t.Errorf("with nobody: %v, %v", got, err)
 				}
+
 				var s interface{ Close() error }
 				var err error
 				if tc.network[:3] == "udp" {
@@ -42,6 +44,7 @@ func TestListens(t *testing.T) {
 					return
 				}
 				defer s.Close()
+
 				if got, err := Listens(unix.Gettid()); got != tc.want || err != nil {
 					t.Errorf("%v, %v", got, err)
 				}
@@ -50,6 +53,7 @@ func TestListens(t *testing.T) {
 			}
 		})
 	}
+
 	if _, err := Listens(1 << 30); err == nil {
 		t.Error("a process that is not there has a network")
 	}
@@ -64,9 +68,11 @@ func inNewNamespace(fn func()) error {
 		if err == nil {
 			err = netlink.LinkSetUp(&netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})
 		}
+
 		if err == nil {
 			fn()
 		}
+
 		done <- err
 	}()
 	return <-done

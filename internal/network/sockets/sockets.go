@@ -27,24 +27,29 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 		if err != nil {
 			continue
 		}
+
 		for line := range strings.Lines(string(data)) {
 			if inode, ok := socketOn(line, protocol, ip, port); ok {
 				inodes = append(inodes, "socket:["+inode+"]")
 			}
 		}
 	}
+
 	if len(inodes) == 0 {
 		return "", false
 	}
+
 	fds, err := filepath.Glob("/proc/[0-9]*/fd/[0-9]*")
 	if err != nil {
 		return "", true
 	}
+
 	for _, fd := range fds {
 		to, err := os.Readlink(fd)
 		if err != nil {
 			continue // it was closed meanwhile
 		}
+
 		for _, inode := range inodes {
 			if to == inode {
 				dir := filepath.Dir(filepath.Dir(fd))
@@ -53,6 +58,7 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 			}
 		}
 	}
+
 	return "", true
 }
 
@@ -64,12 +70,14 @@ func Ports(protocol string) map[uint16]bool {
 		if err != nil {
 			continue
 		}
+
 		for line := range strings.Lines(string(data)) {
 			if s, ok := parseSocket(line); ok && (protocol == "tcp" && s.state == tcpListen || protocol == "udp" && s.state == udpUnconnected) {
 				ports[s.port] = true
 			}
 		}
 	}
+
 	return ports
 }
 
@@ -82,6 +90,7 @@ func socketOn(line, protocol string, ip netip.Addr, port uint16) (inode string, 
 	if strings.Trim(s.addr, "0") == "" || len(s.addr) == 8 && ip.IsUnspecified() {
 		return s.inode, true
 	}
+
 	// The kernel prints the address as a number of this machine, which is little-endian wherever Shoal is built for.
 	b := ip.As4()
 	return s.inode, s.addr == fmt.Sprintf("%02X%02X%02X%02X", b[3], b[2], b[1], b[0])
@@ -99,7 +108,13 @@ func parseSocket(line string) (s socket, ok bool) {
 	if len(f) < 10 {
 		return s, false
 	}
+
 	addr, num, _ := strings.Cut(f[1], ":")
 	n, err := strconv.ParseUint(num, 16, 16)
-	return socket{addr: addr, port: uint16(n), state: f[3], inode: f[9]}, err == nil
+	return socket{
+		addr:  addr,
+		port:  uint16(n),
+		state: f[3],
+		inode: f[9],
+	}, err == nil
 }

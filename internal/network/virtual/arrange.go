@@ -13,13 +13,16 @@ func Arrange(old, vips []network.VIP) []network.VIP {
 	for _, v := range old {
 		was[v.Addr] = v.Backends
 	}
+
 	out := make([]network.VIP, len(vips))
 	for i, v := range vips {
 		if !v.Sticky {
 			v.Backends = arrange(was[v.Addr], v.Backends)
 		}
+
 		out[i] = v
 	}
+
 	return out
 }
 
@@ -28,20 +31,24 @@ func arrange(old, now []netip.Addr) []netip.Addr {
 	for _, a := range now {
 		left[a] = true
 	}
+
 	out := make([]netip.Addr, len(now))
 	for i, a := range old[:min(len(old), len(now))] {
 		if left[a] {
 			out[i], left[a] = a, false
 		}
 	}
+
 	free := 0
 	for _, a := range now {
 		if left[a] {
 			for out[free].IsValid() {
 				free++
 			}
+
 			out[free] = a
 		}
 	}
+
 	return out
 }

@@ -19,16 +19,26 @@ func TestArrange(t *testing.T) {
 		}), func(a netip.Addr) netip.Addr { return a })
 		old, now := backends.Draw(t, "old"), backends.Draw(t, "now")
 		sticky := rapid.Bool().Draw(t, "sticky")
-		got := virtual.Arrange([]network.VIP{{Addr: vip, Backends: old}}, []network.VIP{{Addr: vip, Backends: now, Sticky: sticky}})[0].Backends
+		got := virtual.Arrange([]network.VIP{{
+			Addr:     vip,
+			Backends: old,
+		}}, []network.VIP{{
+			Addr:     vip,
+			Backends: now,
+			Sticky:   sticky,
+		}})[0].Backends
 		if sticky {
 			if !slices.Equal(got, now) {
 				t.Fatalf("a sticky service has %v", got)
 			}
+
 			return
 		}
+
 		if a, b := slices.SortedFunc(slices.Values(got), netip.Addr.Compare), slices.SortedFunc(slices.Values(now), netip.Addr.Compare); !slices.Equal(a, b) {
 			t.Fatalf("%v, want those of %v", got, now)
 		}
+
 		for i, a := range old[:min(len(old), len(now))] {
 			if slices.Contains(now, a) && got[i] != a {
 				t.Fatalf("%s was moved: %v", a, got)

@@ -22,7 +22,14 @@ import (
 const datagramsSet = "datagrams"
 
 func (w *writer) datagrams() *nftables.Set {
-	return &nftables.Set{Table: w.table, ID: w.id(), Name: datagramsSet, Dynamic: true, Size: maxServices, KeyType: w.addr}
+	return &nftables.Set{
+		Table:   w.table,
+		ID:      w.id(),
+		Name:    datagramsSet,
+		Dynamic: true,
+		Size:    maxServices,
+		KeyType: w.addr,
+	}
 }
 
 const maxServices = 1 << 16 // on the networks of one container
@@ -42,6 +49,7 @@ func (w *writer) moveFlows(ns netns.NsHandle, vips []network.VIP, fresh bool) er
 	if len(vips) == 0 {
 		return nil
 	}
+
 	if fresh {
 		if any, err := tracks(ns); err != nil || !any {
 			return err
@@ -51,6 +59,7 @@ func (w *writer) moveFlows(ns netns.NsHandle, vips []network.VIP, fresh bool) er
 		if err != nil {
 			return fmt.Errorf("read nftables: %w", err)
 		}
+
 		vips = slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool {
 			return !slices.ContainsFunc(sent, func(e nftables.SetElement) bool { return slices.Equal(e.Key, v.Addr.AsSlice()) })
 		})
@@ -58,25 +67,30 @@ func (w *writer) moveFlows(ns netns.NsHandle, vips []network.VIP, fresh bool) er
 			return nil
 		}
 	}
+
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
 	defer func() { go h.Close() }() // as in close
+
 	f := staleFlow{backends: map[netip.Addr][]netip.Addr{}, stay: map[netip.Addr]bool{}}
 	for _, v := range vips {
 		f.backends[v.Addr] = v.Backends
 	}
+
 	if _, err := h.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(w.Family), f); err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}
 	if !fresh || len(f.stay) == 0 {
 		return nil
 	}
+
 	var stay []nftables.SetElement
 	for a := range f.stay {
 		stay = append(stay, nftables.SetElement{Key: a.AsSlice()})
 	}
+
 	w.note(w.conn.SetAddElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addr}, stay))
 	return w.flush()
 }
@@ -92,6 +106,7 @@ func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if flow.Forward.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
+
 	dst, _ := netip.AddrFromSlice(flow.Forward.DstIP)
 	src, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
 	dst, src = dst.Unmap(), src.Unmap()
@@ -99,10 +114,12 @@ func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if !ours {
 		return false
 	}
+
 	if slices.Contains(backends, src) {
 		f.stay[dst] = true
 		return false
 	}
+
 	return true
 }
 
@@ -119,6 +136,7 @@ func tracks(ns netns.NsHandle) (bool, error) {
 			c <- answer{err: err}
 			return
 		}
+
 		text, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count") // of the thread's namespace
 		c <- answer{text, err}
 	}()
@@ -126,5 +144,6 @@ func tracks(ns netns.NsHandle) (bool, error) {
 	if a.err != nil {
 		return false, fmt.Errorf("ask conntrack for its size: %w", a.err)
 	}
+
 	return string(bytes.TrimSpace(a.text)) != "0", nil
 }

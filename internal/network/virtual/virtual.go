@@ -75,11 +75,13 @@ func (f family) apply(ns netns.NsHandle, vips []network.VIP) error {
 		return err
 	}
 	defer w.close()
+
 	if f.Family == network.IPv6 && len(vips) == 0 { // most have none, and a kernel may not know the family
 		if tables, err := w.conn.ListTablesOfFamily(f.nft); err != nil || !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }) {
 			return nil
 		}
 	}
+
 	// A table can only be deleted if it is there; the transaction as a whole replaces it.
 	w.conn.AddTable(w.table)
 	w.conn.DelTable(w.table)
@@ -87,9 +89,11 @@ func (f family) apply(ns netns.NsHandle, vips []network.VIP) error {
 		w.conn.AddTable(w.table)
 		w.rules(vips)
 	}
+
 	if err := w.flush(); err != nil {
 		return err
 	}
+
 	return w.moveFlows(ns, vips, true)
 }
 
@@ -105,6 +109,7 @@ func Change(ns netns.NsHandle, old, vips []network.VIP) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -113,18 +118,22 @@ func (f family) change(ns netns.NsHandle, old, vips []network.VIP) error {
 	for _, v := range old {
 		was[v.Addr] = v
 	}
+
 	gone := maps.Clone(was)
 	for _, v := range vips {
 		delete(gone, v.Addr)
 	}
+
 	if len(gone) == len(old) { // nothing stays
 		return f.apply(ns, vips)
 	}
+
 	w, err := newWriter(f, ns)
 	if err != nil {
 		return err
 	}
 	defer w.close()
+
 	w.remove(gone)
 	var moved []network.VIP // the services of which a flow may go to what is no backend
 	for _, v := range vips {
@@ -138,13 +147,16 @@ func (f family) change(ns netns.NsHandle, old, vips []network.VIP) error {
 		case w.update(had, v):
 			moved = append(moved, v)
 		}
+
 		if idle := len(v.Backends) == 0; ok && idle != (len(had.Backends) == 0) {
 			w.setIdle(v, idle)
 		}
 	}
+
 	if err := w.flush(); err != nil {
 		return f.apply(ns, vips)
 	}
+
 	return w.moveFlows(ns, moved, false)
 }
 
@@ -196,7 +208,11 @@ func (w *writer) rules(vips []network.VIP) {
 	w.conn.AddChain(refuse)
 	w.note(w.conn.AddSet(w.datagrams(), nil))
 	w.note(w.conn.AddSet(w.idle(), nil))
-	w.rule(refuse, w.sentTo(), &expr.Lookup{SourceRegister: regFirst, SetName: idleSet, Invert: true}, &expr.Verdict{Kind: expr.VerdictAccept})
+	w.rule(refuse, w.sentTo(), &expr.Lookup{
+		SourceRegister: regFirst,
+		SetName:        idleSet,
+		Invert:         true,
+	}, &expr.Verdict{Kind: expr.VerdictAccept})
 	w.rule(refuse,
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regFirst},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: []byte{unix.IPPROTO_TCP}},
@@ -211,7 +227,12 @@ func (w *writer) rules(vips []network.VIP) {
 const idleSet = "idle"
 
 func (w *writer) idle() *nftables.Set {
-	return &nftables.Set{Table: w.table, ID: w.id(), Name: idleSet, KeyType: w.addr}
+	return &nftables.Set{
+		Table:   w.table,
+		ID:      w.id(),
+		Name:    idleSet,
+		KeyType: w.addr,
+	}
 }
 
 func (w *writer) setIdle(v network.VIP, idle bool) {
@@ -231,7 +252,14 @@ func (w *writer) chainOf(v network.VIP) *nftables.Chain { return w.chain("vip-" 
 
 // backendsOf is the map of a service's backends, by number.
 func (w *writer) backendsOf(v network.VIP) *nftables.Set {
-	return &nftables.Set{Table: w.table, ID: w.id(), Name: "backends-" + v.Addr.String(), IsMap: true, KeyType: nftables.TypeInteger, DataType: w.addr}
+	return &nftables.Set{
+		Table:    w.table,
+		ID:       w.id(),
+		Name:     "backends-" + v.Addr.String(),
+		IsMap:    true,
+		KeyType:  nftables.TypeInteger,
+		DataType: w.addr,
+	}
 }
 
 // service adds a service.
@@ -242,6 +270,7 @@ func (w *writer) service(v network.VIP) {
 	if len(v.Backends) == 0 {
 		w.setIdle(v, true)
 	}
+
 	w.rule(w.chain("out"),
 		w.sentTo(),
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: v.Addr.AsSlice()},
@@ -253,6 +282,7 @@ func (w *writer) remove(gone map[netip.Addr]network.VIP) {
 	if len(gone) == 0 {
 		return
 	}
+
 	rules, err := w.conn.GetRules(w.table, w.chain("out"))
 	w.note(err)
 	for _, r := range rules {
@@ -261,6 +291,7 @@ func (w *writer) remove(gone map[netip.Addr]network.VIP) {
 			if !ok {
 				continue
 			}
+
 			a, _ := netip.AddrFromSlice(to.Data)
 			if v, ok := gone[a]; ok {
 				w.note(w.conn.DelRule(&nftables.Rule{Table: w.table, Chain: w.chain("out"), Handle: r.Handle}))
@@ -284,14 +315,17 @@ func (w *writer) update(old, now network.VIP) (moved bool) {
 		if i < len(a) && i < len(b) && a[i] == b[i] {
 			continue
 		}
+
 		key := binaryutil.NativeEndian.PutUint32(uint32(i))
 		if i < len(a) {
 			del, gone = append(del, nftables.SetElement{Key: key, Val: a[i].AsSlice()}), append(gone, a[i])
 		}
+
 		if i < len(b) {
 			add, fresh = append(add, nftables.SetElement{Key: key, Val: b[i].AsSlice()}), append(fresh, b[i])
 		}
 	}
+
 	m := w.backendsOf(now)
 	w.note(ruleset.DeleteElements(w.conn, m, del))
 	w.note(ruleset.AddElements(w.conn, m, add))
@@ -299,10 +333,12 @@ func (w *writer) update(old, now network.VIP) (moved bool) {
 		if len(a) > 0 {
 			w.conn.FlushChain(w.chainOf(now))
 		}
+
 		if len(b) > 0 {
 			w.pick(now, len(b))
 		}
 	}
+
 	return len(a) == 0 || !within(gone, fresh)
 }
 
@@ -320,11 +356,13 @@ func numbered(v network.VIP) []netip.Addr {
 	if !v.Sticky || len(v.Backends) == 0 {
 		return v.Backends
 	}
+
 	slots := network.Sticky(v.Backends)
 	out := make([]netip.Addr, len(slots))
 	for i, k := range slots {
 		out[i] = v.Backends[k]
 	}
+
 	return out
 }
 
@@ -334,7 +372,12 @@ func (w *writer) rule(chain *nftables.Chain, exprs ...expr.Any) {
 
 // sentTo reads where a packet is sent to.
 func (f family) sentTo() *expr.Payload {
-	return &expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: f.destination, Len: f.addr.Bytes}
+	return &expr.Payload{
+		DestRegister: regFirst,
+		Base:         expr.PayloadBaseNetworkHeader,
+		Offset:       f.destination,
+		Len:          f.addr.Bytes,
+	}
 }
 
 // id is unique in the transaction; the library's own counter is shared by all connections without a lock.
@@ -352,10 +395,22 @@ func (w *writer) pick(v network.VIP, n int) {
 	if v.Sticky {
 		choice = ruleset.BySource(w.Family)
 	}
+
 	for _, number := range [][]expr.Any{choice, {&expr.Immediate{Register: regFirst, Data: make([]byte, 4)}}} {
 		w.rule(chain, append(number,
-			&expr.Lookup{SourceRegister: regFirst, DestRegister: regFirst, IsDestRegSet: true, SetName: m.Name},
-			&expr.NAT{Type: expr.NATTypeDestNAT, Family: w.nat, RegAddrMin: regFirst, RegAddrMax: regFirst})...)
+			&expr.Lookup{
+				SourceRegister: regFirst,
+				DestRegister:   regFirst,
+				IsDestRegSet:   true,
+				SetName:        m.Name,
+			},
+			&expr.NAT{
+				Type:       expr.NATTypeDestNAT,
+				Family:     w.nat,
+				RegAddrMin: regFirst,
+				RegAddrMax: regFirst,
+			})...)
 	}
+
 	w.rule(chain, &expr.Verdict{Kind: expr.VerdictDrop})
 }

@@ -46,6 +46,7 @@ func (w *world) in(fn func() error) error {
 			done <- err
 			return
 		}
+
 		done <- fn()
 	}()
 	return <-done
@@ -57,8 +58,10 @@ func newWorld(t *testing.T) *world {
 		if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
 			t.Fatal("network namespaces need root")
 		}
+
 		t.Skip("network namespaces need root")
 	}
+
 	made := make(chan netns.NsHandle)
 	fail := make(chan error)
 	go func() {
@@ -68,6 +71,7 @@ func newWorld(t *testing.T) *world {
 			fail <- err
 			return
 		}
+
 		made <- ns
 	}()
 	w := &world{t: t}
@@ -76,31 +80,42 @@ func newWorld(t *testing.T) *world {
 	case err := <-fail:
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { w.ns.Close() })
 	h, err := netlink.NewHandleAt(w.ns, unix.NETLINK_ROUTE)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer h.Close()
+
 	lo, err := h.LinkByName("lo")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := h.LinkSetUp(lo); err != nil {
 		t.Fatal(err)
 	}
+
 	// The subnet leads to the interface, as in a container; only tasks' addresses are there.
 	subnet := &net.IPNet{IP: net.IPv4(10, 1, 0, 0).To4(), Mask: net.CIDRMask(24, 32)}
-	if err := h.RouteAdd(&netlink.Route{LinkIndex: lo.Attrs().Index, Dst: subnet, Scope: netlink.SCOPE_LINK}); err != nil {
+	if err := h.RouteAdd(&netlink.Route{
+		LinkIndex: lo.Attrs().Index,
+		Dst:       subnet,
+		Scope:     netlink.SCOPE_LINK,
+	}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, a := range tasks {
 		ip := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(32, 32)}}
 		if err := h.AddrAdd(lo, ip); err != nil {
 			t.Fatal(err)
 		}
+
 		w.serve(a)
 	}
+
 	return w
 }
 
@@ -112,10 +127,12 @@ func (w *world) serve(a netip.Addr) {
 		if err != nil {
 			return err
 		}
+
 		u, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at))
 		if err != nil {
 			return err
 		}
+
 		w.t.Cleanup(func() { l.Close(); u.Close() })
 		go func() {
 			for {
@@ -123,6 +140,7 @@ func (w *world) serve(a netip.Addr) {
 				if err != nil {
 					return
 				}
+
 				go func() { // a line for a line
 					defer c.Close()
 					b := make([]byte, 1)
@@ -130,6 +148,7 @@ func (w *world) serve(a netip.Addr) {
 						if _, err := c.Read(b); err != nil {
 							return
 						}
+
 						fmt.Fprintln(c, a)
 					}
 				}()
@@ -142,6 +161,7 @@ func (w *world) serve(a netip.Addr) {
 				if err != nil {
 					return
 				}
+
 				u.WriteTo([]byte(a.String()), from)
 			}
 		}()
@@ -187,13 +207,16 @@ func (w *world) who(proto string, to netip.Addr, n int) map[string]int {
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		answer, err := ask(c)
 		c.Close()
 		if err != nil {
 			w.t.Fatal(err)
 		}
+
 		got[answer]++
 	}
+
 	return got
 }
 
@@ -205,6 +228,7 @@ func TestSticky(t *testing.T) {
 	if len(got) != 1 {
 		t.Fatalf("connections went to %v", got)
 	}
+
 	left := slices.Clone(tasks)
 	for i, a := range tasks {
 		if got[a.String()] == 0 {
@@ -212,9 +236,19 @@ func TestSticky(t *testing.T) {
 			break
 		}
 	}
-	if err := virtual.Change(w.ns, []network.VIP{{Addr: vip, Backends: tasks, Sticky: true}}, []network.VIP{{Addr: vip, Backends: left, Sticky: true}}); err != nil {
+
+	if err := virtual.Change(w.ns, []network.VIP{{
+		Addr:     vip,
+		Backends: tasks,
+		Sticky:   true,
+	}}, []network.VIP{{
+		Addr:     vip,
+		Backends: left,
+		Sticky:   true,
+	}}); err != nil {
 		t.Fatal(err)
 	}
+
 	if now := w.who("udp4", vip, 20); len(now) != 1 || now[slices.Collect(maps.Keys(got))[0]] == 0 {
 		t.Errorf("%v before another backend went, %v after", got, now)
 	}
@@ -230,10 +264,12 @@ func TestNewConnectionsAreSpread(t *testing.T) {
 				t.Errorf("%s: %d of 300 connections went to %s: %v", proto, n, a, got)
 			}
 		}
+
 		if got := w.who(proto, other, 20); got[tasks[0].String()] != 20 {
 			t.Errorf("%s: the other service: %v", proto, got)
 		}
 	}
+
 	w.apply(network.VIP{Addr: vip, Backends: tasks[1:2]})
 	if got := w.who("tcp4", vip, 20); got[tasks[1].String()] != 20 {
 		t.Errorf("after a change: %v", got)
@@ -248,23 +284,28 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer tcp.Close()
+
 	udp, err := w.dial("udp4", vip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer udp.Close()
+
 	for _, c := range []net.Conn{tcp, udp} {
 		if a, err := ask(c); a != tasks[0].String() {
 			t.Fatal(a, err)
 		}
 	}
+
 	w.apply(network.VIP{Addr: vip, Backends: tasks[2:]})
 	if a, err := ask(tcp); a != tasks[0].String() {
 		t.Errorf("the connection went to %q: %v", a, err)
 	}
+
 	if a, err := ask(udp); a != tasks[2].String() {
 		t.Errorf("the next datagram went to %q: %v", a, err)
 	}
+
 	// A flow is remembered from before the table was written anew, and from since then.
 	w.apply(network.VIP{Addr: vip, Backends: tasks[1:]})
 	later, err := w.dial("udp4", other)
@@ -272,6 +313,7 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer later.Close()
+
 	old := []network.VIP{{Addr: vip, Backends: tasks[1:]}}
 	for _, next := range [][]network.VIP{
 		{{Addr: vip, Backends: tasks[1:]}, {Addr: other, Backends: tasks[:1]}},
@@ -281,6 +323,7 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 		if err := virtual.Change(w.ns, old, next); err != nil {
 			t.Fatal(err)
 		}
+
 		old = next
 		for i, c := range []net.Conn{udp, later} {
 			if a, err := ask(c); !slices.Contains(next[i].Backends, netip.MustParseAddr(cmp.Or(a, "0.0.0.0"))) {
@@ -296,14 +339,17 @@ func TestWithoutABackendConnectionsAreRefusedAtOnce(t *testing.T) {
 	if c, err := w.dial("tcp4", vip); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("%v, %v", c, err)
 	}
+
 	udp, err := w.dial("udp4", vip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer udp.Close()
+
 	if _, err := ask(udp); err == nil || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, io.EOF) {
 		t.Errorf("a datagram: %v", err)
 	}
+
 	w.apply(network.VIP{Addr: vip, Backends: tasks})
 	w.who("tcp4", vip, 5)
 }
@@ -323,6 +369,7 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 					return
 				default:
 				}
+
 				c, err := w.dial("tcp4", vip)
 				if err == nil {
 					_, err = ask(c)
@@ -336,9 +383,11 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 			}
 		}()
 	}
+
 	for i := range 60 {
 		w.apply(network.VIP{Addr: other, Backends: tasks[:1]}, network.VIP{Addr: vip, Backends: tasks[i%2:]})
 	}
+
 	states := [][]network.VIP{{{Addr: vip, Backends: tasks}}, {{Addr: vip, Backends: []netip.Addr{tasks[2], tasks[1]}}}}
 	w.apply(states[0]...)
 	for i := range 200 {
@@ -346,6 +395,7 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	close(stop)
 	for range cap(done) {
 		if err := <-done; err != nil {
@@ -370,8 +420,12 @@ func TestManyServices(t *testing.T) {
 	w := newWorld(t)
 	var vips []network.VIP
 	for i := range 1000 {
-		vips = append(vips, network.VIP{Addr: netip.AddrFrom4([4]byte{10, 2, byte(i / 250), byte(i%250 + 1)}), Backends: tasks})
+		vips = append(vips, network.VIP{
+			Addr:     netip.AddrFrom4([4]byte{10, 2, byte(i / 250), byte(i%250 + 1)}),
+			Backends: tasks,
+		})
 	}
+
 	w.apply(append(vips, network.VIP{Addr: vip, Backends: tasks})...)
 	if got := w.who("tcp", vip, 3); len(got) == 0 {
 		t.Error("the last service does not answer")
@@ -385,6 +439,7 @@ func TestManyTasks(t *testing.T) {
 	for i := range 5000 {
 		v.Backends = append(v.Backends, tasks[i%len(tasks)])
 	}
+
 	w.apply(v)
 	if got := w.who("tcp4", vip, 100); len(got) != len(tasks) {
 		t.Errorf("connections went to %v", got)
@@ -413,10 +468,12 @@ func TestChange(t *testing.T) {
 		if err := virtual.Change(w.ns, old, vips); err != nil {
 			t.Fatal(err)
 		}
+
 		fresh.apply(vips...)
 		if got, want := w.ruleset(), fresh.ruleset(); !slices.Equal(got, want) {
 			t.Fatalf("step %d: %q, want %q", i, got, want)
 		}
+
 		for _, v := range vips {
 			if len(v.Backends) > 0 {
 				for who := range w.who("tcp4", v.Addr, 5) {
@@ -429,13 +486,16 @@ func TestChange(t *testing.T) {
 				t.Errorf("step %d: somebody answers for %s", i, v.Addr)
 			}
 		}
+
 		old = vips
 	}
+
 	// Others have taken the table away.
 	w.apply()
 	if err := virtual.Change(w.ns, old, []network.VIP{{Addr: vip, Backends: tasks[:1]}}); err != nil {
 		t.Fatal(err)
 	}
+
 	w.who("tcp4", vip, 3)
 }
 
@@ -475,6 +535,7 @@ func BenchmarkChange(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
+
 			less := slices.Clone(vips)
 			less[size.services/2].Backends = less[size.services/2].Backends[1:]
 			less = virtual.Arrange(vips, less)
@@ -484,6 +545,7 @@ func BenchmarkChange(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
+
 				vips, less = less, vips
 			}
 		})
@@ -499,6 +561,7 @@ func many(b *testing.B, services, tasks int) (netns.NsHandle, []network.VIP) {
 		if err != nil {
 			b.Error(err)
 		}
+
 		made <- ns
 	}()
 	ns := <-made
@@ -509,7 +572,9 @@ func many(b *testing.B, services, tasks int) (netns.NsHandle, []network.VIP) {
 		for k := range tasks {
 			v.Backends = append(v.Backends, netip.AddrFrom4([4]byte{10, byte(i + 3), byte(k >> 8), byte(k)}))
 		}
+
 		vips = append(vips, v)
 	}
+
 	return ns, vips
 }

@@ -23,15 +23,18 @@ func (l *Link) Greet(ctx context.Context) (waiting bool, err error) {
 		if err != nil {
 			return false, err
 		}
+
 		again, waiting := greetings(have, known, time.Now())
 		if len(again) == 0 {
 			return waiting, nil
 		}
+
 		return waiting, c.ConfigureDevice(l.Name, wgtypes.Config{Peers: again})
 	})
 	if err != nil {
 		return false, fmt.Errorf("greet nodes by %s: %w", l.Name, err)
 	}
+
 	return waiting, nil
 }
 
@@ -45,16 +48,26 @@ func greetings(have *wgtypes.Device, known map[wgtypes.Key]told, now time.Time) 
 		if !ok || t.begun.IsZero() || now.Sub(t.begun) > patience || p.LastHandshakeTime.After(t.begun) {
 			continue
 		}
+
 		waiting = true
 		if bytes.Compare(have.PublicKey[:], p.PublicKey[:]) > 0 {
 			continue
 		}
+
 		at := p.Endpoint
 		if at == nil {
 			at = net.UDPAddrFromAddrPort(t.at)
 		}
+
 		again = append(again, wgtypes.PeerConfig{PublicKey: p.PublicKey, Remove: true},
-			wgtypes.PeerConfig{PublicKey: p.PublicKey, Endpoint: at, PersistentKeepaliveInterval: &every, ReplaceAllowedIPs: true, AllowedIPs: p.AllowedIPs})
+			wgtypes.PeerConfig{
+				PublicKey:                   p.PublicKey,
+				Endpoint:                    at,
+				PersistentKeepaliveInterval: &every,
+				ReplaceAllowedIPs:           true,
+				AllowedIPs:                  p.AllowedIPs,
+			})
 	}
+
 	return again, waiting
 }

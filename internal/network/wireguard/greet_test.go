@@ -15,6 +15,7 @@ func TestGreetings(t *testing.T) {
 	if bytes.Compare(small[:], large[:]) > 0 {
 		small, large = large, small
 	}
+
 	begun := now.Add(-time.Second)
 	for name, tc := range map[string]struct {
 		own, other     wgtypes.Key
@@ -27,7 +28,13 @@ func TestGreetings(t *testing.T) {
 		"nothing has changed":       {small, large, time.Time{}, time.Time{}, false, false},
 		"WireGuard has tried again": {small, large, now.Add(-patience - time.Second), time.Time{}, false, false},
 	} {
-		have := &wgtypes.Device{PublicKey: tc.own, Peers: []wgtypes.Peer{{PublicKey: tc.other, LastHandshakeTime: tc.heard}, {PublicKey: newKey(t)}}}
+		have := &wgtypes.Device{
+			PublicKey: tc.own,
+			Peers: []wgtypes.Peer{{
+				PublicKey:         tc.other,
+				LastHandshakeTime: tc.heard,
+			}, {PublicKey: newKey(t)}},
+		}
 		again, waited := greetings(have, map[wgtypes.Key]told{tc.other: {begun: tc.begun}}, now)
 		if greets := len(again) == 2 && again[0].Remove && again[1].PublicKey == tc.other && !again[1].Remove; greets != tc.greets || waited != tc.waited || !greets && len(again) > 0 {
 			t.Errorf("%s: %v, waited for: %t", name, again, waited)

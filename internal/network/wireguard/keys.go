@@ -30,20 +30,25 @@ func LoadKeys(path string) (*Keys, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var texts []string
 	if err := json.Unmarshal(data, &texts); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	for _, t := range texts {
 		key, err := wgtypes.ParseKey(t)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
+
 		k.all = append(k.all, key)
 	}
+
 	if len(k.all) == 0 {
 		return k, k.Renew()
 	}
+
 	return k, nil
 }
 
@@ -62,13 +67,16 @@ func (k *Keys) Private(public string) (wgtypes.Key, bool) {
 		if key.PublicKey().String() != public {
 			continue
 		}
+
 		if i+1 < len(k.all) {
 			if err := k.save(k.all[:i+1]); err != nil { // it is tried again when it is asked next
 				return key, true
 			}
 		}
+
 		return key, true
 	}
+
 	return wgtypes.Key{}, false
 }
 
@@ -78,11 +86,13 @@ func (k *Keys) Renew() error {
 	if err != nil {
 		return err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if len(k.all) > 1 { // the last new one is still on its way
 		return nil
 	}
+
 	return k.save(append([]wgtypes.Key{key}, k.all...))
 }
 
@@ -92,10 +102,12 @@ func (k *Keys) save(all []wgtypes.Key) error {
 	for i, key := range all {
 		texts[i] = key.String()
 	}
+
 	data, err := json.Marshal(texts)
 	if err != nil {
 		return err
 	}
+
 	tmp := k.path + ".tmp"
 	if err := os.MkdirAll(filepath.Dir(k.path), 0o700); err != nil {
 		return err
@@ -106,6 +118,7 @@ func (k *Keys) save(all []wgtypes.Key) error {
 	if err := os.Rename(tmp, k.path); err != nil {
 		return err
 	}
+
 	k.all = all
 	return nil
 }

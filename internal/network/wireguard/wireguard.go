@@ -84,19 +84,23 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 		if err != nil {
 			return done{}, err
 		}
+
 		change, words, err := difference(have, want, known, now)
 		if err != nil || len(words) == 0 {
 			return done{}, err
 		}
+
 		begun := map[wgtypes.Key]bool{}
 		for _, p := range change.Peers {
 			begun[p.PublicKey] = !p.Remove
 		}
+
 		return done{words, begun}, c.ConfigureDevice(l.Name, *change)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("configure %s: %w", l.Name, err)
 	}
+
 	had := l.told
 	l.told = map[wgtypes.Key]told{}
 	for _, p := range want.Peers {
@@ -105,12 +109,15 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 			if h, known := had[key]; known {
 				t.since, t.begun = h.since, h.begun
 			}
+
 			if did.begun[key] {
 				t.begun = now
 			}
+
 			l.told[key] = t
 		}
 	}
+
 	return did.words, nil
 }
 
@@ -144,6 +151,7 @@ func ask[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) (T, err
 	if err != nil {
 		return none, err
 	}
+
 	done := make(chan answer, 1)
 	go func() {
 		v, err := fn(c)
@@ -169,16 +177,19 @@ func difference(have *wgtypes.Device, want Settings, known map[wgtypes.Key]told,
 		change.PrivateKey = &want.Private
 		words = append(words, "key of this node")
 	}
+
 	if have.ListenPort != port {
 		change.ListenPort = &port
 		words = append(words, fmt.Sprintf("port %d/udp", port))
 	}
+
 	wanted := map[wgtypes.Key]bool{}
 	for _, p := range want.Peers {
 		key, err := wgtypes.ParseKey(p.Public)
 		if err != nil {
 			return nil, nil, fmt.Errorf("public key of the node at %s: %w", p.Endpoint, err)
 		}
+
 		wanted[key] = true
 		i := slices.IndexFunc(have.Peers, func(h wgtypes.Peer) bool { return h.PublicKey == key })
 		allowed := net.IPNet{IP: p.Addr.AsSlice(), Mask: net.CIDRMask(p.Addr.BitLen(), p.Addr.BitLen())}
@@ -189,23 +200,35 @@ func difference(have *wgtypes.Device, want Settings, known map[wgtypes.Key]told,
 				if renewed {
 					// Its session ended with the old key. Whoever changes last has to greet, or the other tries again in 5 s only:
 					// a sign of life is sent when these are switched on.
-					change.Peers = append(change.Peers, wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: new(time.Duration)},
+					change.Peers = append(change.Peers, wgtypes.PeerConfig{
+						PublicKey:                   key,
+						UpdateOnly:                  true,
+						PersistentKeepaliveInterval: new(time.Duration),
+					},
 						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &every})
 				}
+
 				continue
 			}
 		}
+
 		words = append(words, "node at "+p.Endpoint.String())
 		change.Peers = append(change.Peers, wgtypes.PeerConfig{
-			PublicKey: key, Endpoint: net.UDPAddrFromAddrPort(p.Endpoint), PersistentKeepaliveInterval: &every, ReplaceAllowedIPs: true, AllowedIPs: []net.IPNet{allowed},
+			PublicKey:                   key,
+			Endpoint:                    net.UDPAddrFromAddrPort(p.Endpoint),
+			PersistentKeepaliveInterval: &every,
+			ReplaceAllowedIPs:           true,
+			AllowedIPs:                  []net.IPNet{allowed},
 		})
 	}
+
 	for _, h := range have.Peers {
 		if !wanted[h.PublicKey] {
 			words = append(words, "node of before")
 			change.Peers = append(change.Peers, wgtypes.PeerConfig{PublicKey: h.PublicKey, Remove: true})
 		}
 	}
+
 	return change, words, nil
 }
 
@@ -232,10 +255,12 @@ func (l *Link) Stop() error {
 		return nil // nobody listens
 	}
 	defer c.Close()
+
 	raw, err := c.(*net.UnixConn).SyscallConn()
 	if err != nil {
 		return err
 	}
+
 	var peer *unix.Ucred
 	if e := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); e != nil || err != nil {
 		return errors.Join(e, err)
@@ -243,6 +268,7 @@ func (l *Link) Stop() error {
 	if err := unix.Kill(int(peer.Pid), unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("end process %d: %w", peer.Pid, err)
 	}
+
 	return nil
 }
 
@@ -254,11 +280,13 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	if err := os.MkdirAll(socketDir, 0o700); err != nil {
 		return err
 	}
+
 	log, err := os.CreateTemp("", "shoal-wireguard-*.log")
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	_ = os.Remove(log.Name()) // it lives as long as the program
 	cmd := exec.Command(program, namespace, l.Name, l.socket())
 	cmd.Stdout, cmd.Stderr = log, log
@@ -266,6 +294,7 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	late := time.After(startTime)
@@ -281,10 +310,12 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
+
 		said := make([]byte, 500)
 		n, _ := log.ReadAt(said, 0)
 		_ = cmd.Process.Kill() // it may have ended
 		return fmt.Errorf("%s: %w: %s", filepath.Base(program), err, said[:n])
 	}
+
 	return nil
 }

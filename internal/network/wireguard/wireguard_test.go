@@ -27,35 +27,78 @@ func TestDifference(t *testing.T) {
 	own, a, b := newKey(t), newKey(t).PublicKey(), newKey(t).PublicKey()
 	at, moved := netip.MustParseAddrPort("192.0.2.1:7946"), netip.MustParseAddrPort("192.0.2.9:40000")
 	peer := func(change ...func(*wgtypes.Peer)) wgtypes.Peer {
-		p := wgtypes.Peer{PublicKey: a, Endpoint: net.UDPAddrFromAddrPort(at), PersistentKeepaliveInterval: keepalive, LastHandshakeTime: now,
-			AllowedIPs: []net.IPNet{{IP: net.IP{10, 0, 0, 1}, Mask: net.CIDRMask(32, 32)}}}
+		p := wgtypes.Peer{
+			PublicKey:                   a,
+			Endpoint:                    net.UDPAddrFromAddrPort(at),
+			PersistentKeepaliveInterval: keepalive,
+			LastHandshakeTime:           now,
+			AllowedIPs:                  []net.IPNet{{IP: net.IP{10, 0, 0, 1}, Mask: net.CIDRMask(32, 32)}},
+		}
 		for _, fn := range change {
 			fn(&p)
 		}
+
 		return p
 	}
 	elsewhere := func(p *wgtypes.Peer) { p.Endpoint = net.UDPAddrFromAddrPort(moved) }
-	want := Settings{Private: own, Port: 7946, Peers: []Peer{{Public: a.String(), Endpoint: at, Addr: netip.MustParseAddr("10.0.0.1")}}}
+	want := Settings{
+		Private: own,
+		Port:    7946,
+		Peers: []Peer{{
+			Public:   a.String(),
+			Endpoint: at,
+			Addr:     netip.MustParseAddr("10.0.0.1"),
+		}},
+	}
 	known := map[wgtypes.Key]told{a: {at: at}}
 	for name, tc := range map[string]struct {
 		have wgtypes.Device
 		told map[wgtypes.Key]told
 		want string
 	}{
-		"new":                        {wgtypes.Device{}, nil, "key of this node, port 7946/udp, node at 192.0.2.1:7946"},
-		"as it is to be":             {wgtypes.Device{PrivateKey: own, ListenPort: 7946, Peers: []wgtypes.Peer{peer()}}, nil, ""},
-		"heard from elsewhere":       {wgtypes.Device{PrivateKey: own, ListenPort: 7946, Peers: []wgtypes.Peer{peer(elsewhere)}}, known, ""},
-		"said to be elsewhere":       {wgtypes.Device{PrivateKey: own, ListenPort: 7946, Peers: []wgtypes.Peer{peer(elsewhere)}}, map[wgtypes.Key]told{a: {at: moved}}, "node at 192.0.2.1:7946"},
-		"not heard there any more":   {wgtypes.Device{PrivateKey: own, ListenPort: 7946, Peers: []wgtypes.Peer{peer(elsewhere, func(p *wgtypes.Peer) { p.LastHandshakeTime = now.Add(-silence) })}}, known, "node at 192.0.2.1:7946"},
-		"another address behind it":  {wgtypes.Device{PrivateKey: own, ListenPort: 7946, Peers: []wgtypes.Peer{peer(func(p *wgtypes.Peer) { p.AllowedIPs[0].IP = net.IP{10, 0, 0, 2} })}}, known, "node at 192.0.2.1:7946"},
-		"a node that is not on it":   {wgtypes.Device{PrivateKey: own, ListenPort: 7946, Peers: []wgtypes.Peer{peer(), {PublicKey: b}}}, known, "node of before"},
-		"another key of this node's": {wgtypes.Device{PrivateKey: newKey(t), ListenPort: 7946, Peers: []wgtypes.Peer{peer()}}, known, "key of this node"},
+		"new": {wgtypes.Device{}, nil, "key of this node, port 7946/udp, node at 192.0.2.1:7946"},
+		"as it is to be": {wgtypes.Device{
+			PrivateKey: own,
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer()},
+		}, nil, ""},
+		"heard from elsewhere": {wgtypes.Device{
+			PrivateKey: own,
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer(elsewhere)},
+		}, known, ""},
+		"said to be elsewhere": {wgtypes.Device{
+			PrivateKey: own,
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer(elsewhere)},
+		}, map[wgtypes.Key]told{a: {at: moved}}, "node at 192.0.2.1:7946"},
+		"not heard there any more": {wgtypes.Device{
+			PrivateKey: own,
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer(elsewhere, func(p *wgtypes.Peer) { p.LastHandshakeTime = now.Add(-silence) })},
+		}, known, "node at 192.0.2.1:7946"},
+		"another address behind it": {wgtypes.Device{
+			PrivateKey: own,
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer(func(p *wgtypes.Peer) { p.AllowedIPs[0].IP = net.IP{10, 0, 0, 2} })},
+		}, known, "node at 192.0.2.1:7946"},
+		"a node that is not on it": {wgtypes.Device{
+			PrivateKey: own,
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer(), {PublicKey: b}},
+		}, known, "node of before"},
+		"another key of this node's": {wgtypes.Device{
+			PrivateKey: newKey(t),
+			ListenPort: 7946,
+			Peers:      []wgtypes.Peer{peer()},
+		}, known, "key of this node"},
 	} {
 		change, words, err := difference(&tc.have, want, tc.told, now)
 		if got := strings.Join(words, ", "); err != nil || got != tc.want || change.ReplacePeers {
 			t.Errorf("%s: %q, want %q: %v", name, got, tc.want, err)
 		}
 	}
+
 	want.Peers[0].Public = "nonsense"
 	if _, _, err := difference(&wgtypes.Device{}, want, nil, now); err == nil {
 		t.Error("a key that is none was taken")
@@ -76,7 +119,10 @@ func TestSilent(t *testing.T) {
 		"heard no more":     {now.Add(-time.Hour), now.Add(-time.Hour), true},
 		"after our restart": {now, now.Add(-time.Hour), false},
 	} {
-		have := &wgtypes.Device{Peers: []wgtypes.Peer{{PublicKey: key, LastHandshakeTime: tc.heard}, {PublicKey: newKey(t)}}}
+		have := &wgtypes.Device{Peers: []wgtypes.Peer{{
+			PublicKey:         key,
+			LastHandshakeTime: tc.heard,
+		}, {PublicKey: newKey(t)}}}
 		if got := silent(have, map[wgtypes.Key]told{key: {since: tc.since}}, now); (len(got) == 1) != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
@@ -92,6 +138,7 @@ func TestKeys(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return k
 	}
 	has := func(k *Keys, public string, want bool) {
@@ -106,13 +153,16 @@ func TestKeys(t *testing.T) {
 	if got := load().Public(); got != first {
 		t.Errorf("after a restart the key is %s, it was %s", got, first)
 	}
+
 	if err := k.Renew(); err != nil {
 		t.Fatal(err)
 	}
+
 	second := k.Public()
 	if err := k.Renew(); err != nil || k.Public() != second || second == first {
 		t.Errorf("a key that nobody uses yet was replaced: %v", err)
 	}
+
 	k = load()
 	has(k, first, true)
 	has(k, second, true)
@@ -121,9 +171,11 @@ func TestKeys(t *testing.T) {
 	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("%v %v", st, err)
 	}
+
 	if err := os.WriteFile(path, []byte(`["x"]`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := LoadKeys(path); err == nil {
 		t.Error("a broken file was read")
 	}

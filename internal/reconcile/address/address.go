@@ -54,11 +54,13 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 		if e.New == nil {
 			return []reconcile.Key{keyReleased}
 		}
+
 		return []reconcile.Key{keyNodes, keyTasks}
 	case cluster.KindClaim:
 		if !releasable(e.ID) {
 			return nil
 		}
+
 		c, ok := e.New.(*cluster.Claim)
 		switch {
 		case !ok: // somebody may have waited for it
@@ -66,8 +68,10 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 		case c.ReleasedAt != 0:
 			return []reconcile.Key{keyReleased}
 		}
+
 		return []reconcile.Key{claimKey + reconcile.Key(e.ID)} // its owner may have gone at the same time
 	}
+
 	return nil
 }
 
@@ -78,19 +82,23 @@ func serviceKeys(e store.Event) []reconcile.Key {
 	if s != nil {
 		keys = append(keys, serviceKey+reconcile.Key(e.ID))
 	}
+
 	if old == nil {
 		return keys
 	}
+
 	for _, v := range old.Endpoint.VirtualIPs {
 		if s == nil || !slices.Contains(s.Endpoint.VirtualIPs, v) {
 			keys = append(keys, claimKey+reconcile.Key(cluster.ClaimAddr(v.NetworkID, v.Addr.Addr())))
 		}
 	}
+
 	if s == nil {
 		for _, p := range old.Endpoint.Ports {
 			keys = append(keys, claimKey+reconcile.Key(cluster.ClaimPort(string(p.Protocol), p.PublishedPort)))
 		}
 	}
+
 	return keys
 }
 
@@ -101,9 +109,11 @@ func taskKeys(e store.Event) []reconcile.Key {
 	if t != nil && waiting(t) && (old == nil || !waiting(old)) {
 		keys = append(keys, keyTasks)
 	}
+
 	if t != nil && t.Held() && (old == nil || !old.Held()) {
 		keys = append(keys, KeyHeld)
 	}
+
 	if old != nil && (t == nil || t.Ended() && !old.Ended()) {
 		for _, a := range old.NetworksAttachments {
 			for _, p := range a.Addresses {
@@ -111,6 +121,7 @@ func taskKeys(e store.Event) []reconcile.Key {
 			}
 		}
 	}
+
 	return keys
 }
 
@@ -119,8 +130,10 @@ func nodeKeys(e store.Event) []reconcile.Key {
 		if n.Index == 0 || !n.IngressAddr.IsValid() {
 			return []reconcile.Key{keyNodes}
 		}
+
 		return nil
 	}
+
 	old := e.Old.(*cluster.Node)
 	keys := []reconcile.Key{claimKey + reconcile.Key(cluster.ClaimNodeIndex(old.Index))}
 	// The claim's ID has the network's, which the node does not know; there is one per node, so look at all.
@@ -138,11 +151,13 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	for s := range store.List[*cluster.Service](snap) {
 		keys = append(keys, serviceKey+reconcile.Key(s.ID))
 	}
+
 	for _, prefix := range []string{"addr/", "index/", "port/"} {
 		for c := range store.Prefix[*cluster.Claim](snap, prefix) {
 			keys = append(keys, claimKey+reconcile.Key(c.ID))
 		}
 	}
+
 	return keys
 }
 
@@ -158,11 +173,13 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	case KeyHeld:
 		return planHeld(snap, env)
 	}
+
 	if id, ok := strings.CutPrefix(string(key), string(serviceKey)); ok {
 		return planService(snap, id)
 	}
 	if id, ok := strings.CutPrefix(string(key), string(claimKey)); ok {
 		return planClaim(snap, id)
 	}
+
 	return reconcile.Plan{}
 }

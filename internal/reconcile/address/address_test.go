@@ -26,7 +26,11 @@ func ingress(s *plantest.Swarm, subnet string) {
 
 func publish(published uint32) func(*cluster.Service) {
 	return func(v *cluster.Service) {
-		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: published}}}
+		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+			Protocol:      "tcp",
+			TargetPort:    80,
+			PublishedPort: published,
+		}}}
 	}
 }
 
@@ -57,15 +61,19 @@ func TestTasks(t *testing.T) {
 	if w.Status.State != swarm.TaskStatePending || w.Status.Message != "pending task scheduling" || !netip.MustParsePrefix("10.0.0.0/24").Contains(addr) {
 		t.Errorf("%+v %v", w.Status, addr)
 	}
+
 	if a := w.NetworksAttachments[0].Addresses[0]; a.Bits() != 24 {
 		t.Errorf("address %v without its subnet", a)
 	}
+
 	if c := plantest.Get[*cluster.Claim](s, cluster.ClaimAddr("ing", addr)); c.Owner != w.ID {
 		t.Errorf("%+v", c)
 	}
+
 	if j := get(s, job); j.Status.State != swarm.TaskStatePending || j.NetworksAttachments != nil {
 		t.Errorf("a task that publishes nothing: %+v", j)
 	}
+
 	if x := get(s, stopped); x.Status.State != swarm.TaskStateNew {
 		t.Errorf("a task that is to go: %+v", x.Status)
 	}
@@ -82,9 +90,11 @@ func attachment(s *plantest.Swarm, network, asked string) *cluster.Task {
 	if asked != "" {
 		t.Asked = netip.MustParseAddr(asked)
 	}
+
 	if t.Asked.Is6() {
 		t.Asked, t.Asked6 = netip.Addr{}, t.Asked
 	}
+
 	s.Put(t)
 	return t
 }
@@ -94,7 +104,10 @@ func TestAttachments(t *testing.T) {
 	s.Node("n1")
 	n := &cluster.Network{}
 	n.ID, n.Spec.Name = "team", "team"
-	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.7.0.0/24"), Range: netip.MustParsePrefix("10.7.0.128/25")}, {Subnet: netip.MustParsePrefix("fd07::/64")}}}
+	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{
+		Subnet: netip.MustParsePrefix("10.7.0.0/24"),
+		Range:  netip.MustParsePrefix("10.7.0.128/25"),
+	}, {Subnet: netip.MustParsePrefix("fd07::/64")}}}
 	s.Put(n)
 	var p address.Planner
 	any, outside := attachment(s, "team", ""), attachment(s, "team", "10.7.0.9")
@@ -102,14 +115,17 @@ func TestAttachments(t *testing.T) {
 	if k := get(s, any); k.Status.State != swarm.TaskStateRunning || k.RunningAt.IsZero() || !netip.MustParsePrefix("10.7.0.128/25").Contains(k.Address("team")) {
 		t.Errorf("%+v %v", k.Status, k.Address("team"))
 	}
+
 	if k := get(s, outside); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
 		t.Errorf("an address outside of the range: %+v", k)
 	}
+
 	six := attachment(s, "team", "fd07::9")
 	s.Settle(p)
 	if k := get(s, six); k.Address6("team") != netip.MustParseAddr("fd07::9") || !k.Address("team").IsValid() {
 		t.Errorf("an address of IPv6: %+v", k)
 	}
+
 	for asked, want := range map[string]string{
 		"fd07::9": "Address already in use", "fd08::1": "no configured subnet contains IP address fd08::1",
 		"10.7.0.9": "Address already in use", "10.7.0.1": "Address already in use", "10.7.0.0": "no configured subnet contains IP address 10.7.0.0",
@@ -120,18 +136,22 @@ func TestAttachments(t *testing.T) {
 		if got := get(s, k).Status; got.State != swarm.TaskStateNew || got.Err != want {
 			t.Errorf("%s: %+v", asked, got)
 		}
+
 		plantest.Change(s, k.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateRemove })
 	}
+
 	// One that was just given back is waited for.
 	s.Holds["n1"] = 0
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(get(s, outside))); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	again := attachment(s, "team", "10.7.0.9")
 	s.Settle(p)
 	if got := get(s, again).Status; got.State != swarm.TaskStateNew || got.Err != "" {
 		t.Errorf("while a node holds the address: %+v", got)
 	}
+
 	s.Holds["n1"] = s.Store.Index()
 	s.Settle(p)
 	if k := get(s, again); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
@@ -147,11 +167,13 @@ func TestWhatTasksWaitFor(t *testing.T) {
 	if got := get(s, a).Status; got.State != swarm.TaskStateNew || got.Err != "service needs ingress network, but no ingress network is present" {
 		t.Errorf("%+v", got)
 	}
+
 	ingress(s, "10.0.0.0/29") // five addresses besides the gateway
 	var ts []*cluster.Task
 	for range 5 {
 		ts = append(ts, task(s, "web"))
 	}
+
 	s.Settle(address.Planner{})
 	waiting := 0
 	for _, k := range append(ts, a) {
@@ -165,6 +187,7 @@ func TestWhatTasksWaitFor(t *testing.T) {
 			t.Errorf("an old problem stays: %s", k.Status.Err)
 		}
 	}
+
 	if waiting != 1 {
 		t.Errorf("%d tasks wait, want 1", waiting)
 	}
@@ -186,18 +209,21 @@ func TestAnAddressIsReusedOnlyWhenNobodyRoutesToIt(t *testing.T) {
 	if c := plantest.Get[*cluster.Claim](s, id); c.ReleasedAt != 0 {
 		t.Fatal("released while in use")
 	}
+
 	plantest.Change(s, k.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
 	ended := s.Store.Index()
 	s.Settle(p)
 	if c := plantest.Get[*cluster.Claim](s, id); c.ReleasedAt != ended {
 		t.Fatalf("released at %d, not %d", c.ReleasedAt, ended)
 	}
+
 	s.Holds["a"] = ended
 	s.Settle(p)
 	plantest.Get[*cluster.Claim](s, id) // node b may still route to it
 	if _, _, again := s.Plan(p); again.IsZero() {
 		t.Error("nobody looks again")
 	}
+
 	s.Holds["b"] = ended
 	s.Settle(p)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), id); ok {
@@ -213,6 +239,7 @@ func TestNodes(t *testing.T) {
 	if n := plantest.Get[*cluster.Node](s, "a"); n.Index != 1 || n.IngressAddr.IsValid() {
 		t.Errorf("%d %v", n.Index, n.IngressAddr)
 	}
+
 	ingress(s, "10.0.0.0/24")
 	s.Node("b")
 	s.Node("c")
@@ -222,22 +249,27 @@ func TestNodes(t *testing.T) {
 		n := plantest.Get[*cluster.Node](s, id)
 		got = append(got, fmt.Sprint(n.Index, " ", n.IngressAddr))
 	}
+
 	if want := []string{"1 10.0.0.2", "2 10.0.0.3", "3 10.0.0.4"}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
+
 	// What a removed node had is given out again when the others have let go.
 	b := plantest.Get[*cluster.Node](s, "b")
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(b)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Node("d")
 	s.Settle(p)
 	if n := plantest.Get[*cluster.Node](s, "d"); n.Index != 4 || n.IngressAddr.String() != "10.0.0.5" {
 		t.Errorf("d has %d %v while a and c may know b", n.Index, n.IngressAddr)
 	}
+
 	for _, id := range []string{"a", "c", "d"} {
 		s.Holds[id] = s.Store.Index()
 	}
+
 	s.Settle(p)
 	s.Node("e")
 	s.Settle(p)
@@ -257,14 +289,17 @@ func TestServices(t *testing.T) {
 		e.Ports[0].PublishMode != swarm.PortConfigPublishModeIngress || len(e.Spec.Ports) != 1 {
 		t.Errorf("%+v", e)
 	}
+
 	e := plantest.Get[*cluster.Service](s, "open").Endpoint
 	port := e.Ports[0].PublishedPort
 	if port < 30000 || port > 32767 || e.Spec.Ports[0].PublishedPort != 0 {
 		t.Errorf("%+v", e)
 	}
+
 	if c := plantest.Get[*cluster.Claim](s, cluster.ClaimPort("tcp", port)); c.Owner != "open" {
 		t.Errorf("%+v", c)
 	}
+
 	// The port stays when something else changes, and goes when it is not published any more.
 	plantest.Change(s, "open", func(v *cluster.Service) {
 		v.Spec.EndpointSpec.Ports = append(v.Spec.EndpointSpec.Ports, swarm.PortConfig{Protocol: "udp", TargetPort: 53})
@@ -273,6 +308,7 @@ func TestServices(t *testing.T) {
 	if e := plantest.Get[*cluster.Service](s, "open").Endpoint; len(e.Ports) != 2 || e.Ports[0].PublishedPort != port {
 		t.Errorf("%+v", e)
 	}
+
 	plantest.Change(s, "open", func(v *cluster.Service) { v.Spec.EndpointSpec = nil })
 	s.Settle(p)
 	for c := range store.Prefix[*cluster.Claim](s.Store.Snapshot(), "port/") {
@@ -280,6 +316,7 @@ func TestServices(t *testing.T) {
 			t.Errorf("%s is still claimed", c.ID)
 		}
 	}
+
 	// A service that is gone leaves no claim behind.
 	s.Service("gone", 1, publish(0))
 	s.Settle(p)
@@ -287,6 +324,7 @@ func TestServices(t *testing.T) {
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Settle(p)
 	for c := range store.Prefix[*cluster.Claim](s.Store.Snapshot(), "port/") {
 		if c.Owner == "gone" {
@@ -318,6 +356,7 @@ func TestAddressesAreUnique(t *testing.T) {
 					plantest.Change(s, k.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "n", swarm.TaskStateFailed })
 				}
 			}
+
 			s.Holds["n"] = s.Store.Index() + 100
 			s.Settle(p)
 			seen := map[netip.Addr]string{plantest.Get[*cluster.Node](s, "n").IngressAddr: "n"}
@@ -334,9 +373,11 @@ func TestAddressesAreUnique(t *testing.T) {
 					if seen[a] != "" || !subnet.Contains(a) || a == subnet.Addr() || a == subnet.Addr().Next() {
 						rt.Fatalf("task %s has %v, %q", k.ID, a, seen[a])
 					}
+
 					seen[a] = k.ID
 				}
 			}
+
 			if waiting > 0 && live != room {
 				rt.Fatalf("%d tasks wait and %d of %d addresses are taken", waiting, live, room)
 			}
@@ -358,13 +399,20 @@ func BenchmarkTasks(b *testing.B) {
 					k := uint32(chunk*1000 + i)
 					a := base.As4()
 					v := uint32(a[2])<<8 | uint32(a[3]) + k
-					cs = append(cs, &cluster.Claim{ID: cluster.ClaimAddr("ing", netip.AddrFrom4([4]byte{10, 0, byte(v >> 8), byte(v)})), Owner: "x", ReleasedAt: 1 << 60})
+					cs = append(cs, &cluster.Claim{
+						ID:         cluster.ClaimAddr("ing", netip.AddrFrom4([4]byte{10, 0, byte(v >> 8), byte(v)})),
+						Owner:      "x",
+						ReleasedAt: 1 << 60,
+					})
 				}
+
 				s.Put(cs...)
 			}
+
 			for range n {
 				task(s, "web")
 			}
+
 			var p address.Planner
 			snap := s.Store.Snapshot()
 			b.ResetTimer()
@@ -395,6 +443,7 @@ func TestNodesMoveToANewRoutingMesh(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Holds["a"] = s.Store.Index() + 100
 	s.Settle(p)
 	n := plantest.Get[*cluster.Node](s, "a")
@@ -402,6 +451,7 @@ func TestNodesMoveToANewRoutingMesh(t *testing.T) {
 	if c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr("new", n.IngressAddr)); !ok || c.Owner != "a" {
 		t.Errorf("%s %+v", n.IngressAddr, c)
 	}
+
 	if c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr("ing", old)); ok && c.ReleasedAt == 0 {
 		t.Errorf("the old address stays: %+v", c)
 	}

@@ -34,14 +34,17 @@ func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 		if !waiting(t) {
 			continue
 		}
+
 		g, problem := a.task(t, env)
 		if problem != "" {
 			plan.Reasons = append(plan.Reasons, fmt.Sprintf("task %s: %s", t.ID, problem))
 		}
+
 		if len(g.Changes) > 0 {
 			plan.Groups = append(plan.Groups, g)
 		}
 	}
+
 	return plan
 }
 
@@ -61,11 +64,13 @@ func (a *allocator) task(t *cluster.Task, env reconcile.Env) (g store.Group, pro
 	if t.Attaches() { // its node has the container, and waits for the address only
 		pending.State, pending.Message = swarm.TaskStateRunning, "attached"
 	}
+
 	networks, problem := a.networks(t)
 	if problem == "" && len(networks) == 0 {
 		c.Status = pending
 		return store.Group{Why: "needs no address", Changes: []store.Change{store.PutState(c)}}, ""
 	}
+
 	var claims []store.Change
 	var got []string
 	for _, n := range networks {
@@ -74,22 +79,36 @@ func (a *allocator) task(t *cluster.Task, env reconcile.Env) (g store.Group, pro
 			problem = why
 			break
 		}
-		c.NetworksAttachments = append(slices.Clip(c.NetworksAttachments), swarm.NetworkAttachment{Network: swarm.Network{ID: n.ID}, Addresses: addrs})
+
+		c.NetworksAttachments = append(slices.Clip(c.NetworksAttachments), swarm.NetworkAttachment{
+			Network:   swarm.Network{ID: n.ID},
+			Addresses: addrs,
+		})
 		for _, p := range addrs {
 			got = append(got, p.Addr().String())
-			claims = append(claims, store.Create(&cluster.Claim{ID: cluster.ClaimAddr(n.ID, p.Addr()), Owner: t.ID, OwnerName: t.Name()}))
+			claims = append(claims, store.Create(&cluster.Claim{
+				ID:        cluster.ClaimAddr(n.ID, p.Addr()),
+				Owner:     t.ID,
+				OwnerName: t.Name(),
+			}))
 		}
 	}
+
 	if problem != "" {
 		if t.Status.Err == problem || a.soon {
 			return store.Group{}, problem
 		}
+
 		c = cluster.Fork(t)
 		c.Status.Err, c.Status.Timestamp = problem, env.Now
 		return store.Group{Why: problem, Changes: []store.Change{store.PutState(c)}}, problem
 	}
+
 	c.SetStatus(pending, env.Now)
-	return store.Group{Why: "gets address " + strings.Join(got, ", "), Changes: append([]store.Change{store.PutBoth(c)}, claims...)}, ""
+	return store.Group{
+		Why:     "gets address " + strings.Join(got, ", "),
+		Changes: append([]store.Change{store.PutBoth(c)}, claims...),
+	}, ""
 }
 
 // networks are the networks that the task needs an address on: the routing mesh first.
@@ -99,15 +118,19 @@ func (a *allocator) networks(t *cluster.Task) (list []*cluster.Network, problem 
 		if !ok {
 			return nil, "service needs ingress network, but no ingress network is present"
 		}
+
 		list = append(list, n)
 	}
+
 	for _, id := range cluster.Targets(&t.Spec) {
 		n, ok := store.Get[*cluster.Network](a.snap, id)
 		if !ok {
 			return nil, "network " + id + " is not there any more: update the service to use another one"
 		}
+
 		list = append(list, n)
 	}
+
 	return list, ""
 }
 
@@ -129,10 +152,12 @@ func (a *allocator) addresses(n *cluster.Network, owner string, asked4, asked6 n
 		pools = newPools(a.snap, n)
 		a.pools[n.ID] = pools
 	}
+
 	families := []netip.Addr{asked4, asked6}
 	if n.Spec.Ingress { // there an address of IPv6 follows from each of IPv4, see network.Twin
 		families = families[:1]
 	}
+
 	for i, asked := range families {
 		bits := []int{32, 128}[i]
 		var of []*pool
@@ -141,29 +166,37 @@ func (a *allocator) addresses(n *cluster.Network, owner string, asked4, asked6 n
 				of = append(of, p)
 			}
 		}
+
 		if len(of) == 0 {
 			if asked.IsValid() {
 				return nil, fmt.Sprintf("no configured subnet contains IP address %s", asked)
 			}
+
 			continue
 		}
+
 		if asked.IsValid() {
 			p := of[max(0, slices.IndexFunc(of, func(p *pool) bool { return p.prefix.Contains(asked) }))]
 			if problem, a.soon = p.take(asked); problem != "" {
 				return nil, problem
 			}
+
 			got = append(got, netip.PrefixFrom(asked, p.prefix.Bits()))
 			continue
 		}
+
 		p, addr := anyOf(of, owner)
 		if p == nil {
 			return nil, fmt.Sprintf("could not find an available IP in subnet %s of network %s", prefixes(of), n.Spec.Name)
 		}
+
 		got = append(got, netip.PrefixFrom(addr, p.prefix.Bits()))
 	}
+
 	if len(got) == 0 {
 		return nil, fmt.Sprintf("network %s has no subnet to take an address from", n.Spec.Name)
 	}
+
 	return got, ""
 }
 
@@ -203,12 +236,14 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 	if ok {
 		p = newPool(snap, ingress)
 	}
+
 	index, offset := uint32(1), uint32(0)
 	for n := range store.List[*cluster.Node](snap) {
 		placed := p == nil || onIngress(snap, ingress.ID, n)
 		if n.Index != 0 && placed {
 			continue
 		}
+
 		c := n.Clone().(*cluster.Node)
 		var claims []store.Change
 		if c.Index == 0 {
@@ -217,30 +252,43 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 					break
 				}
 			}
+
 			if index > 65535 {
 				plan.Reasons = append(plan.Reasons, fmt.Sprintf("node %s: all 65535 node numbers are in use", n.ID))
 				continue
 			}
+
 			c.Index = uint16(index)
 			index++
-			claims = append(claims, store.Create(&cluster.Claim{ID: cluster.ClaimNodeIndex(c.Index), Owner: n.ID, OwnerName: n.Description.Hostname}))
+			claims = append(claims, store.Create(&cluster.Claim{
+				ID:        cluster.ClaimNodeIndex(c.Index),
+				Owner:     n.ID,
+				OwnerName: n.Description.Hostname,
+			}))
 		}
+
 		if !placed {
 			addr, ok := p.from(offset)
 			if ok {
 				offset = p.offset(addr) + 1
 				c.IngressAddr = addr
-				claims = append(claims, store.Create(&cluster.Claim{ID: cluster.ClaimAddr(ingress.ID, addr), Owner: n.ID, OwnerName: n.Description.Hostname}))
+				claims = append(claims, store.Create(&cluster.Claim{
+					ID:        cluster.ClaimAddr(ingress.ID, addr),
+					Owner:     n.ID,
+					OwnerName: n.Description.Hostname,
+				}))
 			} else {
 				plan.Reasons = append(plan.Reasons, fmt.Sprintf("node %s: could not find an available IP in subnet %s of network %s", n.ID, p.prefix, ingress.Spec.Name))
 			}
 		}
+
 		if len(claims) > 0 {
 			plan.Groups = append(plan.Groups, store.Group{
 				Why: "node gets its number and address", Changes: append(claims, store.PutSpec(c)),
 			})
 		}
 	}
+
 	return plan
 }
 
@@ -256,10 +304,12 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	if !ok {
 		return reconcile.Plan{}
 	}
+
 	var spec swarm.EndpointSpec
 	if svc.Spec.EndpointSpec != nil {
 		spec = *svc.Spec.EndpointSpec
 	}
+
 	var plan reconcile.Plan
 	had := slices.Clone(svc.Endpoint.Ports)
 	var ports []swarm.PortConfig
@@ -271,6 +321,7 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 			ports = append(ports, p)
 			continue
 		}
+
 		// A port that was given before stays.
 		i := slices.IndexFunc(had, func(h swarm.PortConfig) bool {
 			h2 := h
@@ -283,25 +334,30 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 			had = slices.Delete(had, i, i+1)
 			continue
 		}
+
 		if given == nil {
 			given = hostPorts(snap)
 		}
+
 		port, ok := freePort(snap, svc.ID, p, given)
 		if !ok {
 			plan.Reasons = append(plan.Reasons, fmt.Sprintf("service %s: no %s port between %d and %d is free", svc.Spec.Name, p.Protocol, firstPort, lastPort))
 			continue
 		}
+
 		p.PublishedPort = port
 		id := cluster.ClaimPort(string(p.Protocol), port)
 		given[id] = true
 		claims = append(claims, store.Create(&cluster.Claim{ID: id, Owner: svc.ID, OwnerName: svc.Spec.Name}))
 		ports = append(ports, p)
 	}
+
 	vips, more, problems := virtualIPs(snap, svc, spec.Mode)
 	claims, plan.Reasons = append(claims, more...), append(plan.Reasons, problems...)
 	if len(plan.Reasons) > 0 || samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips) {
 		return plan
 	}
+
 	c := svc.Clone().(*cluster.Service)
 	c.Endpoint.Spec, c.Endpoint.Ports, c.Endpoint.VirtualIPs = spec, ports, vips
 	changes := append(claims, store.PutState(c))
@@ -315,6 +371,7 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 			changes = append(changes, store.Delete(old))
 		}
 	}
+
 	plan.Groups = []store.Group{{Why: "service gets its endpoint", Changes: changes}}
 	return plan
 }
@@ -325,31 +382,41 @@ func virtualIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.Resolutio
 	if mode == swarm.ResolutionModeDNSRR {
 		return nil, nil, nil
 	}
+
 	a := &allocator{snap: snap, pools: map[string][]*pool{}}
 	for _, id := range cluster.Targets(&svc.Spec.TaskTemplate) {
 		n, ok := store.Get[*cluster.Network](snap, id)
 		if !ok {
 			continue // its tasks say so
 		}
+
 		had := false
 		for _, v := range svc.Endpoint.VirtualIPs {
 			if v.NetworkID == id {
 				had, vips = true, append(vips, v)
 			}
 		}
+
 		if had {
 			continue
 		}
+
 		addrs, problem := a.addresses(n, svc.ID, netip.Addr{}, netip.Addr{})
 		if problem != "" {
 			problems = append(problems, fmt.Sprintf("service %s: %s", svc.Spec.Name, problem))
 			continue
 		}
+
 		for _, p := range addrs {
 			vips = append(vips, swarm.EndpointVirtualIP{NetworkID: id, Addr: p})
-			claims = append(claims, store.Create(&cluster.Claim{ID: cluster.ClaimAddr(id, p.Addr()), Owner: svc.ID, OwnerName: svc.Spec.Name}))
+			claims = append(claims, store.Create(&cluster.Claim{
+				ID:        cluster.ClaimAddr(id, p.Addr()),
+				Owner:     svc.ID,
+				OwnerName: svc.Spec.Name,
+			}))
 		}
 	}
+
 	return vips, claims, problems
 }
 
@@ -397,5 +464,6 @@ func freePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, given 
 			return port, true
 		}
 	}
+
 	return 0, false
 }

@@ -26,6 +26,7 @@ func TestATaskIsStoppedOnlyWhenNobodySendsItConnections(t *testing.T) {
 		if get(s, k).Held() {
 			t.Fatal("a task that is to run is held")
 		}
+
 		plantest.Change(s, k.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		return s, k, s.Store.Index()
 	}
@@ -36,6 +37,7 @@ func TestATaskIsStoppedOnlyWhenNobodySendsItConnections(t *testing.T) {
 		if get(s, k).Released || again.IsZero() {
 			t.Fatalf("node b still sends it connections; to be looked at again: %v", again)
 		}
+
 		s.Holds["b"] = stopped
 		s.Settle(address.Planner{})
 		if !get(s, k).Released {

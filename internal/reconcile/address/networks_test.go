@@ -58,15 +58,18 @@ func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 	if len(got.NetworksAttachments) != 3 || got.NetworksAttachments[0].Network.ID != "ing" {
 		t.Fatalf("%+v", got.NetworksAttachments)
 	}
+
 	for n, subnet := range map[string]string{"ing": "10.0.0.0/24", "a": "10.1.0.0/24", "b": "10.2.0.0/25"} {
 		a := got.Address(n)
 		if !netip.MustParsePrefix(subnet).Contains(a) || plantest.Get[*cluster.Claim](s, cluster.ClaimAddr(n, a)).Owner != k.ID {
 			t.Errorf("on %s: %v", n, a)
 		}
 	}
+
 	if h := get(s, host); h.Status.State != swarm.TaskStatePending || len(h.NetworksAttachments) != 0 {
 		t.Errorf("a task on the host's network: %+v", h.Status)
 	}
+
 	if l := get(s, lost); l.Status.State != swarm.TaskStateNew || l.Status.Err != "network gone is not there any more: update the service to use another one" {
 		t.Errorf("%+v", l.Status)
 	}
@@ -90,10 +93,12 @@ func TestAllAddressesOrNone(t *testing.T) {
 			}
 		}
 	}
+
 	claims := 0
 	for range store.Prefix[*cluster.Claim](s.Store.Snapshot(), "addr/a/") {
 		claims++
 	}
+
 	if waiting != 1 || claims != 1 {
 		t.Errorf("%d tasks wait, %d addresses of network a are taken", waiting, claims)
 	}
@@ -113,28 +118,34 @@ func TestVirtualAddresses(t *testing.T) {
 	if len(had) != 2 || had[0].NetworkID != "a" || !netip.MustParsePrefix("10.1.0.0/24").Contains(had[0].Addr.Addr()) || had[1].NetworkID != "b" || had[1].Addr.Bits() != 24 {
 		t.Fatalf("%+v", had)
 	}
+
 	if v := plantest.Get[*cluster.Service](s, "rr").Endpoint.VirtualIPs; v != nil {
 		t.Errorf("a service that is found by its tasks has %+v", v)
 	}
+
 	// The address stays when another network goes, whose address is free when nodes let go of it.
 	plantest.Change(s, "web", on("b"))
 	s.Settle(p)
 	if now := web(); !slices.Equal(now, had[1:]) {
 		t.Errorf("%+v", now)
 	}
+
 	freed := cluster.ClaimAddr("a", had[0].Addr.Addr())
 	if c := plantest.Get[*cluster.Claim](s, freed); c.ReleasedAt == 0 {
 		t.Error("the address is still held")
 	}
+
 	s.Holds["n"] = s.Store.Index()
 	s.Settle(p)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), freed); ok {
 		t.Error("the address is never free again")
 	}
+
 	v := plantest.Get[*cluster.Service](s, "web")
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Settle(p)
 	if c := plantest.Get[*cluster.Claim](s, cluster.ClaimAddr("b", had[1].Addr.Addr())); c.ReleasedAt == 0 {
 		t.Error("the address of a removed service is still held")
@@ -156,6 +167,7 @@ func TestFamiliesAndSubnets(t *testing.T) {
 	if len(web) != 2 || !web[0].Addr.Addr().Is4() || web[1].Addr.Bits() != 64 || web[1].NetworkID != "both" {
 		t.Fatalf("virtual addresses: %+v", web)
 	}
+
 	seen := map[netip.Addr]bool{web[0].Addr.Addr(): true, web[1].Addr.Addr(): true}
 	var last *cluster.Task
 	for range 50 {
@@ -165,13 +177,16 @@ func TestFamiliesAndSubnets(t *testing.T) {
 		if len(got) != 2 || !netip.MustParsePrefix("10.1.0.0/24").Contains(got[0].Addr()) || !netip.MustParsePrefix("fd01::/64").Contains(got[1].Addr()) || got[1].Bits() != 64 {
 			t.Fatalf("%v", got)
 		}
+
 		for _, a := range got {
 			if seen[a.Addr()] || a.Addr() == netip.MustParseAddr("fd01::1") || plantest.Get[*cluster.Claim](s, cluster.ClaimAddr("both", a.Addr())).Owner != last.ID {
 				t.Errorf("%s is somebody else's", a)
 			}
+
 			seen[a.Addr()] = true
 		}
 	}
+
 	freed := get(s, last).Addresses("both")
 	plantest.Change(s, last.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
 	s.Settle(p)
@@ -180,12 +195,14 @@ func TestFamiliesAndSubnets(t *testing.T) {
 			t.Errorf("%s of an ended task is still held", a)
 		}
 	}
+
 	one, two, three := taskOn(s, "rr", "two"), taskOn(s, "rr", "two"), taskOn(s, "rr", "two")
 	s.Settle(p)
 	got := map[string]int{}
 	for _, k := range []*cluster.Task{one, two, three} {
 		got[get(s, k).Address("two").String()+get(s, k).Status.Err]++
 	}
+
 	if got["10.2.0.2"] != 1 || got["10.3.0.2"] != 1 || got["invalid IPcould not find an available IP in subnet 10.2.0.0/30, 10.3.0.0/30 of network two"] != 1 {
 		t.Errorf("two subnets: %v", got)
 	}

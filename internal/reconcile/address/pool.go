@@ -38,19 +38,29 @@ func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 		if whole-c.Subnet.Bits() > 24 && whole == 32 || whole-c.Subnet.Bits() < 2 {
 			continue
 		}
+
 		from := c.Subnet
 		if c.Range.IsValid() && from.Contains(c.Range.Addr()) && c.Range.Bits() > from.Bits() && whole-c.Range.Bits() >= 2 {
 			from = c.Range.Masked()
 		}
-		p := &pool{snap: snap, network: n.ID, prefix: c.Subnet, gateway: c.Gateway, given: map[netip.Addr]bool{}}
+
+		p := &pool{
+			snap:    snap,
+			network: n.ID,
+			prefix:  c.Subnet,
+			gateway: c.Gateway,
+			given:   map[netip.Addr]bool{},
+		}
 		// The first address of a subnet names it and the last is its broadcast address.
 		p.first = from.Addr().Next()
 		p.size = mostGiven
 		if bits := whole - from.Bits(); whole == 32 || bits < 20 {
 			p.size = 1<<bits - 2
 		}
+
 		out = append(out, p)
 	}
+
 	return out
 }
 
@@ -90,10 +100,12 @@ func (p *pool) free(offset uint32) bool {
 	if p.taken != nil {
 		return p.taken[offset/64]&(1<<(offset%64)) == 0
 	}
+
 	a := p.addr(offset)
 	if p.given[a] || a == p.gateway {
 		return false
 	}
+
 	_, ok := store.Get[*cluster.Claim](p.snap, cluster.ClaimAddr(p.network, a))
 	return !ok
 }
@@ -105,6 +117,7 @@ func (p *pool) load() {
 	for a := range p.given {
 		p.mark(a)
 	}
+
 	prefix := cluster.ClaimAddr(p.network, netip.Addr{})
 	prefix = prefix[:len(prefix)-len(netip.Addr{}.String())]
 	for c := range store.Prefix[*cluster.Claim](p.snap, prefix) {
@@ -126,22 +139,26 @@ func (p *pool) from(offset uint32) (a netip.Addr, ok bool) {
 	if p.full || p.size == 0 {
 		return netip.Addr{}, false
 	}
+
 	offset %= p.size
 	for i := uint32(0); i < p.size; i++ {
 		if i == probes && p.taken == nil {
 			p.load()
 		}
+
 		o := (offset + i) % p.size
 		if p.taken != nil && o%64 == 0 && o+64 <= p.size && p.taken[o/64] == ^uint64(0) {
 			i += 63 // none of these 64
 			continue
 		}
+
 		if p.free(o) {
 			a := p.addr(o)
 			p.give(a)
 			return a, true
 		}
 	}
+
 	p.full = true
 	return netip.Addr{}, false
 }
@@ -157,10 +174,12 @@ func (p *pool) take(a netip.Addr) (problem string, soon bool) {
 	if !p.prefix.Contains(a) || a == p.prefix.Masked().Addr() || !p.prefix.Contains(a.Next()) {
 		return fmt.Sprintf("no configured subnet contains IP address %s", a), false
 	}
+
 	c, claimed := store.Get[*cluster.Claim](p.snap, cluster.ClaimAddr(p.network, a))
 	if claimed || a == p.gateway || p.given[a] {
 		return "Address already in use", claimed && (c.ReleasedAt != 0 || !inUse(p.snap, c))
 	}
+
 	p.give(a)
 	return "", false
 }

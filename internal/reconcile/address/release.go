@@ -27,6 +27,7 @@ func release(snap *store.Snapshot, c *cluster.Claim) store.Group {
 	if !releasable(c.ID) {
 		return store.Group{Why: "its owner is gone", Changes: []store.Change{store.Delete(c)}}
 	}
+
 	n := c.Clone().(*cluster.Claim)
 	// The snapshot no longer has the use; nodes that have applied as much do not have it either. For a task that ended,
 	// the version at which it did is enough.
@@ -34,6 +35,7 @@ func release(snap *store.Snapshot, c *cluster.Claim) store.Group {
 	if t, ok := store.Get[*cluster.Task](snap, c.Owner); ok && t.Ended() {
 		n.ReleasedAt = t.StateVersion
 	}
+
 	return store.Group{Why: "its owner has let go", Changes: []store.Change{store.PutSpec(n)}}
 }
 
@@ -67,9 +69,11 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 				return v.NetworkID == network && v.Addr.Addr() == addr
 			})
 		}
+
 		n, ok := store.Get[*cluster.Node](snap, c.Owner)
 		return ok && n.IngressAddr == addr
 	}
+
 	return true
 }
 
@@ -85,18 +89,25 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 				if !inUse(snap, c) {
 					plan.Groups = append(plan.Groups, release(snap, c))
 				}
+
 				continue
 			}
+
 			if !asked {
 				asked, applied = true, appliedEverywhere(snap, env, true)
 			}
+
 			if applied >= c.ReleasedAt {
-				plan.Groups = append(plan.Groups, store.Group{Why: "no node holds it any more", Changes: []store.Change{store.Delete(c)}})
+				plan.Groups = append(plan.Groups, store.Group{
+					Why:     "no node holds it any more",
+					Changes: []store.Change{store.Delete(c)},
+				})
 			} else {
 				plan.Again = env.Now.Add(pollReleased)
 			}
 		}
 	}
+
 	return plan
 }
 
@@ -113,10 +124,12 @@ func appliedEverywhere(snap *store.Snapshot, env reconcile.Env, andReturning boo
 		if at, ok := env.Observed.LastHeard(n.ID); andReturning && ok && env.Now.Sub(at) < returning {
 			wait = true
 		}
+
 		if wait {
 			least = min(least, env.Observed.Applied(n.ID))
 		}
 	}
+
 	return least
 }
 
@@ -133,17 +146,24 @@ func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 		if !asked {
 			asked, applied = true, appliedEverywhere(snap, env, false)
 		}
+
 		// The mesh lost the task when its desired state changed, which wrote its specification.
 		latest := t.UpdatedAt.Add(holdAtMost)
 		if applied < t.Version.Index && env.Now.Before(latest) {
 			if plan.Again.IsZero() || latest.Before(plan.Again) {
 				plan.Again = latest
 			}
+
 			continue
 		}
+
 		n := cluster.Fork(t)
 		n.Released = true
-		plan.Groups = append(plan.Groups, store.Group{Why: "no node sends it connections any more", Changes: []store.Change{store.PutSpec(n)}})
+		plan.Groups = append(plan.Groups, store.Group{
+			Why:     "no node sends it connections any more",
+			Changes: []store.Change{store.PutSpec(n)},
+		})
 	}
+
 	return plan
 }

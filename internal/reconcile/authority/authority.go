@@ -47,6 +47,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		if s := snap.Swarm(); s == nil || !s.RootRotationInProgress {
 			return nil
 		}
+
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
 		if old == nil || n == nil || old.Status.State != n.Status.State || old.Description.TLSInfo.TrustRoot != n.Description.TLSInfo.TrustRoot ||
@@ -54,6 +55,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			return []reconcile.Key{key}
 		}
 	}
+
 	return nil
 }
 
@@ -67,6 +69,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	if s == nil || !ok || a.Next == nil {
 		return reconcile.Plan{}
 	}
+
 	late := !env.Now.Before(a.Next.Began.Add(Patience))
 	var missing []string
 	away := 0
@@ -78,18 +81,22 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			if n.Status.State != swarm.NodeStateReady {
 				name += " (" + string(n.Status.State) + ")"
 			}
+
 			missing = append(missing, name)
 		default:
 			away++
 		}
 	}
+
 	if len(missing) > 0 {
 		p := reconcile.Plan{Reasons: []string{waiting(missing)}}
 		if !late {
 			p.Again = a.Next.Began.Add(Patience)
 		}
+
 		return p
 	}
+
 	next, shown := a.Clone().(*cluster.Authority), s.Clone().(*cluster.Swarm)
 	next.Finish(shown)
 	return reconcile.Plan{Groups: []store.Group{{

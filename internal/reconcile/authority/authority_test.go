@@ -16,23 +16,41 @@ import (
 func rotating(t *testing.T, nodes map[string]swarm.NodeState, have ...string) *plantest.Swarm {
 	s := plantest.New(t)
 	sw := &cluster.Swarm{}
-	sw.TLSInfo = swarm.TLSInfo{TrustRoot: "old", CertIssuerSubject: []byte("ca"), CertIssuerPublicKey: []byte("new key")}
+	sw.TLSInfo = swarm.TLSInfo{
+		TrustRoot:           "old",
+		CertIssuerSubject:   []byte("ca"),
+		CertIssuerPublicKey: []byte("new key"),
+	}
 	sw.RootRotationInProgress = true
 	sw.JoinTokens = swarm.JoinTokens{Worker: "old worker", Manager: "old manager"}
-	a := &cluster.Authority{ID: cluster.SingletonID, Cert: []byte("old"), PrivateKey: []byte("old"), Next: &cluster.NextRoot{
-		Cert: []byte("new"), PrivateKey: []byte("new"), CrossSigned: []byte("cross"), Began: s.At,
-		Tokens: swarm.JoinTokens{Worker: "new worker", Manager: "new manager"},
-	}}
+	a := &cluster.Authority{
+		ID:         cluster.SingletonID,
+		Cert:       []byte("old"),
+		PrivateKey: []byte("old"),
+		Next: &cluster.NextRoot{
+			Cert:        []byte("new"),
+			PrivateKey:  []byte("new"),
+			CrossSigned: []byte("cross"),
+			Began:       s.At,
+			Tokens:      swarm.JoinTokens{Worker: "new worker", Manager: "new manager"},
+		},
+	}
 	s.Put(sw, a)
 	for id, state := range nodes {
 		s.Node(id, func(n *cluster.Node) {
 			n.Status.State = state
-			n.Description.TLSInfo = swarm.TLSInfo{TrustRoot: "old", CertIssuerSubject: []byte("ca"), CertIssuerPublicKey: []byte("old key")}
+			n.Description.TLSInfo = swarm.TLSInfo{
+				TrustRoot:           "old",
+				CertIssuerSubject:   []byte("ca"),
+				CertIssuerPublicKey: []byte("old key"),
+			}
 		})
 	}
+
 	for _, id := range have {
 		renew(s, id)
 	}
+
 	return s
 }
 
@@ -46,13 +64,16 @@ func over(t *testing.T, s *plantest.Swarm) bool {
 	if sw.RootRotationInProgress != (a.Next != nil) {
 		t.Errorf("the records contradict each other: %v, %v", sw.RootRotationInProgress, a.Next)
 	}
+
 	if a.Next != nil {
 		return false
 	}
+
 	if string(a.Cert) != "new" || string(a.PrivateKey) != "new" || string(a.CrossSigned) != "cross" || sw.TLSInfo.TrustRoot != "new" ||
 		string(sw.TLSInfo.CertIssuerPublicKey) != "new key" || sw.JoinTokens.Worker != "new worker" || sw.JoinTokens.Manager != "new manager" {
 		t.Errorf("after the end: %+v, %+v", a, sw)
 	}
+
 	return true
 }
 
@@ -85,9 +106,11 @@ func TestPlan(t *testing.T) {
 			if over(t, s) != tt.over || strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
 				t.Errorf("over %v, reasons %q", !tt.over, reasons)
 			}
+
 			if want := began.Add(authority.Patience); again.IsZero() == tt.again || tt.again && !again.Equal(want) {
 				t.Errorf("looks again at %v", again)
 			}
+
 			s.Settle(authority.Planner{})
 		})
 	}
@@ -110,9 +133,11 @@ func TestKeys(t *testing.T) {
 		for _, e := range events {
 			keys += len(authority.Planner{}.Keys(s.Store.Snapshot(), e))
 		}
+
 		if (keys > 0) != (name != "neither") {
 			t.Errorf("%s: %d keys", name, keys)
 		}
+
 		w.Close()
 	}
 }

@@ -67,10 +67,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if !ok || !concerns(old) {
 		return reconcile.Plan{}
 	}
+
 	a, err := cluster.AutoscaleOf(&old.Spec)
 	if err != nil { // control lets none of these in
 		return reconcile.Plan{Reasons: []string{err.Error()}}
 	}
+
 	s := old.Clone().(*cluster.Service)
 	out := reconcile.Plan{}
 	if a == nil || s.Replicas() == 0 {
@@ -78,18 +80,22 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		if old.Scale != nil {
 			out.Groups = []store.Group{{Why: "it is scaled by hand", Changes: []store.Change{store.PutState(s)}}}
 		}
+
 		return out
 	}
+
 	out.Again = env.Now.Add(Period)
 	now := old.Replicas()
 	if s.Scale == nil {
 		s.Scale = &cluster.ScaleStatus{Replicas: now, ChangedAt: env.Now}
 		s.Scale.Want(now, env.Now, a.DownWindow)
 	}
+
 	why := "its replicas are within its bounds"
 	if s.Scale.Replicas != now { // the bounds are others
 		s.Scale.Decide(now, env.Now, fmt.Sprintf("the bounds are %d to %d", a.Min, a.Max))
 	}
+
 	switch want, text, ok := Wanted(snap, old, a, env); {
 	case !ok:
 		out.Reasons, out.Again = []string{text}, env.Now.Add(soon)
@@ -101,14 +107,17 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 			out.Again = s.Scale.ChangedAt.Add(Period)
 			break
 		}
+
 		if to != now {
 			s.Scale.Decide(to, env.Now, text+bound)
 			why = text
 		}
 	}
+
 	if !reflect.DeepEqual(old.Scale, s.Scale) {
 		out.Groups = []store.Group{{Why: why, Changes: []store.Change{store.PutState(s)}}}
 	}
+
 	return out
 }
 
@@ -122,10 +131,12 @@ func settle(st *cluster.ScaleStatus, a *cluster.Autoscale, now, want uint64, at 
 		if to = max(now, min(want, least)); to < want {
 			bound = fmt.Sprintf("; not %d before that was wanted for %s", want, a.UpWindow)
 		}
+
 		step := max(upStep, now)
 		if a.UpStep > 0 {
 			step = a.UpStep
 		}
+
 		if to > now+step {
 			to, bound = now+step, fmt.Sprintf("; %d at a time", step)
 		}
@@ -133,10 +144,12 @@ func settle(st *cluster.ScaleStatus, a *cluster.Autoscale, now, want uint64, at 
 		if to = min(now, max(want, most)); to > want {
 			bound = fmt.Sprintf("; not %d before that was wanted for %s", want, a.DownWindow)
 		}
+
 		if a.DownStep > 0 && to+a.DownStep < now {
 			to, bound = now-a.DownStep, fmt.Sprintf("; %d at a time", a.DownStep)
 		}
 	}
+
 	return to, bound
 }
 
@@ -147,6 +160,7 @@ func Wanted(snap *store.Snapshot, svc *cluster.Service, a *cluster.Autoscale, en
 	if env.Now.Before(since.Add(Period)) {
 		return 0, "the leader is new and waits for measurements", false
 	}
+
 	var known []cluster.Usage
 	for t := range snap.TasksByService(svc.ID) {
 		u, ok := env.Observed.Usage(t.ID)
@@ -154,10 +168,12 @@ func Wanted(snap *store.Snapshot, svc *cluster.Service, a *cluster.Autoscale, en
 			known = append(known, u)
 		}
 	}
+
 	tasks := max(int(svc.Replicas()), len(known)) // more, while an update starts new ones first
 	if len(known) == 0 {
 		return 0, fmt.Sprintf("none of %d tasks has been measured within %s", tasks, fresh), false
 	}
+
 	for _, m := range []struct {
 		name        string
 		unit        string
@@ -172,10 +188,12 @@ func Wanted(snap *store.Snapshot, svc *cluster.Service, a *cluster.Autoscale, en
 		if m.target == 0 {
 			continue
 		}
+
 		sum := 0.0
 		for _, u := range known {
 			sum += max(0, m.of(u)) / m.one
 		}
+
 		n := ask(sum, m.target, len(known), tasks, a.Tolerance)
 		n = min(max(n, a.Min), a.Max)
 		if n > want || why == "" {
@@ -185,6 +203,7 @@ func Wanted(snap *store.Snapshot, svc *cluster.Service, a *cluster.Autoscale, en
 			}
 		}
 	}
+
 	return want, why + fmt.Sprintf(": %d wanted", want), true
 }
 
@@ -194,16 +213,19 @@ func ask(sum, target float64, known, tasks int, tolerance float64) uint64 {
 	if within(ratio, tolerance) {
 		return uint64(tasks)
 	}
+
 	up := ratio > 1
 	if missing := tasks - known; missing > 0 {
 		if !up {
 			sum += float64(missing) * target
 		}
+
 		ratio = sum / float64(tasks) / target
 		if within(ratio, tolerance) || up != (ratio > 1) {
 			return uint64(tasks)
 		}
 	}
+
 	// What a division leaves over its last digits asks for nobody.
 	return uint64(max(0, math.Ceil(ratio*float64(tasks)-1e-9)))
 }

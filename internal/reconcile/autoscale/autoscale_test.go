@@ -24,12 +24,21 @@ func begin(t testing.TB, replicas uint64, labels map[string]string) harness {
 	s.Service("web", replicas, func(v *cluster.Service) {
 		v.Spec.Labels = map[string]string{cluster.LabelScaleMin: "1", cluster.LabelScaleMax: "10", cluster.LabelScaleCPU: "50"}
 		if labels["connections"] != "" {
-			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 80}}}
+			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+				Protocol:      "tcp",
+				TargetPort:    80,
+				PublishedPort: 80,
+			}}}
 		}
+
 		for k, l := range labels {
 			v.Spec.Labels[cluster.LabelAutoscale+k] = l
 		}
-		v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e8, MemoryBytes: 100 << 20}}
+
+		v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{
+			NanoCPUs:    1e8,
+			MemoryBytes: 100 << 20,
+		}}
 	})
 	s.plan()
 	return s
@@ -59,6 +68,7 @@ func (s harness) measure(total float64, unknown int) {
 			run = append(run, t.ID)
 		}
 	}
+
 	for _, id := range run[:max(0, len(run)-unknown)] {
 		s.Uses[id] = cluster.Usage{At: s.At, NanoCPUs: int64(total / float64(len(run)) * 1e6), MemoryBytes: 10 << 20}
 	}
@@ -115,6 +125,7 @@ func TestPlan(t *testing.T) {
 				u.Connections = 45
 				s.Uses[id] = u
 			}
+
 			s.plan()
 		}, 5, "connections 45.0/s of 20/s: 5 wanted"},
 		{"scaled to nothing", 4, nil, func(s harness) {
@@ -144,13 +155,16 @@ func TestPlan(t *testing.T) {
 			if n := svc.Replicas(); n != c.want {
 				t.Errorf("%d replicas, want %d: %+v", n, c.want, svc.Scale)
 			}
+
 			last := ""
 			if svc.Scale != nil && len(svc.Scale.Decisions) > 0 {
 				last = svc.Scale.Decisions[len(svc.Scale.Decisions)-1].Reason
 			}
+
 			if d := cmp.Diff(c.last, last); d != "" {
 				t.Error(d)
 			}
+
 			if n := *svc.Spec.Mode.Replicated.Replicas; n != c.replicas && n != 0 {
 				t.Errorf("the specification says %d, said %d", n, c.replicas)
 			}
@@ -174,13 +188,16 @@ func TestAConstantLoadSettles(t *testing.T) {
 			if n < uint64(low) || n > uint64(high) {
 				rt.Fatalf("%d replicas, from %d to %d", n, low, high)
 			}
+
 			was = append(was, n)
 		}
+
 		for _, n := range was[20:] {
 			if n != was[29] {
 				rt.Fatalf("it does not settle: %v", was)
 			}
 		}
+
 		for i := 1; i+1 < len(was); i++ {
 			if (was[i] > was[i-1]) && (was[i+1] < was[i]) || (was[i] < was[i-1]) && (was[i+1] > was[i]) {
 				rt.Fatalf("it goes up and down: %v", was)
@@ -208,9 +225,11 @@ func TestTheWindowIsKept(t *testing.T) {
 					rt.Fatalf("from %d to %d although %d were wanted %s before", before, n, p.n, s.At.Sub(p.at))
 				}
 			}
+
 			if len(st.Wanted) > 12 || len(st.Decisions) > 10 {
 				rt.Fatalf("%d wishes and %d decisions are kept", len(st.Wanted), len(st.Decisions))
 			}
+
 			before = n
 		}
 	})

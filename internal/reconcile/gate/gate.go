@@ -39,6 +39,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			if len(s.Unmet()) > 0 {
 				keys = append(keys, reconcile.Key(s.ID))
 			}
+
 			waiting(s.Spec.Name)
 		}
 	case cluster.KindTask:
@@ -48,6 +49,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			waiting(t.ServiceName)
 		}
 	}
+
 	return keys
 }
 
@@ -66,18 +68,24 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 	if !ok {
 		return reconcile.Plan{}
 	}
+
 	met := slices.Clone(s.Met)
 	for _, d := range s.Unmet() {
 		if on, ok := snap.DependedOn(s, d); ok && holds(snap, on, d.Condition) {
 			met = append(met, d.String())
 		}
 	}
+
 	if len(met) == len(s.Met) {
 		return reconcile.Plan{}
 	}
+
 	c := cluster.Fork(s)
 	c.Met = met
-	return reconcile.Plan{Groups: []store.Group{{Why: "what it depends on is there", Changes: []store.Change{store.PutState(c)}}}}
+	return reconcile.Plan{Groups: []store.Group{{
+		Why:     "what it depends on is there",
+		Changes: []store.Change{store.PutState(c)},
+	}}}
 }
 
 // holds says whether as many slots of the service as it shall have are as the condition says; of one that follows the nodes,
@@ -88,14 +96,17 @@ func holds(snap *store.Snapshot, s *cluster.Service, condition string) bool {
 		if s.JobStatus != nil && (t.JobIteration == nil || t.JobIteration.Index != s.JobStatus.JobIteration.Index) {
 			continue
 		}
+
 		slot := t.SlotClaim()
 		if t.WantsToRun() {
 			all[slot] = true
 		}
+
 		if satisfies(t, condition) {
 			all[slot], good[slot] = true, true
 		}
 	}
+
 	want := max(len(all), 1)
 	switch m := s.Spec.Mode; {
 	case m.ReplicatedJob != nil && condition != cluster.ServiceCompleted:
@@ -105,6 +116,7 @@ func holds(snap *store.Snapshot, s *cluster.Service, condition string) bool {
 	case m.Replicated != nil:
 		want = int(s.Replicas())
 	}
+
 	return len(good) >= want
 }
 
@@ -118,5 +130,6 @@ func satisfies(t *cluster.Task, condition string) bool {
 	case swarm.TaskStateStarting:
 		return condition == cluster.ServiceStarted && t.WantsToRun()
 	}
+
 	return false
 }

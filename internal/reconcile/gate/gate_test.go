@@ -56,6 +56,7 @@ func TestConditions(t *testing.T) {
 			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Met) > 0 {
 				t.Fatal("met by a service that is not there")
 			}
+
 			s.Service("db", 1, func(v *cluster.Service) {
 				v.Spec.Name, v.Spec.Mode = "shop_db", c.mode
 				if c.mode.ReplicatedJob != nil {
@@ -69,6 +70,7 @@ func TestConditions(t *testing.T) {
 				if c.mode.ReplicatedJob != nil {
 					x.JobIteration = &swarm.Version{Index: run}
 				}
+
 				s.Put(x)
 				last = x
 			}
@@ -77,28 +79,39 @@ func TestConditions(t *testing.T) {
 					put(state{k, "complete", "remove"}, 0)
 				}
 			}
+
 			for _, k := range c.tasks {
 				put(k, 1)
 			}
+
 			if len(c.tasks) > 0 { // a task's event asks for the plan
-				if keys := (gate.Planner{}).Keys(s.Store.Snapshot(), store.Event{Kind: cluster.KindTask, ID: last.ID, New: last}); !slices.Equal(keys, []reconcile.Key{"web"}) {
+				if keys := (gate.Planner{}).Keys(s.Store.Snapshot(), store.Event{
+					Kind: cluster.KindTask,
+					ID:   last.ID,
+					New:  last,
+				}); !slices.Equal(keys, []reconcile.Key{"web"}) {
 					t.Errorf("keys %v", keys)
 				}
 			}
+
 			s.Settle(gate.Planner{})
 			if met := len(plantest.Get[*cluster.Service](s, "web").Unmet()) == 0; met != c.met {
 				t.Fatalf("met is %t", met)
 			}
+
 			if !c.met {
 				return
 			}
+
 			// What was met stays met.
 			for _, k := range s.Tasks("db") {
 				plantest.Change(s, k.ID, func(x *cluster.Task) { x.Status.State = "failed" })
 			}
+
 			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Unmet()) > 0 {
 				t.Error("it waits again")
 			}
+
 			// Another dependency is looked at for itself.
 			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Labels[cluster.LabelDependsOn] += ",cache" })
 			if u := plantest.Get[*cluster.Service](s, "web").Unmet(); len(u) != 1 || u[0].String() != "cache (started)" {
@@ -121,6 +134,7 @@ func TestParse(t *testing.T) {
 		if err != nil {
 			got = append(got, err.Error())
 		}
+
 		if !strings.Contains(strings.Join(got, " "), want) {
 			t.Errorf("%s: %v", text, got)
 		}

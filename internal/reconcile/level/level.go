@@ -40,6 +40,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			return p.AllKeys(snap)
 		}
 	}
+
 	return nil
 }
 
@@ -53,27 +54,39 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 	if s == nil {
 		return reconcile.Plan{}
 	}
+
 	lowest, highest, who := 0, 0, ""
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Spec.Role != swarm.NodeRoleManager && n.ManagerStatus == nil { // one that is being demoted still is a manager
 			continue
 		}
+
 		if l := n.LevelOf(); lowest == 0 || l < lowest {
 			lowest, who = l, n.Description.Hostname
 		}
+
 		highest = max(highest, n.LevelOf())
 	}
+
 	var p reconcile.Plan
 	if lowest < highest {
 		p.Reasons = []string{fmt.Sprintf("the swarm stays at feature level %d until manager %s has a newer version; others know level %d", max(lowest, s.LevelOf()), who, highest)}
 	}
+
 	switch next := cluster.Adopt(s); {
 	case lowest > s.LevelOf():
 		c := s.Clone().(*cluster.Swarm)
 		c.Level = lowest
-		p.Groups = []store.Group{{Why: fmt.Sprintf("every manager knows feature level %d", lowest), Changes: []store.Change{store.PutState(c)}}}
+		p.Groups = []store.Group{{
+			Why:     fmt.Sprintf("every manager knows feature level %d", lowest),
+			Changes: []store.Change{store.PutState(c)},
+		}}
 	case next != nil:
-		p.Groups = []store.Group{{Why: "the swarm has this version's level", Changes: []store.Change{store.PutState(next)}}}
+		p.Groups = []store.Group{{
+			Why:     "the swarm has this version's level",
+			Changes: []store.Change{store.PutState(next)},
+		}}
 	}
+
 	return p
 }

@@ -45,10 +45,12 @@ func TestPlan(t *testing.T) {
 			for i, f := range tt.nodes {
 				s.Node(string(rune('a'+i)), f)
 			}
+
 			s.Settle(level.Planner{})
 			if got := plantest.Get[*cluster.Swarm](s, cluster.SingletonID).Level; got != tt.want {
 				t.Errorf("level %d, want %d", got, tt.want)
 			}
+
 			_, reasons, _ := s.Plan(level.Planner{})
 			if got := strings.Join(reasons, ";"); !strings.Contains(got, tt.reason) || tt.reason == "" && got != "" {
 				t.Errorf("reasons %q", got)

@@ -18,6 +18,7 @@ func clock(n *cluster.Node, o reconcile.Observed) string {
 	if !ok {
 		return ""
 	}
+
 	off := clocks.ClockOffset(n.ID)
 	switch {
 	case off == 0:
@@ -27,5 +28,6 @@ func clock(n *cluster.Node, o reconcile.Observed) string {
 	case off > 0:
 		return fmt.Sprintf("%s%s ahead of the managers': set them by NTP", clockMessage, off.Round(time.Second))
 	}
+
 	return fmt.Sprintf("%s%s behind the managers': set them by NTP", clockMessage, (-off).Round(time.Second))
 }

@@ -37,16 +37,26 @@ func TestAClockThatIsWrongIsSaid(t *testing.T) {
 	} {
 		c.offset = tt.offset
 		for range 2 {
-			plan := liveness.Planner{}.Plan(s.Store.Snapshot(), "a", reconcile.Env{Now: s.At, NewID: s.NewID, Observed: c})
+			plan := liveness.Planner{}.Plan(s.Store.Snapshot(), "a", reconcile.Env{
+				Now:      s.At,
+				NewID:    s.NewID,
+				Observed: c,
+			})
 			if _, errs, err := s.Store.Propose(t.Context(), plan.Groups); err != nil || len(errs) > 1 {
 				t.Fatal(errs, err)
 			}
 		}
+
 		n := plantest.Get[*cluster.Node](s, "a")
 		if n.Status.State != swarm.NodeStateReady || n.Status.Message != tt.want {
 			t.Errorf("at %s: %+v", tt.offset, n.Status)
 		}
-		if plan := (liveness.Planner{}).Plan(s.Store.Snapshot(), "a", reconcile.Env{Now: s.At, NewID: s.NewID, Observed: c}); len(plan.Groups) != 0 {
+
+		if plan := (liveness.Planner{}).Plan(s.Store.Snapshot(), "a", reconcile.Env{
+			Now:      s.At,
+			NewID:    s.NewID,
+			Observed: c,
+		}); len(plan.Groups) != 0 {
 			t.Errorf("at %s: planned again", tt.offset)
 		}
 	}

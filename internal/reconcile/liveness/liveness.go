@@ -41,6 +41,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		if n == nil || old != nil && old.Status == n.Status {
 			return nil
 		}
+
 		return []reconcile.Key{reconcile.Key(e.ID)}
 	case cluster.KindSwarm:
 		old, _ := e.Old.(*cluster.Swarm)
@@ -49,6 +50,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			return p.AllKeys(snap)
 		}
 	}
+
 	return nil
 }
 
@@ -79,6 +81,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if !ok {
 		return reconcile.Plan{}
 	}
+
 	// A node that was not heard had as much time since this manager began to listen, or since it joined.
 	since, heard := env.Observed.LastHeard(n.ID)
 	if !heard {
@@ -86,10 +89,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		if since.IsZero() { // it has not begun to listen: absence means nothing
 			return reconcile.Plan{Again: env.Now.Add(poll)}
 		}
+
 		if n.CreatedAt.After(since) {
 			since = n.CreatedAt
 		}
 	}
+
 	deadline := since.Add(Silence(Period(snap.Swarm())))
 	goodbyes, _ := env.Observed.(reconcile.Goodbyes)
 	switch {
@@ -108,6 +113,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	case n.Status.State == swarm.NodeStateReady:
 		return reconcile.Plan{Again: deadline}
 	}
+
 	return reconcile.Plan{Again: env.Now.Add(poll)}
 }
 

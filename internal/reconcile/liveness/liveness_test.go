@@ -48,15 +48,18 @@ func TestPlan(t *testing.T) {
 			if tt.leader >= 0 {
 				s.Leader = s.At.Add(-tt.leader)
 			}
+
 			if tt.heard >= 0 {
 				s.Heard["a"] = s.At.Add(-tt.heard)
 			}
+
 			s.Settle(liveness.Planner{})
 			_, _, again := s.Plan(liveness.Planner{})
 			n := plantest.Get[*cluster.Node](s, "a")
 			if n.Status.State != tt.want || n.Status.Message != tt.text {
 				t.Errorf("%+v", n.Status)
 			}
+
 			if got := again.Sub(s.At); got != tt.again {
 				t.Errorf("looks again in %v, want %v", got, tt.again)
 			}
@@ -88,9 +91,11 @@ func TestANodeThatSaidGoodbyeIsDownAtOnce(t *testing.T) {
 	if _, errs, err := s.Store.Propose(t.Context(), plan.Groups); err != nil || len(errs) != 1 || errs[0] != nil {
 		t.Fatal(errs, err)
 	}
+
 	if n := plantest.Get[*cluster.Node](s, "a"); n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
 		t.Errorf("%+v", n.Status)
 	}
+
 	if plan := (liveness.Planner{}).Plan(s.Store.Snapshot(), "a", env); len(plan.Groups) != 0 {
 		t.Error("planned again")
 	}

@@ -27,22 +27,27 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 		if id == "privileged" {
 			k.Access = &cluster.Access{Privileged: true}
 		}
+
 		s.Put(k)
 	}
+
 	s.Settle(placement.Planner{})
 	if k := plantest.Get[*cluster.Task](s, "plain"); k.NodeID != "n1" {
 		t.Errorf("a task that asks for nothing is %+v", k.Status)
 	}
+
 	const why = "no suitable node (devices and privileges are not allowed in this swarm, see swarm update --allow-privileged)"
 	if k := plantest.Get[*cluster.Task](s, "privileged"); k.NodeID != "" || k.Status.Err != why || k.Status.State != swarm.TaskStatePending {
 		t.Errorf("a privileged task is on %q, %+v", k.NodeID, k.Status)
 	}
+
 	keys := func(old, now *cluster.Swarm) int {
 		return len(placement.Planner{}.Keys(nil, store.Event{Kind: cluster.KindSwarm, Old: old, New: now}))
 	}
 	if keys(allow("false"), allow("true")) != 1 || keys(allow("true"), allow("true")) != 0 {
 		t.Error("a change of the setting does not plan, or anything else does")
 	}
+
 	plantest.Change(s, cluster.SingletonID, func(sw *cluster.Swarm) { sw.Spec.Labels[cluster.LabelAllowPrivileged] = "true" })
 	s.Settle(placement.Planner{})
 	if k := plantest.Get[*cluster.Task](s, "privileged"); k.NodeID != "n1" {

@@ -58,13 +58,20 @@ func newBoard(snap *store.Snapshot) *board {
 	for n := range store.List[*cluster.Node](snap) {
 		h := fnv.New64a()
 		h.Write([]byte(n.ID)) // a hash.Hash never fails
-		b.nodes = append(b.nodes, seat{Node: n, cpu: n.Description.Resources.NanoCPUs, memory: n.Description.Resources.MemoryBytes, hash: h.Sum64()})
+		b.nodes = append(b.nodes, seat{
+			Node:   n,
+			cpu:    n.Description.Resources.NanoCPUs,
+			memory: n.Description.Resources.MemoryBytes,
+			hash:   h.Sum64(),
+		})
 	}
+
 	for l := range snap.Loads() {
 		if s := b.seat(l.NodeID); s != nil {
 			s.cpu, s.memory, s.tasks = s.cpu-l.NanoCPUs, s.memory-l.MemoryBytes, l.Tasks
 		}
 	}
+
 	return b
 }
 
@@ -80,7 +87,10 @@ func (b *board) seat(node string) *seat {
 // details are the seat's.
 func (b *board) details(s *seat) *detail {
 	if s.detail == nil {
-		s.detail = &detail{generic: newPool(s.Description.Resources.GenericResources), ports: map[cluster.HostPort]bool{}}
+		s.detail = &detail{
+			generic: newPool(s.Description.Resources.GenericResources),
+			ports:   map[cluster.HostPort]bool{},
+		}
 		for t := range b.snap.TasksByNode(s.ID) {
 			if t.TakesRoom() {
 				s.detail.take(t)
@@ -88,6 +98,7 @@ func (b *board) details(s *seat) *detail {
 			}
 		}
 	}
+
 	return s.detail
 }
 
@@ -131,19 +142,28 @@ func explain(filter, nodes int) string {
 	if filter == filterAccess {
 		return notAllowed
 	}
+
 	if filter == filterReady {
 		if nodes == 1 {
 			return "1 node not available for new tasks"
 		}
+
 		return fmt.Sprintf("%d nodes not available for new tasks", nodes)
 	}
+
 	what := [...]string{
-		filterDisk: "disk nearly full", filterResources: "insufficient resources", filterPlugins: "missing plugin", filterEncryption: "encrypted networks not possible", filterConstraints: "scheduling constraints not satisfied",
-		filterPlatform: "unsupported platform", filterPorts: "host-mode port already in use",
+		filterDisk:        "disk nearly full",
+		filterResources:   "insufficient resources",
+		filterPlugins:     "missing plugin",
+		filterEncryption:  "encrypted networks not possible",
+		filterConstraints: "scheduling constraints not satisfied",
+		filterPlatform:    "unsupported platform",
+		filterPorts:       "host-mode port already in use",
 	}[filter]
 	if nodes == 1 {
 		return what + " on 1 node"
 	}
+
 	return fmt.Sprintf("%s on %d nodes", what, nodes)
 }
 
@@ -176,13 +196,19 @@ type option struct {
 }
 
 func (b *board) newJob(t *cluster.Task, now time.Time) *job {
-	j := &job{board: b, task: t, reserve: cluster.Reservations(&t.Spec), groups: map[string]int{}}
+	j := &job{
+		board:   b,
+		task:    t,
+		reserve: cluster.Reservations(&t.Spec),
+		groups:  map[string]int{},
+	}
 	j.ports = cluster.FixedHostPorts(t.HostPorts)
 	j.plugins = plugins(&t.Spec)
 	on := cluster.Targets(&t.Spec)
 	for _, a := range t.NetworksAttachments { // the routing mesh among them
 		on = append(on, a.Network.ID)
 	}
+
 	j.encrypted = slices.ContainsFunc(on, func(id string) bool {
 		n, ok := store.Get[*cluster.Network](b.snap, id)
 		return ok && n.Encrypted()
@@ -199,12 +225,14 @@ func (b *board) newJob(t *cluster.Task, now time.Time) *job {
 			valid = valid && err == nil
 			constraints = append(constraints, c)
 		}
+
 		for _, pref := range p.Preferences {
 			if pref.Spread != nil {
 				j.spread = append(j.spread, pref.Spread.SpreadDescriptor)
 			}
 		}
 	}
+
 	j.count = b.ofService(t.ServiceID, now)
 	// Equal nodes are in another order in each plan, so that the first node of the list is nothing special.
 	h := fnv.New64a()
@@ -219,6 +247,7 @@ func (b *board) newJob(t *cluster.Task, now time.Time) *job {
 			j.static[filterReady]++
 			continue
 		}
+
 		o := &options[i]
 		o.seat, o.blocked, o.tie = s, filters, (s.hash^seed)*seed
 		switch {
@@ -235,9 +264,11 @@ func (b *board) newJob(t *cluster.Task, now time.Time) *job {
 		case !cluster.RunsOn(platforms, s.Description.Platform):
 			o.blocked = filterPlatform
 		}
+
 		o.groups = j.groupsOf(s.Node)
 		j.seats = append(j.seats, o)
 	}
+
 	if len(j.spread) > 0 {
 		for id, n := range j.count.own {
 			if s := b.seat(id); s != nil {
@@ -247,6 +278,7 @@ func (b *board) newJob(t *cluster.Task, now time.Time) *job {
 			}
 		}
 	}
+
 	return j
 }
 
@@ -267,12 +299,14 @@ func (b *board) ofService(id string, now time.Time) *count {
 	if c := b.services[id]; c != nil {
 		return c
 	}
+
 	c := &count{own: map[string]int{}, leaving: map[string]int{}, failures: map[string]int{}}
 	b.services[id] = c
 	for t := range b.snap.TasksByService(id) {
 		if !placed(t) {
 			continue
 		}
+
 		switch {
 		case t.WantsToRun() && !t.Ended() && t.Moving:
 			c.leaving[t.NodeID]++
@@ -282,6 +316,7 @@ func (b *board) ofService(id string, now time.Time) *count {
 			c.failures[t.NodeID]++
 		}
 	}
+
 	return c
 }
 
@@ -292,14 +327,17 @@ func (j *job) place(t *cluster.Task) (*cluster.Node, []swarm.GenericResource) {
 	if best == nil {
 		return nil, nil
 	}
+
 	j.board.book(best.seat, t)
 	j.count.own[best.ID]++
 	for _, g := range best.groups {
 		j.groups[g]++
 	}
+
 	if len(j.generic) == 0 {
 		return best.Node, nil
 	}
+
 	return best.Node, j.board.details(best.seat).generic.claim(j.generic)
 }
 
@@ -309,11 +347,14 @@ func (j *job) best(t *cluster.Task) *option {
 		if j.choice == nil {
 			j.choice = newChoice(j, j.seats)
 		}
+
 		return j.choice.best()
 	}
+
 	if only := j.seatsOf(t); len(only) > 0 && j.check(only[0]) == filters {
 		return only[0]
 	}
+
 	return nil
 }
 
@@ -336,8 +377,10 @@ func (j *job) refusal(t *cluster.Task) string {
 		if o := j.seatsOf(t); len(o) > 0 {
 			return explain(j.check(o[0]), 1)
 		}
+
 		return explain(filterReady, 1)
 	}
+
 	if j.refused == "" {
 		failed := j.static
 		for _, o := range j.seats {
@@ -345,8 +388,10 @@ func (j *job) refusal(t *cluster.Task) string {
 				failed[f]++
 			}
 		}
+
 		j.refused = sentence(failed)
 	}
+
 	return j.refused
 }
 
@@ -368,6 +413,7 @@ func (j *job) check(o *option) int {
 	if j.maxReplicas > 0 && j.count.own[o.ID]+j.count.leaving[o.ID] >= j.maxReplicas {
 		return filterMaxReplicas
 	}
+
 	return filters
 }
 
@@ -381,13 +427,16 @@ func sentence(failed [filters]int) string {
 			order = append(order, f)
 		}
 	}
+
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(failed[b], failed[a]) })
 	var parts []string
 	for _, f := range order {
 		parts = append(parts, explain(f, failed[f]))
 	}
+
 	if len(parts) == 0 {
 		return "no suitable node"
 	}
+
 	return "no suitable node (" + strings.Join(parts, "; ") + ")"
 }

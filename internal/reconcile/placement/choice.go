@@ -43,6 +43,7 @@ func newChoice(j *job, seats []*option) *choice {
 			all = append(all, &leaves[i])
 		}
 	}
+
 	c.root = c.group(all, 0, func() int64 { return 0 })
 	return c
 }
@@ -70,6 +71,7 @@ func (c *choice) group(nodes spots, level int, rank func() int64) *spot {
 			return c.group(ns, level+1, func() int64 { return int64(c.job.groups[g]) })
 		})
 	}
+
 	heap.Init(&s.kids)
 	s.take()
 	return s
@@ -82,9 +84,11 @@ func divide[K comparable](nodes spots, group func(*option) K, make func(K, spots
 		k := group(n.node)
 		by[k] = append(by[k], n)
 	}
+
 	for k, ns := range by {
 		out = append(out, make(k, ns))
 	}
+
 	return out
 }
 
@@ -102,18 +106,21 @@ func (c *choice) look(s *spot) bool {
 		s.key[0], s.key[1] = int64(c.job.count.own[s.node.ID]), int64(s.node.tasks)
 		return c.job.check(s.node) == filters
 	}
+
 	for len(s.kids) > 0 {
 		top := s.kids[0]
 		if !c.look(top) {
 			heap.Pop(&s.kids)
 			continue
 		}
+
 		heap.Fix(&s.kids, 0)
 		if s.kids[0] == top {
 			s.take()
 			return true
 		}
 	}
+
 	return false
 }
 

@@ -35,9 +35,11 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 						n.Spec.Labels[l] = v
 					}
 				}
+
 				n.Description.Resources.NanoCPUs = rapid.Int64Range(1, 6).Draw(rt, "cpus")
 			})
 		}
+
 		wish := func(service string) *cluster.Task {
 			k := &cluster.Task{}
 			k.ID, k.ServiceID, k.DesiredState = s.NewID(), service, swarm.TaskStateRunning
@@ -52,6 +54,7 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 			k.Status.Timestamp = s.At
 			s.Put(k)
 		}
+
 		b := newBoard(s.Store.Snapshot())
 		var jobs []*job
 		for _, name := range append(names, "a") {
@@ -64,8 +67,10 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 						swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels." + l}})
 				}
 			}
+
 			jobs = append(jobs, b.newJob(k, s.At))
 		}
+
 		for range rapid.IntRange(1, 20).Draw(rt, "placements") {
 			j := rapid.SampledFrom(jobs).Draw(rt, "job")
 			var want *option
@@ -74,6 +79,7 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 					want = o
 				}
 			}
+
 			k := wish(j.task.ServiceID)
 			k.Spec = j.task.Spec
 			n, _ := j.place(k)

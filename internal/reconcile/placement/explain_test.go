@@ -24,20 +24,26 @@ func lines(e cluster.Explanation) []string {
 		for _, g := range n.Score.Spread {
 			line += fmt.Sprintf(", %s=%s has %d", g.Label, g.Value, g.Tasks)
 		}
+
 		if n.Score.Avoided {
 			line += fmt.Sprintf(", avoided for %d", n.Score.Failures)
 		}
+
 		if n.Rank == 0 {
 			line = n.ID + ": " + n.Filter + ": " + n.Refusal
 		}
+
 		out = append(out, line)
 	}
+
 	for _, w := range e.Waiting {
 		out = append(out, fmt.Sprintf("%d wait: %s", len(w.Tasks), w.Reason))
 	}
+
 	for _, f := range e.Failures {
 		out = append(out, fmt.Sprintf("%d %s on %s: %s (%d)", f.Count, f.State, f.Hostname, f.Err, f.ExitCode))
 	}
+
 	return out
 }
 
@@ -67,9 +73,13 @@ func TestExplain(t *testing.T) {
 			n.Description.Engine.Plugins = []swarm.PluginDescription{{Type: "Volume", Name: "nfs:latest"}}
 		})
 	}
+
 	svc := s.Service("web", 9, func(v *cluster.Service) {
 		tt := &v.Spec.TaskTemplate
-		tt.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, VolumeOptions: &mount.VolumeOptions{DriverConfig: &mount.Driver{Name: "nfs"}}}}
+		tt.ContainerSpec.Mounts = []mount.Mount{{
+			Type:          mount.TypeVolume,
+			VolumeOptions: &mount.VolumeOptions{DriverConfig: &mount.Driver{Name: "nfs"}},
+		}}
 		tt.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 2e9, MemoryBytes: 4 << 30}}
 		tt.Placement = &swarm.Placement{
 			Constraints: []string{"node.labels.zone!=x"}, MaxReplicas: 1,
@@ -89,6 +99,7 @@ func TestExplain(t *testing.T) {
 			t.Status.ContainerStatus = &swarm.ContainerStatus{ExitCode: 3}
 		})
 	}
+
 	task(s, "web", on("second", "rejected"), func(t *cluster.Task) {
 		t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.At.Add(-time.Hour), "No such image: x"
 	})
@@ -132,6 +143,7 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 				n.Spec.Availability = rapid.SampledFrom([]swarm.NodeAvailability{"active", "active", "drain"}).Draw(rt, "availability")
 			})
 		}
+
 		svc := s.Service("web", 1, func(v *cluster.Service) {
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{
 				MaxReplicas: rapid.Uint64Range(0, 2).Draw(rt, "max replicas"),
@@ -148,8 +160,10 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 				if err := plantest.Get[*cluster.Task](s, k.ID).Status.Err; got != "" || !strings.HasPrefix(err, "no suitable node (") {
 					rt.Fatalf("no node is ranked: on %q, %q", got, err)
 				}
+
 				break
 			}
+
 			// Nodes that are equal in all that counts are told apart by the task.
 			chosen := e.Nodes[0]
 			for _, n := range e.Nodes {
@@ -157,6 +171,7 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 					chosen = n
 				}
 			}
+
 			if got == "" || !cmp.Equal(ranked(chosen), ranked(first)) {
 				rt.Fatalf("on %q: %+v; first is %+v", got, chosen, first)
 			}

@@ -29,12 +29,15 @@ func (p *pool) put(r swarm.GenericResource) {
 		if p.counts == nil {
 			p.counts = map[string]int64{}
 		}
+
 		p.counts[d.Kind] += d.Value
 	}
+
 	if n := r.NamedResourceSpec; n != nil {
 		if p.names == nil {
 			p.names = map[string][]string{}
 		}
+
 		p.names[n.Kind] = append(p.names[n.Kind], n.Value)
 	}
 }
@@ -56,12 +59,14 @@ func wanted(ask []swarm.GenericResource) map[string]int64 {
 	if len(ask) == 0 {
 		return nil
 	}
+
 	w := map[string]int64{}
 	for _, r := range ask {
 		if d := r.DiscreteResourceSpec; d != nil && d.Value > 0 {
 			w[d.Kind] += d.Value
 		}
 	}
+
 	return w
 }
 
@@ -80,13 +85,21 @@ func (p *pool) claim(want map[string]int64) []swarm.GenericResource {
 	for _, kind := range slices.Sorted(maps.Keys(want)) {
 		n := want[kind]
 		if n <= p.counts[kind] {
-			given = append(given, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: kind, Value: n}})
+			given = append(given, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+				Kind:  kind,
+				Value: n,
+			}})
 			continue
 		}
+
 		for _, name := range p.names[kind][:n] {
-			given = append(given, swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{Kind: kind, Value: name}})
+			given = append(given, swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{
+				Kind:  kind,
+				Value: name,
+			}})
 		}
 	}
+
 	p.take(given)
 	return given
 }

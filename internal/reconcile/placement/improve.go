@@ -26,22 +26,26 @@ func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Ti
 	if len(tasks) == 0 || limit <= 0 {
 		return nil
 	}
+
 	j := newBoard(snap).newJob(tasks[0], now)
 	on := map[string][]*cluster.Task{}
 	for _, t := range tasks {
 		on[t.NodeID] = append(on[t.NodeID], t)
 	}
+
 	for _, ts := range on { // the youngest goes first
 		slices.SortFunc(ts, func(a, b *cluster.Task) int {
 			return cmp.Or(b.CreatedAt.Compare(a.CreatedAt), cmp.Compare(a.ID, b.ID))
 		})
 	}
+
 	var out []Move
 	for len(out) < limit {
 		from, to := j.improvement(on)
 		if to == nil {
 			break
 		}
+
 		t := on[from.ID][0]
 		on[from.ID] = on[from.ID][1:]
 		out = append(out, Move{Task: t, To: to.Node})
@@ -51,8 +55,10 @@ func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Ti
 		if len(j.generic) > 0 {
 			j.board.details(to.seat).generic.claim(j.generic)
 		}
+
 		j.recount(to, 1)
 	}
+
 	return out
 }
 
@@ -78,6 +84,7 @@ func (j *job) improvement(on map[string][]*cluster.Task) (from, to *option) {
 			return src, best
 		}
 	}
+
 	return nil, nil
 }
 
@@ -96,15 +103,18 @@ func (j *job) fullest(on map[string][]*cluster.Task) []*option {
 		if o.blocked != filters || len(on[o.ID]) == 0 {
 			continue
 		}
+
 		g := strings.Join(o.groups, "/")
 		if had := by[g]; had == nil || j.count.own[had.ID] < j.count.own[o.ID] {
 			by[g] = o
 		}
 	}
+
 	var out []*option
 	for _, o := range by {
 		out = append(out, o)
 	}
+
 	slices.SortFunc(out, func(a, b *option) int {
 		return cmp.Or(slices.Compare(j.standing(b), j.standing(a)), cmp.Compare(a.ID, b.ID))
 	})

@@ -48,6 +48,7 @@ func matters(e store.Event) bool {
 		case pending(t):
 			return old == nil || !pending(old)
 		}
+
 		return old != nil && placed(old) && (t.Ended() != old.Ended() || t.WantsToRun() != old.WantsToRun())
 	case cluster.KindSwarm:
 		return allows(e)
@@ -59,6 +60,7 @@ func matters(e store.Event) bool {
 		return old == nil || n == nil || old.Status != n.Status || old.DiskFull != n.DiskFull || old.Encryption != n.Encryption ||
 			!reflect.DeepEqual(old.Spec, n.Spec) || !reflect.DeepEqual(old.Description, n.Description)
 	}
+
 	return false
 }
 
@@ -83,13 +85,16 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		if !pending(t) {
 			continue
 		}
+
 		if tasks = append(tasks, t); t.Version.Index != 0 {
 			had = len(tasks)
 		}
 	}
+
 	if len(tasks) == 0 {
 		return reconcile.Plan{}
 	}
+
 	slices.SortFunc(tasks[:had], func(a, b *cluster.Task) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ServiceID, b.ServiceID),
 			cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.ID, b.ID))
@@ -105,6 +110,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			j = b.newJob(t, env.Now)
 			jobs[k] = j
 		}
+
 		return j
 	}
 	waits := waits{snap: snap}
@@ -113,19 +119,30 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			left = append(left, t)
 			continue
 		}
+
 		n, generic := job(t).place(t)
 		if n == nil {
 			left = append(left, t)
 			continue
 		}
+
 		c := cluster.Fork(t)
 		c.NodeID, c.GenericResources = n.ID, generic
-		c.Status = swarm.TaskStatus{State: swarm.TaskStateAssigned, Message: "scheduler assigned task to node", Timestamp: env.Now}
+		c.Status = swarm.TaskStatus{
+			State:     swarm.TaskStateAssigned,
+			Message:   "scheduler assigned task to node",
+			Timestamp: env.Now,
+		}
 		if t.Global {
 			c.Status.Message = "scheduler confirmed task can run on preassigned node"
 		}
-		plan.Groups = append(plan.Groups, store.Group{Why: "placed on node " + n.ID, Changes: []store.Change{store.PutBoth(c)}})
+
+		plan.Groups = append(plan.Groups, store.Group{
+			Why:     "placed on node " + n.ID,
+			Changes: []store.Change{store.PutBoth(c)},
+		})
 	}
+
 	// The explanations come last, when the nodes are as full as this plan leaves them: otherwise the next plan, finding
 	// them fuller, would say something else.
 	for _, t := range left {
@@ -133,6 +150,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		if problem == "" {
 			problem = job(t).refusal(t)
 		}
+
 		plan.Reasons = append(plan.Reasons, "task "+t.ID+": "+problem)
 		if t.Status.Err != problem {
 			c := cluster.Fork(t)
@@ -140,6 +158,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			plan.Groups = append(plan.Groups, store.Group{Why: problem, Changes: []store.Change{store.PutState(c)}})
 		}
 	}
+
 	return plan
 }
 

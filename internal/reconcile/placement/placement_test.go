@@ -26,6 +26,7 @@ func task(s *plantest.Swarm, service string, change ...func(*cluster.Task)) *clu
 	for _, f := range change {
 		f(t)
 	}
+
 	s.Put(t)
 	return t
 }
@@ -36,7 +37,10 @@ func constraint(e string) func(*cluster.Task) {
 
 func reserve(cpu, memory int64) func(*cluster.Task) {
 	return func(t *cluster.Task) {
-		t.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: cpu, MemoryBytes: memory}}
+		t.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{
+			NanoCPUs:    cpu,
+			MemoryBytes: memory,
+		}}
 	}
 }
 
@@ -52,7 +56,12 @@ func onPorts(ports ...swarm.PortConfig) func(*cluster.Task) {
 }
 
 func hostPort(protocol network.IPProtocol, port uint32) swarm.PortConfig {
-	return swarm.PortConfig{Protocol: protocol, TargetPort: 80, PublishedPort: port, PublishMode: swarm.PortConfigPublishModeHost}
+	return swarm.PortConfig{
+		Protocol:      protocol,
+		TargetPort:    80,
+		PublishedPort: port,
+		PublishMode:   swarm.PortConfigPublishModeHost,
+	}
 }
 
 func where(s *plantest.Swarm, t *cluster.Task) string {
@@ -114,13 +123,28 @@ func TestFilters(t *testing.T) {
 		{"no node matches", func(s *plantest.Swarm) { s.Node("a"); s.Node("b"); s.Node("c") }, constraint("node.labels.zone==x"), "",
 			"no suitable node (scheduling constraints not satisfied on 3 nodes)"},
 		{"platform", func(s *plantest.Swarm) {
-			s.Node("a", func(n *cluster.Node) { n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "aarch64"} })
-			s.Node("b", func(n *cluster.Node) { n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"} })
+			s.Node("a", func(n *cluster.Node) {
+				n.Description.Platform = swarm.Platform{
+					OS:           "linux",
+					Architecture: "aarch64",
+				}
+			})
+			s.Node("b", func(n *cluster.Node) {
+				n.Description.Platform = swarm.Platform{
+					OS:           "linux",
+					Architecture: "x86_64",
+				}
+			})
 		}, func(t *cluster.Task) {
 			t.Spec.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"}}
 		}, "b", ""},
 		{"no platform", func(s *plantest.Swarm) {
-			s.Node("a", func(n *cluster.Node) { n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "aarch64"} })
+			s.Node("a", func(n *cluster.Node) {
+				n.Description.Platform = swarm.Platform{
+					OS:           "linux",
+					Architecture: "aarch64",
+				}
+			})
 		}, func(t *cluster.Task) {
 			t.Spec.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"}}
 		}, "", "no suitable node (unsupported platform on 1 node)"},
@@ -188,6 +212,7 @@ func TestFilters(t *testing.T) {
 			for range 5 {
 				task(s, "web", on("a", "failed"), func(t *cluster.Task) { t.DesiredState = "shutdown"; t.Status.Timestamp = s.At })
 			}
+
 			task(s, "web", on("b", "running"))
 		}, func(*cluster.Task) {}, "b", ""},
 		{"failed long ago", func(s *plantest.Swarm) {
@@ -199,6 +224,7 @@ func TestFilters(t *testing.T) {
 					t.Status.Timestamp = s.At.Add(-6 * time.Minute)
 				})
 			}
+
 			task(s, "web", on("b", "running"))
 		}, func(*cluster.Task) {}, "a", ""},
 	}
@@ -212,6 +238,7 @@ func TestFilters(t *testing.T) {
 			if got.NodeID != tt.node || got.Status.Err != tt.err {
 				t.Errorf("on node %q, %q; want %q, %q", got.NodeID, got.Status.Err, tt.node, tt.err)
 			}
+
 			if tt.node != "" && (got.Status.State != swarm.TaskStateAssigned || got.Status.Message != "scheduler assigned task to node") {
 				t.Errorf("%+v", got.Status)
 			}
@@ -248,6 +275,7 @@ func TestGlobalTasks(t *testing.T) {
 			if got.NodeID != "a" || got.Status.Err != tt.err {
 				t.Errorf("on node %q, %q; want %q", got.NodeID, got.Status.Err, tt.err)
 			}
+
 			if tt.err == "" && (got.Status.State != swarm.TaskStateAssigned || got.Status.Message != "scheduler confirmed task can run on preassigned node") {
 				t.Errorf("%+v", got.Status)
 			}
@@ -291,6 +319,7 @@ func TestGenericResources(t *testing.T) {
 				out += fmt.Sprint(" ", r.DiscreteResourceSpec.Value)
 			}
 		}
+
 		return out
 	}
 	nowhere := "no suitable node (insufficient resources on 3 nodes)"
@@ -302,6 +331,7 @@ func TestGenericResources(t *testing.T) {
 			t.Errorf("task %d: %q, want %q", i, got, c.want)
 		}
 	}
+
 	// What a task leaves, the next one gets.
 	plantest.Change(s, gpu.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateComplete })
 	s.Settle(p)
@@ -315,6 +345,7 @@ func TestSpreadOverLabels(t *testing.T) {
 	for i, z := range []string{"a", "a", "a", "b"} {
 		s.Node(fmt.Sprint("n", i), func(n *cluster.Node) { n.Spec.Labels = map[string]string{"zone": z} })
 	}
+
 	inB := 0
 	var ts []*cluster.Task
 	for range 8 {
@@ -322,12 +353,14 @@ func TestSpreadOverLabels(t *testing.T) {
 			t.Spec.Placement.Preferences = []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}}}
 		}))
 	}
+
 	s.Settle(placement.Planner{})
 	for _, k := range ts {
 		if where(s, k) == "n3" {
 			inB++
 		}
 	}
+
 	if inB != 4 {
 		t.Errorf("%d of 8 tasks in zone b, not 4", inB)
 	}
@@ -342,6 +375,7 @@ func TestNestedSpread(t *testing.T) {
 			k.Description.Engine.Labels = map[string]string{"rack": n.rack}
 		})
 	}
+
 	per := map[string]int{}
 	var ts []*cluster.Task
 	for range 12 {
@@ -351,10 +385,12 @@ func TestNestedSpread(t *testing.T) {
 			}
 		}))
 	}
+
 	s.Settle(placement.Planner{})
 	for _, k := range ts {
 		per[where(s, k)]++
 	}
+
 	// Four a zone, of which a node without the label is one; in zone a two a rack; in rack 1 of zone a one a node.
 	if want := map[string]int{"n1": 1, "n2": 1, "n3": 2, "n4": 4, "n5": 4}; !maps.Equal(per, want) {
 		t.Errorf("%v, want %v", per, want)
@@ -374,6 +410,7 @@ func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	if events, _ := w.Take(); len(events) != 1 || len(p.Keys(s.Store.Snapshot(), events[0])) == 0 {
 		t.Error("room on a disk does not ask for a plan")
 	}
+
 	s.Settle(p)
 	if where(s, k) != "a" {
 		t.Error("not placed when there was room")
@@ -390,6 +427,7 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	if where(s, k) != "" {
 		t.Fatal("placed without room")
 	}
+
 	w, _ := s.Store.Watch()
 	defer w.Close()
 	plantest.Change(s, full.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
@@ -397,6 +435,7 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	if len(events) != 1 || len(p.Keys(s.Store.Snapshot(), events[0])) == 0 {
 		t.Error("the end of a task does not ask for a plan")
 	}
+
 	s.Settle(p)
 	if where(s, k) != "a" || plantest.Get[*cluster.Task](s, k.ID).Status.Err != "" {
 		t.Error("not placed when there was room")
@@ -413,14 +452,17 @@ func TestHostPortsInOnePlan(t *testing.T) {
 	for i := range 3 {
 		ts = append(ts, task(s, fmt.Sprint("web", i), onPorts(hostPort("tcp", 8080))))
 	}
+
 	s.Settle(p)
 	per := map[string][]string{}
 	for _, k := range ts {
 		per[where(s, k)] = append(per[where(s, k)], k.ID)
 	}
+
 	if len(per["a"]) != 1 || len(per["b"]) != 1 || len(per[""]) != 1 {
 		t.Fatal(per)
 	}
+
 	plantest.Change(s, per["b"][0], func(t *cluster.Task) { t.Status.State = swarm.TaskStateComplete })
 	s.Settle(p)
 	if got := plantest.Get[*cluster.Task](s, per[""][0]); got.NodeID != "b" {
@@ -438,12 +480,14 @@ func TestRoomIsKept(t *testing.T) {
 				n.Description.Resources.NanoCPUs = rapid.Int64Range(0, 8).Draw(rt, "cpus") * 1e9
 			})
 		}
+
 		limit := rapid.Uint64Range(0, 3).Draw(rt, "max replicas")
 		cpu := rapid.Int64Range(0, 4).Draw(rt, "reservation") * 1e9
 		var ts []*cluster.Task
 		for range rapid.IntRange(1, 30).Draw(rt, "tasks") {
 			ts = append(ts, task(s, "web", reserve(cpu, 0), func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = limit }))
 		}
+
 		s.Settle(placement.Planner{})
 		per := map[string]int64{}
 		left := 0
@@ -454,21 +498,25 @@ func TestRoomIsKept(t *testing.T) {
 				left++
 			}
 		}
+
 		for i := range nodes {
 			n := plantest.Get[*cluster.Node](s, fmt.Sprint("n", i))
 			have := per[n.ID]
 			if have*cpu > n.Description.Resources.NanoCPUs || limit > 0 && uint64(have) > limit {
 				rt.Fatalf("node %s has %d tasks", n.ID, have)
 			}
+
 			if left > 0 && (have+1)*cpu <= n.Description.Resources.NanoCPUs && (limit == 0 || uint64(have) < limit) {
 				rt.Fatalf("%d tasks left and room on node %s", left, n.ID)
 			}
 		}
+
 		if cpu == 0 && limit == 0 {
 			var counts []int64
 			for i := range nodes {
 				counts = append(counts, per[fmt.Sprint("n", i)])
 			}
+
 			if slices.Max(counts)-slices.Min(counts) > 1 {
 				rt.Fatalf("uneven: %v", counts)
 			}
@@ -484,12 +532,15 @@ func BenchmarkPlan(b *testing.B) {
 			for i := range nodes {
 				s.Node(fmt.Sprint("n", i))
 			}
+
 			for i := range 1000 {
 				task(s, "old", on(fmt.Sprint("n", i%nodes), "running"))
 			}
+
 			for range 1000 {
 				task(s, "web", reserve(1e6, 1<<20), constraint("node.role==worker"))
 			}
+
 			var p placement.Planner
 			snap := s.Store.Snapshot()
 			b.ResetTimer()

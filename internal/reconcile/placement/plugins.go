@@ -17,7 +17,19 @@ const (
 
 // builtIn are the drivers that every node has, whatever it says.
 var builtIn = []swarm.PluginDescription{
-	{Type: pluginVolume, Name: "local"}, {Type: pluginLog, Name: "json-file"}, {Type: pluginLog, Name: "local"}, {Type: pluginLog, Name: "none"},
+	{
+		Type: pluginVolume,
+		Name: "local",
+	}, {
+		Type: pluginLog,
+		Name: "json-file",
+	}, {
+		Type: pluginLog,
+		Name: "local",
+	}, {
+		Type: pluginLog,
+		Name: "none",
+	},
 }
 
 // plugins are the drivers of volumes and logs that a task needs beyond those that every node has. Those of networks are
@@ -25,7 +37,10 @@ var builtIn = []swarm.PluginDescription{
 func plugins(spec *swarm.TaskSpec) []swarm.PluginDescription {
 	var out []swarm.PluginDescription
 	need := func(kind, name string) {
-		if p := (swarm.PluginDescription{Type: kind, Name: name}); name != "" && !slices.Contains(builtIn, p) && !slices.Contains(out, p) {
+		if p := (swarm.PluginDescription{
+			Type: kind,
+			Name: name,
+		}); name != "" && !slices.Contains(builtIn, p) && !slices.Contains(out, p) {
 			out = append(out, p)
 		}
 	}
@@ -36,9 +51,11 @@ func plugins(spec *swarm.TaskSpec) []swarm.PluginDescription {
 			}
 		}
 	}
+
 	if l := spec.LogDriver; l != nil {
 		need(pluginLog, l.Name)
 	}
+
 	return out
 }
 
@@ -52,5 +69,6 @@ func missingPlugins(need []swarm.PluginDescription, n *cluster.Node) []swarm.Plu
 			out = append(out, p)
 		}
 	}
+
 	return out
 }

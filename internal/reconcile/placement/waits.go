@@ -19,6 +19,7 @@ func (w *waits) forWhat(t *cluster.Task) string {
 	if ok {
 		return why
 	}
+
 	if s, there := store.Get[*cluster.Service](w.snap, t.ServiceID); there {
 		var parts []string
 		for _, d := range s.Unmet() {
@@ -27,16 +28,20 @@ func (w *waits) forWhat(t *cluster.Task) string {
 				parts = append(parts, d.Service+" (there is no such service)")
 				continue
 			}
+
 			d.Service = on.Spec.Name
 			parts = append(parts, d.String())
 		}
+
 		if len(parts) > 0 {
 			why = "waits for " + strings.Join(parts, ", ")
 		}
 	}
+
 	if w.why == nil {
 		w.why = map[string]string{}
 	}
+
 	w.why[t.ServiceID] = why
 	return why
 }

@@ -31,7 +31,14 @@ type Swarm struct {
 
 // New is an empty swarm.
 func New(t testing.TB) *Swarm {
-	s := &Swarm{TB: t, Store: store.New(), At: time.Now(), Heard: map[string]time.Time{}, Holds: map[string]uint64{}, Uses: map[string]cluster.Usage{}}
+	s := &Swarm{
+		TB:    t,
+		Store: store.New(),
+		At:    time.Now(),
+		Heard: map[string]time.Time{},
+		Holds: map[string]uint64{},
+		Uses:  map[string]cluster.Usage{},
+	}
 	s.Leader = s.At.Add(-time.Hour)
 	store.NewLocal(s.Store)
 	return s
@@ -62,6 +69,7 @@ func (s *Swarm) Put(os ...cluster.Object) {
 				tx.Write(store.PutBoth(o.Clone()))
 			}
 		}
+
 		return nil
 	}); err != nil {
 		s.Fatal(err)
@@ -80,6 +88,7 @@ func (s *Swarm) Node(id string, change ...func(*cluster.Node)) *cluster.Node {
 	for _, f := range change {
 		f(n)
 	}
+
 	s.Put(n)
 	return n
 }
@@ -94,6 +103,7 @@ func (s *Swarm) Service(id string, replicas uint64, change ...func(*cluster.Serv
 	for _, f := range change {
 		f(v)
 	}
+
 	s.Put(v)
 	return v
 }
@@ -136,20 +146,25 @@ func (s *Swarm) Plan(p reconcile.Planner) (why, reasons []string, again time.Tim
 		if !plan.Again.IsZero() && (again.IsZero() || plan.Again.Before(again)) {
 			again = plan.Again
 		}
+
 		if len(plan.Groups) == 0 {
 			continue
 		}
+
 		_, errs, err := s.Store.Propose(context.Background(), plan.Groups)
 		if err != nil {
 			s.Fatal(err)
 		}
+
 		for i, e := range errs {
 			if e != nil {
 				s.Errorf("%s %s: %s conflicts: %v", p.Name(), k, plan.Groups[i].Why, e)
 			}
+
 			why = append(why, plan.Groups[i].Why)
 		}
 	}
+
 	return why, reasons, again
 }
 
@@ -162,10 +177,12 @@ func (s *Swarm) Settle(ps ...reconcile.Planner) {
 			why, _, _ := s.Plan(p)
 			left += len(why)
 		}
+
 		if left == 0 {
 			return
 		}
 	}
+
 	s.Error("the planners find something to change every time")
 }
 

@@ -50,11 +50,13 @@ func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		case t.WantsToRun() || old != nil && old.DesiredState == t.DesiredState && old.Ended() == t.Ended() && old.NodeID == t.NodeID:
 			return nil
 		}
+
 		return []reconcile.Key{keyOf(t)}
 	case cluster.KindClaim:
 		if strings.HasPrefix(e.ID, removedPrefix) && e.Old == nil {
 			return []reconcile.Key{reconcile.Key(e.ID)}
 		}
+
 		if rest, ok := strings.CutPrefix(e.ID, slotPrefix("")); ok && e.Old != nil && e.New != nil {
 			id, _, _ := strings.Cut(rest, "/")
 			return []reconcile.Key{reconcile.Key(id)}
@@ -63,6 +65,7 @@ func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		if e.New != nil {
 			return nil
 		}
+
 		var keys []reconcile.Key
 		seen := map[reconcile.Key]bool{}
 		for t := range snap.TasksByNode(e.ID) {
@@ -71,6 +74,7 @@ func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
 				keys = append(keys, k)
 			}
 		}
+
 		return keys
 	case cluster.KindService:
 		old, _ := e.Old.(*cluster.Service)
@@ -85,6 +89,7 @@ func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			return p.AllKeys(snap)
 		}
 	}
+
 	return nil
 }
 
@@ -101,13 +106,16 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	for t := range store.List[*cluster.Task](snap) {
 		add(string(keyOf(t)))
 	}
+
 	for c := range store.Prefix[*cluster.Claim](snap, slotPrefix("")) {
 		id, _, _ := strings.Cut(strings.TrimPrefix(c.ID, slotPrefix("")), "/")
 		add(id)
 	}
+
 	for c := range store.Prefix[*cluster.Claim](snap, removedPrefix) {
 		add(c.ID)
 	}
+
 	return append(keys, olderVersions(snap)...)
 }
 
@@ -135,7 +143,11 @@ func removed(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan 
 	if over := s.CertsOver(c.CreatedAt); env.Now.Before(over) {
 		return reconcile.Plan{Again: over}
 	}
-	return reconcile.Plan{Groups: []store.Group{{Why: "the removed node's certificates are over", Changes: []store.Change{store.Delete(c)}}}}
+
+	return reconcile.Plan{Groups: []store.Group{{
+		Why:     "the removed node's certificates are over",
+		Changes: []store.Change{store.Delete(c)},
+	}}}
 }
 
 // slotPrefix is what the IDs of a service's slot claims begin with; of all of them, for "".
@@ -172,27 +184,38 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if file, ok := versionOf(key); ok {
 		return prune(snap, file, env)
 	}
-	r := &reaper{snap: snap, env: env, keep: history(snap.Swarm()), gone: map[string]bool{}}
+
+	r := &reaper{
+		snap: snap,
+		env:  env,
+		keep: history(snap.Swarm()),
+		gone: map[string]bool{},
+	}
 	if node, ok := strings.CutPrefix(id, nodePrefix); ok {
 		r.attachments(node)
 		return r.out
 	}
+
 	if svc, ok := store.Get[*cluster.Service](snap, id); ok && updating(svc) && r.keep == 0 {
 		r.keep = 1 // the service planner counts the slots whose tasks failed
 	}
+
 	slots := map[string][]*cluster.Task{} // by the ID of the slot's claim
 	for t := range snap.TasksByService(id) {
 		slots[t.SlotClaim()] = append(slots[t.SlotClaim()], t)
 	}
+
 	for _, s := range slices.Sorted(maps.Keys(slots)) {
 		c, _ := store.Get[*cluster.Claim](snap, s)
 		r.slot(slots[s], c)
 	}
+
 	for c := range store.Prefix[*cluster.Claim](snap, slotPrefix(id)) {
 		if slots[c.ID] == nil {
 			r.group("the slot has no task", store.Delete(c))
 		}
 	}
+
 	return r.out
 }
 
@@ -216,6 +239,7 @@ func (r *reaper) slot(tasks []*cluster.Task, claim *cluster.Claim) {
 		if t.WantsToRun() {
 			continue
 		}
+
 		// Nobody reports on a task that no node has or whose node is gone.
 		orphan := !t.Ended() && (unplaced(t) || r.nodeGone(t.NodeID))
 		switch {
@@ -230,21 +254,26 @@ func (r *reaper) slot(tasks []*cluster.Task, claim *cluster.Claim) {
 			old = append(old, t)
 		}
 	}
+
 	dead = append(dead, r.excess(old)...)
 	if len(dead) == 0 {
 		return
 	}
+
 	if len(dead) < len(tasks) || claim == nil {
 		for _, t := range dead {
 			r.group("the task has served its time", store.Delete(t))
 		}
+
 		return
 	}
+
 	// The last tasks of the slot take the claim with them, so that none is left behind.
 	changes := []store.Change{store.Delete(claim)}
 	for _, t := range dead {
 		changes = append(changes, store.Delete(t))
 	}
+
 	r.group("the slot has served its time", changes...)
 }
 
@@ -276,15 +305,18 @@ func (r *reaper) excess(old []*cluster.Task) []*cluster.Task {
 	if keep < 0 {
 		return nil
 	}
+
 	for _, t := range old {
 		// The service planner counts the tasks of a slot for this policy.
 		if rp := t.Spec.RestartPolicy; rp != nil && rp.MaxAttempts != nil && *rp.MaxAttempts > 0 && *rp.MaxAttempts < 1<<31 {
 			keep = max(keep, int64(*rp.MaxAttempts)+1)
 		}
 	}
+
 	if int64(len(old)) <= keep {
 		return nil
 	}
+
 	slices.SortFunc(old, func(a, b *cluster.Task) int {
 		return cmp.Or(b.CreatedAt.Compare(a.CreatedAt), cmp.Compare(b.Version.Index, a.Version.Index), cmp.Compare(a.ID, b.ID))
 	})
@@ -317,5 +349,6 @@ func (r *reaper) end(t *cluster.Task) {
 		c.Status.State, c.Status.Message = swarm.TaskStateOrphaned, "Task belonged to a node that has been deleted"
 		why = "the task's node is gone"
 	}
+
 	r.group(why, store.PutBoth(c))
 }

@@ -23,6 +23,7 @@ func TestPlan(t *testing.T) {
 		for _, f := range change {
 			f(k)
 		}
+
 		s.Put(k)
 		return k
 	}
@@ -42,6 +43,7 @@ func TestPlan(t *testing.T) {
 		for range n {
 			task(s, 1, "failed", "shutdown", "n1")
 		}
+
 		claim(s, 1, task(s, 1, "running", "running", "n1").ID)
 	}
 	tests := []struct {
@@ -86,6 +88,7 @@ func TestPlan(t *testing.T) {
 			for range 6 {
 				task(s, 1, "failed", "shutdown", "n1", func(k *T) { k.Spec.RestartPolicy = &swarm.RestartPolicy{MaxAttempts: &n} })
 			}
+
 			claim(s, 1, task(s, 1, "running", "running", "n1").ID)
 		}, append(slices.Repeat([]string{"1 failed/shutdown"}, 4), "1 running/running"), 1},
 		{"a global task that was shut down before its node had it", func(s *plantest.Swarm) {
@@ -97,6 +100,7 @@ func TestPlan(t *testing.T) {
 				for range 3 {
 					task(s, 0, "failed", "shutdown", n, global)
 				}
+
 				claimNode(s, n, task(s, 0, "running", "running", n, global).ID)
 			}
 		}, []string{"0 failed/shutdown", "0 failed/shutdown", "0 running/running", "0 running/running"}, 2},
@@ -120,14 +124,17 @@ func TestPlan(t *testing.T) {
 			for _, k := range s.Tasks("web") {
 				got = append(got, fmt.Sprintf("%d %s/%s", k.Slot, k.Status.State, k.DesiredState))
 			}
+
 			slices.Sort(got)
 			if d := cmp.Diff(tt.want, got); d != "" {
 				t.Error(d)
 			}
+
 			claims := 0
 			for range store.List[*cluster.Claim](s.Store.Snapshot()) {
 				claims++
 			}
+
 			if claims != tt.claims {
 				t.Errorf("%d claims, want %d", claims, tt.claims)
 			}
@@ -144,11 +151,13 @@ func TestTheNewestAreKept(t *testing.T) {
 		k.Status.State, k.DesiredState = "failed", "shutdown"
 		s.Put(k)
 	}
+
 	s.Settle(reap.Planner{})
 	var got []string
 	for _, k := range s.Tasks("web") {
 		got = append(got, k.ID)
 	}
+
 	if d := cmp.Diff([]string{"t4", "t5", "t6", "t7", "t8"}, got); d != "" {
 		t.Error(d)
 	}
@@ -165,19 +174,23 @@ func TestAttachmentsGoWithTheirNode(t *testing.T) {
 		k.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: "c"}
 		s.Put(k)
 	}
+
 	left := func() (ids []string) {
 		for k := range store.List[*cluster.Task](s.Store.Snapshot()) {
 			ids = append(ids, k.ID)
 		}
+
 		return ids
 	}
 	s.Settle(reap.Planner{})
 	if got := left(); len(got) != 2 {
 		t.Errorf("left are %v", got)
 	}
+
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(plantest.Get[*cluster.Node](s, "goes"))); return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Settle(reap.Planner{})
 	if got := left(); !slices.Equal(got, []string{"on-stays"}) {
 		t.Errorf("left are %v", got)

@@ -32,6 +32,7 @@ func TestAMarkStaysAsLongAsACertificateOfTheRemovedNodeMayBeValid(t *testing.T) 
 			if c.before != 0 {
 				w.NoteCertLife(c.expiry)
 			}
+
 			w.Spec.CAConfig.NodeCertExpiry = c.expiry
 			s.Put(w)
 			s.Put(&cluster.Claim{ID: cluster.ClaimRemoved("n1"), Owner: "n1"})

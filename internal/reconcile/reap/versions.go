@@ -35,10 +35,12 @@ func freed(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		for id := range old.Kept() {
 			add(id)
 		}
+
 		add(e.ID)
 	case *cluster.Secret:
 		add(e.ID)
 	}
+
 	return keys
 }
 
@@ -59,11 +61,13 @@ func usedBy(s *cluster.Service) map[string]bool {
 	for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
 		ids[id] = true
 	}
+
 	if s.PreviousSpec != nil {
 		for id := range cluster.FileIDs(&s.PreviousSpec.TaskTemplate) {
 			ids[id] = true
 		}
 	}
+
 	return ids
 }
 
@@ -78,12 +82,18 @@ func prune(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	if !ok {
 		return reconcile.Plan{}
 	}
+
 	if unused := versioned(o).UnusedAt; used(snap, id) == unused.IsZero() {
 		if unused.IsZero() || env.Now.Before(unused.Add(unusedTime)) {
 			return reconcile.Plan{Again: again(unused)}
 		}
-		return reconcile.Plan{Groups: []store.Group{{Why: "nothing uses the older version " + name, Changes: deletion(snap, o, name)}}}
+
+		return reconcile.Plan{Groups: []store.Group{{
+			Why:     "nothing uses the older version " + name,
+			Changes: deletion(snap, o, name),
+		}}}
 	}
+
 	o = o.Clone()
 	v, why := versioned(o), "the older version "+name+" is used again"
 	if v.UnusedAt.IsZero() {
@@ -91,7 +101,14 @@ func prune(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	} else {
 		v.UnusedAt = time.Time{}
 	}
-	return reconcile.Plan{Groups: []store.Group{{Why: why, Changes: []store.Change{store.PutSpec(o)}}}, Again: again(v.UnusedAt)}
+
+	return reconcile.Plan{
+		Groups: []store.Group{{
+			Why:     why,
+			Changes: []store.Change{store.PutSpec(o)},
+		}},
+		Again: again(v.UnusedAt),
+	}
 }
 
 // again is when to look again at what has not been used since then; the zero time is not.
@@ -128,6 +145,7 @@ func used(snap *store.Snapshot, id string) bool {
 			return true
 		}
 	}
+
 	for c := range store.List[*cluster.Config](snap) {
 		for kept := range c.Kept() {
 			if kept == id {
@@ -135,16 +153,19 @@ func used(snap *store.Snapshot, id string) bool {
 			}
 		}
 	}
+
 	for t := range store.List[*cluster.Task](snap) {
 		if t.Ended() {
 			continue
 		}
+
 		for file := range cluster.FileIDs(&t.Spec) {
 			if file == id {
 				return true
 			}
 		}
 	}
+
 	return false
 }
 
@@ -156,11 +177,13 @@ func olderVersions(snap *store.Snapshot) []reconcile.Key {
 			keys = append(keys, reconcile.Key(versionPrefix+s.ID))
 		}
 	}
+
 	for c := range store.List[*cluster.Config](snap) {
 		if c.VersionOf != "" {
 			keys = append(keys, reconcile.Key(versionPrefix+c.ID))
 		}
 	}
+
 	return keys
 }
 

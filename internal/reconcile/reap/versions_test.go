@@ -19,12 +19,21 @@ func TestOlderVersions(t *testing.T) {
 	secret := func(id, name, of string) {
 		x := &cluster.Secret{}
 		x.ID, x.Spec.Name, x.VersionOf = id, name, of
-		s.Put(x, &cluster.SecretData{ID: id, Data: []byte(id)}, &cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, name), Owner: id})
+		s.Put(x, &cluster.SecretData{
+			ID:   id,
+			Data: []byte(id),
+		}, &cluster.Claim{
+			ID:    cluster.ClaimName(cluster.KindSecret, name),
+			Owner: id,
+		})
 	}
 	secret("old", "pass.v1", "pass")
 	secret("new", "pass", "")
 	with := func(id string) swarm.TaskSpec {
-		return swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Secrets: []*swarm.SecretReference{{SecretID: id, SecretName: "pass"}}}}
+		return swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Secrets: []*swarm.SecretReference{{
+			SecretID:   id,
+			SecretName: "pass",
+		}}}}
 	}
 	s.Service("web", 1, func(v *cluster.Service) {
 		v.Spec.TaskTemplate, v.PreviousSpec = with("new"), &swarm.ServiceSpec{TaskTemplate: with("old")}
@@ -46,28 +55,47 @@ func TestOlderVersions(t *testing.T) {
 				}
 			}
 		}
+
 		_, ok := store.Get[*cluster.Secret](s.Store.Snapshot(), "old")
 		return ok
 	}
 	s.Settle(reap.Planner{})
 	web := plantest.Get[*cluster.Service](s, "web")
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = nil })
-	if !left(store.Event{Kind: cluster.KindService, ID: "web", Old: web, New: plantest.Get[*cluster.Service](s, "web")}) {
+	if !left(store.Event{
+		Kind: cluster.KindService,
+		ID:   "web",
+		Old:  web,
+		New:  plantest.Get[*cluster.Service](s, "web"),
+	}) {
 		t.Fatal("it is gone while a task has it")
 	}
+
 	was := plantest.Get[*cluster.Task](s, "t")
 	plantest.Change(s, "t", func(k *cluster.Task) { k.Status.State = "shutdown" })
-	if !left(store.Event{Kind: cluster.KindTask, ID: "t", Old: was, New: plantest.Get[*cluster.Task](s, "t")}) {
+	if !left(store.Event{
+		Kind: cluster.KindTask,
+		ID:   "t",
+		Old:  was,
+		New:  plantest.Get[*cluster.Task](s, "t"),
+	}) {
 		t.Fatal("it is gone while a config keeps it")
 	}
+
 	rev := plantest.Get[*cluster.Config](s, "rev")
 	plantest.Change(s, "rev", func(c *cluster.Config) { c.Spec.Labels = nil })
 	rev2 := plantest.Get[*cluster.Config](s, "rev")
 	for range 2 {
-		if !left(store.Event{Kind: cluster.KindConfig, ID: "rev", Old: rev, New: rev2}) {
+		if !left(store.Event{
+			Kind: cluster.KindConfig,
+			ID:   "rev",
+			Old:  rev,
+			New:  rev2,
+		}) {
 			t.Fatal("it is gone at once")
 		}
 	}
+
 	// Used once more, it is kept.
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = &swarm.ServiceSpec{TaskTemplate: with("old")} })
 	s.At = s.At.Add(2 * time.Minute)
@@ -75,18 +103,27 @@ func TestOlderVersions(t *testing.T) {
 	if !plantest.Get[*cluster.Secret](s, "old").UnusedAt.IsZero() {
 		t.Error("it counts as unused")
 	}
+
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = nil })
 	s.Settle(reap.Planner{})
 	s.At = s.At.Add(2 * time.Minute)
-	if left(store.Event{Kind: cluster.KindConfig, ID: "rev", Old: rev, New: plantest.Get[*cluster.Config](s, "rev")}) {
+	if left(store.Event{
+		Kind: cluster.KindConfig,
+		ID:   "rev",
+		Old:  rev,
+		New:  plantest.Get[*cluster.Config](s, "rev"),
+	}) {
 		t.Fatal("it is there although nothing uses it")
 	}
+
 	if _, ok := store.Get[*cluster.SecretData](s.Store.Snapshot(), "old"); ok {
 		t.Error("its bytes are there")
 	}
+
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), cluster.ClaimName(cluster.KindSecret, "pass.v1")); ok {
 		t.Error("its name is taken")
 	}
+
 	s.Settle(reap.Planner{})
 	plantest.Get[*cluster.Secret](s, "new")
 }

@@ -45,9 +45,11 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		if old != nil && t != nil && old.Version == t.Version && old.Ended() == t.Ended() && old.RunningAt == t.RunningAt {
 			return nil // a step of its life that changes nothing here
 		}
+
 		if t == nil {
 			t = old
 		}
+
 		if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && s.Rebalances() {
 			return []reconcile.Key{reconcile.Key(s.ID)}
 		}
@@ -58,6 +60,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			return p.AllKeys(snap)
 		}
 	}
+
 	return nil
 }
 
@@ -78,19 +81,23 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if !ok || !svc.Rebalances() {
 		return reconcile.Plan{}
 	}
+
 	var plan reconcile.Plan
 	running, busy, why := look(snap, svc)
 	if why != "" {
 		plan.Reasons = []string{"service " + svc.ID + " is not rebalanced: " + why}
 		return plan
 	}
+
 	limit := len(running)
 	if p := parallelism(svc); p > 0 {
 		limit = int(min(p, 1<<31)) - busy
 	}
+
 	if limit <= 0 && busy > 0 {
 		return plan
 	}
+
 	moves := placement.Improve(snap, running, limit, env.Now)
 	for _, m := range moves {
 		t := cluster.Fork(m.Task)
@@ -100,14 +107,20 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 			Changes: []store.Change{store.PutSpec(t)},
 		})
 	}
+
 	if len(moves) == 0 && svc.Spec.Labels[cluster.LabelRebalance] == cluster.RebalanceAuto && uneven(snap, svc, running) {
 		plan.Again = env.Now.Add(retry)
 	}
+
 	if len(moves) == 0 && busy == 0 && svc.Rebalancing {
 		s := cluster.Fork(svc)
 		s.Rebalancing = false
-		plan.Groups = append(plan.Groups, store.Group{Why: "the service is balanced", Changes: []store.Change{store.PutState(s)}})
+		plan.Groups = append(plan.Groups, store.Group{
+			Why:     "the service is balanced",
+			Changes: []store.Change{store.PutState(s)},
+		})
 	}
+
 	return plan
 }
 
@@ -117,12 +130,14 @@ func uneven(snap *store.Snapshot, svc *cluster.Service, running []*cluster.Task)
 	for _, t := range running {
 		own[t.NodeID]++
 	}
+
 	least, most := len(running), 0
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive {
 			least, most = min(least, own[n.ID]), max(most, own[n.ID])
 		}
 	}
+
 	p := svc.Spec.TaskTemplate.Placement
 	return most-least > 1 || p != nil && len(p.Preferences) > 0
 }
@@ -141,14 +156,17 @@ func look(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, 
 	if st := svc.UpdateStatus; st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted {
 		return nil, 0, "its update is " + string(st.State)
 	}
+
 	slots := map[int]bool{}
 	for t := range snap.TasksByService(svc.ID) {
 		if t.DesiredState != swarm.TaskStateRemove {
 			slots[t.Slot] = true // also one that has finished
 		}
+
 		if !t.WantsToRun() {
 			continue
 		}
+
 		c, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
 		switch holds := ok && c.Owner == t.ID; {
 		case !t.Follows(svc):
@@ -164,9 +182,11 @@ func look(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, 
 			running = append(running, t)
 		}
 	}
+
 	if want := svc.Replicas(); uint64(len(slots)) < want {
 		return running, busy + int(min(want-uint64(len(slots)), 1<<31)), ""
 	}
+
 	return running, busy, ""
 }
 

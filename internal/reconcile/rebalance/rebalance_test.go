@@ -44,6 +44,7 @@ func (w *world) step() bool {
 			plantest.Change(w.Swarm, t.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStatePending })
 		}
 	}
+
 	w.Plan(placement.Planner{})
 	marks, _, _ := w.Plan(rebalance.Planner{})
 	for _, m := range marks {
@@ -51,6 +52,7 @@ func (w *world) step() bool {
 			w.moved++
 		}
 	}
+
 	w.count()
 	w.Plan(reap.Planner{})
 	for _, t := range w.Tasks("web") {
@@ -63,6 +65,7 @@ func (w *world) step() bool {
 			w.become(t, swarm.TaskStateRunning)
 		}
 	}
+
 	w.At = w.At.Add(time.Second)
 	return w.Store.Index() != before
 }
@@ -85,6 +88,7 @@ func (w *world) count() {
 			}
 		}
 	}
+
 	w.least = min(w.least, running)
 	for _, n := range slots {
 		w.most = max(w.most, n)
@@ -107,11 +111,13 @@ func (w *world) spread() map[string]int {
 	for n := range w.nodes() {
 		out[n] = 0
 	}
+
 	for _, t := range w.Tasks("web") {
 		if t.WantsToRun() && !t.Ended() {
 			out[t.NodeID]++
 		}
 	}
+
 	return out
 }
 
@@ -185,7 +191,12 @@ func TestRebalance(t *testing.T) {
 			auto(v)
 			n := uint64(2)
 			v.Spec.Mode.Replicated.Replicas = &n
-			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 80, PublishMode: swarm.PortConfigPublishModeHost}}}
+			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+				Protocol:      "tcp",
+				TargetPort:    80,
+				PublishedPort: 80,
+				PublishMode:   swarm.PortConfigPublishModeHost,
+			}}}
 		}, third, map[string]int{"a": 1, "b": 1, "c": 0}, 2, 0},
 	}
 	for _, tt := range tests {
@@ -197,6 +208,7 @@ func TestRebalance(t *testing.T) {
 			if !w.settle() {
 				t.Fatal("it does not come to rest at the beginning")
 			}
+
 			w.least, w.most, w.moved = 1<<30, 0, 0
 			tt.later(w)
 			rest := w.settle()
@@ -215,15 +227,19 @@ func TestRebalance(t *testing.T) {
 					t.Error(diff)
 				}
 			}
+
 			if w.least < tt.least {
 				t.Errorf("only %d tasks ran, want %d", w.least, tt.least)
 			}
+
 			if tt.moved >= 0 && (w.moved != tt.moved || !rest) {
 				t.Errorf("%d tasks moved, want %d; at rest: %v", w.moved, tt.moved, rest)
 			}
+
 			if w.most > 2 {
 				t.Errorf("%d tasks in one slot", w.most)
 			}
+
 			if plantest.Get[*cluster.Service](w.Swarm, "web").Rebalancing {
 				t.Error("it is still asked to rebalance")
 			}
@@ -245,6 +261,7 @@ func TestComesToRest(t *testing.T) {
 				n.Description.Resources.NanoCPUs = rapid.Int64Range(2, 8).Draw(rt, "cpus") * 1e9
 			})
 		}
+
 		replicas := rapid.Uint64Range(1, 10).Draw(rt, "replicas")
 		parallel := rapid.Uint64Range(0, 3).Draw(rt, "parallelism")
 		first := rapid.Bool().Draw(rt, "start first")
@@ -255,10 +272,12 @@ func TestComesToRest(t *testing.T) {
 			if first {
 				v.Spec.UpdateConfig.Order = swarm.UpdateOrderStartFirst
 			}
+
 			p := &swarm.Placement{MaxReplicas: rapid.SampledFrom([]uint64{0, 0, 4}).Draw(rt, "max replicas")}
 			for _, d := range spread {
 				p.Preferences = append(p.Preferences, swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: d}})
 			}
+
 			v.Spec.TaskTemplate.Placement = p
 			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: rapid.Int64Range(0, 1).Draw(rt, "cpu") * 1e9}}
 			delay := time.Second
@@ -278,6 +297,7 @@ func TestComesToRest(t *testing.T) {
 				})
 			}
 		}
+
 		// A drained node's tasks move at once; what counts is the rebalancing after that.
 		w.step()
 		w.step()
@@ -288,21 +308,26 @@ func TestComesToRest(t *testing.T) {
 		if !w.settle() {
 			rt.Fatalf("it does not come to rest: %v", w.spread())
 		}
+
 		if w.most > 2 || w.moved > 3*int(replicas) {
 			rt.Fatalf("%d tasks in a slot, %d moved", w.most, w.moved)
 		}
+
 		if lost := max(0, int(replicas)-int(parallel)); parallel > 0 && w.least < min(had, lost) {
 			rt.Fatalf("only %d of %d tasks ran with a parallelism of %d", w.least, replicas, parallel)
 		}
+
 		if waits(w) || len(spread) > 0 {
 			return
 		}
+
 		counts, open := w.spread(), w.nodes()
 		for from, n := range counts {
 			for to, m := range counts {
 				if from == "" || !active(w, from) || !open[to] || n-m < 2 {
 					continue
 				}
+
 				rt.Fatalf("node %s has %d tasks and %s could have more than its %d", from, n, to, m)
 			}
 		}
@@ -333,6 +358,7 @@ func TestKeys(t *testing.T) {
 	if len(keys) != 1 || keys[0] != "web" {
 		t.Errorf("a node that joins: %v", keys)
 	}
+
 	task := w.Tasks("web")[0]
 	plantest.Change(w.Swarm, task.ID, func(t *cluster.Task) { t.Status.Message = "still running" })
 	events, _ = watch.Take()

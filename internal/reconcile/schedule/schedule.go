@@ -54,6 +54,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			return []reconcile.Key{reconcile.Key(s.ID)}
 		}
 	}
+
 	return nil
 }
 
@@ -76,6 +77,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if !ok || !concerns(old) {
 		return reconcile.Plan{}
 	}
+
 	pl := &plan{snap: snap, now: env.Now, svc: old.Clone().(*cluster.Service)}
 	sched, err := cluster.ScheduleOf(&old.Spec)
 	switch {
@@ -86,9 +88,11 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	default:
 		pl.plan(sched)
 	}
+
 	if reflect.DeepEqual(old.Schedule, pl.svc.Schedule) && reflect.DeepEqual(old.JobStatus, pl.svc.JobStatus) {
 		return pl.out
 	}
+
 	pl.out.Groups = []store.Group{{Why: pl.why, Changes: []store.Change{store.PutState(pl.svc)}}}
 	return pl.out
 }
@@ -107,19 +111,23 @@ func (pl *plan) plan(s *cluster.Schedule) {
 	if pl.svc.Schedule == nil {
 		pl.svc.Schedule = &cluster.ScheduleStatus{}
 	}
+
 	pl.st = pl.svc.Schedule
 	if pl.st.Schedule != s.String() {
 		pl.st.Schedule, pl.why = s.String(), "the schedule is another"
 		pl.since(s, pl.now)
 	}
+
 	pl.notice()
 	pl.end()
 	if !pl.st.Next.IsZero() && !pl.now.Before(pl.st.Next) {
 		pl.due(s)
 	}
+
 	if n := len(pl.st.Runs) - history(pl.snap.Swarm()); n > 0 {
 		pl.st.Runs = pl.st.Runs[n:]
 	}
+
 	if next := pl.st.Next; !next.IsZero() && (pl.out.Again.IsZero() || next.Before(pl.out.Again)) {
 		pl.out.Again = next
 	}
@@ -140,8 +148,14 @@ func (pl *plan) notice() {
 	if last := pl.st.Last(); job.LastExecution.IsZero() || last != nil && last.Run >= job.JobIteration.Index {
 		return
 	}
+
 	pl.replaced()
-	pl.add(cluster.JobRun{Run: job.JobIteration.Index, StartedAt: job.LastExecution, Result: cluster.RunRunning, Reason: "by hand"})
+	pl.add(cluster.JobRun{
+		Run:       job.JobIteration.Index,
+		StartedAt: job.LastExecution,
+		Result:    cluster.RunRunning,
+		Reason:    "by hand",
+	})
 	pl.why = "it was run by hand"
 }
 
@@ -160,6 +174,7 @@ func (pl *plan) end() {
 	if last == nil || last.Result != cluster.RunRunning {
 		return
 	}
+
 	done, failed, works, total := cluster.JobProgress(pl.svc, pl.snap.TasksByService(pl.svc.ID))
 	switch {
 	case works > 0 || done+failed < total:
@@ -168,6 +183,7 @@ func (pl *plan) end() {
 		pl.out.Again = last.StartedAt.Add(emptyAfter)
 		return
 	}
+
 	last.EndedAt, last.Result = pl.now, cluster.RunComplete
 	switch {
 	case failed > 0:
@@ -175,6 +191,7 @@ func (pl *plan) end() {
 	case total == 0:
 		last.Reason = "nothing was to be done"
 	}
+
 	pl.why = fmt.Sprintf("run %d has ended", last.Run)
 }
 
@@ -185,6 +202,7 @@ func (pl *plan) due(s *cluster.Schedule) {
 	if since.After(oldest) {
 		oldest = since
 	}
+
 	at, ok := s.Latest(since, oldest, pl.now)
 	if !ok { // all are too long ago
 		at, _ = s.Latest(since, since, pl.now)
@@ -192,23 +210,31 @@ func (pl *plan) due(s *cluster.Schedule) {
 		pl.since(s, at)
 		return
 	}
+
 	pl.since(s, at)
 	last := pl.st.Last()
 	if last != nil && last.Result == cluster.RunRunning && !s.Replace {
 		pl.skip(at, fmt.Sprintf("run %d is still at work", last.Run))
 		return
 	}
+
 	pl.replaced()
 	job := pl.svc.JobStatus
 	job.JobIteration.Index++
 	job.LastExecution = pl.now
-	r := cluster.JobRun{Run: job.JobIteration.Index, Scheduled: at, StartedAt: pl.now, Result: cluster.RunRunning}
+	r := cluster.JobRun{
+		Run:       job.JobIteration.Index,
+		Scheduled: at,
+		StartedAt: pl.now,
+		Result:    cluster.RunRunning,
+	}
 	if by := pl.now.Sub(at); by > late {
 		r.Reason = fmt.Sprintf("%s late", by.Round(time.Second))
 		if next.Before(at) {
 			r.Reason += ", and for earlier times as well"
 		}
 	}
+
 	pl.add(r)
 	pl.why = fmt.Sprintf("run %d is due", r.Run)
 }

@@ -22,7 +22,10 @@ var midnight = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 // every ten minutes, of so many tasks.
 func scheduled(total uint64, labels ...string) func(*cluster.Service) {
 	return func(v *cluster.Service) {
-		v.Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &total, TotalCompletions: &total}}
+		v.Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+			MaxConcurrent:    &total,
+			TotalCompletions: &total,
+		}}
 		v.JobStatus = &swarm.JobStatus{}
 		v.Spec.Labels = map[string]string{cluster.LabelSchedule: "*/10 * * * *"}
 		for _, l := range labels {
@@ -90,15 +93,18 @@ func (s harness) runs() []string {
 	if st == nil {
 		return nil
 	}
+
 	minute := func(t time.Time) string {
 		if t.IsZero() {
 			return "-"
 		}
+
 		return fmt.Sprint(t.Sub(midnight).Minutes())
 	}
 	for _, r := range st.Runs {
 		out = append(out, strings.TrimSpace(fmt.Sprintf("%d %s %s %s %s", r.Run, minute(r.Scheduled), minute(r.StartedAt), r.Result, r.Reason)))
 	}
+
 	return out
 }
 
@@ -207,6 +213,7 @@ func TestKeys(t *testing.T) {
 	if d := cmp.Diff([]string{"web"}, texts(p.AllKeys(s.Store.Snapshot()))); d != "" {
 		t.Error(d)
 	}
+
 	s.pass(10)
 	task := s.Tasks("web")[0]
 	ended := task.Clone().(*cluster.Task)
@@ -218,8 +225,14 @@ func TestKeys(t *testing.T) {
 	}{
 		"a task has ended":    {store.Event{Kind: cluster.KindTask, Old: task, New: ended}, []string{"web"}},
 		"a task is as it was": {store.Event{Kind: cluster.KindTask, Old: task, New: task}, nil},
-		"a service without":   {store.Event{Kind: cluster.KindService, New: plantest.Get[*cluster.Service](s.Swarm, "other")}, nil},
-		"one with":            {store.Event{Kind: cluster.KindService, New: plantest.Get[*cluster.Service](s.Swarm, "web")}, []string{"web"}},
+		"a service without": {store.Event{
+			Kind: cluster.KindService,
+			New:  plantest.Get[*cluster.Service](s.Swarm, "other"),
+		}, nil},
+		"one with": {store.Event{
+			Kind: cluster.KindService,
+			New:  plantest.Get[*cluster.Service](s.Swarm, "web"),
+		}, []string{"web"}},
 	} {
 		if d := cmp.Diff(c.want, texts(p.Keys(snap, c.e))); d != "" {
 			t.Errorf("%s: %s", name, d)
@@ -243,6 +256,7 @@ func TestRuns(t *testing.T) {
 		if !forbid {
 			labels = append(labels, "concurrency=replace")
 		}
+
 		s := begin(t, uint64(rapid.IntRange(1, 3).Draw(rt, "tasks")), labels...)
 		seen := map[uint64]cluster.JobRun{}
 		for range rapid.IntRange(1, 30).Draw(rt, "steps") {
@@ -254,27 +268,33 @@ func TestRuns(t *testing.T) {
 			default:
 				s.pass(float64(rapid.IntRange(0, 35).Draw(rt, "minutes")))
 			}
+
 			svc := plantest.Get[*cluster.Service](s.Swarm, "web")
 			working := 0
 			for _, r := range svc.Schedule.Runs {
 				if r.Result == cluster.RunRunning {
 					working++
 				}
+
 				if r.Run == 0 {
 					continue
 				}
+
 				old, known := seen[r.Run]
 				if !r.Scheduled.IsZero() && (r.StartedAt.Before(r.Scheduled) || r.Scheduled.Minute()%10 != 0) {
 					rt.Fatalf("run %d of %s began at %s", r.Run, r.Scheduled, r.StartedAt)
 				}
+
 				for n, o := range seen {
 					if n != r.Run && !r.Scheduled.IsZero() && o.Scheduled.Equal(r.Scheduled) {
 						rt.Fatalf("runs %d and %d are both of %s", n, r.Run, r.Scheduled)
 					}
 				}
+
 				if known && old.Result != cluster.RunRunning && old.Result != r.Result {
 					rt.Fatalf("run %d was %s and is %s", r.Run, old.Result, r.Result)
 				}
+
 				if forbid && !r.Scheduled.IsZero() && !known && seen[r.Run-1].Result == cluster.RunRunning && svc.Schedule.Runs[0].Run != r.Run {
 					for _, o := range svc.Schedule.Runs {
 						if o.Run == r.Run-1 && o.Result == cluster.RunReplaced {
@@ -282,14 +302,18 @@ func TestRuns(t *testing.T) {
 						}
 					}
 				}
+
 				seen[r.Run] = r
 			}
+
 			if working > 1 {
 				rt.Fatalf("%d runs are at work: %v", working, s.runs())
 			}
+
 			if len(svc.Schedule.Runs) > 5 {
 				rt.Fatalf("%d runs are kept", len(svc.Schedule.Runs))
 			}
+
 			if n := svc.Schedule.Next; !n.After(s.At) {
 				rt.Fatalf("the next time is %s, now it is %s", n, s.At)
 			}

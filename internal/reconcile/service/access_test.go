@@ -26,6 +26,7 @@ func TestNewDevicesAreAnUpdate(t *testing.T) {
 	if d := cmp.Diff(len(before), len(r.Tasks("web"))); d != "" {
 		t.Errorf("a label that means nothing made tasks: %s", d)
 	}
+
 	label(map[string]string{cluster.LabelDevices: "/dev/fuse"})
 	running := 0
 	for _, k := range r.Tasks("web") {
@@ -36,6 +37,7 @@ func TestNewDevicesAreAnUpdate(t *testing.T) {
 			}
 		}
 	}
+
 	if running != 2 {
 		t.Errorf("%d tasks run", running)
 	}

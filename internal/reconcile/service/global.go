@@ -32,6 +32,7 @@ func (pl *plan) global() {
 			fit = append(fit, s)
 		}
 	}
+
 	rolling := false
 	if pl.svc.JobStatus == nil {
 		ok := false
@@ -39,17 +40,21 @@ func (pl *plan) global() {
 			return
 		}
 	}
+
 	for _, s := range fit {
 		pl.slot(s, rolling)
 	}
+
 	for n := range store.List[*cluster.Node](pl.snap) {
 		if !have[n.ID] && pl.takes(n) {
 			vacant = append(vacant, pl.vacant(place{node: n.ID}, dying))
 		}
 	}
+
 	if rolling {
 		pl.roll(fit, uint64(len(vacant)))
 	}
+
 	for _, s := range vacant {
 		pl.start(s)
 	}
@@ -68,6 +73,7 @@ func (pl *plan) unfit(n *cluster.Node) string {
 	case p != nil && !cluster.RunsOn(p.Platforms, n.Description.Platform):
 		return "its node is of another platform"
 	}
+
 	return ""
 }
 
@@ -108,9 +114,11 @@ func (pl *plan) stopped(s *slot) bool {
 	if cur.WantsToRun() || condition(cur) == swarm.RestartPolicyConditionNone {
 		return false
 	}
+
 	switch cur.Status.State {
 	case swarm.TaskStateComplete, swarm.TaskStateFailed, swarm.TaskStateRejected:
 		return pl.mayRestart(s)
 	}
+
 	return true
 }

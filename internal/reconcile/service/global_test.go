@@ -71,12 +71,26 @@ func TestPlanGlobal(t *testing.T) {
 			s.Node("n3", func(n *cluster.Node) { n.Status.State = "" })
 			s.Node("n4", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityPause })
 			s.Node("n5", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
-			s.Node("n6", func(n *cluster.Node) { n.Description.Platform = swarm.Platform{OS: "windows", Architecture: "x86_64"} })
+			s.Node("n6", func(n *cluster.Node) {
+				n.Description.Platform = swarm.Platform{
+					OS:           "windows",
+					Architecture: "x86_64",
+				}
+			})
 			for _, n := range []string{"n1", "n2"} {
-				plantest.Change(s, n, func(n *cluster.Node) { n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"} })
+				plantest.Change(s, n, func(n *cluster.Node) {
+					n.Description.Platform = swarm.Platform{
+						OS:           "linux",
+						Architecture: "x86_64",
+					}
+				})
 			}
+
 			s.Service("web", 0, global, func(v *cluster.Service) {
-				v.Spec.TaskTemplate.Placement = &swarm.Placement{Platforms: []swarm.Platform{{OS: "linux", Architecture: "amd64"}}}
+				v.Spec.TaskTemplate.Placement = &swarm.Placement{Platforms: []swarm.Platform{{
+					OS:           "linux",
+					Architecture: "amd64",
+				}}}
 			})
 		}, []string{"0 pending/running n1", "0 pending/running n2"}},
 		{"constraints", func(s *plantest.Swarm) {
@@ -162,6 +176,7 @@ func TestANewGlobalTask(t *testing.T) {
 	if !task.Global || task.Slot != 0 || task.NodeID != "n1" || task.Name() != "web.n1" || task.JobIteration != nil {
 		t.Errorf("%+v", task)
 	}
+
 	if c := plantest.Get[*cluster.Claim](s, cluster.ClaimSlotNode("web", "n1")); c.Owner != task.ID || c.OwnerName != "web.n1" {
 		t.Errorf("%+v", c)
 	}
@@ -198,6 +213,7 @@ func TestANodeAsksForGlobalServices(t *testing.T) {
 		for _, e := range events {
 			got += len(p.Keys(s.Store.Snapshot(), e))
 		}
+
 		if got != c.want {
 			t.Errorf("%s asks for %d services, not %d", c.name, got, c.want)
 		}
@@ -216,6 +232,7 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 			if got := r.shown(); got != "3 hello:1" {
 				t.Fatal(got)
 			}
+
 			r.image("hello:2")
 			least := 3
 			for range 30 {
@@ -228,6 +245,7 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 						perNode[task.NodeID]++
 					}
 				}
+
 				least = min(least, running)
 				for n, c := range perNode {
 					if c > 2 || c > 1 && order == swarm.UpdateOrderStopFirst {
@@ -235,10 +253,12 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 					}
 				}
 			}
+
 			want := 2
 			if order == swarm.UpdateOrderStartFirst {
 				want = 3
 			}
+
 			if state, says := r.status(); state != swarm.UpdateStateCompleted || r.shown() != "3 hello:2" || least != want {
 				t.Errorf("%s: %s; %s; at least %d ran, want %d", state, says, r.shown(), least, want)
 			}
@@ -247,7 +267,11 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 }
 
 func TestAGlobalServiceIsRolledBack(t *testing.T) {
-	r := newRollout(t, 0, swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.UpdateFailureActionRollback, Monitor: 5 * time.Second})
+	r := newRollout(t, 0, swarm.UpdateConfig{
+		Parallelism:   1,
+		FailureAction: swarm.UpdateFailureActionRollback,
+		Monitor:       5 * time.Second,
+	})
 	plantest.Change(r.Swarm, "web", global)
 	r.rest()
 	r.work("")
@@ -256,6 +280,7 @@ func TestAGlobalServiceIsRolledBack(t *testing.T) {
 	for range 20 {
 		r.turn("hello:2")
 	}
+
 	if state, says := r.status(); state != swarm.UpdateStateRollbackCompleted || r.shown() != "3 hello:1" {
 		t.Errorf("%s: %s; %s", state, says, r.shown())
 	}
@@ -273,14 +298,17 @@ func TestAnUpdatePassesAPausedNode(t *testing.T) {
 	for range 10 {
 		r.turn("")
 	}
+
 	if state, _ := r.status(); state != swarm.UpdateStateCompleted || r.shown() != "1 hello:1, 2 hello:2" {
 		t.Fatalf("%s: %s", state, r.shown())
 	}
+
 	plantest.Change(r.Swarm, "n2", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityActive })
 	r.rest()
 	for range 10 {
 		r.turn("")
 	}
+
 	if state, _ := r.status(); state != swarm.UpdateStateCompleted || r.shown() != "3 hello:2" {
 		t.Errorf("%s: %s", state, r.shown())
 	}
@@ -313,6 +341,7 @@ func TestNodesHaveOneTask(t *testing.T) {
 		for _, n := range nodes {
 			s.Node(n)
 		}
+
 		s.Service("web", 0, global, policy(func(r *swarm.RestartPolicy) {
 			r.Condition = rapid.SampledFrom([]swarm.RestartPolicyCondition{"any", "on-failure", "none"}).Draw(rt, "condition")
 		}), func(v *cluster.Service) {
@@ -338,9 +367,11 @@ func TestNodesHaveOneTask(t *testing.T) {
 				if task.Ended() {
 					continue
 				}
+
 				st := rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete", "shutdown"}).Draw(rt, "becomes")
 				plantest.Change(s, task.ID, func(t *cluster.Task) { t.Status.State = st })
 			}
+
 			s.Settle(service.Planner{}, reap.Planner{})
 			held := map[string]int{}
 			for _, task := range s.Tasks("web") {
@@ -348,6 +379,7 @@ func TestNodesHaveOneTask(t *testing.T) {
 					held[task.NodeID]++
 				}
 			}
+
 			for _, id := range nodes {
 				n := plantest.Get[*cluster.Node](s, id)
 				isFor := n.Status.State == swarm.NodeStateReady && n.Spec.Availability == "active" && n.Spec.Labels["zone"] != "a"
@@ -371,6 +403,7 @@ func BenchmarkPlanGlobal(b *testing.B) {
 			for i := range nodes {
 				s.Node(fmt.Sprintf("n%04d", i))
 			}
+
 			s.Service("web", 0, global)
 			snap := s.Store.Snapshot()
 			for b.Loop() {

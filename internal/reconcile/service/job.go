@@ -16,10 +16,12 @@ func (pl *plan) replicatedJob(j *swarm.ReplicatedJob) {
 	if j.MaxConcurrent != nil {
 		concurrent = *j.MaxConcurrent
 	}
+
 	total := concurrent
 	if j.TotalCompletions != nil {
 		total = *j.TotalCompletions
 	}
+
 	working := pl.retire(func(t *cluster.Task) bool { return uint64(t.Slot) >= total })
 	active, dying := pl.slots()
 	taken := map[int]bool{}
@@ -28,17 +30,21 @@ func (pl *plan) replicatedJob(j *swarm.ReplicatedJob) {
 		if pl.completed(s) {
 			continue
 		}
+
 		if uint64(s.number) >= total { // scaled within a run, as only a job on a schedule can be
 			for _, t := range s.tasks {
 				pl.remove(t, "the job has fewer slots")
 			}
+
 			continue
 		}
+
 		pl.slot(s, false)
 		if s.current.WantsToRun() {
 			working++ // also while it waits for its next try
 		}
 	}
+
 	for n := 0; uint64(n) < total && working < concurrent; n++ {
 		if !taken[n] {
 			pl.start(pl.vacant(place{number: n}, dying))
@@ -79,28 +85,33 @@ func (pl *plan) retire(useless func(*cluster.Task) bool) (working uint64) {
 	if pl.svc.JobStatus == nil {
 		return 0
 	}
+
 	pl.leaving = map[place]time.Time{}
 	for t := range pl.snap.TasksByService(pl.svc.ID) {
 		if !pl.old(t) {
 			continue
 		}
+
 		until := t.UpdatedAt.Add(stopTimeout) // since its desired state changed
 		runs := pl.stopping(t) && pl.env.Now.Before(until)
 		if t.WantsToRun() && !t.Ended() { // if this change conflicts, it goes on
 			until, runs = pl.env.Now.Add(stopTimeout), true
 		}
+
 		switch {
 		case useless != nil && useless(t):
 			pl.remove(t, "the job has fewer slots")
 		case t.WantsToRun():
 			pl.group("an older run of the job", desire(t, swarm.TaskStateShutdown))
 		}
+
 		if runs {
 			working++
 			pl.leaving[placeOf(t)] = until
 			pl.again(until)
 		}
 	}
+
 	return working
 }
 
@@ -110,26 +121,32 @@ func (pl *plan) completed(s *slot) bool {
 	if pl.svc.JobStatus == nil {
 		return false
 	}
+
 	done := s.current
 	for _, t := range s.tasks {
 		if done.Status.State != swarm.TaskStateComplete {
 			done = t
 		}
 	}
+
 	if done.Status.State != swarm.TaskStateComplete {
 		return false
 	}
+
 	var changes []store.Change
 	if done != s.current {
 		changes = append(changes, pl.claim(s, done))
 	}
+
 	for _, t := range s.tasks {
 		if t != done && t.WantsToRun() {
 			changes = append(changes, desire(t, swarm.TaskStateShutdown))
 		}
 	}
+
 	if len(changes) > 0 {
 		pl.group(s.String()+" is complete", changes...)
 	}
+
 	return true
 }

@@ -18,7 +18,10 @@ import (
 
 func job(total, concurrent uint64) func(*cluster.Service) {
 	return func(v *cluster.Service) {
-		v.Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &concurrent, TotalCompletions: &total}}
+		v.Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+			MaxConcurrent:    &concurrent,
+			TotalCompletions: &total,
+		}}
 		v.JobStatus = &swarm.JobStatus{LastExecution: time.Unix(1, 0)}
 	}
 }
@@ -155,6 +158,7 @@ func TestPlanJob(t *testing.T) {
 				for _, n := range []string{"n1", "n2"} {
 					plantest.Change(s, n, func(n *cluster.Node) { n.Spec.Availability = av })
 				}
+
 				s.Plan(p)
 				obey(s)
 			}
@@ -190,6 +194,7 @@ func TestAJobEnds(t *testing.T) {
 		for _, n := range nodes {
 			s.Node(n)
 		}
+
 		total := rapid.Uint64Range(0, 6).Draw(rt, "total")
 		concurrent := rapid.Uint64Range(1, 3).Draw(rt, "concurrent")
 		s.Service("web", 0, job(total, concurrent), policy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
@@ -201,13 +206,16 @@ func TestAJobEnds(t *testing.T) {
 				if t.JobIteration == nil {
 					rt.Fatalf("task %s is of no run", t.ID)
 				}
+
 				if t.WantsToRun() && !t.Ended() {
 					working++
 				}
+
 				if t.Status.State == swarm.TaskStateComplete && t.JobIteration.Index == v.JobStatus.JobIteration.Index {
 					complete[t.Slot]++
 				}
 			}
+
 			if working > concurrent || uint64(len(complete)) > total {
 				rt.Fatalf("%d at work, %d complete:\n%s", working, len(complete), strings.Join(show(s, "web"), "\n"))
 			}
@@ -218,6 +226,7 @@ func TestAJobEnds(t *testing.T) {
 				if t.NodeID == "" {
 					t.NodeID = node
 				}
+
 				t.Status.State = st
 			})
 		}
@@ -229,6 +238,7 @@ func TestAJobEnds(t *testing.T) {
 					live = append(live, t)
 				}
 			}
+
 			switch k := rapid.IntRange(0, 6).Draw(rt, "what"); {
 			case k == 0:
 				rerun(s)
@@ -240,12 +250,15 @@ func TestAJobEnds(t *testing.T) {
 			case len(live) > 0:
 				step(rapid.SampledFrom(live).Draw(rt, "task"), rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete"}).Draw(rt, "becomes"))
 			}
+
 			check()
 		}
+
 		// From now on all goes well.
 		for _, n := range nodes {
 			plantest.Change(s, n, func(n *cluster.Node) { n.Status.State = swarm.NodeStateReady })
 		}
+
 		for range 30 {
 			for _, task := range s.Tasks("web") {
 				switch {
@@ -256,9 +269,11 @@ func TestAJobEnds(t *testing.T) {
 					step(task, swarm.TaskStateComplete)
 				}
 			}
+
 			s.At = s.At.Add(5 * time.Second)
 			check()
 		}
+
 		v := plantest.Get[*cluster.Service](s, "web")
 		done := map[int]bool{}
 		for _, t := range s.Tasks("web") {
@@ -266,6 +281,7 @@ func TestAJobEnds(t *testing.T) {
 				done[t.Slot] = true
 			}
 		}
+
 		if uint64(len(done)) != total {
 			rt.Fatalf("%d of %d are complete:\n%s", len(done), total, strings.Join(show(s, "web"), "\n"))
 		}

@@ -19,12 +19,14 @@ func (pl *plan) fitsBeside(t, old *cluster.Task) bool {
 	if t.Global {
 		return false
 	}
+
 	for n := range store.List[*cluster.Node](pl.snap) {
 		if n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive &&
 			pl.meets(t.Spec.Placement, n) && pl.portsFree(n.ID, ports) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -37,5 +39,6 @@ func (pl *plan) portsFree(node string, ports []cluster.HostPort) bool {
 			return false
 		}
 	}
+
 	return true
 }

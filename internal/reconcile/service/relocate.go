@@ -22,6 +22,7 @@ func (pl *plan) relocate(s *slot) {
 		pl.replace(s, t, "it moves to another node")
 		return
 	}
+
 	pl.again(pl.env.Now.Add(moveCheck))
 	pl.group(s.String()+" moves to another node, the new task first", store.Create(t), pl.claim(s, t))
 }

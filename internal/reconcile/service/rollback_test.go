@@ -20,7 +20,11 @@ func (r *rollout) back() {
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
 		now, prev := r.At, v.Clone().(*cluster.Service).Spec
 		v.Spec, v.PreviousSpec = *v.PreviousSpec, &prev
-		v.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now, Message: "rollback in progress"}
+		v.UpdateStatus = &swarm.UpdateStatus{
+			State:     swarm.UpdateStateRollbackStarted,
+			StartedAt: &now,
+			Message:   "rollback in progress",
+		}
 	})
 	r.rest()
 }
@@ -29,7 +33,11 @@ func (r *rollout) back() {
 func TestARollbackHasItsOwnConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second}, func(v *cluster.Service) {
-			v.Spec.RollbackConfig = &swarm.UpdateConfig{Parallelism: 0, Monitor: time.Second, Order: swarm.UpdateOrderStartFirst}
+			v.Spec.RollbackConfig = &swarm.UpdateConfig{
+				Parallelism: 0,
+				Monitor:     time.Second,
+				Order:       swarm.UpdateOrderStartFirst,
+			}
 		})
 		r.image("hello:2")
 		r.until(swarm.UpdateStateCompleted, 3, "")
@@ -39,6 +47,7 @@ func TestARollbackHasItsOwnConfiguration(t *testing.T) {
 		if got := r.shown(); got != "4 hello:1" {
 			t.Errorf("after one turn %s run", got)
 		}
+
 		r.until(swarm.UpdateStateRollbackCompleted, 4, "")
 	})
 }
@@ -56,8 +65,16 @@ func TestARollbackThatFailsPauses(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second, MaxFailureRatio: 1}, func(v *cluster.Service) {
-					v.Spec.RollbackConfig = &swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second, MaxFailureRatio: tt.ratio}
+				r := newRollout(t, 4, swarm.UpdateConfig{
+					Parallelism:     1,
+					Monitor:         time.Second,
+					MaxFailureRatio: 1,
+				}, func(v *cluster.Service) {
+					v.Spec.RollbackConfig = &swarm.UpdateConfig{
+						Parallelism:     1,
+						Monitor:         time.Second,
+						MaxFailureRatio: tt.ratio,
+					}
 				})
 				r.image("hello:2")
 				r.until(swarm.UpdateStateCompleted, 3, "")
@@ -66,6 +83,7 @@ func TestARollbackThatFailsPauses(t *testing.T) {
 				for range 5 {
 					r.tick("hello:1")
 				}
+
 				if state, says := r.status(); state != tt.state || r.shown() != tt.shown {
 					t.Errorf("%s: %s, %s run", state, says, r.shown())
 				}
@@ -83,17 +101,21 @@ func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 			if strings.Contains(r.shown(), "1 hello:2") {
 				break
 			}
+
 			r.tick("")
 		}
+
 		kept := map[string]bool{}
 		for _, k := range r.Tasks("web") {
 			kept[k.ID] = k.WantsToRun() && k.Spec.ContainerSpec.Image == "hello:1" && k.Status.State == swarm.TaskStateRunning
 		}
+
 		r.back()
 		r.until(swarm.UpdateStateRollbackCompleted, 2, "")
 		if got := r.shown(); got != "4 hello:1" {
 			t.Errorf("%s run", got)
 		}
+
 		for _, k := range r.Tasks("web") {
 			if kept[k.ID] && !k.WantsToRun() {
 				t.Errorf("task %s ran all the time and was replaced", k.ID)

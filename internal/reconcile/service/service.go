@@ -46,6 +46,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			reflect.DeepEqual(old.JobStatus, svc.JobStatus) && old.Replicas() == svc.Replicas() {
 			return nil // only its endpoint changed, or how far its schedule is
 		}
+
 		return []reconcile.Key{reconcile.Key(e.ID)}
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
@@ -54,9 +55,11 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			!(t.RunningAt != old.RunningAt && updates(snap, t)) {
 			return nil // a step of its life, or the node or an address that it was given: nothing changes here
 		}
+
 		if t == nil {
 			t = old
 		}
+
 		return []reconcile.Key{reconcile.Key(t.ServiceID)}
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
@@ -64,6 +67,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		if old != nil && n != nil && sameNode(old, n) {
 			return nil
 		}
+
 		var keys []reconcile.Key
 		seen := map[string]bool{}
 		for s := range store.List[*cluster.Service](snap) {
@@ -72,14 +76,17 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 				keys = append(keys, reconcile.Key(s.ID))
 			}
 		}
+
 		for t := range snap.TasksByNode(e.ID) {
 			if !seen[t.ServiceID] {
 				seen[t.ServiceID] = true
 				keys = append(keys, reconcile.Key(t.ServiceID))
 			}
 		}
+
 		return keys
 	}
+
 	return nil
 }
 
@@ -106,12 +113,14 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 		seen[s.ID] = true
 		keys = append(keys, reconcile.Key(s.ID))
 	}
+
 	for t := range store.List[*cluster.Task](snap) {
 		if !seen[t.ServiceID] {
 			seen[t.ServiceID] = true
 			keys = append(keys, reconcile.Key(t.ServiceID))
 		}
 	}
+
 	return keys
 }
 
@@ -121,14 +130,17 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if id == "" {
 		return reconcile.Plan{}
 	}
+
 	pl := &plan{snap: snap, env: env}
 	svc, ok := store.Get[*cluster.Service](snap, id)
 	if !ok {
 		for t := range snap.TasksByService(id) {
 			pl.remove(t, "the service is gone")
 		}
+
 		return pl.out
 	}
+
 	pl.svc = svc
 	pl.ingress = publishes(svc)
 	switch m := svc.Spec.Mode; {
@@ -142,6 +154,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	default:
 		pl.scale(svc.Replicas())
 	}
+
 	return pl.out
 }
 
@@ -193,6 +206,7 @@ func (pl *plan) scale(want uint64) {
 			pl.remove(t, "scaled down")
 		}
 	}
+
 	if uint64(len(active)) > want {
 		surplus := bySurplus(active)
 		for _, s := range surplus[want:] {
@@ -200,24 +214,30 @@ func (pl *plan) scale(want uint64) {
 				pl.remove(t, "scaled down")
 			}
 		}
+
 		active = surplus[:want]
 	}
+
 	rolling, ok := pl.rolls(active)
 	if !ok {
 		return
 	}
+
 	have := make(map[int]bool, len(active))
 	for _, s := range active {
 		have[s.number] = true
 		pl.slot(s, rolling)
 	}
+
 	if rolling {
 		pl.roll(active, want-uint64(len(active)))
 	}
+
 	n := 0
 	for missing := want - uint64(len(active)); missing > 0; missing-- {
 		for n++; have[n]; n++ {
 		}
+
 		pl.start(pl.vacant(place{number: n}, dying))
 	}
 }
@@ -284,6 +304,7 @@ func (pl *plan) slots() (active []*slot, dying map[place]*slot) {
 	for c := range store.Prefix[*cluster.Claim](pl.snap, cluster.ClaimSlots(pl.svc.ID)) {
 		pl.claims[c.ID] = c
 	}
+
 	var all []*slot
 	var s *slot
 	onNode := map[string]*slot{}
@@ -291,18 +312,22 @@ func (pl *plan) slots() (active []*slot, dying map[place]*slot) {
 		if pl.old(t) {
 			continue
 		}
+
 		p := placeOf(t)
 		if s == nil || s.place != p { // those of a number follow each other, those on a node do not
 			if s = onNode[p.node]; s == nil {
 				s = &slot{place: p}
 				all = append(all, s)
 			}
+
 			if p.node != "" {
 				onNode[p.node] = s
 			}
 		}
+
 		s.tasks = append(s.tasks, t)
 	}
+
 	dying = map[place]*slot{}
 	for _, s := range all {
 		s.claim = pl.claims[s.claimID(pl.svc.ID)]
@@ -311,8 +336,10 @@ func (pl *plan) slots() (active []*slot, dying map[place]*slot) {
 			dying[s.place] = s
 			continue
 		}
+
 		active = append(active, s)
 	}
+
 	slices.SortFunc(active, bySlot)
 	return active, dying
 }
@@ -325,10 +352,12 @@ func (s *slot) pick() *cluster.Task {
 		if s.claim != nil && t.ID == s.claim.Owner {
 			return t
 		}
+
 		if best == nil || later(t, best) {
 			best = t
 		}
 	}
+
 	return best
 }
 
@@ -363,6 +392,7 @@ func bySurplus(slots []*slot) []*slot {
 	for i, s := range slots {
 		rs[i] = ranked{slot: s, running: s.current.WantsToRun() && s.current.Status.State == swarm.TaskStateRunning}
 	}
+
 	order := func(a, b ranked) int {
 		return cmp.Or(-compareBool(a.running, b.running), cmp.Compare(a.nth, b.nth), cmp.Compare(a.number, b.number))
 	}
@@ -376,11 +406,13 @@ func bySurplus(slots []*slot) []*slot {
 			rs[i].nth = len(slots) + 1 // a task without a node is the cheapest to lose
 		}
 	}
+
 	slices.SortFunc(rs, order)
 	out := make([]*slot, len(rs))
 	for i := range rs {
 		out[i] = rs[i].slot
 	}
+
 	return out
 }
 
@@ -390,9 +422,11 @@ func (pl *plan) claim(s *slot, t *cluster.Task) store.Change {
 	if c == nil && s.tasks == nil {
 		c = pl.claims[s.claimID(pl.svc.ID)]
 	}
+
 	if c == nil {
 		return store.Create(&cluster.Claim{ID: s.claimID(pl.svc.ID), Owner: t.ID, OwnerName: t.Name()})
 	}
+
 	c = c.Clone().(*cluster.Claim)
 	c.Owner, c.OwnerName = t.ID, t.Name()
 	return store.PutSpec(c)
@@ -416,10 +450,12 @@ func (pl *plan) newTask(p place) *cluster.Task {
 	if job := pl.svc.JobStatus; job != nil {
 		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
 	}
+
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: pl.env.Now}
 	if !pl.ingress && len(cluster.Targets(&t.Spec)) == 0 { // it needs no address, and so nothing before a node
 		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
 	}
+
 	return t
 }
 

@@ -25,11 +25,14 @@ func show(s *plantest.Swarm, id string) []string {
 		if t.NodeID != "" {
 			line += " " + t.NodeID
 		}
+
 		if t.Attempt > 0 {
 			line += fmt.Sprintf(" attempt %d", t.Attempt)
 		}
+
 		out = append(out, line)
 	}
+
 	slices.Sort(out)
 	return out
 }
@@ -135,6 +138,7 @@ func TestPlan(t *testing.T) {
 			if want := s.At.Add(5 * time.Second); !again.Equal(want) {
 				s.Errorf("looks again at %v, not %v", again, want)
 			}
+
 			s.At = again
 		}, []string{"1 complete/shutdown n1", "1 pending/running attempt 1"}},
 		{"one that ends before its delay is over is not replaced until then", func(s *plantest.Swarm) {
@@ -147,9 +151,11 @@ func TestPlan(t *testing.T) {
 			if _, _, again := s.Plan(p); !again.Equal(starts) {
 				s.Errorf("looks again at %v, not %v", again, starts)
 			}
+
 			if n := len(s.Tasks("web")); n != 2 {
 				s.Errorf("%d tasks before the delay is over, not 2", n)
 			}
+
 			s.At = starts
 		}, []string{"1 failed/shutdown n1", "1 pending/ready attempt 2", "1 rejected/shutdown attempt 1"}},
 		{"without a delay at once", func(s *plantest.Swarm) {
@@ -208,6 +214,7 @@ func TestPlan(t *testing.T) {
 			if got := show(s, "web"); !slices.Contains(got, "1 pending/ready") {
 				s.Error(got)
 			}
+
 			end(s, "web", 1, swarm.TaskStateShutdown)
 			for _, t := range s.Tasks("web") {
 				if t.WantsToRun() { // end ended both
@@ -277,7 +284,12 @@ func TestWhatOfATaskAsksForAPlan(t *testing.T) {
 		c := cluster.Fork(old)
 		test.change(c)
 		c.Version.Index++
-		keys := service.Planner{}.Keys(s.Store.Snapshot(), store.Event{Kind: cluster.KindTask, ID: c.ID, Old: old, New: c})
+		keys := service.Planner{}.Keys(s.Store.Snapshot(), store.Event{
+			Kind: cluster.KindTask,
+			ID:   c.ID,
+			Old:  old,
+			New:  c,
+		})
 		if asks := len(keys) > 0; asks != test.asks {
 			t.Errorf("%s: asks for a plan: %v", name, asks)
 		}
@@ -293,6 +305,7 @@ func TestANewTask(t *testing.T) {
 		task.Spec.ContainerSpec.Image != "hello:1" || task.Status.Message != "pending task scheduling" || !task.Status.Timestamp.Equal(s.At) {
 		t.Errorf("%+v", task)
 	}
+
 	if c := plantest.Get[*cluster.Claim](s, cluster.ClaimSlot("web", 1)); c.Owner != task.ID || c.OwnerName != "web.1" {
 		t.Errorf("%+v", c)
 	}
@@ -333,10 +346,12 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 		run(s, "web", "n1")
 		end(s, "web", 1, swarm.TaskStateFailed)
 	}
+
 	s.Plan(p)
 	if got := s.Tasks("web"); len(got) != 3 {
 		t.Fatalf("%d tasks, not 3: %v", len(got), show(s, "web"))
 	}
+
 	// Another service whose restarts lie outside of the window goes on.
 	s.Service("calm", 1, policy(func(r *swarm.RestartPolicy) {
 		n, d, w := uint64(2), time.Duration(0), time.Minute
@@ -348,6 +363,7 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 		end(s, "calm", 1, swarm.TaskStateFailed)
 		s.At = s.At.Add(2 * time.Minute)
 	}
+
 	s.Plan(p)
 	if got := s.Tasks("calm"); len(got) != 5 {
 		t.Errorf("%d tasks, not 5: %v", len(got), show(s, "calm"))
@@ -362,6 +378,7 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 		for _, n := range nodes {
 			s.Node(n)
 		}
+
 		s.Service("web", rapid.Uint64Range(0, 6).Draw(rt, "replicas"))
 		var p service.Planner
 		for range rapid.IntRange(1, 15).Draw(rt, "steps") {
@@ -380,26 +397,32 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 				if task.Ended() {
 					continue
 				}
+
 				node := rapid.SampledFrom(nodes).Draw(rt, "on")
 				st := rapid.SampledFrom([]swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateFailed, swarm.TaskStateShutdown}).Draw(rt, "becomes")
 				plantest.Change(s, task.ID, func(t *cluster.Task) {
 					if t.NodeID == "" {
 						t.NodeID = node
 					}
+
 					t.Status.State = st
 				})
 			}
+
 			s.Settle(p)
 			held := map[int]bool{}
 			for _, task := range s.Tasks("web") {
 				if !task.WantsToRun() {
 					continue
 				}
+
 				if held[task.Slot] {
 					rt.Fatalf("slot %d is held twice:\n%s", task.Slot, strings.Join(show(s, "web"), "\n"))
 				}
+
 				held[task.Slot] = true
 			}
+
 			if want := *plantest.Get[*cluster.Service](s, "web").Spec.Mode.Replicated.Replicas; uint64(len(held)) != want {
 				rt.Fatalf("%d slots, not %d:\n%s", len(held), want, strings.Join(show(s, "web"), "\n"))
 			}

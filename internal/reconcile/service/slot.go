@@ -26,26 +26,32 @@ func (pl *plan) slot(s *slot, rolling bool) {
 	if pl.settleOthers(s) {
 		return
 	}
+
 	cur := s.current
 	if rolling && !pl.runs(cur) && pl.dirty(cur) {
 		pl.renew(s)
 		return
 	}
+
 	if !cur.WantsToRun() {
 		return // finished: its policy wants no other
 	}
+
 	if cur.Ended() {
 		pl.restart(s)
 		return
 	}
+
 	if why := pl.lost(cur); why != "" {
 		pl.move(s, why)
 		return
 	}
+
 	if cur.DesiredState == swarm.TaskStateReady {
 		pl.promote(s)
 		return
 	}
+
 	if cur.Moving && pl.runs(cur) && !rolling && !pl.dirty(cur) {
 		pl.relocate(s)
 	}
@@ -58,6 +64,7 @@ func (pl *plan) settleOthers(s *slot) bool {
 	if relocating(s) {
 		pl.again(pl.env.Now.Add(moveCheck))
 	}
+
 	if keep != nil && keep.Moving && !s.current.WantsToRun() && !pl.dirty(keep) {
 		// Where it was to move, its successor could not run.
 		t := cluster.Fork(keep)
@@ -65,15 +72,18 @@ func (pl *plan) settleOthers(s *slot) bool {
 		pl.group(s.String()+" stays with the task that runs", pl.claim(s, keep), store.PutSpec(t))
 		return true
 	}
+
 	if keep != nil && pl.dirty(s.current) && !pl.dirty(keep) {
 		// The service has gone back to the template of the task that never stopped.
 		changes := []store.Change{pl.claim(s, keep)}
 		if s.current.WantsToRun() {
 			changes = append(changes, desire(s.current, swarm.TaskStateShutdown))
 		}
+
 		pl.group(s.String()+" goes back to the task that runs", changes...)
 		return true
 	}
+
 	changed := false
 	for _, t := range s.tasks {
 		if t != s.current && t != keep && t.WantsToRun() {
@@ -81,6 +91,7 @@ func (pl *plan) settleOthers(s *slot) bool {
 			changed = true
 		}
 	}
+
 	return changed
 }
 
@@ -95,6 +106,7 @@ func (pl *plan) standIn(s *slot) *cluster.Task {
 	if cur.Status.State == swarm.TaskStateRunning || finished {
 		return nil
 	}
+
 	first := pl.config().Order == swarm.UpdateOrderStartFirst
 	var best *cluster.Task
 	for _, t := range s.tasks {
@@ -104,10 +116,12 @@ func (pl *plan) standIn(s *slot) *cluster.Task {
 		if !first && !t.Moving && (!pl.dirty(cur) || pl.dirty(t)) {
 			continue
 		}
+
 		if best == nil || cmp.Or(compareBool(pl.dirty(best), pl.dirty(t)), t.CreatedAt.Compare(best.CreatedAt), cmp.Compare(t.ID, best.ID)) > 0 {
 			best = t
 		}
 	}
+
 	return best
 }
 
@@ -116,6 +130,7 @@ func (pl *plan) lost(t *cluster.Task) string {
 	if t.NodeID == "" {
 		return ""
 	}
+
 	n, ok := store.Get[*cluster.Node](pl.snap, t.NodeID)
 	switch {
 	case !ok:
@@ -127,6 +142,7 @@ func (pl *plan) lost(t *cluster.Task) string {
 	case !t.Global && !pl.meets(t.Spec.Placement, n):
 		return "its node does not meet its constraints any more"
 	}
+
 	return ""
 }
 
@@ -135,6 +151,7 @@ func (pl *plan) meets(p *swarm.Placement, n *cluster.Node) bool {
 	if p == nil || len(p.Constraints) == 0 {
 		return true
 	}
+
 	text := strings.Join(p.Constraints, "\x00")
 	parsed, ok := pl.constraints[text]
 	if !ok {
@@ -143,13 +160,17 @@ func (pl *plan) meets(p *swarm.Placement, n *cluster.Node) bool {
 			if err != nil {
 				continue // control lets none of these in
 			}
+
 			parsed = append(parsed, c)
 		}
+
 		if pl.constraints == nil {
 			pl.constraints = map[string][]cluster.Constraint{}
 		}
+
 		pl.constraints[text] = parsed
 	}
+
 	return !slices.ContainsFunc(parsed, func(c cluster.Constraint) bool { return !c.Match(n) })
 }
 
@@ -160,14 +181,17 @@ func (pl *plan) restart(s *slot) {
 		pl.group(s.String()+" has finished", desire(cur, swarm.TaskStateShutdown))
 		return
 	}
+
 	t := pl.newTask(s.place)
 	if cur.Follows(pl.svc) {
 		t.Attempt = cur.Attempt + 1
 	}
+
 	delay := defaultDelay
 	if rp := cur.Spec.RestartPolicy; rp != nil && rp.Delay != nil {
 		delay = *rp.Delay
 	}
+
 	switch {
 	case pl.lost(cur) != "":
 		delay = 0 // it ended because of its node, or at the same time
@@ -177,11 +201,13 @@ func (pl *plan) restart(s *slot) {
 		pl.again(cur.StartAt)
 		return
 	}
+
 	if delay > 0 {
 		t.DesiredState = swarm.TaskStateReady
 		t.StartAt = pl.env.Now.Add(delay)
 		pl.again(t.StartAt)
 	}
+
 	pl.replace(s, t, "the task has ended")
 }
 
@@ -192,13 +218,16 @@ func (pl *plan) move(s *slot, why string) {
 		pl.group(s.String()+" has finished: "+why, desire(cur, swarm.TaskStateShutdown))
 		return
 	}
+
 	t := pl.newTask(s.place)
 	if cur.Follows(pl.svc) {
 		t.Attempt = cur.Attempt
 	}
+
 	if pl.stopping(cur) {
 		pl.await(t)
 	}
+
 	pl.replace(s, t, why)
 }
 
@@ -229,6 +258,7 @@ func (pl *plan) promote(s *slot) {
 		pl.again(cur.StartAt)
 		return
 	}
+
 	for _, t := range s.tasks {
 		deadline := cur.CreatedAt.Add(stopTimeout)
 		if t.DesiredState == swarm.TaskStateShutdown && pl.stopping(t) && pl.env.Now.Before(deadline) {
@@ -236,10 +266,12 @@ func (pl *plan) promote(s *slot) {
 			return
 		}
 	}
+
 	if at, ok := pl.leaving[s.place]; ok {
 		pl.again(at)
 		return
 	}
+
 	pl.group(s.String()+" may start", desire(cur, pl.goal()))
 }
 
@@ -270,6 +302,7 @@ func (pl *plan) mayRestart(s *slot) bool {
 			return false
 		}
 	}
+
 	rp := cur.Spec.RestartPolicy
 	if rp == nil || rp.MaxAttempts == nil || *rp.MaxAttempts == 0 {
 		return true
@@ -277,6 +310,7 @@ func (pl *plan) mayRestart(s *slot) bool {
 	if rp.Window == nil || *rp.Window == 0 {
 		return cur.Attempt < *rp.MaxAttempts
 	}
+
 	// Package reap keeps at least so many tasks of a slot as the policy counts.
 	var n uint64
 	for _, t := range s.tasks {
@@ -284,5 +318,6 @@ func (pl *plan) mayRestart(s *slot) bool {
 			n++
 		}
 	}
+
 	return n < *rp.MaxAttempts
 }

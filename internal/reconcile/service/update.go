@@ -19,16 +19,20 @@ func (pl *plan) config() swarm.UpdateConfig {
 	if pl.back() {
 		c = pl.svc.Spec.RollbackConfig
 	}
+
 	out := swarm.UpdateConfig{Parallelism: 1}
 	if c != nil {
 		out = *c
 	}
+
 	if out.Monitor == 0 {
 		out.Monitor = defaultMonitor
 	}
+
 	if out.FailureAction == "" {
 		out.FailureAction = swarm.UpdateFailureActionPause
 	}
+
 	return out
 }
 
@@ -49,11 +53,13 @@ func publishes(svc *cluster.Service) bool {
 	if svc.Spec.EndpointSpec == nil {
 		return false
 	}
+
 	for _, p := range svc.Spec.EndpointSpec.Ports {
 		if p.PublishMode != swarm.PortConfigPublishModeHost {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -79,10 +85,12 @@ func (pl *plan) rolls(active []*slot) (rolling, ok bool) {
 				State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &pl.env.Now,
 			})
 		}
+
 		return false, true // tasks of an update come after its beginning
 	case st.State == swarm.UpdateStatePaused, st.State == swarm.UpdateStateRollbackPaused:
 		return false, true
 	}
+
 	failed, first := 0, (*cluster.Task)(nil)
 	for _, s := range active {
 		if t := pl.failure(s); t != nil {
@@ -92,10 +100,12 @@ func (pl *plan) rolls(active []*slot) (rolling, ok bool) {
 			}
 		}
 	}
+
 	c := pl.config()
 	if c.FailureAction == swarm.UpdateFailureActionContinue || failed == 0 || float32(failed)/float32(len(active)) <= c.MaxFailureRatio {
 		return true, true
 	}
+
 	pl.fail(c, first)
 	return false, false
 }
@@ -125,6 +135,7 @@ func (pl *plan) fail(c swarm.UpdateConfig, t *cluster.Task) {
 	default:
 		st.State, st.Message = swarm.UpdateStatePaused, "update paused "+why
 	}
+
 	pl.status("too many tasks have failed", st)
 }
 
@@ -144,6 +155,7 @@ func (pl *plan) pending(active []*slot) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -164,10 +176,12 @@ func (pl *plan) failure(s *slot) *cluster.Task {
 		default:
 			continue
 		}
+
 		if pl.ours(t) && (t.RunningAt.IsZero() || t.EndedAt.Sub(t.RunningAt) <= monitor) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
 			first = t
 		}
 	}
+
 	return first
 }
 
@@ -178,6 +192,7 @@ func (pl *plan) busy(s *slot, delay time.Duration) (until time.Time, endless boo
 		if !pl.ours(t) || t.Attempt > 0 {
 			continue
 		}
+
 		from := t.EndedAt
 		switch {
 		case t.Ended():
@@ -186,13 +201,16 @@ func (pl *plan) busy(s *slot, delay time.Duration) (until time.Time, endless boo
 		case t.WantsToRun():
 			return time.Time{}, true
 		}
+
 		if at := from.Add(delay); at.After(until) {
 			until = at
 		}
 	}
+
 	if !pl.env.Now.Before(until) {
 		until = time.Time{}
 	}
+
 	return until, false
 }
 
@@ -217,14 +235,17 @@ func (pl *plan) roll(active []*slot, missing uint64) {
 			pl.again(until)
 			done = false
 		}
+
 		if watched := s.current.RunningAt.Add(c.Monitor); runs && pl.ours(s.current) && pl.env.Now.Before(watched) {
 			pl.again(watched)
 			done = false
 		}
+
 		if doubled(s) {
 			done = false
 		}
 	}
+
 	for _, s := range next {
 		done = false
 		if c.Parallelism > 0 && now >= c.Parallelism {
@@ -233,9 +254,11 @@ func (pl *plan) roll(active []*slot, missing uint64) {
 		if doubled(s) {
 			continue // slot sees to it
 		}
+
 		pl.renew(s)
 		now++
 	}
+
 	if done {
 		pl.finish()
 	}
@@ -251,11 +274,13 @@ func doubled(s *slot) bool {
 	if !s.current.WantsToRun() {
 		return false // it will not: its policy wants no other
 	}
+
 	for _, t := range s.tasks {
 		if t != s.current && t.WantsToRun() {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -278,8 +303,10 @@ func (pl *plan) renew(s *slot) {
 		pl.group(s.String()+" is updated, the new task first", store.Create(t), pl.claim(s, t))
 		return
 	}
+
 	if pl.stopping(cur) || pl.occupied(s) {
 		pl.await(t)
 	}
+
 	pl.replace(s, t, "it is updated")
 }

@@ -27,6 +27,7 @@ func newRollout(t testing.TB, replicas uint64, c swarm.UpdateConfig, change ...f
 	for _, n := range []string{"n1", "n2", "n3"} {
 		r.Node(n)
 	}
+
 	r.Service("web", replicas, func(v *cluster.Service) {
 		back := c
 		v.Spec.UpdateConfig, v.Spec.RollbackConfig = &c, &back
@@ -75,6 +76,7 @@ func (r *rollout) work(bad string) {
 		default:
 			to = swarm.TaskStateRunning
 		}
+
 		r.become(t, to)
 	}
 }
@@ -84,10 +86,12 @@ func (r *rollout) become(t *cluster.Task, to swarm.TaskState) {
 	if t.Status.State == to {
 		return
 	}
+
 	plantest.Change(r.Swarm, t.ID, func(t *cluster.Task) {
 		if t.NodeID == "" {
 			t.NodeID = fmt.Sprintf("n%d", 1+t.Slot%3)
 		}
+
 		st := t.Status
 		st.State = to
 		t.SetStatus(st, r.At)
@@ -110,10 +114,12 @@ func (r *rollout) shown() string {
 			n[t.Spec.ContainerSpec.Image]++
 		}
 	}
+
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(n)) {
 		out = append(out, fmt.Sprintf("%d %s", n[k], k))
 	}
+
 	return strings.Join(out, ", ")
 }
 
@@ -174,15 +180,18 @@ func TestRollout(t *testing.T) {
 			if tt.bad {
 				bad = "hello:2"
 			}
+
 			r.image("hello:2")
 			got := []string{r.shown()}
 			for range len(tt.want) - 1 {
 				r.turn(bad)
 				got = append(got, r.shown())
 			}
+
 			if d := cmp.Diff(tt.want, got); d != "" {
 				t.Error(d)
 			}
+
 			if state, says := r.status(); state != tt.state || !strings.HasPrefix(says, tt.says) {
 				t.Errorf("%s: %s, want %s: %s", state, says, tt.state, tt.says)
 			}
@@ -192,12 +201,17 @@ func TestRollout(t *testing.T) {
 
 // The order of a rollback is its own. What was never stopped is not stopped for it.
 func TestGoesBackToTheTaskThatRuns(t *testing.T) {
-	r := newRollout(t, 3, swarm.UpdateConfig{Monitor: time.Second, Order: swarm.UpdateOrderStartFirst, FailureAction: swarm.UpdateFailureActionRollback})
+	r := newRollout(t, 3, swarm.UpdateConfig{
+		Monitor:       time.Second,
+		Order:         swarm.UpdateOrderStartFirst,
+		FailureAction: swarm.UpdateFailureActionRollback,
+	})
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) { v.Spec.RollbackConfig.Order = swarm.UpdateOrderStopFirst })
 	before := map[string]bool{}
 	for _, t := range r.Tasks("web") {
 		before[t.ID] = true
 	}
+
 	r.image("hello:2")
 	for range 4 {
 		r.turn("hello:2")
@@ -205,11 +219,13 @@ func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 			t.Errorf("%s run", got)
 		}
 	}
+
 	for _, task := range r.Tasks("web") {
 		if task.WantsToRun() && !before[task.ID] {
 			t.Errorf("task %s is new", task.ID)
 		}
 	}
+
 	if state, _ := r.status(); state != swarm.UpdateStateRollbackCompleted {
 		t.Errorf("%s", state)
 	}
@@ -220,7 +236,12 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 	port := func(n uint32) func(*cluster.Service) {
 		return func(v *cluster.Service) {
 			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{
-				{Protocol: "tcp", TargetPort: 80, PublishedPort: n, PublishMode: swarm.PortConfigPublishModeHost}}}
+				{
+					Protocol:      "tcp",
+					TargetPort:    80,
+					PublishedPort: n,
+					PublishMode:   swarm.PortConfigPublishModeHost,
+				}}}
 		}
 	}
 	for _, tt := range []struct {
@@ -234,18 +255,24 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 		{"another port", 3, func(r *rollout) { plantest.Change(r.Swarm, "web", port(9090)); r.rest() }, []string{"3 hello:1", "3 hello:1"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newRollout(t, tt.replicas, swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst, Monitor: time.Second}, port(8080))
+			r := newRollout(t, tt.replicas, swarm.UpdateConfig{
+				Parallelism: 1,
+				Order:       swarm.UpdateOrderStartFirst,
+				Monitor:     time.Second,
+			}, port(8080))
 			for _, k := range r.Tasks("web") {
 				if k.WantsToRun() && (len(k.HostPorts) != 1 || k.HostPorts[0].PublishedPort != 8080) {
 					t.Fatalf("task %s publishes %v", k.ID, k.HostPorts)
 				}
 			}
+
 			tt.change(r)
 			got := []string{r.shown()}
 			for range len(tt.want) - 1 {
 				r.turn("")
 				got = append(got, r.shown())
 			}
+
 			if d := cmp.Diff(tt.want, got); d != "" {
 				t.Error(d)
 			}
@@ -265,12 +292,14 @@ func TestWatched(t *testing.T) {
 			for range 3 {
 				r.turn("")
 			}
+
 			for _, task := range r.Tasks("web") {
 				if task.Spec.ContainerSpec.Image == "hello:2" && !task.Ended() {
 					r.At = task.RunningAt.Add(ran)
 					r.become(task, swarm.TaskStateFailed)
 				}
 			}
+
 			r.rest()
 			if state, says := r.status(); state != want {
 				t.Errorf("%s: %s, want %s", state, says, want)
@@ -293,24 +322,32 @@ func TestFailuresWithoutHistory(t *testing.T) {
 		v.Spec.TaskTemplate.ContainerSpec.Image = "hello:2"
 		hour := time.Hour // until the next try: the slots do not fail at the same time again
 		v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Delay: &hour}
-		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080, PublishMode: swarm.PortConfigPublishModeHost}}}
+		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
+			TargetPort:    80,
+			PublishedPort: 8080,
+			PublishMode:   swarm.PortConfigPublishModeHost,
+		}}}
 		v.Spec.Labels = map[string]string{"a": "b"}
 	})
 	r.rest()
 	for range 20 {
 		r.turn("hello:2")
 	}
+
 	state, says := r.status()
 	if state != swarm.UpdateStateRollbackCompleted {
 		t.Errorf("%s: %s", state, says)
 	}
+
 	v := plantest.Get[*cluster.Service](r.Swarm, "web")
 	if v.Spec.TaskTemplate.ContainerSpec.Image != "hello:1" || v.Spec.EndpointSpec == nil || v.Spec.Labels != nil || v.PreviousSpec != nil {
 		t.Errorf("%+v", v.Spec)
 	}
+
 	if got := r.shown(); got != "3 hello:1" {
 		t.Error(got)
 	}
+
 	for _, task := range r.Tasks("web") {
 		if task.Ended() {
 			t.Errorf("task %s is kept", task.ID)

@@ -23,6 +23,7 @@ func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page str
 		if err == nil && a.status >= http.StatusMultipleChoices {
 			err = fmt.Errorf("%s: %d %s", path, a.status, a.message())
 		}
+
 		return err
 	}
 	stack := map[string]string{cluster.LabelStack: "shop"}
@@ -40,18 +41,25 @@ func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page str
 	if err := h.get(ctx, "/configs/shop_page", &c); err != nil {
 		return err
 	}
+
 	for _, s := range services {
 		s.Labels = stack
-		s.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigID: c.ID, ConfigName: "shop_page", File: &swarm.ConfigReferenceFileTarget{Name: "/page"}}}
+		s.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{{
+			ConfigID:   c.ID,
+			ConfigName: "shop_page",
+			File:       &swarm.ConfigReferenceFileTarget{Name: "/page"},
+		}}
 		var have swarm.Service
 		path := "/services/create"
 		if h.get(ctx, "/services/"+s.Name, &have) == nil {
 			path = fmt.Sprintf("/services/%s/update?version=%d", have.ID, have.Version.Index)
 		}
+
 		if err := send(path, s); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -62,6 +70,7 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 	if testing.Short() {
 		every = 3
 	}
+
 	for write := int64(1); write <= 7; write += every {
 		scenario(t, 3, 1, func(t *testing.T, w *world) {
 			services := []swarm.ServiceSpec{(&load{w: w}).spec("shop_a", "x", 2), (&load{w: w}).spec("shop_b", "x", 2)}
@@ -75,6 +84,7 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 						}
 					}
 				}
+
 				t.Fatalf("the deploy never completes: %v", err)
 			}
 			again("one")
@@ -93,10 +103,12 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 			if !ok || page.NumberOf() != 2 || string(page.Spec.Data) != "two" || w.users(page.ID) != len(services) {
 				t.Errorf("write %d, %v: %+v, used by %d", write, err, page, w.users(page.ID))
 			}
+
 			n := 0
 			for range store.List[*cluster.Service](w.snapshot()) {
 				n++
 			}
+
 			if n != len(services) {
 				t.Errorf("write %d: %d services", write, n)
 			}

@@ -22,10 +22,12 @@ func within(faults []fault, hosts int) []fault {
 		if f.b %= hosts; f.b == f.a {
 			f.b = (f.a + 1) % hosts
 		}
+
 		for j := range f.set {
 			f.set[j] %= hosts
 		}
 	}
+
 	return faults
 }
 
@@ -43,12 +45,14 @@ func (w *world) forceNewCluster(work *load) bool {
 			managers = append(managers, h)
 		}
 	}
+
 	w.mu.Lock()
 	failed := len(w.violations) > 0
 	w.mu.Unlock()
 	if failed || len(managers) < 2 {
 		return false
 	}
+
 	rng := rand.New(rand.NewPCG(w.seed, 0xf04ce))
 	rng.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
 	left, lost := managers[0], managers[1:]
@@ -59,9 +63,11 @@ func (w *world) forceNewCluster(work *load) bool {
 		h.retire = true
 	}
 	w.mu.Unlock()
+
 	for _, h := range lost {
 		h.crash(rng.IntN(2) == 0)
 	}
+
 	time.Sleep(between(rng, time.Second, 8*time.Second))
 	w.mu.Lock()
 	w.forcing = left
@@ -70,6 +76,7 @@ func (w *world) forceNewCluster(work *load) bool {
 		w.violate("--force-new-cluster on %s: %v", left.name, err)
 		return false
 	}
+
 	work.paused.Store(false)
 	for _, h := range lost { // one at a time: a majority of them would go on with the old swarm
 		h.start()
@@ -79,17 +86,21 @@ func (w *world) forceNewCluster(work *load) bool {
 				w.violate("%s is not a worker of the new swarm %v after it came back", h.name, comeBack)
 				return false
 			}
+
 			time.Sleep(glance)
 		}
+
 		w.mu.Lock()
 		h.retire = false
 		w.mu.Unlock()
 	}
+
 	for _, h := range lost {
 		if rng.IntN(4) > 0 {
 			w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 		}
 	}
+
 	time.Sleep(between(rng, 0, 5*time.Second))
 	return true
 }

@@ -80,7 +80,15 @@ func (h *history) end(client int, host, name string, call int64, in input, out o
 	default:
 		h.acked++
 	}
-	h.ops[name] = append(h.ops[name], porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: h.tick, Metadata: host})
+
+	h.ops[name] = append(h.ops[name], porcupine.Operation{
+		ClientId: client,
+		Input:    in,
+		Call:     call,
+		Output:   out,
+		Return:   h.tick,
+		Metadata: host,
+	})
 }
 
 // saw checks that a version has one value only.
@@ -117,6 +125,7 @@ func step(s service, in input, out output) (bool, service) {
 	if in.kind == inspect {
 		return out == output{result: missing} && !s.exists || out.result == done && s.exists && out.value == s.value, s
 	}
+
 	want, next := done, service{true, in.value}
 	switch {
 	case in.kind == create && s.exists:
@@ -128,6 +137,7 @@ func step(s service, in input, out output) (bool, service) {
 	case in.kind == remove:
 		next = service{}
 	}
+
 	return out.result == want || out.result == unknown, next
 }
 
@@ -146,6 +156,7 @@ func (h *history) check() error {
 				ops[i].Return = end // it may take effect whenever
 			}
 		}
+
 		switch porcupine.CheckOperationsTimeout(model(), ops, checkTime) {
 		case porcupine.Illegal:
 			return fmt.Errorf("the history of service %s is not linearizable:\n%s", name, describe(ops))
@@ -153,6 +164,7 @@ func (h *history) check() error {
 			return fmt.Errorf("the history of service %s, %d requests, was not checked in %v", name, len(ops), checkTime)
 		}
 	}
+
 	return nil
 }
 
@@ -165,14 +177,18 @@ func describe(ops []porcupine.Operation) string {
 		if in.expect != "" {
 			s += fmt.Sprintf(" of %q", in.expect)
 		}
+
 		if in.value != "" {
 			s += fmt.Sprintf(" to %q", in.value)
 		}
+
 		s += fmt.Sprintf(": %v", out.result)
 		if out.value != "" {
 			s += fmt.Sprintf(" %q", out.value)
 		}
+
 		s += "\n"
 	}
+
 	return s
 }

@@ -97,7 +97,14 @@ func (h *host) boot() {
 // start starts the daemon if it does not run, on a host that has power from then on.
 func (h *host) start() {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &life{host: h, cancel: cancel, dead: make(chan struct{}), kept: make(chan struct{}), done: make(chan struct{}), ready: make(chan struct{})}
+	l := &life{
+		host:   h,
+		cancel: cancel,
+		dead:   make(chan struct{}),
+		kept:   make(chan struct{}),
+		done:   make(chan struct{}),
+		ready:  make(chan struct{}),
+	}
 	h.mu.Lock()
 	last, runs := h.last, h.life != nil
 	h.mu.Unlock()
@@ -105,20 +112,24 @@ func (h *host) start() {
 		cancel()
 		return
 	}
+
 	if last != nil {
 		<-last.done
 	}
+
 	h.mu.Lock()
 	if h.life != nil { // somebody else was quicker
 		h.mu.Unlock()
 		cancel()
 		return
 	}
+
 	h.life, h.last = l, l
 	h.mu.Unlock()
 	if h.machine() == nil {
 		h.boot()
 	}
+
 	h.mu.Lock()
 	machine := node.Machine{
 		Engine: machineEngine{h.engine}, Kernel: machineKernel{h.kernel}, Probe: probe{l},
@@ -153,6 +164,7 @@ func (h *host) stop() {
 	if l == nil {
 		return
 	}
+
 	h.mu.Lock()
 	h.life = nil
 	h.mu.Unlock()
@@ -172,11 +184,13 @@ func (h *host) crash(power bool) {
 	if l == nil {
 		return
 	}
+
 	h.crashLife(l)
 	if power {
 		h.w.net.alter(func() { h.w.net.up[h.ip] = false })
 		h.machine().Close()
 	}
+
 	<-l.done
 	if power {
 		h.mu.Lock()
@@ -215,6 +229,7 @@ func (h *host) crashLife(l *life) {
 		if err := copyTree(h.disk, to); err != nil {
 			h.w.violate("copying the disk of %s: %v", h.name, err)
 		}
+
 		h.disk = to
 		h.mu.Unlock()
 		close(l.kept)
@@ -233,6 +248,7 @@ func copyTree(from, to string) error {
 		if err != nil {
 			return err
 		}
+
 		rel, err := filepath.Rel(from, name)
 		if err != nil {
 			return err
@@ -240,6 +256,7 @@ func copyTree(from, to string) error {
 		if d.IsDir() {
 			return os.MkdirAll(filepath.Join(to, rel), 0o700)
 		}
+
 		data, err := os.ReadFile(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
@@ -247,6 +264,7 @@ func copyTree(from, to string) error {
 		if err != nil {
 			return err
 		}
+
 		return writeSparse(filepath.Join(to, rel), data)
 	})
 }
@@ -261,6 +279,7 @@ func writeSparse(name string, data []byte) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	var empty [page]byte
 	for at := 0; at < len(data); at += page {
 		if p := data[at:min(at+page, len(data))]; !bytes.Equal(p, empty[:len(p)]) {
@@ -269,6 +288,7 @@ func writeSparse(name string, data []byte) (err error) {
 			}
 		}
 	}
+
 	return f.Truncate(int64(len(data)))
 }
 
@@ -298,6 +318,7 @@ func (h *host) ask(ctx context.Context, method, path string, body any) (answer, 
 	if l == nil {
 		return answer{}, errDown
 	}
+
 	select {
 	case <-l.ready:
 	case <-l.dead:
@@ -305,14 +326,17 @@ func (h *host) ask(ctx context.Context, method, path string, body any) (answer, 
 	case <-ctx.Done():
 		return answer{}, ctx.Err()
 	}
+
 	var in io.Reader = http.NoBody
 	if body != nil {
 		data, err := json.Marshal(body)
 		if err != nil {
 			return answer{}, err
 		}
+
 		in = bytes.NewReader(data)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := httptest.NewRequestWithContext(ctx, method, path, in)
@@ -330,12 +354,14 @@ func (h *host) ask(ctx context.Context, method, path string, body any) (answer, 
 		cancel()
 		<-served
 	}
+
 	if l.isDead() {
 		return answer{}, errDied
 	}
 	if ctx.Err() != nil {
 		return answer{}, ctx.Err()
 	}
+
 	return answer{rec.Code, rec.Body.Bytes(), rec.Header().Get(node.StaleHeader) != ""}, nil
 }
 
@@ -358,13 +384,16 @@ func (h *host) running() map[string]container.Summary {
 	if e == nil {
 		return out
 	}
+
 	list, err := e.List(context.Background(), engine.ListOptions{Filters: map[string][]string{"label": {"com.docker.swarm.task.id"}}})
 	if err != nil {
 		h.w.violate("listing the containers of %s: %v", h.name, err)
 	}
+
 	for _, c := range list {
 		out[c.Labels["com.docker.swarm.task.id"]] = c
 	}
+
 	return out
 }
 
@@ -389,13 +418,16 @@ func (p probe) BeforeWrite(w consensus.Write) error {
 	if len(w.Entries) > 0 {
 		lag += h.entryLag.Load()
 	}
+
 	if lag > 0 {
 		time.Sleep(time.Duration(lag))
 	}
+
 	p.count()
 	if h.full.Load() && len(w.Entries) > 0 {
 		return errors.New("no space left on device")
 	}
+
 	return nil
 }
 

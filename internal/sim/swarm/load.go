@@ -43,11 +43,13 @@ func (l *load) client(n int, h *host) {
 		case <-l.end:
 			return
 		}
+
 		slot, what, fresh := rng.IntN(slots), rng.IntN(100), fmt.Sprintf("%d.%d", n, i)
 		replicas := uint64(rng.IntN(3))
 		if l.paused.Load() || h.alive() == nil {
 			continue
 		}
+
 		name := l.name(slot)
 		switch {
 		case what < 30:
@@ -60,6 +62,7 @@ func (l *load) client(n int, h *host) {
 			if !ok {
 				continue
 			}
+
 			if what < 60 {
 				select { // another one may come between
 				case <-time.After(between(rng, 0, 300*time.Millisecond)):
@@ -67,6 +70,7 @@ func (l *load) client(n int, h *host) {
 					return
 				}
 			}
+
 			l.update(n, h, name, spec, version, fresh, replicas)
 		default:
 			l.remove(n, h, name)
@@ -87,7 +91,14 @@ func (l *load) spec(name, value string, replicas uint64) swarm.ServiceSpec {
 	delay := time.Second
 	s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionAny, Delay: &delay}
 	s.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
-	s.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeVIP, Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishMode: swarm.PortConfigPublishModeIngress}}}
+	s.EndpointSpec = &swarm.EndpointSpec{
+		Mode: swarm.ResolutionModeVIP,
+		Ports: []swarm.PortConfig{{
+			Protocol:    "tcp",
+			TargetPort:  80,
+			PublishMode: swarm.PortConfigPublishModeIngress,
+		}},
+	}
 	return s
 }
 
@@ -101,6 +112,7 @@ func (l *load) ask(h *host, method, path string, body any) (answer, result, bool
 	if err != nil {
 		return a, unknown, true
 	}
+
 	text := a.message()
 	switch {
 	case a.status < 300:
@@ -117,6 +129,7 @@ func (l *load) ask(h *host, method, path string, body any) (answer, result, bool
 		l.w.hist.mu.Unlock()
 		return a, unknown, false
 	}
+
 	return a, unknown, true
 }
 
@@ -146,16 +159,19 @@ func (l *load) inspect(n int, h *host, name string) (spec swarm.ServiceSpec, ver
 		l.record(n, h, name, call, input{kind: inspect}, output{result: r})
 		return spec, 0, false
 	}
+
 	var s swarm.Service
 	if err := json.Unmarshal(a.body, &s); err != nil {
 		l.w.violate("reading service %s: %v", name, err)
 		return spec, 0, false
 	}
+
 	value := s.Spec.Labels[valueLabel]
 	l.record(n, h, name, call, input{kind: inspect}, output{done, value})
 	if err := l.w.hist.saw(s.ID, s.Version.Index, value); err != nil {
 		l.w.violate("%v", err)
 	}
+
 	return s.Spec, s.Version.Index, true
 }
 

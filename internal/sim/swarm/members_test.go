@@ -27,26 +27,32 @@ func TestAPromotionWhosePortIsTaken(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 		pass(20 * time.Second)
 		var n swarm.Node
 		if err := w.hosts[0].get(t.Context(), "/nodes/"+h.id(), &n); err != nil || n.Status.State != swarm.NodeStateReady {
 			t.Errorf("the node is %s, %v", n.Status.State, err)
 		}
+
 		if !maps.Equal(before, w.containers()) {
 			t.Error("its tasks were moved")
 		}
+
 		var info struct{ Swarm swarm.Info }
 		if err := h.get(t.Context(), "/info", &info); err != nil || !strings.Contains(info.Swarm.Error, "address already in use") {
 			t.Errorf("the node says %q, %v", info.Swarm.Error, err)
 		}
+
 		var health struct{ Reasons []string }
 		if err := w.hosts[0].get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil || !strings.Contains(strings.Join(health.Reasons, ";"), "promoted") {
 			t.Errorf("the swarm's health: %q, %v", health.Reasons, err)
 		}
+
 		if err := other.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		w.mustSettle(t)
 		if a, err := h.ask(t.Context(), http.MethodGet, "/nodes", nil); err != nil || a.status != http.StatusOK {
 			t.Errorf("the node is no manager: %d %v", a.status, err)
@@ -62,7 +68,12 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 		for after := 10 * time.Millisecond; after < 700*time.Millisecond; after += 30 * time.Millisecond {
 			w.leave(h)
 			w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil)
-			r := swarm.JoinRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: h.ip + ":2377", JoinToken: w.joinToken.Manager, RemoteAddrs: []string{w.hosts[0].ip + ":2377"}}
+			r := swarm.JoinRequest{
+				ListenAddr:    "0.0.0.0:2377",
+				AdvertiseAddr: h.ip + ":2377",
+				JoinToken:     w.joinToken.Manager,
+				RemoteAddrs:   []string{w.hosts[0].ip + ":2377"},
+			}
 			_, err := w.do(h, after, http.MethodPost, "/swarm/join", r)
 			pass(5 * time.Second)
 			if a, err2 := w.do(w.hosts[0], patience, http.MethodPost, "/services/create", (&load{w: w}).spec(after.String(), after.String(), 0)); err2 != nil || a.status >= 300 {
@@ -79,9 +90,11 @@ func TestTheLeaderOfTwoLeaves(t *testing.T) {
 		if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave", nil); err != nil || !strings.Contains(a.message(), "leaves 1 manager, of which 1 must be reachable") {
 			t.Errorf("leaving without force: %d %s, %v", a.status, a.message(), err)
 		}
+
 		if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
 		}
+
 		if d := w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec("web", "web", 1), h); d > 5*time.Second {
 			t.Errorf("the other takes changes after %v", d)
 		}
@@ -100,17 +113,20 @@ func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 			if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
 				t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
 			}
+
 			pass(1500 * time.Millisecond)
 			var n swarm.Node
 			if err := leader.get(t.Context(), "/nodes/"+id, &n); err != nil || n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
 				t.Errorf("the node is %+v, %v", n.Status, err)
 			}
+
 			running := 0
 			for task := range store.List[*cluster.Task](w.snapshot()) {
 				if task.NodeID != id && task.Status.State == swarm.TaskStateRunning {
 					running++
 				}
 			}
+
 			if running != 5 {
 				t.Errorf("%d of 5 tasks run elsewhere", running)
 			}
@@ -124,14 +140,21 @@ func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
 		h := w.hosts[1]
 		w.leave(h)
 		w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil)
-		r := swarm.JoinRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "10.9.9.9:2377", JoinToken: w.joinToken.Manager, RemoteAddrs: []string{w.hosts[0].ip + ":2377"}}
+		r := swarm.JoinRequest{
+			ListenAddr:    "0.0.0.0:2377",
+			AdvertiseAddr: "10.9.9.9:2377",
+			JoinToken:     w.joinToken.Manager,
+			RemoteAddrs:   []string{w.hosts[0].ip + ":2377"},
+		}
 		if a, err := w.do(h, membership, http.MethodPost, "/swarm/join", r); err != nil || !strings.Contains(a.message(), "is not found at 10.9.9.9:2377") {
 			t.Errorf("%d %s, %v", a.status, a.message(), err)
 		}
+
 		var nodes []swarm.Node
 		if err := w.hosts[0].get(t.Context(), "/nodes", &nodes); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, n := range nodes {
 			if strings.HasPrefix(n.Status.Addr, "10.9") {
 				t.Errorf("the swarm has a record of it: %+v", n)
@@ -150,18 +173,22 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 		if d := w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec("after", "after", 1), w.hosts[3]); d > 10*time.Second {
 			t.Errorf("the managers take changes after %v", d)
 		}
+
 		worker := w.hosts[3]
 		var info struct{ Swarm swarm.Info }
 		if err := worker.get(t.Context(), "/info", &info); err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
 			!strings.HasPrefix(info.Swarm.Error, "Swarm certificates have expired. To replace them, leave the swarm and join again.") {
 			t.Errorf("the worker is %s and says %q, %v", info.Swarm.LocalNodeState, info.Swarm.Error, err)
 		}
+
 		if a, err := w.do(worker, membership, http.MethodPost, "/swarm/leave", nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("the worker does not leave: %s %v", a.message(), err)
 		}
+
 		if err := w.join(worker, false, w.hosts[:3]...); err != nil {
 			t.Fatal(err)
 		}
+
 		w.mustSettle(t)
 	})
 }
@@ -185,6 +212,7 @@ func TestEveryManagerIsReplacedWhileANodeIsOff(t *testing.T) {
 		if err := second.get(t.Context(), "/nodes/"+away.id(), &n); err != nil || n.Status.State != swarm.NodeStateReady {
 			t.Errorf("the node is %s, %v", n.Status.State, err)
 		}
+
 		first.start()
 		w.mustSettle(t)
 	})
@@ -203,19 +231,23 @@ func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 		if a, err := w.do(leader, patience, http.MethodDelete, "/nodes/"+lost, nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("removing it: %d %s, %v", a.status, a.message(), err)
 		}
+
 		pass(5 * time.Second)
 		var health struct{ Voters int }
 		if err := leader.get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil || health.Voters != 2 {
 			t.Errorf("the swarm counts on %d managers, %v", health.Voters, err)
 		}
+
 		h.start()
 		pass(time.Second)
 		if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("the machine does not forget the swarm: %d %s, %v", a.status, a.message(), err)
 		}
+
 		if err := w.join(h, true, leader); err != nil {
 			t.Fatal(err)
 		}
+
 		w.mustSettle(t)
 	})
 }
@@ -232,6 +264,7 @@ func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 			if a, err := w.do(rest, patience, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil); err != nil || a.status != http.StatusOK {
 				t.Errorf("removing it, leader %t: %d %s, %v", leads, a.status, a.message(), err)
 			}
+
 			if d := w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec("web", "web", 1), h); d > 5*time.Second {
 				t.Errorf("leader %t: the other takes changes after %v", leads, d)
 			}

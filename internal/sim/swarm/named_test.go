@@ -49,11 +49,13 @@ func scenarioWith(t *testing.T, o Options, managers, workers int, do func(t *tes
 			t.Error(err)
 			return
 		}
+
 		do(t, w)
 	})
 	if err := w.result().Check(); err != nil {
 		t.Error(err)
 	}
+
 	if t.Failed() {
 		for _, l := range w.trace {
 			t.Log(l)
@@ -70,6 +72,7 @@ func (w *world) request(t *testing.T, method, path string, body any, not ...*hos
 			if slices.Contains(not, h) {
 				continue
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			a, err := h.ask(ctx, method, path, body)
 			cancel()
@@ -77,8 +80,10 @@ func (w *world) request(t *testing.T, method, path string, body any, not ...*hos
 				return time.Since(began)
 			}
 		}
+
 		time.Sleep(50 * time.Millisecond)
 	}
+
 	t.Fatalf("%s %s is not done within a minute", method, path)
 	return 0
 }
@@ -103,8 +108,10 @@ func (w *world) mustLead(t *testing.T) *host {
 		if h := w.leader(); h != nil {
 			return h
 		}
+
 		time.Sleep(100 * time.Millisecond)
 	}
+
 	t.Fatal("nobody leads")
 	return nil
 }
@@ -131,18 +138,23 @@ func TestTheLeaderIsDemoted(t *testing.T) {
 			if !w.setNode(leader, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) {
 				t.Fatal("the leader cannot be demoted")
 			}
+
 			if d := w.create(t, "after-"+leader.name, 0); d > 6*time.Second {
 				t.Errorf("%v until a change was taken", d)
 			}
+
 			w.mustSettle(t)
 			if w.mustLead(t) == leader {
 				t.Error("a worker leads")
 			}
+
 			if !w.setNode(leader, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
 				t.Fatal("it cannot be promoted again")
 			}
+
 			w.mustSettle(t)
 		}
+
 		if after := w.containers(); !maps.Equal(before, after) {
 			t.Errorf("tasks ran %v and now %v", before, after)
 		}
@@ -159,10 +171,12 @@ func TestTheLeaderDiesAgainAndAgain(t *testing.T) {
 			if d := w.create(t, fmt.Sprint("after", i), 0); d > 8*time.Second {
 				t.Errorf("death %d: %v until a change was taken", i, d)
 			}
+
 			leader.start()
 			w.request(t, http.MethodGet, "/services/web", nil)
 			time.Sleep(3 * time.Second)
 		}
+
 		w.mustSettle(t)
 	})
 }
@@ -173,12 +187,14 @@ func TestAllManagersAreRebooted(t *testing.T) {
 		for i := range 3 {
 			w.create(t, fmt.Sprint("web", i), 2)
 		}
+
 		w.mustSettle(t)
 		for _, power := range []bool{true, false} {
 			w.downFor(2*time.Second, power, w.hosts[:3]...)
 			if d := w.create(t, fmt.Sprint("after", power), 1); d > 10*time.Second {
 				t.Errorf("%v until a change was taken", d)
 			}
+
 			w.mustSettle(t)
 			for i := range 3 {
 				w.request(t, http.MethodGet, fmt.Sprint("/services/web", i), nil)
@@ -201,14 +217,17 @@ func TestASlotIsThereOnceAfterAPartition(t *testing.T) {
 					}
 				}
 			}
+
 			before := 0
 			for _, h := range cutOff {
 				before += len(h.running())
 			}
+
 			w.cutFor(20*time.Second, ps)
 			if n := len(w.containers()); n != 5+before {
 				t.Errorf("%d tasks were cut off, and %d containers run", before, n)
 			}
+
 			w.mustSettle(t)
 		}
 	})
@@ -224,9 +243,11 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 			if with {
 				down, limit = append(down, w.mustLead(t)), 14*time.Second // an election, and a period in which nobody counts as absent
 			}
+
 			for _, h := range down {
 				h.crash(true)
 			}
+
 			began := time.Now()
 			for _, m := range w.hosts[:3] {
 				for m.alive() != nil {
@@ -237,16 +258,20 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 					if err == nil && a.status == http.StatusOK && !a.stale && json.Unmarshal(a.body, &n) == nil && n.Status.State == swarm.NodeStateDown {
 						break
 					}
+
 					if time.Since(began) > limit {
 						t.Fatalf("%s shows a node that died %v ago as %q", m.name, time.Since(began), n.Status.State)
 					}
+
 					time.Sleep(100 * time.Millisecond)
 				}
 			}
+
 			t.Logf("down after %v", time.Since(began))
 			for _, h := range down {
 				h.start()
 			}
+
 			w.mustSettle(t)
 		}
 	})
@@ -265,6 +290,7 @@ func TestAddressesAreGivenOnceByEveryLeader(t *testing.T) {
 			w.request(t, http.MethodDelete, fmt.Sprint("/services/web", i), nil)
 			leader.start()
 		}
+
 		w.mustSettle(t)
 		has := map[string]bool{}
 		for _, h := range w.hosts {
@@ -273,10 +299,12 @@ func TestAddressesAreGivenOnceByEveryLeader(t *testing.T) {
 					if has[a.String()] {
 						t.Errorf("%v is there twice", a)
 					}
+
 					has[a.String()] = true
 				}
 			}
 		}
+
 		if len(has) != 20 {
 			t.Errorf("%d addresses, 20 tasks", len(has))
 		}
@@ -290,6 +318,7 @@ func TestACrashOnTheWayToAVote(t *testing.T) {
 	if testing.Short() {
 		every = 15
 	}
+
 	for write := int64(1); write <= 46; write += every {
 		scenario(t, 1, 1, func(t *testing.T, w *world) {
 			h := w.hosts[1]
@@ -316,6 +345,7 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 		for i := range 4 {
 			w.create(t, fmt.Sprint("web", i), 2)
 		}
+
 		w.mustSettle(t)
 		left, lost := w.hosts[0], w.hosts[1:3]
 		before := map[string]string{}
@@ -324,28 +354,34 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 				before[task] = c.ID
 			}
 		}
+
 		for _, h := range lost {
 			h.retire = true
 			h.crash(true)
 		}
+
 		time.Sleep(3 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		if a, err := left.ask(ctx, http.MethodGet, "/services/web0", nil); err != nil || a.status != http.StatusOK || !a.stale {
 			t.Errorf("a read without a quorum: %v, stale %v, %v", a.status, a.stale, err)
 		}
+
 		began := time.Now()
 		if a, err := left.ask(ctx, http.MethodPost, "/services/create", (&load{w: w}).spec("lost", "lost", 0)); err != nil || a.status != http.StatusServiceUnavailable {
 			t.Errorf("a change without a quorum: %v %v", a.status, err)
 		}
+
 		if d := time.Since(began); d > 1500*time.Millisecond { // who has no power does not refuse, so a second goes by
 			t.Errorf("the change was refused after %v", d)
 		}
+
 		var gone swarm.Node
 		began = time.Now()
 		if err := left.get(ctx, "/nodes/"+lost[0].id(), &gone); err != nil || gone.Status.State != swarm.NodeStateUnknown || time.Since(began) > 500*time.Millisecond {
 			t.Errorf("a node that nobody judges is %s, %v, after %v", gone.Status.State, err, time.Since(began))
 		}
+
 		w.mu.Lock()
 		w.forcing = left
 		w.mu.Unlock()
@@ -353,9 +389,11 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 		if err := w.init(left, true); err != nil {
 			t.Fatal(err)
 		}
+
 		if d := time.Since(began); d > 2*time.Second {
 			t.Errorf("it was a swarm of its own after %v", d)
 		}
+
 		w.create(t, "after", 1)
 		for _, h := range lost { // one at a time: two of three would go on with the old swarm
 			h.start()
@@ -366,14 +404,17 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 				}
 			}
 		}
+
 		w.mustSettle(t)
 		for _, h := range lost {
 			w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 			w.mustSettle(t)
 		}
+
 		for i := range 4 {
 			w.request(t, http.MethodGet, fmt.Sprint("/services/web", i), nil)
 		}
+
 		after := w.containers()
 		for task, c := range before {
 			if after[task] != c {
@@ -395,12 +436,14 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 				h = m
 			}
 		}
+
 		var ps []path
 		for _, o := range w.hosts {
 			if o != h {
 				ps = append(ps, path{o.ip, h.ip}, path{h.ip, o.ip})
 			}
 		}
+
 		healed := make(chan struct{})
 		go func() {
 			defer close(healed)
@@ -409,10 +452,12 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 		if !w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) {
 			t.Fatal("it cannot be demoted")
 		}
+
 		time.Sleep(2 * time.Second)
 		if !w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
 			t.Fatal("it cannot be promoted again")
 		}
+
 		<-healed
 		w.mustSettle(t)
 	})
@@ -430,7 +475,10 @@ var works = map[string]func(c *client, name string){
 		c.must(http.MethodDelete, "/networks/"+name, nil)
 	},
 	"secret": func(c *client, name string) {
-		c.must(http.MethodPost, "/secrets/create", swarm.SecretSpec{Annotations: swarm.Annotations{Name: name}, Data: []byte(name)})
+		c.must(http.MethodPost, "/secrets/create", swarm.SecretSpec{
+			Annotations: swarm.Annotations{Name: name},
+			Data:        []byte(name),
+		})
 		c.must(http.MethodDelete, "/secrets/"+name, nil)
 	},
 	"job": func(c *client, name string) {
@@ -484,6 +532,7 @@ func TestChangesWhoseLeaderGoes(t *testing.T) {
 		for _, h := range w.hosts {
 			h.diskLag.Store(int64(20 * time.Millisecond)) // so that there is always something under way
 		}
+
 		for round, trouble := range []func(*host){
 			func(h *host) { w.downFor(5*time.Second, true, h) },
 			func(h *host) { w.downFor(5*time.Second, false, h) },
@@ -505,6 +554,7 @@ func TestChangesWhoseLeaderGoes(t *testing.T) {
 					}
 				})
 			}
+
 			pass(100 * time.Millisecond)
 			trouble(leader)
 			close(stop)

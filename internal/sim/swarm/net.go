@@ -43,8 +43,14 @@ type path struct{ from, to string }
 
 func newFabric(seed uint64) *fabric {
 	return &fabric{
-		seed: seed, changed: make(chan struct{}), cut: map[path]int{}, slow: map[path]time.Duration{}, lossy: map[path]int{},
-		listeners: map[string]*listener{}, up: map[string]bool{}, conns: map[*conn]struct{}{},
+		seed:      seed,
+		changed:   make(chan struct{}),
+		cut:       map[path]int{},
+		slow:      map[path]time.Duration{},
+		lossy:     map[path]int{},
+		listeners: map[string]*listener{},
+		up:        map[string]bool{},
+		conns:     map[*conn]struct{}{},
 	}
 }
 
@@ -59,6 +65,7 @@ func (f *fabric) alter(change func()) {
 		conns = append(conns, c)
 	}
 	f.mu.Unlock()
+
 	for _, c := range conns {
 		c.in.poke()
 	}
@@ -80,6 +87,7 @@ func (f *fabric) lag(p path, id, n uint64) time.Duration {
 	if p.from == p.to {
 		return 20 * time.Microsecond
 	}
+
 	h := mix(f.seed, id, n)
 	d := 150*time.Microsecond + time.Duration(h%2000)*time.Microsecond
 	f.mu.Lock()
@@ -88,6 +96,7 @@ func (f *fabric) lag(p path, id, n uint64) time.Duration {
 	if int(h>>32%100) < f.lossy[p] {
 		d += 200 * time.Millisecond // Linux's shortest time until something is sent again (TCP_RTO_MIN)
 	}
+
 	return d
 }
 
@@ -101,6 +110,7 @@ func mix(values ...uint64) uint64 {
 		x = (x ^ x>>27) * 0x94d049bb133111eb
 		x ^= x >> 31
 	}
+
 	return x
 }
 
@@ -114,12 +124,14 @@ func (f *fabric) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		f.mu.Lock()
 		conns := make([]*conn, 0, len(f.conns))
 		for c := range f.conns {
 			conns = append(conns, c)
 		}
 		f.mu.Unlock()
+
 		for _, c := range conns {
 			c.upkeep()
 		}
@@ -132,8 +144,15 @@ func (f *fabric) listen(l *life, addr string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	at := net.JoinHostPort(l.host.ip, port)
-	ln := &listener{f: f, l: l, addr: tcpAddr(at), conns: make(chan *conn, backlog), closed: make(chan struct{})}
+	ln := &listener{
+		f:      f,
+		l:      l,
+		addr:   tcpAddr(at),
+		conns:  make(chan *conn, backlog),
+		closed: make(chan struct{}),
+	}
 	var taken bool
 	f.alter(func() {
 		if _, taken = f.listeners[at]; !taken {
@@ -143,6 +162,7 @@ func (f *fabric) listen(l *life, addr string) (net.Listener, error) {
 	if taken {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Err: os.NewSyscallError("bind", syscall.EADDRINUSE)}
 	}
+
 	return ln, nil
 }
 
@@ -152,17 +172,25 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
+
 	if host == "127.0.0.1" {
 		host = l.host.ip
 	}
+
 	fail := func(err error) (net.Conn, error) {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: tcpAddr(addr), Err: err}
+		return nil, &net.OpError{
+			Op:   "dial",
+			Net:  "tcp",
+			Addr: tcpAddr(addr),
+			Err:  err,
+		}
 	}
 	there, back := path{l.host.ip, host}, path{host, l.host.ip}
 	for {
 		if l.isDead() {
 			return fail(net.ErrClosed)
 		}
+
 		f.mu.Lock()
 		f.opened++
 		id := f.opened
@@ -175,9 +203,11 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 			case <-ctx.Done():
 				return fail(ctx.Err())
 			}
+
 			if ln == nil {
 				return fail(os.NewSyscallError("connect", syscall.ECONNREFUSED))
 			}
+
 			a, b := f.pair(l, ln, id)
 			select {
 			case ln.conns <- b:
@@ -187,6 +217,7 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 			default: // the backlog is full: the segment is dropped
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(time.Second):
@@ -200,8 +231,22 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 func (f *fabric) pair(l *life, ln *listener, id uint64) (*conn, *conn) {
 	here := fmt.Sprintf("%s:%d", l.host.ip, 32768+id%28000)
 	there, back := newStream(f, path{l.host.ip, ln.l.host.ip}, 2*id), newStream(f, path{ln.l.host.ip, l.host.ip}, 2*id+1)
-	a := &conn{f: f, life: l, in: back, out: there, local: tcpAddr(here), remote: ln.addr}
-	b := &conn{f: f, life: ln.l, in: there, out: back, local: ln.addr, remote: tcpAddr(here)}
+	a := &conn{
+		f:      f,
+		life:   l,
+		in:     back,
+		out:    there,
+		local:  tcpAddr(here),
+		remote: ln.addr,
+	}
+	b := &conn{
+		f:      f,
+		life:   ln.l,
+		in:     there,
+		out:    back,
+		local:  ln.addr,
+		remote: tcpAddr(here),
+	}
 	a.other, b.other = b, a
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -242,6 +287,7 @@ func (f *fabric) each(do func(*conn)) {
 		conns = append(conns, c)
 	}
 	f.mu.Unlock()
+
 	for _, c := range conns {
 		do(c)
 	}
@@ -262,6 +308,7 @@ func (n *listener) Accept() (net.Conn, error) {
 		return nil, net.ErrClosed
 	default:
 	}
+
 	select {
 	case c := <-n.conns:
 		return c, nil
@@ -328,7 +375,12 @@ type segment struct {
 }
 
 func newStream(f *fabric, p path, id uint64) *stream {
-	return &stream{f: f, path: p, id: id, wake: make(chan struct{}, 1)}
+	return &stream{
+		f:    f,
+		path: p,
+		id:   id,
+		wake: make(chan struct{}, 1),
+	}
 }
 
 func (s *stream) poke() {
@@ -346,11 +398,13 @@ func (s *stream) push(p []byte, fin bool) {
 	if !now.Equal(s.wrote) {
 		s.last, s.wrote = later(s.last, now.Add(lag)), now
 	}
+
 	if !s.fin {
 		s.queue = append(s.queue, segment{append([]byte(nil), p...), s.last, now})
 		s.fin = fin
 	}
 	s.mu.Unlock()
+
 	s.poke()
 }
 
@@ -399,6 +453,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		case !deadline.IsZero() && !deadline.After(now):
 			return 0, c.opError("read", os.ErrDeadlineExceeded)
 		}
+
 		until := deadline
 		open := c.f.open(c.in.path)
 		s := c.in
@@ -406,30 +461,36 @@ func (c *conn) Read(p []byte) (int, error) {
 		if open {
 			s.arrive(now)
 		}
+
 		if len(s.ready) > 0 {
 			n := copy(p, s.ready)
 			s.ready = s.ready[n:]
 			s.mu.Unlock()
 			return n, nil
 		}
+
 		if s.fin && len(s.queue) == 0 {
 			s.mu.Unlock()
 			return 0, io.EOF
 		}
+
 		if open && len(s.queue) > 0 && (until.IsZero() || s.queue[0].at.Before(until)) {
 			until = s.queue[0].at
 		}
 		s.mu.Unlock()
+
 		var timer *time.Timer
 		var expired <-chan time.Time
 		if !until.IsZero() {
 			timer = time.NewTimer(until.Sub(now))
 			expired = timer.C
 		}
+
 		select {
 		case <-s.wake:
 		case <-expired:
 		}
+
 		if timer != nil {
 			timer.Stop()
 		}
@@ -444,6 +505,7 @@ func (c *conn) Write(p []byte) (int, error) {
 	case !deadline.IsZero() && !deadline.After(time.Now()):
 		return 0, c.opError("write", os.ErrDeadlineExceeded)
 	}
+
 	c.out.push(p, false)
 	return len(p), nil
 }
@@ -456,6 +518,7 @@ func (c *conn) upkeep() {
 		c.f.mu.Unlock()
 		return
 	}
+
 	back := path{c.out.path.to, c.out.path.from}
 	open := c.f.open(c.out.path) && c.f.open(back)
 	_, _, otherErr := c.other.state()
@@ -483,7 +546,12 @@ func (c *conn) Close() error {
 }
 
 func (c *conn) opError(op string, err error) error {
-	return &net.OpError{Op: op, Net: "tcp", Addr: c.remote, Err: err}
+	return &net.OpError{
+		Op:   op,
+		Net:  "tcp",
+		Addr: c.remote,
+		Err:  err,
+	}
 }
 
 func (c *conn) LocalAddr() net.Addr  { return c.local }

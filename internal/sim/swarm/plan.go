@@ -30,6 +30,7 @@ func (f fault) String() string {
 		for _, i := range f.set {
 			names = append(names, fmt.Sprintf("h%d", i+1))
 		}
+
 		s = fmt.Sprintf("%7.2fs %s {%s}", f.at.Seconds(), f.what, strings.Join(names, " "))
 	case crashInWrite:
 		s += fmt.Sprintf(" at write %d", f.n)
@@ -40,9 +41,11 @@ func (f fault) String() string {
 	case lossyNet:
 		s += fmt.Sprintf(" %d%%", f.n)
 	}
+
 	if f.d > 0 {
 		s += fmt.Sprintf(" for %.2fs", f.d.Seconds())
 	}
+
 	return s
 }
 
@@ -108,10 +111,12 @@ func plan(seed uint64, length time.Duration) schedule {
 	if rng.IntN(4) == 0 {
 		s.managers = 5
 	}
+
 	total := 0
 	for _, w := range weights {
 		total += w.n
 	}
+
 	hosts := s.managers + s.workers
 	// Some runs are wild and some leave time to recover.
 	pace := between(rng, time.Second, 6*time.Second)
@@ -120,6 +125,7 @@ func plan(seed uint64, length time.Duration) schedule {
 		if rng.IntN(3) > 0 { // what concerns managers is more likely to show something
 			f.a = rng.IntN(s.managers)
 		}
+
 		f.b = (f.a + 1 + rng.IntN(hosts-1)) % hosts
 		k := rng.IntN(total)
 		i := slices.IndexFunc(weights, func(w struct {
@@ -143,19 +149,26 @@ func plan(seed uint64, length time.Duration) schedule {
 		case resets, restart, promote, demote, swap, demoteLeader, crashTask:
 			f.d = 0
 		}
+
 		s.faults = append(s.faults, f)
 	}
+
 	// Clocks and replacements are drawn apart from the rest, which came before them and whose schedules are known by their seeds.
 	rng = rand.New(rand.NewPCG(seed, 0xc10c))
 	for range rng.IntN(5) {
 		s.faults = append(s.faults, fault{
-			at: between(rng, 0, length), what: setClock, a: rng.IntN(s.managers), n: rng.Int64N(2*maxClock+1) - maxClock,
+			at:   between(rng, 0, length),
+			what: setClock,
+			a:    rng.IntN(s.managers),
+			n:    rng.Int64N(2*maxClock+1) - maxClock,
 		})
 	}
+
 	rng = rand.New(rand.NewPCG(seed, 0xdead))
 	for range rng.IntN(3) {
 		s.faults = append(s.faults, fault{at: between(rng, 0, length), what: replace, a: rng.IntN(s.managers)})
 	}
+
 	slices.SortStableFunc(s.faults, func(a, b fault) int { return cmp.Compare(a.at, b.at) })
 	return s
 }

@@ -34,19 +34,29 @@ func TestTheLeaderDiesInARotation(t *testing.T) {
 	if testing.Short() {
 		every = 2
 	}
+
 	for write := int64(1); write <= 4; write += every {
 		scenario(t, 3, 1, func(t *testing.T, w *world) {
 			const services = 3
-			w.request(t, http.MethodPost, "/secrets/create", swarm.SecretSpec{Annotations: swarm.Annotations{Name: "pass"}, Data: []byte("one")})
+			w.request(t, http.MethodPost, "/secrets/create", swarm.SecretSpec{
+				Annotations: swarm.Annotations{Name: "pass"},
+				Data:        []byte("one"),
+			})
 			first, ok := w.snapshot().SecretByName("pass")
 			if !ok {
 				t.Fatal("there is no secret")
 			}
+
 			for i := range services {
 				spec := (&load{w: w}).spec(fmt.Sprint("web", i), "x", 2)
-				spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{SecretID: first.ID, SecretName: "pass", File: &swarm.SecretReferenceFileTarget{Name: "pass"}}}
+				spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{
+					SecretID:   first.ID,
+					SecretName: "pass",
+					File:       &swarm.SecretReferenceFileTarget{Name: "pass"},
+				}}
 				w.request(t, http.MethodPost, "/services/create", spec)
 			}
+
 			w.mustSettle(t)
 
 			leader := w.mustLead(t)
@@ -63,12 +73,14 @@ func TestTheLeaderDiesInARotation(t *testing.T) {
 			if got := w.users(now.ID); got != services {
 				t.Errorf("write %d, %v: %d services have the secret that has the name", write, err, got)
 			}
+
 			w.request(t, http.MethodPost, "/shoal/v1/secrets/pass/rotate", rotation)
 			w.mustSettle(t)
 			now, _ = w.snapshot().SecretByName("pass")
 			if now.ID == first.ID || now.Number != 2 || w.users(now.ID) != services {
 				t.Errorf("write %d: version %d, %d services have it", write, now.Number, w.users(now.ID))
 			}
+
 			for s := range store.List[*cluster.Service](w.snapshot()) {
 				if s.PreviousSpec == nil || s.PreviousSpec.TaskTemplate.ContainerSpec.Secrets[0].SecretID != first.ID {
 					t.Errorf("write %d: %s cannot go back", write, s.Spec.Name)

@@ -23,6 +23,7 @@ func (w *world) perform(faults []fault) {
 		rng := rand.New(rand.NewPCG(w.seed, uint64(1000+i)))
 		all.Go(func() { w.happen(f, rng) })
 	}
+
 	all.Wait()
 }
 
@@ -33,6 +34,7 @@ func (w *world) happen(f fault, rng *rand.Rand) {
 		h = leader
 		w.note("%s leads", h.name)
 	}
+
 	paths := func(from, to []*host) (ps []path) {
 		for _, a := range from {
 			for _, b := range to {
@@ -41,6 +43,7 @@ func (w *world) happen(f fault, rng *rand.Rand) {
 				}
 			}
 		}
+
 		return ps
 	}
 	me, other := []*host{h}, []*host{w.hosts[f.b]}
@@ -64,6 +67,7 @@ func (w *world) happen(f fault, rng *rand.Rand) {
 				out = append(out, h)
 			}
 		}
+
 		w.cutFor(f.d, append(paths(in, out), paths(out, in)...))
 	case slowNet, lossyNet:
 		w.spoilFor(f, append(paths(me, w.hosts), paths(w.hosts, me)...))
@@ -172,6 +176,7 @@ func (w *world) downFor(d time.Duration, power bool, hosts ...*host) {
 		w.mu.Unlock()
 		all.Go(func() { h.crash(power) })
 	}
+
 	all.Wait()
 	time.Sleep(d)
 	for _, h := range hosts {
@@ -189,11 +194,13 @@ func (w *world) leader() (found *host) {
 		if err != nil || a.status != http.StatusOK || a.stale || json.Unmarshal(a.body, &nodes) != nil {
 			return false
 		}
+
 		for _, n := range nodes {
 			if n.ManagerStatus != nil && n.ManagerStatus.Leader {
 				found = w.hostOf(n.ID)
 			}
 		}
+
 		return found != nil
 	})
 	return found
@@ -233,10 +240,12 @@ func (w *world) setNodeID(id string, change func(*swarm.NodeSpec)) bool {
 		if err != nil || a.status != http.StatusOK || a.stale {
 			return false
 		}
+
 		var n swarm.Node
 		if json.Unmarshal(a.body, &n) != nil {
 			return false
 		}
+
 		change(&n.Spec)
 		a, err = w.do(m, patience, http.MethodPost, fmt.Sprintf("/nodes/%s/update?version=%d", id, n.Version.Index), n.Spec)
 		return err == nil && a.status < 500
@@ -263,14 +272,17 @@ func (w *world) leave(h *host) {
 		if gone() {
 			break
 		}
+
 		time.Sleep(time.Second)
 	}
+
 	if !gone() {
 		return
 	}
 	if !w.forget(h) {
 		return
 	}
+
 	w.anyManager(1, func(m *host) bool {
 		a, err := w.do(m, patience, http.MethodDelete, "/nodes/"+id+"?force=1", nil)
 		return err == nil && (a.status == http.StatusOK || a.status == http.StatusNotFound)
@@ -298,8 +310,10 @@ func (w *world) replace(h *host) {
 		if removed {
 			break
 		}
+
 		time.Sleep(time.Second)
 	}
+
 	h.start()
 	if removed && w.forget(h) {
 		w.rejoin(h, manager)
@@ -325,10 +339,13 @@ func (w *world) rejoin(h *host, manager bool) bool {
 				through = append(through, m)
 			}
 		}
+
 		if err := w.join(h, manager, through...); err == nil {
 			return true
 		}
+
 		time.Sleep(2 * time.Second)
 	}
+
 	return false
 }

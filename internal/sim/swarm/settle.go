@@ -55,18 +55,23 @@ func (w *world) settle() {
 			index, since = now, time.Now()
 		}
 		w.mu.Unlock()
+
 		if why = w.unsettled(); why == "" {
 			if time.Since(since) >= calmTime {
 				break
 			}
+
 			why = "it goes on writing"
 		}
+
 		time.Sleep(glance)
 	}
+
 	if why != "" {
 		w.violate("not settled %v after the last fault: %s", settleTime, why)
 		return
 	}
+
 	w.note("settled after %v", time.Since(began).Round(time.Millisecond))
 	w.mu.Lock()
 	w.stats.Slowest = max(w.stats.Slowest, time.Since(began))
@@ -79,9 +84,11 @@ func (w *world) settle() {
 	if after != before {
 		w.violate("a settled swarm wrote %d entries in %v", after-before, restTime)
 	}
+
 	if why := w.unsettled(); why != "" {
 		w.violate("the swarm did not stay settled: %s", why)
 	}
+
 	w.compare()
 }
 
@@ -95,37 +102,45 @@ func (w *world) admit() string {
 		if err != nil {
 			return fmt.Sprintf("%s: %v", h.name, err)
 		}
+
 		h.setID(info.Swarm.NodeID)
 		if strings.Contains(info.Swarm.Error, "was removed from the swarm") {
 			w.forget(h)
 			return h.name + " was removed"
 		}
+
 		if info.Swarm.LocalNodeState != swarm.LocalNodeStateInactive {
 			continue
 		}
+
 		var others []*host
 		for j, o := range w.hosts {
 			if j != i {
 				others = append(others, o)
 			}
 		}
+
 		if err := w.join(h, false, others...); err != nil {
 			return fmt.Sprintf("%s does not join: %v", h.name, err)
 		}
 	}
+
 	for n := range store.List[*cluster.Node](w.snapshot()) {
 		if w.hostOf(n.ID) != nil {
 			continue
 		}
+
 		if n.Spec.Role == swarm.NodeRoleManager { // its host lost it before it was a voter
 			w.setNodeID(n.ID, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
 		}
+
 		w.anyManager(0, func(m *host) bool {
 			a, err := w.do(m, patience, http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil)
 			return err == nil && a.status == http.StatusOK
 		})
 		return "node " + n.ID + " is no host's"
 	}
+
 	return ""
 }
 
@@ -137,28 +152,34 @@ func (w *world) unsettled() string {
 			return h.name + " does not run"
 		}
 	}
+
 	if why := w.admit(); why != "" {
 		return why
 	}
+
 	snap := w.snapshot()
 	managers := 0
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Status.State != swarm.NodeStateReady {
 			return fmt.Sprintf("node %s (%s) is %s", n.ID, w.hostOf(n.ID).name, n.Status.State)
 		}
+
 		if n.Spec.Role == swarm.NodeRoleManager {
 			managers++
 		}
+
 		if n.Spec.Availability != swarm.NodeAvailabilityActive {
 			w.setNode(w.hostOf(n.ID), func(s *swarm.NodeSpec) { s.Availability = swarm.NodeAvailabilityActive })
 			return fmt.Sprintf("node %s is %s", n.ID, n.Spec.Availability)
 		}
 	}
+
 	for _, h := range w.hosts {
 		if why := w.unsettledHost(snap, h, managers); why != "" {
 			return h.name + " " + why
 		}
 	}
+
 	return w.unsettledTasks(snap)
 }
 
@@ -168,6 +189,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 	if !ok {
 		return "has no record"
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var info struct{ Swarm swarm.Info }
@@ -183,6 +205,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 	if len(info.Swarm.RemoteManagers) != managers {
 		return fmt.Sprintf("knows %d managers of %d", len(info.Swarm.RemoteManagers), managers)
 	}
+
 	a, err := h.ask(ctx, http.MethodGet, "/services", nil)
 	switch {
 	case err != nil:
@@ -190,6 +213,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 	case a.status != http.StatusOK || a.stale:
 		return fmt.Sprintf("answers %d, stale: %v: %s", a.status, a.stale, a.message())
 	}
+
 	return ""
 }
 
@@ -202,9 +226,11 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 			if other := at[task]; other != nil {
 				return fmt.Sprintf("task %s runs on %s and on %s", task, other.name, h.name)
 			}
+
 			at[task] = h
 		}
 	}
+
 	wanted := map[string]bool{}
 	for s := range store.List[*cluster.Service](snap) {
 		slots := map[int]string{}
@@ -215,20 +241,24 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 			if other := slots[t.Slot]; other != "" {
 				return fmt.Sprintf("tasks %s and %s are both slot %d of %s", other, t.ID, t.Slot, s.Spec.Name)
 			}
+
 			slots[t.Slot], wanted[t.ID] = t.ID, true
 			if h := at[t.ID]; h == nil || h.id() != t.NodeID || t.Status.State != swarm.TaskStateRunning {
 				return fmt.Sprintf("task %s of %s.%d is %s (%s)", t.ID, s.Spec.Name, t.Slot, t.Status.State, t.Status.Err)
 			}
 		}
+
 		if want := *s.Spec.Mode.Replicated.Replicas; uint64(len(slots)) != want {
 			return fmt.Sprintf("service %s has %d tasks of %d", s.Spec.Name, len(slots), want)
 		}
 	}
+
 	for task, h := range at {
 		if !wanted[task] {
 			return fmt.Sprintf("task %s runs on %s and is not to", task, h.name)
 		}
 	}
+
 	return ""
 }
 
@@ -239,11 +269,13 @@ func (w *world) compare() {
 		if l == nil || h.retire {
 			continue
 		}
+
 		n, ok := store.Get[*cluster.Node](w.snapshot(), h.id())
 		s := l.store.Load()
 		if !ok || n.Spec.Role != swarm.NodeRoleManager || s == nil {
 			continue
 		}
+
 		w.mu.Lock()
 		err := w.audit.Compare(s.Snapshot())
 		w.mu.Unlock()
@@ -263,6 +295,7 @@ func (w *world) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		has := map[string]string{}
 		for _, h := range w.hosts {
 			for task, c := range h.running() {
@@ -272,10 +305,12 @@ func (w *world) watch(ctx context.Context) {
 				if !ok || !a.IsValid() {
 					continue
 				}
+
 				me := "task " + task + " on " + h.name
 				if other := has[a.String()]; other != "" {
 					w.violate("%s and %s run with address %s", other, me, a)
 				}
+
 				has[a.String()] = me
 			}
 		}

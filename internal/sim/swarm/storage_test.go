@@ -35,22 +35,27 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 				if err := copyTree(name, kept); err != nil {
 					t.Fatal(err)
 				}
+
 				if err := do(name); err != nil {
 					t.Fatal(err)
 				}
+
 				h.start()
 				var info struct{ Swarm swarm.Info }
 				if err := h.get(t.Context(), "/info", &info); err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
 					!strings.Contains(info.Swarm.Error, name) || !strings.Contains(info.Swarm.Error, "lost or emptied") {
 					t.Errorf("%s of %s: %s %q, %v", how, h.name, info.Swarm.LocalNodeState, info.Swarm.Error, err)
 				}
+
 				if a, err := w.do(h, patience, http.MethodGet, "/nodes", nil); err != nil || !strings.Contains(a.message(), "docker swarm leave --force") {
 					t.Errorf("%s of %s: it answers %d %s, %v", how, h.name, a.status, a.message(), err)
 				}
+
 				h.stop()
 				if err := os.Rename(kept, name); err != nil {
 					t.Fatal(err)
 				}
+
 				h.start()
 				w.mustSettle(t)
 			}
@@ -92,6 +97,7 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 			if err != nil || a.status != http.StatusOK {
 				t.Fatalf("%s %s: %d %s, %v", method, path, a.status, a.message(), err)
 			}
+
 			return a
 		}
 		key := func(h *host) (k swarm.UnlockKeyResponse) {
@@ -99,12 +105,14 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 			if err := json.Unmarshal(must(h, http.MethodGet, "/swarm/unlockkey", nil).body, &k); err != nil || k.UnlockKey == "" {
 				t.Fatalf("%s has unlock key %q, %v", h.name, k.UnlockKey, err)
 			}
+
 			return k
 		}
 		var s swarm.Swarm
 		if err := json.Unmarshal(must(old, http.MethodGet, "/swarm", nil).body, &s); err != nil {
 			t.Fatal(err)
 		}
+
 		s.Spec.EncryptionConfig.AutoLockManagers = true
 		must(old, http.MethodPost, fmt.Sprintf("/swarm/update?version=%d", s.Version.Index), s.Spec)
 		want := key(old)
@@ -121,9 +129,11 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 		if rec.Code != http.StatusOK {
 			t.Fatalf("restoring: %d %s", rec.Code, rec.Body)
 		}
+
 		if got := key(h); got != want {
 			t.Errorf("the restored swarm has another unlock key: %v, want %v", got, want)
 		}
+
 		h.crash(false)
 		h.start()
 		state := func() swarm.LocalNodeState {
@@ -131,11 +141,13 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 			if err := h.get(t.Context(), "/info", &info); err != nil {
 				t.Fatal(err)
 			}
+
 			return info.Swarm.LocalNodeState
 		}
 		if got := state(); got != swarm.LocalNodeStateLocked {
 			t.Errorf("after a restart it is %s", got)
 		}
+
 		must(h, http.MethodPost, "/swarm/unlock", swarm.UnlockRequest(want))
 		if got := state(); got != swarm.LocalNodeStateActive {
 			t.Errorf("unlocked it is %s", got)

@@ -88,7 +88,13 @@ func (r *Result) Check() error {
 
 // newWorld makes hosts whose daemons run and that are in no swarm.
 func newWorld(seed uint64, hosts int, o Options) *world {
-	w := &world{o: o, seed: seed, start: time.Now(), net: newFabric(seed), log: map[uint64][32]byte{}}
+	w := &world{
+		o:     o,
+		seed:  seed,
+		start: time.Now(),
+		net:   newFabric(seed),
+		log:   map[uint64][32]byte{},
+	}
 	w.hist.ops, w.hist.byID = map[string][]porcupine.Operation{}, map[string]string{}
 	w.audit = sim.NewAudit(w.noteLocked, w.violateLocked)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -99,6 +105,7 @@ func newWorld(seed uint64, hosts int, o Options) *world {
 		w.hosts = append(w.hosts, h)
 		h.start()
 	}
+
 	helpers.Go(func() { w.watch(ctx) })
 	w.close = func() {
 		w.over.Store(true)
@@ -112,6 +119,7 @@ func newWorld(seed uint64, hosts int, o Options) *world {
 				e.Close()
 			}
 		}
+
 		cancel()
 		helpers.Wait()
 	}
@@ -123,11 +131,13 @@ func (w *world) found(managers int) error {
 	if err := w.init(w.hosts[0], false); err != nil {
 		return err
 	}
+
 	for i, h := range w.hosts[1:] {
 		if err := w.join(h, i+1 < managers, w.hosts[0]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -136,6 +146,7 @@ func Run(seed uint64, o Options) (*Result, error) {
 	if o.Length == 0 {
 		o.Length = time.Minute
 	}
+
 	s := plan(seed, o.Length)
 	w := newWorld(seed, s.managers+s.workers, o)
 	defer w.close()
@@ -143,6 +154,7 @@ func Run(seed uint64, o Options) (*Result, error) {
 	if err := w.found(s.managers); err != nil {
 		return nil, fmt.Errorf("seed %d: making the swarm: %w", seed, err)
 	}
+
 	work := w.work()
 	w.perform(s.faults)
 	w.heal()
@@ -153,6 +165,7 @@ func Run(seed uint64, o Options) (*Result, error) {
 		w.heal()
 		w.stats.Faults += len(after)
 	}
+
 	w.rest(work)
 	return w.result(), nil
 }

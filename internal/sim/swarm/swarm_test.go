@@ -26,10 +26,12 @@ func disks(t *testing.T) (dir string, remove func()) {
 	if _, err := os.Stat(parent); err != nil {
 		parent = ""
 	}
+
 	dir, err := os.MkdirTemp(parent, "shoal-swarm")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return dir, func() {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)
@@ -53,11 +55,13 @@ func run(t *testing.T, seed uint64) (stats Stats, err error) {
 	if err != nil {
 		return stats, err
 	}
+
 	if err = r.Check(); err != nil || testing.Verbose() && *debug {
 		for _, l := range r.Trace() {
 			t.Log(l)
 		}
 	}
+
 	return r.Stats, err
 }
 
@@ -70,6 +74,7 @@ func TestSwarm(t *testing.T) {
 	case testing.Short():
 		n = min(n, 2)
 	}
+
 	var sum Stats
 	began := time.Now()
 	ran := uint64(0)
@@ -82,14 +87,17 @@ func TestSwarm(t *testing.T) {
 			if *soak == 0 {
 				break
 			}
+
 			fmt.Fprintf(os.Stderr, "FAILED: %.2000v\n", err)
 		}
+
 		sum.Add(stats)
 		t.Logf("seed %d in %v: %+v", s, time.Since(start).Round(time.Millisecond), stats)
 		if *soak > 0 {
 			fmt.Fprintf(os.Stderr, "seed %d, failed so far: %v, %+v\n", s, t.Failed(), sum)
 		}
 	}
+
 	t.Logf("%d seeds: %+v", ran, sum)
 	if !t.Failed() && ran >= 10 && (sum.Writes < 1000 || sum.Reads < 1000 || sum.Crashes == 0 || sum.Stale == 0 || sum.Lost == 0) {
 		t.Error("the runs are too tame to show anything")

@@ -72,16 +72,20 @@ func (w *world) applied(l *life, index uint64, entry []byte) {
 	if l.isDead() || l.host.retire || w.over.Load() {
 		return
 	}
+
 	sum := sha256.Sum256(entry)
 	if have, ok := w.log[index]; ok {
 		if have != sum {
 			w.violateLocked(fmt.Sprintf("%s applied another entry %d than the managers before it", l.host.name, index))
 		}
+
 		return
 	}
+
 	if index <= w.audit.Index() {
 		return // of the time before the history was cut
 	}
+
 	w.log[index] = sum
 	w.stats.Entries++
 	w.audit.Apply(index, entry)
@@ -94,6 +98,7 @@ func (w *world) restored(l *life, s *store.Store) {
 	if w.forcing != l.host || l.isDead() {
 		return
 	}
+
 	w.forcing = nil
 	clear(w.log)
 	if err := w.audit.Rebase(s); err != nil {
@@ -132,6 +137,7 @@ func (w *world) do(h *host, timeout time.Duration, method, path string, body any
 	default:
 		w.note("%s: %s %s", h.name, method, path)
 	}
+
 	return a, err
 }
 
@@ -149,6 +155,7 @@ func (w *world) init(h *host, force bool) error {
 	if err != nil {
 		return err
 	}
+
 	return w.learn(h)
 }
 
@@ -160,6 +167,7 @@ func (w *world) learn(h *host) error {
 	if err := h.get(ctx, "/info", &info); err != nil {
 		return err
 	}
+
 	h.setID(info.Swarm.NodeID)
 	w.mu.Lock()
 	known := w.joinToken.Worker != ""
@@ -167,10 +175,12 @@ func (w *world) learn(h *host) error {
 	if known {
 		return nil
 	}
+
 	var s swarm.Swarm
 	if err := h.get(ctx, "/swarm", &s); err != nil {
 		return err
 	}
+
 	w.mu.Lock()
 	w.joinToken = s.JoinTokens
 	w.mu.Unlock()
@@ -185,10 +195,12 @@ func (w *world) join(h *host, manager bool, through ...*host) error {
 		token = w.joinToken.Manager
 	}
 	w.mu.Unlock()
+
 	r := swarm.JoinRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: h.ip + ":2377", JoinToken: token}
 	for _, t := range through {
 		r.RemoteAddrs = append(r.RemoteAddrs, t.ip+":2377")
 	}
+
 	a, err := w.do(h, membership, http.MethodPost, "/swarm/join", r)
 	if err == nil && a.status != http.StatusOK && !strings.Contains(a.message(), "will continue in the background") {
 		err = fmt.Errorf("%d %s", a.status, a.message())
@@ -196,6 +208,7 @@ func (w *world) join(h *host, manager bool, through ...*host) error {
 	if err != nil {
 		return err
 	}
+
 	return w.learn(h)
 }
 

@@ -48,10 +48,12 @@ func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
 		return usage(all)
 	}
+
 	i := slices.IndexFunc(all, func(c command) bool { return c.name == args[0] })
 	if i < 0 {
 		return usage(all)
 	}
+
 	fs := flag.NewFlagSet("lab "+all[i].name, flag.ContinueOnError)
 	action := all[i].setup(fs)
 	if err := fs.Parse(args[1:]); err != nil {
@@ -60,14 +62,17 @@ func run(ctx context.Context, args []string) error {
 	if fs.NArg() > 0 {
 		return fmt.Errorf("%s takes no arguments, only flags: %q", all[i].name, fs.Args())
 	}
+
 	root, err := lab.FindRoot()
 	if err != nil && all[i].name != "registry" { // which serves any folder
 		return err
 	}
+
 	l, err := lab.Open(root)
 	if err != nil {
 		return err
 	}
+
 	l.Out = os.Stdout
 	return action(ctx, l)
 }
@@ -108,6 +113,7 @@ func up(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 		if err := printStatus(ctx, l); err != nil {
 			return err
 		}
+
 		fmt.Printf("Registry http://%s; client 198.18.0.250 in namespace %s. (%.1f s)\n", lab.Registry, lab.ClientNamespace, time.Since(start).Seconds())
 		return nil
 	}
@@ -128,6 +134,7 @@ func host(do func(*lab.Lab, context.Context, int) error, done string) func(*flag
 			if err := do(l, ctx, *n); err != nil {
 				return err
 			}
+
 			fmt.Printf("node%d %s\n", *n, done)
 			return nil
 		}
@@ -143,19 +150,23 @@ func shell(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 			if _, err := os.Stat(h.Config); err != nil {
 				return fmt.Errorf("no host %d: make lab NODES=3 makes hosts 1 to 3", *n)
 			}
+
 			name = h.Name
 			vars = append(vars, "DOCKER_HOST=unix://"+h.Socket)
 		}
+
 		sh := []string{"sh", "-i"}
 		if _, err := exec.LookPath("bash"); err == nil {
 			sh = []string{"bash", "--norc", "-i"}
 		}
+
 		cmd := l.Command(ctx, *n, sh...)
 		vars = append(vars, "PS1="+name+`:\w\$ `, "PATH="+filepath.Join(l.Root, "bin")+":"+os.Getenv("PATH"))
 		program, err := exec.LookPath(cmd.Path)
 		if err != nil {
 			return err
 		}
+
 		// The shell takes this process's place, so that the terminal's signals are its own.
 		return syscall.Exec(program, cmd.Args, vars)
 	}
@@ -168,10 +179,12 @@ func printStatus(ctx context.Context, l *lab.Lab) error {
 	if err != nil {
 		return err
 	}
+
 	if len(all) == 0 {
 		fmt.Println("no lab: make lab NODES=3 makes one")
 		return nil
 	}
+
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "HOST\tADDRESS\tSTATE\tSHOALD\tSOCKET")
 	for _, s := range all {
@@ -179,12 +192,15 @@ func printStatus(ctx context.Context, l *lab.Lab) error {
 		if s.PID != 0 {
 			pid = fmt.Sprint(s.PID)
 		}
+
 		socket, err := filepath.Rel(l.Root, s.Host.Socket)
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.Host.Name, s.Host.Addr, s.State, pid, socket)
 	}
+
 	return w.Flush()
 }
 
@@ -213,17 +229,21 @@ func makeImages(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 			if err != nil {
 				return err
 			}
+
 			all = append(all, i)
 		}
+
 		i, err := images.Busybox(*busybox)
 		if err != nil {
 			return err
 		}
+
 		for _, i := range append(all, i) {
 			if err := images.Write(filepath.Join(l.Root, l.Images), i); err != nil {
 				return fmt.Errorf("image %s: %w", i.Name, err)
 			}
 		}
+
 		return nil
 	}
 }
@@ -238,6 +258,7 @@ func registry(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 				return err
 			}
 		}
+
 		return lab.ServeRegistry(ctx, *addr, *dir)
 	}
 }

@@ -41,7 +41,13 @@ type timed struct {
 }
 
 func newCount(out io.Writer) *count {
-	return &count{out: out, output: map[key]*strings.Builder{}, parents: map[key]bool{}, bad: map[key]bool{}, tests: map[string]int{}}
+	return &count{
+		out:     out,
+		output:  map[key]*strings.Builder{},
+		parents: map[key]bool{},
+		bad:     map[key]bool{},
+		tests:   map[string]int{},
+	}
 }
 
 func (c *count) String() string {
@@ -66,9 +72,11 @@ func (c *count) read(r io.Reader) (failed bool, err error) {
 			c.say(s.Text())
 			continue
 		}
+
 		failed = failed || e.Action == "fail"
 		c.add(e)
 	}
+
 	return failed, s.Err()
 }
 
@@ -91,6 +99,7 @@ func (c *count) add(e event) {
 		} else {
 			c.endTest(e, k)
 		}
+
 		delete(c.output, k)
 	}
 }
@@ -116,11 +125,13 @@ func (c *count) endTest(e event, k key) {
 	if e.Action == "fail" {
 		fmt.Fprintf(c.out, "FAIL  %s %s\n%s", e.Package, e.Test, indent(c.buffer(k).String()))
 	}
+
 	// A test with subtests counts through them, unless it failed by itself.
 	if c.parents[k] && (e.Action != "fail" || c.bad[k]) {
 		c.markBad(e, k)
 		return
 	}
+
 	c.tests[e.Package]++
 	c.times = append(c.times, timed{e.Package + " " + e.Test, time.Duration(e.Elapsed * float64(time.Second))})
 	switch e.Action {
@@ -155,6 +166,7 @@ func (c *count) endPackage(e event) {
 		if !c.bad[k] { // it did not build, or died outside of a test
 			c.failed++
 		}
+
 		io.WriteString(c.out, indent(c.buffer(k).String()))
 		for t, b := range c.output { // tests that were running when it died
 			if t.pkg == e.Package && t.test != "" {
@@ -163,6 +175,7 @@ func (c *count) endPackage(e event) {
 			}
 		}
 	}
+
 	fmt.Fprintf(c.out, "%s  %-60s %4d tests  %v\n", word, e.Package, c.tests[e.Package], took)
 	// The same package may run again in a later pass.
 	delete(c.bad, k)
@@ -200,11 +213,14 @@ func reason(output string) string {
 		if line == "" || strings.HasPrefix(line, "=== ") || strings.HasPrefix(line, "--- ") {
 			continue
 		}
+
 		said = append(said, line)
 	}
+
 	if len(said) == 0 {
 		return "it gives no reason"
 	}
+
 	return strings.Join(said, " ")
 }
 

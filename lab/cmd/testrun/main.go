@@ -56,6 +56,7 @@ func main() {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testrun:", err)
 	}
+
 	c.listSlowest()
 	c.listSkipped()
 	line := c.String()
@@ -66,6 +67,7 @@ func main() {
 			os.Exit(1)
 		}
 	}
+
 	if err != nil || c.failed > 0 || c.passed == 0 {
 		os.Exit(1)
 	}
@@ -83,18 +85,22 @@ func run(ctx context.Context, c *count, race, short bool, skip string) error {
 		fmt.Println("The race detector needs a C compiler and there is none: running without it.")
 		race = false
 	}
+
 	all, err := list(ctx)
 	if err != nil {
 		return err
 	}
+
 	wd, err := os.Getwd()
 	if err != nil {
 		return err
 	}
+
 	lab, others, err := plan(all, wd, race, short, skip)
 	if err != nil {
 		return err
 	}
+
 	g, ctx := errgroup.WithContext(ctx)
 	for _, passes := range [][]pass{lab, others} {
 		g.Go(func() error {
@@ -104,9 +110,11 @@ func run(ctx context.Context, c *count, race, short bool, skip string) error {
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return g.Wait()
 }
 
@@ -116,10 +124,12 @@ func hasCompiler(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
+
 	cc := strings.Fields(string(out))
 	if len(cc) == 0 {
 		return false
 	}
+
 	_, err = exec.LookPath(cc[0])
 	return err == nil
 }
@@ -132,6 +142,7 @@ func list(ctx context.Context) ([]pkg, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
+
 	var all []pkg
 	for d := json.NewDecoder(bytes.NewReader(out)); ; {
 		var p pkg
@@ -140,6 +151,7 @@ func list(ctx context.Context) ([]pkg, error) {
 		} else if err != nil {
 			return nil, fmt.Errorf("go list: %w", err)
 		}
+
 		if len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 {
 			all = append(all, p)
 		}
@@ -155,6 +167,7 @@ func plan(all []pkg, root string, race, short bool, skip string) (lab, others []
 		if err != nil {
 			return nil, nil, err
 		}
+
 		switch {
 		case skip != "" && dir == filepath.Clean(skip):
 			continue
@@ -163,18 +176,22 @@ func plan(all []pkg, root string, race, short bool, skip string) (lab, others []
 		default:
 			first = append(first, p.ImportPath)
 		}
+
 		if !race {
 			continue
 		}
+
 		names, err := withoutRace(p)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if len(names) > 0 {
 			bubbles = append(bubbles, pass{"without the race detector: " + p.ImportPath, true,
 				[]string{"-count=1", "-run", "^(" + strings.Join(names, "|") + ")$", p.ImportPath}})
 		}
 	}
+
 	flags := []string{"-timeout=20m"}
 	title := "unit tests"
 	if short {
@@ -183,21 +200,26 @@ func plan(all []pkg, root string, race, short bool, skip string) (lab, others []
 		flags = append(flags, "-count=1")
 		title = "all but the lab"
 	}
+
 	if race {
 		flags = append(flags, "-race")
 		title += ", with the race detector"
 	}
+
 	if len(first) > 0 {
 		others = append(others, pass{title, !short, slices.Concat(flags, []string{"-p=2"}, first)})
 	}
+
 	others = append(others, bubbles...)
 	if len(last) > 0 {
 		flags := []string{"-count=1", "-timeout=45m", "-p=1"}
 		if race {
 			flags = append(flags, "-race")
 		}
+
 		lab = append(lab, pass{"the lab", false, slices.Concat(flags, last)})
 	}
+
 	return lab, others, nil
 }
 
@@ -212,6 +234,7 @@ func withoutRace(p pkg) ([]string, error) {
 		if !excludedByRace(file) {
 			continue
 		}
+
 		for _, d := range file.Decls {
 			fn, ok := d.(*ast.FuncDecl)
 			if ok && fn.Recv == nil && (strings.HasPrefix(fn.Name.Name, "Test") || strings.HasPrefix(fn.Name.Name, "Fuzz")) && fn.Name.Name != "TestMain" {
@@ -219,6 +242,7 @@ func withoutRace(p pkg) ([]string, error) {
 			}
 		}
 	}
+
 	return names, nil
 }
 
@@ -228,19 +252,23 @@ func excludedByRace(file *ast.File) bool {
 		if g.Pos() > file.Package {
 			break
 		}
+
 		for _, c := range g.List {
 			if !constraint.IsGoBuild(c.Text) {
 				continue
 			}
+
 			expr, err := constraint.Parse(c.Text)
 			if err != nil {
 				continue
 			}
+
 			with := expr.Eval(func(string) bool { return true })
 			without := expr.Eval(func(tag string) bool { return tag != "race" })
 			return without && !with
 		}
 	}
+
 	return false
 }
 
@@ -250,6 +278,7 @@ func goTest(ctx context.Context, c *count, p pass) error {
 	if p.nice {
 		args = slices.Concat([]string{"nice"}, args)
 	}
+
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = time.Minute
@@ -257,6 +286,7 @@ func goTest(ctx context.Context, c *count, p pass) error {
 	if slices.Contains(args, "-race") {
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=1")
 	}
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
@@ -264,14 +294,17 @@ func goTest(ctx context.Context, c *count, p pass) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	failed, readErr := c.read(out)
 	err = cmd.Wait()
 	if readErr != nil {
 		return readErr
 	}
+
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || !failed) {
 		return fmt.Errorf("%s: %w", strings.Join(args, " "), err)
 	}
+
 	return nil
 }

@@ -81,11 +81,13 @@ func TestCount(t *testing.T) {
 			if _, err := c.read(strings.NewReader(strings.Join(tt.events, "\n"))); err != nil {
 				t.Fatal(err)
 			}
+
 			c.listSlowest()
 			c.listSkipped()
 			if c.String() != tt.want {
 				t.Errorf("%s, want %s", c, tt.want)
 			}
+
 			for _, s := range tt.says {
 				if !strings.Contains(out.String(), s) {
 					t.Errorf("%q is not in the output:\n%s", s, &out)
@@ -103,6 +105,7 @@ func TestPlan(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(f), 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(f, []byte(content), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -137,13 +140,16 @@ func TestPlan(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			var got [][]string
 			for _, p := range slices.Concat(lab, others) {
 				if p.nice {
 					p.args = slices.Concat([]string{"nice"}, p.args)
 				}
+
 				got = append(got, p.args)
 			}
+
 			if d := cmp.Diff(tt.want, got); d != "" {
 				t.Error(d)
 			}

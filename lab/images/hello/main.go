@@ -52,8 +52,10 @@ func main() {
 		if err := probe(*addr); err != nil {
 			log.Fatal(err)
 		}
+
 		return
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	if err := serve(ctx, *addr); err != nil {
@@ -67,11 +69,13 @@ func serve(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
+
 	udp, err := net.ListenPacket("udp", addr)
 	if err != nil {
 		return err
 	}
 	defer udp.Close()
+
 	go echo(udp)
 	srv := &http.Server{Handler: handler(), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
@@ -83,6 +87,7 @@ func serve(ctx context.Context, addr string) error {
 		return err
 	case <-ctx.Done():
 	}
+
 	log.Print("hello drains")
 	// A connection that was made before the signal may not have been accepted yet; http.Server would not wait for it.
 	select {
@@ -90,11 +95,13 @@ func serve(ctx context.Context, addr string) error {
 		return err
 	case <-time.After(lastAccepts):
 	}
+
 	drain, cancel := context.WithTimeout(context.Background(), drainWithin)
 	defer cancel()
 	if err := srv.Shutdown(drain); err != nil {
 		return fmt.Errorf("drain: %w", err)
 	}
+
 	log.Print("hello ends")
 	return nil
 }
@@ -107,6 +114,7 @@ func handler() http.Handler {
 		if !ok {
 			return
 		}
+
 		select {
 		case <-time.After(time.Duration(ms) * time.Millisecond):
 			answer(w, r)
@@ -118,12 +126,14 @@ func handler() http.Handler {
 		if !ok {
 			return
 		}
+
 		w.Header().Set("Content-Length", strconv.Itoa(n))
 		for block := make([]byte, 256<<10); n > 0; {
 			k, err := w.Write(block[:min(n, len(block))])
 			if err != nil {
 				return
 			}
+
 			n -= k
 		}
 	})
@@ -137,11 +147,13 @@ func number(w http.ResponseWriter, r *http.Request, name string, absent, most in
 	if v == "" {
 		return absent, true
 	}
+
 	n, err := strconv.Atoi(v)
 	if err != nil || n < 0 || n > most {
 		http.Error(w, fmt.Sprintf("%s must be a number from 0 to %d, not %q", name, most, v), http.StatusBadRequest)
 		return 0, false
 	}
+
 	return n, true
 }
 
@@ -154,6 +166,7 @@ func answer(w http.ResponseWriter, r *http.Request) {
 	for n := range r.Header {
 		names = append(names, n)
 	}
+
 	slices.Sort(names)
 	fmt.Fprintf(w, "host: %s\n", r.Host)
 	for _, n := range names {
@@ -182,6 +195,7 @@ func echo(c net.PacketConn) {
 		if err != nil {
 			continue // what the kernel reports of an earlier answer, such as a port that is closed
 		}
+
 		_, _ = c.WriteTo([]byte(who(from.String())), from)
 	}
 }
@@ -192,17 +206,21 @@ func probe(addr string) error {
 	if err != nil {
 		return err
 	}
+
 	if host == "" {
 		host = "127.0.0.1"
 	}
+
 	c := http.Client{Timeout: 3 * time.Second}
 	resp, err := c.Get("http://" + net.JoinHostPort(host, port) + "/healthz")
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("/healthz: %s", resp.Status)
 	}
+
 	return nil
 }

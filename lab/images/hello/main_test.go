@@ -20,6 +20,7 @@ func TestAnswers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tests := []struct {
 		name, path string
 		status     int
@@ -41,19 +42,23 @@ func TestAnswers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			req.Header.Set("X-A", "b")
 			resp, err := srv.Client().Do(req)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer resp.Body.Close()
+
 			body, err := io.ReadAll(resp.Body)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if resp.StatusCode != tt.status {
 				t.Errorf("status %d, want %d", resp.StatusCode, tt.status)
 			}
+
 			for _, w := range tt.want {
 				if !strings.Contains(string(body), w) {
 					t.Errorf("%q is not in the answer:\n%s", w, body)
@@ -69,6 +74,7 @@ func TestDrain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	addr := l.Addr().String()
 	l.Close()
 	ctx, stop := context.WithCancel(t.Context())
@@ -79,27 +85,33 @@ func TestDrain(t *testing.T) {
 		if conn, err = net.Dial("tcp", addr); err == nil {
 			break
 		}
+
 		if time.Now().After(deadline) {
 			t.Fatal(err)
 		}
 	}
 	defer conn.Close()
+
 	if _, err := io.WriteString(conn, "GET /slow?ms=300 HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
+
 	// An answer on a second connection means that the first request has been read as well, or will be.
 	if err := probe(addr); err != nil {
 		t.Fatal(err)
 	}
+
 	stop()
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		t.Fatalf("a request in flight was cut off: %v", err)
 	}
+
 	resp.Body.Close()
 	if err := <-done; err != nil {
 		t.Errorf("serve: %v", err)
 	}
+
 	if probe(addr) == nil {
 		t.Error("it still listens")
 	}
@@ -112,23 +124,28 @@ func TestDatagram(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	go echo(c)
 	client, err := net.Dial("udp", c.LocalAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	if err := client.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := client.Write([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
+
 	buf := make([]byte, 1024)
 	n, err := client.Read(buf)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, port, _ := net.SplitHostPort(client.LocalAddr().String())
 	if !strings.Contains(string(buf[:n]), "client-port: "+port) {
 		t.Errorf("answer without our port %s:\n%s", port, buf[:n])

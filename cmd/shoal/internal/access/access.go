@@ -64,9 +64,11 @@ func create(c *cobra.Command, _ command.Cli) {
 				return err
 			}
 		}
+
 		if len(*devices) == 0 {
 			return nil
 		}
+
 		return c.Flags().Set("label", labelDevices+"="+strings.Join(*devices, ","))
 	})
 }
@@ -82,13 +84,16 @@ func update(c *cobra.Command, cli command.Cli) {
 				return err
 			}
 		}
+
 		if len(*add)+len(*rm) == 0 {
 			return nil
 		}
+
 		s, err := cli.Client().ServiceInspect(c.Context(), args[0], client.ServiceInspectOptions{})
 		if err != nil {
 			return err
 		}
+
 		return setLabel(flags, labelDevices, changed(s.Service.Spec.Labels[labelDevices], *add, *rm))
 	})
 }
@@ -120,28 +125,37 @@ func allow(c *cobra.Command, cli command.Cli) {
 		if !c.Flags().Changed(flagAllow) {
 			return run(c, args)
 		}
+
 		api := cli.Client()
 		sw, err := api.SwarmInspect(c.Context(), client.SwarmInspectOptions{})
 		if err != nil {
 			return err
 		}
+
 		if sw.Swarm.Spec.Labels == nil {
 			sw.Swarm.Spec.Labels = map[string]string{}
 		}
+
 		sw.Swarm.Spec.Labels[labelAllow] = strconv.FormatBool(*on)
-		if _, err := api.SwarmUpdate(c.Context(), client.SwarmUpdateOptions{Version: sw.Swarm.Version, Spec: sw.Swarm.Spec}); err != nil {
+		if _, err := api.SwarmUpdate(c.Context(), client.SwarmUpdateOptions{
+			Version: sw.Swarm.Version,
+			Spec:    sw.Swarm.Spec,
+		}); err != nil {
 			return err
 		}
+
 		if !*on {
 			if err := warn(c, cli); err != nil {
 				return err
 			}
 		}
+
 		others := false
 		c.Flags().Visit(func(f *pflag.Flag) { others = others || f.Name != flagAllow })
 		if others {
 			return run(c, args)
 		}
+
 		_, err = fmt.Fprintln(cli.Out(), "Swarm updated.")
 		return err
 	}
@@ -153,10 +167,12 @@ func warn(c *cobra.Command, cli command.Cli) error {
 	if err != nil {
 		return err
 	}
+
 	for _, s := range list.Items {
 		if on, _ := strconv.ParseBool(s.Spec.Labels[labelPrivileged]); on || s.Spec.Labels[labelDevices] != "" {
 			fmt.Fprintf(cli.Err(), "WARNING: service %s has devices or privileges: tasks of it that run keep them, and new ones wait\n", s.Spec.Name)
 		}
 	}
+
 	return nil
 }

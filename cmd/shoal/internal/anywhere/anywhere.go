@@ -50,17 +50,21 @@ func members(ctx context.Context, api client.APIClient) ([]member, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out []member
 	for _, n := range list.Items {
 		m := member{id: n.ID, name: n.Description.Hostname, memory: n.Description.Resources.MemoryBytes}
 		if m.name == "" {
 			m.name = n.ID
 		}
+
 		if n.Status.State != swarm.NodeStateReady {
 			m.down = string(n.Status.State)
 		}
+
 		out = append(out, m)
 	}
+
 	slices.SortFunc(out, func(a, b member) int { return strings.Compare(a.name+" "+a.id, b.name+" "+b.id) })
 	return out, nil
 }
@@ -89,6 +93,7 @@ func askAll(ctx context.Context, cli command.Cli, list []member, ask func(contex
 		if m.down != "" {
 			continue
 		}
+
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
@@ -102,6 +107,7 @@ func askAll(ctx context.Context, cli command.Cli, list []member, ask func(contex
 			}
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }
@@ -120,6 +126,7 @@ func addTasks(c *cobra.Command, cli command.Cli) {
 				args = append([]string{s.ContainerID}, args[1:]...)
 			}
 		}
+
 		return run(c, args)
 	}
 }

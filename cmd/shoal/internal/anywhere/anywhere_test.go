@@ -34,14 +34,17 @@ func TestEventsAreInTheOrderOfTime(t *testing.T) {
 			if e.TimeNano < 4 && time.Since(began) > 2*settle {
 				t.Errorf("event %d waited for %s", e.TimeNano, time.Since(began))
 			}
+
 			got = append(got, e.TimeNano)
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		if d := cmp.Diff([]int64{1, 2, 3, 4, 5}, got); d != "" {
 			t.Error(d)
 		}
+
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errors.New("lost"))
 		if err := w.merge(ctx, nil, nil); err == nil || err.Error() != "lost" {
@@ -65,6 +68,7 @@ func TestAListOfEventsIsInTheOrderOfTime(t *testing.T) {
 		if err := w.merge(t.Context(), ended, func(e events.Message) error { got = append(got, e.TimeNano); return nil }); err != nil {
 			t.Fatal(err)
 		}
+
 		if d := cmp.Diff([]int64{1, 2}, got); d != "" {
 			t.Error(d)
 		}
@@ -75,26 +79,82 @@ func TestWhatIsUsed(t *testing.T) {
 	n1, n2 := member{id: "1", name: "node1", memory: 100}, member{id: "2", name: "node2"}
 	at := time.Unix(1000, 0)
 	one := func(n member, service string, seconds int, cpu time.Duration) sample {
-		s := sample{node: n, at: at.Add(time.Duration(seconds) * time.Second), cpu: uint64(cpu), use: Use{Memory: 10, Limit: 50, Received: 3, Sent: 4}}
+		s := sample{
+			node: n,
+			at:   at.Add(time.Duration(seconds) * time.Second),
+			cpu:  uint64(cpu),
+			use: Use{
+				Memory:   10,
+				Limit:    50,
+				Received: 3,
+				Sent:     4,
+			},
+		}
 		if service != "" {
 			s.labels = map[string]string{labelService: service, labelTaskName: service + ".1.x"}
 		}
+
 		return s
 	}
 	before := map[string]sample{"a": one(n1, "web", 0, time.Second), "b": one(n1, "", 0, 0)}
 	now := map[string]sample{"a": one(n1, "web", 2, 2*time.Second), "b": one(n1, "", 1, 2*time.Second), "new": one(n2, "db", 1, time.Hour)}
 	got := tabulate([]member{n1, n2, {id: "3", name: "node3", down: "down"}}, before, now)
 	want := Table{
-		Nodes:    []Use{{Name: "node1", Containers: 2, CPU: 250, Memory: 20, Limit: 100, Received: 6, Sent: 8}, {Name: "node2", Containers: 1, Memory: 10, Received: 3, Sent: 4}},
-		Services: []Use{{Name: "db", Containers: 1, Memory: 10, Received: 3, Sent: 4}, {Name: "web", Containers: 1, CPU: 50, Memory: 10, Received: 3, Sent: 4}},
+		Nodes: []Use{{
+			Name:       "node1",
+			Containers: 2,
+			CPU:        250,
+			Memory:     20,
+			Limit:      100,
+			Received:   6,
+			Sent:       8,
+		}, {
+			Name:       "node2",
+			Containers: 1,
+			Memory:     10,
+			Received:   3,
+			Sent:       4,
+		}},
+		Services: []Use{{
+			Name:       "db",
+			Containers: 1,
+			Memory:     10,
+			Received:   3,
+			Sent:       4,
+		}, {
+			Name:       "web",
+			Containers: 1,
+			CPU:        50,
+			Memory:     10,
+			Received:   3,
+			Sent:       4,
+		}},
 		Tasks: []Use{
-			{Name: "web.1.x", Node: "node1", Containers: 1, CPU: 50, Memory: 10, Limit: 50, Received: 3, Sent: 4},
-			{Name: "db.1.x", Node: "node2", Containers: 1, Memory: 10, Limit: 50, Received: 3, Sent: 4},
+			{
+				Name:       "web.1.x",
+				Node:       "node1",
+				Containers: 1,
+				CPU:        50,
+				Memory:     10,
+				Limit:      50,
+				Received:   3,
+				Sent:       4,
+			},
+			{
+				Name:       "db.1.x",
+				Node:       "node2",
+				Containers: 1,
+				Memory:     10,
+				Limit:      50,
+				Received:   3,
+				Sent:       4,
+			},
 		},
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
+
 	var out strings.Builder
 	got.write(&out)
 	if text := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(text, "TASK NODE CPU %") || !strings.Contains(text, "web.1.x node1 50.00% 10B / 50B 3B / 4B") {

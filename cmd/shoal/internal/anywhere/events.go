@@ -54,25 +54,34 @@ func showEvents(c *cobra.Command, dockerCLI command.Cli) error {
 	if err != nil {
 		return cli.StatusError{StatusCode: 64, Status: "Error parsing format: " + err.Error()}
 	}
+
 	var o client.EventsListOptions
 	o.Since, _ = flags.GetString("since")
 	o.Until, _ = flags.GetString("until")
 	if f, ok := flags.Lookup("filter").Value.(*opts.FilterOpt); ok {
 		o.Filters = f.Value()
 	}
+
 	info, err := dockerCLI.Client().Info(c.Context(), client.InfoOptions{})
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancelCause(c.Context())
 	defer cancel(nil)
 	w := &watcher{
-		api: dockerCLI.Client(), err: dockerCLI.Err(), opts: o, self: info.Info.Swarm.NodeID, fail: cancel,
-		in: make(chan events.Message), follows: map[string]context.CancelFunc{},
+		api:     dockerCLI.Client(),
+		err:     dockerCLI.Err(),
+		opts:    o,
+		self:    info.Info.Swarm.NodeID,
+		fail:    cancel,
+		in:      make(chan events.Message),
+		follows: map[string]context.CancelFunc{},
 	}
 	if err := w.refresh(ctx, true); err != nil {
 		return err
 	}
+
 	ended := make(chan struct{})
 	go func() {
 		w.wg.Wait()
@@ -102,6 +111,7 @@ func (w *watcher) refresh(ctx context.Context, first bool) error {
 	if err != nil {
 		return err
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	there := map[string]bool{}
@@ -120,15 +130,18 @@ func (w *watcher) refresh(ctx context.Context, first bool) error {
 			if !first && o.Since == "" {
 				o.Since = fmt.Sprintf("%.9f", float64(time.Now().Add(-again).UnixNano())/1e9)
 			}
+
 			w.wg.Go(func() { w.follow(ctx, m, o) })
 		}
 	}
+
 	for id, cancel := range w.follows {
 		if !there[id] {
 			cancel()
 			delete(w.follows, id)
 		}
 	}
+
 	return nil
 }
 
@@ -147,6 +160,7 @@ func (w *watcher) follow(ctx context.Context, m member, o client.EventsListOptio
 			said = true
 			fmt.Fprintf(w.err, "WARNING: the events of node %s cannot be read now, and are tried again: %v\n", m.name, err)
 		}
+
 		select {
 		case <-time.After(again):
 		case <-ctx.Done():
@@ -164,8 +178,10 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 			return err
 		}
 		defer far.Close()
+
 		api = far
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	res := api.Events(ctx, *o)
@@ -177,12 +193,15 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 			if m.id != w.self && e.Scope == "swarm" {
 				continue
 			}
+
 			if e.Actor.Attributes == nil {
 				e.Actor.Attributes = map[string]string{}
 			}
+
 			if e.Scope != "swarm" {
 				e.Actor.Attributes[attributeNode] = m.name
 			}
+
 			select {
 			case w.in <- e:
 			case <-ctx.Done():
@@ -192,9 +211,11 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 			if errors.Is(err, io.EOF) && o.Until != "" {
 				return nil
 			}
+
 			if err == nil || errors.Is(err, io.EOF) {
 				err = errors.New("the stream ended")
 			}
+
 			return err
 		}
 	}
@@ -211,6 +232,7 @@ func (w *watcher) merge(ctx context.Context, ended <-chan struct{}, each func(ev
 	if w.opts.Until != "" {
 		wait = settleList
 	}
+
 	tick := time.NewTicker(settle / 5)
 	defer tick.Stop()
 	for {
@@ -223,12 +245,14 @@ func (w *watcher) merge(ctx context.Context, ended <-chan struct{}, each func(ev
 					fmt.Fprintf(w.err, "WARNING: which nodes there are is not known now: %v\n", err)
 				}
 			}
+
 			continue
 		case <-tick.C:
 		case <-ended:
 			last = true
 		case <-ctx.Done():
 		}
+
 		slices.SortStableFunc(queue, func(a, b waiting) int { return cmp.Compare(a.TimeNano, b.TimeNano) })
 		// One that has waited long enough takes with it those that are earlier.
 		n := 0
@@ -237,11 +261,13 @@ func (w *watcher) merge(ctx context.Context, ended <-chan struct{}, each func(ev
 				n = i + 1
 			}
 		}
+
 		for _, e := range queue[:n] {
 			if err := each(e.Message); err != nil {
 				return err
 			}
 		}
+
 		queue = queue[n:]
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -259,10 +285,12 @@ func eventTemplate(format string) (*template.Template, error) {
 	case formatter.JSONFormatKey:
 		format = formatter.JSONFormat
 	}
+
 	tmpl, err := templates.Parse(format)
 	if err != nil {
 		return nil, err
 	}
+
 	return tmpl, tmpl.Execute(io.Discard, &events.Message{})
 }
 
@@ -272,17 +300,21 @@ func printEvent(out io.Writer, e events.Message, tmpl *template.Template) error 
 		if err := tmpl.Execute(out, e); err != nil {
 			return err
 		}
+
 		_, err := fmt.Fprintln(out)
 		return err
 	}
+
 	var attrs []string
 	for _, k := range slices.Sorted(maps.Keys(e.Actor.Attributes)) {
 		attrs = append(attrs, k+"="+e.Actor.Attributes[k])
 	}
+
 	tail := ""
 	if len(attrs) > 0 {
 		tail = " (" + strings.Join(attrs, ", ") + ")"
 	}
+
 	_, err := fmt.Fprintf(out, "%s %s %s %s%s\n", time.Unix(0, e.TimeNano).Format(eventTime), e.Type, e.Action, e.Actor.ID, tail)
 	return err
 }

@@ -48,17 +48,21 @@ func ps(c *cobra.Command, cli command.Cli) error {
 	if err != nil {
 		return err
 	}
+
 	if on("latest") && last == -1 {
 		last = 1
 	}
+
 	o := client.ContainerListOptions{All: on("all"), Limit: last, Size: on("size")}
 	if f, ok := flags.Lookup("filter").Value.(*opts.FilterOpt); ok {
 		o.Filters = f.Value()
 	}
+
 	nodes, err := members(c.Context(), cli.Client())
 	if err != nil {
 		return err
 	}
+
 	warnDown(cli, nodes)
 	var mu sync.Mutex
 	var list []resident
@@ -69,12 +73,14 @@ func ps(c *cobra.Command, cli command.Cli) error {
 		for _, s := range got.Items {
 			list = append(list, resident{s, m})
 		}
+
 		return err
 	})
 	newest := func(a, b resident) int { return cmp.Compare(b.Created, a.Created) }
 	if slices.SortFunc(list, newest); last > 0 {
 		list = list[:min(last, len(list))]
 	}
+
 	slices.SortStableFunc(list, func(a, b resident) int {
 		return cmp.Or(strings.Compare(a.node.name, b.node.name), strings.Compare(a.node.id, b.node.id))
 	})
@@ -82,9 +88,11 @@ func ps(c *cobra.Command, cli command.Cli) error {
 	if format == "" {
 		format = cli.ConfigFile().PsFormat
 	}
+
 	if err := writeContainers(cli, list, format, on("quiet"), o.Size, !on("no-trunc")); err != nil {
 		return err
 	}
+
 	return failed
 }
 
@@ -92,19 +100,23 @@ func writeContainers(cli command.Cli, list []resident, format string, quiet, siz
 	if format == formatter.JSONFormatKey && !quiet {
 		return writeJSON(cli, list, trunc)
 	}
+
 	plain := make([]container.Summary, len(list))
 	for i, r := range list {
 		labels := map[string]string{labelNode: r.node.name}
 		for k, v := range r.Labels {
 			labels[k] = v
 		}
+
 		r.Labels = labels
 		plain[i] = r.Summary
 	}
+
 	f := formatter.NewContainerFormat(nodeField.ReplaceAllString(format, `(.Label "`+labelNode+`")`), quiet, size)
 	if !quiet && (format == "" || format == formatter.TableFormatKey) {
 		f = formatter.Format(strings.Replace(string(f), "table ", `table {{.Label "`+labelNode+`"}}\t`, 1))
 	}
+
 	return formatter.ContainerWrite(formatter.Context{Output: cli.Out(), Format: f, Trunc: trunc}, plain)
 }
 
@@ -113,17 +125,23 @@ func writeJSON(cli command.Cli, list []resident, trunc bool) error {
 	for _, r := range list {
 		var one bytes.Buffer
 		fields := map[string]any{}
-		err := formatter.ContainerWrite(formatter.Context{Output: &one, Format: formatter.JSONFormatKey, Trunc: trunc}, []container.Summary{r.Summary})
+		err := formatter.ContainerWrite(formatter.Context{
+			Output: &one,
+			Format: formatter.JSONFormatKey,
+			Trunc:  trunc,
+		}, []container.Summary{r.Summary})
 		if err == nil {
 			err = json.Unmarshal(one.Bytes(), &fields)
 		}
 		if err != nil {
 			return err
 		}
+
 		fields["Node"] = r.node.name
 		if err := json.NewEncoder(cli.Out()).Encode(fields); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -50,6 +50,7 @@ func addTop(c *cobra.Command, dockerCLI command.Cli) {
 		if c.Flags().Changed("format") && !*once {
 			return errors.New("--format wants --no-stream")
 		}
+
 		return top(c.Context(), dockerCLI, *once, format)
 	}
 }
@@ -92,6 +93,7 @@ func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) e
 	if err != nil {
 		return err
 	}
+
 	warnDown(dockerCLI, nodes)
 	before, _ := sampleAll(ctx, dockerCLI, nodes) // what fails is told of the second sample
 	for {
@@ -101,29 +103,36 @@ func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) e
 		if nodes, err = members(ctx, dockerCLI.Client()); err != nil {
 			return err
 		}
+
 		now, failed := sampleAll(ctx, dockerCLI, nodes)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		t := tabulate(nodes, before, now)
 		if once {
 			body, err := json.Marshal(t)
 			if err == nil {
 				err = daemon.Print(dockerCLI, format, body, t.write, t)
 			}
+
 			return errors.Join(err, failed)
 		}
+
 		var screen bytes.Buffer
 		if dockerCLI.Out().IsTerminal() {
 			screen.WriteString("\x1b[H\x1b[2J") // as `stats` does
 		}
+
 		t.write(&screen)
 		if failed != nil {
 			fmt.Fprintln(&screen, "\n"+failed.Error())
 		}
+
 		if _, err := dockerCLI.Out().Write(screen.Bytes()); err != nil {
 			return err
 		}
+
 		before = now
 	}
 }
@@ -146,6 +155,7 @@ func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[
 		if err != nil {
 			return err
 		}
+
 		var wg sync.WaitGroup
 		slots := make(chan struct{}, atOnce)
 		errs := make([]error, len(list.Items))
@@ -157,12 +167,14 @@ func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[
 				if errdefs.IsNotFound(err) || errdefs.IsConflict(err) {
 					return // it has ended meanwhile
 				}
+
 				s.node, errs[i] = m, err
 				mu.Lock()
 				defer mu.Unlock()
 				out[c.ID] = s
 			})
 		}
+
 		wg.Wait()
 		return errors.Join(errs...)
 	})
@@ -174,25 +186,30 @@ func sampleOne(ctx context.Context, api client.APIClient, c container.Summary) (
 	if len(c.Names) > 0 {
 		s.name = strings.TrimPrefix(c.Names[0], "/")
 	}
+
 	res, err := api.ContainerStats(ctx, c.ID, client.ContainerStatsOptions{})
 	if err != nil {
 		return s, err
 	}
 	defer res.Body.Close()
+
 	var v container.StatsResponse
 	if err := json.NewDecoder(res.Body).Decode(&v); err != nil {
 		return s, err
 	}
+
 	s.at, s.cpu = v.Read, v.CPUStats.CPUUsage.TotalUsage
 	droppable := v.MemoryStats.Stats["inactive_file"] // cgroup v2
 	if n, ok := v.MemoryStats.Stats["total_inactive_file"]; ok {
 		droppable = n
 	}
+
 	s.use.Memory, s.use.Limit = int64(v.MemoryStats.Usage-min(droppable, v.MemoryStats.Usage)), int64(v.MemoryStats.Limit)
 	for _, n := range v.Networks {
 		s.use.Received += int64(n.RxBytes)
 		s.use.Sent += int64(n.TxBytes)
 	}
+
 	return s, nil
 }
 
@@ -204,31 +221,38 @@ func tabulate(list []member, before, now map[string]sample) Table {
 			nodes[m.id] = &Use{Name: m.name, Limit: m.memory}
 		}
 	}
+
 	t := Table{Tasks: []Use{}}
 	for id, s := range now {
 		u := s.use
 		if was, ok := before[id]; ok && s.at.After(was.at) && s.cpu >= was.cpu {
 			u.CPU = 100 * float64(s.cpu-was.cpu) / float64(s.at.Sub(was.at))
 		}
+
 		if n := nodes[s.node.id]; n != nil {
 			n.add(u)
 		}
+
 		service, isTask := s.labels[labelService]
 		if !isTask {
 			continue
 		}
+
 		if services[service] == nil {
 			services[service] = &Use{Name: service}
 		}
+
 		services[service].add(u)
 		u.Name, u.Node, u.Containers = s.labels[labelTaskName], s.node.name, 1
 		t.Tasks = append(t.Tasks, u)
 	}
+
 	flat := func(m map[string]*Use) []Use {
 		out := []Use{}
 		for _, u := range slices.SortedFunc(maps.Values(m), func(a, b *Use) int { return strings.Compare(a.Name, b.Name) }) {
 			out = append(out, *u)
 		}
+
 		return out
 	}
 	t.Nodes, t.Services = flat(nodes), flat(services)
@@ -246,9 +270,11 @@ func (t Table) write(w io.Writer) {
 			if u.Limit > 0 {
 				memory += " / " + units.BytesSize(float64(u.Limit))
 			}
+
 			fmt.Fprintf(tw, "%s\t%s\t%.2f%%\t%s\t%s / %s\n", u.Name, mid(u), u.CPU, memory,
 				units.HumanSizeWithPrecision(float64(u.Received), 3), units.HumanSizeWithPrecision(float64(u.Sent), 3))
 		}
+
 		tw.Flush()
 	}
 	count := func(u Use) string { return fmt.Sprint(u.Containers) }

@@ -52,11 +52,13 @@ func (t *Texts) Text(s string) string {
 	if !strings.Contains(s, "ocker") {
 		return s
 	}
+
 	s = phrases.Replace(s)
 	s = t.command.ReplaceAllString(s, "${1}shoal${2}")
 	if rest, ok := strings.CutPrefix(s, "docker: "); ok { // how `run` begins its errors
 		s = "shoal: " + rest
 	}
+
 	return s
 }
 
@@ -80,9 +82,11 @@ func (t *Texts) one(c *cobra.Command) {
 	for _, s := range []*string{&c.Use, &c.Short, &c.Long, &c.Example, &c.Deprecated} {
 		*s = t.Text(*s)
 	}
+
 	if a := c.Annotations["aliases"]; a != "" {
 		c.Annotations["aliases"] = t.Text(a)
 	}
+
 	flag := func(f *pflag.Flag) {
 		f.Usage, f.Deprecated = t.Text(f.Usage), t.Text(f.Deprecated)
 	}

@@ -79,21 +79,26 @@ func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
 			missing = append(missing, path)
 			continue
 		}
+
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			t := c.texts()
 			if which&out != 0 {
 				c.out = changed(c.DockerCli.Out(), t, "")
 			}
+
 			if which&wrong != 0 {
 				c.out = changed(c.DockerCli.Out(), t, wrongLine)
 			}
+
 			if which&errs != 0 {
 				c.err = changed(c.DockerCli.Err(), t, "")
 			}
+
 			return run(cmd, args)
 		}
 	}
+
 	return missing
 }
 
@@ -101,11 +106,13 @@ func find(c *cobra.Command, path []string) *cobra.Command {
 	if len(path) == 0 {
 		return c
 	}
+
 	for _, child := range c.Commands() {
 		if child.Name() == path[0] {
 			return find(child, path[1:])
 		}
 	}
+
 	return nil
 }
 

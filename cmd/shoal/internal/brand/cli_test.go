@@ -20,6 +20,7 @@ func TestTheErrorOfASwarm(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if want := "  Error: run \"shoal swarm leave\"\n  note=docker swarm leave\n"; got.String() != want {
 		t.Errorf("%q, want %q", got.String(), want)
 	}

@@ -67,10 +67,17 @@ func Adapt(files []map[string]any, around Around) (changed bool, err error) {
 }
 
 func adapt(files []map[string]any, around Around) *adaptation {
-	a := &adaptation{Around: around, files: files, active: slices.Clone(around.Profiles), off: map[string][]string{}, needs: map[string][]need{}}
+	a := &adaptation{
+		Around: around,
+		files:  files,
+		active: slices.Clone(around.Profiles),
+		off:    map[string][]string{},
+		needs:  map[string][]need{},
+	}
 	for p := range strings.SplitSeq(around.Env["COMPOSE_PROFILES"], ",") {
 		a.active = append(a.active, strings.TrimSpace(p))
 	}
+
 	a.specification()
 	a.profiles()
 	for _, name := range a.names() {
@@ -79,6 +86,7 @@ func adapt(files []map[string]any, around Around) *adaptation {
 		a.access(name)
 		a.restart(name)
 	}
+
 	a.cycles()
 	a.label()
 	return a
@@ -143,13 +151,16 @@ func (a *adaptation) profiles() {
 			if !ok {
 				a.refuse(fmt.Sprintf("services.%s.profiles must be a list", name), name)
 			}
+
 			for _, p := range list {
 				of = append(of, a.text(p))
 			}
 		}
+
 		if len(of) == 0 || slices.Contains(a.active, "*") || slices.ContainsFunc(of, func(p string) bool { return slices.Contains(a.active, p) }) {
 			continue
 		}
+
 		a.off[name] = of
 		for _, f := range a.files {
 			if services, ok := f["services"].(map[string]any); ok {
@@ -184,21 +195,26 @@ func (a *adaptation) dependencies(name string) {
 				if !ok {
 					a.refuse(fmt.Sprintf("services.%s.depends_on.%s must be a mapping", name, on), name, "depends_on", on)
 				}
+
 				if c, ok := long["condition"]; ok {
 					n.condition = a.text(c)
 				}
+
 				if r, ok := long["required"].(bool); ok {
 					n.required = r
 				}
+
 				if !slices.Contains(conditions, n.condition) {
 					a.refuse(fmt.Sprintf("services.%s.depends_on.%s.condition %q is none of %s", name, on, n.condition, strings.Join(conditions, ", ")), name, "depends_on", on, "condition")
 				}
+
 				all = append(all, n)
 			}
 		default:
 			a.refuse(fmt.Sprintf("services.%s.depends_on must be a list or a mapping", name), name, "depends_on")
 		}
 	}
+
 	known := a.names()
 	for _, n := range all {
 		of, off := a.off[n.service]
@@ -233,12 +249,14 @@ func (a *adaptation) way(name string, before []string, done map[string]bool) []s
 	if done[name] {
 		return nil
 	}
+
 	done[name] = true
 	for _, n := range a.needs[name] {
 		if way := a.way(n.service, append(slices.Clip(before), name), done); way != nil {
 			return way
 		}
 	}
+
 	return nil
 }
 
@@ -252,17 +270,21 @@ func (a *adaptation) access(name string) {
 			if !ok {
 				a.refuse(fmt.Sprintf("services.%s.devices: %v is not HOST[:CONTAINER[:PERMISSIONS]]", name, d), name, "devices")
 			}
+
 			devices = append(devices, text)
 		}
 	}
+
 	if len(devices) > 0 {
 		a.setLabel(name, labelDevices, strings.Join(devices, ","))
 	}
+
 	for _, v := range a.take(name, "privileged") {
 		on, err := strconv.ParseBool(a.text(v))
 		if err != nil {
 			a.refuse(fmt.Sprintf("services.%s.privileged must be true or false", name), name, "privileged")
 		}
+
 		if on {
 			a.setLabel(name, labelPrivileged, "true")
 		}
@@ -275,6 +297,7 @@ func (a *adaptation) restart(name string) {
 	if len(values) == 0 {
 		return
 	}
+
 	job, given := false, false
 	var last map[string]any
 	for s := range a.each(name) {
@@ -285,6 +308,7 @@ func (a *adaptation) restart(name string) {
 		job = job || strings.HasSuffix(mode, "-job")
 		last = s
 	}
+
 	text := a.text(values[len(values)-1])
 	kind, count, counted := strings.Cut(text, ":")
 	policy := map[string]any{}
@@ -303,9 +327,11 @@ func (a *adaptation) restart(name string) {
 	default:
 		a.refuse(fmt.Sprintf("services.%s.restart: invalid restart policy %q", name, text), name, "restart")
 	}
+
 	if given || job && policy["condition"] == "any" {
 		return // a job that has completed is not restarted
 	}
+
 	if deploy := deployOf(last); deploy != nil {
 		deploy["restart_policy"] = policy
 	}
@@ -337,10 +363,12 @@ func (a *adaptation) setLabel(name, label, value string) {
 	for s := range a.each(name) {
 		last = s
 	}
+
 	deploy := deployOf(last)
 	if deploy == nil {
 		return
 	}
+
 	switch labels := deploy["labels"].(type) {
 	case []any:
 		deploy["labels"] = append(labels, label+"="+value)

@@ -50,6 +50,7 @@ The exit code is 1 if a deploy of the files would be refused. Keys that a deploy
 			if err != nil {
 				return err
 			}
+
 			refused := 0
 			for _, f := range found {
 				fmt.Fprintln(dockerCLI.Out(), f)
@@ -57,9 +58,14 @@ The exit code is 1 if a deploy of the files would be refused. Keys that a deploy
 					refused++
 				}
 			}
+
 			if refused > 0 {
-				return cli.StatusError{StatusCode: 1, Status: fmt.Sprintf("%d of %d findings are errors", refused, len(found))}
+				return cli.StatusError{
+					StatusCode: 1,
+					Status:     fmt.Sprintf("%d of %d findings are errors", refused, len(found)),
+				}
 			}
+
 			return nil
 		},
 	}
@@ -103,19 +109,24 @@ func validate(names []string, stdin io.Reader, profiles []string, env map[string
 		if err != nil {
 			return nil, err
 		}
+
 		s, err := parseFile(name, text)
 		if err != nil {
 			out = append(out, finding{name, lineOf(err), strings.TrimPrefix(err.Error(), "yaml: "), true})
 			continue
 		}
+
 		files = append(files, s)
 	}
+
 	for _, s := range files {
 		out = append(out, s.keys()...)
 	}
+
 	if len(files) == len(names) {
 		out = append(out, load(files, profiles, env)...)
 	}
+
 	slices.SortStableFunc(out, func(a, b finding) int {
 		return cmp.Or(cmp.Compare(slices.Index(names, a.file), slices.Index(names, b.file)), cmp.Compare(a.line, b.line))
 	})
@@ -131,12 +142,15 @@ func ReadFile(name string, stdin io.Reader) ([]byte, error) {
 			return nil, err
 		}
 		defer f.Close()
+
 		r = f
 	}
+
 	text, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	if err == nil && len(text) > maxFile {
 		err = fmt.Errorf("%s has more than %d bytes", name, maxFile)
 	}
+
 	return text, err
 }
 
@@ -183,6 +197,7 @@ func (s source) keys() (out []finding) {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -193,11 +208,13 @@ func (s source) tmpfs(path string, service, key *yaml.Node) (out []finding) {
 	if v.Kind == yaml.SequenceNode {
 		entries = v.Content
 	}
+
 	for _, e := range entries {
 		if _, _, others := tmpfs(e.Value); len(others) > 0 {
 			out = append(out, finding{s.name, e.Line, fmt.Sprintf("%s: %s is ignored: of files in memory a service has the size only", path, strings.Join(others, ",")), false})
 		}
 	}
+
 	return out
 }
 
@@ -207,18 +224,22 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 	if dir, err := filepath.Abs(filepath.Dir(files[0].name)); err == nil && files[0].name != "-" {
 		d.WorkingDir = dir
 	}
+
 	for _, s := range files {
 		d.ConfigFiles = append(d.ConfigFiles, types.ConfigFile{Filename: s.name, Config: s.dict})
 	}
+
 	d.Version = schema.Version(files[0].dict)
 	var out []finding
 	dicts := make([]map[string]any, len(files))
 	for i, s := range files {
 		dicts[i] = s.dict
 	}
+
 	for _, p := range adapt(dicts, Around{profiles, env, d.WorkingDir, func(string) (string, error) { return os.DevNull, nil }}).problems {
 		out = append(out, locate(files, p.path, p.text))
 	}
+
 	cfg, err := loader.Load(d)
 	if forbidden := (*loader.ForbiddenPropertiesError)(nil); errors.As(err, &forbidden) {
 		return out // they are found by their keys
@@ -226,6 +247,7 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 	if err != nil {
 		return append(out, blame(files, err.Error()))
 	}
+
 	for _, svc := range cfg.Services {
 		at := []string{"services", svc.Name}
 		if svc.Image == "" && !builds(files, svc.Name) {
@@ -233,27 +255,32 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 		} else if _, err := reference.ParseAnyReference(svc.Image); svc.Image != "" && err != nil {
 			out = append(out, locate(files, append(at, "image"), fmt.Sprintf("invalid image reference for service %s: %s", svc.Name, err)))
 		}
+
 		for name := range svc.Networks {
 			if _, ok := cfg.Networks[name]; !ok && name != "default" {
 				out = append(out, locate(files, append(at, "networks"), fmt.Sprintf("undefined network %q", name)))
 			}
 		}
+
 		for _, ref := range svc.Secrets {
 			if _, ok := cfg.Secrets[ref.Source]; !ok {
 				out = append(out, locate(files, append(at, "secrets"), fmt.Sprintf("undefined secret %q", ref.Source)))
 			}
 		}
+
 		for _, ref := range svc.Configs {
 			if _, ok := cfg.Configs[ref.Source]; !ok {
 				out = append(out, locate(files, append(at, "configs"), fmt.Sprintf("undefined config %q", ref.Source)))
 			}
 		}
+
 		for _, v := range svc.Volumes {
 			if _, ok := cfg.Volumes[v.Source]; !ok && v.Type == "volume" && v.Source != "" {
 				out = append(out, locate(files, append(at, "volumes"), fmt.Sprintf("undefined volume %q", v.Source)))
 			}
 		}
 	}
+
 	return out
 }
 
@@ -273,10 +300,12 @@ func blame(files []source, text string) finding {
 	if m == nil {
 		return finding{files[0].name, 0, text, true}
 	}
+
 	at := strings.Split(m[1], ".")
 	if extra := extraKey.FindStringSubmatch(text); extra != nil {
 		at = append(at, extra[1])
 	}
+
 	return locate(files, at, text)
 }
 
@@ -290,11 +319,13 @@ func locate(files []source, path []string, text string) finding {
 			if v == nil {
 				break
 			}
+
 			if node = v; i+1 >= depth {
 				best, depth = finding{s.name, k.Line, text, true}, i+1
 			}
 		}
 	}
+
 	return best
 }
 

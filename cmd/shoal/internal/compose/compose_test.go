@@ -44,19 +44,23 @@ func TestValidate(t *testing.T) {
 		if err := os.WriteFile(file, []byte(c.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		found, err := validate([]string{file}, nil, []string{"on"}, nil)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
+
 		var got []string
 		for _, f := range found {
 			got = append(got, strings.TrimPrefix(f.String(), file))
 		}
+
 		ok := len(got) == len(c.want)
 		for i := range got {
 			ok = ok && strings.HasPrefix(got[i], c.want[i])
 		}
+
 		if !ok {
 			t.Errorf("%s:\n%s\nwant\n%s", name, strings.Join(got, "\n"), strings.Join(c.want, "\n"))
 		}
@@ -73,10 +77,12 @@ func TestValidateMerged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	found, err := validate([]string{filepath.Join(dir, "1.yaml"), filepath.Join(dir, "2.yaml")}, nil, []string{"on"}, nil)
 	if err != nil || len(found) != 1 || filepath.Base(found[0].file) != "2.yaml" || found[0].line != 3 {
 		t.Errorf("%v, %v", found, err)
 	}
+
 	if _, err := validate([]string{filepath.Join(dir, "3.yaml")}, nil, []string{"on"}, nil); err == nil {
 		t.Error("a file that is not there has no findings")
 	}
@@ -90,6 +96,7 @@ func FuzzValidate(f *testing.F) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := validate([]string{file}, nil, []string{"on"}, nil); err != nil {
 			t.Error(err)
 		}

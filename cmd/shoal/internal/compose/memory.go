@@ -19,8 +19,10 @@ func (a *adaptation) memory(name string, s map[string]any) {
 				a.refuse(fmt.Sprintf("services.%s.%s: %s", name, key, err), name, key)
 				return
 			}
+
 			v["tmpfs"] = map[string]any{"size": int(n)}
 		}
+
 		if list, ok := s["volumes"].([]any); ok || s["volumes"] == nil { // else the loader refuses it
 			s["volumes"] = append(list, v)
 		}
@@ -30,8 +32,10 @@ func (a *adaptation) memory(name string, s map[string]any) {
 			target, size, _ := tmpfs(a.text(entry))
 			mount("tmpfs", target, size)
 		}
+
 		a.drop(s, "tmpfs")
 	}
+
 	if v := s["shm_size"]; v != nil {
 		mount("shm_size", "/dev/shm", a.text(v))
 		a.drop(s, "shm_size")
@@ -59,5 +63,6 @@ func tmpfs(entry string) (target, size string, others []string) {
 			others = append(others, o)
 		}
 	}
+
 	return target, size, others
 }

@@ -19,6 +19,7 @@ func inner(n *yaml.Node) *yaml.Node {
 			return n
 		}
 	}
+
 	return nil
 }
 
@@ -34,6 +35,7 @@ func each(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) bool) bool
 	if n == nil || n.Kind != yaml.MappingNode || depth > maxMerges {
 		return true
 	}
+
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		k, v := n.Content[i], n.Content[i+1]
 		if k.Tag == "!!merge" {
@@ -41,17 +43,21 @@ func each(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) bool) bool
 			if merged[0] != nil && merged[0].Kind == yaml.SequenceNode {
 				merged = merged[0].Content
 			}
+
 			for _, m := range merged {
 				if !each(inner(m), depth+1, yield) {
 					return false
 				}
 			}
+
 			continue
 		}
+
 		if !yield(k, v) {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -62,18 +68,22 @@ func entry(n *yaml.Node, key string) (k, v *yaml.Node) {
 		if i, err := strconv.Atoi(key); err == nil && i >= 0 && i < len(n.Content) {
 			return n.Content[i], n.Content[i]
 		}
+
 		for _, v := range n.Content {
 			if v = inner(v); v != nil && v.Kind == yaml.ScalarNode && v.Value == key {
 				return v, v
 			}
 		}
+
 		return nil, nil
 	}
+
 	for k, v := range pairs(n) {
 		if k.Value == key {
 			return k, v
 		}
 	}
+
 	return nil, nil
 }
 

@@ -30,6 +30,7 @@ func (a *adaptation) specification() {
 			a.memory(name, s)
 		}
 	}
+
 	a.version()
 	for _, f := range a.files {
 		a.project(f)
@@ -37,6 +38,7 @@ func (a *adaptation) specification() {
 			a.contents(f, kind)
 		}
 	}
+
 	for _, name := range a.names() {
 		for s := range a.each(name) {
 			for key, v := range s {
@@ -45,22 +47,26 @@ func (a *adaptation) specification() {
 					a.changed = true
 				}
 			}
+
 			a.environmentFiles(s)
 			for _, p := range mappings(s["ports"]) {
 				a.drop(p, "name", "app_protocol")
 				a.number(p, "published", 10)
 			}
+
 			for _, v := range mappings(s["volumes"]) {
 				if tmpfs, ok := v["tmpfs"].(map[string]any); ok {
 					a.number(tmpfs, "size", 10)
 				}
 			}
+
 			for _, key := range []string{"secrets", "configs"} {
 				for _, r := range mappings(s[key]) {
 					a.number(r, "mode", 8)
 				}
 			}
 		}
+
 		a.replicas(name)
 		a.limits(name)
 	}
@@ -76,12 +82,15 @@ func (a *adaptation) version() {
 		if !strings.HasPrefix(v, "3.") {
 			return
 		}
+
 		all[v] = true
 		outdated = outdated || f["version"] != nil && schema.Validate(f, v) != nil
 	}
+
 	if len(all) < 2 && !outdated {
 		return
 	}
+
 	for _, f := range a.files {
 		a.drop(f, "version")
 	}
@@ -94,6 +103,7 @@ func (a *adaptation) project(f map[string]any) {
 	if !ok {
 		return
 	}
+
 	a.drop(f, "name")
 	for _, kind := range []string{"networks", "volumes", "secrets", "configs"} {
 		all, _ := f[kind].(map[string]any)
@@ -121,14 +131,17 @@ func (a *adaptation) contents(f map[string]any, kind string) {
 		} else if v, ok := o["content"]; ok && kind == "config" {
 			text, found = a.text(v), true
 		}
+
 		if !found {
 			continue
 		}
+
 		file, err := a.Keep(text)
 		if err != nil {
 			a.problems = append(a.problems, problem{[]string{kind + "s", name}, fmt.Sprintf("%s %q: %s", kind, name, err)})
 			continue
 		}
+
 		a.drop(o, "environment", "content")
 		o["file"] = file
 	}
@@ -145,18 +158,22 @@ func (a *adaptation) environmentFiles(s map[string]any) {
 			out = append(out, v)
 			continue
 		}
+
 		long = true
 		if required, given := m["required"].(bool); given && !required {
 			path := a.text(m["path"])
 			if !filepath.IsAbs(path) {
 				path = filepath.Join(a.Dir, path)
 			}
+
 			if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
 		}
+
 		out = append(out, m["path"])
 	}
+
 	if long {
 		s["env_file"], a.changed = out, true
 	}
@@ -184,12 +201,14 @@ func (a *adaptation) limits(name string) {
 			}
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(oldLimits)) {
 		if values := a.take(name, key); len(values) > 0 {
 			v := values[len(values)-1]
 			if key != "pids_limit" {
 				v = fmt.Sprint(v)
 			}
+
 			a.unlessGiven(name, v, "resources", oldLimits[key][0], oldLimits[key][1])
 		}
 	}
@@ -204,17 +223,21 @@ func (a *adaptation) unlessGiven(name string, v any, path ...string) {
 		for _, key := range path[:len(path)-1] {
 			at, _ = at[key].(map[string]any)
 		}
+
 		if at[path[len(path)-1]] != nil {
 			return
 		}
 	}
+
 	at := deployOf(last)
 	for _, key := range path[:len(path)-1] {
 		if at != nil && at[key] == nil {
 			at[key] = map[string]any{}
 		}
+
 		at, _ = at[key].(map[string]any)
 	}
+
 	if at != nil { // else it is no mapping, which the loader refuses
 		at[path[len(path)-1]] = v
 	}

@@ -18,6 +18,7 @@ func ParseYAML(text []byte) (map[string]any, error) {
 	if err == nil || !syntaxLine.MatchString(err.Error()) {
 		return dict, err
 	}
+
 	lines := bytes.SplitAfter(text, []byte("\n"))
 	// A part of the file fails with the same words if and only if it has the mistake in it.
 	stops := sort.Search(len(lines), func(i int) bool {
@@ -27,6 +28,7 @@ func ParseYAML(text []byte) (map[string]any, error) {
 	if stops == len(lines) {
 		return nil, err
 	}
+
 	return nil, errors.New(syntaxLine.ReplaceAllString(err.Error(), "yaml: line "+strconv.Itoa(stops+1)+": "))
 }
 

@@ -20,15 +20,18 @@ func Read(ctx context.Context, cli command.Cli, method, path string, most int64,
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	if why := resp.Header.Get(StaleHeader); why != "" {
 		fmt.Fprintln(cli.Err(), "WARNING:", why)
 	}
+
 	if body, err = io.ReadAll(io.LimitReader(resp.Body, most)); err == nil {
 		err = json.Unmarshal(body, out)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("reading the daemon's answer: %w", err)
 	}
+
 	return body, nil
 }
 
@@ -58,6 +61,7 @@ func Print(cli command.Cli, format string, body []byte, people func(io.Writer), 
 			return fmt.Errorf("template parsing error: %w", err)
 		}
 	}
+
 	_, err := cli.Out().Write(out.Bytes())
 	return err
 }

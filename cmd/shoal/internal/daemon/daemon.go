@@ -34,15 +34,19 @@ func Ask(ctx context.Context, cli command.Cli, method, path, contentType string,
 	if err != nil {
 		return nil, err
 	}
+
 	if h, ok := cli.(interface{ Header() http.Header }); ok { // one that tries its commands
 		req.Header = h.Header()
 	}
+
 	if contentType != "" {
 		req.Header.Set("Content-Type", contentType)
 	}
+
 	if node := os.Getenv(EnvNode); node != "" {
 		req.Header.Set(HeaderNode, node)
 	}
+
 	dial := api.Dialer()
 	c := http.Client{Transport: &http.Transport{
 		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
@@ -54,15 +58,19 @@ func Ask(ctx context.Context, cli command.Cli, method, path, contentType string,
 		if _, perr := api.Ping(ctx, client.PingOptions{}); perr != nil {
 			return nil, perr
 		}
+
 		return nil, fmt.Errorf("the daemon did not answer: %w", err)
 	}
+
 	if resp.StatusCode == http.StatusOK {
 		return resp, nil
 	}
 	defer resp.Body.Close()
+
 	var refusal struct{ Message string }
 	if err := json.NewDecoder(io.LimitReader(resp.Body, MaxRefusal)).Decode(&refusal); err != nil || refusal.Message == "" {
 		refusal.Message = resp.Status
 	}
+
 	return nil, errors.New("Error response from daemon: " + refusal.Message)
 }

@@ -22,6 +22,7 @@ func Client(base client.APIClient, header, value string) (*client.Client, error)
 	if node := os.Getenv(EnvNode); node != "" && header != HeaderNode {
 		headers[HeaderNode] = node
 	}
+
 	dial := base.Dialer()
 	return client.New(
 		client.WithDialContext(func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }),

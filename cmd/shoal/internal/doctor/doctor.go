@@ -80,16 +80,19 @@ func run(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o
 			return err
 		}
 	}
+
 	values := make([]any, len(report.Findings))
 	for i, f := range report.Findings {
 		values[i] = f
 	}
+
 	if err := daemon.Print(dockerCLI, o.format, body, func(w io.Writer) { table(w, &report) }, values...); err != nil {
 		return err
 	}
 	if report.Failed() {
 		return cli.StatusError{StatusCode: exitFailure}
 	}
+
 	return nil
 }
 
@@ -97,10 +100,16 @@ func run(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o
 func examine(ctx context.Context, h *doctor.Host, o options, socket string, why error) (doctor.Report, []byte, error) {
 	f := doctor.DefaultFacts()
 	f.DataRoot, f.Peers = o.dataRoot, o.peers
-	daemon := doctor.Finding{Check: "daemon", Level: doctor.Failure, Found: "nobody answers at " + socket, Remedy: "systemctl start shoal"}
+	daemon := doctor.Finding{
+		Check:  "daemon",
+		Level:  doctor.Failure,
+		Found:  "nobody answers at " + socket,
+		Remedy: "systemctl start shoal",
+	}
 	if errors.Is(why, os.ErrPermission) {
 		daemon.Found, daemon.Remedy = "this user may not use "+socket, "sudo shoal doctor"
 	}
+
 	report := h.Examine(ctx, f)
 	report.Findings = slices.Insert(report.Findings, 0, daemon)
 	body, err := json.Marshal(report)
@@ -116,7 +125,9 @@ func table(w io.Writer, r *doctor.Report) {
 		if f.Remedy != "" {
 			found += "; run: " + f.Remedy
 		}
+
 		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Check, f.Level, found)
 	}
+
 	_ = t.Flush() // into memory
 }

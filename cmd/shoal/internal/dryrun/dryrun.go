@@ -130,10 +130,12 @@ func (c *Cli) AddCommands(root *cobra.Command) {
 		if cmd == nil || cmd.RunE == nil {
 			continue
 		}
+
 		if name == "stack deploy" {
 			cmd.Parent().AddCommand(c.planCommand(cmd))
 			c.addPlanFlag(cmd)
 		}
+
 		c.addFlag(cmd)
 	}
 }
@@ -168,10 +170,12 @@ func (c *Cli) addFlag(cmd *cobra.Command) {
 		if !*dry {
 			return run(cmd, args)
 		}
+
 		changes, err := c.Try(cmd, args, run)
 		if err != nil {
 			return err
 		}
+
 		Show(c.Out(), changes, Would)
 		return nil
 	}
@@ -188,22 +192,27 @@ func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 		if files, err := cmd.Flags().GetStringSlice("compose-file"); err != nil || slices.Contains(files, "-") {
 			return errors.Join(errors.New("with --plan the Compose file cannot be read from standard input, where the answer is read"), err)
 		}
+
 		changes, err := c.Try(cmd, args, run)
 		if err != nil {
 			return err
 		}
+
 		Show(c.Out(), changes, Would)
 		if len(changes) == 0 {
 			return nil
 		}
+
 		fmt.Fprint(c.Out(), "\nDeploy? [y/N] ")
 		answer, err := bufio.NewReader(c.In()).ReadString('\n')
 		if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
 			if errors.Is(err, io.EOF) {
 				err = nil
 			}
+
 			return errors.Join(errors.New("not deployed"), err)
 		}
+
 		return run(cmd, args)
 	}
 }
@@ -229,20 +238,24 @@ The exit code is 0 if nothing would change, 2 if something would, and 1 if the d
 			if err != nil {
 				return err
 			}
+
 			body, err := json.Marshal(changes)
 			if err != nil {
 				return err
 			}
+
 			values := make([]any, len(changes))
 			for i := range changes {
 				values[i] = changes[i]
 			}
+
 			if err := daemon.Print(c, format, body, func(w io.Writer) { Show(w, changes, Would) }, values...); err != nil {
 				return err
 			}
 			if len(changes) > 0 {
 				return cli.StatusError{StatusCode: ExitChanges}
 			}
+
 			return nil
 		},
 		Annotations:           daemon.OnManager(),
@@ -264,9 +277,11 @@ func (c *Cli) Try(cmd *cobra.Command, args []string, run func(*cobra.Command, []
 		return nil, err
 	}
 	defer end()
+
 	if err := c.try(cmd, args, run, id, nil); err != nil {
 		return nil, err
 	}
+
 	var changes []Change
 	_, err = daemon.Read(cmd.Context(), c.Cli, http.MethodGet, path+"/"+id, maxChanges, &changes)
 	return changes, err
@@ -280,11 +295,13 @@ func (c *Cli) Rehearse(cmd *cobra.Command, args []string, run func(*cobra.Comman
 		return nil // what is wrong the command says itself
 	}
 	defer end()
+
 	c.err = streams.NewOut(io.Discard)
 	defer func() { c.err = nil }()
 	if err := c.try(cmd, args, run, id, map[string]string{"resolve-image": "never"}); !errdefs.IsNotImplemented(err) {
 		return err
 	}
+
 	return nil
 }
 
@@ -294,6 +311,7 @@ func (c *Cli) open(ctx context.Context) (id string, end func(), err error) {
 	if _, err := daemon.Read(ctx, c.Cli, http.MethodPost, path, daemon.MaxRefusal, &opened); err != nil {
 		return "", nil, err
 	}
+
 	return opened.ID, func() {
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 		defer cancel()
@@ -309,6 +327,7 @@ func (c *Cli) try(cmd *cobra.Command, args []string, run func(*cobra.Command, []
 		return err
 	}
 	defer api.Close()
+
 	set := map[string]string{"detach": "true"} // a copy starts no tasks that could be waited for
 	maps.Copy(set, flags)
 	for name, value := range set {
@@ -316,16 +335,19 @@ func (c *Cli) try(cmd *cobra.Command, args []string, run func(*cobra.Command, []
 		if f == nil {
 			continue
 		}
+
 		was, changed := f.Value.String(), f.Changed
 		if err := f.Value.Set(value); err != nil {
 			return err
 		}
+
 		f.Changed = true
 		defer func() {
 			_ = f.Value.Set(was) // it had it
 			f.Changed = changed
 		}()
 	}
+
 	c.api, c.out, c.id = api, streams.NewOut(io.Discard), id
 	defer func() {
 		c.api, c.out, c.id = nil, nil, ""
@@ -378,14 +400,17 @@ func Show(w io.Writer, changes []Change, t Tense) {
 			}
 		}
 	}
+
 	if len(changes) == 0 {
 		fmt.Fprintln(w, t.none)
 		return
 	}
+
 	var parts []string
 	for _, a := range slices.Sorted(maps.Keys(counts)) {
 		parts = append(parts, fmt.Sprintf(t.one, counts[a], a))
 	}
+
 	fmt.Fprintf(w, "\n%s.\n", strings.Join(parts, ", "))
 }
 
@@ -394,10 +419,12 @@ func effect(c Change) string {
 	if c.Tasks == nil {
 		return ""
 	}
+
 	var parts []string
 	if c.Tasks.Runs {
 		parts = append(parts, "the job runs")
 	}
+
 	for _, x := range []struct {
 		n    int
 		what string
@@ -410,12 +437,15 @@ func effect(c Change) string {
 			parts = append(parts, fmt.Sprintf("%d tasks %s", x.n, x.what))
 		}
 	}
+
 	if len(parts) == 0 {
 		if c.Action == "update" {
 			return " (no task is touched)"
 		}
+
 		return ""
 	}
+
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 

@@ -32,7 +32,12 @@ type copier struct {
 
 // copyTo makes what the new swarm has not. auth gives the credentials for an image, as a request carries them.
 func (o *origin) copyTo(ctx context.Context, api client.APIClient, secrets string, auth func(image string) (string, error)) (*copier, error) {
-	c := &copier{origin: o, api: api, auth: auth, ids: map[string]string{}}
+	c := &copier{
+		origin: o,
+		api:    api,
+		auth:   auth,
+		ids:    map[string]string{},
+	}
 	for _, step := range []func(context.Context) error{
 		c.copyNodes, c.copyNetworks, c.copyConfigs, func(ctx context.Context) error { return c.copySecrets(ctx, secrets) }, c.copyServices,
 	} {
@@ -40,6 +45,7 @@ func (o *origin) copyTo(ctx context.Context, api client.APIClient, secrets strin
 			return nil, err
 		}
 	}
+
 	return c, nil
 }
 
@@ -49,6 +55,7 @@ func (c *copier) copyNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	c.strangers = nil
 	for _, old := range c.nodes {
 		i := slices.IndexFunc(here.Items, func(n swarm.Node) bool { return n.Description.Hostname == old.Description.Hostname })
@@ -56,23 +63,31 @@ func (c *copier) copyNodes(ctx context.Context) error {
 			if len(old.Spec.Labels) > 0 {
 				c.strangers = append(c.strangers, old.Description.Hostname)
 			}
+
 			continue
 		}
+
 		n := here.Items[i]
 		c.ids[old.ID] = n.ID
 		labels := maps.Clone(old.Spec.Labels)
 		if labels == nil {
 			labels = map[string]string{}
 		}
+
 		maps.Copy(labels, n.Spec.Labels)
 		if maps.Equal(labels, n.Spec.Labels) || len(labels) == 0 {
 			continue
 		}
+
 		n.Spec.Labels = labels
-		if _, err := c.api.NodeUpdate(ctx, n.ID, client.NodeUpdateOptions{Version: n.Version, Spec: n.Spec}); err != nil {
+		if _, err := c.api.NodeUpdate(ctx, n.ID, client.NodeUpdateOptions{
+			Version: n.Version,
+			Spec:    n.Spec,
+		}); err != nil {
 			return fmt.Errorf("node %s: %w", n.Description.Hostname, err)
 		}
 	}
+
 	return nil
 }
 
@@ -85,21 +100,32 @@ func (c *copier) copyNetworks(ctx context.Context) error {
 			if n.Scope == "swarm" {
 				c.there = append(c.there, "network "+n.Name)
 			}
+
 			continue
 		}
+
 		if !errdefs.IsNotFound(err) {
 			return fmt.Errorf("network %s: %w", n.Name, err)
 		}
+
 		options := maps.Clone(n.Options)
 		delete(options, optionVNI)
 		made, err := c.api.NetworkCreate(ctx, n.Name, client.NetworkCreateOptions{
-			Driver: n.Driver, EnableIPv6: &n.EnableIPv6, IPAM: &n.IPAM, Internal: n.Internal, Attachable: n.Attachable, Options: options, Labels: n.Labels,
+			Driver:     n.Driver,
+			EnableIPv6: &n.EnableIPv6,
+			IPAM:       &n.IPAM,
+			Internal:   n.Internal,
+			Attachable: n.Attachable,
+			Options:    options,
+			Labels:     n.Labels,
 		})
 		if err != nil {
 			return fmt.Errorf("network %s: %w", n.Name, err)
 		}
+
 		c.ids[id] = made.ID
 	}
+
 	return nil
 }
 
@@ -116,12 +142,15 @@ func (c *copier) copyConfigs(ctx context.Context) error {
 		case !errdefs.IsNotFound(err):
 			return fmt.Errorf("config %s: %w", old.Spec.Name, err)
 		}
+
 		made, err := c.api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: old.Spec})
 		if err != nil {
 			return fmt.Errorf("config %s: %w", old.Spec.Name, err)
 		}
+
 		c.ids[old.ID] = made.ID
 	}
+
 	return nil
 }
 
@@ -136,13 +165,16 @@ func (c *copier) copySecrets(ctx context.Context, folder string) error {
 			c.there = append(c.there, "secret "+name)
 			continue
 		}
+
 		if !errdefs.IsNotFound(err) {
 			return fmt.Errorf("secret %s: %w", name, err)
 		}
+
 		if old.Spec.Driver == nil {
 			if folder != "" {
 				old.Spec.Data, err = fs.ReadFile(os.DirFS(folder), name) // which no name of the other swarm leads out of
 			}
+
 			if folder == "" || errors.Is(err, fs.ErrNotExist) {
 				missing = append(missing, name)
 				continue
@@ -150,15 +182,19 @@ func (c *copier) copySecrets(ctx context.Context, folder string) error {
 				return fmt.Errorf("secret %s: %w", name, err)
 			}
 		}
+
 		made, err := c.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: old.Spec})
 		if err != nil {
 			return fmt.Errorf("secret %s: %w", name, err)
 		}
+
 		c.ids[old.ID] = made.ID
 	}
+
 	if len(missing) > 0 {
 		return fmt.Errorf("the content of secrets is missing, which Docker does not give away. Put each into a file of its name in a folder, and name the folder by --secrets, or create them here before: %s", strings.Join(missing, ", "))
 	}
+
 	return nil
 }
 
@@ -170,17 +206,23 @@ func (c *copier) copyServices(ctx context.Context) error {
 			c.there = append(c.there, "service "+name)
 			continue
 		}
+
 		if !errdefs.IsNotFound(err) {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
+
 		auth, err := c.auth(s.Spec.TaskTemplate.ContainerSpec.Image)
 		if err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
-		if _, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: c.translate(s.Spec), EncodedRegistryAuth: auth}); err != nil {
+		if _, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{
+			Spec:                c.translate(s.Spec),
+			EncodedRegistryAuth: auth,
+		}); err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -193,6 +235,7 @@ func (c *copier) translate(s swarm.ServiceSpec) swarm.ServiceSpec {
 			t.Networks[i].Target = id
 		}
 	}
+
 	spec := *t.ContainerSpec
 	t.ContainerSpec = &spec
 	spec.Configs, spec.Secrets = slices.Clone(spec.Configs), slices.Clone(spec.Secrets)
@@ -201,11 +244,13 @@ func (c *copier) translate(s swarm.ServiceSpec) swarm.ServiceSpec {
 		r.ConfigID = c.ids[r.ConfigID]
 		spec.Configs[i] = &r
 	}
+
 	for i, r := range spec.Secrets {
 		r := *r
 		r.SecretID = c.ids[r.SecretID]
 		spec.Secrets[i] = &r
 	}
+
 	if t.Placement != nil {
 		p := *t.Placement
 		t.Placement = &p
@@ -216,5 +261,6 @@ func (c *copier) translate(s swarm.ServiceSpec) swarm.ServiceSpec {
 			}
 		}
 	}
+
 	return s
 }

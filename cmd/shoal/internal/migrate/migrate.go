@@ -66,6 +66,7 @@ Everything is tried first: what would be refused changes nothing. The content of
 		if err != nil {
 			return err
 		}
+
 		var done *copier
 		run := func(*cobra.Command, []string) (err error) {
 			done, err = o.copyTo(ctx, dockerCLI.Client(), secrets, func(image string) (string, error) {
@@ -76,6 +77,7 @@ Everything is tried first: what would be refused changes nothing. The content of
 		if dockerCLI.Trying() {
 			return run(cmd, nil)
 		}
+
 		changes, err := dockerCLI.Try(cmd, nil, run)
 		if err != nil {
 			return err
@@ -83,9 +85,11 @@ Everything is tried first: what would be refused changes nothing. The content of
 		if err := run(cmd, nil); err != nil {
 			return err
 		}
+
 		for i := range changes {
 			changes[i].Fields = nil // --dry-run shows them
 		}
+
 		dryrun.Show(dockerCLI.Out(), changes, dryrun.Done)
 		for _, n := range []struct{ what, names string }{
 			{"Left as they are, since they are here already", strings.Join(done.there, ", ")},
@@ -96,6 +100,7 @@ Everything is tried first: what would be refused changes nothing. The content of
 				fmt.Fprintf(dockerCLI.Err(), "%s: %s\n", n.what, n.names)
 			}
 		}
+
 		return nil
 	}
 	return cmd
@@ -107,13 +112,16 @@ func readFrom(ctx context.Context, name string, services client.Filters, stderr 
 	if err != nil {
 		return nil, err
 	}
+
 	o := &cliflags.ClientOptions{Context: name}
 	if strings.Contains(name, "://") {
 		o = &cliflags.ClientOptions{Hosts: []string{name}}
 	}
+
 	if err := other.Initialize(o); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+
 	api := other.Client()
 	defer api.Close()
 	info, err := api.Info(ctx, client.InfoOptions{})
@@ -123,9 +131,11 @@ func readFrom(ctx context.Context, name string, services client.Filters, stderr 
 	if !info.Info.Swarm.ControlAvailable {
 		return nil, fmt.Errorf("%s (%s) is not a manager of a swarm: name one of its managers", name, info.Info.Name)
 	}
+
 	read, err := readOrigin(ctx, api, services)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
+
 	return read, nil
 }

@@ -29,48 +29,58 @@ func readOrigin(ctx context.Context, api client.APIClient, only client.Filters) 
 	if err != nil {
 		return nil, err
 	}
+
 	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	configs, err := api.ConfigList(ctx, client.ConfigListOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	secrets, err := api.SecretList(ctx, client.SecretListOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	o := &origin{networks: map[string]network.Network{}, nodes: nodes.Items}
 	used := map[string]bool{}
 	for _, s := range services.Items {
 		if s.Spec.TaskTemplate.ContainerSpec == nil { // a plugin, or a container's place on a network
 			continue
 		}
+
 		o.services = append(o.services, s)
 		for id := range uses(&s.Spec.TaskTemplate) {
 			used[id] = true
 		}
 	}
+
 	all := len(only) == 0
 	for _, n := range networks.Items {
 		if !n.Ingress && (used[n.ID] || used[n.Name] || all && n.Scope == "swarm") {
 			o.networks[n.ID] = n.Network
 		}
 	}
+
 	for _, c := range configs.Items {
 		if all || used[c.ID] {
 			whole, err := api.ConfigInspect(ctx, c.ID, client.ConfigInspectOptions{})
 			if err != nil {
 				return nil, err
 			}
+
 			o.configs = append(o.configs, whole.Config)
 		}
 	}
+
 	o.secrets = slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !all && !used[s.ID] })
 	return o, nil
 }
@@ -81,12 +91,15 @@ func uses(t *swarm.TaskSpec) map[string]bool {
 	for _, n := range t.Networks {
 		used[n.Target] = true
 	}
+
 	for _, c := range t.ContainerSpec.Configs {
 		used[c.ConfigID] = true
 	}
+
 	for _, s := range t.ContainerSpec.Secrets {
 		used[s.SecretID] = true
 	}
+
 	return used
 }
 
@@ -100,5 +113,6 @@ func (o *origin) volumes() []string {
 			}
 		}
 	}
+
 	return slices.Sorted(maps.Keys(names))
 }

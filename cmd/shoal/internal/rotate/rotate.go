@@ -70,24 +70,29 @@ The content that it had is no update. Versions that nothing uses any more are re
 			if err != nil {
 				return err
 			}
+
 			r, err := rotate(cmd.Context(), dockerCLI, kind, args[0], data)
 			if err != nil {
 				return err
 			}
+
 			if !r.Updated {
 				_, err := fmt.Fprintf(dockerCLI.Out(), "%s: no update: it has this content already (version %d)\n", args[0], r.Version)
 				return err
 			}
+
 			fmt.Fprintf(dockerCLI.Out(), "%s: version %d, services updated: %d\n", args[0], r.Version, len(r.Services))
 			if detach {
 				return nil
 			}
+
 			var errs []error
 			for _, id := range r.Services {
 				if err := service.WaitOnService(cmd.Context(), dockerCLI, id, quiet); err != nil {
 					errs = append(errs, err)
 				}
 			}
+
 			return errors.Join(errs...)
 		},
 	}
@@ -101,15 +106,18 @@ func rotate(ctx context.Context, dockerCLI command.Cli, kind, ref string, data [
 	if err != nil {
 		return nil, err
 	}
+
 	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, "/shoal/v1/"+kind+"s/"+url.PathEscape(ref)+"/rotate", "application/json", bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	var r rotation
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&r); err != nil {
 		return nil, fmt.Errorf("reading the daemon's answer: %w", err)
 	}
+
 	return &r, nil
 }
 
@@ -121,12 +129,15 @@ func readFile(name string, stdin io.Reader) ([]byte, error) {
 			return nil, err
 		}
 		defer f.Close()
+
 		r = f
 	}
+
 	data, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	if err == nil && len(data) > maxFile {
 		err = fmt.Errorf("%s has more than %d bytes", name, maxFile)
 	}
+
 	return data, err
 }
 
@@ -153,16 +164,19 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			values := make([]any, len(all))
 			for i := range all {
 				values[i] = all[i]
 			}
+
 			return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 				tw := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 				fmt.Fprintln(tw, "VERSION\tNAME\tID\tCREATED\tSERVICES")
 				for _, v := range all {
 					fmt.Fprintf(tw, "%d\t%s\t%s\t%s ago\t%s\n", v.Version, v.Name, v.ID, units.HumanDuration(time.Since(v.CreatedAt)), strings.Join(v.Services, ", "))
 				}
+
 				_ = tw.Flush() // into memory
 			}, values...)
 		},

@@ -72,9 +72,11 @@ func (s *serviceScale) print(w io.Writer) {
 			fmt.Fprintf(w, "%s to be %g%%\n", t.name, t.percent)
 		}
 	}
+
 	if s.Connections > 0 {
 		fmt.Fprintf(w, "Load:     to be %g new connections a second and task\n", s.Connections)
 	}
+
 	fmt.Fprintf(w, "Windows:  %s up, %s down\nNow:      %s\n\n", s.UpWindow, s.DownWindow, s.Why)
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "CHANGED\tFROM\tTO\tREASON")
@@ -82,5 +84,6 @@ func (s *serviceScale) print(w io.Writer) {
 		d := s.Decisions[i]
 		fmt.Fprintf(t, "%s\t%d\t%d\t%s\n", stamp(d.At), d.From, d.To, d.Reason)
 	}
+
 	_ = t.Flush() // into memory
 }

@@ -97,34 +97,43 @@ func (e *explanation) table(w io.Writer, now time.Time) {
 		if n.Rank == 0 {
 			rank = "-"
 		}
+
 		if n.Score.Avoided {
 			why = strings.TrimPrefix(why+"; taken last: "+fmt.Sprint(n.Score.Failures)+" failures in 5 minutes", "; ")
 		}
+
 		var spread []string
 		for _, g := range n.Score.Spread {
 			spread = append(spread, fmt.Sprintf("%s=%s: %d", g.Label, g.Value, g.Tasks))
 		}
+
 		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\t%s\n", n.name(), rank, n.Score.Own, n.Score.Tasks, strings.Join(spread, ", "), why)
 	}
+
 	_ = t.Flush() // into memory
 	if len(e.Waiting) > 0 {
 		fmt.Fprintln(w, "\nWaiting:")
 	}
+
 	for _, r := range e.Waiting {
 		fmt.Fprintf(w, "  %s: %s\n", count(len(r.Tasks), "task"), r.Reason)
 	}
+
 	if len(e.Failures) > 0 {
 		fmt.Fprintln(w, "\nFailures:")
 	}
+
 	for _, f := range e.Failures {
 		where := f.Hostname
 		if where == "" {
 			where = f.NodeID
 		}
+
 		fmt.Fprintf(w, "  %s: %s on %s, last %s ago", count(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
 		if f.ExitCode != 0 {
 			fmt.Fprintf(w, ", exit code %d", f.ExitCode)
 		}
+
 		fmt.Fprintf(w, ": %s\n", f.Err)
 	}
 }

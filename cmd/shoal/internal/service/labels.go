@@ -49,12 +49,15 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 		if !create {
 			usage += `; "" takes it away`
 		}
+
 		if l.kind == "bool" {
 			c.Flags().Bool(l.flag, false, l.usage)
 			continue
 		}
+
 		c.Flags().Var(&text{kind: l.kind}, l.flag, usage)
 	}
+
 	run := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := writeLabels(cmd, create); err != nil {
@@ -63,6 +66,7 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 		if err := waitForNothing(cli, cmd, args, create); err != nil {
 			return err
 		}
+
 		return run(cmd, args)
 	}
 }
@@ -81,6 +85,7 @@ func writeLabels(cmd *cobra.Command, create bool) error {
 		if !f.Changed {
 			continue
 		}
+
 		value := f.Value.String()
 		name, said := "label-add", l.label+"="+value
 		switch empty := value == "" || l.kind == "bool" && value == "false"; {
@@ -88,16 +93,19 @@ func writeLabels(cmd *cobra.Command, create bool) error {
 			if value != "" {
 				continue
 			}
+
 			return fmt.Errorf("--%s must not be empty", l.flag)
 		case create:
 			name = "label"
 		case empty:
 			name, said = "label-rm", l.label
 		}
+
 		if err := cmd.Flags().Set(name, said); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -107,20 +115,24 @@ func waitForNothing(cli command.Cli, cmd *cobra.Command, args []string, create b
 	if flags.Changed("detach") {
 		return nil
 	}
+
 	waits := flags.Changed("schedule")
 	if create && !waits {
 		for _, l := range strings.Split(flags.Lookup("label").Value.String(), " ") {
 			waits = waits || strings.HasPrefix(strings.Trim(l, "[]"), labelSchedule+"=")
 		}
 	}
+
 	if !create && !waits && !flags.Changed("force") && len(args) == 1 {
 		// What is wrong with the name is said by the command itself.
 		if s, err := cli.Client().ServiceInspect(cmd.Context(), args[0], client.ServiceInspectOptions{}); err == nil {
 			_, waits = s.Service.Spec.Labels[labelSchedule]
 		}
 	}
+
 	if waits && !flags.Changed("force") {
 		return flags.Set("detach", "true")
 	}
+
 	return nil
 }

@@ -35,6 +35,7 @@ A service with the label shoal.rebalance=auto does so by itself when a node join
 					errs = append(errs, err)
 				}
 			}
+
 			return errors.Join(errs...)
 		},
 		Annotations:           daemon.OnManager(),
@@ -49,11 +50,13 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 	if err != nil {
 		return err
 	}
+
 	resp.Body.Close()
 	if detach {
 		fmt.Fprintln(dockerCLI.Out(), name)
 		return nil
 	}
+
 	said := ""
 	tick := time.NewTicker(rebalancePoll)
 	defer tick.Stop()
@@ -62,17 +65,21 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 		if err != nil {
 			return err
 		}
+
 		if !e.Rebalancing {
 			fmt.Fprintf(dockerCLI.Out(), "%s balanced\n", name)
 			return nil
 		}
+
 		for _, w := range e.Waiting { // it waits for these, which may take long
 			if w.Reason != said {
 				said = w.Reason
 				fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, count(len(w.Tasks), "task"), w.Reason)
 			}
+
 			break
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -58,20 +58,24 @@ func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string
 	if name != "" {
 		path = "/shoal/v1/services/" + url.PathEscape(name) + "/schedule"
 	}
+
 	var all []jobSchedule
 	into := any(&all)
 	if name != "" {
 		all = make([]jobSchedule, 1)
 		into = &all[0]
 	}
+
 	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxSchedules, into)
 	if err != nil {
 		return err
 	}
+
 	values := make([]any, len(all))
 	for i := range all {
 		values[i] = all[i]
 	}
+
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 		if name != "" {
 			all[0].print(w, time.Now())
@@ -89,8 +93,10 @@ func tableOfSchedules(w io.Writer, all []jobSchedule, now time.Time) {
 		if r := s.last(); r != nil {
 			last, result = units.HumanDuration(now.Sub(r.StartedAt))+" ago", r.Result
 		}
+
 		fmt.Fprintln(t, strings.Join([]string{s.ServiceName, s.Schedule, s.zone(), s.next(now), last, result}, "\t"))
 	}
+
 	_ = t.Flush() // into memory
 }
 
@@ -105,11 +111,14 @@ func (s *jobSchedule) print(w io.Writer, now time.Time) {
 		if r.Run != 0 {
 			number = fmt.Sprint(r.Run)
 		}
+
 		if !r.EndedAt.IsZero() {
 			took = r.EndedAt.Sub(r.StartedAt).Round(time.Millisecond).String()
 		}
+
 		fmt.Fprintln(t, strings.Join([]string{number, stamp(r.Scheduled), stamp(r.StartedAt), took, r.Result, r.Reason}, "\t"))
 	}
+
 	_ = t.Flush() // into memory
 }
 
@@ -160,6 +169,7 @@ job's schedule forbids another.`,
 			if _, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodPost, path, daemon.MaxRefusal, &r); err != nil {
 				return err
 			}
+
 			fmt.Fprintf(dockerCLI.Out(), "%s: run %d\n", args[0], r.Run)
 			return nil
 		},

@@ -28,34 +28,46 @@ func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 		if !ok {
 			return run(cmd, args)
 		}
+
 		given := names.GetSlice()
 		texts, stdin, err := readFiles(given, cli.In())
 		if err != nil || len(given) == 0 {
 			return run(cmd, args) // which says what is wrong
 		}
+
 		files := make([]map[string]any, len(texts))
 		for i, text := range texts {
 			if files[i], err = compose.ParseYAML(text); err != nil {
 				return fmt.Errorf("%s: %w", given[i], err)
 			}
 		}
+
 		kept := &contents{}
 		defer kept.remove()
-		changed, err := compose.Adapt(files, compose.Around{Profiles: *profiles, Env: compose.Environment(), Dir: filepath.Dir(given[0]), Keep: kept.keep})
+		changed, err := compose.Adapt(files, compose.Around{
+			Profiles: *profiles,
+			Env:      compose.Environment(),
+			Dir:      filepath.Dir(given[0]),
+			Keep:     kept.keep,
+		})
 		if err != nil {
 			return err
 		}
+
 		if !changed {
 			if stdin != nil {
 				defer cli.Feed(stdin)()
 			}
+
 			return run(cmd, args)
 		}
+
 		back, err := replace(names, given, files, cli)
 		if err != nil {
 			return err
 		}
 		defer back()
+
 		return run(cmd, args)
 	}
 }
@@ -90,11 +102,14 @@ func readFiles(names []string, in io.Reader) (texts [][]byte, stdin []byte, err 
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if name == "-" {
 			stdin = text
 		}
+
 		texts = append(texts, text)
 	}
+
 	return texts, stdin, nil
 }
 
@@ -104,10 +119,12 @@ func replace(names pflag.SliceValue, given []string, files []map[string]any, cli
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "shoal-stack")
 	if err != nil {
 		return nil, err
 	}
+
 	undo := []func(){func() { os.RemoveAll(dir) }}
 	back = func() {
 		for _, f := range slices.Backward(undo) {
@@ -125,25 +142,32 @@ func replace(names pflag.SliceValue, given []string, files []map[string]any, cli
 		if err != nil {
 			return nil, err
 		}
+
 		if i == 0 {
 			undo = append(undo, cli.Feed(text))
 			continue
 		}
+
 		path := filepath.Join(dir, fmt.Sprintf("%d.yaml", i))
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			return nil, err
 		}
+
 		with = append(with, path)
 	}
+
 	if given[0] != "-" {
 		if err := os.Chdir(filepath.Dir(given[0])); err != nil {
 			return nil, err
 		}
+
 		undo = append(undo, func() { _ = os.Chdir(wd) }) // it was there just now
 	}
+
 	if err := names.Replace(with); err != nil {
 		return nil, err
 	}
+
 	undo = append(undo, func() { _ = names.Replace(given) }) // it took them before
 	return back, nil
 }

@@ -19,13 +19,16 @@ func filesIn(specs map[string]swarm.ServiceSpec) []string {
 		if c == nil {
 			continue
 		}
+
 		for _, r := range c.Secrets {
 			ids = append(ids, r.SecretID)
 		}
+
 		for _, r := range c.Configs {
 			ids = append(ids, r.ConfigID)
 		}
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
@@ -36,6 +39,7 @@ func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.
 	if s.TaskTemplate.ContainerSpec == nil {
 		return s, nil
 	}
+
 	c := *s.TaskTemplate.ContainerSpec
 	s.TaskTemplate.ContainerSpec = &c
 	c.Secrets, c.Configs = slices.Clone(c.Secrets), slices.Clone(c.Configs)
@@ -48,10 +52,12 @@ func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.
 		if err != nil {
 			return s, err
 		}
+
 		n := *ref
 		n.SecretID = id
 		c.Secrets[i] = &n
 	}
+
 	for i, ref := range c.Configs {
 		id, err := existing(cli, "config", ref.ConfigID, ref.ConfigName, func(ref string) (string, error) {
 			found, err := api.ConfigInspect(ctx, ref, client.ConfigInspectOptions{})
@@ -60,10 +66,12 @@ func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.
 		if err != nil {
 			return s, err
 		}
+
 		n := *ref
 		n.ConfigID = id
 		c.Configs[i] = &n
 	}
+
 	return s, nil
 }
 

@@ -48,7 +48,15 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 			if len(have) == 0 {
 				return nothing(args[0])
 			}
-			p := &printer{api: dockerCLI.Client(), out: dockerCLI.Out(), err: dockerCLI.Err(), timestamps: timestamps, tasks: map[string]string{}, colour: map[string]string{}}
+
+			p := &printer{
+				api:        dockerCLI.Client(),
+				out:        dockerCLI.Out(),
+				err:        dockerCLI.Err(),
+				timestamps: timestamps,
+				tasks:      map[string]string{},
+				colour:     map[string]string{},
+			}
 			_, quiet := os.LookupEnv("NO_COLOR")
 			for i, name := range slices.Sorted(maps.Keys(have)) {
 				p.width = max(p.width, len(name))
@@ -56,6 +64,7 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 					p.colour[name] = colours[i%len(colours)]
 				}
 			}
+
 			o.ShowStdout, o.ShowStderr, o.Timestamps, o.Details = true, true, true, true
 			return logs(cmd.Context(), dockerCLI.Client(), have, o, p.print)
 		},
@@ -86,6 +95,7 @@ func logs(ctx context.Context, api client.APIClient, of map[string]swarm.Service
 			errs[i] = read(ctx, api, of[name], o, streams[i])
 		})
 	}
+
 	var err error
 	if o.Follow {
 		err = inTurn(ctx, streams, each)
@@ -95,6 +105,7 @@ func logs(ctx context.Context, api client.APIClient, of map[string]swarm.Service
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -109,18 +120,22 @@ func byTime(ctx context.Context, streams []chan line, each func(context.Context,
 				if !ok {
 					continue
 				}
+
 				heads[i] = &l
 			}
+
 			if first < 0 || heads[i].at < heads[first].at {
 				first = i
 			}
 		}
+
 		if first < 0 {
 			return context.Cause(ctx)
 		}
 		if err := each(ctx, *heads[first]); err != nil {
 			return err
 		}
+
 		heads[first] = nil
 	}
 }
@@ -139,6 +154,7 @@ func inTurn(ctx context.Context, streams []chan line, each func(context.Context,
 			}
 		})
 	}
+
 	go func() {
 		wg.Wait()
 		close(all)
@@ -148,6 +164,7 @@ func inTurn(ctx context.Context, streams []chan line, each func(context.Context,
 			return err
 		}
 	}
+
 	return context.Cause(ctx)
 }
 
@@ -156,17 +173,20 @@ func read(ctx context.Context, api client.APIClient, s swarm.Service, o client.S
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.TTY {
 		return fmt.Errorf("service %s: its tasks have terminals, whose output has no lines: see 'service logs --raw'", s.Spec.Name)
 	}
+
 	body, err := api.ServiceLogs(ctx, s.ID, o)
 	if err != nil {
 		return fmt.Errorf("service %s: %w", s.Spec.Name, err)
 	}
 	defer body.Close()
+
 	pass := func(stderr bool) io.Writer {
 		return &lines{each: func(b []byte) error {
 			l, ok := parse(b)
 			if !ok {
 				return nil
 			}
+
 			l.service, l.stderr = s.Spec.Name, stderr
 			select {
 			case to <- l:
@@ -179,6 +199,7 @@ func read(ctx context.Context, api client.APIClient, s swarm.Service, o client.S
 	if _, err = stdcopy.StdCopy(pass(false), pass(true), body); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("service %s: %w", s.Spec.Name, err)
 	}
+
 	return nil
 }
 
@@ -197,11 +218,14 @@ func (l *lines) Write(b []byte) (int, error) {
 			if len(l.rest) > maxLine {
 				return 0, fmt.Errorf("a line of more than %d bytes", maxLine)
 			}
+
 			return len(b), nil
 		}
+
 		if err := l.each(one); err != nil {
 			return 0, err
 		}
+
 		l.rest = rest
 	}
 }
@@ -212,6 +236,7 @@ func parse(b []byte) (line, bool) {
 	if len(parts) < 3 {
 		return line{}, false
 	}
+
 	l := line{at: string(parts[0]), text: string(parts[2])}
 	for pair := range strings.SplitSeq(string(parts[1]), ",") {
 		k, v, _ := strings.Cut(pair, "=")
@@ -219,6 +244,7 @@ func parse(b []byte) (line, bool) {
 			l.task, _ = url.QueryUnescape(v)
 		}
 	}
+
 	return l, true
 }
 
@@ -241,19 +267,24 @@ func (p *printer) print(ctx context.Context, l line) error {
 		} else if err == nil {
 			name = l.service + "." + t.Task.NodeID
 		}
+
 		p.tasks[l.task] = name
 	}
+
 	prefix := fmt.Sprintf("%-*s |", p.width+3, name)
 	if c := p.colour[l.service]; c != "" {
 		prefix = "\x1b[" + c + "m" + prefix + "\x1b[0m"
 	}
+
 	if p.timestamps {
 		prefix += " " + l.at
 	}
+
 	w := p.out
 	if l.stderr {
 		w = p.err
 	}
+
 	_, err := fmt.Fprintln(w, prefix, l.text)
 	return err
 }

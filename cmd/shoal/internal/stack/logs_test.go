@@ -34,6 +34,7 @@ func (w written) ServiceLogs(ctx context.Context, id string, _ client.ServiceLog
 	if !ok {
 		return nil, errors.New("no such service")
 	}
+
 	r, pw := io.Pipe()
 	stop := context.AfterFunc(ctx, func() { pw.CloseWithError(ctx.Err()) })
 	go func() {
@@ -42,6 +43,7 @@ func (w written) ServiceLogs(ctx context.Context, id string, _ client.ServiceLog
 			if rest, is := strings.CutPrefix(l, "!"); is {
 				kind, text = stdcopy.Stderr, rest
 			}
+
 			at, rest, _ := strings.Cut(text, " ")
 			msg := fmt.Sprintf("2026-01-01T00:00:%sZ com.docker.swarm.node.id=n,com.docker.swarm.task.id=%s1 %s\n", at, id, rest)
 			head := []byte{byte(kind), 0, 0, 0, 0, 0, 0, byte(len(msg))}
@@ -49,6 +51,7 @@ func (w written) ServiceLogs(ctx context.Context, id string, _ client.ServiceLog
 				return
 			}
 		}
+
 		if !w.stays {
 			pw.Close()
 		}
@@ -72,8 +75,16 @@ func TestLogsByTime(t *testing.T) {
 	for id := range api.lines {
 		of["shop_"+id] = service(id)
 	}
+
 	var out, errs strings.Builder
-	p := &printer{api: api, out: &out, err: &errs, width: 6, tasks: map[string]string{}, colour: map[string]string{"shop_b": "33"}}
+	p := &printer{
+		api:    api,
+		out:    &out,
+		err:    &errs,
+		width:  6,
+		tasks:  map[string]string{},
+		colour: map[string]string{"shop_b": "33"},
+	}
 	var order []string
 	err := logs(t.Context(), api, of, client.ServiceLogsOptions{}, func(ctx context.Context, l line) error {
 		order = append(order, strings.Fields(l.text)[0])
@@ -82,9 +93,11 @@ func TestLogsByTime(t *testing.T) {
 	if err != nil || !slices.Equal(order, []string{"one", "two", "three", "four", "five"}) {
 		t.Errorf("%v, %v", order, err)
 	}
+
 	if want := "shop_a.1  | one\n\x1b[33mshop_b.1  |\x1b[0m two\n\x1b[33mshop_b.1  |\x1b[0m four\nshop_a.1  | five\n"; out.String() != want {
 		t.Errorf("printed\n%q, want\n%q", out.String(), want)
 	}
+
 	if want := "shop_a.1  | three  with spaces\n"; errs.String() != want {
 		t.Errorf("printed to stderr %q, want %q", errs.String(), want)
 	}
@@ -114,6 +127,7 @@ func TestFollow(t *testing.T) {
 			if n++; n == 2 {
 				cancel()
 			}
+
 			return nil
 		})
 		if n != 2 || !errors.Is(err, context.Canceled) {

@@ -55,6 +55,7 @@ func revisions(ctx context.Context, api client.APIClient, stack string) ([]revis
 	if err != nil {
 		return nil, err
 	}
+
 	var out []revision
 	for _, c := range list.Items {
 		r := revision{id: c.ID, created: c.CreatedAt}
@@ -64,8 +65,10 @@ func revisions(ctx context.Context, api client.APIClient, stack string) ([]revis
 		if err := json.Unmarshal(c.Spec.Data, &r); err != nil {
 			return nil, fmt.Errorf("reading config %s, which is revision %d of stack %s: %w", c.Spec.Name, r.number, stack, err)
 		}
+
 		out = append(out, r)
 	}
+
 	slices.SortFunc(out, func(a, b revision) int { return cmp.Compare(a.number, b.number) })
 	return out, nil
 }
@@ -76,18 +79,22 @@ func present(ctx context.Context, api client.APIClient, stack string) (map[strin
 	if err != nil {
 		return nil, err
 	}
+
 	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
 	if err != nil {
 		return nil, err
 	}
+
 	names := map[string]string{}
 	for _, n := range networks.Items {
 		names[n.ID] = n.Name
 	}
+
 	out := map[string]swarm.ServiceSpec{}
 	for name, s := range have {
 		out[name] = portable(s.Spec, names)
 	}
+
 	return out, nil
 }
 
@@ -108,34 +115,42 @@ func record(ctx context.Context, api client.APIClient, stack string, files []fil
 	if err != nil {
 		return err
 	}
+
 	now, err := present(ctx, api, stack)
 	if err != nil {
 		return err
 	}
+
 	next := 1
 	if len(all) > 0 {
 		last := all[len(all)-1]
 		if same(last.Services, now) {
 			return nil
 		}
+
 		next = last.number + 1
 	}
+
 	data, err := json.Marshal(revision{Files: files, Services: now})
 	if err != nil {
 		return err
 	}
+
 	spec := swarm.ConfigSpec{Data: data}
 	spec.Name = fmt.Sprintf("%s.revision.%d", stack, next)
 	spec.Labels = map[string]string{convert.LabelNamespace: stack, labelRevision: strconv.Itoa(next), labelKeeps: strings.Join(filesIn(now), ",")}
 	if _, err := api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: spec}); err != nil {
 		return fmt.Errorf("keeping revision %d of stack %s: %w", next, stack, err)
 	}
+
 	for len(all) >= maxRevisions {
 		if _, err := api.ConfigRemove(ctx, all[0].id, client.ConfigRemoveOptions{}); err != nil {
 			return fmt.Errorf("forgetting revision %d of stack %s: %w", all[0].number, stack, err)
 		}
+
 		all = all[1:]
 	}
+
 	return nil
 }
 
@@ -161,6 +176,7 @@ func recordDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 		if cli.Trying() {
 			return run(cmd, args)
 		}
+
 		ctx, api, stack := cmd.Context(), cli.Client(), args[0]
 		// A stack that cannot be read is for the deploy to say.
 		if have, err := services(ctx, api, stack); err == nil && len(have) > 0 {
@@ -170,9 +186,11 @@ func recordDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 				}
 			}
 		}
+
 		if err := run(cmd, args); err != nil {
 			return err
 		}
+
 		return record(ctx, api, stack, filesOf(cmd))
 	}
 }
@@ -183,11 +201,13 @@ func filesOf(deploy *cobra.Command) (files []file) {
 	if err != nil {
 		return nil
 	}
+
 	for _, name := range names {
 		if text, err := os.ReadFile(name); err == nil && name != "-" {
 			files = append(files, file{name, string(text)})
 		}
 	}
+
 	return files
 }
 
@@ -211,11 +231,13 @@ Every deploy that changes a stack makes one, and so does a rollback. The last 10
 			if show != 0 {
 				return showFiles(dockerCLI, args[0], all, show)
 			}
+
 			w := tabwriter.NewWriter(dockerCLI.Out(), 10, 1, 3, ' ', 0)
 			fmt.Fprintln(w, "REVISION\tCREATED\tSERVICES\tFILES")
 			for _, r := range slices.Backward(all) {
 				fmt.Fprintf(w, "%d\t%s ago\t%d\t%d\n", r.number, units.HumanDuration(time.Since(r.created)), len(r.Services), len(r.Files))
 			}
+
 			return w.Flush()
 		},
 	})
@@ -231,9 +253,11 @@ func showFiles(dockerCLI command.Cli, stack string, all []revision, number int) 
 	if len(r.Files) == 0 {
 		return fmt.Errorf("revision %d of stack %s was not made from files", number, stack)
 	}
+
 	for _, f := range r.Files {
 		fmt.Fprintf(dockerCLI.Out(), "# %s\n%s", f.Name, f.Text)
 	}
+
 	return nil
 }
 
@@ -249,8 +273,10 @@ func pick(stack string, all []revision, number int) (revision, error) {
 		for _, r := range all {
 			have = append(have, strconv.Itoa(r.number))
 		}
+
 		return revision{}, fmt.Errorf("stack %s has no revision %d: there are %v", stack, number, have)
 	}
+
 	return all[at], nil
 }
 
@@ -261,6 +287,7 @@ func apply(ctx context.Context, cli command.Cli, stack string, r revision) error
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(r.Services)) {
 		spec, err := resolved(ctx, cli, r.Services[name])
@@ -268,6 +295,7 @@ func apply(ctx context.Context, cli command.Cli, stack string, r revision) error
 			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
 			continue
 		}
+
 		if s, ok := have[name]; ok {
 			fmt.Fprintf(cli.Out(), "Updating service %s (id: %s)\n", name, s.ID)
 			spec.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
@@ -280,6 +308,7 @@ func apply(ctx context.Context, cli command.Cli, stack string, r revision) error
 			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(have)) {
 		if _, ok := r.Services[name]; !ok {
 			fmt.Fprintln(cli.Out(), "Removing service", name)
@@ -288,5 +317,6 @@ func apply(ctx context.Context, cli command.Cli, stack string, r revision) error
 			}
 		}
 	}
+
 	return errors.Join(errs...)
 }

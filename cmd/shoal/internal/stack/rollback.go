@@ -26,6 +26,7 @@ Networks, secrets and configs that a service of the revision uses must be there 
 			if err != nil {
 				return err
 			}
+
 			switch {
 			case len(all) == 0:
 				return noRevision(stack)
@@ -34,6 +35,7 @@ Networks, secrets and configs that a service of the revision uses must be there 
 			case to == 0:
 				to = all[len(all)-2].number
 			}
+
 			r, err := pick(stack, all, to)
 			if err != nil {
 				return err
@@ -44,6 +46,7 @@ Networks, secrets and configs that a service of the revision uses must be there 
 			if dockerCLI.Trying() {
 				return nil
 			}
+
 			return record(ctx, dockerCLI.Client(), stack, r.Files)
 		},
 	})
@@ -73,19 +76,23 @@ The exit code is 0 if nothing has changed, 2 if something has. 'stack plan' comp
 			if len(all) == 0 {
 				return noRevision(stack)
 			}
+
 			if since == 0 {
 				since = all[len(all)-1].number
 			}
+
 			r, err := pick(stack, all, since)
 			if err != nil {
 				return err
 			}
+
 			changes, err := dockerCLI.Try(cmd, args, func(cmd *cobra.Command, _ []string) error {
 				return apply(cmd.Context(), dockerCLI, stack, r)
 			})
 			if err != nil {
 				return err
 			}
+
 			// A job that the way back would run has not changed.
 			changes = slices.DeleteFunc(changes, func(c dryrun.Change) bool { return c.Action == "update" && len(c.Fields) == 0 })
 			for i := range changes { // they are those of the way back
@@ -95,10 +102,12 @@ The exit code is 0 if nothing has changed, 2 if something has. 'stack plan' comp
 					c.Fields[j].From, c.Fields[j].To = f.To, f.From
 				}
 			}
+
 			dryrun.Show(dockerCLI.Out(), changes, dryrun.Done)
 			if len(changes) > 0 {
 				return cli.StatusError{StatusCode: dryrun.ExitChanges}
 			}
+
 			return nil
 		},
 	})

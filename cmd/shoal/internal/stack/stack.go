@@ -28,6 +28,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		if c.Name() != "stack" {
 			continue
 		}
+
 		for _, sub := range c.Commands() {
 			switch sub.Name() {
 			case "config":
@@ -41,6 +42,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				waitForRemovals(sub, cli)
 			}
 		}
+
 		c.AddCommand(newHistoryCommand(cli), newRollbackCommand(cli), newDiffCommand(cli), newLogsCommand(cli))
 	}
 }
@@ -54,6 +56,7 @@ func rehearse(deploy *cobra.Command, cli *dryrun.Cli) {
 				return err
 			}
 		}
+
 		return run(cmd, args)
 	}
 }
@@ -69,10 +72,12 @@ func services(ctx context.Context, api client.APIClient, stack string) (map[stri
 	if err != nil {
 		return nil, err
 	}
+
 	out := map[string]swarm.Service{}
 	for _, s := range list.Items {
 		out[s.Spec.Name] = s
 	}
+
 	return out, nil
 }
 
@@ -93,8 +98,10 @@ func poll(ctx context.Context, every time.Duration, done func() (bool, error)) e
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
+
 			return err
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

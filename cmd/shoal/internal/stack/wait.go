@@ -55,14 +55,17 @@ func waitForDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 		if !*wait || cli.Trying() {
 			return run(cmd, args)
 		}
+
 		ctx, cancel, err := waiting(cmd, *limit)
 		if err != nil {
 			return err
 		}
 		defer cancel()
+
 		if err := run(cmd, args); err != nil {
 			return err
 		}
+
 		err = poll(ctx, pollTime, func() (bool, error) {
 			late, err := unsettled(ctx, cli.Client(), args[0])
 			return len(late) == 0, err
@@ -70,6 +73,7 @@ func waitForDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 		if err == nil {
 			return nil
 		}
+
 		report, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), reportTime)
 		defer cancel()
 		late, _ := unsettled(report, cli.Client(), args[0]) // the last look of the wait may have been cut off
@@ -85,12 +89,14 @@ func unsettled(ctx context.Context, api client.APIClient, stack string) (map[str
 	if err != nil {
 		return nil, err
 	}
+
 	var failed []error
 	for name, s := range late {
 		done, err := settled(ctx, api, &s)
 		if err != nil {
 			return late, err
 		}
+
 		switch {
 		case s.UpdateStatus != nil && slices.Contains([]swarm.UpdateState{swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted}, s.UpdateStatus.State):
 			failed = append(failed, fmt.Errorf("service %s: %s: %s", name, s.UpdateStatus.State, s.UpdateStatus.Message))
@@ -98,11 +104,13 @@ func unsettled(ctx context.Context, api client.APIClient, stack string) (map[str
 			delete(late, name)
 		}
 	}
+
 	if len(failed) > 0 {
 		maps.DeleteFunc(late, func(_ string, s swarm.Service) bool {
 			return updating(&s) && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks == s.ServiceStatus.DesiredTasks
 		})
 	}
+
 	return late, errors.Join(failed...)
 }
 
@@ -121,6 +129,7 @@ func settled(ctx context.Context, api client.APIClient, s *swarm.Service) (bool,
 	if rp := s.Spec.TaskTemplate.RestartPolicy; st.RunningTasks == st.DesiredTasks || rp == nil || rp.Condition == swarm.RestartPolicyConditionAny {
 		return st.RunningTasks == st.DesiredTasks, nil
 	}
+
 	// Nothing follows a task that has completed: its slot is as the service says, too.
 	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")})
 	good := map[int]bool{}
@@ -129,6 +138,7 @@ func settled(ctx context.Context, api client.APIClient, s *swarm.Service) (bool,
 			good[t.Slot] = true
 		}
 	}
+
 	return uint64(len(good)) == st.DesiredTasks, err
 }
 
@@ -144,10 +154,12 @@ func why(ctx context.Context, w io.Writer, api client.APIClient, late map[string
 		if st := s.ServiceStatus; st != nil {
 			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, st.DesiredTasks)
 		}
+
 		list, err := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
 		if err != nil {
 			continue
 		}
+
 		seen := map[string]bool{}
 		failed := slices.ContainsFunc(list.Items, func(t swarm.Task) bool { return t.Status.Err != "" })
 		slices.SortFunc(list.Items, func(a, b swarm.Task) int { return b.Status.Timestamp.Compare(a.Status.Timestamp) })
@@ -157,6 +169,7 @@ func why(ctx context.Context, w io.Writer, api client.APIClient, late map[string
 			if t.Status.Err == "" && (works || failed) || seen[text] {
 				continue
 			}
+
 			seen[text] = true
 			fmt.Fprintf(w, "  %s.%d is %s: %s\n", name, t.Slot, t.Status.State, text)
 			for line := range strings.Lines(lastOf(ctx, api, t.ID)) {
@@ -191,11 +204,13 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 		if detach && !*wait || cli.Trying() {
 			return run(cmd, args)
 		}
+
 		ctx, cancel, err := waiting(cmd, *limit)
 		if err != nil {
 			return err
 		}
 		defer cancel()
+
 		// Tasks outlive the service that would name them: they are known before.
 		var ids []string
 		for _, stack := range args {
@@ -203,13 +218,16 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 			if err != nil {
 				return err
 			}
+
 			for _, s := range have {
 				ids = append(ids, s.ID)
 			}
 		}
+
 		if err := run(cmd, args); err != nil {
 			return err
 		}
+
 		left, down := "", []string(nil)
 		err = poll(ctx, pollTime, func() (bool, error) {
 			left, down, err = remains(ctx, cli.Client(), args, ids)
@@ -218,9 +236,11 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 		if err != nil && left != "" {
 			return fmt.Errorf("%s: %w", left, err)
 		}
+
 		if err == nil && len(down) > 0 {
 			fmt.Fprintf(cli.Err(), "WARNING: not waited for what runs on nodes that are down, where it ends once they are back: %s\n", strings.Join(down, ", "))
 		}
+
 		return err
 	}
 }
@@ -232,31 +252,38 @@ func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (l
 	if err != nil {
 		return "", nil, err
 	}
+
 	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return "", nil, err
 	}
+
 	for _, t := range tasks.Items {
 		if !slices.Contains(ids, t.ServiceID) || ended(t.Status.State) {
 			continue
 		}
+
 		i := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ID == t.NodeID })
 		if i < 0 || nodes.Items[i].Status.State != swarm.NodeStateDown {
 			return fmt.Sprintf("task %s is %s", t.ID, t.Status.State), nil, nil
 		}
+
 		if name := nodes.Items[i].Description.Hostname; !slices.Contains(down, name) {
 			down = append(down, name)
 		}
 	}
+
 	for _, stack := range stacks {
 		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: ofStack(stack)})
 		if err != nil {
 			return "", nil, err
 		}
+
 		for _, n := range networks.Items {
 			return fmt.Sprintf("network %s is there", n.Name), nil, nil
 		}
 	}
+
 	return "", down, nil
 }
 

@@ -28,6 +28,7 @@ func TestUnsettled(t *testing.T) {
 		if update != "" {
 			s.UpdateStatus = &swarm.UpdateStatus{State: update, Message: "a reason"}
 		}
+
 		return s
 	}
 	tests := []struct {
@@ -48,6 +49,7 @@ func TestUnsettled(t *testing.T) {
 			if got := strings.Join(slices.Sorted(maps.Keys(late)), " "); got != tt.late {
 				t.Errorf("late are %q, want %q", got, tt.late)
 			}
+
 			if (err != nil) != (tt.err != "") || err != nil && err.Error() != tt.err {
 				t.Errorf("error %v, want %q", err, tt.err)
 			}

@@ -30,6 +30,7 @@ func addAddress(update *cobra.Command, dockerCLI command.Cli) {
 		if cmd.Flags().NFlag() > 1 {
 			return rest(cmd, args)
 		}
+
 		return nil
 	}
 }

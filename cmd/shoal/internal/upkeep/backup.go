@@ -47,21 +47,26 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 	if file == "-" && dockerCLI.Out().IsTerminal() {
 		return errors.New("cowardly refusing to save to a terminal. Name a file or redirect")
 	}
+
 	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/backup", "", nil)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if why := resp.Header.Get(daemon.StaleHeader); why != "" {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING:", why)
 	}
+
 	if file == "-" {
 		return checkBackup(io.TeeReader(resp.Body, dockerCLI.Out()))
 	}
+
 	size, err := writeBackup(file, resp.Body)
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s (%s)\n", file, units.HumanSize(float64(size)))
 	fmt.Fprintln(dockerCLI.Err(), "WARNING: the file holds the swarm's private keys and secrets and is not encrypted")
 	return nil
@@ -79,6 +84,7 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 			os.Remove(f.Name())
 		}
 	}()
+
 	if size, err = io.Copy(f, from); err != nil {
 		return 0, fmt.Errorf("the backup was cut off: %w", err)
 	}
@@ -94,10 +100,12 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 	if err := os.Rename(f.Name(), file); err != nil {
 		return 0, err
 	}
+
 	dir, err := os.Open(filepath.Dir(file))
 	if err != nil {
 		return 0, err
 	}
+
 	return size, errors.Join(dir.Sync(), dir.Close())
 }
 
@@ -114,11 +122,13 @@ func checkBackup(r io.Reader) error {
 		if len(head) < len(backupMagic) {
 			head = append(head, buf[:min(n, len(backupMagic)-len(head))]...)
 		}
+
 		tail = append(tail, buf[:n]...)
 		if over := len(tail) - sha256.Size; over > 0 {
 			sum.Write(tail[:over])
 			tail = append(tail[:0], tail[over:]...)
 		}
+
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -126,12 +136,14 @@ func checkBackup(r io.Reader) error {
 			return fmt.Errorf("the backup was cut off: %w", err)
 		}
 	}
+
 	switch {
 	case string(head) != backupMagic:
 		return errors.New("it is not a backup of a swarm")
 	case !bytes.Equal(tail, sum.Sum(nil)):
 		return errors.New("the backup is cut off or damaged: its digest is not that of its content")
 	}
+
 	return nil
 }
 
@@ -164,22 +176,26 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, file string, o resto
 		return err
 	}
 	defer f.Close()
+
 	if err := checkBackup(f); err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
+
 	q := url.Values{"advertise": {o.advertise}, "listen": {o.listen}, "datapath": {o.dataPath}}
 	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, "/shoal/v1/swarm/restore?"+q.Encode(), backupType, f)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	var id string
 	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxRefusal)).Decode(&id); err != nil {
 		return fmt.Errorf("reading the daemon's answer: %w", err)
 	}
+
 	fmt.Fprintf(dockerCLI.Out(), "Swarm restored: current node (%s) is now its only manager.\n\n"+
 		"To add a manager, run 'shoal swarm join-token manager' and follow the instructions.\n", id)
 	return nil

@@ -79,12 +79,14 @@ func runHealth(ctx context.Context, dockerCLI command.Cli, format string) error 
 	if err != nil {
 		return unknown(err)
 	}
+
 	switch h.Status {
 	case "ok":
 		return nil
 	case "no quorum":
 		return cli.StatusError{StatusCode: exitNoQuorum}
 	}
+
 	return cli.StatusError{StatusCode: exitDegraded}
 }
 
@@ -93,6 +95,7 @@ func (h *health) table(w io.Writer, now time.Time) {
 	for _, r := range h.Reasons {
 		fmt.Fprintf(w, "  %s\n", r)
 	}
+
 	fmt.Fprintf(w, "Managers: %d of %d reachable, %d needed, %d may be lost\n\n", h.Reachable, h.Voters, h.Quorum, h.Tolerance)
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "HOSTNAME\tADDRESS\tSTATUS\tLAG\tLAST CONTACT\tCERTIFICATE\tDISK FREE")
@@ -103,16 +106,20 @@ func (h *health) table(w io.Writer, now time.Time) {
 			if m.LastContact >= 0 {
 				cells[4] = m.LastContact.Round(time.Millisecond).String()
 			}
+
 			cells[5] = "expired"
 			if left := m.CertificateNotAfter.Sub(now); left > 0 {
 				cells[5] = units.HumanDuration(left)
 			}
+
 			if m.DiskTotal > 0 {
 				cells[6] = fmt.Sprintf("%s (%d%%)", units.HumanSize(float64(m.DiskFree)), 100*m.DiskFree/m.DiskTotal)
 			}
 		}
+
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
+
 	_ = t.Flush() // into memory
 }
 
@@ -125,5 +132,6 @@ func (m *managerHealth) status() string {
 	case !m.Voter:
 		return "Catching up"
 	}
+
 	return "Reachable"
 }

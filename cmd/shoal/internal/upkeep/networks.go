@@ -50,6 +50,7 @@ The exit code is 0 if all agree, 1 if anything differs or a node that is not dow
 			if len(args) > 0 {
 				ref = args[0]
 			}
+
 			return runCheck(cmd.Context(), dockerCLI, ref, format)
 		},
 		Annotations:           daemon.OnManager(),
@@ -65,20 +66,25 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 	if err != nil {
 		return err
 	}
+
 	values := make([]any, len(n.Networks))
 	for i := range n.Networks {
 		values[i] = n.Networks[i]
 	}
+
 	if err := daemon.Print(dockerCLI, format, body, n.table, values...); err != nil {
 		return err
 	}
+
 	differ := len(n.Silent) > 0
 	for _, at := range n.Networks {
 		differ = differ || len(at.Differences) > 0
 	}
+
 	if differ {
 		return cli.StatusError{StatusCode: exitDiffers}
 	}
+
 	return nil
 }
 
@@ -90,18 +96,23 @@ func (n *networkCheck) table(w io.Writer) {
 		if name == "" {
 			name = "(of the node)"
 		}
+
 		if len(at.Differences) == 0 {
 			fmt.Fprintf(t, "%s\t%s\tok\n", name, at.Hostname)
 		}
+
 		for _, d := range at.Differences {
 			fmt.Fprintf(t, "%s\t%s\t%s\n", name, at.Hostname, d)
 		}
 	}
+
 	for _, s := range n.Silent {
 		fmt.Fprintf(t, "\t%s\tdoes not answer: %s\n", s.Hostname, s.Why)
 	}
+
 	for _, s := range n.Down {
 		fmt.Fprintf(t, "\t%s\tis down and was not asked\n", s.Hostname)
 	}
+
 	_ = t.Flush() // into memory
 }

@@ -16,6 +16,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 		if c.Name() == "network" {
 			c.AddCommand(newCheckCommand(cli))
 		}
+
 		if c.Name() == "swarm" {
 			c.AddCommand(newBackupCommand(cli), newRestoreCommand(cli), newHealthCommand(cli))
 			for _, u := range c.Commands() {

@@ -32,15 +32,18 @@ func compress(path string) (err error) {
 		return err
 	}
 	defer from.Close()
+
 	id, err := IdentityOf(from)
 	if err != nil {
 		return err
 	}
+
 	tmp := path + Compressed + ".tmp"
 	to, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
 	}
+
 	z := gzip.NewWriter(to)
 	z.Comment = string(id)
 	_, err = io.Copy(z, from)
@@ -50,5 +53,6 @@ func compress(path string) (err error) {
 	if err != nil {
 		return errors.Join(err, os.Remove(tmp))
 	}
+
 	return os.Remove(path)
 }

@@ -28,6 +28,7 @@ func appendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.T
 	} else {
 		b = append(b, `","time":"`...)
 	}
+
 	b = at.AppendFormat(b, time.RFC3339Nano)
 	return append(b, '"', '}', '\n')
 }
@@ -43,6 +44,7 @@ func appendString(b, s []byte) []byte {
 			i++
 			continue
 		}
+
 		size := 1
 		if c >= utf8.RuneSelf {
 			var r rune
@@ -51,6 +53,7 @@ func appendString(b, s []byte) []byte {
 				continue
 			}
 		}
+
 		b = append(b, s[done:i]...)
 		switch {
 		case c >= utf8.RuneSelf:
@@ -66,8 +69,10 @@ func appendString(b, s []byte) []byte {
 		default:
 			b = append(b, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
 		}
+
 		i += size
 		done = i
 	}
+
 	return append(append(b, s[done:]...), '"')
 }

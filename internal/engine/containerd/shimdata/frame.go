@@ -36,6 +36,7 @@ func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, nil, err
 	}
+
 	n := binary.BigEndian.Uint32(head[4:])
 	if n > MaxFrame || head[1]|head[2]|head[3] != 0 {
 		return 0, nil, fmt.Errorf("not a frame: % x", head)
@@ -43,6 +44,7 @@ func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	if _, err := io.ReadFull(r, buf[:n]); err != nil {
 		return 0, nil, fmt.Errorf("a frame that breaks off: %w", io.ErrUnexpectedEOF)
 	}
+
 	return head[0], buf[:n], nil
 }
 

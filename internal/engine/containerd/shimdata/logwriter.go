@@ -34,10 +34,12 @@ func OpenLog(t Target) (*LogWriter, error) {
 	if err := os.MkdirAll(filepath.Dir(t.Log), 0o700); err != nil {
 		return nil, err
 	}
+
 	w := &LogWriter{target: t}
 	if err := w.open(); err != nil {
 		return nil, err
 	}
+
 	if t.Buffer > 0 {
 		w.ahead, w.behind = NewQueue(), make(chan struct{})
 		go func() {
@@ -47,6 +49,7 @@ func OpenLog(t Target) (*LogWriter, error) {
 			}
 		}()
 	}
+
 	return w, nil
 }
 
@@ -56,12 +59,14 @@ func (w *LogWriter) Close() error {
 		w.ahead.Finish()
 		<-w.behind
 	}
+
 	w.compressing.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.file == nil {
 		return nil
 	}
+
 	err := w.file.Close()
 	w.file = nil
 	return err
@@ -80,15 +85,18 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 	if s := w.target.MaxSize; s > 0 && s < int64(batch) {
 		batch = int(s)
 	}
+
 	flush := func() {
 		if len(out) == 0 {
 			return
 		}
+
 		if w.ahead != nil {
 			w.ahead.Offer(bytes.Clone(out), w.target.Buffer)
 		} else if err := w.write(out); err != nil && first == nil {
 			first = err
 		}
+
 		out = out[:0]
 	}
 	for {
@@ -98,18 +106,22 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 		if errors.Is(err, bufio.ErrBufferFull) {
 			line, rest = cutRune(line)
 		}
+
 		if len(line) > 0 {
 			out = appendEntry(out, line, stream, w.target.Attrs, time.Now().UTC())
 		}
+
 		line = append(line[:0], rest...)
 		// Lines that came together are written together.
 		if br.Buffered() == 0 || len(out) >= batch || err != nil {
 			flush()
 		}
+
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			if errors.Is(err, io.EOF) {
 				err = nil
 			}
+
 			return errors.Join(first, err)
 		}
 	}
@@ -122,9 +134,11 @@ func cutRune(b []byte) (whole, rest []byte) {
 			if !utf8.FullRune(b[len(b)-i:]) {
 				return b[:len(b)-i], bytes.Clone(b[len(b)-i:])
 			}
+
 			break
 		}
 	}
+
 	return b, nil
 }
 
@@ -133,10 +147,12 @@ func (w *LogWriter) open() error {
 	if err != nil {
 		return err
 	}
+
 	st, err := f.Stat()
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
+
 	w.file, w.size = f, st.Size()
 	return nil
 }
@@ -149,11 +165,13 @@ func (w *LogWriter) write(b []byte) error {
 	if w.file == nil {
 		return os.ErrClosed
 	}
+
 	if w.target.MaxSize > 0 && w.size > 0 && w.size+int64(len(b)) > w.target.MaxSize {
 		if err := w.rotate(); err != nil {
 			return err
 		}
 	}
+
 	n, err := w.file.Write(b)
 	w.size += int64(n)
 	return err
@@ -165,6 +183,7 @@ func (w *LogWriter) rotate() error {
 		if i == 0 {
 			return w.target.Log
 		}
+
 		return fmt.Sprintf("%s.%d", w.target.Log, i)
 	}
 	last := max(1, w.target.MaxFile) - 1
@@ -173,6 +192,7 @@ func (w *LogWriter) rotate() error {
 		w.size = 0
 		return err
 	}
+
 	// A file is on its way from its plain to its compressed form, and is not to be renamed in between.
 	w.compressing.Wait()
 	for i := last; i > 0; i-- {
@@ -180,14 +200,17 @@ func (w *LogWriter) rotate() error {
 			return err
 		}
 	}
+
 	old := w.file
 	if err := w.open(); err != nil {
 		w.file = old // go on in the old file rather than lose lines
 		return err
 	}
+
 	if w.target.Compress {
 		w.compressing.Go(func() { _ = compress(name(1)) }) // a file that cannot be compressed stays as it is
 	}
+
 	return old.Close()
 }
 
@@ -198,13 +221,17 @@ func move(from, to string) error {
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
+
 		if err == nil {
 			err = os.Remove(to + form.other)
 		}
+
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
+
 		return nil
 	}
+
 	return nil
 }

@@ -31,9 +31,11 @@ func (q *Queue) Push(b []byte) bool {
 	for q.size >= Ahead && !q.rushed && !q.finished && !q.dropped {
 		q.changed.Wait()
 	}
+
 	if q.finished || q.dropped {
 		return false
 	}
+
 	q.items = append(q.items, b)
 	q.size += len(b)
 	q.changed.Broadcast()
@@ -47,6 +49,7 @@ func (q *Queue) Offer(b []byte, limit int64) bool {
 	if q.finished || q.dropped || q.size > 0 && int64(q.size+len(b)) > limit {
 		return false
 	}
+
 	q.items = append(q.items, b)
 	q.size += len(b)
 	q.changed.Broadcast()
@@ -60,9 +63,11 @@ func (q *Queue) Pop() (b []byte, more bool) {
 	for len(q.items) == 0 && !q.finished && !q.dropped {
 		q.changed.Wait()
 	}
+
 	if q.dropped || len(q.items) == 0 {
 		return nil, false
 	}
+
 	b = q.items[0]
 	q.items = q.items[1:]
 	q.size -= len(b)

@@ -19,13 +19,16 @@ func TestQueue(t *testing.T) {
 		if pushed != 2 {
 			t.Errorf("%d halves went in", pushed)
 		}
+
 		if b, more := q.Pop(); !more || len(b) != len(half) {
 			t.Error("nothing came out")
 		}
+
 		synctest.Wait()
 		if pushed != 3 {
 			t.Errorf("%d halves went in after one came out", pushed)
 		}
+
 		q.Finish()
 		synctest.Wait()
 		for range 2 {
@@ -33,6 +36,7 @@ func TestQueue(t *testing.T) {
 				t.Error("what was held is lost at the end")
 			}
 		}
+
 		if _, more := q.Pop(); more || pushed != 3 {
 			t.Errorf("more after the end; %d went in", pushed)
 		}
@@ -44,6 +48,7 @@ func TestQueue(t *testing.T) {
 				t.Error("a rushed queue takes no more")
 			}
 		}
+
 		q.Drop()
 		if _, more := q.Pop(); more || q.Push(half) {
 			t.Error("a dropped queue lives")

@@ -41,22 +41,28 @@ func (t Target) URL() string {
 	if t.Attach != "" {
 		q.Set("attach", t.Attach)
 	}
+
 	if t.Stdin {
 		q.Set("stdin", "1")
 	}
+
 	if t.MaxSize > 0 {
 		q.Set("max-size", strconv.FormatInt(t.MaxSize, 10))
 		q.Set("max-file", strconv.Itoa(max(1, t.MaxFile)))
 	}
+
 	if t.Compress {
 		q.Set("compress", "1")
 	}
+
 	if t.Buffer > 0 {
 		q.Set("buffer", strconv.FormatInt(t.Buffer, 10))
 	}
+
 	if len(t.Attrs) > 0 {
 		q.Set("attrs", string(t.Attrs))
 	}
+
 	return (&url.URL{Scheme: Scheme, Path: t.Log, RawQuery: q.Encode()}).String()
 }
 
@@ -66,32 +72,44 @@ func ParseTarget(s string) (t Target, ok bool, err error) {
 	if err != nil || u.Scheme != Scheme {
 		return Target{}, false, nil
 	}
+
 	q := u.Query()
-	t = Target{Log: u.Path, Exit: q.Get("exit"), Attach: q.Get("attach"), Stdin: q.Get("stdin") == "1", MaxFile: 1}
+	t = Target{
+		Log:     u.Path,
+		Exit:    q.Get("exit"),
+		Attach:  q.Get("attach"),
+		Stdin:   q.Get("stdin") == "1",
+		MaxFile: 1,
+	}
 	if v := q.Get("max-size"); v != "" {
 		if t.MaxSize, err = strconv.ParseInt(v, 10, 64); err != nil || t.MaxSize < 0 {
 			return Target{}, true, fmt.Errorf("invalid max-size %q in %s", v, s)
 		}
 	}
+
 	if v := q.Get("max-file"); v != "" {
 		if t.MaxFile, err = strconv.Atoi(v); err != nil || t.MaxFile < 1 {
 			return Target{}, true, fmt.Errorf("invalid max-file %q in %s", v, s)
 		}
 	}
+
 	t.Compress = q.Get("compress") == "1"
 	if v := q.Get("buffer"); v != "" {
 		if t.Buffer, err = strconv.ParseInt(v, 10, 64); err != nil || t.Buffer < 0 {
 			return Target{}, true, fmt.Errorf("invalid buffer %q in %s", v, s)
 		}
 	}
+
 	if v := q.Get("attrs"); v != "" {
 		if t.Attrs = json.RawMessage(v); !json.Valid(t.Attrs) {
 			return Target{}, true, fmt.Errorf("invalid attrs %q in %s", v, s)
 		}
 	}
+
 	if t.Exit == "" {
 		return Target{}, true, fmt.Errorf("no exit path in %s", s)
 	}
+
 	return t, true, nil
 }
 
@@ -109,15 +127,18 @@ func WriteExit(path string, e Exit) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(path), ".exit-*")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name()) // fails once it has been renamed
+
 	_, err = f.Write(b)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
+
 	return os.Rename(f.Name(), path)
 }
 
@@ -127,9 +148,11 @@ func ReadExit(path string) (Exit, error) {
 	if err != nil {
 		return Exit{}, err
 	}
+
 	var e Exit
 	if err := json.Unmarshal(b, &e); err != nil {
 		return Exit{}, fmt.Errorf("exit record %s: %w", path, err)
 	}
+
 	return e, nil
 }

@@ -33,6 +33,7 @@ func main() {
 		if !known {
 			return
 		}
+
 		var a [6]uintptr
 		copy(a[:], args)
 		_, _, e := syscall.RawSyscall6(n, a[0], a[1], a[2], a[3], a[4], a[5])
@@ -76,12 +77,15 @@ func main() {
 		if e == 0 && pid == 0 {
 			syscall.RawSyscall(syscall.SYS_EXIT, 0, 0, 0)
 		}
+
 		if e == 0 {
 			var st syscall.WaitStatus
 			_, _ = syscall.Wait4(int(pid), &st, 0, nil)
 		}
+
 		fmt.Println("clone of a user namespace", answer(e))
 	}
+
 	call("ptrace", "ptrace", 0) // TRACEME, which Docker allows since Linux 4.8
 
 	try := func(name string, err error) { fmt.Println(name, answer(err)) }
@@ -90,6 +94,7 @@ func main() {
 		if err == nil {
 			f.Close()
 		}
+
 		return err
 	}
 	try("mknod of a disk", syscall.Mknod("/tmp/disk", syscall.S_IFBLK|0o600, 8<<8))
@@ -106,10 +111,12 @@ func main() {
 			try("write to "+path, opened(path, os.O_WRONLY))
 		}
 	}
+
 	for _, path := range []string{"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
 		"/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats", "/sys/devices/virtual/powercap", "/sys/firmware"} {
 		fmt.Println("sight of "+path, sight(path))
 	}
+
 	const nnp = 39 // PR_GET_NO_NEW_PRIVS
 	v, _, _ := syscall.RawSyscall6(syscall.SYS_PRCTL, nnp, 0, 0, 0, 0, 0)
 	fmt.Println("no new privileges", v)
@@ -124,20 +131,25 @@ func sight(path string) string {
 	if err != nil {
 		return "nothing"
 	}
+
 	if st.IsDir() {
 		if list, _ := os.ReadDir(path); len(list) > 0 {
 			return "entries"
 		}
+
 		return "nothing"
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return "nothing"
 	}
 	defer f.Close()
+
 	if n, _ := f.Read(make([]byte, 16)); n > 0 {
 		return "bytes"
 	}
+
 	return "nothing"
 }
 
@@ -159,5 +171,6 @@ func answer(err error) string {
 	case e == syscall.EACCES:
 		return "EACCES"
 	}
+
 	return "E" + strconv.Itoa(int(e))
 }
