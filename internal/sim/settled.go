@@ -1,0 +1,249 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/reconcile"
+	"shoal.dev/shoal/internal/store"
+)
+
+// unsettled says what is not yet as users want it, or "".
+func (w *world) unsettled() string {
+	snap := w.snapshot()
+	for n := range store.List[*cluster.Node](snap) {
+		if w.dead(n.ID) {
+			if n.Status.State != swarm.NodeStateDown {
+				return fmt.Sprintf("node %s is dead and %q", n.ID, n.Status.State)
+			}
+
+			continue
+		}
+
+		if !nodeReady(n) || n.Index == 0 || !n.IngressAddr.IsValid() {
+			return fmt.Sprintf("node %s is %q with number %d and address %v", n.ID, n.Status.State, n.Index, n.IngressAddr)
+		}
+	}
+
+	for t := range store.List[*cluster.Task](snap) {
+		if why := w.unsettledTask(snap, t); why != "" {
+			return fmt.Sprintf("task %s of %s.%s (%s, desired %s, node %q, %q): %s", t.ID, t.ServiceID, slotName(t), t.Status.State, t.DesiredState, t.NodeID, t.Status.Err, why)
+		}
+	}
+
+	for s := range store.List[*cluster.Service](snap) {
+		if why := unsettledUpdate(snap, s); why != "" {
+			return why
+		}
+		if why := unsettledMode(snap, s); why != "" {
+			return why
+		}
+	}
+
+	if why := w.unbalanced(snap); why != "" {
+		return why
+	}
+
+	for c := range store.List[*cluster.Claim](snap) {
+		if why := leaked(snap, c); why != "" {
+			return fmt.Sprintf("claim %s of %s: %s", c.ID, c.Owner, why)
+		}
+	}
+
+	return ""
+}
+
+// dead says whether the node will never come back.
+func (w *world) dead(id string) bool {
+	a := w.agents[id]
+	return a != nil && !a.alive
+}
+
+func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
+	if t.Held() {
+		return "it may not be stopped yet"
+	}
+	if !t.WantsToRun() && !t.Ended() && w.dead(t.NodeID) {
+		return "" // nobody can stop it
+	}
+
+	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
+	if !ok {
+		return "its service is gone"
+	}
+
+	if !t.WantsToRun() {
+		if !t.Ended() {
+			return "it has not ended"
+		}
+
+		return ""
+	}
+
+	if t.Status.State == swarm.TaskStateComplete && t.DesiredState == swarm.TaskStateComplete {
+		return ""
+	}
+
+	if t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning {
+		a := w.agents[t.NodeID]
+		if a == nil || !a.alive || a.tasks[t.ID] == nil || !a.tasks[t.ID].running() {
+			return "its node does not run it"
+		}
+
+		n, _ := store.Get[*cluster.Node](snap, t.NodeID)
+		if n.Spec.Availability == swarm.NodeAvailabilityDrain {
+			return "its node is drained"
+		}
+		if !suits(n, t) {
+			return "its node does not suit it"
+		}
+
+		return ""
+	}
+
+	if t.Status.State == swarm.TaskStateNew && strings.HasPrefix(t.Status.Err, "could not find an available IP") {
+		return ""
+	}
+
+	if t.Status.State == swarm.TaskStatePending && (strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != "") {
+		for n := range store.List[*cluster.Node](snap) {
+			if (!t.Global || n.ID == t.NodeID) && fits(snap, svc, t, n) {
+				return "it fits on node " + n.ID
+			}
+		}
+
+		return ""
+	}
+
+	return "it does not run"
+}
+
+// fits says whether a node has room for the task; written apart from package placement on purpose.
+func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
+	if !nodeReady(n) || n.Spec.Availability != swarm.NodeAvailabilityActive {
+		return false
+	}
+	if !suits(n, t) {
+		return false
+	}
+
+	var used int64
+	var own uint64
+	gpus := len(n.Description.Resources.GenericResources)
+	for o := range snap.TasksByNode(n.ID) {
+		if o.Ended() || !placed(o) {
+			continue
+		}
+
+		if o.Spec.Resources != nil {
+			used += o.Spec.Resources.Reservations.NanoCPUs
+			gpus -= len(o.Spec.Resources.Reservations.GenericResources)
+		}
+
+		if o.ServiceID == svc.ID && o.WantsToRun() {
+			own++
+		}
+
+		if sharePort(o, t) {
+			return false
+		}
+	}
+
+	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && own >= limit {
+		return false
+	}
+	if t.Spec.Resources != nil && len(t.Spec.Resources.Reservations.GenericResources) > gpus {
+		return false
+	}
+
+	return t.Spec.Resources == nil || used+t.Spec.Resources.Reservations.NanoCPUs <= n.Description.Resources.NanoCPUs
+}
+
+// leaked says why a claim should not be there, or "".
+func leaked(snap *store.Snapshot, c *cluster.Claim) string {
+	if c.ReleasedAt != 0 {
+		return "it is released and not deleted"
+	}
+
+	if t := taskOf(snap, c.Owner); t != nil {
+		if strings.HasPrefix(c.ID, "addr/") && t.Ended() {
+			return "its task has ended"
+		}
+
+		return ""
+	}
+
+	if _, ok := store.Get[*cluster.Node](snap, c.Owner); ok {
+		return ""
+	}
+	if _, ok := store.Get[*cluster.Service](snap, c.Owner); ok {
+		return ""
+	}
+
+	if strings.HasPrefix(c.ID, "slot/") { // the slot's last task takes it along
+		for t := range store.List[*cluster.Task](snap) {
+			if c.ID == t.SlotClaim() {
+				return ""
+			}
+		}
+	}
+
+	return "its owner is gone"
+}
+
+// checkSettled checks that a settled swarm stays so (invariant 6) and that its policies were kept.
+func (w *world) checkSettled() {
+	want := persisted(w.snapshot())
+	for _, m := range w.managers {
+		if m.catchUp(); persisted(m.store.Snapshot()) != want {
+			w.violate("%s has other records than the log says", m.name)
+		}
+	}
+
+	snap := w.leader.store.Snapshot()
+	env := reconcile.Env{Now: w.leader.store.Now(), NewID: w.newID, Observed: w.leader}
+	for _, a := range w.sorted() {
+		if a.alive {
+			w.leader.heard[a.id] = env.Now
+		}
+	}
+
+	for _, p := range w.o.Planners {
+		for _, k := range p.AllKeys(snap) {
+			for _, g := range p.Plan(snap, k, env).Groups {
+				w.violate("%s %s plans a settled swarm: %s %v", p.Name(), k, g.Why, g.Changes)
+			}
+		}
+	}
+
+	for s := range store.List[*cluster.Service](snap) {
+		for t := range snap.TasksByService(s.ID) {
+			rp := t.Spec.RestartPolicy
+			if rp != nil && rp.MaxAttempts != nil && t.Attempt > *rp.MaxAttempts {
+				w.violate("task %s is attempt %d of at most %d", t.ID, t.Attempt, *rp.MaxAttempts)
+			}
+		}
+
+		w.checkHistory(snap, s)
+	}
+
+	for _, a := range w.sorted() {
+		if !a.alive {
+			continue
+		}
+
+		for _, l := range a.tasks {
+			t := taskOf(snap, l.id)
+			if l.running() && (t == nil || t.NodeID != a.id || !t.WantsToRun()) {
+				w.violate("node %s runs task %s, which it should not", a.id, l.id)
+			}
+		}
+
+		if a.seen == 0 {
+			w.violate("node %s has never had the state", a.id)
+		}
+	}
+}
