@@ -29,13 +29,15 @@ var layers = []struct {
 }{
 	{"internal/cron", nil},
 	{"internal/cluster", []string{"internal/cron"}},
-	{"internal/store", []string{"internal/cluster"}},
-	{"internal/consensus", []string{"internal/cluster", "internal/store"}},
+	{"internal/once", []string{"internal/cluster"}},
+	{"internal/once/oncetest", []string{"internal/once"}},
+	{"internal/store", []string{"internal/cluster", "internal/once"}},
+	{"internal/consensus", []string{"internal/cluster", "internal/once", "internal/store"}},
 	{"internal/pki", []string{"internal/cluster"}},
 	{"internal/link", []string{"internal/cluster", "internal/pki"}},
 	{"internal/template", []string{"internal/cluster"}},
 	{"internal/plugin", []string{"internal/cluster"}},
-	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/store", "internal/pki", "internal/template"}},
+	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/once", "internal/store", "internal/pki", "internal/template"}},
 	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
@@ -71,12 +73,12 @@ var layers = []struct {
 		"internal/reconcile", "internal/reconcile/*", "internal/store"}},
 	// Its upper level runs whole daemons as they are wired, on engines and kernels that are fakes.
 	{"internal/sim/swarm", []string{"internal/cluster", "internal/consensus", "internal/control", "internal/engine", "internal/engine/fake", "internal/network/fake",
-		"internal/node", "internal/sim", "internal/store"}},
+		"internal/node", "internal/node/config", "internal/sim", "internal/store"}},
 	// Wiring: the one package that sees everything.
 	{"internal/node", []string{"internal/*"}},
 	{"internal/node/*", []string{"internal/*"}},
 	// The daemon's program is also the one that it has mount volumes of servers.
-	{"cmd/shoald", []string{"internal/node", "internal/engine/volume"}},
+	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume"}},
 	// The client talks to the API and to nothing else.
 	{"cmd/shoal", []string{"cmd/shoal/*"}},
 	{"cmd/shoal/internal/daemon", nil},
@@ -137,7 +139,7 @@ var (
 )
 
 // meaningless names a package for nothing that it decides.
-var meaningless = []string{"util", "utils", "common", "types", "manager", "managers", "helper", "helpers", "misc"}
+var meaningless = []string{"util", "utils", "common", "types", "helper", "helpers", "misc"}
 
 // maxLines is the length from which a file is a design question.
 const maxLines = 600

@@ -9,12 +9,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 )
-
-// ErrUnknownOutcome says that leadership or the connection to the majority was lost while an entry was being written: it may or may not
-// be in the log.
-var ErrUnknownOutcome = errors.New("it is not known whether the change was made: the leader changed while it was being written")
 
 // Propose implements [store.Proposer]. It waits until the entry is applied to this manager's store, for as long as ctx allows (30 s where ctx has
 // no deadline). store.ErrNotLeader means that the entry is in nobody's log; with any other error it may be. Concurrent
@@ -32,9 +29,9 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 		case notWritten(err):
 			return nil, store.ErrNotLeader
 		case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
-			return nil, ErrUnknownOutcome
+			return nil, once.ErrUnknownOutcome
 		case errors.Is(err, raft.ErrRaftShutdown):
-			return nil, fmt.Errorf("this manager is stopping: %w", ErrUnknownOutcome)
+			return nil, fmt.Errorf("this manager is stopping: %w", once.ErrUnknownOutcome)
 		case errors.Is(err, raft.ErrEnqueueTimeout):
 			return nil, fmt.Errorf("the change could not be written in time: %w", context.DeadlineExceeded)
 		case ctx.Err() != nil:

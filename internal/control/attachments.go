@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -41,7 +42,7 @@ func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachReq
 
 	a, err := m.attached(ctx, id)
 	if err != nil {
-		undo, cancel := context.WithTimeout(withoutRequest(context.WithoutCancel(ctx)), giveUpTimeout)
+		undo, cancel := context.WithTimeout(once.WithoutRequest(context.WithoutCancel(ctx)), giveUpTimeout)
 		defer cancel()
 		_ = c.Detach(undo, nodeID, []string{id}) // else the node does, which finds that nobody uses it
 	}

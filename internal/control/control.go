@@ -22,6 +22,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -41,7 +42,7 @@ type Manager struct {
 	// Routed is what this host's addresses and routes cover, which no network gets by itself. It may be nil.
 	Routed func() ([]netip.Prefix, error)
 
-	tries tries
+	gate once.Gate
 }
 
 // Distribution asks a registry for an image's digest. The engine implements it.
@@ -144,18 +145,32 @@ const updateTimeout = 20 * time.Second
 func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
-	if r, ok := RequestOf(ctx); ok {
-		end, err := m.tries.begin(ctx, r)
-		if err != nil {
-			return err
-		}
-		defer end()
 
-		if ctx, fn, err = m.once(ctx, r, fn); err != nil {
-			return err
-		}
+	request, ok := once.FromContext(ctx)
+	if !ok {
+		return m.writeOrRefuse(ctx, fn)
 	}
 
+	return m.gate.Write(ctx, request, func(ctx context.Context) error {
+		// After the barrier, an earlier attempt's entry is either applied here or lost for good.
+		if request.Attempt > 0 {
+			if err := m.ReadBarrier(ctx); err != nil {
+				return err
+			}
+		}
+
+		return m.writeOrRefuse(ctx, func(tx *store.Tx) error {
+			if applied, err := m.Store.Applied(request); applied || err != nil {
+				return err
+			}
+
+			return fn(tx)
+		})
+	})
+}
+
+// writeOrRefuse runs fn in a transaction. A refusal counts only if fn repeats it after a read barrier.
+func (m *Manager) writeOrRefuse(ctx context.Context, fn func(*store.Tx) error) error {
 	refused := false
 	_, err := m.Store.Update(ctx, func(tx *store.Tx) error {
 		err := fn(tx)

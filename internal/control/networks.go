@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -102,7 +103,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 	}
 
 	n := newNetwork(r)
-	n.ID = NewID(ctx)
+	n.ID = once.RecordID(ctx)
 	var routed []netip.Prefix
 	if m.Routed != nil {
 		if routed, err = m.Routed(); err != nil {

@@ -15,17 +15,19 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/once/oncetest"
 	"shoal.dev/shoal/internal/store"
 )
 
 // TestACreationIsMadeOnce repeats a creation of which nobody knew what became.
 func TestACreationIsMadeOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	first := control.Request{ID: cluster.NewID(), Since: s.Index()}
+	first := once.Request{ID: cluster.NewID(), Since: s.Index()}
 	again := first
-	again.Try = 1
-	create := func(made control.Request) error {
-		r, err := c.CreateService(control.WithRequest(t.Context(), made), spec("web", 1), "", false)
+	again.Attempt = 1
+	create := func(made once.Request) error {
+		r, err := c.CreateService(oncetest.WithRequest(t.Context(), made), spec("web", 1), "", false)
 		if err == nil && r.ID != made.ID {
 			t.Errorf("the service is %s, want %s", r.ID, made.ID)
 		}
@@ -41,7 +43,7 @@ func TestACreationIsMadeOnce(t *testing.T) {
 		t.Errorf("what is there: %v, %d entries", err, s.Index()-index)
 	}
 
-	if err := create(control.Request{ID: cluster.NewID()}); !errdefs.IsAlreadyExists(err) {
+	if err := create(once.Request{ID: cluster.NewID()}); !errdefs.IsAlreadyExists(err) {
 		t.Errorf("another request for the name: %v", err)
 	}
 
@@ -69,15 +71,15 @@ func TestACreationIsMadeOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	update := control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1}
+	update := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	for i := range 2 {
-		if _, err := c.UpdateService(control.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err != nil {
+		if _, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err != nil {
 			t.Errorf("update %d: %v", i, err)
 		}
 	}
 
 	update.ID = cluster.NewID()
-	if _, err := c.UpdateService(control.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err == nil || err.Error() != "update out of sequence" {
+	if _, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err == nil || err.Error() != "update out of sequence" {
 		t.Errorf("another update of the old version: %v", err)
 	}
 
@@ -86,27 +88,27 @@ func TestACreationIsMadeOnce(t *testing.T) {
 	}
 
 	// The same holds for secrets, configs and networks.
-	for kind, make := range map[string]func(control.Request) (string, error){
-		"secret": func(made control.Request) (string, error) {
-			return c.CreateSecret(control.WithRequest(t.Context(), made), swarm.SecretSpec{
+	for kind, make := range map[string]func(once.Request) (string, error){
+		"secret": func(made once.Request) (string, error) {
+			return c.CreateSecret(oncetest.WithRequest(t.Context(), made), swarm.SecretSpec{
 				Annotations: swarm.Annotations{Name: "a"},
 				Data:        []byte("x"),
 			})
 		},
-		"config": func(made control.Request) (string, error) {
-			return c.CreateConfig(control.WithRequest(t.Context(), made), swarm.ConfigSpec{
+		"config": func(made once.Request) (string, error) {
+			return c.CreateConfig(oncetest.WithRequest(t.Context(), made), swarm.ConfigSpec{
 				Annotations: swarm.Annotations{Name: "a"},
 				Data:        []byte("x"),
 			})
 		},
-		"network": func(made control.Request) (string, error) {
-			return c.CreateNetwork(control.WithRequest(t.Context(), made), network.CreateRequest{
+		"network": func(made once.Request) (string, error) {
+			return c.CreateNetwork(oncetest.WithRequest(t.Context(), made), network.CreateRequest{
 				Name:   "a",
 				Driver: "overlay",
 			})
 		},
 	} {
-		made := control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1}
+		made := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 		for range 2 {
 			if id, err := make(made); err != nil || id != made.ID {
 				t.Errorf("%s %q, %v", kind, id, err)
@@ -122,7 +124,7 @@ func TestARotationIsDoneOnce(t *testing.T) {
 	sp := spec("web", 1)
 	sp.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(pass, "pass", "pass")}
 	web := mustCreate(t, c, sp)
-	ctx := control.WithRequest(t.Context(), control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1})
+	ctx := oncetest.WithRequest(t.Context(), once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1})
 	for range 2 {
 		r, err := c.RotateSecret(ctx, "pass", []byte("new"))
 		if err != nil || !r.Updated || r.Version != 2 || !slices.Equal(r.Services, []string{web}) {
@@ -139,7 +141,7 @@ func TestARotationIsDoneOnce(t *testing.T) {
 func TestARunIsBegunOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	mustCreate(t, c, scheduled("nightly", "=@daily"))
-	ctx := control.WithRequest(t.Context(), control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1})
+	ctx := oncetest.WithRequest(t.Context(), once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1})
 	for range 2 {
 		if run, err := c.RunService(ctx, "nightly"); err != nil || run != 1 {
 			t.Errorf("run %d, %v", run, err)
@@ -154,15 +156,15 @@ func TestALateTryMakesNothing(t *testing.T) {
 		registry := slowRegistry{asked: make(chan struct{}), answer: make(chan struct{})}
 		c, s := newControl(t, registry)
 		other := mustCreate(t, c, spec("web", 1))
-		r := control.Request{ID: cluster.NewID(), Since: s.Index()}
+		r := once.Request{ID: cluster.NewID(), Since: s.Index()}
 		first := make(chan error, 1)
 		go func() {
-			_, err := c.CreateService(control.WithRequest(t.Context(), r), spec("web", 1), "", true)
+			_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", true)
 			first <- err
 		}()
 		<-registry.asked
-		r.Try = 1
-		if _, err := c.CreateService(control.WithRequest(t.Context(), r), spec("web", 1), "", false); !errdefs.IsAlreadyExists(err) {
+		r.Attempt = 1
+		if _, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", false); !errdefs.IsAlreadyExists(err) {
 			t.Errorf("the second try: %v", err)
 		}
 
@@ -192,16 +194,16 @@ func (r slowRegistry) Distribution(context.Context, string, *registry.AuthConfig
 // TestAManagerThatCannotTellMakesNothing has one that was restored after the first try.
 func TestAManagerThatCannotTellMakesNothing(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	made := control.Request{ID: cluster.NewID(), Since: s.Index(), Try: 1}
+	made := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	mustCreate(t, c, spec("other", 1))
 	restored(t, s)
-	_, err := c.CreateService(control.WithRequest(t.Context(), made), spec("web", 1), "", false)
+	_, err := c.CreateService(oncetest.WithRequest(t.Context(), made), spec("web", 1), "", false)
 	if !errors.Is(err, errdefs.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 
 	made.Since = s.Index()
-	if _, err := c.CreateService(control.WithRequest(t.Context(), made), spec("web", 1), "", false); err != nil {
+	if _, err := c.CreateService(oncetest.WithRequest(t.Context(), made), spec("web", 1), "", false); err != nil {
 		t.Error(err)
 	}
 }

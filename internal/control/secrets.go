@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -115,7 +116,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 	}
 
 	s := &cluster.Secret{}
-	s.ID, s.Spec = NewID(ctx), spec
+	s.ID, s.Spec = once.RecordID(ctx), spec
 	s.Spec.Data = nil
 	return s.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.SecretByName(spec.Name); ok {
@@ -151,7 +152,7 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 	}
 
 	o := &cluster.Config{}
-	o.ID, o.Spec = NewID(ctx), spec
+	o.ID, o.Spec = once.RecordID(ctx), spec
 	return o.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.ConfigByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("config " + spec.Name + " already exists")

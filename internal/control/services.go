@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 	"shoal.dev/shoal/internal/template"
 )
@@ -89,7 +90,7 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 		return nil, err
 	}
 
-	out := &swarm.ServiceCreateResponse{ID: NewID(ctx), Warnings: []string{}}
+	out := &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: []string{}}
 	if queryRegistry {
 		if err := c.pin(ctx, &spec, authOf(m.Store.Snapshot(), "", "", auth)); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())

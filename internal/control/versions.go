@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -119,7 +120,7 @@ func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (
 		return nil, err
 	}
 
-	id := NewID(ctx)
+	id := once.RecordID(ctx)
 	err = m.Update(ctx, func(tx *store.Tx) (err error) {
 		out, err = fn(tx, id)
 		return err

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/attach"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
 )
 
 // attachRequest is what a node asks for a plain container: exactly one of the fields is set.
@@ -52,7 +53,7 @@ func (m *manager) attachRoute(n *Node) http.HandlerFunc {
 			return err
 		}
 		if passed {
-			r = identified(r)
+			r = once.AdoptHeader(r)
 		}
 
 		if passed || req.Find != "" {

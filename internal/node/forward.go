@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
 )
 
 // apiPrefix is where a manager serves the Engine API to other managers over a link.
@@ -55,7 +56,7 @@ func (n *Node) forward(next http.Handler) http.Handler {
 			serveStale(next, w, r)
 			return
 		}
-		serveOnce(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.change(next, w, r) })
+		once.Serve(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.change(next, w, r) })
 	})
 }
 
@@ -86,7 +87,7 @@ func (m *manager) toItsAPI() http.Handler {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "leader"
 			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+p.In.URL.Path, ""
 			p.Out.Host = "leader"
-			identify(p.Out)
+			once.SetHeader(p.Out)
 		},
 		Transport: leaderTransport{m},
 		// Where half an answer came, nobody knows what the rest says.
@@ -120,7 +121,7 @@ func (n *Node) serveForwarded(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	n.api.ServeHTTP(w, identified(r))
+	n.api.ServeHTTP(w, once.AdoptHeader(r))
 }
 
 func unavailable(w http.ResponseWriter, text string) {

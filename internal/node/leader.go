@@ -10,9 +10,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
 )
 
 const (
@@ -62,7 +62,7 @@ func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // errUnheard says that a request may have reached the leader, whose answer did not come.
-var errUnheard = errdefs.ErrUnavailable.WithMessage(consensus.ErrUnknownOutcome.Error())
+var errUnheard = errdefs.ErrUnavailable.WithMessage(once.ErrUnknownOutcome.Error())
 
 func unheard(err error) error { return fmt.Errorf("%w (%w)", errUnheard, err) }
 

@@ -13,9 +13,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -147,7 +147,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 
 	select {
 	case err := <-failed:
-		if !strings.Contains(err.Error(), consensus.ErrUnknownOutcome.Error()) {
+		if !strings.Contains(err.Error(), once.ErrUnknownOutcome.Error()) {
 			t.Errorf("it ended with %v", err)
 		}
 	case <-time.After(20 * time.Second):

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -418,7 +419,7 @@ func (m *manager) retired(ctx context.Context, id string) error {
 			return nil
 		}
 		if !m.cons.IsLeader() {
-			return fmt.Errorf("node %s was not removed by this manager: %w", id, consensus.ErrUnknownOutcome)
+			return fmt.Errorf("node %s was not removed by this manager: %w", id, once.ErrUnknownOutcome)
 		}
 
 		select {

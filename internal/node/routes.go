@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -166,7 +167,7 @@ func (m *manager) managersOnly(h http.HandlerFunc) http.Handler {
 			answer(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
 			return
 		}
-		h(w, identified(r))
+		h(w, once.AdoptHeader(r))
 	})
 }
 
@@ -217,9 +218,9 @@ func completeAddr(addr, remote string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// onLeader runs here if this manager leads, else asks the leader at path. It repeats that as [once] does.
+// onLeader runs here if this manager leads, else asks the leader at path. It repeats that as [once.Do] does.
 func (m *manager) onLeader(ctx context.Context, here func(context.Context) error, path string, in, out any) error {
-	return doOnce(ctx, m.store.Index(), func(ctx context.Context) error {
+	return once.Do(ctx, m.store.Index(), func(ctx context.Context) error {
 		if !m.waitLeader(ctx, m.patience()) {
 			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
@@ -237,7 +238,7 @@ func (m *manager) askLeader(ctx context.Context, path string, in, out any) error
 
 // issue makes a member: its record and its certificate. It must run on the leader.
 func (m *manager) issue(ctx context.Context, req *joinRequest) (*joinResponse, error) {
-	id := control.NewID(ctx)
+	id := once.RecordID(ctx)
 	var out *joinResponse
 	err := m.control.Update(ctx, func(tx *store.Tx) error {
 		s := tx.Swarm()
@@ -447,7 +448,7 @@ func post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	}
 
 	req.Header.Set("Content-Type", "application/json")
-	identify(req)
+	once.SetHeader(req)
 	resp, err := c.Do(req)
 	if err != nil {
 		var where *url.Error

@@ -17,8 +17,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/once/oncetest"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -122,10 +123,10 @@ func TestNewNode(t *testing.T) {
 // TestANodeJoinsOnce repeats the request of a node that got no answer, because the leader died.
 func TestANodeJoinsOnce(t *testing.T) {
 	m := foundSwarm(t)
-	joins := control.Request{ID: cluster.NewID(), Since: m.store.Index(), Try: 1}
+	joins := once.Request{ID: cluster.NewID(), Since: m.store.Index(), Attempt: 1}
 	before := len(slices.Collect(store.List[*cluster.Node](m.store.Snapshot())))
 	for range 2 {
-		out, err := m.issue(control.WithRequest(t.Context(), joins), &joinRequest{
+		out, err := m.issue(oncetest.WithRequest(t.Context(), joins), &joinRequest{
 			Token:         m.store.Snapshot().Swarm().JoinTokens.Worker,
 			AdvertiseAddr: "198.51.100.9:2377",
 			CSR:           request(t),

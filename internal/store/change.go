@@ -110,7 +110,7 @@ type Result struct {
 
 type entry struct {
 	At      time.Time
-	Request string // see [WithRequest]
+	Request string // see [once.WriterID]
 	Groups  []Group
 }
 
@@ -168,7 +168,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 		}
 
 		if e.Request != "" && !slices.ContainsFunc(last.Groups, func(err error) bool { return err != nil }) {
-			s.requests.note(last.Index, e.Request)
+			s.requests.Record(last.Index, e.Request)
 		}
 
 		if e.At.After(at) {

@@ -1,6 +1,10 @@
 package store
 
-import "time"
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/once"
+)
 
 // Fork returns a store with the same records whose writes go nowhere else: for trying changes. It costs nothing until
 // it is written to, and nothing that is applied to s later is in it.
@@ -13,7 +17,7 @@ func (s *Store) Fork() *Store {
 	}
 	s.mu.Lock()
 	f.tables, f.index, f.at, f.atSince = s.tables.publish(), s.index, s.at, time.Now()
-	f.requests.since = s.index
+	f.requests = once.HistoryAfter(s.index)
 	if !s.at.IsZero() {
 		f.at = s.nowLocked()
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 )
 
 // restoreBatch is how many records of a snapshot are decoded at a time, by all processors.
@@ -91,7 +92,7 @@ func (s *Store) Restore(r io.Reader) error {
 
 	l.write(t)
 	s.tables = t
-	s.at, s.requests = time.Time{}, requests{since: h.Index}
+	s.at, s.requests = time.Time{}, once.HistoryAfter(h.Index)
 	s.advance(h.Index, h.At)
 	s.notify(h.Index, []Event{{Reset: true}})
 	return nil

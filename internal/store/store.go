@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
 )
 
 // Proposer commits an encoded entry to the swarm's log.
@@ -48,7 +49,7 @@ type Store struct {
 	wall     func() time.Time // what the host's clock says; nil is time.Now
 	changed  chan struct{}
 	watchers map[*Watcher]struct{}
-	requests requests
+	requests once.History
 	known    *interned // has a lock of its own, as has underway
 	underway *underway
 
@@ -186,7 +187,7 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 		return 0, nil, ErrNotLeader
 	}
 
-	data, own, err := encodeEntry(&entry{At: s.Now(), Request: requestOf(ctx), Groups: groups}, s.known)
+	data, own, err := encodeEntry(&entry{At: s.Now(), Request: once.WriterID(ctx), Groups: groups}, s.known)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -223,4 +224,12 @@ func (e *ConflictError) Error() string {
 		return fmt.Sprintf("%s %s is gone", e.Kind, e.ID)
 	}
 	return fmt.Sprintf("%s %s is at version %d, not %d", e.Kind, e.ID, e.Actual, e.Expected)
+}
+
+// Applied reports whether an attempt of the request was applied; see [once.History.Applied].
+func (s *Store) Applied(r once.Request) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.requests.Applied(r)
 }

@@ -1,4 +1,4 @@
-package node
+package once
 
 import (
 	"context"
@@ -11,9 +11,6 @@ import (
 	"testing/synctest"
 
 	"github.com/containerd/errdefs"
-
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/control"
 )
 
 // reply is an answer to a change.
@@ -37,9 +34,9 @@ var repeated = map[string]struct {
 }
 
 var (
-	sealed     = reply{http.StatusInternalServerError, consensus.ErrUnknownOutcome.Error()}
-	unanswered = reply{http.StatusServiceUnavailable, unheard(io.ErrUnexpectedEOF).Error()}
-	leaderless = reply{http.StatusServiceUnavailable, control.NoLeader}
+	sealed     = reply{http.StatusInternalServerError, ErrUnknownOutcome.Error()}
+	unanswered = reply{http.StatusServiceUnavailable, ErrUnknownOutcome.Error() + ": unexpected EOF"}
+	leaderless = reply{http.StatusServiceUnavailable, "no leader"}
 )
 
 // tries checks that every try of a change has one identity.
@@ -50,8 +47,8 @@ type tries struct {
 }
 
 func (c *tries) next(ctx context.Context, of []reply) reply {
-	got, ok := control.RequestOf(ctx)
-	if !ok || c.id != "" && got.ID != c.id || got.Since != 7 || got.Try != c.n {
+	got, ok := FromContext(ctx)
+	if !ok || c.id != "" && got.ID != c.id || got.Since != 7 || got.Attempt != c.n {
 		c.t.Errorf("try %d has the identity %+v", c.n, got)
 	}
 	c.id = got.ID
@@ -65,7 +62,7 @@ func TestChangesAreRepeated(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, c := httptest.NewRecorder(), tries{t: t}
-				serveOnce(w, httptest.NewRequest(http.MethodPost, "/v1.44/services/create", strings.NewReader("{}")), 7, func(w http.ResponseWriter, r *http.Request) {
+				Serve(w, httptest.NewRequest(http.MethodPost, "/v1.44/services/create", strings.NewReader("{}")), 7, func(w http.ResponseWriter, r *http.Request) {
 					if b, err := io.ReadAll(r.Body); err != nil || string(b) != "{}" || r.ContentLength != 2 {
 						t.Errorf("try %d has the body %q of %d, %v", c.n, b, r.ContentLength, err)
 					}
@@ -88,7 +85,7 @@ func TestWhatManagersAskIsRepeated(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := tries{t: t}
-				err := doOnce(t.Context(), 7, func(ctx context.Context) error {
+				err := Do(t.Context(), 7, func(ctx context.Context) error {
 					switch a := c.next(ctx, tc.replies); {
 					case a.status < http.StatusBadRequest:
 						return nil
@@ -109,18 +106,18 @@ func TestWhatManagersAskIsRepeated(t *testing.T) {
 
 // TestARequestsIdentityTravels between managers, and only there.
 func TestARequestsIdentityTravels(t *testing.T) {
-	want := control.Request{ID: strings.Repeat("a", 25), Since: 9, Try: 2}
+	want := Request{ID: strings.Repeat("a", 25), Since: 9, Attempt: 2}
 	r := httptest.NewRequest(http.MethodPost, "/", nil)
-	r = r.WithContext(control.WithRequest(r.Context(), want))
-	identify(r)
+	r = r.WithContext(withRequest(r.Context(), want))
+	SetHeader(r)
 	there := httptest.NewRequest(http.MethodPost, "/", nil)
 	there.Header = r.Header
-	if got, ok := control.RequestOf(identified(there).Context()); !ok || got != want {
+	if got, ok := FromContext(AdoptHeader(there).Context()); !ok || got != want {
 		t.Errorf("got %+v", got)
 	}
 
-	identify(there) // as of a client that made one up
-	if _, ok := control.RequestOf(identified(there).Context()); ok {
+	SetHeader(there) // as of a client that made one up
+	if _, ok := FromContext(AdoptHeader(there).Context()); ok {
 		t.Error("a client chose its request's identity")
 	}
 }
