@@ -21,6 +21,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch"
@@ -147,31 +148,21 @@ func newNodes(t *testing.T) *nodes {
 			Network:  noKernel{},
 			StateDir: dir,
 			Log:      log,
-			Describe: func(context.Context) swarm.NodeDescription {
-				d := swarm.NodeDescription{
-					Hostname: name,
-					Platform: swarm.Platform{
-						OS:           "linux",
-						Architecture: "x86_64",
-					},
-				}
-				d.Resources = swarm.Resources{
-					NanoCPUs:    4e9,
-					MemoryBytes: 8 << 30,
-					GenericResources: []swarm.GenericResource{
-						{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "SSD", Value: 4}},
-					},
-				}
-				return d
-			},
-			Connect: func(context.Context) (agent.Session, error) {
+			Host: agenttest.Host{Description: swarm.NodeDescription{
+				Hostname: name,
+				Platform: swarm.Platform{OS: "linux", Architecture: "x86_64"},
+				Resources: swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30, GenericResources: []swarm.GenericResource{
+					{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "SSD", Value: 4}},
+				}},
+			}},
+			Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) {
 				l := memhttp.Dial(t, srv.Handler(), link.Peer{
 					SwarmID: "swarmid",
 					NodeID:  name + "id",
 					Role:    swarm.NodeRoleWorker,
 				})
 				return agent.Session{RoundTripper: l, Done: l.Done(), Close: l.Close}, nil
-			},
+			}),
 		})
 		run(a.Run)
 	}

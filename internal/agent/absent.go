@@ -33,10 +33,6 @@ func (a *Agent) trust(period time.Duration) {
 // watchOthers keeps new connections from the tasks of nodes that do not answer while the swarm has no leader, which would say
 // so. A node is judged by a port that a task of it publishes, over the way that clients' packets take; whoever refuses lives.
 func (a *Agent) watchOthers(ctx context.Context) error {
-	if a.cfg.Answers == nil {
-		return nil
-	}
-
 	a.trust(protocol.DefaultHeartbeat)
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -78,7 +74,7 @@ func (a *Agent) look(ctx context.Context, signs map[string]netip.AddrPort, misse
 		all.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 			defer cancel()
-			there := a.cfg.Answers(ctx, at)
+			there := a.cfg.Host.Reachable(ctx, at)
 			mu.Lock()
 			defer mu.Unlock()
 			if missed[node]++; there {

@@ -12,6 +12,13 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
+type probeHost struct {
+	Host
+	reachable func(netip.AddrPort) bool
+}
+
+func (h probeHost) Reachable(_ context.Context, addr netip.AddrPort) bool { return h.reachable(addr) }
+
 // Without a leader nobody says that a node is dead: its tasks get nothing new once it does not answer, until a leader has
 // taken them out itself, or it answers again.
 func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
@@ -37,13 +44,13 @@ func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 		a := New(Config{
 			NodeID: "n1",
 			Log:    slog.New(slog.DiscardHandler),
-			Answers: func(_ context.Context, at netip.AddrPort) bool {
+			Host: probeHost{reachable: func(at netip.AddrPort) bool {
 				if at != netip.AddrPortFrom(there, 80) {
 					t.Errorf("%s was asked", at)
 				}
 
 				return !dead.Load()
-			},
+			}},
 		})
 		a.net.set(d, true, false)
 		go func() { _ = a.watchOthers(ctx) }()

@@ -10,7 +10,6 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
-	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -19,13 +18,11 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/jsonstream"
-	"github.com/moby/moby/api/types/swarm"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
 )
@@ -63,46 +60,11 @@ type Session struct {
 type Config struct {
 	NodeID string
 	// Addr is the node's address as others see it: Node.Status.Addr.
-	Addr    string
-	Engine  Engine
-	Network Network
-	// Describe says what the node is.
-	Describe func(ctx context.Context) swarm.NodeDescription
-	// DiskFull is how many percent of the disk were used when the node was found too full for new tasks; 0: it is not. It is
-	// asked every few seconds. It may be nil.
-	DiskFull func() int
-	// Encryption is how encrypted networks reach the node. It is asked every few seconds. It may be nil: not at all.
-	Encryption func() cluster.Encryption
-	// Addrs are the host's own addresses, see cluster.Node. It is asked as often. It may be nil: they are not told.
-	Addrs func() []netip.Addr
-	// Connections is how many connections were begun through the routing mesh to each of this node's tasks, by the task's
-	// address on it. They may count from zero again at any time. It may be nil.
-	Connections func() (map[netip.Addr]uint64, error)
-	// Obstacle says which packet filter of the host drops what tasks get or send, "" if none does. It is asked every few
-	// seconds. It may be nil.
-	Obstacle func() string
-	// Listens says whether somebody in the network of a process takes connections from others. It may be nil: nobody waits
-	// for that then.
-	Listens func(pid int) (bool, error)
-	// Answers says whether somebody is at an address on the routing mesh, if only to refuse. It may be nil: other nodes are not
-	// looked at then while the swarm has no leader.
-	Answers func(context.Context, netip.AddrPort) bool
-	// Connect reaches some manager, if possible another one than last time. The session ends by its Close; ctx bounds
-	// only the connecting.
-	Connect func(ctx context.Context) (Session, error)
-	// OnManagers is told the swarm's managers whenever they change. It must not block. It may be nil.
-	OnManagers func([]swarm.Peer)
-	// OnNodes is told the routing mesh, with all nodes on it, whenever it changes. It must not block or change it. It may be nil.
-	OnNodes func(*network.Ingress)
-	// OnRole is told the role that the node is to have, with every heartbeat. It must not block. It may be nil.
-	OnRole func(swarm.NodeRole)
-	// OnAttachments is told the attachments of the node's containers that the swarm knows whenever they change, and at the
-	// start of a session. It must not block. It may be nil.
-	OnAttachments func([]cluster.Attachment)
-	// OnCertificate is told, with every heartbeat, what the swarm says of the node's certificate. It must not block. It may be nil.
-	OnCertificate func(protocol.Certificate)
-	// OnClock is told, with every heartbeat, how far this node's clock is ahead of the manager's. It must not block. It may be nil.
-	OnClock func(ahead time.Duration)
+	Addr       string
+	Engine     Engine
+	Network    Network
+	Host       Host
+	Membership Membership
 	// StateDir keeps the highest epoch and version seen.
 	StateDir string
 	// Parallel bounds the containers that are created or started at the same time; 0 is twice the number of CPUs, at
@@ -142,34 +104,6 @@ type Agent struct {
 func New(cfg Config) *Agent {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
-	}
-
-	if cfg.OnNodes == nil {
-		cfg.OnNodes = func(*network.Ingress) {}
-	}
-
-	if cfg.OnManagers == nil {
-		cfg.OnManagers = func([]swarm.Peer) {}
-	}
-
-	if cfg.OnRole == nil {
-		cfg.OnRole = func(swarm.NodeRole) {}
-	}
-
-	if cfg.OnAttachments == nil {
-		cfg.OnAttachments = func([]cluster.Attachment) {}
-	}
-
-	if cfg.OnCertificate == nil {
-		cfg.OnCertificate = func(protocol.Certificate) {}
-	}
-
-	if cfg.Obstacle == nil {
-		cfg.Obstacle = func() string { return "" }
-	}
-
-	if cfg.OnClock == nil {
-		cfg.OnClock = func(time.Duration) {}
 	}
 
 	if cfg.Parallel <= 0 {

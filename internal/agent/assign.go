@@ -83,7 +83,7 @@ func (a *Agent) takeAttachments(f *protocol.Frame) {
 	}
 
 	if changed {
-		a.cfg.OnAttachments(slices.Collect(maps.Values(a.attached)))
+		a.cfg.Membership.OnAttachments(slices.Collect(maps.Values(a.attached)))
 	}
 }
 

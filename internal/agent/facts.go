@@ -15,20 +15,13 @@ const factsEvery = 5 * time.Second
 
 // Facts are what the node says of itself beside its description.
 func (a *Agent) Facts() protocol.Facts {
-	f := protocol.Facts{Addr: a.cfg.Addr, Level: cluster.Level}
-	if a.cfg.DiskFull != nil {
-		f.DiskFull = a.cfg.DiskFull()
+	return protocol.Facts{
+		Addr:       a.cfg.Addr,
+		Level:      cluster.Level,
+		DiskFull:   a.cfg.Host.DiskFull(),
+		Encryption: a.cfg.Host.Encryption(),
+		Addrs:      a.cfg.Host.Addrs(),
 	}
-
-	if a.cfg.Encryption != nil {
-		f.Encryption = a.cfg.Encryption()
-	}
-
-	if a.cfg.Addrs != nil {
-		f.Addrs = a.cfg.Addrs()
-	}
-
-	return f
 }
 
 // reportFacts tells the manager when the disk becomes too full for new tasks and when it is not any more, how the node

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch"
 	"shoal.dev/shoal/internal/dispatch/memhttp"
@@ -111,25 +112,42 @@ func (b *bench) agent() (stop func()) {
 	}
 
 	a := agent.New(agent.Config{
-		NodeID:   "n1",
-		Addr:     "198.18.0.1",
-		Engine:   eng,
-		Network:  b.net,
-		StateDir: b.dir,
-		Connect:  b.connect,
-		Parallel: 4,
-		Describe: func(context.Context) swarm.NodeDescription { return swarm.NodeDescription{Hostname: "host1"} },
-		DiskFull: func() int { return int(b.full.Load()) },
-		Listens:  b.listens,
-		Connections: func() (map[netip.Addr]uint64, error) { // ten more with each measurement
-			return map[netip.Addr]uint64{netip.MustParseAddr("10.0.0.9"): b.asked.Add(1) * 10}, nil
-		},
-		Obstacle: func() string {
-			why, _ := b.obstacle.Load().(string)
-			return why
-		},
+		NodeID:     "n1",
+		Addr:       "198.18.0.1",
+		Engine:     eng,
+		Network:    b.net,
+		StateDir:   b.dir,
+		Host:       benchHost{agenttest.NamedHost("host1"), b},
+		Membership: agenttest.ConnectFunc(b.connect),
+		Parallel:   4,
 	})
 	return run(b.t, a.Run)
+}
+
+// benchHost answers with the values that the test has set.
+type benchHost struct {
+	agenttest.Host
+	b *bench
+}
+
+func (h benchHost) DiskFull() int { return int(h.b.full.Load()) }
+
+func (h benchHost) Listens(pid int) (bool, error) {
+	if h.b.listens == nil {
+		return true, nil
+	}
+
+	return h.b.listens(pid)
+}
+
+// Connections counts ten more with each call.
+func (h benchHost) Connections() (map[netip.Addr]uint64, error) {
+	return map[netip.Addr]uint64{netip.MustParseAddr("10.0.0.9"): h.b.asked.Add(1) * 10}, nil
+}
+
+func (h benchHost) FirewallWarning() string {
+	warning, _ := h.b.obstacle.Load().(string)
+	return warning
 }
 
 func (b *bench) connect(ctx context.Context) (agent.Session, error) {

@@ -81,7 +81,7 @@ const (
 // listens waits until the container of a task listens that is to get connections from the routing mesh as soon as it runs, so
 // that none is refused. A health check knows better, if there is one.
 func (r *runner) listens(up context.Context, in *container.InspectResponse) {
-	if r.a.cfg.Listens == nil || in.State.Health != nil || !meshAddr(r.spec()).IsValid() {
+	if in.State.Health != nil || !meshAddr(r.spec()).IsValid() {
 		return
 	}
 
@@ -90,7 +90,7 @@ func (r *runner) listens(up context.Context, in *container.InspectResponse) {
 	defer cancel()
 	for {
 		// That it cannot be told is no reason to wait: the container may have ended.
-		if ok, err := r.a.cfg.Listens(in.State.Pid); ok || err != nil || pause(ctx, listenAgain) != nil {
+		if ok, err := r.a.cfg.Host.Listens(in.State.Pid); ok || err != nil || pause(ctx, listenAgain) != nil {
 			return
 		}
 	}

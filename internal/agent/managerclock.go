@@ -14,7 +14,7 @@ func (a *Agent) compareClock(sent, answered, manager time.Time) {
 	}
 
 	ahead := sent.Add(answered.Sub(sent) / 2).Sub(manager)
-	a.cfg.OnClock(ahead)
+	a.cfg.Membership.OnClock(ahead)
 	offset := protocol.ClockOffset(ahead)
 	if off := offset != 0; a.off.CompareAndSwap(!off, off) {
 		if off {

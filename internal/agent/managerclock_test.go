@@ -13,8 +13,8 @@ func TestTheNodesOwnClock(t *testing.T) {
 	var log bytes.Buffer
 	var ahead []time.Duration
 	a := New(Config{
-		Log:     slog.New(slog.NewTextHandler(&log, nil)),
-		OnClock: func(d time.Duration) { ahead = append(ahead, d.Round(time.Second)) },
+		Log:        slog.New(slog.NewTextHandler(&log, nil)),
+		Membership: clockListener{onClock: func(d time.Duration) { ahead = append(ahead, d.Round(time.Second)) }},
 	})
 	now := time.Now()
 	for _, manager := range []time.Time{{}, now, now.Add(-time.Minute), now.Add(-time.Minute), now, now.Add(time.Minute)} {
@@ -29,3 +29,10 @@ func TestTheNodesOwnClock(t *testing.T) {
 		t.Errorf("ahead %v, want %v", ahead, want)
 	}
 }
+
+type clockListener struct {
+	Membership
+	onClock func(time.Duration)
+}
+
+func (l clockListener) OnClock(ahead time.Duration) { l.onClock(ahead) }

@@ -17,21 +17,21 @@ func (r *runner) obstacle() string {
 	if t := r.spec(); len(t.NetworksAttachments) == 0 && len(t.HostPorts) == 0 {
 		return ""
 	}
-	return r.a.cfg.Obstacle()
+	return r.a.cfg.Host.FirewallWarning()
 }
 
 // watchObstacle tells of every task that runs what drops its packets, and when nothing does any more, until ctx ends.
 func (a *Agent) watchObstacle(ctx context.Context) error {
 	tick := time.NewTicker(obstacleEvery)
 	defer tick.Stop()
-	for said := a.cfg.Obstacle(); ; {
+	for said := a.cfg.Host.FirewallWarning(); ; {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return nil
 		}
 
-		now := a.cfg.Obstacle()
+		now := a.cfg.Host.FirewallWarning()
 		if now == said {
 			continue
 		}

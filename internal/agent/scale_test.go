@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch"
 	"shoal.dev/shoal/internal/dispatch/memhttp"
@@ -54,11 +55,11 @@ func BenchmarkHollowNodes(b *testing.B) {
 				Engine:   newFakeEngine("hello:1"),
 				Network:  &fakeNetwork{},
 				StateDir: b.TempDir(),
-				Describe: func(context.Context) swarm.NodeDescription { return swarm.NodeDescription{Hostname: id} },
-				Connect: func(context.Context) (agent.Session, error) {
+				Host:     agenttest.NamedHost(id),
+				Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) {
 					l := memhttp.Dial(b, srv.Handler(), link.Peer{NodeID: id, Role: swarm.NodeRoleWorker})
 					return agent.Session{RoundTripper: l, Done: l.Done(), Close: l.Close}, nil
-				},
+				}),
 			})
 			wg.Go(func() { a.Run(ctx) })
 		}

@@ -60,7 +60,7 @@ func (a *Agent) runSessions(ctx context.Context) error {
 // session connects to a manager and does what it says until the session ends, and says why it did.
 func (a *Agent) session(ctx context.Context) error {
 	dial, cancelDial := context.WithTimeout(ctx, connectTimeout)
-	s, err := a.cfg.Connect(dial)
+	s, err := a.cfg.Membership.Connect(dial)
 	cancelDial()
 	if err != nil {
 		return fmt.Errorf("connecting to a manager: %w", err)
@@ -89,7 +89,7 @@ func (a *Agent) session(ctx context.Context) error {
 	a.mu.Lock()
 	had, begins := a.seen, !a.told
 	a.mu.Unlock()
-	node := a.cfg.Describe(ctx)
+	node := a.cfg.Host.Describe(ctx)
 	a.vault.describe(a.cfg.NodeID, node)
 	facts := a.Facts()
 	facts.Description = node
@@ -203,10 +203,10 @@ func (a *Agent) heartbeats(ctx context.Context, rt http.RoundTripper, period tim
 			a.trust(period)
 			a.calm.Store(patience)
 			a.compareClock(sent, time.Now(), want.Clock)
-			a.cfg.OnRole(want.Role)
+			a.cfg.Membership.OnRole(want.Role)
 			a.meter.set(want.Measure)
 			if want.Certificate != nil {
-				a.cfg.OnCertificate(*want.Certificate)
+				a.cfg.Membership.OnCertificate(*want.Certificate)
 			}
 		default:
 			if missed++; missed >= int(a.calm.Load()) {
@@ -242,7 +242,7 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	}
 
 	if f.Managers != nil {
-		a.cfg.OnManagers(f.Managers)
+		a.cfg.Membership.OnManagers(f.Managers)
 	}
 
 	a.mu.Lock()
@@ -254,7 +254,7 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 		}
 
 		if a.ingress = in; in != nil {
-			a.cfg.OnNodes(in)
+			a.cfg.Membership.OnNodes(in)
 		}
 	}
 

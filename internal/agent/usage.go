@@ -118,12 +118,9 @@ func (a *Agent) used(ctx context.Context, services []string) []protocol.TaskUsag
 	}
 	a.mu.Unlock()
 
-	var begun map[netip.Addr]uint64
-	if a.cfg.Connections != nil {
-		var err error
-		if begun, err = a.cfg.Connections(); err != nil {
-			a.log.Debug("connections were not counted", "error", err)
-		}
+	begun, err := a.cfg.Host.Connections()
+	if err != nil {
+		a.log.Debug("connections were not counted", "error", err)
 	}
 
 	var out []protocol.TaskUsage

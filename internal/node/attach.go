@@ -128,14 +128,6 @@ func (s attachments) Detach(ctx context.Context, taskIDs []string) error {
 	return err
 }
 
-// onAttachments passes on what the agent hears.
-func (m *Machine) onAttachments() func([]cluster.Attachment) {
-	if m.Attach == nil {
-		return nil
-	}
-	return m.Attach.Take
-}
-
 // leaveNetworks takes plain containers off the networks of a swarm that the node is to leave.
 func (n *Node) leaveNetworks(ctx context.Context) {
 	for _, i := range n.engine.LocalNetworks() {

@@ -243,7 +243,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	me.saveManagers(m.n)([]swarm.Peer{{NodeID: "m2", Addr: "198.51.100.2:2377"}})
+	me.saveManagers(m.n, []swarm.Peer{{NodeID: "m2", Addr: "198.51.100.2:2377"}})
 	st, err := loadState(m.dir)
 	if err != nil || !st.isLocked() || len(st.RaftKey) > 0 || len(st.Managers) != 1 || len(st.UnlockKey) > 0 {
 		t.Fatalf("%+v, %v", st, err)

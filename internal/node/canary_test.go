@@ -23,6 +23,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
@@ -221,13 +222,13 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	own := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker})
 	other := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n2", Role: swarm.NodeRoleWorker})
 	a := agent.New(agent.Config{
-		NodeID:   "n1",
-		Engine:   eng,
-		Network:  noNetwork{},
-		StateDir: agentDir,
-		Log:      log,
-		Describe: func(context.Context) swarm.NodeDescription { return swarm.NodeDescription{Hostname: "host1"} },
-		Connect:  func(context.Context) (agent.Session, error) { return agent.Session{RoundTripper: own}, nil },
+		NodeID:     "n1",
+		Engine:     eng,
+		Network:    noNetwork{},
+		StateDir:   agentDir,
+		Log:        log,
+		Host:       agenttest.NamedHost("host1"),
+		Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) { return agent.Session{RoundTripper: own}, nil }),
 	})
 	run(a.Run)
 	var sent flood

@@ -31,27 +31,25 @@ type certificates struct {
 // onCertificate renews the certificate where the swarm wants another, at a random moment so that not all nodes ask at
 // once, and tells the swarm what the node has where it does not know. It is told again with every heartbeat, so nothing is
 // lost for good that fails.
-func (m *member) onCertificate(n *Node) func(protocol.Certificate) {
-	return func(c protocol.Certificate) {
-		have := m.identity.Get().TLSInfo()
-		if c.Wants(have) {
-			m.reissueWithin(c.Spread)
-			return
-		}
-
-		if c.Knows(have) || !m.certs.telling.CompareAndSwap(false, true) {
-			return
-		}
-
-		n.run(func(ctx context.Context) error {
-			defer m.certs.telling.Store(false)
-			if err := m.tellFacts(ctx, n); err != nil && ctx.Err() == nil {
-				n.log.Debug("the swarm was not told of the node's certificate", "node", m.st.NodeID, "error", err)
-			}
-
-			return nil
-		})
+func (m *member) onCertificate(n *Node, c protocol.Certificate) {
+	have := m.identity.Get().TLSInfo()
+	if c.Wants(have) {
+		m.reissueWithin(c.Spread)
+		return
 	}
+
+	if c.Knows(have) || !m.certs.telling.CompareAndSwap(false, true) {
+		return
+	}
+
+	n.run(func(ctx context.Context) error {
+		defer m.certs.telling.Store(false)
+		if err := m.tellFacts(ctx, n); err != nil && ctx.Err() == nil {
+			n.log.Debug("the swarm was not told of the node's certificate", "node", m.st.NodeID, "error", err)
+		}
+
+		return nil
+	})
 }
 
 // reissueWithin has the certificate renewed once, at a random moment.
@@ -85,7 +83,7 @@ func (m *member) tellFacts(ctx context.Context, n *Node) error {
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
 	facts := a.Facts()
-	facts.Description = m.describe(n)(ctx)
+	facts.Description = m.describe(ctx, n)
 	return protocol.Post(ctx, l, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
 		NodeID: m.st.NodeID, Facts: &facts,
 	}}})

@@ -17,43 +17,41 @@ import (
 const nextAfter = 500 * time.Millisecond
 
 // connect opens the agent's link to the first manager that answers.
-func (m *member) connect(n *Node) func(context.Context) (agent.Session, error) {
-	return func(ctx context.Context) (agent.Session, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-		defer cancel()
-		addrs := m.nextManagers()
-		var others []string
-		if misses := m.misses.Add(1); m.manager == nil && misses > missesBeforeOthers {
-			others = m.elsewhere()
-			if addrs = slices.Concat(addrs, others); misses%2 == 0 { // managers without power take up the time for a try
-				addrs = slices.Concat(others, addrs[:len(addrs)-len(others)])
-			}
+func (m *member) connect(ctx context.Context, n *Node) (agent.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	addrs := m.nextManagers()
+	var others []string
+	if misses := m.misses.Add(1); m.manager == nil && misses > missesBeforeOthers {
+		others = m.elsewhere()
+		if addrs = slices.Concat(addrs, others); misses%2 == 0 { // managers without power take up the time for a try
+			addrs = slices.Concat(others, addrs[:len(addrs)-len(others)])
 		}
-
-		l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
-			l, err := link.Dial(ctx, addr, link.DialConfig{
-				Identity: m.identity,
-				Handler:  n.serveManagers(),
-				Dial:     n.machine.Dial,
-				Log:      n.log,
-			})
-			if err == nil || !slices.Contains(others, addr) {
-				m.judge(n, err)
-			}
-			if err != nil {
-				return nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
-			}
-
-			return l, nil
-		})
-		if err != nil {
-			return agent.Session{}, err
-		}
-
-		m.misses.Store(0)
-		m.link.Store(l)
-		return agent.Session{RoundTripper: l, Done: l.Done(), Close: func() { l.Close() }}, nil
 	}
+
+	l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
+		l, err := link.Dial(ctx, addr, link.DialConfig{
+			Identity: m.identity,
+			Handler:  n.serveManagers(),
+			Dial:     n.machine.Dial,
+			Log:      n.log,
+		})
+		if err == nil || !slices.Contains(others, addr) {
+			m.judge(n, err)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
+		}
+
+		return l, nil
+	})
+	if err != nil {
+		return agent.Session{}, err
+	}
+
+	m.misses.Store(0)
+	m.link.Store(l)
+	return agent.Session{RoundTripper: l, Done: l.Done(), Close: func() { l.Close() }}, nil
 }
 
 // firstOf dials addresses one after the other, the next one as soon as one fails or has not answered for [nextAfter], and

@@ -91,7 +91,7 @@ type Engine interface {
 // Kernel is the host's network.
 type Kernel interface {
 	agent.Network
-	// Connections is what [agent.Config] says of it.
+	// Connections is what [agent.Host] says of it.
 	Connections() (map[netip.Addr]uint64, error)
 	// Seal is how others encrypt for this host on encrypted networks, or why they cannot; RenewKey makes that anew.
 	Seal() (network.Seal, error)

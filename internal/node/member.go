@@ -170,27 +170,14 @@ func (m *member) run(ctx context.Context, n *Node) error {
 	room := newRoom(n)
 	group.Go(func() error { return room.run(ctx) })
 	a := agent.New(agent.Config{
-		NodeID:        m.st.NodeID,
-		Addr:          host,
-		Engine:        n.engine,
-		Network:       n.kernel,
-		Describe:      m.describe(n),
-		Connect:       m.connect(n),
-		OnManagers:    m.saveManagers(n),
-		OnNodes:       m.onNodes,
-		OnRole:        m.onRole(n),
-		OnCertificate: m.onCertificate(n),
-		OnAttachments: n.machine.onAttachments(),
-		StateDir:      m.dir,
-		Log:           n.log,
-		DiskFull:      room.diskFull,
-		Encryption:    n.encryption,
-		Addrs:         n.machine.Addrs,
-		Connections:   n.kernel.Connections,
-		Obstacle:      n.firewall.Complaint,
-		Listens:       n.machine.Listens,
-		Answers:       n.machine.Answers,
-		OnClock:       func(ahead time.Duration) { m.ahead.Store(&ahead) },
+		NodeID:     m.st.NodeID,
+		Addr:       host,
+		Engine:     n.engine,
+		Network:    n.kernel,
+		Host:       agentHost{node: n, member: m, disk: room},
+		Membership: agentMembership{node: n, member: m},
+		StateDir:   m.dir,
+		Log:        n.log,
 	})
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })
@@ -200,12 +187,10 @@ func (m *member) run(ctx context.Context, n *Node) error {
 }
 
 // describe adds the certificate's facts to the machine's.
-func (m *member) describe(n *Node) func(context.Context) swarm.NodeDescription {
-	return func(ctx context.Context) swarm.NodeDescription {
-		d := n.describe(ctx)
-		d.TLSInfo = m.identity.Get().TLSInfo()
-		return d
-	}
+func (m *member) describe(ctx context.Context, n *Node) swarm.NodeDescription {
+	d := n.describe(ctx)
+	d.TLSInfo = m.identity.Get().TLSInfo()
+	return d
 }
 
 // loopback is how a node reaches its own listener.
@@ -219,20 +204,18 @@ func loopback(listen string) string {
 
 // saveManagers keeps the list of managers for the next connection and the next start. Each node has its own order, so
 // that agents spread over the managers.
-func (m *member) saveManagers(n *Node) func([]swarm.Peer) {
-	return func(managers []swarm.Peer) {
-		if len(managers) == 0 {
-			return
-		}
+func (m *member) saveManagers(n *Node, managers []swarm.Peer) {
+	if len(managers) == 0 {
+		return
+	}
 
-		managers = slices.Clone(managers)
-		rand.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.st.Managers = managers
-		if err := m.st.save(m.dir); err != nil {
-			n.log.Warn("keeping the list of managers", "error", err)
-		}
+	managers = slices.Clone(managers)
+	rand.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.st.Managers = managers
+	if err := m.st.save(m.dir); err != nil {
+		n.log.Warn("keeping the list of managers", "error", err)
 	}
 }
 

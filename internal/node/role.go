@@ -212,40 +212,38 @@ func (m *member) askAny(ctx context.Context, path string, in, out any) error {
 
 // onRole starts a change of role when the swarm wants another one than the node has. It goes on trying without being
 // told again: a manager that was taken out of the consensus may hear nothing more from the swarm.
-func (m *member) onRole(n *Node) func(swarm.NodeRole) {
-	return func(want swarm.NodeRole) {
-		if want == "" {
-			return
-		}
+func (m *member) onRole(n *Node, want swarm.NodeRole) {
+	if want == "" {
+		return
+	}
 
-		m.want.Store(&want)
-		if want == m.st.Role || !m.changing.CompareAndSwap(false, true) {
-			return
-		}
+	m.want.Store(&want)
+	if want == m.st.Role || !m.changing.CompareAndSwap(false, true) {
+		return
+	}
 
-		n.run(func(ctx context.Context) error {
-			defer m.changing.Store(false)
-			defer m.hindrance.Store(nil)
-			for *m.want.Load() != m.st.Role {
-				err := n.changeRole(ctx, m, *m.want.Load(), m.askAny)
-				if err == nil || ctx.Err() != nil {
-					return nil
-				}
-
-				m.hinder(n, err)
-				m.voteAgain(ctx, n, err)
-				select {
-				case <-time.After(roleAgain):
-				case <-m.done:
-					return nil
-				case <-ctx.Done():
-					return nil
-				}
+	n.run(func(ctx context.Context) error {
+		defer m.changing.Store(false)
+		defer m.hindrance.Store(nil)
+		for *m.want.Load() != m.st.Role {
+			err := n.changeRole(ctx, m, *m.want.Load(), m.askAny)
+			if err == nil || ctx.Err() != nil {
+				return nil
 			}
 
-			return nil
-		})
-	}
+			m.hinder(n, err)
+			m.voteAgain(ctx, n, err)
+			select {
+			case <-time.After(roleAgain):
+			case <-m.done:
+				return nil
+			case <-ctx.Done():
+				return nil
+			}
+		}
+
+		return nil
+	})
 }
 
 // hinder notes why the node's role is not changed yet, and says it once.

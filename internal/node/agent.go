@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/network"
+)
+
+// agentHost implements [agent.Host]. A simulated machine lacks some probes; their answers then hold nothing up.
+type agentHost struct {
+	node   *Node
+	member *member
+	disk   *room
+}
+
+func (h agentHost) Describe(ctx context.Context) swarm.NodeDescription {
+	return h.member.describe(ctx, h.node)
+}
+
+func (h agentHost) DiskFull() int                  { return h.disk.diskFull() }
+func (h agentHost) Encryption() cluster.Encryption { return h.node.encryption() }
+func (h agentHost) FirewallWarning() string        { return h.node.firewall.Complaint() }
+
+func (h agentHost) Connections() (map[netip.Addr]uint64, error) {
+	return h.node.kernel.Connections()
+}
+
+func (h agentHost) Addrs() []netip.Addr {
+	if h.node.machine.Addrs == nil {
+		return nil
+	}
+
+	return h.node.machine.Addrs()
+}
+
+func (h agentHost) Listens(pid int) (bool, error) {
+	if h.node.machine.Listens == nil {
+		return true, nil
+	}
+
+	return h.node.machine.Listens(pid)
+}
+
+func (h agentHost) Reachable(ctx context.Context, addr netip.AddrPort) bool {
+	return h.node.machine.Answers == nil || h.node.machine.Answers(ctx, addr)
+}
+
+// agentMembership implements [agent.Membership].
+type agentMembership struct {
+	node   *Node
+	member *member
+}
+
+func (a agentMembership) Connect(ctx context.Context) (agent.Session, error) {
+	return a.member.connect(ctx, a.node)
+}
+
+func (a agentMembership) OnManagers(managers []swarm.Peer)     { a.member.saveManagers(a.node, managers) }
+func (a agentMembership) OnNodes(mesh *network.Ingress)        { a.member.onNodes(mesh) }
+func (a agentMembership) OnRole(desired swarm.NodeRole)        { a.member.onRole(a.node, desired) }
+func (a agentMembership) OnCertificate(c protocol.Certificate) { a.member.onCertificate(a.node, c) }
+func (a agentMembership) OnClock(ahead time.Duration)          { a.member.ahead.Store(&ahead) }
+
+func (a agentMembership) OnAttachments(attachments []cluster.Attachment) {
+	if a.node.machine.Attach != nil {
+		a.node.machine.Attach.Take(attachments)
+	}
+}
