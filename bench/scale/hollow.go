@@ -25,6 +25,7 @@ import (
 	"shoal.dev/shoal/bench"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/node"
+	"shoal.dev/shoal/internal/node/config"
 )
 
 // HollowOptions is the size of a swarm of hollow nodes.
@@ -374,7 +375,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 		return err
 	}
 
-	cfg := node.DefaultConfig()
+	cfg := config.Default()
 	cfg.Hosts = []string{"unix://" + filepath.Join(dir, "s")}
 	cfg.DataRoot, cfg.ExecRoot, cfg.Pidfile = filepath.Join(dir, "data"), filepath.Join(dir, "x"), ""
 	cfg.Shim, cfg.InitPath = self, self // nothing is started

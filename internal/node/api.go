@@ -43,12 +43,12 @@ func (n *Node) listenAt(host string) (net.Listener, error) {
 		return listenUnix(path, n.cfg.SocketGroup)
 	}
 
-	addr, err := n.cfg.tcpAddr(host)
+	addr, err := n.cfg.TCPAddr(host)
 	if err != nil {
 		return nil, err
 	}
 
-	secure, err := n.cfg.serverTLS()
+	secure, err := n.cfg.ServerTLS()
 	if err != nil {
 		return nil, err
 	}

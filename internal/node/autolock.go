@@ -149,7 +149,7 @@ func (m *member) relock() (sealed bool, err error) {
 		return false, nil
 	}
 
-	k, ok := store.Get[*cluster.UnlockKey](m.manager.store.Snapshot(), cluster.SingletonID)
+	k, ok := store.Get[*cluster.UnlockKey](m.manager.Store().Snapshot(), cluster.SingletonID)
 	if !ok {
 		return false, nil
 	}
@@ -173,7 +173,7 @@ func (m *member) relock() (sealed bool, err error) {
 
 // keepLocked takes up every change of the swarm's unlock key until ctx ends.
 func (m *member) keepLocked(ctx context.Context, n *Node) error {
-	w, _ := m.manager.store.Watch()
+	w, _ := m.manager.Store().Watch()
 	defer w.Close()
 	for {
 		var retry <-chan time.Time

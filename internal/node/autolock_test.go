@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -182,7 +183,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		st:       *m.st,
 		dir:      m.dir,
 		identity: pki.NewHolder(m.id),
-		manager:  m.manager,
+		manager:  m.Manager,
 	}
 	if err := me.st.write(m.dir, m.id); err != nil {
 		t.Fatal(err)
@@ -194,7 +195,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 
 	set := func(change func(*cluster.UnlockKey)) {
 		t.Helper()
-		if _, err := m.store.Update(t.Context(), func(tx *store.Tx) error {
+		if _, err := m.Store().Update(t.Context(), func(tx *store.Tx) error {
 			k, ok := store.Get[*cluster.UnlockKey](tx.Snapshot, cluster.SingletonID)
 			if !ok {
 				k = &cluster.UnlockKey{ID: cluster.SingletonID}
@@ -257,7 +258,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 	newer := me.st.LockVersion
 	me.st.LockVersion = newer + 5
 	set(func(k *cluster.UnlockKey) { k.Bytes = pki.NewUnlockKey() })
-	for me.manager.store.Snapshot().Index() <= newer+5 {
+	for me.manager.Store().Snapshot().Index() <= newer+5 {
 		if sealed, err := me.relock(); sealed || err != nil || !bytes.Equal(me.st.UnlockKey, key) {
 			t.Fatalf("an old key was taken up: %v, %v", sealed, err)
 		}
@@ -329,7 +330,7 @@ func TestADemotedManagerForgetsTheLock(t *testing.T) {
 func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 	m := foundSwarm(t)
 	m.stop()
-	n := &Node{log: m.n.log, control: control.New(nil), cfg: Config{DataRoot: filepath.Dir(m.dir)}}
+	n := &Node{log: m.n.log, control: control.New(nil), cfg: config.Config{DataRoot: filepath.Dir(m.dir)}}
 	st := *m.st
 	st.UnlockKey = pki.NewUnlockKey()
 	st.Managers = []swarm.Peer{{NodeID: "m2", Addr: "198.51.100.2:2377"}}

@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -52,29 +51,19 @@ func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.
 		return "", fmt.Errorf("reading the backup: %w", err)
 	}
 
-	id, err := restored(ctx, st, records, n.describe(ctx))
+	id, err := restored(st, records.Snapshot())
 	if err != nil {
 		return "", err
 	}
 
 	m, err := n.begin(st, id, func() error {
-		return consensus.Seed(consensus.Config{
-			Dir:    filepath.Join(n.swarmDir(), "raft"),
-			NodeID: st.NodeID,
-			Addr:   st.AdvertiseAddr,
-			Key:    st.RaftKey,
-			Log:    n.log,
-		}, records)
+		return manager.Restore(ctx, n.managerConfig(n.swarmDir(), st, pki.NewHolder(id)), records, n.describe(ctx))
 	})
 	if err != nil {
 		return "", err
 	}
 
-	err = m.manager.waitToLead(ctx)
-	if err == nil {
-		err = m.manager.catchUp(ctx)
-	}
-	if err != nil {
+	if err := m.manager.WaitLeading(ctx); err != nil {
 		return "", errors.Join(fmt.Errorf("becoming the leader of the restored swarm: %w", err), n.abandon(m))
 	}
 
@@ -84,8 +73,7 @@ func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.
 
 // restored makes the records those of a swarm whose only manager is the node of st, a new one, and gives it a certificate
 // of the swarm's authority.
-func restored(ctx context.Context, st *state, records *store.Store, d swarm.NodeDescription) (*pki.Identity, error) {
-	old := records.Snapshot()
+func restored(st *state, old *store.Snapshot) (*pki.Identity, error) {
 	s := old.Swarm()
 	ca, ok := store.Get[*cluster.Authority](old, cluster.SingletonID)
 	if s == nil || !ok {
@@ -109,7 +97,7 @@ func restored(ctx context.Context, st *state, records *store.Store, d swarm.Node
 		return nil, err
 	}
 
-	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, validity(s), time.Now())
+	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, manager.CertValidity(s), time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
 	}
@@ -119,26 +107,5 @@ func restored(ctx context.Context, st *state, records *store.Store, d swarm.Node
 		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
 	}
 
-	d.TLSInfo = id.TLSInfo()
-	self, err := newNode(st.NodeID, st.Role, &joinRequest{
-		AdvertiseAddr: st.AdvertiseAddr,
-		DataPathAddr:  st.DataPathAddr,
-		Description:   d,
-		Level:         cluster.Level,
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	self.Status.State = swarm.NodeStateReady
-	store.NewLocal(records)
-	_, err = records.Update(ctx, func(tx *store.Tx) error {
-		if err := beginEpoch(tx, st.NodeID); err != nil {
-			return err
-		}
-
-		tx.Write(store.Create(self))
-		return nil
-	})
-	return id, err
+	return id, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
 )
 
 // nextAfter is how long a manager may take to answer before the next one is asked as well. One that is there answers within
@@ -18,7 +19,7 @@ const nextAfter = 500 * time.Millisecond
 
 // connect opens the agent's link to the first manager that answers.
 func (m *member) connect(ctx context.Context, n *Node) (agent.Session, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
 	addrs := m.nextManagers()
 	var others []string
@@ -114,7 +115,7 @@ func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, 
 // nextManagers are the managers' addresses, each time another one first. A manager has itself only.
 func (m *member) nextManagers() []string {
 	if m.manager != nil {
-		return []string{loopback(m.manager.server.Addr().String())}
+		return []string{m.manager.LocalAddr()}
 	}
 
 	m.mu.Lock()
@@ -130,4 +131,54 @@ func (m *member) nextManagers() []string {
 	}
 
 	return addrs
+}
+
+// asker asks some manager.
+type asker func(ctx context.Context, path string, in, out any) error
+
+// askAt asks the manager at an address.
+func (m *member) askAt(addr string) asker {
+	return func(ctx context.Context, path string, in, out any) error {
+		return m.manager.Call(ctx, addr, path, in, out)
+	}
+}
+
+// askAny asks the managers one after the other: a worker the one that its agent is connected to, a manager the others
+// first, because a manager that was demoted may not know who leads any more.
+func (m *member) askAny(ctx context.Context, path string, in, out any) error {
+	if m.manager == nil {
+		l := m.link.Load()
+		if l == nil {
+			return errors.New("there is no connection to a manager")
+		}
+
+		return rpc.Post(ctx, l.Client(), path, in, out)
+	}
+
+	m.mu.Lock()
+	peers := m.st.Managers
+	m.mu.Unlock()
+	var addrs []string
+	for _, p := range peers {
+		if p.NodeID != m.st.NodeID {
+			addrs = append(addrs, p.Addr)
+		}
+	}
+
+	var errs []error
+	for _, addr := range slices.Concat(addrs, m.elsewhere()) {
+		err := m.manager.Call(ctx, addr, path, in, out)
+		if err == nil {
+			return nil
+		}
+
+		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
+	}
+
+	err := m.manager.Call(ctx, m.manager.LocalAddr(), path, in, out)
+	if err == nil {
+		return nil
+	}
+
+	return errors.Join(append(errs, err)...)
 }

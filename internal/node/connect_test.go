@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"shoal.dev/shoal/internal/node/rpc"
 )
 
 type fakeLink struct {
@@ -36,12 +38,12 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 		{"a slow one is not given up", map[string]time.Duration{"a": 2 * time.Second, "b": -1}, []string{"a", "b"}, "a", 2 * time.Second, "", ""},
 		{"both are slow", map[string]time.Duration{"a": nextAfter + 2, "b": 1}, []string{"a", "b"}, "b", nextAfter + 1, "", "a"},
 		{"all fail", map[string]time.Duration{"a": -1, "b": -2}, []string{"a", "b"}, "", 3, "no a; no b", ""},
-		{"none answers", map[string]time.Duration{"a": never}, []string{"a"}, "", dialTimeout, "no a", ""},
+		{"none answers", map[string]time.Duration{"a": never}, []string{"a"}, "", rpc.DialTimeout, "no a", ""},
 		{"there is none", nil, nil, "", 0, "this node knows no manager of its swarm", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), dialTimeout)
+				ctx, cancel := context.WithTimeout(t.Context(), rpc.DialTimeout)
 				defer cancel()
 				closed := make(chan string, len(c.addrs))
 				began := time.Now()

@@ -5,15 +5,16 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
-
-// manageFirewall is the value of "firewall" with which other programs' chains are opened.
-const manageFirewall = "manage"
 
 // newKeeper makes what looks at other programs' packet filters.
 func (n *Node) newKeeper() *firewall.Keeper {
@@ -24,7 +25,7 @@ func (n *Node) newKeeper() *firewall.Keeper {
 			q.Ports = nil // they are the doctor's: a task does not suffer by them alone
 			return q
 		},
-	}, n.cfg.Firewall == manageFirewall)
+	}, n.cfg.ManagesFirewall())
 }
 
 // hasIPv6 says whether a network of this host has IPv6, or others can reach it and the swarm's routing mesh over IPv6.
@@ -42,7 +43,7 @@ func (n *Node) hasIPv6() bool {
 func (n *Node) Examine(ctx context.Context, peers []string) *doctor.Report {
 	f := doctor.DefaultFacts()
 	f.Running, f.Runtime, f.DataRoot, f.Cleanup, f.Full, f.Relief = true, n.cfg.Runtime, n.cfg.DataRoot, n.cfg.DiskCleanup, n.cfg.DiskFull, diskRelief
-	f.MaxOffset, f.Managed, f.IPv6 = maxClockOffset, n.current().Firewall == manageFirewall, n.hasIPv6()
+	f.MaxOffset, f.Managed, f.IPv6 = protocol.MaxClockOffset, n.current().ManagesFirewall(), n.hasIPv6()
 	f.Peers, f.Encrypted, f.Unencrypted = peers, uint16(n.cfg.EncryptedPort), n.encryption().Failure
 	if m := n.member.Load(); m != nil {
 		f.Member, f.Tunnels = true, m.st.DataPathPort
@@ -93,7 +94,7 @@ func (n *Node) self() doctor.Finding {
 		found.Found += ", a worker"
 	default:
 		found.Found += ", a manager"
-		if err := m.manager.mayChange(); err != nil {
+		if err := m.manager.CheckWritable(); err != nil {
 			found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+": "+err.Error(), "shoal swarm health"
 		}
 	}
@@ -124,4 +125,19 @@ func (n *Node) clocks(ctx context.Context, m *member) []doctor.Clock {
 	}
 
 	return all
+}
+
+// Health asks every manager how it is.
+func (n *Node) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
+	m := n.member.Load()
+	switch {
+	case n.locked.Load() != nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(n.locked.Load().absence())
+	case m == nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
+	case m.manager == nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	}
+
+	return m.manager.Health(ctx)
 }

@@ -2,12 +2,10 @@ package node
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"io/fs"
-	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -22,7 +20,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -118,9 +115,9 @@ func writeFolder(t *testing.T, dir string) {
 			t.Fatal(err)
 		}
 	}
-	write(m.store, all[:len(all)/2])
+	write(m.Store(), all[:len(all)/2])
 	var backup bytes.Buffer
-	if err := m.store.Snapshot().Backup(&backup); err != nil {
+	if err := m.Store().Snapshot().Backup(&backup); err != nil {
 		t.Fatal(err)
 	}
 
@@ -143,13 +140,13 @@ func writeFolder(t *testing.T, dir string) {
 	}
 
 	again := openTestManager(t, dir, &st, m.id)
-	if err := again.waitToLead(t.Context()); err != nil {
+	if err := again.WaitLeading(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	write(again.store, all[len(all)/2:])
+	write(again.Store(), all[len(all)/2:])
 	// A rotation of the root is under way.
-	if _, err := again.store.Update(t.Context(), func(tx *store.Tx) error {
+	if _, err := again.Store().Update(t.Context(), func(tx *store.Tx) error {
 		ca, _ := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
 		ca = ca.Clone().(*cluster.Authority)
 		ca.Next, err = pki.NewNext(ca, time.Now())
@@ -159,9 +156,9 @@ func writeFolder(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 
-	text := asText(t, again.store.Snapshot())
+	text := asText(t, again.Store().Snapshot())
 	have := map[cluster.Kind]bool{}
-	each(again.store.Snapshot(), func(o cluster.Object) { have[o.Kind()] = true })
+	each(again.Store().Snapshot(), func(o cluster.Object) { have[o.Kind()] = true })
 	for _, k := range cluster.Kinds() {
 		if !have[k] {
 			t.Fatalf("there is no %s: add one to specimens", k)
@@ -261,23 +258,8 @@ func takeUp(t *testing.T, from string, damage func(dir string)) (dir string, m *
 		return dir, nil, err
 	}
 
-	n := &Node{log: slog.New(slog.DiscardHandler), control: control.New(nil)}
-	opened, err := n.openManager(dir, st, pki.NewHolder(id))
-	if err != nil {
-		return dir, nil, err
-	}
-
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		go func() { _ = opened.server.Run(ctx) }()
-		_ = opened.cons.Run(ctx)
-		opened.peers.close()
-	}()
-	tm := &testManager{opened, n, st, dir, id, func() { cancel(); <-done }}
-	t.Cleanup(tm.stop)
-	return dir, tm, nil
+	m, err = startTestManager(t, dir, st, id)
+	return dir, m, err
 }
 
 func TestEveryFormatLoads(t *testing.T) {
@@ -302,11 +284,7 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if err := m.waitToLead(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-
-			if err := m.catchUp(t.Context()); err != nil {
+			if err := m.WaitLeading(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 
@@ -315,16 +293,16 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if d := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(string(asText(t, m.store.Snapshot())), "\n")); d != "" {
+			if d := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(string(asText(t, m.Store().Snapshot())), "\n")); d != "" {
 				t.Errorf("records are not as they were:\n%s", d)
 			}
 
 			// It is a swarm that goes on: its certificates are made, and changes taken.
-			if _, err := m.reissue(renewRequest{NodeID: "w1", CSR: request(t)}); err != nil {
+			if _, err := m.renewCertificate(t, "w1"); err != nil {
 				t.Error(err)
 			}
 
-			if err := pki.ValidAt(m.peers.identity.Get(), time.Now()); err != nil {
+			if err := pki.ValidAt(m.identity.Get(), time.Now()); err != nil {
 				t.Error(err)
 			}
 		})

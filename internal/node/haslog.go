@@ -1,15 +1,17 @@
 package node
 
-import "context"
+import (
+	"context"
+)
 
 // noteLog keeps in the state that this manager has entries of the swarm's log, once it has any. A log that is empty after
 // that was lost or emptied. Without the note the manager would begin anew: it would have forgotten for whom it voted and
 // what it confirmed, and the one that made the swarm would take itself for a swarm without a record.
 func (m *member) noteLog(ctx context.Context, n *Node) error {
-	w, _ := m.manager.store.Watch()
+	w, _ := m.manager.Store().Watch()
 	defer w.Close()
 	for {
-		if m.manager.cons.Stats().LastIndex > 0 {
+		if m.manager.HasLog() {
 			err := m.saveHasLog()
 			if err == nil {
 				return nil

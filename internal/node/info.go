@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -15,8 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/logship"
+	"shoal.dev/shoal/internal/store"
 )
 
 // hostInfo says what this machine is.
@@ -31,7 +34,7 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 		ID:                 n.id,
 		Name:               hostname(),
 		Driver:             "overlayfs",
-		LoggingDriver:      n.cfg.logDriver(),
+		LoggingDriver:      n.cfg.DefaultLogDriver(),
 		CgroupDriver:       "cgroupfs",
 		CgroupVersion:      cgroupVersion(),
 		KernelVersion:      unix.ByteSliceToString(uts.Release[:]),
@@ -57,7 +60,7 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 		IndexServerAddress: "https://index.docker.io/v1/",
 		SecurityOptions:    containerd.SecurityOptions(n.cfg.SeccompProfile),
 	}
-	if n.cfg.systemdCgroup() {
+	if n.cfg.UsesSystemdCgroups() {
 		info.CgroupDriver = "systemd"
 	}
 
@@ -84,7 +87,7 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxies()
 	info.NFd = openFiles()
 	info.Debug = n.current().Debug
-	for _, w := range n.cfg.openDoors() {
+	for _, w := range n.cfg.SecurityWarnings() {
 		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print them as they are
 	}
 
@@ -166,6 +169,68 @@ func (n *Node) describe(context.Context) swarm.NodeDescription {
 		Hostname:  hostname(),
 		Platform:  swarm.Platform{Architecture: machine(uts), OS: runtime.GOOS},
 		Resources: swarm.Resources{NanoCPUs: int64(cpus) * 1e9, MemoryBytes: mem, GenericResources: generic},
-		Engine:    swarm.EngineDescription{EngineVersion: n.version, Labels: n.current().labels(), Plugins: plugins},
+		Engine:    swarm.EngineDescription{EngineVersion: n.version, Labels: n.current().LabelMap(), Plugins: plugins},
 	}
+}
+
+// host is the node as httpapi's Host.
+type host struct{ n *Node }
+
+func (h host) Info(ctx context.Context) (system.Info, error) { return h.n.hostInfo(ctx) }
+
+// Info is this node's view of the swarm, for httpapi's Swarm.
+func (n *Node) Info(context.Context) swarm.Info { return n.swarmInfo() }
+
+// swarmInfo is this node's view of the swarm. It never waits.
+func (n *Node) swarmInfo() swarm.Info {
+	if st := n.locked.Load(); st != nil {
+		return lockedInfo(st)
+	}
+
+	m := n.member.Load()
+	if m == nil {
+		return swarm.Info{LocalNodeState: swarm.LocalNodeStateInactive, RemoteManagers: []swarm.Peer{}}
+	}
+
+	m.mu.Lock()
+	host, _, _ := net.SplitHostPort(m.st.AdvertiseAddr)
+	info := swarm.Info{
+		NodeID: m.st.NodeID, NodeAddr: host, LocalNodeState: swarm.LocalNodeStateActive,
+		ControlAvailable: m.manager != nil, RemoteManagers: slices.Clone(m.st.Managers),
+	}
+	m.mu.Unlock()
+	if info.Error = m.trouble(); info.Error != "" {
+		info.LocalNodeState = swarm.LocalNodeStateError
+	} else {
+		info.Error = m.hindered()
+	}
+
+	if m.manager == nil {
+		return info
+	}
+
+	snap := m.manager.Store().Snapshot()
+	if s := snap.Swarm(); s != nil {
+		c := s.Clone().(*cluster.Swarm).ClusterInfo
+		c.Spec.CAConfig.SigningCAKey = ""
+		info.Cluster = &c
+	}
+
+	for node := range store.List[*cluster.Node](snap) {
+		info.Nodes++
+		if node.Spec.Role == swarm.NodeRoleManager {
+			info.Managers++
+		}
+	}
+
+	info.RemoteManagers = m.manager.Managers()
+	if !m.manager.HasLeader() && info.Error == "" {
+		info.Error = control.NoLeader
+	}
+
+	if err := m.manager.CheckWritable(); err != nil {
+		info.Error = err.Error()
+	}
+
+	return info
 }

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/node/config"
 )
 
 // Machine is what a daemon stands on. [Run] makes one of this host; the simulator has machines in memory.
@@ -126,7 +127,7 @@ func (m *Machine) listen(addr string) (net.Listener, error) {
 
 // RunOn runs a daemon on a machine that is not this host until ctx ends. Of the configuration only DataRoot counts. ready
 // is given the Engine API once, when the node has taken up its membership.
-func RunOn(ctx context.Context, m Machine, cfg Config, log *slog.Logger, ready func(http.Handler)) error {
+func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, ready func(http.Handler)) error {
 	if err := os.MkdirAll(filepath.Join(cfg.DataRoot, "swarm"), 0o700); err != nil {
 		return err
 	}

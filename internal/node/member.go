@@ -6,25 +6,21 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/agent"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // labelTask marks the containers that are a task's; see package agent.
@@ -36,7 +32,7 @@ type member struct {
 	mu       sync.Mutex
 	dir      string
 	identity *pki.Holder
-	manager  *manager // nil on a worker
+	manager  *manager.Manager // nil on a worker
 	nextAddr atomic.Uint32
 	// nodes are other nodes' addresses, nextOther the place of the next that is asked, misses counts tries to reach a manager.
 	nodes     atomic.Pointer[[]string]
@@ -63,7 +59,7 @@ type member struct {
 func (n *Node) swarmDir() string { return filepath.Join(n.cfg.DataRoot, "swarm") }
 
 // manager returns the manager's part, nil if this node has none.
-func (n *Node) manager() *manager {
+func (n *Node) manager() *manager.Manager {
 	if m := n.member.Load(); m != nil {
 		return m.manager
 	}
@@ -122,7 +118,7 @@ func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
 	if m.manager == nil {
 		n.control.Deactivate(control.NotManager)
 	} else {
-		n.control.Activate(m.manager.control)
+		n.control.Activate(m.manager.Backend())
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -137,7 +133,7 @@ func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
 		select {
 		case <-daemon.Done():
 			if m.manager != nil {
-				m.manager.handOver(ctx)
+				m.manager.HandOver(ctx)
 			}
 
 			cancel()
@@ -159,8 +155,7 @@ func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
 func (m *member) run(ctx context.Context, n *Node) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if m.manager != nil {
-		group.Go(func() error { return m.manager.run(ctx) })
-		group.Go(func() error { return m.manager.announce(ctx, n.engine.Announce) })
+		group.Go(func() error { return m.manager.Run(ctx) })
 		group.Go(func() error { return m.lookForSuccessor(ctx, n) })
 		group.Go(func() error { return m.keepLocked(ctx, n) })
 		group.Go(func() error { return m.noteLog(ctx, n) })
@@ -193,15 +188,6 @@ func (m *member) describe(ctx context.Context, n *Node) swarm.NodeDescription {
 	return d
 }
 
-// loopback is how a node reaches its own listener.
-func loopback(listen string) string {
-	host, port, _ := net.SplitHostPort(listen)
-	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
-		return net.JoinHostPort("127.0.0.1", port)
-	}
-	return listen
-}
-
 // saveManagers keeps the list of managers for the next connection and the next start. Each node has its own order, so
 // that agents spread over the managers.
 func (m *member) saveManagers(n *Node, managers []swarm.Peer) {
@@ -219,147 +205,33 @@ func (m *member) saveManagers(n *Node, managers []swarm.Peer) {
 	}
 }
 
-// Leave ends the membership: the node's tasks are stopped, and what it knew of the swarm is deleted.
-func (n *Node) Leave(ctx context.Context, force bool) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	m := n.member.Load()
-	if locked := n.locked.Load(); locked != nil {
-		return n.leaveLocked(ctx, locked, force)
-	}
-	if m == nil {
-		return errdefs.ErrUnavailable.WithMessage("This node is not part of a swarm")
-	}
-	if m.manager != nil && !force {
-		return errdefs.ErrUnavailable.WithMessage(leaveWarning(m.manager))
+// begin writes a new membership to disk, with the log that seed makes, and starts it. What fails leaves nothing, and of
+// one that a crash cut off nothing is taken.
+func (n *Node) begin(st *state, id *pki.Identity, seed func() error) (*member, error) {
+	err := emptyDir(n.swarmDir())
+	if err == nil && seed != nil {
+		err = seed()
 	}
 
-	if m.manager != nil {
-		if err := m.manager.resign(ctx); err != nil {
-			n.log.Warn("the other managers go on counting this one towards their majority", "node", m.st.NodeID, "error", err)
+	if err == nil {
+		err = errors.Join(pki.SaveIdentity(n.swarmDir(), id, st.identitySeal()), st.save(n.swarmDir()))
+	}
+
+	if err == nil {
+		var m *member
+		if m, err = n.start(st, id); err == nil {
+			return m, nil
 		}
 	}
 
-	n.leaveNetworks(ctx)
+	return nil, errors.Join(err, emptyDir(n.swarmDir()))
+}
+
+// abandon takes a membership back that could not be completed.
+func (n *Node) abandon(m *member) error {
 	n.control.Deactivate(control.NotInSwarm)
 	m.cancel()
-	select {
-	case <-m.done:
-	case <-ctx.Done():
-		return errdefs.ErrUnavailable.WithMessage("leaving the swarm takes longer than this request may: it goes on")
-	}
-
+	<-m.done
 	n.member.Store(nil)
-	if err := m.sayGoodbye(ctx, n); err != nil {
-		n.log.Info("the managers will miss this node's heartbeats", "node", m.st.NodeID, "error", err)
-	}
-
-	return n.forgetSwarm(ctx)
-}
-
-// forgetSwarm removes what a membership left.
-func (n *Node) forgetSwarm(ctx context.Context) error {
-	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), emptyDir(n.swarmDir()))
-}
-
-func leaveWarning(m *manager) string {
-	text := "You are attempting to leave the swarm on a node that is participating as a manager. "
-	servers, err := m.cons.Servers()
-	if err == nil && len(servers) > 1 {
-		rest := len(servers) - 1
-		return text + fmt.Sprintf("With `--force` it hands over and leaves %s, of which %d must be reachable for changes.", counted(rest, "manager"), rest/2+1)
-	}
-	return text + "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. "
-}
-
-func counted(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return fmt.Sprint(n, " ", what)
-}
-
-// removeTasks removes the containers that tasks left.
-func (n *Node) removeTasks(ctx context.Context) error {
-	list, err := n.engine.List(ctx, listTasks)
-	if err != nil {
-		return err
-	}
-
-	var errs []error
-	for _, c := range list {
-		if err := n.engine.Purge(ctx, c.ID, true); err != nil && !errdefs.IsNotFound(err) {
-			errs = append(errs, err)
-		}
-	}
-
-	return errors.Join(errs...)
-}
-
-func emptyDir(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-
-	var errs []error
-	for _, e := range entries {
-		errs = append(errs, os.RemoveAll(filepath.Join(dir, e.Name())))
-	}
-
-	return errors.Join(errs...)
-}
-
-// swarmInfo is this node's view of the swarm. It never waits.
-func (n *Node) swarmInfo() swarm.Info {
-	if st := n.locked.Load(); st != nil {
-		return lockedInfo(st)
-	}
-
-	m := n.member.Load()
-	if m == nil {
-		return swarm.Info{LocalNodeState: swarm.LocalNodeStateInactive, RemoteManagers: []swarm.Peer{}}
-	}
-
-	m.mu.Lock()
-	host, _, _ := net.SplitHostPort(m.st.AdvertiseAddr)
-	info := swarm.Info{
-		NodeID: m.st.NodeID, NodeAddr: host, LocalNodeState: swarm.LocalNodeStateActive,
-		ControlAvailable: m.manager != nil, RemoteManagers: slices.Clone(m.st.Managers),
-	}
-	m.mu.Unlock()
-	if info.Error = m.trouble(); info.Error != "" {
-		info.LocalNodeState = swarm.LocalNodeStateError
-	} else {
-		info.Error = m.hindered()
-	}
-
-	if m.manager == nil {
-		return info
-	}
-
-	snap := m.manager.store.Snapshot()
-	if s := snap.Swarm(); s != nil {
-		c := s.Clone().(*cluster.Swarm).ClusterInfo
-		c.Spec.CAConfig.SigningCAKey = ""
-		info.Cluster = &c
-	}
-
-	for node := range store.List[*cluster.Node](snap) {
-		info.Nodes++
-		if node.Spec.Role == swarm.NodeRoleManager {
-			info.Managers++
-		}
-	}
-
-	info.RemoteManagers = m.manager.managers()
-	if _, _, ok := m.manager.cons.Leader(); !ok && info.Error == "" {
-		info.Error = control.NoLeader
-	}
-
-	if err := m.manager.mayChange(); err != nil {
-		info.Error = err.Error()
-	}
-
-	return info
+	return emptyDir(n.swarmDir())
 }

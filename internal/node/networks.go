@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/node/manager"
 )
 
 // networks is the node as httpapi's Networks: the host's networks, which are the engine's, and the swarm's.
@@ -83,12 +84,12 @@ func (s networks) Network(ctx context.Context, ref, scope string, verbose bool) 
 // CreateNetwork implements httpapi.Networks. A network of the driver overlay is the swarm's.
 func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
 	if r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress {
-		out, err := s.n.onLeader(ctx, networkRequest{Create: &r})
+		id, err := s.n.onLeader(ctx, manager.NetworkChange{Create: &r})
 		if err != nil {
 			return nil, err
 		}
 
-		return &network.CreateResponse{ID: out.ID}, nil
+		return &network.CreateResponse{ID: id}, nil
 	}
 
 	if err := refuseGwbridge(r.Name); err != nil {
@@ -119,7 +120,7 @@ func (s networks) RemoveNetwork(ctx context.Context, ref string) error {
 	}
 
 	if i.Scope == "swarm" {
-		_, err := s.n.onLeader(ctx, networkRequest{Remove: i.ID})
+		_, err := s.n.onLeader(ctx, manager.NetworkChange{Remove: i.ID})
 		return err
 	}
 
@@ -148,7 +149,7 @@ func (s networks) PruneNetworks(ctx context.Context, filters map[string][]string
 	}
 
 	for _, i := range list {
-		switch _, err := s.n.onLeader(ctx, networkRequest{Remove: i.ID, Unused: true}); {
+		switch _, err := s.n.onLeader(ctx, manager.NetworkChange{Remove: i.ID, Unused: true}); {
 		case err == nil:
 			out.NetworksDeleted = append(out.NetworksDeleted, i.Name)
 		case ctx.Err() != nil:
@@ -169,33 +170,12 @@ func (s networks) Disconnect(ctx context.Context, ref, container string, force b
 	return s.n.engine.Disconnect(ctx, ref, container, force)
 }
 
-// networkRequest makes a network of the swarm, or removes it.
-type networkRequest struct {
-	Create *network.CreateRequest `json:",omitempty"`
-	Remove string                 `json:",omitempty"` // its ID
-	Unused bool                   `json:",omitempty"` // nothing is waited for
-}
-
-type networkResponse struct{ ID string }
-
 // onLeader has a network of the swarm changed: by this node, or by the manager that leads.
-func (n *Node) onLeader(ctx context.Context, r networkRequest) (out networkResponse, err error) {
+func (n *Node) onLeader(ctx context.Context, change manager.NetworkChange) (id string, err error) {
 	m := n.manager()
 	if m == nil {
-		return n.changeNetwork(ctx, r) // it says why it cannot
+		return change.Apply(ctx, n.control) // fails with the right message for this node's state
 	}
 
-	err = m.onLeader(ctx, func(ctx context.Context) (err error) {
-		out, err = n.changeNetwork(ctx, r)
-		return err
-	}, pathNetwork, &r, &out)
-	return out, err
-}
-
-func (n *Node) changeNetwork(ctx context.Context, r networkRequest) (out networkResponse, err error) {
-	if r.Create != nil {
-		out.ID, err = n.control.CreateNetwork(ctx, *r.Create)
-		return out, err
-	}
-	return out, n.control.RemoveNetwork(ctx, r.Remove, r.Unused)
+	return m.ChangeNetwork(ctx, change)
 }

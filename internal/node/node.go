@@ -28,13 +28,15 @@ import (
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
+	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/reconcile"
 	"shoal.dev/shoal/internal/tasklog"
 )
 
 // Node is a running daemon.
 type Node struct {
-	cfg     Config // that the daemon was started with
-	live    atomic.Pointer[Config]
+	cfg     config.Config // that the daemon was started with
+	live    atomic.Pointer[config.Config]
 	parts   parts
 	version string
 	log     *slog.Logger
@@ -46,6 +48,8 @@ type Node struct {
 	control *control.Control
 	api     http.Handler // the Engine API without forwarding
 	tried   *dryrun.Runs
+	// planners run while this node is the leader.
+	planners []reconcile.Planner
 	// firewall looks at other programs' packet filters; nil on a machine that has no kernel.
 	firewall *firewall.Keeper
 
@@ -56,7 +60,7 @@ type Node struct {
 }
 
 // Run runs a daemon until ctx ends. The configuration has been validated. Containers go on when it returns.
-func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, reload Reloader) error {
+func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
 	for dir, mode := range map[string]os.FileMode{cfg.DataRoot: 0o700, cfg.ExecRoot: 0o711, filepath.Join(cfg.DataRoot, "swarm"): 0o700} {
 		if err := os.MkdirAll(dir, mode); err != nil {
 			return err
@@ -85,7 +89,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, relo
 	n.live.Store(&cfg)
 	n.firewall = n.newKeeper()
 	n.parts = findParts(ctx, cfg.Runtime)
-	for _, w := range append(cfg.openDoors(), cfg.notices()...) {
+	for _, w := range append(cfg.SecurityWarnings(), cfg.IgnoredKeyWarnings()...) {
 		log.Warn(w)
 	}
 
@@ -146,21 +150,21 @@ func (n *Node) open(ctx context.Context) error {
 		Pools:         n.cfg.AddressPools,
 		Encrypter:     n.cfg.Encrypter,
 		EncryptedPort: uint16(n.cfg.EncryptedPort),
-		Subnet:        n.cfg.subnet(),
+		Subnet:        n.cfg.BridgeSubnet(),
 		IPv6:          n.cfg.IPv6,
-		Subnet6:       n.cfg.subnet6(),
+		Subnet6:       n.cfg.BridgeSubnet6(),
 	})
 	if err != nil {
 		return fmt.Errorf("opening the network: %w", err)
 	}
 
 	sandboxes := attach.New(kernel, n.log)
-	runtimes, err := n.cfg.argvs()
+	runtimes, err := n.cfg.RuntimeCommands()
 	if err != nil {
 		return err
 	}
 
-	defaults, err := n.cfg.hostConfig()
+	defaults, err := n.cfg.HostConfig()
 	if err != nil {
 		return err
 	}
@@ -173,9 +177,9 @@ func (n *Node) open(ctx context.Context) error {
 		Init:               n.cfg.Init,
 		InitPath:           n.cfg.InitPath,
 		Runtime:            n.cfg.Runtime,
-		Socket:             n.cfg.socket(),
+		Socket:             n.cfg.SocketPath(),
 		CgroupParent:       n.cfg.CgroupParent,
-		SystemdCgroup:      n.cfg.systemdCgroup(),
+		SystemdCgroup:      n.cfg.UsesSystemdCgroups(),
 		Sandboxes:          sandboxes,
 		InsecureRegistries: n.cfg.InsecureRegistries,
 		Mirrors:            n.cfg.RegistryMirrors,
@@ -210,6 +214,7 @@ func (n *Node) wire(m Machine) {
 	eng := m.Engine
 	n.machine, n.engine, n.kernel = m, eng, m.Kernel
 	n.control = control.New(eng)
+	n.planners = allPlanners()
 	n.tried = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
 		Version:    n.version,
@@ -267,3 +272,6 @@ func engineID(root string) (string, error) {
 	id := cluster.NewID()
 	return id, writeFile(path, []byte(id+"\n"))
 }
+
+// certsDirs are the folders of registries' certificates: Docker's, so that what is there goes on to count, and ours.
+func certsDirs() []string { return []string{"/etc/docker/certs.d", "/etc/shoal/certs.d"} }

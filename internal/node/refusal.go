@@ -1,23 +1,18 @@
 package node
 
 import (
-	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // expired are Docker's words (moby cluster.errSwarmCertificatesExpired).
@@ -77,81 +72,5 @@ func (m *member) trouble() string {
 		role = "manager"
 	}
 
-	return fmt.Sprintf("%s Here: \"%s\"; on a manager: \"docker swarm join-token %s\"; then here: \"docker swarm join --token TOKEN MANAGER:%s\"", why, leave, role, DefaultPort)
-}
-
-// renewAlone makes this manager a certificate of its own replica's authority. It is for when no manager can be asked,
-// because without certificates that are good none can reach another: see docs/adr.
-func (m *member) renewAlone() (swarm.NodeRole, error) {
-	m.renewing.Lock()
-	defer m.renewing.Unlock()
-	key, resp, err := certify(m.manager.store.Snapshot(), &m.st)
-	if err != nil {
-		return "", err
-	}
-	return m.use(key, resp)
-}
-
-// certifyAlone is renewAlone for a manager that starts: what it knows is in its log. A manager that cannot starts anyway.
-func (n *Node) certifyAlone(dir string, st *state, holder *pki.Holder) {
-	why := pki.ValidAt(holder.Get(), time.Now())
-	if why == nil {
-		return
-	}
-
-	id, err := n.certifyFromLog(dir, st)
-	if err != nil {
-		n.log.Error("this manager's certificate is of no use, and it could not make itself another", "node", st.NodeID, "because", why, "error", err)
-		return
-	}
-
-	holder.Set(id)
-	n.log.Warn("this manager made itself a certificate with the authority's key in its log", "node", st.NodeID, "because", why, "expires", id.NotAfter())
-}
-
-func (n *Node) certifyFromLog(dir string, st *state) (*pki.Identity, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), recoverTimeout)
-	defer cancel()
-	records, err := consensus.Records(ctx, consensus.Config{
-		Dir:    filepath.Join(dir, "raft"),
-		NodeID: st.NodeID,
-		Addr:   st.AdvertiseAddr,
-		Key:    st.RaftKey,
-		Log:    n.log,
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	key, resp, err := certify(records.Snapshot(), st)
-	if err != nil {
-		return nil, err
-	}
-
-	id, err := pki.NewIdentity(key, resp.Cert, resp.Root)
-	if err != nil {
-		return nil, err
-	}
-
-	return id, pki.SaveIdentity(dir, id, st.identitySeal())
-}
-
-// certify makes a manager's certificate.
-func certify(snap *store.Snapshot, st *state) (key []byte, resp *renewResponse, err error) {
-	s := snap.Swarm()
-	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
-	if s == nil || !ok {
-		return nil, nil, errdefs.ErrNotFound.WithMessage("this manager has no certificate authority")
-	}
-	if n, ok := store.Get[*cluster.Node](snap, st.NodeID); !ok || n.Spec.Role != swarm.NodeRoleManager {
-		return nil, nil, errdefs.ErrNotFound.WithMessage("node " + st.NodeID + " is no manager of this swarm")
-	}
-
-	key, csr, err := pki.NewRequest()
-	if err != nil {
-		return nil, nil, err
-	}
-
-	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, swarm.NodeRoleManager, validity(s), time.Now())
-	return key, &renewResponse{Cert: cert, Role: swarm.NodeRoleManager, Root: ca.Cert}, err
+	return fmt.Sprintf("%s Here: \"%s\"; on a manager: \"docker swarm join-token %s\"; then here: \"docker swarm join --token TOKEN MANAGER:%s\"", why, leave, role, hostaddr.DefaultPort)
 }

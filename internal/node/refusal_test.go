@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // issued is a certificate that was issued so long ago, for an hour.
@@ -36,62 +35,6 @@ func issued(t *testing.T, ca *cluster.Authority, nodeID string, role swarm.NodeR
 	}
 
 	return id
-}
-
-// TestAManagerThatWasOffForLongCertifiesItself is a swarm of which every certificate expired while it was switched off.
-func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
-	m := foundSwarm(t)
-	ca, _ := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID)
-	m.stop()
-	// The authority of foundSwarm is an hour old; this certificate ended 30 minutes ago.
-	old := issued(t, ca, "m1", swarm.NodeRoleManager, 90*time.Minute)
-	if pki.ValidAt(old, time.Now()) == nil {
-		t.Fatal("the certificate is good")
-	}
-
-	if err := pki.SaveIdentity(m.dir, old, nil); err != nil {
-		t.Fatal(err)
-	}
-
-	again := openTestManager(t, m.dir, m.st, old)
-	now := again.peers.identity.Get()
-	if err := pki.ValidAt(now, time.Now()); err != nil || now.NodeID != "m1" || now.Role != swarm.NodeRoleManager {
-		t.Fatalf("it has the certificate of %+v: %v", now.Peer, err)
-	}
-
-	if saved, err := pki.LoadIdentity(m.dir, nil); err != nil || !saved.NotAfter().Equal(now.NotAfter()) {
-		t.Errorf("it is not on the disk: %v", err)
-	}
-
-	if err := again.waitToLead(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-
-	if err := again.catchUp(t.Context()); err != nil || again.store.Snapshot().Swarm() == nil {
-		t.Errorf("the records are gone: %v", err)
-	}
-
-	// One that runs while its certificate ends, and can ask nobody, does the same.
-	running := &member{
-		st:       *m.st,
-		dir:      m.dir,
-		identity: pki.NewHolder(old),
-		manager:  again.manager,
-	}
-	if role, err := running.renewAlone(); err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
-		t.Errorf("it has none: %s, %v", role, err)
-	}
-
-	again.stop()
-	// One that is no manager by its own log gets nothing.
-	st := *m.st
-	st.NodeID = "w1"
-	worker := issued(t, ca, "w1", swarm.NodeRoleManager, 90*time.Minute)
-	h := pki.NewHolder(worker)
-	(&Node{log: slog.New(slog.DiscardHandler)}).certifyAlone(m.dir, &st, h)
-	if h.Get() != worker {
-		t.Error("a worker made itself a manager's certificate")
-	}
 }
 
 func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {

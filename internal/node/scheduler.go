@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/reconcile/autoscale"
 	"shoal.dev/shoal/internal/reconcile/placement"
 	"shoal.dev/shoal/internal/store"
@@ -18,7 +19,7 @@ func (n *Node) Explain(ctx context.Context, ref string) (*cluster.Explanation, e
 	if err != nil {
 		return nil, err
 	}
-	e := placement.Explain(snap, svc, m.store.Now())
+	e := placement.Explain(snap, svc, m.Store().Now())
 	return &e, nil
 }
 
@@ -39,11 +40,9 @@ func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale
 		return nil, err
 	}
 
-	if r := m.runner.Load(); r != nil {
-		for _, why := range r.Reasons() {
-			if why.Planner == (autoscale.Planner{}).Name() && string(why.Key) == svc.ID {
-				out.Why = why.Text
-			}
+	for _, why := range m.PlannerReasons() {
+		if why.Planner == (autoscale.Planner{}).Name() && string(why.Key) == svc.ID {
+			out.Why = why.Text
 		}
 	}
 
@@ -51,7 +50,7 @@ func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale
 }
 
 // serviceRecord is a service as this manager's replica has it, with every acknowledged write.
-func (n *Node) serviceRecord(ctx context.Context, ref string) (*manager, *store.Snapshot, *cluster.Service, error) {
+func (n *Node) serviceRecord(ctx context.Context, ref string) (*manager.Manager, *store.Snapshot, *cluster.Service, error) {
 	found, err := n.control.Service(ctx, ref, false)
 	if err != nil {
 		return nil, nil, nil, err
@@ -62,7 +61,7 @@ func (n *Node) serviceRecord(ctx context.Context, ref string) (*manager, *store.
 		return nil, nil, nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
 
-	snap := m.store.Snapshot()
+	snap := m.Store().Snapshot()
 	svc, ok := store.Get[*cluster.Service](snap, found.ID)
 	if !ok {
 		return nil, nil, nil, errdefs.ErrNotFound.WithMessage("service " + ref + " not found")

@@ -3,22 +3,13 @@ package node
 import (
 	"context"
 	"errors"
-	"slices"
-
-	"github.com/moby/moby/api/types/swarm"
-
-	"shoal.dev/shoal/internal/consensus"
+	"time"
 )
 
 // resumeVote goes on with the way of a new manager into the consensus if a restart cut it off: the leader has taken out by
 // then who did not come up with the log.
 func (m *member) resumeVote(n *Node) {
-	if m.manager == nil {
-		return
-	}
-
-	servers, err := m.manager.cons.Servers()
-	if err != nil || !lacksVote(m.st.NodeID, m.st.Managers, servers) {
+	if m.manager == nil || !m.manager.LacksVote() {
 		return
 	}
 
@@ -29,12 +20,6 @@ func (m *member) resumeVote(n *Node) {
 	})
 }
 
-// lacksVote says whether a manager knows of others and not of a vote of its own.
-func lacksVote(id string, known []swarm.Peer, servers []consensus.Server) bool {
-	others := slices.ContainsFunc(known, func(p swarm.Peer) bool { return p.NodeID != id })
-	return others && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id && s.Voter })
-}
-
 // voteAgain asks for the vote of a manager that hears of no leader, where the swarm, asked for another role, said that it
 // counts on this manager. It may have been taken out of the consensus, as one that was demoted, and promoted again before
 // it heard of that: no leader speaks to it then, and it does not know that it has to ask. Who has a vote keeps it.
@@ -42,7 +27,7 @@ func (m *member) voteAgain(ctx context.Context, n *Node, refusal error) {
 	if m.manager == nil || !errors.Is(refusal, errCountedOn) {
 		return
 	}
-	if _, _, ok := m.manager.cons.Leader(); ok {
+	if m.manager.HasLeader() {
 		return
 	}
 
@@ -51,10 +36,34 @@ func (m *member) voteAgain(ctx context.Context, n *Node, refusal error) {
 	m.mu.Lock()
 	st := m.st
 	m.mu.Unlock()
-	if err := m.manager.enlist(ctx, &st); err != nil {
+	if err := m.manager.JoinRaft(ctx, st.Managers); err != nil {
 		n.log.Debug("asking for the vote again", "node", st.NodeID, "error", err)
 		return
 	}
 
 	n.log.Info("this manager has its vote again", "node", st.NodeID)
+}
+
+// enlistLater takes a promoted node into the consensus, however often it has to ask.
+func (m *member) enlistLater(ctx context.Context, n *Node) {
+	for {
+		try, cancel := context.WithTimeout(ctx, enlistTimeout)
+		m.mu.Lock()
+		st := m.st
+		m.mu.Unlock()
+		err := m.manager.JoinRaft(try, st.Managers)
+		cancel()
+		if err == nil {
+			return
+		}
+
+		n.log.Warn("joining the swarm's managers", "node", m.st.NodeID, "error", err, "again", roleAgain)
+		select {
+		case <-time.After(roleAgain):
+		case <-m.done:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
 }

@@ -24,6 +24,7 @@ import (
 	enginefake "shoal.dev/shoal/internal/engine/fake"
 	networkfake "shoal.dev/shoal/internal/network/fake"
 	"shoal.dev/shoal/internal/node"
+	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -141,7 +142,7 @@ func (h *host) start() {
 	h.mu.Unlock()
 	go func() {
 		defer close(l.done)
-		l.err = node.RunOn(ctx, machine, node.Config{DataRoot: disk}, h.w.logger(h), func(api http.Handler) {
+		l.err = node.RunOn(ctx, machine, config.Config{DataRoot: disk}, h.w.logger(h), func(api http.Handler) {
 			l.api = api
 			close(l.ready)
 		})

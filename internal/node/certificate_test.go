@@ -1,0 +1,106 @@
+package node
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/store"
+)
+
+func TestCertificatesAreRenewedInTime(t *testing.T) {
+	ca, err := pki.NewAuthority(time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	key, csr, err := pki.NewRequest()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cert, err := pki.Sign(ca, csr, "s", "n", swarm.NodeRoleWorker, 90*24*time.Hour, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	seen := map[time.Time]bool{}
+	for range 1000 {
+		at := renewAt(id)
+		life := id.NotAfter().Sub(id.NotBefore())
+		if at.Before(id.NotBefore().Add(life/2)) || at.After(id.NotBefore().Add(4*life/5)) {
+			t.Fatalf("a certificate from %s to %s is renewed at %s", id.NotBefore(), id.NotAfter(), at)
+		}
+
+		seen[at] = true
+	}
+
+	if len(seen) < 900 {
+		t.Errorf("%d different times of 1000: nodes would ask at once", len(seen))
+	}
+}
+
+// TestAManagerThatWasOffForLongCertifiesItself is a swarm of which every certificate expired while it was switched off.
+func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
+	m := foundSwarm(t)
+	ca, _ := store.Get[*cluster.Authority](m.Store().Snapshot(), cluster.SingletonID)
+	m.stop()
+	// The authority of foundSwarm is an hour old; this certificate ended 30 minutes ago.
+	old := issued(t, ca, "m1", swarm.NodeRoleManager, 90*time.Minute)
+	if pki.ValidAt(old, time.Now()) == nil {
+		t.Fatal("the certificate is good")
+	}
+
+	if err := pki.SaveIdentity(m.dir, old, nil); err != nil {
+		t.Fatal(err)
+	}
+
+	again := openTestManager(t, m.dir, m.st, old)
+	now := again.identity.Get()
+	if err := pki.ValidAt(now, time.Now()); err != nil || now.NodeID != "m1" || now.Role != swarm.NodeRoleManager {
+		t.Fatalf("it has the certificate of %+v: %v", now.Peer, err)
+	}
+
+	if saved, err := pki.LoadIdentity(m.dir, nil); err != nil || !saved.NotAfter().Equal(now.NotAfter()) {
+		t.Errorf("it is not on the disk: %v", err)
+	}
+
+	if err := again.WaitLeading(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	if again.Store().Snapshot().Swarm() == nil {
+		t.Error("the records are gone")
+	}
+
+	// One that runs while its certificate ends, and can ask nobody, does the same.
+	running := &member{
+		st:       *m.st,
+		dir:      m.dir,
+		identity: pki.NewHolder(old),
+		manager:  again.Manager,
+	}
+	if role, err := running.renewAlone(); err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
+		t.Errorf("it has none: %s, %v", role, err)
+	}
+
+	again.stop()
+	// One that is no manager by its own log gets nothing.
+	st := *m.st
+	st.NodeID = "w1"
+	worker := issued(t, ca, "w1", swarm.NodeRoleManager, 90*time.Minute)
+	h := pki.NewHolder(worker)
+	(&Node{log: slog.New(slog.DiscardHandler)}).certifyAlone(m.dir, &st, h)
+	if h.Get() != worker {
+		t.Error("a worker made itself a manager's certificate")
+	}
+}

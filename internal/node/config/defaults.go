@@ -1,0 +1,102 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/system"
+
+	"shoal.dev/shoal/internal/network/local"
+)
+
+// ContainerDefaults is what containers get that do not say, with the keys of Docker's daemon.json.
+type ContainerDefaults struct {
+	// Runtimes are OCI runtimes beside runc, such as nvidia-container-runtime; DefaultRuntime is one of them, or "" for runc.
+	Runtimes       map[string]system.Runtime `json:"runtimes"`
+	DefaultRuntime string                    `json:"default-runtime"`
+
+	ShmSize         string                       `json:"default-shm-size"`
+	Ulimits         map[string]*container.Ulimit `json:"default-ulimits"`
+	CgroupnsMode    container.CgroupnsMode       `json:"default-cgroupns-mode"`
+	DNS             []netip.Addr                 `json:"dns"`
+	DNSSearch       []string                     `json:"dns-search"`
+	DNSOptions      []string                     `json:"dns-opts"`
+	NoNewPrivileges bool                         `json:"no-new-privileges"`
+	// SeccompProfile is "builtin", "unconfined" or the path of a profile.
+	SeccompProfile string `json:"seccomp-profile"`
+	// CDISpecDirs are the folders with vendors' descriptions of devices, such as those of GPUs.
+	CDISpecDirs []string `json:"cdi-spec-dirs"`
+	// AddressPools are where the host's own networks get their subnets from that ask for none.
+	AddressPools []local.Pool `json:"default-address-pools"`
+}
+
+// RuntimeCommands are the runtimes as the engine takes them.
+func (d *ContainerDefaults) RuntimeCommands() (map[string][]string, error) {
+	all := map[string][]string{}
+	for name, r := range d.Runtimes {
+		if r.Type != "" || len(r.Options) > 0 {
+			return nil, fmt.Errorf("runtime %s: containerd's runtimes (runtimeType) are not supported: give the \"path\" of an OCI runtime", name)
+		}
+		all[name] = append([]string{r.Path}, r.Args...)
+	}
+	return all, nil
+}
+
+// HostConfig is the rest as the engine takes it.
+func (d *ContainerDefaults) HostConfig() (*container.HostConfig, error) {
+	h := &container.HostConfig{
+		CgroupnsMode: d.CgroupnsMode,
+		DNS:          d.DNS,
+		DNSSearch:    d.DNSSearch,
+		DNSOptions:   d.DNSOptions,
+	}
+	if !d.CgroupnsMode.Valid() {
+		return nil, fmt.Errorf("invalid default cgroup namespace (%s), use \"host\" or \"private\"", d.CgroupnsMode)
+	}
+
+	if d.ShmSize != "" {
+		n, err := units.RAMInBytes(d.ShmSize)
+		if err != nil || n <= 0 {
+			return nil, fmt.Errorf("default-shm-size: %q: give a size, such as \"64M\"", d.ShmSize)
+		}
+
+		h.ShmSize = n
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(d.Ulimits)) {
+		u := d.Ulimits[name]
+		if u == nil {
+			continue
+		}
+		if _, err := units.ParseUlimit(fmt.Sprintf("%s=%d:%d", name, u.Soft, u.Hard)); err != nil {
+			return nil, fmt.Errorf("default-ulimits: %w", err)
+		}
+
+		h.Ulimits = append(h.Ulimits, &container.Ulimit{Name: name, Soft: u.Soft, Hard: u.Hard})
+	}
+
+	if d.NoNewPrivileges {
+		h.SecurityOpt = append(h.SecurityOpt, "no-new-privileges=true")
+	}
+
+	switch p := d.SeccompProfile; p {
+	case "", "builtin":
+	case "unconfined":
+		h.SecurityOpt = append(h.SecurityOpt, "seccomp=unconfined")
+	default:
+		text, err := os.ReadFile(strings.TrimPrefix(p, "file://"))
+		if err != nil {
+			return nil, fmt.Errorf("seccomp-profile: %w", err)
+		}
+
+		h.SecurityOpt = append(h.SecurityOpt, "seccomp="+string(text))
+	}
+
+	return h, nil
+}

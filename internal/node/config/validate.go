@@ -1,0 +1,132 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Validate says what cannot be. It makes relative paths absolute and finds the shim.
+func (c *Config) Validate() error {
+	if len(c.Hosts) == 0 {
+		return errors.New(`no hosts to listen on: set "hosts", for example to ["unix:///run/shoal.sock"]`)
+	}
+
+	for _, h := range c.Hosts {
+		if strings.HasPrefix(h, "tcp://") {
+			if _, err := c.TCPAddr(h); err != nil {
+				return err
+			}
+		} else if path, ok := strings.CutPrefix(h, "unix://"); !ok || path == "" {
+			return fmt.Errorf("host %q: give it as unix://PATH or tcp://ADDRESS:PORT", h)
+		}
+	}
+
+	if _, err := c.ServerTLS(); err != nil {
+		return err
+	}
+
+	for _, p := range []*string{&c.DataRoot, &c.ExecRoot} {
+		if *p == "" {
+			return errors.New("data-root and exec-root must not be empty")
+		}
+
+		abs, err := filepath.Abs(*p)
+		if err != nil {
+			return err
+		}
+
+		*p = abs
+	}
+
+	for _, l := range c.Labels {
+		if k, _, ok := strings.Cut(l, "="); !ok || k == "" {
+			return fmt.Errorf("bad attribute format: %s: a label is KEY=VALUE", l)
+		}
+	}
+
+	if _, err := cluster.ParseGenericResources(c.GenericResources); err != nil {
+		return err
+	}
+
+	for key, v := range map[string]int{"disk-cleanup": c.DiskCleanup, "disk-full": c.DiskFull} {
+		if v < 0 || v > 100 {
+			return fmt.Errorf("%s: %d: give percent of the disk, or 0 for never", key, v)
+		}
+	}
+
+	if c.EncryptedPort < 1 || c.EncryptedPort > 65535 {
+		return fmt.Errorf("encrypted-port: %d: give a UDP port from 1 to 65535", c.EncryptedPort)
+	}
+	if c.Firewall != "" && c.Firewall != manageFirewall {
+		return fmt.Errorf("firewall: %q: give %q, or nothing", c.Firewall, manageFirewall)
+	}
+	if p, err := netip.ParsePrefix(c.BIP); c.BIP != "" && (err != nil || !p.Addr().Is4() || p.Bits() > 29 || p.Addr() != p.Masked().Addr().Next()) {
+		return fmt.Errorf("bip: %q: give the first address of a subnet of IPv4 with the subnet's length, such as 10.200.0.1/24", c.BIP)
+	}
+	if p, err := netip.ParsePrefix(c.FixedCIDRv6); c.FixedCIDRv6 != "" && (err != nil || !p.Addr().Is6() || p.Bits() > 120) {
+		return fmt.Errorf("fixed-cidr-v6: %q: give a subnet of IPv6, such as fd00:1::/64", c.FixedCIDRv6)
+	}
+
+	for _, m := range c.RegistryMirrors {
+		if u, err := url.Parse(m); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+			return fmt.Errorf("invalid mirror: %q is not an http or https URL", m)
+		}
+	}
+
+	for _, r := range c.InsecureRegistries {
+		if host, _, err := net.SplitHostPort(r); strings.Contains(r, "://") || err == nil && host == "" {
+			return fmt.Errorf("insecure registry %q: give it as HOST or HOST:PORT", r)
+		}
+	}
+
+	for _, p := range c.AddressPools {
+		if err := p.Check(); err != nil {
+			return fmt.Errorf("default-address-pools: %w", err)
+		}
+	}
+
+	if _, err := c.RuntimeCommands(); err != nil {
+		return err
+	}
+	if _, err := c.HostConfig(); err != nil {
+		return err
+	}
+	if err := new(slog.Level).UnmarshalText([]byte(c.LogLevel)); err != nil {
+		return fmt.Errorf("log level %q: choose debug, info, warn or error", c.LogLevel)
+	}
+
+	if c.CgroupParent == "" {
+		c.CgroupParent = "/shoal"
+		if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
+			c.CgroupParent = "shoal.slice"
+		}
+	}
+
+	for path, name := range map[*string]string{&c.Shim: "containerd-shim-shoal-v1", &c.InitPath: "shoal-init", &c.Encrypter: "shoal-wireguard"} {
+		if *path != "" {
+			continue
+		}
+
+		self, err := os.Executable()
+		if err != nil {
+			return err
+		}
+
+		*path = filepath.Join(filepath.Dir(self), name)
+	}
+
+	if _, err := os.Stat(c.Shim); err != nil {
+		return fmt.Errorf("the shim is missing: %w: install it beside shoald or set \"shim\"", err)
+	}
+
+	return nil
+}

@@ -1,0 +1,147 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/hostaddr"
+	"shoal.dev/shoal/internal/node/manager"
+	"shoal.dev/shoal/internal/pki"
+)
+
+// Init makes a swarm of this node alone.
+func (n *Node) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if m := n.member.Load(); m != nil && r.ForceNewCluster {
+		return n.forceNewCluster(ctx, m, r)
+	} else if n.locked.Load() != nil && r.ForceNewCluster {
+		return "", errdefs.ErrUnavailable.WithMessage(n.locked.Load().absence())
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, initTimeout)
+	defer cancel()
+	if err := n.inNoSwarm(); err != nil {
+		return "", err
+	}
+
+	st, err := n.initState(&r)
+	if err != nil {
+		return "", err
+	}
+
+	ingress, err := n.initPools(&r)
+	if err != nil {
+		return "", err
+	}
+
+	ca, err := pki.NewAuthority(time.Now())
+	if err != nil {
+		return "", err
+	}
+
+	key, csr, err := pki.NewRequest()
+	if err != nil {
+		return "", err
+	}
+
+	validity := r.Spec.CAConfig.NodeCertExpiry
+	if validity == 0 {
+		validity = pki.DefaultValidity
+	}
+
+	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, validity, time.Now())
+	if err != nil {
+		return "", err
+	}
+
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
+	if err != nil {
+		return "", err
+	}
+
+	m, err := n.begin(st, id, nil)
+	if err != nil {
+		return "", err
+	}
+
+	seed := manager.NewSwarm{
+		Request:       r,
+		Authority:     ca,
+		IngressSubnet: ingress,
+		UnlockKey:     st.UnlockKey,
+		Description:   n.describe(ctx),
+	}
+	if err := m.manager.Bootstrap(ctx, seed); err != nil {
+		return "", errors.Join(err, n.abandon(m))
+	}
+
+	return st.NodeID, nil
+}
+
+// initPools fills in the request's address pools and returns the routing mesh's part of them.
+func (n *Node) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err error) {
+	var routed []netip.Prefix
+	if n.machine.Routed != nil {
+		if routed, err = n.machine.Routed(); err != nil {
+			return ingress, err
+		}
+	}
+	r.DefaultAddrPool, r.SubnetSize, ingress, err = control.AddressPools(r.DefaultAddrPool, r.SubnetSize, routed)
+	return ingress, err
+}
+
+// initState checks the request and says what the node will remember.
+func (n *Node) initState(r *swarm.InitRequest) (*state, error) {
+	dataPort, err := control.DataPathPort(r.DataPathPort)
+	if err == nil {
+		err = control.CheckSwarmSpec(r.Spec)
+	}
+
+	if err == nil {
+		r.Availability, err = control.NodeAvailability(r.Availability)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	listen, err := hostaddr.ResolveListen(r.ListenAddr)
+	if err != nil {
+		return nil, err
+	}
+
+	advertise, err := hostaddr.ResolveAdvertise(r.AdvertiseAddr, listen)
+	if err != nil {
+		return nil, err
+	}
+
+	dataPath, err := hostaddr.ResolveDataPath(r.DataPathAddr)
+	if err != nil {
+		return nil, err
+	}
+
+	st := &state{
+		SwarmID:       cluster.NewID(),
+		NodeID:        cluster.NewID(),
+		Role:          swarm.NodeRoleManager,
+		ListenAddr:    listen,
+		AdvertiseAddr: advertise,
+		DataPathAddr:  dataPath,
+		DataPathPort:  dataPort,
+		RaftKey:       newRaftKey(),
+		Bootstrap:     true,
+	}
+	if r.AutoLockManagers || r.Spec.EncryptionConfig.AutoLockManagers {
+		st.UnlockKey = pki.NewUnlockKey()
+	}
+
+	st.Managers = []swarm.Peer{{NodeID: st.NodeID, Addr: st.AdvertiseAddr}}
+	return st, nil
+}

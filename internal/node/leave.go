@@ -1,0 +1,174 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/node/manager"
+)
+
+// Leave ends the membership: the node's tasks are stopped, and what it knew of the swarm is deleted.
+func (n *Node) Leave(ctx context.Context, force bool) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.member.Load()
+	if locked := n.locked.Load(); locked != nil {
+		return n.leaveLocked(ctx, locked, force)
+	}
+	if m == nil {
+		return errdefs.ErrUnavailable.WithMessage("This node is not part of a swarm")
+	}
+	if m.manager != nil && !force {
+		return errdefs.ErrUnavailable.WithMessage(leaveWarning(m.manager))
+	}
+
+	if m.manager != nil {
+		if err := m.manager.Resign(ctx); err != nil {
+			n.log.Warn("the other managers go on counting this one towards their majority", "node", m.st.NodeID, "error", err)
+		}
+	}
+
+	n.leaveNetworks(ctx)
+	n.control.Deactivate(control.NotInSwarm)
+	m.cancel()
+	select {
+	case <-m.done:
+	case <-ctx.Done():
+		return errdefs.ErrUnavailable.WithMessage("leaving the swarm takes longer than this request may: it goes on")
+	}
+
+	n.member.Store(nil)
+	if err := m.sayGoodbye(ctx, n); err != nil {
+		n.log.Info("the managers will miss this node's heartbeats", "node", m.st.NodeID, "error", err)
+	}
+
+	return n.forgetSwarm(ctx)
+}
+
+// forgetSwarm removes what a membership left.
+func (n *Node) forgetSwarm(ctx context.Context) error {
+	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), emptyDir(n.swarmDir()))
+}
+
+func leaveWarning(m *manager.Manager) string {
+	text := "You are attempting to leave the swarm on a node that is participating as a manager. "
+	if rest := len(m.Managers()) - 1; rest > 0 {
+		return text + fmt.Sprintf("With `--force` it hands over and leaves %s, of which %d must be reachable for changes.", counted(rest, "manager"), rest/2+1)
+	}
+	return text + "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. "
+}
+
+func counted(n int, what string) string {
+	if n != 1 {
+		what += "s"
+	}
+	return fmt.Sprint(n, " ", what)
+}
+
+// removeTasks removes the containers that tasks left.
+func (n *Node) removeTasks(ctx context.Context) error {
+	list, err := n.engine.List(ctx, listTasks)
+	if err != nil {
+		return err
+	}
+
+	var errs []error
+	for _, c := range list {
+		if err := n.engine.Purge(ctx, c.ID, true); err != nil && !errdefs.IsNotFound(err) {
+			errs = append(errs, err)
+		}
+	}
+
+	return errors.Join(errs...)
+}
+
+func emptyDir(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+
+	var errs []error
+	for _, e := range entries {
+		errs = append(errs, os.RemoveAll(filepath.Join(dir, e.Name())))
+	}
+
+	return errors.Join(errs...)
+}
+
+const (
+	// goodbyeTimeout bounds how long a node that leaves tries to say so; the managers miss its heartbeats then.
+	goodbyeTimeout = 2 * time.Second
+	// killsTogether is how many containers are killed at a time.
+	killsTogether = 8
+)
+
+// sayGoodbye ends the node's tasks and tells the managers that it is gone, so that they replace them at once. The agent has
+// ended. Without an answer the managers find out by themselves, so an error ends nothing.
+func (m *member) sayGoodbye(ctx context.Context, n *Node) error {
+	// In this order: what is replaced must not run here as well.
+	if err := n.killTasks(ctx); err != nil {
+		return err
+	}
+
+	var addrs []string
+	for _, p := range m.st.Managers {
+		if p.NodeID != m.st.NodeID {
+			addrs = append(addrs, p.Addr)
+		}
+	}
+
+	if len(addrs) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
+	defer cancel()
+	l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
+		return link.Dial(ctx, addr, link.DialConfig{Identity: m.identity, Dial: n.machine.Dial, Log: n.log})
+	})
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(protocol.Post(ctx, l, protocol.PathGoodbye, struct{}{}), l.Close())
+}
+
+// killTasks kills the containers of tasks.
+func (n *Node) killTasks(ctx context.Context) error {
+	list, err := n.engine.List(ctx, listTasks)
+	if err != nil {
+		return err
+	}
+
+	var group errgroup.Group
+	group.SetLimit(killsTogether)
+	for _, c := range list {
+		if c.State != container.StateRunning {
+			continue
+		}
+
+		group.Go(func() error {
+			err := n.engine.Kill(ctx, c.ID, "SIGKILL")
+			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) {
+				return nil // it has ended
+			}
+
+			return err
+		})
+	}
+
+	return group.Wait()
+}

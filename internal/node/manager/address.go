@@ -1,0 +1,203 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/hostaddr"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/store"
+)
+
+const (
+	// pathAddress is where managers say under which address they are found now: POST addressRequest.
+	pathAddress = "/manager/v1/address"
+
+	// tellTimeout bounds one try to tell the swarm a new address, tellAgain is the wait for the next.
+	tellTimeout = 5 * time.Second
+	tellAgain   = time.Second
+	// moveTimeout bounds the wait for a manager's first word from the swarm at its new address.
+	moveTimeout = 15 * time.Second
+)
+
+type addressRequest struct{ NodeID, Addr string }
+
+// AnnounceAddress tells the leader an address, by way of another manager if this one hears of no leader: it may be the reason itself.
+func (m *Manager) AnnounceAddress(ctx context.Context, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+	defer cancel()
+
+	req := addressRequest{NodeID: m.cfg.NodeID, Addr: addr}
+	if m.raft.IsLeader() {
+		return m.setAddress(ctx, req)
+	}
+
+	m.peers.dropHomeless(hostaddr.IsAssigned)
+	errs := []error{errdefs.ErrUnavailable.WithMessage(control.NoLeader)}
+	for _, p := range m.Managers() {
+		if p.NodeID == m.cfg.NodeID {
+			continue
+		}
+
+		err := m.Call(ctx, p.Addr, pathAddress, req, nil)
+		if err == nil || errdefs.IsInvalidArgument(err) {
+			return err
+		}
+
+		errs = append(errs, fmt.Errorf("%s: %w", p.Addr, err))
+	}
+
+	return errors.Join(errs...)
+}
+
+func (m *Manager) handleAddress(w http.ResponseWriter, r *http.Request) {
+	var req addressRequest
+	if !rpc.ReadRequest(w, r, &req) {
+		return
+	}
+
+	set := func(ctx context.Context) error { return m.setAddress(ctx, req) }
+	rpc.Respond(w, struct{}{}, m.onLeader(r.Context(), set, pathAddress, req, nil))
+}
+
+// setAddress takes up a manager's new address. It must run on the leader.
+func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
+	host, _, err := net.SplitHostPort(req.Addr)
+	if err != nil {
+		return hostaddr.InvalidAdvertise(req.Addr)
+	}
+
+	addr, err := netip.ParseAddr(host)
+	if err != nil {
+		return hostaddr.InvalidAdvertise(req.Addr)
+	}
+
+	l, err := m.peers.to(ctx, req.Addr)
+	if err != nil {
+		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("manager %s is not found at %s, so its address is not changed: %s", req.NodeID, req.Addr, err))
+	}
+	if id := l.Peer().NodeID; id != req.NodeID {
+		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("at %s is node %s, not manager %s", req.Addr, id, req.NodeID))
+	}
+	if err := m.raft.SetAddress(ctx, req.NodeID, req.Addr); err != nil {
+		return err
+	}
+
+	_, err = m.store.Update(ctx, func(tx *store.Tx) error {
+		old, ok := store.Get[*cluster.Node](tx.Snapshot, req.NodeID)
+		if !ok {
+			return errdefs.ErrNotFound.WithMessage("node " + req.NodeID + " not found")
+		}
+		if old.ManagerStatus != nil && old.ManagerStatus.Addr == req.Addr {
+			return nil
+		}
+
+		node := old.Clone().(*cluster.Node)
+		if node.ManagerStatus != nil {
+			// Tunnels follow unless they have an address of their own.
+			if was, _, _ := net.SplitHostPort(node.ManagerStatus.Addr); was == node.DataPathAddr.String() {
+				node.DataPathAddr = addr.Unmap()
+			}
+		}
+
+		node.ManagerStatus = &swarm.ManagerStatus{Addr: req.Addr}
+		node.Status.Addr = addr.Unmap().String()
+		tx.Write(store.PutBoth(node))
+		return nil
+	})
+	return err
+}
+
+// ownAddr is where the others look for this manager, as far as it knows; ok is false before it is one of them.
+func (m *Manager) ownAddr() (addr string, ok bool) {
+	for _, p := range m.Managers() {
+		if p.NodeID == m.cfg.NodeID {
+			return p.Addr, true
+		}
+	}
+	return "", false
+}
+
+// keepAddress tells the swarm where this manager is until it looks for it there, or ctx ends.
+func (m *Manager) keepAddress(ctx context.Context) error {
+	for {
+		addr, ok := m.ownAddr()
+		if ok && addr == m.cfg.AdvertiseAddr {
+			return nil
+		}
+
+		if ok {
+			if err := m.AnnounceAddress(ctx, m.cfg.AdvertiseAddr); err != nil && ctx.Err() == nil {
+				m.log.Warn("the swarm looks for this manager at its old address and could not be told the new one", "node", m.cfg.NodeID, "old", addr,
+					"new", m.cfg.AdvertiseAddr, "error", err, "again", tellAgain)
+			}
+		}
+
+		select {
+		case <-time.After(tellAgain):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// WaitAddressKnown waits until the swarm knows this manager's address and this manager the swarm's state.
+func (m *Manager) WaitAddressKnown(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	defer cancel()
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		if addr, ok := m.ownAddr(); ok && addr == m.cfg.AdvertiseAddr && m.readBarrier(ctx) == nil {
+			return nil
+		}
+
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("this manager uses the address %s now, and it has not reached a majority of the others yet: it goes on trying", m.cfg.AdvertiseAddr))
+		}
+	}
+}
+
+// openPort opens the swarm's port. A manager whose listen address is not the host's any more comes up without it, reached by
+// nobody, so that it can be told another.
+func (m *Manager) openPort(c link.ServerConfig) (*link.Server, error) {
+	s, err := link.NewServer(c)
+	if !errors.Is(err, unix.EADDRNOTAVAIL) {
+		return s, err
+	}
+	if _, noLog := os.Stat(filepath.Join(m.cfg.Dir, "raft", "log.db")); noLog != nil {
+		return nil, err // it has never been a manager there
+	}
+
+	_, port, _ := net.SplitHostPort(c.ListenAddr)
+	m.log.Error(`this manager's listen address is not one of the host's any more, and no other node reaches it: give it another with "shoal swarm update --advertise-addr"`,
+		"addr", c.ListenAddr)
+	c.ListenAddr = net.JoinHostPort("127.0.0.1", port)
+	return link.NewServer(c)
+}
+
+// LocalAddr returns the address at which this host reaches its own swarm port.
+func (m *Manager) LocalAddr() string {
+	listen := m.server.Addr().String()
+	host, port, _ := net.SplitHostPort(listen)
+	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return listen
+}

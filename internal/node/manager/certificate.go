@@ -1,0 +1,83 @@
+package manager
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/store"
+)
+
+func (m *Manager) handleRenew(w http.ResponseWriter, r *http.Request) {
+	var req rpc.RenewRequest
+	if !rpc.ReadRequest(w, r, &req) {
+		return
+	}
+
+	peer, ok := link.PeerFrom(r.Context())
+	if !ok {
+		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only members may ask this"))
+		return
+	}
+
+	req.NodeID = peer.NodeID // a node can only renew its own certificate
+
+	var resp rpc.RenewResponse
+	sign := func(context.Context) (err error) {
+		resp, err = m.reissue(req)
+		return err
+	}
+
+	err := m.onLeader(r.Context(), sign, rpc.PathReissue, &req, &resp)
+	rpc.Respond(w, resp, err)
+}
+
+func (m *Manager) handleReissue(w http.ResponseWriter, r *http.Request) {
+	var req rpc.RenewRequest
+	if !rpc.ReadRequest(w, r, &req) {
+		return
+	}
+
+	resp, err := m.reissue(req)
+	rpc.Respond(w, resp, err)
+}
+
+// reissue signs a member's new certificate. It must run on the leader.
+func (m *Manager) reissue(req rpc.RenewRequest) (rpc.RenewResponse, error) {
+	snap := m.store.Snapshot()
+	s := snap.Swarm()
+	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
+	node, member := store.Get[*cluster.Node](snap, req.NodeID)
+	if s == nil || !ok || !member {
+		return rpc.RenewResponse{}, errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a member of this swarm")
+	}
+
+	// A manager that is demoted stays one until it is out of the consensus: if it stopped before, the others might lack
+	// the majority to take it out.
+	role := node.Spec.Role
+	if m.counts(node.ID) {
+		role = swarm.NodeRoleManager
+	}
+
+	cert, err := pki.Sign(ca, req.CSR, s.ID, node.ID, role, CertValidity(s), time.Now())
+	if err != nil {
+		return rpc.RenewResponse{}, errdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+
+	return rpc.RenewResponse{Cert: cert, Role: role, Root: ca.Cert}, nil
+}
+
+// CertValidity is how long the swarm's certificates are good.
+func CertValidity(s *cluster.Swarm) time.Duration {
+	if v := s.Spec.CAConfig.NodeCertExpiry; v != 0 {
+		return v
+	}
+	return pki.DefaultValidity
+}

@@ -1,0 +1,185 @@
+package manager
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/store"
+)
+
+const (
+	// removalDelay is how long demoted managers stay in the Raft group after the latest demotion. "node demote a b c"
+	// sends one request per node, and the client may be talking to one of them.
+	removalDelay = time.Second
+	// removalRetryInterval is the delay after a failed removal from the Raft group.
+	removalRetryInterval = time.Second
+	// demotionTimeout bounds how long "node rm" waits for a demotion, which takes a little over removalDelay.
+	demotionTimeout = 10 * time.Second
+)
+
+// mayDemote says why the swarm cannot do without the manager. Those that are to go already do not count. It must run on
+// the leader.
+func (m *Manager) mayDemote(id string) error {
+	m.raft.Meet()
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return err
+	}
+
+	snap := m.store.Snapshot()
+	rest, reachable := 0, 0
+	for _, s := range servers {
+		if s.ID == id || !s.Voter || demoted(snap, s.ID) {
+			continue
+		}
+
+		rest++
+		if m.raft.Reachable(s.ID) {
+			reachable++
+		}
+	}
+
+	if rest == 0 {
+		return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
+	}
+	if need := rest/2 + 1; reachable < need {
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, and a majority of %d is needed: "+
+			"bring managers back first", id, rest, reachable, need))
+	}
+
+	return nil
+}
+
+// retired waits until a node that is to be a worker is out of the consensus, which [manager.dismiss] sees to. If this manager
+// hands over meanwhile, the next leader is asked again.
+func (m *Manager) retired(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, demotionTimeout)
+	defer cancel()
+	for {
+		servers, err := m.raft.Servers()
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id }) {
+			return nil
+		}
+		if !m.raft.IsLeader() {
+			return fmt.Errorf("node %s was not removed by this manager: %w", id, once.ErrUnknownOutcome)
+		}
+
+		select {
+		case <-time.After(leaderPoll):
+		case <-ctx.Done():
+			return errdefs.ErrFailedPrecondition.WithMessage("node " + id + " is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
+		}
+	}
+}
+
+// dismiss takes managers out of the consensus that are to be workers, while this manager leads. One that is to be
+// dismissed itself hands over, and its successor does the rest.
+func (m *Manager) dismiss(ctx context.Context) {
+	w, _ := m.store.Watch()
+	defer w.Close()
+	known := 0
+	due := time.After(removalDelay)
+	for {
+		select {
+		case <-w.Ready():
+			w.Take()
+			if n := len(m.leaving()); n != known {
+				known, due = n, time.After(removalDelay)
+			}
+		case <-due:
+			due = nil
+			if m.dismissAll(ctx) {
+				due = time.After(removalRetryInterval)
+			}
+
+			known = len(m.leaving())
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// leaving are the managers of the consensus that are to be workers, in the order in which they go: first those that cannot be
+// reached, so that the others never lack a majority, and this one last.
+func (m *Manager) leaving() []string {
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return nil // it does not lead any more
+	}
+
+	snap := m.store.Snapshot()
+	var out []string
+	for _, s := range servers {
+		if demoted(snap, s.ID) {
+			out = append(out, s.ID)
+		}
+	}
+
+	place := func(id string) int {
+		switch {
+		case id == m.cfg.NodeID:
+			return 2
+		case m.raft.Reachable(id):
+			return 1
+		}
+
+		return 0
+	}
+	slices.SortStableFunc(out, func(a, b string) int { return place(a) - place(b) })
+	return out
+}
+
+// dismissAll says whether something is left to do.
+func (m *Manager) dismissAll(ctx context.Context) (again bool) {
+	for _, id := range m.leaving() {
+		var err error
+		if id == m.cfg.NodeID {
+			err = m.raft.Transfer(ctx)
+		} else if err = m.raft.Remove(ctx, id); err == nil {
+			err = m.setManagerStatus(ctx, id, nil)
+		}
+
+		if err != nil && ctx.Err() == nil {
+			m.log.Warn("dismissing a manager", "node", id, "error", err, "again", removalRetryInterval)
+			again = true
+		}
+	}
+
+	return again
+}
+
+func (m *Manager) setManagerStatus(ctx context.Context, id string, status *swarm.ManagerStatus) error {
+	_, err := m.store.Update(ctx, func(tx *store.Tx) error {
+		old, ok := store.Get[*cluster.Node](tx.Snapshot, id)
+		if !ok || old.ManagerStatus == nil && status == nil {
+			return nil
+		}
+
+		n := old.Clone().(*cluster.Node)
+		n.ManagerStatus = status
+		tx.Write(store.PutState(n))
+		return nil
+	})
+	return err
+}
+
+// demoted says whether a node is to be no manager by the records: it is a worker, or was removed since, perhaps before it was
+// taken out of the consensus. One that joins has no record yet.
+func demoted(snap *store.Snapshot, id string) bool {
+	if node, ok := store.Get[*cluster.Node](snap, id); ok {
+		return node.Spec.Role != swarm.NodeRoleManager
+	}
+	_, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(id))
+	return removed
+}

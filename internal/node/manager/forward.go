@@ -1,0 +1,108 @@
+package manager
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httputil"
+	"regexp"
+	"strings"
+
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/once"
+)
+
+// apiPrefix is where a manager serves the Engine API to other managers over a link.
+const apiPrefix = "/api"
+
+var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
+
+// NeedsLeader says whether a request changes the swarm's records, which only the leader does, or asks for what only the
+// leader knows.
+func NeedsLeader(r *http.Request) bool {
+	if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale") {
+		return true
+	}
+	if r.Method != http.MethodPost && r.Method != http.MethodDelete && r.Method != http.MethodPut {
+		return false
+	}
+
+	path := apiVersion.ReplaceAllString(r.URL.Path, "")
+	for _, p := range []string{"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/"} {
+		if strings.HasPrefix(path, p) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// ServeWrite serves a request for which [NeedsLeader] is true: with local if this manager leads, otherwise by
+// forwarding it. It retries across leader changes, and the write takes effect at most once.
+func (m *Manager) ServeWrite(local http.Handler, w http.ResponseWriter, r *http.Request) {
+	once.Serve(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.change(local, w, r) })
+}
+
+// change has the leader make a change, which may be this manager; next is the API of it.
+func (m *Manager) change(next http.Handler, w http.ResponseWriter, r *http.Request) {
+	if err := m.CheckWritable(); err != nil {
+		rpc.RespondUnavailable(w, err.Error())
+		return
+	}
+
+	if !m.WaitForLeader(r.Context(), m.patience()) {
+		rpc.RespondUnavailable(w, m.noLeader(r.Context()))
+		return
+	}
+
+	if m.raft.IsLeader() {
+		next.ServeHTTP(w, r)
+		return
+	}
+
+	m.toItsAPI().ServeHTTP(w, r)
+}
+
+// toItsAPI passes requests to the leader's Engine API.
+func (m *Manager) toItsAPI() http.Handler {
+	return &httputil.ReverseProxy{
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host = "http", "leader"
+			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+p.In.URL.Path, ""
+			p.Out.Host = "leader"
+			once.SetHeader(p.Out)
+		},
+		Transport: leaderTransport{m},
+		// Where half an answer came, nobody knows what the rest says.
+		ModifyResponse: func(resp *http.Response) error {
+			body, err := io.ReadAll(resp.Body)
+			_ = resp.Body.Close() // it was read
+			resp.Body = io.NopCloser(bytes.NewReader(body))
+			return err
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { rpc.RespondUnavailable(w, err.Error()) },
+	}
+}
+
+// serveForwarded serves the Engine API to a manager that forwards a change. It is not forwarded again.
+func (m *Manager) serveForwarded(w http.ResponseWriter, r *http.Request) {
+	p, ok := link.PeerFrom(r.Context())
+	if !ok || !m.IsManager(p) {
+		http.Error(w, "only managers forward requests", http.StatusForbidden)
+		return
+	}
+
+	r.URL.Path = strings.TrimPrefix(r.URL.Path, apiPrefix)
+	if !NeedsLeader(r) {
+		http.Error(w, "only changes of the swarm are forwarded", http.StatusForbidden)
+		return
+	}
+
+	if err := m.CheckWritable(); err != nil {
+		rpc.RespondUnavailable(w, err.Error())
+		return
+	}
+
+	m.cfg.API.ServeHTTP(w, once.AdoptHeader(r))
+}

@@ -1,0 +1,188 @@
+package manager
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/hostaddr"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/store"
+)
+
+// joinRoutes is what a manager serves to strangers: certificate requests, no more.
+func (m *Manager) joinRoutes() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST "+rpc.PathJoin, func(w http.ResponseWriter, r *http.Request) {
+		var req rpc.JoinRequest
+		if !rpc.ReadRequest(w, r, &req) {
+			return
+		}
+
+		req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, r.RemoteAddr)
+		var out rpc.JoinResponse
+		err := m.onLeader(r.Context(), func(ctx context.Context) error {
+			got, err := m.issue(ctx, &req)
+			if err == nil {
+				out = *got
+			}
+
+			return err
+		}, rpc.PathIssue, &req, &out)
+		rpc.Respond(w, out, err)
+	})
+	return mux
+}
+
+// completeAddr puts the host of remote where addr has none.
+func completeAddr(addr, remote string) string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		host, port = addr, hostaddr.DefaultPort
+	}
+	if host == "" {
+		host, _, _ = net.SplitHostPort(remote)
+	}
+	return net.JoinHostPort(host, port)
+}
+
+func (m *Manager) handleIssue(w http.ResponseWriter, r *http.Request) {
+	var req rpc.JoinRequest
+	if !rpc.ReadRequest(w, r, &req) {
+		return
+	}
+
+	resp, err := m.issue(r.Context(), &req)
+	rpc.Respond(w, resp, err)
+}
+
+// issue makes a member: its record and its certificate. It must run on the leader.
+func (m *Manager) issue(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
+	id := once.RecordID(ctx)
+	var out *rpc.JoinResponse
+	err := m.backend.Update(ctx, func(tx *store.Tx) error {
+		s := tx.Swarm()
+		if s == nil {
+			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
+		}
+
+		role, err := roleOf(s, req.Token)
+		if err != nil {
+			return err
+		}
+		if err := checkLevel(s, role, req.Level); err != nil {
+			return err
+		}
+
+		node, err := newNode(id, role, req)
+		if err != nil {
+			return err
+		}
+		if out, err = m.admission(tx.Snapshot, node, req); err != nil {
+			return err
+		}
+
+		tx.Write(store.Create(node))
+		return nil
+	})
+	if err == nil && out == nil { // an earlier try of the request made the record
+		snap := m.store.Snapshot()
+		node, ok := store.Get[*cluster.Node](snap, id)
+		if !ok {
+			return nil, errdefs.ErrNotFound.WithMessage("node " + id + " was removed while it joined")
+		}
+
+		out, err = m.admission(snap, node, req)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	m.log.Info("a node joined the swarm", "node", out.NodeID, "role", out.Role, "addr", out.AdvertiseAddr)
+	return out, nil
+}
+
+// admission is what a new member is told, with its certificate.
+func (m *Manager) admission(snap *store.Snapshot, node *cluster.Node, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
+	s, now := snap.Swarm(), time.Now()
+	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
+	if s == nil || !ok {
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
+	}
+
+	cert, err := pki.Sign(ca, req.CSR, s.ID, node.ID, node.Spec.Role, CertValidity(s), now)
+	if err != nil {
+		return nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+
+	out := &rpc.JoinResponse{
+		SwarmID:       s.ID,
+		NodeID:        node.ID,
+		Role:          node.Spec.Role,
+		Cert:          cert,
+		AdvertiseAddr: req.AdvertiseAddr,
+		DataPathPort:  uint16(s.DataPathPort),
+		Managers:      m.Managers(),
+		Clock:         now,
+	}
+	if k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID); ok && node.Spec.Role == swarm.NodeRoleManager {
+		out.UnlockKey, out.LockVersion = k.Bytes, k.Version.Index
+	}
+
+	return out, nil
+}
+
+// roleOf says what the token makes of its holder.
+func roleOf(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
+	switch {
+	case pki.SecretEqual(token, s.JoinTokens.Manager):
+		return swarm.NodeRoleManager, nil
+	case pki.SecretEqual(token, s.JoinTokens.Worker):
+		return swarm.NodeRoleWorker, nil
+	}
+	return "", errdefs.ErrInvalidArgument.WithMessage("A valid join token is necessary to join this cluster: the token is not, or no longer, one of this swarm's; " +
+		"see 'swarm join-token' on a manager")
+}
+
+// newNode is the record of a new member.
+func newNode(id string, role swarm.NodeRole, req *rpc.JoinRequest) (*cluster.Node, error) {
+	host, _, err := net.SplitHostPort(req.AdvertiseAddr)
+	if err != nil {
+		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("advertise address %q: %s", req.AdvertiseAddr, err))
+	}
+
+	addr, err := netip.ParseAddr(host)
+	if err != nil {
+		return nil, errdefs.ErrInvalidArgument.WithMessage("advertise address must be a non-zero IP address: " + host)
+	}
+
+	n := &cluster.Node{DataPathAddr: req.DataPathAddr}
+	if !n.DataPathAddr.IsValid() {
+		n.DataPathAddr = addr.Unmap()
+	}
+
+	n.ID = id
+	n.Spec = swarm.NodeSpec{Role: role, Availability: req.Availability}
+	n.Spec.Labels = map[string]string{}
+	if n.Spec.Availability == "" {
+		n.Spec.Availability = swarm.NodeAvailabilityActive
+	}
+
+	n.Description, n.Level = req.Description, req.Level
+	n.Status = swarm.NodeStatus{State: swarm.NodeStateUnknown, Addr: addr.Unmap().String()}
+	if role == swarm.NodeRoleManager {
+		n.ManagerStatus = &swarm.ManagerStatus{Addr: req.AdvertiseAddr}
+	}
+
+	return n, nil
+}

@@ -1,0 +1,124 @@
+package manager
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/once"
+)
+
+func TestAManagerThatEndsHandsOver(t *testing.T) {
+	ms := foundGroup(t)
+	ms[0].HandOver(t.Context())
+	if ms[0].raft.IsLeader() {
+		t.Error("it still leads")
+	}
+
+	until(t, "another leads", func() bool { return ms[1].raft.IsLeader() || ms[2].raft.IsLeader() })
+	alone := foundSwarm(t)
+	began := time.Now()
+	alone.HandOver(t.Context())
+	if d := time.Since(began); !alone.raft.IsLeader() || d > time.Second {
+		t.Errorf("a manager alone: leads %v after %s", alone.raft.IsLeader(), d)
+	}
+}
+
+// A manager that has lost the others goes on telling agents that begin what it knows, but not after it has begun anew itself: then
+// it knows what was in its last snapshot.
+func TestWhoMayTellAnAgentThatBegins(t *testing.T) {
+	ms := foundGroup(t)
+	m := ms[2]
+	if err := m.current(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	ms[0].stop()
+	ms[1].stop()
+	until(t, "nobody leads", func() bool { _, _, ok := m.raft.Leader(); return !ok })
+	if err := m.current(t.Context()); err != nil {
+		t.Errorf("one that knew everything: %v", err)
+	}
+
+	m.stop()
+	m = startManager(t, m.cfg)
+	if err := m.current(t.Context()); !errors.Is(err, control.ErrStale) {
+		t.Errorf("one that has begun anew: %v", err)
+	}
+}
+
+// A leader that is frozen or cut off answers nothing, and its connection is not closed for seconds.
+func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
+	ms := foundGroup(t)
+	asked := make(chan struct{})
+	frozen, err := link.NewServer(link.ServerConfig{
+		ListenAddr:    "127.0.0.1:0",
+		AdvertiseAddr: "127.0.0.1:1",
+		Identity:      ms[0].cfg.Identity,
+		Log:           slog.New(slog.DiscardHandler),
+		Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			close(asked)
+			<-r.Context().Done()
+		}),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	go func() { _ = frozen.Run(t.Context()) }()
+	l, err := link.Dial(t.Context(), frozen.Addr().String(), link.DialConfig{
+		Identity: ms[1].cfg.Identity,
+		Log:      slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+
+	_, addr, _ := ms[1].raft.Leader()
+	ms[1].peers.byAddr[addr] = &peerLink{link: l, dialing: make(chan struct{}, 1)}
+
+	failed := make(chan error, 1)
+	go func() {
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://leader/hang", nil)
+		resp, err := leaderTransport{ms[1].Manager}.RoundTrip(r)
+		if err == nil {
+			resp.Body.Close()
+			err = errors.New("it was answered")
+		}
+
+		failed <- err
+	}()
+	<-asked
+	if err := ms[0].raft.Transfer(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	select {
+	case err := <-failed:
+		if !strings.Contains(err.Error(), once.ErrUnknownOutcome.Error()) {
+			t.Errorf("it ended with %v", err)
+		}
+	case <-time.After(20 * time.Second):
+		t.Fatal("it waits for the old leader")
+	}
+
+	// What is asked next goes to the new one, and an answer can be read to its end.
+	until(t, "the new leader answers", func() bool {
+		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://leader"+pathReadIndex, nil)
+		resp, err := leaderTransport{ms[1].Manager}.RoundTrip(r)
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+
+		body, err := io.ReadAll(resp.Body)
+		return err == nil && resp.StatusCode == http.StatusOK && strings.Contains(string(body), "Index")
+	})
+}

@@ -1,0 +1,275 @@
+// Package manager runs the parts of a daemon that exist only while its node is a manager: the swarm port, Raft, the
+// replica of the records, the dispatcher and, on the leader, the planners.
+//
+// It decides who may join the swarm, who votes, and how a request reaches the leader. It owns the Raft directory. It
+// never changes its own node's role, certificate or state.json: package node does, and opens a new [Manager] for a new
+// role or address.
+//
+// The API follows a manager's life:
+//
+//   - Offline, [Restore], [Recover] and [ReadRecords] work on the Raft log.
+//   - [Open] and [Manager.Run] start a manager. A new one then calls [Manager.Bootstrap] or [Manager.JoinRaft].
+//   - [Manager.ServeWrite] and [Manager.ChangeNetwork] reach the leader, [Manager.Call] another manager, and
+//     [Manager.Reach] any node.
+//   - [Manager.HandOver] prepares for a shutdown, [Manager.Resign] for leaving the swarm.
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/dispatch"
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/plugin"
+	"shoal.dev/shoal/internal/reconcile"
+	"shoal.dev/shoal/internal/store"
+)
+
+// Config describes a manager and the daemon around it. A change of its addresses or keys needs a new [Manager].
+type Config struct {
+	// Dir is the node's swarm directory. The Raft log and snapshots are in its subdirectory "raft".
+	Dir     string
+	SwarmID string
+	NodeID  string
+	// Identity holds the node's current certificate. The caller renews it.
+	Identity *pki.Holder
+
+	ListenAddr    string     // host:port
+	AdvertiseAddr string     // host:port
+	DataPathAddr  netip.Addr // zero means the advertise address
+	DataPathPort  uint16
+
+	// RaftKey encrypts the log and the snapshots.
+	RaftKey []byte
+	// HasLog is true if this manager has had log entries before. An empty log then counts as damaged.
+	HasLog bool
+	// Managers lists the managers to contact until this one is in the Raft group.
+	Managers []swarm.Peer
+
+	// Planners run while this manager is the leader.
+	Planners []reconcile.Planner
+	// Control executes the requests of other nodes. The caller activates it with [Manager.Backend].
+	Control *control.Control
+	// API serves the Engine API requests that followers forward. It must not forward them again.
+	API http.Handler
+	// NodeHandler serves the requests that other managers send back over the links that this one opens.
+	NodeHandler http.Handler
+	// OnEvent receives a Docker event for each change of the swarm's records.
+	OnEvent func(engine.Event)
+	Log     *slog.Logger
+
+	// Listener and Dial replace TCP, and Clock replaces time.Now for log entries. Each may be nil.
+	Listener net.Listener
+	Dial     link.Dialer
+	Clock    func() time.Time
+	// Routed returns the prefixes covered by the host's addresses and routes. It may be nil.
+	Routed func() ([]netip.Prefix, error)
+	// Probe observes the Raft log. It may be nil.
+	Probe consensus.Probe
+}
+
+// raftConfig returns the settings needed to use the log offline.
+func (c *Config) raftConfig() consensus.Config {
+	return consensus.Config{
+		Dir:    filepath.Join(c.Dir, "raft"),
+		NodeID: c.NodeID,
+		Addr:   c.AdvertiseAddr,
+		Key:    c.RaftKey,
+		Log:    c.Log,
+	}
+}
+
+// Manager holds a replica of the swarm's records, its Raft member and the control plane. It is safe for concurrent use.
+type Manager struct {
+	cfg      Config
+	log      *slog.Logger
+	store    *store.Store
+	raft     *consensus.Consensus
+	server   *link.Server
+	dispatch *dispatch.Server
+	backend  *control.Manager
+	peers    *peers
+
+	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
+	synced atomic.Bool                      // a read barrier has succeeded since Open
+
+	successor  atomic.Pointer[successor] // set at most once
+	superseded chan struct{}             // closed after successor is set
+}
+
+// Open opens the swarm port and the Raft log. The caller must call [Manager.Run], which serves and finally closes them.
+// If the log is unusable, the error wraps [consensus.ErrDamaged].
+func Open(cfg Config) (*Manager, error) {
+	m := &Manager{
+		cfg:        cfg,
+		log:        cfg.Log,
+		store:      store.New(),
+		peers:      newPeers(cfg.Identity, cfg.NodeHandler, cfg.Dial, cfg.Log),
+		superseded: make(chan struct{}),
+	}
+	m.store.SetClock(cfg.Clock)
+
+	m.backend = &control.Manager{
+		NodeID:      cfg.NodeID,
+		Store:       m.store,
+		ReadBarrier: m.readBarrier,
+		MayDemote:   m.mayDemote,
+		Retired:     m.retired,
+		Routed:      cfg.Routed,
+		Leader: func() string {
+			id, _, _ := m.raft.Leader()
+			return id
+		},
+	}
+
+	m.dispatch = dispatch.New(dispatch.Config{
+		Store:        m.store,
+		NodeID:       cfg.NodeID,
+		Leader:       m.leader,
+		DataPathPort: cfg.DataPathPort,
+		Managers:     m.Managers,
+		Notify:       m.poke,
+		Current:      m.current,
+		Secret:       plugin.New(plugin.Sockets, plugin.Specs()).Secret,
+		Log:          cfg.Log,
+	})
+
+	var err error
+	m.server, err = m.openPort(link.ServerConfig{
+		Listener:      cfg.Listener,
+		ListenAddr:    cfg.ListenAddr,
+		Dial:          cfg.Dial,
+		AdvertiseAddr: cfg.AdvertiseAddr,
+		Identity:      cfg.Identity,
+		Root:          m.root,
+		Handler:       m.routes(),
+		Join:          m.joinRoutes(),
+		Admit:         m.admit,
+		Epoch:         m.epoch,
+		OnSuperseded:  m.onSuperseded,
+		Log:           cfg.Log,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("opening the swarm's port %s: %w", cfg.ListenAddr, err)
+	}
+
+	raftCfg := cfg.raftConfig()
+	raftCfg.Layer = m.server.RaftLayer()
+	raftCfg.Store = m.store
+	raftCfg.Begun = cfg.HasLog
+	raftCfg.Probe = cfg.Probe
+	m.raft, err = consensus.Open(raftCfg)
+	if err != nil {
+		closed, cancel := context.WithCancel(context.Background())
+		cancel()
+		return nil, errors.Join(fmt.Errorf("opening the swarm's log: %w", err), m.server.Run(closed))
+	}
+
+	return m, nil
+}
+
+// root is the swarm's root certificate by its records, nil before there are any.
+func (m *Manager) root() []byte {
+	if ca, ok := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID); ok {
+		return ca.Cert
+	}
+	return nil
+}
+
+// Run runs the manager until ctx ends.
+func (m *Manager) Run(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return m.server.Run(ctx) })
+	group.Go(func() error { return m.raft.Run(ctx) })
+	group.Go(func() error { return m.dispatch.Run(ctx) })
+	group.Go(func() error { return m.lead(ctx) })
+	group.Go(func() error { return m.expel(ctx) })
+	group.Go(func() error { return m.keepLevel(ctx) })
+	group.Go(func() error { return m.keepRetention(ctx) })
+	group.Go(func() error { return m.keepAddress(ctx) })
+	group.Go(func() error { return m.announce(ctx, m.cfg.OnEvent) })
+	group.Go(func() error {
+		<-ctx.Done()
+		m.peers.close()
+		return nil
+	})
+	return group.Wait()
+}
+
+// NodeID returns this manager's node ID.
+func (m *Manager) NodeID() string { return m.cfg.NodeID }
+
+// Store returns this manager's replica of the records. It may lag behind the leader's.
+func (m *Manager) Store() *store.Store { return m.store }
+
+// Backend returns the argument for [control.Control.Activate].
+func (m *Manager) Backend() *control.Manager { return m.backend }
+
+// HasLog reports whether the Raft log has ever had an entry.
+func (m *Manager) HasLog() bool { return m.raft.Stats().LastIndex > 0 }
+
+// HasLeader reports whether this manager knows of a leader.
+func (m *Manager) HasLeader() bool {
+	_, _, ok := m.raft.Leader()
+	return ok
+}
+
+// Managers are the members of the Raft group.
+func (m *Manager) Managers() []swarm.Peer {
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return nil
+	}
+
+	var out []swarm.Peer
+	for _, s := range servers {
+		out = append(out, swarm.Peer{NodeID: s.ID, Addr: s.Addr})
+	}
+
+	return out
+}
+
+// admit refuses the certificates of nodes that were removed. One that this replica does not know is admitted: it may
+// have joined a moment ago, and a manager that was away for long needs the log of managers that it never heard of.
+// What a node may do is decided by each route.
+func (m *Manager) admit(p link.Peer) error {
+	snap := m.store.Snapshot()
+	if _, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(p.NodeID)); removed {
+		return fmt.Errorf("node %s was removed from the swarm", p.NodeID)
+	}
+	return nil
+}
+
+// expel closes the connections of nodes that are removed.
+func (m *Manager) expel(ctx context.Context) error {
+	w, _ := m.store.Watch()
+	defer w.Close()
+	for {
+		events, _, err := w.Next(ctx)
+		if err != nil {
+			return nil // the daemon ends
+		}
+
+		for _, e := range events {
+			if e.Kind == cluster.KindNode && e.New == nil {
+				m.server.Disconnect(e.ID)
+			}
+		}
+	}
+}

@@ -1,0 +1,178 @@
+package manager
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/store"
+)
+
+// testManager is a manager that runs only its port and Raft, so that tests drive everything else.
+type testManager struct {
+	*Manager
+	stop func()
+}
+
+// newConfig returns the configuration of a manager of swarm "sw" with an empty directory.
+func newConfig(t *testing.T, ca *cluster.Authority, nodeID, addr string) Config {
+	t.Helper()
+	return Config{
+		Dir:           t.TempDir(),
+		SwarmID:       "sw",
+		NodeID:        nodeID,
+		Identity:      pki.NewHolder(identity(t, ca, "sw", nodeID)),
+		ListenAddr:    addr,
+		AdvertiseAddr: addr,
+		DataPathPort:  4789,
+		RaftKey:       bytes.Repeat([]byte{1}, 32),
+		Control:       control.New(nil),
+		Log:           slog.New(slog.DiscardHandler),
+	}
+}
+
+// startManager runs a manager until stop is called or the test ends.
+func startManager(t *testing.T, cfg Config) *testManager {
+	t.Helper()
+	m, err := Open(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		go func() { _ = m.server.Run(ctx) }()
+		_ = m.raft.Run(ctx)
+		m.peers.close()
+	}()
+
+	tm := &testManager{m, func() { cancel(); <-done }}
+	t.Cleanup(tm.stop)
+	return tm
+}
+
+// foundSwarm creates a swarm with one running manager, m1, and records of a manager m2 and a worker w1.
+func foundSwarm(t *testing.T) *testManager {
+	t.Helper()
+	return foundSwarmAt(t, "127.0.0.1:0")
+}
+
+// foundSwarmAt also sets the listen address. With port 0, other managers cannot dial m1.
+func foundSwarmAt(t *testing.T, listen string) *testManager {
+	t.Helper()
+	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cfg := newConfig(t, ca, "m1", listen)
+	if strings.HasSuffix(listen, ":0") {
+		cfg.AdvertiseAddr = freeAddr(t, "127.0.0.1")
+	}
+
+	m := startManager(t, cfg)
+	if err := m.Bootstrap(t.Context(), NewSwarm{Authority: ca, IngressSubnet: netip.MustParsePrefix("10.255.0.0/16")}); err != nil {
+		t.Fatal(err)
+	}
+
+	_, err = m.store.Update(t.Context(), func(tx *store.Tx) error {
+		for id, role := range map[string]swarm.NodeRole{"m2": swarm.NodeRoleManager, "w1": swarm.NodeRoleWorker} {
+			node, err := newNode(id, role, &rpc.JoinRequest{AdvertiseAddr: "198.51.100.7:2377"})
+			if err != nil {
+				return err
+			}
+
+			node.Status.State = swarm.NodeStateReady
+			tx.Write(store.Create(node))
+		}
+
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return m
+}
+
+func identity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.Identity {
+	t.Helper()
+	key, csr, err := pki.NewRequest()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cert, err := pki.Sign(ca, csr, swarmID, nodeID, swarm.NodeRoleManager, time.Hour, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	id, err := pki.NewIdentity(key, cert, ca.Cert)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return id
+}
+
+func request(t *testing.T) []byte {
+	t.Helper()
+	_, csr, err := pki.NewRequest()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return csr
+}
+
+func until(t *testing.T, what string, is func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(30 * time.Second); !is(); {
+		if time.Now().After(deadline) {
+			t.Fatalf("never: %s", what)
+		}
+		<-time.After(10 * time.Millisecond)
+	}
+}
+
+// foundGroup makes a swarm of three managers; the first leads.
+func foundGroup(t *testing.T) []*testManager {
+	t.Helper()
+	all := []*testManager{foundSwarmAt(t, freeAddr(t, "127.0.0.1"))}
+	ca, _ := store.Get[*cluster.Authority](all[0].store.Snapshot(), cluster.SingletonID)
+	for _, id := range []string{"m2", "m3"} {
+		addr := freeAddr(t, "127.0.0.1")
+		m := startManager(t, newConfig(t, ca, id, addr))
+		if err := all[0].raft.AddVoter(t.Context(), id, addr); err != nil {
+			t.Fatal(err)
+		}
+
+		until(t, id+" knows who leads", func() bool { got, _, _ := m.raft.Leader(); return got == "m1" })
+		all = append(all, m)
+	}
+
+	return all
+}
+
+// freeAddr is an address of the loopback device that nobody listens on.
+func freeAddr(t *testing.T, host string) string {
+	t.Helper()
+	l, err := net.Listen("tcp", host+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return l.Addr().String()
+}

@@ -1,0 +1,184 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/node/hostaddr"
+	"shoal.dev/shoal/internal/store"
+)
+
+// successor identifies the manager that rejected this one for belonging to an old epoch. After --force-new-cluster the
+// lost managers may come back together and form a quorum of their own; the first to contact the new swarm is rejected.
+type successor struct {
+	addr   string
+	reason string
+}
+
+// Superseded returns a channel that is closed when this manager learns that the swarm continues without it, in a newer
+// epoch. From then on it plans nothing and rejects writes, and the caller should make the node a worker.
+func (m *Manager) Superseded() <-chan struct{} { return m.superseded }
+
+// Successor returns the address of a manager of the newer epoch, if this manager has been superseded.
+func (m *Manager) Successor() (addr string, ok bool) {
+	s := m.successor.Load()
+	if s == nil {
+		return "", false
+	}
+
+	return s.addr, true
+}
+
+// onSuperseded is called when another manager refuses this one for its epoch. From then on this one plans nothing and takes
+// no changes; see lookForSuccessor for how it ends.
+func (m *Manager) onSuperseded(addr, reason string) {
+	if !m.successor.CompareAndSwap(nil, &successor{addr, reason}) {
+		return
+	}
+
+	close(m.superseded)
+	m.log.Error("the swarm's history was cut and goes on without this manager, which takes no more changes and is to become a worker of it",
+		"node", m.cfg.NodeID, "there", addr, "reason", reason)
+}
+
+// CheckWritable refuses changes of a history that the swarm has left.
+func (m *Manager) CheckWritable() error {
+	if s := m.successor.Load(); s != nil {
+		return errdefs.ErrUnavailable.WithMessage("this manager belongs to a past of the swarm: another manager was made a new swarm (--force-new-cluster), which goes on at " +
+			s.addr + " without it. It becomes a worker there by itself; if it does not, let it leave (swarm leave --force) and join again")
+	}
+	return nil
+}
+
+// CheckQuorumLost refuses while the swarm can decide by itself: the others would go on, too, and there would be two swarms.
+func (m *Manager) CheckQuorumLost() error {
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return err
+	}
+
+	leader, _, ok := m.raft.Leader()
+	if ok && len(servers) > 1 {
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("the swarm has a leader, %s, and a majority of its %d managers: --force-new-cluster is for one that has lost it. "+
+			"To have fewer managers, use \"docker node demote\"", leader, len(servers)))
+	}
+
+	return nil
+}
+
+// ReadRecords returns the records in the Raft log of a manager that is not running.
+func ReadRecords(ctx context.Context, cfg Config) (*store.Store, error) {
+	return consensus.Records(ctx, cfg.raftConfig())
+}
+
+// Recover rewrites the Raft log of a stopped manager for --force-new-cluster. It starts a new epoch in which this node
+// is the only manager, at the addresses in cfg.
+func Recover(ctx context.Context, cfg Config) error {
+	return consensus.Recover(ctx, cfg.raftConfig(), func(ctx context.Context, s *store.Store) error {
+		_, err := s.Update(ctx, func(tx *store.Tx) error {
+			old, ok := store.Get[*cluster.Node](tx.Snapshot, cfg.NodeID)
+			if !ok {
+				return fmt.Errorf("the swarm's records do not have this node, %s", cfg.NodeID)
+			}
+
+			self := old.Clone().(*cluster.Node)
+			if err := placeManager(self, &cfg); err != nil {
+				return err
+			}
+
+			tx.Write(store.PutBoth(self))
+			return beginEpoch(tx, cfg.NodeID)
+		})
+		return err
+	})
+}
+
+// Restore writes a Raft log with the records of a backup. It starts a new epoch in which this node, a new member, is
+// the only manager. Call [Open] afterwards.
+func Restore(ctx context.Context, cfg Config, records *store.Store, desc swarm.NodeDescription) error {
+	self, err := newFirstManager(&cfg, swarm.NodeAvailabilityActive, desc)
+	if err != nil {
+		return err
+	}
+
+	store.NewLocal(records)
+	_, err = records.Update(ctx, func(tx *store.Tx) error {
+		if err := beginEpoch(tx, cfg.NodeID); err != nil {
+			return err
+		}
+
+		tx.Write(store.Create(self))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return consensus.Seed(cfg.raftConfig(), records)
+}
+
+// placeManager makes a node's record that of a manager at the addresses of st.
+func placeManager(node *cluster.Node, st *Config) error {
+	host, _, err := net.SplitHostPort(st.AdvertiseAddr)
+	if err != nil {
+		return err
+	}
+
+	if node.ManagerStatus == nil || node.ManagerStatus.Addr != st.AdvertiseAddr {
+		dataPath, err := hostaddr.ResolveDataPath(host)
+		if err != nil {
+			return err
+		}
+
+		node.DataPathAddr = dataPath
+	}
+
+	if st.DataPathAddr.IsValid() {
+		node.DataPathAddr = st.DataPathAddr
+	}
+
+	node.Spec.Role = swarm.NodeRoleManager
+	node.Status.State, node.Status.Addr = swarm.NodeStateReady, host
+	node.ManagerStatus = &swarm.ManagerStatus{Addr: st.AdvertiseAddr}
+	return nil
+}
+
+// beginEpoch raises the epoch and makes workers of all managers but one. They keep their records and their tasks until they
+// are found to be down: one that lives comes back as a worker (lookForSuccessor), one that does not is removed by its user.
+func beginEpoch(tx *store.Tx, manager string) error {
+	old := tx.Swarm()
+	if old == nil {
+		return errors.New("the records have no swarm's settings")
+	}
+
+	s := old.Clone().(*cluster.Swarm)
+	s.Epoch = cluster.NextEpoch(s.Epoch, rand.Uint32())
+	tx.Write(store.PutState(s))
+	for node := range store.List[*cluster.Node](tx.Snapshot) {
+		if node.ID == manager || node.Spec.Role != swarm.NodeRoleManager && node.ManagerStatus == nil {
+			continue
+		}
+
+		n := node.Clone().(*cluster.Node)
+		n.Spec.Role, n.ManagerStatus = swarm.NodeRoleWorker, nil
+		tx.Write(store.PutBoth(n))
+	}
+
+	return nil
+}
+
+// epoch is the swarm's, as far as this manager knows.
+func (m *Manager) epoch() uint64 {
+	if s := m.store.Snapshot().Swarm(); s != nil {
+		return s.Epoch
+	}
+	return 0
+}

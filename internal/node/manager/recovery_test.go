@@ -1,0 +1,87 @@
+package manager
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/store"
+)
+
+// Two of three managers are lost, the third is made a swarm of its own, and the two come back together: they are a majority
+// of what they know.
+func TestAMajorityOfAPastThatWasCutTakesNoChanges(t *testing.T) {
+	ms := foundGroup(t)
+	until(t, "all know the swarm", func() bool { return ms[1].epoch() == 1 && ms[2].epoch() == 1 })
+	for _, m := range ms {
+		m.stop()
+	}
+
+	alone := ms[0].cfg
+	if err := Recover(t.Context(), alone); err != nil {
+		t.Fatal(err)
+	}
+
+	survivor := startManager(t, alone)
+	if err := survivor.WaitLeading(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	if e := survivor.epoch(); cluster.EpochNumber(e) != 2 || e != survivor.store.Snapshot().Swarm().Epoch {
+		t.Errorf("the survivor has epoch %d", e)
+	}
+
+	var past []*testManager
+	for _, m := range ms[1:] {
+		past = append(past, startManager(t, m.cfg))
+	}
+
+	until(t, "one of the past is told", func() bool { return past[0].successor.Load() != nil || past[1].successor.Load() != nil })
+	for _, m := range past {
+		if s := m.successor.Load(); s != nil {
+			if s.addr != alone.AdvertiseAddr || !strings.Contains(s.reason, "is of epoch 1 of the swarm, which goes on in epoch 2-") {
+				t.Errorf("it was told %+v", s)
+			}
+
+			if err := m.CheckWritable(); err == nil || !strings.Contains(err.Error(), "goes on at "+alone.AdvertiseAddr) {
+				t.Errorf("it takes changes: %v", err)
+			}
+		}
+	}
+
+	if err := survivor.CheckWritable(); err != nil {
+		t.Errorf("the survivor takes none: %v", err)
+	}
+
+	// Asked there, the way back is a worker's certificate.
+	for _, id := range []string{"m2", "m3"} {
+		r, err := survivor.reissue(rpc.RenewRequest{NodeID: id, CSR: request(t)})
+		if id == "m2" && (err != nil || r.Role != swarm.NodeRoleWorker) {
+			t.Errorf("%s asks for a certificate: %s, %v", id, r.Role, err)
+		}
+	}
+}
+
+func TestASwarmThatDecidesIsNotCut(t *testing.T) {
+	m := foundSwarm(t)
+	if err := m.CheckQuorumLost(); err != nil {
+		t.Errorf("a swarm of one manager: %v", err)
+	}
+
+	addr := freeAddr(t, "127.0.0.1")
+	ca, _ := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID)
+	other := startManager(t, newConfig(t, ca, "m2", addr))
+	if err := m.raft.AddVoter(t.Context(), "m2", addr); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := m.CheckQuorumLost(); err == nil || !strings.Contains(err.Error(), "--force-new-cluster is for one that has lost it") {
+		t.Errorf("a swarm with a majority: %v", err)
+	}
+
+	other.stop()
+	until(t, "without a majority it may", func() bool { return m.CheckQuorumLost() == nil })
+}

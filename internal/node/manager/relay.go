@@ -1,0 +1,110 @@
+package manager
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/store"
+)
+
+// A manager reaches a node over the link that the node holds to some manager: its own, or that of another manager, which
+// passes the request on. Who passes it on looks at its own links only, so that nothing goes round.
+const (
+	pathLinked  = "/manager/v1/linked" // POST linkedRequest: whether a manager has a node's link
+	relayPrefix = "/node/"             // /node/ID/PATH: PATH on the node
+)
+
+type linkedRequest struct{ NodeID string }
+
+type linkedResponse struct{ Linked bool }
+
+// routeNodes adds the routes by which managers reach nodes through each other.
+func (m *Manager) routeNodes(mux *http.ServeMux) {
+	mux.Handle("POST "+pathLinked, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
+		var req linkedRequest
+		if !rpc.ReadRequest(w, r, &req) {
+			return
+		}
+
+		_, ok := m.server.Link(req.NodeID)
+		rpc.Respond(w, linkedResponse{ok}, nil)
+	}))
+	mux.Handle(relayPrefix, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
+		id, path, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, relayPrefix), "/")
+		l, ok := m.server.Link(id)
+		if !ok {
+			rpc.RespondUnavailable(w, "node "+id+" has no connection to this manager")
+			return
+		}
+
+		rpc.NewProxy(l, "/"+path).ServeHTTP(w, r)
+	}))
+}
+
+// relayed sends requests to a node through another manager.
+type relayed struct {
+	via    *link.Link
+	nodeID string
+}
+
+func (t relayed) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.URL.Path, r.URL.RawPath = relayPrefix+t.nodeID+r.URL.Path, ""
+	return t.via.RoundTrip(r)
+}
+
+// Reach returns a transport to a node, over this manager's link to it or through another manager. It fails if no
+// reachable manager has a link to the node.
+func (m *Manager) Reach(ctx context.Context, nodeID string) (http.RoundTripper, error) {
+	return m.reachVia(ctx, nodeID, m.Managers())
+}
+
+func (m *Manager) reachVia(ctx context.Context, nodeID string, managers []swarm.Peer) (http.RoundTripper, error) {
+	if l, ok := m.server.Link(nodeID); ok {
+		return l, nil
+	}
+	if _, ok := store.Get[*cluster.Node](m.store.Snapshot(), nodeID); !ok {
+		return nil, errdefs.ErrUnavailable.WithMessage("it is not part of the swarm any more")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
+	defer cancel()
+	found := make(chan *link.Link, len(managers))
+	asked := 0
+	for _, p := range managers {
+		if p.NodeID == m.cfg.NodeID {
+			continue
+		}
+
+		asked++
+		go func() {
+			var out linkedResponse
+			l, err := m.peers.to(ctx, p.Addr)
+			if err == nil {
+				err = rpc.Post(ctx, l.Client(), pathLinked, linkedRequest{nodeID}, &out)
+			}
+
+			if err != nil || !out.Linked {
+				l = nil
+			}
+
+			found <- l
+		}()
+	}
+
+	for range asked {
+		if l := <-found; l != nil {
+			return relayed{l, nodeID}, nil
+		}
+	}
+
+	return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("none of the %d managers that were asked has a connection to it", asked+1))
+}

@@ -1,0 +1,64 @@
+package manager
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/once"
+)
+
+// Endpoints that only managers call. All take a POST; see package rpc for the others.
+const (
+	pathVoter     = "/manager/v1/voter"      // voterRequest
+	pathNetwork   = "/manager/v1/network"    // NetworkChange
+	pathReadIndex = "/manager/v1/read-index" // returns the log index that a consistent read must wait for
+)
+
+// routes is what a manager serves to nodes with a certificate.
+func (m *Manager) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/dispatch/", m.dispatch.Handler())
+	mux.HandleFunc("POST "+rpc.PathRenew, m.handleRenew)
+	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
+
+	mux.Handle("POST "+pathReadIndex, m.managersOnly(m.handleReadIndex))
+	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))
+	mux.Handle("POST "+rpc.PathReissue, m.managersOnly(m.handleReissue))
+	mux.Handle("POST "+pathVoter, m.managersOnly(m.handleVoter))
+	mux.Handle("POST "+pathAddress, m.managersOnly(m.handleAddress))
+	mux.Handle("POST "+pathResign, m.managersOnly(m.handleResign))
+	mux.Handle("POST "+pathNetwork, m.managersOnly(m.handleNetwork))
+	mux.Handle("POST "+pathHealth, m.managersOnly(m.handleHealth))
+	mux.HandleFunc(apiPrefix+"/", m.serveForwarded)
+	m.routeNodes(mux)
+
+	return mux
+}
+
+// managersOnly lets requests of managers pass: of nodes whose certificate says so and whose record, if this replica has
+// it, does not say otherwise. A node that was demoted keeps a certificate for a while that says more than it may.
+func (m *Manager) managersOnly(h http.HandlerFunc) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if p, ok := link.PeerFrom(r.Context()); !ok || !m.IsManager(p) {
+			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
+			return
+		}
+		h(w, once.AdoptHeader(r))
+	})
+}
+
+// IsManager says whether a peer may act as a manager, by its certificate and its record. One that is demoted may until it is
+// out of the consensus: the command that demotes several is perhaps asked of it.
+func (m *Manager) IsManager(p link.Peer) bool {
+	return p.Role == swarm.NodeRoleManager && (!demoted(m.store.Snapshot(), p.NodeID) || m.counts(p.NodeID))
+}
+
+// counts says whether a node is in the consensus.
+func (m *Manager) counts(id string) bool {
+	return slices.ContainsFunc(m.Managers(), func(p swarm.Peer) bool { return p.NodeID == id })
+}

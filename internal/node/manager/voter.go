@@ -1,0 +1,110 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/store"
+)
+
+// voterRequest asks to take part in the consensus.
+type voterRequest struct {
+	NodeID, Addr string
+	// Within is for how long the manager waits for an answer; 0: as long as its request is there.
+	Within time.Duration `json:",omitempty"`
+}
+
+// JoinRaft asks for a vote and waits until this manager has the swarm's state. An error that is not [rpc.IsPermanent] leaves open
+// whether it has a vote.
+func (m *Manager) JoinRaft(ctx context.Context, managers []swarm.Peer) error {
+	req := voterRequest{NodeID: m.cfg.NodeID, Addr: m.cfg.AdvertiseAddr}
+	if d, ok := ctx.Deadline(); ok {
+		req.Within = max(time.Until(d)*3/4, time.Millisecond) // the refusal is to arrive in time
+	}
+
+	var errs []error
+	for _, peer := range managers {
+		err := m.Call(ctx, peer.Addr, pathVoter, req, nil)
+		if err == nil {
+			return m.readBarrier(ctx)
+		}
+		if rpc.IsPermanent(err) {
+			return err
+		}
+
+		errs = append(errs, fmt.Errorf("%s: %w", peer.Addr, err))
+	}
+
+	return errors.Join(errs...)
+}
+
+// AbortJoin asks the other managers to delete this node's record after [Manager.JoinRaft] failed permanently.
+func (m *Manager) AbortJoin(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
+	defer cancel()
+
+	return m.askOthers(ctx, pathResign, resignRequest{Forget: true})
+}
+
+// LacksVote reports whether this manager still has to call [Manager.JoinRaft]: it knew of other managers when it was
+// opened, and it is not a voter.
+func (m *Manager) LacksVote() bool {
+	servers, err := m.raft.Servers()
+	return err == nil && lacksVote(m.cfg.NodeID, m.cfg.Managers, servers)
+}
+
+// lacksVote says whether a manager knows of others and not of a vote of its own.
+func lacksVote(id string, known []swarm.Peer, servers []consensus.Server) bool {
+	others := slices.ContainsFunc(known, func(p swarm.Peer) bool { return p.NodeID != id })
+	return others && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id && s.Voter })
+}
+
+func (m *Manager) handleVoter(w http.ResponseWriter, r *http.Request) {
+	var req voterRequest
+	if !rpc.ReadRequest(w, r, &req) {
+		return
+	}
+
+	rpc.Respond(w, struct{}{}, m.addVoter(r.Context(), req))
+}
+
+// addVoter makes a manager that has its certificate a member of the consensus.
+func (m *Manager) addVoter(ctx context.Context, req voterRequest) error {
+	return m.onLeader(ctx, func(ctx context.Context) error {
+		node, ok := store.Get[*cluster.Node](m.store.Snapshot(), req.NodeID)
+		if !ok || node.Spec.Role != swarm.NodeRoleManager {
+			return errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a manager of this swarm")
+		}
+
+		if req.Within > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, req.Within)
+			defer cancel()
+		}
+
+		if id, err := m.peers.at(ctx, req.Addr); err != nil || id != req.NodeID {
+			if err == nil {
+				err = errors.New("that is node " + id)
+			}
+
+			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+				"manager %s is not found at %s (%s): give it an address where the other managers reach it, with --advertise-addr", req.NodeID, req.Addr, err))
+		}
+
+		if err := m.raft.AddVoter(ctx, req.NodeID, req.Addr); err != nil {
+			return err
+		}
+
+		return m.setManagerStatus(ctx, req.NodeID, &swarm.ManagerStatus{Addr: req.Addr})
+	}, pathVoter, req, nil)
+}

@@ -1,0 +1,146 @@
+// Package rpc carries requests between nodes: JSON over HTTP on a link, with errors that keep their class and text.
+//
+// It defines the messages that packages node and manager share. Nodes of different versions exchange them, so paths
+// and field names must not change. It opens no connections and authorizes nothing.
+package rpc
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/store"
+)
+
+// DialTimeout bounds opening a link to another manager. It is below Swarm's 5 s for a dial, so that a caller still
+// has time for another manager.
+const DialTimeout = 3 * time.Second
+
+// maxBody limits requests and responses, in bytes. The largest is a certificate request.
+const maxBody = 64 << 10
+
+// errorBody is how a refusal travels: its text, with the status as its class.
+type errorBody struct {
+	Message string `json:"message"`
+}
+
+// ReadRequest reads a JSON body, or answers why it cannot.
+func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(into)
+	if err != nil {
+		Respond(w, nil, errdefs.ErrInvalidArgument.WithMessage("the request cannot be read: "+err.Error()))
+	}
+	return err == nil
+}
+
+// classes are the error classes that travel between nodes, as HTTP statuses.
+var classes = []struct {
+	status int
+	class  interface {
+		error
+		WithMessage(string) error
+	}
+}{
+	{http.StatusBadRequest, errdefs.ErrInvalidArgument},
+	{http.StatusForbidden, errdefs.ErrPermissionDenied},
+	{http.StatusNotFound, errdefs.ErrNotFound},
+	{http.StatusConflict, errdefs.ErrConflict},
+	{http.StatusPreconditionFailed, errdefs.ErrFailedPrecondition},
+	{http.StatusServiceUnavailable, errdefs.ErrUnavailable},
+}
+
+func Respond(w http.ResponseWriter, v any, err error) {
+	status := http.StatusOK
+	if err != nil {
+		status = http.StatusInternalServerError
+		for _, c := range classes {
+			if errors.Is(err, c.class) {
+				status = c.status
+			}
+		}
+
+		if errors.Is(err, store.ErrNotLeader) {
+			status, err = http.StatusServiceUnavailable, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
+		}
+
+		v = errorBody{err.Error()}
+	}
+
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(v) // the peer is gone if this fails
+}
+
+// Post asks a peer. Its refusal comes back as an error of the same class and text.
+func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
+	body, err := json.Marshal(in)
+	if err != nil {
+		return err
+	}
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://manager"+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+
+	req.Header.Set("Content-Type", "application/json")
+	once.SetHeader(req)
+	resp, err := c.Do(req)
+	if err != nil {
+		var where *url.Error
+		if errors.As(err, &where) {
+			return where.Err // the URL says nothing: the connection chose the peer
+		}
+
+		return err
+	}
+	defer resp.Body.Close()
+
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+	if err != nil {
+		return err
+	}
+
+	if resp.StatusCode != http.StatusOK {
+		var e errorBody
+		if json.Unmarshal(data, &e) != nil || e.Message == "" {
+			e.Message = fmt.Sprintf("the manager answered %s", resp.Status)
+		}
+
+		for _, c := range classes {
+			if c.status == resp.StatusCode {
+				return c.class.WithMessage(e.Message)
+			}
+		}
+
+		return errors.New(e.Message)
+	}
+
+	if out == nil {
+		return nil
+	}
+
+	return json.Unmarshal(data, out)
+}
+
+func RespondUnavailable(w http.ResponseWriter, text string) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusServiceUnavailable)
+	// The client is gone if this fails; there is nobody to tell.
+	_ = json.NewEncoder(w).Encode(map[string]string{"message": text})
+}
+
+// IsPermanent says whether a manager's refusal is every manager's, and leaves nothing open.
+func IsPermanent(err error) bool {
+	return errdefs.IsFailedPrecondition(err) || errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err)
+}
