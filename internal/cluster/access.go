@@ -10,15 +10,15 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// The labels of a service that ask for what Docker refuses a service, and the label of the swarm that allows them; see
+// Service labels that request host access that Docker denies to services, and the swarm label that permits them; see
 // docs/adr/0004.
 const (
 	LabelPrivileged      = "shoal.privileged"       // a boolean
 	LabelDevices         = "shoal.devices"          // HOST[:CONTAINER[:PERMISSIONS]], separated by commas
-	LabelAllowPrivileged = "shoal.allow-privileged" // a boolean, of the swarm
+	LabelAllowPrivileged = "shoal.allow-privileged" // a boolean, set on the swarm
 )
 
-// Access is what a service's containers are given of their nodes beyond what Docker gives those of a service.
+// Access holds the host access that a service's containers get beyond what Docker grants to services.
 type Access struct {
 	Privileged bool                      `json:",omitempty"`
 	Devices    []container.DeviceMapping `json:",omitempty"`
@@ -26,7 +26,8 @@ type Access struct {
 
 var deviceAccess = regexp.MustCompile(`^[rwm]{1,3}$`)
 
-// ParseAccess reads what a service's labels ask for; nil is nothing. The error is InvalidArgument.
+// ParseAccess parses the access labels of a service. It returns nil if they request nothing. Errors are
+// InvalidArgument.
 func ParseAccess(labels map[string]string) (*Access, error) {
 	a := Access{}
 	if v, ok := labels[LabelPrivileged]; ok {
@@ -61,7 +62,7 @@ func ParseAccess(labels map[string]string) (*Access, error) {
 	return &a, nil
 }
 
-// parseDevice reads what `run --device` takes.
+// parseDevice parses a device in the syntax of `run --device`.
 func parseDevice(term string) (container.DeviceMapping, error) {
 	parts := strings.Split(strings.TrimSpace(term), ":")
 	d := container.DeviceMapping{PathOnHost: parts[0], PathInContainer: parts[0], CgroupPermissions: "rwm"}
@@ -87,7 +88,7 @@ func parseDevice(term string) (container.DeviceMapping, error) {
 	return d, nil
 }
 
-// AccessOf is what the service asks for. What cannot be read asks for nothing; control lets none of it in.
+// AccessOf returns the access that the service requests. Invalid labels, which package control rejects, yield nil.
 func AccessOf(s *Service) *Access {
 	a, err := ParseAccess(s.Spec.Labels)
 	if err != nil {
@@ -96,8 +97,7 @@ func AccessOf(s *Service) *Access {
 	return a
 }
 
-// AllowsAccess says whether the swarm gives services what their labels ask for beyond Docker's. A swarm does not unless
-// its settings say so.
+// AllowsAccess reports whether the swarm lets services request [Access]. The default is false.
 func AllowsAccess(s *Swarm) bool {
 	if s == nil {
 		return false

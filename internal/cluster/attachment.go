@@ -2,40 +2,40 @@ package cluster
 
 import "net/netip"
 
-// Attachment is the place of a plain container, one that a user started, on a network of the swarm. Its record is a task
-// without a service, as in Swarm: the node that has the container asks for it and gives it back, and nobody starts or
-// stops anything for it.
+// Attachment connects a standalone container to a swarm network. As in Swarm, it is stored as a task without a
+// service. The container's node requests and releases it; nothing is started or stopped for that task.
 type Attachment struct {
 	TaskID      string
 	ContainerID string
 	NetworkID   string
 	Addr        netip.Addr
-	Addr6       netip.Addr `json:",omitzero"` // of IPv6, if the network has it
+	Addr6       netip.Addr `json:",omitzero"` // set if the network has IPv6
 }
 
-// Fits says whether the attachment has the addresses that are asked for; zero ones are not.
+// Fits reports whether the attachment has the given addresses. A zero address matches any.
 func (a Attachment) Fits(addr, addr6 netip.Addr) bool {
 	return (!addr.IsValid() || addr == a.Addr) && (!addr6.IsValid() || addr6 == a.Addr6)
 }
 
-// AttachRequest is a node asking for an attachment. It gets the one that the container has on the network, if there is one
-// with the addresses that are asked for.
+// AttachRequest is a node's request for an attachment. If the container already has one on the network with the
+// requested addresses, that one is reused.
 type AttachRequest struct {
-	TaskID string // of a new one: the node's choice, see [NewID]
-	// Anew says that others of the container may be given back at any time, so that they do not count.
+	TaskID string // the ID for a new attachment, chosen by the node; see [NewID]
+	// Anew forbids reusing the container's other attachments, because they may be released at any time.
 	Anew        bool `json:",omitempty"`
 	ContainerID string
-	Network     string     // its name or ID
-	Addr        netip.Addr `json:",omitzero"` // zero: any
-	Addr6       netip.Addr `json:",omitzero"` // of IPv6, likewise
-	// Names are what the container is called on the network, its own name first.
+	Network     string     // name or ID
+	Addr        netip.Addr `json:",omitzero"` // IPv4; zero means any
+	Addr6       netip.Addr `json:",omitzero"` // IPv6; zero means any
+	// Names holds the container's name, followed by its aliases on the network.
 	Names []string
 }
 
-// Attaches says whether the task is the record of an [Attachment], and not something to be run.
+// Attaches reports whether the task represents an [Attachment] rather than a container to run.
 func (t *Task) Attaches() bool { return t.Spec.NetworkAttachmentSpec != nil }
 
-// Attachment is what the task is the record of, once it has its address.
+// Attachment returns the attachment that the task represents. ok is false for other tasks, and until an address is
+// allocated.
 func (t *Task) Attachment() (a Attachment, ok bool) {
 	if !t.Attaches() || len(t.NetworksAttachments) == 0 {
 		return a, false

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Authority is the swarm's certificate authority: the only record with a private key. It has no route.
+// Authority is the swarm's certificate authority, the only record with a private key. The API never serves it.
 type Authority struct {
 	ID string
 	swarm.Meta
@@ -16,33 +16,35 @@ type Authority struct {
 	Cert []byte `json:",omitempty"`
 	// PrivateKey is the root's private key, PKCS #8 in PEM.
 	PrivateKey []byte `json:",omitempty"`
-	// CrossSigned is the root's key signed by the root before it, PEM; nil for a swarm's first root. It goes out with each
-	// certificate, so that a node that knows only the root before learns from a manager that it is late.
+	// CrossSigned is the root's key signed by the previous root, in PEM, or nil for a swarm's first root. It is sent
+	// with every certificate, so that a node that trusts only the previous root can learn from a manager that it
+	// missed a rotation.
 	CrossSigned []byte `json:",omitempty"`
-	// Next is the root that takes this one's place once every node has a certificate of it; nil if none does. It signs
-	// already.
+	// Next is the incoming root during a rotation, and nil otherwise. It already signs certificates, and replaces
+	// this root once every node has one of them.
 	Next *NextRoot `json:",omitempty"`
 }
 
-// NextRoot is a root that is on its way in.
+// NextRoot is the incoming root of a CA rotation.
 type NextRoot struct {
 	Cert, PrivateKey []byte
-	// CrossSigned is its key signed by the root that it replaces: who trusts only that one trusts its certificates.
+	// CrossSigned is the new key signed by the old root, so that nodes that trust only the old root accept the new
+	// certificates.
 	CrossSigned []byte
-	// Tokens are the join tokens that go with it.
+	// Tokens are the join tokens for the new root.
 	Tokens swarm.JoinTokens
 	// Began is when the rotation began, in swarm time.
 	Began time.Time
 }
 
-// Finish makes the next root the swarm's, with its tokens and what is shown of it.
+// Finish completes a rotation. It promotes a.Next to the current root and updates the tokens and trust root in s.
 func (a *Authority) Finish(s *Swarm) {
 	n := a.Next
 	a.Cert, a.PrivateKey, a.CrossSigned, a.Next = n.Cert, n.PrivateKey, n.CrossSigned, nil
 	s.JoinTokens, s.TLSInfo.TrustRoot, s.RootRotationInProgress = n.Tokens, string(n.Cert), false
 }
 
-// HasIssuer says whether the node is known to have a certificate of whoever signs the swarm's certificates now.
+// HasIssuer reports whether the node is known to hold a certificate from the swarm's current issuer.
 func (n *Node) HasIssuer(s *Swarm) bool {
 	have, want := n.Description.TLSInfo, s.TLSInfo
 	return bytes.Equal(have.CertIssuerPublicKey, want.CertIssuerPublicKey) && bytes.Equal(have.CertIssuerSubject, want.CertIssuerSubject)

@@ -10,20 +10,20 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// The labels of a service that let the swarm choose its number of replicas. Their meaning and their defaults are those
-// of Kubernetes' HorizontalPodAutoscaler where it has them.
+// Service labels that configure autoscaling. Meanings and defaults follow Kubernetes' HorizontalPodAutoscaler where
+// it has an equivalent.
 const (
 	LabelAutoscale  = "shoal.autoscale."
-	LabelScaleMin   = LabelAutoscale + "min"         // the fewest replicas, 1 or more; 1
-	LabelScaleMax   = LabelAutoscale + "max"         // the most; what turns autoscaling on
-	LabelScaleCPU   = LabelAutoscale + "cpu"         // percent of the CPUs that a task reserves or, if none, of its limit
-	LabelScaleMem   = LabelAutoscale + "memory"      // percent of the memory, likewise
-	LabelScaleConns = LabelAutoscale + "connections" // new connections a second and task, through the routing mesh
-	LabelScaleUp    = LabelAutoscale + "up-window"   // how long more must be wanted before there are more; 0s
-	LabelScaleDown  = LabelAutoscale + "down-window" // how long fewer must be wanted before there are fewer; 5m
-	LabelScaleUpBy  = LabelAutoscale + "up-step"     // the most that are added at a time; 4, or as many as there are if that is more
-	LabelScaleDowns = LabelAutoscale + "down-step"   // the most that are removed at a time; any number
-	LabelTolerance  = LabelAutoscale + "tolerance"   // the part by which usage may be off its target; 0.1
+	LabelScaleMin   = LabelAutoscale + "min"         // minimum replicas, at least 1; default 1
+	LabelScaleMax   = LabelAutoscale + "max"         // maximum replicas; enables autoscaling
+	LabelScaleCPU   = LabelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
+	LabelScaleMem   = LabelAutoscale + "memory"      // target in percent of the reservation, or else the limit
+	LabelScaleConns = LabelAutoscale + "connections" // target in new mesh connections per second per task
+	LabelScaleUp    = LabelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
+	LabelScaleDown  = LabelAutoscale + "down-window" // stabilization window for scaling down; default 5m
+	LabelScaleUpBy  = LabelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
+	LabelScaleDowns = LabelAutoscale + "down-step"   // most replicas removed at once; default unlimited
+	LabelTolerance  = LabelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
 )
 
 const (
@@ -33,22 +33,22 @@ const (
 	defaultTolerance  = 0.1
 	maxPercent        = 10_000
 	maxConnections    = 1_000_000
-	maxScalePoints    = 512 // a window of an hour has 240
+	maxScalePoints    = 512 // a one-hour window needs 240
 	maxScaleDecisions = 10
 )
 
-// Autoscale is what a service's labels say of its number of replicas.
+// Autoscale holds a service's parsed autoscaling labels.
 type Autoscale struct {
 	Min, Max             uint64
-	CPU, Memory          float64 // percent of PerCPU and PerMemory; 0: no target
-	Connections          float64 // new ones a second and task; 0: no target
-	PerCPU, PerMemory    int64   // billionths of a CPU, and bytes, that are 100 %
+	CPU, Memory          float64 // targets in percent of PerCPU and PerMemory; 0 means none
+	Connections          float64 // target in new connections per second per task; 0 means none
+	PerCPU, PerMemory    int64   // the nanoCPUs and bytes that count as 100%
 	UpWindow, DownWindow time.Duration
-	UpStep, DownStep     uint64 // 0: the default
+	UpStep, DownStep     uint64 // 0 means the default
 	Tolerance            float64
 }
 
-// AutoscaleOf returns how a specification is scaled; nil without an error: by hand.
+// AutoscaleOf parses the autoscaling labels of spec. It returns nil, nil if the service is scaled manually.
 func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	if !Autoscales(spec) {
 		for l := range spec.Labels {
@@ -109,7 +109,7 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	return a, nil
 }
 
-// set reads one label.
+// parseLabel parses one label into a. name is the label without the [LabelAutoscale] prefix.
 func (a *Autoscale) set(label, name, value string) error {
 	count := func(to *uint64) error {
 		n, err := strconv.ParseUint(value, 10, 64)
@@ -176,14 +176,14 @@ func (a *Autoscale) set(label, name, value string) error {
 	return invalid("label %s: it is not known", label)
 }
 
-// publishes says whether the specification publishes a port on the routing mesh.
+// publishesOnMesh reports whether spec publishes a port on the routing mesh.
 func publishes(spec *swarm.ServiceSpec) bool {
 	return spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports, func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost
 	})
 }
 
-// Autoscales says whether a specification is scaled by the swarm, validly or not.
+// Autoscales reports whether spec enables autoscaling. It does not validate the labels.
 func Autoscales(spec *swarm.ServiceSpec) bool {
 	_, ok := spec.Labels[LabelScaleMax]
 	return ok
@@ -194,8 +194,8 @@ func validateAutoscale(s *swarm.ServiceSpec) error {
 	return err
 }
 
-// Replicas is how many replicas a replicated service has: its specification's number, or, where the swarm scales it, the
-// one that was chosen, within the bounds. A service that is scaled to 0 stays there until somebody scales it up.
+// Replicas returns the desired replica count of a replicated service: the count in its spec or, with autoscaling, the
+// autoscaler's choice clamped to the bounds. A service scaled to 0 stays there until a user scales it up.
 func (s *Service) Replicas() uint64 {
 	n := uint64(1)
 	if m := s.Spec.Mode.Replicated; m != nil && m.Replicas != nil {
@@ -218,33 +218,34 @@ func (s *Service) Replicas() uint64 {
 	return min(max(n, a.Min), a.Max)
 }
 
-// ScaleStatus is what autoscaling made of a service's replicas.
+// ScaleStatus holds the autoscaler's state for a service.
 type ScaleStatus struct {
-	// Replicas is how many it has.
+	// Replicas is the current replica count.
 	Replicas uint64
-	// ChangedAt is when that last changed.
+	// ChangedAt is when Replicas last changed.
 	ChangedAt time.Time `json:"ChangedAt,omitzero"`
-	// Wanted is what the usage asked for, oldest first; each holds until the next. It reaches back as far as the windows.
+	// Wanted holds the replica counts computed from usage, oldest first. Each applies until the next. The history
+	// covers the longer stabilization window.
 	Wanted []ScalePoint `json:",omitempty"`
-	// Decisions are the last changes, oldest first.
+	// Decisions holds the most recent changes, oldest first.
 	Decisions []ScaleDecision `json:",omitempty"`
 }
 
-// ScalePoint is how many replicas were wanted from a time on.
+// ScalePoint is the replica count that usage called for, starting at a given time.
 type ScalePoint struct {
 	At       time.Time
 	Replicas uint64
 }
 
-// ScaleDecision is a change of the number of replicas.
+// ScaleDecision records a change of the replica count.
 type ScaleDecision struct {
 	At       time.Time
 	From, To uint64
 	Reason   string
 }
 
-// Want notes what is wanted from now on and forgets what was before the longer of the windows. It says whether that is
-// news.
+// Want records that n replicas are wanted from now on and drops history older than window. It reports whether n
+// differs from the last recorded count; if not, it does nothing.
 func (s *ScaleStatus) Want(n uint64, now time.Time, window time.Duration) bool {
 	if l := len(s.Wanted); l > 0 && s.Wanted[l-1].Replicas == n {
 		return false
@@ -256,19 +257,19 @@ func (s *ScaleStatus) Want(n uint64, now time.Time, window time.Duration) bool {
 	return true
 }
 
-// Extremes are the least and the most that was wanted since a time.
+// Extremes returns the lowest and highest replica counts wanted since the given time.
 func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
 	least = math.MaxUint64
 	for i, p := range s.Wanted {
 		if i+1 < len(s.Wanted) && !s.Wanted[i+1].At.After(since) {
-			continue // it ended before
+			continue // superseded before since
 		}
 		least, most = min(least, p.Replicas), max(most, p.Replicas)
 	}
 	return least, most
 }
 
-// Decide changes the number of replicas.
+// Decide sets the replica count and records the decision.
 func (s *ScaleStatus) Decide(n uint64, now time.Time, why string) {
 	s.Decisions = append(s.Decisions, ScaleDecision{
 		At:     now,
@@ -283,14 +284,14 @@ func (s *ScaleStatus) Decide(n uint64, now time.Time, why string) {
 	s.Replicas, s.ChangedAt = n, now
 }
 
-// Usage is what a task used lately. It is volatile: it never goes through Raft.
+// Usage holds a task's recent resource usage. It is volatile and never goes through Raft.
 type Usage struct {
 	// At is when it was measured.
 	At time.Time
-	// NanoCPUs is in billionths of a CPU, on average since the measurement before.
+	// NanoCPUs is the average CPU usage since the previous measurement, in billionths of a CPU.
 	NanoCPUs int64
-	// MemoryBytes is without what the kernel can take back at once.
+	// MemoryBytes excludes memory that the kernel can reclaim immediately.
 	MemoryBytes int64
-	// Connections is how many were begun through the routing mesh, a second on average since the measurement before.
+	// Connections is the average number of new routing mesh connections per second since the previous measurement.
 	Connections float64
 }

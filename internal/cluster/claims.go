@@ -6,39 +6,40 @@ import (
 	"strconv"
 )
 
-// ClaimName claims a name among the records of a kind.
+// ClaimName returns the ID of the claim on a name among the records of kind k.
 func ClaimName(k Kind, name string) string { return "name/" + string(k) + "/" + name }
 
-// ClaimPort claims a port of the routing mesh, which is the same on every node.
+// ClaimPort returns the ID of the claim on a routing mesh port, which covers all nodes.
 func ClaimPort(protocol string, port uint32) string {
 	return fmt.Sprintf("port/%s/%d", protocol, port)
 }
 
-// ClaimAddr claims an address on a network.
+// ClaimAddr returns the ID of the claim on an address in a network.
 func ClaimAddr(networkID string, a netip.Addr) string { return "addr/" + networkID + "/" + a.String() }
 
-// ClaimSlots is what the IDs of all claims of a service's slots begin with.
+// ClaimSlots returns the ID prefix of a service's slot claims.
 func ClaimSlots(serviceID string) string { return "slot/" + serviceID + "/" }
 
-// ClaimSlot claims a slot of a service for a task. A replacement takes the claim over with its expected version.
+// ClaimSlot returns the ID of a task's claim on a service slot. A replacement task takes the claim over by writing it
+// with the expected version.
 func ClaimSlot(serviceID string, slot int) string {
 	return ClaimSlots(serviceID) + strconv.Itoa(slot)
 }
 
-// ClaimSlotNode claims what is the slot of a global service or job: a node.
+// ClaimSlotNode is like [ClaimSlot] for a global service or job, whose slots are nodes.
 func ClaimSlotNode(serviceID, nodeID string) string { return ClaimSlots(serviceID) + "node/" + nodeID }
 
-// ClaimNodeIndex claims a node's small number; see [Node.Index].
+// ClaimNodeIndex returns the ID of the claim on a [Node.Index].
 func ClaimNodeIndex(i uint16) string { return "index/" + strconv.Itoa(int(i)) }
 
-// ClaimVNI claims a VXLAN network identifier.
+// ClaimVNI returns the ID of the claim on a VXLAN network identifier.
 func ClaimVNI(vni uint32) string { return "vni/" + strconv.FormatUint(uint64(vni), 10) }
 
-// ClaimRemoved marks a node that was removed: its certificate is refused although it is valid. A manager that merely
-// does not know a node cannot refuse it, because its own replica may be behind.
+// ClaimRemoved returns the ID of the claim that marks a node as removed, so that its certificate is rejected while
+// still valid. A missing node record is not enough for that, because a manager's replica may be stale.
 func ClaimRemoved(nodeID string) string { return "removed/" + nodeID }
 
-// ClaimPools is rewritten by everybody who gives out a subnet or takes one back, so that of two who chose at the same
-// time one has to look again: that subnets do not overlap is nothing that a claim of one of them could say. Its owner is the
-// VXLAN identifier that was given last, and the owner's name the subnet.
+// ClaimPools is the ID of the claim that serializes subnet allocation; one claim per subnet could not prevent
+// overlaps. Every allocation or release rewrites it, so one of two concurrent writers has to retry. Its Owner is the
+// last VNI allocated and its OwnerName the last subnet.
 const ClaimPools = "pools"

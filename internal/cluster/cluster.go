@@ -1,15 +1,14 @@
-// Package cluster holds the records of a swarm: what Raft replicates, what the store keeps, what an agent receives
-// and, minus secrets, what the Engine API serves. It is one Go value all the way; there is no conversion layer.
+// Package cluster defines the records of a swarm. The same Go values are replicated by Raft, kept in the store, sent
+// to agents and, secrets aside, served by the Engine API; there is no conversion layer.
 //
-// It decides the order of task states, what is the specification and what is the observed state of a record, and
-// which specifications are valid. It owns no storage, no clock and no randomness but [NewID]. It never imports
-// anything of Shoal.
+// The package also defines the order of task states and which specs are valid. It has no storage or clock, and no
+// randomness except [NewID]. Of Shoal's packages it imports only cron.
 //
-// # Two parts of a record
+// # Spec and state
 //
-// Every record has a specification part (what somebody wants) and a state part (what was observed or derived). They
-// are versioned apart, so that a flood of observations starves no plan and never makes a user's update "out of
-// sequence". [Object.MergeState] is the one place that says which field belongs to which part.
+// Every record has a spec part (desired) and a state part (observed or derived). They are versioned separately, so
+// that a flood of status reports neither starves a planner nor makes a user's update "out of sequence".
+// [Object.MergeState] alone defines which field belongs to which part.
 package cluster
 
 import (
@@ -25,43 +24,42 @@ type Kind string
 const (
 	KindSwarm     Kind = "swarm"     // exactly one: the swarm's settings
 	KindNode      Kind = "node"      // a member
-	KindService   Kind = "service"   // what a user wants to run
-	KindTask      Kind = "task"      // one try to run it
+	KindService   Kind = "service"   // a workload that a user wants to run
+	KindTask      Kind = "task"      // one attempt to run a replica of a service
 	KindNetwork   Kind = "network"   // a swarm-wide network
-	KindClaim     Kind = "claim"     // something that is unique: a name, a port, an address, a slot
-	KindAuthority Kind = "authority" // exactly one: the CA's key. It has no route.
-	KindSecret    Kind = "secret"    // what is known of a secret but its bytes
+	KindClaim     Kind = "claim"     // a unique name, port, address or slot
+	KindAuthority Kind = "authority" // exactly one: the CA's key; never served by the API
+	KindSecret    Kind = "secret"    // a secret's metadata
 	KindConfig    Kind = "config"    // a file that services share
-	// KindSecretData is a secret's bytes. It has no route, and it leaves a manager only for nodes whose tasks use it.
+	// KindSecretData is a secret's payload. The API never serves it; it is sent only to nodes whose tasks use it.
 	KindSecretData Kind = "secret-data"
-	// KindUnlockKey is the key of locked managers; at most one. Its route serves it to whoever may ask a manager.
+	// KindUnlockKey is the autolock key, of which there is at most one. Any client of a manager's API can read it.
 	KindUnlockKey Kind = "unlock-key"
-	// KindCredentials is what a service's images are pulled with. It has no route.
+	// KindCredentials is a service's registry credentials. The API never serves them.
 	KindCredentials Kind = "credentials"
 )
 
-// Object is a record. A value in the store is immutable: whoever changes one changes a [Object.Clone].
+// Object is a record. Values in the store are immutable; call [Object.Clone] before modifying one.
 type Object interface {
-	// Kind is the record's kind; it is constant per Go type.
+	// Kind returns the record's kind, which is constant per Go type.
 	Kind() Kind
-	// Key is the record's ID, unique within its kind.
+	// Key returns the record's ID, which is unique within its kind.
 	Key() string
-	// GetMeta is the record's metadata; Meta.Version.Index is the version of the specification part, which is the
-	// index of the log entry that wrote it. 0 means that the record is not in the store yet.
+	// GetMeta returns the record's metadata. Meta.Version.Index is the version of the spec part: the index of the log
+	// entry that wrote it, or 0 if the record is not stored yet.
 	GetMeta() *swarm.Meta
-	// GetStateVersion is the version of the state part, likewise.
+	// GetStateVersion returns the corresponding version of the state part.
 	GetStateVersion() *uint64
-	// Clone is a deep copy.
+	// Clone returns a deep copy.
 	Clone() Object
-	// MergeState sets the receiver's state part to that of from, which is of the same type. It shares what the
-	// fields refer to.
+	// MergeState shallowly copies the state part of from, which must have the same type, into the receiver.
 	MergeState(from Object)
 }
 
-// The ID of the one record of its kind, for KindSwarm, KindAuthority and KindUnlockKey.
+// SingletonID is the ID of the only record of KindSwarm, KindAuthority and KindUnlockKey.
 const SingletonID = "swarm"
 
-// The form of Swarm's IDs: 25 digits to the base 36, about 128 bits.
+// Swarm's IDs have 25 base-36 digits, or about 128 bits.
 const (
 	idDigits = "0123456789abcdefghijklmnopqrstuvwxyz"
 	idLength = 25
@@ -75,7 +73,7 @@ func NewID() string {
 		_, _ = rand.Read(random[:]) // it never fails
 		for _, b := range random {
 			if int(b) >= 256/len(idDigits)*len(idDigits) {
-				continue // or the first digits would be more frequent
+				continue // avoid modulo bias
 			}
 			if id = append(id, idDigits[int(b)%len(idDigits)]); len(id) == idLength {
 				return string(id)

@@ -7,21 +7,20 @@ import (
 	"strings"
 )
 
-// Constraint is one expression of a service's placement constraints: KEY==VALUE or KEY!=VALUE. Values compare without
-// regard to case, as in Swarm.
+// Constraint is a placement constraint, KEY==VALUE or KEY!=VALUE. As in Swarm, values are case-insensitive.
 type Constraint struct {
 	Key   string
 	Not   bool
 	Value string
 }
 
-// What keys and values may look like; the character sets are Swarm's.
+// The valid keys and values, as in Swarm.
 var (
 	constraintKey   = regexp.MustCompile(`^(?i)[a-z_][a-z0-9\-_.]+$`)
 	constraintValue = regexp.MustCompile(`^(?i)[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+$`)
 )
 
-// ParseConstraint reads one expression. The error's words are Swarm's.
+// ParseConstraint parses one constraint expression. Its error messages match Swarm's.
 func ParseConstraint(expr string) (Constraint, error) {
 	op := "=="
 	key, value, ok := strings.Cut(expr, op)
@@ -43,7 +42,7 @@ func ParseConstraint(expr string) (Constraint, error) {
 	return Constraint{Key: key, Not: op == "!=", Value: value}, nil
 }
 
-// Match says whether the node satisfies the constraint. A key that nobody knows matches no node, also with !=.
+// Match reports whether the node satisfies the constraint. An unknown key matches no node, even with !=.
 func (c Constraint) Match(n *Node) bool {
 	if strings.EqualFold(c.Key, "node.ip") {
 		return c.matchIP(n.Status.Addr)
@@ -52,7 +51,7 @@ func (c Constraint) Match(n *Node) bool {
 	return ok && strings.EqualFold(have, c.Value) != c.Not
 }
 
-// Have is what the node has where the constraint compares, "" if it has nothing or the key is unknown.
+// Have returns the node's value for the constraint's key, or "" if it has none or the key is unknown.
 func (c Constraint) Have(n *Node) string {
 	if strings.EqualFold(c.Key, "node.ip") {
 		return n.Status.Addr
@@ -61,7 +60,7 @@ func (c Constraint) Have(n *Node) string {
 	return have
 }
 
-// matchIP compares with an address or a subnet.
+// matchIP matches addr against the constraint's value, which is an address or a subnet.
 func (c Constraint) matchIP(addr string) bool {
 	have, _ := netip.ParseAddr(addr) // a node without an address has the zero address, which is in no subnet
 	if ip, err := netip.ParseAddr(c.Value); err == nil {
@@ -73,7 +72,7 @@ func (c Constraint) matchIP(addr string) bool {
 	return false
 }
 
-// nodeFact is what a constraint's key stands for on a node; ok is false for an unknown key.
+// nodeAttribute returns the node's value for a constraint key. ok is false for an unknown key.
 func nodeFact(key string, n *Node) (value string, ok bool) {
 	switch {
 	case strings.EqualFold(key, "node.id"):
@@ -91,8 +90,8 @@ func nodeFact(key string, n *Node) (value string, ok bool) {
 	return NodeLabel(key, n)
 }
 
-// NodeLabel is the value of a label descriptor, node.labels.NAME or engine.labels.NAME; ok is false if key is neither.
-// A node without the label has the empty value.
+// NodeLabel returns the label named by key, which is node.labels.NAME or engine.labels.NAME. ok is false for any
+// other key. A missing label has the value "".
 func NodeLabel(key string, n *Node) (value string, ok bool) {
 	for prefix, labels := range map[string]map[string]string{
 		"node.labels.": n.Spec.Labels, "engine.labels.": n.Description.Engine.Labels,

@@ -9,8 +9,7 @@ import (
 
 var textMarshaler = reflect.TypeFor[encoding.TextMarshaler]()
 
-// deepCopy copies everything that v refers to. Values that marshal themselves to text (times, addresses, prefixes) are
-// immutable and are copied as they are.
+// deepCopy returns a deep copy of v. Text marshalers (times, addresses, prefixes) are immutable and copied by value.
 func deepCopy[T any](v T) T {
 	out := reflect.New(reflect.TypeOf(v)).Elem()
 	copyInto(out, reflect.ValueOf(v))
@@ -44,7 +43,7 @@ func copyInto(dst, src reflect.Value) {
 		}
 
 		dst.Set(reflect.MakeSlice(src.Type(), src.Len(), src.Len()))
-		if src.Type().Elem().Kind() == reflect.Uint8 { // a config has a million of them
+		if src.Type().Elem().Kind() == reflect.Uint8 { // fast path: a config can hold a megabyte
 			reflect.Copy(dst, src)
 			return
 		}
@@ -68,8 +67,8 @@ func copyInto(dst, src reflect.Value) {
 	}
 }
 
-// Fork is a copy of the record that shares everything its fields refer to: for whoever gives fields new values and changes
-// nothing within one, which costs a fraction of a [Object.Clone].
+// Fork returns a shallow copy of the record, at a fraction of the cost of [Object.Clone]. The caller may assign to
+// its fields but must not modify what they refer to.
 func Fork[T Object](o T) T {
 	v := reflect.ValueOf(o)
 	out := reflect.New(v.Type().Elem())
@@ -77,8 +76,8 @@ func Fork[T Object](o T) T {
 	return out.Interface().(T)
 }
 
-// StateOf is the record without its specification part, as far as that makes it smaller: with its ID, its versions and its
-// state part. It shares what the fields refer to.
+// StateOf returns a shallow copy of a node, service or task with only its ID, versions and state part. It returns
+// other records unchanged.
 func StateOf(o Object) Object {
 	var n Object
 	switch o := o.(type) {
@@ -97,7 +96,7 @@ func StateOf(o Object) Object {
 	return n
 }
 
-// Reservations is what a task of the specification reserves on its node.
+// Reservations returns the resources that a task with this spec reserves on its node.
 func Reservations(s *swarm.TaskSpec) swarm.Resources {
 	if s.Resources == nil || s.Resources.Reservations == nil {
 		return swarm.Resources{}

@@ -7,14 +7,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Credentials are what a service's nodes pull its images with. Its ID is the service's. It has no route, and leaves a
-// manager only for nodes with a task of the service. All of it is specification.
+// Credentials holds the registry credentials of the service with the same ID. The API never serves them; they are
+// sent only to nodes with a task of the service. The record has no state part.
 type Credentials struct {
 	ID string
 	swarm.Meta
 	StateVersion uint64 `json:",omitempty"`
-	// Auth is the X-Registry-Auth header that came with an image, by [Repository]: those of the service's image and of
-	// the one before it, so that a rollback can pull too, and none goes to a registry that it is not for.
+	// Auth holds X-Registry-Auth headers for the current image and, so that a rollback can pull, the previous one.
+	// Keying them by [Repository] keeps them from reaching the wrong registry.
 	Auth map[string]string `json:",omitempty"`
 }
 
@@ -24,19 +24,19 @@ func (c *Credentials) GetMeta() *swarm.Meta     { return &c.Meta }
 func (c *Credentials) GetStateVersion() *uint64 { return &c.StateVersion }
 func (c *Credentials) Clone() Object            { return deepCopy(c) }
 
-// MergeState does nothing: credentials are all specification.
+// MergeState does nothing, because the record has no state part.
 func (*Credentials) MergeState(Object) {}
 
-// String keeps the credentials out of whatever prints the record.
+// String describes the record without revealing the credentials.
 func (c *Credentials) String() string {
 	return fmt.Sprintf("credentials of service %s for %d repositories", c.ID, len(c.Auth))
 }
 
-// GoString is String.
+// GoString keeps the credentials out of %#v.
 func (c *Credentials) GoString() string { return c.String() }
 
-// Repository is the repository of an image as its registry knows it, without tag and digest: docker.io/library/hello.
-// It is "" for what is no reference.
+// Repository returns an image's full repository name without tag or digest, such as docker.io/library/hello. It
+// returns "" for an invalid reference.
 func Repository(image string) string {
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {
@@ -45,7 +45,7 @@ func Repository(image string) string {
 	return named.Name()
 }
 
-// Registry is the host of [Repository].
+// Registry returns the host part of [Repository].
 func Registry(image string) string {
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {

@@ -7,27 +7,28 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelDependsOn is a label of a service: SERVICE[:CONDITION], separated by commas. A service of the same stack is named as
-// in the stack's file. The conditions are Compose's; without one it is service_started.
+// LabelDependsOn is the service label that lists dependencies as SERVICE[:CONDITION], separated by commas. Services
+// in the same stack go by their names in the stack file. The conditions are those of Compose; the default is
+// service_started.
 const LabelDependsOn = "shoal.depends-on"
 
 // The conditions of a dependency.
 const (
 	ServiceStarted   = "service_started"                // its tasks have been started
-	ServiceHealthy   = "service_healthy"                // its tasks run, which those with a health check do once they are healthy
-	ServiceCompleted = "service_completed_successfully" // its tasks have ended with exit code 0
+	ServiceHealthy   = "service_healthy"                // its tasks are running, which implies passing any health check
+	ServiceCompleted = "service_completed_successfully" // its tasks have exited with code 0
 )
 
 // Dependency is a service that another waits for before its first tasks are started.
 type Dependency struct{ Service, Condition string }
 
-// String is the dependency as an explanation names it.
+// String formats the dependency for display. [Service.Met] stores the same form.
 func (d Dependency) String() string {
 	c := strings.ReplaceAll(strings.TrimPrefix(d.Condition, "service_"), "_", " ")
 	return d.Service + " (" + c + ")"
 }
 
-// ParseDependencies reads what a service's labels say; none is nil. The error is InvalidArgument.
+// ParseDependencies parses [LabelDependsOn]. It returns nil if the label is unset. Errors are InvalidArgument.
 func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 	var out []Dependency
 	text := labels[LabelDependsOn]
@@ -62,8 +63,8 @@ func validateDependencies(s *swarm.ServiceSpec) error {
 	return err
 }
 
-// Unmet are the dependencies of which the condition has never been met. What cannot be read is none; control lets none of
-// it in.
+// Unmet returns the dependencies whose condition has never been met. An invalid label, which package control rejects,
+// yields nil.
 func (s *Service) Unmet() []Dependency {
 	if s.Spec.Labels[LabelDependsOn] == "" {
 		return nil
@@ -75,12 +76,13 @@ func (s *Service) Unmet() []Dependency {
 	return slices.DeleteFunc(all, func(d Dependency) bool { return slices.Contains(s.Met, d.String()) })
 }
 
-// Waits says whether the service waits for one that is called name.
+// Waits reports whether s has an unmet dependency on the named service.
 func (s *Service) Waits(name string) bool {
 	return slices.ContainsFunc(s.Unmet(), func(d Dependency) bool { return slices.Contains(d.Names(s.Spec.Labels), name) })
 }
 
-// Names are what the service may be called that a dependency of a service with the labels means: the first that there is.
+// Names returns the service names that d may refer to, given the dependent service's labels. The first one that
+// exists applies.
 func (d Dependency) Names(labels map[string]string) []string {
 	if stack := labels[LabelStack]; stack != "" {
 		return []string{stack + "_" + d.Service, d.Service}

@@ -6,21 +6,21 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// Encryption is a node's part in encrypted networks, which is by WireGuard. The zero value is that of a node that has not
-// said yet, or whose version knows none: it gets no task on an encrypted network.
+// Encryption holds a node's WireGuard parameters for encrypted networks. The zero value means that the node has not
+// reported them yet or that its version lacks support; it then gets no tasks on encrypted networks.
 type Encryption struct {
-	// Key is the node's public key, in base64. The private one never leaves it.
+	// Key is the node's public key, in base64. The private key never leaves the node.
 	Key string `json:",omitempty"`
-	// Port is the UDP port at which it takes what others send it, encrypted.
+	// Port is the UDP port on which the node receives encrypted traffic.
 	Port uint16 `json:",omitempty"`
 	// Failure is why the node cannot encrypt; "" if it can.
 	Failure string `json:",omitempty"`
 }
 
-// Can says whether tasks on encrypted networks may go to the node.
+// Can reports whether the node can run tasks on encrypted networks.
 func (e Encryption) Can() bool { return e.Key != "" && e.Failure == "" }
 
-// Refusal is why they may not.
+// Refusal returns the reason why the node cannot run tasks on encrypted networks.
 func (e Encryption) Refusal() string {
 	if e.Failure != "" {
 		return e.Failure
@@ -28,17 +28,17 @@ func (e Encryption) Refusal() string {
 	return "its version of Shoal cannot, or it has not said yet"
 }
 
-// Encrypted says whether what the network's containers send each other is encrypted between nodes.
+// Encrypted reports whether the network's traffic is encrypted between nodes.
 func (n *Network) Encrypted() bool { return encrypted(n.DriverState.Options) }
 
-// encrypted reads the option. As in Docker, it is on without a value.
+// hasEncryptedOption reports whether options enable encryption. As in Docker, an empty value means true.
 func encrypted(options map[string]string) bool {
 	v, ok := options[OptionEncrypted]
 	on, err := strconv.ParseBool(v)
 	return ok && (on || err != nil)
 }
 
-// validateEncryption says what is wrong with the option of a network that is to be made.
+// validateEncryption checks the encrypted option of a new network.
 func validateEncryption(r network.CreateRequest) error {
 	v := r.Options[OptionEncrypted]
 	if _, err := strconv.ParseBool(v); v != "" && err != nil {

@@ -2,15 +2,16 @@ package cluster
 
 import "fmt"
 
-// cutBits are those of an epoch that tell two cuts of one history apart.
+// nonceBits is the width of the random part of an epoch.
 const cutBits = 32
 
-// NextEpoch is the epoch after old. Its high half counts; its low half is the cut's own, a random number: two survivors of
-// a lost quorum may each cut the history that they share, and versions of the one say nothing about those of the other. Of
-// two such epochs the higher counts, as everywhere.
+// NextEpoch returns the epoch that follows old. The high half is a counter and the low half is a random nonce.
+//
+// After a loss of quorum, two survivors may each force a new cluster from the same history. Their record versions are
+// then not comparable, and the nonce tells them apart. As always, the higher epoch wins.
 func NextEpoch(old uint64, cut uint32) uint64 { return (EpochNumber(old)+1)<<cutBits | uint64(cut) }
 
-// EpochNumber says how many cuts led to the epoch, plus one: the first epoch of a swarm is 1.
+// EpochNumber returns the counter of an epoch. It starts at 1 and grows with every forced new cluster or restore.
 func EpochNumber(epoch uint64) uint64 {
 	if n := epoch >> cutBits; n > 0 {
 		return n
@@ -18,7 +19,7 @@ func EpochNumber(epoch uint64) uint64 {
 	return epoch
 }
 
-// FormatEpoch is how an epoch is called in a message.
+// FormatEpoch formats an epoch for messages.
 func FormatEpoch(epoch uint64) string {
 	if epoch>>cutBits == 0 {
 		return fmt.Sprint(epoch)

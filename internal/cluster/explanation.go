@@ -2,68 +2,67 @@ package cluster
 
 import "time"
 
-// Explanation is what the scheduler says of a service now: where its next task would go, why the other nodes are refused,
-// why tasks wait, and how tasks failed. It is made when it is asked for and never stored.
+// Explanation is the scheduler's current view of a service: where its next task would go, why other nodes are
+// rejected, why tasks are pending and how tasks failed. It is computed on request and never stored.
 type Explanation struct {
 	ServiceID, ServiceName string
-	// Rebalancing says that a user asked for the service to be balanced and that it is not yet.
+	// Rebalancing is true while a rebalance requested by a user is in progress.
 	Rebalancing bool
-	// Nodes are all nodes: those that may have the next task in the order in which they would be chosen, then the refused.
+	// Nodes lists the eligible nodes in order of preference, followed by the rejected ones.
 	Nodes []NodeVerdict
-	// Waiting are the tasks that are meant to run and have no node yet, by reason, the most frequent first.
+	// Waiting groups the tasks that should run but have no node by reason, most frequent first.
 	Waiting []WaitingTasks
-	// Failures are the failed and rejected tasks that the history still has, the latest first; those of one node, error and
-	// exit code count together.
+	// Failures groups the failed and rejected tasks in the history by node, error and exit code, latest first.
 	Failures []TaskFailures
 }
 
-// NodeVerdict is what the scheduler says of a node for a service's next task.
+// NodeVerdict is the scheduler's assessment of a node for a service's next task.
 type NodeVerdict struct {
 	ID, Hostname string
-	// Filter is the first filter that the node does not pass, "" if it passes all: "ready", "resources", "privileges", "constraints",
-	// "platform", "plugins", "disk", "ports" or "max replicas".
+	// Filter names the first filter that rejects the node: "ready", "resources", "privileges", "constraints",
+	// "platform", "plugins", "disk", "ports" or "max replicas". It is "" if the node passes all.
 	Filter string `json:",omitempty"`
-	// Refusal says why, with what is asked and what there is.
+	// Refusal explains the rejection: what the task requires and what the node has.
 	Refusal string `json:",omitempty"`
-	// Rank is the node's place in the order of choice, from 1; 0 if it is refused.
+	// Rank is the node's position in order of preference, starting at 1, or 0 if it is rejected.
 	Rank int `json:",omitempty"`
-	// Score is what the order comes from; the lower is the better, and what comes first decides first.
+	// Score determines the rank. Its fields are compared in order, and lower is better.
 	Score NodeScore
 }
 
-// NodeScore is what a node is compared by.
+// NodeScore holds the values by which nodes are ranked.
 type NodeScore struct {
-	// Failures is how many of the service's tasks failed there lately. Avoided says that they are so many that the node is
-	// taken last.
+	// Failures counts the service's recent task failures on the node. Avoided is true if there are so many that the
+	// node is chosen last.
 	Failures int
 	Avoided  bool
-	// Spread are the groups of the placement preferences that the node is in, the outermost first.
+	// Spread holds the node's group for each placement preference, outermost first.
 	Spread []SpreadGroup `json:",omitempty"`
-	// Own is how many of the service's tasks are there, Tasks how many of all services.
+	// Own counts this service's tasks on the node, and Tasks the tasks of all services.
 	Own, Tasks int
 }
 
-// SpreadGroup is the nodes with one value of a label, within the groups of the preferences before.
+// SpreadGroup is the set of nodes that share a label value, within the groups of the preceding preferences.
 type SpreadGroup struct {
 	Label, Value string
-	// Tasks is how many of the service's tasks the group has.
+	// Tasks counts the service's tasks in the group.
 	Tasks int
 }
 
-// WaitingTasks are tasks that wait for the same reason.
+// WaitingTasks groups tasks that are pending for the same reason.
 type WaitingTasks struct {
 	Reason string
 	Tasks  []string // IDs
 }
 
-// TaskFailures are failed tasks of one node, error and exit code.
+// TaskFailures groups failed tasks with the same node, error and exit code.
 type TaskFailures struct {
 	NodeID, Hostname string
 	State            string
 	Err              string
 	ExitCode         int
 	Count            int
-	// Last is when the latest of them failed, by its node's clock, and LastTask which it is.
+	// Last is the time of the latest failure, by the node's clock. LastTask is the task that failed then.
 	Last     time.Time
 	LastTask string
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// ParseGenericResources reads what a node has of things that only its owner knows, as KIND=NUMBER or, a term for each,
-// KIND=NAME. The result is sorted by kind. Grammar and words are Swarm's.
+// ParseGenericResources parses a node's user-defined resources: KIND=NUMBER, or one KIND=NAME term per named
+// resource. The result is sorted by kind. The grammar and error messages match Swarm's.
 func ParseGenericResources(terms []string) ([]swarm.GenericResource, error) {
 	values := map[string][]string{}
 	for _, term := range terms {

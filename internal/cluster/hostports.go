@@ -10,14 +10,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// HostPort is a port of a node, whichever of its addresses.
+// HostPort identifies a port on a node, regardless of address.
 type HostPort struct {
 	Protocol string // "tcp", "udp" or "sctp"
 	Port     uint32
 }
 
-// HostPorts are the ports that an endpoint publishes in host mode: on the node of each task. A published port of 0 is
-// left to the node.
+// HostPorts returns the ports that e publishes in host mode, that is, on each task's node. If the published port is
+// 0, the node picks one.
 func HostPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
 	if e == nil {
 		return nil
@@ -34,7 +34,7 @@ func HostPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
 	return out
 }
 
-// FixedHostPorts are those of the ports that name the node's.
+// FixedHostPorts returns the host-mode ports that have an explicit published port.
 func FixedHostPorts(ports []swarm.PortConfig) []HostPort {
 	var out []HostPort
 	for _, p := range ports {
@@ -45,8 +45,7 @@ func FixedHostPorts(ports []swarm.PortConfig) []HostPort {
 	return out
 }
 
-// NodePorts are the ports that the task takes of its node, as far as they are known: those that it asks for and those
-// that the node chose.
+// NodePorts returns the ports that the task is known to occupy on its node, whether requested or picked by the node.
 func (t *Task) NodePorts() []HostPort {
 	fixed := FixedHostPorts(t.HostPorts)
 	for _, p := range FixedHostPorts(t.Status.PortStatus.Ports) {
@@ -57,13 +56,12 @@ func (t *Task) NodePorts() []HostPort {
 	return fixed
 }
 
-// Follows says whether the task is what the service says: of its template, with the ports that it publishes in host mode
-// and what it is given of its node.
+// Follows reports whether the task is up to date with the service's task template, host-mode ports and [Access].
 func (t *Task) Follows(s *Service) bool {
 	return t.SpecVersion == s.Version.Index ||
 		reflect.DeepEqual(t.Spec, s.Spec.TaskTemplate) && slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
 			reflect.DeepEqual(t.Access, AccessOf(s))
 }
 
-// protocolOf is the port's protocol; the API's default is TCP.
+// protocolOf returns the port's protocol in lower case. The default is TCP.
 func protocolOf(p swarm.PortConfig) string { return cmp.Or(strings.ToLower(string(p.Protocol)), "tcp") }

@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// JobProgress counts the slots of a job's run: those that are complete, those that were given up, those at work, and all
-// that there are to be. tasks are the service's, of any run. The run has ended when none is at work and none is to come.
+// JobProgress counts the slots of a job's current run that are complete, have failed for good or are active, and the
+// total expected. tasks may include the service's other runs. The run is over when no slot is active or yet to start.
 func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, total int) {
 	type slot struct{ done, works bool }
 	slots := map[string]slot{}

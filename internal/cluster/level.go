@@ -1,20 +1,21 @@
 package cluster
 
-// Feature levels are how managers of two versions live in one swarm. Each new kind of record, each new field of one and each
-// new thing that nodes say to each other belongs to a level; [Level] is the highest that this version knows. Nodes tell
-// theirs, and the swarm's own, Swarm.Level, rises to the lowest of its managers' and never falls. Nothing of a level is
-// written before the swarm has it, because a manager that does not know a field drops it when it writes the record again,
-// and one that does not know a kind cannot read the entry. A manager whose version knows less than the swarm's level does
-// not take part; see [Swarm.Beyond].
+// Feature levels let managers of different versions share a swarm. Every new record kind, record field and message
+// between nodes belongs to a level, and [Level] is the highest that this version supports. Nodes report their level.
+// Swarm.Level rises to the lowest level among the managers and never falls.
+//
+// A feature's data must not be written before the swarm reaches its level: an older manager would drop an unknown
+// field when it rewrites the record, and could not decode an entry with an unknown kind. A manager below the swarm's
+// level does not participate; see [Swarm.Beyond].
 
-// firstLevel is that of the versions before there were levels, which say none.
+// firstLevel is the level assumed for versions that report none.
 const firstLevel = 1
 
-// LevelOf is the level of a node's version.
+// LevelOf returns the highest feature level that the node supports.
 func (n *Node) LevelOf() int { return max(n.Level, firstLevel) }
 
-// LevelOf is the level of which the swarm's records may be.
+// LevelOf returns the highest feature level that the swarm's records may use.
 func (s *Swarm) LevelOf() int { return max(s.Level, firstLevel) }
 
-// Beyond says whether the swarm's records may have what this version of Shoal does not know.
+// Beyond reports whether the swarm's records may use features that this version of Shoal does not support.
 func (s *Swarm) Beyond() bool { return s.LevelOf() > Level }

@@ -2,16 +2,16 @@
 
 package cluster
 
-// Level is that of a next version, which exists only in tests: built with the tag shoal_next it adds a field to a record.
+// Level is the feature level of a mock future version for upgrade tests, which adds a field to the Swarm record.
 const Level = firstLevel + 1
 
-// next is what the next version adds to the Swarm record.
+// next holds the fields that the next version adds to the Swarm record.
 type next struct {
 	// Motto belongs to level 2.
 	Motto string `json:",omitempty"`
 }
 
-// Adopt gives the swarm its motto.
+// Adopt returns a copy of s with Motto set once the swarm has reached [Level], or nil if there is nothing to write.
 func Adopt(s *Swarm) *Swarm {
 	if s.LevelOf() < Level || s.Motto != "" {
 		return nil

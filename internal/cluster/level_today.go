@@ -2,11 +2,12 @@
 
 package cluster
 
-// Level is the highest feature level that this version knows.
+// Level is the highest feature level that this version supports.
 const Level = firstLevel
 
-// next is what the next version adds to the Swarm record: nothing that this one knows. See level_next.go.
+// next is a placeholder for the fields that the next version adds to the Swarm record; see level_next.go.
 type next struct{}
 
-// Adopt is what a version writes into the swarm's records once the swarm has its level; nil if there is nothing to.
+// Adopt returns the Swarm record migrated to [Level] once the swarm has reached it, or nil if there is nothing to
+// write.
 func Adopt(*Swarm) *Swarm { return nil }

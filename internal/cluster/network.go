@@ -12,17 +12,16 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// The targets of services that are no networks of the swarm: the node's own network, and the node's network bridge, on which
-// containers are that have any other way than inside.
+// Node-local networks that a service can use: the host's network stack and the node's default bridge.
 const (
 	HostNetwork   = "host"
 	BridgeNetwork = "bridge"
 )
 
-// OfNode says whether a service's target is a network that each node has of its own.
+// OfNode reports whether a service's network target is local to each node.
 func OfNode(target string) bool { return target == HostNetwork || target == BridgeNetwork }
 
-// The options of overlay networks. OptionVNI has VXLAN network identifiers, decimal and separated by commas.
+// Driver options of overlay networks. OptionVNI is a comma-separated list of decimal VXLAN network identifiers.
 const (
 	OptionVNI       = "com.docker.network.driver.overlay.vxlanid_list"
 	OptionMTU       = "com.docker.network.driver.mtu"
@@ -32,18 +31,18 @@ const (
 // MaxVNI is the largest VXLAN network identifier (RFC 7348).
 const MaxVNI = 1<<24 - 1
 
-// What an IPv4 packet may be at least and a device at most.
+// MTU bounds: the minimum for IPv4 and the maximum for a device.
 const (
 	minMTU = 68
 	maxMTU = 65535
-	// minMTU6 is the same of IPv6 (RFC 8200).
+	// minMTU6 is the minimum for IPv6 (RFC 8200).
 	minMTU6 = 1280
 )
 
 var networkName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
-// Subnets are those that the network has, of either family; the gateway of each is its first address unless another was asked
-// for. It has none before it was given one.
+// Subnets returns the network's IPv4 and IPv6 subnets, or nil if it has none yet. Each gateway defaults to the
+// subnet's first address.
 func (n *Network) Subnets() []swarm.IPAMConfig {
 	o := n.IPAMOptions
 	if o == nil || len(o.Configs) == 0 {
@@ -70,7 +69,7 @@ func (n *Network) Subnets() []swarm.IPAMConfig {
 	return out
 }
 
-// Subnet is the network's first IPv4 subnet, and its gateway. It is false for a network that has none yet.
+// Subnet returns the network's first IPv4 subnet and its gateway. ok is false if it has none yet.
 func (n *Network) Subnet() (subnet netip.Prefix, gateway netip.Addr, ok bool) {
 	for _, c := range n.Subnets() {
 		if c.Subnet.Addr().Is4() {
@@ -80,8 +79,8 @@ func (n *Network) Subnet() (subnet netip.Prefix, gateway netip.Addr, ok bool) {
 	return subnet, gateway, false
 }
 
-// WantsIPv6 says whether a network that is to be made has IPv6: if it is asked for; and where nothing is said, if a subnet of it
-// is, and on the routing mesh.
+// WantsIPv6 reports whether a new network gets IPv6. If EnableIPv6 is unset, the ingress network and networks with an
+// IPv6 subnet do.
 func WantsIPv6(r network.CreateRequest) bool {
 	if r.EnableIPv6 != nil {
 		return *r.EnableIPv6
@@ -89,7 +88,7 @@ func WantsIPv6(r network.CreateRequest) bool {
 	return r.Ingress || r.IPAM != nil && slices.ContainsFunc(r.IPAM.Config, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
 }
 
-// VNI is the network's VXLAN network identifier; 0 if it has none yet.
+// VNI returns the network's VXLAN network identifier, or 0 if it has none yet.
 func (n *Network) VNI() uint32 {
 	first, _, _ := strings.Cut(n.DriverState.Options[OptionVNI], ",")
 	vni, err := strconv.ParseUint(strings.TrimSpace(first), 10, 24)
@@ -99,7 +98,7 @@ func (n *Network) VNI() uint32 {
 	return uint32(vni)
 }
 
-// MTU is what the user wants of the network's interfaces; 0 leaves it to the node.
+// MTU returns the configured MTU of the network's interfaces, or 0 to let each node choose.
 func (n *Network) MTU() int {
 	mtu, err := strconv.Atoi(n.DriverState.Options[OptionMTU])
 	if err != nil {
@@ -108,7 +107,7 @@ func (n *Network) MTU() int {
 	return mtu
 }
 
-// ValidateNetwork says in Docker's words what is wrong with a network of the swarm that is to be made.
+// ValidateNetwork checks a request to create a swarm network. It uses Docker's error messages where they exist.
 func ValidateNetwork(r network.CreateRequest) error {
 	switch {
 	case r.Name == "":
@@ -145,7 +144,7 @@ func ValidateNetwork(r network.CreateRequest) error {
 	return nil
 }
 
-// validateIPAM checks each subnet by itself. All that is wrong is said at once.
+// validateIPAM checks the subnets of a network and reports all problems in one error.
 func validateIPAM(configs []network.IPAMConfig) error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, invalid(format, args...)) }
@@ -197,8 +196,8 @@ func validateIPAM(configs []network.IPAMConfig) error {
 	return invalid("invalid network config:\n%s", errors.Join(errs...))
 }
 
-// UnsupportedNetwork names the first thing that a valid request for a network of the swarm asks for and that nothing
-// here does yet. The error is NotImplemented.
+// UnsupportedNetwork returns a NotImplemented error for the first unsupported feature in a valid request for a swarm
+// network.
 func UnsupportedNetwork(r network.CreateRequest) error {
 	list := []missing{
 		{r.Driver != "" && r.Driver != "overlay", "swarm networks of drivers other than overlay", "Driver"},
@@ -219,7 +218,7 @@ func UnsupportedNetwork(r network.CreateRequest) error {
 	return refuse(list)
 }
 
-// severalOfAFamily says whether there are two subnets of IPv4, or of IPv6.
+// hasDuplicateFamily reports whether configs has several subnets of the same address family.
 func severalOfAFamily(configs []network.IPAMConfig) bool {
 	count := map[int]int{}
 	for _, c := range configs {
@@ -228,7 +227,7 @@ func severalOfAFamily(configs []network.IPAMConfig) bool {
 	return count[32] > 1 || count[128] > 1
 }
 
-// Targets are the IDs of the swarm's networks that a task's specification asks for.
+// Targets returns the IDs of the swarm networks in a task spec.
 func Targets(t *swarm.TaskSpec) []string {
 	var ids []string
 	for _, n := range t.Networks {
@@ -239,7 +238,7 @@ func Targets(t *swarm.TaskSpec) []string {
 	return ids
 }
 
-// On says whether the task asks for the network.
+// On reports whether a task spec attaches to the target network.
 func On(t *swarm.TaskSpec, target string) bool {
 	return slices.ContainsFunc(t.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == target })
 }

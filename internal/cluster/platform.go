@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// RunsOn says whether a node of the platform runs one of the image's. An image that names none runs anywhere,
-// and an empty part of a name is any.
+// RunsOn reports whether the node's platform is among the image's. An image without platforms runs anywhere, and an
+// empty OS or architecture matches any.
 func RunsOn(image []swarm.Platform, node swarm.Platform) bool {
 	if len(image) == 0 {
 		return true
@@ -17,7 +17,7 @@ func RunsOn(image []swarm.Platform, node swarm.Platform) bool {
 	})
 }
 
-// machine is the Go name of an architecture that nodes and images call by either name.
+// normalizeArch converts uname's name for an architecture to Go's. Nodes and images use either.
 func machine(arch string) string {
 	switch arch {
 	case "x86_64":

@@ -11,27 +11,27 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// The labels of a service that say how connections to it are led. They hold for all its ports.
+// Service labels that control how connections are routed. They apply to all of the service's ports.
 const (
-	// LabelPublishAddress limits the published ports to some addresses of the nodes: a list of addresses and subnets with commas.
+	// LabelPublishAddress restricts published ports to a comma-separated list of node addresses and subnets.
 	LabelPublishAddress = "shoal.publish.address"
-	// LabelPublishMasquerade has the tasks see the node that was asked instead of the client, true or false: for those whose
-	// answers cannot come back otherwise.
+	// LabelPublishMasquerade, if true, makes tasks see the address of the node that received a connection instead of
+	// the client's. It is for tasks whose replies would not find their way back otherwise.
 	LabelPublishMasquerade = "shoal.publish.masquerade"
-	// LabelSticky has new connections from one address go to the same task, true or false, through published ports and
-	// virtual addresses.
+	// LabelSticky, if true, sends new connections from one client address to the same task, both through published
+	// ports and through VIPs.
 	LabelSticky = "shoal.sticky"
 )
 
-// Publishing is how connections to a service are led.
+// Publishing holds a service's parsed routing labels. A service without them has a nil *Publishing.
 type Publishing struct {
-	// At are the nodes' addresses that answer, sorted and without overlaps; none is all.
+	// At holds the node addresses to publish on, sorted and without overlaps. Empty means all.
 	At         []netip.Prefix `json:",omitempty"`
 	Masquerade bool           `json:",omitempty"`
 	Sticky     bool           `json:",omitempty"`
 }
 
-// Equal says whether the two are the same; nil is what a service without labels has.
+// Equal reports whether p and q are equal. Either may be nil.
 func (p *Publishing) Equal(q *Publishing) bool {
 	if p == nil || q == nil {
 		return p == q
@@ -39,7 +39,7 @@ func (p *Publishing) Equal(q *Publishing) bool {
 	return slices.Equal(p.At, q.At) && p.Masquerade == q.Masquerade && p.Sticky == q.Sticky
 }
 
-// String is the labels that say the same.
+// String formats p as labels.
 func (p *Publishing) String() string {
 	if p == nil {
 		return "no labels"
@@ -47,12 +47,12 @@ func (p *Publishing) String() string {
 	return fmt.Sprintf("%s=%v %s=%v %s=%v", LabelPublishAddress, p.At, LabelPublishMasquerade, p.Masquerade, LabelSticky, p.Sticky)
 }
 
-// Answers says whether a node answers at an address of its own.
+// Answers reports whether ports are published on the node address a.
 func (p *Publishing) Answers(a netip.Addr) bool {
 	return p == nil || len(p.At) == 0 || slices.ContainsFunc(p.At, func(at netip.Prefix) bool { return at.Contains(a) })
 }
 
-// PublishingOf reads the labels of a service or of a task of it; nil without an error: there are none.
+// PublishingOf parses the routing labels of a service or task. It returns nil, nil if all have their defaults.
 func PublishingOf(labels map[string]string) (*Publishing, error) {
 	p := &Publishing{}
 	var err error
@@ -98,7 +98,7 @@ func addressesOf(list string) ([]netip.Prefix, error) {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
 	var out []netip.Prefix
-	for _, p := range all { // a subnet comes before what is in it
+	for _, p := range all { // a subnet sorts before the prefixes it contains
 		if n := len(out); n == 0 || !out[n-1].Overlaps(p) {
 			out = append(out, p)
 		}

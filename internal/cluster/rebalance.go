@@ -7,21 +7,21 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelRebalance is the label of a service that says when its tasks move to nodes with fewer of them: RebalanceAuto, or
-// when `service rebalance` asks for it.
+// LabelRebalance is the service label that controls when tasks move to nodes with fewer of them: automatically, or
+// only on `service rebalance`.
 const (
 	LabelRebalance = "shoal.rebalance"
 	RebalanceAuto  = "auto"
-	// RebalanceManual is what a service without the label has.
+	// rebalanceManual is the default.
 	RebalanceManual = "manual"
 )
 
-// Rebalances says whether tasks of the service are to move now if that improves their spread.
+// Rebalances reports whether the service's tasks should move now if that improves their spread.
 func (s *Service) Rebalances() bool {
 	return s.Spec.Mode.Replicated != nil && (s.Rebalancing || s.Spec.Labels[LabelRebalance] == RebalanceAuto)
 }
 
-// validateRebalance refuses a policy that nobody knows.
+// validateRebalance rejects unknown policies, and automatic rebalancing outside replicated mode.
 func validateRebalance(s *swarm.ServiceSpec) error {
 	v, ok := s.Labels[LabelRebalance]
 	switch {

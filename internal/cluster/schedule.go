@@ -9,31 +9,31 @@ import (
 	"shoal.dev/shoal/internal/cron"
 )
 
-// The labels of a service that put a job on a schedule. They are the only place where a schedule stands: every client,
-// and every Compose file (deploy.labels), can set them.
+// Service labels that put a job on a schedule. A schedule is configured only through labels, so that any client or
+// Compose file (deploy.labels) can set one.
 const (
 	LabelSchedule    = "shoal.schedule"             // cron's five fields, or @daily, @every 1h …; see package cron
-	LabelTimezone    = "shoal.schedule.timezone"    // of the IANA's database; UTC
-	LabelConcurrency = "shoal.schedule.concurrency" // ConcurrencyForbid or ConcurrencyReplace; forbid
-	LabelDeadline    = "shoal.schedule.deadline"    // how late a run may begin: a Go duration; DefaultDeadline
-	LabelSuspend     = "shoal.schedule.suspend"     // true: it does not run on its own; false
+	LabelTimezone    = "shoal.schedule.timezone"    // an IANA time zone; default UTC
+	LabelConcurrency = "shoal.schedule.concurrency" // ConcurrencyForbid (default) or ConcurrencyReplace
+	LabelDeadline    = "shoal.schedule.deadline"    // how late a run may start, as a Go duration; default 1h
+	LabelSuspend     = "shoal.schedule.suspend"     // true pauses scheduled runs; default false
 )
 
-// What happens at a time of a schedule while the run before is at work. The names are those of Kubernetes' CronJob. There
-// is no Allow: the runs of one service have the same slots, so that they never overlap.
+// Policies for a run that is due while the previous one is still active, named as in Kubernetes' CronJob. There is no
+// Allow: the runs of a service share their slots and cannot overlap.
 const (
-	ConcurrencyForbid  = "forbid"  // that time is skipped
-	ConcurrencyReplace = "replace" // the run before is stopped
+	ConcurrencyForbid  = "forbid"  // skip the new run
+	ConcurrencyReplace = "replace" // stop the previous run
 )
 
 const (
-	// DefaultDeadline is how late a run may begin, for a schedule that does not say.
+	// defaultDeadline is how late a run may start if [LabelDeadline] is unset.
 	DefaultDeadline = time.Hour
-	// maxDeadline bounds what is made up for after a long time without a leader.
+	// maxDeadline bounds how far a schedule catches up after a long time without a leader.
 	maxDeadline = 7 * 24 * time.Hour
 )
 
-// Schedule is what a service's labels say of its schedule.
+// Schedule holds a service's parsed schedule labels.
 type Schedule struct {
 	*cron.Schedule
 	Text, Timezone string
@@ -42,7 +42,7 @@ type Schedule struct {
 	Suspended      bool
 }
 
-// ScheduleOf returns the schedule of a specification; nil without an error: it has none.
+// ScheduleOf parses the schedule labels of spec. It returns nil, nil if there is no schedule.
 func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	if !Scheduled(spec) {
 		for _, l := range []string{LabelTimezone, LabelConcurrency, LabelDeadline, LabelSuspend} {
@@ -90,7 +90,7 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	return s, nil
 }
 
-// Scheduled says whether a specification has a schedule, valid or not.
+// Scheduled reports whether spec has a schedule. It does not validate the labels.
 func Scheduled(spec *swarm.ServiceSpec) bool {
 	_, ok := spec.Labels[LabelSchedule]
 	return ok
@@ -101,7 +101,7 @@ func validateSchedule(s *swarm.ServiceSpec) error {
 	return err
 }
 
-// String tells a schedule from another one: what is kept of one says nothing of the other.
+// String returns a text that identifies the schedule. [ScheduleStatus] stores it to detect a changed schedule.
 func (s *Schedule) String() string {
 	text := s.Text
 	if s.Timezone != "" {
@@ -113,46 +113,46 @@ func (s *Schedule) String() string {
 	return text
 }
 
-// ScheduleStatus is how far a service's schedule is.
+// ScheduleStatus holds the progress of a service's schedule.
 type ScheduleStatus struct {
-	// Schedule is what it is the status of.
+	// Schedule is the [Schedule.String] that this status belongs to.
 	Schedule string
-	// Since is when the schedule was set, or its last time that was dealt with.
+	// Since is the last scheduled time that was handled or, before that, when the schedule was set.
 	Since time.Time
-	// Next is its next time; zero while it is suspended.
+	// Next is the next scheduled time, or zero while suspended.
 	Next time.Time `json:"Next,omitzero"`
-	// Runs are the last runs of the job, by hand too, and the times that were skipped, oldest first: as many as the
-	// swarm keeps of a slot's tasks.
+	// Runs holds the most recent runs, including manual and skipped ones, oldest first. The swarm's task history
+	// limit bounds their number.
 	Runs []JobRun `json:",omitempty"`
 }
 
-// JobRun is one run of a job, or a time of its schedule at which it did not run.
+// JobRun records one run of a job, or a scheduled time that was skipped.
 type JobRun struct {
-	// Run is the number of the run, its JobIteration; 0: it did not run.
+	// Run is the run's JobIteration, or 0 if it was skipped.
 	Run uint64 `json:",omitempty"`
-	// Scheduled is the time of the schedule; zero: it was run by hand.
+	// Scheduled is the scheduled time, or zero for a manual run.
 	Scheduled time.Time `json:"Scheduled,omitzero"`
 	// StartedAt and EndedAt are swarm time.
 	StartedAt time.Time `json:"StartedAt,omitzero"`
 	EndedAt   time.Time `json:"EndedAt,omitzero"`
 	Result    RunResult
-	// Reason says why it was skipped, or what there is to say of the result.
+	// Reason explains the result, such as why the run was skipped.
 	Reason string `json:",omitempty"`
 }
 
-// RunResult is what became of a run.
+// RunResult is the outcome of a job run.
 type RunResult string
 
-// The results.
+// The values of RunResult.
 const (
 	RunRunning  RunResult = "running"
 	RunComplete RunResult = "complete"
-	RunFailed   RunResult = "failed"   // a slot was given up
-	RunReplaced RunResult = "replaced" // by the next run, before it ended
+	RunFailed   RunResult = "failed"   // a slot failed and is not retried
+	RunReplaced RunResult = "replaced" // stopped by the next run
 	RunSkipped  RunResult = "skipped"
 )
 
-// Last returns the newest run that is not of the result skipped; nil: there is none.
+// Last returns the latest run that was not skipped, or nil if there is none.
 func (s *ScheduleStatus) Last() *JobRun {
 	if s == nil {
 		return nil

@@ -10,24 +10,24 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Limits of Swarm's, in bytes; a value must be smaller than its limit. The source is Swarm's control API.
+// Exclusive size limits in bytes, from Swarm's control API.
 const (
 	MaxSecretSize = 500 * 1024
 	MaxConfigSize = 1000 * 1024
 )
 
-// TemplateDriver is the one templating driver that there is: Go's text/template.
+// templateDriver is the only templating driver, Go's text/template.
 const TemplateDriver = "golang"
 
-// Secret is what is known of a secret. Its bytes are not here but in the [SecretData] of the same ID, so that whoever
-// lists, serves or logs secrets has none to give away. All of it is specification.
+// Secret holds a secret's metadata. The payload is in the [SecretData] with the same ID, so that code that lists,
+// serves or logs secrets cannot leak it.
 type Secret struct {
 	swarm.Secret
 	StateVersion uint64 `json:",omitempty"`
 	Versioned
 }
 
-// SecretData is a secret's bytes. They never change.
+// SecretData holds a secret's payload, which is immutable.
 type SecretData struct {
 	ID string
 	swarm.Meta
@@ -35,7 +35,7 @@ type SecretData struct {
 	Data         []byte
 }
 
-// Config is a file that services share, with its bytes, which never change. All of it is specification.
+// Config is a file that services share. Its contents are immutable.
 type Config struct {
 	swarm.Config
 	StateVersion uint64 `json:",omitempty"`
@@ -62,27 +62,27 @@ func (s *Secret) Clone() Object     { return deepCopy(s) }
 func (s *SecretData) Clone() Object { return deepCopy(s) }
 func (c *Config) Clone() Object     { return deepCopy(c) }
 
-// MergeState does nothing: a secret is all specification.
+// MergeState does nothing, because the record has no state part.
 func (*Secret) MergeState(Object) {}
 
-// MergeState does nothing: the bytes are all specification.
+// MergeState does nothing, because the record has no state part.
 func (*SecretData) MergeState(Object) {}
 
-// MergeState does nothing: a config is all specification.
+// MergeState does nothing, because the record has no state part.
 func (*Config) MergeState(Object) {}
 
-// String keeps the bytes out of whatever prints the record.
+// String describes the record without revealing the payload.
 func (s *SecretData) String() string {
 	return fmt.Sprintf("secret-data %s (%d bytes)", s.ID, len(s.Data))
 }
 
-// GoString is String.
+// GoString keeps the payload out of %#v.
 func (s *SecretData) GoString() string { return s.String() }
 
 var fileObjectName = regexp.MustCompile(`^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$`)
 
-// ValidateSecretSpec says what is wrong with a new secret, in Docker's words. The error is InvalidArgument. Whether there
-// is such a driver is known when a task needs the secret.
+// ValidateSecretSpec checks the spec of a new secret. Errors are InvalidArgument, with Docker's messages. A missing
+// driver is detected only when a task needs the secret.
 func ValidateSecretSpec(s swarm.SecretSpec) error {
 	if err := validateObjectName(s.Name); err != nil {
 		return err
@@ -106,7 +106,7 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 	return validateTemplating(s.Templating)
 }
 
-// ValidateConfigSpec says what is wrong with a new config, likewise.
+// ValidateConfigSpec is like [ValidateSecretSpec] for a config.
 func ValidateConfigSpec(c swarm.ConfigSpec) error {
 	if err := validateObjectName(c.Name); err != nil {
 		return err
@@ -134,7 +134,7 @@ func validateTemplating(d *swarm.Driver) error {
 	return invalid("unrecognized template type %q: the one that there is is %q", d.Name, TemplateDriver)
 }
 
-// SecretTarget is the path of a secret's file in a container: relative ones are below /run/secrets.
+// SecretTarget returns the path of a secret's file in a container. Relative names are resolved against /run/secrets.
 func SecretTarget(name string) string {
 	if path.IsAbs(name) {
 		return path.Clean(name)
@@ -142,17 +142,17 @@ func SecretTarget(name string) string {
 	return path.Join("/run/secrets", name)
 }
 
-// ConfigTarget is the path of a config's file in a container: relative ones are below the root.
+// ConfigTarget returns the path of a config's file in a container. Relative names are resolved against the root.
 func ConfigTarget(name string) string { return path.Join("/", name) }
 
-// validateFiles looks at the references to secrets and configs. Whether the objects exist is not known here.
+// validateFileReferences checks that references to secrets and configs are well formed, but not that they resolve.
 func validateFiles(s *swarm.ServiceSpec) error {
 	c := s.TaskTemplate.ContainerSpec
 	if c == nil {
 		return nil
 	}
 
-	taken := map[string]string{} // name of what is placed there
+	taken := map[string]string{} // target path -> name of the secret or config
 	for _, r := range c.Secrets {
 		switch {
 		case r == nil || r.SecretID == "" || r.SecretName == "":
@@ -177,7 +177,7 @@ func validateFiles(s *swarm.ServiceSpec) error {
 		case r.File != nil && r.Runtime != nil:
 			return invalid("invalid Config: cannot specify both File and Runtime")
 		case r.File == nil:
-			continue // for the runtime, which is told by what else refers to it
+			continue // a runtime config has no file
 		case strings.Trim(r.File.Name, "/.") == "":
 			return invalid("malformed file config reference, invalid target file name provided")
 		}
@@ -205,7 +205,7 @@ func validateFile(kind, name, target, given, uid, gid string, taken map[string]s
 	return nil
 }
 
-// FileOwner reads the UID or GID of a reference to a secret or config; "" is 0.
+// FileOwner parses the UID or GID in a secret or config reference. "" means 0.
 func FileOwner(id string) (int, error) {
 	if id == "" {
 		return 0, nil

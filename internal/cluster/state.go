@@ -2,8 +2,8 @@ package cluster
 
 import "github.com/moby/moby/api/types/swarm"
 
-// stateOrder is the order in which a task passes its states; the numbers are Swarm's. swarm.TaskState is a string,
-// so that < compiles and lies: compare with [StateOrder].
+// stateOrder ranks the states in a task's lifecycle, with Swarm's numbers. swarm.TaskState is a string, so comparing
+// with < compiles but is wrong; use [StateOrder].
 var stateOrder = map[swarm.TaskState]int{
 	swarm.TaskStateNew:       0,
 	swarm.TaskStateAllocated: 64,
@@ -22,7 +22,7 @@ var stateOrder = map[swarm.TaskState]int{
 	swarm.TaskStateOrphaned:  832,
 }
 
-// StateOrder is the place of a state in a task's life: a later state has a higher number. An unknown state is -1.
+// StateOrder returns the rank of a task state, which is higher for later states, or -1 for an unknown state.
 func StateOrder(s swarm.TaskState) int {
 	if n, ok := stateOrder[s]; ok {
 		return n
@@ -30,25 +30,26 @@ func StateOrder(s swarm.TaskState) int {
 	return -1
 }
 
-// Before says whether state a comes before b in a task's life.
+// Before reports whether state a precedes b in a task's lifecycle.
 func Before(a, b swarm.TaskState) bool { return StateOrder(a) < StateOrder(b) }
 
-// Terminal says whether a task in the state has ended: nothing of it runs any more.
+// Terminal reports whether s is a final state, in which the task no longer runs.
 func Terminal(s swarm.TaskState) bool { return Before(swarm.TaskStateRunning, s) }
 
-// WantsToRun says whether the task is meant to run: its desired state is ready, running or, for a job's task, complete.
+// WantsToRun reports whether the task's desired state is ready, running or, for a job, complete.
 func (t *Task) WantsToRun() bool { return !Before(swarm.TaskStateComplete, t.DesiredState) }
 
-// Held says whether the task is to be stopped but must go on for a moment: it took connections from the routing mesh,
-// and a node may still send it new ones.
+// Held reports whether the task should stop but must keep running for now, because some node may still route new
+// connections to it.
 func (t *Task) Held() bool {
 	return !t.WantsToRun() && !t.Released && len(t.NetworksAttachments) > 0 && t.Status.State == swarm.TaskStateRunning
 }
 
-// TakesRoom says whether the task takes room on its node: it was given to it, is to be run there, and has not ended.
+// TakesRoom reports whether the task occupies resources on its node: it is assigned, not terminal and not an
+// attachment.
 func (t *Task) TakesRoom() bool {
 	return t.NodeID != "" && !Before(t.Status.State, swarm.TaskStateAssigned) && !t.Ended() && !t.Attaches()
 }
 
-// Ended says whether the task has ended: nothing of it runs any more.
+// Ended reports whether the task is in a terminal state.
 func (t *Task) Ended() bool { return Terminal(t.Status.State) }

@@ -6,14 +6,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// UnlockKey is what managers need after a restart while the swarm locks them (autolock). There is at most one. It is not
-// deleted when locking is switched off, so that its version says of each manager's disk whether it has heard of that.
-// All of it is specification.
+// UnlockKey holds the key that managers need after a restart while autolock is on. There is at most one. The record
+// is kept when autolock is turned off, so that its version shows whether a manager's disk reflects that change.
 type UnlockKey struct {
 	ID string
 	swarm.Meta
 	StateVersion uint64 `json:",omitempty"`
-	// Bytes are the key, see pki.NewUnlockKey; none: managers are not locked.
+	// Bytes is the key (see pki.NewUnlockKey), or empty if autolock is off.
 	Bytes []byte `json:",omitempty"`
 }
 
@@ -23,11 +22,11 @@ func (k *UnlockKey) GetMeta() *swarm.Meta     { return &k.Meta }
 func (k *UnlockKey) GetStateVersion() *uint64 { return &k.StateVersion }
 func (k *UnlockKey) Clone() Object            { return deepCopy(k) }
 
-// MergeState does nothing: the key is all specification.
+// MergeState does nothing, because the record has no state part.
 func (*UnlockKey) MergeState(Object) {}
 
-// String keeps the key out of whatever prints the record.
+// String describes the record without revealing the key.
 func (k *UnlockKey) String() string { return fmt.Sprintf("unlock-key (%d bytes)", len(k.Bytes)) }
 
-// GoString is String.
+// GoString keeps the key out of %#v.
 func (k *UnlockKey) GoString() string { return k.String() }

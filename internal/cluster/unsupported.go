@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Unsupported names the first thing that a valid specification asks for and that nothing here does yet, so that it is
-// refused instead of ignored. The error is NotImplemented; nil means that everything asked for is done.
+// Unsupported returns a NotImplemented error for the first unsupported feature in a valid spec, so that it is
+// rejected rather than silently ignored.
 func Unsupported(spec swarm.ServiceSpec) error {
 	for _, list := range [][]missing{missingTask(&spec.TaskTemplate), missingContainer(spec.TaskTemplate.ContainerSpec)} {
 		if err := refuse(list); err != nil {
@@ -21,7 +21,7 @@ func Unsupported(spec swarm.ServiceSpec) error {
 	return nil
 }
 
-// refuse names the first that is asked for.
+// firstUnsupported returns an error for the first requested feature in list, or nil.
 func refuse(list []missing) error {
 	for _, m := range list {
 		if m.asked {
@@ -31,7 +31,7 @@ func refuse(list []missing) error {
 	return nil
 }
 
-// missing is something that is not there yet: what it is in the plural, and the field that asks for it.
+// unsupportedFeature describes a feature that Shoal lacks, and whether a spec requests it.
 type missing struct {
 	asked       bool
 	what, field string
@@ -71,7 +71,7 @@ func missingContainer(c *swarm.ContainerSpec) []missing {
 	return out
 }
 
-// simple says whether the security options are of those that the engine honours.
+// privilegesSupported reports whether the engine honors all the security options in p.
 func simple(p swarm.Privileges) bool {
 	label := p.SELinuxContext
 	return p.CredentialSpec == nil && (label == nil || label.User+label.Role+label.Type+label.Level == "")

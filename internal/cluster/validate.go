@@ -16,9 +16,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Limits of Swarm's.
+// Swarm's limits.
 const (
-	maxNameLength = 63      // of a service's name, which is a DNS name
+	maxNameLength = 63      // a service name is a DNS label
 	minNanoCPUs   = 1e6     // a thousandth of a CPU
 	minMemory     = 4 << 20 // bytes
 	maxPort       = 65535
@@ -30,8 +30,8 @@ func invalid(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// ValidateServiceSpec says what is wrong with a service's specification, in Docker's words where it has words for it.
-// The error is InvalidArgument. What is valid may still not be implemented, see [Unsupported].
+// ValidateServiceSpec checks a service spec. Errors are InvalidArgument, with Docker's messages where they exist. A
+// valid spec may still use unsupported features; see [Unsupported].
 func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 	for _, check := range []func(*swarm.ServiceSpec) error{
 		validateName, validateRuntime, validateResources, validateRestartPolicy, validatePlacement,
@@ -235,7 +235,7 @@ func validateContainer(s *swarm.ServiceSpec) error {
 	return nil
 }
 
-// validatePrivileges refuses what every node would refuse, or would take for the default.
+// validatePrivileges rejects options that every node would reject or silently treat as the default.
 func validatePrivileges(p *swarm.Privileges) error {
 	if p == nil {
 		return nil
@@ -305,7 +305,7 @@ func validateMode(s *swarm.ServiceSpec) error {
 		return invalid("must specify only one service mode")
 	}
 
-	tooMany := func(n *uint64) bool { return n != nil && *n > math.MaxInt64 } // a negative number, cast
+	tooMany := func(n *uint64) bool { return n != nil && *n > math.MaxInt64 } // the client cast it to uint64
 	switch {
 	case s.Mode.Replicated != nil && tooMany(s.Mode.Replicated.Replicas):
 		return invalid("Number of replicas must be non-negative")
@@ -343,7 +343,7 @@ func validateUpdates(s *swarm.ServiceSpec) error {
 			return invalid("TaskSpec: update-delay cannot be negative")
 		case u.Monitor < 0:
 			return invalid("TaskSpec: update-monitor cannot be negative")
-		case !(u.MaxFailureRatio >= 0 && u.MaxFailureRatio <= 1): // also what is not a number
+		case !(u.MaxFailureRatio >= 0 && u.MaxFailureRatio <= 1): // also catches NaN
 			return invalid("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1")
 		}
 	}

@@ -16,7 +16,7 @@ import (
 
 func ptr[T any](v T) *T { return &v }
 
-// spec is a valid specification, changed.
+// spec returns a valid service spec with the changes applied.
 func spec(change ...func(*swarm.ServiceSpec)) swarm.ServiceSpec {
 	s := swarm.ServiceSpec{}
 	s.Name = "web"
@@ -333,7 +333,7 @@ func FuzzParseConstraint(f *testing.F) {
 	})
 }
 
-// FuzzServiceSpec feeds specifications as clients send them: whatever they are, they are judged and survive the copy.
+// FuzzServiceSpec checks that any spec a client can send is validated without a panic and survives Clone.
 func FuzzServiceSpec(f *testing.F) {
 	seed, err := json.Marshal(spec())
 	if err != nil {

@@ -10,39 +10,39 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelKeeps is a label of a config with the IDs, separated by commas, of secrets and configs that are kept although
-// newer versions of them have taken their names: those that a stack's revision goes back to.
+// LabelKeeps is a config label with the comma-separated IDs of secrets and configs to retain even after newer
+// versions have replaced them. A stack revision uses it to keep the versions needed for a rollback.
 const LabelKeeps = "shoal.keeps"
 
-// LabelStack is Docker's label of everything that a stack has, with its name.
+// LabelStack is the label in which Docker stores the stack name on every object of a stack.
 const LabelStack = "com.docker.stack.namespace"
 
-// Versioned is which version of its name a secret or a config is; see docs/adr/0007.
+// Versioned holds the version information of a secret or config; see docs/adr/0007.
 type Versioned struct {
-	// Number counts the versions that the name has had; 0 is 1.
+	// Number counts the versions under this name; 0 means 1.
 	Number uint64 `json:",omitempty"`
-	// VersionOf is the name that this one had until a newer version took it; "": it has its own.
+	// VersionOf is the original name of a superseded version, or "" for the latest version.
 	VersionOf string `json:",omitempty"`
-	// UnusedAt is since when nothing has used an older version, in swarm time; zero: it is used.
+	// UnusedAt is when a superseded version became unused, in swarm time, or zero while it is in use.
 	UnusedAt time.Time `json:"UnusedAt,omitzero"`
 }
 
-// NumberOf is the version's number.
+// NumberOf returns the version number, starting at 1.
 func (v Versioned) NumberOf() uint64 { return max(v.Number, 1) }
 
-// Answers says whether a reference by the name can mean the version, which is called own now: references that were made
-// before a newer one took the name still have that.
+// Answers reports whether a reference to name can mean this version. References created before the version was
+// superseded still carry its original name.
 func (v Versioned) Answers(name, own string) bool {
 	return name == own || v.VersionOf != "" && name == v.VersionOf
 }
 
-// NameOf is the name that the newest version has, of one that is called own now.
+// NameOf returns the name of the latest version, given this version's current name.
 func (v Versioned) NameOf(own string) string { return cmp.Or(v.VersionOf, own) }
 
-// OlderName is what a version is called once a newer one has its name.
+// OlderName returns the name that a version gets when it is superseded.
 func OlderName(name string, number uint64) string { return fmt.Sprintf("%s.v%d", name, number) }
 
-// FileIDs are the secrets and configs that tasks of the template use.
+// FileIDs yields the IDs of the secrets and configs that a task spec uses.
 func FileIDs(t *swarm.TaskSpec) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		if t.ContainerSpec == nil {
@@ -63,7 +63,7 @@ func FileIDs(t *swarm.TaskSpec) iter.Seq[string] {
 	}
 }
 
-// Kept are the secrets and configs that a config's labels keep.
+// Kept yields the IDs in the config's [LabelKeeps] label.
 func (c *Config) Kept() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for id := range strings.SplitSeq(c.Spec.Labels[LabelKeeps], ",") {

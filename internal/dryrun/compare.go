@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// compare says in what after differs from before.
+// diffSnapshots returns the changes from before to after, grouped by kind and sorted by name.
 func compare(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	var out []httpapi.DryRunChange
 	add := func(changes []httpapi.DryRunChange, err error) error {
@@ -40,7 +40,8 @@ func compare(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	return out, err
 }
 
-// services are also those jobs that would run again and nothing else: every update of a job is a run.
+// diffServices returns the service changes with their effect on tasks. It includes jobs whose spec is unchanged but
+// which would run again, since updating a job starts a run.
 func services(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	out, err := differences(before, after, "service", func(s *cluster.Service) (string, any) { return s.Spec.Name, s.Spec })
 	for s := range store.List[*cluster.Service](after) {
@@ -61,7 +62,8 @@ func services(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	return out, err
 }
 
-// runs says whether a job begins a run that it had not begun before. One on a schedule waits for its time.
+// startsJobRun reports whether s is a job that has started a run since before. A scheduled job does not start one
+// until it is due.
 func runs(before *store.Snapshot, s *cluster.Service) bool {
 	if s.JobStatus == nil {
 		return false
@@ -73,7 +75,7 @@ func runs(before *store.Snapshot, s *cluster.Service) bool {
 	return s.JobStatus.JobIteration != old.JobStatus.JobIteration
 }
 
-// configSpec shows how many bytes a config has: its text can be long, and is shown by `config inspect`.
+// summarizeConfig replaces a config's contents, which can be long, with their size. `config inspect` shows them.
 func configSpec(c *cluster.Config) any {
 	spec := c.Spec
 	spec.Data = nil
@@ -83,7 +85,7 @@ func configSpec(c *cluster.Config) any {
 	}{spec, len(c.Spec.Data)}
 }
 
-// differences are those of one kind of record; show gives an object's name and what is shown of it.
+// diffRecords returns the changes to records of type T. describe returns a record's name and the part to compare.
 func differences[T cluster.Object](before, after *store.Snapshot, kind string, show func(T) (name string, spec any)) ([]httpapi.DryRunChange, error) {
 	var out []httpapi.DryRunChange
 	for o := range store.List[T](after) {
@@ -125,7 +127,7 @@ func differences[T cluster.Object](before, after *store.Snapshot, kind string, s
 	return out, nil
 }
 
-// tasks says what becomes of a service's tasks.
+// countTaskChanges returns how many of a service's tasks would be started, stopped and replaced.
 func tasks(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
 	svc, stays := store.Get[*cluster.Service](after, id)
 	running, replaced := 0, 0
@@ -146,7 +148,7 @@ func tasks(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
 		out.Stopped = running
 	case svc.JobStatus != nil:
 		if out.Runs = runs(before, svc); out.Runs {
-			out.Replaced, out.Stopped = 0, running // what the last run still does
+			out.Replaced, out.Stopped = 0, running // the remaining tasks of the previous run
 		}
 	case svc.Spec.Mode.Replicated != nil:
 		want := int(svc.Replicas())

@@ -1,10 +1,9 @@
-// Package dryrun tries changes of the swarm: it serves the Engine API on a copy of the swarm's records, and says in what
-// the copy differs from the swarm afterwards.
+// Package dryrun previews changes to a swarm. It serves the Engine API on an in-memory copy of the swarm's records
+// and reports how the copy changed.
 //
-// It decides which requests can be tried, how long a dry run is kept, and what is shown of a difference. It owns the
-// copies, in memory. What a request does is not decided here: the copy is served by the same package control as the
-// swarm, so that a dry run is refused where the change itself would be. It never writes to the swarm, sends nothing to
-// a node and keeps nothing after [idle].
+// It decides which requests can be previewed, how long a dry run is kept and how differences are shown. Package
+// control handles the requests, as it does for the real swarm, so a dry run fails where the real change would. A dry
+// run never writes to the swarm or contacts a node, and expires after [idleTimeout].
 package dryrun
 
 import (
@@ -31,22 +30,21 @@ const (
 	// Header names the dry run that a request belongs to.
 	Header = "Shoal-Dry-Run"
 
-	// idle is how long a dry run is kept that nobody asks for: a client asks several times a second.
+	// idleTimeout is how long a dry run is kept after its last request. An active client sends several per second.
 	idle = 2 * time.Minute
-	// maxRuns bounds how many are kept at once: each holds the records that it changed and, while the swarm goes on,
-	// those that the swarm has no more.
+	// maxRuns limits concurrent dry runs. Each holds the records it changed and pins a snapshot of the store.
 	maxRuns = 16
 )
 
-// Config says what is tried.
+// Config configures [Runs].
 type Config struct {
 	Control *control.Control
-	// Host are the host's own networks.
+	// Host returns the host's local networks.
 	Host func() []network.Inspect
 	Log  *slog.Logger
 }
 
-// Runs are the dry runs of a manager. It is safe for concurrent use.
+// Runs tracks a manager's dry runs. It is safe for concurrent use.
 type Runs struct {
 	cfg Config
 
@@ -62,10 +60,10 @@ type run struct {
 	api    http.Handler
 }
 
-// New returns no dry runs yet.
+// New returns an empty set of dry runs.
 func New(cfg Config) *Runs { return &Runs{cfg: cfg, runs: map[string]*run{}} }
 
-// Wrap answers the requests that belong to a dry run and passes the others on to next.
+// Wrap returns a handler that serves requests with the dry run [Header] and passes all others to next.
 func (r *Runs) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if id := req.Header.Get(Header); id != "" {
@@ -130,7 +128,7 @@ func (r *Runs) End(id string) {
 	delete(r.runs, id)
 }
 
-// forgetLocked drops the runs that nobody has asked for in a while.
+// expireLocked drops the runs that have been idle for longer than idleTimeout. r.mu must be held.
 func (r *Runs) forgetLocked(now time.Time) {
 	for id, x := range r.runs {
 		if now.Sub(x.used) > idle {
@@ -155,13 +153,13 @@ func (r *Runs) find(id string) (*run, error) {
 
 var (
 	version = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
-	// ofSwarm are the paths of what a dry run has a copy of.
+	// swarmPaths matches the endpoints that are served from the copy.
 	ofSwarm = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)`)
-	// ofNode are those of them that are not about the swarm's records.
+	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
 	ofNode = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)
 )
 
-// try answers a request of a dry run.
+// serveDryRun serves a request that belongs to the dry run id.
 func (r *Runs) try(id string, next http.Handler, w http.ResponseWriter, req *http.Request) {
 	x, err := r.find(id)
 	path := version.ReplaceAllString(req.URL.Path, "")
@@ -171,7 +169,7 @@ func (r *Runs) try(id string, next http.Handler, w http.ResponseWriter, req *htt
 	case ofSwarm.MatchString(path) && !ofNode.MatchString(path):
 		x.api.ServeHTTP(w, req)
 	case reads:
-		next.ServeHTTP(w, req) // such as of the daemon's version, or of a registry's images
+		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
 	default:
 		refuse(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be tried: a dry run is of the swarm's services, nodes, networks, secrets, configs and settings", req.Method, path))
 	}
@@ -180,5 +178,5 @@ func (r *Runs) try(id string, next http.Handler, w http.ResponseWriter, req *htt
 func refuse(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(common.ErrorResponse{Message: err.Error()}) // the client is gone if this fails; there is nobody to tell
+	_ = json.NewEncoder(w).Encode(common.ErrorResponse{Message: err.Error()}) // fails only if the client is gone
 }

@@ -27,7 +27,7 @@ func (noRegistry) Distribution(context.Context, string, *registry.AuthConfig) (*
 	return nil, io.ErrUnexpectedEOF
 }
 
-// managerOf is the API of a manager with dry runs, and its store.
+// newManager returns the dry runs, API handler and store of a test manager.
 func managerOf(t *testing.T) (*Runs, http.Handler, *store.Store) {
 	t.Helper()
 	s := store.New()
@@ -74,7 +74,7 @@ func open(t *testing.T, r *Runs) string {
 
 const web = `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`
 
-// What is tried is in its own copy: not in the swarm, and not in another's.
+// Changes in a dry run are visible neither in the swarm nor in other dry runs.
 func TestCopies(t *testing.T) {
 	r, h, s := managerOf(t)
 	a, b := open(t, r), open(t, r)
@@ -108,7 +108,7 @@ func TestCopies(t *testing.T) {
 	}
 }
 
-// What is refused in the swarm is refused in a dry run, and what is not the swarm's cannot be tried.
+// A dry run rejects what the swarm would reject, and any change outside the swarm's records.
 func TestRefusals(t *testing.T) {
 	r, h, _ := managerOf(t)
 	if code, out := ask(t, h, "", "POST", "/services/create", web); code != http.StatusCreated {
@@ -139,7 +139,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A node that is no manager has nothing to copy.
+// Only a manager can open a dry run.
 func TestNoManager(t *testing.T) {
 	ctl := control.New(noRegistry{})
 	r := New(Config{Control: ctl})
@@ -148,7 +148,7 @@ func TestNoManager(t *testing.T) {
 	}
 }
 
-// Dry runs are bounded in number, and those that nobody asks for are forgotten.
+// Dry runs are limited in number and expire when idle.
 func TestBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, _ := managerOf(t)

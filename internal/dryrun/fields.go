@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// fields are the paths at which the JSON of two specifications differs, in the order of the paths. What is empty is as
-// what is not there: no specification tells the two apart.
+// diffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
+// in every spec.
 func fields(from, to any) ([]httpapi.DryRunField, error) {
 	a, err := flat(from)
 	if err != nil {
@@ -37,7 +37,7 @@ func fields(from, to any) ([]httpapi.DryRunField, error) {
 	return out, nil
 }
 
-// flat gives every leaf of v's JSON by its path.
+// flattenJSON returns the leaves of v's JSON encoding, keyed by path.
 func flat(v any) (map[string]string, error) {
 	if v == nil {
 		return map[string]string{}, nil
@@ -71,7 +71,7 @@ func flatten(out map[string]string, path string, v any) {
 		seen := map[string]int{}
 		for i, x := range v {
 			name, value := element(i, x)
-			// Two of one name are told apart by their order.
+			// Number elements that share a name.
 			if n := seen[name]; n > 0 {
 				seen[name]++
 				name += "#" + strconv.Itoa(n+1)
@@ -85,7 +85,7 @@ func flatten(out map[string]string, path string, v any) {
 		if v != "" {
 			out[path] = v
 		}
-	default: // a number or a truth
+	default: // a number or a boolean
 		out[path] = fmt.Sprint(v)
 	}
 }
@@ -97,11 +97,12 @@ func join(path, key string) string {
 	return path + "." + key
 }
 
-// names are the fields by which an element of a list in a specification is known, the first that it has.
+// identityFields lists the fields that can identify a list element, in order of preference.
 var names = []string{"Target", "TargetPort", "SecretName", "ConfigName", "Name", "Subnet"}
 
-// element names an element of a list, so that one that is inserted does not change all that follow. A variable of the
-// environment is named by its name; of lists where the order counts, as arguments, an element is its place.
+// nameElement returns a stable name for a list element, so that an insertion does not show up as a change to all
+// later elements. Environment variables go by their key. Elements of ordered lists, such as arguments, go by their
+// index.
 func element(i int, v any) (name string, value any) {
 	switch v := v.(type) {
 	case string:

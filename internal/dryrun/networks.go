@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// networks are those of the host, which are only read, and the copy's.
+// networkBackend combines the copy's swarm networks with a read-only view of the host's networks.
 type networks struct {
 	control *control.Control
 	host    func() []network.Inspect
