@@ -40,8 +40,14 @@ type NextRoot struct {
 // Finish completes a rotation. It promotes a.Next to the current root and updates the tokens and trust root in s.
 func (a *Authority) Finish(s *Swarm) {
 	n := a.Next
-	a.Cert, a.PrivateKey, a.CrossSigned, a.Next = n.Cert, n.PrivateKey, n.CrossSigned, nil
-	s.JoinTokens, s.TLSInfo.TrustRoot, s.RootRotationInProgress = n.Tokens, string(n.Cert), false
+	a.Cert = n.Cert
+	a.PrivateKey = n.PrivateKey
+	a.CrossSigned = n.CrossSigned
+	a.Next = nil
+
+	s.JoinTokens = n.Tokens
+	s.TLSInfo.TrustRoot = string(n.Cert)
+	s.RootRotationInProgress = false
 }
 
 // HasIssuer reports whether the node is known to hold a certificate from the swarm's current issuer.

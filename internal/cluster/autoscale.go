@@ -120,6 +120,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		*to = n
 		return nil
 	}
+
 	percent := func(to *float64) error {
 		n, err := strconv.ParseFloat(strings.TrimSuffix(value, "%"), 64)
 		if err != nil || !(n >= 1 && n <= maxPercent) {
@@ -129,6 +130,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		*to = n
 		return nil
 	}
+
 	window := func(to *time.Duration) error {
 		d, err := time.ParseDuration(value)
 		if err != nil || d < 0 || d > maxScaleWindow {
@@ -138,6 +140,7 @@ func (a *Autoscale) set(label, name, value string) error {
 		*to = d
 		return nil
 	}
+
 	switch name {
 	case "min":
 		return count(&a.Min)
@@ -250,10 +253,12 @@ func (s *ScaleStatus) Want(n uint64, now time.Time, window time.Duration) bool {
 	if l := len(s.Wanted); l > 0 && s.Wanted[l-1].Replicas == n {
 		return false
 	}
+
 	s.Wanted = append(s.Wanted, ScalePoint{At: now, Replicas: n})
 	for len(s.Wanted) > 1 && (!s.Wanted[1].At.After(now.Add(-window)) || len(s.Wanted) > maxScalePoints) {
 		s.Wanted = s.Wanted[1:]
 	}
+
 	return true
 }
 
@@ -266,6 +271,7 @@ func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
 		}
 		least, most = min(least, p.Replicas), max(most, p.Replicas)
 	}
+
 	return least, most
 }
 

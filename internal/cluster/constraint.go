@@ -94,7 +94,8 @@ func nodeFact(key string, n *Node) (value string, ok bool) {
 // other key. A missing label has the value "".
 func NodeLabel(key string, n *Node) (value string, ok bool) {
 	for prefix, labels := range map[string]map[string]string{
-		"node.labels.": n.Spec.Labels, "engine.labels.": n.Description.Engine.Labels,
+		"node.labels.":   n.Spec.Labels,
+		"engine.labels.": n.Description.Engine.Labels,
 	} {
 		if len(key) > len(prefix) && strings.EqualFold(key[:len(prefix)], prefix) {
 			return labels[key[len(prefix):]], true

@@ -20,7 +20,10 @@ const (
 )
 
 // Dependency is a service that another waits for before its first tasks are started.
-type Dependency struct{ Service, Condition string }
+type Dependency struct {
+	Service   string
+	Condition string
+}
 
 // String formats the dependency for display. [Service.Met] stores the same form.
 func (d Dependency) String() string {

@@ -9,16 +9,21 @@ import (
 // JobProgress counts the slots of a job's current run that are complete, have failed for good or are active, and the
 // total expected. tasks may include the service's other runs. The run is over when no slot is active or yet to start.
 func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, total int) {
-	type slot struct{ done, works bool }
+	type slot struct{ done, active bool }
 	slots := map[string]slot{}
 	for t := range tasks {
-		if t.DesiredState == swarm.TaskStateRemove || t.JobIteration == nil || t.JobIteration.Index != svc.JobStatus.JobIteration.Index {
+		if t.DesiredState == swarm.TaskStateRemove {
+			continue
+		}
+
+		inCurrentRun := t.JobIteration != nil && t.JobIteration.Index == svc.JobStatus.JobIteration.Index
+		if !inCurrentRun {
 			continue
 		}
 
 		s := slots[t.SlotClaim()]
 		s.done = s.done || t.Status.State == swarm.TaskStateComplete
-		s.works = s.works || t.WantsToRun() && t.Status.State != swarm.TaskStateComplete
+		s.active = s.active || t.WantsToRun() && t.Status.State != swarm.TaskStateComplete
 		slots[t.SlotClaim()] = s
 	}
 
@@ -26,7 +31,7 @@ func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, tota
 		switch {
 		case s.done:
 			done++
-		case s.works:
+		case s.active:
 			works++
 		default:
 			failed++

@@ -85,7 +85,9 @@ func WantsIPv6(r network.CreateRequest) bool {
 	if r.EnableIPv6 != nil {
 		return *r.EnableIPv6
 	}
-	return r.Ingress || r.IPAM != nil && slices.ContainsFunc(r.IPAM.Config, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
+
+	isIPv6 := func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() }
+	return r.Ingress || r.IPAM != nil && slices.ContainsFunc(r.IPAM.Config, isIPv6)
 }
 
 // VNI returns the network's VXLAN network identifier, or 0 if it has none yet.
@@ -149,7 +151,8 @@ func validateIPAM(configs []network.IPAMConfig) error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, invalid(format, args...)) }
 	for i, c := range configs {
-		if j := slices.IndexFunc(configs[:i], func(o network.IPAMConfig) bool { return c.Subnet.IsValid() && o.Subnet.Overlaps(c.Subnet) }); j >= 0 {
+		overlaps := func(o network.IPAMConfig) bool { return c.Subnet.IsValid() && o.Subnet.Overlaps(c.Subnet) }
+		if j := slices.IndexFunc(configs[:i], overlaps); j >= 0 {
 			bad("invalid subnet %s: it overlaps with %s", c.Subnet, configs[j].Subnet)
 		}
 
@@ -205,13 +208,20 @@ func UnsupportedNetwork(r network.CreateRequest) error {
 		{r.ConfigOnly || r.ConfigFrom != nil, "networks that only configure others", "ConfigOnly, ConfigFrom"},
 	}
 	if i := r.IPAM; i != nil {
+		customDriver := i.Driver != "" && i.Driver != "default"
+		multiSubnetIngress := r.Ingress && severalOfAFamily(i.Config)
 		list = append(list,
-			missing{i.Driver != "" && i.Driver != "default", "address managers other than default", "IPAM.Driver"},
-			missing{r.Ingress && severalOfAFamily(i.Config), "a routing mesh with several subnets", "IPAM.Config"})
+			missing{customDriver, "address managers other than default", "IPAM.Driver"},
+			missing{multiSubnetIngress, "a routing mesh with several subnets", "IPAM.Config"})
+
 		for _, c := range i.Config {
+			const field = "IPAM.Config.Subnet"
+			bits := c.Subnet.Bits()
+			bad6 := c.Subnet.Addr().Is6() && (bits > 120 || bits < 16)
+			bad4 := c.Subnet.IsValid() && c.Subnet.Addr().Is4() && (bits > 29 || bits < 8)
 			list = append(list,
-				missing{c.Subnet.Addr().Is6() && (c.Subnet.Bits() > 120 || c.Subnet.Bits() < 16), "overlay networks with fewer than 256 addresses of IPv6", "IPAM.Config.Subnet"},
-				missing{c.Subnet.IsValid() && c.Subnet.Addr().Is4() && (c.Subnet.Bits() > 29 || c.Subnet.Bits() < 8), "overlay networks with fewer than 8 or more than 16777216 addresses", "IPAM.Config.Subnet"})
+				missing{bad6, "overlay networks with fewer than 256 addresses of IPv6", field},
+				missing{bad4, "overlay networks with fewer than 8 or more than 16777216 addresses", field})
 		}
 	}
 

@@ -97,6 +97,7 @@ func addressesOf(list string) ([]netip.Prefix, error) {
 	slices.SortFunc(all, func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
+
 	var out []netip.Prefix
 	for _, p := range all { // a subnet sorts before the prefixes it contains
 		if n := len(out); n == 0 || !out[n-1].Overlaps(p) {

@@ -1,9 +1,6 @@
 package cluster
 
 import (
-	"fmt"
-
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 )
 
@@ -28,9 +25,9 @@ func validateRebalance(s *swarm.ServiceSpec) error {
 	case !ok, v == RebalanceManual:
 		return nil
 	case v != RebalanceAuto:
-		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid value %q of label %s: must be %s or %s", v, LabelRebalance, RebalanceAuto, RebalanceManual))
+		return invalid("invalid value %q of label %s: must be %s or %s", v, LabelRebalance, RebalanceAuto, RebalanceManual)
 	case s.Mode.Global != nil, s.Mode.GlobalJob != nil, s.Mode.ReplicatedJob != nil:
-		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto))
+		return invalid("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto)
 	}
 
 	return nil

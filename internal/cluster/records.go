@@ -238,7 +238,10 @@ func New(k Kind) Object {
 
 // Kinds lists every kind of record.
 func Kinds() []Kind {
-	return []Kind{KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim, KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey}
+	return []Kind{
+		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
+		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
+	}
 }
 
 // Address returns the task's IPv4 address on the network, or the zero address.

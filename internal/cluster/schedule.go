@@ -59,11 +59,13 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	}
 
 	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[LabelTimezone], Deadline: DefaultDeadline}
-	var err error
 	if _, err := cron.Parse("@daily", s.Timezone); err != nil {
 		return nil, invalid("label %s: %q: %s", LabelTimezone, s.Timezone, err)
 	}
-	if s.Schedule, err = cron.Parse(s.Text, s.Timezone); err != nil {
+
+	var err error
+	s.Schedule, err = cron.Parse(s.Text, s.Timezone)
+	if err != nil {
 		return nil, invalid("label %s: %q: %s", LabelSchedule, s.Text, err)
 	}
 

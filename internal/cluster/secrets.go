@@ -163,7 +163,9 @@ func validateFiles(s *swarm.ServiceSpec) error {
 			return invalid("malformed file secret reference, invalid target file name provided")
 		}
 
-		if err := validateFile("secret", r.SecretName, SecretTarget(r.File.Name), r.File.Name, r.File.UID, r.File.GID, taken); err != nil {
+		f := r.File
+		err := validateFile("secret", r.SecretName, SecretTarget(f.Name), f.Name, f.UID, f.GID, taken)
+		if err != nil {
 			return err
 		}
 	}
@@ -182,7 +184,9 @@ func validateFiles(s *swarm.ServiceSpec) error {
 			return invalid("malformed file config reference, invalid target file name provided")
 		}
 
-		if err := validateFile("config", r.ConfigName, ConfigTarget(r.File.Name), r.File.Name, r.File.UID, r.File.GID, taken); err != nil {
+		f := r.File
+		err := validateFile("config", r.ConfigName, ConfigTarget(f.Name), f.Name, f.UID, f.GID, taken)
+		if err != nil {
 			return err
 		}
 	}

@@ -13,12 +13,10 @@ import (
 // Unsupported returns a NotImplemented error for the first unsupported feature in a valid spec, so that it is
 // rejected rather than silently ignored.
 func Unsupported(spec swarm.ServiceSpec) error {
-	for _, list := range [][]missing{missingTask(&spec.TaskTemplate), missingContainer(spec.TaskTemplate.ContainerSpec)} {
-		if err := refuse(list); err != nil {
-			return err
-		}
+	if err := refuse(missingTask(&spec.TaskTemplate)); err != nil {
+		return err
 	}
-	return nil
+	return refuse(missingContainer(spec.TaskTemplate.ContainerSpec))
 }
 
 // firstUnsupported returns an error for the first requested feature in list, or nil.
@@ -33,8 +31,9 @@ func refuse(list []missing) error {
 
 // unsupportedFeature describes a feature that Shoal lacks, and whether a spec requests it.
 type missing struct {
-	asked       bool
-	what, field string
+	asked bool
+	what  string // a plural noun, for the error message
+	field string // the spec field that requests the feature
 }
 
 func missingTask(t *swarm.TaskSpec) []missing {
@@ -58,9 +57,8 @@ func missingContainer(c *swarm.ContainerSpec) []missing {
 		return nil
 	}
 
-	out := []missing{
-		{c.Privileges != nil && !simple(*c.Privileges), "credential specs and SELinux labels", "ContainerSpec.Privileges"},
-	}
+	requested := c.Privileges != nil && !simple(*c.Privileges)
+	out := []missing{{requested, "credential specs and SELinux labels", "ContainerSpec.Privileges"}}
 	for _, m := range c.Mounts {
 		out = append(out, missing{
 			m.Type != mount.TypeBind && m.Type != mount.TypeTmpfs && m.Type != mount.TypeVolume,

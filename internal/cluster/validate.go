@@ -35,7 +35,8 @@ func invalid(format string, args ...any) error {
 func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 	for _, check := range []func(*swarm.ServiceSpec) error{
 		validateName, validateRuntime, validateResources, validateRestartPolicy, validatePlacement,
-		validateContainer, validateFiles, validateMode, validateUpdates, validateEndpoint, validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
+		validateContainer, validateFiles, validateMode, validateUpdates, validateEndpoint,
+		validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
 	} {
 		if err := check(&spec); err != nil {
 			return err
@@ -102,6 +103,7 @@ func validateResources(s *swarm.ServiceSpec) error {
 	if w := r.MemorySwappiness; w != nil && (*w < -1 || *w > 100) {
 		return invalid("Invalid value: %d, valid memory swappiness range is 0-100", *w)
 	}
+
 	if r.Reservations == nil {
 		return nil
 	}
@@ -222,7 +224,12 @@ func validateContainer(s *swarm.ServiceSpec) error {
 	for _, f := range []struct {
 		name  string
 		value time.Duration
-	}{{"Interval", h.Interval}, {"Timeout", h.Timeout}, {"StartPeriod", h.StartPeriod}, {"StartInterval", h.StartInterval}} {
+	}{
+		{"Interval", h.Interval},
+		{"Timeout", h.Timeout},
+		{"StartPeriod", h.StartPeriod},
+		{"StartInterval", h.StartInterval},
+	} {
 		if f.value != 0 && f.value < time.Millisecond {
 			return invalid("ContainerSpec: %s in HealthConfig cannot be less than 1ms", f.name)
 		}
@@ -295,7 +302,8 @@ func validateMount(m mount.Mount) error {
 
 func validateMode(s *swarm.ServiceSpec) error {
 	modes := 0
-	for _, set := range []bool{s.Mode.Global != nil, s.Mode.Replicated != nil, s.Mode.ReplicatedJob != nil, s.Mode.GlobalJob != nil} {
+	m := s.Mode
+	for _, set := range []bool{m.Global != nil, m.Replicated != nil, m.ReplicatedJob != nil, m.GlobalJob != nil} {
 		if set {
 			modes++
 		}

@@ -21,6 +21,7 @@ func compare(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 		out = append(out, changes...)
 		return err
 	}
+
 	err := cmp.Or(
 		add(differences(before, after, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
 		add(differences(before, after, "secret", func(s *cluster.Secret) (string, any) {

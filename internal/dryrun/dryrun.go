@@ -94,6 +94,7 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 			Control: forked, Networks: networks{forked, r.cfg.Host}, Log: r.cfg.Log,
 		}),
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forgetLocked(x.used)
@@ -156,7 +157,8 @@ var (
 	// swarmPaths matches the endpoints that are served from the copy.
 	ofSwarm = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)`)
 	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
-	ofNode = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)
+	ofNode = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
+		`networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)
 )
 
 // serveDryRun serves a request that belongs to the dry run id.

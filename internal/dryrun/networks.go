@@ -83,9 +83,11 @@ func (s networks) RemoveNetwork(ctx context.Context, ref string) error {
 func (networks) PruneNetworks(context.Context, map[string][]string) (*network.PruneReport, error) {
 	return nil, ofHost()
 }
+
 func (networks) Connect(context.Context, string, string, *network.EndpointSettings) error {
 	return ofHost()
 }
+
 func (networks) Disconnect(context.Context, string, string, bool) error { return ofHost() }
 
 func ofHost() error {
