@@ -24,7 +24,7 @@ type Access struct {
 	Devices    []container.DeviceMapping `json:",omitempty"`
 }
 
-var deviceAccess = regexp.MustCompile(`^[rwm]{1,3}$`)
+var devicePermissions = regexp.MustCompile(`^[rwm]{1,3}$`)
 
 // ParseAccess parses the access labels of a service. It returns nil if they request nothing. Errors are
 // InvalidArgument.
@@ -33,24 +33,24 @@ func ParseAccess(labels map[string]string) (*Access, error) {
 	if v, ok := labels[LabelPrivileged]; ok {
 		on, err := strconv.ParseBool(v)
 		if err != nil {
-			return nil, invalid("invalid label %s=%s: it must be true or false", LabelPrivileged, v)
+			return nil, invalidArgument("invalid label %s=%s: it must be true or false", LabelPrivileged, v)
 		}
 
 		a.Privileged = on
 	}
 
 	if v := labels[LabelDevices]; v != "" {
-		inside := map[string]bool{}
+		seen := map[string]bool{}
 		for _, term := range strings.Split(v, ",") {
 			d, err := parseDevice(term)
 			if err != nil {
 				return nil, err
 			}
-			if inside[d.PathInContainer] {
-				return nil, invalid("invalid label %s: duplicate device path in the container: %s", LabelDevices, d.PathInContainer)
+			if seen[d.PathInContainer] {
+				return nil, invalidArgument("invalid label %s: duplicate device path in the container: %s", LabelDevices, d.PathInContainer)
 			}
 
-			inside[d.PathInContainer] = true
+			seen[d.PathInContainer] = true
 			a.Devices = append(a.Devices, d)
 		}
 	}
@@ -67,21 +67,21 @@ func parseDevice(term string) (container.DeviceMapping, error) {
 	parts := strings.Split(strings.TrimSpace(term), ":")
 	d := container.DeviceMapping{PathOnHost: parts[0], PathInContainer: parts[0], CgroupPermissions: "rwm"}
 	switch {
-	case len(parts) == 2 && deviceAccess.MatchString(parts[1]):
+	case len(parts) == 2 && devicePermissions.MatchString(parts[1]):
 		d.CgroupPermissions = parts[1]
-	case len(parts) == 3 && !deviceAccess.MatchString(parts[2]):
-		return d, invalid("invalid device mode: %s", parts[2])
+	case len(parts) == 3 && !devicePermissions.MatchString(parts[2]):
+		return d, invalidArgument("invalid device mode: %s", parts[2])
 	case len(parts) == 3:
 		d.PathInContainer, d.CgroupPermissions = parts[1], parts[2]
 	case len(parts) == 2:
 		d.PathInContainer = parts[1]
 	case len(parts) > 3:
-		return d, invalid("invalid device specification: %s", term)
+		return d, invalidArgument("invalid device specification: %s", term)
 	}
 
 	for _, p := range []string{d.PathOnHost, d.PathInContainer} {
 		if !path.IsAbs(p) {
-			return d, invalid("invalid device specification: %q is not an absolute path", p)
+			return d, invalidArgument("invalid device specification: %q is not an absolute path", p)
 		}
 	}
 

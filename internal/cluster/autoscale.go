@@ -13,23 +13,23 @@ import (
 // Service labels that configure autoscaling. Meanings and defaults follow Kubernetes' HorizontalPodAutoscaler where
 // it has an equivalent.
 const (
-	LabelAutoscale  = "shoal.autoscale."
-	LabelScaleMin   = LabelAutoscale + "min"         // minimum replicas, at least 1; default 1
-	LabelScaleMax   = LabelAutoscale + "max"         // maximum replicas; enables autoscaling
-	LabelScaleCPU   = LabelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
-	LabelScaleMem   = LabelAutoscale + "memory"      // target in percent of the reservation, or else the limit
-	LabelScaleConns = LabelAutoscale + "connections" // target in new mesh connections per second per task
-	LabelScaleUp    = LabelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
-	LabelScaleDown  = LabelAutoscale + "down-window" // stabilization window for scaling down; default 5m
-	LabelScaleUpBy  = LabelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
-	LabelScaleDowns = LabelAutoscale + "down-step"   // most replicas removed at once; default unlimited
-	LabelTolerance  = LabelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
+	LabelAutoscale      = "shoal.autoscale."
+	LabelScaleMin       = LabelAutoscale + "min"         // minimum replicas, at least 1; default 1
+	LabelScaleMax       = LabelAutoscale + "max"         // maximum replicas; enables autoscaling
+	LabelScaleCPU       = LabelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
+	LabelScaleMem       = LabelAutoscale + "memory"      // target in percent of the reservation, or else the limit
+	LabelScaleConns     = LabelAutoscale + "connections" // target in new mesh connections per second per task
+	LabelScaleUp        = LabelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
+	LabelScaleDown      = LabelAutoscale + "down-window" // stabilization window for scaling down; default 5m
+	LabelScaleUpStep    = LabelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
+	LabelScaleDownStep  = LabelAutoscale + "down-step"   // most replicas removed at once; default unlimited
+	LabelScaleTolerance = LabelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
 )
 
 const (
 	maxReplicas       = 10_000
 	maxScaleWindow    = time.Hour
-	defaultScaleDown  = 5 * time.Minute
+	defaultDownWindow = 5 * time.Minute
 	defaultTolerance  = 0.1
 	maxPercent        = 10_000
 	maxConnections    = 1_000_000
@@ -53,7 +53,7 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	if !Autoscales(spec) {
 		for l := range spec.Labels {
 			if strings.HasPrefix(l, LabelAutoscale) {
-				return nil, invalid("label %s: the service has no label %s", l, LabelScaleMax)
+				return nil, invalidArgument("label %s: the service has no label %s", l, LabelScaleMax)
 			}
 		}
 
@@ -61,28 +61,28 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	}
 
 	if spec.Mode.Global != nil || spec.Mode.GlobalJob != nil || spec.Mode.ReplicatedJob != nil {
-		return nil, invalid("label %s: only replicated services are scaled", LabelScaleMax)
+		return nil, invalidArgument("label %s: only replicated services are scaled", LabelScaleMax)
 	}
 
-	a := &Autoscale{Min: 1, DownWindow: defaultScaleDown, Tolerance: defaultTolerance}
+	a := &Autoscale{Min: 1, DownWindow: defaultDownWindow, Tolerance: defaultTolerance}
 	for l, v := range spec.Labels {
 		name, ok := strings.CutPrefix(l, LabelAutoscale)
 		if !ok {
 			continue
 		}
-		if err := a.set(l, name, v); err != nil {
+		if err := a.parseLabel(l, name, v); err != nil {
 			return nil, err
 		}
 	}
 
 	if a.Min > a.Max {
-		return nil, invalid("label %s: %d is more than %s, which is %d", LabelScaleMin, a.Min, LabelScaleMax, a.Max)
+		return nil, invalidArgument("label %s: %d is more than %s, which is %d", LabelScaleMin, a.Min, LabelScaleMax, a.Max)
 	}
 	if a.CPU == 0 && a.Memory == 0 && a.Connections == 0 {
-		return nil, invalid("label %s: there is no target: set %s, %s or %s", LabelScaleMax, LabelScaleCPU, LabelScaleMem, LabelScaleConns)
+		return nil, invalidArgument("label %s: there is no target: set %s, %s or %s", LabelScaleMax, LabelScaleCPU, LabelScaleMem, LabelScaleConns)
 	}
-	if a.Connections > 0 && !publishes(spec) {
-		return nil, invalid("label %s: the service publishes no port on the routing mesh, where connections are counted", LabelScaleConns)
+	if a.Connections > 0 && !publishesOnMesh(spec) {
+		return nil, invalidArgument("label %s: the service publishes no port on the routing mesh, where connections are counted", LabelScaleConns)
 	}
 
 	if r := spec.TaskTemplate.Resources; r != nil {
@@ -100,87 +100,87 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	}
 
 	if a.CPU > 0 && a.PerCPU == 0 {
-		return nil, invalid("label %s: percent of what? Set a CPU reservation or limit", LabelScaleCPU)
+		return nil, invalidArgument("label %s: percent of what? Set a CPU reservation or limit", LabelScaleCPU)
 	}
 	if a.Memory > 0 && a.PerMemory == 0 {
-		return nil, invalid("label %s: percent of what? Set a memory reservation or limit", LabelScaleMem)
+		return nil, invalidArgument("label %s: percent of what? Set a memory reservation or limit", LabelScaleMem)
 	}
 
 	return a, nil
 }
 
 // parseLabel parses one label into a. name is the label without the [LabelAutoscale] prefix.
-func (a *Autoscale) set(label, name, value string) error {
-	count := func(to *uint64) error {
+func (a *Autoscale) parseLabel(label, name, value string) error {
+	parseCount := func(dst *uint64) error {
 		n, err := strconv.ParseUint(value, 10, 64)
 		if err != nil || n < 1 || n > maxReplicas {
-			return invalid("label %s: %q: must be a number from 1 to %d", label, value, maxReplicas)
+			return invalidArgument("label %s: %q: must be a number from 1 to %d", label, value, maxReplicas)
 		}
 
-		*to = n
+		*dst = n
 		return nil
 	}
 
-	percent := func(to *float64) error {
+	parsePercent := func(dst *float64) error {
 		n, err := strconv.ParseFloat(strings.TrimSuffix(value, "%"), 64)
 		if err != nil || !(n >= 1 && n <= maxPercent) {
-			return invalid("label %s: %q: must be percent, from 1 to %d", label, value, maxPercent)
+			return invalidArgument("label %s: %q: must be percent, from 1 to %d", label, value, maxPercent)
 		}
 
-		*to = n
+		*dst = n
 		return nil
 	}
 
-	window := func(to *time.Duration) error {
+	parseWindow := func(dst *time.Duration) error {
 		d, err := time.ParseDuration(value)
 		if err != nil || d < 0 || d > maxScaleWindow {
-			return invalid("label %s: %q: must be a duration from 0s to %s", label, value, maxScaleWindow)
+			return invalidArgument("label %s: %q: must be a duration from 0s to %s", label, value, maxScaleWindow)
 		}
 
-		*to = d
+		*dst = d
 		return nil
 	}
 
 	switch name {
 	case "min":
-		return count(&a.Min)
+		return parseCount(&a.Min)
 	case "max":
-		return count(&a.Max)
+		return parseCount(&a.Max)
 	case "cpu":
-		return percent(&a.CPU)
+		return parsePercent(&a.CPU)
 	case "memory":
-		return percent(&a.Memory)
+		return parsePercent(&a.Memory)
 	case "connections":
 		n, err := strconv.ParseFloat(value, 64)
 		if err != nil || !(n > 0 && n <= maxConnections) {
-			return invalid("label %s: %q: must be connections a second, more than 0 and at most %d", label, value, maxConnections)
+			return invalidArgument("label %s: %q: must be connections a second, more than 0 and at most %d", label, value, maxConnections)
 		}
 
 		a.Connections = n
 		return nil
 	case "up-window":
-		return window(&a.UpWindow)
+		return parseWindow(&a.UpWindow)
 	case "down-window":
-		return window(&a.DownWindow)
+		return parseWindow(&a.DownWindow)
 	case "up-step":
-		return count(&a.UpStep)
+		return parseCount(&a.UpStep)
 	case "down-step":
-		return count(&a.DownStep)
+		return parseCount(&a.DownStep)
 	case "tolerance":
 		t, err := strconv.ParseFloat(value, 64)
 		if err != nil || !(t >= 0 && t < 1) {
-			return invalid("label %s: %q: must be a number from 0 to less than 1", label, value)
+			return invalidArgument("label %s: %q: must be a number from 0 to less than 1", label, value)
 		}
 
 		a.Tolerance = t
 		return nil
 	}
 
-	return invalid("label %s: it is not known", label)
+	return invalidArgument("label %s: it is not known", label)
 }
 
 // publishesOnMesh reports whether spec publishes a port on the routing mesh.
-func publishes(spec *swarm.ServiceSpec) bool {
+func publishesOnMesh(spec *swarm.ServiceSpec) bool {
 	return spec.EndpointSpec != nil && slices.ContainsFunc(spec.EndpointSpec.Ports, func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost
 	})
@@ -276,12 +276,12 @@ func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
 }
 
 // Decide sets the replica count and records the decision.
-func (s *ScaleStatus) Decide(n uint64, now time.Time, why string) {
+func (s *ScaleStatus) Decide(n uint64, now time.Time, reason string) {
 	s.Decisions = append(s.Decisions, ScaleDecision{
 		At:     now,
 		From:   s.Replicas,
 		To:     n,
-		Reason: why,
+		Reason: reason,
 	})
 	if over := len(s.Decisions) - maxScaleDecisions; over > 0 {
 		s.Decisions = s.Decisions[over:]

@@ -4,7 +4,7 @@ import "time"
 
 const (
 	// defaultCertExpiry is Swarm's default.
-	defaultCertLife = 90 * 24 * time.Hour
+	defaultCertExpiry = 90 * 24 * time.Hour
 	// certLeeway is added when computing that certificates have expired. It far exceeds the tolerated clock skew.
 	certLeeway = 24 * time.Hour
 )
@@ -12,7 +12,7 @@ const (
 // CertsOver returns the time by which every certificate issued before from has expired, given the swarm's current and
 // past settings.
 func (s *Swarm) CertsOver(from time.Time) time.Time {
-	return from.Add(max(s.LongestCert, s.Spec.CAConfig.NodeCertExpiry, defaultCertLife) + certLeeway)
+	return from.Add(max(s.LongestCert, s.Spec.CAConfig.NodeCertExpiry, defaultCertExpiry) + certLeeway)
 }
 
 // NoteCertLife updates LongestCert for a new certificate expiry. Call it before storing that expiry in s.Spec.

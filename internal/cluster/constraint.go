@@ -47,7 +47,7 @@ func (c Constraint) Match(n *Node) bool {
 	if strings.EqualFold(c.Key, "node.ip") {
 		return c.matchIP(n.Status.Addr)
 	}
-	have, ok := nodeFact(c.Key, n)
+	have, ok := nodeAttribute(c.Key, n)
 	return ok && strings.EqualFold(have, c.Value) != c.Not
 }
 
@@ -56,7 +56,7 @@ func (c Constraint) Have(n *Node) string {
 	if strings.EqualFold(c.Key, "node.ip") {
 		return n.Status.Addr
 	}
-	have, _ := nodeFact(c.Key, n)
+	have, _ := nodeAttribute(c.Key, n)
 	return have
 }
 
@@ -73,7 +73,7 @@ func (c Constraint) matchIP(addr string) bool {
 }
 
 // nodeAttribute returns the node's value for a constraint key. ok is false for an unknown key.
-func nodeFact(key string, n *Node) (value string, ok bool) {
+func nodeAttribute(key string, n *Node) (value string, ok bool) {
 	switch {
 	case strings.EqualFold(key, "node.id"):
 		return n.ID, true

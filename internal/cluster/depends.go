@@ -47,12 +47,12 @@ func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 
 		switch {
 		case name == "":
-			return nil, invalid("invalid label %s=%s: a service has no name", LabelDependsOn, text)
+			return nil, invalidArgument("invalid label %s=%s: a service has no name", LabelDependsOn, text)
 		case condition != ServiceStarted && condition != ServiceHealthy && condition != ServiceCompleted:
-			return nil, invalid("invalid label %s=%s: the condition %q of service %s is none of %s, %s, %s",
+			return nil, invalidArgument("invalid label %s=%s: the condition %q of service %s is none of %s, %s, %s",
 				LabelDependsOn, text, condition, name, ServiceStarted, ServiceHealthy, ServiceCompleted)
 		case slices.ContainsFunc(out, func(d Dependency) bool { return d.Service == name }):
-			return nil, invalid("invalid label %s=%s: service %s is named twice", LabelDependsOn, text, name)
+			return nil, invalidArgument("invalid label %s=%s: service %s is named twice", LabelDependsOn, text, name)
 		}
 
 		out = append(out, Dependency{name, condition})

@@ -29,10 +29,10 @@ func (e Encryption) Refusal() string {
 }
 
 // Encrypted reports whether the network's traffic is encrypted between nodes.
-func (n *Network) Encrypted() bool { return encrypted(n.DriverState.Options) }
+func (n *Network) Encrypted() bool { return hasEncryptedOption(n.DriverState.Options) }
 
 // hasEncryptedOption reports whether options enable encryption. As in Docker, an empty value means true.
-func encrypted(options map[string]string) bool {
+func hasEncryptedOption(options map[string]string) bool {
 	v, ok := options[OptionEncrypted]
 	on, err := strconv.ParseBool(v)
 	return ok && (on || err != nil)
@@ -42,7 +42,7 @@ func encrypted(options map[string]string) bool {
 func validateEncryption(r network.CreateRequest) error {
 	v := r.Options[OptionEncrypted]
 	if _, err := strconv.ParseBool(v); v != "" && err != nil {
-		return invalid("invalid value %q for option %s: give true or false, or none for true", v, OptionEncrypted)
+		return invalidArgument("invalid value %q for option %s: give true or false, or none for true", v, OptionEncrypted)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 // JobProgress counts the slots of a job's current run that are complete, have failed for good or are active, and the
 // total expected. tasks may include the service's other runs. The run is over when no slot is active or yet to start.
-func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, total int) {
+func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, active, total int) {
 	type slot struct{ done, active bool }
 	slots := map[string]slot{}
 	for t := range tasks {
@@ -32,7 +32,7 @@ func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, tota
 		case s.done:
 			done++
 		case s.active:
-			works++
+			active++
 		default:
 			failed++
 		}
@@ -50,5 +50,5 @@ func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, works, tota
 		}
 	}
 
-	return done, failed, works, total
+	return done, failed, active, total
 }

@@ -113,9 +113,9 @@ func (n *Network) MTU() int {
 func ValidateNetwork(r network.CreateRequest) error {
 	switch {
 	case r.Name == "":
-		return invalid("invalid network name: name is empty")
+		return invalidArgument("invalid network name: name is empty")
 	case !networkName.MatchString(r.Name):
-		return invalid("invalid network name: %q: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed", r.Name)
+		return invalidArgument("invalid network name: %q: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed", r.Name)
 	}
 
 	if r.IPAM != nil {
@@ -125,7 +125,7 @@ func ValidateNetwork(r network.CreateRequest) error {
 	}
 
 	if mtu, err := strconv.Atoi(r.Options[OptionMTU]); err == nil && mtu < minMTU6 && WantsIPv6(r) {
-		return invalid("invalid value %d for option %s: IPv6 needs %d at least", mtu, OptionMTU, minMTU6)
+		return invalidArgument("invalid value %d for option %s: IPv6 needs %d at least", mtu, OptionMTU, minMTU6)
 	}
 	if err := validateEncryption(r); err != nil {
 		return err
@@ -133,13 +133,13 @@ func ValidateNetwork(r network.CreateRequest) error {
 
 	if v, ok := r.Options[OptionMTU]; ok {
 		if mtu, err := strconv.Atoi(v); err != nil || mtu < minMTU || mtu > maxMTU {
-			return invalid("invalid value %q for option %s: it is a number of bytes from %d to %d", v, OptionMTU, minMTU, maxMTU)
+			return invalidArgument("invalid value %q for option %s: it is a number of bytes from %d to %d", v, OptionMTU, minMTU, maxMTU)
 		}
 	}
 
 	if v, ok := r.Options[OptionVNI]; ok {
 		if vni, err := strconv.ParseUint(v, 10, 32); err != nil || vni == 0 || vni > MaxVNI {
-			return invalid("invalid value %q for option %s: it is one VXLAN identifier from 1 to %d", v, OptionVNI, MaxVNI)
+			return invalidArgument("invalid value %q for option %s: it is one VXLAN identifier from 1 to %d", v, OptionVNI, MaxVNI)
 		}
 	}
 
@@ -149,45 +149,45 @@ func ValidateNetwork(r network.CreateRequest) error {
 // validateIPAM checks the subnets of a network and reports all problems in one error.
 func validateIPAM(configs []network.IPAMConfig) error {
 	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, invalid(format, args...)) }
+	addError := func(format string, args ...any) { errs = append(errs, invalidArgument(format, args...)) }
 	for i, c := range configs {
 		overlaps := func(o network.IPAMConfig) bool { return c.Subnet.IsValid() && o.Subnet.Overlaps(c.Subnet) }
 		if j := slices.IndexFunc(configs[:i], overlaps); j >= 0 {
-			bad("invalid subnet %s: it overlaps with %s", c.Subnet, configs[j].Subnet)
+			addError("invalid subnet %s: it overlaps with %s", c.Subnet, configs[j].Subnet)
 		}
 
 		if !c.Subnet.IsValid() {
 			if c.IPRange.IsValid() || c.Gateway.IsValid() || len(c.AuxAddress) > 0 {
-				bad("invalid network config: a range, a gateway or an auxiliary address needs its subnet")
+				addError("invalid network config: a range, a gateway or an auxiliary address needs its subnet")
 			}
 
 			continue
 		}
 
 		if c.Subnet != c.Subnet.Masked() {
-			bad("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
+			addError("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
 		}
 
 		if c.IPRange.IsValid() {
 			if c.IPRange != c.IPRange.Masked() {
-				bad("invalid ip-range %s: it should be %s", c.IPRange, c.IPRange.Masked())
+				addError("invalid ip-range %s: it should be %s", c.IPRange, c.IPRange.Masked())
 			}
 
 			if c.IPRange.Bits() < c.Subnet.Bits() || !c.Subnet.Contains(c.IPRange.Addr()) {
-				bad("invalid ip-range %s: parent subnet %s doesn't contain ip-range", c.IPRange, c.Subnet)
+				addError("invalid ip-range %s: parent subnet %s doesn't contain ip-range", c.IPRange, c.Subnet)
 			}
 		}
 
 		if c.Gateway.IsValid() && !c.Subnet.Contains(c.Gateway) {
-			bad("invalid gateway %s: parent subnet %s doesn't contain this address", c.Gateway, c.Subnet)
+			addError("invalid gateway %s: parent subnet %s doesn't contain this address", c.Gateway, c.Subnet)
 		}
 
 		for name, a := range c.AuxAddress {
 			switch {
 			case !c.Subnet.Contains(a):
-				bad("invalid auxiliary address %s: parent subnet %s doesn't contain this address", name, c.Subnet)
+				addError("invalid auxiliary address %s: parent subnet %s doesn't contain this address", name, c.Subnet)
 			case a == c.Gateway:
-				bad("invalid auxiliary address %s: Address already in use", name)
+				addError("invalid auxiliary address %s: Address already in use", name)
 			}
 		}
 	}
@@ -196,23 +196,23 @@ func validateIPAM(configs []network.IPAMConfig) error {
 		return nil
 	}
 
-	return invalid("invalid network config:\n%s", errors.Join(errs...))
+	return invalidArgument("invalid network config:\n%s", errors.Join(errs...))
 }
 
 // UnsupportedNetwork returns a NotImplemented error for the first unsupported feature in a valid request for a swarm
 // network.
 func UnsupportedNetwork(r network.CreateRequest) error {
-	list := []missing{
+	list := []unsupportedFeature{
 		{r.Driver != "" && r.Driver != "overlay", "swarm networks of drivers other than overlay", "Driver"},
 		{r.EnableIPv4 != nil && !*r.EnableIPv4, "overlay networks without IPv4", "EnableIPv4"},
 		{r.ConfigOnly || r.ConfigFrom != nil, "networks that only configure others", "ConfigOnly, ConfigFrom"},
 	}
 	if i := r.IPAM; i != nil {
 		customDriver := i.Driver != "" && i.Driver != "default"
-		multiSubnetIngress := r.Ingress && severalOfAFamily(i.Config)
+		multiSubnetIngress := r.Ingress && hasDuplicateFamily(i.Config)
 		list = append(list,
-			missing{customDriver, "address managers other than default", "IPAM.Driver"},
-			missing{multiSubnetIngress, "a routing mesh with several subnets", "IPAM.Config"})
+			unsupportedFeature{customDriver, "address managers other than default", "IPAM.Driver"},
+			unsupportedFeature{multiSubnetIngress, "a routing mesh with several subnets", "IPAM.Config"})
 
 		for _, c := range i.Config {
 			const field = "IPAM.Config.Subnet"
@@ -220,16 +220,16 @@ func UnsupportedNetwork(r network.CreateRequest) error {
 			bad6 := c.Subnet.Addr().Is6() && (bits > 120 || bits < 16)
 			bad4 := c.Subnet.IsValid() && c.Subnet.Addr().Is4() && (bits > 29 || bits < 8)
 			list = append(list,
-				missing{bad6, "overlay networks with fewer than 256 addresses of IPv6", field},
-				missing{bad4, "overlay networks with fewer than 8 or more than 16777216 addresses", field})
+				unsupportedFeature{bad6, "overlay networks with fewer than 256 addresses of IPv6", field},
+				unsupportedFeature{bad4, "overlay networks with fewer than 8 or more than 16777216 addresses", field})
 		}
 	}
 
-	return refuse(list)
+	return firstUnsupported(list)
 }
 
 // hasDuplicateFamily reports whether configs has several subnets of the same address family.
-func severalOfAFamily(configs []network.IPAMConfig) bool {
+func hasDuplicateFamily(configs []network.IPAMConfig) bool {
 	count := map[int]int{}
 	for _, c := range configs {
 		count[c.Subnet.Addr().BitLen()]++

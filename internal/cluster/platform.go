@@ -13,12 +13,12 @@ func RunsOn(image []swarm.Platform, node swarm.Platform) bool {
 		return true
 	}
 	return slices.ContainsFunc(image, func(p swarm.Platform) bool {
-		return (p.OS == "" || p.OS == node.OS) && (p.Architecture == "" || machine(p.Architecture) == machine(node.Architecture))
+		return (p.OS == "" || p.OS == node.OS) && (p.Architecture == "" || normalizeArch(p.Architecture) == normalizeArch(node.Architecture))
 	})
 }
 
 // normalizeArch converts uname's name for an architecture to Go's. Nodes and images use either.
-func machine(arch string) string {
+func normalizeArch(arch string) string {
 	switch arch {
 	case "x86_64":
 		return "amd64"

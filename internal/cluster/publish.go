@@ -57,15 +57,15 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 	p := &Publishing{}
 	var err error
 	if v, ok := labels[LabelPublishAddress]; ok {
-		if p.At, err = addressesOf(v); err != nil {
+		if p.At, err = parsePublishAddresses(v); err != nil {
 			return nil, err
 		}
 	}
 
-	for label, to := range map[string]*bool{LabelPublishMasquerade: &p.Masquerade, LabelSticky: &p.Sticky} {
+	for label, dst := range map[string]*bool{LabelPublishMasquerade: &p.Masquerade, LabelSticky: &p.Sticky} {
 		if v, ok := labels[label]; ok {
-			if *to, err = strconv.ParseBool(v); err != nil {
-				return nil, invalid("invalid value %q of label %s: must be true or false", v, label)
+			if *dst, err = strconv.ParseBool(v); err != nil {
+				return nil, invalidArgument("invalid value %q of label %s: must be true or false", v, label)
 			}
 		}
 	}
@@ -77,7 +77,7 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 	return p, nil
 }
 
-func addressesOf(list string) ([]netip.Prefix, error) {
+func parsePublishAddresses(list string) ([]netip.Prefix, error) {
 	var all []netip.Prefix
 	for s := range strings.SplitSeq(list, ",") {
 		s = strings.TrimSpace(s)
@@ -85,7 +85,7 @@ func addressesOf(list string) ([]netip.Prefix, error) {
 		if err != nil {
 			a, err := netip.ParseAddr(s)
 			if err != nil || a.Zone() != "" || a.IsUnspecified() {
-				return nil, invalid("invalid value %q of label %s: %q is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)", list, LabelPublishAddress, s)
+				return nil, invalidArgument("invalid value %q of label %s: %q is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)", list, LabelPublishAddress, s)
 			}
 
 			p = netip.PrefixFrom(a, a.BitLen())

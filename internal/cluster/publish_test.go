@@ -40,13 +40,13 @@ func TestPublishingOf(t *testing.T) {
 				t.Error(d)
 			}
 
-			if said := ""; err != nil || c.err != "" {
+			if gotErr := ""; err != nil || c.err != "" {
 				if err != nil {
-					said = err.Error()
+					gotErr = err.Error()
 				}
 
-				if said != c.err {
-					t.Errorf("%s\nwant %s", said, c.err)
+				if gotErr != c.err {
+					t.Errorf("%s\nwant %s", gotErr, c.err)
 				}
 			}
 		})

@@ -10,7 +10,7 @@ const (
 	LabelRebalance = "shoal.rebalance"
 	RebalanceAuto  = "auto"
 	// rebalanceManual is the default.
-	RebalanceManual = "manual"
+	rebalanceManual = "manual"
 )
 
 // Rebalances reports whether the service's tasks should move now if that improves their spread.
@@ -22,12 +22,12 @@ func (s *Service) Rebalances() bool {
 func validateRebalance(s *swarm.ServiceSpec) error {
 	v, ok := s.Labels[LabelRebalance]
 	switch {
-	case !ok, v == RebalanceManual:
+	case !ok, v == rebalanceManual:
 		return nil
 	case v != RebalanceAuto:
-		return invalid("invalid value %q of label %s: must be %s or %s", v, LabelRebalance, RebalanceAuto, RebalanceManual)
+		return invalidArgument("invalid value %q of label %s: must be %s or %s", v, LabelRebalance, RebalanceAuto, rebalanceManual)
 	case s.Mode.Global != nil, s.Mode.GlobalJob != nil, s.Mode.ReplicatedJob != nil:
-		return invalid("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto)
+		return invalidArgument("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto)
 	}
 
 	return nil

@@ -28,7 +28,7 @@ const (
 
 const (
 	// defaultDeadline is how late a run may start if [LabelDeadline] is unset.
-	DefaultDeadline = time.Hour
+	defaultDeadline = time.Hour
 	// maxDeadline bounds how far a schedule catches up after a long time without a leader.
 	maxDeadline = 7 * 24 * time.Hour
 )
@@ -47,7 +47,7 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	if !Scheduled(spec) {
 		for _, l := range []string{LabelTimezone, LabelConcurrency, LabelDeadline, LabelSuspend} {
 			if _, ok := spec.Labels[l]; ok {
-				return nil, invalid("label %s: the service has no label %s", l, LabelSchedule)
+				return nil, invalidArgument("label %s: the service has no label %s", l, LabelSchedule)
 			}
 		}
 
@@ -55,18 +55,18 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	}
 
 	if spec.Mode.ReplicatedJob == nil && spec.Mode.GlobalJob == nil {
-		return nil, invalid("label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
+		return nil, invalidArgument("label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
 	}
 
-	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[LabelTimezone], Deadline: DefaultDeadline}
+	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[LabelTimezone], Deadline: defaultDeadline}
 	if _, err := cron.Parse("@daily", s.Timezone); err != nil {
-		return nil, invalid("label %s: %q: %s", LabelTimezone, s.Timezone, err)
+		return nil, invalidArgument("label %s: %q: %s", LabelTimezone, s.Timezone, err)
 	}
 
 	var err error
 	s.Schedule, err = cron.Parse(s.Text, s.Timezone)
 	if err != nil {
-		return nil, invalid("label %s: %q: %s", LabelSchedule, s.Text, err)
+		return nil, invalidArgument("label %s: %q: %s", LabelSchedule, s.Text, err)
 	}
 
 	switch v := spec.Labels[LabelConcurrency]; v {
@@ -74,18 +74,18 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	case ConcurrencyReplace:
 		s.Replace = true
 	default:
-		return nil, invalid("label %s: %q: must be %s or %s; runs of one service never overlap", LabelConcurrency, v, ConcurrencyForbid, ConcurrencyReplace)
+		return nil, invalidArgument("label %s: %q: must be %s or %s; runs of one service never overlap", LabelConcurrency, v, ConcurrencyForbid, ConcurrencyReplace)
 	}
 
 	if v, ok := spec.Labels[LabelDeadline]; ok {
 		if s.Deadline, err = time.ParseDuration(v); err != nil || s.Deadline < time.Second || s.Deadline > maxDeadline {
-			return nil, invalid("label %s: %q: must be a duration from 1s to %s", LabelDeadline, v, maxDeadline)
+			return nil, invalidArgument("label %s: %q: must be a duration from 1s to %s", LabelDeadline, v, maxDeadline)
 		}
 	}
 
 	if v, ok := spec.Labels[LabelSuspend]; ok {
 		if s.Suspended, err = strconv.ParseBool(v); err != nil {
-			return nil, invalid("label %s: %q: must be true or false", LabelSuspend, v)
+			return nil, invalidArgument("label %s: %q: must be true or false", LabelSuspend, v)
 		}
 	}
 

@@ -17,7 +17,7 @@ const (
 )
 
 // templateDriver is the only templating driver, Go's text/template.
-const TemplateDriver = "golang"
+const templateDriver = "golang"
 
 // Secret holds a secret's metadata. The payload is in the [SecretData] with the same ID, so that code that lists,
 // serves or logs secrets cannot leak it.
@@ -79,28 +79,28 @@ func (s *SecretData) String() string {
 // GoString keeps the payload out of %#v.
 func (s *SecretData) GoString() string { return s.String() }
 
-var fileObjectName = regexp.MustCompile(`^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$`)
+var secretOrConfigName = regexp.MustCompile(`^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$`)
 
 // ValidateSecretSpec checks the spec of a new secret. Errors are InvalidArgument, with Docker's messages. A missing
 // driver is detected only when a task needs the secret.
 func ValidateSecretSpec(s swarm.SecretSpec) error {
-	if err := validateObjectName(s.Name); err != nil {
+	if err := validateSecretOrConfigName(s.Name); err != nil {
 		return err
 	}
 
 	if d := s.Driver; d != nil {
 		if d.Name == "" {
-			return invalid("secret driver must have a name")
+			return invalidArgument("secret driver must have a name")
 		}
 		if len(s.Data) > 0 {
-			return invalid("when using secret driver secret data must be empty: the driver %s keeps it", d.Name)
+			return invalidArgument("when using secret driver secret data must be empty: the driver %s keeps it", d.Name)
 		}
 
 		return validateTemplating(s.Templating)
 	}
 
 	if len(s.Data) < 1 || len(s.Data) >= MaxSecretSize {
-		return invalid("secret data must be larger than 0 and less than %d bytes", MaxSecretSize)
+		return invalidArgument("secret data must be larger than 0 and less than %d bytes", MaxSecretSize)
 	}
 
 	return validateTemplating(s.Templating)
@@ -108,30 +108,30 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 
 // ValidateConfigSpec is like [ValidateSecretSpec] for a config.
 func ValidateConfigSpec(c swarm.ConfigSpec) error {
-	if err := validateObjectName(c.Name); err != nil {
+	if err := validateSecretOrConfigName(c.Name); err != nil {
 		return err
 	}
 	if len(c.Data) < 1 || len(c.Data) >= MaxConfigSize {
-		return invalid("config data must be larger than 0 and less than %d bytes", MaxConfigSize)
+		return invalidArgument("config data must be larger than 0 and less than %d bytes", MaxConfigSize)
 	}
 	return validateTemplating(c.Templating)
 }
 
-func validateObjectName(name string) error {
+func validateSecretOrConfigName(name string) error {
 	switch {
 	case name == "":
-		return invalid("name must be provided")
-	case len(name) > 64 || !fileObjectName.MatchString(name):
-		return invalid("invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]")
+		return invalidArgument("name must be provided")
+	case len(name) > 64 || !secretOrConfigName.MatchString(name):
+		return invalidArgument("invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]")
 	}
 	return nil
 }
 
 func validateTemplating(d *swarm.Driver) error {
-	if d == nil || d.Name == TemplateDriver {
+	if d == nil || d.Name == templateDriver {
 		return nil
 	}
-	return invalid("unrecognized template type %q: the one that there is is %q", d.Name, TemplateDriver)
+	return invalidArgument("unrecognized template type %q: the one that there is is %q", d.Name, templateDriver)
 }
 
 // SecretTarget returns the path of a secret's file in a container. Relative names are resolved against /run/secrets.
@@ -146,7 +146,7 @@ func SecretTarget(name string) string {
 func ConfigTarget(name string) string { return path.Join("/", name) }
 
 // validateFileReferences checks that references to secrets and configs are well formed, but not that they resolve.
-func validateFiles(s *swarm.ServiceSpec) error {
+func validateFileReferences(s *swarm.ServiceSpec) error {
 	c := s.TaskTemplate.ContainerSpec
 	if c == nil {
 		return nil
@@ -156,15 +156,15 @@ func validateFiles(s *swarm.ServiceSpec) error {
 	for _, r := range c.Secrets {
 		switch {
 		case r == nil || r.SecretID == "" || r.SecretName == "":
-			return invalid("malformed secret reference")
+			return invalidArgument("malformed secret reference")
 		case r.File == nil:
-			return invalid("malformed secret reference, no target provided")
+			return invalidArgument("malformed secret reference, no target provided")
 		case strings.Trim(r.File.Name, "/.") == "":
-			return invalid("malformed file secret reference, invalid target file name provided")
+			return invalidArgument("malformed file secret reference, invalid target file name provided")
 		}
 
 		f := r.File
-		err := validateFile("secret", r.SecretName, SecretTarget(f.Name), f.Name, f.UID, f.GID, taken)
+		err := validateFileTarget("secret", r.SecretName, SecretTarget(f.Name), f.Name, f.UID, f.GID, taken)
 		if err != nil {
 			return err
 		}
@@ -173,19 +173,19 @@ func validateFiles(s *swarm.ServiceSpec) error {
 	for _, r := range c.Configs {
 		switch {
 		case r == nil || r.ConfigID == "" || r.ConfigName == "":
-			return invalid("malformed config reference")
+			return invalidArgument("malformed config reference")
 		case r.File == nil && r.Runtime == nil:
-			return invalid("invalid Config: either File or Runtime should be set")
+			return invalidArgument("invalid Config: either File or Runtime should be set")
 		case r.File != nil && r.Runtime != nil:
-			return invalid("invalid Config: cannot specify both File and Runtime")
+			return invalidArgument("invalid Config: cannot specify both File and Runtime")
 		case r.File == nil:
 			continue // a runtime config has no file
 		case strings.Trim(r.File.Name, "/.") == "":
-			return invalid("malformed file config reference, invalid target file name provided")
+			return invalidArgument("malformed file config reference, invalid target file name provided")
 		}
 
 		f := r.File
-		err := validateFile("config", r.ConfigName, ConfigTarget(f.Name), f.Name, f.UID, f.GID, taken)
+		err := validateFileTarget("config", r.ConfigName, ConfigTarget(f.Name), f.Name, f.UID, f.GID, taken)
 		if err != nil {
 			return err
 		}
@@ -194,15 +194,15 @@ func validateFiles(s *swarm.ServiceSpec) error {
 	return nil
 }
 
-func validateFile(kind, name, target, given, uid, gid string, taken map[string]string) error {
+func validateFileTarget(kind, name, target, given, uid, gid string, taken map[string]string) error {
 	if other, ok := taken[target]; ok {
-		return invalid("%s references '%s' and '%s' have a conflicting target: '%s'", kind, other, name, given)
+		return invalidArgument("%s references '%s' and '%s' have a conflicting target: '%s'", kind, other, name, given)
 	}
 
 	taken[target] = name
 	for _, id := range []string{uid, gid} {
 		if _, err := FileOwner(id); err != nil {
-			return invalid("%s '%s': invalid owner %q of its file: a UID or GID must be a number", kind, name, id)
+			return invalidArgument("%s '%s': invalid owner %q of its file: a UID or GID must be a number", kind, name, id)
 		}
 	}
 

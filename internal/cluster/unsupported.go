@@ -13,37 +13,37 @@ import (
 // Unsupported returns a NotImplemented error for the first unsupported feature in a valid spec, so that it is
 // rejected rather than silently ignored.
 func Unsupported(spec swarm.ServiceSpec) error {
-	if err := refuse(missingTask(&spec.TaskTemplate)); err != nil {
+	if err := firstUnsupported(unsupportedTaskFeatures(&spec.TaskTemplate)); err != nil {
 		return err
 	}
-	return refuse(missingContainer(spec.TaskTemplate.ContainerSpec))
+	return firstUnsupported(unsupportedContainerFeatures(spec.TaskTemplate.ContainerSpec))
 }
 
 // firstUnsupported returns an error for the first requested feature in list, or nil.
-func refuse(list []missing) error {
+func firstUnsupported(list []unsupportedFeature) error {
 	for _, m := range list {
-		if m.asked {
-			return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf("%s (%s) are not implemented by Shoal yet", m.what, m.field))
+		if m.requested {
+			return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf("%s (%s) are not implemented by Shoal yet", m.description, m.field))
 		}
 	}
 	return nil
 }
 
 // unsupportedFeature describes a feature that Shoal lacks, and whether a spec requests it.
-type missing struct {
-	asked bool
-	what  string // a plural noun, for the error message
-	field string // the spec field that requests the feature
+type unsupportedFeature struct {
+	requested   bool
+	description string // a plural noun, for the error message
+	field       string // the spec field that requests the feature
 }
 
-func missingTask(t *swarm.TaskSpec) []missing {
-	out := []missing{
+func unsupportedTaskFeatures(t *swarm.TaskSpec) []unsupportedFeature {
+	out := []unsupportedFeature{
 		{t.Runtime == swarm.RuntimePlugin || t.PluginSpec != nil, "plugin services", "TaskTemplate.PluginSpec"},
 		{t.NetworkAttachmentSpec != nil, "network attachments", "TaskTemplate.NetworkAttachmentSpec"},
 	}
 	if d := t.LogDriver; d != nil {
 		drivers := []string{"fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"}
-		out = append(out, missing{
+		out = append(out, unsupportedFeature{
 			d.Name != "" && !slices.Contains(drivers, d.Name),
 			"log drivers other than " + strings.Join(drivers, ", "), "TaskTemplate.LogDriver",
 		})
@@ -52,15 +52,15 @@ func missingTask(t *swarm.TaskSpec) []missing {
 	return out
 }
 
-func missingContainer(c *swarm.ContainerSpec) []missing {
+func unsupportedContainerFeatures(c *swarm.ContainerSpec) []unsupportedFeature {
 	if c == nil {
 		return nil
 	}
 
-	requested := c.Privileges != nil && !simple(*c.Privileges)
-	out := []missing{{requested, "credential specs and SELinux labels", "ContainerSpec.Privileges"}}
+	requested := c.Privileges != nil && !privilegesSupported(*c.Privileges)
+	out := []unsupportedFeature{{requested, "credential specs and SELinux labels", "ContainerSpec.Privileges"}}
 	for _, m := range c.Mounts {
-		out = append(out, missing{
+		out = append(out, unsupportedFeature{
 			m.Type != mount.TypeBind && m.Type != mount.TypeTmpfs && m.Type != mount.TypeVolume,
 			fmt.Sprintf("mounts of type %q", string(m.Type)), "ContainerSpec.Mounts",
 		})
@@ -70,7 +70,7 @@ func missingContainer(c *swarm.ContainerSpec) []missing {
 }
 
 // privilegesSupported reports whether the engine honors all the security options in p.
-func simple(p swarm.Privileges) bool {
+func privilegesSupported(p swarm.Privileges) bool {
 	label := p.SELinuxContext
 	return p.CredentialSpec == nil && (label == nil || label.User+label.Role+label.Type+label.Level == "")
 }

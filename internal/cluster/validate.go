@@ -26,7 +26,7 @@ const (
 
 var dnsName = regexp.MustCompile(`^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`)
 
-func invalid(format string, args ...any) error {
+func invalidArgument(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }
 
@@ -35,7 +35,7 @@ func invalid(format string, args ...any) error {
 func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 	for _, check := range []func(*swarm.ServiceSpec) error{
 		validateName, validateRuntime, validateResources, validateRestartPolicy, validatePlacement,
-		validateContainer, validateFiles, validateMode, validateUpdates, validateEndpoint,
+		validateContainer, validateFileReferences, validateMode, validateUpdates, validateEndpoint,
 		validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
 	} {
 		if err := check(&spec); err != nil {
@@ -49,11 +49,11 @@ func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 func validateName(s *swarm.ServiceSpec) error {
 	switch {
 	case s.Name == "":
-		return invalid("meta: name must be provided")
+		return invalidArgument("meta: name must be provided")
 	case !dnsName.MatchString(s.Name):
-		return invalid("name must be valid as a DNS name component")
+		return invalidArgument("name must be valid as a DNS name component")
 	case len(s.Name) > maxNameLength:
-		return invalid("name must be 63 characters or fewer")
+		return invalidArgument("name must be 63 characters or fewer")
 	}
 
 	return nil
@@ -64,17 +64,17 @@ func validateRuntime(s *swarm.ServiceSpec) error {
 	switch t.Runtime {
 	case "", swarm.RuntimeContainer:
 		if t.ContainerSpec == nil {
-			return invalid("mismatched Runtime and *Spec fields")
+			return invalidArgument("mismatched Runtime and *Spec fields")
 		}
 	case swarm.RuntimePlugin:
 		if t.PluginSpec == nil {
-			return invalid("mismatched Runtime and *Spec fields")
+			return invalidArgument("mismatched Runtime and *Spec fields")
 		}
 		if s.Mode.Replicated != nil {
-			return invalid("plugins must not use replicated mode")
+			return invalidArgument("plugins must not use replicated mode")
 		}
 	default:
-		return invalid("unsupported runtime")
+		return invalidArgument("unsupported runtime")
 	}
 
 	return nil
@@ -89,55 +89,55 @@ func validateResources(s *swarm.ServiceSpec) error {
 	var limit swarm.Limit
 	if r.Limits != nil {
 		limit = *r.Limits
-		if err := validateAmounts(limit.NanoCPUs, limit.MemoryBytes); err != nil {
+		if err := validateCPUAndMemory(limit.NanoCPUs, limit.MemoryBytes); err != nil {
 			return err
 		}
 		if limit.Pids < 0 {
-			return invalid("invalid pids limit %d: must not be negative", limit.Pids)
+			return invalidArgument("invalid pids limit %d: must not be negative", limit.Pids)
 		}
 	}
 
 	if r.SwapBytes != nil && limit.MemoryBytes == 0 && *r.SwapBytes != 0 {
-		return invalid("You should always set the Memory limit when using Memoryswap limit, see usage")
+		return invalidArgument("You should always set the Memory limit when using Memoryswap limit, see usage")
 	}
 	if w := r.MemorySwappiness; w != nil && (*w < -1 || *w > 100) {
-		return invalid("Invalid value: %d, valid memory swappiness range is 0-100", *w)
+		return invalidArgument("Invalid value: %d, valid memory swappiness range is 0-100", *w)
 	}
 
 	if r.Reservations == nil {
 		return nil
 	}
-	if err := validateAmounts(r.Reservations.NanoCPUs, r.Reservations.MemoryBytes); err != nil {
+	if err := validateCPUAndMemory(r.Reservations.NanoCPUs, r.Reservations.MemoryBytes); err != nil {
 		return err
 	}
 
 	for _, g := range r.Reservations.GenericResources {
 		switch d, n := g.DiscreteResourceSpec, g.NamedResourceSpec; {
 		case n != nil:
-			return invalid("invalid argument for resource %s", n.Kind)
+			return invalidArgument("invalid argument for resource %s", n.Kind)
 		case d == nil:
-			return invalid("invalid argument for resource: it has no kind")
+			return invalidArgument("invalid argument for resource: it has no kind")
 		case d.Value < 0 || d.Kind == "":
-			return invalid("invalid argument for resource %s", d.Kind)
+			return invalidArgument("invalid argument for resource %s", d.Kind)
 		}
 	}
 
 	if limit.MemoryBytes > 0 && r.Reservations.MemoryBytes > limit.MemoryBytes {
-		return invalid("Minimum memory limit can not be less than memory reservation limit, see usage")
+		return invalidArgument("Minimum memory limit can not be less than memory reservation limit, see usage")
 	}
 	if limit.NanoCPUs > 0 && r.Reservations.NanoCPUs > limit.NanoCPUs {
-		return invalid("invalid cpu reservation %g: it is more than the limit %g", float64(r.Reservations.NanoCPUs)/1e9, float64(limit.NanoCPUs)/1e9)
+		return invalidArgument("invalid cpu reservation %g: it is more than the limit %g", float64(r.Reservations.NanoCPUs)/1e9, float64(limit.NanoCPUs)/1e9)
 	}
 
 	return nil
 }
 
-func validateAmounts(nanoCPUs, memory int64) error {
+func validateCPUAndMemory(nanoCPUs, memory int64) error {
 	if nanoCPUs != 0 && nanoCPUs < minNanoCPUs {
-		return invalid("invalid cpu value %g: Must be at least %g", float64(nanoCPUs)/1e9, minNanoCPUs/1e9)
+		return invalidArgument("invalid cpu value %g: Must be at least %g", float64(nanoCPUs)/1e9, minNanoCPUs/1e9)
 	}
 	if memory != 0 && memory < minMemory {
-		return invalid("invalid memory value %d: Must be at least 4MiB", memory)
+		return invalidArgument("invalid memory value %d: Must be at least 4MiB", memory)
 	}
 	return nil
 }
@@ -151,14 +151,14 @@ func validateRestartPolicy(s *swarm.ServiceSpec) error {
 	switch p.Condition {
 	case "", swarm.RestartPolicyConditionNone, swarm.RestartPolicyConditionOnFailure, swarm.RestartPolicyConditionAny:
 	default:
-		return invalid("invalid RestartCondition: %q", string(p.Condition))
+		return invalidArgument("invalid RestartCondition: %q", string(p.Condition))
 	}
 
 	if p.Delay != nil && *p.Delay < 0 {
-		return invalid("TaskSpec: restart-delay cannot be negative")
+		return invalidArgument("TaskSpec: restart-delay cannot be negative")
 	}
 	if p.Window != nil && *p.Window < 0 {
-		return invalid("TaskSpec: restart-window cannot be negative")
+		return invalidArgument("TaskSpec: restart-window cannot be negative")
 	}
 
 	return nil
@@ -172,12 +172,12 @@ func validatePlacement(s *swarm.ServiceSpec) error {
 
 	for _, e := range p.Constraints {
 		if _, err := ParseConstraint(e); err != nil {
-			return invalid("%s", err)
+			return invalidArgument("%s", err)
 		}
 	}
 
 	if p.MaxReplicas > math.MaxInt64 {
-		return invalid("max replicas per node must be non-negative")
+		return invalidArgument("max replicas per node must be non-negative")
 	}
 
 	return nil
@@ -189,16 +189,16 @@ func validateContainer(s *swarm.ServiceSpec) error {
 		return nil
 	}
 	if c.Image == "" {
-		return invalid("ContainerSpec: image reference must be provided")
+		return invalidArgument("ContainerSpec: image reference must be provided")
 	}
 	if _, err := reference.ParseNormalizedNamed(c.Image); err != nil {
-		return invalid("ContainerSpec: %q is not a valid repository/tag", c.Image)
+		return invalidArgument("ContainerSpec: %q is not a valid repository/tag", c.Image)
 	}
 	if !c.Isolation.IsDefault() {
-		return invalid("invalid isolation (%s): linux only supports 'default'", c.Isolation)
+		return invalidArgument("invalid isolation (%s): linux only supports 'default'", c.Isolation)
 	}
 	if d := c.StopGracePeriod; d != nil && *d < 0 {
-		return invalid("ContainerSpec: stop-grace-period cannot be negative")
+		return invalidArgument("ContainerSpec: stop-grace-period cannot be negative")
 	}
 	if err := validatePrivileges(c.Privileges); err != nil {
 		return err
@@ -210,7 +210,7 @@ func validateContainer(s *swarm.ServiceSpec) error {
 			return err
 		}
 		if targets[m.Target] {
-			return invalid("ContainerSpec: duplicate mount point: %s", m.Target)
+			return invalidArgument("ContainerSpec: duplicate mount point: %s", m.Target)
 		}
 
 		targets[m.Target] = true
@@ -231,12 +231,12 @@ func validateContainer(s *swarm.ServiceSpec) error {
 		{"StartInterval", h.StartInterval},
 	} {
 		if f.value != 0 && f.value < time.Millisecond {
-			return invalid("ContainerSpec: %s in HealthConfig cannot be less than 1ms", f.name)
+			return invalidArgument("ContainerSpec: %s in HealthConfig cannot be less than 1ms", f.name)
 		}
 	}
 
 	if h.Retries < 0 {
-		return invalid("ContainerSpec: Retries in HealthConfig cannot be negative")
+		return invalidArgument("ContainerSpec: Retries in HealthConfig cannot be negative")
 	}
 
 	return nil
@@ -252,20 +252,20 @@ func validatePrivileges(p *swarm.Privileges) error {
 		switch o.Mode {
 		case "", swarm.SeccompModeDefault, swarm.SeccompModeUnconfined:
 			if len(o.Profile) > 0 {
-				return invalid("ContainerSpec: a seccomp profile needs the seccomp mode %q, not %q", swarm.SeccompModeCustom, o.Mode)
+				return invalidArgument("ContainerSpec: a seccomp profile needs the seccomp mode %q, not %q", swarm.SeccompModeCustom, o.Mode)
 			}
 		case swarm.SeccompModeCustom:
 			var profile map[string]any
 			if err := json.Unmarshal(o.Profile, &profile); err != nil {
-				return invalid("ContainerSpec: Decoding seccomp profile failed: %s", err)
+				return invalidArgument("ContainerSpec: Decoding seccomp profile failed: %s", err)
 			}
 		default:
-			return invalid("ContainerSpec: invalid seccomp mode %q: must be default, unconfined or custom", o.Mode)
+			return invalidArgument("ContainerSpec: invalid seccomp mode %q: must be default, unconfined or custom", o.Mode)
 		}
 	}
 
 	if o := p.AppArmor; o != nil && o.Mode != "" && o.Mode != swarm.AppArmorModeDefault && o.Mode != swarm.AppArmorModeDisabled {
-		return invalid("ContainerSpec: invalid AppArmor mode %q: must be default or disabled", o.Mode)
+		return invalidArgument("ContainerSpec: invalid AppArmor mode %q: must be default or disabled", o.Mode)
 	}
 
 	return nil
@@ -275,26 +275,26 @@ func validateMount(m mount.Mount) error {
 	switch m.Type {
 	case mount.TypeBind, mount.TypeVolume, mount.TypeTmpfs, mount.TypeNamedPipe, mount.TypeCluster, mount.TypeImage:
 	default:
-		return invalid("invalid MountType: %q", string(m.Type))
+		return invalidArgument("invalid MountType: %q", string(m.Type))
 	}
 
 	if b := m.BindOptions; b != nil && b.Propagation != "" && !slices.Contains(mount.Propagations, b.Propagation) {
-		return invalid("invalid MountPropagation: %q", string(b.Propagation))
+		return invalidArgument("invalid MountPropagation: %q", string(b.Propagation))
 	}
 
 	switch {
 	case m.Target == "":
-		return invalid("invalid mount config for type %q: field Target must not be empty", string(m.Type))
+		return invalidArgument("invalid mount config for type %q: field Target must not be empty", string(m.Type))
 	case m.Type != mount.TypeNamedPipe && !path.IsAbs(m.Target):
-		return invalid("invalid mount target, must be an absolute path: %s", m.Target)
+		return invalidArgument("invalid mount target, must be an absolute path: %s", m.Target)
 	case m.Type != mount.TypeNamedPipe && path.Clean(m.Target) == "/":
-		return invalid("invalid mount config for type %q: invalid specification: destination can't be '/'", string(m.Type))
+		return invalidArgument("invalid mount config for type %q: invalid specification: destination can't be '/'", string(m.Type))
 	case m.Type == mount.TypeBind && m.Source == "":
-		return invalid("invalid mount config for type %q: field Source must not be empty", string(m.Type))
+		return invalidArgument("invalid mount config for type %q: field Source must not be empty", string(m.Type))
 	case m.Type == mount.TypeBind && !path.IsAbs(m.Source):
-		return invalid("invalid mount source, must be an absolute path: %s", m.Source)
+		return invalidArgument("invalid mount source, must be an absolute path: %s", m.Source)
 	case m.Type == mount.TypeTmpfs && m.Source != "":
-		return invalid("invalid tmpfs source, source must be empty")
+		return invalidArgument("invalid tmpfs source, source must be empty")
 	}
 
 	return nil
@@ -310,19 +310,19 @@ func validateMode(s *swarm.ServiceSpec) error {
 	}
 
 	if modes > 1 {
-		return invalid("must specify only one service mode")
+		return invalidArgument("must specify only one service mode")
 	}
 
-	tooMany := func(n *uint64) bool { return n != nil && *n > math.MaxInt64 } // the client cast it to uint64
+	negative := func(n *uint64) bool { return n != nil && *n > math.MaxInt64 } // the client cast it to uint64
 	switch {
-	case s.Mode.Replicated != nil && tooMany(s.Mode.Replicated.Replicas):
-		return invalid("Number of replicas must be non-negative")
-	case s.Mode.ReplicatedJob != nil && tooMany(s.Mode.ReplicatedJob.MaxConcurrent):
-		return invalid("Maximum concurrent jobs must not be negative")
-	case s.Mode.ReplicatedJob != nil && tooMany(s.Mode.ReplicatedJob.TotalCompletions):
-		return invalid("Total completed jobs must not be negative")
+	case s.Mode.Replicated != nil && negative(s.Mode.Replicated.Replicas):
+		return invalidArgument("Number of replicas must be non-negative")
+	case s.Mode.ReplicatedJob != nil && negative(s.Mode.ReplicatedJob.MaxConcurrent):
+		return invalidArgument("Maximum concurrent jobs must not be negative")
+	case s.Mode.ReplicatedJob != nil && negative(s.Mode.ReplicatedJob.TotalCompletions):
+		return invalidArgument("Total completed jobs must not be negative")
 	case (s.Mode.ReplicatedJob != nil || s.Mode.GlobalJob != nil) && s.UpdateConfig != nil:
-		return invalid("Jobs may not have an update config")
+		return invalidArgument("Jobs may not have an update config")
 	}
 
 	return nil
@@ -337,22 +337,22 @@ func validateUpdates(s *swarm.ServiceSpec) error {
 		switch u.FailureAction {
 		case "", swarm.UpdateFailureActionPause, swarm.UpdateFailureActionContinue, swarm.UpdateFailureActionRollback:
 		default:
-			return invalid("unrecognized update failure action %s", u.FailureAction)
+			return invalidArgument("unrecognized update failure action %s", u.FailureAction)
 		}
 
 		switch u.Order {
 		case "", swarm.UpdateOrderStopFirst, swarm.UpdateOrderStartFirst:
 		default:
-			return invalid("unrecognized update order %s", u.Order)
+			return invalidArgument("unrecognized update order %s", u.Order)
 		}
 
 		switch {
 		case u.Delay < 0:
-			return invalid("TaskSpec: update-delay cannot be negative")
+			return invalidArgument("TaskSpec: update-delay cannot be negative")
 		case u.Monitor < 0:
-			return invalid("TaskSpec: update-monitor cannot be negative")
+			return invalidArgument("TaskSpec: update-monitor cannot be negative")
 		case !(u.MaxFailureRatio >= 0 && u.MaxFailureRatio <= 1): // also catches NaN
-			return invalid("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1")
+			return invalidArgument("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1")
 		}
 	}
 
@@ -368,7 +368,7 @@ func validateEndpoint(s *swarm.ServiceSpec) error {
 	switch e.Mode {
 	case "", swarm.ResolutionModeVIP, swarm.ResolutionModeDNSRR:
 	default:
-		return invalid("invalid resolution mode: %q", string(e.Mode))
+		return invalidArgument("invalid resolution mode: %q", string(e.Mode))
 	}
 
 	type port struct {
@@ -380,23 +380,23 @@ func validateEndpoint(s *swarm.ServiceSpec) error {
 		switch p.Protocol {
 		case "", network.TCP, network.UDP, network.SCTP:
 		default:
-			return invalid("invalid protocol: %q (must be tcp, udp or sctp)", string(p.Protocol))
+			return invalidArgument("invalid protocol: %q (must be tcp, udp or sctp)", string(p.Protocol))
 		}
 
 		switch p.PublishMode {
 		case "", swarm.PortConfigPublishModeIngress, swarm.PortConfigPublishModeHost:
 		default:
-			return invalid("invalid publish mode: %q (must be ingress or host)", string(p.PublishMode))
+			return invalidArgument("invalid publish mode: %q (must be ingress or host)", string(p.PublishMode))
 		}
 
 		if p.TargetPort == 0 || p.TargetPort > maxPort {
-			return invalid("invalid target port %d: must be between 1 and %d", p.TargetPort, maxPort)
+			return invalidArgument("invalid target port %d: must be between 1 and %d", p.TargetPort, maxPort)
 		}
 		if p.PublishedPort > maxPort {
-			return invalid("invalid published port %d: must be between 1 and %d", p.PublishedPort, maxPort)
+			return invalidArgument("invalid published port %d: must be between 1 and %d", p.PublishedPort, maxPort)
 		}
 		if e.Mode == swarm.ResolutionModeDNSRR && p.PublishMode != swarm.PortConfigPublishModeHost {
-			return invalid("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
+			return invalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode")
 		}
 		if p.PublishedPort == 0 {
 			continue
@@ -408,7 +408,7 @@ func validateEndpoint(s *swarm.ServiceSpec) error {
 		}
 
 		if seen[k] {
-			return invalid("EndpointSpec: duplicate published ports provided")
+			return invalidArgument("EndpointSpec: duplicate published ports provided")
 		}
 
 		seen[k] = true

@@ -32,12 +32,12 @@ func (v Versioned) NumberOf() uint64 { return max(v.Number, 1) }
 
 // Answers reports whether a reference to name can mean this version. References created before the version was
 // superseded still carry its original name.
-func (v Versioned) Answers(name, own string) bool {
-	return name == own || v.VersionOf != "" && name == v.VersionOf
+func (v Versioned) Answers(name, currentName string) bool {
+	return name == currentName || v.VersionOf != "" && name == v.VersionOf
 }
 
 // NameOf returns the name of the latest version, given this version's current name.
-func (v Versioned) NameOf(own string) string { return cmp.Or(v.VersionOf, own) }
+func (v Versioned) NameOf(currentName string) string { return cmp.Or(v.VersionOf, currentName) }
 
 // OlderName returns the name that a version gets when it is superseded.
 func OlderName(name string, number uint64) string { return fmt.Sprintf("%s.v%d", name, number) }

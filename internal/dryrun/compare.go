@@ -12,7 +12,7 @@ import (
 )
 
 // diffSnapshots returns the changes from before to after, grouped by kind and sorted by name.
-func compare(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
+func diffSnapshots(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	var out []httpapi.DryRunChange
 	add := func(changes []httpapi.DryRunChange, err error) error {
 		slices.SortFunc(changes, func(a, b httpapi.DryRunChange) int {
@@ -23,16 +23,16 @@ func compare(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	}
 
 	err := cmp.Or(
-		add(differences(before, after, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
-		add(differences(before, after, "secret", func(s *cluster.Secret) (string, any) {
+		add(diffRecords(before, after, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
+		add(diffRecords(before, after, "secret", func(s *cluster.Secret) (string, any) {
 			spec := s.Spec
 			spec.Data = nil
 			return spec.Name, spec
 		})),
-		add(differences(before, after, "config", func(c *cluster.Config) (string, any) { return c.Spec.Name, configSpec(c) })),
-		add(services(before, after)),
-		add(differences(before, after, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
-		add(differences(before, after, "swarm", func(s *cluster.Swarm) (string, any) {
+		add(diffRecords(before, after, "config", func(c *cluster.Config) (string, any) { return c.Spec.Name, summarizeConfig(c) })),
+		add(diffServices(before, after)),
+		add(diffRecords(before, after, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
+		add(diffRecords(before, after, "swarm", func(s *cluster.Swarm) (string, any) {
 			spec := s.Spec
 			spec.CAConfig.SigningCAKey = ""
 			return spec.Name, spec
@@ -43,10 +43,10 @@ func compare(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 
 // diffServices returns the service changes with their effect on tasks. It includes jobs whose spec is unchanged but
 // which would run again, since updating a job starts a run.
-func services(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
-	out, err := differences(before, after, "service", func(s *cluster.Service) (string, any) { return s.Spec.Name, s.Spec })
+func diffServices(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
+	out, err := diffRecords(before, after, "service", func(s *cluster.Service) (string, any) { return s.Spec.Name, s.Spec })
 	for s := range store.List[*cluster.Service](after) {
-		if runs(before, s) && !slices.ContainsFunc(out, func(c httpapi.DryRunChange) bool { return c.ID == s.ID }) {
+		if startsJobRun(before, s) && !slices.ContainsFunc(out, func(c httpapi.DryRunChange) bool { return c.ID == s.ID }) {
 			out = append(out, httpapi.DryRunChange{
 				Kind:   "service",
 				Action: "update",
@@ -57,7 +57,7 @@ func services(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 	}
 
 	for i := range out {
-		out[i].Tasks = tasks(before, after, out[i].ID)
+		out[i].Tasks = countTaskChanges(before, after, out[i].ID)
 	}
 
 	return out, err
@@ -65,7 +65,7 @@ func services(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
 
 // startsJobRun reports whether s is a job that has started a run since before. A scheduled job does not start one
 // until it is due.
-func runs(before *store.Snapshot, s *cluster.Service) bool {
+func startsJobRun(before *store.Snapshot, s *cluster.Service) bool {
 	if s.JobStatus == nil {
 		return false
 	}
@@ -77,7 +77,7 @@ func runs(before *store.Snapshot, s *cluster.Service) bool {
 }
 
 // summarizeConfig replaces a config's contents, which can be long, with their size. `config inspect` shows them.
-func configSpec(c *cluster.Config) any {
+func summarizeConfig(c *cluster.Config) any {
 	spec := c.Spec
 	spec.Data = nil
 	return struct {
@@ -87,10 +87,10 @@ func configSpec(c *cluster.Config) any {
 }
 
 // diffRecords returns the changes to records of type T. describe returns a record's name and the part to compare.
-func differences[T cluster.Object](before, after *store.Snapshot, kind string, show func(T) (name string, spec any)) ([]httpapi.DryRunChange, error) {
+func diffRecords[T cluster.Object](before, after *store.Snapshot, kind string, describe func(T) (name string, spec any)) ([]httpapi.DryRunChange, error) {
 	var out []httpapi.DryRunChange
 	for o := range store.List[T](after) {
-		name, spec := show(o)
+		name, spec := describe(o)
 		c := httpapi.DryRunChange{
 			Kind:   kind,
 			Action: "create",
@@ -100,11 +100,11 @@ func differences[T cluster.Object](before, after *store.Snapshot, kind string, s
 		var from any
 		if old, ok := store.Get[T](before, o.Key()); ok {
 			c.Action = "update"
-			_, from = show(old)
+			_, from = describe(old)
 		}
 
 		var err error
-		if c.Fields, err = fields(from, spec); err != nil {
+		if c.Fields, err = diffFields(from, spec); err != nil {
 			return nil, err
 		}
 
@@ -115,7 +115,7 @@ func differences[T cluster.Object](before, after *store.Snapshot, kind string, s
 
 	for o := range store.List[T](before) {
 		if _, ok := store.Get[T](after, o.Key()); !ok {
-			name, _ := show(o)
+			name, _ := describe(o)
 			out = append(out, httpapi.DryRunChange{
 				Kind:   kind,
 				Action: "remove",
@@ -129,8 +129,8 @@ func differences[T cluster.Object](before, after *store.Snapshot, kind string, s
 }
 
 // countTaskChanges returns how many of a service's tasks would be started, stopped and replaced.
-func tasks(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
-	svc, stays := store.Get[*cluster.Service](after, id)
+func countTaskChanges(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
+	svc, exists := store.Get[*cluster.Service](after, id)
 	running, replaced := 0, 0
 	for t := range before.TasksByService(id) {
 		if !t.WantsToRun() || t.Ended() {
@@ -138,17 +138,17 @@ func tasks(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
 		}
 
 		running++
-		if stays && !t.Follows(svc) {
+		if exists && !t.Follows(svc) {
 			replaced++
 		}
 	}
 
 	out := &httpapi.DryRunTasks{Replaced: replaced}
 	switch {
-	case !stays:
+	case !exists:
 		out.Stopped = running
 	case svc.JobStatus != nil:
-		if out.Runs = runs(before, svc); out.Runs {
+		if out.Runs = startsJobRun(before, svc); out.Runs {
 			out.Replaced, out.Stopped = 0, running // the remaining tasks of the previous run
 		}
 	case svc.Spec.Mode.Replicated != nil:

@@ -31,7 +31,7 @@ const (
 	Header = "Shoal-Dry-Run"
 
 	// idleTimeout is how long a dry run is kept after its last request. An active client sends several per second.
-	idle = 2 * time.Minute
+	idleTimeout = 2 * time.Minute
 	// maxRuns limits concurrent dry runs. Each holds the records it changed and pins a snapshot of the store.
 	maxRuns = 16
 )
@@ -54,10 +54,10 @@ type Runs struct {
 
 // run is one dry run.
 type run struct {
-	used   time.Time
-	base   *store.Snapshot
-	forked *control.Control
-	api    http.Handler
+	lastUsed time.Time
+	base     *store.Snapshot
+	forked   *control.Control
+	api      http.Handler
 }
 
 // New returns an empty set of dry runs.
@@ -67,7 +67,7 @@ func New(cfg Config) *Runs { return &Runs{cfg: cfg, runs: map[string]*run{}} }
 func (r *Runs) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if id := req.Header.Get(Header); id != "" {
-			r.try(id, next, w, req)
+			r.serveDryRun(id, next, w, req)
 			return
 		}
 		next.ServeHTTP(w, req)
@@ -86,40 +86,40 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 		return "", err
 	}
 
-	x := &run{
-		used:   time.Now(),
-		base:   base,
-		forked: forked,
+	dryRun := &run{
+		lastUsed: time.Now(),
+		base:     base,
+		forked:   forked,
 		api: httpapi.New(httpapi.Config{
-			Control: forked, Networks: networks{forked, r.cfg.Host}, Log: r.cfg.Log,
+			Control: forked, Networks: networkBackend{forked, r.cfg.Host}, Log: r.cfg.Log,
 		}),
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.forgetLocked(x.used)
+	r.expireLocked(dryRun.lastUsed)
 	if len(r.runs) >= maxRuns {
 		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d dry runs are under way, and no more are kept at a time: try again in a minute", maxRuns))
 	}
 
 	id = cluster.NewID()
-	r.runs[id] = x
+	r.runs[id] = dryRun
 	return id, nil
 }
 
 // Changes implements httpapi.DryRuns.
 func (r *Runs) Changes(ctx context.Context, id string) ([]httpapi.DryRunChange, error) {
-	x, err := r.find(id)
+	dryRun, err := r.lookupRun(id)
 	if err != nil {
 		return nil, err
 	}
 
-	after, err := x.forked.Snapshot(ctx)
+	after, err := dryRun.forked.Snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	return compare(x.base, after)
+	return diffSnapshots(dryRun.base, after)
 }
 
 // End implements httpapi.DryRuns.
@@ -130,54 +130,54 @@ func (r *Runs) End(id string) {
 }
 
 // expireLocked drops the runs that have been idle for longer than idleTimeout. r.mu must be held.
-func (r *Runs) forgetLocked(now time.Time) {
-	for id, x := range r.runs {
-		if now.Sub(x.used) > idle {
+func (r *Runs) expireLocked(now time.Time) {
+	for id, dryRun := range r.runs {
+		if now.Sub(dryRun.lastUsed) > idleTimeout {
 			delete(r.runs, id)
 		}
 	}
 }
 
-func (r *Runs) find(id string) (*run, error) {
+func (r *Runs) lookupRun(id string) (*run, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	r.forgetLocked(now)
-	x, ok := r.runs[id]
+	r.expireLocked(now)
+	dryRun, ok := r.runs[id]
 	if !ok {
-		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("dry run %s not found: one ends %s after its last request, and with the daemon", id, idle))
+		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("dry run %s not found: one ends %s after its last request, and with the daemon", id, idleTimeout))
 	}
 
-	x.used = now
-	return x, nil
+	dryRun.lastUsed = now
+	return dryRun, nil
 }
 
 var (
-	version = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
+	versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 	// swarmPaths matches the endpoints that are served from the copy.
-	ofSwarm = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)`)
+	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)`)
 	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
-	ofNode = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
+	nodeLocalPaths = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
 		`networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)
 )
 
 // serveDryRun serves a request that belongs to the dry run id.
-func (r *Runs) try(id string, next http.Handler, w http.ResponseWriter, req *http.Request) {
-	x, err := r.find(id)
-	path := version.ReplaceAllString(req.URL.Path, "")
-	switch reads := req.Method == http.MethodGet || req.Method == http.MethodHead; {
+func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, req *http.Request) {
+	dryRun, err := r.lookupRun(id)
+	path := versionPrefix.ReplaceAllString(req.URL.Path, "")
+	switch readOnly := req.Method == http.MethodGet || req.Method == http.MethodHead; {
 	case err != nil:
-		refuse(w, http.StatusNotFound, err)
-	case ofSwarm.MatchString(path) && !ofNode.MatchString(path):
-		x.api.ServeHTTP(w, req)
-	case reads:
+		writeError(w, http.StatusNotFound, err)
+	case swarmPaths.MatchString(path) && !nodeLocalPaths.MatchString(path):
+		dryRun.api.ServeHTTP(w, req)
+	case readOnly:
 		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
 	default:
-		refuse(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be tried: a dry run is of the swarm's services, nodes, networks, secrets, configs and settings", req.Method, path))
+		writeError(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be tried: a dry run is of the swarm's services, nodes, networks, secrets, configs and settings", req.Method, path))
 	}
 }
 
-func refuse(w http.ResponseWriter, status int, err error) {
+func writeError(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(common.ErrorResponse{Message: err.Error()}) // fails only if the client is gone

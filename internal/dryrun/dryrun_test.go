@@ -28,7 +28,7 @@ func (noRegistry) Distribution(context.Context, string, *registry.AuthConfig) (*
 }
 
 // newManager returns the dry runs, API handler and store of a test manager.
-func managerOf(t *testing.T) (*Runs, http.Handler, *store.Store) {
+func newManager(t *testing.T) (*Runs, http.Handler, *store.Store) {
 	t.Helper()
 	s := store.New()
 	store.NewLocal(s)
@@ -50,7 +50,7 @@ func managerOf(t *testing.T) (*Runs, http.Handler, *store.Store) {
 	return r, r.Wrap(httpapi.New(httpapi.Config{Control: ctl, DryRuns: r})), s
 }
 
-func ask(t *testing.T, h http.Handler, id, method, path, body string) (int, string) {
+func request(t *testing.T, h http.Handler, id, method, path, body string) (int, string) {
 	t.Helper()
 	req := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 	req.Header.Set("Content-Type", "application/json")
@@ -63,7 +63,7 @@ func ask(t *testing.T, h http.Handler, id, method, path, body string) (int, stri
 	return w.Code, w.Body.String()
 }
 
-func open(t *testing.T, r *Runs) string {
+func openRun(t *testing.T, r *Runs) string {
 	t.Helper()
 	id, err := r.Open(t.Context())
 	if err != nil {
@@ -72,23 +72,23 @@ func open(t *testing.T, r *Runs) string {
 	return id
 }
 
-const web = `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`
+const webSpec = `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`
 
 // Changes in a dry run are visible neither in the swarm nor in other dry runs.
 func TestCopies(t *testing.T) {
-	r, h, s := managerOf(t)
-	a, b := open(t, r), open(t, r)
+	r, h, s := newManager(t)
+	a, b := openRun(t, r), openRun(t, r)
 	index := s.Index()
-	if code, out := ask(t, h, a, "POST", "/v1.52/services/create", web); code != http.StatusCreated {
+	if code, out := request(t, h, a, "POST", "/v1.52/services/create", webSpec); code != http.StatusCreated {
 		t.Fatal(code, out)
 	}
 
-	if code, out := ask(t, h, a, "GET", "/v1.52/services", ""); code != http.StatusOK || !strings.Contains(out, `"web"`) {
+	if code, out := request(t, h, a, "GET", "/v1.52/services", ""); code != http.StatusOK || !strings.Contains(out, `"web"`) {
 		t.Errorf("the copy does not have it: %d %s", code, out)
 	}
 
 	for _, other := range []string{b, ""} {
-		if code, out := ask(t, h, other, "GET", "/services", ""); code != http.StatusOK || strings.TrimSpace(out) != "[]" {
+		if code, out := request(t, h, other, "GET", "/services", ""); code != http.StatusOK || strings.TrimSpace(out) != "[]" {
 			t.Errorf("another has it: %d %s", code, out)
 		}
 	}
@@ -103,25 +103,25 @@ func TestCopies(t *testing.T) {
 	}
 
 	r.End(a)
-	if code, out := ask(t, h, a, "GET", "/services", ""); code != http.StatusNotFound {
+	if code, out := request(t, h, a, "GET", "/services", ""); code != http.StatusNotFound {
 		t.Errorf("one that has ended answers %d %s", code, out)
 	}
 }
 
 // A dry run rejects what the swarm would reject, and any change outside the swarm's records.
 func TestRefusals(t *testing.T) {
-	r, h, _ := managerOf(t)
-	if code, out := ask(t, h, "", "POST", "/services/create", web); code != http.StatusCreated {
+	r, h, _ := newManager(t)
+	if code, out := request(t, h, "", "POST", "/services/create", webSpec); code != http.StatusCreated {
 		t.Fatal(code, out)
 	}
 
-	id := open(t, r)
+	id := openRun(t, r)
 	for _, c := range []struct {
 		method, path, body string
 		code               int
 		want               string
 	}{
-		{"POST", "/services/create", web, http.StatusConflict, "name conflicts with an existing object"},
+		{"POST", "/services/create", webSpec, http.StatusConflict, "name conflicts with an existing object"},
 		{"DELETE", "/services/nothing", "", http.StatusNotFound, "service nothing not found"},
 		{"POST", "/containers/create", "{}", http.StatusNotImplemented, "POST /containers/create cannot be tried"},
 		{"POST", "/swarm/leave", "", http.StatusNotImplemented, "cannot be tried"},
@@ -129,7 +129,7 @@ func TestRefusals(t *testing.T) {
 		{"POST", "/networks/create", `{"Name":"x","Driver":"bridge"}`, http.StatusNotImplemented, "changes of a host's own networks cannot be tried"},
 		{"GET", "/_ping", "", http.StatusOK, "OK"},
 	} {
-		if code, out := ask(t, h, id, c.method, c.path, c.body); code != c.code || !strings.Contains(out, c.want) {
+		if code, out := request(t, h, id, c.method, c.path, c.body); code != c.code || !strings.Contains(out, c.want) {
 			t.Errorf("%s %s: %d %s, want %d %s", c.method, c.path, code, out, c.code, c.want)
 		}
 	}
@@ -151,23 +151,23 @@ func TestNoManager(t *testing.T) {
 // Dry runs are limited in number and expire when idle.
 func TestBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, h, _ := managerOf(t)
-		first := open(t, r)
+		r, h, _ := newManager(t)
+		first := openRun(t, r)
 		for range maxRuns - 1 {
-			open(t, r)
+			openRun(t, r)
 		}
 
 		if _, err := r.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "16 dry runs are under way") {
 			t.Errorf("one too many: %v", err)
 		}
 
-		time.Sleep(idle)
-		if code, _ := ask(t, h, first, "GET", "/services", ""); code != http.StatusOK {
-			t.Errorf("after %s: %d", idle, code)
+		time.Sleep(idleTimeout)
+		if code, _ := request(t, h, first, "GET", "/services", ""); code != http.StatusOK {
+			t.Errorf("after %s: %d", idleTimeout, code)
 		}
 
 		time.Sleep(time.Second)
-		if open(t, r); len(r.runs) != 2 {
+		if openRun(t, r); len(r.runs) != 2 {
 			t.Errorf("%d are kept, want the one that was asked for and the new one", len(r.runs))
 		}
 	})
@@ -232,7 +232,7 @@ func TestFields(t *testing.T) {
 			To:   "true",
 		}}},
 	} {
-		got, err := fields(c.from, c.to)
+		got, err := diffFields(c.from, c.to)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,13 +14,13 @@ import (
 
 // diffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
 // in every spec.
-func fields(from, to any) ([]httpapi.DryRunField, error) {
-	a, err := flat(from)
+func diffFields(from, to any) ([]httpapi.DryRunField, error) {
+	a, err := flattenJSON(from)
 	if err != nil {
 		return nil, err
 	}
 
-	b, err := flat(to)
+	b, err := flattenJSON(to)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func fields(from, to any) ([]httpapi.DryRunField, error) {
 }
 
 // flattenJSON returns the leaves of v's JSON encoding, keyed by path.
-func flat(v any) (map[string]string, error) {
+func flattenJSON(v any) (map[string]string, error) {
 	if v == nil {
 		return map[string]string{}, nil
 	}
@@ -56,21 +56,21 @@ func flat(v any) (map[string]string, error) {
 	}
 
 	out := map[string]string{}
-	flatten(out, "", tree)
+	flattenInto(out, "", tree)
 	return out, nil
 }
 
-func flatten(out map[string]string, path string, v any) {
+func flattenInto(out map[string]string, path string, v any) {
 	switch v := v.(type) {
 	case nil:
 	case map[string]any:
 		for k, x := range v {
-			flatten(out, join(path, k), x)
+			flattenInto(out, joinPath(path, k), x)
 		}
 	case []any:
 		seen := map[string]int{}
 		for i, x := range v {
-			name, value := element(i, x)
+			name, value := nameElement(i, x)
 			// Number elements that share a name.
 			if n := seen[name]; n > 0 {
 				seen[name]++
@@ -79,7 +79,7 @@ func flatten(out map[string]string, path string, v any) {
 				seen[name] = 1
 			}
 
-			flatten(out, path+"["+name+"]", value)
+			flattenInto(out, path+"["+name+"]", value)
 		}
 	case string:
 		if v != "" {
@@ -90,7 +90,7 @@ func flatten(out map[string]string, path string, v any) {
 	}
 }
 
-func join(path, key string) string {
+func joinPath(path, key string) string {
 	if path == "" {
 		return key
 	}
@@ -98,12 +98,12 @@ func join(path, key string) string {
 }
 
 // identityFields lists the fields that can identify a list element, in order of preference.
-var names = []string{"Target", "TargetPort", "SecretName", "ConfigName", "Name", "Subnet"}
+var identityFields = []string{"Target", "TargetPort", "SecretName", "ConfigName", "Name", "Subnet"}
 
 // nameElement returns a stable name for a list element, so that an insertion does not show up as a change to all
 // later elements. Environment variables go by their key. Elements of ordered lists, such as arguments, go by their
 // index.
-func element(i int, v any) (name string, value any) {
+func nameElement(i int, v any) (name string, value any) {
 	switch v := v.(type) {
 	case string:
 		if k, val, ok := strings.Cut(v, "="); ok && k != "" && !strings.HasPrefix(k, "-") && !strings.ContainsAny(k, " /") {
@@ -118,7 +118,7 @@ func element(i int, v any) (name string, value any) {
 			return fmt.Sprint(file["Name"]), v
 		}
 
-		for _, n := range names {
+		for _, n := range identityFields {
 			if x, ok := v[n]; ok && x != "" {
 				if proto, ok := v["Protocol"]; ok && n == "TargetPort" {
 					return fmt.Sprintf("%v/%v", x, proto), v

@@ -12,84 +12,86 @@ import (
 )
 
 // networkBackend combines the copy's swarm networks with a read-only view of the host's networks.
-type networks struct {
+type networkBackend struct {
 	control *control.Control
 	host    func() []network.Inspect
 }
 
-var _ httpapi.Networks = networks{}
+var _ httpapi.Networks = networkBackend{}
 
-func (s networks) all(ctx context.Context) ([]network.Inspect, error) {
-	all, err := s.control.Networks(ctx)
-	for _, i := range s.host() {
-		if i.Scope != "swarm" {
-			all = append(all, i)
+func (b networkBackend) listAll(ctx context.Context) ([]network.Inspect, error) {
+	all, err := b.control.Networks(ctx)
+	for _, nw := range b.host() {
+		if nw.Scope != "swarm" {
+			all = append(all, nw)
 		}
 	}
 	return all, err
 }
 
-func (s networks) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
+func (b networkBackend) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
 	f, err := local.NewFilter(filters)
 	if err != nil {
 		return nil, err
 	}
 
-	all, err := s.all(ctx)
+	all, err := b.listAll(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	out := []network.Inspect{}
-	for _, i := range all {
-		if f.Match(&i) {
-			out = append(out, i)
+	for _, nw := range all {
+		if f.Match(&nw) {
+			out = append(out, nw)
 		}
 	}
 
 	return out, nil
 }
 
-func (s networks) Network(ctx context.Context, ref, scope string, _ bool) (*network.Inspect, error) {
-	all, err := s.all(ctx)
+func (b networkBackend) Network(ctx context.Context, ref, scope string, _ bool) (*network.Inspect, error) {
+	all, err := b.listAll(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return local.Pick(all, ref, scope)
 }
 
-func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
+func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
 	if r.Driver != "overlay" && r.Scope != "swarm" && !r.Ingress {
-		return nil, ofHost()
+		return nil, errHostNetwork()
 	}
-	id, err := s.control.CreateNetwork(ctx, r)
+	id, err := b.control.CreateNetwork(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	return &network.CreateResponse{ID: id}, nil
 }
 
-func (s networks) RemoveNetwork(ctx context.Context, ref string) error {
-	i, err := s.Network(ctx, ref, "", false)
+func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {
+	nw, err := b.Network(ctx, ref, "", false)
 	if err != nil {
 		return err
 	}
-	if i.Scope != "swarm" {
-		return ofHost()
+	if nw.Scope != "swarm" {
+		return errHostNetwork()
 	}
-	return s.control.RemoveNetwork(ctx, i.ID, true)
+	return b.control.RemoveNetwork(ctx, nw.ID, true)
 }
 
-func (networks) PruneNetworks(context.Context, map[string][]string) (*network.PruneReport, error) {
-	return nil, ofHost()
+func (networkBackend) PruneNetworks(context.Context, map[string][]string) (*network.PruneReport, error) {
+	return nil, errHostNetwork()
 }
 
-func (networks) Connect(context.Context, string, string, *network.EndpointSettings) error {
-	return ofHost()
+func (networkBackend) Connect(context.Context, string, string, *network.EndpointSettings) error {
+	return errHostNetwork()
 }
 
-func (networks) Disconnect(context.Context, string, string, bool) error { return ofHost() }
+func (networkBackend) Disconnect(context.Context, string, string, bool) error {
+	return errHostNetwork()
+}
 
-func ofHost() error {
+func errHostNetwork() error {
 	return errdefs.ErrNotImplemented.WithMessage("changes of a host's own networks cannot be tried: a dry run is of the swarm")
 }
