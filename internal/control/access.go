@@ -10,9 +10,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// checkAccess refuses a service that asks for more of its nodes than Docker gives a service, unless the swarm allows it.
-// One that had it already may keep it, so that it can be scaled down or changed after the swarm has changed its mind:
-// new tasks of it wait. old is nil for a new service.
+// checkAccess rejects a service that requests host access unless the swarm allows it. A service may keep access that
+// it already had, so that it can still be scaled down or changed after the setting is turned off; its new tasks stay
+// pending. old is nil for a new service.
 func checkAccess(snap *store.Snapshot, s, old *cluster.Service) error {
 	want, err := cluster.ParseAccess(s.Spec.Labels)
 	if err != nil || want == nil || cluster.AllowsAccess(snap.Swarm()) {

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 )
 
-// TestPrivilegesAreTheSwarmsToGive asks for devices and privileges while the swarm's setting is off, on and off again.
+// Services request devices and privileges while the swarm's setting is off, on and off again.
 func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	with := func(name string, replicas uint64, label, value string) swarm.ServiceSpec {

@@ -14,15 +14,15 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// detachTimeout is how long the removal of a network waits for its containers: of one that has just ended the node gives
-// the place back a second later; see package attach.
+// detachTimeout is how long RemoveNetwork waits for containers to detach. A node releases an attachment one second
+// after its container exits; see package attach.
 const detachTimeout = 3 * time.Second
 
-// giveUpTimeout bounds the taking back of an attachment that got no address.
+// attachCleanupTimeout bounds the removal of an attachment that got no address.
 const giveUpTimeout = 5 * time.Second
 
-// Attach gives a container of a node a place on a network that allows it, and waits for its address. Others that it had on
-// the network are given back. It must run on the leader.
+// Attach attaches a container on the given node to an attachable network and waits for its address. The container's
+// other attachments to that network are released. It must run on the leader.
 func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachRequest) (*cluster.Attachment, error) {
 	m, err := c.write()
 	if err != nil {
@@ -44,13 +44,13 @@ func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachReq
 	if err != nil {
 		undo, cancel := context.WithTimeout(once.WithoutRequest(context.WithoutCancel(ctx)), giveUpTimeout)
 		defer cancel()
-		_ = c.Detach(undo, nodeID, []string{id}) // else the node does, which finds that nobody uses it
+		_ = c.Detach(undo, nodeID, []string{id}) // if this fails, the node releases the unused attachment
 	}
 
 	return a, err
 }
 
-// attach finds or writes the record, and gives its ID.
+// ensureAttachment reuses or creates the task for r and returns its ID.
 func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time) (id string, err error) {
 	n, err := find(tx.Snapshot, "network", r.Network, networkName)
 	if err != nil {
@@ -100,7 +100,7 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 	return t.ID, nil
 }
 
-// attached waits until the attachment has its address, or says why it gets none.
+// waitAttached waits until the attachment has an address or the allocation has failed.
 func (m *Manager) attached(ctx context.Context, taskID string) (*cluster.Attachment, error) {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
@@ -123,7 +123,7 @@ func (m *Manager) attached(ctx context.Context, taskID string) (*cluster.Attachm
 	}
 }
 
-// Detach takes back attachments of a node's containers. Those that are not there are no error. It must run on the leader.
+// Detach releases attachments of a node's containers, ignoring unknown IDs. It must run on the leader.
 func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) error {
 	m, err := c.write()
 	if err != nil {
@@ -141,7 +141,7 @@ func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) e
 	})
 }
 
-// awaitDetached waits for a while until no attachment is on a network.
+// waitDetached waits up to detachTimeout for a network to have no attachments.
 func (m *Manager) awaitDetached(ctx context.Context, ref string) {
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// allocates gives new attachments addresses, as the address planner does, until the test ends.
+// startFakeAllocator assigns addresses to new attachments, like the address planner, until the test ends.
 func allocates(t *testing.T, s *store.Store) {
 	t.Helper()
 	w, _ := s.Watch()
@@ -91,7 +91,7 @@ func TestAttachments(t *testing.T) {
 	for _, tt := range []struct {
 		name, node string
 		ask        cluster.AttachRequest
-		want       string // the attachment, or the refusal
+		want       string // the attachment, or the error
 	}{
 		{"a first one", "node1id", ask("t1"), "t1 10.5.0.10"},
 		{"the same again", "node1id", ask("t2"), "t1 10.5.0.10"},

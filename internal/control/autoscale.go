@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// showReplicas puts the number of replicas that the service has in the place of the one that a user asked for: what is
-// read and sent back with another change leaves it as it is.
+// showEffectiveReplicas sets the replica count in out to the autoscaler's. A client that reads the service and sends
+// it back with another change then leaves the count alone.
 func showReplicas(s *swarm.Service, of *cluster.Service) {
 	if m := s.Spec.Mode.Replicated; m != nil && cluster.Autoscales(&of.Spec) {
 		n := of.Replicas()
@@ -18,8 +18,8 @@ func showReplicas(s *swarm.Service, of *cluster.Service) {
 	}
 }
 
-// rescale takes a user's number of replicas over into a service that the swarm scales: one that is not what the service
-// has is where it goes on from. It returns a warning if the bounds do not allow that number.
+// applyManualScale handles an update that changes the replica count of an autoscaled service: autoscaling continues
+// from the new count. It returns a warning if the count had to be clamped to the bounds.
 func rescale(s, old *cluster.Service, now time.Time) (warning string) {
 	a, err := cluster.AutoscaleOf(&s.Spec)
 	if err != nil || a == nil || s.Spec.Mode.Replicated == nil {
@@ -30,7 +30,7 @@ func rescale(s, old *cluster.Service, now time.Time) (warning string) {
 	asked := *s.Spec.Mode.Replicated.Replicas
 	switch {
 	case asked == 0:
-		s.Scale = nil // until somebody scales it up
+		s.Scale = nil // autoscaling pauses until a user scales it up
 		return ""
 	case asked == old.Replicas():
 		return ""
@@ -50,23 +50,23 @@ func rescale(s, old *cluster.Service, now time.Time) (warning string) {
 	return ""
 }
 
-// ServiceScale is how a service is scaled by its usage.
+// ServiceScale describes a service's autoscaling settings and status.
 type ServiceScale struct {
 	ServiceID, ServiceName string
 	Min, Max               uint64
 	CPU, Memory            float64 `json:",omitempty"` // targets, in percent
-	Connections            float64 `json:",omitempty"` // a target, new ones a second and task
+	Connections            float64 `json:",omitempty"` // target, in new connections per second per task
 	UpWindow, DownWindow   string
 	Tolerance              float64
 	Replicas               uint64
-	// Wanted is what usage asked for last, Why what says the leader of it now.
+	// Wanted is the count last computed from usage. Why is the leader's current explanation.
 	Wanted    uint64
 	Why       string `json:",omitempty"`
 	ChangedAt time.Time
-	Decisions []cluster.ScaleDecision // the last ones, oldest first
+	Decisions []cluster.ScaleDecision // the most recent, oldest first
 }
 
-// ScaleOf returns how a service is scaled; InvalidArgument if it is scaled by hand.
+// ScaleOf returns a service's autoscaling status, or InvalidArgument if it is scaled manually.
 func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
 	a, err := cluster.AutoscaleOf(&s.Spec)
 	if err != nil {

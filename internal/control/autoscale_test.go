@@ -54,7 +54,7 @@ func TestAutoscalingIsChecked(t *testing.T) {
 	}
 }
 
-// What the swarm chose is shown as the number of replicas; a user's update leaves it as it is unless it says another one.
+// The API shows the autoscaler's replica count. An update keeps it unless it sets a different one.
 func TestScalingByHandAndByUsage(t *testing.T) {
 	c, st := newControl(t, fakeRegistry{})
 	mustCreate(t, c, scaled(1, "min=2", "max=8", "cpu=50"))

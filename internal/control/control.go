@@ -1,10 +1,12 @@
-// Package control is what a manager does for a user: every verb on services, tasks, nodes, networks and the swarm's
-// settings, with Docker's defaults, checks and words.
+// Package control implements a manager's operations on services, tasks, nodes, networks, secrets, configs and swarm
+// settings, with Docker's defaults, validation and error messages.
 //
-// It decides whether a request is allowed and what it writes; it plans nothing, and starts and stops nothing: the
-// planners act on what it wrote. It owns the specification part of Service and Swarm records, the user's part of Node
-// records, and the claims on names and on ports that a user chose. It never talks to another node; reads are as fresh
-// as [Manager.ReadBarrier] makes them, and writes are made on the leader, to which the daemon forwards them.
+// It decides whether a request is allowed and what it writes. It starts and stops nothing; the planners act on the
+// records. It owns the spec part of Service and Swarm records, the user's part of Node records, and the claims on
+// names and user-chosen ports.
+//
+// It never contacts another node. Reads are as fresh as [Manager.ReadBarrier] makes them. Writes run on the leader,
+// to which the daemon forwards them.
 package control
 
 import (
@@ -26,31 +28,32 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Manager is what a node that is a manager gives to [Control.Activate].
+// Manager holds the store and Raft hooks that a manager node passes to [Control.Activate].
 type Manager struct {
 	NodeID string
 	Store  *store.Store
-	// ReadBarrier waits until the store has every write that was acknowledged before the call, by any manager. While
-	// the swarm has no leader it fails with [ErrStale].
+	// ReadBarrier waits until the store has every write that any manager acknowledged before the call. It fails with
+	// [ErrStale] while the swarm has no leader.
 	ReadBarrier func(ctx context.Context) error
-	// Leader is the ID of the leading node, "" if none is known.
+	// Leader returns the leader's node ID, or "" if it is unknown.
 	Leader func() string
-	// MayDemote says why the swarm cannot do without the manager; it is asked on the leader.
+	// MayDemote returns an error if the swarm cannot afford to lose the manager. It is called on the leader.
 	MayDemote func(nodeID string) error
-	// Retired waits until the swarm does not count on a node that was demoted any more; it is asked on the leader. It may be nil.
+	// Retired waits until a demoted node has left the Raft group. It is called on the leader and may be nil.
 	Retired func(ctx context.Context, nodeID string) error
-	// Routed is what this host's addresses and routes cover, which no network gets by itself. It may be nil.
+	// Routed returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation
+	// avoids. It may be nil.
 	Routed func() ([]netip.Prefix, error)
 
 	gate once.Gate
 }
 
-// Distribution asks a registry for an image's digest. The engine implements it.
+// Distribution looks up an image's digest in its registry. The engine implements it.
 type Distribution interface {
 	Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error)
 }
 
-// Docker's words for a node that cannot answer for the swarm.
+// Docker's error messages for a node that cannot serve swarm requests.
 const (
 	NotInSwarm = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`
 	NotManager = `This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.`
@@ -58,33 +61,33 @@ const (
 	NoLeader   = `The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.`
 )
 
-// Control answers for the swarm while this node is a manager, and otherwise says why it cannot. It is safe for
-// concurrent use.
+// Control serves swarm requests while this node is a manager. At other times its methods fail with the reason. It is
+// safe for concurrent use.
 type Control struct {
 	images Distribution
 	m      atomic.Pointer[Manager]
-	why    atomic.Pointer[string] // why there is no manager
+	why    atomic.Pointer[string] // why manager is nil
 
-	demoting chan struct{} // has room for one, so that they go one after the other: the swarm cannot do without the last manager
+	demoting chan struct{} // semaphore: concurrent demotions could remove the last manager
 }
 
-// New returns a Control that is not active.
+// New returns an inactive Control.
 func New(images Distribution) *Control {
 	c := &Control{images: images, demoting: make(chan struct{}, 1)}
 	c.Deactivate(NotInSwarm)
 	return c
 }
 
-// Activate makes c answer for the swarm.
+// Activate makes c serve requests using m.
 func (c *Control) Activate(m *Manager) { c.m.Store(m) }
 
-// Deactivate makes every method fail with the text.
+// Deactivate makes all requests fail with the given reason.
 func (c *Control) Deactivate(why string) {
 	c.why.Store(&why)
 	c.m.Store(nil)
 }
 
-// write returns the manager for a change.
+// activeManager returns the manager, or an Unavailable error if c is inactive.
 func (c *Control) write() (*Manager, error) {
 	if m := c.m.Load(); m != nil {
 		return m, nil
@@ -92,7 +95,8 @@ func (c *Control) write() (*Manager, error) {
 	return nil, errdefs.ErrUnavailable.WithMessage(*c.why.Load())
 }
 
-// read returns the manager and a snapshot with every acknowledged write.
+// readSnapshot returns the manager and a snapshot that includes every acknowledged write. See [AllowStale] for the
+// exception.
 func (c *Control) read(ctx context.Context) (*Manager, *store.Snapshot, error) {
 	m, err := c.write()
 	if err != nil {
@@ -111,37 +115,38 @@ func (c *Control) read(ctx context.Context) (*Manager, *store.Snapshot, error) {
 	return m, m.Store.Snapshot(), nil
 }
 
-// Snapshot returns all records of the swarm, with every acknowledged write.
+// Snapshot returns all records of the swarm, including every acknowledged write.
 func (c *Control) Snapshot(ctx context.Context) (*store.Snapshot, error) {
 	_, snap, err := c.read(ctx)
 	return snap, err
 }
 
-// ErrStale is the class of errors of a read barrier that only a lost quorum keeps from passing: what this manager knows
-// may be old, but nobody knows better.
+// ErrStale matches the errors of a read barrier that failed only because quorum is lost. The local replica may be
+// stale, but there is no leader to ask.
 var ErrStale = errors.New("the swarm has no leader")
 
 type staleKey struct{}
 
-// AllowStale returns a context with which reads are answered from this manager's own replica while the swarm has no
-// leader. The mark is set if that happened.
+// AllowStale returns a context that lets reads fall back to the local replica while the swarm has no leader. Such a
+// read sets stale.
 func AllowStale(ctx context.Context, mark *atomic.Bool) context.Context {
 	return context.WithValue(ctx, staleKey{}, mark)
 }
 
-// isStale says whether what was read with this context may be old.
+// isStale reports whether a read with this context fell back to the local replica.
 func isStale(ctx context.Context) bool {
 	mark, _ := ctx.Value(staleKey{}).(*atomic.Bool)
 	return mark != nil && mark.Load()
 }
 
-// updateTimeout bounds a write. An election takes a few seconds; a caller with a shorter deadline keeps it.
+// updateTimeout bounds a write and leaves time for an election. A caller's shorter deadline still applies.
 const updateTimeout = 20 * time.Second
 
-// Update runs fn as [store.Store.Update] does, in the words of the API and, where ctx has the identity of a request, once for
-// all its tries: then it is nil without a call of fn. What fn refuses it is asked again on a replica
-// with every acknowledged write: a leader that has just begun, or that does not know yet that it leads no more, would
-// say that there is nothing where another manager has confirmed something.
+// Update runs fn like [store.Store.Update] and converts errors for the API. If ctx carries a [once.Request], the
+// change is applied at most once: a retry of an applied request returns nil without calling fn.
+//
+// If fn fails, it runs again after a read barrier. Otherwise a new or deposed leader could report a record as missing
+// although another manager has acknowledged it.
 func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
@@ -169,7 +174,7 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 	})
 }
 
-// writeOrRefuse runs fn in a transaction. A refusal counts only if fn repeats it after a read barrier.
+// transact runs fn in a transaction. An error from fn counts only if fn fails again after a read barrier.
 func (m *Manager) writeOrRefuse(ctx context.Context, fn func(*store.Tx) error) error {
 	refused := false
 	_, err := m.Store.Update(ctx, func(tx *store.Tx) error {
@@ -205,7 +210,7 @@ func invalid(format string, args ...any) error {
 
 func outOfSequence() error { return errdefs.ErrUnknown.WithMessage("update out of sequence") }
 
-// find looks a record up as Docker does: by ID, by name, by a prefix of the ID that only one has.
+// findRecord looks up a record as Docker does: by ID, then by name, then by unique ID prefix.
 func find[T cluster.Object](s *store.Snapshot, kind, ref string, name func(T) string) (T, error) {
 	var zero T
 	if o, ok := store.Get[T](s, ref); ok {
@@ -243,10 +248,10 @@ func serviceName(s *cluster.Service) string { return s.Spec.Name }
 func nodeName(n *cluster.Node) string       { return n.Description.Hostname }
 func taskName(t *cluster.Task) string       { return t.Name() + "." + t.ID }
 
-// filters are Docker's: alternatives within a key, all keys must hold.
+// filters holds Docker list filters. A record must match every key, and any one value of a key.
 type filters map[string][]string
 
-// known refuses keys that are not in the list.
+// checkKeys rejects filters other than the given keys.
 func (f filters) known(keys ...string) error {
 	for k := range f {
 		if !slices.Contains(keys, k) {
@@ -256,17 +261,17 @@ func (f filters) known(keys ...string) error {
 	return nil
 }
 
-// any says whether one of the key's values satisfies ok, or there is none.
+// matchAny reports whether the key is unset or one of its values satisfies match.
 func (f filters) any(key string, ok func(v string) bool) bool {
 	return len(f[key]) == 0 || slices.ContainsFunc(f[key], ok)
 }
 
-// labels says whether all of the key's values, "name" or "name=value", hold for the labels.
+// matchLabels reports whether labels match all of the key's values, each "name" or "name=value".
 func (f filters) labels(key string, labels map[string]string) bool {
 	for _, want := range f[key] {
 		name, value, _ := strings.Cut(want, "=")
 		have, ok := labels[name]
-		if !ok || value != "" && have != value { // as in Docker, "name=" asks for any value
+		if !ok || value != "" && have != value { // as in Docker, "name=" matches any value
 			return false
 		}
 	}
@@ -277,7 +282,7 @@ func prefixOf(s string) func(string) bool {
 	return func(v string) bool { return strings.HasPrefix(s, v) }
 }
 
-// inspectSwarm is the swarm as the API shows it.
+// inspectSwarm returns the API representation of the swarm, without the CA key.
 func inspectSwarm(s *cluster.Swarm) *swarm.Swarm {
 	out := s.Clone().(*cluster.Swarm).Swarm
 	out.Spec.CAConfig.SigningCAKey = ""

@@ -213,7 +213,8 @@ func TestScale(t *testing.T) {
 	}
 }
 
-// "service update NAME" resumes an update that was paused; a rollback after that goes to what there was before the update.
+// "service update NAME" resumes a paused update. A later rollback must still restore the spec from before that
+// update.
 func TestAnUpdateThatChangesNothingLeavesTheWayBack(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 1))
@@ -319,7 +320,7 @@ func TestUpdateAndRollback(t *testing.T) {
 
 	other := mustCreate(t, c, spec("other", 1, port(8080, 80)))
 
-	// The way back wants the port that another service has now.
+	// The rollback needs a port that another service has taken.
 	if err := update(swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}); err == nil || !strings.Contains(err.Error(), "already in use by service 'other' ("+other+")") {
 		t.Errorf("rolled back onto another's port: %v", err)
 	}
@@ -336,7 +337,7 @@ func TestUpdateAndRollback(t *testing.T) {
 		t.Errorf("port 8080 is %+v's", cl)
 	}
 
-	// The same template in other words, with what was left out, is the same template; force is not.
+	// Filling in defaults does not change the template; forcing an update does.
 	svc, err := c.Service(t.Context(), "web", true)
 	must(err)
 	must(update(svc.Spec, control.UpdateOptions{}))

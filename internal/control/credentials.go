@@ -8,10 +8,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// maxAuth bounds an X-Registry-Auth header in bytes: a token with all its claims has a tenth of that.
+// maxAuthSize limits an X-Registry-Auth header, in bytes. A large token needs about a tenth of it.
 const maxAuth = 64 << 10
 
-// checkAuth refuses credentials that no node could use.
+// checkAuth rejects an oversized or malformed X-Registry-Auth header.
 func checkAuth(encoded string) error {
 	if len(encoded) > maxAuth {
 		return invalid("invalid X-Registry-Auth header: it has %d bytes, at most %d", len(encoded), maxAuth)
@@ -22,8 +22,8 @@ func checkAuth(encoded string) error {
 	return nil
 }
 
-// authOf are the credentials that an image of the service is pulled with: those that came with the request, or else
-// those that the service has for the image's repository. It is never nil.
+// registryAuthFor returns the credentials for an image: those in the request, or else those stored for the service
+// and the image's repository. It never returns nil.
 func authOf(snap *store.Snapshot, serviceID, image, encoded string) *registry.AuthConfig {
 	if encoded == "" {
 		if c, ok := store.Get[*cluster.Credentials](snap, serviceID); ok {
@@ -39,9 +39,9 @@ func authOf(snap *store.Snapshot, serviceID, image, encoded string) *registry.Au
 	return a
 }
 
-// keepAuth writes what the nodes pull the service's images with. Credentials that came with the request are those of the
-// image; without any, an image of the same registry as the one before is pulled as that was. old is the service before,
-// nil if it is new. What neither the service's specification nor the one before uses is forgotten.
+// storeCredentials updates the credentials with which nodes pull the service's images. Credentials in the request
+// apply to the current image. Without any, an image inherits those of the previous image if both are in the same
+// registry. Entries that neither the current nor the previous spec uses are dropped. old is nil for a new service.
 func keepAuth(tx *store.Tx, s, old *cluster.Service, encoded string) {
 	have, known := store.Get[*cluster.Credentials](tx.Snapshot, s.ID)
 	if encoded == "" && !known {

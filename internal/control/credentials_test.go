@@ -20,7 +20,7 @@ func login(user string) string {
 	return base64.URLEncoding.EncodeToString([]byte(`{"username":"` + user + `","password":"canary"}`))
 }
 
-// TestCredentialsOfAService follows what a service's nodes pull with through its updates.
+// TestCredentialsOfAService follows a service's stored credentials through a series of updates.
 func TestCredentialsOfAService(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	sp := spec("web", 1)
@@ -70,7 +70,7 @@ func TestCredentialsOfAService(t *testing.T) {
 	update("b.example/y:2", control.UpdateOptions{EncodedAuth: "e30="})
 	check("taken away, but for the way back", map[string]string{"a.example/x": login("four")})
 
-	// What cannot be credentials is refused, and nothing changes.
+	// Malformed credentials are rejected and nothing is written.
 	before := s.Index()
 	svc, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
 	for _, o := range []control.UpdateOptions{{EncodedAuth: "%%%"}, {EncodedAuth: strings.Repeat("A", 65<<10)}} {
@@ -97,7 +97,7 @@ func TestCredentialsOfAService(t *testing.T) {
 	check("removed", nil)
 }
 
-// guarded is a registry that knows one user.
+// singleUserRegistry is a registry that accepts only one user.
 type guarded struct{ user string }
 
 func (g guarded) Distribution(_ context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
@@ -109,7 +109,7 @@ func (g guarded) Distribution(_ context.Context, ref string, auth *registry.Auth
 	return d, nil
 }
 
-// TestWhenAnUpdatePins says which updates get a digest from the manager: see Control.pinChanged.
+// TestWhenAnUpdatePins checks for which updates the manager resolves a digest; see Control.pinChangedImage.
 func TestWhenAnUpdatePins(t *testing.T) {
 	at := func(image string) swarm.ServiceSpec {
 		sp := spec("web", 1)
@@ -193,7 +193,7 @@ func TestWhenAnUpdatePins(t *testing.T) {
 			continue
 		}
 
-		// The way back from an image that could not be found is to what was there.
+		// After an image that could not be resolved, the next image is pinned again.
 		if _, err = c.UpdateService(t.Context(), "web", svc.Version.Index, at("hello:1"), control.UpdateOptions{EncodedAuth: login("one")}); err != nil {
 			t.Fatal(err)
 		}

@@ -8,8 +8,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// checkDependencies refuses a service that would wait for itself by way of others. One that waits for what is not there yet
-// is let in: a stack's services are made in any order.
+// checkDependencies rejects dependency cycles. It allows dependencies on services that do not exist yet, because a
+// stack's services are created in any order.
 func checkDependencies(snap *store.Snapshot, s *cluster.Service) error {
 	deps, err := cluster.ParseDependencies(s.Spec.Labels)
 	if err != nil {
@@ -35,7 +35,7 @@ func cycle(way []string) error {
 	return invalid("dependency cycle: %s", strings.Join(way, " -> "))
 }
 
-// wayTo is a way along dependencies from a service to one by name; nil if there is none.
+// dependencyPath returns the service names along a dependency chain between two services, or nil if there is none.
 func wayTo(snap *store.Snapshot, from *cluster.Service, to string, seen map[string]bool) []string {
 	if seen[from.ID] {
 		return nil
@@ -44,7 +44,7 @@ func wayTo(snap *store.Snapshot, from *cluster.Service, to string, seen map[stri
 	seen[from.ID] = true
 	deps, err := cluster.ParseDependencies(from.Spec.Labels)
 	if err != nil {
-		return nil // control lets none of these in
+		return nil // stored labels have been validated
 	}
 
 	for _, d := range deps {

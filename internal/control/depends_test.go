@@ -17,7 +17,7 @@ func TestDependencyCycles(t *testing.T) {
 		_, err := c.CreateService(t.Context(), sp, "", false)
 		return err
 	}
-	for name, on := range map[string]string{"a": "b:service_healthy", "b": "x,c"} { // of what is not there yet, too
+	for name, on := range map[string]string{"a": "b:service_healthy", "b": "x,c"} { // dependencies need not exist yet
 		if err := create(name, on); err != nil {
 			t.Fatal(err)
 		}

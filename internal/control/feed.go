@@ -13,31 +13,29 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// LogsOf names whose logs are asked for: a service's or one task's, by ID, name or an unambiguous prefix of the ID.
-// Exactly one of them is set.
+// LogsOf selects the service or task whose logs to read, by ID, name or unique ID prefix. Exactly one field is set.
 type LogsOf struct{ Service, Task string }
 
-// TaskLine is a line that a task's container wrote.
+// TaskLine is a log line from a task's container.
 type TaskLine struct {
 	engine.LogLine
 	NodeID, ServiceID, TaskID string
 }
 
-// Feed is the tasks of a service, or one task, as they come and go. Close it after use. It is not safe for concurrent
-// use.
+// Feed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent use.
 type Feed struct {
-	// TTY says that their containers have terminals.
+	// TTY is true if the tasks' containers have a terminal.
 	TTY bool
 
 	m       *Manager
-	service string // ID; "" for one task
+	service string // "" when watching a single task
 	task    string
 	watch   *store.Watcher
 	snap    *store.Snapshot
 	begun   bool
 }
 
-// Feed opens the feed of what is named.
+// Feed starts watching the target service or task.
 func (c *Control) Feed(ctx context.Context, of LogsOf) (*Feed, error) {
 	m, _, err := c.read(ctx)
 	if err != nil {
@@ -67,11 +65,12 @@ func (c *Control) Feed(ctx context.Context, of LogsOf) (*Feed, error) {
 	return f, nil
 }
 
-// Close ends the feed.
+// Close stops watching.
 func (f *Feed) Close() { f.watch.Close() }
 
-// Next returns the tasks as they are, in the order of their slots: at once the first time, then whenever one of them
-// has changed. last says that no other will come: the service, or the task, is gone or has ended.
+// Next returns the current tasks, ordered by slot. The first call returns immediately; later calls block until
+// something changes. last is true if no more tasks will appear, because the service is gone or the single task is
+// gone or terminal.
 func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err error) {
 	for changed := !f.begun; !changed; {
 		events, _, err := f.watch.Next(ctx)
@@ -128,7 +127,7 @@ func (f *Feed) concerns(e store.Event) bool {
 	return false
 }
 
-// Node names a node for an error, and says whether the swarm takes it for down, and whether it is a member at all.
+// Node returns a node's name for error messages, whether it is down and whether it is still a member.
 func (f *Feed) Node(id string) (name string, down, member bool) {
 	n, ok := store.Get[*cluster.Node](f.m.Store.Snapshot(), id)
 	if !ok {

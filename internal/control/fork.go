@@ -2,8 +2,8 @@ package control
 
 import "context"
 
-// Fork returns a Control on a copy of the swarm's records as they are now, with every acknowledged write: what is asked
-// of it is checked and written as here, and changes nothing here.
+// Fork returns a Control that works on a copy of the swarm's records, including every acknowledged write. It
+// validates and applies requests as c does, without affecting c.
 func (c *Control) Fork(ctx context.Context) (*Control, error) {
 	m, _, err := c.read(ctx)
 	if err != nil {

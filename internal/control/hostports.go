@@ -7,10 +7,11 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// checkHostPorts refuses a port that one service publishes on the routing mesh, thus on every node, and another one in
-// host mode. Several services may publish one port in host mode: placement keeps their tasks apart. Like Swarm's this
-// check is no claim: of two services that come at the same instant both may be let in, and their nodes refuse the port
-// to the tasks of one.
+// checkHostPorts rejects a port that one service publishes on the routing mesh, and thus on every node, and another
+// in host mode. Services may share a host-mode port, because placement keeps their tasks apart.
+//
+// As in Swarm, the check is not atomic. Two concurrent requests may both pass; the nodes then refuse the port to the
+// tasks of one service.
 func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 	mesh := map[cluster.HostPort]bool{}
 	for _, p := range endpointSpec(s.Spec).Ports {

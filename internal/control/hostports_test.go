@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 )
 
-// One port in host mode is for many services, and never also the routing mesh's.
+// Services can share a host-mode port with each other, but not with the routing mesh.
 func TestHostPortConflicts(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	host := func(published, target uint32) swarm.PortConfig {
@@ -38,7 +38,7 @@ func TestHostPortConflicts(t *testing.T) {
 		}
 	}
 
-	// A service does not conflict with itself: a port goes over from the mesh to the nodes and back.
+	// A service does not conflict with itself when a port moves from the mesh to host mode and back.
 	svc, err := c.Service(t.Context(), "mesh", false)
 	if err != nil {
 		t.Fatal(err)

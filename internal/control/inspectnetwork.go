@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Network returns a network of the swarm, by name or ID, with the nodes that have a part of it. With verbose, it has the
-// services that are on it, with their virtual addresses and their tasks.
+// Network returns a swarm network by name or ID, with the nodes that have tasks on it. With verbose, it includes the
+// network's services with their VIPs and tasks.
 func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apinetwork.Inspect, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -66,7 +66,8 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 	return &out, nil
 }
 
-// serviceOn is what a service is on a network, without its tasks; nil if it is not on it.
+// networkServiceInfo returns a service's VIP and ports on a network, or nil if it is not attached. The caller adds
+// the tasks.
 func serviceOn(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
 	if !slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), networkID) {
 		return nil
@@ -74,7 +75,7 @@ func serviceOn(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
 
 	out := &apinetwork.ServiceInfo{Ports: []string{}, Tasks: []apinetwork.Task{}}
 	for _, v := range s.Endpoint.VirtualIPs {
-		if v.NetworkID == networkID && !out.VIP.IsValid() { // that of IPv4 comes first
+		if v.NetworkID == networkID && !out.VIP.IsValid() { // the IPv4 address comes first
 			out.VIP = v.Addr.Addr()
 		}
 	}

@@ -13,17 +13,16 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// minPrefix is how many characters of an ID name a task or a container on another node: as many as clients print. A
-// shorter one that is meant for a container of this node must not hit another's.
+// minIDPrefix is the shortest ID prefix that matches a task or container on another node. It is the length that
+// clients print. A shorter prefix, meant for a local container, must not match a remote one.
 const minPrefix = 12
 
-// Place is where a task's container is.
+// Place identifies a task's container and its node.
 type Place struct {
 	NodeID, TaskID, ContainerID string
 }
 
-// LocateNode returns the node with the ID, the name or the unambiguous prefix of an ID, and its name. Without a leader
-// the answer is what this manager knows.
+// LocateNode resolves a node's ID, name or unique ID prefix. Without a leader it uses the local replica.
 func (c *Control) LocateNode(ctx context.Context, ref string) (id, name string, err error) {
 	_, snap, err := c.read(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
@@ -38,7 +37,7 @@ func (c *Control) LocateNode(ctx context.Context, ref string) (id, name string, 
 	return n.ID, NameOfNode(snap, n.ID), nil
 }
 
-// NameOfNode is what users call a node: its host's name, or its ID if that is not known.
+// NameOfNode returns a node's hostname, or its ID if the hostname is unknown.
 func NameOfNode(snap *store.Snapshot, id string) string {
 	if n, ok := store.Get[*cluster.Node](snap, id); ok && nodeName(n) != "" {
 		return nodeName(n)
@@ -46,10 +45,13 @@ func NameOfNode(snap *store.Snapshot, id string) string {
 	return id
 }
 
-// LocateTask returns where the container is that ref names: SERVICE.SLOT (the task of the slot that runs, or the latest
-// that has a container), SERVICE.SLOT.TASK as containers of tasks are called, or the ID of the container or, if
-// byTask, of the task, or at least 12 characters of its beginning. NotFound is for what names no task, Conflict for a
-// task that has no container yet. Without a leader the answer is what this manager knows.
+// LocateTask finds the task container that ref names. ref is one of:
+//   - SERVICE.SLOT, for the slot's running task or else its latest task with a container
+//   - SERVICE.SLOT.TASK, the name of a task's container
+//   - a container ID or, if byTask is set, a task ID, in full or as a prefix of at least 12 characters
+//
+// The error is NotFound if no task matches, and Conflict if the task has no container yet. Without a leader it uses
+// the local replica.
 func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Place, error) {
 	_, snap, err := c.read(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
@@ -127,8 +129,8 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 	return found, nil
 }
 
-// better says whether the user who names a slot rather means t than o: of its tasks the one that runs, else one that has
-// a container, else the latest.
+// isBetterMatch reports whether t is a better match than other for a reference to their slot. A running task wins,
+// then one with a container, then the latest.
 func better(t, o *cluster.Task) bool {
 	rank := func(t *cluster.Task) int {
 		switch {

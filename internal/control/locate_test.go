@@ -52,7 +52,7 @@ func TestLocateTask(t *testing.T) {
 	c := control.New(nil)
 	c.Activate(&control.Manager{NodeID: "n1", Store: s, ReadBarrier: func(context.Context) error { return nil }})
 	for _, tt := range []struct {
-		ref, want string // the task's ID, or a part of the refusal
+		ref, want string // want is the task ID or part of the error
 		byTask    bool
 	}{
 		{ref: "a.web.1", want: "taskrunning000000"},

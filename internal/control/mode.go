@@ -22,7 +22,8 @@ func modeOf(m swarm.ServiceMode) string {
 	return "replicated"
 }
 
-// statusOf counts as Docker does, of a job the tasks of its current run. But a task on a node that is down does not run.
+// serviceStatus counts a service's tasks as Docker does, except that tasks on down nodes do not count as running. For
+// a job it counts only the current run.
 func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 	st := &swarm.ServiceStatus{}
 	m := s.Spec.Mode
@@ -33,7 +34,7 @@ func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 		st.DesiredTasks = *m.ReplicatedJob.MaxConcurrent
 	}
 
-	completed := map[string]bool{} // by slot: a task on a node that was thought to be lost may complete one twice
+	completed := map[string]bool{} // by slot: a node presumed lost can complete one a second time
 	global := m.Global != nil || m.GlobalJob != nil
 	for t := range snap.TasksByService(s.ID) {
 		if s.JobStatus != nil {
@@ -63,9 +64,9 @@ func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 	return st
 }
 
-// showGivenUp shows a job whose run has ended without all of its tasks, and a service with tasks that nothing follows, as an
-// update that has ended. Docker shows nothing there, and its client, which waits until all are complete or run, waits for ever;
-// so it ends, and where tasks have failed it says why and fails.
+// showFinalStatus synthesizes an UpdateStatus for a job whose run finished with failures, and for a service with
+// exited tasks that will not be restarted. Docker reports nothing in these cases, so its client waits forever for the
+// service to converge. With this status the client exits, with an error if tasks failed.
 func showGivenUp(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
 	if s.JobStatus == nil {
 		if s.UpdateStatus == nil && runsOut(s) {
@@ -88,15 +89,16 @@ func showGivenUp(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
 	}
 }
 
-// runsOut says whether the service's restart policy may want no other task after one that has ended.
+// hasLimitedRestarts reports whether the restart policy can leave an exited task without a replacement.
 func runsOut(s *cluster.Service) bool {
 	rp := s.Spec.TaskTemplate.RestartPolicy
 	return rp != nil && (rp.Condition != "" && rp.Condition != swarm.RestartPolicyConditionAny || rp.MaxAttempts != nil && *rp.MaxAttempts > 0)
 }
 
-// ended is how the tasks have ended that nothing follows; nil where there are none, or others are still to run.
+// finalUpdateStatus summarizes the exited tasks that will not be restarted. It returns nil if there are none, or if
+// other tasks have yet to start.
 func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
-	slots := map[string]*cluster.Task{} // each with its task that is meant to run, or else its last one
+	slots := map[string]*cluster.Task{} // each slot's task that should run, or else its latest
 	for t := range snap.TasksByService(s.ID) {
 		had := slots[t.SlotClaim()]
 		if t.DesiredState != swarm.TaskStateRemove && (had == nil || !had.WantsToRun() && (t.WantsToRun() || t.CreatedAt.After(had.CreatedAt))) {
@@ -152,7 +154,7 @@ func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 	return nil
 }
 
-// goal is the desired state of the service's tasks.
+// desiredTaskState returns the state that the service's tasks should reach.
 func goal(s *cluster.Service) swarm.TaskState {
 	if s.JobStatus != nil {
 		return swarm.TaskStateComplete
@@ -160,7 +162,7 @@ func goal(s *cluster.Service) swarm.TaskState {
 	return swarm.TaskStateRunning
 }
 
-// wholeMode is the mode with the numbers that Docker fills in.
+// modeWithDefaults fills in Docker's default mode and counts.
 func wholeMode(m swarm.ServiceMode) swarm.ServiceMode {
 	one := uint64(1)
 	switch {

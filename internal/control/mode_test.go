@@ -73,7 +73,7 @@ func TestAModeNeverChanges(t *testing.T) {
 	}
 }
 
-// Every update of a job is a new run, also one that changes nothing and a rollback; and what is read can be written.
+// Every update of a job starts a run, even a no-op or a rollback. An inspected spec can be sent back unchanged.
 func TestAnUpdateRunsAJobAgain(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	mustCreate(t, c, inMode("web", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: number(3)}}))
@@ -106,7 +106,7 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 	}
 }
 
-// What Swarm does where a specification does not say is read from every list, as in Docker.
+// As in Docker, lists show the defaults that Swarm stores.
 func TestASpecificationIsWhole(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	sp := spec("web", 1)
@@ -167,10 +167,10 @@ func TestServiceStatus(t *testing.T) {
 		MaxConcurrent:    number(2),
 	}}))
 	task(j, 0, "", "complete", "complete", 0)
-	task(j, 0, "", "complete", "shutdown", 0) // on a node that was thought to be lost
+	task(j, 0, "", "complete", "shutdown", 0) // on a node that was presumed lost
 	task(j, 1, "", "complete", "complete", 0)
 	task(j, 2, "", "running", "complete", 0)
-	task(j, 3, "", "running", "shutdown", 7) // of another run
+	task(j, 3, "", "running", "shutdown", 7) // from another run
 	task(j, 0, "", "complete", "shutdown", 7)
 	gj := mustCreate(t, c, inMode("globaljob", swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}))
 	task(gj, 0, "node1id", "complete", "complete", 0)

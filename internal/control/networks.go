@@ -21,13 +21,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// IngressVNI is the VXLAN network identifier of the routing mesh: the first of Swarm's range for overlay networks.
+// ingressVNI is the VXLAN network identifier of the routing mesh, the first in Swarm's range for overlay networks.
 const IngressVNI = 4096
 
-// defaultSubnetSize is Swarm's prefix length of the subnets that it takes from its pools.
+// defaultSubnetSize is Swarm's default prefix length for subnets allocated from the address pools.
 const defaultSubnetSize = 24
 
-// NewIngress is the routing mesh's network of a new swarm with that ID, of both address families.
+// NewIngress returns the dual-stack ingress network for a new swarm.
 func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 	n := &cluster.Network{}
 	n.ID = cluster.NewID()
@@ -50,7 +50,7 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 	return n
 }
 
-// Networks lists the swarm's networks. A node that is no manager has none to list.
+// Networks lists the swarm's networks. It fails on a node that is not a manager.
 func (c *Control) Networks(ctx context.Context) ([]apinetwork.Inspect, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -89,7 +89,7 @@ func inspectNetwork(n *cluster.Network) apinetwork.Inspect {
 	return out
 }
 
-// CreateNetwork makes an overlay network of the whole swarm, with a subnet and a VXLAN identifier of its own.
+// CreateNetwork creates an overlay network and allocates its subnets and VNI.
 func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) (id string, err error) {
 	m, err := c.write()
 	if err != nil {
@@ -139,7 +139,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 	})
 }
 
-// reserved are the addresses that no container gets: without the gateway, which none gets in any case.
+// reservedAddrs returns the network's auxiliary addresses, except gateways, which are never allocated anyway.
 func reserved(n *cluster.Network) []netip.Addr {
 	all := slices.SortedFunc(maps.Values(n.Reserved), netip.Addr.Compare)
 	return slices.DeleteFunc(slices.Compact(all), func(a netip.Addr) bool {
@@ -147,7 +147,7 @@ func reserved(n *cluster.Network) []netip.Addr {
 	})
 }
 
-// newNetwork is the record of a request, with nothing given out yet.
+// newNetwork converts a request to a record with nothing allocated yet.
 func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	n := &cluster.Network{}
 	n.Spec.Name, n.Spec.Labels = r.Name, maps.Clone(r.Labels)
@@ -161,7 +161,8 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	n.Spec.IPv6Enabled = cluster.WantsIPv6(r)
 	if r.IPAM != nil {
 		for _, c := range r.IPAM.Config {
-			if !c.Subnet.IsValid() || c.Subnet.Addr().Is6() && !n.Spec.IPv6Enabled { // where IPv6 is off, its subnet means nothing, as in Docker
+			// As in Docker, IPv6 subnets are ignored if IPv6 is off.
+			if !c.Subnet.IsValid() || c.Subnet.Addr().Is6() && !n.Spec.IPv6Enabled {
 				continue
 			}
 
@@ -183,8 +184,8 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	return n
 }
 
-// allocate gives the network its subnets and its VXLAN identifier, and has everybody else who does so at this moment look
-// again.
+// allocateNetwork assigns the network's VNI and subnets. It rewrites [cluster.ClaimPools], which makes concurrent
+// allocations retry.
 func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 	pools, known := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools)
 	if !known {
@@ -225,8 +226,8 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 	return nil
 }
 
-// allocateSubnets gives the network the subnets that it asks for, and of each family that it is to have and asks for none one
-// that is free. pools remembers what was given last.
+// allocateSubnets assigns the requested subnets, and a free one for each enabled address family without a request. It
+// records the last automatic IPv4 subnet in pools.
 func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Claim, routed []netip.Prefix) error {
 	four, six := false, false
 	var configs []swarm.IPAMConfig
@@ -276,7 +277,7 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 	return nil
 }
 
-// localSubnet is a subnet of the swarm's prefix of local IPv6 addresses (RFC 4193), which follows from its ID.
+// uniqueLocalSubnet returns a /64 of the swarm's unique local IPv6 prefix (RFC 4193), which derives from its ID.
 func localSubnet(swarmID string, number uint16) netip.Prefix {
 	sum := sha256.Sum256([]byte(swarmID))
 	a := [16]byte{0: 0xfd}
@@ -285,8 +286,8 @@ func localSubnet(swarmID string, number uint16) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom16(a), 64)
 }
 
-// freeSubnet6 is one that no network has. Where it starts to look follows from the network's VXLAN identifier, which rests when
-// it was freed; so the subnet does.
+// nextFreeSubnet6 returns an unused IPv6 subnet. The search starts at the network's VNI. Freed VNIs are not reused
+// right away, so neither are freed subnets.
 func freeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
 	id := ""
 	if s := snap.Swarm(); s != nil {
@@ -303,7 +304,7 @@ func freeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
 	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage("every subnet of the swarm's local IPv6 prefix is in use: remove networks, or give this one a subnet")
 }
 
-// overlapping is a network of the swarm with a subnet that overlaps.
+// findOverlappingNetwork returns a swarm network with a subnet that overlaps p.
 func overlapping(snap *store.Snapshot, p netip.Prefix) (*cluster.Network, bool) {
 	for n := range store.List[*cluster.Network](snap) {
 		if slices.ContainsFunc(n.Subnets(), func(c swarm.IPAMConfig) bool { return c.Subnet.Overlaps(p) }) {
@@ -313,9 +314,11 @@ func overlapping(snap *store.Snapshot, p netip.Prefix) (*cluster.Network, bool) 
 	return nil, false
 }
 
-// freeSubnet is the first subnet of the swarm's pools after last, going round, that overlaps no network's and has no
-// node's address in it, and that this host has no other way to: one that was just freed rests, because a node may still have containers there that are stopping.
-// A pool's very first is the last to be taken: it is what most other networks in the world begin with.
+// nextFreeSubnet returns the first subnet in the swarm's pools after last, wrapping around, that overlaps no network,
+// node address or host prefix.
+//
+// Continuing after last delays the reuse of a freed subnet, in which containers may still be stopping. A pool's first
+// subnet is tried last, because it is the most likely to collide with outside networks.
 func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) (netip.Prefix, error) {
 	pools, bits := []netip.Prefix{defaultPool()}, defaultSubnetSize
 	if s := snap.Swarm(); s != nil && len(s.DefaultAddrPool) > 0 {
@@ -338,7 +341,7 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 		}
 	}
 
-	free := func(from, to netip.Prefix) (netip.Prefix, bool) { // after from, up to and with to
+	free := func(from, to netip.Prefix) (netip.Prefix, bool) { // searches the range (from, to]
 		inside := !from.IsValid()
 		for _, pool := range pools {
 			if !pool.Addr().Is4() || pool.Bits() > bits {
@@ -364,14 +367,14 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 	if p, ok := free(last, netip.Prefix{}); ok {
 		return p, nil
 	}
-	if p, ok := free(netip.Prefix{}, last); ok { // last is of other pools, or of the end of these
+	if p, ok := free(netip.Prefix{}, last); ok { // wrap around; last may also belong to other pools
 		return p, nil
 	}
 
 	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage("could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network: remove networks, or give this one a subnet")
 }
 
-// nth is the i-th subnet of so many bits in a pool.
+// nthSubnet returns the i-th subnet of the pool with the given prefix length.
 func nth(pool netip.Prefix, bits int, i uint64) netip.Prefix {
 	a := pool.Masked().Addr().As4()
 	v := uint64(a[0])<<24 | uint64(a[1])<<16 | uint64(a[2])<<8 | uint64(a[3])
@@ -379,7 +382,7 @@ func nth(pool netip.Prefix, bits int, i uint64) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(v >> 24), byte(v >> 16), byte(v >> 8), byte(v)}), bits)
 }
 
-// freeVNI is the first free identifier after last, going round.
+// nextFreeVNI returns the first unclaimed VNI after last, wrapping around.
 func freeVNI(snap *store.Snapshot, last uint32) (uint32, error) {
 	const first, count = uint32(IngressVNI + 1), cluster.MaxVNI - IngressVNI
 	for i := range uint32(count) {
@@ -391,13 +394,13 @@ func freeVNI(snap *store.Snapshot, last uint32) (uint32, error) {
 	return 0, errors.New("every VXLAN identifier is in use")
 }
 
-// publishes says whether the routing mesh publishes a port of the service.
+// publishesOnMesh reports whether the service publishes a port on the routing mesh.
 func publishes(s *cluster.Service) bool {
 	e := s.Spec.EndpointSpec
 	return e != nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool { return p.PublishMode != swarm.PortConfigPublishModeHost })
 }
 
-// userOf names a task, or the container that it stands for.
+// describeTask names a task, or an attachment's container, for an error message.
 func userOf(snap *store.Snapshot, t *cluster.Task) string {
 	spec := t.Spec.NetworkAttachmentSpec
 	if spec == nil {
@@ -412,8 +415,8 @@ func userOf(snap *store.Snapshot, t *cluster.Task) string {
 	return fmt.Sprintf("container %.12s on node %s", spec.ContainerID, where)
 }
 
-// RemoveNetwork removes a network that no service, no task and no container uses. It waits a moment for containers that
-// have just ended, unless it is to remove unused networks only.
+// RemoveNetwork removes a network that no service, task or container uses. Unless prune is set, it waits briefly for
+// containers that have just exited to detach.
 func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) error {
 	m, err := c.write()
 	if err != nil {
@@ -447,8 +450,8 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) er
 		}
 
 		for t := range store.List[*cluster.Task](tx.Snapshot) {
-			// One that is stopping, or is about to because its service is gone, gives its node's part of the network back
-			// when it has ended.
+			// Tasks that are stopping, or whose service is gone, do not block the removal. Their node tears down its
+			// segment once they have exited.
 			if _, serves := store.Get[*cluster.Service](tx.Snapshot, t.ServiceID); t.ServiceID != "" && !serves {
 				continue
 			}
@@ -479,8 +482,8 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) er
 
 func networkName(n *cluster.Network) string { return n.Spec.Name }
 
-// checkMesh refuses a service that comes to publish ports by the routing mesh while there is none: its tasks would wait for one,
-// and those of before be stopped for them. old is the service as it was, or nil.
+// checkIngressExists rejects a service that starts to publish ports on the routing mesh while there is no ingress
+// network. Its old tasks would be stopped for new ones that cannot start. old is nil for a new service.
 func checkMesh(snap *store.Snapshot, s, old *cluster.Service) error {
 	if _, ok := snap.IngressNetwork(); ok || !publishes(s) || old != nil && publishes(old) {
 		return nil
@@ -488,8 +491,8 @@ func checkMesh(snap *store.Snapshot, s, old *cluster.Service) error {
 	return errdefs.ErrFailedPrecondition.WithMessage("service needs ingress network, but no ingress network is present: make one by 'network create --driver overlay --ingress', or publish the ports with mode=host")
 }
 
-// resolveNetworks replaces the names of networks by their IDs, and refuses those that a service cannot be on. A network
-// that is removed at the same moment is what the service's tasks then say they wait for.
+// resolveNetworks replaces network names in spec with IDs and rejects networks that a service cannot join. If a
+// network is removed concurrently, the service's tasks report that they are waiting for it.
 func resolveNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 	if len(spec.TaskTemplate.Networks) == 0 {
 		return nil

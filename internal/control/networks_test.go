@@ -65,11 +65,11 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 	}
 
 	list, err := c.Networks(t.Context())
-	if err != nil || len(list) != len(want)+1 { // the routing mesh, too
+	if err != nil || len(list) != len(want)+1 { // plus the ingress network
 		t.Fatalf("%d networks, %v", len(list), err)
 	}
 
-	// What a network had rests, because its containers may still be stopping, and is free again once the others are taken.
+	// A removed network's subnet and VNI are not reused right away, because its containers may still be stopping.
 	if err := c.RemoveNetwork(t.Context(), "a", false); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 	}
 }
 
-// A small pool is used up, and what is freed in it found again.
+// Once a small pool is exhausted, freed subnets are reused.
 func TestPoolsGoRound(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	sw := s.Snapshot().Swarm().Clone().(*cluster.Swarm)
@@ -145,7 +145,7 @@ func TestANetworkHasNoNodeInIt(t *testing.T) {
 	}
 }
 
-// TestANetworkIsNotWhereTheHostHasAWay: what the manager's host reaches by a route stays reachable from containers.
+// Destinations that the manager's host has routes to must stay reachable from containers.
 func TestANetworkIsNotWhereTheHostHasAWay(t *testing.T) {
 	_, s := newControl(t, fakeRegistry{})
 	c := control.New(nil)
@@ -234,8 +234,8 @@ func TestRefusedNetworks(t *testing.T) {
 		t.Errorf("a refusal changed something")
 	}
 
-	// A service that is gone leaves its network removable, although the planners have not told its tasks yet. Another
-	// service's task that still has what an update took from it keeps the network until it is to go.
+	// The tasks of a removed service do not block the network's removal, even before the planners stop them. An
+	// outdated task of an existing service blocks it until that task is told to stop.
 	other := mustCreate(t, c, spec("other", 1))
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
@@ -320,7 +320,7 @@ func TestReservedAddresses(t *testing.T) {
 	}
 }
 
-// TestIngress replaces the routing mesh's network, which only one can be and no service may need meanwhile.
+// TestIngress replaces the ingress network. There can be only one, and it cannot be removed while a service needs it.
 func TestIngress(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	mesh := func(r *apinetwork.CreateRequest) { r.Ingress = true }
@@ -352,7 +352,7 @@ func TestIngress(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Without one, no service comes to publish ports by it, and those that do not are as they were.
+	// Without an ingress network, no service can start publishing on the mesh. Other services are unaffected.
 	const words = "service needs ingress network, but no ingress network is present: make one by 'network create"
 	if _, err := c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), words) {
 		t.Errorf("a new service: %v", err)
@@ -414,7 +414,7 @@ func TestVerboseNetwork(t *testing.T) {
 	}
 }
 
-// TestNetworkFamilies is which subnets a network of the swarm gets by what is asked for.
+// TestNetworkFamilies checks which IPv4 and IPv6 subnets each kind of request yields.
 func TestNetworkFamilies(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	yes, no := true, false

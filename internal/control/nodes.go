@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Nodes lists the members.
+// Nodes lists the swarm's nodes.
 func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Node, error) {
 	m, snap, err := c.read(ctx)
 	if err != nil {
@@ -47,7 +47,7 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 	return out, nil
 }
 
-// words are a key's values, which are some of the known ones in any case; empty ones do not count.
+// enumValues returns the key's non-empty values in lower case. Each must be one of allowed.
 func (f filters) words(key string, known ...string) ([]string, error) {
 	var out []string
 	for _, v := range f[key] {
@@ -64,12 +64,12 @@ func (f filters) words(key string, known ...string) ([]string, error) {
 	return out, nil
 }
 
-// oneOf says whether the word is one of those that are wanted, or none is.
+// matchesEnum reports whether wanted is empty or contains have.
 func oneOf(wanted []string, have string) bool {
 	return len(wanted) == 0 || slices.Contains(wanted, have)
 }
 
-// Node returns a member; "self" is this one.
+// Node returns a node. The reference "self" means this node.
 func (c *Control) Node(ctx context.Context, ref string) (*swarm.Node, error) {
 	m, snap, err := c.read(ctx)
 	if err != nil {
@@ -89,8 +89,8 @@ func (c *Control) Node(ctx context.Context, ref string) (*swarm.Node, error) {
 	return &out, nil
 }
 
-// node adds what only the consensus knows: who leads, and whether a manager is reachable. Without a leader nobody judges how
-// the other nodes are, and their records say how they were.
+// inspectNode returns the API representation of a node, with leadership and reachability filled in. If stale is set,
+// no leader is tracking liveness, so the other nodes are shown as unknown.
 func (m *Manager) node(n *cluster.Node, stale bool) swarm.Node {
 	out := n.Clone().(*cluster.Node).Node
 	if n.DiskFull > 0 && out.Status.Message == "" {
@@ -115,8 +115,8 @@ func (m *Manager) node(n *cluster.Node, stale bool) swarm.Node {
 	return out
 }
 
-// UpdateNode replaces a node's labels, availability and role if it is still at the version. The node changes its role
-// within seconds, see package node.
+// UpdateNode replaces a node's labels, availability and role if version is current. A new role takes effect within
+// seconds; see package node.
 func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, spec swarm.NodeSpec) error {
 	m, err := c.write()
 	if err != nil {
@@ -167,8 +167,9 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 	})
 }
 
-// RemoveNode removes a member that is down, or any with force. Its certificate is refused from then on, so that one that was
-// demoted a moment ago is waited for: the other managers may need it once more, to go on without it.
+// RemoveNode removes a worker that is down or, with force, any worker. Its certificate is rejected from then on.
+// RemoveNode therefore waits for a recent demotion to finish: the other managers may need the node's vote to remove
+// it from the Raft group.
 func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error {
 	m, err := c.write()
 	if err != nil {

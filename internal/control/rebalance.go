@@ -7,8 +7,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// RebalanceService has the service's tasks moved until that improves their spread over the nodes no more. A planner does
-// it; [cluster.Service.Rebalancing] says whether it is done.
+// RebalanceService asks the planner to move the service's tasks until their spread over the nodes stops improving.
+// [cluster.Service.Rebalancing] is cleared when it is done.
 func (c *Control) RebalanceService(ctx context.Context, ref string) error {
 	m, err := c.write()
 	if err != nil {

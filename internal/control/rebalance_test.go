@@ -19,7 +19,7 @@ func TestRebalanceService(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for range 2 { // the second time it is asked for already
+	for range 2 { // the second request is a no-op
 		if err := c.RebalanceService(t.Context(), "web"); err != nil {
 			t.Fatal(err)
 		}

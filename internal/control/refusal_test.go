@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A leader that has just begun has not applied yet what another manager confirmed: it must not say that it is not there.
-// Found by the simulator (internal/sim/swarm, seed 18).
+// A new leader may not have applied a write that another manager acknowledged. It must not report the record as
+// missing.
 func TestARefusalIsNotMadeFromAnOldReplica(t *testing.T) {
 	s := store.New()
 	store.NewLocal(s)

@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestACreationIsMadeOnce repeats a creation of which nobody knew what became.
+// Retrying a request whose outcome is unknown applies it at most once.
 func TestACreationIsMadeOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	first := once.Request{ID: cluster.NewID(), Since: s.Index()}
@@ -34,7 +34,7 @@ func TestACreationIsMadeOnce(t *testing.T) {
 
 		return err
 	}
-	if err := create(again); err != nil { // the first try is in nobody's log
+	if err := create(again); err != nil { // the first attempt never reached the log
 		t.Fatal(err)
 	}
 
@@ -47,12 +47,12 @@ func TestACreationIsMadeOnce(t *testing.T) {
 		t.Errorf("another request for the name: %v", err)
 	}
 
-	// Somebody has removed it since: it must not come back, by whichever try.
+	// Once the service has been removed, no attempt may bring it back.
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := create(first); !errdefs.IsUnavailable(err) { // it comes late, and nobody waits for it
+	if err := create(first); !errdefs.IsUnavailable(err) { // the abandoned first attempt arrives late
 		t.Error(err)
 	}
 
@@ -64,7 +64,7 @@ func TestACreationIsMadeOnce(t *testing.T) {
 		t.Error("the service is back")
 	}
 
-	// An update is done once, too, and is no update of a version that is gone.
+	// A retried update is also applied once, and does not fail as out of sequence.
 	svc := mustCreate(t, c, spec("api", 1))
 	have, err := c.Service(t.Context(), svc, false)
 	if err != nil {
@@ -117,7 +117,7 @@ func TestACreationIsMadeOnce(t *testing.T) {
 	}
 }
 
-// TestARotationIsDoneOnce has the second try say what the first did.
+// A retried rotation returns the result of the first attempt.
 func TestARotationIsDoneOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	pass := mustSecret(t, c, "pass")
@@ -137,7 +137,7 @@ func TestARotationIsDoneOnce(t *testing.T) {
 	}
 }
 
-// TestARunIsBegunOnce has the second try name the run that the first began.
+// A retried run request returns the run that the first attempt started.
 func TestARunIsBegunOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	mustCreate(t, c, scheduled("nightly", "=@daily"))
@@ -149,8 +149,8 @@ func TestARunIsBegunOnce(t *testing.T) {
 	}
 }
 
-// TestALateTryMakesNothing has a registry that is slow to answer the first try of a creation. The second is refused, for a
-// reason that is gone when the first goes on.
+// A slow registry stalls the first attempt while the second is rejected. The first must not succeed afterwards, even
+// though the conflict is gone by then.
 func TestALateTryMakesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		registry := slowRegistry{asked: make(chan struct{}), answer: make(chan struct{})}
@@ -191,7 +191,8 @@ func (r slowRegistry) Distribution(context.Context, string, *registry.AuthConfig
 	return nil, errdefs.ErrUnavailable
 }
 
-// TestAManagerThatCannotTellMakesNothing has one that was restored after the first try.
+// A manager restored from a snapshot after the first attempt cannot tell whether it was applied, so it rejects the
+// retry.
 func TestAManagerThatCannotTellMakesNothing(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	made := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
@@ -208,7 +209,7 @@ func TestAManagerThatCannotTellMakesNothing(t *testing.T) {
 	}
 }
 
-// restored gives a store its own snapshot.
+// restoreFromSnapshot restores a store from its own snapshot.
 func restored(t *testing.T, s *store.Store) {
 	t.Helper()
 	var b bytes.Buffer

@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// rotateAuthority begins, replaces or takes back a rotation of the swarm's root, if the new settings in s ask for it. The
-// root that they bring does not stay in them: it is an order, and its key is secret. now is swarm time.
+// rotateAuthority starts, replaces or cancels a root CA rotation if the new settings in s request it. It clears the
+// signing certificate and key in s, since they are a one-time request and the key is secret. now is swarm time.
 func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 	ca := &s.Spec.CAConfig
 	cert, key := ca.SigningCACert, ca.SigningCAKey
@@ -52,7 +52,7 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 	return nil
 }
 
-// checkInitialAuthority refuses for a swarm that is being made what only an existing one can do.
+// checkInitialAuthority rejects CA options that are valid only for an existing swarm.
 func checkInitialAuthority(c swarm.CAConfig) error {
 	if c.SigningCACert != "" || c.SigningCAKey != "" || c.ForceRotate > 0 {
 		return errdefs.ErrNotImplemented.WithMessage("a swarm begins with a root of its own: bring another with \"docker swarm ca --rotate --ca-cert FILE --ca-key FILE\"")

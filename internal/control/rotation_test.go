@@ -85,7 +85,7 @@ func TestRotatingTheAuthority(t *testing.T) {
 		t.Errorf("a second rotation did not take the place of the first: %v", err)
 	}
 
-	// Docker's way to take a rotation back: to the root that the swarm has.
+	// As in Docker, rotating to the current root cancels the rotation.
 	if err := update(func(c *swarm.CAConfig) { c.SigningCACert, c.SigningCAKey = string(ca.Cert), string(ca.PrivateKey) }); err != nil || next() != nil {
 		t.Errorf("the rotation was not taken back: %v", err)
 	}

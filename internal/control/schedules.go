@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// JobSchedule is a service's schedule and how far it is.
+// JobSchedule describes a job's schedule and its recent runs.
 type JobSchedule struct {
 	ServiceID, ServiceName string
 	Schedule               string // as the user wrote it
@@ -21,11 +21,11 @@ type JobSchedule struct {
 	Deadline               string
 	Suspended              bool             `json:",omitempty"`
 	Next                   time.Time        `json:"Next,omitzero"`
-	Runs                   []cluster.JobRun // the last ones, oldest first
+	Runs                   []cluster.JobRun // the most recent, oldest first
 }
 
-// runsNow says whether an update of a job is another run, as it is in Swarm. A job that has a schedule, or had one
-// before, runs again only by force: the schedule says when it runs.
+// updateStartsRun reports whether updating a job starts a new run. It normally does, as in Swarm, but if either spec
+// has a schedule only a forced update does.
 func runsNow(old, spec *swarm.ServiceSpec) bool {
 	if !cluster.Scheduled(old) && !cluster.Scheduled(spec) {
 		return true
@@ -33,15 +33,15 @@ func runsNow(old, spec *swarm.ServiceSpec) bool {
 	return spec.TaskTemplate.ForceUpdate > old.TaskTemplate.ForceUpdate
 }
 
-// runAgain begins a job's next run.
+// startNextRun starts a job's next run.
 func runAgain(s *cluster.Service, now time.Time) {
 	next := s.JobStatus.JobIteration.Index + 1
 	s.JobStatus = &swarm.JobStatus{LastExecution: now}
 	s.JobStatus.JobIteration.Index = next
 }
 
-// RunService runs a job now, whatever its schedule. If its schedule forbids that a run is replaced, it fails while one is
-// at work. It returns the number of the run.
+// RunService runs a job now, regardless of its schedule, and returns the run number. It fails if a run is active and
+// the schedule's concurrency policy forbids replacing it.
 func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err error) {
 	m, err := c.write()
 	if err != nil {
@@ -71,7 +71,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 		tx.Write(store.PutState(s))
 		return nil
 	})
-	if err == nil && run == 0 { // an earlier try of the request began it
+	if err == nil && run == 0 { // an earlier attempt of this request started the run
 		if s, err := find(m.Store.Snapshot(), "service", ref, serviceName); err == nil && s.JobStatus != nil {
 			run = s.JobStatus.JobIteration.Index
 		}
@@ -80,8 +80,8 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 	return run, err
 }
 
-// Schedules returns every service that has a schedule; with a reference only that one, which is InvalidArgument if it has
-// none.
+// Schedules lists the schedules of all jobs or, if ref is set, of that service only. In the latter case it returns
+// InvalidArgument if the service has none.
 func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, err
 	return append(out, *j), nil
 }
 
-// scheduleOf is the service's; nil: it has none.
+// inspectSchedule returns the API representation of the service's schedule, or nil if it has none.
 func scheduleOf(s *cluster.Service) *JobSchedule {
 	sched, err := cluster.ScheduleOf(&s.Spec)
 	if err != nil || sched == nil {

@@ -49,7 +49,7 @@ func TestSchedulesAreChecked(t *testing.T) {
 	}
 }
 
-// An update of a job with a schedule is no run of it, unless by force.
+// Updating a scheduled job starts a run only if forced.
 func TestAScheduledJobWaits(t *testing.T) {
 	c, st := newControl(t, fakeRegistry{})
 	mustCreate(t, c, scheduled("nightly", "=0 3 * * *"))
@@ -95,7 +95,7 @@ func TestAScheduledJobWaits(t *testing.T) {
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { s.Labels["shoal.schedule"] = "@daily" })
 	at("a schedule", 3, false)
 
-	// A run that is at work is not replaced.
+	// An active run is not replaced.
 	if _, err := st.Update(t.Context(), func(tx *store.Tx) error {
 		s, _ := tx.ServiceByName("nightly")
 		n := s.Clone().(*cluster.Service)

@@ -19,7 +19,7 @@ import (
 func secretName(s *cluster.Secret) string { return s.Spec.Name }
 func configName(c *cluster.Config) string { return c.Spec.Name }
 
-// Secrets lists the secrets, without their bytes.
+// Secrets lists the secrets without their payloads.
 func (c *Control) Secrets(ctx context.Context, f map[string][]string) ([]swarm.Secret, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -63,7 +63,7 @@ func (c *Control) Configs(ctx context.Context, f map[string][]string) ([]swarm.C
 	return out, nil
 }
 
-// objectFilter is the filters of secrets and configs.
+// newAnnotationFilter returns a predicate for the list filters of secrets and configs.
 func objectFilter(f map[string][]string) (func(id string, a swarm.Annotations) bool, error) {
 	fl := filters(f)
 	if err := fl.known("id", "name", "names", "label"); err != nil {
@@ -75,7 +75,7 @@ func objectFilter(f map[string][]string) (func(id string, a swarm.Annotations) b
 	}, nil
 }
 
-// Secret returns a secret without its bytes.
+// Secret returns a secret without its payload.
 func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *Control) Config(ctx context.Context, ref string) (*swarm.Config, error)
 	return &o.Clone().(*cluster.Config).Config, nil
 }
 
-// CreateSecret makes a secret and returns its ID.
+// CreateSecret creates a secret and returns its ID.
 func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (string, error) {
 	m, err := c.write()
 	if err != nil {
@@ -134,14 +134,14 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 	})
 }
 
-// createData writes a new secret's bytes, unless a driver keeps them.
+// createSecretData stores a new secret's payload, unless a driver provides it.
 func createData(tx *store.Tx, id string, spec swarm.SecretSpec) {
 	if spec.Driver == nil {
 		tx.Write(store.Create(&cluster.SecretData{ID: id, Data: bytes.Clone(spec.Data)}))
 	}
 }
 
-// CreateConfig makes a config and returns its ID.
+// CreateConfig creates a config and returns its ID.
 func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (string, error) {
 	m, err := c.write()
 	if err != nil {
@@ -170,16 +170,17 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 
 func onlyLabels() error { return invalid("only updates to Labels are allowed") }
 
-// UpdateSecret replaces a secret's labels if it is still at the version. A specification without bytes leaves them. Other
-// bytes are refused as in Docker, except from the deploy of the stack that the secret is of: that makes a new version,
-// and updates the services itself.
+// UpdateSecret replaces a secret's labels if version is current. A spec without data leaves the payload unchanged.
+//
+// As in Docker, a different payload is rejected, with one exception: redeploying the secret's own stack creates a new
+// version. The deploy then updates the services itself.
 func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
 	m, err := c.write()
 	if err != nil {
 		return err
 	}
 
-	next := cluster.NewID() // should there be a new version
+	next := cluster.NewID() // used only if a new version is created
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old, err := find(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
@@ -207,7 +208,7 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 	})
 }
 
-// UpdateConfig is [Control.UpdateSecret] for configs.
+// UpdateConfig is like [Control.UpdateSecret] for a config.
 func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, spec swarm.ConfigSpec) error {
 	m, err := c.write()
 	if err != nil {
@@ -241,7 +242,7 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 	})
 }
 
-// RemoveSecret removes a secret that no service uses, and its bytes.
+// RemoveSecret removes a secret and its payload, unless a service uses it.
 func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 	m, err := c.write()
 	if err != nil {
@@ -293,14 +294,14 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 	})
 }
 
-// release gives a claim back.
+// releaseClaim deletes a claim if owner holds it.
 func release(tx *store.Tx, id, owner string) {
 	if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == owner {
 		tx.Write(store.Delete(cl))
 	}
 }
 
-// inUse refuses the removal of what services use, in Docker's words.
+// checkUnused returns Docker's "in use" error if uses is true for any service.
 func inUse(snap *store.Snapshot, kind, name string, uses func(*swarm.ContainerSpec) bool) error {
 	var users []string
 	for s := range store.List[*cluster.Service](snap) {
@@ -324,9 +325,8 @@ func plural(word string, n int) string {
 	return word + "s"
 }
 
-// checkFiles refuses a specification whose secrets or configs are not there, or never had the name that it says. It
-// rewrites the claims on their names, so that nobody removes them at the same time: a removal deletes the claim as it
-// has seen it.
+// checkFileReferences rejects a spec that refers to a missing secret or config, or by a name that it never had. It
+// also rewrites their name claims, so that a concurrent removal fails its version check.
 func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	c := spec.TaskTemplate.ContainerSpec
 	if c == nil {
@@ -364,6 +364,7 @@ func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	return nil
 }
 
+// touchNameClaims bumps the versions of the name claims of the given records. names is keyed by record ID.
 func hold(tx *store.Tx, kind cluster.Kind, names map[string]string) {
 	for _, id := range slices.Sorted(maps.Keys(names)) {
 		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimName(kind, names[id])); ok && cl.Owner == id {

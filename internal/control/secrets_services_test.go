@@ -143,7 +143,7 @@ func TestWhatIsInUseStays(t *testing.T) {
 		t.Error("a refused removal changed the store")
 	}
 
-	// An update without them frees them; one that brings them back is refused once they are gone.
+	// Once an update drops the references, the secret and config can be removed. A rollback then fails.
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestWhatIsInUseStays(t *testing.T) {
 	t.Error("the new secret has no bytes")
 }
 
-// TestARemovalBesideAServiceThatUsesIt lets a service be made between the removal's look at the services and its write.
+// A service is created after the removal of its secret has checked for users, but before the removal is written.
 func TestARemovalBesideAServiceThatUsesIt(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	pass := mustSecret(t, c, "pass")

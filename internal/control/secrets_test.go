@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestASecretsBytesAreInOneKindOfRecord looks for a secret in everything that is stored and answered.
+// A secret's payload is stored only in SecretData, and inspect does not return it.
 func TestASecretsBytesAreInOneKindOfRecord(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	canary := []byte("canary-5b1e0c")

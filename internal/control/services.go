@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/template"
 )
 
-// registryTimeout bounds the question for an image's digest; Docker's client waits as long.
+// registryTimeout bounds the lookup of an image's digest. It matches Docker's client.
 const registryTimeout = 10 * time.Second
 
 // Services lists the services. With status, ServiceStatus is filled in.
@@ -43,7 +43,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 			continue
 		}
 
-		api := s.Service // shares what its fields refer to: a list is only written out
+		api := s.Service // a shallow copy suffices: the list is only encoded
 		showReplicas(&api, s)
 		showGivenUp(&api, snap, s)
 		if status {
@@ -56,7 +56,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 	return out, nil
 }
 
-// Service returns a service; with insertDefaults, what the user left out is shown as what it means.
+// Service returns a service. With insertDefaults, unset fields show their default values.
 func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) (*swarm.Service, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -78,7 +78,7 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	return &out, nil
 }
 
-// CreateService makes a service. The planners make its tasks.
+// CreateService creates a service. The planners create its tasks.
 func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, auth string, queryRegistry bool) (*swarm.ServiceCreateResponse, error) {
 	m, err := c.write()
 	if err != nil {
@@ -102,7 +102,7 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 	s.Endpoint.Spec = endpointSpec(spec)
 	if isJob(spec.Mode) {
 		s.JobStatus = &swarm.JobStatus{LastExecution: m.Store.Now()}
-		if cluster.Scheduled(&spec) { // it does not run before its time
+		if cluster.Scheduled(&spec) { // the first run waits for the schedule
 			s.JobStatus.LastExecution = time.Time{}
 		}
 	}
@@ -169,8 +169,8 @@ func endpointSpec(spec swarm.ServiceSpec) swarm.EndpointSpec {
 	return e
 }
 
-// claimPorts claims what s publishes and frees what old published but s does not. Ports that the user left to us are
-// the address planner's.
+// claimPorts claims the mesh ports that s publishes and releases those that only old published. Dynamic ports are
+// left to the address planner.
 func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	if err := checkHostPorts(tx.Snapshot, s); err != nil {
 		return err
@@ -184,7 +184,7 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	}
 
 	if old != nil {
-		for _, p := range endpointSpec(old.Spec).Ports { // not those that we chose: the service keeps them, or the planner frees them
+		for _, p := range endpointSpec(old.Spec).Ports { // explicit ports only
 			id := cluster.ClaimPort(protocol(p), p.PublishedPort)
 			if _, keep := want[id]; keep {
 				continue
@@ -218,8 +218,8 @@ func protocol(p swarm.PortConfig) string {
 	return string(p.Protocol)
 }
 
-// pin replaces the image's tag by tag and digest, as the registry says to whom auth lets in. The error is the warning
-// that Docker gives where it cannot.
+// pinImage appends the digest from the registry to the spec's image. On failure it returns Docker's warning as the
+// error.
 func (c *Control) pin(ctx context.Context, spec *swarm.ServiceSpec, auth *registry.AuthConfig) error {
 	image := spec.TaskTemplate.ContainerSpec.Image
 	named, err := reference.ParseNormalizedNamed(image)
@@ -249,17 +249,17 @@ func (c *Control) pin(ctx context.Context, spec *swarm.ServiceSpec, auth *regist
 	return nil
 }
 
-// UpdateOptions is what an update takes beside the specification.
+// UpdateOptions holds the options of [Control.UpdateService].
 type UpdateOptions struct {
 	EncodedAuth string // the X-Registry-Auth header
-	// RegistryAuthFrom is which specification's credentials are kept if EncodedAuth is ""; "" is "spec". Since they are
-	// kept by repository, both are: it only has to make sense.
+	// RegistryAuthFrom selects the spec whose credentials to keep if EncodedAuth is empty; "" means "spec". It is
+	// only validated: credentials are stored by repository, so those of both specs are kept.
 	RegistryAuthFrom swarm.RegistryAuthSource
-	Rollback         string // "previous" ignores the spec and goes back to PreviousSpec; "" or "none"
+	Rollback         string // "previous" ignores the spec and restores PreviousSpec; otherwise "" or "none"
 	QueryRegistry    bool
 }
 
-// UpdateService replaces a service's specification if it is still at the version.
+// UpdateService replaces a service's spec if version is current.
 func (c *Control) UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, o UpdateOptions) (*swarm.ServiceUpdateResponse, error) {
 	m, err := c.write()
 	if err != nil {
@@ -279,7 +279,7 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		}
 	}
 
-	var warnings []string // of the last try
+	var warnings []string // from the last attempt
 	defer func() { out.Warnings = append(out.Warnings, warnings...) }()
 	return out, m.Update(ctx, func(tx *store.Tx) error {
 		warnings = nil
@@ -309,7 +309,7 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 				StartedAt: &now,
 			}
 		} else {
-			s.Spec, s.UpdateStatus = spec, nil // the planner begins an update if there is something to do
+			s.Spec, s.UpdateStatus = spec, nil // the planner starts an update if one is needed
 		}
 
 		if old.JobStatus != nil {
@@ -348,10 +348,11 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		}
 
 		if sameTemplate(s.Spec.TaskTemplate, old.Spec.TaskTemplate) {
-			s.Spec.TaskTemplate = old.Spec.TaskTemplate // said in other words it is no reason to restart tasks
+			s.Spec.TaskTemplate = old.Spec.TaskTemplate // an equivalent template must not restart tasks
 		}
 
-		if back || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) { // an update that changes nothing, such as to resume a paused one, leaves the way back
+		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
+		if back || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
 			s.PreviousSpec = &prev
 		}
 
@@ -361,15 +362,14 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 	})
 }
 
-// pinChanged pins the specification's image as [Control.pin] does, if it is not the one that the service has: for who
-// asks for it, and where an update would otherwise lose the digest. docker/cli 29 resolves a service's image when it
-// creates it but, whatever its flags say, not when it updates it. A service that was created with --no-resolve-image has
-// no digest to lose.
+// pinChangedImage pins the image of an update that changes it, if the client requests that or the service would
+// otherwise lose its digest. docker/cli 29 resolves the image on create but, regardless of its flags, not on update.
+// A service created with --no-resolve-image has no digest to lose.
 func (c *Control) pinChanged(ctx context.Context, m *Manager, ref string, spec *swarm.ServiceSpec, o UpdateOptions) error {
 	snap := m.Store.Snapshot()
 	old, err := find(snap, "service", ref, serviceName)
 	if err != nil || imageOf(old) == spec.TaskTemplate.ContainerSpec.Image {
-		return nil // what is wrong with the reference is said by the caller
+		return nil // the caller reports a bad reference
 	}
 	if !o.QueryRegistry && !pinned(old) {
 		return nil
@@ -378,7 +378,8 @@ func (c *Control) pinChanged(ctx context.Context, m *Manager, ref string, spec *
 	return c.pin(ctx, spec, authOf(snap, old.ID, spec.TaskTemplate.ContainerSpec.Image, o.EncodedAuth))
 }
 
-// pinned says whether the service's image has a digest, or had one before an update to an image that was not found.
+// wasPinned reports whether the service's current or previous image has a digest. The previous one matters after an
+// update to an image that was not found.
 func pinned(s *cluster.Service) bool {
 	if p := s.PreviousSpec; p != nil && p.TaskTemplate.ContainerSpec != nil && digested(p.TaskTemplate.ContainerSpec.Image) {
 		return true
@@ -392,12 +393,12 @@ func digested(image string) bool {
 	return err == nil && ok
 }
 
-// sameTemplate compares as the user sees it: absent and empty are the same.
+// sameTemplate is like [sameSpec] for task templates.
 func sameTemplate(a, b swarm.TaskSpec) bool {
 	return sameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
 }
 
-// sameSpec says whether two specifications mean the same, whatever they leave out.
+// sameSpec reports whether two specs are equal once defaults are filled in.
 func sameSpec(a, b swarm.ServiceSpec) bool {
 	setDefaults(&a)
 	setDefaults(&b)
@@ -406,7 +407,7 @@ func sameSpec(a, b swarm.ServiceSpec) bool {
 	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
-// RemoveService removes a service, its name and its ports. Its tasks are stopped by the planners.
+// RemoveService removes a service and releases its name and ports. The planners stop its tasks.
 func (c *Control) RemoveService(ctx context.Context, ref string) error {
 	m, err := c.write()
 	if err != nil {
@@ -439,7 +440,7 @@ func (c *Control) RemoveService(ctx context.Context, ref string) error {
 	})
 }
 
-// setDefaults fills in what Docker means by leaving a field out. The values are those of Swarm's API defaults.
+// setAllDefaults fills in unset fields with Swarm's API defaults.
 func setDefaults(s *swarm.ServiceSpec) {
 	t := &s.TaskTemplate
 	if c := t.ContainerSpec; c != nil {
@@ -492,7 +493,7 @@ func setDefaults(s *swarm.ServiceSpec) {
 	}
 
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
-		if *u == nil && !isJob(s.Mode) { // a job may not have one, so that it must not be sent back with an update
+		if *u == nil && !isJob(s.Mode) { // jobs must not have one, and clients send this spec back
 			*u = &swarm.UpdateConfig{Parallelism: 1, Monitor: 5 * time.Second}
 		}
 	}
@@ -502,8 +503,8 @@ func setDefaults(s *swarm.ServiceSpec) {
 	s.EndpointSpec = &e
 }
 
-// whole says what Swarm keeps, and shows to everybody, where a specification says half: its mode's numbers, what is done when
-// an update fails, in which order tasks are replaced, and how the service and its ports are reached.
+// withStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the
+// update failure action and order, the endpoint mode, and each port's protocol and publish mode.
 func whole(s swarm.ServiceSpec) swarm.ServiceSpec {
 	s.Mode = wholeMode(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {

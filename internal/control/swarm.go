@@ -26,10 +26,10 @@ func (c *Control) Swarm(ctx context.Context) (*swarm.Swarm, error) {
 	return inspectSwarm(s), nil
 }
 
-// RotateFlags says which secrets of the swarm an update replaces.
+// RotateFlags selects the tokens and keys that a swarm update replaces.
 type RotateFlags struct{ WorkerToken, ManagerToken, ManagerUnlockKey bool }
 
-// UpdateSwarm replaces the swarm's settings if they are still at the version, and its tokens if asked.
+// UpdateSwarm replaces the swarm's settings if version is current, and rotates the selected tokens and keys.
 func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, rotate RotateFlags) error {
 	m, err := c.write()
 	if err != nil {
@@ -80,7 +80,7 @@ func checkSwarmSpec(spec swarm.Spec) error {
 	return checkHeartbeat(spec.Dispatcher.HeartbeatPeriod)
 }
 
-// CheckSwarmSpec is what [Control.UpdateSwarm] checks, for the making of a swarm.
+// CheckSwarmSpec validates the settings of a new swarm.
 func CheckSwarmSpec(spec swarm.Spec) error {
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err

@@ -11,26 +11,26 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// Defaults of a swarm's settings. They are Swarm's, but for the heartbeat: a node is down after three that are missed.
+// Default swarm settings. All but the heartbeat period match Swarm's. A node is down after three missed heartbeats.
 const (
 	defaultHistory          = 5
 	defaultSnapshotInterval = 10000
 	defaultSlowFollowers    = 500
 	defaultHeartbeat        = 2 * time.Second
-	// minHeartbeat is the shortest that a manager with thousands of nodes could hear.
+	// minHeartbeatPeriod is the shortest period that a manager with thousands of nodes can handle.
 	minHeartbeat = 100 * time.Millisecond
 
-	// MaxSubnetSize is the longest prefix of a swarm's subnets that Docker accepts: 8 addresses.
+	// maxSubnetSize is the longest subnet prefix that Docker accepts. It leaves 8 addresses.
 	MaxSubnetSize = 29
 )
 
-// defaultPool is Swarm's.
+// defaultPool returns Swarm's default address pool.
 func defaultPool() netip.Prefix { return netip.MustParsePrefix("10.0.0.0/8") }
 
 // ingressBits is the prefix length of the routing mesh's subnet in a large pool: it has room for 65,000 tasks.
 const ingressBits = 16
 
-// SetSwarmDefaults fills in what a request leaves out.
+// SetSwarmDefaults fills in unset swarm settings.
 func SetSwarmDefaults(s *swarm.Spec) {
 	s.Name = "default"
 	if s.Labels == nil {
@@ -55,7 +55,7 @@ func SetSwarmDefaults(s *swarm.Spec) {
 		r.LogEntriesForSlowFollowers = defaultSlowFollowers
 	}
 
-	r.ElectionTick, r.HeartbeatTick = 10, 1 // they measure nothing here: consensus has time-outs of its own
+	r.ElectionTick, r.HeartbeatTick = 10, 1 // for display only: package consensus has its own timeouts
 	if s.Dispatcher.HeartbeatPeriod == 0 {
 		s.Dispatcher.HeartbeatPeriod = defaultHeartbeat
 	}
@@ -65,7 +65,6 @@ func SetSwarmDefaults(s *swarm.Spec) {
 	}
 }
 
-// checkAvailability is of a node that is made or updated.
 func checkAvailability(a swarm.NodeAvailability) error {
 	switch a {
 	case swarm.NodeAvailabilityActive, swarm.NodeAvailabilityPause, swarm.NodeAvailabilityDrain:
@@ -74,7 +73,7 @@ func checkAvailability(a swarm.NodeAvailability) error {
 	return invalid("invalid Availability: %q", string(a))
 }
 
-// NodeAvailability is what a request asks for, or active.
+// NodeAvailability normalizes and validates a requested availability. The default is active.
 func NodeAvailability(asked swarm.NodeAvailability) (swarm.NodeAvailability, error) {
 	if asked == "" {
 		return swarm.NodeAvailabilityActive, nil
@@ -83,9 +82,8 @@ func NodeAvailability(asked swarm.NodeAvailability) (swarm.NodeAvailability, err
 	return asked, checkAvailability(asked)
 }
 
-// AddressPools checks the pools that a new swarm takes its networks' subnets from, size being the subnets' prefix length,
-// and returns both, with the defaults for what is empty, and the routing mesh's subnet. That is not where the host is itself,
-// which routed says.
+// AddressPools validates a new swarm's address pools and subnet prefix length and returns them with defaults applied.
+// It also picks an ingress subnet that overlaps none of hostPrefixes.
 func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (pools []netip.Prefix, bits uint32, ingress netip.Prefix, err error) {
 	if size == 0 {
 		size = defaultSubnetSize
@@ -120,8 +118,8 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 		pools = []netip.Prefix{defaultPool()}
 	}
 
-	// The mesh needs an address for every task that publishes a port: the last quarter of a pool, at most as much as by default
-	// and at least one subnet, or what is free before that.
+	// The mesh needs an address for every task that publishes a port. Take the last quarter of a pool, but at most a
+	// /16 and at least one subnet. If the host uses that range, search downward.
 	for _, p := range pools {
 		width := min(max(p.Bits()+2, ingressBits), int(size))
 		for i := uint64(1) << (width - p.Bits()); i > 0; i-- {
@@ -134,7 +132,7 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 	return nil, 0, netip.Prefix{}, invalid("no subnet of %v is free for the routing mesh: this host has addresses or name servers there; name another pool with --default-addr-pool", pools)
 }
 
-// DataPathPort checks the UDP port of the tunnels; 0 is IANA's for VXLAN, and Swarm's.
+// DataPathPort validates the UDP port for tunnels. As in Swarm, 0 selects the IANA port for VXLAN.
 func DataPathPort(asked uint32) (uint16, error) {
 	const vxlan = 4789
 	switch {

@@ -68,7 +68,7 @@ func TestAddressPools(t *testing.T) {
 	}
 }
 
-// TestNetworksComeFromTheSwarmsPools makes networks until the pool is empty.
+// TestNetworksComeFromTheSwarmsPools creates networks until the pool is exhausted.
 func TestNetworksComeFromTheSwarmsPools(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Tasks lists the tasks, ended ones too.
+// Tasks lists the tasks, including terminal ones.
 func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Task, error) {
 	m, snap, err := c.read(ctx)
 	if err != nil {
@@ -62,7 +62,7 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 	return out, nil
 }
 
-// runs applies the filter runtime. Attachments are listed only where it names them.
+// matchRuntime applies the runtime filter. Attachments match only if it names their runtime.
 func (f filters) runs(t *cluster.Task) bool {
 	if t.Attaches() {
 		return slices.Contains(f["runtime"], string(swarm.RuntimeNetworkAttachment))
@@ -70,7 +70,8 @@ func (f filters) runs(t *cluster.Task) bool {
 	return f.any("runtime", func(v string) bool { return v == string(swarm.RuntimeContainer) })
 }
 
-// candidates are the tasks of the services or, where none are given, of the nodes, or all, in the order of their IDs.
+// candidateTasks returns the tasks of the given services, or else of the given nodes, or else all tasks, sorted by
+// ID.
 func candidates(snap *store.Snapshot, services, nodes map[string]bool) (tasks []*cluster.Task) {
 	if len(services)+len(nodes) == 0 {
 		return slices.Collect(store.List[*cluster.Task](snap))
@@ -89,7 +90,7 @@ func candidates(snap *store.Snapshot, services, nodes map[string]bool) (tasks []
 	return tasks
 }
 
-// flag is a key's value, which is true or false; false if there is none.
+// boolValue parses a boolean filter. It returns false if the key is unset.
 func (f filters) flag(key string) (bool, error) {
 	on := false
 	for _, v := range f[key] {
@@ -104,13 +105,13 @@ func (f filters) flag(key string) (bool, error) {
 	return on, nil
 }
 
-// current says whether a task is what its service says.
+// isUpToDate reports whether a task matches its service's current spec.
 func current(snap *store.Snapshot, t *cluster.Task) bool {
 	s, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	return ok && t.Follows(s)
 }
 
-// resolve gives the IDs of the records that the references name; what names nothing is left out.
+// resolveIDs returns the IDs of the records that refs name. A reference that does not resolve is kept as an ID.
 func resolve[T cluster.Object](snap *store.Snapshot, refs []string, kind string, name func(T) string) map[string]bool {
 	ids := map[string]bool{}
 	for _, r := range refs {
@@ -124,8 +125,8 @@ func resolve[T cluster.Object](snap *store.Snapshot, refs []string, kind string,
 	return ids
 }
 
-// shownDesired is the desired state that the filter means: a task that waits for its restart delay counts as running. A
-// job's task counts as neither, as in Swarm.
+// desiredStateForFilter returns the value that the desired-state filter compares. A task waiting out its restart
+// delay counts as running. As in Swarm, a job's task counts as neither running nor shutdown.
 func shownDesired(t *cluster.Task) string {
 	switch {
 	case !t.WantsToRun():
@@ -152,7 +153,7 @@ func (c *Control) Task(ctx context.Context, ref string) (*swarm.Task, error) {
 	return &out, nil
 }
 
-// task is a task as the API shows it: its networks are named.
+// inspectTask returns the API representation of a task, with its networks filled in.
 func task(snap *store.Snapshot, t *cluster.Task) swarm.Task {
 	out := t.Clone().(*cluster.Task).Task
 	for i, a := range out.NetworksAttachments {

@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// UnlockKey returns the key that managers need after a restart, "" if they are not locked.
+// UnlockKey returns the key that managers need after a restart, or "" if autolock is off.
 func (c *Control) UnlockKey(ctx context.Context) (string, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -23,8 +23,8 @@ func (c *Control) UnlockKey(ctx context.Context) (string, error) {
 	return pki.FormatUnlockKey(k.Bytes), nil
 }
 
-// setUnlockKey makes a key where managers are to be locked and have none, takes it away where they are not to be, and
-// replaces it if asked. Every manager then does so on its own disk.
+// setUnlockKey creates, clears or rotates the unlock key to match the autolock setting. Each manager then applies the
+// change to its own disk.
 func setUnlockKey(tx *store.Tx, lock, rotate bool) {
 	old, known := store.Get[*cluster.UnlockKey](tx.Snapshot, cluster.SingletonID)
 	locked := known && len(old.Bytes) > 0

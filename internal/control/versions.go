@@ -13,14 +13,14 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Rotation is what became of a secret or a config that was given other bytes.
+// Rotation is the result of rotating a secret or config.
 type Rotation struct {
-	// ID and Version are those of the version that has the name now.
+	// ID and Version identify the latest version.
 	ID      string
 	Version uint64
-	// Updated says whether it is new; it is not where the bytes are those that it had.
+	// Updated is false if the data was unchanged and no version was created.
 	Updated bool
-	// Services are the IDs of the services that were updated to it.
+	// Services holds the IDs of the services that were updated to the new version.
 	Services []string
 }
 
@@ -28,16 +28,16 @@ type Rotation struct {
 type FileVersion struct {
 	ID, Name string
 	Version  uint64
-	// Current says that it is the one that has the name.
+	// Current marks the latest version, which holds the original name.
 	Current bool
 	swarm.Meta
-	// Services are the names of the services whose specifications have it.
+	// Services holds the names of the services that use this version.
 	Services []string
 }
 
-// RotateSecret makes a new version of a secret: it takes the name, the labels and the templating of the one before, and
-// every service that uses any version by that name is updated to it, by its own update configuration, all in one write.
-// The same bytes change nothing.
+// RotateSecret creates a new version of a secret, which takes over its name, labels and templating. The same write
+// updates every service that refers to that name; each then rolls out according to its update config. If the data is
+// unchanged, nothing is written.
 func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*Rotation, error) {
 	return c.rotate(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
 		old, err := find(tx.Snapshot, "secret", ref, secretName)
@@ -75,7 +75,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 	})
 }
 
-// RotateConfig is [Control.RotateSecret] for configs.
+// RotateConfig is like [Control.RotateSecret] for a config.
 func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*Rotation, error) {
 	return c.rotate(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
 		old, err := find(tx.Snapshot, "config", ref, configName)
@@ -113,7 +113,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 	})
 }
 
-// rotate runs fn as a write that may make a record of the ID.
+// runRotation runs fn in a transaction and passes it the ID for the new version.
 func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (*Rotation, error)) (out *Rotation, err error) {
 	m, err := c.write()
 	if err != nil {
@@ -125,14 +125,14 @@ func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (
 		out, err = fn(tx, id)
 		return err
 	})
-	if err == nil && out == nil { // an earlier try of the request did it
+	if err == nil && out == nil { // an earlier attempt of this request was applied
 		out = rotated(m.Store.Snapshot(), id)
 	}
 
 	return out, err
 }
 
-// rotated is the rotation that made the version of the ID.
+// reconstructRotation rebuilds the result of the rotation that created the version id.
 func rotated(snap *store.Snapshot, id string) *Rotation {
 	r := &Rotation{ID: id, Updated: true}
 	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
@@ -159,13 +159,13 @@ func superseded(kind, name, by string) error {
 	return errdefs.ErrFailedPrecondition.WithMessage(kind + " " + name + " is an older version of " + kind + " " + by + ": rotate that")
 }
 
-// redeployed says whether an update is the deploy of the stack that the object is of.
+// isStackRedeploy reports whether an update targets the latest version and comes from the stack that owns it.
 func redeployed(had, now map[string]string, v cluster.Versioned) bool {
 	stack := had[cluster.LabelStack]
 	return stack != "" && now[cluster.LabelStack] == stack && v.VersionOf == ""
 }
 
-// newSecret makes a secret that takes the name of an older version.
+// createSecretVersion creates a secret that supersedes old and takes over its name.
 func newSecret(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id string) error {
 	if err := cluster.ValidateSecretSpec(spec); err != nil {
 		return err
@@ -185,7 +185,7 @@ func newSecret(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id stri
 	return nil
 }
 
-// newConfig makes a config that takes the name of an older version.
+// createConfigVersion creates a config that supersedes old and takes over its name.
 func newConfig(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id string) error {
 	if err := cluster.ValidateConfigSpec(spec); err != nil {
 		return err
@@ -203,8 +203,8 @@ func newConfig(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id stri
 	return nil
 }
 
-// older is what a version is called, and counted as, when a newer one takes its name. A number whose name somebody has
-// given to something else is passed over.
+// supersededIdentity returns the version number and name for a version that is being superseded. It skips numbers
+// whose name is already taken.
 func older(v cluster.Versioned, name string, taken func(string) bool) (cluster.Versioned, string) {
 	n := v.NumberOf()
 	for taken(cluster.OlderName(name, n)) {
@@ -213,7 +213,7 @@ func older(v cluster.Versioned, name string, taken func(string) bool) (cluster.V
 	return cluster.Versioned{Number: n, VersionOf: name}, cluster.OlderName(name, n)
 }
 
-// moveName gives a name to another record, and the one that had it another name.
+// transferName moves the claim on name to newID and claims versionedName for oldID.
 func moveName(tx *store.Tx, kind cluster.Kind, name, to, olderName, old string) {
 	cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimName(kind, name))
 	if ok {
@@ -227,8 +227,8 @@ func moveName(tx *store.Tx, kind cluster.Kind, name, to, olderName, old string) 
 	tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, olderName), Owner: old, OwnerName: olderName}))
 }
 
-// updateUsers updates the services whose container use changes, and returns their IDs. A job has what is new in its next
-// run: it is not run again for it.
+// updateReferences calls rewrite on each service's container spec, stores the services for which it returns true and
+// returns their IDs. It does not rerun jobs; they pick up the change on their next run.
 func updateUsers(tx *store.Tx, use func(*swarm.ContainerSpec) bool) []string {
 	var ids []string
 	for old := range store.List[*cluster.Service](tx.Snapshot) {
@@ -238,7 +238,7 @@ func updateUsers(tx *store.Tx, use func(*swarm.ContainerSpec) bool) []string {
 		}
 
 		prev := old.Clone().(*cluster.Service).Spec
-		s.PreviousSpec, s.UpdateStatus = &prev, nil // the planner begins the update
+		s.PreviousSpec, s.UpdateStatus = &prev, nil // the planner starts the update
 		tx.Write(store.PutBoth(s))
 		ids = append(ids, s.ID)
 	}
@@ -246,7 +246,7 @@ func updateUsers(tx *store.Tx, use func(*swarm.ContainerSpec) bool) []string {
 	return ids
 }
 
-// SecretVersions lists the versions of a secret that there are, the newest first.
+// SecretVersions lists the existing versions of a secret, newest first.
 func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -274,7 +274,7 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 	return versions(snap, out), nil
 }
 
-// ConfigVersions is [Control.SecretVersions] for configs.
+// ConfigVersions is like [Control.SecretVersions] for a config.
 func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion, error) {
 	_, snap, err := c.read(ctx)
 	if err != nil {
@@ -302,7 +302,7 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion
 	return versions(snap, out), nil
 }
 
-// versions sorts them and says who uses them.
+// annotateVersions sorts list newest first and fills in the services that use each version.
 func versions(snap *store.Snapshot, list []FileVersion) []FileVersion {
 	slices.SortFunc(list, func(a, b FileVersion) int { return int(b.Version) - int(a.Version) })
 	for i := range list {

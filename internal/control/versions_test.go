@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// names are the secrets that there are, by name.
+// secretNames returns the sorted names of all secrets.
 func names(s *store.Store) []string {
 	var out []string
 	for x := range store.List[*cluster.Secret](s.Snapshot()) {
@@ -61,12 +61,12 @@ func TestRotate(t *testing.T) {
 		t.Errorf("web has %s after %s; apart had %v", secretOf(&web.Spec), secretOf(web.PreviousSpec), apart.PreviousSpec)
 	}
 
-	vs, err := c.SecretVersions(t.Context(), first) // named by an older one, all are listed
+	vs, err := c.SecretVersions(t.Context(), first) // any version's ID lists them all
 	if err != nil || len(vs) != 2 || vs[0].ID != r.ID || !vs[0].Current || vs[1].Name != "pass.v1" || vs[1].Current || !slices.Equal(vs[0].Services, []string{"api", "web"}) || len(vs[1].Services) != 0 {
 		t.Errorf("versions %+v, %v", vs, err)
 	}
 
-	// Back to the older version, and what a client reads is what it may send back.
+	// Roll back to the old version. The resulting spec must be valid in an update.
 	if _, err := c.UpdateService(t.Context(), "web", web.Version.Index, swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func TestRotate(t *testing.T) {
 		t.Errorf("removing the older version in use: %v", err)
 	}
 
-	// The next one takes along who went back. A name that is taken is passed over.
+	// The next rotation also updates the service that rolled back, and skips a name that is taken.
 	mustSecret(t, c, "pass.v2")
 	r, err = c.RotateSecret(t.Context(), "pass", []byte("third"))
 	if err != nil || r.Version != 4 || len(r.Services) != 2 || !slices.Contains(names(s), "pass.v3") {
@@ -108,7 +108,7 @@ func TestRotate(t *testing.T) {
 	}
 }
 
-// TestAStacksFileChanges is what `stack deploy` asks: the same request is Docker's refusal for what no stack has.
+// `stack deploy` may change the data of its own config. Outside a stack, the same request gets Docker's error.
 func TestAStacksFileChanges(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	labels := map[string]string{cluster.LabelStack: "shop"}
