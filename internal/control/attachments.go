@@ -69,20 +69,23 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 	}
 
 	for t := range tx.TasksByNode(nodeID) {
-		switch {
-		case !t.Attaches() || t.Spec.NetworkAttachmentSpec.ContainerID != r.ContainerID || !slices.Contains(cluster.Targets(&t.Spec), n.ID):
-		case id == "" && (t.ID == r.TaskID || !r.Anew && cluster.Attachment{
-			Addr:  t.Address(n.ID),
-			Addr6: t.Address6(n.ID),
-		}.Fits(r.Addr, r.Addr6)):
-			id = t.ID
-			if !slices.Equal(t.Spec.Networks[0].Aliases, r.Names) {
-				c := t.Clone().(*cluster.Task)
-				c.ServiceName, c.Spec.Networks[0].Aliases = r.Names[0], r.Names
-				tx.Write(store.PutSpec(c))
-			}
-		default:
+		sameContainer := t.Attaches() && t.Spec.NetworkAttachmentSpec.ContainerID == r.ContainerID
+		if !sameContainer || !slices.Contains(cluster.Targets(&t.Spec), n.ID) {
+			continue
+		}
+
+		existing := cluster.Attachment{Addr: t.Address(n.ID), Addr6: t.Address6(n.ID)}
+		reusable := t.ID == r.TaskID || !r.Anew && existing.Fits(r.Addr, r.Addr6)
+		if id != "" || !reusable {
 			tx.Write(store.Delete(t))
+			continue
+		}
+
+		id = t.ID
+		if !slices.Equal(t.Spec.Networks[0].Aliases, r.Names) {
+			c := t.Clone().(*cluster.Task)
+			c.ServiceName, c.Spec.Networks[0].Aliases = r.Names[0], r.Names
+			tx.Write(store.PutSpec(c))
 		}
 	}
 
@@ -148,7 +151,10 @@ func (m *Manager) awaitDetached(ctx context.Context, ref string) {
 	for {
 		snap := m.Store.Snapshot()
 		n, err := find(snap, "network", ref, networkName)
-		if err != nil || !n.Spec.Attachable || !attachedTo(snap, n.ID) || m.Store.WaitIndex(ctx, snap.Index()+1) != nil {
+		if err != nil || !n.Spec.Attachable || !attachedTo(snap, n.ID) {
+			return
+		}
+		if err := m.Store.WaitIndex(ctx, snap.Index()+1); err != nil {
 			return
 		}
 	}

@@ -44,6 +44,7 @@ func (c *Control) Feed(ctx context.Context, of LogsOf) (*Feed, error) {
 
 	f := &Feed{m: m}
 	f.watch, f.snap = m.Store.Watch()
+
 	var spec *swarm.ContainerSpec
 	if of.Task != "" {
 		var t *cluster.Task
@@ -104,6 +105,7 @@ func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err 
 
 		return strings.Compare(a.ID, b.ID)
 	})
+
 	_, there := store.Get[*cluster.Service](f.snap, f.service)
 	return tasks, !there, nil
 }

@@ -12,8 +12,11 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 
 	f := New(c.images)
 	f.Activate(&Manager{
-		NodeID: m.NodeID, Store: m.Store.Fork(), ReadBarrier: func(context.Context) error { return nil },
-		Leader: m.Leader, MayDemote: m.MayDemote,
+		NodeID:      m.NodeID,
+		Store:       m.Store.Fork(),
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      m.Leader,
+		MayDemote:   m.MayDemote,
 	})
 	return f, nil
 }

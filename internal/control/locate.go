@@ -144,6 +144,7 @@ func better(t, o *cluster.Task) bool {
 
 		return 0
 	}
+
 	if a, b := rank(t), rank(o); a != b {
 		return a > b
 	}

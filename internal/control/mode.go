@@ -92,7 +92,12 @@ func showGivenUp(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
 // hasLimitedRestarts reports whether the restart policy can leave an exited task without a replacement.
 func runsOut(s *cluster.Service) bool {
 	rp := s.Spec.TaskTemplate.RestartPolicy
-	return rp != nil && (rp.Condition != "" && rp.Condition != swarm.RestartPolicyConditionAny || rp.MaxAttempts != nil && *rp.MaxAttempts > 0)
+	if rp == nil {
+		return false
+	}
+
+	conditional := rp.Condition != "" && rp.Condition != swarm.RestartPolicyConditionAny
+	return conditional || rp.MaxAttempts != nil && *rp.MaxAttempts > 0
 }
 
 // finalUpdateStatus summarizes the exited tasks that will not be restarted. It returns nil if there are none, or if
@@ -100,8 +105,12 @@ func runsOut(s *cluster.Service) bool {
 func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 	slots := map[string]*cluster.Task{} // each slot's task that should run, or else its latest
 	for t := range snap.TasksByService(s.ID) {
+		if t.DesiredState == swarm.TaskStateRemove {
+			continue
+		}
+
 		had := slots[t.SlotClaim()]
-		if t.DesiredState != swarm.TaskStateRemove && (had == nil || !had.WantsToRun() && (t.WantsToRun() || t.CreatedAt.After(had.CreatedAt))) {
+		if had == nil || !had.WantsToRun() && (t.WantsToRun() || t.CreatedAt.After(had.CreatedAt)) {
 			slots[t.SlotClaim()] = t
 		}
 	}

@@ -34,10 +34,12 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 	n.Spec.Name, n.Spec.Labels, n.Spec.Ingress = "ingress", map[string]string{}, true
 	n.Spec.IPv6Enabled = true
 	n.Spec.DriverConfiguration = &swarm.Driver{Name: "overlay"}
+
 	n.DriverState = swarm.Driver{
 		Name:    "overlay",
 		Options: map[string]string{cluster.OptionVNI: strconv.Itoa(IngressVNI)},
 	}
+
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
 	for _, p := range []netip.Prefix{subnet, localSubnet(swarmID, IngressVNI)} {
 		n.IPAMOptions.Configs = append(n.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: p, Gateway: p.Addr().Next()})
@@ -193,6 +195,7 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 	}
 
 	pools = pools.Clone().(*cluster.Claim)
+
 	options := maps.Clone(n.Spec.DriverConfiguration.Options)
 	if options == nil {
 		options = map[string]string{}
@@ -236,7 +239,8 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("invalid pool request: Pool overlaps with other one on this address space: %s is part of network %s", c.Subnet, o.Spec.Name))
 		}
 
-		four, six = four || c.Subnet.Addr().Is4(), six || c.Subnet.Addr().Is6()
+		four = four || c.Subnet.Addr().Is4()
+		six = six || c.Subnet.Addr().Is6()
 		configs = append(configs, c)
 	}
 
@@ -267,6 +271,7 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 	}
 
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}
+
 	mesh, _, _ := n.Subnet()
 	for _, c := range configs {
 		if n.Spec.Ingress && c.Subnet.Addr().Is6() && 128-c.Subnet.Bits() < 32-mesh.Bits() {
@@ -364,6 +369,7 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 
 		return netip.Prefix{}, false
 	}
+
 	if p, ok := free(last, netip.Prefix{}); ok {
 		return p, nil
 	}

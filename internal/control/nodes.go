@@ -37,8 +37,11 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 
 	out := []swarm.Node{}
 	for n := range store.List[*cluster.Node](snap) {
-		if fl.any("id", prefixOf(n.ID)) && fl.any("name", prefixOf(nodeName(n))) && fl.labels("node.label", n.Spec.Labels) &&
-			fl.labels("label", n.Description.Engine.Labels) && oneOf(roles, string(n.Spec.Role)) &&
+		if fl.any("id", prefixOf(n.ID)) &&
+			fl.any("name", prefixOf(nodeName(n))) &&
+			fl.labels("node.label", n.Spec.Labels) &&
+			fl.labels("label", n.Description.Engine.Labels) &&
+			oneOf(roles, string(n.Spec.Role)) &&
 			oneOf(memberships, "accepted") {
 			out = append(out, m.node(n, isStale(ctx)))
 		}
@@ -128,7 +131,8 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 		return err
 	}
 
-	if n, err := find(m.Store.Snapshot(), "node", ref, nodeName); err == nil && n.Spec.Role == swarm.NodeRoleManager && spec.Role == swarm.NodeRoleWorker {
+	node, err := find(m.Store.Snapshot(), "node", ref, nodeName)
+	if err == nil && node.Spec.Role == swarm.NodeRoleManager && spec.Role == swarm.NodeRoleWorker {
 		select {
 		case c.demoting <- struct{}{}:
 			defer func() { <-c.demoting }()
@@ -155,8 +159,10 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 			}
 		case spec.Role == swarm.NodeRoleManager && old.Spec.Role == swarm.NodeRoleWorker:
 			if s := tx.Swarm(); s != nil && old.LevelOf() < s.LevelOf() {
-				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("node %s cannot become a manager: its version of Shoal knows feature level %d and the swarm's records are of level %d; "+
-					"install a newer version on it", old.ID, old.LevelOf(), s.LevelOf()))
+				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+					"node %s cannot become a manager: its version of Shoal knows feature level %d "+
+						"and the swarm's records are of level %d; install a newer version on it",
+					old.ID, old.LevelOf(), s.LevelOf()))
 			}
 		}
 
@@ -176,8 +182,9 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 		return err
 	}
 
-	if n, err := find(m.Store.Snapshot(), "node", ref, nodeName); err == nil && n.Spec.Role != swarm.NodeRoleManager && m.Retired != nil {
-		if err := m.Retired(ctx, n.ID); err != nil {
+	node, err := find(m.Store.Snapshot(), "node", ref, nodeName)
+	if err == nil && node.Spec.Role != swarm.NodeRoleManager && m.Retired != nil {
+		if err := m.Retired(ctx, node.ID); err != nil {
 			return err
 		}
 	}

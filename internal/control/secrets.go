@@ -69,6 +69,7 @@ func objectFilter(f map[string][]string) (func(id string, a swarm.Annotations) b
 	if err := fl.known("id", "name", "names", "label"); err != nil {
 		return nil, err
 	}
+
 	return func(id string, a swarm.Annotations) bool {
 		return fl.any("id", prefixOf(id)) && fl.any("name", prefixOf(a.Name)) &&
 			fl.any("names", func(v string) bool { return v == a.Name }) && fl.labels("label", a.Labels)
@@ -118,6 +119,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 	s := &cluster.Secret{}
 	s.ID, s.Spec = once.RecordID(ctx), spec
 	s.Spec.Data = nil
+
 	return s.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.SecretByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("secret " + spec.Name + " already exists")
@@ -153,6 +155,7 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 
 	o := &cluster.Config{}
 	o.ID, o.Spec = once.RecordID(ctx), spec
+
 	return o.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.ConfigByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("config " + spec.Name + " already exists")
@@ -193,7 +196,8 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 			return outOfSequence()
 		case spec.Name != old.Spec.Name:
 			return onlyLabels()
-		case spec.Data != nil && (data == nil || !bytes.Equal(spec.Data, data.Data)), spec.Driver != nil && !reflect.DeepEqual(spec.Driver, old.Spec.Driver):
+		case spec.Data != nil && (data == nil || !bytes.Equal(spec.Data, data.Data)),
+			spec.Driver != nil && !reflect.DeepEqual(spec.Driver, old.Spec.Driver):
 			if !redeployed(old.Spec.Labels, spec.Labels, old.Versioned) {
 				return onlyLabels()
 			}

@@ -37,7 +37,9 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 
 	out := []swarm.Service{}
 	for s := range store.List[*cluster.Service](snap) {
-		if !fl.any("id", prefixOf(s.ID)) || !fl.any("name", prefixOf(s.Spec.Name)) || !fl.labels("label", s.Spec.Labels) ||
+		if !fl.any("id", prefixOf(s.ID)) ||
+			!fl.any("name", prefixOf(s.Spec.Name)) ||
+			!fl.labels("label", s.Spec.Labels) ||
 			!fl.any("mode", func(v string) bool { return v == modeOf(s.Spec.Mode) }) ||
 			!fl.any("runtime", func(v string) bool { return v == "container" }) {
 			continue
@@ -281,6 +283,7 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 
 	var warnings []string // from the last attempt
 	defer func() { out.Warnings = append(out.Warnings, warnings...) }()
+
 	return out, m.Update(ctx, func(tx *store.Tx) error {
 		warnings = nil
 		old, err := find(tx.Snapshot, "service", ref, serviceName)
@@ -381,10 +384,7 @@ func (c *Control) pinChanged(ctx context.Context, m *Manager, ref string, spec *
 // wasPinned reports whether the service's current or previous image has a digest. The previous one matters after an
 // update to an image that was not found.
 func pinned(s *cluster.Service) bool {
-	if p := s.PreviousSpec; p != nil && p.TaskTemplate.ContainerSpec != nil && digested(p.TaskTemplate.ContainerSpec.Image) {
-		return true
-	}
-	return digested(imageOf(s))
+	return digested(previousImage(s)) || digested(imageOf(s))
 }
 
 func digested(image string) bool {

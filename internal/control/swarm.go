@@ -49,6 +49,7 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		s.NoteCertLife(spec.CAConfig.NodeCertExpiry)
 		s.Spec = spec
 		SetSwarmDefaults(&s.Spec)
+
 		if rotate.WorkerToken {
 			s.JoinTokens.Worker = pki.NewToken([]byte(s.TLSInfo.TrustRoot))
 		}

@@ -24,7 +24,8 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 		return nil, err
 	}
 
-	desired, err := fl.words("desired-state", "new", "allocated", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running",
+	desired, err := fl.words("desired-state",
+		"new", "allocated", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running",
 		"complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 	if err != nil {
 		return nil, err
@@ -50,7 +51,9 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 			continue
 		}
 
-		if fl.any("id", prefixOf(t.ID)) && fl.any("name", prefixOf(taskName(t))) && fl.labels("label", t.Labels) &&
+		if fl.any("id", prefixOf(t.ID)) &&
+			fl.any("name", prefixOf(taskName(t))) &&
+			fl.labels("label", t.Labels) &&
 			fl.any("service", func(string) bool { return services[t.ServiceID] }) &&
 			fl.any("node", func(string) bool { return nodes[t.NodeID] }) &&
 			fl.runs(t) &&

@@ -176,8 +176,10 @@ func newSecret(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id stri
 		_, taken := tx.SecretByName(name)
 		return taken
 	})
+
 	next.ID, next.Spec, next.Number = id, spec, prior.Number+1
 	next.Spec.Data = nil
+
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
 	createData(tx, id, spec)
@@ -196,7 +198,9 @@ func newConfig(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id stri
 		_, taken := tx.ConfigByName(name)
 		return taken
 	})
+
 	next.ID, next.Spec, next.Number = id, spec, prior.Number+1
+
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
 	moveName(tx, cluster.KindConfig, spec.Name, id, prior.Spec.Name, old.ID)
