@@ -12,9 +12,9 @@ import (
 )
 
 // Services request devices and privileges while the swarm's setting is off, on and off again.
-func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
+func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	with := func(name string, replicas uint64, label, value string) swarm.ServiceSpec {
+	withLabel := func(name string, replicas uint64, label, value string) swarm.ServiceSpec {
 		sp := spec(name, replicas)
 		if label != "" {
 			sp.Labels = map[string]string{label: value}
@@ -44,13 +44,13 @@ func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 		_, err := c.UpdateService(t.Context(), sp.Name, svc.Version.Index, sp, o)
 		return err
 	}
-	refused := func(what string, err error, text string) {
+	wantDenied := func(what string, err error, text string) {
 		t.Helper()
 		if !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), text) || !strings.Contains(err.Error(), "shoal.allow-privileged") || !strings.Contains(err.Error(), "shoal swarm update --allow-privileged") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	done := func(what string, err error) {
+	wantOK := func(what string, err error) {
 		t.Helper()
 		if err != nil {
 			t.Errorf("%s: %v", what, err)
@@ -58,10 +58,10 @@ func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 	}
 	mustCreate(t, c, spec("plain", 1))
 	before := s.Index()
-	refused("privileged", create(with("web", 1, cluster.LabelPrivileged, "true")), "service web asks for privileged containers (label shoal.privileged)")
-	refused("a device", create(with("web", 1, cluster.LabelDevices, "/dev/fuse")), "service web asks for devices of its nodes (label shoal.devices)")
-	refused("an update", update(with("plain", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service plain asks for privileged")
-	if err := create(with("web", 1, cluster.LabelDevices, "fuse")); !errdefs.IsInvalidArgument(err) {
+	wantDenied("privileged", create(withLabel("web", 1, cluster.LabelPrivileged, "true")), "service web asks for privileged containers (label shoal.privileged)")
+	wantDenied("a device", create(withLabel("web", 1, cluster.LabelDevices, "/dev/fuse")), "service web asks for devices of its nodes (label shoal.devices)")
+	wantDenied("an update", update(withLabel("plain", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service plain asks for privileged")
+	if err := create(withLabel("web", 1, cluster.LabelDevices, "fuse")); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a malformed device: %v", err)
 	}
 
@@ -70,12 +70,12 @@ func TestPrivilegesAreTheSwarmsToGive(t *testing.T) {
 	}
 
 	allow("true")
-	done("privileged, allowed", create(with("web", 2, cluster.LabelPrivileged, "true")))
-	done("a device, allowed", update(with("plain", 1, cluster.LabelDevices, "/dev/fuse"), control.UpdateOptions{}))
-	done("and away", update(with("plain", 1, "", ""), control.UpdateOptions{}))
+	wantOK("privileged, allowed", create(withLabel("web", 2, cluster.LabelPrivileged, "true")))
+	wantOK("a device, allowed", update(withLabel("plain", 1, cluster.LabelDevices, "/dev/fuse"), control.UpdateOptions{}))
+	wantOK("and away", update(withLabel("plain", 1, "", ""), control.UpdateOptions{}))
 	allow("false")
-	done("scaled down", update(with("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}))
-	refused("back to what is not allowed any more", update(with("plain", 1, "", ""), control.UpdateOptions{Rollback: "previous"}), "service plain asks for devices")
-	done("given up", update(with("web", 1, "", ""), control.UpdateOptions{}))
-	refused("asked for again", update(with("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service web asks for privileged")
+	wantOK("scaled down", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}))
+	wantDenied("back to what is not allowed any more", update(withLabel("plain", 1, "", ""), control.UpdateOptions{Rollback: "previous"}), "service plain asks for devices")
+	wantOK("given up", update(withLabel("web", 1, "", ""), control.UpdateOptions{}))
+	wantDenied("asked for again", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service web asks for privileged")
 }

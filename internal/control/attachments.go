@@ -19,40 +19,40 @@ import (
 const detachTimeout = 3 * time.Second
 
 // attachCleanupTimeout bounds the removal of an attachment that got no address.
-const giveUpTimeout = 5 * time.Second
+const attachCleanupTimeout = 5 * time.Second
 
 // Attach attaches a container on the given node to an attachable network and waits for its address. The container's
 // other attachments to that network are released. It must run on the leader.
 func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachRequest) (*cluster.Attachment, error) {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
 	}
 	if r.TaskID == "" || r.ContainerID == "" || len(r.Names) == 0 {
-		return nil, invalid("an attachment needs an ID, a container and its name")
+		return nil, invalidArgument("an attachment needs an ID, a container and its name")
 	}
 
 	id := ""
 	if err := m.Update(ctx, func(tx *store.Tx) (err error) {
-		id, err = attach(tx, nodeID, r, m.Store.Now())
+		id, err = ensureAttachment(tx, nodeID, r, m.Store.Now())
 		return err
 	}); err != nil {
 		return nil, err
 	}
 
-	a, err := m.attached(ctx, id)
+	a, err := m.waitAttached(ctx, id)
 	if err != nil {
-		undo, cancel := context.WithTimeout(once.WithoutRequest(context.WithoutCancel(ctx)), giveUpTimeout)
+		cleanupCtx, cancel := context.WithTimeout(once.WithoutRequest(context.WithoutCancel(ctx)), attachCleanupTimeout)
 		defer cancel()
-		_ = c.Detach(undo, nodeID, []string{id}) // if this fails, the node releases the unused attachment
+		_ = c.Detach(cleanupCtx, nodeID, []string{id}) // if this fails, the node releases the unused attachment
 	}
 
 	return a, err
 }
 
 // ensureAttachment reuses or creates the task for r and returns its ID.
-func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time) (id string, err error) {
-	n, err := find(tx.Snapshot, "network", r.Network, networkName)
+func ensureAttachment(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time) (id string, err error) {
+	n, err := findRecord(tx.Snapshot, "network", r.Network, networkName)
 	if err != nil {
 		return "", err
 	}
@@ -65,7 +65,7 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 		return "", notFound("node", nodeID)
 	}
 	if n.Encrypted() && !node.Encryption.Can() {
-		return "", invalid("network %s is encrypted, which is not possible on this node: %s", n.Spec.Name, node.Encryption.Refusal())
+		return "", invalidArgument("network %s is encrypted, which is not possible on this node: %s", n.Spec.Name, node.Encryption.Refusal())
 	}
 
 	for t := range tx.TasksByNode(nodeID) {
@@ -104,7 +104,7 @@ func attach(tx *store.Tx, nodeID string, r cluster.AttachRequest, now time.Time)
 }
 
 // waitAttached waits until the attachment has an address or the allocation has failed.
-func (m *Manager) attached(ctx context.Context, taskID string) (*cluster.Attachment, error) {
+func (m *Manager) waitAttached(ctx context.Context, taskID string) (*cluster.Attachment, error) {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
 	for {
@@ -117,7 +117,7 @@ func (m *Manager) attached(ctx context.Context, taskID string) (*cluster.Attachm
 			a, _ := t.Attachment()
 			return &a, nil
 		case t.Status.Err != "":
-			return nil, invalid("%s", t.Status.Err)
+			return nil, invalidArgument("%s", t.Status.Err)
 		}
 
 		if err := m.Store.WaitIndex(ctx, snap.Index()+1); err != nil {
@@ -128,7 +128,7 @@ func (m *Manager) attached(ctx context.Context, taskID string) (*cluster.Attachm
 
 // Detach releases attachments of a node's containers, ignoring unknown IDs. It must run on the leader.
 func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
@@ -145,13 +145,13 @@ func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) e
 }
 
 // waitDetached waits up to detachTimeout for a network to have no attachments.
-func (m *Manager) awaitDetached(ctx context.Context, ref string) {
+func (m *Manager) waitDetached(ctx context.Context, ref string) {
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()
 	for {
 		snap := m.Store.Snapshot()
-		n, err := find(snap, "network", ref, networkName)
-		if err != nil || !n.Spec.Attachable || !attachedTo(snap, n.ID) {
+		n, err := findRecord(snap, "network", ref, networkName)
+		if err != nil || !n.Spec.Attachable || !hasAttachments(snap, n.ID) {
 			return
 		}
 		if err := m.Store.WaitIndex(ctx, snap.Index()+1); err != nil {
@@ -160,9 +160,9 @@ func (m *Manager) awaitDetached(ctx context.Context, ref string) {
 	}
 }
 
-func attachedTo(snap *store.Snapshot, network string) bool {
+func hasAttachments(snap *store.Snapshot, networkID string) bool {
 	for t := range snap.AttachedTasks() {
-		if t.Attaches() && t.Address(network).IsValid() {
+		if t.Attaches() && t.Address(networkID).IsValid() {
 			return true
 		}
 	}

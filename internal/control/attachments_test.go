@@ -15,7 +15,7 @@ import (
 )
 
 // startFakeAllocator assigns addresses to new attachments, like the address planner, until the test ends.
-func allocates(t *testing.T, s *store.Store) {
+func startFakeAllocator(t *testing.T, s *store.Store) {
 	t.Helper()
 	w, _ := s.Watch()
 	done := make(chan struct{})
@@ -29,13 +29,13 @@ func allocates(t *testing.T, s *store.Store) {
 			}
 
 			for _, e := range events {
-				k, ok := e.New.(*cluster.Task)
-				if !ok || k.Status.State != swarm.TaskStateNew || k.Status.Err != "" {
+				task, ok := e.New.(*cluster.Task)
+				if !ok || task.Status.State != swarm.TaskStateNew || task.Status.Err != "" {
 					continue
 				}
 
-				c := cluster.Fork(k)
-				if addr := k.Asked; addr == netip.MustParseAddr("10.5.0.66") {
+				c := cluster.Fork(task)
+				if addr := task.Asked; addr == netip.MustParseAddr("10.5.0.66") {
 					c.Status.Err = "Address already in use"
 				} else {
 					if !addr.IsValid() {
@@ -43,7 +43,7 @@ func allocates(t *testing.T, s *store.Store) {
 					}
 
 					c.NetworksAttachments = []swarm.NetworkAttachment{{
-						Network:   swarm.Network{ID: k.Spec.Networks[0].Target},
+						Network:   swarm.Network{ID: task.Spec.Networks[0].Target},
 						Addresses: []netip.Prefix{netip.PrefixFrom(addr, 24)},
 					}}
 					c.Status.State = swarm.TaskStateRunning
@@ -60,15 +60,15 @@ func allocates(t *testing.T, s *store.Store) {
 func TestAttachments(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	for _, r := range []apinetwork.CreateRequest{
-		overlayRequest("team", subnet("10.5.0.0/24"), func(r *apinetwork.CreateRequest) { r.Attachable = true }), overlayRequest("closed"),
+		overlayRequest("team", withSubnet("10.5.0.0/24"), func(r *apinetwork.CreateRequest) { r.Attachable = true }), overlayRequest("closed"),
 	} {
 		if _, err := c.CreateNetwork(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	allocates(t, s)
-	ask := func(id string, change ...func(*cluster.AttachRequest)) cluster.AttachRequest {
+	startFakeAllocator(t, s)
+	request := func(id string, change ...func(*cluster.AttachRequest)) cluster.AttachRequest {
 		r := cluster.AttachRequest{
 			TaskID:      id,
 			ContainerID: "c1",
@@ -90,22 +90,22 @@ func TestAttachments(t *testing.T) {
 	anew := func(r *cluster.AttachRequest) { r.Anew = true }
 	for _, tt := range []struct {
 		name, node string
-		ask        cluster.AttachRequest
+		request    cluster.AttachRequest
 		want       string // the attachment, or the error
 	}{
-		{"a first one", "node1id", ask("t1"), "t1 10.5.0.10"},
-		{"the same again", "node1id", ask("t2"), "t1 10.5.0.10"},
-		{"asked again by its ID", "node1id", ask("t1", anew), "t1 10.5.0.10"},
-		{"one that does not count", "node1id", ask("t3", anew), "t3 10.5.0.10"},
-		{"another address", "node1id", ask("t4", addr("10.5.0.20")), "t4 10.5.0.20"},
-		{"that address again", "node1id", ask("t5", addr("10.5.0.20")), "t4 10.5.0.20"},
-		{"an address that is taken", "node1id", ask("t6", addr("10.5.0.66")), "Address already in use"},
-		{"a network that is not attachable", "node1id", ask("t7", network("closed")), "network closed not manually attachable"},
-		{"no such network", "node1id", ask("t8", network("nowhere")), "network nowhere not found"},
-		{"no such node", "node9id", ask("t9"), "node node9id not found"},
-		{"no name", "node1id", ask("t10", func(r *cluster.AttachRequest) { r.Names = nil }), "an attachment needs an ID, a container and its name"},
+		{"a first one", "node1id", request("t1"), "t1 10.5.0.10"},
+		{"the same again", "node1id", request("t2"), "t1 10.5.0.10"},
+		{"asked again by its ID", "node1id", request("t1", anew), "t1 10.5.0.10"},
+		{"one that does not count", "node1id", request("t3", anew), "t3 10.5.0.10"},
+		{"another address", "node1id", request("t4", addr("10.5.0.20")), "t4 10.5.0.20"},
+		{"that address again", "node1id", request("t5", addr("10.5.0.20")), "t4 10.5.0.20"},
+		{"an address that is taken", "node1id", request("t6", addr("10.5.0.66")), "Address already in use"},
+		{"a network that is not attachable", "node1id", request("t7", network("closed")), "network closed not manually attachable"},
+		{"no such network", "node1id", request("t8", network("nowhere")), "network nowhere not found"},
+		{"no such node", "node9id", request("t9"), "node node9id not found"},
+		{"no name", "node1id", request("t10", func(r *cluster.AttachRequest) { r.Names = nil }), "an attachment needs an ID, a container and its name"},
 	} {
-		a, err := c.Attach(t.Context(), tt.node, tt.ask)
+		a, err := c.Attach(t.Context(), tt.node, tt.request)
 		got := ""
 		if err != nil {
 			got = err.Error()
@@ -122,7 +122,7 @@ func TestAttachments(t *testing.T) {
 		t.Errorf("one that was refused left %d tasks", len(tasks))
 	}
 
-	if _, err := c.Attach(t.Context(), "node1id", ask("t11")); err != nil {
+	if _, err := c.Attach(t.Context(), "node1id", request("t11")); err != nil {
 		t.Fatal(err)
 	}
 

@@ -11,40 +11,40 @@ import (
 
 // showEffectiveReplicas sets the replica count in out to the autoscaler's. A client that reads the service and sends
 // it back with another change then leaves the count alone.
-func showReplicas(s *swarm.Service, of *cluster.Service) {
-	if m := s.Spec.Mode.Replicated; m != nil && cluster.Autoscales(&of.Spec) {
-		n := of.Replicas()
-		s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
+func showEffectiveReplicas(out *swarm.Service, svc *cluster.Service) {
+	if m := out.Spec.Mode.Replicated; m != nil && cluster.Autoscales(&svc.Spec) {
+		n := svc.Replicas()
+		out.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
 	}
 }
 
 // applyManualScale handles an update that changes the replica count of an autoscaled service: autoscaling continues
 // from the new count. It returns a warning if the count had to be clamped to the bounds.
-func rescale(s, old *cluster.Service, now time.Time) (warning string) {
+func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
 	a, err := cluster.AutoscaleOf(&s.Spec)
 	if err != nil || a == nil || s.Spec.Mode.Replicated == nil {
 		s.Scale = nil
 		return ""
 	}
 
-	asked := *s.Spec.Mode.Replicated.Replicas
+	requested := *s.Spec.Mode.Replicated.Replicas
 	switch {
-	case asked == 0:
+	case requested == 0:
 		s.Scale = nil // autoscaling pauses until a user scales it up
 		return ""
-	case asked == old.Replicas():
+	case requested == old.Replicas():
 		return ""
 	}
 
-	n := min(max(asked, a.Min), a.Max)
+	n := min(max(requested, a.Min), a.Max)
 	if s.Scale == nil {
 		s.Scale = &cluster.ScaleStatus{Replicas: old.Replicas()}
 	}
 
 	s.Scale.Want(n, now, max(a.UpWindow, a.DownWindow))
 	s.Scale.Decide(n, now, "scaled by hand")
-	if n != asked {
-		return fmt.Sprintf("replicas %d is not from %d (label %s) to %d (label %s): the service has %d", asked, a.Min, cluster.LabelScaleMin, a.Max, cluster.LabelScaleMax, n)
+	if n != requested {
+		return fmt.Sprintf("replicas %d is not from %d (label %s) to %d (label %s): the service has %d", requested, a.Min, cluster.LabelScaleMin, a.Max, cluster.LabelScaleMax, n)
 	}
 
 	return ""
@@ -73,7 +73,7 @@ func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
 		return nil, err
 	}
 	if a == nil {
-		return nil, invalid("service %s is scaled by hand (it has no label %s)", s.Spec.Name, cluster.LabelScaleMax)
+		return nil, invalidArgument("service %s is scaled by hand (it has no label %s)", s.Spec.Name, cluster.LabelScaleMax)
 	}
 
 	out := &ServiceScale{

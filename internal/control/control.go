@@ -64,52 +64,52 @@ const (
 // Control serves swarm requests while this node is a manager. At other times its methods fail with the reason. It is
 // safe for concurrent use.
 type Control struct {
-	images Distribution
-	m      atomic.Pointer[Manager]
-	why    atomic.Pointer[string] // why manager is nil
+	images         Distribution
+	manager        atomic.Pointer[Manager]
+	inactiveReason atomic.Pointer[string] // why manager is nil
 
-	demoting chan struct{} // semaphore: concurrent demotions could remove the last manager
+	demoteSem chan struct{} // semaphore: concurrent demotions could remove the last manager
 }
 
 // New returns an inactive Control.
 func New(images Distribution) *Control {
-	c := &Control{images: images, demoting: make(chan struct{}, 1)}
+	c := &Control{images: images, demoteSem: make(chan struct{}, 1)}
 	c.Deactivate(NotInSwarm)
 	return c
 }
 
 // Activate makes c serve requests using m.
-func (c *Control) Activate(m *Manager) { c.m.Store(m) }
+func (c *Control) Activate(m *Manager) { c.manager.Store(m) }
 
 // Deactivate makes all requests fail with the given reason.
-func (c *Control) Deactivate(why string) {
-	c.why.Store(&why)
-	c.m.Store(nil)
+func (c *Control) Deactivate(reason string) {
+	c.inactiveReason.Store(&reason)
+	c.manager.Store(nil)
 }
 
 // activeManager returns the manager, or an Unavailable error if c is inactive.
-func (c *Control) write() (*Manager, error) {
-	if m := c.m.Load(); m != nil {
+func (c *Control) activeManager() (*Manager, error) {
+	if m := c.manager.Load(); m != nil {
 		return m, nil
 	}
-	return nil, errdefs.ErrUnavailable.WithMessage(*c.why.Load())
+	return nil, errdefs.ErrUnavailable.WithMessage(*c.inactiveReason.Load())
 }
 
 // readSnapshot returns the manager and a snapshot that includes every acknowledged write. See [AllowStale] for the
 // exception.
-func (c *Control) read(ctx context.Context) (*Manager, *store.Snapshot, error) {
-	m, err := c.write()
+func (c *Control) readSnapshot(ctx context.Context) (*Manager, *store.Snapshot, error) {
+	m, err := c.activeManager()
 	if err != nil {
 		return nil, nil, err
 	}
 
 	if err := m.ReadBarrier(ctx); err != nil {
-		mark, _ := ctx.Value(staleKey{}).(*atomic.Bool)
-		if !errors.Is(err, ErrStale) || mark == nil || m.Store.Snapshot().Swarm() == nil {
+		stale, _ := ctx.Value(staleKey{}).(*atomic.Bool)
+		if !errors.Is(err, ErrStale) || stale == nil || m.Store.Snapshot().Swarm() == nil {
 			return nil, nil, err
 		}
 
-		mark.Store(true)
+		stale.Store(true)
 	}
 
 	return m, m.Store.Snapshot(), nil
@@ -117,7 +117,7 @@ func (c *Control) read(ctx context.Context) (*Manager, *store.Snapshot, error) {
 
 // Snapshot returns all records of the swarm, including every acknowledged write.
 func (c *Control) Snapshot(ctx context.Context) (*store.Snapshot, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	return snap, err
 }
 
@@ -129,14 +129,14 @@ type staleKey struct{}
 
 // AllowStale returns a context that lets reads fall back to the local replica while the swarm has no leader. Such a
 // read sets stale.
-func AllowStale(ctx context.Context, mark *atomic.Bool) context.Context {
-	return context.WithValue(ctx, staleKey{}, mark)
+func AllowStale(ctx context.Context, stale *atomic.Bool) context.Context {
+	return context.WithValue(ctx, staleKey{}, stale)
 }
 
 // isStale reports whether a read with this context fell back to the local replica.
 func isStale(ctx context.Context) bool {
-	mark, _ := ctx.Value(staleKey{}).(*atomic.Bool)
-	return mark != nil && mark.Load()
+	stale, _ := ctx.Value(staleKey{}).(*atomic.Bool)
+	return stale != nil && stale.Load()
 }
 
 // updateTimeout bounds a write and leaves time for an election. A caller's shorter deadline still applies.
@@ -153,7 +153,7 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 
 	request, ok := once.FromContext(ctx)
 	if !ok {
-		return m.writeOrRefuse(ctx, fn)
+		return m.transact(ctx, fn)
 	}
 
 	return m.gate.Write(ctx, request, func(ctx context.Context) error {
@@ -164,7 +164,7 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 			}
 		}
 
-		return m.writeOrRefuse(ctx, func(tx *store.Tx) error {
+		return m.transact(ctx, func(tx *store.Tx) error {
 			if applied, err := m.Store.Applied(request); applied || err != nil {
 				return err
 			}
@@ -175,7 +175,7 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 }
 
 // transact runs fn in a transaction. An error from fn counts only if fn fails again after a read barrier.
-func (m *Manager) writeOrRefuse(ctx context.Context, fn func(*store.Tx) error) error {
+func (m *Manager) transact(ctx context.Context, fn func(*store.Tx) error) error {
 	refused := false
 	_, err := m.Store.Update(ctx, func(tx *store.Tx) error {
 		err := fn(tx)
@@ -204,14 +204,14 @@ func notFound(kind, name string) error {
 	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("%s %s not found", kind, name))
 }
 
-func invalid(format string, args ...any) error {
+func invalidArgument(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }
 
-func outOfSequence() error { return errdefs.ErrUnknown.WithMessage("update out of sequence") }
+func errOutOfSequence() error { return errdefs.ErrUnknown.WithMessage("update out of sequence") }
 
 // findRecord looks up a record as Docker does: by ID, then by name, then by unique ID prefix.
-func find[T cluster.Object](s *store.Snapshot, kind, ref string, name func(T) string) (T, error) {
+func findRecord[T cluster.Object](s *store.Snapshot, kind, ref string, name func(T) string) (T, error) {
 	var zero T
 	if o, ok := store.Get[T](s, ref); ok {
 		return o, nil
@@ -237,7 +237,7 @@ func find[T cluster.Object](s *store.Snapshot, kind, ref string, name func(T) st
 		case 1:
 			return found[0], nil
 		default:
-			return zero, invalid("%s %s is ambiguous (%d matches found)", kind, ref, len(found))
+			return zero, invalidArgument("%s %s is ambiguous (%d matches found)", kind, ref, len(found))
 		}
 	}
 
@@ -252,22 +252,22 @@ func taskName(t *cluster.Task) string       { return t.Name() + "." + t.ID }
 type filters map[string][]string
 
 // checkKeys rejects filters other than the given keys.
-func (f filters) known(keys ...string) error {
+func (f filters) checkKeys(keys ...string) error {
 	for k := range f {
 		if !slices.Contains(keys, k) {
-			return invalid("invalid filter '%s'", k)
+			return invalidArgument("invalid filter '%s'", k)
 		}
 	}
 	return nil
 }
 
 // matchAny reports whether the key is unset or one of its values satisfies match.
-func (f filters) any(key string, ok func(v string) bool) bool {
-	return len(f[key]) == 0 || slices.ContainsFunc(f[key], ok)
+func (f filters) matchAny(key string, match func(v string) bool) bool {
+	return len(f[key]) == 0 || slices.ContainsFunc(f[key], match)
 }
 
 // matchLabels reports whether labels match all of the key's values, each "name" or "name=value".
-func (f filters) labels(key string, labels map[string]string) bool {
+func (f filters) matchLabels(key string, labels map[string]string) bool {
 	for _, want := range f[key] {
 		name, value, _ := strings.Cut(want, "=")
 		have, ok := labels[name]

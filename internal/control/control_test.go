@@ -215,7 +215,7 @@ func TestScale(t *testing.T) {
 
 // "service update NAME" resumes a paused update. A later rollback must still restore the spec from before that
 // update.
-func TestAnUpdateThatChangesNothingLeavesTheWayBack(t *testing.T) {
+func TestNoOpUpdateKeepsPreviousSpec(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 1))
 	next := spec("web", 1)
@@ -262,11 +262,11 @@ func TestImageIsPinnedOrWarnedOf(t *testing.T) {
 
 func TestNoManagerSaysHowToBecomeOne(t *testing.T) {
 	c := control.New(fakeRegistry{})
-	for _, why := range []string{control.NotInSwarm, control.NotManager} {
-		c.Deactivate(why)
+	for _, reason := range []string{control.NotInSwarm, control.NotManager} {
+		c.Deactivate(reason)
 		_, err := c.Services(t.Context(), nil, false)
-		if !errors.Is(err, errdefs.ErrUnavailable) || err.Error() != why {
-			t.Errorf("got %v, want %q", err, why)
+		if !errors.Is(err, errdefs.ErrUnavailable) || err.Error() != reason {
+			t.Errorf("got %v, want %q", err, reason)
 		}
 	}
 }

@@ -9,22 +9,22 @@ import (
 )
 
 // maxAuthSize limits an X-Registry-Auth header, in bytes. A large token needs about a tenth of it.
-const maxAuth = 64 << 10
+const maxAuthSize = 64 << 10
 
 // checkAuth rejects an oversized or malformed X-Registry-Auth header.
 func checkAuth(encoded string) error {
-	if len(encoded) > maxAuth {
-		return invalid("invalid X-Registry-Auth header: it has %d bytes, at most %d", len(encoded), maxAuth)
+	if len(encoded) > maxAuthSize {
+		return invalidArgument("invalid X-Registry-Auth header: it has %d bytes, at most %d", len(encoded), maxAuthSize)
 	}
 	if _, err := authconfig.Decode(encoded); err != nil {
-		return invalid("invalid X-Registry-Auth header: %s", err)
+		return invalidArgument("invalid X-Registry-Auth header: %s", err)
 	}
 	return nil
 }
 
 // registryAuthFor returns the credentials for an image: those in the request, or else those stored for the service
 // and the image's repository. It never returns nil.
-func authOf(snap *store.Snapshot, serviceID, image, encoded string) *registry.AuthConfig {
+func registryAuthFor(snap *store.Snapshot, serviceID, image, encoded string) *registry.AuthConfig {
 	if encoded == "" {
 		if c, ok := store.Get[*cluster.Credentials](snap, serviceID); ok {
 			encoded = c.Auth[cluster.Repository(image)]
@@ -42,50 +42,50 @@ func authOf(snap *store.Snapshot, serviceID, image, encoded string) *registry.Au
 // storeCredentials updates the credentials with which nodes pull the service's images. Credentials in the request
 // apply to the current image. Without any, an image inherits those of the previous image if both are in the same
 // registry. Entries that neither the current nor the previous spec uses are dropped. old is nil for a new service.
-func keepAuth(tx *store.Tx, s, old *cluster.Service, encoded string) {
-	have, known := store.Get[*cluster.Credentials](tx.Snapshot, s.ID)
-	if encoded == "" && !known {
+func storeCredentials(tx *store.Tx, s, old *cluster.Service, encoded string) {
+	stored, exists := store.Get[*cluster.Credentials](tx.Snapshot, s.ID)
+	if encoded == "" && !exists {
 		return
 	}
 
-	had := map[string]string{}
-	if known {
-		had = have.Auth
+	oldAuth := map[string]string{}
+	if exists {
+		oldAuth = stored.Auth
 	}
 
-	image := imageOf(s)
-	next := map[string]string{}
-	for _, i := range []string{image, previousImage(s)} {
-		if auth := had[cluster.Repository(i)]; auth != "" {
-			next[cluster.Repository(i)] = auth
+	image := currentImage(s)
+	newAuth := map[string]string{}
+	for _, img := range []string{image, previousImage(s)} {
+		if auth := oldAuth[cluster.Repository(img)]; auth != "" {
+			newAuth[cluster.Repository(img)] = auth
 		}
 	}
 
 	repository := cluster.Repository(image)
 	switch {
 	case encoded == emptyAuth:
-		delete(next, repository)
+		delete(newAuth, repository)
 	case encoded != "":
-		next[repository] = encoded
-	case next[repository] == "" && old != nil && cluster.Registry(imageOf(old)) == cluster.Registry(image):
-		if auth := had[cluster.Repository(imageOf(old))]; auth != "" {
-			next[repository] = auth
+		newAuth[repository] = encoded
+	case newAuth[repository] == "" && old != nil && cluster.Registry(currentImage(old)) == cluster.Registry(image):
+		if auth := oldAuth[cluster.Repository(currentImage(old))]; auth != "" {
+			newAuth[repository] = auth
 		}
 	}
 
 	switch {
-	case known && len(next) == 0:
-		tx.Write(store.Delete(have))
-	case known:
-		c := have.Clone().(*cluster.Credentials)
-		c.Auth = next
+	case exists && len(newAuth) == 0:
+		tx.Write(store.Delete(stored))
+	case exists:
+		c := stored.Clone().(*cluster.Credentials)
+		c.Auth = newAuth
 		tx.Write(store.PutSpec(c))
-	case len(next) > 0:
-		tx.Write(store.Create(&cluster.Credentials{ID: s.ID, Auth: next}))
+	case len(newAuth) > 0:
+		tx.Write(store.Create(&cluster.Credentials{ID: s.ID, Auth: newAuth}))
 	}
 }
 
-func imageOf(s *cluster.Service) string {
+func currentImage(s *cluster.Service) string {
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil {
 		return c.Image
 	}

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func login(user string) string {
+func encodedAuth(user string) string {
 	return base64.URLEncoding.EncodeToString([]byte(`{"username":"` + user + `","password":"canary"}`))
 }
 
@@ -24,12 +24,12 @@ func login(user string) string {
 func TestCredentialsOfAService(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	sp := spec("web", 1)
-	at := func(image string) swarm.ServiceSpec {
+	withImage := func(image string) swarm.ServiceSpec {
 		n := sp
 		n.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: image}
 		return n
 	}
-	r, err := c.CreateService(t.Context(), at("a.example/x:1"), login("one"), false)
+	r, err := c.CreateService(t.Context(), withImage("a.example/x:1"), encodedAuth("one"), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,33 +48,33 @@ func TestCredentialsOfAService(t *testing.T) {
 	update := func(image string, o control.UpdateOptions) {
 		t.Helper()
 		svc, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
-		if _, err := c.UpdateService(t.Context(), r.ID, svc.Version.Index, at(image), o); err != nil {
+		if _, err := c.UpdateService(t.Context(), r.ID, svc.Version.Index, withImage(image), o); err != nil {
 			t.Fatal(err)
 		}
 	}
-	check("created", map[string]string{"a.example/x": login("one")})
+	check("created", map[string]string{"a.example/x": encodedAuth("one")})
 	update("a.example/x:2", control.UpdateOptions{})
-	check("an update keeps them", map[string]string{"a.example/x": login("one")})
-	update("a.example/x:2", control.UpdateOptions{EncodedAuth: login("two")})
-	check("an update renews them", map[string]string{"a.example/x": login("two")})
+	check("an update keeps them", map[string]string{"a.example/x": encodedAuth("one")})
+	update("a.example/x:2", control.UpdateOptions{EncodedAuth: encodedAuth("two")})
+	check("an update renews them", map[string]string{"a.example/x": encodedAuth("two")})
 	update("a.example/y:1", control.UpdateOptions{})
-	check("another image of the registry", map[string]string{"a.example/x": login("two"), "a.example/y": login("two")})
+	check("another image of the registry", map[string]string{"a.example/x": encodedAuth("two"), "a.example/y": encodedAuth("two")})
 	update("b.example/y:1", control.UpdateOptions{})
-	check("another registry gets none", map[string]string{"a.example/y": login("two")})
-	update("b.example/y:2", control.UpdateOptions{EncodedAuth: login("three")})
-	check("what nothing uses is forgotten", map[string]string{"b.example/y": login("three")})
-	update("a.example/x:1", control.UpdateOptions{EncodedAuth: login("four")})
-	check("each registry has its own", map[string]string{"a.example/x": login("four"), "b.example/y": login("three")})
+	check("another registry gets none", map[string]string{"a.example/y": encodedAuth("two")})
+	update("b.example/y:2", control.UpdateOptions{EncodedAuth: encodedAuth("three")})
+	check("what nothing uses is forgotten", map[string]string{"b.example/y": encodedAuth("three")})
+	update("a.example/x:1", control.UpdateOptions{EncodedAuth: encodedAuth("four")})
+	check("each registry has its own", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
 	update("", control.UpdateOptions{Rollback: "previous"})
-	check("the way back", map[string]string{"a.example/x": login("four"), "b.example/y": login("three")})
+	check("the way back", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
 	update("b.example/y:2", control.UpdateOptions{EncodedAuth: "e30="})
-	check("taken away, but for the way back", map[string]string{"a.example/x": login("four")})
+	check("taken away, but for the way back", map[string]string{"a.example/x": encodedAuth("four")})
 
 	// Malformed credentials are rejected and nothing is written.
 	before := s.Index()
 	svc, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
 	for _, o := range []control.UpdateOptions{{EncodedAuth: "%%%"}, {EncodedAuth: strings.Repeat("A", 65<<10)}} {
-		if _, err := c.UpdateService(t.Context(), r.ID, svc.Version.Index, at("a.example/x:3"), o); !errdefs.IsInvalidArgument(err) || !strings.HasPrefix(err.Error(), "invalid X-Registry-Auth header: ") {
+		if _, err := c.UpdateService(t.Context(), r.ID, svc.Version.Index, withImage("a.example/x:3"), o); !errdefs.IsInvalidArgument(err) || !strings.HasPrefix(err.Error(), "invalid X-Registry-Auth header: ") {
 			t.Errorf("credentials %.10s: %v", o.EncodedAuth, err)
 		}
 	}
@@ -89,7 +89,7 @@ func TestCredentialsOfAService(t *testing.T) {
 		t.Errorf("refusals wrote: %d", got-before)
 	}
 
-	update("a.example/x:9", control.UpdateOptions{EncodedAuth: login("five")})
+	update("a.example/x:9", control.UpdateOptions{EncodedAuth: encodedAuth("five")})
 	if err := c.RemoveService(t.Context(), "web"); err != nil {
 		t.Fatal(err)
 	}
@@ -98,9 +98,9 @@ func TestCredentialsOfAService(t *testing.T) {
 }
 
 // singleUserRegistry is a registry that accepts only one user.
-type guarded struct{ user string }
+type singleUserRegistry struct{ user string }
 
-func (g guarded) Distribution(_ context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (g singleUserRegistry) Distribution(_ context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
 	if auth.Username != g.user {
 		return nil, errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")
 	}
@@ -111,7 +111,7 @@ func (g guarded) Distribution(_ context.Context, ref string, auth *registry.Auth
 
 // TestWhenAnUpdatePins checks for which updates the manager resolves a digest; see Control.pinChangedImage.
 func TestWhenAnUpdatePins(t *testing.T) {
-	at := func(image string) swarm.ServiceSpec {
+	withImage := func(image string) swarm.ServiceSpec {
 		sp := spec("web", 1)
 		sp.TaskTemplate.ContainerSpec.Image = image
 		return sp
@@ -127,13 +127,13 @@ func TestWhenAnUpdatePins(t *testing.T) {
 		"another tag": {
 			from:  "hello:1" + pinned,
 			to:    "hello:2",
-			first: login("one"),
+			first: encodedAuth("one"),
 			want:  "hello:2" + pinned,
 		},
 		"with new credentials": {
 			from: "hello:1" + pinned,
 			to:   "hello:2",
-			auth: login("one"),
+			auth: encodedAuth("one"),
 			want: "hello:2" + pinned,
 		},
 		"without credentials": {
@@ -151,32 +151,32 @@ func TestWhenAnUpdatePins(t *testing.T) {
 		"one that was never pinned": {
 			from:  "hello:1",
 			to:    "hello:2",
-			first: login("one"),
+			first: encodedAuth("one"),
 			want:  "hello:2",
 		},
 		"an old client": {
 			from:  "hello:1",
 			to:    "hello:2",
-			first: login("one"),
+			first: encodedAuth("one"),
 			query: true,
 			want:  "hello:2" + pinned,
 		},
 	} {
 		_, s := newControl(t, fakeRegistry{})
-		c := control.New(guarded{"one"})
+		c := control.New(singleUserRegistry{"one"})
 		c.Activate(&control.Manager{
 			NodeID:      "node1id",
 			Store:       s,
 			ReadBarrier: func(context.Context) error { return nil },
 			Leader:      func() string { return "node1id" },
 		})
-		r, err := c.CreateService(t.Context(), at(tc.from), tc.first, false)
+		r, err := c.CreateService(t.Context(), withImage(tc.from), tc.first, false)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		svc, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
-		u, err := c.UpdateService(t.Context(), "web", svc.Version.Index, at(tc.to), control.UpdateOptions{
+		u, err := c.UpdateService(t.Context(), "web", svc.Version.Index, withImage(tc.to), control.UpdateOptions{
 			EncodedAuth:   tc.auth,
 			QueryRegistry: tc.query,
 		})
@@ -194,7 +194,7 @@ func TestWhenAnUpdatePins(t *testing.T) {
 		}
 
 		// After an image that could not be resolved, the next image is pinned again.
-		if _, err = c.UpdateService(t.Context(), "web", svc.Version.Index, at("hello:1"), control.UpdateOptions{EncodedAuth: login("one")}); err != nil {
+		if _, err = c.UpdateService(t.Context(), "web", svc.Version.Index, withImage("hello:1"), control.UpdateOptions{EncodedAuth: encodedAuth("one")}); err != nil {
 			t.Fatal(err)
 		}
 

@@ -18,12 +18,12 @@ func checkDependencies(snap *store.Snapshot, s *cluster.Service) error {
 
 	for _, d := range deps {
 		if slices.Contains(d.Names(s.Spec.Labels), s.Spec.Name) {
-			return cycle([]string{s.Spec.Name, s.Spec.Name})
+			return errDependencyCycle([]string{s.Spec.Name, s.Spec.Name})
 		}
 
-		if on, ok := snap.DependedOn(s, d); ok {
-			if way := wayTo(snap, on, s.Spec.Name, map[string]bool{}); way != nil {
-				return cycle(append([]string{s.Spec.Name}, way...))
+		if target, ok := snap.DependedOn(s, d); ok {
+			if path := dependencyPath(snap, target, s.Spec.Name, map[string]bool{}); path != nil {
+				return errDependencyCycle(append([]string{s.Spec.Name}, path...))
 			}
 		}
 	}
@@ -31,12 +31,12 @@ func checkDependencies(snap *store.Snapshot, s *cluster.Service) error {
 	return nil
 }
 
-func cycle(way []string) error {
-	return invalid("dependency cycle: %s", strings.Join(way, " -> "))
+func errDependencyCycle(path []string) error {
+	return invalidArgument("dependency cycle: %s", strings.Join(path, " -> "))
 }
 
 // dependencyPath returns the service names along a dependency chain between two services, or nil if there is none.
-func wayTo(snap *store.Snapshot, from *cluster.Service, to string, seen map[string]bool) []string {
+func dependencyPath(snap *store.Snapshot, from *cluster.Service, to string, seen map[string]bool) []string {
 	if seen[from.ID] {
 		return nil
 	}
@@ -52,9 +52,9 @@ func wayTo(snap *store.Snapshot, from *cluster.Service, to string, seen map[stri
 			return []string{from.Spec.Name, to}
 		}
 
-		if on, ok := snap.DependedOn(from, d); ok {
-			if way := wayTo(snap, on, to, seen); way != nil {
-				return append([]string{from.Spec.Name}, way...)
+		if target, ok := snap.DependedOn(from, d); ok {
+			if path := dependencyPath(snap, target, to, seen); path != nil {
+				return append([]string{from.Spec.Name}, path...)
 			}
 		}
 	}

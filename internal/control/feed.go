@@ -27,34 +27,34 @@ type Feed struct {
 	// TTY is true if the tasks' containers have a terminal.
 	TTY bool
 
-	m       *Manager
-	service string // "" when watching a single task
-	task    string
-	watch   *store.Watcher
-	snap    *store.Snapshot
-	begun   bool
+	manager   *Manager
+	serviceID string // "" when watching a single task
+	taskID    string
+	watch     *store.Watcher
+	snap      *store.Snapshot
+	started   bool
 }
 
 // Feed starts watching the target service or task.
-func (c *Control) Feed(ctx context.Context, of LogsOf) (*Feed, error) {
-	m, _, err := c.read(ctx)
+func (c *Control) Feed(ctx context.Context, target LogsOf) (*Feed, error) {
+	m, _, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &Feed{m: m}
+	f := &Feed{manager: m}
 	f.watch, f.snap = m.Store.Watch()
 
 	var spec *swarm.ContainerSpec
-	if of.Task != "" {
+	if target.Task != "" {
 		var t *cluster.Task
-		if t, err = find(f.snap, "task", of.Task, taskName); err == nil {
-			f.task, spec = t.ID, t.Spec.ContainerSpec
+		if t, err = findRecord(f.snap, "task", target.Task, taskName); err == nil {
+			f.taskID, spec = t.ID, t.Spec.ContainerSpec
 		}
 	} else {
 		var s *cluster.Service
-		if s, err = find(f.snap, "service", of.Service, serviceName); err == nil {
-			f.service, spec = s.ID, s.Spec.TaskTemplate.ContainerSpec
+		if s, err = findRecord(f.snap, "service", target.Service, serviceName); err == nil {
+			f.serviceID, spec = s.ID, s.Spec.TaskTemplate.ContainerSpec
 		}
 	}
 	if err != nil {
@@ -73,20 +73,20 @@ func (f *Feed) Close() { f.watch.Close() }
 // something changes. last is true if no more tasks will appear, because the service is gone or the single task is
 // gone or terminal.
 func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err error) {
-	for changed := !f.begun; !changed; {
+	for changed := !f.started; !changed; {
 		events, _, err := f.watch.Next(ctx)
 		if err != nil {
 			return nil, false, err
 		}
 
-		if changed = slices.ContainsFunc(events, f.concerns); changed {
-			f.snap = f.m.Store.Snapshot()
+		if changed = slices.ContainsFunc(events, f.isRelevant); changed {
+			f.snap = f.manager.Store.Snapshot()
 		}
 	}
 
-	f.begun = true
-	if f.service == "" {
-		t, ok := store.Get[*cluster.Task](f.snap, f.task)
+	f.started = true
+	if f.serviceID == "" {
+		t, ok := store.Get[*cluster.Task](f.snap, f.taskID)
 		if !ok {
 			return nil, true, nil
 		}
@@ -94,7 +94,7 @@ func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err 
 		return []*cluster.Task{t}, t.Ended(), nil
 	}
 
-	for t := range f.snap.TasksByService(f.service) {
+	for t := range f.snap.TasksByService(f.serviceID) {
 		tasks = append(tasks, t)
 	}
 
@@ -106,21 +106,21 @@ func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err 
 		return strings.Compare(a.ID, b.ID)
 	})
 
-	_, there := store.Get[*cluster.Service](f.snap, f.service)
-	return tasks, !there, nil
+	_, exists := store.Get[*cluster.Service](f.snap, f.serviceID)
+	return tasks, !exists, nil
 }
 
-func (f *Feed) concerns(e store.Event) bool {
+func (f *Feed) isRelevant(e store.Event) bool {
 	if e.Reset {
 		return true
 	}
 
 	switch e.Kind {
 	case cluster.KindService:
-		return e.ID == f.service
+		return e.ID == f.serviceID
 	case cluster.KindTask:
 		for _, o := range []cluster.Object{e.Old, e.New} {
-			if t, ok := o.(*cluster.Task); ok && t != nil && (t.ServiceID == f.service || t.ID == f.task) {
+			if t, ok := o.(*cluster.Task); ok && t != nil && (t.ServiceID == f.serviceID || t.ID == f.taskID) {
 				return true
 			}
 		}
@@ -131,7 +131,7 @@ func (f *Feed) concerns(e store.Event) bool {
 
 // Node returns a node's name for error messages, whether it is down and whether it is still a member.
 func (f *Feed) Node(id string) (name string, down, member bool) {
-	n, ok := store.Get[*cluster.Node](f.m.Store.Snapshot(), id)
+	n, ok := store.Get[*cluster.Node](f.manager.Store.Snapshot(), id)
 	if !ok {
 		return id, true, false
 	}

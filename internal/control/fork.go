@@ -5,7 +5,7 @@ import "context"
 // Fork returns a Control that works on a copy of the swarm's records, including every acknowledged write. It
 // validates and applies requests as c does, without affecting c.
 func (c *Control) Fork(ctx context.Context) (*Control, error) {
-	m, _, err := c.read(ctx)
+	m, _, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -15,19 +15,19 @@ import (
 func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 	mesh := map[cluster.HostPort]bool{}
 	for _, p := range endpointSpec(s.Spec).Ports {
-		k := cluster.HostPort{Protocol: protocol(p), Port: p.PublishedPort}
+		port := cluster.HostPort{Protocol: portProtocol(p), Port: p.PublishedPort}
 		if p.PublishedPort == 0 {
 			continue
 		}
 
 		if p.PublishMode != swarm.PortConfigPublishModeHost {
-			mesh[k] = true
+			mesh[port] = true
 			continue
 		}
 
-		cl, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(k.Protocol, k.Port))
+		cl, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(port.Protocol, port.Port))
 		if ok && cl.Owner != s.ID {
-			return invalid("port '%d' is already in use by service '%s' (%s) as an ingress port", k.Port, cl.OwnerName, cl.Owner)
+			return invalidArgument("port '%d' is already in use by service '%s' (%s) as an ingress port", port.Port, cl.OwnerName, cl.Owner)
 		}
 	}
 
@@ -35,14 +35,14 @@ func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 		return nil
 	}
 
-	for o := range store.List[*cluster.Service](snap) {
-		if o.ID == s.ID {
+	for other := range store.List[*cluster.Service](snap) {
+		if other.ID == s.ID {
 			continue
 		}
 
-		for _, k := range cluster.FixedHostPorts(endpointSpec(o.Spec).Ports) {
-			if mesh[k] {
-				return invalid("port '%d' is already in use by service '%s' (%s) as a host-published port", k.Port, o.Spec.Name, o.ID)
+		for _, port := range cluster.FixedHostPorts(endpointSpec(other.Spec).Ports) {
+			if mesh[port] {
+				return invalidArgument("port '%d' is already in use by service '%s' (%s) as a host-published port", port.Port, other.Spec.Name, other.ID)
 			}
 		}
 	}

@@ -17,12 +17,12 @@ import (
 // Network returns a swarm network by name or ID, with the nodes that have tasks on it. With verbose, it includes the
 // network's services with their VIPs and tasks.
 func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apinetwork.Inspect, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	n, err := find(snap, "network", ref, networkName)
+	n, err := findRecord(snap, "network", ref, networkName)
 	if err != nil {
 		return nil, err
 	}
@@ -32,8 +32,8 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 	if verbose {
 		out.Services = map[string]apinetwork.ServiceInfo{}
 		for s := range store.List[*cluster.Service](snap) {
-			if i := serviceOn(s, n.ID); i != nil {
-				out.Services[s.Spec.Name] = *i
+			if info := networkServiceInfo(s, n.ID); info != nil {
+				out.Services[s.Spec.Name] = *info
 			}
 		}
 	}
@@ -51,14 +51,14 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 			out.Peers = append(out.Peers, p)
 		}
 
-		if i, ok := out.Services[t.ServiceName]; ok && t.Status.State == swarm.TaskStateRunning {
-			i.Tasks = append(i.Tasks, apinetwork.Task{
+		if info, ok := out.Services[t.ServiceName]; ok && t.Status.State == swarm.TaskStateRunning {
+			info.Tasks = append(info.Tasks, apinetwork.Task{
 				Name:       taskName(t),
 				EndpointID: t.ID,
 				EndpointIP: addr,
 				Info:       map[string]string{"Host IP": node.Status.Addr},
 			})
-			out.Services[t.ServiceName] = i
+			out.Services[t.ServiceName] = info
 		}
 	}
 
@@ -68,7 +68,7 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 
 // networkServiceInfo returns a service's VIP and ports on a network, or nil if it is not attached. The caller adds
 // the tasks.
-func serviceOn(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
+func networkServiceInfo(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
 	if !slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), networkID) {
 		return nil
 	}

@@ -15,7 +15,7 @@ import (
 
 // minIDPrefix is the shortest ID prefix that matches a task or container on another node. It is the length that
 // clients print. A shorter prefix, meant for a local container, must not match a remote one.
-const minPrefix = 12
+const minIDPrefix = 12
 
 // Place identifies a task's container and its node.
 type Place struct {
@@ -24,12 +24,12 @@ type Place struct {
 
 // LocateNode resolves a node's ID, name or unique ID prefix. Without a leader it uses the local replica.
 func (c *Control) LocateNode(ctx context.Context, ref string) (id, name string, err error) {
-	_, snap, err := c.read(AllowStale(ctx, new(atomic.Bool)))
+	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
 		return "", "", err
 	}
 
-	n, err := find(snap, "node", ref, nodeName)
+	n, err := findRecord(snap, "node", ref, nodeName)
 	if err != nil {
 		return "", "", err
 	}
@@ -53,7 +53,7 @@ func NameOfNode(snap *store.Snapshot, id string) string {
 // The error is NotFound if no task matches, and Conflict if the task has no container yet. Without a leader it uses
 // the local replica.
 func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Place, error) {
-	_, snap, err := c.read(AllowStale(ctx, new(atomic.Bool)))
+	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
 		return Place{}, err
 	}
@@ -63,7 +63,7 @@ func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Plac
 		return Place{}, err
 	}
 
-	if containerOf(t) == "" {
+	if containerID(t) == "" {
 		text := fmt.Sprintf("task %s has no container: it is %s", taskName(t), t.Status.State)
 		if t.Status.Err != "" {
 			text += ": " + t.Status.Err
@@ -72,10 +72,10 @@ func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Plac
 		return Place{}, errdefs.ErrConflict.WithMessage(text)
 	}
 
-	return Place{t.NodeID, t.ID, containerOf(t)}, nil
+	return Place{t.NodeID, t.ID, containerID(t)}, nil
 }
 
-func containerOf(t *cluster.Task) string {
+func containerID(t *cluster.Task) string {
 	if s := t.Status.ContainerStatus; s != nil && t.NodeID != "" {
 		return s.ContainerID
 	}
@@ -83,7 +83,7 @@ func containerOf(t *cluster.Task) string {
 }
 
 func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task, error) {
-	none := errdefs.ErrNotFound.WithMessage("No such container: " + ref)
+	errNotFound := errdefs.ErrNotFound.WithMessage("No such container: " + ref)
 	if dot := strings.LastIndexByte(ref, '.'); dot >= 0 {
 		if t, ok := store.Get[*cluster.Task](snap, ref[dot+1:]); ok && taskName(t) == ref {
 			return t, nil
@@ -92,38 +92,38 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 		var best *cluster.Task
 		if s, ok := snap.ServiceByName(ref[:dot]); ok {
 			for t := range snap.TasksByService(s.ID) {
-				if t.Name() == ref && (best == nil || better(t, best)) {
+				if t.Name() == ref && (best == nil || isBetterMatch(t, best)) {
 					best = t
 				}
 			}
 		}
 
 		if best == nil {
-			return nil, none
+			return nil, errNotFound
 		}
 
 		return best, nil
 	}
 
-	if len(ref) < minPrefix {
-		return nil, none
+	if len(ref) < minIDPrefix {
+		return nil, errNotFound
 	}
 
 	var found *cluster.Task
 	for t := range store.List[*cluster.Task](snap) {
-		switch id := containerOf(t); {
+		switch id := containerID(t); {
 		case id == ref || byTask && t.ID == ref:
 			return t, nil
 		case !strings.HasPrefix(id, ref) && !(byTask && strings.HasPrefix(t.ID, ref)):
 		case found != nil:
-			return nil, invalid("Multiple IDs found with provided prefix: %s", ref)
+			return nil, invalidArgument("Multiple IDs found with provided prefix: %s", ref)
 		default:
 			found = t
 		}
 	}
 
 	if found == nil {
-		return nil, none
+		return nil, errNotFound
 	}
 
 	return found, nil
@@ -131,23 +131,23 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 
 // isBetterMatch reports whether t is a better match than other for a reference to their slot. A running task wins,
 // then one with a container, then the latest.
-func better(t, o *cluster.Task) bool {
+func isBetterMatch(t, other *cluster.Task) bool {
 	rank := func(t *cluster.Task) int {
 		switch {
 		case t.Status.State == swarm.TaskStateRunning && t.WantsToRun():
 			return 3
 		case t.Status.State == swarm.TaskStateRunning:
 			return 2
-		case containerOf(t) != "":
+		case containerID(t) != "":
 			return 1
 		}
 
 		return 0
 	}
 
-	if a, b := rank(t), rank(o); a != b {
+	if a, b := rank(t), rank(other); a != b {
 		return a > b
 	}
 
-	return t.CreatedAt.After(o.CreatedAt)
+	return t.CreatedAt.After(other.CreatedAt)
 }

@@ -33,14 +33,14 @@ func TestLocateTask(t *testing.T) {
 			{"taskwaits00000000", "", 2, swarm.TaskStatePending, running},
 			{"taskalone00000000", "", 3, swarm.TaskStatePending, running},
 		} {
-			k := &cluster.Task{}
-			k.ID, k.ServiceID, k.ServiceName, k.Slot, k.NodeID, k.DesiredState = x.id, "s1", "a.web", x.slot, "n1", x.desired
-			k.Status = swarm.TaskStatus{State: x.state, Err: "no suitable node"}
+			task := &cluster.Task{}
+			task.ID, task.ServiceID, task.ServiceName, task.Slot, task.NodeID, task.DesiredState = x.id, "s1", "a.web", x.slot, "n1", x.desired
+			task.Status = swarm.TaskStatus{State: x.state, Err: "no suitable node"}
 			if x.container != "" {
-				k.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: x.container}
+				task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: x.container}
 			}
 
-			tx.Write(store.Create(k))
+			tx.Write(store.Create(task))
 		}
 
 		return nil

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func modeOf(m swarm.ServiceMode) string {
+func modeName(m swarm.ServiceMode) string {
 	switch {
 	case m.Global != nil:
 		return "global"
@@ -24,7 +24,7 @@ func modeOf(m swarm.ServiceMode) string {
 
 // serviceStatus counts a service's tasks as Docker does, except that tasks on down nodes do not count as running. For
 // a job it counts only the current run.
-func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
+func serviceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 	st := &swarm.ServiceStatus{}
 	m := s.Spec.Mode
 	switch {
@@ -47,7 +47,7 @@ func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 			}
 		}
 
-		if global && t.DesiredState == goal(s) && (s.JobStatus == nil || t.Status.State != swarm.TaskStateComplete) {
+		if global && t.DesiredState == desiredTaskState(s) && (s.JobStatus == nil || t.Status.State != swarm.TaskStateComplete) {
 			st.DesiredTasks++
 		}
 
@@ -67,30 +67,30 @@ func statusOf(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 // showFinalStatus synthesizes an UpdateStatus for a job whose run finished with failures, and for a service with
 // exited tasks that will not be restarted. Docker reports nothing in these cases, so its client waits forever for the
 // service to converge. With this status the client exits, with an error if tasks failed.
-func showGivenUp(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
+func showFinalStatus(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
 	if s.JobStatus == nil {
-		if s.UpdateStatus == nil && runsOut(s) {
-			out.UpdateStatus = ended(snap, s)
+		if s.UpdateStatus == nil && hasLimitedRestarts(s) {
+			out.UpdateStatus = finalUpdateStatus(snap, s)
 		}
 
 		return
 	}
 
-	done, failed, works, total := cluster.JobProgress(s, snap.TasksByService(s.ID))
-	if failed == 0 || works > 0 || done+failed < total {
+	done, failed, active, total := cluster.JobProgress(s, snap.TasksByService(s.ID))
+	if failed == 0 || active > 0 || done+failed < total {
 		return
 	}
 
-	began := s.JobStatus.LastExecution
+	startedAt := s.JobStatus.LastExecution
 	out.UpdateStatus = &swarm.UpdateStatus{
 		State:     swarm.UpdateStatePaused,
-		StartedAt: &began,
+		StartedAt: &startedAt,
 		Message:   fmt.Sprintf("the job has ended: %d of %d tasks failed for good", failed, total),
 	}
 }
 
 // hasLimitedRestarts reports whether the restart policy can leave an exited task without a replacement.
-func runsOut(s *cluster.Service) bool {
+func hasLimitedRestarts(s *cluster.Service) bool {
 	rp := s.Spec.TaskTemplate.RestartPolicy
 	if rp == nil {
 		return false
@@ -102,15 +102,15 @@ func runsOut(s *cluster.Service) bool {
 
 // finalUpdateStatus summarizes the exited tasks that will not be restarted. It returns nil if there are none, or if
 // other tasks have yet to start.
-func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
+func finalUpdateStatus(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 	slots := map[string]*cluster.Task{} // each slot's task that should run, or else its latest
 	for t := range snap.TasksByService(s.ID) {
 		if t.DesiredState == swarm.TaskStateRemove {
 			continue
 		}
 
-		had := slots[t.SlotClaim()]
-		if had == nil || !had.WantsToRun() && (t.WantsToRun() || t.CreatedAt.After(had.CreatedAt)) {
+		prev := slots[t.SlotClaim()]
+		if prev == nil || !prev.WantsToRun() && (t.WantsToRun() || t.CreatedAt.After(prev.CreatedAt)) {
 			slots[t.SlotClaim()] = t
 		}
 	}
@@ -142,19 +142,19 @@ func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 		}
 	}
 
-	began := s.UpdatedAt
+	startedAt := s.UpdatedAt
 	switch {
 	case failed != nil:
 		return &swarm.UpdateStatus{
 			State:     swarm.UpdateStatePaused,
-			StartedAt: &began,
+			StartedAt: &startedAt,
 			Message:   fmt.Sprintf("%d of %d tasks failed for good: %s", count, len(slots), failed.Status.Err),
 		}
 	case last != nil:
 		done := last.EndedAt
 		return &swarm.UpdateStatus{
 			State:       swarm.UpdateStateCompleted,
-			StartedAt:   &began,
+			StartedAt:   &startedAt,
 			CompletedAt: &done,
 			Message:     "the tasks have done their work, and are not started again",
 		}
@@ -164,7 +164,7 @@ func ended(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateStatus {
 }
 
 // desiredTaskState returns the state that the service's tasks should reach.
-func goal(s *cluster.Service) swarm.TaskState {
+func desiredTaskState(s *cluster.Service) swarm.TaskState {
 	if s.JobStatus != nil {
 		return swarm.TaskStateComplete
 	}
@@ -172,7 +172,7 @@ func goal(s *cluster.Service) swarm.TaskState {
 }
 
 // modeWithDefaults fills in Docker's default mode and counts.
-func wholeMode(m swarm.ServiceMode) swarm.ServiceMode {
+func modeWithDefaults(m swarm.ServiceMode) swarm.ServiceMode {
 	one := uint64(1)
 	switch {
 	case m == swarm.ServiceMode{}:

@@ -13,37 +13,37 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func inMode(name string, m swarm.ServiceMode) swarm.ServiceSpec {
+func specWithMode(name string, m swarm.ServiceMode) swarm.ServiceSpec {
 	s := spec(name, 0)
 	s.Mode = m
 	return s
 }
 
-func number(n uint64) *uint64 { return &n }
+func uint64Ptr(n uint64) *uint64 { return &n }
 
 func TestModesAreFilledIn(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	for name, tc := range map[string]struct{ in, want swarm.ServiceMode }{
-		"none":       {swarm.ServiceMode{}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: number(1)}}},
-		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: number(1)}}},
+		"none":       {swarm.ServiceMode{}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
+		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
 		"global":     {swarm.ServiceMode{Global: &swarm.GlobalService{}}, swarm.ServiceMode{Global: &swarm.GlobalService{}}},
 		"job": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}},
 			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-				MaxConcurrent:    number(1),
-				TotalCompletions: number(1),
+				MaxConcurrent:    uint64Ptr(1),
+				TotalCompletions: uint64Ptr(1),
 			}}},
-		"concurrent": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: number(3)}},
+		"concurrent": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(3)}},
 			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-				MaxConcurrent:    number(3),
-				TotalCompletions: number(3),
+				MaxConcurrent:    uint64Ptr(3),
+				TotalCompletions: uint64Ptr(3),
 			}}},
-		"total": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: number(3)}},
+		"total": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}},
 			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-				MaxConcurrent:    number(1),
-				TotalCompletions: number(3),
+				MaxConcurrent:    uint64Ptr(1),
+				TotalCompletions: uint64Ptr(3),
 			}}},
 	} {
-		mustCreate(t, c, inMode(name, tc.in))
+		mustCreate(t, c, specWithMode(name, tc.in))
 		svc, err := c.Service(t.Context(), name, false)
 		if err != nil {
 			t.Fatal(err)
@@ -61,7 +61,7 @@ func TestModesAreFilledIn(t *testing.T) {
 
 func TestAModeNeverChanges(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
-	mustCreate(t, c, inMode("web", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
+	mustCreate(t, c, specWithMode("web", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func TestAModeNeverChanges(t *testing.T) {
 // Every update of a job starts a run, even a no-op or a rollback. An inspected spec can be sent back unchanged.
 func TestAnUpdateRunsAJobAgain(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
-	mustCreate(t, c, inMode("web", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: number(3)}}))
+	mustCreate(t, c, specWithMode("web", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}}))
 	last := swarm.JobStatus{}
 	for i, o := range []control.UpdateOptions{{}, {}, {Rollback: "previous"}} {
 		svc, err := c.Service(t.Context(), "web", true)
@@ -107,7 +107,7 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 }
 
 // As in Docker, lists show the defaults that Swarm stores.
-func TestASpecificationIsWhole(t *testing.T) {
+func TestStoredDefaults(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	sp := spec("web", 1)
 	sp.UpdateConfig, sp.RollbackConfig = &swarm.UpdateConfig{Parallelism: 2}, &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
@@ -141,40 +141,40 @@ func TestASpecificationIsWhole(t *testing.T) {
 
 func TestServiceStatus(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	task := func(service string, slot int, node string, state, desired swarm.TaskState, run int) {
-		k := &cluster.Task{ServiceName: service, Global: node != ""}
-		k.ID, k.ServiceID, k.Slot, k.NodeID = cluster.NewID(), service, slot, "node1id"
+	addTask := func(service string, slot int, node string, state, desired swarm.TaskState, run int) {
+		rec := &cluster.Task{ServiceName: service, Global: node != ""}
+		rec.ID, rec.ServiceID, rec.Slot, rec.NodeID = cluster.NewID(), service, slot, "node1id"
 		if node != "" {
-			k.NodeID = node
+			rec.NodeID = node
 		}
 
-		k.Status.State, k.DesiredState = state, desired
+		rec.Status.State, rec.DesiredState = state, desired
 		if run >= 0 {
-			k.JobIteration = &swarm.Version{Index: uint64(run)}
+			rec.JobIteration = &swarm.Version{Index: uint64(run)}
 		}
 
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(k)); return nil }); err != nil {
+		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(rec)); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
-	g := mustCreate(t, c, inMode("global", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
-	task(g, 0, "node1id", "running", "running", -1)
-	task(g, 0, "node2id", "pending", "running", -1)
-	task(g, 0, "node3id", "shutdown", "shutdown", -1)
-	task(g, 0, "node1id", "failed", "shutdown", -1)
-	j := mustCreate(t, c, inMode("job", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-		TotalCompletions: number(5),
-		MaxConcurrent:    number(2),
+	g := mustCreate(t, c, specWithMode("global", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
+	addTask(g, 0, "node1id", "running", "running", -1)
+	addTask(g, 0, "node2id", "pending", "running", -1)
+	addTask(g, 0, "node3id", "shutdown", "shutdown", -1)
+	addTask(g, 0, "node1id", "failed", "shutdown", -1)
+	j := mustCreate(t, c, specWithMode("job", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
+		TotalCompletions: uint64Ptr(5),
+		MaxConcurrent:    uint64Ptr(2),
 	}}))
-	task(j, 0, "", "complete", "complete", 0)
-	task(j, 0, "", "complete", "shutdown", 0) // on a node that was presumed lost
-	task(j, 1, "", "complete", "complete", 0)
-	task(j, 2, "", "running", "complete", 0)
-	task(j, 3, "", "running", "shutdown", 7) // from another run
-	task(j, 0, "", "complete", "shutdown", 7)
-	gj := mustCreate(t, c, inMode("globaljob", swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}))
-	task(gj, 0, "node1id", "complete", "complete", 0)
-	task(gj, 0, "node2id", "preparing", "complete", 0)
+	addTask(j, 0, "", "complete", "complete", 0)
+	addTask(j, 0, "", "complete", "shutdown", 0) // on a node that was presumed lost
+	addTask(j, 1, "", "complete", "complete", 0)
+	addTask(j, 2, "", "running", "complete", 0)
+	addTask(j, 3, "", "running", "shutdown", 7) // from another run
+	addTask(j, 0, "", "complete", "shutdown", 7)
+	gj := mustCreate(t, c, specWithMode("globaljob", swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}))
+	addTask(gj, 0, "node1id", "complete", "complete", 0)
+	addTask(gj, 0, "node2id", "preparing", "complete", 0)
 	list, err := c.Services(t.Context(), nil, true)
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ import (
 )
 
 // ingressVNI is the VXLAN network identifier of the routing mesh, the first in Swarm's range for overlay networks.
-const IngressVNI = 4096
+const ingressVNI = 4096
 
 // defaultSubnetSize is Swarm's default prefix length for subnets allocated from the address pools.
 const defaultSubnetSize = 24
@@ -37,11 +37,11 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 
 	n.DriverState = swarm.Driver{
 		Name:    "overlay",
-		Options: map[string]string{cluster.OptionVNI: strconv.Itoa(IngressVNI)},
+		Options: map[string]string{cluster.OptionVNI: strconv.Itoa(ingressVNI)},
 	}
 
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
-	for _, p := range []netip.Prefix{subnet, localSubnet(swarmID, IngressVNI)} {
+	for _, p := range []netip.Prefix{subnet, uniqueLocalSubnet(swarmID, ingressVNI)} {
 		n.IPAMOptions.Configs = append(n.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: p, Gateway: p.Addr().Next()})
 	}
 
@@ -54,7 +54,7 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 
 // Networks lists the swarm's networks. It fails on a node that is not a manager.
 func (c *Control) Networks(ctx context.Context) ([]apinetwork.Inspect, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func inspectNetwork(n *cluster.Network) apinetwork.Inspect {
 
 // CreateNetwork creates an overlay network and allocates its subnets and VNI.
 func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) (id string, err error) {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return "", err
 	}
@@ -106,9 +106,9 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 
 	n := newNetwork(r)
 	n.ID = once.RecordID(ctx)
-	var routed []netip.Prefix
+	var hostPrefixes []netip.Prefix
 	if m.Routed != nil {
-		if routed, err = m.Routed(); err != nil {
+		if hostPrefixes, err = m.Routed(); err != nil {
 			return "", err
 		}
 	}
@@ -122,7 +122,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 		}
 
 		n := n.Clone().(*cluster.Network)
-		if err := allocate(tx, n, routed); err != nil {
+		if err := allocateNetwork(tx, n, hostPrefixes); err != nil {
 			return err
 		}
 
@@ -133,7 +133,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 			OwnerName: r.Name,
 		}))
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimVNI(n.VNI()), Owner: n.ID, OwnerName: r.Name}))
-		for _, a := range reserved(n) {
+		for _, a := range reservedAddrs(n) {
 			tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimAddr(n.ID, a), Owner: n.ID, OwnerName: r.Name}))
 		}
 
@@ -142,7 +142,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 }
 
 // reservedAddrs returns the network's auxiliary addresses, except gateways, which are never allocated anyway.
-func reserved(n *cluster.Network) []netip.Addr {
+func reservedAddrs(n *cluster.Network) []netip.Addr {
 	all := slices.SortedFunc(maps.Values(n.Reserved), netip.Addr.Compare)
 	return slices.DeleteFunc(slices.Compact(all), func(a netip.Addr) bool {
 		return slices.ContainsFunc(n.Subnets(), func(c swarm.IPAMConfig) bool { return c.Gateway == a })
@@ -188,9 +188,9 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 
 // allocateNetwork assigns the network's VNI and subnets. It rewrites [cluster.ClaimPools], which makes concurrent
 // allocations retry.
-func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
-	pools, known := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools)
-	if !known {
+func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Prefix) error {
+	pools, exists := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools)
+	if !exists {
 		pools = &cluster.Claim{ID: cluster.ClaimPools}
 	}
 
@@ -201,9 +201,9 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 		options = map[string]string{}
 	}
 
-	if asked := options[cluster.OptionVNI]; asked == "" {
+	if requested := options[cluster.OptionVNI]; requested == "" {
 		last, _ := strconv.ParseUint(pools.Owner, 10, 32)
-		vni, err := freeVNI(tx.Snapshot, uint32(last))
+		vni, err := nextFreeVNI(tx.Snapshot, uint32(last))
 		if err != nil {
 			return err
 		}
@@ -214,13 +214,13 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 
 	n.DriverState = swarm.Driver{Name: "overlay", Options: options}
 	if c, taken := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimVNI(n.VNI())); taken {
-		return invalid("VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out", n.VNI(), c.OwnerName, cluster.OptionVNI)
+		return invalidArgument("VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out", n.VNI(), c.OwnerName, cluster.OptionVNI)
 	}
-	if err := allocateSubnets(tx.Snapshot, n, pools, routed); err != nil {
+	if err := allocateSubnets(tx.Snapshot, n, pools, hostPrefixes); err != nil {
 		return err
 	}
 
-	if known {
+	if exists {
 		tx.Write(store.PutSpec(pools))
 	} else {
 		tx.Write(store.Create(pools))
@@ -231,22 +231,22 @@ func allocate(tx *store.Tx, n *cluster.Network, routed []netip.Prefix) error {
 
 // allocateSubnets assigns the requested subnets, and a free one for each enabled address family without a request. It
 // records the last automatic IPv4 subnet in pools.
-func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Claim, routed []netip.Prefix) error {
-	four, six := false, false
+func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Claim, hostPrefixes []netip.Prefix) error {
+	hasIPv4, hasIPv6 := false, false
 	var configs []swarm.IPAMConfig
 	for _, c := range n.Spec.IPAMOptions.Configs {
-		if o, ok := overlapping(snap, c.Subnet); ok {
+		if o, ok := findOverlappingNetwork(snap, c.Subnet); ok {
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("invalid pool request: Pool overlaps with other one on this address space: %s is part of network %s", c.Subnet, o.Spec.Name))
 		}
 
-		four = four || c.Subnet.Addr().Is4()
-		six = six || c.Subnet.Addr().Is6()
+		hasIPv4 = hasIPv4 || c.Subnet.Addr().Is4()
+		hasIPv6 = hasIPv6 || c.Subnet.Addr().Is6()
 		configs = append(configs, c)
 	}
 
-	if !four {
+	if !hasIPv4 {
 		last, _ := netip.ParsePrefix(pools.OwnerName)
-		subnet, err := freeSubnet(snap, last, routed)
+		subnet, err := nextFreeSubnet(snap, last, hostPrefixes)
 		if err != nil {
 			return err
 		}
@@ -255,8 +255,8 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 		configs = slices.Insert(configs, 0, swarm.IPAMConfig{Subnet: subnet})
 	}
 
-	if n.Spec.IPv6Enabled && !six {
-		subnet, err := freeSubnet6(snap, n.VNI())
+	if n.Spec.IPv6Enabled && !hasIPv6 {
+		subnet, err := nextFreeSubnet6(snap, n.VNI())
 		if err != nil {
 			return err
 		}
@@ -275,7 +275,7 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 	mesh, _, _ := n.Subnet()
 	for _, c := range configs {
 		if n.Spec.Ingress && c.Subnet.Addr().Is6() && 128-c.Subnet.Bits() < 32-mesh.Bits() {
-			return invalid("invalid subnet %s: the routing mesh needs an address of it for each of %s", c.Subnet, mesh)
+			return invalidArgument("invalid subnet %s: the routing mesh needs an address of it for each of %s", c.Subnet, mesh)
 		}
 	}
 
@@ -283,7 +283,7 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 }
 
 // uniqueLocalSubnet returns a /64 of the swarm's unique local IPv6 prefix (RFC 4193), which derives from its ID.
-func localSubnet(swarmID string, number uint16) netip.Prefix {
+func uniqueLocalSubnet(swarmID string, number uint16) netip.Prefix {
 	sum := sha256.Sum256([]byte(swarmID))
 	a := [16]byte{0: 0xfd}
 	copy(a[1:6], sum[:5])
@@ -293,15 +293,15 @@ func localSubnet(swarmID string, number uint16) netip.Prefix {
 
 // nextFreeSubnet6 returns an unused IPv6 subnet. The search starts at the network's VNI. Freed VNIs are not reused
 // right away, so neither are freed subnets.
-func freeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
+func nextFreeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
 	id := ""
 	if s := snap.Swarm(); s != nil {
 		id = s.ID
 	}
 
 	for i := range 1 << 16 {
-		p := localSubnet(id, uint16(int(vni)+i))
-		if _, taken := overlapping(snap, p); !taken {
+		p := uniqueLocalSubnet(id, uint16(int(vni)+i))
+		if _, taken := findOverlappingNetwork(snap, p); !taken {
 			return p, nil
 		}
 	}
@@ -310,7 +310,7 @@ func freeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
 }
 
 // findOverlappingNetwork returns a swarm network with a subnet that overlaps p.
-func overlapping(snap *store.Snapshot, p netip.Prefix) (*cluster.Network, bool) {
+func findOverlappingNetwork(snap *store.Snapshot, p netip.Prefix) (*cluster.Network, bool) {
 	for n := range store.List[*cluster.Network](snap) {
 		if slices.ContainsFunc(n.Subnets(), func(c swarm.IPAMConfig) bool { return c.Subnet.Overlaps(p) }) {
 			return n, true
@@ -324,7 +324,7 @@ func overlapping(snap *store.Snapshot, p netip.Prefix) (*cluster.Network, bool) 
 //
 // Continuing after last delays the reuse of a freed subnet, in which containers may still be stopping. A pool's first
 // subnet is tried last, because it is the most likely to collide with outside networks.
-func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) (netip.Prefix, error) {
+func nextFreeSubnet(snap *store.Snapshot, last netip.Prefix, hostPrefixes []netip.Prefix) (netip.Prefix, error) {
 	pools, bits := []netip.Prefix{defaultPool()}, defaultSubnetSize
 	if s := snap.Swarm(); s != nil && len(s.DefaultAddrPool) > 0 {
 		pools = s.DefaultAddrPool
@@ -333,7 +333,7 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 		}
 	}
 
-	taken := slices.Clone(routed)
+	taken := slices.Clone(hostPrefixes)
 	for n := range store.List[*cluster.Network](snap) {
 		for _, c := range n.Subnets() {
 			taken = append(taken, c.Subnet)
@@ -346,8 +346,8 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 		}
 	}
 
-	free := func(from, to netip.Prefix) (netip.Prefix, bool) { // searches the range (from, to]
-		inside := !from.IsValid()
+	search := func(from, to netip.Prefix) (netip.Prefix, bool) { // searches the range (from, to]
+		inRange := !from.IsValid()
 		for _, pool := range pools {
 			if !pool.Addr().Is4() || pool.Bits() > bits {
 				continue
@@ -355,12 +355,12 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 
 			count := uint64(1) << (bits - pool.Bits())
 			for i := range count {
-				p := nth(pool, bits, (i+1)%count)
-				if inside && !slices.ContainsFunc(taken, p.Overlaps) {
+				p := nthSubnet(pool, bits, (i+1)%count)
+				if inRange && !slices.ContainsFunc(taken, p.Overlaps) {
 					return p, true
 				}
 
-				inside = inside || p == from
+				inRange = inRange || p == from
 				if to.IsValid() && p == to {
 					return netip.Prefix{}, false
 				}
@@ -370,10 +370,10 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 		return netip.Prefix{}, false
 	}
 
-	if p, ok := free(last, netip.Prefix{}); ok {
+	if p, ok := search(last, netip.Prefix{}); ok {
 		return p, nil
 	}
-	if p, ok := free(netip.Prefix{}, last); ok { // wrap around; last may also belong to other pools
+	if p, ok := search(netip.Prefix{}, last); ok { // wrap around; last may also belong to other pools
 		return p, nil
 	}
 
@@ -381,7 +381,7 @@ func freeSubnet(snap *store.Snapshot, last netip.Prefix, routed []netip.Prefix) 
 }
 
 // nthSubnet returns the i-th subnet of the pool with the given prefix length.
-func nth(pool netip.Prefix, bits int, i uint64) netip.Prefix {
+func nthSubnet(pool netip.Prefix, bits int, i uint64) netip.Prefix {
 	a := pool.Masked().Addr().As4()
 	v := uint64(a[0])<<24 | uint64(a[1])<<16 | uint64(a[2])<<8 | uint64(a[3])
 	v += i << (32 - bits)
@@ -389,8 +389,8 @@ func nth(pool netip.Prefix, bits int, i uint64) netip.Prefix {
 }
 
 // nextFreeVNI returns the first unclaimed VNI after last, wrapping around.
-func freeVNI(snap *store.Snapshot, last uint32) (uint32, error) {
-	const first, count = uint32(IngressVNI + 1), cluster.MaxVNI - IngressVNI
+func nextFreeVNI(snap *store.Snapshot, last uint32) (uint32, error) {
+	const first, count = uint32(ingressVNI + 1), cluster.MaxVNI - ingressVNI
 	for i := range uint32(count) {
 		vni := first + (max(last, first-1)-first+1+i)%count
 		if _, taken := store.Get[*cluster.Claim](snap, cluster.ClaimVNI(vni)); !taken {
@@ -401,47 +401,47 @@ func freeVNI(snap *store.Snapshot, last uint32) (uint32, error) {
 }
 
 // publishesOnMesh reports whether the service publishes a port on the routing mesh.
-func publishes(s *cluster.Service) bool {
+func publishesOnMesh(s *cluster.Service) bool {
 	e := s.Spec.EndpointSpec
 	return e != nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool { return p.PublishMode != swarm.PortConfigPublishModeHost })
 }
 
 // describeTask names a task, or an attachment's container, for an error message.
-func userOf(snap *store.Snapshot, t *cluster.Task) string {
+func describeTask(snap *store.Snapshot, t *cluster.Task) string {
 	spec := t.Spec.NetworkAttachmentSpec
 	if spec == nil {
 		return "task " + t.ID
 	}
 
-	where := t.NodeID
+	node := t.NodeID
 	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok {
-		where = nodeName(n)
+		node = nodeName(n)
 	}
 
-	return fmt.Sprintf("container %.12s on node %s", spec.ContainerID, where)
+	return fmt.Sprintf("container %.12s on node %s", spec.ContainerID, node)
 }
 
 // RemoveNetwork removes a network that no service, task or container uses. Unless prune is set, it waits briefly for
 // containers that have just exited to detach.
-func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) error {
-	m, err := c.write()
+func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) error {
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
-	if !unused {
-		m.awaitDetached(ctx, ref)
+	if !prune {
+		m.waitDetached(ctx, ref)
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		n, err := find(tx.Snapshot, "network", ref, networkName)
+		n, err := findRecord(tx.Snapshot, "network", ref, networkName)
 		if err != nil {
 			return err
 		}
 
 		var users []string
 		for s := range store.List[*cluster.Service](tx.Snapshot) {
-			if n.Spec.Ingress && publishes(s) {
+			if n.Spec.Ingress && publishesOnMesh(s) {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("ingress network cannot be removed because service %s depends on it", s.Spec.Name))
 			}
 
@@ -458,17 +458,17 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, unused bool) er
 		for t := range store.List[*cluster.Task](tx.Snapshot) {
 			// Tasks that are stopping, or whose service is gone, do not block the removal. Their node tears down its
 			// segment once they have exited.
-			if _, serves := store.Get[*cluster.Service](tx.Snapshot, t.ServiceID); t.ServiceID != "" && !serves {
+			if _, exists := store.Get[*cluster.Service](tx.Snapshot, t.ServiceID); t.ServiceID != "" && !exists {
 				continue
 			}
 			if !n.Spec.Ingress && t.WantsToRun() && !t.Ended() && t.Address(n.ID).IsValid() {
-				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s", n.Spec.Name, userOf(tx.Snapshot, t)))
+				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s", n.Spec.Name, describeTask(tx.Snapshot, t)))
 			}
 		}
 
 		tx.Write(store.Delete(n))
 		claims := []string{cluster.ClaimName(cluster.KindNetwork, n.Spec.Name), cluster.ClaimVNI(n.VNI())}
-		for _, a := range reserved(n) {
+		for _, a := range reservedAddrs(n) {
 			claims = append(claims, cluster.ClaimAddr(n.ID, a))
 		}
 
@@ -490,8 +490,8 @@ func networkName(n *cluster.Network) string { return n.Spec.Name }
 
 // checkIngressExists rejects a service that starts to publish ports on the routing mesh while there is no ingress
 // network. Its old tasks would be stopped for new ones that cannot start. old is nil for a new service.
-func checkMesh(snap *store.Snapshot, s, old *cluster.Service) error {
-	if _, ok := snap.IngressNetwork(); ok || !publishes(s) || old != nil && publishes(old) {
+func checkIngressExists(snap *store.Snapshot, s, old *cluster.Service) error {
+	if _, ok := snap.IngressNetwork(); ok || !publishesOnMesh(s) || old != nil && publishesOnMesh(old) {
 		return nil
 	}
 	return errdefs.ErrFailedPrecondition.WithMessage("service needs ingress network, but no ingress network is present: make one by 'network create --driver overlay --ingress', or publish the ports with mode=host")
@@ -508,21 +508,21 @@ func resolveNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 	seen := map[string]bool{}
 	for i, a := range list {
 		if a.Target == cluster.HostNetwork && len(list) > 1 {
-			return invalid("a service on the host's own network cannot be on others as well")
+			return invalidArgument("a service on the host's own network cannot be on others as well")
 		}
 		if cluster.OfNode(a.Target) {
 			continue
 		}
 
-		n, err := find(snap, "network", a.Target, networkName)
+		n, err := findRecord(snap, "network", a.Target, networkName)
 		if err != nil {
 			return err
 		}
 		if n.Spec.Ingress {
-			return invalid("Service cannot be explicitly attached to the ingress network %q", n.ID)
+			return invalidArgument("Service cannot be explicitly attached to the ingress network %q", n.ID)
 		}
 		if seen[n.ID] {
-			return invalid("network %s is named twice", n.Spec.Name)
+			return invalidArgument("network %s is named twice", n.Spec.Name)
 		}
 
 		seen[n.ID] = true

@@ -25,17 +25,17 @@ func overlayRequest(name string, change ...func(*apinetwork.CreateRequest)) apin
 	return r
 }
 
-func subnet(prefix string) func(*apinetwork.CreateRequest) {
+func withSubnet(prefix string) func(*apinetwork.CreateRequest) {
 	return func(r *apinetwork.CreateRequest) {
 		r.IPAM = &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(prefix)}}}
 	}
 }
 
-func option(k, v string) func(*apinetwork.CreateRequest) {
+func withOption(k, v string) func(*apinetwork.CreateRequest) {
 	return func(r *apinetwork.CreateRequest) { r.Options = map[string]string{k: v} }
 }
 
-func record(t *testing.T, s *store.Store, name string) *cluster.Network {
+func mustGetNetwork(t *testing.T, s *store.Store, name string) *cluster.Network {
 	t.Helper()
 	n, ok := s.Snapshot().NetworkByName(name)
 	if !ok {
@@ -47,8 +47,8 @@ func record(t *testing.T, s *store.Store, name string) *cluster.Network {
 func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	for _, r := range []apinetwork.CreateRequest{
-		overlayRequest("a"), overlayRequest("mine", subnet("10.0.2.0/23")), overlayRequest("b"), overlayRequest("c"),
-		overlayRequest("vni", option(cluster.OptionVNI, "5000")),
+		overlayRequest("a"), overlayRequest("mine", withSubnet("10.0.2.0/23")), overlayRequest("b"), overlayRequest("c"),
+		overlayRequest("vni", withOption(cluster.OptionVNI, "5000")),
 	} {
 		if _, err := c.CreateNetwork(t.Context(), r); err != nil {
 			t.Fatalf("%s: %v", r.Name, err)
@@ -57,7 +57,7 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 
 	want := map[string]string{"a": "10.0.1.0/24 4097", "mine": "10.0.2.0/23 4098", "b": "10.0.4.0/24 4099", "c": "10.0.5.0/24 4100", "vni": "10.0.6.0/24 5000"}
 	for name, w := range want {
-		n := record(t, s, name)
+		n := mustGetNetwork(t, s, name)
 		p, gw, _ := n.Subnet()
 		if got := p.String() + " " + n.DriverState.Options[cluster.OptionVNI]; got != w || gw != p.Addr().Next() {
 			t.Errorf("%s has %s and gateway %s, want %s", name, got, gw, w)
@@ -78,13 +78,13 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if p, _, _ := record(t, s, "again").Subnet(); p.String() != "10.0.7.0/24" || record(t, s, "again").VNI() != 4101 {
-		t.Errorf("%v %d", p, record(t, s, "again").VNI())
+	if p, _, _ := mustGetNetwork(t, s, "again").Subnet(); p.String() != "10.0.7.0/24" || mustGetNetwork(t, s, "again").VNI() != 4101 {
+		t.Errorf("%v %d", p, mustGetNetwork(t, s, "again").VNI())
 	}
 }
 
 // Once a small pool is exhausted, freed subnets are reused.
-func TestPoolsGoRound(t *testing.T) {
+func TestPoolsWrapAround(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	sw := s.Snapshot().Swarm().Clone().(*cluster.Swarm)
 	sw.DefaultAddrPool, sw.SubnetSize = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/23"), netip.MustParsePrefix("10.8.0.0/24")}, 24
@@ -98,7 +98,7 @@ func TestPoolsGoRound(t *testing.T) {
 			return err.Error()
 		}
 
-		p, _, _ := record(t, s, name).Subnet()
+		p, _, _ := mustGetNetwork(t, s, name).Subnet()
 		return p.String()
 	}
 	var got []string
@@ -125,7 +125,7 @@ func TestPoolsGoRound(t *testing.T) {
 	}
 }
 
-func TestANetworkHasNoNodeInIt(t *testing.T) {
+func TestSubnetAvoidsNodeAddresses(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	n := store.List[*cluster.Node](s.Snapshot())
 	for node := range n {
@@ -140,13 +140,13 @@ func TestANetworkHasNoNodeInIt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if p, _, _ := record(t, s, "a").Subnet(); p.String() != "10.0.2.0/24" {
+	if p, _, _ := mustGetNetwork(t, s, "a").Subnet(); p.String() != "10.0.2.0/24" {
 		t.Errorf("subnet %s has the node's own address", p)
 	}
 }
 
 // Destinations that the manager's host has routes to must stay reachable from containers.
-func TestANetworkIsNotWhereTheHostHasAWay(t *testing.T) {
+func TestSubnetAvoidsHostRoutes(t *testing.T) {
 	_, s := newControl(t, fakeRegistry{})
 	c := control.New(nil)
 	c.Activate(&control.Manager{
@@ -159,7 +159,7 @@ func TestANetworkIsNotWhereTheHostHasAWay(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if p, _, _ := record(t, s, "a").Subnet(); p.String() != "10.0.4.0/24" {
+	if p, _, _ := mustGetNetwork(t, s, "a").Subnet(); p.String() != "10.0.4.0/24" {
 		t.Errorf("subnet %s", p)
 	}
 }
@@ -173,11 +173,11 @@ func TestRefusedNetworks(t *testing.T) {
 	sp := spec("web", 1)
 	sp.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "a", Aliases: []string{"www"}}}
 	web := mustCreate(t, c, sp)
-	if svc, _ := c.Service(t.Context(), "web", false); svc.Spec.TaskTemplate.Networks[0].Target != record(t, s, "a").ID {
+	if svc, _ := c.Service(t.Context(), "web", false); svc.Spec.TaskTemplate.Networks[0].Target != mustGetNetwork(t, s, "a").ID {
 		t.Errorf("the network's name was kept: %+v", svc.Spec.TaskTemplate.Networks)
 	}
 
-	id := record(t, s, "a").ID
+	id := mustGetNetwork(t, s, "a").ID
 	create := func(r apinetwork.CreateRequest) error { _, err := c.CreateNetwork(t.Context(), r); return err }
 	service := func(targets ...string) error {
 		sp := spec("api", 1)
@@ -202,22 +202,22 @@ func TestRefusedNetworks(t *testing.T) {
 			Name:   "x",
 			Driver: "macvlan",
 		}), errdefs.IsNotImplemented, "Driver"},
-		"unmasked subnet":  {create(overlayRequest("x", subnet("10.1.0.1/24"))), errdefs.IsInvalidArgument, "invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
-		"overlap":          {create(overlayRequest("x", subnet("10.0.0.0/16"))), errdefs.IsPermissionDenied, "Pool overlaps with other one on this address space: 10.0.0.0/16 is part of network a"},
-		"overlaps ingress": {create(overlayRequest("x", subnet("10.255.3.0/24"))), errdefs.IsPermissionDenied, "network ingress"},
-		"several subnets of a mesh": {create(overlayRequest("x", subnet("fd00::/64"), func(r *apinetwork.CreateRequest) {
+		"unmasked subnet":  {create(overlayRequest("x", withSubnet("10.1.0.1/24"))), errdefs.IsInvalidArgument, "invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
+		"overlap":          {create(overlayRequest("x", withSubnet("10.0.0.0/16"))), errdefs.IsPermissionDenied, "Pool overlaps with other one on this address space: 10.0.0.0/16 is part of network a"},
+		"overlaps ingress": {create(overlayRequest("x", withSubnet("10.255.3.0/24"))), errdefs.IsPermissionDenied, "network ingress"},
+		"several subnets of a mesh": {create(overlayRequest("x", withSubnet("fd00::/64"), func(r *apinetwork.CreateRequest) {
 			r.Ingress, r.IPAM.Config = true, append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
 		})), errdefs.IsNotImplemented, "a routing mesh with several subnets"},
-		"MTU of IPv6": {create(overlayRequest("x", subnet("fd00::/64"), option(cluster.OptionMTU, "1000"))), errdefs.IsInvalidArgument, "IPv6 needs 1280 at least"},
-		"overlaps itself": {create(overlayRequest("x", subnet("10.1.0.0/16"), func(r *apinetwork.CreateRequest) {
+		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption(cluster.OptionMTU, "1000"))), errdefs.IsInvalidArgument, "IPv6 needs 1280 at least"},
+		"overlaps itself": {create(overlayRequest("x", withSubnet("10.1.0.0/16"), func(r *apinetwork.CreateRequest) {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 		})), errdefs.IsInvalidArgument, "invalid subnet 10.1.2.0/24: it overlaps with 10.1.0.0/16"},
-		"gateway outside": {create(overlayRequest("x", subnet("10.1.0.0/24"), func(r *apinetwork.CreateRequest) { r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1") })),
+		"gateway outside": {create(overlayRequest("x", withSubnet("10.1.0.0/24"), func(r *apinetwork.CreateRequest) { r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1") })),
 			errdefs.IsInvalidArgument, "invalid gateway 10.2.0.1: parent subnet 10.1.0.0/24 doesn't contain this address"},
-		"encrypted":          {create(overlayRequest("x", option(cluster.OptionEncrypted, "maybe"))), errdefs.IsInvalidArgument, `"maybe"`},
-		"MTU":                {create(overlayRequest("x", option(cluster.OptionMTU, "12"))), errdefs.IsInvalidArgument, `"12"`},
-		"identifier":         {create(overlayRequest("x", option(cluster.OptionVNI, "16777216"))), errdefs.IsInvalidArgument, "16777216"},
-		"taken identifier":   {create(overlayRequest("x", option(cluster.OptionVNI, "4097"))), errdefs.IsInvalidArgument, "in use by network a"},
+		"encrypted":          {create(overlayRequest("x", withOption(cluster.OptionEncrypted, "maybe"))), errdefs.IsInvalidArgument, `"maybe"`},
+		"MTU":                {create(overlayRequest("x", withOption(cluster.OptionMTU, "12"))), errdefs.IsInvalidArgument, `"12"`},
+		"identifier":         {create(overlayRequest("x", withOption(cluster.OptionVNI, "16777216"))), errdefs.IsInvalidArgument, "16777216"},
+		"taken identifier":   {create(overlayRequest("x", withOption(cluster.OptionVNI, "4097"))), errdefs.IsInvalidArgument, "in use by network a"},
 		"in use":             {c.RemoveNetwork(t.Context(), "a", false), errdefs.IsFailedPrecondition, "network a is in use by service web"},
 		"not there":          {c.RemoveNetwork(t.Context(), "nope", false), errdefs.IsNotFound, "network nope not found"},
 		"service on none":    {service("nope"), errdefs.IsNotFound, "network nope not found"},
@@ -324,7 +324,7 @@ func TestReservedAddresses(t *testing.T) {
 func TestIngress(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	mesh := func(r *apinetwork.CreateRequest) { r.Ingress = true }
-	first := record(t, s, "ingress").ID
+	first := mustGetNetwork(t, s, "ingress").ID
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh)); !errdefs.IsAlreadyExists(err) || err.Error() != "ingress network ("+first+") is already present" {
 		t.Error(err)
 	}
@@ -353,8 +353,8 @@ func TestIngress(t *testing.T) {
 	}
 
 	// Without an ingress network, no service can start publishing on the mesh. Other services are unaffected.
-	const words = "service needs ingress network, but no ingress network is present: make one by 'network create"
-	if _, err := c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), words) {
+	const wantErr = "service needs ingress network, but no ingress network is present: make one by 'network create"
+	if _, err := c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), wantErr) {
 		t.Errorf("a new service: %v", err)
 	}
 
@@ -365,7 +365,7 @@ func TestIngress(t *testing.T) {
 		_, err := c.UpdateService(t.Context(), id, svc.Version.Index, sp, control.UpdateOptions{})
 		return err
 	}
-	if err := update(spec("plain", 1, port(8080, 80))); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), words) || s.Index() != before {
+	if err := update(spec("plain", 1, port(8080, 80))); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), wantErr) || s.Index() != before {
 		t.Errorf("an update: %v", err)
 	}
 
@@ -373,7 +373,7 @@ func TestIngress(t *testing.T) {
 		t.Error(err)
 	}
 
-	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh, subnet("10.11.0.0/16"))); err != nil || !record(t, s, "mine").Spec.Ingress {
+	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh, withSubnet("10.11.0.0/16"))); err != nil || !mustGetNetwork(t, s, "mine").Spec.Ingress {
 		t.Error(err)
 	}
 }
@@ -389,14 +389,14 @@ func TestVerboseNetwork(t *testing.T) {
 	web.ID, web.Spec.Name = "webid", "web"
 	web.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: id}}
 	web.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: id, Addr: netip.MustParsePrefix("10.0.1.2/24")}}
-	k := &cluster.Task{ServiceName: "web"}
-	k.ID, k.ServiceID, k.NodeID, k.Slot, k.DesiredState = "t1", "webid", "node1id", 1, swarm.TaskStateRunning
-	k.Status.State = swarm.TaskStateRunning
-	k.NetworksAttachments = []swarm.NetworkAttachment{{
+	task := &cluster.Task{ServiceName: "web"}
+	task.ID, task.ServiceID, task.NodeID, task.Slot, task.DesiredState = "t1", "webid", "node1id", 1, swarm.TaskStateRunning
+	task.Status.State = swarm.TaskStateRunning
+	task.NetworksAttachments = []swarm.NetworkAttachment{{
 		Network:   swarm.Network{ID: id},
 		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.3/24")},
 	}}
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(web)); tx.Write(store.Create(k)); return nil }); err != nil {
+	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(web)); tx.Write(store.Create(task)); return nil }); err != nil {
 		t.Fatal(err)
 	}
 

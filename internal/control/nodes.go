@@ -15,35 +15,35 @@ import (
 
 // Nodes lists the swarm's nodes.
 func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Node, error) {
-	m, snap, err := c.read(ctx)
+	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	fl := filters(f)
-	if err := fl.known("id", "name", "label", "node.label", "membership", "role"); err != nil {
+	filter := filters(f)
+	if err := filter.checkKeys("id", "name", "label", "node.label", "membership", "role"); err != nil {
 		return nil, err
 	}
 
-	roles, err := fl.words("role", "worker", "manager")
+	roles, err := filter.enumValues("role", "worker", "manager")
 	if err != nil {
 		return nil, err
 	}
 
-	memberships, err := fl.words("membership", "accepted", "pending")
+	memberships, err := filter.enumValues("membership", "accepted", "pending")
 	if err != nil {
 		return nil, err
 	}
 
 	out := []swarm.Node{}
 	for n := range store.List[*cluster.Node](snap) {
-		if fl.any("id", prefixOf(n.ID)) &&
-			fl.any("name", prefixOf(nodeName(n))) &&
-			fl.labels("node.label", n.Spec.Labels) &&
-			fl.labels("label", n.Description.Engine.Labels) &&
-			oneOf(roles, string(n.Spec.Role)) &&
-			oneOf(memberships, "accepted") {
-			out = append(out, m.node(n, isStale(ctx)))
+		if filter.matchAny("id", prefixOf(n.ID)) &&
+			filter.matchAny("name", prefixOf(nodeName(n))) &&
+			filter.matchLabels("node.label", n.Spec.Labels) &&
+			filter.matchLabels("label", n.Description.Engine.Labels) &&
+			matchesEnum(roles, string(n.Spec.Role)) &&
+			matchesEnum(memberships, "accepted") {
+			out = append(out, m.inspectNode(n, isStale(ctx)))
 		}
 	}
 
@@ -51,16 +51,16 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 }
 
 // enumValues returns the key's non-empty values in lower case. Each must be one of allowed.
-func (f filters) words(key string, known ...string) ([]string, error) {
+func (f filters) enumValues(key string, allowed ...string) ([]string, error) {
 	var out []string
 	for _, v := range f[key] {
 		w := strings.ToLower(v)
 		switch {
 		case w == "":
-		case slices.Contains(known, w):
+		case slices.Contains(allowed, w):
 			out = append(out, w)
 		default:
-			return nil, invalid("Invalid %s filter: '%s'", key, v)
+			return nil, invalidArgument("Invalid %s filter: '%s'", key, v)
 		}
 	}
 
@@ -68,13 +68,13 @@ func (f filters) words(key string, known ...string) ([]string, error) {
 }
 
 // matchesEnum reports whether wanted is empty or contains have.
-func oneOf(wanted []string, have string) bool {
+func matchesEnum(wanted []string, have string) bool {
 	return len(wanted) == 0 || slices.Contains(wanted, have)
 }
 
 // Node returns a node. The reference "self" means this node.
 func (c *Control) Node(ctx context.Context, ref string) (*swarm.Node, error) {
-	m, snap, err := c.read(ctx)
+	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -83,18 +83,18 @@ func (c *Control) Node(ctx context.Context, ref string) (*swarm.Node, error) {
 		ref = m.NodeID
 	}
 
-	n, err := find(snap, "node", ref, nodeName)
+	n, err := findRecord(snap, "node", ref, nodeName)
 	if err != nil {
 		return nil, err
 	}
 
-	out := m.node(n, isStale(ctx))
+	out := m.inspectNode(n, isStale(ctx))
 	return &out, nil
 }
 
 // inspectNode returns the API representation of a node, with leadership and reachability filled in. If stale is set,
 // no leader is tracking liveness, so the other nodes are shown as unknown.
-func (m *Manager) node(n *cluster.Node, stale bool) swarm.Node {
+func (m *Manager) inspectNode(n *cluster.Node, stale bool) swarm.Node {
 	out := n.Clone().(*cluster.Node).Node
 	if n.DiskFull > 0 && out.Status.Message == "" {
 		out.Status.Message = fmt.Sprintf("the disk was found %d%% full: the node takes no new tasks", n.DiskFull)
@@ -121,7 +121,7 @@ func (m *Manager) node(n *cluster.Node, stale bool) swarm.Node {
 // UpdateNode replaces a node's labels, availability and role if version is current. A new role takes effect within
 // seconds; see package node.
 func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, spec swarm.NodeSpec) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
@@ -131,28 +131,28 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 		return err
 	}
 
-	node, err := find(m.Store.Snapshot(), "node", ref, nodeName)
+	node, err := findRecord(m.Store.Snapshot(), "node", ref, nodeName)
 	if err == nil && node.Spec.Role == swarm.NodeRoleManager && spec.Role == swarm.NodeRoleWorker {
 		select {
-		case c.demoting <- struct{}{}:
-			defer func() { <-c.demoting }()
+		case c.demoteSem <- struct{}{}:
+			defer func() { <-c.demoteSem }()
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		old, err := find(tx.Snapshot, "node", ref, nodeName)
+		old, err := findRecord(tx.Snapshot, "node", ref, nodeName)
 		if err != nil {
 			return err
 		}
 		if old.Version.Index != version {
-			return outOfSequence()
+			return errOutOfSequence()
 		}
 
 		switch {
 		case spec.Role != swarm.NodeRoleManager && spec.Role != swarm.NodeRoleWorker:
-			return invalid("invalid Role: %q", string(spec.Role))
+			return invalidArgument("invalid Role: %q", string(spec.Role))
 		case spec.Role == swarm.NodeRoleWorker && old.Spec.Role == swarm.NodeRoleManager:
 			if err := m.MayDemote(old.ID); err != nil {
 				return err
@@ -177,12 +177,12 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 // RemoveNode therefore waits for a recent demotion to finish: the other managers may need the node's vote to remove
 // it from the Raft group.
 func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
-	node, err := find(m.Store.Snapshot(), "node", ref, nodeName)
+	node, err := findRecord(m.Store.Snapshot(), "node", ref, nodeName)
 	if err == nil && node.Spec.Role != swarm.NodeRoleManager && m.Retired != nil {
 		if err := m.Retired(ctx, node.ID); err != nil {
 			return err
@@ -190,7 +190,7 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		n, err := find(tx.Snapshot, "node", ref, nodeName)
+		n, err := findRecord(tx.Snapshot, "node", ref, nodeName)
 		if err != nil {
 			return err
 		}

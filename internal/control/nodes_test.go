@@ -84,7 +84,7 @@ func TestFiltersOfNodes(t *testing.T) {
 	}
 }
 
-func TestANodesSpecificationInCapitals(t *testing.T) {
+func TestNodeSpecIsCaseInsensitive(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	n, err := c.Node(t.Context(), "node1")
 	if err != nil {

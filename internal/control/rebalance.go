@@ -10,18 +10,18 @@ import (
 // RebalanceService asks the planner to move the service's tasks until their spread over the nodes stops improving.
 // [cluster.Service.Rebalancing] is cleared when it is done.
 func (c *Control) RebalanceService(ctx context.Context, ref string) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		s, err := find(tx.Snapshot, "service", ref, serviceName)
+		s, err := findRecord(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err
 		}
-		if modeOf(s.Spec.Mode) != "replicated" {
-			return invalid("rebalance can only be used with replicated mode")
+		if modeName(s.Spec.Mode) != "replicated" {
+			return invalidArgument("rebalance can only be used with replicated mode")
 		}
 		if s.Rebalancing {
 			return nil

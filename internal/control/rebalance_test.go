@@ -13,7 +13,7 @@ import (
 func TestRebalanceService(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 3))
-	mustCreate(t, c, inMode("everywhere", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
+	mustCreate(t, c, specWithMode("everywhere", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
 	web, err := c.Service(t.Context(), "web", false)
 	if err != nil {
 		t.Fatal(err)

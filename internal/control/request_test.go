@@ -21,25 +21,25 @@ import (
 )
 
 // Retrying a request whose outcome is unknown applies it at most once.
-func TestACreationIsMadeOnce(t *testing.T) {
+func TestRetriedCreateAppliesOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	first := once.Request{ID: cluster.NewID(), Since: s.Index()}
-	again := first
-	again.Attempt = 1
-	create := func(made once.Request) error {
-		r, err := c.CreateService(oncetest.WithRequest(t.Context(), made), spec("web", 1), "", false)
-		if err == nil && r.ID != made.ID {
-			t.Errorf("the service is %s, want %s", r.ID, made.ID)
+	retry := first
+	retry.Attempt = 1
+	create := func(req once.Request) error {
+		r, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), "", false)
+		if err == nil && r.ID != req.ID {
+			t.Errorf("the service is %s, want %s", r.ID, req.ID)
 		}
 
 		return err
 	}
-	if err := create(again); err != nil { // the first attempt never reached the log
+	if err := create(retry); err != nil { // the first attempt never reached the log
 		t.Fatal(err)
 	}
 
 	index := s.Index()
-	if err := create(again); err != nil || s.Index() != index {
+	if err := create(retry); err != nil || s.Index() != index {
 		t.Errorf("what is there: %v, %d entries", err, s.Index()-index)
 	}
 
@@ -56,7 +56,7 @@ func TestACreationIsMadeOnce(t *testing.T) {
 		t.Error(err)
 	}
 
-	if err := create(again); err != nil {
+	if err := create(retry); err != nil {
 		t.Error(err)
 	}
 
@@ -88,29 +88,29 @@ func TestACreationIsMadeOnce(t *testing.T) {
 	}
 
 	// The same holds for secrets, configs and networks.
-	for kind, make := range map[string]func(once.Request) (string, error){
-		"secret": func(made once.Request) (string, error) {
-			return c.CreateSecret(oncetest.WithRequest(t.Context(), made), swarm.SecretSpec{
+	for kind, createFn := range map[string]func(once.Request) (string, error){
+		"secret": func(req once.Request) (string, error) {
+			return c.CreateSecret(oncetest.WithRequest(t.Context(), req), swarm.SecretSpec{
 				Annotations: swarm.Annotations{Name: "a"},
 				Data:        []byte("x"),
 			})
 		},
-		"config": func(made once.Request) (string, error) {
-			return c.CreateConfig(oncetest.WithRequest(t.Context(), made), swarm.ConfigSpec{
+		"config": func(req once.Request) (string, error) {
+			return c.CreateConfig(oncetest.WithRequest(t.Context(), req), swarm.ConfigSpec{
 				Annotations: swarm.Annotations{Name: "a"},
 				Data:        []byte("x"),
 			})
 		},
-		"network": func(made once.Request) (string, error) {
-			return c.CreateNetwork(oncetest.WithRequest(t.Context(), made), network.CreateRequest{
+		"network": func(req once.Request) (string, error) {
+			return c.CreateNetwork(oncetest.WithRequest(t.Context(), req), network.CreateRequest{
 				Name:   "a",
 				Driver: "overlay",
 			})
 		},
 	} {
-		made := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
+		req := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 		for range 2 {
-			if id, err := make(made); err != nil || id != made.ID {
+			if id, err := createFn(req); err != nil || id != req.ID {
 				t.Errorf("%s %q, %v", kind, id, err)
 			}
 		}
@@ -118,7 +118,7 @@ func TestACreationIsMadeOnce(t *testing.T) {
 }
 
 // A retried rotation returns the result of the first attempt.
-func TestARotationIsDoneOnce(t *testing.T) {
+func TestRetriedRotationAppliesOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	pass := mustSecret(t, c, "pass")
 	sp := spec("web", 1)
@@ -132,15 +132,15 @@ func TestARotationIsDoneOnce(t *testing.T) {
 		}
 	}
 
-	if got := names(s); !slices.Equal(got, []string{"pass", "pass.v1"}) {
+	if got := secretNames(s); !slices.Equal(got, []string{"pass", "pass.v1"}) {
 		t.Errorf("secrets %v", got)
 	}
 }
 
 // A retried run request returns the run that the first attempt started.
-func TestARunIsBegunOnce(t *testing.T) {
+func TestRetriedRunStartsOnce(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	mustCreate(t, c, scheduled("nightly", "=@daily"))
+	mustCreate(t, c, scheduledSpec("nightly", "=@daily"))
 	ctx := oncetest.WithRequest(t.Context(), once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1})
 	for range 2 {
 		if run, err := c.RunService(ctx, "nightly"); err != nil || run != 1 {
@@ -151,10 +151,10 @@ func TestARunIsBegunOnce(t *testing.T) {
 
 // A slow registry stalls the first attempt while the second is rejected. The first must not succeed afterwards, even
 // though the conflict is gone by then.
-func TestALateTryMakesNothing(t *testing.T) {
+func TestLateAttemptIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		registry := slowRegistry{asked: make(chan struct{}), answer: make(chan struct{})}
-		c, s := newControl(t, registry)
+		reg := slowRegistry{called: make(chan struct{}), unblock: make(chan struct{})}
+		c, s := newControl(t, reg)
 		other := mustCreate(t, c, spec("web", 1))
 		r := once.Request{ID: cluster.NewID(), Since: s.Index()}
 		first := make(chan error, 1)
@@ -162,7 +162,7 @@ func TestALateTryMakesNothing(t *testing.T) {
 			_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", true)
 			first <- err
 		}()
-		<-registry.asked
+		<-reg.called
 		r.Attempt = 1
 		if _, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", false); !errdefs.IsAlreadyExists(err) {
 			t.Errorf("the second try: %v", err)
@@ -172,7 +172,7 @@ func TestALateTryMakesNothing(t *testing.T) {
 			t.Error(err)
 		}
 
-		close(registry.answer)
+		close(reg.unblock)
 		if err := <-first; !errdefs.IsUnavailable(err) {
 			t.Errorf("the first try: %v", err)
 		}
@@ -183,34 +183,34 @@ func TestALateTryMakesNothing(t *testing.T) {
 	})
 }
 
-type slowRegistry struct{ asked, answer chan struct{} }
+type slowRegistry struct{ called, unblock chan struct{} }
 
 func (r slowRegistry) Distribution(context.Context, string, *registry.AuthConfig) (*registry.DistributionInspect, error) {
-	close(r.asked)
-	<-r.answer
+	close(r.called)
+	<-r.unblock
 	return nil, errdefs.ErrUnavailable
 }
 
 // A manager restored from a snapshot after the first attempt cannot tell whether it was applied, so it rejects the
 // retry.
-func TestAManagerThatCannotTellMakesNothing(t *testing.T) {
+func TestRetryAfterRestoreIsRejected(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	made := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
+	req := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	mustCreate(t, c, spec("other", 1))
-	restored(t, s)
-	_, err := c.CreateService(oncetest.WithRequest(t.Context(), made), spec("web", 1), "", false)
+	restoreFromSnapshot(t, s)
+	_, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), "", false)
 	if !errors.Is(err, errdefs.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 
-	made.Since = s.Index()
-	if _, err := c.CreateService(oncetest.WithRequest(t.Context(), made), spec("web", 1), "", false); err != nil {
+	req.Since = s.Index()
+	if _, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), "", false); err != nil {
 		t.Error(err)
 	}
 }
 
 // restoreFromSnapshot restores a store from its own snapshot.
-func restored(t *testing.T, s *store.Store) {
+func restoreFromSnapshot(t *testing.T, s *store.Store) {
 	t.Helper()
 	var b bytes.Buffer
 	if err := s.Snapshot().Persist(&b); err != nil {

@@ -22,20 +22,20 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 		return nil
 	}
 
-	had, ok := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
+	oldCA, ok := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
 	if !ok {
 		return errdefs.ErrUnavailable.WithMessage("this manager has not received the swarm's state yet: try again")
 	}
 
-	a := had.Clone().(*cluster.Authority)
+	a := oldCA.Clone().(*cluster.Authority)
 	var err error
 	if cert == "" && key == "" {
-		a.Next, err = pki.NewNext(had, time.Now())
+		a.Next, err = pki.NewNext(oldCA, time.Now())
 	} else {
-		a.Next, err = pki.BringNext(had, []byte(cert), []byte(key), time.Now())
+		a.Next, err = pki.BringNext(oldCA, []byte(cert), []byte(key), time.Now())
 	}
 	if err != nil {
-		return invalid("%s", err)
+		return invalidArgument("%s", err)
 	}
 
 	if a.Next != nil {

@@ -26,7 +26,7 @@ type JobSchedule struct {
 
 // updateStartsRun reports whether updating a job starts a new run. It normally does, as in Swarm, but if either spec
 // has a schedule only a forced update does.
-func runsNow(old, spec *swarm.ServiceSpec) bool {
+func updateStartsRun(old, spec *swarm.ServiceSpec) bool {
 	if !cluster.Scheduled(old) && !cluster.Scheduled(spec) {
 		return true
 	}
@@ -34,7 +34,7 @@ func runsNow(old, spec *swarm.ServiceSpec) bool {
 }
 
 // startNextRun starts a job's next run.
-func runAgain(s *cluster.Service, now time.Time) {
+func startNextRun(s *cluster.Service, now time.Time) {
 	next := s.JobStatus.JobIteration.Index + 1
 	s.JobStatus = &swarm.JobStatus{LastExecution: now}
 	s.JobStatus.JobIteration.Index = next
@@ -43,18 +43,18 @@ func runAgain(s *cluster.Service, now time.Time) {
 // RunService runs a job now, regardless of its schedule, and returns the run number. It fails if a run is active and
 // the schedule's concurrency policy forbids replacing it.
 func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err error) {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return 0, err
 	}
 
 	err = m.Update(ctx, func(tx *store.Tx) error {
-		old, err := find(tx.Snapshot, "service", ref, serviceName)
+		old, err := findRecord(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err
 		}
 		if old.JobStatus == nil {
-			return invalid("service %s is not a job: only replicated-job and global-job services run", old.Spec.Name)
+			return invalidArgument("service %s is not a job: only replicated-job and global-job services run", old.Spec.Name)
 		}
 
 		sched, err := cluster.ScheduleOf(&old.Spec)
@@ -66,13 +66,13 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 		}
 
 		s := old.Clone().(*cluster.Service)
-		runAgain(s, m.Store.Now())
+		startNextRun(s, m.Store.Now())
 		run = s.JobStatus.JobIteration.Index
 		tx.Write(store.PutState(s))
 		return nil
 	})
 	if err == nil && run == 0 { // an earlier attempt of this request started the run
-		if s, err := find(m.Store.Snapshot(), "service", ref, serviceName); err == nil && s.JobStatus != nil {
+		if s, err := findRecord(m.Store.Snapshot(), "service", ref, serviceName); err == nil && s.JobStatus != nil {
 			run = s.JobStatus.JobIteration.Index
 		}
 	}
@@ -83,7 +83,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 // Schedules lists the schedules of all jobs or, if ref is set, of that service only. In the latter case it returns
 // InvalidArgument if the service has none.
 func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, err
 	out := []JobSchedule{}
 	if ref == "" {
 		for s := range store.List[*cluster.Service](snap) {
-			if j := scheduleOf(s); j != nil {
+			if j := inspectSchedule(s); j != nil {
 				out = append(out, *j)
 			}
 		}
@@ -99,21 +99,21 @@ func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, err
 		return out, nil
 	}
 
-	s, err := find(snap, "service", ref, serviceName)
+	s, err := findRecord(snap, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}
 
-	j := scheduleOf(s)
+	j := inspectSchedule(s)
 	if j == nil {
-		return nil, invalid("service %s has no schedule (label %s)", s.Spec.Name, cluster.LabelSchedule)
+		return nil, invalidArgument("service %s has no schedule (label %s)", s.Spec.Name, cluster.LabelSchedule)
 	}
 
 	return append(out, *j), nil
 }
 
 // inspectSchedule returns the API representation of the service's schedule, or nil if it has none.
-func scheduleOf(s *cluster.Service) *JobSchedule {
+func inspectSchedule(s *cluster.Service) *JobSchedule {
 	sched, err := cluster.ScheduleOf(&s.Spec)
 	if err != nil || sched == nil {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func scheduled(name string, labels ...string) swarm.ServiceSpec {
-	s := inMode(name, swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}})
+func scheduledSpec(name string, labels ...string) swarm.ServiceSpec {
+	s := specWithMode(name, swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}})
 	s.Labels = map[string]string{}
 	for _, l := range labels {
 		k, v, _ := strings.Cut(l, "=")
@@ -29,16 +29,16 @@ func TestSchedulesAreChecked(t *testing.T) {
 		spec swarm.ServiceSpec
 		want string
 	}{
-		{"fields", scheduled("x", "=0 3 * *"), `label shoal.schedule: "0 3 * *": expected exactly 5 fields, found 4: [0 3 * *]`},
-		{"never", scheduled("x", "=0 3 31 2 *"), `label shoal.schedule: "0 3 31 2 *": it never comes`},
-		{"zone", scheduled("x", "=@daily", ".timezone=Mars/Olympus"), `label shoal.schedule.timezone: "Mars/Olympus": unknown time zone Mars/Olympus`},
-		{"concurrency", scheduled("x", "=@daily", ".concurrency=allow"), `label shoal.schedule.concurrency: "allow": must be forbid or replace; runs of one service never overlap`},
-		{"deadline", scheduled("x", "=@daily", ".deadline=10"), `label shoal.schedule.deadline: "10": must be a duration from 1s to 168h0m0s`},
-		{"a long deadline", scheduled("x", "=@daily", ".deadline=200h"), `label shoal.schedule.deadline: "200h": must be a duration from 1s to 168h0m0s`},
-		{"suspend", scheduled("x", "=@daily", ".suspend=perhaps"), `label shoal.schedule.suspend: "perhaps": must be true or false`},
-		{"no schedule", scheduled("x", ".suspend=true"), "label shoal.schedule.suspend: the service has no label shoal.schedule"},
+		{"fields", scheduledSpec("x", "=0 3 * *"), `label shoal.schedule: "0 3 * *": expected exactly 5 fields, found 4: [0 3 * *]`},
+		{"never", scheduledSpec("x", "=0 3 31 2 *"), `label shoal.schedule: "0 3 31 2 *": it never comes`},
+		{"zone", scheduledSpec("x", "=@daily", ".timezone=Mars/Olympus"), `label shoal.schedule.timezone: "Mars/Olympus": unknown time zone Mars/Olympus`},
+		{"concurrency", scheduledSpec("x", "=@daily", ".concurrency=allow"), `label shoal.schedule.concurrency: "allow": must be forbid or replace; runs of one service never overlap`},
+		{"deadline", scheduledSpec("x", "=@daily", ".deadline=10"), `label shoal.schedule.deadline: "10": must be a duration from 1s to 168h0m0s`},
+		{"a long deadline", scheduledSpec("x", "=@daily", ".deadline=200h"), `label shoal.schedule.deadline: "200h": must be a duration from 1s to 168h0m0s`},
+		{"suspend", scheduledSpec("x", "=@daily", ".suspend=perhaps"), `label shoal.schedule.suspend: "perhaps": must be true or false`},
+		{"no schedule", scheduledSpec("x", ".suspend=true"), "label shoal.schedule.suspend: the service has no label shoal.schedule"},
 		{"no job", func() swarm.ServiceSpec {
-			s := scheduled("x", "=@daily")
+			s := scheduledSpec("x", "=@daily")
 			s.Mode = swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}
 			return s
 		}(), "label shoal.schedule: only jobs can have a schedule: use the mode replicated-job or global-job"},
@@ -52,7 +52,7 @@ func TestSchedulesAreChecked(t *testing.T) {
 // Updating a scheduled job starts a run only if forced.
 func TestAScheduledJobWaits(t *testing.T) {
 	c, st := newControl(t, fakeRegistry{})
-	mustCreate(t, c, scheduled("nightly", "=0 3 * * *"))
+	mustCreate(t, c, scheduledSpec("nightly", "=0 3 * * *"))
 	get := func() *swarm.Service {
 		t.Helper()
 		s, err := c.Service(t.Context(), "nightly", false)
@@ -70,30 +70,30 @@ func TestAScheduledJobWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	at := func(what string, run uint64, never bool) {
+	wantRun := func(what string, run uint64, never bool) {
 		t.Helper()
 		if s := get(); s.JobStatus.JobIteration.Index != run || s.JobStatus.LastExecution.IsZero() != never {
 			t.Errorf("%s: %+v", what, s.JobStatus)
 		}
 	}
-	at("created", 0, true)
+	wantRun("created", 0, true)
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { s.Labels["a"] = "b" })
-	at("updated", 0, true)
+	wantRun("updated", 0, true)
 	update(control.UpdateOptions{Rollback: "previous"}, func(*swarm.ServiceSpec) {})
-	at("rolled back", 0, true)
+	wantRun("rolled back", 0, true)
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ })
-	at("forced", 1, false)
+	wantRun("forced", 1, false)
 	if run, err := c.RunService(t.Context(), "nightly"); err != nil || run != 2 {
 		t.Errorf("run %d, %v", run, err)
 	}
 
-	at("run", 2, false)
+	wantRun("run", 2, false)
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { delete(s.Labels, "shoal.schedule") })
-	at("no schedule any more", 2, false)
+	wantRun("no schedule any more", 2, false)
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { s.Labels["a"] = "c" })
-	at("a job as others are", 3, false)
+	wantRun("a job as others are", 3, false)
 	update(control.UpdateOptions{}, func(s *swarm.ServiceSpec) { s.Labels["shoal.schedule"] = "@daily" })
-	at("a schedule", 3, false)
+	wantRun("a schedule", 3, false)
 
 	// An active run is not replaced.
 	if _, err := st.Update(t.Context(), func(tx *store.Tx) error {

@@ -21,13 +21,13 @@ func configName(c *cluster.Config) string { return c.Spec.Name }
 
 // Secrets lists the secrets without their payloads.
 func (c *Control) Secrets(ctx context.Context, f map[string][]string) ([]swarm.Secret, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	out := []swarm.Secret{}
-	match, err := objectFilter(f)
+	match, err := newAnnotationFilter(f)
 	if err != nil {
 		return nil, err
 	}
@@ -43,20 +43,20 @@ func (c *Control) Secrets(ctx context.Context, f map[string][]string) ([]swarm.S
 
 // Configs lists the configs.
 func (c *Control) Configs(ctx context.Context, f map[string][]string) ([]swarm.Config, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	match, err := objectFilter(f)
+	match, err := newAnnotationFilter(f)
 	if err != nil {
 		return nil, err
 	}
 
 	out := []swarm.Config{}
-	for o := range store.List[*cluster.Config](snap) {
-		if match(o.ID, o.Spec.Annotations) {
-			out = append(out, o.Clone().(*cluster.Config).Config)
+	for cfg := range store.List[*cluster.Config](snap) {
+		if match(cfg.ID, cfg.Spec.Annotations) {
+			out = append(out, cfg.Clone().(*cluster.Config).Config)
 		}
 	}
 
@@ -64,26 +64,26 @@ func (c *Control) Configs(ctx context.Context, f map[string][]string) ([]swarm.C
 }
 
 // newAnnotationFilter returns a predicate for the list filters of secrets and configs.
-func objectFilter(f map[string][]string) (func(id string, a swarm.Annotations) bool, error) {
-	fl := filters(f)
-	if err := fl.known("id", "name", "names", "label"); err != nil {
+func newAnnotationFilter(f map[string][]string) (func(id string, a swarm.Annotations) bool, error) {
+	filter := filters(f)
+	if err := filter.checkKeys("id", "name", "names", "label"); err != nil {
 		return nil, err
 	}
 
 	return func(id string, a swarm.Annotations) bool {
-		return fl.any("id", prefixOf(id)) && fl.any("name", prefixOf(a.Name)) &&
-			fl.any("names", func(v string) bool { return v == a.Name }) && fl.labels("label", a.Labels)
+		return filter.matchAny("id", prefixOf(id)) && filter.matchAny("name", prefixOf(a.Name)) &&
+			filter.matchAny("names", func(v string) bool { return v == a.Name }) && filter.matchLabels("label", a.Labels)
 	}, nil
 }
 
 // Secret returns a secret without its payload.
 func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	s, err := find(snap, "secret", ref, secretName)
+	s, err := findRecord(snap, "secret", ref, secretName)
 	if err != nil {
 		return nil, err
 	}
@@ -93,22 +93,22 @@ func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error)
 
 // Config returns a config.
 func (c *Control) Config(ctx context.Context, ref string) (*swarm.Config, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	o, err := find(snap, "config", ref, configName)
+	cfg, err := findRecord(snap, "config", ref, configName)
 	if err != nil {
 		return nil, err
 	}
 
-	return &o.Clone().(*cluster.Config).Config, nil
+	return &cfg.Clone().(*cluster.Config).Config, nil
 }
 
 // CreateSecret creates a secret and returns its ID.
 func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (string, error) {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return "", err
 	}
@@ -126,7 +126,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 		}
 
 		tx.Write(store.Create(s.Clone()))
-		createData(tx, s.ID, spec)
+		createSecretData(tx, s.ID, spec)
 		tx.Write(store.Create(&cluster.Claim{
 			ID:        cluster.ClaimName(cluster.KindSecret, spec.Name),
 			Owner:     s.ID,
@@ -137,7 +137,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 }
 
 // createSecretData stores a new secret's payload, unless a driver provides it.
-func createData(tx *store.Tx, id string, spec swarm.SecretSpec) {
+func createSecretData(tx *store.Tx, id string, spec swarm.SecretSpec) {
 	if spec.Driver == nil {
 		tx.Write(store.Create(&cluster.SecretData{ID: id, Data: bytes.Clone(spec.Data)}))
 	}
@@ -145,7 +145,7 @@ func createData(tx *store.Tx, id string, spec swarm.SecretSpec) {
 
 // CreateConfig creates a config and returns its ID.
 func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (string, error) {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return "", err
 	}
@@ -153,39 +153,39 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 		return "", err
 	}
 
-	o := &cluster.Config{}
-	o.ID, o.Spec = once.RecordID(ctx), spec
+	cfg := &cluster.Config{}
+	cfg.ID, cfg.Spec = once.RecordID(ctx), spec
 
-	return o.ID, m.Update(ctx, func(tx *store.Tx) error {
+	return cfg.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.ConfigByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage("config " + spec.Name + " already exists")
 		}
 
-		tx.Write(store.Create(o.Clone()))
+		tx.Write(store.Create(cfg.Clone()))
 		tx.Write(store.Create(&cluster.Claim{
 			ID:        cluster.ClaimName(cluster.KindConfig, spec.Name),
-			Owner:     o.ID,
+			Owner:     cfg.ID,
 			OwnerName: spec.Name,
 		}))
 		return nil
 	})
 }
 
-func onlyLabels() error { return invalid("only updates to Labels are allowed") }
+func errOnlyLabels() error { return invalidArgument("only updates to Labels are allowed") }
 
 // UpdateSecret replaces a secret's labels if version is current. A spec without data leaves the payload unchanged.
 //
 // As in Docker, a different payload is rejected, with one exception: redeploying the secret's own stack creates a new
 // version. The deploy then updates the services itself.
 func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
-	next := cluster.NewID() // used only if a new version is created
+	newID := cluster.NewID() // used only if a new version is created
 	return m.Update(ctx, func(tx *store.Tx) error {
-		old, err := find(tx.Snapshot, "secret", ref, secretName)
+		old, err := findRecord(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
 			return err
 		}
@@ -193,16 +193,16 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 		data, _ := store.Get[*cluster.SecretData](tx.Snapshot, old.ID)
 		switch {
 		case old.Version.Index != version:
-			return outOfSequence()
+			return errOutOfSequence()
 		case spec.Name != old.Spec.Name:
-			return onlyLabels()
+			return errOnlyLabels()
 		case spec.Data != nil && (data == nil || !bytes.Equal(spec.Data, data.Data)),
 			spec.Driver != nil && !reflect.DeepEqual(spec.Driver, old.Spec.Driver):
-			if !redeployed(old.Spec.Labels, spec.Labels, old.Versioned) {
-				return onlyLabels()
+			if !isStackRedeploy(old.Spec.Labels, spec.Labels, old.Versioned) {
+				return errOnlyLabels()
 			}
 
-			return newSecret(tx, old, spec, next)
+			return createSecretVersion(tx, old, spec, newID)
 		}
 
 		s := old.Clone().(*cluster.Secret)
@@ -214,29 +214,29 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 
 // UpdateConfig is like [Control.UpdateSecret] for a config.
 func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, spec swarm.ConfigSpec) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
-	next := cluster.NewID()
+	newID := cluster.NewID()
 	return m.Update(ctx, func(tx *store.Tx) error {
-		old, err := find(tx.Snapshot, "config", ref, configName)
+		old, err := findRecord(tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return err
 		}
 
 		switch {
 		case old.Version.Index != version:
-			return outOfSequence()
+			return errOutOfSequence()
 		case spec.Name != old.Spec.Name:
-			return onlyLabels()
+			return errOnlyLabels()
 		case spec.Data != nil && !bytes.Equal(spec.Data, old.Spec.Data):
-			if !redeployed(old.Spec.Labels, spec.Labels, old.Versioned) {
-				return onlyLabels()
+			if !isStackRedeploy(old.Spec.Labels, spec.Labels, old.Versioned) {
+				return errOnlyLabels()
 			}
 
-			return newConfig(tx, old, spec, next)
+			return createConfigVersion(tx, old, spec, newID)
 		}
 
 		n := old.Clone().(*cluster.Config)
@@ -248,17 +248,17 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 
 // RemoveSecret removes a secret and its payload, unless a service uses it.
 func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		s, err := find(tx.Snapshot, "secret", ref, secretName)
+		s, err := findRecord(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
 			return err
 		}
-		if err := inUse(tx.Snapshot, "secret", s.Spec.Name, func(c *swarm.ContainerSpec) bool {
+		if err := checkUnused(tx.Snapshot, "secret", s.Spec.Name, func(c *swarm.ContainerSpec) bool {
 			return slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool { return r.SecretID == s.ID })
 		}); err != nil {
 			return err
@@ -269,44 +269,44 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 			tx.Write(store.Delete(data))
 		}
 
-		release(tx, cluster.ClaimName(cluster.KindSecret, s.Spec.Name), s.ID)
+		releaseClaim(tx, cluster.ClaimName(cluster.KindSecret, s.Spec.Name), s.ID)
 		return nil
 	})
 }
 
 // RemoveConfig removes a config that no service uses.
 func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		o, err := find(tx.Snapshot, "config", ref, configName)
+		cfg, err := findRecord(tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return err
 		}
-		if err := inUse(tx.Snapshot, "config", o.Spec.Name, func(c *swarm.ContainerSpec) bool {
-			return slices.ContainsFunc(c.Configs, func(r *swarm.ConfigReference) bool { return r.ConfigID == o.ID })
+		if err := checkUnused(tx.Snapshot, "config", cfg.Spec.Name, func(c *swarm.ContainerSpec) bool {
+			return slices.ContainsFunc(c.Configs, func(r *swarm.ConfigReference) bool { return r.ConfigID == cfg.ID })
 		}); err != nil {
 			return err
 		}
 
-		tx.Write(store.Delete(o))
-		release(tx, cluster.ClaimName(cluster.KindConfig, o.Spec.Name), o.ID)
+		tx.Write(store.Delete(cfg))
+		releaseClaim(tx, cluster.ClaimName(cluster.KindConfig, cfg.Spec.Name), cfg.ID)
 		return nil
 	})
 }
 
 // releaseClaim deletes a claim if owner holds it.
-func release(tx *store.Tx, id, owner string) {
+func releaseClaim(tx *store.Tx, id, owner string) {
 	if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == owner {
 		tx.Write(store.Delete(cl))
 	}
 }
 
 // checkUnused returns Docker's "in use" error if uses is true for any service.
-func inUse(snap *store.Snapshot, kind, name string, uses func(*swarm.ContainerSpec) bool) error {
+func checkUnused(snap *store.Snapshot, kind, name string, uses func(*swarm.ContainerSpec) bool) error {
 	var users []string
 	for s := range store.List[*cluster.Service](snap) {
 		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && uses(c) {
@@ -319,7 +319,7 @@ func inUse(snap *store.Snapshot, kind, name string, uses func(*swarm.ContainerSp
 	}
 
 	slices.Sort(users)
-	return invalid("%s '%s' is in use by the following %s: %s", kind, name, plural("service", len(users)), strings.Join(users, ", "))
+	return invalidArgument("%s '%s' is in use by the following %s: %s", kind, name, plural("service", len(users)), strings.Join(users, ", "))
 }
 
 func plural(word string, n int) string {
@@ -331,7 +331,7 @@ func plural(word string, n int) string {
 
 // checkFileReferences rejects a spec that refers to a missing secret or config, or by a name that it never had. It
 // also rewrites their name claims, so that a concurrent removal fails its version check.
-func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
+func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	c := spec.TaskTemplate.ContainerSpec
 	if c == nil {
 		return nil
@@ -348,28 +348,28 @@ func checkFiles(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	}
 
 	if len(missing) > 0 {
-		return invalid("%s not found: %s", plural("secret", len(missing)), strings.Join(missing, ", "))
+		return invalidArgument("%s not found: %s", plural("secret", len(missing)), strings.Join(missing, ", "))
 	}
 
 	for _, r := range c.Configs {
-		if o, ok := store.Get[*cluster.Config](tx.Snapshot, r.ConfigID); ok && o.Answers(r.ConfigName, o.Spec.Name) {
-			configs[o.ID] = o.Spec.Name
+		if cfg, ok := store.Get[*cluster.Config](tx.Snapshot, r.ConfigID); ok && cfg.Answers(r.ConfigName, cfg.Spec.Name) {
+			configs[cfg.ID] = cfg.Spec.Name
 		} else {
 			missing = append(missing, r.ConfigName)
 		}
 	}
 
 	if len(missing) > 0 {
-		return invalid("%s not found: %s", plural("config", len(missing)), strings.Join(missing, ", "))
+		return invalidArgument("%s not found: %s", plural("config", len(missing)), strings.Join(missing, ", "))
 	}
 
-	hold(tx, cluster.KindSecret, secrets)
-	hold(tx, cluster.KindConfig, configs)
+	touchNameClaims(tx, cluster.KindSecret, secrets)
+	touchNameClaims(tx, cluster.KindConfig, configs)
 	return nil
 }
 
 // touchNameClaims bumps the versions of the name claims of the given records. names is keyed by record ID.
-func hold(tx *store.Tx, kind cluster.Kind, names map[string]string) {
+func touchNameClaims(tx *store.Tx, kind cluster.Kind, names map[string]string) {
 	for _, id := range slices.Sorted(maps.Keys(names)) {
 		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimName(kind, names[id])); ok && cl.Owner == id {
 			tx.Write(store.PutSpec(cl.Clone()))

@@ -116,7 +116,7 @@ func TestReferencesToSecretsAndConfigs(t *testing.T) {
 	}
 }
 
-func TestWhatIsInUseStays(t *testing.T) {
+func TestSecretsAndConfigsInUse(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	pass, page := mustSecret(t, c, "pass"), mustConfig(t, c, "page")
 	for _, name := range []string{"web", "api"} {
@@ -174,7 +174,7 @@ func TestWhatIsInUseStays(t *testing.T) {
 }
 
 // A service is created after the removal of its secret has checked for users, but before the removal is written.
-func TestARemovalBesideAServiceThatUsesIt(t *testing.T) {
+func TestSecretRemovalRacesServiceCreate(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	pass := mustSecret(t, c, "pass")
 	sp := spec("web", 1)

@@ -11,7 +11,7 @@ import (
 )
 
 // A secret's payload is stored only in SecretData, and inspect does not return it.
-func TestASecretsBytesAreInOneKindOfRecord(t *testing.T) {
+func TestSecretPayloadIsStoredSeparately(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	canary := []byte("canary-5b1e0c")
 	id, err := c.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "pass"}, Data: canary})

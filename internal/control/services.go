@@ -25,31 +25,31 @@ const registryTimeout = 10 * time.Second
 
 // Services lists the services. With status, ServiceStatus is filled in.
 func (c *Control) Services(ctx context.Context, f map[string][]string, status bool) ([]swarm.Service, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	fl := filters(f)
-	if err := fl.known("id", "name", "label", "mode", "runtime"); err != nil {
+	filter := filters(f)
+	if err := filter.checkKeys("id", "name", "label", "mode", "runtime"); err != nil {
 		return nil, err
 	}
 
 	out := []swarm.Service{}
 	for s := range store.List[*cluster.Service](snap) {
-		if !fl.any("id", prefixOf(s.ID)) ||
-			!fl.any("name", prefixOf(s.Spec.Name)) ||
-			!fl.labels("label", s.Spec.Labels) ||
-			!fl.any("mode", func(v string) bool { return v == modeOf(s.Spec.Mode) }) ||
-			!fl.any("runtime", func(v string) bool { return v == "container" }) {
+		if !filter.matchAny("id", prefixOf(s.ID)) ||
+			!filter.matchAny("name", prefixOf(s.Spec.Name)) ||
+			!filter.matchLabels("label", s.Spec.Labels) ||
+			!filter.matchAny("mode", func(v string) bool { return v == modeName(s.Spec.Mode) }) ||
+			!filter.matchAny("runtime", func(v string) bool { return v == "container" }) {
 			continue
 		}
 
 		api := s.Service // a shallow copy suffices: the list is only encoded
-		showReplicas(&api, s)
-		showGivenUp(&api, snap, s)
+		showEffectiveReplicas(&api, s)
+		showFinalStatus(&api, snap, s)
 		if status {
-			api.ServiceStatus = statusOf(snap, s)
+			api.ServiceStatus = serviceStatus(snap, s)
 		}
 
 		out = append(out, api)
@@ -60,21 +60,21 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 
 // Service returns a service. With insertDefaults, unset fields show their default values.
 func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) (*swarm.Service, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	s, err := find(snap, "service", ref, serviceName)
+	s, err := findRecord(snap, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}
 
 	out := s.Clone().(*cluster.Service).Service
-	showReplicas(&out, s)
-	showGivenUp(&out, snap, s)
+	showEffectiveReplicas(&out, s)
+	showFinalStatus(&out, snap, s)
 	if insertDefaults {
-		setDefaults(&out.Spec)
+		setAllDefaults(&out.Spec)
 	}
 
 	return &out, nil
@@ -82,19 +82,19 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 
 // CreateService creates a service. The planners create its tasks.
 func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, auth string, queryRegistry bool) (*swarm.ServiceCreateResponse, error) {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
 	}
 
-	spec = whole(spec)
-	if err := checkSpec(spec, auth); err != nil {
+	spec = withStoredDefaults(spec)
+	if err := checkServiceSpec(spec, auth); err != nil {
 		return nil, err
 	}
 
 	out := &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: []string{}}
 	if queryRegistry {
-		if err := c.pin(ctx, &spec, authOf(m.Store.Snapshot(), "", "", auth)); err != nil {
+		if err := c.pinImage(ctx, &spec, registryAuthFor(m.Store.Snapshot(), "", "", auth)); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 		}
 	}
@@ -119,13 +119,13 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 		if err := checkDependencies(tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := checkFiles(tx, &s.Spec); err != nil {
+		if err := checkFileReferences(tx, &s.Spec); err != nil {
 			return err
 		}
 		if err := resolveNetworks(tx.Snapshot, &s.Spec); err != nil {
 			return err
 		}
-		if err := checkMesh(tx.Snapshot, s, nil); err != nil {
+		if err := checkIngressExists(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
 
@@ -135,17 +135,17 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 			Owner:     s.ID,
 			OwnerName: spec.Name,
 		}))
-		keepAuth(tx, s, nil, auth)
+		storeCredentials(tx, s, nil, auth)
 		return claimPorts(tx, s, nil)
 	})
 }
 
-func checkSpec(spec swarm.ServiceSpec, auth string) error {
+func checkServiceSpec(spec swarm.ServiceSpec, auth string) error {
 	if err := cluster.ValidateServiceSpec(spec); err != nil {
 		return err
 	}
 	if err := template.Check(&spec); err != nil {
-		return invalid("%s", err)
+		return invalidArgument("%s", err)
 	}
 
 	if auth != "" {
@@ -181,13 +181,13 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	want := map[string]swarm.PortConfig{}
 	for _, p := range endpointSpec(s.Spec).Ports {
 		if p.PublishedPort != 0 && p.PublishMode != swarm.PortConfigPublishModeHost {
-			want[cluster.ClaimPort(protocol(p), p.PublishedPort)] = p
+			want[cluster.ClaimPort(portProtocol(p), p.PublishedPort)] = p
 		}
 	}
 
 	if old != nil {
 		for _, p := range endpointSpec(old.Spec).Ports { // explicit ports only
-			id := cluster.ClaimPort(protocol(p), p.PublishedPort)
+			id := cluster.ClaimPort(portProtocol(p), p.PublishedPort)
 			if _, keep := want[id]; keep {
 				continue
 			}
@@ -204,7 +204,7 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 			continue
 		}
 		if ok {
-			return invalid("port '%d' is already in use by service '%s' (%s) as an ingress port", p.PublishedPort, cl.OwnerName, cl.Owner)
+			return invalidArgument("port '%d' is already in use by service '%s' (%s) as an ingress port", p.PublishedPort, cl.OwnerName, cl.Owner)
 		}
 
 		tx.Write(store.Create(&cluster.Claim{ID: id, Owner: s.ID, OwnerName: s.Spec.Name}))
@@ -213,7 +213,7 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	return nil
 }
 
-func protocol(p swarm.PortConfig) string {
+func portProtocol(p swarm.PortConfig) string {
 	if p.Protocol == "" {
 		return "tcp"
 	}
@@ -222,7 +222,7 @@ func protocol(p swarm.PortConfig) string {
 
 // pinImage appends the digest from the registry to the spec's image. On failure it returns Docker's warning as the
 // error.
-func (c *Control) pin(ctx context.Context, spec *swarm.ServiceSpec, auth *registry.AuthConfig) error {
+func (c *Control) pinImage(ctx context.Context, spec *swarm.ServiceSpec, auth *registry.AuthConfig) error {
 	image := spec.TaskTemplate.ContainerSpec.Image
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {
@@ -262,21 +262,21 @@ type UpdateOptions struct {
 }
 
 // UpdateService replaces a service's spec if version is current.
-func (c *Control) UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, o UpdateOptions) (*swarm.ServiceUpdateResponse, error) {
-	m, err := c.write()
+func (c *Control) UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts UpdateOptions) (*swarm.ServiceUpdateResponse, error) {
+	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
 	}
 
-	back := o.Rollback == "previous"
+	rollback := opts.Rollback == "previous"
 	out := &swarm.ServiceUpdateResponse{Warnings: []string{}}
-	if !back {
-		spec = whole(spec)
-		if err := checkSpec(spec, o.EncodedAuth); err != nil {
+	if !rollback {
+		spec = withStoredDefaults(spec)
+		if err := checkServiceSpec(spec, opts.EncodedAuth); err != nil {
 			return nil, err
 		}
 
-		if err := c.pinChanged(ctx, m, ref, &spec, o); err != nil {
+		if err := c.pinChangedImage(ctx, m, ref, &spec, opts); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 		}
 	}
@@ -286,20 +286,20 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 
 	return out, m.Update(ctx, func(tx *store.Tx) error {
 		warnings = nil
-		old, err := find(tx.Snapshot, "service", ref, serviceName)
+		old, err := findRecord(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err
 		}
-		if o.EncodedAuth == "" && o.RegistryAuthFrom == swarm.RegistryAuthFromPreviousSpec && old.PreviousSpec == nil {
-			return invalid("service does not have a previous spec")
+		if opts.EncodedAuth == "" && opts.RegistryAuthFrom == swarm.RegistryAuthFromPreviousSpec && old.PreviousSpec == nil {
+			return invalidArgument("service does not have a previous spec")
 		}
 		if old.Version.Index != version {
-			return outOfSequence()
+			return errOutOfSequence()
 		}
 
 		s := old.Clone().(*cluster.Service)
 		prev := s.Spec
-		if back {
+		if rollback {
 			if old.PreviousSpec == nil {
 				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
 			}
@@ -317,13 +317,13 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 
 		if old.JobStatus != nil {
 			s.UpdateStatus = nil
-			if runsNow(&old.Spec, &s.Spec) {
-				runAgain(s, m.Store.Now())
+			if updateStartsRun(&old.Spec, &s.Spec) {
+				startNextRun(s, m.Store.Now())
 			}
 		}
 
-		if !back {
-			if w := rescale(s, old, m.Store.Now()); w != "" {
+		if !rollback {
+			if w := applyManualScale(s, old, m.Store.Now()); w != "" {
 				warnings = append(warnings, w)
 			}
 		}
@@ -331,7 +331,7 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		if s.Spec.Name != old.Spec.Name {
 			return errdefs.ErrNotImplemented.WithMessage("renaming services is not supported")
 		}
-		if modeOf(s.Spec.Mode) != modeOf(old.Spec.Mode) {
+		if modeName(s.Spec.Mode) != modeName(old.Spec.Mode) {
 			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
 		}
 		if err := checkAccess(tx.Snapshot, s, old); err != nil {
@@ -340,13 +340,13 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		if err := checkDependencies(tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := checkFiles(tx, &s.Spec); err != nil {
+		if err := checkFileReferences(tx, &s.Spec); err != nil {
 			return err
 		}
 		if err := resolveNetworks(tx.Snapshot, &s.Spec); err != nil {
 			return err
 		}
-		if err := checkMesh(tx.Snapshot, s, old); err != nil {
+		if err := checkIngressExists(tx.Snapshot, s, old); err != nil {
 			return err
 		}
 
@@ -355,12 +355,12 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		}
 
 		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
-		if back || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
+		if rollback || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
 			s.PreviousSpec = &prev
 		}
 
 		tx.Write(store.PutBoth(s.Clone()))
-		keepAuth(tx, s, old, o.EncodedAuth)
+		storeCredentials(tx, s, old, opts.EncodedAuth)
 		return claimPorts(tx, s, old)
 	})
 }
@@ -368,26 +368,26 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 // pinChangedImage pins the image of an update that changes it, if the client requests that or the service would
 // otherwise lose its digest. docker/cli 29 resolves the image on create but, regardless of its flags, not on update.
 // A service created with --no-resolve-image has no digest to lose.
-func (c *Control) pinChanged(ctx context.Context, m *Manager, ref string, spec *swarm.ServiceSpec, o UpdateOptions) error {
+func (c *Control) pinChangedImage(ctx context.Context, m *Manager, ref string, spec *swarm.ServiceSpec, opts UpdateOptions) error {
 	snap := m.Store.Snapshot()
-	old, err := find(snap, "service", ref, serviceName)
-	if err != nil || imageOf(old) == spec.TaskTemplate.ContainerSpec.Image {
+	old, err := findRecord(snap, "service", ref, serviceName)
+	if err != nil || currentImage(old) == spec.TaskTemplate.ContainerSpec.Image {
 		return nil // the caller reports a bad reference
 	}
-	if !o.QueryRegistry && !pinned(old) {
+	if !opts.QueryRegistry && !wasPinned(old) {
 		return nil
 	}
 
-	return c.pin(ctx, spec, authOf(snap, old.ID, spec.TaskTemplate.ContainerSpec.Image, o.EncodedAuth))
+	return c.pinImage(ctx, spec, registryAuthFor(snap, old.ID, spec.TaskTemplate.ContainerSpec.Image, opts.EncodedAuth))
 }
 
 // wasPinned reports whether the service's current or previous image has a digest. The previous one matters after an
 // update to an image that was not found.
-func pinned(s *cluster.Service) bool {
-	return digested(previousImage(s)) || digested(imageOf(s))
+func wasPinned(s *cluster.Service) bool {
+	return hasDigest(previousImage(s)) || hasDigest(currentImage(s))
 }
 
-func digested(image string) bool {
+func hasDigest(image string) bool {
 	named, err := reference.ParseNormalizedNamed(image)
 	_, ok := named.(reference.Digested)
 	return err == nil && ok
@@ -400,8 +400,8 @@ func sameTemplate(a, b swarm.TaskSpec) bool {
 
 // sameSpec reports whether two specs are equal once defaults are filled in.
 func sameSpec(a, b swarm.ServiceSpec) bool {
-	setDefaults(&a)
-	setDefaults(&b)
+	setAllDefaults(&a)
+	setAllDefaults(&b)
 	x, errX := store.Marshal(a)
 	y, errY := store.Marshal(b)
 	return errX == nil && errY == nil && bytes.Equal(x, y)
@@ -409,13 +409,13 @@ func sameSpec(a, b swarm.ServiceSpec) bool {
 
 // RemoveService removes a service and releases its name and ports. The planners stop its tasks.
 func (c *Control) RemoveService(ctx context.Context, ref string) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		s, err := find(tx.Snapshot, "service", ref, serviceName)
+		s, err := findRecord(tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err
 		}
@@ -427,7 +427,7 @@ func (c *Control) RemoveService(ctx context.Context, ref string) error {
 
 		ids := []string{cluster.ClaimName(cluster.KindService, s.Spec.Name)}
 		for _, p := range slices.Concat(endpointSpec(s.Spec).Ports, s.Endpoint.Ports) {
-			ids = append(ids, cluster.ClaimPort(protocol(p), p.PublishedPort))
+			ids = append(ids, cluster.ClaimPort(portProtocol(p), p.PublishedPort))
 		}
 
 		for _, id := range ids {
@@ -441,7 +441,7 @@ func (c *Control) RemoveService(ctx context.Context, ref string) error {
 }
 
 // setAllDefaults fills in unset fields with Swarm's API defaults.
-func setDefaults(s *swarm.ServiceSpec) {
+func setAllDefaults(s *swarm.ServiceSpec) {
 	t := &s.TaskTemplate
 	if c := t.ContainerSpec; c != nil {
 		cc := *c
@@ -498,15 +498,15 @@ func setDefaults(s *swarm.ServiceSpec) {
 		}
 	}
 
-	*s = whole(*s)
+	*s = withStoredDefaults(*s)
 	e := endpointSpec(*s)
 	s.EndpointSpec = &e
 }
 
 // withStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the
 // update failure action and order, the endpoint mode, and each port's protocol and publish mode.
-func whole(s swarm.ServiceSpec) swarm.ServiceSpec {
-	s.Mode = wholeMode(s.Mode)
+func withStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
+	s.Mode = modeWithDefaults(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
 		if *u != nil {
 			c := **u

@@ -13,7 +13,7 @@ import (
 
 // Swarm returns the swarm with its join tokens.
 func (c *Control) Swarm(ctx context.Context) (*swarm.Swarm, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -31,18 +31,18 @@ type RotateFlags struct{ WorkerToken, ManagerToken, ManagerUnlockKey bool }
 
 // UpdateSwarm replaces the swarm's settings if version is current, and rotates the selected tokens and keys.
 func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, rotate RotateFlags) error {
-	m, err := c.write()
+	m, err := c.activeManager()
 	if err != nil {
 		return err
 	}
-	if err := checkSwarmSpec(spec); err != nil {
+	if err := checkSwarmSettings(spec); err != nil {
 		return err
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old := tx.Swarm()
 		if old == nil || old.Version.Index != version {
-			return outOfSequence()
+			return errOutOfSequence()
 		}
 
 		s := old.Clone().(*cluster.Swarm)
@@ -68,14 +68,14 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 	})
 }
 
-func checkSwarmSpec(spec swarm.Spec) error {
+func checkSwarmSettings(spec swarm.Spec) error {
 	switch {
 	case spec.Name != "" && spec.Name != "default":
-		return invalid(`swarm spec must be named "default"`)
+		return invalidArgument(`swarm spec must be named "default"`)
 	case len(spec.CAConfig.ExternalCAs) > 0:
 		return errdefs.ErrNotImplemented.WithMessage("external certificate authorities (--external-ca) are not implemented by Shoal: it signs its own certificates")
 	case spec.CAConfig.NodeCertExpiry != 0 && spec.CAConfig.NodeCertExpiry < pki.MinValidity:
-		return invalid("minimum certificate expiry time is: %s", pki.MinValidity)
+		return invalidArgument("minimum certificate expiry time is: %s", pki.MinValidity)
 	}
 
 	return checkHeartbeat(spec.Dispatcher.HeartbeatPeriod)
@@ -86,5 +86,5 @@ func CheckSwarmSpec(spec swarm.Spec) error {
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err
 	}
-	return checkSwarmSpec(spec)
+	return checkSwarmSettings(spec)
 }

@@ -13,15 +13,15 @@ import (
 
 // Default swarm settings. All but the heartbeat period match Swarm's. A node is down after three missed heartbeats.
 const (
-	defaultHistory          = 5
-	defaultSnapshotInterval = 10000
-	defaultSlowFollowers    = 500
-	defaultHeartbeat        = 2 * time.Second
+	defaultTaskHistory         = 5
+	defaultSnapshotInterval    = 10000
+	defaultSlowFollowerEntries = 500
+	defaultHeartbeatPeriod     = 2 * time.Second
 	// minHeartbeatPeriod is the shortest period that a manager with thousands of nodes can handle.
-	minHeartbeat = 100 * time.Millisecond
+	minHeartbeatPeriod = 100 * time.Millisecond
 
 	// maxSubnetSize is the longest subnet prefix that Docker accepts. It leaves 8 addresses.
-	MaxSubnetSize = 29
+	maxSubnetSize = 29
 )
 
 // defaultPool returns Swarm's default address pool.
@@ -38,7 +38,7 @@ func SetSwarmDefaults(s *swarm.Spec) {
 	}
 
 	if s.Orchestration.TaskHistoryRetentionLimit == nil {
-		n := int64(defaultHistory)
+		n := int64(defaultTaskHistory)
 		s.Orchestration.TaskHistoryRetentionLimit = &n
 	}
 
@@ -52,12 +52,12 @@ func SetSwarmDefaults(s *swarm.Spec) {
 	}
 
 	if r.LogEntriesForSlowFollowers == 0 {
-		r.LogEntriesForSlowFollowers = defaultSlowFollowers
+		r.LogEntriesForSlowFollowers = defaultSlowFollowerEntries
 	}
 
 	r.ElectionTick, r.HeartbeatTick = 10, 1 // for display only: package consensus has its own timeouts
 	if s.Dispatcher.HeartbeatPeriod == 0 {
-		s.Dispatcher.HeartbeatPeriod = defaultHeartbeat
+		s.Dispatcher.HeartbeatPeriod = defaultHeartbeatPeriod
 	}
 
 	if s.CAConfig.NodeCertExpiry == 0 {
@@ -70,40 +70,40 @@ func checkAvailability(a swarm.NodeAvailability) error {
 	case swarm.NodeAvailabilityActive, swarm.NodeAvailabilityPause, swarm.NodeAvailabilityDrain:
 		return nil
 	}
-	return invalid("invalid Availability: %q", string(a))
+	return invalidArgument("invalid Availability: %q", string(a))
 }
 
 // NodeAvailability normalizes and validates a requested availability. The default is active.
-func NodeAvailability(asked swarm.NodeAvailability) (swarm.NodeAvailability, error) {
-	if asked == "" {
+func NodeAvailability(requested swarm.NodeAvailability) (swarm.NodeAvailability, error) {
+	if requested == "" {
 		return swarm.NodeAvailabilityActive, nil
 	}
-	asked = swarm.NodeAvailability(strings.ToLower(string(asked)))
-	return asked, checkAvailability(asked)
+	requested = swarm.NodeAvailability(strings.ToLower(string(requested)))
+	return requested, checkAvailability(requested)
 }
 
 // AddressPools validates a new swarm's address pools and subnet prefix length and returns them with defaults applied.
 // It also picks an ingress subnet that overlaps none of hostPrefixes.
-func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (pools []netip.Prefix, bits uint32, ingress netip.Prefix, err error) {
+func AddressPools(requested []netip.Prefix, size uint32, hostPrefixes []netip.Prefix) (pools []netip.Prefix, bits uint32, ingress netip.Prefix, err error) {
 	if size == 0 {
 		size = defaultSubnetSize
 	}
 
-	if size > MaxSubnetSize {
-		return nil, 0, netip.Prefix{}, invalid("subnet size is out of range: %d", size)
+	if size > maxSubnetSize {
+		return nil, 0, netip.Prefix{}, invalidArgument("subnet size is out of range: %d", size)
 	}
 
-	for _, p := range asked {
+	for _, p := range requested {
 		switch {
 		case !p.IsValid() || !p.Addr().Is4():
-			return nil, 0, netip.Prefix{}, invalid("invalid base pool %s: it must be an IPv4 subnet, ADDRESS/BITS", p)
+			return nil, 0, netip.Prefix{}, invalidArgument("invalid base pool %s: it must be an IPv4 subnet, ADDRESS/BITS", p)
 		case int(size) < p.Bits():
-			return nil, 0, netip.Prefix{}, invalid("invalid CIDR: %q. Subnet size is too small for pool: %d", p, size)
+			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d", p, size)
 		}
 
 		for _, other := range pools {
 			if other.Overlaps(p) {
-				return nil, 0, netip.Prefix{}, invalid("invalid base pool %s: it overlaps the pool %s", p, other)
+				return nil, 0, netip.Prefix{}, invalidArgument("invalid base pool %s: it overlaps the pool %s", p, other)
 			}
 		}
 
@@ -112,7 +112,7 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 
 	if len(pools) == 0 {
 		if int(size) < defaultPool().Bits() {
-			return nil, 0, netip.Prefix{}, invalid("invalid CIDR: %q. Subnet size is too small for pool: %d", defaultPool(), size)
+			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d", defaultPool(), size)
 		}
 
 		pools = []netip.Prefix{defaultPool()}
@@ -123,33 +123,33 @@ func AddressPools(asked []netip.Prefix, size uint32, routed []netip.Prefix) (poo
 	for _, p := range pools {
 		width := min(max(p.Bits()+2, ingressBits), int(size))
 		for i := uint64(1) << (width - p.Bits()); i > 0; i-- {
-			if ingress = nth(p, width, i-1); !slices.ContainsFunc(routed, ingress.Overlaps) {
+			if ingress = nthSubnet(p, width, i-1); !slices.ContainsFunc(hostPrefixes, ingress.Overlaps) {
 				return pools, size, ingress, nil
 			}
 		}
 	}
 
-	return nil, 0, netip.Prefix{}, invalid("no subnet of %v is free for the routing mesh: this host has addresses or name servers there; name another pool with --default-addr-pool", pools)
+	return nil, 0, netip.Prefix{}, invalidArgument("no subnet of %v is free for the routing mesh: this host has addresses or name servers there; name another pool with --default-addr-pool", pools)
 }
 
 // DataPathPort validates the UDP port for tunnels. As in Swarm, 0 selects the IANA port for VXLAN.
-func DataPathPort(asked uint32) (uint16, error) {
+func DataPathPort(requested uint32) (uint16, error) {
 	const vxlan = 4789
 	switch {
-	case asked == 0:
+	case requested == 0:
 		return vxlan, nil
-	case asked < 1024 || asked > 49151:
-		return 0, invalid("Datapath port number is not in valid range (1024-49151) : %d", asked)
+	case requested < 1024 || requested > 49151:
+		return 0, invalidArgument("Datapath port number is not in valid range (1024-49151) : %d", requested)
 	}
-	return uint16(asked), nil
+	return uint16(requested), nil
 }
 
 func checkHeartbeat(d time.Duration) error {
 	switch {
 	case d < 0:
-		return invalid("heartbeat time period cannot be a negative duration")
-	case d != 0 && d < minHeartbeat:
-		return invalid("heartbeat time period cannot be shorter than %s", minHeartbeat)
+		return invalidArgument("heartbeat time period cannot be a negative duration")
+	case d != 0 && d < minHeartbeatPeriod:
+		return invalidArgument("heartbeat time period cannot be shorter than %s", minHeartbeatPeriod)
 	}
 	return nil
 }

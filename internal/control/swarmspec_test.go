@@ -51,8 +51,8 @@ func TestAddressPools(t *testing.T) {
 		{"only where the host is", prefixes("172.17.0.0/24"), 24, nil, 0, "", "no subnet of [172.17.0.0/24] is free for the routing mesh: this host has addresses"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			routed := prefixes("172.17.0.0/16", "192.168.192.0/20", "192.168.144.7/32", "192.168.128.0/24")
-			pools, bits, ingress, err := control.AddressPools(tc.pools, tc.size, routed)
+			hostPrefixes := prefixes("172.17.0.0/16", "192.168.192.0/20", "192.168.144.7/32", "192.168.128.0/24")
+			pools, bits, ingress, err := control.AddressPools(tc.pools, tc.size, hostPrefixes)
 			if tc.refused != "" {
 				if err == nil || !strings.HasPrefix(err.Error(), tc.refused) || !errdefs.IsInvalidArgument(err) {
 					t.Errorf("%v, %d, %s, %v", pools, bits, ingress, err)
@@ -124,7 +124,7 @@ func TestDataPathPort(t *testing.T) {
 	}
 }
 
-func TestSettingsOfASwarmThatCannotBe(t *testing.T) {
+func TestInvalidSwarmSettings(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	for _, tc := range []struct {
 		name   string

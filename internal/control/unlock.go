@@ -10,7 +10,7 @@ import (
 
 // UnlockKey returns the key that managers need after a restart, or "" if autolock is off.
 func (c *Control) UnlockKey(ctx context.Context) (string, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -26,14 +26,14 @@ func (c *Control) UnlockKey(ctx context.Context) (string, error) {
 // setUnlockKey creates, clears or rotates the unlock key to match the autolock setting. Each manager then applies the
 // change to its own disk.
 func setUnlockKey(tx *store.Tx, lock, rotate bool) {
-	old, known := store.Get[*cluster.UnlockKey](tx.Snapshot, cluster.SingletonID)
-	locked := known && len(old.Bytes) > 0
+	old, exists := store.Get[*cluster.UnlockKey](tx.Snapshot, cluster.SingletonID)
+	locked := exists && len(old.Bytes) > 0
 	if lock == locked && !(lock && rotate) {
 		return
 	}
 
 	k := &cluster.UnlockKey{ID: cluster.SingletonID}
-	if known {
+	if exists {
 		k = old.Clone().(*cluster.UnlockKey)
 	}
 
@@ -42,7 +42,7 @@ func setUnlockKey(tx *store.Tx, lock, rotate bool) {
 		k.Bytes = pki.NewUnlockKey()
 	}
 
-	if known {
+	if exists {
 		tx.Write(store.PutSpec(k))
 	} else {
 		tx.Write(store.Create(k))

@@ -39,21 +39,21 @@ type FileVersion struct {
 // updates every service that refers to that name; each then rolls out according to its update config. If the data is
 // unchanged, nothing is written.
 func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*Rotation, error) {
-	return c.rotate(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
-		old, err := find(tx.Snapshot, "secret", ref, secretName)
+	return c.runRotation(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
+		old, err := findRecord(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
 			return nil, err
 		}
 		if old.VersionOf != "" {
-			return nil, superseded("secret", old.Spec.Name, old.VersionOf)
+			return nil, errSuperseded("secret", old.Spec.Name, old.VersionOf)
 		}
-		if had, ok := store.Get[*cluster.SecretData](tx.Snapshot, old.ID); ok && bytes.Equal(had.Data, data) {
+		if stored, ok := store.Get[*cluster.SecretData](tx.Snapshot, old.ID); ok && bytes.Equal(stored.Data, data) {
 			return &Rotation{ID: old.ID, Version: old.NumberOf()}, nil
 		}
 
 		spec := old.Clone().(*cluster.Secret).Spec
 		spec.Data = data
-		if err := newSecret(tx, old, spec, id); err != nil {
+		if err := createSecretVersion(tx, old, spec, id); err != nil {
 			return nil, err
 		}
 
@@ -62,7 +62,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 			ID:      id,
 			Version: next.Number,
 			Updated: true,
-			Services: updateUsers(tx, func(cs *swarm.ContainerSpec) (uses bool) {
+			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
 				for _, r := range cs.Secrets {
 					if r.SecretName == spec.Name {
 						r.SecretID, uses = id, true
@@ -77,13 +77,13 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 
 // RotateConfig is like [Control.RotateSecret] for a config.
 func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*Rotation, error) {
-	return c.rotate(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
-		old, err := find(tx.Snapshot, "config", ref, configName)
+	return c.runRotation(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
+		old, err := findRecord(tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return nil, err
 		}
 		if old.VersionOf != "" {
-			return nil, superseded("config", old.Spec.Name, old.VersionOf)
+			return nil, errSuperseded("config", old.Spec.Name, old.VersionOf)
 		}
 		if bytes.Equal(old.Spec.Data, data) {
 			return &Rotation{ID: old.ID, Version: old.NumberOf()}, nil
@@ -91,7 +91,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 
 		spec := old.Clone().(*cluster.Config).Spec
 		spec.Data = data
-		if err := newConfig(tx, old, spec, id); err != nil {
+		if err := createConfigVersion(tx, old, spec, id); err != nil {
 			return nil, err
 		}
 
@@ -100,7 +100,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 			ID:      id,
 			Version: next.Number,
 			Updated: true,
-			Services: updateUsers(tx, func(cs *swarm.ContainerSpec) (uses bool) {
+			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
 				for _, r := range cs.Configs {
 					if r.ConfigName == spec.Name {
 						r.ConfigID, uses = id, true
@@ -114,8 +114,8 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 }
 
 // runRotation runs fn in a transaction and passes it the ID for the new version.
-func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (*Rotation, error)) (out *Rotation, err error) {
-	m, err := c.write()
+func (c *Control) runRotation(ctx context.Context, fn func(tx *store.Tx, id string) (*Rotation, error)) (out *Rotation, err error) {
+	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
 	}
@@ -126,14 +126,14 @@ func (c *Control) rotate(ctx context.Context, fn func(tx *store.Tx, id string) (
 		return err
 	})
 	if err == nil && out == nil { // an earlier attempt of this request was applied
-		out = rotated(m.Store.Snapshot(), id)
+		out = reconstructRotation(m.Store.Snapshot(), id)
 	}
 
 	return out, err
 }
 
 // reconstructRotation rebuilds the result of the rotation that created the version id.
-func rotated(snap *store.Snapshot, id string) *Rotation {
+func reconstructRotation(snap *store.Snapshot, id string) *Rotation {
 	r := &Rotation{ID: id, Updated: true}
 	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
 		r.Version = s.NumberOf()
@@ -155,24 +155,24 @@ func rotated(snap *store.Snapshot, id string) *Rotation {
 	return r
 }
 
-func superseded(kind, name, by string) error {
-	return errdefs.ErrFailedPrecondition.WithMessage(kind + " " + name + " is an older version of " + kind + " " + by + ": rotate that")
+func errSuperseded(kind, name, latest string) error {
+	return errdefs.ErrFailedPrecondition.WithMessage(kind + " " + name + " is an older version of " + kind + " " + latest + ": rotate that")
 }
 
 // isStackRedeploy reports whether an update targets the latest version and comes from the stack that owns it.
-func redeployed(had, now map[string]string, v cluster.Versioned) bool {
-	stack := had[cluster.LabelStack]
-	return stack != "" && now[cluster.LabelStack] == stack && v.VersionOf == ""
+func isStackRedeploy(oldLabels, newLabels map[string]string, v cluster.Versioned) bool {
+	stack := oldLabels[cluster.LabelStack]
+	return stack != "" && newLabels[cluster.LabelStack] == stack && v.VersionOf == ""
 }
 
 // createSecretVersion creates a secret that supersedes old and takes over its name.
-func newSecret(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id string) error {
+func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id string) error {
 	if err := cluster.ValidateSecretSpec(spec); err != nil {
 		return err
 	}
 
 	prior, next := old.Clone().(*cluster.Secret), &cluster.Secret{}
-	prior.Versioned, prior.Spec.Name = older(old.Versioned, spec.Name, func(name string) bool {
+	prior.Versioned, prior.Spec.Name = supersededIdentity(old.Versioned, spec.Name, func(name string) bool {
 		_, taken := tx.SecretByName(name)
 		return taken
 	})
@@ -182,19 +182,19 @@ func newSecret(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id stri
 
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
-	createData(tx, id, spec)
-	moveName(tx, cluster.KindSecret, spec.Name, id, prior.Spec.Name, old.ID)
+	createSecretData(tx, id, spec)
+	transferName(tx, cluster.KindSecret, spec.Name, id, prior.Spec.Name, old.ID)
 	return nil
 }
 
 // createConfigVersion creates a config that supersedes old and takes over its name.
-func newConfig(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id string) error {
+func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id string) error {
 	if err := cluster.ValidateConfigSpec(spec); err != nil {
 		return err
 	}
 
 	prior, next := old.Clone().(*cluster.Config), &cluster.Config{}
-	prior.Versioned, prior.Spec.Name = older(old.Versioned, spec.Name, func(name string) bool {
+	prior.Versioned, prior.Spec.Name = supersededIdentity(old.Versioned, spec.Name, func(name string) bool {
 		_, taken := tx.ConfigByName(name)
 		return taken
 	})
@@ -203,13 +203,13 @@ func newConfig(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id stri
 
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
-	moveName(tx, cluster.KindConfig, spec.Name, id, prior.Spec.Name, old.ID)
+	transferName(tx, cluster.KindConfig, spec.Name, id, prior.Spec.Name, old.ID)
 	return nil
 }
 
 // supersededIdentity returns the version number and name for a version that is being superseded. It skips numbers
 // whose name is already taken.
-func older(v cluster.Versioned, name string, taken func(string) bool) (cluster.Versioned, string) {
+func supersededIdentity(v cluster.Versioned, name string, taken func(string) bool) (cluster.Versioned, string) {
 	n := v.NumberOf()
 	for taken(cluster.OlderName(name, n)) {
 		n++
@@ -218,26 +218,26 @@ func older(v cluster.Versioned, name string, taken func(string) bool) (cluster.V
 }
 
 // transferName moves the claim on name to newID and claims versionedName for oldID.
-func moveName(tx *store.Tx, kind cluster.Kind, name, to, olderName, old string) {
+func transferName(tx *store.Tx, kind cluster.Kind, name, newID, versionedName, oldID string) {
 	cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimName(kind, name))
 	if ok {
 		cl = cl.Clone().(*cluster.Claim)
-		cl.Owner = to
+		cl.Owner = newID
 		tx.Write(store.PutSpec(cl))
 	} else {
-		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, name), Owner: to, OwnerName: name}))
+		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, name), Owner: newID, OwnerName: name}))
 	}
 
-	tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, olderName), Owner: old, OwnerName: olderName}))
+	tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, versionedName), Owner: oldID, OwnerName: versionedName}))
 }
 
 // updateReferences calls rewrite on each service's container spec, stores the services for which it returns true and
 // returns their IDs. It does not rerun jobs; they pick up the change on their next run.
-func updateUsers(tx *store.Tx, use func(*swarm.ContainerSpec) bool) []string {
+func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []string {
 	var ids []string
 	for old := range store.List[*cluster.Service](tx.Snapshot) {
 		s := old.Clone().(*cluster.Service)
-		if c := s.Spec.TaskTemplate.ContainerSpec; c == nil || !use(c) {
+		if c := s.Spec.TaskTemplate.ContainerSpec; c == nil || !rewrite(c) {
 			continue
 		}
 
@@ -252,19 +252,19 @@ func updateUsers(tx *store.Tx, use func(*swarm.ContainerSpec) bool) []string {
 
 // SecretVersions lists the existing versions of a secret, newest first.
 func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	of, err := find(snap, "secret", ref, secretName)
+	target, err := findRecord(snap, "secret", ref, secretName)
 	if err != nil {
 		return nil, err
 	}
 
 	var out []FileVersion
 	for s := range store.List[*cluster.Secret](snap) {
-		if s.Answers(of.NameOf(of.Spec.Name), s.Spec.Name) {
+		if s.Answers(target.NameOf(target.Spec.Name), s.Spec.Name) {
 			out = append(out, FileVersion{
 				ID:      s.ID,
 				Name:    s.Spec.Name,
@@ -275,39 +275,39 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 		}
 	}
 
-	return versions(snap, out), nil
+	return annotateVersions(snap, out), nil
 }
 
 // ConfigVersions is like [Control.SecretVersions] for a config.
 func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion, error) {
-	_, snap, err := c.read(ctx)
+	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	of, err := find(snap, "config", ref, configName)
+	target, err := findRecord(snap, "config", ref, configName)
 	if err != nil {
 		return nil, err
 	}
 
 	var out []FileVersion
-	for o := range store.List[*cluster.Config](snap) {
-		if o.Answers(of.NameOf(of.Spec.Name), o.Spec.Name) {
+	for cfg := range store.List[*cluster.Config](snap) {
+		if cfg.Answers(target.NameOf(target.Spec.Name), cfg.Spec.Name) {
 			out = append(out, FileVersion{
-				ID:      o.ID,
-				Name:    o.Spec.Name,
-				Version: o.NumberOf(),
-				Current: o.VersionOf == "",
-				Meta:    o.Meta,
+				ID:      cfg.ID,
+				Name:    cfg.Spec.Name,
+				Version: cfg.NumberOf(),
+				Current: cfg.VersionOf == "",
+				Meta:    cfg.Meta,
 			})
 		}
 	}
 
-	return versions(snap, out), nil
+	return annotateVersions(snap, out), nil
 }
 
 // annotateVersions sorts list newest first and fills in the services that use each version.
-func versions(snap *store.Snapshot, list []FileVersion) []FileVersion {
+func annotateVersions(snap *store.Snapshot, list []FileVersion) []FileVersion {
 	slices.SortFunc(list, func(a, b FileVersion) int { return int(b.Version) - int(a.Version) })
 	for i := range list {
 		list[i].Services = []string{}

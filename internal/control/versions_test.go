@@ -14,7 +14,7 @@ import (
 )
 
 // secretNames returns the sorted names of all secrets.
-func names(s *store.Store) []string {
+func secretNames(s *store.Store) []string {
 	var out []string
 	for x := range store.List[*cluster.Secret](s.Snapshot()) {
 		out = append(out, x.Spec.Name)
@@ -51,7 +51,7 @@ func TestRotate(t *testing.T) {
 		t.Error("a rotation is more than one write")
 	}
 
-	if got := names(s); !slices.Equal(got, []string{"other", "pass", "pass.v1"}) {
+	if got := secretNames(s); !slices.Equal(got, []string{"other", "pass", "pass.v1"}) {
 		t.Errorf("secrets %v", got)
 	}
 
@@ -88,8 +88,8 @@ func TestRotate(t *testing.T) {
 	// The next rotation also updates the service that rolled back, and skips a name that is taken.
 	mustSecret(t, c, "pass.v2")
 	r, err = c.RotateSecret(t.Context(), "pass", []byte("third"))
-	if err != nil || r.Version != 4 || len(r.Services) != 2 || !slices.Contains(names(s), "pass.v3") {
-		t.Errorf("%+v, %v, %v", r, err, names(s))
+	if err != nil || r.Version != 4 || len(r.Services) != 2 || !slices.Contains(secretNames(s), "pass.v3") {
+		t.Errorf("%+v, %v, %v", r, err, secretNames(s))
 	}
 
 	before = s.Index()
@@ -109,14 +109,14 @@ func TestRotate(t *testing.T) {
 }
 
 // `stack deploy` may change the data of its own config. Outside a stack, the same request gets Docker's error.
-func TestAStacksFileChanges(t *testing.T) {
+func TestStackDeployCreatesConfigVersion(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	labels := map[string]string{cluster.LabelStack: "shop"}
-	mk := func(name, data string, l map[string]string) swarm.ConfigSpec {
+	configSpec := func(name, data string, l map[string]string) swarm.ConfigSpec {
 		return swarm.ConfigSpec{Annotations: swarm.Annotations{Name: name, Labels: l}, Data: []byte(data)}
 	}
 	for name, l := range map[string]map[string]string{"shop_page": labels, "page": nil} {
-		if _, err := c.CreateConfig(t.Context(), mk(name, "one", l)); err != nil {
+		if _, err := c.CreateConfig(t.Context(), configSpec(name, "one", l)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -126,15 +126,15 @@ func TestAStacksFileChanges(t *testing.T) {
 	sp.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{configRef(first.ID, "shop_page", "/page")}
 	mustCreate(t, c, sp)
 	plain, _ := s.Snapshot().ConfigByName("page")
-	if err := c.UpdateConfig(t.Context(), plain.ID, plain.Version.Index, mk("page", "two", nil)); !errdefs.IsInvalidArgument(err) || err.Error() != "only updates to Labels are allowed" {
+	if err := c.UpdateConfig(t.Context(), plain.ID, plain.Version.Index, configSpec("page", "two", nil)); !errdefs.IsInvalidArgument(err) || err.Error() != "only updates to Labels are allowed" {
 		t.Errorf("a config of no stack: %v", err)
 	}
 
-	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, mk("shop_page", "two", map[string]string{cluster.LabelStack: "other"})); !errdefs.IsInvalidArgument(err) {
+	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, configSpec("shop_page", "two", map[string]string{cluster.LabelStack: "other"})); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("another stack's deploy: %v", err)
 	}
 
-	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, mk("shop_page", "two", labels)); err != nil {
+	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, configSpec("shop_page", "two", labels)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -148,7 +148,7 @@ func TestAStacksFileChanges(t *testing.T) {
 		t.Error("the deploy updates the service itself")
 	}
 
-	if err := c.UpdateConfig(t.Context(), now.ID, now.Version.Index, mk("shop_page", "two", labels)); err != nil {
+	if err := c.UpdateConfig(t.Context(), now.ID, now.Version.Index, configSpec("shop_page", "two", labels)); err != nil {
 		t.Fatal(err)
 	}
 
