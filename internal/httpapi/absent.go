@@ -2,9 +2,11 @@ package httpapi
 
 import "strings"
 
-// absentTable is every route of API 1.56 that Shoal does not have, and what it would do; docs/unsupported.md has the reasons. "Not supported" is part
-// of the sentence because the docker client's `inspect`, which tries one kind of object after the other, goes on to
-// the next kind when it reads these words.
+// unsupportedTable lists the routes of API 1.56 that Shoal does not implement, with what each would do.
+// docs/unsupported.md gives the reasons.
+//
+// The error must contain "not supported": `docker inspect` tries one object type after another and moves on when it
+// sees those words.
 const absentTable = `
 POST   /containers/{name*}/copy         copying from a container
 GET    /containers/{name*}/checkpoints  listing checkpoints
@@ -39,7 +41,7 @@ func absentRoutes() []route {
 	return routes
 }
 
-// need fails with a sentence if the node was built without a backend.
+// checkBackend returns a NotImplemented error if a backend is not configured. resource is a plural noun.
 func need(have bool, what string) error {
 	if have {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestUnsupportedIsDocumented holds docs/unsupported.md to the table of routes that answer 501.
+// TestUnsupportedIsDocumented checks that docs/unsupported.md lists exactly the routes that respond with 501.
 func TestUnsupportedIsDocumented(t *testing.T) {
 	const file = "../../docs/unsupported.md"
 	data, err := os.ReadFile(file)

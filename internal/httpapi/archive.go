@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// pathStatHeader says what is at a path, as JSON in base64.
+// pathStatHeader carries a file's metadata as base64-encoded JSON.
 const pathStatHeader = "X-Docker-Container-Path-Stat"
 
 func (a *api) archiveRoutes() []route {
@@ -28,7 +28,7 @@ func (a *api) archiveRoutes() []route {
 			return h(c)
 		}
 	}
-	// file is for routes that are about one path in a container.
+	// withPath wraps a handler that needs a path in a container.
 	file := func(h func(c *call, path string) error) func(*call) error {
 		return with(func(c *call) error {
 			if c.value == "" {
@@ -87,7 +87,7 @@ func (a *api) getArchive(c *call, path string) error {
 		return packed, nil
 	})
 	if err != nil {
-		c.w.Header().Del("Content-Encoding") // an error is plain
+		c.w.Header().Del("Content-Encoding") // errors are not compressed
 		return err
 	}
 
@@ -98,7 +98,7 @@ func (a *api) getArchive(c *call, path string) error {
 	return nil
 }
 
-// takesGzip says whether a client wants gzip rather than nothing.
+// acceptsGzip reports whether the Accept-Encoding header allows gzip.
 func takesGzip(h http.Header) bool {
 	for e := range strings.SplitSeq(strings.Join(h.Values("Accept-Encoding"), ","), ",") {
 		name, params, _ := strings.Cut(e, ";")

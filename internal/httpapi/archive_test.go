@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// oneFile is an archive of one file.
+// tarWithFile returns a tar archive that contains one file.
 func oneFile(t *testing.T, name, text string) io.Reader {
 	t.Helper()
 	var b bytes.Buffer

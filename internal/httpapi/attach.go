@@ -15,7 +15,8 @@ func (a *api) attachRoutes() []route {
 	}
 }
 
-// withContainers is a handler that needs the backend and takes a container's name without the slash before it.
+// withContainers wraps a handler that needs the Containers backend, and strips the leading slash from the container
+// name.
 func (a *api) withContainers(h func(*call) error) func(*call) error {
 	return func(c *call) error {
 		if err := need(a.Containers != nil, "containers"); err != nil {

@@ -12,15 +12,18 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Errors of every backend are of the errdefs taxonomy (github.com/containerd/errdefs) and their text is what the user
-// reads: Docker's words, without a class name at the end. errors.go maps the class to an HTTP status. A backend may
-// be called by any number of requests at once; a method ends when its context does. A nil backend in [Config] answers
-// 501 on every route of its resource.
+// The following rules apply to every backend.
 //
-// Filters are Docker's: the key is the filter's name, the values are alternatives. A filter that a backend does not
-// know is InvalidArgument with the text "invalid filter 'NAME'". A nil map is no filter.
+// Errors have a class from github.com/containerd/errdefs, which errors.go maps to an HTTP status. Their text is shown
+// to the user, so it matches Docker's and does not end in the class name.
+//
+// Methods are called concurrently and return when their context is done. If a backend in [Config] is nil, its routes
+// respond with 501.
+//
+// Filters work as in Docker: the key is the filter's name and the values are alternatives. A nil map matches
+// everything. An unknown filter is InvalidArgument with the text "invalid filter 'NAME'".
 
-// Containers serves /containers and /exec. Package engine has the contract.
+// Containers serves /containers and /exec. Package engine documents the methods.
 type Containers interface {
 	engine.Containers
 	engine.Execs
@@ -29,22 +32,22 @@ type Containers interface {
 	engine.Committer
 }
 
-// Images serves /images, /distribution and /auth. Package engine has the contract.
+// Images serves /images, /distribution and /auth. Package engine documents the methods.
 type Images interface {
 	engine.Images
 }
 
-// Volumes serves /volumes. Package engine has the contract.
+// Volumes serves /volumes. Package engine documents the methods.
 type Volumes interface {
 	engine.Volumes
 }
 
-// Disk serves /system/df. Package engine has the contract.
+// Disk serves /system/df. Package engine documents the method.
 type Disk interface {
 	engine.Disk
 }
 
-// Events serves /events. Package engine has the contract.
+// Events serves /events. Package engine documents the method.
 type Events interface {
 	Recall(ctx context.Context, since time.Time) (past []engine.Event, live <-chan engine.Event)
 }
@@ -54,45 +57,47 @@ type Usage interface {
 	Usage(ctx context.Context) (engine.Usage, error)
 }
 
-// Builder serves /build, /session and /grpc. Package engine has the contract.
+// Builder serves /build, /session and /grpc. Package engine documents the methods.
 type Builder interface {
 	engine.Builder
 }
 
-// Host says what this machine is, for /info. The fields Containers*, Images, Swarm, ServerVersion and SystemTime are
-// filled in by this package and may stay empty.
+// Host describes the machine for /info. It may leave Containers*, Images, Swarm, ServerVersion and SystemTime empty,
+// because this package fills them in.
 type Host interface {
 	Info(ctx context.Context) (system.Info, error)
 }
 
-// Swarm is this node's own membership: what works on a node that is in no swarm, too.
+// Swarm manages this node's own membership. It also works on a node that is not in a swarm.
 type Swarm interface {
-	// Init makes a swarm of this node alone. Unavailable with Docker's text if the node is in one already,
-	// InvalidArgument for a bad address or availability.
+	// Init creates a single-node swarm. It returns Unavailable if the node is already in a swarm, and InvalidArgument
+	// for a bad address or availability.
 	Init(ctx context.Context, r swarm.InitRequest) (nodeID string, err error)
-	// Join returns when this node is a member, or with Unavailable if no remote answered before the time-out.
+	// Join blocks until this node is a member. It returns Unavailable if no manager responds in time.
 	Join(ctx context.Context, r swarm.JoinRequest) error
-	// Leave ends the membership; Unavailable if this would endanger the swarm and force is false.
+	// Leave leaves the swarm. Unless force is set, it returns Unavailable if that would endanger the swarm.
 	Leave(ctx context.Context, force bool) error
-	// Unlock makes a locked manager one again. Conflict if it is not locked, InvalidArgument for what is no key and
-	// Unauthenticated for another key than the one that the manager was locked with; then nothing was changed.
+	// Unlock unlocks a locked manager. It returns Conflict if the node is not locked, InvalidArgument for a malformed
+	// key and Unauthenticated for a wrong one. In those cases nothing changes.
 	Unlock(ctx context.Context, r swarm.UnlockRequest) error
-	// Info is this node's view of the swarm. It never fails and never waits for another node: what is wrong stands
-	// in its Error field.
+	// Info returns this node's view of the swarm without waiting for other nodes. It reports problems in the Error
+	// field.
 	Info(ctx context.Context) swarm.Info
 }
 
-// Control is the swarm as its managers see it. Every method fails with Unavailable and Docker's text if this node is
-// no manager or the swarm has no leader, with NotFound for an object that is not there, InvalidArgument for a spec
-// that cannot be, Conflict for a name or a port that is taken, and with an error of text "update out of sequence"
-// (class Unknown, status 500, as in Docker) for a version that is not the object's own.
+// Control reads and changes the swarm's records on a manager. Its methods return:
+//   - Unavailable if this node is not a manager or the swarm has no leader
+//   - NotFound for a missing object
+//   - InvalidArgument for an invalid spec or a port that is taken
+//   - AlreadyExists for a name that is taken
+//   - "update out of sequence" (class Unknown, status 500, as in Docker) for a stale version
 //
-// An object is named by its ID, its full name or an unambiguous prefix of the ID, looked for in this order.
-// What is returned belongs to the caller and holds no secret bytes and no CA key.
+// Objects are looked up by ID, then by name, then by unique ID prefix. Results never contain a secret's payload or
+// the CA key. They belong to the caller, except that Services returns shallow copies.
 type Control interface {
-	// Swarm gives the swarm with its join tokens.
+	// Swarm returns the swarm with its join tokens.
 	Swarm(ctx context.Context) (*swarm.Swarm, error)
-	// UnlockKey gives the key that managers need after a restart, "" if they are not locked.
+	// UnlockKey returns the key that managers need after a restart, or "" if autolock is off.
 	UnlockKey(ctx context.Context) (string, error)
 	UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, rotate RotateFlags) error
 
@@ -104,10 +109,10 @@ type Control interface {
 
 	// Services takes the filters id, name, label, mode, runtime. With status, ServiceStatus is filled in.
 	Services(ctx context.Context, filters map[string][]string, status bool) ([]swarm.Service, error)
-	// Service fills defaults into empty fields of the spec if insertDefaults.
+	// Service returns a service. With insertDefaults, unset fields of the spec show their default values.
 	Service(ctx context.Context, id string, insertDefaults bool) (*swarm.Service, error)
-	// CreateService keeps encodedAuth (the X-Registry-Auth header, "" for none) for the nodes' pulls. With
-	// queryRegistry it pins the image by digest if the client has not done so, and says in a warning if it cannot.
+	// CreateService stores encodedAuth, the X-Registry-Auth header if any, for the nodes' pulls. With queryRegistry
+	// it pins an image that has no digest, and returns a warning if that fails.
 	CreateService(ctx context.Context, spec swarm.ServiceSpec, encodedAuth string, queryRegistry bool) (*swarm.ServiceCreateResponse, error)
 	UpdateService(ctx context.Context, id string, version uint64, spec swarm.ServiceSpec, o UpdateOptions) (*swarm.ServiceUpdateResponse, error)
 	RemoveService(ctx context.Context, id string) error
@@ -120,23 +125,23 @@ type Control interface {
 	Configs
 }
 
-// Secrets is the swarm's secrets. None of its answers has a secret's bytes. The filters are id, name, label, names; an
-// update may change labels only, but for the deploy of the stack that the secret is of, which makes a new version.
+// Secrets manages the swarm's secrets. It never returns a payload. The filters are id, name, label and names. An
+// update may change only labels, except that redeploying a secret's own stack creates a new version.
 type Secrets interface {
 	Secrets(ctx context.Context, filters map[string][]string) ([]swarm.Secret, error)
 	Secret(ctx context.Context, idOrName string) (*swarm.Secret, error)
 	CreateSecret(ctx context.Context, spec swarm.SecretSpec) (id string, err error)
 	UpdateSecret(ctx context.Context, id string, version uint64, spec swarm.SecretSpec) error
-	// RemoveSecret is InvalidArgument while a service uses it.
+	// RemoveSecret returns InvalidArgument while a service uses the secret.
 	RemoveSecret(ctx context.Context, idOrName string) error
-	// RotateSecret gives the secret's name to a new version with the bytes and updates the services that use it;
-	// FailedPrecondition for one that is an older version itself.
+	// RotateSecret creates a new version under the secret's name and updates the services that use it. It returns
+	// FailedPrecondition for a superseded version.
 	RotateSecret(ctx context.Context, idOrName string, data []byte) (*Rotation, error)
-	// SecretVersions lists the versions that there are, the newest first.
+	// SecretVersions lists the existing versions, newest first.
 	SecretVersions(ctx context.Context, idOrName string) ([]FileVersion, error)
 }
 
-// Configs is the swarm's configs, likewise, but for their bytes, which are shown.
+// Configs is like [Secrets] for configs, except that their data is returned.
 type Configs interface {
 	Configs(ctx context.Context, filters map[string][]string) ([]swarm.Config, error)
 	Config(ctx context.Context, idOrName string) (*swarm.Config, error)
@@ -147,7 +152,7 @@ type Configs interface {
 	ConfigVersions(ctx context.Context, idOrName string) ([]FileVersion, error)
 }
 
-// Rotation is what became of a secret or a config that was given other bytes.
+// Rotation is the result of rotating a secret or config.
 type Rotation = control.Rotation
 
 // FileVersion is a version of a secret or a config.
@@ -155,24 +160,25 @@ type FileVersion = control.FileVersion
 
 // TaskLogs serves the logs of services and tasks.
 type TaskLogs interface {
-	// TaskLogs calls each for every line that the tasks' containers wrote, on whatever nodes, by their times; before it
-	// calls open, once, with whether the containers have terminals. With Follow it goes on until ctx, the service or the
-	// task ends. An error of each ends it and is returned.
+	// TaskLogs streams the logs of the target's tasks from all nodes. It first calls open once, reporting whether the
+	// containers have a terminal, and then each for every line in time order. With Follow it continues until ctx is
+	// done or the service or task is gone. If each fails, it stops and returns that error.
 	TaskLogs(ctx context.Context, of LogsOf, o engine.LogOptions, open func(tty bool), each func(TaskLine) error) error
 }
 
-// LogsOf names whose logs are asked for.
+// LogsOf selects the service or task whose logs to read.
 type LogsOf = control.LogsOf
 
-// TaskLine is a line of a task's container.
+// TaskLine is a log line from a task's container.
 type TaskLine = control.TaskLine
 
-// Networks serves /networks: the host's own and on a manager also the swarm's. Unlike [Control] it works on every node.
-// Package engine has the contract of what changes the host's.
+// Networks serves /networks: the host's local networks and, on a manager, the swarm's. Unlike [Control] it works on
+// every node. Package engine documents changes to local networks.
 type Networks interface {
 	// Networks takes the filters id, name, driver, scope, type, label, dangling.
 	Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error)
-	// Network gives one network; scope is "", "swarm", "local" or "global", and with verbose its services are filled in.
+	// Network returns one network. scope is "", "swarm", "local" or "global". With verbose, its services are filled
+	// in.
 	Network(ctx context.Context, idOrName, scope string, verbose bool) (*network.Inspect, error)
 	CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error)
 	RemoveNetwork(ctx context.Context, idOrName string) error
@@ -181,8 +187,8 @@ type Networks interface {
 	Disconnect(ctx context.Context, idOrName, container string, force bool) error
 }
 
-// RotateFlags says which secrets of the swarm UpdateSwarm replaces.
+// RotateFlags selects the tokens and keys that UpdateSwarm replaces.
 type RotateFlags = control.RotateFlags
 
-// UpdateOptions is what POST /services/{id}/update takes beside the spec.
+// UpdateOptions holds the options of POST /services/{id}/update.
 type UpdateOptions = control.UpdateOptions

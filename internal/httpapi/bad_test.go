@@ -72,7 +72,7 @@ func TestBadInput(t *testing.T) {
 	for _, c := range []struct {
 		name, method, path, contentType, body string
 		status                                int
-		message                               string // its beginning
+		message                               string // a prefix
 	}{
 		{"unknown route", "GET", "/v1.56/nothing", "", "", 404, "page not found"},
 		{"unknown route without a version", "GET", "/nothing", "", "", 404, "page not found"},
@@ -220,7 +220,7 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// TestOutsideASwarm asks every route of the managers on a node that is none.
+// TestOutsideASwarm requests every manager route on a node that is not a manager.
 func TestOutsideASwarm(t *testing.T) {
 	for _, worker := range []bool{false, true} {
 		s := apitest.NewSwarm()
@@ -261,7 +261,7 @@ func TestOutsideASwarm(t *testing.T) {
 	}
 }
 
-// TestUnknownFields are passed over, as Docker does: a newer client may send what this API does not know.
+// As in Docker, unknown fields are ignored, since a newer client may send them.
 func TestUnknownFields(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
@@ -300,7 +300,7 @@ func TestNoBackend(t *testing.T) {
 	}
 }
 
-// TestDeadline shows that a backend that hangs does not hold a request for ever.
+// A request times out if its backend hangs.
 func TestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := apitest.NewEngine()
@@ -338,7 +338,7 @@ func TestPing(t *testing.T) {
 	}
 }
 
-// TestLists are lists, never null.
+// Empty lists are encoded as [], never null.
 func TestLists(t *testing.T) {
 	e, s := apitest.NewEngine(), apitest.NewSwarm()
 	s.Active = true
@@ -406,7 +406,7 @@ func TestContainerDefaults(t *testing.T) {
 
 var _ engine.Engine = (*apitest.Engine)(nil)
 
-// A handler that writes nothing has answered 200. A daemon that ends must not say so of what it did not do.
+// A handler that writes nothing responds with 200. That must not happen to a request interrupted by shutdown.
 func TestWhatTheEndOfTheDaemonCutsOffIsNotAcknowledged(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	end()

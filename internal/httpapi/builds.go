@@ -44,13 +44,13 @@ func (a *api) buildRoutes() []route {
 	}
 }
 
-// builds are the builds that run, by the ID that their clients gave them.
+// buildTracker tracks running builds by their client-chosen ID, so that they can be canceled.
 type builds struct {
 	mu     sync.Mutex
 	cancel map[string]context.CancelFunc
 }
 
-// begin lets end or a cancel end the build.
+// register returns a context that POST /build/cancel can cancel by id. The caller must call done after the build.
 func (b *builds) begin(ctx context.Context, id string) (_ context.Context, end context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	if id == "" {
@@ -84,7 +84,7 @@ func (a *api) cancelBuild(c *call) error {
 		cancel()
 	}
 
-	return nil // one that has ended is as the client wants it
+	return nil // canceling a finished build is not an error
 }
 
 func (a *api) build(c *call) error {
@@ -93,7 +93,7 @@ func (a *api) build(c *call) error {
 		return err
 	}
 
-	// The context is read while the build reports already.
+	// The build reports progress while it is still reading the build context.
 	if err := http.NewResponseController(c.w).EnableFullDuplex(); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
@@ -123,7 +123,7 @@ func (a *api) build(c *call) error {
 	}
 
 	out.say(jsonstream.Message{Aux: (*json.RawMessage)(&result)})
-	// Programs look for these words of Docker's first builder: docker-py finds the image by them.
+	// Clients parse these messages of Docker's classic builder; docker-py finds the image by them.
 	out.say(jsonstream.Message{Stream: "Successfully built " + shortID(id) + "\n"})
 	for _, n := range o.Names {
 		out.say(jsonstream.Message{Stream: "Successfully tagged " + n + "\n"})
@@ -132,13 +132,13 @@ func (a *api) build(c *call) error {
 	return nil
 }
 
-// shortID is an image's as people read it.
+// shortID returns the first 12 hex digits of an image ID.
 func shortID(id string) string {
 	_, hex, _ := bytes.Cut([]byte(id), []byte(":"))
 	return string(hex[:min(12, len(hex))])
 }
 
-// streamed sends lines as a build's messages.
+// buildOutputWriter sends each write as a "stream" progress message.
 type streamed struct{ out *progress }
 
 func (s streamed) Write(b []byte) (int, error) {
@@ -146,8 +146,8 @@ func (s streamed) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// buildOptions reads the query of POST /build. What a build cannot have is refused; what only tells how Docker's first builder worked
-// (rm, forcerm, and the limits of its containers' CPU and memory) is passed over, as BuildKit in Docker does.
+// parseBuildOptions parses the query of POST /build and rejects unsupported options. Like BuildKit in Docker, it
+// ignores those that apply only to the classic builder: rm, forcerm, and the CPU and memory limits.
 func buildOptions(c *call) (*engine.BuildOptions, error) {
 	q := c.query
 	o := &engine.BuildOptions{
@@ -200,7 +200,7 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 	}
 
 	if v := c.Header.Get("X-Registry-Config"); v != "" {
-		// As in Docker, what cannot be read counts as none.
+		// As in Docker, malformed credentials are ignored.
 		if data, err := base64.URLEncoding.DecodeString(v); err == nil {
 			_ = json.Unmarshal(data, (*map[string]registry.AuthConfig)(&o.Auth))
 		}
@@ -254,7 +254,7 @@ func (a *api) pruneBuilds(c *call) error {
 	return c.reply(http.StatusOK, report)
 }
 
-// upgrade hands the connection to serve, which speaks HTTP/2 without TLS on it, until it returns.
+// upgradeH2C upgrades the connection to cleartext HTTP/2, passes it to serve and closes it afterwards.
 func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 	if proto := c.Header.Get("Upgrade"); proto != "h2c" {
 		return invalid("no upgrade to h2c in the request, but to %q", proto)
@@ -267,8 +267,8 @@ func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 
 	c.w.status = http.StatusSwitchingProtocols
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Time{}); err != nil { // the server's, for the head of a request
-		return nil // nobody can be told any more
+	if err := conn.SetDeadline(time.Time{}); err != nil { // clear the server's header timeout
+		return nil // too late for an HTTP error
 	}
 	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"); err != nil {
 		return nil
@@ -281,7 +281,7 @@ func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 	return nil
 }
 
-// readAhead is a connection of which something was read already.
+// bufferedConn is a connection that first returns the bytes that the HTTP server read ahead.
 type readAhead struct {
 	net.Conn
 	in io.Reader

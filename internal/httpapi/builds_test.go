@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// building serves an API that has a builder.
+// newBuildHandler returns an API handler that uses b.
 func building(b *apitest.Builder) http.Handler {
 	e := apitest.NewEngine()
 	return httpapi.New(httpapi.Config{
@@ -33,7 +33,7 @@ func building(b *apitest.Builder) http.Handler {
 	})
 }
 
-// TestBuild sends everything that a client can say of a build.
+// TestBuild sends every supported build option.
 func TestBuild(t *testing.T) {
 	b := &apitest.Builder{}
 	c, ctx := dial(t, building(b))
@@ -128,7 +128,7 @@ func TestBuild(t *testing.T) {
 	}
 }
 
-// TestBuildQuery is requests that no build can follow.
+// TestBuildQuery sends invalid and unsupported build options.
 func TestBuildQuery(t *testing.T) {
 	for query, want := range map[string]string{
 		"squash=1": "squashing an image is not supported", "version=2": "builds by session over POST /build are not supported", "t=UPPER": "invalid reference format",
@@ -141,7 +141,7 @@ func TestBuildQuery(t *testing.T) {
 	}
 }
 
-// TestCancelBuild ends a build by the name that its client gave it.
+// TestCancelBuild cancels a build by its client-chosen ID.
 func TestCancelBuild(t *testing.T) {
 	c, ctx := dial(t, building(&apitest.Builder{Waits: true}))
 	res, err := c.ImageBuild(ctx, strings.NewReader("x"), client.ImageBuildOptions{BuildID: "mine"})
@@ -160,7 +160,7 @@ func TestCancelBuild(t *testing.T) {
 	}
 }
 
-// TestBuildCache reads and prunes it.
+// TestBuildCache inspects and prunes the build cache.
 func TestBuildCache(t *testing.T) {
 	b := &apitest.Builder{Cache: []build.CacheRecord{{
 		ID:    "a",
@@ -202,7 +202,7 @@ func TestBuildCache(t *testing.T) {
 	}
 }
 
-// TestBuildConnections is how buildx speaks to BuildKit: on a connection that was HTTP.
+// TestBuildConnections upgrades connections as buildx does to reach BuildKit.
 func TestBuildConnections(t *testing.T) {
 	b := &apitest.Builder{}
 	c, ctx := dial(t, building(b))

@@ -20,22 +20,23 @@ import (
 	"shoal.dev/shoal/internal/httpapi/compat"
 )
 
-// call is one request on its way through a handler.
+// call holds the state of one request for its handler.
 type call struct {
 	*http.Request
 	w       *response
 	route   *route
-	value   string // of the pattern's variable
+	value   string // the value of the variable in the route's pattern
 	version compat.Version
 	query   url.Values
 }
 
-// since says whether the client speaks at least API version 1.minor.
+// versionAtLeast reports whether the client uses API version 1.minor or later.
 func (c *call) since(minor int) bool {
 	return !c.version.Less(compat.Version{Major: 1, Minor: minor})
 }
 
-// flag reads a query parameter as Docker does: nothing, 0, no, false and none are false, whatever else is true.
+// queryBool parses a boolean query parameter as Docker does: "", 0, no, false and none are false, and anything else
+// is true.
 func (c *call) flag(name string) bool { return truthy(c.query.Get(name)) }
 
 func truthy(s string) bool {
@@ -46,7 +47,7 @@ func truthy(s string) bool {
 	return true
 }
 
-// strictFlag reads a query parameter that Docker's daemon is strict about.
+// queryStrictBool parses a boolean query parameter for which Docker rejects malformed values.
 func (c *call) strictFlag(name string) (bool, error) {
 	v := c.query.Get(name)
 	if v == "" {
@@ -73,8 +74,8 @@ func (c *call) objectVersion(kind string) (uint64, error) {
 
 func (c *call) filters() (map[string][]string, error) { return parseFilters(c.query.Get("filters")) }
 
-// parseFilters reads the query parameter "filters": {"label":{"a=b":true}}, or {"label":["a=b"]} of old clients.
-// Values are sorted; one that is false does not count. It returns nil for none.
+// parseFilters parses the "filters" query parameter: {"label":{"a=b":true}}, or {"label":["a=b"]} from old clients.
+// It sorts the values and drops those set to false. It returns nil if there are no filters.
 func parseFilters(s string) (map[string][]string, error) {
 	if s == "" {
 		return nil, nil
@@ -112,8 +113,8 @@ func parseFilters(s string) (map[string][]string, error) {
 	return out, nil
 }
 
-// parseTime reads a time of a query: Unix seconds with a fraction of up to nine digits, as Docker's clients send it, or
-// what their users write, a time of RFC 3339 or a duration before now. "" and "0" are zero.
+// parseTime parses a time in a query. It accepts Unix seconds with up to nine decimals, which Docker's clients send,
+// as well as RFC 3339 and a duration before now. "" and "0" yield the zero time.
 func parseTime(name, s string) (time.Time, error) {
 	if s == "" || s == "0" {
 		return time.Time{}, nil
@@ -132,15 +133,15 @@ func parseTime(name, s string) (time.Time, error) {
 	}
 
 	nano, err := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64)
-	if err != nil { // ten digits fit
+	if err != nil { // unreachable: ten digits always fit
 		return time.Time{}, err
 	}
 
 	return time.Unix(sec, nano), nil
 }
 
-// auth reads the credentials for a registry. As in Docker, what cannot be read counts as none, so that a client with
-// a broken credential store can still pull what is public.
+// registryAuth returns the request's registry credentials, or nil. As in Docker, malformed credentials are ignored,
+// so that a client with a broken credential store can still pull public images.
 func (c *call) auth() *registry.AuthConfig {
 	a, err := authconfig.Decode(c.Header.Get(registry.AuthHeader))
 	if err != nil || *a == (registry.AuthConfig{}) {
@@ -149,7 +150,7 @@ func (c *call) auth() *registry.AuthConfig {
 	return a
 }
 
-// json reads the body into v. A missing body leaves v as it is; fields that v does not have are passed over.
+// readJSON decodes the body into v, ignoring unknown fields. A missing body leaves v unchanged.
 func (c *call) json(v any) error {
 	if err := c.wantJSON(); err != nil {
 		return err
@@ -160,7 +161,7 @@ func (c *call) json(v any) error {
 	return c.decode(v)
 }
 
-// wantJSON checks the content type. A request without a body needs none.
+// checkJSONContentType requires a JSON Content-Type. A request without a body may omit the header.
 func (c *call) wantJSON() error {
 	ct := c.Header.Get("Content-Type")
 	if ct == "" && (c.Body == nil || c.ContentLength == 0) {
@@ -178,10 +179,11 @@ func (c *call) wantJSON() error {
 	return nil
 }
 
+// decodeBody decodes the body into v, applying the size limit and the rules for the client's API version.
 func (c *call) decode(v any) error {
 	if c.ContentLength > MaxJSON {
-		// A client that is cut off while it still writes sees a broken pipe instead of the answer: hear it out, within
-		// bounds. How it ends does not matter.
+		// Drain the body, up to a limit. A client that is cut off while still writing would see a broken pipe instead
+		// of the response.
 		_, _ = io.CopyN(io.Discard, c.Body, maxHeardOut)
 		return errTooLarge
 	}
@@ -224,7 +226,7 @@ func decodeOne(r io.Reader, v any) error {
 	return nil
 }
 
-// reply writes v as JSON, as the client's version of the API has it.
+// writeJSON responds with v in the format of the client's API version.
 func (c *call) reply(status int, v any) error {
 	body, err := c.encode(v)
 	if err != nil {
@@ -234,7 +236,7 @@ func (c *call) reply(status int, v any) error {
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	c.w.WriteHeader(status)
-	_, _ = c.w.Write(body) // a client that went away is no error
+	_, _ = c.w.Write(body) // a disconnected client is not an error
 	return nil
 }
 
@@ -248,15 +250,15 @@ func (c *call) encode(v any) ([]byte, error) {
 	return compat.Response(c.route.key(), c.version, b.Bytes())
 }
 
-// piece is how many bytes of a list are encoded before they are written: few enough that the client has something to
-// read from the beginning, many enough that writing costs nothing beside encoding.
+// listChunkSize is how many bytes of a list are buffered before a write. It is small enough for the client to start
+// reading early, and large enough to make writing cheap compared to encoding.
 const piece = 32 << 10
 
-// replyEach writes the values as a JSON list, as the client's version of the API has it. A long one goes out in pieces:
-// the client reads while the rest is encoded, and the whole text is never held. What cannot be encoded in the first
-// piece is an error with its status; later it cuts the answer off.
+// writeJSONList responds with a JSON array in the format of the client's API version. A long list is streamed in
+// chunks and never held in memory as a whole. An encoding error in the first chunk becomes an error response; a later
+// one aborts the connection.
 func (c *call) replyEach(values iter.Seq[any]) error {
-	var b bytes.Buffer // each piece is a list, so that the rules of old versions hold for it
+	var b bytes.Buffer // each chunk is a complete array, so that package compat can rewrite it
 	b.WriteByte('[')
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -270,7 +272,7 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 
 			h.Set("Content-Type", "application/json")
 			if _, err := c.w.Write(text[:len(text)-1]); err != nil {
-				return nil // a client that went away is no error
+				return nil // a disconnected client is not an error
 			}
 
 			b.Reset()
@@ -290,7 +292,7 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 			return err
 		}
 
-		b.Truncate(b.Len() - 1) // the end of the line
+		b.Truncate(b.Len() - 1) // drop the encoder's newline
 	}
 
 	text, err := c.endPiece(&b)
@@ -307,7 +309,8 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 	return nil
 }
 
-// endPiece is a piece as the client's version has it, with its brackets; the first one is a comma if others went before.
+// finishChunk closes the array in b and converts it to the client's API version. In all chunks but the first, it
+// replaces the opening bracket with a comma.
 func (c *call) endPiece(b *bytes.Buffer) ([]byte, error) {
 	b.WriteByte(']')
 	text, err := compat.Response(c.route.key(), c.version, b.Bytes())
@@ -323,7 +326,7 @@ func (c *call) endPiece(b *bytes.Buffer) ([]byte, error) {
 	return text, nil
 }
 
-// each are the elements of a list, by reference.
+// elements yields pointers to the elements of s.
 func each[T any](s []T) iter.Seq[any] {
 	return func(yield func(any) bool) {
 		for i := range s {
@@ -334,7 +337,7 @@ func each[T any](s []T) iter.Seq[any] {
 	}
 }
 
-// list is s, or an empty list if s is nil: the API has no null where there should be a list.
+// nonNil returns s, or an empty slice if s is nil. The API encodes empty lists as [], not null.
 func list[T any](s []T) []T {
 	if s == nil {
 		return []T{}

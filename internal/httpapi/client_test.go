@@ -26,7 +26,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// serve answers on a Unix socket until the test ends and returns its address.
+// serveUnix serves h on a Unix socket until the test ends and returns its address.
 func serve(t *testing.T, h http.Handler) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s.sock")
@@ -47,7 +47,7 @@ func serve(t *testing.T, h http.Handler) string {
 	return "unix://" + path
 }
 
-// dial is the stock Go client, which negotiates its version.
+// newClient connects Docker's Go client to h. The client negotiates the API version.
 func dial(t *testing.T, h http.Handler, o ...client.Opt) (*client.Client, context.Context) {
 	t.Helper()
 	c, err := client.New(append([]client.Opt{client.WithHost(serve(t, h))}, o...)...)
@@ -85,7 +85,7 @@ func TestClientSystem(t *testing.T) {
 	}
 }
 
-// TestClientRun is the calls of `docker run -d` and what follows, wait before start among them.
+// TestClientRun follows a container from `docker run` to its removal, including the wait before the start.
 func TestClientRun(t *testing.T) {
 	e := apitest.NewEngine()
 	e.Lines = []engine.LogLine{
@@ -116,7 +116,7 @@ func TestClientRun(t *testing.T) {
 		t.Errorf("a name that is taken: %v", err)
 	}
 
-	// The answer to wait must begin before the container has started, let alone ended.
+	// The response headers of wait must arrive before the container starts.
 	wait := c.ContainerWait(ctx, "a", client.ContainerWaitOptions{Condition: container.WaitConditionNextExit})
 	if _, err := c.ContainerStart(ctx, "a", client.ContainerStartOptions{}); err != nil {
 		t.Fatal(err)
@@ -170,7 +170,7 @@ func TestClientRun(t *testing.T) {
 	}
 }
 
-// TestLogsArriveSoon is a follower that must see a line while the container runs on.
+// A following client must see a line while the container is still running.
 func TestLogsArriveSoon(t *testing.T) {
 	e := apitest.NewEngine()
 	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("one\n")}}
@@ -333,7 +333,7 @@ func TestClientImageWork(t *testing.T) {
 	}
 }
 
-// Both forms of the answer, and what is left out of each.
+// TestClientDiskUsage checks the current and the legacy response format.
 func TestClientDiskUsage(t *testing.T) {
 	h := handler(apitest.NewEngine(), apitest.NewSwarm())
 	c, ctx := dial(t, h)
@@ -353,7 +353,7 @@ func TestClientDiskUsage(t *testing.T) {
 		}
 	}
 
-	w := ask(t, h, "GET", "/v1.41/system/df?type=volume", "", "") // the parameter came with 1.42
+	w := ask(t, h, "GET", "/v1.41/system/df?type=volume", "", "") // the parameter was added in 1.42
 	for _, want := range []string{`"LayersSize":12582912`, `"Images":[{`, `"Containers":[]`, `"Volumes":[]`, `"BuildCache":[]`} {
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("usage of 1.41: %s; want %s", w.Body, want)
@@ -542,7 +542,7 @@ func TestClientSwarm(t *testing.T) {
 	}
 }
 
-// TestClientOld speaks the oldest version that the stock client still has words for.
+// TestClientOld uses the oldest API version that Docker's client still supports.
 func TestClientOld(t *testing.T) {
 	c, ctx := dial(t, handler(apitest.NewEngine(), apitest.NewSwarm()), client.WithAPIVersion("1.44"))
 	i, err := c.Info(ctx, client.InfoOptions{})

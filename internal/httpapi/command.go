@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// command is what runs: a list of words, or, as the API also allows, one string.
+// command is an argument list that the API also accepts as a single string.
 type command []string
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -19,12 +19,12 @@ func (c *command) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*[]string)(c))
 }
 
-// createRequest is the API's, with its commands in either form, and with what older versions had.
+// createRequest extends container.CreateRequest with string commands and a field from older API versions.
 type createRequest struct {
 	container.CreateRequest
 	Cmd, Entrypoint *command
-	// MacAddress is that on the network that NetworkMode names. The API has had it there since 1.44 and no longer here since
-	// 1.52, where Docker passes it over; docker-py sends it to whatever version the daemon has.
+	// MacAddress applies to the network named by NetworkMode. API 1.44 moved it to the endpoint settings, and Docker
+	// ignores it here since 1.52, but docker-py still sends it regardless of version.
 	MacAddress network.HardwareAddr
 }
 

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// TestCreateForms is what of a container's settings the API also takes in other forms, today or from older clients.
+// TestCreateForms covers the alternative and legacy encodings of container settings.
 func TestCreateForms(t *testing.T) {
 	for name, test := range map[string]struct{ version, body, want string }{
 		"lists":                  {"1.56", `{"Image":"hello:1","Cmd":["a","b"],"Entrypoint":["c"]}`, "[a b] [c] bridge  "},

@@ -42,7 +42,7 @@ func (a *api) commitContainer(c *call) error {
 	return c.reply(http.StatusCreated, container.CommitResponse{ID: id})
 }
 
-// imageTag is the name that an image gets; nil if repo is empty.
+// parseCommitRef returns the reference for a committed image, or nil if repo is empty.
 func imageTag(repo, tag string) (reference.NamedTagged, error) {
 	if repo == "" {
 		return nil, nil

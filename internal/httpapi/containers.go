@@ -57,7 +57,7 @@ func (a *api) listContainers(c *call) error {
 	}
 
 	o := engine.ListOptions{All: c.flag("all"), Size: c.flag("size"), Filters: filters}
-	for _, old := range []string{"since", "before"} { // of before API 1.23, as filters
+	for _, old := range []string{"since", "before"} { // these were query parameters before API 1.23
 		if v := c.query.Get(old); v != "" {
 			if o.Filters == nil {
 				o.Filters = map[string][]string{}
@@ -129,7 +129,7 @@ func (a *api) createContainer(c *call) error {
 		}
 	}
 
-	if !c.since(44) && len(networks) > 1 { // until then it was connected to others afterwards
+	if !c.since(44) && len(networks) > 1 { // older clients connect further networks after the create
 		return invalid("Container cannot be connected to network endpoints: %s", strings.Join(slices.Sorted(maps.Keys(networks)), ", "))
 	}
 
@@ -147,7 +147,7 @@ func (a *api) createContainer(c *call) error {
 	return c.reply(http.StatusCreated, container.CreateResponse{ID: id, Warnings: list(warnings)})
 }
 
-// withMAC gives a container its link address on its main network.
+// withMAC returns a copy of networks with the MAC address set on the named one.
 func withMAC(networks map[string]*network.EndpointSettings, name string, mac network.HardwareAddr) (map[string]*network.EndpointSettings, error) {
 	out := maps.Clone(networks)
 	if out == nil {
@@ -183,7 +183,8 @@ func (a *api) inspectContainer(c *call) error {
 		r.SizeRw, r.SizeRootFs = &rw, &rootFS
 	}
 
-	if !c.since(45) && r.NetworkSettings != nil { // where old clients look whether it is connected as they want it
+	// Old clients expect the short ID among the aliases when they check a container's connections.
+	if !c.since(45) && r.NetworkSettings != nil {
 		for name, e := range r.NetworkSettings.Networks {
 			if short := r.ID[:min(12, len(r.ID))]; container.NetworkMode(name).IsUserDefined() && !slices.Contains(e.Aliases, short) {
 				e.Aliases = append(slices.Clip(e.Aliases), short)
@@ -195,7 +196,7 @@ func (a *api) inspectContainer(c *call) error {
 }
 
 func (a *api) startContainer(c *call) error {
-	// "{}" and nothing are what clients send; a configuration belongs to create.
+	// Clients send an empty body or "{}". Configuration belongs in the create request.
 	if c.ContentLength > 7 || c.ContentLength == -1 {
 		return invalid("starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24")
 	}
@@ -208,7 +209,7 @@ func (a *api) startContainer(c *call) error {
 		return err
 	}
 
-	if r.State != nil && r.State.Running && !r.State.Paused { // what is paused has a refusal
+	if r.State != nil && r.State.Running && !r.State.Paused { // Start rejects a paused container
 		c.w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
@@ -221,7 +222,7 @@ func (a *api) startContainer(c *call) error {
 	return nil
 }
 
-// stopOptions reads the signal and t, the seconds until SIGKILL; a negative t waits for ever.
+// stopOptions parses the parameters signal and t, the seconds until SIGKILL. A negative t waits forever.
 func (c *call) stopOptions() (engine.StopOptions, error) {
 	var o engine.StopOptions
 	if c.since(42) {

@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// diskUsage is the answer to GET /system/df in both of its forms: that of API 1.52, and the lists that stood beside
-// each other before.
+// diskUsageResponse is the response to GET /system/df. It combines the format of API 1.52 with the top-level lists of
+// older versions.
 type diskUsage struct {
 	system.DiskUsage
 	LayersSize *int64               `json:",omitempty"`
@@ -73,7 +73,8 @@ func (a *api) diskUsage(c *call) error {
 	return c.reply(http.StatusOK, shownUsage(*u, cache, builds, verbose, old, c.since(52)))
 }
 
-// shownUsage puts a usage into the form that a client reads. It changes its own copy only.
+// newDiskUsageResponse converts u to the response format. legacy adds the top-level lists, and totals adds the
+// summaries of API 1.52.
 func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, old, sums bool) *diskUsage {
 	r := &diskUsage{}
 	items := verbose && !old
@@ -142,7 +143,8 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 	return r
 }
 
-// buildUsage sums the build cache up. What is shared with images is not counted: it stays when the cache goes.
+// summarizeBuildCache totals the build cache. Records shared with images add no size, because pruning the cache would
+// not free them.
 func buildUsage(cache []build.CacheRecord) *build.DiskUsage {
 	u := &build.DiskUsage{Items: cache, TotalCount: int64(len(cache))}
 	for _, r := range cache {

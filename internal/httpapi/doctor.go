@@ -9,12 +9,13 @@ import (
 	"shoal.dev/shoal/internal/doctor"
 )
 
-// maxPeers is how many other nodes may be asked for at a time.
+// maxPeers limits the peers that one doctor request may probe.
 const maxPeers = 64
 
 // Doctor examines the host on which the daemon runs.
 type Doctor interface {
-	// Examine also looks whether the peers can be reached, HOST or HOST:PORT each, and whom the node knows of the swarm.
+	// Examine checks the host. It also probes the given peers, each HOST or HOST:PORT, and the swarm nodes that this
+	// node knows.
 	Examine(ctx context.Context, peers []string) *doctor.Report
 }
 

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// download begins to read what is at an address; one without a scheme is http, as in Docker. It ends with an error when
-// nothing has come for the time given. The body must be closed.
+// download opens a URL for reading. As in Docker, the default scheme is http. It fails if no data arrives for
+// stallTimeout. The caller must close the body.
 func download(ctx context.Context, src string, stall time.Duration) (io.ReadCloser, error) {
 	if !strings.Contains(src, "://") {
 		src = "http://" + src
@@ -59,6 +59,7 @@ func download(ctx context.Context, src string, stall time.Duration) (io.ReadClos
 	return d, nil
 }
 
+// stallReader reads a response body and cancels the request when no data arrives for timeout.
 type downloaded struct {
 	body   io.ReadCloser
 	ctx    context.Context
@@ -84,7 +85,7 @@ func (d *downloaded) Close() error {
 	return d.body.Close()
 }
 
-// source is the archive that an import reads: the request's body, or what is at an address.
+// openImportSource opens the archive to import: the request body for "-", and otherwise the URL src.
 func (c *call) source(src string) (io.ReadCloser, error) {
 	if src == "-" {
 		return io.NopCloser(c.Body), nil

@@ -5,41 +5,41 @@ import (
 	"net/http"
 )
 
-// DryRuns tries changes on a copy of the swarm's records. Requests belong to a dry run by a header, before they come
-// here: see package dryrun.
+// DryRuns previews changes on a copy of the swarm's records. Package dryrun routes requests to a dry run by a header,
+// before they reach this package.
 type DryRuns interface {
-	// Open makes a copy of the records as they are now. Unavailable on a node that is no manager, and while there are
-	// too many.
+	// Open starts a dry run on a copy of the current records. It returns Unavailable if the node is not a manager or
+	// too many dry runs are open.
 	Open(ctx context.Context) (id string, err error)
-	// Changes says in what the copy differs from what it was: networks, secrets, configs, services, nodes and the
-	// swarm, each by name. NotFound for a dry run that has ended.
+	// Changes returns the changes made to the copy: networks, secrets, configs, services, nodes and the swarm, each
+	// sorted by name. It returns NotFound for a discarded or expired dry run.
 	Changes(ctx context.Context, id string) ([]DryRunChange, error)
+	// End discards a dry run.
 	End(id string)
 }
 
-// DryRunChange is one object that would be made, changed or removed.
+// DryRunChange describes an object that would be created, updated or removed.
 type DryRunChange struct {
 	Kind   string // network, secret, config, service, node or swarm
 	Action string // create, update or remove
 	ID     string
 	Name   string
-	// Fields are those of the object's specification that differ, by their paths in its JSON; of an object that is
-	// created all that it has, of one that is removed none. A secret's bytes are never among them.
+	// Fields holds the spec fields that differ, by JSON path: all of them for a created object, and none for a
+	// removed one. It never includes a secret's payload.
 	Fields []DryRunField `json:",omitempty"`
-	// Tasks is for services.
+	// Tasks is set only for services.
 	Tasks *DryRunTasks `json:",omitempty"`
 }
 
-// DryRunField is a field of a specification. A text that is empty says that the field was or would not be there.
+// DryRunField is a changed spec field. An empty From or To means that the field is unset.
 type DryRunField struct{ Path, From, To string }
 
-// DryRunTasks is what becomes of a service's tasks. Of services that follow the nodes nothing is said about tasks that
-// are started.
+// DryRunTasks counts the effects on a service's tasks. Started is computed only for replicated services.
 type DryRunTasks struct {
-	Replaced int // run, and are not what the service would say
+	Replaced int // running tasks that would be out of date
 	Started  int
 	Stopped  int
-	Runs     bool `json:",omitempty"` // of a job: it runs, also where its specification stays as it is
+	Runs     bool `json:",omitempty"` // a job would run, even if its spec is unchanged
 }
 
 func (a *api) dryRunRoutes() []route {

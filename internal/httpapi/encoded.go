@@ -9,18 +9,18 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// spareEncodings is how many containers' encodings are kept beyond twice those of the last list.
+// summaryCacheSlack is how many entries the cache may hold beyond twice the length of the list being served.
 const spareEncodings = 100
 
-// encodings keeps containers as they were last encoded for a list. Of a thousand few change between two lists, and encoding
-// them takes most of what a list costs. The zero value is ready; it is safe for concurrent use.
+// summaryCache caches the JSON encoding of container summaries. Encoding dominates the cost of a list, and few
+// containers change between two requests. The zero value is ready, and it is safe for concurrent use.
 type encodings struct {
 	mu   sync.Mutex
 	byID map[string]encoding
 }
 
-// encoding is the text of a summary. An engine makes new network settings for a container that has changed, so that they tell
-// whether the summary is still that one; the rest is what changes by itself.
+// cachedSummary is an encoded summary with the fields that validate it. The engine allocates new NetworkSettings
+// whenever a container changes, so that pointer acts as a version. Status and sizes change independently of it.
 type encoding struct {
 	of                 *container.NetworkSettingsSummary
 	status             string
@@ -28,10 +28,10 @@ type encoding struct {
 	text               []byte
 }
 
-// each are the elements of a list, encoded.
+// encodeAll yields the encoded elements of list.
 func (e *encodings) each(list []container.Summary) iter.Seq[any] {
 	e.mu.Lock()
-	if len(e.byID) > 2*len(list)+spareEncodings || e.byID == nil { // most are of containers that are gone
+	if len(e.byID) > 2*len(list)+spareEncodings || e.byID == nil { // most entries are for removed containers
 		e.byID = make(map[string]encoding, len(list))
 	}
 	e.mu.Unlock()
@@ -45,7 +45,8 @@ func (e *encodings) each(list []container.Summary) iter.Seq[any] {
 	}
 }
 
-// encode is the element, or the summary itself where it cannot be kept or encoded: whoever encodes that has the error.
+// encode returns s as [encodedJSON]. If s cannot be cached or encoded, it returns s itself, and the caller's encoder
+// reports any error.
 func (e *encodings) encode(s *container.Summary) any {
 	if s.NetworkSettings == nil {
 		return s
@@ -78,5 +79,5 @@ func (e *encodings) encode(s *container.Summary) any {
 	return encodedJSON(now.text)
 }
 
-// encodedJSON is a value that is encoded already; a [json.RawMessage] would be read again.
+// encodedJSON is JSON that is written as is. A [json.RawMessage] would be parsed again.
 type encodedJSON []byte

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/common"
 )
 
-// statusError is an error of this package that no class of errdefs fits.
+// statusError is an error with an HTTP status that no errdefs class maps to.
 type statusError struct {
 	status int
 	text   string
@@ -21,17 +21,17 @@ func (e *statusError) Error() string { return e.text }
 
 var errTooLarge = &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a JSON body may have at most %d bytes", MaxJSON)}
 
-// invalid is an InvalidArgument with exactly this text.
+// invalidArgument returns an InvalidArgument error with exactly the formatted text.
 func invalid(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// absent is a NotImplemented with exactly this text.
+// notImplemented returns a NotImplemented error with exactly the formatted text.
 func absent(format string, args ...any) error {
 	return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// statusOf is the one mapping from a class of error to a status; it is that of Docker's daemon.
+// httpStatus maps an error's class to an HTTP status, as Docker's daemon does.
 func statusOf(err error) int {
 	var own *statusError
 	if errors.As(err, &own) {
@@ -62,10 +62,12 @@ func statusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-// fail answers with an error, or cuts the connection if the answer has begun. ctx is that of the connection.
+// handleError responds with err, or aborts the connection if the response has already started. ctx is the request's
+// context without the route's timeout.
 func (a *api) fail(ctx context.Context, c *call, err error) {
 	if ctx.Err() != nil {
-		// The client is gone, or the daemon ends and the client is there: to it no answer would be one that all went well.
+		// Either the client is gone or the daemon is shutting down. In the latter case, writing nothing would send
+		// 200.
 		if c.w.status == 0 {
 			writeError(c.w, c.Request, http.StatusServiceUnavailable, "the daemon stopped before this was done, or while it was: "+err.Error())
 		}

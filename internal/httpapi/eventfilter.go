@@ -9,11 +9,11 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// objectFilters are the filters of events that name an object. As in Docker they look at no type: a container and a
-// volume of the same name both pass the filter container=NAME.
+// objectFilters lists the event filters that name an object. As in Docker they ignore the event's type, so
+// container=NAME also matches a volume with that name.
 var objectFilters = []string{"config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"}
 
-// checkEventFilters refuses a filter that there is none of.
+// checkEventFilters rejects unknown filters.
 func checkEventFilters(filters map[string][]string) error {
 	for k := range filters {
 		if !slices.Contains(objectFilters, k) && !slices.Contains([]string{"event", "image", "label", "scope", "type"}, k) {
@@ -23,7 +23,8 @@ func checkEventFilters(filters map[string][]string) error {
 	return nil
 }
 
-// eventMatches says whether an event passes: the filters all, of the values of one filter any, of labels all.
+// eventMatches reports whether e matches all filters. Any one value satisfies a filter, except that all labels must
+// match.
 func eventMatches(e engine.Event, filters map[string][]string) bool {
 	for k, values := range filters {
 		ok := false
@@ -42,7 +43,7 @@ func eventMatches(e engine.Event, filters map[string][]string) bool {
 				have, found := e.Attributes[name]
 				return !found || exact && have != want
 			})
-		default: // of objectFilters: by a prefix of the ID or the name
+		default: // objectFilters match a prefix of the ID or name
 			ok = slices.ContainsFunc(values, func(v string) bool {
 				return strings.HasPrefix(e.ID, v) || strings.HasPrefix(e.Attributes["name"], v)
 			})
@@ -56,8 +57,8 @@ func eventMatches(e engine.Event, filters map[string][]string) bool {
 	return true
 }
 
-// actionMatches compares the whole action, such as "exec_start: sh -c x", unless the kinds of action that have a text
-// of their own are asked for: then prefixes count.
+// actionMatches reports whether action equals one of values. If values names an action that carries details, as in
+// "exec_start: sh -c x", prefixes match too.
 func actionMatches(action string, values []string) bool {
 	if slices.Contains(values, action) {
 		return true
@@ -68,7 +69,7 @@ func actionMatches(action string, values []string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return strings.HasPrefix(action, v) })
 }
 
-// imageMatches compares an image's ID and name, or those of a container's image, with and without the tag.
+// imageMatches reports whether values has the ID or name of the event's image, with or without its tag.
 func imageMatches(e engine.Event, values []string) bool {
 	name := e.Attributes["image"]
 	if e.Type == "image" {
@@ -79,7 +80,7 @@ func imageMatches(e engine.Event, values []string) bool {
 	})
 }
 
-// withoutTag is an image's familiar name without tag and digest.
+// withoutTag returns an image's familiar name without tag or digest.
 func withoutTag(name string) string {
 	ref, err := reference.ParseNormalizedNamed(name)
 	if err != nil {

@@ -77,7 +77,8 @@ func (a *api) events(c *call) error {
 					return nil
 				}
 
-				// Whoever gets this must not take the stream for whole: [api.fail] cuts the connection.
+				// Events were lost. The error makes [api.handleError] abort the connection, so that the client
+				// notices.
 				return fmt.Errorf("the reader is more than %d events behind and was cut off", engine.MaxBehind)
 			}
 
@@ -99,7 +100,8 @@ type eventStream struct {
 	mediaType string
 }
 
-// send writes an event if the client wants it. That the client is gone shows in its context.
+// send writes e if it matches the filters. Write errors are ignored, because a disconnect cancels the request's
+// context.
 func (s eventStream) send(e engine.Event) error {
 	if !eventMatches(e, s.filters) || e.Type == "image" && e.Action == "create" && !s.c.since(46) {
 		return nil
@@ -146,7 +148,7 @@ func message(e engine.Event) events.Message {
 	}
 }
 
-// lines writes a stream of JSON values, each on a line of its own and sent at once.
+// jsonLineWriter streams JSON values, one per line, and flushes after each.
 type lines struct{ c *call }
 
 func (l lines) write(v any) error {

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// past is what happened: event i at second 1000+i.
+// pastEvents returns an event history in which event i is at Unix second 1000+i.
 func past() []engine.Event {
 	labels := map[string]string{"name": "web", "image": "hello:1", "tier": "front"}
 	list := []engine.Event{
@@ -83,7 +83,7 @@ func past() []engine.Event {
 	return list
 }
 
-// TestEventsOfThePast asks for what happened until long ago, so that every answer ends by itself.
+// Every query has an until in the past, so each stream ends by itself.
 func TestEventsOfThePast(t *testing.T) {
 	for _, c := range []struct{ query, filters, want string }{
 		{"until=2000", ``, "0 1 2 3 4 5 6 7 8"},
@@ -141,7 +141,7 @@ func TestEventsOfThePast(t *testing.T) {
 	}
 }
 
-// TestEventsOfASlowReader sees that a stream with a gap cannot be taken for a whole one.
+// A stream that lost events must be aborted rather than end normally.
 func TestEventsOfASlowReader(t *testing.T) {
 	e := apitest.NewEngine()
 	close(e.Feed)

@@ -89,7 +89,7 @@ func (a *api) resizeExec(c *call) error {
 	return a.Containers.ResizeExec(c.Context(), c.value, height, width)
 }
 
-// size reads the size of a terminal in characters.
+// terminalSize parses the h and w parameters, in characters.
 func (c *call) size() (height, width uint, err error) {
 	for name, to := range map[string]*uint{"h": &height, "w": &width} {
 		n, err := strconv.ParseUint(c.query.Get(name), 10, 16)

@@ -66,7 +66,7 @@ func FuzzTime(f *testing.F) {
 	})
 }
 
-// FuzzRequest asks an API without backends: nothing that comes in may crash it or be answered by anything but JSON.
+// FuzzRequest checks that no request crashes an API without backends, and that all errors are JSON.
 func FuzzRequest(f *testing.F) {
 	f.Add("GET", "/v1.56/info", "a=b", "", "")
 	f.Add("POST", "/v1.30/services/create", "", "application/json", `{"Name":"a"}`)
@@ -103,7 +103,7 @@ func FuzzAuth(f *testing.F) {
 	})
 }
 
-// TestRoutes shows that no route hides another one, so that each can be reached.
+// TestRoutes checks that no route shadows another.
 func TestRoutes(t *testing.T) {
 	a := &api{}
 	rt := newRouter(a.routes())

@@ -2,16 +2,16 @@ package httpapi
 
 import "time"
 
-// SwarmHealth is how a swarm's managers are, as one of them sees it.
+// SwarmHealth is one manager's view of the health of all managers.
 type SwarmHealth struct {
-	// Status is StatusOK, StatusDegraded or StatusNoQuorum; Reasons says why it is not the first.
+	// Status is StatusOK, StatusDegraded or StatusNoQuorum. Reasons explains any status other than StatusOK.
 	Status  string
 	Reasons []string
-	// Leader is the leading manager's node ID, "" if there is none.
+	// Leader is the leader's node ID, or "" if there is none.
 	Leader string
-	// Epoch counts cuts of the swarm's history.
+	// Epoch advances with every forced new cluster or restore.
 	Epoch uint64
-	// Level is the feature level that all managers' versions know.
+	// Level is the feature level that all managers support.
 	Level int
 	// Voters are the managers that count, Quorum how many of them must live, Reachable how many answered, and Tolerance
 	// how many of those may still be lost.
@@ -19,46 +19,47 @@ type SwarmHealth struct {
 	Managers                             []ManagerHealth
 }
 
-// The states of a swarm.
+// The values of SwarmHealth.Status.
 const (
 	StatusOK       = "ok"
 	StatusDegraded = "degraded"
 	StatusNoQuorum = "no quorum"
 )
 
-// ManagerHealth is how one manager is. Of one that is not reachable the rest is not known.
+// ManagerHealth describes one manager. The fields from Lag on are unknown if it is unreachable.
 type ManagerHealth struct {
 	ID, Hostname, Addr       string
 	Voter, Leader, Reachable bool
-	// Lag is how many entries of the log it lacks that another manager has.
+	// Lag is the number of log entries by which it trails the most advanced manager.
 	Lag uint64
-	// LastContact is how long ago it heard the leader, in nanoseconds; negative if it never did.
+	// LastContact is the time since it last heard from the leader, in nanoseconds, or negative if it never has.
 	LastContact time.Duration
-	// CertificateNotAfter is when its certificate ends, and CertificateLate says that it should have been renewed by now.
+	// CertificateNotAfter is when its certificate expires. CertificateLate is true if renewal is overdue.
 	CertificateNotAfter time.Time
 	CertificateLate     bool
-	// DiskFree and DiskTotal are bytes on the disk of its state.
+	// DiskFree and DiskTotal describe the disk that holds its state, in bytes.
 	DiskFree, DiskTotal uint64
-	// ClockOffset is how far its clock is ahead of the asked manager's, in nanoseconds, give or take the way there.
+	// ClockOffset is how far its clock is ahead of the responding manager's, in nanoseconds, give or take network
+	// latency.
 	ClockOffset time.Duration
 }
 
-// NetworkCheck is a comparison of what the swarm's records say of networks with what the nodes have.
+// NetworkCheck compares the swarm's network records with the actual state of the nodes.
 type NetworkCheck struct {
 	// Networks has an entry for each network and each node that it is on.
 	Networks []NetworkOnNode
-	// Silent are the nodes that are not down and did not answer, and Down those that were not asked.
+	// Silent lists the nodes that are not down but did not respond. Down lists the nodes that were skipped.
 	Silent []SilentNode
 	Down   []SilentNode
 }
 
-// NetworkOnNode is one network on one node. Differences is empty if the records, what the node was told and its kernel
-// agree. Of what the node has beside the swarm's networks, ID and Name are "".
+// NetworkOnNode is the result for one network on one node. Differences is empty if the records, the node's
+// assignments and its kernel agree. ID and Name are "" for node state outside any swarm network.
 type NetworkOnNode struct {
 	ID, Name         string
 	NodeID, Hostname string
 	Differences      []string
 }
 
-// SilentNode is a node of which nothing is known.
+// SilentNode is a node that could not be checked, with the reason.
 type SilentNode struct{ NodeID, Hostname, Why string }

@@ -15,33 +15,32 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// farewell is how long a client may take to close its end of a connection once everything was said.
+// lingerTimeout is how long to wait for a client to close a hijacked connection after the last output.
 const farewell = 5 * time.Second
 
-// closeWriter is what a connection needs beside net.Conn so that one direction can end before the other: a TCP or Unix
-// socket, or a stream of a link.
+// closeWriter is a connection that supports half-close: a TCP or Unix socket, or a stream of a link.
 type closeWriter interface{ CloseWrite() error }
 
-// hijacked is a connection that carries a container's streams, in both directions at once, instead of HTTP.
+// hijackedConn is a connection taken over from HTTP to carry a container's streams in both directions.
 type hijacked struct {
 	conn  net.Conn
-	in    io.Reader // what of the connection was read already, then the connection
+	in    io.Reader // bytes that the server read ahead, then conn
 	muxed bool
-	mu    sync.Mutex // a frame at a time
+	mu    sync.Mutex // serializes frames and guards buf
 	buf   []byte
 }
 
-// hijack takes the connection over and says so to the client: with status 101 if it asked for an upgrade, else with
-// 200, which clients before API 1.20, and a plain `curl`, understand.
+// hijack takes over the connection and writes the response header. The status is 101 if the client requested an
+// upgrade, and otherwise 200, which plain curl and clients before API 1.20 understand.
 func (c *call) hijack(muxed bool) (*hijacked, error) {
 	conn, rw, err := http.NewResponseController(c.w).Hijack()
 	if err != nil {
 		return nil, fmt.Errorf("taking over the connection: %w", err)
 	}
 
-	// No status is to be written by anybody else from here on.
+	// Keep other code from writing a status.
 	c.w.status = http.StatusSwitchingProtocols
-	if err := conn.SetDeadline(time.Time{}); err != nil { // the server's, for the head of a request
+	if err := conn.SetDeadline(time.Time{}); err != nil { // clear the server's header timeout
 		conn.Close()
 		return nil, err
 	}
@@ -60,7 +59,7 @@ func (c *call) hijack(muxed bool) (*hijacked, error) {
 	}
 
 	c.w.Header().Set("Content-Type", mediaType)
-	_ = c.w.Header().Write(&head) // a buffer takes all
+	_ = c.w.Header().Write(&head) // writing to a buffer cannot fail
 	head.WriteString("\r\n")
 	if _, err := conn.Write(head.Bytes()); err != nil {
 		conn.Close()
@@ -70,17 +69,17 @@ func (c *call) hijack(muxed bool) (*hijacked, error) {
 	return &hijacked{conn: conn, in: buffered(conn, rw.Reader), muxed: muxed}, nil
 }
 
-// buffered reads what r holds, then conn.
+// prependBuffered returns a reader for the bytes buffered in r, followed by conn.
 func buffered(conn net.Conn, r *bufio.Reader) io.Reader {
 	n := r.Buffered()
 	if n == 0 {
 		return conn
 	}
-	b, _ := r.Peek(n) // has them
+	b, _ := r.Peek(n) // cannot fail: n bytes are buffered
 	return io.MultiReader(bytes.NewReader(bytes.Clone(b)), conn)
 }
 
-// streams are the ends of the connection for an engine; of a terminal everything is output.
+// streams returns the connection as stdio for the engine. With a terminal, stdout and stderr share one raw stream.
 func (h *hijacked) streams() engine.Streams {
 	if !h.muxed {
 		return engine.Streams{Stdin: h.in, Stdout: h.conn, Stderr: h.conn}
@@ -88,7 +87,7 @@ func (h *hijacked) streams() engine.Streams {
 	return engine.Streams{Stdin: h.in, Stdout: frames{h, frameStdout}, Stderr: frames{h, frameStderr}}
 }
 
-// frames writes to one stream of a multiplexed connection.
+// frameWriter writes to one stream of a multiplexed connection.
 type frames struct {
 	h      *hijacked
 	stream byte
@@ -96,7 +95,7 @@ type frames struct {
 
 func (f frames) Write(b []byte) (int, error) {
 	if len(b) == 0 {
-		return 0, nil // an empty frame tells a client nothing; some take it for output
+		return 0, nil // some clients mistake an empty frame for output
 	}
 
 	f.h.mu.Lock()
@@ -110,15 +109,14 @@ func (f frames) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// fail tells a client, on the stream, why it gets nothing more.
+// writeError reports a fatal error to the client on stdout.
 func (h *hijacked) fail(text string) {
 	out := h.streams().Stdout
-	_, _ = io.WriteString(out, text+"\r\n") // or it has gone
+	_, _ = io.WriteString(out, text+"\r\n") // fails only if the client is gone
 }
 
-// close ends the connection so that all that was written arrives: its own direction first, then, when the client has
-// seen that and closed its end, all. What the client still sends is thrown away; to close a socket that holds unread
-// data would take from the client what it has not read yet.
+// close closes the connection without losing output. It half-closes, then discards input until the client closes its
+// side. Closing a socket with unread data would reset it, and the client would lose output that it has not read yet.
 func (h *hijacked) close() {
 	if cw, ok := h.conn.(closeWriter); ok && cw.CloseWrite() == nil {
 		_ = h.conn.SetReadDeadline(time.Now().Add(farewell))

@@ -1,10 +1,10 @@
-// Package httpapi serves the Docker Engine API: unversioned and as /v1.24 to /v1.56, with the types of
+// Package httpapi serves the Docker Engine API, unversioned and as /v1.24 to /v1.56, with the types of
 // github.com/moby/moby/api.
 //
-// It decides how a request is read and how an answer is written: routes, versions (package compat), limits, status
-// codes and the words for what cannot be read. It owns no state. It never decides what a command does: that is the
-// backends' part, which backend.go declares, one small interface a resource. A route of the Engine API that Shoal does
-// not have answers 501 with a sentence (absent.go), never an empty success.
+// It parses requests and writes responses: routes, API versions (package compat), limits, status codes and errors for
+// malformed input. It holds no policy and no persistent state. The backends declared in backend.go, one interface per
+// resource, do the work. Engine API routes that Shoal lacks respond with 501 and an explanation (unsupported.go),
+// never with an empty success.
 package httpapi
 
 import (
@@ -22,21 +22,21 @@ import (
 	"shoal.dev/shoal/internal/httpapi/compat"
 )
 
-// Limits of a request. Docker has none; these are ours, far above what a real client sends.
+// Request limits. Docker has none; these are far above what real clients need.
 const (
-	// MaxJSON is how many bytes a JSON body may have: a service's specification is some KiB, and a config, the
-	// largest thing that the API takes as JSON, 1 MB before its base64. More is refused with status 413.
+	// maxJSONSize limits a JSON body, in bytes; larger ones get status 413. A service spec takes a few KiB. The
+	// largest payload is a config, with 1 MB before base64 encoding.
 	MaxJSON = 4 << 20
-	// maxHeardOut is how many bytes of a body that is too large are read before it is refused.
+	// maxDrainSize is how many bytes of an oversized body are drained before it is rejected.
 	maxHeardOut = 16 * MaxJSON
-	// RequestTime is how long a request may take that is not a stream. Streams (logs, events, wait, pull, load, stop,
-	// restart) end with the client's connection; swarm init and join may take [MembershipTime].
+	// requestTimeout is the default timeout of a route. Long-running routes (logs, events, wait, pull, load, stop,
+	// restart) have none and last until the client disconnects.
 	RequestTime = time.Minute
-	// MembershipTime is the bound for joining or leaving a swarm, which asks other nodes.
+	// membershipTimeout applies to membership changes such as join and leave, which contact other nodes.
 	MembershipTime = 3 * time.Minute
 )
 
-// Config says who answers. A backend that is nil answers 501.
+// Config holds the backends of the API. The routes of a nil backend respond with 501.
 type Config struct {
 	Containers Containers
 	Images     Images
@@ -56,10 +56,10 @@ type Config struct {
 	DryRuns    DryRuns
 	Doctor     Doctor
 	Log        *slog.Logger // nil discards
-	Version    string       // of Shoal, such as "0.1.0"
+	Version    string       // Shoal's version, such as "0.1.0"
 }
 
-// New returns the API. It is safe for concurrent use and keeps nothing between requests.
+// New returns the API handler. It is safe for concurrent use.
 func New(c Config) http.Handler {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -118,7 +118,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 			a.Log.Error("request panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			if rw.status != 0 {
-				panic(http.ErrAbortHandler) // cut the stream, so that the client does not take it for whole
+				panic(http.ErrAbortHandler) // abort, so that the client sees the response is incomplete
 			}
 
 			writeError(rw, r, http.StatusInternalServerError, "internal server error")
@@ -134,14 +134,14 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Docker-Experimental", "false")
 
 	if r.Method == http.MethodOptions {
-		rw.WriteHeader(http.StatusOK) // as Docker's daemon, whatever the path
+		rw.WriteHeader(http.StatusOK) // for any path, as in Docker
 		return
 	}
 
 	text, path := splitVersion(r.URL.Path)
 	rt, value := a.router.find(r.Method, path)
 	if rt == nil {
-		writeError(rw, r, http.StatusNotFound, "page not found") // as Docker does for a wrong method, too
+		writeError(rw, r, http.StatusNotFound, "page not found") // also for a wrong method, as in Docker
 		return
 	}
 
@@ -183,7 +183,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// splitVersion cuts "/v1.56" off the path "/v1.56/info"; version is "" if the path has none.
+// splitVersion splits "/v1.56/info" into "1.56" and "/info". version is "" if the path has none.
 func splitVersion(path string) (version, rest string) {
 	v, ok := strings.CutPrefix(path, "/v")
 	if !ok {
@@ -198,7 +198,7 @@ func splitVersion(path string) (version, rest string) {
 	return version, "/" + rest
 }
 
-// response notes whether and how the answer began.
+// statusWriter records the response status, which is 0 until the response has started.
 type response struct {
 	http.ResponseWriter
 	status int
@@ -218,12 +218,12 @@ func (r *response) Write(b []byte) (int, error) {
 	return r.ResponseWriter.Write(b)
 }
 
-// Flush sends what was written, and the headers if nothing was.
+// Flush sends the headers and any buffered data.
 func (r *response) Flush() {
 	if r.status == 0 {
 		r.status = http.StatusOK
 	}
-	// A writer that cannot flush is a test's recorder: nothing is lost by not flushing it.
+	// Only test recorders lack Flush, and they lose nothing without it.
 	_ = http.NewResponseController(r.ResponseWriter).Flush()
 }
 

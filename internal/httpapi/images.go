@@ -45,7 +45,8 @@ func (a *api) imageRoutes() []route {
 	}
 }
 
-// imageName makes a name and an optional tag or digest into one familiar name with a tag or digest.
+// normalizeImageRef combines a name and an optional tag or digest into a familiar reference. The default tag is
+// latest.
 func imageName(name, tag string) (string, error) {
 	ref, err := reference.ParseNormalizedNamed(strings.TrimSuffix(name, ":"))
 	if err != nil {
@@ -95,13 +96,13 @@ func (a *api) createImage(c *call) error {
 	return out.end(err)
 }
 
-// isBare says whether a name has neither tag nor digest.
+// isNameOnly reports whether an image name has neither tag nor digest.
 func isBare(name string) bool {
 	ref, err := reference.ParseNormalizedNamed(strings.TrimSuffix(name, ":"))
 	return err == nil && reference.IsNameOnly(ref)
 }
 
-// progress sends the messages of a transfer, which may come from several goroutines.
+// progressWriter streams the progress messages of a pull, push or build. It is safe for concurrent use.
 type progress struct {
 	mu  sync.Mutex
 	out lines
@@ -110,7 +111,7 @@ type progress struct {
 func (p *progress) say(m jsonstream.Message) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.out.write(m) // if the client is gone, the context ends the transfer
+	_ = p.out.write(m) // a disconnect cancels the transfer's context
 }
 
 func (p *progress) end(err error) error {
@@ -119,18 +120,20 @@ func (p *progress) end(err error) error {
 	return p.out.end(p.out.c, err)
 }
 
-// end answers with the error if nothing was sent yet, and as the stream's last message otherwise.
+// finish returns err if nothing has been sent yet, so that it becomes an HTTP error. Otherwise it sends err as the
+// stream's last message.
 func (l lines) end(c *call, err error) error {
 	if err == nil || c.w.status == 0 {
 		return err
 	}
 	return l.write(struct {
 		Error   *jsonstream.Error `json:"errorDetail"`
-		Message string            `json:"error"` // for clients of before 1.10
+		Message string            `json:"error"` // for clients older than 1.10
 	}{&jsonstream.Error{Message: err.Error()}, err.Error()})
 }
 
-// hostPlatform reads "linux/amd64", or "linux" for any processor, with Docker's other names of a processor.
+// isHostPlatform reports whether p, such as "linux/amd64" or just "linux", matches this host. It accepts Docker's
+// aliases for architectures.
 func hostPlatform(p string) bool {
 	os, arch, _ := strings.Cut(strings.ToLower(p), "/")
 	arch, _, _ = strings.Cut(arch, "/")

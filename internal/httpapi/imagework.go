@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// parsePlatform reads OS[/ARCHITECTURE[/VARIANT]]; nil for "".
+// parsePlatform parses OS[/ARCHITECTURE[/VARIANT]]. It returns nil for "".
 func parsePlatform(s string) (*ocispec.Platform, error) {
 	if s == "" {
 		return nil, nil
@@ -26,8 +26,8 @@ func parsePlatform(s string) (*ocispec.Platform, error) {
 	return &p, nil
 }
 
-// platform reads the query parameter "platform" of clients that speak at least API version 1.minor: an OCI platform as
-// JSON. Older ones may send something there that never meant anything.
+// queryPlatform parses the "platform" parameter, an OCI platform in JSON. It ignores the parameter before API version
+// 1.minor, where it had no meaning.
 func (c *call) platform(minor int) (*ocispec.Platform, error) {
 	if !c.since(minor) || c.query.Get("platform") == "" {
 		return nil, nil
@@ -59,7 +59,7 @@ func readPlatforms(values []string) ([]ocispec.Platform, error) {
 	return list, nil
 }
 
-// platforms reads the query parameter "platform" of a request that may want several.
+// queryPlatforms parses a "platform" parameter that may be repeated.
 func (c *call) platforms() ([]ocispec.Platform, error) {
 	if !c.since(48) {
 		return nil, nil
@@ -70,7 +70,7 @@ func (c *call) platforms() ([]ocispec.Platform, error) {
 	return readPlatforms(c.query["platform"])
 }
 
-// tagName joins a repository and a tag; "" if there is no repository.
+// joinRepoTag joins a repository and a tag. It returns "" if repo is empty.
 func tagName(repo, tag string) (string, error) {
 	if repo == "" {
 		return "", nil

@@ -10,19 +10,20 @@ import (
 	"shoal.dev/shoal/internal/control"
 )
 
-// Jobs runs jobs by hand and shows those that run by a schedule. Errors are as those of [Control].
+// Jobs runs jobs on demand and lists their schedules. Errors are as for [Control].
 type Jobs interface {
-	// Schedules returns the services that have a schedule, or the one that is named; InvalidArgument if it has none.
+	// Schedules returns all schedules or, if idOrName is set, that service's. It returns InvalidArgument if the
+	// service has none.
 	Schedules(ctx context.Context, idOrName string) ([]JobSchedule, error)
-	// RunService runs a job now and returns the number of the run; InvalidArgument if it is no job, Conflict if its
-	// schedule forbids another run beside the one at work.
+	// RunService runs a job now and returns the run number. It returns InvalidArgument if the service is not a job,
+	// and Conflict if a run is active and the schedule forbids replacing it.
 	RunService(ctx context.Context, idOrName string) (run uint64, err error)
 }
 
-// JobSchedule is a service's schedule and how far it is.
+// JobSchedule describes a job's schedule and its recent runs.
 type JobSchedule = control.JobSchedule
 
-// JobRunResponse is the answer to POST /shoal/v1/services/{id}/run.
+// jobRunResponse is the response to POST /shoal/v1/services/{id}/run.
 type JobRunResponse struct{ Run uint64 }
 
 func (a *api) jobRoutes() []route {
@@ -66,14 +67,14 @@ func (a *api) runService(c *call) error {
 	return c.reply(http.StatusOK, JobRunResponse{Run: run})
 }
 
-// shownService is a service with what Docker's has no field for; clients show what they do not know, too.
+// extendedService adds Shoal's own fields to Docker's service type. `docker inspect` prints unknown fields too.
 type shownService struct {
 	*swarm.Service
 	Schedule  *JobSchedule  `json:",omitempty"`
 	Autoscale *ServiceScale `json:",omitempty"`
 }
 
-// shown adds to a service what its labels say that there is.
+// extendService adds the autoscaling or schedule status to a service whose labels enable one.
 func (a *api) shown(ctx context.Context, s *swarm.Service) (any, error) {
 	if a.Scheduler != nil && cluster.Autoscales(&s.Spec) {
 		scale, err := a.Scheduler.Autoscale(ctx, s.ID)

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// statsPeriod is the time between two samples of a container's statistics; Docker's.
+// statsInterval is the time between two samples of a container's statistics, as in Docker.
 const statsPeriod = time.Second
 
 func (a *api) pauseContainer(c *call) error {
@@ -50,7 +50,7 @@ func (a *api) updateContainer(c *call) error {
 	}
 
 	if !c.since(40) {
-		u.PidsLimit = nil // unknown to clients of that time
+		u.PidsLimit = nil // added in API 1.40
 	}
 
 	warnings, err := a.Containers.Update(c.Context(), c.value, u)
@@ -76,8 +76,8 @@ func (a *api) pruneContainers(c *call) error {
 	return c.reply(http.StatusOK, r)
 }
 
-// containerStats answers with samples, one a second, each with the one before it; or with one, which takes a second
-// because of the one before it, unless one-shot.
+// containerStats streams one sample per second, each including the previous one. With stream=false it sends a single
+// sample, which takes a second unless one-shot is set.
 func (a *api) containerStats(c *call) error {
 	stream := c.query.Get("stream") == "" || c.flag("stream")
 	oneShot := c.since(41) && c.flag("one-shot")
@@ -93,7 +93,7 @@ func (a *api) containerStats(c *call) error {
 		return c.reply(http.StatusOK, s)
 	}
 
-	id := s.ID // a name may be given to another
+	id := s.ID // the name could move to another container
 	tick := time.NewTicker(statsPeriod)
 	defer tick.Stop()
 	if stream {
@@ -112,7 +112,7 @@ func (a *api) containerStats(c *call) error {
 		before := s
 		if s, err = a.Containers.Stats(c.Context(), id); err != nil {
 			if stream {
-				return nil // it was removed: the stream ends, as in Docker
+				return nil // the container was removed; end the stream, as Docker does
 			}
 
 			return err

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// BenchmarkContainerList is `ps -a` of a thousand containers, as the client's library gets it over a Unix socket.
+// BenchmarkContainerList measures `ps -a` with 1,000 containers, using Docker's client over a Unix socket.
 func BenchmarkContainerList(b *testing.B) {
 	const many = 1000
 	l, err := net.Listen("unix", filepath.Join(b.TempDir(), "s"))

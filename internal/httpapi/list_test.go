@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// crowd is an API with so many containers.
+// newHandlerWithContainers returns an API handler whose engine has n containers.
 func crowd(t testing.TB, n int) http.Handler {
 	t.Helper()
 	e := fake.New()
@@ -38,7 +38,7 @@ func crowd(t testing.TB, n int) http.Handler {
 	return httpapi.New(httpapi.Config{Containers: e})
 }
 
-// TestLongList: a list that goes out in pieces is one list, also where each element is changed for an old client.
+// A list sent in chunks forms one JSON array, even when it is rewritten for an old client.
 func TestLongList(t *testing.T) {
 	const many = 200
 	h := crowd(t, many)
@@ -80,7 +80,7 @@ func TestLongList(t *testing.T) {
 	}
 }
 
-// TestListAfterAChange: a list shows what has changed since the last one, and no more.
+// The summary cache must not hide changes between two lists.
 func TestListAfterAChange(t *testing.T) {
 	h := crowd(t, 3)
 	names := func(version string) map[string]string { // by ID
@@ -103,7 +103,7 @@ func TestListAfterAChange(t *testing.T) {
 		case "/c1 created":
 			want[id] = "/other running"
 		case "/c2 created":
-			want[id] = "/renamed created" // its status is what it was
+			want[id] = "/renamed created" // its status is unchanged
 		}
 	}
 

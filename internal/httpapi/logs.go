@@ -16,18 +16,18 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// The streams of Docker's multiplexed format (github.com/moby/moby/api/pkg/stdcopy): a frame has one of these, three
-// zero bytes and the length as four bytes, big end first.
+// Stream IDs in Docker's multiplexed format (github.com/moby/moby/api/pkg/stdcopy). A frame header has the ID, three
+// zero bytes and the length as a big-endian uint32.
 const (
 	frameStdout = 1
 	frameStderr = 2
-	frameSystem = 3 // an error of the daemon, after which nothing follows
+	frameSystem = 3 // a daemon error, which ends the stream
 )
 
 // timestampFormat is RFC 3339 with all nine digits, so that the columns of a log line up.
 const timestampFormat = "2006-01-02T15:04:05.000000000Z07:00"
 
-// logOptions reads what the routes of logs have in common.
+// logOptions parses the parameters shared by the log routes.
 func (c *call) logOptions() (engine.LogOptions, error) {
 	o := engine.LogOptions{
 		Stdout: c.flag("stdout"),
@@ -44,14 +44,14 @@ func (c *call) logOptions() (engine.LogOptions, error) {
 		return o, err
 	}
 
-	if n, err := strconv.Atoi(c.query.Get("tail")); err == nil { // "all", and what is no number, is everything
+	if n, err := strconv.Atoi(c.query.Get("tail")); err == nil { // "all" or any other non-number means no limit
 		o.Tail = n
 	}
 
 	return o, nil
 }
 
-// logWriter begins the answer and returns what writes it.
+// startLogStream sends the response header and returns a writer for the log lines.
 func (c *call) logWriter(tty bool) *logWriter {
 	out := &logWriter{
 		w:          bufio.NewWriterSize(c.w, 32<<10),
@@ -98,11 +98,11 @@ func (a *api) containerLogs(c *call) error {
 	return nil
 }
 
-// flushAfter is how long a line may wait for others before it is sent: a person does not see it, and a container
-// that writes much does not cost a packet a line.
+// logFlushDelay is how long log lines are batched. Users do not notice it, and a chatty container does not cost one
+// packet per line.
 const flushAfter = 20 * time.Millisecond
 
-// logWriter writes log lines as Docker does and sends them soon.
+// logWriter writes log lines in Docker's format and flushes them within logFlushDelay.
 type logWriter struct {
 	muxed, timestamps, details bool
 
@@ -113,7 +113,7 @@ type logWriter struct {
 	closed bool
 }
 
-// line writes a line; details are its attributes, which stand before it if they were asked for.
+// writeLine writes a log line. If the client requested details, they precede the line along with its attributes.
 func (l *logWriter) line(ll engine.LogLine, details string) error {
 	b := make([]byte, 0, len(ll.Line)+len(timestampFormat)+len(details)+2)
 	if l.timestamps {
@@ -137,7 +137,7 @@ func (l *logWriter) line(ll engine.LogLine, details string) error {
 	return l.frame(stream, b)
 }
 
-// appendAttrs adds a line's attributes as Docker writes them: sorted, escaped, with commas between.
+// appendAttrs appends attributes as Docker does: sorted, URL-escaped and separated by commas.
 func appendAttrs(b []byte, attrs map[string]string) []byte {
 	for i, k := range slices.Sorted(maps.Keys(attrs)) {
 		if i > 0 {
@@ -149,11 +149,11 @@ func appendAttrs(b []byte, attrs map[string]string) []byte {
 }
 
 func (l *logWriter) fail(err error) {
-	// A raw stream has no place for an error but its text.
+	// On a raw stream the error appears as plain text.
 	_ = l.frame(frameSystem, []byte("Error grabbing logs: "+err.Error()+"\n"))
 }
 
-// frameHeader begins a frame of n bytes.
+// frameHeader returns the header for a frame of n bytes.
 func frameHeader(stream byte, n int) []byte {
 	return binary.BigEndian.AppendUint32([]byte{stream, 0, 0, 0}, uint32(n))
 }
@@ -179,7 +179,7 @@ func (l *logWriter) frame(stream byte, b []byte) error {
 	return nil
 }
 
-// send flushes, unless the answer has ended meanwhile.
+// flushPending flushes buffered lines, unless the writer has been closed.
 func (l *logWriter) send() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -193,7 +193,7 @@ func (l *logWriter) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	if l.w.Flush() == nil { // an error says that the client is gone
+	if l.w.Flush() == nil { // fails only if the client is gone
 		l.flush()
 	}
 }

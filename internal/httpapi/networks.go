@@ -37,7 +37,7 @@ func (a *api) listNetworks(c *call) error {
 	if err != nil {
 		return err
 	}
-	if !c.since(28) { // until then the list held what inspect shows
+	if !c.since(28) { // older versions listed the full inspect data
 		return c.replyEach(each(networks))
 	}
 
@@ -69,7 +69,7 @@ func (a *api) createNetwork(c *call) error {
 		return err
 	}
 
-	if !c.since(48) { // until then it meant nothing
+	if !c.since(48) { // added in API 1.48
 		r.EnableIPv4 = nil
 	}
 

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// TestNetworks is the real client against every route of networks.
+// TestNetworks calls every network route with Docker's client.
 func TestNetworks(t *testing.T) {
 	nets := &apitest.Networks{}
 	c, ctx := dial(t, httpapi.New(httpapi.Config{Networks: nets, Version: "1"}))

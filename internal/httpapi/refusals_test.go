@@ -20,8 +20,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestServiceRefusals sends every kind of service that Docker refuses to /services/create and /services/{id}/update of
-// the daemon's own control: each is refused in Docker's words, and nothing changes.
+// TestServiceRefusals sends the specs that Docker rejects to service create and update, backed by the real package
+// control. Each must fail with Docker's message and write nothing.
 func TestServiceRefusals(t *testing.T) {
 	type S = swarm.ServiceSpec
 	of := func(f func(*swarm.ContainerSpec)) func(*S) { return func(s *S) { f(s.TaskTemplate.ContainerSpec) } }
@@ -356,7 +356,7 @@ func TestServiceRefusals(t *testing.T) {
 		refused(tc.name, update(web, web.Version.Index), spec("web", tc.change), tc.status, tc.want)
 	}
 
-	// What only one of the two can be refused for.
+	// Errors specific to either create or update.
 	plain := func(*S) {}
 	for name, want := range map[string]string{
 		"": "meta: name must be provided", "a b": "name must be valid as a DNS name component", "-a": "name must be valid as a DNS name component",

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// route is one verb of the API. Its pattern is a path in which one element may be variable: {x} is one element that is
-// not empty, {x*} is any text, slashes and none included, as in an image's name.
+// route is an API endpoint. Its pattern may contain one variable: {x} matches one non-empty path segment, and {x*}
+// matches any text, even with slashes or empty, as image names require.
 type route struct {
 	method, pattern string
-	within          time.Duration // 0: a stream, that ends with the client
+	within          time.Duration // 0 means none
 	handle          func(*call) error
 }
 
-// key names a route in the tables of package compat.
+// key identifies the route in the tables of package compat.
 func (r *route) key() string { return r.method + " " + r.pattern }
 
 func get(pattern string, h func(*call) error) route {
@@ -29,18 +29,19 @@ func del(pattern string, h func(*call) error) route {
 	return route{http.MethodDelete, pattern, RequestTime, h}
 }
 
-// lasting gives a route another bound; 0 makes it a stream.
+// withTimeout returns r with a different timeout.
 func (r route) lasting(d time.Duration) route {
 	r.within = d
 	return r
 }
 
-// router finds routes: those without a variable first, then the others in the order of the table.
+// router matches paths to routes. Static routes win; the others are tried in the order given.
 type router struct {
 	fixed    map[string]*route
-	variable map[string][]variable // by method and first element
+	variable map[string][]variable // by method and first path segment
 }
 
+// paramRoute is a route whose pattern is split around its variable.
 type variable struct {
 	prefix, suffix string
 	many           bool
@@ -65,7 +66,7 @@ func newRouter(routes []route) *router {
 	return rt
 }
 
-// find returns the route of a path and the text of its variable, or nil.
+// match returns the route for a request and the value of its variable, or nil if there is none.
 func (rt *router) find(method, path string) (*route, string) {
 	if r := rt.fixed[method+" "+path]; r != nil {
 		return r, ""

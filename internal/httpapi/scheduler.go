@@ -8,16 +8,15 @@ import (
 	"shoal.dev/shoal/internal/control"
 )
 
-// Scheduler says what the planners think of services.
+// Scheduler exposes the planners' decisions about services. Errors are as for [Control].
 type Scheduler interface {
-	// Explain says where the service's next task would go and why, and why its tasks wait or failed. Errors are those of
-	// [Control].
+	// Explain reports where the service's next task would go and why, and why its tasks are pending or failed.
 	Explain(ctx context.Context, service string) (*cluster.Explanation, error)
-	// Rebalance has the service's tasks moved until that improves their spread no more, and does not wait for it.
-	// InvalidArgument for a service that is not replicated; otherwise errors are those of [Control].
+	// Rebalance starts moving the service's tasks until their spread stops improving, and returns without waiting. It
+	// returns InvalidArgument for a service that is not replicated.
 	Rebalance(ctx context.Context, service string) error
-	// Autoscale says how the service is scaled by its usage, and the leader also what usage asks for now; InvalidArgument
-	// if it is scaled by hand.
+	// Autoscale returns the service's autoscaling status. On the leader it includes the current recommendation. It
+	// returns InvalidArgument if the service is scaled manually.
 	Autoscale(ctx context.Context, service string) (*ServiceScale, error)
 }
 
@@ -38,7 +37,7 @@ func (a *api) schedulerRoutes() []route {
 	}
 }
 
-// ServiceScale is how a service is scaled by its usage.
+// ServiceScale describes a service's autoscaling settings and status.
 type ServiceScale = control.ServiceScale
 
 func (a *api) inspectAutoscale(c *call) error {

@@ -18,10 +18,10 @@ func (a *api) secretRoutes() []route {
 	}
 }
 
-// templatingSince is the minor API version that brought templates in secrets and configs.
+// minTemplatingVersion is the minor API version that added templating to secrets and configs.
 const templatingSince = 37
 
-// RotateRequest is the body of POST /shoal/v1/secrets/{id}/rotate and of that for configs; Data is base64 in JSON.
+// RotateRequest is the body of POST /shoal/v1/{secrets,configs}/{id}/rotate. Data is base64 in JSON.
 type RotateRequest struct{ Data []byte }
 
 func (a *api) listSecrets(c *call) error {

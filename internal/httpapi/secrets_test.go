@@ -116,7 +116,7 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 			{"an unknown template driver", "POST", "/create", `{"Name":"b","Data":"eA==","Templating":{"Name":"x"}}`, 400, `unrecognized template type "x"`},
 			{"no version", "POST", "/a/update", `{"Name":"a"}`, 400, "invalid " + kind + " version ''"},
 			{"a stale version", "POST", "/a/update?version=1", `{"Name":"a"}`, 500, "update out of sequence"},
-			// No ID begins like this name: one of one letter would now and then.
+			// "no-such" cannot be the prefix of a random ID, unlike a one-letter name.
 			{"nothing to update", "POST", "/no-such/update?version=1", `{"Name":"b"}`, 404, kind + " no-such not found"},
 			{"nothing to inspect", "GET", "/no-such", "", 404, kind + " no-such not found"},
 			{"nothing to remove", "DELETE", "/no-such", "", 404, kind + " no-such not found"},

@@ -58,7 +58,7 @@ func (a *api) inspectService(c *call) error {
 	return c.reply(http.StatusOK, out)
 }
 
-// queryRegistry says whether the manager pins the image: since API 1.30 the client does that.
+// shouldPinImage reports whether the manager must resolve the image's digest. Since API 1.30 the client does.
 func (c *call) queryRegistry() bool { return !c.since(30) }
 
 func (a *api) createService(c *call) error {

@@ -23,7 +23,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-// running has a container "a" that runs.
+// startContainer starts a container named "a" and returns the client.
 func running(t *testing.T, e *apitest.Engine, tty bool, o ...client.Opt) *client.Client {
 	t.Helper()
 	c, ctx := dial(t, handler(e, apitest.NewSwarm()), o...)
@@ -104,7 +104,7 @@ func TestClientExec(t *testing.T) {
 	}
 }
 
-// TestClientExecInput ends one direction of the connection before the other.
+// TestClientExecInput half-closes the connection and still reads all output.
 func TestClientExecInput(t *testing.T) {
 	c, ctx := running(t, apitest.NewEngine(), false), t.Context()
 	x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{
@@ -176,7 +176,7 @@ func TestClientExecMissing(t *testing.T) {
 		t.Errorf("inspect %+v, %v", i, err)
 	}
 
-	// Detached there is no stream: the error is an ordinary answer.
+	// A detached exec has no stream, so it gets an HTTP error.
 	x, err = c.ExecCreate(ctx, "a", client.ExecCreateOptions{Cmd: []string{"missing"}})
 	if err != nil {
 		t.Fatal(err)
@@ -259,7 +259,7 @@ func TestClientAttach(t *testing.T) {
 	}
 }
 
-// TestWebsocket attaches as a page in a browser does.
+// TestWebsocket attaches as a browser does.
 func TestWebsocket(t *testing.T) {
 	e := apitest.NewEngine()
 	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")}, {Stream: "stderr", Line: []byte("err\n")}}
@@ -292,7 +292,7 @@ func TestWebsocket(t *testing.T) {
 	}
 }
 
-// TestPlainHijack is a client of the time before the upgrade, which sends input with its request.
+// TestPlainHijack acts as an old client, which requests no upgrade and sends input right after the request.
 func TestPlainHijack(t *testing.T) {
 	e := apitest.NewEngine()
 	h := handler(e, apitest.NewSwarm())

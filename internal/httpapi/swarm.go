@@ -27,7 +27,7 @@ func (a *api) swarmRoutes() []route {
 	}
 }
 
-// managed wraps what only a manager can answer.
+// withControl wraps a handler that needs the Control backend.
 func (a *api) managed(h func(*call) error) func(*call) error {
 	return func(c *call) error {
 		if err := need(a.Control != nil, "swarms"); err != nil {

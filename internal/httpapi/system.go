@@ -29,7 +29,7 @@ func (a *api) systemRoutes() []route {
 	}
 }
 
-// plugins says that there are none, which is so: programs ask before they offer drivers to their users.
+// listPlugins returns an empty list rather than 501, because clients call it before offering drivers to their users.
 func (a *api) plugins(c *call) error { return c.reply(http.StatusOK, []plugin.Plugin{}) }
 
 func (a *api) ping(c *call) error {
@@ -51,8 +51,8 @@ func (a *api) ping(c *call) error {
 	return nil
 }
 
-// swarmStatus is the header that tells a client which commands to show: inactive, pending, error, locked,
-// active/worker or active/manager.
+// swarmStatus returns the Swarm header, from which a client decides which commands to show: inactive, pending, error,
+// locked, active/worker or active/manager.
 func swarmStatus(i swarm.Info) string {
 	if i.LocalNodeState != swarm.LocalNodeStateActive {
 		return string(i.LocalNodeState)
@@ -77,7 +77,7 @@ func (a *api) swarmInfo(ctx context.Context) swarm.Info {
 func (a *api) version(c *call) error {
 	var host system.Info
 	if a.Host != nil {
-		// What the machine does not tell is left out: a client asks for the version first of all.
+		// Omit host details on error. This is a client's first request and should not fail.
 		host, _ = a.Host.Info(c.Context())
 	}
 

@@ -8,8 +8,8 @@ func (a *api) serviceLogs(c *call) error { return a.logsOf(c, LogsOf{Service: c.
 
 func (a *api) taskLogs(c *call) error { return a.logsOf(c, LogsOf{Task: c.value}) }
 
-// logsOf writes the logs of tasks, wherever they run. A refusal before the first line is an answer of its own; what
-// goes wrong later is told in the stream, as Docker does.
+// streamTaskLogs streams the logs of tasks from all nodes. As in Docker, an error before the stream opens becomes an
+// HTTP error, and a later one is reported in the stream.
 func (a *api) logsOf(c *call, of LogsOf) error {
 	if err := need(a.TaskLogs != nil, "logs of services"); err != nil {
 		return err
@@ -37,7 +37,7 @@ func (a *api) logsOf(c *call, of LogsOf) error {
 	return nil
 }
 
-// attributes are what Docker's client tells tasks apart by, sorted by their names.
+// taskLogDetails returns the attributes by which Docker's client tells tasks apart, sorted by name.
 func attributes(l TaskLine) string {
 	return "com.docker.swarm.node.id=" + url.QueryEscape(l.NodeID) +
 		",com.docker.swarm.service.id=" + url.QueryEscape(l.ServiceID) +

@@ -9,32 +9,33 @@ import (
 	"time"
 )
 
-// The routes below /shoal are Shoal's own: the Engine API has nothing like them. They have no versions but the one in
-// their path.
+// Routes under /shoal are Shoal's extensions to the Engine API. The version in their path is the only one that
+// applies.
 
-// MaxBackup is how many bytes a backup may have: a swarm of 100,000 tasks has some 200 MB.
+// maxBackupSize limits an uploaded backup, in bytes. A swarm with 100,000 tasks needs about 200 MB.
 const MaxBackup = 2 << 30
 
-// Upkeep is what keeps a swarm alive.
+// Upkeep provides a swarm's health checks, backups and recovery.
 type Upkeep interface {
-	// Health asks every manager how it is and waits for none longer than a few seconds; it needs no leader and no
-	// majority. Unavailable on a node that is no manager.
+	// Health queries all managers, waiting at most a few seconds for each. It works without a leader or quorum. It
+	// returns Unavailable if this node is not a manager.
 	Health(ctx context.Context) (*SwarmHealth, error)
-	// Backup writes all of the swarm's records, keys and secrets included, from this manager's replica. What fails
-	// before anything was written is of the classes of [Control]; an error after that leaves a backup that is refused.
+	// Backup writes all records, including keys and secrets, from this manager's replica. Errors before the first
+	// write are as for [Control]. A later error leaves a truncated backup, which Restore rejects.
 	Backup(ctx context.Context, w io.Writer) error
-	// Restore makes a swarm of this node alone from a backup. Unavailable if the node is in a swarm, InvalidArgument for
-	// what is no whole backup or a bad address; then nothing was changed.
+	// Restore creates a single-node swarm from a backup. It returns Unavailable if the node is in a swarm, and
+	// InvalidArgument for an invalid backup or address. In those cases nothing changes.
 	Restore(ctx context.Context, r RestoreRequest, backup io.Reader) (nodeID string, err error)
-	// Readdress changes the address under which the swarm finds this manager. InvalidArgument for a bad one and for one at
-	// which the swarm's leader does not find it; then nothing was changed. Unavailable if the swarm could not be told yet.
+	// Readdress changes this manager's advertise address. It returns InvalidArgument, and changes nothing, if the
+	// address is invalid or the leader cannot reach it. It returns Unavailable if the swarm could not be notified
+	// yet.
 	Readdress(ctx context.Context, advertise string) error
-	// CheckNetworks compares the records with what every node was told of the swarm's networks and with its kernel, and waits
-	// for none longer than a few seconds. With a name or an ID it is of that network only: NotFound if there is none.
+	// CheckNetworks compares the network records with each node's assignments and kernel state, waiting at most a few
+	// seconds per node. If ref is set, it checks only that network, or returns NotFound.
 	CheckNetworks(ctx context.Context, ref string) (*NetworkCheck, error)
 }
 
-// RestoreRequest says where the node of a restored swarm is found; the fields are those of swarm.InitRequest.
+// RestoreRequest holds the addresses of the restored node, as in swarm.InitRequest.
 type RestoreRequest struct{ ListenAddr, AdvertiseAddr, DataPathAddr string }
 
 func (a *api) upkeepRoutes() []route {
@@ -78,7 +79,7 @@ func (a *api) readdress(c *call) error {
 
 const backupType = "application/vnd.shoal.backup"
 
-// backupSwarm streams a backup. If it fails on the way the connection is cut, and what the client has lacks its end.
+// backupSwarm streams a backup. A failure midway aborts the connection and leaves the client's copy truncated.
 func (a *api) backupSwarm(c *call) error {
 	c.w.Header().Set("Content-Type", backupType)
 	return a.Upkeep.Backup(c.Context(), c.w)
@@ -89,7 +90,7 @@ func (a *api) restoreSwarm(c *call) error {
 		return invalid("unsupported Content-Type header (%s): must be '%s'", ct, backupType)
 	}
 
-	// A body comes as slowly as its disk and its link are: the server's own time-outs are for requests without one.
+	// The upload can be slow, and the server's read timeout is meant for requests without a body.
 	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{})
 	id, err := a.Upkeep.Restore(c.Context(), RestoreRequest{
 		ListenAddr:    c.query.Get("listen"),

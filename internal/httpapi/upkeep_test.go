@@ -121,13 +121,13 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 
-	// One that fails on the way is cut off, not ended.
+	// A backup that fails midway must abort the connection.
 	sw.ByName[apitest.Torn] = swarm.Service{}
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	resp, err := http.Get(srv.URL + "/shoal/v1/swarm/backup")
 	if err != nil {
-		return // cut off before the head: as good
+		return // aborted before the headers, which is fine too
 	}
 	defer resp.Body.Close()
 

@@ -80,7 +80,7 @@ func (a *api) pruneVolumes(c *call) error {
 		return err
 	}
 
-	if !c.since(42) { // until then named volumes went too
+	if !c.since(42) { // older versions pruned named volumes too
 		if filters == nil {
 			filters = map[string][]string{}
 		}

@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// attachSocket is attach for browsers: a container's streams as the frames of a websocket, with the client's frames as
-// its input. As in Docker, its output and its errors come as one stream.
+// attachWebSocket attaches to a container over a WebSocket, for browsers. As in Docker, stdout and stderr share one
+// stream.
 func (a *api) attachSocket(c *call) error {
 	stdin, stdout, stderr := true, true, true
 	if c.since(42) {
@@ -39,10 +39,10 @@ func (a *api) attachSocket(c *call) error {
 	})
 }
 
-// websocket answers the client's handshake. The connection is closed when ended is.
+// acceptWebSocket performs the handshake. The connection stays open until done is closed.
 func (c *call) websocket(ended <-chan struct{}) (*websocket.Conn, error) {
 	conns, over := make(chan *websocket.Conn, 1), make(chan struct{})
-	srv := websocket.Server{Handler: func(conn *websocket.Conn) { // which closes it when this returns
+	srv := websocket.Server{Handler: func(conn *websocket.Conn) { // returning closes conn
 		if c.since(28) {
 			conn.PayloadType = websocket.BinaryFrame
 		}
@@ -50,7 +50,7 @@ func (c *call) websocket(ended <-chan struct{}) (*websocket.Conn, error) {
 		conns <- conn
 		<-ended
 	}}
-	c.w.status = http.StatusSwitchingProtocols // the handshake writes it, or why not
+	c.w.status = http.StatusSwitchingProtocols // the handshake writes the actual status
 	go func() {
 		defer close(over)
 		srv.ServeHTTP(taken{c.w.ResponseWriter}, c.Request)
@@ -63,7 +63,7 @@ func (c *call) websocket(ended <-chan struct{}) (*websocket.Conn, error) {
 	}
 }
 
-// taken is an answer whose connection can be taken over however deep it is wrapped.
+// hijackableWriter implements http.Hijacker for a ResponseWriter that may be wrapped by middleware.
 type taken struct{ http.ResponseWriter }
 
 func (t taken) Hijack() (net.Conn, *bufio.ReadWriter, error) {

@@ -17,11 +17,11 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Files are the files of all containers of an Engine, by path; "/" and "/tmp" are folders, and whatever a path of a
-// file leads through.
+// Files is a file system shared by all containers of an Engine. Its directories are "/", "/tmp" and the parents of
+// its files.
 type Files struct {
-	Text  map[string]string
-	Wrote engine.WriteOptions // of the last WriteFiles
+	Text  map[string]string   // contents by path
+	Wrote engine.WriteOptions // from the last WriteFiles
 }
 
 func (f *Engine) stat(name, p string) (container.PathStat, error) {

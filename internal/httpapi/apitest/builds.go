@@ -12,19 +12,19 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Builder "builds" whatever it is sent, and keeps what it was asked.
+// Builder is a fake builder that records its requests.
 type Builder struct {
 	mu      sync.Mutex
-	Asked   engine.BuildOptions // by the last build
+	Asked   engine.BuildOptions // from the last build
 	Context string
 	Pruned  engine.PruneBuildOptions
-	Fails   string // the error of every build, after its first line; "" for none
-	Waits   bool   // a build goes on until it is cancelled
+	Fails   string // if set, every build fails with this message after its first line
+	Waits   bool   // builds block until canceled
 	Session map[string][]string
 	Cache   []build.CacheRecord
 }
 
-// BuiltID is the ID of what is built.
+// BuiltID is the image ID that every build returns.
 const BuiltID = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 // Build implements engine.Builder.
@@ -53,7 +53,7 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 	return BuiltID, nil
 }
 
-// ServeBuildKit implements engine.Builder: it sends back what it reads.
+// ServeBuildKit implements engine.Builder by echoing its input.
 func (b *Builder) ServeBuildKit(_ context.Context, conn net.Conn) error {
 	_, err := io.Copy(conn, conn)
 	return err

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Commit implements engine.Committer. The options stay in Engine.Committed.
+// Commit implements engine.Committer. It records the options in Engine.Committed.
 func (f *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) (string, error) {
 	c, err := f.find(name)
 	if err != nil {

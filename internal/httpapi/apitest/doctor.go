@@ -7,7 +7,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// Doctor finds what it is told to, and notes whom it was asked for.
+// Doctor returns a fixed report and records the requested peers.
 type Doctor struct {
 	Report doctor.Report
 	Peers  []string

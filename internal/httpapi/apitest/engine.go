@@ -1,6 +1,7 @@
-// Package apitest has backends of package httpapi in memory, for tests of the API and of its clients.
+// Package apitest provides in-memory backends for package httpapi, to test the API and its clients.
 //
-// They keep what they are given and refuse what Docker refuses, with its words; nothing runs and nobody joins.
+// The fakes record their input and reject invalid requests with Docker's messages. They run no containers and contact
+// no nodes.
 package apitest
 
 import (
@@ -33,36 +34,36 @@ type Engine struct {
 	mu       sync.Mutex
 	ByName   map[string]*Container
 	ByRef    map[string]image.Summary
-	Auth     *registry.AuthConfig // of the last pull
-	Pulled   engine.PullOptions   // likewise
-	Pushed   engine.PushOptions   // of the last push
-	Imported engine.ImportOptions // of the last import
+	Auth     *registry.AuthConfig // from the last pull
+	Pulled   engine.PullOptions   // from the last pull
+	Pushed   engine.PushOptions   // from the last push
+	Imported engine.ImportOptions // from the last import
 	Lines    []engine.LogLine
 	Past     []engine.Event
 	Feed     chan engine.Event
 	Execs    map[string]*Exec
-	Slow     bool // block until the context ends
-	Panics   bool
-	Purged   []string // what was removed with its volumes
+	Slow     bool     // List blocks until its context is done
+	Panics   bool     // List panics
+	Purged   []string // containers removed with their volumes
 	Files    Files
 
-	Committed engine.CommitOptions // of the last Commit
+	Committed engine.CommitOptions // from the last Commit
 
 	frozen  map[string]bool // by ID
 	samples int
 }
 
-// Container is one of Engine.
+// Container is a container of a fake [Engine].
 type Container struct {
 	id      string
 	Spec    engine.Spec
-	Size    [2]uint // that its terminal was last resized to
+	Size    [2]uint // height and width from the last resize
 	running bool
 	code    int
 	exited  chan struct{}
 }
 
-// NewEngine holds the image hello:1.
+// NewEngine returns an engine that has the image hello:1.
 func NewEngine() *Engine {
 	return &Engine{
 		Files:   Files{Text: map[string]string{}},
@@ -159,7 +160,7 @@ func (f *Engine) Remove(_ context.Context, name string, force bool) error {
 	return nil
 }
 
-// Purge is Remove; the containers here use no volumes.
+// Purge records the name and calls Remove. Fake containers have no volumes.
 func (f *Engine) Purge(ctx context.Context, name string, force bool) error {
 	f.Purged = append(f.Purged, name)
 	return f.Remove(ctx, name, force)

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// WaitHealth implements engine.Healths: no container has a health check.
+// WaitHealth reports that the container has no health check, or blocks if the caller already knows that.
 func (e *Engine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
 	if _, err := e.Inspect(ctx, name); err != nil {
 		return "", err

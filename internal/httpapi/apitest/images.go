@@ -30,7 +30,7 @@ func (f *Engine) known(ref string) (image.Summary, error) {
 	return i, nil
 }
 
-// ImageHistory is one step.
+// ImageHistory returns a single step.
 func (f *Engine) ImageHistory(_ context.Context, ref string, _ *ocispec.Platform) ([]image.HistoryResponseItem, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -84,7 +84,7 @@ func (f *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 	return r, nil
 }
 
-// Save writes the names of what is saved.
+// Save writes the image names, one per line.
 func (f *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w io.Writer) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,7 +98,7 @@ func (f *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w 
 	return err
 }
 
-// Import makes an image of whatever is not empty.
+// Import creates an image from any non-empty input.
 func (f *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) (string, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
@@ -116,7 +116,7 @@ func (f *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 	return id, nil
 }
 
-// Push needs the password "water" for whatever is in secret/.
+// Push requires the password "water" for images under secret/.
 func (f *Engine) Push(_ context.Context, ref string, o engine.PushOptions, report func(jsonstream.Message)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -134,7 +134,7 @@ func (f *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 	return nil
 }
 
-// Login wants the password "water" and gives the token "t" to the user "token".
+// Login requires the password "water". It returns the token "t" for the user "token".
 func (f *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, error) {
 	if auth.Password != "water" {
 		return "", errdefs.ErrUnauthenticated.WithMessage("login attempt to https://" + auth.ServerAddress + "/v2/ failed with status: 401 Unauthorized")
@@ -145,7 +145,7 @@ func (f *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, er
 	return "", nil
 }
 
-// DiskUsage counts what there is.
+// DiskUsage returns actual counts with fixed sizes.
 func (f *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*system.DiskUsage, error) {
 	u := &system.DiskUsage{}
 	if o.Containers {

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// Schedules of the services that have the label; each has run once.
+// Schedules returns a schedule with one completed run for each service with the schedule label.
 func (f *Swarm) Schedules(ctx context.Context, ref string) ([]httpapi.JobSchedule, error) {
 	all, err := f.Services(ctx, nil, false)
 	if err != nil {
@@ -52,7 +52,7 @@ func (f *Swarm) Schedules(ctx context.Context, ref string) ([]httpapi.JobSchedul
 	return out, nil
 }
 
-// RunService runs what has a schedule.
+// RunService returns run 2 for any service with a schedule.
 func (f *Swarm) RunService(ctx context.Context, ref string) (uint64, error) {
 	if _, err := f.Schedules(ctx, ref); err != nil {
 		return 0, err

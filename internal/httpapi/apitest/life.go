@@ -61,7 +61,7 @@ func (f *Engine) Rename(_ context.Context, name, to string) error {
 	return nil
 }
 
-// Unlink knows no links.
+// Unlink always returns NotFound.
 func (f *Engine) Unlink(_ context.Context, link string) error {
 	return errdefs.ErrNotFound.WithMessage("No such container: " + link)
 }
@@ -76,7 +76,7 @@ func (f *Engine) Top(_ context.Context, name string, args []string) (*container.
 	}, nil
 }
 
-// Stats counts the samples in the CPU's time.
+// Stats reports the number of samples taken so far as the CPU usage.
 func (f *Engine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
 	c, err := f.find(name)
 	if err != nil {
@@ -113,7 +113,7 @@ func (f *Engine) Update(_ context.Context, name string, u container.UpdateConfig
 	return nil, nil
 }
 
-// Prune removes what does not run; its only filter is label, which matches nothing.
+// Prune removes stopped containers. Its only filter is label, which matches nothing.
 func (f *Engine) Prune(_ context.Context, filters map[string][]string) (container.PruneReport, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,14 +11,14 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// Networks are the real book's rules, in memory. What containers are connected to is only noted.
+// Networks manages local networks in memory, with the real validation. It only records connects and disconnects.
 type Networks struct {
 	networks
 	Noted []string // "connect NETWORK CONTAINER" and "disconnect NETWORK CONTAINER FORCE"
 	Last  *network.EndpointSettings
 }
 
-// networks are what a host has of networks, for Engine as for Networks.
+// localNetworks implements the network methods shared by Engine and Networks.
 type networks struct{ net fake.Network }
 
 func (n *networks) LocalNetworks() []network.Inspect { return n.net.LocalNetworks() }

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// Explain is of a service with a task on node1, one that waits, and some that failed; node2 is full.
+// Explain returns a fixed explanation: one task on node1, some pending, some failed, and node2 out of memory.
 func (f *Swarm) Explain(ctx context.Context, name string) (*cluster.Explanation, error) {
 	s, err := f.Service(ctx, name, false)
 	if err != nil {
@@ -58,7 +58,7 @@ func (f *Swarm) Explain(ctx context.Context, name string) (*cluster.Explanation,
 	}, nil
 }
 
-// Rebalance takes as long as the service is asked for twice.
+// Rebalance starts a rebalance that lasts for two calls of Explain.
 func (f *Swarm) Rebalance(ctx context.Context, name string) error {
 	s, err := f.Service(ctx, name, false)
 	if err != nil {
@@ -74,7 +74,7 @@ func (f *Swarm) Rebalance(ctx context.Context, name string) error {
 	return nil
 }
 
-// rebalancing counts the questions.
+// pollRebalancing reports whether the service is being rebalanced, and consumes one entry of Rebalances.
 func (f *Swarm) rebalancing(name string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -85,7 +85,7 @@ func (f *Swarm) rebalancing(name string) bool {
 	return i >= 0
 }
 
-// Autoscale is of a service that has the label: it went from 1 replica to 3.
+// Autoscale reports that a service with autoscaling labels was scaled from 1 to 3 replicas.
 func (f *Swarm) Autoscale(ctx context.Context, ref string) (*httpapi.ServiceScale, error) {
 	s, err := f.Service(ctx, ref, false)
 	if err != nil {

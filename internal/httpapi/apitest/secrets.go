@@ -12,13 +12,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// files keeps secrets and configs by the rules of the managers, in memory.
+// lazyControl holds a real Control on an in-memory store, which serves secrets and configs.
 type files struct {
 	once sync.Once
 	real *control.Control
 }
 
-// files returns the managers' rules, if the node is a manager.
+// secretsBackend returns the Control for secrets and configs, or an error if the node is not a manager.
 func (f *Swarm) files() (*control.Control, error) {
 	if err := f.manager(); err != nil {
 		return nil, err
@@ -27,13 +27,13 @@ func (f *Swarm) files() (*control.Control, error) {
 	f.kept.once.Do(func() {
 		s := store.New()
 		store.NewLocal(s)
-		// The swarm's record is there, so that nothing takes the store for empty.
+		// Create the Swarm record, so that the store counts as initialized.
 		_, err := s.Update(context.Background(), func(tx *store.Tx) error {
 			tx.Write(store.Create(&cluster.Swarm{}))
 			return nil
 		})
 		if err != nil {
-			panic(err) // a store without a log fails at nothing
+			panic(err) // a store without Raft cannot fail
 		}
 
 		f.kept.real = control.New(nil)

@@ -14,11 +14,11 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Exec is a command of [Engine]. "cat" writes what it reads, "missing" is not found, and whatever else writes its name
-// to stdout and "warned" to stderr and ends with 3.
+// Exec is an exec instance of [Engine]. The command "cat" echoes its input and "missing" is not found. Any other
+// prints its command line to stdout and "warned" to stderr, and exits with 3.
 type Exec struct {
 	Request container.ExecCreateRequest
-	Size    [2]uint // that it was last resized to
+	Size    [2]uint // height and width from the last resize
 	Start   engine.ExecStart
 	code    atomic.Pointer[int]
 	name    string
@@ -108,7 +108,7 @@ func (f *Engine) InspectExec(_ context.Context, id string) (*container.ExecInspe
 		ProcessConfig: &container.ExecProcessConfig{Entrypoint: x.Request.Cmd[0], Arguments: x.Request.Cmd[1:]}}, nil
 }
 
-// Attach writes the engine's Lines, then what it reads, and ends when the input does.
+// Attach writes the engine's Lines and then echoes its input until EOF.
 func (f *Engine) Attach(_ context.Context, name string, o engine.AttachOptions) error {
 	if _, err := f.find(name); err != nil {
 		return err

@@ -28,26 +28,26 @@ func (Host) Info(context.Context) (system.Info, error) {
 	}, nil
 }
 
-// Swarm is a swarm of one node with a running task for each service. It is in memory; a Worker knows nothing.
+// Swarm is an in-memory single-node swarm with one running task per service. If Worker is set, manager requests fail.
 type Swarm struct {
 	mu     sync.Mutex
 	Active bool
 	Worker bool
-	// Autolock is the swarm's setting, Locked that this manager needs its key.
+	// Autolock is the swarm's setting. Locked is true while this manager waits for its key.
 	Autolock, Locked bool
 	ByName           map[string]swarm.Service
 	Rotate           httpapi.RotateFlags
 	Options          httpapi.UpdateOptions
 	Query            bool
 	kept             files
-	// Rebalances has the services that are being balanced, once for each time that this is still said.
+	// Rebalances holds a service's name once for each further Explain call that will report it as rebalancing.
 	Rebalances []string
 }
 
-// NewSwarm is of no swarm.
+// NewSwarm returns a node that is not in a swarm yet.
 func NewSwarm() *Swarm { return &Swarm{ByName: map[string]swarm.Service{}} }
 
-// NotManager is what a manager's command says elsewhere.
+// NotManager is the error message for manager requests on other nodes.
 const NotManager = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`
 
 func (f *Swarm) Init(_ context.Context, r swarm.InitRequest) (string, error) {
@@ -122,7 +122,7 @@ func (f *Swarm) Nodes(_ context.Context, filters map[string][]string) ([]swarm.N
 	return []swarm.Node{TheNode()}, nil
 }
 
-// TheNode is the swarm's only one.
+// onlyNode returns the swarm's only node.
 func TheNode() swarm.Node {
 	return swarm.Node{
 		ID:   "node1id",

@@ -13,10 +13,10 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// BrokenLogs is the name of a service whose logs are not whole.
+// brokenLogsService names a service whose log stream ends with an error.
 const BrokenLogs = "broken"
 
-// TaskLogs gives two lines for each task. Tail counts lines; Follow adds one more.
+// TaskLogs sends two lines per task, or three with Follow. Tail applies to all lines together.
 func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOptions, open func(tty bool), each func(httpapi.TaskLine) error) error {
 	if err := f.manager(); err != nil {
 		return err

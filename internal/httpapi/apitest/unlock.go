@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// UnlockKeys are those that the swarm has one after the other.
+// UnlockKeys holds the swarm's unlock key before and after a rotation.
 var UnlockKeys = [2]string{"SWMKEY-1-" + strings.Repeat("a", 43), "SWMKEY-1-" + strings.Repeat("b", 43)}
 
 func (f *Swarm) UnlockKey(context.Context) (string, error) {

@@ -14,17 +14,18 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// Torn is the name of a service with which backups end before their digest, and a manager is lost.
+// Torn names a service whose presence injects faults: backups are truncated, a manager is unreachable and the network
+// check fails.
 const Torn = "torn"
 
-// backup is one that a client takes for whole.
+// encodeBackup wraps records in a header and digest that the client accepts.
 func backup(records string) []byte {
 	b := []byte("SHOALBK1" + records)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...)
 }
 
-// Backup writes a backup of no real records; with a service called [Torn] it fails on the way.
+// Backup writes a dummy backup. It fails midway if the service [Torn] exists.
 func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
 	if err := f.manager(); err != nil {
 		return err
@@ -46,7 +47,7 @@ func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
 	return err
 }
 
-// Restore takes what Backup wrote.
+// Restore accepts only the output of Backup.
 func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Reader) (string, error) {
 	if f.Active {
 		return "", errdefs.ErrUnavailable.WithMessage(`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
@@ -67,7 +68,7 @@ func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Rea
 	return "node1id", nil
 }
 
-// Readdress refuses what is no address.
+// Readdress only validates the address.
 func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 	if err := f.manager(); err != nil {
 		return err
@@ -78,7 +79,8 @@ func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 	return nil
 }
 
-// Health is of one manager; one is lost with a service called [Torn], and the majority with one called lonely.
+// Health reports one healthy manager. The service [Torn] adds an unreachable one, and a service named "lonely" causes
+// a loss of quorum.
 func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	if err := f.manager(); err != nil {
 		return nil, err
@@ -129,7 +131,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	return h, nil
 }
 
-// CheckNetworks finds the network shop as it should be, unless there is a service called [Torn].
+// CheckNetworks reports a network named "shop", which has differences only if the service [Torn] exists.
 func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCheck, error) {
 	if err := f.manager(); err != nil {
 		return nil, err

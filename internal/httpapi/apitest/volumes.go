@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// volumes are the real store's rules, in memory.
+// volumes wraps a real volume store that is kept in memory.
 type volumes struct{ store *volume.Store }
 
 func (v *volumes) CreateVolume(ctx context.Context, r volumetypes.CreateRequest) (*volumetypes.Volume, error) {

@@ -1,8 +1,7 @@
-// Package compat makes requests and responses of today's Engine API into those of an older version and back.
+// Package compat translates requests and responses between the current Engine API and older versions.
 //
-// It decides nothing but what stands in its two tables: which fields a version did not know, and which ones it had
-// that are gone. It works on JSON text, because the types of package github.com/moby/moby/api are those of the newest
-// version only. A caller that speaks the newest version costs nothing.
+// Two tables list the fields that were added or removed in each version. The package rewrites JSON text, because
+// github.com/moby/moby/api has types only for the newest version. Clients of that version incur no cost.
 package compat
 
 import (
@@ -16,14 +15,14 @@ import (
 // Version is a version of the Engine API.
 type Version struct{ Major, Minor int }
 
-// The versions that are served. The newest is that of the types in go.mod; the oldest is the first one with Swarm mode
-// as it still is.
+// The range of supported versions. Newest matches the API types in go.mod. Oldest is the first with Swarm mode.
 var (
 	Newest = Version{1, 56}
 	Oldest = Version{1, 24}
 )
 
-// Parse reads "1.56". Parts that are missing are 0; a third one and what is no number count for nothing, as in Docker.
+// Parse parses a version such as "1.56". As in Docker, missing and non-numeric parts are 0, and a third part is
+// ignored.
 func Parse(s string) Version {
 	parts := strings.SplitN(s, ".", 3)
 	v := Version{Major: number(parts[0])}
@@ -41,28 +40,28 @@ func number(s string) int {
 	return n
 }
 
-// Less says whether v is older than w.
+// Less reports whether v is older than w.
 func (v Version) Less(w Version) bool {
 	return v.Major < w.Major || v.Major == w.Major && v.Minor < w.Minor
 }
 
 func (v Version) String() string { return fmt.Sprintf("%d.%d", v.Major, v.Minor) }
 
-// A Rule is one difference. It holds for versions below Below.
+// rule describes how one field differs in API versions older than below.
 type Rule struct {
 	Below Version
 	Route string // method and pattern, as in the route table of package httpapi
 	Do    Op
-	// Path names fields, separated by dots; "*" is every element of an array or every value of an object.
+	// path is a dot-separated field path. "*" matches every element of an array or value of an object.
 	Path string
-	From string // of Copy: the field that is copied, in the same object as the last element of Path
-	With any    // of Default and Set: the value
+	From string // for opCopy: the source path, relative to the object that holds the field
+	With any    // for opDefault and opSet
 }
 
-// Op is what a rule does to the field that its path names.
+// operation is the change that a rule makes to its field.
 type Op int
 
-// The operations. None of them makes the object that should hold the field.
+// No operation creates a missing parent object.
 const (
 	Drop    Op = iota // the field did not exist: remove it
 	Default           // the field was always there: add it if it is missing or null
@@ -70,12 +69,13 @@ const (
 	Copy              // the field had this other field's value
 )
 
-// Response makes the body of a response of the newest version, which is valid JSON, into one of v.
+// Response converts a response body from the newest version to v. body must be valid JSON.
 func Response(route string, v Version, body []byte) ([]byte, error) {
 	return apply(responseRules, route, v, body)
 }
 
-// Request takes out of a request's body what v did not know, so that it is ignored as the old server ignored it.
+// Request removes the fields that did not exist in v from a request body, since a server of that version would have
+// ignored them.
 func Request(route string, v Version, body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
 		return nil, fmt.Errorf("reading the body of %s for API version %s: %w", route, v, err)
@@ -83,7 +83,8 @@ func Request(route string, v Version, body []byte) ([]byte, error) {
 	return apply(requestRules, route, v, body)
 }
 
-// Touches says whether a request to the route has rules at v, so that a caller need not keep the body otherwise.
+// HasRequestRules reports whether [Request] has any rules for the route at v. If not, the caller need not buffer the
+// body.
 func Touches(route string, v Version) bool {
 	for i := range requestRules {
 		if r := &requestRules[i]; r.Route == route && v.Less(r.Below) {
@@ -124,7 +125,7 @@ func apply(rules []Rule, route string, v Version, body []byte) ([]byte, error) {
 	return append(doc.appendTo(make([]byte, 0, len(body)+len(body)/8)), '\n'), nil
 }
 
-// walk does what a rule says below a value. with is the text of the rule's own value.
+// applyRule applies r at path below n. value is r.value encoded as JSON.
 func walk(n *node, path []string, r *Rule, with []byte) {
 	if path[0] == "*" {
 		n.open()

@@ -52,7 +52,8 @@ func TestResponse(t *testing.T) {
 	}
 }
 
-// sorted is a document with its fields in order, unless it was left as it was.
+// sortKeys re-encodes a rewritten document with sorted keys. It returns an untouched one, which has no trailing
+// newline, as is.
 func sorted(t *testing.T, b []byte) string {
 	if len(b) == 0 || b[len(b)-1] != '\n' {
 		return string(b)
@@ -103,7 +104,7 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-// TestAnyJSON shows that no shape of a document breaks the tables, and that applying them twice changes nothing more.
+// TestAnyJSON checks that the rules handle documents of any shape and are idempotent.
 func TestAnyJSON(t *testing.T) {
 	values := rapid.SampledFrom([]any{nil, 1, "x", []any{}, map[string]any{}, []any{1, map[string]any{"Size": 1}}, map[string]any{"bridge": 1, "ID": "x", "*": nil}})
 	keys := rapid.SampledFrom([]string{"Runtimes", "RegistryConfig", "RuncCommit", "NetworkSettings", "Networks", "Actor", "Storage", "ContainerConfig"})
@@ -127,7 +128,7 @@ func TestAnyJSON(t *testing.T) {
 	})
 }
 
-// TestTakenApart shows that a document that was taken apart altogether still says the same.
+// Fully expanding a document does not change its contents.
 func TestTakenApart(t *testing.T) {
 	var all func(*node)
 	all = func(n *node) {

@@ -1,7 +1,7 @@
 package compat
 
-// The source of both tables is the API's version history, docs/version-history.md in github.com/moby/moby/api, and
-// what Docker 29's daemon was seen to answer at each version.
+// Both tables are based on docs/version-history.md in github.com/moby/moby/api and on the observed responses of
+// Docker 29 at each API version.
 
 var responseRules = []Rule{
 	{
@@ -107,7 +107,7 @@ var responseRules = []Rule{
 		Do:    Drop,
 		Path:  "ImageManifestDescriptor",
 	},
-	// Until 1.51 the default bridge's settings stood beside the networks, too.
+	// Up to 1.51, the default bridge's settings were repeated directly in NetworkSettings.
 	{
 		Below: v(52),
 		Route: "GET /containers/{name*}/json",
@@ -342,7 +342,7 @@ var requestRules = join(
 	service("POST /services/{id}/update"),
 )
 
-// service are the fields of a service's specification by the version that brought them.
+// serviceSpecRules returns rules that drop each service spec field in versions before the one that added it.
 func service(route string) []Rule {
 	var rules []Rule
 	for minor, paths := range map[int][]string{

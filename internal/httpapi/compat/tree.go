@@ -6,14 +6,15 @@ import (
 	"slices"
 )
 
-// node is a value of a JSON document. Rules look into few of them; the others stay the text that they are, so that an
-// old client's list of a thousand containers costs hardly more than a new one's. The text must be valid.
+// node is a lazily parsed JSON value. Only the values that rules inspect are expanded, so a long container list costs
+// little more for an old client than for a new one. The text must be valid JSON.
 type node struct {
-	text  []byte // of a value that no rule has looked into; nil of one that was
-	parts []part // of an array or object that was looked into, in their order
+	text  []byte // the raw value; nil once expanded
+	parts []part // the members of an expanded array or object, in order
 	array bool
 }
 
+// member is an object field or an array element.
 type part struct {
 	name  []byte // with its quotes; nil in an array
 	value *node
@@ -27,7 +28,7 @@ func (p part) is(name string) bool {
 	return len(p.name) == len(name)+2 && string(p.name[1:len(p.name)-1]) == name
 }
 
-// open takes a value apart, if it has parts.
+// expand splits an array or object into its members. It does nothing for other values.
 func (n *node) open() {
 	t := n.text
 	if t == nil || t[0] != '{' && t[0] != '[' {
@@ -40,7 +41,7 @@ func (n *node) open() {
 		if !n.array {
 			end := skip(t, i)
 			p.name = t[i:end]
-			i = space(t, space(t, end)+1) // over the colon
+			i = space(t, space(t, end)+1) // skip the colon
 		}
 
 		end := skip(t, i)
@@ -52,13 +53,13 @@ func (n *node) open() {
 	}
 }
 
-// object says whether the value has fields. It takes it apart.
+// isObject expands n and reports whether it is an object.
 func (n *node) object() bool {
 	n.open()
 	return n.text == nil && !n.array
 }
 
-// get is the value of a field; nil if there is none, or if it is null. Of several of one name the last counts.
+// get returns the value of a field, or nil if it is missing or null. Among duplicates the last one wins.
 func (n *node) get(name string) *node {
 	if !n.object() {
 		return nil
@@ -82,12 +83,12 @@ func (n *node) drop(name string) {
 }
 
 func (n *node) set(name string, v *node) {
-	quoted, _ := json.Marshal(name) // a string always has a text
+	quoted, _ := json.Marshal(name) // a string always marshals
 	n.drop(name)
 	n.parts = append(n.parts, part{quoted, v})
 }
 
-// appendTo writes the document.
+// appendTo appends the JSON encoding of n to b.
 func (n *node) appendTo(b []byte) []byte {
 	if n.text != nil {
 		return append(b, n.text...)
@@ -114,7 +115,7 @@ func (n *node) appendTo(b []byte) []byte {
 	return append(b, ends[1])
 }
 
-// space is the index of the first byte from i on that is no white space.
+// skipSpace returns the index of the first non-whitespace byte at or after i.
 func space(t []byte, i int) int {
 	for i < len(t) && (t[i] == ' ' || t[i] == '\t' || t[i] == '\n' || t[i] == '\r') {
 		i++
@@ -122,7 +123,7 @@ func space(t []byte, i int) int {
 	return i
 }
 
-// skip is the index behind the value that begins at i.
+// skipValue returns the index just past the value that starts at i.
 func skip(t []byte, i int) int {
 	for depth := 0; i < len(t); {
 		switch t[i] {
