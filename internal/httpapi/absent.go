@@ -1,6 +1,8 @@
 package httpapi
 
-import "strings"
+import (
+	"strings"
+)
 
 // unsupportedTable lists the routes of API 1.56 that Shoal does not implement, with what each would do.
 // docs/unsupported.md gives the reasons.
@@ -34,8 +36,11 @@ func absentRoutes() []route {
 			continue
 		}
 
-		text := strings.Join(f[2:], " ") + " is not supported: " + f[0] + " " + strings.ReplaceAll(f[1], "*", "") + " is not implemented by Shoal yet"
-		routes = append(routes, route{f[0], f[1], RequestTime, func(*call) error { return absent("%s", text) }})
+		method, pattern, action := f[0], f[1], strings.Join(f[2:], " ")
+		endpoint := method + " " + strings.ReplaceAll(pattern, "*", "")
+		text := action + " is not supported: " + endpoint + " is not implemented by Shoal yet"
+		handle := func(*call) error { return absent("%s", text) }
+		routes = append(routes, route{method, pattern, RequestTime, handle})
 	}
 
 	return routes
@@ -47,4 +52,16 @@ func need(have bool, what string) error {
 		return nil
 	}
 	return absent("%s are not supported by this node", what)
+}
+
+// requireBackend returns a wrapper for handlers that runs [checkBackend] first.
+func requireBackend(configured bool, resource string) func(handlerFunc) handlerFunc {
+	return func(h handlerFunc) handlerFunc {
+		return func(c *call) error {
+			if err := need(configured, resource); err != nil {
+				return err
+			}
+			return h(c)
+		}
+	}
 }

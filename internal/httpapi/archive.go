@@ -18,18 +18,10 @@ import (
 const pathStatHeader = "X-Docker-Container-Path-Stat"
 
 func (a *api) archiveRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Containers != nil, "containers"); err != nil {
-				return err
-			}
+	with := a.withContainers
 
-			c.value = strings.TrimPrefix(c.value, "/")
-			return h(c)
-		}
-	}
 	// withPath wraps a handler that needs a path in a container.
-	file := func(h func(c *call, path string) error) func(*call) error {
+	file := func(h func(c *call, path string) error) handlerFunc {
 		return with(func(c *call) error {
 			if c.value == "" {
 				return invalid("bad parameter: name cannot be empty")
@@ -43,13 +35,14 @@ func (a *api) archiveRoutes() []route {
 			return h(c, path)
 		})
 	}
+
 	const archive = "/containers/{name*}/archive"
 	return []route{
 		{http.MethodHead, archive, RequestTime, file(a.statArchive)},
-		get(archive, file(a.getArchive)).lasting(0),
+		get(archive, file(a.getArchive)).noTimeout(),
 		{http.MethodPut, archive, 0, file(a.putArchive)},
-		get("/containers/{name*}/export", with(a.exportContainer)).lasting(0),
-		get("/containers/{name*}/changes", with(a.containerChanges)).lasting(0),
+		get("/containers/{name*}/export", with(a.exportContainer)).noTimeout(),
+		get("/containers/{name*}/changes", with(a.containerChanges)).noTimeout(),
 	}
 }
 

@@ -9,15 +9,15 @@ import (
 func (a *api) attachRoutes() []route {
 	with := a.withContainers
 	return []route{
-		post("/containers/{name*}/attach", with(a.attachContainer)).lasting(0),
-		get("/containers/{name*}/attach/ws", with(a.attachSocket)).lasting(0),
+		post("/containers/{name*}/attach", with(a.attachContainer)).noTimeout(),
+		get("/containers/{name*}/attach/ws", with(a.attachSocket)).noTimeout(),
 		post("/containers/{name*}/resize", with(a.resizeContainer)),
 	}
 }
 
 // withContainers wraps a handler that needs the Containers backend, and strips the leading slash from the container
 // name.
-func (a *api) withContainers(h func(*call) error) func(*call) error {
+func (a *api) withContainers(h handlerFunc) handlerFunc {
 	return func(c *call) error {
 		if err := need(a.Containers != nil, "containers"); err != nil {
 			return err
@@ -29,8 +29,12 @@ func (a *api) withContainers(h func(*call) error) func(*call) error {
 
 func (a *api) attachContainer(c *call) error {
 	o := engine.AttachOptions{
-		Stdin: c.flag("stdin"), Stdout: c.flag("stdout"), Stderr: c.flag("stderr"),
-		Logs: c.flag("logs"), Stream: c.flag("stream"), DetachKeys: c.query.Get("detachKeys"),
+		Stdin:      c.flag("stdin"),
+		Stdout:     c.flag("stdout"),
+		Stderr:     c.flag("stderr"),
+		Logs:       c.flag("logs"),
+		Stream:     c.flag("stream"),
+		DetachKeys: c.query.Get("detachKeys"),
 	}
 	info, err := a.Containers.Inspect(c.Context(), c.value)
 	if err != nil {

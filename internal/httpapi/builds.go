@@ -22,25 +22,17 @@ import (
 )
 
 func (a *api) buildRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Builder != nil, "builds"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Builder != nil, "builds")
 	return []route{
-		post("/build", with(a.build)).lasting(0),
+		post("/build", with(a.build)).noTimeout(),
 		post("/build/cancel", with(a.cancelBuild)),
-		post("/build/prune", with(a.pruneBuilds)).lasting(0),
+		post("/build/prune", with(a.pruneBuilds)).noTimeout(),
 		post("/session", with(func(c *call) error {
 			return a.upgrade(c, func(conn net.Conn) error { return a.Builder.ServeSession(c.Context(), conn, c.Header) })
-		})).lasting(0),
+		})).noTimeout(),
 		post("/grpc", with(func(c *call) error {
 			return a.upgrade(c, func(conn net.Conn) error { return a.Builder.ServeBuildKit(c.Context(), conn) })
-		})).lasting(0),
+		})).noTimeout(),
 	}
 }
 
@@ -100,6 +92,7 @@ func (a *api) build(c *call) error {
 
 	ctx, end := a.building.begin(c.Context(), c.query.Get("buildid"))
 	defer end()
+
 	out := &progress{out: lines{c}}
 	quiet := c.flag("q")
 	report := io.Writer(streamed{out})

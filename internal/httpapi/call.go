@@ -263,6 +263,7 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
 	h := c.w.Header()
+
 	for v := range values {
 		if b.Len() >= piece {
 			text, err := c.endPiece(&b)

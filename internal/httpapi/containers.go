@@ -19,28 +19,19 @@ import (
 )
 
 func (a *api) containerRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Containers != nil, "containers"); err != nil {
-				return err
-			}
-
-			c.value = strings.TrimPrefix(c.value, "/")
-			return h(c)
-		}
-	}
+	with := a.withContainers
 	return []route{
 		get("/containers/json", with(a.listContainers)),
 		post("/containers/create", with(a.createContainer)),
 		get("/containers/{name*}/json", with(a.inspectContainer)),
-		get("/containers/{name*}/logs", with(a.containerLogs)).lasting(0),
+		get("/containers/{name*}/logs", with(a.containerLogs)).noTimeout(),
 		post("/containers/{name*}/start", with(a.startContainer)),
-		post("/containers/{name*}/stop", with(a.stopContainer)).lasting(0),
-		post("/containers/{name*}/restart", with(a.restartContainer)).lasting(0),
+		post("/containers/{name*}/stop", with(a.stopContainer)).noTimeout(),
+		post("/containers/{name*}/restart", with(a.restartContainer)).noTimeout(),
 		post("/containers/{name*}/kill", with(a.killContainer)),
-		post("/containers/{name*}/wait", with(a.waitContainer)).lasting(0),
+		post("/containers/{name*}/wait", with(a.waitContainer)).noTimeout(),
 		get("/containers/{name*}/top", with(a.topContainer)),
-		get("/containers/{name*}/stats", with(a.containerStats)).lasting(0),
+		get("/containers/{name*}/stats", with(a.containerStats)).noTimeout(),
 		post("/containers/{name*}/update", with(a.updateContainer)),
 		post("/containers/{name*}/rename", with(a.renameContainer)),
 		post("/containers/{name*}/pause", with(a.pauseContainer)),
@@ -186,7 +177,8 @@ func (a *api) inspectContainer(c *call) error {
 	// Old clients expect the short ID among the aliases when they check a container's connections.
 	if !c.since(45) && r.NetworkSettings != nil {
 		for name, e := range r.NetworkSettings.Networks {
-			if short := r.ID[:min(12, len(r.ID))]; container.NetworkMode(name).IsUserDefined() && !slices.Contains(e.Aliases, short) {
+			short := r.ID[:min(12, len(r.ID))]
+			if container.NetworkMode(name).IsUserDefined() && !slices.Contains(e.Aliases, short) {
 				e.Aliases = append(slices.Clip(e.Aliases), short)
 			}
 		}
@@ -310,11 +302,12 @@ func (a *api) removeContainer(c *call) error {
 func (a *api) waitContainer(c *call) error {
 	condition := container.WaitConditionNotRunning
 	if v := container.WaitCondition(c.query.Get("condition")); v != "" && c.since(30) {
-		if !slices.Contains([]container.WaitCondition{container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved}, v) {
+		switch v {
+		case container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved:
+			condition = v
+		default:
 			return invalid("invalid condition: %q", string(v))
 		}
-
-		condition = v
 	}
 
 	ch, err := a.Containers.Wait(c.Context(), c.value, condition)

@@ -29,7 +29,8 @@ func (a *api) diskUsage(c *call) error {
 		return err
 	}
 
-	o, builds := engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true}, true
+	o := engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true}
+	builds := true
 	if types, ok := c.query["type"]; ok && c.since(42) {
 		o, builds = engine.DiskUsageOptions{}, false
 		for _, t := range types {

@@ -34,6 +34,7 @@ func download(ctx context.Context, src string, stall time.Duration) (io.ReadClos
 		ctx:    ctx,
 		timer:  time.AfterFunc(stall, func() { cancel(silent) }),
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), http.NoBody)
 	if err != nil {
 		cancel(nil)

@@ -43,15 +43,7 @@ type DryRunTasks struct {
 }
 
 func (a *api) dryRunRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.DryRuns != nil, "dry runs"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.DryRuns != nil, "dry runs")
 	return []route{
 		post("/shoal/v1/dryruns", with(func(c *call) error {
 			id, err := a.DryRuns.Open(c.Context())

@@ -58,9 +58,11 @@ func (e *encodings) encode(s *container.Summary) any {
 		sizeRw:     s.SizeRw,
 		sizeRootFs: s.SizeRootFs,
 	}
+
 	e.mu.Lock()
 	had := e.byID[s.ID]
 	e.mu.Unlock()
+
 	if had.of == now.of && had.status == now.status && had.sizeRw == now.sizeRw && had.sizeRootFs == now.sizeRootFs {
 		return encodedJSON(had.text)
 	}

@@ -63,7 +63,9 @@ func actionMatches(action string, values []string) bool {
 	if slices.Contains(values, action) {
 		return true
 	}
-	if !slices.ContainsFunc(values, func(v string) bool { return v == "health_status" || v == "exec_create" || v == "exec_start" }) {
+
+	hasDetails := func(v string) bool { return v == "health_status" || v == "exec_create" || v == "exec_start" }
+	if !slices.ContainsFunc(values, hasDetails) {
 		return false
 	}
 	return slices.ContainsFunc(values, func(v string) bool { return strings.HasPrefix(action, v) })

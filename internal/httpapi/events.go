@@ -56,6 +56,7 @@ func (a *api) events(c *call) error {
 	s := eventStream{c: c, filters: filters, mediaType: c.streamType()}
 	c.w.Header().Set("Content-Type", s.mediaType)
 	c.w.Flush()
+
 	for _, e := range past {
 		if !until.IsZero() && e.Time.After(until) {
 			continue

@@ -13,7 +13,7 @@ func (a *api) execRoutes() []route {
 	with := a.withContainers
 	return []route{
 		post("/containers/{name*}/exec", with(a.createExec)),
-		post("/exec/{id}/start", with(a.startExec)).lasting(0),
+		post("/exec/{id}/start", with(a.startExec)).noTimeout(),
 		post("/exec/{id}/resize", with(a.resizeExec)),
 		get("/exec/{id}/json", with(a.inspectExec)),
 	}
@@ -94,7 +94,8 @@ func (c *call) size() (height, width uint, err error) {
 	for name, to := range map[string]*uint{"h": &height, "w": &width} {
 		n, err := strconv.ParseUint(c.query.Get(name), 10, 16)
 		if err != nil {
-			return 0, 0, invalid("invalid resize %s %q: %v", map[string]string{"h": "height", "w": "width"}[name], c.query.Get(name), err)
+			dimension := map[string]string{"h": "height", "w": "width"}[name]
+			return 0, 0, invalid("invalid resize %s %q: %v", dimension, c.query.Get(name), err)
 		}
 		*to = uint(n)
 	}

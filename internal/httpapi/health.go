@@ -1,6 +1,8 @@
 package httpapi
 
-import "time"
+import (
+	"time"
+)
 
 // SwarmHealth is one manager's view of the health of all managers.
 type SwarmHealth struct {
@@ -13,10 +15,13 @@ type SwarmHealth struct {
 	Epoch uint64
 	// Level is the feature level that all managers support.
 	Level int
-	// Voters are the managers that count, Quorum how many of them must live, Reachable how many answered, and Tolerance
-	// how many of those may still be lost.
-	Voters, Quorum, Reachable, Tolerance int
-	Managers                             []ManagerHealth
+
+	Voters    int // managers with a vote in Raft
+	Quorum    int // voters needed for a majority
+	Reachable int // voters that responded
+	Tolerance int // reachable voters that can be lost without losing quorum
+
+	Managers []ManagerHealth
 }
 
 // The values of SwarmHealth.Status.

@@ -15,29 +15,20 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/httpapi/compat"
 )
 
 func (a *api) imageRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Images != nil, "images"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Images != nil, "images")
 	return []route{
-		post("/images/create", with(a.createImage)).lasting(0),
-		post("/images/{name*}/push", with(a.pushImage)).lasting(0),
+		post("/images/create", with(a.createImage)).noTimeout(),
+		post("/images/{name*}/push", with(a.pushImage)).noTimeout(),
 		post("/images/{name*}/tag", with(a.tagImage)),
 		get("/images/{name*}/history", with(a.imageHistory)),
-		get("/images/{name*}/get", with(a.saveImage)).lasting(0),
-		get("/images/get", with(a.saveImage)).lasting(0),
-		post("/images/prune", with(a.pruneImages)).lasting(0),
+		get("/images/{name*}/get", with(a.saveImage)).noTimeout(),
+		get("/images/get", with(a.saveImage)).noTimeout(),
+		post("/images/prune", with(a.pruneImages)).noTimeout(),
 		post("/auth", with(a.login)),
-		post("/images/load", with(a.loadImage)).lasting(0),
+		post("/images/load", with(a.loadImage)).noTimeout(),
 		get("/images/json", with(a.listImages)),
 		get("/images/{name*}/json", with(a.inspectImage)),
 		del("/images/{name*}", with(a.removeImage)),
@@ -193,10 +184,7 @@ func (a *api) listImages(c *call) error {
 		return err
 	}
 
-	if v := c.query.Get("filter"); v != "" && c.version.Less(compat.Version{
-		Major: 1,
-		Minor: 25,
-	}) && len(filters["reference"]) == 0 {
+	if v := c.query.Get("filter"); v != "" && !c.since(25) && len(filters["reference"]) == 0 {
 		if filters == nil {
 			filters = map[string][]string{}
 		}

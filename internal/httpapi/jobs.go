@@ -27,19 +27,11 @@ type JobSchedule = control.JobSchedule
 type JobRunResponse struct{ Run uint64 }
 
 func (a *api) jobRoutes() []route {
-	own := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Jobs != nil, "schedules"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Jobs != nil, "schedules")
 	return []route{
-		get("/shoal/v1/schedules", own(a.listSchedules)),
-		get("/shoal/v1/services/{id}/schedule", own(a.inspectSchedule)),
-		post("/shoal/v1/services/{id}/run", own(a.runService)),
+		get("/shoal/v1/schedules", with(a.listSchedules)),
+		get("/shoal/v1/services/{id}/schedule", with(a.inspectSchedule)),
+		post("/shoal/v1/services/{id}/run", with(a.runService)),
 	}
 }
 

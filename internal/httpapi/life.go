@@ -96,6 +96,7 @@ func (a *api) containerStats(c *call) error {
 	id := s.ID // the name could move to another container
 	tick := time.NewTicker(statsPeriod)
 	defer tick.Stop()
+
 	if stream {
 		if err := a.writeStats(c, s); err != nil {
 			return err

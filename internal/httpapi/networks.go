@@ -7,19 +7,11 @@ import (
 )
 
 func (a *api) networkRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Networks != nil, "networks"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Networks != nil, "networks")
 	return []route{
 		get("/networks", with(a.listNetworks)),
 		post("/networks/create", with(a.createNetwork)),
-		post("/networks/prune", with(a.pruneNetworks)).lasting(0),
+		post("/networks/prune", with(a.pruneNetworks)).noTimeout(),
 		get("/networks/{id}", with(a.inspectNetwork)),
 		post("/networks/{id}/connect", with(a.connectNetwork)),
 		post("/networks/{id}/disconnect", with(a.disconnectNetwork)),

@@ -9,23 +9,27 @@ import (
 // route is an API endpoint. Its pattern may contain one variable: {x} matches one non-empty path segment, and {x*}
 // matches any text, even with slashes or empty, as image names require.
 type route struct {
-	method, pattern string
-	within          time.Duration // 0 means none
-	handle          func(*call) error
+	method  string
+	pattern string
+	within  time.Duration // 0 means none
+	handle  handlerFunc
 }
+
+// handlerFunc serves a request. If it returns nil without writing, the response is an empty 200.
+type handlerFunc func(c *call) error
 
 // key identifies the route in the tables of package compat.
 func (r *route) key() string { return r.method + " " + r.pattern }
 
-func get(pattern string, h func(*call) error) route {
+func get(pattern string, h handlerFunc) route {
 	return route{http.MethodGet, pattern, RequestTime, h}
 }
 
-func post(pattern string, h func(*call) error) route {
+func post(pattern string, h handlerFunc) route {
 	return route{http.MethodPost, pattern, RequestTime, h}
 }
 
-func del(pattern string, h func(*call) error) route {
+func del(pattern string, h handlerFunc) route {
 	return route{http.MethodDelete, pattern, RequestTime, h}
 }
 
@@ -34,6 +38,9 @@ func (r route) lasting(d time.Duration) route {
 	r.within = d
 	return r
 }
+
+// noTimeout returns r without a timeout, for streams and other long-running requests.
+func (r route) noTimeout() route { return r.lasting(0) }
 
 // router matches paths to routes. Static routes win; the others are tried in the order given.
 type router struct {

@@ -21,19 +21,11 @@ type Scheduler interface {
 }
 
 func (a *api) schedulerRoutes() []route {
-	own := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Scheduler != nil, "services"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Scheduler != nil, "services")
 	return []route{
-		get("/shoal/v1/services/{id}/explain", own(a.explainService)),
-		post("/shoal/v1/services/{id}/rebalance", own(a.rebalanceService)),
-		get("/shoal/v1/services/{id}/autoscale", own(a.inspectAutoscale)),
+		get("/shoal/v1/services/{id}/explain", with(a.explainService)),
+		post("/shoal/v1/services/{id}/rebalance", with(a.rebalanceService)),
+		get("/shoal/v1/services/{id}/autoscale", with(a.inspectAutoscale)),
 	}
 }
 

@@ -7,20 +7,12 @@ import (
 )
 
 func (a *api) swarmRoutes() []route {
-	own := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Swarm != nil, "swarms"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Swarm != nil, "swarms")
 	return []route{
-		post("/swarm/init", own(a.initSwarm)).lasting(MembershipTime),
-		post("/swarm/join", own(a.joinSwarm)).lasting(MembershipTime),
-		post("/swarm/leave", own(a.leaveSwarm)).lasting(MembershipTime),
-		post("/swarm/unlock", own(a.unlockSwarm)).lasting(MembershipTime),
+		post("/swarm/init", with(a.initSwarm)).lasting(MembershipTime),
+		post("/swarm/join", with(a.joinSwarm)).lasting(MembershipTime),
+		post("/swarm/leave", with(a.leaveSwarm)).lasting(MembershipTime),
+		post("/swarm/unlock", with(a.unlockSwarm)).lasting(MembershipTime),
 		get("/swarm/unlockkey", a.managed(a.unlockKey)),
 		get("/swarm", a.managed(a.inspectSwarm)),
 		post("/swarm/update", a.managed(a.updateSwarm)),
@@ -28,7 +20,7 @@ func (a *api) swarmRoutes() []route {
 }
 
 // withControl wraps a handler that needs the Control backend.
-func (a *api) managed(h func(*call) error) func(*call) error {
+func (a *api) managed(h handlerFunc) handlerFunc {
 	return func(c *call) error {
 		if err := need(a.Control != nil, "swarms"); err != nil {
 			return err

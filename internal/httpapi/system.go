@@ -23,8 +23,8 @@ func (a *api) systemRoutes() []route {
 		head,
 		get("/version", a.version),
 		get("/info", a.info),
-		get("/system/df", a.diskUsage).lasting(0),
-		get("/events", a.events).lasting(0),
+		get("/system/df", a.diskUsage).noTimeout(),
+		get("/events", a.events).noTimeout(),
 		get("/plugins", a.plugins),
 	}
 }
@@ -84,7 +84,9 @@ func (a *api) version(c *call) error {
 	kernel := host.KernelVersion
 	var parts []system.ComponentVersion
 	for _, p := range []struct{ name, version string }{
-		{"containerd", host.ContainerdCommit.ID}, {host.DefaultRuntime, host.RuncCommit.ID}, {host.InitBinary, host.InitCommit.ID},
+		{"containerd", host.ContainerdCommit.ID},
+		{host.DefaultRuntime, host.RuncCommit.ID},
+		{host.InitBinary, host.InitCommit.ID},
 	} {
 		if p.name != "" && p.version != "" {
 			parts = append(parts, system.ComponentVersion{Name: path.Base(p.name), Version: p.version})

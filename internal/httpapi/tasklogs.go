@@ -21,9 +21,9 @@ func (a *api) logsOf(c *call, of LogsOf) error {
 	}
 
 	var out *logWriter
-	err = a.TaskLogs.TaskLogs(c.Context(), of, o, func(tty bool) { out = c.logWriter(tty) }, func(l TaskLine) error {
-		return out.line(l.LogLine, attributes(l))
-	})
+	open := func(tty bool) { out = c.logWriter(tty) }
+	writeLine := func(l TaskLine) error { return out.line(l.LogLine, attributes(l)) }
+	err = a.TaskLogs.TaskLogs(c.Context(), of, o, open, writeLine)
 	if out == nil {
 		return err
 	}

@@ -1,12 +1,14 @@
 package httpapi
 
-import "net/http"
+import (
+	"net/http"
+)
 
 func (a *api) taskRoutes() []route {
 	return []route{
 		get("/tasks", a.managed(a.listTasks)),
 		get("/tasks/{id}", a.managed(a.inspectTask)),
-		get("/tasks/{id}/logs", a.taskLogs).lasting(0),
+		get("/tasks/{id}/logs", a.taskLogs).noTimeout(),
 	}
 }
 

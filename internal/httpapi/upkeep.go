@@ -39,21 +39,13 @@ type Upkeep interface {
 type RestoreRequest struct{ ListenAddr, AdvertiseAddr, DataPathAddr string }
 
 func (a *api) upkeepRoutes() []route {
-	own := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Upkeep != nil, "swarms"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Upkeep != nil, "swarms")
 	return []route{
-		get("/shoal/v1/swarm/health", own(a.swarmHealth)),
-		get("/shoal/v1/networks/check", own(a.checkNetworks)),
-		get("/shoal/v1/swarm/backup", own(a.backupSwarm)).lasting(0),
-		post("/shoal/v1/swarm/address", own(a.readdress)).lasting(MembershipTime),
-		post("/shoal/v1/swarm/restore", own(a.restoreSwarm)).lasting(MembershipTime),
+		get("/shoal/v1/swarm/health", with(a.swarmHealth)),
+		get("/shoal/v1/networks/check", with(a.checkNetworks)),
+		get("/shoal/v1/swarm/backup", with(a.backupSwarm)).noTimeout(),
+		post("/shoal/v1/swarm/address", with(a.readdress)).lasting(MembershipTime),
+		post("/shoal/v1/swarm/restore", with(a.restoreSwarm)).lasting(MembershipTime),
 	}
 }
 

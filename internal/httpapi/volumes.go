@@ -7,19 +7,11 @@ import (
 )
 
 func (a *api) volumeRoutes() []route {
-	with := func(h func(*call) error) func(*call) error {
-		return func(c *call) error {
-			if err := need(a.Volumes != nil, "volumes"); err != nil {
-				return err
-			}
-
-			return h(c)
-		}
-	}
+	with := requireBackend(a.Volumes != nil, "volumes")
 	return []route{
 		get("/volumes", with(a.listVolumes)),
 		post("/volumes/create", with(a.createVolume)),
-		post("/volumes/prune", with(a.pruneVolumes)).lasting(0),
+		post("/volumes/prune", with(a.pruneVolumes)).noTimeout(),
 		get("/volumes/{name*}", with(a.inspectVolume)),
 		del("/volumes/{name*}", with(a.removeVolume)),
 	}

@@ -41,7 +41,8 @@ func (a *api) attachSocket(c *call) error {
 
 // acceptWebSocket performs the handshake. The connection stays open until done is closed.
 func (c *call) websocket(ended <-chan struct{}) (*websocket.Conn, error) {
-	conns, over := make(chan *websocket.Conn, 1), make(chan struct{})
+	conns := make(chan *websocket.Conn, 1)
+	over := make(chan struct{})
 	srv := websocket.Server{Handler: func(conn *websocket.Conn) { // returning closes conn
 		if c.since(28) {
 			conn.PayloadType = websocket.BinaryFrame
@@ -50,11 +51,13 @@ func (c *call) websocket(ended <-chan struct{}) (*websocket.Conn, error) {
 		conns <- conn
 		<-ended
 	}}
+
 	c.w.status = http.StatusSwitchingProtocols // the handshake writes the actual status
 	go func() {
 		defer close(over)
 		srv.ServeHTTP(taken{c.w.ResponseWriter}, c.Request)
 	}()
+
 	select {
 	case conn := <-conns:
 		return conn, nil

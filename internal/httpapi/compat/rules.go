@@ -1,342 +1,74 @@
 package compat
 
+import "slices"
+
+const inspectContainer = "GET /containers/{name*}/json"
+
 // Both tables are based on docs/version-history.md in github.com/moby/moby/api and on the observed responses of
 // Docker 29 at each API version.
 
 var responseRules = []Rule{
-	{
-		Below: v(46),
-		Route: "GET /info",
-		Do:    Drop,
-		Path:  "Containerd",
-	},
-	{
-		Below: v(44),
-		Route: "GET /info",
-		Do:    Drop,
-		Path:  "Runtimes.*.status",
-	},
-	{
-		Below: v(47),
-		Route: "GET /info",
-		Do:    Default,
-		Path:  "RegistryConfig.AllowNondistributableArtifactsCIDRs",
-	},
-	{
-		Below: v(47),
-		Route: "GET /info",
-		Do:    Default,
-		Path:  "RegistryConfig.AllowNondistributableArtifactsHostnames",
-	},
-	{
-		Below: v(49),
-		Route: "GET /info",
-		Do:    Drop,
-		Path:  "FirewallBackend",
-	},
-	{
-		Below: v(49),
-		Route: "GET /info",
-		Do:    Copy,
-		Path:  "ContainerdCommit.Expected",
-		From:  "ID",
-	},
-	{
-		Below: v(49),
-		Route: "GET /info",
-		Do:    Copy,
-		Path:  "RuncCommit.Expected",
-		From:  "ID",
-	},
-	{
-		Below: v(49),
-		Route: "GET /info",
-		Do:    Copy,
-		Path:  "InitCommit.Expected",
-		From:  "ID",
-	},
-	{
-		Below: v(50),
-		Route: "GET /info",
-		Do:    Drop,
-		Path:  "DiscoveredDevices",
-	},
-	{
-		Below: v(50),
-		Route: "GET /info",
-		Do:    Set,
-		Path:  "BridgeNfIptables",
-		With:  false,
-	},
-	{
-		Below: v(50),
-		Route: "GET /info",
-		Do:    Set,
-		Path:  "BridgeNfIp6tables",
-		With:  false,
-	},
-	{
-		Below: v(53),
-		Route: "GET /info",
-		Do:    Drop,
-		Path:  "NRI",
-	},
+	dropBefore(46, "GET /info", "Containerd"),
+	dropBefore(44, "GET /info", "Runtimes.*.status"),
+	defaultBefore(47, "GET /info", "RegistryConfig.AllowNondistributableArtifactsCIDRs", nil),
+	defaultBefore(47, "GET /info", "RegistryConfig.AllowNondistributableArtifactsHostnames", nil),
+	dropBefore(49, "GET /info", "FirewallBackend"),
+	copyBefore(49, "GET /info", "ContainerdCommit.Expected", "ID"),
+	copyBefore(49, "GET /info", "RuncCommit.Expected", "ID"),
+	copyBefore(49, "GET /info", "InitCommit.Expected", "ID"),
+	dropBefore(50, "GET /info", "DiscoveredDevices"),
+	setBefore(50, "GET /info", "BridgeNfIptables", false),
+	setBefore(50, "GET /info", "BridgeNfIp6tables", false),
+	dropBefore(53, "GET /info", "NRI"),
 
-	{
-		Below: v(46),
-		Route: "GET /containers/json",
-		Do:    Drop,
-		Path:  "*.HostConfig.Annotations",
-	},
-	{
-		Below: v(48),
-		Route: "GET /containers/json",
-		Do:    Drop,
-		Path:  "*.ImageManifestDescriptor",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/json",
-		Do:    Drop,
-		Path:  "*.Health",
-	},
+	dropBefore(46, "GET /containers/json", "*.HostConfig.Annotations"),
+	dropBefore(48, "GET /containers/json", "*.ImageManifestDescriptor"),
+	dropBefore(52, "GET /containers/json", "*.Health"),
 
-	{
-		Below: v(48),
-		Route: "GET /containers/{name*}/json",
-		Do:    Drop,
-		Path:  "ImageManifestDescriptor",
-	},
+	dropBefore(48, inspectContainer, "ImageManifestDescriptor"),
 	// Up to 1.51, the default bridge's settings were repeated directly in NetworkSettings.
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.EndpointID",
-		From:  "Networks.bridge.EndpointID",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.Gateway",
-		From:  "Networks.bridge.Gateway",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.GlobalIPv6Address",
-		From:  "Networks.bridge.GlobalIPv6Address",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.GlobalIPv6PrefixLen",
-		From:  "Networks.bridge.GlobalIPv6PrefixLen",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.IPAddress",
-		From:  "Networks.bridge.IPAddress",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.IPPrefixLen",
-		From:  "Networks.bridge.IPPrefixLen",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.IPv6Gateway",
-		From:  "Networks.bridge.IPv6Gateway",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Copy,
-		Path:  "NetworkSettings.MacAddress",
-		From:  "Networks.bridge.MacAddress",
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Default,
-		Path:  "GraphDriver",
-		With:  map[string]any{"Data": nil, "Name": "overlayfs"},
-	},
-	{
-		Below: v(52),
-		Route: "GET /containers/{name*}/json",
-		Do:    Drop,
-		Path:  "Storage",
-	},
+	copyBefore(52, inspectContainer, "NetworkSettings.EndpointID", "Networks.bridge.EndpointID"),
+	copyBefore(52, inspectContainer, "NetworkSettings.Gateway", "Networks.bridge.Gateway"),
+	copyBefore(52, inspectContainer, "NetworkSettings.GlobalIPv6Address", "Networks.bridge.GlobalIPv6Address"),
+	copyBefore(52, inspectContainer, "NetworkSettings.GlobalIPv6PrefixLen", "Networks.bridge.GlobalIPv6PrefixLen"),
+	copyBefore(52, inspectContainer, "NetworkSettings.IPAddress", "Networks.bridge.IPAddress"),
+	copyBefore(52, inspectContainer, "NetworkSettings.IPPrefixLen", "Networks.bridge.IPPrefixLen"),
+	copyBefore(52, inspectContainer, "NetworkSettings.IPv6Gateway", "Networks.bridge.IPv6Gateway"),
+	copyBefore(52, inspectContainer, "NetworkSettings.MacAddress", "Networks.bridge.MacAddress"),
+	defaultBefore(52, inspectContainer, "GraphDriver", map[string]any{"Data": nil, "Name": "overlayfs"}),
+	dropBefore(52, inspectContainer, "Storage"),
 
-	{
-		Below: v(44),
-		Route: "GET /images/json",
-		Do:    Copy,
-		Path:  "*.VirtualSize",
-		From:  "Size",
-	},
-	{
-		Below: v(48),
-		Route: "GET /images/json",
-		Do:    Drop,
-		Path:  "*.Descriptor",
-	},
-	{
-		Below: v(51),
-		Route: "GET /images/json",
-		Do:    Set,
-		Path:  "*.Containers",
-		With:  -1,
-	},
+	copyBefore(44, "GET /images/json", "*.VirtualSize", "Size"),
+	dropBefore(48, "GET /images/json", "*.Descriptor"),
+	setBefore(51, "GET /images/json", "*.Containers", -1),
 
-	{
-		Below: v(44),
-		Route: "GET /images/{name*}/json",
-		Do:    Copy,
-		Path:  "VirtualSize",
-		From:  "Size",
-	},
-	{
-		Below: v(44),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "Created",
-		With:  "0001-01-01T00:00:00Z",
-	},
-	{
-		Below: v(45),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "Container",
-		With:  "",
-	},
-	{
-		Below: v(45),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "ContainerConfig",
-		With:  map[string]any{},
-	},
-	{
-		Below: v(48),
-		Route: "GET /images/{name*}/json",
-		Do:    Drop,
-		Path:  "Descriptor",
-	},
-	{
-		Below: v(52),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "Parent",
-		With:  "",
-	},
-	{
-		Below: v(52),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "Comment",
-		With:  "",
-	},
-	{
-		Below: v(52),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "DockerVersion",
-		With:  "",
-	},
-	{
-		Below: v(52),
-		Route: "GET /images/{name*}/json",
-		Do:    Default,
-		Path:  "Author",
-		With:  "",
-	},
-	{
-		Below: v(53),
-		Route: "GET /images/{name*}/json",
-		Do:    Drop,
-		Path:  "Identity",
-	},
+	copyBefore(44, "GET /images/{name*}/json", "VirtualSize", "Size"),
+	defaultBefore(44, "GET /images/{name*}/json", "Created", "0001-01-01T00:00:00Z"),
+	defaultBefore(45, "GET /images/{name*}/json", "Container", ""),
+	defaultBefore(45, "GET /images/{name*}/json", "ContainerConfig", map[string]any{}),
+	dropBefore(48, "GET /images/{name*}/json", "Descriptor"),
+	defaultBefore(52, "GET /images/{name*}/json", "Parent", ""),
+	defaultBefore(52, "GET /images/{name*}/json", "Comment", ""),
+	defaultBefore(52, "GET /images/{name*}/json", "DockerVersion", ""),
+	defaultBefore(52, "GET /images/{name*}/json", "Author", ""),
+	dropBefore(53, "GET /images/{name*}/json", "Identity"),
 
-	{
-		Below: v(52),
-		Route: "GET /networks/{id}",
-		Do:    Drop,
-		Path:  "Status",
-	},
+	dropBefore(52, "GET /networks/{id}", "Status"),
 
 	// Clients up to Docker 24 crash without these three.
-	{
-		Below: v(52),
-		Route: "GET /events",
-		Do:    Copy,
-		Path:  "status",
-		From:  "Action",
-	},
-	{
-		Below: v(52),
-		Route: "GET /events",
-		Do:    Copy,
-		Path:  "id",
-		From:  "Actor.ID",
-	},
-	{
-		Below: v(52),
-		Route: "GET /events",
-		Do:    Copy,
-		Path:  "from",
-		From:  "Actor.Attributes.image",
-	},
+	copyBefore(52, "GET /events", "status", "Action"),
+	copyBefore(52, "GET /events", "id", "Actor.ID"),
+	copyBefore(52, "GET /events", "from", "Actor.Attributes.image"),
 }
 
-var requestRules = join(
+var requestRules = slices.Concat(
 	[]Rule{
-		{
-			Below: v(39),
-			Route: "POST /swarm/init",
-			Do:    Drop,
-			Path:  "DefaultAddrPool",
-		},
-		{
-			Below: v(39),
-			Route: "POST /swarm/init",
-			Do:    Drop,
-			Path:  "SubnetSize",
-		},
-		{
-			Below: v(40),
-			Route: "POST /swarm/init",
-			Do:    Drop,
-			Path:  "DataPathPort",
-		},
-		{
-			Below: v(25),
-			Route: "POST /containers/create",
-			Do:    Drop,
-			Path:  "HostConfig.AutoRemove",
-		},
-		{
-			Below: v(43),
-			Route: "POST /containers/create",
-			Do:    Drop,
-			Path:  "HostConfig.Annotations",
-		},
-		{
-			Below: v(44),
-			Route: "POST /containers/create",
-			Do:    Drop,
-			Path:  "Healthcheck.StartInterval",
-		},
+		dropBefore(39, "POST /swarm/init", "DefaultAddrPool"),
+		dropBefore(39, "POST /swarm/init", "SubnetSize"),
+		dropBefore(40, "POST /swarm/init", "DataPathPort"),
+		dropBefore(25, "POST /containers/create", "HostConfig.AutoRemove"),
+		dropBefore(43, "POST /containers/create", "HostConfig.Annotations"),
+		dropBefore(44, "POST /containers/create", "Healthcheck.StartInterval"),
 	},
 	service("POST /services/create"),
 	service("POST /services/{id}/update"),
@@ -360,24 +92,42 @@ func service(route string) []Rule {
 		52: {"TaskTemplate.Resources.SwapBytes", "TaskTemplate.Resources.MemorySwappiness"},
 	} {
 		for _, p := range paths {
-			rules = append(rules, Rule{
-				Below: v(minor),
-				Route: route,
-				Do:    Drop,
-				Path:  p,
-			})
+			rules = append(rules, dropBefore(minor, route, p))
 		}
 	}
 
 	return rules
 }
 
-func v(minor int) Version { return Version{1, minor} }
+// dropBefore returns a rule that removes a field in versions before 1.minor.
+func dropBefore(minor int, route, path string) Rule { return newRule(minor, route, Drop, path) }
 
-func join(rules ...[]Rule) []Rule {
-	var all []Rule
-	for _, r := range rules {
-		all = append(all, r...)
+// defaultBefore returns a rule that fills in a missing field in versions before 1.minor.
+func defaultBefore(minor int, route, path string, value any) Rule {
+	r := newRule(minor, route, Default, path)
+	r.With = value
+	return r
+}
+
+// setBefore returns a rule that overwrites a field in versions before 1.minor.
+func setBefore(minor int, route, path string, value any) Rule {
+	r := newRule(minor, route, Set, path)
+	r.With = value
+	return r
+}
+
+// copyBefore returns a rule that fills in a missing field from another one in versions before 1.minor.
+func copyBefore(minor int, route, path, from string) Rule {
+	r := newRule(minor, route, Copy, path)
+	r.From = from
+	return r
+}
+
+func newRule(minor int, route string, op Op, path string) Rule {
+	return Rule{
+		Below: Version{1, minor},
+		Route: route,
+		Do:    op,
+		Path:  path,
 	}
-	return all
 }
