@@ -9,7 +9,7 @@ import (
 //
 // The error must contain "not supported": `docker inspect` tries one object type after another and moves on when it
 // sees those words.
-const absentTable = `
+const unsupportedTable = `
 POST   /containers/{name*}/copy         copying from a container
 GET    /containers/{name*}/checkpoints  listing checkpoints
 POST   /containers/{name*}/checkpoints  making a checkpoint
@@ -28,9 +28,9 @@ POST   /plugins/{name*}/set             configuring a plugin
 DELETE /plugins/{name*}                 removing a plugin
 `
 
-func absentRoutes() []route {
+func unsupportedRoutes() []route {
 	var routes []route
-	for line := range strings.Lines(absentTable) {
+	for line := range strings.Lines(unsupportedTable) {
 		f := strings.Fields(line)
 		if len(f) < 3 {
 			continue
@@ -39,26 +39,26 @@ func absentRoutes() []route {
 		method, pattern, action := f[0], f[1], strings.Join(f[2:], " ")
 		endpoint := method + " " + strings.ReplaceAll(pattern, "*", "")
 		text := action + " is not supported: " + endpoint + " is not implemented by Shoal yet"
-		handle := func(*call) error { return absent("%s", text) }
-		routes = append(routes, route{method, pattern, RequestTime, handle})
+		handle := func(*call) error { return notImplemented("%s", text) }
+		routes = append(routes, route{method, pattern, requestTimeout, handle})
 	}
 
 	return routes
 }
 
 // checkBackend returns a NotImplemented error if a backend is not configured. resource is a plural noun.
-func need(have bool, what string) error {
-	if have {
+func checkBackend(configured bool, resource string) error {
+	if configured {
 		return nil
 	}
-	return absent("%s are not supported by this node", what)
+	return notImplemented("%s are not supported by this node", resource)
 }
 
 // requireBackend returns a wrapper for handlers that runs [checkBackend] first.
 func requireBackend(configured bool, resource string) func(handlerFunc) handlerFunc {
 	return func(h handlerFunc) handlerFunc {
 		return func(c *call) error {
-			if err := need(configured, resource); err != nil {
+			if err := checkBackend(configured, resource); err != nil {
 				return err
 			}
 			return h(c)

@@ -31,7 +31,7 @@ func TestUnsupportedIsDocumented(t *testing.T) {
 	}
 
 	var absent []string
-	for _, r := range absentRoutes() {
+	for _, r := range unsupportedRoutes() {
 		absent = append(absent, strings.ReplaceAll(r.key(), "*", ""))
 	}
 

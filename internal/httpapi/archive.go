@@ -21,15 +21,15 @@ func (a *api) archiveRoutes() []route {
 	with := a.withContainers
 
 	// withPath wraps a handler that needs a path in a container.
-	file := func(h func(c *call, path string) error) handlerFunc {
+	withPath := func(h func(c *call, path string) error) handlerFunc {
 		return with(func(c *call) error {
-			if c.value == "" {
-				return invalid("bad parameter: name cannot be empty")
+			if c.pathParam == "" {
+				return invalidArgument("bad parameter: name cannot be empty")
 			}
 
 			path := c.query.Get("path")
 			if path == "" {
-				return invalid("bad parameter: path cannot be empty")
+				return invalidArgument("bad parameter: path cannot be empty")
 			}
 
 			return h(c, path)
@@ -38,16 +38,16 @@ func (a *api) archiveRoutes() []route {
 
 	const archive = "/containers/{name*}/archive"
 	return []route{
-		{http.MethodHead, archive, RequestTime, file(a.statArchive)},
-		get(archive, file(a.getArchive)).noTimeout(),
-		{http.MethodPut, archive, 0, file(a.putArchive)},
+		{http.MethodHead, archive, requestTimeout, withPath(a.statArchive)},
+		get(archive, withPath(a.getArchive)).noTimeout(),
+		{http.MethodPut, archive, 0, withPath(a.putArchive)},
 		get("/containers/{name*}/export", with(a.exportContainer)).noTimeout(),
 		get("/containers/{name*}/changes", with(a.containerChanges)).noTimeout(),
 	}
 }
 
 func (a *api) statArchive(c *call, path string) error {
-	st, err := a.Containers.StatFile(c.Context(), c.value, path)
+	st, err := a.Containers.StatFile(c.Context(), c.pathParam, path)
 	if err != nil {
 		return err
 	}
@@ -64,35 +64,35 @@ func setPathStat(h http.Header, st container.PathStat) error {
 }
 
 func (a *api) getArchive(c *call, path string) error {
-	var packed *gzip.Writer
-	err := a.Containers.ReadFiles(c.Context(), c.value, path, func(st container.PathStat) (io.Writer, error) {
+	var gz *gzip.Writer
+	err := a.Containers.ReadFiles(c.Context(), c.pathParam, path, func(st container.PathStat) (io.Writer, error) {
 		if err := setPathStat(c.w.Header(), st); err != nil {
 			return nil, err
 		}
 
 		c.w.Header().Set("Content-Type", "application/x-tar")
-		if !takesGzip(c.Header) {
+		if !acceptsGzip(c.Header) {
 			return c.w, nil
 		}
 
 		c.w.Header().Set("Content-Encoding", "gzip")
-		packed = gzip.NewWriter(c.w)
-		return packed, nil
+		gz = gzip.NewWriter(c.w)
+		return gz, nil
 	})
 	if err != nil {
 		c.w.Header().Del("Content-Encoding") // errors are not compressed
 		return err
 	}
 
-	if packed != nil {
-		return packed.Close()
+	if gz != nil {
+		return gz.Close()
 	}
 
 	return nil
 }
 
 // acceptsGzip reports whether the Accept-Encoding header allows gzip.
-func takesGzip(h http.Header) bool {
+func acceptsGzip(h http.Header) bool {
 	for e := range strings.SplitSeq(strings.Join(h.Values("Accept-Encoding"), ","), ",") {
 		name, params, _ := strings.Cut(e, ";")
 		if name = strings.TrimSpace(name); name != "gzip" {
@@ -109,20 +109,20 @@ func takesGzip(h http.Header) bool {
 }
 
 func (a *api) putArchive(c *call, path string) error {
-	return a.Containers.WriteFiles(c.Context(), c.value, path, c.Body, engine.WriteOptions{
-		OwnerUser: c.flag("copyUIDGID"), KeepKinds: c.flag("noOverwriteDirNonDir"),
+	return a.Containers.WriteFiles(c.Context(), c.pathParam, path, c.Body, engine.WriteOptions{
+		OwnerUser: c.queryBool("copyUIDGID"), KeepKinds: c.queryBool("noOverwriteDirNonDir"),
 	})
 }
 
 func (a *api) exportContainer(c *call) error {
 	c.w.Header().Set("Content-Type", "application/octet-stream")
-	return a.Containers.Export(c.Context(), c.value, c.w)
+	return a.Containers.Export(c.Context(), c.pathParam, c.w)
 }
 
 func (a *api) containerChanges(c *call) error {
-	changes, err := a.Containers.Changes(c.Context(), c.value)
+	changes, err := a.Containers.Changes(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.replyEach(each(changes))
+	return c.writeJSONList(elements(changes))
 }

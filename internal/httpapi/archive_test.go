@@ -19,7 +19,7 @@ import (
 )
 
 // tarWithFile returns a tar archive that contains one file.
-func oneFile(t *testing.T, name, text string) io.Reader {
+func tarWithFile(t *testing.T, name, text string) io.Reader {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -56,7 +56,7 @@ func firstFile(t *testing.T, r io.Reader) string {
 
 func TestClientFiles(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name:   "a",
 		Config: &container.Config{Image: "hello:1"},
@@ -69,7 +69,7 @@ func TestClientFiles(t *testing.T) {
 	}
 
 	for _, o := range []client.CopyToContainerOptions{{CopyUIDGID: true}, {AllowOverwriteDirWithFile: true}} {
-		o.DestinationPath, o.Content = "/tmp", oneFile(t, "f", "text")
+		o.DestinationPath, o.Content = "/tmp", tarWithFile(t, "f", "text")
 		if _, err := c.CopyToContainer(ctx, "a", o); err != nil {
 			t.Fatal(err)
 		}
@@ -126,8 +126,8 @@ func TestClientFiles(t *testing.T) {
 
 func TestArchive(t *testing.T) {
 	e := apitest.NewEngine()
-	h := handler(e, apitest.NewSwarm())
-	if w := ask(t, h, "POST", "/containers/create?name=a", js, `{"Image":"hello:1"}`); w.Code != 201 {
+	h := newHandler(e, apitest.NewSwarm())
+	if w := request(t, h, "POST", "/containers/create?name=a", jsonType, `{"Image":"hello:1"}`); w.Code != 201 {
 		t.Fatal(w.Body)
 	}
 
@@ -149,20 +149,20 @@ func TestArchive(t *testing.T) {
 		{"a file to write to", "PUT", "/containers/a/archive?path=/tmp/f", 400, "extraction point is not a directory"},
 		{"the old way", "POST", "/containers/a/copy", 501, "copying from a container is not supported"},
 	} {
-		w := ask(t, h, c.method, c.path, "", "")
+		w := request(t, h, c.method, c.path, "", "")
 		if w.Code != c.status || !strings.HasPrefix(w.Body.String(), `{"message":"`+c.message) && c.message != "" {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
 
-	w := ask(t, h, "HEAD", "/containers/a/archive?path=/tmp/f", "", "")
+	w := request(t, h, "HEAD", "/containers/a/archive?path=/tmp/f", "", "")
 	b, err := base64.StdEncoding.DecodeString(w.Header().Get("X-Docker-Container-Path-Stat"))
 	if err != nil || w.Code != 200 || !strings.Contains(string(b), `"name":"f","size":4,"mode":420`) {
 		t.Errorf("%d %s, %v", w.Code, b, err)
 	}
 
 	for accept, want := range map[string]string{"": "", "gzip": "gzip", "deflate, gzip;q=1.0": "gzip", "gzip;q=0": "", "identity": ""} {
-		w := ask(t, h, "GET", "/containers/a/archive?path=/tmp/f", "", "", "Accept-Encoding", accept)
+		w := request(t, h, "GET", "/containers/a/archive?path=/tmp/f", "", "", "Accept-Encoding", accept)
 		var r io.Reader = w.Body
 		if want != "" {
 			if r, err = gzip.NewReader(w.Body); err != nil {
@@ -178,7 +178,7 @@ func TestArchive(t *testing.T) {
 
 func TestClientCommit(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name:   "a",
 		Config: &container.Config{Image: "hello:1"},
@@ -210,8 +210,8 @@ func TestClientCommit(t *testing.T) {
 }
 
 func TestCommit(t *testing.T) {
-	h := handler(apitest.NewEngine(), apitest.NewSwarm())
-	if w := ask(t, h, "POST", "/containers/create?name=a", js, `{"Image":"hello:1"}`); w.Code != 201 {
+	h := newHandler(apitest.NewEngine(), apitest.NewSwarm())
+	if w := request(t, h, "POST", "/containers/create?name=a", jsonType, `{"Image":"hello:1"}`); w.Code != 201 {
 		t.Fatal(w.Body)
 	}
 
@@ -229,7 +229,7 @@ func TestCommit(t *testing.T) {
 		{"a bad change", "container=a&changes=FROM+x", `{}`, 400, `{"message":"FROM is not a valid change command`},
 		{"a config that is none", "container=a", `{"Cmd":7`, 400, `{"message":"invalid JSON`},
 	} {
-		if w := ask(t, h, "POST", "/commit?"+c.query, js, c.body); w.Code != c.status || !strings.HasPrefix(w.Body.String(), c.message) {
+		if w := request(t, h, "POST", "/commit?"+c.query, jsonType, c.body); w.Code != c.status || !strings.HasPrefix(w.Body.String(), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}

@@ -10,7 +10,7 @@ func (a *api) attachRoutes() []route {
 	with := a.withContainers
 	return []route{
 		post("/containers/{name*}/attach", with(a.attachContainer)).noTimeout(),
-		get("/containers/{name*}/attach/ws", with(a.attachSocket)).noTimeout(),
+		get("/containers/{name*}/attach/ws", with(a.attachWebSocket)).noTimeout(),
 		post("/containers/{name*}/resize", with(a.resizeContainer)),
 	}
 }
@@ -19,29 +19,29 @@ func (a *api) attachRoutes() []route {
 // name.
 func (a *api) withContainers(h handlerFunc) handlerFunc {
 	return func(c *call) error {
-		if err := need(a.Containers != nil, "containers"); err != nil {
+		if err := checkBackend(a.Containers != nil, "containers"); err != nil {
 			return err
 		}
-		c.value = strings.TrimPrefix(c.value, "/")
+		c.pathParam = strings.TrimPrefix(c.pathParam, "/")
 		return h(c)
 	}
 }
 
 func (a *api) attachContainer(c *call) error {
 	o := engine.AttachOptions{
-		Stdin:      c.flag("stdin"),
-		Stdout:     c.flag("stdout"),
-		Stderr:     c.flag("stderr"),
-		Logs:       c.flag("logs"),
-		Stream:     c.flag("stream"),
+		Stdin:      c.queryBool("stdin"),
+		Stdout:     c.queryBool("stdout"),
+		Stderr:     c.queryBool("stderr"),
+		Logs:       c.queryBool("logs"),
+		Stream:     c.queryBool("stream"),
 		DetachKeys: c.query.Get("detachKeys"),
 	}
-	info, err := a.Containers.Inspect(c.Context(), c.value)
+	info, err := a.Containers.Inspect(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
 
-	var h *hijacked
+	var h *hijackedConn
 	o.Open = func() (engine.Streams, error) {
 		var err error
 		if h, err = c.hijack(info.Config == nil || !info.Config.Tty); err != nil {
@@ -50,14 +50,14 @@ func (a *api) attachContainer(c *call) error {
 
 		return h.streams(), nil
 	}
-	err = a.Containers.Attach(c.Context(), c.value, o)
+	err = a.Containers.Attach(c.Context(), c.pathParam, o)
 	if h == nil {
 		return err
 	}
 
 	if err != nil && c.Context().Err() == nil {
-		a.Log.Error("attaching failed", "container", c.value, "error", err)
-		h.fail(err.Error())
+		a.Log.Error("attaching failed", "container", c.pathParam, "error", err)
+		h.writeError(err.Error())
 	}
 
 	h.close()
@@ -65,9 +65,9 @@ func (a *api) attachContainer(c *call) error {
 }
 
 func (a *api) resizeContainer(c *call) error {
-	height, width, err := c.size()
+	height, width, err := c.terminalSize()
 	if err != nil {
 		return err
 	}
-	return a.Containers.Resize(c.Context(), c.value, height, width)
+	return a.Containers.Resize(c.Context(), c.pathParam, height, width)
 }

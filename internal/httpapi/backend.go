@@ -163,7 +163,7 @@ type TaskLogs interface {
 	// TaskLogs streams the logs of the target's tasks from all nodes. It first calls open once, reporting whether the
 	// containers have a terminal, and then each for every line in time order. With Follow it continues until ctx is
 	// done or the service or task is gone. If each fails, it stops and returns that error.
-	TaskLogs(ctx context.Context, of LogsOf, o engine.LogOptions, open func(tty bool), each func(TaskLine) error) error
+	TaskLogs(ctx context.Context, target LogsOf, o engine.LogOptions, open func(tty bool), each func(TaskLine) error) error
 }
 
 // LogsOf selects the service or task whose logs to read.

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-func handler(e *apitest.Engine, s *apitest.Swarm) http.Handler {
+func newHandler(e *apitest.Engine, s *apitest.Swarm) http.Handler {
 	return httpapi.New(httpapi.Config{
 		Containers: e,
 		Images:     e,
@@ -35,7 +35,7 @@ func handler(e *apitest.Engine, s *apitest.Swarm) http.Handler {
 	})
 }
 
-func ask(t *testing.T, h http.Handler, method, path, contentType, body string, header ...string) *httptest.ResponseRecorder {
+func request(t *testing.T, h http.Handler, method, path, contentType, body string, header ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	var r *http.Request
 	if body == "" {
@@ -57,7 +57,7 @@ func ask(t *testing.T, h http.Handler, method, path, contentType, body string, h
 	return w
 }
 
-func messageOf(t *testing.T, w *httptest.ResponseRecorder) string {
+func errorMessage(t *testing.T, w *httptest.ResponseRecorder) string {
 	t.Helper()
 	var m struct{ Message string }
 	if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil {
@@ -66,7 +66,7 @@ func messageOf(t *testing.T, w *httptest.ResponseRecorder) string {
 	return m.Message
 }
 
-const js = "application/json"
+const jsonType = "application/json"
 
 func TestBadInput(t *testing.T) {
 	for _, c := range []struct {
@@ -76,22 +76,22 @@ func TestBadInput(t *testing.T) {
 	}{
 		{"unknown route", "GET", "/v1.56/nothing", "", "", 404, "page not found"},
 		{"unknown route without a version", "GET", "/nothing", "", "", 404, "page not found"},
-		{"wrong method", "PUT", "/services/create", js, "{}", 404, "page not found"},
+		{"wrong method", "PUT", "/services/create", jsonType, "{}", 404, "page not found"},
 		{"only a version", "GET", "/v1.56", "", "", 404, "page not found"},
 		{"a version that is no number", "GET", "/vx/info", "", "", 404, "page not found"},
 		{"too new", "GET", "/v1.99/info", "", "", 400, "client version 1.99 is too new. Maximum supported API version is 1.56"},
 		{"too new by its first number", "GET", "/v2.0/info", "", "", 400, "client version 2.0 is too new. Maximum supported API version is 1.56"},
 		{"too old", "GET", "/v1.23/info", "", "", 400, "client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version"},
 		{"no version at all", "GET", "/v./info", "", "", 400, "client version . is too old."},
-		{"malformed JSON", "POST", "/services/create", js, `{"Name":`, 400, "invalid JSON: unexpected EOF"},
-		{"JSON of another type", "POST", "/services/create", js, `{"Name":7}`, 400, "invalid JSON: json: cannot unmarshal number into Go struct field"},
-		{"two JSON values", "POST", "/services/create", js, `{} {}`, 400, "unexpected content after JSON"},
-		{"only space", "POST", "/services/create", js, ` `, 400, "invalid JSON: got EOF while reading request body"},
-		{"an older version's malformed JSON", "POST", "/v1.24/services/create", js, `{"Name":`, 400, "invalid JSON: unexpected EOF"},
+		{"malformed JSON", "POST", "/services/create", jsonType, `{"Name":`, 400, "invalid JSON: unexpected EOF"},
+		{"JSON of another type", "POST", "/services/create", jsonType, `{"Name":7}`, 400, "invalid JSON: json: cannot unmarshal number into Go struct field"},
+		{"two JSON values", "POST", "/services/create", jsonType, `{} {}`, 400, "unexpected content after JSON"},
+		{"only space", "POST", "/services/create", jsonType, ` `, 400, "invalid JSON: got EOF while reading request body"},
+		{"an older version's malformed JSON", "POST", "/v1.24/services/create", jsonType, `{"Name":`, 400, "invalid JSON: unexpected EOF"},
 		{"no content type", "POST", "/services/create", "", `{}`, 400, "malformed Content-Type header (): mime: no media type"},
 		{"another content type", "POST", "/services/create", "text/plain", `{}`, 400, "unsupported Content-Type header (text/plain): must be 'application/json'"},
 		{"malformed content type", "POST", "/services/create", "a/b/c", `{}`, 400, "malformed Content-Type header (a/b/c): "},
-		{"a body over the limit", "POST", "/services/create", js, `{"Name":"` + strings.Repeat("x", httpapi.MaxJSON) + `"}`, 413, "request body too large: a JSON body may have at most 4194304 bytes"},
+		{"a body over the limit", "POST", "/services/create", jsonType, `{"Name":"` + strings.Repeat("x", httpapi.MaxJSONSize) + `"}`, 413, "request body too large: a JSON body may have at most 4194304 bytes"},
 		{"a query that is none", "GET", "/services?a=%zz", "", "", 400, "invalid URL escape"},
 		{"filters that are no JSON", "GET", "/services?filters=x", "", "", 400, "invalid filter"},
 		{"filters of another shape", "GET", `/nodes?filters={"a":7}`, "", "", 400, "invalid filter"},
@@ -99,35 +99,35 @@ func TestBadInput(t *testing.T) {
 		{"an unknown filter of events", "GET", `/events?filters={"x":["y"]}`, "", "", 400, "invalid filter 'x'"},
 		{"a limit that is no number", "GET", "/containers/json?limit=x", "", "", 400, "invalid value for limit: x"},
 		{"status that is no bool", "GET", "/services?status=x", "", "", 400, "invalid value for status: x"},
-		{"no version of a service", "POST", "/services/a/update", js, `{}`, 400, "invalid service version ''"},
-		{"a negative version of a swarm", "POST", "/swarm/update?version=-1", js, `{}`, 400, "invalid swarm version '-1'"},
-		{"a version of a node that is no number", "POST", "/nodes/a/update?version=x", js, `{}`, 400, "invalid node version 'x'"},
-		{"a rotated unlock key that is no bool", "POST", "/swarm/update?version=1&rotateManagerUnlockKey=x", js, `{}`, 400, "invalid value for rotateManagerUnlockKey: x"},
-		{"a key for what is not locked", "POST", "/swarm/unlock", js, `{"UnlockKey":"SWMKEY-1-x"}`, 409, "swarm is not locked"},
-		{"a key that is none", "POST", "/swarm/unlock", js, `{"UnlockKey":`, 400, "invalid JSON: unexpected EOF"},
-		{"rotate that is no bool", "POST", "/swarm/update?version=1&rotateWorkerToken=x", js, `{}`, 400, "invalid value for rotateWorkerToken: x"},
-		{"unknown rollback", "POST", "/services/a/update?version=7&rollback=x", js, `{}`, 400, "unrecognized rollback option x"},
-		{"unknown place of credentials", "POST", "/services/a/update?version=7&registryAuthFrom=x", js, `{}`, 400, "unsupported registryAuthFrom value: x"},
-		{"no container config", "POST", "/containers/create", js, `{}`, 400, "config cannot be empty in order to create a container"},
-		{"no body for a container", "POST", "/containers/create", js, ``, 400, "invalid JSON: got EOF while reading request body"},
-		{"an unknown image", "POST", "/containers/create", js, `{"Image":"nothing"}`, 404, "No such image: nothing"},
-		{"two networks in an old version", "POST", "/v1.43/containers/create", js, `{"Image":"hello:1","NetworkingConfig":{"EndpointsConfig":{"mine":{},"hers":{}}}}`, 400, "Container cannot be connected to network endpoints: hers, mine"},
-		{"a network with a taken name", "POST", "/networks/create", js, `{"Name":"bridge"}`, 403, "operation is not permitted on predefined bridge network "},
-		{"a network without a name", "POST", "/networks/create", js, `{}`, 400, "invalid name: name is empty"},
-		{"a network of another driver", "POST", "/networks/create", js, `{"Name":"a","Driver":"rex"}`, 404, `could not find plugin rex in v1 plugin registry: plugin not found`},
-		{"an overlay network of one host", "POST", "/networks/create", js, `{"Name":"a","Driver":"overlay"}`, 400, "a network of the driver overlay is the swarm's"},
-		{"a subnet that is none", "POST", "/networks/create", js, `{"Name":"a","IPAM":{"Config":[{"Subnet":"10.0.0.0/33"}]}}`, 400, "invalid JSON"},
-		{"a subnet with host bits", "POST", "/networks/create", js, `{"Name":"a","IPAM":{"Config":[{"Subnet":"10.0.0.1/24"}]}}`, 400, "invalid network config:\ninvalid subnet 10.0.0.1/24: it should be 10.0.0.0/24"},
+		{"no version of a service", "POST", "/services/a/update", jsonType, `{}`, 400, "invalid service version ''"},
+		{"a negative version of a swarm", "POST", "/swarm/update?version=-1", jsonType, `{}`, 400, "invalid swarm version '-1'"},
+		{"a version of a node that is no number", "POST", "/nodes/a/update?version=x", jsonType, `{}`, 400, "invalid node version 'x'"},
+		{"a rotated unlock key that is no bool", "POST", "/swarm/update?version=1&rotateManagerUnlockKey=x", jsonType, `{}`, 400, "invalid value for rotateManagerUnlockKey: x"},
+		{"a key for what is not locked", "POST", "/swarm/unlock", jsonType, `{"UnlockKey":"SWMKEY-1-x"}`, 409, "swarm is not locked"},
+		{"a key that is none", "POST", "/swarm/unlock", jsonType, `{"UnlockKey":`, 400, "invalid JSON: unexpected EOF"},
+		{"rotate that is no bool", "POST", "/swarm/update?version=1&rotateWorkerToken=x", jsonType, `{}`, 400, "invalid value for rotateWorkerToken: x"},
+		{"unknown rollback", "POST", "/services/a/update?version=7&rollback=x", jsonType, `{}`, 400, "unrecognized rollback option x"},
+		{"unknown place of credentials", "POST", "/services/a/update?version=7&registryAuthFrom=x", jsonType, `{}`, 400, "unsupported registryAuthFrom value: x"},
+		{"no container config", "POST", "/containers/create", jsonType, `{}`, 400, "config cannot be empty in order to create a container"},
+		{"no body for a container", "POST", "/containers/create", jsonType, ``, 400, "invalid JSON: got EOF while reading request body"},
+		{"an unknown image", "POST", "/containers/create", jsonType, `{"Image":"nothing"}`, 404, "No such image: nothing"},
+		{"two networks in an old version", "POST", "/v1.43/containers/create", jsonType, `{"Image":"hello:1","NetworkingConfig":{"EndpointsConfig":{"mine":{},"hers":{}}}}`, 400, "Container cannot be connected to network endpoints: hers, mine"},
+		{"a network with a taken name", "POST", "/networks/create", jsonType, `{"Name":"bridge"}`, 403, "operation is not permitted on predefined bridge network "},
+		{"a network without a name", "POST", "/networks/create", jsonType, `{}`, 400, "invalid name: name is empty"},
+		{"a network of another driver", "POST", "/networks/create", jsonType, `{"Name":"a","Driver":"rex"}`, 404, `could not find plugin rex in v1 plugin registry: plugin not found`},
+		{"an overlay network of one host", "POST", "/networks/create", jsonType, `{"Name":"a","Driver":"overlay"}`, 400, "a network of the driver overlay is the swarm's"},
+		{"a subnet that is none", "POST", "/networks/create", jsonType, `{"Name":"a","IPAM":{"Config":[{"Subnet":"10.0.0.0/33"}]}}`, 400, "invalid JSON"},
+		{"a subnet with host bits", "POST", "/networks/create", jsonType, `{"Name":"a","IPAM":{"Config":[{"Subnet":"10.0.0.1/24"}]}}`, 400, "invalid network config:\ninvalid subnet 10.0.0.1/24: it should be 10.0.0.0/24"},
 		{"removal of a network that every host has", "DELETE", "/networks/host", "", "", 403, "host is a pre-defined network and cannot be removed"},
 		{"removal of no network", "DELETE", "/networks/nothing", "", "", 404, "network nothing not found"},
 		{"a network filter", "GET", "/networks?filters={%22x%22:[%22y%22]}", "", "", 400, "invalid filter 'x'"},
 		{"a network filter's value", "GET", "/networks?filters={%22type%22:[%22y%22]}", "", "", 400, "invalid value for filter 'type': must be 'builtin' or 'custom'"},
 		{"a filter of pruned networks", "POST", "/networks/prune?filters={%22x%22:[%22y%22]}", "", "", 400, "invalid filter 'x'"},
-		{"connect to no network", "POST", "/networks/nothing/connect", js, `{"Container":"a"}`, 404, "network nothing not found"},
-		{"connect nobody", "POST", "/networks/bridge/connect", js, `{}`, 400, "invalid container: no container is named"},
-		{"connect with a bad address", "POST", "/networks/bridge/connect", js, `{"Container":"a","EndpointConfig":{"IPAMConfig":{"IPv4Address":"x"}}}`, 400, "invalid JSON"},
-		{"disconnect from no network", "POST", "/networks/nothing/disconnect", js, `{"Container":"a"}`, 404, "network nothing not found"},
-		{"start with a config", "POST", "/containers/a/start", js, `{"Image":"x"}`, 400, "starting container with non-empty request body"},
+		{"connect to no network", "POST", "/networks/nothing/connect", jsonType, `{"Container":"a"}`, 404, "network nothing not found"},
+		{"connect nobody", "POST", "/networks/bridge/connect", jsonType, `{}`, 400, "invalid container: no container is named"},
+		{"connect with a bad address", "POST", "/networks/bridge/connect", jsonType, `{"Container":"a","EndpointConfig":{"IPAMConfig":{"IPv4Address":"x"}}}`, 400, "invalid JSON"},
+		{"disconnect from no network", "POST", "/networks/nothing/disconnect", jsonType, `{"Container":"a"}`, 404, "network nothing not found"},
+		{"start with a config", "POST", "/containers/a/start", jsonType, `{"Image":"x"}`, 400, "starting container with non-empty request body"},
 		{"an unknown container", "POST", "/containers/a/start", "", "", 404, "No such container: a"},
 		{"kill an unknown container", "POST", "/containers/a/kill", "", "", 404, "cannot kill container: a: No such container: a"},
 		{"wait for an unknown container", "POST", "/containers/a/wait", "", "", 404, "No such container: a"},
@@ -159,8 +159,8 @@ func TestBadInput(t *testing.T) {
 		{"save nothing", "GET", "/images/get", "", "", 400, "image name cannot be blank"},
 		{"save for two platforms, of old", "GET", `/v1.51/images/hello:1/get?platform={}&platform={}`, "", "", 400, "multiple platform parameters are not supported"},
 		{"prune by an unknown filter", "POST", `/images/prune?filters={"colour":["red"]}`, "", "", 400, "invalid filter 'colour'"},
-		{"a wrong password", "POST", "/auth", js, `{"username":"a","password":"b","serveraddress":"r.test"}`, 401, "login attempt to https://r.test/v2/ failed with status: 401 Unauthorized"},
-		{"credentials that are none", "POST", "/auth", js, `[]`, 400, "invalid JSON"},
+		{"a wrong password", "POST", "/auth", jsonType, `{"username":"a","password":"b","serveraddress":"r.test"}`, 401, "login attempt to https://r.test/v2/ failed with status: 401 Unauthorized"},
+		{"credentials that are none", "POST", "/auth", jsonType, `[]`, 400, "invalid JSON"},
 		{"the sizes of chairs", "GET", "/system/df?type=chair", "", "", 400, "unknown object type: chair"},
 		{"sizes, somehow verbose", "GET", "/system/df?verbose=very", "", "", 400, "invalid value for verbose: very"},
 		{"an archive without the platform", "POST", `/images/load?platform={"os":"linux","architecture":"s390x"}`, "application/x-tar", "hello:1", 404, "image hello:1 was loaded, but doesn't provide the requested platform (linux/s390x)"},
@@ -169,17 +169,17 @@ func TestBadInput(t *testing.T) {
 		{"an image that is not there", "GET", "/images/registry.example/a/b:1/json", "", "", 404, "No such image: registry.example/a/b:1"},
 		{"since after until", "GET", "/events?since=9999999999&until=9999999998", "", "", 400, "`since` time (9999999999) cannot be after `until` time (9999999998)"},
 		{"events until no time", "GET", "/events?until=1.0123456789", "", "", 400, `invalid value for "until": "1.0123456789" is not a time`},
-		{"a second init", "POST", "/swarm/init", js, `{}`, 503, "This node is already part of a swarm."},
-		{"a join that times out", "POST", "/swarm/join", js, `{"RemoteAddrs":["198.51.100.9:2377"]}`, 503, "Timeout was reached before node joined 198.51.100.9:2377"},
+		{"a second init", "POST", "/swarm/init", jsonType, `{}`, 503, "This node is already part of a swarm."},
+		{"a join that times out", "POST", "/swarm/join", jsonType, `{"RemoteAddrs":["198.51.100.9:2377"]}`, 503, "Timeout was reached before node joined 198.51.100.9:2377"},
 		{"leave as the last manager", "POST", "/swarm/leave", "", "", 503, "You are attempting to leave the swarm"},
-		{"a name that is taken", "POST", "/services/create", js, `{"Name":"taken"}`, 409, "name conflicts with an existing object: service taken already exists"},
-		{"an old version of a service", "POST", "/services/takenid/update?version=6", js, `{}`, 500, "update out of sequence"},
+		{"a name that is taken", "POST", "/services/create", jsonType, `{"Name":"taken"}`, 409, "name conflicts with an existing object: service taken already exists"},
+		{"an old version of a service", "POST", "/services/takenid/update?version=6", jsonType, `{}`, 500, "update out of sequence"},
 		{"an unknown service", "GET", "/services/nothing", "", "", 404, "service nothing not found"},
 		{"an unknown task", "GET", "/tasks/nothing", "", "", 404, "task nothing not found"},
 		{"an unknown network", "GET", "/networks/nothing", "", "", 404, "network nothing not found"},
-		{"exec of nothing", "POST", "/containers/a/exec", js, "{}", 400, "No exec command specified"},
-		{"exec in no container", "POST", "/containers/a/exec", js, `{"Cmd":["x"]}`, 404, "No such container: a"},
-		{"start of no exec", "POST", "/exec/a/start", js, "{}", 404, "No such exec instance: a"},
+		{"exec of nothing", "POST", "/containers/a/exec", jsonType, "{}", 400, "No exec command specified"},
+		{"exec in no container", "POST", "/containers/a/exec", jsonType, `{"Cmd":["x"]}`, 404, "No such container: a"},
+		{"start of no exec", "POST", "/exec/a/start", jsonType, "{}", 404, "No such exec instance: a"},
 		{"inspect of no exec", "GET", "/exec/a/json", "", "", 404, "No such exec instance: a"},
 		{"resize of no exec", "POST", "/exec/a/resize?h=1&w=1", "", "", 404, "No such exec instance: a"},
 		{"a size that is none", "POST", "/exec/a/resize?h=x&w=1", "", "", 400, "invalid resize height \"x\""},
@@ -195,21 +195,21 @@ func TestBadInput(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			e, s := apitest.NewEngine(), apitest.NewSwarm()
 			s.Active = true
-			h := handler(e, s)
-			if w := ask(t, h, "POST", "/services/create", js, `{"Name":"taken"}`); w.Code != 201 {
+			h := newHandler(e, s)
+			if w := request(t, h, "POST", "/services/create", jsonType, `{"Name":"taken"}`); w.Code != 201 {
 				t.Fatal(w.Code, w.Body)
 			}
 
-			w := ask(t, h, c.method, c.path, c.contentType, c.body)
+			w := request(t, h, c.method, c.path, c.contentType, c.body)
 			if w.Code != c.status {
 				t.Errorf("status %d, want %d; body %s", w.Code, c.status, w.Body)
 			}
 
-			if got := messageOf(t, w); !strings.HasPrefix(got, c.message) || c.message == "" {
+			if got := errorMessage(t, w); !strings.HasPrefix(got, c.message) || c.message == "" {
 				t.Errorf("message %q, want %q…", got, c.message)
 			}
 
-			if ct := w.Header().Get("Content-Type"); ct != js {
+			if ct := w.Header().Get("Content-Type"); ct != jsonType {
 				t.Errorf("Content-Type %q", ct)
 			}
 
@@ -225,7 +225,7 @@ func TestOutsideASwarm(t *testing.T) {
 	for _, worker := range []bool{false, true} {
 		s := apitest.NewSwarm()
 		s.Active, s.Worker = worker, worker
-		h := handler(apitest.NewEngine(), s)
+		h := newHandler(apitest.NewEngine(), s)
 		for _, r := range [][3]string{
 			{"GET", "/swarm"},
 			{"POST", "/swarm/update?version=1", `{}`},
@@ -253,8 +253,8 @@ func TestOutsideASwarm(t *testing.T) {
 			{"POST", "/configs/create", `{"Name":"a","Data":"eA=="}`},
 			{"POST", "/configs/a/update?version=1", `{}`},
 		} {
-			w := ask(t, h, r[0], r[1], js, r[2])
-			if w.Code != 503 || messageOf(t, w) != apitest.NotManager {
+			w := request(t, h, r[0], r[1], jsonType, r[2])
+			if w.Code != 503 || errorMessage(t, w) != apitest.NotManager {
 				t.Errorf("worker %v: %s %s answers %d %s", worker, r[0], r[1], w.Code, w.Body)
 			}
 		}
@@ -265,7 +265,7 @@ func TestOutsideASwarm(t *testing.T) {
 func TestUnknownFields(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
-	if w := ask(t, handler(apitest.NewEngine(), s), "POST", "/services/create", js+"; charset=utf-8", `{"Name":"a","FromTheFuture":{"x":[1]}}`); w.Code != 201 {
+	if w := request(t, newHandler(apitest.NewEngine(), s), "POST", "/services/create", jsonType+"; charset=utf-8", `{"Name":"a","FromTheFuture":{"x":[1]}}`); w.Code != 201 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
@@ -275,8 +275,8 @@ func TestPanicDoesNotLeak(t *testing.T) {
 	e.Panics = true
 	var log strings.Builder
 	h := httpapi.New(httpapi.Config{Containers: e, Log: slog.New(slog.NewTextHandler(&log, nil))})
-	w := ask(t, h, "GET", "/containers/json", "", "")
-	if w.Code != 500 || messageOf(t, w) != "internal server error" {
+	w := request(t, h, "GET", "/containers/json", "", "")
+	if w.Code != 500 || errorMessage(t, w) != "internal server error" {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 
@@ -288,13 +288,13 @@ func TestPanicDoesNotLeak(t *testing.T) {
 func TestNoBackend(t *testing.T) {
 	h := httpapi.New(httpapi.Config{})
 	for _, path := range []string{"/containers/json", "/images/json", "/services", "/nodes", "/swarm", "/networks", "/events"} {
-		if w := ask(t, h, "GET", path, "", ""); w.Code != 501 {
+		if w := request(t, h, "GET", path, "", ""); w.Code != 501 {
 			t.Errorf("%s answers %d %s", path, w.Code, w.Body)
 		}
 	}
 
 	for _, path := range []string{"/_ping", "/version", "/info"} {
-		if w := ask(t, h, "GET", path, "", ""); w.Code != 200 {
+		if w := request(t, h, "GET", path, "", ""); w.Code != 200 {
 			t.Errorf("%s answers %d %s", path, w.Code, w.Body)
 		}
 	}
@@ -305,8 +305,8 @@ func TestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := apitest.NewEngine()
 		e.Slow = true
-		w := ask(t, handler(e, apitest.NewSwarm()), "GET", "/containers/json", "", "")
-		if w.Code != 500 || messageOf(t, w) != "GET /containers/json took longer than 1m0s: context deadline exceeded" {
+		w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/containers/json", "", "")
+		if w.Code != 500 || errorMessage(t, w) != "GET /containers/json took longer than 1m0s: context deadline exceeded" {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
 	})
@@ -324,7 +324,7 @@ func TestPing(t *testing.T) {
 		s := apitest.NewSwarm()
 		s.Active, s.Worker = c.active, c.worker
 		for _, method := range []string{"GET", "HEAD"} {
-			w := ask(t, handler(apitest.NewEngine(), s), method, "/_ping", "", "")
+			w := request(t, newHandler(apitest.NewEngine(), s), method, "/_ping", "", "")
 			h := w.Header()
 			if w.Code != 200 || h.Get("Swarm") != c.want || h.Get("Api-Version") != "1.56" || h.Get("Ostype") != "linux" ||
 				h.Get("Docker-Experimental") != "false" || h.Get("Cache-Control") == "" || !strings.HasPrefix(h.Get("Server"), "Shoal/0.1.0") {
@@ -344,7 +344,7 @@ func TestLists(t *testing.T) {
 	s.Active = true
 	e.ByRef = nil
 	for _, path := range []string{"/containers/json", "/images/json", "/services", "/tasks", "/plugins"} {
-		if w := ask(t, handler(e, s), "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != "[]" {
+		if w := request(t, newHandler(e, s), "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != "[]" {
 			t.Errorf("%s: %s", path, w.Body)
 		}
 	}
@@ -362,7 +362,7 @@ func TestPullCredentials(t *testing.T) {
 		"base64 of no JSON": {"YWJj", ""},
 	} {
 		e := apitest.NewEngine()
-		w := ask(t, handler(e, apitest.NewSwarm()), "POST", "/images/create?fromImage=x&tag=1", "", "", "X-Registry-Auth", c.header)
+		w := request(t, newHandler(e, apitest.NewSwarm()), "POST", "/images/create?fromImage=x&tag=1", "", "", "X-Registry-Auth", c.header)
 		if w.Code != 200 {
 			t.Errorf("%s: %d %s", name, w.Code, w.Body)
 		}
@@ -374,7 +374,7 @@ func TestPullCredentials(t *testing.T) {
 }
 
 func TestPullThatBreaksOff(t *testing.T) {
-	w := ask(t, handler(apitest.NewEngine(), apitest.NewSwarm()), "POST", "/images/create?fromImage=broken", "", "")
+	w := request(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), "POST", "/images/create?fromImage=broken", "", "")
 	if w.Code != 200 || !strings.Contains(w.Body.String(), `"errorDetail":{"message":"the registry went away"},"error":"the registry went away"`) {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -382,8 +382,8 @@ func TestPullThatBreaksOff(t *testing.T) {
 
 func TestContainerDefaults(t *testing.T) {
 	e := apitest.NewEngine()
-	h := handler(e, apitest.NewSwarm())
-	if w := ask(t, h, "POST", "/containers/create?name=a", js, `{"Image":"hello:1","HostConfig":{"NetworkMode":"default"}}`); w.Code != 201 {
+	h := newHandler(e, apitest.NewSwarm())
+	if w := request(t, h, "POST", "/containers/create?name=a", jsonType, `{"Image":"hello:1","HostConfig":{"NetworkMode":"default"}}`); w.Code != 201 {
 		t.Fatal(w.Code, w.Body)
 	}
 
@@ -392,13 +392,13 @@ func TestContainerDefaults(t *testing.T) {
 	}
 
 	for _, want := range []int{204, 304} {
-		if w := ask(t, h, "POST", "/containers/a/start", "", ""); w.Code != want {
+		if w := request(t, h, "POST", "/containers/a/start", "", ""); w.Code != want {
 			t.Errorf("start: %d, want %d", w.Code, want)
 		}
 	}
 
 	for _, want := range []int{204, 304} {
-		if w := ask(t, h, "POST", "/containers/a/stop?t=1", "", ""); w.Code != want {
+		if w := request(t, h, "POST", "/containers/a/stop?t=1", "", ""); w.Code != want {
 			t.Errorf("stop: %d, want %d", w.Code, want)
 		}
 	}
@@ -407,7 +407,7 @@ func TestContainerDefaults(t *testing.T) {
 var _ engine.Engine = (*apitest.Engine)(nil)
 
 // A handler that writes nothing responds with 200. That must not happen to a request interrupted by shutdown.
-func TestWhatTheEndOfTheDaemonCutsOffIsNotAcknowledged(t *testing.T) {
+func TestShutdownDoesNotAcknowledge(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	end()
 	w := httptest.NewRecorder()

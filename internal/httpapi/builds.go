@@ -24,26 +24,26 @@ import (
 func (a *api) buildRoutes() []route {
 	with := requireBackend(a.Builder != nil, "builds")
 	return []route{
-		post("/build", with(a.build)).noTimeout(),
+		post("/build", with(a.buildImage)).noTimeout(),
 		post("/build/cancel", with(a.cancelBuild)),
 		post("/build/prune", with(a.pruneBuilds)).noTimeout(),
 		post("/session", with(func(c *call) error {
-			return a.upgrade(c, func(conn net.Conn) error { return a.Builder.ServeSession(c.Context(), conn, c.Header) })
+			return a.upgradeH2C(c, func(conn net.Conn) error { return a.Builder.ServeSession(c.Context(), conn, c.Header) })
 		})).noTimeout(),
 		post("/grpc", with(func(c *call) error {
-			return a.upgrade(c, func(conn net.Conn) error { return a.Builder.ServeBuildKit(c.Context(), conn) })
+			return a.upgradeH2C(c, func(conn net.Conn) error { return a.Builder.ServeBuildKit(c.Context(), conn) })
 		})).noTimeout(),
 	}
 }
 
 // buildTracker tracks running builds by their client-chosen ID, so that they can be canceled.
-type builds struct {
+type buildTracker struct {
 	mu     sync.Mutex
 	cancel map[string]context.CancelFunc
 }
 
 // register returns a context that POST /build/cancel can cancel by id. The caller must call done after the build.
-func (b *builds) begin(ctx context.Context, id string) (_ context.Context, end context.CancelFunc) {
+func (b *buildTracker) register(ctx context.Context, id string) (_ context.Context, done context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	if id == "" {
 		return ctx, cancel
@@ -67,20 +67,20 @@ func (b *builds) begin(ctx context.Context, id string) (_ context.Context, end c
 func (a *api) cancelBuild(c *call) error {
 	id := c.query.Get("id")
 	if id == "" {
-		return invalid("build ID not provided")
+		return invalidArgument("build ID not provided")
 	}
 
-	a.building.mu.Lock()
-	defer a.building.mu.Unlock()
-	if cancel, ok := a.building.cancel[id]; ok {
+	a.builds.mu.Lock()
+	defer a.builds.mu.Unlock()
+	if cancel, ok := a.builds.cancel[id]; ok {
 		cancel()
 	}
 
 	return nil // canceling a finished build is not an error
 }
 
-func (a *api) build(c *call) error {
-	o, err := buildOptions(c)
+func (a *api) buildImage(c *call) error {
+	o, err := parseBuildOptions(c)
 	if err != nil {
 		return err
 	}
@@ -90,23 +90,23 @@ func (a *api) build(c *call) error {
 		return err
 	}
 
-	ctx, end := a.building.begin(c.Context(), c.query.Get("buildid"))
-	defer end()
+	ctx, done := a.builds.register(c.Context(), c.query.Get("buildid"))
+	defer done()
 
-	out := &progress{out: lines{c}}
-	quiet := c.flag("q")
-	report := io.Writer(streamed{out})
+	out := &progressWriter{out: jsonLineWriter{c}}
+	quiet := c.queryBool("q")
+	report := io.Writer(buildOutputWriter{out})
 	if quiet {
 		report = io.Discard
 	}
 
 	id, err := a.Builder.Build(ctx, c.Body, *o, report)
 	if err != nil {
-		return out.end(err)
+		return out.finish(err)
 	}
 
 	if quiet {
-		out.say(jsonstream.Message{Stream: id + "\n"})
+		out.send(jsonstream.Message{Stream: id + "\n"})
 		return nil
 	}
 
@@ -115,11 +115,11 @@ func (a *api) build(c *call) error {
 		return err
 	}
 
-	out.say(jsonstream.Message{Aux: (*json.RawMessage)(&result)})
+	out.send(jsonstream.Message{Aux: (*json.RawMessage)(&result)})
 	// Clients parse these messages of Docker's classic builder; docker-py finds the image by them.
-	out.say(jsonstream.Message{Stream: "Successfully built " + shortID(id) + "\n"})
+	out.send(jsonstream.Message{Stream: "Successfully built " + shortID(id) + "\n"})
 	for _, n := range o.Names {
-		out.say(jsonstream.Message{Stream: "Successfully tagged " + n + "\n"})
+		out.send(jsonstream.Message{Stream: "Successfully tagged " + n + "\n"})
 	}
 
 	return nil
@@ -132,16 +132,16 @@ func shortID(id string) string {
 }
 
 // buildOutputWriter sends each write as a "stream" progress message.
-type streamed struct{ out *progress }
+type buildOutputWriter struct{ out *progressWriter }
 
-func (s streamed) Write(b []byte) (int, error) {
-	s.out.say(jsonstream.Message{Stream: string(b)})
+func (w buildOutputWriter) Write(b []byte) (int, error) {
+	w.out.send(jsonstream.Message{Stream: string(b)})
 	return len(b), nil
 }
 
 // parseBuildOptions parses the query of POST /build and rejects unsupported options. Like BuildKit in Docker, it
 // ignores those that apply only to the classic builder: rm, forcerm, and the CPU and memory limits.
-func buildOptions(c *call) (*engine.BuildOptions, error) {
+func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 	q := c.query
 	o := &engine.BuildOptions{
 		Remote:     q.Get("remote"),
@@ -149,14 +149,14 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 		Target:     q.Get("target"),
 		Network:    q.Get("networkmode"),
 		Hosts:      q["extrahosts"],
-		NoCache:    c.flag("nocache"),
-		Pull:       c.flag("pull"),
+		NoCache:    c.queryBool("nocache"),
+		Pull:       c.queryBool("pull"),
 	}
-	if c.flag("squash") {
-		return nil, absent("squashing an image is not supported: build it in several stages and copy the result into the last")
+	if c.queryBool("squash") {
+		return nil, notImplemented("squashing an image is not supported: build it in several stages and copy the result into the last")
 	}
 	if v := q.Get("version"); v == string(build.BuilderBuildKit) {
-		return nil, absent("builds by session over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
+		return nil, notImplemented("builds by session over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
 	}
 
 	for _, t := range q["t"] {
@@ -164,7 +164,7 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 			continue
 		}
 
-		name, err := imageName(t, "")
+		name, err := normalizeImageRef(t, "")
 		if err != nil {
 			return nil, err
 		}
@@ -172,10 +172,10 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 		o.Names = append(o.Names, name)
 	}
 
-	for name, into := range map[string]any{"buildargs": &o.Args, "labels": &o.Labels, "cachefrom": &o.CacheFrom, "ulimits": &o.Ulimits} {
+	for name, dst := range map[string]any{"buildargs": &o.Args, "labels": &o.Labels, "cachefrom": &o.CacheFrom, "ulimits": &o.Ulimits} {
 		if v := q.Get(name); v != "" {
-			if err := json.Unmarshal([]byte(v), into); err != nil {
-				return nil, invalid("error reading build args: %s: %s", name, err)
+			if err := json.Unmarshal([]byte(v), dst); err != nil {
+				return nil, invalidArgument("error reading build args: %s: %s", name, err)
 			}
 		}
 	}
@@ -183,7 +183,7 @@ func buildOptions(c *call) (*engine.BuildOptions, error) {
 	if v := q.Get("shmsize"); v != "" {
 		var err error
 		if o.ShmSize, err = strconv.ParseInt(v, 10, 64); err != nil {
-			return nil, invalid("invalid shmsize %q", v)
+			return nil, invalidArgument("invalid shmsize %q", v)
 		}
 	}
 
@@ -208,11 +208,11 @@ func (a *api) pruneBuilds(c *call) error {
 		return err
 	}
 
-	o := engine.PruneBuildOptions{All: c.flag("all")}
-	for name, into := range map[string]*int64{"keep-storage": &o.Reserved, "reserved-space": &o.Reserved, "max-used-space": &o.MaxUsed, "min-free-space": &o.MinFree} {
+	o := engine.PruneBuildOptions{All: c.queryBool("all")}
+	for name, dst := range map[string]*int64{"keep-storage": &o.Reserved, "reserved-space": &o.Reserved, "max-used-space": &o.MaxUsed, "min-free-space": &o.MinFree} {
 		if v := c.query.Get(name); v != "" {
-			if *into, err = strconv.ParseInt(v, 10, 64); err != nil || *into < 0 {
-				return invalid("%s is in bytes and expects an integer, got %v", name, v)
+			if *dst, err = strconv.ParseInt(v, 10, 64); err != nil || *dst < 0 {
+				return invalidArgument("%s is in bytes and expects an integer, got %v", name, v)
 			}
 		}
 	}
@@ -234,7 +234,7 @@ func (a *api) pruneBuilds(c *call) error {
 					o.Filters = append(o.Filters, fmt.Sprintf("%s==%s", name, v))
 				}
 			default:
-				return invalid("invalid filter '%s'", name)
+				return invalidArgument("invalid filter '%s'", name)
 			}
 		}
 	}
@@ -244,13 +244,13 @@ func (a *api) pruneBuilds(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusOK, report)
+	return c.writeJSON(http.StatusOK, report)
 }
 
 // upgradeH2C upgrades the connection to cleartext HTTP/2, passes it to serve and closes it afterwards.
-func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
+func (a *api) upgradeH2C(c *call, serve func(net.Conn) error) error {
 	if proto := c.Header.Get("Upgrade"); proto != "h2c" {
-		return invalid("no upgrade to h2c in the request, but to %q", proto)
+		return invalidArgument("no upgrade to h2c in the request, but to %q", proto)
 	}
 
 	conn, rw, err := http.NewResponseController(c.w).Hijack()
@@ -267,7 +267,7 @@ func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 		return nil
 	}
 
-	if err := serve(&readAhead{conn, buffered(conn, rw.Reader)}); err != nil {
+	if err := serve(&bufferedConn{conn, prependBuffered(conn, rw.Reader)}); err != nil {
 		a.Log.Warn("a build's connection", "path", c.URL.Path, "error", err)
 	}
 
@@ -275,9 +275,9 @@ func (a *api) upgrade(c *call, serve func(net.Conn) error) error {
 }
 
 // bufferedConn is a connection that first returns the bytes that the HTTP server read ahead.
-type readAhead struct {
+type bufferedConn struct {
 	net.Conn
 	in io.Reader
 }
 
-func (r *readAhead) Read(b []byte) (int, error) { return r.in.Read(b) }
+func (c *bufferedConn) Read(b []byte) (int, error) { return c.in.Read(b) }

@@ -21,7 +21,7 @@ import (
 )
 
 // newBuildHandler returns an API handler that uses b.
-func building(b *apitest.Builder) http.Handler {
+func newBuildHandler(b *apitest.Builder) http.Handler {
 	e := apitest.NewEngine()
 	return httpapi.New(httpapi.Config{
 		Images:  e,
@@ -36,7 +36,7 @@ func building(b *apitest.Builder) http.Handler {
 // TestBuild sends every supported build option.
 func TestBuild(t *testing.T) {
 	b := &apitest.Builder{}
-	c, ctx := dial(t, building(b))
+	c, ctx := newClient(t, newBuildHandler(b))
 	if p, err := c.Ping(ctx, client.PingOptions{}); err != nil || p.BuilderVersion != build.BuilderBuildKit {
 		t.Errorf("ping: %+v, %v", p, err)
 	}
@@ -118,12 +118,12 @@ func TestBuild(t *testing.T) {
 	}
 
 	b.Fails = "exit code: 3"
-	w := ask(t, building(b), "POST", "/build?t=a", "application/x-tar", "x")
+	w := request(t, newBuildHandler(b), "POST", "/build?t=a", "application/x-tar", "x")
 	if got := w.Body.String(); w.Code != 200 || !strings.Contains(got, `{"errorDetail":{"message":"exit code: 3"},"error":"exit code: 3"}`) {
 		t.Errorf("a build that fails: %d %s", w.Code, got)
 	}
 
-	if w = ask(t, building(b), "POST", "/build?q=1", "application/x-tar", "x"); w.Code != 500 || messageOf(t, w) != "exit code: 3" {
+	if w = request(t, newBuildHandler(b), "POST", "/build?q=1", "application/x-tar", "x"); w.Code != 500 || errorMessage(t, w) != "exit code: 3" {
 		t.Errorf("a quiet build that fails: %d %s", w.Code, w.Body)
 	}
 }
@@ -134,8 +134,8 @@ func TestBuildQuery(t *testing.T) {
 		"squash=1": "squashing an image is not supported", "version=2": "builds by session over POST /build are not supported", "t=UPPER": "invalid reference format",
 		"buildargs=7": "error reading build args: buildargs", "shmsize=x": `invalid shmsize "x"`, "platform=a/b/c/d/e": "",
 	} {
-		w := ask(t, building(&apitest.Builder{}), "POST", "/build?"+query, "application/x-tar", "x")
-		if got := messageOf(t, w); w.Code/100 == 2 || !strings.Contains(got, want) {
+		w := request(t, newBuildHandler(&apitest.Builder{}), "POST", "/build?"+query, "application/x-tar", "x")
+		if got := errorMessage(t, w); w.Code/100 == 2 || !strings.Contains(got, want) {
 			t.Errorf("%s: %d %s", query, w.Code, got)
 		}
 	}
@@ -143,7 +143,7 @@ func TestBuildQuery(t *testing.T) {
 
 // TestCancelBuild cancels a build by its client-chosen ID.
 func TestCancelBuild(t *testing.T) {
-	c, ctx := dial(t, building(&apitest.Builder{Waits: true}))
+	c, ctx := newClient(t, newBuildHandler(&apitest.Builder{Waits: true}))
 	res, err := c.ImageBuild(ctx, strings.NewReader("x"), client.ImageBuildOptions{BuildID: "mine"})
 	if err != nil {
 		t.Fatal(err)
@@ -174,7 +174,7 @@ func TestBuildCache(t *testing.T) {
 		Size:   100,
 		Shared: true,
 	}}}
-	c, ctx := dial(t, building(b))
+	c, ctx := newClient(t, newBuildHandler(b))
 	du, err := c.DiskUsage(ctx, client.DiskUsageOptions{BuildCache: true, Verbose: true})
 	if err != nil {
 		t.Fatal(err)
@@ -197,7 +197,7 @@ func TestBuildCache(t *testing.T) {
 		t.Errorf("pruned: %+v", p)
 	}
 
-	if w := ask(t, building(b), "POST", `/build/prune?filters={"colour":["red"]}`, "", ""); w.Code != 400 || messageOf(t, w) != "invalid filter 'colour'" {
+	if w := request(t, newBuildHandler(b), "POST", `/build/prune?filters={"colour":["red"]}`, "", ""); w.Code != 400 || errorMessage(t, w) != "invalid filter 'colour'" {
 		t.Errorf("an unknown filter: %d %s", w.Code, w.Body)
 	}
 }
@@ -205,7 +205,7 @@ func TestBuildCache(t *testing.T) {
 // TestBuildConnections upgrades connections as buildx does to reach BuildKit.
 func TestBuildConnections(t *testing.T) {
 	b := &apitest.Builder{}
-	c, ctx := dial(t, building(b))
+	c, ctx := newClient(t, newBuildHandler(b))
 	for _, path := range []string{"/grpc", "/session"} {
 		conn, err := c.DialHijack(ctx, path, "h2c", map[string][]string{"X-Docker-Expose-Session-Uuid": {"me"}})
 		if err != nil {
@@ -228,7 +228,7 @@ func TestBuildConnections(t *testing.T) {
 		t.Errorf("the session is that of %q", got)
 	}
 
-	if w := ask(t, building(b), "POST", "/grpc", "", ""); w.Code != 400 {
+	if w := request(t, newBuildHandler(b), "POST", "/grpc", "", ""); w.Code != 400 {
 		t.Errorf("without an upgrade: %d %s", w.Code, w.Body)
 	}
 }

@@ -23,21 +23,21 @@ import (
 // call holds the state of one request for its handler.
 type call struct {
 	*http.Request
-	w       *response
-	route   *route
-	value   string // the value of the variable in the route's pattern
-	version compat.Version
-	query   url.Values
+	w         *statusWriter
+	route     *route
+	pathParam string // the value of the variable in the route's pattern
+	version   compat.Version
+	query     url.Values
 }
 
 // versionAtLeast reports whether the client uses API version 1.minor or later.
-func (c *call) since(minor int) bool {
+func (c *call) versionAtLeast(minor int) bool {
 	return !c.version.Less(compat.Version{Major: 1, Minor: minor})
 }
 
 // queryBool parses a boolean query parameter as Docker does: "", 0, no, false and none are false, and anything else
 // is true.
-func (c *call) flag(name string) bool { return truthy(c.query.Get(name)) }
+func (c *call) queryBool(name string) bool { return truthy(c.query.Get(name)) }
 
 func truthy(s string) bool {
 	switch strings.ToLower(strings.TrimSpace(s)) {
@@ -48,7 +48,7 @@ func truthy(s string) bool {
 }
 
 // queryStrictBool parses a boolean query parameter for which Docker rejects malformed values.
-func (c *call) strictFlag(name string) (bool, error) {
+func (c *call) queryStrictBool(name string) (bool, error) {
 	v := c.query.Get(name)
 	if v == "" {
 		return false, nil
@@ -56,7 +56,7 @@ func (c *call) strictFlag(name string) (bool, error) {
 
 	b, err := strconv.ParseBool(v)
 	if err != nil {
-		return false, invalid("invalid value for %s: %s", name, v)
+		return false, invalidArgument("invalid value for %s: %s", name, v)
 	}
 
 	return b, nil
@@ -67,7 +67,7 @@ func (c *call) objectVersion(kind string) (uint64, error) {
 	v := c.query.Get("version")
 	n, err := strconv.ParseUint(v, 10, 64)
 	if err != nil {
-		return 0, invalid("invalid %s version '%s': %v", kind, v, err)
+		return 0, invalidArgument("invalid %s version '%s': %v", kind, v, err)
 	}
 	return n, nil
 }
@@ -96,7 +96,7 @@ func parseFilters(s string) (map[string][]string, error) {
 	} else {
 		var lists map[string][]string
 		if err := json.Unmarshal([]byte(s), &lists); err != nil {
-			return nil, invalid("invalid filter")
+			return nil, invalidArgument("invalid filter")
 		}
 
 		for k, list := range lists {
@@ -129,7 +129,7 @@ func parseTime(name, s string) (time.Time, error) {
 	whole, frac, _ := strings.Cut(s, ".")
 	sec, err := strconv.ParseInt(whole, 10, 64)
 	if err != nil || len(frac) > 9 || strings.Trim(frac, "0123456789") != "" {
-		return time.Time{}, invalid("invalid value for %q: %q is not a time in Unix seconds, of RFC 3339 or a duration", name, s)
+		return time.Time{}, invalidArgument("invalid value for %q: %q is not a time in Unix seconds, of RFC 3339 or a duration", name, s)
 	}
 
 	nano, err := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64)
@@ -142,7 +142,7 @@ func parseTime(name, s string) (time.Time, error) {
 
 // registryAuth returns the request's registry credentials, or nil. As in Docker, malformed credentials are ignored,
 // so that a client with a broken credential store can still pull public images.
-func (c *call) auth() *registry.AuthConfig {
+func (c *call) registryAuth() *registry.AuthConfig {
 	a, err := authconfig.Decode(c.Header.Get(registry.AuthHeader))
 	if err != nil || *a == (registry.AuthConfig{}) {
 		return nil
@@ -151,18 +151,18 @@ func (c *call) auth() *registry.AuthConfig {
 }
 
 // readJSON decodes the body into v, ignoring unknown fields. A missing body leaves v unchanged.
-func (c *call) json(v any) error {
-	if err := c.wantJSON(); err != nil {
+func (c *call) readJSON(v any) error {
+	if err := c.checkJSONContentType(); err != nil {
 		return err
 	}
 	if c.Body == nil || c.ContentLength == 0 {
 		return nil
 	}
-	return c.decode(v)
+	return c.decodeBody(v)
 }
 
 // checkJSONContentType requires a JSON Content-Type. A request without a body may omit the header.
-func (c *call) wantJSON() error {
+func (c *call) checkJSONContentType() error {
 	ct := c.Header.Get("Content-Type")
 	if ct == "" && (c.Body == nil || c.ContentLength == 0) {
 		return nil
@@ -170,26 +170,26 @@ func (c *call) wantJSON() error {
 
 	t, _, err := mime.ParseMediaType(ct)
 	if err != nil {
-		return invalid("malformed Content-Type header (%s): %v", ct, err)
+		return invalidArgument("malformed Content-Type header (%s): %v", ct, err)
 	}
 	if t != "application/json" {
-		return invalid("unsupported Content-Type header (%s): must be 'application/json'", ct)
+		return invalidArgument("unsupported Content-Type header (%s): must be 'application/json'", ct)
 	}
 
 	return nil
 }
 
 // decodeBody decodes the body into v, applying the size limit and the rules for the client's API version.
-func (c *call) decode(v any) error {
-	if c.ContentLength > MaxJSON {
+func (c *call) decodeBody(v any) error {
+	if c.ContentLength > maxJSONSize {
 		// Drain the body, up to a limit. A client that is cut off while still writing would see a broken pipe instead
 		// of the response.
-		_, _ = io.CopyN(io.Discard, c.Body, maxHeardOut)
+		_, _ = io.CopyN(io.Discard, c.Body, maxDrainSize)
 		return errTooLarge
 	}
 
-	var body io.Reader = http.MaxBytesReader(c.w, c.Body, MaxJSON)
-	if compat.Touches(c.route.key(), c.version) {
+	var body io.Reader = http.MaxBytesReader(c.w, c.Body, maxJSONSize)
+	if compat.HasRequestRules(c.route.key(), c.version) {
 		var raw json.RawMessage
 		if err := decodeOne(body, &raw); err != nil {
 			return err
@@ -197,7 +197,7 @@ func (c *call) decode(v any) error {
 
 		b, err := compat.Request(c.route.key(), c.version, raw)
 		if err != nil {
-			return invalid("invalid JSON: %v", err)
+			return invalidArgument("invalid JSON: %v", err)
 		}
 
 		body = bytes.NewReader(b)
@@ -213,22 +213,22 @@ func decodeOne(r io.Reader, v any) error {
 			return errTooLarge
 		}
 		if errors.Is(err, io.EOF) {
-			return invalid("invalid JSON: got EOF while reading request body")
+			return invalidArgument("invalid JSON: got EOF while reading request body")
 		}
 
-		return invalid("invalid JSON: %v", err)
+		return invalidArgument("invalid JSON: %v", err)
 	}
 
 	if d.More() {
-		return invalid("unexpected content after JSON")
+		return invalidArgument("unexpected content after JSON")
 	}
 
 	return nil
 }
 
 // writeJSON responds with v in the format of the client's API version.
-func (c *call) reply(status int, v any) error {
-	body, err := c.encode(v)
+func (c *call) writeJSON(status int, v any) error {
+	body, err := c.encodeJSON(v)
 	if err != nil {
 		return err
 	}
@@ -240,7 +240,7 @@ func (c *call) reply(status int, v any) error {
 	return nil
 }
 
-func (c *call) encode(v any) ([]byte, error) {
+func (c *call) encodeJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -252,12 +252,12 @@ func (c *call) encode(v any) ([]byte, error) {
 
 // listChunkSize is how many bytes of a list are buffered before a write. It is small enough for the client to start
 // reading early, and large enough to make writing cheap compared to encoding.
-const piece = 32 << 10
+const listChunkSize = 32 << 10
 
 // writeJSONList responds with a JSON array in the format of the client's API version. A long list is streamed in
 // chunks and never held in memory as a whole. An encoding error in the first chunk becomes an error response; a later
 // one aborts the connection.
-func (c *call) replyEach(values iter.Seq[any]) error {
+func (c *call) writeJSONList(values iter.Seq[any]) error {
 	var b bytes.Buffer // each chunk is a complete array, so that package compat can rewrite it
 	b.WriteByte('[')
 	e := json.NewEncoder(&b)
@@ -265,8 +265,8 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 	h := c.w.Header()
 
 	for v := range values {
-		if b.Len() >= piece {
-			text, err := c.endPiece(&b)
+		if b.Len() >= listChunkSize {
+			text, err := c.finishChunk(&b)
 			if err != nil {
 				return err
 			}
@@ -296,7 +296,7 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 		b.Truncate(b.Len() - 1) // drop the encoder's newline
 	}
 
-	text, err := c.endPiece(&b)
+	text, err := c.finishChunk(&b)
 	if err != nil {
 		return err
 	}
@@ -312,7 +312,7 @@ func (c *call) replyEach(values iter.Seq[any]) error {
 
 // finishChunk closes the array in b and converts it to the client's API version. In all chunks but the first, it
 // replaces the opening bracket with a comma.
-func (c *call) endPiece(b *bytes.Buffer) ([]byte, error) {
+func (c *call) finishChunk(b *bytes.Buffer) ([]byte, error) {
 	b.WriteByte(']')
 	text, err := compat.Response(c.route.key(), c.version, b.Bytes())
 	if err != nil {
@@ -328,7 +328,7 @@ func (c *call) endPiece(b *bytes.Buffer) ([]byte, error) {
 }
 
 // elements yields pointers to the elements of s.
-func each[T any](s []T) iter.Seq[any] {
+func elements[T any](s []T) iter.Seq[any] {
 	return func(yield func(any) bool) {
 		for i := range s {
 			if !yield(&s[i]) {
@@ -339,7 +339,7 @@ func each[T any](s []T) iter.Seq[any] {
 }
 
 // nonNil returns s, or an empty slice if s is nil. The API encodes empty lists as [], not null.
-func list[T any](s []T) []T {
+func nonNil[T any](s []T) []T {
 	if s == nil {
 		return []T{}
 	}

@@ -27,7 +27,7 @@ import (
 )
 
 // serveUnix serves h on a Unix socket until the test ends and returns its address.
-func serve(t *testing.T, h http.Handler) string {
+func serveUnix(t *testing.T, h http.Handler) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s.sock")
 	l, err := net.Listen("unix", path)
@@ -48,9 +48,9 @@ func serve(t *testing.T, h http.Handler) string {
 }
 
 // newClient connects Docker's Go client to h. The client negotiates the API version.
-func dial(t *testing.T, h http.Handler, o ...client.Opt) (*client.Client, context.Context) {
+func newClient(t *testing.T, h http.Handler, o ...client.Opt) (*client.Client, context.Context) {
 	t.Helper()
-	c, err := client.New(append([]client.Opt{client.WithHost(serve(t, h))}, o...)...)
+	c, err := client.New(append([]client.Opt{client.WithHost(serveUnix(t, h))}, o...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func dial(t *testing.T, h http.Handler, o ...client.Opt) (*client.Client, contex
 func TestClientSystem(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
-	c, ctx := dial(t, handler(apitest.NewEngine(), s))
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
 	p, err := c.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true})
 	if err != nil || p.APIVersion != "1.56" || p.OSType != "linux" || p.SwarmStatus == nil || !p.SwarmStatus.ControlAvailable {
 		t.Errorf("ping %+v, %v", p, err)
@@ -92,7 +92,7 @@ func TestClientRun(t *testing.T) {
 		{Stream: "stdout", Time: time.Unix(1, 5), Line: []byte("out\n")},
 		{Stream: "stderr", Time: time.Unix(2, 0), Line: []byte("err\n")},
 	}
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	config := client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "other:1"}}
 	_, err := c.ContainerCreate(ctx, config)
 	if !errdefs.IsNotFound(err) {
@@ -174,7 +174,7 @@ func TestClientRun(t *testing.T) {
 func TestLogsArriveSoon(t *testing.T) {
 	e := apitest.NewEngine()
 	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("one\n")}}
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name: "a",
 		Config: &container.Config{
@@ -200,7 +200,7 @@ func TestLogsArriveSoon(t *testing.T) {
 
 func TestClientImages(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	l, err := c.ImageList(ctx, client.ImageListOptions{})
 	if err != nil || len(l.Items) != 1 || l.Items[0].Size != 1<<40 || l.Items[0].RepoDigests == nil {
 		t.Errorf("list %+v, %v", l, err)
@@ -231,9 +231,9 @@ func TestClientImages(t *testing.T) {
 	}
 }
 
-func TestClientImageWork(t *testing.T) {
+func TestClientImageOperations(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	if _, err := c.ImageTag(ctx, client.ImageTagOptions{
 		Source: "hello:1",
 		Target: "team/hello",
@@ -335,8 +335,8 @@ func TestClientImageWork(t *testing.T) {
 
 // TestClientDiskUsage checks the current and the legacy response format.
 func TestClientDiskUsage(t *testing.T) {
-	h := handler(apitest.NewEngine(), apitest.NewSwarm())
-	c, ctx := dial(t, h)
+	h := newHandler(apitest.NewEngine(), apitest.NewSwarm())
+	c, ctx := newClient(t, h)
 	u, err := c.DiskUsage(ctx, client.DiskUsageOptions{Verbose: true})
 	if err != nil || u.Images.TotalSize != 12<<20 || len(u.Images.Items) != 1 || u.Containers.TotalSize != 11 {
 		t.Errorf("usage %+v, %v", u, err)
@@ -348,12 +348,12 @@ func TestClientDiskUsage(t *testing.T) {
 		"/v1.51/system/df?type=build-cache":     `{"BuildCache":[]}`,
 		"/v1.52/system/df?type=container":       `{"ContainerUsage":{"Reclaimable":11,"TotalSize":11},"Containers":[]}`,
 	} {
-		if w := ask(t, h, "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != want {
+		if w := request(t, h, "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != want {
 			t.Errorf("%s: %s; want %s", path, w.Body, want)
 		}
 	}
 
-	w := ask(t, h, "GET", "/v1.41/system/df?type=volume", "", "") // the parameter was added in 1.42
+	w := request(t, h, "GET", "/v1.41/system/df?type=volume", "", "") // the parameter was added in 1.42
 	for _, want := range []string{`"LayersSize":12582912`, `"Images":[{`, `"Containers":[]`, `"Volumes":[]`, `"BuildCache":[]`} {
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("usage of 1.41: %s; want %s", w.Body, want)
@@ -363,7 +363,7 @@ func TestClientDiskUsage(t *testing.T) {
 
 func TestClientVolumes(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	v, err := c.VolumeCreate(ctx, client.VolumeCreateOptions{Name: "data", Labels: map[string]string{"a": "b"}})
 	if err != nil || v.Volume.Name != "data" || v.Volume.Driver != "local" || v.Volume.Scope != "local" || v.Volume.Labels["a"] != "b" {
 		t.Fatalf("create %+v, %v", v, err)
@@ -415,7 +415,7 @@ func TestClientVolumes(t *testing.T) {
 		t.Errorf("rm -v: %v, purged %v", err, e.Purged)
 	}
 
-	old, ctx := dial(t, handler(e, apitest.NewSwarm()), client.WithAPIVersion("1.44"))
+	old, ctx := newClient(t, newHandler(e, apitest.NewSwarm()), client.WithAPIVersion("1.44"))
 	if _, err := old.VolumeCreate(ctx, client.VolumeCreateOptions{Name: "named"}); err != nil {
 		t.Fatal(err)
 	}
@@ -427,7 +427,7 @@ func TestClientVolumes(t *testing.T) {
 
 func TestClientEvents(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := c.Events(ctx, client.EventsListOptions{Filters: client.Filters{}.Add("type", "container").Add("label", "keep=yes")})
@@ -457,7 +457,7 @@ func TestClientEvents(t *testing.T) {
 
 func TestClientSwarm(t *testing.T) {
 	s := apitest.NewSwarm()
-	c, ctx := dial(t, handler(apitest.NewEngine(), s))
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
 	if _, err := c.ServiceList(ctx, client.ServiceListOptions{}); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), apitest.NotManager) {
 		t.Errorf("outside a swarm: %v", err)
 	}
@@ -544,7 +544,7 @@ func TestClientSwarm(t *testing.T) {
 
 // TestClientOld uses the oldest API version that Docker's client still supports.
 func TestClientOld(t *testing.T) {
-	c, ctx := dial(t, handler(apitest.NewEngine(), apitest.NewSwarm()), client.WithAPIVersion("1.44"))
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), client.WithAPIVersion("1.44"))
 	i, err := c.Info(ctx, client.InfoOptions{})
 	if err != nil || !strings.Contains(string(i.Info.Name), "node1") {
 		t.Errorf("%+v, %v", i, err)

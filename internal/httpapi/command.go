@@ -28,7 +28,7 @@ type createRequest struct {
 	MacAddress network.HardwareAddr
 }
 
-func (r *createRequest) request() container.CreateRequest {
+func (r *createRequest) normalize() container.CreateRequest {
 	if r.Config == nil && (r.Cmd != nil || r.Entrypoint != nil) {
 		r.Config = &container.Config{}
 	}

@@ -23,7 +23,7 @@ func TestCreateForms(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := apitest.NewEngine()
-			if w := ask(t, handler(e, apitest.NewSwarm()), "POST", "/v"+test.version+"/containers/create?name=a", js, test.body); w.Code != 201 {
+			if w := request(t, newHandler(e, apitest.NewSwarm()), "POST", "/v"+test.version+"/containers/create?name=a", jsonType, test.body); w.Code != 201 {
 				t.Fatal(w.Code, w.Body)
 			}
 
@@ -40,15 +40,15 @@ func TestCreateForms(t *testing.T) {
 	}
 
 	e := apitest.NewEngine()
-	h := handler(e, apitest.NewSwarm())
-	if w := ask(t, h, "POST", "/v1.43/containers/create?name=a", js, `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
+	h := newHandler(e, apitest.NewSwarm())
+	if w := request(t, h, "POST", "/v1.43/containers/create?name=a", jsonType, `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
 		t.Error("two link addresses:", w.Code, w.Body)
 	}
 
-	ask(t, h, "POST", "/containers/create?name=b", js, `{"Image":"hello:1"}`)
-	ask(t, h, "POST", "/containers/b/start", "", "")
+	request(t, h, "POST", "/containers/create?name=b", jsonType, `{"Image":"hello:1"}`)
+	request(t, h, "POST", "/containers/b/start", "", "")
 	var x container.ExecCreateResponse
-	if w := ask(t, h, "POST", "/containers/b/exec", js, `{"Cmd":"ls"}`); json.Unmarshal(w.Body.Bytes(), &x) != nil || len(e.Execs[x.ID].Request.Cmd) != 1 {
+	if w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`); json.Unmarshal(w.Body.Bytes(), &x) != nil || len(e.Execs[x.ID].Request.Cmd) != 1 {
 		t.Error("a command that is a string:", w.Body)
 	}
 }

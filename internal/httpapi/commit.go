@@ -11,7 +11,7 @@ import (
 
 func (a *api) commitRoutes() []route {
 	return []route{post("/commit", func(c *call) error {
-		if err := need(a.Containers != nil, "containers"); err != nil {
+		if err := checkBackend(a.Containers != nil, "containers"); err != nil {
 			return err
 		}
 		return a.commitContainer(c)
@@ -23,14 +23,14 @@ func (a *api) commitContainer(c *call) error {
 		Author:  c.query.Get("author"),
 		Comment: c.query.Get("comment"),
 		Changes: c.query["changes"],
-		Pause:   !c.query.Has("pause") || c.flag("pause"),
+		Pause:   !c.query.Has("pause") || c.queryBool("pause"),
 	}
-	if err := c.json(&o.Config); err != nil {
+	if err := c.readJSON(&o.Config); err != nil {
 		return err
 	}
 
 	var err error
-	if o.Ref, err = imageTag(c.query.Get("repo"), c.query.Get("tag")); err != nil {
+	if o.Ref, err = parseCommitRef(c.query.Get("repo"), c.query.Get("tag")); err != nil {
 		return err
 	}
 
@@ -39,27 +39,27 @@ func (a *api) commitContainer(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, container.CommitResponse{ID: id})
+	return c.writeJSON(http.StatusCreated, container.CommitResponse{ID: id})
 }
 
 // parseCommitRef returns the reference for a committed image, or nil if repo is empty.
-func imageTag(repo, tag string) (reference.NamedTagged, error) {
+func parseCommitRef(repo, tag string) (reference.NamedTagged, error) {
 	if repo == "" {
 		return nil, nil
 	}
 
 	ref, err := reference.ParseNormalizedNamed(repo)
 	if err != nil {
-		return nil, invalid("%s", err)
+		return nil, invalidArgument("%s", err)
 	}
 	if _, ok := ref.(reference.Digested); ok {
-		return nil, invalid("cannot import digest reference")
+		return nil, invalidArgument("cannot import digest reference")
 	}
 
 	if tag != "" {
 		named, err := reference.WithTag(ref, tag)
 		if err != nil {
-			return nil, invalid("%s", err)
+			return nil, invalidArgument("%s", err)
 		}
 
 		return named, nil
@@ -67,7 +67,7 @@ func imageTag(repo, tag string) (reference.NamedTagged, error) {
 
 	named, ok := reference.TagNameOnly(ref).(reference.NamedTagged)
 	if !ok {
-		return nil, invalid("unexpected reference: %q", ref.String())
+		return nil, invalidArgument("unexpected reference: %q", ref.String())
 	}
 
 	return named, nil

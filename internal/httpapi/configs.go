@@ -8,13 +8,13 @@ import (
 
 func (a *api) configRoutes() []route {
 	return []route{
-		get("/configs", a.managed(a.listConfigs)),
-		post("/configs/create", a.managed(a.createConfig)),
-		get("/configs/{id}", a.managed(a.inspectConfig)),
-		del("/configs/{id}", a.managed(a.removeConfig)),
-		post("/configs/{id}/update", a.managed(a.updateConfig)),
-		post("/shoal/v1/configs/{id}/rotate", a.managed(a.rotateConfig)),
-		get("/shoal/v1/configs/{id}/versions", a.managed(a.listConfigVersions)),
+		get("/configs", a.withControl(a.listConfigs)),
+		post("/configs/create", a.withControl(a.createConfig)),
+		get("/configs/{id}", a.withControl(a.inspectConfig)),
+		del("/configs/{id}", a.withControl(a.removeConfig)),
+		post("/configs/{id}/update", a.withControl(a.updateConfig)),
+		post("/shoal/v1/configs/{id}/rotate", a.withControl(a.rotateConfig)),
+		get("/shoal/v1/configs/{id}/versions", a.withControl(a.listConfigVersions)),
 	}
 }
 
@@ -29,16 +29,16 @@ func (a *api) listConfigs(c *call) error {
 		return err
 	}
 
-	return c.replyEach(each(configs))
+	return c.writeJSONList(elements(configs))
 }
 
 func (a *api) createConfig(c *call) error {
 	var spec swarm.ConfigSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
-	if spec.Templating != nil && !c.since(templatingSince) {
-		return invalid("config templating is not supported on the specified API version: %s", c.version)
+	if spec.Templating != nil && !c.versionAtLeast(minTemplatingVersion) {
+		return invalidArgument("config templating is not supported on the specified API version: %s", c.version)
 	}
 
 	id, err := a.Control.CreateConfig(c.Context(), spec)
@@ -46,19 +46,19 @@ func (a *api) createConfig(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, swarm.ConfigCreateResponse{ID: id})
+	return c.writeJSON(http.StatusCreated, swarm.ConfigCreateResponse{ID: id})
 }
 
 func (a *api) inspectConfig(c *call) error {
-	o, err := a.Control.Config(c.Context(), c.value)
+	o, err := a.Control.Config(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, o)
+	return c.writeJSON(http.StatusOK, o)
 }
 
 func (a *api) removeConfig(c *call) error {
-	if err := a.Control.RemoveConfig(c.Context(), c.value); err != nil {
+	if err := a.Control.RemoveConfig(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)
@@ -67,7 +67,7 @@ func (a *api) removeConfig(c *call) error {
 
 func (a *api) updateConfig(c *call) error {
 	var spec swarm.ConfigSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
@@ -76,27 +76,27 @@ func (a *api) updateConfig(c *call) error {
 		return err
 	}
 
-	return a.Control.UpdateConfig(c.Context(), c.value, version, spec)
+	return a.Control.UpdateConfig(c.Context(), c.pathParam, version, spec)
 }
 
 func (a *api) rotateConfig(c *call) error {
 	var r RotateRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 
-	out, err := a.Control.RotateConfig(c.Context(), c.value, r.Data)
+	out, err := a.Control.RotateConfig(c.Context(), c.pathParam, r.Data)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, out)
+	return c.writeJSON(http.StatusOK, out)
 }
 
 func (a *api) listConfigVersions(c *call) error {
-	all, err := a.Control.ConfigVersions(c.Context(), c.value)
+	all, err := a.Control.ConfigVersions(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.replyEach(each(all))
+	return c.writeJSONList(elements(all))
 }

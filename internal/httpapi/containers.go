@@ -47,7 +47,7 @@ func (a *api) listContainers(c *call) error {
 		return err
 	}
 
-	o := engine.ListOptions{All: c.flag("all"), Size: c.flag("size"), Filters: filters}
+	o := engine.ListOptions{All: c.queryBool("all"), Size: c.queryBool("size"), Filters: filters}
 	for _, old := range []string{"since", "before"} { // these were query parameters before API 1.23
 		if v := c.query.Get(old); v != "" {
 			if o.Filters == nil {
@@ -60,7 +60,7 @@ func (a *api) listContainers(c *call) error {
 
 	if v := c.query.Get("limit"); v != "" {
 		if o.Limit, err = strconv.Atoi(v); err != nil {
-			return invalid("invalid value for limit: %s", v)
+			return invalidArgument("invalid value for limit: %s", v)
 		}
 
 		o.Limit = max(o.Limit, 0) // -1 is Docker's "no limit"
@@ -71,25 +71,25 @@ func (a *api) listContainers(c *call) error {
 		return err
 	}
 
-	return c.replyEach(a.listed.each(cs))
+	return c.writeJSONList(a.summaries.encodeAll(cs))
 }
 
 func (a *api) createContainer(c *call) error {
-	if err := c.wantJSON(); err != nil {
+	if err := c.checkJSONContentType(); err != nil {
 		return err
 	}
 	if c.Body == nil {
-		return invalid("invalid JSON: got EOF while reading request body")
+		return invalidArgument("invalid JSON: got EOF while reading request body")
 	}
 
 	var body createRequest
-	if err := c.decode(&body); err != nil {
+	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
 
-	r := body.request()
+	r := body.normalize()
 	if r.Config == nil {
-		return invalid("config cannot be empty in order to create a container")
+		return invalidArgument("config cannot be empty in order to create a container")
 	}
 
 	if r.HostConfig == nil {
@@ -100,7 +100,7 @@ func (a *api) createContainer(c *call) error {
 		r.HostConfig.NetworkMode = network.NetworkBridge
 	}
 
-	if r.HostConfig.IpcMode == "" && !c.since(40) {
+	if r.HostConfig.IpcMode == "" && !c.versionAtLeast(40) {
 		r.HostConfig.IpcMode = container.IPCModeShareable
 	}
 
@@ -120,8 +120,8 @@ func (a *api) createContainer(c *call) error {
 		}
 	}
 
-	if !c.since(44) && len(networks) > 1 { // older clients connect further networks after the create
-		return invalid("Container cannot be connected to network endpoints: %s", strings.Join(slices.Sorted(maps.Keys(networks)), ", "))
+	if !c.versionAtLeast(44) && len(networks) > 1 { // older clients connect further networks after the create
+		return invalidArgument("Container cannot be connected to network endpoints: %s", strings.Join(slices.Sorted(maps.Keys(networks)), ", "))
 	}
 
 	id, warnings, err := a.Containers.Create(c.Context(), engine.Spec{
@@ -135,7 +135,7 @@ func (a *api) createContainer(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, container.CreateResponse{ID: id, Warnings: list(warnings)})
+	return c.writeJSON(http.StatusCreated, container.CreateResponse{ID: id, Warnings: nonNil(warnings)})
 }
 
 // withMAC returns a copy of networks with the MAC address set on the named one.
@@ -151,7 +151,7 @@ func withMAC(networks map[string]*network.EndpointSettings, name string, mac net
 	}
 
 	if len(s.MacAddress) > 0 && !slices.Equal(s.MacAddress, mac) {
-		return nil, invalid("the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty")
+		return nil, invalidArgument("the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty")
 	}
 
 	s.MacAddress = mac
@@ -160,12 +160,12 @@ func withMAC(networks map[string]*network.EndpointSettings, name string, mac net
 }
 
 func (a *api) inspectContainer(c *call) error {
-	r, err := a.Containers.Inspect(c.Context(), c.value)
+	r, err := a.Containers.Inspect(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
 
-	if c.flag("size") {
+	if c.queryBool("size") {
 		rw, rootFS, err := a.Containers.Size(c.Context(), r.ID)
 		if err != nil {
 			return err
@@ -175,7 +175,7 @@ func (a *api) inspectContainer(c *call) error {
 	}
 
 	// Old clients expect the short ID among the aliases when they check a container's connections.
-	if !c.since(45) && r.NetworkSettings != nil {
+	if !c.versionAtLeast(45) && r.NetworkSettings != nil {
 		for name, e := range r.NetworkSettings.Networks {
 			short := r.ID[:min(12, len(r.ID))]
 			if container.NetworkMode(name).IsUserDefined() && !slices.Contains(e.Aliases, short) {
@@ -184,19 +184,19 @@ func (a *api) inspectContainer(c *call) error {
 		}
 	}
 
-	return c.reply(http.StatusOK, r)
+	return c.writeJSON(http.StatusOK, r)
 }
 
 func (a *api) startContainer(c *call) error {
 	// Clients send an empty body or "{}". Configuration belongs in the create request.
 	if c.ContentLength > 7 || c.ContentLength == -1 {
-		return invalid("starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24")
+		return invalidArgument("starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24")
 	}
 	if c.query.Get("checkpoint") != "" {
-		return absent("starting a container from a checkpoint is not supported: it is not implemented by Shoal yet")
+		return notImplemented("starting a container from a checkpoint is not supported: it is not implemented by Shoal yet")
 	}
 
-	r, err := a.Containers.Inspect(c.Context(), c.value)
+	r, err := a.Containers.Inspect(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (a *api) startContainer(c *call) error {
 		return nil
 	}
 
-	if err := a.Containers.Start(c.Context(), c.value); err != nil {
+	if err := a.Containers.Start(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 
@@ -217,14 +217,14 @@ func (a *api) startContainer(c *call) error {
 // stopOptions parses the parameters signal and t, the seconds until SIGKILL. A negative t waits forever.
 func (c *call) stopOptions() (engine.StopOptions, error) {
 	var o engine.StopOptions
-	if c.since(42) {
+	if c.versionAtLeast(42) {
 		o.Signal = c.query.Get("signal")
 	}
 
 	if v := c.query.Get("t"); v != "" {
 		n, err := strconv.Atoi(v)
 		if err != nil {
-			return o, invalid("invalid value for t: %s", v)
+			return o, invalidArgument("invalid value for t: %s", v)
 		}
 
 		d := time.Duration(n) * time.Second
@@ -240,7 +240,7 @@ func (a *api) stopContainer(c *call) error {
 		return err
 	}
 
-	r, err := a.Containers.Inspect(c.Context(), c.value)
+	r, err := a.Containers.Inspect(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (a *api) stopContainer(c *call) error {
 		return nil
 	}
 
-	if err := a.Containers.Stop(c.Context(), c.value, o); err != nil {
+	if err := a.Containers.Stop(c.Context(), c.pathParam, o); err != nil {
 		return err
 	}
 
@@ -263,7 +263,7 @@ func (a *api) restartContainer(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Containers.Restart(c.Context(), c.value, o); err != nil {
+	if err := a.Containers.Restart(c.Context(), c.pathParam, o); err != nil {
 		return err
 	}
 
@@ -272,11 +272,11 @@ func (a *api) restartContainer(c *call) error {
 }
 
 func (a *api) killContainer(c *call) error {
-	if err := a.Containers.Kill(c.Context(), c.value, c.query.Get("signal")); err != nil {
+	if err := a.Containers.Kill(c.Context(), c.pathParam, c.query.Get("signal")); err != nil {
 		if strings.HasPrefix(err.Error(), "cannot kill container") {
 			return err
 		}
-		return fmt.Errorf("cannot kill container: %s: %w", c.value, err)
+		return fmt.Errorf("cannot kill container: %s: %w", c.pathParam, err)
 	}
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
@@ -285,13 +285,13 @@ func (a *api) killContainer(c *call) error {
 func (a *api) removeContainer(c *call) error {
 	remove := a.Containers.Remove
 	switch {
-	case c.flag("link"):
+	case c.queryBool("link"):
 		remove = func(ctx context.Context, link string, _ bool) error { return a.Containers.Unlink(ctx, link) }
-	case c.flag("v"):
+	case c.queryBool("v"):
 		remove = a.Containers.Purge
 	}
 
-	if err := remove(c.Context(), c.value, c.flag("force")); err != nil {
+	if err := remove(c.Context(), c.pathParam, c.queryBool("force")); err != nil {
 		return err
 	}
 
@@ -301,22 +301,22 @@ func (a *api) removeContainer(c *call) error {
 
 func (a *api) waitContainer(c *call) error {
 	condition := container.WaitConditionNotRunning
-	if v := container.WaitCondition(c.query.Get("condition")); v != "" && c.since(30) {
+	if v := container.WaitCondition(c.query.Get("condition")); v != "" && c.versionAtLeast(30) {
 		switch v {
 		case container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved:
 			condition = v
 		default:
-			return invalid("invalid condition: %q", string(v))
+			return invalidArgument("invalid condition: %q", string(v))
 		}
 	}
 
-	ch, err := a.Containers.Wait(c.Context(), c.value, condition)
+	ch, err := a.Containers.Wait(c.Context(), c.pathParam, condition)
 	if err != nil {
 		return err
 	}
 
 	c.w.Header().Set("Content-Type", "application/json")
-	if c.since(30) {
+	if c.versionAtLeast(30) {
 		c.w.Flush() // `docker run` starts the container once it has the headers
 	}
 
@@ -341,7 +341,7 @@ func (a *api) waitContainer(c *call) error {
 		out.Error = &container.WaitExitError{Message: res.Err.Error()}
 	}
 
-	b, err := c.encode(out)
+	b, err := c.encodeJSON(out)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 
 // diskUsageResponse is the response to GET /system/df. It combines the format of API 1.52 with the top-level lists of
 // older versions.
-type diskUsage struct {
+type diskUsageResponse struct {
 	system.DiskUsage
 	LayersSize *int64               `json:",omitempty"`
 	Images     *[]image.Summary     `json:",omitempty"`
@@ -25,13 +25,13 @@ type diskUsage struct {
 }
 
 func (a *api) diskUsage(c *call) error {
-	if err := need(a.Disk != nil, "the sizes of objects"); err != nil {
+	if err := checkBackend(a.Disk != nil, "the sizes of objects"); err != nil {
 		return err
 	}
 
 	o := engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true}
 	builds := true
-	if types, ok := c.query["type"]; ok && c.since(42) {
+	if types, ok := c.query["type"]; ok && c.versionAtLeast(42) {
 		o, builds = engine.DiskUsageOptions{}, false
 		for _, t := range types {
 			switch system.DiskUsageObject(t) {
@@ -44,19 +44,19 @@ func (a *api) diskUsage(c *call) error {
 			case system.BuildCacheObject:
 				builds = true
 			default:
-				return invalid("unknown object type: %s", t)
+				return invalidArgument("unknown object type: %s", t)
 			}
 		}
 	}
 
-	verbose, old := true, true
-	if v := c.query.Get("verbose"); v != "" && c.since(52) {
+	verbose, legacy := true, true
+	if v := c.query.Get("verbose"); v != "" && c.versionAtLeast(52) {
 		var err error
 		if verbose, err = strconv.ParseBool(v); err != nil {
-			return invalid("invalid value for verbose: %s", v)
+			return invalidArgument("invalid value for verbose: %s", v)
 		}
 
-		old = false
+		legacy = false
 	}
 
 	u, err := a.Disk.DiskUsage(c.Context(), o)
@@ -71,22 +71,22 @@ func (a *api) diskUsage(c *call) error {
 		}
 	}
 
-	return c.reply(http.StatusOK, shownUsage(*u, cache, builds, verbose, old, c.since(52)))
+	return c.writeJSON(http.StatusOK, newDiskUsageResponse(*u, cache, builds, verbose, legacy, c.versionAtLeast(52)))
 }
 
 // newDiskUsageResponse converts u to the response format. legacy adds the top-level lists, and totals adds the
 // summaries of API 1.52.
-func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, old, sums bool) *diskUsage {
-	r := &diskUsage{}
-	items := verbose && !old
-	if i := u.ImageUsage; i != nil {
-		sum := *i
+func newDiskUsageResponse(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, legacy, totals bool) *diskUsageResponse {
+	r := &diskUsageResponse{}
+	items := verbose && !legacy
+	if usage := u.ImageUsage; usage != nil {
+		sum := *usage
 		for n := range sum.Items {
 			sum.Items[n].Manifests = nil
 		}
 
-		if old {
-			all := list(sum.Items)
+		if legacy {
+			all := nonNil(sum.Items)
 			r.Images, r.LayersSize = &all, &sum.TotalSize
 		}
 
@@ -97,10 +97,10 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 		r.ImageUsage = &sum
 	}
 
-	if i := u.ContainerUsage; i != nil {
-		sum := *i
-		if old {
-			all := list(sum.Items)
+	if usage := u.ContainerUsage; usage != nil {
+		sum := *usage
+		if legacy {
+			all := nonNil(sum.Items)
 			r.Containers = &all
 		}
 
@@ -111,10 +111,10 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 		r.ContainerUsage = &sum
 	}
 
-	if i := u.VolumeUsage; i != nil {
-		sum := *i
-		if old {
-			all := list(sum.Items)
+	if usage := u.VolumeUsage; usage != nil {
+		sum := *usage
+		if legacy {
+			all := nonNil(sum.Items)
 			r.Volumes = &all
 		}
 
@@ -126,9 +126,9 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 	}
 
 	if builds {
-		r.BuildCacheUsage = buildUsage(cache)
-		if old {
-			all := list(cache)
+		r.BuildCacheUsage = summarizeBuildCache(cache)
+		if legacy {
+			all := nonNil(cache)
 			r.BuildCache = &all
 		}
 
@@ -137,7 +137,7 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 		}
 	}
 
-	if !sums {
+	if !totals {
 		r.DiskUsage = system.DiskUsage{}
 	}
 
@@ -146,7 +146,7 @@ func shownUsage(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, 
 
 // summarizeBuildCache totals the build cache. Records shared with images add no size, because pruning the cache would
 // not free them.
-func buildUsage(cache []build.CacheRecord) *build.DiskUsage {
+func summarizeBuildCache(cache []build.CacheRecord) *build.DiskUsage {
 	u := &build.DiskUsage{Items: cache, TotalCount: int64(len(cache))}
 	for _, r := range cache {
 		if r.Shared {

@@ -20,17 +20,17 @@ type Doctor interface {
 }
 
 func (a *api) doctorRoutes() []route {
-	return []route{get("/shoal/v1/doctor", a.examine)}
+	return []route{get("/shoal/v1/doctor", a.examineHost)}
 }
 
-func (a *api) examine(c *call) error {
-	if err := need(a.Doctor != nil, "examinations"); err != nil {
+func (a *api) examineHost(c *call) error {
+	if err := checkBackend(a.Doctor != nil, "examinations"); err != nil {
 		return err
 	}
 
 	peers := c.query["peer"]
 	if len(peers) > maxPeers {
-		return invalid("%d peers: at most %d are asked at a time", len(peers), maxPeers)
+		return invalidArgument("%d peers: at most %d are asked at a time", len(peers), maxPeers)
 	}
 
 	for _, p := range peers {
@@ -40,9 +40,9 @@ func (a *api) examine(c *call) error {
 		}
 
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" {
-			return invalid("peer %q: give it as HOST or HOST:PORT", p)
+			return invalidArgument("peer %q: give it as HOST or HOST:PORT", p)
 		}
 	}
 
-	return c.reply(http.StatusOK, a.Doctor.Examine(c.Context(), peers))
+	return c.writeJSON(http.StatusOK, a.Doctor.Examine(c.Context(), peers))
 }

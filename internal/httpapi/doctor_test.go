@@ -20,7 +20,7 @@ func TestDoctor(t *testing.T) {
 		Remedy: "wait",
 	}}}}
 	h := httpapi.New(httpapi.Config{Doctor: d})
-	w := ask(t, h, "GET", "/shoal/v1/doctor?peer=node2&peer=198.51.100.1:2377", "", "")
+	w := request(t, h, "GET", "/shoal/v1/doctor?peer=node2&peer=198.51.100.1:2377", "", "")
 	var got doctor.Report
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || w.Code != http.StatusOK || !slices.Equal(got.Findings, d.Report.Findings) {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
@@ -34,12 +34,12 @@ func TestDoctor(t *testing.T) {
 		"no host": "?peer=:2377", "no port": "?peer=a:", "a port that is none": "?peer=a:b", "port 0": "?peer=a:0", "too large a port": "?peer=a:70000",
 		"nothing": "?peer=", "too many": "?peer=a" + strings.Repeat("&peer=a", 64),
 	} {
-		if w := ask(t, h, "GET", "/shoal/v1/doctor"+query, "", ""); w.Code != http.StatusBadRequest {
+		if w := request(t, h, "GET", "/shoal/v1/doctor"+query, "", ""); w.Code != http.StatusBadRequest {
 			t.Errorf("%s: %d %s", name, w.Code, w.Body)
 		}
 	}
 
-	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/doctor", "", ""); w.Code != http.StatusNotImplemented {
+	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/doctor", "", ""); w.Code != http.StatusNotImplemented {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 }

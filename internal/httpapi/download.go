@@ -16,29 +16,29 @@ import (
 
 // download opens a URL for reading. As in Docker, the default scheme is http. It fails if no data arrives for
 // stallTimeout. The caller must close the body.
-func download(ctx context.Context, src string, stall time.Duration) (io.ReadCloser, error) {
+func download(ctx context.Context, src string, stallTimeout time.Duration) (io.ReadCloser, error) {
 	if !strings.Contains(src, "://") {
 		src = "http://" + src
 	}
 
 	u, err := url.Parse(src)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, invalid("cannot import from %q: it is neither - nor an http or https address", src)
+		return nil, invalidArgument("cannot import from %q: it is neither - nor an http or https address", src)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
-	silent := errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%s has been silent for %s", u.Host, stall))
-	d := &downloaded{
-		stall:  stall,
-		cancel: cancel,
-		ctx:    ctx,
-		timer:  time.AfterFunc(stall, func() { cancel(silent) }),
+	errStalled := errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%s has been silent for %s", u.Host, stallTimeout))
+	r := &stallReader{
+		timeout: stallTimeout,
+		cancel:  cancel,
+		ctx:     ctx,
+		timer:   time.AfterFunc(stallTimeout, func() { cancel(errStalled) }),
 	}
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), http.NoBody)
 	if err != nil {
 		cancel(nil)
-		return nil, invalid("%s", err)
+		return nil, invalidArgument("%s", err)
 	}
 
 	resp, err := http.DefaultClient.Do(req)
@@ -51,43 +51,43 @@ func download(ctx context.Context, src string, stall time.Duration) (io.ReadClos
 		return nil, errdefs.ErrUnavailable.WithMessage(err.Error())
 	}
 
-	d.body = resp.Body
+	r.body = resp.Body
 	if resp.StatusCode >= http.StatusBadRequest {
-		_ = d.Close()
+		_ = r.Close()
 		return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("failed to GET %s with status %s", u.Redacted(), resp.Status))
 	}
 
-	return d, nil
+	return r, nil
 }
 
 // stallReader reads a response body and cancels the request when no data arrives for timeout.
-type downloaded struct {
-	body   io.ReadCloser
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	timer  *time.Timer
-	stall  time.Duration
+type stallReader struct {
+	body    io.ReadCloser
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	timer   *time.Timer
+	timeout time.Duration
 }
 
-func (d *downloaded) Read(b []byte) (int, error) {
-	n, err := d.body.Read(b)
+func (r *stallReader) Read(b []byte) (int, error) {
+	n, err := r.body.Read(b)
 	if n > 0 {
-		d.timer.Reset(d.stall)
+		r.timer.Reset(r.timeout)
 	}
-	if cause := context.Cause(d.ctx); cause != nil {
+	if cause := context.Cause(r.ctx); cause != nil {
 		err = cause
 	}
 	return n, err
 }
 
-func (d *downloaded) Close() error {
-	d.timer.Stop()
-	d.cancel(nil)
-	return d.body.Close()
+func (r *stallReader) Close() error {
+	r.timer.Stop()
+	r.cancel(nil)
+	return r.body.Close()
 }
 
 // openImportSource opens the archive to import: the request body for "-", and otherwise the URL src.
-func (c *call) source(src string) (io.ReadCloser, error) {
+func (c *call) openImportSource(src string) (io.ReadCloser, error) {
 	if src == "-" {
 		return io.NopCloser(c.Body), nil
 	}

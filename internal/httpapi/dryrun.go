@@ -51,19 +51,19 @@ func (a *api) dryRunRoutes() []route {
 				return err
 			}
 
-			return c.reply(http.StatusOK, struct{ ID string }{id})
+			return c.writeJSON(http.StatusOK, struct{ ID string }{id})
 		})),
 		get("/shoal/v1/dryruns/{id}", with(func(c *call) error {
-			changes, err := a.DryRuns.Changes(c.Context(), c.value)
+			changes, err := a.DryRuns.Changes(c.Context(), c.pathParam)
 			if err != nil {
 				return err
 			}
 
-			return c.replyEach(each(changes))
+			return c.writeJSONList(elements(changes))
 		})),
 		del("/shoal/v1/dryruns/{id}", with(func(c *call) error {
-			a.DryRuns.End(c.value)
-			return c.reply(http.StatusOK, struct{}{})
+			a.DryRuns.End(c.pathParam)
+			return c.writeJSON(http.StatusOK, struct{}{})
 		})),
 	}
 }

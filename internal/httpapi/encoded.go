@@ -10,35 +10,35 @@ import (
 )
 
 // summaryCacheSlack is how many entries the cache may hold beyond twice the length of the list being served.
-const spareEncodings = 100
+const summaryCacheSlack = 100
 
 // summaryCache caches the JSON encoding of container summaries. Encoding dominates the cost of a list, and few
 // containers change between two requests. The zero value is ready, and it is safe for concurrent use.
-type encodings struct {
+type summaryCache struct {
 	mu   sync.Mutex
-	byID map[string]encoding
+	byID map[string]cachedSummary
 }
 
 // cachedSummary is an encoded summary with the fields that validate it. The engine allocates new NetworkSettings
 // whenever a container changes, so that pointer acts as a version. Status and sizes change independently of it.
-type encoding struct {
-	of                 *container.NetworkSettingsSummary
+type cachedSummary struct {
+	settings           *container.NetworkSettingsSummary
 	status             string
 	sizeRw, sizeRootFs int64
 	text               []byte
 }
 
 // encodeAll yields the encoded elements of list.
-func (e *encodings) each(list []container.Summary) iter.Seq[any] {
-	e.mu.Lock()
-	if len(e.byID) > 2*len(list)+spareEncodings || e.byID == nil { // most entries are for removed containers
-		e.byID = make(map[string]encoding, len(list))
+func (c *summaryCache) encodeAll(list []container.Summary) iter.Seq[any] {
+	c.mu.Lock()
+	if len(c.byID) > 2*len(list)+summaryCacheSlack || c.byID == nil { // most entries are for removed containers
+		c.byID = make(map[string]cachedSummary, len(list))
 	}
-	e.mu.Unlock()
+	c.mu.Unlock()
 
 	return func(yield func(any) bool) {
 		for i := range list {
-			if !yield(e.encode(&list[i])) {
+			if !yield(c.encode(&list[i])) {
 				return
 			}
 		}
@@ -47,24 +47,24 @@ func (e *encodings) each(list []container.Summary) iter.Seq[any] {
 
 // encode returns s as [encodedJSON]. If s cannot be cached or encoded, it returns s itself, and the caller's encoder
 // reports any error.
-func (e *encodings) encode(s *container.Summary) any {
+func (c *summaryCache) encode(s *container.Summary) any {
 	if s.NetworkSettings == nil {
 		return s
 	}
 
-	now := encoding{
-		of:         s.NetworkSettings,
+	entry := cachedSummary{
+		settings:   s.NetworkSettings,
 		status:     s.Status,
 		sizeRw:     s.SizeRw,
 		sizeRootFs: s.SizeRootFs,
 	}
 
-	e.mu.Lock()
-	had := e.byID[s.ID]
-	e.mu.Unlock()
+	c.mu.Lock()
+	cached := c.byID[s.ID]
+	c.mu.Unlock()
 
-	if had.of == now.of && had.status == now.status && had.sizeRw == now.sizeRw && had.sizeRootFs == now.sizeRootFs {
-		return encodedJSON(had.text)
+	if cached.settings == entry.settings && cached.status == entry.status && cached.sizeRw == entry.sizeRw && cached.sizeRootFs == entry.sizeRootFs {
+		return encodedJSON(cached.text)
 	}
 
 	var b bytes.Buffer
@@ -74,11 +74,11 @@ func (e *encodings) encode(s *container.Summary) any {
 		return s
 	}
 
-	now.text = bytes.TrimSpace(b.Bytes())
-	e.mu.Lock()
-	e.byID[s.ID] = now
-	e.mu.Unlock()
-	return encodedJSON(now.text)
+	entry.text = bytes.TrimSpace(b.Bytes())
+	c.mu.Lock()
+	c.byID[s.ID] = entry
+	c.mu.Unlock()
+	return encodedJSON(entry.text)
 }
 
 // encodedJSON is JSON that is written as is. A [json.RawMessage] would be parsed again.

@@ -19,23 +19,23 @@ type statusError struct {
 
 func (e *statusError) Error() string { return e.text }
 
-var errTooLarge = &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a JSON body may have at most %d bytes", MaxJSON)}
+var errTooLarge = &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a JSON body may have at most %d bytes", maxJSONSize)}
 
 // invalidArgument returns an InvalidArgument error with exactly the formatted text.
-func invalid(format string, args ...any) error {
+func invalidArgument(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }
 
 // notImplemented returns a NotImplemented error with exactly the formatted text.
-func absent(format string, args ...any) error {
+func notImplemented(format string, args ...any) error {
 	return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(format, args...))
 }
 
 // httpStatus maps an error's class to an HTTP status, as Docker's daemon does.
-func statusOf(err error) int {
-	var own *statusError
-	if errors.As(err, &own) {
-		return own.status
+func httpStatus(err error) int {
+	var statusErr *statusError
+	if errors.As(err, &statusErr) {
+		return statusErr.status
 	}
 
 	switch {
@@ -64,7 +64,7 @@ func statusOf(err error) int {
 
 // handleError responds with err, or aborts the connection if the response has already started. ctx is the request's
 // context without the route's timeout.
-func (a *api) fail(ctx context.Context, c *call, err error) {
+func (a *api) handleError(ctx context.Context, c *call, err error) {
 	if ctx.Err() != nil {
 		// Either the client is gone or the daemon is shutting down. In the latter case, writing nothing would send
 		// 200.
@@ -75,10 +75,10 @@ func (a *api) fail(ctx context.Context, c *call, err error) {
 		return
 	}
 
-	status := statusOf(err)
+	status := httpStatus(err)
 	if status == http.StatusInternalServerError {
-		if errors.Is(err, context.DeadlineExceeded) && c.route.within > 0 {
-			err = fmt.Errorf("%s took longer than %s: %w", c.route.key(), c.route.within, err)
+		if errors.Is(err, context.DeadlineExceeded) && c.route.timeout > 0 {
+			err = fmt.Errorf("%s took longer than %s: %w", c.route.key(), c.route.timeout, err)
 		}
 
 		a.Log.Error("request failed", "method", c.Method, "path", c.URL.Path, "error", err)
@@ -96,7 +96,7 @@ func (a *api) fail(ctx context.Context, c *call, err error) {
 	writeError(c.w, c.Request, status, err.Error())
 }
 
-func writeError(w *response, r *http.Request, status int, text string) {
+func writeError(w *statusWriter, r *http.Request, status int, text string) {
 	b, err := json.Marshal(common.ErrorResponse{Message: text})
 	if err != nil { // a string always marshals
 		b = []byte(`{"message":"internal server error"}`)

@@ -17,7 +17,7 @@ var objectFilters = []string{"config", "container", "daemon", "network", "node",
 func checkEventFilters(filters map[string][]string) error {
 	for k := range filters {
 		if !slices.Contains(objectFilters, k) && !slices.Contains([]string{"event", "image", "label", "scope", "type"}, k) {
-			return invalid("invalid filter '%s'", k)
+			return invalidArgument("invalid filter '%s'", k)
 		}
 	}
 	return nil
@@ -32,7 +32,7 @@ func eventMatches(e engine.Event, filters map[string][]string) bool {
 		case "type":
 			ok = slices.Contains(values, e.Type)
 		case "scope":
-			ok = slices.Contains(values, scopeOf(e))
+			ok = slices.Contains(values, eventScope(e))
 		case "event":
 			ok = actionMatches(e.Action, values)
 		case "image":
@@ -91,7 +91,7 @@ func withoutTag(name string) string {
 	return reference.FamiliarName(ref)
 }
 
-func scopeOf(e engine.Event) string {
+func eventScope(e engine.Event) string {
 	if e.Scope == "" {
 		return "local"
 	}

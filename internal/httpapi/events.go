@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func (a *api) events(c *call) error {
-	if err := need(a.Events != nil, "events"); err != nil {
+func (a *api) streamEvents(c *call) error {
+	if err := checkBackend(a.Events != nil, "events"); err != nil {
 		return err
 	}
 
@@ -30,7 +30,7 @@ func (a *api) events(c *call) error {
 
 	now := time.Now()
 	if !until.IsZero() && until.Before(since) {
-		return invalid("`since` time (%s) cannot be after `until` time (%s)", c.query.Get("since"), c.query.Get("until"))
+		return invalidArgument("`since` time (%s) cannot be after `until` time (%s)", c.query.Get("since"), c.query.Get("until"))
 	}
 
 	filters, err := c.filters()
@@ -53,7 +53,7 @@ func (a *api) events(c *call) error {
 		past = nil
 	}
 
-	s := eventStream{c: c, filters: filters, mediaType: c.streamType()}
+	s := eventStream{call: c, filters: filters, mediaType: c.streamType()}
 	c.w.Header().Set("Content-Type", s.mediaType)
 	c.w.Flush()
 
@@ -96,7 +96,7 @@ func (a *api) events(c *call) error {
 
 // eventStream writes events to one client.
 type eventStream struct {
-	c         *call
+	call      *call
 	filters   map[string][]string
 	mediaType string
 }
@@ -104,11 +104,11 @@ type eventStream struct {
 // send writes e if it matches the filters. Write errors are ignored, because a disconnect cancels the request's
 // context.
 func (s eventStream) send(e engine.Event) error {
-	if !eventMatches(e, s.filters) || e.Type == "image" && e.Action == "create" && !s.c.since(46) {
+	if !eventMatches(e, s.filters) || e.Type == "image" && e.Action == "create" && !s.call.versionAtLeast(46) {
 		return nil
 	}
 
-	b, err := s.c.encode(message(e))
+	b, err := s.call.encodeJSON(eventMessage(e))
 	if err != nil {
 		return err
 	}
@@ -117,8 +117,8 @@ func (s eventStream) send(e engine.Event) error {
 		b = append([]byte{'\x1e'}, b...)
 	}
 
-	_, _ = s.c.w.Write(b)
-	s.c.w.Flush()
+	_, _ = s.call.w.Write(b)
+	s.call.w.Flush()
 	return nil
 }
 
@@ -133,7 +133,7 @@ func (c *call) streamType() string {
 	return types.MediaTypeJSON
 }
 
-func message(e engine.Event) events.Message {
+func eventMessage(e engine.Event) events.Message {
 	attrs := e.Attributes
 	if attrs == nil {
 		attrs = map[string]string{}
@@ -143,30 +143,30 @@ func message(e engine.Event) events.Message {
 		Type:     events.Type(e.Type),
 		Action:   events.Action(e.Action),
 		Actor:    events.Actor{ID: e.ID, Attributes: attrs},
-		Scope:    scopeOf(e),
+		Scope:    eventScope(e),
 		Time:     e.Time.Unix(),
 		TimeNano: e.Time.UnixNano(),
 	}
 }
 
 // jsonLineWriter streams JSON values, one per line, and flushes after each.
-type lines struct{ c *call }
+type jsonLineWriter struct{ call *call }
 
-func (l lines) write(v any) error {
+func (w jsonLineWriter) write(v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
 
-	if l.c.w.status == 0 {
-		l.c.w.Header().Set("Content-Type", types.MediaTypeJSON)
-		l.c.w.WriteHeader(http.StatusOK)
+	if w.call.w.status == 0 {
+		w.call.w.Header().Set("Content-Type", types.MediaTypeJSON)
+		w.call.w.WriteHeader(http.StatusOK)
 	}
 
-	if _, err = l.c.w.Write(append(b, '\r', '\n')); err != nil {
+	if _, err = w.call.w.Write(append(b, '\r', '\n')); err != nil {
 		return err
 	}
 
-	l.c.w.Flush()
+	w.call.w.Flush()
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // pastEvents returns an event history in which event i is at Unix second 1000+i.
-func past() []engine.Event {
+func pastEvents() []engine.Event {
 	labels := map[string]string{"name": "web", "image": "hello:1", "tier": "front"}
 	list := []engine.Event{
 		{
@@ -122,8 +122,8 @@ func TestEventsOfThePast(t *testing.T) {
 	} {
 		t.Run(c.query+" "+c.filters, func(t *testing.T) {
 			e := apitest.NewEngine()
-			e.Past = past()
-			w := ask(t, handler(e, apitest.NewSwarm()), "GET", "/events?"+c.query+"&filters="+url.QueryEscape(c.filters), "", "")
+			e.Past = pastEvents()
+			w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/events?"+c.query+"&filters="+url.QueryEscape(c.filters), "", "")
 			var got []string
 			for d := json.NewDecoder(w.Body); d.More(); {
 				var m struct{ TimeNano int64 }
@@ -150,6 +150,6 @@ func TestEventsOfASlowReader(t *testing.T) {
 			t.Errorf("the handler ended with %v, not by cutting the connection", p)
 		}
 	}()
-	handler(e, apitest.NewSwarm()).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "/events", http.NoBody))
+	newHandler(e, apitest.NewSwarm()).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "/events", http.NoBody))
 	t.Error("the stream ended as if it were whole")
 }

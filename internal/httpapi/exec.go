@@ -24,42 +24,42 @@ func (a *api) createExec(c *call) error {
 		container.ExecCreateRequest
 		Cmd command
 	}
-	if err := c.json(&body); err != nil {
+	if err := c.readJSON(&body); err != nil {
 		return err
 	}
 
 	r := body.ExecCreateRequest
 	r.Cmd = body.Cmd
 	if len(r.Cmd) == 0 {
-		return invalid("No exec command specified")
+		return invalidArgument("No exec command specified")
 	}
 
-	if !c.since(42) || !r.Tty {
+	if !c.versionAtLeast(42) || !r.Tty {
 		r.ConsoleSize = nil
 	}
 
-	id, err := a.Containers.CreateExec(c.Context(), c.value, r)
+	id, err := a.Containers.CreateExec(c.Context(), c.pathParam, r)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, container.ExecCreateResponse{ID: id})
+	return c.writeJSON(http.StatusCreated, container.ExecCreateResponse{ID: id})
 }
 
 func (a *api) startExec(c *call) error {
 	var r container.ExecStartRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
-	if r.ConsoleSize != nil && !r.Tty && c.since(42) {
-		return invalid("console size cannot be set without a terminal")
+	if r.ConsoleSize != nil && !r.Tty && c.versionAtLeast(42) {
+		return invalidArgument("console size cannot be set without a terminal")
 	}
 
-	if !c.since(42) {
+	if !c.versionAtLeast(42) {
 		r.ConsoleSize = nil
 	}
 
-	var h *hijacked
+	var h *hijackedConn
 	o := engine.ExecStart{Detach: r.Detach, ConsoleSize: r.ConsoleSize, Open: func() (engine.Streams, error) {
 		var err error
 		if h, err = c.hijack(!r.Tty); err != nil {
@@ -68,13 +68,13 @@ func (a *api) startExec(c *call) error {
 
 		return h.streams(), nil
 	}}
-	err := a.Containers.StartExec(c.Context(), c.value, o)
+	err := a.Containers.StartExec(c.Context(), c.pathParam, o)
 	if h == nil {
 		return err
 	}
 
 	if err != nil && c.Context().Err() == nil {
-		h.fail(err.Error())
+		h.writeError(err.Error())
 	}
 
 	h.close()
@@ -82,30 +82,30 @@ func (a *api) startExec(c *call) error {
 }
 
 func (a *api) resizeExec(c *call) error {
-	height, width, err := c.size()
+	height, width, err := c.terminalSize()
 	if err != nil {
 		return err
 	}
-	return a.Containers.ResizeExec(c.Context(), c.value, height, width)
+	return a.Containers.ResizeExec(c.Context(), c.pathParam, height, width)
 }
 
 // terminalSize parses the h and w parameters, in characters.
-func (c *call) size() (height, width uint, err error) {
-	for name, to := range map[string]*uint{"h": &height, "w": &width} {
+func (c *call) terminalSize() (height, width uint, err error) {
+	for name, dst := range map[string]*uint{"h": &height, "w": &width} {
 		n, err := strconv.ParseUint(c.query.Get(name), 10, 16)
 		if err != nil {
 			dimension := map[string]string{"h": "height", "w": "width"}[name]
-			return 0, 0, invalid("invalid resize %s %q: %v", dimension, c.query.Get(name), err)
+			return 0, 0, invalidArgument("invalid resize %s %q: %v", dimension, c.query.Get(name), err)
 		}
-		*to = uint(n)
+		*dst = uint(n)
 	}
 	return height, width, nil
 }
 
 func (a *api) inspectExec(c *call) error {
-	r, err := a.Containers.InspectExec(c.Context(), c.value)
+	r, err := a.Containers.InspectExec(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, r)
+	return c.writeJSON(http.StatusOK, r)
 }

@@ -97,7 +97,7 @@ func FuzzAuth(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		r.Header[registry.AuthHeader] = []string{s}
-		if a := (&call{Request: r}).auth(); a != nil && *a == (registry.AuthConfig{}) {
+		if a := (&call{Request: r}).registryAuth(); a != nil && *a == (registry.AuthConfig{}) {
 			t.Fatalf("%q: empty credentials instead of none", s)
 		}
 	})
@@ -119,7 +119,7 @@ func TestRoutes(t *testing.T) {
 			path = strings.ReplaceAll(path, v, "x")
 		}
 
-		if got, _ := rt.find(r.method, path); got == nil || got.key() != r.key() {
+		if got, _ := rt.match(r.method, path); got == nil || got.key() != r.key() {
 			t.Errorf("%s %s finds %v", r.method, path, got)
 		}
 	}
@@ -128,12 +128,12 @@ func TestRoutes(t *testing.T) {
 		"/images/registry.example:5000/a/b:1/json": "registry.example:5000/a/b:1",
 		"/images/json/json":                        "json",
 	} {
-		if r, v := rt.find("GET", path); r == nil || r.pattern != "/images/{name*}/json" || v != want {
+		if r, v := rt.match("GET", path); r == nil || r.pattern != "/images/{name*}/json" || v != want {
 			t.Errorf("%s finds %v %q", path, r, v)
 		}
 	}
 
-	if r, _ := rt.find("GET", "/services/a/b"); r != nil {
+	if r, _ := rt.match("GET", "/services/a/b"); r != nil {
 		t.Errorf("/services/a/b finds %s", r.key())
 	}
 }

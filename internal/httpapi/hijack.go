@@ -16,13 +16,13 @@ import (
 )
 
 // lingerTimeout is how long to wait for a client to close a hijacked connection after the last output.
-const farewell = 5 * time.Second
+const lingerTimeout = 5 * time.Second
 
 // closeWriter is a connection that supports half-close: a TCP or Unix socket, or a stream of a link.
 type closeWriter interface{ CloseWrite() error }
 
 // hijackedConn is a connection taken over from HTTP to carry a container's streams in both directions.
-type hijacked struct {
+type hijackedConn struct {
 	conn  net.Conn
 	in    io.Reader // bytes that the server read ahead, then conn
 	muxed bool
@@ -32,7 +32,7 @@ type hijacked struct {
 
 // hijack takes over the connection and writes the response header. The status is 101 if the client requested an
 // upgrade, and otherwise 200, which plain curl and clients before API 1.20 understand.
-func (c *call) hijack(muxed bool) (*hijacked, error) {
+func (c *call) hijack(muxed bool) (*hijackedConn, error) {
 	conn, rw, err := http.NewResponseController(c.w).Hijack()
 	if err != nil {
 		return nil, fmt.Errorf("taking over the connection: %w", err)
@@ -48,7 +48,7 @@ func (c *call) hijack(muxed bool) (*hijacked, error) {
 	var head bytes.Buffer
 	mediaType := types.MediaTypeRawStream
 	if c.Header.Get("Upgrade") != "" {
-		if muxed && c.since(42) {
+		if muxed && c.versionAtLeast(42) {
 			mediaType = types.MediaTypeMultiplexedStream
 		}
 
@@ -66,11 +66,11 @@ func (c *call) hijack(muxed bool) (*hijacked, error) {
 		return nil, err
 	}
 
-	return &hijacked{conn: conn, in: buffered(conn, rw.Reader), muxed: muxed}, nil
+	return &hijackedConn{conn: conn, in: prependBuffered(conn, rw.Reader), muxed: muxed}, nil
 }
 
 // prependBuffered returns a reader for the bytes buffered in r, followed by conn.
-func buffered(conn net.Conn, r *bufio.Reader) io.Reader {
+func prependBuffered(conn net.Conn, r *bufio.Reader) io.Reader {
 	n := r.Buffered()
 	if n == 0 {
 		return conn
@@ -80,29 +80,29 @@ func buffered(conn net.Conn, r *bufio.Reader) io.Reader {
 }
 
 // streams returns the connection as stdio for the engine. With a terminal, stdout and stderr share one raw stream.
-func (h *hijacked) streams() engine.Streams {
+func (h *hijackedConn) streams() engine.Streams {
 	if !h.muxed {
 		return engine.Streams{Stdin: h.in, Stdout: h.conn, Stderr: h.conn}
 	}
-	return engine.Streams{Stdin: h.in, Stdout: frames{h, frameStdout}, Stderr: frames{h, frameStderr}}
+	return engine.Streams{Stdin: h.in, Stdout: frameWriter{h, frameStdout}, Stderr: frameWriter{h, frameStderr}}
 }
 
 // frameWriter writes to one stream of a multiplexed connection.
-type frames struct {
-	h      *hijacked
-	stream byte
+type frameWriter struct {
+	hijacked *hijackedConn
+	stream   byte
 }
 
-func (f frames) Write(b []byte) (int, error) {
+func (f frameWriter) Write(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil // some clients mistake an empty frame for output
 	}
 
-	f.h.mu.Lock()
-	defer f.h.mu.Unlock()
-	f.h.buf = append(f.h.buf[:0], frameHeader(f.stream, len(b))...)
-	f.h.buf = append(f.h.buf, b...)
-	if _, err := f.h.conn.Write(f.h.buf); err != nil {
+	f.hijacked.mu.Lock()
+	defer f.hijacked.mu.Unlock()
+	f.hijacked.buf = append(f.hijacked.buf[:0], frameHeader(f.stream, len(b))...)
+	f.hijacked.buf = append(f.hijacked.buf, b...)
+	if _, err := f.hijacked.conn.Write(f.hijacked.buf); err != nil {
 		return 0, err
 	}
 
@@ -110,16 +110,16 @@ func (f frames) Write(b []byte) (int, error) {
 }
 
 // writeError reports a fatal error to the client on stdout.
-func (h *hijacked) fail(text string) {
+func (h *hijackedConn) writeError(text string) {
 	out := h.streams().Stdout
 	_, _ = io.WriteString(out, text+"\r\n") // fails only if the client is gone
 }
 
 // close closes the connection without losing output. It half-closes, then discards input until the client closes its
 // side. Closing a socket with unread data would reset it, and the client would lose output that it has not read yet.
-func (h *hijacked) close() {
+func (h *hijackedConn) close() {
 	if cw, ok := h.conn.(closeWriter); ok && cw.CloseWrite() == nil {
-		_ = h.conn.SetReadDeadline(time.Now().Add(farewell))
+		_ = h.conn.SetReadDeadline(time.Now().Add(lingerTimeout))
 		_, _ = io.Copy(io.Discard, h.conn)
 	}
 	h.conn.Close()

@@ -26,14 +26,14 @@ import (
 const (
 	// maxJSONSize limits a JSON body, in bytes; larger ones get status 413. A service spec takes a few KiB. The
 	// largest payload is a config, with 1 MB before base64 encoding.
-	MaxJSON = 4 << 20
+	maxJSONSize = 4 << 20
 	// maxDrainSize is how many bytes of an oversized body are drained before it is rejected.
-	maxHeardOut = 16 * MaxJSON
+	maxDrainSize = 16 * maxJSONSize
 	// requestTimeout is the default timeout of a route. Long-running routes (logs, events, wait, pull, load, stop,
 	// restart) have none and last until the client disconnects.
-	RequestTime = time.Minute
+	requestTimeout = time.Minute
 	// membershipTimeout applies to membership changes such as join and leave, which contact other nodes.
-	MembershipTime = 3 * time.Minute
+	membershipTimeout = 3 * time.Minute
 )
 
 // Config holds the backends of the API. The routes of a nil backend respond with 501.
@@ -76,9 +76,9 @@ func New(c Config) http.Handler {
 
 type api struct {
 	Config
-	router   *router
-	listed   encodings
-	building builds
+	router    *router
+	summaries summaryCache
+	builds    buildTracker
 }
 
 func (a *api) routes() []route {
@@ -93,7 +93,7 @@ func (a *api) routes() []route {
 	all = append(all, a.buildRoutes()...)
 	all = append(all, a.volumeRoutes()...)
 	all = append(all, a.swarmRoutes()...)
-	all = append(all, a.upkeepRoutes()...)
+	all = append(all, a.maintenanceRoutes()...)
 	all = append(all, a.dryRunRoutes()...)
 	all = append(all, a.doctorRoutes()...)
 	all = append(all, a.nodeRoutes()...)
@@ -104,12 +104,12 @@ func (a *api) routes() []route {
 	all = append(all, a.networkRoutes()...)
 	all = append(all, a.secretRoutes()...)
 	all = append(all, a.configRoutes()...)
-	return append(all, absentRoutes()...)
+	return append(all, unsupportedRoutes()...)
 }
 
 func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	rw := &response{ResponseWriter: w}
-	began := time.Now()
+	rw := &statusWriter{ResponseWriter: w}
+	start := time.Now()
 	defer func() {
 		if p := recover(); p != nil {
 			if err, ok := p.(error); ok && errors.Is(err, http.ErrAbortHandler) {
@@ -124,7 +124,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			writeError(rw, r, http.StatusInternalServerError, "internal server error")
 		}
 
-		a.Log.Debug("request", "method", r.Method, "path", r.URL.Path, "status", rw.status, "took", time.Since(began))
+		a.Log.Debug("request", "method", r.Method, "path", r.URL.Path, "status", rw.status, "took", time.Since(start))
 	}()
 
 	h := w.Header()
@@ -138,38 +138,38 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	text, path := splitVersion(r.URL.Path)
-	rt, value := a.router.find(r.Method, path)
+	version, path := splitVersion(r.URL.Path)
+	rt, param := a.router.match(r.Method, path)
 	if rt == nil {
 		writeError(rw, r, http.StatusNotFound, "page not found") // also for a wrong method, as in Docker
 		return
 	}
 
 	c := &call{
-		Request: r,
-		w:       rw,
-		route:   rt,
-		value:   value,
-		version: compat.Newest,
+		Request:   r,
+		w:         rw,
+		route:     rt,
+		pathParam: param,
+		version:   compat.Newest,
 	}
 	err := func() error {
-		if text != "" {
-			c.version = compat.Parse(text)
+		if version != "" {
+			c.version = compat.Parse(version)
 			if c.version.Less(compat.Oldest) {
-				return invalid("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", text, compat.Oldest)
+				return invalidArgument("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", version, compat.Oldest)
 			}
 			if compat.Newest.Less(c.version) {
-				return invalid("client version %s is too new. Maximum supported API version is %s", text, compat.Newest)
+				return invalidArgument("client version %s is too new. Maximum supported API version is %s", version, compat.Newest)
 			}
 		}
 
 		var err error
 		if c.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {
-			return invalid("%s", err)
+			return invalidArgument("%s", err)
 		}
 
-		if rt.within > 0 {
-			ctx, cancel := context.WithTimeout(r.Context(), rt.within)
+		if rt.timeout > 0 {
+			ctx, cancel := context.WithTimeout(r.Context(), rt.timeout)
 			defer cancel()
 			c.Request = r.WithContext(ctx)
 		}
@@ -177,7 +177,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return rt.handle(c)
 	}()
 	if err != nil {
-		a.fail(r.Context(), c, err)
+		a.handleError(r.Context(), c, err)
 	} else if rw.status == 0 {
 		rw.WriteHeader(http.StatusOK)
 	}
@@ -199,32 +199,32 @@ func splitVersion(path string) (version, rest string) {
 }
 
 // statusWriter records the response status, which is 0 until the response has started.
-type response struct {
+type statusWriter struct {
 	http.ResponseWriter
 	status int
 }
 
-func (r *response) WriteHeader(status int) {
-	if r.status == 0 {
-		r.status = status
+func (w *statusWriter) WriteHeader(status int) {
+	if w.status == 0 {
+		w.status = status
 	}
-	r.ResponseWriter.WriteHeader(status)
+	w.ResponseWriter.WriteHeader(status)
 }
 
-func (r *response) Write(b []byte) (int, error) {
-	if r.status == 0 {
-		r.status = http.StatusOK
+func (w *statusWriter) Write(b []byte) (int, error) {
+	if w.status == 0 {
+		w.status = http.StatusOK
 	}
-	return r.ResponseWriter.Write(b)
+	return w.ResponseWriter.Write(b)
 }
 
 // Flush sends the headers and any buffered data.
-func (r *response) Flush() {
-	if r.status == 0 {
-		r.status = http.StatusOK
+func (w *statusWriter) Flush() {
+	if w.status == 0 {
+		w.status = http.StatusOK
 	}
 	// Only test recorders lack Flush, and they lose nothing without it.
-	_ = http.NewResponseController(r.ResponseWriter).Flush()
+	_ = http.NewResponseController(w.ResponseWriter).Flush()
 }
 
-func (r *response) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -32,16 +32,16 @@ func (a *api) imageRoutes() []route {
 		get("/images/json", with(a.listImages)),
 		get("/images/{name*}/json", with(a.inspectImage)),
 		del("/images/{name*}", with(a.removeImage)),
-		get("/distribution/{name*}/json", with(a.distribution)),
+		get("/distribution/{name*}/json", with(a.inspectDistribution)),
 	}
 }
 
 // normalizeImageRef combines a name and an optional tag or digest into a familiar reference. The default tag is
 // latest.
-func imageName(name, tag string) (string, error) {
+func normalizeImageRef(name, tag string) (string, error) {
 	ref, err := reference.ParseNormalizedNamed(strings.TrimSuffix(name, ":"))
 	if err != nil {
-		return "", invalid("%s", err)
+		return "", invalidArgument("%s", err)
 	}
 
 	if tag != "" {
@@ -51,7 +51,7 @@ func imageName(name, tag string) (string, error) {
 			ref, err = reference.WithTag(ref, tag)
 		}
 		if err != nil {
-			return "", invalid("%s", err)
+			return "", invalidArgument("%s", err)
 		}
 	}
 
@@ -73,51 +73,51 @@ func (a *api) createImage(c *call) error {
 		return a.importImage(c, platform)
 	}
 
-	ref, err := imageName(from, c.query.Get("tag"))
+	ref, err := normalizeImageRef(from, c.query.Get("tag"))
 	if err != nil {
 		return err
 	}
 
-	out := &progress{out: lines{c}}
+	out := &progressWriter{out: jsonLineWriter{c}}
 	err = a.Images.Pull(c.Context(), ref, engine.PullOptions{
-		Auth:     c.auth(),
+		Auth:     c.registryAuth(),
 		Platform: platform,
-		AllTags:  c.query.Get("tag") == "" && isBare(from),
-	}, out.say)
-	return out.end(err)
+		AllTags:  c.query.Get("tag") == "" && isNameOnly(from),
+	}, out.send)
+	return out.finish(err)
 }
 
 // isNameOnly reports whether an image name has neither tag nor digest.
-func isBare(name string) bool {
+func isNameOnly(name string) bool {
 	ref, err := reference.ParseNormalizedNamed(strings.TrimSuffix(name, ":"))
 	return err == nil && reference.IsNameOnly(ref)
 }
 
 // progressWriter streams the progress messages of a pull, push or build. It is safe for concurrent use.
-type progress struct {
+type progressWriter struct {
 	mu  sync.Mutex
-	out lines
+	out jsonLineWriter
 }
 
-func (p *progress) say(m jsonstream.Message) {
+func (p *progressWriter) send(m jsonstream.Message) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_ = p.out.write(m) // a disconnect cancels the transfer's context
 }
 
-func (p *progress) end(err error) error {
+func (p *progressWriter) finish(err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.out.end(p.out.c, err)
+	return p.out.finish(p.out.call, err)
 }
 
 // finish returns err if nothing has been sent yet, so that it becomes an HTTP error. Otherwise it sends err as the
 // stream's last message.
-func (l lines) end(c *call, err error) error {
+func (w jsonLineWriter) finish(c *call, err error) error {
 	if err == nil || c.w.status == 0 {
 		return err
 	}
-	return l.write(struct {
+	return w.write(struct {
 		Error   *jsonstream.Error `json:"errorDetail"`
 		Message string            `json:"error"` // for clients older than 1.10
 	}{&jsonstream.Error{Message: err.Error()}, err.Error()})
@@ -125,7 +125,7 @@ func (l lines) end(c *call, err error) error {
 
 // isHostPlatform reports whether p, such as "linux/amd64" or just "linux", matches this host. It accepts Docker's
 // aliases for architectures.
-func hostPlatform(p string) bool {
+func isHostPlatform(p string) bool {
 	os, arch, _ := strings.Cut(strings.ToLower(p), "/")
 	arch, _, _ = strings.Cut(arch, "/")
 	switch arch {
@@ -139,7 +139,7 @@ func hostPlatform(p string) bool {
 }
 
 func (a *api) loadImage(c *call) error {
-	want, err := c.platforms()
+	want, err := c.queryPlatforms()
 	if err != nil {
 		return err
 	}
@@ -159,20 +159,20 @@ func (a *api) loadImage(c *call) error {
 		}
 	}
 
-	out := lines{c}
+	out := jsonLineWriter{c}
 	for _, n := range names {
-		word := "Loaded image: "
+		prefix := "Loaded image: "
 		if strings.HasPrefix(n, "sha256:") {
-			word = "Loaded image ID: "
+			prefix = "Loaded image ID: "
 		}
 
-		if err := out.write(jsonstream.Message{Stream: word + n + "\n"}); err != nil {
+		if err := out.write(jsonstream.Message{Stream: prefix + n + "\n"}); err != nil {
 			return nil // the client is gone
 		}
 	}
 
 	if len(names) == 0 {
-		return invalid("the archive holds no image")
+		return invalidArgument("the archive holds no image")
 	}
 
 	return nil
@@ -184,7 +184,7 @@ func (a *api) listImages(c *call) error {
 		return err
 	}
 
-	if v := c.query.Get("filter"); v != "" && !c.since(25) && len(filters["reference"]) == 0 {
+	if v := c.query.Get("filter"); v != "" && !c.versionAtLeast(25) && len(filters["reference"]) == 0 {
 		if filters == nil {
 			filters = map[string][]string{}
 		}
@@ -193,8 +193,8 @@ func (a *api) listImages(c *call) error {
 	}
 
 	images, err := a.Images.Images(c.Context(), engine.ImageListOptions{
-		All:        c.flag("all"),
-		SharedSize: c.since(42) && c.flag("shared-size"),
+		All:        c.queryBool("all"),
+		SharedSize: c.versionAtLeast(42) && c.queryBool("shared-size"),
 		Filters:    filters,
 	})
 	if err != nil {
@@ -203,31 +203,31 @@ func (a *api) listImages(c *call) error {
 
 	for i := range images {
 		m := &images[i]
-		if !c.since(43) && len(m.RepoTags) == 0 && len(m.RepoDigests) == 0 {
+		if !c.versionAtLeast(43) && len(m.RepoTags) == 0 && len(m.RepoDigests) == 0 {
 			m.RepoTags, m.RepoDigests = []string{"<none>:<none>"}, []string{"<none>@<none>"}
 		}
 
-		m.RepoTags, m.RepoDigests = list(m.RepoTags), list(m.RepoDigests)
-		if !c.since(47) || !c.flag("manifests") {
+		m.RepoTags, m.RepoDigests = nonNil(m.RepoTags), nonNil(m.RepoDigests)
+		if !c.versionAtLeast(47) || !c.queryBool("manifests") {
 			m.Manifests = nil
 		}
 	}
 
-	return c.replyEach(each(images))
+	return c.writeJSONList(elements(images))
 }
 
 func (a *api) inspectImage(c *call) error {
-	platform, err := c.platform(49)
+	platform, err := c.queryPlatform(49)
 	if err != nil {
 		return err
 	}
 
-	manifests := c.since(48) && c.flag("manifests")
+	manifests := c.versionAtLeast(48) && c.queryBool("manifests")
 	if manifests && platform != nil {
-		return invalid("conflicting options: manifests and platform options cannot both be set")
+		return invalidArgument("conflicting options: manifests and platform options cannot both be set")
 	}
 
-	m, err := a.Images.InspectImage(c.Context(), c.value, platform)
+	m, err := a.Images.InspectImage(c.Context(), c.pathParam, platform)
 	if err != nil {
 		return err
 	}
@@ -237,43 +237,43 @@ func (a *api) inspectImage(c *call) error {
 		r.Manifests = nil
 	}
 
-	r.RepoTags, r.RepoDigests = list(r.RepoTags), list(r.RepoDigests)
-	return c.reply(http.StatusOK, &r)
+	r.RepoTags, r.RepoDigests = nonNil(r.RepoTags), nonNil(r.RepoDigests)
+	return c.writeJSON(http.StatusOK, &r)
 }
 
 func (a *api) removeImage(c *call) error {
-	if strings.TrimSpace(c.value) == "" {
-		return invalid("image name cannot be blank")
+	if strings.TrimSpace(c.pathParam) == "" {
+		return invalidArgument("image name cannot be blank")
 	}
 
 	for _, p := range c.query["platforms"] {
 		var v struct{ OS, Architecture string }
 		if err := json.Unmarshal([]byte(p), &v); err != nil {
-			return invalid("failed to parse platform: %v", err)
+			return invalidArgument("failed to parse platform: %v", err)
 		}
-		if !hostPlatform(v.OS + "/" + v.Architecture) {
-			return absent("removing an image's platform %s/%s is not supported: other platforms than this host's are not implemented by Shoal yet", v.OS, v.Architecture)
+		if !isHostPlatform(v.OS + "/" + v.Architecture) {
+			return notImplemented("removing an image's platform %s/%s is not supported: other platforms than this host's are not implemented by Shoal yet", v.OS, v.Architecture)
 		}
 	}
 
-	removed, err := a.Images.RemoveImage(c.Context(), c.value, c.flag("force"))
+	removed, err := a.Images.RemoveImage(c.Context(), c.pathParam, c.queryBool("force"))
 	if err != nil {
 		return err
 	}
 
-	return c.replyEach(each(removed))
+	return c.writeJSONList(elements(removed))
 }
 
-func (a *api) distribution(c *call) error {
-	ref, err := imageName(c.value, "")
+func (a *api) inspectDistribution(c *call) error {
+	ref, err := normalizeImageRef(c.pathParam, "")
 	if err != nil {
 		return err
 	}
 
-	d, err := a.Images.Distribution(c.Context(), ref, c.auth())
+	d, err := a.Images.Distribution(c.Context(), ref, c.registryAuth())
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, d)
+	return c.writeJSON(http.StatusOK, d)
 }

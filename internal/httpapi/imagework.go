@@ -21,36 +21,36 @@ func parsePlatform(s string) (*ocispec.Platform, error) {
 	}
 	p, err := platforms.Parse(s)
 	if err != nil {
-		return nil, invalid("%s", err)
+		return nil, invalidArgument("%s", err)
 	}
 	return &p, nil
 }
 
 // queryPlatform parses the "platform" parameter, an OCI platform in JSON. It ignores the parameter before API version
 // 1.minor, where it had no meaning.
-func (c *call) platform(minor int) (*ocispec.Platform, error) {
-	if !c.since(minor) || c.query.Get("platform") == "" {
+func (c *call) queryPlatform(minor int) (*ocispec.Platform, error) {
+	if !c.versionAtLeast(minor) || c.query.Get("platform") == "" {
 		return nil, nil
 	}
-	list, err := readPlatforms(c.query["platform"][:1])
+	list, err := decodePlatforms(c.query["platform"][:1])
 	if err != nil {
 		return nil, err
 	}
 	return &list[0], nil
 }
 
-func readPlatforms(values []string) ([]ocispec.Platform, error) {
+func decodePlatforms(values []string) ([]ocispec.Platform, error) {
 	var list []ocispec.Platform
 	for _, v := range values {
 		var p ocispec.Platform
 		if err := json.Unmarshal([]byte(v), &p); err != nil {
-			return nil, invalid("failed to parse platform: %v", err)
+			return nil, invalidArgument("failed to parse platform: %v", err)
 		}
 		if p.OS == "" && (p.Architecture != "" || p.Variant != "") || p.OS != "" && p.Architecture == "" {
-			return nil, invalid("both OS and Architecture must be provided")
+			return nil, invalidArgument("both OS and Architecture must be provided")
 		}
 		if p.OS == "" {
-			return nil, invalid("platform cannot be empty")
+			return nil, invalidArgument("platform cannot be empty")
 		}
 
 		list = append(list, platforms.Normalize(p))
@@ -60,33 +60,33 @@ func readPlatforms(values []string) ([]ocispec.Platform, error) {
 }
 
 // queryPlatforms parses a "platform" parameter that may be repeated.
-func (c *call) platforms() ([]ocispec.Platform, error) {
-	if !c.since(48) {
+func (c *call) queryPlatforms() ([]ocispec.Platform, error) {
+	if !c.versionAtLeast(48) {
 		return nil, nil
 	}
-	if len(c.query["platform"]) > 1 && !c.since(52) {
-		return nil, invalid("multiple platform parameters are not supported in this API version; use API version 1.52 or later")
+	if len(c.query["platform"]) > 1 && !c.versionAtLeast(52) {
+		return nil, invalidArgument("multiple platform parameters are not supported in this API version; use API version 1.52 or later")
 	}
-	return readPlatforms(c.query["platform"])
+	return decodePlatforms(c.query["platform"])
 }
 
 // joinRepoTag joins a repository and a tag. It returns "" if repo is empty.
-func tagName(repo, tag string) (string, error) {
+func joinRepoTag(repo, tag string) (string, error) {
 	if repo == "" {
 		return "", nil
 	}
 
 	ref, err := reference.ParseNormalizedNamed(repo)
 	if err != nil {
-		return "", invalid("%s", err)
+		return "", invalidArgument("%s", err)
 	}
 	if _, ok := ref.(reference.Digested); ok {
-		return "", invalid("cannot import digest reference")
+		return "", invalidArgument("cannot import digest reference")
 	}
 
 	if tag != "" {
 		if ref, err = reference.WithTag(ref, tag); err != nil {
-			return "", invalid("%s", err)
+			return "", invalidArgument("%s", err)
 		}
 	}
 
@@ -95,7 +95,7 @@ func tagName(repo, tag string) (string, error) {
 
 func (a *api) importImage(c *call, platform *ocispec.Platform) error {
 	src := c.query.Get("fromSrc")
-	name, err := tagName(c.query.Get("repo"), c.query.Get("tag"))
+	name, err := joinRepoTag(c.query.Get("repo"), c.query.Get("tag"))
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (a *api) importImage(c *call, platform *ocispec.Platform) error {
 		message = "Imported from " + src
 	}
 
-	archive, err := c.source(src)
+	archive, err := c.openImportSource(src)
 	if err != nil {
 		return err
 	}
@@ -121,39 +121,39 @@ func (a *api) importImage(c *call, platform *ocispec.Platform) error {
 		return err
 	}
 
-	return lines{c}.write(jsonstream.Message{Status: id})
+	return jsonLineWriter{c}.write(jsonstream.Message{Status: id})
 }
 
 func (a *api) pushImage(c *call) error {
 	tag := c.query.Get("tag")
-	ref, err := imageName(c.value, tag)
+	ref, err := normalizeImageRef(c.pathParam, tag)
 	if err != nil {
 		return err
 	}
 
-	platform, err := c.platform(46)
+	platform, err := c.queryPlatform(46)
 	if err != nil {
 		return err
 	}
 
-	out := &progress{out: lines{c}}
+	out := &progressWriter{out: jsonLineWriter{c}}
 	err = a.Images.Push(c.Context(), ref, engine.PushOptions{
-		Auth:     c.auth(),
+		Auth:     c.registryAuth(),
 		Platform: platform,
-		AllTags:  tag == "" && isBare(c.value),
-	}, out.say)
-	return out.end(err)
+		AllTags:  tag == "" && isNameOnly(c.pathParam),
+	}, out.send)
+	return out.finish(err)
 }
 
 func (a *api) tagImage(c *call) error {
-	name, err := tagName(c.query.Get("repo"), c.query.Get("tag"))
+	name, err := joinRepoTag(c.query.Get("repo"), c.query.Get("tag"))
 	if err != nil {
 		return err
 	}
 	if name == "" {
-		return invalid("invalid reference format")
+		return invalidArgument("invalid reference format")
 	}
-	if err := a.Images.TagImage(c.Context(), c.value, name); err != nil {
+	if err := a.Images.TagImage(c.Context(), c.pathParam, name); err != nil {
 		return err
 	}
 
@@ -162,23 +162,23 @@ func (a *api) tagImage(c *call) error {
 }
 
 func (a *api) imageHistory(c *call) error {
-	platform, err := c.platform(48)
+	platform, err := c.queryPlatform(48)
 	if err != nil {
 		return err
 	}
 
-	h, err := a.Images.ImageHistory(c.Context(), c.value, platform)
+	h, err := a.Images.ImageHistory(c.Context(), c.pathParam, platform)
 	if err != nil {
 		return err
 	}
 
-	return c.replyEach(each(h))
+	return c.writeJSONList(elements(h))
 }
 
 func (a *api) saveImage(c *call) error {
 	names := c.query["names"]
-	if c.value != "" {
-		names = []string{c.value}
+	if c.pathParam != "" {
+		names = []string{c.pathParam}
 	}
 
 	var all []string
@@ -187,10 +187,10 @@ func (a *api) saveImage(c *call) error {
 	}
 
 	if len(all) == 0 {
-		return invalid("image name cannot be blank")
+		return invalidArgument("image name cannot be blank")
 	}
 
-	want, err := c.platforms()
+	want, err := c.queryPlatforms()
 	if err != nil {
 		return err
 	}
@@ -210,12 +210,12 @@ func (a *api) pruneImages(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusOK, r)
+	return c.writeJSON(http.StatusOK, r)
 }
 
 func (a *api) login(c *call) error {
 	var auth registry.AuthConfig
-	if err := c.json(&auth); err != nil {
+	if err := c.readJSON(&auth); err != nil {
 		return err
 	}
 
@@ -224,5 +224,5 @@ func (a *api) login(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusOK, registry.AuthResponse{Status: "Login Succeeded", IdentityToken: token})
+	return c.writeJSON(http.StatusOK, registry.AuthResponse{Status: "Login Succeeded", IdentityToken: token})
 }

@@ -24,7 +24,7 @@ type Jobs interface {
 type JobSchedule = control.JobSchedule
 
 // jobRunResponse is the response to POST /shoal/v1/services/{id}/run.
-type JobRunResponse struct{ Run uint64 }
+type jobRunResponse struct{ Run uint64 }
 
 func (a *api) jobRoutes() []route {
 	with := requireBackend(a.Jobs != nil, "schedules")
@@ -40,44 +40,44 @@ func (a *api) listSchedules(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.replyEach(each(all))
+	return c.writeJSONList(elements(all))
 }
 
 func (a *api) inspectSchedule(c *call) error {
-	one, err := a.Jobs.Schedules(c.Context(), c.value)
+	one, err := a.Jobs.Schedules(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, one[0])
+	return c.writeJSON(http.StatusOK, one[0])
 }
 
 func (a *api) runService(c *call) error {
-	run, err := a.Jobs.RunService(c.Context(), c.value)
+	run, err := a.Jobs.RunService(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, JobRunResponse{Run: run})
+	return c.writeJSON(http.StatusOK, jobRunResponse{Run: run})
 }
 
 // extendedService adds Shoal's own fields to Docker's service type. `docker inspect` prints unknown fields too.
-type shownService struct {
+type extendedService struct {
 	*swarm.Service
 	Schedule  *JobSchedule  `json:",omitempty"`
 	Autoscale *ServiceScale `json:",omitempty"`
 }
 
 // extendService adds the autoscaling or schedule status to a service whose labels enable one.
-func (a *api) shown(ctx context.Context, s *swarm.Service) (any, error) {
+func (a *api) extendService(ctx context.Context, s *swarm.Service) (any, error) {
 	if a.Scheduler != nil && cluster.Autoscales(&s.Spec) {
 		scale, err := a.Scheduler.Autoscale(ctx, s.ID)
-		return shownService{Service: s, Autoscale: scale}, err
+		return extendedService{Service: s, Autoscale: scale}, err
 	}
 
 	if a.Jobs == nil || !cluster.Scheduled(&s.Spec) {
 		return s, nil
 	}
 
-	out := shownService{Service: s}
+	out := extendedService{Service: s}
 	all, err := a.Jobs.Schedules(ctx, s.ID)
 	switch {
 	case err != nil:

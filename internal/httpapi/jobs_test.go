@@ -12,13 +12,13 @@ import (
 
 func TestJobs(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
+	h := newHandler(apitest.NewEngine(), sw)
 	for _, r := range [][2]string{{"GET", "/shoal/v1/schedules"}, {"GET", "/shoal/v1/services/nightly/schedule"}, {"POST", "/shoal/v1/services/nightly/run"}} {
-		if w := ask(t, h, r[0], r[1], "", ""); w.Code != 503 || !strings.Contains(messageOf(t, w), "not a swarm manager") {
+		if w := request(t, h, r[0], r[1], "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 			t.Errorf("%s on a node in no swarm: %d %s", r, w.Code, w.Body)
 		}
 
-		if w := ask(t, httpapi.New(httpapi.Config{}), r[0], r[1], "", ""); w.Code != 501 {
+		if w := request(t, httpapi.New(httpapi.Config{}), r[0], r[1], "", ""); w.Code != 501 {
 			t.Errorf("%s without a backend: %d", r, w.Code)
 		}
 	}
@@ -42,19 +42,19 @@ func TestJobs(t *testing.T) {
 		{"run what is not there", "POST", "/shoal/v1/services/nope/run", 404, "service nope not found"},
 		{"inspect shows it", "GET", "/services/nightly", 200, `"Schedule":{"ServiceID":"nightlyid"`},
 	} {
-		if w := ask(t, h, c.method, c.path, "", ""); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+		if w := request(t, h, c.method, c.path, "", ""); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
 
-	if w := ask(t, h, "GET", "/services/web", "", ""); strings.Contains(w.Body.String(), "Schedule") {
+	if w := request(t, h, "GET", "/services/web", "", ""); strings.Contains(w.Body.String(), "Schedule") {
 		t.Errorf("a service without: %s", w.Body)
 	}
 }
 
 func TestAutoscale(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
+	h := newHandler(apitest.NewEngine(), sw)
 	sw.Active = true
 	web, other := swarm.Service{ID: "webid"}, swarm.Service{ID: "otherid"}
 	web.Spec.Name, other.Spec.Name = "web", "other"
@@ -72,12 +72,12 @@ func TestAutoscale(t *testing.T) {
 		{"one that is not there", "/shoal/v1/services/nope/autoscale", 404, "service nope not found"},
 		{"inspect shows it", "/services/web", 200, `"Autoscale":{"ServiceID":"webid"`},
 	} {
-		if w := ask(t, h, "GET", c.path, "", ""); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+		if w := request(t, h, "GET", c.path, "", ""); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
 
-	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/services/web/autoscale", "", ""); w.Code != 501 {
+	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/services/web/autoscale", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // statsInterval is the time between two samples of a container's statistics, as in Docker.
-const statsPeriod = time.Second
+const statsInterval = time.Second
 
 func (a *api) pauseContainer(c *call) error {
-	if err := a.Containers.Pause(c.Context(), c.value); err != nil {
+	if err := a.Containers.Pause(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)
@@ -20,7 +20,7 @@ func (a *api) pauseContainer(c *call) error {
 }
 
 func (a *api) unpauseContainer(c *call) error {
-	if err := a.Containers.Unpause(c.Context(), c.value); err != nil {
+	if err := a.Containers.Unpause(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)
@@ -28,7 +28,7 @@ func (a *api) unpauseContainer(c *call) error {
 }
 
 func (a *api) renameContainer(c *call) error {
-	if err := a.Containers.Rename(c.Context(), c.value, c.query.Get("name")); err != nil {
+	if err := a.Containers.Rename(c.Context(), c.pathParam, c.query.Get("name")); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)
@@ -36,29 +36,29 @@ func (a *api) renameContainer(c *call) error {
 }
 
 func (a *api) topContainer(c *call) error {
-	r, err := a.Containers.Top(c.Context(), c.value, strings.Fields(c.query.Get("ps_args")))
+	r, err := a.Containers.Top(c.Context(), c.pathParam, strings.Fields(c.query.Get("ps_args")))
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, r)
+	return c.writeJSON(http.StatusOK, r)
 }
 
 func (a *api) updateContainer(c *call) error {
 	var u container.UpdateConfig
-	if err := c.json(&u); err != nil {
+	if err := c.readJSON(&u); err != nil {
 		return err
 	}
 
-	if !c.since(40) {
+	if !c.versionAtLeast(40) {
 		u.PidsLimit = nil // added in API 1.40
 	}
 
-	warnings, err := a.Containers.Update(c.Context(), c.value, u)
+	warnings, err := a.Containers.Update(c.Context(), c.pathParam, u)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, container.UpdateResponse{Warnings: list(warnings)})
+	return c.writeJSON(http.StatusOK, container.UpdateResponse{Warnings: nonNil(warnings)})
 }
 
 func (a *api) pruneContainers(c *call) error {
@@ -72,29 +72,29 @@ func (a *api) pruneContainers(c *call) error {
 		return err
 	}
 
-	r.ContainersDeleted = list(r.ContainersDeleted)
-	return c.reply(http.StatusOK, r)
+	r.ContainersDeleted = nonNil(r.ContainersDeleted)
+	return c.writeJSON(http.StatusOK, r)
 }
 
 // containerStats streams one sample per second, each including the previous one. With stream=false it sends a single
 // sample, which takes a second unless one-shot is set.
 func (a *api) containerStats(c *call) error {
-	stream := c.query.Get("stream") == "" || c.flag("stream")
-	oneShot := c.since(41) && c.flag("one-shot")
+	stream := c.query.Get("stream") == "" || c.queryBool("stream")
+	oneShot := c.versionAtLeast(41) && c.queryBool("one-shot")
 	if stream && oneShot {
-		return invalid("cannot have stream=true and one-shot=true")
+		return invalidArgument("cannot have stream=true and one-shot=true")
 	}
 
-	s, err := a.Containers.Stats(c.Context(), c.value)
+	s, err := a.Containers.Stats(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
 	if !stream && (oneShot || s.Read.IsZero()) {
-		return c.reply(http.StatusOK, s)
+		return c.writeJSON(http.StatusOK, s)
 	}
 
 	id := s.ID // the name could move to another container
-	tick := time.NewTicker(statsPeriod)
+	tick := time.NewTicker(statsInterval)
 	defer tick.Stop()
 
 	if stream {
@@ -124,7 +124,7 @@ func (a *api) containerStats(c *call) error {
 		}
 
 		if !stream {
-			return c.reply(http.StatusOK, s)
+			return c.writeJSON(http.StatusOK, s)
 		}
 		if err := a.writeStats(c, s); err != nil {
 			return nil // the client is gone
@@ -133,7 +133,7 @@ func (a *api) containerStats(c *call) error {
 }
 
 func (a *api) writeStats(c *call, s *container.StatsResponse) error {
-	b, err := c.encode(s)
+	b, err := c.encodeJSON(s)
 	if err != nil {
 		return err
 	}

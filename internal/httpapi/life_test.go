@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/httpapi/apitest"
 )
 
-func TestClientLife(t *testing.T) {
-	c, ctx := dial(t, handler(apitest.NewEngine(), apitest.NewSwarm()))
+func TestClientLifecycle(t *testing.T) {
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name:   "old",
 		Config: &container.Config{Image: "hello:1"},
@@ -92,7 +92,7 @@ func TestClientLife(t *testing.T) {
 }
 
 func TestClientStats(t *testing.T) {
-	c, ctx := dial(t, handler(apitest.NewEngine(), apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name:   "new",
 		Config: &container.Config{Image: "hello:1"},

@@ -18,7 +18,7 @@ func BenchmarkContainerList(b *testing.B) {
 		b.Fatal(err)
 	}
 
-	s := &http.Server{Handler: crowd(b, many), ReadHeaderTimeout: time.Minute}
+	s := &http.Server{Handler: newHandlerWithContainers(b, many), ReadHeaderTimeout: time.Minute}
 	go func() { _ = s.Serve(l) }()
 	defer s.Close()
 	c, err := client.New(client.WithHost("unix://" + l.Addr().String()))

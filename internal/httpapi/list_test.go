@@ -15,7 +15,7 @@ import (
 )
 
 // newHandlerWithContainers returns an API handler whose engine has n containers.
-func crowd(t testing.TB, n int) http.Handler {
+func newHandlerWithContainers(t testing.TB, n int) http.Handler {
 	t.Helper()
 	e := fake.New()
 	t.Cleanup(e.Close)
@@ -41,9 +41,9 @@ func crowd(t testing.TB, n int) http.Handler {
 // A list sent in chunks forms one JSON array, even when it is rewritten for an old client.
 func TestLongList(t *testing.T) {
 	const many = 200
-	h := crowd(t, many)
+	h := newHandlerWithContainers(t, many)
 	for version, differ := range map[string]bool{"1.56": false, "1.45": true} {
-		whole := ask(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "")
+		whole := request(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "")
 		var list []map[string]any
 		if err := json.Unmarshal(whole.Body.Bytes(), &list); err != nil || len(list) != many {
 			t.Fatalf("%s: %d containers, %v", version, len(list), err)
@@ -55,7 +55,7 @@ func TestLongList(t *testing.T) {
 
 		for _, c := range list {
 			name := c["Names"].([]any)[0].(string)
-			one := ask(t, h, "GET", "/v"+version+`/containers/json?all=1&filters={"name":["^`+name+`$"]}`, "", "")
+			one := request(t, h, "GET", "/v"+version+`/containers/json?all=1&filters={"name":["^`+name+`$"]}`, "", "")
 			var alone []map[string]any
 			if err := json.Unmarshal(one.Body.Bytes(), &alone); err != nil || len(alone) != 1 {
 				t.Fatalf("%s: %s is shown as %s, %v", version, name, one.Body, err)
@@ -75,18 +75,18 @@ func TestLongList(t *testing.T) {
 		}
 	}
 
-	if none := ask(t, h, "GET", "/containers/json", "", ""); none.Body.String() != "[]\n" {
+	if none := request(t, h, "GET", "/containers/json", "", ""); none.Body.String() != "[]\n" {
 		t.Errorf("no container is shown as %q", none.Body)
 	}
 }
 
 // The summary cache must not hide changes between two lists.
 func TestListAfterAChange(t *testing.T) {
-	h := crowd(t, 3)
+	h := newHandlerWithContainers(t, 3)
 	names := func(version string) map[string]string { // by ID
 		t.Helper()
 		var list []container.Summary
-		if err := json.Unmarshal(ask(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "").Body.Bytes(), &list); err != nil {
+		if err := json.Unmarshal(request(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "").Body.Bytes(), &list); err != nil {
 			t.Fatal(err)
 		}
 
@@ -107,9 +107,9 @@ func TestListAfterAChange(t *testing.T) {
 		}
 	}
 
-	ask(t, h, "POST", "/containers/c1/rename?name=other", "", "")
-	ask(t, h, "POST", "/containers/c2/rename?name=renamed", "", "")
-	ask(t, h, "POST", "/containers/other/start", "", "")
+	request(t, h, "POST", "/containers/c1/rename?name=other", "", "")
+	request(t, h, "POST", "/containers/c2/rename?name=renamed", "", "")
+	request(t, h, "POST", "/containers/other/start", "", "")
 	for _, version := range []string{"1.56", "1.24", "1.56"} {
 		if diff := cmp.Diff(want, names(version)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", version, diff)

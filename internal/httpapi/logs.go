@@ -30,13 +30,13 @@ const timestampFormat = "2006-01-02T15:04:05.000000000Z07:00"
 // logOptions parses the parameters shared by the log routes.
 func (c *call) logOptions() (engine.LogOptions, error) {
 	o := engine.LogOptions{
-		Stdout: c.flag("stdout"),
-		Stderr: c.flag("stderr"),
-		Follow: c.flag("follow"),
+		Stdout: c.queryBool("stdout"),
+		Stderr: c.queryBool("stderr"),
+		Follow: c.queryBool("follow"),
 		Tail:   -1,
 	}
 	if !o.Stdout && !o.Stderr {
-		return o, invalid("Bad parameters: you must choose at least one stream")
+		return o, invalidArgument("Bad parameters: you must choose at least one stream")
 	}
 
 	var err error
@@ -52,16 +52,16 @@ func (c *call) logOptions() (engine.LogOptions, error) {
 }
 
 // startLogStream sends the response header and returns a writer for the log lines.
-func (c *call) logWriter(tty bool) *logWriter {
+func (c *call) startLogStream(tty bool) *logWriter {
 	out := &logWriter{
-		w:          bufio.NewWriterSize(c.w, 32<<10),
+		buf:        bufio.NewWriterSize(c.w, 32<<10),
 		flush:      c.w.Flush,
 		muxed:      !tty,
-		timestamps: c.flag("timestamps"),
-		details:    c.flag("details"),
+		timestamps: c.queryBool("timestamps"),
+		details:    c.queryBool("details"),
 	}
 	mediaType := types.MediaTypeRawStream
-	if out.muxed && c.since(42) {
+	if out.muxed && c.versionAtLeast(42) {
 		mediaType = types.MediaTypeMultiplexedStream
 	}
 
@@ -79,7 +79,7 @@ func (a *api) containerLogs(c *call) error {
 		return err
 	}
 
-	info, err := a.Containers.Inspect(c.Context(), c.value)
+	info, err := a.Containers.Inspect(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
@@ -87,11 +87,11 @@ func (a *api) containerLogs(c *call) error {
 		return errdefs.ErrNotImplemented.WithMessage("configured logging driver does not support reading")
 	}
 
-	out := c.logWriter(info.Config != nil && info.Config.Tty)
-	err = a.Containers.Logs(c.Context(), c.value, o, func(l engine.LogLine) error { return out.line(l, "") })
+	out := c.startLogStream(info.Config != nil && info.Config.Tty)
+	err = a.Containers.Logs(c.Context(), c.pathParam, o, func(l engine.LogLine) error { return out.writeLine(l, "") })
 	if err != nil && c.Context().Err() == nil {
-		a.Log.Error("reading logs failed", "container", c.value, "error", err)
-		out.fail(err)
+		a.Log.Error("reading logs failed", "container", c.pathParam, "error", err)
+		out.writeError(err)
 	}
 
 	out.close()
@@ -100,21 +100,21 @@ func (a *api) containerLogs(c *call) error {
 
 // logFlushDelay is how long log lines are batched. Users do not notice it, and a chatty container does not cost one
 // packet per line.
-const flushAfter = 20 * time.Millisecond
+const logFlushDelay = 20 * time.Millisecond
 
 // logWriter writes log lines in Docker's format and flushes them within logFlushDelay.
 type logWriter struct {
 	muxed, timestamps, details bool
 
-	mu     sync.Mutex
-	w      *bufio.Writer
-	flush  func()
-	armed  bool
-	closed bool
+	mu             sync.Mutex
+	buf            *bufio.Writer
+	flush          func()
+	flushScheduled bool
+	closed         bool
 }
 
 // writeLine writes a log line. If the client requested details, they precede the line along with its attributes.
-func (l *logWriter) line(ll engine.LogLine, details string) error {
+func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
 	b := make([]byte, 0, len(ll.Line)+len(timestampFormat)+len(details)+2)
 	if l.timestamps {
 		b = append(ll.Time.UTC().AppendFormat(b, timestampFormat), ' ')
@@ -134,7 +134,7 @@ func (l *logWriter) line(ll engine.LogLine, details string) error {
 		stream = frameStderr
 	}
 
-	return l.frame(stream, b)
+	return l.writeFrame(stream, b)
 }
 
 // appendAttrs appends attributes as Docker does: sorted, URL-escaped and separated by commas.
@@ -148,9 +148,9 @@ func appendAttrs(b []byte, attrs map[string]string) []byte {
 	return b
 }
 
-func (l *logWriter) fail(err error) {
+func (l *logWriter) writeError(err error) {
 	// On a raw stream the error appears as plain text.
-	_ = l.frame(frameSystem, []byte("Error grabbing logs: "+err.Error()+"\n"))
+	_ = l.writeFrame(frameSystem, []byte("Error grabbing logs: "+err.Error()+"\n"))
 }
 
 // frameHeader returns the header for a frame of n bytes.
@@ -158,33 +158,33 @@ func frameHeader(stream byte, n int) []byte {
 	return binary.BigEndian.AppendUint32([]byte{stream, 0, 0, 0}, uint32(n))
 }
 
-func (l *logWriter) frame(stream byte, b []byte) error {
+func (l *logWriter) writeFrame(stream byte, b []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.muxed {
-		if _, err := l.w.Write(frameHeader(stream, len(b))); err != nil {
+		if _, err := l.buf.Write(frameHeader(stream, len(b))); err != nil {
 			return err
 		}
 	}
 
-	if _, err := l.w.Write(b); err != nil {
+	if _, err := l.buf.Write(b); err != nil {
 		return err
 	}
 
-	if !l.armed {
-		l.armed = true
-		time.AfterFunc(flushAfter, l.send)
+	if !l.flushScheduled {
+		l.flushScheduled = true
+		time.AfterFunc(logFlushDelay, l.flushPending)
 	}
 
 	return nil
 }
 
 // flushPending flushes buffered lines, unless the writer has been closed.
-func (l *logWriter) send() {
+func (l *logWriter) flushPending() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.armed = false
-	if !l.closed && l.w.Flush() == nil {
+	l.flushScheduled = false
+	if !l.closed && l.buf.Flush() == nil {
 		l.flush()
 	}
 }
@@ -193,7 +193,7 @@ func (l *logWriter) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	if l.w.Flush() == nil { // fails only if the client is gone
+	if l.buf.Flush() == nil { // fails only if the client is gone
 		l.flush()
 	}
 }

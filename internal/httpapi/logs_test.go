@@ -24,7 +24,7 @@ func TestClientLogDetails(t *testing.T) {
 		},
 		{Stream: "stdout", Time: time.Unix(2, 0), Line: []byte("b\n")},
 	}
-	c := running(t, e, true)
+	c := startContainer(t, e, true)
 	for details, want := range map[bool]string{true: "colour=red+%26+blue,tag=x%2Fy a\n b\n", false: "a\nb\n"} {
 		r, err := c.ContainerLogs(t.Context(), "a", client.ContainerLogsOptions{ShowStdout: true, Details: details})
 		if err != nil {
@@ -41,7 +41,7 @@ func TestClientLogDetails(t *testing.T) {
 }
 
 func TestClientNoLog(t *testing.T) {
-	c, ctx := dial(t, handler(apitest.NewEngine(), apitest.NewSwarm()))
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name:       "a",
 		Config:     &container.Config{Image: "hello:1"},

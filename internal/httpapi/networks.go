@@ -29,8 +29,8 @@ func (a *api) listNetworks(c *call) error {
 	if err != nil {
 		return err
 	}
-	if !c.since(28) { // older versions listed the full inspect data
-		return c.replyEach(each(networks))
+	if !c.versionAtLeast(28) { // older versions listed the full inspect data
+		return c.writeJSONList(elements(networks))
 	}
 
 	out := make([]network.Summary, len(networks))
@@ -38,43 +38,43 @@ func (a *api) listNetworks(c *call) error {
 		out[i] = network.Summary{Network: n.Network}
 	}
 
-	return c.reply(http.StatusOK, out)
+	return c.writeJSON(http.StatusOK, out)
 }
 
 func (a *api) inspectNetwork(c *call) error {
-	verbose, err := c.strictFlag("verbose")
+	verbose, err := c.queryStrictBool("verbose")
 	if err != nil {
 		return err
 	}
 
-	n, err := a.Networks.Network(c.Context(), c.value, c.query.Get("scope"), verbose)
+	n, err := a.Networks.Network(c.Context(), c.pathParam, c.query.Get("scope"), verbose)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, n)
+	return c.writeJSON(http.StatusOK, n)
 }
 
 func (a *api) createNetwork(c *call) error {
 	var r network.CreateRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 
-	if !c.since(48) { // added in API 1.48
+	if !c.versionAtLeast(48) { // added in API 1.48
 		r.EnableIPv4 = nil
 	}
 
-	made, err := a.Networks.CreateNetwork(c.Context(), r)
+	created, err := a.Networks.CreateNetwork(c.Context(), r)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, made)
+	return c.writeJSON(http.StatusCreated, created)
 }
 
 func (a *api) removeNetwork(c *call) error {
-	if err := a.Networks.RemoveNetwork(c.Context(), c.value); err != nil {
+	if err := a.Networks.RemoveNetwork(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)
@@ -92,19 +92,19 @@ func (a *api) pruneNetworks(c *call) error {
 		return err
 	}
 
-	r.NetworksDeleted = list(r.NetworksDeleted)
-	return c.reply(http.StatusOK, r)
+	r.NetworksDeleted = nonNil(r.NetworksDeleted)
+	return c.writeJSON(http.StatusOK, r)
 }
 
 func (a *api) connectNetwork(c *call) error {
 	var r network.ConnectRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 	if r.Container == "" {
-		return invalid("invalid container: no container is named")
+		return invalidArgument("invalid container: no container is named")
 	}
-	if err := a.Networks.Connect(c.Context(), c.value, r.Container, r.EndpointConfig); err != nil {
+	if err := a.Networks.Connect(c.Context(), c.pathParam, r.Container, r.EndpointConfig); err != nil {
 		return err
 	}
 
@@ -114,13 +114,13 @@ func (a *api) connectNetwork(c *call) error {
 
 func (a *api) disconnectNetwork(c *call) error {
 	var r network.DisconnectRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 	if r.Container == "" {
-		return invalid("invalid container: no container is named")
+		return invalidArgument("invalid container: no container is named")
 	}
-	if err := a.Networks.Disconnect(c.Context(), c.value, r.Container, r.Force); err != nil {
+	if err := a.Networks.Disconnect(c.Context(), c.pathParam, r.Container, r.Force); err != nil {
 		return err
 	}
 

@@ -16,20 +16,20 @@ import (
 // TestNetworks calls every network route with Docker's client.
 func TestNetworks(t *testing.T) {
 	nets := &apitest.Networks{}
-	c, ctx := dial(t, httpapi.New(httpapi.Config{Networks: nets, Version: "1"}))
-	made, err := c.NetworkCreate(ctx, "mine", client.NetworkCreateOptions{
+	c, ctx := newClient(t, httpapi.New(httpapi.Config{Networks: nets, Version: "1"}))
+	created, err := c.NetworkCreate(ctx, "mine", client.NetworkCreateOptions{
 		Driver: "bridge", Internal: true, Labels: map[string]string{"a": "b"},
 		IPAM: &network.IPAM{Config: []network.IPAMConfig{{
 			Subnet:  netip.MustParsePrefix("10.1.0.0/16"),
 			IPRange: netip.MustParsePrefix("10.1.2.0/24"),
 		}}},
 	})
-	if err != nil || len(made.ID) != 64 {
-		t.Fatal(made, err)
+	if err != nil || len(created.ID) != 64 {
+		t.Fatal(created, err)
 	}
 
 	i, err := c.NetworkInspect(ctx, "mine", client.NetworkInspectOptions{})
-	if n := i.Network; err != nil || n.ID != made.ID || !n.Internal || n.Labels["a"] != "b" || n.IPAM.Config[0].Gateway != netip.MustParseAddr("10.1.0.1") ||
+	if n := i.Network; err != nil || n.ID != created.ID || !n.Internal || n.Labels["a"] != "b" || n.IPAM.Config[0].Gateway != netip.MustParseAddr("10.1.0.1") ||
 		n.Status.IPAM.Subnets[netip.MustParsePrefix("10.1.0.0/16")].DynamicIPsAvailable != 256 {
 		t.Errorf("%+v, %v", i, err)
 	}

@@ -8,10 +8,10 @@ import (
 
 func (a *api) nodeRoutes() []route {
 	return []route{
-		get("/nodes", a.managed(a.listNodes)),
-		get("/nodes/{id}", a.managed(a.inspectNode)),
-		del("/nodes/{id}", a.managed(a.removeNode)),
-		post("/nodes/{id}/update", a.managed(a.updateNode)),
+		get("/nodes", a.withControl(a.listNodes)),
+		get("/nodes/{id}", a.withControl(a.inspectNode)),
+		del("/nodes/{id}", a.withControl(a.removeNode)),
+		post("/nodes/{id}/update", a.withControl(a.updateNode)),
 	}
 }
 
@@ -26,24 +26,24 @@ func (a *api) listNodes(c *call) error {
 		return err
 	}
 
-	return c.replyEach(each(nodes))
+	return c.writeJSONList(elements(nodes))
 }
 
 func (a *api) inspectNode(c *call) error {
-	n, err := a.Control.Node(c.Context(), c.value)
+	n, err := a.Control.Node(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, n)
+	return c.writeJSON(http.StatusOK, n)
 }
 
 func (a *api) removeNode(c *call) error {
-	return a.Control.RemoveNode(c.Context(), c.value, c.flag("force"))
+	return a.Control.RemoveNode(c.Context(), c.pathParam, c.queryBool("force"))
 }
 
 func (a *api) updateNode(c *call) error {
 	var spec swarm.NodeSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
@@ -52,5 +52,5 @@ func (a *api) updateNode(c *call) error {
 		return err
 	}
 
-	return a.Control.UpdateNode(c.Context(), c.value, version, spec)
+	return a.Control.UpdateNode(c.Context(), c.pathParam, version, spec)
 }

@@ -24,8 +24,8 @@ import (
 // control. Each must fail with Docker's message and write nothing.
 func TestServiceRefusals(t *testing.T) {
 	type S = swarm.ServiceSpec
-	of := func(f func(*swarm.ContainerSpec)) func(*S) { return func(s *S) { f(s.TaskTemplate.ContainerSpec) } }
-	mounts := func(m ...mount.Mount) func(*S) { return of(func(c *swarm.ContainerSpec) { c.Mounts = m }) }
+	withContainer := func(f func(*swarm.ContainerSpec)) func(*S) { return func(s *S) { f(s.TaskTemplate.ContainerSpec) } }
+	mounts := func(m ...mount.Mount) func(*S) { return withContainer(func(c *swarm.ContainerSpec) { c.Mounts = m }) }
 	ports := func(p ...swarm.PortConfig) func(*S) {
 		return func(s *S) { s.EndpointSpec = &swarm.EndpointSpec{Ports: p} }
 	}
@@ -46,21 +46,21 @@ func TestServiceRefusals(t *testing.T) {
 	}
 	updates := func(u swarm.UpdateConfig) func(*S) { return func(s *S) { s.UpdateConfig = &u } }
 	health := func(h container.HealthConfig) func(*S) {
-		return of(func(c *swarm.ContainerSpec) { c.Healthcheck = &h })
+		return withContainer(func(c *swarm.ContainerSpec) { c.Healthcheck = &h })
 	}
 	privileges := func(p swarm.Privileges) func(*S) {
-		return of(func(c *swarm.ContainerSpec) { c.Privileges = &p })
+		return withContainer(func(c *swarm.ContainerSpec) { c.Privileges = &p })
 	}
 	secrets := func(r ...*swarm.SecretReference) func(*S) {
-		return of(func(c *swarm.ContainerSpec) { c.Secrets = r })
+		return withContainer(func(c *swarm.ContainerSpec) { c.Secrets = r })
 	}
 	configs := func(r ...*swarm.ConfigReference) func(*S) {
-		return of(func(c *swarm.ContainerSpec) { c.Configs = r })
+		return withContainer(func(c *swarm.ContainerSpec) { c.Configs = r })
 	}
-	at := func(name string) *swarm.SecretReferenceFileTarget {
+	secretFile := func(name string) *swarm.SecretReferenceFileTarget {
 		return &swarm.SecretReferenceFileTarget{Name: name}
 	}
-	in := func(name string) *swarm.ConfigReferenceFileTarget {
+	configFile := func(name string) *swarm.ConfigReferenceFileTarget {
 		return &swarm.ConfigReferenceFileTarget{Name: name}
 	}
 	mode := func(m swarm.ServiceMode) func(*S) { return func(s *S) { s.Mode = m } }
@@ -79,8 +79,8 @@ func TestServiceRefusals(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"an invalid reference", of(func(c *swarm.ContainerSpec) { c.Image = "Hello World" }), 400, `ContainerSpec: "Hello World" is not a valid repository/tag`},
-		{"no image", of(func(c *swarm.ContainerSpec) { c.Image = "" }), 400, "ContainerSpec: image reference must be provided"},
+		{"an invalid reference", withContainer(func(c *swarm.ContainerSpec) { c.Image = "Hello World" }), 400, `ContainerSpec: "Hello World" is not a valid repository/tag`},
+		{"no image", withContainer(func(c *swarm.ContainerSpec) { c.Image = "" }), 400, "ContainerSpec: image reference must be provided"},
 		{"no container", func(s *S) { s.TaskTemplate.ContainerSpec = nil }, 400, "mismatched Runtime and *Spec fields"},
 		{"an unknown runtime", func(s *S) { s.TaskTemplate.Runtime = "vm" }, 400, "unsupported runtime"},
 		{"little cpu", limits(1, 0), 400, "invalid cpu value 1e-09: Must be at least 0.001"},
@@ -154,8 +154,8 @@ func TestServiceRefusals(t *testing.T) {
 		{"a short start period", health(container.HealthConfig{StartPeriod: 1}), 400, "ContainerSpec: StartPeriod in HealthConfig cannot be less than 1ms"},
 		{"a short start interval", health(container.HealthConfig{StartInterval: 1}), 400, "ContainerSpec: StartInterval in HealthConfig cannot be less than 1ms"},
 		{"negative health retries", health(container.HealthConfig{Retries: -1}), 400, "ContainerSpec: Retries in HealthConfig cannot be negative"},
-		{"a negative grace period", of(func(c *swarm.ContainerSpec) { c.StopGracePeriod = &minus }), 400, "ContainerSpec: stop-grace-period cannot be negative"},
-		{"a template", of(func(c *swarm.ContainerSpec) { c.Hostname = "{{.Nothing}}" }), 400, "expanding hostname failed: "},
+		{"a negative grace period", withContainer(func(c *swarm.ContainerSpec) { c.StopGracePeriod = &minus }), 400, "ContainerSpec: stop-grace-period cannot be negative"},
+		{"a template", withContainer(func(c *swarm.ContainerSpec) { c.Hostname = "{{.Nothing}}" }), 400, "expanding hostname failed: "},
 		{"two modes", mode(swarm.ServiceMode{
 			Replicated: &swarm.ReplicatedService{},
 			Global:     &swarm.GlobalService{},
@@ -205,7 +205,7 @@ func TestServiceRefusals(t *testing.T) {
 			TargetPort:    80,
 			PublishedPort: 65536,
 		}), 400, "invalid published port 65536: must be between 1 and 65535"},
-		{"a malformed secret", secrets(&swarm.SecretReference{File: at("a")}), 400, "malformed secret reference"},
+		{"a malformed secret", secrets(&swarm.SecretReference{File: secretFile("a")}), 400, "malformed secret reference"},
 		{"a secret without a target", secrets(&swarm.SecretReference{
 			SecretID:   "s1",
 			SecretName: "one",
@@ -213,33 +213,33 @@ func TestServiceRefusals(t *testing.T) {
 		{"a secret without a name", secrets(&swarm.SecretReference{
 			SecretID:   "s1",
 			SecretName: "one",
-			File:       at(""),
+			File:       secretFile(""),
 		}), 400, "malformed file secret reference, invalid target file name provided"},
 		{"two secrets in one place", secrets(&swarm.SecretReference{
 			SecretID:   "s1",
 			SecretName: "one",
-			File:       at("x"),
+			File:       secretFile("x"),
 		}, &swarm.SecretReference{
 			SecretID:   "s2",
 			SecretName: "two",
-			File:       at("x"),
+			File:       secretFile("x"),
 		}), 400,
 			"secret references 'one' and 'two' have a conflicting target: 'x'"},
 		{"an unknown secret", secrets(&swarm.SecretReference{
 			SecretID:   "s1",
 			SecretName: "one",
-			File:       at("x"),
+			File:       secretFile("x"),
 		}), 400, "secret not found: one"},
 		{"unknown secrets", secrets(&swarm.SecretReference{
 			SecretID:   "s1",
 			SecretName: "one",
-			File:       at("x"),
+			File:       secretFile("x"),
 		}, &swarm.SecretReference{
 			SecretID:   "s2",
 			SecretName: "two",
-			File:       at("y"),
+			File:       secretFile("y"),
 		}), 400, "secrets not found: one, two"},
-		{"a malformed config", configs(&swarm.ConfigReference{File: in("a")}), 400, "malformed config reference"},
+		{"a malformed config", configs(&swarm.ConfigReference{File: configFile("a")}), 400, "malformed config reference"},
 		{"a config without a target", configs(&swarm.ConfigReference{
 			ConfigID:   "c1",
 			ConfigName: "one",
@@ -247,27 +247,27 @@ func TestServiceRefusals(t *testing.T) {
 		{"a config with two targets", configs(&swarm.ConfigReference{
 			ConfigID:   "c1",
 			ConfigName: "one",
-			File:       in("a"),
+			File:       configFile("a"),
 			Runtime:    &swarm.ConfigReferenceRuntimeTarget{},
 		}), 400, "invalid Config: cannot specify both File and Runtime"},
 		{"two configs in one place", configs(&swarm.ConfigReference{
 			ConfigID:   "c1",
 			ConfigName: "one",
-			File:       in("x"),
+			File:       configFile("x"),
 		}, &swarm.ConfigReference{
 			ConfigID:   "c2",
 			ConfigName: "two",
-			File:       in("x"),
+			File:       configFile("x"),
 		}), 400,
 			"config references 'one' and 'two' have a conflicting target: 'x'"},
 		{"an unknown config", configs(&swarm.ConfigReference{
 			ConfigID:   "c1",
 			ConfigName: "one",
-			File:       in("x"),
+			File:       configFile("x"),
 		}), 400, "config not found: one"},
 		{"an unknown network", network("nowhere"), 404, "network nowhere not found"},
 		{"the routing mesh's network", network("ingress"), 400, `Service cannot be explicitly attached to the ingress network "ing"`},
-		{"what Windows has", of(func(c *swarm.ContainerSpec) { c.Isolation = "hyperv" }), 400, "invalid isolation (hyperv): linux only supports 'default'"},
+		{"what Windows has", withContainer(func(c *swarm.ContainerSpec) { c.Isolation = "hyperv" }), 400, "invalid isolation (hyperv): linux only supports 'default'"},
 		{"what is not allowed", func(s *S) { s.Labels = map[string]string{"shoal.privileged": "true"} }, 403, "service "},
 	}
 
@@ -313,7 +313,7 @@ func TestServiceRefusals(t *testing.T) {
 	}
 	create := func(name string, change func(*S)) *cluster.Service {
 		t.Helper()
-		if w := ask(t, h, "POST", "/services/create", js, spec(name, change)); w.Code != 201 {
+		if w := request(t, h, "POST", "/services/create", jsonType, spec(name, change)); w.Code != 201 {
 			t.Fatalf("%s: %d %s", name, w.Code, w.Body)
 		}
 
@@ -337,9 +337,9 @@ func TestServiceRefusals(t *testing.T) {
 	before := s.Index()
 	refused := func(name, path, body string, status int, want string) {
 		t.Helper()
-		w := ask(t, h, "POST", path, js, body)
+		w := request(t, h, "POST", path, jsonType, body)
 		want = strings.ReplaceAll(want, "OTHER", other.ID)
-		if got := messageOf(t, w); w.Code != status || got != want && !(strings.HasSuffix(want, " ") && strings.HasPrefix(got, want)) {
+		if got := errorMessage(t, w); w.Code != status || got != want && !(strings.HasSuffix(want, " ") && strings.HasPrefix(got, want)) {
 			t.Errorf("%s: POST %s: %d %q, want %d %q", name, path, w.Code, got, status, want)
 		}
 

@@ -11,7 +11,7 @@ import (
 type route struct {
 	method  string
 	pattern string
-	within  time.Duration // 0 means none
+	timeout time.Duration // 0 means none
 	handle  handlerFunc
 }
 
@@ -22,70 +22,70 @@ type handlerFunc func(c *call) error
 func (r *route) key() string { return r.method + " " + r.pattern }
 
 func get(pattern string, h handlerFunc) route {
-	return route{http.MethodGet, pattern, RequestTime, h}
+	return route{http.MethodGet, pattern, requestTimeout, h}
 }
 
 func post(pattern string, h handlerFunc) route {
-	return route{http.MethodPost, pattern, RequestTime, h}
+	return route{http.MethodPost, pattern, requestTimeout, h}
 }
 
 func del(pattern string, h handlerFunc) route {
-	return route{http.MethodDelete, pattern, RequestTime, h}
+	return route{http.MethodDelete, pattern, requestTimeout, h}
 }
 
 // withTimeout returns r with a different timeout.
-func (r route) lasting(d time.Duration) route {
-	r.within = d
+func (r route) withTimeout(d time.Duration) route {
+	r.timeout = d
 	return r
 }
 
 // noTimeout returns r without a timeout, for streams and other long-running requests.
-func (r route) noTimeout() route { return r.lasting(0) }
+func (r route) noTimeout() route { return r.withTimeout(0) }
 
 // router matches paths to routes. Static routes win; the others are tried in the order given.
 type router struct {
-	fixed    map[string]*route
-	variable map[string][]variable // by method and first path segment
+	static  map[string]*route
+	dynamic map[string][]paramRoute // by method and first path segment
 }
 
 // paramRoute is a route whose pattern is split around its variable.
-type variable struct {
+type paramRoute struct {
 	prefix, suffix string
-	many           bool
+	wildcard       bool
 	route          *route
 }
 
 func newRouter(routes []route) *router {
-	rt := &router{fixed: map[string]*route{}, variable: map[string][]variable{}}
+	rt := &router{static: map[string]*route{}, dynamic: map[string][]paramRoute{}}
 	for i := range routes {
 		r := &routes[i]
 		prefix, rest, ok := strings.Cut(r.pattern, "{")
 		if !ok {
-			rt.fixed[r.key()] = r
+			rt.static[r.key()] = r
 			continue
 		}
 
 		name, suffix, _ := strings.Cut(rest, "}")
-		k := r.method + " " + first(r.pattern)
-		rt.variable[k] = append(rt.variable[k], variable{prefix, suffix, strings.HasSuffix(name, "*"), r})
+		k := r.method + " " + firstSegment(r.pattern)
+		rt.dynamic[k] = append(rt.dynamic[k], paramRoute{prefix, suffix, strings.HasSuffix(name, "*"), r})
 	}
 
 	return rt
 }
 
 // match returns the route for a request and the value of its variable, or nil if there is none.
-func (rt *router) find(method, path string) (*route, string) {
-	if r := rt.fixed[method+" "+path]; r != nil {
+func (rt *router) match(method, path string) (*route, string) {
+	if r := rt.static[method+" "+path]; r != nil {
 		return r, ""
 	}
 
-	for _, v := range rt.variable[method+" "+first(path)] {
+	for _, v := range rt.dynamic[method+" "+firstSegment(path)] {
 		if len(path) < len(v.prefix)+len(v.suffix) || !strings.HasPrefix(path, v.prefix) || !strings.HasSuffix(path, v.suffix) {
 			continue
 		}
 
 		value := path[len(v.prefix) : len(path)-len(v.suffix)]
-		if v.many || value != "" && !strings.Contains(value, "/") {
+		if v.wildcard || value != "" && !strings.Contains(value, "/") {
 			return v.route, value
 		}
 	}
@@ -93,7 +93,7 @@ func (rt *router) find(method, path string) (*route, string) {
 	return nil, ""
 }
 
-func first(path string) string {
+func firstSegment(path string) string {
 	elem, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	return elem
 }

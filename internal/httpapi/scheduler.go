@@ -33,23 +33,23 @@ func (a *api) schedulerRoutes() []route {
 type ServiceScale = control.ServiceScale
 
 func (a *api) inspectAutoscale(c *call) error {
-	s, err := a.Scheduler.Autoscale(c.Context(), c.value)
+	s, err := a.Scheduler.Autoscale(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, s)
+	return c.writeJSON(http.StatusOK, s)
 }
 
 func (a *api) explainService(c *call) error {
-	e, err := a.Scheduler.Explain(c.Context(), c.value)
+	e, err := a.Scheduler.Explain(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, e)
+	return c.writeJSON(http.StatusOK, e)
 }
 
 func (a *api) rebalanceService(c *call) error {
-	if err := a.Scheduler.Rebalance(c.Context(), c.value); err != nil {
+	if err := a.Scheduler.Rebalance(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusOK)

@@ -13,9 +13,9 @@ import (
 
 func TestExplain(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
+	h := newHandler(apitest.NewEngine(), sw)
 	explain := func(name string) (int, string) {
-		w := ask(t, h, http.MethodGet, "/shoal/v1/services/"+name+"/explain", "", "")
+		w := request(t, h, http.MethodGet, "/shoal/v1/services/"+name+"/explain", "", "")
 		return w.Code, w.Body.String()
 	}
 	if code, body := explain("web"); code != 503 || !strings.Contains(body, "not a swarm manager") {
@@ -27,24 +27,24 @@ func TestExplain(t *testing.T) {
 		t.Errorf("no service: %d %s", code, body)
 	}
 
-	ask(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+	request(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	code, body := explain("web")
 	var got cluster.Explanation
 	if err := json.Unmarshal([]byte(body), &got); err != nil || code != 200 || got.ServiceName != "web" || len(got.Nodes) != 2 || got.Nodes[1].Filter != "resources" {
 		t.Errorf("%d %v %s", code, err, body)
 	}
 
-	if w := ask(t, httpapi.New(httpapi.Config{}), http.MethodGet, "/shoal/v1/services/web/explain", "", ""); w.Code != 501 {
+	if w := request(t, httpapi.New(httpapi.Config{}), http.MethodGet, "/shoal/v1/services/web/explain", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 }
 
 func TestRebalance(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
+	h := newHandler(apitest.NewEngine(), sw)
 	sw.Active = true
 	for name, mode := range map[string]string{"web": `{"Replicated":{}}`, "everywhere": `{"Global":{}}`} {
-		ask(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"`+name+`","Mode":`+mode+`,"TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+		request(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"`+name+`","Mode":`+mode+`,"TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	}
 
 	for name, want := range map[string]struct {
@@ -55,7 +55,7 @@ func TestRebalance(t *testing.T) {
 		"everywhere": {400, "rebalance can only be used with replicated mode"},
 		"nothing":    {404, "service nothing not found"},
 	} {
-		w := ask(t, h, http.MethodPost, "/shoal/v1/services/"+name+"/rebalance", "", "")
+		w := request(t, h, http.MethodPost, "/shoal/v1/services/"+name+"/rebalance", "", "")
 		if w.Code != want.code || !strings.Contains(w.Body.String(), want.text) {
 			t.Errorf("%s: %d %s", name, w.Code, w.Body)
 		}

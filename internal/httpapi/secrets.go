@@ -8,18 +8,18 @@ import (
 
 func (a *api) secretRoutes() []route {
 	return []route{
-		get("/secrets", a.managed(a.listSecrets)),
-		post("/secrets/create", a.managed(a.createSecret)),
-		get("/secrets/{id}", a.managed(a.inspectSecret)),
-		del("/secrets/{id}", a.managed(a.removeSecret)),
-		post("/secrets/{id}/update", a.managed(a.updateSecret)),
-		post("/shoal/v1/secrets/{id}/rotate", a.managed(a.rotateSecret)),
-		get("/shoal/v1/secrets/{id}/versions", a.managed(a.listSecretVersions)),
+		get("/secrets", a.withControl(a.listSecrets)),
+		post("/secrets/create", a.withControl(a.createSecret)),
+		get("/secrets/{id}", a.withControl(a.inspectSecret)),
+		del("/secrets/{id}", a.withControl(a.removeSecret)),
+		post("/secrets/{id}/update", a.withControl(a.updateSecret)),
+		post("/shoal/v1/secrets/{id}/rotate", a.withControl(a.rotateSecret)),
+		get("/shoal/v1/secrets/{id}/versions", a.withControl(a.listSecretVersions)),
 	}
 }
 
 // minTemplatingVersion is the minor API version that added templating to secrets and configs.
-const templatingSince = 37
+const minTemplatingVersion = 37
 
 // RotateRequest is the body of POST /shoal/v1/{secrets,configs}/{id}/rotate. Data is base64 in JSON.
 type RotateRequest struct{ Data []byte }
@@ -35,16 +35,16 @@ func (a *api) listSecrets(c *call) error {
 		return err
 	}
 
-	return c.replyEach(each(secrets))
+	return c.writeJSONList(elements(secrets))
 }
 
 func (a *api) createSecret(c *call) error {
 	var spec swarm.SecretSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
-	if spec.Templating != nil && !c.since(templatingSince) {
-		return invalid("secret templating is not supported on the specified API version: %s", c.version)
+	if spec.Templating != nil && !c.versionAtLeast(minTemplatingVersion) {
+		return invalidArgument("secret templating is not supported on the specified API version: %s", c.version)
 	}
 
 	id, err := a.Control.CreateSecret(c.Context(), spec)
@@ -52,19 +52,19 @@ func (a *api) createSecret(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, swarm.SecretCreateResponse{ID: id})
+	return c.writeJSON(http.StatusCreated, swarm.SecretCreateResponse{ID: id})
 }
 
 func (a *api) inspectSecret(c *call) error {
-	s, err := a.Control.Secret(c.Context(), c.value)
+	s, err := a.Control.Secret(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, s)
+	return c.writeJSON(http.StatusOK, s)
 }
 
 func (a *api) removeSecret(c *call) error {
-	if err := a.Control.RemoveSecret(c.Context(), c.value); err != nil {
+	if err := a.Control.RemoveSecret(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)
@@ -73,7 +73,7 @@ func (a *api) removeSecret(c *call) error {
 
 func (a *api) updateSecret(c *call) error {
 	var spec swarm.SecretSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
@@ -82,27 +82,27 @@ func (a *api) updateSecret(c *call) error {
 		return err
 	}
 
-	return a.Control.UpdateSecret(c.Context(), c.value, version, spec)
+	return a.Control.UpdateSecret(c.Context(), c.pathParam, version, spec)
 }
 
 func (a *api) rotateSecret(c *call) error {
 	var r RotateRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 
-	out, err := a.Control.RotateSecret(c.Context(), c.value, r.Data)
+	out, err := a.Control.RotateSecret(c.Context(), c.pathParam, r.Data)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, out)
+	return c.writeJSON(http.StatusOK, out)
 }
 
 func (a *api) listSecretVersions(c *call) error {
-	all, err := a.Control.SecretVersions(c.Context(), c.value)
+	all, err := a.Control.SecretVersions(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.replyEach(each(all))
+	return c.writeJSONList(elements(all))
 }

@@ -15,7 +15,7 @@ import (
 func TestClientSecretsAndConfigs(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
-	c, ctx := dial(t, handler(apitest.NewEngine(), s))
+	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
 	spec := swarm.SecretSpec{
 		Annotations: swarm.Annotations{
 			Name:   "pass",
@@ -23,19 +23,19 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 		},
 		Data: []byte("hunter2"),
 	}
-	made, err := c.SecretCreate(ctx, client.SecretCreateOptions{Spec: spec})
-	if err != nil || len(made.ID) != 25 {
-		t.Fatalf("create %+v, %v", made, err)
+	created, err := c.SecretCreate(ctx, client.SecretCreateOptions{Spec: spec})
+	if err != nil || len(created.ID) != 25 {
+		t.Fatalf("create %+v, %v", created, err)
 	}
 
 	got, err := c.SecretInspect(ctx, "pass", client.SecretInspectOptions{})
-	if err != nil || got.Secret.ID != made.ID || got.Secret.Spec.Data != nil || bytes.Contains(got.Raw, []byte("aHVudGVyMg")) {
+	if err != nil || got.Secret.ID != created.ID || got.Secret.Spec.Data != nil || bytes.Contains(got.Raw, []byte("aHVudGVyMg")) {
 		t.Fatalf("inspect %s, %v", got.Raw, err)
 	}
 
 	next := got.Secret.Spec
 	next.Labels = map[string]string{"a": "2"}
-	if _, err := c.SecretUpdate(ctx, made.ID, client.SecretUpdateOptions{
+	if _, err := c.SecretUpdate(ctx, created.ID, client.SecretUpdateOptions{
 		Version: got.Secret.Version,
 		Spec:    next,
 	}); err != nil {
@@ -43,8 +43,8 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 	}
 
 	next.Data = []byte("other")
-	got, _ = c.SecretInspect(ctx, made.ID, client.SecretInspectOptions{})
-	if _, err := c.SecretUpdate(ctx, made.ID, client.SecretUpdateOptions{
+	got, _ = c.SecretInspect(ctx, created.ID, client.SecretInspectOptions{})
+	if _, err := c.SecretUpdate(ctx, created.ID, client.SecretUpdateOptions{
 		Version: got.Secret.Version,
 		Spec:    next,
 	}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "only updates to Labels are allowed") {
@@ -94,10 +94,10 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 func TestBadSecretsAndConfigs(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
-	h := handler(apitest.NewEngine(), s)
+	h := newHandler(apitest.NewEngine(), s)
 	big := strings.Repeat("QUFB", 1024000/3+1)
 	for _, kind := range []string{"secret", "config"} {
-		if w := ask(t, h, "POST", "/"+kind+"s/create", js, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
+		if w := request(t, h, "POST", "/"+kind+"s/create", jsonType, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
 			t.Fatalf("create answers %d %s", w.Code, w.Body)
 		}
 
@@ -124,20 +124,20 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 			{"filters that are none", "GET", `?filters=x`, "", 400, "invalid filter"},
 		} {
 			t.Run(kind+"/"+c.name, func(t *testing.T) {
-				contentType := js
+				contentType := jsonType
 				if c.body == "" {
 					contentType = ""
 				}
 
-				w := ask(t, h, c.method, "/"+kind+"s"+c.path, contentType, c.body)
-				if w.Code != c.status || !strings.HasPrefix(messageOf(t, w), c.message) {
+				w := request(t, h, c.method, "/"+kind+"s"+c.path, contentType, c.body)
+				if w.Code != c.status || !strings.HasPrefix(errorMessage(t, w), c.message) {
 					t.Errorf("answers %d %s", w.Code, w.Body)
 				}
 			})
 		}
 
-		w := ask(t, h, "POST", "/v1.36/"+kind+"s/create", js, `{"Name":"b","Data":"eA==","Templating":{"Name":"golang"}}`)
-		if w.Code != 400 || messageOf(t, w) != kind+" templating is not supported on the specified API version: 1.36" {
+		w := request(t, h, "POST", "/v1.36/"+kind+"s/create", jsonType, `{"Name":"b","Data":"eA==","Templating":{"Name":"golang"}}`)
+		if w.Code != 400 || errorMessage(t, w) != kind+" templating is not supported on the specified API version: 1.36" {
 			t.Errorf("an old client's template: %d %s", w.Code, w.Body)
 		}
 	}
@@ -145,16 +145,16 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 
 func TestRotate(t *testing.T) {
 	s := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), s)
+	h := newHandler(apitest.NewEngine(), s)
 	for _, kind := range []string{"secret", "config"} {
 		base := "/shoal/v1/" + kind + "s"
 		s.Active = false
-		if w := ask(t, h, "POST", base+"/a/rotate", js, `{"Data":"eA=="}`); w.Code != 503 {
+		if w := request(t, h, "POST", base+"/a/rotate", jsonType, `{"Data":"eA=="}`); w.Code != 503 {
 			t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
 		}
 
 		s.Active = true
-		if w := ask(t, h, "POST", "/"+kind+"s/create", js, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
+		if w := request(t, h, "POST", "/"+kind+"s/create", jsonType, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
 			t.Fatalf("create answers %d %s", w.Code, w.Body)
 		}
 
@@ -172,12 +172,12 @@ func TestRotate(t *testing.T) {
 			{"versions", "GET", "/a/versions", "", 200, `"Name":"a.v1","Version":1,"Current":false`},
 			{"versions of nothing", "GET", "/no-such/versions", "", 404, kind + " no-such not found"},
 		} {
-			contentType := js
+			contentType := jsonType
 			if c.body == "" {
 				contentType = ""
 			}
 
-			if w := ask(t, h, c.method, base+c.path, contentType, c.body); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+			if w := request(t, h, c.method, base+c.path, contentType, c.body); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 				t.Errorf("%s, %s: %d %s", kind, c.name, w.Code, w.Body)
 			}
 		}

@@ -9,11 +9,11 @@ import (
 
 func (a *api) serviceRoutes() []route {
 	return []route{
-		get("/services", a.managed(a.listServices)),
-		post("/services/create", a.managed(a.createService)),
-		get("/services/{id}", a.managed(a.inspectService)),
-		del("/services/{id}", a.managed(a.removeService)),
-		post("/services/{id}/update", a.managed(a.updateService)),
+		get("/services", a.withControl(a.listServices)),
+		post("/services/create", a.withControl(a.createService)),
+		get("/services/{id}", a.withControl(a.inspectService)),
+		del("/services/{id}", a.withControl(a.removeService)),
+		post("/services/{id}/update", a.withControl(a.updateService)),
 		get("/services/{id}/logs", a.serviceLogs).noTimeout(),
 	}
 }
@@ -25,8 +25,8 @@ func (a *api) listServices(c *call) error {
 	}
 
 	var status bool
-	if c.since(41) {
-		if status, err = c.strictFlag("status"); err != nil {
+	if c.versionAtLeast(41) {
+		if status, err = c.queryStrictBool("status"); err != nil {
 			return err
 		}
 	}
@@ -36,48 +36,48 @@ func (a *api) listServices(c *call) error {
 		return err
 	}
 
-	return c.replyEach(each(services))
+	return c.writeJSONList(elements(services))
 }
 
 func (a *api) inspectService(c *call) error {
-	defaults, err := c.strictFlag("insertDefaults")
+	defaults, err := c.queryStrictBool("insertDefaults")
 	if err != nil {
 		return err
 	}
 
-	s, err := a.Control.Service(c.Context(), c.value, defaults)
+	s, err := a.Control.Service(c.Context(), c.pathParam, defaults)
 	if err != nil {
 		return err
 	}
 
-	out, err := a.shown(c.Context(), s)
+	out, err := a.extendService(c.Context(), s)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, out)
+	return c.writeJSON(http.StatusOK, out)
 }
 
 // shouldPinImage reports whether the manager must resolve the image's digest. Since API 1.30 the client does.
-func (c *call) queryRegistry() bool { return !c.since(30) }
+func (c *call) shouldPinImage() bool { return !c.versionAtLeast(30) }
 
 func (a *api) createService(c *call) error {
 	var spec swarm.ServiceSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
-	r, err := a.Control.CreateService(c.Context(), spec, c.Header.Get(registry.AuthHeader), c.queryRegistry())
+	r, err := a.Control.CreateService(c.Context(), spec, c.Header.Get(registry.AuthHeader), c.shouldPinImage())
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, r)
+	return c.writeJSON(http.StatusCreated, r)
 }
 
 func (a *api) updateService(c *call) error {
 	var spec swarm.ServiceSpec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
@@ -90,28 +90,28 @@ func (a *api) updateService(c *call) error {
 		EncodedAuth:      c.Header.Get(registry.AuthHeader),
 		RegistryAuthFrom: swarm.RegistryAuthSource(c.query.Get("registryAuthFrom")),
 		Rollback:         c.query.Get("rollback"),
-		QueryRegistry:    c.queryRegistry(),
+		QueryRegistry:    c.shouldPinImage(),
 	}
 	switch o.Rollback {
 	case "", "none", "previous":
 	default:
-		return invalid("unrecognized rollback option %s", o.Rollback)
+		return invalidArgument("unrecognized rollback option %s", o.Rollback)
 	}
 
 	switch o.RegistryAuthFrom {
 	case "", swarm.RegistryAuthFromSpec, swarm.RegistryAuthFromPreviousSpec:
 	default:
-		return invalid("unsupported registryAuthFrom value: %s", o.RegistryAuthFrom)
+		return invalidArgument("unsupported registryAuthFrom value: %s", o.RegistryAuthFrom)
 	}
 
-	r, err := a.Control.UpdateService(c.Context(), c.value, version, spec, o)
+	r, err := a.Control.UpdateService(c.Context(), c.pathParam, version, spec, o)
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, r)
+	return c.writeJSON(http.StatusOK, r)
 }
 
 func (a *api) removeService(c *call) error {
-	return a.Control.RemoveService(c.Context(), c.value)
+	return a.Control.RemoveService(c.Context(), c.pathParam)
 }

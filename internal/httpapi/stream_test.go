@@ -24,9 +24,9 @@ import (
 )
 
 // startContainer starts a container named "a" and returns the client.
-func running(t *testing.T, e *apitest.Engine, tty bool, o ...client.Opt) *client.Client {
+func startContainer(t *testing.T, e *apitest.Engine, tty bool, o ...client.Opt) *client.Client {
 	t.Helper()
-	c, ctx := dial(t, handler(e, apitest.NewSwarm()), o...)
+	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()), o...)
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name: "a",
 		Config: &container.Config{
@@ -48,7 +48,7 @@ func TestClientExec(t *testing.T) {
 	for _, version := range []string{"1.56", "1.44"} {
 		t.Run(version, func(t *testing.T) {
 			e := apitest.NewEngine()
-			c, ctx := running(t, e, false, client.WithAPIVersion(version)), t.Context()
+			c, ctx := startContainer(t, e, false, client.WithAPIVersion(version)), t.Context()
 			x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{
 				Cmd:          []string{"echo", "hi"},
 				AttachStdout: true,
@@ -106,7 +106,7 @@ func TestClientExec(t *testing.T) {
 
 // TestClientExecInput half-closes the connection and still reads all output.
 func TestClientExecInput(t *testing.T) {
-	c, ctx := running(t, apitest.NewEngine(), false), t.Context()
+	c, ctx := startContainer(t, apitest.NewEngine(), false), t.Context()
 	x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{
 		Cmd:          []string{"cat"},
 		AttachStdin:  true,
@@ -150,7 +150,7 @@ func TestClientExecInput(t *testing.T) {
 }
 
 func TestClientExecMissing(t *testing.T) {
-	c, ctx := running(t, apitest.NewEngine(), false), t.Context()
+	c, ctx := startContainer(t, apitest.NewEngine(), false), t.Context()
 	x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{Cmd: []string{"missing"}, AttachStdout: true})
 	if err != nil {
 		t.Fatal(err)
@@ -206,7 +206,7 @@ func TestClientAttach(t *testing.T) {
 				Stream: "stderr",
 				Line:   []byte("err\n"),
 			}}
-			c, ctx := running(t, e, tty), t.Context()
+			c, ctx := startContainer(t, e, tty), t.Context()
 			conn, err := c.ContainerAttach(ctx, "a", client.ContainerAttachOptions{
 				Stream: true,
 				Stdin:  true,
@@ -263,11 +263,11 @@ func TestClientAttach(t *testing.T) {
 func TestWebsocket(t *testing.T) {
 	e := apitest.NewEngine()
 	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")}, {Stream: "stderr", Line: []byte("err\n")}}
-	running(t, e, false)
-	srv := httptest.NewServer(handler(e, apitest.NewSwarm()))
+	startContainer(t, e, false)
+	srv := httptest.NewServer(newHandler(e, apitest.NewSwarm()))
 	defer srv.Close()
-	at := "ws" + strings.TrimPrefix(srv.URL, "http")
-	conn, err := websocket.Dial(at+"/v1.44/containers/a/attach/ws?stream=1&stdin=1&stdout=1&stderr=1", "", srv.URL)
+	baseURL := "ws" + strings.TrimPrefix(srv.URL, "http")
+	conn, err := websocket.Dial(baseURL+"/v1.44/containers/a/attach/ws?stream=1&stdin=1&stdout=1&stderr=1", "", srv.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -282,11 +282,11 @@ func TestWebsocket(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 
-	if _, err := websocket.Dial(at+"/containers/b/attach/ws?stream=1", "", srv.URL); err == nil {
+	if _, err := websocket.Dial(baseURL+"/containers/b/attach/ws?stream=1", "", srv.URL); err == nil {
 		t.Error("attached to no container")
 	}
 
-	w := ask(t, handler(e, apitest.NewSwarm()), "GET", "/containers/b/attach/ws?stream=1", "", "")
+	w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/containers/b/attach/ws?stream=1", "", "")
 	if w.Code != http.StatusNotFound {
 		t.Errorf("no container: %d %s", w.Code, w.Body)
 	}
@@ -295,15 +295,15 @@ func TestWebsocket(t *testing.T) {
 // TestPlainHijack acts as an old client, which requests no upgrade and sends input right after the request.
 func TestPlainHijack(t *testing.T) {
 	e := apitest.NewEngine()
-	h := handler(e, apitest.NewSwarm())
-	address := strings.TrimPrefix(serve(t, h), "unix://")
+	h := newHandler(e, apitest.NewSwarm())
+	address := strings.TrimPrefix(serveUnix(t, h), "unix://")
 	for _, path := range []string{"/containers/create?name=a", "/containers/a/start"} {
 		body := ""
 		if strings.Contains(path, "create") {
 			body = `{"Image":"hello:1"}`
 		}
 
-		if w := ask(t, h, "POST", path, js, body); w.Code >= 300 {
+		if w := request(t, h, "POST", path, jsonType, body); w.Code >= 300 {
 			t.Fatalf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}

@@ -9,20 +9,20 @@ import (
 func (a *api) swarmRoutes() []route {
 	with := requireBackend(a.Swarm != nil, "swarms")
 	return []route{
-		post("/swarm/init", with(a.initSwarm)).lasting(MembershipTime),
-		post("/swarm/join", with(a.joinSwarm)).lasting(MembershipTime),
-		post("/swarm/leave", with(a.leaveSwarm)).lasting(MembershipTime),
-		post("/swarm/unlock", with(a.unlockSwarm)).lasting(MembershipTime),
-		get("/swarm/unlockkey", a.managed(a.unlockKey)),
-		get("/swarm", a.managed(a.inspectSwarm)),
-		post("/swarm/update", a.managed(a.updateSwarm)),
+		post("/swarm/init", with(a.initSwarm)).withTimeout(membershipTimeout),
+		post("/swarm/join", with(a.joinSwarm)).withTimeout(membershipTimeout),
+		post("/swarm/leave", with(a.leaveSwarm)).withTimeout(membershipTimeout),
+		post("/swarm/unlock", with(a.unlockSwarm)).withTimeout(membershipTimeout),
+		get("/swarm/unlockkey", a.withControl(a.unlockKey)),
+		get("/swarm", a.withControl(a.inspectSwarm)),
+		post("/swarm/update", a.withControl(a.updateSwarm)),
 	}
 }
 
 // withControl wraps a handler that needs the Control backend.
-func (a *api) managed(h handlerFunc) handlerFunc {
+func (a *api) withControl(h handlerFunc) handlerFunc {
 	return func(c *call) error {
-		if err := need(a.Control != nil, "swarms"); err != nil {
+		if err := checkBackend(a.Control != nil, "swarms"); err != nil {
 			return err
 		}
 		return h(c)
@@ -31,7 +31,7 @@ func (a *api) managed(h handlerFunc) handlerFunc {
 
 func (a *api) initSwarm(c *call) error {
 	var r swarm.InitRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 
@@ -40,24 +40,24 @@ func (a *api) initSwarm(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusOK, id)
+	return c.writeJSON(http.StatusOK, id)
 }
 
 func (a *api) joinSwarm(c *call) error {
 	var r swarm.JoinRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 	return a.Swarm.Join(c.Context(), r)
 }
 
 func (a *api) leaveSwarm(c *call) error {
-	return a.Swarm.Leave(c.Context(), c.flag("force"))
+	return a.Swarm.Leave(c.Context(), c.queryBool("force"))
 }
 
 func (a *api) unlockSwarm(c *call) error {
 	var r swarm.UnlockRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 	return a.Swarm.Unlock(c.Context(), r)
@@ -68,7 +68,7 @@ func (a *api) unlockKey(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, swarm.UnlockKeyResponse{UnlockKey: key})
+	return c.writeJSON(http.StatusOK, swarm.UnlockKeyResponse{UnlockKey: key})
 }
 
 func (a *api) inspectSwarm(c *call) error {
@@ -76,12 +76,12 @@ func (a *api) inspectSwarm(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, s)
+	return c.writeJSON(http.StatusOK, s)
 }
 
 func (a *api) updateSwarm(c *call) error {
 	var spec swarm.Spec
-	if err := c.json(&spec); err != nil {
+	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
@@ -96,7 +96,7 @@ func (a *api) updateSwarm(c *call) error {
 		"rotateManagerToken":     &rotate.ManagerToken,
 		"rotateManagerUnlockKey": &rotate.ManagerUnlockKey,
 	} {
-		if *flag, err = c.strictFlag(name); err != nil {
+		if *flag, err = c.queryStrictBool(name); err != nil {
 			return err
 		}
 	}

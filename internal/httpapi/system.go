@@ -21,16 +21,16 @@ func (a *api) systemRoutes() []route {
 	return []route{
 		get("/_ping", a.ping),
 		head,
-		get("/version", a.version),
-		get("/info", a.info),
+		get("/version", a.systemVersion),
+		get("/info", a.systemInfo),
 		get("/system/df", a.diskUsage).noTimeout(),
-		get("/events", a.events).noTimeout(),
-		get("/plugins", a.plugins),
+		get("/events", a.streamEvents).noTimeout(),
+		get("/plugins", a.listPlugins),
 	}
 }
 
 // listPlugins returns an empty list rather than 501, because clients call it before offering drivers to their users.
-func (a *api) plugins(c *call) error { return c.reply(http.StatusOK, []plugin.Plugin{}) }
+func (a *api) listPlugins(c *call) error { return c.writeJSON(http.StatusOK, []plugin.Plugin{}) }
 
 func (a *api) ping(c *call) error {
 	h := c.w.Header()
@@ -74,7 +74,7 @@ func (a *api) swarmInfo(ctx context.Context) swarm.Info {
 	return i
 }
 
-func (a *api) version(c *call) error {
+func (a *api) systemVersion(c *call) error {
 	var host system.Info
 	if a.Host != nil {
 		// Omit host details on error. This is a client's first request and should not fail.
@@ -93,7 +93,7 @@ func (a *api) version(c *call) error {
 		}
 	}
 
-	return c.reply(http.StatusOK, system.VersionResponse{
+	return c.writeJSON(http.StatusOK, system.VersionResponse{
 		Platform:      system.PlatformInfo{Name: "Shoal"},
 		Version:       a.Version,
 		APIVersion:    compat.Newest.String(),
@@ -118,7 +118,7 @@ func (a *api) version(c *call) error {
 	})
 }
 
-func (a *api) info(c *call) error {
+func (a *api) systemInfo(c *call) error {
 	var i system.Info
 	if a.Host != nil {
 		var err error
@@ -139,9 +139,9 @@ func (a *api) info(c *call) error {
 	}
 
 	i.Swarm = a.swarmInfo(c.Context())
-	i.Warnings = append(list(i.Warnings), i.Swarm.Warnings...)
+	i.Warnings = append(nonNil(i.Warnings), i.Swarm.Warnings...)
 	i.ServerVersion = a.Version
 	i.SystemTime = time.Now().Format(time.RFC3339Nano)
 	i.NGoroutines = runtime.NumGoroutine()
-	return c.reply(http.StatusOK, i)
+	return c.writeJSON(http.StatusOK, i)
 }

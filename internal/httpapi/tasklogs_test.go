@@ -16,8 +16,8 @@ import (
 func TestTaskLogs(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active = true
-	h := handler(apitest.NewEngine(), s)
-	c, ctx := dial(t, h)
+	h := newHandler(apitest.NewEngine(), s)
+	c, ctx := newClient(t, h)
 	for _, spec := range []swarm.ServiceSpec{
 		{
 			Annotations:  swarm.Annotations{Name: "web"},
@@ -80,7 +80,7 @@ func TestTaskLogs(t *testing.T) {
 		{"/tasks/none/logs?stdout=1", 404, "task none not found"},
 		{"/services/web/logs?stdout=1&since=x", 400, `invalid value for "since"`},
 	} {
-		if w := ask(t, h, "GET", c.path, "", ""); w.Code != c.status || !strings.HasPrefix(messageOf(t, w), c.message) {
+		if w := request(t, h, "GET", c.path, "", ""); w.Code != c.status || !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s answers %d %s", c.path, w.Code, w.Body)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 
 func (a *api) taskRoutes() []route {
 	return []route{
-		get("/tasks", a.managed(a.listTasks)),
-		get("/tasks/{id}", a.managed(a.inspectTask)),
+		get("/tasks", a.withControl(a.listTasks)),
+		get("/tasks/{id}", a.withControl(a.inspectTask)),
 		get("/tasks/{id}/logs", a.taskLogs).noTimeout(),
 	}
 }
@@ -23,13 +23,13 @@ func (a *api) listTasks(c *call) error {
 		return err
 	}
 
-	return c.replyEach(each(tasks))
+	return c.writeJSONList(elements(tasks))
 }
 
 func (a *api) inspectTask(c *call) error {
-	t, err := a.Control.Task(c.Context(), c.value)
+	t, err := a.Control.Task(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, t)
+	return c.writeJSON(http.StatusOK, t)
 }

@@ -12,15 +12,15 @@ import (
 func TestUnlock(t *testing.T) {
 	s := apitest.NewSwarm()
 	s.Active, s.Autolock = true, true
-	h := handler(apitest.NewEngine(), s)
-	ask := func(method, path, body string) (int, string) {
+	h := newHandler(apitest.NewEngine(), s)
+	do := func(method, path, body string) (int, string) {
 		r := httptest.NewRequest(method, path, strings.NewReader(body))
 		r.Header.Set("Content-Type", "application/json")
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		return w.Code, strings.TrimSpace(w.Body.String())
 	}
-	if code, body := ask("GET", "/v1.56/swarm/unlockkey", ""); code != http.StatusOK || body != `{"UnlockKey":"`+apitest.UnlockKeys[0]+`"}` {
+	if code, body := do("GET", "/v1.56/swarm/unlockkey", ""); code != http.StatusOK || body != `{"UnlockKey":"`+apitest.UnlockKeys[0]+`"}` {
 		t.Errorf("the key: %d %s", code, body)
 	}
 
@@ -35,7 +35,7 @@ func TestUnlock(t *testing.T) {
 		{"the key", apitest.UnlockKeys[0], http.StatusOK, ""},
 		{"the key again", apitest.UnlockKeys[0], http.StatusConflict, "swarm is not locked"},
 	} {
-		if code, body := ask("POST", "/v1.56/swarm/unlock", `{"UnlockKey":"`+c.key+`"}`); code != c.code || !strings.Contains(body, c.text) {
+		if code, body := do("POST", "/v1.56/swarm/unlock", `{"UnlockKey":"`+c.key+`"}`); code != c.code || !strings.Contains(body, c.text) {
 			t.Errorf("%s: %d %s", c.name, code, body)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // applies.
 
 // maxBackupSize limits an uploaded backup, in bytes. A swarm with 100,000 tasks needs about 200 MB.
-const MaxBackup = 2 << 30
+const maxBackupSize = 2 << 30
 
 // Upkeep provides a swarm's health checks, backups and recovery.
 type Upkeep interface {
@@ -38,14 +38,14 @@ type Upkeep interface {
 // RestoreRequest holds the addresses of the restored node, as in swarm.InitRequest.
 type RestoreRequest struct{ ListenAddr, AdvertiseAddr, DataPathAddr string }
 
-func (a *api) upkeepRoutes() []route {
+func (a *api) maintenanceRoutes() []route {
 	with := requireBackend(a.Upkeep != nil, "swarms")
 	return []route{
 		get("/shoal/v1/swarm/health", with(a.swarmHealth)),
 		get("/shoal/v1/networks/check", with(a.checkNetworks)),
 		get("/shoal/v1/swarm/backup", with(a.backupSwarm)).noTimeout(),
-		post("/shoal/v1/swarm/address", with(a.readdress)).lasting(MembershipTime),
-		post("/shoal/v1/swarm/restore", with(a.restoreSwarm)).lasting(MembershipTime),
+		post("/shoal/v1/swarm/address", with(a.readdress)).withTimeout(membershipTimeout),
+		post("/shoal/v1/swarm/restore", with(a.restoreSwarm)).withTimeout(membershipTimeout),
 	}
 }
 
@@ -54,7 +54,7 @@ func (a *api) swarmHealth(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, h)
+	return c.writeJSON(http.StatusOK, h)
 }
 
 func (a *api) checkNetworks(c *call) error {
@@ -62,7 +62,7 @@ func (a *api) checkNetworks(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, n)
+	return c.writeJSON(http.StatusOK, n)
 }
 
 func (a *api) readdress(c *call) error {
@@ -79,7 +79,7 @@ func (a *api) backupSwarm(c *call) error {
 
 func (a *api) restoreSwarm(c *call) error {
 	if ct := c.Header.Get("Content-Type"); ct != backupType {
-		return invalid("unsupported Content-Type header (%s): must be '%s'", ct, backupType)
+		return invalidArgument("unsupported Content-Type header (%s): must be '%s'", ct, backupType)
 	}
 
 	// The upload can be slow, and the server's read timeout is meant for requests without a body.
@@ -88,13 +88,13 @@ func (a *api) restoreSwarm(c *call) error {
 		ListenAddr:    c.query.Get("listen"),
 		AdvertiseAddr: c.query.Get("advertise"),
 		DataPathAddr:  c.query.Get("datapath"),
-	}, http.MaxBytesReader(c.w, c.Body, MaxBackup))
+	}, http.MaxBytesReader(c.w, c.Body, maxBackupSize))
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a backup may have at most %d bytes", MaxBackup)}
+		return &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a backup may have at most %d bytes", maxBackupSize)}
 	}
 	if err != nil {
 		return err
 	}
 
-	return c.reply(http.StatusOK, id)
+	return c.writeJSON(http.StatusOK, id)
 }

@@ -18,26 +18,26 @@ const backupType = "application/vnd.shoal.backup"
 
 func TestHealth(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
-	if w := ask(t, h, "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 503 || !strings.Contains(messageOf(t, w), "not a swarm manager") {
+	h := newHandler(apitest.NewEngine(), sw)
+	if w := request(t, h, "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 		t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
 	}
 
 	sw.Active = true
-	w := ask(t, h, "GET", "/shoal/v1/swarm/health", "", "")
+	w := request(t, h, "GET", "/shoal/v1/swarm/health", "", "")
 	var got httpapi.SwarmHealth
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 || !got.Managers[0].Leader {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
 	}
 
-	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 501 {
+	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 }
 
 func TestCheckNetworks(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
+	h := newHandler(apitest.NewEngine(), sw)
 	for _, c := range []struct {
 		name, query string
 		active      bool
@@ -50,8 +50,8 @@ func TestCheckNetworks(t *testing.T) {
 		{"all", "", true, 200, ""},
 	} {
 		sw.Active = c.active
-		w := ask(t, h, "GET", "/shoal/v1/networks/check"+c.query, "", "")
-		if w.Code != c.status || c.message != "" && !strings.HasPrefix(messageOf(t, w), c.message) {
+		w := request(t, h, "GET", "/shoal/v1/networks/check"+c.query, "", "")
+		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 
@@ -64,7 +64,7 @@ func TestCheckNetworks(t *testing.T) {
 
 func TestReaddress(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
+	h := newHandler(apitest.NewEngine(), sw)
 	for _, c := range []struct {
 		name, query string
 		active      bool
@@ -77,8 +77,8 @@ func TestReaddress(t *testing.T) {
 		{"an address", "?advertise=198.51.100.9:2377", true, 200, ""},
 	} {
 		sw.Active = c.active
-		w := ask(t, h, "POST", "/shoal/v1/swarm/address"+c.query, "", "")
-		if w.Code != c.status || c.message != "" && !strings.HasPrefix(messageOf(t, w), c.message) {
+		w := request(t, h, "POST", "/shoal/v1/swarm/address"+c.query, "", "")
+		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
@@ -86,13 +86,13 @@ func TestReaddress(t *testing.T) {
 
 func TestBackupAndRestore(t *testing.T) {
 	sw := apitest.NewSwarm()
-	h := handler(apitest.NewEngine(), sw)
-	if w := ask(t, h, "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(messageOf(t, w), "not a swarm manager") {
+	h := newHandler(apitest.NewEngine(), sw)
+	if w := request(t, h, "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 		t.Errorf("a backup of no swarm: %d %s", w.Code, w.Body)
 	}
 
 	sw.Active = true
-	got := ask(t, h, "GET", "/shoal/v1/swarm/backup", "", "")
+	got := request(t, h, "GET", "/shoal/v1/swarm/backup", "", "")
 	if got.Code != 200 || got.Header().Get("Content-Type") != backupType {
 		t.Fatalf("a backup: %d %v", got.Code, got.Header())
 	}
@@ -105,19 +105,19 @@ func TestBackupAndRestore(t *testing.T) {
 	}{
 		{"on a node in a swarm", "", backupType, got.Body.String(), true, 503, "This node is already part of a swarm."},
 		{"no content type", "", "", got.Body.String(), false, 400, "unsupported Content-Type header ()"},
-		{"JSON", "", js, "{}", false, 400, "unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
+		{"JSON", "", jsonType, "{}", false, 400, "unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
 		{"no backup", "", backupType, "x", false, 400, "not a backup"},
 		{"a bad address", "?advertise=a/b", backupType, got.Body.String(), false, 400, "advertise address must be"},
 		{"a backup", "?advertise=198.51.100.1", backupType, got.Body.String(), false, 200, ""},
 	} {
 		sw.Active = c.active
-		w := ask(t, h, "POST", "/shoal/v1/swarm/restore"+c.path, c.contentType, c.body)
-		if w.Code != c.status || c.message != "" && !strings.HasPrefix(messageOf(t, w), c.message) {
+		w := request(t, h, "POST", "/shoal/v1/swarm/restore"+c.path, c.contentType, c.body)
+		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
 
-	if w := ask(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 501 {
+	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 

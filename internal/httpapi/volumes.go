@@ -28,12 +28,12 @@ func (a *api) listVolumes(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusOK, volume.ListResponse{Volumes: list(vs), Warnings: []string{}})
+	return c.writeJSON(http.StatusOK, volume.ListResponse{Volumes: nonNil(vs), Warnings: []string{}})
 }
 
 func (a *api) createVolume(c *call) error {
 	var r volume.CreateRequest
-	if err := c.json(&r); err != nil {
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
 
@@ -42,23 +42,23 @@ func (a *api) createVolume(c *call) error {
 		return err
 	}
 
-	return c.reply(http.StatusCreated, v)
+	return c.writeJSON(http.StatusCreated, v)
 }
 
 func (a *api) inspectVolume(c *call) error {
-	v, err := a.Volumes.InspectVolume(c.Context(), c.value)
+	v, err := a.Volumes.InspectVolume(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.reply(http.StatusOK, v)
+	return c.writeJSON(http.StatusOK, v)
 }
 
 func (a *api) removeVolume(c *call) error {
-	force, err := c.strictFlag("force")
+	force, err := c.queryStrictBool("force")
 	if err != nil {
 		return err
 	}
-	if err := a.Volumes.RemoveVolume(c.Context(), c.value, force); err != nil {
+	if err := a.Volumes.RemoveVolume(c.Context(), c.pathParam, force); err != nil {
 		return err
 	}
 
@@ -72,7 +72,7 @@ func (a *api) pruneVolumes(c *call) error {
 		return err
 	}
 
-	if !c.since(42) { // older versions pruned named volumes too
+	if !c.versionAtLeast(42) { // older versions pruned named volumes too
 		if filters == nil {
 			filters = map[string][]string{}
 		}
@@ -85,6 +85,6 @@ func (a *api) pruneVolumes(c *call) error {
 		return err
 	}
 
-	r.VolumesDeleted = list(r.VolumesDeleted)
-	return c.reply(http.StatusOK, r)
+	r.VolumesDeleted = nonNil(r.VolumesDeleted)
+	return c.writeJSON(http.StatusOK, r)
 }

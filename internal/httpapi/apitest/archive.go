@@ -25,25 +25,25 @@ type Files struct {
 }
 
 func (f *Engine) stat(name, p string) (container.PathStat, error) {
-	if _, err := f.find(name); err != nil {
+	if _, err := f.findContainer(name); err != nil {
 		return container.PathStat{}, err
 	}
 
-	at := path.Join("/", p)
+	absPath := path.Join("/", p)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if text, ok := f.Files.Text[at]; ok {
-		return container.PathStat{Name: path.Base(at), Size: int64(len(text)), Mode: 0o644}, nil
+	if text, ok := f.Files.Text[absPath]; ok {
+		return container.PathStat{Name: path.Base(absPath), Size: int64(len(text)), Mode: 0o644}, nil
 	}
 
 	for other := range f.Files.Text {
-		if strings.HasPrefix(other, strings.TrimSuffix(at, "/")+"/") {
-			return container.PathStat{Name: path.Base(at), Mode: fs.ModeDir | 0o755}, nil
+		if strings.HasPrefix(other, strings.TrimSuffix(absPath, "/")+"/") {
+			return container.PathStat{Name: path.Base(absPath), Mode: fs.ModeDir | 0o755}, nil
 		}
 	}
 
-	if at == "/" || at == "/tmp" {
-		return container.PathStat{Name: path.Base(at), Mode: fs.ModeDir | 0o755}, nil
+	if absPath == "/" || absPath == "/tmp" {
+		return container.PathStat{Name: path.Base(absPath), Mode: fs.ModeDir | 0o755}, nil
 	}
 
 	return container.PathStat{}, errdefs.ErrNotFound.WithMessage("Could not find the file " + p + " in container " + name)
@@ -66,21 +66,21 @@ func (f *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 		return err
 	}
 
-	return f.pack(w, path.Join("/", p), path.Base(path.Join("/", p)))
+	return f.writeTar(w, path.Join("/", p), path.Base(path.Join("/", p)))
 }
 
-func (f *Engine) pack(w io.Writer, at, base string) error {
+func (f *Engine) writeTar(w io.Writer, absPath, base string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	a := tar.NewWriter(w)
-	if _, ok := f.Files.Text[at]; !ok && at != "/" {
+	if _, ok := f.Files.Text[absPath]; !ok && absPath != "/" {
 		if err := a.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: base + "/", Mode: 0o755}); err != nil {
 			return err
 		}
 	}
 
 	for _, p := range slices.Sorted(maps.Keys(f.Files.Text)) {
-		rest, ok := strings.CutPrefix(p, strings.TrimSuffix(at, "/"))
+		rest, ok := strings.CutPrefix(p, strings.TrimSuffix(absPath, "/"))
 		if !ok || rest != "" && rest[0] != '/' {
 			continue
 		}
@@ -137,15 +137,15 @@ func (f *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 
 // Export implements engine.Archives.
 func (f *Engine) Export(_ context.Context, name string, w io.Writer) error {
-	if _, err := f.find(name); err != nil {
+	if _, err := f.findContainer(name); err != nil {
 		return err
 	}
-	return f.pack(w, "/", "")
+	return f.writeTar(w, "/", "")
 }
 
 // Changes implements engine.Archives.
 func (f *Engine) Changes(_ context.Context, name string) ([]container.FilesystemChange, error) {
-	if _, err := f.find(name); err != nil {
+	if _, err := f.findContainer(name); err != nil {
 		return nil, err
 	}
 

@@ -14,7 +14,7 @@ import (
 
 // Commit implements engine.Committer. It records the options in Engine.Committed.
 func (f *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) (string, error) {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return "", err
 	}

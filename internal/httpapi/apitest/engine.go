@@ -30,7 +30,7 @@ import (
 // Engine keeps containers and images in memory. A container runs until it is stopped or killed.
 type Engine struct {
 	*volumes
-	networks
+	localNetworks
 	mu       sync.Mutex
 	ByName   map[string]*Container
 	ByRef    map[string]image.Summary
@@ -49,7 +49,7 @@ type Engine struct {
 
 	Committed engine.CommitOptions // from the last Commit
 
-	frozen  map[string]bool // by ID
+	paused  map[string]bool // by ID
 	samples int
 }
 
@@ -67,7 +67,7 @@ type Container struct {
 func NewEngine() *Engine {
 	return &Engine{
 		Files:   Files{Text: map[string]string{}},
-		frozen:  map[string]bool{},
+		paused:  map[string]bool{},
 		volumes: &volumes{volume.Memory(func(string, string, map[string]string) {})},
 		ByName:  map[string]*Container{},
 		ByRef: map[string]image.Summary{"hello:1": {
@@ -79,7 +79,7 @@ func NewEngine() *Engine {
 	}
 }
 
-func (f *Engine) find(name string) (*Container, error) {
+func (f *Engine) findContainer(name string) (*Container, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c := f.ByName[name]
@@ -112,7 +112,7 @@ func (f *Engine) Create(_ context.Context, s engine.Spec) (string, []string, err
 }
 
 func (f *Engine) Start(_ context.Context, name string) error {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return err
 	}
@@ -123,13 +123,15 @@ func (f *Engine) Start(_ context.Context, name string) error {
 }
 
 func (f *Engine) Stop(_ context.Context, name string, o engine.StopOptions) error {
-	return f.end(name, 143)
+	return f.exitContainer(name, 143)
 }
 
-func (f *Engine) Kill(_ context.Context, name, signal string) error { return f.end(name, 137) }
+func (f *Engine) Kill(_ context.Context, name, signal string) error {
+	return f.exitContainer(name, 137)
+}
 
-func (f *Engine) end(name string, code int) error {
-	c, err := f.find(name)
+func (f *Engine) exitContainer(name string, code int) error {
+	c, err := f.findContainer(name)
 	if err != nil {
 		return err
 	}
@@ -145,7 +147,7 @@ func (f *Engine) end(name string, code int) error {
 }
 
 func (f *Engine) Remove(_ context.Context, name string, force bool) error {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return err
 	}
@@ -167,7 +169,7 @@ func (f *Engine) Purge(ctx context.Context, name string, force bool) error {
 }
 
 func (f *Engine) Wait(ctx context.Context, name string, _ container.WaitCondition) (<-chan engine.WaitResult, error) {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +186,7 @@ func (f *Engine) Wait(ctx context.Context, name string, _ container.WaitConditio
 }
 
 func (f *Engine) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +245,7 @@ func (f *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 	}
 
 	if o.Follow {
-		c, err := f.find(name)
+		c, err := f.findContainer(name)
 		if err != nil {
 			return err
 		}

@@ -7,8 +7,8 @@ import (
 )
 
 // WaitHealth reports that the container has no health check, or blocks if the caller already knows that.
-func (e *Engine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
-	if _, err := e.Inspect(ctx, name); err != nil {
+func (f *Engine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
+	if _, err := f.Inspect(ctx, name); err != nil {
 		return "", err
 	}
 	if known != container.NoHealthcheck {

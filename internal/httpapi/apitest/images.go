@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func (f *Engine) known(ref string) (image.Summary, error) {
+func (f *Engine) findImageLocked(ref string) (image.Summary, error) {
 	i, ok := f.ByRef[ref]
 	if !ok {
 		i, ok = f.ByRef[ref+":latest"]
@@ -34,7 +34,7 @@ func (f *Engine) known(ref string) (image.Summary, error) {
 func (f *Engine) ImageHistory(_ context.Context, ref string, _ *ocispec.Platform) ([]image.HistoryResponseItem, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	i, err := f.known(ref)
+	i, err := f.findImageLocked(ref)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (f *Engine) ImageHistory(_ context.Context, ref string, _ *ocispec.Platform
 func (f *Engine) TagImage(_ context.Context, ref, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	i, err := f.known(ref)
+	i, err := f.findImageLocked(ref)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (f *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, ref := range refs {
-		if _, err := f.known(ref); err != nil {
+		if _, err := f.findImageLocked(ref); err != nil {
 			return err
 		}
 	}

@@ -20,31 +20,31 @@ func (f *Engine) Restart(ctx context.Context, name string, o engine.StopOptions)
 }
 
 func (f *Engine) Pause(_ context.Context, name string) error {
-	return f.freeze(name, true, "Container %s is already paused")
+	return f.setPaused(name, true, "Container %s is already paused")
 }
 
 func (f *Engine) Unpause(_ context.Context, name string) error {
-	return f.freeze(name, false, "Container %s is not paused")
+	return f.setPaused(name, false, "Container %s is not paused")
 }
 
-func (f *Engine) freeze(name string, paused bool, refusal string) error {
-	c, err := f.find(name)
+func (f *Engine) setPaused(name string, paused bool, errFormat string) error {
+	c, err := f.findContainer(name)
 	if err != nil {
 		return err
 	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.frozen[c.id] == paused {
-		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(refusal, c.id))
+	if f.paused[c.id] == paused {
+		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(errFormat, c.id))
 	}
 
-	f.frozen[c.id] = paused
+	f.paused[c.id] = paused
 	return nil
 }
 
 func (f *Engine) Rename(_ context.Context, name, to string) error {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (f *Engine) Unlink(_ context.Context, link string) error {
 }
 
 func (f *Engine) Top(_ context.Context, name string, args []string) (*container.TopResponse, error) {
-	if _, err := f.find(name); err != nil {
+	if _, err := f.findContainer(name); err != nil {
 		return nil, err
 	}
 	return &container.TopResponse{
@@ -78,7 +78,7 @@ func (f *Engine) Top(_ context.Context, name string, args []string) (*container.
 
 // Stats reports the number of samples taken so far as the CPU usage.
 func (f *Engine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (f *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 }
 
 func (f *Engine) Update(_ context.Context, name string, u container.UpdateConfig) ([]string, error) {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +137,6 @@ func (f *Engine) Prune(_ context.Context, filters map[string][]string) (containe
 }
 
 func (f *Engine) Size(_ context.Context, name string) (rw, rootFS int64, err error) {
-	_, err = f.find(name)
+	_, err = f.findContainer(name)
 	return 3, 1 << 33, err
 }

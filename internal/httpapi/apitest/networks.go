@@ -13,26 +13,26 @@ import (
 
 // Networks manages local networks in memory, with the real validation. It only records connects and disconnects.
 type Networks struct {
-	networks
+	localNetworks
 	Noted []string // "connect NETWORK CONTAINER" and "disconnect NETWORK CONTAINER FORCE"
 	Last  *network.EndpointSettings
 }
 
 // localNetworks implements the network methods shared by Engine and Networks.
-type networks struct{ net fake.Network }
+type localNetworks struct{ net fake.Network }
 
-func (n *networks) LocalNetworks() []network.Inspect { return n.net.LocalNetworks() }
+func (n *localNetworks) LocalNetworks() []network.Inspect { return n.net.LocalNetworks() }
 
-func (n *networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error) {
+func (n *localNetworks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error) {
 	return n.net.CreateNetwork(ctx, r)
 }
 
-func (n *networks) RemoveNetwork(ctx context.Context, ref string) error {
+func (n *localNetworks) RemoveNetwork(ctx context.Context, ref string) error {
 	_, err := n.net.RemoveNetwork(ctx, ref)
 	return err
 }
 
-func (n *networks) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
+func (n *localNetworks) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
 	for k := range filters {
 		if k != "label" {
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid filter '%s'", k))
@@ -49,12 +49,12 @@ func (n *networks) PruneNetworks(ctx context.Context, filters map[string][]strin
 	return out, nil
 }
 
-func (n *networks) Connect(_ context.Context, ref, _ string, _ *network.EndpointSettings) error {
+func (n *localNetworks) Connect(_ context.Context, ref, _ string, _ *network.EndpointSettings) error {
 	_, err := n.net.FindNetwork(ref)
 	return err
 }
 
-func (n *networks) Disconnect(_ context.Context, ref, _ string, _ bool) error {
+func (n *localNetworks) Disconnect(_ context.Context, ref, _ string, _ bool) error {
 	_, err := n.net.FindNetwork(ref)
 	return err
 }
@@ -89,10 +89,10 @@ func (n *Networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (
 
 func (n *Networks) Connect(ctx context.Context, ref, container string, s *network.EndpointSettings) error {
 	n.Noted, n.Last = append(n.Noted, fmt.Sprintf("connect %s %s", ref, container)), s
-	return n.networks.Connect(ctx, ref, container, s)
+	return n.localNetworks.Connect(ctx, ref, container, s)
 }
 
 func (n *Networks) Disconnect(ctx context.Context, ref, container string, force bool) error {
 	n.Noted = append(n.Noted, fmt.Sprintf("disconnect %s %s %t", ref, container, force))
-	return n.networks.Disconnect(ctx, ref, container, force)
+	return n.localNetworks.Disconnect(ctx, ref, container, force)
 }

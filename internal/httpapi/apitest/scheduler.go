@@ -20,7 +20,7 @@ func (f *Swarm) Explain(ctx context.Context, name string) (*cluster.Explanation,
 	}
 
 	return &cluster.Explanation{
-		ServiceID: s.ID, ServiceName: s.Spec.Name, Rebalancing: f.rebalancing(name),
+		ServiceID: s.ID, ServiceName: s.Spec.Name, Rebalancing: f.pollRebalancing(name),
 		Nodes: []cluster.NodeVerdict{
 			{
 				ID:       "node1id",
@@ -75,7 +75,7 @@ func (f *Swarm) Rebalance(ctx context.Context, name string) error {
 }
 
 // pollRebalancing reports whether the service is being rebalanced, and consumes one entry of Rebalances.
-func (f *Swarm) rebalancing(name string) bool {
+func (f *Swarm) pollRebalancing(name string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	i := slices.Index(f.Rebalances, name)

@@ -13,18 +13,18 @@ import (
 )
 
 // lazyControl holds a real Control on an in-memory store, which serves secrets and configs.
-type files struct {
-	once sync.Once
-	real *control.Control
+type lazyControl struct {
+	once    sync.Once
+	control *control.Control
 }
 
 // secretsBackend returns the Control for secrets and configs, or an error if the node is not a manager.
-func (f *Swarm) files() (*control.Control, error) {
-	if err := f.manager(); err != nil {
+func (f *Swarm) secretsBackend() (*control.Control, error) {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
-	f.kept.once.Do(func() {
+	f.backend.once.Do(func() {
 		s := store.New()
 		store.NewLocal(s)
 		// Create the Swarm record, so that the store counts as initialized.
@@ -36,19 +36,19 @@ func (f *Swarm) files() (*control.Control, error) {
 			panic(err) // a store without Raft cannot fail
 		}
 
-		f.kept.real = control.New(nil)
-		f.kept.real.Activate(&control.Manager{
+		f.backend.control = control.New(nil)
+		f.backend.control.Activate(&control.Manager{
 			NodeID:      "node1id",
 			Store:       s,
 			ReadBarrier: func(context.Context) error { return nil },
 			Leader:      func() string { return "node1id" },
 		})
 	})
-	return f.kept.real, nil
+	return f.backend.control, nil
 }
 
 func (f *Swarm) Secrets(ctx context.Context, filters map[string][]string) ([]swarm.Secret, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (f *Swarm) Secrets(ctx context.Context, filters map[string][]string) ([]swa
 }
 
 func (f *Swarm) Secret(ctx context.Context, id string) (*swarm.Secret, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (f *Swarm) Secret(ctx context.Context, id string) (*swarm.Secret, error) {
 }
 
 func (f *Swarm) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (string, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return "", err
 	}
@@ -72,7 +72,7 @@ func (f *Swarm) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (string
 }
 
 func (f *Swarm) UpdateSecret(ctx context.Context, id string, version uint64, spec swarm.SecretSpec) error {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (f *Swarm) UpdateSecret(ctx context.Context, id string, version uint64, spe
 }
 
 func (f *Swarm) RemoveSecret(ctx context.Context, id string) error {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (f *Swarm) RemoveSecret(ctx context.Context, id string) error {
 }
 
 func (f *Swarm) Configs(ctx context.Context, filters map[string][]string) ([]swarm.Config, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (f *Swarm) Configs(ctx context.Context, filters map[string][]string) ([]swa
 }
 
 func (f *Swarm) Config(ctx context.Context, id string) (*swarm.Config, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (f *Swarm) Config(ctx context.Context, id string) (*swarm.Config, error) {
 }
 
 func (f *Swarm) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (string, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return "", err
 	}
@@ -112,7 +112,7 @@ func (f *Swarm) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (string
 }
 
 func (f *Swarm) UpdateConfig(ctx context.Context, id string, version uint64, spec swarm.ConfigSpec) error {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (f *Swarm) UpdateConfig(ctx context.Context, id string, version uint64, spe
 }
 
 func (f *Swarm) RemoveConfig(ctx context.Context, id string) error {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (f *Swarm) RemoveConfig(ctx context.Context, id string) error {
 }
 
 func (f *Swarm) RotateSecret(ctx context.Context, id string, data []byte) (*httpapi.Rotation, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func (f *Swarm) RotateSecret(ctx context.Context, id string, data []byte) (*http
 }
 
 func (f *Swarm) SecretVersions(ctx context.Context, id string) ([]httpapi.FileVersion, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +144,7 @@ func (f *Swarm) SecretVersions(ctx context.Context, id string) ([]httpapi.FileVe
 }
 
 func (f *Swarm) RotateConfig(ctx context.Context, id string, data []byte) (*httpapi.Rotation, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (f *Swarm) RotateConfig(ctx context.Context, id string, data []byte) (*http
 }
 
 func (f *Swarm) ConfigVersions(ctx context.Context, id string) ([]httpapi.FileVersion, error) {
-	c, err := f.files()
+	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
 	}

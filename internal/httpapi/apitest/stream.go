@@ -17,15 +17,15 @@ import (
 // Exec is an exec instance of [Engine]. The command "cat" echoes its input and "missing" is not found. Any other
 // prints its command line to stdout and "warned" to stderr, and exits with 3.
 type Exec struct {
-	Request container.ExecCreateRequest
-	Size    [2]uint // height and width from the last resize
-	Start   engine.ExecStart
-	code    atomic.Pointer[int]
-	name    string
+	Request     container.ExecCreateRequest
+	Size        [2]uint // height and width from the last resize
+	Start       engine.ExecStart
+	code        atomic.Pointer[int]
+	containerID string
 }
 
 func (f *Engine) CreateExec(_ context.Context, name string, r container.ExecCreateRequest) (string, error) {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return "", err
 	}
@@ -41,11 +41,11 @@ func (f *Engine) CreateExec(_ context.Context, name string, r container.ExecCrea
 	}
 
 	id := fmt.Sprintf("exec%d", len(f.Execs)+1)
-	f.Execs[id] = &Exec{Request: r, name: c.id}
+	f.Execs[id] = &Exec{Request: r, containerID: c.id}
 	return id, nil
 }
 
-func (f *Engine) exec(id string) (*Exec, error) {
+func (f *Engine) findExec(id string) (*Exec, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if x := f.Execs[id]; x != nil {
@@ -55,7 +55,7 @@ func (f *Engine) exec(id string) (*Exec, error) {
 }
 
 func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) error {
-	x, err := f.exec(id)
+	x, err := f.findExec(id)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) err
 }
 
 func (f *Engine) ResizeExec(_ context.Context, id string, height, width uint) error {
-	x, err := f.exec(id)
+	x, err := f.findExec(id)
 	if err == nil {
 		x.Size = [2]uint{height, width}
 	}
@@ -100,17 +100,17 @@ func (f *Engine) ResizeExec(_ context.Context, id string, height, width uint) er
 }
 
 func (f *Engine) InspectExec(_ context.Context, id string) (*container.ExecInspectResponse, error) {
-	x, err := f.exec(id)
+	x, err := f.findExec(id)
 	if err != nil {
 		return nil, err
 	}
-	return &container.ExecInspectResponse{ID: id, ContainerID: x.name, ExitCode: x.code.Load(),
+	return &container.ExecInspectResponse{ID: id, ContainerID: x.containerID, ExitCode: x.code.Load(),
 		ProcessConfig: &container.ExecProcessConfig{Entrypoint: x.Request.Cmd[0], Arguments: x.Request.Cmd[1:]}}, nil
 }
 
 // Attach writes the engine's Lines and then echoes its input until EOF.
 func (f *Engine) Attach(_ context.Context, name string, o engine.AttachOptions) error {
-	if _, err := f.find(name); err != nil {
+	if _, err := f.findContainer(name); err != nil {
 		return err
 	}
 	if o.DetachKeys == "bad" {
@@ -141,7 +141,7 @@ func (f *Engine) Attach(_ context.Context, name string, o engine.AttachOptions) 
 }
 
 func (f *Engine) Resize(_ context.Context, name string, height, width uint) error {
-	c, err := f.find(name)
+	c, err := f.findContainer(name)
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ type Swarm struct {
 	Rotate           httpapi.RotateFlags
 	Options          httpapi.UpdateOptions
 	Query            bool
-	kept             files
+	backend          lazyControl
 	// Rebalances holds a service's name once for each further Explain call that will report it as rebalancing.
 	Rebalances []string
 }
@@ -87,7 +87,7 @@ func (f *Swarm) Info(context.Context) swarm.Info {
 	}
 }
 
-func (f *Swarm) manager() error {
+func (f *Swarm) checkManager() error {
 	if !f.Active || f.Worker {
 		return errdefs.ErrUnavailable.WithMessage(NotManager)
 	}
@@ -95,7 +95,7 @@ func (f *Swarm) manager() error {
 }
 
 func (f *Swarm) Swarm(context.Context) (*swarm.Swarm, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
@@ -112,18 +112,18 @@ func (f *Swarm) Swarm(context.Context) (*swarm.Swarm, error) {
 
 func (f *Swarm) UpdateSwarm(_ context.Context, _ uint64, spec swarm.Spec, r httpapi.RotateFlags) error {
 	f.Rotate, f.Autolock = r, spec.EncryptionConfig.AutoLockManagers
-	return f.manager()
+	return f.checkManager()
 }
 
 func (f *Swarm) Nodes(_ context.Context, filters map[string][]string) ([]swarm.Node, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
-	return []swarm.Node{TheNode()}, nil
+	return []swarm.Node{onlyNode()}, nil
 }
 
 // onlyNode returns the swarm's only node.
-func TheNode() swarm.Node {
+func onlyNode() swarm.Node {
 	return swarm.Node{
 		ID:   "node1id",
 		Spec: swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive},
@@ -141,22 +141,22 @@ func TheNode() swarm.Node {
 }
 
 func (f *Swarm) Node(_ context.Context, id string) (*swarm.Node, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
-	if n := TheNode(); id == n.ID || id == "node1" || id == "self" {
+	if n := onlyNode(); id == n.ID || id == "node1" || id == "self" {
 		return &n, nil
 	}
 	return nil, errdefs.ErrNotFound.WithMessage("node " + id + " not found")
 }
 
 func (f *Swarm) UpdateNode(context.Context, string, uint64, swarm.NodeSpec) error {
-	return f.manager()
+	return f.checkManager()
 }
-func (f *Swarm) RemoveNode(context.Context, string, bool) error { return f.manager() }
+func (f *Swarm) RemoveNode(context.Context, string, bool) error { return f.checkManager() }
 
 func (f *Swarm) Services(_ context.Context, filters map[string][]string, status bool) ([]swarm.Service, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
@@ -176,7 +176,7 @@ func (f *Swarm) Services(_ context.Context, filters map[string][]string, status 
 }
 
 func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
@@ -192,7 +192,7 @@ func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, e
 }
 
 func (f *Swarm) CreateService(_ context.Context, spec swarm.ServiceSpec, _ string, query bool) (*swarm.ServiceCreateResponse, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
@@ -246,7 +246,7 @@ func (f *Swarm) RemoveService(ctx context.Context, id string) error {
 }
 
 func (f *Swarm) Tasks(_ context.Context, filters map[string][]string) ([]swarm.Task, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 

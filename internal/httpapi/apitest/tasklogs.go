@@ -14,11 +14,11 @@ import (
 )
 
 // brokenLogsService names a service whose log stream ends with an error.
-const BrokenLogs = "broken"
+const brokenLogsService = "broken"
 
 // TaskLogs sends two lines per task, or three with Follow. Tail applies to all lines together.
-func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOptions, open func(tty bool), each func(httpapi.TaskLine) error) error {
-	if err := f.manager(); err != nil {
+func (f *Swarm) TaskLogs(ctx context.Context, target httpapi.LogsOf, o engine.LogOptions, open func(tty bool), each func(httpapi.TaskLine) error) error {
+	if err := f.checkManager(); err != nil {
 		return err
 	}
 
@@ -29,11 +29,11 @@ func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOpt
 	for _, name := range slices.Sorted(maps.Keys(f.ByName)) {
 		s := f.ByName[name]
 		t := taskOf(s)
-		if s.ID != of.Service && name != of.Service && t.ID != of.Task {
+		if s.ID != target.Service && name != target.Service && t.ID != target.Task {
 			continue
 		}
 
-		found, broken = true, name == BrokenLogs
+		found, broken = true, name == brokenLogsService
 		tty = s.Spec.TaskTemplate.ContainerSpec.TTY
 		add := func(stream, text string) {
 			lines = append(lines, httpapi.TaskLine{
@@ -54,11 +54,11 @@ func (f *Swarm) TaskLogs(ctx context.Context, of httpapi.LogsOf, o engine.LogOpt
 	f.mu.Unlock()
 
 	if !found {
-		if of.Task != "" {
-			return errdefs.ErrNotFound.WithMessage("task " + of.Task + " not found")
+		if target.Task != "" {
+			return errdefs.ErrNotFound.WithMessage("task " + target.Task + " not found")
 		}
 
-		return errdefs.ErrNotFound.WithMessage("service " + of.Service + " not found")
+		return errdefs.ErrNotFound.WithMessage("service " + target.Service + " not found")
 	}
 
 	open(tty)

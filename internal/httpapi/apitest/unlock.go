@@ -12,7 +12,7 @@ import (
 var UnlockKeys = [2]string{"SWMKEY-1-" + strings.Repeat("a", 43), "SWMKEY-1-" + strings.Repeat("b", 43)}
 
 func (f *Swarm) UnlockKey(context.Context) (string, error) {
-	if err := f.manager(); err != nil || !f.Autolock {
+	if err := f.checkManager(); err != nil || !f.Autolock {
 		return "", err
 	}
 	if f.Rotate.ManagerUnlockKey {

@@ -19,7 +19,7 @@ import (
 const Torn = "torn"
 
 // encodeBackup wraps records in a header and digest that the client accepts.
-func backup(records string) []byte {
+func encodeBackup(records string) []byte {
 	b := []byte("SHOALBK1" + records)
 	sum := sha256.Sum256(b)
 	return append(b, sum[:]...)
@@ -27,14 +27,14 @@ func backup(records string) []byte {
 
 // Backup writes a dummy backup. It fails midway if the service [Torn] exists.
 func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return err
 	}
 
 	f.mu.Lock()
 	_, torn := f.ByName[Torn]
 	f.mu.Unlock()
-	b := backup("records")
+	b := encodeBackup("records")
 	if torn {
 		b = b[:12]
 	}
@@ -60,7 +60,7 @@ func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Rea
 	if err != nil {
 		return "", err
 	}
-	if string(b) != string(backup("records")) {
+	if string(b) != string(encodeBackup("records")) {
 		return "", errdefs.ErrInvalidArgument.WithMessage("not a backup that can be used")
 	}
 
@@ -70,7 +70,7 @@ func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Rea
 
 // Readdress only validates the address.
 func (f *Swarm) Readdress(_ context.Context, advertise string) error {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return err
 	}
 	if advertise == "" || strings.Contains(advertise, "/") {
@@ -82,7 +82,7 @@ func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 // Health reports one healthy manager. The service [Torn] adds an unreachable one, and a service named "lonely" causes
 // a loss of quorum.
 func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
@@ -133,7 +133,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 
 // CheckNetworks reports a network named "shop", which has differences only if the service [Torn] exists.
 func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCheck, error) {
-	if err := f.manager(); err != nil {
+	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 	if ref != "" && ref != "shop" {
@@ -142,14 +142,14 @@ func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCh
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	at := httpapi.NetworkOnNode{
+	result := httpapi.NetworkOnNode{
 		ID:          "shopid",
 		Name:        "shop",
 		NodeID:      "node1id",
 		Hostname:    "node1",
 		Differences: []string{},
 	}
-	out := &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{at}}
+	out := &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{result}}
 	if _, ok := f.ByName[Torn]; ok {
 		out.Networks[0].Differences = []string{"way to 10.0.1.3"}
 		out.Silent = []httpapi.SilentNode{{

@@ -25,14 +25,14 @@ var (
 // ignored.
 func Parse(s string) Version {
 	parts := strings.SplitN(s, ".", 3)
-	v := Version{Major: number(parts[0])}
+	v := Version{Major: parseNumber(parts[0])}
 	if len(parts) > 1 {
-		v.Minor = number(parts[1])
+		v.Minor = parseNumber(parts[1])
 	}
 	return v
 }
 
-func number(s string) int {
+func parseNumber(s string) int {
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 0 {
 		return 0
@@ -48,30 +48,30 @@ func (v Version) Less(w Version) bool {
 func (v Version) String() string { return fmt.Sprintf("%d.%d", v.Major, v.Minor) }
 
 // rule describes how one field differs in API versions older than below.
-type Rule struct {
-	Below Version
-	Route string // method and pattern, as in the route table of package httpapi
-	Do    Op
+type rule struct {
+	below Version
+	route string // method and pattern, as in the route table of package httpapi
+	op    operation
 	// path is a dot-separated field path. "*" matches every element of an array or value of an object.
-	Path string
-	From string // for opCopy: the source path, relative to the object that holds the field
-	With any    // for opDefault and opSet
+	path  string
+	from  string // for opCopy: the source path, relative to the object that holds the field
+	value any    // for opDefault and opSet
 }
 
 // operation is the change that a rule makes to its field.
-type Op int
+type operation int
 
 // No operation creates a missing parent object.
 const (
-	Drop    Op = iota // the field did not exist: remove it
-	Default           // the field was always there: add it if it is missing or null
-	Set               // the field always had this value
-	Copy              // the field had this other field's value
+	opDrop    operation = iota // the field did not exist: remove it
+	opDefault                  // the field was always there: add it if it is missing or null
+	opSet                      // the field always had this value
+	opCopy                     // the field had this other field's value
 )
 
 // Response converts a response body from the newest version to v. body must be valid JSON.
 func Response(route string, v Version, body []byte) ([]byte, error) {
-	return apply(responseRules, route, v, body)
+	return applyRules(responseRules, route, v, body)
 }
 
 // Request removes the fields that did not exist in v from a request body, since a server of that version would have
@@ -80,21 +80,21 @@ func Request(route string, v Version, body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
 		return nil, fmt.Errorf("reading the body of %s for API version %s: %w", route, v, err)
 	}
-	return apply(requestRules, route, v, body)
+	return applyRules(requestRules, route, v, body)
 }
 
 // HasRequestRules reports whether [Request] has any rules for the route at v. If not, the caller need not buffer the
 // body.
-func Touches(route string, v Version) bool {
+func HasRequestRules(route string, v Version) bool {
 	for i := range requestRules {
-		if r := &requestRules[i]; r.Route == route && v.Less(r.Below) {
+		if r := &requestRules[i]; r.route == route && v.Less(r.below) {
 			return true
 		}
 	}
 	return false
 }
 
-func apply(rules []Rule, route string, v Version, body []byte) ([]byte, error) {
+func applyRules(rules []rule, route string, v Version, body []byte) ([]byte, error) {
 	if !v.Less(Newest) {
 		return body, nil
 	}
@@ -102,7 +102,7 @@ func apply(rules []Rule, route string, v Version, body []byte) ([]byte, error) {
 	var doc *node
 	for i := range rules {
 		r := &rules[i]
-		if r.Route != route || !v.Less(r.Below) {
+		if r.route != route || !v.Less(r.below) {
 			continue
 		}
 
@@ -110,12 +110,12 @@ func apply(rules []Rule, route string, v Version, body []byte) ([]byte, error) {
 			doc = &node{text: bytes.TrimSpace(body)}
 		}
 
-		with, err := json.Marshal(r.With)
+		value, err := json.Marshal(r.value)
 		if err != nil {
-			return nil, fmt.Errorf("the rule for %s of %s: %w", r.Path, route, err)
+			return nil, fmt.Errorf("the rule for %s of %s: %w", r.path, route, err)
 		}
 
-		walk(doc, strings.Split(r.Path, "."), r, with)
+		applyRule(doc, strings.Split(r.path, "."), r, value)
 	}
 
 	if doc == nil {
@@ -126,41 +126,41 @@ func apply(rules []Rule, route string, v Version, body []byte) ([]byte, error) {
 }
 
 // applyRule applies r at path below n. value is r.value encoded as JSON.
-func walk(n *node, path []string, r *Rule, with []byte) {
+func applyRule(n *node, path []string, r *rule, value []byte) {
 	if path[0] == "*" {
-		n.open()
-		for _, p := range n.parts {
-			walk(p.value, path[1:], r, with)
+		n.expand()
+		for _, p := range n.members {
+			applyRule(p.value, path[1:], r, value)
 		}
 
 		return
 	}
 
-	if !n.object() {
+	if !n.isObject() {
 		return
 	}
 
 	name := path[0]
 	if len(path) > 1 {
 		if next := n.get(name); next != nil {
-			walk(next, path[1:], r, with)
+			applyRule(next, path[1:], r, value)
 		}
 
 		return
 	}
 
-	switch r.Do {
-	case Drop:
+	switch r.op {
+	case opDrop:
 		n.drop(name)
-	case Set:
-		n.set(name, &node{text: with})
-	case Default:
+	case opSet:
+		n.set(name, &node{text: value})
+	case opDefault:
 		if n.get(name) == nil {
-			n.set(name, &node{text: with})
+			n.set(name, &node{text: value})
 		}
-	case Copy:
+	case opCopy:
 		from := n
-		for _, p := range strings.Split(r.From, ".") {
+		for _, p := range strings.Split(r.from, ".") {
 			if from = from.get(p); from == nil {
 				return
 			}

@@ -45,7 +45,7 @@ func TestResponse(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if diff := cmp.Diff(c.want, sorted(t, got)); diff != "" {
+			if diff := cmp.Diff(c.want, sortKeys(t, got)); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -54,7 +54,7 @@ func TestResponse(t *testing.T) {
 
 // sortKeys re-encodes a rewritten document with sorted keys. It returns an untouched one, which has no trailing
 // newline, as is.
-func sorted(t *testing.T, b []byte) string {
+func sortKeys(t *testing.T, b []byte) string {
 	if len(b) == 0 || b[len(b)-1] != '\n' {
 		return string(b)
 	}
@@ -74,7 +74,7 @@ func sorted(t *testing.T, b []byte) string {
 	return string(out)
 }
 
-func trim(b []byte) string {
+func trimNewline(b []byte) string {
 	if n := len(b); n > 0 && b[n-1] == '\n' {
 		b = b[:n-1]
 	}
@@ -90,13 +90,13 @@ func TestRequest(t *testing.T) {
 		"1.39": `{"Mode":{},"Name":"a","TaskTemplate":{"Placement":{}}}`,
 	} {
 		got, err := Request("POST /services/create", Parse(version), []byte(spec))
-		if err != nil || sorted(t, got) != want {
+		if err != nil || sortKeys(t, got) != want {
 			t.Errorf("%s: %s, %v", version, got, err)
 		}
 	}
 
-	if !Touches("POST /services/create", Parse("1.40")) || Touches("POST /services/create", Newest) || Touches("GET /info", Parse("1.30")) {
-		t.Error("Touches is wrong")
+	if !HasRequestRules("POST /services/create", Parse("1.40")) || HasRequestRules("POST /services/create", Newest) || HasRequestRules("GET /info", Parse("1.30")) {
+		t.Error("HasRequestRules is wrong")
 	}
 
 	if _, err := Request("POST /services/create", Parse("1.40"), []byte("{")); err == nil {
@@ -115,25 +115,25 @@ func TestAnyJSON(t *testing.T) {
 		}
 
 		v := Version{1, rapid.IntRange(24, 56).Draw(t, "minor")}
-		route := rapid.SampledFrom(responseRules).Draw(t, "rule").Route
+		route := rapid.SampledFrom(responseRules).Draw(t, "rule").route
 		once, err := Response(route, v, doc)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		twice, err := Response(route, v, once)
-		if err != nil || trim(twice) != trim(once) {
+		if err != nil || trimNewline(twice) != trimNewline(once) {
 			t.Fatalf("%s at %s of %s: %s, then %s, %v", route, v, doc, once, twice, err)
 		}
 	})
 }
 
 // Fully expanding a document does not change its contents.
-func TestTakenApart(t *testing.T) {
+func TestExpandRoundTrip(t *testing.T) {
 	var all func(*node)
 	all = func(n *node) {
-		n.open()
-		for _, p := range n.parts {
+		n.expand()
+		for _, p := range n.members {
 			all(p.value)
 		}
 	}

@@ -7,7 +7,7 @@ const inspectContainer = "GET /containers/{name*}/json"
 // Both tables are based on docs/version-history.md in github.com/moby/moby/api and on the observed responses of
 // Docker 29 at each API version.
 
-var responseRules = []Rule{
+var responseRules = []rule{
 	dropBefore(46, "GET /info", "Containerd"),
 	dropBefore(44, "GET /info", "Runtimes.*.status"),
 	defaultBefore(47, "GET /info", "RegistryConfig.AllowNondistributableArtifactsCIDRs", nil),
@@ -62,7 +62,7 @@ var responseRules = []Rule{
 }
 
 var requestRules = slices.Concat(
-	[]Rule{
+	[]rule{
 		dropBefore(39, "POST /swarm/init", "DefaultAddrPool"),
 		dropBefore(39, "POST /swarm/init", "SubnetSize"),
 		dropBefore(40, "POST /swarm/init", "DataPathPort"),
@@ -70,13 +70,13 @@ var requestRules = slices.Concat(
 		dropBefore(43, "POST /containers/create", "HostConfig.Annotations"),
 		dropBefore(44, "POST /containers/create", "Healthcheck.StartInterval"),
 	},
-	service("POST /services/create"),
-	service("POST /services/{id}/update"),
+	serviceSpecRules("POST /services/create"),
+	serviceSpecRules("POST /services/{id}/update"),
 )
 
 // serviceSpecRules returns rules that drop each service spec field in versions before the one that added it.
-func service(route string) []Rule {
-	var rules []Rule
+func serviceSpecRules(route string) []rule {
+	var rules []rule
 	for minor, paths := range map[int][]string{
 		40: {"TaskTemplate.ContainerSpec.Sysctls", "TaskTemplate.Placement.MaxReplicas"},
 		41: {
@@ -100,34 +100,34 @@ func service(route string) []Rule {
 }
 
 // dropBefore returns a rule that removes a field in versions before 1.minor.
-func dropBefore(minor int, route, path string) Rule { return newRule(minor, route, Drop, path) }
+func dropBefore(minor int, route, path string) rule { return newRule(minor, route, opDrop, path) }
 
 // defaultBefore returns a rule that fills in a missing field in versions before 1.minor.
-func defaultBefore(minor int, route, path string, value any) Rule {
-	r := newRule(minor, route, Default, path)
-	r.With = value
+func defaultBefore(minor int, route, path string, value any) rule {
+	r := newRule(minor, route, opDefault, path)
+	r.value = value
 	return r
 }
 
 // setBefore returns a rule that overwrites a field in versions before 1.minor.
-func setBefore(minor int, route, path string, value any) Rule {
-	r := newRule(minor, route, Set, path)
-	r.With = value
+func setBefore(minor int, route, path string, value any) rule {
+	r := newRule(minor, route, opSet, path)
+	r.value = value
 	return r
 }
 
 // copyBefore returns a rule that fills in a missing field from another one in versions before 1.minor.
-func copyBefore(minor int, route, path, from string) Rule {
-	r := newRule(minor, route, Copy, path)
-	r.From = from
+func copyBefore(minor int, route, path, from string) rule {
+	r := newRule(minor, route, opCopy, path)
+	r.from = from
 	return r
 }
 
-func newRule(minor int, route string, op Op, path string) Rule {
-	return Rule{
-		Below: Version{1, minor},
-		Route: route,
-		Do:    op,
-		Path:  path,
+func newRule(minor int, route string, op operation, path string) rule {
+	return rule{
+		below: Version{1, minor},
+		route: route,
+		op:    op,
+		path:  path,
 	}
 }

@@ -9,69 +9,69 @@ import (
 // node is a lazily parsed JSON value. Only the values that rules inspect are expanded, so a long container list costs
 // little more for an old client than for a new one. The text must be valid JSON.
 type node struct {
-	text  []byte // the raw value; nil once expanded
-	parts []part // the members of an expanded array or object, in order
-	array bool
+	text    []byte   // the raw value; nil once expanded
+	members []member // the members of an expanded array or object, in order
+	array   bool
 }
 
 // member is an object field or an array element.
-type part struct {
+type member struct {
 	name  []byte // with its quotes; nil in an array
 	value *node
 }
 
-func (p part) is(name string) bool {
-	if bytes.IndexByte(p.name, '\\') >= 0 {
+func (m member) hasName(name string) bool {
+	if bytes.IndexByte(m.name, '\\') >= 0 {
 		var s string
-		return json.Unmarshal(p.name, &s) == nil && s == name
+		return json.Unmarshal(m.name, &s) == nil && s == name
 	}
-	return len(p.name) == len(name)+2 && string(p.name[1:len(p.name)-1]) == name
+	return len(m.name) == len(name)+2 && string(m.name[1:len(m.name)-1]) == name
 }
 
 // expand splits an array or object into its members. It does nothing for other values.
-func (n *node) open() {
+func (n *node) expand() {
 	t := n.text
 	if t == nil || t[0] != '{' && t[0] != '[' {
 		return
 	}
 
 	n.text, n.array = nil, t[0] == '['
-	for i := space(t, 1); t[i] != '}' && t[i] != ']'; {
-		var p part
+	for i := skipSpace(t, 1); t[i] != '}' && t[i] != ']'; {
+		var m member
 		if !n.array {
-			end := skip(t, i)
-			p.name = t[i:end]
-			i = space(t, space(t, end)+1) // skip the colon
+			end := skipValue(t, i)
+			m.name = t[i:end]
+			i = skipSpace(t, skipSpace(t, end)+1) // skip the colon
 		}
 
-		end := skip(t, i)
-		p.value = &node{text: t[i:end]}
-		n.parts = append(n.parts, p)
-		if i = space(t, end); t[i] == ',' {
-			i = space(t, i+1)
+		end := skipValue(t, i)
+		m.value = &node{text: t[i:end]}
+		n.members = append(n.members, m)
+		if i = skipSpace(t, end); t[i] == ',' {
+			i = skipSpace(t, i+1)
 		}
 	}
 }
 
 // isObject expands n and reports whether it is an object.
-func (n *node) object() bool {
-	n.open()
+func (n *node) isObject() bool {
+	n.expand()
 	return n.text == nil && !n.array
 }
 
 // get returns the value of a field, or nil if it is missing or null. Among duplicates the last one wins.
 func (n *node) get(name string) *node {
-	if !n.object() {
+	if !n.isObject() {
 		return nil
 	}
 
-	for _, p := range slices.Backward(n.parts) {
-		if p.is(name) {
-			if string(p.value.text) == "null" {
+	for _, m := range slices.Backward(n.members) {
+		if m.hasName(name) {
+			if string(m.value.text) == "null" {
 				return nil
 			}
 
-			return p.value
+			return m.value
 		}
 	}
 
@@ -79,13 +79,13 @@ func (n *node) get(name string) *node {
 }
 
 func (n *node) drop(name string) {
-	n.parts = slices.DeleteFunc(n.parts, func(p part) bool { return p.is(name) })
+	n.members = slices.DeleteFunc(n.members, func(m member) bool { return m.hasName(name) })
 }
 
 func (n *node) set(name string, v *node) {
 	quoted, _ := json.Marshal(name) // a string always marshals
 	n.drop(name)
-	n.parts = append(n.parts, part{quoted, v})
+	n.members = append(n.members, member{quoted, v})
 }
 
 // appendTo appends the JSON encoding of n to b.
@@ -94,29 +94,29 @@ func (n *node) appendTo(b []byte) []byte {
 		return append(b, n.text...)
 	}
 
-	ends := "{}"
+	brackets := "{}"
 	if n.array {
-		ends = "[]"
+		brackets = "[]"
 	}
 
-	b = append(b, ends[0])
-	for i, p := range n.parts {
+	b = append(b, brackets[0])
+	for i, m := range n.members {
 		if i > 0 {
 			b = append(b, ',')
 		}
 
 		if !n.array {
-			b = append(append(b, p.name...), ':')
+			b = append(append(b, m.name...), ':')
 		}
 
-		b = p.value.appendTo(b)
+		b = m.value.appendTo(b)
 	}
 
-	return append(b, ends[1])
+	return append(b, brackets[1])
 }
 
 // skipSpace returns the index of the first non-whitespace byte at or after i.
-func space(t []byte, i int) int {
+func skipSpace(t []byte, i int) int {
 	for i < len(t) && (t[i] == ' ' || t[i] == '\t' || t[i] == '\n' || t[i] == '\r') {
 		i++
 	}
@@ -124,7 +124,7 @@ func space(t []byte, i int) int {
 }
 
 // skipValue returns the index just past the value that starts at i.
-func skip(t []byte, i int) int {
+func skipValue(t []byte, i int) int {
 	for depth := 0; i < len(t); {
 		switch t[i] {
 		case '"':

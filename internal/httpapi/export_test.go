@@ -1,0 +1,4 @@
+package httpapi
+
+// MaxJSONSize exports the body limit to tests.
+const MaxJSONSize = maxJSONSize
