@@ -14,7 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -247,40 +246,6 @@ func findRecord[T cluster.Object](s *store.Snapshot, kind, ref string, name func
 func serviceName(s *cluster.Service) string { return s.Spec.Name }
 func nodeName(n *cluster.Node) string       { return n.Description.Hostname }
 func taskName(t *cluster.Task) string       { return t.Name() + "." + t.ID }
-
-// filters holds Docker list filters. A record must match every key, and any one value of a key.
-type filters map[string][]string
-
-// checkKeys rejects filters other than the given keys.
-func (f filters) checkKeys(keys ...string) error {
-	for k := range f {
-		if !slices.Contains(keys, k) {
-			return invalidArgument("invalid filter '%s'", k)
-		}
-	}
-	return nil
-}
-
-// matchAny reports whether the key is unset or one of its values satisfies match.
-func (f filters) matchAny(key string, match func(v string) bool) bool {
-	return len(f[key]) == 0 || slices.ContainsFunc(f[key], match)
-}
-
-// matchLabels reports whether labels match all of the key's values, each "name" or "name=value".
-func (f filters) matchLabels(key string, labels map[string]string) bool {
-	for _, want := range f[key] {
-		name, value, _ := strings.Cut(want, "=")
-		have, ok := labels[name]
-		if !ok || value != "" && have != value { // as in Docker, "name=" matches any value
-			return false
-		}
-	}
-	return true
-}
-
-func prefixOf(s string) func(string) bool {
-	return func(v string) bool { return strings.HasPrefix(s, v) }
-}
 
 // inspectSwarm returns the API representation of the swarm, without the CA key.
 func inspectSwarm(s *cluster.Swarm) *swarm.Swarm {

@@ -171,28 +171,4 @@ func desiredTaskState(s *cluster.Service) swarm.TaskState {
 	return swarm.TaskStateRunning
 }
 
-// modeWithDefaults fills in Docker's default mode and counts.
-func modeWithDefaults(m swarm.ServiceMode) swarm.ServiceMode {
-	one := uint64(1)
-	switch {
-	case m == swarm.ServiceMode{}:
-		m.Replicated = &swarm.ReplicatedService{Replicas: &one}
-	case m.Replicated != nil && m.Replicated.Replicas == nil:
-		m.Replicated = &swarm.ReplicatedService{Replicas: &one}
-	case m.ReplicatedJob != nil:
-		j := *m.ReplicatedJob
-		if j.MaxConcurrent == nil {
-			j.MaxConcurrent = &one
-		}
-
-		if j.TotalCompletions == nil {
-			j.TotalCompletions = j.MaxConcurrent
-		}
-
-		m.ReplicatedJob = &j
-	}
-
-	return m
-}
-
 func isJob(m swarm.ServiceMode) bool { return m.ReplicatedJob != nil || m.GlobalJob != nil }

@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -48,28 +47,6 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 	}
 
 	return out, nil
-}
-
-// enumValues returns the key's non-empty values in lower case. Each must be one of allowed.
-func (f filters) enumValues(key string, allowed ...string) ([]string, error) {
-	var out []string
-	for _, v := range f[key] {
-		w := strings.ToLower(v)
-		switch {
-		case w == "":
-		case slices.Contains(allowed, w):
-			out = append(out, w)
-		default:
-			return nil, invalidArgument("Invalid %s filter: '%s'", key, v)
-		}
-	}
-
-	return out, nil
-}
-
-// matchesEnum reports whether wanted is empty or contains have.
-func matchesEnum(wanted []string, have string) bool {
-	return len(wanted) == 0 || slices.Contains(wanted, have)
 }
 
 // Node returns a node. The reference "self" means this node.

@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -91,21 +90,6 @@ func candidateTasks(snap *store.Snapshot, services, nodes map[string]bool) (task
 
 	slices.SortFunc(tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
 	return tasks
-}
-
-// boolValue parses a boolean filter. It returns false if the key is unset.
-func (f filters) boolValue(key string) (bool, error) {
-	on := false
-	for _, v := range f[key] {
-		b, err := strconv.ParseBool(v)
-		if err != nil {
-			return false, invalidArgument("invalid filter '%s=%s'", key, v)
-		}
-
-		on = on || b
-	}
-
-	return on, nil
 }
 
 // isUpToDate reports whether a task matches its service's current spec.

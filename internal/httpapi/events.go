@@ -1,9 +1,7 @@
 package httpapi
 
 import (
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -147,26 +145,4 @@ func eventMessage(e engine.Event) events.Message {
 		Time:     e.Time.Unix(),
 		TimeNano: e.Time.UnixNano(),
 	}
-}
-
-// jsonLineWriter streams JSON values, one per line, and flushes after each.
-type jsonLineWriter struct{ call *call }
-
-func (w jsonLineWriter) write(v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-
-	if w.call.w.status == 0 {
-		w.call.w.Header().Set("Content-Type", types.MediaTypeJSON)
-		w.call.w.WriteHeader(http.StatusOK)
-	}
-
-	if _, err = w.call.w.Write(append(b, '\r', '\n')); err != nil {
-		return err
-	}
-
-	w.call.w.Flush()
-	return nil
 }

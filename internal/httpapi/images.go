@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"runtime"
 	"strings"
-	"sync"
 
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
@@ -91,51 +89,6 @@ func (a *api) createImage(c *call) error {
 func isNameOnly(name string) bool {
 	ref, err := reference.ParseNormalizedNamed(strings.TrimSuffix(name, ":"))
 	return err == nil && reference.IsNameOnly(ref)
-}
-
-// progressWriter streams the progress messages of a pull, push or build. It is safe for concurrent use.
-type progressWriter struct {
-	mu  sync.Mutex
-	out jsonLineWriter
-}
-
-func (p *progressWriter) send(m jsonstream.Message) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	_ = p.out.write(m) // a disconnect cancels the transfer's context
-}
-
-func (p *progressWriter) finish(err error) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.out.finish(p.out.call, err)
-}
-
-// finish returns err if nothing has been sent yet, so that it becomes an HTTP error. Otherwise it sends err as the
-// stream's last message.
-func (w jsonLineWriter) finish(c *call, err error) error {
-	if err == nil || c.w.status == 0 {
-		return err
-	}
-	return w.write(struct {
-		Error   *jsonstream.Error `json:"errorDetail"`
-		Message string            `json:"error"` // for clients older than 1.10
-	}{&jsonstream.Error{Message: err.Error()}, err.Error()})
-}
-
-// isHostPlatform reports whether p, such as "linux/amd64" or just "linux", matches this host. It accepts Docker's
-// aliases for architectures.
-func isHostPlatform(p string) bool {
-	os, arch, _ := strings.Cut(strings.ToLower(p), "/")
-	arch, _, _ = strings.Cut(arch, "/")
-	switch arch {
-	case "x86_64", "x86-64":
-		arch = "amd64"
-	case "aarch64":
-		arch = "arm64"
-	}
-
-	return os == runtime.GOOS && (arch == "" || arch == runtime.GOARCH)
 }
 
 func (a *api) loadImage(c *call) error {
