@@ -43,7 +43,9 @@ func backedUp(t testing.TB) (*store.Store, []byte) {
 func TestABackupComesBackWhole(t *testing.T) {
 	s, b := backedUp(t)
 	for name, r := range map[string]io.Reader{
-		"at once": bytes.NewReader(b), "byte by byte": iotest.OneByteReader(bytes.NewReader(b)), "the end with the last bytes": iotest.DataErrReader(bytes.NewReader(b)),
+		"at once":                     bytes.NewReader(b),
+		"byte by byte":                iotest.OneByteReader(bytes.NewReader(b)),
+		"the end with the last bytes": iotest.DataErrReader(bytes.NewReader(b)),
 	} {
 		got, err := store.ReadBackup(r)
 		if err != nil {

@@ -128,9 +128,12 @@ type Entry struct {
 // ApplyAll applies entries that follow each other as if one by one, but shows only what is there after the last.
 func (s *Store) ApplyAll(entries []Entry) []*Result {
 	decoded, results := s.decode(entries)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t, l := s.tables.writing(), loads{}
+	t := s.tables.writing()
+	l := loads{}
+
 	var last *Result
 	var at time.Time
 	changes := 0
@@ -152,7 +155,8 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 		last.Groups = make([]error, len(e.Groups))
 		for k, g := range e.Groups {
 			old, err := check(t, g)
-			if last.Groups[k] = err; err != nil {
+			if err != nil {
+				last.Groups[k] = err
 				continue
 			}
 
@@ -195,12 +199,14 @@ func (s *Store) decode(entries []Entry) ([]*entry, []*Result) {
 	all.SetLimit(runtime.GOMAXPROCS(0))
 	for i, e := range entries {
 		results[i] = &Result{Index: e.Index}
-		if decoded[i] = s.underway.take(e.Data); decoded[i] != nil {
+		decoded[i] = s.underway.take(e.Data)
+		if decoded[i] != nil {
 			continue
 		}
 
 		read := func() (err error) {
-			if decoded[i], err = decodeEntry(e.Data, s.known); err != nil {
+			decoded[i], err = decodeEntry(e.Data, s.known)
+			if err != nil {
 				results[i].Err = fmt.Errorf("entry %d of the swarm's log cannot be read: %w", e.Index, err)
 			}
 
@@ -275,7 +281,8 @@ func applyOne(t *tables, index uint64, at time.Time, c Change, old cluster.Objec
 	switch {
 	case old == nil:
 		m.CreatedAt, m.UpdatedAt = at, at
-		m.Version.Index, *o.GetStateVersion() = index, index
+		m.Version.Index = index
+		*o.GetStateVersion() = index
 	case c.Parts == PartState:
 		n := cluster.Fork(old)
 		n.MergeState(o)
@@ -284,10 +291,14 @@ func applyOne(t *tables, index uint64, at time.Time, c Change, old cluster.Objec
 	case c.Parts == PartSpec:
 		o.MergeState(old)
 		*o.GetStateVersion() = *old.GetStateVersion()
-		m.CreatedAt, m.UpdatedAt, m.Version.Index = old.GetMeta().CreatedAt, at, index
+		m.CreatedAt = old.GetMeta().CreatedAt
+		m.UpdatedAt = at
+		m.Version.Index = index
 	default:
 		*o.GetStateVersion() = index
-		m.CreatedAt, m.UpdatedAt, m.Version.Index = old.GetMeta().CreatedAt, at, index
+		m.CreatedAt = old.GetMeta().CreatedAt
+		m.UpdatedAt = at
+		m.Version.Index = index
 	}
 
 	t.put(old, o)

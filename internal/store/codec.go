@@ -32,8 +32,10 @@ func newEncMode() cbor.EncMode {
 func newDecMode() cbor.DecMode {
 	m, err := cbor.DecOptions{
 		TextUnmarshaler:  cbor.TextUnmarshalerTextString,
-		MaxArrayElements: 1 << 20, MaxMapPairs: 1 << 20, MaxNestedLevels: 64,
-		DefaultMapType: reflect.TypeFor[map[string]any](),
+		MaxArrayElements: 1 << 20,
+		MaxMapPairs:      1 << 20,
+		MaxNestedLevels:  64,
+		DefaultMapType:   reflect.TypeFor[map[string]any](),
 	}.DecMode()
 	if err != nil {
 		panic("store: decoding options: " + err.Error())
@@ -106,17 +108,21 @@ func encodeEntry(e *entry, known *interned) (data []byte, own *entry, err error)
 		},
 	}
 	own = &entry{At: e.At, Request: e.Request, Groups: make([]Group, len(e.Groups))}
+
 	m := memo{}
 	for i, g := range e.Groups {
-		out, changes := make([]wireOut, len(g.Changes)), make([]Change, len(g.Changes))
+		out := make([]wireOut, len(g.Changes))
+		changes := make([]Change, len(g.Changes))
 		for k, c := range g.Changes {
 			out[k].wireHead = wireHead{c.Kind, c.ID, c.Delete, c.Parts, c.Expect, c.ExpectState}
-			if changes[k], out[k].Value, err = m.asRead(c, known); err != nil {
+			changes[k], out[k].Value, err = m.asRead(c, known)
+			if err != nil {
 				return nil, nil, err
 			}
 		}
 
-		w.Entry.Groups[i].Changes, own.Groups[i].Changes = out, changes
+		w.Entry.Groups[i].Changes = out
+		own.Groups[i].Changes = changes
 	}
 
 	data, err = encMode.Marshal(w)
@@ -162,7 +168,8 @@ func (c *Change) read(w *wireIn, known *interned) (err error) {
 		ExpectState: w.ExpectState,
 	}
 	if cluster.New(w.Kind) != nil && !w.Delete {
-		if c.Value, err = known.decode(w.Kind, w.Value); err != nil {
+		c.Value, err = known.decode(w.Kind, w.Value)
+		if err != nil {
 			return fmt.Errorf("%s %q: %w", w.Kind, w.ID, err)
 		}
 	}

@@ -16,7 +16,10 @@ func (s *Store) Fork() *Store {
 		underway: newUnderway(),
 	}
 	s.mu.Lock()
-	f.tables, f.index, f.at, f.atSince = s.tables.publish(), s.index, s.at, time.Now()
+	f.tables = s.tables.publish()
+	f.index = s.index
+	f.at = s.at
+	f.atSince = time.Now()
 	f.requests = once.HistoryAfter(s.index)
 	if !s.at.IsZero() {
 		f.at = s.nowLocked()

@@ -38,6 +38,7 @@ func (l *Local) Propose(ctx context.Context, entry []byte) (*Result, error) {
 	l.waitingMu.Lock()
 	l.waiting = append(l.waiting, mine)
 	l.waitingMu.Unlock()
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if mine.result == nil {

@@ -49,13 +49,19 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 				return time.Time{}
 			}
 
-			return time.Unix(rapid.Int64Range(0, 2e9).Draw(t, "s"), rapid.Int64Range(0, 999_999_999).Draw(t, "ns")).In(time.FixedZone("", rapid.IntRange(-12, 12).Draw(t, "zone")*3600))
+			instant := time.Unix(rapid.Int64Range(0, 2e9).Draw(t, "s"), rapid.Int64Range(0, 999_999_999).Draw(t, "ns"))
+			return instant.In(time.FixedZone("", rapid.IntRange(-12, 12).Draw(t, "zone")*3600))
 		})
 		fill := func(o cluster.Object) {
 			switch o := o.(type) {
 			case *cluster.Task:
-				o.ServiceID, o.NodeID, o.Slot, o.Status.Err = text.Draw(rt, "service"), text.Draw(rt, "node"), rapid.IntRange(0, 2).Draw(rt, "slot"), text.Draw(rt, "err")
-				o.Status.State, o.Status.Timestamp, o.RunningAt = rapid.SampledFrom(states).Draw(rt, "state"), at.Draw(rt, "at"), at.Draw(rt, "running at")
+				o.ServiceID = text.Draw(rt, "service")
+				o.NodeID = text.Draw(rt, "node")
+				o.Slot = rapid.IntRange(0, 2).Draw(rt, "slot")
+				o.Status.Err = text.Draw(rt, "err")
+				o.Status.State = rapid.SampledFrom(states).Draw(rt, "state")
+				o.Status.Timestamp = at.Draw(rt, "at")
+				o.RunningAt = at.Draw(rt, "running at")
 				o.DesiredState = rapid.SampledFrom(desired).Draw(rt, "desired")
 				if rapid.Bool().Draw(rt, "more") {
 					o.Labels = map[string]string{"k": text.Draw(rt, "label")}
@@ -66,7 +72,8 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 					o.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: text.Draw(rt, "container")}
 					o.Status.PortStatus.Ports = []swarm.PortConfig{}
 					o.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")}}}
-					o.HostPorts, o.JobIteration = []swarm.PortConfig{}, &swarm.Version{Index: 3}
+					o.HostPorts = []swarm.PortConfig{}
+					o.JobIteration = &swarm.Version{Index: 3}
 				}
 			case *cluster.Claim:
 				o.Owner, o.OwnerName = text.Draw(rt, "owner"), text.Draw(rt, "name")
@@ -160,10 +167,8 @@ func TestWhatNobodyCouldReadIsNotProposed(t *testing.T) {
 
 	for _, n := range []int{0, 23, 24, 255, 256, 65_535, 65_536} {
 		id := fmt.Sprint(n)
-		if _, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Create(&cluster.SecretData{
-			ID:   id,
-			Data: bytes.Repeat([]byte{0xff}, n),
-		})}}}); err != nil || errs[0] != nil {
+		change := store.Create(&cluster.SecretData{ID: id, Data: bytes.Repeat([]byte{0xff}, n)})
+		if _, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{change}}}); err != nil || errs[0] != nil {
 			t.Errorf("%d bytes: %v %v", n, err, errs)
 		}
 	}

@@ -142,7 +142,8 @@ func TestStoreIsItsModel(t *testing.T) {
 			was := contents(a)
 			res := a.Apply(index, entry)
 			b.Apply(index, entry)
-			kept, results = append(kept, store.Entry{Index: index, Data: entry}), append(results, res)
+			kept = append(kept, store.Entry{Index: index, Data: entry})
+			results = append(results, res)
 			if rapid.Bool().Draw(rt, "apply together") {
 				if d := cmp.Diff(results, together.ApplyAll(kept), cmp.Comparer(sameError)); d != "" {
 					rt.Fatalf("entries up to %d, applied together: %s", index, d)

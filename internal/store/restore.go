@@ -24,7 +24,8 @@ func (in *interned) decodeAll(batch []snapshotRecord) ([]cluster.Object, error) 
 	for from := 0; from < len(batch); from += share {
 		all.Go(func() (err error) {
 			for i := from; i < min(from+share, len(batch)); i++ {
-				if out[i], err = in.restore(&batch[i]); err != nil {
+				out[i], err = in.restore(&batch[i])
+				if err != nil {
 					return err
 				}
 			}
@@ -65,7 +66,10 @@ func (s *Store) Restore(r io.Reader) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t, l, known := newTables(), loads{}, newInterned(math.MaxInt)
+	t := newTables()
+	l := loads{}
+	known := newInterned(math.MaxInt)
+
 	batch := make([]snapshotRecord, restoreBatch)
 	for n := len(batch); n == len(batch); {
 		for n = 0; n < len(batch); n++ {
@@ -92,7 +96,8 @@ func (s *Store) Restore(r io.Reader) error {
 
 	l.write(t)
 	s.tables = t
-	s.at, s.requests = time.Time{}, once.HistoryAfter(h.Index)
+	s.at = time.Time{}
+	s.requests = once.HistoryAfter(h.Index)
 	s.advance(h.Index, h.At)
 	s.notify(h.Index, []Event{{Reset: true}})
 	return nil

@@ -54,7 +54,8 @@ func (m memo) encodable(o cluster.Object) (any, error) {
 	b, ok := m[k]
 	if !ok {
 		var err error
-		if b, err = encMode.Marshal(t.Spec); err != nil {
+		b, err = encMode.Marshal(t.Spec)
+		if err != nil {
 			return nil, err
 		}
 
@@ -141,7 +142,11 @@ func (in *interned) shareTask(t *cluster.Task) {
 
 // share makes equal texts of tasks one in memory. There are few different ones, and the garbage collector looks at each by itself.
 func (in *interned) share(t *cluster.Task) {
-	for _, s := range [...]*string{&t.ServiceID, &t.ServiceName, &t.NodeID, &t.Status.Message, (*string)(&t.Status.State), (*string)(&t.DesiredState)} {
+	fields := [...]*string{
+		&t.ServiceID, &t.ServiceName, &t.NodeID, &t.Status.Message,
+		(*string)(&t.Status.State), (*string)(&t.DesiredState),
+	}
+	for _, s := range fields {
 		known, ok := in.texts[*s]
 		if !ok {
 			if len(in.texts) >= in.limit {

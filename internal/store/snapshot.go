@@ -162,9 +162,11 @@ func (s *Store) begin() *Tx {
 func (tx *Tx) Write(c Change) {
 	tx.changes = append(tx.changes, c)
 	old := tx.t.get(c.Kind, c.ID)
+
 	l := loads{}
 	l.change(old, c.Value)
 	l.write(tx.t)
+
 	switch {
 	case !c.Delete:
 		tx.t.put(old, c.Value.Clone())

@@ -133,7 +133,8 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 		select {
 		case <-ch:
 		case <-ctx.Done():
-			return fmt.Errorf("waiting for entry %d of the swarm's log (this manager has %d): %w", index, have, context.Cause(ctx))
+			return fmt.Errorf("waiting for entry %d of the swarm's log (this manager has %d): %w",
+				index, have, context.Cause(ctx))
 		}
 	}
 }

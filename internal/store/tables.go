@@ -124,7 +124,8 @@ const (
 
 func waitingIn(o cluster.Object) string {
 	t := o.(*cluster.Task)
-	if (t.NodeID == "" || t.Global || t.Attaches()) && (t.Status.State == swarm.TaskStateNew || t.Status.State == swarm.TaskStatePending) {
+	unassigned := t.Status.State == swarm.TaskStateNew || t.Status.State == swarm.TaskStatePending
+	if unassigned && (t.NodeID == "" || t.Global || t.Attaches()) {
 		return string(t.Status.State)
 	}
 	return ""
@@ -164,7 +165,8 @@ func newTables() *tables {
 		copying: &sync.Mutex{},
 	}
 	for i := range t.trees {
-		t.trees[i], t.own[i] = btree.NewMap[string, cluster.Object](degree), true
+		t.trees[i] = btree.NewMap[string, cluster.Object](degree)
+		t.own[i] = true
 	}
 
 	return t
