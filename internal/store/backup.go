@@ -21,35 +21,35 @@ var ErrNoBackup = errors.New("not a backup that can be used")
 // compares: only if every record came back does the digest follow that makes the backup a whole one.
 func (s *Snapshot) Backup(w io.Writer) error {
 	sum := sha256.New()
-	check, tee := io.Pipe()
-	read := make(chan error, 1)
+	pipeReader, pipeWriter := io.Pipe()
+	restored := make(chan error, 1)
 	scratch := New()
 	go func() {
-		err := scratch.Restore(check)
-		check.CloseWithError(err) // nil is io.ErrClosedPipe for a writer that has more, and it has none
-		read <- err
+		err := scratch.Restore(pipeReader)
+		pipeReader.CloseWithError(err) // nil is io.ErrClosedPipe for a writer that has more, and it has none
+		restored <- err
 	}()
 	_, err := io.WriteString(io.MultiWriter(w, sum), backupMagic)
 	if err == nil {
-		err = s.Persist(io.MultiWriter(w, sum, tee))
+		err = s.Persist(io.MultiWriter(w, sum, pipeWriter))
 	}
 
-	tee.CloseWithError(io.ErrUnexpectedEOF)
-	if rerr := <-read; err == nil && rerr != nil {
-		err = fmt.Errorf("reading the backup back: %w", rerr)
+	pipeWriter.CloseWithError(io.ErrUnexpectedEOF)
+	if restoreErr := <-restored; err == nil && restoreErr != nil {
+		err = fmt.Errorf("reading the backup back: %w", restoreErr)
 	}
 	if err != nil {
 		return err
 	}
 
-	again := sha256.New()
-	if _, err := io.WriteString(again, backupMagic); err != nil {
+	restoredSum := sha256.New()
+	if _, err := io.WriteString(restoredSum, backupMagic); err != nil {
 		return err
 	}
-	if err := scratch.Snapshot().Persist(again); err != nil {
+	if err := scratch.Snapshot().Persist(restoredSum); err != nil {
 		return err
 	}
-	if !bytes.Equal(again.Sum(nil), sum.Sum(nil)) {
+	if !bytes.Equal(restoredSum.Sum(nil), sum.Sum(nil)) {
 		return errors.New("the backup was read back with other records than it was written with")
 	}
 
@@ -60,28 +60,28 @@ func (s *Snapshot) Backup(w io.Writer) error {
 // ReadBackup reads a backup into a new store, which has no proposer. Whatever is not a whole one is ErrNoBackup; other
 // errors are r's.
 func ReadBackup(r io.Reader) (*Store, error) {
-	t := &trailed{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
+	body := &digestReader{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	magic := make([]byte, len(backupMagic))
-	if _, err := io.ReadFull(t, magic); err != nil || string(magic) != backupMagic {
-		if err != nil && t.err != nil && !errors.Is(t.err, ErrNoBackup) {
-			return nil, t.err
+	if _, err := io.ReadFull(body, magic); err != nil || string(magic) != backupMagic {
+		if err != nil && body.err != nil && !errors.Is(body.err, ErrNoBackup) {
+			return nil, body.err
 		}
 
 		return nil, fmt.Errorf("%w: it does not begin as a backup of Shoal does", ErrNoBackup)
 	}
 
 	s := New()
-	err := s.Restore(t)
+	err := s.Restore(body)
 	if err == nil {
-		_, err = io.Copy(io.Discard, t)
+		_, err = io.Copy(io.Discard, body)
 	}
 
 	switch {
-	case t.err != nil:
-		return nil, t.err
+	case body.err != nil:
+		return nil, body.err
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrNoBackup, err)
-	case !bytes.Equal(t.trailer, t.sum.Sum(nil)):
+	case !bytes.Equal(body.trailer, body.sum.Sum(nil)):
 		return nil, fmt.Errorf("%w: its digest is not that of its content: it was changed", ErrNoBackup)
 	case s.Index() == 0:
 		return nil, fmt.Errorf("%w: it is of no version of a swarm", ErrNoBackup)
@@ -90,41 +90,41 @@ func ReadBackup(r io.Reader) (*Store, error) {
 	return s, nil
 }
 
-// trailed reads all but the digest at the end, and sums it up.
-type trailed struct {
+// digestReader reads all but the digest at the end, and sums it up.
+type digestReader struct {
 	r       *bufio.Reader
 	sum     hash.Hash
 	trailer []byte
 	err     error // the reader's, or that it is cut off
 }
 
-func (t *trailed) Read(p []byte) (int, error) {
-	if t.err != nil {
-		return 0, t.err
+func (body *digestReader) Read(p []byte) (int, error) {
+	if body.err != nil {
+		return 0, body.err
 	}
-	if t.trailer != nil {
+	if body.trailer != nil {
 		return 0, io.EOF
 	}
 
-	want := min(len(p), t.r.Size()-sha256.Size)
-	ahead, err := t.r.Peek(want + sha256.Size)
+	want := min(len(p), body.r.Size()-sha256.Size)
+	ahead, err := body.r.Peek(want + sha256.Size)
 	if err != nil && !errors.Is(err, io.EOF) {
-		t.err = err
+		body.err = err
 		return 0, err
 	}
 
 	if len(ahead) < sha256.Size {
-		t.err = fmt.Errorf("%w: it is cut off", ErrNoBackup)
-		return 0, t.err
+		body.err = fmt.Errorf("%w: it is cut off", ErrNoBackup)
+		return 0, body.err
 	}
 
 	n := copy(p, ahead[:len(ahead)-sha256.Size])
 	if n == 0 && len(p) > 0 {
-		t.trailer = bytes.Clone(ahead)
+		body.trailer = bytes.Clone(ahead)
 		return 0, io.EOF
 	}
 
-	t.sum.Write(p[:n])
-	_, err = t.r.Discard(n)
+	body.sum.Write(p[:n])
+	_, err = body.r.Discard(n)
 	return n, err
 }

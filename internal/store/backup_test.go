@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func backedUp(t testing.TB) (*store.Store, []byte) {
+func newBackup(t testing.TB) (*store.Store, []byte) {
 	t.Helper()
 	s := store.New()
 	store.NewLocal(s)
@@ -21,9 +21,9 @@ func backedUp(t testing.TB) (*store.Store, []byte) {
 		tx.Write(store.Create(&cluster.Swarm{Epoch: 3}))
 		tx.Write(store.Create(&cluster.SecretData{ID: "s1", Data: []byte("canary")}))
 		for _, id := range []string{"t1", "t2"} {
-			k := &cluster.Task{}
-			k.ID, k.DesiredState = id, swarm.TaskStateRunning
-			tx.Write(store.Create(k))
+			task := &cluster.Task{}
+			task.ID, task.DesiredState = id, swarm.TaskStateRunning
+			tx.Write(store.Create(task))
 		}
 
 		return nil
@@ -41,7 +41,7 @@ func backedUp(t testing.TB) (*store.Store, []byte) {
 }
 
 func TestABackupComesBackWhole(t *testing.T) {
-	s, b := backedUp(t)
+	s, b := newBackup(t)
 	for name, r := range map[string]io.Reader{
 		"at once":                     bytes.NewReader(b),
 		"byte by byte":                iotest.OneByteReader(bytes.NewReader(b)),
@@ -59,7 +59,7 @@ func TestABackupComesBackWhole(t *testing.T) {
 	}
 
 	broken := errors.New("the disk is full")
-	if err := s.Snapshot().Backup(failing{broken}); !errors.Is(err, broken) {
+	if err := s.Snapshot().Backup(failingWriter{broken}); !errors.Is(err, broken) {
 		t.Errorf("a writer that fails: %v", err)
 	}
 
@@ -68,12 +68,12 @@ func TestABackupComesBackWhole(t *testing.T) {
 	}
 }
 
-type failing struct{ err error }
+type failingWriter struct{ err error }
 
-func (f failing) Write([]byte) (int, error) { return 0, f.err }
+func (f failingWriter) Write([]byte) (int, error) { return 0, f.err }
 
 func TestABackupThatWasChangedIsRefused(t *testing.T) {
-	_, b := backedUp(t)
+	_, b := newBackup(t)
 	for n := range b {
 		if _, err := store.ReadBackup(bytes.NewReader(b[:n])); !errors.Is(err, store.ErrNoBackup) {
 			t.Fatalf("cut off after %d of %d bytes: %v", n, len(b), err)
@@ -92,7 +92,7 @@ func TestABackupThatWasChangedIsRefused(t *testing.T) {
 }
 
 func FuzzReadBackup(f *testing.F) {
-	_, b := backedUp(f)
+	_, b := newBackup(f)
 	f.Add(b)
 	f.Add(b[:len(b)/2])
 	f.Add([]byte("SHOALBK1"))

@@ -57,15 +57,15 @@ func Create(o cluster.Object) Change {
 }
 
 // PutSpec writes a record's specification part.
-func PutSpec(o cluster.Object) Change { return put(o, PartSpec) }
+func PutSpec(o cluster.Object) Change { return putParts(o, PartSpec) }
 
 // PutState writes a record's state part.
-func PutState(o cluster.Object) Change { return put(o, PartState) }
+func PutState(o cluster.Object) Change { return putParts(o, PartState) }
 
 // PutBoth writes both parts.
-func PutBoth(o cluster.Object) Change { return put(o, PartSpec|PartState) }
+func PutBoth(o cluster.Object) Change { return putParts(o, PartSpec|PartState) }
 
-func put(o cluster.Object, p Part) Change {
+func putParts(o cluster.Object, p Part) Change {
 	return Change{
 		Kind:        o.Kind(),
 		ID:          o.Key(),
@@ -108,7 +108,7 @@ type Result struct {
 	Err error
 }
 
-type entry struct {
+type decodedEntry struct {
 	At      time.Time
 	Request string // see [once.WriterID]
 	Groups  []Group
@@ -127,12 +127,12 @@ type Entry struct {
 
 // ApplyAll applies entries that follow each other as if one by one, but shows only what is there after the last.
 func (s *Store) ApplyAll(entries []Entry) []*Result {
-	decoded, results := s.decode(entries)
+	decoded, results := s.decodeEntries(entries)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := s.tables.writing()
-	l := loads{}
+	t := s.tables.forWriting()
+	deltas := loadDeltas{}
 
 	var last *Result
 	var at time.Time
@@ -154,7 +154,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 		last = results[i]
 		last.Groups = make([]error, len(e.Groups))
 		for k, g := range e.Groups {
-			old, err := check(t, g)
+			old, err := checkVersions(t, g)
 			if err != nil {
 				last.Groups[k] = err
 				continue
@@ -165,8 +165,8 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 					old = t.get(c.Kind, c.ID)
 				}
 
-				ev := applyOne(t, last.Index, e.At, c, old)
-				l.change(ev.Old, ev.New)
+				ev := applyChange(t, last.Index, e.At, c, old)
+				deltas.replace(ev.Old, ev.New)
 				events = append(events, ev)
 			}
 		}
@@ -184,28 +184,28 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 		return results
 	}
 
-	l.write(t)
+	deltas.applyTo(t)
 	s.tables = t
-	s.advance(last.Index, at)
-	s.notify(last.Index, events)
+	s.advanceLocked(last.Index, at)
+	s.notifyLocked(last.Index, events)
 	return results
 }
 
-// decode reads entries, several at a time.
-func (s *Store) decode(entries []Entry) ([]*entry, []*Result) {
-	decoded := make([]*entry, len(entries))
+// decodeEntries reads entries, several at a time.
+func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
+	decoded := make([]*decodedEntry, len(entries))
 	results := make([]*Result, len(entries))
-	var all errgroup.Group
-	all.SetLimit(runtime.GOMAXPROCS(0))
+	var workers errgroup.Group
+	workers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, e := range entries {
 		results[i] = &Result{Index: e.Index}
-		decoded[i] = s.underway.take(e.Data)
+		decoded[i] = s.proposals.take(e.Data)
 		if decoded[i] != nil {
 			continue
 		}
 
 		read := func() (err error) {
-			decoded[i], err = decodeEntry(e.Data, s.known)
+			decoded[i], err = decodeEntry(e.Data, s.interner)
 			if err != nil {
 				results[i].Err = fmt.Errorf("entry %d of the swarm's log cannot be read: %w", e.Index, err)
 			}
@@ -215,11 +215,11 @@ func (s *Store) decode(entries []Entry) ([]*entry, []*Result) {
 		if len(entries) == 1 {
 			_ = read()
 		} else {
-			all.Go(read)
+			workers.Go(read)
 		}
 	}
 
-	_ = all.Wait()
+	_ = workers.Wait()
 	return decoded, results
 }
 
@@ -228,22 +228,22 @@ func (s *Store) Advance(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index > s.index {
-		s.advance(index, s.at)
+		s.advanceLocked(index, s.entryTime)
 	}
 }
 
-func (s *Store) advance(index uint64, at time.Time) {
+func (s *Store) advanceLocked(index uint64, at time.Time) {
 	s.index = index
-	if at.After(s.at) {
-		s.at, s.atSince = at, time.Now()
+	if at.After(s.entryTime) {
+		s.entryTime, s.appliedAt = at, time.Now()
 	}
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// check compares the versions that the group expects with those that are there. It returns the record that the first change
+// checkVersions compares the versions that the group expects with those that are there. It returns the record that the first change
 // is of.
-func check(t *tables, g Group) (first cluster.Object, err error) {
+func checkVersions(t *tables, g Group) (first cluster.Object, err error) {
 	for i, c := range g.Changes {
 		old := t.get(c.Kind, c.ID)
 		if i == 0 {
@@ -269,36 +269,36 @@ func check(t *tables, g Group) (first cluster.Object, err error) {
 	return first, nil
 }
 
-// applyOne writes a change whose group was checked in place of old, which may be nil.
-func applyOne(t *tables, index uint64, at time.Time, c Change, old cluster.Object) Event {
+// applyChange writes a change whose group was checked in place of old, which may be nil.
+func applyChange(t *tables, index uint64, at time.Time, c Change, old cluster.Object) Event {
 	if c.Delete {
 		t.remove(old)
 		return Event{Kind: c.Kind, ID: c.ID, Old: old}
 	}
 
 	o := c.Value
-	m := o.GetMeta()
+	meta := o.GetMeta()
 	switch {
 	case old == nil:
-		m.CreatedAt, m.UpdatedAt = at, at
-		m.Version.Index = index
+		meta.CreatedAt, meta.UpdatedAt = at, at
+		meta.Version.Index = index
 		*o.GetStateVersion() = index
 	case c.Parts == PartState:
-		n := cluster.Fork(old)
-		n.MergeState(o)
-		*n.GetStateVersion() = index
-		o = n
+		merged := cluster.Fork(old)
+		merged.MergeState(o)
+		*merged.GetStateVersion() = index
+		o = merged
 	case c.Parts == PartSpec:
 		o.MergeState(old)
 		*o.GetStateVersion() = *old.GetStateVersion()
-		m.CreatedAt = old.GetMeta().CreatedAt
-		m.UpdatedAt = at
-		m.Version.Index = index
+		meta.CreatedAt = old.GetMeta().CreatedAt
+		meta.UpdatedAt = at
+		meta.Version.Index = index
 	default:
 		*o.GetStateVersion() = index
-		m.CreatedAt = old.GetMeta().CreatedAt
-		m.UpdatedAt = at
-		m.Version.Index = index
+		meta.CreatedAt = old.GetMeta().CreatedAt
+		meta.UpdatedAt = at
+		meta.Version.Index = index
 	}
 
 	t.put(old, o)

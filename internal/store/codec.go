@@ -67,8 +67,8 @@ type (
 	}
 	wireGroup[C any] struct{ Changes []C } // why the group is there is left out
 
-	// wireHead is a change without its record.
-	wireHead struct {
+	// wireChangeHeader is a change without its record.
+	wireChangeHeader struct {
 		Kind        cluster.Kind
 		ID          string
 		Delete      bool   `json:",omitempty"`
@@ -76,66 +76,66 @@ type (
 		Expect      uint64 `json:",omitempty"`
 		ExpectState uint64 `json:",omitempty"`
 	}
-	wireOut struct {
-		wireHead
+	wireChangeOut struct {
+		wireChangeHeader
 		Value any `json:",omitempty"`
 	}
-	wireIn struct {
-		wireHead
-		Value view `json:",omitempty"`
+	wireChangeIn struct {
+		wireChangeHeader
+		Value rawView `json:",omitempty"`
 	}
 )
 
-// view is the encoding of a value within that of the whole, for as long as the whole is being read; a [cbor.RawMessage] would
+// rawView is the encoding of a value within that of the whole, for as long as the whole is being read; a [cbor.RawMessage] would
 // be a copy.
-type view []byte
+type rawView []byte
 
 // UnmarshalCBOR is cbor.Unmarshaler.
-func (v *view) UnmarshalCBOR(data []byte) error {
+func (v *rawView) UnmarshalCBOR(data []byte) error {
 	*v = data
 	return nil
 }
 
 // encodeEntry returns the entry's encoding, and the entry as decodeEntry reads it from that. It refuses what Apply could not
 // apply.
-func encodeEntry(e *entry, known *interned) (data []byte, own *entry, err error) {
-	w := wireEntry[wireOut]{
+func encodeEntry(e *decodedEntry, in *interner) (data []byte, decoded *decodedEntry, err error) {
+	w := wireEntry[wireChangeOut]{
 		Format: entryFormat,
-		Entry: wireGroups[wireOut]{
+		Entry: wireGroups[wireChangeOut]{
 			At:      e.At,
 			Request: e.Request,
-			Groups:  make([]wireGroup[wireOut], len(e.Groups)),
+			Groups:  make([]wireGroup[wireChangeOut], len(e.Groups)),
 		},
 	}
-	own = &entry{At: e.At, Request: e.Request, Groups: make([]Group, len(e.Groups))}
+	decoded = &decodedEntry{At: e.At, Request: e.Request, Groups: make([]Group, len(e.Groups))}
 
-	m := memo{}
+	specs := specCache{}
 	for i, g := range e.Groups {
-		out := make([]wireOut, len(g.Changes))
+		out := make([]wireChangeOut, len(g.Changes))
 		changes := make([]Change, len(g.Changes))
 		for k, c := range g.Changes {
-			out[k].wireHead = wireHead{c.Kind, c.ID, c.Delete, c.Parts, c.Expect, c.ExpectState}
-			changes[k], out[k].Value, err = m.asRead(c, known)
+			out[k].wireChangeHeader = wireChangeHeader{c.Kind, c.ID, c.Delete, c.Parts, c.Expect, c.ExpectState}
+			changes[k], out[k].Value, err = specs.prepareChange(c, in)
 			if err != nil {
 				return nil, nil, err
 			}
 		}
 
 		w.Entry.Groups[i].Changes = out
-		own.Groups[i].Changes = changes
+		decoded.Groups[i].Changes = changes
 	}
 
 	data, err = encMode.Marshal(w)
-	if err == nil && !readable(data) {
+	if err == nil && !validUTF8Strings(data) {
 		err = errors.New("the change has a text that is not UTF-8")
 	}
 
-	return data, own, err
+	return data, decoded, err
 }
 
 // decodeEntry reads what encodeEntry wrote and refuses what Apply could not apply.
-func decodeEntry(data []byte, known *interned) (*entry, error) {
-	var w wireEntry[wireIn]
+func decodeEntry(data []byte, in *interner) (*decodedEntry, error) {
+	var w wireEntry[wireChangeIn]
 	if err := decMode.Unmarshal(data, &w); err != nil {
 		return nil, err
 	}
@@ -143,11 +143,11 @@ func decodeEntry(data []byte, known *interned) (*entry, error) {
 		return nil, fmt.Errorf("format %d; this version of Shoal reads format %d", w.Format, entryFormat)
 	}
 
-	e := &entry{At: w.Entry.At, Request: w.Entry.Request, Groups: make([]Group, len(w.Entry.Groups))}
+	e := &decodedEntry{At: w.Entry.At, Request: w.Entry.Request, Groups: make([]Group, len(w.Entry.Groups))}
 	for i, g := range w.Entry.Groups {
 		changes := make([]Change, len(g.Changes))
 		for k := range g.Changes {
-			if err := changes[k].read(&g.Changes[k], known); err != nil {
+			if err := changes[k].decodeFrom(&g.Changes[k], in); err != nil {
 				return nil, err
 			}
 		}
@@ -158,7 +158,7 @@ func decodeEntry(data []byte, known *interned) (*entry, error) {
 	return e, nil
 }
 
-func (c *Change) read(w *wireIn, known *interned) (err error) {
+func (c *Change) decodeFrom(w *wireChangeIn, in *interner) (err error) {
 	*c = Change{
 		Kind:        w.Kind,
 		ID:          w.ID,
@@ -168,17 +168,17 @@ func (c *Change) read(w *wireIn, known *interned) (err error) {
 		ExpectState: w.ExpectState,
 	}
 	if cluster.New(w.Kind) != nil && !w.Delete {
-		c.Value, err = known.decode(w.Kind, w.Value)
+		c.Value, err = in.decode(w.Kind, w.Value)
 		if err != nil {
 			return fmt.Errorf("%s %q: %w", w.Kind, w.ID, err)
 		}
 	}
 
-	return c.check()
+	return c.validate()
 }
 
-// check refuses what could not be applied.
-func (c *Change) check() error {
+// validate refuses what could not be applied.
+func (c *Change) validate() error {
 	switch {
 	case cluster.New(c.Kind) == nil:
 		return fmt.Errorf("unknown kind of record %q", c.Kind)

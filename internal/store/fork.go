@@ -10,19 +10,19 @@ import (
 // it is written to, and nothing that is applied to s later is in it.
 func (s *Store) Fork() *Store {
 	f := &Store{
-		changed:  make(chan struct{}),
-		watchers: map[*Watcher]struct{}{},
-		known:    s.known,
-		underway: newUnderway(),
+		changed:   make(chan struct{}),
+		watchers:  map[*Watcher]struct{}{},
+		interner:  s.interner,
+		proposals: newProposalCache(),
 	}
 	s.mu.Lock()
 	f.tables = s.tables.publish()
 	f.index = s.index
-	f.at = s.at
-	f.atSince = time.Now()
+	f.entryTime = s.entryTime
+	f.appliedAt = time.Now()
 	f.requests = once.HistoryAfter(s.index)
-	if !s.at.IsZero() {
-		f.at = s.nowLocked()
+	if !s.entryTime.IsZero() {
+		f.entryTime = s.nowLocked()
 	}
 	s.mu.Unlock()
 

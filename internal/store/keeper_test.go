@@ -6,10 +6,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// keeper is a proposer that keeps the entry instead of committing it.
-type keeper struct{ entry []byte }
+// recordingProposer is a proposer that keeps the entry instead of committing it.
+type recordingProposer struct{ entry []byte }
 
-func (k *keeper) Propose(_ context.Context, entry []byte) (*store.Result, error) {
-	k.entry = entry
+func (p *recordingProposer) Propose(_ context.Context, entry []byte) (*store.Result, error) {
+	p.entry = entry
 	return &store.Result{}, nil
 }

@@ -17,20 +17,20 @@ type Load struct {
 // Loads returns the loads of the nodes that have any, in the order of their IDs.
 func (s *Snapshot) Loads() iter.Seq[*Load] {
 	return func(yield func(*Load) bool) {
-		s.t.loads.Scan(func(_ string, l *Load) bool { return yield(l) })
+		s.tables.loads.Scan(func(_ string, l *Load) bool { return yield(l) })
 	}
 }
 
-// loads are changes of loads, by node.
-type loads map[string]*Load
+// loadDeltas are changes of loads, by node.
+type loadDeltas map[string]*Load
 
-// change notes that a record was replaced by another; both may be nil.
-func (l loads) change(old, now cluster.Object) {
+// replace notes that a record was replaced by another; both may be nil.
+func (l loadDeltas) replace(old, updated cluster.Object) {
 	l.add(old, -1)
-	l.add(now, 1)
+	l.add(updated, 1)
 }
 
-func (l loads) add(o cluster.Object, sign int) {
+func (l loadDeltas) add(o cluster.Object, sign int) {
 	t, ok := o.(*cluster.Task)
 	if !ok || !t.TakesRoom() {
 		return
@@ -48,13 +48,13 @@ func (l loads) add(o cluster.Object, sign int) {
 	d.MemoryBytes += int64(sign) * r.MemoryBytes
 }
 
-// write adds the changes to the tables.
-func (l loads) write(t *tables) {
+// applyTo adds the changes to the tables.
+func (l loadDeltas) applyTo(t *tables) {
 	for id, d := range l {
-		if had, ok := t.loads.Get(id); ok {
-			d.Tasks += had.Tasks
-			d.NanoCPUs += had.NanoCPUs
-			d.MemoryBytes += had.MemoryBytes
+		if current, ok := t.loads.Get(id); ok {
+			d.Tasks += current.Tasks
+			d.NanoCPUs += current.NanoCPUs
+			d.MemoryBytes += current.MemoryBytes
 		}
 
 		if d.Tasks == 0 {

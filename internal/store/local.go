@@ -8,22 +8,22 @@ import (
 // Local is a [Proposer] without a log: it applies every entry to one store. Tests and the simulator's step
 // mode use it.
 type Local struct {
-	s  *Store
-	mu sync.Mutex // held while entries are applied
+	store *Store
+	mu    sync.Mutex // held while entries are applied
 
-	waitingMu sync.Mutex
-	waiting   []*waiting
+	queueMu sync.Mutex
+	queue   []*queuedEntry
 }
 
-// waiting is an entry that is to be applied, with the others that came while those before were: as a log does.
-type waiting struct {
+// queuedEntry is an entry that is to be applied, with the others that came while those before were: as a log does.
+type queuedEntry struct {
 	data   []byte
 	result *Result // nil: not yet
 }
 
 // NewLocal returns a proposer for s and makes it the store's.
 func NewLocal(s *Store) *Local {
-	l := &Local{s: s}
+	l := &Local{store: s}
 	s.SetProposer(l)
 	return l
 }
@@ -34,31 +34,31 @@ func (l *Local) Propose(ctx context.Context, entry []byte) (*Result, error) {
 		return nil, err
 	}
 
-	mine := &waiting{data: entry}
-	l.waitingMu.Lock()
-	l.waiting = append(l.waiting, mine)
-	l.waitingMu.Unlock()
+	queued := &queuedEntry{data: entry}
+	l.queueMu.Lock()
+	l.queue = append(l.queue, queued)
+	l.queueMu.Unlock()
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if mine.result == nil {
-		l.apply()
+	if queued.result == nil {
+		l.applyQueue()
 	}
 
-	return mine.result, nil
+	return queued.result, nil
 }
 
-func (l *Local) apply() {
-	l.waitingMu.Lock()
-	all := l.waiting
-	l.waiting = nil
-	l.waitingMu.Unlock()
-	entries := make([]Entry, len(all))
-	for i, w := range all {
-		entries[i] = Entry{l.s.Index() + 1 + uint64(i), w.data}
+func (l *Local) applyQueue() {
+	l.queueMu.Lock()
+	batch := l.queue
+	l.queue = nil
+	l.queueMu.Unlock()
+	entries := make([]Entry, len(batch))
+	for i, queued := range batch {
+		entries[i] = Entry{l.store.Index() + 1 + uint64(i), queued.data}
 	}
 
-	for i, r := range l.s.ApplyAll(entries) {
-		all[i].result = r
+	for i, r := range l.store.ApplyAll(entries) {
+		batch[i].result = r
 	}
 }

@@ -13,54 +13,54 @@ import (
 // The leader has the records of the entries that it proposes itself, and need not read them from their encoding: that is
 // half of what its replica costs. What it applies is what the others read, which a property test holds (own_test.go).
 
-// underway are entries that were proposed here and are not applied yet, by where their encoding is in memory: whoever owns the
+// proposalCache are entries that were proposed here and are not applied yet, by where their encoding is in memory: whoever owns the
 // log gives it back as it got it. It is safe for concurrent use.
-type underway struct {
+type proposalCache struct {
 	mu      sync.Mutex
-	entries map[*byte]*entry
+	entries map[*byte]*decodedEntry
 }
 
-func newUnderway() *underway { return &underway{entries: map[*byte]*entry{}} }
+func newProposalCache() *proposalCache { return &proposalCache{entries: map[*byte]*decodedEntry{}} }
 
-func (u *underway) add(data []byte, e *entry) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.entries[&data[0]] = e
+func (p *proposalCache) add(data []byte, e *decodedEntry) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.entries[&data[0]] = e
 }
 
 // take returns the entry of the encoding, once: its records are the store's from then on. It is nil for those of others.
-func (u *underway) take(data []byte) *entry {
+func (p *proposalCache) take(data []byte) *decodedEntry {
 	if len(data) == 0 {
 		return nil
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	e := u.entries[&data[0]]
-	delete(u.entries, &data[0])
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	e := p.entries[&data[0]]
+	delete(p.entries, &data[0])
 	return e
 }
 
-// asRead is the change as whoever decodes its entry has it, and the value to encode for its record. Tasks and claims, which come by
+// prepareChange is the change as whoever decodes its entry has it, and the value to encode for its record. Tasks and claims, which come by
 // the thousand, are copied and share what their fields refer to; other records are read from their encoding.
-func (m memo) asRead(c Change, known *interned) (own Change, value any, err error) {
-	if err := c.check(); err != nil || c.Delete {
+func (cache specCache) prepareChange(c Change, in *interner) (decoded Change, value any, err error) {
+	if err := c.validate(); err != nil || c.Delete {
 		return c, nil, err
 	}
 
 	switch o := c.Value.(type) {
 	case *cluster.Task:
-		n := *o
-		c.Value = &n
+		clone := *o
+		c.Value = &clone
 		if c.Parts == PartState {
-			known.shareTask(&n)                    // its texts come from a node, those of a plan from records
+			in.internStrings(&clone)               // its texts come from a node, those of a plan from records
 			o = cluster.StateOf(o).(*cluster.Task) // the rest is not written
 		}
 
-		value, err = m.encodable(o)
+		value, err = cache.encodable(o)
 		return c, value, err
 	case *cluster.Claim:
-		n := *o
-		c.Value = &n
+		clone := *o
+		c.Value = &clone
 		return c, o, nil
 	}
 
@@ -74,13 +74,13 @@ func (m memo) asRead(c Change, known *interned) (own Change, value any, err erro
 		return c, nil, err
 	}
 
-	c.Value, err = known.decode(c.Kind, data)
+	c.Value, err = in.decode(c.Kind, data)
 	return c, cbor.RawMessage(data), err
 }
 
-// readable says whether all texts of an encoding are ones that a decoder takes. The encoder takes any, and an entry that others refuse
+// validUTF8Strings says whether all texts of an encoding are ones that a decoder takes. The encoder takes any, and an entry that others refuse
 // must not be applied here.
-func readable(data []byte) bool {
+func validUTF8Strings(data []byte) bool {
 	for len(data) > 0 {
 		major, n := data[0]>>5, uint64(data[0]&31)
 		size := 0

@@ -17,13 +17,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// leader applies what its store proposes to that and, as another manager reads it, to the others.
-type leader struct{ own, other *store.Store }
+// replicatingProposer applies what its store proposes to that and, as another manager reads it, to the others.
+type replicatingProposer struct{ leader, follower *store.Store }
 
-func (l *leader) Propose(_ context.Context, entry []byte) (*store.Result, error) {
-	index := l.own.Index() + 1
-	read := l.other.Apply(index, bytes.Clone(entry))
-	r := l.own.Apply(index, entry)
+func (p *replicatingProposer) Propose(_ context.Context, entry []byte) (*store.Result, error) {
+	index := p.leader.Index() + 1
+	read := p.follower.Apply(index, bytes.Clone(entry))
+	r := p.leader.Apply(index, entry)
 	if !reflect.DeepEqual(read, r) {
 		return nil, fmt.Errorf("the leader says %+v, another manager %+v", r, read)
 	}
@@ -39,10 +39,10 @@ func persisted(t rapid.TB, s *store.Store) []byte {
 }
 
 // What a leader applies of its own entries is what the others read of them, whoever goes on with the records that were proposed.
-func TestALeaderHasWhatOthersRead(t *testing.T) {
+func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		l := &leader{store.New(), store.New()}
-		l.own.SetProposer(l)
+		p := &replicatingProposer{store.New(), store.New()}
+		p.leader.SetProposer(p)
 		text := rapid.SampledFrom([]string{"", "a", "b"})
 		at := rapid.Custom(func(t *rapid.T) time.Time {
 			if rapid.Bool().Draw(t, "no time") {
@@ -82,13 +82,13 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 				o.UpdateStatus = &swarm.UpdateStatus{Message: text.Draw(rt, "message")}
 			}
 		}
-		had := map[cluster.Kind]map[string]cluster.Object{}
+		stored := map[cluster.Kind]map[string]cluster.Object{}
 		for range rapid.IntRange(1, 10).Draw(rt, "entries") {
 			var groups []store.Group
 			for range rapid.IntRange(0, 4).Draw(rt, "groups") {
 				kind := rapid.SampledFrom([]cluster.Kind{cluster.KindTask, cluster.KindTask, cluster.KindClaim, cluster.KindService}).Draw(rt, "kind")
 				id := rapid.SampledFrom([]string{"1", "2", "3"}).Draw(rt, "id")
-				o := had[kind][id]
+				o := stored[kind][id]
 				if o == nil {
 					o = cluster.New(kind)
 					reflect.ValueOf(o).Elem().FieldByName("ID").SetString(id)
@@ -105,7 +105,7 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 				groups = append(groups, store.Group{Changes: []store.Change{c}})
 			}
 
-			if _, _, err := l.own.Propose(t.Context(), groups); err != nil {
+			if _, _, err := p.leader.Propose(t.Context(), groups); err != nil {
 				rt.Fatal(err)
 			}
 
@@ -116,29 +116,29 @@ func TestALeaderHasWhatOthersRead(t *testing.T) {
 				}
 			}
 
-			if !bytes.Equal(persisted(rt, l.own), persisted(rt, l.other)) {
+			if !bytes.Equal(persisted(rt, p.leader), persisted(rt, p.follower)) {
 				rt.Fatal("the leader has other records than the others")
 			}
 
-			had = map[cluster.Kind]map[string]cluster.Object{cluster.KindTask: {}, cluster.KindClaim: {}, cluster.KindService: {}}
-			snap := l.other.Snapshot()
+			stored = map[cluster.Kind]map[string]cluster.Object{cluster.KindTask: {}, cluster.KindClaim: {}, cluster.KindService: {}}
+			snap := p.follower.Snapshot()
 			for o := range store.List[*cluster.Task](snap) {
-				had[o.Kind()][o.ID] = o
+				stored[o.Kind()][o.ID] = o
 			}
 
 			for o := range store.List[*cluster.Claim](snap) {
-				had[o.Kind()][o.ID] = o
+				stored[o.Kind()][o.ID] = o
 			}
 
 			for o := range store.List[*cluster.Service](snap) {
-				had[o.Kind()][o.ID] = o
+				stored[o.Kind()][o.ID] = o
 			}
 		}
 	})
 }
 
 // What the others could not read is refused before it is proposed.
-func TestWhatNobodyCouldReadIsNotProposed(t *testing.T) {
+func TestUndecodableEntryIsNotProposed(t *testing.T) {
 	s := newStore(t)
 	for name, c := range map[string]store.Change{
 		"a text that is not UTF-8": store.Create(&cluster.Claim{ID: "a", Owner: "\xff"}),

@@ -19,20 +19,20 @@ import (
 type model map[string]modelTask
 
 type modelTask struct {
-	spec, state   uint64 // versions
-	desired, have swarm.TaskState
-	node          string
+	spec, state       uint64 // versions
+	desired, observed swarm.TaskState
+	node              string
 }
 
 // apply does to the model what an entry at index does to the store, and says whether the group applied.
 func (m model) apply(index uint64, changes []store.Change) bool {
 	for _, c := range changes {
-		old, there := m[c.ID]
+		old, exists := m[c.ID]
 		spec := old.spec
 		if (c.Delete || c.Parts&store.PartSpec != 0) && spec != c.Expect {
 			return false
 		}
-		if !c.Delete && c.Parts&store.PartState != 0 && (there || c.Parts == store.PartState) && (!there || old.state != c.ExpectState) {
+		if !c.Delete && c.Parts&store.PartState != 0 && (exists || c.Parts == store.PartState) && (!exists || old.state != c.ExpectState) {
 			return false
 		}
 	}
@@ -44,13 +44,13 @@ func (m model) apply(index uint64, changes []store.Change) bool {
 		}
 
 		t := c.Value.(*cluster.Task)
-		n, there := m[c.ID]
-		if !there || c.Parts&store.PartSpec != 0 {
+		n, exists := m[c.ID]
+		if !exists || c.Parts&store.PartSpec != 0 {
 			n.spec, n.desired, n.node = index, t.DesiredState, t.NodeID
 		}
 
-		if !there || c.Parts&store.PartState != 0 {
-			n.state, n.have = index, t.Status.State
+		if !exists || c.Parts&store.PartState != 0 {
+			n.state, n.observed = index, t.Status.State
 		}
 
 		m[c.ID] = n
@@ -76,8 +76,8 @@ var (
 // was restored half-way; the indexes and the watcher agree with the records.
 func TestStoreIsItsModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		a, b, together := store.New(), store.New(), store.New()
-		var kept []store.Entry // not applied to together yet
+		a, b, batched := store.New(), store.New(), store.New()
+		var batch []store.Entry // not applied to together yet
 		var results []*store.Result
 		w, _ := a.Watch()
 		defer w.Close()
@@ -85,52 +85,52 @@ func TestStoreIsItsModel(t *testing.T) {
 		m := model{}
 		old := []*cluster.Task{} // versions that were once read
 		for index := uint64(1); index <= uint64(rapid.IntRange(1, 25).Draw(rt, "entries")); index++ {
-			for k := range store.List[*cluster.Task](a.Snapshot()) {
-				old = append(old, k)
+			for task := range store.List[*cluster.Task](a.Snapshot()) {
+				old = append(old, task)
 			}
 
 			var groups []store.Group
 			for range rapid.IntRange(0, 3).Draw(rt, "groups") {
 				var g store.Group
 				for i := range rapid.IntRange(1, 2).Draw(rt, "changes") {
-					k := &cluster.Task{}
-					k.ID = fmt.Sprint("t", rapid.IntRange(0, 3).Draw(rt, "task"))
-					if i > 0 && k.ID == g.Changes[0].ID {
+					task := &cluster.Task{}
+					task.ID = fmt.Sprint("t", rapid.IntRange(0, 3).Draw(rt, "task"))
+					if i > 0 && task.ID == g.Changes[0].ID {
 						continue // a group changes a record once
 					}
 
 					if len(old) > 0 && rapid.Bool().Draw(rt, "existing") {
 						if o := rapid.SampledFrom(old).Draw(rt, "read"); i == 0 || o.ID != g.Changes[0].ID {
-							k = o.Clone().(*cluster.Task)
+							task = o.Clone().(*cluster.Task)
 						}
 					}
 
-					k.DesiredState = rapid.SampledFrom(desired).Draw(rt, "desired")
-					k.Status.State = rapid.SampledFrom(states).Draw(rt, "state")
-					if k.Version.Index == 0 {
+					task.DesiredState = rapid.SampledFrom(desired).Draw(rt, "desired")
+					task.Status.State = rapid.SampledFrom(states).Draw(rt, "state")
+					if task.Version.Index == 0 {
 						cpu := rapid.Int64Range(0, 2).Draw(rt, "cpu")
-						k.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{
+						task.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{
 							NanoCPUs:    cpu,
 							MemoryBytes: 3 * cpu,
 						}}
 					}
 
 					if rapid.Bool().Draw(rt, "attached") {
-						k.NetworksAttachments = []swarm.NetworkAttachment{{}}
+						task.NetworksAttachments = []swarm.NetworkAttachment{{}}
 					}
 
-					k.NodeID = rapid.SampledFrom([]string{"", "n1", "n2"}).Draw(rt, "node")
+					task.NodeID = rapid.SampledFrom([]string{"", "n1", "n2"}).Draw(rt, "node")
 					switch what := rapid.IntRange(0, 3).Draw(rt, "what"); {
-					case k.Version.Index == 0:
-						g.Changes = append(g.Changes, store.Create(k))
+					case task.Version.Index == 0:
+						g.Changes = append(g.Changes, store.Create(task))
 					case what == 0:
-						g.Changes = append(g.Changes, store.PutState(k))
+						g.Changes = append(g.Changes, store.PutState(task))
 					case what == 1:
-						g.Changes = append(g.Changes, store.PutSpec(k))
+						g.Changes = append(g.Changes, store.PutSpec(task))
 					case what == 2:
-						g.Changes = append(g.Changes, store.PutBoth(k))
+						g.Changes = append(g.Changes, store.PutBoth(task))
 					default:
-						g.Changes = append(g.Changes, store.Delete(k))
+						g.Changes = append(g.Changes, store.Delete(task))
 					}
 				}
 
@@ -142,19 +142,19 @@ func TestStoreIsItsModel(t *testing.T) {
 			was := contents(a)
 			res := a.Apply(index, entry)
 			b.Apply(index, entry)
-			kept = append(kept, store.Entry{Index: index, Data: entry})
+			batch = append(batch, store.Entry{Index: index, Data: entry})
 			results = append(results, res)
 			if rapid.Bool().Draw(rt, "apply together") {
-				if d := cmp.Diff(results, together.ApplyAll(kept), cmp.Comparer(sameError)); d != "" {
+				if d := cmp.Diff(results, batched.ApplyAll(batch), cmp.Comparer(sameError)); d != "" {
 					rt.Fatalf("entries up to %d, applied together: %s", index, d)
 				}
 
-				if d := cmp.Diff(contents(a), contents(together), cmp.AllowUnexported(modelTask{})); d != "" || together.Index() != index {
-					rt.Fatalf("entries up to %d, applied together, at version %d: %s", index, together.Index(), d)
+				if d := cmp.Diff(contents(a), contents(batched), cmp.AllowUnexported(modelTask{})); d != "" || batched.Index() != index {
+					rt.Fatalf("entries up to %d, applied together, at version %d: %s", index, batched.Index(), d)
 				}
 
-				checkLoads(rt, together)
-				kept, results = nil, nil
+				checkLoads(rt, batched)
+				batch, results = nil, nil
 			}
 
 			if res.Err != nil {
@@ -167,8 +167,8 @@ func TestStoreIsItsModel(t *testing.T) {
 				}
 			}
 
-			for id, k := range was { // a snapshot does not change
-				if got, ok := store.Get[*cluster.Task](before, id); !ok || got.Status.State != k.have {
+			for id, task := range was { // a snapshot does not change
+				if got, ok := store.Get[*cluster.Task](before, id); !ok || got.Status.State != task.observed {
 					rt.Fatalf("the snapshot before entry %d changed", index)
 				}
 			}
@@ -216,12 +216,12 @@ func TestStoreIsItsModel(t *testing.T) {
 // encode makes an entry as Propose does, by way of a proposer that keeps it.
 func encode(t *rapid.T, groups []store.Group) []byte {
 	s := store.New()
-	k := &keeper{}
-	s.SetProposer(k)
+	recorder := &recordingProposer{}
+	s.SetProposer(recorder)
 	if _, _, err := s.Propose(t.Context(), groups); err != nil {
 		t.Fatal(err)
 	}
-	return k.entry
+	return recorder.entry
 }
 
 func sameError(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }
@@ -229,12 +229,12 @@ func sameError(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }
 // checkLoads compares the loads that the store keeps with what its tasks add up to, in snapshots and in transactions.
 func checkLoads(t *rapid.T, s *store.Store) {
 	want, got := map[string]store.Load{}, map[string]store.Load{}
-	for k := range store.List[*cluster.Task](s.Snapshot()) {
-		if k.TakesRoom() {
-			r := cluster.Reservations(&k.Spec)
-			l := want[k.NodeID]
-			want[k.NodeID] = store.Load{
-				NodeID:      k.NodeID,
+	for task := range store.List[*cluster.Task](s.Snapshot()) {
+		if task.TakesRoom() {
+			r := cluster.Reservations(&task.Spec)
+			l := want[task.NodeID]
+			want[task.NodeID] = store.Load{
+				NodeID:      task.NodeID,
 				Tasks:       l.Tasks + 1,
 				NanoCPUs:    l.NanoCPUs + r.NanoCPUs,
 				MemoryBytes: l.MemoryBytes + r.MemoryBytes,
@@ -252,18 +252,18 @@ func checkLoads(t *rapid.T, s *store.Store) {
 
 	store.NewLocal(s)
 	defer s.SetProposer(nil)
-	gone := errors.New("not written")
+	errAbort := errors.New("not written")
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		for k := range store.List[*cluster.Task](s.Snapshot()) {
-			tx.Write(store.Delete(k))
+		for task := range store.List[*cluster.Task](s.Snapshot()) {
+			tx.Write(store.Delete(task))
 		}
 
 		for l := range tx.Loads() {
 			t.Fatalf("without tasks, %+v is left in the transaction", *l)
 		}
 
-		return gone
-	}); err != gone {
+		return errAbort
+	}); err != errAbort {
 		t.Fatal(err)
 	}
 }
@@ -274,8 +274,8 @@ func checkIndexes(t *rapid.T, s *store.Store, m model) {
 	for id, k := range m {
 		if k.node != "" {
 			want[k.node] = append(want[k.node], id)
-		} else if k.have == swarm.TaskStateNew || k.have == swarm.TaskStatePending {
-			want[string(k.have)] = append(want[string(k.have)], id)
+		} else if k.observed == swarm.TaskStateNew || k.observed == swarm.TaskStatePending {
+			want[string(k.observed)] = append(want[string(k.observed)], id)
 		}
 	}
 

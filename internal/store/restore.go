@@ -14,17 +14,17 @@ import (
 	"shoal.dev/shoal/internal/once"
 )
 
-// restoreBatch is how many records of a snapshot are decoded at a time, by all processors.
-const restoreBatch = 1024
+// restoreBatchSize is how many records of a snapshot are decoded at a time, by all processors.
+const restoreBatchSize = 1024
 
-func (in *interned) decodeAll(batch []snapshotRecord) ([]cluster.Object, error) {
+func (in *interner) decodeAll(batch []snapshotRecord) ([]cluster.Object, error) {
 	out := make([]cluster.Object, len(batch))
-	var all errgroup.Group
-	share := len(batch)/runtime.GOMAXPROCS(0) + 1
-	for from := 0; from < len(batch); from += share {
-		all.Go(func() (err error) {
-			for i := from; i < min(from+share, len(batch)); i++ {
-				out[i], err = in.restore(&batch[i])
+	var workers errgroup.Group
+	perWorker := len(batch)/runtime.GOMAXPROCS(0) + 1
+	for from := 0; from < len(batch); from += perWorker {
+		workers.Go(func() (err error) {
+			for i := from; i < min(from+perWorker, len(batch)); i++ {
+				out[i], err = in.decodeSnapshotRecord(&batch[i])
 				if err != nil {
 					return err
 				}
@@ -34,10 +34,10 @@ func (in *interned) decodeAll(batch []snapshotRecord) ([]cluster.Object, error) 
 		})
 	}
 
-	return out, all.Wait()
+	return out, workers.Wait()
 }
 
-func (in *interned) restore(r *snapshotRecord) (cluster.Object, error) {
+func (in *interner) decodeSnapshotRecord(r *snapshotRecord) (cluster.Object, error) {
 	if cluster.New(r.Kind) == nil {
 		return nil, fmt.Errorf("the snapshot has a record of unknown kind %q", strings.ToValidUTF8(string(r.Kind), "?"))
 	}
@@ -56,21 +56,21 @@ func (in *interned) restore(r *snapshotRecord) (cluster.Object, error) {
 // Restore replaces everything in the store by what Persist wrote. On an error the store is as it was.
 func (s *Store) Restore(r io.Reader) error {
 	dec := decMode.NewDecoder(r)
-	var h snapshotHeader
-	if err := dec.Decode(&h); err != nil {
+	var header snapshotHeader
+	if err := dec.Decode(&header); err != nil {
 		return fmt.Errorf("reading the snapshot's header: %w", err)
 	}
-	if h.Format != snapshotFormat {
-		return fmt.Errorf("the snapshot has format %d; this version of Shoal reads format %d", h.Format, snapshotFormat)
+	if header.Format != snapshotFormat {
+		return fmt.Errorf("the snapshot has format %d; this version of Shoal reads format %d", header.Format, snapshotFormat)
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := newTables()
-	l := loads{}
-	known := newInterned(math.MaxInt)
+	deltas := loadDeltas{}
+	in := newInterner(math.MaxInt)
 
-	batch := make([]snapshotRecord, restoreBatch)
+	batch := make([]snapshotRecord, restoreBatchSize)
 	for n := len(batch); n == len(batch); {
 		for n = 0; n < len(batch); n++ {
 			batch[n] = snapshotRecord{Data: batch[n].Data[:0]} // in the memory of the batch before
@@ -82,23 +82,23 @@ func (s *Store) Restore(r io.Reader) error {
 			}
 		}
 
-		records, err := known.decodeAll(batch[:n])
+		records, err := in.decodeAll(batch[:n])
 		if err != nil {
 			return err
 		}
 
 		for _, o := range records {
 			old := t.get(o.Kind(), o.Key())
-			l.change(old, o)
+			deltas.replace(old, o)
 			t.put(old, o)
 		}
 	}
 
-	l.write(t)
+	deltas.applyTo(t)
 	s.tables = t
-	s.at = time.Time{}
-	s.requests = once.HistoryAfter(h.Index)
-	s.advance(h.Index, h.At)
-	s.notify(h.Index, []Event{{Reset: true}})
+	s.entryTime = time.Time{}
+	s.requests = once.HistoryAfter(header.Index)
+	s.advanceLocked(header.Index, header.At)
+	s.notifyLocked(header.Index, []Event{{Reset: true}})
 	return nil
 }

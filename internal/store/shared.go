@@ -13,45 +13,45 @@ import (
 // task has its own, so that a record is whole by itself. In memory tasks of equal specifications share one, which makes a
 // large swarm a fraction of the size, and it is encoded and decoded once instead of once for each task.
 
-// memo has the encoded specifications of the tasks that are encoded together.
-type memo map[specKey]cbor.RawMessage
+// specCache has the encoded specifications of the tasks that are encoded together.
+type specCache map[specKey]cbor.RawMessage
 
 // specKey tells specifications apart by where their parts are in memory, which is stable while a memo is in use: records
 // that are being encoded do not change.
 type specKey struct {
-	container  *swarm.ContainerSpec
-	plugin     *swarm.RuntimeSpec
-	attachment *swarm.NetworkAttachmentSpec
-	resources  *swarm.ResourceRequirements
-	restart    *swarm.RestartPolicy
-	placement  *swarm.Placement
-	log        *swarm.Driver
-	networks   *swarm.NetworkAttachmentConfig // the first of so many
-	count      int
-	force      uint64
-	runtime    swarm.RuntimeType
+	container    *swarm.ContainerSpec
+	plugin       *swarm.RuntimeSpec
+	attachment   *swarm.NetworkAttachmentSpec
+	resources    *swarm.ResourceRequirements
+	restart      *swarm.RestartPolicy
+	placement    *swarm.Placement
+	log          *swarm.Driver
+	firstNetwork *swarm.NetworkAttachmentConfig // the first of so many
+	networkCount int
+	forceUpdate  uint64
+	runtime      swarm.RuntimeType
 }
 
-func keyOf(s *swarm.TaskSpec) specKey {
+func newSpecKey(s *swarm.TaskSpec) specKey {
 	k := specKey{
 		s.ContainerSpec, s.PluginSpec, s.NetworkAttachmentSpec, s.Resources, s.RestartPolicy, s.Placement, s.LogDriver,
 		nil, len(s.Networks), s.ForceUpdate, s.Runtime,
 	}
 	if len(s.Networks) > 0 {
-		k.networks = &s.Networks[0]
+		k.firstNetwork = &s.Networks[0]
 	}
 	return k
 }
 
 // encodable is what to encode for the record.
-func (m memo) encodable(o cluster.Object) (any, error) {
+func (cache specCache) encodable(o cluster.Object) (any, error) {
 	t, ok := o.(*cluster.Task)
 	if !ok {
 		return o, nil
 	}
 
-	k := keyOf(&t.Spec)
-	b, ok := m[k]
+	k := newSpecKey(&t.Spec)
+	b, ok := cache[k]
 	if !ok {
 		var err error
 		b, err = encMode.Marshal(t.Spec)
@@ -59,7 +59,7 @@ func (m memo) encodable(o cluster.Object) (any, error) {
 			return nil, err
 		}
 
-		m[k] = b
+		cache[k] = b
 	}
 
 	return taskOut{t, b}, nil
@@ -74,33 +74,33 @@ type taskOut struct {
 // taskIn is a task with what it shares not decoded yet.
 type taskIn struct {
 	*cluster.Task
-	Spec   view
-	Labels view
+	Spec   rawView
+	Labels rawView
 }
 
-// interned has what tasks share, by its encoding. It is safe for concurrent use.
-type interned struct {
-	mu     sync.Mutex
-	limit  int // of entries in each map
-	specs  map[string]*swarm.TaskSpec
-	labels map[string]map[string]string
-	texts  map[string]string
+// interner has what tasks share, by its encoding. It is safe for concurrent use.
+type interner struct {
+	mu      sync.Mutex
+	limit   int // of entries in each map
+	specs   map[string]*swarm.TaskSpec
+	labels  map[string]map[string]string
+	strings map[string]string
 }
 
 // maxInterned is how many specifications the store remembers between entries, some kilobytes each, and how many texts.
 const maxInterned = 10_000
 
-func newInterned(limit int) *interned {
-	return &interned{
-		limit:  limit,
-		specs:  map[string]*swarm.TaskSpec{},
-		labels: map[string]map[string]string{},
-		texts:  map[string]string{},
+func newInterner(limit int) *interner {
+	return &interner{
+		limit:   limit,
+		specs:   map[string]*swarm.TaskSpec{},
+		labels:  map[string]map[string]string{},
+		strings: map[string]string{},
 	}
 }
 
 // decode reads a record of a known kind.
-func (in *interned) decode(k cluster.Kind, data []byte) (cluster.Object, error) {
+func (in *interner) decode(k cluster.Kind, data []byte) (cluster.Object, error) {
 	if k != cluster.KindTask {
 		o := cluster.New(k)
 		return o, decMode.Unmarshal(data, o)
@@ -114,12 +114,12 @@ func (in *interned) decode(k cluster.Kind, data []byte) (cluster.Object, error) 
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	spec, err := sharedValue(in.specs, w.Spec, in.limit)
+	spec, err := decodeInterned(in.specs, w.Spec, in.limit)
 	if err != nil {
 		return nil, err
 	}
 
-	labels, err := sharedValue(in.labels, w.Labels, in.limit)
+	labels, err := decodeInterned(in.labels, w.Labels, in.limit)
 	if err != nil {
 		return nil, err
 	}
@@ -129,31 +129,31 @@ func (in *interned) decode(k cluster.Kind, data []byte) (cluster.Object, error) 
 	}
 
 	t.Labels = labels
-	in.share(t)
+	in.internStringsLocked(t)
 	return t, nil
 }
 
-// shareTask is share for who has no lock.
-func (in *interned) shareTask(t *cluster.Task) {
+// internStrings is share for who has no lock.
+func (in *interner) internStrings(t *cluster.Task) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.share(t)
+	in.internStringsLocked(t)
 }
 
-// share makes equal texts of tasks one in memory. There are few different ones, and the garbage collector looks at each by itself.
-func (in *interned) share(t *cluster.Task) {
+// internStringsLocked makes equal texts of tasks one in memory. There are few different ones, and the garbage collector looks at each by itself.
+func (in *interner) internStringsLocked(t *cluster.Task) {
 	fields := [...]*string{
 		&t.ServiceID, &t.ServiceName, &t.NodeID, &t.Status.Message,
 		(*string)(&t.Status.State), (*string)(&t.DesiredState),
 	}
 	for _, s := range fields {
-		known, ok := in.texts[*s]
+		known, ok := in.strings[*s]
 		if !ok {
-			if len(in.texts) >= in.limit {
-				clear(in.texts)
+			if len(in.strings) >= in.limit {
+				clear(in.strings)
 			}
 
-			in.texts[*s] = *s
+			in.strings[*s] = *s
 			continue
 		}
 
@@ -161,8 +161,8 @@ func (in *interned) share(t *cluster.Task) {
 	}
 }
 
-// sharedValue is the value of the encoding, the same one for equal encodings.
-func sharedValue[T any](known map[string]T, data []byte, limit int) (v T, err error) {
+// decodeInterned is the value of the encoding, the same one for equal encodings.
+func decodeInterned[T any](known map[string]T, data []byte, limit int) (v T, err error) {
 	if len(data) == 0 {
 		return v, nil
 	}

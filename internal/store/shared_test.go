@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-func shared(id string, spec swarm.TaskSpec) *cluster.Task {
+func taskWithSpec(id string, spec swarm.TaskSpec) *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
 	t.ID, t.ServiceID, t.Spec = id, "svc", spec
 	t.Labels = map[string]string{"a": "b"}
@@ -19,7 +19,7 @@ func shared(id string, spec swarm.TaskSpec) *cluster.Task {
 
 // Tasks whose specification is encoded once for all have the encoding that each has by itself, also where specifications
 // differ in one part only.
-func TestWhatIsEncodedOnceIsEncodedTheSame(t *testing.T) {
+func TestSpecCacheKeepsTheEncoding(t *testing.T) {
 	spec := swarm.TaskSpec{
 		ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"},
 		Networks:      []swarm.NetworkAttachmentConfig{{Target: "n1"}, {Target: "n2"}},
@@ -28,10 +28,10 @@ func TestWhatIsEncodedOnceIsEncodedTheSame(t *testing.T) {
 	fewer.Networks = spec.Networks[:1]
 	forced.ForceUpdate = 1
 	placed.Placement = &swarm.Placement{Constraints: []string{"node.role==worker"}}
-	m := memo{}
+	m := specCache{}
 	for i, s := range []swarm.TaskSpec{spec, spec, fewer, forced, placed, bare, spec} {
-		k := shared("t", s)
-		v, err := m.encodable(k)
+		task := taskWithSpec("t", s)
+		v, err := m.encodable(task)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +41,7 @@ func TestWhatIsEncodedOnceIsEncodedTheSame(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if want, err := Marshal(k); err != nil || !bytes.Equal(got, want) {
+		if want, err := Marshal(task); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("task %d: %x, by itself %x (%v)", i, got, want, err)
 		}
 	}
@@ -53,10 +53,10 @@ func TestWhatIsEncodedOnceIsEncodedTheSame(t *testing.T) {
 
 // Tasks of equal specifications share one after they were decoded; who changes a clone of one changes none of the others.
 func TestTasksShareWhatIsEqual(t *testing.T) {
-	in := newInterned(2)
-	decode := func(k *cluster.Task) *cluster.Task {
+	in := newInterner(2)
+	decode := func(task *cluster.Task) *cluster.Task {
 		t.Helper()
-		b, err := Marshal(k)
+		b, err := Marshal(task)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +71,7 @@ func TestTasksShareWhatIsEqual(t *testing.T) {
 	spec := func(image string) swarm.TaskSpec {
 		return swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image}}
 	}
-	a, b, c := decode(shared("a", spec("hello:1"))), decode(shared("b", spec("hello:1"))), decode(shared("c", spec("hello:2")))
+	a, b, c := decode(taskWithSpec("a", spec("hello:1"))), decode(taskWithSpec("b", spec("hello:1"))), decode(taskWithSpec("c", spec("hello:2")))
 	if a.Spec.ContainerSpec != b.Spec.ContainerSpec || a.ID != "a" || b.ID != "b" {
 		t.Error("two tasks of one specification do not share it")
 	}
@@ -86,20 +86,20 @@ func TestTasksShareWhatIsEqual(t *testing.T) {
 		t.Errorf("a change of a clone is seen in another task: %+v", b)
 	}
 
-	if d := decode(shared("d", spec("hello:3"))); d.Spec.ContainerSpec.Image != "hello:3" || len(in.specs) != 1 {
+	if d := decode(taskWithSpec("d", spec("hello:3"))); d.Spec.ContainerSpec.Image != "hello:3" || len(in.specs) != 1 {
 		t.Errorf("%+v, with %d remembered of at most 2", d.Spec.ContainerSpec, len(in.specs))
 	}
 }
 
 // An entry that writes the state part of a record carries no more than that.
-func TestAStatusTravelsAlone(t *testing.T) {
-	k := shared("t", swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a-long-name-of-an-image"}})
-	k.Version.Index, k.StateVersion = 7, 8
-	k.Status.State = swarm.TaskStateRunning
-	data, _, err := encodeEntry(&entry{
+func TestStateChangeOmitsTheSpec(t *testing.T) {
+	task := taskWithSpec("t", swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a-long-name-of-an-image"}})
+	task.Version.Index, task.StateVersion = 7, 8
+	task.Status.State = swarm.TaskStateRunning
+	data, _, err := encodeEntry(&decodedEntry{
 		At:     time.Unix(1, 0),
-		Groups: []Group{{Changes: []Change{PutState(k)}}},
-	}, newInterned(1))
+		Groups: []Group{{Changes: []Change{PutState(task)}}},
+	}, newInterner(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestAStatusTravelsAlone(t *testing.T) {
 		t.Error("the entry has the specification")
 	}
 
-	e, err := decodeEntry(data, newInterned(1))
+	e, err := decodeEntry(data, newInterner(1))
 	if err != nil {
 		t.Fatal(err)
 	}

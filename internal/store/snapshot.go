@@ -13,9 +13,9 @@ import (
 
 // Snapshot is a consistent view of all records. It is safe for concurrent use.
 type Snapshot struct {
-	t     *tables
-	index uint64
-	at    time.Time
+	tables    *tables
+	index     uint64
+	entryTime time.Time
 }
 
 // Index is the index of the last entry that the snapshot has.
@@ -28,7 +28,7 @@ func Get[T cluster.Object](s *Snapshot, id string) (T, bool) {
 		return zero, false
 	}
 
-	o := s.t.get(zero.Kind(), id)
+	o := s.tables.get(zero.Kind(), id)
 	if o == nil {
 		return zero, false
 	}
@@ -42,7 +42,7 @@ func List[T cluster.Object](s *Snapshot) iter.Seq[T] { return Prefix[T](s, "") }
 // Prefix returns the records of a kind whose IDs begin with prefix, in their order.
 func Prefix[T cluster.Object](s *Snapshot, prefix string) iter.Seq[T] {
 	var zero T
-	return typed[T](s.t.list(zero.Kind(), "", prefix))
+	return castRecords[T](s.tables.list(zero.Kind(), "", prefix))
 }
 
 // Swarm returns the swarm's settings, or nil before there are any.
@@ -53,30 +53,30 @@ func (s *Snapshot) Swarm() *cluster.Swarm {
 
 // TasksByService returns the tasks of a service in the order of their slots.
 func (s *Snapshot) TasksByService(id string) iter.Seq[*cluster.Task] {
-	return by[*cluster.Task](s, byService, id)
+	return listByIndex[*cluster.Task](s, byService, id)
 }
 
 // TasksByNode returns the tasks that are or were assigned to a node.
 func (s *Snapshot) TasksByNode(id string) iter.Seq[*cluster.Task] {
-	return by[*cluster.Task](s, byNode, id)
+	return listByIndex[*cluster.Task](s, byNode, id)
 }
 
 // WaitingTasks returns the tasks that no node knows of and that are in the state, which is new or pending: the work of the
 // planners that make tasks ready for a node. Any other state returns none.
 func (s *Snapshot) WaitingTasks(state swarm.TaskState) iter.Seq[*cluster.Task] {
-	return by[*cluster.Task](s, byWaiting, string(state))
+	return listByIndex[*cluster.Task](s, byWaiting, string(state))
 }
 
 // WaitingServices returns the services that wait for others.
 func (s *Snapshot) WaitingServices() iter.Seq[*cluster.Service] {
-	return by[*cluster.Service](s, byWaiting, byWaiting)
+	return listByIndex[*cluster.Service](s, byWaiting, byWaiting)
 }
 
 // DependedOn returns the service that a dependency of by means, if there is one.
-func (s *Snapshot) DependedOn(by *cluster.Service, d cluster.Dependency) (*cluster.Service, bool) {
-	for _, name := range d.Names(by.Spec.Labels) {
-		if on, ok := s.ServiceByName(name); ok {
-			return on, true
+func (s *Snapshot) DependedOn(dependent *cluster.Service, d cluster.Dependency) (*cluster.Service, bool) {
+	for _, name := range d.Names(dependent.Spec.Labels) {
+		if service, ok := s.ServiceByName(name); ok {
+			return service, true
 		}
 	}
 	return nil, false
@@ -84,30 +84,32 @@ func (s *Snapshot) DependedOn(by *cluster.Service, d cluster.Dependency) (*clust
 
 // AttachedTasks returns the tasks that have addresses on networks and have not ended.
 func (s *Snapshot) AttachedTasks() iter.Seq[*cluster.Task] {
-	return by[*cluster.Task](s, byAttached, byAttached)
+	return listByIndex[*cluster.Task](s, byAttached, byAttached)
 }
 
 // HeldTasks returns the tasks that are to be stopped as soon as no node sends them connections.
-func (s *Snapshot) HeldTasks() iter.Seq[*cluster.Task] { return by[*cluster.Task](s, byHeld, byHeld) }
+func (s *Snapshot) HeldTasks() iter.Seq[*cluster.Task] {
+	return listByIndex[*cluster.Task](s, byHeld, byHeld)
+}
 
 // ServiceByName returns the service with the name.
 func (s *Snapshot) ServiceByName(name string) (*cluster.Service, bool) {
-	return named[*cluster.Service](s, name)
+	return getByName[*cluster.Service](s, name)
 }
 
 // NetworkByName returns the network with the name.
 func (s *Snapshot) NetworkByName(name string) (*cluster.Network, bool) {
-	return named[*cluster.Network](s, name)
+	return getByName[*cluster.Network](s, name)
 }
 
 // SecretByName returns the secret with the name.
 func (s *Snapshot) SecretByName(name string) (*cluster.Secret, bool) {
-	return named[*cluster.Secret](s, name)
+	return getByName[*cluster.Secret](s, name)
 }
 
 // ConfigByName returns the config with the name.
 func (s *Snapshot) ConfigByName(name string) (*cluster.Config, bool) {
-	return named[*cluster.Config](s, name)
+	return getByName[*cluster.Config](s, name)
 }
 
 // IngressNetwork returns the routing mesh's network.
@@ -120,13 +122,13 @@ func (s *Snapshot) IngressNetwork() (*cluster.Network, bool) {
 	return nil, false
 }
 
-// by is the records of which the index says the value.
-func by[T cluster.Object](s *Snapshot, index, value string) iter.Seq[T] {
+// listByIndex is the records of which the index says the value.
+func listByIndex[T cluster.Object](s *Snapshot, index, value string) iter.Seq[T] {
 	var zero T
-	return typed[T](s.t.by(zero.Kind(), index, value))
+	return castRecords[T](s.tables.listByIndex(zero.Kind(), index, value))
 }
 
-func typed[T cluster.Object](all iter.Seq[cluster.Object]) iter.Seq[T] {
+func castRecords[T cluster.Object](all iter.Seq[cluster.Object]) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for o := range all {
 			if !yield(o.(T)) {
@@ -136,9 +138,9 @@ func typed[T cluster.Object](all iter.Seq[cluster.Object]) iter.Seq[T] {
 	}
 }
 
-func named[T cluster.Object](s *Snapshot, name string) (T, bool) {
+func getByName[T cluster.Object](s *Snapshot, name string) (T, bool) {
 	if name != "" {
-		for o := range by[T](s, byName, name) {
+		for o := range listByIndex[T](s, byName, name) {
 			return o, true
 		}
 	}
@@ -152,26 +154,26 @@ type Tx struct {
 	changes []Change
 }
 
-func (s *Store) begin() *Tx {
+func (s *Store) beginTx() *Tx {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &Tx{Snapshot: &Snapshot{t: s.tables.publish().fork(), index: s.index, at: s.at}}
+	return &Tx{Snapshot: &Snapshot{tables: s.tables.publish().fork(), index: s.index, entryTime: s.entryTime}}
 }
 
 // Write adds a change to the transaction. The change's record must not be changed afterwards.
 func (tx *Tx) Write(c Change) {
 	tx.changes = append(tx.changes, c)
-	old := tx.t.get(c.Kind, c.ID)
+	old := tx.tables.get(c.Kind, c.ID)
 
-	l := loads{}
-	l.change(old, c.Value)
-	l.write(tx.t)
+	deltas := loadDeltas{}
+	deltas.replace(old, c.Value)
+	deltas.applyTo(tx.tables)
 
 	switch {
 	case !c.Delete:
-		tx.t.put(old, c.Value.Clone())
+		tx.tables.put(old, c.Value.Clone())
 	case old != nil:
-		tx.t.remove(old)
+		tx.tables.remove(old)
 	}
 }
 
@@ -192,14 +194,14 @@ type snapshotRecord struct {
 // Persist writes the snapshot to w, for [Store.Restore].
 func (s *Snapshot) Persist(w io.Writer) error {
 	enc := encMode.NewEncoder(w)
-	if err := enc.Encode(snapshotHeader{snapshotFormat, s.index, s.at}); err != nil {
+	if err := enc.Encode(snapshotHeader{snapshotFormat, s.index, s.entryTime}); err != nil {
 		return err
 	}
 
-	m := memo{}
+	specs := specCache{}
 	for _, k := range cluster.Kinds() {
-		for o := range s.t.list(k, "", "") {
-			v, err := m.encodable(o)
+		for o := range s.tables.list(k, "", "") {
+			v, err := specs.encodable(o)
 			if err != nil {
 				return err
 			}

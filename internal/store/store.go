@@ -32,26 +32,26 @@ var ErrNotLeader = errors.New("this manager is not the leader of the swarm")
 // ErrTooLarge is what [Store.Propose] returns for an entry over the limit; nothing was written.
 var ErrTooLarge = errors.New("the change is too large")
 
-// maxUpdateTries bounds how often Update repeats its function after a conflict. A conflict means that another writer
+// maxUpdateAttempts bounds how often Update repeats its function after a conflict. A conflict means that another writer
 // won, so five in a row are a hot spot worth an error.
-const maxUpdateTries = 5
+const maxUpdateAttempts = 5
 
-// maxEntry is the largest entry in bytes. A larger one would hold up Raft's heartbeats on a slow link.
-const maxEntry = 4 << 20
+// maxEntryBytes is the largest entry in bytes. A larger one would hold up Raft's heartbeats on a slow link.
+const maxEntryBytes = 4 << 20
 
 // Store is one manager's replica.
 type Store struct {
-	mu       sync.Mutex       // guards what follows and serialises Apply and Restore
-	tables   *tables          // of the last entry; published to whoever reads them
-	index    uint64           // last applied entry
-	at       time.Time        // that entry's time
-	atSince  time.Time        // when it was applied here, with a monotonic reading
-	wall     func() time.Time // what the host's clock says; nil is time.Now
-	changed  chan struct{}
-	watchers map[*Watcher]struct{}
-	requests once.History
-	known    *interned // has a lock of its own, as has underway
-	underway *underway
+	mu        sync.Mutex       // guards what follows and serialises Apply and Restore
+	tables    *tables          // of the last entry; published to whoever reads them
+	index     uint64           // last applied entry
+	entryTime time.Time        // that entry's time
+	appliedAt time.Time        // when it was applied here, with a monotonic reading
+	wallClock func() time.Time // what the host's clock says; nil is time.Now
+	changed   chan struct{}
+	watchers  map[*Watcher]struct{}
+	requests  once.History
+	interner  *interner // has a lock of its own, as has underway
+	proposals *proposalCache
 
 	proposerMu sync.RWMutex
 	proposer   Proposer
@@ -60,11 +60,11 @@ type Store struct {
 // New returns an empty store without a proposer.
 func New() *Store {
 	return &Store{
-		tables:   newTables(),
-		changed:  make(chan struct{}),
-		watchers: map[*Watcher]struct{}{},
-		known:    newInterned(maxInterned),
-		underway: newUnderway(),
+		tables:    newTables(),
+		changed:   make(chan struct{}),
+		watchers:  map[*Watcher]struct{}{},
+		interner:  newInterner(maxInterned),
+		proposals: newProposalCache(),
 	}
 }
 
@@ -82,9 +82,9 @@ func (s *Store) Index() uint64 {
 	return s.index
 }
 
-// catchUp is how much slower swarm time passes while it is ahead of the clock, because a leader's clock was: a tenth, so that
+// slewDivisor is how much slower swarm time passes while it is ahead of the clock, because a leader's clock was: a tenth, so that
 // ten minutes are made up for in a hundred, and what waits for a time waits hardly longer.
-const catchUp = 10
+const slewDivisor = 10
 
 // Now is swarm time: it never goes back on one manager, and a new leader's continues from the last entry of the old
 // one even where its own clock is behind. It comes back to what the clock says by passing more slowly.
@@ -97,16 +97,16 @@ func (s *Store) Now() time.Time {
 func (s *Store) nowLocked() time.Time {
 	now := time.Now()
 	wall := now
-	if s.wall != nil {
-		wall = s.wall()
+	if s.wallClock != nil {
+		wall = s.wallClock()
 	}
 
-	if s.at.IsZero() {
+	if s.entryTime.IsZero() {
 		return wall.UTC().Round(0)
 	}
 
-	passed := now.Sub(s.atSince)
-	if t := s.at.Add(passed - passed/catchUp); t.After(wall) {
+	elapsed := now.Sub(s.appliedAt)
+	if t := s.entryTime.Add(elapsed - elapsed/slewDivisor); t.After(wall) {
 		return t.UTC().Round(0)
 	}
 
@@ -117,7 +117,7 @@ func (s *Store) nowLocked() time.Time {
 func (s *Store) SetClock(wall func() time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.wall = wall
+	s.wallClock = wall
 }
 
 // WaitIndex waits until the store has applied the entry at index.
@@ -143,11 +143,11 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 func (s *Store) Snapshot() *Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.snapshot()
+	return s.snapshotLocked()
 }
 
-func (s *Store) snapshot() *Snapshot {
-	return &Snapshot{t: s.tables.publish(), index: s.index, at: s.at}
+func (s *Store) snapshotLocked() *Snapshot {
+	return &Snapshot{tables: s.tables.publish(), index: s.index, entryTime: s.entryTime}
 }
 
 // Update runs fn on a transaction and commits what it wrote as one group. After a conflict it runs fn again on what is
@@ -155,8 +155,8 @@ func (s *Store) snapshot() *Snapshot {
 // last one applied. An error of fn is returned as it is and nothing is written.
 func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) {
 	var conflict error
-	for range maxUpdateTries {
-		tx := s.begin()
+	for range maxUpdateAttempts {
+		tx := s.beginTx()
 		if err := fn(tx); err != nil {
 			return 0, err
 		}
@@ -188,17 +188,17 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 		return 0, nil, ErrNotLeader
 	}
 
-	data, own, err := encodeEntry(&entry{At: s.Now(), Request: once.WriterID(ctx), Groups: groups}, s.known)
+	data, decoded, err := encodeEntry(&decodedEntry{At: s.Now(), Request: once.WriterID(ctx), Groups: groups}, s.interner)
 	if err != nil {
 		return 0, nil, err
 	}
-	if len(data) > maxEntry {
-		return 0, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), maxEntry)
+	if len(data) > maxEntryBytes {
+		return 0, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(data), maxEntryBytes)
 	}
 
-	s.underway.add(data, own)
+	s.proposals.add(data, decoded)
 	r, err := p.Propose(ctx, data)
-	s.underway.take(data) // whoever applies it from now on reads it
+	s.proposals.take(data) // whoever applies it from now on reads it
 	if err != nil {
 		return 0, nil, err
 	}

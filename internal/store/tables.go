@@ -18,55 +18,55 @@ import (
 type tables struct {
 	trees []*tree // as in schema
 	loads *btree.Map[string, *Load]
-	// own says which of the trees this writer has copied already; nil: nobody may write.
-	own []bool
-	// copying serialises copies, which mark what they copy; it is one lock for all versions of a store's tables.
-	copying *sync.Mutex
+	// owned says which of the trees this writer has copied already; nil: nobody may write.
+	owned []bool
+	// copyMu serialises copies, which mark what they copy; it is one lock for all versions of a store's tables.
+	copyMu *sync.Mutex
 }
 
 // tree has records by their ID or, of an index, by what the index says of them and their ID.
 type tree = btree.Map[string, cluster.Object]
 
-// degree makes nodes of at most 31 records: a change of one record copies as many in each tree it is in, a level deep or
+// treeDegree makes nodes of at most 31 records: a change of one record copies as many in each tree it is in, a level deep or
 // four. (Measured with 100,000 tasks; 8 and 32 are slower.)
-const degree = 16
+const treeDegree = 16
 
 // table is the records of a kind.
 type table struct {
-	kind    cluster.Kind
-	id      int // number of the tree by ID
-	indexes []index
+	kind        cluster.Kind
+	primaryTree int // number of the tree by ID
+	indexes     []index
 }
 
 // index finds records by what of says, which leaves those out of which it says nothing.
 type index struct {
-	name string
-	tree int
-	of   func(o cluster.Object) string
+	name  string
+	tree  int
+	value func(o cluster.Object) string
 }
 
 // schema is all tables there are.
 var schema = newSchema()
 
 type tableSet struct {
-	tables []table
-	trees  int
+	tables    []table
+	treeCount int
 }
 
 func newSchema() (s tableSet) {
 	indexes := map[cluster.Kind][]index{
 		cluster.KindTask: {
-			{name: byService, of: func(o cluster.Object) string { return o.(*cluster.Task).ServiceID }},
-			{name: byNode, of: func(o cluster.Object) string { return o.(*cluster.Task).NodeID }},
-			{name: byWaiting, of: waitingIn},
-			{name: byAttached, of: func(o cluster.Object) string {
+			{name: byService, value: func(o cluster.Object) string { return o.(*cluster.Task).ServiceID }},
+			{name: byNode, value: func(o cluster.Object) string { return o.(*cluster.Task).NodeID }},
+			{name: byWaiting, value: waitingState},
+			{name: byAttached, value: func(o cluster.Object) string {
 				if t := o.(*cluster.Task); len(t.NetworksAttachments) > 0 && !t.Ended() {
 					return byAttached
 				}
 
 				return ""
 			}},
-			{name: byHeld, of: func(o cluster.Object) string {
+			{name: byHeld, value: func(o cluster.Object) string {
 				if o.(*cluster.Task).Held() {
 					return byHeld
 				}
@@ -75,8 +75,8 @@ func newSchema() (s tableSet) {
 			}},
 		},
 		cluster.KindService: {
-			{name: byName, of: func(o cluster.Object) string { return o.(*cluster.Service).Spec.Name }},
-			{name: byWaiting, of: func(o cluster.Object) string {
+			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Service).Spec.Name }},
+			{name: byWaiting, value: func(o cluster.Object) string {
 				if len(o.(*cluster.Service).Unmet()) > 0 {
 					return byWaiting
 				}
@@ -85,24 +85,24 @@ func newSchema() (s tableSet) {
 			}},
 		},
 		cluster.KindNetwork: {{
-			name: byName,
-			of:   func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name },
+			name:  byName,
+			value: func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name },
 		}},
 		cluster.KindSecret: {{
-			name: byName,
-			of:   func(o cluster.Object) string { return o.(*cluster.Secret).Spec.Name },
+			name:  byName,
+			value: func(o cluster.Object) string { return o.(*cluster.Secret).Spec.Name },
 		}},
 		cluster.KindConfig: {{
-			name: byName,
-			of:   func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name },
+			name:  byName,
+			value: func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name },
 		}},
 	}
 	for _, k := range cluster.Kinds() {
-		t := table{kind: k, id: s.trees}
-		s.trees++
+		t := table{kind: k, primaryTree: s.treeCount}
+		s.treeCount++
 		for _, i := range indexes[k] {
-			i.tree = s.trees
-			s.trees++
+			i.tree = s.treeCount
+			s.treeCount++
 			t.indexes = append(t.indexes, i)
 		}
 
@@ -122,7 +122,7 @@ const (
 	byHeld     = "held"
 )
 
-func waitingIn(o cluster.Object) string {
+func waitingState(o cluster.Object) string {
 	t := o.(*cluster.Task)
 	unassigned := t.Status.State == swarm.TaskStateNew || t.Status.State == swarm.TaskStatePending
 	if unassigned && (t.NodeID == "" || t.Global || t.Attaches()) {
@@ -131,8 +131,8 @@ func waitingIn(o cluster.Object) string {
 	return ""
 }
 
-// of is the kind's table.
-func (s *tableSet) of(k cluster.Kind) *table {
+// tableFor is the kind's table.
+func (s *tableSet) tableFor(k cluster.Kind) *table {
 	for i := range s.tables {
 		if s.tables[i].kind == k {
 			return &s.tables[i]
@@ -141,10 +141,10 @@ func (s *tableSet) of(k cluster.Kind) *table {
 	panic("store: no table for records of kind " + string(k))
 }
 
-// tree is the number of the tree of an index; "" is the one by ID.
-func (t *table) tree(index string) int {
+// treeFor is the number of the tree of an index; "" is the one by ID.
+func (t *table) treeFor(index string) int {
 	if index == "" {
-		return t.id
+		return t.primaryTree
 	}
 
 	for _, i := range t.indexes {
@@ -159,14 +159,14 @@ func (t *table) tree(index string) int {
 // newTables are empty tables that may be written to.
 func newTables() *tables {
 	t := &tables{
-		trees:   make([]*tree, schema.trees),
-		own:     make([]bool, schema.trees),
-		loads:   &btree.Map[string, *Load]{},
-		copying: &sync.Mutex{},
+		trees:  make([]*tree, schema.treeCount),
+		owned:  make([]bool, schema.treeCount),
+		loads:  &btree.Map[string, *Load]{},
+		copyMu: &sync.Mutex{},
 	}
 	for i := range t.trees {
-		t.trees[i] = btree.NewMap[string, cluster.Object](degree)
-		t.own[i] = true
+		t.trees[i] = btree.NewMap[string, cluster.Object](treeDegree)
+		t.owned[i] = true
 	}
 
 	return t
@@ -174,77 +174,77 @@ func newTables() *tables {
 
 // fork are tables with the same records that may be written to.
 func (t *tables) fork() *tables {
-	t.copying.Lock()
-	defer t.copying.Unlock()
+	t.copyMu.Lock()
+	defer t.copyMu.Unlock()
 	return &tables{
-		trees:   append([]*tree(nil), t.trees...),
-		own:     make([]bool, len(t.trees)),
-		loads:   t.loads.Copy(),
-		copying: t.copying,
+		trees:  append([]*tree(nil), t.trees...),
+		owned:  make([]bool, len(t.trees)),
+		loads:  t.loads.Copy(),
+		copyMu: t.copyMu,
 	}
 }
 
 // publish ends the writing. Who publishes the store's tables holds its lock.
 func (t *tables) publish() *tables {
-	if t.own != nil { // those who have them already read it
-		t.own = nil
+	if t.owned != nil { // those who have them already read it
+		t.owned = nil
 	}
 	return t
 }
 
-// writing are the same tables where nobody has them, otherwise a fork.
-func (t *tables) writing() *tables {
-	if t.own != nil {
+// forWriting are the same tables where nobody has them, otherwise a fork.
+func (t *tables) forWriting() *tables {
+	if t.owned != nil {
 		return t
 	}
 	return t.fork()
 }
 
-// writable is a tree that only this writer has.
-func (t *tables) writable(i int) *tree {
-	if !t.own[i] {
-		t.copying.Lock()
+// writableTree is a tree that only this writer has.
+func (t *tables) writableTree(i int) *tree {
+	if !t.owned[i] {
+		t.copyMu.Lock()
 		t.trees[i] = t.trees[i].Copy()
-		t.copying.Unlock()
-		t.own[i] = true
+		t.copyMu.Unlock()
+		t.owned[i] = true
 	}
 	return t.trees[i]
 }
 
 // get is the record with the ID, or nil.
 func (t *tables) get(k cluster.Kind, id string) cluster.Object {
-	o, _ := t.trees[schema.of(k).id].Get(id)
+	o, _ := t.trees[schema.tableFor(k).primaryTree].Get(id)
 	return o
 }
 
 // put writes a record in place of old, which may be nil.
 func (t *tables) put(old, o cluster.Object) {
-	tb := schema.of(o.Kind())
+	tb := schema.tableFor(o.Kind())
 	id := o.Key()
-	t.writable(tb.id).Set(id, o)
+	t.writableTree(tb.primaryTree).Set(id, o)
 	for _, i := range tb.indexes {
-		was, is := "", i.key(o)
+		oldKey, newKey := "", i.key(o)
 		if old != nil {
-			was = i.key(old)
+			oldKey = i.key(old)
 		}
 
-		if was != "" && was != is {
-			t.writable(i.tree).Delete(was)
+		if oldKey != "" && oldKey != newKey {
+			t.writableTree(i.tree).Delete(oldKey)
 		}
 
-		if is != "" {
-			t.writable(i.tree).Set(is, o)
+		if newKey != "" {
+			t.writableTree(i.tree).Set(newKey, o)
 		}
 	}
 }
 
 // remove removes a record.
 func (t *tables) remove(old cluster.Object) {
-	tb := schema.of(old.Kind())
-	t.writable(tb.id).Delete(old.Key())
+	tb := schema.tableFor(old.Kind())
+	t.writableTree(tb.primaryTree).Delete(old.Key())
 	for _, i := range tb.indexes {
-		if was := i.key(old); was != "" {
-			t.writable(i.tree).Delete(was)
+		if oldKey := i.key(old); oldKey != "" {
+			t.writableTree(i.tree).Delete(oldKey)
 		}
 	}
 }
@@ -252,7 +252,7 @@ func (t *tables) remove(old cluster.Object) {
 // key is the record's in the index's tree; "": it has none. Tasks are in the order of their services and slots, in which they
 // are planned and so written: a place beside the last one is found in a fraction of the time of one anywhere.
 func (i *index) key(o cluster.Object) string {
-	v := i.of(o)
+	v := i.value(o)
 	if v == "" {
 		return ""
 	}
@@ -272,20 +272,20 @@ func (i *index) key(o cluster.Object) string {
 
 // list is the records whose key in the tree of the index begins with prefix, as they are when the listing begins.
 func (t *tables) list(k cluster.Kind, index, prefix string) iter.Seq[cluster.Object] {
-	n := schema.of(k).tree(index)
+	n := schema.tableFor(k).treeFor(index)
 	return func(yield func(cluster.Object) bool) {
 		tr := t.trees[n]
-		if t.own != nil { // it may be written to in between
-			t.copying.Lock()
+		if t.owned != nil { // it may be written to in between
+			t.copyMu.Lock()
 			tr = tr.Copy()
-			t.copying.Unlock()
+			t.copyMu.Unlock()
 		}
 
 		tr.Ascend(prefix, func(key string, o cluster.Object) bool { return strings.HasPrefix(key, prefix) && yield(o) })
 	}
 }
 
-// by is the records of which the index says the value.
-func (t *tables) by(k cluster.Kind, index, value string) iter.Seq[cluster.Object] {
+// listByIndex is the records of which the index says the value.
+func (t *tables) listByIndex(k cluster.Kind, index, value string) iter.Seq[cluster.Object] {
 	return t.list(k, index, value+"\x00")
 }

@@ -20,7 +20,7 @@ type Event struct {
 // Watcher receives every change, in order, from the moment it was made. It never holds up the store: what was not
 // read yet is queued.
 type Watcher struct {
-	s     *Store
+	store *Store
 	mu    sync.Mutex
 	queue [][]Event // as they were made; every watcher has the same
 	index uint64
@@ -31,9 +31,9 @@ type Watcher struct {
 func (s *Store) Watch() (*Watcher, *Snapshot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := &Watcher{s: s, ready: make(chan struct{}, 1), index: s.index}
+	w := &Watcher{store: s, ready: make(chan struct{}, 1), index: s.index}
 	s.watchers[w] = struct{}{}
-	return w, s.snapshot()
+	return w, s.snapshotLocked()
 }
 
 // Next waits for changes and returns all that are there, with the index of the last entry that they belong to. They may be
@@ -65,12 +65,12 @@ func (w *Watcher) Take() ([]Event, uint64) {
 
 // Close stops the watcher.
 func (w *Watcher) Close() {
-	w.s.mu.Lock()
-	defer w.s.mu.Unlock()
-	delete(w.s.watchers, w)
+	w.store.mu.Lock()
+	defer w.store.mu.Unlock()
+	delete(w.store.watchers, w)
 }
 
-func (s *Store) notify(index uint64, events []Event) {
+func (s *Store) notifyLocked(index uint64, events []Event) {
 	if len(events) == 0 {
 		return
 	}
