@@ -10,15 +10,15 @@ import (
 	"io"
 )
 
-// A backup is backupMagic, what [Snapshot.Persist] writes, and the SHA-256 digest of both. It is not sealed: it has the
-// swarm's keys and secrets, and whoever needs it has lost the manager that had a key for it.
+// A backup consists of backupMagic, the output of [Snapshot.Persist], and the SHA-256 digest of both. It holds the
+// swarm's keys and secrets but is not encrypted: it is needed when the manager that would hold the key is lost.
 const backupMagic = "SHOALBK1"
 
-// ErrNoBackup is the class of errors of [ReadBackup] for what is not a whole backup.
+// ErrNoBackup is wrapped by the error of [ReadBackup] when the input is not a complete, intact backup.
 var ErrNoBackup = errors.New("not a backup that can be used")
 
-// Backup writes the snapshot to w, for [ReadBackup]. While it does, it reads what it writes into another store and
-// compares: only if every record came back does the digest follow that makes the backup a whole one.
+// Backup writes the snapshot to w, for [ReadBackup]. It verifies its output by restoring it into a scratch store, and
+// appends the digest that completes the backup only if every record came back unchanged.
 func (s *Snapshot) Backup(w io.Writer) error {
 	sum := sha256.New()
 	pipeReader, pipeWriter := io.Pipe()
@@ -26,7 +26,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	scratch := New()
 	go func() {
 		err := scratch.Restore(pipeReader)
-		pipeReader.CloseWithError(err) // nil is io.ErrClosedPipe for a writer that has more, and it has none
+		pipeReader.CloseWithError(err) // after a successful restore the writer has nothing left to write
 		restored <- err
 	}()
 	_, err := io.WriteString(io.MultiWriter(w, sum), backupMagic)
@@ -57,8 +57,8 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	return err
 }
 
-// ReadBackup reads a backup into a new store, which has no proposer. Whatever is not a whole one is ErrNoBackup; other
-// errors are r's.
+// ReadBackup reads a backup into a new store without a proposer. It returns [ErrNoBackup] for incomplete or corrupt
+// input. Any other error comes from r.
 func ReadBackup(r io.Reader) (*Store, error) {
 	body := &digestReader{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	magic := make([]byte, len(backupMagic))
@@ -90,12 +90,12 @@ func ReadBackup(r io.Reader) (*Store, error) {
 	return s, nil
 }
 
-// digestReader reads all but the digest at the end, and sums it up.
+// digestReader reads and hashes a stream, holding back the digest at its end.
 type digestReader struct {
 	r       *bufio.Reader
 	sum     hash.Hash
 	trailer []byte
-	err     error // the reader's, or that it is cut off
+	err     error // a read error, or ErrNoBackup if the stream is truncated
 }
 
 func (body *digestReader) Read(p []byte) (int, error) {

@@ -101,7 +101,7 @@ func FuzzReadBackup(f *testing.F) {
 			t.Error(err)
 		}
 
-		// Without the digest in the way.
+		// Fuzz the decoder directly too, since the digest rejects most inputs.
 		_ = store.New().Restore(bytes.NewReader(in))
 	})
 }

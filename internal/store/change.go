@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Part says which part of a record a change writes.
+// Part is a bit set that selects the parts of a record that a change writes.
 type Part uint8
 
 // The parts of a record, see package cluster.
@@ -20,20 +20,20 @@ const (
 	PartState Part = 2
 )
 
-// Change writes or deletes one record. Make one with [Create], [PutSpec], [PutState], [PutBoth] or [Delete]: they take
-// the expected versions from the record, which therefore must be a clone of the one that was read.
+// Change writes or deletes one record. Build one with [Create], [PutSpec], [PutState], [PutBoth] or [Delete]. They
+// take the expected versions from the record, so it must be a clone of the one that was read.
 type Change struct {
 	Kind cluster.Kind
 	ID   string
-	// Delete removes the record; Expect is its specification's version.
+	// Delete removes the record.
 	Delete bool
-	// Parts are the parts that are written; a creation writes both.
+	// Parts selects the parts to write. A creation writes both.
 	Parts Part
-	// Expect is the specification's version that must be there, 0 if the record must not exist. It counts where
-	// Parts has PartSpec, and for Delete.
+	// Expect is the spec version that the stored record must have, or 0 if it must not exist. It is checked for a
+	// deletion and when Parts includes PartSpec.
 	Expect uint64
-	// ExpectState is the state's version that must be there; it counts where Parts has PartState and the record is
-	// not being created.
+	// ExpectState is the state version that the stored record must have. It is checked when Parts includes PartState,
+	// except for a creation.
 	ExpectState uint64
 	// Value is the record; nil for Delete.
 	Value cluster.Object
@@ -42,11 +42,11 @@ type Change struct {
 // Group is a set of changes that apply together or not at all.
 type Group struct {
 	Changes []Change
-	// Why says in words what the group is for: logs and traces. It is not stored.
+	// Why describes the group's purpose for logs and traces. It is not stored.
 	Why string
 }
 
-// Create makes a record that must not exist.
+// Create returns a change that creates a record, which must not exist yet.
 func Create(o cluster.Object) Change {
 	return Change{
 		Kind:  o.Kind(),
@@ -56,13 +56,13 @@ func Create(o cluster.Object) Change {
 	}
 }
 
-// PutSpec writes a record's specification part.
+// PutSpec returns a change that writes a record's spec part.
 func PutSpec(o cluster.Object) Change { return putParts(o, PartSpec) }
 
-// PutState writes a record's state part.
+// PutState returns a change that writes a record's state part.
 func PutState(o cluster.Object) Change { return putParts(o, PartState) }
 
-// PutBoth writes both parts.
+// PutBoth returns a change that writes both parts of a record.
 func PutBoth(o cluster.Object) Change { return putParts(o, PartSpec|PartState) }
 
 func putParts(o cluster.Object, p Part) Change {
@@ -76,7 +76,7 @@ func putParts(o cluster.Object, p Part) Change {
 	}
 }
 
-// Delete removes a record if its specification is still at the version of o.
+// Delete returns a change that removes a record if its spec version is still that of o.
 func Delete(o cluster.Object) Change {
 	return Change{
 		Kind:   o.Kind(),
@@ -86,7 +86,7 @@ func Delete(o cluster.Object) Change {
 	}
 }
 
-// String is the change in one line: what tests, logs and explanations print.
+// String describes the change in one line.
 func (c Change) String() string {
 	switch {
 	case c.Delete:
@@ -98,23 +98,24 @@ func (c Change) String() string {
 	return fmt.Sprintf("write %s of %s %s", parts, c.Kind, c.ID)
 }
 
-// Result is what applying an entry returned.
+// Result is the outcome of applying a log entry.
 type Result struct {
-	// Index is the entry's.
+	// Index is the entry's log index.
 	Index uint64
-	// Groups has nil or a [*ConflictError] for every group.
+	// Groups holds each group's outcome: nil or a [*ConflictError].
 	Groups []error
-	// Err is set where the entry could not be read; then nothing of it was applied.
+	// Err is set if the entry could not be decoded, in which case none of it was applied.
 	Err error
 }
 
+// decodedEntry is the content of a log entry.
 type decodedEntry struct {
 	At      time.Time
 	Request string // see [once.WriterID]
 	Groups  []Group
 }
 
-// Apply applies an encoded entry. Whoever owns the log calls it, or [Store.ApplyAll], once for each entry, in order.
+// Apply applies an encoded entry. The log's owner must pass each entry to it or to [Store.ApplyAll] once, in order.
 func (s *Store) Apply(index uint64, data []byte) *Result {
 	return s.ApplyAll([]Entry{{index, data}})[0]
 }
@@ -125,7 +126,7 @@ type Entry struct {
 	Data  []byte
 }
 
-// ApplyAll applies entries that follow each other as if one by one, but shows only what is there after the last.
+// ApplyAll applies consecutive entries as if one by one, but readers see only the state after the last.
 func (s *Store) ApplyAll(entries []Entry) []*Result {
 	decoded, results := s.decodeEntries(entries)
 
@@ -161,7 +162,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 			}
 
 			for n, c := range g.Changes {
-				if n > 0 { // what is there now: a change before may be of the same record
+				if n > 0 { // an earlier change of the group may have written the same record
 					old = t.get(c.Kind, c.ID)
 				}
 
@@ -191,7 +192,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 	return results
 }
 
-// decodeEntries reads entries, several at a time.
+// decodeEntries decodes entries in parallel. An undecodable entry is left nil, with the error in its result.
 func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 	decoded := make([]*decodedEntry, len(entries))
 	results := make([]*Result, len(entries))
@@ -210,7 +211,7 @@ func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 				results[i].Err = fmt.Errorf("entry %d of the swarm's log cannot be read: %w", e.Index, err)
 			}
 
-			return nil // the others are read all the same
+			return nil // keep decoding the other entries
 		}
 		if len(entries) == 1 {
 			_ = read()
@@ -223,7 +224,7 @@ func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 	return decoded, results
 }
 
-// Advance tells the store that the log has passed index with an entry that is not the store's.
+// Advance moves the store's index past a log entry that carries no changes, such as one of Raft's own.
 func (s *Store) Advance(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -241,8 +242,8 @@ func (s *Store) advanceLocked(index uint64, at time.Time) {
 	s.changed = make(chan struct{})
 }
 
-// checkVersions compares the versions that the group expects with those that are there. It returns the record that the first change
-// is of.
+// checkVersions compares the versions that g expects with the stored ones. It returns the stored record of the first
+// change, which saves the caller a lookup.
 func checkVersions(t *tables, g Group) (first cluster.Object, err error) {
 	for i, c := range g.Changes {
 		old := t.get(c.Kind, c.ID)
@@ -269,7 +270,7 @@ func checkVersions(t *tables, g Group) (first cluster.Object, err error) {
 	return first, nil
 }
 
-// applyChange writes a change whose group was checked in place of old, which may be nil.
+// applyChange replaces old, which may be nil, according to c. The change's group must have passed checkVersions.
 func applyChange(t *tables, index uint64, at time.Time, c Change, old cluster.Object) Event {
 	if c.Delete {
 		t.remove(old)

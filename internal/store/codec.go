@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// The encoding of records: CBOR with the names of the API's json tags. Times keep their nanoseconds (the library's
-// default cuts them to seconds) and maps are sorted, so that equal records have equal bytes.
+// Records are encoded as CBOR, with field names from the API's json tags. Times keep their nanoseconds (the library's
+// default truncates them to seconds), and maps are sorted so that equal records have equal bytes.
 var (
 	encMode = newEncMode()
 	decMode = newDecMode()
@@ -53,8 +53,8 @@ func Unmarshal(data []byte, v any) error { return decMode.Unmarshal(data, v) }
 // entryFormat is the version of an entry's encoding.
 const entryFormat = 1
 
-// The forms of an entry: what is encoded has records, what is decoded has their bytes, so that each record is read as what
-// its kind says.
+// The wire format of an entry. Encoding uses wireChangeOut, which holds the record. Decoding uses wireChangeIn, which
+// holds its raw bytes, because the record's type depends on Kind.
 type (
 	wireEntry[C any] struct {
 		Format int
@@ -65,7 +65,7 @@ type (
 		Request string `json:",omitempty"`
 		Groups  []wireGroup[C]
 	}
-	wireGroup[C any] struct{ Changes []C } // why the group is there is left out
+	wireGroup[C any] struct{ Changes []C } // Group.Why is not stored
 
 	// wireChangeHeader is a change without its record.
 	wireChangeHeader struct {
@@ -86,18 +86,18 @@ type (
 	}
 )
 
-// rawView is the encoding of a value within that of the whole, for as long as the whole is being read; a [cbor.RawMessage] would
-// be a copy.
+// rawView is like [cbor.RawMessage] but aliases the input instead of copying it. It is valid only while that input is
+// being decoded.
 type rawView []byte
 
-// UnmarshalCBOR is cbor.Unmarshaler.
+// UnmarshalCBOR implements [cbor.Unmarshaler].
 func (v *rawView) UnmarshalCBOR(data []byte) error {
 	*v = data
 	return nil
 }
 
-// encodeEntry returns the entry's encoding, and the entry as decodeEntry reads it from that. It refuses what Apply could not
-// apply.
+// encodeEntry returns the encoding of e, along with the entry that decodeEntry would produce from it. It rejects
+// entries that Apply could not apply.
 func encodeEntry(e *decodedEntry, in *interner) (data []byte, decoded *decodedEntry, err error) {
 	w := wireEntry[wireChangeOut]{
 		Format: entryFormat,
@@ -133,7 +133,7 @@ func encodeEntry(e *decodedEntry, in *interner) (data []byte, decoded *decodedEn
 	return data, decoded, err
 }
 
-// decodeEntry reads what encodeEntry wrote and refuses what Apply could not apply.
+// decodeEntry reverses encodeEntry. It rejects entries that Apply could not apply.
 func decodeEntry(data []byte, in *interner) (*decodedEntry, error) {
 	var w wireEntry[wireChangeIn]
 	if err := decMode.Unmarshal(data, &w); err != nil {
@@ -177,7 +177,7 @@ func (c *Change) decodeFrom(w *wireChangeIn, in *interner) (err error) {
 	return c.validate()
 }
 
-// validate refuses what could not be applied.
+// validate returns an error if the change is malformed.
 func (c *Change) validate() error {
 	switch {
 	case cluster.New(c.Kind) == nil:

@@ -6,8 +6,8 @@ import (
 	"shoal.dev/shoal/internal/once"
 )
 
-// Fork returns a store with the same records whose writes go nowhere else: for trying changes. It costs nothing until
-// it is written to, and nothing that is applied to s later is in it.
+// Fork returns an independent copy of the store, for dry runs. The copy costs nothing until it is written to. Later
+// writes to either store are invisible to the other.
 func (s *Store) Fork() *Store {
 	f := &Store{
 		changed:   make(chan struct{}),

@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// recordingProposer is a proposer that keeps the entry instead of committing it.
+// recordingProposer records the entry instead of committing it.
 type recordingProposer struct{ entry []byte }
 
 func (p *recordingProposer) Propose(_ context.Context, entry []byte) (*store.Result, error) {

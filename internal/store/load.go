@@ -6,25 +6,25 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Load is what the tasks of a node take of it together: those for which [cluster.Task.TakesRoom]. The store keeps it beside
-// the tasks, so that whoever looks for room need not read them. It is derived: snapshots on the disk do not have it.
+// Load sums up the tasks that occupy a node; see [cluster.Task.TakesRoom]. The store maintains it so that placement
+// need not scan the tasks. It is derived data and is not persisted.
 type Load struct {
 	NodeID                string
 	Tasks                 int
 	NanoCPUs, MemoryBytes int64 // reserved
 }
 
-// Loads returns the loads of the nodes that have any, in the order of their IDs.
+// Loads returns the load of every node that has one, ordered by node ID.
 func (s *Snapshot) Loads() iter.Seq[*Load] {
 	return func(yield func(*Load) bool) {
 		s.tables.loads.Scan(func(_ string, l *Load) bool { return yield(l) })
 	}
 }
 
-// loadDeltas are changes of loads, by node.
+// loadDeltas accumulates changes in load, by node ID.
 type loadDeltas map[string]*Load
 
-// replace notes that a record was replaced by another; both may be nil.
+// replace accounts for one record replacing another. Either may be nil.
 func (l loadDeltas) replace(old, updated cluster.Object) {
 	l.add(old, -1)
 	l.add(updated, 1)
@@ -48,7 +48,7 @@ func (l loadDeltas) add(o cluster.Object, sign int) {
 	d.MemoryBytes += int64(sign) * r.MemoryBytes
 }
 
-// applyTo adds the changes to the tables.
+// applyTo adds the deltas to the loads in t. They must not be used afterwards.
 func (l loadDeltas) applyTo(t *tables) {
 	for id, d := range l {
 		if current, ok := t.loads.Get(id); ok {

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Local is a [Proposer] without a log: it applies every entry to one store. Tests and the simulator's step
-// mode use it.
+// Local is a [Proposer] without a log: it applies entries directly to one store. It serves forks, offline recovery,
+// tests and the simulator.
 type Local struct {
 	store *Store
 	mu    sync.Mutex // held while entries are applied
@@ -15,13 +15,13 @@ type Local struct {
 	queue   []*queuedEntry
 }
 
-// queuedEntry is an entry that is to be applied, with the others that came while those before were: as a log does.
+// queuedEntry is an entry waiting to be applied. As in Raft, entries that arrive during one batch form the next.
 type queuedEntry struct {
 	data   []byte
-	result *Result // nil: not yet
+	result *Result // nil until applied
 }
 
-// NewLocal returns a proposer for s and makes it the store's.
+// NewLocal creates a Local and installs it as the proposer of s.
 func NewLocal(s *Store) *Local {
 	l := &Local{store: s}
 	s.SetProposer(l)

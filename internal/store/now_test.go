@@ -9,8 +9,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestSwarmTimeComesBackToTheClock writes while the clock is ten minutes ahead and then goes on with one that is right:
-// what has a schedule must not stay ten minutes early for ever.
+// After a write with a clock that is ten minutes fast, scheduled jobs must not run ten minutes early forever.
 func TestSwarmTimeComesBackToTheClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := store.New()

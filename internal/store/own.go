@@ -10,11 +10,11 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// The leader has the records of the entries that it proposes itself, and need not read them from their encoding: that is
-// half of what its replica costs. What it applies is what the others read, which a property test holds (own_test.go).
+// The leader already holds the records of the entries it proposes, so it skips decoding them, which halves the cost
+// of its replica. It must apply exactly what followers decode; a property test in proposals_test.go checks that.
 
-// proposalCache are entries that were proposed here and are not applied yet, by where their encoding is in memory: whoever owns the
-// log gives it back as it got it. It is safe for concurrent use.
+// proposalCache holds the entries that this manager has proposed but not yet applied. They are keyed by the address
+// of their encoding, since the log hands back the same slice. It is safe for concurrent use.
 type proposalCache struct {
 	mu      sync.Mutex
 	entries map[*byte]*decodedEntry
@@ -28,7 +28,7 @@ func (p *proposalCache) add(data []byte, e *decodedEntry) {
 	p.entries[&data[0]] = e
 }
 
-// take returns the entry of the encoding, once: its records are the store's from then on. It is nil for those of others.
+// take removes and returns the entry encoded in data, or nil if it is not cached. The store then owns its records.
 func (p *proposalCache) take(data []byte) *decodedEntry {
 	if len(data) == 0 {
 		return nil
@@ -40,8 +40,8 @@ func (p *proposalCache) take(data []byte) *decodedEntry {
 	return e
 }
 
-// prepareChange is the change as whoever decodes its entry has it, and the value to encode for its record. Tasks and claims, which come by
-// the thousand, are copied and share what their fields refer to; other records are read from their encoding.
+// prepareChange returns c as a follower would decode it, and the value to encode for its record. Tasks and claims
+// come by the thousand, so they are shallow-copied. Other records make a round trip through the encoding.
 func (cache specCache) prepareChange(c Change, in *interner) (decoded Change, value any, err error) {
 	if err := c.validate(); err != nil || c.Delete {
 		return c, nil, err
@@ -52,7 +52,7 @@ func (cache specCache) prepareChange(c Change, in *interner) (decoded Change, va
 		clone := *o
 		c.Value = &clone
 		if c.Parts == PartState {
-			in.internStrings(&clone)               // its texts come from a node, those of a plan from records
+			in.internStrings(&clone)               // a status brings fresh strings from a node; plans reuse stored ones
 			o = cluster.StateOf(o).(*cluster.Task) // the rest is not written
 		}
 
@@ -78,13 +78,13 @@ func (cache specCache) prepareChange(c Change, in *interner) (decoded Change, va
 	return c, cbor.RawMessage(data), err
 }
 
-// validUTF8Strings says whether all texts of an encoding are ones that a decoder takes. The encoder takes any, and an entry that others refuse
-// must not be applied here.
+// validUTF8Strings reports whether all text strings in a CBOR encoding are valid UTF-8. The decoder checks this but
+// the encoder does not, and the leader must not apply an entry that followers reject.
 func validUTF8Strings(data []byte) bool {
 	for len(data) > 0 {
 		major, n := data[0]>>5, uint64(data[0]&31)
 		size := 0
-		if n >= 24 { // the number follows, in 1, 2, 4 or 8 bytes
+		if n >= 24 { // the argument follows in 1, 2, 4 or 8 bytes
 			size = 1 << (n - 24)
 			if n > 27 || len(data) <= size {
 				return false
@@ -96,7 +96,7 @@ func validUTF8Strings(data []byte) bool {
 		}
 
 		data = data[1+size:]
-		if major != 2 && major != 3 { // neither bytes nor a text: a number, or the head of what follows
+		if major != 2 && major != 3 { // only byte strings (2) and text strings (3) have a payload
 			continue
 		}
 		if n > uint64(len(data)) || major == 3 && !utf8.Valid(data[:n]) {

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// replicatingProposer applies what its store proposes to that and, as another manager reads it, to the others.
+// replicatingProposer applies each entry to the leader's store, and a copy that must be decoded to the follower's.
 type replicatingProposer struct{ leader, follower *store.Store }
 
 func (p *replicatingProposer) Propose(_ context.Context, entry []byte) (*store.Result, error) {
@@ -38,7 +38,7 @@ func persisted(t rapid.TB, s *store.Store) []byte {
 	return b.Bytes()
 }
 
-// What a leader applies of its own entries is what the others read of them, whoever goes on with the records that were proposed.
+// The replicas stay equal even if the caller modifies its records after proposing them.
 func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		p := &replicatingProposer{store.New(), store.New()}
@@ -109,7 +109,7 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 				rt.Fatal(err)
 			}
 
-			for _, g := range groups { // who proposed them has them still
+			for _, g := range groups { // the caller still owns the records
 				if o := g.Changes[0].Value; o != nil {
 					fill(o)
 					o.GetMeta().Version.Index = 99
@@ -137,7 +137,6 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 	})
 }
 
-// What the others could not read is refused before it is proposed.
 func TestUndecodableEntryIsNotProposed(t *testing.T) {
 	s := newStore(t)
 	for name, c := range map[string]store.Change{

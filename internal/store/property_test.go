@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// model is what a store of tasks must be, written down simply.
+// model is a simple reference implementation of a store of tasks.
 type model map[string]modelTask
 
 type modelTask struct {
@@ -24,7 +24,7 @@ type modelTask struct {
 	node              string
 }
 
-// apply does to the model what an entry at index does to the store, and says whether the group applied.
+// apply applies a group of the entry at index and reports whether it succeeded.
 func (m model) apply(index uint64, changes []store.Change) bool {
 	for _, c := range changes {
 		old, exists := m[c.ID]
@@ -72,18 +72,18 @@ var (
 	states  = []swarm.TaskState{swarm.TaskStateNew, swarm.TaskStatePending, swarm.TaskStateRunning, swarm.TaskStateFailed}
 )
 
-// Any sequence of entries, stale ones among them, leaves the store as the model, on every replica, also on one that
-// was restored half-way; the indexes and the watcher agree with the records.
+// After any sequence of entries, including stale ones, every replica equals the model, even one restored midway. The
+// indexes and the watcher agree with the records.
 func TestStoreIsItsModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		a, b, batched := store.New(), store.New(), store.New()
-		var batch []store.Entry // not applied to together yet
+		var batch []store.Entry // not yet applied to batched
 		var results []*store.Result
 		w, _ := a.Watch()
 		defer w.Close()
 		watched := map[string]bool{}
 		m := model{}
-		old := []*cluster.Task{} // versions that were once read
+		old := []*cluster.Task{} // every version read so far
 		for index := uint64(1); index <= uint64(rapid.IntRange(1, 25).Draw(rt, "entries")); index++ {
 			for task := range store.List[*cluster.Task](a.Snapshot()) {
 				old = append(old, task)
@@ -213,7 +213,7 @@ func TestStoreIsItsModel(t *testing.T) {
 	})
 }
 
-// encode makes an entry as Propose does, by way of a proposer that keeps it.
+// encode returns the entry that Propose would commit for groups.
 func encode(t *rapid.T, groups []store.Group) []byte {
 	s := store.New()
 	recorder := &recordingProposer{}
@@ -226,7 +226,7 @@ func encode(t *rapid.T, groups []store.Group) []byte {
 
 func sameError(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }
 
-// checkLoads compares the loads that the store keeps with what its tasks add up to, in snapshots and in transactions.
+// checkLoads compares the store's loads with the sums over its tasks, in snapshots and in transactions.
 func checkLoads(t *rapid.T, s *store.Store) {
 	want, got := map[string]store.Load{}, map[string]store.Load{}
 	for task := range store.List[*cluster.Task](s.Snapshot()) {

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/once"
 )
 
-// restoreBatchSize is how many records of a snapshot are decoded at a time, by all processors.
+// restoreBatchSize is how many records of a snapshot are read before they are decoded in parallel.
 const restoreBatchSize = 1024
 
 func (in *interner) decodeAll(batch []snapshotRecord) ([]cluster.Object, error) {
@@ -53,7 +53,7 @@ func (in *interner) decodeSnapshotRecord(r *snapshotRecord) (cluster.Object, err
 	return o, nil
 }
 
-// Restore replaces everything in the store by what Persist wrote. On an error the store is as it was.
+// Restore replaces the store's contents with the output of [Snapshot.Persist]. On error the store is unchanged.
 func (s *Store) Restore(r io.Reader) error {
 	dec := decMode.NewDecoder(r)
 	var header snapshotHeader
@@ -73,7 +73,7 @@ func (s *Store) Restore(r io.Reader) error {
 	batch := make([]snapshotRecord, restoreBatchSize)
 	for n := len(batch); n == len(batch); {
 		for n = 0; n < len(batch); n++ {
-			batch[n] = snapshotRecord{Data: batch[n].Data[:0]} // in the memory of the batch before
+			batch[n] = snapshotRecord{Data: batch[n].Data[:0]} // reuse the previous batch's buffer
 			if err := dec.Decode(&batch[n]); err != nil {
 				return fmt.Errorf("the snapshot is cut off or damaged: %w", err)
 			}

@@ -9,15 +9,15 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Most of a task is the specification that it shares with the other tasks of its service. On the disk and on the wire each
-// task has its own, so that a record is whole by itself. In memory tasks of equal specifications share one, which makes a
-// large swarm a fraction of the size, and it is encoded and decoded once instead of once for each task.
+// Most of a task is its spec, which is the same for the other tasks of its service. On disk and on the wire each task
+// carries a copy, so that records are self-contained. In memory, tasks with equal specs share one. That shrinks a
+// large swarm to a fraction of its size, and each spec is encoded and decoded only once.
 
-// specCache has the encoded specifications of the tasks that are encoded together.
+// specCache holds the encoded specs of the tasks in one entry or snapshot.
 type specCache map[specKey]cbor.RawMessage
 
-// specKey tells specifications apart by where their parts are in memory, which is stable while a memo is in use: records
-// that are being encoded do not change.
+// specKey identifies a spec by the addresses of its parts. That is safe for the lifetime of a specCache, because
+// records do not change while they are being encoded.
 type specKey struct {
 	container    *swarm.ContainerSpec
 	plugin       *swarm.RuntimeSpec
@@ -26,7 +26,7 @@ type specKey struct {
 	restart      *swarm.RestartPolicy
 	placement    *swarm.Placement
 	log          *swarm.Driver
-	firstNetwork *swarm.NetworkAttachmentConfig // the first of so many
+	firstNetwork *swarm.NetworkAttachmentConfig
 	networkCount int
 	forceUpdate  uint64
 	runtime      swarm.RuntimeType
@@ -43,7 +43,7 @@ func newSpecKey(s *swarm.TaskSpec) specKey {
 	return k
 }
 
-// encodable is what to encode for the record.
+// encodable returns the value to encode for o: for a task, a wrapper with the cached spec, otherwise o itself.
 func (cache specCache) encodable(o cluster.Object) (any, error) {
 	t, ok := o.(*cluster.Task)
 	if !ok {
@@ -65,29 +65,29 @@ func (cache specCache) encodable(o cluster.Object) (any, error) {
 	return taskOut{t, b}, nil
 }
 
-// taskOut is a task with its specification encoded already.
+// taskOut is a task whose spec is already encoded.
 type taskOut struct {
 	*cluster.Task
 	Spec cbor.RawMessage
 }
 
-// taskIn is a task with what it shares not decoded yet.
+// taskIn is a task whose shared fields are not yet decoded.
 type taskIn struct {
 	*cluster.Task
 	Spec   rawView
 	Labels rawView
 }
 
-// interner has what tasks share, by its encoding. It is safe for concurrent use.
+// interner deduplicates the values that tasks share, keyed by their encoding. It is safe for concurrent use.
 type interner struct {
 	mu      sync.Mutex
-	limit   int // of entries in each map
+	limit   int // a map is cleared when it has this many entries
 	specs   map[string]*swarm.TaskSpec
 	labels  map[string]map[string]string
 	strings map[string]string
 }
 
-// maxInterned is how many specifications the store remembers between entries, some kilobytes each, and how many texts.
+// maxInterned limits each map of a store's interner. A spec takes a few kilobytes.
 const maxInterned = 10_000
 
 func newInterner(limit int) *interner {
@@ -99,7 +99,7 @@ func newInterner(limit int) *interner {
 	}
 }
 
-// decode reads a record of a known kind.
+// decode decodes a record. k must be a known kind.
 func (in *interner) decode(k cluster.Kind, data []byte) (cluster.Object, error) {
 	if k != cluster.KindTask {
 		o := cluster.New(k)
@@ -133,14 +133,14 @@ func (in *interner) decode(k cluster.Kind, data []byte) (cluster.Object, error) 
 	return t, nil
 }
 
-// internStrings is share for who has no lock.
+// internStrings makes the task's common strings share memory with those of other tasks. There are few distinct
+// values, and every copy is extra work for the garbage collector.
 func (in *interner) internStrings(t *cluster.Task) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.internStringsLocked(t)
 }
 
-// internStringsLocked makes equal texts of tasks one in memory. There are few different ones, and the garbage collector looks at each by itself.
 func (in *interner) internStringsLocked(t *cluster.Task) {
 	fields := [...]*string{
 		&t.ServiceID, &t.ServiceName, &t.NodeID, &t.Status.Message,
@@ -161,7 +161,7 @@ func (in *interner) internStringsLocked(t *cluster.Task) {
 	}
 }
 
-// decodeInterned is the value of the encoding, the same one for equal encodings.
+// decodeInterned decodes data, or returns the value already decoded from equal bytes.
 func decodeInterned[T any](known map[string]T, data []byte, limit int) (v T, err error) {
 	if len(data) == 0 {
 		return v, nil

@@ -17,8 +17,7 @@ func taskWithSpec(id string, spec swarm.TaskSpec) *cluster.Task {
 	return t
 }
 
-// Tasks whose specification is encoded once for all have the encoding that each has by itself, also where specifications
-// differ in one part only.
+// A task encodes to the same bytes with and without the cache, even among specs that differ in only one field.
 func TestSpecCacheKeepsTheEncoding(t *testing.T) {
 	spec := swarm.TaskSpec{
 		ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"},
@@ -51,7 +50,7 @@ func TestSpecCacheKeepsTheEncoding(t *testing.T) {
 	}
 }
 
-// Tasks of equal specifications share one after they were decoded; who changes a clone of one changes none of the others.
+// Decoded tasks with equal specs share one, and modifying a clone affects none of them.
 func TestTasksShareWhatIsEqual(t *testing.T) {
 	in := newInterner(2)
 	decode := func(task *cluster.Task) *cluster.Task {
@@ -91,7 +90,6 @@ func TestTasksShareWhatIsEqual(t *testing.T) {
 	}
 }
 
-// An entry that writes the state part of a record carries no more than that.
 func TestStateChangeOmitsTheSpec(t *testing.T) {
 	task := taskWithSpec("t", swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "a-long-name-of-an-image"}})
 	task.Version.Index, task.StateVersion = 7, 8

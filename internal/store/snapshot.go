@@ -18,7 +18,7 @@ type Snapshot struct {
 	entryTime time.Time
 }
 
-// Index is the index of the last entry that the snapshot has.
+// Index returns the index of the last log entry that the snapshot includes.
 func (s *Snapshot) Index() uint64 { return s.index }
 
 // Get returns the record with the ID, or the zero value and false.
@@ -36,22 +36,22 @@ func Get[T cluster.Object](s *Snapshot, id string) (T, bool) {
 	return o.(T), true
 }
 
-// List returns all records of a kind in the order of their IDs.
+// List returns all records of a kind, ordered by ID.
 func List[T cluster.Object](s *Snapshot) iter.Seq[T] { return Prefix[T](s, "") }
 
-// Prefix returns the records of a kind whose IDs begin with prefix, in their order.
+// Prefix returns the records of a kind whose IDs begin with prefix, ordered by ID.
 func Prefix[T cluster.Object](s *Snapshot, prefix string) iter.Seq[T] {
 	var zero T
 	return castRecords[T](s.tables.list(zero.Kind(), "", prefix))
 }
 
-// Swarm returns the swarm's settings, or nil before there are any.
+// Swarm returns the swarm's settings, or nil if they have not been written yet.
 func (s *Snapshot) Swarm() *cluster.Swarm {
 	o, _ := Get[*cluster.Swarm](s, cluster.SingletonID)
 	return o
 }
 
-// TasksByService returns the tasks of a service in the order of their slots.
+// TasksByService returns the tasks of a service, ordered by slot.
 func (s *Snapshot) TasksByService(id string) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byService, id)
 }
@@ -61,18 +61,18 @@ func (s *Snapshot) TasksByNode(id string) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byNode, id)
 }
 
-// WaitingTasks returns the tasks that no node knows of and that are in the state, which is new or pending: the work of the
-// planners that make tasks ready for a node. Any other state returns none.
+// WaitingTasks returns the tasks in the given state that planners have yet to hand to a node. Only the states new and
+// pending yield any.
 func (s *Snapshot) WaitingTasks(state swarm.TaskState) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byWaiting, string(state))
 }
 
-// WaitingServices returns the services that wait for others.
+// WaitingServices returns the services with unmet dependencies.
 func (s *Snapshot) WaitingServices() iter.Seq[*cluster.Service] {
 	return listByIndex[*cluster.Service](s, byWaiting, byWaiting)
 }
 
-// DependedOn returns the service that a dependency of by means, if there is one.
+// DependedOn resolves the dependency d of dependent to a service, if that exists.
 func (s *Snapshot) DependedOn(dependent *cluster.Service, d cluster.Dependency) (*cluster.Service, bool) {
 	for _, name := range d.Names(dependent.Spec.Labels) {
 		if service, ok := s.ServiceByName(name); ok {
@@ -82,12 +82,12 @@ func (s *Snapshot) DependedOn(dependent *cluster.Service, d cluster.Dependency) 
 	return nil, false
 }
 
-// AttachedTasks returns the tasks that have addresses on networks and have not ended.
+// AttachedTasks returns the tasks that have network addresses and are not in a terminal state.
 func (s *Snapshot) AttachedTasks() iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byAttached, byAttached)
 }
 
-// HeldTasks returns the tasks that are to be stopped as soon as no node sends them connections.
+// HeldTasks returns the tasks that will be stopped once no node sends them new connections.
 func (s *Snapshot) HeldTasks() iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byHeld, byHeld)
 }
@@ -122,7 +122,7 @@ func (s *Snapshot) IngressNetwork() (*cluster.Network, bool) {
 	return nil, false
 }
 
-// listByIndex is the records of which the index says the value.
+// listByIndex returns the records with this value in the index.
 func listByIndex[T cluster.Object](s *Snapshot, index, value string) iter.Seq[T] {
 	var zero T
 	return castRecords[T](s.tables.listByIndex(zero.Kind(), index, value))
@@ -148,7 +148,7 @@ func getByName[T cluster.Object](s *Snapshot, name string) (T, bool) {
 	return zero, false
 }
 
-// Tx is a snapshot that one can write to; what was written is seen by its reads. It is not safe for concurrent use.
+// Tx is a writable snapshot whose reads see its own writes. It is not safe for concurrent use.
 type Tx struct {
 	*Snapshot
 	changes []Change
@@ -160,7 +160,7 @@ func (s *Store) beginTx() *Tx {
 	return &Tx{Snapshot: &Snapshot{tables: s.tables.publish().fork(), index: s.index, entryTime: s.entryTime}}
 }
 
-// Write adds a change to the transaction. The change's record must not be changed afterwards.
+// Write adds a change to the transaction. The caller must not modify the change's record afterwards.
 func (tx *Tx) Write(c Change) {
 	tx.changes = append(tx.changes, c)
 	old := tx.tables.get(c.Kind, c.ID)
@@ -177,7 +177,7 @@ func (tx *Tx) Write(c Change) {
 	}
 }
 
-// snapshotFormat is the version of what Persist writes.
+// snapshotFormat is the version of a snapshot's encoding.
 const snapshotFormat = 1
 
 type snapshotHeader struct {

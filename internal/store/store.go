@@ -1,11 +1,11 @@
 // Package store keeps a manager's replica of the swarm's records in memory.
 //
-// It decides one thing: whether a group of changes applies, by comparing the versions it expects with the versions
-// that are there. It owns the records, their indexes, the encoding (codec.go, the only file that knows it) and swarm
-// time. It never talks to Raft: writes go through a [Proposer], and whoever owns the log calls [Store.Apply],
-// [Snapshot.Persist] and [Store.Restore]. Apply is deterministic: it has no clock, no randomness and no policy.
+// Its only decision is whether a group of changes applies, which it makes by comparing expected and stored versions.
+// It owns the records, their indexes, their encoding and swarm time. It never talks to Raft: writes go through a
+// [Proposer], and the log's owner calls [Store.Apply], [Snapshot.Persist] and [Store.Restore]. Apply is
+// deterministic: its result depends on no clock, randomness or policy.
 //
-// Values read from the store are immutable; change a Clone. All methods are safe for concurrent use.
+// Values read from the store are immutable; modify a Clone. All methods are safe for concurrent use.
 package store
 
 import (
@@ -21,37 +21,37 @@ import (
 
 // Proposer commits an encoded entry to the swarm's log.
 type Proposer interface {
-	// Propose returns what [Store.Apply] of this entry returned on this manager, once it was applied here. An error
-	// means that the outcome is not known, or, if it is ErrNotLeader, that nothing was written.
+	// Propose waits until this manager has applied the entry and returns the result of [Store.Apply]. After
+	// ErrNotLeader nothing was written. After any other error the outcome is unknown.
 	Propose(ctx context.Context, entry []byte) (*Result, error)
 }
 
-// ErrNotLeader is what a [Proposer] returns on a manager that is not the leader; nothing was written.
+// ErrNotLeader is returned by a [Proposer] on a manager that is not the leader. Nothing was written.
 var ErrNotLeader = errors.New("this manager is not the leader of the swarm")
 
-// ErrTooLarge is what [Store.Propose] returns for an entry over the limit; nothing was written.
+// ErrTooLarge is returned by [Store.Propose] for an entry over the size limit. Nothing was written.
 var ErrTooLarge = errors.New("the change is too large")
 
-// maxUpdateAttempts bounds how often Update repeats its function after a conflict. A conflict means that another writer
-// won, so five in a row are a hot spot worth an error.
+// maxUpdateAttempts limits how often Update runs its function. Each conflict means that another writer won, so five
+// in a row indicate contention worth an error.
 const maxUpdateAttempts = 5
 
-// maxEntryBytes is the largest entry in bytes. A larger one would hold up Raft's heartbeats on a slow link.
+// maxEntryBytes limits the size of an entry. A larger one would delay Raft's heartbeats on a slow network.
 const maxEntryBytes = 4 << 20
 
 // Store is one manager's replica.
 type Store struct {
-	mu        sync.Mutex       // guards what follows and serialises Apply and Restore
-	tables    *tables          // of the last entry; published to whoever reads them
+	mu        sync.Mutex       // guards the fields below and serializes Apply and Restore
+	tables    *tables          // as of the last applied entry
 	index     uint64           // last applied entry
-	entryTime time.Time        // that entry's time
-	appliedAt time.Time        // when it was applied here, with a monotonic reading
-	wallClock func() time.Time // what the host's clock says; nil is time.Now
-	changed   chan struct{}
+	entryTime time.Time        // the latest time of any applied entry
+	appliedAt time.Time        // when entryTime was set, with a monotonic reading
+	wallClock func() time.Time // nil means time.Now
+	changed   chan struct{}    // closed and replaced when index changes
 	watchers  map[*Watcher]struct{}
 	requests  once.History
-	interner  *interner // has a lock of its own, as has underway
-	proposals *proposalCache
+	interner  *interner      // has its own lock
+	proposals *proposalCache // has its own lock
 
 	proposerMu sync.RWMutex
 	proposer   Proposer
@@ -68,26 +68,26 @@ func New() *Store {
 	}
 }
 
-// SetProposer says where writes go from now on.
+// SetProposer sends future writes to p.
 func (s *Store) SetProposer(p Proposer) {
 	s.proposerMu.Lock()
 	defer s.proposerMu.Unlock()
 	s.proposer = p
 }
 
-// Index is the index of the last entry applied here.
+// Index returns the index of the last applied entry.
 func (s *Store) Index() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.index
 }
 
-// slewDivisor is how much slower swarm time passes while it is ahead of the clock, because a leader's clock was: a tenth, so that
-// ten minutes are made up for in a hundred, and what waits for a time waits hardly longer.
+// slewDivisor slows swarm time by a tenth while it is ahead of the wall clock, as it is after a leader with a fast
+// clock. A lead of ten minutes is gone after a hundred, and timers run only slightly long.
 const slewDivisor = 10
 
-// Now is swarm time: it never goes back on one manager, and a new leader's continues from the last entry of the old
-// one even where its own clock is behind. It comes back to what the clock says by passing more slowly.
+// Now returns swarm time. It never goes backward on one manager, and a new leader continues from its predecessor's
+// last entry even if its own clock is behind. Swarm time then runs slow until the wall clock catches up.
 func (s *Store) Now() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +113,7 @@ func (s *Store) nowLocked() time.Time {
 	return wall.UTC().Round(0)
 }
 
-// SetClock gives the store another clock than the host's, one that may jump: the simulator's.
+// SetClock replaces the wall clock. The simulator uses it to make the clock jump.
 func (s *Store) SetClock(wall func() time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,7 +139,7 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 	}
 }
 
-// Snapshot is a consistent view of all records, free to take and to hold.
+// Snapshot returns a consistent view of all records. It is cheap to take and to keep.
 func (s *Store) Snapshot() *Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,9 +150,9 @@ func (s *Store) snapshotLocked() *Snapshot {
 	return &Snapshot{tables: s.tables.publish(), index: s.index, entryTime: s.entryTime}
 }
 
-// Update runs fn on a transaction and commits what it wrote as one group. After a conflict it runs fn again on what is
-// there then, so fn must have no effects of its own. It returns the index of the entry; with nothing written, of the
-// last one applied. An error of fn is returned as it is and nothing is written.
+// Update runs fn in a transaction and commits its writes as one group. After a conflict it runs fn again on the
+// current records, so fn must have no side effects. It returns the index of the new entry, or of the last applied
+// entry if fn wrote nothing. If fn fails, Update writes nothing and returns the error unwrapped.
 func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) {
 	var conflict error
 	for range maxUpdateAttempts {
@@ -178,8 +178,8 @@ func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) 
 	return 0, fmt.Errorf("update out of sequence: %w", conflict)
 }
 
-// Propose commits groups of changes in one entry. Each group applies whole or not at all, whatever the others do; its
-// error, a [*ConflictError], is at its place in errs.
+// Propose commits groups of changes in one entry. Each group applies atomically and independently of the others. errs
+// holds each group's outcome: nil or a [*ConflictError].
 func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs []error, err error) {
 	s.proposerMu.RLock()
 	p := s.proposer
@@ -198,7 +198,7 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 
 	s.proposals.add(data, decoded)
 	r, err := p.Propose(ctx, data)
-	s.proposals.take(data) // whoever applies it from now on reads it
+	s.proposals.take(data) // if the entry is applied later after all, it is decoded
 	if err != nil {
 		return 0, nil, err
 	}
@@ -209,7 +209,7 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 	return r.Index, r.Groups, nil
 }
 
-// ConflictError says that a record's version is not the one that a change expected.
+// ConflictError reports that a record's version differs from the one a change expected.
 type ConflictError struct {
 	Kind     cluster.Kind
 	ID       string

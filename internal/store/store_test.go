@@ -111,7 +111,7 @@ func TestStatusesDoNotDisturbPlans(t *testing.T) {
 	plan.DesiredState = swarm.TaskStateShutdown
 	status := old.Clone().(*cluster.Task)
 	status.Status.State = swarm.TaskStateFailed
-	status.DesiredState = swarm.TaskStateRemove // not its part: must be ignored
+	status.DesiredState = swarm.TaskStateRemove // belongs to the spec part, so PutState must ignore it
 	for i, c := range []store.Change{store.PutState(status), store.PutSpec(plan)} {
 		_, errs, err := s.Propose(ctx, []store.Group{{Changes: []store.Change{c}}})
 		if err != nil || errs[0] != nil {

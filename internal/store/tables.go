@@ -12,40 +12,40 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// tables are all records with their indexes: copy-on-write trees, so that a version of them costs nothing to keep. Tables
-// that were published are never written to again: a writer works on a fork. The store's own are published when somebody
-// asks for them, so that entries between two snapshots are written in place.
+// tables holds all records and their indexes in copy-on-write trees, so old versions are cheap to keep. Published
+// tables are immutable; a writer works on a fork. The store publishes its tables only when a snapshot is requested,
+// so entries between two snapshots are applied in place.
 type tables struct {
-	trees []*tree // as in schema
+	trees []*tree // numbered by schema
 	loads *btree.Map[string, *Load]
-	// owned says which of the trees this writer has copied already; nil: nobody may write.
+	// owned marks the trees that this writer has already copied. It is nil once the tables are published.
 	owned []bool
-	// copyMu serialises copies, which mark what they copy; it is one lock for all versions of a store's tables.
+	// copyMu serializes tree copies, which modify their source. All versions of a store's tables share it.
 	copyMu *sync.Mutex
 }
 
-// tree has records by their ID or, of an index, by what the index says of them and their ID.
+// tree maps keys to records. The key is the ID in a table's primary tree, and [index.key] in an index.
 type tree = btree.Map[string, cluster.Object]
 
-// treeDegree makes nodes of at most 31 records: a change of one record copies as many in each tree it is in, a level deep or
-// four. (Measured with 100,000 tasks; 8 and 32 are slower.)
+// treeDegree gives B-tree nodes of up to 31 records. Changing a record copies one node per level, up to four, in each
+// tree that holds it. With 100,000 tasks, degrees 8 and 32 measured slower.
 const treeDegree = 16
 
-// table is the records of a kind.
+// table describes the trees for one kind of record.
 type table struct {
 	kind        cluster.Kind
-	primaryTree int // number of the tree by ID
+	primaryTree int // number of the tree keyed by ID
 	indexes     []index
 }
 
-// index finds records by what of says, which leaves those out of which it says nothing.
+// index describes a secondary index. It omits the records for which value returns "".
 type index struct {
 	name  string
 	tree  int
 	value func(o cluster.Object) string
 }
 
-// schema is all tables there are.
+// schema describes all tables.
 var schema = newSchema()
 
 type tableSet struct {
@@ -122,6 +122,7 @@ const (
 	byHeld     = "held"
 )
 
+// waitingState returns the task's value in the byWaiting index.
 func waitingState(o cluster.Object) string {
 	t := o.(*cluster.Task)
 	unassigned := t.Status.State == swarm.TaskStateNew || t.Status.State == swarm.TaskStatePending
@@ -131,7 +132,6 @@ func waitingState(o cluster.Object) string {
 	return ""
 }
 
-// tableFor is the kind's table.
 func (s *tableSet) tableFor(k cluster.Kind) *table {
 	for i := range s.tables {
 		if s.tables[i].kind == k {
@@ -141,7 +141,7 @@ func (s *tableSet) tableFor(k cluster.Kind) *table {
 	panic("store: no table for records of kind " + string(k))
 }
 
-// treeFor is the number of the tree of an index; "" is the one by ID.
+// treeFor returns the tree number of the named index, or of the primary tree for "".
 func (t *table) treeFor(index string) int {
 	if index == "" {
 		return t.primaryTree
@@ -156,7 +156,7 @@ func (t *table) treeFor(index string) int {
 	panic("store: records of kind " + string(t.kind) + " have no index " + index)
 }
 
-// newTables are empty tables that may be written to.
+// newTables returns empty, writable tables.
 func newTables() *tables {
 	t := &tables{
 		trees:  make([]*tree, schema.treeCount),
@@ -172,7 +172,7 @@ func newTables() *tables {
 	return t
 }
 
-// fork are tables with the same records that may be written to.
+// fork returns a writable copy of t.
 func (t *tables) fork() *tables {
 	t.copyMu.Lock()
 	defer t.copyMu.Unlock()
@@ -184,15 +184,15 @@ func (t *tables) fork() *tables {
 	}
 }
 
-// publish ends the writing. Who publishes the store's tables holds its lock.
+// publish makes t immutable and returns it. For a store's current tables, the caller must hold Store.mu.
 func (t *tables) publish() *tables {
-	if t.owned != nil { // those who have them already read it
+	if t.owned != nil { // a redundant write would race with readers
 		t.owned = nil
 	}
 	return t
 }
 
-// forWriting are the same tables where nobody has them, otherwise a fork.
+// forWriting returns t if it is unpublished, and a fork otherwise.
 func (t *tables) forWriting() *tables {
 	if t.owned != nil {
 		return t
@@ -200,7 +200,7 @@ func (t *tables) forWriting() *tables {
 	return t.fork()
 }
 
-// writableTree is a tree that only this writer has.
+// writableTree returns tree i, copying it first if it is shared.
 func (t *tables) writableTree(i int) *tree {
 	if !t.owned[i] {
 		t.copyMu.Lock()
@@ -211,7 +211,7 @@ func (t *tables) writableTree(i int) *tree {
 	return t.trees[i]
 }
 
-// get is the record with the ID, or nil.
+// get returns the record with the ID, or nil.
 func (t *tables) get(k cluster.Kind, id string) cluster.Object {
 	o, _ := t.trees[schema.tableFor(k).primaryTree].Get(id)
 	return o
@@ -238,7 +238,7 @@ func (t *tables) put(old, o cluster.Object) {
 	}
 }
 
-// remove removes a record.
+// remove deletes a record and its index entries.
 func (t *tables) remove(old cluster.Object) {
 	tb := schema.tableFor(old.Kind())
 	t.writableTree(tb.primaryTree).Delete(old.Key())
@@ -249,8 +249,8 @@ func (t *tables) remove(old cluster.Object) {
 	}
 }
 
-// key is the record's in the index's tree; "": it has none. Tasks are in the order of their services and slots, in which they
-// are planned and so written: a place beside the last one is found in a fraction of the time of one anywhere.
+// key returns the record's key in the index's tree, or "" if the index omits it. Tasks sort by service and slot, the
+// order in which planners write them: sequential inserts are several times faster than random ones.
 func (i *index) key(o cluster.Object) string {
 	v := i.value(o)
 	if v == "" {
@@ -270,12 +270,12 @@ func (i *index) key(o cluster.Object) string {
 	return v + "\x00" + o.Key()
 }
 
-// list is the records whose key in the tree of the index begins with prefix, as they are when the listing begins.
+// list returns the records whose key in the index begins with prefix, as of the start of the iteration.
 func (t *tables) list(k cluster.Kind, index, prefix string) iter.Seq[cluster.Object] {
 	n := schema.tableFor(k).treeFor(index)
 	return func(yield func(cluster.Object) bool) {
 		tr := t.trees[n]
-		if t.owned != nil { // it may be written to in between
+		if t.owned != nil { // the caller may write while it iterates
 			t.copyMu.Lock()
 			tr = tr.Copy()
 			t.copyMu.Unlock()
@@ -285,7 +285,7 @@ func (t *tables) list(k cluster.Kind, index, prefix string) iter.Seq[cluster.Obj
 	}
 }
 
-// listByIndex is the records of which the index says the value.
+// listByIndex returns the records with this value in the index.
 func (t *tables) listByIndex(k cluster.Kind, index, value string) iter.Seq[cluster.Object] {
 	return t.list(k, index, value+"\x00")
 }

@@ -8,26 +8,26 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Event is one record's change. Old is nil for a creation, New for a deletion.
+// Event describes a change to one record. Old is nil for a creation, New for a deletion.
 type Event struct {
 	Kind     cluster.Kind
 	ID       string
 	Old, New cluster.Object
-	// Reset says that everything may have changed: a snapshot was restored. The other fields are empty.
+	// Reset means that a snapshot was restored, so anything may have changed. The other fields are empty.
 	Reset bool
 }
 
-// Watcher receives every change, in order, from the moment it was made. It never holds up the store: what was not
-// read yet is queued.
+// Watcher receives, in order, every change applied after its creation. It never blocks the store: unread events are
+// queued.
 type Watcher struct {
 	store *Store
 	mu    sync.Mutex
-	queue [][]Event // as they were made; every watcher has the same
+	queue [][]Event // the batches are shared with other watchers
 	index uint64
 	ready chan struct{} // capacity 1
 }
 
-// Watch returns a watcher and a snapshot that has all that the watcher will not report. Close the watcher after use.
+// Watch returns a snapshot and a watcher for all changes after it. The caller must close the watcher.
 func (s *Store) Watch() (*Watcher, *Snapshot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,8 +36,8 @@ func (s *Store) Watch() (*Watcher, *Snapshot) {
 	return w, s.snapshotLocked()
 }
 
-// Next waits for changes and returns all that are there, with the index of the last entry that they belong to. They may be
-// others' too and are only read.
+// Next waits for events and returns all queued ones, with the index of the last entry among them. The events may be
+// shared with other watchers and must not be modified.
 func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 	select {
 	case <-w.ready:
@@ -48,10 +48,10 @@ func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 	return events, index, nil
 }
 
-// Ready has a value when something is queued; for use in a select, followed by [Watcher.Take].
+// Ready returns a channel that signals queued events, for use in a select. Follow a receive with [Watcher.Take].
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 
-// Take returns what is queued without waiting; for after a receive from Ready.
+// Take is like [Watcher.Next] but does not wait.
 func (w *Watcher) Take() ([]Event, uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
