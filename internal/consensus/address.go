@@ -23,7 +23,8 @@ func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 		case s.ID == id:
 			have = &s
 		case s.Addr == addr:
-			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the address %s belongs to manager %s", addr, s.ID))
+			return errdefs.ErrInvalidArgument.WithMessage(
+				fmt.Sprintf("the address %s belongs to manager %s", addr, s.ID))
 		}
 	}
 

@@ -56,7 +56,9 @@ func TestEntriesAreReplacedOnceThereIsRoom(t *testing.T) {
 				ID:              []byte("leader"),
 				Addr:            []byte(addr),
 			},
-			Term: term, PrevLogEntry: prev, PrevLogTerm: prevTerm,
+			Term:         term,
+			PrevLogEntry: prev,
+			PrevLogTerm:  prevTerm,
 		}
 		for i := prev + 1; i <= to; i++ {
 			r.Entries = append(r.Entries, &raft.Log{Index: i, Term: term, Type: raft.LogNoop})

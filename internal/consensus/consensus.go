@@ -58,6 +58,7 @@ type Consensus struct {
 	reads     reads
 	inflight  *inflight
 	reloading sync.Mutex // held while raft's configuration is read, changed and set
+
 	// changing holds the right to change the members: one change at a time.
 	changing   chan struct{}
 	leaderless atomic.Pointer[time.Time] // since when nobody leads; nil while somebody does
@@ -165,7 +166,8 @@ func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
 	case err != nil:
 		return err
 	case term == 0 && len(metas) > 0: // who has a snapshot had a term before
-		return fmt.Errorf("the swarm's log %s is empty and there are snapshots in %s: it was lost or emptied", logs.path, snaps.dir)
+		return fmt.Errorf("the swarm's log %s is empty and there are snapshots in %s: it was lost or emptied",
+			logs.path, snaps.dir)
 	case term == 0 && begun:
 		return fmt.Errorf("the swarm's log %s is empty and had entries before: it was lost or emptied", logs.path)
 	}
@@ -178,7 +180,8 @@ func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
 		}
 
 		if first > m.Index+1 {
-			return errors.Join(damage, fmt.Errorf("the swarm's log in %s begins with entry %d and the newest good snapshot ends with %d: entries are missing",
+			return errors.Join(damage, fmt.Errorf(
+				"the swarm's log in %s begins with entry %d and the newest good snapshot ends with %d: entries are missing",
 				logs.path, first, m.Index))
 		}
 
@@ -189,7 +192,9 @@ func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
 	case damage != nil:
 		return damage
 	case first > 1:
-		return fmt.Errorf("the swarm's log in %s begins with entry %d and there is no snapshot in %s that has those before it", logs.path, first, snaps.dir)
+		return fmt.Errorf(
+			"the swarm's log in %s begins with entry %d and there is no snapshot in %s that has those before it",
+			logs.path, first, snaps.dir)
 	}
 
 	return nil
@@ -215,9 +220,12 @@ func (c *Consensus) lookNow() {
 	c.reloading.Lock()
 	defer c.reloading.Unlock()
 	rc := c.raft.ReloadableConfig()
-	rc.HeartbeatTimeout, rc.ElectionTimeout = c.cfg.Tuning.Heartbeat+lookMargin, c.cfg.Tuning.Election+lookMargin
+	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat + lookMargin
+	rc.ElectionTimeout = c.cfg.Tuning.Election + lookMargin
 	err := c.raft.ReloadConfig(rc)
-	rc.HeartbeatTimeout, rc.ElectionTimeout = c.cfg.Tuning.Heartbeat, c.cfg.Tuning.Election
+
+	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat
+	rc.ElectionTimeout = c.cfg.Tuning.Election
 	if err := errors.Join(err, c.raft.ReloadConfig(rc)); err != nil {
 		c.log.Warn("an election waits for raft's own timer", "error", err)
 	}
@@ -260,8 +268,11 @@ type Stats struct {
 // Stats returns this manager's figures.
 func (c *Consensus) Stats() Stats {
 	s := Stats{
-		Term: c.raft.CurrentTerm(), LastIndex: c.raft.LastIndex(), CommitIndex: c.raft.CommitIndex(),
-		StoreIndex: c.cfg.Store.Index(), LastContact: c.raft.LastContact(),
+		Term:        c.raft.CurrentTerm(),
+		LastIndex:   c.raft.LastIndex(),
+		CommitIndex: c.raft.CommitIndex(),
+		StoreIndex:  c.cfg.Store.Index(),
+		LastContact: c.raft.LastContact(),
 	}
 	if m, err := c.snaps.List(); err == nil && len(m) > 0 {
 		s.SnapshotIndex = m[0].Index
@@ -287,10 +298,12 @@ func (c *Consensus) Close() error {
 		close(c.unwatch)
 		close(c.logs.closing)
 		c.watching.Wait()
+
 		c.inflight.drain(drainTime)
 		ended := c.raft.Shutdown()
 		err := c.transport.Close() // first: raft waits for answers that are under way, also of managers that have no power
 		err = errors.Join(err, ended.Error())
+
 		close(c.closed)
 		c.leading.close()
 		c.closeErr = errors.Join(err, c.logs.Close())

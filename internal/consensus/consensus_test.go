@@ -313,7 +313,8 @@ func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
 
 	eventually(t, "the loss is noticed", func() bool { return !ms[0].Reachable("m2") })
 	err := ms[0].Remove(t.Context(), "m1")
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "loss of quorum (1 of the 2 other managers") && !strings.Contains(err.Error(), "loss of quorum") {
+	if !errdefs.IsFailedPrecondition(err) ||
+		!strings.Contains(err.Error(), "loss of quorum (1 of the 2 other managers") && !strings.Contains(err.Error(), "loss of quorum") {
 		t.Errorf("removing the live one: %v", err)
 	}
 

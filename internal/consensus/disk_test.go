@@ -445,8 +445,7 @@ func TestADamagedSnapshot(t *testing.T) {
 		mustWrite(t, m, fmt.Sprint("t", i))
 	}
 
-	last := mustWrite(t, m, "last")
-	_ = last
+	mustWrite(t, m, "last")
 	if err := m.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -51,7 +51,8 @@ func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.A
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.Beyond() {
-		return nil, fmt.Errorf("the records are of feature level %d, this version of Shoal knows level %d", s.LevelOf(), cluster.Level)
+		return nil, fmt.Errorf("the records are of feature level %d, this version of Shoal knows level %d",
+			s.LevelOf(), cluster.Level)
 	}
 	return fsmSnapshot{snap}, nil
 }

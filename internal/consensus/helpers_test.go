@@ -44,8 +44,11 @@ func listen(t testing.TB, addr string) tcpLayer {
 
 // fast are time-outs for tests on a busy machine.
 var fast = Tuning{
-	Heartbeat: 300 * time.Millisecond, Election: 300 * time.Millisecond, Lease: 300 * time.Millisecond,
-	Commit: 5 * time.Millisecond, SnapshotCheck: 50 * time.Millisecond,
+	Heartbeat:     300 * time.Millisecond,
+	Election:      300 * time.Millisecond,
+	Lease:         300 * time.Millisecond,
+	Commit:        5 * time.Millisecond,
+	SnapshotCheck: 50 * time.Millisecond,
 }
 
 type member struct {
@@ -81,7 +84,8 @@ func start(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
 	}
 
 	var err error
-	if m.Consensus, err = Open(c); err != nil {
+	m.Consensus, err = Open(c)
+	if err != nil {
 		t.Fatalf("opening %s: %v", id, err)
 	}
 

@@ -33,7 +33,8 @@ func (f *inflight) begin() bool {
 func (f *inflight) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.n--; f.n == 0 && f.draining {
+	f.n--
+	if f.n == 0 && f.draining {
 		close(f.idle)
 	}
 }

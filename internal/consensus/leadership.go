@@ -18,8 +18,10 @@ type leadership struct {
 
 func newLeadership() *leadership {
 	l := &leadership{
-		notify: make(chan bool), out: make(chan bool),
-		stop: make(chan struct{}), done: make(chan struct{}),
+		notify: make(chan bool),
+		out:    make(chan bool),
+		stop:   make(chan struct{}),
+		done:   make(chan struct{}),
 	}
 	go l.run()
 	return l

@@ -18,12 +18,13 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 )
 
-// The buckets of the file. Entries are under their index, 8 bytes big-endian:
+// The file's buckets. An entry is stored under its index (8 bytes, big-endian) as follows, with sizes in bytes:
 //
-//	epoch (4 bytes), counter (8 bytes), sealed: type (1), term (8), time (8+4), length of extensions (4), extensions, data
+//	plain:  epoch (4), nonce counter (8)
+//	sealed: type (1), term (8), time (8+4), length of extensions (4), extensions, data
 //
-// The index is the seal's associated data, so an entry in another's place is found out. An epoch is one run of the
-// daemon; its salt is in bucketEpochs. Terms and votes (bucketStable) are sealed likewise.
+// The index is the associated data, so a misplaced entry is detected. An epoch here is one run of the daemon,
+// unrelated to the swarm's epoch; its salt is in bucketEpochs. The term and vote in bucketStable are sealed likewise.
 var (
 	bucketLog    = []byte("log")
 	bucketStable = []byte("stable")
@@ -315,7 +316,8 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 
 	if low != first {
 		if high != last {
-			return fmt.Errorf("deleting entries %d to %d from the middle of the log, which has %d to %d", low, high, first, last)
+			return fmt.Errorf("deleting entries %d to %d from the middle of the log, which has %d to %d",
+				low, high, first, last)
 		}
 
 		return nil
@@ -332,7 +334,8 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 		}
 
 		s.mu.Lock()
-		if s.first = to + 1; to == s.last {
+		s.first = to + 1
+		if to == s.last {
 			s.first, s.last = 0, 0
 		}
 		s.mu.Unlock()
@@ -410,7 +413,8 @@ func (s *logStore) open(index uint64, v []byte, l *raft.Log) error {
 
 	var ext int
 	if err == nil {
-		if ext = int(binary.BigEndian.Uint32(p[21:])); ext > len(p)-entryHeader {
+		ext = int(binary.BigEndian.Uint32(p[21:]))
+		if ext > len(p)-entryHeader {
 			err = errors.New("its length is wrong")
 		}
 	}

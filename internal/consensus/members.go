@@ -85,7 +85,8 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 		case s.ID == id:
 			known = true
 		case s.Addr == addr:
-			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("the address %s belongs to manager %s: remove that one first", addr, s.ID))
+			return errdefs.ErrFailedPrecondition.WithMessage(
+				fmt.Sprintf("the address %s belongs to manager %s: remove that one first", addr, s.ID))
 		}
 	}
 
@@ -99,7 +100,8 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 	}
 
 	if err := c.catchUp(ctx, sid); err != nil {
-		err = fmt.Errorf("manager %s at %s was not added: it did not get the swarm's log from this one in time: %w", id, addr, err)
+		err = fmt.Errorf("manager %s at %s was not added: it did not get the swarm's log from this one in time: %w",
+			id, addr, err)
 		if known {
 			return err
 		}
@@ -185,10 +187,12 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 	case !member:
 		return nil
 	case voter && rest == 0:
-		return errdefs.ErrFailedPrecondition.WithMessage("manager " + id + " is the last one of the swarm and cannot be removed")
+		return errdefs.ErrFailedPrecondition.WithMessage(
+			"manager " + id + " is the last one of the swarm and cannot be removed")
 	case voter && reachable < rest/2+1:
-		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("can't remove member from the raft: this would result in a loss of quorum "+
-			"(%d of the %d other managers can be reached)", reachable, rest))
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+			"can't remove member from the raft: this would result in a loss of quorum "+
+				"(%d of the %d other managers can be reached)", reachable, rest))
 	}
 
 	if err := c.wait(ctx, c.raft.RemoveServer(raft.ServerID(id), 0, left)); err != nil {
@@ -203,6 +207,7 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 func (c *Consensus) Transfer(ctx context.Context) error {
 	ctx, cancel, _ := withDeadline(ctx)
 	defer cancel()
+
 	if !c.IsLeader() {
 		return store.ErrNotLeader
 	}
@@ -215,7 +220,9 @@ func (c *Consensus) Transfer(ctx context.Context) error {
 
 // beginChange takes the right to change the members, of which there is one at a time, and gives those that there are. ctx
 // is then bounded, with so much time left. end gives the right back.
-func (c *Consensus) beginChange(ctx context.Context) (bounded context.Context, left time.Duration, servers []Server, end func(), err error) {
+func (c *Consensus) beginChange(
+	ctx context.Context,
+) (bounded context.Context, left time.Duration, servers []Server, end func(), err error) {
 	bounded, cancel, left := withDeadline(ctx)
 	select {
 	case c.changing <- struct{}{}:

@@ -9,15 +9,16 @@ import (
 	"io"
 )
 
-// This file checks the structure of a bbolt file without bbolt, which trusts its pages: a changed bit in one makes it panic in
-// goroutines of its own, fault, or loop. The format (version 2, go.etcd.io/bbolt/internal/common) in the host's byte order:
+// This file verifies the structure of a bbolt file without using bbolt, which trusts its pages: one flipped bit can
+// make it fault, loop, or panic in its own goroutines. The format is version 2 (go.etcd.io/bbolt/internal/common), in
+// host byte order, with sizes in bytes:
 //
-//	page:    id (8), flags (2), count (2), overflow (4), elements, keys and values; overflow pages follow
-//	meta:    page header, magic (4), version (4), page size (4), flags (4), root bucket (8+8), free list (8), pages in use (8),
-//	         transaction (8), FNV-1a of what is before (8); pages 0 and 1, the newer valid one counts
-//	branch element: position of the key from the element (4), its size (4), page (8)
-//	leaf element:   flags (4; 1: the value is a bucket), position (4), key size (4), value size (4)
-//	bucket:  root page (8), sequence (8), and where the root is 0 the only page itself
+//	page:           id (8), flags (2), count (2), overflow (4), elements, keys and values; overflow pages follow
+//	meta:           page header, magic (4), version (4), page size (4), flags (4), root bucket (8+8), free list (8),
+//	                pages in use (8), transaction (8), FNV-1a checksum (8); the newer valid one of pages 0 and 1 wins
+//	branch element: key offset from the element (4), key size (4), child page (8)
+//	leaf element:   flags (4; 1 marks a bucket), key offset (4), key size (4), value size (4)
+//	bucket:         root page (8), sequence (8), then an inline page if the root is 0
 const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
@@ -35,7 +36,8 @@ const (
 
 	noFreeList = ^uint64(0)
 
-	minPage, maxPage = 1 << 10, 1 << 16
+	minPage = 1 << 10
+	maxPage = 1 << 16
 	// maxDepth is far more than a tree of 2^64 entries has.
 	maxDepth = 32
 )
@@ -46,9 +48,10 @@ var order = binary.NativeEndian
 type pages struct {
 	r    io.ReaderAt
 	size int
-	// high is the number of pages in use; root is the root bucket's page.
-	high, root, free uint64
-	seen             map[uint64]bool
+	high uint64 // pages in use
+	root uint64 // page of the root bucket
+	free uint64 // page of the free list, or noFreeList
+	seen map[uint64]bool
 }
 
 // pair is an element of a leaf. It is valid during the call that it is given to.
@@ -178,7 +181,8 @@ func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error
 		}
 
 		e := b[at:]
-		if keys[i], _, err = slice(e, order.Uint32(e), order.Uint32(e[4:]), 0); err != nil {
+		keys[i], _, err = slice(e, order.Uint32(e), order.Uint32(e[4:]), 0)
+		if err != nil {
 			return fmt.Errorf("element %d of page %d: %w", i, id, err)
 		}
 

@@ -35,7 +35,8 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 		case errors.Is(err, raft.ErrEnqueueTimeout):
 			return nil, fmt.Errorf("the change could not be written in time: %w", context.DeadlineExceeded)
 		case ctx.Err() != nil:
-			return nil, fmt.Errorf("the change was written here and not confirmed by a majority of the managers in time: %w", err)
+			return nil, fmt.Errorf(
+				"the change was written here and not confirmed by a majority of the managers in time: %w", err)
 		}
 
 		return nil, fmt.Errorf("writing to the swarm's log: %w", err)

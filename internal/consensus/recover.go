@@ -31,7 +31,8 @@ func Recover(ctx context.Context, c Config, amend Amend) error {
 		}
 
 		f := &amending{fsm{store.New()}, ctx, amend}
-		if err := raft.RecoverCluster(c.withDefaults().raftConfig(newHclog(c.Log), nil), f, logs, logs, snaps, t, c.alone()); err != nil {
+		raftConfig := c.withDefaults().raftConfig(newHclog(c.Log), nil)
+		if err := raft.RecoverCluster(raftConfig, f, logs, logs, snaps, t, c.alone()); err != nil {
 			return fmt.Errorf("making the swarm's log in %s that of this manager alone: %w", c.Dir, err)
 		}
 
@@ -43,9 +44,11 @@ func Recover(ctx context.Context, c Config, amend Amend) error {
 // Recover uses of the configuration it uses, too. A folder that has a log is refused.
 func Seed(c Config, s *store.Store) error {
 	return c.offline(func(logs *logStore, snaps *snapshots, t raft.Transport) error {
-		if old, err := raft.HasExistingState(logs, logs, snaps); err != nil {
+		exists, err := raft.HasExistingState(logs, logs, snaps)
+		if err != nil {
 			return err
-		} else if old {
+		}
+		if exists {
 			return fmt.Errorf("the folder %s has the log of a swarm already", c.Dir)
 		}
 
@@ -91,7 +94,9 @@ func (c Config) offline(do func(*logStore, *snapshots, raft.Transport) error) (e
 
 func (c Config) alone() raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{
-		Suffrage: raft.Voter, ID: raft.ServerID(c.NodeID), Address: raft.ServerAddress(c.Addr),
+		Suffrage: raft.Voter,
+		ID:       raft.ServerID(c.NodeID),
+		Address:  raft.ServerAddress(c.Addr),
 	}}}
 }
 

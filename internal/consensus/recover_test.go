@@ -273,7 +273,8 @@ func TestSeed(t *testing.T) {
 	}
 
 	m.Close()
-	if m = m.restart(t); !has(m, "a") {
+	m = m.restart(t)
+	if !has(m, "a") {
 		t.Error("the record is lost")
 	}
 

@@ -75,7 +75,13 @@ func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshots, error)
 }
 
 // Create starts a snapshot.
-func (s *snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshots) Create(
+	v raft.SnapshotVersion,
+	index, term uint64,
+	c raft.Configuration,
+	cIndex uint64,
+	t raft.Transport,
+) (raft.SnapshotSink, error) {
 	sink, err := s.inner.Load().Create(v, index, term, c, cIndex, t)
 	if err != nil {
 		return nil, err
@@ -210,7 +216,8 @@ func (s *sealWriter) Write(p []byte) (n int, err error) {
 
 		k := min(len(p), chunkSize-len(s.buf))
 		s.buf = append(s.buf, p[:k]...)
-		n, p = n+k, p[k:]
+		n = n + k
+		p = p[k:]
 	}
 
 	return n, nil
@@ -291,7 +298,8 @@ func (s *sealReader) next() error {
 			return err
 		}
 
-		kind, s.done = chunkLast, true
+		kind = chunkLast
+		s.done = true
 	}
 
 	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.n), s.in[:k], s.binding) // in place: what was there has been read

@@ -26,7 +26,8 @@ func (s *logStore) Set(key, val []byte) error {
 	err := s.put(key, val)
 	for waits := 0; noRoom(err); waits++ {
 		if waits%60 == 0 {
-			s.log.Error("the disk is full: this manager takes no part in the swarm's decisions until there is room", "file", s.path, "error", err)
+			s.log.Error("the disk is full: this manager takes no part in the swarm's decisions until there is room",
+				"file", s.path, "error", err)
 		}
 
 		select {
@@ -36,7 +37,8 @@ func (s *logStore) Set(key, val []byte) error {
 			runtime.Goexit()
 		}
 
-		if err = s.put(key, val); err == nil {
+		err = s.put(key, val)
+		if err == nil {
 			s.log.Info("the disk has room again: this manager takes part in the swarm's decisions", "file", s.path)
 		}
 	}
@@ -178,13 +180,20 @@ func (s *logStore) verifyPages(p *pages) error {
 		}
 	}
 	checked := false
-	read(bucketMeta, func(k, v []byte) error { checked = true; return s.verifyKey(v) })
+	read(bucketMeta, func(_, v []byte) error {
+		checked = true
+		return s.verifyKey(v)
+	})
 	if err == nil && !checked {
 		err = errors.New("the check of its key is missing")
 	}
 
 	read(bucketEpochs, s.addEpoch)
-	read(bucketStable, func(k, v []byte) error { _, err := s.openStable(k, v); return err })
+	read(bucketStable, func(k, v []byte) error {
+		_, err := s.openStable(k, v)
+		return err
+	})
+
 	var prev uint64
 	var l raft.Log
 	read(bucketLog, func(k, v []byte) error {

@@ -69,7 +69,12 @@ func (t *transport) forget(id raft.ServerID) {
 }
 
 // AppendEntries is called for heartbeats, too, and both are answered with the end of the member's log.
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	heartbeat := isHeartbeat(args)
 	if heartbeat {
 		t.beating(id)
@@ -101,7 +106,10 @@ func (t *transport) moved() {
 }
 
 // unlessMoved waits for an answer, but not where a member moves meanwhile.
-func (t *transport) unlessMoved(resp *raft.AppendEntriesResponse, send func(*raft.AppendEntriesResponse) error) error {
+func (t *transport) unlessMoved(
+	resp *raft.AppendEntriesResponse,
+	send func(*raft.AppendEntriesResponse) error,
+) error {
 	t.mu.Lock()
 	moving := t.moving
 	t.mu.Unlock()
@@ -118,7 +126,13 @@ func (t *transport) unlessMoved(resp *raft.AppendEntriesResponse, send func(*raf
 }
 
 // InstallSnapshot sends a member all records.
-func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *transport) InstallSnapshot(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
 	if err != nil {
 		t.awaitReturn(id)
@@ -192,7 +206,12 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 }
 
 // RequestPreVote passes it on; both of raft's transports have it.
-func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
 	p, ok := t.Transport.(raft.WithPreVote)
 	if !ok {
 		return errors.New("the transport has no pre-vote")
@@ -252,7 +271,10 @@ func (p *pipeline) collect(moving <-chan struct{}) {
 	}
 }
 
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(
+	args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	bound(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }

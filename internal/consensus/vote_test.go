@@ -40,7 +40,9 @@ func TestAVoteSurvivesACrash(t *testing.T) {
 				ID:              []byte(candidate),
 				Addr:            []byte(addr),
 			},
-			Term: 5, LastLogIndex: 10, LastLogTerm: 4,
+			Term:         5,
+			LastLogIndex: 10,
+			LastLogTerm:  4,
 		}, &resp)
 		if err != nil {
 			t.Fatal(err)
