@@ -11,17 +11,17 @@ import (
 // SetAddress has every member look for a member at another address; its vote stays. Whoever calls it has made sure that the
 // member is there: a wrong address is one manager fewer. Only the leader can; others return store.ErrNotLeader.
 func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
-	ctx, left, servers, end, err := c.beginChange(ctx)
+	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer release()
 
-	var have *Server
+	var member *Server
 	for _, s := range servers {
 		switch {
 		case s.ID == id:
-			have = &s
+			member = &s
 		case s.Addr == addr:
 			return errdefs.ErrInvalidArgument.WithMessage(
 				fmt.Sprintf("the address %s belongs to manager %s", addr, s.ID))
@@ -29,21 +29,21 @@ func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 	}
 
 	switch {
-	case have == nil:
+	case member == nil:
 		return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("node %s is not one of the swarm's managers", id))
-	case have.Addr == addr:
+	case member.Addr == addr:
 		return nil
 	}
 
 	change := c.raft.AddNonvoter // of a member that is known, both change the address only
-	if have.Voter {
+	if member.Voter {
 		change = c.raft.AddVoter
 	}
 
-	if err := c.wait(ctx, change(raft.ServerID(id), raft.ServerAddress(addr), 0, left)); err != nil {
+	if err := c.waitFuture(ctx, change(raft.ServerID(id), raft.ServerAddress(addr), 0, timeout)); err != nil {
 		return memberError("changing the address of", id, err)
 	}
 
-	c.transport.moved()
+	c.transport.notifyAddrChanged()
 	return nil
 }

@@ -20,16 +20,16 @@ func (s silentTransport) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.
 	return errors.New("the transport was closed")
 }
 
-// TestAMemberThatMovedIsNotWaitedForWhereItWas sends a heartbeat to the address that a member had.
-func TestAMemberThatMovedIsNotWaitedForWhereItWas(t *testing.T) {
+// TestAddressChangeInterruptsPendingRequests sends a heartbeat to the address that a member had.
+func TestAddressChangeInterruptsPendingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := silentTransport{closed: make(chan struct{})}
 		defer close(inner.closed)
 		tr := newTransport(inner)
-		time.AfterFunc(time.Second, tr.moved)
+		time.AfterFunc(time.Second, tr.notifyAddrChanged)
 		began := time.Now()
 		err := tr.AppendEntries("m1", "old", &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
-		if d := time.Since(began); !errors.Is(err, errMoved) || d > time.Second {
+		if d := time.Since(began); !errors.Is(err, errAddrChanged) || d > time.Second {
 			t.Errorf("%v after %s", err, d)
 		}
 	})

@@ -15,7 +15,7 @@ func BenchmarkPropose(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		for _, writers := range []int{1, 64} {
 			b.Run(fmt.Sprintf("managers=%d/writers=%d", n, writers), func(b *testing.B) {
-				ms := group(b, n, func(c *Config) { c.Tuning = Tuning{} })
+				ms := startGroup(b, n, func(c *Config) { c.Tuning = Tuning{} })
 				var next atomic.Int64
 				var wg sync.WaitGroup
 				began := time.Now()
@@ -28,10 +28,10 @@ func BenchmarkPropose(b *testing.B) {
 								return
 							}
 
-							k := task(fmt.Sprintf("%s-%d", b.Name(), i))
-							k.Spec.ContainerSpec = nil
-							k.Annotations.Labels = map[string]string{"pad": string(make([]byte, 700))}
-							_, err := ms[0].store.Update(b.Context(), func(tx *store.Tx) error { tx.Write(store.Create(k)); return nil })
+							task := newTask(fmt.Sprintf("%s-%d", b.Name(), i))
+							task.Spec.ContainerSpec = nil
+							task.Annotations.Labels = map[string]string{"pad": string(make([]byte, 700))}
+							_, err := ms[0].store.Update(b.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); return nil })
 							if err != nil {
 								b.Error(err)
 								return
@@ -49,7 +49,7 @@ func BenchmarkPropose(b *testing.B) {
 
 // BenchmarkReadIndex asks with 64 readers.
 func BenchmarkReadIndex(b *testing.B) {
-	ms := group(b, 3, func(c *Config) { c.Tuning = Tuning{} })
+	ms := startGroup(b, 3, func(c *Config) { c.Tuning = Tuning{} })
 	b.SetParallelism(32)
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {

@@ -17,14 +17,14 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// bubbleGroup opens three managers on transports in memory, with the default time-outs.
-func bubbleGroup(t *testing.T, dir string) ([]*member, []*raft.InmemTransport) {
+// startInmemGroup opens three managers on transports in memory, with the default time-outs.
+func startInmemGroup(t *testing.T, dir string) ([]*member, []*raft.InmemTransport) {
 	var ms []*member
-	var ts []*raft.InmemTransport
+	var transports []*raft.InmemTransport
 	for i := range 3 {
 		id := fmt.Sprint("m", i)
 		_, tr := raft.NewInmemTransportWithTimeout(raft.ServerAddress(id), time.Second)
-		ts = append(ts, tr)
+		transports = append(transports, tr)
 		m := &member{id: id, addr: id, store: store.New()}
 		var err error
 		m.Consensus, err = Open(Config{
@@ -43,25 +43,25 @@ func bubbleGroup(t *testing.T, dir string) ([]*member, []*raft.InmemTransport) {
 		ms = append(ms, m)
 	}
 
-	for i := range ts {
-		mend(ts, i)
+	for i := range transports {
+		reconnect(transports, i)
 	}
 
-	return ms, ts
+	return ms, transports
 }
 
-func cut(ts []*raft.InmemTransport, i int) {
-	ts[i].DisconnectAll()
-	for _, o := range ts {
-		o.Disconnect(ts[i].LocalAddr())
+func disconnect(transports []*raft.InmemTransport, i int) {
+	transports[i].DisconnectAll()
+	for _, o := range transports {
+		o.Disconnect(transports[i].LocalAddr())
 	}
 }
 
-func mend(ts []*raft.InmemTransport, i int) {
-	for j, o := range ts {
+func reconnect(transports []*raft.InmemTransport, i int) {
+	for j, o := range transports {
 		if i != j {
-			ts[i].Connect(o.LocalAddr(), o)
-			o.Connect(ts[i].LocalAddr(), ts[i])
+			transports[i].Connect(o.LocalAddr(), o)
+			o.Connect(transports[i].LocalAddr(), transports[i])
 		}
 	}
 }
@@ -69,7 +69,7 @@ func mend(ts []*raft.InmemTransport, i int) {
 func TestAPartitionUnderAFakeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		ms, ts := bubbleGroup(t, dir)
+		ms, transports := startInmemGroup(t, dir)
 		defer func() {
 			for _, m := range ms {
 				if err := m.Close(); err != nil {
@@ -108,7 +108,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 		case <-time.After(time.Hour):
 		}
 
-		cut(ts, 0)
+		disconnect(transports, 0)
 		began = time.Now()
 		// The old leader does not know yet that it is one no more.
 		lost, read := make(chan error, 1), make(chan error, 1)
@@ -119,15 +119,15 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 		go func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			_, err := write(ctx, ms[0], "lost")
+			_, err := writeTask(ctx, ms[0], "lost")
 			lost <- err
 		}()
-		var l *member
-		for l == nil {
+		var leader *member
+		for leader == nil {
 			time.Sleep(10 * time.Millisecond)
 			for _, m := range ms[1:] {
 				if m.IsLeader() {
-					l = m
+					leader = m
 				}
 			}
 		}
@@ -138,7 +138,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 			t.Errorf("a new leader after %s", healed)
 		}
 
-		mustWrite(t, l, "during")
+		mustWrite(t, leader, "during")
 		if err := <-lost; err == nil || errors.Is(err, store.ErrNotLeader) {
 			t.Errorf("a write on the wrong side: %v", err)
 		}
@@ -151,8 +151,8 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 			t.Errorf("a read on the wrong side: %v", err)
 		}
 
-		mend(ts, 0)
-		i := mustWrite(t, l, "after")
+		reconnect(transports, 0)
+		i := mustWrite(t, leader, "after")
 		if err := ms[0].store.WaitIndex(t.Context(), i); err != nil {
 			t.Fatal(err)
 		}
@@ -162,14 +162,14 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if !has(m, "before") || !has(m, "during") || !has(m, "after") || has(m, "lost") {
+			if !hasTask(m, "before") || !hasTask(m, "during") || !hasTask(m, "after") || hasTask(m, "lost") {
 				t.Errorf("%s has another history", m.id)
 			}
 		}
 
 		// The returned one does not upset the leader.
 		time.Sleep(time.Minute)
-		if !l.IsLeader() {
+		if !leader.IsLeader() {
 			t.Error("the return of the old leader cost the new one its office")
 		}
 	})
@@ -180,7 +180,7 @@ func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 	for range 8 {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			ms, ts := bubbleGroup(t, dir)
+			ms, transports := startInmemGroup(t, dir)
 			if err := ms[0].Bootstrap(); err != nil {
 				t.Fatal(err)
 			}
@@ -194,25 +194,25 @@ func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 
 			time.Sleep(time.Second)
 			mustWrite(t, ms[0], "last") // the others have it and do not know that it is committed
-			cut(ts, 0)
-			var l *member
+			disconnect(transports, 0)
+			var leader *member
 			select {
 			case <-ms[1].LeadershipCh():
-				l = ms[1]
+				leader = ms[1]
 			case <-ms[2].LeadershipCh():
-				l = ms[2]
+				leader = ms[2]
 			}
 
-			index, err := l.ReadIndex(t.Context())
+			index, err := leader.ReadIndex(t.Context())
 			if err != nil {
 				t.Error(err)
 			}
 
-			if err := l.store.WaitIndex(t.Context(), index); err != nil {
+			if err := leader.store.WaitIndex(t.Context(), index); err != nil {
 				t.Error(err)
 			}
 
-			if !has(l, "last") {
+			if !hasTask(leader, "last") {
 				t.Errorf("a read at %d misses an acknowledged write", index)
 			}
 
@@ -229,7 +229,7 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 	for range runs {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
-			ms, ts := bubbleGroup(t, dir)
+			ms, transports := startInmemGroup(t, dir)
 			if err := ms[0].Bootstrap(); err != nil {
 				t.Fatal(err)
 			}
@@ -242,7 +242,7 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 			}
 
 			time.Sleep(3 * time.Second)
-			cut(ts, 0)
+			disconnect(transports, 0)
 			ms[0].Close()
 			began := time.Now()
 			for !ms[1].IsLeader() && !ms[2].IsLeader() {
@@ -268,7 +268,7 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		ms, ts := bubbleGroup(t, dir)
+		ms, transports := startInmemGroup(t, dir)
 		defer func() {
 			for _, m := range ms {
 				if err := m.Close(); err != nil {
@@ -288,10 +288,10 @@ func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 		}
 
 		for _, away := range []time.Duration{3 * time.Second, 30 * time.Second, 10 * time.Minute} {
-			cut(ts, 2)
+			disconnect(transports, 2)
 			i := mustWrite(t, ms[0], "away for "+away.String())
 			time.Sleep(away)
-			mend(ts, 2)
+			reconnect(transports, 2)
 			began := time.Now()
 			if err := ms[2].store.WaitIndex(t.Context(), i); err != nil {
 				t.Fatal(err)
@@ -308,7 +308,7 @@ func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		ms, ts := bubbleGroup(t, dir)
+		ms, transports := startInmemGroup(t, dir)
 		defer func() {
 			for _, m := range ms {
 				if err := m.Close(); err != nil {
@@ -330,7 +330,7 @@ func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		cut(ts, 1)
+		disconnect(transports, 1)
 		read := make(chan error, 1)
 		go func() {
 			got, err := ms[0].ReadIndex(t.Context())

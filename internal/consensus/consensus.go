@@ -48,26 +48,26 @@ type Config struct {
 
 // Consensus is this manager's part in the group. All methods are safe for concurrent use.
 type Consensus struct {
-	cfg       Config
-	log       *slog.Logger
-	raft      *raft.Raft
-	transport *transport
-	logs      *logStore
-	snaps     *snapshots
-	leading   *leadership
-	reads     reads
-	inflight  *inflight
-	reloading sync.Mutex // held while raft's configuration is read, changed and set
+	cfg        Config
+	log        *slog.Logger
+	raft       *raft.Raft
+	transport  *transport
+	logs       *logStore
+	snaps      *snapshotStore
+	leadership *leadershipQueue
+	reads      readBatcher
+	inflight   *futureTracker
+	reloadMu   sync.Mutex // held while raft's configuration is read, changed and set
 
-	// changing holds the right to change the members: one change at a time.
-	changing   chan struct{}
-	leaderless atomic.Pointer[time.Time] // since when nobody leads; nil while somebody does
-	watching   sync.WaitGroup
-	unwatch    chan struct{} // closed by Close
-	closed     chan struct{} // closed when raft has ended: it answers nothing that is still in its queues
+	// membershipLock holds the right to change the members: one change at a time.
+	membershipLock  chan struct{}
+	leaderlessSince atomic.Pointer[time.Time] // since when nobody leads; nil while somebody does
+	watcher         sync.WaitGroup
+	stopWatcher     chan struct{} // closed by Close
+	closed          chan struct{} // closed when raft has ended: it answers nothing that is still in its queues
 
-	closing  sync.Once
-	closeErr error
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Open checks the log and the snapshots in the folder, restores the store from them and takes part in the group. A
@@ -75,22 +75,22 @@ type Consensus struct {
 //
 // A damaged log or snapshot is an [ErrDamaged] that names the file and what is damaged: the way out is to remove the folder
 // and join again, which other managers make possible.
-func Open(c Config) (_ *Consensus, err error) {
-	if c.NodeID == "" || c.Addr == "" || c.Store == nil || c.Log == nil || (c.Layer == nil && c.Transport == nil) {
+func Open(cfg Config) (_ *Consensus, err error) {
+	if cfg.NodeID == "" || cfg.Addr == "" || cfg.Store == nil || cfg.Log == nil || (cfg.Layer == nil && cfg.Transport == nil) {
 		return nil, errors.New("consensus: node ID, address, store, log and layer are needed")
 	}
-	if len(c.Key) != keySize {
-		return nil, fmt.Errorf("consensus: the key has %d bytes, it must have %d", len(c.Key), keySize)
+	if len(cfg.Key) != keySize {
+		return nil, fmt.Errorf("consensus: the key has %d bytes, it must have %d", len(cfg.Key), keySize)
 	}
 
-	c = c.withDefaults()
-	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+	cfg = cfg.withDefaults()
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("the folder of the swarm's log: %w", err)
 	}
 
-	log := c.Log.With("node", c.NodeID)
+	log := cfg.Log.With("node", cfg.NodeID)
 	hlog := newHclog(log)
-	logs, err := openLogStore(filepath.Join(c.Dir, "log.db"), c.Key)
+	logs, err := openLogStore(filepath.Join(cfg.Dir, "log.db"), cfg.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -101,56 +101,56 @@ func Open(c Config) (_ *Consensus, err error) {
 	}()
 
 	logs.log = log
-	snaps, err := openSnapshots(c.Dir, c.Key, hlog)
+	snaps, err := openSnapshots(cfg.Dir, cfg.Key, hlog)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkHistory(logs, snaps, c.Begun); err != nil {
-		return nil, unusable{err}
+	if err := checkHistory(logs, snaps, cfg.Begun); err != nil {
+		return nil, historyError{err}
 	}
 
-	inner := c.Transport
+	inner := cfg.Transport
 	if inner == nil {
 		inner = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream:  c.Layer,
+			Stream:  cfg.Layer,
 			MaxPool: 3,
 			Timeout: rpcTimeout,
 			Logger:  hlog,
 		})
 	}
 
-	t := &Consensus{
-		cfg:       c,
-		log:       log,
-		transport: newTransport(inner),
-		logs:      logs,
-		snaps:     snaps,
-		leading:   newLeadership(),
-		inflight:  newInflight(),
-		changing:  make(chan struct{}, 1),
-		unwatch:   make(chan struct{}),
-		closed:    make(chan struct{}),
+	c := &Consensus{
+		cfg:            cfg,
+		log:            log,
+		transport:      newTransport(inner),
+		logs:           logs,
+		snaps:          snaps,
+		leadership:     newLeadershipQueue(),
+		inflight:       newFutureTracker(),
+		membershipLock: make(chan struct{}, 1),
+		stopWatcher:    make(chan struct{}),
+		closed:         make(chan struct{}),
 	}
-	disk, state := c.probed(logs)
-	t.raft, err = raft.NewRaft(c.raftConfig(hlog, t.leading.notify), state, disk, disk, snaps, t.transport)
+	disk, machine := cfg.wrapWithProbe(logs)
+	c.raft, err = raft.NewRaft(cfg.raftConfig(hlog, c.leadership.notify), machine, disk, disk, snaps, c.transport)
 	if err != nil {
-		t.leading.close()
-		return nil, errors.Join(fmt.Errorf("starting raft: %w", err), t.transport.Close())
+		c.leadership.close()
+		return nil, errors.Join(fmt.Errorf("starting raft: %w", err), c.transport.Close())
 	}
 
-	if s, err := t.Servers(); err == nil && soleVoter(s, c.NodeID) {
-		t.lookNow()
+	if s, err := c.Servers(); err == nil && isSoleVoter(s, cfg.NodeID) {
+		c.checkHeartbeatNow()
 	}
 
 	began := time.Now()
-	t.leaderless.Store(&began)
-	t.watching.Go(t.watchLeader)
-	c.Store.SetProposer(t)
-	return t, nil
+	c.leaderlessSince.Store(&began)
+	c.watcher.Go(c.watchLeader)
+	cfg.Store.SetProposer(c)
+	return c, nil
 }
 
 // checkHistory checks that log and snapshots together have every entry: raft panics on a hole.
-func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
+func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
 		return err
@@ -202,7 +202,7 @@ func checkHistory(logs *logStore, snaps *snapshots, begun bool) error {
 
 // Bootstrap makes this manager the only member of a new group. It leads within milliseconds.
 func (c *Consensus) Bootstrap() error {
-	err := c.raft.BootstrapCluster(c.cfg.alone()).Error()
+	err := c.raft.BootstrapCluster(c.cfg.soleVoterConfiguration()).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return fmt.Errorf("the folder %s has the log of a swarm already", c.cfg.Dir)
 	}
@@ -210,18 +210,18 @@ func (c *Consensus) Bootstrap() error {
 		return fmt.Errorf("starting a new log: %w", err)
 	}
 
-	c.lookNow()
+	c.checkHeartbeatNow()
 	return nil
 }
 
-// lookNow has raft look at its timer at once, and stand for election if the heartbeat time-out is over: nobody was heard for
+// checkHeartbeatNow has raft look at its timer at once, and stand for election if the heartbeat time-out is over: nobody was heard for
 // so long, or ever. Raft does so when the time-out is shortened, so it is made slightly longer first.
-func (c *Consensus) lookNow() {
-	c.reloading.Lock()
-	defer c.reloading.Unlock()
+func (c *Consensus) checkHeartbeatNow() {
+	c.reloadMu.Lock()
+	defer c.reloadMu.Unlock()
 	rc := c.raft.ReloadableConfig()
-	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat + lookMargin
-	rc.ElectionTimeout = c.cfg.Tuning.Election + lookMargin
+	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat + timeoutNudge
+	rc.ElectionTimeout = c.cfg.Tuning.Election + timeoutNudge
 	err := c.raft.ReloadConfig(rc)
 
 	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat
@@ -242,7 +242,7 @@ func (c *Consensus) Leader() (nodeID, addr string, ok bool) {
 
 // Leaderless is for how long this manager has known of no leader; 0 while it knows one.
 func (c *Consensus) Leaderless() time.Duration {
-	since := c.leaderless.Load()
+	since := c.leaderlessSince.Load()
 	if _, _, ok := c.Leader(); ok || since == nil {
 		return 0
 	}
@@ -251,7 +251,7 @@ func (c *Consensus) Leaderless() time.Duration {
 
 // LeadershipCh delivers true when this manager gained leadership and false when it lost it, each in turn and none left
 // out. There is one channel, for one reader. Close closes it: that, too, is a loss.
-func (c *Consensus) LeadershipCh() <-chan bool { return c.leading.out }
+func (c *Consensus) LeadershipCh() <-chan bool { return c.leadership.out }
 
 // Stats are figures for logs and metrics.
 type Stats struct {
@@ -294,18 +294,18 @@ func (c *Consensus) Run(ctx context.Context) error {
 // Close stops taking part, without handing over leadership, and closes the files. The store keeps what it has and
 // refuses writes.
 func (c *Consensus) Close() error {
-	c.closing.Do(func() {
-		close(c.unwatch)
+	c.closeOnce.Do(func() {
+		close(c.stopWatcher)
 		close(c.logs.closing)
-		c.watching.Wait()
+		c.watcher.Wait()
 
-		c.inflight.drain(drainTime)
-		ended := c.raft.Shutdown()
+		c.inflight.drain(drainTimeout)
+		shutdown := c.raft.Shutdown()
 		err := c.transport.Close() // first: raft waits for answers that are under way, also of managers that have no power
-		err = errors.Join(err, ended.Error())
+		err = errors.Join(err, shutdown.Error())
 
 		close(c.closed)
-		c.leading.close()
+		c.leadership.close()
 		c.closeErr = errors.Join(err, c.logs.Close())
 	})
 	return c.closeErr

@@ -20,7 +20,7 @@ import (
 func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	dir := t.TempDir()
 	slow := func(c *Config) { c.Tuning = Tuning{} } // the defaults: an election by time-out would take 1.5 s and more
-	m := start(t, "m0", "127.0.0.1:0", dir, slow)
+	m := startMember(t, "m0", "127.0.0.1:0", dir, slow)
 	began := time.Now()
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
@@ -50,13 +50,13 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 		}
 	}
 
-	if _, err := write(t.Context(), m, "t2"); err == nil {
+	if _, err := writeTask(t.Context(), m, "t2"); err == nil {
 		t.Error("a closed manager wrote")
 	}
 
 	began = time.Now()
 	m = m.restart(t)
-	eventually(t, "it has t1 again", func() bool { return has(m, "t1") })
+	eventually(t, "it has t1 again", func() bool { return hasTask(m, "t1") })
 	if d := time.Since(began); d > time.Second {
 		t.Errorf("the return took %s", d)
 	}
@@ -67,7 +67,7 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 
 // Raft answers nothing that it had not begun when it ended.
 func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
-	m := start(t, "m0", "127.0.0.1:0", t.TempDir(), nil)
+	m := startMember(t, "m0", "127.0.0.1:0", t.TempDir(), nil)
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
 
 	began := time.Now()
 	for i := range 16 { // some got into its queue before
-		if _, err := write(t.Context(), m, fmt.Sprint("t", i)); err == nil {
+		if _, err := writeTask(t.Context(), m, fmt.Sprint("t", i)); err == nil {
 			t.Error("a closed manager wrote")
 		}
 
@@ -94,7 +94,7 @@ func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
 }
 
 func TestALeadersDeathIsHealedAndItReturnsWithItsState(t *testing.T) {
-	ms := group(t, 3, nil)
+	ms := startGroup(t, 3, nil)
 	for i := range 20 {
 		mustWrite(t, ms[0], fmt.Sprint("a", i))
 	}
@@ -103,21 +103,21 @@ func TestALeadersDeathIsHealedAndItReturnsWithItsState(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	l := leaderOf(t, ms[1:])
-	mustWrite(t, l, "b")
+	leader := waitForLeader(t, ms[1:])
+	mustWrite(t, leader, "b")
 	for i := range 20 {
-		if !has(l, fmt.Sprint("a", i)) {
+		if !hasTask(leader, fmt.Sprint("a", i)) {
 			t.Fatalf("acknowledged write a%d is lost", i)
 		}
 	}
 
 	ms[0] = ms[0].restart(t)
-	eventually(t, "the returned one has all", func() bool { return has(ms[0], "b") && has(ms[0], "a19") })
-	if id, _, ok := ms[0].Leader(); !ok || id != l.id {
-		t.Errorf("the returned one sees leader %q, not %q", id, l.id)
+	eventually(t, "the returned one has all", func() bool { return hasTask(ms[0], "b") && hasTask(ms[0], "a19") })
+	if id, _, ok := ms[0].Leader(); !ok || id != leader.id {
+		t.Errorf("the returned one sees leader %q, not %q", id, leader.id)
 	}
 
-	if _, err := write(t.Context(), ms[0], "c"); !errors.Is(err, store.ErrNotLeader) {
+	if _, err := writeTask(t.Context(), ms[0], "c"); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("a write on a follower: %v", err)
 	}
 
@@ -127,7 +127,7 @@ func TestALeadersDeathIsHealedAndItReturnsWithItsState(t *testing.T) {
 }
 
 func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
-	ms := group(t, 3, nil)
+	ms := startGroup(t, 3, nil)
 	for i := range 50 {
 		id := fmt.Sprint("t", i)
 		mustWrite(t, ms[0], id)
@@ -141,7 +141,7 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if !has(f, id) {
+		if !hasTask(f, id) {
 			t.Fatalf("the follower has entry %d and not %s", index, id)
 		}
 	}
@@ -160,13 +160,13 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 }
 
 func TestALeaderWithoutAMajorityReadsAndWritesNothing(t *testing.T) {
-	ms := group(t, 3, nil)
+	ms := startGroup(t, 3, nil)
 	mustWrite(t, ms[0], "a")
 	ms[1].Close()
 	ms[2].Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	if _, err := write(ctx, ms[0], "b"); err == nil {
+	if _, err := writeTask(ctx, ms[0], "b"); err == nil {
 		t.Fatal("a write without a majority was acknowledged")
 	} else if errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("the write reached a log and the error says that it did not: %v", err)
@@ -180,14 +180,14 @@ func TestALeaderWithoutAMajorityReadsAndWritesNothing(t *testing.T) {
 }
 
 func TestProposeHonoursItsDeadline(t *testing.T) {
-	ms := group(t, 2, func(c *Config) {
+	ms := startGroup(t, 2, func(c *Config) {
 		c.Tuning.Heartbeat, c.Tuning.Lease, c.Tuning.Election = 5*time.Second, 5*time.Second, 5*time.Second
 	})
 	ms[1].Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	began := time.Now()
-	_, err := write(ctx, ms[0], "a")
+	_, err := writeTask(ctx, ms[0], "a")
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("got %v", err)
 	}
@@ -198,13 +198,13 @@ func TestProposeHonoursItsDeadline(t *testing.T) {
 }
 
 func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
-	ms := group(t, 2, func(c *Config) { c.SnapshotInterval = 30; c.Tuning.TrailingLogs = 10 })
+	ms := startGroup(t, 2, func(c *Config) { c.SnapshotInterval = 30; c.Tuning.TrailingLogs = 10 })
 	for i := range 150 {
 		mustWrite(t, ms[0], fmt.Sprint("t", i))
 	}
 
 	eventually(t, "the log is cut", func() bool { f, _ := ms[0].logs.FirstIndex(); return f > 50 })
-	late := start(t, "late", "127.0.0.1:0", t.TempDir(), ms[0].opts)
+	late := startMember(t, "late", "127.0.0.1:0", t.TempDir(), ms[0].opts)
 	if err := ms[0].AddVoter(t.Context(), "late", late.addr); err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +215,7 @@ func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
 	}
 
 	for i := range 150 {
-		if !has(late, fmt.Sprint("t", i)) {
+		if !hasTask(late, fmt.Sprint("t", i)) {
 			t.Fatalf("t%d is missing", i)
 		}
 	}
@@ -232,18 +232,18 @@ func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
 
 	eventually(t, "the log is cut again", func() bool { f, _ := ms[0].logs.FirstIndex(); return f > first+80 })
 	late = late.restart(t)
-	eventually(t, "it has all", func() bool { return has(late, "u149") && has(late, "t0") })
+	eventually(t, "it has all", func() bool { return hasTask(late, "u149") && hasTask(late, "t0") })
 	if err := late.Close(); err != nil {
 		t.Fatal(err)
 	}
 
 	late = late.restart(t) // log and snapshot fit together on the disk, too
-	eventually(t, "it still has all", func() bool { return has(late, "u149") && has(late, "t0") })
+	eventually(t, "it still has all", func() bool { return hasTask(late, "u149") && hasTask(late, "t0") })
 }
 
 func TestMembership(t *testing.T) {
 	// Nothing here is about time, and on a busy machine a leader loses a lease of 0.3 s between two steps.
-	ms := group(t, 3, func(c *Config) { c.Tuning = Tuning{} })
+	ms := startGroup(t, 3, func(c *Config) { c.Tuning = Tuning{} })
 	want := []Server{{"m0", ms[0].addr, true}, {"m1", ms[1].addr, true}, {"m2", ms[2].addr, true}}
 	eventually(t, "the followers know the members", func() bool {
 		s, err := ms[2].Servers()
@@ -279,34 +279,34 @@ func TestMembership(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	l := leaderOf(t, ms)
-	if l == ms[0] {
+	leader := waitForLeader(t, ms)
+	if leader == ms[0] {
 		t.Fatal("leadership was not handed over")
 	}
 
-	if err := l.Remove(t.Context(), "m0"); err != nil {
+	if err := leader.Remove(t.Context(), "m0"); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.Remove(t.Context(), "m0"); err != nil {
+	if err := leader.Remove(t.Context(), "m0"); err != nil {
 		t.Errorf("removing again: %v", err)
 	}
 
 	rest := ms[1:]
 	other := rest[0]
-	if other == l {
+	if other == leader {
 		other = rest[1]
 	}
 
 	other.Close()
-	eventually(t, "the loss is noticed", func() bool { return !l.Reachable(other.id) })
-	if l.IsLeader() {
+	eventually(t, "the loss is noticed", func() bool { return !leader.Reachable(other.id) })
+	if leader.IsLeader() {
 		t.Log("still leading")
 	}
 }
 
 func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
-	ms := group(t, 3, func(c *Config) { c.Tuning.Lease = 200 * time.Millisecond })
+	ms := startGroup(t, 3, func(c *Config) { c.Tuning.Lease = 200 * time.Millisecond })
 	if err := ms[2].Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -334,8 +334,8 @@ func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
 }
 
 func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
-	ms := group(t, 2, nil)
-	late := start(t, "late", "127.0.0.1:0", t.TempDir(), nil)
+	ms := startGroup(t, 2, nil)
+	late := startMember(t, "late", "127.0.0.1:0", t.TempDir(), nil)
 	// On a busy machine the lead may change while so much is written.
 	byLeader := func(what string, do func(*member) error) {
 		t.Helper()
@@ -358,24 +358,24 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 	}
 	for i := range 12 {
 		byLeader("a large entry is written", func(m *member) error {
-			if has(m, fmt.Sprint("big", i)) { // by a try that was not confirmed
+			if hasTask(m, fmt.Sprint("big", i)) { // by a try that was not confirmed
 				return nil
 			}
 
-			k := task(fmt.Sprint("big", i))
-			k.Spec.ForceUpdate = uint64(i)
-			k.ServiceName = strings.Repeat("x", 1<<20)
-			_, err := m.store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(k)); return nil })
+			task := newTask(fmt.Sprint("big", i))
+			task.Spec.ForceUpdate = uint64(i)
+			task.ServiceName = strings.Repeat("x", 1<<20)
+			_, err := m.store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); return nil })
 			return err
 		})
 	}
 
 	byLeader("a third manager is added", func(m *member) error { return m.AddVoter(t.Context(), "late", late.addr) })
-	eventually(t, "it has all", func() bool { return has(late, "big11") && has(late, "big0") })
+	eventually(t, "it has all", func() bool { return hasTask(late, "big11") && hasTask(late, "big0") })
 }
 
 func TestNothingIsReadableOnTheDisk(t *testing.T) {
-	m := start(t, "m0", "127.0.0.1:0", t.TempDir(), func(c *Config) { c.SnapshotInterval = 20; c.Tuning.TrailingLogs = 5 })
+	m := startMember(t, "m0", "127.0.0.1:0", t.TempDir(), func(c *Config) { c.SnapshotInterval = 20; c.Tuning.TrailingLogs = 5 })
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
@@ -409,5 +409,5 @@ func TestNothingIsReadableOnTheDisk(t *testing.T) {
 	}
 
 	m = m.restart(t)
-	eventually(t, "all is back", func() bool { return has(m, "t0") && has(m, "t99") })
+	eventually(t, "all is back", func() bool { return hasTask(m, "t0") && hasTask(m, "t99") })
 }

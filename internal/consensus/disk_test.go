@@ -21,7 +21,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func entries(from, to uint64) []*raft.Log {
+func newEntries(from, to uint64) []*raft.Log {
 	var out []*raft.Log
 	for i := from; i <= to; i++ {
 		out = append(out, &raft.Log{
@@ -55,7 +55,7 @@ func checkLog(t testing.TB, s *logStore, from, to uint64) {
 		t.Errorf("the log has %d to %d, want %d to %d", first, last, from, to)
 	}
 
-	for _, want := range entries(max(from, 1), to) {
+	for _, want := range newEntries(max(from, 1), to) {
 		var got raft.Log
 		if err := s.GetLog(want.Index, &got); err != nil {
 			t.Errorf("entry %d: %v", want.Index, err)
@@ -92,18 +92,18 @@ func TestLogStore(t *testing.T) {
 		{"below the oldest, too", func(s *logStore) error { return s.DeleteRange(0, 10) }, 11, n},
 		{"the newest deleted, and nothing in their place yet", func(s *logStore) error { return s.DeleteRange(100, n) }, 1, n},
 		{"the newest deleted and written again", func(s *logStore) error {
-			return errors.Join(s.DeleteRange(100, n), s.StoreLogs(entries(100, 120)))
+			return errors.Join(s.DeleteRange(100, n), s.StoreLogs(newEntries(100, 120)))
 		}, 1, 120},
 		{"all deleted", func(s *logStore) error { return s.DeleteRange(1, n) }, 0, 0},
 		{"none deleted", func(s *logStore) error { return s.DeleteRange(n+1, n+5) }, 1, n},
-		{"a hole after a snapshot", func(s *logStore) error { return s.StoreLogs(entries(9000, 9010)) }, 9000, 9010},
-		{"one more", func(s *logStore) error { return s.StoreLog(entries(n+1, n+1)[0]) }, 1, n + 1},
+		{"a hole after a snapshot", func(s *logStore) error { return s.StoreLogs(newEntries(9000, 9010)) }, 9000, 9010},
+		{"one more", func(s *logStore) error { return s.StoreLog(newEntries(n+1, n+1)[0]) }, 1, n + 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "log.db")
 			s := openLog(t, path)
-			if err := errors.Join(s.StoreLogs(entries(1, 1000)), s.StoreLogs(entries(1001, n))); err != nil {
+			if err := errors.Join(s.StoreLogs(newEntries(1, 1000)), s.StoreLogs(newEntries(1001, n))); err != nil {
 				t.Fatal(err)
 			}
 
@@ -125,7 +125,7 @@ func TestLogStore(t *testing.T) {
 	s := openLog(t, filepath.Join(t.TempDir(), "log.db"))
 	defer s.Close()
 	checkLog(t, s, 0, 0)
-	if err := s.StoreLogs(entries(1, 10)); err != nil {
+	if err := s.StoreLogs(newEntries(1, 10)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -157,13 +157,13 @@ func TestLogStore(t *testing.T) {
 	}
 }
 
-// madeLog makes a closed log and returns its path.
-func madeLog(t testing.TB, n uint64) string {
+// writeLogFile makes a closed log and returns its path.
+func writeLogFile(t testing.TB, n uint64) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "log.db")
 	s := openLog(t, path)
 	for i := uint64(1); i <= n; i += 10 {
-		if err := s.StoreLogs(entries(i, i+9)); err != nil {
+		if err := s.StoreLogs(newEntries(i, i+9)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -225,7 +225,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			path := madeLog(t, 100)
+			path := writeLogFile(t, 100)
 			tt.damage(t, path)
 			s, err := openLogStore(path, testKey())
 			if err == nil {
@@ -244,7 +244,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 	}
 
 	t.Run("another key", func(t *testing.T) {
-		path := madeLog(t, 10)
+		path := writeLogFile(t, 10)
 		if _, err := openLogStore(path, make([]byte, keySize)); err == nil || !strings.Contains(err.Error(), "written with another key") {
 			t.Errorf("got %v", err)
 		}
@@ -261,7 +261,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 
 // A changed byte anywhere must give an error or do no harm; it must never end the process or give another entry.
 func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
-	made := madeLog(t, 300)
+	made := writeLogFile(t, 300)
 	db, err := bbolt.Open(made, 0o600, &bbolt.Options{NoFreelistSync: true})
 	if err != nil {
 		t.Fatal(err)
@@ -311,7 +311,7 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 			}
 		}
 
-		if err := s.StoreLogs(entries(last+1, last+5)); err != nil {
+		if err := s.StoreLogs(newEntries(last+1, last+5)); err != nil {
 			t.Errorf("byte %d: %v", at, err)
 		}
 
@@ -427,21 +427,21 @@ func TestASealedStreamShowsEveryChange(t *testing.T) {
 	}
 }
 
-// snapshotState is the file with a snapshot's content.
-func snapshotState(m *member) []string {
+// snapshotFiles is the file with a snapshot's content.
+func snapshotFiles(m *member) []string {
 	f, _ := filepath.Glob(filepath.Join(m.dir, "snapshots", "*", "state.bin"))
 	return f
 }
 
 func TestADamagedSnapshot(t *testing.T) {
 	opts := func(c *Config) { c.SnapshotInterval = 20; c.Tuning.TrailingLogs = 5 }
-	m := start(t, "m0", "127.0.0.1:0", t.TempDir(), opts)
+	m := startMember(t, "m0", "127.0.0.1:0", t.TempDir(), opts)
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
 
 	eventually(t, "it leads", m.IsLeader)
-	for i := 0; len(snapshotState(m)) < 2; i++ {
+	for i := 0; len(snapshotFiles(m)) < 2; i++ {
 		mustWrite(t, m, fmt.Sprint("t", i))
 	}
 
@@ -450,7 +450,7 @@ func TestADamagedSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, f := range snapshotState(m) {
+	for _, f := range snapshotFiles(m) {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
@@ -468,7 +468,7 @@ func TestADamagedSnapshot(t *testing.T) {
 		Layer:  listen(t, m.addr),
 		Store:  store.New(),
 		Key:    testKey(),
-		Tuning: fast,
+		Tuning: fastTuning,
 		Log:    slog.New(slog.DiscardHandler),
 	})
 	if err == nil {

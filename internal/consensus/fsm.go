@@ -62,11 +62,11 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	return errors.Join(f.store.Restore(r), r.Close())
 }
 
-type fsmSnapshot struct{ s *store.Snapshot }
+type fsmSnapshot struct{ records *store.Snapshot }
 
 // Persist writes the records to the sink.
 func (s fsmSnapshot) Persist(sink raft.SnapshotSink) error {
-	if err := s.s.Persist(sink); err != nil {
+	if err := s.records.Persist(sink); err != nil {
 		return errors.Join(fmt.Errorf("writing snapshot %s: %w", sink.ID(), err), sink.Cancel())
 	}
 	return sink.Close()

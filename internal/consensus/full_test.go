@@ -12,15 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// smallDisk mounts a disk in memory of so many bytes.
-func smallDisk(t *testing.T, bytes int) string {
+// mountSmallDisk mounts a disk in memory of so many bytes.
+func mountSmallDisk(t *testing.T, size int) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a small disk needs root")
 	}
 
 	dir := t.TempDir()
-	if err := unix.Mount("none", dir, "tmpfs", 0, fmt.Sprintf("size=%d", bytes)); err != nil {
+	if err := unix.Mount("none", dir, "tmpfs", 0, fmt.Sprintf("size=%d", size)); err != nil {
 		t.Skip("mounting a small disk: ", err)
 	}
 
@@ -32,8 +32,8 @@ func smallDisk(t *testing.T, bytes int) string {
 	return dir
 }
 
-// fill writes a file until the disk is full, and returns what makes room again.
-func fill(t *testing.T, dir string) (free func()) {
+// fillDisk writes a file until the disk is full, and returns what makes room again.
+func fillDisk(t *testing.T, dir string) (free func()) {
 	t.Helper()
 	name := filepath.Join(dir, "ballast")
 	f, err := os.Create(name)
@@ -62,7 +62,7 @@ func fill(t *testing.T, dir string) (free func()) {
 func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 	for full, name := range []string{"leader", "follower"} {
 		t.Run(name, func(t *testing.T) {
-			disk := smallDisk(t, 16<<20)
+			disk := mountSmallDisk(t, 16<<20)
 			dir := t.TempDir()
 			var ms []*member
 			for i := range 3 {
@@ -72,7 +72,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 					at = filepath.Join(disk, "raft")
 				}
 
-				ms = append(ms, start(t, id, "127.0.0.1:0", at, nil))
+				ms = append(ms, startMember(t, id, "127.0.0.1:0", at, nil))
 				if i == 0 {
 					if err := ms[0].Bootstrap(); err != nil {
 						t.Fatal(err)
@@ -85,23 +85,23 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 			}
 
 			mustWrite(t, ms[0], "before")
-			free := fill(t, disk)
+			free := fillDisk(t, disk)
 			done := 0
 			// Whoever leads: so much that the log needs more of the disk, with changes of leadership in between.
 			for done < 60 {
 				id := fmt.Sprint("t", done)
 				eventually(t, id+" is written", func() bool {
 					for i, m := range ms {
-						if has(m, id) {
+						if hasTask(m, id) {
 							return true // by a try that was not confirmed
 						}
 						if !m.IsLeader() {
 							continue
 						}
 
-						k := task(id)
-						k.ServiceName = string(bytes.Repeat([]byte("x"), 4<<10))
-						if _, err := writeRecord(t.Context(), m, k); err == nil {
+						task := newTask(id)
+						task.ServiceName = string(bytes.Repeat([]byte("x"), 4<<10))
+						if _, err := writeRecord(t.Context(), m, task); err == nil {
 							return true
 						} else if i != full {
 							t.Log(err)
@@ -123,27 +123,27 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 				}
 			}
 
-			if has(ms[full], "t59") {
+			if hasTask(ms[full], "t59") {
 				t.Fatal("the full disk was not full enough")
 			}
 
 			free()
-			eventually(t, "the full one has all again", func() bool { return has(ms[full], "t59") && has(ms[full], "t0") && has(ms[full], "before") })
+			eventually(t, "the full one has all again", func() bool { return hasTask(ms[full], "t59") && hasTask(ms[full], "t0") && hasTask(ms[full], "before") })
 		})
 	}
 }
 
 // A manager that waits for room can be closed, and what it had is there afterwards.
 func TestAManagerOnAFullDiskCloses(t *testing.T) {
-	disk := smallDisk(t, 16<<20)
-	m := start(t, "m0", "127.0.0.1:0", filepath.Join(disk, "raft"), nil)
+	disk := mountSmallDisk(t, 16<<20)
+	m := startMember(t, "m0", "127.0.0.1:0", filepath.Join(disk, "raft"), nil)
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
 
 	eventually(t, "it leads", m.IsLeader)
 	mustWrite(t, m, "a")
-	free := fill(t, disk)
+	free := fillDisk(t, disk)
 	written := make(chan error, 1)
 	logs := m.logs
 	go func() { written <- logs.Set([]byte("k"), bytes.Repeat([]byte("x"), 20<<20)) }()
@@ -159,20 +159,20 @@ func TestAManagerOnAFullDiskCloses(t *testing.T) {
 
 	free()
 	m = m.restart(t)
-	eventually(t, "it has what it had", func() bool { return has(m, "a") })
+	eventually(t, "it has what it had", func() bool { return hasTask(m, "a") })
 	eventually(t, "it leads again", m.IsLeader)
 	mustWrite(t, m, "b")
 }
 
 func TestATermIsKeptWhenThereIsRoomAgain(t *testing.T) {
-	disk := smallDisk(t, 16<<20)
+	disk := mountSmallDisk(t, 16<<20)
 	s, err := openLogStore(filepath.Join(disk, "log.db"), testKey())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
 
-	free := fill(t, disk)
+	free := fillDisk(t, disk)
 	want := bytes.Repeat([]byte("x"), 2<<20)
 	written := make(chan error, 1)
 	go func() { written <- s.Set([]byte("term"), want) }()

@@ -17,7 +17,7 @@ var errOutOfSequence = errors.New("out of sequence")
 
 // Leaders hand over and are closed and opened again while clients count up: what was acknowledged must be there.
 func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
-	ms := group(t, 5, func(c *Config) { c.SnapshotInterval = 500 })
+	ms := startGroup(t, 5, func(c *Config) { c.SnapshotInterval = 500 })
 	var mu sync.RWMutex // held for writing while a member is exchanged
 	const counters = 8
 	var acked, unknown [counters]int
@@ -25,7 +25,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 		mustWrite(t, ms[0], fmt.Sprint("n", i))
 	}
 
-	raise := func(ctx context.Context, m *member, id string) (n uint64, err error) {
+	increment := func(ctx context.Context, m *member, id string) (n uint64, err error) {
 		old, ok := store.Get[*cluster.Task](m.store.Snapshot(), id)
 		if !ok {
 			return 0, store.ErrNotLeader
@@ -39,9 +39,9 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 				return errOutOfSequence
 			}
 
-			k := now.Clone().(*cluster.Task)
-			k.Spec.ForceUpdate = n
-			tx.Write(store.PutBoth(k))
+			task := now.Clone().(*cluster.Task)
+			task.Spec.ForceUpdate = n
+			tx.Write(store.PutBoth(task))
 			return nil
 		})
 		return n, err
@@ -64,8 +64,8 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 						continue
 					}
 
-					try, cancel := context.WithTimeout(ctx, 2*time.Second)
-					n, err := raise(try, m, id)
+					attemptCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
+					n, err := increment(attemptCtx, m, id)
 					cancel()
 					switch {
 					case err == nil:
@@ -86,14 +86,14 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 
 	exchanges := 8
 	for range exchanges {
-		l := leaderOf(t, ms)
+		leader := waitForLeader(t, ms)
 		tick := time.After(150 * time.Millisecond)
 		<-tick
-		try, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		_ = l.Transfer(try)
+		attemptCtx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		_ = leader.Transfer(attemptCtx)
 		cancel()
 		closed := make(chan error, 1)
-		go func() { closed <- l.Close() }()
+		go func() { closed <- leader.Close() }()
 		select {
 		case err := <-closed:
 			if err != nil {
@@ -105,7 +105,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 
 		mu.Lock()
 		for i, m := range ms {
-			if m == l {
+			if m == leader {
 				ms[i] = m.restart(t)
 			}
 		}
@@ -114,10 +114,10 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 
 	stop()
 	wg.Wait()
-	l := leaderOf(t, ms)
+	leader := waitForLeader(t, ms)
 	for i := range counters {
-		k, _ := store.Get[*cluster.Task](l.store.Snapshot(), fmt.Sprint("n", i))
-		if n := int(k.Spec.ForceUpdate); n < acked[i] || n > acked[i]+unknown[i] {
+		task, _ := store.Get[*cluster.Task](leader.store.Snapshot(), fmt.Sprint("n", i))
+		if n := int(task.Spec.ForceUpdate); n < acked[i] || n > acked[i]+unknown[i] {
 			t.Errorf("n%d is %d after %d acknowledged updates and %d of which it is not known", i, n, acked[i], unknown[i])
 		}
 	}

@@ -104,9 +104,9 @@ func (h hclogger) StandardLogger(o *hclog.StandardLoggerOptions) *log.Logger {
 // StandardWriter takes lines at the level warn.
 func (h hclogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return lineWriter{h} }
 
-type lineWriter struct{ h hclogger }
+type lineWriter struct{ logger hclogger }
 
 func (w lineWriter) Write(p []byte) (int, error) {
-	w.h.Warn(strings.TrimSpace(string(p)))
+	w.logger.Warn(strings.TrimSpace(string(p)))
 	return len(p), nil
 }

@@ -42,8 +42,8 @@ func listen(t testing.TB, addr string) tcpLayer {
 	return tcpLayer{l}
 }
 
-// fast are time-outs for tests on a busy machine.
-var fast = Tuning{
+// fastTuning are time-outs for tests on a busy machine.
+var fastTuning = Tuning{
 	Heartbeat:     300 * time.Millisecond,
 	Election:      300 * time.Millisecond,
 	Lease:         300 * time.Millisecond,
@@ -58,8 +58,8 @@ type member struct {
 	opts          func(*Config)
 }
 
-// start opens a member; addr may be that of one that was closed.
-func start(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
+// startMember opens a member; addr may be that of one that was closed.
+func startMember(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
 	t.Helper()
 	l := listen(t, addr)
 	m := &member{
@@ -76,7 +76,7 @@ func start(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
 		Layer:  l,
 		Store:  m.store,
 		Key:    testKey(),
-		Tuning: fast,
+		Tuning: fastTuning,
 		Log:    slog.New(slog.DiscardHandler),
 	}
 	if opts != nil {
@@ -95,17 +95,17 @@ func start(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
 
 func (m *member) restart(t testing.TB) *member {
 	t.Helper()
-	return start(t, m.id, m.addr, m.dir, m.opts)
+	return startMember(t, m.id, m.addr, m.dir, m.opts)
 }
 
-// group starts n members of one group.
-func group(t testing.TB, n int, opts func(*Config)) []*member {
+// startGroup starts n members of one group.
+func startGroup(t testing.TB, n int, opts func(*Config)) []*member {
 	t.Helper()
 	dir := t.TempDir()
 	var ms []*member
 	for i := range n {
 		id := fmt.Sprintf("m%d", i)
-		m := start(t, id, "127.0.0.1:0", filepath.Join(dir, id), opts)
+		m := startMember(t, id, "127.0.0.1:0", filepath.Join(dir, id), opts)
 		ms = append(ms, m)
 		if i == 0 {
 			if err := m.Bootstrap(); err != nil {
@@ -139,7 +139,7 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-func leaderOf(t testing.TB, ms []*member) *member {
+func waitForLeader(t testing.TB, ms []*member) *member {
 	t.Helper()
 	var l *member
 	eventually(t, "one leads", func() bool {
@@ -155,34 +155,34 @@ func leaderOf(t testing.TB, ms []*member) *member {
 	return l
 }
 
-func task(id string) *cluster.Task {
-	k := &cluster.Task{}
-	k.ID, k.ServiceID, k.ServiceName = id, "svc", canary
-	return k
+func newTask(id string) *cluster.Task {
+	task := &cluster.Task{}
+	task.ID, task.ServiceID, task.ServiceName = id, "svc", canary
+	return task
 }
 
-// write creates a record through the member.
-func write(ctx context.Context, m *member, id string) (uint64, error) {
-	return writeRecord(ctx, m, task(id))
+// writeTask creates a record through the member.
+func writeTask(ctx context.Context, m *member, id string) (uint64, error) {
+	return writeRecord(ctx, m, newTask(id))
 }
 
-func writeRecord(ctx context.Context, m *member, k *cluster.Task) (uint64, error) {
+func writeRecord(ctx context.Context, m *member, task *cluster.Task) (uint64, error) {
 	return m.store.Update(ctx, func(tx *store.Tx) error {
-		tx.Write(store.Create(k))
+		tx.Write(store.Create(task))
 		return nil
 	})
 }
 
 func mustWrite(t testing.TB, m *member, id string) uint64 {
 	t.Helper()
-	i, err := write(t.Context(), m, id)
+	i, err := writeTask(t.Context(), m, id)
 	if err != nil {
 		t.Fatalf("writing %s: %v", id, err)
 	}
 	return i
 }
 
-func has(m *member, id string) bool {
+func hasTask(m *member, id string) bool {
 	_, ok := store.Get[*cluster.Task](m.store.Snapshot(), id)
 	return ok
 }

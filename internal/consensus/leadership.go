@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// leadership passes on raft's notices of leadership, each in turn, without ever holding up raft.
-type leadership struct {
+// leadershipQueue passes on raft's notices of leadership, each in turn, without ever holding up raft.
+type leadershipQueue struct {
 	notify chan bool
 	out    chan bool
 	stop   chan struct{}
@@ -16,8 +16,8 @@ type leadership struct {
 	since  atomic.Pointer[time.Time] // nil while this manager does not lead
 }
 
-func newLeadership() *leadership {
-	l := &leadership{
+func newLeadershipQueue() *leadershipQueue {
+	l := &leadershipQueue{
 		notify: make(chan bool),
 		out:    make(chan bool),
 		stop:   make(chan struct{}),
@@ -27,7 +27,7 @@ func newLeadership() *leadership {
 	return l
 }
 
-func (l *leadership) run() {
+func (l *leadershipQueue) run() {
 	defer close(l.done)
 	defer close(l.out)
 	var queue []bool
@@ -39,14 +39,14 @@ func (l *leadership) run() {
 		}
 
 		select {
-		case v := <-l.notify:
+		case isLeader := <-l.notify:
 			l.since.Store(nil)
-			if v {
+			if isLeader {
 				now := time.Now()
 				l.since.Store(&now)
 			}
 
-			queue = append(queue, v)
+			queue = append(queue, isLeader)
 		case out <- next:
 			queue = queue[1:]
 		case <-l.stop:
@@ -56,7 +56,7 @@ func (l *leadership) run() {
 }
 
 // close ends the goroutine and closes the channel. Raft must be shut down before.
-func (l *leadership) close() {
+func (l *leadershipQueue) close() {
 	l.once.Do(func() { close(l.stop) })
 	<-l.done
 }

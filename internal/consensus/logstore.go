@@ -37,27 +37,27 @@ const (
 	purposeLog   = "shoal log 1"
 	purposeCheck = "shoal log check 1"
 
-	sealPrefix  = 4 + 8
-	entryHeader = 1 + 8 + 8 + 4 + 4
+	sealPrefixSize  = 4 + 8
+	entryHeaderSize = 1 + 8 + 8 + 4 + 4
 
-	// deleteBatch is how many entries one transaction deletes; new entries wait for it (about 10 ms).
-	deleteBatch = 2000
-	// recentEntries and recentBytes bound the newest entries that are kept in memory for managers that follow closely.
-	recentEntries = 512
-	recentBytes   = 4 << 20
+	// deleteBatchSize is how many entries one transaction deletes; new entries wait for it (about 10 ms).
+	deleteBatchSize = 2000
+	// maxRecentEntries and recentBytes bound the newest entries that are kept in memory for managers that follow closely.
+	maxRecentEntries = 512
+	maxRecentBytes   = 4 << 20
 
 	lockTimeout = 2 * time.Second
 )
 
 // logStore is raft's log and stable store in one bbolt file. Every write is on the disk when it returns.
 type logStore struct {
-	db    *bbolt.DB
-	path  string
-	key   []byte
-	epoch uint32
-	seal  cipher.AEAD
-	count atomic.Uint64 // the last nonce that was used
-	log   *slog.Logger
+	db        *bbolt.DB
+	path      string
+	key       []byte
+	epoch     uint32
+	aead      cipher.AEAD
+	lastNonce atomic.Uint64 // the last nonce that was used
+	log       *slog.Logger
 	// closing, once closed, ends what waits for room on the disk.
 	closing chan struct{}
 
@@ -100,7 +100,7 @@ func openLogStore(path string, key []byte) (*logStore, error) {
 	if err != nil {
 		return nil, s.openError(err)
 	}
-	if err := s.begin(); err != nil {
+	if err := s.startEpoch(); err != nil {
 		return nil, errors.Join(err, s.db.Close())
 	}
 
@@ -114,8 +114,8 @@ func (s *logStore) openError(err error) error {
 	return fmt.Errorf("opening the swarm's log %s: %w", s.path, err)
 }
 
-// begin makes what a new file lacks and starts an epoch.
-func (s *logStore) begin() error {
+// startEpoch makes what a new file lacks and starts an epoch.
+func (s *logStore) startEpoch() error {
 	salt := make([]byte, saltSize)
 	if _, err := rand.Read(salt); err != nil {
 		return err
@@ -139,7 +139,7 @@ func (s *logStore) begin() error {
 			return err
 		}
 
-		s.seal = s.ciphers[s.epoch]
+		s.aead = s.ciphers[s.epoch]
 		c := tx.Bucket(bucketLog).Cursor()
 		if k, _ := c.First(); k != nil {
 			s.first = binary.BigEndian.Uint64(k)
@@ -149,7 +149,7 @@ func (s *logStore) begin() error {
 			s.last = binary.BigEndian.Uint64(k)
 		}
 
-		check, err := newCheck(s.key, salt)
+		check, err := newKeyCheck(s.key, salt)
 		if err != nil {
 			return err
 		}
@@ -158,8 +158,8 @@ func (s *logStore) begin() error {
 	})
 }
 
-// newCheck is a value by which another key is told from a damaged file.
-func newCheck(key, salt []byte) ([]byte, error) {
+// newKeyCheck is a value by which another key is told from a damaged file.
+func newKeyCheck(key, salt []byte) ([]byte, error) {
 	a, err := deriveAEAD(key, salt, purposeCheck)
 	if err != nil {
 		return nil, err
@@ -189,7 +189,7 @@ func (s *logStore) LastIndex() (uint64, error) {
 
 // GetLog reads an entry. A damaged one is an error that names it.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
-	if s.fromRecent(index, l) {
+	if s.getRecent(index, l) {
 		return nil
 	}
 
@@ -199,11 +199,11 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 			return raft.ErrLogNotFound
 		}
 
-		return s.open(index, v, l)
+		return s.openEntry(index, v, l)
 	})
 }
 
-func (s *logStore) fromRecent(index uint64, l *raft.Log) bool {
+func (s *logStore) getRecent(index uint64, l *raft.Log) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if len(s.recent) == 0 || index < s.recent[0].Index || index > s.last {
@@ -228,9 +228,9 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	last := s.last
 	s.mu.RUnlock()
 	first := logs[0].Index
-	hole := last != 0 && first > last+1
+	gap := last != 0 && first > last+1
 	err := s.db.Update(func(tx *bbolt.Tx) error {
-		if hole {
+		if gap {
 			if err := tx.DeleteBucket(bucketLog); err != nil {
 				return err
 			}
@@ -241,7 +241,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 
 		b := tx.Bucket(bucketLog)
 		b.FillPercent = 0.95 // they come in order
-		if !hole && first <= last {
+		if !gap && first <= last {
 			if err := deleteEntries(b, first, last); err != nil {
 				return err
 			}
@@ -251,7 +251,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 			if l.Index != first+uint64(i) {
 				return fmt.Errorf("entry %d follows on %d", l.Index, first+uint64(i)-1)
 			}
-			if err := b.Put(indexKey(l.Index), s.sealed(l)); err != nil {
+			if err := b.Put(indexKey(l.Index), s.sealEntry(l)); err != nil {
 				return err
 			}
 		}
@@ -264,23 +264,23 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.first == 0 || hole || first < s.first {
+	if s.first == 0 || gap || first < s.first {
 		s.first = first
 	}
 
 	if first <= s.last {
-		s.forget()
+		s.clearRecentLocked()
 	}
 
 	s.last = logs[len(logs)-1].Index
-	s.remember(logs)
+	s.cacheRecentLocked(logs)
 	return nil
 }
 
-// remember keeps the newest entries in memory.
-func (s *logStore) remember(logs []*raft.Log) {
+// cacheRecentLocked keeps the newest entries in memory.
+func (s *logStore) cacheRecentLocked(logs []*raft.Log) {
 	if n := len(s.recent); n > 0 && s.recent[n-1].Index+1 != logs[0].Index {
-		s.forget()
+		s.clearRecentLocked()
 	}
 
 	for _, l := range logs {
@@ -290,7 +290,7 @@ func (s *logStore) remember(logs []*raft.Log) {
 	}
 
 	drop := 0
-	for drop < len(s.recent) && (len(s.recent)-drop > recentEntries || s.recentSize > recentBytes) {
+	for drop < len(s.recent) && (len(s.recent)-drop > maxRecentEntries || s.recentSize > maxRecentBytes) {
 		s.recentSize -= len(s.recent[drop].Data)
 		s.recent[drop] = nil
 		drop++
@@ -299,7 +299,7 @@ func (s *logStore) remember(logs []*raft.Log) {
 	s.recent = s.recent[drop:]
 }
 
-func (s *logStore) forget() { s.recent, s.recentSize = nil, 0 }
+func (s *logStore) clearRecentLocked() { s.recent, s.recentSize = nil, 0 }
 
 // DeleteRange deletes the oldest entries, or all. A crash in between leaves no hole.
 //
@@ -324,10 +324,10 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	}
 
 	s.mu.Lock()
-	s.forget()
+	s.clearRecentLocked()
 	s.mu.Unlock()
 	for low <= high {
-		to := min(high, low+deleteBatch-1)
+		to := min(high, low+deleteBatchSize-1)
 		err := s.db.Update(func(tx *bbolt.Tx) error { return deleteEntries(tx.Bucket(bucketLog), low, to) })
 		if err != nil {
 			return fmt.Errorf("deleting entries %d to %d from %s: %w", low, to, s.path, err)
@@ -357,9 +357,9 @@ func deleteEntries(b *bbolt.Bucket, from, to uint64) error {
 	return nil
 }
 
-// sealed is the entry's value.
-func (s *logStore) sealed(l *raft.Log) []byte {
-	plain := make([]byte, 0, entryHeader+len(l.Extensions)+len(l.Data))
+// sealEntry is the entry's value.
+func (s *logStore) sealEntry(l *raft.Log) []byte {
+	plain := make([]byte, 0, entryHeaderSize+len(l.Extensions)+len(l.Data))
 	plain = append(plain, byte(l.Type))
 	plain = binary.BigEndian.AppendUint64(plain, l.Term)
 	var sec int64
@@ -378,16 +378,16 @@ func (s *logStore) sealed(l *raft.Log) []byte {
 
 // sealBytes seals a value for the place that binding names.
 func (s *logStore) sealBytes(plain, binding []byte) []byte {
-	n := s.count.Add(1)
-	out := make([]byte, 0, sealPrefix+len(plain)+tagSize)
+	n := s.lastNonce.Add(1)
+	out := make([]byte, 0, sealPrefixSize+len(plain)+tagSize)
 	out = binary.BigEndian.AppendUint32(out, s.epoch)
 	out = binary.BigEndian.AppendUint64(out, n)
-	return s.seal.Seal(out, nonce(0, n), plain, binding)
+	return s.aead.Seal(out, nonce(0, n), plain, binding)
 }
 
 // openBytes opens what sealBytes sealed.
 func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
-	if len(v) < sealPrefix+tagSize {
+	if len(v) < sealPrefixSize+tagSize {
 		return nil, fmt.Errorf("it is cut off after %d bytes", len(v))
 	}
 
@@ -396,7 +396,7 @@ func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
 		return nil, fmt.Errorf("its epoch %d is unknown", binary.BigEndian.Uint32(v))
 	}
 
-	p, err := c.Open(nil, nonce(0, binary.BigEndian.Uint64(v[4:])), v[sealPrefix:], binding)
+	p, err := c.Open(nil, nonce(0, binary.BigEndian.Uint64(v[4:])), v[sealPrefixSize:], binding)
 	if err != nil {
 		return nil, errSeal
 	}
@@ -404,30 +404,30 @@ func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
 	return p, nil
 }
 
-// open reads an entry's value.
-func (s *logStore) open(index uint64, v []byte, l *raft.Log) error {
-	p, err := s.openBytes(v, indexKey(index))
-	if err == nil && len(p) < entryHeader {
-		err = fmt.Errorf("it has only %d bytes", len(p))
+// openEntry reads an entry's value.
+func (s *logStore) openEntry(index uint64, v []byte, l *raft.Log) error {
+	plain, err := s.openBytes(v, indexKey(index))
+	if err == nil && len(plain) < entryHeaderSize {
+		err = fmt.Errorf("it has only %d bytes", len(plain))
 	}
 
 	var ext int
 	if err == nil {
-		ext = int(binary.BigEndian.Uint32(p[21:]))
-		if ext > len(p)-entryHeader {
+		ext = int(binary.BigEndian.Uint32(plain[21:]))
+		if ext > len(plain)-entryHeaderSize {
 			err = errors.New("its length is wrong")
 		}
 	}
 	if err != nil {
-		return &damage{fmt.Sprintf("entry %d of the swarm's log %s", index, s.path), err}
+		return &damageError{fmt.Sprintf("entry %d of the swarm's log %s", index, s.path), err}
 	}
 
-	*l = raft.Log{Index: index, Type: raft.LogType(p[0]), Term: binary.BigEndian.Uint64(p[1:])}
-	if sec, nsec := int64(binary.BigEndian.Uint64(p[9:])), binary.BigEndian.Uint32(p[17:]); sec != 0 || nsec != 0 {
+	*l = raft.Log{Index: index, Type: raft.LogType(plain[0]), Term: binary.BigEndian.Uint64(plain[1:])}
+	if sec, nsec := int64(binary.BigEndian.Uint64(plain[9:])), binary.BigEndian.Uint32(plain[17:]); sec != 0 || nsec != 0 {
 		l.AppendedAt = time.Unix(sec, int64(nsec))
 	}
 
-	body := p[entryHeader:]
+	body := plain[entryHeaderSize:]
 	if ext > 0 {
 		l.Extensions = slices.Clip(body[:ext])
 	}

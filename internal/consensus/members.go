@@ -13,11 +13,11 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// catchUpPoll is how often AddVoter looks how far a new member is; heartbeats tell it every 0.1 to 0.2 s.
-const catchUpPoll = 20 * time.Millisecond
+// catchUpPollInterval is how often AddVoter looks how far a new member is; heartbeats tell it every 0.1 to 0.2 s.
+const catchUpPollInterval = 20 * time.Millisecond
 
-// undoTimeout bounds taking out again a member that could not be added.
-const undoTimeout = 5 * time.Second
+// rollbackTimeout bounds taking out again a member that could not be added.
+const rollbackTimeout = 5 * time.Second
 
 // Server is a member of the group.
 type Server struct {
@@ -41,7 +41,7 @@ func (c *Consensus) Servers() ([]Server, error) {
 	return out, nil
 }
 
-func soleVoter(s []Server, id string) bool { return len(s) == 1 && s[0].ID == id && s[0].Voter }
+func isSoleVoter(s []Server, id string) bool { return len(s) == 1 && s[0].ID == id && s[0].Voter }
 
 // Reachable says whether the member answered this manager within the last two heartbeat time-outs. Only a leader hears
 // members, so elsewhere it is false for all but this manager itself.
@@ -49,21 +49,21 @@ func (c *Consensus) Reachable(id string) bool {
 	if id == c.cfg.NodeID {
 		return true
 	}
-	p, ok := c.transport.contact(raft.ServerID(id))
-	return ok && c.IsLeader() && time.Since(p.at) < 2*c.cfg.Tuning.Heartbeat
+	last, ok := c.transport.lastContact(raft.ServerID(id))
+	return ok && c.IsLeader() && time.Since(last.at) < 2*c.cfg.Tuning.Heartbeat
 }
 
 // Meet waits until a new leader knows who answers: all members have, or two heartbeat time-outs of its term are over.
 func (c *Consensus) Meet() {
 	for c.IsLeader() {
-		began := c.leading.since.Load()
+		began := c.leadership.since.Load()
 		servers, err := c.Servers()
 		if err != nil || began != nil && time.Since(*began) >= 2*c.cfg.Tuning.Heartbeat ||
 			!slices.ContainsFunc(servers, func(s Server) bool { return !c.Reachable(s.ID) }) {
 			return
 		}
 
-		time.Sleep(catchUpPoll)
+		time.Sleep(catchUpPollInterval)
 	}
 }
 
@@ -71,11 +71,11 @@ func (c *Consensus) Meet() {
 // majority. It is taken out again if it did not catch up before ctx ended (30 s where ctx has no deadline); errdefs.ErrFailedPrecondition says that it is surely none.
 // A member whose address changed is updated. Only the leader can; others return store.ErrNotLeader.
 func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
-	ctx, left, servers, end, err := c.beginChange(ctx)
+	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer release()
 
 	known := false
 	for _, s := range servers {
@@ -92,59 +92,59 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 
 	sid, saddr := raft.ServerID(id), raft.ServerAddress(addr)
 	// Only what it answers from now on counts.
-	c.transport.forget(sid)
+	c.transport.forgetContact(sid)
 	if !known {
-		if err := c.wait(ctx, c.raft.AddNonvoter(sid, saddr, 0, left)); err != nil {
+		if err := c.waitFuture(ctx, c.raft.AddNonvoter(sid, saddr, 0, timeout)); err != nil {
 			return memberError("adding", id, err)
 		}
 	}
 
-	if err := c.catchUp(ctx, sid); err != nil {
+	if err := c.waitCaughtUp(ctx, sid); err != nil {
 		err = fmt.Errorf("manager %s at %s was not added: it did not get the swarm's log from this one in time: %w",
 			id, addr, err)
 		if known {
 			return err
 		}
-		if undone := c.undo(sid); undone != nil {
-			return errors.Join(err, undone)
+		if rollbackErr := c.rollBackAdd(sid); rollbackErr != nil {
+			return errors.Join(err, rollbackErr)
 		}
 
 		return errdefs.ErrFailedPrecondition.WithMessage(err.Error())
 	}
 
-	if err := c.wait(ctx, c.raft.AddVoter(sid, saddr, 0, left)); err != nil {
+	if err := c.waitFuture(ctx, c.raft.AddVoter(sid, saddr, 0, timeout)); err != nil {
 		return memberError("adding", id, err)
 	}
 
 	return nil
 }
 
-// undo takes out a member that is not to stay; it has no vote, so that is safe.
-func (c *Consensus) undo(id raft.ServerID) error {
-	ctx, cancel := context.WithTimeout(context.Background(), undoTimeout) // the caller's is over
+// rollBackAdd takes out a member that is not to stay; it has no vote, so that is safe.
+func (c *Consensus) rollBackAdd(id raft.ServerID) error {
+	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout) // the caller's is over
 	defer cancel()
-	if err := c.wait(ctx, c.raft.RemoveServer(id, 0, undoTimeout)); err != nil {
+	if err := c.waitFuture(ctx, c.raft.RemoveServer(id, 0, rollbackTimeout)); err != nil {
 		return fmt.Errorf("taking it out again: %w", err)
 	}
-	c.transport.forget(id)
+	c.transport.forgetContact(id)
 	return nil
 }
 
-// catchUp waits until the member's log reaches where the leader's is now.
-func (c *Consensus) catchUp(ctx context.Context, id raft.ServerID) error {
+// waitCaughtUp waits until the member's log reaches where the leader's is now.
+func (c *Consensus) waitCaughtUp(ctx context.Context, id raft.ServerID) error {
 	target := c.raft.LastIndex()
-	t := time.NewTicker(catchUpPoll)
+	t := time.NewTicker(catchUpPollInterval)
 	defer t.Stop()
 	for {
-		if p, ok := c.transport.contact(id); ok && p.lastLog >= target {
+		if last, ok := c.transport.lastContact(id); ok && last.lastLog >= target {
 			return nil
 		}
 
 		select {
 		case <-t.C:
 		case <-ctx.Done():
-			if p, ok := c.transport.contact(id); ok {
-				return fmt.Errorf("it has %d of %d entries: %w", p.lastLog, target, context.Cause(ctx))
+			if last, ok := c.transport.lastContact(id); ok {
+				return fmt.Errorf("it has %d of %d entries: %w", last.lastLog, target, context.Cause(ctx))
 			}
 
 			return fmt.Errorf("it does not answer: %w", context.Cause(ctx))
@@ -160,15 +160,15 @@ func (c *Consensus) catchUp(ctx context.Context, id raft.ServerID) error {
 // majority of the rest. A leader that removes itself goes on until the removal is committed and then stops leading; hand over with Transfer first to
 // spare the swarm an election. Only the leader can; others return store.ErrNotLeader.
 func (c *Consensus) Remove(ctx context.Context, id string) error {
-	ctx, left, servers, end, err := c.beginChange(ctx)
+	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer release()
 
 	c.Meet()
 	var member, voter bool
-	rest, reachable := 0, 0
+	remaining, reachable := 0, 0
 	for _, s := range servers {
 		if s.ID == id {
 			member, voter = true, s.Voter
@@ -176,7 +176,7 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 		}
 
 		if s.Voter {
-			rest++
+			remaining++
 			if c.Reachable(s.ID) {
 				reachable++
 			}
@@ -186,20 +186,20 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 	switch {
 	case !member:
 		return nil
-	case voter && rest == 0:
+	case voter && remaining == 0:
 		return errdefs.ErrFailedPrecondition.WithMessage(
 			"manager " + id + " is the last one of the swarm and cannot be removed")
-	case voter && reachable < rest/2+1:
+	case voter && reachable < remaining/2+1:
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 			"can't remove member from the raft: this would result in a loss of quorum "+
-				"(%d of the %d other managers can be reached)", reachable, rest))
+				"(%d of the %d other managers can be reached)", reachable, remaining))
 	}
 
-	if err := c.wait(ctx, c.raft.RemoveServer(raft.ServerID(id), 0, left)); err != nil {
+	if err := c.waitFuture(ctx, c.raft.RemoveServer(raft.ServerID(id), 0, timeout)); err != nil {
 		return memberError("removing", id, err)
 	}
 
-	c.transport.forget(raft.ServerID(id))
+	c.transport.forgetContact(raft.ServerID(id))
 	return nil
 }
 
@@ -211,29 +211,29 @@ func (c *Consensus) Transfer(ctx context.Context) error {
 	if !c.IsLeader() {
 		return store.ErrNotLeader
 	}
-	if err := c.wait(ctx, c.raft.LeadershipTransfer()); err != nil {
+	if err := c.waitFuture(ctx, c.raft.LeadershipTransfer()); err != nil {
 		return fmt.Errorf("handing leadership to another manager: %w", err)
 	}
 
 	return nil
 }
 
-// beginChange takes the right to change the members, of which there is one at a time, and gives those that there are. ctx
+// lockMembership takes the right to change the members, of which there is one at a time, and gives those that there are. ctx
 // is then bounded, with so much time left. end gives the right back.
-func (c *Consensus) beginChange(
+func (c *Consensus) lockMembership(
 	ctx context.Context,
-) (bounded context.Context, left time.Duration, servers []Server, end func(), err error) {
-	bounded, cancel, left := withDeadline(ctx)
+) (bounded context.Context, timeout time.Duration, servers []Server, release func(), err error) {
+	bounded, cancel, timeout := withDeadline(ctx)
 	select {
-	case c.changing <- struct{}{}:
+	case c.membershipLock <- struct{}{}:
 	case <-bounded.Done():
 		err = fmt.Errorf("waiting for another change of the managers: %w", context.Cause(bounded))
 		cancel()
 		return nil, 0, nil, nil, err
 	}
 
-	end = func() {
-		<-c.changing
+	release = func() {
+		<-c.membershipLock
 		cancel()
 	}
 	servers, err = c.Servers()
@@ -241,16 +241,16 @@ func (c *Consensus) beginChange(
 		err = store.ErrNotLeader
 	}
 	if err != nil {
-		end()
+		release()
 		return nil, 0, nil, nil, err
 	}
 
-	return bounded, left, servers, end, nil
+	return bounded, timeout, servers, release, nil
 }
 
-func memberError(doing, id string, err error) error {
-	if notWritten(err) {
+func memberError(action, id string, err error) error {
+	if isNotLeader(err) {
 		return store.ErrNotLeader
 	}
-	return fmt.Errorf("%s manager %s: %w", doing, id, err)
+	return fmt.Errorf("%s manager %s: %w", action, id, err)
 }

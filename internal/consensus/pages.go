@@ -23,10 +23,10 @@ const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
 
-	pageHeader  = 16
-	metaSize    = 64
-	elementSize = 16
-	bucketSize  = 16
+	pageHeaderSize = 16
+	metaSize       = 64
+	elementSize    = 16
+	bucketSize     = 16
 
 	flagBranch = 1
 	flagLeaf   = 2
@@ -36,46 +36,46 @@ const (
 
 	noFreeList = ^uint64(0)
 
-	minPage = 1 << 10
-	maxPage = 1 << 16
+	minPageSize = 1 << 10
+	maxPageSize = 1 << 16
 	// maxDepth is far more than a tree of 2^64 entries has.
 	maxDepth = 32
 )
 
-var order = binary.NativeEndian
+var byteOrder = binary.NativeEndian
 
-// pages reads a bbolt file.
-type pages struct {
-	r    io.ReaderAt
-	size int
-	high uint64 // pages in use
-	root uint64 // page of the root bucket
-	free uint64 // page of the free list, or noFreeList
-	seen map[uint64]bool
+// pageReader reads a bbolt file.
+type pageReader struct {
+	file      io.ReaderAt
+	pageSize  int
+	pageCount uint64 // pages in use
+	root      uint64 // page of the root bucket
+	freeList  uint64 // page of the free list, or noFreeList
+	seen      map[uint64]bool
 }
 
-// pair is an element of a leaf. It is valid during the call that it is given to.
-type pair struct {
+// leafElement is an element of a leaf. It is valid during the call that it is given to.
+type leafElement struct {
 	bucket     bool
 	key, value []byte
 }
 
-// openPages finds the newest valid meta page.
-func openPages(r io.ReaderAt) (*pages, error) {
+// newPageReader finds the newest valid meta page.
+func newPageReader(r io.ReaderAt) (*pageReader, error) {
 	var best []byte
-	for size := minPage; size <= maxPage; size <<= 1 {
+	for size := minPageSize; size <= maxPageSize; size <<= 1 {
 		for i := range int64(2) {
-			b := make([]byte, pageHeader+metaSize)
+			b := make([]byte, pageHeaderSize+metaSize)
 			if _, err := r.ReadAt(b, i*int64(size)); err != nil {
 				continue
 			}
 
-			m := b[pageHeader:]
-			if !validMeta(m) || int(order.Uint32(m[8:])) != size || order.Uint16(b[8:]) != flagMeta {
+			m := b[pageHeaderSize:]
+			if !validMeta(m) || int(byteOrder.Uint32(m[8:])) != size || byteOrder.Uint16(b[8:]) != flagMeta {
 				continue
 			}
 
-			if best == nil || order.Uint64(m[48:]) > order.Uint64(best[48:]) {
+			if best == nil || byteOrder.Uint64(m[48:]) > byteOrder.Uint64(best[48:]) {
 				best = m
 			}
 		}
@@ -85,39 +85,39 @@ func openPages(r io.ReaderAt) (*pages, error) {
 		return nil, errors.New("it has no valid first page")
 	}
 
-	return &pages{
-		r:    r,
-		size: int(order.Uint32(best[8:])),
-		root: order.Uint64(best[16:]),
-		free: order.Uint64(best[32:]),
-		high: order.Uint64(best[40:]),
-		seen: map[uint64]bool{},
+	return &pageReader{
+		file:      r,
+		pageSize:  int(byteOrder.Uint32(best[8:])),
+		root:      byteOrder.Uint64(best[16:]),
+		freeList:  byteOrder.Uint64(best[32:]),
+		pageCount: byteOrder.Uint64(best[40:]),
+		seen:      map[uint64]bool{},
 	}, nil
 }
 
 func validMeta(m []byte) bool {
 	h := fnv.New64a()
 	h.Write(m[:56])
-	return order.Uint32(m) == boltMagic && order.Uint32(m[4:]) == boltVersion && order.Uint64(m[56:]) == h.Sum64()
+	return byteOrder.Uint32(m) == boltMagic && byteOrder.Uint32(m[4:]) == boltVersion && byteOrder.Uint64(m[56:]) == h.Sum64()
 }
 
-// page reads a page with those that it flows over into.
-func (p *pages) page(id uint64) ([]byte, error) {
-	if id < 2 || id >= p.high {
-		return nil, fmt.Errorf("page %d is not one of its %d", id, p.high)
+// readPage reads a page with those that it flows over into.
+func (p *pageReader) readPage(id uint64) ([]byte, error) {
+	if id < 2 || id >= p.pageCount {
+		return nil, fmt.Errorf("page %d is not one of its %d", id, p.pageCount)
 	}
 
-	head := make([]byte, pageHeader)
-	if _, err := p.r.ReadAt(head, int64(id)*int64(p.size)); err != nil {
-		return nil, fmt.Errorf("it is cut off at page %d of %d: %w", id, p.high, err)
+	head := make([]byte, pageHeaderSize)
+	if _, err := p.file.ReadAt(head, int64(id)*int64(p.pageSize)); err != nil {
+		return nil, fmt.Errorf("it is cut off at page %d of %d: %w", id, p.pageCount, err)
 	}
 
-	more := uint64(order.Uint32(head[12:]))
-	if order.Uint64(head) != id || id+more >= p.high {
+	overflow := uint64(byteOrder.Uint32(head[12:]))
+	if byteOrder.Uint64(head) != id || id+overflow >= p.pageCount {
 		return nil, fmt.Errorf("the header of page %d is wrong", id)
 	}
 
-	for i := id; i <= id+more; i++ {
+	for i := id; i <= id+overflow; i++ {
 		if p.seen[i] {
 			return nil, fmt.Errorf("page %d is used twice", i)
 		}
@@ -125,40 +125,40 @@ func (p *pages) page(id uint64) ([]byte, error) {
 		p.seen[i] = true
 	}
 
-	b := make([]byte, int(more+1)*p.size)
-	if _, err := p.r.ReadAt(b, int64(id)*int64(p.size)); err != nil {
-		return nil, fmt.Errorf("it is cut off in page %d of %d: %w", id, p.high, err)
+	b := make([]byte, int(overflow+1)*p.pageSize)
+	if _, err := p.file.ReadAt(b, int64(id)*int64(p.pageSize)); err != nil {
+		return nil, fmt.Errorf("it is cut off in page %d of %d: %w", id, p.pageCount, err)
 	}
 
 	return b, nil
 }
 
 // walk calls fn for all pairs of the bucket whose root is the page, in the order of their keys.
-func (p *pages) walk(root uint64, fn func(pair) error) error {
-	return p.tree(root, nil, nil, 0, fn)
+func (p *pageReader) walk(root uint64, fn func(leafElement) error) error {
+	return p.walkTree(root, nil, nil, 0, fn)
 }
 
 // walkBucket does it for a bucket that is the value of a pair.
-func (p *pages) walkBucket(value []byte, fn func(pair) error) error {
+func (p *pageReader) walkBucket(value []byte, fn func(leafElement) error) error {
 	if len(value) < bucketSize {
 		return errors.New("a bucket is cut off")
 	}
-	if root := order.Uint64(value); root != 0 {
+	if root := byteOrder.Uint64(value); root != 0 {
 		return p.walk(root, fn)
 	}
-	return p.leaf(value[bucketSize:], 0, nil, nil, fn)
+	return p.walkLeaf(value[bucketSize:], 0, nil, nil, fn)
 }
 
-// tree walks the pages under id, whose keys must be from low and below high (nil: any).
-func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error) error {
-	b, err := p.page(id)
+// walkTree walks the pages under id, whose keys must be from low and below high (nil: any).
+func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(leafElement) error) error {
+	b, err := p.readPage(id)
 	if err != nil {
 		return err
 	}
 
-	switch order.Uint16(b[8:]) {
+	switch byteOrder.Uint16(b[8:]) {
 	case flagLeaf:
-		return p.leaf(b, id, low, high, fn)
+		return p.walkLeaf(b, id, low, high, fn)
 	case flagBranch:
 	default:
 		return fmt.Errorf("page %d is of no known kind", id)
@@ -168,26 +168,26 @@ func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error
 		return fmt.Errorf("page %d is too deep", id)
 	}
 
-	n := int(order.Uint16(b[10:]))
+	n := int(byteOrder.Uint16(b[10:]))
 	if n == 0 {
 		return fmt.Errorf("page %d is empty", id)
 	}
 
 	keys, children := make([][]byte, n), make([]uint64, n)
 	for i := range n {
-		at := pageHeader + i*elementSize
-		if at+elementSize > len(b) {
+		offset := pageHeaderSize + i*elementSize
+		if offset+elementSize > len(b) {
 			return fmt.Errorf("page %d has too many elements", id)
 		}
 
-		e := b[at:]
-		keys[i], _, err = slice(e, order.Uint32(e), order.Uint32(e[4:]), 0)
+		e := b[offset:]
+		keys[i], _, err = keyAndValue(e, byteOrder.Uint32(e), byteOrder.Uint32(e[4:]), 0)
 		if err != nil {
 			return fmt.Errorf("element %d of page %d: %w", i, id, err)
 		}
 
-		children[i] = order.Uint64(e[8:])
-		if !between(keys[i], low, high) || i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0 {
+		children[i] = byteOrder.Uint64(e[8:])
+		if !keyInRange(keys[i], low, high) || i > 0 && bytes.Compare(keys[i-1], keys[i]) >= 0 {
 			return fmt.Errorf("element %d of page %d is out of order", i, id)
 		}
 	}
@@ -198,7 +198,7 @@ func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error
 			upper = keys[i+1]
 		}
 
-		if err := p.tree(children[i], keys[i], upper, depth+1, fn); err != nil {
+		if err := p.walkTree(children[i], keys[i], upper, depth+1, fn); err != nil {
 			return err
 		}
 	}
@@ -206,31 +206,31 @@ func (p *pages) tree(id uint64, low, high []byte, depth int, fn func(pair) error
 	return nil
 }
 
-// leaf walks one page's pairs; id is for errors.
-func (p *pages) leaf(b []byte, id uint64, low, high []byte, fn func(pair) error) error {
-	if len(b) < pageHeader || order.Uint16(b[8:]) != flagLeaf {
+// walkLeaf walks one page's pairs; id is for errors.
+func (p *pageReader) walkLeaf(b []byte, id uint64, low, high []byte, fn func(leafElement) error) error {
+	if len(b) < pageHeaderSize || byteOrder.Uint16(b[8:]) != flagLeaf {
 		return fmt.Errorf("page %d is no leaf", id)
 	}
 
 	var last []byte
-	for i := range int(order.Uint16(b[10:])) {
-		at := pageHeader + i*elementSize
-		if at+elementSize > len(b) {
+	for i := range int(byteOrder.Uint16(b[10:])) {
+		offset := pageHeaderSize + i*elementSize
+		if offset+elementSize > len(b) {
 			return fmt.Errorf("page %d has too many elements", id)
 		}
 
-		e := b[at:]
-		flags := order.Uint32(e)
-		k, v, err := slice(e, order.Uint32(e[4:]), order.Uint32(e[8:]), order.Uint32(e[12:]))
+		e := b[offset:]
+		flags := byteOrder.Uint32(e)
+		k, v, err := keyAndValue(e, byteOrder.Uint32(e[4:]), byteOrder.Uint32(e[8:]), byteOrder.Uint32(e[12:]))
 		if err != nil || flags > flagBucket {
 			return fmt.Errorf("element %d of page %d has a wrong size or kind", i, id)
 		}
-		if !between(k, low, high) || i > 0 && bytes.Compare(last, k) >= 0 {
+		if !keyInRange(k, low, high) || i > 0 && bytes.Compare(last, k) >= 0 {
 			return fmt.Errorf("element %d of page %d is out of order", i, id)
 		}
 
 		last = k
-		if err := fn(pair{flags == flagBucket, k, v}); err != nil {
+		if err := fn(leafElement{flags == flagBucket, k, v}); err != nil {
 			return err
 		}
 	}
@@ -238,12 +238,12 @@ func (p *pages) leaf(b []byte, id uint64, low, high []byte, fn func(pair) error)
 	return nil
 }
 
-func between(k, low, high []byte) bool {
+func keyInRange(k, low, high []byte) bool {
 	return (low == nil || bytes.Compare(k, low) >= 0) && (high == nil || bytes.Compare(k, high) < 0)
 }
 
-// slice cuts an element's key and value out of its page; e begins with the element.
-func slice(e []byte, pos, ksize, vsize uint32) (k, v []byte, err error) {
+// keyAndValue cuts an element's key and value out of its page; e begins with the element.
+func keyAndValue(e []byte, pos, ksize, vsize uint32) (k, v []byte, err error) {
 	end := uint64(pos) + uint64(ksize) + uint64(vsize)
 	if pos < elementSize || ksize == 0 || end > uint64(len(e)) {
 		return nil, nil, errors.New("it is empty or larger than its page")
@@ -251,24 +251,24 @@ func slice(e []byte, pos, ksize, vsize uint32) (k, v []byte, err error) {
 	return e[pos : pos+ksize], e[pos+ksize : end], nil
 }
 
-// checkFree checks the list of free pages, which only a new file has.
-func (p *pages) checkFree() error {
-	if p.free == noFreeList {
+// checkFreeList checks the list of free pages, which only a new file has.
+func (p *pageReader) checkFreeList() error {
+	if p.freeList == noFreeList {
 		return nil
 	}
 
-	b, err := p.page(p.free)
+	b, err := p.readPage(p.freeList)
 	if err != nil {
 		return err
 	}
 
-	n := int(order.Uint16(b[10:]))
-	if order.Uint16(b[8:]) != flagFree || n == 0xffff || pageHeader+8*n > len(b) {
-		return fmt.Errorf("page %d is no list of free pages", p.free)
+	n := int(byteOrder.Uint16(b[10:]))
+	if byteOrder.Uint16(b[8:]) != flagFree || n == 0xffff || pageHeaderSize+8*n > len(b) {
+		return fmt.Errorf("page %d is no list of free pages", p.freeList)
 	}
 
 	for i := range n {
-		if id := order.Uint64(b[pageHeader+8*i:]); id < 2 || id >= p.high || p.seen[id] {
+		if id := byteOrder.Uint64(b[pageHeaderSize+8*i:]); id < 2 || id >= p.pageCount || p.seen[id] {
 			return fmt.Errorf("page %d is free and in use", id)
 		}
 	}

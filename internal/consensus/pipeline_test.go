@@ -11,23 +11,23 @@ import (
 // it sends meanwhile must not wait for a reader that does not come: the member would get nothing any more, and the
 // manager could not be stopped. Found by the simulator (internal/sim/swarm, seed 6).
 func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
-	there := raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil)
-	defer there.Close()
+	follower := raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil)
+	defer follower.Close()
 	done := make(chan struct{})
 	defer close(done)
 	go func() {
 		for {
 			select {
-			case rpc := <-there.Consumer():
+			case rpc := <-follower.Consumer():
 				rpc.Respond(&raft.AppendEntriesResponse{}, nil)
 			case <-done:
 				return
 			}
 		}
 	}()
-	here := newTransport(raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil))
-	defer here.Close()
-	p, err := here.AppendEntriesPipeline("there", there.LocalAddr())
+	leader := newTransport(raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil))
+	defer leader.Close()
+	p, err := leader.AppendEntriesPipeline("there", follower.LocalAddr())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,14 +30,14 @@ type Write struct {
 	Key string
 }
 
-// disk is what Raft keeps on the disk.
-type disk interface {
+// raftStorage is what Raft keeps on the disk.
+type raftStorage interface {
 	raft.LogStore
 	raft.StableStore
 }
 
-// probed puts the probe between Raft and its files and store.
-func (c Config) probed(logs *logStore) (disk, raft.FSM) {
+// wrapWithProbe puts the probe between Raft and its files and store.
+func (c Config) wrapWithProbe(logs *logStore) (raftStorage, raft.FSM) {
 	f := &fsm{c.Store}
 	if c.Probe == nil {
 		return logs, f

@@ -21,12 +21,12 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 		return nil, context.Cause(ctx)
 	}
 
-	ctx, cancel, left := withDeadline(ctx)
+	ctx, cancel, timeout := withDeadline(ctx)
 	defer cancel()
-	f := c.raft.Apply(entry, left)
-	if err := c.wait(ctx, f); err != nil {
+	f := c.raft.Apply(entry, timeout)
+	if err := c.waitFuture(ctx, f); err != nil {
 		switch {
-		case notWritten(err):
+		case isNotLeader(err):
 			return nil, store.ErrNotLeader
 		case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrAbortedByRestore):
 			return nil, once.ErrUnknownOutcome
@@ -50,8 +50,8 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 	return r, nil
 }
 
-// notWritten says whether raft refused before it did anything.
-func notWritten(err error) bool {
+// isNotLeader says whether raft refused before it did anything.
+func isNotLeader(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
 }
 
@@ -64,9 +64,9 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc, tim
 	return ctx, cancel, operationTimeout
 }
 
-// wait waits for a future of raft's, which knows no contexts. They end with leadership, and with raft those do not that raft
+// waitFuture waits for a future of raft's, which knows no contexts. They end with leadership, and with raft those do not that raft
 // had not begun.
-func (c *Consensus) wait(ctx context.Context, f raft.Future) error {
+func (c *Consensus) waitFuture(ctx context.Context, f raft.Future) error {
 	if !c.inflight.begin() {
 		return raft.ErrRaftShutdown
 	}
@@ -86,16 +86,16 @@ func (c *Consensus) wait(ctx context.Context, f raft.Future) error {
 	}
 }
 
-// reads lets concurrent calls of ReadIndex share one round of messages.
-type reads struct {
+// readBatcher lets concurrent calls of ReadIndex share one round of messages.
+type readBatcher struct {
 	mu      sync.Mutex
-	waiting *read // not started; whoever comes joins it
+	next    *readRound // not started; whoever comes joins it
 	running bool
 	// term is the last term whose start this manager's store is known to have reached as leader. Only the running round uses it.
 	term uint64
 }
 
-type read struct {
+type readRound struct {
 	done  chan struct{}
 	index uint64
 	err   error
@@ -106,32 +106,32 @@ type read struct {
 func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
 	r := &c.reads
 	r.mu.Lock()
-	if r.waiting == nil {
-		r.waiting = &read{done: make(chan struct{})}
+	if r.next == nil {
+		r.next = &readRound{done: make(chan struct{})}
 	}
 
-	mine := r.waiting
+	round := r.next
 	if !r.running {
 		r.running = true
-		go c.readRounds()
+		go c.runReadRounds()
 	}
 	r.mu.Unlock()
 
 	select {
-	case <-mine.done:
-		return mine.index, mine.err
+	case <-round.done:
+		return round.index, round.err
 	case <-ctx.Done():
 		return 0, fmt.Errorf("asking the other managers whether this one still leads: %w", context.Cause(ctx))
 	}
 }
 
-// readRounds runs rounds while anybody waits.
-func (c *Consensus) readRounds() {
+// runReadRounds runs rounds while anybody waits.
+func (c *Consensus) runReadRounds() {
 	r := &c.reads
 	for {
 		r.mu.Lock()
-		round := r.waiting
-		r.waiting = nil
+		round := r.next
+		r.next = nil
 		if round == nil {
 			r.running = false
 			r.mu.Unlock()
@@ -139,18 +139,18 @@ func (c *Consensus) readRounds() {
 		}
 		r.mu.Unlock()
 
-		round.index, round.err = c.readRound()
+		round.index, round.err = c.confirmReadIndex()
 		close(round.done)
 	}
 }
 
-// readRound is one round. Writes of this term that were acknowledged are in this store, because Propose answers after that; a barrier
+// confirmReadIndex is one round. Writes of this term that were acknowledged are in this store, because Propose answers after that; a barrier
 // brings in those of earlier terms. Raft's own commit index would not do: it counts entries that no store sees.
-func (c *Consensus) readRound() (uint64, error) {
+func (c *Consensus) confirmReadIndex() (uint64, error) {
 	term := c.raft.CurrentTerm()
 	if c.reads.term != term || c.hasNonvoter() {
 		// With a member that has no vote, raft's VerifyLeader counts that one's answer towards the majority.
-		if err := c.wait(context.Background(), c.raft.Barrier(operationTimeout)); err != nil {
+		if err := c.waitFuture(context.Background(), c.raft.Barrier(operationTimeout)); err != nil {
 			return 0, readError(err)
 		}
 		if c.raft.CurrentTerm() != term {
@@ -166,7 +166,7 @@ func (c *Consensus) readRound() (uint64, error) {
 		// A leader that has no majority stops leading within a heartbeat time-out, which is an answer, too. There is none at all from
 		// a member that is removed while it is asked: raft forgets the question. Without that member the next one is answered.
 		ctx, cancel := context.WithTimeout(context.Background(), 2*c.cfg.Tuning.Heartbeat)
-		err := c.wait(ctx, c.raft.VerifyLeader())
+		err := c.waitFuture(ctx, c.raft.VerifyLeader())
 		cancel()
 		switch {
 		case err == nil:
@@ -188,7 +188,7 @@ func (c *Consensus) hasNonvoter() bool {
 
 // readError: a read that failed changed nothing, so lost leadership is the same as none.
 func readError(err error) error {
-	if notWritten(err) || errors.Is(err, raft.ErrLeadershipLost) {
+	if isNotLeader(err) || errors.Is(err, raft.ErrLeadershipLost) {
 		return store.ErrNotLeader
 	}
 	return fmt.Errorf("asking the other managers whether this one still leads: %w", err)

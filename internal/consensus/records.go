@@ -14,7 +14,7 @@ import (
 // not take it for what the swarm agreed on.
 func Records(ctx context.Context, c Config) (*store.Store, error) {
 	f := &fsm{store.New()}
-	err := c.offline(func(logs *logStore, snaps *snapshots, _ raft.Transport) error {
+	err := c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, _ raft.Transport) error {
 		if err := checkHistory(logs, snaps, c.Begun); err != nil {
 			return err
 		}

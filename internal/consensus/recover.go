@@ -25,14 +25,14 @@ var keyCurrentTerm = []byte("CurrentTerm")
 //
 // After a crash, as after an error, the folder has the old group or the new one with what amend wrote, nothing between.
 func Recover(ctx context.Context, c Config, amend Amend) error {
-	return c.offline(func(logs *logStore, snaps *snapshots, t raft.Transport) error {
+	return c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, t raft.Transport) error {
 		if err := checkHistory(logs, snaps, c.Begun); err != nil {
 			return err
 		}
 
-		f := &amending{fsm{store.New()}, ctx, amend}
+		f := &amendingFSM{fsm{store.New()}, ctx, amend}
 		raftConfig := c.withDefaults().raftConfig(newHclog(c.Log), nil)
-		if err := raft.RecoverCluster(raftConfig, f, logs, logs, snaps, t, c.alone()); err != nil {
+		if err := raft.RecoverCluster(raftConfig, f, logs, logs, snaps, t, c.soleVoterConfiguration()); err != nil {
 			return fmt.Errorf("making the swarm's log in %s that of this manager alone: %w", c.Dir, err)
 		}
 
@@ -43,7 +43,7 @@ func Recover(ctx context.Context, c Config, amend Amend) error {
 // Seed makes a new folder whose group has this manager as its only member and the store's records as its state. What
 // Recover uses of the configuration it uses, too. A folder that has a log is refused.
 func Seed(c Config, s *store.Store) error {
-	return c.offline(func(logs *logStore, snaps *snapshots, t raft.Transport) error {
+	return c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, t raft.Transport) error {
 		exists, err := raft.HasExistingState(logs, logs, snaps)
 		if err != nil {
 			return err
@@ -58,7 +58,7 @@ func Seed(c Config, s *store.Store) error {
 		}
 
 		snap := fsmSnapshot{s.Snapshot()}
-		sink, err := snaps.Create(raft.SnapshotVersionMax, snap.s.Index(), term, c.alone(), 1, t)
+		sink, err := snaps.Create(raft.SnapshotVersionMax, snap.records.Index(), term, c.soleVoterConfiguration(), 1, t)
 		if err != nil {
 			return fmt.Errorf("writing the first snapshot: %w", err)
 		}
@@ -67,8 +67,8 @@ func Seed(c Config, s *store.Store) error {
 	})
 }
 
-// offline opens the files without taking part in anything.
-func (c Config) offline(do func(*logStore, *snapshots, raft.Transport) error) (err error) {
+// withOfflineStores opens the files without taking part in anything.
+func (c Config) withOfflineStores(do func(*logStore, *snapshotStore, raft.Transport) error) (err error) {
 	if c.NodeID == "" || c.Addr == "" || c.Dir == "" || c.Log == nil || len(c.Key) != keySize {
 		return errors.New("consensus: folder, node ID, address, key and log are needed")
 	}
@@ -92,7 +92,7 @@ func (c Config) offline(do func(*logStore, *snapshots, raft.Transport) error) (e
 	return do(logs, snaps, t)
 }
 
-func (c Config) alone() raft.Configuration {
+func (c Config) soleVoterConfiguration() raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter,
 		ID:       raft.ServerID(c.NodeID),
@@ -100,16 +100,16 @@ func (c Config) alone() raft.Configuration {
 	}}}
 }
 
-// amending is a state machine that is thrown away after one snapshot, which has the amendment. What that writes gets the
+// amendingFSM is a state machine that is thrown away after one snapshot, which has the amendment. What that writes gets the
 // index after the last entry: in the log that one is taken by the entry with which the first leader begins, so no
 // other change ever has it.
-type amending struct {
+type amendingFSM struct {
 	fsm
 	ctx   context.Context
 	amend Amend
 }
 
-func (a *amending) Snapshot() (raft.FSMSnapshot, error) {
+func (a *amendingFSM) Snapshot() (raft.FSMSnapshot, error) {
 	before := a.store.Index()
 	store.NewLocal(a.store)
 	if err := a.amend(a.ctx, a.store); err != nil {

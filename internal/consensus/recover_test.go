@@ -43,8 +43,8 @@ func (m *member) config(addr string) Config {
 	}
 }
 
-// alone checks that the member leads a group of itself and takes writes.
-func (m *member) alone(t *testing.T, epoch uint64, newTask string) {
+// checkSoleLeader checks that the member leads a group of itself and takes writes.
+func (m *member) checkSoleLeader(t *testing.T, epoch uint64, taskID string) {
 	t.Helper()
 	eventually(t, m.id+" leads", m.IsLeader)
 	servers, err := m.Servers()
@@ -52,7 +52,7 @@ func (m *member) alone(t *testing.T, epoch uint64, newTask string) {
 		t.Errorf("its group: %v %s", err, d)
 	}
 
-	mustWrite(t, m, newTask)
+	mustWrite(t, m, taskID)
 	if sw := m.store.Snapshot().Swarm(); sw == nil || sw.Epoch != epoch {
 		t.Errorf("the epoch is not %d: %+v", epoch, sw)
 	}
@@ -64,7 +64,7 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 		"from a snapshot": func(c *Config) { c.SnapshotInterval, c.Tuning.TrailingLogs = 4, 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			ms := group(t, 3, opts)
+			ms := startGroup(t, 3, opts)
 			survivor := ms[1]
 			var last uint64
 			for _, id := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
@@ -91,33 +91,33 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 			}
 
 			alone := survivor.restart(t)
-			alone.alone(t, 1, "i")
+			alone.checkSoleLeader(t, 1, "i")
 			for _, id := range []string{"a", "h", "i"} {
-				if !has(alone, id) {
+				if !hasTask(alone, id) {
 					t.Errorf("%s is lost", id)
 				}
 			}
 
 			// Another manager joins it.
-			next := start(t, "m9", "127.0.0.1:0", t.TempDir(), opts)
+			next := startMember(t, "m9", "127.0.0.1:0", t.TempDir(), opts)
 			if err := alone.AddVoter(t.Context(), next.id, next.addr); err != nil {
 				t.Fatal(err)
 			}
 
-			eventually(t, "the new one has the records", func() bool { return has(next, "a") && has(next, "i") })
+			eventually(t, "the new one has the records", func() bool { return hasTask(next, "a") && hasTask(next, "i") })
 
 			// And once more, at another address, after a restart in between.
 			next.Close()
 			alone.Close()
-			again := start(t, alone.id, "127.0.0.1:0", alone.dir, opts)
+			again := startMember(t, alone.id, "127.0.0.1:0", alone.dir, opts)
 			again.Close()
 			if err := Recover(t.Context(), again.config(again.addr), raiseEpoch); err != nil {
 				t.Fatal(err)
 			}
 
 			third := again.restart(t)
-			third.alone(t, 2, "j")
-			if !has(third, "a") || !has(third, "i") {
+			third.checkSoleLeader(t, 2, "j")
+			if !hasTask(third, "a") || !hasTask(third, "i") {
 				t.Error("records are lost")
 			}
 		})
@@ -125,14 +125,14 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 }
 
 func TestAnEntryThatNoMajorityConfirmedIsKept(t *testing.T) {
-	ms := group(t, 3, nil)
+	ms := startGroup(t, 3, nil)
 	mustWrite(t, ms[0], "confirmed")
 	ms[1].Close()
 	ms[2].Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	before := ms[0].Stats().LastIndex
 	done := make(chan struct{})
-	go func() { defer close(done); _, _ = write(ctx, ms[0], "unconfirmed") }()
+	go func() { defer close(done); _, _ = writeTask(ctx, ms[0], "unconfirmed") }()
 	eventually(t, "it is in the log", func() bool { return ms[0].Stats().LastIndex > before })
 	cancel()
 	<-done
@@ -142,8 +142,8 @@ func TestAnEntryThatNoMajorityConfirmedIsKept(t *testing.T) {
 	}
 
 	m := ms[0].restart(t)
-	m.alone(t, 1, "after")
-	if !has(m, "confirmed") || !has(m, "unconfirmed") {
+	m.checkSoleLeader(t, 1, "after")
+	if !hasTask(m, "confirmed") || !hasTask(m, "unconfirmed") {
 		t.Error("records are lost")
 	}
 }
@@ -184,7 +184,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 		"another key": {nil, nil, "another key"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := group(t, 1, nil)[0]
+			m := startGroup(t, 1, nil)[0]
 			mustWrite(t, m, "a")
 			m.Close()
 			if c.tear != nil {
@@ -202,7 +202,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				m.restart(t).alone(t, 1, "b")
+				m.restart(t).checkSoleLeader(t, 1, "b")
 				return
 			}
 
@@ -215,7 +215,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 			}
 
 			old := m.restart(t)
-			eventually(t, "it has its record", func() bool { return has(old, "a") })
+			eventually(t, "it has its record", func() bool { return hasTask(old, "a") })
 			if old.store.Snapshot().Swarm() != nil {
 				t.Error("a recovery that failed changed the records")
 			}
@@ -223,7 +223,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 	}
 
 	t.Run("between the snapshot and the log", func(t *testing.T) {
-		m := group(t, 2, nil)[0]
+		m := startGroup(t, 2, nil)[0]
 		mustWrite(t, m, "a")
 		m.Close()
 		kept, err := os.ReadFile(filepath.Join(m.dir, "log.db"))
@@ -241,8 +241,8 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 		}
 
 		alone := m.restart(t)
-		alone.alone(t, 1, "b")
-		if !has(alone, "a") {
+		alone.checkSoleLeader(t, 1, "b")
+		if !hasTask(alone, "a") {
 			t.Error("a record is lost")
 		}
 	})
@@ -251,7 +251,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 func TestSeed(t *testing.T) {
 	s := store.New()
 	store.NewLocal(s)
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task("a"))); return nil }); err != nil {
+	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(newTask("a"))); return nil }); err != nil {
 		t.Fatal(err)
 	}
 
@@ -274,9 +274,9 @@ func TestSeed(t *testing.T) {
 
 	m.Close()
 	m = m.restart(t)
-	if !has(m, "a") {
+	if !hasTask(m, "a") {
 		t.Error("the record is lost")
 	}
 
-	eventually(t, "and what was written after", func() bool { return has(m, "b") })
+	eventually(t, "and what was written after", func() bool { return hasTask(m, "b") })
 }

@@ -24,12 +24,12 @@ func (c *Consensus) SetRetention(r Retention) error {
 		r.Interval = defaultSnapshotInterval
 	}
 
-	if err := c.snaps.retain(r.OldSnapshots); err != nil {
+	if err := c.snaps.setRetained(r.OldSnapshots); err != nil {
 		return err
 	}
 
-	c.reloading.Lock()
-	defer c.reloading.Unlock()
+	c.reloadMu.Lock()
+	defer c.reloadMu.Unlock()
 	rc := c.raft.ReloadableConfig()
 	rc.SnapshotThreshold, rc.TrailingLogs = r.Interval, max(r.Trailing, r.Interval)
 	if c.cfg.Tuning.TrailingLogs != 0 {
@@ -46,11 +46,11 @@ func (c *Consensus) SetRetention(r Retention) error {
 // maxRetained keeps a number that a user gives within an int; no disk has so many.
 const maxRetained = 1 << 20
 
-// retain changes how many snapshots are kept beside the newest.
-func (s *snapshots) retain(old uint64) error {
-	keep := max(retained, int(min(old, maxRetained))+1)
-	s.keeping.Lock()
-	defer s.keeping.Unlock()
+// setRetained changes how many snapshots are kept beside the newest.
+func (s *snapshotStore) setRetained(old uint64) error {
+	keep := max(minRetained, int(min(old, maxRetained))+1)
+	s.keepMu.Lock()
+	defer s.keepMu.Unlock()
 	if keep == s.keep {
 		return nil
 	}

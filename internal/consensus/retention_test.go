@@ -9,7 +9,7 @@ import (
 
 // TestRetentionIsChangedWhileTheLogRuns makes snapshots often once it is told to, and keeps as many as it is told.
 func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
-	m := group(t, 1, nil)[0]
+	m := startGroup(t, 1, nil)[0]
 	count := func() int {
 		dirs, err := os.ReadDir(filepath.Join(m.dir, "snapshots"))
 		if err != nil {
@@ -54,7 +54,7 @@ func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
 		t.Errorf("%d snapshots are kept, want the newest and one to fall back on", n)
 	}
 
-	m.lookNow()
+	m.checkHeartbeatNow()
 	snapshot()
 	if got := m.raft.ReloadableConfig(); got.SnapshotThreshold != 10 || got.TrailingLogs != 10 {
 		t.Errorf("%+v", got)
@@ -74,5 +74,5 @@ func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
 	}
 
 	again = again.restart(t)
-	eventually(t, "every record is there", func() bool { return has(again, "t1") && has(again, fmt.Sprintf("t%d", writes)) })
+	eventually(t, "every record is there", func() bool { return hasTask(again, "t1") && hasTask(again, fmt.Sprintf("t%d", writes)) })
 }

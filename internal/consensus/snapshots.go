@@ -24,48 +24,48 @@ const (
 	snapshotMagic   = "SHOALSN1"
 	purposeSnapshot = "shoal snapshot 1"
 	chunkSize       = 64 << 10
-	retained        = 2 // in all, unless the swarm wants more; the older one is for when the newest is damaged
+	minRetained     = 2 // in all, unless the swarm wants more; the older one is for when the newest is damaged
 
 	chunkMore = 0
 	chunkLast = 1
 )
 
-// snapshots is raft's file snapshot store, which writes to a temporary folder, syncs, renames and has a checksum of each, with the content sealed.
+// snapshotStore is raft's file snapshot store, which writes to a temporary folder, syncs, renames and has a checksum of each, with the content sealed.
 // The members and their addresses (meta.json) are not sealed.
-type snapshots struct {
+type snapshotStore struct {
 	inner  atomic.Pointer[raft.FileSnapshotStore]
 	parent string // of dir
 	dir    string
 	key    []byte
 	log    hclog.Logger
 
-	keeping sync.Mutex
-	keep    int // how many are kept; guarded by keeping
+	keepMu sync.Mutex
+	keep   int // how many are kept; guarded by keeping
 }
 
-var _ raft.SnapshotStore = (*snapshots)(nil)
+var _ raft.SnapshotStore = (*snapshotStore)(nil)
 
-func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshots, error) {
-	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, retained, log)
+func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshotStore, error) {
+	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, minRetained, log)
 	if err != nil {
 		return nil, fmt.Errorf("the folder of the snapshots: %w", err)
 	}
 
-	s := &snapshots{
+	s := &snapshotStore{
 		parent: dir,
 		dir:    filepath.Join(dir, "snapshots"),
 		key:    key,
 		log:    log,
-		keep:   retained,
+		keep:   minRetained,
 	}
 	s.inner.Store(inner)
 	// What a crash left half-written is not listed and not removed by raft.
-	left, err := filepath.Glob(filepath.Join(s.dir, "*.tmp"))
+	partial, err := filepath.Glob(filepath.Join(s.dir, "*.tmp"))
 	if err != nil {
 		return nil, err
 	}
 
-	for _, d := range left {
+	for _, d := range partial {
 		if err := os.RemoveAll(d); err != nil {
 			return nil, err
 		}
@@ -75,7 +75,7 @@ func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshots, error)
 }
 
 // Create starts a snapshot.
-func (s *snapshots) Create(
+func (s *snapshotStore) Create(
 	v raft.SnapshotVersion,
 	index, term uint64,
 	c raft.Configuration,
@@ -96,7 +96,7 @@ func (s *snapshots) Create(
 }
 
 // List returns the snapshots, the newest first, with the sizes of their content.
-func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	metas, err := s.inner.Load().List()
 	for _, m := range metas {
 		m.Size = plainSize(m.Size)
@@ -105,7 +105,7 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // Open reads a snapshot. What is damaged shows while reading.
-func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	m, rc, err := s.inner.Load().Open(id)
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshot %s in %s is damaged: %w", id, s.dir, err)
@@ -117,11 +117,11 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}
 
 	m.Size = plainSize(m.Size)
-	return m, sealedSource{&nameErrors{r, "snapshot " + id + " in " + s.dir + " is damaged"}, rc}, nil
+	return m, sealedSource{&errorPrefixReader{r, "snapshot " + id + " in " + s.dir + " is damaged"}, rc}, nil
 }
 
 // verify reads all of a snapshot.
-func (s *snapshots) verify(id string) error {
+func (s *snapshotStore) verify(id string) error {
 	_, rc, err := s.Open(id)
 	if err != nil {
 		return err
@@ -143,13 +143,13 @@ func plainSize(sealed int64) int64 {
 
 type sealedSink struct {
 	raft.SnapshotSink
-	w *sealWriter
+	sealer *sealWriter
 }
 
-func (s *sealedSink) Write(p []byte) (int, error) { return s.w.Write(p) }
+func (s *sealedSink) Write(p []byte) (int, error) { return s.sealer.Write(p) }
 
 func (s *sealedSink) Close() error {
-	if err := s.w.Close(); err != nil {
+	if err := s.sealer.Close(); err != nil {
 		return errors.Join(err, s.SnapshotSink.Cancel())
 	}
 	return s.SnapshotSink.Close()
@@ -160,26 +160,26 @@ type sealedSource struct {
 	io.Closer
 }
 
-// nameErrors says whose error it is.
-type nameErrors struct {
-	r    io.Reader
-	name string
+// errorPrefixReader says whose error it is.
+type errorPrefixReader struct {
+	src    io.Reader
+	prefix string
 }
 
-func (n *nameErrors) Read(p []byte) (int, error) {
-	k, err := n.r.Read(p)
+func (r *errorPrefixReader) Read(p []byte) (int, error) {
+	n, err := r.src.Read(p)
 	if err != nil && err != io.EOF {
-		err = fmt.Errorf("%s: %w", n.name, err)
+		err = fmt.Errorf("%s: %w", r.prefix, err)
 	}
-	return k, err
+	return n, err
 }
 
 // sealWriter seals a stream with one chunk of memory.
 type sealWriter struct {
-	w       io.Writer
+	dst     io.Writer
 	aead    cipher.AEAD
 	binding []byte
-	n       uint64
+	chunk   uint64
 	buf     []byte
 	out     []byte
 }
@@ -199,7 +199,7 @@ func newSealWriter(w io.Writer, key, binding []byte) (*sealWriter, error) {
 	}
 
 	return &sealWriter{
-		w:       w,
+		dst:     w,
 		aead:    aead,
 		binding: binding,
 		buf:     make([]byte, 0, chunkSize),
@@ -224,10 +224,10 @@ func (s *sealWriter) Write(p []byte) (n int, err error) {
 }
 
 func (s *sealWriter) flush(kind byte) error {
-	s.out = s.aead.Seal(s.out[:0], nonce(kind, s.n), s.buf, s.binding)
-	s.n++
+	s.out = s.aead.Seal(s.out[:0], nonce(kind, s.chunk), s.buf, s.binding)
+	s.chunk++
 	s.buf = s.buf[:0]
-	_, err := s.w.Write(s.out)
+	_, err := s.dst.Write(s.out)
 	return err
 }
 
@@ -236,10 +236,10 @@ func (s *sealWriter) Close() error { return s.flush(chunkLast) }
 
 // sealReader reads what sealWriter wrote. It returns nothing that was not checked, and io.EOF only at the true end.
 type sealReader struct {
-	r       *bufio.Reader
+	src     *bufio.Reader
 	aead    cipher.AEAD
 	binding []byte
-	n       uint64
+	chunk   uint64
 	in      []byte
 	plain   []byte
 	done    bool
@@ -262,7 +262,7 @@ func newSealReader(r io.Reader, key, binding []byte) (*sealReader, error) {
 	}
 
 	return &sealReader{
-		r:       br,
+		src:     br,
 		aead:    aead,
 		binding: binding,
 		in:      make([]byte, chunkSize+tagSize),
@@ -278,7 +278,7 @@ func (s *sealReader) Read(p []byte) (int, error) {
 			return 0, io.EOF
 		}
 
-		s.err = s.next()
+		s.err = s.readChunk()
 	}
 
 	n := copy(p, s.plain)
@@ -286,14 +286,14 @@ func (s *sealReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (s *sealReader) next() error {
-	k, err := io.ReadFull(s.r, s.in)
+func (s *sealReader) readChunk() error {
+	k, err := io.ReadFull(s.src, s.in)
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		return err
 	}
 
 	kind := byte(chunkMore)
-	if _, err := s.r.Peek(1); err != nil {
+	if _, err := s.src.Peek(1); err != nil {
 		if !errors.Is(err, io.EOF) {
 			return err
 		}
@@ -302,16 +302,16 @@ func (s *sealReader) next() error {
 		s.done = true
 	}
 
-	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.n), s.in[:k], s.binding) // in place: what was there has been read
+	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.chunk), s.in[:k], s.binding) // in place: what was there has been read
 	if err != nil {
 		if kind == chunkLast {
-			return fmt.Errorf("it is cut off, or its last part (%d) was changed, or the key is another one", s.n)
+			return fmt.Errorf("it is cut off, or its last part (%d) was changed, or the key is another one", s.chunk)
 		}
 
-		return fmt.Errorf("part %d: %w", s.n, errSeal)
+		return fmt.Errorf("part %d: %w", s.chunk, errSeal)
 	}
 
-	s.n++
+	s.chunk++
 	s.plain = plain
 	return nil
 }

@@ -15,29 +15,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fullAgain is how often a value is tried to be written again while the disk is full.
-const fullAgain = time.Second
+// diskFullRetryInterval is how often a value is tried to be written again while the disk is full.
+const diskFullRetryInterval = time.Second
 
 // Set stores one of raft's own values (the term, the vote). They are sealed, too, so that a changed one is found out.
 //
 // On a full disk it waits for room. Raft ends the program if it cannot keep its term, and with the program the node's agent;
 // a manager that waits here is one that does not answer, which the others do without.
 func (s *logStore) Set(key, val []byte) error {
-	err := s.put(key, val)
-	for waits := 0; noRoom(err); waits++ {
+	err := s.putStable(key, val)
+	for waits := 0; isDiskFull(err); waits++ {
 		if waits%60 == 0 {
 			s.log.Error("the disk is full: this manager takes no part in the swarm's decisions until there is room",
 				"file", s.path, "error", err)
 		}
 
 		select {
-		case <-time.After(fullAgain):
+		case <-time.After(diskFullRetryInterval):
 		case <-s.closing:
 			// An error would end the program where it is being closed anyway. Raft counts its goroutines by defer.
 			runtime.Goexit()
 		}
 
-		err = s.put(key, val)
+		err = s.putStable(key, val)
 		if err == nil {
 			s.log.Info("the disk has room again: this manager takes part in the swarm's decisions", "file", s.path)
 		}
@@ -49,13 +49,13 @@ func (s *logStore) Set(key, val []byte) error {
 	return nil
 }
 
-func (s *logStore) put(key, val []byte) error {
+func (s *logStore) putStable(key, val []byte) error {
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketStable).Put(key, s.sealBytes(val, stableBinding(key)))
 	})
 }
 
-func noRoom(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+func isDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 // Get reads one of raft's own values; nil if there is none.
 func (s *logStore) Get(key []byte) (val []byte, err error) {
@@ -74,7 +74,7 @@ func (s *logStore) Get(key []byte) (val []byte, err error) {
 func (s *logStore) openStable(key, v []byte) ([]byte, error) {
 	p, err := s.openBytes(v, stableBinding(key))
 	if err != nil {
-		return nil, &damage{fmt.Sprintf("%q in the swarm's log %s", key, s.path), err}
+		return nil, &damageError{fmt.Sprintf("%q in the swarm's log %s", key, s.path), err}
 	}
 	return p, nil
 }
@@ -120,14 +120,14 @@ func (s *logStore) verify() (err error) {
 		return s.openError(berrors.ErrTimeout)
 	}
 
-	p, err := openPages(f)
+	p, err := newPageReader(f)
 	if err == nil {
 		err = s.verifyPages(p)
 	}
 
-	var named *damage
+	var named *damageError
 	if err != nil && !errors.As(err, &named) {
-		err = &damage{fmt.Sprintf("the swarm's log %s", s.path), err}
+		err = &damageError{fmt.Sprintf("the swarm's log %s", s.path), err}
 	}
 
 	return err
@@ -136,27 +136,27 @@ func (s *logStore) verify() (err error) {
 // ErrDamaged is what [Open] returns, with what is damaged and where, if the log or the snapshots cannot be used any more.
 var ErrDamaged = errors.New("the swarm's log is damaged")
 
-// unusable is an error of that kind.
-type unusable struct{ error }
+// historyError is an error of that kind.
+type historyError struct{ error }
 
-func (unusable) Is(target error) bool { return target == ErrDamaged }
-func (u unusable) Unwrap() error      { return u.error }
+func (historyError) Is(target error) bool { return target == ErrDamaged }
+func (e historyError) Unwrap() error      { return e.error }
 
-// damage says what is damaged.
-type damage struct {
+// damageError says what is damaged.
+type damageError struct {
 	what string
 	err  error
 }
 
-func (d *damage) Error() string { return d.what + " is damaged: " + d.err.Error() }
-func (d *damage) Unwrap() error { return d.err }
+func (d *damageError) Error() string { return d.what + " is damaged: " + d.err.Error() }
+func (d *damageError) Unwrap() error { return d.err }
 
 // Is says that it is an [ErrDamaged].
-func (d *damage) Is(target error) bool { return target == ErrDamaged }
+func (d *damageError) Is(target error) bool { return target == ErrDamaged }
 
-func (s *logStore) verifyPages(p *pages) error {
+func (s *logStore) verifyPages(p *pageReader) error {
 	buckets := map[string][]byte{}
-	err := p.walk(p.root, func(e pair) error {
+	err := p.walk(p.root, func(e leafElement) error {
 		if !e.bucket {
 			return fmt.Errorf("it has %q beside its buckets", e.key)
 		}
@@ -170,7 +170,7 @@ func (s *logStore) verifyPages(p *pages) error {
 
 	read := func(name []byte, fn func(k, v []byte) error) {
 		if err == nil {
-			err = p.walkBucket(buckets[string(name)], func(e pair) error {
+			err = p.walkBucket(buckets[string(name)], func(e leafElement) error {
 				if e.bucket {
 					return fmt.Errorf("it has a bucket %q in %q", e.key, name)
 				}
@@ -207,13 +207,13 @@ func (s *logStore) verifyPages(p *pages) error {
 		}
 
 		prev = i
-		return s.open(i, v, &l)
+		return s.openEntry(i, v, &l)
 	})
 	if err != nil {
 		return err
 	}
 
-	return p.checkFree()
+	return p.checkFreeList()
 }
 
 // verifyKey tells another key from a damaged file.
@@ -222,7 +222,7 @@ func (s *logStore) verifyKey(check []byte) error {
 		return errors.New("the check of its key is cut off")
 	}
 
-	want, err := newCheck(s.key, check[:saltSize])
+	want, err := newKeyCheck(s.key, check[:saltSize])
 	if err != nil {
 		return err
 	}

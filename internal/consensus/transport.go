@@ -13,21 +13,21 @@ import (
 // in parts that pass within rpcTimeout over a link of 10 Mb/s. A single larger entry goes alone.
 const maxAppendBytes = 4 << 20
 
-// goneAfter is how long after the last heartbeat that was sent to a member this manager sends it no more: it leads no longer, or
+// peerGoneTimeout is how long after the last heartbeat that was sent to a member this manager sends it no more: it leads no longer, or
 // the member was removed. One that is not answered ends after [rpcTimeout], and the next follows within a second.
-const goneAfter = 2 * rpcTimeout
+const peerGoneTimeout = 2 * rpcTimeout
 
 // transport wraps raft's: it notes how far each member's log goes, which raft does not tell, bounds messages, and notices when a
 // member is back.
 type transport struct {
 	raft.Transport
 
-	mu     sync.Mutex
-	peers  map[raft.ServerID]contact
-	beats  map[raft.ServerID]beat
-	moving chan struct{} // closed when a member has another address
-	once   sync.Once
-	closed chan struct{}
+	mu          sync.Mutex
+	peers       map[raft.ServerID]contact
+	heartbeats  map[raft.ServerID]heartbeatState
+	addrChanged chan struct{} // closed when a member has another address
+	once        sync.Once
+	closed      chan struct{}
 }
 
 // contact is what a member last answered.
@@ -36,33 +36,33 @@ type contact struct {
 	lastLog uint64
 }
 
-// beat is the last heartbeat to a member.
-type beat struct {
-	sent     time.Time
-	answered chan struct{} // closed with the next that is; nil while nobody waits for it
+// heartbeatState is the last heartbeat to a member.
+type heartbeatState struct {
+	sent  time.Time
+	acked chan struct{} // closed with the next that is; nil while nobody waits for it
 }
 
 var _ raft.WithPreVote = (*transport)(nil)
 
 func newTransport(inner raft.Transport) *transport {
 	return &transport{
-		Transport: inner,
-		peers:     map[raft.ServerID]contact{},
-		beats:     map[raft.ServerID]beat{},
-		moving:    make(chan struct{}),
-		closed:    make(chan struct{}),
+		Transport:   inner,
+		peers:       map[raft.ServerID]contact{},
+		heartbeats:  map[raft.ServerID]heartbeatState{},
+		addrChanged: make(chan struct{}),
+		closed:      make(chan struct{}),
 	}
 }
 
-// contact returns what the member last answered since the last forget.
-func (t *transport) contact(id raft.ServerID) (contact, bool) {
+// lastContact returns what the member last answered since the last forget.
+func (t *transport) lastContact(id raft.ServerID) (contact, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c, ok := t.peers[id]
 	return c, ok
 }
 
-func (t *transport) forget(id raft.ServerID) {
+func (t *transport) forgetContact(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.peers, id)
@@ -77,41 +77,41 @@ func (t *transport) AppendEntries(
 ) error {
 	heartbeat := isHeartbeat(args)
 	if heartbeat {
-		t.beating(id)
+		t.recordHeartbeatSent(id)
 	}
 
-	bound(args)
-	err := t.unlessMoved(resp, func(resp *raft.AppendEntriesResponse) error {
+	truncateEntries(args)
+	err := t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
 		sent := *args // raft uses it again
 		return t.Transport.AppendEntries(id, target, &sent, resp)
 	})
 	switch {
 	case err == nil:
-		t.answered(id, resp.LastLog, heartbeat)
+		t.recordResponse(id, resp.LastLog, heartbeat)
 	case !heartbeat:
-		t.awaitReturn(id)
+		t.waitReachable(id)
 	}
 
 	return err
 }
 
-var errMoved = errors.New("a manager has another address")
+var errAddrChanged = errors.New("a manager has another address")
 
-// moved ends what waits for members at the addresses that they had, which may not answer for [rpcTimeout]. Raft tries again.
-func (t *transport) moved() {
+// notifyAddrChanged ends what waits for members at the addresses that they had, which may not answer for [rpcTimeout]. Raft tries again.
+func (t *transport) notifyAddrChanged() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	close(t.moving)
-	t.moving = make(chan struct{})
+	close(t.addrChanged)
+	t.addrChanged = make(chan struct{})
 }
 
-// unlessMoved waits for an answer, but not where a member moves meanwhile.
-func (t *transport) unlessMoved(
+// sendInterruptibly waits for an answer, but not where a member moves meanwhile.
+func (t *transport) sendInterruptibly(
 	resp *raft.AppendEntriesResponse,
 	send func(*raft.AppendEntriesResponse) error,
 ) error {
 	t.mu.Lock()
-	moving := t.moving
+	addrChanged := t.addrChanged
 	t.mu.Unlock()
 	var got raft.AppendEntriesResponse
 	done := make(chan error, 1)
@@ -120,8 +120,8 @@ func (t *transport) unlessMoved(
 	case err := <-done:
 		*resp = got
 		return err
-	case <-moving:
-		return errMoved
+	case <-addrChanged:
+		return errAddrChanged
 	}
 }
 
@@ -135,7 +135,7 @@ func (t *transport) InstallSnapshot(
 ) error {
 	err := t.Transport.InstallSnapshot(id, target, args, resp, data)
 	if err != nil {
-		t.awaitReturn(id)
+		t.waitReachable(id)
 	}
 	return err
 }
@@ -145,47 +145,47 @@ func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
 
-func (t *transport) beating(id raft.ServerID) {
+func (t *transport) recordHeartbeatSent(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	b := t.beats[id]
+	b := t.heartbeats[id]
 	b.sent = time.Now()
-	t.beats[id] = b
+	t.heartbeats[id] = b
 }
 
-func (t *transport) answered(id raft.ServerID, lastLog uint64, heartbeat bool) {
+func (t *transport) recordResponse(id raft.ServerID, lastLog uint64, heartbeat bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.peers[id] = contact{time.Now(), lastLog}
-	if b := t.beats[id]; heartbeat && b.answered != nil {
-		close(b.answered)
-		b.answered = nil
-		t.beats[id] = b
+	if b := t.heartbeats[id]; heartbeat && b.acked != nil {
+		close(b.acked)
+		b.acked = nil
+		t.heartbeats[id] = b
 	}
 }
 
-// awaitReturn waits until a member that did not answer answers a heartbeat. Raft itself waits longer after each failure, up to ten
+// waitReachable waits until a member that did not answer answers a heartbeat. Raft itself waits longer after each failure, up to ten
 // seconds, and goes on waiting when the member is back: all that is committed would come so much later there.
-func (t *transport) awaitReturn(id raft.ServerID) {
+func (t *transport) waitReachable(id raft.ServerID) {
 	t.mu.Lock()
-	b := t.beats[id]
-	if b.answered == nil {
-		b.answered = make(chan struct{})
-		t.beats[id] = b
+	b := t.heartbeats[id]
+	if b.acked == nil {
+		b.acked = make(chan struct{})
+		t.heartbeats[id] = b
 	}
 	t.mu.Unlock()
 
-	look := time.NewTicker(goneAfter)
-	defer look.Stop()
+	ticker := time.NewTicker(peerGoneTimeout)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-b.answered:
+		case <-b.acked:
 			return
 		case <-t.closed:
 			return
-		case <-look.C:
+		case <-ticker.C:
 			t.mu.Lock()
-			gone := time.Since(t.beats[id].sent) >= goneAfter
+			gone := time.Since(t.heartbeats[id].sent) >= peerGoneTimeout
 			t.mu.Unlock()
 			if gone {
 				return
@@ -202,7 +202,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return newPipeline(p, t.moving), nil
+	return newPipeline(p, t.addrChanged), nil
 }
 
 // RequestPreVote passes it on; both of raft's transports have it.
@@ -228,41 +228,41 @@ func (t *transport) Close() error {
 	return nil
 }
 
-// pipelineSlack is how many answers may wait for raft. Raft stops sending at the first look after it stopped reading, so
+// pipelineBufferSize is how many answers may wait for raft. Raft stops sending at the first look after it stopped reading, so
 // it is far more than ever wait.
-const pipelineSlack = 64
+const pipelineBufferSize = 64
 
 // pipeline takes what members answer off raft's hands. In raft 1.8 each answer waits until it is read, a message waits
 // until the one before it was answered, and raft stops reading at an answer that is no success: with messages under way
 // at that moment nothing would go to the member any more until the leader changes, and the leader would not stop.
 type pipeline struct {
 	raft.AppendPipeline
-	answers chan raft.AppendFuture
-	closed  chan struct{}
-	once    sync.Once
+	responses chan raft.AppendFuture
+	closed    chan struct{}
+	once      sync.Once
 }
 
-func newPipeline(inner raft.AppendPipeline, moving <-chan struct{}) *pipeline {
+func newPipeline(inner raft.AppendPipeline, addrChanged <-chan struct{}) *pipeline {
 	p := &pipeline{
 		AppendPipeline: inner,
-		answers:        make(chan raft.AppendFuture, pipelineSlack),
+		responses:      make(chan raft.AppendFuture, pipelineBufferSize),
 		closed:         make(chan struct{}),
 	}
-	go p.collect(moving)
+	go p.bufferResponses(addrChanged)
 	return p
 }
 
-// collect takes answers until the pipeline is closed, which it does itself where a member moves: raft makes another then.
-func (p *pipeline) collect(moving <-chan struct{}) {
+// bufferResponses takes answers until the pipeline is closed, which it does itself where a member moves: raft makes another then.
+func (p *pipeline) bufferResponses(addrChanged <-chan struct{}) {
 	for {
 		select {
-		case a := <-p.AppendPipeline.Consumer():
+		case response := <-p.AppendPipeline.Consumer():
 			select {
-			case p.answers <- a:
+			case p.responses <- response:
 			case <-p.closed:
 				return
 			}
-		case <-moving:
+		case <-addrChanged:
 			_ = p.Close() // raft's next message says so
 			return
 		case <-p.closed:
@@ -275,12 +275,12 @@ func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	bound(args)
+	truncateEntries(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
 // Consumer delivers the answers.
-func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
 // Close ends it.
 func (p *pipeline) Close() error {
@@ -288,9 +288,9 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// bound leaves out the last entries of a message that is too large. Raft looks at the request afterwards to see how far it went, so
+// truncateEntries leaves out the last entries of a message that is too large. Raft looks at the request afterwards to see how far it went, so
 // the rest goes with the next.
-func bound(args *raft.AppendEntriesRequest) {
+func truncateEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
 		size += len(e.Data) + len(e.Extensions)

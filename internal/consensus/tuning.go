@@ -9,28 +9,28 @@ import (
 
 // The defaults of Tuning, and other figures that are not to be tuned.
 const (
-	// defaultHeartbeat is how long a follower hears nothing before it gives the leader up (watchLeader). The leader sends
+	// defaultHeartbeatTimeout is how long a follower hears nothing before it gives the leader up (watchLeader). The leader sends
 	// every 0.1 to 0.2 s. A new leader needs a majority that gave up the old one (pre-vote), so with three managers a death
 	// is healed when the slower of the two that are left has, after little more than a second; Swarm takes 11 s. For the same
 	// reason a stall of one follower changes nothing, and a live leader is only replaced if it is silent for a second or more.
-	defaultHeartbeat = time.Second
-	// defaultElection is how long a candidate waits for votes, at random up to twice as long. Raft wants it to be no
+	defaultHeartbeatTimeout = time.Second
+	// defaultElectionTimeout is how long a candidate waits for votes, at random up to twice as long. Raft wants it to be no
 	// shorter than the heartbeat time-out.
-	defaultElection = time.Second
-	// defaultLease is how long a leader goes on that does not hear a majority. It is the most that raft allows, five times the
+	defaultElectionTimeout = time.Second
+	// defaultLeaseTimeout is how long a leader goes on that does not hear a majority. It is the most that raft allows, five times the
 	// longest pause between heartbeats, because a stall of the leader's own host counts, too. (The reads do not rest on
 	// it.) Raft cannot change it later: the 100 ms that would go with a quick first election of a single manager would end
 	// every leader of several at once; see lookNow for that.
-	defaultLease = time.Second
-	// defaultCommit is how long followers wait, at random up to twice as long, to hear what was committed when nothing
+	defaultLeaseTimeout = time.Second
+	// defaultCommitTimeout is how long followers wait, at random up to twice as long, to hear what was committed when nothing
 	// more is written. Agents and readers on followers see a change that much later. Each costs one small message a
 	// follower: about 27 a second.
-	defaultCommit = 25 * time.Millisecond
+	defaultCommitTimeout = 25 * time.Millisecond
 	// defaultSnapshotInterval is Swarm's default, in entries.
 	defaultSnapshotInterval = 10_000
-	// defaultSnapshotCheck is how often raft looks whether so many entries have come, at random up to twice as long. At 10,000 entries a second
+	// defaultSnapshotCheckInterval is how often raft looks whether so many entries have come, at random up to twice as long. At 10,000 entries a second
 	// that is 200,000 entries, so it is not longer.
-	defaultSnapshotCheck = 10 * time.Second
+	defaultSnapshotCheckInterval = 10 * time.Second
 
 	// rpcTimeout bounds one message between managers; a slow disk may take its time to store the entries in it.
 	rpcTimeout = 10 * time.Second
@@ -38,8 +38,8 @@ const (
 	maxAppendEntries = 64
 	// operationTimeout bounds what a caller gave no deadline for.
 	operationTimeout = 30 * time.Second
-	// lookMargin is what lookNow shortens the time-outs by.
-	lookMargin = time.Millisecond
+	// timeoutNudge is what lookNow shortens the time-outs by.
+	timeoutNudge = time.Millisecond
 )
 
 // Tuning has the time-outs and sizes that tests and unusual networks change. Zero fields have their defaults.
@@ -60,16 +60,16 @@ type Tuning struct {
 }
 
 func (t Tuning) withDefaults() Tuning {
-	def := func(d *time.Duration, v time.Duration) {
+	setDefault := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
 			*d = v
 		}
 	}
-	def(&t.Heartbeat, defaultHeartbeat)
-	def(&t.Election, max(defaultElection, t.Heartbeat))
-	def(&t.Lease, min(defaultLease, t.Heartbeat))
-	def(&t.Commit, defaultCommit)
-	def(&t.SnapshotCheck, defaultSnapshotCheck)
+	setDefault(&t.Heartbeat, defaultHeartbeatTimeout)
+	setDefault(&t.Election, max(defaultElectionTimeout, t.Heartbeat))
+	setDefault(&t.Lease, min(defaultLeaseTimeout, t.Heartbeat))
+	setDefault(&t.Commit, defaultCommitTimeout)
+	setDefault(&t.SnapshotCheck, defaultSnapshotCheckInterval)
 	return t
 }
 

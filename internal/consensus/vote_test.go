@@ -14,7 +14,7 @@ import (
 // simulator hardly ever gets two candidates into one term around a crash, so this asks for the votes itself.
 func TestAVoteSurvivesACrash(t *testing.T) {
 	dir := t.TempDir()
-	ask := func(candidate string) bool {
+	requestVote := func(candidate string) bool {
 		t.Helper()
 		_, tr := raft.NewInmemTransport("voter")
 		c, err := Open(Config{
@@ -50,15 +50,15 @@ func TestAVoteSurvivesACrash(t *testing.T) {
 
 		return resp.Granted
 	}
-	if !ask("a") {
+	if !requestVote("a") {
 		t.Fatal("the first candidate of the term does not get the vote")
 	}
 
-	if ask("b") {
+	if requestVote("b") {
 		t.Error("another candidate of the same term got the vote after a restart")
 	}
 
-	if !ask("a") {
+	if !requestVote("a") {
 		t.Error("the vote was forgotten")
 	}
 }

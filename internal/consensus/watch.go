@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// watchesPerTimeout is how often in a heartbeat time-out a follower looks whether it heard its leader.
-	watchesPerTimeout = 20
-	// lateWatch is how many pauses between two looks count at most: the rest is a stall of this host, not the leader's silence.
-	lateWatch = 3
+	// checksPerTimeout is how often in a heartbeat time-out a follower looks whether it heard its leader.
+	checksPerTimeout = 20
+	// maxIntervalsPerCheck is how many pauses between two looks count at most: the rest is a stall of this host, not the leader's silence.
+	maxIntervalsPerCheck = 3
 )
 
 // watchLeader makes a follower stand for election as soon as its leader was silent for the heartbeat time-out. Raft's own
@@ -19,55 +19,55 @@ const (
 // time-outs by each follower, and the slowest of a majority decides. With this all notice it at about the same moment.
 func (c *Consensus) watchLeader() {
 	timeout := c.cfg.Tuning.Heartbeat
-	every := timeout / watchesPerTimeout
-	tick := time.NewTicker(every)
+	interval := timeout / checksPerTimeout
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	w := silence{timeout: timeout, most: lateWatch * every}
+	timer := silenceTimer{timeout: timeout, maxStep: maxIntervalsPerCheck * interval}
 	last := time.Now()
 	for {
 		select {
 		case <-tick.C:
-		case <-c.unwatch:
+		case <-c.stopWatcher:
 			return
 		}
 
 		now := time.Now()
 		_, leader := c.raft.LeaderWithID()
-		switch since := c.leaderless.Load(); {
+		switch since := c.leaderlessSince.Load(); {
 		case leader != "":
-			c.leaderless.Store(nil)
+			c.leaderlessSince.Store(nil)
 		case since == nil:
-			c.leaderless.Store(&now)
+			c.leaderlessSince.Store(&now)
 		}
 
-		if w.over(c.raft.State() == raft.Follower && leader != "", c.raft.LastContact(), now.Sub(last)) {
-			c.lookNow()
+		if timer.advance(c.raft.State() == raft.Follower && leader != "", c.raft.LastContact(), now.Sub(last)) {
+			c.checkHeartbeatNow()
 		}
 
 		last = now
 	}
 }
 
-// silence adds up for how long a leader was not heard.
-type silence struct {
+// silenceTimer adds up for how long a leader was not heard.
+type silenceTimer struct {
 	timeout time.Duration
-	most    time.Duration // that one pause counts
+	maxStep time.Duration // that one pause counts
 
-	heard time.Time
-	sum   time.Duration
+	lastContact time.Time
+	sum         time.Duration
 }
 
-// over takes a look: whether this manager follows a leader, when that one was last heard, and how long ago the last look
+// advance takes a look: whether this manager follows a leader, when that one was last heard, and how long ago the last look
 // was. It says, once for each silence, that it is long enough.
-func (s *silence) over(follows bool, heard time.Time, pause time.Duration) bool {
-	if !follows || !heard.Equal(s.heard) {
-		s.heard, s.sum = heard, 0
+func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed time.Duration) bool {
+	if !following || !lastContact.Equal(s.lastContact) {
+		s.lastContact, s.sum = lastContact, 0
 		return false
 	}
 
 	before := s.sum
-	s.sum += min(pause, s.most)
+	s.sum += min(elapsed, s.maxStep)
 	// Raft itself asks the wall clock, so what was not counted is no loss; a little more is, for the two to agree.
-	limit := s.timeout + s.most/lateWatch/2
+	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
 	return before < limit && s.sum >= limit
 }

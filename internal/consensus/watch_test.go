@@ -35,9 +35,9 @@ func TestSilence(t *testing.T) {
 	}
 	for name, checks := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := silence{timeout: time.Second, most: lateWatch * 50 * ms}
+			s := silenceTimer{timeout: time.Second, maxStep: maxIntervalsPerCheck * 50 * ms}
 			for i, c := range checks {
-				if got := s.over(c.following, at(c.lastContact), c.elapsed); got != c.expired {
+				if got := s.advance(c.following, at(c.lastContact), c.elapsed); got != c.expired {
 					t.Fatalf("check %d, %+v: %v", i, c, got)
 				}
 			}
