@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SetAddress has every member look for a member at another address; its vote stays. Whoever calls it has made sure that the
-// member is there: a wrong address is one manager fewer. Only the leader can; others return store.ErrNotLeader.
+// SetAddress changes a member's address and leaves its vote as it is. The caller must have verified the address,
+// since a wrong one costs the group a manager. Followers return [store.ErrNotLeader].
 func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
@@ -35,7 +35,7 @@ func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 		return nil
 	}
 
-	change := c.raft.AddNonvoter // of a member that is known, both change the address only
+	change := c.raft.AddNonvoter // for an existing member, both calls only update the address
 	if member.Voter {
 		change = c.raft.AddVoter
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// silentTransport is to members at addresses that nobody has: no message is answered, and none is refused.
+// silentTransport simulates a dead address: requests neither succeed nor fail.
 type silentTransport struct {
 	raft.Transport
 	closed chan struct{}
@@ -20,7 +20,6 @@ func (s silentTransport) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.
 	return errors.New("the transport was closed")
 }
 
-// TestAddressChangeInterruptsPendingRequests sends a heartbeat to the address that a member had.
 func TestAddressChangeInterruptsPendingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := silentTransport{closed: make(chan struct{})}

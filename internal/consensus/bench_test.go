@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// BenchmarkPropose writes records of about 1 KB with 64 writers, each waiting for its write.
+// BenchmarkPropose writes records of about 1 KB with 1 or 64 synchronous writers.
 func BenchmarkPropose(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		for _, writers := range []int{1, 64} {
@@ -47,7 +47,7 @@ func BenchmarkPropose(b *testing.B) {
 	}
 }
 
-// BenchmarkReadIndex asks with 64 readers.
+// BenchmarkReadIndex runs 32 readers per CPU.
 func BenchmarkReadIndex(b *testing.B) {
 	ms := startGroup(b, 3, func(c *Config) { c.Tuning = Tuning{} })
 	b.SetParallelism(32)

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// startInmemGroup opens three managers on transports in memory, with the default time-outs.
+// startInmemGroup opens three managers on in-memory transports, with the default timeouts.
 func startInmemGroup(t *testing.T, dir string) ([]*member, []*raft.InmemTransport) {
 	var ms []*member
 	var transports []*raft.InmemTransport
@@ -97,11 +97,11 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 		}
 
 		mustWrite(t, ms[0], "before")
-		if _, err := ms[0].ReadIndex(t.Context()); err != nil { // the first of a term does more than the next
+		if _, err := ms[0].ReadIndex(t.Context()); err != nil { // get the term's barrier out of the way
 			t.Fatal(err)
 		}
 
-		// Nothing flaps while all is well.
+		// Leadership is stable on a healthy network.
 		select {
 		case v := <-ms[0].LeadershipCh():
 			t.Fatalf("leadership changed to %v in a quiet hour", v)
@@ -110,7 +110,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 
 		disconnect(transports, 0)
 		began = time.Now()
-		// The old leader does not know yet that it is one no more.
+		// The old leader has not noticed the partition yet.
 		lost, read := make(chan error, 1), make(chan error, 1)
 		go func() {
 			_, err := ms[0].ReadIndex(t.Context())
@@ -134,7 +134,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 
 		healed := time.Since(began)
 		t.Logf("a new leader after %s", healed)
-		if healed > 4*time.Second { // one split vote may come between
+		if healed > 4*time.Second { // allows for one split vote
 			t.Errorf("a new leader after %s", healed)
 		}
 
@@ -167,7 +167,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 			}
 		}
 
-		// The returned one does not upset the leader.
+		// The returning member does not depose the new leader.
 		time.Sleep(time.Minute)
 		if !leader.IsLeader() {
 			t.Error("the return of the old leader cost the new one its office")
@@ -175,7 +175,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 	})
 }
 
-// A new leader's store may not have yet what the old one acknowledged last: a read through it must wait for that.
+// A new leader may not have applied its predecessor's last acknowledged write yet. A read must wait for it.
 func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 	for range 8 {
 		dir := t.TempDir()
@@ -193,7 +193,7 @@ func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 			}
 
 			time.Sleep(time.Second)
-			mustWrite(t, ms[0], "last") // the others have it and do not know that it is committed
+			mustWrite(t, ms[0], "last") // the followers have it but do not know it is committed
 			disconnect(transports, 0)
 			var leader *member
 			select {
@@ -257,14 +257,13 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 	}
 
 	t.Logf("mean %s, worst %s", sum/runs, worst)
-	// One heartbeat time-out, and now and then a split vote: 1.2 s, and the mean of so many runs spreads by 0.1 s.
+	// One heartbeat timeout plus an occasional split vote averages 1.2 s, give or take 0.1 s over this many runs.
 	if mean := sum / runs; mean > 1600*time.Millisecond || worst > 4*time.Second {
 		t.Errorf("a leader's death is healed after %s on average, %s at worst", mean, worst)
 	}
 }
 
-// Raft waits up to ten seconds, more each time, before it tries again to send entries to a member that is away, and goes on
-// waiting when that one is back.
+// Raft's backoff of up to ten seconds must not delay replication to a member that has returned.
 func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -304,7 +303,7 @@ func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 	})
 }
 
-// Raft forgets a question to a member that is removed before it answers. Reads must not wait for it for ever. Found by seed 5013.
+// Raft drops a pending request to a member that is removed. Reads must not wait for it forever.
 func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -326,7 +325,7 @@ func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 		}
 
 		i := mustWrite(t, ms[0], "before")
-		if _, err := ms[0].ReadIndex(t.Context()); err != nil { // the first of a term is no question to the others
+		if _, err := ms[0].ReadIndex(t.Context()); err != nil { // a term's first read uses a barrier, not VerifyLeader
 			t.Fatal(err)
 		}
 

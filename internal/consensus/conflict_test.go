@@ -25,9 +25,8 @@ func (*fullDisk) AfterWrite(Write)                     {}
 func (*fullDisk) Applied(*store.Store, uint64, []byte) {}
 func (*fullDisk) Restored(*store.Store)                {}
 
-// A manager has entries that no majority took, and no room for those that a new leader sends in their place. It must have
-// one or the other: with room it goes on. Found by the simulator (internal/sim/swarm, seed 2003): it had neither, said
-// that it was behind until its daemon was started again, and could have been elected with a hole in its log.
+// A follower has uncommitted entries and no disk space for the new leader's replacements. It must keep the old ones
+// until it can store the new. With neither, it would lag until a restart and could be elected with a gap in its log.
 func TestEntriesAreReplacedOnceThereIsRoom(t *testing.T) {
 	var d fullDisk
 	_, tr := raft.NewInmemTransport("m0")

@@ -1,8 +1,9 @@
-// Package consensus keeps the swarm's log identical on all managers: hashicorp/raft with a log and snapshots of ours.
+// Package consensus replicates the swarm's log across managers, using hashicorp/raft with its own log and snapshot
+// stores.
 //
-// It decides who leads, who is a member and which entry comes when. It owns the manager's raft folder, in which
-// everything that came from a record is sealed. It never looks into an entry: the store applies it. It never decides
-// who may become a member.
+// It determines the leader, the membership and the order of entries. It owns the manager's raft directory, in which
+// all record data is sealed (encrypted and authenticated). It never interprets an entry, which is the store's job,
+// and never decides which nodes may become members.
 package consensus
 
 import (
@@ -21,32 +22,32 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Config is what Open needs.
+// Config configures [Open].
 type Config struct {
-	// Dir holds the log and the snapshots; it is made, 0700, if it is missing.
+	// Dir holds the log and the snapshots. It is created with mode 0700 if missing.
 	Dir string
-	// NodeID is this manager's ID; Addr is host:port under which the others reach it.
+	// NodeID is this manager's ID, and Addr the host:port at which other managers reach it.
 	NodeID, Addr string
-	// Layer carries Raft between managers and is closed by Close. Transport is used instead where it is set: tests and
+	// Layer carries Raft traffic between managers and is closed by Close. Transport, if set, replaces it in tests and
 	// the simulator.
 	Layer     raft.StreamLayer
 	Transport raft.Transport
-	// Store is what entries are applied to. Open makes the Consensus its proposer.
+	// Store receives the committed entries. Open installs the Consensus as its proposer.
 	Store *store.Store
-	// Key seals what is on the disk: 32 bytes. Opening needs the key that the files were written with.
+	// Key is the 32-byte key that seals the files. It must be the one they were written with.
 	Key []byte
-	// Begun says that there were entries before: a log that is empty then was lost.
+	// Begun means that the log is known to have had entries, so an empty log indicates data loss.
 	Begun bool
 	// SnapshotInterval is the number of entries between two snapshots; 0 means 10,000, which is Swarm's default.
 	SnapshotInterval uint64
-	// Tuning has the time-outs; zero fields have their defaults.
+	// Tuning overrides the default timeouts.
 	Tuning Tuning
-	// Probe is told what happens to the log, if it is set: the simulator's.
+	// Probe, if set, lets the simulator observe and intercept writes.
 	Probe Probe
 	Log   *slog.Logger
 }
 
-// Consensus is this manager's part in the group. All methods are safe for concurrent use.
+// Consensus is this manager's member of the Raft group. All methods are safe for concurrent use.
 type Consensus struct {
 	cfg        Config
 	log        *slog.Logger
@@ -57,24 +58,24 @@ type Consensus struct {
 	leadership *leadershipQueue
 	reads      readBatcher
 	inflight   *futureTracker
-	reloadMu   sync.Mutex // held while raft's configuration is read, changed and set
+	reloadMu   sync.Mutex // serializes updates of Raft's reloadable configuration
 
-	// membershipLock holds the right to change the members: one change at a time.
+	// membershipLock is a semaphore that allows one membership change at a time.
 	membershipLock  chan struct{}
-	leaderlessSince atomic.Pointer[time.Time] // since when nobody leads; nil while somebody does
+	leaderlessSince atomic.Pointer[time.Time] // nil while there is a leader
 	watcher         sync.WaitGroup
 	stopWatcher     chan struct{} // closed by Close
-	closed          chan struct{} // closed when raft has ended: it answers nothing that is still in its queues
+	closed          chan struct{} // closed once Raft has shut down; futures still queued never resolve
 
 	closeOnce sync.Once
 	closeErr  error
 }
 
-// Open checks the log and the snapshots in the folder, restores the store from them and takes part in the group. A
-// manager that is not a member of a group yet waits for Bootstrap, or for a leader's AddVoter. A sole member leads within milliseconds.
+// Open verifies the log and the snapshots, restores the store from them and starts Raft. A manager that belongs to no
+// group yet waits for Bootstrap or for a leader's AddVoter. A sole member becomes leader within milliseconds.
 //
-// A damaged log or snapshot is an [ErrDamaged] that names the file and what is damaged: the way out is to remove the folder
-// and join again, which other managers make possible.
+// A damaged log or snapshot yields an [ErrDamaged] that names the file and the damage. If there are other managers,
+// the remedy is to remove the directory and join again.
 func Open(cfg Config) (_ *Consensus, err error) {
 	if cfg.NodeID == "" || cfg.Addr == "" || cfg.Store == nil || cfg.Log == nil || (cfg.Layer == nil && cfg.Transport == nil) {
 		return nil, errors.New("consensus: node ID, address, store, log and layer are needed")
@@ -149,7 +150,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 	return c, nil
 }
 
-// checkHistory checks that log and snapshots together have every entry: raft panics on a hole.
+// checkHistory verifies that the log and the snapshots together cover every entry. Raft panics on a gap.
 func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
@@ -165,7 +166,7 @@ func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 	switch {
 	case err != nil:
 		return err
-	case term == 0 && len(metas) > 0: // who has a snapshot had a term before
+	case term == 0 && len(metas) > 0: // a snapshot implies a stored term
 		return fmt.Errorf("the swarm's log %s is empty and there are snapshots in %s: it was lost or emptied",
 			logs.path, snaps.dir)
 	case term == 0 && begun:
@@ -200,7 +201,7 @@ func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 	return nil
 }
 
-// Bootstrap makes this manager the only member of a new group. It leads within milliseconds.
+// Bootstrap creates a group with this manager as its only member. It becomes leader within milliseconds.
 func (c *Consensus) Bootstrap() error {
 	err := c.raft.BootstrapCluster(c.cfg.soleVoterConfiguration()).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
@@ -214,8 +215,8 @@ func (c *Consensus) Bootstrap() error {
 	return nil
 }
 
-// checkHeartbeatNow has raft look at its timer at once, and stand for election if the heartbeat time-out is over: nobody was heard for
-// so long, or ever. Raft does so when the time-out is shortened, so it is made slightly longer first.
+// checkHeartbeatNow makes Raft check its heartbeat timer at once, and start an election if no leader was heard from
+// within the timeout. Raft does so whenever the timeout shrinks, so this raises it slightly and restores it.
 func (c *Consensus) checkHeartbeatNow() {
 	c.reloadMu.Lock()
 	defer c.reloadMu.Unlock()
@@ -231,16 +232,17 @@ func (c *Consensus) checkHeartbeatNow() {
 	}
 }
 
-// IsLeader says whether this manager leads, as far as it knows: only ReadIndex and Propose are sure.
+// IsLeader reports whether this manager believes it is the leader. Only ReadIndex and Propose confirm that with a
+// quorum.
 func (c *Consensus) IsLeader() bool { return c.raft.State() == raft.Leader }
 
-// Leader is who leads, as far as this manager knows; ok is false where there is no leader.
+// Leader returns the leader known to this manager, if any.
 func (c *Consensus) Leader() (nodeID, addr string, ok bool) {
 	a, id := c.raft.LeaderWithID()
 	return string(id), string(a), id != ""
 }
 
-// Leaderless is for how long this manager has known of no leader; 0 while it knows one.
+// Leaderless returns how long this manager has been without a known leader, or 0 if it has one.
 func (c *Consensus) Leaderless() time.Duration {
 	since := c.leaderlessSince.Load()
 	if _, _, ok := c.Leader(); ok || since == nil {
@@ -249,23 +251,23 @@ func (c *Consensus) Leaderless() time.Duration {
 	return time.Since(*since)
 }
 
-// LeadershipCh delivers true when this manager gained leadership and false when it lost it, each in turn and none left
-// out. There is one channel, for one reader. Close closes it: that, too, is a loss.
+// LeadershipCh returns a channel that delivers true when this manager gains leadership and false when it loses it, in
+// order and without drops. It is meant for a single reader. Close closes it, which also counts as a loss.
 func (c *Consensus) LeadershipCh() <-chan bool { return c.leadership.out }
 
-// Stats are figures for logs and metrics.
+// Stats describes the state of the log, for logging and metrics.
 type Stats struct {
 	Term uint64
-	// LastIndex is the newest entry on the disk, CommitIndex the newest that a majority has, StoreIndex the newest
-	// that the store has; entries without changes to records do not count for the last.
+	// LastIndex is the newest entry on disk, CommitIndex the newest that a quorum has, and StoreIndex the newest that
+	// the store has applied. The store does not see Raft's no-op and barrier entries.
 	LastIndex, CommitIndex, StoreIndex uint64
 	// SnapshotIndex is the last entry in the newest snapshot.
 	SnapshotIndex uint64
-	// LastContact is when the leader was last heard; on the leader it is now.
+	// LastContact is when the leader was last heard from. On the leader it is the current time.
 	LastContact time.Time
 }
 
-// Stats returns this manager's figures.
+// Stats returns this manager's current statistics.
 func (c *Consensus) Stats() Stats {
 	s := Stats{
 		Term:        c.raft.CurrentTerm(),
@@ -285,14 +287,14 @@ func (c *Consensus) Stats() Stats {
 	return s
 }
 
-// Run waits until ctx ends and closes. It returns what Close returns.
+// Run waits until ctx is done and then calls Close.
 func (c *Consensus) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return c.Close()
 }
 
-// Close stops taking part, without handing over leadership, and closes the files. The store keeps what it has and
-// refuses writes.
+// Close stops Raft, without transferring leadership, and closes the files. The store keeps its records but rejects
+// writes.
 func (c *Consensus) Close() error {
 	c.closeOnce.Do(func() {
 		close(c.stopWatcher)
@@ -301,7 +303,7 @@ func (c *Consensus) Close() error {
 
 		c.inflight.drain(drainTimeout)
 		shutdown := c.raft.Shutdown()
-		err := c.transport.Close() // first: raft waits for answers that are under way, also of managers that have no power
+		err := c.transport.Close() // before waiting: shutdown blocks on in-flight requests, even to dead peers
 		err = errors.Join(err, shutdown.Error())
 
 		close(c.closed)

@@ -19,7 +19,7 @@ import (
 
 func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	dir := t.TempDir()
-	slow := func(c *Config) { c.Tuning = Tuning{} } // the defaults: an election by time-out would take 1.5 s and more
+	slow := func(c *Config) { c.Tuning = Tuning{} } // with the defaults, an election by timeout takes 1.5 s or more
 	m := startMember(t, "m0", "127.0.0.1:0", dir, slow)
 	began := time.Now()
 	if err := m.Bootstrap(); err != nil {
@@ -65,7 +65,7 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	mustWrite(t, m, "t3")
 }
 
-// Raft answers nothing that it had not begun when it ended.
+// Raft never resolves futures that are queued at shutdown.
 func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
 	m := startMember(t, "m0", "127.0.0.1:0", t.TempDir(), nil)
 	if err := m.Bootstrap(); err != nil {
@@ -78,7 +78,7 @@ func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
 	}
 
 	began := time.Now()
-	for i := range 16 { // some got into its queue before
+	for i := range 16 { // Raft queues only some of them
 		if _, err := writeTask(t.Context(), m, fmt.Sprint("t", i)); err == nil {
 			t.Error("a closed manager wrote")
 		}
@@ -146,7 +146,7 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 		}
 	}
 
-	// Concurrent readers share rounds and all get an answer.
+	// Concurrent readers share rounds, and all succeed.
 	var wg sync.WaitGroup
 	for range 64 {
 		wg.Go(func() {
@@ -220,7 +220,7 @@ func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
 		}
 	}
 
-	// Back with a gap in its own log: away during more than the others keep.
+	// The member misses more entries than the others retain, so it returns with a gap in its log.
 	if err := late.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -237,12 +237,12 @@ func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	late = late.restart(t) // log and snapshot fit together on the disk, too
+	late = late.restart(t) // the log and the snapshot are consistent on disk too
 	eventually(t, "it still has all", func() bool { return hasTask(late, "u149") && hasTask(late, "t0") })
 }
 
 func TestMembership(t *testing.T) {
-	// Nothing here is about time, and on a busy machine a leader loses a lease of 0.3 s between two steps.
+	// Use the default timeouts: on a busy machine the leader can lose a 0.3 s lease between two steps.
 	ms := startGroup(t, 3, func(c *Config) { c.Tuning = Tuning{} })
 	want := []Server{{"m0", ms[0].addr, true}, {"m1", ms[1].addr, true}, {"m2", ms[2].addr, true}}
 	eventually(t, "the followers know the members", func() bool {
@@ -261,7 +261,7 @@ func TestMembership(t *testing.T) {
 		t.Errorf("adding with a used address: %v", err)
 	}
 
-	// One that does not answer is not left in the group, and the group goes on meanwhile.
+	// An unreachable member is removed again, and the group keeps working.
 	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
 	defer cancel()
 	err := ms[0].AddVoter(ctx, "ghost", "127.0.0.1:1")
@@ -336,7 +336,7 @@ func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
 func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 	ms := startGroup(t, 2, nil)
 	late := startMember(t, "late", "127.0.0.1:0", t.TempDir(), nil)
-	// On a busy machine the lead may change while so much is written.
+	// On a busy machine, leadership may change during writes this large.
 	byLeader := func(what string, do func(*member) error) {
 		t.Helper()
 		eventually(t, what, func() bool {
@@ -358,7 +358,7 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 	}
 	for i := range 12 {
 		byLeader("a large entry is written", func(m *member) error {
-			if hasTask(m, fmt.Sprint("big", i)) { // by a try that was not confirmed
+			if hasTask(m, fmt.Sprint("big", i)) { // written by an unacknowledged attempt
 				return nil
 			}
 

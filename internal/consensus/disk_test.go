@@ -81,7 +81,7 @@ func checkLog(t testing.TB, s *logStore, from, to uint64) {
 }
 
 func TestLogStore(t *testing.T) {
-	const n = 2600 // more than a batch of deletions, more than are kept in memory
+	const n = 2600 // exceeds deleteBatchSize and maxRecentEntries
 	tests := []struct {
 		name     string
 		do       func(s *logStore) error
@@ -157,7 +157,7 @@ func TestLogStore(t *testing.T) {
 	}
 }
 
-// writeLogFile makes a closed log and returns its path.
+// writeLogFile writes a log of n entries, closes it and returns its path.
 func writeLogFile(t testing.TB, n uint64) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "log.db")
@@ -259,7 +259,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 	})
 }
 
-// A changed byte anywhere must give an error or do no harm; it must never end the process or give another entry.
+// A corrupt byte must cause an error or be harmless. It must never crash the process or alter an entry.
 func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 	made := writeLogFile(t, 300)
 	db, err := bbolt.Open(made, 0o600, &bbolt.Options{NoFreelistSync: true})
@@ -277,14 +277,14 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	good = good[:used] // what follows is room to grow
+	good = good[:used] // the rest is preallocated space
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	opened, refused := 0, 0
 	for i := range 60 {
 		b := bytes.Clone(good)
 		at := r.IntN(len(b))
-		if i%2 == 0 { // the pages' headers are where it hurts
+		if i%2 == 0 { // page headers are the most sensitive
 			at = at/os.Getpagesize()*os.Getpagesize() + r.IntN(64)
 		}
 
@@ -427,7 +427,7 @@ func TestASealedStreamShowsEveryChange(t *testing.T) {
 	}
 }
 
-// snapshotFiles is the file with a snapshot's content.
+// snapshotFiles returns the data files of the member's snapshots.
 func snapshotFiles(m *member) []string {
 	f, _ := filepath.Glob(filepath.Join(m.dir, "snapshots", "*", "state.bin"))
 	return f

@@ -11,13 +11,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// fsm hands the log to the store. Raft calls it from one goroutine.
+// fsm adapts the store to [raft.FSM]. Raft calls it from one goroutine.
 type fsm struct{ store *store.Store }
 
 // Apply applies a command; it returns a *store.Result.
 func (f *fsm) Apply(l *raft.Log) any { return f.store.Apply(l.Index, l.Data) }
 
-// ApplyBatch is Apply for all that raft has ready; entries of raft's own in between are the members.
+// ApplyBatch applies a batch of committed entries. Entries other than commands are membership changes.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	var entries []store.Entry
@@ -43,11 +43,11 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-// StoreConfiguration is called for an entry that changes the members. The store's index follows the log.
+// StoreConfiguration advances the store's index past a membership change.
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.Advance(index) }
 
-// Snapshot is free: the store's records are immutable. There is none of records that may have what this version of Shoal
-// does not know: it would lack that.
+// Snapshot is cheap because records are immutable. It fails if the swarm's feature level is newer than this version
+// of Shoal, since the snapshot would drop the fields that this version does not know.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.Beyond() {
@@ -57,7 +57,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return fsmSnapshot{snap}, nil
 }
 
-// Restore replaces what is in the store.
+// Restore replaces the store's contents.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	return errors.Join(f.store.Restore(r), r.Close())
 }
@@ -72,5 +72,5 @@ func (s fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release has nothing to let go of.
+// Release does nothing.
 func (s fsmSnapshot) Release() {}

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountSmallDisk mounts a disk in memory of so many bytes.
+// mountSmallDisk mounts a tmpfs of size bytes.
 func mountSmallDisk(t *testing.T, size int) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -32,7 +32,7 @@ func mountSmallDisk(t *testing.T, size int) string {
 	return dir
 }
 
-// fillDisk writes a file until the disk is full, and returns what makes room again.
+// fillDisk fills the disk with a file and returns a function that removes it.
 func fillDisk(t *testing.T, dir string) (free func()) {
 	t.Helper()
 	name := filepath.Join(dir, "ballast")
@@ -57,8 +57,8 @@ func fillDisk(t *testing.T, dir string) (free func()) {
 	}
 }
 
-// The manager at index has a full disk: the others take changes, also after a change of leadership; it loses nothing, and
-// with room it catches up.
+// While one manager's disk is full, the others accept writes, even across leader changes. That manager loses nothing
+// and catches up once it has space.
 func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 	for full, name := range []string{"leader", "follower"} {
 		t.Run(name, func(t *testing.T) {
@@ -87,13 +87,13 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 			mustWrite(t, ms[0], "before")
 			free := fillDisk(t, disk)
 			done := 0
-			// Whoever leads: so much that the log needs more of the disk, with changes of leadership in between.
+			// Write enough to make the log file grow, and change leaders along the way.
 			for done < 60 {
 				id := fmt.Sprint("t", done)
 				eventually(t, id+" is written", func() bool {
 					for i, m := range ms {
 						if hasTask(m, id) {
-							return true // by a try that was not confirmed
+							return true // written by an unacknowledged attempt
 						}
 						if !m.IsLeader() {
 							continue
@@ -114,7 +114,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 				if done%20 == 0 {
 					for _, m := range ms {
 						if m.IsLeader() {
-							// To the full one nothing can be handed over.
+							// A transfer to the manager with the full disk fails.
 							if err := m.Transfer(t.Context()); err != nil {
 								t.Log(err)
 							}
@@ -133,7 +133,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 	}
 }
 
-// A manager that waits for room can be closed, and what it had is there afterwards.
+// A manager that is waiting for disk space can be closed without losing data.
 func TestAManagerOnAFullDiskCloses(t *testing.T) {
 	disk := mountSmallDisk(t, 16<<20)
 	m := startMember(t, "m0", "127.0.0.1:0", filepath.Join(disk, "raft"), nil)

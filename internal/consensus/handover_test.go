@@ -12,13 +12,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// errOutOfSequence ends an update of a record that another has changed meanwhile.
+// errOutOfSequence aborts the update of a record that was modified concurrently.
 var errOutOfSequence = errors.New("out of sequence")
 
-// Leaders hand over and are closed and opened again while clients count up: what was acknowledged must be there.
+// Leaders step down and restart while clients increment counters. No acknowledged increment may be lost.
 func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 	ms := startGroup(t, 5, func(c *Config) { c.SnapshotInterval = 500 })
-	var mu sync.RWMutex // held for writing while a member is exchanged
+	var mu sync.RWMutex // guards ms
 	const counters = 8
 	var acked, unknown [counters]int
 	for i := range counters {

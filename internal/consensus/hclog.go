@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// hclogger lets raft log through slog. Raft's info is our debug: it reports each of its steps.
+// hclogger adapts slog to Raft's logger. Raft logs every step at info level, so info maps to debug.
 type hclogger struct {
 	log  *slog.Logger
 	name string
@@ -35,7 +35,7 @@ func slogLevel(l hclog.Level) slog.Level {
 	return slog.LevelDebug
 }
 
-// Log writes one event. Raft's errors are warnings here: they are about other managers, and it goes on.
+// Log writes one event. Raft's errors become warnings: they concern other managers, and Raft carries on.
 func (h hclogger) Log(level hclog.Level, msg string, args ...any) {
 	l := slogLevel(level)
 	if l == slog.LevelError {
@@ -47,7 +47,7 @@ func (h hclogger) Log(level hclog.Level, msg string, args ...any) {
 		return
 	}
 
-	// Raft's own names of members would hide ours.
+	// Raft's "node" attribute would collide with ours.
 	args = slices.Clone(args)
 	for i := 0; i+1 < len(args); i += 2 {
 		if args[i] == "node" {
@@ -84,10 +84,10 @@ func (h hclogger) Named(name string) hclog.Logger {
 }
 func (h hclogger) ResetNamed(name string) hclog.Logger { return hclogger{h.log, name, h.args} }
 
-// SetLevel does nothing: the level is the handler's.
+// SetLevel does nothing; the slog handler controls the level.
 func (h hclogger) SetLevel(hclog.Level) {}
 
-// GetLevel is the lowest level that is written.
+// GetLevel returns the lowest enabled level.
 func (h hclogger) GetLevel() hclog.Level {
 	for _, l := range []hclog.Level{hclog.Trace, hclog.Debug, hclog.Warn} {
 		if h.enabled(l) {
@@ -101,7 +101,7 @@ func (h hclogger) StandardLogger(o *hclog.StandardLoggerOptions) *log.Logger {
 	return log.New(h.StandardWriter(o), "", 0)
 }
 
-// StandardWriter takes lines at the level warn.
+// StandardWriter returns a writer that logs each line as a warning.
 func (h hclogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return lineWriter{h} }
 
 type lineWriter struct{ logger hclogger }

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// canary is in what tests write; it must not be found on the disk.
+// canary appears in the records that tests write. It must never be on disk in plaintext.
 const canary = "canary-8c1f7e"
 
 func testKey() []byte {
@@ -42,7 +42,7 @@ func listen(t testing.TB, addr string) tcpLayer {
 	return tcpLayer{l}
 }
 
-// fastTuning are time-outs for tests on a busy machine.
+// fastTuning has short timeouts that still work on a busy machine.
 var fastTuning = Tuning{
 	Heartbeat:     300 * time.Millisecond,
 	Election:      300 * time.Millisecond,
@@ -58,7 +58,7 @@ type member struct {
 	opts          func(*Config)
 }
 
-// startMember opens a member; addr may be that of one that was closed.
+// startMember opens a member. addr may be the address of a closed one.
 func startMember(t testing.TB, id, addr, dir string, opts func(*Config)) *member {
 	t.Helper()
 	l := listen(t, addr)

@@ -5,11 +5,12 @@ import (
 	"time"
 )
 
-// drainTimeout bounds Close's wait for what raft has begun: a leader that hears no majority ends it within its lease.
+// drainTimeout limits how long Close waits for pending futures. A leader without a quorum fails them within its
+// lease.
 const drainTimeout = 2 * time.Second
 
-// futureTracker counts the futures that somebody waits for. Raft forgets those that wait in its queues when it shuts down, so
-// whoever waits for one would do so for ever: Close lets them end first.
+// futureTracker counts the Raft futures that goroutines are waiting on. Raft abandons queued futures at shutdown,
+// which would block those goroutines forever, so Close drains them first.
 type futureTracker struct {
 	mu       sync.Mutex
 	count    int
@@ -19,7 +20,7 @@ type futureTracker struct {
 
 func newFutureTracker() *futureTracker { return &futureTracker{idle: make(chan struct{})} }
 
-// begin is false once the end has begun.
+// begin registers a future. It returns false once drain has been called.
 func (f *futureTracker) begin() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -39,7 +40,7 @@ func (f *futureTracker) end() {
 	}
 }
 
-// drain lets nothing begin any more and waits for what has begun. It is called once.
+// drain rejects new futures and waits for the pending ones. It must be called only once.
 func (f *futureTracker) drain(timeout time.Duration) {
 	f.mu.Lock()
 	f.draining = true

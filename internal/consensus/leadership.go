@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// leadershipQueue passes on raft's notices of leadership, each in turn, without ever holding up raft.
+// leadershipQueue forwards Raft's leadership notifications in order, without ever blocking Raft.
 type leadershipQueue struct {
 	notify chan bool
 	out    chan bool
 	stop   chan struct{}
 	once   sync.Once
 	done   chan struct{}
-	since  atomic.Pointer[time.Time] // nil while this manager does not lead
+	since  atomic.Pointer[time.Time] // when this manager became leader; nil on a follower
 }
 
 func newLeadershipQueue() *leadershipQueue {
@@ -55,7 +55,7 @@ func (l *leadershipQueue) run() {
 	}
 }
 
-// close ends the goroutine and closes the channel. Raft must be shut down before.
+// close stops the goroutine and closes the out channel. Raft must already be shut down.
 func (l *leadershipQueue) close() {
 	l.once.Do(func() { close(l.stop) })
 	<-l.done

@@ -40,25 +40,25 @@ const (
 	sealPrefixSize  = 4 + 8
 	entryHeaderSize = 1 + 8 + 8 + 4 + 4
 
-	// deleteBatchSize is how many entries one transaction deletes; new entries wait for it (about 10 ms).
+	// deleteBatchSize is how many entries one transaction deletes. Appends block meanwhile, for about 10 ms.
 	deleteBatchSize = 2000
-	// maxRecentEntries and recentBytes bound the newest entries that are kept in memory for managers that follow closely.
+	// maxRecentEntries and maxRecentBytes limit the cache of the newest entries, which serves up-to-date followers.
 	maxRecentEntries = 512
 	maxRecentBytes   = 4 << 20
 
 	lockTimeout = 2 * time.Second
 )
 
-// logStore is raft's log and stable store in one bbolt file. Every write is on the disk when it returns.
+// logStore implements Raft's log store and stable store in one bbolt file. Every write is durable when it returns.
 type logStore struct {
 	db        *bbolt.DB
 	path      string
 	key       []byte
 	epoch     uint32
-	aead      cipher.AEAD
-	lastNonce atomic.Uint64 // the last nonce that was used
+	aead      cipher.AEAD // of the current epoch
+	lastNonce atomic.Uint64
 	log       *slog.Logger
-	// closing, once closed, ends what waits for room on the disk.
+	// closing is closed to abort writes that are waiting for disk space.
 	closing chan struct{}
 
 	mu          sync.RWMutex
@@ -66,7 +66,7 @@ type logStore struct {
 	recent      []*raft.Log // contiguous, up to last
 	recentSize  int
 
-	// ciphers are those of all epochs; they do not change after openLogStore.
+	// ciphers holds the cipher of each epoch. It is read-only after openLogStore.
 	ciphers map[uint32]cipher.AEAD
 }
 
@@ -76,8 +76,8 @@ var (
 	_ raft.MonotonicLogStore = (*logStore)(nil)
 )
 
-// openLogStore opens or makes the file. It reads all of an existing one, which is bounded by the snapshots, and returns an error that
-// names the first thing that is damaged.
+// openLogStore opens or creates the file. It verifies all of an existing file, which snapshots keep small, and
+// reports the first damage it finds.
 func openLogStore(path string, key []byte) (*logStore, error) {
 	s := &logStore{
 		path:    path,
@@ -114,7 +114,7 @@ func (s *logStore) openError(err error) error {
 	return fmt.Errorf("opening the swarm's log %s: %w", s.path, err)
 }
 
-// startEpoch makes what a new file lacks and starts an epoch.
+// startEpoch creates any missing buckets, starts a new epoch and loads the log's first and last index.
 func (s *logStore) startEpoch() error {
 	salt := make([]byte, saltSize)
 	if _, err := rand.Read(salt); err != nil {
@@ -158,7 +158,7 @@ func (s *logStore) startEpoch() error {
 	})
 }
 
-// newKeyCheck is a value by which another key is told from a damaged file.
+// newKeyCheck returns a value that is stored to distinguish a wrong key from a damaged file.
 func newKeyCheck(key, salt []byte) ([]byte, error) {
 	a, err := deriveAEAD(key, salt, purposeCheck)
 	if err != nil {
@@ -170,24 +170,24 @@ func newKeyCheck(key, salt []byte) ([]byte, error) {
 // Close closes the file.
 func (s *logStore) Close() error { return s.db.Close() }
 
-// IsMonotonic tells raft that the log never has a hole.
+// IsMonotonic tells Raft that the log cannot have gaps.
 func (s *logStore) IsMonotonic() bool { return true }
 
-// FirstIndex is the index of the oldest entry, 0 without any.
+// FirstIndex returns the index of the oldest entry, or 0 if the log is empty.
 func (s *logStore) FirstIndex() (uint64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.first, nil
 }
 
-// LastIndex is the index of the newest entry, 0 without any.
+// LastIndex returns the index of the newest entry, or 0 if the log is empty.
 func (s *logStore) LastIndex() (uint64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.last, nil
 }
 
-// GetLog reads an entry. A damaged one is an error that names it.
+// GetLog reads the entry at index into l. If the entry is damaged, the error names it.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	if s.getRecent(index, l) {
 		return nil
@@ -216,9 +216,9 @@ func (s *logStore) getRecent(index uint64, l *raft.Log) bool {
 // StoreLog stores one entry.
 func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs stores entries with ascending indexes; they are on the disk when it returns. They replace those that are there from the first of
-// them on. Entries that do not follow on those that are there replace them all: raft does so after a snapshot, where those that are there are
-// older than it. After an error the log is as it was.
+// StoreLogs durably stores consecutive entries, replacing all existing ones from the first new index on. If they
+// would leave a gap, they replace the whole log: that happens after a snapshot, which supersedes the old entries. On
+// error the log is unchanged.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -240,7 +240,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		}
 
 		b := tx.Bucket(bucketLog)
-		b.FillPercent = 0.95 // they come in order
+		b.FillPercent = 0.95 // keys are appended in order
 		if !gap && first <= last {
 			if err := deleteEntries(b, first, last); err != nil {
 				return err
@@ -277,7 +277,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// cacheRecentLocked keeps the newest entries in memory.
+// cacheRecentLocked adds logs to the cache and evicts the oldest entries over its limits.
 func (s *logStore) cacheRecentLocked(logs []*raft.Log) {
 	if n := len(s.recent); n > 0 && s.recent[n-1].Index+1 != logs[0].Index {
 		s.clearRecentLocked()
@@ -301,10 +301,11 @@ func (s *logStore) cacheRecentLocked(logs []*raft.Log) {
 
 func (s *logStore) clearRecentLocked() { s.recent, s.recentSize = nil, 0 }
 
-// DeleteRange deletes the oldest entries, or all. A crash in between leaves no hole.
+// DeleteRange deletes a prefix of the log, possibly all of it. A crash midway leaves no gap.
 //
-// The newest are deleted by the StoreLogs that brings those in their place. Raft goes on as if it had them where that fails, for want of room,
-// and would wait for ever for one that is not there; nor may it, as a leader, put its next entry behind a hole.
+// Deleting a suffix is deferred to the StoreLogs call that replaces it. If that call fails on a full disk, Raft
+// assumes it still has the old entries. Were they gone, it would wait for them forever or, as leader, append after a
+// gap.
 func (s *logStore) DeleteRange(low, high uint64) error {
 	s.mu.Lock()
 	first, last := s.first, s.last
@@ -348,7 +349,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 
 func deleteEntries(b *bbolt.Bucket, from, to uint64) error {
 	c := b.Cursor()
-	// Delete moves the cursor on.
+	// Delete moves the cursor, so seek again each time.
 	for k, _ := c.Seek(indexKey(from)); k != nil && binary.BigEndian.Uint64(k) <= to; k, _ = c.Seek(indexKey(from)) {
 		if err := c.Delete(); err != nil {
 			return err
@@ -357,7 +358,7 @@ func deleteEntries(b *bbolt.Bucket, from, to uint64) error {
 	return nil
 }
 
-// sealEntry is the entry's value.
+// sealEntry encodes and seals an entry.
 func (s *logStore) sealEntry(l *raft.Log) []byte {
 	plain := make([]byte, 0, entryHeaderSize+len(l.Extensions)+len(l.Data))
 	plain = append(plain, byte(l.Type))
@@ -376,7 +377,7 @@ func (s *logStore) sealEntry(l *raft.Log) []byte {
 	return s.sealBytes(plain, indexKey(l.Index))
 }
 
-// sealBytes seals a value for the place that binding names.
+// sealBytes seals a value. binding is the associated data, which ties the value to its place in the file.
 func (s *logStore) sealBytes(plain, binding []byte) []byte {
 	n := s.lastNonce.Add(1)
 	out := make([]byte, 0, sealPrefixSize+len(plain)+tagSize)
@@ -385,7 +386,7 @@ func (s *logStore) sealBytes(plain, binding []byte) []byte {
 	return s.aead.Seal(out, nonce(0, n), plain, binding)
 }
 
-// openBytes opens what sealBytes sealed.
+// openBytes reverses sealBytes.
 func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
 	if len(v) < sealPrefixSize+tagSize {
 		return nil, fmt.Errorf("it is cut off after %d bytes", len(v))
@@ -404,7 +405,7 @@ func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
 	return p, nil
 }
 
-// openEntry reads an entry's value.
+// openEntry reverses sealEntry.
 func (s *logStore) openEntry(index uint64, v []byte, l *raft.Log) error {
 	plain, err := s.openBytes(v, indexKey(index))
 	if err == nil && len(plain) < entryHeaderSize {
@@ -436,7 +437,7 @@ func (s *logStore) openEntry(index uint64, v []byte, l *raft.Log) error {
 	return nil
 }
 
-// addEpoch makes the cipher of an epoch, while the log is being opened.
+// addEpoch derives the cipher of an epoch. It may be called only while the log is being opened.
 func (s *logStore) addEpoch(k, salt []byte) error {
 	if len(k) != 4 || len(salt) != saltSize {
 		return fmt.Errorf("its epoch %x is wrong", k)

@@ -13,10 +13,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// catchUpPollInterval is how often AddVoter looks how far a new member is; heartbeats tell it every 0.1 to 0.2 s.
+// catchUpPollInterval is how often a member's progress is polled. Heartbeats update it every 0.1 to 0.2 s.
 const catchUpPollInterval = 20 * time.Millisecond
 
-// rollbackTimeout bounds taking out again a member that could not be added.
+// rollbackTimeout limits the removal of a new member that failed to catch up.
 const rollbackTimeout = 5 * time.Second
 
 // Server is a member of the group.
@@ -26,7 +26,8 @@ type Server struct {
 	Voter bool
 }
 
-// Servers are the members, as this manager knows them; none before Bootstrap or the first contact by a leader.
+// Servers returns the members known to this manager. There are none before Bootstrap or the first contact from a
+// leader.
 func (c *Consensus) Servers() ([]Server, error) {
 	f := c.raft.GetConfiguration()
 	if err := f.Error(); err != nil {
@@ -43,8 +44,8 @@ func (c *Consensus) Servers() ([]Server, error) {
 
 func isSoleVoter(s []Server, id string) bool { return len(s) == 1 && s[0].ID == id && s[0].Voter }
 
-// Reachable says whether the member answered this manager within the last two heartbeat time-outs. Only a leader hears
-// members, so elsewhere it is false for all but this manager itself.
+// Reachable reports whether the member responded within the last two heartbeat timeouts. Only the leader contacts
+// members, so a follower reports true only for itself.
 func (c *Consensus) Reachable(id string) bool {
 	if id == c.cfg.NodeID {
 		return true
@@ -53,7 +54,8 @@ func (c *Consensus) Reachable(id string) bool {
 	return ok && c.IsLeader() && time.Since(last.at) < 2*c.cfg.Tuning.Heartbeat
 }
 
-// Meet waits until a new leader knows who answers: all members have, or two heartbeat time-outs of its term are over.
+// Meet waits until [Consensus.Reachable] is reliable on a new leader: all members have responded, or two heartbeat
+// timeouts have passed since the election.
 func (c *Consensus) Meet() {
 	for c.IsLeader() {
 		began := c.leadership.since.Load()
@@ -67,9 +69,11 @@ func (c *Consensus) Meet() {
 	}
 }
 
-// AddVoter adds a manager: first without a vote, and once it has the log, with one, so that one that cannot be reached never counts towards the
-// majority. It is taken out again if it did not catch up before ctx ended (30 s where ctx has no deadline); errdefs.ErrFailedPrecondition says that it is surely none.
-// A member whose address changed is updated. Only the leader can; others return store.ErrNotLeader.
+// AddVoter adds a manager, or updates the address of an existing one. A new member gets its vote only after it has
+// caught up, so an unreachable one never counts toward the quorum.
+//
+// If it has not caught up when ctx expires (after 30 s by default), it is removed again.
+// [errdefs.ErrFailedPrecondition] guarantees that it was not added. Followers return [store.ErrNotLeader].
 func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
@@ -91,7 +95,7 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 	}
 
 	sid, saddr := raft.ServerID(id), raft.ServerAddress(addr)
-	// Only what it answers from now on counts.
+	// Only responses from now on count as progress.
 	c.transport.forgetContact(sid)
 	if !known {
 		if err := c.waitFuture(ctx, c.raft.AddNonvoter(sid, saddr, 0, timeout)); err != nil {
@@ -119,9 +123,9 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 	return nil
 }
 
-// rollBackAdd takes out a member that is not to stay; it has no vote, so that is safe.
+// rollBackAdd removes a new member that failed to catch up. It has no vote, so the quorum is unaffected.
 func (c *Consensus) rollBackAdd(id raft.ServerID) error {
-	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout) // the caller's is over
+	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout) // the caller's context has expired
 	defer cancel()
 	if err := c.waitFuture(ctx, c.raft.RemoveServer(id, 0, rollbackTimeout)); err != nil {
 		return fmt.Errorf("taking it out again: %w", err)
@@ -130,7 +134,7 @@ func (c *Consensus) rollBackAdd(id raft.ServerID) error {
 	return nil
 }
 
-// waitCaughtUp waits until the member's log reaches where the leader's is now.
+// waitCaughtUp waits until the member's log reaches the leader's current last index.
 func (c *Consensus) waitCaughtUp(ctx context.Context, id raft.ServerID) error {
 	target := c.raft.LastIndex()
 	t := time.NewTicker(catchUpPollInterval)
@@ -156,9 +160,9 @@ func (c *Consensus) waitCaughtUp(ctx context.Context, id raft.ServerID) error {
 	}
 }
 
-// Remove takes a manager out of the group; one that is not in it is no error. It refuses what would leave fewer reachable managers than a
-// majority of the rest. A leader that removes itself goes on until the removal is committed and then stops leading; hand over with Transfer first to
-// spare the swarm an election. Only the leader can; others return store.ErrNotLeader.
+// Remove removes a manager from the group, if it is a member. It refuses if the remaining voters would lack a
+// reachable quorum. A leader that removes itself steps down once the removal commits; call Transfer first to avoid an
+// election. Followers return [store.ErrNotLeader].
 func (c *Consensus) Remove(ctx context.Context, id string) error {
 	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
@@ -203,7 +207,8 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 	return nil
 }
 
-// Transfer hands leadership to the voter whose log goes furthest and waits until that one has it. Without another voter it is an error.
+// Transfer hands leadership to the most up-to-date voter and waits for it to take over. It fails if there is no other
+// voter.
 func (c *Consensus) Transfer(ctx context.Context) error {
 	ctx, cancel, _ := withDeadline(ctx)
 	defer cancel()
@@ -218,8 +223,8 @@ func (c *Consensus) Transfer(ctx context.Context) error {
 	return nil
 }
 
-// lockMembership takes the right to change the members, of which there is one at a time, and gives those that there are. ctx
-// is then bounded, with so much time left. end gives the right back.
+// lockMembership acquires the membership lock on the leader. It returns ctx with a deadline, the time until that
+// deadline, the current members, and a function that releases the lock.
 func (c *Consensus) lockMembership(
 	ctx context.Context,
 ) (bounded context.Context, timeout time.Duration, servers []Server, release func(), err error) {

@@ -38,7 +38,7 @@ const (
 
 	minPageSize = 1 << 10
 	maxPageSize = 1 << 16
-	// maxDepth is far more than a tree of 2^64 entries has.
+	// maxDepth is far deeper than any real tree.
 	maxDepth = 32
 )
 
@@ -54,13 +54,13 @@ type pageReader struct {
 	seen      map[uint64]bool
 }
 
-// leafElement is an element of a leaf. It is valid during the call that it is given to.
+// leafElement is a key and value in a leaf page. It is valid only during the callback that receives it.
 type leafElement struct {
 	bucket     bool
 	key, value []byte
 }
 
-// newPageReader finds the newest valid meta page.
+// newPageReader returns a reader based on the newest valid meta page.
 func newPageReader(r io.ReaderAt) (*pageReader, error) {
 	var best []byte
 	for size := minPageSize; size <= maxPageSize; size <<= 1 {
@@ -101,7 +101,7 @@ func validMeta(m []byte) bool {
 	return byteOrder.Uint32(m) == boltMagic && byteOrder.Uint32(m[4:]) == boltVersion && byteOrder.Uint64(m[56:]) == h.Sum64()
 }
 
-// readPage reads a page with those that it flows over into.
+// readPage reads a page and its overflow pages.
 func (p *pageReader) readPage(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.pageCount {
 		return nil, fmt.Errorf("page %d is not one of its %d", id, p.pageCount)
@@ -133,12 +133,12 @@ func (p *pageReader) readPage(id uint64) ([]byte, error) {
 	return b, nil
 }
 
-// walk calls fn for all pairs of the bucket whose root is the page, in the order of their keys.
+// walk calls fn, in key order, for each element of the bucket with the given root page.
 func (p *pageReader) walk(root uint64, fn func(leafElement) error) error {
 	return p.walkTree(root, nil, nil, 0, fn)
 }
 
-// walkBucket does it for a bucket that is the value of a pair.
+// walkBucket is like walk for a nested bucket, given its value in the parent.
 func (p *pageReader) walkBucket(value []byte, fn func(leafElement) error) error {
 	if len(value) < bucketSize {
 		return errors.New("a bucket is cut off")
@@ -149,7 +149,7 @@ func (p *pageReader) walkBucket(value []byte, fn func(leafElement) error) error 
 	return p.walkLeaf(value[bucketSize:], 0, nil, nil, fn)
 }
 
-// walkTree walks the pages under id, whose keys must be from low and below high (nil: any).
+// walkTree walks the subtree at page id. Its keys must be in [low, high), where nil means unbounded.
 func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(leafElement) error) error {
 	b, err := p.readPage(id)
 	if err != nil {
@@ -206,7 +206,7 @@ func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(le
 	return nil
 }
 
-// walkLeaf walks one page's pairs; id is for errors.
+// walkLeaf walks the elements of the leaf page b. id is used only in errors.
 func (p *pageReader) walkLeaf(b []byte, id uint64, low, high []byte, fn func(leafElement) error) error {
 	if len(b) < pageHeaderSize || byteOrder.Uint16(b[8:]) != flagLeaf {
 		return fmt.Errorf("page %d is no leaf", id)
@@ -242,7 +242,7 @@ func keyInRange(k, low, high []byte) bool {
 	return (low == nil || bytes.Compare(k, low) >= 0) && (high == nil || bytes.Compare(k, high) < 0)
 }
 
-// keyAndValue cuts an element's key and value out of its page; e begins with the element.
+// keyAndValue extracts an element's key and value. e is the rest of the page, starting at the element.
 func keyAndValue(e []byte, pos, ksize, vsize uint32) (k, v []byte, err error) {
 	end := uint64(pos) + uint64(ksize) + uint64(vsize)
 	if pos < elementSize || ksize == 0 || end > uint64(len(e)) {
@@ -251,7 +251,7 @@ func keyAndValue(e []byte, pos, ksize, vsize uint32) (k, v []byte, err error) {
 	return e[pos : pos+ksize], e[pos+ksize : end], nil
 }
 
-// checkFreeList checks the list of free pages, which only a new file has.
+// checkFreeList verifies the list of free pages, which only a new file has.
 func (p *pageReader) checkFreeList() error {
 	if p.freeList == noFreeList {
 		return nil

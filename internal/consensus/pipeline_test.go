@@ -7,9 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft stops reading a pipeline's answers at the first that is no success, and looks for that before it sends again. What
-// it sends meanwhile must not wait for a reader that does not come: the member would get nothing any more, and the
-// manager could not be stopped. Found by the simulator (internal/sim/swarm, seed 6).
+// Raft stops reading a pipeline at the first failed response but may send a few more requests. If those blocked,
+// replication to the member would stall and the leader could not shut down.
 func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 	follower := raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil)
 	defer follower.Close()

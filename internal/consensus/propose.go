@@ -13,9 +13,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Propose implements [store.Proposer]. It waits until the entry is applied to this manager's store, for as long as ctx allows (30 s where ctx has
-// no deadline). store.ErrNotLeader means that the entry is in nobody's log; with any other error it may be. Concurrent
-// calls share writes to the disk and to the other managers.
+// Propose implements [store.Proposer]. It waits until this manager's store has applied the entry or ctx expires
+// (after 30 s by default). After [store.ErrNotLeader] the entry is in no log; after any other error it may be.
+// Concurrent calls are batched on disk and on the network.
 func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, context.Cause(ctx)
@@ -50,12 +50,12 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 	return r, nil
 }
 
-// isNotLeader says whether raft refused before it did anything.
+// isNotLeader reports whether Raft rejected a request, without acting on it, because it cannot act as leader.
 func isNotLeader(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
 }
 
-// withDeadline gives ctx a deadline where it has none, and says how long it is until then.
+// withDeadline adds the default deadline to ctx if it has none, and also returns the time remaining.
 func withDeadline(ctx context.Context) (context.Context, context.CancelFunc, time.Duration) {
 	if d, ok := ctx.Deadline(); ok {
 		return ctx, func() {}, max(time.Until(d), time.Millisecond)
@@ -64,8 +64,8 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc, tim
 	return ctx, cancel, operationTimeout
 }
 
-// waitFuture waits for a future of raft's, which knows no contexts. They end with leadership, and with raft those do not that raft
-// had not begun.
+// waitFuture waits for a Raft future, or until ctx is done or Raft has shut down. Futures resolve when leadership is
+// lost, but those still queued at shutdown never do.
 func (c *Consensus) waitFuture(ctx context.Context, f raft.Future) error {
 	if !c.inflight.begin() {
 		return raft.ErrRaftShutdown
@@ -86,12 +86,12 @@ func (c *Consensus) waitFuture(ctx context.Context, f raft.Future) error {
 	}
 }
 
-// readBatcher lets concurrent calls of ReadIndex share one round of messages.
+// readBatcher lets concurrent ReadIndex calls share one round trip to the followers.
 type readBatcher struct {
 	mu      sync.Mutex
-	next    *readRound // not started; whoever comes joins it
+	next    *readRound // not yet started; new callers join it
 	running bool
-	// term is the last term whose start this manager's store is known to have reached as leader. Only the running round uses it.
+	// term is the last term in which this manager completed a barrier as leader. Only the running round uses it.
 	term uint64
 }
 
@@ -101,8 +101,8 @@ type readRound struct {
 	err   error
 }
 
-// ReadIndex returns a store version: a store that has it has every write that was acknowledged, by any manager, before the call. Wait for it with
-// store.WaitIndex, on this manager or another. Only the leader answers, others return store.ErrNotLeader.
+// ReadIndex returns an index that covers every write acknowledged by any manager before the call. For a linearizable
+// read, pass it to [store.Store.WaitIndex] on any manager. Followers return [store.ErrNotLeader].
 func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
 	r := &c.reads
 	r.mu.Lock()
@@ -125,7 +125,7 @@ func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
 	}
 }
 
-// runReadRounds runs rounds while anybody waits.
+// runReadRounds runs rounds until no caller is waiting.
 func (c *Consensus) runReadRounds() {
 	r := &c.reads
 	for {
@@ -144,12 +144,13 @@ func (c *Consensus) runReadRounds() {
 	}
 }
 
-// confirmReadIndex is one round. Writes of this term that were acknowledged are in this store, because Propose answers after that; a barrier
-// brings in those of earlier terms. Raft's own commit index would not do: it counts entries that no store sees.
+// confirmReadIndex confirms leadership and returns the store's index. That covers this term's acknowledged writes,
+// because Propose returns only after applying them; a barrier covers those of earlier terms. Raft's commit index
+// would not work, as it counts entries that no store sees.
 func (c *Consensus) confirmReadIndex() (uint64, error) {
 	term := c.raft.CurrentTerm()
 	if c.reads.term != term || c.hasNonvoter() {
-		// With a member that has no vote, raft's VerifyLeader counts that one's answer towards the majority.
+		// VerifyLeader is no use while there is a nonvoter: it would count that member toward the quorum.
 		if err := c.waitFuture(context.Background(), c.raft.Barrier(operationTimeout)); err != nil {
 			return 0, readError(err)
 		}
@@ -163,8 +164,8 @@ func (c *Consensus) confirmReadIndex() (uint64, error) {
 
 	index := c.cfg.Store.Index()
 	for {
-		// A leader that has no majority stops leading within a heartbeat time-out, which is an answer, too. There is none at all from
-		// a member that is removed while it is asked: raft forgets the question. Without that member the next one is answered.
+		// A leader without a quorum steps down within a heartbeat timeout, which resolves the future. But Raft drops
+		// the request if a member is removed while it is pending, so time out and retry without that member.
 		ctx, cancel := context.WithTimeout(context.Background(), 2*c.cfg.Tuning.Heartbeat)
 		err := c.waitFuture(ctx, c.raft.VerifyLeader())
 		cancel()
@@ -186,7 +187,7 @@ func (c *Consensus) hasNonvoter() bool {
 	return false
 }
 
-// readError: a read that failed changed nothing, so lost leadership is the same as none.
+// readError translates the error of a read. Reads change nothing, so lost leadership is simply ErrNotLeader.
 func readError(err error) error {
 	if isNotLeader(err) || errors.Is(err, raft.ErrLeadershipLost) {
 		return store.ErrNotLeader

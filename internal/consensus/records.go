@@ -9,9 +9,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Records reads what this manager's folder has: the newest snapshot and every entry after it, those included that no
-// majority confirmed. What Recover uses of the configuration it uses, too; the folder is left as it is. Who reads it must
-// not take it for what the swarm agreed on.
+// Records loads the newest snapshot and all later entries into a new store, without starting Raft or changing the
+// log. Uncommitted entries are included, so the result may not be what the swarm agreed on. It uses the same fields
+// of c as [Recover].
 func Records(ctx context.Context, c Config) (*store.Store, error) {
 	f := &fsm{store.New()}
 	err := c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, _ raft.Transport) error {
@@ -25,7 +25,7 @@ func Records(ctx context.Context, c Config) (*store.Store, error) {
 		}
 
 		var from uint64
-		for _, meta := range list { // newest first; checkHistory has found a good one, if any is there
+		for _, meta := range list { // newest first; checkHistory ensured that one is intact, if there are any
 			if snaps.verify(meta.ID) != nil {
 				continue
 			}

@@ -12,18 +12,19 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Amend changes the records while no log runs: in a new history, before anybody reads it. It writes with s.Update, once.
+// Amend modifies the records during [Recover], before anything reads them. It may call s.Update once.
 type Amend func(ctx context.Context, s *store.Store) error
 
-// keyCurrentTerm is where raft keeps its term.
+// keyCurrentTerm is Raft's stable store key for its term.
 var keyCurrentTerm = []byte("CurrentTerm")
 
-// Recover makes this manager the only member of the group, with everything that its log has, entries included that no
-// majority confirmed. It is for a group that lost its majority for good: the others, if they live, go on without
-// knowing of it, so whoever calls it must keep them away. Only Dir, NodeID, Addr, Key and Log of the configuration
-// are used, and no Consensus may be open on the folder. A damaged folder is refused as by Open.
+// Recover makes this manager the group's only member, keeping its whole log, uncommitted entries included. It is for
+// a group that has permanently lost its quorum. Other survivors are not informed, so the caller must fence them off.
 //
-// After a crash, as after an error, the folder has the old group or the new one with what amend wrote, nothing between.
+// It needs only Dir, NodeID, Addr, Key, Begun and Log of c. No Consensus may have the directory open. Like Open, it
+// rejects a damaged directory.
+//
+// Recover is atomic: after a crash or an error, the directory holds either the old group or the amended new one.
 func Recover(ctx context.Context, c Config, amend Amend) error {
 	return c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, t raft.Transport) error {
 		if err := checkHistory(logs, snaps, c.Begun); err != nil {
@@ -40,8 +41,8 @@ func Recover(ctx context.Context, c Config, amend Amend) error {
 	})
 }
 
-// Seed makes a new folder whose group has this manager as its only member and the store's records as its state. What
-// Recover uses of the configuration it uses, too. A folder that has a log is refused.
+// Seed initializes a directory with the records of s and this manager as the only member. It fails if the directory
+// already has a log. It uses the same fields of c as [Recover].
 func Seed(c Config, s *store.Store) error {
 	return c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, t raft.Transport) error {
 		exists, err := raft.HasExistingState(logs, logs, snaps)
@@ -67,7 +68,7 @@ func Seed(c Config, s *store.Store) error {
 	})
 }
 
-// withOfflineStores opens the files without taking part in anything.
+// withOfflineStores opens the log and the snapshots, without starting Raft, and passes them to do.
 func (c Config) withOfflineStores(do func(*logStore, *snapshotStore, raft.Transport) error) (err error) {
 	if c.NodeID == "" || c.Addr == "" || c.Dir == "" || c.Log == nil || len(c.Key) != keySize {
 		return errors.New("consensus: folder, node ID, address, key and log are needed")
@@ -87,7 +88,7 @@ func (c Config) withOfflineStores(do func(*logStore, *snapshotStore, raft.Transp
 		return err
 	}
 
-	// Raft only wants to know how the transport writes an address.
+	// Raft needs the transport only to encode addresses.
 	_, t := raft.NewInmemTransport(raft.ServerAddress(c.Addr))
 	return do(logs, snaps, t)
 }
@@ -100,9 +101,9 @@ func (c Config) soleVoterConfiguration() raft.Configuration {
 	}}}
 }
 
-// amendingFSM is a state machine that is thrown away after one snapshot, which has the amendment. What that writes gets the
-// index after the last entry: in the log that one is taken by the entry with which the first leader begins, so no
-// other change ever has it.
+// amendingFSM is a throwaway state machine that runs amend just before its only snapshot. The amendment gets the
+// index after the last entry. In the log, that index goes to the first leader's no-op, so no other change can have
+// it.
 type amendingFSM struct {
 	fsm
 	ctx   context.Context

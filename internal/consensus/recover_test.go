@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// raiseEpoch is an amendment that a test can see.
+// raiseEpoch is an [Amend] with an observable effect.
 func raiseEpoch(ctx context.Context, s *store.Store) error {
 	_, err := s.Update(ctx, func(tx *store.Tx) error {
 		old := tx.Swarm()
@@ -43,7 +43,7 @@ func (m *member) config(addr string) Config {
 	}
 }
 
-// checkSoleLeader checks that the member leads a group of itself and takes writes.
+// checkSoleLeader checks that the member leads a group of one and accepts writes.
 func (m *member) checkSoleLeader(t *testing.T, epoch uint64, taskID string) {
 	t.Helper()
 	eventually(t, m.id+" leads", m.IsLeader)
@@ -106,7 +106,7 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 
 			eventually(t, "the new one has the records", func() bool { return hasTask(next, "a") && hasTask(next, "i") })
 
-			// And once more, at another address, after a restart in between.
+			// Recover again, after a restart at another address.
 			next.Close()
 			alone.Close()
 			again := startMember(t, alone.id, "127.0.0.1:0", alone.dir, opts)
@@ -148,11 +148,11 @@ func TestAnEntryThatNoMajorityConfirmedIsKept(t *testing.T) {
 	}
 }
 
-// TestARecoveryThatIsTornOrRefused cuts a recovery off at its worst places: the group must be the old one or the new one.
+// A recovery that is interrupted at the worst moments leaves either the old group or the new one.
 func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 	broken := errors.New("no amendment")
 	for name, c := range map[string]struct {
-		tear  func(t *testing.T, m *member) // after the folder was closed, before Recover
+		tear  func(t *testing.T, m *member) // runs between Close and Recover
 		amend Amend
 		want  string // "" succeeds
 	}{
@@ -235,7 +235,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// The crash came before the old log was deleted.
+		// Simulate a crash before the old log was deleted.
 		if err := os.WriteFile(filepath.Join(m.dir, "log.db"), kept, 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -6,19 +6,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Retention is how often a snapshot is made and how much is kept. It may be changed while the log runs.
+// Retention controls how often snapshots are taken and how much history is kept. It can be changed at run time.
 type Retention struct {
 	// Interval is the number of entries between two snapshots; 0 means 10,000.
 	Interval uint64
-	// OldSnapshots is how many are kept beside the newest. One is kept in any case: it is what a manager starts from if
-	// the newest is damaged.
+	// OldSnapshots is how many snapshots to keep besides the newest. At least one is kept, as a fallback in case the
+	// newest is damaged.
 	OldSnapshots uint64
-	// Trailing is how many entries before a snapshot stay in the log for managers that follow slowly. As many as there are
-	// between two snapshots stay in any case, so that the older one is of use.
+	// Trailing is how many entries before a snapshot stay in the log for slow followers. At least Interval entries
+	// stay, so that the fallback snapshot is usable.
 	Trailing uint64
 }
 
-// SetRetention takes effect from the next snapshot on; old snapshots that are too many go at once.
+// SetRetention applies r from the next snapshot on. It deletes surplus snapshots immediately.
 func (c *Consensus) SetRetention(r Retention) error {
 	if r.Interval == 0 {
 		r.Interval = defaultSnapshotInterval
@@ -43,10 +43,10 @@ func (c *Consensus) SetRetention(r Retention) error {
 	return nil
 }
 
-// maxRetained keeps a number that a user gives within an int; no disk has so many.
+// maxRetained keeps a user's snapshot count from overflowing an int.
 const maxRetained = 1 << 20
 
-// setRetained changes how many snapshots are kept beside the newest.
+// setRetained sets how many snapshots are kept besides the newest.
 func (s *snapshotStore) setRetained(old uint64) error {
 	keep := max(minRetained, int(min(old, maxRetained))+1)
 	s.keepMu.Lock()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestRetentionIsChangedWhileTheLogRuns makes snapshots often once it is told to, and keeps as many as it is told.
+// SetRetention changes the frequency and number of snapshots without a restart.
 func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
 	m := startGroup(t, 1, nil)[0]
 	count := func() int {

@@ -10,16 +10,16 @@ import (
 	"fmt"
 )
 
-// Everything at rest is sealed with AES-256-GCM. No nonce may ever come twice under one key, so every key is derived
-// (HKDF-SHA256) from the manager's with a new random salt for each run of the daemon (log) or each file (snapshots), and
-// its nonces are a counter.
+// Data at rest is sealed with AES-256-GCM, where a nonce must never repeat under one key. So each run of the daemon
+// (for the log) and each file (for snapshots) gets its own key and uses a counter as the nonce. The key is derived
+// from the manager's with HKDF-SHA256 and a random salt.
 const (
 	keySize  = 32
 	saltSize = 32
 	tagSize  = 16
 )
 
-// deriveAEAD makes the cipher for a salt; purpose keeps log and snapshots apart.
+// deriveAEAD derives the cipher for a salt. purpose separates the keys of the log and the snapshots.
 func deriveAEAD(key, salt []byte, purpose string) (cipher.AEAD, error) {
 	k, err := hkdf.Key(sha256.New, key, salt, purpose, keySize)
 	if err != nil {
@@ -34,7 +34,7 @@ func deriveAEAD(key, salt []byte, purpose string) (cipher.AEAD, error) {
 	return cipher.NewGCM(b)
 }
 
-// nonce is the counter as a nonce of 12 bytes; the first byte tells kinds of chunks apart.
+// nonce returns the 12-byte nonce for a counter. kind marks the last chunk of a snapshot.
 func nonce(kind byte, counter uint64) []byte {
 	n := make([]byte, 12)
 	n[0] = kind

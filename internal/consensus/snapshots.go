@@ -18,20 +18,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A sealed snapshot is a magic, a salt and chunks of chunkSize bytes, each sealed for itself with its number as nonce; the last one, which
-// may be shorter or empty, is marked as such, so that a cut is found out. The index and term that the snapshot is for are associated data.
+// A sealed snapshot consists of a magic string, a salt, and chunks of chunkSize bytes, each sealed with its number as
+// the nonce. The last chunk may be short or empty, and is marked so that truncation is detected. The snapshot's index
+// and term are the associated data.
 const (
 	snapshotMagic   = "SHOALSN1"
 	purposeSnapshot = "shoal snapshot 1"
 	chunkSize       = 64 << 10
-	minRetained     = 2 // in all, unless the swarm wants more; the older one is for when the newest is damaged
+	minRetained     = 2 // the newest snapshot, and a fallback in case it is damaged
 
 	chunkMore = 0
 	chunkLast = 1
 )
 
-// snapshotStore is raft's file snapshot store, which writes to a temporary folder, syncs, renames and has a checksum of each, with the content sealed.
-// The members and their addresses (meta.json) are not sealed.
+// snapshotStore adds sealing to Raft's file snapshot store, which provides atomic writes and checksums. The members
+// and their addresses (meta.json) are not sealed.
 type snapshotStore struct {
 	inner  atomic.Pointer[raft.FileSnapshotStore]
 	parent string // of dir
@@ -40,7 +41,7 @@ type snapshotStore struct {
 	log    hclog.Logger
 
 	keepMu sync.Mutex
-	keep   int // how many are kept; guarded by keeping
+	keep   int // snapshots to retain; guarded by keepMu
 }
 
 var _ raft.SnapshotStore = (*snapshotStore)(nil)
@@ -59,7 +60,7 @@ func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshotStore, er
 		keep:   minRetained,
 	}
 	s.inner.Store(inner)
-	// What a crash left half-written is not listed and not removed by raft.
+	// Raft neither lists nor removes the partial snapshots that a crash leaves behind.
 	partial, err := filepath.Glob(filepath.Join(s.dir, "*.tmp"))
 	if err != nil {
 		return nil, err
@@ -95,7 +96,7 @@ func (s *snapshotStore) Create(
 	return &sealedSink{sink, w}, nil
 }
 
-// List returns the snapshots, the newest first, with the sizes of their content.
+// List returns the snapshots, newest first, with their plaintext sizes.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	metas, err := s.inner.Load().List()
 	for _, m := range metas {
@@ -104,7 +105,7 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return metas, err
 }
 
-// Open reads a snapshot. What is damaged shows while reading.
+// Open opens a snapshot. Damage may surface only as a read error.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	m, rc, err := s.inner.Load().Open(id)
 	if err != nil {
@@ -120,7 +121,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return m, sealedSource{&errorPrefixReader{r, "snapshot " + id + " in " + s.dir + " is damaged"}, rc}, nil
 }
 
-// verify reads all of a snapshot.
+// verify reads a whole snapshot to detect damage.
 func (s *snapshotStore) verify(id string) error {
 	_, rc, err := s.Open(id)
 	if err != nil {
@@ -134,7 +135,7 @@ func snapshotBinding(index, term uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), term)
 }
 
-// plainSize is the size of the content of a sealed file.
+// plainSize converts the size of a sealed file to that of its plaintext.
 func plainSize(sealed int64) int64 {
 	n := sealed - int64(len(snapshotMagic)+saltSize)
 	chunks := (n + chunkSize + tagSize - 1) / (chunkSize + tagSize)
@@ -160,7 +161,7 @@ type sealedSource struct {
 	io.Closer
 }
 
-// errorPrefixReader says whose error it is.
+// errorPrefixReader adds a prefix to read errors.
 type errorPrefixReader struct {
 	src    io.Reader
 	prefix string
@@ -174,7 +175,7 @@ func (r *errorPrefixReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// sealWriter seals a stream with one chunk of memory.
+// sealWriter seals a stream, buffering one chunk at a time.
 type sealWriter struct {
 	dst     io.Writer
 	aead    cipher.AEAD
@@ -208,7 +209,7 @@ func newSealWriter(w io.Writer, key, binding []byte) (*sealWriter, error) {
 
 func (s *sealWriter) Write(p []byte) (n int, err error) {
 	for len(p) > 0 {
-		if len(s.buf) == chunkSize { // only now is it sure that it is not the last
+		if len(s.buf) == chunkSize { // more data follows, so this chunk is not the last
 			if err := s.flush(chunkMore); err != nil {
 				return n, err
 			}
@@ -234,7 +235,8 @@ func (s *sealWriter) flush(kind byte) error {
 // Close writes the last chunk.
 func (s *sealWriter) Close() error { return s.flush(chunkLast) }
 
-// sealReader reads what sealWriter wrote. It returns nothing that was not checked, and io.EOF only at the true end.
+// sealReader reads the output of a sealWriter. It returns only authenticated data, and io.EOF only after the last
+// chunk.
 type sealReader struct {
 	src     *bufio.Reader
 	aead    cipher.AEAD
@@ -302,7 +304,8 @@ func (s *sealReader) readChunk() error {
 		s.done = true
 	}
 
-	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.chunk), s.in[:k], s.binding) // in place: what was there has been read
+	// Decrypt in place. The previous chunk has been consumed.
+	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.chunk), s.in[:k], s.binding)
 	if err != nil {
 		if kind == chunkLast {
 			return fmt.Errorf("it is cut off, or its last part (%d) was changed, or the key is another one", s.chunk)

@@ -15,13 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// diskFullRetryInterval is how often a value is tried to be written again while the disk is full.
+// diskFullRetryInterval is how often Set retries while the disk is full.
 const diskFullRetryInterval = time.Second
 
-// Set stores one of raft's own values (the term, the vote). They are sealed, too, so that a changed one is found out.
+// Set stores a value of Raft's stable store, such as the term or the vote. It is sealed so that corruption is
+// detected.
 //
-// On a full disk it waits for room. Raft ends the program if it cannot keep its term, and with the program the node's agent;
-// a manager that waits here is one that does not answer, which the others do without.
+// On a full disk Set waits for space. Raft panics if it cannot store its term, which would take the node's agent down
+// too. A manager that blocks here is merely unresponsive, and the others carry on without it.
 func (s *logStore) Set(key, val []byte) error {
 	err := s.putStable(key, val)
 	for waits := 0; isDiskFull(err); waits++ {
@@ -33,7 +34,8 @@ func (s *logStore) Set(key, val []byte) error {
 		select {
 		case <-time.After(diskFullRetryInterval):
 		case <-s.closing:
-			// An error would end the program where it is being closed anyway. Raft counts its goroutines by defer.
+			// Returning an error would make Raft panic during shutdown. Exiting the goroutine is safe, because Raft
+			// tracks its goroutines with defer.
 			runtime.Goexit()
 		}
 
@@ -57,7 +59,7 @@ func (s *logStore) putStable(key, val []byte) error {
 
 func isDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
-// Get reads one of raft's own values; nil if there is none.
+// Get returns a value of the stable store, or nil if it is not set.
 func (s *logStore) Get(key []byte) (val []byte, err error) {
 	err = s.db.View(func(tx *bbolt.Tx) error {
 		v := tx.Bucket(bucketStable).Get(key)
@@ -79,7 +81,8 @@ func (s *logStore) openStable(key, v []byte) ([]byte, error) {
 	return p, nil
 }
 
-// stableBinding is longer than an index, so that neither can be taken for the other.
+// stableBinding returns the associated data of a stable store value. It is longer than an index, so the value cannot
+// pass for an entry.
 func stableBinding(key []byte) []byte { return append([]byte("stable value "), key...) }
 
 // SetUint64 stores a number.
@@ -87,7 +90,7 @@ func (s *logStore) SetUint64(key []byte, val uint64) error {
 	return s.Set(key, binary.BigEndian.AppendUint64(nil, val))
 }
 
-// GetUint64 reads a number; 0 if there is none.
+// GetUint64 returns a stored number, or 0 if it is not set.
 func (s *logStore) GetUint64(key []byte) (uint64, error) {
 	v, err := s.Get(key)
 	switch {
@@ -102,7 +105,7 @@ func (s *logStore) GetUint64(key []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-// verify reads everything in an existing file before bbolt does.
+// verify checks an existing file completely before bbolt opens it.
 func (s *logStore) verify() (err error) {
 	f, err := os.Open(s.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -111,9 +114,9 @@ func (s *logStore) verify() (err error) {
 	if err != nil {
 		return err
 	}
-	defer f.Close() // also gives back the lock
+	defer f.Close() // also releases the lock
 
-	if fi, err := f.Stat(); err != nil || fi.Size() == 0 { // empty: the crash came before the first write
+	if fi, err := f.Stat(); err != nil || fi.Size() == 0 { // empty after a crash before the first write
 		return err
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
@@ -133,16 +136,16 @@ func (s *logStore) verify() (err error) {
 	return err
 }
 
-// ErrDamaged is what [Open] returns, with what is damaged and where, if the log or the snapshots cannot be used any more.
+// ErrDamaged matches the error of [Open] when the log or the snapshots are unusable. That error names the damage.
 var ErrDamaged = errors.New("the swarm's log is damaged")
 
-// historyError is an error of that kind.
+// historyError makes an error of checkHistory match [ErrDamaged].
 type historyError struct{ error }
 
 func (historyError) Is(target error) bool { return target == ErrDamaged }
 func (e historyError) Unwrap() error      { return e.error }
 
-// damageError says what is damaged.
+// damageError names a damaged part of the log.
 type damageError struct {
 	what string
 	err  error
@@ -151,7 +154,7 @@ type damageError struct {
 func (d *damageError) Error() string { return d.what + " is damaged: " + d.err.Error() }
 func (d *damageError) Unwrap() error { return d.err }
 
-// Is says that it is an [ErrDamaged].
+// Is makes the error match [ErrDamaged].
 func (d *damageError) Is(target error) bool { return target == ErrDamaged }
 
 func (s *logStore) verifyPages(p *pageReader) error {
@@ -164,7 +167,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 		buckets[string(e.key)] = bytes.Clone(e.value)
 		return nil
 	})
-	if err != nil || len(buckets) == 0 { // bbolt's own first write, and the crash came before ours
+	if err != nil || len(buckets) == 0 { // no buckets after a crash between bbolt's first write and ours
 		return err
 	}
 
@@ -216,7 +219,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 	return p.checkFreeList()
 }
 
-// verifyKey tells another key from a damaged file.
+// verifyKey checks that the file was written with s.key.
 func (s *logStore) verifyKey(check []byte) error {
 	if len(check) != saltSize+tagSize {
 		return errors.New("the check of its key is cut off")

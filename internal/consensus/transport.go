@@ -9,37 +9,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxAppendBytes is the most that the entries of one message have in bytes, so that a manager that is far behind gets them
-// in parts that pass within rpcTimeout over a link of 10 Mb/s. A single larger entry goes alone.
+// maxAppendBytes limits the entries in one request, so that a lagging follower gets them in batches that fit within
+// rpcTimeout at 10 Mb/s. A single larger entry is sent alone.
 const maxAppendBytes = 4 << 20
 
-// peerGoneTimeout is how long after the last heartbeat that was sent to a member this manager sends it no more: it leads no longer, or
-// the member was removed. One that is not answered ends after [rpcTimeout], and the next follows within a second.
+// peerGoneTimeout is the gap between heartbeats that shows Raft has stopped replicating to a member, because
+// leadership was lost or the member was removed. Otherwise a heartbeat fails after at most [rpcTimeout] and the next
+// follows within a second.
 const peerGoneTimeout = 2 * rpcTimeout
 
-// transport wraps raft's: it notes how far each member's log goes, which raft does not tell, bounds messages, and notices when a
-// member is back.
+// transport wraps Raft's transport. It tracks each member's last log index, which Raft does not expose, limits the
+// size of requests, and detects when an unreachable member returns.
 type transport struct {
 	raft.Transport
 
 	mu          sync.Mutex
 	peers       map[raft.ServerID]contact
 	heartbeats  map[raft.ServerID]heartbeatState
-	addrChanged chan struct{} // closed when a member has another address
+	addrChanged chan struct{} // closed and replaced when any member's address changes
 	once        sync.Once
 	closed      chan struct{}
 }
 
-// contact is what a member last answered.
+// contact records a member's latest response.
 type contact struct {
 	at      time.Time
 	lastLog uint64
 }
 
-// heartbeatState is the last heartbeat to a member.
+// heartbeatState tracks the heartbeats to one member.
 type heartbeatState struct {
 	sent  time.Time
-	acked chan struct{} // closed with the next that is; nil while nobody waits for it
+	acked chan struct{} // closed by the next successful heartbeat; nil without waiters
 }
 
 var _ raft.WithPreVote = (*transport)(nil)
@@ -54,7 +55,7 @@ func newTransport(inner raft.Transport) *transport {
 	}
 }
 
-// lastContact returns what the member last answered since the last forget.
+// lastContact returns the member's latest response, if there was one since forgetContact.
 func (t *transport) lastContact(id raft.ServerID) (contact, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,7 +69,7 @@ func (t *transport) forgetContact(id raft.ServerID) {
 	delete(t.peers, id)
 }
 
-// AppendEntries is called for heartbeats, too, and both are answered with the end of the member's log.
+// AppendEntries sends entries or a heartbeat. The response to either carries the member's last log index.
 func (t *transport) AppendEntries(
 	id raft.ServerID,
 	target raft.ServerAddress,
@@ -82,7 +83,7 @@ func (t *transport) AppendEntries(
 
 	truncateEntries(args)
 	err := t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
-		sent := *args // raft uses it again
+		sent := *args // Raft reuses args
 		return t.Transport.AppendEntries(id, target, &sent, resp)
 	})
 	switch {
@@ -97,7 +98,8 @@ func (t *transport) AppendEntries(
 
 var errAddrChanged = errors.New("a manager has another address")
 
-// notifyAddrChanged ends what waits for members at the addresses that they had, which may not answer for [rpcTimeout]. Raft tries again.
+// notifyAddrChanged interrupts all pending appends, since one to a stale address could hang for [rpcTimeout]. Raft
+// retries them.
 func (t *transport) notifyAddrChanged() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,7 +107,7 @@ func (t *transport) notifyAddrChanged() {
 	t.addrChanged = make(chan struct{})
 }
 
-// sendInterruptibly waits for an answer, but not where a member moves meanwhile.
+// sendInterruptibly calls send and waits for the response, unless a member's address changes first.
 func (t *transport) sendInterruptibly(
 	resp *raft.AppendEntriesResponse,
 	send func(*raft.AppendEntriesResponse) error,
@@ -115,7 +117,7 @@ func (t *transport) sendInterruptibly(
 	t.mu.Unlock()
 	var got raft.AppendEntriesResponse
 	done := make(chan error, 1)
-	go func() { done <- send(&got) }() // it ends with the message's time-out
+	go func() { done <- send(&got) }() // bounded by rpcTimeout
 	select {
 	case err := <-done:
 		*resp = got
@@ -125,7 +127,7 @@ func (t *transport) sendInterruptibly(
 	}
 }
 
-// InstallSnapshot sends a member all records.
+// InstallSnapshot sends a snapshot to a member.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID,
 	target raft.ServerAddress,
@@ -140,7 +142,7 @@ func (t *transport) InstallSnapshot(
 	return err
 }
 
-// isHeartbeat tells heartbeats from messages about the log as raft's own transport does: these say at least what is committed.
+// isHeartbeat recognizes a heartbeat as Raft's own transport does. Other requests carry at least a commit index.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
 }
@@ -164,8 +166,8 @@ func (t *transport) recordResponse(id raft.ServerID, lastLog uint64, heartbeat b
 	}
 }
 
-// waitReachable waits until a member that did not answer answers a heartbeat. Raft itself waits longer after each failure, up to ten
-// seconds, and goes on waiting when the member is back: all that is committed would come so much later there.
+// waitReachable blocks a failed request until the member responds to a heartbeat. Repeated failures would grow Raft's
+// backoff to ten seconds, which it does not cut short when the member returns, delaying replication by as much.
 func (t *transport) waitReachable(id raft.ServerID) {
 	t.mu.Lock()
 	b := t.heartbeats[id]
@@ -194,7 +196,7 @@ func (t *transport) waitReachable(id raft.ServerID) {
 	}
 }
 
-// AppendEntriesPipeline bounds what goes through the pipeline.
+// AppendEntriesPipeline opens a [pipeline] to a member.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	p, err := t.Transport.AppendEntriesPipeline(id, target)
 	if err != nil {
@@ -205,7 +207,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	return newPipeline(p, t.addrChanged), nil
 }
 
-// RequestPreVote passes it on; both of raft's transports have it.
+// RequestPreVote forwards to the inner transport. Both of Raft's transports support it.
 func (t *transport) RequestPreVote(
 	id raft.ServerID,
 	target raft.ServerAddress,
@@ -228,13 +230,13 @@ func (t *transport) Close() error {
 	return nil
 }
 
-// pipelineBufferSize is how many answers may wait for raft. Raft stops sending at the first look after it stopped reading, so
-// it is far more than ever wait.
+// pipelineBufferSize is how many unread responses a pipeline holds. Raft stops sending soon after it stops reading,
+// so this is far more than needed.
 const pipelineBufferSize = 64
 
-// pipeline takes what members answer off raft's hands. In raft 1.8 each answer waits until it is read, a message waits
-// until the one before it was answered, and raft stops reading at an answer that is no success: with messages under way
-// at that moment nothing would go to the member any more until the leader changes, and the leader would not stop.
+// pipeline buffers responses to avoid a deadlock in raft 1.8. There, a response blocks until it is read, a request
+// blocks on the previous response, and Raft stops reading at the first failure. With requests in flight at that
+// moment, the member would receive nothing until the leader changes, and the leader could not shut down.
 type pipeline struct {
 	raft.AppendPipeline
 	responses chan raft.AppendFuture
@@ -252,7 +254,8 @@ func newPipeline(inner raft.AppendPipeline, addrChanged <-chan struct{}) *pipeli
 	return p
 }
 
-// bufferResponses takes answers until the pipeline is closed, which it does itself where a member moves: raft makes another then.
+// bufferResponses runs until the pipeline is closed. It closes the pipeline itself when a member's address changes,
+// and Raft then opens a new one.
 func (p *pipeline) bufferResponses(addrChanged <-chan struct{}) {
 	for {
 		select {
@@ -263,7 +266,7 @@ func (p *pipeline) bufferResponses(addrChanged <-chan struct{}) {
 				return
 			}
 		case <-addrChanged:
-			_ = p.Close() // raft's next message says so
+			_ = p.Close() // Raft finds out with its next request
 			return
 		case <-p.closed:
 			return
@@ -279,17 +282,15 @@ func (p *pipeline) AppendEntries(
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
-// Consumer delivers the answers.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
-// Close ends it.
 func (p *pipeline) Close() error {
 	p.once.Do(func() { close(p.closed) })
 	return p.AppendPipeline.Close()
 }
 
-// truncateEntries leaves out the last entries of a message that is too large. Raft looks at the request afterwards to see how far it went, so
-// the rest goes with the next.
+// truncateEntries drops the entries beyond maxAppendBytes. Raft reads its progress from the request afterwards, so it
+// sends the rest with the next one.
 func truncateEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {

@@ -7,55 +7,56 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The defaults of Tuning, and other figures that are not to be tuned.
+// The defaults of Tuning, followed by fixed limits.
 const (
-	// defaultHeartbeatTimeout is how long a follower hears nothing before it gives the leader up (watchLeader). The leader sends
-	// every 0.1 to 0.2 s. A new leader needs a majority that gave up the old one (pre-vote), so with three managers a death
-	// is healed when the slower of the two that are left has, after little more than a second; Swarm takes 11 s. For the same
-	// reason a stall of one follower changes nothing, and a live leader is only replaced if it is silent for a second or more.
+	// defaultHeartbeatTimeout is how long a follower tolerates a silent leader; see watchLeader. The leader sends a
+	// heartbeat every 0.1 to 0.2 s. With pre-vote, an election needs a quorum that has timed out. So three managers
+	// fail over once both survivors have, in just over a second (Swarm takes 11 s). For the same reason one stalled
+	// follower changes nothing, and a live leader is replaced only after a second of silence.
 	defaultHeartbeatTimeout = time.Second
-	// defaultElectionTimeout is how long a candidate waits for votes, at random up to twice as long. Raft wants it to be no
-	// shorter than the heartbeat time-out.
+	// defaultElectionTimeout is how long a candidate waits for votes, randomized up to double. Raft requires at least
+	// the heartbeat timeout.
 	defaultElectionTimeout = time.Second
-	// defaultLeaseTimeout is how long a leader goes on that does not hear a majority. It is the most that raft allows, five times the
-	// longest pause between heartbeats, because a stall of the leader's own host counts, too. (The reads do not rest on
-	// it.) Raft cannot change it later: the 100 ms that would go with a quick first election of a single manager would end
-	// every leader of several at once; see lookNow for that.
+	// defaultLeaseTimeout is how long a leader stays in office without hearing from a quorum. Stalls of its own host
+	// count too, so this is Raft's maximum, five times the longest gap between heartbeats. Reads do not rely on it.
+	// It cannot be changed at run time, and the 100 ms that would suit a sole manager's first election would depose
+	// every leader of a larger group; checkHeartbeatNow speeds up that election instead.
 	defaultLeaseTimeout = time.Second
-	// defaultCommitTimeout is how long followers wait, at random up to twice as long, to hear what was committed when nothing
-	// more is written. Agents and readers on followers see a change that much later. Each costs one small message a
-	// follower: about 27 a second.
+	// defaultCommitTimeout is how long an idle leader waits before it tells followers the commit index, randomized up
+	// to double. Agents and readers on followers see a change that much later. It costs about 27 small messages a
+	// second per follower.
 	defaultCommitTimeout = 25 * time.Millisecond
 	// defaultSnapshotInterval is Swarm's default, in entries.
 	defaultSnapshotInterval = 10_000
-	// defaultSnapshotCheckInterval is how often raft looks whether so many entries have come, at random up to twice as long. At 10,000 entries a second
-	// that is 200,000 entries, so it is not longer.
+	// defaultSnapshotCheckInterval is how often Raft checks whether a snapshot is due, randomized up to double. At
+	// 10,000 entries a second, that already lets 200,000 entries pile up.
 	defaultSnapshotCheckInterval = 10 * time.Second
 
-	// rpcTimeout bounds one message between managers; a slow disk may take its time to store the entries in it.
+	// rpcTimeout limits one request between managers. It leaves time for a slow disk to store the entries.
 	rpcTimeout = 10 * time.Second
-	// maxAppendEntries is raft's default: the most entries in one message, besides maxAppendBytes.
+	// maxAppendEntries limits the number of entries in one request. It is Raft's default; see also maxAppendBytes.
 	maxAppendEntries = 64
-	// operationTimeout bounds what a caller gave no deadline for.
+	// operationTimeout applies when the caller's context has no deadline.
 	operationTimeout = 30 * time.Second
-	// timeoutNudge is what lookNow shortens the time-outs by.
+	// timeoutNudge is how much checkHeartbeatNow briefly raises the timeouts.
 	timeoutNudge = time.Millisecond
 )
 
-// Tuning has the time-outs and sizes that tests and unusual networks change. Zero fields have their defaults.
+// Tuning holds timeouts and sizes for tests and unusual networks. Zero fields take the defaults given in parentheses.
 type Tuning struct {
-	// Heartbeat is how long a follower hears nothing before it stands for election (1 s).
+	// Heartbeat is how long a follower tolerates a silent leader before it starts an election (1 s).
 	Heartbeat time.Duration
-	// Election is how long a candidate waits for votes (1 s); not shorter than Heartbeat.
+	// Election is how long a candidate waits for votes (1 s). It must be at least Heartbeat.
 	Election time.Duration
-	// Lease is how long a leader goes on without a majority (1 s); not longer than Heartbeat and several times a fifth of it.
+	// Lease is how long a leader stays in office without a quorum (1 s). It must not exceed Heartbeat, and should
+	// span several gaps between heartbeats, each up to Heartbeat/5.
 	Lease time.Duration
-	// Commit is how long followers wait to hear of the last commit (25 ms).
+	// Commit is how long an idle leader waits before it announces the commit index (25 ms).
 	Commit time.Duration
-	// SnapshotCheck is how often the number of entries since the last snapshot is looked at (10 s).
+	// SnapshotCheck is how often Raft checks whether a snapshot is due (10 s).
 	SnapshotCheck time.Duration
-	// TrailingLogs is how many entries before a snapshot stay in the log for managers that were away; 0 means as many as there are between two
-	// snapshots.
+	// TrailingLogs is how many entries before a snapshot stay in the log for lagging followers (the snapshot
+	// interval).
 	TrailingLogs uint64
 }
 
@@ -97,7 +98,7 @@ func (c Config) raftConfig(log hclog.Logger, notify chan<- bool) *raft.Config {
 		r.TrailingLogs = c.SnapshotInterval
 	}
 
-	r.ShutdownOnRemove = false // whoever opened closes
+	r.ShutdownOnRemove = false // the caller of Open calls Close
 	r.NoLegacyTelemetry = true
 	r.NotifyCh = notify
 	r.Logger = log

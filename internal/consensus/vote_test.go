@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A manager votes once a term, also if it crashed in between: two leaders of one term would both be believed. The
-// simulator hardly ever gets two candidates into one term around a crash, so this asks for the votes itself.
+// A manager votes once per term, even across a crash; otherwise a term could have two leaders. The simulator rarely
+// produces two candidates in one term around a crash, so this test requests the votes itself.
 func TestAVoteSurvivesACrash(t *testing.T) {
 	dir := t.TempDir()
 	requestVote := func(candidate string) bool {

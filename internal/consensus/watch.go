@@ -7,16 +7,18 @@ import (
 )
 
 const (
-	// checksPerTimeout is how often in a heartbeat time-out a follower looks whether it heard its leader.
+	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with the leader.
 	checksPerTimeout = 20
-	// maxIntervalsPerCheck is how many pauses between two looks count at most: the rest is a stall of this host, not the leader's silence.
+	// maxIntervalsPerCheck caps the silence that one late check can add. Any more is put down to a stall of this
+	// host.
 	maxIntervalsPerCheck = 3
 )
 
-// watchLeader makes a follower stand for election as soon as its leader was silent for the heartbeat time-out. Raft's own
-// timer, which goes on beside it, runs without regard to when the leader was heard: it fires after one to two time-outs,
-// and if the leader had been heard within the last one then, after one to two more. So a death is noticed after one to three
-// time-outs by each follower, and the slowest of a majority decides. With this all notice it at about the same moment.
+// watchLeader makes a follower start an election as soon as the leader has been silent for the heartbeat timeout.
+//
+// Raft's own timer keeps running, but contact does not reset it: it fires every one to two timeouts and only then
+// checks the last contact. Each follower would notice a dead leader after one to three timeouts, and failover waits
+// for the slowest of a quorum. With watchLeader, all notice at about the same time.
 func (c *Consensus) watchLeader() {
 	timeout := c.cfg.Tuning.Heartbeat
 	interval := timeout / checksPerTimeout
@@ -48,17 +50,17 @@ func (c *Consensus) watchLeader() {
 	}
 }
 
-// silenceTimer adds up for how long a leader was not heard.
+// silenceTimer measures how long the leader has been silent.
 type silenceTimer struct {
 	timeout time.Duration
-	maxStep time.Duration // that one pause counts
+	maxStep time.Duration // the most that one call of advance adds
 
 	lastContact time.Time
 	sum         time.Duration
 }
 
-// advance takes a look: whether this manager follows a leader, when that one was last heard, and how long ago the last look
-// was. It says, once for each silence, that it is long enough.
+// advance accounts for the time elapsed since the previous check. It returns true once per silence, when the timeout
+// is crossed.
 func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed time.Duration) bool {
 	if !following || !lastContact.Equal(s.lastContact) {
 		s.lastContact, s.sum = lastContact, 0
@@ -67,7 +69,7 @@ func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed ti
 
 	before := s.sum
 	s.sum += min(elapsed, s.maxStep)
-	// Raft itself asks the wall clock, so what was not counted is no loss; a little more is, for the two to agree.
+	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
 	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
 	return before < limit && s.sum >= limit
 }
