@@ -20,7 +20,8 @@ func (s *Server) compareClock(node string, clock time.Time) {
 
 	s.live.reportNow()
 	if offset != 0 {
-		s.log.Warn("a node's clock differs from this manager's: set both by NTP", "node", node, "ahead", offset.Round(time.Second))
+		s.log.Warn("a node's clock differs from this manager's: set both by NTP",
+			"node", node, "ahead", offset.Round(time.Second))
 	} else {
 		s.log.Info("a node's clock is right again", "node", node)
 	}

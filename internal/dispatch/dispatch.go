@@ -92,7 +92,8 @@ func New(cfg Config) *Server {
 	}
 
 	return &Server{
-		cfg: cfg, log: cfg.Log,
+		cfg:      cfg,
+		log:      cfg.Log,
 		live:     newLiveness(),
 		in:       newReports(),
 		viewed:   make(chan struct{}),
@@ -127,7 +128,7 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 // heartbeat is the swarm's heartbeat period.
-func heartbeat(snap *store.Snapshot) time.Duration {
+func heartbeatPeriod(snap *store.Snapshot) time.Duration {
 	if sw := snap.Swarm(); sw != nil && sw.Spec.Dispatcher.HeartbeatPeriod > 0 {
 		return sw.Spec.Dispatcher.HeartbeatPeriod
 	}

@@ -18,12 +18,15 @@ import (
 // driverTimeout bounds how long a driver of secrets may think about one; it is Docker's for plugins.
 const driverTimeout = 30 * time.Second
 
+// fetchFunc fetches a secret's value for one task. It reports failure in the file's Err field.
+type fetchFunc func(context.Context, *store.Snapshot, *cluster.Secret, *cluster.Task) protocol.File
+
 // driven is the secrets of one session's tasks that drivers keep. A driver is asked for each task by itself, while that has
 // no container yet; the agent is told meanwhile that the value comes, and gets the value or why there is none. The values
 // are in memory only, and only until the agent has them.
 type driven struct {
 	ctx  context.Context // the session's
-	ask  func(context.Context, *store.Snapshot, *cluster.Secret, *cluster.Task) protocol.File
+	ask  fetchFunc
 	poke func()
 
 	mu    sync.Mutex
@@ -31,7 +34,7 @@ type driven struct {
 	news  map[string]struct{}      // those with an answer that answered has not told yet
 }
 
-func newDriven(ctx context.Context, ask func(context.Context, *store.Snapshot, *cluster.Secret, *cluster.Task) protocol.File, poke func()) *driven {
+func newDriven(ctx context.Context, ask fetchFunc, poke func()) *driven {
 	return &driven{
 		ctx:   ctx,
 		ask:   ask,
@@ -107,7 +110,8 @@ func (d *driven) answered() []string {
 func (d *driven) payload(id string) (f protocol.File, version uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if f, ok = d.files[id]; ok && !f.Pending {
+	f, ok = d.files[id]
+	if ok && !f.Pending {
 		d.files[id] = protocol.File{ID: id}
 		version = 1
 	}
@@ -115,7 +119,12 @@ func (d *driven) payload(id string) (f protocol.File, version uint64, ok bool) {
 }
 
 // askDriver asks for the value that a task is to have of a secret.
-func (s *Server) askDriver(ctx context.Context, snap *store.Snapshot, secret *cluster.Secret, t *cluster.Task) protocol.File {
+func (s *Server) askDriver(
+	ctx context.Context,
+	snap *store.Snapshot,
+	secret *cluster.Secret,
+	t *cluster.Task,
+) protocol.File {
 	svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
 	data, err := s.cfg.Secret(ctx, secret, svc, t)
 	if err != nil {

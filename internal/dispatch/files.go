@@ -44,13 +44,16 @@ func (f *files) set(snap *store.Snapshot, id string, t *cluster.Task) {
 	}
 
 	if f.byTask == nil {
-		f.byTask, f.users = map[string][]string{}, map[string]map[string]struct{}{}
-		f.dirty, f.held = map[string]struct{}{}, map[string]uint64{}
+		f.byTask = map[string][]string{}
+		f.users = map[string]map[string]struct{}{}
+		f.dirty = map[string]struct{}{}
+		f.held = map[string]uint64{}
 	}
 
 	for _, file := range had {
 		f.dirty[file] = struct{}{}
-		if delete(f.users[file], id); len(f.users[file]) == 0 {
+		delete(f.users[file], id)
+		if len(f.users[file]) == 0 {
 			delete(f.users, file)
 			f.driven.forget(file)
 		}
@@ -65,7 +68,8 @@ func (f *files) set(snap *store.Snapshot, id string, t *cluster.Task) {
 		f.users[file][id] = struct{}{}
 	}
 
-	if f.byTask[id] = ids; len(ids) == 0 {
+	f.byTask[id] = ids
+	if len(ids) == 0 {
 		delete(f.byTask, id)
 	}
 }

@@ -69,18 +69,21 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 		srv := w.leader()
 		ss := mustOpen(t, w.dial(srv, "n1"))
 		f := ss.next()
-		if !f.Complete || !slices.Equal(fileIDs(f.Files), []string{"c1", "s1"}) || string(f.Files[1].Data) != "one" || f.Files[1].Template || !f.Files[0].Template {
+		if !f.Complete || !slices.Equal(fileIDs(f.Files), []string{"c1", "s1"}) ||
+			string(f.Files[1].Data) != "one" || f.Files[1].Template || !f.Files[0].Template {
 			t.Errorf("the complete frame has %v", f.Files)
 		}
 
 		// What it has is not sent again.
 		w.create(using(task("b", "n1", 0), []string{"s1", "s2"}, nil))
-		if f = ss.next(); !slices.Equal(fileIDs(f.Files), []string{"s2"}) || len(f.DroppedFiles) > 0 {
+		f = ss.next()
+		if !slices.Equal(fileIDs(f.Files), []string{"s2"}) || len(f.DroppedFiles) > 0 {
 			t.Errorf("with a second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
 
 		w.remove(w.task("b"))
-		if f = ss.next(); !slices.Equal(f.DroppedFiles, []string{"s2"}) || len(f.Files) > 0 {
+		f = ss.next()
+		if !slices.Equal(f.DroppedFiles, []string{"s2"}) || len(f.Files) > 0 {
 			t.Errorf("without the second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
 
@@ -89,17 +92,20 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if f = ss.next(); !slices.Equal(f.DroppedFiles, []string{"c1", "s1"}) || len(f.Tasks) > 0 {
+		f = ss.next()
+		if !slices.Equal(f.DroppedFiles, []string{"c1", "s1"}) || len(f.Tasks) > 0 {
 			t.Errorf("after the end of the last task: dropped %v, tasks %v", f.DroppedFiles, ids(f.Tasks))
 		}
 
 		w.change("w", func(t *cluster.Task) { t.Status.State = swarm.TaskStateAssigned })
-		if f = ss.next(); !slices.Equal(fileIDs(f.Files), []string{"s3"}) {
+		f = ss.next()
+		if !slices.Equal(fileIDs(f.Files), []string{"s3"}) {
 			t.Errorf("after the assignment %v", f.Files)
 		}
 
 		w.change("w", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
-		if f = ss.next(); !slices.Equal(f.DroppedFiles, []string{"s3"}) {
+		f = ss.next()
+		if !slices.Equal(f.DroppedFiles, []string{"s3"}) {
 			t.Errorf("after the stop dropped %v", f.DroppedFiles)
 		}
 	})

@@ -78,7 +78,9 @@ func (l *liveness) hear(node string, at time.Time, applied *uint64, local, gone 
 	}
 
 	quiet := at.Sub(h.at)
-	h.at, h.local, h.gone = at, local, gone
+	h.at = at
+	h.local = local
+	h.gone = gone
 	if applied != nil {
 		h.applied = *applied
 	}
@@ -99,7 +101,7 @@ func (l *liveness) age(node string) (time.Duration, bool) {
 // heard notes that a node was heard here. applied is nil if it did not say.
 func (s *Server) heard(node string, applied *uint64, first bool) {
 	quiet := s.live.hear(node, time.Now(), applied, true, false)
-	if first || quiet > missed*heartbeat(s.cfg.Store.Snapshot()) {
+	if first || quiet > missed*heartbeatPeriod(s.cfg.Store.Snapshot()) {
 		s.live.reportNow()
 		s.cfg.Notify(node)
 	}
@@ -193,7 +195,7 @@ func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 		s.cfg.Notify(peer.NodeID)
 	}
 
-	if s.isCutOff(cutOff * heartbeat(snap)) {
+	if s.isCutOff(cutOff * heartbeatPeriod(snap)) {
 		refuse(w, http.StatusServiceUnavailable, errors.New("this manager does not reach the leader of the swarm"))
 		return
 	}
@@ -247,14 +249,17 @@ func (s *Server) serveHeard(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	now, period := time.Now(), heartbeat(s.cfg.Store.Snapshot())
+	now := time.Now()
+	period := heartbeatPeriod(s.cfg.Store.Snapshot())
 	for _, h := range req.Nodes {
 		if h.Age < 0 || h.Age > forget {
 			continue
 		}
 
-		before, gone := s.Applied(h.NodeID), s.Gone(h.NodeID)
-		if s.live.hear(h.NodeID, now.Add(-h.Age), &h.Applied, false, h.Gone) > missed*period || h.Applied > before || h.Gone && !gone {
+		advanced := h.Applied > s.Applied(h.NodeID)
+		justLeft := h.Gone && !s.Gone(h.NodeID)
+		silence := s.live.hear(h.NodeID, now.Add(-h.Age), &h.Applied, false, h.Gone)
+		if silence > missed*period || advanced || justLeft {
 			s.cfg.Notify(h.NodeID)
 		}
 

@@ -50,7 +50,8 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 				}
 
 				var err error
-				if have, err = f.ResolveOverlays(have); err != nil {
+				have, err = f.ResolveOverlays(have)
+				if err != nil {
 					t.Fatal(err)
 				}
 
@@ -130,14 +131,18 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 				}
 
 				k := onNet(task(id, pick("n", 3), 0), at, subnets[at]+".1"+id[1:])
-				k.ServiceID, k.Status.State = pick("s", 3), []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
+				k.ServiceID = pick("s", 3)
+				k.Status.State = []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
 				return k
 			}
 			for range 60 {
 				w.update(func(tx *store.Tx) {
 					id := []string{pick("a", 3), pick("s", 3), pick("t", 9), pick("t", 9), pick("t", 9), pick("n", 3)}[r.IntN(6)]
 					var o cluster.Object
-					for _, list := range []iter.Seq[cluster.Object]{objects[*cluster.Network](tx), objects[*cluster.Service](tx), objects[*cluster.Task](tx), objects[*cluster.Node](tx)} {
+					lists := []iter.Seq[cluster.Object]{
+						objects[*cluster.Network](tx), objects[*cluster.Service](tx), objects[*cluster.Task](tx), objects[*cluster.Node](tx),
+					}
+					for _, list := range lists {
 						for found := range list {
 							if found.Key() == id {
 								o = found

@@ -61,7 +61,8 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 
 			if f.Mesh != nil {
 				var err error
-				if mesh, err = f.Mesh.Resolve(mesh); err != nil {
+				mesh, err = f.Mesh.Resolve(mesh)
+				if err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -271,7 +271,8 @@ func (s *Server) commit(ctx context.Context, batch []*report) error {
 		if err != nil {
 			return err
 		}
-		if conflict = errors.Join(errs...); conflict == nil {
+		conflict = errors.Join(errs...)
+		if conflict == nil {
 			return nil
 		}
 	}
@@ -290,7 +291,8 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 			t := tasks[st.TaskID]
 			if t == nil {
 				var ok bool
-				if t, ok = store.Get[*cluster.Task](snap, st.TaskID); !ok {
+				t, ok = store.Get[*cluster.Task](snap, st.TaskID)
+				if !ok {
 					continue
 				}
 			}
@@ -308,7 +310,8 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 				// Only the state part is written, so the rest need not travel through the log.
 				n := &cluster.Task{StateVersion: t.StateVersion, RunningAt: t.RunningAt, EndedAt: t.EndedAt}
 				n.ID, n.NodeID, n.Meta = t.ID, t.NodeID, t.Meta
-				t, tasks[t.ID] = n, n
+				t = n
+				tasks[t.ID] = n
 				order = append(order, store.PutState(n))
 			}
 
@@ -322,7 +325,7 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 		n := nodes[r.NodeID]
 		if n == nil {
 			had, ok := store.Get[*cluster.Node](snap, r.NodeID)
-			if !ok || had.Status.Addr == r.Facts.Addr && had.Level == r.Facts.Level && had.DiskFull == r.Facts.DiskFull && had.Encryption == r.Facts.Encryption && slices.Equal(had.Addrs, r.Facts.Addrs) && same(had.Description, r.Facts.Description) {
+			if !ok || hasFacts(had, r.Facts) {
 				continue
 			}
 
@@ -331,7 +334,12 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 			order = append(order, store.PutState(n))
 		}
 
-		n.Description, n.Status.Addr, n.Level, n.DiskFull, n.Encryption, n.Addrs = r.Facts.Description, r.Facts.Addr, r.Facts.Level, r.Facts.DiskFull, r.Facts.Encryption, r.Facts.Addrs
+		n.Description = r.Facts.Description
+		n.Status.Addr = r.Facts.Addr
+		n.Level = r.Facts.Level
+		n.DiskFull = r.Facts.DiskFull
+		n.Encryption = r.Facts.Encryption
+		n.Addrs = r.Facts.Addrs
 	}
 
 	groups := make([]store.Group, len(order))
@@ -340,6 +348,16 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 	}
 
 	return groups
+}
+
+// hasFacts reports whether the node's record already matches f.
+func hasFacts(n *cluster.Node, f *protocol.Facts) bool {
+	return n.Status.Addr == f.Addr &&
+		n.Level == f.Level &&
+		n.DiskFull == f.DiskFull &&
+		n.Encryption == f.Encryption &&
+		slices.Equal(n.Addrs, f.Addrs) &&
+		same(n.Description, f.Description)
 }
 
 // advances says whether a reported status comes after the task's. States never go back, and an ended task has ended.

@@ -94,6 +94,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		sent: map[string]uint64{},
 	}
 	ss.files.driven = newDriven(ctx, s.askDriver, ss.poke)
+
 	v := s.begin(ss)
 	log := s.log.With("node", ss.node)
 	log.Debug("agent session began", "version", v.version)
@@ -132,7 +133,9 @@ func (s *Server) admit(ctx context.Context, node string, req *protocol.SessionRe
 	have := epochOf(s.cfg.Store.Snapshot())
 	switch {
 	case have < req.Epoch:
-		return http.StatusServiceUnavailable, fmt.Errorf("this manager is of epoch %s of the swarm, the node has seen epoch %s", cluster.FormatEpoch(have), cluster.FormatEpoch(req.Epoch))
+		return http.StatusServiceUnavailable, fmt.Errorf(
+			"this manager is of epoch %s of the swarm, the node has seen epoch %s",
+			cluster.FormatEpoch(have), cluster.FormatEpoch(req.Epoch))
 	case have == req.Epoch:
 		if err := s.waitView(wait, req.Version); err != nil {
 			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind what the node has seen: %w", err)
@@ -246,15 +249,21 @@ func (s *Server) stream(ctx context.Context, w http.ResponseWriter, ss *session,
 
 // complete is the first frame.
 func (ss *session) complete(v *view) (*protocol.Frame, error) {
-	ss.mesh, ss.managers, ss.period = v.mesh, v.managers, v.period
+	ss.mesh = v.mesh
+	ss.managers = v.managers
+	ss.period = v.period
 	m, err := v.mesh.all()
 	if err != nil {
 		return nil, err
 	}
 
 	f := &protocol.Frame{
-		Complete: true, Epoch: v.epoch, Version: v.version,
-		HeartbeatPeriod: v.period, Managers: v.managers, Mesh: m,
+		Complete:        true,
+		Epoch:           v.epoch,
+		Version:         v.version,
+		HeartbeatPeriod: v.period,
+		Managers:        v.managers,
+		Mesh:            m,
 	}
 	for t := range v.snap.TasksByNode(ss.node) {
 		if !assigned(t) {
@@ -267,7 +276,8 @@ func (ss *session) complete(v *view) (*protocol.Frame, error) {
 	}
 
 	var more bool
-	if f.Files, _, more = ss.files.take(v.snap); more {
+	f.Files, _, more = ss.files.take(v.snap)
+	if more {
 		ss.poke()
 	}
 
@@ -304,12 +314,14 @@ func (ss *session) next(v *view, dirty map[string]struct{}) (*protocol.Frame, bo
 	slices.SortFunc(f.Tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
 	slices.Sort(f.Removed)
 	var more bool
-	if f.Files, f.DroppedFiles, more = ss.files.take(v.snap); more {
+	f.Files, f.DroppedFiles, more = ss.files.take(v.snap)
+	if more {
 		ss.poke()
 	}
 
 	var err error
-	if f.Mesh, err = v.mesh.since(ss.mesh); err != nil {
+	f.Mesh, err = v.mesh.since(ss.mesh)
+	if err != nil {
 		return nil, false, err
 	}
 
@@ -319,14 +331,19 @@ func (ss *session) next(v *view, dirty map[string]struct{}) (*protocol.Frame, bo
 	}
 
 	if v.period != ss.period {
-		f.HeartbeatPeriod, ss.period = v.period, v.period
+		f.HeartbeatPeriod = v.period
+		ss.period = v.period
 	}
 
 	if !slices.Equal(v.managers, ss.managers) {
-		f.Managers, ss.managers = v.managers, v.managers
+		f.Managers = v.managers
+		ss.managers = v.managers
 	}
 
-	changed := len(f.Tasks)+len(f.Removed)+len(f.Overlays)+len(f.OverlaysGone)+len(f.Files)+len(f.DroppedFiles) > 0 || f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
+	changed := len(f.Tasks)+len(f.Removed) > 0 ||
+		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
+		len(f.Files)+len(f.DroppedFiles) > 0 ||
+		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }
 

@@ -150,12 +150,14 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 						select {
 						case f := <-ss.frames:
 							frames++
-							if version = f.Version; f.Mesh == nil {
+							version = f.Version
+							if f.Mesh == nil {
 								continue
 							}
 
 							var err error
-							if have, err = f.Mesh.Resolve(have); err != nil {
+							have, err = f.Mesh.Resolve(have)
+							if err != nil {
 								t.Fatal(err)
 							}
 						default:
@@ -196,7 +198,8 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 							Nodes:    slices.Collect(store.List[*cluster.Node](snap)),
 							Services: slices.Collect(store.List[*cluster.Service](snap)),
 							Tasks:    slices.Collect(store.List[*cluster.Task](snap)),
-							Network:  net, Port: 4789,
+							Network:  net,
+							Port:     4789,
 						})
 						if version != snap.Index() {
 							t.Errorf("step %d: version %d, the store has %d", i, version, snap.Index())
@@ -238,7 +241,8 @@ func TestASlowAgentGetsTheSumOfChanges(t *testing.T) {
 		for len(have.Endpoints) < 8 {
 			f := ss.next()
 			frames++
-			if have, err = f.Mesh.Resolve(have); err != nil {
+			have, err = f.Mesh.Resolve(have)
+			if err != nil {
 				t.Fatal(err)
 			}
 
@@ -277,7 +281,8 @@ func TestManagerBehindCatchesUpOrRefuses(t *testing.T) {
 				began := time.Now()
 				ss, err := open(t, l, protocol.SessionRequest{Epoch: tc.epoch, Version: want})
 				var se *protocol.StatusError
-				if errors.As(err, &se); err != nil && (se == nil || se.Code != tc.code) || err == nil && tc.code != 0 {
+				errors.As(err, &se)
+				if err != nil && (se == nil || se.Code != tc.code) || err == nil && tc.code != 0 {
 					t.Fatalf("error %v, want code %d", err, tc.code)
 				}
 

@@ -51,7 +51,9 @@ func (t *touched) add(e store.Event) {
 	case cluster.KindNode:
 		a, okA := e.Old.(*cluster.Node)
 		b, okB := e.New.(*cluster.Node)
-		t.all = t.all || !okA || !okB || a.Version != b.Version || a.Status != b.Status || a.Encryption != b.Encryption || !slices.Equal(a.Addrs, b.Addrs)
+		t.all = t.all || !okA || !okB ||
+			a.Version != b.Version || a.Status != b.Status ||
+			a.Encryption != b.Encryption || !slices.Equal(a.Addrs, b.Addrs)
 	case cluster.KindTask:
 		a, okA := e.Old.(*cluster.Task)
 		b, okB := e.New.(*cluster.Task)

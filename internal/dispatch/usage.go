@@ -61,7 +61,8 @@ func (s *Server) Usage(taskID string) (cluster.Usage, bool) {
 func (s *Server) measured(snap *store.Snapshot, node string) []string {
 	s.use.mu.Lock()
 	if time.Since(s.use.looked) > scaledAgain {
-		s.use.looked, s.use.scaled = time.Now(), map[string]bool{}
+		s.use.looked = time.Now()
+		s.use.scaled = map[string]bool{}
 		for svc := range store.List[*cluster.Service](snap) {
 			if cluster.Autoscales(&svc.Spec) {
 				s.use.scaled[svc.ID] = true
@@ -109,7 +110,8 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusForbidden, fmt.Errorf("node %s may not report for node %s", peer.NodeID, req.NodeID))
 		return
 	case len(req.Tasks) > protocol.MaxStatuses:
-		refuse(w, http.StatusBadRequest, fmt.Errorf("%d tasks are too many, at most %d", len(req.Tasks), protocol.MaxStatuses))
+		refuse(w, http.StatusBadRequest,
+			fmt.Errorf("%d tasks are too many, at most %d", len(req.Tasks), protocol.MaxStatuses))
 		return
 	}
 

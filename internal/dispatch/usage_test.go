@@ -23,24 +23,11 @@ func TestUsageReachesTheLeader(t *testing.T) {
 			return protocol.Post(t.Context(), w.dial(follower, node), protocol.PathUsage, req)
 		}
 		if err := say("n1", protocol.UsageRequest{NodeID: "n1", Tasks: []protocol.TaskUsage{
-			{
-				TaskID:      "a",
-				NanoCPUs:    5,
-				MemoryBytes: 7,
-				Connections: 2.5,
-			}, {
-				TaskID:   "b",
-				NanoCPUs: 9,
-			}, {
-				TaskID:   "gone",
-				NanoCPUs: 9,
-			}, {
-				TaskID:   "a",
-				NanoCPUs: -1,
-			}, {
-				TaskID:      "a",
-				Connections: -1,
-			},
+			{TaskID: "a", NanoCPUs: 5, MemoryBytes: 7, Connections: 2.5},
+			{TaskID: "b", NanoCPUs: 9},
+			{TaskID: "gone", NanoCPUs: 9},
+			{TaskID: "a", NanoCPUs: -1},
+			{TaskID: "a", Connections: -1},
 		}}); err != nil {
 			t.Fatal(err)
 		}

@@ -56,6 +56,7 @@ func (s *Server) runViews(ctx context.Context) error {
 	}
 
 	s.publish(v, nil)
+
 	tick := time.NewTicker(time.Second) // the list of managers may change without a record
 	defer tick.Stop()
 	for {
@@ -77,7 +78,8 @@ func (s *Server) runViews(ctx context.Context) error {
 		if slices.ContainsFunc(events, func(e store.Event) bool { return e.Reset }) {
 			// Everything may be different, the version even lower: agents begin anew from a complete view.
 			s.endSessions(errReset)
-			if v, err = s.makeView(v, snap, last, touched{all: true}); err != nil {
+			v, err = s.makeView(v, snap, last, touched{all: true})
+			if err != nil {
 				return err
 			}
 
@@ -85,7 +87,8 @@ func (s *Server) runViews(ctx context.Context) error {
 			continue
 		}
 
-		if v, err = s.makeView(v, snap, version, touchedBy(events)); err != nil {
+		v, err = s.makeView(v, snap, version, touchedBy(events))
+		if err != nil {
 			return err
 		}
 
@@ -108,7 +111,7 @@ func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, chang
 	v := &view{
 		snap:     snap,
 		version:  version,
-		period:   heartbeat(snap),
+		period:   heartbeatPeriod(snap),
 		managers: slices.Clone(s.cfg.Managers()),
 	}
 	if sw := snap.Swarm(); sw != nil {
@@ -123,7 +126,9 @@ func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, chang
 		return strings.Compare(a.Addr, b.Addr)
 	})
 	if old != nil {
-		v.mesh, v.overlays, v.nets = old.mesh, old.overlays, old.nets
+		v.mesh = old.mesh
+		v.overlays = old.overlays
+		v.nets = old.nets
 	}
 
 	if changed.none() {
@@ -161,7 +166,8 @@ func nextMesh(old mesh, in *network.Ingress) (mesh, error) {
 		if d == nil {
 			return old, nil
 		}
-		if m.delta, err = store.Marshal(d); err != nil {
+		m.delta, err = store.Marshal(d)
+		if err != nil {
 			return old, fmt.Errorf("encoding a change of the routing mesh: %w", err)
 		}
 	}
@@ -248,7 +254,9 @@ func (s *Server) publish(v *view, events []store.Event) {
 		}
 	}
 
-	if old == nil || old.mesh.serial != v.mesh.serial || old.nets != v.nets || old.period != v.period || !slices.Equal(old.managers, v.managers) {
+	affectsAll := old == nil || old.mesh.serial != v.mesh.serial || old.nets != v.nets ||
+		old.period != v.period || !slices.Equal(old.managers, v.managers)
+	if affectsAll {
 		for _, ss := range s.sessions {
 			ss.poke()
 		}
@@ -264,7 +272,8 @@ func (s *Server) publish(v *view, events []store.Event) {
 func onlyStatus(e store.Event) bool {
 	a, okA := e.Old.(*cluster.Task)
 	b, okB := e.New.(*cluster.Task)
-	return okA && okB && a.Version == b.Version && assigned(a) == assigned(b) && usesFiles(a) == usesFiles(b)
+	return okA && okB && a.Version == b.Version &&
+		assigned(a) == assigned(b) && usesFiles(a) == usesFiles(b)
 }
 
 // waitView waits for a view that has everything up to the version.

@@ -180,7 +180,8 @@ func (f *Frame) ResolveOverlays(old []*network.Overlay) ([]*network.Overlay, err
 		delete(all, id)
 	}
 
-	return slices.SortedFunc(maps.Values(all), func(a, b *network.Overlay) int { return strings.Compare(a.ID, b.ID) }), nil
+	byID := func(a, b *network.Overlay) int { return strings.Compare(a.ID, b.ID) }
+	return slices.SortedFunc(maps.Values(all), byID), nil
 }
 
 // TaskStatus is the status of a task as its agent sees it.
@@ -386,7 +387,8 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 	}
 
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxBeat))
-	if err = errors.Join(err, resp.Body.Close()); err != nil || len(b) == 0 { // a manager may have nothing to say
+	err = errors.Join(err, resp.Body.Close())
+	if err != nil || len(b) == 0 { // a manager may have nothing to say
 		return out, err
 	}
 

@@ -46,13 +46,10 @@ func sample(t testing.TB) *protocol.Frame {
 		Version:         9,
 		Now:             time.Unix(1, 2).UTC(),
 		HeartbeatPeriod: time.Second,
-		Managers: []swarm.Peer{{
-			NodeID: "m1",
-			Addr:   "198.18.0.1:2377",
-		}},
-		Tasks:   []*cluster.Task{task},
-		Removed: []string{"b"},
-		Mesh:    &protocol.Mesh{Ingress: b},
+		Managers:        []swarm.Peer{{NodeID: "m1", Addr: "198.18.0.1:2377"}},
+		Tasks:           []*cluster.Task{task},
+		Removed:         []string{"b"},
+		Mesh:            &protocol.Mesh{Ingress: b},
 	}
 }
 
