@@ -18,7 +18,7 @@ func (s *Server) compareClock(node string, clock time.Time) {
 		return
 	}
 
-	s.live.reportNow()
+	s.liveness.reportNow()
 	if offset != 0 {
 		s.log.Warn("a node's clock differs from this manager's: set both by NTP",
 			"node", node, "ahead", offset.Round(time.Second))
@@ -29,27 +29,27 @@ func (s *Server) compareClock(node string, clock time.Time) {
 
 // setClockOffset says whether the offset began or ceased to matter; then what depends on it is planned.
 func (s *Server) setClockOffset(node string, offset time.Duration) bool {
-	s.live.mu.Lock()
-	h := s.live.nodes[node]
-	news := h != nil && (h.offset == 0) != (offset == 0)
-	if h != nil {
-		h.offset = offset
+	s.liveness.mu.Lock()
+	contact := s.liveness.nodes[node]
+	crossed := contact != nil && (contact.clockOffset == 0) != (offset == 0)
+	if contact != nil {
+		contact.clockOffset = offset
 	}
-	s.live.mu.Unlock()
+	s.liveness.mu.Unlock()
 
-	if news {
+	if crossed {
 		s.cfg.Notify(node)
 	}
 
-	return news
+	return crossed
 }
 
 // ClockOffset is how far the node's clock is ahead of the clock of the manager that hears it; 0 while it does not matter.
 func (s *Server) ClockOffset(nodeID string) time.Duration {
-	s.live.mu.Lock()
-	defer s.live.mu.Unlock()
-	if h := s.live.nodes[nodeID]; h != nil {
-		return h.offset
+	s.liveness.mu.Lock()
+	defer s.liveness.mu.Unlock()
+	if contact := s.liveness.nodes[nodeID]; contact != nil {
+		return contact.clockOffset
 	}
 	return 0
 }

@@ -12,7 +12,7 @@ import (
 func TestClocksOfNodesAreCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		srv := w.leader()
+		srv := w.startLeader()
 		for _, tt := range []struct{ ahead, want time.Duration }{
 			{29 * time.Second, 0}, {10 * time.Minute, 10 * time.Minute}, {-10 * time.Minute, -10 * time.Minute}, {0, 0},
 		} {

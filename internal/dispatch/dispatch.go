@@ -50,21 +50,21 @@ type Config struct {
 
 // Server serves the agents that connect to this manager. Its methods are safe for concurrent use.
 type Server struct {
-	cfg  Config
-	log  *slog.Logger
-	live liveness
-	in   reports
-	use  usage
+	cfg      Config
+	log      *slog.Logger
+	liveness livenessTracker
+	reports  reportQueue
+	usage    usageTracker
 
-	mu       sync.Mutex          // guards what follows
-	view     *view               // nil before Run
-	viewed   chan struct{}       // closed when there is another view
-	sessions map[string]*session // by node
+	mu          sync.Mutex          // guards what follows
+	view        *view               // nil before Run
+	viewChanged chan struct{}       // closed when there is another view
+	sessions    map[string]*session // by node
 
-	refresh chan struct{} // capacity 1; asks for a new view
-	// encoding has as many complete frames as there are processors: after a restart every node wants one, and what encoding
+	refreshView chan struct{} // capacity 1; asks for a new view
+	// encodeSlots has as many complete frames as there are processors: after a restart every node wants one, and what encoding
 	// them needs is several times their size.
-	encoding chan struct{}
+	encodeSlots chan struct{}
 }
 
 // New returns a server that serves once [Server.Run] runs.
@@ -92,14 +92,14 @@ func New(cfg Config) *Server {
 	}
 
 	return &Server{
-		cfg:      cfg,
-		log:      cfg.Log,
-		live:     newLiveness(),
-		in:       newReports(),
-		viewed:   make(chan struct{}),
-		refresh:  make(chan struct{}, 1),
-		encoding: make(chan struct{}, runtime.GOMAXPROCS(0)),
-		sessions: map[string]*session{},
+		cfg:         cfg,
+		log:         cfg.Log,
+		liveness:    newLivenessTracker(),
+		reports:     newReportQueue(),
+		viewChanged: make(chan struct{}),
+		refreshView: make(chan struct{}, 1),
+		encodeSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),
+		sessions:    map[string]*session{},
 	}
 }
 
@@ -109,7 +109,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("POST "+protocol.PathSession, s.serveSession)
 	mux.HandleFunc("POST "+protocol.PathStatus, s.serveStatus)
 	mux.HandleFunc("POST "+protocol.PathHeartbeat, s.serveHeartbeat)
-	mux.HandleFunc("POST "+protocol.PathHeard, s.serveHeard)
+	mux.HandleFunc("POST "+protocol.PathHeard, s.serveLiveness)
 	mux.HandleFunc("POST "+protocol.PathUsage, s.serveUsage)
 	mux.HandleFunc("POST "+protocol.PathGoodbye, s.serveGoodbye)
 	return mux
@@ -121,9 +121,9 @@ func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.runViews(ctx) })
 	g.Go(func() error { return s.runReports(ctx) })
-	g.Go(func() error { return s.runHeard(ctx) })
+	g.Go(func() error { return s.runLivenessReports(ctx) })
 	err := g.Wait()
-	s.endSessions(errStops)
+	s.cancelSessions(errStopping)
 	return err
 }
 

@@ -21,32 +21,32 @@ const driverTimeout = 30 * time.Second
 // fetchFunc fetches a secret's value for one task. It reports failure in the file's Err field.
 type fetchFunc func(context.Context, *store.Snapshot, *cluster.Secret, *cluster.Task) protocol.File
 
-// driven is the secrets of one session's tasks that drivers keep. A driver is asked for each task by itself, while that has
+// driverSecrets is the secrets of one session's tasks that drivers keep. A driver is asked for each task by itself, while that has
 // no container yet; the agent is told meanwhile that the value comes, and gets the value or why there is none. The values
 // are in memory only, and only until the agent has them.
-type driven struct {
-	ctx  context.Context // the session's
-	ask  fetchFunc
-	poke func()
+type driverSecrets struct {
+	ctx    context.Context // the session's
+	fetch  fetchFunc
+	notify func()
 
-	mu    sync.Mutex
-	files map[string]protocol.File // by ID; pending ones are being asked for
-	news  map[string]struct{}      // those with an answer that answered has not told yet
+	mu      sync.Mutex
+	files   map[string]protocol.File // by ID; pending ones are being asked for
+	fetched map[string]struct{}      // those with an answer that answered has not told yet
 }
 
-func newDriven(ctx context.Context, ask fetchFunc, poke func()) *driven {
-	return &driven{
-		ctx:   ctx,
-		ask:   ask,
-		poke:  poke,
-		files: map[string]protocol.File{},
-		news:  map[string]struct{}{},
+func newDriverSecrets(ctx context.Context, fetch fetchFunc, notify func()) *driverSecrets {
+	return &driverSecrets{
+		ctx:     ctx,
+		fetch:   fetch,
+		notify:  notify,
+		files:   map[string]protocol.File{},
+		fetched: map[string]struct{}{},
 	}
 }
 
-// of returns the IDs of a task's files with those of secrets that a driver keeps replaced by the task's own, and asks for
+// resolveIDs returns the IDs of a task's files with those of secrets that a driver keeps replaced by the task's own, and asks for
 // those that are new. A task whose container is there needs none.
-func (d *driven) of(snap *store.Snapshot, t *cluster.Task, ids []string) []string {
+func (d *driverSecrets) resolveIDs(snap *store.Snapshot, t *cluster.Task, ids []string) []string {
 	out := ids[:0]
 	for _, id := range ids {
 		s, ok := store.Get[*cluster.Secret](snap, id)
@@ -54,60 +54,60 @@ func (d *driven) of(snap *store.Snapshot, t *cluster.Task, ids []string) []strin
 		case !ok || s.Spec.Driver == nil:
 			out = append(out, id)
 		case cluster.Before(t.Status.State, swarm.TaskStateReady):
-			own := protocol.OwnFile(id, t.ID)
-			if !slices.Contains(out, own) {
-				out = append(out, own)
+			fileID := protocol.OwnFile(id, t.ID)
+			if !slices.Contains(out, fileID) {
+				out = append(out, fileID)
 			}
 
-			d.fetch(snap, own, s, t)
+			d.startFetch(snap, fileID, s, t)
 		}
 	}
 
 	return out
 }
 
-func (d *driven) fetch(snap *store.Snapshot, own string, s *cluster.Secret, t *cluster.Task) {
+func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *cluster.Secret, t *cluster.Task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if _, ok := d.files[own]; ok {
+	if _, ok := d.files[fileID]; ok {
 		return
 	}
 
-	d.files[own] = protocol.File{ID: own, Pending: true}
+	d.files[fileID] = protocol.File{ID: fileID, Pending: true}
 	go func() {
 		ctx, cancel := context.WithTimeout(d.ctx, driverTimeout)
 		defer cancel()
-		f := d.ask(ctx, snap, s, t)
-		f.ID = own
+		f := d.fetch(ctx, snap, s, t)
+		f.ID = fileID
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if _, wanted := d.files[own]; wanted {
-			d.files[own] = f
-			d.news[own] = struct{}{}
-			d.poke()
+		if _, wanted := d.files[fileID]; wanted {
+			d.files[fileID] = f
+			d.fetched[fileID] = struct{}{}
+			d.notify()
 		}
 	}()
 }
 
 // forget drops what no task needs any more.
-func (d *driven) forget(id string) {
+func (d *driverSecrets) forget(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.files, id)
-	delete(d.news, id)
+	delete(d.fetched, id)
 }
 
-// answered returns the files that have got an answer since the last call.
-func (d *driven) answered() []string {
+// takeFetched returns the files that have got an answer since the last call.
+func (d *driverSecrets) takeFetched() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	ids := slices.Collect(maps.Keys(d.news))
-	clear(d.news)
+	ids := slices.Collect(maps.Keys(d.fetched))
+	clear(d.fetched)
 	return ids
 }
 
-// payload is a file as it is now, and 0 for one that is pending and 1 for an answer. A value is given once.
-func (d *driven) payload(id string) (f protocol.File, version uint64, ok bool) {
+// takePayload is a file as it is now, and 0 for one that is pending and 1 for an answer. A value is given once.
+func (d *driverSecrets) takePayload(id string) (f protocol.File, version uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f, ok = d.files[id]
@@ -118,8 +118,8 @@ func (d *driven) payload(id string) (f protocol.File, version uint64, ok bool) {
 	return f, version, ok
 }
 
-// askDriver asks for the value that a task is to have of a secret.
-func (s *Server) askDriver(
+// fetchFromDriver asks for the value that a task is to have of a secret.
+func (s *Server) fetchFromDriver(
 	ctx context.Context,
 	snap *store.Snapshot,
 	secret *cluster.Secret,

@@ -15,20 +15,20 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func secret(w *world, id, payload string) {
+func createSecret(w *world, id, payload string) {
 	s := &cluster.Secret{}
 	s.ID, s.Spec.Name = id, id
 	w.create(s, &cluster.SecretData{ID: id, Data: []byte(payload)})
 }
 
-func config(w *world, id, payload string) {
+func createConfig(w *world, id, payload string) {
 	c := &cluster.Config{}
 	c.ID, c.Spec.Name, c.Spec.Data = id, id, []byte(payload)
 	c.Spec.Templating = &swarm.Driver{Name: "golang"}
 	w.create(c)
 }
 
-func using(t *cluster.Task, secrets, configs []string) *cluster.Task {
+func withFiles(t *cluster.Task, secrets, configs []string) *cluster.Task {
 	for _, id := range secrets {
 		t.Spec.ContainerSpec.Secrets = append(t.Spec.ContainerSpec.Secrets, &swarm.SecretReference{
 			SecretID:   id,
@@ -59,52 +59,52 @@ func fileIDs(files []protocol.File) []string {
 func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		secret(w, "s1", "one")
-		secret(w, "s2", "two")
-		secret(w, "s3", "three")
-		config(w, "c1", "text")
-		waiting := using(task("w", "n1", 0), []string{"s3"}, nil)
+		createSecret(w, "s1", "one")
+		createSecret(w, "s2", "two")
+		createSecret(w, "s3", "three")
+		createConfig(w, "c1", "text")
+		waiting := withFiles(newTask("w", "n1", 0), []string{"s3"}, nil)
 		waiting.Status.State = swarm.TaskStatePending
-		w.create(using(task("a", "n1", 0), []string{"s1"}, []string{"c1"}), using(task("x", "n2", 0), []string{"s2"}, nil), waiting)
-		srv := w.leader()
-		ss := mustOpen(t, w.dial(srv, "n1"))
-		f := ss.next()
+		w.create(withFiles(newTask("a", "n1", 0), []string{"s1"}, []string{"c1"}), withFiles(newTask("x", "n2", 0), []string{"s2"}, nil), waiting)
+		srv := w.startLeader()
+		sess := mustOpen(t, w.dial(srv, "n1"))
+		f := sess.next()
 		if !f.Complete || !slices.Equal(fileIDs(f.Files), []string{"c1", "s1"}) ||
 			string(f.Files[1].Data) != "one" || f.Files[1].Template || !f.Files[0].Template {
 			t.Errorf("the complete frame has %v", f.Files)
 		}
 
 		// What it has is not sent again.
-		w.create(using(task("b", "n1", 0), []string{"s1", "s2"}, nil))
-		f = ss.next()
+		w.create(withFiles(newTask("b", "n1", 0), []string{"s1", "s2"}, nil))
+		f = sess.next()
 		if !slices.Equal(fileIDs(f.Files), []string{"s2"}) || len(f.DroppedFiles) > 0 {
 			t.Errorf("with a second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
 
 		w.remove(w.task("b"))
-		f = ss.next()
+		f = sess.next()
 		if !slices.Equal(f.DroppedFiles, []string{"s2"}) || len(f.Files) > 0 {
 			t.Errorf("without the second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
 
 		// The end of a task, which the node itself reports, is enough.
-		if err := report(w.dial(srv, "n1"), "n1", status("a", swarm.TaskStateFailed, 1)); err != nil {
+		if err := report(w.dial(srv, "n1"), "n1", statusAt("a", swarm.TaskStateFailed, 1)); err != nil {
 			t.Fatal(err)
 		}
 
-		f = ss.next()
+		f = sess.next()
 		if !slices.Equal(f.DroppedFiles, []string{"c1", "s1"}) || len(f.Tasks) > 0 {
-			t.Errorf("after the end of the last task: dropped %v, tasks %v", f.DroppedFiles, ids(f.Tasks))
+			t.Errorf("after the end of the last task: dropped %v, tasks %v", f.DroppedFiles, taskIDs(f.Tasks))
 		}
 
-		w.change("w", func(t *cluster.Task) { t.Status.State = swarm.TaskStateAssigned })
-		f = ss.next()
+		w.updateTask("w", func(t *cluster.Task) { t.Status.State = swarm.TaskStateAssigned })
+		f = sess.next()
 		if !slices.Equal(fileIDs(f.Files), []string{"s3"}) {
 			t.Errorf("after the assignment %v", f.Files)
 		}
 
-		w.change("w", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
-		f = ss.next()
+		w.updateTask("w", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
+		f = sess.next()
 		if !slices.Equal(f.DroppedFiles, []string{"s3"}) {
 			t.Errorf("after the stop dropped %v", f.DroppedFiles)
 		}
@@ -116,12 +116,12 @@ func TestASecretReachesNoOtherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		canary := []byte("canary-77aa01")
 		w := newWorld(t, "m1", "n1", "n2")
-		secret(w, "s1", string(canary))
-		w.create(using(task("a", "n1", 0), []string{"s1"}, nil))
-		srv := w.leader()
+		createSecret(w, "s1", string(canary))
+		w.create(withFiles(newTask("a", "n1", 0), []string{"s1"}, nil))
+		srv := w.startLeader()
 		other, own := mustOpen(t, w.dial(srv, "n2")), mustOpen(t, w.dial(srv, "n1"))
-		w.create(using(task("b", "n1", 0), []string{"s1"}, nil), task("y", "n2", 0))
-		w.change("b", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
+		w.create(withFiles(newTask("b", "n1", 0), []string{"s1"}, nil), newTask("y", "n2", 0))
+		w.updateTask("b", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		w.update(func(tx *store.Tx) {
 			s, _ := store.Get[*cluster.Secret](tx.Snapshot, "s1")
 			s = s.Clone().(*cluster.Secret)
@@ -162,12 +162,12 @@ func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 		var want []string
 		for i := range 40 {
 			want = append(want, fmt.Sprintf("c%02d", i))
-			config(w, want[i], big)
+			createConfig(w, want[i], big)
 		}
 
-		w.create(using(task("a", "n1", 0), nil, want))
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
-		first, second := ss.next(), ss.next()
+		w.create(withFiles(newTask("a", "n1", 0), nil, want))
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
+		first, second := sess.next(), sess.next()
 		if !first.Complete || second.Complete || !slices.Equal(fileIDs(first.Files), want) || !slices.Equal(fileIDs(second.Files), want[32:]) {
 			t.Errorf("got %v and %v", fileIDs(first.Files), fileIDs(second.Files))
 		}
@@ -184,8 +184,8 @@ func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		early := task("a", "n1", 0)
-		w.create(early, task("other", "n2", 0))
+		early := newTask("a", "n1", 0)
+		w.create(early, newTask("other", "n2", 0))
 		w.update(func(tx *store.Tx) {
 			o, _ := store.Get[*cluster.Task](tx.Snapshot, "other")
 			o = o.Clone().(*cluster.Task)
@@ -193,9 +193,9 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 			tx.Write(store.PutBoth(o))
 		})
 		service := w.task("a").ServiceID
-		srv := w.leader()
-		ss, elsewhere := mustOpen(t, w.dial(srv, "n1")), mustOpen(t, w.dial(srv, "n2"))
-		if f := ss.next(); len(f.Files) > 0 {
+		srv := w.startLeader()
+		sess, elsewhere := mustOpen(t, w.dial(srv, "n1")), mustOpen(t, w.dial(srv, "n2"))
+		if f := sess.next(); len(f.Files) > 0 {
 			t.Errorf("a service without credentials has %v", f.Files)
 		}
 
@@ -214,7 +214,7 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 			return all["docker.io/library/hello"]
 		}
 		w.create(&cluster.Credentials{ID: service, Auth: map[string]string{"docker.io/library/hello": "canary-1"}})
-		if got := auth(ss.next()); got != "canary-1" {
+		if got := auth(sess.next()); got != "canary-1" {
 			t.Errorf("new credentials are %q", got)
 		}
 
@@ -224,13 +224,13 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 			c.Auth["docker.io/library/hello"] = "canary-2"
 			tx.Write(store.PutSpec(c))
 		})
-		if got := auth(ss.next()); got != "canary-2" {
+		if got := auth(sess.next()); got != "canary-2" {
 			t.Errorf("changed credentials are %q", got)
 		}
 
 		// A second task brings nothing that is there already, and another session begins with what there is.
-		w.create(task("b", "n1", 0))
-		if f := ss.next(); len(f.Files) > 0 {
+		w.create(newTask("b", "n1", 0))
+		if f := sess.next(); len(f.Files) > 0 {
 			t.Errorf("with a second task %v", f.Files)
 		}
 

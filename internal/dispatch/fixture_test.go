@@ -59,8 +59,8 @@ func (w *world) update(fn func(*store.Tx)) {
 	}
 }
 
-// task makes a task that is assigned to the node, with address n on the mesh if n is not 0.
-func task(id, node string, n int) *cluster.Task {
+// newTask makes a task that is assigned to the node, with address n on the mesh if n is not 0.
+func newTask(id, node string, n int) *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
 	t.ID, t.ServiceID, t.Slot, t.NodeID, t.DesiredState = id, "svc", 1, node, swarm.TaskStateRunning
 	t.Status.State = swarm.TaskStateAssigned
@@ -84,8 +84,8 @@ func (w *world) create(objects ...cluster.Object) {
 	})
 }
 
-// change writes the specification of a task.
-func (w *world) change(id string, fn func(*cluster.Task)) {
+// updateTask writes the specification of a task.
+func (w *world) updateTask(id string, fn func(*cluster.Task)) {
 	w.t.Helper()
 	w.update(func(tx *store.Tx) {
 		t, ok := store.Get[*cluster.Task](tx.Snapshot, id)
@@ -113,11 +113,11 @@ func (w *world) task(id string) *cluster.Task {
 	return t
 }
 
-// leader runs a server that leads.
-func (w *world) leader() *dispatch.Server { return w.server(nil) }
+// startLeader runs a server that leads.
+func (w *world) startLeader() *dispatch.Server { return w.startServer(nil) }
 
-// server runs a server whose leader is behind rt; nil is the server itself.
-func (w *world) server(rt http.RoundTripper) *dispatch.Server {
+// startServer runs a server whose leader is behind rt; nil is the server itself.
+func (w *world) startServer(rt http.RoundTripper) *dispatch.Server {
 	w.t.Helper()
 	s := dispatch.New(dispatch.Config{
 		Store: w.store, NodeID: "m1", DataPathPort: 4789,
@@ -158,10 +158,10 @@ func (w *world) dial(s *dispatch.Server, node string) *memhttp.Link {
 type stream struct {
 	t      testing.TB
 	frames chan *protocol.Frame
-	end    context.CancelFunc
+	cancel context.CancelFunc
 }
 
-func open(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*stream, error) {
+func openSession(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*stream, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	resp, err := protocol.Open(ctx, rt, protocol.PathSession, req)
 	if err != nil {
@@ -169,7 +169,7 @@ func open(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*str
 		return nil, err
 	}
 
-	s := &stream{t: t, frames: make(chan *protocol.Frame, 10_000), end: cancel}
+	s := &stream{t: t, frames: make(chan *protocol.Frame, 10_000), cancel: cancel}
 	t.Cleanup(cancel)
 	go func() {
 		defer close(s.frames)
@@ -189,7 +189,7 @@ func open(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*str
 
 func mustOpen(t testing.TB, rt http.RoundTripper) *stream {
 	t.Helper()
-	s, err := open(t, rt, protocol.SessionRequest{})
+	s, err := openSession(t, rt, protocol.SessionRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,8 +217,8 @@ func (s *stream) next() *protocol.Frame {
 	}
 }
 
-// ended says whether the session ends within d.
-func (s *stream) ended(d time.Duration) bool {
+// endsWithin says whether the session ends within d.
+func (s *stream) endsWithin(d time.Duration) bool {
 	deadline := time.After(d)
 	for {
 		select {
@@ -237,16 +237,16 @@ func report(rt http.RoundTripper, node string, st ...protocol.TaskStatus) error 
 		protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: node, Statuses: st}}})
 }
 
-var began = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+var baseTime = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// status is a status at second n.
-func status(id string, state swarm.TaskState, n int) protocol.TaskStatus {
+// statusAt is a status at second n.
+func statusAt(id string, state swarm.TaskState, n int) protocol.TaskStatus {
 	return protocol.TaskStatus{TaskID: id, Status: swarm.TaskStatus{
-		State: state, Timestamp: began.Add(time.Duration(n) * time.Second), Message: fmt.Sprint(state, " at ", n),
+		State: state, Timestamp: baseTime.Add(time.Duration(n) * time.Second), Message: fmt.Sprint(state, " at ", n),
 	}}
 }
 
-func ids(tasks []*cluster.Task) []string {
+func taskIDs(tasks []*cluster.Task) []string {
 	var out []string
 	for _, t := range tasks {
 		out = append(out, t.ID)

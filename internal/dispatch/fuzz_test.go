@@ -18,12 +18,12 @@ import (
 // FuzzRequests sends anything as a worker. Nothing may panic, and no other node's task may change.
 func FuzzRequests(f *testing.F) {
 	w := newWorld(f, "m1", "n1", "n2")
-	w.create(task("a", "n1", 0), task("b", "n2", 0))
-	h := w.leader().Handler()
+	w.create(newTask("a", "n1", 0), newTask("b", "n2", 0))
+	h := w.startLeader().Handler()
 	for _, msg := range []any{
 		protocol.StatusRequest{Nodes: []protocol.NodeReport{{
 			NodeID:   "n1",
-			Statuses: []protocol.TaskStatus{status("a", swarm.TaskStateRunning, 1)},
+			Statuses: []protocol.TaskStatus{statusAt("a", swarm.TaskStateRunning, 1)},
 		}}},
 		protocol.StatusRequest{
 			Forwarded: true,
@@ -59,7 +59,7 @@ func FuzzRequests(f *testing.F) {
 
 func TestRequestsWithoutAPeerAreRefused(t *testing.T) {
 	w := newWorld(t, "m1")
-	h := w.leader().Handler()
+	h := w.startLeader().Handler()
 	for _, path := range []string{protocol.PathSession, protocol.PathStatus, protocol.PathHeartbeat, protocol.PathHeard} {
 		rec := httptest.NewRecorder()
 		h.ServeHTTP(rec, httptest.NewRequest(http.MethodPost, path, nil))

@@ -30,23 +30,23 @@ func heartbeat(t testing.TB, rt http.RoundTripper, applied uint64) {
 func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1", "n2")
-		leader := w.leader()
-		follower := w.server(w.dial(leader, "m2"))
-		near, far := w.dial(leader, "n1"), w.dial(follower, "n2")
+		leader := w.startLeader()
+		follower := w.startServer(w.dial(leader, "m2"))
+		toLeader, toFollower := w.dial(leader, "n1"), w.dial(follower, "n2")
 		time.Sleep(10 * time.Second)
 		if _, ok := leader.LastHeard("n2"); ok {
 			t.Error("a node that said nothing was heard")
 		}
 
-		mustOpen(t, far)
+		mustOpen(t, toFollower)
 		time.Sleep(10 * time.Millisecond) // what is reported at once is reported together
 		synctest.Wait()
 		if at, ok := leader.LastHeard("n2"); !ok || w.store.Now().Sub(at) > 10*time.Millisecond {
 			t.Errorf("a session through a follower is not known at once: %v %v", at, ok)
 		}
 
-		heartbeat(t, near, 7)
-		heartbeat(t, far, 8)
+		heartbeat(t, toLeader, 7)
+		heartbeat(t, toFollower, 8)
 		synctest.Wait()
 		if leader.Applied("n1") != 7 {
 			t.Errorf("n1 holds %d", leader.Applied("n1"))
@@ -76,8 +76,8 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
-		leader := w.leader()
-		follower := w.server(w.dial(leader, "m2"))
+		leader := w.startLeader()
+		follower := w.startServer(w.dial(leader, "m2"))
 		l := w.dial(follower, "n1")
 		heartbeat(t, l, 7)
 		time.Sleep(time.Second)
@@ -108,9 +108,9 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 func TestAStatusIsASignOfLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		s := w.leader()
-		w.create(task("a", "n1", 0))
-		if err := report(w.dial(s, "n1"), "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
+		s := w.startLeader()
+		w.create(newTask("a", "n1", 0))
+		if err := report(w.dial(s, "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
 
@@ -120,10 +120,10 @@ func TestAStatusIsASignOfLife(t *testing.T) {
 	})
 }
 
-func TestANewLeaderTrustsNoAbsence(t *testing.T) {
+func TestNewLeaderIgnoresEarlierContact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		s := w.leader()
+		s := w.startLeader()
 		l := w.dial(s, "n1")
 		heartbeat(t, l, 3)
 		time.Sleep(time.Second)
@@ -148,7 +148,7 @@ func TestANewLeaderTrustsNoAbsence(t *testing.T) {
 func TestAJumpOfTimeMakesNobodySilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		s := w.leader()
+		s := w.startLeader()
 		heartbeat(t, w.dial(s, "n1"), 0)
 		time.Sleep(time.Second)
 		// An entry of a manager whose clock is an hour ahead takes swarm time with it.
@@ -187,10 +187,10 @@ func TestNotifyOnNews(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
 		var mu sync.Mutex
-		news := 0
+		calls := 0
 		s := dispatch.New(dispatch.Config{Store: w.store, NodeID: "m1",
 			Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
-			Notify: func(string) { mu.Lock(); news++; mu.Unlock() },
+			Notify: func(string) { mu.Lock(); calls++; mu.Unlock() },
 		})
 		w.run(s)
 		l := w.dial(s, "n1")
@@ -199,13 +199,13 @@ func TestNotifyOnNews(t *testing.T) {
 			synctest.Wait()
 			mu.Lock()
 			defer mu.Unlock()
-			if news != want {
-				t.Errorf("%s: %d calls, want %d", what, news, want)
+			if calls != want {
+				t.Errorf("%s: %d calls, want %d", what, calls, want)
 			}
 
-			news = 0
+			calls = 0
 		}
-		ss := mustOpen(t, l)
+		sess := mustOpen(t, l)
 		expect("a session begins", 1)
 		for range 5 {
 			time.Sleep(2 * time.Second)
@@ -213,7 +213,7 @@ func TestNotifyOnNews(t *testing.T) {
 		}
 
 		expect("heartbeats", 0)
-		ss.end()
+		sess.cancel()
 		expect("a session ends", 1)
 		time.Sleep(7 * time.Second)
 		heartbeat(t, l, 0)

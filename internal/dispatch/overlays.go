@@ -10,55 +10,55 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// overlay is a network of the swarm in a view. Equal serials of one ID are equal networks.
-type overlay struct {
-	serial uint64
-	value  *network.Overlay
-	bytes  func() ([]byte, error) // the encoded value, made once
+// overlayView is a network of the swarm in a view. Equal serials of one ID are equal networks.
+type overlayView struct {
+	serial  uint64
+	value   *network.Overlay
+	encoded func() ([]byte, error) // the encoded value, made once
 }
 
-// overlays are all networks that have tasks, by ID.
-type overlays map[string]*overlay
+// overlaySet are all networks that have tasks, by ID.
+type overlaySet map[string]*overlayView
 
 // nextOverlays is what the list of those that changed makes of old: networks that are no different stay the same value.
-func nextOverlays(old overlays, list []*network.Overlay, changed touched, serial uint64) overlays {
-	next := overlays{}
+func nextOverlays(old overlaySet, derived []*network.Overlay, changed dirtyNetworks, serial uint64) overlaySet {
+	next := overlaySet{}
 	for id, o := range old {
 		if !changed.has(id) {
 			next[id] = o
 		}
 	}
 
-	for _, o := range list {
-		if had := old[o.ID]; had != nil && had.value.Equal(o) {
-			next[o.ID] = had
+	for _, o := range derived {
+		if prev := old[o.ID]; prev != nil && prev.value.Equal(o) {
+			next[o.ID] = prev
 			continue
 		}
 
-		next[o.ID] = &overlay{
-			serial: serial,
-			value:  o,
-			bytes:  sync.OnceValues(func() ([]byte, error) { return store.Marshal(o) }),
+		next[o.ID] = &overlayView{
+			serial:  serial,
+			value:   o,
+			encoded: sync.OnceValues(func() ([]byte, error) { return store.Marshal(o) }),
 		}
 	}
 
 	return next
 }
 
-// of are the IDs of the networks that a node's tasks are on.
-func (all overlays) of(snap *store.Snapshot, node string) []string {
-	if len(all) == 0 {
+// idsForNode are the IDs of the networks that a node's tasks are on.
+func (set overlaySet) idsForNode(snap *store.Snapshot, node string) []string {
+	if len(set) == 0 {
 		return nil
 	}
 
 	var ids []string
 	for t := range snap.TasksByNode(node) {
-		if !assigned(t) || t.Ended() {
+		if !isAssigned(t) || t.Ended() {
 			continue
 		}
 
 		for _, a := range t.NetworksAttachments {
-			if all[a.Network.ID] != nil && !slices.Contains(ids, a.Network.ID) {
+			if set[a.Network.ID] != nil && !slices.Contains(ids, a.Network.ID) {
 				ids = append(ids, a.Network.ID)
 			}
 		}
@@ -68,32 +68,32 @@ func (all overlays) of(snap *store.Snapshot, node string) []string {
 	return ids
 }
 
-// sendOverlays puts what changed of the node's networks into a frame.
-func (ss *session) sendOverlays(v *view, f *protocol.Frame) error {
-	want := v.overlays.of(v.snap, ss.node)
+// addOverlayChanges puts what changed of the node's networks into a frame.
+func (sess *session) addOverlayChanges(v *view, f *protocol.Frame) error {
+	want := v.overlays.idsForNode(v.snap, sess.node)
 	for _, id := range want {
 		o := v.overlays[id]
-		if ss.overlays[id] == o.serial {
+		if sess.overlays[id] == o.serial {
 			continue
 		}
 
-		b, err := o.bytes()
+		b, err := o.encoded()
 		if err != nil {
 			return fmt.Errorf("encoding network %s: %w", o.value.Name, err)
 		}
 
 		f.Overlays = append(f.Overlays, b)
-		if ss.overlays == nil {
-			ss.overlays = map[string]uint64{}
+		if sess.overlays == nil {
+			sess.overlays = map[string]uint64{}
 		}
 
-		ss.overlays[id] = o.serial
+		sess.overlays[id] = o.serial
 	}
 
-	for id := range ss.overlays {
+	for id := range sess.overlays {
 		if !slices.Contains(want, id) {
 			f.OverlaysGone = append(f.OverlaysGone, id)
-			delete(ss.overlays, id)
+			delete(sess.overlays, id)
 		}
 	}
 
@@ -111,7 +111,7 @@ func (s *Server) Network(node string) *network.Desired {
 	}
 
 	d := &network.Desired{Version: v.version, Self: node, Ingress: v.mesh.ingress}
-	for _, id := range v.overlays.of(v.snap, node) {
+	for _, id := range v.overlays.idsForNode(v.snap, node) {
 		d.Overlays = append(d.Overlays, v.overlays[id].value)
 	}
 

@@ -17,10 +17,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// onNet puts a task on a network.
-func onNet(t *cluster.Task, network, addr string) *cluster.Task {
+// withNetwork puts a task on a network.
+func withNetwork(t *cluster.Task, networkID, addr string) *cluster.Task {
 	t.NetworksAttachments = append(t.NetworksAttachments, swarm.NetworkAttachment{
-		Network: swarm.Network{ID: network}, Addresses: []netip.Prefix{netip.MustParsePrefix(addr + "/24")},
+		Network: swarm.Network{ID: networkID}, Addresses: []netip.Prefix{netip.MustParsePrefix(addr + "/24")},
 	})
 	return t
 }
@@ -37,14 +37,14 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
 		w.create(overlayNet("a", "10.1.0.0/24", "4097"), overlayNet("b", "10.2.0.0/24", "4098"),
-			onNet(task("t1", "n1", 0), "a", "10.1.0.5"), onNet(task("t2", "n2", 0), "b", "10.2.0.5"))
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
+			withNetwork(newTask("t1", "n1", 0), "a", "10.1.0.5"), withNetwork(newTask("t2", "n2", 0), "b", "10.2.0.5"))
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 		var have []*network.Overlay
 		// after takes frames until what the node knows of networks changed, and gives it as NETWORK:ENDPOINTS.
-		after := func() []string {
+		nextNetworks := func() []string {
 			t.Helper()
 			for {
-				f := ss.next()
+				f := sess.next()
 				if !f.Complete && len(f.Overlays)+len(f.OverlaysGone) == 0 {
 					continue
 				}
@@ -74,23 +74,23 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 				t.Errorf("the node knows %q, want %q", got, want)
 			}
 		}
-		expect(after(), "a: 10.1.0.5")
-		w.create(onNet(task("t3", "n2", 0), "a", "10.1.0.6")) // another node's task on the same network
-		expect(after(), "a: 10.1.0.5 10.1.0.6")
-		w.create(onNet(task("t4", "n1", 0), "b", "10.2.0.6"))
-		expect(after(), "a: 10.1.0.5 10.1.0.6", "b: 10.2.0.5 10.2.0.6")
+		expect(nextNetworks(), "a: 10.1.0.5")
+		w.create(withNetwork(newTask("t3", "n2", 0), "a", "10.1.0.6")) // another node's task on the same network
+		expect(nextNetworks(), "a: 10.1.0.5 10.1.0.6")
+		w.create(withNetwork(newTask("t4", "n1", 0), "b", "10.2.0.6"))
+		expect(nextNetworks(), "a: 10.1.0.5 10.1.0.6", "b: 10.2.0.5 10.2.0.6")
 		// A task that ended takes its network along, although its record stays.
 		w.update(func(tx *store.Tx) {
-			k, _ := store.Get[*cluster.Task](tx.Snapshot, "t1")
-			k = k.Clone().(*cluster.Task)
-			k.Status.State = swarm.TaskStateFailed
-			tx.Write(store.PutState(k))
+			task, _ := store.Get[*cluster.Task](tx.Snapshot, "t1")
+			task = task.Clone().(*cluster.Task)
+			task.Status.State = swarm.TaskStateFailed
+			tx.Write(store.PutState(task))
 		})
-		expect(after(), "b: 10.2.0.5 10.2.0.6")
+		expect(nextNetworks(), "b: 10.2.0.5 10.2.0.6")
 		// What happens on networks that the node has no task on does not reach it; the next change of its own does.
-		w.create(onNet(task("t5", "n2", 0), "a", "10.1.0.7"))
-		w.create(onNet(task("t6", "n2", 0), "b", "10.2.0.7"))
-		expect(after(), "b: 10.2.0.5 10.2.0.6 10.2.0.7")
+		w.create(withNetwork(newTask("t5", "n2", 0), "a", "10.1.0.7"))
+		w.create(withNetwork(newTask("t6", "n2", 0), "b", "10.2.0.7"))
+		expect(nextNetworks(), "b: 10.2.0.5 10.2.0.6 10.2.0.7")
 	})
 }
 
@@ -112,28 +112,28 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			pick := func(prefix string, n int) string { return fmt.Sprint(prefix, 1+r.IntN(n)) }
 			w := newWorld(t, "m1", "n1", "n2", "n3")
-			s := w.leader()
+			s := w.startLeader()
 			subnets := map[string]string{"a1": "10.1.0", "a2": "10.2.0", "a3": "10.3.0"}
-			make := func(id string) cluster.Object {
-				at := pick("a", 3)
+			newRecord := func(id string) cluster.Object {
+				netID := pick("a", 3)
 				switch id[0] {
 				case 'a':
 					return overlayNet(id, subnets[id]+".0/24", fmt.Sprint(4096+int(id[1])))
 				case 's':
 					v := &cluster.Service{}
 					v.ID, v.Spec.Name = id, pick("name", 4)
-					v.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: at}}
+					v.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: netID}}
 					v.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{
-						NetworkID: at,
-						Addr:      netip.MustParsePrefix(subnets[at] + "." + id[1:] + "/24"),
+						NetworkID: netID,
+						Addr:      netip.MustParsePrefix(subnets[netID] + "." + id[1:] + "/24"),
 					}}
 					return v
 				}
 
-				k := onNet(task(id, pick("n", 3), 0), at, subnets[at]+".1"+id[1:])
-				k.ServiceID = pick("s", 3)
-				k.Status.State = []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
-				return k
+				task := withNetwork(newTask(id, pick("n", 3), 0), netID, subnets[netID]+".1"+id[1:])
+				task.ServiceID = pick("s", 3)
+				task.Status.State = []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
+				return task
 			}
 			for range 60 {
 				w.update(func(tx *store.Tx) {
@@ -152,7 +152,7 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 
 					switch old := o.(type) {
 					case nil:
-						tx.Write(store.Create(make(id)))
+						tx.Write(store.Create(newRecord(id)))
 					case *cluster.Node:
 						n := old.Clone().(*cluster.Node)
 						n.Status.State = []swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}[r.IntN(2)]

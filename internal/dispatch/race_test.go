@@ -16,9 +16,9 @@ import (
 func TestNothingIsLostBesideWriters(t *testing.T) {
 	const writers, each = 4, 400
 	w := newWorld(t, "m1", "n1", "n2")
-	srv := w.leader()
-	ss := mustOpen(t, w.dial(srv, "n1"))
-	var made sync.Map // task -> version that has it
+	srv := w.startLeader()
+	sess := mustOpen(t, w.dial(srv, "n1"))
+	var createdAt sync.Map // task -> version that has it
 	var wg sync.WaitGroup
 	for g := range writers {
 		wg.Go(func() {
@@ -28,7 +28,7 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 					node, addr = "n2", 1+g*each/8+i/8
 				}
 
-				rec := task(fmt.Sprintf("t%d-%d", g, i), node, addr)
+				rec := newTask(fmt.Sprintf("t%d-%d", g, i), node, addr)
 				index, err := w.store.Update(context.Background(), func(tx *store.Tx) error {
 					tx.Write(store.Create(rec))
 					return nil
@@ -38,7 +38,7 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 				}
 
 				if node == "n1" {
-					made.Store(rec.ID, index)
+					createdAt.Store(rec.ID, index)
 				}
 			}
 		})
@@ -50,7 +50,7 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 	const ours, others = writers * each * 7 / 8, writers * each / 8
 	for len(got) < ours || mesh == nil || len(mesh.Endpoints) < others {
 		select {
-		case f := <-ss.frames:
+		case f := <-sess.frames:
 			if f == nil {
 				t.Fatal("the session ended")
 			}
@@ -67,7 +67,7 @@ func TestNothingIsLostBesideWriters(t *testing.T) {
 				}
 			}
 
-			made.Range(func(id, index any) bool {
+			createdAt.Range(func(id, index any) bool {
 				if index.(uint64) <= f.Version && !got[id.(string)] {
 					t.Fatalf("version %d was claimed without task %s of version %d", f.Version, id, index)
 				}

@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// maxQueue is the number of reports that wait; more are refused, and their senders come again.
-	maxQueue = 20_000
-	// maxTries bounds how often a status is tried after another writer of the same record won.
-	maxTries = 5
-	// describeAgain is when a node's facts are tried again.
-	describeAgain = time.Second
+	// maxQueuedReports is the number of reports that wait; more are refused, and their senders come again.
+	maxQueuedReports = 20_000
+	// maxCommitAttempts bounds how often a status is tried after another writer of the same record won.
+	maxCommitAttempts = 5
+	// factsRetryInterval is when a node's facts are tried again.
+	factsRetryInterval = time.Second
 )
 
-// reports collects what nodes report, so that one entry of the log, or one request to the leader, takes all that came
+// reportQueue collects what nodes report, so that one entry of the log, or one request to the leader, takes all that came
 // while the one before was under way.
-type reports struct {
+type reportQueue struct {
 	mu    sync.Mutex
 	queue []*report
 	wake  chan struct{} // capacity 1
@@ -47,41 +47,41 @@ func (r *report) size() int {
 	return len(r.Statuses) + 1
 }
 
-func newReports() reports { return reports{wake: make(chan struct{}, 1)} }
+func newReportQueue() reportQueue { return reportQueue{wake: make(chan struct{}, 1)} }
 
-func (r *reports) add(n *report) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.queue) >= maxQueue {
+func (q *reportQueue) add(r *report) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.queue) >= maxQueuedReports {
 		return errors.New("this manager has too many statuses to write")
 	}
 
-	r.queue = append(r.queue, n)
+	q.queue = append(q.queue, r)
 	select {
-	case r.wake <- struct{}{}:
+	case q.wake <- struct{}{}:
 	default:
 	}
 
 	return nil
 }
 
-// take returns a batch of at most [protocol.MaxStatuses] statuses, unless the first report alone has more.
-func (r *reports) take() []*report {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// takeBatch returns a batch of at most [protocol.MaxStatuses] statuses, unless the first report alone has more.
+func (q *reportQueue) takeBatch() []*report {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	n, i := 0, 0
-	for ; i < len(r.queue); i++ {
-		n += r.queue[i].size()
+	for ; i < len(q.queue); i++ {
+		n += q.queue[i].size()
 		if i > 0 && n > protocol.MaxStatuses {
 			break
 		}
 	}
 
-	batch := r.queue[:i:i]
-	r.queue = r.queue[i:]
-	if len(r.queue) > 0 {
+	batch := q.queue[:i:i]
+	q.queue = q.queue[i:]
+	if len(q.queue) > 0 {
 		select {
-		case r.wake <- struct{}{}:
+		case q.wake <- struct{}{}:
 		default:
 		}
 	}
@@ -92,41 +92,41 @@ func (r *reports) take() []*report {
 func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) {
 	peer, ok := link.PeerFrom(r.Context())
 	if !ok {
-		refuse(w, http.StatusForbidden, errNoPeer)
+		writeError(w, http.StatusForbidden, errNoPeer)
 		return
 	}
 
 	var req protocol.StatusRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
-		refuse(w, http.StatusBadRequest, fmt.Errorf("reading a status request: %w", err))
+		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a status request: %w", err))
 		return
 	}
 
 	snap := s.cfg.Store.Snapshot()
-	if err := mayReport(snap, peer, &req); err != nil {
+	if err := authorizeReport(snap, peer, &req); err != nil {
 		s.log.Warn("status refused", "node", peer.NodeID, "error", err)
-		refuse(w, http.StatusForbidden, err)
+		writeError(w, http.StatusForbidden, err)
 		return
 	}
 
 	if !req.Forwarded {
-		s.heard(peer.NodeID, nil, false)
+		s.recordContact(peer.NodeID, nil, false)
 	}
 
-	waits := make([]*report, 0, len(req.Nodes))
+	pending := make([]*report, 0, len(req.Nodes))
 	for _, n := range req.Nodes {
 		rep := &report{NodeReport: n, forwarded: req.Forwarded, done: make(chan error, 1)}
-		if err := s.in.add(rep); err != nil {
-			refuse(w, http.StatusServiceUnavailable, err)
+		if err := s.reports.add(rep); err != nil {
+			writeError(w, http.StatusServiceUnavailable, err)
 			return
 		}
 
-		waits = append(waits, rep)
+		pending = append(pending, rep)
 	}
 
-	for _, rep := range waits {
+	for _, rep := range pending {
 		if err := rep.wait(r.Context()); err != nil {
-			refuse(w, http.StatusServiceUnavailable, err)
+			writeError(w, http.StatusServiceUnavailable, err)
 			return
 		}
 	}
@@ -143,9 +143,9 @@ func (r *report) wait(ctx context.Context) error {
 	}
 }
 
-// mayReport says why a peer may not say what it says. A task's node never changes, so a replica that is behind refuses
+// authorizeReport says why a peer may not say what it says. A task's node never changes, so a replica that is behind refuses
 // nothing wrongly; what it does not know is judged by the leader.
-func mayReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) error {
+func authorizeReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) error {
 	if !isMember(snap, p.NodeID) {
 		return fmt.Errorf("node %s is not part of the swarm", p.NodeID)
 	}
@@ -176,11 +176,11 @@ func mayReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) e
 	return nil
 }
 
-// describe reports a node's facts until they are taken.
-func (s *Server) describe(ctx context.Context, node string, f *protocol.Facts) {
+// reportFacts reports a node's facts until they are taken.
+func (s *Server) reportFacts(ctx context.Context, node string, f *protocol.Facts) {
 	for {
 		rep := &report{NodeReport: protocol.NodeReport{NodeID: node, Facts: f}, done: make(chan error, 1)}
-		err := s.in.add(rep)
+		err := s.reports.add(rep)
 		if err == nil {
 			err = rep.wait(ctx)
 		}
@@ -190,7 +190,7 @@ func (s *Server) describe(ctx context.Context, node string, f *protocol.Facts) {
 		}
 
 		select {
-		case <-time.After(describeAgain):
+		case <-time.After(factsRetryInterval):
 		case <-ctx.Done():
 			return
 		}
@@ -201,46 +201,46 @@ func (s *Server) describe(ctx context.Context, node string, f *protocol.Facts) {
 func (s *Server) runReports(ctx context.Context) error {
 	for {
 		select {
-		case <-s.in.wake:
+		case <-s.reports.wake:
 		case <-ctx.Done():
-			for batch := s.in.take(); len(batch) > 0; batch = s.in.take() {
-				answer(batch, errStops)
+			for batch := s.reports.takeBatch(); len(batch) > 0; batch = s.reports.takeBatch() {
+				completeReports(batch, errStopping)
 			}
 
 			return nil
 		}
 
-		batch := s.in.take()
+		batch := s.reports.takeBatch()
 		if len(batch) == 0 {
 			continue
 		}
 
 		rt, self, err := s.cfg.Leader()
 		if err != nil {
-			answer(batch, fmt.Errorf("the swarm has no leader now: %w", err))
+			completeReports(batch, fmt.Errorf("the swarm has no leader now: %w", err))
 			continue
 		}
 
-		one, cancel := context.WithTimeout(ctx, callTimeout)
+		batchCtx, cancel := context.WithTimeout(ctx, leaderCallTimeout)
 		if self {
-			answer(batch, s.commit(one, batch))
+			completeReports(batch, s.commitReports(batchCtx, batch))
 		} else {
-			pass(one, rt, batch)
+			forwardReports(batchCtx, rt, batch)
 		}
 
 		cancel()
 	}
 }
 
-func answer(batch []*report, err error) {
+func completeReports(batch []*report, err error) {
 	for _, r := range batch {
 		r.done <- err
 	}
 }
 
-// pass gives a batch to the leader.
-func pass(ctx context.Context, rt http.RoundTripper, batch []*report) {
-	var own []*report
+// forwardReports gives a batch to the leader.
+func forwardReports(ctx context.Context, rt http.RoundTripper, batch []*report) {
+	var direct []*report
 	req := protocol.StatusRequest{Forwarded: true}
 	for _, r := range batch {
 		if r.forwarded {
@@ -249,20 +249,20 @@ func pass(ctx context.Context, rt http.RoundTripper, batch []*report) {
 			continue
 		}
 
-		own = append(own, r)
+		direct = append(direct, r)
 		req.Nodes = append(req.Nodes, r.NodeReport)
 	}
 
-	if len(own) > 0 {
-		answer(own, protocol.Post(ctx, rt, protocol.PathStatus, req))
+	if len(direct) > 0 {
+		completeReports(direct, protocol.Post(ctx, rt, protocol.PathStatus, req))
 	}
 }
 
-// commit writes a batch as one entry. What conflicts with another writer is planned again on what is there then.
-func (s *Server) commit(ctx context.Context, batch []*report) error {
+// commitReports writes a batch as one entry. What conflicts with another writer is planned again on what is there then.
+func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 	var conflict error
-	for range maxTries {
-		groups := s.plan(s.cfg.Store.Snapshot(), batch)
+	for range maxCommitAttempts {
+		groups := s.planReports(s.cfg.Store.Snapshot(), batch)
 		if len(groups) == 0 {
 			return nil
 		}
@@ -280,12 +280,12 @@ func (s *Server) commit(ctx context.Context, batch []*report) error {
 	return fmt.Errorf("other writers of the same records always won: %w", conflict)
 }
 
-// plan is what a batch changes: nothing for what is written already, older than what is written, or of no task.
-func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
+// planReports is what a batch changes: nothing for what is written already, older than what is written, or of no task.
+func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Group {
 	tasks := map[string]*cluster.Task{}
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
-	var order []store.Change
+	var changes []store.Change
 	for _, r := range batch {
 		for _, st := range r.Statuses {
 			t := tasks[st.TaskID]
@@ -302,7 +302,7 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 				continue
 			}
 
-			if !advances(t, &st) {
+			if !statusAdvances(t, &st) {
 				continue
 			}
 
@@ -312,7 +312,7 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 				n.ID, n.NodeID, n.Meta = t.ID, t.NodeID, t.Meta
 				t = n
 				tasks[t.ID] = n
-				order = append(order, store.PutState(n))
+				changes = append(changes, store.PutState(n))
 			}
 
 			t.SetStatus(st.Status, now)
@@ -324,14 +324,14 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 
 		n := nodes[r.NodeID]
 		if n == nil {
-			had, ok := store.Get[*cluster.Node](snap, r.NodeID)
-			if !ok || hasFacts(had, r.Facts) {
+			stored, ok := store.Get[*cluster.Node](snap, r.NodeID)
+			if !ok || hasFacts(stored, r.Facts) {
 				continue
 			}
 
-			n = had.Clone().(*cluster.Node)
+			n = stored.Clone().(*cluster.Node)
 			nodes[n.ID] = n
-			order = append(order, store.PutState(n))
+			changes = append(changes, store.PutState(n))
 		}
 
 		n.Description = r.Facts.Description
@@ -342,8 +342,8 @@ func (s *Server) plan(snap *store.Snapshot, batch []*report) []store.Group {
 		n.Addrs = r.Facts.Addrs
 	}
 
-	groups := make([]store.Group, len(order))
-	for i, c := range order {
+	groups := make([]store.Group, len(changes))
+	for i, c := range changes {
 		groups[i] = store.Group{Changes: []store.Change{c}, Why: "reported by the node"}
 	}
 
@@ -357,26 +357,26 @@ func hasFacts(n *cluster.Node, f *protocol.Facts) bool {
 		n.DiskFull == f.DiskFull &&
 		n.Encryption == f.Encryption &&
 		slices.Equal(n.Addrs, f.Addrs) &&
-		same(n.Description, f.Description)
+		equalEncoding(n.Description, f.Description)
 }
 
-// advances says whether a reported status comes after the task's. States never go back, and an ended task has ended.
-func advances(t *cluster.Task, st *protocol.TaskStatus) bool {
-	had, now := t.Status, st.Status
+// statusAdvances says whether a reported status comes after the task's. States never go back, and an ended task has ended.
+func statusAdvances(t *cluster.Task, st *protocol.TaskStatus) bool {
+	stored, reported := t.Status, st.Status
 	switch {
-	case cluster.StateOrder(now.State) < 0, cluster.Before(now.State, had.State):
+	case cluster.StateOrder(reported.State) < 0, cluster.Before(reported.State, stored.State):
 		return false
-	case now.State != had.State:
-		return !cluster.Terminal(had.State)
-	case now.Timestamp.Before(had.Timestamp):
+	case reported.State != stored.State:
+		return !cluster.Terminal(stored.State)
+	case reported.Timestamp.Before(stored.Timestamp):
 		return false
 	}
 
-	return !same(had, now)
+	return !equalEncoding(stored, reported)
 }
 
-// same compares what is stored, so that an empty list is the same as none.
-func same(a, b any) bool {
+// equalEncoding compares what is stored, so that an empty list is the same as none.
+func equalEncoding(a, b any) bool {
 	x, errX := store.Marshal(a)
 	y, errY := store.Marshal(b)
 	return errX == nil && errY == nil && bytes.Equal(x, y)

@@ -28,25 +28,25 @@ func TestStatusNeverGoesBack(t *testing.T) {
 		sent  protocol.TaskStatus
 		taken bool
 	}{
-		{"a later state", status("a", assigned, 1), status("a", preparing, 2), true},
-		{"a later state of an earlier time", status("a", assigned, 2), status("a", running, 1), true},
-		{"an earlier state", status("a", running, 1), status("a", preparing, 2), false},
-		{"the same again", status("a", running, 1), status("a", running, 1), false},
-		{"the same state with news", status("a", preparing, 1), status("a", preparing, 2), true},
-		{"the same state, older", status("a", preparing, 2), status("a", preparing, 1), false},
-		{"an end", status("a", running, 1), status("a", complete, 2), true},
-		{"another end", status("a", complete, 1), status("a", failed, 2), false},
-		{"an unknown state", status("a", running, 1), status("a", "dancing", 2), false},
-		{"of no task", status("a", running, 1), status("gone", running, 2), false},
+		{"a later state", statusAt("a", assigned, 1), statusAt("a", preparing, 2), true},
+		{"a later state of an earlier time", statusAt("a", assigned, 2), statusAt("a", running, 1), true},
+		{"an earlier state", statusAt("a", running, 1), statusAt("a", preparing, 2), false},
+		{"the same again", statusAt("a", running, 1), statusAt("a", running, 1), false},
+		{"the same state with news", statusAt("a", preparing, 1), statusAt("a", preparing, 2), true},
+		{"the same state, older", statusAt("a", preparing, 2), statusAt("a", preparing, 1), false},
+		{"an end", statusAt("a", running, 1), statusAt("a", complete, 2), true},
+		{"another end", statusAt("a", complete, 1), statusAt("a", failed, 2), false},
+		{"an unknown state", statusAt("a", running, 1), statusAt("a", "dancing", 2), false},
+		{"of no task", statusAt("a", running, 1), statusAt("gone", running, 2), false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, "m1", "n1")
-				rec := task("a", "n1", 0)
+				rec := newTask("a", "n1", 0)
 				rec.Status = tc.had.Status
 				w.create(rec)
 				before := w.store.Index()
-				err := report(w.dial(w.leader(), "n1"), "n1", tc.sent)
+				err := report(w.dial(w.startLeader(), "n1"), "n1", tc.sent)
 				if err != nil && tc.sent.Status.State != "dancing" {
 					t.Fatal(err)
 				}
@@ -71,9 +71,9 @@ func TestStatusNeverGoesBack(t *testing.T) {
 func TestStatusWritesOnlyTheState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		w.create(task("a", "n1", 7))
+		w.create(newTask("a", "n1", 7))
 		v := w.task("a").Version
-		if err := report(w.dial(w.leader(), "n1"), "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
+		if err := report(w.dial(w.startLeader(), "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
 
@@ -84,8 +84,8 @@ func TestStatusWritesOnlyTheState(t *testing.T) {
 	})
 }
 
-func TestWhoMaySayWhat(t *testing.T) {
-	own := status("a", swarm.TaskStateRunning, 1)
+func TestReportAuthorization(t *testing.T) {
+	own := statusAt("a", swarm.TaskStateRunning, 1)
 	for _, tc := range []struct {
 		name, peer, node string
 		forwarded        bool
@@ -99,13 +99,13 @@ func TestWhoMaySayWhat(t *testing.T) {
 		{"a manager that passes on", "m2", "n1", true, own, ""},
 		{"a manager that does not", "m2", "n1", false, own, "node m2 may not report for node n1"},
 		{"a stranger", "x", "x", false, own, "node x is not part of the swarm"},
-		{"nonsense", "n1", "n1", false, status("a", "dancing", 1), `task a has the unknown state "dancing"`},
+		{"nonsense", "n1", "n1", false, statusAt("a", "dancing", 1), `task a has the unknown state "dancing"`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, "m1", "m2", "n1", "n2")
-				w.create(task("a", "n1", 0))
-				err := protocol.Post(t.Context(), w.dial(w.leader(), tc.peer), protocol.PathStatus, protocol.StatusRequest{
+				w.create(newTask("a", "n1", 0))
+				err := protocol.Post(t.Context(), w.dial(w.startLeader(), tc.peer), protocol.PathStatus, protocol.StatusRequest{
 					Nodes: []protocol.NodeReport{{
 						NodeID:   tc.node,
 						Statuses: []protocol.TaskStatus{tc.st},
@@ -129,18 +129,18 @@ func TestWhoMaySayWhat(t *testing.T) {
 func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
-		w.create(task("a", "n1", 0))
+		w.create(newTask("a", "n1", 0))
 		w.update(func(tx *store.Tx) {
 			n, _ := store.Get[*cluster.Node](tx.Snapshot, "m2")
 			n = n.Clone().(*cluster.Node)
 			n.Spec.Role = swarm.NodeRoleWorker
 			tx.Write(store.PutSpec(n))
 		})
-		l := w.dial(w.leader(), "m2")
+		l := w.dial(w.startLeader(), "m2")
 		err := protocol.Post(t.Context(), l, protocol.PathStatus, protocol.StatusRequest{Forwarded: true,
 			Nodes: []protocol.NodeReport{{
 				NodeID:   "n1",
-				Statuses: []protocol.TaskStatus{status("a", swarm.TaskStateRunning, 1)},
+				Statuses: []protocol.TaskStatus{statusAt("a", swarm.TaskStateRunning, 1)},
 			}}})
 		if !protocol.Refused(err) {
 			t.Errorf("statuses: %v", err)
@@ -155,10 +155,10 @@ func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 func TestFollowerPassesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
-		w.create(task("a", "n1", 0))
-		follower := w.server(w.dial(w.leader(), "m2"))
+		w.create(newTask("a", "n1", 0))
+		follower := w.startServer(w.dial(w.startLeader(), "m2"))
 		l := w.dial(follower, "n1")
-		if err := report(l, "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
+		if err := report(l, "n1", statusAt("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
 
@@ -167,7 +167,7 @@ func TestFollowerPassesOn(t *testing.T) {
 		}
 
 		d := swarm.NodeDescription{Hostname: "host1"}
-		if _, err := open(t, l, protocol.SessionRequest{Description: d, Addr: "198.18.0.9"}); err != nil {
+		if _, err := openSession(t, l, protocol.SessionRequest{Description: d, Addr: "198.18.0.9"}); err != nil {
 			t.Fatal(err)
 		}
 
@@ -180,13 +180,13 @@ func TestFollowerPassesOn(t *testing.T) {
 }
 
 // What a manager passes on is looked at again: one bad status is dropped, the others count.
-func TestTheLeaderLooksAtWhatIsPassedOn(t *testing.T) {
+func TestLeaderRechecksForwardedReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1", "n2")
-		w.create(task("a", "n1", 0), task("b", "n2", 0))
-		err := protocol.Post(t.Context(), w.dial(w.leader(), "m2"), protocol.PathStatus, protocol.StatusRequest{Forwarded: true,
+		w.create(newTask("a", "n1", 0), newTask("b", "n2", 0))
+		err := protocol.Post(t.Context(), w.dial(w.startLeader(), "m2"), protocol.PathStatus, protocol.StatusRequest{Forwarded: true,
 			Nodes: []protocol.NodeReport{{NodeID: "n2", Statuses: []protocol.TaskStatus{
-				status("a", swarm.TaskStateRunning, 1), status("b", swarm.TaskStateRunning, 1),
+				statusAt("a", swarm.TaskStateRunning, 1), statusAt("b", swarm.TaskStateRunning, 1),
 			}}}})
 		if err != nil {
 			t.Fatal(err)
@@ -202,30 +202,30 @@ func TestTheLeaderLooksAtWhatIsPassedOn(t *testing.T) {
 func TestNothingIsPassedOnTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
-		w.create(task("a", "n1", 0))
-		a := w.server(http.RoundTripper(refuser{}))
-		b := w.server(w.dial(a, "m2"))
-		err := report(w.dial(b, "n1"), "n1", status("a", swarm.TaskStateRunning, 1))
+		w.create(newTask("a", "n1", 0))
+		a := w.startServer(http.RoundTripper(failingTransport{}))
+		b := w.startServer(w.dial(a, "m2"))
+		err := report(w.dial(b, "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 1))
 		if err == nil || !strings.Contains(err.Error(), store.ErrNotLeader.Error()) || protocol.Refused(err) {
 			t.Errorf("error %v", err)
 		}
 	})
 }
 
-type refuser struct{}
+type failingTransport struct{}
 
-func (refuser) RoundTrip(*http.Request) (*http.Response, error) {
+func (failingTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	return nil, errors.New("the other manager was asked")
 }
 
 func TestFactsAreWrittenOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		l := w.dial(w.leader(), "n1")
+		l := w.dial(w.startLeader(), "n1")
 		d := swarm.NodeDescription{Hostname: "host1", Engine: swarm.EngineDescription{Labels: map[string]string{}}}
 		var index uint64
 		for i := range 2 {
-			if _, err := open(t, l, protocol.SessionRequest{Description: d, Addr: "198.18.0.9"}); err != nil {
+			if _, err := openSession(t, l, protocol.SessionRequest{Description: d, Addr: "198.18.0.9"}); err != nil {
 				t.Fatal(err)
 			}
 
@@ -241,14 +241,14 @@ func TestFactsAreWrittenOnce(t *testing.T) {
 	})
 }
 
-// slowLog is a log whose entries take a while.
-type slowLog struct {
+// slowProposer is a log whose entries take a while.
+type slowProposer struct {
 	next    store.Proposer
 	mu      sync.Mutex
 	entries int
 }
 
-func (p *slowLog) Propose(ctx context.Context, entry []byte) (*store.Result, error) {
+func (p *slowProposer) Propose(ctx context.Context, entry []byte) (*store.Result, error) {
 	time.Sleep(10 * time.Millisecond)
 	p.mu.Lock()
 	p.entries++
@@ -266,12 +266,12 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 
 		w := newWorld(t, nodes...)
 		for i := range n {
-			w.create(task(fmt.Sprint("t", i), fmt.Sprint("n", i), 0))
+			w.create(newTask(fmt.Sprint("t", i), fmt.Sprint("n", i), 0))
 		}
 
-		log := &slowLog{next: store.NewLocal(w.store)}
+		log := &slowProposer{next: store.NewLocal(w.store)}
 		w.store.SetProposer(log)
-		srv := w.leader()
+		srv := w.startLeader()
 		links := make([]http.RoundTripper, n)
 		for i := range n {
 			links[i] = w.dial(srv, fmt.Sprint("n", i))
@@ -281,7 +281,7 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range n {
 			wg.Go(func() {
-				if err := report(links[i], fmt.Sprint("n", i), status(fmt.Sprint("t", i), swarm.TaskStateRunning, 1)); err != nil {
+				if err := report(links[i], fmt.Sprint("n", i), statusAt(fmt.Sprint("t", i), swarm.TaskStateRunning, 1)); err != nil {
 					t.Error(err)
 				}
 			})
@@ -300,14 +300,14 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 	})
 }
 
-// racer writes the same record just before a status does.
-type racer struct {
+// racingProposer writes the same record just before a status does.
+type racingProposer struct {
 	next store.Proposer
 	once sync.Once
 	race func()
 }
 
-func (p *racer) Propose(ctx context.Context, entry []byte) (*store.Result, error) {
+func (p *racingProposer) Propose(ctx context.Context, entry []byte) (*store.Result, error) {
 	p.once.Do(p.race)
 	return p.next.Propose(ctx, entry)
 }
@@ -315,15 +315,15 @@ func (p *racer) Propose(ctx context.Context, entry []byte) (*store.Result, error
 func TestAConflictIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		w.create(task("a", "n1", 0), task("b", "n1", 0))
+		w.create(newTask("a", "n1", 0), newTask("b", "n1", 0))
 		local := store.NewLocal(w.store)
-		r := &racer{next: local, race: func() {
+		r := &racingProposer{next: local, race: func() {
 			w.store.SetProposer(local)
-			w.change("a", func(t *cluster.Task) { t.Status = status("a", swarm.TaskStatePreparing, 1).Status })
+			w.updateTask("a", func(t *cluster.Task) { t.Status = statusAt("a", swarm.TaskStatePreparing, 1).Status })
 		}}
-		srv := w.leader()
+		srv := w.startLeader()
 		w.store.SetProposer(r)
-		if err := report(w.dial(srv, "n1"), "n1", status("a", swarm.TaskStateRunning, 2), status("b", swarm.TaskStateRunning, 2)); err != nil {
+		if err := report(w.dial(srv, "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 2), statusAt("b", swarm.TaskStateRunning, 2)); err != nil {
 			t.Fatal(err)
 		}
 
@@ -338,7 +338,7 @@ func TestAConflictIsTriedAgain(t *testing.T) {
 func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		w.create(task("a", "n1", 0))
+		w.create(newTask("a", "n1", 0))
 		s := dispatch.New(dispatch.Config{
 			Store:  w.store,
 			NodeID: "m1",
@@ -348,7 +348,7 @@ func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 		})
 		w.run(s)
 		l := w.dial(s, "n1")
-		err := report(l, "n1", status("a", swarm.TaskStateRunning, 1))
+		err := report(l, "n1", statusAt("a", swarm.TaskStateRunning, 1))
 		var se *protocol.StatusError
 		if !errors.As(err, &se) || se.Code != http.StatusServiceUnavailable {
 			t.Errorf("error %v", err)

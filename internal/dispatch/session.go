@@ -18,19 +18,19 @@ import (
 )
 
 const (
-	// catchUp bounds how long a session waits for this manager to know what the agent has seen already. A manager that
+	// catchUpTimeout bounds how long a session waits for this manager to know what the agent has seen already. A manager that
 	// needs longer is cut off; the agent finds another.
-	catchUp = 5 * time.Second
-	// memberWait bounds how long a session waits for the record of a node that has just joined.
-	memberWait = 2 * time.Second
+	catchUpTimeout = 5 * time.Second
+	// nodeRecordTimeout bounds how long a session waits for the record of a node that has just joined.
+	nodeRecordTimeout = 2 * time.Second
 	// writeTimeout bounds the writing of one frame: an agent that takes none for so long is gone.
 	writeTimeout = 30 * time.Second
-	// silent is the number of heartbeat periods without a sign of life after which a session is given up.
-	silent = 10
+	// maxSilentPeriods is the number of heartbeat periods without a sign of life after which a session is given up.
+	maxSilentPeriods = 10
 )
 
 var (
-	errStops    = errors.New("this manager stops")
+	errStopping = errors.New("this manager stops")
 	errReset    = errors.New("this manager's state was replaced")
 	errRemoved  = errors.New("the node was removed from the swarm")
 	errReplaced = errors.New("the node has a newer session")
@@ -39,31 +39,31 @@ var (
 
 // session is one agent's stream of frames. The fields below dirty belong to its goroutine.
 type session struct {
-	node  string
-	wake  chan struct{} // capacity 1
-	end   context.CancelCauseFunc
-	dirty map[string]struct{} // tasks that may have changed; guarded by Server.mu
+	node   string
+	wake   chan struct{} // capacity 1
+	cancel context.CancelCauseFunc
+	dirty  map[string]struct{} // tasks that may have changed; guarded by Server.mu
 
 	sent     map[string]uint64 // version of each task as it was sent
-	files    files
-	mesh     mesh
+	files    fileTracker
+	mesh     meshView
 	overlays map[string]uint64 // serial of each network as it was sent
 	managers []swarm.Peer
 	period   time.Duration
 }
 
-// mark lets the session look at a task again. Server.mu is held.
-func (ss *session) mark(taskID string) {
-	if ss.dirty == nil {
-		ss.dirty = map[string]struct{}{}
+// markDirtyLocked lets the session look at a task again. Server.mu is held.
+func (sess *session) markDirtyLocked(taskID string) {
+	if sess.dirty == nil {
+		sess.dirty = map[string]struct{}{}
 	}
-	ss.dirty[taskID] = struct{}{}
-	ss.poke()
+	sess.dirty[taskID] = struct{}{}
+	sess.notify()
 }
 
-func (ss *session) poke() {
+func (sess *session) notify() {
 	select {
-	case ss.wake <- struct{}{}:
+	case sess.wake <- struct{}{}:
 	default:
 	}
 }
@@ -71,35 +71,35 @@ func (ss *session) poke() {
 func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	peer, ok := link.PeerFrom(r.Context())
 	if !ok {
-		refuse(w, http.StatusForbidden, errNoPeer)
+		writeError(w, http.StatusForbidden, errNoPeer)
 		return
 	}
 
 	var req protocol.SessionRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
-		refuse(w, http.StatusBadRequest, fmt.Errorf("reading a session request: %w", err))
+		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a session request: %w", err))
 		return
 	}
 
-	if code, err := s.admit(r.Context(), peer.NodeID, &req); err != nil {
-		refuse(w, code, err)
+	if code, err := s.admitSession(r.Context(), peer.NodeID, &req); err != nil {
+		writeError(w, code, err)
 		return
 	}
 
-	ctx, end := context.WithCancelCause(r.Context())
-	ss := &session{
-		node: peer.NodeID,
-		wake: make(chan struct{}, 1),
-		end:  end,
-		sent: map[string]uint64{},
+	ctx, cancel := context.WithCancelCause(r.Context())
+	sess := &session{
+		node:   peer.NodeID,
+		wake:   make(chan struct{}, 1),
+		cancel: cancel,
+		sent:   map[string]uint64{},
 	}
-	ss.files.driven = newDriven(ctx, s.askDriver, ss.poke)
+	sess.files.drivers = newDriverSecrets(ctx, s.fetchFromDriver, sess.notify)
 
-	v := s.begin(ss)
-	log := s.log.With("node", ss.node)
+	v := s.registerSession(sess)
+	log := s.log.With("node", sess.node)
 	log.Debug("agent session began", "version", v.version)
-	s.heard(ss.node, nil, true)
-	go s.describe(ctx, ss.node, &protocol.Facts{
+	s.recordContact(sess.node, nil, true)
+	go s.reportFacts(ctx, sess.node, &protocol.Facts{
 		Description: req.Description,
 		Addr:        req.Addr,
 		Level:       req.Level,
@@ -108,54 +108,54 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		Addrs:       req.Addrs,
 	})
 
-	err := s.stream(ctx, w, ss, v)
-	end(err)
+	err := s.streamFrames(ctx, w, sess, v)
+	cancel(err)
 	log.Debug("agent session ended", "reason", err)
-	s.finish(ss)
+	s.unregisterSession(sess)
 }
 
-// admit waits until this manager knows what the agent has seen and that the node is a member. To an agent that begins it must
+// admitSession waits until this manager knows what the agent has seen and that the node is a member. To an agent that begins it must
 // know everything: what it does not know of is removed there.
-func (s *Server) admit(ctx context.Context, node string, req *protocol.SessionRequest) (int, error) {
-	wait, cancel := context.WithTimeout(ctx, catchUp)
+func (s *Server) admitSession(ctx context.Context, node string, req *protocol.SessionRequest) (int, error) {
+	catchUpCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	if err := s.waitView(wait, 0); err != nil {
+	if err := s.waitView(catchUpCtx, 0); err != nil {
 		return http.StatusServiceUnavailable, errors.New("this manager is starting")
 	}
 
 	if req.Begins {
-		if err := s.cfg.Current(wait); err != nil {
+		if err := s.cfg.Current(catchUpCtx); err != nil {
 			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind the swarm: %w", err)
 		}
 	}
 
 	// A version counts within its epoch only.
-	have := epochOf(s.cfg.Store.Snapshot())
+	epoch := epochOf(s.cfg.Store.Snapshot())
 	switch {
-	case have < req.Epoch:
+	case epoch < req.Epoch:
 		return http.StatusServiceUnavailable, fmt.Errorf(
 			"this manager is of epoch %s of the swarm, the node has seen epoch %s",
-			cluster.FormatEpoch(have), cluster.FormatEpoch(req.Epoch))
-	case have == req.Epoch:
-		if err := s.waitView(wait, req.Version); err != nil {
+			cluster.FormatEpoch(epoch), cluster.FormatEpoch(req.Epoch))
+	case epoch == req.Epoch:
+		if err := s.waitView(catchUpCtx, req.Version); err != nil {
 			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind what the node has seen: %w", err)
 		}
 	}
 
-	member, cancel := context.WithTimeout(ctx, memberWait)
+	recordCtx, cancel := context.WithTimeout(ctx, nodeRecordTimeout)
 	defer cancel()
 	for {
 		snap := s.cfg.Store.Snapshot()
 		if _, ok := store.Get[*cluster.Node](snap, node); ok {
 			// What is sent comes from the view, which may still be that of before the swarm was made.
-			if err := s.waitView(wait, snap.Index()); err != nil {
+			if err := s.waitView(catchUpCtx, snap.Index()); err != nil {
 				return http.StatusServiceUnavailable, fmt.Errorf("this manager is busy: %w", err)
 			}
 
 			return 0, nil
 		}
 
-		if err := s.cfg.Store.WaitIndex(member, snap.Index()+1); err != nil {
+		if err := s.cfg.Store.WaitIndex(recordCtx, snap.Index()+1); err != nil {
 			return http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", node)
 		}
 	}
@@ -168,60 +168,60 @@ func epochOf(snap *store.Snapshot) uint64 {
 	return 0
 }
 
-// begin makes ss the node's session and returns the view that it starts from, which has everything that is not marked
+// registerSession makes ss the node's session and returns the view that it starts from, which has everything that is not marked
 // dirty later.
-func (s *Server) begin(ss *session) *view {
+func (s *Server) registerSession(sess *session) *view {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if old := s.sessions[ss.node]; old != nil {
-		old.end(errReplaced)
+	if old := s.sessions[sess.node]; old != nil {
+		old.cancel(errReplaced)
 	}
-	s.sessions[ss.node] = ss
+	s.sessions[sess.node] = sess
 	return s.view
 }
 
-func (s *Server) finish(ss *session) {
+func (s *Server) unregisterSession(sess *session) {
 	s.mu.Lock()
-	last := s.sessions[ss.node] == ss
-	if last {
-		delete(s.sessions, ss.node)
+	current := s.sessions[sess.node] == sess
+	if current {
+		delete(s.sessions, sess.node)
 	}
 	s.mu.Unlock()
 
-	if last {
-		s.live.reportNow()
-		s.cfg.Notify(ss.node)
+	if current {
+		s.liveness.reportNow()
+		s.cfg.Notify(sess.node)
 	}
 }
 
-func (s *Server) endSessions(why error) {
+func (s *Server) cancelSessions(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, ss := range s.sessions {
-		ss.end(why)
+	for _, sess := range s.sessions {
+		sess.cancel(cause)
 	}
 }
 
-// stream sends frames until the session ends, and says why it did.
-func (s *Server) stream(ctx context.Context, w http.ResponseWriter, ss *session, v *view) error {
+// streamFrames sends frames until the session ends, and says why it did.
+func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *session, v *view) error {
 	w.Header().Set("Content-Type", "application/cbor-seq")
-	f, err := ss.complete(v)
+	f, err := sess.completeFrame(v)
 	if err != nil {
 		return err
 	}
-	if err := s.send(ctx, w, f); err != nil {
+	if err := s.sendFrame(ctx, w, f); err != nil {
 		return err
 	}
 
-	alive := time.NewTimer(ss.period / 2)
-	defer alive.Stop()
+	keepAlive := time.NewTimer(sess.period / 2)
+	defer keepAlive.Stop()
 	for {
 		idle := false
 		select {
-		case <-ss.wake:
-		case <-alive.C:
+		case <-sess.wake:
+		case <-keepAlive.C:
 			idle = true
-			if age, ok := s.live.age(ss.node); ok && age > silent*ss.period {
+			if age, ok := s.liveness.age(sess.node); ok && age > maxSilentPeriods*sess.period {
 				return errSilent
 			}
 		case <-ctx.Done():
@@ -229,30 +229,30 @@ func (s *Server) stream(ctx context.Context, w http.ResponseWriter, ss *session,
 		}
 
 		s.mu.Lock()
-		v, dirty := s.view, ss.dirty
-		ss.dirty = nil // it is this goroutine's now
+		v, dirty := s.view, sess.dirty
+		sess.dirty = nil // it is this goroutine's now
 		s.mu.Unlock()
-		f, changed, err := ss.next(v, dirty)
+		f, changed, err := sess.incrementalFrame(v, dirty)
 		if err != nil {
 			return err
 		}
 		if !changed && !idle {
 			continue
 		}
-		if err := s.send(ctx, w, f); err != nil {
+		if err := s.sendFrame(ctx, w, f); err != nil {
 			return err
 		}
 
-		alive.Reset(ss.period / 2)
+		keepAlive.Reset(sess.period / 2)
 	}
 }
 
-// complete is the first frame.
-func (ss *session) complete(v *view) (*protocol.Frame, error) {
-	ss.mesh = v.mesh
-	ss.managers = v.managers
-	ss.period = v.period
-	m, err := v.mesh.all()
+// completeFrame is the first frame.
+func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
+	sess.mesh = v.mesh
+	sess.managers = v.managers
+	sess.period = v.period
+	m, err := v.mesh.fullUpdate()
 	if err != nil {
 		return nil, err
 	}
@@ -265,79 +265,81 @@ func (ss *session) complete(v *view) (*protocol.Frame, error) {
 		Managers:        v.managers,
 		Mesh:            m,
 	}
-	for t := range v.snap.TasksByNode(ss.node) {
-		if !assigned(t) {
+	for t := range v.snap.TasksByNode(sess.node) {
+		if !isAssigned(t) {
 			continue
 		}
 
 		f.Tasks = append(f.Tasks, t)
-		ss.sent[t.ID] = t.Version.Index
-		ss.files.set(v.snap, t.ID, t)
+		sess.sent[t.ID] = t.Version.Index
+		sess.files.updateTask(v.snap, t.ID, t)
 	}
 
 	var more bool
-	f.Files, _, more = ss.files.take(v.snap)
+	f.Files, _, more = sess.files.takeChanges(v.snap)
 	if more {
-		ss.poke()
+		sess.notify()
 	}
 
-	return f, ss.sendOverlays(v, f)
+	return f, sess.addOverlayChanges(v, f)
 }
 
-// assigned says whether a task is the business of its node.
-func assigned(t *cluster.Task) bool { return !cluster.Before(t.Status.State, swarm.TaskStateAssigned) }
+// isAssigned says whether a task is the business of its node.
+func isAssigned(t *cluster.Task) bool {
+	return !cluster.Before(t.Status.State, swarm.TaskStateAssigned)
+}
 
-// next is what changed for the node up to v.
-func (ss *session) next(v *view, dirty map[string]struct{}) (*protocol.Frame, bool, error) {
+// incrementalFrame is what changed for the node up to v.
+func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*protocol.Frame, bool, error) {
 	f := &protocol.Frame{Epoch: v.epoch, Version: v.version}
 	for id := range dirty {
 		t, ok := store.Get[*cluster.Task](v.snap, id)
-		had, sent := ss.sent[id]
-		if ok && t.NodeID == ss.node && assigned(t) {
-			ss.files.set(v.snap, id, t)
+		sentVersion, sent := sess.sent[id]
+		if ok && t.NodeID == sess.node && isAssigned(t) {
+			sess.files.updateTask(v.snap, id, t)
 		} else {
-			ss.files.set(v.snap, id, nil)
+			sess.files.updateTask(v.snap, id, nil)
 		}
 
 		switch {
-		case ok && t.NodeID == ss.node && assigned(t):
-			if !sent || had != t.Version.Index {
+		case ok && t.NodeID == sess.node && isAssigned(t):
+			if !sent || sentVersion != t.Version.Index {
 				f.Tasks = append(f.Tasks, t)
-				ss.sent[id] = t.Version.Index
+				sess.sent[id] = t.Version.Index
 			}
 		case sent:
 			f.Removed = append(f.Removed, id)
-			delete(ss.sent, id)
+			delete(sess.sent, id)
 		}
 	}
 
 	slices.SortFunc(f.Tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
 	slices.Sort(f.Removed)
 	var more bool
-	f.Files, f.DroppedFiles, more = ss.files.take(v.snap)
+	f.Files, f.DroppedFiles, more = sess.files.takeChanges(v.snap)
 	if more {
-		ss.poke()
+		sess.notify()
 	}
 
 	var err error
-	f.Mesh, err = v.mesh.since(ss.mesh)
+	f.Mesh, err = v.mesh.updateSince(sess.mesh)
 	if err != nil {
 		return nil, false, err
 	}
 
-	ss.mesh = v.mesh
-	if err := ss.sendOverlays(v, f); err != nil {
+	sess.mesh = v.mesh
+	if err := sess.addOverlayChanges(v, f); err != nil {
 		return nil, false, err
 	}
 
-	if v.period != ss.period {
+	if v.period != sess.period {
 		f.HeartbeatPeriod = v.period
-		ss.period = v.period
+		sess.period = v.period
 	}
 
-	if !slices.Equal(v.managers, ss.managers) {
+	if !slices.Equal(v.managers, sess.managers) {
 		f.Managers = v.managers
-		ss.managers = v.managers
+		sess.managers = v.managers
 	}
 
 	changed := len(f.Tasks)+len(f.Removed) > 0 ||
@@ -347,12 +349,12 @@ func (ss *session) next(v *view, dirty map[string]struct{}) (*protocol.Frame, bo
 	return f, changed, nil
 }
 
-// encode encodes a frame. A complete one waits for its turn, the small ones that keep sessions alive never do.
-func (s *Server) encode(ctx context.Context, f *protocol.Frame) ([]byte, error) {
+// encodeFrame encodes a frame. A complete one waits for its turn, the small ones that keep sessions alive never do.
+func (s *Server) encodeFrame(ctx context.Context, f *protocol.Frame) ([]byte, error) {
 	if f.Complete {
 		select {
-		case s.encoding <- struct{}{}:
-			defer func() { <-s.encoding }()
+		case s.encodeSlots <- struct{}{}:
+			defer func() { <-s.encodeSlots }()
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
@@ -361,9 +363,9 @@ func (s *Server) encode(ctx context.Context, f *protocol.Frame) ([]byte, error) 
 	return protocol.Encode(f)
 }
 
-func (s *Server) send(ctx context.Context, w http.ResponseWriter, f *protocol.Frame) error {
+func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, f *protocol.Frame) error {
 	f.Now = s.cfg.Store.Now()
-	b, err := s.encode(ctx, f)
+	b, err := s.encodeFrame(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -381,4 +383,4 @@ func (s *Server) send(ctx context.Context, w http.ResponseWriter, f *protocol.Fr
 
 var errNoPeer = errors.New("the request did not come over a link of the swarm")
 
-func refuse(w http.ResponseWriter, code int, err error) { http.Error(w, err.Error(), code) }
+func writeError(w http.ResponseWriter, code int, err error) { http.Error(w, err.Error(), code) }

@@ -23,18 +23,18 @@ import (
 func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		w.create(task("a", "n1", 0), task("other", "n2", 0))
-		unassigned := task("u", "", 0)
+		w.create(newTask("a", "n1", 0), newTask("other", "n2", 0))
+		unassigned := newTask("u", "", 0)
 		unassigned.Status.State = swarm.TaskStatePending
 		w.create(unassigned)
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 
-		f := ss.next()
+		f := sess.next()
 		if !f.Complete || f.Epoch != 1 || f.Version != w.store.Index() || f.HeartbeatPeriod != 2*time.Second {
 			t.Errorf("first frame %+v", f)
 		}
 
-		if d := cmp.Diff([]string{"a"}, ids(f.Tasks)); d != "" {
+		if d := cmp.Diff([]string{"a"}, taskIDs(f.Tasks)); d != "" {
 			t.Error(d)
 		}
 
@@ -42,18 +42,18 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 			t.Error(d)
 		}
 
-		w.create(task("b", "n1", 0), task("other2", "n2", 0))
-		if f := ss.next(); f.Complete || !slices.Equal(ids(f.Tasks), []string{"b"}) || f.Version != w.store.Index() {
+		w.create(newTask("b", "n1", 0), newTask("other2", "n2", 0))
+		if f := sess.next(); f.Complete || !slices.Equal(taskIDs(f.Tasks), []string{"b"}) || f.Version != w.store.Index() {
 			t.Errorf("after a creation: %+v", f)
 		}
 
-		w.change("u", func(t *cluster.Task) { t.NodeID, t.Status.State = "n1", swarm.TaskStateAssigned })
-		if f := ss.next(); !slices.Equal(ids(f.Tasks), []string{"u"}) {
+		w.updateTask("u", func(t *cluster.Task) { t.NodeID, t.Status.State = "n1", swarm.TaskStateAssigned })
+		if f := sess.next(); !slices.Equal(taskIDs(f.Tasks), []string{"u"}) {
 			t.Errorf("after an assignment: %+v", f)
 		}
 
 		// A task that knows its node before it is assigned, as those of a global service do.
-		global := task("g", "n1", 0)
+		global := newTask("g", "n1", 0)
 		global.Status.State = swarm.TaskStatePending
 		w.create(global)
 		time.Sleep(3 * time.Second) // its creation alone is nothing to send
@@ -63,22 +63,22 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 			t.Status.State = swarm.TaskStateAssigned
 			tx.Write(store.PutState(t))
 		})
-		if f := ss.next(); !slices.Equal(ids(f.Tasks), []string{"g"}) {
+		if f := sess.next(); !slices.Equal(taskIDs(f.Tasks), []string{"g"}) {
 			t.Errorf("after an assignment of the state only: %+v", f)
 		}
 
-		if err := report(w.dial(w.leader(), "n1"), "n1", status("a", swarm.TaskStateRunning, 1)); err != nil {
+		if err := report(w.dial(w.startLeader(), "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 1)); err != nil {
 			t.Fatal(err)
 		}
 
-		w.change("a", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
+		w.updateTask("a", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		// The status alone is not sent back: the next frame is that of the desired state.
-		if f := ss.next(); !slices.Equal(ids(f.Tasks), []string{"a"}) || f.Tasks[0].DesiredState != swarm.TaskStateShutdown {
+		if f := sess.next(); !slices.Equal(taskIDs(f.Tasks), []string{"a"}) || f.Tasks[0].DesiredState != swarm.TaskStateShutdown {
 			t.Errorf("after a stop: %+v", f)
 		}
 
 		w.remove(w.task("a"))
-		if f := ss.next(); !slices.Equal(f.Removed, []string{"a"}) {
+		if f := sess.next(); !slices.Equal(f.Removed, []string{"a"}) {
 			t.Errorf("after a removal: %+v", f)
 		}
 	})
@@ -87,12 +87,12 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 func TestTheFirstChangeIsNotDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
-		ss.next()
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
+		sess.next()
 		time.Sleep(10 * time.Second)
 		began := time.Now()
-		w.create(task("a", "n1", 0))
-		ss.next()
+		w.create(newTask("a", "n1", 0))
+		sess.next()
 		if d := time.Since(began); d != 0 {
 			t.Errorf("a change after a quiet time took %s", d)
 		}
@@ -102,20 +102,20 @@ func TestTheFirstChangeIsNotDelayed(t *testing.T) {
 func TestKeepAliveCarriesTheVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
-		ss.next()
-		w.create(task("other", "n2", 0))
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
+		sess.next()
+		w.create(newTask("other", "n2", 0))
 		w.store.Advance(w.store.Index() + 5) // entries that are not the store's
 		last := time.Now()
 		for range 10 {
-			f := <-ss.frames
+			f := <-sess.frames
 			if d := time.Since(last); d > 2*time.Second {
 				t.Errorf("no frame for %s", d)
 			}
 
 			last = time.Now()
 			if len(f.Tasks) > 0 {
-				t.Errorf("another node's task: %v", ids(f.Tasks))
+				t.Errorf("another node's task: %v", taskIDs(f.Tasks))
 			}
 
 			if f.Version == w.store.Index() {
@@ -138,9 +138,9 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 				svc.ID, svc.Spec.Name = "svc", "web"
 				svc.Endpoint.Ports = []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}
 				w.create(svc)
-				srv := w.leader()
+				srv := w.startLeader()
 				l := w.dial(srv, "n1")
-				ss := mustOpen(t, l)
+				sess := mustOpen(t, l)
 				var have *network.Ingress
 				frames := 0
 				var version uint64
@@ -148,7 +148,7 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 					synctest.Wait()
 					for {
 						select {
-						case f := <-ss.frames:
+						case f := <-sess.frames:
 							frames++
 							version = f.Version
 							if f.Mesh == nil {
@@ -170,11 +170,11 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 					old, ok := store.Get[*cluster.Task](w.store.Snapshot(), id)
 					switch {
 					case !ok:
-						w.create(task(id, fmt.Sprint("n", 1+rng.IntN(2)), 1+rng.IntN(50)))
+						w.create(newTask(id, fmt.Sprint("n", 1+rng.IntN(2)), 1+rng.IntN(50)))
 					case rng.IntN(3) == 0:
 						w.remove(old)
 					default:
-						w.change(id, func(t *cluster.Task) { t.Status.State = swarm.TaskStateRunning })
+						w.updateTask(id, func(t *cluster.Task) { t.Status.State = swarm.TaskStateRunning })
 					}
 
 					switch rng.IntN(12) {
@@ -223,23 +223,23 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 func TestASlowAgentGetsTheSumOfChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		l := w.dial(w.leader(), "n1")
-		ss := mustOpen(t, l)
-		have, err := ss.next().Mesh.Resolve(nil)
+		l := w.dial(w.startLeader(), "n1")
+		sess := mustOpen(t, l)
+		have, err := sess.next().Mesh.Resolve(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		l.Stall()
 		for i := range 8 {
-			w.create(task(fmt.Sprint("t", i), "n2", i+1))
+			w.create(newTask(fmt.Sprint("t", i), "n2", i+1))
 			time.Sleep(100 * time.Millisecond)
 		}
 
 		l.Resume()
 		frames := 0
 		for len(have.Endpoints) < 8 {
-			f := ss.next()
+			f := sess.next()
 			frames++
 			have, err = f.Mesh.Resolve(have)
 			if err != nil {
@@ -272,14 +272,14 @@ func TestManagerBehindCatchesUpOrRefuses(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, "m1", "n1")
-				l := w.dial(w.leader(), "n1")
+				l := w.dial(w.startLeader(), "n1")
 				want := w.store.Index() + 3
 				if tc.after > 0 {
 					time.AfterFunc(tc.after, func() { w.store.Advance(want) })
 				}
 
 				began := time.Now()
-				ss, err := open(t, l, protocol.SessionRequest{Epoch: tc.epoch, Version: want})
+				sess, err := openSession(t, l, protocol.SessionRequest{Epoch: tc.epoch, Version: want})
 				var se *protocol.StatusError
 				errors.As(err, &se)
 				if err != nil && (se == nil || se.Code != tc.code) || err == nil && tc.code != 0 {
@@ -293,7 +293,7 @@ func TestManagerBehindCatchesUpOrRefuses(t *testing.T) {
 					return
 				}
 
-				if f := ss.next(); tc.epoch == 1 && f.Version < want {
+				if f := sess.next(); tc.epoch == 1 && f.Version < want {
 					t.Errorf("version %d was sent, the node has seen %d", f.Version, want)
 				}
 			})
@@ -304,20 +304,20 @@ func TestManagerBehindCatchesUpOrRefuses(t *testing.T) {
 func TestNewestSessionWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		srv := w.leader()
+		srv := w.startLeader()
 		first, other := mustOpen(t, w.dial(srv, "n1")), mustOpen(t, w.dial(srv, "n2"))
 		second := mustOpen(t, w.dial(srv, "n1"))
-		if !first.ended(time.Second) {
+		if !first.endsWithin(time.Second) {
 			t.Error("the older session goes on")
 		}
 
-		w.create(task("a", "n1", 0))
+		w.create(newTask("a", "n1", 0))
 		second.next()
-		if f := second.next(); !slices.Equal(ids(f.Tasks), []string{"a"}) {
+		if f := second.next(); !slices.Equal(taskIDs(f.Tasks), []string{"a"}) {
 			t.Errorf("the newer session got %+v", f)
 		}
 
-		if other.ended(time.Second) {
+		if other.endsWithin(time.Second) {
 			t.Error("another node's session ended")
 		}
 	})
@@ -326,8 +326,8 @@ func TestNewestSessionWins(t *testing.T) {
 func TestWhoMayHaveASession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		srv := w.leader()
-		_, err := open(t, w.dial(srv, "stranger"), protocol.SessionRequest{})
+		srv := w.startLeader()
+		_, err := openSession(t, w.dial(srv, "stranger"), protocol.SessionRequest{})
 		if !protocol.Refused(err) || !strings.Contains(err.Error(), "stranger is not part of the swarm") {
 			t.Errorf("a stranger: %v", err)
 		}
@@ -340,11 +340,11 @@ func TestWhoMayHaveASession(t *testing.T) {
 		})
 		mustOpen(t, w.dial(srv, "new"))
 
-		ss := mustOpen(t, w.dial(srv, "n1"))
-		ss.next()
+		sess := mustOpen(t, w.dial(srv, "n1"))
+		sess.next()
 		n, _ := store.Get[*cluster.Node](w.store.Snapshot(), "n1")
 		w.remove(n)
-		if !ss.ended(time.Second) {
+		if !sess.endsWithin(time.Second) {
 			t.Error("the session of a removed node goes on")
 		}
 	})
@@ -353,8 +353,8 @@ func TestWhoMayHaveASession(t *testing.T) {
 func TestARestoredStoreBeginsSessionsAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
-		ss.next()
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
+		sess.next()
 		var buf strings.Builder
 		if err := w.store.Snapshot().Persist(&buf); err != nil {
 			t.Fatal(err)
@@ -364,7 +364,7 @@ func TestARestoredStoreBeginsSessionsAnew(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if !ss.ended(time.Second) {
+		if !sess.endsWithin(time.Second) {
 			t.Error("the session goes on with a view of what is gone")
 		}
 	})
@@ -373,12 +373,12 @@ func TestARestoredStoreBeginsSessionsAnew(t *testing.T) {
 func TestASilentAgentIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
-		ss := mustOpen(t, w.dial(w.leader(), "n1"))
-		if ss.ended(19 * time.Second) {
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
+		if sess.endsWithin(19 * time.Second) {
 			t.Error("given up too early")
 		}
 
-		if !ss.ended(3 * time.Second) {
+		if !sess.endsWithin(3 * time.Second) {
 			t.Error("never given up")
 		}
 	})

@@ -8,80 +8,80 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// touched are the networks that events may have changed: what a manager derives from a change grows with what is on these, not
+// dirtyNetworks are the networks that events may have changed: what a manager derives from a change grows with what is on these, not
 // with the swarm.
-type touched struct {
+type dirtyNetworks struct {
 	all      bool
 	networks map[string]bool // by ID
 }
 
-func touchedBy(events []store.Event) touched {
-	t := touched{networks: map[string]bool{}}
+func networksDirtiedBy(events []store.Event) dirtyNetworks {
+	d := dirtyNetworks{networks: map[string]bool{}}
 	for _, e := range events {
-		t.add(e)
+		d.addEvent(e)
 	}
-	return t
+	return d
 }
 
-func (t *touched) none() bool { return !t.all && len(t.networks) == 0 }
+func (d *dirtyNetworks) empty() bool { return !d.all && len(d.networks) == 0 }
 
-func (t *touched) has(id string) bool { return t.all || t.networks[id] }
+func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
 
-// of are those of the networks that changed.
-func (t *touched) of(networks iter.Seq[*cluster.Network]) iter.Seq[*cluster.Network] {
+// filter are those of the networks that changed.
+func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cluster.Network] {
 	return func(yield func(*cluster.Network) bool) {
 		for n := range networks {
-			if t.has(n.ID) && !yield(n) {
+			if d.has(n.ID) && !yield(n) {
 				return
 			}
 		}
 	}
 }
 
-func (t *touched) add(e store.Event) {
+func (d *dirtyNetworks) addEvent(e store.Event) {
 	switch e.Kind {
 	case cluster.KindNetwork:
-		t.networks[e.ID] = true
+		d.networks[e.ID] = true
 	case cluster.KindService:
 		for _, o := range []cluster.Object{e.Old, e.New} {
 			if s, ok := o.(*cluster.Service); ok {
-				t.service(s)
+				d.addService(s)
 			}
 		}
 	case cluster.KindNode:
-		a, okA := e.Old.(*cluster.Node)
-		b, okB := e.New.(*cluster.Node)
-		t.all = t.all || !okA || !okB ||
-			a.Version != b.Version || a.Status != b.Status ||
-			a.Encryption != b.Encryption || !slices.Equal(a.Addrs, b.Addrs)
+		before, existed := e.Old.(*cluster.Node)
+		after, exists := e.New.(*cluster.Node)
+		d.all = d.all || !existed || !exists ||
+			before.Version != after.Version || before.Status != after.Status ||
+			before.Encryption != after.Encryption || !slices.Equal(before.Addrs, after.Addrs)
 	case cluster.KindTask:
-		a, okA := e.Old.(*cluster.Task)
-		b, okB := e.New.(*cluster.Task)
-		if okA && okB && a.Version == b.Version && a.Status.State == b.Status.State {
+		before, existed := e.Old.(*cluster.Task)
+		after, exists := e.New.(*cluster.Task)
+		if existed && exists && before.Version == after.Version && before.Status.State == after.Status.State {
 			return
 		}
 
-		for _, k := range []*cluster.Task{a, b} {
-			if k != nil {
-				for _, n := range k.NetworksAttachments {
-					t.networks[n.Network.ID] = true
+		for _, task := range []*cluster.Task{before, after} {
+			if task != nil {
+				for _, n := range task.NetworksAttachments {
+					d.networks[n.Network.ID] = true
 				}
 			}
 		}
 	}
 }
 
-func (t *touched) service(s *cluster.Service) {
+func (d *dirtyNetworks) addService(s *cluster.Service) {
 	for _, v := range s.Endpoint.VirtualIPs {
-		t.networks[v.NetworkID] = true
+		d.networks[v.NetworkID] = true
 	}
 
 	for _, n := range s.Spec.TaskTemplate.Networks {
-		t.networks[n.Target] = true
+		d.networks[n.Target] = true
 	}
 
 	if len(s.Endpoint.Ports) > 0 {
-		t.networks[meshNetwork] = true
+		d.networks[meshNetwork] = true
 	}
 }
 

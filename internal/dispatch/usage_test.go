@@ -16,13 +16,13 @@ import (
 func TestUsageReachesTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1", "n2")
-		w.create(task("a", "n1", 1), task("b", "n2", 2))
-		leader := w.leader()
-		follower := w.server(w.dial(leader, "m2"))
-		say := func(node string, req protocol.UsageRequest) error {
+		w.create(newTask("a", "n1", 1), newTask("b", "n2", 2))
+		leader := w.startLeader()
+		follower := w.startServer(w.dial(leader, "m2"))
+		postUsage := func(node string, req protocol.UsageRequest) error {
 			return protocol.Post(t.Context(), w.dial(follower, node), protocol.PathUsage, req)
 		}
-		if err := say("n1", protocol.UsageRequest{NodeID: "n1", Tasks: []protocol.TaskUsage{
+		if err := postUsage("n1", protocol.UsageRequest{NodeID: "n1", Tasks: []protocol.TaskUsage{
 			{TaskID: "a", NanoCPUs: 5, MemoryBytes: 7, Connections: 2.5},
 			{TaskID: "b", NanoCPUs: 9},
 			{TaskID: "gone", NanoCPUs: 9},
@@ -60,12 +60,12 @@ func TestUsageReachesTheLeader(t *testing.T) {
 				Tasks:  make([]protocol.TaskUsage, protocol.MaxStatuses+1),
 			}},
 		} {
-			if err := say(bad.node, bad.req); err == nil || !protocol.Refused(err) {
+			if err := postUsage(bad.node, bad.req); err == nil || !protocol.Refused(err) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 
-		if err := say("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.Refused(err) {
+		if err := postUsage("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.Refused(err) {
 			t.Errorf("it is passed on twice: %v", err)
 		}
 	})
@@ -75,11 +75,11 @@ func TestUsageReachesTheLeader(t *testing.T) {
 func TestNodesAreToldWhatToMeasure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
-		leader := w.leader()
+		leader := w.startLeader()
 		svc := &cluster.Service{}
 		svc.ID, svc.Spec.Name = "svc", "web"
-		w.create(task("a", "n1", 1), svc)
-		told := func(node string) []string {
+		w.create(newTask("a", "n1", 1), svc)
+		toMeasure := func(node string) []string {
 			t.Helper()
 			time.Sleep(2 * time.Second)
 			r, err := protocol.Beat(t.Context(), w.dial(leader, node), protocol.HeartbeatRequest{})
@@ -89,21 +89,21 @@ func TestNodesAreToldWhatToMeasure(t *testing.T) {
 
 			return r.Measure
 		}
-		if got := told("n1"); got != nil {
+		if got := toMeasure("n1"); got != nil {
 			t.Errorf("of a service that is scaled by hand: %v", got)
 		}
 
 		other := &cluster.Service{}
 		other.ID, other.Spec.Labels = "other", map[string]string{cluster.LabelScaleMax: "3"}
-		scaled := task("b", "n1", 2)
+		scaled := newTask("b", "n1", 2)
 		scaled.ServiceID = "other"
 		scaled.DesiredState = swarm.TaskStateRunning
 		w.create(other, scaled)
-		if d := cmp.Diff([]string{"other"}, told("n1")); d != "" {
+		if d := cmp.Diff([]string{"other"}, toMeasure("n1")); d != "" {
 			t.Error(d)
 		}
 
-		if got := told("n2"); got != nil {
+		if got := toMeasure("n2"); got != nil {
 			t.Errorf("a node without such tasks: %v", got)
 		}
 	})

@@ -18,31 +18,31 @@ import (
 )
 
 const (
-	// minGap and maxGap bound the time between two views. The first change after a quiet time is never delayed; under
+	// minViewInterval and maxGap bound the time between two views. The first change after a quiet time is never delayed; under
 	// a flood the time between views is gapFactor times what a view costs, so that at most a third of one CPU goes
 	// into making them.
-	minGap    = 3 * time.Millisecond
-	maxGap    = 500 * time.Millisecond
-	gapFactor = 2
+	minViewInterval = 3 * time.Millisecond
+	maxViewInterval = 500 * time.Millisecond
+	viewCostFactor  = 2
 )
 
 // view is what all sessions send from: one consistent state. It is immutable.
 type view struct {
-	snap     *store.Snapshot
-	version  uint64 // up to which sessions were told what changed; snap has this or more
-	epoch    uint64
-	period   time.Duration
-	managers []swarm.Peer
-	mesh     mesh
-	overlays overlays
-	nets     uint64 // changes with the overlays
+	snap          *store.Snapshot
+	version       uint64 // up to which sessions were told what changed; snap has this or more
+	epoch         uint64
+	period        time.Duration
+	managers      []swarm.Peer
+	mesh          meshView
+	overlays      overlaySet
+	overlaySerial uint64 // changes with the overlays
 }
 
-// mesh is the routing mesh, and how it differs from the one before. Equal serials are equal meshes.
-type mesh struct {
+// meshView is the routing mesh, and how it differs from the one before. Equal serials are equal meshes.
+type meshView struct {
 	serial  uint64
 	ingress *network.Ingress
-	whole   func() ([]byte, error) // the encoded ingress, made once; nil for none
+	encoded func() ([]byte, error) // the encoded ingress, made once; nil for none
 	delta   []byte                 // the encoded change from serial-1; nil if it is to be sent whole
 }
 
@@ -50,12 +50,12 @@ type mesh struct {
 func (s *Server) runViews(ctx context.Context) error {
 	w, snap := s.cfg.Store.Watch()
 	defer w.Close()
-	v, err := s.makeView(nil, snap, snap.Index(), touched{all: true})
+	v, err := s.buildView(nil, snap, snap.Index(), dirtyNetworks{all: true})
 	if err != nil {
 		return err
 	}
 
-	s.publish(v, nil)
+	s.publishView(v, nil)
 
 	tick := time.NewTicker(time.Second) // the list of managers may change without a record
 	defer tick.Stop()
@@ -63,7 +63,7 @@ func (s *Server) runViews(ctx context.Context) error {
 		select {
 		case <-w.Ready():
 		case <-tick.C:
-		case <-s.refresh:
+		case <-s.refreshView:
 		case <-ctx.Done():
 			return nil
 		}
@@ -77,27 +77,27 @@ func (s *Server) runViews(ctx context.Context) error {
 		snap := s.cfg.Store.Snapshot()
 		if slices.ContainsFunc(events, func(e store.Event) bool { return e.Reset }) {
 			// Everything may be different, the version even lower: agents begin anew from a complete view.
-			s.endSessions(errReset)
-			v, err = s.makeView(v, snap, last, touched{all: true})
+			s.cancelSessions(errReset)
+			v, err = s.buildView(v, snap, last, dirtyNetworks{all: true})
 			if err != nil {
 				return err
 			}
 
-			s.publish(v, nil)
+			s.publishView(v, nil)
 			continue
 		}
 
-		v, err = s.makeView(v, snap, version, touchedBy(events))
+		v, err = s.buildView(v, snap, version, networksDirtiedBy(events))
 		if err != nil {
 			return err
 		}
 
-		s.publish(v, events)
+		s.publishView(v, events)
 		if len(events) == 0 {
 			continue
 		}
 
-		gap := min(max(minGap, gapFactor*time.Since(began)), maxGap)
+		gap := min(max(minViewInterval, viewCostFactor*time.Since(began)), maxViewInterval)
 		select {
 		case <-time.After(gap):
 		case <-ctx.Done():
@@ -106,8 +106,8 @@ func (s *Server) runViews(ctx context.Context) error {
 	}
 }
 
-// makeView is the view of snap, of which all up to version was seen; old is the one before, or nil, since which so much changed.
-func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, changed touched) (*view, error) {
+// buildView is the view of snap, of which all up to version was seen; old is the one before, or nil, since which so much changed.
+func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, changed dirtyNetworks) (*view, error) {
 	v := &view{
 		snap:     snap,
 		version:  version,
@@ -128,10 +128,10 @@ func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, chang
 	if old != nil {
 		v.mesh = old.mesh
 		v.overlays = old.overlays
-		v.nets = old.nets
+		v.overlaySerial = old.overlaySerial
 	}
 
-	if changed.none() {
+	if changed.empty() {
 		return v, nil
 	}
 
@@ -144,22 +144,22 @@ func (s *Server) makeView(old *view, snap *store.Snapshot, version uint64, chang
 	in.Network, _ = snap.IngressNetwork()
 	next, err := nextMesh(v.mesh, network.Derive(in))
 	v.mesh = next
-	derived := network.DeriveOverlays(in, slices.Collect(changed.of(store.List[*cluster.Network](snap))))
-	if o := nextOverlays(v.overlays, derived, changed, v.nets+1); !maps.Equal(o, v.overlays) {
+	derived := network.DeriveOverlays(in, slices.Collect(changed.filter(store.List[*cluster.Network](snap))))
+	if o := nextOverlays(v.overlays, derived, changed, v.overlaySerial+1); !maps.Equal(o, v.overlays) {
 		v.overlays = o
-		v.nets++
+		v.overlaySerial++
 	}
 
 	return v, err
 }
 
 // nextMesh returns old if in is no different.
-func nextMesh(old mesh, in *network.Ingress) (mesh, error) {
+func nextMesh(old meshView, in *network.Ingress) (meshView, error) {
 	if old.serial != 0 && old.ingress == nil && in == nil {
 		return old, nil
 	}
 
-	m := mesh{serial: old.serial + 1, ingress: in}
+	m := meshView{serial: old.serial + 1, ingress: in}
 	var err error
 	if old.ingress != nil && in != nil {
 		d := network.Diff(old.ingress, in)
@@ -173,37 +173,37 @@ func nextMesh(old mesh, in *network.Ingress) (mesh, error) {
 	}
 
 	if in != nil {
-		m.whole = sync.OnceValues(func() ([]byte, error) { return store.Marshal(in) })
+		m.encoded = sync.OnceValues(func() ([]byte, error) { return store.Marshal(in) })
 	}
 
 	return m, nil
 }
 
-// all is the whole mesh.
-func (m *mesh) all() (*protocol.Mesh, error) {
+// fullUpdate is the whole mesh.
+func (m *meshView) fullUpdate() (*protocol.Mesh, error) {
 	if m.ingress == nil {
 		return &protocol.Mesh{}, nil
 	}
-	b, err := m.whole()
+	b, err := m.encoded()
 	if err != nil {
 		return nil, fmt.Errorf("encoding the routing mesh: %w", err)
 	}
 	return &protocol.Mesh{Ingress: b}, nil
 }
 
-// since says how the mesh differs from an earlier one, for an agent that has that.
-func (m *mesh) since(had mesh) (*protocol.Mesh, error) {
+// updateSince says how the mesh differs from an earlier one, for an agent that has that.
+func (m *meshView) updateSince(prev meshView) (*protocol.Mesh, error) {
 	switch {
-	case had.serial == m.serial:
+	case prev.serial == m.serial:
 		return nil, nil
-	case had.serial+1 == m.serial && m.delta != nil:
+	case prev.serial+1 == m.serial && m.delta != nil:
 		return &protocol.Mesh{Delta: m.delta}, nil
-	case had.ingress == nil || m.ingress == nil:
-		return m.all()
+	case prev.ingress == nil || m.ingress == nil:
+		return m.fullUpdate()
 	}
 
 	// The agent is more than one behind: it gets one change for all.
-	d := network.Diff(had.ingress, m.ingress)
+	d := network.Diff(prev.ingress, m.ingress)
 	if d == nil {
 		return nil, nil
 	}
@@ -216,18 +216,18 @@ func (m *mesh) since(had mesh) (*protocol.Mesh, error) {
 	return &protocol.Mesh{Delta: b}, nil
 }
 
-// publish makes v the view, marks what the events changed for each session and wakes those that have to send.
-func (s *Server) publish(v *view, events []store.Event) {
-	var gone []*session
+// publishView makes v the view, marks what the events changed for each session and wakes those that have to send.
+func (s *Server) publishView(v *view, events []store.Event) {
+	var removed []*session
 	s.mu.Lock()
 	old := s.view
 	s.view = v
-	close(s.viewed)
-	s.viewed = make(chan struct{})
+	close(s.viewChanged)
+	s.viewChanged = make(chan struct{})
 	for _, e := range events {
 		switch e.Kind {
 		case cluster.KindTask:
-			if onlyStatus(e) {
+			if isStatusOnly(e) {
 				continue // it comes from the node itself
 			}
 
@@ -237,43 +237,43 @@ func (s *Server) publish(v *view, events []store.Event) {
 					continue
 				}
 
-				if ss := s.sessions[t.NodeID]; ss != nil {
-					ss.mark(t.ID)
+				if sess := s.sessions[t.NodeID]; sess != nil {
+					sess.markDirtyLocked(t.ID)
 				}
 			}
 		case cluster.KindCredentials:
 			for t := range v.snap.TasksByService(e.ID) {
-				if ss := s.sessions[t.NodeID]; ss != nil && usesFiles(t) {
-					ss.mark(t.ID)
+				if sess := s.sessions[t.NodeID]; sess != nil && usesFiles(t) {
+					sess.markDirtyLocked(t.ID)
 				}
 			}
 		case cluster.KindNode:
-			if ss := s.sessions[e.ID]; ss != nil && e.New == nil {
-				gone = append(gone, ss)
+			if sess := s.sessions[e.ID]; sess != nil && e.New == nil {
+				removed = append(removed, sess)
 			}
 		}
 	}
 
-	affectsAll := old == nil || old.mesh.serial != v.mesh.serial || old.nets != v.nets ||
+	affectsAll := old == nil || old.mesh.serial != v.mesh.serial || old.overlaySerial != v.overlaySerial ||
 		old.period != v.period || !slices.Equal(old.managers, v.managers)
 	if affectsAll {
-		for _, ss := range s.sessions {
-			ss.poke()
+		for _, sess := range s.sessions {
+			sess.notify()
 		}
 	}
 	s.mu.Unlock()
 
-	for _, ss := range gone {
-		ss.end(errRemoved)
+	for _, sess := range removed {
+		sess.cancel(errRemoved)
 	}
 }
 
-// onlyStatus says whether the event of a task changes nothing for its node.
-func onlyStatus(e store.Event) bool {
-	a, okA := e.Old.(*cluster.Task)
-	b, okB := e.New.(*cluster.Task)
-	return okA && okB && a.Version == b.Version &&
-		assigned(a) == assigned(b) && usesFiles(a) == usesFiles(b)
+// isStatusOnly says whether the event of a task changes nothing for its node.
+func isStatusOnly(e store.Event) bool {
+	before, existed := e.Old.(*cluster.Task)
+	after, exists := e.New.(*cluster.Task)
+	return existed && exists && before.Version == after.Version &&
+		isAssigned(before) == isAssigned(after) && usesFiles(before) == usesFiles(after)
 }
 
 // waitView waits for a view that has everything up to the version.
@@ -284,14 +284,14 @@ func (s *Server) waitView(ctx context.Context, version uint64) error {
 
 	for {
 		s.mu.Lock()
-		v, next := s.view, s.viewed
+		v, next := s.view, s.viewChanged
 		s.mu.Unlock()
 		if v != nil && v.version >= version {
 			return nil
 		}
 
 		select {
-		case s.refresh <- struct{}{}:
+		case s.refreshView <- struct{}{}:
 		default:
 		}
 

@@ -40,10 +40,10 @@ func Dial(t testing.TB, h http.Handler, p link.Peer) *Link {
 }
 
 func (l *Link) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	here, there := net.Pipe()
+	client, server := net.Pipe()
 	select {
-	case l.conns <- there:
-		return &conn{Conn: here, l: l, closed: make(chan struct{})}, nil
+	case l.conns <- server:
+		return &stallingConn{Conn: client, link: l, closed: make(chan struct{})}, nil
 	case <-l.done:
 		return nil, errClosed
 	case <-ctx.Done():
@@ -88,57 +88,57 @@ func (l *Link) Resume() {
 	}
 }
 
-// conn stalls with its link, until it is closed.
-type conn struct {
+// stallingConn stalls with its link, until it is closed.
+type stallingConn struct {
 	net.Conn
-	l      *Link
+	link   *Link
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (c *conn) wait() error {
-	c.l.mu.Lock()
-	ch := c.l.stalled
-	c.l.mu.Unlock()
-	if ch == nil {
+func (c *stallingConn) waitResumed() error {
+	c.link.mu.Lock()
+	stalled := c.link.stalled
+	c.link.mu.Unlock()
+	if stalled == nil {
 		return nil
 	}
 
 	select {
-	case <-ch:
+	case <-stalled:
 		return nil
 	case <-c.closed:
 		return net.ErrClosed
 	}
 }
 
-func (c *conn) Write(b []byte) (int, error) {
-	if err := c.wait(); err != nil {
+func (c *stallingConn) Write(b []byte) (int, error) {
+	if err := c.waitResumed(); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)
 }
 
-func (c *conn) Read(b []byte) (int, error) {
+func (c *stallingConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if stalled := c.wait(); stalled != nil {
-		return n, stalled
+	if waitErr := c.waitResumed(); waitErr != nil {
+		return n, waitErr
 	}
 	return n, err
 }
 
-func (c *conn) Close() error {
+func (c *stallingConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
 
-type listener struct{ l *Link }
+type listener struct{ link *Link }
 
 func (n listener) Accept() (net.Conn, error) {
 	select {
-	case c := <-n.l.conns:
+	case c := <-n.link.conns:
 		return c, nil
-	case <-n.l.done:
+	case <-n.link.done:
 		return nil, net.ErrClosed
 	}
 }

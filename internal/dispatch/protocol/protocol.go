@@ -375,8 +375,8 @@ func Post(ctx context.Context, rt http.RoundTripper, path string, msg any) error
 	return errors.Join(err, resp.Body.Close())
 }
 
-// maxBeat is the largest answer to a heartbeat in bytes: the IDs of [MaxMeasured] services and room to spare.
-const maxBeat = 64 << 10
+// maxHeartbeatResponseBytes is the largest answer to a heartbeat in bytes: the IDs of [MaxMeasured] services and room to spare.
+const maxHeartbeatResponseBytes = 64 << 10
 
 // Beat sends a heartbeat.
 func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (HeartbeatResponse, error) {
@@ -386,7 +386,7 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 		return out, err
 	}
 
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxBeat))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxHeartbeatResponseBytes))
 	err = errors.Join(err, resp.Body.Close())
 	if err != nil || len(b) == 0 { // a manager may have nothing to say
 		return out, err

@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func sample(t testing.TB) *protocol.Frame {
+func sampleFrame(t testing.TB) *protocol.Frame {
 	in := &network.Ingress{
 		Subnet: netip.MustParsePrefix("10.0.0.0/24"), VNI: 4096, Port: 4789,
 		Nodes: []network.Node{{
@@ -58,7 +58,7 @@ var byValue = cmp.Options{
 	cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
 }
 
-func write(w io.Writer, f *protocol.Frame) error {
+func writeFrame(w io.Writer, f *protocol.Frame) error {
 	b, err := protocol.Encode(f)
 	if err == nil {
 		_, err = w.Write(b)
@@ -68,9 +68,9 @@ func write(w io.Writer, f *protocol.Frame) error {
 
 func TestFramesArriveAsTheyWere(t *testing.T) {
 	var buf bytes.Buffer
-	first, second := sample(t), &protocol.Frame{Version: 10}
+	first, second := sampleFrame(t), &protocol.Frame{Version: 10}
 	for _, f := range []*protocol.Frame{first, second} {
-		if err := write(&buf, f); err != nil {
+		if err := writeFrame(&buf, f); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -107,7 +107,7 @@ func TestBadFrames(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.want == "" {
 				var buf bytes.Buffer
-				if err := write(&buf, &protocol.Frame{Tasks: []*cluster.Task{{}}}); err != nil {
+				if err := writeFrame(&buf, &protocol.Frame{Tasks: []*cluster.Task{{}}}); err != nil {
 					t.Fatal(err)
 				}
 
@@ -139,7 +139,7 @@ func TestALengthAloneAllocatesNothing(t *testing.T) {
 }
 
 func TestMeshResolves(t *testing.T) {
-	f := sample(t)
+	f := sampleFrame(t)
 	in, err := f.Mesh.Resolve(nil)
 	if err != nil || in.VNI != 4096 {
 		t.Fatalf("%+v, %v", in, err)
@@ -183,7 +183,7 @@ func TestRequests(t *testing.T) {
 		}
 	}))
 	defer srv.Close()
-	rt := redirect{srv.Listener.Addr().String()}
+	rt := redirectTransport{srv.Listener.Addr().String()}
 	if err := protocol.Post(t.Context(), rt, "/x", protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: "n1"}}}); err != nil {
 		t.Error(err)
 	}
@@ -200,16 +200,16 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-type redirect struct{ addr string }
+type redirectTransport struct{ addr string }
 
-func (d redirect) RoundTrip(r *http.Request) (*http.Response, error) {
+func (d redirectTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.URL.Host = d.addr
 	return http.DefaultTransport.RoundTrip(r)
 }
 
 func FuzzRead(f *testing.F) {
 	var buf bytes.Buffer
-	if err := write(&buf, sample(f)); err != nil {
+	if err := writeFrame(&buf, sampleFrame(f)); err != nil {
 		f.Fatal(err)
 	}
 
@@ -227,7 +227,7 @@ func FuzzRead(f *testing.F) {
 		}
 
 		var out bytes.Buffer
-		if err := write(&out, fr); err != nil {
+		if err := writeFrame(&out, fr); err != nil {
 			t.Fatalf("what was read cannot be written: %v", err)
 		}
 
