@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// spreadPerNode is the time that a node adds to that over which nodes spread: 200 certificates a second are one percent
-	// of a core.
+	// spreadPerNode is how much each node adds to the window over which renewals are spread. Signing 200 certificates
+	// a second takes one percent of a core.
 	spreadPerNode = 5 * time.Millisecond
 	minSpread     = 200 * time.Millisecond
 	maxSpread     = time.Minute
 )
 
-// certificateStatus is what a node's heartbeat is answered about its certificate. When the root changes it is the managers' turn
-// first: who connects to a manager then meets one that has done it.
+// certificateStatus returns the certificate part of a heartbeat response. In a root rotation the managers renew
+// first, so that a worker always connects to a manager that has already done so.
 func (s *Server) certificateStatus(snap *store.Snapshot, node *cluster.Node) *protocol.Certificate {
 	sw := snap.Swarm()
 	if sw == nil {
@@ -34,7 +34,7 @@ func (s *Server) certificateStatus(snap *store.Snapshot, node *cluster.Node) *pr
 	return c
 }
 
-// managersRotated says whether the managers that are there have certificates of the issuer that the swarm's are to be of.
+// managersRotated reports whether all ready managers have certificates from the swarm's desired issuer.
 func (s *Server) managersRotated(snap *store.Snapshot, sw *cluster.Swarm) bool {
 	for _, p := range s.cfg.Managers() {
 		n, ok := store.Get[*cluster.Node](snap, p.NodeID)
@@ -45,7 +45,8 @@ func (s *Server) managersRotated(snap *store.Snapshot, sw *cluster.Swarm) bool {
 	return true
 }
 
-// renewalSpread supposes that the other managers have as many sessions as this one.
+// renewalSpread returns the window over which nodes spread their renewals. It estimates the swarm's size by assuming
+// that every manager has as many sessions as this one.
 func (s *Server) renewalSpread() time.Duration {
 	s.mu.Lock()
 	n := len(s.sessions)

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestHeartbeatsSayWhichCertificate lets managers change theirs before workers.
+// In a root rotation, managers renew their certificates before workers do.
 func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")

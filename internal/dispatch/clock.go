@@ -6,10 +6,10 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// compareClock notes how far a node's clock is ahead of this manager's, by its heartbeat, and says it when it begins or
-// ceases to matter.
+// compareClock records how far the time in a node's heartbeat is ahead of this manager's clock. It logs when the
+// offset crosses [protocol.MaxClockOffset] in either direction.
 func (s *Server) compareClock(node string, clock time.Time) {
-	if clock.IsZero() { // of a node that does not say
+	if clock.IsZero() { // the node sent no time
 		return
 	}
 
@@ -27,7 +27,7 @@ func (s *Server) compareClock(node string, clock time.Time) {
 	}
 }
 
-// setClockOffset says whether the offset began or ceased to matter; then what depends on it is planned.
+// setClockOffset stores a node's offset. If that changed from or to zero, it notifies the planners and returns true.
 func (s *Server) setClockOffset(node string, offset time.Duration) bool {
 	s.liveness.mu.Lock()
 	contact := s.liveness.nodes[node]
@@ -44,7 +44,7 @@ func (s *Server) setClockOffset(node string, offset time.Duration) bool {
 	return crossed
 }
 
-// ClockOffset is how far the node's clock is ahead of the clock of the manager that hears it; 0 while it does not matter.
+// ClockOffset returns how far the node's clock is ahead of its manager's, or 0 if the offset is negligible.
 func (s *Server) ClockOffset(nodeID string) time.Duration {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()

@@ -8,7 +8,6 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// TestClocksOfNodesAreCompared has a node whose clock is wrong, and is set.
 func TestClocksOfNodesAreCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")

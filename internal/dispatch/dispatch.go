@@ -1,9 +1,9 @@
-// Package dispatch is the manager's side of the agents: it sends each node what is for it, takes in what nodes report
-// and knows who was heard.
+// Package dispatch is the manager's side of the agent protocol. It sends each node its assignments, receives the
+// nodes' reports and tracks their heartbeats.
 //
-// It runs on every manager and serves from that manager's own replica. It decides what a node may see and say, and
-// that a status never goes back. It owns sessions and liveness, neither of which goes through Raft. It never plans, and
-// never decides that a node is down.
+// It runs on every manager and serves from the local replica. It decides what a node may see and report, and ensures
+// that a task's status never goes backward. It owns sessions and liveness data, neither of which goes through Raft.
+// It never plans, and never declares a node down.
 package dispatch
 
 import (
@@ -23,27 +23,27 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Config is what a [Server] needs.
+// Config configures a [Server].
 type Config struct {
 	Store *store.Store
-	// NodeID is this manager's.
+	// NodeID is this manager's node ID.
 	NodeID string
-	// Leader says who leads: self if this manager does, else how to reach the leader. An error means that nobody is
-	// known to lead.
+	// Leader returns a transport to the leader, or self if this manager is the leader. It fails if no leader is
+	// known.
 	Leader func() (rt http.RoundTripper, self bool, err error)
-	// Current waits until the store has every write that was acknowledged before the call, by any manager. It is nil also where
-	// the swarm has no leader who could say and this manager had them once, and may be nil itself for one that is alone.
+	// Current waits until the store has every write that any manager acknowledged before the call. It also succeeds
+	// if there is no leader to ask and this manager has been up to date before. It may be nil on a sole manager.
 	Current func(ctx context.Context) error
 	// DataPathPort is the UDP port of the tunnels.
 	DataPathPort uint16
-	// Managers are the managers that agents may connect to now.
+	// Managers returns the managers that agents may currently connect to.
 	Managers func() []swarm.Peer
-	// Notify is called when there is news of a node that the store does not have: it is heard again after two heartbeat
-	// periods, its session ended, or its kernel holds a newer version, so that what depends on it can be planned at
-	// once. It must not block. It may be nil.
+	// Notify, if set, wakes the planners for a change to a node that the store does not record: the node is back
+	// after two silent heartbeat periods, its session began or ended, or its kernel has applied a newer version. It
+	// must not block.
 	Notify func(nodeID string)
-	// Secret asks the driver of a secret for the value that a task is to have. svc is the task's service, nil if it is
-	// gone. The error is for the task's user. Nil is for a manager that can ask no driver.
+	// Secret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if
+	// that was removed. The error is shown to the user. If Secret is nil, secrets with a driver fail.
 	Secret func(ctx context.Context, s *cluster.Secret, svc *cluster.Service, t *cluster.Task) ([]byte, error)
 	Log    *slog.Logger
 }
@@ -56,18 +56,18 @@ type Server struct {
 	reports  reportQueue
 	usage    usageTracker
 
-	mu          sync.Mutex          // guards what follows
+	mu          sync.Mutex          // guards view, viewChanged and sessions
 	view        *view               // nil before Run
-	viewChanged chan struct{}       // closed when there is another view
+	viewChanged chan struct{}       // closed and replaced when view changes
 	sessions    map[string]*session // by node
 
-	refreshView chan struct{} // capacity 1; asks for a new view
-	// encodeSlots has as many complete frames as there are processors: after a restart every node wants one, and what encoding
-	// them needs is several times their size.
+	refreshView chan struct{} // capacity 1; requests a new view
+	// encodeSlots is a semaphore that lets one complete frame per CPU be encoded at a time. After a restart every
+	// node needs one, and encoding takes several times the frame's size in memory.
 	encodeSlots chan struct{}
 }
 
-// New returns a server that serves once [Server.Run] runs.
+// New returns a server. It accepts sessions once [Server.Run] is running.
 func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -115,8 +115,8 @@ func (s *Server) Handler() http.Handler {
 	return mux
 }
 
-// Run keeps what nodes are sent up to date, commits what they report and tells the leader whom this manager hears. It
-// returns when ctx ends, and ends all sessions.
+// Run keeps the nodes' assignments up to date, commits their reports and forwards liveness data to the leader. When
+// ctx is done, it closes all sessions and returns.
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.runViews(ctx) })
@@ -127,7 +127,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// heartbeat is the swarm's heartbeat period.
+// heartbeatPeriod returns the swarm's heartbeat period.
 func heartbeatPeriod(snap *store.Snapshot) time.Duration {
 	if sw := snap.Swarm(); sw != nil && sw.Spec.Dispatcher.HeartbeatPeriod > 0 {
 		return sw.Spec.Dispatcher.HeartbeatPeriod

@@ -15,23 +15,23 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// driverTimeout bounds how long a driver of secrets may think about one; it is Docker's for plugins.
+// driverTimeout limits one call to a secret driver. It is Docker's timeout for plugins.
 const driverTimeout = 30 * time.Second
 
 // fetchFunc fetches a secret's value for one task. It reports failure in the file's Err field.
 type fetchFunc func(context.Context, *store.Snapshot, *cluster.Secret, *cluster.Task) protocol.File
 
-// driverSecrets is the secrets of one session's tasks that drivers keep. A driver is asked for each task by itself, while that has
-// no container yet; the agent is told meanwhile that the value comes, and gets the value or why there is none. The values
-// are in memory only, and only until the agent has them.
+// driverSecrets fetches the driver-backed secrets of one session's tasks. The driver is called separately for each
+// task that has no container yet. The agent first gets a pending file, then the value or an error. Values are held
+// only in memory, and only until they are sent.
 type driverSecrets struct {
 	ctx    context.Context // the session's
 	fetch  fetchFunc
-	notify func()
+	notify func() // wakes the session
 
 	mu      sync.Mutex
-	files   map[string]protocol.File // by ID; pending ones are being asked for
-	fetched map[string]struct{}      // those with an answer that answered has not told yet
+	files   map[string]protocol.File // by ID; pending while the driver is being called
+	fetched map[string]struct{}      // IDs that takeFetched has yet to return
 }
 
 func newDriverSecrets(ctx context.Context, fetch fetchFunc, notify func()) *driverSecrets {
@@ -44,8 +44,8 @@ func newDriverSecrets(ctx context.Context, fetch fetchFunc, notify func()) *driv
 	}
 }
 
-// resolveIDs returns the IDs of a task's files with those of secrets that a driver keeps replaced by the task's own, and asks for
-// those that are new. A task whose container is there needs none.
+// resolveIDs rewrites a task's file IDs in place, replacing each driver-backed secret with a per-task ID, and starts
+// fetching the new ones. It drops those secrets once the task has its container.
 func (d *driverSecrets) resolveIDs(snap *store.Snapshot, t *cluster.Task, ids []string) []string {
 	out := ids[:0]
 	for _, id := range ids {
@@ -66,6 +66,7 @@ func (d *driverSecrets) resolveIDs(snap *store.Snapshot, t *cluster.Task, ids []
 	return out
 }
 
+// startFetch calls the driver in the background, unless the file is already known.
 func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *cluster.Secret, t *cluster.Task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -89,7 +90,7 @@ func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *clust
 	}()
 }
 
-// forget drops what no task needs any more.
+// forget drops a file that no task needs any more.
 func (d *driverSecrets) forget(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -97,7 +98,7 @@ func (d *driverSecrets) forget(id string) {
 	delete(d.fetched, id)
 }
 
-// takeFetched returns the files that have got an answer since the last call.
+// takeFetched returns the IDs of the files whose fetch has finished since the last call.
 func (d *driverSecrets) takeFetched() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -106,7 +107,7 @@ func (d *driverSecrets) takeFetched() []string {
 	return ids
 }
 
-// takePayload is a file as it is now, and 0 for one that is pending and 1 for an answer. A value is given once.
+// takePayload returns a file with version 0 while it is pending and 1 afterwards. It hands out the value only once.
 func (d *driverSecrets) takePayload(id string) (f protocol.File, version uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -118,7 +119,7 @@ func (d *driverSecrets) takePayload(id string) (f protocol.File, version uint64,
 	return f, version, ok
 }
 
-// fetchFromDriver asks for the value that a task is to have of a secret.
+// fetchFromDriver is the server's [fetchFunc].
 func (s *Server) fetchFromDriver(
 	ctx context.Context,
 	snap *store.Snapshot,

@@ -9,23 +9,23 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// fileTracker is which secrets, configs and credentials an agent has: those of the tasks that it was sent and that may still
-// need them, and no others. The zero value has none.
+// fileTracker tracks which files (secrets, configs and registry credentials) an agent has. An agent gets exactly
+// those that its tasks may still need. The maps are allocated on first use.
 type fileTracker struct {
-	byTask  map[string][]string            // IDs that a task uses
-	users   map[string]map[string]struct{} // tasks by the ID that they use
-	dirty   map[string]struct{}            // IDs whose users changed
+	byTask  map[string][]string            // file IDs by task ID
+	users   map[string]map[string]struct{} // task IDs by file ID
+	dirty   map[string]struct{}            // file IDs to reexamine
 	sent    map[string]uint64              // versions that the agent has, by ID
 	drivers *driverSecrets
 }
 
-// usesFiles says whether a task may still need the payloads of its secrets and configs, or credentials: one that has
-// ended does not, and one that is to end has its container already.
+// usesFiles reports whether a task may still need its files. A terminal task does not, nor does one that is being
+// stopped, since it will not create a container.
 func usesFiles(t *cluster.Task) bool {
 	return t.Spec.ContainerSpec != nil && !t.Ended() && (t.WantsToRun() || t.Held())
 }
 
-// updateTask says what the node knows of a task now; nil is nothing.
+// updateTask records which files a task needs. t is nil if the task is no longer assigned to the node.
 func (f *fileTracker) updateTask(snap *store.Snapshot, taskID string, t *cluster.Task) {
 	var ids []string
 	if t != nil && usesFiles(t) {
@@ -74,19 +74,19 @@ func (f *fileTracker) updateTask(snap *store.Snapshot, taskID string, t *cluster
 	}
 }
 
-// markDirty looks again at what the agent may have in an older version: credentials change, other payloads never do.
+// markDirty makes takeChanges check whether the agent has the file's current version.
 func (f *fileTracker) markDirty(id string) {
 	if f.dirty != nil {
 		f.dirty[id] = struct{}{}
 	}
 }
 
-// maxFileBytesPerFrame is how many bytes of files go with one frame, so that it stays far below [protocol.MaxFrame].
+// maxFileBytesPerFrame keeps a frame well below [protocol.MaxFrame].
 const maxFileBytesPerFrame = protocol.MaxFrame / 4
 
-// takeChanges returns what the agent has to get and to drop, and counts it as done; more says that there is more than a frame
-// should carry: that is announced, so that its tasks wait for it. What is not in the store any more is not sent; the task that
-// wants it fails, and says so.
+// takeChanges returns the files that the agent must receive and drop, and marks them as sent. If they do not fit in
+// one frame, more is true and the rest are sent as pending, so that their tasks wait. A file that has left the store
+// is skipped; the task that needs it fails with an error.
 func (f *fileTracker) takeChanges(snap *store.Snapshot) (send []protocol.File, drop []string, more bool) {
 	for _, id := range f.drivers.takeFetched() {
 		f.markDirty(id)
@@ -127,7 +127,7 @@ func (f *fileTracker) takeChanges(snap *store.Snapshot) (send []protocol.File, d
 	return send, drop, more
 }
 
-// storedPayload is a file and the version of its payload, which is 0 for those that never change.
+// storedPayload returns a file from the store, and its version. Secrets and configs are immutable and have version 0.
 func storedPayload(snap *store.Snapshot, id string) (f protocol.File, version uint64, ok bool) {
 	if c, ok := store.Get[*cluster.Config](snap, id); ok {
 		return protocol.File{ID: id, Data: c.Spec.Data, Template: c.Spec.Templating != nil}, 0, true

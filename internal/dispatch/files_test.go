@@ -74,7 +74,7 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 			t.Errorf("the complete frame has %v", f.Files)
 		}
 
-		// What it has is not sent again.
+		// Files that the node has are not sent again.
 		w.create(withFiles(newTask("b", "n1", 0), []string{"s1", "s2"}, nil))
 		f = sess.next()
 		if !slices.Equal(fileIDs(f.Files), []string{"s2"}) || len(f.DroppedFiles) > 0 {
@@ -87,7 +87,7 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 			t.Errorf("without the second task %v, dropped %v", f.Files, f.DroppedFiles)
 		}
 
-		// The end of a task, which the node itself reports, is enough.
+		// A terminal status from the node is enough to drop the task's files.
 		if err := report(w.dial(srv, "n1"), "n1", statusAt("a", swarm.TaskStateFailed, 1)); err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 	})
 }
 
-// TestASecretReachesNoOtherNode reads all that a node is sent while tasks with a secret come and go elsewhere.
+// Scan every frame sent to a node while tasks with a secret come and go on another.
 func TestASecretReachesNoOtherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		canary := []byte("canary-77aa01")
@@ -154,7 +154,6 @@ func TestASecretReachesNoOtherNode(t *testing.T) {
 	})
 }
 
-// TestManyFilesGoWithSeveralFrames gives a node more than one frame may carry.
 func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
@@ -172,7 +171,7 @@ func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 			t.Errorf("got %v and %v", fileIDs(first.Files), fileIDs(second.Files))
 		}
 
-		for i, f := range append(first.Files, second.Files...) { // the task waits for what is only announced
+		for i, f := range append(first.Files, second.Files...) { // files that do not fit are first sent as pending
 			if announced := i >= 32 && i < 40; f.Pending != announced || (len(f.Data) == 0) != announced {
 				t.Errorf("file %d: pending %t, %d bytes", i, f.Pending, len(f.Data))
 			}
@@ -180,7 +179,6 @@ func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 	})
 }
 
-// TestCredentialsGoWhereTheirTasksAre gives a service credentials and changes them.
 func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
@@ -228,7 +226,7 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 			t.Errorf("changed credentials are %q", got)
 		}
 
-		// A second task brings nothing that is there already, and another session begins with what there is.
+		// A second task resends nothing, and a new session starts with the current credentials.
 		w.create(newTask("b", "n1", 0))
 		if f := sess.next(); len(f.Files) > 0 {
 			t.Errorf("with a second task %v", f.Files)

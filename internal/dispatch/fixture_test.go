@@ -20,7 +20,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// world is a store with some records and the servers on it.
+// world is the test fixture: a store with a swarm's records, shared by the servers under test. Nodes whose IDs start
+// with "m" are managers.
 type world struct {
 	t     testing.TB
 	store *store.Store
@@ -59,7 +60,7 @@ func (w *world) update(fn func(*store.Tx)) {
 	}
 }
 
-// newTask makes a task that is assigned to the node, with address n on the mesh if n is not 0.
+// newTask returns a task assigned to the node, with the nth mesh address unless n is 0.
 func newTask(id, node string, n int) *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
 	t.ID, t.ServiceID, t.Slot, t.NodeID, t.DesiredState = id, "svc", 1, node, swarm.TaskStateRunning
@@ -84,7 +85,7 @@ func (w *world) create(objects ...cluster.Object) {
 	})
 }
 
-// updateTask writes the specification of a task.
+// updateTask modifies a task and writes both of its parts.
 func (w *world) updateTask(id string, fn func(*cluster.Task)) {
 	w.t.Helper()
 	w.update(func(tx *store.Tx) {
@@ -113,10 +114,9 @@ func (w *world) task(id string) *cluster.Task {
 	return t
 }
 
-// startLeader runs a server that leads.
 func (w *world) startLeader() *dispatch.Server { return w.startServer(nil) }
 
-// startServer runs a server whose leader is behind rt; nil is the server itself.
+// startServer runs a server that reaches the leader through rt, or is the leader if rt is nil.
 func (w *world) startServer(rt http.RoundTripper) *dispatch.Server {
 	w.t.Helper()
 	s := dispatch.New(dispatch.Config{
@@ -196,7 +196,7 @@ func mustOpen(t testing.TB, rt http.RoundTripper) *stream {
 	return s
 }
 
-// next is the next frame that says more than that the manager lives.
+// next returns the next frame that is not a keep-alive.
 func (s *stream) next() *protocol.Frame {
 	s.t.Helper()
 	deadline := time.After(time.Minute)
@@ -217,7 +217,7 @@ func (s *stream) next() *protocol.Frame {
 	}
 }
 
-// endsWithin says whether the session ends within d.
+// endsWithin reports whether the session ends within d.
 func (s *stream) endsWithin(d time.Duration) bool {
 	deadline := time.After(d)
 	for {
@@ -239,7 +239,7 @@ func report(rt http.RoundTripper, node string, st ...protocol.TaskStatus) error 
 
 var baseTime = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// statusAt is a status at second n.
+// statusAt returns a status stamped n seconds after baseTime.
 func statusAt(id string, state swarm.TaskState, n int) protocol.TaskStatus {
 	return protocol.TaskStatus{TaskID: id, Status: swarm.TaskStatus{
 		State: state, Timestamp: baseTime.Add(time.Duration(n) * time.Second), Message: fmt.Sprint(state, " at ", n),

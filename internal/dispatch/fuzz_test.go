@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// FuzzRequests sends anything as a worker. Nothing may panic, and no other node's task may change.
+// FuzzRequests sends arbitrary bodies as a worker. Nothing may panic, and no other node's task may change.
 func FuzzRequests(f *testing.F) {
 	w := newWorld(f, "m1", "n1", "n2")
 	w.create(newTask("a", "n1", 0), newTask("b", "n2", 0))

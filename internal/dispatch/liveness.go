@@ -17,44 +17,45 @@ import (
 )
 
 const (
-	// livenessReportInterval is how often a follower tells the leader whom it hears.
+	// livenessReportInterval is how often a follower reports its nodes' heartbeats to the leader.
 	livenessReportInterval = time.Second
-	// livenessBatchDelay is how long a report that is due at once waits for more news.
+	// livenessBatchDelay is how long an urgent report waits to collect more changes.
 	livenessBatchDelay = 10 * time.Millisecond
-	// livenessRetention is how long a node that is not heard is remembered.
+	// livenessRetention is how long a silent node is remembered.
 	livenessRetention = 10 * time.Minute
-	// cutOffPeriods is the number of heartbeat periods without an answer of a leader after which a follower stops to accept
-	// heartbeats, so that its agents look for a manager that the leader hears.
+	// cutOffPeriods is how many heartbeat periods a follower may go without reaching the leader. After that it
+	// rejects heartbeats, so that its agents move to another manager.
 	cutOffPeriods = 2
-	// missedPeriods is the number of heartbeat periods without a sign of life after which the next sign is news.
+	// missedPeriods is how many heartbeat periods a node must be silent for its return to wake the planners.
 	missedPeriods = 2
-	// leaderCallTimeout bounds a request to the leader.
+	// leaderCallTimeout limits a request to the leader.
 	leaderCallTimeout = 5 * time.Second
 )
 
-// livenessTracker is who was heard. Times have monotonic readings: a clock that is set, or a host that slept, makes no node
-// look dead.
+// livenessTracker records when each node was last heard from. It uses the monotonic clock, so neither a clock step
+// nor a suspended host makes nodes look dead.
 type livenessTracker struct {
 	mu          sync.Mutex
 	nodes       map[string]*nodeContact
-	leaderSince time.Time // when this manager last became the leader; zero: never
-	lastReport  time.Time // when the leader last took a report, or this manager was it
-	wake        chan struct{}
+	leaderSince time.Time     // when this manager last became the leader; zero: never
+	lastReport  time.Time     // when the leader, possibly this manager, last accepted a report
+	wake        chan struct{} // capacity 1; requests an urgent report
 }
 
+// nodeContact is the latest sign of life from a node.
 type nodeContact struct {
 	at          time.Time
-	applied     uint64
-	local       bool          // heard by this manager itself
+	applied     uint64        // store version that its kernel has applied
+	local       bool          // received directly, not through another manager
 	clockOffset time.Duration // how far its clock is ahead
-	left        bool          // it has said goodbye
+	left        bool          // it announced that it is leaving the swarm
 }
 
 func newLivenessTracker() livenessTracker {
 	return livenessTracker{nodes: map[string]*nodeContact{}, lastReport: time.Now(), wake: make(chan struct{}, 1)}
 }
 
-// reportNow lets the next report to the leader leave at once.
+// reportNow triggers a report to the leader ahead of schedule.
 func (l *livenessTracker) reportNow() {
 	select {
 	case l.wake <- struct{}{}:
@@ -62,8 +63,7 @@ func (l *livenessTracker) reportNow() {
 	}
 }
 
-// record notes that a node was heard, by this manager or, at an earlier time, by another, and whether it said goodbye. It
-// returns how long it was not.
+// record notes a contact with a node, unless a later one is known. It returns how long the node had been silent.
 func (l *livenessTracker) record(node string, at time.Time, applied *uint64, local, left bool) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,6 +88,7 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, loc
 	return silence
 }
 
+// age returns the time since the last contact with a node, if there was one.
 func (l *livenessTracker) age(node string) (time.Duration, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,7 +99,7 @@ func (l *livenessTracker) age(node string) (time.Duration, bool) {
 	return time.Since(contact.at), true
 }
 
-// recordContact notes that a node was heard here. applied is nil if it did not say.
+// recordContact notes a request from a node to this manager. applied is nil if the request does not include it.
 func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
 	silence := s.liveness.record(node, time.Now(), applied, true, false)
 	if newSession || silence > missedPeriods*heartbeatPeriod(s.cfg.Store.Snapshot()) {
@@ -107,16 +108,16 @@ func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
 	}
 }
 
-// BecomeLeader begins a term as the leader: nobody counts as heard until heard again. What [Server.LastHeard],
-// [Server.LeaderSince] and [Server.Applied] say counts on the leader only.
+// BecomeLeader starts a term as leader, in which earlier contacts do not count. [Server.LastHeard],
+// [Server.LeaderSince] and [Server.Applied] are meaningful only on the leader.
 func (s *Server) BecomeLeader() {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
 	s.liveness.leaderSince = time.Now()
 }
 
-// LastHeard is when the node was last heard by any manager, in swarm time. ok is false for a node that was not heard
-// since this manager became the leader.
+// LastHeard returns when any manager last heard from the node, in swarm time. ok is false if none has since this
+// manager became the leader.
 func (s *Server) LastHeard(nodeID string) (at time.Time, ok bool) {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
@@ -127,7 +128,7 @@ func (s *Server) LastHeard(nodeID string) (at time.Time, ok bool) {
 	return s.cfg.Store.Now().Add(-time.Since(contact.at)), true
 }
 
-// LeaderSince is when this manager last became the leader, in swarm time; zero if it never did.
+// LeaderSince returns when this manager last became the leader, in swarm time, or zero if it never did.
 func (s *Server) LeaderSince() time.Time {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
@@ -137,7 +138,7 @@ func (s *Server) LeaderSince() time.Time {
 	return s.cfg.Store.Now().Add(-time.Since(s.liveness.leaderSince))
 }
 
-// Applied is the store version that the node's kernel holds; 0 if it is not known.
+// Applied returns the store version of the network configuration in the node's kernel, or 0 if it is unknown.
 func (s *Server) Applied(nodeID string) uint64 {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
@@ -147,7 +148,7 @@ func (s *Server) Applied(nodeID string) uint64 {
 	return 0
 }
 
-// Gone says whether the node has said goodbye and was not heard since.
+// Gone reports whether the node's last message announced that it is leaving the swarm.
 func (s *Server) Gone(nodeID string) bool {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
@@ -214,6 +215,7 @@ func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(b) // the node is gone if this fails
 }
 
+// isCutOff reports whether this manager has failed to reach the leader for longer than timeout.
 func (s *Server) isCutOff(timeout time.Duration) bool {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
@@ -225,12 +227,13 @@ func isMember(snap *store.Snapshot, node string) bool {
 	return ok
 }
 
-// isManager says whether a peer is a manager, by its certificate and by the swarm's records.
+// isManager reports whether both a peer's certificate and its record identify it as a manager.
 func isManager(snap *store.Snapshot, p link.Peer) bool {
 	n, ok := store.Get[*cluster.Node](snap, p.NodeID)
 	return ok && p.Role == swarm.NodeRoleManager && n.Spec.Role == swarm.NodeRoleManager
 }
 
+// serveLiveness receives a follower's liveness report on the leader.
 func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 	peer, ok := link.PeerFrom(r.Context())
 	if !ok || !isManager(s.cfg.Store.Snapshot(), peer) {
@@ -269,7 +272,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// runLivenessReports tells the leader whom this manager hears: every second, and at once when a session begins or ends.
+// runLivenessReports reports to the leader every second, and sooner when reportNow is called.
 func (s *Server) runLivenessReports(ctx context.Context) error {
 	tick := time.NewTicker(livenessReportInterval)
 	defer tick.Stop()
@@ -277,7 +280,7 @@ func (s *Server) runLivenessReports(ctx context.Context) error {
 		select {
 		case <-tick.C:
 		case <-s.liveness.wake:
-			// What many nodes say at the same time goes in one report.
+			// Batch the changes of many nodes into one report.
 			select {
 			case <-time.After(livenessBatchDelay):
 			case <-ctx.Done():
@@ -322,10 +325,10 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 	return nil
 }
 
-// maxNodesPerReport is the number of nodes in one report; at 80 bytes a node it stays well below protocol.MaxRequest.
+// maxNodesPerReport keeps a liveness report, at 80 bytes a node, well below the protocol's request size limit.
 const maxNodesPerReport = 20_000
 
-// buildReport is whom this manager hears itself. It forgets who was not heard for long.
+// buildReport lists the nodes in direct contact with this manager. It also forgets those past livenessRetention.
 func (l *livenessTracker) buildReport() protocol.HeardRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()

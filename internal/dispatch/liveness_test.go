@@ -39,7 +39,7 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 		}
 
 		mustOpen(t, toFollower)
-		time.Sleep(10 * time.Millisecond) // what is reported at once is reported together
+		time.Sleep(10 * time.Millisecond) // livenessBatchDelay
 		synctest.Wait()
 		if at, ok := leader.LastHeard("n2"); !ok || w.store.Now().Sub(at) > 10*time.Millisecond {
 			t.Errorf("a session through a follower is not known at once: %v %v", at, ok)
@@ -64,7 +64,7 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 			}
 		}
 
-		// What nobody hears grows old, whoever reports it.
+		// A silent node ages even though the follower keeps reporting it.
 		time.Sleep(20 * time.Second)
 		if at, _ := leader.LastHeard("n2"); w.store.Now().Sub(at) != 21500*time.Millisecond {
 			t.Errorf("n2 was heard %v ago", w.store.Now().Sub(at))
@@ -72,7 +72,7 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 	})
 }
 
-// TestAGoodbyeIsKnownAtOnce says goodbye to a manager that does not lead.
+// A goodbye sent to a follower reaches the leader without waiting for the next periodic report.
 func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
@@ -85,7 +85,7 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		time.Sleep(10 * time.Millisecond) // what is reported at once is reported together
+		time.Sleep(10 * time.Millisecond) // livenessBatchDelay
 		synctest.Wait()
 		if !leader.Gone("n1") || leader.Applied("n1") != 7 {
 			t.Errorf("gone %v, holds %d", leader.Gone("n1"), leader.Applied("n1"))
@@ -95,7 +95,7 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 			t.Errorf("the goodbye of a stranger: %v", err)
 		}
 
-		// It is back, after all.
+		// A new session cancels the goodbye.
 		time.Sleep(time.Second)
 		mustOpen(t, w.dial(leader, "n1"))
 		time.Sleep(5 * time.Second)
@@ -144,14 +144,14 @@ func TestNewLeaderIgnoresEarlierContact(t *testing.T) {
 	})
 }
 
-// Swarm time may jump; who was heard a second ago was heard a second ago.
+// A jump in swarm time does not change how long ago a node was heard from.
 func TestAJumpOfTimeMakesNobodySilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
 		s := w.startLeader()
 		heartbeat(t, w.dial(s, "n1"), 0)
 		time.Sleep(time.Second)
-		// An entry of a manager whose clock is an hour ahead takes swarm time with it.
+		// An entry from a manager whose clock is an hour fast moves swarm time forward.
 		before := w.store.Now()
 		type entry struct {
 			At     time.Time

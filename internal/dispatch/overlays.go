@@ -10,17 +10,18 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// overlayView is a network of the swarm in a view. Equal serials of one ID are equal networks.
+// overlayView is one overlay network in a view. Its serial changes whenever the network does.
 type overlayView struct {
 	serial  uint64
 	value   *network.Overlay
-	encoded func() ([]byte, error) // the encoded value, made once
+	encoded func() ([]byte, error) // encodes value, once
 }
 
-// overlaySet are all networks that have tasks, by ID.
+// overlaySet holds the networks that have tasks, by ID.
 type overlaySet map[string]*overlayView
 
-// nextOverlays is what the list of those that changed makes of old: networks that are no different stay the same value.
+// nextOverlays returns old with the changed networks replaced by derived. A network that turns out to be equal keeps
+// its pointer and serial.
 func nextOverlays(old overlaySet, derived []*network.Overlay, changed dirtyNetworks, serial uint64) overlaySet {
 	next := overlaySet{}
 	for id, o := range old {
@@ -45,7 +46,7 @@ func nextOverlays(old overlaySet, derived []*network.Overlay, changed dirtyNetwo
 	return next
 }
 
-// idsForNode are the IDs of the networks that a node's tasks are on.
+// idsForNode returns the sorted IDs of the networks that a node's tasks are attached to.
 func (set overlaySet) idsForNode(snap *store.Snapshot, node string) []string {
 	if len(set) == 0 {
 		return nil
@@ -68,7 +69,7 @@ func (set overlaySet) idsForNode(snap *store.Snapshot, node string) []string {
 	return ids
 }
 
-// addOverlayChanges puts what changed of the node's networks into a frame.
+// addOverlayChanges adds the changes to the node's networks to f and marks them as sent.
 func (sess *session) addOverlayChanges(v *view, f *protocol.Frame) error {
 	want := v.overlays.idsForNode(v.snap, sess.node)
 	for _, id := range want {
@@ -101,7 +102,7 @@ func (sess *session) addOverlayChanges(v *view, f *protocol.Frame) error {
 	return nil
 }
 
-// Network is what a node's network is to be by this manager's records, nil before [Server.Run].
+// Network returns a node's desired network state according to this manager's replica, or nil before [Server.Run].
 func (s *Server) Network(node string) *network.Desired {
 	s.mu.Lock()
 	v := s.view

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// withNetwork puts a task on a network.
+// withNetwork attaches a task to a network.
 func withNetwork(t *cluster.Task, networkID, addr string) *cluster.Task {
 	t.NetworksAttachments = append(t.NetworksAttachments, swarm.NetworkAttachment{
 		Network: swarm.Network{ID: networkID}, Addresses: []netip.Prefix{netip.MustParsePrefix(addr + "/24")},
@@ -40,7 +40,7 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 			withNetwork(newTask("t1", "n1", 0), "a", "10.1.0.5"), withNetwork(newTask("t2", "n2", 0), "b", "10.2.0.5"))
 		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 		var have []*network.Overlay
-		// after takes frames until what the node knows of networks changed, and gives it as NETWORK:ENDPOINTS.
+		// nextNetworks reads frames until the node's networks change, and formats each as "NETWORK: ENDPOINTS".
 		nextNetworks := func() []string {
 			t.Helper()
 			for {
@@ -79,7 +79,7 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 		expect(nextNetworks(), "a: 10.1.0.5 10.1.0.6")
 		w.create(withNetwork(newTask("t4", "n1", 0), "b", "10.2.0.6"))
 		expect(nextNetworks(), "a: 10.1.0.5 10.1.0.6", "b: 10.2.0.5 10.2.0.6")
-		// A task that ended takes its network along, although its record stays.
+		// A terminal task's network is dropped, although the task's record remains.
 		w.update(func(tx *store.Tx) {
 			task, _ := store.Get[*cluster.Task](tx.Snapshot, "t1")
 			task = task.Clone().(*cluster.Task)
@@ -87,7 +87,7 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 			tx.Write(store.PutState(task))
 		})
 		expect(nextNetworks(), "b: 10.2.0.5 10.2.0.6")
-		// What happens on networks that the node has no task on does not reach it; the next change of its own does.
+		// The node gets changes only for networks that it has a task on.
 		w.create(withNetwork(newTask("t5", "n2", 0), "a", "10.1.0.7"))
 		w.create(withNetwork(newTask("t6", "n2", 0), "b", "10.2.0.7"))
 		expect(nextNetworks(), "b: 10.2.0.5 10.2.0.6 10.2.0.7")
@@ -104,8 +104,7 @@ func objects[T cluster.Object](tx *store.Tx) iter.Seq[cluster.Object] {
 	}
 }
 
-// TestNetworksFollowEveryChange has records change at random. What nodes are told, derived from what changed only, is what
-// follows from all records.
+// After random changes, the incrementally derived networks equal those derived from all records.
 func TestNetworksFollowEveryChange(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,14 +11,14 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Outside a bubble, where writers and the server really run at the same time: no change may be lost between what the
-// server was told and what it looked at, and no version may be claimed before its changes were sent.
+// This test runs outside synctest, with writers and the server truly in parallel. No change may be lost between the
+// server's events and its snapshot, and no frame may carry a version before that version's changes were sent.
 func TestNothingIsLostBesideWriters(t *testing.T) {
 	const writers, each = 4, 400
 	w := newWorld(t, "m1", "n1", "n2")
 	srv := w.startLeader()
 	sess := mustOpen(t, w.dial(srv, "n1"))
-	var createdAt sync.Map // task -> version that has it
+	var createdAt sync.Map // task ID -> store version
 	var wg sync.WaitGroup
 	for g := range writers {
 		wg.Go(func() {

@@ -17,29 +17,30 @@ import (
 )
 
 const (
-	// maxQueuedReports is the number of reports that wait; more are refused, and their senders come again.
+	// maxQueuedReports limits the queue. Further reports are rejected, and their senders retry.
 	maxQueuedReports = 20_000
-	// maxCommitAttempts bounds how often a status is tried after another writer of the same record won.
+	// maxCommitAttempts limits how often a batch is proposed when it conflicts with other writers.
 	maxCommitAttempts = 5
-	// factsRetryInterval is when a node's facts are tried again.
+	// factsRetryInterval is the delay before a node's facts are reported again after a failure.
 	factsRetryInterval = time.Second
 )
 
-// reportQueue collects what nodes report, so that one entry of the log, or one request to the leader, takes all that came
-// while the one before was under way.
+// reportQueue batches node reports. Those that arrive during one log entry, or one request to the leader, share the
+// next.
 type reportQueue struct {
 	mu    sync.Mutex
 	queue []*report
 	wake  chan struct{} // capacity 1
 }
 
+// report is a queued node report.
 type report struct {
 	protocol.NodeReport
 	forwarded bool
 	done      chan error // capacity 1
 }
 
-// size is about how large a report is, in statuses.
+// size estimates the report's size, in units of one status.
 func (r *report) size() int {
 	if r.Facts != nil {
 		return len(r.Statuses) + 10
@@ -65,7 +66,7 @@ func (q *reportQueue) add(r *report) error {
 	return nil
 }
 
-// takeBatch returns a batch of at most [protocol.MaxStatuses] statuses, unless the first report alone has more.
+// takeBatch dequeues reports with at most [protocol.MaxStatuses] statuses, unless the first alone has more.
 func (q *reportQueue) takeBatch() []*report {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -143,8 +144,8 @@ func (r *report) wait(ctx context.Context) error {
 	}
 }
 
-// authorizeReport says why a peer may not say what it says. A task's node never changes, so a replica that is behind refuses
-// nothing wrongly; what it does not know is judged by the leader.
+// authorizeReport returns an error if the peer may not send req. A task's node never changes, so a stale replica
+// rejects nothing wrongly. Tasks that it does not know are left to the leader.
 func authorizeReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequest) error {
 	if !isMember(snap, p.NodeID) {
 		return fmt.Errorf("node %s is not part of the swarm", p.NodeID)
@@ -160,7 +161,7 @@ func authorizeReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequ
 			return fmt.Errorf("node %s may not report for node %s", p.NodeID, n.NodeID)
 		}
 		if manager && req.Forwarded {
-			continue // the manager has looked; one bad report must not hold up the others
+			continue // already checked by the forwarder; one bad report must not block the rest
 		}
 
 		for _, st := range n.Statuses {
@@ -176,7 +177,7 @@ func authorizeReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequ
 	return nil
 }
 
-// reportFacts reports a node's facts until they are taken.
+// reportFacts reports a node's facts, retrying until they are accepted or ctx is done.
 func (s *Server) reportFacts(ctx context.Context, node string, f *protocol.Facts) {
 	for {
 		rep := &report{NodeReport: protocol.NodeReport{NodeID: node, Facts: f}, done: make(chan error, 1)}
@@ -197,7 +198,7 @@ func (s *Server) reportFacts(ctx context.Context, node string, f *protocol.Facts
 	}
 }
 
-// runReports writes or passes on what was reported, one batch after the other.
+// runReports commits queued reports, or forwards them to the leader, one batch at a time.
 func (s *Server) runReports(ctx context.Context) error {
 	for {
 		select {
@@ -238,13 +239,13 @@ func completeReports(batch []*report, err error) {
 	}
 }
 
-// forwardReports gives a batch to the leader.
+// forwardReports sends a batch to the leader and completes its reports.
 func forwardReports(ctx context.Context, rt http.RoundTripper, batch []*report) {
 	var direct []*report
 	req := protocol.StatusRequest{Forwarded: true}
 	for _, r := range batch {
 		if r.forwarded {
-			// The sender takes this manager for the leader, which it is not: passed on again it might go round.
+			// The sender mistook this manager for the leader. Forwarding again could loop.
 			r.done <- store.ErrNotLeader
 			continue
 		}
@@ -258,7 +259,7 @@ func forwardReports(ctx context.Context, rt http.RoundTripper, batch []*report) 
 	}
 }
 
-// commitReports writes a batch as one entry. What conflicts with another writer is planned again on what is there then.
+// commitReports writes a batch as one entry. After a conflict it plans again from the current records.
 func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 	var conflict error
 	for range maxCommitAttempts {
@@ -280,7 +281,7 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 	return fmt.Errorf("other writers of the same records always won: %w", conflict)
 }
 
-// planReports is what a batch changes: nothing for what is written already, older than what is written, or of no task.
+// planReports returns the changes for a batch. It skips duplicates, stale statuses and unknown tasks.
 func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Group {
 	tasks := map[string]*cluster.Task{}
 	nodes := map[string]*cluster.Node{}
@@ -360,7 +361,8 @@ func hasFacts(n *cluster.Node, f *protocol.Facts) bool {
 		equalEncoding(n.Description, f.Description)
 }
 
-// statusAdvances says whether a reported status comes after the task's. States never go back, and an ended task has ended.
+// statusAdvances reports whether st supersedes the task's status. States never go backward, and terminal states are
+// final.
 func statusAdvances(t *cluster.Task, st *protocol.TaskStatus) bool {
 	stored, reported := t.Status, st.Status
 	switch {
@@ -375,7 +377,7 @@ func statusAdvances(t *cluster.Task, st *protocol.TaskStatus) bool {
 	return !equalEncoding(stored, reported)
 }
 
-// equalEncoding compares what is stored, so that an empty list is the same as none.
+// equalEncoding reports whether a and b would be stored alike, so an empty list equals a missing one.
 func equalEncoding(a, b any) bool {
 	x, errX := store.Marshal(a)
 	y, errY := store.Marshal(b)

@@ -90,7 +90,7 @@ func TestReportAuthorization(t *testing.T) {
 		name, peer, node string
 		forwarded        bool
 		st               protocol.TaskStatus
-		refusal          string // "" if it is taken
+		refusal          string // "" if the report is accepted
 	}{
 		{"a worker of itself", "n1", "n1", false, own, ""},
 		{"a worker of another node", "n2", "n1", false, own, "node n2 may not report for node n1"},
@@ -125,7 +125,7 @@ func TestReportAuthorization(t *testing.T) {
 	}
 }
 
-// A node's certificate alone does not make it a manager: its record must say so too.
+// A manager's certificate is not enough: the node's record must have the role too.
 func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
@@ -179,7 +179,7 @@ func TestFollowerPassesOn(t *testing.T) {
 	})
 }
 
-// What a manager passes on is looked at again: one bad status is dropped, the others count.
+// One bad status is dropped, and the others are written.
 func TestLeaderRechecksForwardedReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1", "n2")
@@ -198,7 +198,7 @@ func TestLeaderRechecksForwardedReports(t *testing.T) {
 	})
 }
 
-// Two managers that take each other for the leader must not pass a status round and round.
+// Two managers that each believe the other is the leader must not forward a status in a loop.
 func TestNothingIsPassedOnTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1")
@@ -241,7 +241,7 @@ func TestFactsAreWrittenOnce(t *testing.T) {
 	})
 }
 
-// slowProposer is a log whose entries take a while.
+// slowProposer delays and counts entries.
 type slowProposer struct {
 	next    store.Proposer
 	mu      sync.Mutex
@@ -300,7 +300,7 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 	})
 }
 
-// racingProposer writes the same record just before a status does.
+// racingProposer runs a conflicting write just before the first proposal.
 type racingProposer struct {
 	next store.Proposer
 	once sync.Once

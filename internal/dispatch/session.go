@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	// catchUpTimeout bounds how long a session waits for this manager to know what the agent has seen already. A manager that
-	// needs longer is cut off; the agent finds another.
+	// catchUpTimeout limits how long a new session waits for this manager to catch up with the agent. A slower
+	// manager is probably partitioned, and the agent tries another.
 	catchUpTimeout = 5 * time.Second
-	// nodeRecordTimeout bounds how long a session waits for the record of a node that has just joined.
+	// nodeRecordTimeout limits how long a new session waits for the record of a node that has just joined.
 	nodeRecordTimeout = 2 * time.Second
-	// writeTimeout bounds the writing of one frame: an agent that takes none for so long is gone.
+	// writeTimeout limits the write of one frame. An agent that stops reading for this long is presumed dead.
 	writeTimeout = 30 * time.Second
-	// maxSilentPeriods is the number of heartbeat periods without a sign of life after which a session is given up.
+	// maxSilentPeriods is how many heartbeat periods a node may be silent before its session is closed.
 	maxSilentPeriods = 10
 )
 
@@ -37,7 +37,8 @@ var (
 	errSilent   = errors.New("the node was not heard for a long time")
 )
 
-// session is one agent's stream of frames. The fields below dirty belong to its goroutine.
+// session is one agent's stream of frames. The fields after dirty record what the agent was sent, and only the
+// session's goroutine uses them.
 type session struct {
 	node   string
 	wake   chan struct{} // capacity 1
@@ -52,7 +53,7 @@ type session struct {
 	period   time.Duration
 }
 
-// markDirtyLocked lets the session look at a task again. Server.mu is held.
+// markDirtyLocked makes the session reexamine a task. The caller must hold Server.mu.
 func (sess *session) markDirtyLocked(taskID string) {
 	if sess.dirty == nil {
 		sess.dirty = map[string]struct{}{}
@@ -61,6 +62,7 @@ func (sess *session) markDirtyLocked(taskID string) {
 	sess.notify()
 }
 
+// notify wakes the session's goroutine.
 func (sess *session) notify() {
 	select {
 	case sess.wake <- struct{}{}:
@@ -114,8 +116,9 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	s.unregisterSession(sess)
 }
 
-// admitSession waits until this manager knows what the agent has seen and that the node is a member. To an agent that begins it must
-// know everything: what it does not know of is removed there.
+// admitSession waits until this manager has caught up with the agent and has the node's record. On failure it returns
+// an HTTP status code. For an agent's first session the manager must be fully up to date, because the agent removes
+// every task that it is not sent.
 func (s *Server) admitSession(ctx context.Context, node string, req *protocol.SessionRequest) (int, error) {
 	catchUpCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
@@ -129,7 +132,7 @@ func (s *Server) admitSession(ctx context.Context, node string, req *protocol.Se
 		}
 	}
 
-	// A version counts within its epoch only.
+	// Versions are comparable only within an epoch.
 	epoch := epochOf(s.cfg.Store.Snapshot())
 	switch {
 	case epoch < req.Epoch:
@@ -147,7 +150,7 @@ func (s *Server) admitSession(ctx context.Context, node string, req *protocol.Se
 	for {
 		snap := s.cfg.Store.Snapshot()
 		if _, ok := store.Get[*cluster.Node](snap, node); ok {
-			// What is sent comes from the view, which may still be that of before the swarm was made.
+			// Frames are built from the view, which may still predate the swarm's creation.
 			if err := s.waitView(catchUpCtx, snap.Index()); err != nil {
 				return http.StatusServiceUnavailable, fmt.Errorf("this manager is busy: %w", err)
 			}
@@ -168,8 +171,8 @@ func epochOf(snap *store.Snapshot) uint64 {
 	return 0
 }
 
-// registerSession makes ss the node's session and returns the view that it starts from, which has everything that is not marked
-// dirty later.
+// registerSession makes sess the node's only session and returns its initial view. Every change after that view will
+// be marked dirty.
 func (s *Server) registerSession(sess *session) *view {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,7 +205,7 @@ func (s *Server) cancelSessions(cause error) {
 	}
 }
 
-// streamFrames sends frames until the session ends, and says why it did.
+// streamFrames sends frames until the session ends, and returns the cause.
 func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *session, v *view) error {
 	w.Header().Set("Content-Type", "application/cbor-seq")
 	f, err := sess.completeFrame(v)
@@ -230,7 +233,7 @@ func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *
 
 		s.mu.Lock()
 		v, dirty := s.view, sess.dirty
-		sess.dirty = nil // it is this goroutine's now
+		sess.dirty = nil // take ownership of the map
 		s.mu.Unlock()
 		f, changed, err := sess.incrementalFrame(v, dirty)
 		if err != nil {
@@ -247,7 +250,7 @@ func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *
 	}
 }
 
-// completeFrame is the first frame.
+// completeFrame builds a session's first frame, which has all of the node's assignments.
 func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 	sess.mesh = v.mesh
 	sess.managers = v.managers
@@ -284,12 +287,12 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 	return f, sess.addOverlayChanges(v, f)
 }
 
-// isAssigned says whether a task is the business of its node.
+// isAssigned reports whether a task has been handed to its node.
 func isAssigned(t *cluster.Task) bool {
 	return !cluster.Before(t.Status.State, swarm.TaskStateAssigned)
 }
 
-// incrementalFrame is what changed for the node up to v.
+// incrementalFrame builds a frame with the node's changes up to v, and reports whether there are any.
 func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*protocol.Frame, bool, error) {
 	f := &protocol.Frame{Epoch: v.epoch, Version: v.version}
 	for id := range dirty {
@@ -349,7 +352,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	return f, changed, nil
 }
 
-// encodeFrame encodes a frame. A complete one waits for its turn, the small ones that keep sessions alive never do.
+// encodeFrame encodes f. Only complete frames wait for a slot, so that keep-alives are never delayed.
 func (s *Server) encodeFrame(ctx context.Context, f *protocol.Frame) ([]byte, error) {
 	if f.Complete {
 		select {

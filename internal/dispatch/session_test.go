@@ -52,11 +52,11 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 			t.Errorf("after an assignment: %+v", f)
 		}
 
-		// A task that knows its node before it is assigned, as those of a global service do.
+		// Tasks of a global service have a node before they are assigned.
 		global := newTask("g", "n1", 0)
 		global.Status.State = swarm.TaskStatePending
 		w.create(global)
-		time.Sleep(3 * time.Second) // its creation alone is nothing to send
+		time.Sleep(3 * time.Second) // the creation alone sends nothing
 		w.update(func(tx *store.Tx) {
 			t, _ := store.Get[*cluster.Task](tx.Snapshot, "g")
 			t = t.Clone().(*cluster.Task)
@@ -72,7 +72,7 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 		}
 
 		w.updateTask("a", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
-		// The status alone is not sent back: the next frame is that of the desired state.
+		// The status is not echoed, so the next frame carries the desired state.
 		if f := sess.next(); !slices.Equal(taskIDs(f.Tasks), []string{"a"}) || f.Tasks[0].DesiredState != swarm.TaskStateShutdown {
 			t.Errorf("after a stop: %+v", f)
 		}
@@ -105,7 +105,7 @@ func TestKeepAliveCarriesTheVersion(t *testing.T) {
 		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 		sess.next()
 		w.create(newTask("other", "n2", 0))
-		w.store.Advance(w.store.Index() + 5) // entries that are not the store's
+		w.store.Advance(w.store.Index() + 5) // Raft's own entries
 		last := time.Now()
 		for range 10 {
 			f := <-sess.frames
@@ -127,7 +127,7 @@ func TestKeepAliveCarriesTheVersion(t *testing.T) {
 	})
 }
 
-// Every node's mesh, made of deltas, must be the one that derives from the records, however the agent lags.
+// The mesh that a node builds from deltas equals the one derived from the records, however much the agent lags.
 func TestMeshFollowsTheRecords(t *testing.T) {
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -219,7 +219,7 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 	}
 }
 
-// An agent that was not reading gets one change for all that it missed.
+// An agent that stopped reading gets one delta for everything it missed.
 func TestASlowAgentGetsTheSumOfChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")
@@ -332,7 +332,7 @@ func TestWhoMayHaveASession(t *testing.T) {
 			t.Errorf("a stranger: %v", err)
 		}
 
-		// A node whose record comes a moment after its certificate is let in.
+		// A node is admitted if its record arrives shortly after its certificate.
 		time.AfterFunc(time.Second, func() {
 			n := &cluster.Node{}
 			n.ID, n.Spec.Role = "new", swarm.NodeRoleWorker

@@ -8,8 +8,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// dirtyNetworks are the networks that events may have changed: what a manager derives from a change grows with what is on these, not
-// with the swarm.
+// dirtyNetworks is the set of networks that store events may have changed. Deriving only these keeps the cost of a
+// change proportional to their size rather than the swarm's.
 type dirtyNetworks struct {
 	all      bool
 	networks map[string]bool // by ID
@@ -27,7 +27,7 @@ func (d *dirtyNetworks) empty() bool { return !d.all && len(d.networks) == 0 }
 
 func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
 
-// filter are those of the networks that changed.
+// filter yields the networks that are dirty.
 func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cluster.Network] {
 	return func(yield func(*cluster.Network) bool) {
 		for n := range networks {
@@ -85,5 +85,5 @@ func (d *dirtyNetworks) addService(s *cluster.Service) {
 	}
 }
 
-// meshNetwork stands for the routing mesh, which is derived anew with every change of a network.
+// meshNetwork is a placeholder ID for the routing mesh, which is derived again whenever the set is not empty.
 const meshNetwork = ""

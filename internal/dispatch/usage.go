@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	// autoscaledCacheTTL is how long the list of services that are scaled by their usage is taken for current.
+	// autoscaledCacheTTL is how long the set of autoscaled services is cached.
 	autoscaledCacheTTL = time.Second
-	// usageRetention is how long a measurement is kept; what decides on it wants newer ones.
+	// usageRetention is how long a measurement is kept. The autoscaler ignores older ones anyway.
 	usageRetention = 2 * time.Minute
 )
 
-// usageTracker is what tasks used lately. It never goes through Raft.
+// usageTracker holds the latest resource usage of tasks. It never goes through Raft.
 type usageTracker struct {
 	mu           sync.Mutex
 	tasks        map[string]cluster.Usage // At has a monotonic reading
 	lastSweep    time.Time
-	autoscaledAt time.Time
-	autoscaled   map[string]bool // services
+	autoscaledAt time.Time       // when autoscaled was computed
+	autoscaled   map[string]bool // by service ID
 }
 
-// record notes a measurement.
+// record stores a measurement and periodically evicts old ones.
 func (u *usageTracker) record(task string, m cluster.Usage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -46,7 +46,7 @@ func (u *usageTracker) record(task string, m cluster.Usage) {
 	}
 }
 
-// Usage is what the task used lately, as its node said; its time is swarm time.
+// Usage returns the task's latest reported usage, with its timestamp in swarm time.
 func (s *Server) Usage(taskID string) (cluster.Usage, bool) {
 	s.usage.mu.Lock()
 	defer s.usage.mu.Unlock()
@@ -57,7 +57,7 @@ func (s *Server) Usage(taskID string) (cluster.Usage, bool) {
 	return u, ok
 }
 
-// servicesToMeasure are the services with tasks on the node that it is to measure.
+// servicesToMeasure returns the IDs of the autoscaled services with tasks on the node.
 func (s *Server) servicesToMeasure(snap *store.Snapshot, node string) []string {
 	s.usage.mu.Lock()
 	if time.Since(s.usage.autoscaledAt) > autoscaledCacheTTL {
@@ -87,7 +87,7 @@ func (s *Server) servicesToMeasure(snap *store.Snapshot, node string) []string {
 	return ids[:min(len(ids), protocol.MaxMeasured)]
 }
 
-// serveUsage takes in what a node measured, or passes it on to the leader.
+// serveUsage records a node's measurements, or forwards them to the leader.
 func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 	peer, ok := link.PeerFrom(r.Context())
 	if !ok {

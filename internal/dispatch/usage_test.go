@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// What a node measures reaches the leader over any manager, with its age, and nobody speaks for another's tasks.
+// Measurements reach the leader through any manager, and a node cannot report on another's tasks.
 func TestUsageReachesTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1", "n2")
@@ -71,7 +71,7 @@ func TestUsageReachesTheLeader(t *testing.T) {
 	})
 }
 
-// A node is told to measure the tasks of services that are scaled by their usage, and no others.
+// A node measures only the tasks of autoscaled services.
 func TestNodesAreToldWhatToMeasure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1", "n2")

@@ -18,18 +18,17 @@ import (
 )
 
 const (
-	// minViewInterval and maxGap bound the time between two views. The first change after a quiet time is never delayed; under
-	// a flood the time between views is gapFactor times what a view costs, so that at most a third of one CPU goes
-	// into making them.
+	// The first change after a quiet period is never delayed. Under load, the pause between views is viewCostFactor
+	// times the cost of building one, within these bounds, so views take at most a third of one CPU.
 	minViewInterval = 3 * time.Millisecond
 	maxViewInterval = 500 * time.Millisecond
 	viewCostFactor  = 2
 )
 
-// view is what all sessions send from: one consistent state. It is immutable.
+// view is the consistent, immutable state from which all sessions build their frames.
 type view struct {
 	snap          *store.Snapshot
-	version       uint64 // up to which sessions were told what changed; snap has this or more
+	version       uint64 // changes up to here are marked in the sessions; snap may be newer
 	epoch         uint64
 	period        time.Duration
 	managers      []swarm.Peer
@@ -38,15 +37,15 @@ type view struct {
 	overlaySerial uint64 // changes with the overlays
 }
 
-// meshView is the routing mesh, and how it differs from the one before. Equal serials are equal meshes.
+// meshView is the routing mesh in a view. Its serial changes whenever the mesh does.
 type meshView struct {
 	serial  uint64
 	ingress *network.Ingress
-	encoded func() ([]byte, error) // the encoded ingress, made once; nil for none
-	delta   []byte                 // the encoded change from serial-1; nil if it is to be sent whole
+	encoded func() ([]byte, error) // encodes ingress, once; nil if there is no mesh
+	delta   []byte                 // the encoded change since serial-1; nil if a full update is needed
 }
 
-// runViews makes a view of every change.
+// runViews publishes a new view whenever the store changes.
 func (s *Server) runViews(ctx context.Context) error {
 	w, snap := s.cfg.Store.Watch()
 	defer w.Close()
@@ -69,14 +68,14 @@ func (s *Server) runViews(ctx context.Context) error {
 		}
 
 		began := time.Now()
-		// All events up to this index are queued, so that with them taken everything up to the version was seen. The
-		// snapshot comes last: it has all that the events speak of. It may have more, which the next events tell again.
+		// The order matters. Reading the index first ensures that Take returns all events up to it. Taking the
+		// snapshot last ensures that it covers those events. Anything newer in it is reported again by later events.
 		version := s.cfg.Store.Index()
 		events, last := w.Take()
 		version = max(version, last)
 		snap := s.cfg.Store.Snapshot()
 		if slices.ContainsFunc(events, func(e store.Event) bool { return e.Reset }) {
-			// Everything may be different, the version even lower: agents begin anew from a complete view.
+			// Anything may have changed, and the version may be lower. Agents start over with a complete frame.
 			s.cancelSessions(errReset)
 			v, err = s.buildView(v, snap, last, dirtyNetworks{all: true})
 			if err != nil {
@@ -106,7 +105,8 @@ func (s *Server) runViews(ctx context.Context) error {
 	}
 }
 
-// buildView is the view of snap, of which all up to version was seen; old is the one before, or nil, since which so much changed.
+// buildView builds the view of snap. It derives the changed networks again and reuses the rest from old, which may be
+// nil.
 func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, changed dirtyNetworks) (*view, error) {
 	v := &view{
 		snap:     snap,
@@ -153,7 +153,7 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	return v, err
 }
 
-// nextMesh returns old if in is no different.
+// nextMesh returns the view of the mesh in, or old if the mesh is unchanged.
 func nextMesh(old meshView, in *network.Ingress) (meshView, error) {
 	if old.serial != 0 && old.ingress == nil && in == nil {
 		return old, nil
@@ -179,7 +179,7 @@ func nextMesh(old meshView, in *network.Ingress) (meshView, error) {
 	return m, nil
 }
 
-// fullUpdate is the whole mesh.
+// fullUpdate returns a message that carries the whole mesh.
 func (m *meshView) fullUpdate() (*protocol.Mesh, error) {
 	if m.ingress == nil {
 		return &protocol.Mesh{}, nil
@@ -191,7 +191,7 @@ func (m *meshView) fullUpdate() (*protocol.Mesh, error) {
 	return &protocol.Mesh{Ingress: b}, nil
 }
 
-// updateSince says how the mesh differs from an earlier one, for an agent that has that.
+// updateSince returns the message that brings an agent from prev to m, or nil if they are equal.
 func (m *meshView) updateSince(prev meshView) (*protocol.Mesh, error) {
 	switch {
 	case prev.serial == m.serial:
@@ -202,7 +202,7 @@ func (m *meshView) updateSince(prev meshView) (*protocol.Mesh, error) {
 		return m.fullUpdate()
 	}
 
-	// The agent is more than one behind: it gets one change for all.
+	// The agent missed several serials. Send one combined delta.
 	d := network.Diff(prev.ingress, m.ingress)
 	if d == nil {
 		return nil, nil
@@ -216,7 +216,7 @@ func (m *meshView) updateSince(prev meshView) (*protocol.Mesh, error) {
 	return &protocol.Mesh{Delta: b}, nil
 }
 
-// publishView makes v the view, marks what the events changed for each session and wakes those that have to send.
+// publishView makes v current, marks the tasks that events changed as dirty, and wakes the affected sessions.
 func (s *Server) publishView(v *view, events []store.Event) {
 	var removed []*session
 	s.mu.Lock()
@@ -228,7 +228,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 		switch e.Kind {
 		case cluster.KindTask:
 			if isStatusOnly(e) {
-				continue // it comes from the node itself
+				continue // the node reported it itself
 			}
 
 			for _, o := range []cluster.Object{e.Old, e.New} {
@@ -268,7 +268,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 	}
 }
 
-// isStatusOnly says whether the event of a task changes nothing for its node.
+// isStatusOnly reports whether a task event leaves the node's assignments unchanged.
 func isStatusOnly(e store.Event) bool {
 	before, existed := e.Old.(*cluster.Task)
 	after, exists := e.New.(*cluster.Task)
@@ -276,7 +276,7 @@ func isStatusOnly(e store.Event) bool {
 		isAssigned(before) == isAssigned(after) && usesFiles(before) == usesFiles(after)
 }
 
-// waitView waits for a view that has everything up to the version.
+// waitView waits until the current view has reached version.
 func (s *Server) waitView(ctx context.Context, version uint64) error {
 	if err := s.cfg.Store.WaitIndex(ctx, version); err != nil {
 		return err

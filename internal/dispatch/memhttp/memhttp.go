@@ -1,7 +1,7 @@
-// Package memhttp is HTTP between two parties in memory, for tests: real clients and servers of net/http over
-// net.Pipe, which works inside a testing/synctest bubble where sockets do not.
+// Package memhttp provides in-memory HTTP for tests. It runs real net/http clients and servers over net.Pipe, which
+// works inside a testing/synctest bubble where sockets do not.
 //
-// It decides nothing. It plays the part of package link: requests carry their peer.
+// It stands in for package link: each request's context carries its peer.
 package memhttp
 
 import (
@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 )
 
-// Link is one peer's way to a handler. It is an [http.RoundTripper].
+// Link connects one peer to a handler. It implements [http.RoundTripper].
 type Link struct {
 	server    *http.Server
 	transport *http.Transport
@@ -56,7 +56,7 @@ var errClosed = errors.New("the link is closed")
 // RoundTrip sends a request over the link.
 func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) { return l.transport.RoundTrip(r) }
 
-// Done is closed when the link is.
+// Done returns a channel that is closed when the link is.
 func (l *Link) Done() <-chan struct{} { return l.done }
 
 // Close breaks the link: both ends notice.
@@ -69,7 +69,7 @@ func (l *Link) Close() {
 	})
 }
 
-// Stall lets nothing pass any more, without either end being told.
+// Stall silently blocks all traffic until Resume is called.
 func (l *Link) Stall() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,7 +88,7 @@ func (l *Link) Resume() {
 	}
 }
 
-// stallingConn stalls with its link, until it is closed.
+// stallingConn blocks reads and writes while its link is stalled. Close unblocks them.
 type stallingConn struct {
 	net.Conn
 	link   *Link

@@ -9,17 +9,17 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Certificate is what a manager says of a node's certificate. The digests are of [TLSDigest].
+// Certificate is the swarm's view of a node's certificate. The digests come from [TLSDigest].
 type Certificate struct {
-	// Want is the digest of what the node's certificate is to be like. Empty: it is not the node's turn.
+	// Want identifies the desired root and issuer. It is empty while a worker must wait for the managers to renew.
 	Want []byte `json:",omitempty"`
-	// Have is the digest of what the node is known to have.
+	// Have identifies the root and issuer in the node's record.
 	Have []byte
-	// Spread is the time over which the swarm's nodes are to spread when they all have to do the same.
+	// Spread is the window over which nodes spread their renewals when all must renew.
 	Spread time.Duration
 }
 
-// TLSDigest is a digest of the root that is trusted and of the issuer: 16 bytes.
+// TLSDigest returns a 16-byte digest of the trust root and the issuer.
 func TLSDigest(t swarm.TLSInfo) []byte {
 	h := sha256.New()
 	for _, b := range [][]byte{[]byte(t.TrustRoot), t.CertIssuerSubject, t.CertIssuerPublicKey} {
@@ -29,10 +29,10 @@ func TLSDigest(t swarm.TLSInfo) []byte {
 	return h.Sum(nil)[:16]
 }
 
-// Wants says whether a certificate like t is not what is wanted.
+// Wants reports whether a node whose certificate is described by t must renew it.
 func (c Certificate) Wants(t swarm.TLSInfo) bool {
 	return len(c.Want) > 0 && !bytes.Equal(c.Want, TLSDigest(t))
 }
 
-// Knows says whether the swarm knows that the node has a certificate like t.
+// Knows reports whether the node's record already has t.
 func (c Certificate) Knows(t swarm.TLSInfo) bool { return bytes.Equal(c.Have, TLSDigest(t)) }

@@ -2,11 +2,11 @@ package protocol
 
 import "time"
 
-// MaxClockOffset is how far two clocks may be apart before it is said. Certificates bear ten minutes (pki.Leeway); the order
-// of logs suffers first.
+// MaxClockOffset is the largest clock skew that goes unreported. Certificates tolerate ten minutes (pki.Leeway), but
+// the order of merged logs suffers much sooner.
 const MaxClockOffset = 30 * time.Second
 
-// ClockOffset is an offset that matters, or 0.
+// ClockOffset returns d if its magnitude exceeds [MaxClockOffset], and 0 otherwise.
 func ClockOffset(d time.Duration) time.Duration {
 	if d.Abs() > MaxClockOffset {
 		return d

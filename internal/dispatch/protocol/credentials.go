@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// CredentialsFile is what a service's images are pulled with, X-Registry-Auth headers by repository.
+// CredentialsFile encodes a service's registry credentials: X-Registry-Auth headers by repository.
 func CredentialsFile(serviceID string, auth map[string]string) (File, error) {
 	b, err := store.Marshal(auth)
 	if err != nil {
@@ -15,7 +15,7 @@ func CredentialsFile(serviceID string, auth map[string]string) (File, error) {
 	return File{ID: serviceID, Data: b}, nil
 }
 
-// Credentials reads what [CredentialsFile] made. The error shows nothing of it.
+// Credentials reverses [CredentialsFile]. Its error never reveals the content.
 func (f File) Credentials() (map[string]string, error) {
 	var auth map[string]string
 	if err := store.Unmarshal(f.Data, &auth); err != nil {

@@ -1,7 +1,7 @@
-// Package protocol is what an agent and a manager say to each other: requests and frames, as data, and their framing.
+// Package protocol defines the messages between agents and managers, their framing and their size limits.
 //
-// It decides the limits of what is read. It owns no connection and no state. Messages are encoded with the store's
-// codec; a field that is not known is ignored, so that a newer side can say more.
+// It holds no connections and no state. Messages use the store's codec. Unknown fields are ignored, so newer versions
+// can add some.
 package protocol
 
 import (
@@ -27,105 +27,104 @@ import (
 
 // The routes.
 const (
-	PathSession   = "/dispatch/v1/session"   // POST SessionRequest; the answer is a stream of frames
+	PathSession   = "/dispatch/v1/session"   // POST SessionRequest; responds with a stream of frames
 	PathStatus    = "/dispatch/v1/status"    // POST StatusRequest
-	PathHeartbeat = "/dispatch/v1/heartbeat" // POST HeartbeatRequest; the answer is a HeartbeatResponse
+	PathHeartbeat = "/dispatch/v1/heartbeat" // POST HeartbeatRequest; responds with a HeartbeatResponse
 	PathHeard     = "/dispatch/v1/heard"     // POST HeardRequest, from managers only
 	PathUsage     = "/dispatch/v1/usage"     // POST UsageRequest
-	PathGoodbye   = "/dispatch/v1/goodbye"   // POST, of a node that leaves the swarm and runs no task any more
+	PathGoodbye   = "/dispatch/v1/goodbye"   // POST, from a leaving node that has stopped its tasks
 )
 
-// DefaultHeartbeat is the heartbeat period of a swarm whose settings have none.
+// DefaultHeartbeat is the heartbeat period if the swarm's settings specify none.
 const DefaultHeartbeat = 2 * time.Second
 
 const (
 	// MaxFrame is the largest frame in bytes: the mesh of a million tasks at 60 bytes an endpoint, doubled.
 	MaxFrame = 128 << 20
-	// MaxRequest is the largest body of a request in bytes. It is below what the store takes as one entry.
+	// MaxRequest is the largest request body in bytes. It is below the store's limit for one entry.
 	MaxRequest = 3 << 20
-	// MaxStatuses is the number of task statuses in one request that stays below MaxRequest.
+	// MaxStatuses is how many task statuses safely fit in one request.
 	MaxStatuses = 1000
 )
 
-// SessionRequest opens a session. The node is the one of the certificate.
+// SessionRequest opens a session. The peer's certificate identifies the node.
 type SessionRequest struct {
 	// Epoch and Version are the highest that the agent has seen; the manager sends nothing that is older.
 	Epoch   uint64
 	Version uint64
-	// Begins says that the agent has had no session yet: the daemon before it may have seen more, and done it, than was kept.
+	// Begins marks an agent's first session. The previous daemon may have acted on a newer version than it saved.
 	Begins bool `json:",omitempty"`
 	// Description and Addr are the node's facts: Node.Description and Node.Status.Addr.
 	Description swarm.NodeDescription
 	Addr        string
-	// Level is the highest feature level that the node's version knows; see package cluster.
+	// Level is the highest feature level that the node supports; see package cluster.
 	Level int `json:",omitempty"`
-	// DiskFull, Encryption and Addrs are those of the node's record.
+	// DiskFull, Encryption and Addrs are copied to the same fields of [cluster.Node].
 	DiskFull   int                `json:",omitempty"`
 	Encryption cluster.Encryption `json:"Encryption,omitzero"`
 	Addrs      []netip.Addr       `json:",omitempty"`
 }
 
-// Frame is one message of a manager to an agent. The first of a session is complete; a frame that carries nothing but
-// a version keeps the session alive and says that nothing changed for the node up to there.
+// Frame is one message from a manager to an agent. A session's first frame is complete and the rest are incremental.
+// A frame with only a version is a keep-alive, and means that nothing changed for the node up to that version.
 type Frame struct {
-	// Complete says that Tasks are all the node's tasks and Ingress the whole mesh.
+	// Complete means that the frame replaces all of the node's assignments.
 	Complete bool `json:",omitempty"`
 	Epoch    uint64
-	// Version is the store version up to which the node now knows all that is for it.
+	// Version is the store version that this frame brings the node up to.
 	Version uint64
-	// Now is swarm time when the frame was made.
+	// Now is the swarm time at which the frame was sent.
 	Now time.Time
-	// HeartbeatPeriod and Managers are there when they changed.
+	// HeartbeatPeriod and Managers are set when they have changed.
 	HeartbeatPeriod time.Duration `json:",omitempty"`
 	Managers        []swarm.Peer  `json:",omitempty"`
-	// Tasks are those that are new or changed; their status is the one that is known to the swarm.
+	// Tasks lists new and changed tasks, with the status that the swarm has recorded.
 	Tasks []*cluster.Task `json:",omitempty"`
-	// Removed are the IDs of tasks whose record is gone.
+	// Removed lists the IDs of deleted tasks.
 	Removed []string `json:",omitempty"`
-	// Files are the secrets, configs and credentials of the node's tasks that the agent does not have; in a complete
-	// frame, all.
+	// Files holds the secrets, configs and credentials that the node's tasks need and this session has not yet sent.
 	Files []File `json:",omitempty"`
-	// DroppedFiles are the IDs of those that no task of the node uses any more.
+	// DroppedFiles lists the IDs of files that no task on the node uses any more.
 	DroppedFiles []string `json:",omitempty"`
-	// Mesh is how the routing mesh changed; nil if it did not.
+	// Mesh updates the routing mesh. It is nil if the mesh is unchanged.
 	Mesh *Mesh `json:",omitempty"`
-	// Overlays are the node's networks that are new or changed, each a network.Overlay that is encoded already, because
-	// one encoding serves every node. Of a complete frame they are all.
+	// Overlays holds the node's new and changed networks, or all of them in a complete frame. Each is a pre-encoded
+	// [network.Overlay], so that one encoding serves every node.
 	Overlays [][]byte `json:",omitempty"`
-	// OverlaysGone are the IDs of networks that the node has no task on any more.
+	// OverlaysGone lists the IDs of networks on which the node no longer has a task.
 	OverlaysGone []string `json:",omitempty"`
 }
 
-// File is the payload of a secret or config, or the credentials of a service, whose ID it has then: a map from
-// repositories to X-Registry-Auth headers. IDs are unique over all kinds.
+// File is the payload of a secret or config, or a service's credentials (see [CredentialsFile]). It has the ID of the
+// secret, config or service; IDs are unique across kinds.
 type File struct {
 	ID   string
 	Data []byte
-	// Template says that the payload is a template.
+	// Template means that the payload is a template to expand.
 	Template bool `json:",omitempty"`
-	// Pending says that the payload comes later, in another file of the same ID.
+	// Pending means that the payload follows in a later file with the same ID.
 	Pending bool `json:",omitempty"`
-	// Err says why there is no payload, for the task's user.
+	// Err explains to the user why there is no payload.
 	Err string `json:",omitempty"`
 }
 
-// OwnFile is the ID of a secret's file that is for one task alone.
+// OwnFile returns the file ID for a secret value that is specific to one task.
 func OwnFile(secretID, taskID string) string { return secretID + "." + taskID }
 
-// String keeps the payload out of whatever prints the file.
+// String describes the file without revealing its payload.
 func (f File) String() string { return fmt.Sprintf("file %s (%d bytes)", f.ID, len(f.Data)) }
 
-// GoString is String.
+// GoString keeps the payload out of %#v output.
 func (f File) GoString() string { return f.String() }
 
-// Mesh is a new routing mesh or a change of it: exactly one of the fields is set, or none for no mesh at all. They are
-// encoded already, because one encoding serves every node.
+// Mesh updates the routing mesh. At most one field is set; none means that there is no mesh. The fields are
+// pre-encoded, so that one encoding serves every node.
 type Mesh struct {
-	Ingress []byte `json:",omitempty"` // a network.Ingress that replaces what was there
-	Delta   []byte `json:",omitempty"` // a network.Delta of what was there
+	Ingress []byte `json:",omitempty"` // a network.Ingress that replaces the mesh
+	Delta   []byte `json:",omitempty"` // a network.Delta against the previous mesh
 }
 
-// Resolve returns the mesh after the change of old.
+// Resolve returns the mesh that results from applying m to old.
 func (m *Mesh) Resolve(old *network.Ingress) (*network.Ingress, error) {
 	switch {
 	case m.Ingress != nil:
@@ -151,7 +150,7 @@ func (m *Mesh) Resolve(old *network.Ingress) (*network.Ingress, error) {
 	return nil, nil
 }
 
-// ResolveOverlays returns a node's networks after a frame, by ID; old is left as it is.
+// ResolveOverlays returns the networks that result from applying f to old, sorted by ID. It does not modify old.
 func (f *Frame) ResolveOverlays(old []*network.Overlay) ([]*network.Overlay, error) {
 	if !f.Complete && len(f.Overlays)+len(f.OverlaysGone) == 0 {
 		return old, nil
@@ -190,11 +189,11 @@ type TaskStatus struct {
 	Status swarm.TaskStatus
 }
 
-// NodeReport is what a node says of itself and its tasks.
+// NodeReport holds the observed state of a node and its tasks.
 type NodeReport struct {
 	NodeID   string
 	Statuses []TaskStatus `json:",omitempty"`
-	// Facts is there when the node says what it is.
+	// Facts is set at the start of a session.
 	Facts *Facts `json:",omitempty"`
 }
 
@@ -208,72 +207,72 @@ type Facts struct {
 	Addrs       []netip.Addr       `json:",omitempty"`
 }
 
-// StatusRequest carries reports. A worker may report only for itself; a manager also for nodes whose session it has.
+// StatusRequest carries reports. A worker may report only for itself; a manager may also forward its agents' reports.
 type StatusRequest struct {
 	Nodes []NodeReport
-	// Forwarded says that a manager passes it on to the leader; it is not passed on again.
+	// Forwarded marks a request that a manager relays to the leader. It is never forwarded again.
 	Forwarded bool `json:",omitempty"`
 }
 
-// HeartbeatRequest says that the node lives.
+// HeartbeatRequest shows that a node is alive.
 type HeartbeatRequest struct {
-	// Applied is the store version that the node's kernel holds; 0 for none yet.
+	// Applied is the store version of the network configuration in the node's kernel, or 0 if there is none yet.
 	Applied uint64
-	// Changed says that the kernel was changed just now: a task may be waiting for that before it is stopped.
+	// Changed means that this configuration has just changed. A task may be waiting for that before it stops.
 	Changed bool `json:",omitempty"`
-	// Clock is what the node's clock says.
+	// Clock is the node's current time.
 	Clock time.Time `json:"Clock,omitzero"`
 }
 
-// HeartbeatResponse says what the swarm wants of the node beside its tasks.
+// HeartbeatResponse carries a node's desired state other than its assignments.
 type HeartbeatResponse struct {
-	// Role is the role that the node is to have.
+	// Role is the node's desired role.
 	Role swarm.NodeRole
-	// Certificate is about the node's certificate; nil of a manager that has no state yet.
+	// Certificate is nil if the manager has no swarm record yet.
 	Certificate *Certificate `json:",omitempty"`
-	// Clock is what the manager's clock says.
+	// Clock is the manager's current time.
 	Clock time.Time `json:"Clock,omitzero"`
-	// Measure are the IDs of the services whose tasks the node is to measure, at most [MaxMeasured].
+	// Measure lists the IDs of the services whose usage the node should report, at most [MaxMeasured].
 	Measure []string `json:",omitempty"`
 }
 
-// MaxMeasured is the number of services that a node is told to measure.
+// MaxMeasured limits how many services a node is asked to measure.
 const MaxMeasured = 1000
 
-// UsageRequest says what tasks of a node used lately. A manager passes it on to the leader.
+// UsageRequest reports the recent resource usage of a node's tasks. Followers forward it to the leader.
 type UsageRequest struct {
 	NodeID    string
 	Tasks     []TaskUsage
 	Forwarded bool `json:",omitempty"`
 }
 
-// TaskUsage is what one task used.
+// TaskUsage is the recent resource usage of one task.
 type TaskUsage struct {
 	TaskID string
-	// NanoCPUs is in billionths of a CPU, on average over the last seconds.
+	// NanoCPUs is in billionths of a CPU, averaged over the last few seconds.
 	NanoCPUs int64
-	// MemoryBytes is without what the kernel can take back at once.
+	// MemoryBytes excludes memory that the kernel can reclaim immediately.
 	MemoryBytes int64
-	// Connections is how many were begun through the routing mesh, a second on average.
+	// Connections is the average number of new routing mesh connections per second.
 	Connections float64 `json:",omitempty"`
 }
 
-// HeardRequest says whom a manager hears.
+// HeardRequest reports to the leader which nodes are in contact with a follower.
 type HeardRequest struct{ Nodes []Heard }
 
-// Heard is when a node was last heard.
+// Heard describes a manager's latest contact with a node.
 type Heard struct {
 	NodeID string
-	// Age is how long ago it was, by the reporting manager's clock.
+	// Age is the time since the contact, by the reporting manager's clock.
 	Age     time.Duration
 	Applied uint64
 	// ClockOffset is how far the node's clock is ahead of the reporting manager's.
 	ClockOffset time.Duration `json:",omitempty"`
-	// Gone says that the node has said goodbye.
+	// Gone means that the node announced it is leaving the swarm.
 	Gone bool `json:",omitempty"`
 }
 
-// Encode returns a frame for [Read]: its length in four bytes, big-endian, then its encoding.
+// Encode encodes a frame for [Read], prefixed with its length as four big-endian bytes.
 func Encode(f *Frame) ([]byte, error) {
 	b, err := store.Marshal(f)
 	if err != nil {
@@ -301,7 +300,7 @@ func Read(r io.Reader) (*Frame, error) {
 		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", n, MaxFrame)
 	}
 
-	// The buffer grows with what arrives, so that a length alone allocates nothing.
+	// Grow the buffer as data arrives, so that a bogus length allocates nothing.
 	var buf bytes.Buffer
 	if _, err := io.CopyN(&buf, r, int64(n)); err != nil {
 		if err == io.EOF {
@@ -325,7 +324,7 @@ func Read(r io.Reader) (*Frame, error) {
 	return f, nil
 }
 
-// StatusError is an answer that is not a success.
+// StatusError is an HTTP response with a status other than 2xx.
 type StatusError struct {
 	Code int
 	Text string
@@ -333,13 +332,14 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.Text }
 
-// Refused says whether the error is an answer that trying again does not change.
+// Refused reports whether err is a 4xx response, which is not worth retrying.
 func Refused(err error) bool {
 	var e *StatusError
 	return errors.As(err, &e) && e.Code >= 400 && e.Code < 500
 }
 
-// Open sends a request and returns the answer, which is a success; its body is to be closed.
+// Open sends a request and returns the response, or a [*StatusError] if it is not 2xx. The caller must close the
+// body.
 func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*http.Response, error) {
 	b, err := store.Marshal(msg)
 	if err != nil {
@@ -365,17 +365,17 @@ func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*htt
 	return nil, &StatusError{resp.StatusCode, strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))}
 }
 
-// Post sends a request whose answer says nothing but that it succeeded.
+// Post is like [Open] but discards the response.
 func Post(ctx context.Context, rt http.RoundTripper, path string, msg any) error {
 	resp, err := Open(ctx, rt, path, msg)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, 4096)) // lets the connection be used again
+	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, 4096)) // drain, so the connection can be reused
 	return errors.Join(err, resp.Body.Close())
 }
 
-// maxHeartbeatResponseBytes is the largest answer to a heartbeat in bytes: the IDs of [MaxMeasured] services and room to spare.
+// maxHeartbeatResponseBytes fits the IDs of [MaxMeasured] services with room to spare.
 const maxHeartbeatResponseBytes = 64 << 10
 
 // Beat sends a heartbeat.
@@ -387,15 +387,15 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 	}
 
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxHeartbeatResponseBytes))
-	err = errors.Join(err, resp.Body.Close())
-	if err != nil || len(b) == 0 { // a manager may have nothing to say
+	err = errors.Join(err, resp.Body.Close()) // an empty response is valid
+	if err != nil || len(b) == 0 {            // a manager may have nothing to say
 		return out, err
 	}
 
 	return out, store.Unmarshal(b, &out)
 }
 
-// Decode reads a request's body, within [MaxRequest].
+// Decode decodes a request's body into msg, enforcing the size limit.
 func Decode(w http.ResponseWriter, r *http.Request, msg any) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxRequest))
 	if err != nil {

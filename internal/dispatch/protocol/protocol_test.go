@@ -122,7 +122,7 @@ func TestBadFrames(t *testing.T) {
 	}
 }
 
-// A length that promises much must not make the reader allocate it.
+// A large length prefix must not make the reader allocate that much.
 func TestALengthAloneAllocatesNothing(t *testing.T) {
 	data := binary.BigEndian.AppendUint32(nil, protocol.MaxFrame)
 	var before, after runtime.MemStats
