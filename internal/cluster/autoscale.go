@@ -100,10 +100,10 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	}
 
 	if a.CPU > 0 && a.PerCPU == 0 {
-		return nil, invalidArgument("label %s: percent of what? Set a CPU reservation or limit", LabelScaleCPU)
+		return nil, invalidArgument("label %s: a percentage needs a CPU reservation or limit", LabelScaleCPU)
 	}
 	if a.Memory > 0 && a.PerMemory == 0 {
-		return nil, invalidArgument("label %s: percent of what? Set a memory reservation or limit", LabelScaleMem)
+		return nil, invalidArgument("label %s: a percentage needs a memory reservation or limit", LabelScaleMem)
 	}
 
 	return a, nil
@@ -124,7 +124,7 @@ func (a *Autoscale) parseLabel(label, name, value string) error {
 	parsePercent := func(dst *float64) error {
 		n, err := strconv.ParseFloat(strings.TrimSuffix(value, "%"), 64)
 		if err != nil || !(n >= 1 && n <= maxPercent) {
-			return invalidArgument("label %s: %q: must be percent, from 1 to %d", label, value, maxPercent)
+			return invalidArgument("label %s: %q: must be a percentage from 1 to %d", label, value, maxPercent)
 		}
 
 		*dst = n
@@ -153,7 +153,7 @@ func (a *Autoscale) parseLabel(label, name, value string) error {
 	case "connections":
 		n, err := strconv.ParseFloat(value, 64)
 		if err != nil || !(n > 0 && n <= maxConnections) {
-			return invalidArgument("label %s: %q: must be connections a second, more than 0 and at most %d", label, value, maxConnections)
+			return invalidArgument("label %s: %q: must be connections per second, more than 0 and at most %d", label, value, maxConnections)
 		}
 
 		a.Connections = n
@@ -176,7 +176,7 @@ func (a *Autoscale) parseLabel(label, name, value string) error {
 		return nil
 	}
 
-	return invalidArgument("label %s: it is not known", label)
+	return invalidArgument("label %s: unknown autoscaling label", label)
 }
 
 // publishesOnMesh reports whether spec publishes a port on the routing mesh.

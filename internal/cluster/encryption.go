@@ -25,7 +25,7 @@ func (e Encryption) Refusal() string {
 	if e.Failure != "" {
 		return e.Failure
 	}
-	return "its version of Shoal cannot, or it has not said yet"
+	return "its version of Shoal does not support it, or it has not reported a key yet"
 }
 
 // Encrypted reports whether the network's traffic is encrypted between nodes.
@@ -42,7 +42,7 @@ func hasEncryptedOption(options map[string]string) bool {
 func validateEncryption(r network.CreateRequest) error {
 	v := r.Options[OptionEncrypted]
 	if _, err := strconv.ParseBool(v); v != "" && err != nil {
-		return invalidArgument("invalid value %q for option %s: give true or false, or none for true", v, OptionEncrypted)
+		return invalidArgument("invalid value %q for option %s: must be true, false, or empty for true", v, OptionEncrypted)
 	}
 	return nil
 }

@@ -133,13 +133,13 @@ func ValidateNetwork(r network.CreateRequest) error {
 
 	if v, ok := r.Options[OptionMTU]; ok {
 		if mtu, err := strconv.Atoi(v); err != nil || mtu < minMTU || mtu > maxMTU {
-			return invalidArgument("invalid value %q for option %s: it is a number of bytes from %d to %d", v, OptionMTU, minMTU, maxMTU)
+			return invalidArgument("invalid value %q for option %s: must be a number of bytes from %d to %d", v, OptionMTU, minMTU, maxMTU)
 		}
 	}
 
 	if v, ok := r.Options[OptionVNI]; ok {
 		if vni, err := strconv.ParseUint(v, 10, 32); err != nil || vni == 0 || vni > MaxVNI {
-			return invalidArgument("invalid value %q for option %s: it is one VXLAN identifier from 1 to %d", v, OptionVNI, MaxVNI)
+			return invalidArgument("invalid value %q for option %s: must be one VXLAN identifier from 1 to %d", v, OptionVNI, MaxVNI)
 		}
 	}
 
@@ -205,13 +205,13 @@ func UnsupportedNetwork(r network.CreateRequest) error {
 	list := []unsupportedFeature{
 		{r.Driver != "" && r.Driver != "overlay", "swarm networks of drivers other than overlay", "Driver"},
 		{r.EnableIPv4 != nil && !*r.EnableIPv4, "overlay networks without IPv4", "EnableIPv4"},
-		{r.ConfigOnly || r.ConfigFrom != nil, "networks that only configure others", "ConfigOnly, ConfigFrom"},
+		{r.ConfigOnly || r.ConfigFrom != nil, "config-only networks", "ConfigOnly, ConfigFrom"},
 	}
 	if i := r.IPAM; i != nil {
 		customDriver := i.Driver != "" && i.Driver != "default"
 		multiSubnetIngress := r.Ingress && hasDuplicateFamily(i.Config)
 		list = append(list,
-			unsupportedFeature{customDriver, "address managers other than default", "IPAM.Driver"},
+			unsupportedFeature{customDriver, "IPAM drivers other than default", "IPAM.Driver"},
 			unsupportedFeature{multiSubnetIngress, "a routing mesh with several subnets", "IPAM.Config"})
 
 		for _, c := range i.Config {
@@ -220,7 +220,7 @@ func UnsupportedNetwork(r network.CreateRequest) error {
 			bad6 := c.Subnet.Addr().Is6() && (bits > 120 || bits < 16)
 			bad4 := c.Subnet.IsValid() && c.Subnet.Addr().Is4() && (bits > 29 || bits < 8)
 			list = append(list,
-				unsupportedFeature{bad6, "overlay networks with fewer than 256 addresses of IPv6", field},
+				unsupportedFeature{bad6, "overlay networks with fewer than 256 IPv6 addresses", field},
 				unsupportedFeature{bad4, "overlay networks with fewer than 8 or more than 16777216 addresses", field})
 		}
 	}

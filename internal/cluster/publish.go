@@ -85,7 +85,7 @@ func parsePublishAddresses(list string) ([]netip.Prefix, error) {
 		if err != nil {
 			a, err := netip.ParseAddr(s)
 			if err != nil || a.Zone() != "" || a.IsUnspecified() {
-				return nil, invalidArgument("invalid value %q of label %s: %q is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)", list, LabelPublishAddress, s)
+				return nil, invalidArgument("invalid value %q of label %s: %q is not a node address or subnet (such as 192.0.2.7, 10.0.0.0/8)", list, LabelPublishAddress, s)
 			}
 
 			p = netip.PrefixFrom(a, a.BitLen())

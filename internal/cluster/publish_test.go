@@ -30,8 +30,8 @@ func TestPublishingOf(t *testing.T) {
 		}, ""},
 		"an address":      {map[string]string{LabelPublishAddress: "192.0.2.7"}, at("192.0.2.7/32"), ""},
 		"several, nested": {map[string]string{LabelPublishAddress: "192.0.2.7, 10.1.2.3/8,10.0.0.0/9,2001:db8::1"}, at("10.0.0.0/8", "192.0.2.7/32", "2001:db8::1/128"), ""},
-		"no address":      {map[string]string{LabelPublishAddress: "10.0.0.1,eth0"}, nil, `invalid value "10.0.0.1,eth0" of label shoal.publish.address: "eth0" is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)`},
-		"empty":           {map[string]string{LabelPublishAddress: ""}, nil, `invalid value "" of label shoal.publish.address: "" is no address and no subnet of the nodes (192.0.2.7, 10.0.0.0/8)`},
+		"no address":      {map[string]string{LabelPublishAddress: "10.0.0.1,eth0"}, nil, `invalid value "10.0.0.1,eth0" of label shoal.publish.address: "eth0" is not a node address or subnet (such as 192.0.2.7, 10.0.0.0/8)`},
+		"empty":           {map[string]string{LabelPublishAddress: ""}, nil, `invalid value "" of label shoal.publish.address: "" is not a node address or subnet (such as 192.0.2.7, 10.0.0.0/8)`},
 		"no boolean":      {map[string]string{LabelSticky: "client"}, nil, `invalid value "client" of label shoal.sticky: must be true or false`},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -131,7 +131,7 @@ func validateTemplating(d *swarm.Driver) error {
 	if d == nil || d.Name == templateDriver {
 		return nil
 	}
-	return invalidArgument("unrecognized template type %q: the one that there is is %q", d.Name, templateDriver)
+	return invalidArgument("unrecognized template type %q: only %q is supported", d.Name, templateDriver)
 }
 
 // SecretTarget returns the path of a secret's file in a container. Relative names are resolved against /run/secrets.

@@ -112,7 +112,7 @@ func (m *Manager) waitAttached(ctx context.Context, taskID string) (*cluster.Att
 		t, ok := store.Get[*cluster.Task](snap, taskID)
 		switch {
 		case !ok:
-			return nil, errdefs.ErrUnavailable.WithMessage("the attachment was given back at the same time")
+			return nil, errdefs.ErrUnavailable.WithMessage("the attachment was released concurrently")
 		case t.Status.State == swarm.TaskStateRunning:
 			a, _ := t.Attachment()
 			return &a, nil
@@ -121,7 +121,7 @@ func (m *Manager) waitAttached(ctx context.Context, taskID string) (*cluster.Att
 		}
 
 		if err := m.Store.WaitIndex(ctx, snap.Index()+1); err != nil {
-			return nil, errdefs.ErrUnavailable.WithMessage("the swarm gave no address in time: " + NoLeader)
+			return nil, errdefs.ErrUnavailable.WithMessage("the swarm did not allocate an address in time: " + NoLeader)
 		}
 	}
 }

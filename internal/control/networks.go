@@ -277,7 +277,7 @@ func checkIngressExists(snap *store.Snapshot, s, old *cluster.Service) error {
 	if _, ok := snap.IngressNetwork(); ok || !publishesOnMesh(s) || old != nil && publishesOnMesh(old) {
 		return nil
 	}
-	return errdefs.ErrFailedPrecondition.WithMessage("service needs ingress network, but no ingress network is present: make one by 'network create --driver overlay --ingress', or publish the ports with mode=host")
+	return errdefs.ErrFailedPrecondition.WithMessage("service needs ingress network, but no ingress network is present: create one with 'network create --driver overlay --ingress', or publish the ports with mode=host")
 }
 
 // resolveNetworks replaces network names in spec with IDs and rejects networks that a service cannot join. If a

@@ -353,7 +353,7 @@ func TestIngress(t *testing.T) {
 	}
 
 	// Without an ingress network, no service can start publishing on the mesh. Other services are unaffected.
-	const wantErr = "service needs ingress network, but no ingress network is present: make one by 'network create"
+	const wantErr = "service needs ingress network, but no ingress network is present: create one with 'network create"
 	if _, err := c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), wantErr) {
 		t.Errorf("a new service: %v", err)
 	}

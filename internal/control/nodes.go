@@ -86,7 +86,7 @@ func (m *Manager) inspectNode(n *cluster.Node, stale bool) swarm.Node {
 	}
 
 	if stale && n.ID != m.NodeID {
-		out.Status.State, out.Status.Message = swarm.NodeStateUnknown, "the swarm has no leader that hears it; it was "+string(n.Status.State)
+		out.Status.State, out.Status.Message = swarm.NodeStateUnknown, "the swarm has no leader; the node's last known state is "+string(n.Status.State)
 		if out.ManagerStatus != nil {
 			out.ManagerStatus.Reachability = swarm.ReachabilityUnknown
 		}

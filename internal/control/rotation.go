@@ -55,7 +55,7 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 // checkInitialAuthority rejects CA options that are valid only for an existing swarm.
 func checkInitialAuthority(c swarm.CAConfig) error {
 	if c.SigningCACert != "" || c.SigningCAKey != "" || c.ForceRotate > 0 {
-		return errdefs.ErrNotImplemented.WithMessage("a swarm begins with a root of its own: bring another with \"docker swarm ca --rotate --ca-cert FILE --ca-key FILE\"")
+		return errdefs.ErrNotImplemented.WithMessage("a new swarm generates its own root CA: replace it with \"docker swarm ca --rotate --ca-cert FILE --ca-key FILE\"")
 	}
 	return nil
 }

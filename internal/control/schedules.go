@@ -62,7 +62,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 			return err
 		}
 		if last := old.Schedule.Last(); sched != nil && !sched.Replace && last != nil && last.Result == cluster.RunRunning {
-			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("run %d of service %s is still at work, and its schedule forbids another beside it: wait for its end, or replace it with service update --force", last.Run, old.Spec.Name))
+			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("run %d of service %s is still at work, and its schedule forbids concurrent runs: wait for it to finish, or replace it with service update --force", last.Run, old.Spec.Name))
 		}
 
 		s := old.Clone().(*cluster.Service)

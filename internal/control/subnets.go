@@ -106,7 +106,7 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 	mesh, _, _ := n.Subnet()
 	for _, c := range configs {
 		if n.Spec.Ingress && c.Subnet.Addr().Is6() && 128-c.Subnet.Bits() < 32-mesh.Bits() {
-			return invalidArgument("invalid subnet %s: the routing mesh needs an address of it for each of %s", c.Subnet, mesh)
+			return invalidArgument("invalid subnet %s: the routing mesh needs one IPv6 address for each address in %s", c.Subnet, mesh)
 		}
 	}
 

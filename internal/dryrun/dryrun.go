@@ -99,7 +99,7 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 	defer r.mu.Unlock()
 	r.expireLocked(dryRun.lastUsed)
 	if len(r.runs) >= maxRuns {
-		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d dry runs are under way, and no more are kept at a time: try again in a minute", maxRuns))
+		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d dry runs are under way, which is the limit: try again in a minute", maxRuns))
 	}
 
 	id = cluster.NewID()
@@ -145,7 +145,7 @@ func (r *Runs) lookupRun(id string) (*run, error) {
 	r.expireLocked(now)
 	dryRun, ok := r.runs[id]
 	if !ok {
-		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("dry run %s not found: one ends %s after its last request, and with the daemon", id, idleTimeout))
+		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("dry run %s not found: a dry run expires %s after its last request, or when the daemon stops", id, idleTimeout))
 	}
 
 	dryRun.lastUsed = now
@@ -173,7 +173,7 @@ func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, 
 	case readOnly:
 		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
 	default:
-		writeError(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be tried: a dry run is of the swarm's services, nodes, networks, secrets, configs and settings", req.Method, path))
+		writeError(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be tried: a dry run covers only the swarm's services, nodes, networks, secrets, configs and settings", req.Method, path))
 	}
 }
 

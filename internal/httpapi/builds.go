@@ -250,7 +250,7 @@ func (a *api) pruneBuilds(c *call) error {
 // upgradeH2C upgrades the connection to cleartext HTTP/2, passes it to serve and closes it afterwards.
 func (a *api) upgradeH2C(c *call, serve func(net.Conn) error) error {
 	if proto := c.Header.Get("Upgrade"); proto != "h2c" {
-		return invalidArgument("no upgrade to h2c in the request, but to %q", proto)
+		return invalidArgument("the request must upgrade to h2c, not %q", proto)
 	}
 
 	conn, rw, err := http.NewResponseController(c.w).Hijack()
@@ -268,7 +268,7 @@ func (a *api) upgradeH2C(c *call, serve func(net.Conn) error) error {
 	}
 
 	if err := serve(&bufferedConn{conn, prependBuffered(conn, rw.Reader)}); err != nil {
-		a.Log.Warn("a build's connection", "path", c.URL.Path, "error", err)
+		a.Log.Warn("build connection failed", "path", c.URL.Path, "error", err)
 	}
 
 	return nil

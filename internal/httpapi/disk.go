@@ -25,7 +25,7 @@ type diskUsageResponse struct {
 }
 
 func (a *api) diskUsage(c *call) error {
-	if err := checkBackend(a.Disk != nil, "the sizes of objects"); err != nil {
+	if err := checkBackend(a.Disk != nil, "disk usage reports"); err != nil {
 		return err
 	}
 

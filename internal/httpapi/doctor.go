@@ -24,13 +24,13 @@ func (a *api) doctorRoutes() []route {
 }
 
 func (a *api) examineHost(c *call) error {
-	if err := checkBackend(a.Doctor != nil, "examinations"); err != nil {
+	if err := checkBackend(a.Doctor != nil, "host checks"); err != nil {
 		return err
 	}
 
 	peers := c.query["peer"]
 	if len(peers) > maxPeers {
-		return invalidArgument("%d peers: at most %d are asked at a time", len(peers), maxPeers)
+		return invalidArgument("%d peers: at most %d can be probed at a time", len(peers), maxPeers)
 	}
 
 	for _, p := range peers {

@@ -69,7 +69,7 @@ func (a *api) handleError(ctx context.Context, c *call, err error) {
 		// Either the client is gone or the daemon is shutting down. In the latter case, writing nothing would send
 		// 200.
 		if c.w.status == 0 {
-			writeError(c.w, c.Request, http.StatusServiceUnavailable, "the daemon stopped before this was done, or while it was: "+err.Error())
+			writeError(c.w, c.Request, http.StatusServiceUnavailable, "the daemon stopped before or during this request: "+err.Error())
 		}
 
 		return

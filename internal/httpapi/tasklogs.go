@@ -29,7 +29,7 @@ func (a *api) streamTaskLogs(c *call, target LogsOf) error {
 	}
 
 	if err != nil && c.Context().Err() == nil {
-		a.Log.Warn("the logs of tasks are not whole", "service", target.Service, "task", target.Task, "error", err)
+		a.Log.Warn("task logs are incomplete", "service", target.Service, "task", target.Task, "error", err)
 		out.writeError(err)
 	}
 

@@ -12,7 +12,7 @@ import (
 const unsupportedTable = `
 POST   /containers/{name*}/copy         copying from a container
 GET    /containers/{name*}/checkpoints  listing checkpoints
-POST   /containers/{name*}/checkpoints  making a checkpoint
+POST   /containers/{name*}/checkpoints  creating a checkpoint
 GET    /images/{name*}/attestations     an image's attestations
 GET    /images/search                   searching a registry
 PUT    /volumes/{name*}                 updating a cluster volume
