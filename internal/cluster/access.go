@@ -47,7 +47,8 @@ func ParseAccess(labels map[string]string) (*Access, error) {
 				return nil, err
 			}
 			if seen[d.PathInContainer] {
-				return nil, invalidArgument("invalid label %s: duplicate device path in the container: %s", LabelDevices, d.PathInContainer)
+				return nil, invalidArgument("invalid label %s: duplicate device path in the container: %s",
+					LabelDevices, d.PathInContainer)
 			}
 
 			seen[d.PathInContainer] = true
@@ -72,7 +73,8 @@ func parseDevice(term string) (container.DeviceMapping, error) {
 	case len(parts) == 3 && !devicePermissions.MatchString(parts[2]):
 		return d, invalidArgument("invalid device mode: %s", parts[2])
 	case len(parts) == 3:
-		d.PathInContainer, d.CgroupPermissions = parts[1], parts[2]
+		d.PathInContainer = parts[1]
+		d.CgroupPermissions = parts[2]
 	case len(parts) == 2:
 		d.PathInContainer = parts[1]
 	case len(parts) > 3:

@@ -83,7 +83,8 @@ func FuzzParseAccess(f *testing.F) {
 		}
 
 		for _, d := range a.Devices {
-			if d.PathOnHost == "" || d.PathOnHost[0] != '/' || d.PathInContainer == "" || d.PathInContainer[0] != '/' || !devicePermissions.MatchString(d.CgroupPermissions) {
+			if d.PathOnHost == "" || d.PathOnHost[0] != '/' || d.PathInContainer == "" || d.PathInContainer[0] != '/' ||
+				!devicePermissions.MatchString(d.CgroupPermissions) {
 				t.Errorf("%q became %+v", devices, d)
 			}
 		}

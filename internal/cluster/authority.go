@@ -27,7 +27,8 @@ type Authority struct {
 
 // NextRoot is the incoming root of a CA rotation.
 type NextRoot struct {
-	Cert, PrivateKey []byte
+	Cert       []byte
+	PrivateKey []byte
 	// CrossSigned is the new key signed by the old root, so that nodes that trust only the old root accept the new
 	// certificates.
 	CrossSigned []byte
@@ -53,5 +54,6 @@ func (a *Authority) Finish(s *Swarm) {
 // HasIssuer reports whether the node is known to hold a certificate from the swarm's current issuer.
 func (n *Node) HasIssuer(s *Swarm) bool {
 	have, want := n.Description.TLSInfo, s.TLSInfo
-	return bytes.Equal(have.CertIssuerPublicKey, want.CertIssuerPublicKey) && bytes.Equal(have.CertIssuerSubject, want.CertIssuerSubject)
+	return bytes.Equal(have.CertIssuerPublicKey, want.CertIssuerPublicKey) &&
+		bytes.Equal(have.CertIssuerSubject, want.CertIssuerSubject)
 }

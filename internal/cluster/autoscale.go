@@ -76,18 +76,23 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	}
 
 	if a.Min > a.Max {
-		return nil, invalidArgument("label %s: %d is more than %s, which is %d", LabelScaleMin, a.Min, LabelScaleMax, a.Max)
+		return nil, invalidArgument("label %s: %d is more than %s, which is %d",
+			LabelScaleMin, a.Min, LabelScaleMax, a.Max)
 	}
 	if a.CPU == 0 && a.Memory == 0 && a.Connections == 0 {
-		return nil, invalidArgument("label %s: there is no target: set %s, %s or %s", LabelScaleMax, LabelScaleCPU, LabelScaleMem, LabelScaleConns)
+		return nil, invalidArgument("label %s: there is no target: set %s, %s or %s",
+			LabelScaleMax, LabelScaleCPU, LabelScaleMem, LabelScaleConns)
 	}
 	if a.Connections > 0 && !publishesOnMesh(spec) {
-		return nil, invalidArgument("label %s: the service publishes no port on the routing mesh, where connections are counted", LabelScaleConns)
+		return nil, invalidArgument(
+			"label %s: the service publishes no port on the routing mesh, where connections are counted",
+			LabelScaleConns)
 	}
 
 	if r := spec.TaskTemplate.Resources; r != nil {
 		if r.Limits != nil {
-			a.PerCPU, a.PerMemory = r.Limits.NanoCPUs, r.Limits.MemoryBytes
+			a.PerCPU = r.Limits.NanoCPUs
+			a.PerMemory = r.Limits.MemoryBytes
 		}
 
 		if r.Reservations != nil && r.Reservations.NanoCPUs > 0 {
@@ -153,7 +158,8 @@ func (a *Autoscale) parseLabel(label, name, value string) error {
 	case "connections":
 		n, err := strconv.ParseFloat(value, 64)
 		if err != nil || !(n > 0 && n <= maxConnections) {
-			return invalidArgument("label %s: %q: must be connections per second, more than 0 and at most %d", label, value, maxConnections)
+			return invalidArgument("label %s: %q: must be connections per second, more than 0 and at most %d",
+				label, value, maxConnections)
 		}
 
 		a.Connections = n
@@ -242,9 +248,10 @@ type ScalePoint struct {
 
 // ScaleDecision records a change of the replica count.
 type ScaleDecision struct {
-	At       time.Time
-	From, To uint64
-	Reason   string
+	At     time.Time
+	From   uint64
+	To     uint64
+	Reason string
 }
 
 // Want records that n replicas are wanted from now on and drops history older than window. It reports whether n
@@ -287,7 +294,8 @@ func (s *ScaleStatus) Decide(n uint64, now time.Time, reason string) {
 		s.Decisions = s.Decisions[over:]
 	}
 
-	s.Replicas, s.ChangedAt = n, now
+	s.Replicas = n
+	s.ChangedAt = now
 }
 
 // Usage holds a task's recent resource usage. It is volatile and never goes through Raft.

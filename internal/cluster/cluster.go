@@ -75,7 +75,9 @@ func NewID() string {
 			if int(b) >= 256/len(idDigits)*len(idDigits) {
 				continue // avoid modulo bias
 			}
-			if id = append(id, idDigits[int(b)%len(idDigits)]); len(id) == idLength {
+
+			id = append(id, idDigits[int(b)%len(idDigits)])
+			if len(id) == idLength {
 				return string(id)
 			}
 		}

@@ -26,7 +26,8 @@ func ParseConstraint(expr string) (Constraint, error) {
 	key, value, ok := strings.Cut(expr, op)
 	if !ok {
 		op = "!="
-		if key, value, ok = strings.Cut(expr, op); !ok {
+		key, value, ok = strings.Cut(expr, op)
+		if !ok {
 			return Constraint{}, fmt.Errorf("constraint expected one operator from ==, !=")
 		}
 	}

@@ -91,7 +91,8 @@ func StateOf(o Object) Object {
 		return o
 	}
 
-	*n.GetMeta(), *n.GetStateVersion() = *o.GetMeta(), *o.GetStateVersion()
+	*n.GetMeta() = *o.GetMeta()
+	*n.GetStateVersion() = *o.GetStateVersion()
 	n.MergeState(o)
 	return n
 }

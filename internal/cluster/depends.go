@@ -81,7 +81,9 @@ func (s *Service) Unmet() []Dependency {
 
 // Waits reports whether s has an unmet dependency on the named service.
 func (s *Service) Waits(name string) bool {
-	return slices.ContainsFunc(s.Unmet(), func(d Dependency) bool { return slices.Contains(d.Names(s.Spec.Labels), name) })
+	return slices.ContainsFunc(s.Unmet(), func(d Dependency) bool {
+		return slices.Contains(d.Names(s.Spec.Labels), name)
+	})
 }
 
 // Names returns the service names that d may refer to, given the dependent service's labels. The first one that

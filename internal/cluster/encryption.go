@@ -42,7 +42,8 @@ func hasEncryptedOption(options map[string]string) bool {
 func validateEncryption(r network.CreateRequest) error {
 	v := r.Options[OptionEncrypted]
 	if _, err := strconv.ParseBool(v); v != "" && err != nil {
-		return invalidArgument("invalid value %q for option %s: must be true, false, or empty for true", v, OptionEncrypted)
+		return invalidArgument("invalid value %q for option %s: must be true, false, or empty for true",
+			v, OptionEncrypted)
 	}
 	return nil
 }

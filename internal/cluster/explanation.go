@@ -5,7 +5,8 @@ import "time"
 // Explanation is the scheduler's current view of a service: where its next task would go, why other nodes are
 // rejected, why tasks are pending and how tasks failed. It is computed on request and never stored.
 type Explanation struct {
-	ServiceID, ServiceName string
+	ServiceID   string
+	ServiceName string
 	// Rebalancing is true while a rebalance requested by a user is in progress.
 	Rebalancing bool
 	// Nodes lists the eligible nodes in order of preference, followed by the rejected ones.
@@ -18,7 +19,8 @@ type Explanation struct {
 
 // NodeVerdict is the scheduler's assessment of a node for a service's next task.
 type NodeVerdict struct {
-	ID, Hostname string
+	ID       string
+	Hostname string
 	// Filter names the first filter that rejects the node: "ready", "resources", "privileges", "constraints",
 	// "platform", "plugins", "disk", "ports" or "max replicas". It is "" if the node passes all.
 	Filter string `json:",omitempty"`
@@ -39,12 +41,14 @@ type NodeScore struct {
 	// Spread holds the node's group for each placement preference, outermost first.
 	Spread []SpreadGroup `json:",omitempty"`
 	// Own counts this service's tasks on the node, and Tasks the tasks of all services.
-	Own, Tasks int
+	Own   int
+	Tasks int
 }
 
 // SpreadGroup is the set of nodes that share a label value, within the groups of the preceding preferences.
 type SpreadGroup struct {
-	Label, Value string
+	Label string
+	Value string
 	// Tasks counts the service's tasks in the group.
 	Tasks int
 }
@@ -57,11 +61,12 @@ type WaitingTasks struct {
 
 // TaskFailures groups failed tasks with the same node, error and exit code.
 type TaskFailures struct {
-	NodeID, Hostname string
-	State            string
-	Err              string
-	ExitCode         int
-	Count            int
+	NodeID   string
+	Hostname string
+	State    string
+	Err      string
+	ExitCode int
+	Count    int
 	// Last is the time of the latest failure, by the node's clock. LastTask is the task that failed then.
 	Last     time.Time
 	LastTask string

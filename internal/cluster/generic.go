@@ -18,7 +18,8 @@ func ParseGenericResources(terms []string) ([]swarm.GenericResource, error) {
 		kind, value, ok := strings.Cut(term, "=")
 		kind, value = strings.TrimSpace(kind), strings.TrimSpace(value)
 		if !ok || kind == "" || value == "" || strings.Contains(value, "=") {
-			return nil, fmt.Errorf("could not parse GenericResource: incorrect term %s, missing '=' or malformed expression", term)
+			return nil, fmt.Errorf(
+				"could not parse GenericResource: incorrect term %s, missing '=' or malformed expression", term)
 		}
 
 		values[kind] = append(values[kind], value)

@@ -9,7 +9,10 @@ import (
 // JobProgress counts the slots of a job's current run that are complete, have failed for good or are active, and the
 // total expected. tasks may include the service's other runs. The run is over when no slot is active or yet to start.
 func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, active, total int) {
-	type slot struct{ done, active bool }
+	type slot struct {
+		done   bool
+		active bool
+	}
 	slots := map[string]slot{}
 	for t := range tasks {
 		if t.DesiredState == swarm.TaskStateRemove {

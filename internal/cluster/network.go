@@ -59,7 +59,8 @@ func (n *Network) Subnets() []swarm.IPAMConfig {
 			continue
 		}
 
-		if c.Subnet = c.Subnet.Masked(); !c.Gateway.IsValid() {
+		c.Subnet = c.Subnet.Masked()
+		if !c.Gateway.IsValid() {
 			c.Gateway = c.Subnet.Addr().Next()
 		}
 
@@ -133,13 +134,15 @@ func ValidateNetwork(r network.CreateRequest) error {
 
 	if v, ok := r.Options[OptionMTU]; ok {
 		if mtu, err := strconv.Atoi(v); err != nil || mtu < minMTU || mtu > maxMTU {
-			return invalidArgument("invalid value %q for option %s: must be a number of bytes from %d to %d", v, OptionMTU, minMTU, maxMTU)
+			return invalidArgument("invalid value %q for option %s: must be a number of bytes from %d to %d",
+				v, OptionMTU, minMTU, maxMTU)
 		}
 	}
 
 	if v, ok := r.Options[OptionVNI]; ok {
 		if vni, err := strconv.ParseUint(v, 10, 32); err != nil || vni == 0 || vni > MaxVNI {
-			return invalidArgument("invalid value %q for option %s: must be one VXLAN identifier from 1 to %d", v, OptionVNI, MaxVNI)
+			return invalidArgument("invalid value %q for option %s: must be one VXLAN identifier from 1 to %d",
+				v, OptionVNI, MaxVNI)
 		}
 	}
 

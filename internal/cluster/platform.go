@@ -13,7 +13,8 @@ func RunsOn(image []swarm.Platform, node swarm.Platform) bool {
 		return true
 	}
 	return slices.ContainsFunc(image, func(p swarm.Platform) bool {
-		return (p.OS == "" || p.OS == node.OS) && (p.Architecture == "" || normalizeArch(p.Architecture) == normalizeArch(node.Architecture))
+		return (p.OS == "" || p.OS == node.OS) &&
+			(p.Architecture == "" || normalizeArch(p.Architecture) == normalizeArch(node.Architecture))
 	})
 }
 

@@ -44,7 +44,8 @@ func (p *Publishing) String() string {
 	if p == nil {
 		return "no labels"
 	}
-	return fmt.Sprintf("%s=%v %s=%v %s=%v", LabelPublishAddress, p.At, LabelPublishMasquerade, p.Masquerade, LabelSticky, p.Sticky)
+	return fmt.Sprintf("%s=%v %s=%v %s=%v",
+		LabelPublishAddress, p.At, LabelPublishMasquerade, p.Masquerade, LabelSticky, p.Sticky)
 }
 
 // Answers reports whether ports are published on the node address a.
@@ -57,14 +58,16 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 	p := &Publishing{}
 	var err error
 	if v, ok := labels[LabelPublishAddress]; ok {
-		if p.At, err = parsePublishAddresses(v); err != nil {
+		p.At, err = parsePublishAddresses(v)
+		if err != nil {
 			return nil, err
 		}
 	}
 
 	for label, dst := range map[string]*bool{LabelPublishMasquerade: &p.Masquerade, LabelSticky: &p.Sticky} {
 		if v, ok := labels[label]; ok {
-			if *dst, err = strconv.ParseBool(v); err != nil {
+			*dst, err = strconv.ParseBool(v)
+			if err != nil {
 				return nil, invalidArgument("invalid value %q of label %s: must be true or false", v, label)
 			}
 		}
@@ -85,7 +88,9 @@ func parsePublishAddresses(list string) ([]netip.Prefix, error) {
 		if err != nil {
 			a, err := netip.ParseAddr(s)
 			if err != nil || a.Zone() != "" || a.IsUnspecified() {
-				return nil, invalidArgument("invalid value %q of label %s: %q is not a node address or subnet (such as 192.0.2.7, 10.0.0.0/8)", list, LabelPublishAddress, s)
+				return nil, invalidArgument(
+					"invalid value %q of label %s: %q is not a node address or subnet (such as 192.0.2.7, 10.0.0.0/8)",
+					list, LabelPublishAddress, s)
 			}
 
 			p = netip.PrefixFrom(a, a.BitLen())

@@ -25,7 +25,8 @@ func validateRebalance(s *swarm.ServiceSpec) error {
 	case !ok, v == rebalanceManual:
 		return nil
 	case v != RebalanceAuto:
-		return invalidArgument("invalid value %q of label %s: must be %s or %s", v, LabelRebalance, RebalanceAuto, rebalanceManual)
+		return invalidArgument("invalid value %q of label %s: must be %s or %s",
+			v, LabelRebalance, RebalanceAuto, rebalanceManual)
 	case s.Mode.Global != nil, s.Mode.GlobalJob != nil, s.Mode.ReplicatedJob != nil:
 		return invalidArgument("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto)
 	}

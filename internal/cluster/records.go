@@ -159,26 +159,43 @@ func (a *Authority) Clone() Object { return deepCopy(a) }
 // MergeState implements [Object].
 func (s *Swarm) MergeState(from Object) {
 	f := from.(*Swarm)
-	s.Level, s.next = f.Level, f.next
-	s.Epoch, s.TLSInfo, s.RootRotationInProgress = f.Epoch, f.TLSInfo, f.RootRotationInProgress
+	s.Level = f.Level
+	s.next = f.next
+	s.Epoch = f.Epoch
+	s.TLSInfo = f.TLSInfo
+	s.RootRotationInProgress = f.RootRotationInProgress
 }
 
 // MergeState implements [Object].
 func (n *Node) MergeState(from Object) {
 	f := from.(*Node)
-	n.Level, n.Description, n.Status, n.ManagerStatus, n.DiskFull, n.Encryption, n.Addrs = f.Level, f.Description, f.Status, f.ManagerStatus, f.DiskFull, f.Encryption, f.Addrs
+	n.Level = f.Level
+	n.Description = f.Description
+	n.Status = f.Status
+	n.ManagerStatus = f.ManagerStatus
+	n.DiskFull = f.DiskFull
+	n.Encryption = f.Encryption
+	n.Addrs = f.Addrs
 }
 
 // MergeState implements [Object].
 func (s *Service) MergeState(from Object) {
 	f := from.(*Service)
-	s.Endpoint, s.UpdateStatus, s.JobStatus, s.Schedule, s.Rebalancing, s.Scale, s.Met = f.Endpoint, f.UpdateStatus, f.JobStatus, f.Schedule, f.Rebalancing, f.Scale, f.Met
+	s.Endpoint = f.Endpoint
+	s.UpdateStatus = f.UpdateStatus
+	s.JobStatus = f.JobStatus
+	s.Schedule = f.Schedule
+	s.Rebalancing = f.Rebalancing
+	s.Scale = f.Scale
+	s.Met = f.Met
 }
 
 // MergeState implements [Object].
 func (t *Task) MergeState(from Object) {
 	f := from.(*Task)
-	t.Status, t.RunningAt, t.EndedAt = f.Status, f.RunningAt, f.EndedAt
+	t.Status = f.Status
+	t.RunningAt = f.RunningAt
+	t.EndedAt = f.EndedAt
 }
 
 // SetStatus records a status that was reported at the given swarm time.
@@ -195,7 +212,8 @@ func (t *Task) SetStatus(st swarm.TaskStatus, at time.Time) {
 // MergeState implements [Object].
 func (n *Network) MergeState(from Object) {
 	f := from.(*Network)
-	n.DriverState, n.IPAMOptions = f.DriverState, f.IPAMOptions
+	n.DriverState = f.DriverState
+	n.IPAMOptions = f.IPAMOptions
 }
 
 // MergeState does nothing, because the record has no state part.

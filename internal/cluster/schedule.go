@@ -36,10 +36,11 @@ const (
 // Schedule holds a service's parsed schedule labels.
 type Schedule struct {
 	*cron.Schedule
-	Text, Timezone string
-	Replace        bool // see ConcurrencyReplace
-	Deadline       time.Duration
-	Suspended      bool
+	Text      string
+	Timezone  string
+	Replace   bool // see ConcurrencyReplace
+	Deadline  time.Duration
+	Suspended bool
 }
 
 // ScheduleOf parses the schedule labels of spec. It returns nil, nil if there is no schedule.
@@ -55,7 +56,8 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	}
 
 	if spec.Mode.ReplicatedJob == nil && spec.Mode.GlobalJob == nil {
-		return nil, invalidArgument("label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
+		return nil, invalidArgument(
+			"label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
 	}
 
 	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[LabelTimezone], Deadline: defaultDeadline}
@@ -74,17 +76,20 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	case ConcurrencyReplace:
 		s.Replace = true
 	default:
-		return nil, invalidArgument("label %s: %q: must be %s or %s; runs of one service never overlap", LabelConcurrency, v, ConcurrencyForbid, ConcurrencyReplace)
+		return nil, invalidArgument("label %s: %q: must be %s or %s; runs of one service never overlap",
+			LabelConcurrency, v, ConcurrencyForbid, ConcurrencyReplace)
 	}
 
 	if v, ok := spec.Labels[LabelDeadline]; ok {
-		if s.Deadline, err = time.ParseDuration(v); err != nil || s.Deadline < time.Second || s.Deadline > maxDeadline {
+		s.Deadline, err = time.ParseDuration(v)
+		if err != nil || s.Deadline < time.Second || s.Deadline > maxDeadline {
 			return nil, invalidArgument("label %s: %q: must be a duration from 1s to %s", LabelDeadline, v, maxDeadline)
 		}
 	}
 
 	if v, ok := spec.Labels[LabelSuspend]; ok {
-		if s.Suspended, err = strconv.ParseBool(v); err != nil {
+		s.Suspended, err = strconv.ParseBool(v)
+		if err != nil {
 			return nil, invalidArgument("label %s: %q: must be true or false", LabelSuspend, v)
 		}
 	}

@@ -122,7 +122,9 @@ func validateSecretOrConfigName(name string) error {
 	case name == "":
 		return invalidArgument("name must be provided")
 	case len(name) > 64 || !secretOrConfigName.MatchString(name):
-		return invalidArgument("invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]")
+		return invalidArgument(
+			"invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, " +
+				"and the start and end character must be [a-zA-Z0-9]")
 	}
 	return nil
 }
@@ -202,7 +204,8 @@ func validateFileTarget(kind, name, target, given, uid, gid string, taken map[st
 	taken[target] = name
 	for _, id := range []string{uid, gid} {
 		if _, err := FileOwner(id); err != nil {
-			return invalidArgument("%s '%s': invalid owner %q of its file: a UID or GID must be a number", kind, name, id)
+			return invalidArgument("%s '%s': invalid owner %q of its file: a UID or GID must be a number",
+				kind, name, id)
 		}
 	}
 

@@ -23,7 +23,8 @@ func Unsupported(spec swarm.ServiceSpec) error {
 func firstUnsupported(list []unsupportedFeature) error {
 	for _, m := range list {
 		if m.requested {
-			return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf("%s (%s) are not implemented by Shoal yet", m.description, m.field))
+			return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(
+				"%s (%s) are not implemented by Shoal yet", m.description, m.field))
 		}
 	}
 	return nil

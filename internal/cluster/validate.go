@@ -126,7 +126,8 @@ func validateResources(s *swarm.ServiceSpec) error {
 		return invalidArgument("Minimum memory limit can not be less than memory reservation limit, see usage")
 	}
 	if limit.NanoCPUs > 0 && r.Reservations.NanoCPUs > limit.NanoCPUs {
-		return invalidArgument("invalid cpu reservation %g: it is more than the limit %g", float64(r.Reservations.NanoCPUs)/1e9, float64(limit.NanoCPUs)/1e9)
+		return invalidArgument("invalid cpu reservation %g: it is more than the limit %g",
+			float64(r.Reservations.NanoCPUs)/1e9, float64(limit.NanoCPUs)/1e9)
 	}
 
 	return nil
@@ -252,7 +253,8 @@ func validatePrivileges(p *swarm.Privileges) error {
 		switch o.Mode {
 		case "", swarm.SeccompModeDefault, swarm.SeccompModeUnconfined:
 			if len(o.Profile) > 0 {
-				return invalidArgument("ContainerSpec: a seccomp profile needs the seccomp mode %q, not %q", swarm.SeccompModeCustom, o.Mode)
+				return invalidArgument("ContainerSpec: a seccomp profile needs the seccomp mode %q, not %q",
+					swarm.SeccompModeCustom, o.Mode)
 			}
 		case swarm.SeccompModeCustom:
 			var profile map[string]any
@@ -260,12 +262,17 @@ func validatePrivileges(p *swarm.Privileges) error {
 				return invalidArgument("ContainerSpec: Decoding seccomp profile failed: %s", err)
 			}
 		default:
-			return invalidArgument("ContainerSpec: invalid seccomp mode %q: must be default, unconfined or custom", o.Mode)
+			return invalidArgument("ContainerSpec: invalid seccomp mode %q: must be default, unconfined or custom",
+				o.Mode)
 		}
 	}
 
-	if o := p.AppArmor; o != nil && o.Mode != "" && o.Mode != swarm.AppArmorModeDefault && o.Mode != swarm.AppArmorModeDisabled {
-		return invalidArgument("ContainerSpec: invalid AppArmor mode %q: must be default or disabled", o.Mode)
+	if o := p.AppArmor; o != nil {
+		switch o.Mode {
+		case "", swarm.AppArmorModeDefault, swarm.AppArmorModeDisabled:
+		default:
+			return invalidArgument("ContainerSpec: invalid AppArmor mode %q: must be default or disabled", o.Mode)
+		}
 	}
 
 	return nil
@@ -288,7 +295,8 @@ func validateMount(m mount.Mount) error {
 	case m.Type != mount.TypeNamedPipe && !path.IsAbs(m.Target):
 		return invalidArgument("invalid mount target, must be an absolute path: %s", m.Target)
 	case m.Type != mount.TypeNamedPipe && path.Clean(m.Target) == "/":
-		return invalidArgument("invalid mount config for type %q: invalid specification: destination can't be '/'", string(m.Type))
+		return invalidArgument("invalid mount config for type %q: invalid specification: destination can't be '/'",
+			string(m.Type))
 	case m.Type == mount.TypeBind && m.Source == "":
 		return invalidArgument("invalid mount config for type %q: field Source must not be empty", string(m.Type))
 	case m.Type == mount.TypeBind && !path.IsAbs(m.Source):

@@ -26,11 +26,7 @@ func spec(change ...func(*swarm.ServiceSpec)) swarm.ServiceSpec {
 	s.TaskTemplate.Placement = &swarm.Placement{}
 	s.Mode.Replicated = &swarm.ReplicatedService{Replicas: ptr(uint64(2))}
 	s.UpdateConfig = &swarm.UpdateConfig{}
-	s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
-		Protocol:      "tcp",
-		TargetPort:    80,
-		PublishedPort: 8080,
-	}}}
+	s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}}
 	for _, f := range change {
 		f(&s)
 	}
@@ -90,10 +86,12 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"negative replicas", func(s *S) { s.Mode.Replicated.Replicas = ptr(^uint64(0)) }, "Number of replicas must be non-negative"},
 		{"zero replicas", func(s *S) { s.Mode.Replicated.Replicas = ptr(uint64(0)) }, ""},
 		{"negative concurrency", func(s *S) {
-			s.UpdateConfig, s.Mode = nil, swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: ptr(^uint64(0))}}
+			s.UpdateConfig = nil
+			s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: ptr(^uint64(0))}}
 		}, "Maximum concurrent jobs must not be negative"},
 		{"negative completions", func(s *S) {
-			s.UpdateConfig, s.Mode = nil, swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: ptr(^uint64(0))}}
+			s.UpdateConfig = nil
+			s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: ptr(^uint64(0))}}
 		}, "Total completed jobs must not be negative"},
 		{"replicated job with updates", func(s *S) { s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}} }, "Jobs may not have an update config"},
 		{"job", func(s *S) { s.UpdateConfig, s.Mode = nil, swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, ""},
@@ -103,7 +101,8 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"rebalancing at times", func(s *S) { s.Labels = map[string]string{"shoal.rebalance": "sometimes"} },
 			`invalid value "sometimes" of label shoal.rebalance: must be auto or manual`},
 		{"rebalancing a global service", func(s *S) {
-			s.Mode, s.Labels = swarm.ServiceMode{Global: &swarm.GlobalService{}}, map[string]string{"shoal.rebalance": "auto"}
+			s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
+			s.Labels = map[string]string{"shoal.rebalance": "auto"}
 		}, "label shoal.rebalance=auto can only be used with replicated mode"},
 		{"little cpu", func(s *S) { s.TaskTemplate.Resources.Limits.NanoCPUs = 1 }, "invalid cpu value 1e-09: Must be at least 0.001"},
 		{"negative cpu", func(s *S) { s.TaskTemplate.Resources.Reservations.NanoCPUs = -1e9 }, "invalid cpu value -1: Must be at least 0.001"},
@@ -111,86 +110,54 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"negative memory", func(s *S) { s.TaskTemplate.Resources.Reservations.MemoryBytes = -1 }, "invalid memory value -1: Must be at least 4MiB"},
 		{"negative pids", func(s *S) { s.TaskTemplate.Resources.Limits.Pids = -1 }, "invalid pids limit -1: must not be negative"},
 		{"memory reservation over the limit", func(s *S) {
-			s.TaskTemplate.Resources.Limits.MemoryBytes, s.TaskTemplate.Resources.Reservations.MemoryBytes = 8<<20, 16<<20
+			s.TaskTemplate.Resources.Limits.MemoryBytes = 8 << 20
+			s.TaskTemplate.Resources.Reservations.MemoryBytes = 16 << 20
 		}, "Minimum memory limit can not be less than memory reservation limit, see usage"},
 		{"cpu reservation over the limit", func(s *S) {
-			s.TaskTemplate.Resources.Limits.NanoCPUs, s.TaskTemplate.Resources.Reservations.NanoCPUs = 1e9, 2e9
+			s.TaskTemplate.Resources.Limits.NanoCPUs = 1e9
+			s.TaskTemplate.Resources.Reservations.NanoCPUs = 2e9
 		}, "invalid cpu reservation 2: it is more than the limit 1"},
 		{"restart condition", func(s *S) { s.TaskTemplate.RestartPolicy.Condition = "sometimes" }, `invalid RestartCondition: "sometimes"`},
 		{"restart delay", func(s *S) { s.TaskTemplate.RestartPolicy.Delay = ptr(-time.Second) }, "TaskSpec: restart-delay cannot be negative"},
 		{"restart window", func(s *S) { s.TaskTemplate.RestartPolicy.Window = ptr(-time.Second) }, "TaskSpec: restart-window cannot be negative"},
-		{"constraint without operator", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"node.role=manager"} }, "constraint expected one operator from ==, !="},
+		{"constraint without operator", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"node.role=manager"} },
+			"constraint expected one operator from ==, !="},
 		{"constraint with a bad key", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"1a==b"} }, "key '1a' is invalid"},
 		{"constraint without a value", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"node.role=="} }, "value '' is invalid"},
 		{"constraint", func(s *S) {
 			s.TaskTemplate.Placement.Constraints = []string{"node.labels.disk != ssd", "node.ip==10.0.0.0/8"}
 		}, ""},
-		{"grace period", func(s *S) { s.TaskTemplate.ContainerSpec.StopGracePeriod = ptr(-time.Second) }, "ContainerSpec: stop-grace-period cannot be negative"},
-		{"health check", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Interval: 1} }, "ContainerSpec: Interval in HealthConfig cannot be less than 1ms"},
-		{"health retries", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Retries: -1} }, "ContainerSpec: Retries in HealthConfig cannot be negative"},
-		{"bind without source", mounts(mount.Mount{
-			Type:   "bind",
-			Target: "/a",
-		}), `invalid mount config for type "bind": field Source must not be empty`},
-		{"relative bind", mounts(mount.Mount{
-			Type:   "bind",
-			Source: "b",
-			Target: "/a",
-		}), "invalid mount source, must be an absolute path: b"},
-		{"relative target", mounts(mount.Mount{
-			Type:   "tmpfs",
-			Target: "a",
-		}), "invalid mount target, must be an absolute path: a"},
-		{"mount on the root", mounts(mount.Mount{
-			Type:   "tmpfs",
-			Target: "/a/..",
-		}), `invalid mount config for type "tmpfs": invalid specification: destination can't be '/'`},
-		{"two mounts in one place", mounts(mount.Mount{
-			Type:   "tmpfs",
-			Target: "/a",
-		}, mount.Mount{
-			Type:   "bind",
-			Source: "/b",
-			Target: "/a",
-		}), "ContainerSpec: duplicate mount point: /a"},
+		{"grace period", func(s *S) { s.TaskTemplate.ContainerSpec.StopGracePeriod = ptr(-time.Second) },
+			"ContainerSpec: stop-grace-period cannot be negative"},
+		{"health check", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Interval: 1} },
+			"ContainerSpec: Interval in HealthConfig cannot be less than 1ms"},
+		{"health retries", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Retries: -1} },
+			"ContainerSpec: Retries in HealthConfig cannot be negative"},
+		{"bind without source", mounts(mount.Mount{Type: "bind", Target: "/a"}), `invalid mount config for type "bind": field Source must not be empty`},
+		{"relative bind", mounts(mount.Mount{Type: "bind", Source: "b", Target: "/a"}), "invalid mount source, must be an absolute path: b"},
+		{"relative target", mounts(mount.Mount{Type: "tmpfs", Target: "a"}), "invalid mount target, must be an absolute path: a"},
+		{"mount on the root", mounts(mount.Mount{Type: "tmpfs", Target: "/a/.."}),
+			`invalid mount config for type "tmpfs": invalid specification: destination can't be '/'`},
+		{"two mounts in one place", mounts(mount.Mount{Type: "tmpfs", Target: "/a"}, mount.Mount{Type: "bind", Source: "/b", Target: "/a"}),
+			"ContainerSpec: duplicate mount point: /a"},
 		{"unknown mount", mounts(mount.Mount{Type: "floppy", Target: "/a"}), `invalid MountType: "floppy"`},
 		{"update delay", func(s *S) { s.UpdateConfig.Delay = -1 }, "TaskSpec: update-delay cannot be negative"},
 		{"update monitor", func(s *S) { s.UpdateConfig.Monitor = -1 }, "TaskSpec: update-monitor cannot be negative"},
-		{"update ratio", func(s *S) { s.RollbackConfig = &swarm.UpdateConfig{MaxFailureRatio: 1.5} }, "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1"},
+		{"update ratio", func(s *S) { s.RollbackConfig = &swarm.UpdateConfig{MaxFailureRatio: 1.5} },
+			"TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1"},
 		{"update action", func(s *S) { s.UpdateConfig.FailureAction = "cry" }, "unrecognized update failure action cry"},
 		{"update order", func(s *S) { s.UpdateConfig.Order = "random" }, "unrecognized update order random"},
 		{"endpoint mode", func(s *S) { s.EndpointSpec.Mode = "x" }, `invalid resolution mode: "x"`},
 		{"dnsrr with ingress", func(s *S) { s.EndpointSpec.Mode = "dnsrr" }, "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"},
-		{"protocol", ports(swarm.PortConfig{
-			Protocol:   "icmp",
-			TargetPort: 1,
-		}), `invalid protocol: "icmp" (must be tcp, udp or sctp)`},
-		{"publish mode", ports(swarm.PortConfig{
-			PublishMode: "x",
-			TargetPort:  1,
-		}), `invalid publish mode: "x" (must be ingress or host)`},
+		{"protocol", ports(swarm.PortConfig{Protocol: "icmp", TargetPort: 1}), `invalid protocol: "icmp" (must be tcp, udp or sctp)`},
+		{"publish mode", ports(swarm.PortConfig{PublishMode: "x", TargetPort: 1}), `invalid publish mode: "x" (must be ingress or host)`},
 		{"no target port", ports(swarm.PortConfig{PublishedPort: 1}), "invalid target port 0: must be between 1 and 65535"},
-		{"published port", ports(swarm.PortConfig{
-			TargetPort:    1,
-			PublishedPort: 65536,
-		}), "invalid published port 65536: must be between 1 and 65535"},
-		{"published twice", ports(swarm.PortConfig{
-			TargetPort:    1,
-			PublishedPort: 2,
-		}, swarm.PortConfig{
-			Protocol:      "tcp",
-			TargetPort:    3,
-			PublishedPort: 2,
-		}), "EndpointSpec: duplicate published ports provided"},
-		{"published for two protocols", ports(swarm.PortConfig{
-			Protocol:      "udp",
-			TargetPort:    1,
-			PublishedPort: 2,
-		}, swarm.PortConfig{
-			Protocol:      "tcp",
-			TargetPort:    3,
-			PublishedPort: 2,
-		}), ""},
+		{"published port", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 65536}), "invalid published port 65536: must be between 1 and 65535"},
+		{"published twice", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}),
+			"EndpointSpec: duplicate published ports provided"},
+		{"published for two protocols",
+			ports(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}),
+			""},
 		{"two open ports", ports(swarm.PortConfig{TargetPort: 1}, swarm.PortConfig{TargetPort: 2}), ""},
 	}
 	for _, tt := range tests {
@@ -218,7 +185,10 @@ func TestUnsupported(t *testing.T) {
 	}{
 		{"what works", func(*S) {}, ""},
 		{"what the client sends without being asked", cs(func(c *swarm.ContainerSpec) {
-			c.DNSConfig, c.Isolation, c.Privileges, c.Init = &swarm.DNSConfig{}, container.IsolationDefault, &swarm.Privileges{}, ptr(false)
+			c.DNSConfig = &swarm.DNSConfig{}
+			c.Isolation = container.IsolationDefault
+			c.Privileges = &swarm.Privileges{}
+			c.Init = ptr(false)
 		}), ""},
 		{"bind and tmpfs", cs(func(c *swarm.ContainerSpec) {
 			c.Mounts = []mount.Mount{{Type: "bind", Source: "/a", Target: "/a"}, {Type: "tmpfs", Target: "/t"}}
@@ -230,24 +200,13 @@ func TestUnsupported(t *testing.T) {
 		{"replicated job", func(s *S) { s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}} }, ""},
 		{"global job", func(s *S) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, ""},
 		{"image mount", cs(func(c *swarm.ContainerSpec) {
-			c.Mounts = []mount.Mount{{
-				Type:   "image",
-				Source: "a",
-				Target: "/a",
-			}}
+			c.Mounts = []mount.Mount{{Type: "image", Source: "a", Target: "/a"}}
 		}), `mounts of type "image"`},
 		{"cluster volume", cs(func(c *swarm.ContainerSpec) {
-			c.Mounts = []mount.Mount{{
-				Type:   "cluster",
-				Source: "a",
-				Target: "/a",
-			}}
+			c.Mounts = []mount.Mount{{Type: "cluster", Source: "a", Target: "/a"}}
 		}), `mounts of type "cluster"`},
 		{"seccomp profile", cs(func(c *swarm.ContainerSpec) {
-			c.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{
-				Mode:    swarm.SeccompModeCustom,
-				Profile: []byte("{}"),
-			}}
+			c.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte("{}")}}
 		}), ""},
 		{"security switched off", cs(func(c *swarm.ContainerSpec) {
 			c.Privileges = &swarm.Privileges{

@@ -28,6 +28,8 @@ func checkAccess(snap *store.Snapshot, s, old *cluster.Service) error {
 	}
 
 	return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
-		"service %s asks for %s (label %s), which this swarm does not allow: its setting %s is off. \"shoal swarm update --allow-privileged\" turns it on; anyone who can create services then has root on the nodes",
+		"service %s asks for %s (label %s), which this swarm does not allow: its setting %s is off. "+
+			"\"shoal swarm update --allow-privileged\" turns it on; "+
+			"anyone who can create services then has root on the nodes",
 		s.Spec.Name, what, label, cluster.LabelAllowPrivileged))
 }

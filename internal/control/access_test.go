@@ -46,7 +46,8 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	}
 	wantDenied := func(what string, err error, text string) {
 		t.Helper()
-		if !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), text) || !strings.Contains(err.Error(), "shoal.allow-privileged") || !strings.Contains(err.Error(), "shoal swarm update --allow-privileged") {
+		if !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), text) || !strings.Contains(err.Error(), "shoal.allow-privileged") ||
+			!strings.Contains(err.Error(), "shoal swarm update --allow-privileged") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -58,7 +59,8 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	}
 	mustCreate(t, c, spec("plain", 1))
 	before := s.Index()
-	wantDenied("privileged", create(withLabel("web", 1, cluster.LabelPrivileged, "true")), "service web asks for privileged containers (label shoal.privileged)")
+	wantDenied("privileged", create(withLabel("web", 1, cluster.LabelPrivileged, "true")),
+		"service web asks for privileged containers (label shoal.privileged)")
 	wantDenied("a device", create(withLabel("web", 1, cluster.LabelDevices, "/dev/fuse")), "service web asks for devices of its nodes (label shoal.devices)")
 	wantDenied("an update", update(withLabel("plain", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service plain asks for privileged")
 	if err := create(withLabel("web", 1, cluster.LabelDevices, "fuse")); !errdefs.IsInvalidArgument(err) {
@@ -75,7 +77,8 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	wantOK("and away", update(withLabel("plain", 1, "", ""), control.UpdateOptions{}))
 	allow("false")
 	wantOK("scaled down", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}))
-	wantDenied("back to what is not allowed any more", update(withLabel("plain", 1, "", ""), control.UpdateOptions{Rollback: "previous"}), "service plain asks for devices")
+	wantDenied("back to what is not allowed any more", update(withLabel("plain", 1, "", ""), control.UpdateOptions{Rollback: "previous"}),
+		"service plain asks for devices")
 	wantOK("given up", update(withLabel("web", 1, "", ""), control.UpdateOptions{}))
 	wantDenied("asked for again", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service web asks for privileged")
 }

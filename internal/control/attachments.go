@@ -65,7 +65,8 @@ func ensureAttachment(tx *store.Tx, nodeID string, r cluster.AttachRequest, now 
 		return "", notFound("node", nodeID)
 	}
 	if n.Encrypted() && !node.Encryption.Can() {
-		return "", invalidArgument("network %s is encrypted, which is not possible on this node: %s", n.Spec.Name, node.Encryption.Refusal())
+		return "", invalidArgument("network %s is encrypted, which is not possible on this node: %s",
+			n.Spec.Name, node.Encryption.Refusal())
 	}
 
 	for t := range tx.TasksByNode(nodeID) {
@@ -84,7 +85,8 @@ func ensureAttachment(tx *store.Tx, nodeID string, r cluster.AttachRequest, now 
 		id = t.ID
 		if !slices.Equal(t.Spec.Networks[0].Aliases, r.Names) {
 			c := t.Clone().(*cluster.Task)
-			c.ServiceName, c.Spec.Networks[0].Aliases = r.Names[0], r.Names
+			c.ServiceName = r.Names[0]
+			c.Spec.Networks[0].Aliases = r.Names
 			tx.Write(store.PutSpec(c))
 		}
 	}
@@ -94,7 +96,9 @@ func ensureAttachment(tx *store.Tx, nodeID string, r cluster.AttachRequest, now 
 	}
 
 	t := &cluster.Task{ServiceName: r.Names[0], Asked: r.Addr, Asked6: r.Addr6}
-	t.ID, t.NodeID, t.DesiredState = r.TaskID, nodeID, swarm.TaskStateRunning
+	t.ID = r.TaskID
+	t.NodeID = nodeID
+	t.DesiredState = swarm.TaskStateRunning
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: now}
 	t.Spec.Runtime = swarm.RuntimeNetworkAttachment
 	t.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: r.ContainerID}
@@ -107,6 +111,7 @@ func ensureAttachment(tx *store.Tx, nodeID string, r cluster.AttachRequest, now 
 func (m *Manager) waitAttached(ctx context.Context, taskID string) (*cluster.Attachment, error) {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
+
 	for {
 		snap := m.Store.Snapshot()
 		t, ok := store.Get[*cluster.Task](snap, taskID)
@@ -148,6 +153,7 @@ func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) e
 func (m *Manager) waitDetached(ctx context.Context, ref string) {
 	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
 	defer cancel()
+
 	for {
 		snap := m.Store.Snapshot()
 		n, err := findRecord(snap, "network", ref, networkName)

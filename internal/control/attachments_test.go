@@ -142,6 +142,7 @@ func TestAttachments(t *testing.T) {
 
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
+
 	if err := c.RemoveNetwork(short, "team", false); err == nil {
 		t.Error("a network that a container is on was removed")
 	}

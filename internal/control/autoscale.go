@@ -44,7 +44,8 @@ func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
 	s.Scale.Want(n, now, max(a.UpWindow, a.DownWindow))
 	s.Scale.Decide(n, now, "scaled by hand")
 	if n != requested {
-		return fmt.Sprintf("replicas %d is not from %d (label %s) to %d (label %s): the service has %d", requested, a.Min, cluster.LabelScaleMin, a.Max, cluster.LabelScaleMax, n)
+		return fmt.Sprintf("replicas %d is not from %d (label %s) to %d (label %s): the service has %d",
+			requested, a.Min, cluster.LabelScaleMin, a.Max, cluster.LabelScaleMax, n)
 	}
 
 	return ""
@@ -52,13 +53,16 @@ func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
 
 // ServiceScale describes a service's autoscaling settings and status.
 type ServiceScale struct {
-	ServiceID, ServiceName string
-	Min, Max               uint64
-	CPU, Memory            float64 `json:",omitempty"` // targets, in percent
-	Connections            float64 `json:",omitempty"` // target, in new connections per second per task
-	UpWindow, DownWindow   string
-	Tolerance              float64
-	Replicas               uint64
+	ServiceID   string
+	ServiceName string
+	Min         uint64
+	Max         uint64
+	CPU, Memory float64 `json:",omitempty"` // targets, in percent
+	Connections float64 `json:",omitempty"` // target, in new connections per second per task
+	UpWindow    string
+	DownWindow  string
+	Tolerance   float64
+	Replicas    uint64
 	// Wanted is the count last computed from usage. Why is the leader's current explanation.
 	Wanted    uint64
 	Why       string `json:",omitempty"`
@@ -73,7 +77,8 @@ func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
 		return nil, err
 	}
 	if a == nil {
-		return nil, invalidArgument("service %s is scaled by hand (it has no label %s)", s.Spec.Name, cluster.LabelScaleMax)
+		return nil, invalidArgument("service %s is scaled by hand (it has no label %s)",
+			s.Spec.Name, cluster.LabelScaleMax)
 	}
 
 	out := &ServiceScale{

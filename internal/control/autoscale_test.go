@@ -34,11 +34,14 @@ func TestAutoscalingIsChecked(t *testing.T) {
 		{"no number", autoscaledSpec(1, "max=many", "cpu=50"), `label shoal.autoscale.max: "many": must be a number from 1 to 10000`},
 		{"none", autoscaledSpec(1, "max=3", "min=0", "cpu=50"), `label shoal.autoscale.min: "0": must be a number from 1 to 10000`},
 		{"crossed", autoscaledSpec(1, "max=3", "min=4", "cpu=50"), "label shoal.autoscale.min: 4 is more than shoal.autoscale.max, which is 3"},
-		{"no target", autoscaledSpec(1, "max=3"), "label shoal.autoscale.max: there is no target: set shoal.autoscale.cpu, shoal.autoscale.memory or shoal.autoscale.connections"},
+		{"no target", autoscaledSpec(1, "max=3"),
+			"label shoal.autoscale.max: there is no target: set shoal.autoscale.cpu, shoal.autoscale.memory or shoal.autoscale.connections"},
 		{"percent", autoscaledSpec(1, "max=3", "cpu=NaN"), `label shoal.autoscale.cpu: "NaN": must be a percentage from 1 to 10000`},
 		{"of nothing", autoscaledSpec(1, "max=3", "memory=50"), "label shoal.autoscale.memory: a percentage needs a memory reservation or limit"},
-		{"no rate", autoscaledSpec(1, "max=3", "connections=0"), `label shoal.autoscale.connections: "0": must be connections per second, more than 0 and at most 1000000`},
-		{"no port", autoscaledSpec(1, "max=3", "connections=50"), "label shoal.autoscale.connections: the service publishes no port on the routing mesh, where connections are counted"},
+		{"no rate", autoscaledSpec(1, "max=3", "connections=0"),
+			`label shoal.autoscale.connections: "0": must be connections per second, more than 0 and at most 1000000`},
+		{"no port", autoscaledSpec(1, "max=3", "connections=50"),
+			"label shoal.autoscale.connections: the service publishes no port on the routing mesh, where connections are counted"},
 		{"window", autoscaledSpec(1, "max=3", "cpu=50", "down-window=2h"), `label shoal.autoscale.down-window: "2h": must be a duration from 0s to 1h0m0s`},
 		{"tolerance", autoscaledSpec(1, "max=3", "cpu=50", "tolerance=1"), `label shoal.autoscale.tolerance: "1": must be a number from 0 to less than 1`},
 		{"unknown", autoscaledSpec(1, "max=3", "cpu=50", "mood=good"), "label shoal.autoscale.mood: unknown autoscaling label"},
@@ -100,7 +103,8 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 	wantReplicas("updated", 5)
 	update(scaleTo(7))
 	wantReplicas("scaled by hand", 7)
-	if w := update(scaleTo(20)); len(w) != 1 || w[0] != "replicas 20 is not from 2 (label shoal.autoscale.min) to 8 (label shoal.autoscale.max): the service has 8" {
+	if w := update(scaleTo(20)); len(w) != 1 ||
+		w[0] != "replicas 20 is not from 2 (label shoal.autoscale.min) to 8 (label shoal.autoscale.max): the service has 8" {
 		t.Errorf("warnings %q", w)
 	}
 

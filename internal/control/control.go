@@ -54,10 +54,14 @@ type Distribution interface {
 
 // Docker's error messages for a node that cannot serve swarm requests.
 const (
-	NotInSwarm = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`
-	NotManager = `This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.`
-	Locked     = `Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`
-	NoLeader   = `The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.`
+	NotInSwarm = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this ` +
+		`node to swarm and try again.`
+	NotManager = `This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. ` +
+		`Please run this command on a manager node or promote the current node to a manager.`
+	Locked = `Swarm is encrypted and needs to be unlocked before it can be used. ` +
+		`Please use "docker swarm unlock" to unlock it.`
+	NoLeader = `The swarm does not have a leader. It's possible that too few managers are online. ` +
+		`Make sure more than half of the managers are online.`
 )
 
 // Control serves swarm requests while this node is a manager. At other times its methods fail with the reason. It is
@@ -193,7 +197,8 @@ func (m *Manager) transact(ctx context.Context, fn func(*store.Tx) error) error 
 	case errors.Is(err, store.ErrNotLeader):
 		return errdefs.ErrUnavailable.WithMessage(NoLeader)
 	case errors.Is(err, context.DeadlineExceeded):
-		return errdefs.ErrUnavailable.WithMessage("the swarm did not confirm the change in time; it may still be made: " + NoLeader)
+		return errdefs.ErrUnavailable.WithMessage(
+			"the swarm did not confirm the change in time; it may still be made: " + NoLeader)
 	}
 
 	return err

@@ -53,8 +53,10 @@ func newControl(t *testing.T, reg control.Distribution) (*control.Control, *stor
 
 	c := control.New(reg)
 	c.Activate(&control.Manager{
-		NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil },
-		Leader: func() string { return "node1id" },
+		NodeID:      "node1id",
+		Store:       s,
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      func() string { return "node1id" },
 		MayDemote: func(string) error {
 			return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
 		},
@@ -115,11 +117,13 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 		is   error
 		text string
 	}{
-		"name taken":    {create(spec("web", 1)), errdefs.ErrAlreadyExists, "name conflicts with an existing object: service web already exists"},
-		"port taken":    {create(spec("api", 1, port(8080, 80))), errdefs.ErrInvalidArgument, "port '8080' is already in use by service 'web' (" + id + ") as an ingress port"},
+		"name taken": {create(spec("web", 1)), errdefs.ErrAlreadyExists, "name conflicts with an existing object: service web already exists"},
+		"port taken": {create(spec("api", 1, port(8080, 80))), errdefs.ErrInvalidArgument,
+			"port '8080' is already in use by service 'web' (" + id + ") as an ingress port"},
 		"no image":      {create(swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "x"}}), errdefs.ErrInvalidArgument, ""},
 		"stale version": {update(svc.Version.Index-1, func(*swarm.ServiceSpec) {}), errdefs.ErrUnknown, "update out of sequence"},
-		"rename":        {update(svc.Version.Index, func(s *swarm.ServiceSpec) { s.Name = "other" }), errdefs.ErrNotImplemented, "renaming services is not supported"},
+		"rename": {update(svc.Version.Index, func(s *swarm.ServiceSpec) { s.Name = "other" }), errdefs.ErrNotImplemented,
+			"renaming services is not supported"},
 		"no way back": {func() error {
 			_, err := c.UpdateService(t.Context(), "web", svc.Version.Index, spec("web", 1), control.UpdateOptions{Rollback: "previous"})
 			return err
@@ -278,7 +282,8 @@ func TestTokensNeverComeBackAfterRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Annotations: swarm.Annotations{Name: "default"}}, control.RotateFlags{WorkerToken: true}); err != nil {
+	err = c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Annotations: swarm.Annotations{Name: "default"}}, control.RotateFlags{WorkerToken: true})
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -321,14 +326,16 @@ func TestUpdateAndRollback(t *testing.T) {
 	other := mustCreate(t, c, spec("other", 1, port(8080, 80)))
 
 	// The rollback needs a port that another service has taken.
-	if err := update(swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}); err == nil || !strings.Contains(err.Error(), "already in use by service 'other' ("+other+")") {
+	err = update(swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"})
+	if err == nil || !strings.Contains(err.Error(), "already in use by service 'other' ("+other+")") {
 		t.Errorf("rolled back onto another's port: %v", err)
 	}
 
 	must(c.RemoveService(t.Context(), "other"))
 	must(update(swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}))
 	v = get()
-	if v.Spec.TaskTemplate.ContainerSpec.Image != "hello:1" || *v.Spec.Mode.Replicated.Replicas != 1 || v.PreviousSpec.TaskTemplate.ContainerSpec.Image == "hello:1" ||
+	if v.Spec.TaskTemplate.ContainerSpec.Image != "hello:1" || *v.Spec.Mode.Replicated.Replicas != 1 ||
+		v.PreviousSpec.TaskTemplate.ContainerSpec.Image == "hello:1" ||
 		v.UpdateStatus == nil || v.UpdateStatus.State != swarm.UpdateStateRollbackStarted || v.UpdateStatus.Message != "manually requested rollback" {
 		t.Errorf("%+v %+v", v.Spec, v.UpdateStatus)
 	}
@@ -362,7 +369,10 @@ func TestTasksThatAreUpToDate(t *testing.T) {
 
 	for i, image := range []string{"hello:1", "hello:0"} {
 		task := &cluster.Task{ServiceName: "web"}
-		task.ID, task.ServiceID, task.Slot, task.Spec = image, id, i+1, svc.Spec.TaskTemplate
+		task.ID = image
+		task.ServiceID = id
+		task.Slot = i + 1
+		task.Spec = svc.Spec.TaskTemplate
 		task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: image}
 		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); return nil }); err != nil {
 			t.Fatal(err)

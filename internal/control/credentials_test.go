@@ -74,14 +74,17 @@ func TestCredentialsOfAService(t *testing.T) {
 	before := s.Index()
 	svc, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
 	for _, o := range []control.UpdateOptions{{EncodedAuth: "%%%"}, {EncodedAuth: strings.Repeat("A", 65<<10)}} {
-		if _, err := c.UpdateService(t.Context(), r.ID, svc.Version.Index, withImage("a.example/x:3"), o); !errdefs.IsInvalidArgument(err) || !strings.HasPrefix(err.Error(), "invalid X-Registry-Auth header: ") {
+		_, err := c.UpdateService(t.Context(), r.ID, svc.Version.Index, withImage("a.example/x:3"), o)
+		if !errdefs.IsInvalidArgument(err) || !strings.HasPrefix(err.Error(), "invalid X-Registry-Auth header: ") {
 			t.Errorf("credentials %.10s: %v", o.EncodedAuth, err)
 		}
 	}
 
 	other := mustCreate(t, c, spec("other", 1))
 	svc, _ = store.Get[*cluster.Service](s.Snapshot(), other)
-	if _, err := c.UpdateService(t.Context(), other, svc.Version.Index, spec("other", 2), control.UpdateOptions{RegistryAuthFrom: swarm.RegistryAuthFromPreviousSpec}); !errdefs.IsInvalidArgument(err) || err.Error() != "service does not have a previous spec" {
+	_, err = c.UpdateService(t.Context(), other, svc.Version.Index, spec("other", 2),
+		control.UpdateOptions{RegistryAuthFrom: swarm.RegistryAuthFromPreviousSpec})
+	if !errdefs.IsInvalidArgument(err) || err.Error() != "service does not have a previous spec" {
 		t.Errorf("credentials of a specification that is not there: %v", err)
 	}
 
@@ -194,7 +197,8 @@ func TestWhenAnUpdatePins(t *testing.T) {
 		}
 
 		// After an image that could not be resolved, the next image is pinned again.
-		if _, err = c.UpdateService(t.Context(), "web", svc.Version.Index, withImage("hello:1"), control.UpdateOptions{EncodedAuth: encodedAuth("one")}); err != nil {
+		_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, withImage("hello:1"), control.UpdateOptions{EncodedAuth: encodedAuth("one")})
+		if err != nil {
 			t.Fatal(err)
 		}
 

@@ -27,7 +27,8 @@ func TestDependencyCycles(t *testing.T) {
 	for _, tc := range []struct{ name, on, want string }{
 		{"c", "a", "dependency cycle: shop_c -> shop_a -> shop_b -> shop_c"},
 		{"d", "d", "dependency cycle: shop_d -> shop_d"},
-		{"e", "a:happy", `invalid label shoal.depends-on=a:happy: the condition "happy" of service a is none of service_started, service_healthy, service_completed_successfully`},
+		{"e", "a:happy",
+			`invalid label shoal.depends-on=a:happy: the condition "happy" of service a is none of service_started, service_healthy, service_completed_successfully`},
 	} {
 		if err := create(tc.name, tc.on); !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
 			t.Errorf("%s on %s: %v", tc.name, tc.on, err)
@@ -37,7 +38,8 @@ func TestDependencyCycles(t *testing.T) {
 	b, _ := s.Snapshot().ServiceByName("shop_b")
 	sp := b.Clone().(*cluster.Service).Spec
 	sp.Labels[cluster.LabelDependsOn] = "a"
-	if _, err := c.UpdateService(t.Context(), b.ID, b.Version.Index, sp, control.UpdateOptions{}); err == nil || err.Error() != "dependency cycle: shop_b -> shop_a -> shop_b" {
+	_, err := c.UpdateService(t.Context(), b.ID, b.Version.Index, sp, control.UpdateOptions{})
+	if err == nil || err.Error() != "dependency cycle: shop_b -> shop_a -> shop_b" {
 		t.Errorf("an update: %v", err)
 	}
 

@@ -27,7 +27,8 @@ func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 
 		cl, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(port.Protocol, port.Port))
 		if ok && cl.Owner != s.ID {
-			return invalidArgument("port '%d' is already in use by service '%s' (%s) as an ingress port", port.Port, cl.OwnerName, cl.Owner)
+			return invalidArgument("port '%d' is already in use by service '%s' (%s) as an ingress port",
+				port.Port, cl.OwnerName, cl.Owner)
 		}
 	}
 
@@ -42,7 +43,8 @@ func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 
 		for _, port := range cluster.FixedHostPorts(endpointSpec(other.Spec).Ports) {
 			if mesh[port] {
-				return invalidArgument("port '%d' is already in use by service '%s' (%s) as a host-published port", port.Port, other.Spec.Name, other.ID)
+				return invalidArgument("port '%d' is already in use by service '%s' (%s) as a host-published port",
+					port.Port, other.Spec.Name, other.ID)
 			}
 		}
 	}

@@ -33,7 +33,8 @@ func TestHostPortConflicts(t *testing.T) {
 		"host after mesh": {[]swarm.PortConfig{host(9090, 80)}, "port '9090' is already in use by service 'mesh' (" + mesh + ") as an ingress port"},
 	} {
 		_, err := c.CreateService(t.Context(), spec("three", 1, tt.ports...), "", false)
-		if !errors.Is(err, errdefs.ErrInvalidArgument) || !strings.HasPrefix(err.Error(), strings.Split(tt.text, "'one'")[0]) || !strings.Contains(err.Error(), tt.text) && name != "mesh after host" {
+		if !errors.Is(err, errdefs.ErrInvalidArgument) || !strings.HasPrefix(err.Error(), strings.Split(tt.text, "'one'")[0]) ||
+			!strings.Contains(err.Error(), tt.text) && name != "mesh after host" {
 			t.Errorf("%s: %v, want %q", name, err, tt.text)
 		}
 	}
@@ -49,7 +50,8 @@ func TestHostPortConflicts(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if svc, err = c.Service(t.Context(), "mesh", false); err != nil {
+		svc, err = c.Service(t.Context(), "mesh", false)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

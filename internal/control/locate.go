@@ -19,7 +19,9 @@ const minIDPrefix = 12
 
 // Place identifies a task's container and its node.
 type Place struct {
-	NodeID, TaskID, ContainerID string
+	NodeID      string
+	TaskID      string
+	ContainerID string
 }
 
 // LocateNode resolves a node's ID, name or unique ID prefix. Without a leader it uses the local replica.

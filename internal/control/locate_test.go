@@ -34,7 +34,12 @@ func TestLocateTask(t *testing.T) {
 			{"taskalone00000000", "", 3, swarm.TaskStatePending, running},
 		} {
 			task := &cluster.Task{}
-			task.ID, task.ServiceID, task.ServiceName, task.Slot, task.NodeID, task.DesiredState = x.id, "s1", "a.web", x.slot, "n1", x.desired
+			task.ID = x.id
+			task.ServiceID = "s1"
+			task.ServiceName = "a.web"
+			task.Slot = x.slot
+			task.NodeID = "n1"
+			task.DesiredState = x.desired
 			task.Status = swarm.TaskStatus{State: x.state, Err: "no suitable node"}
 			if x.container != "" {
 				task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: x.container}

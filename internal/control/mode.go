@@ -47,7 +47,8 @@ func serviceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatu
 			}
 		}
 
-		if global && t.DesiredState == desiredTaskState(s) && (s.JobStatus == nil || t.Status.State != swarm.TaskStateComplete) {
+		jobTaskDone := s.JobStatus != nil && t.Status.State == swarm.TaskStateComplete
+		if global && t.DesiredState == desiredTaskState(s) && !jobTaskDone {
 			st.DesiredTasks++
 		}
 
@@ -130,7 +131,8 @@ func finalUpdateStatus(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateSt
 		case t.WantsToRun():
 			return nil
 		case t.Status.State == swarm.TaskStateFailed, t.Status.State == swarm.TaskStateRejected:
-			if count++; failed == nil || t.EndedAt.Before(failed.EndedAt) {
+			count++
+			if failed == nil || t.EndedAt.Before(failed.EndedAt) {
 				failed = t
 			}
 		case t.Status.State != swarm.TaskStateComplete:

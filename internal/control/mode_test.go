@@ -24,24 +24,16 @@ func uint64Ptr(n uint64) *uint64 { return &n }
 func TestModesAreFilledIn(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	for name, tc := range map[string]struct{ in, want swarm.ServiceMode }{
-		"none":       {swarm.ServiceMode{}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
-		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
-		"global":     {swarm.ServiceMode{Global: &swarm.GlobalService{}}, swarm.ServiceMode{Global: &swarm.GlobalService{}}},
+		"none": {swarm.ServiceMode{}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
+		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}},
+			swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
+		"global": {swarm.ServiceMode{Global: &swarm.GlobalService{}}, swarm.ServiceMode{Global: &swarm.GlobalService{}}},
 		"job": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-				MaxConcurrent:    uint64Ptr(1),
-				TotalCompletions: uint64Ptr(1),
-			}}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(1), TotalCompletions: uint64Ptr(1)}}},
 		"concurrent": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(3)}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-				MaxConcurrent:    uint64Ptr(3),
-				TotalCompletions: uint64Ptr(3),
-			}}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(3), TotalCompletions: uint64Ptr(3)}}},
 		"total": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
-				MaxConcurrent:    uint64Ptr(1),
-				TotalCompletions: uint64Ptr(3),
-			}}},
+			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(1), TotalCompletions: uint64Ptr(3)}}},
 	} {
 		mustCreate(t, c, specWithMode(name, tc.in))
 		svc, err := c.Service(t.Context(), name, false)
@@ -101,7 +93,8 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 
 	sp := svc.Spec
 	sp.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1}
-	if _, err := c.UpdateService(t.Context(), "web", svc.Version.Index, sp, control.UpdateOptions{}); !errdefs.IsInvalidArgument(err) || err.Error() != "Jobs may not have an update config" {
+	_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, sp, control.UpdateOptions{})
+	if !errdefs.IsInvalidArgument(err) || err.Error() != "Jobs may not have an update config" {
 		t.Error(err)
 	}
 }
@@ -110,11 +103,9 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 func TestStoredDefaults(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
 	sp := spec("web", 1)
-	sp.UpdateConfig, sp.RollbackConfig = &swarm.UpdateConfig{Parallelism: 2}, &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
-	sp.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
-		TargetPort:    80,
-		PublishedPort: 8080,
-	}}} // as docker-py sends it
+	sp.UpdateConfig = &swarm.UpdateConfig{Parallelism: 2}
+	sp.RollbackConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
+	sp.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080}}} // as docker-py sends it
 	mustCreate(t, c, sp)
 	list, err := c.Services(t.Context(), nil, false)
 	if err != nil || len(list) != 1 {
@@ -143,7 +134,10 @@ func TestServiceStatus(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	addTask := func(service string, slot int, node string, state, desired swarm.TaskState, run int) {
 		rec := &cluster.Task{ServiceName: service, Global: node != ""}
-		rec.ID, rec.ServiceID, rec.Slot, rec.NodeID = cluster.NewID(), service, slot, "node1id"
+		rec.ID = cluster.NewID()
+		rec.ServiceID = service
+		rec.Slot = slot
+		rec.NodeID = "node1id"
 		if node != "" {
 			rec.NodeID = node
 		}
@@ -199,7 +193,8 @@ func TestServiceStatus(t *testing.T) {
 		t.Errorf("%+v %v", tasks, err)
 	}
 
-	if tasks, err = c.Tasks(t.Context(), map[string][]string{"service": {"job"}, "desired-state": {"running"}}); err != nil || len(tasks) != 0 {
+	tasks, err = c.Tasks(t.Context(), map[string][]string{"service": {"job"}, "desired-state": {"running"}})
+	if err != nil || len(tasks) != 0 {
 		t.Errorf("tasks of a job count as running: %+v %v", tasks, err)
 	}
 }

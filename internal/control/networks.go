@@ -28,7 +28,9 @@ const defaultSubnetSize = 24
 func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 	n := &cluster.Network{}
 	n.ID = cluster.NewID()
-	n.Spec.Name, n.Spec.Labels, n.Spec.Ingress = "ingress", map[string]string{}, true
+	n.Spec.Name = "ingress"
+	n.Spec.Labels = map[string]string{}
+	n.Spec.Ingress = true
 	n.Spec.IPv6Enabled = true
 	n.Spec.DriverConfiguration = &swarm.Driver{Name: "overlay"}
 
@@ -66,11 +68,18 @@ func (c *Control) Networks(ctx context.Context) ([]apinetwork.Inspect, error) {
 
 func inspectNetwork(n *cluster.Network) apinetwork.Inspect {
 	out := apinetwork.Inspect{}
-	out.Name, out.ID, out.Created = n.Spec.Name, n.ID, n.CreatedAt
-	out.Scope, out.Driver = "swarm", "overlay"
-	out.EnableIPv4, out.EnableIPv6 = true, n.Spec.IPv6Enabled
-	out.Internal, out.Attachable, out.Ingress = n.Spec.Internal, n.Spec.Attachable, n.Spec.Ingress
-	out.Options, out.Labels = maps.Clone(n.DriverState.Options), maps.Clone(n.Spec.Labels)
+	out.Name = n.Spec.Name
+	out.ID = n.ID
+	out.Created = n.CreatedAt
+	out.Scope = "swarm"
+	out.Driver = "overlay"
+	out.EnableIPv4 = true
+	out.EnableIPv6 = n.Spec.IPv6Enabled
+	out.Internal = n.Spec.Internal
+	out.Attachable = n.Spec.Attachable
+	out.Ingress = n.Spec.Ingress
+	out.Options = maps.Clone(n.DriverState.Options)
+	out.Labels = maps.Clone(n.Spec.Labels)
 	out.IPAM.Driver = "default"
 	if n.IPAMOptions != nil {
 		for _, c := range n.IPAMOptions.Configs {
@@ -105,7 +114,8 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 	n.ID = once.RecordID(ctx)
 	var hostPrefixes []netip.Prefix
 	if m.Routed != nil {
-		if hostPrefixes, err = m.Routed(); err != nil {
+		hostPrefixes, err = m.Routed()
+		if err != nil {
 			return "", err
 		}
 	}
@@ -149,12 +159,16 @@ func reservedAddrs(n *cluster.Network) []netip.Addr {
 // newNetwork converts a request to a record with nothing allocated yet.
 func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	n := &cluster.Network{}
-	n.Spec.Name, n.Spec.Labels = r.Name, maps.Clone(r.Labels)
+	n.Spec.Name = r.Name
+	n.Spec.Labels = maps.Clone(r.Labels)
 	if n.Spec.Labels == nil {
 		n.Spec.Labels = map[string]string{}
 	}
 
-	n.Spec.Internal, n.Spec.Attachable, n.Spec.Ingress, n.Spec.Scope = r.Internal, r.Attachable, r.Ingress, "swarm"
+	n.Spec.Internal = r.Internal
+	n.Spec.Attachable = r.Attachable
+	n.Spec.Ingress = r.Ingress
+	n.Spec.Scope = "swarm"
 	n.Spec.DriverConfiguration = &swarm.Driver{Name: "overlay", Options: maps.Clone(r.Options)}
 	n.Spec.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
 	n.Spec.IPv6Enabled = cluster.WantsIPv6(r)
@@ -186,7 +200,9 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 // publishesOnMesh reports whether the service publishes a port on the routing mesh.
 func publishesOnMesh(s *cluster.Service) bool {
 	e := s.Spec.EndpointSpec
-	return e != nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool { return p.PublishMode != swarm.PortConfigPublishModeHost })
+	return e != nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool {
+		return p.PublishMode != swarm.PortConfigPublishModeHost
+	})
 }
 
 // describeTask names a task, or an attachment's container, for an error message.
@@ -225,7 +241,8 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 		var users []string
 		for s := range store.List[*cluster.Service](tx.Snapshot) {
 			if n.Spec.Ingress && publishesOnMesh(s) {
-				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("ingress network cannot be removed because service %s depends on it", s.Spec.Name))
+				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+					"ingress network cannot be removed because service %s depends on it", s.Spec.Name))
 			}
 
 			if slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), n.ID) {
@@ -235,7 +252,8 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 
 		if len(users) > 0 {
 			slices.Sort(users)
-			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s %s", n.Spec.Name, plural("service", len(users)), strings.Join(users, ", ")))
+			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+				"network %s is in use by %s %s", n.Spec.Name, plural("service", len(users)), strings.Join(users, ", ")))
 		}
 
 		for t := range store.List[*cluster.Task](tx.Snapshot) {
@@ -245,7 +263,8 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 				continue
 			}
 			if !n.Spec.Ingress && t.WantsToRun() && !t.Ended() && t.Address(n.ID).IsValid() {
-				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s", n.Spec.Name, describeTask(tx.Snapshot, t)))
+				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+					"network %s is in use by %s", n.Spec.Name, describeTask(tx.Snapshot, t)))
 			}
 		}
 
@@ -277,7 +296,9 @@ func checkIngressExists(snap *store.Snapshot, s, old *cluster.Service) error {
 	if _, ok := snap.IngressNetwork(); ok || !publishesOnMesh(s) || old != nil && publishesOnMesh(old) {
 		return nil
 	}
-	return errdefs.ErrFailedPrecondition.WithMessage("service needs ingress network, but no ingress network is present: create one with 'network create --driver overlay --ingress', or publish the ports with mode=host")
+	return errdefs.ErrFailedPrecondition.WithMessage(
+		"service needs ingress network, but no ingress network is present: " +
+			"create one with 'network create --driver overlay --ingress', or publish the ports with mode=host")
 }
 
 // resolveNetworks replaces network names in spec with IDs and rejects networks that a service cannot join. If a

@@ -87,7 +87,8 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 func TestPoolsWrapAround(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	sw := s.Snapshot().Swarm().Clone().(*cluster.Swarm)
-	sw.DefaultAddrPool, sw.SubnetSize = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/23"), netip.MustParsePrefix("10.8.0.0/24")}, 24
+	sw.DefaultAddrPool = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/23"), netip.MustParsePrefix("10.8.0.0/24")}
+	sw.SubnetSize = 24
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutSpec(sw)); return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +107,8 @@ func TestPoolsWrapAround(t *testing.T) {
 		got = append(got, create(name))
 	}
 
-	if want := []string{"10.9.1.0/24", "10.9.0.0/24", "10.8.0.0/24"}; !slices.Equal(got[:3], want) || !strings.Contains(got[3], "could not find an available, non-overlapping IPv4 address pool") {
+	if want := []string{"10.9.1.0/24", "10.9.0.0/24", "10.8.0.0/24"}; !slices.Equal(got[:3], want) ||
+		!strings.Contains(got[3], "could not find an available, non-overlapping IPv4 address pool") {
 		t.Errorf("%q", got)
 	}
 
@@ -150,7 +152,9 @@ func TestSubnetAvoidsHostRoutes(t *testing.T) {
 	_, s := newControl(t, fakeRegistry{})
 	c := control.New(nil)
 	c.Activate(&control.Manager{
-		NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil },
+		NodeID:      "node1id",
+		Store:       s,
+		ReadBarrier: func(context.Context) error { return nil },
 		Routed: func() ([]netip.Prefix, error) {
 			return []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24"), netip.MustParsePrefix("10.0.2.0/23"), netip.MustParsePrefix("fe80::/64")}, nil
 		},
@@ -198,21 +202,24 @@ func TestRefusedNetworks(t *testing.T) {
 		"bad name":   {create(overlayRequest("a b")), errdefs.IsInvalidArgument, `"a b"`},
 		"taken name": {create(overlayRequest("a")), errdefs.IsAlreadyExists, "network with name a already exists"},
 		"ingress":    {create(overlayRequest("ingress")), errdefs.IsAlreadyExists, "network with name ingress already exists"},
-		"driver": {create(apinetwork.CreateRequest{
-			Name:   "x",
-			Driver: "macvlan",
-		}), errdefs.IsNotImplemented, "Driver"},
-		"unmasked subnet":  {create(overlayRequest("x", withSubnet("10.1.0.1/24"))), errdefs.IsInvalidArgument, "invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
-		"overlap":          {create(overlayRequest("x", withSubnet("10.0.0.0/16"))), errdefs.IsPermissionDenied, "Pool overlaps with other one on this address space: 10.0.0.0/16 is part of network a"},
+		"driver":     {create(apinetwork.CreateRequest{Name: "x", Driver: "macvlan"}), errdefs.IsNotImplemented, "Driver"},
+		"unmasked subnet": {create(overlayRequest("x", withSubnet("10.1.0.1/24"))), errdefs.IsInvalidArgument,
+			"invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
+		"overlap": {create(overlayRequest("x", withSubnet("10.0.0.0/16"))), errdefs.IsPermissionDenied,
+			"Pool overlaps with other one on this address space: 10.0.0.0/16 is part of network a"},
 		"overlaps ingress": {create(overlayRequest("x", withSubnet("10.255.3.0/24"))), errdefs.IsPermissionDenied, "network ingress"},
 		"several subnets of a mesh": {create(overlayRequest("x", withSubnet("fd00::/64"), func(r *apinetwork.CreateRequest) {
-			r.Ingress, r.IPAM.Config = true, append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
+			r.Ingress = true
+			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
 		})), errdefs.IsNotImplemented, "a routing mesh with several subnets"},
-		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption(cluster.OptionMTU, "1000"))), errdefs.IsInvalidArgument, "IPv6 needs 1280 at least"},
+		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption(cluster.OptionMTU, "1000"))), errdefs.IsInvalidArgument,
+			"IPv6 needs 1280 at least"},
 		"overlaps itself": {create(overlayRequest("x", withSubnet("10.1.0.0/16"), func(r *apinetwork.CreateRequest) {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 		})), errdefs.IsInvalidArgument, "invalid subnet 10.1.2.0/24: it overlaps with 10.1.0.0/16"},
-		"gateway outside": {create(overlayRequest("x", withSubnet("10.1.0.0/24"), func(r *apinetwork.CreateRequest) { r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1") })),
+		"gateway outside": {create(overlayRequest("x", withSubnet("10.1.0.0/24"), func(r *apinetwork.CreateRequest) {
+			r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1")
+		})),
 			errdefs.IsInvalidArgument, "invalid gateway 10.2.0.1: parent subnet 10.1.0.0/24 doesn't contain this address"},
 		"encrypted":          {create(overlayRequest("x", withOption(cluster.OptionEncrypted, "maybe"))), errdefs.IsInvalidArgument, `"maybe"`},
 		"MTU":                {create(overlayRequest("x", withOption(cluster.OptionMTU, "12"))), errdefs.IsInvalidArgument, `"12"`},
@@ -242,14 +249,21 @@ func TestRefusedNetworks(t *testing.T) {
 	}
 
 	orphan := &cluster.Task{}
-	orphan.ID, orphan.ServiceID, orphan.NodeID, orphan.Status.State, orphan.DesiredState = "orphan", web, "node1id", swarm.TaskStateRunning, swarm.TaskStateRunning
+	orphan.ID = "orphan"
+	orphan.ServiceID = web
+	orphan.NodeID = "node1id"
+	orphan.Status.State = swarm.TaskStateRunning
+	orphan.DesiredState = swarm.TaskStateRunning
 	orphan.NetworksAttachments = []swarm.NetworkAttachment{{
 		Network:   swarm.Network{ID: id},
 		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.4/24")},
 	}}
 	task := &cluster.Task{}
 	task.ServiceID = other
-	task.ID, task.NodeID, task.Status.State, task.DesiredState = "t", "node1id", swarm.TaskStateRunning, swarm.TaskStateRunning
+	task.ID = "t"
+	task.NodeID = "node1id"
+	task.Status.State = swarm.TaskStateRunning
+	task.DesiredState = swarm.TaskStateRunning
 	task.NetworksAttachments = []swarm.NetworkAttachment{{
 		Network:   swarm.Network{ID: id},
 		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")},
@@ -290,7 +304,8 @@ func TestReservedAddresses(t *testing.T) {
 		}
 	}
 	for a, want := range map[string]string{
-		"10.7.0.5": "invalid auxiliary address printer: parent subnet 10.6.0.0/24 doesn't contain this address", "10.6.0.1": "invalid auxiliary address printer: Address already in use",
+		"10.7.0.5": "invalid auxiliary address printer: parent subnet 10.6.0.0/24 doesn't contain this address",
+		"10.6.0.1": "invalid auxiliary address printer: Address already in use",
 	} {
 		if _, err := c.CreateNetwork(t.Context(), overlayRequest("a", aux(a))); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", a, err)
@@ -325,7 +340,8 @@ func TestIngress(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	mesh := func(r *apinetwork.CreateRequest) { r.Ingress = true }
 	first := mustGetNetwork(t, s, "ingress").ID
-	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh)); !errdefs.IsAlreadyExists(err) || err.Error() != "ingress network ("+first+") is already present" {
+	_, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh))
+	if !errdefs.IsAlreadyExists(err) || err.Error() != "ingress network ("+first+") is already present" {
 		t.Error(err)
 	}
 
@@ -336,7 +352,8 @@ func TestIngress(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := c.RemoveNetwork(t.Context(), "ingress", false); !errdefs.IsFailedPrecondition(err) || err.Error() != "ingress network cannot be removed because service web depends on it" {
+	err = c.RemoveNetwork(t.Context(), "ingress", false)
+	if !errdefs.IsFailedPrecondition(err) || err.Error() != "ingress network cannot be removed because service web depends on it" {
 		t.Error(err)
 	}
 
@@ -354,7 +371,8 @@ func TestIngress(t *testing.T) {
 
 	// Without an ingress network, no service can start publishing on the mesh. Other services are unaffected.
 	const wantErr = "service needs ingress network, but no ingress network is present: create one with 'network create"
-	if _, err := c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false); !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), wantErr) {
+	_, err = c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false)
+	if !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), wantErr) {
 		t.Errorf("a new service: %v", err)
 	}
 
@@ -373,7 +391,8 @@ func TestIngress(t *testing.T) {
 		t.Error(err)
 	}
 
-	if _, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh, withSubnet("10.11.0.0/16"))); err != nil || !mustGetNetwork(t, s, "mine").Spec.Ingress {
+	_, err = c.CreateNetwork(t.Context(), overlayRequest("mine", mesh, withSubnet("10.11.0.0/16")))
+	if err != nil || !mustGetNetwork(t, s, "mine").Spec.Ingress {
 		t.Error(err)
 	}
 }
@@ -390,7 +409,11 @@ func TestVerboseNetwork(t *testing.T) {
 	web.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: id}}
 	web.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: id, Addr: netip.MustParsePrefix("10.0.1.2/24")}}
 	task := &cluster.Task{ServiceName: "web"}
-	task.ID, task.ServiceID, task.NodeID, task.Slot, task.DesiredState = "t1", "webid", "node1id", 1, swarm.TaskStateRunning
+	task.ID = "t1"
+	task.ServiceID = "webid"
+	task.NodeID = "node1id"
+	task.Slot = 1
+	task.DesiredState = swarm.TaskStateRunning
 	task.Status.State = swarm.TaskStateRunning
 	task.NetworksAttachments = []swarm.NetworkAttachment{{
 		Network:   swarm.Network{ID: id},
@@ -409,7 +432,8 @@ func TestVerboseNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if w := i.Services["web"]; w.VIP != netip.MustParseAddr("10.0.1.2") || len(w.Tasks) != 1 || w.Tasks[0].Name != "web.1.t1" || w.Tasks[0].EndpointIP != netip.MustParseAddr("10.0.1.3") {
+	if w := i.Services["web"]; w.VIP != netip.MustParseAddr("10.0.1.2") || len(w.Tasks) != 1 || w.Tasks[0].Name != "web.1.t1" ||
+		w.Tasks[0].EndpointIP != netip.MustParseAddr("10.0.1.3") {
 		t.Errorf("%+v", i.Services)
 	}
 }
@@ -465,7 +489,8 @@ func TestNetworkFamilies(t *testing.T) {
 	}
 
 	one, two := subnets(&yes), subnets(&yes)
-	if !strings.HasPrefix(one, "true 10.0.") || !strings.Contains(one, " fd") || one == two || one[strings.Index(one, " fd"):] == two[strings.Index(two, " fd"):] {
+	if !strings.HasPrefix(one, "true 10.0.") || !strings.Contains(one, " fd") || one == two ||
+		one[strings.Index(one, " fd"):] == two[strings.Index(two, " fd"):] {
 		t.Errorf("of the pools: %s, then %s", one, two)
 	}
 }

@@ -86,7 +86,8 @@ func (m *Manager) inspectNode(n *cluster.Node, stale bool) swarm.Node {
 	}
 
 	if stale && n.ID != m.NodeID {
-		out.Status.State, out.Status.Message = swarm.NodeStateUnknown, "the swarm has no leader; the node's last known state is "+string(n.Status.State)
+		out.Status.State = swarm.NodeStateUnknown
+		out.Status.Message = "the swarm has no leader; the node's last known state is " + string(n.Status.State)
 		if out.ManagerStatus != nil {
 			out.ManagerStatus.Reachability = swarm.ReachabilityUnknown
 		}
@@ -103,7 +104,8 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 		return err
 	}
 
-	spec.Role, spec.Availability = swarm.NodeRole(strings.ToLower(string(spec.Role))), swarm.NodeAvailability(strings.ToLower(string(spec.Availability)))
+	spec.Role = swarm.NodeRole(strings.ToLower(string(spec.Role)))
+	spec.Availability = swarm.NodeAvailability(strings.ToLower(string(spec.Availability)))
 	if err := checkAvailability(spec.Availability); err != nil {
 		return err
 	}
@@ -172,7 +174,9 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 			return err
 		}
 		if n.Spec.Role == swarm.NodeRoleManager {
-			return errdefs.ErrFailedPrecondition.WithMessage("node " + n.ID + " is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
+			return errdefs.ErrFailedPrecondition.WithMessage(
+				"node " + n.ID + " is a cluster manager and is a member of the raft cluster. " +
+					"It must be demoted to worker before removal")
 		}
 		if !force && n.Status.State == swarm.NodeStateReady {
 			return errdefs.ErrFailedPrecondition.WithMessage("node " + n.ID + " is not down and can't be removed")

@@ -17,7 +17,9 @@ func TestFiltersOfNodes(t *testing.T) {
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		for id, host := range map[string]string{"aaa1": "web1", "aaa2": "web2", "bbb1": "db1"} {
 			n := &cluster.Node{}
-			n.ID, n.Description.Hostname, n.Spec.Role = id, host, swarm.NodeRoleWorker
+			n.ID = id
+			n.Description.Hostname = host
+			n.Spec.Role = swarm.NodeRoleWorker
 			n.Spec.Labels = map[string]string{"rack": id[:1], "disk": ""}
 			n.Description.Engine.Labels = map[string]string{"os": host[:2]}
 			tx.Write(store.Create(n))
@@ -96,7 +98,8 @@ func TestNodeSpecIsCaseInsensitive(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if n, err = c.Node(t.Context(), "node1"); err != nil || n.Spec.Availability != swarm.NodeAvailabilityDrain || n.Spec.Role != swarm.NodeRoleManager {
+	n, err = c.Node(t.Context(), "node1")
+	if err != nil || n.Spec.Availability != swarm.NodeAvailabilityDrain || n.Spec.Role != swarm.NodeRoleManager {
 		t.Errorf("%+v, %v", n, err)
 	}
 

@@ -30,7 +30,8 @@ func TestRebalanceService(t *testing.T) {
 		t.Errorf("rebalancing: %v, version %d, was %d", got.Rebalancing, got.Version.Index, web.Version.Index)
 	}
 
-	if err := c.RebalanceService(t.Context(), "everywhere"); !errdefs.IsInvalidArgument(err) || err.Error() != "rebalance can only be used with replicated mode" {
+	err = c.RebalanceService(t.Context(), "everywhere")
+	if !errdefs.IsInvalidArgument(err) || err.Error() != "rebalance can only be used with replicated mode" {
 		t.Error(err)
 	}
 

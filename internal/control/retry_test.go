@@ -73,13 +73,15 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 
 	update := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	for i := range 2 {
-		if _, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err != nil {
+		_, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{})
+		if err != nil {
 			t.Errorf("update %d: %v", i, err)
 		}
 	}
 
 	update.ID = cluster.NewID()
-	if _, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{}); err == nil || err.Error() != "update out of sequence" {
+	_, err = c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{})
+	if err == nil || err.Error() != "update out of sequence" {
 		t.Errorf("another update of the old version: %v", err)
 	}
 
@@ -102,10 +104,7 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 			})
 		},
 		"network": func(req once.Request) (string, error) {
-			return c.CreateNetwork(oncetest.WithRequest(t.Context(), req), network.CreateRequest{
-				Name:   "a",
-				Driver: "overlay",
-			})
+			return c.CreateNetwork(oncetest.WithRequest(t.Context(), req), network.CreateRequest{Name: "a", Driver: "overlay"})
 		},
 	} {
 		req := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}

@@ -16,7 +16,8 @@ import (
 func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 	ca := &s.Spec.CAConfig
 	cert, key := ca.SigningCACert, ca.SigningCAKey
-	ca.SigningCACert, ca.SigningCAKey = "", ""
+	ca.SigningCACert = ""
+	ca.SigningCAKey = ""
 	forced := ca.ForceRotate != old.Spec.CAConfig.ForceRotate
 	if cert == "" && key == "" && !forced {
 		return nil
@@ -47,7 +48,8 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 		return err
 	}
 
-	s.TLSInfo, s.RootRotationInProgress = info, a.Next != nil
+	s.TLSInfo = info
+	s.RootRotationInProgress = a.Next != nil
 	tx.Write(store.PutSpec(a))
 	return nil
 }
@@ -55,7 +57,9 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 // checkInitialAuthority rejects CA options that are valid only for an existing swarm.
 func checkInitialAuthority(c swarm.CAConfig) error {
 	if c.SigningCACert != "" || c.SigningCAKey != "" || c.ForceRotate > 0 {
-		return errdefs.ErrNotImplemented.WithMessage("a new swarm generates its own root CA: replace it with \"docker swarm ca --rotate --ca-cert FILE --ca-key FILE\"")
+		return errdefs.ErrNotImplemented.WithMessage(
+			"a new swarm generates its own root CA: " +
+				"replace it with \"docker swarm ca --rotate --ca-cert FILE --ca-key FILE\"")
 	}
 	return nil
 }

@@ -54,7 +54,8 @@ func TestRotatingTheAuthority(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if sw.TLSInfo.TrustRoot != string(ca.Cert) || string(sw.TLSInfo.CertIssuerPublicKey) != string(want.CertIssuerPublicKey) || sw.RootRotationInProgress != (a.Next != nil) {
+		if sw.TLSInfo.TrustRoot != string(ca.Cert) || string(sw.TLSInfo.CertIssuerPublicKey) != string(want.CertIssuerPublicKey) ||
+			sw.RootRotationInProgress != (a.Next != nil) {
 			t.Errorf("shown: %+v", sw.ClusterInfo)
 		}
 
@@ -103,7 +104,8 @@ func TestRotatingTheAuthority(t *testing.T) {
 
 	before := s.Index()
 	err = update(func(c *swarm.CAConfig) { c.SigningCAKey = string(other.PrivateKey) })
-	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the signing CA cert must also be provided") || strings.Contains(err.Error(), "PRIVATE") || s.Index() != before {
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the signing CA cert must also be provided") ||
+		strings.Contains(err.Error(), "PRIVATE") || s.Index() != before {
 		t.Errorf("a key without a certificate: %v", err)
 	}
 

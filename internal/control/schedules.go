@@ -14,14 +14,15 @@ import (
 
 // JobSchedule describes a job's schedule and its recent runs.
 type JobSchedule struct {
-	ServiceID, ServiceName string
-	Schedule               string // as the user wrote it
-	Timezone               string `json:",omitempty"`
-	Concurrency            string
-	Deadline               string
-	Suspended              bool             `json:",omitempty"`
-	Next                   time.Time        `json:"Next,omitzero"`
-	Runs                   []cluster.JobRun // the most recent, oldest first
+	ServiceID   string
+	ServiceName string
+	Schedule    string // as the user wrote it
+	Timezone    string `json:",omitempty"`
+	Concurrency string
+	Deadline    string
+	Suspended   bool             `json:",omitempty"`
+	Next        time.Time        `json:"Next,omitzero"`
+	Runs        []cluster.JobRun // the most recent, oldest first
 }
 
 // updateStartsRun reports whether updating a job starts a new run. It normally does, as in Swarm, but if either spec
@@ -54,15 +55,22 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 			return err
 		}
 		if old.JobStatus == nil {
-			return invalidArgument("service %s is not a job: only replicated-job and global-job services run", old.Spec.Name)
+			return invalidArgument("service %s is not a job: only replicated-job and global-job services run",
+				old.Spec.Name)
 		}
 
 		sched, err := cluster.ScheduleOf(&old.Spec)
 		if err != nil {
 			return err
 		}
-		if last := old.Schedule.Last(); sched != nil && !sched.Replace && last != nil && last.Result == cluster.RunRunning {
-			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("run %d of service %s is still at work, and its schedule forbids concurrent runs: wait for it to finish, or replace it with service update --force", last.Run, old.Spec.Name))
+
+		last := old.Schedule.Last()
+		active := last != nil && last.Result == cluster.RunRunning
+		if active && sched != nil && !sched.Replace {
+			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+				"run %d of service %s is still at work, and its schedule forbids concurrent runs: "+
+					"wait for it to finish, or replace it with service update --force",
+				last.Run, old.Spec.Name))
 		}
 
 		s := old.Clone().(*cluster.Service)

@@ -32,7 +32,8 @@ func TestSchedulesAreChecked(t *testing.T) {
 		{"fields", scheduledSpec("x", "=0 3 * *"), `label shoal.schedule: "0 3 * *": expected exactly 5 fields, found 4: [0 3 * *]`},
 		{"never", scheduledSpec("x", "=0 3 31 2 *"), `label shoal.schedule: "0 3 31 2 *": it never comes`},
 		{"zone", scheduledSpec("x", "=@daily", ".timezone=Mars/Olympus"), `label shoal.schedule.timezone: "Mars/Olympus": unknown time zone Mars/Olympus`},
-		{"concurrency", scheduledSpec("x", "=@daily", ".concurrency=allow"), `label shoal.schedule.concurrency: "allow": must be forbid or replace; runs of one service never overlap`},
+		{"concurrency", scheduledSpec("x", "=@daily", ".concurrency=allow"),
+			`label shoal.schedule.concurrency: "allow": must be forbid or replace; runs of one service never overlap`},
 		{"deadline", scheduledSpec("x", "=@daily", ".deadline=10"), `label shoal.schedule.deadline: "10": must be a duration from 1s to 168h0m0s`},
 		{"a long deadline", scheduledSpec("x", "=@daily", ".deadline=200h"), `label shoal.schedule.deadline: "200h": must be a duration from 1s to 168h0m0s`},
 		{"suspend", scheduledSpec("x", "=@daily", ".suspend=perhaps"), `label shoal.schedule.suspend: "perhaps": must be true or false`},
@@ -106,7 +107,8 @@ func TestAScheduledJobWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := c.RunService(t.Context(), "nightly"); !errdefs.IsConflict(err) || !strings.HasPrefix(err.Error(), "run 3 of service nightly is still at work") {
+	_, err := c.RunService(t.Context(), "nightly")
+	if !errdefs.IsConflict(err) || !strings.HasPrefix(err.Error(), "run 3 of service nightly is still at work") {
 		t.Error(err)
 	}
 
@@ -116,7 +118,8 @@ func TestAScheduledJobWaits(t *testing.T) {
 	}
 
 	mustCreate(t, c, spec("web", 1))
-	if _, err := c.RunService(t.Context(), "web"); !errdefs.IsInvalidArgument(err) || err.Error() != "service web is not a job: only replicated-job and global-job services run" {
+	_, err = c.RunService(t.Context(), "web")
+	if !errdefs.IsInvalidArgument(err) || err.Error() != "service web is not a job: only replicated-job and global-job services run" {
 		t.Error(err)
 	}
 

@@ -72,7 +72,8 @@ func newAnnotationFilter(f map[string][]string) (func(id string, a swarm.Annotat
 
 	return func(id string, a swarm.Annotations) bool {
 		return filter.matchAny("id", prefixOf(id)) && filter.matchAny("name", prefixOf(a.Name)) &&
-			filter.matchAny("names", func(v string) bool { return v == a.Name }) && filter.matchLabels("label", a.Labels)
+			filter.matchAny("names", func(v string) bool { return v == a.Name }) &&
+			filter.matchLabels("label", a.Labels)
 	}, nil
 }
 
@@ -117,7 +118,8 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 	}
 
 	s := &cluster.Secret{}
-	s.ID, s.Spec = once.RecordID(ctx), spec
+	s.ID = once.RecordID(ctx)
+	s.Spec = spec
 	s.Spec.Data = nil
 
 	return s.ID, m.Update(ctx, func(tx *store.Tx) error {
@@ -154,7 +156,8 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 	}
 
 	cfg := &cluster.Config{}
-	cfg.ID, cfg.Spec = once.RecordID(ctx), spec
+	cfg.ID = once.RecordID(ctx)
+	cfg.Spec = spec
 
 	return cfg.ID, m.Update(ctx, func(tx *store.Tx) error {
 		if _, ok := tx.ConfigByName(spec.Name); ok {
@@ -319,7 +322,8 @@ func checkUnused(snap *store.Snapshot, kind, name string, uses func(*swarm.Conta
 	}
 
 	slices.Sort(users)
-	return invalidArgument("%s '%s' is in use by the following %s: %s", kind, name, plural("service", len(users)), strings.Join(users, ", "))
+	return invalidArgument("%s '%s' is in use by the following %s: %s",
+		kind, name, plural("service", len(users)), strings.Join(users, ", "))
 }
 
 func plural(word string, n int) string {
@@ -340,7 +344,8 @@ func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	secrets, configs := map[string]string{}, map[string]string{} // names by ID
 	var missing []string
 	for _, r := range c.Secrets {
-		if s, ok := store.Get[*cluster.Secret](tx.Snapshot, r.SecretID); ok && s.Answers(r.SecretName, s.Spec.Name) {
+		s, ok := store.Get[*cluster.Secret](tx.Snapshot, r.SecretID)
+		if ok && s.Answers(r.SecretName, s.Spec.Name) {
 			secrets[s.ID] = s.Spec.Name
 		} else {
 			missing = append(missing, r.SecretName)
@@ -352,7 +357,8 @@ func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	}
 
 	for _, r := range c.Configs {
-		if cfg, ok := store.Get[*cluster.Config](tx.Snapshot, r.ConfigID); ok && cfg.Answers(r.ConfigName, cfg.Spec.Name) {
+		cfg, ok := store.Get[*cluster.Config](tx.Snapshot, r.ConfigID)
+		if ok && cfg.Answers(r.ConfigName, cfg.Spec.Name) {
 			configs[cfg.ID] = cfg.Spec.Name
 		} else {
 			missing = append(missing, r.ConfigName)

@@ -80,30 +80,25 @@ func TestReferencesToSecretsAndConfigs(t *testing.T) {
 		{"another name", []*swarm.SecretReference{secretRef(pass, "word", "word")}, nil, "secret not found: word"},
 		{"another config's name", nil, []*swarm.ConfigReference{configRef(page, "side", "side")}, "config not found: side"},
 		{"no ID", []*swarm.SecretReference{secretRef("", "pass", "pass")}, nil, "malformed secret reference"},
-		{"no target", []*swarm.SecretReference{{
-			SecretID:   pass,
-			SecretName: "pass",
-		}}, nil, "malformed secret reference, no target provided"},
-		{"no config's target", nil, []*swarm.ConfigReference{{
-			ConfigID:   page,
-			ConfigName: "page",
-		}}, "invalid Config: either File or Runtime should be set"},
+		{"no target", []*swarm.SecretReference{{SecretID: pass, SecretName: "pass"}}, nil, "malformed secret reference, no target provided"},
+		{"no config's target", nil, []*swarm.ConfigReference{{ConfigID: page, ConfigName: "page"}}, "invalid Config: either File or Runtime should be set"},
 		{"no file's name", []*swarm.SecretReference{secretRef(pass, "pass", "")}, nil, "malformed file secret reference, invalid target file name provided"},
-		{"no config's file's name", nil, []*swarm.ConfigReference{configRef(page, "page", "/")}, "malformed file config reference, invalid target file name provided"},
-		{"one target twice", []*swarm.SecretReference{secretRef(pass, "pass", "a"), secretRef(pass, "pass", "/run/secrets/a")}, nil, "secret references 'pass' and 'pass' have a conflicting target: '/run/secrets/a'"},
-		{"a secret's target is a config's", []*swarm.SecretReference{secretRef(pass, "pass", "/a")}, []*swarm.ConfigReference{configRef(page, "page", "a")}, "config references 'pass' and 'page' have a conflicting target: 'a'"},
+		{"no config's file's name", nil, []*swarm.ConfigReference{configRef(page, "page", "/")},
+			"malformed file config reference, invalid target file name provided"},
+		{"one target twice", []*swarm.SecretReference{secretRef(pass, "pass", "a"), secretRef(pass, "pass", "/run/secrets/a")}, nil,
+			"secret references 'pass' and 'pass' have a conflicting target: '/run/secrets/a'"},
+		{"a secret's target is a config's", []*swarm.SecretReference{secretRef(pass, "pass", "/a")}, []*swarm.ConfigReference{configRef(page, "page", "a")},
+			"config references 'pass' and 'page' have a conflicting target: 'a'"},
 		{"an owner by name", []*swarm.SecretReference{{
 			SecretID:   pass,
 			SecretName: "pass",
-			File: &swarm.SecretReferenceFileTarget{
-				Name: "a",
-				UID:  "root",
-			},
+			File:       &swarm.SecretReferenceFileTarget{Name: "a", UID: "root"},
 		}}, nil, `invalid owner "root"`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			sp := spec("web", 1)
-			sp.TaskTemplate.ContainerSpec.Secrets, sp.TaskTemplate.ContainerSpec.Configs = tc.secrets, tc.configs
+			sp.TaskTemplate.ContainerSpec.Secrets = tc.secrets
+			sp.TaskTemplate.ContainerSpec.Configs = tc.configs
 			_, err := c.CreateService(t.Context(), sp, "", false)
 			if !errors.Is(err, errdefs.ErrInvalidArgument) || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("got %v, want %q", err, tc.want)
@@ -127,7 +122,8 @@ func TestSecretsAndConfigsInUse(t *testing.T) {
 	}
 
 	before := s.Index()
-	if err := c.RemoveSecret(t.Context(), "pass"); !errdefs.IsInvalidArgument(err) || err.Error() != "secret 'pass' is in use by the following services: api, web" {
+	err := c.RemoveSecret(t.Context(), "pass")
+	if !errdefs.IsInvalidArgument(err) || err.Error() != "secret 'pass' is in use by the following services: api, web" {
 		t.Errorf("removing a secret in use: %v", err)
 	}
 
@@ -157,11 +153,13 @@ func TestSecretsAndConfigsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if svc, err = c.Service(t.Context(), "web", false); err != nil {
+	svc, err = c.Service(t.Context(), "web", false)
+	if err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := c.UpdateService(t.Context(), "web", svc.Version.Index, swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"}); err == nil || !strings.Contains(err.Error(), "secret not found: pass") {
+	_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"})
+	if err == nil || !strings.Contains(err.Error(), "secret not found: pass") {
 		t.Errorf("a rollback to what is gone: %v", err)
 	}
 

@@ -79,7 +79,12 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 }
 
 // CreateService creates a service. The planners create its tasks.
-func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, auth string, queryRegistry bool) (*swarm.ServiceCreateResponse, error) {
+func (c *Control) CreateService(
+	ctx context.Context,
+	spec swarm.ServiceSpec,
+	auth string,
+	queryRegistry bool,
+) (*swarm.ServiceCreateResponse, error) {
 	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
@@ -98,7 +103,8 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 	}
 
 	s := &cluster.Service{}
-	s.ID, s.Spec = out.ID, spec
+	s.ID = out.ID
+	s.Spec = spec
 	s.Endpoint.Spec = endpointSpec(spec)
 	if isJob(spec.Mode) {
 		s.JobStatus = &swarm.JobStatus{LastExecution: m.Store.Now()}
@@ -109,7 +115,8 @@ func (c *Control) CreateService(ctx context.Context, spec swarm.ServiceSpec, aut
 
 	return out, m.Update(ctx, func(tx *store.Tx) error {
 		if have, ok := tx.ServiceByName(spec.Name); ok {
-			return errdefs.ErrAlreadyExists.WithMessage("name conflicts with an existing object: service " + have.Spec.Name + " already exists")
+			return errdefs.ErrAlreadyExists.WithMessage(
+				"name conflicts with an existing object: service " + have.Spec.Name + " already exists")
 		}
 		if err := checkAccess(tx.Snapshot, s, nil); err != nil {
 			return err
@@ -155,7 +162,7 @@ func checkServiceSpec(spec swarm.ServiceSpec, auth string) error {
 	return cluster.Unsupported(spec)
 }
 
-// emptyAuth is what the client sends for no credentials: base64 of {}.
+// emptyAuth is the header of a client without credentials: {} in base64.
 const emptyAuth = "e30="
 
 func endpointSpec(spec swarm.ServiceSpec) swarm.EndpointSpec {
@@ -169,7 +176,7 @@ func endpointSpec(spec swarm.ServiceSpec) swarm.EndpointSpec {
 	return e
 }
 
-// claimPorts claims the mesh ports that s publishes and releases those that only old published. Dynamic ports are
+// claimPorts claims the mesh ports that s publishes and releases any that only old published. Dynamic ports are
 // left to the address planner.
 func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	if err := checkHostPorts(tx.Snapshot, s); err != nil {
@@ -202,7 +209,8 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 			continue
 		}
 		if ok {
-			return invalidArgument("port '%d' is already in use by service '%s' (%s) as an ingress port", p.PublishedPort, cl.OwnerName, cl.Owner)
+			return invalidArgument("port '%d' is already in use by service '%s' (%s) as an ingress port",
+				p.PublishedPort, cl.OwnerName, cl.Owner)
 		}
 
 		tx.Write(store.Create(&cluster.Claim{ID: id, Owner: s.ID, OwnerName: s.Spec.Name}))
@@ -233,9 +241,14 @@ func (c *Control) pinImage(ctx context.Context, spec *swarm.ServiceSpec, auth *r
 	tagged := reference.TagNameOnly(named)
 	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
 	defer cancel()
+
 	di, err := c.images.Distribution(ctx, tagged.String(), auth)
 	if err != nil {
-		return fmt.Errorf("image %s could not be accessed on a registry to record its digest. Each node will access %s independently, possibly leading to different nodes running different versions of the image", image, image)
+		return fmt.Errorf(
+			"image %s could not be accessed on a registry to record its digest. "+
+				"Each node will access %s independently, "+
+				"possibly leading to different nodes running different versions of the image",
+			image, image)
 	}
 
 	pinned, err := reference.WithDigest(tagged, di.Descriptor.Digest)
@@ -260,7 +273,13 @@ type UpdateOptions struct {
 }
 
 // UpdateService replaces a service's spec if version is current.
-func (c *Control) UpdateService(ctx context.Context, ref string, version uint64, spec swarm.ServiceSpec, opts UpdateOptions) (*swarm.ServiceUpdateResponse, error) {
+func (c *Control) UpdateService(
+	ctx context.Context,
+	ref string,
+	version uint64,
+	spec swarm.ServiceSpec,
+	opts UpdateOptions,
+) (*swarm.ServiceUpdateResponse, error) {
 	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
@@ -288,7 +307,9 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 		if err != nil {
 			return err
 		}
-		if opts.EncodedAuth == "" && opts.RegistryAuthFrom == swarm.RegistryAuthFromPreviousSpec && old.PreviousSpec == nil {
+
+		usePreviousAuth := opts.EncodedAuth == "" && opts.RegistryAuthFrom == swarm.RegistryAuthFromPreviousSpec
+		if usePreviousAuth && old.PreviousSpec == nil {
 			return invalidArgument("service does not have a previous spec")
 		}
 		if old.Version.Index != version {
@@ -310,7 +331,8 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 				StartedAt: &now,
 			}
 		} else {
-			s.Spec, s.UpdateStatus = spec, nil // the planner starts an update if one is needed
+			s.Spec = spec
+			s.UpdateStatus = nil // the planner starts an update if one is needed
 		}
 
 		if old.JobStatus != nil {
@@ -366,7 +388,13 @@ func (c *Control) UpdateService(ctx context.Context, ref string, version uint64,
 // pinChangedImage pins the image of an update that changes it, if the client requests that or the service would
 // otherwise lose its digest. docker/cli 29 resolves the image on create but, regardless of its flags, not on update.
 // A service created with --no-resolve-image has no digest to lose.
-func (c *Control) pinChangedImage(ctx context.Context, m *Manager, ref string, spec *swarm.ServiceSpec, opts UpdateOptions) error {
+func (c *Control) pinChangedImage(
+	ctx context.Context,
+	m *Manager,
+	ref string,
+	spec *swarm.ServiceSpec,
+	opts UpdateOptions,
+) error {
 	snap := m.Store.Snapshot()
 	old, err := findRecord(snap, "service", ref, serviceName)
 	if err != nil || currentImage(old) == spec.TaskTemplate.ContainerSpec.Image {

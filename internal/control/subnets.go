@@ -45,7 +45,9 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Pref
 
 	n.DriverState = swarm.Driver{Name: "overlay", Options: options}
 	if c, taken := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimVNI(n.VNI())); taken {
-		return invalidArgument("VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out", n.VNI(), c.OwnerName, cluster.OptionVNI)
+		return invalidArgument(
+			"VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out",
+			n.VNI(), c.OwnerName, cluster.OptionVNI)
 	}
 	if err := allocateSubnets(tx.Snapshot, n, pools, hostPrefixes); err != nil {
 		return err
@@ -62,12 +64,19 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Pref
 
 // allocateSubnets assigns the requested subnets, and a free one for each enabled address family without a request. It
 // records the last automatic IPv4 subnet in pools.
-func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Claim, hostPrefixes []netip.Prefix) error {
+func allocateSubnets(
+	snap *store.Snapshot,
+	n *cluster.Network,
+	pools *cluster.Claim,
+	hostPrefixes []netip.Prefix,
+) error {
 	hasIPv4, hasIPv6 := false, false
 	var configs []swarm.IPAMConfig
 	for _, c := range n.Spec.IPAMOptions.Configs {
 		if o, ok := findOverlappingNetwork(snap, c.Subnet); ok {
-			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("invalid pool request: Pool overlaps with other one on this address space: %s is part of network %s", c.Subnet, o.Spec.Name))
+			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
+				"invalid pool request: Pool overlaps with other one on this address space: %s is part of network %s",
+				c.Subnet, o.Spec.Name))
 		}
 
 		hasIPv4 = hasIPv4 || c.Subnet.Addr().Is4()
@@ -106,7 +115,8 @@ func allocateSubnets(snap *store.Snapshot, n *cluster.Network, pools *cluster.Cl
 	mesh, _, _ := n.Subnet()
 	for _, c := range configs {
 		if n.Spec.Ingress && c.Subnet.Addr().Is6() && 128-c.Subnet.Bits() < 32-mesh.Bits() {
-			return invalidArgument("invalid subnet %s: the routing mesh needs one IPv6 address for each address in %s", c.Subnet, mesh)
+			return invalidArgument("invalid subnet %s: the routing mesh needs one IPv6 address for each address in %s",
+				c.Subnet, mesh)
 		}
 	}
 
@@ -137,7 +147,8 @@ func nextFreeSubnet6(snap *store.Snapshot, vni uint32) (netip.Prefix, error) {
 		}
 	}
 
-	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage("every subnet of the swarm's local IPv6 prefix is in use: remove networks, or give this one a subnet")
+	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage(
+		"every subnet of the swarm's local IPv6 prefix is in use: remove networks, or give this one a subnet")
 }
 
 // findOverlappingNetwork returns a swarm network with a subnet that overlaps p.
@@ -208,7 +219,9 @@ func nextFreeSubnet(snap *store.Snapshot, last netip.Prefix, hostPrefixes []neti
 		return p, nil
 	}
 
-	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage("could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network: remove networks, or give this one a subnet")
+	return netip.Prefix{}, errdefs.ErrResourceExhausted.WithMessage(
+		"could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the " +
+			"network: remove networks, or give this one a subnet")
 }
 
 // nthSubnet returns the i-th subnet of the pool with the given prefix length.

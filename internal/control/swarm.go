@@ -27,7 +27,11 @@ func (c *Control) Swarm(ctx context.Context) (*swarm.Swarm, error) {
 }
 
 // RotateFlags selects the tokens and keys that a swarm update replaces.
-type RotateFlags struct{ WorkerToken, ManagerToken, ManagerUnlockKey bool }
+type RotateFlags struct {
+	WorkerToken      bool
+	ManagerToken     bool
+	ManagerUnlockKey bool
+}
 
 // UpdateSwarm replaces the swarm's settings if version is current, and rotates the selected tokens and keys.
 func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, rotate RotateFlags) error {
@@ -73,7 +77,9 @@ func checkSwarmSettings(spec swarm.Spec) error {
 	case spec.Name != "" && spec.Name != "default":
 		return invalidArgument(`swarm spec must be named "default"`)
 	case len(spec.CAConfig.ExternalCAs) > 0:
-		return errdefs.ErrNotImplemented.WithMessage("external certificate authorities (--external-ca) are not implemented by Shoal: it signs its own certificates")
+		return errdefs.ErrNotImplemented.WithMessage(
+			"external certificate authorities (--external-ca) are not implemented by Shoal: " +
+				"it signs its own certificates")
 	case spec.CAConfig.NodeCertExpiry != 0 && spec.CAConfig.NodeCertExpiry < pki.MinValidity:
 		return invalidArgument("minimum certificate expiry time is: %s", pki.MinValidity)
 	}

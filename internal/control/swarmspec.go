@@ -55,7 +55,10 @@ func SetSwarmDefaults(s *swarm.Spec) {
 		r.LogEntriesForSlowFollowers = defaultSlowFollowerEntries
 	}
 
-	r.ElectionTick, r.HeartbeatTick = 10, 1 // for display only: package consensus has its own timeouts
+	// The ticks are for display only; package consensus has its own timeouts.
+	r.ElectionTick = 10
+	r.HeartbeatTick = 1
+
 	if s.Dispatcher.HeartbeatPeriod == 0 {
 		s.Dispatcher.HeartbeatPeriod = defaultHeartbeatPeriod
 	}
@@ -84,7 +87,11 @@ func NodeAvailability(requested swarm.NodeAvailability) (swarm.NodeAvailability,
 
 // AddressPools validates a new swarm's address pools and subnet prefix length and returns them with defaults applied.
 // It also picks an ingress subnet that overlaps none of hostPrefixes.
-func AddressPools(requested []netip.Prefix, size uint32, hostPrefixes []netip.Prefix) (pools []netip.Prefix, bits uint32, ingress netip.Prefix, err error) {
+func AddressPools(
+	requested []netip.Prefix,
+	size uint32,
+	hostPrefixes []netip.Prefix,
+) (pools []netip.Prefix, bits uint32, ingress netip.Prefix, err error) {
 	if size == 0 {
 		size = defaultSubnetSize
 	}
@@ -96,14 +103,17 @@ func AddressPools(requested []netip.Prefix, size uint32, hostPrefixes []netip.Pr
 	for _, p := range requested {
 		switch {
 		case !p.IsValid() || !p.Addr().Is4():
-			return nil, 0, netip.Prefix{}, invalidArgument("invalid base pool %s: it must be an IPv4 subnet, ADDRESS/BITS", p)
+			return nil, 0, netip.Prefix{}, invalidArgument(
+				"invalid base pool %s: it must be an IPv4 subnet, ADDRESS/BITS", p)
 		case int(size) < p.Bits():
-			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d", p, size)
+			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d",
+				p, size)
 		}
 
 		for _, other := range pools {
 			if other.Overlaps(p) {
-				return nil, 0, netip.Prefix{}, invalidArgument("invalid base pool %s: it overlaps the pool %s", p, other)
+				return nil, 0, netip.Prefix{}, invalidArgument("invalid base pool %s: it overlaps the pool %s",
+					p, other)
 			}
 		}
 
@@ -112,7 +122,8 @@ func AddressPools(requested []netip.Prefix, size uint32, hostPrefixes []netip.Pr
 
 	if len(pools) == 0 {
 		if int(size) < defaultPool().Bits() {
-			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d", defaultPool(), size)
+			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d",
+				defaultPool(), size)
 		}
 
 		pools = []netip.Prefix{defaultPool()}
@@ -123,13 +134,17 @@ func AddressPools(requested []netip.Prefix, size uint32, hostPrefixes []netip.Pr
 	for _, p := range pools {
 		width := min(max(p.Bits()+2, ingressBits), int(size))
 		for i := uint64(1) << (width - p.Bits()); i > 0; i-- {
-			if ingress = nthSubnet(p, width, i-1); !slices.ContainsFunc(hostPrefixes, ingress.Overlaps) {
+			ingress = nthSubnet(p, width, i-1)
+			if !slices.ContainsFunc(hostPrefixes, ingress.Overlaps) {
 				return pools, size, ingress, nil
 			}
 		}
 	}
 
-	return nil, 0, netip.Prefix{}, invalidArgument("no subnet of %v is free for the routing mesh: this host has addresses or name servers there; name another pool with --default-addr-pool", pools)
+	return nil, 0, netip.Prefix{}, invalidArgument(
+		"no subnet of %v is free for the routing mesh: this host has addresses or name servers there; "+
+			"name another pool with --default-addr-pool",
+		pools)
 }
 
 // DataPathPort validates the UDP port for tunnels. As in Swarm, 0 selects the IANA port for VXLAN.

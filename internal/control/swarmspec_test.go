@@ -45,10 +45,12 @@ func TestAddressPools(t *testing.T) {
 		{"subnets larger than the default pool", nil, 7, nil, 0, "", `invalid CIDR: "10.0.0.0/8". Subnet size is too small for pool: 7`},
 		{"IPv6", prefixes("fd00::/16"), 24, nil, 0, "", "invalid base pool fd00::/16: it must be an IPv4 subnet"},
 		{"a pool that is none", []netip.Prefix{{}}, 24, nil, 0, "", "invalid base pool invalid Prefix"},
-		{"pools that overlap", prefixes("172.16.0.0/12", "172.20.0.0/16"), 24, nil, 0, "", "invalid base pool 172.20.0.0/16: it overlaps the pool 172.16.0.0/12"},
+		{"pools that overlap", prefixes("172.16.0.0/12", "172.20.0.0/16"), 24, nil, 0, "",
+			"invalid base pool 172.20.0.0/16: it overlaps the pool 172.16.0.0/12"},
 		{"where the host is", prefixes("192.168.0.0/16"), 24, prefixes("192.168.0.0/16"), 24, "192.168.64.0/18", ""},
 		{"the second pool", prefixes("172.17.0.0/24", "172.20.0.0/16"), 24, prefixes("172.17.0.0/24", "172.20.0.0/16"), 24, "172.20.192.0/18", ""},
-		{"only where the host is", prefixes("172.17.0.0/24"), 24, nil, 0, "", "no subnet of [172.17.0.0/24] is free for the routing mesh: this host has addresses"},
+		{"only where the host is", prefixes("172.17.0.0/24"), 24, nil, 0, "",
+			"no subnet of [172.17.0.0/24] is free for the routing mesh: this host has addresses"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			hostPrefixes := prefixes("172.17.0.0/16", "192.168.192.0/20", "192.168.144.7/32", "192.168.128.0/24")
@@ -83,10 +85,7 @@ func TestNetworksComeFromTheSwarmsPools(t *testing.T) {
 
 	var got []string
 	for {
-		id, err := c.CreateNetwork(t.Context(), network.CreateRequest{
-			Name:   "n" + string(rune('a'+len(got))),
-			Driver: "overlay",
-		})
+		id, err := c.CreateNetwork(t.Context(), network.CreateRequest{Name: "n" + string(rune('a'+len(got))), Driver: "overlay"})
 		if err != nil {
 			if !errdefs.IsResourceExhausted(err) {
 				t.Error(err)
@@ -136,7 +135,8 @@ func TestInvalidSwarmSettings(t *testing.T) {
 		{"a hectic heartbeat", func(s *swarm.Spec) { s.Dispatcher.HeartbeatPeriod = time.Millisecond }, "heartbeat time period cannot be shorter than 100ms"},
 		{"certificates of a minute", func(s *swarm.Spec) { s.CAConfig.NodeCertExpiry = time.Minute }, "minimum certificate expiry time is: 1h0m0s"},
 		{"certificates of the past", func(s *swarm.Spec) { s.CAConfig.NodeCertExpiry = -time.Hour }, "minimum certificate expiry time is: 1h0m0s"},
-		{"another authority", func(s *swarm.Spec) { s.CAConfig.ExternalCAs = []*swarm.ExternalCA{{URL: "https://ca.example"}} }, "external certificate authorities (--external-ca) are not implemented by Shoal: it signs its own certificates"},
+		{"another authority", func(s *swarm.Spec) { s.CAConfig.ExternalCAs = []*swarm.ExternalCA{{URL: "https://ca.example"}} },
+			"external certificate authorities (--external-ca) are not implemented by Shoal: it signs its own certificates"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s, err := c.Swarm(t.Context())
@@ -150,7 +150,8 @@ func TestInvalidSwarmSettings(t *testing.T) {
 				t.Errorf("%v, want %s", err, tc.want)
 			}
 
-			if s, err = c.Swarm(t.Context()); err != nil || s.Version != before {
+			s, err = c.Swarm(t.Context())
+			if err != nil || s.Version != before {
 				t.Errorf("it was changed: %v, %v", s, err)
 			}
 		})
@@ -165,15 +166,19 @@ func TestAnUpdateOfTheSwarmFillsInDefaults(t *testing.T) {
 	}
 
 	ten := int64(10)
-	if err := c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: &ten}}, control.RotateFlags{}); err != nil {
+	err = c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: &ten}},
+		control.RotateFlags{})
+	if err != nil {
 		t.Fatal(err)
 	}
 
-	if s, err = c.Swarm(t.Context()); err != nil {
+	s, err = c.Swarm(t.Context())
+	if err != nil {
 		t.Fatal(err)
 	}
 
-	if p := s.Spec; p.Name != "default" || *p.Orchestration.TaskHistoryRetentionLimit != 10 || p.Raft.SnapshotInterval != 10000 || p.Raft.KeepOldSnapshots == nil ||
+	if p := s.Spec; p.Name != "default" || *p.Orchestration.TaskHistoryRetentionLimit != 10 || p.Raft.SnapshotInterval != 10000 ||
+		p.Raft.KeepOldSnapshots == nil ||
 		p.Dispatcher.HeartbeatPeriod != 2*time.Second || p.CAConfig.NodeCertExpiry != 90*24*time.Hour {
 		t.Errorf("%+v", p)
 	}

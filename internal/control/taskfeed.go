@@ -14,12 +14,17 @@ import (
 )
 
 // LogsOf selects the service or task whose logs to read, by ID, name or unique ID prefix. Exactly one field is set.
-type LogsOf struct{ Service, Task string }
+type LogsOf struct {
+	Service string
+	Task    string
+}
 
 // TaskLine is a log line from a task's container.
 type TaskLine struct {
 	engine.LogLine
-	NodeID, ServiceID, TaskID string
+	NodeID    string
+	ServiceID string
+	TaskID    string
 }
 
 // Feed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent use.
@@ -48,13 +53,17 @@ func (c *Control) Feed(ctx context.Context, target LogsOf) (*Feed, error) {
 	var spec *swarm.ContainerSpec
 	if target.Task != "" {
 		var t *cluster.Task
-		if t, err = findRecord(f.snap, "task", target.Task, taskName); err == nil {
-			f.taskID, spec = t.ID, t.Spec.ContainerSpec
+		t, err = findRecord(f.snap, "task", target.Task, taskName)
+		if err == nil {
+			f.taskID = t.ID
+			spec = t.Spec.ContainerSpec
 		}
 	} else {
 		var s *cluster.Service
-		if s, err = findRecord(f.snap, "service", target.Service, serviceName); err == nil {
-			f.serviceID, spec = s.ID, s.Spec.TaskTemplate.ContainerSpec
+		s, err = findRecord(f.snap, "service", target.Service, serviceName)
+		if err == nil {
+			f.serviceID = s.ID
+			spec = s.Spec.TaskTemplate.ContainerSpec
 		}
 	}
 	if err != nil {
@@ -79,7 +88,8 @@ func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err 
 			return nil, false, err
 		}
 
-		if changed = slices.ContainsFunc(events, f.isRelevant); changed {
+		changed = slices.ContainsFunc(events, f.isRelevant)
+		if changed {
 			f.snap = f.manager.Store.Snapshot()
 		}
 	}

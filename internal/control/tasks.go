@@ -19,7 +19,8 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 	}
 
 	filter := filters(f)
-	if err := filter.checkKeys("id", "name", "service", "node", "label", "desired-state", "runtime", "_up-to-date"); err != nil {
+	err = filter.checkKeys("id", "name", "service", "node", "label", "desired-state", "runtime", "_up-to-date")
+	if err != nil {
 		return nil, err
 	}
 
@@ -99,7 +100,12 @@ func isUpToDate(snap *store.Snapshot, t *cluster.Task) bool {
 }
 
 // resolveIDs returns the IDs of the records that refs name. A reference that does not resolve is kept as an ID.
-func resolveIDs[T cluster.Object](snap *store.Snapshot, refs []string, kind string, name func(T) string) map[string]bool {
+func resolveIDs[T cluster.Object](
+	snap *store.Snapshot,
+	refs []string,
+	kind string,
+	name func(T) string,
+) map[string]bool {
 	ids := map[string]bool{}
 	for _, r := range refs {
 		if o, err := findRecord(snap, kind, r, name); err == nil {

@@ -62,7 +62,8 @@ func TestTheUnlockKeyFollowsTheSwarmsSetting(t *testing.T) {
 
 	var s *swarm.Swarm
 	var err error
-	if s, err = c.Swarm(t.Context()); err != nil || !s.Spec.EncryptionConfig.AutoLockManagers {
+	s, err = c.Swarm(t.Context())
+	if err != nil || !s.Spec.EncryptionConfig.AutoLockManagers {
 		t.Errorf("inspect shows %+v, %v", s, err)
 	}
 }

@@ -26,8 +26,9 @@ type Rotation struct {
 
 // FileVersion is a version of a secret or a config.
 type FileVersion struct {
-	ID, Name string
-	Version  uint64
+	ID      string
+	Name    string
+	Version uint64
 	// Current marks the latest version, which holds the original name.
 	Current bool
 	swarm.Meta
@@ -65,7 +66,8 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
 				for _, r := range cs.Secrets {
 					if r.SecretName == spec.Name {
-						r.SecretID, uses = id, true
+						r.SecretID = id
+						uses = true
 					}
 				}
 
@@ -103,7 +105,8 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
 				for _, r := range cs.Configs {
 					if r.ConfigName == spec.Name {
-						r.ConfigID, uses = id, true
+						r.ConfigID = id
+						uses = true
 					}
 				}
 
@@ -114,7 +117,10 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 }
 
 // runRotation runs fn in a transaction and passes it the ID for the new version.
-func (c *Control) runRotation(ctx context.Context, fn func(tx *store.Tx, id string) (*Rotation, error)) (out *Rotation, err error) {
+func (c *Control) runRotation(
+	ctx context.Context,
+	fn func(tx *store.Tx, id string) (*Rotation, error),
+) (out *Rotation, err error) {
 	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
@@ -156,7 +162,8 @@ func reconstructRotation(snap *store.Snapshot, id string) *Rotation {
 }
 
 func errSuperseded(kind, name, latest string) error {
-	return errdefs.ErrFailedPrecondition.WithMessage(kind + " " + name + " is an older version of " + kind + " " + latest + ": rotate that")
+	return errdefs.ErrFailedPrecondition.WithMessage(
+		kind + " " + name + " is an older version of " + kind + " " + latest + ": rotate that")
 }
 
 // isStackRedeploy reports whether an update targets the latest version and comes from the stack that owns it.
@@ -177,7 +184,9 @@ func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpe
 		return taken
 	})
 
-	next.ID, next.Spec, next.Number = id, spec, prior.Number+1
+	next.ID = id
+	next.Spec = spec
+	next.Number = prior.Number + 1
 	next.Spec.Data = nil
 
 	tx.Write(store.PutSpec(prior))
@@ -199,7 +208,9 @@ func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpe
 		return taken
 	})
 
-	next.ID, next.Spec, next.Number = id, spec, prior.Number+1
+	next.ID = id
+	next.Spec = spec
+	next.Number = prior.Number + 1
 
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
@@ -228,7 +239,11 @@ func transferName(tx *store.Tx, kind cluster.Kind, name, newID, versionedName, o
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, name), Owner: newID, OwnerName: name}))
 	}
 
-	tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(kind, versionedName), Owner: oldID, OwnerName: versionedName}))
+	tx.Write(store.Create(&cluster.Claim{
+		ID:        cluster.ClaimName(kind, versionedName),
+		Owner:     oldID,
+		OwnerName: versionedName,
+	}))
 }
 
 // updateReferences calls rewrite on each service's container spec, stores the services for which it returns true and
@@ -242,7 +257,8 @@ func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []s
 		}
 
 		prev := old.Clone().(*cluster.Service).Spec
-		s.PreviousSpec, s.UpdateStatus = &prev, nil // the planner starts the update
+		s.PreviousSpec = &prev
+		s.UpdateStatus = nil // the planner starts the update
 		tx.Write(store.PutBoth(s))
 		ids = append(ids, s.ID)
 	}

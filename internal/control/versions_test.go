@@ -62,7 +62,8 @@ func TestRotate(t *testing.T) {
 	}
 
 	vs, err := c.SecretVersions(t.Context(), first) // any version's ID lists them all
-	if err != nil || len(vs) != 2 || vs[0].ID != r.ID || !vs[0].Current || vs[1].Name != "pass.v1" || vs[1].Current || !slices.Equal(vs[0].Services, []string{"api", "web"}) || len(vs[1].Services) != 0 {
+	if err != nil || len(vs) != 2 || vs[0].ID != r.ID || !vs[0].Current || vs[1].Name != "pass.v1" || vs[1].Current ||
+		!slices.Equal(vs[0].Services, []string{"api", "web"}) || len(vs[1].Services) != 0 {
 		t.Errorf("versions %+v, %v", vs, err)
 	}
 
@@ -126,11 +127,13 @@ func TestStackDeployCreatesConfigVersion(t *testing.T) {
 	sp.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{configRef(first.ID, "shop_page", "/page")}
 	mustCreate(t, c, sp)
 	plain, _ := s.Snapshot().ConfigByName("page")
-	if err := c.UpdateConfig(t.Context(), plain.ID, plain.Version.Index, configSpec("page", "two", nil)); !errdefs.IsInvalidArgument(err) || err.Error() != "only updates to Labels are allowed" {
+	err := c.UpdateConfig(t.Context(), plain.ID, plain.Version.Index, configSpec("page", "two", nil))
+	if !errdefs.IsInvalidArgument(err) || err.Error() != "only updates to Labels are allowed" {
 		t.Errorf("a config of no stack: %v", err)
 	}
 
-	if err := c.UpdateConfig(t.Context(), first.ID, first.Version.Index, configSpec("shop_page", "two", map[string]string{cluster.LabelStack: "other"})); !errdefs.IsInvalidArgument(err) {
+	err = c.UpdateConfig(t.Context(), first.ID, first.Version.Index, configSpec("shop_page", "two", map[string]string{cluster.LabelStack: "other"}))
+	if !errdefs.IsInvalidArgument(err) {
 		t.Errorf("another stack's deploy: %v", err)
 	}
 

@@ -23,15 +23,21 @@ func diffSnapshots(before, after *store.Snapshot) ([]httpapi.DryRunChange, error
 	}
 
 	err := cmp.Or(
-		add(diffRecords(before, after, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
+		add(diffRecords(before, after, "network", func(n *cluster.Network) (string, any) {
+			return n.Spec.Name, n.Spec
+		})),
 		add(diffRecords(before, after, "secret", func(s *cluster.Secret) (string, any) {
 			spec := s.Spec
 			spec.Data = nil
 			return spec.Name, spec
 		})),
-		add(diffRecords(before, after, "config", func(c *cluster.Config) (string, any) { return c.Spec.Name, summarizeConfig(c) })),
+		add(diffRecords(before, after, "config", func(c *cluster.Config) (string, any) {
+			return c.Spec.Name, summarizeConfig(c)
+		})),
 		add(diffServices(before, after)),
-		add(diffRecords(before, after, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
+		add(diffRecords(before, after, "node", func(n *cluster.Node) (string, any) {
+			return n.Description.Hostname, n.Spec
+		})),
 		add(diffRecords(before, after, "swarm", func(s *cluster.Swarm) (string, any) {
 			spec := s.Spec
 			spec.CAConfig.SigningCAKey = ""
@@ -44,9 +50,12 @@ func diffSnapshots(before, after *store.Snapshot) ([]httpapi.DryRunChange, error
 // diffServices returns the service changes with their effect on tasks. It includes jobs whose spec is unchanged but
 // which would run again, since updating a job starts a run.
 func diffServices(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
-	out, err := diffRecords(before, after, "service", func(s *cluster.Service) (string, any) { return s.Spec.Name, s.Spec })
+	out, err := diffRecords(before, after, "service", func(s *cluster.Service) (string, any) {
+		return s.Spec.Name, s.Spec
+	})
 	for s := range store.List[*cluster.Service](after) {
-		if startsJobRun(before, s) && !slices.ContainsFunc(out, func(c httpapi.DryRunChange) bool { return c.ID == s.ID }) {
+		if startsJobRun(before, s) &&
+			!slices.ContainsFunc(out, func(c httpapi.DryRunChange) bool { return c.ID == s.ID }) {
 			out = append(out, httpapi.DryRunChange{
 				Kind:   "service",
 				Action: "update",
@@ -87,7 +96,11 @@ func summarizeConfig(c *cluster.Config) any {
 }
 
 // diffRecords returns the changes to records of type T. describe returns a record's name and the part to compare.
-func diffRecords[T cluster.Object](before, after *store.Snapshot, kind string, describe func(T) (name string, spec any)) ([]httpapi.DryRunChange, error) {
+func diffRecords[T cluster.Object](
+	before, after *store.Snapshot,
+	kind string,
+	describe func(T) (name string, spec any),
+) ([]httpapi.DryRunChange, error) {
 	var out []httpapi.DryRunChange
 	for o := range store.List[T](after) {
 		name, spec := describe(o)
@@ -104,7 +117,8 @@ func diffRecords[T cluster.Object](before, after *store.Snapshot, kind string, d
 		}
 
 		var err error
-		if c.Fields, err = diffFields(from, spec); err != nil {
+		c.Fields, err = diffFields(from, spec)
+		if err != nil {
 			return nil, err
 		}
 
@@ -148,12 +162,15 @@ func countTaskChanges(before, after *store.Snapshot, id string) *httpapi.DryRunT
 	case !exists:
 		out.Stopped = running
 	case svc.JobStatus != nil:
-		if out.Runs = startsJobRun(before, svc); out.Runs {
-			out.Replaced, out.Stopped = 0, running // the remaining tasks of the previous run
+		out.Runs = startsJobRun(before, svc)
+		if out.Runs {
+			out.Replaced = 0
+			out.Stopped = running // the remaining tasks of the previous run
 		}
 	case svc.Spec.Mode.Replicated != nil:
 		want := int(svc.Replicas())
-		out.Started, out.Stopped = max(0, want-running), max(0, running-want)
+		out.Started = max(0, want-running)
+		out.Stopped = max(0, running-want)
 		out.Replaced = max(0, min(replaced, running-out.Stopped))
 	}
 

@@ -91,15 +91,19 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 		base:     base,
 		forked:   forked,
 		api: httpapi.New(httpapi.Config{
-			Control: forked, Networks: networkBackend{forked, r.cfg.Host}, Log: r.cfg.Log,
+			Control:  forked,
+			Networks: networkBackend{forked, r.cfg.Host},
+			Log:      r.cfg.Log,
 		}),
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.expireLocked(dryRun.lastUsed)
 	if len(r.runs) >= maxRuns {
-		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("%d dry runs are under way, which is the limit: try again in a minute", maxRuns))
+		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+			"%d dry runs are under way, which is the limit: try again in a minute", maxRuns))
 	}
 
 	id = cluster.NewID()
@@ -141,11 +145,14 @@ func (r *Runs) expireLocked(now time.Time) {
 func (r *Runs) lookupRun(id string) (*run, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	now := time.Now()
 	r.expireLocked(now)
 	dryRun, ok := r.runs[id]
 	if !ok {
-		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("dry run %s not found: a dry run expires %s after its last request, or when the daemon stops", id, idleTimeout))
+		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+			"dry run %s not found: a dry run expires %s after its last request, or when the daemon stops",
+			id, idleTimeout))
 	}
 
 	dryRun.lastUsed = now
@@ -173,7 +180,10 @@ func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, 
 	case readOnly:
 		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
 	default:
-		writeError(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be tried: a dry run covers only the swarm's services, nodes, networks, secrets, configs and settings", req.Method, path))
+		writeError(w, http.StatusNotImplemented, fmt.Errorf(
+			"%s %s cannot be tried: a dry run covers only the swarm's services, nodes, networks, secrets, "+
+				"configs and settings",
+			req.Method, path))
 	}
 }
 

@@ -43,8 +43,11 @@ func newManager(t *testing.T) (*Runs, http.Handler, *store.Store) {
 
 	ctl := control.New(noRegistry{})
 	ctl.Activate(&control.Manager{
-		NodeID: "n1", Store: s, ReadBarrier: func(context.Context) error { return nil },
-		Leader: func() string { return "n1" }, MayDemote: func(string) error { return nil },
+		NodeID:      "n1",
+		Store:       s,
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      func() string { return "n1" },
+		MayDemote:   func(string) error { return nil },
 	})
 	r := New(Config{Control: ctl, Host: func() []network.Inspect { return nil }})
 	return r, r.Wrap(httpapi.New(httpapi.Config{Control: ctl, DryRuns: r})), s
@@ -167,7 +170,8 @@ func TestBounds(t *testing.T) {
 		}
 
 		time.Sleep(time.Second)
-		if openRun(t, r); len(r.runs) != 2 {
+		openRun(t, r)
+		if len(r.runs) != 2 {
 			t.Errorf("%d are kept, want the one that was asked for and the new one", len(r.runs))
 		}
 	})
@@ -190,47 +194,20 @@ func TestFields(t *testing.T) {
 		from, to any
 		want     []httpapi.DryRunField
 	}{
-		"equal": {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
-		"a number": {spec(&two, nil, nil), spec(&three, nil, nil), []httpapi.DryRunField{{
-			Path: "Mode.Replicated.Replicas",
-			From: "2",
-			To:   "3",
-		}}},
+		"equal":              {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
+		"a number":           {spec(&two, nil, nil), spec(&three, nil, nil), []httpapi.DryRunField{{Path: "Mode.Replicated.Replicas", From: "2", To: "3"}}},
 		"order of variables": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"B=2", "A=1"}, nil), nil},
 		"a variable": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"A=", "B=2"}, nil),
 			[]httpapi.DryRunField{{Path: "TaskTemplate.ContainerSpec.Env[A]", From: "1", To: `""`}}},
 		"order of arguments": {spec(&two, nil, []string{"a", "b"}), spec(&two, nil, []string{"b", "a"}), []httpapi.DryRunField{
-			{
-				Path: "TaskTemplate.ContainerSpec.Args[0]",
-				From: "a",
-				To:   "b",
-			}, {
-				Path: "TaskTemplate.ContainerSpec.Args[1]",
-				From: "b",
-				To:   "a",
-			}}},
+			{Path: "TaskTemplate.ContainerSpec.Args[0]", From: "a", To: "b"}, {Path: "TaskTemplate.ContainerSpec.Args[1]", From: "b", To: "a"}}},
 		"a port before another": {spec(&two, nil, nil, port(80, 8080)), spec(&two, nil, nil, port(443, 8443), port(80, 8080)), []httpapi.DryRunField{
-			{
-				Path: "EndpointSpec.Ports[443/tcp].Protocol",
-				To:   "tcp",
-			}, {
-				Path: "EndpointSpec.Ports[443/tcp].PublishedPort",
-				To:   "8443",
-			},
+			{Path: "EndpointSpec.Ports[443/tcp].Protocol", To: "tcp"}, {Path: "EndpointSpec.Ports[443/tcp].PublishedPort", To: "8443"},
 			{Path: "EndpointSpec.Ports[443/tcp].TargetPort", To: "443"}}},
 		"a port twice": {spec(&two, nil, nil, port(80, 8080)), spec(&two, nil, nil, port(80, 8080), port(80, 8081)), []httpapi.DryRunField{
-			{
-				Path: "EndpointSpec.Ports[80/tcp#2].Protocol",
-				To:   "tcp",
-			}, {
-				Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort",
-				To:   "8081",
-			},
+			{Path: "EndpointSpec.Ports[80/tcp#2].Protocol", To: "tcp"}, {Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort", To: "8081"},
 			{Path: "EndpointSpec.Ports[80/tcp#2].TargetPort", To: "80"}}},
-		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil}, []httpapi.DryRunField{{
-			Path: "A",
-			To:   "true",
-		}}},
+		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil}, []httpapi.DryRunField{{Path: "A", To: "true"}}},
 	} {
 		got, err := diffFields(c.from, c.to)
 		if err != nil {

@@ -106,7 +106,9 @@ var identityFields = []string{"Target", "TargetPort", "SecretName", "ConfigName"
 func nameElement(i int, v any) (name string, value any) {
 	switch v := v.(type) {
 	case string:
-		if k, val, ok := strings.Cut(v, "="); ok && k != "" && !strings.HasPrefix(k, "-") && !strings.ContainsAny(k, " /") {
+		k, val, ok := strings.Cut(v, "=")
+		isEnvVar := ok && k != "" && !strings.HasPrefix(k, "-") && !strings.ContainsAny(k, " /")
+		if isEnvVar {
 			if val == "" {
 				return k, `""`
 			}

@@ -93,5 +93,6 @@ func (networkBackend) Disconnect(context.Context, string, string, bool) error {
 }
 
 func errHostNetwork() error {
-	return errdefs.ErrNotImplemented.WithMessage("changes of a host's own networks cannot be tried: a dry run covers only the swarm")
+	return errdefs.ErrNotImplemented.WithMessage(
+		"changes of a host's own networks cannot be tried: a dry run covers only the swarm")
 }

@@ -95,7 +95,8 @@ func (a *api) getArchive(c *call, path string) error {
 func acceptsGzip(h http.Header) bool {
 	for e := range strings.SplitSeq(strings.Join(h.Values("Accept-Encoding"), ","), ",") {
 		name, params, _ := strings.Cut(e, ";")
-		if name = strings.TrimSpace(name); name != "gzip" {
+		name = strings.TrimSpace(name)
+		if name != "gzip" {
 			continue
 		}
 
@@ -110,7 +111,8 @@ func acceptsGzip(h http.Header) bool {
 
 func (a *api) putArchive(c *call, path string) error {
 	return a.Containers.WriteFiles(c.Context(), c.pathParam, path, c.Body, engine.WriteOptions{
-		OwnerUser: c.queryBool("copyUIDGID"), KeepKinds: c.queryBool("noOverwriteDirNonDir"),
+		OwnerUser: c.queryBool("copyUIDGID"),
+		KeepKinds: c.queryBool("noOverwriteDirNonDir"),
 	})
 }
 

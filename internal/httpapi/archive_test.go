@@ -57,10 +57,7 @@ func firstFile(t *testing.T, r io.Reader) string {
 func TestClientFiles(t *testing.T) {
 	e := apitest.NewEngine()
 	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "a",
-		Config: &container.Config{Image: "hello:1"},
-	}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "hello:1"}}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -108,10 +105,7 @@ func TestClientFiles(t *testing.T) {
 	}
 
 	d, err := c.ContainerDiff(ctx, "a", client.ContainerDiffOptions{})
-	if diff := cmp.Diff([]container.FilesystemChange{{
-		Kind: container.ChangeAdd,
-		Path: "/tmp/f",
-	}}, d.Changes); diff != "" || err != nil {
+	if diff := cmp.Diff([]container.FilesystemChange{{Kind: container.ChangeAdd, Path: "/tmp/f"}}, d.Changes); diff != "" || err != nil {
 		t.Error(diff, err)
 	}
 
@@ -119,7 +113,8 @@ func TestClientFiles(t *testing.T) {
 		t.Errorf("stat of nothing: %v", err)
 	}
 
-	if _, err := c.CopyFromContainer(ctx, "a", client.CopyFromContainerOptions{SourcePath: "/no"}); !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "Could not find the file /no in container a") {
+	_, err = c.CopyFromContainer(ctx, "a", client.CopyFromContainerOptions{SourcePath: "/no"})
+	if !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "Could not find the file /no in container a") {
 		t.Errorf("copy of nothing: %v", err)
 	}
 }
@@ -165,7 +160,8 @@ func TestArchive(t *testing.T) {
 		w := request(t, h, "GET", "/containers/a/archive?path=/tmp/f", "", "", "Accept-Encoding", accept)
 		var r io.Reader = w.Body
 		if want != "" {
-			if r, err = gzip.NewReader(w.Body); err != nil {
+			r, err = gzip.NewReader(w.Body)
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -179,10 +175,7 @@ func TestArchive(t *testing.T) {
 func TestClientCommit(t *testing.T) {
 	e := apitest.NewEngine()
 	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "a",
-		Config: &container.Config{Image: "hello:1"},
-	}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "hello:1"}}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -44,7 +44,8 @@ func (a *api) attachContainer(c *call) error {
 	var h *hijackedConn
 	o.Open = func() (engine.Streams, error) {
 		var err error
-		if h, err = c.hijack(info.Config == nil || !info.Config.Tty); err != nil {
+		h, err = c.hijack(info.Config == nil || !info.Config.Tty)
+		if err != nil {
 			return engine.Streams{}, err
 		}
 

@@ -113,8 +113,19 @@ type Control interface {
 	Service(ctx context.Context, id string, insertDefaults bool) (*swarm.Service, error)
 	// CreateService stores encodedAuth, the X-Registry-Auth header if any, for the nodes' pulls. With queryRegistry
 	// it pins an image that has no digest, and returns a warning if that fails.
-	CreateService(ctx context.Context, spec swarm.ServiceSpec, encodedAuth string, queryRegistry bool) (*swarm.ServiceCreateResponse, error)
-	UpdateService(ctx context.Context, id string, version uint64, spec swarm.ServiceSpec, o UpdateOptions) (*swarm.ServiceUpdateResponse, error)
+	CreateService(
+		ctx context.Context,
+		spec swarm.ServiceSpec,
+		encodedAuth string,
+		queryRegistry bool,
+	) (*swarm.ServiceCreateResponse, error)
+	UpdateService(
+		ctx context.Context,
+		id string,
+		version uint64,
+		spec swarm.ServiceSpec,
+		o UpdateOptions,
+	) (*swarm.ServiceUpdateResponse, error)
 	RemoveService(ctx context.Context, id string) error
 
 	// Tasks takes the filters id, name, service, node, label, desired-state, runtime.
@@ -163,7 +174,13 @@ type TaskLogs interface {
 	// TaskLogs streams the logs of the target's tasks from all nodes. It first calls open once, reporting whether the
 	// containers have a terminal, and then each for every line in time order. With Follow it continues until ctx is
 	// done or the service or task is gone. If each fails, it stops and returns that error.
-	TaskLogs(ctx context.Context, target LogsOf, o engine.LogOptions, open func(tty bool), each func(TaskLine) error) error
+	TaskLogs(
+		ctx context.Context,
+		target LogsOf,
+		o engine.LogOptions,
+		open func(tty bool),
+		each func(TaskLine) error,
+	) error
 }
 
 // LogsOf selects the service or task whose logs to read.

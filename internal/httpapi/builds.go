@@ -28,7 +28,9 @@ func (a *api) buildRoutes() []route {
 		post("/build/cancel", with(a.cancelBuild)),
 		post("/build/prune", with(a.pruneBuilds)).noTimeout(),
 		post("/session", with(func(c *call) error {
-			return a.upgradeH2C(c, func(conn net.Conn) error { return a.Builder.ServeSession(c.Context(), conn, c.Header) })
+			return a.upgradeH2C(c, func(conn net.Conn) error {
+				return a.Builder.ServeSession(c.Context(), conn, c.Header)
+			})
 		})).noTimeout(),
 		post("/grpc", with(func(c *call) error {
 			return a.upgradeH2C(c, func(conn net.Conn) error { return a.Builder.ServeBuildKit(c.Context(), conn) })
@@ -51,6 +53,7 @@ func (b *buildTracker) register(ctx context.Context, id string) (_ context.Conte
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.cancel == nil {
 		b.cancel = map[string]context.CancelFunc{}
 	}
@@ -72,6 +75,7 @@ func (a *api) cancelBuild(c *call) error {
 
 	a.builds.mu.Lock()
 	defer a.builds.mu.Unlock()
+
 	if cancel, ok := a.builds.cancel[id]; ok {
 		cancel()
 	}
@@ -140,7 +144,7 @@ func (w buildOutputWriter) Write(b []byte) (int, error) {
 }
 
 // parseBuildOptions parses the query of POST /build and rejects unsupported options. Like BuildKit in Docker, it
-// ignores those that apply only to the classic builder: rm, forcerm, and the CPU and memory limits.
+// ignores options that apply only to the classic builder: rm, forcerm, and the CPU and memory limits.
 func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 	q := c.query
 	o := &engine.BuildOptions{
@@ -153,10 +157,12 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 		Pull:       c.queryBool("pull"),
 	}
 	if c.queryBool("squash") {
-		return nil, notImplemented("squashing an image is not supported: build it in several stages and copy the result into the last")
+		return nil, notImplemented(
+			"squashing an image is not supported: build it in several stages and copy the result into the last")
 	}
 	if v := q.Get("version"); v == string(build.BuilderBuildKit) {
-		return nil, notImplemented("builds by session over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
+		return nil, notImplemented(
+			"builds by session over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
 	}
 
 	for _, t := range q["t"] {
@@ -172,7 +178,12 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 		o.Names = append(o.Names, name)
 	}
 
-	for name, dst := range map[string]any{"buildargs": &o.Args, "labels": &o.Labels, "cachefrom": &o.CacheFrom, "ulimits": &o.Ulimits} {
+	for name, dst := range map[string]any{
+		"buildargs": &o.Args,
+		"labels":    &o.Labels,
+		"cachefrom": &o.CacheFrom,
+		"ulimits":   &o.Ulimits,
+	} {
 		if v := q.Get(name); v != "" {
 			if err := json.Unmarshal([]byte(v), dst); err != nil {
 				return nil, invalidArgument("error reading build args: %s: %s", name, err)
@@ -182,13 +193,15 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 
 	if v := q.Get("shmsize"); v != "" {
 		var err error
-		if o.ShmSize, err = strconv.ParseInt(v, 10, 64); err != nil {
+		o.ShmSize, err = strconv.ParseInt(v, 10, 64)
+		if err != nil {
 			return nil, invalidArgument("invalid shmsize %q", v)
 		}
 	}
 
 	var err error
-	if o.Platform, err = parsePlatform(q.Get("platform")); err != nil {
+	o.Platform, err = parsePlatform(q.Get("platform"))
+	if err != nil {
 		return nil, err
 	}
 
@@ -209,9 +222,15 @@ func (a *api) pruneBuilds(c *call) error {
 	}
 
 	o := engine.PruneBuildOptions{All: c.queryBool("all")}
-	for name, dst := range map[string]*int64{"keep-storage": &o.Reserved, "reserved-space": &o.Reserved, "max-used-space": &o.MaxUsed, "min-free-space": &o.MinFree} {
+	for name, dst := range map[string]*int64{
+		"keep-storage":   &o.Reserved,
+		"reserved-space": &o.Reserved,
+		"max-used-space": &o.MaxUsed,
+		"min-free-space": &o.MinFree,
+	} {
 		if v := c.query.Get(name); v != "" {
-			if *dst, err = strconv.ParseInt(v, 10, 64); err != nil || *dst < 0 {
+			*dst, err = strconv.ParseInt(v, 10, 64)
+			if err != nil || *dst < 0 {
 				return invalidArgument("%s is in bytes and expects an integer, got %v", name, v)
 			}
 		}
@@ -263,7 +282,9 @@ func (a *api) upgradeH2C(c *call, serve func(net.Conn) error) error {
 	if err := conn.SetDeadline(time.Time{}); err != nil { // clear the server's header timeout
 		return nil // too late for an HTTP error
 	}
-	if _, err := io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"); err != nil {
+
+	const header = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
+	if _, err := io.WriteString(conn, header); err != nil {
 		return nil
 	}
 

@@ -56,15 +56,8 @@ func TestBuild(t *testing.T) {
 		Labels:      map[string]string{"l": "v"},
 		CacheFrom:   []string{"c"},
 		ShmSize:     5,
-		Ulimits: []*container.Ulimit{{
-			Name: "nofile",
-			Soft: 1,
-			Hard: 2,
-		}},
-		Platforms: []ocispec.Platform{{
-			OS:           "linux",
-			Architecture: "amd64",
-		}},
+		Ulimits:     []*container.Ulimit{{Name: "nofile", Soft: 1, Hard: 2}},
+		Platforms:   []ocispec.Platform{{OS: "linux", Architecture: "amd64"}},
 		AuthConfigs: map[string]registry.AuthConfig{"r.test": {Username: "u", Password: "p"}},
 	})
 	if err != nil {
@@ -103,16 +96,9 @@ func TestBuild(t *testing.T) {
 		Labels:     map[string]string{"l": "v"},
 		CacheFrom:  []string{"c"},
 		ShmSize:    5,
-		Ulimits: []*container.Ulimit{{
-			Name: "nofile",
-			Soft: 1,
-			Hard: 2,
-		}},
-		Platform: &ocispec.Platform{
-			OS:           "linux",
-			Architecture: "amd64",
-		},
-		Auth: map[string]registry.AuthConfig{"r.test": {Username: "u", Password: "p"}},
+		Ulimits:    []*container.Ulimit{{Name: "nofile", Soft: 1, Hard: 2}},
+		Platform:   &ocispec.Platform{OS: "linux", Architecture: "amd64"},
+		Auth:       map[string]registry.AuthConfig{"r.test": {Username: "u", Password: "p"}},
 	}, b.Asked); d != "" {
 		t.Error(d)
 	}
@@ -123,7 +109,8 @@ func TestBuild(t *testing.T) {
 		t.Errorf("a build that fails: %d %s", w.Code, got)
 	}
 
-	if w = request(t, newBuildHandler(b), "POST", "/build?q=1", "application/x-tar", "x"); w.Code != 500 || errorMessage(t, w) != "exit code: 3" {
+	w = request(t, newBuildHandler(b), "POST", "/build?q=1", "application/x-tar", "x")
+	if w.Code != 500 || errorMessage(t, w) != "exit code: 3" {
 		t.Errorf("a quiet build that fails: %d %s", w.Code, w.Body)
 	}
 }
@@ -131,8 +118,12 @@ func TestBuild(t *testing.T) {
 // TestBuildQuery sends invalid and unsupported build options.
 func TestBuildQuery(t *testing.T) {
 	for query, want := range map[string]string{
-		"squash=1": "squashing an image is not supported", "version=2": "builds by session over POST /build are not supported", "t=UPPER": "invalid reference format",
-		"buildargs=7": "error reading build args: buildargs", "shmsize=x": `invalid shmsize "x"`, "platform=a/b/c/d/e": "",
+		"squash=1":           "squashing an image is not supported",
+		"version=2":          "builds by session over POST /build are not supported",
+		"t=UPPER":            "invalid reference format",
+		"buildargs=7":        "error reading build args: buildargs",
+		"shmsize=x":          `invalid shmsize "x"`,
+		"platform=a/b/c/d/e": "",
 	} {
 		w := request(t, newBuildHandler(&apitest.Builder{}), "POST", "/build?"+query, "application/x-tar", "x")
 		if got := errorMessage(t, w); w.Code/100 == 2 || !strings.Contains(got, want) {
@@ -162,18 +153,7 @@ func TestCancelBuild(t *testing.T) {
 
 // TestBuildCache inspects and prunes the build cache.
 func TestBuildCache(t *testing.T) {
-	b := &apitest.Builder{Cache: []build.CacheRecord{{
-		ID:    "a",
-		Size:  5,
-		InUse: true,
-	}, {
-		ID:   "b",
-		Size: 7,
-	}, {
-		ID:     "c",
-		Size:   100,
-		Shared: true,
-	}}}
+	b := &apitest.Builder{Cache: []build.CacheRecord{{ID: "a", Size: 5, InUse: true}, {ID: "b", Size: 7}, {ID: "c", Size: 100, Shared: true}}}
 	c, ctx := newClient(t, newBuildHandler(b))
 	du, err := c.DiskUsage(ctx, client.DiskUsageOptions{BuildCache: true, Verbose: true})
 	if err != nil {
@@ -197,7 +177,8 @@ func TestBuildCache(t *testing.T) {
 		t.Errorf("pruned: %+v", p)
 	}
 
-	if w := request(t, newBuildHandler(b), "POST", `/build/prune?filters={"colour":["red"]}`, "", ""); w.Code != 400 || errorMessage(t, w) != "invalid filter 'colour'" {
+	if w := request(t, newBuildHandler(b), "POST", `/build/prune?filters={"colour":["red"]}`, "", ""); w.Code != 400 ||
+		errorMessage(t, w) != "invalid filter 'colour'" {
 		t.Errorf("an unknown filter: %d %s", w.Code, w.Body)
 	}
 }

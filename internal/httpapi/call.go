@@ -129,7 +129,8 @@ func parseTime(name, s string) (time.Time, error) {
 	whole, frac, _ := strings.Cut(s, ".")
 	sec, err := strconv.ParseInt(whole, 10, 64)
 	if err != nil || len(frac) > 9 || strings.Trim(frac, "0123456789") != "" {
-		return time.Time{}, invalidArgument("invalid value for %q: %q is not a time in Unix seconds, of RFC 3339 or a duration", name, s)
+		return time.Time{}, invalidArgument(
+			"invalid value for %q: %q is not a time in Unix seconds, of RFC 3339 or a duration", name, s)
 	}
 
 	nano, err := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64)

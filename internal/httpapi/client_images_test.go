@@ -74,31 +74,23 @@ func TestClientImageOperations(t *testing.T) {
 	}
 	saved, err := c.ImageSave(ctx, []string{"hello:1", "team/hello"})
 	read("save", saved, err, "hello:1\nteam/hello")
-	imported, err := c.ImageImport(ctx, client.ImageImportSource{
-		Source:     strings.NewReader("tar"),
-		SourceName: "-",
-	}, "new/image",
+	imported, err := c.ImageImport(ctx, client.ImageImportSource{Source: strings.NewReader("tar"), SourceName: "-"}, "new/image",
 		client.ImageImportOptions{
-			Tag:     "7",
-			Message: "m",
-			Changes: []string{"CMD x"},
-			Platform: ocispec.Platform{
-				OS:           "linux",
-				Architecture: "arm64",
-			},
+			Tag:      "7",
+			Message:  "m",
+			Changes:  []string{"CMD x"},
+			Platform: ocispec.Platform{OS: "linux", Architecture: "arm64"},
 		})
 	read("import", imported, err, `{"status":"sha256:cc`)
-	if o := e.Imported; o.Name != "new/image:7" || o.Message != "m" || !slices.Equal(o.Changes, []string{"CMD x"}) || o.Platform == nil || o.Platform.Architecture != "arm64" {
+	if o := e.Imported; o.Name != "new/image:7" || o.Message != "m" || !slices.Equal(o.Changes, []string{"CMD x"}) || o.Platform == nil ||
+		o.Platform.Architecture != "arm64" {
 		t.Errorf("import got %+v", o)
 	}
 
 	auth := base64.URLEncoding.EncodeToString([]byte(`{"username":"u","password":"water"}`))
 	pushed, err := c.ImagePush(ctx, "team/hello", client.ImagePushOptions{
 		RegistryAuth: auth,
-		Platform: &ocispec.Platform{
-			OS:           "linux",
-			Architecture: "amd64",
-		},
+		Platform:     &ocispec.Platform{OS: "linux", Architecture: "amd64"},
 	})
 	read("push", pushed, err, `{"status":"1: digest: sha256:aa`)
 	if o := e.Pushed; o.Auth == nil || o.Auth.Password != "water" || o.AllTags || o.Platform == nil {
@@ -107,7 +99,8 @@ func TestClientImageOperations(t *testing.T) {
 
 	pushed, err = c.ImagePush(ctx, "secret/x:1", client.ImagePushOptions{})
 	read("a push that is refused", pushed, err, `"error":"push access denied`)
-	if pushed, err = c.ImagePush(ctx, "team/hello", client.ImagePushOptions{All: true}); err == nil {
+	pushed, err = c.ImagePush(ctx, "team/hello", client.ImagePushOptions{All: true})
+	if err == nil {
 		_ = pushed.Close()
 	}
 
@@ -116,11 +109,8 @@ func TestClientImageOperations(t *testing.T) {
 	}
 
 	pulled, err := c.ImagePull(ctx, "team/all", client.ImagePullOptions{
-		All: true,
-		Platforms: []ocispec.Platform{{
-			OS:           "linux",
-			Architecture: "arm64",
-		}},
+		All:       true,
+		Platforms: []ocispec.Platform{{OS: "linux", Architecture: "arm64"}},
 	})
 	read("pull", pulled, err, "Pulling from")
 	if o := e.Pulled; !o.AllTags || o.Platform == nil || o.Platform.Architecture != "arm64" {
@@ -135,7 +125,8 @@ func TestClientImageOperations(t *testing.T) {
 		t.Errorf("login %+v, %v", l, err)
 	}
 
-	if p, err := c.ImagePrune(ctx, client.ImagePruneOptions{Filters: client.Filters{}.Add("dangling", "false")}); err != nil || len(p.Report.ImagesDeleted) != 3 || p.Report.SpaceReclaimed != 15 {
+	if p, err := c.ImagePrune(ctx, client.ImagePruneOptions{Filters: client.Filters{}.Add("dangling", "false")}); err != nil ||
+		len(p.Report.ImagesDeleted) != 3 || p.Report.SpaceReclaimed != 15 {
 		t.Errorf("prune %+v, %v", p, err)
 	}
 

@@ -77,7 +77,8 @@ func TestClientSystem(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if i.Info.Name != "node1" || i.Info.Containers != 3 || i.Info.ContainersRunning != 1 || i.Info.Images != 3 || i.Info.ServerVersion != "0.1.0" || i.Info.Swarm.NodeID != "node1id" {
+	if i.Info.Name != "node1" || i.Info.Containers != 3 || i.Info.ContainersRunning != 1 || i.Info.Images != 3 || i.Info.ServerVersion != "0.1.0" ||
+		i.Info.Swarm.NodeID != "node1id" {
 		t.Errorf("info %+v", i.Info)
 	}
 }
@@ -154,7 +155,8 @@ func TestClientRun(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if diff := cmp.Diff([]string{"1970-01-01T00:00:01.000000005Z out\n", "1970-01-01T00:00:02.000000000Z err\n"}, []string{out.String(), errOut.String()}); diff != "" {
+	if diff := cmp.Diff([]string{"1970-01-01T00:00:01.000000005Z out\n", "1970-01-01T00:00:02.000000000Z err\n"},
+		[]string{out.String(), errOut.String()}); diff != "" {
 		t.Errorf("logs: %s", diff)
 	}
 
@@ -173,11 +175,8 @@ func TestLogsArriveSoon(t *testing.T) {
 	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("one\n")}}
 	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name: "a",
-		Config: &container.Config{
-			Image: "hello:1",
-			Tty:   true,
-		},
+		Name:   "a",
+		Config: &container.Config{Image: "hello:1", Tty: true},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -238,10 +237,7 @@ func TestClientVolumes(t *testing.T) {
 		t.Errorf("forced: %v", err)
 	}
 
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "a",
-		Config: &container.Config{Image: "hello:1"},
-	}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "hello:1"}}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -264,6 +260,7 @@ func TestClientEvents(t *testing.T) {
 	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	r := c.Events(ctx, client.EventsListOptions{Filters: client.Filters{}.Add("type", "container").Add("label", "keep=yes")})
 	e.Feed <- engine.Event{Type: "image", Action: "pull", ID: "i"}
 	e.Feed <- engine.Event{

@@ -22,7 +22,8 @@ func (c *command) UnmarshalJSON(b []byte) error {
 // createRequest extends container.CreateRequest with string commands and a field from older API versions.
 type createRequest struct {
 	container.CreateRequest
-	Cmd, Entrypoint *command
+	Cmd        *command
+	Entrypoint *command
 	// MacAddress applies to the network named by NetworkMode. API 1.44 moved it to the endpoint settings, and Docker
 	// ignores it here since 1.52, but docker-py still sends it regardless of version.
 	MacAddress network.HardwareAddr

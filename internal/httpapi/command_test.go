@@ -13,12 +13,14 @@ import (
 // TestCreateForms covers the alternative and legacy encodings of container settings.
 func TestCreateForms(t *testing.T) {
 	for name, test := range map[string]struct{ version, body, want string }{
-		"lists":                  {"1.56", `{"Image":"hello:1","Cmd":["a","b"],"Entrypoint":["c"]}`, "[a b] [c] bridge  "},
-		"strings":                {"1.56", `{"Image":"hello:1","Cmd":"a b","Entrypoint":"c"}`, "[a b] [c] bridge  "},
-		"none":                   {"1.56", `{"Image":"hello:1","Cmd":null,"Entrypoint":[]}`, "[] [] bridge  "},
-		"no network":             {"1.56", `{"Image":"hello:1","NetworkDisabled":true,"NetworkingConfig":{"EndpointsConfig":{"front":{}}}}`, "[] [] none  "},
-		"link address":           {"1.43", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`, "[] [] front  02:00:00:00:00:07"},
-		"link address, newer":    {"1.52", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`, "[] [] front  02:00:00:00:00:07"},
+		"lists":      {"1.56", `{"Image":"hello:1","Cmd":["a","b"],"Entrypoint":["c"]}`, "[a b] [c] bridge  "},
+		"strings":    {"1.56", `{"Image":"hello:1","Cmd":"a b","Entrypoint":"c"}`, "[a b] [c] bridge  "},
+		"none":       {"1.56", `{"Image":"hello:1","Cmd":null,"Entrypoint":[]}`, "[] [] bridge  "},
+		"no network": {"1.56", `{"Image":"hello:1","NetworkDisabled":true,"NetworkingConfig":{"EndpointsConfig":{"front":{}}}}`, "[] [] none  "},
+		"link address": {"1.43", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
+			"[] [] front  02:00:00:00:00:07"},
+		"link address, newer": {"1.52", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
+			"[] [] front  02:00:00:00:00:07"},
 		"IPC that can be joined": {"1.39", `{"Image":"hello:1","MacAddress":null}`, "[] [] bridge shareable "},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -41,14 +43,16 @@ func TestCreateForms(t *testing.T) {
 
 	e := apitest.NewEngine()
 	h := newHandler(e, apitest.NewSwarm())
-	if w := request(t, h, "POST", "/v1.43/containers/create?name=a", jsonType, `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
+	if w := request(t, h, "POST", "/v1.43/containers/create?name=a", jsonType,
+		`{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
 		t.Error("two link addresses:", w.Code, w.Body)
 	}
 
 	request(t, h, "POST", "/containers/create?name=b", jsonType, `{"Image":"hello:1"}`)
 	request(t, h, "POST", "/containers/b/start", "", "")
 	var x container.ExecCreateResponse
-	if w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`); json.Unmarshal(w.Body.Bytes(), &x) != nil || len(e.Execs[x.ID].Request.Cmd) != 1 {
+	if w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`); json.Unmarshal(w.Body.Bytes(), &x) != nil ||
+		len(e.Execs[x.ID].Request.Cmd) != 1 {
 		t.Error("a command that is a string:", w.Body)
 	}
 }

@@ -30,7 +30,8 @@ func (a *api) commitContainer(c *call) error {
 	}
 
 	var err error
-	if o.Ref, err = parseCommitRef(c.query.Get("repo"), c.query.Get("tag")); err != nil {
+	o.Ref, err = parseCommitRef(c.query.Get("repo"), c.query.Get("tag"))
+	if err != nil {
 		return err
 	}
 

@@ -111,7 +111,8 @@ func (a *api) containerStats(c *call) error {
 		}
 
 		before := s
-		if s, err = a.Containers.Stats(c.Context(), id); err != nil {
+		s, err = a.Containers.Stats(c.Context(), id)
+		if err != nil {
 			if stream {
 				return nil // the container was removed; end the stream, as Docker does
 			}
@@ -120,7 +121,8 @@ func (a *api) containerStats(c *call) error {
 		}
 
 		if !s.Read.IsZero() && !before.Read.IsZero() {
-			s.PreRead, s.PreCPUStats = before.Read, before.CPUStats
+			s.PreRead = before.Read
+			s.PreCPUStats = before.CPUStats
 		}
 
 		if !stream {

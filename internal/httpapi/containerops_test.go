@@ -16,10 +16,7 @@ import (
 
 func TestClientLifecycle(t *testing.T) {
 	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "old",
-		Config: &container.Config{Image: "hello:1"},
-	}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "old", Config: &container.Config{Image: "hello:1"}}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -49,10 +46,7 @@ func TestClientLifecycle(t *testing.T) {
 	}
 
 	pids := int64(9)
-	if _, err := c.ContainerUpdate(ctx, "new", client.ContainerUpdateOptions{Resources: &container.Resources{
-		Memory:    7 << 20,
-		PidsLimit: &pids,
-	},
+	if _, err := c.ContainerUpdate(ctx, "new", client.ContainerUpdateOptions{Resources: &container.Resources{Memory: 7 << 20, PidsLimit: &pids},
 		RestartPolicy: &container.RestartPolicy{Name: "always"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -93,10 +87,7 @@ func TestClientLifecycle(t *testing.T) {
 
 func TestClientStats(t *testing.T) {
 	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "new",
-		Config: &container.Config{Image: "hello:1"},
-	}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "new", Config: &container.Config{Image: "hello:1"}}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -59,7 +59,8 @@ func (a *api) listContainers(c *call) error {
 	}
 
 	if v := c.query.Get("limit"); v != "" {
-		if o.Limit, err = strconv.Atoi(v); err != nil {
+		o.Limit, err = strconv.Atoi(v)
+		if err != nil {
 			return invalidArgument("invalid value for limit: %s", v)
 		}
 
@@ -110,18 +111,21 @@ func (a *api) createContainer(c *call) error {
 	}
 
 	if r.NetworkDisabled {
-		r.HostConfig.NetworkMode, networks = network.NetworkNone, nil
+		r.HostConfig.NetworkMode = network.NetworkNone
+		networks = nil
 	}
 
 	if len(body.MacAddress) > 0 && r.HostConfig.NetworkMode.IsPrivate() && !r.HostConfig.NetworkMode.IsNone() {
 		var err error
-		if networks, err = withMAC(networks, string(r.HostConfig.NetworkMode), body.MacAddress); err != nil {
+		networks, err = withMAC(networks, string(r.HostConfig.NetworkMode), body.MacAddress)
+		if err != nil {
 			return err
 		}
 	}
 
 	if !c.versionAtLeast(44) && len(networks) > 1 { // older clients connect further networks after the create
-		return invalidArgument("Container cannot be connected to network endpoints: %s", strings.Join(slices.Sorted(maps.Keys(networks)), ", "))
+		return invalidArgument("Container cannot be connected to network endpoints: %s",
+			strings.Join(slices.Sorted(maps.Keys(networks)), ", "))
 	}
 
 	id, warnings, err := a.Containers.Create(c.Context(), engine.Spec{
@@ -139,7 +143,11 @@ func (a *api) createContainer(c *call) error {
 }
 
 // withMAC returns a copy of networks with the MAC address set on the named one.
-func withMAC(networks map[string]*network.EndpointSettings, name string, mac network.HardwareAddr) (map[string]*network.EndpointSettings, error) {
+func withMAC(
+	networks map[string]*network.EndpointSettings,
+	name string,
+	mac network.HardwareAddr,
+) (map[string]*network.EndpointSettings, error) {
 	out := maps.Clone(networks)
 	if out == nil {
 		out = map[string]*network.EndpointSettings{}
@@ -151,7 +159,9 @@ func withMAC(networks map[string]*network.EndpointSettings, name string, mac net
 	}
 
 	if len(s.MacAddress) > 0 && !slices.Equal(s.MacAddress, mac) {
-		return nil, invalidArgument("the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty")
+		return nil, invalidArgument(
+			"the container-wide MAC address must match the endpoint-specific MAC address for the main network, " +
+				"or be left empty")
 	}
 
 	s.MacAddress = mac
@@ -171,7 +181,8 @@ func (a *api) inspectContainer(c *call) error {
 			return err
 		}
 
-		r.SizeRw, r.SizeRootFs = &rw, &rootFS
+		r.SizeRw = &rw
+		r.SizeRootFs = &rootFS
 	}
 
 	// Old clients expect the short ID among the aliases when they check a container's connections.
@@ -190,10 +201,12 @@ func (a *api) inspectContainer(c *call) error {
 func (a *api) startContainer(c *call) error {
 	// Clients send an empty body or "{}". Configuration belongs in the create request.
 	if c.ContentLength > 7 || c.ContentLength == -1 {
-		return invalidArgument("starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24")
+		return invalidArgument(
+			"starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24")
 	}
 	if c.query.Get("checkpoint") != "" {
-		return notImplemented("starting a container from a checkpoint is not supported: it is not implemented by Shoal yet")
+		return notImplemented(
+			"starting a container from a checkpoint is not supported: it is not implemented by Shoal yet")
 	}
 
 	r, err := a.Containers.Inspect(c.Context(), c.pathParam)

@@ -52,7 +52,8 @@ func (a *api) diskUsage(c *call) error {
 	verbose, legacy := true, true
 	if v := c.query.Get("verbose"); v != "" && c.versionAtLeast(52) {
 		var err error
-		if verbose, err = strconv.ParseBool(v); err != nil {
+		verbose, err = strconv.ParseBool(v)
+		if err != nil {
 			return invalidArgument("invalid value for verbose: %s", v)
 		}
 
@@ -66,7 +67,8 @@ func (a *api) diskUsage(c *call) error {
 
 	var cache []build.CacheRecord
 	if builds && a.Builder != nil {
-		if cache, err = a.Builder.BuildCache(c.Context()); err != nil {
+		cache, err = a.Builder.BuildCache(c.Context())
+		if err != nil {
 			return err
 		}
 	}
@@ -76,7 +78,11 @@ func (a *api) diskUsage(c *call) error {
 
 // newDiskUsageResponse converts u to the response format. legacy adds the top-level lists, and totals adds the
 // summaries of API 1.52.
-func newDiskUsageResponse(u system.DiskUsage, cache []build.CacheRecord, builds, verbose, legacy, totals bool) *diskUsageResponse {
+func newDiskUsageResponse(
+	u system.DiskUsage,
+	cache []build.CacheRecord,
+	builds, verbose, legacy, totals bool,
+) *diskUsageResponse {
 	r := &diskUsageResponse{}
 	items := verbose && !legacy
 	if usage := u.ImageUsage; usage != nil {
@@ -87,7 +93,8 @@ func newDiskUsageResponse(u system.DiskUsage, cache []build.CacheRecord, builds,
 
 		if legacy {
 			all := nonNil(sum.Items)
-			r.Images, r.LayersSize = &all, &sum.TotalSize
+			r.Images = &all
+			r.LayersSize = &sum.TotalSize
 		}
 
 		if !items {

@@ -54,7 +54,8 @@ func download(ctx context.Context, src string, stallTimeout time.Duration) (io.R
 	r.body = resp.Body
 	if resp.StatusCode >= http.StatusBadRequest {
 		_ = r.Close()
-		return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("failed to GET %s with status %s", u.Redacted(), resp.Status))
+		return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+			"failed to GET %s with status %s", u.Redacted(), resp.Status))
 	}
 
 	return r, nil

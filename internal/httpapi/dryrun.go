@@ -32,7 +32,11 @@ type DryRunChange struct {
 }
 
 // DryRunField is a changed spec field. An empty From or To means that the field is unset.
-type DryRunField struct{ Path, From, To string }
+type DryRunField struct {
+	Path string
+	From string
+	To   string
+}
 
 // DryRunTasks counts the effects on a service's tasks. Started is computed only for replicated services.
 type DryRunTasks struct {

@@ -19,7 +19,10 @@ type statusError struct {
 
 func (e *statusError) Error() string { return e.text }
 
-var errTooLarge = &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a JSON body may have at most %d bytes", maxJSONSize)}
+var errTooLarge = &statusError{
+	http.StatusRequestEntityTooLarge,
+	fmt.Sprintf("request body too large: a JSON body may have at most %d bytes", maxJSONSize),
+}
 
 // invalidArgument returns an InvalidArgument error with exactly the formatted text.
 func invalidArgument(format string, args ...any) error {
@@ -69,7 +72,8 @@ func (a *api) handleError(ctx context.Context, c *call, err error) {
 		// Either the client is gone or the daemon is shutting down. In the latter case, writing nothing would send
 		// 200.
 		if c.w.status == 0 {
-			writeError(c.w, c.Request, http.StatusServiceUnavailable, "the daemon stopped before or during this request: "+err.Error())
+			writeError(c.w, c.Request, http.StatusServiceUnavailable,
+				"the daemon stopped before or during this request: "+err.Error())
 		}
 
 		return

@@ -11,12 +11,23 @@ import (
 
 // objectFilters lists the event filters that name an object. As in Docker they ignore the event's type, so
 // container=NAME also matches a volume with that name.
-var objectFilters = []string{"config", "container", "daemon", "network", "node", "plugin", "secret", "service", "volume"}
+var objectFilters = []string{
+	"config",
+	"container",
+	"daemon",
+	"network",
+	"node",
+	"plugin",
+	"secret",
+	"service",
+	"volume",
+}
 
 // checkEventFilters rejects unknown filters.
 func checkEventFilters(filters map[string][]string) error {
 	for k := range filters {
-		if !slices.Contains(objectFilters, k) && !slices.Contains([]string{"event", "image", "label", "scope", "type"}, k) {
+		if !slices.Contains(objectFilters, k) &&
+			!slices.Contains([]string{"event", "image", "label", "scope", "type"}, k) {
 			return invalidArgument("invalid filter '%s'", k)
 		}
 	}

@@ -28,7 +28,8 @@ func (a *api) streamEvents(c *call) error {
 
 	now := time.Now()
 	if !until.IsZero() && until.Before(since) {
-		return invalidArgument("`since` time (%s) cannot be after `until` time (%s)", c.query.Get("since"), c.query.Get("until"))
+		return invalidArgument("`since` time (%s) cannot be after `until` time (%s)",
+			c.query.Get("since"), c.query.Get("until"))
 	}
 
 	filters, err := c.filters()

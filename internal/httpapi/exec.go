@@ -60,14 +60,19 @@ func (a *api) startExec(c *call) error {
 	}
 
 	var h *hijackedConn
-	o := engine.ExecStart{Detach: r.Detach, ConsoleSize: r.ConsoleSize, Open: func() (engine.Streams, error) {
-		var err error
-		if h, err = c.hijack(!r.Tty); err != nil {
-			return engine.Streams{}, err
-		}
+	o := engine.ExecStart{
+		Detach:      r.Detach,
+		ConsoleSize: r.ConsoleSize,
+		Open: func() (engine.Streams, error) {
+			var err error
+			h, err = c.hijack(!r.Tty)
+			if err != nil {
+				return engine.Streams{}, err
+			}
 
-		return h.streams(), nil
-	}}
+			return h.streams(), nil
+		},
+	}
 	err := a.Containers.StartExec(c.Context(), c.pathParam, o)
 	if h == nil {
 		return err

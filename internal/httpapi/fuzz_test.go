@@ -75,7 +75,9 @@ func FuzzRequest(f *testing.F) {
 	h := New(Config{})
 	f.Fuzz(func(t *testing.T, method, path, query, contentType, body string) {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
-		r.Method, r.URL.Path, r.URL.RawQuery = method, path, query
+		r.Method = method
+		r.URL.Path = path
+		r.URL.RawQuery = query
 		r.Header.Set("Content-Type", contentType)
 		r.Header.Set(registry.AuthHeader, body)
 		w := httptest.NewRecorder()

@@ -33,8 +33,12 @@ const (
 
 // ManagerHealth describes one manager. The fields from Lag on are unknown if it is unreachable.
 type ManagerHealth struct {
-	ID, Hostname, Addr       string
-	Voter, Leader, Reachable bool
+	ID        string
+	Hostname  string
+	Addr      string
+	Voter     bool
+	Leader    bool
+	Reachable bool
 	// Lag is the number of log entries by which it trails the most advanced manager.
 	Lag uint64
 	// LastContact is the time since it last heard from the leader, in nanoseconds, or negative if it never has.
@@ -43,7 +47,8 @@ type ManagerHealth struct {
 	CertificateNotAfter time.Time
 	CertificateLate     bool
 	// DiskFree and DiskTotal describe the disk that holds its state, in bytes.
-	DiskFree, DiskTotal uint64
+	DiskFree  uint64
+	DiskTotal uint64
 	// ClockOffset is how far its clock is ahead of the responding manager's, in nanoseconds, give or take network
 	// latency.
 	ClockOffset time.Duration
@@ -61,10 +66,16 @@ type NetworkCheck struct {
 // NetworkOnNode is the result for one network on one node. Differences is empty if the records, the node's
 // assignments and its kernel agree. ID and Name are "" for node state outside any swarm network.
 type NetworkOnNode struct {
-	ID, Name         string
-	NodeID, Hostname string
-	Differences      []string
+	ID          string
+	Name        string
+	NodeID      string
+	Hostname    string
+	Differences []string
 }
 
 // SilentNode is a node that could not be checked, with the reason.
-type SilentNode struct{ NodeID, Hostname, Why string }
+type SilentNode struct {
+	NodeID   string
+	Hostname string
+	Why      string
+}

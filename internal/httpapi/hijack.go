@@ -100,6 +100,7 @@ func (f frameWriter) Write(b []byte) (int, error) {
 
 	f.hijacked.mu.Lock()
 	defer f.hijacked.mu.Unlock()
+
 	f.hijacked.buf = append(f.hijacked.buf[:0], frameHeader(f.stream, len(b))...)
 	f.hijacked.buf = append(f.hijacked.buf, b...)
 	if _, err := f.hijacked.conn.Write(f.hijacked.buf); err != nil {

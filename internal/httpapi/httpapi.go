@@ -116,7 +116,8 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				panic(p)
 			}
 
-			a.Log.Error("request panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+			a.Log.Error("request panicked",
+				"method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			if rw.status != 0 {
 				panic(http.ErrAbortHandler) // abort, so that the client sees the response is incomplete
 			}
@@ -156,15 +157,20 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if version != "" {
 			c.version = compat.Parse(version)
 			if c.version.Less(compat.Oldest) {
-				return invalidArgument("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", version, compat.Oldest)
+				return invalidArgument(
+					"client version %s is too old. Minimum supported API version is %s, "+
+						"please upgrade your client to a newer version",
+					version, compat.Oldest)
 			}
 			if compat.Newest.Less(c.version) {
-				return invalidArgument("client version %s is too new. Maximum supported API version is %s", version, compat.Newest)
+				return invalidArgument("client version %s is too new. Maximum supported API version is %s",
+					version, compat.Newest)
 			}
 		}
 
 		var err error
-		if c.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {
+		c.query, err = url.ParseQuery(r.URL.RawQuery)
+		if err != nil {
 			return invalidArgument("%s", err)
 		}
 

@@ -27,7 +27,8 @@ func joinRepoTag(repo, tag string) (string, error) {
 	}
 
 	if tag != "" {
-		if ref, err = reference.WithTag(ref, tag); err != nil {
+		ref, err = reference.WithTag(ref, tag)
+		if err != nil {
 			return "", invalidArgument("%s", err)
 		}
 	}

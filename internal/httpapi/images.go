@@ -105,7 +105,9 @@ func (a *api) loadImage(c *call) error {
 	for _, n := range names {
 		for i := range want {
 			if _, err := a.Images.InspectImage(c.Context(), n, &want[i]); errdefs.IsNotFound(err) {
-				return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("image %s was loaded, but doesn't provide the requested platform (%s)", n, platforms.FormatAll(want[i])))
+				return errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+					"image %s was loaded, but doesn't provide the requested platform (%s)",
+					n, platforms.FormatAll(want[i])))
 			} else if err != nil {
 				return err
 			}
@@ -157,10 +159,12 @@ func (a *api) listImages(c *call) error {
 	for i := range images {
 		m := &images[i]
 		if !c.versionAtLeast(43) && len(m.RepoTags) == 0 && len(m.RepoDigests) == 0 {
-			m.RepoTags, m.RepoDigests = []string{"<none>:<none>"}, []string{"<none>@<none>"}
+			m.RepoTags = []string{"<none>:<none>"}
+			m.RepoDigests = []string{"<none>@<none>"}
 		}
 
-		m.RepoTags, m.RepoDigests = nonNil(m.RepoTags), nonNil(m.RepoDigests)
+		m.RepoTags = nonNil(m.RepoTags)
+		m.RepoDigests = nonNil(m.RepoDigests)
 		if !c.versionAtLeast(47) || !c.queryBool("manifests") {
 			m.Manifests = nil
 		}
@@ -190,7 +194,8 @@ func (a *api) inspectImage(c *call) error {
 		r.Manifests = nil
 	}
 
-	r.RepoTags, r.RepoDigests = nonNil(r.RepoTags), nonNil(r.RepoDigests)
+	r.RepoTags = nonNil(r.RepoTags)
+	r.RepoDigests = nonNil(r.RepoDigests)
 	return c.writeJSON(http.StatusOK, &r)
 }
 
@@ -205,7 +210,10 @@ func (a *api) removeImage(c *call) error {
 			return invalidArgument("failed to parse platform: %v", err)
 		}
 		if !isHostPlatform(v.OS + "/" + v.Architecture) {
-			return notImplemented("removing an image's platform %s/%s is not supported: other platforms than this host's are not implemented by Shoal yet", v.OS, v.Architecture)
+			return notImplemented(
+				"removing an image's platform %s/%s is not supported: "+
+					"other platforms than this host's are not implemented by Shoal yet",
+				v.OS, v.Architecture)
 		}
 	}
 

@@ -40,7 +40,8 @@ func (c *call) logOptions() (engine.LogOptions, error) {
 	}
 
 	var err error
-	if o.Since, err = parseTime("since", c.query.Get("since")); err != nil {
+	o.Since, err = parseTime("since", c.query.Get("since"))
+	if err != nil {
 		return o, err
 	}
 
@@ -75,7 +76,9 @@ func (a *api) containerLogs(c *call) error {
 	if err != nil {
 		return err
 	}
-	if o.Until, err = parseTime("until", c.query.Get("until")); err != nil {
+
+	o.Until, err = parseTime("until", c.query.Get("until"))
+	if err != nil {
 		return err
 	}
 
@@ -104,7 +107,9 @@ const logFlushDelay = 20 * time.Millisecond
 
 // logWriter writes log lines in Docker's format and flushes them within logFlushDelay.
 type logWriter struct {
-	muxed, timestamps, details bool
+	muxed      bool
+	timestamps bool
+	details    bool
 
 	mu             sync.Mutex
 	buf            *bufio.Writer
@@ -121,7 +126,8 @@ func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
 	}
 
 	if l.details {
-		if b = append(b, details...); details != "" && len(ll.Attrs) > 0 {
+		b = append(b, details...)
+		if details != "" && len(ll.Attrs) > 0 {
 			b = append(b, ',')
 		}
 
@@ -161,6 +167,7 @@ func frameHeader(stream byte, n int) []byte {
 func (l *logWriter) writeFrame(stream byte, b []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.muxed {
 		if _, err := l.buf.Write(frameHeader(stream, len(b))); err != nil {
 			return err
@@ -183,6 +190,7 @@ func (l *logWriter) writeFrame(stream byte, b []byte) error {
 func (l *logWriter) flushPending() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.flushScheduled = false
 	if !l.closed && l.buf.Flush() == nil {
 		l.flush()
@@ -192,6 +200,7 @@ func (l *logWriter) flushPending() {
 func (l *logWriter) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.closed = true
 	if l.buf.Flush() == nil { // fails only if the client is gone
 		l.flush()

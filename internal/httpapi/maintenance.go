@@ -36,7 +36,11 @@ type Upkeep interface {
 }
 
 // RestoreRequest holds the addresses of the restored node, as in swarm.InitRequest.
-type RestoreRequest struct{ ListenAddr, AdvertiseAddr, DataPathAddr string }
+type RestoreRequest struct {
+	ListenAddr    string
+	AdvertiseAddr string
+	DataPathAddr  string
+}
 
 func (a *api) maintenanceRoutes() []route {
 	with := requireBackend(a.Upkeep != nil, "swarms")
@@ -90,7 +94,10 @@ func (a *api) restoreSwarm(c *call) error {
 		DataPathAddr:  c.query.Get("datapath"),
 	}, http.MaxBytesReader(c.w, c.Body, maxBackupSize))
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return &statusError{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body too large: a backup may have at most %d bytes", maxBackupSize)}
+		return &statusError{
+			http.StatusRequestEntityTooLarge,
+			fmt.Sprintf("request body too large: a backup may have at most %d bytes", maxBackupSize),
+		}
 	}
 	if err != nil {
 		return err

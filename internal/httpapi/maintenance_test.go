@@ -26,7 +26,8 @@ func TestHealth(t *testing.T) {
 	sw.Active = true
 	w := request(t, h, "GET", "/shoal/v1/swarm/health", "", "")
 	var got httpapi.SwarmHealth
-	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 || !got.Managers[0].Leader {
+	err := json.Unmarshal(w.Body.Bytes(), &got)
+	if err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 || !got.Managers[0].Leader {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
 	}
 

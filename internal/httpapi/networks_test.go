@@ -18,7 +18,9 @@ func TestNetworks(t *testing.T) {
 	nets := &apitest.Networks{}
 	c, ctx := newClient(t, httpapi.New(httpapi.Config{Networks: nets, Version: "1"}))
 	created, err := c.NetworkCreate(ctx, "mine", client.NetworkCreateOptions{
-		Driver: "bridge", Internal: true, Labels: map[string]string{"a": "b"},
+		Driver:   "bridge",
+		Internal: true,
+		Labels:   map[string]string{"a": "b"},
 		IPAM: &network.IPAM{Config: []network.IPAMConfig{{
 			Subnet:  netip.MustParsePrefix("10.1.0.0/16"),
 			IPRange: netip.MustParsePrefix("10.1.2.0/24"),
@@ -43,10 +45,7 @@ func TestNetworks(t *testing.T) {
 		Aliases:    []string{"web"},
 		IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: netip.MustParseAddr("10.1.2.9")},
 	}
-	if _, err := c.NetworkConnect(ctx, "mine", client.NetworkConnectOptions{
-		Container:      "box",
-		EndpointConfig: settings,
-	}); err != nil {
+	if _, err := c.NetworkConnect(ctx, "mine", client.NetworkConnectOptions{Container: "box", EndpointConfig: settings}); err != nil {
 		t.Error(err)
 	}
 
@@ -54,10 +53,7 @@ func TestNetworks(t *testing.T) {
 		t.Errorf("settings %+v", nets.Last)
 	}
 
-	if _, err := c.NetworkDisconnect(ctx, "mine", client.NetworkDisconnectOptions{
-		Container: "box",
-		Force:     true,
-	}); err != nil {
+	if _, err := c.NetworkDisconnect(ctx, "mine", client.NetworkDisconnectOptions{Container: "box", Force: true}); err != nil {
 		t.Error(err)
 	}
 

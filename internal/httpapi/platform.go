@@ -60,7 +60,8 @@ func (c *call) queryPlatforms() ([]ocispec.Platform, error) {
 		return nil, nil
 	}
 	if len(c.query["platform"]) > 1 && !c.versionAtLeast(52) {
-		return nil, invalidArgument("multiple platform parameters are not supported in this API version; use API version 1.52 or later")
+		return nil, invalidArgument(
+			"multiple platform parameters are not supported in this API version; use API version 1.52 or later")
 	}
 	return decodePlatforms(c.query["platform"])
 }

@@ -23,7 +23,8 @@ func (w jsonLineWriter) write(v any) error {
 		w.call.w.WriteHeader(http.StatusOK)
 	}
 
-	if _, err = w.call.w.Write(append(b, '\r', '\n')); err != nil {
+	_, err = w.call.w.Write(append(b, '\r', '\n'))
+	if err != nil {
 		return err
 	}
 

@@ -50,9 +50,10 @@ type router struct {
 
 // paramRoute is a route whose pattern is split around its variable.
 type paramRoute struct {
-	prefix, suffix string
-	wildcard       bool
-	route          *route
+	prefix   string
+	suffix   string
+	wildcard bool
+	route    *route
 }
 
 func newRouter(routes []route) *router {
@@ -80,7 +81,8 @@ func (rt *router) match(method, path string) (*route, string) {
 	}
 
 	for _, v := range rt.dynamic[method+" "+firstSegment(path)] {
-		if len(path) < len(v.prefix)+len(v.suffix) || !strings.HasPrefix(path, v.prefix) || !strings.HasSuffix(path, v.suffix) {
+		tooShort := len(path) < len(v.prefix)+len(v.suffix)
+		if tooShort || !strings.HasPrefix(path, v.prefix) || !strings.HasSuffix(path, v.suffix) {
 			continue
 		}
 

@@ -30,7 +30,8 @@ func TestExplain(t *testing.T) {
 	request(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	code, body := explain("web")
 	var got cluster.Explanation
-	if err := json.Unmarshal([]byte(body), &got); err != nil || code != 200 || got.ServiceName != "web" || len(got.Nodes) != 2 || got.Nodes[1].Filter != "resources" {
+	err := json.Unmarshal([]byte(body), &got)
+	if err != nil || code != 200 || got.ServiceName != "web" || len(got.Nodes) != 2 || got.Nodes[1].Filter != "resources" {
 		t.Errorf("%d %v %s", code, err, body)
 	}
 
@@ -44,7 +45,8 @@ func TestRebalance(t *testing.T) {
 	h := newHandler(apitest.NewEngine(), sw)
 	sw.Active = true
 	for name, mode := range map[string]string{"web": `{"Replicated":{}}`, "everywhere": `{"Global":{}}`} {
-		request(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"`+name+`","Mode":`+mode+`,"TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+		request(t, h, http.MethodPost, "/services/create", "application/json",
+			`{"Name":"`+name+`","Mode":`+mode+`,"TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	}
 
 	for name, want := range map[string]struct {

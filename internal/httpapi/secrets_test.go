@@ -17,11 +17,8 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 	s.Active = true
 	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
 	spec := swarm.SecretSpec{
-		Annotations: swarm.Annotations{
-			Name:   "pass",
-			Labels: map[string]string{"a": "1"},
-		},
-		Data: []byte("hunter2"),
+		Annotations: swarm.Annotations{Name: "pass", Labels: map[string]string{"a": "1"}},
+		Data:        []byte("hunter2"),
 	}
 	created, err := c.SecretCreate(ctx, client.SecretCreateOptions{Spec: spec})
 	if err != nil || len(created.ID) != 25 {
@@ -35,10 +32,7 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 
 	next := got.Secret.Spec
 	next.Labels = map[string]string{"a": "2"}
-	if _, err := c.SecretUpdate(ctx, created.ID, client.SecretUpdateOptions{
-		Version: got.Secret.Version,
-		Spec:    next,
-	}); err != nil {
+	if _, err := c.SecretUpdate(ctx, created.ID, client.SecretUpdateOptions{Version: got.Secret.Version, Spec: next}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -74,10 +68,7 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 	}
 
 	in.Config.Spec.Labels = map[string]string{"x": "y"}
-	if _, err := c.ConfigUpdate(ctx, conf.ID, client.ConfigUpdateOptions{
-		Version: in.Config.Version,
-		Spec:    in.Config.Spec,
-	}); err != nil {
+	if _, err := c.ConfigUpdate(ctx, conf.ID, client.ConfigUpdateOptions{Version: in.Config.Version, Spec: in.Config.Spec}); err != nil {
 		t.Error(err)
 	}
 

@@ -26,7 +26,8 @@ func (a *api) listServices(c *call) error {
 
 	var status bool
 	if c.versionAtLeast(41) {
-		if status, err = c.queryStrictBool("status"); err != nil {
+		status, err = c.queryStrictBool("status")
+		if err != nil {
 			return err
 		}
 	}

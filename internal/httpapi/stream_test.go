@@ -28,11 +28,8 @@ func startContainer(t *testing.T, e *apitest.Engine, tty bool, o ...client.Opt) 
 	t.Helper()
 	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()), o...)
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name: "a",
-		Config: &container.Config{
-			Image: "hello:1",
-			Tty:   tty,
-		},
+		Name:   "a",
+		Config: &container.Config{Image: "hello:1", Tty: tty},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -117,13 +114,7 @@ func TestClientExecInput(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	conn, err := c.ExecAttach(ctx, x.ID, client.ExecAttachOptions{
-		TTY: true,
-		ConsoleSize: client.ConsoleSize{
-			Height: 5,
-			Width:  6,
-		},
-	})
+	conn, err := c.ExecAttach(ctx, x.ID, client.ExecAttachOptions{TTY: true, ConsoleSize: client.ConsoleSize{Height: 5, Width: 6}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,11 +173,13 @@ func TestClientExecMissing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err = c.ExecStart(ctx, x.ID, client.ExecStartOptions{Detach: true}); err == nil || !strings.Contains(err.Error(), "executable file not found in $PATH") {
+	_, err = c.ExecStart(ctx, x.ID, client.ExecStartOptions{Detach: true})
+	if err == nil || !strings.Contains(err.Error(), "executable file not found in $PATH") {
 		t.Errorf("detached: %v", err)
 	}
 
-	if _, err = c.ExecCreate(ctx, "b", client.ExecCreateOptions{Cmd: []string{"x"}}); !errdefs.IsNotFound(err) {
+	_, err = c.ExecCreate(ctx, "b", client.ExecCreateOptions{Cmd: []string{"x"}})
+	if !errdefs.IsNotFound(err) {
 		t.Errorf("exec in no container: %v", err)
 	}
 
@@ -199,13 +192,7 @@ func TestClientAttach(t *testing.T) {
 	for _, tty := range []bool{false, true} {
 		t.Run(fmt.Sprint("tty ", tty), func(t *testing.T) {
 			e := apitest.NewEngine()
-			e.Lines = []engine.LogLine{{
-				Stream: "stdout",
-				Line:   []byte("out\n"),
-			}, {
-				Stream: "stderr",
-				Line:   []byte("err\n"),
-			}}
+			e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")}, {Stream: "stderr", Line: []byte("err\n")}}
 			c, ctx := startContainer(t, e, tty), t.Context()
 			conn, err := c.ContainerAttach(ctx, "a", client.ContainerAttachOptions{
 				Stream: true,
@@ -328,7 +315,8 @@ func TestPlainHijack(t *testing.T) {
 
 	r := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(r, nil)
-	if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != "application/vnd.docker.raw-stream" || resp.Header.Get("Api-Version") == "" {
+	if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != "application/vnd.docker.raw-stream" ||
+		resp.Header.Get("Api-Version") == "" {
 		t.Fatalf("%+v, %v", resp, err)
 	}
 

@@ -22,10 +22,11 @@ type summaryCache struct {
 // cachedSummary is an encoded summary with the fields that validate it. The engine allocates new NetworkSettings
 // whenever a container changes, so that pointer acts as a version. Status and sizes change independently of it.
 type cachedSummary struct {
-	settings           *container.NetworkSettingsSummary
-	status             string
-	sizeRw, sizeRootFs int64
-	text               []byte
+	settings   *container.NetworkSettingsSummary
+	status     string
+	sizeRw     int64
+	sizeRootFs int64
+	text       []byte
 }
 
 // encodeAll yields the encoded elements of list.
@@ -63,7 +64,8 @@ func (c *summaryCache) encode(s *container.Summary) any {
 	cached := c.byID[s.ID]
 	c.mu.Unlock()
 
-	if cached.settings == entry.settings && cached.status == entry.status && cached.sizeRw == entry.sizeRw && cached.sizeRootFs == entry.sizeRootFs {
+	if cached.settings == entry.settings && cached.status == entry.status &&
+		cached.sizeRw == entry.sizeRw && cached.sizeRootFs == entry.sizeRootFs {
 		return encodedJSON(cached.text)
 	}
 

@@ -96,7 +96,8 @@ func (a *api) updateSwarm(c *call) error {
 		"rotateManagerToken":     &rotate.ManagerToken,
 		"rotateManagerUnlockKey": &rotate.ManagerUnlockKey,
 	} {
-		if *flag, err = c.queryStrictBool(name); err != nil {
+		*flag, err = c.queryStrictBool(name)
+		if err != nil {
 			return err
 		}
 	}

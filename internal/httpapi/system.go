@@ -122,7 +122,8 @@ func (a *api) systemInfo(c *call) error {
 	var i system.Info
 	if a.Host != nil {
 		var err error
-		if i, err = a.Host.Info(c.Context()); err != nil {
+		i, err = a.Host.Info(c.Context())
+		if err != nil {
 			return err
 		}
 	}
@@ -133,7 +134,9 @@ func (a *api) systemInfo(c *call) error {
 			return err
 		}
 
-		i.ContainersRunning, i.ContainersPaused, i.ContainersStopped = u.Running, u.Paused, u.Stopped
+		i.ContainersRunning = u.Running
+		i.ContainersPaused = u.Paused
+		i.ContainersStopped = u.Stopped
 		i.Containers = u.Running + u.Paused + u.Stopped
 		i.Images = u.Images
 	}

@@ -24,11 +24,8 @@ func TestTaskLogs(t *testing.T) {
 			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}},
 		},
 		{
-			Annotations: swarm.Annotations{Name: "term"},
-			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{
-				Image: "hello:1",
-				TTY:   true,
-			}},
+			Annotations:  swarm.Annotations{Name: "term"},
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1", TTY: true}},
 		},
 	} {
 		if _, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec}); err != nil {

@@ -32,6 +32,7 @@ func (f *Engine) stat(name, p string) (container.PathStat, error) {
 	absPath := path.Join("/", p)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if text, ok := f.Files.Text[absPath]; ok {
 		return container.PathStat{Name: path.Base(absPath), Size: int64(len(text)), Mode: 0o644}, nil
 	}
@@ -46,7 +47,8 @@ func (f *Engine) stat(name, p string) (container.PathStat, error) {
 		return container.PathStat{Name: path.Base(absPath), Mode: fs.ModeDir | 0o755}, nil
 	}
 
-	return container.PathStat{}, errdefs.ErrNotFound.WithMessage("Could not find the file " + p + " in container " + name)
+	return container.PathStat{}, errdefs.ErrNotFound.WithMessage(
+		"Could not find the file " + p + " in container " + name)
 }
 
 // StatFile implements engine.Archives.
@@ -72,6 +74,7 @@ func (f *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 func (f *Engine) writeTar(w io.Writer, absPath, base string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	a := tar.NewWriter(w)
 	if _, ok := f.Files.Text[absPath]; !ok && absPath != "/" {
 		if err := a.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: base + "/", Mode: 0o755}); err != nil {
@@ -114,6 +117,7 @@ func (f *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.Files.Wrote = o
 	for a := tar.NewReader(archive); ; {
 		h, err := a.Next()
@@ -151,6 +155,7 @@ func (f *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var list []container.FilesystemChange
 	for _, p := range slices.Sorted(maps.Keys(f.Files.Text)) {
 		list = append(list, container.FilesystemChange{Kind: container.ChangeAdd, Path: p})

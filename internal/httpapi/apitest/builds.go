@@ -28,7 +28,12 @@ type Builder struct {
 const BuiltID = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 // Build implements engine.Builder.
-func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOptions, report io.Writer) (string, error) {
+func (b *Builder) Build(
+	ctx context.Context,
+	archive io.Reader,
+	o engine.BuildOptions,
+	report io.Writer,
+) (string, error) {
 	if _, err := io.WriteString(report, "#1 reading\n"); err != nil {
 		return "", err
 	}
@@ -45,7 +50,9 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.Asked, b.Context = o, string(data)
+
+	b.Asked = o
+	b.Context = string(data)
 	if b.Fails != "" {
 		return "", errors.New(b.Fails)
 	}

@@ -27,6 +27,7 @@ func (f *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.Committed = o
 	id := digest.FromString("image of " + c.id).String()
 	if o.Ref != nil {

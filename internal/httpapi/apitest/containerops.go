@@ -35,6 +35,7 @@ func (f *Engine) setPaused(name string, paused bool, errFormat string) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.paused[c.id] == paused {
 		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(errFormat, c.id))
 	}
@@ -51,6 +52,7 @@ func (f *Engine) Rename(_ context.Context, name, to string) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if to == "" {
 		return errdefs.ErrInvalidArgument.WithMessage("Neither old nor new names may be empty")
 	}
@@ -85,6 +87,7 @@ func (f *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	s := &container.StatsResponse{ID: c.id, Name: "/" + c.Spec.Name, OSType: "linux"}
 	if c.running {
 		f.samples++
@@ -103,12 +106,14 @@ func (f *Engine) Update(_ context.Context, name string, u container.UpdateConfig
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	h := container.HostConfig{}
 	if c.Spec.HostConfig != nil {
 		h = *c.Spec.HostConfig
 	}
 
-	h.Resources, h.RestartPolicy = u.Resources, u.RestartPolicy
+	h.Resources = u.Resources
+	h.RestartPolicy = u.RestartPolicy
 	c.Spec.HostConfig = &h
 	return nil, nil
 }
@@ -117,6 +122,7 @@ func (f *Engine) Update(_ context.Context, name string, u container.UpdateConfig
 func (f *Engine) Prune(_ context.Context, filters map[string][]string) (container.PruneReport, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	r := container.PruneReport{SpaceReclaimed: 5}
 	for k := range filters {
 		if k != "label" {

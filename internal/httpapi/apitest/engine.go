@@ -82,6 +82,7 @@ func NewEngine() *Engine {
 func (f *Engine) findContainer(name string) (*Container, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	c := f.ByName[name]
 	for _, other := range f.ByName {
 		if other.id == name {
@@ -99,11 +100,13 @@ func (f *Engine) findContainer(name string) (*Container, error) {
 func (f *Engine) Create(_ context.Context, s engine.Spec) (string, []string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if _, ok := f.ByRef[s.Config.Image]; !ok {
 		return "", nil, errdefs.ErrNotFound.WithMessage("No such image: " + s.Config.Image)
 	}
 	if _, ok := f.ByName[s.Name]; ok {
-		return "", nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The container name %q is already in use", "/"+s.Name))
+		return "", nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+			"Conflict. The container name %q is already in use", "/"+s.Name))
 	}
 
 	c := &Container{id: digest.FromString(s.Name).Encoded(), Spec: s, exited: make(chan struct{})}
@@ -138,8 +141,10 @@ func (f *Engine) exitContainer(name string, code int) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if c.running {
-		c.running, c.code = false, code
+		c.running = false
+		c.code = code
 		close(c.exited)
 	}
 
@@ -154,8 +159,11 @@ func (f *Engine) Remove(_ context.Context, name string, force bool) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if c.running && !force {
-		return errdefs.ErrConflict.WithMessage("cannot remove container \"" + name + "\": container is running: stop the container before removing or force remove")
+		return errdefs.ErrConflict.WithMessage(
+			"cannot remove container \"" + name +
+				"\": container is running: stop the container before removing or force remove")
 	}
 
 	delete(f.ByName, c.Spec.Name)
@@ -193,6 +201,7 @@ func (f *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	return &container.InspectResponse{
 		ID:                      c.id,
 		Name:                    "/" + c.Spec.Name,
@@ -224,6 +233,7 @@ func (f *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Su
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var out []container.Summary
 	for _, name := range slices.Sorted(maps.Keys(f.ByName)) {
 		if c := f.ByName[name]; o.All || c.running {
@@ -261,9 +271,11 @@ func (f *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 }
 
 func (f *Engine) Pull(_ context.Context, ref string, o engine.PullOptions, report func(jsonstream.Message)) error {
-	f.Auth, f.Pulled = o.Auth, o
+	f.Auth = o.Auth
+	f.Pulled = o
 	if strings.HasPrefix(ref, "absent") {
-		return errdefs.ErrNotFound.WithMessage("pull access denied for absent, repository does not exist or may require 'docker login'")
+		return errdefs.ErrNotFound.WithMessage(
+			"pull access denied for absent, repository does not exist or may require 'docker login'")
 	}
 
 	report(jsonstream.Message{Status: "Pulling from library/" + ref, ID: "1"})
@@ -291,6 +303,7 @@ func (f *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 func (f *Engine) Images(context.Context, engine.ImageListOptions) ([]image.Summary, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var out []image.Summary
 	for _, k := range slices.Sorted(maps.Keys(f.ByRef)) {
 		out = append(out, f.ByRef[k])
@@ -301,12 +314,15 @@ func (f *Engine) Images(context.Context, engine.ImageListOptions) ([]image.Summa
 func (f *Engine) InspectImage(_ context.Context, ref string, p *ocispec.Platform) (*image.InspectResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	i, ok := f.ByRef[ref]
 	if !ok {
 		return nil, errdefs.ErrNotFound.WithMessage("No such image: " + ref)
 	}
 	if p != nil && p.Architecture != "amd64" {
-		return nil, errdefs.ErrNotFound.WithMessage("image with reference " + ref + " was found but does not provide the specified platform (" + p.OS + "/" + p.Architecture + ")")
+		return nil, errdefs.ErrNotFound.WithMessage(
+			"image with reference " + ref + " was found but does not provide the specified platform (" + p.OS + "/" +
+				p.Architecture + ")")
 	}
 
 	return &image.InspectResponse{
@@ -320,6 +336,7 @@ func (f *Engine) InspectImage(_ context.Context, ref string, p *ocispec.Platform
 func (f *Engine) RemoveImage(_ context.Context, ref string, _ bool) ([]image.DeleteResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if _, ok := f.ByRef[ref]; !ok {
 		return nil, errdefs.ErrNotFound.WithMessage("No such image: " + ref)
 	}
@@ -327,7 +344,11 @@ func (f *Engine) RemoveImage(_ context.Context, ref string, _ bool) ([]image.Del
 	return []image.DeleteResponse{{Untagged: ref}}, nil
 }
 
-func (f *Engine) Distribution(_ context.Context, ref string, _ *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (f *Engine) Distribution(
+	_ context.Context,
+	ref string,
+	_ *registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
 	d := &registry.DistributionInspect{Descriptor: ocispec.Descriptor{Digest: digest.FromString(ref)}}
 	d.Platforms = []ocispec.Platform{{OS: "linux", Architecture: "amd64"}}
 	return d, nil

@@ -7,7 +7,11 @@ import (
 )
 
 // WaitHealth reports that the container has no health check, or blocks if the caller already knows that.
-func (f *Engine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
+func (f *Engine) WaitHealth(
+	ctx context.Context,
+	name string,
+	known container.HealthStatus,
+) (container.HealthStatus, error) {
 	if _, err := f.Inspect(ctx, name); err != nil {
 		return "", err
 	}

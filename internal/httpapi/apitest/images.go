@@ -34,6 +34,7 @@ func (f *Engine) findImageLocked(ref string) (image.Summary, error) {
 func (f *Engine) ImageHistory(_ context.Context, ref string, _ *ocispec.Platform) ([]image.HistoryResponseItem, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	i, err := f.findImageLocked(ref)
 	if err != nil {
 		return nil, err
@@ -50,6 +51,7 @@ func (f *Engine) ImageHistory(_ context.Context, ref string, _ *ocispec.Platform
 func (f *Engine) TagImage(_ context.Context, ref, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	i, err := f.findImageLocked(ref)
 	if err != nil {
 		return err
@@ -64,6 +66,7 @@ func (f *Engine) TagImage(_ context.Context, ref, name string) error {
 func (f *Engine) PruneImages(_ context.Context, filters map[string][]string) (*image.PruneReport, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	r := &image.PruneReport{}
 	for k := range filters {
 		if k != "dangling" {
@@ -88,6 +91,7 @@ func (f *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 func (f *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w io.Writer) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for _, ref := range refs {
 		if _, err := f.findImageLocked(ref); err != nil {
 			return err
@@ -110,6 +114,7 @@ func (f *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	id := "sha256:" + strings.Repeat("c", 64)
 	f.Imported = o
 	f.ByRef[o.Name] = image.Summary{ID: id, RepoTags: []string{o.Name}}
@@ -120,10 +125,12 @@ func (f *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 func (f *Engine) Push(_ context.Context, ref string, o engine.PushOptions, report func(jsonstream.Message)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.Pushed = o
 	report(jsonstream.Message{Status: "The push refers to repository [docker.io/" + ref + "]"})
 	if strings.HasPrefix(ref, "secret/") && (o.Auth == nil || o.Auth.Password != "water") {
-		return errdefs.ErrUnauthenticated.WithMessage("push access denied, repository does not exist or may require authorization")
+		return errdefs.ErrUnauthenticated.WithMessage(
+			"push access denied, repository does not exist or may require authorization")
 	}
 	if _, ok := f.ByRef[ref]; !ok && !o.AllTags {
 		return errdefs.ErrNotFound.WithMessage("tag does not exist: " + ref)
@@ -137,7 +144,8 @@ func (f *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 // Login requires the password "water". It returns the token "t" for the user "token".
 func (f *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, error) {
 	if auth.Password != "water" {
-		return "", errdefs.ErrUnauthenticated.WithMessage("login attempt to https://" + auth.ServerAddress + "/v2/ failed with status: 401 Unauthorized")
+		return "", errdefs.ErrUnauthenticated.WithMessage(
+			"login attempt to https://" + auth.ServerAddress + "/v2/ failed with status: 401 Unauthorized")
 	}
 	if auth.Username == "token" {
 		return "t", nil

@@ -50,10 +50,12 @@ func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
 // Restore accepts only the output of Backup.
 func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Reader) (string, error) {
 	if f.Active {
-		return "", errdefs.ErrUnavailable.WithMessage(`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
+		return "", errdefs.ErrUnavailable.WithMessage(
+			`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
 	}
 	if strings.Contains(r.AdvertiseAddr, "/") {
-		return "", errdefs.ErrInvalidArgument.WithMessage("advertise address must be a non-zero IP address or network interface (with optional port number)")
+		return "", errdefs.ErrInvalidArgument.WithMessage(
+			"advertise address must be a non-zero IP address or network interface (with optional port number)")
 	}
 
 	b, err := io.ReadAll(body)
@@ -74,7 +76,8 @@ func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 		return err
 	}
 	if advertise == "" || strings.Contains(advertise, "/") {
-		return errdefs.ErrInvalidArgument.WithMessage("advertise address must be a non-zero IP address or network interface (with optional port number)")
+		return errdefs.ErrInvalidArgument.WithMessage(
+			"advertise address must be a non-zero IP address or network interface (with optional port number)")
 	}
 	return nil
 }
@@ -88,6 +91,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	h := &httpapi.SwarmHealth{
 		Status:    httpapi.StatusOK,
 		Reasons:   []string{},
@@ -109,7 +113,10 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 		}},
 	}
 	lose := func(status string, n int, why string) {
-		h.Status, h.Reasons, h.Voters, h.Quorum = status, append(h.Reasons, why), h.Voters+n, 2
+		h.Status = status
+		h.Reasons = append(h.Reasons, why)
+		h.Voters += n
+		h.Quorum = 2
 		for i := range n {
 			h.Managers = append(h.Managers, httpapi.ManagerHealth{
 				ID:          fmt.Sprintf("lost%d", i),
@@ -142,6 +149,7 @@ func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCh
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	result := httpapi.NetworkOnNode{
 		ID:          "shopid",
 		Name:        "shop",

@@ -88,7 +88,8 @@ func (n *Networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (
 }
 
 func (n *Networks) Connect(ctx context.Context, ref, container string, s *network.EndpointSettings) error {
-	n.Noted, n.Last = append(n.Noted, fmt.Sprintf("connect %s %s", ref, container)), s
+	n.Noted = append(n.Noted, fmt.Sprintf("connect %s %s", ref, container))
+	n.Last = s
 	return n.localNetworks.Connect(ctx, ref, container, s)
 }
 

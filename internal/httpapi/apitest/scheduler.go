@@ -20,7 +20,9 @@ func (f *Swarm) Explain(ctx context.Context, name string) (*cluster.Explanation,
 	}
 
 	return &cluster.Explanation{
-		ServiceID: s.ID, ServiceName: s.Spec.Name, Rebalancing: f.pollRebalancing(name),
+		ServiceID:   s.ID,
+		ServiceName: s.Spec.Name,
+		Rebalancing: f.pollRebalancing(name),
 		Nodes: []cluster.NodeVerdict{
 			{
 				ID:       "node1id",
@@ -78,6 +80,7 @@ func (f *Swarm) Rebalance(ctx context.Context, name string) error {
 func (f *Swarm) pollRebalancing(name string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	i := slices.Index(f.Rebalances, name)
 	if i >= 0 {
 		f.Rebalances = slices.Delete(f.Rebalances, i, i+1)

@@ -32,6 +32,7 @@ func (f *Engine) CreateExec(_ context.Context, name string, r container.ExecCrea
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if !c.running {
 		return "", errdefs.ErrConflict.WithMessage("container " + c.id + " is not running")
 	}
@@ -48,6 +49,7 @@ func (f *Engine) CreateExec(_ context.Context, name string, r container.ExecCrea
 func (f *Engine) findExec(id string) (*Exec, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if x := f.Execs[id]; x != nil {
 		return x, nil
 	}
@@ -68,7 +70,8 @@ func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) err
 	defer x.code.Store(&code)
 	s := engine.Streams{Stdout: io.Discard, Stderr: io.Discard}
 	if !o.Detach {
-		if s, err = o.Open(); err != nil {
+		s, err = o.Open()
+		if err != nil {
 			return err
 		}
 	}
@@ -76,7 +79,9 @@ func (f *Engine) StartExec(_ context.Context, id string, o engine.ExecStart) err
 	switch x.Request.Cmd[0] {
 	case "missing":
 		code = 127
-		return errors.New(`OCI runtime exec failed: exec failed: unable to start container process: exec: "missing": executable file not found in $PATH: unknown`)
+		return errors.New(
+			`OCI runtime exec failed: exec failed: unable to start container process: exec: "missing": ` +
+				`executable file not found in $PATH: unknown`)
 	case "cat":
 		code = 0
 		_, err = io.Copy(s.Stdout, s.Stdin)
@@ -104,8 +109,12 @@ func (f *Engine) InspectExec(_ context.Context, id string) (*container.ExecInspe
 	if err != nil {
 		return nil, err
 	}
-	return &container.ExecInspectResponse{ID: id, ContainerID: x.containerID, ExitCode: x.code.Load(),
-		ProcessConfig: &container.ExecProcessConfig{Entrypoint: x.Request.Cmd[0], Arguments: x.Request.Cmd[1:]}}, nil
+	return &container.ExecInspectResponse{
+		ID:            id,
+		ContainerID:   x.containerID,
+		ExitCode:      x.code.Load(),
+		ProcessConfig: &container.ExecProcessConfig{Entrypoint: x.Request.Cmd[0], Arguments: x.Request.Cmd[1:]},
+	}, nil
 }
 
 // Attach writes the engine's Lines and then echoes its input until EOF.

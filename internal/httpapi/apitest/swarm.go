@@ -34,12 +34,13 @@ type Swarm struct {
 	Active bool
 	Worker bool
 	// Autolock is the swarm's setting. Locked is true while this manager waits for its key.
-	Autolock, Locked bool
-	ByName           map[string]swarm.Service
-	Rotate           httpapi.RotateFlags
-	Options          httpapi.UpdateOptions
-	Query            bool
-	backend          lazyControl
+	Autolock bool
+	Locked   bool
+	ByName   map[string]swarm.Service
+	Rotate   httpapi.RotateFlags
+	Options  httpapi.UpdateOptions
+	Query    bool
+	backend  lazyControl
 	// Rebalances holds a service's name once for each further Explain call that will report it as rebalancing.
 	Rebalances []string
 }
@@ -48,23 +49,28 @@ type Swarm struct {
 func NewSwarm() *Swarm { return &Swarm{ByName: map[string]swarm.Service{}} }
 
 // NotManager is the error message for manager requests on other nodes.
-const NotManager = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`
+const NotManager = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect ` +
+	`this node to swarm and try again.`
 
 func (f *Swarm) Init(_ context.Context, r swarm.InitRequest) (string, error) {
 	if f.Active {
-		return "", errdefs.ErrUnavailable.WithMessage(`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
+		return "", errdefs.ErrUnavailable.WithMessage(
+			`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
 	}
-	f.Active, f.Autolock = true, r.AutoLockManagers
+	f.Active = true
+	f.Autolock = r.AutoLockManagers
 	return "node1id", nil
 }
 
 func (f *Swarm) Join(_ context.Context, r swarm.JoinRequest) error {
-	return errdefs.ErrUnavailable.WithMessage("Timeout was reached before node joined " + strings.Join(r.RemoteAddrs, ", "))
+	return errdefs.ErrUnavailable.WithMessage(
+		"Timeout was reached before node joined " + strings.Join(r.RemoteAddrs, ", "))
 }
 
 func (f *Swarm) Leave(_ context.Context, force bool) error {
 	if !force {
-		return errdefs.ErrUnavailable.WithMessage("You are attempting to leave the swarm on a node that is participating as a manager.")
+		return errdefs.ErrUnavailable.WithMessage(
+			"You are attempting to leave the swarm on a node that is participating as a manager.")
 	}
 	f.Active = false
 	return nil
@@ -111,7 +117,8 @@ func (f *Swarm) Swarm(context.Context) (*swarm.Swarm, error) {
 }
 
 func (f *Swarm) UpdateSwarm(_ context.Context, _ uint64, spec swarm.Spec, r httpapi.RotateFlags) error {
-	f.Rotate, f.Autolock = r, spec.EncryptionConfig.AutoLockManagers
+	f.Rotate = r
+	f.Autolock = spec.EncryptionConfig.AutoLockManagers
 	return f.checkManager()
 }
 
@@ -162,6 +169,7 @@ func (f *Swarm) Services(_ context.Context, filters map[string][]string, status 
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var out []swarm.Service
 	for _, k := range slices.Sorted(maps.Keys(f.ByName)) {
 		s := f.ByName[k]
@@ -182,6 +190,7 @@ func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, e
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for _, s := range f.ByName {
 		if s.ID == id || s.Spec.Name == id {
 			return &s, nil
@@ -191,16 +200,23 @@ func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, e
 	return nil, errdefs.ErrNotFound.WithMessage("service " + id + " not found")
 }
 
-func (f *Swarm) CreateService(_ context.Context, spec swarm.ServiceSpec, _ string, query bool) (*swarm.ServiceCreateResponse, error) {
+func (f *Swarm) CreateService(
+	_ context.Context,
+	spec swarm.ServiceSpec,
+	_ string,
+	query bool,
+) (*swarm.ServiceCreateResponse, error) {
 	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.Query = query
 	if _, ok := f.ByName[spec.Name]; ok {
-		return nil, errdefs.ErrAlreadyExists.WithMessage("name conflicts with an existing object: service " + spec.Name + " already exists")
+		return nil, errdefs.ErrAlreadyExists.WithMessage(
+			"name conflicts with an existing object: service " + spec.Name + " already exists")
 	}
 
 	if r := spec.Mode.Replicated; r != nil && r.Replicas == nil {
@@ -217,7 +233,13 @@ func (f *Swarm) CreateService(_ context.Context, spec swarm.ServiceSpec, _ strin
 	return &swarm.ServiceCreateResponse{ID: spec.Name + "id"}, nil
 }
 
-func (f *Swarm) UpdateService(ctx context.Context, id string, version uint64, spec swarm.ServiceSpec, o httpapi.UpdateOptions) (*swarm.ServiceUpdateResponse, error) {
+func (f *Swarm) UpdateService(
+	ctx context.Context,
+	id string,
+	version uint64,
+	spec swarm.ServiceSpec,
+	o httpapi.UpdateOptions,
+) (*swarm.ServiceUpdateResponse, error) {
 	s, err := f.Service(ctx, id, false)
 	if err != nil {
 		return nil, err
@@ -228,6 +250,7 @@ func (f *Swarm) UpdateService(ctx context.Context, id string, version uint64, sp
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.Options = o
 	s.Spec = spec
 	f.ByName[spec.Name] = *s
@@ -252,6 +275,7 @@ func (f *Swarm) Tasks(_ context.Context, filters map[string][]string) ([]swarm.T
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	var out []swarm.Task
 	for _, s := range f.ByName {
 		out = append(out, taskOf(s))
@@ -275,6 +299,7 @@ func taskOf(s swarm.Service) swarm.Task {
 func (f *Swarm) Task(_ context.Context, id string) (*swarm.Task, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for _, s := range f.ByName {
 		if t := taskOf(s); t.ID == id {
 			return &t, nil

@@ -17,7 +17,13 @@ import (
 const brokenLogsService = "broken"
 
 // TaskLogs sends two lines per task, or three with Follow. Tail applies to all lines together.
-func (f *Swarm) TaskLogs(ctx context.Context, target httpapi.LogsOf, o engine.LogOptions, open func(tty bool), each func(httpapi.TaskLine) error) error {
+func (f *Swarm) TaskLogs(
+	ctx context.Context,
+	target httpapi.LogsOf,
+	o engine.LogOptions,
+	open func(tty bool),
+	each func(httpapi.TaskLine) error,
+) error {
 	if err := f.checkManager(); err != nil {
 		return err
 	}
@@ -42,7 +48,9 @@ func (f *Swarm) TaskLogs(ctx context.Context, target httpapi.LogsOf, o engine.Lo
 					Time:   time.Unix(1700000000, int64(len(lines))).UTC(),
 					Line:   []byte(text + "\n"),
 				},
-				NodeID: t.NodeID, ServiceID: s.ID, TaskID: t.ID,
+				NodeID:    t.NodeID,
+				ServiceID: s.ID,
+				TaskID:    t.ID,
 			})
 		}
 		add("stdout", "hello from "+name)
@@ -76,7 +84,9 @@ func (f *Swarm) TaskLogs(ctx context.Context, target httpapi.LogsOf, o engine.Lo
 	}
 
 	if broken {
-		return errors.New("warning: incomplete log stream. some logs could not be retrieved for the following reasons: node n2 is not available")
+		return errors.New(
+			"warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
+				"node n2 is not available")
 	}
 
 	return nil

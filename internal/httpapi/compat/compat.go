@@ -161,7 +161,8 @@ func applyRule(n *node, path []string, r *rule, value []byte) {
 	case opCopy:
 		from := n
 		for _, p := range strings.Split(r.from, ".") {
-			if from = from.get(p); from == nil {
+			from = from.get(p)
+			if from == nil {
 				return
 			}
 		}

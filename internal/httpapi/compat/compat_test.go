@@ -33,9 +33,12 @@ func TestResponse(t *testing.T) {
 			`{"BridgeNfIp6tables":false,"BridgeNfIptables":false,"RuncCommit":{"Expected":"a","ID":"a"}}`},
 		{"in every element of a list; large numbers stay", "GET /images/json", "1.43", `[{"Size":9007199254740993,"Descriptor":{}}]`,
 			`[{"Containers":-1,"Size":9007199254740993,"VirtualSize":9007199254740993}]`},
-		{"from deep below", "GET /containers/{name*}/json", "1.51", `{"GraphDriver":{"Name":"x"},"Storage":{},"NetworkSettings":{"Networks":{"bridge":{"IPAddress":"10.0.0.2"}}}}`,
+		{"from deep below", "GET /containers/{name*}/json", "1.51",
+			`{"GraphDriver":{"Name":"x"},"Storage":{},"NetworkSettings":{"Networks":{"bridge":{"IPAddress":"10.0.0.2"}}}}`,
 			`{"GraphDriver":{"Name":"x"},"NetworkSettings":{"IPAddress":"10.0.0.2","Networks":{"bridge":{"IPAddress":"10.0.0.2"}}}}`},
-		{"with white space, escapes and doubles", "GET /info", "1.50", "{ \"NRI\" : [ 1 , {\"}\\\"\":\"]\"} ] ,\n\"\\u004eRI\":2, \"a\" : [ ] , \"NRI\":{}, \"b\":-1.5e3 }", `{"a":[],"b":-1.5e3}`},
+		{"with white space, escapes and doubles", "GET /info", "1.50",
+			"{ \"NRI\" : [ 1 , {\"}\\\"\":\"]\"} ] ,\n\"\\u004eRI\":2, \"a\" : [ ] , \"NRI\":{}, \"b\":-1.5e3 }",
+			`{"a":[],"b":-1.5e3}`},
 		{"events for old clients", "GET /events", "1.51", `{"Type":"container","Action":"die","Actor":{"ID":"c","Attributes":{"image":"hello:1"}}}`,
 			`{"Action":"die","Actor":{"Attributes":{"image":"hello:1"},"ID":"c"},"Type":"container","from":"hello:1","id":"c","status":"die"}`},
 	} {
@@ -95,7 +98,8 @@ func TestRequest(t *testing.T) {
 		}
 	}
 
-	if !HasRequestRules("POST /services/create", Parse("1.40")) || HasRequestRules("POST /services/create", Newest) || HasRequestRules("GET /info", Parse("1.30")) {
+	if !HasRequestRules("POST /services/create", Parse("1.40")) || HasRequestRules("POST /services/create", Newest) ||
+		HasRequestRules("GET /info", Parse("1.30")) {
 		t.Error("HasRequestRules is wrong")
 	}
 
@@ -106,7 +110,15 @@ func TestRequest(t *testing.T) {
 
 // TestAnyJSON checks that the rules handle documents of any shape and are idempotent.
 func TestAnyJSON(t *testing.T) {
-	values := rapid.SampledFrom([]any{nil, 1, "x", []any{}, map[string]any{}, []any{1, map[string]any{"Size": 1}}, map[string]any{"bridge": 1, "ID": "x", "*": nil}})
+	values := rapid.SampledFrom([]any{
+		nil,
+		1,
+		"x",
+		[]any{},
+		map[string]any{},
+		[]any{1, map[string]any{"Size": 1}},
+		map[string]any{"bridge": 1, "ID": "x", "*": nil},
+	})
 	keys := rapid.SampledFrom([]string{"Runtimes", "RegistryConfig", "RuncCommit", "NetworkSettings", "Networks", "Actor", "Storage", "ContainerConfig"})
 	rapid.Check(t, func(t *rapid.T) {
 		doc, err := json.Marshal(rapid.MapOf(keys, values).Draw(t, "doc"))

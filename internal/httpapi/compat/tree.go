@@ -35,7 +35,8 @@ func (n *node) expand() {
 		return
 	}
 
-	n.text, n.array = nil, t[0] == '['
+	n.text = nil
+	n.array = t[0] == '['
 	for i := skipSpace(t, 1); t[i] != '}' && t[i] != ']'; {
 		var m member
 		if !n.array {
@@ -47,7 +48,8 @@ func (n *node) expand() {
 		end := skipValue(t, i)
 		m.value = &node{text: t[i:end]}
 		n.members = append(n.members, m)
-		if i = skipSpace(t, end); t[i] == ',' {
+		i = skipSpace(t, end)
+		if t[i] == ',' {
 			i = skipSpace(t, i+1)
 		}
 	}
