@@ -274,7 +274,7 @@ func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
 	least = math.MaxUint64
 	for i, p := range s.Wanted {
 		if i+1 < len(s.Wanted) && !s.Wanted[i+1].At.After(since) {
-			continue // superseded before since
+			continue // this point is outside the window
 		}
 		least, most = min(least, p.Replicas), max(most, p.Replicas)
 	}

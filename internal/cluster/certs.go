@@ -5,7 +5,7 @@ import "time"
 const (
 	// defaultCertExpiry is Swarm's default.
 	defaultCertExpiry = 90 * 24 * time.Hour
-	// certLeeway is added when computing that certificates have expired. It far exceeds the tolerated clock skew.
+	// certLeeway is a safety margin on certificate expiry. It far exceeds the tolerated clock skew.
 	certLeeway = 24 * time.Hour
 )
 

@@ -9,6 +9,10 @@
 // Every record has a spec part (desired) and a state part (observed or derived). They are versioned separately, so
 // that a flood of status reports neither starves a planner nor makes a user's update "out of sequence".
 // [Object.MergeState] alone defines which field belongs to which part.
+//
+// # Swarm time
+//
+// Many timestamps are in swarm time: the leader's clock, continued monotonically from the Raft log.
 package cluster
 
 import (

@@ -13,7 +13,7 @@ type next struct {
 
 // Adopt returns a copy of s with Motto set once the swarm has reached [Level], or nil if there is nothing to write.
 func Adopt(s *Swarm) *Swarm {
-	if s.LevelOf() < Level || s.Motto != "" {
+	if s.Level < Level || s.Motto != "" {
 		return nil
 	}
 	out := s.Clone().(*Swarm)

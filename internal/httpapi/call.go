@@ -256,7 +256,7 @@ func (c *call) encodeJSON(v any) ([]byte, error) {
 const listChunkSize = 32 << 10
 
 // writeJSONList responds with a JSON array in the format of the client's API version. A long list is streamed in
-// chunks and never held in memory as a whole. An encoding error in the first chunk becomes an error response; a later
+// chunks, so its JSON is never fully buffered. An encoding error in the first chunk becomes an error response; a later
 // one aborts the connection.
 func (c *call) writeJSONList(values iter.Seq[any]) error {
 	var b bytes.Buffer // each chunk is a complete array, so that package compat can rewrite it

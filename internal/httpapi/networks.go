@@ -61,7 +61,7 @@ func (a *api) createNetwork(c *call) error {
 		return err
 	}
 
-	if !c.versionAtLeast(48) { // added in API 1.48
+	if !c.versionAtLeast(48) { // EnableIPv4 was added in API 1.48
 		r.EnableIPv4 = nil
 	}
 
