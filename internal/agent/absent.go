@@ -34,8 +34,10 @@ func (a *Agent) trust(period time.Duration) {
 // so. A node is judged by a port that a task of it publishes, over the way that clients' packets take; whoever refuses lives.
 func (a *Agent) watchOthers(ctx context.Context) error {
 	a.trust(protocol.DefaultHeartbeat)
+
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
+
 	missed := map[string]int{}
 	for {
 		select {
@@ -52,6 +54,7 @@ func (a *Agent) watchOthers(ctx context.Context) error {
 
 		maps.DeleteFunc(missed, func(node string, _ int) bool { return !signs[node].IsValid() })
 		a.look(ctx, signs, missed)
+
 		gone := map[string]bool{}
 		for node, n := range missed {
 			if n >= looksMissed {
@@ -60,7 +63,8 @@ func (a *Agent) watchOthers(ctx context.Context) error {
 		}
 
 		if a.net.avoid(gone) && len(gone) > 0 {
-			a.log.Warn("the swarm has no leader: new connections go to the nodes that answer", "node", a.cfg.NodeID, "without", slices.Sorted(maps.Keys(gone)))
+			a.log.Warn("the swarm has no leader: new connections go to the nodes that answer",
+				"node", a.cfg.NodeID, "without", slices.Sorted(maps.Keys(gone)))
 		}
 	}
 }
@@ -70,14 +74,17 @@ func (a *Agent) look(ctx context.Context, signs map[string]netip.AddrPort, misse
 	var mu sync.Mutex
 	var all errgroup.Group
 	all.SetLimit(looksAtOnce)
+
 	for node, at := range signs {
 		all.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 			defer cancel()
 			there := a.cfg.Host.Reachable(ctx, at)
+
 			mu.Lock()
 			defer mu.Unlock()
-			if missed[node]++; there {
+			missed[node]++
+			if there {
 				delete(missed, node)
 			}
 
@@ -99,6 +106,7 @@ func (n *applier) wanted() network.Desired {
 func (n *applier) avoid(gone map[string]bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	same := len(gone) == len(n.gone)
 	for node := range gone {
 		same = same && n.gone[node]
@@ -108,7 +116,8 @@ func (n *applier) avoid(gone map[string]bool) bool {
 		return false
 	}
 
-	n.gone, n.dirty = gone, true
+	n.gone = gone
+	n.dirty = true
 	select {
 	case n.wake <- struct{}{}:
 	default:

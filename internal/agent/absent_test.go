@@ -28,13 +28,7 @@ func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 		Ports: []network.Port{{
 			Protocol:  "tcp",
 			Published: 80,
-			Backends: []network.Backend{{
-				Addr: here,
-				Port: 80,
-			}, {
-				Addr: there,
-				Port: 80,
-			}},
+			Backends:  []network.Backend{{Addr: here, Port: 80}, {Addr: there, Port: 80}},
 		}},
 	}}
 	synctest.Test(t, func(t *testing.T) {

@@ -75,29 +75,30 @@ type Config struct {
 
 // Agent runs a node's tasks.
 type Agent struct {
-	cfg     Config
-	log     *slog.Logger
-	slots   *slots
-	pulls   singleflight.Group
-	clock   clock
-	out     outbox
-	net     applier
-	vault   vault
-	off     atomic.Bool // the clock is too far from the managers'
-	meter   meter
-	trusted atomic.Pointer[time.Time] // until when a leader looks after dead nodes
-	calm    atomic.Int64              // refused heartbeats in a row after which another manager is tried
+	cfg  Config
+	log  *slog.Logger
+	life context.Context // Run's context; runners and pulls use it to outlive a session
 
-	life context.Context // of the tasks: that of Run
+	slots *slots             // bounds concurrent container creations, starts and removals
+	pulls singleflight.Group // merges concurrent pulls of one image
+	clock clock
+	out   outbox
+	net   applier
+	vault vault
+	meter meter
 
-	mu       sync.Mutex // guards what follows
+	off     atomic.Bool               // the local clock is too far from the manager's
+	trusted atomic.Pointer[time.Time] // until then, the leader is relied on to detect dead nodes
+	calm    atomic.Int64              // consecutive failed heartbeats after which another manager is tried
+
+	mu       sync.Mutex // guards the fields below
 	seen     seen
-	told     bool // a manager has told what the node is to do
+	told     bool // a frame has been applied since Run was called
 	ingress  *network.Ingress
 	overlays []*network.Overlay
-	tasks    map[string]*runner
-	attached map[string]cluster.Attachment // by the ID of their task
-	running  sync.WaitGroup                // the runners
+	tasks    map[string]*runner            // by task ID
+	attached map[string]cluster.Attachment // by task ID
+	running  sync.WaitGroup                // counts the runners' goroutines
 }
 
 // New returns an agent that begins with [Agent.Run].
@@ -112,7 +113,8 @@ func New(cfg Config) *Agent {
 	}
 
 	return &Agent{
-		cfg: cfg, log: cfg.Log.With("node", cfg.NodeID),
+		cfg:   cfg,
+		log:   cfg.Log.With("node", cfg.NodeID),
 		slots: newSlots(cfg.Parallel),
 		out:   newOutbox(),
 		net:   newApplier(cfg.Network),
@@ -130,12 +132,15 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 
 	g, ctx := errgroup.WithContext(ctx)
-	a.seen, a.life = s, ctx // nothing else runs yet
+	a.seen = s // no lock needed: no other goroutine runs yet
+	a.life = ctx
+
 	g.Go(func() error { return a.net.run(ctx, a.log) })
 	g.Go(func() error { return a.runSessions(ctx) })
 	g.Go(func() error { return a.keepSeen(ctx) })
 	g.Go(func() error { return a.watchObstacle(ctx) })
 	g.Go(func() error { return a.watchOthers(ctx) })
+
 	err = g.Wait()
 	a.running.Wait()
 	return err
@@ -146,6 +151,7 @@ func (a *Agent) keepSeen(ctx context.Context) error {
 	var saved seen
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+
 	for done := false; !done; {
 		select {
 		case <-tick.C:
@@ -186,6 +192,7 @@ func (c *clock) hear(at time.Time) {
 	if at.IsZero() {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d := at.Sub(c.nowLocked()); c.at.IsZero() || d > 0 || d < -clockStep {

@@ -28,26 +28,17 @@ func TestATaskRunsAndEnds(t *testing.T) {
 			Message: "started",
 			Err:     "task: non-zero exit (3)",
 		}},
-		{"without memory", container.State{
-			ExitCode:  137,
-			OOMKilled: true,
-		}, swarm.TaskStatus{
+		{"without memory", container.State{ExitCode: 137, OOMKilled: true}, swarm.TaskStatus{
 			State:   swarm.TaskStateFailed,
 			Message: "started",
 			Err:     "task: non-zero exit (137): OOM killed",
 		}},
-		{"with the runtime's words", container.State{
-			ExitCode: 127,
-			Error:    "exec failed",
-		}, swarm.TaskStatus{
+		{"with the runtime's words", container.State{ExitCode: 127, Error: "exec failed"}, swarm.TaskStatus{
 			State:   swarm.TaskStateFailed,
 			Message: "started",
 			Err:     "task: non-zero exit (127): exec failed",
 		}},
-		{"with several lines", container.State{
-			ExitCode: 127,
-			Error:    "exec failed:\tno such file\n\n  unmount: busy\r\n",
-		}, swarm.TaskStatus{
+		{"with several lines", container.State{ExitCode: 127, Error: "exec failed:\tno such file\n\n  unmount: busy\r\n"}, swarm.TaskStatus{
 			State:   swarm.TaskStateFailed,
 			Message: "started",
 			Err:     "task: non-zero exit (127): exec failed: no such file; unmount: busy",
@@ -351,7 +342,8 @@ func TestFaultsOfTheEngine(t *testing.T) {
 			n := map[string]int{}
 			b.eng.fail = func(m, _ string) error {
 				if m == "Stop" || m == "Remove" {
-					if n[m]++; n[m] < 4 {
+					n[m]++
+					if n[m] < 4 {
 						return broken
 					}
 				}
@@ -522,7 +514,8 @@ func TestTasksThatCannotRunSayWhy(t *testing.T) {
 		}, "config not found: page"},
 		{"a bad template", func(s *swarm.TaskSpec) { s.ContainerSpec.Hostname = "{{.Nothing}}" },
 			`expanding hostname failed: template: expansion:1:2: executing "expansion" at <.Nothing>: can't evaluate field Nothing in type *template.facts`},
-		{"a plugin", func(s *swarm.TaskSpec) { s.ContainerSpec = nil }, "the task has no container; plugins and network attachments as tasks are not there yet"},
+		{"a plugin", func(s *swarm.TaskSpec) { s.ContainerSpec = nil },
+			"the task has no container; plugins and network attachments as tasks are not there yet"},
 		{"a bad host", func(s *swarm.TaskSpec) { s.ContainerSpec.Hosts = []string{"1.2.3.4"} }, `invalid host "1.2.3.4": it needs an address and a name`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

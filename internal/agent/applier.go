@@ -51,6 +51,7 @@ func newApplier(n Network) applier {
 func (n *applier) set(d network.Desired, changed, anew bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	n.want = d
 	n.dirty = n.dirty || changed
 	if anew {
@@ -82,9 +83,11 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 		}
 
 		n.mu.Lock()
-		d, dirty := n.want.Without(n.gone), n.dirty
+		d := n.want.Without(n.gone)
+		dirty := n.dirty
 		n.dirty = false
 		n.mu.Unlock()
+
 		var err error
 		if dirty {
 			err = n.apply(ctx, d)

@@ -14,6 +14,7 @@ import (
 // with a complete frame only, because before one nothing is known to be unwanted. a.mu is held.
 func (a *Agent) assign(f *protocol.Frame, held map[string]string) {
 	a.takeAttachments(f)
+
 	known := map[string]bool{}
 	for _, t := range f.Tasks {
 		if t.Attaches() {
@@ -56,7 +57,9 @@ func (a *Agent) assign(f *protocol.Frame, held map[string]string) {
 		// Its record is gone: all that is known of the task is its container.
 		a.log.Info("removing the container of a task that is not assigned any more", "task", id, "container", c)
 		t := &cluster.Task{}
-		t.ID, t.Status.State, t.DesiredState = id, swarm.TaskStateOrphaned, swarm.TaskStateRemove
+		t.ID = id
+		t.Status.State = swarm.TaskStateOrphaned
+		t.DesiredState = swarm.TaskStateRemove
 		a.begin(t, f.Version, c).discard()
 	}
 }
@@ -103,6 +106,7 @@ func (a *Agent) begin(t *cluster.Task, version uint64, containerID string) *runn
 func (a *Agent) ended(r *runner) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	delete(a.tasks, r.id)
 	if again, version := r.again(); again != nil && a.life.Err() == nil {
 		a.begin(again, version, "")

@@ -46,7 +46,8 @@ func grace(t *cluster.Task) time.Duration {
 func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	c := t.Spec.ContainerSpec
 	if c == nil {
-		return engine.Spec{}, errdefs.ErrNotImplemented.WithMessage("the task has no container; plugins and network attachments as tasks are not there yet")
+		return engine.Spec{}, errdefs.ErrNotImplemented.WithMessage(
+			"the task has no container; plugins and network attachments as tasks are not there yet")
 	}
 
 	host, err := hostConfig(t, c)
@@ -133,7 +134,8 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	for _, line := range c.Hosts {
 		f := strings.Fields(line)
 		if len(f) < 2 {
-			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid host %q: it needs an address and a name", line))
+			return nil, errdefs.ErrInvalidArgument.WithMessage(
+				fmt.Sprintf("invalid host %q: it needs an address and a name", line))
 		}
 
 		for _, name := range f[1:] {

@@ -25,7 +25,9 @@ func (v *vault) credentials(t *cluster.Task) (auth *registry.AuthConfig, mark st
 	if mark == "" {
 		return nil, ""
 	}
-	if auth, err = authconfig.Decode(mark); err != nil {
+
+	auth, err = authconfig.Decode(mark)
+	if err != nil {
 		return nil, ""
 	}
 

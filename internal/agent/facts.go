@@ -42,10 +42,9 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, told prot
 		}
 
 		now.Description = told.Description
-		err := post(ctx, rt, statusTimeout, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
-			NodeID: a.cfg.NodeID,
-			Facts:  &now,
-		}}})
+		report := protocol.NodeReport{NodeID: a.cfg.NodeID, Facts: &now}
+		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
+		err := post(ctx, rt, statusTimeout, protocol.PathStatus, req)
 		if err != nil { // said again with the next tick
 			a.log.Debug("reporting what changed of the node", "error", err)
 			continue

@@ -29,6 +29,7 @@ type vault struct {
 func (v *vault) take(f *protocol.Frame) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if f.Complete || v.files == nil {
 		v.files = make(map[string]protocol.File, len(f.Files))
 	}
@@ -72,6 +73,7 @@ func (v *vault) await(ctx context.Context, t *cluster.Task, say func(string)) er
 func (v *vault) pending(t *cluster.Task) (what string, news <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	secrets, configs := 0, 0
 	if c := t.Spec.ContainerSpec; c != nil {
 		for _, r := range c.Secrets {
@@ -88,18 +90,16 @@ func (v *vault) pending(t *cluster.Task) (what string, news <-chan struct{}) {
 	}
 
 	var all []string
-	for _, of := range []struct {
-		n    int
-		what string
-	}{{secrets, "secret"}, {configs, "config"}} {
-		switch of.n {
-		case 0:
-		case 1:
-			all = append(all, "1 "+of.what)
-		default:
-			all = append(all, fmt.Sprint(of.n, " ", of.what, "s"))
+	addCount := func(n int, noun string) {
+		switch {
+		case n == 1:
+			all = append(all, "1 "+noun)
+		case n > 1:
+			all = append(all, fmt.Sprintf("%d %ss", n, noun))
 		}
 	}
+	addCount(secrets, "secret")
+	addCount(configs, "config")
 
 	if v.files[t.ServiceID].Pending {
 		all = append(all, "the credentials for its image")
@@ -179,6 +179,9 @@ func (v *vault) container(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	return spec, err
 }
 
+// expandFunc expands the template in the payload of a secret or config.
+type expandFunc func(*cluster.Task, template.Node, template.Files, []byte) ([]byte, error)
+
 // place are the files of the task's secrets and configs.
 func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, error) {
 	var out []engine.File
@@ -187,7 +190,8 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 		return f.Data, ok
 	}
 	refs := template.Files{Secret: payload, Config: payload}
-	add := func(kind, name, id string, f engine.File, uid, gid string, expand func(*cluster.Task, template.Node, template.Files, []byte) ([]byte, error)) error {
+
+	add := func(kind, name, id string, f engine.File, uid, gid string, expand expandFunc) error {
 		file, ok := v.file(t, id)
 		switch {
 		case !ok:
@@ -197,11 +201,13 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 		}
 
 		var err error
-		if f.UID, err = cluster.FileOwner(uid); err == nil {
+		f.UID, err = cluster.FileOwner(uid)
+		if err == nil {
 			f.GID, err = cluster.FileOwner(gid)
 		}
 
-		if f.Data = file.Data; err == nil && file.Template {
+		f.Data = file.Data
+		if err == nil && file.Template {
 			f.Data, err = expand(t, v.host(), refs, file.Data)
 		}
 		if err != nil {
@@ -211,6 +217,7 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 		out = append(out, f)
 		return nil
 	}
+
 	for _, r := range c.Secrets {
 		if r.File == nil {
 			continue

@@ -11,10 +11,8 @@ func TestGenericEnv(t *testing.T) {
 	named := func(v string) swarm.GenericResource {
 		return swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: v}}
 	}
-	got := genericEnv([]swarm.GenericResource{named("U1"), {DiscreteResourceSpec: &swarm.DiscreteGenericResource{
-		Kind:  "fast-ssd",
-		Value: 3,
-	}}, named("U2")})
+	ssd := swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "fast-ssd", Value: 3}}
+	got := genericEnv([]swarm.GenericResource{named("U1"), ssd, named("U2")})
 	if want := []string{"DOCKER_RESOURCE_FAST-SSD=3", "DOCKER_RESOURCE_GPU=U1,U2"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}

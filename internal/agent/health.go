@@ -24,10 +24,12 @@ func (r *runner) watchHealth(ctx context.Context) (v *verdict, end func()) {
 	v = &verdict{}
 	ctx, cancel := context.WithCancel(ctx)
 	over := make(chan struct{})
+
 	go func() {
 		defer close(over)
 		r.followHealth(ctx, v)
 	}()
+
 	return v, func() {
 		cancel()
 		<-over
@@ -36,7 +38,8 @@ func (r *runner) watchHealth(ctx context.Context) (v *verdict, end func()) {
 
 func (r *runner) followHealth(ctx context.Context, v *verdict) {
 	known := container.HealthStatus("")
-	for again := engineAgain; ; {
+	again := engineAgain
+	for {
 		now, err := r.a.cfg.Engine.WaitHealth(ctx, r.container, known)
 		switch {
 		case ctx.Err() != nil || errdefs.IsNotFound(err):
@@ -51,7 +54,8 @@ func (r *runner) followHealth(ctx context.Context, v *verdict) {
 			continue
 		}
 
-		again, known = engineAgain, now
+		again = engineAgain
+		known = now
 		switch now {
 		case container.NoHealthcheck:
 			return
@@ -88,9 +92,13 @@ func (r *runner) listens(up context.Context, in *container.InspectResponse) {
 	r.report(swarm.TaskStateStarting, "starting", "", running(in))
 	ctx, cancel := context.WithTimeout(up, listenWithin)
 	defer cancel()
+
 	for {
 		// That it cannot be told is no reason to wait: the container may have ended.
-		if ok, err := r.a.cfg.Host.Listens(in.State.Pid); ok || err != nil || pause(ctx, listenAgain) != nil {
+		if ok, err := r.a.cfg.Host.Listens(in.State.Pid); ok || err != nil {
+			return
+		}
+		if pause(ctx, listenAgain) != nil {
 			return
 		}
 	}

@@ -234,7 +234,8 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 
 				began := time.Now()
 				b.await("a", swarm.TaskStateRunning)
-				if took := time.Since(began); took > tc.runs+30*time.Millisecond || tc.fails == nil && tc.asked && took < min(tc.listens, time.Second)-10*time.Millisecond {
+				if took := time.Since(began); took > tc.runs+30*time.Millisecond ||
+					tc.fails == nil && tc.asked && took < min(tc.listens, time.Second)-10*time.Millisecond {
 					t.Errorf("it runs after %s", took)
 				}
 

@@ -30,7 +30,8 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 	for _, p := range t.HostPorts {
 		port, err := network.ParsePort(fmt.Sprintf("%d/%s", p.TargetPort, p.Protocol))
 		if err != nil {
-			return nil, nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid target port %d/%s: %s", p.TargetPort, p.Protocol, err))
+			return nil, nil, errdefs.ErrInvalidArgument.WithMessage(
+				fmt.Sprintf("invalid target port %d/%s: %s", p.TargetPort, p.Protocol, err))
 		}
 
 		exposed[port] = struct{}{}
@@ -61,13 +62,16 @@ func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 
 	var at []netip.Addr
 	for _, a := range all {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && how.Answers(p.Addr()) && !slices.Contains(at, p.Addr()) {
+		p, err := netip.ParsePrefix(a.String())
+		if err == nil && how.Answers(p.Addr()) && !slices.Contains(at, p.Addr()) {
 			at = append(at, p.Addr())
 		}
 	}
 
 	if len(at) == 0 {
-		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("this node has no address of label %s=%s: constrain the service to nodes that do", cluster.LabelPublishAddress, t.Labels[cluster.LabelPublishAddress]))
+		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+			"this node has no address of label %s=%s: constrain the service to nodes that do",
+			cluster.LabelPublishAddress, t.Labels[cluster.LabelPublishAddress]))
 	}
 
 	return at, nil

@@ -75,7 +75,7 @@ func TestHostPortsAtAddresses(t *testing.T) {
 	}
 
 	k.Labels[cluster.LabelPublishAddress] = "192.0.2.1"
-	if _, err = containerSpec(k, "n1"); err == nil || !strings.Contains(err.Error(), "this node has no address of label shoal.publish.address=192.0.2.1") {
+	if _, err := containerSpec(k, "n1"); err == nil || !strings.Contains(err.Error(), "this node has no address of label shoal.publish.address=192.0.2.1") {
 		t.Errorf("%v", err)
 	}
 }
@@ -96,7 +96,8 @@ func TestAccess(t *testing.T) {
 			CgroupPermissions: "r",
 		}},
 	}
-	if s, err = containerSpec(k, "n1"); err != nil || !s.HostConfig.Privileged {
+	s, err = containerSpec(k, "n1")
+	if err != nil || !s.HostConfig.Privileged {
 		t.Fatalf("privileged: %+v, %v", s.HostConfig, err)
 	}
 

@@ -64,6 +64,7 @@ func (r *runner) up(ctx, up context.Context) error {
 		if err := r.start(ctx, up); err != nil {
 			return err
 		}
+
 	}
 
 	return r.watch(ctx, up)
@@ -95,8 +96,10 @@ func (r *runner) start(ctx, up context.Context) error {
 	t := r.spec()
 	r.report(swarm.TaskStateAccepted, "accepted", "", nil)
 	r.report(swarm.TaskStatePreparing, "preparing", "", nil)
+
 	if r.container == "" {
-		if err := r.a.vault.await(up, t, func(why string) { r.report(swarm.TaskStatePreparing, "preparing", why, nil) }); err != nil {
+		reportWaiting := func(reason string) { r.report(swarm.TaskStatePreparing, "preparing", reason, nil) }
+		if err := r.a.vault.await(up, t, reportWaiting); err != nil {
 			return err
 		}
 
@@ -106,6 +109,7 @@ func (r *runner) start(ctx, up context.Context) error {
 		}
 
 		join(t, &spec, r.a.networks())
+
 		pulled := r.a.pull(up, r.log, t)
 		if err := context.Cause(up); err != nil {
 			return err
@@ -138,7 +142,8 @@ func (r *runner) launch(ctx, up context.Context) (*container.InspectResponse, er
 	defer r.a.slots.release()
 
 	r.report(swarm.TaskStateStarting, "starting", "", nil)
-	if err := r.try(ctx, up, func(ctx context.Context) error { return r.a.cfg.Engine.Start(ctx, r.container) }); err != nil {
+	start := func(ctx context.Context) error { return r.a.cfg.Engine.Start(ctx, r.container) }
+	if err := r.try(ctx, up, start); err != nil {
 		return nil, err
 	}
 
@@ -148,12 +153,15 @@ func (r *runner) launch(ctx, up context.Context) (*container.InspectResponse, er
 // started reports that the container runs. Its task does only once it is healthy, if it has a health check.
 func (r *runner) started(in *container.InspectResponse) {
 	r.publishes(in)
-	if h := in.State.Health; h != nil && h.Status != container.Healthy && cluster.Before(r.state(), swarm.TaskStateRunning) {
+
+	awaitsHealth := in.State.Health != nil && in.State.Health.Status != container.Healthy
+	if awaitsHealth && cluster.Before(r.state(), swarm.TaskStateRunning) {
 		if r.state() != swarm.TaskStateStarting || !r.knows(in) { // it has been starting since it was said first
 			r.report(swarm.TaskStateStarting, "starting", "", running(in))
 		}
 		return
 	}
+
 	r.report(swarm.TaskStateRunning, "started", r.obstacle(), running(in))
 }
 
@@ -177,6 +185,7 @@ func (a *Agent) pull(up context.Context, log interface{ Warn(string, ...any) }, 
 		defer cancel()
 		return nil, a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: auth}, nil)
 	})
+
 	select {
 	case res := <-done:
 		if res.Err != nil {
@@ -209,7 +218,8 @@ func (r *runner) create(ctx, up context.Context, spec engine.Spec, pulled error)
 		return nil
 	case errdefs.IsConflict(err) || errdefs.IsAlreadyExists(err):
 		// An earlier try of ours succeeded without our knowing.
-		if in, look := r.look(ctx, spec.Name); look == nil && in.Config.Labels[labelTaskID] == r.id {
+		in, look := r.look(ctx, spec.Name)
+		if look == nil && in.Config.Labels[labelTaskID] == r.id {
 			r.container = in.ID
 			return nil
 		}
@@ -285,7 +295,8 @@ func (r *runner) due(up context.Context) error {
 // network waits until the kernel holds what came with the task. A task that is on no network does not wait for one
 // that fails.
 func (r *runner) network(up context.Context, member bool) error {
-	for reported := ""; ; {
+	reported := ""
+	for {
 		st, changed := r.a.net.get()
 		if st.applied >= r.version || st.err != nil && !member {
 			return nil
@@ -308,13 +319,15 @@ func (r *runner) network(up context.Context, member bool) error {
 func (r *runner) watch(ctx, up context.Context) error {
 	health, unwatch := r.watchHealth(up)
 	defer unwatch()
+
 	again := engineAgain
 	for {
 		ch, err := r.a.cfg.Engine.Wait(up, r.container, container.WaitConditionNotRunning)
 		if err == nil {
 			select {
 			case res := <-ch:
-				if err = res.Err; err == nil {
+				err = res.Err
+				if err == nil {
 					return r.exited(ctx, res.ExitCode, health.bad.Load())
 				}
 			case <-up.Done():
@@ -368,10 +381,12 @@ func (r *runner) inspect(ctx context.Context) (*container.InspectResponse, error
 func (r *runner) look(ctx context.Context, name string) (*container.InspectResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
+
 	in, err := r.a.cfg.Engine.Inspect(ctx, name)
 	if err == nil && (in.State == nil || in.Config == nil) {
 		return nil, errors.New("the engine describes container " + name + " without a state")
 	}
+
 	return in, err
 }
 
@@ -381,7 +396,8 @@ func (r *runner) halt(ctx context.Context) bool {
 	var c *swarm.ContainerStatus
 	if r.container == "" && !ended {
 		// A creation that was cut off may have left one.
-		if in, err := r.look(ctx, taskName(r.spec())); err == nil && in.Config.Labels[labelTaskID] == r.id {
+		in, err := r.look(ctx, taskName(r.spec()))
+		if err == nil && in.Config.Labels[labelTaskID] == r.id {
 			r.container = in.ID
 		}
 	}

@@ -18,7 +18,8 @@ func (a *Agent) compareClock(sent, answered, manager time.Time) {
 	offset := protocol.ClockOffset(ahead)
 	if off := offset != 0; a.off.CompareAndSwap(!off, off) {
 		if off {
-			a.log.Warn("the clock of this node differs from the manager's: set both by NTP", "ahead", offset.Round(time.Second))
+			a.log.Warn("the clock of this node differs from the manager's: set both by NTP",
+				"ahead", offset.Round(time.Second))
 		} else {
 			a.log.Info("the clock of this node is right again")
 		}

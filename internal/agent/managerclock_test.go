@@ -21,7 +21,8 @@ func TestTheNodesOwnClock(t *testing.T) {
 		a.compareClock(now.Add(-time.Second), now.Add(time.Second), manager)
 	}
 
-	if got := log.String(); strings.Count(got, "level=WARN") != 2 || strings.Count(got, "level=INFO") != 1 || !strings.Contains(got, "ahead=1m0s") || !strings.Contains(got, "ahead=-1m0s") {
+	if got := log.String(); strings.Count(got, "level=WARN") != 2 || strings.Count(got, "level=INFO") != 1 ||
+		!strings.Contains(got, "ahead=1m0s") || !strings.Contains(got, "ahead=-1m0s") {
 		t.Errorf("said:\n%s", got)
 	}
 

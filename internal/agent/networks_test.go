@@ -45,12 +45,17 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 		{"none", nil, nil, "", "", nil},
 		{"the mesh only", nil, map[string]string{"mesh": "10.255.0.9/16"}, "", "10.255.0.9", nil},
 		{"one", []string{"a"}, map[string]string{"a": "10.1.0.5/24"}, "", "", map[string]string{"a": "10.1.0.5"}},
-		{"one and the mesh", []string{"a"}, map[string]string{"a": "10.1.0.5/24", "mesh": "10.255.0.9/16"}, "", "10.255.0.9", map[string]string{"a": "10.1.0.5"}},
-		{"internal ones only", []string{"in", "in2"}, map[string]string{"in": "10.2.0.5/24", "in2": "10.3.0.5/24"}, "in", "", map[string]string{"in": "10.2.0.5", "in2": "10.3.0.5"}},
-		{"an internal one and another", []string{"in", "a"}, map[string]string{"in": "10.2.0.5/24", "a": "10.1.0.5/24"}, "", "", map[string]string{"in": "10.2.0.5", "a": "10.1.0.5"}},
-		{"an internal one and the mesh", []string{"in"}, map[string]string{"in": "10.2.0.5/24", "mesh": "10.255.0.9/16"}, "", "10.255.0.9", map[string]string{"in": "10.2.0.5"}},
+		{"one and the mesh", []string{"a"}, map[string]string{"a": "10.1.0.5/24", "mesh": "10.255.0.9/16"},
+			"", "10.255.0.9", map[string]string{"a": "10.1.0.5"}},
+		{"internal ones only", []string{"in", "in2"}, map[string]string{"in": "10.2.0.5/24", "in2": "10.3.0.5/24"},
+			"in", "", map[string]string{"in": "10.2.0.5", "in2": "10.3.0.5"}},
+		{"an internal one and another", []string{"in", "a"}, map[string]string{"in": "10.2.0.5/24", "a": "10.1.0.5/24"},
+			"", "", map[string]string{"in": "10.2.0.5", "a": "10.1.0.5"}},
+		{"an internal one and the mesh", []string{"in"}, map[string]string{"in": "10.2.0.5/24", "mesh": "10.255.0.9/16"},
+			"", "10.255.0.9", map[string]string{"in": "10.2.0.5"}},
 		{"the host's", []string{cluster.HostNetwork}, nil, "", "", nil},
-		{"an internal one and the node's bridge", []string{"in", cluster.BridgeNetwork}, map[string]string{"in": "10.2.0.5/24"}, "", "", map[string]string{"in": "10.2.0.5"}},
+		{"an internal one and the node's bridge", []string{"in", cluster.BridgeNetwork}, map[string]string{"in": "10.2.0.5/24"},
+			"", "", map[string]string{"in": "10.2.0.5"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			k := taskOn(tc.targets, tc.attached)

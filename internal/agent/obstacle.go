@@ -24,7 +24,9 @@ func (r *runner) obstacle() string {
 func (a *Agent) watchObstacle(ctx context.Context) error {
 	tick := time.NewTicker(obstacleEvery)
 	defer tick.Stop()
-	for said := a.cfg.Host.FirewallWarning(); ; {
+
+	said := a.cfg.Host.FirewallWarning()
+	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -37,9 +39,11 @@ func (a *Agent) watchObstacle(ctx context.Context) error {
 		}
 
 		said = now
+
 		a.mu.Lock()
 		all := slices.Collect(maps.Values(a.tasks))
 		a.mu.Unlock()
+
 		for _, r := range all {
 			if r.state() == swarm.TaskStateRunning { // one that has ended since stays so
 				r.report(swarm.TaskStateRunning, r.message(), r.obstacle(), nil)

@@ -41,6 +41,7 @@ func newOutbox() outbox {
 func (o *outbox) put(taskID string, s swarm.TaskStatus) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	o.serial++
 	o.pending[taskID] = pendingStatus{s, o.serial}
 	o.poke()
@@ -64,6 +65,7 @@ func (o *outbox) poke() {
 func (o *outbox) batch() map[string]pendingStatus {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	out := make(map[string]pendingStatus, min(len(o.pending), protocol.MaxStatuses))
 	for id, p := range o.pending {
 		if len(out) == protocol.MaxStatuses {
@@ -80,6 +82,7 @@ func (o *outbox) batch() map[string]pendingStatus {
 func (o *outbox) taken(sent map[string]pendingStatus) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	for id, p := range sent {
 		if o.pending[id].serial == p.serial {
 			delete(o.pending, id)
@@ -113,7 +116,8 @@ func (o *outbox) send(ctx context.Context, rt http.RoundTripper, nodeID string, 
 			rep.Statuses = append(rep.Statuses, protocol.TaskStatus{TaskID: id, Status: p.status})
 		}
 
-		err := post(ctx, rt, statusTimeout, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{rep}})
+		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{rep}}
+		err := post(ctx, rt, statusTimeout, protocol.PathStatus, req)
 		switch {
 		case err == nil:
 			o.taken(sent)

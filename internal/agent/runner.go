@@ -52,6 +52,7 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 func (r *runner) update(t *cluster.Task, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.gone {
 		r.next = t
 		r.version = version
@@ -67,7 +68,8 @@ func (r *runner) update(t *cluster.Task, version uint64) bool {
 func (r *runner) discard() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.gone, r.next = true, nil
+	r.gone = true
+	r.next = nil
 	r.wakeLocked()
 }
 
@@ -75,6 +77,7 @@ func (r *runner) wakeLocked() {
 	if r.stop != nil && !r.wantedLocked() {
 		r.stop(errStop)
 	}
+
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
@@ -115,6 +118,7 @@ func (r *runner) resend(known swarm.TaskStatus) {
 func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm.ContainerStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if cluster.Before(state, r.status.State) || r.gone {
 		return
 	}
@@ -149,7 +153,8 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 func oneLine(text string) string {
 	var lines []string
 	for l := range strings.Lines(text) {
-		if l = strings.Join(strings.Fields(l), " "); l != "" {
+		l = strings.Join(strings.Fields(l), " ")
+		if l != "" {
 			lines = append(lines, l)
 		}
 	}
@@ -175,10 +180,12 @@ func (r *runner) run(ctx context.Context) {
 		r.mu.Unlock()
 
 		err := r.up(ctx, up)
+
 		r.mu.Lock()
 		r.stop = nil
 		r.mu.Unlock()
 		stop(nil)
+
 		if ctx.Err() != nil {
 			return
 		}
@@ -248,10 +255,12 @@ func (e *exitError) Error() string {
 	if e.code == 0 {
 		return "task: " + e.why
 	}
+
 	s := fmt.Sprintf("task: non-zero exit (%d)", e.code)
 	if e.why != "" {
 		s += ": " + e.why
 	}
+
 	return s
 }
 

@@ -74,6 +74,7 @@ func (a *Agent) session(ctx context.Context) error {
 	var helpers sync.WaitGroup // they end before the next session begins, so that its statuses come after theirs
 	defer helpers.Wait()
 	defer end(nil)
+
 	if s.Done != nil {
 		go func() {
 			select {
@@ -86,13 +87,17 @@ func (a *Agent) session(ctx context.Context) error {
 
 	quiet := time.AfterFunc(openTimeout, func() { end(errQuiet) })
 	defer quiet.Stop()
+
 	a.mu.Lock()
-	had, begins := a.seen, !a.told
+	had := a.seen
+	begins := !a.told
 	a.mu.Unlock()
+
 	node := a.cfg.Host.Describe(ctx)
 	a.vault.describe(a.cfg.NodeID, node)
 	facts := a.Facts()
 	facts.Description = node
+
 	resp, err := protocol.Open(ctx, s.RoundTripper, protocol.PathSession, protocol.SessionRequest{
 		Epoch:       had.Epoch,
 		Version:     had.Version,
@@ -174,6 +179,7 @@ func (a *Agent) heartbeats(ctx context.Context, rt http.RoundTripper, period tim
 	missed := 0
 	next := time.NewTimer(rand.N(period)) // so that many nodes do not keep step
 	defer next.Stop()
+
 	for {
 		changed := false
 		select {
@@ -209,7 +215,8 @@ func (a *Agent) heartbeats(ctx context.Context, rt http.RoundTripper, period tim
 				a.cfg.Membership.OnCertificate(*want.Certificate)
 			}
 		default:
-			if missed++; missed >= int(a.calm.Load()) {
+			missed++
+			if missed >= int(a.calm.Load()) {
 				a.calm.Store(min(2*a.calm.Load(), patienceMax))
 				end(fmt.Errorf("%w: %w", errLonely, err))
 				return
@@ -223,11 +230,14 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	a.mu.Lock()
 	had := a.seen
 	a.mu.Unlock()
+
 	switch {
 	case f.Epoch < had.Epoch:
-		return fmt.Errorf("the manager is of epoch %s of the swarm, the node has seen epoch %s", cluster.FormatEpoch(f.Epoch), cluster.FormatEpoch(had.Epoch))
+		return fmt.Errorf("the manager is of epoch %s of the swarm, the node has seen epoch %s",
+			cluster.FormatEpoch(f.Epoch), cluster.FormatEpoch(had.Epoch))
 	case f.Epoch == had.Epoch && f.Version < had.Version:
-		return fmt.Errorf("the manager is at version %d of the swarm, the node has seen version %d", f.Version, had.Version)
+		return fmt.Errorf("the manager is at version %d of the swarm, the node has seen version %d",
+			f.Version, had.Version)
 	case f.Epoch > had.Epoch && !f.Complete:
 		return errors.New("the swarm's epoch changed within a session")
 	}
@@ -236,7 +246,8 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	var held map[string]string
 	if f.Complete {
 		var err error
-		if held, err = a.containers(ctx); err != nil {
+		held, err = a.containers(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -247,13 +258,15 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if f.Mesh != nil {
 		in, err := f.Mesh.Resolve(a.ingress)
 		if err != nil {
 			return err
 		}
 
-		if a.ingress = in; in != nil {
+		a.ingress = in
+		if in != nil {
 			a.cfg.Membership.OnNodes(in)
 		}
 	}
@@ -264,15 +277,19 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	}
 
 	a.overlays = overlays
-	a.seen, a.told = seen{f.Epoch, f.Version}, true
+	a.seen = seen{Epoch: f.Epoch, Version: f.Version}
+	a.told = true
+
 	// A complete frame is applied even if nothing changed: it repairs what others broke.
+	networkChanged := f.Complete || f.Mesh != nil || len(f.Overlays)+len(f.OverlaysGone) > 0
+	newEpoch := f.Epoch != had.Epoch
 	a.net.set(network.Desired{
 		Version:  f.Version,
 		Self:     a.cfg.NodeID,
 		Ingress:  a.ingress,
 		Overlays: overlays,
-	},
-		f.Mesh != nil || f.Complete || len(f.Overlays)+len(f.OverlaysGone) > 0, f.Epoch != had.Epoch)
+	}, networkChanged, newEpoch)
+
 	a.vault.take(f)
 	a.assign(f, held)
 	a.vault.drop(f.DroppedFiles)
@@ -283,6 +300,7 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 func (a *Agent) containers(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
+
 	list, err := a.cfg.Engine.List(ctx, engine.ListOptions{
 		All:     true,
 		Filters: map[string][]string{"label": {labelTaskID}},

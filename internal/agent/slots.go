@@ -33,6 +33,7 @@ func (s *slots) acquire(ctx context.Context, urgent bool) error {
 	ch := make(chan struct{})
 	s.queue[q] = append(s.queue[q], ch)
 	s.mu.Unlock()
+
 	select {
 	case <-ch:
 		return nil
@@ -56,6 +57,7 @@ func (s *slots) acquire(ctx context.Context, urgent bool) error {
 func (s *slots) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, q := range []int{1, 0} {
 		if len(s.queue[q]) > 0 {
 			close(s.queue[q][0])

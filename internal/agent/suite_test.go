@@ -23,7 +23,12 @@ func TestOnTheEngineOfTheSuite(t *testing.T) {
 		b.use = eng
 		stop := b.agent()
 		for id, args := range map[string][]string{
-			"lives": {"sleep"}, "ends": {"sleep", "5s"}, "fails": {"exit", "4"}, "starves": {"oom"}, "stubborn": {"stubborn;", "sleep"}, "later": {"sleep", "10s;", "exit", "6"},
+			"lives":    {"sleep"},
+			"ends":     {"sleep", "5s"},
+			"fails":    {"exit", "4"},
+			"starves":  {"oom"},
+			"stubborn": {"stubborn;", "sleep"},
+			"later":    {"sleep", "10s;", "exit", "6"},
 		} {
 			task := newTask(id, 0)
 			task.Spec.ContainerSpec.Args = args
