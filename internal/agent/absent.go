@@ -15,27 +15,27 @@ import (
 )
 
 const (
-	// lookEvery is how often other nodes are looked at while nobody else does, answerTimeout bounds the answer.
-	lookEvery     = 2 * time.Second
-	answerTimeout = time.Second
-	// looksMissed is how many looks in a row a node does not answer before nothing new is sent to it.
-	looksMissed = 2
-	// looksAtOnce is how many nodes are looked at together.
-	looksAtOnce = 64
+	// probeInterval is how often other nodes are looked at while nobody else does, answerTimeout bounds the answer.
+	probeInterval = 2 * time.Second
+	probeTimeout  = time.Second
+	// maxMissedProbes is how many looks in a row a node does not answer before nothing new is sent to it.
+	maxMissedProbes = 2
+	// maxConcurrentProbes is how many nodes are looked at together.
+	maxConcurrentProbes = 64
 )
 
-// trust says until when the swarm's leader is trusted to notice dead nodes: for three heartbeats after one that was taken.
-func (a *Agent) trust(period time.Duration) {
-	until := time.Now().Add(quietPeriods * period)
-	a.trusted.Store(&until)
+// trustLeader says until when the swarm's leader is trusted to notice dead nodes: for three heartbeats after one that was taken.
+func (a *Agent) trustLeader(period time.Duration) {
+	until := time.Now().Add(maxSilentPeriods * period)
+	a.leaderTrustedUntil.Store(&until)
 }
 
-// watchOthers keeps new connections from the tasks of nodes that do not answer while the swarm has no leader, which would say
+// watchPeers keeps new connections from the tasks of nodes that do not answer while the swarm has no leader, which would say
 // so. A node is judged by a port that a task of it publishes, over the way that clients' packets take; whoever refuses lives.
-func (a *Agent) watchOthers(ctx context.Context) error {
-	a.trust(protocol.DefaultHeartbeat)
+func (a *Agent) watchPeers(ctx context.Context) error {
+	a.trustLeader(protocol.DefaultHeartbeat)
 
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
 
 	missed := map[string]int{}
@@ -46,45 +46,45 @@ func (a *Agent) watchOthers(ctx context.Context) error {
 			return nil
 		}
 
-		signs := a.net.wanted().Signs()
-		if time.Now().Before(*a.trusted.Load()) {
+		targets := a.applier.desiredState().Signs()
+		if time.Now().Before(*a.leaderTrustedUntil.Load()) {
 			// A new leader needs some heartbeats to notice who is dead; until then those that were stay so.
-			maps.DeleteFunc(signs, func(node string, _ netip.AddrPort) bool { return missed[node] < looksMissed })
+			maps.DeleteFunc(targets, func(node string, _ netip.AddrPort) bool { return missed[node] < maxMissedProbes })
 		}
 
-		maps.DeleteFunc(missed, func(node string, _ int) bool { return !signs[node].IsValid() })
-		a.look(ctx, signs, missed)
+		maps.DeleteFunc(missed, func(node string, _ int) bool { return !targets[node].IsValid() })
+		a.probePeers(ctx, targets, missed)
 
-		gone := map[string]bool{}
+		unreachable := map[string]bool{}
 		for node, n := range missed {
-			if n >= looksMissed {
-				gone[node] = true
+			if n >= maxMissedProbes {
+				unreachable[node] = true
 			}
 		}
 
-		if a.net.avoid(gone) && len(gone) > 0 {
+		if a.applier.avoidNodes(unreachable) && len(unreachable) > 0 {
 			a.log.Warn("the swarm has no leader: new connections go to the nodes that answer",
-				"node", a.cfg.NodeID, "without", slices.Sorted(maps.Keys(gone)))
+				"node", a.cfg.NodeID, "without", slices.Sorted(maps.Keys(unreachable)))
 		}
 	}
 }
 
-// look counts for each node how often in a row it did not answer.
-func (a *Agent) look(ctx context.Context, signs map[string]netip.AddrPort, missed map[string]int) {
+// probePeers counts for each node how often in a row it did not answer.
+func (a *Agent) probePeers(ctx context.Context, targets map[string]netip.AddrPort, missed map[string]int) {
 	var mu sync.Mutex
-	var all errgroup.Group
-	all.SetLimit(looksAtOnce)
+	var probes errgroup.Group
+	probes.SetLimit(maxConcurrentProbes)
 
-	for node, at := range signs {
-		all.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	for node, addr := range targets {
+		probes.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 			defer cancel()
-			there := a.cfg.Host.Reachable(ctx, at)
+			reachable := a.cfg.Host.Reachable(ctx, addr)
 
 			mu.Lock()
 			defer mu.Unlock()
 			missed[node]++
-			if there {
+			if reachable {
 				delete(missed, node)
 			}
 
@@ -92,31 +92,31 @@ func (a *Agent) look(ctx context.Context, signs map[string]netip.AddrPort, misse
 		})
 	}
 
-	_ = all.Wait() // they return none
+	_ = probes.Wait() // they return none
 }
 
-// wanted is what the kernel is to be brought to.
-func (n *applier) wanted() network.Desired {
+// desiredState is what the kernel is to be brought to.
+func (n *networkApplier) desiredState() network.Desired {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.want
+	return n.desired
 }
 
-// avoid leaves the tasks of some nodes out from now on, and says whether those are others than before.
-func (n *applier) avoid(gone map[string]bool) bool {
+// avoidNodes leaves the tasks of some nodes out from now on, and says whether those are others than before.
+func (n *networkApplier) avoidNodes(unreachable map[string]bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	same := len(gone) == len(n.gone)
-	for node := range gone {
-		same = same && n.gone[node]
+	same := len(unreachable) == len(n.unreachable)
+	for node := range unreachable {
+		same = same && n.unreachable[node]
 	}
 
 	if same {
 		return false
 	}
 
-	n.gone = gone
+	n.unreachable = unreachable
 	n.dirty = true
 	select {
 	case n.wake <- struct{}{}:

@@ -21,14 +21,14 @@ func (h probeHost) Reachable(_ context.Context, addr netip.AddrPort) bool { retu
 
 // Without a leader nobody says that a node is dead: its tasks get nothing new once it does not answer, until a leader has
 // taken them out itself, or it answers again.
-func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
-	here, there := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
+func TestUnreachablePeersAreAvoided(t *testing.T) {
+	local, remote := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 	d := network.Desired{Self: "n1", Ingress: &network.Ingress{
-		Endpoints: []network.Endpoint{{Addr: here, NodeID: "n1"}, {Addr: there, NodeID: "n2"}},
+		Endpoints: []network.Endpoint{{Addr: local, NodeID: "n1"}, {Addr: remote, NodeID: "n2"}},
 		Ports: []network.Port{{
 			Protocol:  "tcp",
 			Published: 80,
-			Backends:  []network.Backend{{Addr: here, Port: 80}, {Addr: there, Port: 80}},
+			Backends:  []network.Backend{{Addr: local, Port: 80}, {Addr: remote, Port: 80}},
 		}},
 	}}
 	synctest.Test(t, func(t *testing.T) {
@@ -39,31 +39,31 @@ func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 			NodeID: "n1",
 			Log:    slog.New(slog.DiscardHandler),
 			Host: probeHost{reachable: func(at netip.AddrPort) bool {
-				if at != netip.AddrPortFrom(there, 80) {
+				if at != netip.AddrPortFrom(remote, 80) {
 					t.Errorf("%s was asked", at)
 				}
 
 				return !dead.Load()
 			}},
 		})
-		a.net.set(d, true, false)
-		go func() { _ = a.watchOthers(ctx) }()
+		a.applier.setDesired(d, true, false)
+		go func() { _ = a.watchPeers(ctx) }()
 		synctest.Wait()
 		after := func(d time.Duration, what string, want int) {
 			t.Helper()
 			<-time.After(d)
 			synctest.Wait()
-			a.net.mu.Lock()
-			defer a.net.mu.Unlock()
-			if got := len(a.net.want.Without(a.net.gone).Ingress.Ports[0].Backends); got != want {
+			a.applier.mu.Lock()
+			defer a.applier.mu.Unlock()
+			if got := len(a.applier.desired.Without(a.applier.unreachable).Ingress.Ports[0].Backends); got != want {
 				t.Errorf("%s: %d backends, not %d", what, got, want)
 			}
 		}
-		a.trust(10 * time.Second)
+		a.trustLeader(10 * time.Second)
 		dead.Store(true)
 		after(20*time.Second, "the leader is trusted", 2)
 		after(20*time.Second, "there is no leader", 1)
-		a.trust(10 * time.Second)
+		a.trustLeader(10 * time.Second)
 		after(10*time.Second, "there is a new leader, which has not noticed yet", 1)
 		dead.Store(false)
 		after(5*time.Second, "it answers again", 2)

@@ -75,30 +75,30 @@ type Config struct {
 
 // Agent runs a node's tasks.
 type Agent struct {
-	cfg  Config
-	log  *slog.Logger
-	life context.Context // Run's context; runners and pulls use it to outlive a session
+	cfg    Config
+	log    *slog.Logger
+	runCtx context.Context // Run's context; runners and pulls use it to outlive a session
 
-	slots *slots             // bounds concurrent container creations, starts and removals
-	pulls singleflight.Group // merges concurrent pulls of one image
-	clock clock
-	out   outbox
-	net   applier
-	vault vault
-	meter meter
+	limiter *priorityLimiter   // bounds concurrent container creations, starts and removals
+	pulls   singleflight.Group // merges concurrent pulls of one image
+	clock   swarmClock
+	outbox  outbox
+	applier networkApplier
+	files   fileStore
+	meter   usageMeter
 
-	off     atomic.Bool               // the local clock is too far from the manager's
-	trusted atomic.Pointer[time.Time] // until then, the leader is relied on to detect dead nodes
-	calm    atomic.Int64              // consecutive failed heartbeats after which another manager is tried
+	clockSkewed        atomic.Bool               // the local clock is too far from the manager's
+	leaderTrustedUntil atomic.Pointer[time.Time] // until then, the leader is relied on to detect dead nodes
+	failureLimit       atomic.Int64              // consecutive failed heartbeats after which another manager is tried
 
-	mu       sync.Mutex // guards the fields below
-	seen     seen
-	told     bool // a frame has been applied since Run was called
-	ingress  *network.Ingress
-	overlays []*network.Overlay
-	tasks    map[string]*runner            // by task ID
-	attached map[string]cluster.Attachment // by task ID
-	running  sync.WaitGroup                // counts the runners' goroutines
+	mu          sync.Mutex // guards the fields below
+	watermark   watermark
+	synced      bool // a frame has been applied since Run was called
+	ingress     *network.Ingress
+	overlays    []*network.Overlay
+	runners     map[string]*runner            // by task ID
+	attachments map[string]cluster.Attachment // by task ID
+	runnerGroup sync.WaitGroup                // counts the runners' goroutines
 }
 
 // New returns an agent that begins with [Agent.Run].
@@ -113,42 +113,42 @@ func New(cfg Config) *Agent {
 	}
 
 	return &Agent{
-		cfg:   cfg,
-		log:   cfg.Log.With("node", cfg.NodeID),
-		slots: newSlots(cfg.Parallel),
-		out:   newOutbox(),
-		net:   newApplier(cfg.Network),
-		tasks: map[string]*runner{},
+		cfg:     cfg,
+		log:     cfg.Log.With("node", cfg.NodeID),
+		limiter: newPriorityLimiter(cfg.Parallel),
+		outbox:  newOutbox(),
+		applier: newNetworkApplier(cfg.Network),
+		runners: map[string]*runner{},
 	}
 }
 
 // Run connects to managers and runs what they assign until ctx ends. Containers then go on; another agent on the same
 // data takes them over.
 func (a *Agent) Run(ctx context.Context) error {
-	s, err := loadSeen(a.cfg.StateDir)
+	mark, err := loadWatermark(a.cfg.StateDir)
 	if err != nil {
 		// Without it the agent believes the first manager it meets, which is better than no agent.
 		a.log.Warn("what the agent had seen of the swarm is lost", "error", err)
 	}
 
 	g, ctx := errgroup.WithContext(ctx)
-	a.seen = s // no lock needed: no other goroutine runs yet
-	a.life = ctx
+	a.watermark = mark // no lock needed: no other goroutine runs yet
+	a.runCtx = ctx
 
-	g.Go(func() error { return a.net.run(ctx, a.log) })
+	g.Go(func() error { return a.applier.run(ctx, a.log) })
 	g.Go(func() error { return a.runSessions(ctx) })
-	g.Go(func() error { return a.keepSeen(ctx) })
-	g.Go(func() error { return a.watchObstacle(ctx) })
-	g.Go(func() error { return a.watchOthers(ctx) })
+	g.Go(func() error { return a.persistWatermark(ctx) })
+	g.Go(func() error { return a.watchFirewall(ctx) })
+	g.Go(func() error { return a.watchPeers(ctx) })
 
 	err = g.Wait()
-	a.running.Wait()
+	a.runnerGroup.Wait()
 	return err
 }
 
-// keepSeen writes what was seen once a second while it changes.
-func (a *Agent) keepSeen(ctx context.Context) error {
-	var saved seen
+// persistWatermark writes what was seen once a second while it changes.
+func (a *Agent) persistWatermark(ctx context.Context) error {
+	var saved watermark
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 
@@ -160,55 +160,55 @@ func (a *Agent) keepSeen(ctx context.Context) error {
 		}
 
 		a.mu.Lock()
-		s := a.seen
+		current := a.watermark
 		a.mu.Unlock()
-		if s == saved {
+		if current == saved {
 			continue
 		}
 
-		if err := saveSeen(a.cfg.StateDir, s, s.Epoch != saved.Epoch); err != nil {
+		if err := saveWatermark(a.cfg.StateDir, current, current.Epoch != saved.Epoch); err != nil {
 			a.log.Warn("cannot keep what the agent has seen", "error", err)
 			continue
 		}
 
-		saved = s
+		saved = current
 	}
 
 	return nil
 }
 
-// clock is swarm time as the manager's frames tell it, so that a node whose own clock is wrong starts and reports at
+// swarmClock is swarm time as the manager's frames tell it, so that a node whose own clock is wrong starts and reports at
 // the right time.
-type clock struct {
-	mu   sync.Mutex
-	at   time.Time // swarm time
-	when time.Time // our time, with a monotonic reading
+type swarmClock struct {
+	mu         sync.Mutex
+	swarmTime  time.Time // swarm time
+	receivedAt time.Time // our time, with a monotonic reading
 }
 
-// clockStep is how far the estimate may be ahead of a frame that was under way for a while.
-const clockStep = time.Second
+// maxFrameDelay is how far the estimate may be ahead of a frame that was under way for a while.
+const maxFrameDelay = time.Second
 
-func (c *clock) hear(at time.Time) {
+func (c *swarmClock) observe(at time.Time) {
 	if at.IsZero() {
 		return
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if d := at.Sub(c.nowLocked()); c.at.IsZero() || d > 0 || d < -clockStep {
-		c.at, c.when = at, time.Now()
+	if d := at.Sub(c.nowLocked()); c.swarmTime.IsZero() || d > 0 || d < -maxFrameDelay {
+		c.swarmTime, c.receivedAt = at, time.Now()
 	}
 }
 
-func (c *clock) now() time.Time {
+func (c *swarmClock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nowLocked()
 }
 
-func (c *clock) nowLocked() time.Time {
-	if c.at.IsZero() {
+func (c *swarmClock) nowLocked() time.Time {
+	if c.swarmTime.IsZero() {
 		return time.Now().UTC().Round(0)
 	}
-	return c.at.Add(time.Since(c.when)).UTC()
+	return c.swarmTime.Add(time.Since(c.receivedAt)).UTC()
 }

@@ -46,32 +46,32 @@ func TestATaskRunsAndEnds(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				b.agent()
-				b.create(newTask("a", 0))
-				st := b.await("a", swarm.TaskStateRunning)
-				c := b.eng.get(name("a"))
+				f := newFixture(t)
+				f.startAgent()
+				f.createTasks(newTask("a", 0))
+				st := f.waitForState("a", swarm.TaskStateRunning)
+				c := f.eng.get(containerName("a"))
 				if st.ContainerStatus == nil || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid || st.Message != "started" {
 					t.Errorf("status %+v %+v, container %s", st, st.ContainerStatus, c.id)
 				}
 
-				b.eng.exit(name("a"), tc.exit)
-				got := b.await("a", tc.want.State)
+				f.eng.exit(containerName("a"), tc.exit)
+				got := f.waitForState("a", tc.want.State)
 				if got.Message != tc.want.Message || got.Err != tc.want.Err || got.ContainerStatus.ExitCode != tc.exit.ExitCode {
 					t.Errorf("ended as %+v %+v", got, got.ContainerStatus)
 				}
 
 				settle(time.Minute)
-				if b.eng.get(name("a")) == nil {
+				if f.eng.get(containerName("a")) == nil {
 					t.Error("the container of an ended task went before its record")
 				}
 
-				if n := b.eng.count("Start"); n != 1 {
+				if n := f.eng.count("Start"); n != 1 {
 					t.Errorf("started %d times", n)
 				}
 
-				b.remove("a")
-				b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
+				f.deleteTask("a")
+				f.waitUntil("the container is gone", func() bool { return f.eng.get(containerName("a")) == nil })
 			})
 		})
 	}
@@ -87,25 +87,25 @@ func TestImages(t *testing.T) {
 	}{
 		{"a tag is always looked up", "hello:1", true, true, 1, swarm.TaskStateRunning, "", "started"},
 		{"a tag whose registry is away", "hello:1", true, false, 1, swarm.TaskStateRunning, "", "started"},
-		{"a digest that is here", pinned, true, false, 0, swarm.TaskStateRunning, "", "started"},
-		{"a digest that is not here", pinned, false, true, 1, swarm.TaskStateRunning, "", "started"},
+		{"a digest that is here", pinnedImage, true, false, 0, swarm.TaskStateRunning, "", "started"},
+		{"a digest that is not here", pinnedImage, false, true, 1, swarm.TaskStateRunning, "", "started"},
 		{"nowhere", "gone:1", false, false, 1, swarm.TaskStateRejected, "No such image: gone:1", "preparing: manifest unknown"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				b.eng.images = map[string]bool{tc.ref: tc.local}
-				b.eng.remote = map[string]bool{tc.ref: tc.remote}
-				b.agent()
+				f := newFixture(t)
+				f.eng.images = map[string]bool{tc.ref: tc.local}
+				f.eng.remote = map[string]bool{tc.ref: tc.remote}
+				f.startAgent()
 				task := newTask("a", 0)
 				task.Spec.ContainerSpec.Image = tc.ref
-				b.create(task)
-				st := b.await("a", tc.state)
+				f.createTasks(task)
+				st := f.waitForState("a", tc.state)
 				if st.Err != tc.err || st.Message != tc.message {
 					t.Errorf("%q, %q", st.Err, st.Message)
 				}
 
-				if n := b.eng.count("Pull"); n != tc.pulls {
+				if n := f.eng.count("Pull"); n != tc.pulls {
 					t.Errorf("%d pulls, want %d", n, tc.pulls)
 				}
 			})
@@ -115,68 +115,68 @@ func TestImages(t *testing.T) {
 
 func TestManyTasksAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.eng.images = map[string]bool{}
-		b.eng.pullTime, b.eng.startTime = 3*time.Second, 200*time.Millisecond
-		b.agent()
+		f := newFixture(t)
+		f.eng.images = map[string]bool{}
+		f.eng.pullTime, f.eng.startTime = 3*time.Second, 200*time.Millisecond
+		f.startAgent()
 		var tasks []*cluster.Task
 		for i := range 40 {
 			tasks = append(tasks, newTask(fmt.Sprint("t", i), 0))
 		}
 
-		b.create(tasks...)
-		b.until("all run", func() bool { return b.eng.running() == 40 })
-		if n := b.eng.count("Pull"); n != 1 {
+		f.createTasks(tasks...)
+		f.waitUntil("all run", func() bool { return f.eng.running() == 40 })
+		if n := f.eng.count("Pull"); n != 1 {
 			t.Errorf("%d pulls of one image", n)
 		}
 
-		if b.eng.maxStart != 4 {
-			t.Errorf("%d starts at the same time, want 4", b.eng.maxStart)
+		if f.eng.maxStart != 4 {
+			t.Errorf("%d starts at the same time, want 4", f.eng.maxStart)
 		}
 
 		for i := range 40 {
-			b.await(fmt.Sprint("t", i), swarm.TaskStateRunning)
+			f.waitForState(fmt.Sprint("t", i), swarm.TaskStateRunning)
 		}
 
 		// A drain: everything is stopped at once, not one after the other.
 		for i := range 40 {
-			b.desire(fmt.Sprint("t", i), swarm.TaskStateShutdown)
+			f.setDesired(fmt.Sprint("t", i), swarm.TaskStateShutdown)
 		}
 
-		b.until("none runs", func() bool { return b.eng.running() == 0 })
+		f.waitUntil("none runs", func() bool { return f.eng.running() == 0 })
 		for i := range 40 {
-			b.await(fmt.Sprint("t", i), swarm.TaskStateShutdown)
+			f.waitForState(fmt.Sprint("t", i), swarm.TaskStateShutdown)
 		}
 	})
 }
 
 func TestATaskWaitsForItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
+		f := newFixture(t)
+		f.startAgent()
 		task := newTask("a", 0)
 		task.DesiredState = swarm.TaskStateReady
-		task.StartAt = b.store.Now().Add(20 * time.Second)
-		b.create(task)
-		b.await("a", swarm.TaskStateReady)
+		task.StartAt = f.store.Now().Add(20 * time.Second)
+		f.createTasks(task)
+		f.waitForState("a", swarm.TaskStateReady)
 		settle(10 * time.Second)
-		b.desire("a", swarm.TaskStateRunning)
+		f.setDesired("a", swarm.TaskStateRunning)
 		settle(9 * time.Second)
-		if s := b.status("a"); s.State != swarm.TaskStateReady || b.eng.count("Start") != 0 {
+		if s := f.status("a"); s.State != swarm.TaskStateReady || f.eng.count("Start") != 0 {
 			t.Errorf("started before its time: %+v", s)
 		}
 
 		settle(2 * time.Second)
-		if s := b.status("a"); s.State != swarm.TaskStateRunning {
+		if s := f.status("a"); s.State != swarm.TaskStateRunning {
 			t.Errorf("not started in time: %+v", s)
 		}
 
 		ready := newTask("b", 0)
 		ready.DesiredState = swarm.TaskStateReady
-		ready.StartAt = b.store.Now().Add(time.Second)
-		b.create(ready)
+		ready.StartAt = f.store.Now().Add(time.Second)
+		f.createTasks(ready)
 		settle(time.Minute)
-		if s := b.status("b"); s.State != swarm.TaskStateReady {
+		if s := f.status("b"); s.State != swarm.TaskStateReady {
 			t.Errorf("started although nobody wants it to run: %+v", s)
 		}
 	})
@@ -196,29 +196,29 @@ func TestAStopHasItsGracePeriod(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				b.agent()
+				f := newFixture(t)
+				f.startAgent()
 				task := newTask("a", 0)
 				task.Spec.ContainerSpec.StopGracePeriod = tc.grace
-				b.create(task)
-				b.await("a", swarm.TaskStateRunning)
-				b.eng.mu.Lock()
-				c, _ := b.eng.find(name("a"))
-				c.stubborn = true
-				b.eng.mu.Unlock()
+				f.createTasks(task)
+				f.waitForState("a", swarm.TaskStateRunning)
+				f.eng.mu.Lock()
+				c, _ := f.eng.find(containerName("a"))
+				c.ignoresSignal = true
+				f.eng.mu.Unlock()
 				began := time.Now()
-				b.desire("a", tc.desired)
-				st := b.await("a", swarm.TaskStateShutdown)
+				f.setDesired("a", tc.desired)
+				st := f.waitForState("a", swarm.TaskStateShutdown)
 				if d := time.Since(began); d < tc.want || d > tc.want+time.Second {
 					t.Errorf("it took %s", d)
 				}
 
-				if got := b.eng.get(name("a")); got == nil || *got.timeout != tc.want || st.ContainerStatus.ExitCode != 143 {
+				if got := f.eng.get(containerName("a")); got == nil || *got.timeout != tc.want || st.ContainerStatus.ExitCode != 143 {
 					t.Errorf("container %+v, status %+v", got, st.ContainerStatus)
 				}
 
-				b.remove("a")
-				b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
+				f.deleteTask("a")
+				f.waitUntil("the container is gone", func() bool { return f.eng.get(containerName("a")) == nil })
 			})
 		})
 	}
@@ -226,16 +226,16 @@ func TestAStopHasItsGracePeriod(t *testing.T) {
 
 func TestATaskThatIsNotWantedAnyMoreIsNotStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.eng.images = map[string]bool{}
-		b.eng.pullTime = time.Minute
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStatePreparing)
-		b.desire("a", swarm.TaskStateShutdown)
-		b.await("a", swarm.TaskStateShutdown)
+		f := newFixture(t)
+		f.eng.images = map[string]bool{}
+		f.eng.pullTime = time.Minute
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStatePreparing)
+		f.setDesired("a", swarm.TaskStateShutdown)
+		f.waitForState("a", swarm.TaskStateShutdown)
 		settle(2 * time.Minute)
-		if n := b.eng.count("Create"); n != 0 {
+		if n := f.eng.count("Create"); n != 0 {
 			t.Errorf("%d containers were made", n)
 		}
 	})
@@ -243,13 +243,13 @@ func TestATaskThatIsNotWantedAnyMoreIsNotStarted(t *testing.T) {
 
 func TestARecordThatIsGoneTakesARunningContainerWithIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
-		b.remove("a")
-		b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
-		if b.eng.count("Stop") == 0 {
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
+		f.deleteTask("a")
+		f.waitUntil("the container is gone", func() bool { return f.eng.get(containerName("a")) == nil })
+		if f.eng.count("Stop") == 0 {
 			t.Error("it was not stopped first")
 		}
 	})
@@ -276,7 +276,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 			return nil
 		}
 	}
-	away := errdefs.ErrUnavailable.WithMessage("the engine starts")
+	unavailable := errdefs.ErrUnavailable.WithMessage("the engine starts")
 	broken := errors.New("no such file or directory")
 	for _, tc := range []struct {
 		name  string
@@ -284,63 +284,63 @@ func TestFaultsOfTheEngine(t *testing.T) {
 		state swarm.TaskState
 		err   string
 	}{
-		{"away at a creation", once("Create", away), swarm.TaskStateRunning, ""},
-		{"away at a start", once("Start", away), swarm.TaskStateRunning, ""},
-		{"away at a list", once("List", away), swarm.TaskStateRunning, ""},
-		{"away while waiting", once("Wait", away), swarm.TaskStateRunning, ""},
+		{"away at a creation", once("Create", unavailable), swarm.TaskStateRunning, ""},
+		{"away at a start", once("Start", unavailable), swarm.TaskStateRunning, ""},
+		{"away at a list", once("List", unavailable), swarm.TaskStateRunning, ""},
+		{"away while waiting", once("Wait", unavailable), swarm.TaskStateRunning, ""},
 		{"a creation that fails", always("Create", broken), swarm.TaskStateRejected, "no such file or directory"},
 		{"a start that fails", always("Start", broken), swarm.TaskStateFailed, "no such file or directory"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				b.eng.fail = tc.fail
-				b.agent()
-				b.create(newTask("a", 0))
-				if st := b.await("a", tc.state); st.Err != tc.err {
+				f := newFixture(t)
+				f.eng.fail = tc.fail
+				f.startAgent()
+				f.createTasks(newTask("a", 0))
+				if st := f.waitForState("a", tc.state); st.Err != tc.err {
 					t.Errorf("error %q, want %q", st.Err, tc.err)
 				}
 
 				settle(time.Minute)
-				b.await("a", tc.state)
-				b.remove("a")
-				b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
+				f.waitForState("a", tc.state)
+				f.deleteTask("a")
+				f.waitUntil("the container is gone", func() bool { return f.eng.get(containerName("a")) == nil })
 			})
 		})
 	}
 
 	t.Run("a creation whose answer was lost", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBench(t)
-			b.agent()
+			f := newFixture(t)
+			f.startAgent()
 			first := true
-			b.eng.faults(func(m, n string) error {
+			f.eng.setFaults(func(m, n string) error {
 				if m == "Create" && first {
 					first = false
 					c := &fakeContainer{id: "lost", changed: make(chan struct{})}
 					c.spec.Name, c.spec.Config = n, &container.Config{Labels: map[string]string{"com.docker.swarm.task.id": "a"}}
 					c.state.Status = container.StateCreated
-					b.eng.containers["lost"] = c
-					return away
+					f.eng.containers["lost"] = c
+					return unavailable
 				}
 
 				return nil
 			})
-			b.create(newTask("a", 0))
-			if st := b.await("a", swarm.TaskStateRunning); st.ContainerStatus.ContainerID != "lost" {
+			f.createTasks(newTask("a", 0))
+			if st := f.waitForState("a", swarm.TaskStateRunning); st.ContainerStatus.ContainerID != "lost" {
 				t.Errorf("status %+v", st.ContainerStatus)
 			}
 		})
 	})
 	t.Run("a stop and a removal that fail at first", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBench(t)
-			b.agent()
-			b.create(newTask("a", 0))
-			b.await("a", swarm.TaskStateRunning)
-			b.eng.mu.Lock()
+			f := newFixture(t)
+			f.startAgent()
+			f.createTasks(newTask("a", 0))
+			f.waitForState("a", swarm.TaskStateRunning)
+			f.eng.mu.Lock()
 			n := map[string]int{}
-			b.eng.fail = func(m, _ string) error {
+			f.eng.fail = func(m, _ string) error {
 				if m == "Stop" || m == "Remove" {
 					n[m]++
 					if n[m] < 4 {
@@ -350,114 +350,114 @@ func TestFaultsOfTheEngine(t *testing.T) {
 
 				return nil
 			}
-			b.eng.mu.Unlock()
-			b.desire("a", swarm.TaskStateShutdown)
-			b.await("a", swarm.TaskStateShutdown)
-			b.remove("a")
-			b.until("the container is gone", func() bool { return b.eng.get(name("a")) == nil })
+			f.eng.mu.Unlock()
+			f.setDesired("a", swarm.TaskStateShutdown)
+			f.waitForState("a", swarm.TaskStateShutdown)
+			f.deleteTask("a")
+			f.waitUntil("the container is gone", func() bool { return f.eng.get(containerName("a")) == nil })
 		})
 	})
 }
 
 func TestTheNetworkComesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		held := map[string]bool{}
-		b.eng.onStart = func(n string) {
-			for _, e := range b.net.get().Ingress.Endpoints {
+		f.eng.onStart = func(n string) {
+			for _, e := range f.net.get().Ingress.Endpoints {
 				held[n] = held[n] || e.Addr.String() == "10.0.0.5"
 			}
 		}
-		b.agent()
-		b.create(newTask("a", 5))
-		b.await("a", swarm.TaskStateRunning)
-		if !held[name("a")] {
+		f.startAgent()
+		f.createTasks(newTask("a", 5))
+		f.waitForState("a", swarm.TaskStateRunning)
+		if !held[containerName("a")] {
 			t.Error("the task was started before the network held its address")
 		}
 
-		if got := b.eng.get(name("a")).spec.Ingress.String(); got != "10.0.0.5" {
+		if got := f.eng.get(containerName("a")).spec.Ingress.String(); got != "10.0.0.5" {
 			t.Errorf("the container has the address %s", got)
 		}
 
 		settle(5 * time.Second)
-		if got, want := b.srv.Applied("n1"), b.store.Index(); got != want {
+		if got, want := f.srv.Applied("n1"), f.store.Index(); got != want {
 			t.Errorf("applied %d, want %d", got, want)
 		}
 
-		if d := b.net.get(); d.Self != "n1" || d.Version == 0 {
+		if d := f.net.get(); d.Self != "n1" || d.Version == 0 {
 			t.Errorf("applied %+v", d)
 		}
 	})
 }
 
-func TestATaskThatIsSentConnectionsGoesOn(t *testing.T) {
+func TestTaskRunsUntilReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("meshed", 4), newTask("plain", 0))
-		b.await("meshed", swarm.TaskStateRunning)
-		b.await("plain", swarm.TaskStateRunning)
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("meshed", 4), newTask("plain", 0))
+		f.waitForState("meshed", swarm.TaskStateRunning)
+		f.waitForState("plain", swarm.TaskStateRunning)
 		settle(5 * time.Second)
 		for _, id := range []string{"meshed", "plain"} {
-			b.change(id, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
+			f.updateTask(id, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		}
 
-		b.await("plain", swarm.TaskStateShutdown)
+		f.waitForState("plain", swarm.TaskStateShutdown)
 		settle(20 * time.Second)
-		if st := b.status("meshed"); st.State != swarm.TaskStateRunning {
+		if st := f.status("meshed"); st.State != swarm.TaskStateRunning {
 			t.Errorf("the task was stopped while nodes may send it connections: %+v", st)
 		}
 
-		b.change("meshed", func(t *cluster.Task) { t.Released = true })
-		b.await("meshed", swarm.TaskStateShutdown)
+		f.updateTask("meshed", func(t *cluster.Task) { t.Released = true })
+		f.waitForState("meshed", swarm.TaskStateShutdown)
 	})
 }
 
 func TestANetworkThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("old", 4))
-		b.await("old", swarm.TaskStateRunning)
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("old", 4))
+		f.waitForState("old", swarm.TaskStateRunning)
 		settle(5 * time.Second)
-		before := b.srv.Applied("n1")
+		before := f.srv.Applied("n1")
 
-		b.net.fault(errors.New("nft: not permitted"))
-		b.create(newTask("a", 5), newTask("plain", 0))
-		b.await("plain", swarm.TaskStateRunning) // it is on no network
+		f.net.setError(errors.New("nft: not permitted"))
+		f.createTasks(newTask("a", 5), newTask("plain", 0))
+		f.waitForState("plain", swarm.TaskStateRunning) // it is on no network
 		settle(20 * time.Second)
-		if st := b.status("a"); st.State != swarm.TaskStateReady || st.Err != "the network of the node is not ready: nft: not permitted" {
+		if st := f.status("a"); st.State != swarm.TaskStateReady || st.Err != "the network of the node is not ready: nft: not permitted" {
 			t.Errorf("status %+v", st)
 		}
 
-		if got := b.srv.Applied("n1"); got != before {
+		if got := f.srv.Applied("n1"); got != before {
 			t.Errorf("the node says that it holds version %d", got)
 		}
 
-		b.desire("old", swarm.TaskStateShutdown)
-		b.await("old", swarm.TaskStateShutdown)
-		if n := b.net.tries(); n > 30 {
+		f.setDesired("old", swarm.TaskStateShutdown)
+		f.waitForState("old", swarm.TaskStateShutdown)
+		if n := f.net.applyCount(); n > 30 {
 			t.Errorf("%d tries: there is no back-off", n)
 		}
 
-		b.net.fault(nil)
-		if st := b.await("a", swarm.TaskStateRunning); st.Err != "" {
+		f.net.setError(nil)
+		if st := f.waitForState("a", swarm.TaskStateRunning); st.Err != "" {
 			t.Errorf("status %+v", st)
 		}
 
 		settle(5 * time.Second)
-		if got := b.srv.Applied("n1"); got != b.store.Index() {
-			t.Errorf("applied %d, want %d", got, b.store.Index())
+		if got := f.srv.Applied("n1"); got != f.store.Index() {
+			t.Errorf("applied %d, want %d", got, f.store.Index())
 		}
 	})
 }
 
-func TestTheNodeSaysWhatItIs(t *testing.T) {
+func TestNodeDescriptionIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.until("the node is described", func() bool {
-			n, _ := store.Get[*cluster.Node](b.store.Snapshot(), "n1")
+		f := newFixture(t)
+		f.startAgent()
+		f.waitUntil("the node is described", func() bool {
+			n, _ := store.Get[*cluster.Node](f.store.Snapshot(), "n1")
 			return n.Description.Hostname == "host1" && n.Status.Addr == "198.18.0.1"
 		})
 	})
@@ -466,7 +466,7 @@ func TestTheNodeSaysWhatItIs(t *testing.T) {
 // A node whose clock is wrong reports and starts in swarm time.
 func TestTimesAreTheSwarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		type entry struct {
 			At     time.Time
 			Groups []store.Group
@@ -479,14 +479,14 @@ func TestTimesAreTheSwarms(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		b.store.Apply(b.store.Index()+1, data)
-		b.agent()
+		f.store.Apply(f.store.Index()+1, data)
+		f.startAgent()
 		task := newTask("a", 0)
-		task.StartAt = b.store.Now().Add(5 * time.Second)
-		b.create(task)
+		task.StartAt = f.store.Now().Add(5 * time.Second)
+		f.createTasks(task)
 		settle(6 * time.Second)
-		st := b.await("a", swarm.TaskStateRunning)
-		if d := b.store.Now().Sub(st.Timestamp).Abs(); d > 2*time.Second {
+		st := f.waitForState("a", swarm.TaskStateRunning)
+		if d := f.store.Now().Sub(st.Timestamp).Abs(); d > 2*time.Second {
 			t.Errorf("reported %s off swarm time", d)
 		}
 	})
@@ -520,12 +520,12 @@ func TestTasksThatCannotRunSayWhy(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				b.agent()
+				f := newFixture(t)
+				f.startAgent()
 				task := newTask("a", 0)
 				tc.edit(&task.Spec)
-				b.create(task)
-				if d := cmp.Diff(tc.err, b.await("a", swarm.TaskStateRejected).Err); d != "" {
+				f.createTasks(task)
+				if d := cmp.Diff(tc.err, f.waitForState("a", swarm.TaskStateRejected).Err); d != "" {
 					t.Error(d)
 				}
 			})

@@ -12,50 +12,50 @@ import (
 const (
 	// applyTimeout bounds one application of the desired network.
 	applyTimeout = time.Minute
-	// applyAgain and applyAgainMax are the times between tries while it fails.
-	applyAgain    = 100 * time.Millisecond
-	applyAgainMax = 10 * time.Second
+	// minApplyBackoff and applyAgainMax are the times between tries while it fails.
+	minApplyBackoff = 100 * time.Millisecond
+	maxApplyBackoff = 10 * time.Second
 )
 
-// applier brings the kernel to the newest desired network, one application at a time.
-type applier struct {
+// networkApplier brings the kernel to the newest desired network, one application at a time.
+type networkApplier struct {
 	net  Network
 	wake chan struct{} // capacity 1
 
-	mu      sync.Mutex
-	want    network.Desired
-	gone    map[string]bool // nodes whose tasks get nothing new, see absent.go
-	dirty   bool            // want holds something that was not applied
-	state   netState
-	changed chan struct{} // closed when state changes
-	told    chan struct{} // has a value when the kernel was changed and the manager does not know yet; capacity 1
+	mu          sync.Mutex
+	desired     network.Desired
+	unreachable map[string]bool // nodes whose tasks get nothing new, see absent.go
+	dirty       bool            // want holds something that was not applied
+	status      networkStatus
+	changed     chan struct{} // closed when state changes
+	updated     chan struct{} // has a value when the kernel was changed and the manager does not know yet; capacity 1
 }
 
-// netState is how far the kernel is.
-type netState struct {
+// networkStatus is how far the kernel is.
+type networkStatus struct {
 	applied uint64 // the version that the kernel holds
 	err     error  // why the newest is not applied
 }
 
-func newApplier(n Network) applier {
-	return applier{
+func newNetworkApplier(n Network) networkApplier {
+	return networkApplier{
 		net:     n,
 		wake:    make(chan struct{}, 1),
 		changed: make(chan struct{}),
-		told:    make(chan struct{}, 1),
+		updated: make(chan struct{}, 1),
 	}
 }
 
-// set says what is wanted now. If it only has a newer version, the kernel need not be touched. With anew, versions
+// setDesired says what is wanted now. If it only has a newer version, the kernel need not be touched. With anew, versions
 // begin again.
-func (n *applier) set(d network.Desired, changed, anew bool) {
+func (n *networkApplier) setDesired(d network.Desired, changed, newEpoch bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	n.want = d
+	n.desired = d
 	n.dirty = n.dirty || changed
-	if anew {
-		n.state.applied = 0
+	if newEpoch {
+		n.status.applied = 0
 	}
 
 	select {
@@ -64,15 +64,15 @@ func (n *applier) set(d network.Desired, changed, anew bool) {
 	}
 }
 
-// get returns the state and a channel that is closed when there is another.
-func (n *applier) get() (netState, <-chan struct{}) {
+// watchStatus returns the state and a channel that is closed when there is another.
+func (n *networkApplier) watchStatus() (networkStatus, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state, n.changed
+	return n.status, n.changed
 }
 
-func (n *applier) run(ctx context.Context, log *slog.Logger) error {
-	again := applyAgain
+func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
+	backoff := minApplyBackoff
 	var retry <-chan time.Time
 	for {
 		select {
@@ -83,7 +83,7 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 		}
 
 		n.mu.Lock()
-		d := n.want.Without(n.gone)
+		d := n.desired.Without(n.unreachable)
 		dirty := n.dirty
 		n.dirty = false
 		n.mu.Unlock()
@@ -99,15 +99,15 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 
 		retry = nil
 		n.mu.Lock()
-		before := n.state
-		n.state.err = err
+		before := n.status
+		n.status.err = err
 		if err == nil {
-			n.state.applied = d.Version
+			n.status.applied = d.Version
 		} else {
 			n.dirty = true
 		}
 
-		if n.state.applied != before.applied || err != nil || before.err != nil {
+		if n.status.applied != before.applied || err != nil || before.err != nil {
 			close(n.changed)
 			n.changed = make(chan struct{})
 		}
@@ -116,22 +116,22 @@ func (n *applier) run(ctx context.Context, log *slog.Logger) error {
 		if err == nil {
 			if dirty {
 				select {
-				case n.told <- struct{}{}:
+				case n.updated <- struct{}{}:
 				default:
 				}
 			}
 
-			again = applyAgain
+			backoff = minApplyBackoff
 			continue
 		}
 
-		log.Error("the network cannot be brought to what is desired", "version", d.Version, "error", err, "again", again)
-		retry = time.After(again)
-		again = min(2*again, applyAgainMax)
+		log.Error("the network cannot be brought to what is desired", "version", d.Version, "error", err, "again", backoff)
+		retry = time.After(backoff)
+		backoff = min(2*backoff, maxApplyBackoff)
 	}
 }
 
-func (n *applier) apply(ctx context.Context, d network.Desired) error {
+func (n *networkApplier) apply(ctx context.Context, d network.Desired) error {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
 	return n.net.Apply(ctx, d)

@@ -10,32 +10,32 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// assign gives a frame's tasks to their runners. held are the containers that were there before, by task; it is given
+// assignTasks gives a frame's tasks to their runners. held are the containers that were there before, by task; it is given
 // with a complete frame only, because before one nothing is known to be unwanted. a.mu is held.
-func (a *Agent) assign(f *protocol.Frame, held map[string]string) {
-	a.takeAttachments(f)
+func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
+	a.updateAttachments(f)
 
-	known := map[string]bool{}
+	assigned := map[string]bool{}
 	for _, t := range f.Tasks {
 		if t.Attaches() {
 			continue
 		}
 
-		known[t.ID] = true
-		r := a.tasks[t.ID]
+		assigned[t.ID] = true
+		r := a.runners[t.ID]
 		if r == nil {
-			a.begin(t, f.Version, held[t.ID])
+			a.startRunner(t, f.Version, existing[t.ID])
 			continue
 		}
 
-		if r.update(t, f.Version) && f.Complete {
-			r.resend(t.Status)
+		if r.updateTask(t, f.Version) && f.Complete {
+			r.resendStatus(t.Status)
 		}
 	}
 
 	for _, id := range f.Removed {
-		if r := a.tasks[id]; r != nil {
-			r.discard()
+		if r := a.runners[id]; r != nil {
+			r.markDeleted()
 		}
 	}
 
@@ -43,72 +43,72 @@ func (a *Agent) assign(f *protocol.Frame, held map[string]string) {
 		return
 	}
 
-	for id, r := range a.tasks {
-		if !known[id] {
-			r.discard()
+	for id, r := range a.runners {
+		if !assigned[id] {
+			r.markDeleted()
 		}
 	}
 
-	for id, c := range held {
-		if known[id] || a.tasks[id] != nil {
+	for id, containerID := range existing {
+		if assigned[id] || a.runners[id] != nil {
 			continue
 		}
 
 		// Its record is gone: all that is known of the task is its container.
-		a.log.Info("removing the container of a task that is not assigned any more", "task", id, "container", c)
+		a.log.Info("removing the container of a task that is not assigned any more", "task", id, "container", containerID)
 		t := &cluster.Task{}
 		t.ID = id
 		t.Status.State = swarm.TaskStateOrphaned
 		t.DesiredState = swarm.TaskStateRemove
-		a.begin(t, f.Version, c).discard()
+		a.startRunner(t, f.Version, containerID).markDeleted()
 	}
 }
 
-// takeAttachments tells what a frame says of the attachments of the node's containers. a.mu is held.
-func (a *Agent) takeAttachments(f *protocol.Frame) {
+// updateAttachments tells what a frame says of the attachments of the node's containers. a.mu is held.
+func (a *Agent) updateAttachments(f *protocol.Frame) {
 	changed := f.Complete
 	if f.Complete {
-		a.attached = map[string]cluster.Attachment{}
+		a.attachments = map[string]cluster.Attachment{}
 	}
 
 	for _, t := range f.Tasks {
-		if at, ok := t.Attachment(); ok {
-			a.attached[t.ID] = at
+		if attachment, ok := t.Attachment(); ok {
+			a.attachments[t.ID] = attachment
 			changed = true
 		}
 	}
 
 	for _, id := range f.Removed {
-		if _, ok := a.attached[id]; ok {
-			delete(a.attached, id)
+		if _, ok := a.attachments[id]; ok {
+			delete(a.attachments, id)
 			changed = true
 		}
 	}
 
 	if changed {
-		a.cfg.Membership.OnAttachments(slices.Collect(maps.Values(a.attached)))
+		a.cfg.Membership.OnAttachments(slices.Collect(maps.Values(a.attachments)))
 	}
 }
 
-// begin starts the runner of a task. a.mu is held.
-func (a *Agent) begin(t *cluster.Task, version uint64, containerID string) *runner {
+// startRunner starts the runner of a task. a.mu is held.
+func (a *Agent) startRunner(t *cluster.Task, version uint64, containerID string) *runner {
 	r := newRunner(a, t, version, containerID)
-	a.tasks[t.ID] = r
-	a.running.Go(func() {
-		r.run(a.life)
-		a.ended(r)
+	a.runners[t.ID] = r
+	a.runnerGroup.Go(func() {
+		r.run(a.runCtx)
+		a.handleRunnerExit(r)
 	})
 	return r
 }
 
-// ended forgets a runner, and begins anew if its task came back meanwhile: a swarm that was restored from a backup may
+// handleRunnerExit forgets a runner, and begins anew if its task came back meanwhile: a swarm that was restored from a backup may
 // know a task again.
-func (a *Agent) ended(r *runner) {
+func (a *Agent) handleRunnerExit(r *runner) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	delete(a.tasks, r.id)
-	if again, version := r.again(); again != nil && a.life.Err() == nil {
-		a.begin(again, version, "")
+	delete(a.runners, r.id)
+	if t, version := r.reassignedTask(); t != nil && a.runCtx.Err() == nil {
+		a.startRunner(t, version, "")
 	}
 }

@@ -25,20 +25,20 @@ const (
 	labelNodeID      = "com.docker.swarm.node.id"
 )
 
-// defaultGrace is Docker's time between the stop signal and SIGKILL.
-const defaultGrace = 10 * time.Second
+// defaultGracePeriod is Docker's time between the stop signal and SIGKILL.
+const defaultGracePeriod = 10 * time.Second
 
 // taskName is Docker's name of a task: service.slot.id, or service.node.id for a task of a global service.
 func taskName(t *cluster.Task) string {
 	return t.Name() + "." + t.ID
 }
 
-// grace is how long the task's container has to stop.
-func grace(t *cluster.Task) time.Duration {
+// gracePeriod is how long the task's container has to stop.
+func gracePeriod(t *cluster.Task) time.Duration {
 	if c := t.Spec.ContainerSpec; c != nil && c.StopGracePeriod != nil {
 		return *c.StopGracePeriod
 	}
-	return defaultGrace
+	return defaultGracePeriod
 }
 
 // containerSpec is the container of a task on the node. The error of a task that this version cannot run is for its
@@ -68,13 +68,13 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 			User:        c.User,
 			Tty:         c.TTY,
 			OpenStdin:   c.OpenStdin,
-			Env:         append(slices.Clone(c.Env), genericEnv(t.GenericResources)...),
+			Env:         append(slices.Clone(c.Env), genericResourceEnv(t.GenericResources)...),
 			Entrypoint:  c.Command,
 			Cmd:         c.Args,
 			Healthcheck: c.Healthcheck,
 			Image:       c.Image,
 			WorkingDir:  c.Dir,
-			Labels:      labels(t, c.Labels, nodeID),
+			Labels:      containerLabels(t, c.Labels, nodeID),
 			StopSignal:  c.StopSignal,
 			StopTimeout: stopTimeout(c),
 
@@ -85,7 +85,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	}, nil
 }
 
-func labels(t *cluster.Task, user map[string]string, nodeID string) map[string]string {
+func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map[string]string {
 	out := make(map[string]string, len(user)+6)
 	for k, v := range user {
 		out[k] = v
@@ -111,7 +111,7 @@ func stopTimeout(c *swarm.ContainerSpec) *int {
 
 func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig, error) {
 	h := &container.HostConfig{
-		Resources:      resources(t.Spec.Resources),
+		Resources:      resourceLimits(t.Spec.Resources),
 		Mounts:         c.Mounts,
 		CapAdd:         c.CapabilityAdd,
 		CapDrop:        c.CapabilityDrop,
@@ -144,7 +144,7 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	}
 
 	if c.Privileges != nil {
-		h.SecurityOpt = securityOpt(c.Privileges)
+		h.SecurityOpt = securityOptions(c.Privileges)
 	}
 
 	if cluster.On(&t.Spec, cluster.HostNetwork) {
@@ -158,8 +158,8 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	return h, nil
 }
 
-// resources are what the container may use at most. Reservations are the business of placement.
-func resources(r *swarm.ResourceRequirements) container.Resources {
+// resourceLimits are what the container may use at most. Reservations are the business of placement.
+func resourceLimits(r *swarm.ResourceRequirements) container.Resources {
 	var out container.Resources
 	if r == nil {
 		return out
@@ -184,7 +184,7 @@ func resources(r *swarm.ResourceRequirements) container.Resources {
 	return out
 }
 
-func securityOpt(p *swarm.Privileges) []string {
+func securityOptions(p *swarm.Privileges) []string {
 	var out []string
 	if p.NoNewPrivileges {
 		out = append(out, "no-new-privileges=true")

@@ -137,9 +137,9 @@ func TestContainerSpec(t *testing.T) {
 	}
 }
 
-func TestSlots(t *testing.T) {
+func TestPriorityLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSlots(1)
+		s := newPriorityLimiter(1)
 		if err := s.acquire(t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
@@ -183,7 +183,7 @@ func TestReportNeverGoesBack(t *testing.T) {
 	a := New(Config{})
 	r := newRunner(a, task, 1, "")
 	r.report(swarm.TaskStatePreparing, "preparing", "", nil)
-	if r.status.State != swarm.TaskStateReady || len(a.out.batch()) != 0 {
+	if r.status.State != swarm.TaskStateReady || len(a.outbox.nextBatch()) != 0 {
 		t.Errorf("the state went back: %+v", r.status)
 	}
 
@@ -193,7 +193,7 @@ func TestReportNeverGoesBack(t *testing.T) {
 		t.Errorf("the time went back: %+v", r.status)
 	}
 
-	r.discard()
+	r.markDeleted()
 	r.report(swarm.TaskStateRunning, "started", "", nil)
 	if r.status.State != swarm.TaskStateReady {
 		t.Errorf("a task without a record was reported: %+v", r.status)

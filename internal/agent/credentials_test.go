@@ -19,7 +19,7 @@ import (
 // TestATaskIsPulledWithItsServicesCredentials runs tasks whose image only one user may have.
 func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		eng := fake.New()
 		t.Cleanup(eng.Close)
 		eng.AnyImage = true
@@ -30,18 +30,18 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 
 			return nil
 		}
-		b.use = eng
-		b.agent()
+		f.customEngine = eng
+		f.startAgent()
 		one := newTask("a", 0)
 		one.Spec.ContainerSpec.Image = "r.example/team/app:1"
-		b.create(one)
-		if st := b.await("a", swarm.TaskStateRejected); st.Err != "No such image: r.example/team/app:1" ||
+		f.createTasks(one)
+		if st := f.waitForState("a", swarm.TaskStateRejected); st.Err != "No such image: r.example/team/app:1" ||
 			!strings.Contains(st.Message, "no basic auth credentials") {
 			t.Errorf("without credentials: %+v", st)
 		}
 
 		ada := base64.URLEncoding.EncodeToString([]byte(`{"username":"ada","password":"p"}`))
-		b.update(func(tx *store.Tx) {
+		f.update(func(tx *store.Tx) {
 			tx.Write(store.Create(&cluster.Credentials{
 				ID:   one.ServiceID,
 				Auth: map[string]string{"r.example/team/app": ada, "r.example/team/bad": "%"},
@@ -50,16 +50,16 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 		for id, image := range map[string]string{"b": "r.example/team/app:1", "c": "r.example/team/app:2"} {
 			n := newTask(id, 0)
 			n.Spec.ContainerSpec.Image = image
-			b.create(n)
-			b.await(id, swarm.TaskStateRunning)
+			f.createTasks(n)
+			f.waitForState(id, swarm.TaskStateRunning)
 		}
 
 		// Those of one repository are not another's.
 		for id, image := range map[string]string{"d": "r.example/team/other:1", "e": "r.example/team/bad:1"} {
 			n := newTask(id, 0)
 			n.Spec.ContainerSpec.Image = image
-			b.create(n)
-			b.await(id, swarm.TaskStateRejected)
+			f.createTasks(n)
+			f.waitForState(id, swarm.TaskStateRejected)
 		}
 	})
 }

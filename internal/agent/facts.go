@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// factsEvery is how often it is asked what of the node's facts has changed.
-const factsEvery = 5 * time.Second
+// factsInterval is how often it is asked what of the node's facts has changed.
+const factsInterval = 5 * time.Second
 
 // Facts are what the node says of itself beside its description.
 func (a *Agent) Facts() protocol.Facts {
@@ -26,8 +26,8 @@ func (a *Agent) Facts() protocol.Facts {
 
 // reportFacts tells the manager when the disk becomes too full for new tasks and when it is not any more, how the node
 // encrypts once that is another way, and its addresses, until ctx ends. told is what the manager was told last.
-func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, told protocol.Facts) {
-	tick := time.NewTicker(factsEvery)
+func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported protocol.Facts) {
+	tick := time.NewTicker(factsInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -36,20 +36,20 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, told prot
 			return
 		}
 
-		now := a.Facts()
-		if now.DiskFull == told.DiskFull && now.Encryption == told.Encryption && slices.Equal(now.Addrs, told.Addrs) {
+		facts := a.Facts()
+		if facts.DiskFull == reported.DiskFull && facts.Encryption == reported.Encryption && slices.Equal(facts.Addrs, reported.Addrs) {
 			continue
 		}
 
-		now.Description = told.Description
-		report := protocol.NodeReport{NodeID: a.cfg.NodeID, Facts: &now}
+		facts.Description = reported.Description
+		report := protocol.NodeReport{NodeID: a.cfg.NodeID, Facts: &facts}
 		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
-		err := post(ctx, rt, statusTimeout, protocol.PathStatus, req)
+		err := postWithTimeout(ctx, rt, statusTimeout, protocol.PathStatus, req)
 		if err != nil { // said again with the next tick
 			a.log.Debug("reporting what changed of the node", "error", err)
 			continue
 		}
 
-		told = now
+		reported = facts
 	}
 }

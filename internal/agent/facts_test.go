@@ -13,32 +13,32 @@ import (
 // not change is not written.
 func TestAFullDiskIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		is := func(want int) uint64 {
+		f := newFixture(t)
+		expectDiskFull := func(want int) uint64 {
 			t.Helper()
 			settle(10 * time.Second)
-			n, _ := store.Get[*cluster.Node](b.store.Snapshot(), "n1")
+			n, _ := store.Get[*cluster.Node](f.store.Snapshot(), "n1")
 			if n.DiskFull != want || n.Description.Hostname != "host1" {
 				t.Errorf("the node says %d and is %q, want %d", n.DiskFull, n.Description.Hostname, want)
 			}
 
 			return n.StateVersion
 		}
-		b.full.Store(91)
-		stop := b.agent()
-		is(91)
-		b.full.Store(0)
-		first := is(0)
+		f.diskFull.Store(91)
+		stop := f.startAgent()
+		expectDiskFull(91)
+		f.diskFull.Store(0)
+		first := expectDiskFull(0)
 		settle(time.Minute)
-		if again := is(0); again != first {
+		if again := expectDiskFull(0); again != first {
 			t.Errorf("written again: version %d after %d", again, first)
 		}
 
-		b.full.Store(95)
-		is(95)
+		f.diskFull.Store(95)
+		expectDiskFull(95)
 		stop()
-		b.full.Store(0)
-		b.agent()
-		is(0)
+		f.diskFull.Store(0)
+		f.startAgent()
+		expectDiskFull(0)
 	})
 }

@@ -41,12 +41,12 @@ type fakeEngine struct {
 }
 
 type fakeContainer struct {
-	id       string
-	spec     engine.Spec
-	state    container.State
-	changed  chan struct{}
-	timeout  *time.Duration // what Stop was given
-	stubborn bool           // it ends only when it is killed
+	id            string
+	spec          engine.Spec
+	state         container.State
+	changed       chan struct{}
+	timeout       *time.Duration // what Stop was given
+	ignoresSignal bool           // it ends only when it is killed
 }
 
 func newFakeEngine(images ...string) *fakeEngine {
@@ -64,8 +64,8 @@ func newFakeEngine(images ...string) *fakeEngine {
 	return e
 }
 
-// call counts a call and returns the fault that is set for it. e.mu is held when it returns.
-func (e *fakeEngine) call(method, name string) error {
+// beginCall counts a call and returns the fault that is set for it. e.mu is held when it returns.
+func (e *fakeEngine) beginCall(method, name string) error {
 	e.mu.Lock()
 	e.calls[method]++
 	if e.fail != nil {
@@ -91,7 +91,7 @@ func (c *fakeContainer) set(s container.State) {
 
 func (e *fakeEngine) Create(ctx context.Context, s engine.Spec) (string, []string, error) {
 	defer e.mu.Unlock()
-	if err := e.call("Create", s.Name); err != nil {
+	if err := e.beginCall("Create", s.Name); err != nil {
 		return "", nil, err
 	}
 	if !e.images[s.Config.Image] {
@@ -109,7 +109,7 @@ func (e *fakeEngine) Create(ctx context.Context, s engine.Spec) (string, []strin
 }
 
 func (e *fakeEngine) Start(ctx context.Context, name string) error {
-	err := e.call("Start", name)
+	err := e.beginCall("Start", name)
 	if err != nil {
 		e.mu.Unlock()
 		return err
@@ -145,7 +145,7 @@ func (e *fakeEngine) Start(ctx context.Context, name string) error {
 }
 
 func (e *fakeEngine) Stop(ctx context.Context, name string, o engine.StopOptions) error {
-	if err := e.call("Stop", name); err != nil {
+	if err := e.beginCall("Stop", name); err != nil {
 		e.mu.Unlock()
 		return err
 	}
@@ -157,7 +157,7 @@ func (e *fakeEngine) Stop(ctx context.Context, name string, o engine.StopOptions
 	}
 
 	c.timeout = o.Timeout
-	stubborn := c.stubborn
+	stubborn := c.ignoresSignal
 	e.mu.Unlock()
 	if stubborn {
 		select {
@@ -185,7 +185,7 @@ func (e *fakeEngine) exit(name string, s container.State) {
 
 func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {
 	defer e.mu.Unlock()
-	if err := e.call("Remove", name); err != nil {
+	if err := e.beginCall("Remove", name); err != nil {
 		return err
 	}
 
@@ -204,7 +204,7 @@ func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {
 
 func (e *fakeEngine) Wait(ctx context.Context, name string, _ container.WaitCondition) (<-chan engine.WaitResult, error) {
 	defer e.mu.Unlock()
-	if err := e.call("Wait", name); err != nil {
+	if err := e.beginCall("Wait", name); err != nil {
 		return nil, err
 	}
 
@@ -252,7 +252,7 @@ func (e *fakeEngine) Stats(_ context.Context, name string) (*container.StatsResp
 
 func (e *fakeEngine) Inspect(ctx context.Context, name string) (*container.InspectResponse, error) {
 	defer e.mu.Unlock()
-	if err := e.call("Inspect", name); err != nil {
+	if err := e.beginCall("Inspect", name); err != nil {
 		return nil, err
 	}
 
@@ -272,7 +272,7 @@ func (e *fakeEngine) Inspect(ctx context.Context, name string) (*container.Inspe
 
 func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error) {
 	defer e.mu.Unlock()
-	if err := e.call("List", ""); err != nil {
+	if err := e.beginCall("List", ""); err != nil {
 		return nil, err
 	}
 
@@ -288,7 +288,7 @@ func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]containe
 }
 
 func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions, _ func(jsonstream.Message)) error {
-	err := e.call("Pull", ref)
+	err := e.beginCall("Pull", ref)
 	e.mu.Unlock()
 	if err != nil {
 		return err
@@ -312,7 +312,7 @@ func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions,
 
 func (e *fakeEngine) InspectImage(ctx context.Context, ref string, _ *ocispec.Platform) (*image.InspectResponse, error) {
 	defer e.mu.Unlock()
-	if err := e.call("InspectImage", ref); err != nil {
+	if err := e.beginCall("InspectImage", ref); err != nil {
 		return nil, err
 	}
 	if !e.images[ref] {
@@ -323,7 +323,7 @@ func (e *fakeEngine) InspectImage(ctx context.Context, ref string, _ *ocispec.Pl
 
 func (e *fakeEngine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
 	for {
-		if err := e.call("WaitHealth", name); err != nil {
+		if err := e.beginCall("WaitHealth", name); err != nil {
 			e.mu.Unlock()
 			return "", err
 		}
@@ -352,15 +352,15 @@ func (e *fakeEngine) WaitHealth(ctx context.Context, name string, known containe
 	}
 }
 
-// faults sets what fails from now on; nil for nothing.
-func (e *fakeEngine) faults(f func(method, name string) error) {
+// setFaults sets what fails from now on; nil for nothing.
+func (e *fakeEngine) setFaults(f func(method, name string) error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.fail = f
 }
 
-// health sets a container's health.
-func (e *fakeEngine) health(name string, s container.HealthStatus) {
+// setHealth sets a container's health.
+func (e *fakeEngine) setHealth(name string, s container.HealthStatus) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c, err := e.find(name)
@@ -412,7 +412,7 @@ func (e *fakeEngine) running() int {
 // fakeNetwork remembers what it was given.
 type fakeNetwork struct {
 	mu      sync.Mutex
-	held    network.Desired
+	current network.Desired
 	applied int
 	err     error
 }
@@ -422,12 +422,12 @@ func (n *fakeNetwork) Apply(ctx context.Context, d network.Desired) error {
 	defer n.mu.Unlock()
 	n.applied++
 	if n.err == nil {
-		n.held = d
+		n.current = d
 	}
 	return n.err
 }
 
-func (n *fakeNetwork) fault(err error) {
+func (n *fakeNetwork) setError(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.err = err
@@ -436,10 +436,10 @@ func (n *fakeNetwork) fault(err error) {
 func (n *fakeNetwork) get() network.Desired {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.held
+	return n.current
 }
 
-func (n *fakeNetwork) tries() int {
+func (n *fakeNetwork) applyCount() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.applied

@@ -16,118 +16,118 @@ import (
 	"shoal.dev/shoal/internal/template"
 )
 
-// vault holds the secrets, configs and credentials of the node's tasks, in memory only, and what templates say of the
+// fileStore holds the secrets, configs and credentials of the node's tasks, in memory only, and what templates say of the
 // node.
-type vault struct {
-	mu    sync.Mutex
-	files map[string]protocol.File // by ID
-	news  chan struct{}            // closed when there are other files; nil if nobody waits
-	node  template.Node
+type fileStore struct {
+	mu      sync.Mutex
+	files   map[string]protocol.File // by ID
+	arrived chan struct{}            // closed when there are other files; nil if nobody waits
+	node    template.Node
 }
 
-// take takes what a frame brings. What it drops is dropped by drop, after the tasks have heard.
-func (v *vault) take(f *protocol.Frame) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+// add takes what a frame brings. What it drops is dropped by drop, after the tasks have heard.
+func (s *fileStore) add(f *protocol.Frame) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	if f.Complete || v.files == nil {
-		v.files = make(map[string]protocol.File, len(f.Files))
+	if f.Complete || s.files == nil {
+		s.files = make(map[string]protocol.File, len(f.Files))
 	}
 
 	for _, file := range f.Files {
-		v.files[file.ID] = file
+		s.files[file.ID] = file
 	}
 
-	if v.news != nil && (f.Complete || len(f.Files) > 0) {
-		close(v.news)
-		v.news = nil
+	if s.arrived != nil && (f.Complete || len(f.Files) > 0) {
+		close(s.arrived)
+		s.arrived = nil
 	}
 }
 
-// sayAfter is how long a task waits for its files before it says so. Most come with it, or at once after it.
-const sayAfter = time.Second
+// fileWaitNoticeDelay is how long a task waits for its files before it says so. Most come with it, or at once after it.
+const fileWaitNoticeDelay = time.Second
 
-// await waits until none of the task's files is still to come. say is told for which ones, if that takes its time. The error is
+// waitForFiles waits until none of the task's files is still to come. say is told for which ones, if that takes its time. The error is
 // ctx's.
-func (v *vault) await(ctx context.Context, t *cluster.Task, say func(string)) error {
-	late := time.NewTimer(sayAfter)
-	defer late.Stop()
+func (s *fileStore) waitForFiles(ctx context.Context, t *cluster.Task, notify func(string)) error {
+	notice := time.NewTimer(fileWaitNoticeDelay)
+	defer notice.Stop()
 	for {
-		what, news := v.pending(t)
-		if news == nil {
+		summary, arrived := s.pendingFiles(t)
+		if arrived == nil {
 			return nil
 		}
 
 		select {
-		case <-news:
-		case <-late.C:
-			say("waiting for " + what + " from the manager")
+		case <-arrived:
+		case <-notice.C:
+			notify("waiting for " + summary + " from the manager")
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// pending says in words which of the task's files are still to come. news is closed when it is worth to look again; nil if all
+// pendingFiles says in words which of the task's files are still to come. news is closed when it is worth to look again; nil if all
 // are there.
-func (v *vault) pending(t *cluster.Task) (what string, news <-chan struct{}) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (s *fileStore) pendingFiles(t *cluster.Task) (summary string, arrived <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
 	secrets, configs := 0, 0
 	if c := t.Spec.ContainerSpec; c != nil {
-		for _, r := range c.Secrets {
-			if v.files[r.SecretID].Pending || v.files[protocol.OwnFile(r.SecretID, t.ID)].Pending {
+		for _, ref := range c.Secrets {
+			if s.files[ref.SecretID].Pending || s.files[protocol.OwnFile(ref.SecretID, t.ID)].Pending {
 				secrets++
 			}
 		}
 
-		for _, r := range c.Configs {
-			if v.files[r.ConfigID].Pending {
+		for _, ref := range c.Configs {
+			if s.files[ref.ConfigID].Pending {
 				configs++
 			}
 		}
 	}
 
-	var all []string
+	var parts []string
 	addCount := func(n int, noun string) {
 		switch {
 		case n == 1:
-			all = append(all, "1 "+noun)
+			parts = append(parts, "1 "+noun)
 		case n > 1:
-			all = append(all, fmt.Sprintf("%d %ss", n, noun))
+			parts = append(parts, fmt.Sprintf("%d %ss", n, noun))
 		}
 	}
 	addCount(secrets, "secret")
 	addCount(configs, "config")
 
-	if v.files[t.ServiceID].Pending {
-		all = append(all, "the credentials for its image")
+	if s.files[t.ServiceID].Pending {
+		parts = append(parts, "the credentials for its image")
 	}
 
-	if len(all) == 0 {
+	if len(parts) == 0 {
 		return "", nil
 	}
 
-	if v.news == nil {
-		v.news = make(chan struct{})
+	if s.arrived == nil {
+		s.arrived = make(chan struct{})
 	}
 
-	return strings.Join(all, " and "), v.news
+	return strings.Join(parts, " and "), s.arrived
 }
 
-func (v *vault) drop(ids []string) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (s *fileStore) remove(ids []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, id := range ids {
-		delete(v.files, id)
+		delete(s.files, id)
 	}
 }
 
-func (v *vault) describe(nodeID string, d swarm.NodeDescription) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.node = template.Node{
+func (s *fileStore) setNode(nodeID string, d swarm.NodeDescription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.node = template.Node{
 		ID:           nodeID,
 		Hostname:     d.Hostname,
 		OS:           d.Platform.OS,
@@ -135,35 +135,35 @@ func (v *vault) describe(nodeID string, d swarm.NodeDescription) {
 	}
 }
 
-func (v *vault) get(id string) (protocol.File, bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	f, ok := v.files[id]
+func (s *fileStore) get(id string) (protocol.File, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, ok := s.files[id]
 	return f, ok
 }
 
-// file is a secret or config as the task has it: one that a driver keeps may be another for every task.
-func (v *vault) file(t *cluster.Task, id string) (protocol.File, bool) {
-	if f, ok := v.get(protocol.OwnFile(id, t.ID)); ok {
+// getForTask is a secret or config as the task has it: one that a driver keeps may be another for every task.
+func (s *fileStore) getForTask(t *cluster.Task, id string) (protocol.File, bool) {
+	if f, ok := s.get(protocol.OwnFile(id, t.ID)); ok {
 		return f, true
 	}
-	return v.get(id)
+	return s.get(id)
 }
 
-func (v *vault) host() template.Node {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.node
+func (s *fileStore) templateNode() template.Node {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.node
 }
 
-// container is the container of a task with its templates expanded and its secrets and configs in it. The error of a
+// expandedSpec is the container of a task with its templates expanded and its secrets and configs in it. The error of a
 // task that cannot have one is for its user, and shows no secret's bytes.
-func (v *vault) container(t *cluster.Task, nodeID string) (engine.Spec, error) {
+func (s *fileStore) expandedSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	if t.Spec.ContainerSpec == nil {
 		return containerSpec(t, nodeID)
 	}
 
-	c, err := template.Container(t, v.host())
+	c, err := template.Container(t, s.templateNode())
 	if err != nil {
 		return engine.Spec{}, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
@@ -175,24 +175,24 @@ func (v *vault) container(t *cluster.Task, nodeID string) (engine.Spec, error) {
 		return engine.Spec{}, err
 	}
 
-	spec.Files, err = v.place(t, c)
+	spec.Files, err = s.containerFiles(t, c)
 	return spec, err
 }
 
 // expandFunc expands the template in the payload of a secret or config.
 type expandFunc func(*cluster.Task, template.Node, template.Files, []byte) ([]byte, error)
 
-// place are the files of the task's secrets and configs.
-func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, error) {
+// containerFiles are the files of the task's secrets and configs.
+func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, error) {
 	var out []engine.File
 	payload := func(id string) ([]byte, bool) {
-		f, ok := v.file(t, id)
+		f, ok := s.getForTask(t, id)
 		return f.Data, ok
 	}
 	refs := template.Files{Secret: payload, Config: payload}
 
 	add := func(kind, name, id string, f engine.File, uid, gid string, expand expandFunc) error {
-		file, ok := v.file(t, id)
+		file, ok := s.getForTask(t, id)
 		switch {
 		case !ok:
 			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("%s not found: %s", kind, name))
@@ -208,7 +208,7 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 
 		f.Data = file.Data
 		if err == nil && file.Template {
-			f.Data, err = expand(t, v.host(), refs, file.Data)
+			f.Data, err = expand(t, s.templateNode(), refs, file.Data)
 		}
 		if err != nil {
 			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("%s %s: %s", kind, name, err))
@@ -218,24 +218,24 @@ func (v *vault) place(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, e
 		return nil
 	}
 
-	for _, r := range c.Secrets {
-		if r.File == nil {
+	for _, ref := range c.Secrets {
+		if ref.File == nil {
 			continue
 		}
 
-		f := engine.File{Target: cluster.SecretTarget(r.File.Name), Mode: r.File.Mode.Perm()}
-		if err := add("secret", r.SecretName, r.SecretID, f, r.File.UID, r.File.GID, template.Secret); err != nil {
+		f := engine.File{Target: cluster.SecretTarget(ref.File.Name), Mode: ref.File.Mode.Perm()}
+		if err := add("secret", ref.SecretName, ref.SecretID, f, ref.File.UID, ref.File.GID, template.Secret); err != nil {
 			return nil, err
 		}
 	}
 
-	for _, r := range c.Configs {
-		if r.File == nil {
+	for _, ref := range c.Configs {
+		if ref.File == nil {
 			continue
 		}
 
-		f := engine.File{Target: cluster.ConfigTarget(r.File.Name), Mode: r.File.Mode.Perm()}
-		if err := add("config", r.ConfigName, r.ConfigID, f, r.File.UID, r.File.GID, template.Config); err != nil {
+		f := engine.File{Target: cluster.ConfigTarget(ref.File.Name), Mode: ref.File.Mode.Perm()}
+		if err := add("config", ref.ConfigName, ref.ConfigID, f, ref.File.UID, ref.File.GID, template.Config); err != nil {
 			return nil, err
 		}
 	}

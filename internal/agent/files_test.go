@@ -19,9 +19,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func (b *bench) secret(id, name, payload string, tmpl *swarm.Driver) {
-	b.t.Helper()
-	b.update(func(tx *store.Tx) {
+func (f *fixture) createSecret(id, name, payload string, tmpl *swarm.Driver) {
+	f.t.Helper()
+	f.update(func(tx *store.Tx) {
 		s := &cluster.Secret{}
 		s.ID, s.Spec.Name, s.Spec.Templating = id, name, tmpl
 		tx.Write(store.Create(s))
@@ -29,17 +29,17 @@ func (b *bench) secret(id, name, payload string, tmpl *swarm.Driver) {
 	})
 }
 
-func (b *bench) config(id, name, payload string, tmpl *swarm.Driver) {
-	b.t.Helper()
-	b.update(func(tx *store.Tx) {
+func (f *fixture) createConfig(id, name, payload string, tmpl *swarm.Driver) {
+	f.t.Helper()
+	f.update(func(tx *store.Tx) {
 		c := &cluster.Config{}
 		c.ID, c.Spec.Name, c.Spec.Data, c.Spec.Templating = id, name, []byte(payload), tmpl
 		tx.Write(store.Create(c))
 	})
 }
 
-// withFiles is a task that uses the secret s1 and the config c1.
-func withFiles(id string) *cluster.Task {
+// taskWithFiles is a task that uses the secret s1 and the config c1.
+func taskWithFiles(id string) *cluster.Task {
 	t := newTask(id, 0)
 	c := t.Spec.ContainerSpec
 	c.Args = []string{"sleep"}
@@ -68,20 +68,20 @@ func withFiles(id string) *cluster.Task {
 
 func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		eng := fake.New()
 		t.Cleanup(eng.Close)
 		if err := eng.Offer("hello:1"); err != nil {
 			t.Fatal(err)
 		}
 
-		b.use = eng
+		f.customEngine = eng
 		const canary = "canary-9e3d"
-		b.secret("s1", "pass", canary, nil)
-		b.config("c1", "page", `slot {{env "SLOT"}} of {{.Service.Name}} on {{.Node.Hostname}}: {{secret "password"}}`, &swarm.Driver{Name: "golang"})
-		stop := b.agent()
-		b.create(withFiles("a"))
-		st := b.await("a", swarm.TaskStateRunning)
+		f.createSecret("s1", "pass", canary, nil)
+		f.createConfig("c1", "page", `slot {{env "SLOT"}} of {{.Service.Name}} on {{.Node.Hostname}}: {{secret "password"}}`, &swarm.Driver{Name: "golang"})
+		stop := f.startAgent()
+		f.createTasks(taskWithFiles("a"))
+		st := f.waitForState("a", swarm.TaskStateRunning)
 		want := []engine.File{
 			{
 				Target: "/run/secrets/password",
@@ -104,7 +104,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 		// The agent writes what it has seen, and no secret.
 		settle(5 * time.Second)
 		stop()
-		err = filepath.WalkDir(b.dir, func(path string, d fs.DirEntry, err error) error {
+		err = filepath.WalkDir(f.dir, func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
 			}
@@ -121,14 +121,14 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 		}
 
 		// The next life takes the container over as it is.
-		b.agent()
+		f.startAgent()
 		settle(5 * time.Second)
 		if d := cmp.Diff(want, eng.Files(st.ContainerStatus.ContainerID)); d != "" {
 			t.Error(d)
 		}
 
-		b.desire("a", swarm.TaskStateShutdown)
-		b.await("a", swarm.TaskStateShutdown)
+		f.setDesired("a", swarm.TaskStateShutdown)
+		f.waitForState("a", swarm.TaskStateShutdown)
 		if left := eng.Files(st.ContainerStatus.ContainerID); left != nil {
 			t.Errorf("an ended container has still %v", left)
 		}
@@ -138,14 +138,14 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 // TestATaskWaitsForItsFiles gives a node more files than go with the frame that brings the task.
 func TestATaskWaitsForItsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
+		f := newFixture(t)
+		f.startAgent()
 		settle(time.Second)
 		long := strings.Repeat("x", 1<<20)
 		task := newTask("a", 0)
 		for i := range 40 {
 			id := fmt.Sprintf("c%02d", i)
-			b.config(id, id, long, nil)
+			f.createConfig(id, id, long, nil)
 			task.Spec.ContainerSpec.Configs = append(task.Spec.ContainerSpec.Configs, &swarm.ConfigReference{
 				ConfigID:   id,
 				ConfigName: id,
@@ -153,19 +153,19 @@ func TestATaskWaitsForItsFiles(t *testing.T) {
 			})
 		}
 
-		b.create(task)
-		b.await("a", swarm.TaskStateRunning)
+		f.createTasks(task)
+		f.waitForState("a", swarm.TaskStateRunning)
 	})
 }
 
 func TestABadTemplateShowsNoSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.secret("s1", "pass", `{{ canary-77`, &swarm.Driver{Name: "golang"})
-		b.config("c1", "page", "x", nil)
-		b.agent()
-		b.create(withFiles("a"))
-		st := b.await("a", swarm.TaskStateRejected)
+		f := newFixture(t)
+		f.createSecret("s1", "pass", `{{ canary-77`, &swarm.Driver{Name: "golang"})
+		f.createConfig("c1", "page", "x", nil)
+		f.startAgent()
+		f.createTasks(taskWithFiles("a"))
+		st := f.waitForState("a", swarm.TaskStateRejected)
 		if strings.Contains(st.Err, "canary") || !strings.HasPrefix(st.Err, "secret pass: the template is not valid") {
 			t.Errorf("the task says %q", st.Err)
 		}

@@ -22,24 +22,24 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-const pinned = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
+const pinnedImage = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
 
-// bench is a swarm of one leader and one worker, "n1".
-type bench struct {
-	t     *testing.T
-	store *store.Store
-	srv   *dispatch.Server
-	eng   *fakeEngine
-	net   *fakeNetwork
-	dir   string
-	use   agent.Engine  // instead of eng, if not nil
-	full  atomic.Int64  // what the agent finds its disk to be full with
-	asked atomic.Uint64 // how often connections were counted
-	// obstacle is the text of what drops tasks' packets.
-	obstacle atomic.Value
+// fixture is a swarm of one leader and one worker, "n1".
+type fixture struct {
+	t            *testing.T
+	store        *store.Store
+	srv          *dispatch.Server
+	eng          *fakeEngine
+	net          *fakeNetwork
+	dir          string
+	customEngine agent.Engine  // instead of eng, if not nil
+	diskFull     atomic.Int64  // what the agent finds its disk to be full with
+	counterReads atomic.Uint64 // how often connections were counted
+	// firewallWarning is the text of what drops tasks' packets.
+	firewallWarning atomic.Value
 
-	driver  func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error) // of secrets
-	listens func(pid int) (bool, error)                                           // what the agent finds of containers' sockets; nil: it does not look
+	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error) // of secrets
+	listens      func(pid int) (bool, error)                                           // what the agent finds of containers' sockets; nil: it does not look
 
 	mu      sync.Mutex
 	handler http.Handler                              // what the agent connects to
@@ -49,16 +49,16 @@ type bench struct {
 	down    bool // nothing can be reached
 }
 
-func newBench(t *testing.T) *bench {
-	b := &bench{
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{
 		t:     t,
 		store: store.New(),
-		eng:   newFakeEngine("hello:1", pinned),
+		eng:   newFakeEngine("hello:1", pinnedImage),
 		net:   &fakeNetwork{},
 		dir:   t.TempDir(),
 	}
-	store.NewLocal(b.store)
-	b.update(func(tx *store.Tx) {
+	store.NewLocal(f.store)
+	f.update(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Swarm{Epoch: 1}))
 		n := &cluster.Network{}
 		n.ID, n.Spec.Name, n.Spec.Ingress = "net", "ingress", true
@@ -73,21 +73,21 @@ func newBench(t *testing.T) *bench {
 			tx.Write(store.Create(n))
 		}
 	})
-	b.srv = dispatch.New(dispatch.Config{
-		Store: b.store, NodeID: "m1", DataPathPort: 4789,
+	f.srv = dispatch.New(dispatch.Config{
+		Store: f.store, NodeID: "m1", DataPathPort: 4789,
 		Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
 		Secret: func(ctx context.Context, s *cluster.Secret, _ *cluster.Service, t *cluster.Task) ([]byte, error) {
-			return b.driver(ctx, s, t)
+			return f.secretDriver(ctx, s, t)
 		},
 	})
-	b.srv.BecomeLeader()
-	b.handler = b.srv.Handler()
-	run(t, b.srv.Run)
-	return b
+	f.srv.BecomeLeader()
+	f.handler = f.srv.Handler()
+	runInBackground(t, f.srv.Run)
+	return f
 }
 
-// run runs fn until the returned function is called or the test ends.
-func run(t *testing.T, fn func(context.Context) error) (stop func()) {
+// runInBackground runs fn until the returned function is called or the test ends.
+func runInBackground(t *testing.T, fn func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -104,96 +104,96 @@ func run(t *testing.T, fn func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// agent runs an agent on the bench's engine.
-func (b *bench) agent() (stop func()) {
-	eng := agent.Engine(b.eng)
-	if b.use != nil {
-		eng = b.use
+// startAgent runs an agent on the bench's engine.
+func (f *fixture) startAgent() (stop func()) {
+	eng := agent.Engine(f.eng)
+	if f.customEngine != nil {
+		eng = f.customEngine
 	}
 
 	a := agent.New(agent.Config{
 		NodeID:     "n1",
 		Addr:       "198.18.0.1",
 		Engine:     eng,
-		Network:    b.net,
-		StateDir:   b.dir,
-		Host:       benchHost{agenttest.NamedHost("host1"), b},
-		Membership: agenttest.ConnectFunc(b.connect),
+		Network:    f.net,
+		StateDir:   f.dir,
+		Host:       fixtureHost{agenttest.NamedHost("host1"), f},
+		Membership: agenttest.ConnectFunc(f.connect),
 		Parallel:   4,
 	})
-	return run(b.t, a.Run)
+	return runInBackground(f.t, a.Run)
 }
 
-// benchHost answers with the values that the test has set.
-type benchHost struct {
+// fixtureHost answers with the values that the test has set.
+type fixtureHost struct {
 	agenttest.Host
-	b *bench
+	fixture *fixture
 }
 
-func (h benchHost) DiskFull() int { return int(h.b.full.Load()) }
+func (h fixtureHost) DiskFull() int { return int(h.fixture.diskFull.Load()) }
 
-func (h benchHost) Listens(pid int) (bool, error) {
-	if h.b.listens == nil {
+func (h fixtureHost) Listens(pid int) (bool, error) {
+	if h.fixture.listens == nil {
 		return true, nil
 	}
 
-	return h.b.listens(pid)
+	return h.fixture.listens(pid)
 }
 
 // Connections counts ten more with each call.
-func (h benchHost) Connections() (map[netip.Addr]uint64, error) {
-	return map[netip.Addr]uint64{netip.MustParseAddr("10.0.0.9"): h.b.asked.Add(1) * 10}, nil
+func (h fixtureHost) Connections() (map[netip.Addr]uint64, error) {
+	return map[netip.Addr]uint64{netip.MustParseAddr("10.0.0.9"): h.fixture.counterReads.Add(1) * 10}, nil
 }
 
-func (h benchHost) FirewallWarning() string {
-	warning, _ := h.b.obstacle.Load().(string)
+func (h fixtureHost) FirewallWarning() string {
+	warning, _ := h.fixture.firewallWarning.Load().(string)
 	return warning
 }
 
-func (b *bench) connect(ctx context.Context) (agent.Session, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.dials++
-	if b.down {
+func (f *fixture) connect(ctx context.Context) (agent.Session, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.dials++
+	if f.down {
 		return agent.Session{}, errors.New("connection refused")
 	}
 
-	l := memhttp.Dial(b.t, b.handler, link.Peer{SwarmID: "s", NodeID: "n1", Role: swarm.NodeRoleWorker})
-	b.link = l
+	l := memhttp.Dial(f.t, f.handler, link.Peer{SwarmID: "s", NodeID: "n1", Role: swarm.NodeRoleWorker})
+	f.link = l
 	rt := http.RoundTripper(l)
-	if b.wrap != nil {
-		rt = b.wrap(rt)
+	if f.wrap != nil {
+		rt = f.wrap(rt)
 	}
 
 	return agent.Session{RoundTripper: rt, Done: l.Done(), Close: l.Close}, nil
 }
 
-func (b *bench) connections() int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.dials
+func (f *fixture) dialCount() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.dials
 }
 
-// serve makes h the manager from the next connection on.
-func (b *bench) serve(h http.Handler) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.handler = h
+// setManager makes h the manager from the next connection on.
+func (f *fixture) setManager(h http.Handler) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.handler = h
 }
 
-func (b *bench) setDown(down bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.down = down
-	if down && b.link != nil {
-		b.link.Close()
+func (f *fixture) setDown(down bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.down = down
+	if down && f.link != nil {
+		f.link.Close()
 	}
 }
 
-func (b *bench) update(fn func(*store.Tx)) {
-	b.t.Helper()
-	if _, err := b.store.Update(context.Background(), func(tx *store.Tx) error { fn(tx); return nil }); err != nil {
-		b.t.Fatal(err)
+func (f *fixture) update(fn func(*store.Tx)) {
+	f.t.Helper()
+	if _, err := f.store.Update(context.Background(), func(tx *store.Tx) error { fn(tx); return nil }); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
@@ -213,58 +213,58 @@ func newTask(id string, addr byte) *cluster.Task {
 	return t
 }
 
-func (b *bench) create(tasks ...*cluster.Task) {
-	b.t.Helper()
-	b.update(func(tx *store.Tx) {
+func (f *fixture) createTasks(tasks ...*cluster.Task) {
+	f.t.Helper()
+	f.update(func(tx *store.Tx) {
 		for _, t := range tasks {
 			tx.Write(store.Create(t))
 		}
 	})
 }
 
-// desire sets a task's desired state, and that no node sends it connections any more.
-func (b *bench) desire(id string, s swarm.TaskState) {
-	b.t.Helper()
-	b.change(id, func(t *cluster.Task) { t.DesiredState, t.Released = s, true })
+// setDesired sets a task's desired state, and that no node sends it connections any more.
+func (f *fixture) setDesired(id string, s swarm.TaskState) {
+	f.t.Helper()
+	f.updateTask(id, func(t *cluster.Task) { t.DesiredState, t.Released = s, true })
 }
 
-func (b *bench) change(id string, f func(*cluster.Task)) {
-	b.t.Helper()
-	b.update(func(tx *store.Tx) {
+func (f *fixture) updateTask(id string, edit func(*cluster.Task)) {
+	f.t.Helper()
+	f.update(func(tx *store.Tx) {
 		t, _ := store.Get[*cluster.Task](tx.Snapshot, id)
 		t = t.Clone().(*cluster.Task)
-		f(t)
+		edit(t)
 		tx.Write(store.PutSpec(t))
 	})
 }
 
-func (b *bench) remove(id string) {
-	b.t.Helper()
-	b.update(func(tx *store.Tx) {
+func (f *fixture) deleteTask(id string) {
+	f.t.Helper()
+	f.update(func(tx *store.Tx) {
 		t, _ := store.Get[*cluster.Task](tx.Snapshot, id)
 		tx.Write(store.Delete(t))
 	})
 }
 
-func (b *bench) status(id string) swarm.TaskStatus {
-	b.t.Helper()
-	t, ok := store.Get[*cluster.Task](b.store.Snapshot(), id)
+func (f *fixture) status(id string) swarm.TaskStatus {
+	f.t.Helper()
+	t, ok := store.Get[*cluster.Task](f.store.Snapshot(), id)
 	if !ok {
-		b.t.Fatalf("no task %s", id)
+		f.t.Fatalf("no task %s", id)
 	}
 	return t.Status
 }
 
-// await waits until the task is in the state.
-func (b *bench) await(id string, want swarm.TaskState) swarm.TaskStatus {
-	b.t.Helper()
-	b.until(string("task "+id+" is "+string(want)), func() bool { return b.status(id).State == want })
-	return b.status(id)
+// waitForState waits until the task is in the state.
+func (f *fixture) waitForState(id string, want swarm.TaskState) swarm.TaskStatus {
+	f.t.Helper()
+	f.waitUntil(string("task "+id+" is "+string(want)), func() bool { return f.status(id).State == want })
+	return f.status(id)
 }
 
-// until waits, a minute at most, until the condition holds.
-func (b *bench) until(what string, ok func() bool) {
-	b.t.Helper()
+// waitUntil waits, a minute at most, until the condition holds.
+func (f *fixture) waitUntil(what string, ok func() bool) {
+	f.t.Helper()
 	for range 60_000 {
 		synctest.Wait()
 		if ok() {
@@ -274,8 +274,8 @@ func (b *bench) until(what string, ok func() bool) {
 		time.Sleep(time.Millisecond)
 	}
 
-	t, _ := store.Get[*cluster.Task](b.store.Snapshot(), "a")
-	b.t.Fatalf("not within a minute: %s (task a: %+v)", what, t)
+	t, _ := store.Get[*cluster.Task](f.store.Snapshot(), "a")
+	f.t.Fatalf("not within a minute: %s (task a: %+v)", what, t)
 }
 
 // settle lets everything happen that happens by itself within d.
@@ -284,4 +284,4 @@ func settle(d time.Duration) {
 	synctest.Wait()
 }
 
-func name(id string) string { return "web.1." + id }
+func containerName(id string) string { return "web.1." + id }

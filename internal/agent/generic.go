@@ -9,9 +9,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// genericEnv is how a container learns which generic resources it was given, in Docker's form:
+// genericResourceEnv is how a container learns which generic resources it was given, in Docker's form:
 // DOCKER_RESOURCE_KIND=NUMBER or the names.
-func genericEnv(given []swarm.GenericResource) []string {
+func genericResourceEnv(given []swarm.GenericResource) []string {
 	values := map[string][]string{}
 	for _, r := range given {
 		if d := r.DiscreteResourceSpec; d != nil {

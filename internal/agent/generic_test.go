@@ -12,12 +12,12 @@ func TestGenericEnv(t *testing.T) {
 		return swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: v}}
 	}
 	ssd := swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "fast-ssd", Value: 3}}
-	got := genericEnv([]swarm.GenericResource{named("U1"), ssd, named("U2")})
+	got := genericResourceEnv([]swarm.GenericResource{named("U1"), ssd, named("U2")})
 	if want := []string{"DOCKER_RESOURCE_FAST-SSD=3", "DOCKER_RESOURCE_GPU=U1,U2"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 
-	if got := genericEnv(nil); got != nil {
+	if got := genericResourceEnv(nil); got != nil {
 		t.Errorf("%q", got)
 	}
 }

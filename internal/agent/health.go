@@ -15,48 +15,48 @@ import (
 // unhealthyContainer is why a task failed whose container its health check condemned; Docker's words.
 const unhealthyContainer = "dockerexec: unhealthy container"
 
-// verdict is what became of a container's health checks.
-type verdict struct{ bad atomic.Bool }
+// healthResult is what became of a container's health checks.
+type healthResult struct{ unhealthy atomic.Bool }
 
-// watchHealth follows the health of a container that runs: its task runs once it is healthy, and it is stopped when it
+// startHealthMonitor follows the health of a container that runs: its task runs once it is healthy, and it is stopped when it
 // is unhealthy. The function that is returned ends that; it must be called.
-func (r *runner) watchHealth(ctx context.Context) (v *verdict, end func()) {
-	v = &verdict{}
+func (r *runner) startHealthMonitor(ctx context.Context) (result *healthResult, stop func()) {
+	result = &healthResult{}
 	ctx, cancel := context.WithCancel(ctx)
-	over := make(chan struct{})
+	done := make(chan struct{})
 
 	go func() {
-		defer close(over)
-		r.followHealth(ctx, v)
+		defer close(done)
+		r.monitorHealth(ctx, result)
 	}()
 
-	return v, func() {
+	return result, func() {
 		cancel()
-		<-over
+		<-done
 	}
 }
 
-func (r *runner) followHealth(ctx context.Context, v *verdict) {
+func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 	known := container.HealthStatus("")
-	again := engineAgain
+	backoff := minEngineBackoff
 	for {
-		now, err := r.a.cfg.Engine.WaitHealth(ctx, r.container, known)
+		health, err := r.agent.cfg.Engine.WaitHealth(ctx, r.containerID, known)
 		switch {
 		case ctx.Err() != nil || errdefs.IsNotFound(err):
 			return
 		case err != nil:
-			r.log.Warn("cannot follow the health of the container", "container", r.container, "error", err, "again", again)
-			if pause(ctx, again) != nil {
+			r.log.Warn("cannot follow the health of the container", "container", r.containerID, "error", err, "again", backoff)
+			if sleepContext(ctx, backoff) != nil {
 				return
 			}
 
-			again = min(2*again, engineAgainMax)
+			backoff = min(2*backoff, maxEngineBackoff)
 			continue
 		}
 
-		again = engineAgain
-		known = now
-		switch now {
+		backoff = minEngineBackoff
+		known = health
+		switch health {
 		case container.NoHealthcheck:
 			return
 		case container.Healthy:
@@ -66,39 +66,39 @@ func (r *runner) followHealth(ctx context.Context, v *verdict) {
 		case container.Unhealthy:
 			// Docker fails the task when the container has gone, so that the next one has its slot, its ports and its volumes
 			// for itself.
-			v.bad.Store(true)
-			r.log.Warn("the container is unhealthy and is stopped", "container", r.container)
-			r.quit(ctx)
+			result.unhealthy.Store(true)
+			r.log.Warn("the container is unhealthy and is stopped", "container", r.containerID)
+			r.stopContainer(ctx)
 			return
 		}
 	}
 }
 
 const (
-	// listenWithin is how long a container that nobody checks has for its first socket. Most need some milliseconds; one
+	// listenTimeout is how long a container that nobody checks has for its first socket. Most need some milliseconds; one
 	// that never listens, or only later, is not held up any longer, since Docker does not wait at all.
-	listenWithin = time.Second
-	// listenAgain is the time between two looks.
-	listenAgain = 5 * time.Millisecond
+	listenTimeout = time.Second
+	// listenPollInterval is the time between two looks.
+	listenPollInterval = 5 * time.Millisecond
 )
 
-// listens waits until the container of a task listens that is to get connections from the routing mesh as soon as it runs, so
+// waitUntilListening waits until the container of a task listens that is to get connections from the routing mesh as soon as it runs, so
 // that none is refused. A health check knows better, if there is one.
-func (r *runner) listens(up context.Context, in *container.InspectResponse) {
-	if in.State.Health != nil || !meshAddr(r.spec()).IsValid() {
+func (r *runner) waitUntilListening(taskCtx context.Context, info *container.InspectResponse) {
+	if info.State.Health != nil || !meshAddr(r.currentTask()).IsValid() {
 		return
 	}
 
-	r.report(swarm.TaskStateStarting, "starting", "", running(in))
-	ctx, cancel := context.WithTimeout(up, listenWithin)
+	r.report(swarm.TaskStateStarting, "starting", "", runningStatus(info))
+	ctx, cancel := context.WithTimeout(taskCtx, listenTimeout)
 	defer cancel()
 
 	for {
 		// That it cannot be told is no reason to wait: the container may have ended.
-		if ok, err := r.a.cfg.Host.Listens(in.State.Pid); ok || err != nil {
+		if ok, err := r.agent.cfg.Host.Listens(info.State.Pid); ok || err != nil {
 			return
 		}
-		if pause(ctx, listenAgain) != nil {
+		if sleepContext(ctx, listenPollInterval) != nil {
 			return
 		}
 	}

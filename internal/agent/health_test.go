@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-func checkedTask() *cluster.Task {
+func taskWithHealthCheck() *cluster.Task {
 	t := newTask("a", 0)
 	t.Spec.ContainerSpec.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}}
 	return t
@@ -21,41 +21,41 @@ func checkedTask() *cluster.Task {
 
 func TestATaskRunsOnceItIsHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(checkedTask())
-		b.until("the container runs", func() bool { return b.eng.running() == 1 })
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(taskWithHealthCheck())
+		f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
 		settle(time.Minute)
-		c := b.eng.get(name("a"))
-		st := b.status("a")
+		c := f.eng.get(containerName("a"))
+		st := f.status("a")
 		if st.State != swarm.TaskStateStarting || st.Message != "starting" || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid {
 			t.Errorf("before it is healthy: %+v %+v", st, st.ContainerStatus)
 		}
 
-		b.eng.health(name("a"), container.Healthy)
-		st = b.await("a", swarm.TaskStateRunning)
+		f.eng.setHealth(containerName("a"), container.Healthy)
+		st = f.waitForState("a", swarm.TaskStateRunning)
 		if st.Message != "started" || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid {
 			t.Errorf("healthy: %+v %+v", st, st.ContainerStatus)
 		}
 
 		settle(time.Minute)
-		b.desire("a", swarm.TaskStateShutdown)
-		b.await("a", swarm.TaskStateShutdown)
+		f.setDesired("a", swarm.TaskStateShutdown)
+		f.waitForState("a", swarm.TaskStateShutdown)
 	})
 }
 
 // Many tasks that are not healthy yet take no place from those that are to start.
 func TestUnhealthyTasksHoldNobodyUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
+		f := newFixture(t)
+		f.startAgent()
 		for _, id := range []string{"t1", "t2", "t3", "t4", "t5", "t6"} {
-			task := checkedTask()
+			task := taskWithHealthCheck()
 			task.ID = id
-			b.create(task)
+			f.createTasks(task)
 		}
 
-		b.until("all containers run", func() bool { return b.eng.running() == 6 })
+		f.waitUntil("all containers run", func() bool { return f.eng.running() == 6 })
 	})
 }
 
@@ -72,19 +72,19 @@ func TestUnhealthy(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				b.eng.stopCode = tc.code
-				b.agent()
-				b.create(checkedTask())
-				b.until("the container runs", func() bool { return b.eng.running() == 1 })
+				f := newFixture(t)
+				f.eng.stopCode = tc.code
+				f.startAgent()
+				f.createTasks(taskWithHealthCheck())
+				f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
 				if tc.healthy {
-					b.eng.health(name("a"), container.Healthy)
-					b.await("a", swarm.TaskStateRunning)
+					f.eng.setHealth(containerName("a"), container.Healthy)
+					f.waitForState("a", swarm.TaskStateRunning)
 				}
 
 				// An engine that fails for a moment changes nothing.
 				fails := 3
-				b.eng.faults(func(method, _ string) error {
+				f.eng.setFaults(func(method, _ string) error {
 					if method == "Stop" && fails > 0 {
 						fails--
 						return errors.New("no")
@@ -92,13 +92,13 @@ func TestUnhealthy(t *testing.T) {
 
 					return nil
 				})
-				b.eng.health(name("a"), container.Unhealthy)
-				st := b.await("a", swarm.TaskStateFailed)
+				f.eng.setHealth(containerName("a"), container.Unhealthy)
+				st := f.waitForState("a", swarm.TaskStateFailed)
 				if st.Err != tc.err || st.ContainerStatus.ExitCode != tc.code {
 					t.Errorf("%q, %+v", st.Err, st.ContainerStatus)
 				}
 
-				c := b.eng.get(name("a"))
+				c := f.eng.get(containerName("a"))
 				if c.state.Running || c.timeout == nil || *c.timeout != 10*time.Second {
 					t.Errorf("stopped with %v: %+v", c.timeout, c.state)
 				}
@@ -110,12 +110,12 @@ func TestUnhealthy(t *testing.T) {
 // A container that ends by itself before it is healthy has failed for its own reason.
 func TestEndsBeforeItIsHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(checkedTask())
-		b.until("the container runs", func() bool { return b.eng.running() == 1 })
-		b.eng.exit(name("a"), container.State{ExitCode: 4})
-		if st := b.await("a", swarm.TaskStateFailed); st.Err != "task: non-zero exit (4)" {
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(taskWithHealthCheck())
+		f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
+		f.eng.exit(containerName("a"), container.State{ExitCode: 4})
+		if st := f.waitForState("a", swarm.TaskStateFailed); st.Err != "task: non-zero exit (4)" {
 			t.Errorf("%q", st.Err)
 		}
 	})
@@ -137,19 +137,19 @@ func TestHealthWhileAway(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				stop := b.agent()
-				b.create(checkedTask())
-				b.until("the container runs", func() bool { return b.eng.running() == 1 })
-				b.eng.health(name("a"), tc.before)
+				f := newFixture(t)
+				stop := f.startAgent()
+				f.createTasks(taskWithHealthCheck())
+				f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
+				f.eng.setHealth(containerName("a"), tc.before)
 				settle(time.Second)
-				before := b.status("a")
+				before := f.status("a")
 				stop()
 				settle(time.Second)
-				b.eng.health(name("a"), tc.after)
-				b.agent()
+				f.eng.setHealth(containerName("a"), tc.after)
+				f.startAgent()
 				settle(time.Minute)
-				st := b.status("a")
+				st := f.status("a")
 				if st.State != tc.want {
 					t.Errorf("%+v", st)
 				}
@@ -158,7 +158,7 @@ func TestHealthWhileAway(t *testing.T) {
 					t.Errorf("it is %s since %v, and not since %v: users would think that it was replaced", st.State, before.Timestamp, st.Timestamp)
 				}
 
-				if n := b.eng.count("Start"); n != 1 {
+				if n := f.eng.count("Start"); n != 1 {
 					t.Errorf("started %d times", n)
 				}
 			})
@@ -168,25 +168,25 @@ func TestHealthWhileAway(t *testing.T) {
 
 func TestHealthThatCannotBeFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.eng.faults(func(method, _ string) error {
+		f := newFixture(t)
+		f.eng.setFaults(func(method, _ string) error {
 			if method == "WaitHealth" {
 				return errdefs.ErrUnavailable
 			}
 
 			return nil
 		})
-		b.agent()
-		b.create(checkedTask())
-		b.until("the container runs", func() bool { return b.eng.running() == 1 })
-		b.eng.health(name("a"), container.Healthy)
+		f.startAgent()
+		f.createTasks(taskWithHealthCheck())
+		f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
+		f.eng.setHealth(containerName("a"), container.Healthy)
 		settle(time.Minute)
-		if n := b.eng.count("WaitHealth"); n > 20 {
+		if n := f.eng.count("WaitHealth"); n > 20 {
 			t.Errorf("asked %d times in a minute", n)
 		}
 
-		b.eng.faults(nil)
-		b.await("a", swarm.TaskStateRunning)
+		f.eng.setFaults(nil)
+		f.waitForState("a", swarm.TaskStateRunning)
 	})
 }
 
@@ -212,10 +212,10 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
+				f := newFixture(t)
 				var first time.Time
-				b.listens = func(pid int) (bool, error) {
-					if pid != b.eng.get(name("a")).state.Pid {
+				f.listens = func(pid int) (bool, error) {
+					if pid != f.eng.get(containerName("a")).state.Pid {
 						t.Errorf("process %d was looked at", pid)
 					}
 
@@ -225,15 +225,15 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 
 					return time.Since(first) >= tc.listens, tc.fails
 				}
-				b.agent()
-				b.create(tc.task)
-				b.until("the container runs", func() bool { return b.eng.running() == 1 })
+				f.startAgent()
+				f.createTasks(tc.task)
+				f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
 				if tc.task.Spec.ContainerSpec.Healthcheck != nil {
-					b.eng.health(name("a"), container.Healthy)
+					f.eng.setHealth(containerName("a"), container.Healthy)
 				}
 
 				began := time.Now()
-				b.await("a", swarm.TaskStateRunning)
+				f.waitForState("a", swarm.TaskStateRunning)
 				if took := time.Since(began); took > tc.runs+30*time.Millisecond ||
 					tc.fails == nil && tc.asked && took < min(tc.listens, time.Second)-10*time.Millisecond {
 					t.Errorf("it runs after %s", took)
@@ -251,14 +251,14 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 // A task that is not wanted any more waits for nothing.
 func TestATaskThatDoesNotListenStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.listens = func(int) (bool, error) { return false, nil }
-		b.agent()
-		b.create(newTask("a", 3))
-		b.until("the container runs", func() bool { return b.eng.running() == 1 })
+		f := newFixture(t)
+		f.listens = func(int) (bool, error) { return false, nil }
+		f.startAgent()
+		f.createTasks(newTask("a", 3))
+		f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
 		begin := time.Now()
-		b.desire("a", swarm.TaskStateShutdown)
-		b.await("a", swarm.TaskStateShutdown)
+		f.setDesired("a", swarm.TaskStateShutdown)
+		f.waitForState("a", swarm.TaskStateShutdown)
 		if took := time.Since(begin); took > 500*time.Millisecond {
 			t.Errorf("it stopped after %s", took)
 		}

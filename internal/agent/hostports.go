@@ -21,7 +21,7 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 		return nil, nil, nil
 	}
 
-	at, err := hostAddresses(t)
+	addrs, err := hostAddresses(t)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -35,7 +35,7 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 		}
 
 		exposed[port] = struct{}{}
-		for _, ip := range at {
+		for _, ip := range addrs {
 			b := network.PortBinding{HostIP: ip}
 			if p.PublishedPort != 0 {
 				b.HostPort = strconv.FormatUint(uint64(p.PublishedPort), 10)
@@ -50,41 +50,41 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 
 // hostAddresses are those of the node's that the task's ports are published at; the zero address is all.
 func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
-	how, err := cluster.PublishingOf(t.Labels)
-	if err != nil || how == nil || len(how.At) == 0 {
+	publishing, err := cluster.PublishingOf(t.Labels)
+	if err != nil || publishing == nil || len(publishing.At) == 0 {
 		return []netip.Addr{{}}, err
 	}
 
-	all, err := net.InterfaceAddrs()
+	local, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("list the addresses of this node: %w", err)
 	}
 
-	var at []netip.Addr
-	for _, a := range all {
+	var addrs []netip.Addr
+	for _, a := range local {
 		p, err := netip.ParsePrefix(a.String())
-		if err == nil && how.Answers(p.Addr()) && !slices.Contains(at, p.Addr()) {
-			at = append(at, p.Addr())
+		if err == nil && publishing.Answers(p.Addr()) && !slices.Contains(addrs, p.Addr()) {
+			addrs = append(addrs, p.Addr())
 		}
 	}
 
-	if len(at) == 0 {
+	if len(addrs) == 0 {
 		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 			"this node has no address of label %s=%s: constrain the service to nodes that do",
 			cluster.LabelPublishAddress, t.Labels[cluster.LabelPublishAddress]))
 	}
 
-	return at, nil
+	return addrs, nil
 }
 
 // portStatus is what the node's ports are that lead to the task's container, in the order of their numbers.
-func portStatus(t *cluster.Task, in *container.InspectResponse) swarm.PortStatus {
+func portStatus(t *cluster.Task, info *container.InspectResponse) swarm.PortStatus {
 	var st swarm.PortStatus
-	if len(t.HostPorts) == 0 || in.NetworkSettings == nil {
+	if len(t.HostPorts) == 0 || info.NetworkSettings == nil {
 		return st
 	}
 
-	for port, bindings := range in.NetworkSettings.Ports {
+	for port, bindings := range info.NetworkSettings.Ports {
 		for _, b := range bindings {
 			n, err := strconv.ParseUint(b.HostPort, 10, 16)
 			if err != nil {

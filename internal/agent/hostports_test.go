@@ -22,9 +22,9 @@ func hostPort(protocol network.IPProtocol, target, published uint32) swarm.PortC
 }
 
 func TestHostPorts(t *testing.T) {
-	k := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081), hostPort("udp", 53, 0)}}
-	k.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
-	s, err := containerSpec(k, "n1")
+	task := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081), hostPort("udp", 53, 0)}}
+	task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
+	s, err := containerSpec(task, "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,22 +50,22 @@ func TestHostPorts(t *testing.T) {
 		web: {{HostPort: "8081"}, {HostPort: "8080"}}, dns: {{HostPort: "32768"}}, network.MustParsePort("443/tcp"): nil,
 	}}}
 	ports := []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081), hostPort("udp", 53, 32768)}
-	if d := cmp.Diff(ports, portStatus(k, in).Ports); d != "" {
+	if d := cmp.Diff(ports, portStatus(task, in).Ports); d != "" {
 		t.Error(d)
 	}
 
-	k.HostPorts = nil
-	if st := portStatus(k, in); st.Ports != nil {
+	task.HostPorts = nil
+	if st := portStatus(task, in); st.Ports != nil {
 		t.Errorf("a task that publishes nothing has %v", st)
 	}
 }
 
 // TestHostPortsAtAddresses: a service may want its ports at some of the node's addresses only.
 func TestHostPortsAtAddresses(t *testing.T) {
-	k := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080)}}
-	k.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
-	k.Labels = map[string]string{cluster.LabelPublishAddress: "127.0.0.0/8"}
-	s, err := containerSpec(k, "n1")
+	task := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080)}}
+	task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
+	task.Labels = map[string]string{cluster.LabelPublishAddress: "127.0.0.0/8"}
+	s, err := containerSpec(task, "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,21 +74,21 @@ func TestHostPortsAtAddresses(t *testing.T) {
 		t.Errorf("%v", b)
 	}
 
-	k.Labels[cluster.LabelPublishAddress] = "192.0.2.1"
-	if _, err := containerSpec(k, "n1"); err == nil || !strings.Contains(err.Error(), "this node has no address of label shoal.publish.address=192.0.2.1") {
+	task.Labels[cluster.LabelPublishAddress] = "192.0.2.1"
+	if _, err := containerSpec(task, "n1"); err == nil || !strings.Contains(err.Error(), "this node has no address of label shoal.publish.address=192.0.2.1") {
 		t.Errorf("%v", err)
 	}
 }
 
 func TestAccess(t *testing.T) {
-	k := &cluster.Task{}
-	k.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
-	s, err := containerSpec(k, "n1")
+	task := &cluster.Task{}
+	task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
+	s, err := containerSpec(task, "n1")
 	if err != nil || s.HostConfig.Privileged || s.HostConfig.Devices != nil {
 		t.Fatalf("without labels: %+v, %v", s.HostConfig, err)
 	}
 
-	k.Access = &cluster.Access{
+	task.Access = &cluster.Access{
 		Privileged: true,
 		Devices: []container.DeviceMapping{{
 			PathOnHost:        "/dev/a",
@@ -96,12 +96,12 @@ func TestAccess(t *testing.T) {
 			CgroupPermissions: "r",
 		}},
 	}
-	s, err = containerSpec(k, "n1")
+	s, err = containerSpec(task, "n1")
 	if err != nil || !s.HostConfig.Privileged {
 		t.Fatalf("privileged: %+v, %v", s.HostConfig, err)
 	}
 
-	if d := cmp.Diff(k.Access.Devices, s.HostConfig.Devices); d != "" {
+	if d := cmp.Diff(task.Access.Devices, s.HostConfig.Devices); d != "" {
 		t.Error(d)
 	}
 }

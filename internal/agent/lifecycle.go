@@ -15,31 +15,31 @@ import (
 )
 
 const (
-	listTimeout = 30 * time.Second
-	lookTimeout = 30 * time.Second
-	// startTimeout bounds a creation or a start that has a slot; a loaded machine needs some seconds.
-	startTimeout = 2 * time.Minute
+	listTimeout    = 30 * time.Second
+	inspectTimeout = 30 * time.Second
+	// engineCallTimeout bounds a creation or a start that has a slot; a loaded machine needs some seconds.
+	engineCallTimeout = 2 * time.Minute
 	// pullTimeout bounds the pull of one image.
 	pullTimeout = time.Hour
-	// killTime is what an engine may need to kill a container after its grace period.
-	killTime = time.Minute
-	// engineAgain and engineAgainMax are the times between tries of what must succeed in the end.
-	engineAgain    = 200 * time.Millisecond
-	engineAgainMax = 10 * time.Second
+	// killTimeout is what an engine may need to kill a container after its grace period.
+	killTimeout = time.Minute
+	// minEngineBackoff and engineAgainMax are the times between tries of what must succeed in the end.
+	minEngineBackoff = 200 * time.Millisecond
+	maxEngineBackoff = 10 * time.Second
 )
 
-// up brings the task to running and waits for its end. It returns nil for a task that is complete, errStop if the task
+// execute brings the task to running and waits for its end. It returns nil for a task that is complete, errStop if the task
 // is not wanted any more, and else why it failed. ctx is the agent's: a creation or a start that has begun is not cut
 // off by a stop.
-func (r *runner) up(ctx, up context.Context) error {
-	if err := context.Cause(up); err != nil {
+func (r *runner) execute(ctx, taskCtx context.Context) error {
+	if err := context.Cause(taskCtx); err != nil {
 		return err
 	}
 
-	before := r.state()
-	if r.container == "" && !cluster.Before(before, swarm.TaskStateStarting) {
+	taskState := r.state()
+	if r.containerID == "" && !cluster.Before(taskState, swarm.TaskStateStarting) {
 		// It was started in an earlier life and nothing is left of it. It must not be started a second time.
-		id := taskName(r.spec())
+		id := taskName(r.currentTask())
 		if c := r.containerStatus(); c != nil && c.ContainerID != "" {
 			id = c.ContainerID
 		}
@@ -47,31 +47,31 @@ func (r *runner) up(ctx, up context.Context) error {
 		return errdefs.ErrNotFound.WithMessage("No such container: " + id)
 	}
 
-	found := container.StateCreated
-	if r.container != "" {
-		in, err := r.inspect(ctx)
+	containerState := container.StateCreated
+	if r.containerID != "" {
+		info, err := r.inspectContainer(ctx)
 		if err != nil {
 			return err
 		}
 
-		found = in.State.Status
-		if in.State.Running && (before != swarm.TaskStateRunning || !r.knows(in)) {
-			r.started(in)
+		containerState = info.State.Status
+		if info.State.Running && (taskState != swarm.TaskStateRunning || !r.alreadyReported(info)) {
+			r.reportStarted(info)
 		}
 	}
 
-	if found == container.StateCreated {
-		if err := r.start(ctx, up); err != nil {
+	if containerState == container.StateCreated {
+		if err := r.prepareAndStart(ctx, taskCtx); err != nil {
 			return err
 		}
 
 	}
 
-	return r.watch(ctx, up)
+	return r.waitForExit(ctx, taskCtx)
 }
 
-func (r *runner) spec() *cluster.Task {
-	t, _, _ := r.now()
+func (r *runner) currentTask() *cluster.Task {
+	t, _, _ := r.watchTask()
 	return t
 }
 
@@ -81,97 +81,97 @@ func (r *runner) containerStatus() *swarm.ContainerStatus {
 	return r.status.ContainerStatus
 }
 
-// knows says whether the container runs as it was last reported.
-func (r *runner) knows(in *container.InspectResponse) bool {
+// alreadyReported says whether the container runs as it was last reported.
+func (r *runner) alreadyReported(info *container.InspectResponse) bool {
 	known := r.containerStatus()
-	return known != nil && *known == *running(in)
+	return known != nil && *known == *runningStatus(info)
 }
 
-func running(in *container.InspectResponse) *swarm.ContainerStatus {
-	return &swarm.ContainerStatus{ContainerID: in.ID, PID: in.State.Pid}
+func runningStatus(info *container.InspectResponse) *swarm.ContainerStatus {
+	return &swarm.ContainerStatus{ContainerID: info.ID, PID: info.State.Pid}
 }
 
-// start makes the container, unless it is there, and starts it when the task is due.
-func (r *runner) start(ctx, up context.Context) error {
-	t := r.spec()
+// prepareAndStart makes the container, unless it is there, and starts it when the task is due.
+func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
+	t := r.currentTask()
 	r.report(swarm.TaskStateAccepted, "accepted", "", nil)
 	r.report(swarm.TaskStatePreparing, "preparing", "", nil)
 
-	if r.container == "" {
+	if r.containerID == "" {
 		reportWaiting := func(reason string) { r.report(swarm.TaskStatePreparing, "preparing", reason, nil) }
-		if err := r.a.vault.await(up, t, reportWaiting); err != nil {
+		if err := r.agent.files.waitForFiles(taskCtx, t, reportWaiting); err != nil {
 			return err
 		}
 
-		spec, err := r.a.vault.container(t, r.a.cfg.NodeID)
+		spec, err := r.agent.files.expandedSpec(t, r.agent.cfg.NodeID)
 		if err != nil {
 			return err
 		}
 
-		join(t, &spec, r.a.networks())
+		addNetworks(t, &spec, r.agent.currentOverlays())
 
-		pulled := r.a.pull(up, r.log, t)
-		if err := context.Cause(up); err != nil {
+		pullErr := r.agent.pullImage(taskCtx, r.log, t)
+		if err := context.Cause(taskCtx); err != nil {
 			return err
 		}
-		if err := r.create(ctx, up, spec, pulled); err != nil {
+		if err := r.createContainer(ctx, taskCtx, spec, pullErr); err != nil {
 			return err
 		}
 	}
 
-	r.report(swarm.TaskStateReady, "prepared", "", &swarm.ContainerStatus{ContainerID: r.container})
-	if err := r.due(up); err != nil {
+	r.report(swarm.TaskStateReady, "prepared", "", &swarm.ContainerStatus{ContainerID: r.containerID})
+	if err := r.waitUntilDue(taskCtx); err != nil {
 		return err
 	}
 
-	in, err := r.launch(ctx, up)
+	info, err := r.startContainer(ctx, taskCtx)
 	if err != nil {
 		return err
 	}
 
-	r.listens(up, in)
-	r.started(in)
+	r.waitUntilListening(taskCtx, info)
+	r.reportStarted(info)
 	return nil
 }
 
-// launch starts the container when a slot is free.
-func (r *runner) launch(ctx, up context.Context) (*container.InspectResponse, error) {
-	if err := r.a.slots.acquire(up, true); err != nil {
+// startContainer starts the container when a slot is free.
+func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.InspectResponse, error) {
+	if err := r.agent.limiter.acquire(taskCtx, true); err != nil {
 		return nil, err
 	}
-	defer r.a.slots.release()
+	defer r.agent.limiter.release()
 
 	r.report(swarm.TaskStateStarting, "starting", "", nil)
-	start := func(ctx context.Context) error { return r.a.cfg.Engine.Start(ctx, r.container) }
-	if err := r.try(ctx, up, start); err != nil {
+	start := func(ctx context.Context) error { return r.agent.cfg.Engine.Start(ctx, r.containerID) }
+	if err := r.retryWhileUnavailable(ctx, taskCtx, start); err != nil {
 		return nil, err
 	}
 
-	return r.inspect(ctx)
+	return r.inspectContainer(ctx)
 }
 
-// started reports that the container runs. Its task does only once it is healthy, if it has a health check.
-func (r *runner) started(in *container.InspectResponse) {
-	r.publishes(in)
+// reportStarted reports that the container runs. Its task does only once it is healthy, if it has a health check.
+func (r *runner) reportStarted(info *container.InspectResponse) {
+	r.recordPorts(info)
 
-	awaitsHealth := in.State.Health != nil && in.State.Health.Status != container.Healthy
+	awaitsHealth := info.State.Health != nil && info.State.Health.Status != container.Healthy
 	if awaitsHealth && cluster.Before(r.state(), swarm.TaskStateRunning) {
-		if r.state() != swarm.TaskStateStarting || !r.knows(in) { // it has been starting since it was said first
-			r.report(swarm.TaskStateStarting, "starting", "", running(in))
+		if r.state() != swarm.TaskStateStarting || !r.alreadyReported(info) { // it has been starting since it was said first
+			r.report(swarm.TaskStateStarting, "starting", "", runningStatus(info))
 		}
 		return
 	}
 
-	r.report(swarm.TaskStateRunning, "started", r.obstacle(), running(in))
+	r.report(swarm.TaskStateRunning, "started", r.firewallWarning(), runningStatus(info))
 }
 
-// pull fetches an image, once for all tasks that need it at the time. An image that its digest names and that is here
+// pullImage fetches an image, once for all tasks that need it at the time. An image that its digest names and that is here
 // needs no registry. Its error matters only if the image is not here then, as in Docker.
-func (a *Agent) pull(up context.Context, log interface{ Warn(string, ...any) }, t *cluster.Task) error {
+func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, ...any) }, t *cluster.Task) error {
 	ref := t.Spec.ContainerSpec.Image
 	if strings.Contains(ref, "@sha256:") {
-		look, cancel := context.WithTimeout(up, lookTimeout)
-		_, err := a.cfg.Engine.InspectImage(look, ref, nil)
+		inspectCtx, cancel := context.WithTimeout(taskCtx, inspectTimeout)
+		_, err := a.cfg.Engine.InspectImage(inspectCtx, ref, nil)
 		cancel()
 		if err == nil {
 			return nil
@@ -179,9 +179,9 @@ func (a *Agent) pull(up context.Context, log interface{ Warn(string, ...any) }, 
 	}
 
 	// Who may pull what somebody else may is not known here: tasks share a pull if they have the same credentials.
-	auth, mark := a.vault.credentials(t)
-	done := a.pulls.DoChan(ref+" "+mark, func() (any, error) {
-		ctx, cancel := context.WithTimeout(a.life, pullTimeout)
+	auth, authKey := a.files.registryAuth(t)
+	done := a.pulls.DoChan(ref+" "+authKey, func() (any, error) {
+		ctx, cancel := context.WithTimeout(a.runCtx, pullTimeout)
 		defer cancel()
 		return nil, a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: auth}, nil)
 	})
@@ -193,24 +193,24 @@ func (a *Agent) pull(up context.Context, log interface{ Warn(string, ...any) }, 
 		}
 
 		return res.Err
-	case <-up.Done():
-		return context.Cause(up)
+	case <-taskCtx.Done():
+		return context.Cause(taskCtx)
 	}
 }
 
-func (r *runner) create(ctx, up context.Context, spec engine.Spec, pulled error) error {
-	if err := r.a.slots.acquire(up, false); err != nil {
+func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec, pullErr error) error {
+	if err := r.agent.limiter.acquire(taskCtx, false); err != nil {
 		return err
 	}
-	defer r.a.slots.release()
+	defer r.agent.limiter.release()
 
-	err := r.try(ctx, up, func(ctx context.Context) error {
-		id, warnings, err := r.a.cfg.Engine.Create(ctx, spec)
+	err := r.retryWhileUnavailable(ctx, taskCtx, func(ctx context.Context) error {
+		id, warnings, err := r.agent.cfg.Engine.Create(ctx, spec)
 		for _, w := range warnings {
 			r.log.Warn("container created with a warning", "warning", w)
 		}
 
-		r.container = id
+		r.containerID = id
 		return err
 	})
 	switch {
@@ -218,49 +218,49 @@ func (r *runner) create(ctx, up context.Context, spec engine.Spec, pulled error)
 		return nil
 	case errdefs.IsConflict(err) || errdefs.IsAlreadyExists(err):
 		// An earlier try of ours succeeded without our knowing.
-		in, look := r.look(ctx, spec.Name)
-		if look == nil && in.Config.Labels[labelTaskID] == r.id {
-			r.container = in.ID
+		info, inspectErr := r.inspectByName(ctx, spec.Name)
+		if inspectErr == nil && info.Config.Labels[labelTaskID] == r.id {
+			r.containerID = info.ID
 			return nil
 		}
 	case errdefs.IsNotFound(err):
 		text := "No such image: " + spec.Config.Image
-		if pulled == nil {
-			pulled = err
+		if pullErr == nil {
+			pullErr = err
 		}
 
-		return &causeError{text, pulled}
+		return &causeError{text, pullErr}
 	}
 
 	return err
 }
 
-// try repeats an operation of the engine while the engine is not available. Every try has its own deadline, and none
+// retryWhileUnavailable repeats an operation of the engine while the engine is not available. Every try has its own deadline, and none
 // begins once the task is not wanted.
-func (r *runner) try(ctx, up context.Context, op func(context.Context) error) error {
-	again := engineAgain
+func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(context.Context) error) error {
+	backoff := minEngineBackoff
 	for {
-		if err := context.Cause(up); err != nil {
+		if err := context.Cause(taskCtx); err != nil {
 			return err
 		}
 
-		one, cancel := context.WithTimeout(ctx, startTimeout)
-		err := op(one)
+		attemptCtx, cancel := context.WithTimeout(ctx, engineCallTimeout)
+		err := op(attemptCtx)
 		cancel()
 		if err == nil || !errdefs.IsUnavailable(err) {
 			return err
 		}
 
-		r.log.Warn("the container engine is not available", "error", err, "again", again)
-		if err := pause(up, again); err != nil {
+		r.log.Warn("the container engine is not available", "error", err, "again", backoff)
+		if err := sleepContext(taskCtx, backoff); err != nil {
 			return err
 		}
 
-		again = min(2*again, engineAgainMax)
+		backoff = min(2*backoff, maxEngineBackoff)
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -269,36 +269,36 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// due waits until the task is to run: it is wanted running, its time has come and the network is there.
-func (r *runner) due(up context.Context) error {
+// waitUntilDue waits until the task is to run: it is wanted running, its time has come and the network is there.
+func (r *runner) waitUntilDue(taskCtx context.Context) error {
 	for {
-		t, _, changed := r.now()
+		t, _, changed := r.watchTask()
 		var timer <-chan time.Time
-		left := t.StartAt.Sub(r.a.clock.now())
+		delay := t.StartAt.Sub(r.agent.clock.now())
 		switch {
 		case cluster.Before(t.DesiredState, swarm.TaskStateRunning):
-		case left > 0:
-			timer = time.After(left)
+		case delay > 0:
+			timer = time.After(delay)
 		default:
-			return r.network(up, meshAddr(t).IsValid())
+			return r.waitForNetwork(taskCtx, meshAddr(t).IsValid())
 		}
 
 		select {
 		case <-changed:
 		case <-timer:
-		case <-up.Done():
-			return context.Cause(up)
+		case <-taskCtx.Done():
+			return context.Cause(taskCtx)
 		}
 	}
 }
 
-// network waits until the kernel holds what came with the task. A task that is on no network does not wait for one
+// waitForNetwork waits until the kernel holds what came with the task. A task that is on no network does not wait for one
 // that fails.
-func (r *runner) network(up context.Context, member bool) error {
+func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
 	reported := ""
 	for {
-		st, changed := r.a.net.get()
-		if st.applied >= r.version || st.err != nil && !member {
+		st, changed := r.agent.applier.watchStatus()
+		if st.applied >= r.version || st.err != nil && !onMesh {
 			return nil
 		}
 
@@ -309,153 +309,153 @@ func (r *runner) network(up context.Context, member bool) error {
 
 		select {
 		case <-changed:
-		case <-up.Done():
-			return context.Cause(up)
+		case <-taskCtx.Done():
+			return context.Cause(taskCtx)
 		}
 	}
 }
 
-// watch waits for the container's end, which it brings about itself if the container is unhealthy.
-func (r *runner) watch(ctx, up context.Context) error {
-	health, unwatch := r.watchHealth(up)
-	defer unwatch()
+// waitForExit waits for the container's end, which it brings about itself if the container is unhealthy.
+func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
+	health, stopMonitor := r.startHealthMonitor(taskCtx)
+	defer stopMonitor()
 
-	again := engineAgain
+	backoff := minEngineBackoff
 	for {
-		ch, err := r.a.cfg.Engine.Wait(up, r.container, container.WaitConditionNotRunning)
+		ch, err := r.agent.cfg.Engine.Wait(taskCtx, r.containerID, container.WaitConditionNotRunning)
 		if err == nil {
 			select {
 			case res := <-ch:
 				err = res.Err
 				if err == nil {
-					return r.exited(ctx, res.ExitCode, health.bad.Load())
+					return r.handleExit(ctx, res.ExitCode, health.unhealthy.Load())
 				}
-			case <-up.Done():
+			case <-taskCtx.Done():
 			}
 		}
 
-		if cause := context.Cause(up); cause != nil {
+		if cause := context.Cause(taskCtx); cause != nil {
 			return cause
 		}
 		if errdefs.IsNotFound(err) {
-			return errdefs.ErrNotFound.WithMessage("No such container: " + r.container)
+			return errdefs.ErrNotFound.WithMessage("No such container: " + r.containerID)
 		}
 
-		r.log.Warn("cannot wait for the container", "container", r.container, "error", err, "again", again)
-		if err := pause(up, again); err != nil {
+		r.log.Warn("cannot wait for the container", "container", r.containerID, "error", err, "again", backoff)
+		if err := sleepContext(taskCtx, backoff); err != nil {
 			return err
 		}
 
-		again = min(2*again, engineAgainMax)
+		backoff = min(2*backoff, maxEngineBackoff)
 	}
 }
 
-// exited reports how the container ended.
-func (r *runner) exited(ctx context.Context, code int, unhealthy bool) error {
+// handleExit reports how the container ended.
+func (r *runner) handleExit(ctx context.Context, code int, unhealthy bool) error {
 	if unhealthy {
-		return &exitError{code: code, why: unhealthyContainer}
+		return &exitError{code: code, reason: unhealthyContainer}
 	}
 
 	if code == 0 {
-		r.report(swarm.TaskStateComplete, "finished", "", &swarm.ContainerStatus{ContainerID: r.container})
+		r.report(swarm.TaskStateComplete, "finished", "", &swarm.ContainerStatus{ContainerID: r.containerID})
 		return nil
 	}
 
 	e := &exitError{code: code}
-	if in, err := r.inspect(ctx); err == nil {
+	if info, err := r.inspectContainer(ctx); err == nil {
 		switch {
-		case in.State.OOMKilled:
-			e.why = "OOM killed"
-		case in.State.Error != "":
-			e.why = in.State.Error
+		case info.State.OOMKilled:
+			e.reason = "OOM killed"
+		case info.State.Error != "":
+			e.reason = info.State.Error
 		}
 	}
 
 	return e
 }
 
-func (r *runner) inspect(ctx context.Context) (*container.InspectResponse, error) {
-	return r.look(ctx, r.container)
+func (r *runner) inspectContainer(ctx context.Context) (*container.InspectResponse, error) {
+	return r.inspectByName(ctx, r.containerID)
 }
 
-func (r *runner) look(ctx context.Context, name string) (*container.InspectResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+func (r *runner) inspectByName(ctx context.Context, name string) (*container.InspectResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 
-	in, err := r.a.cfg.Engine.Inspect(ctx, name)
-	if err == nil && (in.State == nil || in.Config == nil) {
+	info, err := r.agent.cfg.Engine.Inspect(ctx, name)
+	if err == nil && (info.State == nil || info.Config == nil) {
 		return nil, errors.New("the engine describes container " + name + " without a state")
 	}
 
-	return in, err
+	return info, err
 }
 
-// halt stops the container of a task that ended or is not wanted. It is false if ctx ended before.
-func (r *runner) halt(ctx context.Context) bool {
-	ended := cluster.Terminal(r.state())
+// shutDown stops the container of a task that ended or is not wanted. It is false if ctx ended before.
+func (r *runner) shutDown(ctx context.Context) bool {
+	terminal := cluster.Terminal(r.state())
 	var c *swarm.ContainerStatus
-	if r.container == "" && !ended {
+	if r.containerID == "" && !terminal {
 		// A creation that was cut off may have left one.
-		in, err := r.look(ctx, taskName(r.spec()))
-		if err == nil && in.Config.Labels[labelTaskID] == r.id {
-			r.container = in.ID
+		info, err := r.inspectByName(ctx, taskName(r.currentTask()))
+		if err == nil && info.Config.Labels[labelTaskID] == r.id {
+			r.containerID = info.ID
 		}
 	}
 
-	if r.container != "" {
-		if !r.quit(ctx) {
+	if r.containerID != "" {
+		if !r.stopContainer(ctx) {
 			return false
 		}
 
-		if in, err := r.inspect(ctx); err == nil {
-			c = &swarm.ContainerStatus{ContainerID: r.container, ExitCode: in.State.ExitCode}
+		if info, err := r.inspectContainer(ctx); err == nil {
+			c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: info.State.ExitCode}
 		}
 	}
 
-	if !ended {
+	if !terminal {
 		r.report(swarm.TaskStateShutdown, "shutdown", "", c)
 	}
 
 	return ctx.Err() == nil
 }
 
-// quit stops the container, with the task's grace period. It is false if ctx ended before.
-func (r *runner) quit(ctx context.Context) bool {
-	o := engine.StopOptions{}
-	g := defaultGrace
-	if t := r.spec(); t.Spec.ContainerSpec != nil {
-		g = grace(t)
-		o.Timeout = &g
+// stopContainer stops the container, with the task's grace period. It is false if ctx ended before.
+func (r *runner) stopContainer(ctx context.Context) bool {
+	opts := engine.StopOptions{}
+	grace := defaultGracePeriod
+	if t := r.currentTask(); t.Spec.ContainerSpec != nil {
+		grace = gracePeriod(t)
+		opts.Timeout = &grace
 	}
 
-	return r.must(ctx, "stop", func() error {
-		ctx, cancel := context.WithTimeout(ctx, g+killTime)
+	return r.retryUntilDone(ctx, "stop", func() error {
+		ctx, cancel := context.WithTimeout(ctx, grace+killTimeout)
 		defer cancel()
-		return r.a.cfg.Engine.Stop(ctx, r.container, o)
+		return r.agent.cfg.Engine.Stop(ctx, r.containerID, opts)
 	})
 }
 
-// remove deletes the container.
-func (r *runner) remove(ctx context.Context) {
-	if r.container == "" {
+// removeContainer deletes the container.
+func (r *runner) removeContainer(ctx context.Context) {
+	if r.containerID == "" {
 		return
 	}
 
-	r.must(ctx, "remove", func() error {
-		if err := r.a.slots.acquire(ctx, false); err != nil {
+	r.retryUntilDone(ctx, "remove", func() error {
+		if err := r.agent.limiter.acquire(ctx, false); err != nil {
 			return err
 		}
-		defer r.a.slots.release()
+		defer r.agent.limiter.release()
 
-		ctx, cancel := context.WithTimeout(ctx, startTimeout)
+		ctx, cancel := context.WithTimeout(ctx, engineCallTimeout)
 		defer cancel()
-		return r.a.cfg.Engine.Purge(ctx, r.container, true)
+		return r.agent.cfg.Engine.Purge(ctx, r.containerID, true)
 	})
 }
 
-// must repeats what has to succeed in the end, until it does or the container is gone. It is false if ctx ended.
-func (r *runner) must(ctx context.Context, what string, op func() error) bool {
-	for again := engineAgain; ; again = min(2*again, engineAgainMax) {
+// retryUntilDone repeats what has to succeed in the end, until it does or the container is gone. It is false if ctx ended.
+func (r *runner) retryUntilDone(ctx context.Context, verb string, op func() error) bool {
+	for backoff := minEngineBackoff; ; backoff = min(2*backoff, maxEngineBackoff) {
 		err := op()
 		if err == nil || errdefs.IsNotFound(err) {
 			return true
@@ -464,8 +464,8 @@ func (r *runner) must(ctx context.Context, what string, op func() error) bool {
 			return false
 		}
 
-		r.log.Error("cannot "+what+" the container", "container", r.container, "error", err, "again", again)
-		if pause(ctx, again) != nil {
+		r.log.Error("cannot "+verb+" the container", "container", r.containerID, "error", err, "again", backoff)
+		if sleepContext(ctx, backoff) != nil {
 			return false
 		}
 	}

@@ -6,18 +6,18 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// compareClock says when this node's clock begins or ceases to differ from the manager's, which answered a heartbeat
+// checkClockSkew says when this node's clock begins or ceases to differ from the manager's, which answered a heartbeat
 // somewhen between two times of this clock.
-func (a *Agent) compareClock(sent, answered, manager time.Time) {
-	if manager.IsZero() {
+func (a *Agent) checkClockSkew(sent, received, managerTime time.Time) {
+	if managerTime.IsZero() {
 		return
 	}
 
-	ahead := sent.Add(answered.Sub(sent) / 2).Sub(manager)
+	ahead := sent.Add(received.Sub(sent) / 2).Sub(managerTime)
 	a.cfg.Membership.OnClock(ahead)
 	offset := protocol.ClockOffset(ahead)
-	if off := offset != 0; a.off.CompareAndSwap(!off, off) {
-		if off {
+	if skewed := offset != 0; a.clockSkewed.CompareAndSwap(!skewed, skewed) {
+		if skewed {
 			a.log.Warn("the clock of this node differs from the manager's: set both by NTP",
 				"ahead", offset.Round(time.Second))
 		} else {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestTheNodesOwnClock(t *testing.T) {
+func TestClockSkew(t *testing.T) {
 	var log bytes.Buffer
 	var ahead []time.Duration
 	a := New(Config{
@@ -18,7 +18,7 @@ func TestTheNodesOwnClock(t *testing.T) {
 	})
 	now := time.Now()
 	for _, manager := range []time.Time{{}, now, now.Add(-time.Minute), now.Add(-time.Minute), now, now.Add(time.Minute)} {
-		a.compareClock(now.Add(-time.Second), now.Add(time.Second), manager)
+		a.checkClockSkew(now.Add(-time.Second), now.Add(time.Second), manager)
 	}
 
 	if got := log.String(); strings.Count(got, "level=WARN") != 2 || strings.Count(got, "level=INFO") != 1 ||

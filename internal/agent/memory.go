@@ -9,40 +9,40 @@ import (
 	"path/filepath"
 )
 
-// seen is the newest state of the swarm that the agent knows of. It outlives the process, so that after a restart a
+// watermark is the newest state of the swarm that the agent knows of. It outlives the process, so that after a restart a
 // manager that is behind is not believed.
-type seen struct {
+type watermark struct {
 	Epoch   uint64
 	Version uint64
 }
 
-const seenFile = "agent.json"
+const watermarkFile = "agent.json"
 
-// loadSeen reads what saveSeen wrote; nothing is the zero value.
-func loadSeen(dir string) (seen, error) {
-	var s seen
-	b, err := os.ReadFile(filepath.Join(dir, seenFile))
+// loadWatermark reads what saveSeen wrote; nothing is the zero value.
+func loadWatermark(dir string) (watermark, error) {
+	var mark watermark
+	b, err := os.ReadFile(filepath.Join(dir, watermarkFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
+		return mark, nil
 	}
 	if err != nil {
-		return s, fmt.Errorf("reading what the agent has seen: %w", err)
+		return mark, fmt.Errorf("reading what the agent has seen: %w", err)
 	}
-	if err := json.Unmarshal(b, &s); err != nil {
-		return seen{}, fmt.Errorf("reading what the agent has seen from %s: %w", filepath.Join(dir, seenFile), err)
+	if err := json.Unmarshal(b, &mark); err != nil {
+		return watermark{}, fmt.Errorf("reading what the agent has seen from %s: %w", filepath.Join(dir, watermarkFile), err)
 	}
 
-	return s, nil
+	return mark, nil
 }
 
-// saveSeen replaces the file whole. It reaches the disk at once only if durable, which a new epoch is worth.
-func saveSeen(dir string, s seen, durable bool) error {
-	b, err := json.Marshal(s)
+// saveWatermark replaces the file whole. It reaches the disk at once only if durable, which a new epoch is worth.
+func saveWatermark(dir string, mark watermark, durable bool) error {
+	b, err := json.Marshal(mark)
 	if err != nil {
 		return err
 	}
 
-	f, err := os.CreateTemp(dir, seenFile+".*")
+	f, err := os.CreateTemp(dir, watermarkFile+".*")
 	if err != nil {
 		return fmt.Errorf("writing what the agent has seen: %w", err)
 	}
@@ -54,7 +54,7 @@ func saveSeen(dir string, s seen, durable bool) error {
 
 	err = errors.Join(err, f.Close())
 	if err == nil {
-		err = os.Rename(f.Name(), filepath.Join(dir, seenFile))
+		err = os.Rename(f.Name(), filepath.Join(dir, watermarkFile))
 	}
 	if err != nil {
 		os.Remove(f.Name())

@@ -24,10 +24,10 @@ func meshAddr(t *cluster.Task) netip.Addr {
 	return netip.Addr{}
 }
 
-// join puts a task's container on its networks, with the addresses that the swarm gave it. Beside them it is on the
+// addNetworks puts a task's container on its networks, with the addresses that the swarm gave it. Beside them it is on the
 // host's network bridge, which is its way out, unless all of them lead nowhere else.
-func join(t *cluster.Task, s *engine.Spec, overlays []*network.Overlay) {
-	internal := !s.Ingress.IsValid() && !cluster.On(&t.Spec, cluster.BridgeNetwork)
+func addNetworks(t *cluster.Task, spec *engine.Spec, overlays []*network.Overlay) {
+	allInternal := !spec.Ingress.IsValid() && !cluster.On(&t.Spec, cluster.BridgeNetwork)
 	first := ""
 	for _, id := range cluster.Targets(&t.Spec) {
 		addr := t.Address(id)
@@ -35,35 +35,35 @@ func join(t *cluster.Task, s *engine.Spec, overlays []*network.Overlay) {
 			continue
 		}
 
-		if s.Networks == nil {
-			s.Networks = map[string]*apinetwork.EndpointSettings{}
+		if spec.Networks == nil {
+			spec.Networks = map[string]*apinetwork.EndpointSettings{}
 		}
 
-		e := &apinetwork.EndpointSettings{IPAMConfig: &apinetwork.EndpointIPAMConfig{
+		endpoint := &apinetwork.EndpointSettings{IPAMConfig: &apinetwork.EndpointIPAMConfig{
 			IPv4Address: addr,
 			IPv6Address: t.Address6(id),
 		}}
 		for _, n := range t.Spec.Networks {
 			if n.Target == id {
-				e.Aliases, e.DriverOpts = slices.Clone(n.Aliases), maps.Clone(n.DriverOpts)
+				endpoint.Aliases, endpoint.DriverOpts = slices.Clone(n.Aliases), maps.Clone(n.DriverOpts)
 			}
 		}
 
-		s.Networks[id] = e
+		spec.Networks[id] = endpoint
 		i := slices.IndexFunc(overlays, func(o *network.Overlay) bool { return o.ID == id })
-		internal = internal && i >= 0 && overlays[i].Internal
+		allInternal = allInternal && i >= 0 && overlays[i].Internal
 		if first == "" {
 			first = id
 		}
 	}
 
-	if first != "" && internal {
-		s.HostConfig.NetworkMode = container.NetworkMode(first)
+	if first != "" && allInternal {
+		spec.HostConfig.NetworkMode = container.NetworkMode(first)
 	}
 }
 
-// networks are those that the node knows at the moment.
-func (a *Agent) networks() []*network.Overlay {
+// currentOverlays are those that the node knows at the moment.
+func (a *Agent) currentOverlays() []*network.Overlay {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.overlays
@@ -71,7 +71,7 @@ func (a *Agent) networks() []*network.Overlay {
 
 // Network is what the node's network is to be, and why the kernel does not hold it; nil if it does or is about to.
 func (a *Agent) Network() (network.Desired, error) {
-	a.net.mu.Lock()
-	defer a.net.mu.Unlock()
-	return a.net.want, a.net.state.err
+	a.applier.mu.Lock()
+	defer a.applier.mu.Unlock()
+	return a.applier.desired, a.applier.status.err
 }

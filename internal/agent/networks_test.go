@@ -58,9 +58,9 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 			"", "", map[string]string{"in": "10.2.0.5"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			k := taskOn(tc.targets, tc.attached)
-			s := engine.Spec{HostConfig: &container.HostConfig{}, Ingress: meshAddr(k)}
-			join(k, &s, known)
+			task := taskOn(tc.targets, tc.attached)
+			s := engine.Spec{HostConfig: &container.HostConfig{}, Ingress: meshAddr(task)}
+			addNetworks(task, &s, known)
 			if got := s.Ingress; tc.ingress == "" && got.IsValid() || tc.ingress != "" && got.String() != tc.ingress {
 				t.Errorf("on the mesh at %v, want %q", got, tc.ingress)
 			}

@@ -9,23 +9,23 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// obstacleEvery is how often it is asked what drops the packets of tasks.
-const obstacleEvery = 5 * time.Second
+// firewallPollInterval is how often it is asked what drops the packets of tasks.
+const firewallPollInterval = 5 * time.Second
 
-// obstacle is what drops the task's packets, if it has any that others send it.
-func (r *runner) obstacle() string {
-	if t := r.spec(); len(t.NetworksAttachments) == 0 && len(t.HostPorts) == 0 {
+// firewallWarning is what drops the task's packets, if it has any that others send it.
+func (r *runner) firewallWarning() string {
+	if t := r.currentTask(); len(t.NetworksAttachments) == 0 && len(t.HostPorts) == 0 {
 		return ""
 	}
-	return r.a.cfg.Host.FirewallWarning()
+	return r.agent.cfg.Host.FirewallWarning()
 }
 
-// watchObstacle tells of every task that runs what drops its packets, and when nothing does any more, until ctx ends.
-func (a *Agent) watchObstacle(ctx context.Context) error {
-	tick := time.NewTicker(obstacleEvery)
+// watchFirewall tells of every task that runs what drops its packets, and when nothing does any more, until ctx ends.
+func (a *Agent) watchFirewall(ctx context.Context) error {
+	tick := time.NewTicker(firewallPollInterval)
 	defer tick.Stop()
 
-	said := a.cfg.Host.FirewallWarning()
+	reported := a.cfg.Host.FirewallWarning()
 	for {
 		select {
 		case <-tick.C:
@@ -33,20 +33,20 @@ func (a *Agent) watchObstacle(ctx context.Context) error {
 			return nil
 		}
 
-		now := a.cfg.Host.FirewallWarning()
-		if now == said {
+		warning := a.cfg.Host.FirewallWarning()
+		if warning == reported {
 			continue
 		}
 
-		said = now
+		reported = warning
 
 		a.mu.Lock()
-		all := slices.Collect(maps.Values(a.tasks))
+		runners := slices.Collect(maps.Values(a.runners))
 		a.mu.Unlock()
 
-		for _, r := range all {
+		for _, r := range runners {
 			if r.state() == swarm.TaskStateRunning { // one that has ended since stays so
-				r.report(swarm.TaskStateRunning, r.message(), r.obstacle(), nil)
+				r.report(swarm.TaskStateRunning, r.message(), r.firewallWarning(), nil)
 			}
 		}
 	}

@@ -15,9 +15,9 @@ import (
 const (
 	// statusTimeout bounds one request with statuses; a manager answers when they are in the swarm's log.
 	statusTimeout = 10 * time.Second
-	// statusAgain and statusAgainMax are the times between tries while no manager takes them.
-	statusAgain    = 100 * time.Millisecond
-	statusAgainMax = 2 * time.Second
+	// minStatusBackoff and statusAgainMax are the times between tries while no manager takes them.
+	minStatusBackoff = 100 * time.Millisecond
+	maxStatusBackoff = 2 * time.Second
 )
 
 // outbox holds the newest status of each task until a manager has taken it.
@@ -44,7 +44,7 @@ func (o *outbox) put(taskID string, s swarm.TaskStatus) {
 
 	o.serial++
 	o.pending[taskID] = pendingStatus{s, o.serial}
-	o.poke()
+	o.wakeSender()
 }
 
 // drop forgets a task whose record is gone.
@@ -54,15 +54,15 @@ func (o *outbox) drop(taskID string) {
 	delete(o.pending, taskID)
 }
 
-func (o *outbox) poke() {
+func (o *outbox) wakeSender() {
 	select {
 	case o.wake <- struct{}{}:
 	default:
 	}
 }
 
-// batch is what to send now, at most [protocol.MaxStatuses].
-func (o *outbox) batch() map[string]pendingStatus {
+// nextBatch is what to send now, at most [protocol.MaxStatuses].
+func (o *outbox) nextBatch() map[string]pendingStatus {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -78,8 +78,8 @@ func (o *outbox) batch() map[string]pendingStatus {
 	return out
 }
 
-// taken forgets what was sent, unless there is something newer.
-func (o *outbox) taken(sent map[string]pendingStatus) {
+// acknowledge forgets what was sent, unless there is something newer.
+func (o *outbox) acknowledge(sent map[string]pendingStatus) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -90,15 +90,15 @@ func (o *outbox) taken(sent map[string]pendingStatus) {
 	}
 
 	if len(o.pending) > 0 {
-		o.poke()
+		o.wakeSender()
 	}
 }
 
-// send delivers statuses over a session until ctx ends. One request is under way at a time: what changes meanwhile
+// sendLoop delivers statuses over a session until ctx ends. One request is under way at a time: what changes meanwhile
 // goes with the next, so that statuses never overtake each other.
-func (o *outbox) send(ctx context.Context, rt http.RoundTripper, nodeID string, log *slog.Logger) {
-	o.poke() // what an earlier session did not deliver
-	again := statusAgain
+func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID string, log *slog.Logger) {
+	o.wakeSender() // what an earlier session did not deliver
+	backoff := minStatusBackoff
 	for {
 		select {
 		case <-o.wake:
@@ -106,45 +106,45 @@ func (o *outbox) send(ctx context.Context, rt http.RoundTripper, nodeID string, 
 			return
 		}
 
-		sent := o.batch()
+		sent := o.nextBatch()
 		if len(sent) == 0 {
 			continue
 		}
 
-		rep := protocol.NodeReport{NodeID: nodeID, Statuses: make([]protocol.TaskStatus, 0, len(sent))}
+		report := protocol.NodeReport{NodeID: nodeID, Statuses: make([]protocol.TaskStatus, 0, len(sent))}
 		for id, p := range sent {
-			rep.Statuses = append(rep.Statuses, protocol.TaskStatus{TaskID: id, Status: p.status})
+			report.Statuses = append(report.Statuses, protocol.TaskStatus{TaskID: id, Status: p.status})
 		}
 
-		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{rep}}
-		err := post(ctx, rt, statusTimeout, protocol.PathStatus, req)
+		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
+		err := postWithTimeout(ctx, rt, statusTimeout, protocol.PathStatus, req)
 		switch {
 		case err == nil:
-			o.taken(sent)
-			again = statusAgain
+			o.acknowledge(sent)
+			backoff = minStatusBackoff
 			continue
 		case ctx.Err() != nil:
 			return
 		case protocol.Refused(err):
 			// Sending it again changes nothing. The next session begins with what is true then.
 			log.Error("a manager refuses statuses", "error", err, "tasks", len(sent))
-			o.taken(sent)
+			o.acknowledge(sent)
 			continue
 		}
 
-		log.Debug("statuses were not taken", "error", err, "tasks", len(sent), "again", again)
+		log.Debug("statuses were not taken", "error", err, "tasks", len(sent), "again", backoff)
 		select {
-		case <-time.After(again):
+		case <-time.After(backoff):
 		case <-ctx.Done():
 			return
 		}
 
-		again = min(2*again, statusAgainMax)
-		o.poke()
+		backoff = min(2*backoff, maxStatusBackoff)
+		o.wakeSender()
 	}
 }
 
-func post(ctx context.Context, rt http.RoundTripper, timeout time.Duration, path string, msg any) error {
+func postWithTimeout(ctx context.Context, rt http.RoundTripper, timeout time.Duration, path string, msg any) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return protocol.Post(ctx, rt, path, msg)

@@ -26,63 +26,63 @@ import (
 
 func TestALostSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("a", 0), newTask("b", 0))
-		b.await("a", swarm.TaskStateRunning)
-		b.await("b", swarm.TaskStateRunning)
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("a", 0), newTask("b", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
+		f.waitForState("b", swarm.TaskStateRunning)
 
-		b.setDown(true)
+		f.setDown(true)
 		settle(time.Hour)
-		b.eng.exit(name("a"), container.State{ExitCode: 5})
+		f.eng.exit(containerName("a"), container.State{ExitCode: 5})
 		settle(time.Minute)
-		if n := b.eng.running(); n != 1 || b.eng.count("Stop") != 1 { // the ended task's container is stopped once more
-			t.Errorf("%d containers run and %d were stopped while no manager was there", n, b.eng.count("Stop"))
+		if n := f.eng.running(); n != 1 || f.eng.count("Stop") != 1 { // the ended task's container is stopped once more
+			t.Errorf("%d containers run and %d were stopped while no manager was there", n, f.eng.count("Stop"))
 		}
 
-		if s := b.status("a").State; s != swarm.TaskStateRunning {
+		if s := f.status("a").State; s != swarm.TaskStateRunning {
 			t.Fatalf("the swarm knows already: %s", s)
 		}
 
-		b.create(newTask("c", 0))
-		b.setDown(false)
+		f.createTasks(newTask("c", 0))
+		f.setDown(false)
 		began := time.Now()
-		if st := b.await("a", swarm.TaskStateFailed); st.Err != "task: non-zero exit (5)" {
+		if st := f.waitForState("a", swarm.TaskStateFailed); st.Err != "task: non-zero exit (5)" {
 			t.Errorf("status %+v", st)
 		}
 
-		b.await("c", swarm.TaskStateRunning)
+		f.waitForState("c", swarm.TaskStateRunning)
 		if d := time.Since(began); d > 1100*time.Millisecond {
 			t.Errorf("it took %s to come back", d)
 		}
 
-		if b.eng.count("Start") != 3 {
-			t.Errorf("%d starts", b.eng.count("Start"))
+		if f.eng.count("Start") != 3 {
+			t.Errorf("%d starts", f.eng.count("Start"))
 		}
 	})
 }
 
 func TestAManagerThatFallsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("old", 0))
-		b.await("old", swarm.TaskStateRunning)
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("old", 0))
+		f.waitForState("old", swarm.TaskStateRunning)
 		settle(3 * time.Second)
-		dials := b.connections()
-		b.mu.Lock()
-		b.link.Stall()
-		b.mu.Unlock()
-		b.create(newTask("a", 0))
-		b.eng.exit(name("old"), container.State{}) // its status is under way when the session ends
+		dials := f.dialCount()
+		f.mu.Lock()
+		f.link.Stall()
+		f.mu.Unlock()
+		f.createTasks(newTask("a", 0))
+		f.eng.exit(containerName("old"), container.State{}) // its status is under way when the session ends
 		began := time.Now()
-		b.await("a", swarm.TaskStateRunning)
-		b.await("old", swarm.TaskStateComplete)
+		f.waitForState("a", swarm.TaskStateRunning)
+		f.waitForState("old", swarm.TaskStateComplete)
 		if d := time.Since(began); d > 8*time.Second {
 			t.Errorf("it took %s to find another manager", d)
 		}
 
-		if n := b.connections(); n != dials+1 {
+		if n := f.dialCount(); n != dials+1 {
 			t.Errorf("%d connections", n-dials)
 		}
 	})
@@ -90,22 +90,22 @@ func TestAManagerThatFallsSilent(t *testing.T) {
 
 // An agent that was killed may have started a task of which neither what it keeps on the disk nor the manager that it asks first
 // knows anything: that one was just started, too, or cut off. The task goes on.
-func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
+func TestStaleManagerAfterAgentRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		behind := store.New()
 		catchUp := func() {
 			var records bytes.Buffer
-			if err := errors.Join(b.store.Snapshot().Persist(&records), behind.Restore(&records)); err != nil {
+			if err := errors.Join(f.store.Snapshot().Persist(&records), behind.Restore(&records)); err != nil {
 				t.Error(err)
 			}
 		}
 		catchUp()
-		stop := b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
+		stop := f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
 		stop()
-		if err := os.Remove(filepath.Join(b.dir, "agent.json")); err != nil {
+		if err := os.Remove(filepath.Join(f.dir, "agent.json")); err != nil {
 			t.Fatal(err)
 		}
 
@@ -118,12 +118,12 @@ func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
 				return nil
 			},
 		})
-		run(t, srv.Run)
-		b.serve(srv.Handler())
-		b.agent()
+		runInBackground(t, srv.Run)
+		f.setManager(srv.Handler())
+		f.startAgent()
 		settle(time.Minute)
-		if b.eng.running() != 1 || b.eng.count("Start") != 1 || b.eng.count("Stop") != 0 {
-			t.Errorf("%d containers run, %d were started and %d stopped", b.eng.running(), b.eng.count("Start"), b.eng.count("Stop"))
+		if f.eng.running() != 1 || f.eng.count("Start") != 1 || f.eng.count("Stop") != 0 {
+			t.Errorf("%d containers run, %d were started and %d stopped", f.eng.running(), f.eng.count("Start"), f.eng.count("Stop"))
 		}
 	})
 }
@@ -131,14 +131,14 @@ func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
 // A status whose request was under way when its session ended goes with the next session, unasked.
 func TestAStatusThatWasUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		first := true
-		b.wrap = func(rt http.RoundTripper) http.RoundTripper {
-			return tripper(func(r *http.Request) (*http.Response, error) {
-				if b.connections() == 1 && r.URL.Path == protocol.PathStatus {
+		f.wrap = func(rt http.RoundTripper) http.RoundTripper {
+			return roundTripFunc(func(r *http.Request) (*http.Response, error) {
+				if f.dialCount() == 1 && r.URL.Path == protocol.PathStatus {
 					if first {
 						first = false
-						time.AfterFunc(time.Second, func() { b.setDown(true); b.setDown(false) })
+						time.AfterFunc(time.Second, func() { f.setDown(true); f.setDown(false) })
 					}
 
 					<-r.Context().Done()
@@ -148,23 +148,23 @@ func TestAStatusThatWasUnderWay(t *testing.T) {
 				return rt.RoundTrip(r)
 			})
 		}
-		b.agent()
+		f.startAgent()
 		task := newTask("a", 0)
 		task.DesiredState = swarm.TaskStateReady
-		b.create(task)
-		b.await("a", swarm.TaskStateReady)
+		f.createTasks(task)
+		f.waitForState("a", swarm.TaskStateReady)
 	})
 }
 
-// lossy loses the answers to statuses: the manager took them, the agent does not know.
-type lossy struct {
+// lossyTransport loses the answers to statuses: the manager took them, the agent does not know.
+type lossyTransport struct {
 	next http.RoundTripper
 	mu   sync.Mutex
 	left int
 	seen []protocol.TaskStatus
 }
 
-func (l *lossy) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l *lossyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Path != protocol.PathStatus {
 		return l.next.RoundTrip(r)
 	}
@@ -192,14 +192,14 @@ func (l *lossy) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestStatusesAreSentUntilTheyAreTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		l := &lossy{left: 1000}
-		b.wrap = func(rt http.RoundTripper) http.RoundTripper { l.next = rt; return l }
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
+		f := newFixture(t)
+		l := &lossyTransport{left: 1000}
+		f.wrap = func(rt http.RoundTripper) http.RoundTripper { l.next = rt; return l }
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
 		settle(20 * time.Second)
-		index := b.store.Index()
+		index := f.store.Index()
 		l.mu.Lock()
 		n := len(l.seen)
 		l.mu.Unlock()
@@ -212,7 +212,7 @@ func TestStatusesAreSentUntilTheyAreTaken(t *testing.T) {
 			t.Errorf("sent %d times again in 20 s", again)
 		}
 
-		if b.store.Index() != index {
+		if f.store.Index() != index {
 			t.Error("a status that came twice was written twice")
 		}
 
@@ -232,83 +232,83 @@ func TestStatusesAreSentUntilTheyAreTaken(t *testing.T) {
 // Two deliveries of one frame, as a reconnect makes them, do nothing twice.
 func TestASecondCompleteFrameChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("a", 5))
-		b.await("a", swarm.TaskStateRunning)
-		index := b.store.Index()
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("a", 5))
+		f.waitForState("a", swarm.TaskStateRunning)
+		index := f.store.Index()
 		for range 5 {
-			b.setDown(true)
-			b.setDown(false)
+			f.setDown(true)
+			f.setDown(false)
 			settle(3 * time.Second)
 		}
 
-		if n := b.connections(); n < 6 {
+		if n := f.dialCount(); n < 6 {
 			t.Fatalf("%d connections", n)
 		}
 
-		if b.eng.count("Start") != 1 || b.eng.count("Create") != 1 || b.eng.count("Stop") != 0 || b.store.Index() != index {
-			t.Errorf("calls %v, index %d, want %d", b.eng.calls, b.store.Index(), index)
+		if f.eng.count("Start") != 1 || f.eng.count("Create") != 1 || f.eng.count("Stop") != 0 || f.store.Index() != index {
+			t.Errorf("calls %v, index %d, want %d", f.eng.calls, f.store.Index(), index)
 		}
 	})
 }
 
 func TestRestartOfTheDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		stop := b.agent()
-		b.create(newTask("lives", 0), newTask("dies", 0), newTask("unwanted", 0), newTask("removed", 0), newTask("lost", 0))
+		f := newFixture(t)
+		stop := f.startAgent()
+		f.createTasks(newTask("lives", 0), newTask("dies", 0), newTask("unwanted", 0), newTask("removed", 0), newTask("lost", 0))
 		waiting := newTask("waiting", 0)
 		waiting.DesiredState = swarm.TaskStateReady
-		b.create(waiting)
+		f.createTasks(waiting)
 		for _, id := range []string{"lives", "dies", "unwanted", "removed", "lost"} {
-			b.await(id, swarm.TaskStateRunning)
+			f.waitForState(id, swarm.TaskStateRunning)
 		}
 
-		b.await("waiting", swarm.TaskStateReady)
+		f.waitForState("waiting", swarm.TaskStateReady)
 		stop()
-		if n := b.eng.running(); n != 5 {
+		if n := f.eng.running(); n != 5 {
 			t.Fatalf("%d containers run after the daemon stopped", n)
 		}
 
-		b.eng.exit(name("dies"), container.State{ExitCode: 9})
-		b.desire("unwanted", swarm.TaskStateShutdown)
-		b.remove("removed")
-		b.desire("waiting", swarm.TaskStateRunning)
-		lost := b.eng.get(name("lost")).id
-		b.eng.mu.Lock()
-		delete(b.eng.containers, lost)
-		b.eng.mu.Unlock()
+		f.eng.exit(containerName("dies"), container.State{ExitCode: 9})
+		f.setDesired("unwanted", swarm.TaskStateShutdown)
+		f.deleteTask("removed")
+		f.setDesired("waiting", swarm.TaskStateRunning)
+		lost := f.eng.get(containerName("lost")).id
+		f.eng.mu.Lock()
+		delete(f.eng.containers, lost)
+		f.eng.mu.Unlock()
 
-		b.setDown(true)
-		b.agent()
+		f.setDown(true)
+		f.startAgent()
 		settle(time.Hour)
-		if n := b.eng.running(); n != 3 || b.eng.get(name("removed")) == nil {
+		if n := f.eng.running(); n != 3 || f.eng.get(containerName("removed")) == nil {
 			t.Errorf("%d containers run: something was stopped before a manager said so", n)
 		}
 
-		b.setDown(false)
-		if st := b.await("dies", swarm.TaskStateFailed); st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 {
+		f.setDown(false)
+		if st := f.waitForState("dies", swarm.TaskStateFailed); st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 {
 			t.Errorf("dies: %+v", st)
 		}
 
-		b.await("unwanted", swarm.TaskStateShutdown)
-		b.await("waiting", swarm.TaskStateRunning)
-		if st := b.await("lost", swarm.TaskStateFailed); st.Err != "No such container: "+lost {
+		f.waitForState("unwanted", swarm.TaskStateShutdown)
+		f.waitForState("waiting", swarm.TaskStateRunning)
+		if st := f.waitForState("lost", swarm.TaskStateFailed); st.Err != "No such container: "+lost {
 			t.Errorf("lost: %+v", st)
 		}
 
-		b.until("the container without a task is gone", func() bool { return b.eng.get(name("removed")) == nil })
+		f.waitUntil("the container without a task is gone", func() bool { return f.eng.get(containerName("removed")) == nil })
 		settle(time.Minute)
-		if st := b.status("lives"); st.State != swarm.TaskStateRunning {
+		if st := f.status("lives"); st.State != swarm.TaskStateRunning {
 			t.Errorf("lives: %+v", st)
 		}
 
-		if b.eng.count("Start") != 6 || b.eng.count("Create") != 6 {
-			t.Errorf("something was started again: %v", b.eng.calls)
+		if f.eng.count("Start") != 6 || f.eng.count("Create") != 6 {
+			t.Errorf("something was started again: %v", f.eng.calls)
 		}
 
-		if b.eng.get(name("lives")) == nil || b.eng.get(name("dies")) == nil {
+		if f.eng.get(containerName("lives")) == nil || f.eng.get(containerName("dies")) == nil {
 			t.Error("a container of a task with a record is gone")
 		}
 	})
@@ -317,29 +317,29 @@ func TestRestartOfTheDaemon(t *testing.T) {
 // A returning node whose tasks were replaced meanwhile stops them.
 func TestATaskThatEndedForTheSwarmIsStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
-		b.setDown(true)
-		b.update(func(tx *store.Tx) {
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
+		f.setDown(true)
+		f.update(func(tx *store.Tx) {
 			task, _ := store.Get[*cluster.Task](tx.Snapshot, "a")
 			task = task.Clone().(*cluster.Task)
 			task.DesiredState, task.Status.State = swarm.TaskStateShutdown, swarm.TaskStateOrphaned
 			tx.Write(store.PutBoth(task))
 		})
 		settle(time.Minute)
-		b.setDown(false)
-		b.until("nothing runs", func() bool { return b.eng.running() == 0 })
+		f.setDown(false)
+		f.waitUntil("nothing runs", func() bool { return f.eng.running() == 0 })
 		settle(time.Minute)
-		if s := b.status("a").State; s != swarm.TaskStateOrphaned {
+		if s := f.status("a").State; s != swarm.TaskStateOrphaned {
 			t.Errorf("the task is %s", s)
 		}
 	})
 }
 
-// rogue is a manager that sends one complete frame and then nothing but its life.
-func rogue(f protocol.Frame) http.Handler {
+// oneFrameManager is a manager that sends one complete frame and then nothing but its life.
+func oneFrameManager(f protocol.Frame) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != protocol.PathSession {
 			w.WriteHeader(http.StatusNoContent)
@@ -354,7 +354,7 @@ func rogue(f protocol.Frame) http.Handler {
 	})
 }
 
-func TestAManagerOfThePastIsNotBelieved(t *testing.T) {
+func TestStaleManagerIsRejected(t *testing.T) {
 	for _, tc := range []struct {
 		name           string
 		epoch, version uint64 // added to what the agent has seen
@@ -367,31 +367,31 @@ func TestAManagerOfThePastIsNotBelieved(t *testing.T) {
 	} {
 		for _, restart := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBench(t)
-				stop := b.agent()
-				b.create(newTask("a", 0))
-				b.await("a", swarm.TaskStateRunning)
+				f := newFixture(t)
+				stop := f.startAgent()
+				f.createTasks(newTask("a", 0))
+				f.waitForState("a", swarm.TaskStateRunning)
 				settle(5 * time.Second)
 				// It knows nothing of the task.
-				f := protocol.Frame{
+				frame := protocol.Frame{
 					Complete:        true,
 					Epoch:           1 + tc.epoch,
-					Version:         b.store.Index() + tc.version,
+					Version:         f.store.Index() + tc.version,
 					HeartbeatPeriod: time.Second,
 				}
 				if restart {
 					stop()
 				}
 
-				b.serve(rogue(f))
-				b.setDown(true)
-				b.setDown(false)
+				f.setManager(oneFrameManager(frame))
+				f.setDown(true)
+				f.setDown(false)
 				if restart {
-					b.agent()
+					f.startAgent()
 				}
 
 				settle(10 * time.Second)
-				if stopped := b.eng.running() == 0; stopped != tc.believed {
+				if stopped := f.eng.running() == 0; stopped != tc.believed {
 					t.Errorf("%s, restart %v: believed %v, want %v", tc.name, restart, stopped, tc.believed)
 				}
 			})
@@ -402,21 +402,21 @@ func TestAManagerOfThePastIsNotBelieved(t *testing.T) {
 // A task that a restored swarm knows again runs again.
 func TestATaskThatComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		real := b.handler
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
+		f := newFixture(t)
+		realManager := f.handler
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
 		settle(5 * time.Second)
-		b.eng.mu.Lock()
-		c, _ := b.eng.find(name("a"))
-		c.stubborn = true
-		b.eng.mu.Unlock()
-		b.serve(rogue(protocol.Frame{Complete: true, Epoch: 1, Version: b.store.Index() + 1}))
-		b.setDown(true)
-		b.setDown(false)
+		f.eng.mu.Lock()
+		c, _ := f.eng.find(containerName("a"))
+		c.ignoresSignal = true
+		f.eng.mu.Unlock()
+		f.setManager(oneFrameManager(protocol.Frame{Complete: true, Epoch: 1, Version: f.store.Index() + 1}))
+		f.setDown(true)
+		f.setDown(false)
 		settle(3 * time.Second) // it is being stopped now
-		b.update(func(tx *store.Tx) {
+		f.update(func(tx *store.Tx) {
 			task, _ := store.Get[*cluster.Task](tx.Snapshot, "a")
 			task = task.Clone().(*cluster.Task)
 			task.Status = swarm.TaskStatus{State: swarm.TaskStateAssigned}
@@ -425,12 +425,12 @@ func TestATaskThatComesBack(t *testing.T) {
 			sw.Epoch = 2
 			tx.Write(store.PutState(sw))
 		})
-		b.serve(real)
-		b.setDown(true)
-		b.setDown(false)
-		b.await("a", swarm.TaskStateRunning)
-		if n := b.eng.count("Create"); n != 2 || b.eng.running() != 1 {
-			t.Errorf("%d containers were made, %d run", n, b.eng.running())
+		f.setManager(realManager)
+		f.setDown(true)
+		f.setDown(false)
+		f.waitForState("a", swarm.TaskStateRunning)
+		if n := f.eng.count("Create"); n != 2 || f.eng.running() != 1 {
+			t.Errorf("%d containers were made, %d run", n, f.eng.running())
 		}
 	})
 }
@@ -438,11 +438,11 @@ func TestATaskThatComesBack(t *testing.T) {
 // A manager that does not reach the leader refuses heartbeats; the agent looks for another, but not without end.
 func TestAManagerThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
+		f := newFixture(t)
 		var cut atomic.Bool
 		cut.Store(true)
-		b.wrap = func(rt http.RoundTripper) http.RoundTripper {
-			return tripper(func(r *http.Request) (*http.Response, error) {
+		f.wrap = func(rt http.RoundTripper) http.RoundTripper {
+			return roundTripFunc(func(r *http.Request) (*http.Response, error) {
 				if cut.Load() && r.URL.Path == protocol.PathHeartbeat {
 					return &http.Response{
 						StatusCode: http.StatusServiceUnavailable,
@@ -453,44 +453,44 @@ func TestAManagerThatIsCutOff(t *testing.T) {
 				return rt.RoundTrip(r)
 			})
 		}
-		b.agent()
+		f.startAgent()
 		settle(8 * time.Second)
-		if n := b.connections(); n < 2 {
+		if n := f.dialCount(); n < 2 {
 			t.Errorf("%d connections after 8 s", n)
 		}
 
 		settle(10 * time.Minute)
-		if n := b.connections(); n > 40 {
+		if n := f.dialCount(); n > 40 {
 			t.Errorf("%d connections in 10 minutes", n)
 		}
 
 		cut.Store(false)
 		settle(time.Minute)
-		n := b.connections()
+		n := f.dialCount()
 		settle(time.Hour)
-		if m := b.connections(); m != n {
+		if m := f.dialCount(); m != n {
 			t.Errorf("%d more connections although all is well", m-n)
 		}
 	})
 }
 
-type tripper func(*http.Request) (*http.Response, error)
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f tripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 func TestHeartbeatsKeepTheNodeAlive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
+		f := newFixture(t)
+		f.startAgent()
 		settle(5 * time.Second)
 		for range 200 {
 			settle(137 * time.Millisecond)
-			if at, ok := b.srv.LastHeard("n1"); !ok || b.store.Now().Sub(at) > 2*time.Second {
-				t.Fatalf("last heard %s ago, %v", b.store.Now().Sub(at), ok)
+			if at, ok := f.srv.LastHeard("n1"); !ok || f.store.Now().Sub(at) > 2*time.Second {
+				t.Fatalf("last heard %s ago, %v", f.store.Now().Sub(at), ok)
 			}
 		}
 
-		b.update(func(tx *store.Tx) {
+		f.update(func(tx *store.Tx) {
 			sw := tx.Swarm().Clone().(*cluster.Swarm)
 			sw.Spec.Dispatcher.HeartbeatPeriod = 500 * time.Millisecond
 			tx.Write(store.PutSpec(sw))
@@ -498,42 +498,42 @@ func TestHeartbeatsKeepTheNodeAlive(t *testing.T) {
 		settle(5 * time.Second)
 		for range 50 {
 			settle(137 * time.Millisecond)
-			if at, _ := b.srv.LastHeard("n1"); b.store.Now().Sub(at) > 500*time.Millisecond {
-				t.Fatalf("with a period of 0.5 s last heard %s ago", b.store.Now().Sub(at))
+			if at, _ := f.srv.LastHeard("n1"); f.store.Now().Sub(at) > 500*time.Millisecond {
+				t.Fatalf("with a period of 0.5 s last heard %s ago", f.store.Now().Sub(at))
 			}
 		}
 	})
 }
 
-func TestADamagedMemoryIsNoReasonNotToRun(t *testing.T) {
+func TestCorruptWatermarkIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		if err := os.WriteFile(filepath.Join(b.dir, "agent.json"), []byte("{"), 0o600); err != nil {
+		f := newFixture(t)
+		if err := os.WriteFile(filepath.Join(f.dir, "agent.json"), []byte("{"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
 	})
 }
 
 // A manager that takes heartbeats but sends nothing is no use.
 func TestAManagerThatSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.serve(rogue(protocol.Frame{
+		f := newFixture(t)
+		f.setManager(oneFrameManager(protocol.Frame{
 			Complete:        true,
 			Epoch:           1,
 			Version:         1,
 			HeartbeatPeriod: time.Second,
 		}))
-		b.agent()
+		f.startAgent()
 		settle(2500 * time.Millisecond)
-		b.serve(b.srv.Handler()) // from the next connection on, three periods and at most a second after the frame
-		b.create(newTask("a", 0))
+		f.setManager(f.srv.Handler()) // from the next connection on, three periods and at most a second after the frame
+		f.createTasks(newTask("a", 0))
 		settle(1600 * time.Millisecond)
-		if s := b.status("a").State; s != swarm.TaskStateRunning {
+		if s := f.status("a").State; s != swarm.TaskStateRunning {
 			t.Errorf("the task is %s", s)
 		}
 	})
@@ -542,13 +542,13 @@ func TestAManagerThatSendsNothing(t *testing.T) {
 // A swarm that was restored from a backup learns again what it knew.
 func TestARestoredSwarmLearnsWhatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.agent()
-		b.create(newTask("a", 0))
-		b.await("a", swarm.TaskStateRunning)
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
 		settle(3 * time.Second)
-		b.setDown(true)
-		b.update(func(tx *store.Tx) {
+		f.setDown(true)
+		f.update(func(tx *store.Tx) {
 			task, _ := store.Get[*cluster.Task](tx.Snapshot, "a")
 			task = task.Clone().(*cluster.Task)
 			task.Status = swarm.TaskStatus{State: swarm.TaskStateAssigned}
@@ -557,9 +557,9 @@ func TestARestoredSwarmLearnsWhatRuns(t *testing.T) {
 			sw.Epoch = 2
 			tx.Write(store.PutState(sw))
 		})
-		b.setDown(false)
-		b.await("a", swarm.TaskStateRunning)
-		if n := b.eng.count("Start"); n != 1 {
+		f.setDown(false)
+		f.waitForState("a", swarm.TaskStateRunning)
+		if n := f.eng.count("Start"); n != 1 {
 			t.Errorf("started %d times", n)
 		}
 	})

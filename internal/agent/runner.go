@@ -15,46 +15,46 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-var errStop = errors.New("the task is not wanted any more")
+var errStopRequested = errors.New("the task is not wanted any more")
 
 // runner is one task's life on the node, in one goroutine. Fields below status belong to that goroutine.
 type runner struct {
-	a   *Agent
-	id  string
-	log *slog.Logger
+	agent *Agent
+	id    string
+	log   *slog.Logger
 
-	mu      sync.Mutex // guards what follows
-	task    *cluster.Task
-	version uint64                  // of the frame that brought the task
-	gone    bool                    // the task's record is gone
-	next    *cluster.Task           // the task after it was gone
-	stop    context.CancelCauseFunc // ends what brings the task up; nil if nothing does
-	changed chan struct{}           // closed at every change of the above
-	status  swarm.TaskStatus        // the newest
+	mu         sync.Mutex // guards what follows
+	task       *cluster.Task
+	version    uint64                  // of the frame that brought the task
+	deleted    bool                    // the task's record is gone
+	reassigned *cluster.Task           // the task after it was gone
+	cancelTask context.CancelCauseFunc // ends what brings the task up; nil if nothing does
+	changed    chan struct{}           // closed at every change of the above
+	status     swarm.TaskStatus        // the newest
 
-	container string // ID; "" while there is none
+	containerID string // ID; "" while there is none
 }
 
 func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *runner {
 	return &runner{
-		a:         a,
-		id:        t.ID,
-		log:       a.log.With("task", t.ID, "service", t.ServiceName),
-		task:      t,
-		version:   version,
-		status:    t.Status,
-		container: containerID,
-		changed:   make(chan struct{}),
+		agent:       a,
+		id:          t.ID,
+		log:         a.log.With("task", t.ID, "service", t.ServiceName),
+		task:        t,
+		version:     version,
+		status:      t.Status,
+		containerID: containerID,
+		changed:     make(chan struct{}),
 	}
 }
 
-// update takes a newer record of the task. It is false if the task is being removed.
-func (r *runner) update(t *cluster.Task, version uint64) bool {
+// updateTask takes a newer record of the task. It is false if the task is being removed.
+func (r *runner) updateTask(t *cluster.Task, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.gone {
-		r.next = t
+	if r.deleted {
+		r.reassigned = t
 		r.version = version
 		return false
 	}
@@ -64,39 +64,39 @@ func (r *runner) update(t *cluster.Task, version uint64) bool {
 	return true
 }
 
-// discard tells that the task's record is gone.
-func (r *runner) discard() {
+// markDeleted tells that the task's record is gone.
+func (r *runner) markDeleted() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.gone = true
-	r.next = nil
+	r.deleted = true
+	r.reassigned = nil
 	r.wakeLocked()
 }
 
 func (r *runner) wakeLocked() {
-	if r.stop != nil && !r.wantedLocked() {
-		r.stop(errStop)
+	if r.cancelTask != nil && !r.shouldRunLocked() {
+		r.cancelTask(errStopRequested)
 	}
 
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
-// wantedLocked says whether the container is to run: a task that nodes may still send connections goes on for a moment.
-func (r *runner) wantedLocked() bool { return !r.gone && (r.task.WantsToRun() || r.task.Held()) }
+// shouldRunLocked says whether the container is to run: a task that nodes may still send connections goes on for a moment.
+func (r *runner) shouldRunLocked() bool { return !r.deleted && (r.task.WantsToRun() || r.task.Held()) }
 
-// again is the task that came back after it was gone.
-func (r *runner) again() (*cluster.Task, uint64) {
+// reassignedTask is the task that came back after it was gone.
+func (r *runner) reassignedTask() (*cluster.Task, uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.next, r.version
+	return r.reassigned, r.version
 }
 
-// now is the task as it is wanted now, and a channel that is closed when that changes.
-func (r *runner) now() (t *cluster.Task, gone bool, changed <-chan struct{}) {
+// watchTask is the task as it is wanted now, and a channel that is closed when that changes.
+func (r *runner) watchTask() (t *cluster.Task, deleted bool, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.task, r.gone, r.changed
+	return r.task, r.deleted, r.changed
 }
 
 func (r *runner) state() swarm.TaskState {
@@ -105,12 +105,12 @@ func (r *runner) state() swarm.TaskState {
 	return r.status.State
 }
 
-// resend reports the status again if the swarm knows another one.
-func (r *runner) resend(known swarm.TaskStatus) {
+// resendStatus reports the status again if the swarm knows another one.
+func (r *runner) resendStatus(known swarm.TaskStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.status.State != known.State || !r.status.Timestamp.Equal(known.Timestamp) {
-		r.a.out.put(r.id, r.status)
+		r.agent.outbox.put(r.id, r.status)
 	}
 }
 
@@ -119,11 +119,11 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if cluster.Before(state, r.status.State) || r.gone {
+	if cluster.Before(state, r.status.State) || r.deleted {
 		return
 	}
 
-	at := r.a.clock.now()
+	at := r.agent.clock.now()
 	if !at.After(r.status.Timestamp) {
 		at = r.status.Timestamp.Add(time.Nanosecond)
 	}
@@ -145,44 +145,44 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 		ContainerStatus: c,
 		PortStatus:      ports,
 	}
-	r.a.out.put(r.id, r.status)
+	r.agent.outbox.put(r.id, r.status)
 	r.log.Debug("task state", "state", state, "error", errText)
 }
 
 // oneLine joins the lines of a text: `service ps` and its like show a status as a cell of a table.
 func oneLine(text string) string {
 	var lines []string
-	for l := range strings.Lines(text) {
-		l = strings.Join(strings.Fields(l), " ")
-		if l != "" {
-			lines = append(lines, l)
+	for line := range strings.Lines(text) {
+		line = strings.Join(strings.Fields(line), " ")
+		if line != "" {
+			lines = append(lines, line)
 		}
 	}
 	return strings.Join(lines, "; ")
 }
 
-// publishes notes the ports of the node that the next report is to name.
-func (r *runner) publishes(in *container.InspectResponse) {
+// recordPorts notes the ports of the node that the next report is to name.
+func (r *runner) recordPorts(info *container.InspectResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.status.PortStatus = portStatus(r.task, in)
+	r.status.PortStatus = portStatus(r.task, info)
 }
 
 // run lives the task's life until its record is gone and nothing is left of it, or ctx ends: then everything stays.
 func (r *runner) run(ctx context.Context) {
 	if !cluster.Terminal(r.state()) {
-		up, stop := context.WithCancelCause(ctx)
+		taskCtx, stop := context.WithCancelCause(ctx)
 		r.mu.Lock()
-		r.stop = stop
-		if !r.wantedLocked() {
-			stop(errStop)
+		r.cancelTask = stop
+		if !r.shouldRunLocked() {
+			stop(errStopRequested)
 		}
 		r.mu.Unlock()
 
-		err := r.up(ctx, up)
+		err := r.execute(ctx, taskCtx)
 
 		r.mu.Lock()
-		r.stop = nil
+		r.cancelTask = nil
 		r.mu.Unlock()
 		stop(nil)
 
@@ -190,18 +190,18 @@ func (r *runner) run(ctx context.Context) {
 			return
 		}
 
-		if err != nil && !errors.Is(err, errStop) {
-			r.fail(err)
+		if err != nil && !errors.Is(err, errStopRequested) {
+			r.reportFailure(err)
 		}
 	}
 
-	if !r.halt(ctx) {
+	if !r.shutDown(ctx) {
 		return
 	}
 
 	for {
-		_, gone, changed := r.now()
-		if gone {
+		_, deleted, changed := r.watchTask()
+		if deleted {
 			break
 		}
 
@@ -212,12 +212,12 @@ func (r *runner) run(ctx context.Context) {
 		}
 	}
 
-	r.a.out.drop(r.id)
-	r.remove(ctx)
+	r.agent.outbox.drop(r.id)
+	r.removeContainer(ctx)
 }
 
-// fail reports why the task ended: rejected if it never began to start, else failed, as in Docker.
-func (r *runner) fail(err error) {
+// reportFailure reports why the task ended: rejected if it never began to start, else failed, as in Docker.
+func (r *runner) reportFailure(err error) {
 	state := swarm.TaskStateRejected
 	if !cluster.Before(r.state(), swarm.TaskStateStarting) {
 		state = swarm.TaskStateFailed
@@ -226,7 +226,7 @@ func (r *runner) fail(err error) {
 	var exit *exitError
 	var c *swarm.ContainerStatus
 	if errors.As(err, &exit) {
-		c = &swarm.ContainerStatus{ContainerID: r.container, ExitCode: exit.code}
+		c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: exit.code}
 	}
 
 	var cause *causeError
@@ -247,18 +247,18 @@ func (r *runner) message() string {
 
 // exitError is a container that ended with an exit code other than 0, or had to.
 type exitError struct {
-	code int
-	why  string
+	code   int
+	reason string
 }
 
 func (e *exitError) Error() string {
 	if e.code == 0 {
-		return "task: " + e.why
+		return "task: " + e.reason
 	}
 
 	s := fmt.Sprintf("task: non-zero exit (%d)", e.code)
-	if e.why != "" {
-		s += ": " + e.why
+	if e.reason != "" {
+		s += ": " + e.reason
 	}
 
 	return s

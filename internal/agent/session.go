@@ -19,48 +19,48 @@ import (
 const (
 	// connectTimeout bounds the way to a manager; openTimeout that to its first frame, for which it may have to catch
 	// up.
-	connectTimeout = 5 * time.Second
-	openTimeout    = 10 * time.Second
-	// againMin and againMax bound the random time between two sessions.
-	againMin = 100 * time.Millisecond
-	againMax = time.Second
-	// quietPeriods is the number of heartbeat periods without a frame after which a manager is given up.
-	quietPeriods = 3
-	// patience is the number of heartbeats in a row that a manager may refuse, which it does while it does not reach
+	connectTimeout    = 5 * time.Second
+	firstFrameTimeout = 10 * time.Second
+	// minReconnectDelay and againMax bound the random time between two sessions.
+	minReconnectDelay = 100 * time.Millisecond
+	maxReconnectDelay = time.Second
+	// maxSilentPeriods is the number of heartbeat periods without a frame after which a manager is given up.
+	maxSilentPeriods = 3
+	// minFailureLimit is the number of heartbeats in a row that a manager may refuse, which it does while it does not reach
 	// the leader. It doubles up to patienceMax while no manager is better.
-	patience    = 2
-	patienceMax = 16
+	minFailureLimit = 2
+	maxFailureLimit = 16
 )
 
 var (
-	errQuiet  = errors.New("the manager was not heard for three heartbeat periods")
-	errLost   = errors.New("the connection to the manager was lost")
-	errLonely = errors.New("the manager does not accept heartbeats")
+	errManagerSilent      = errors.New("the manager was not heard for three heartbeat periods")
+	errConnectionLost     = errors.New("the connection to the manager was lost")
+	errHeartbeatsRejected = errors.New("the manager does not accept heartbeats")
 )
 
 // runSessions keeps a session with some manager.
 func (a *Agent) runSessions(ctx context.Context) error {
-	a.calm.Store(patience)
+	a.failureLimit.Store(minFailureLimit)
 	for {
-		err := a.session(ctx)
+		err := a.runSession(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 
-		again := againMin + rand.N(againMax-againMin)
-		a.log.Info("no session with a manager", "reason", err, "again", again.Round(time.Millisecond))
+		delay := minReconnectDelay + rand.N(maxReconnectDelay-minReconnectDelay)
+		a.log.Info("no session with a manager", "reason", err, "again", delay.Round(time.Millisecond))
 		select {
-		case <-time.After(again):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// session connects to a manager and does what it says until the session ends, and says why it did.
-func (a *Agent) session(ctx context.Context) error {
-	dial, cancelDial := context.WithTimeout(ctx, connectTimeout)
-	s, err := a.cfg.Membership.Connect(dial)
+// runSession connects to a manager and does what it says until the session ends, and says why it did.
+func (a *Agent) runSession(ctx context.Context) error {
+	dialCtx, cancelDial := context.WithTimeout(ctx, connectTimeout)
+	s, err := a.cfg.Membership.Connect(dialCtx)
 	cancelDial()
 	if err != nil {
 		return fmt.Errorf("connecting to a manager: %w", err)
@@ -70,38 +70,38 @@ func (a *Agent) session(ctx context.Context) error {
 		defer s.Close()
 	}
 
-	ctx, end := context.WithCancelCause(ctx)
-	var helpers sync.WaitGroup // they end before the next session begins, so that its statuses come after theirs
-	defer helpers.Wait()
-	defer end(nil)
+	ctx, endSession := context.WithCancelCause(ctx)
+	var senders sync.WaitGroup // they end before the next session begins, so that its statuses come after theirs
+	defer senders.Wait()
+	defer endSession(nil)
 
 	if s.Done != nil {
 		go func() {
 			select {
 			case <-s.Done:
-				end(errLost)
+				endSession(errConnectionLost)
 			case <-ctx.Done():
 			}
 		}()
 	}
 
-	quiet := time.AfterFunc(openTimeout, func() { end(errQuiet) })
-	defer quiet.Stop()
+	watchdog := time.AfterFunc(firstFrameTimeout, func() { endSession(errManagerSilent) })
+	defer watchdog.Stop()
 
 	a.mu.Lock()
-	had := a.seen
-	begins := !a.told
+	seen := a.watermark
+	firstSession := !a.synced
 	a.mu.Unlock()
 
 	node := a.cfg.Host.Describe(ctx)
-	a.vault.describe(a.cfg.NodeID, node)
+	a.files.setNode(a.cfg.NodeID, node)
 	facts := a.Facts()
 	facts.Description = node
 
 	resp, err := protocol.Open(ctx, s.RoundTripper, protocol.PathSession, protocol.SessionRequest{
-		Epoch:       had.Epoch,
-		Version:     had.Version,
-		Begins:      begins,
+		Epoch:       seen.Epoch,
+		Version:     seen.Version,
+		Begins:      firstSession,
 		Description: node,
 		Addr:        facts.Addr,
 		Level:       facts.Level,
@@ -110,17 +110,17 @@ func (a *Agent) session(ctx context.Context) error {
 		Addrs:       facts.Addrs,
 	})
 	if err != nil {
-		return because(ctx, err)
+		return causeOr(ctx, err)
 	}
 	defer resp.Body.Close()
 
 	frames := bufio.NewReaderSize(resp.Body, 32<<10)
 	period := time.Duration(0)
-	beat := make(chan time.Duration, 1)
+	periodChanges := make(chan time.Duration, 1)
 	for first := true; ; first = false {
 		f, err := protocol.Read(frames)
 		if err != nil {
-			return because(ctx, err)
+			return causeOr(ctx, err)
 		}
 		if first != f.Complete {
 			return errors.New("the manager sent a complete frame at the wrong place")
@@ -129,74 +129,74 @@ func (a *Agent) session(ctx context.Context) error {
 		if f.HeartbeatPeriod > 0 && f.HeartbeatPeriod != period {
 			period = f.HeartbeatPeriod
 			select {
-			case <-beat:
+			case <-periodChanges:
 			default:
 			}
 
-			beat <- period
+			periodChanges <- period
 		}
 
 		if period <= 0 {
 			period = protocol.DefaultHeartbeat
 		}
 
-		quiet.Stop() // what the agent itself needs for a frame is not the manager's silence
-		if err := a.take(ctx, f); err != nil {
-			return because(ctx, err)
+		watchdog.Stop() // what the agent itself needs for a frame is not the manager's silence
+		if err := a.applyFrame(ctx, f); err != nil {
+			return causeOr(ctx, err)
 		}
 
-		quiet.Reset(quietPeriods * period)
+		watchdog.Reset(maxSilentPeriods * period)
 		if first {
 			a.log.Info("session with a manager", "version", f.Version, "tasks", len(f.Tasks))
-			helpers.Go(func() { a.out.send(ctx, s.RoundTripper, a.cfg.NodeID, a.log) })
-			helpers.Go(func() { a.measure(ctx, s.RoundTripper) })
-			helpers.Go(func() { a.heartbeats(ctx, s.RoundTripper, period, beat, end) })
-			helpers.Go(func() { a.reportFacts(ctx, s.RoundTripper, facts) })
+			senders.Go(func() { a.outbox.sendLoop(ctx, s.RoundTripper, a.cfg.NodeID, a.log) })
+			senders.Go(func() { a.reportUsage(ctx, s.RoundTripper) })
+			senders.Go(func() { a.sendHeartbeats(ctx, s.RoundTripper, period, periodChanges, endSession) })
+			senders.Go(func() { a.reportFacts(ctx, s.RoundTripper, facts) })
 		}
 	}
 }
 
-// because is the reason for which ctx ended, if it did: it says more than the error that followed from it.
-func because(ctx context.Context, err error) error {
+// causeOr is the reason for which ctx ended, if it did: it says more than the error that followed from it.
+func causeOr(ctx context.Context, err error) error {
 	if c := context.Cause(ctx); c != nil {
 		return c
 	}
 	return err
 }
 
-func sendBeat(ctx context.Context, rt http.RoundTripper, timeout time.Duration, req protocol.HeartbeatRequest) (protocol.HeartbeatResponse, error) {
+func postHeartbeat(ctx context.Context, rt http.RoundTripper, timeout time.Duration, req protocol.HeartbeatRequest) (protocol.HeartbeatResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return protocol.Beat(ctx, rt, req)
 }
 
-// beatEvery is the time between two heartbeats: a tenth less than the period, so that a node that has missed three of
+// heartbeatInterval is the time between two heartbeats: a tenth less than the period, so that a node that has missed three of
 // them is known to be down within three periods, the time to find out included.
-func beatEvery(period time.Duration) time.Duration { return period * 9 / 10 }
+func heartbeatInterval(period time.Duration) time.Duration { return period * 9 / 10 }
 
-// heartbeats tells the manager that the node lives and which version its kernel holds.
-func (a *Agent) heartbeats(ctx context.Context, rt http.RoundTripper, period time.Duration, beat <-chan time.Duration, end context.CancelCauseFunc) {
-	missed := 0
-	next := time.NewTimer(rand.N(period)) // so that many nodes do not keep step
-	defer next.Stop()
+// sendHeartbeats tells the manager that the node lives and which version its kernel holds.
+func (a *Agent) sendHeartbeats(ctx context.Context, rt http.RoundTripper, period time.Duration, periodChanges <-chan time.Duration, endSession context.CancelCauseFunc) {
+	failures := 0
+	timer := time.NewTimer(rand.N(period)) // so that many nodes do not keep step
+	defer timer.Stop()
 
 	for {
 		changed := false
 		select {
-		case <-next.C:
-		case <-a.net.told:
+		case <-timer.C:
+		case <-a.applier.updated:
 			changed = true
-		case period = <-beat:
-			next.Reset(rand.N(period))
+		case period = <-periodChanges:
+			timer.Reset(rand.N(period))
 			continue
 		case <-ctx.Done():
 			return
 		}
 
-		next.Reset(beatEvery(period))
-		st, _ := a.net.get()
+		timer.Reset(heartbeatInterval(period))
+		st, _ := a.applier.watchStatus()
 		sent := time.Now()
-		want, err := sendBeat(ctx, rt, period, protocol.HeartbeatRequest{
+		resp, err := postHeartbeat(ctx, rt, period, protocol.HeartbeatRequest{
 			Applied: st.applied,
 			Changed: changed,
 			Clock:   sent,
@@ -205,48 +205,48 @@ func (a *Agent) heartbeats(ctx context.Context, rt http.RoundTripper, period tim
 		case ctx.Err() != nil:
 			return
 		case err == nil:
-			missed = 0
-			a.trust(period)
-			a.calm.Store(patience)
-			a.compareClock(sent, time.Now(), want.Clock)
-			a.cfg.Membership.OnRole(want.Role)
-			a.meter.set(want.Measure)
-			if want.Certificate != nil {
-				a.cfg.Membership.OnCertificate(*want.Certificate)
+			failures = 0
+			a.trustLeader(period)
+			a.failureLimit.Store(minFailureLimit)
+			a.checkClockSkew(sent, time.Now(), resp.Clock)
+			a.cfg.Membership.OnRole(resp.Role)
+			a.meter.setServices(resp.Measure)
+			if resp.Certificate != nil {
+				a.cfg.Membership.OnCertificate(*resp.Certificate)
 			}
 		default:
-			missed++
-			if missed >= int(a.calm.Load()) {
-				a.calm.Store(min(2*a.calm.Load(), patienceMax))
-				end(fmt.Errorf("%w: %w", errLonely, err))
+			failures++
+			if failures >= int(a.failureLimit.Load()) {
+				a.failureLimit.Store(min(2*a.failureLimit.Load(), maxFailureLimit))
+				endSession(fmt.Errorf("%w: %w", errHeartbeatsRejected, err))
 				return
 			}
 		}
 	}
 }
 
-// take does what a frame says.
-func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
+// applyFrame does what a frame says.
+func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	a.mu.Lock()
-	had := a.seen
+	seen := a.watermark
 	a.mu.Unlock()
 
 	switch {
-	case f.Epoch < had.Epoch:
+	case f.Epoch < seen.Epoch:
 		return fmt.Errorf("the manager is of epoch %s of the swarm, the node has seen epoch %s",
-			cluster.FormatEpoch(f.Epoch), cluster.FormatEpoch(had.Epoch))
-	case f.Epoch == had.Epoch && f.Version < had.Version:
+			cluster.FormatEpoch(f.Epoch), cluster.FormatEpoch(seen.Epoch))
+	case f.Epoch == seen.Epoch && f.Version < seen.Version:
 		return fmt.Errorf("the manager is at version %d of the swarm, the node has seen version %d",
-			f.Version, had.Version)
-	case f.Epoch > had.Epoch && !f.Complete:
+			f.Version, seen.Version)
+	case f.Epoch > seen.Epoch && !f.Complete:
 		return errors.New("the swarm's epoch changed within a session")
 	}
 
-	a.clock.hear(f.Now)
-	var held map[string]string
+	a.clock.observe(f.Now)
+	var existing map[string]string
 	if f.Complete {
 		var err error
-		held, err = a.containers(ctx)
+		existing, err = a.listTaskContainers(ctx)
 		if err != nil {
 			return err
 		}
@@ -260,14 +260,14 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	defer a.mu.Unlock()
 
 	if f.Mesh != nil {
-		in, err := f.Mesh.Resolve(a.ingress)
+		ingress, err := f.Mesh.Resolve(a.ingress)
 		if err != nil {
 			return err
 		}
 
-		a.ingress = in
-		if in != nil {
-			a.cfg.Membership.OnNodes(in)
+		a.ingress = ingress
+		if ingress != nil {
+			a.cfg.Membership.OnNodes(ingress)
 		}
 	}
 
@@ -277,27 +277,27 @@ func (a *Agent) take(ctx context.Context, f *protocol.Frame) error {
 	}
 
 	a.overlays = overlays
-	a.seen = seen{Epoch: f.Epoch, Version: f.Version}
-	a.told = true
+	a.watermark = watermark{Epoch: f.Epoch, Version: f.Version}
+	a.synced = true
 
 	// A complete frame is applied even if nothing changed: it repairs what others broke.
 	networkChanged := f.Complete || f.Mesh != nil || len(f.Overlays)+len(f.OverlaysGone) > 0
-	newEpoch := f.Epoch != had.Epoch
-	a.net.set(network.Desired{
+	newEpoch := f.Epoch != seen.Epoch
+	a.applier.setDesired(network.Desired{
 		Version:  f.Version,
 		Self:     a.cfg.NodeID,
 		Ingress:  a.ingress,
 		Overlays: overlays,
 	}, networkChanged, newEpoch)
 
-	a.vault.take(f)
-	a.assign(f, held)
-	a.vault.drop(f.DroppedFiles)
+	a.files.add(f)
+	a.assignTasks(f, existing)
+	a.files.remove(f.DroppedFiles)
 	return nil
 }
 
-// containers are the tasks' containers that are there, by task.
-func (a *Agent) containers(ctx context.Context) (map[string]string, error) {
+// listTaskContainers are the tasks' containers that are there, by task.
+func (a *Agent) listTaskContainers(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 

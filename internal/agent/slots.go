@@ -6,33 +6,33 @@ import (
 	"sync"
 )
 
-// slots bounds what is done at the same time. Who is urgent goes before who is not, so that of many tasks the first
+// priorityLimiter bounds what is done at the same time. Who is urgent goes before who is not, so that of many tasks the first
 // run early: a start is urgent, a creation is not.
-type slots struct {
-	mu    sync.Mutex
-	free  int
-	queue [2][]chan struct{} // by urgency; a channel is closed when its waiter has a slot
+type priorityLimiter struct {
+	mu      sync.Mutex
+	free    int
+	waiters [2][]chan struct{} // by urgency; a channel is closed when its waiter has a slot
 }
 
-func newSlots(n int) *slots { return &slots{free: n} }
+func newPriorityLimiter(n int) *priorityLimiter { return &priorityLimiter{free: n} }
 
 // acquire waits for a slot. With a nil error the caller releases it.
-func (s *slots) acquire(ctx context.Context, urgent bool) error {
-	q := 0
+func (l *priorityLimiter) acquire(ctx context.Context, urgent bool) error {
+	priority := 0
 	if urgent {
-		q = 1
+		priority = 1
 	}
 
-	s.mu.Lock()
-	if s.free > 0 {
-		s.free--
-		s.mu.Unlock()
+	l.mu.Lock()
+	if l.free > 0 {
+		l.free--
+		l.mu.Unlock()
 		return nil
 	}
 
 	ch := make(chan struct{})
-	s.queue[q] = append(s.queue[q], ch)
-	s.mu.Unlock()
+	l.waiters[priority] = append(l.waiters[priority], ch)
+	l.mu.Unlock()
 
 	select {
 	case <-ch:
@@ -40,31 +40,31 @@ func (s *slots) acquire(ctx context.Context, urgent bool) error {
 	case <-ctx.Done():
 	}
 
-	s.mu.Lock()
-	i := slices.Index(s.queue[q], ch)
+	l.mu.Lock()
+	i := slices.Index(l.waiters[priority], ch)
 	if i >= 0 {
-		s.queue[q] = slices.Delete(s.queue[q], i, i+1)
+		l.waiters[priority] = slices.Delete(l.waiters[priority], i, i+1)
 	}
-	s.mu.Unlock()
+	l.mu.Unlock()
 
 	if i < 0 {
-		s.release() // it came at the same moment
+		l.release() // it came at the same moment
 	}
 
 	return context.Cause(ctx)
 }
 
-func (s *slots) release() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (l *priorityLimiter) release() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	for _, q := range []int{1, 0} {
-		if len(s.queue[q]) > 0 {
-			close(s.queue[q][0])
-			s.queue[q] = s.queue[q][1:]
+	for _, priority := range []int{1, 0} {
+		if len(l.waiters[priority]) > 0 {
+			close(l.waiters[priority][0])
+			l.waiters[priority] = l.waiters[priority][1:]
 			return
 		}
 	}
 
-	s.free++
+	l.free++
 }

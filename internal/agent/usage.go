@@ -16,71 +16,71 @@ import (
 )
 
 const (
-	// measureEvery is the time between two measurements of a task.
-	measureEvery = 10 * time.Second
-	// measureTimeout bounds one measurement of all tasks, and the request with it.
-	measureTimeout = 5 * time.Second
+	// usageInterval is the time between two measurements of a task.
+	usageInterval = 10 * time.Second
+	// usageTimeout bounds one measurement of all tasks, and the request with it.
+	usageTimeout = 5 * time.Second
 )
 
-// meter measures the tasks of the services that a manager names, for a manager that scales by it. Nothing waits for a
+// usageMeter measures the tasks of the services that a manager names, for a manager that scales by it. Nothing waits for a
 // measurement, and one that is lost is not sent again.
-type meter struct {
+type usageMeter struct {
 	mu       sync.Mutex
 	services []string // whose tasks are measured
 
-	before map[string]reading // by task, of the measurement before
+	previous map[string]usageSample // by task, of the measurement before
 }
 
-type reading struct {
+type usageSample struct {
 	at  time.Time
 	cpu uint64 // nanoseconds since the container started
 	// connections were begun to the task since somebody began to count.
 	connections uint64
 }
 
-func (m *meter) set(services []string) {
+func (m *usageMeter) setServices(services []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.services = services
 }
 
-// rate is what a container used since the measurement before; ok is false for the first.
-func (m *meter) rate(task string, s *container.StatsResponse, connections uint64, now time.Time) (u protocol.TaskUsage, ok bool) {
-	had, known := m.before[task]
-	r := reading{now, s.CPUStats.CPUUsage.TotalUsage, connections}
-	m.before[task] = r
-	took := r.at.Sub(had.at)
-	if !known || took <= 0 || r.cpu < had.cpu { // another container
+// addSample is what a container used since the measurement before; ok is false for the first.
+func (m *usageMeter) addSample(taskID string, stats *container.StatsResponse, connections uint64, now time.Time) (u protocol.TaskUsage, ok bool) {
+	prev, known := m.previous[taskID]
+	sample := usageSample{now, stats.CPUStats.CPUUsage.TotalUsage, connections}
+	m.previous[taskID] = sample
+	elapsed := sample.at.Sub(prev.at)
+	if !known || elapsed <= 0 || sample.cpu < prev.cpu { // another container
 		return u, false
 	}
 
 	// What the kernel takes back at once is no reason for more tasks: as docker stats shows it.
-	memory := s.MemoryStats.Usage
+	memory := stats.MemoryStats.Usage
 	for _, k := range []string{"total_inactive_file", "inactive_file"} {
-		if v, there := s.MemoryStats.Stats[k]; there && v <= memory {
+		if v, found := stats.MemoryStats.Stats[k]; found && v <= memory {
 			memory -= v
 			break
 		}
 	}
 
-	cpu := float64(r.cpu-had.cpu) / took.Seconds()
-	if connections >= had.connections { // otherwise they count from zero again
-		connections -= had.connections
+	cpu := float64(sample.cpu-prev.cpu) / elapsed.Seconds()
+	if connections >= prev.connections { // otherwise they count from zero again
+		connections -= prev.connections
 	}
 
 	return protocol.TaskUsage{
-		TaskID:      task,
+		TaskID:      taskID,
 		NanoCPUs:    int64(cpu),
 		MemoryBytes: int64(memory),
-		Connections: float64(connections) / took.Seconds(),
+		Connections: float64(connections) / elapsed.Seconds(),
 	}, true
 }
 
-// measure measures over a session until ctx ends.
-func (a *Agent) measure(ctx context.Context, rt http.RoundTripper) {
+// reportUsage measures over a session until ctx ends.
+func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 	m := &a.meter
-	m.before = map[string]reading{}
-	tick := time.NewTicker(measureEvery)
+	m.previous = map[string]usageSample{}
+	tick := time.NewTicker(usageInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -93,14 +93,14 @@ func (a *Agent) measure(ctx context.Context, rt http.RoundTripper) {
 		services := m.services
 		m.mu.Unlock()
 		if len(services) == 0 {
-			clear(m.before)
+			clear(m.previous)
 			continue
 		}
 
-		one, cancel := context.WithTimeout(ctx, measureTimeout)
-		for used := range slices.Chunk(a.used(one, services), protocol.MaxStatuses) {
-			req := protocol.UsageRequest{NodeID: a.cfg.NodeID, Tasks: used}
-			if err := protocol.Post(one, rt, protocol.PathUsage, req); err != nil && ctx.Err() == nil {
+		roundCtx, cancel := context.WithTimeout(ctx, usageTimeout)
+		for batch := range slices.Chunk(a.collectUsage(roundCtx, services), protocol.MaxStatuses) {
+			req := protocol.UsageRequest{NodeID: a.cfg.NodeID, Tasks: batch}
+			if err := protocol.Post(roundCtx, rt, protocol.PathUsage, req); err != nil && ctx.Err() == nil {
 				a.log.Debug("what tasks use was not taken", "error", err)
 			}
 		}
@@ -109,16 +109,16 @@ func (a *Agent) measure(ctx context.Context, rt http.RoundTripper) {
 	}
 }
 
-// used is what the services' tasks that run used since they were last measured.
-func (a *Agent) used(ctx context.Context, services []string) []protocol.TaskUsage {
+// collectUsage is what the services' tasks that run used since they were last measured.
+func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.TaskUsage {
 	a.mu.Lock()
 	var runners []*runner
-	for _, r := range a.tasks {
+	for _, r := range a.runners {
 		runners = append(runners, r)
 	}
 	a.mu.Unlock()
 
-	begun, err := a.cfg.Host.Connections()
+	counters, err := a.cfg.Host.Connections()
 	if err != nil {
 		a.log.Debug("connections were not counted", "error", err)
 	}
@@ -126,44 +126,44 @@ func (a *Agent) used(ctx context.Context, services []string) []protocol.TaskUsag
 	var out []protocol.TaskUsage
 	seen := map[string]bool{}
 	for _, r := range runners {
-		t, _, _ := r.now()
-		id := r.runs()
+		t, _, _ := r.watchTask()
+		id := r.runningContainerID()
 		if id == "" || !slices.Contains(services, t.ServiceID) {
 			continue
 		}
 
-		s, err := a.cfg.Engine.Stats(ctx, id)
-		if err != nil || s.Read.IsZero() {
+		stats, err := a.cfg.Engine.Stats(ctx, id)
+		if err != nil || stats.Read.IsZero() {
 			continue // it ended meanwhile
 		}
 
 		seen[t.ID] = true
-		if u, ok := a.meter.rate(t.ID, s, begunTo(t, begun), time.Now()); ok {
+		if u, ok := a.meter.addSample(t.ID, stats, connectionCount(t, counters), time.Now()); ok {
 			out = append(out, u)
 		}
 	}
 
-	for id := range a.meter.before {
+	for id := range a.meter.previous {
 		if !seen[id] {
-			delete(a.meter.before, id)
+			delete(a.meter.previous, id)
 		}
 	}
 
 	return out
 }
 
-// begunTo is how many connections were begun to the task.
-func begunTo(t *cluster.Task, begun map[netip.Addr]uint64) (n uint64) {
-	for _, at := range t.NetworksAttachments {
-		for _, p := range at.Addresses {
-			n += begun[p.Addr()]
+// connectionCount is how many connections were begun to the task.
+func connectionCount(t *cluster.Task, counters map[netip.Addr]uint64) (n uint64) {
+	for _, attachment := range t.NetworksAttachments {
+		for _, p := range attachment.Addresses {
+			n += counters[p.Addr()]
 		}
 	}
 	return n
 }
 
-// runs is the ID of the task's container while it runs.
-func (r *runner) runs() string {
+// runningContainerID is the ID of the task's container while it runs.
+func (r *runner) runningContainerID() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.status.State != swarm.TaskStateRunning || r.status.ContainerStatus == nil {
