@@ -15,23 +15,27 @@ import (
 )
 
 const (
-	// probeInterval is how often other nodes are looked at while nobody else does, answerTimeout bounds the answer.
+	// probeInterval is how often peers are probed while the swarm has no leader.
 	probeInterval = 2 * time.Second
-	probeTimeout  = time.Second
-	// maxMissedProbes is how many looks in a row a node does not answer before nothing new is sent to it.
-	maxMissedProbes = 2
-	// maxConcurrentProbes is how many nodes are looked at together.
+	// probeTimeout bounds one probe.
+	probeTimeout = time.Second
+	// maxMissedProbes is how many consecutive probes a peer must miss before new connections avoid it.
+	maxMissedProbes     = 2
 	maxConcurrentProbes = 64
 )
 
-// trustLeader says until when the swarm's leader is trusted to notice dead nodes: for three heartbeats after one that was taken.
+// trustLeader records that the leader can be relied on to detect dead nodes for the next three heartbeat periods. It
+// is called after every accepted heartbeat.
 func (a *Agent) trustLeader(period time.Duration) {
 	until := time.Now().Add(maxSilentPeriods * period)
 	a.leaderTrustedUntil.Store(&until)
 }
 
-// watchPeers keeps new connections from the tasks of nodes that do not answer while the swarm has no leader, which would say
-// so. A node is judged by a port that a task of it publishes, over the way that clients' packets take; whoever refuses lives.
+// watchPeers steers new connections away from unreachable nodes until ctx is done. That is normally the leader's job,
+// so it steps in only when heartbeats stop being accepted.
+//
+// A node is probed at a port published by one of its tasks, over the same path that client traffic takes. A refused
+// connection counts as alive.
 func (a *Agent) watchPeers(ctx context.Context) error {
 	a.trustLeader(protocol.DefaultHeartbeat)
 
@@ -48,7 +52,8 @@ func (a *Agent) watchPeers(ctx context.Context) error {
 
 		targets := a.applier.desiredState().Signs()
 		if time.Now().Before(*a.leaderTrustedUntil.Load()) {
-			// A new leader needs some heartbeats to notice who is dead; until then those that were stay so.
+			// There is a leader, but a new one needs a few heartbeats to detect dead nodes. Keep probing only the
+			// nodes already considered dead.
 			maps.DeleteFunc(targets, func(node string, _ netip.AddrPort) bool { return missed[node] < maxMissedProbes })
 		}
 
@@ -69,7 +74,7 @@ func (a *Agent) watchPeers(ctx context.Context) error {
 	}
 }
 
-// probePeers counts for each node how often in a row it did not answer.
+// probePeers probes each target once and updates missed, the number of consecutive failures by node ID.
 func (a *Agent) probePeers(ctx context.Context, targets map[string]netip.AddrPort, missed map[string]int) {
 	var mu sync.Mutex
 	var probes errgroup.Group
@@ -92,17 +97,17 @@ func (a *Agent) probePeers(ctx context.Context, targets map[string]netip.AddrPor
 		})
 	}
 
-	_ = probes.Wait() // they return none
+	_ = probes.Wait() // the probes never return an error
 }
 
-// desiredState is what the kernel is to be brought to.
+// desiredState returns the latest desired network state.
 func (n *networkApplier) desiredState() network.Desired {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.desired
 }
 
-// avoidNodes leaves the tasks of some nodes out from now on, and says whether those are others than before.
+// avoidNodes sets the nodes whose tasks get no new connections. It reports whether the set changed.
 func (n *networkApplier) avoidNodes(unreachable map[string]bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -19,8 +19,8 @@ type probeHost struct {
 
 func (h probeHost) Reachable(_ context.Context, addr netip.AddrPort) bool { return h.reachable(addr) }
 
-// Without a leader nobody says that a node is dead: its tasks get nothing new once it does not answer, until a leader has
-// taken them out itself, or it answers again.
+// Without a leader to mark nodes as down, the agent avoids an unreachable node's tasks until a leader removes them or
+// the node responds again.
 func TestUnreachablePeersAreAvoided(t *testing.T) {
 	local, remote := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 	d := network.Desired{Self: "n1", Ingress: &network.Ingress{

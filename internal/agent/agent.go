@@ -1,9 +1,30 @@
-// Package agent is a node's side of the swarm: it brings the node's containers and network to what a manager says and
-// reports what became of them.
+// Package agent runs the swarm's tasks on one node. It reconciles the node's containers and network with the
+// assignments from a manager, and reports the status of each task back.
 //
-// It decides the states of a task from accepted to its end, when a container is started, stopped and removed, and
-// which containers of an earlier life are still wanted. It owns the containers that carry the label
-// com.docker.swarm.task.id. It never plans and never stops anything because a manager is away.
+// The agent drives a task from the accepted state to a terminal one, and decides when its container is started,
+// stopped and removed. It owns all containers labeled com.docker.swarm.task.id and adopts them after a daemon
+// restart. It never schedules tasks, and never stops one because the managers are unreachable.
+//
+// # Terms
+//
+//   - A session is a connection to one manager. The manager streams frames over it; the agent sends heartbeats and
+//     task statuses.
+//   - A frame carries the node's assignments: tasks, networks, secrets and configs. The first frame of a session is
+//     complete; later ones hold only changes.
+//   - A record is an object in the managers' store. A finished task's container is kept until the task's record is
+//     deleted.
+//   - The version is the position in the Raft log that a frame reflects. Versions are comparable only within an
+//     epoch, which advances when the swarm's history is rewritten, as by a restore from backup.
+//   - Swarm time is the leader's clock. All task timestamps use it.
+//   - The routing mesh (Docker's ingress network) serves a published port on every node.
+//   - An attachment connects a standalone container to an overlay network. It arrives as a task with nothing to run.
+//
+// # Reading order
+//
+// [Agent.Run] starts the background loops. session.go receives frames, and assign.go hands each task to a runner, one
+// goroutine per task (runner.go). lifecycle.go has the runner's steps from pull to removal, and container.go
+// translates a task into a container spec. Statuses go back through outbox.go, while applier.go programs the network.
+// Each remaining file adds one feature.
 package agent
 
 import (
@@ -27,7 +48,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// Engine is what the agent needs of the container engine; see [engine.Engine] for what the methods promise.
+// Engine is the subset of [engine.Engine] that the agent uses.
 type Engine interface {
 	Create(ctx context.Context, s engine.Spec) (id string, warnings []string, err error)
 	Start(ctx context.Context, name string) error
@@ -42,7 +63,7 @@ type Engine interface {
 	InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error)
 }
 
-// Network brings the node's kernel to a desired state. Applying the same state again repairs what others broke.
+// Network programs the node's kernel with a desired state. Applying the same state again repairs any drift.
 type Network interface {
 	Apply(ctx context.Context, d network.Desired) error
 }
@@ -52,23 +73,23 @@ type Session struct {
 	RoundTripper http.RoundTripper
 	// Done is closed when the connection is lost. It may be nil.
 	Done <-chan struct{}
-	// Close ends the connection. It may be nil.
+	// Close closes the connection. It may be nil.
 	Close func()
 }
 
-// Config is what an [Agent] needs.
+// Config holds the settings and dependencies of an [Agent].
 type Config struct {
 	NodeID string
-	// Addr is the node's address as others see it: Node.Status.Addr.
+	// Addr is the node's advertised address, reported as Node.Status.Addr.
 	Addr       string
 	Engine     Engine
 	Network    Network
 	Host       Host
 	Membership Membership
-	// StateDir keeps the highest epoch and version seen.
+	// StateDir is the directory in which the agent persists the highest epoch and version it has seen.
 	StateDir string
-	// Parallel bounds the containers that are created or started at the same time; 0 is twice the number of CPUs, at
-	// least 4.
+	// Parallel limits how many containers are created, started or removed concurrently. Zero means twice the number
+	// of CPUs, but at least 4.
 	Parallel int
 	Log      *slog.Logger
 }
@@ -101,14 +122,14 @@ type Agent struct {
 	runnerGroup sync.WaitGroup                // counts the runners' goroutines
 }
 
-// New returns an agent that begins with [Agent.Run].
+// New returns an agent. Call [Agent.Run] to start it.
 func New(cfg Config) *Agent {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 
 	if cfg.Parallel <= 0 {
-		// A start waits about half its time for its shim and runc; more than two a CPU only take turns.
+		// A start spends about half its time waiting for the shim and runc, so two per CPU keep the machine busy.
 		cfg.Parallel = max(4, 2*runtime.GOMAXPROCS(0))
 	}
 
@@ -122,12 +143,12 @@ func New(cfg Config) *Agent {
 	}
 }
 
-// Run connects to managers and runs what they assign until ctx ends. Containers then go on; another agent on the same
-// data takes them over.
+// Run connects to the managers and runs the assigned tasks until ctx is done. Containers keep running after it
+// returns; the next agent on the same engine adopts them.
 func (a *Agent) Run(ctx context.Context) error {
 	mark, err := loadWatermark(a.cfg.StateDir)
 	if err != nil {
-		// Without it the agent believes the first manager it meets, which is better than no agent.
+		// Without the watermark the agent may trust a stale manager, which is still better than not running.
 		a.log.Warn("what the agent had seen of the swarm is lost", "error", err)
 	}
 
@@ -146,7 +167,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	return err
 }
 
-// persistWatermark writes what was seen once a second while it changes.
+// persistWatermark saves the watermark once a second if it has changed, and a last time when ctx is done.
 func (a *Agent) persistWatermark(ctx context.Context) error {
 	var saved watermark
 	tick := time.NewTicker(time.Second)
@@ -177,17 +198,19 @@ func (a *Agent) persistWatermark(ctx context.Context) error {
 	return nil
 }
 
-// swarmClock is swarm time as the manager's frames tell it, so that a node whose own clock is wrong starts and reports at
-// the right time.
+// swarmClock estimates swarm time from the timestamps of frames, so that a node with a wrong clock still starts tasks
+// on time and reports correct timestamps.
 type swarmClock struct {
 	mu         sync.Mutex
-	swarmTime  time.Time // swarm time
-	receivedAt time.Time // our time, with a monotonic reading
+	swarmTime  time.Time // from the last frame that set the clock
+	receivedAt time.Time // local arrival time of that frame, with a monotonic reading
 }
 
-// maxFrameDelay is how far the estimate may be ahead of a frame that was under way for a while.
+// maxFrameDelay is how far a frame's timestamp may lag the estimate before the clock is set back. A smaller lag is
+// attributed to network delay.
 const maxFrameDelay = time.Second
 
+// observe updates the estimate from a frame's timestamp.
 func (c *swarmClock) observe(at time.Time) {
 	if at.IsZero() {
 		return
@@ -200,6 +223,7 @@ func (c *swarmClock) observe(at time.Time) {
 	}
 }
 
+// now returns the estimated swarm time, or local time before the first frame.
 func (c *swarmClock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -138,7 +138,7 @@ func TestManyTasksAtOnce(t *testing.T) {
 			f.waitForState(fmt.Sprint("t", i), swarm.TaskStateRunning)
 		}
 
-		// A drain: everything is stopped at once, not one after the other.
+		// On a drain, all tasks are stopped concurrently.
 		for i := range 40 {
 			f.setDesired(fmt.Sprint("t", i), swarm.TaskStateShutdown)
 		}
@@ -463,7 +463,7 @@ func TestNodeDescriptionIsReported(t *testing.T) {
 	})
 }
 
-// A node whose clock is wrong reports and starts in swarm time.
+// A node with a wrong clock uses swarm time for starts and timestamps.
 func TestTimesAreTheSwarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

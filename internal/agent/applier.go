@@ -10,31 +10,32 @@ import (
 )
 
 const (
-	// applyTimeout bounds one application of the desired network.
+	// applyTimeout bounds one call of Network.Apply.
 	applyTimeout = time.Minute
-	// minApplyBackoff and applyAgainMax are the times between tries while it fails.
+	// minApplyBackoff and maxApplyBackoff bound the delay before a failed call is retried.
 	minApplyBackoff = 100 * time.Millisecond
 	maxApplyBackoff = 10 * time.Second
 )
 
-// networkApplier brings the kernel to the newest desired network, one application at a time.
+// networkApplier applies the latest desired network state in the background, one call at a time. States that are
+// superseded in the meantime are skipped.
 type networkApplier struct {
 	net  Network
 	wake chan struct{} // capacity 1
 
 	mu          sync.Mutex
 	desired     network.Desired
-	unreachable map[string]bool // nodes whose tasks get nothing new, see absent.go
-	dirty       bool            // want holds something that was not applied
+	unreachable map[string]bool // nodes whose tasks get no new connections; see watchPeers
+	dirty       bool            // there are changes to apply
 	status      networkStatus
-	changed     chan struct{} // closed when state changes
-	updated     chan struct{} // has a value when the kernel was changed and the manager does not know yet; capacity 1
+	changed     chan struct{} // closed and replaced when status changes
+	updated     chan struct{} // triggers an early heartbeat after the kernel was updated; capacity 1
 }
 
-// networkStatus is how far the kernel is.
+// networkStatus describes the progress of a networkApplier.
 type networkStatus struct {
-	applied uint64 // the version that the kernel holds
-	err     error  // why the newest is not applied
+	applied uint64 // the version in effect in the kernel
+	err     error  // the error of the last attempt
 }
 
 func newNetworkApplier(n Network) networkApplier {
@@ -46,8 +47,8 @@ func newNetworkApplier(n Network) networkApplier {
 	}
 }
 
-// setDesired says what is wanted now. If it only has a newer version, the kernel need not be touched. With anew, versions
-// begin again.
+// setDesired sets the state to apply. If changed is false, d differs only in its version and the kernel is left
+// alone. If newEpoch is true, versions have restarted, so the applied version is reset.
 func (n *networkApplier) setDesired(d network.Desired, changed, newEpoch bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -64,13 +65,14 @@ func (n *networkApplier) setDesired(d network.Desired, changed, newEpoch bool) {
 	}
 }
 
-// watchStatus returns the state and a channel that is closed when there is another.
+// watchStatus returns the current status and a channel that is closed when it changes.
 func (n *networkApplier) watchStatus() (networkStatus, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.status, n.changed
 }
 
+// run applies desired states until ctx is done, retrying failures with backoff.
 func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 	backoff := minApplyBackoff
 	var retry <-chan time.Time

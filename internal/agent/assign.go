@@ -10,8 +10,9 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// assignTasks gives a frame's tasks to their runners. held are the containers that were there before, by task; it is given
-// with a complete frame only, because before one nothing is known to be unwanted. a.mu is held.
+// assignTasks starts, updates and removes runners according to a frame. existing maps task IDs to the containers
+// already on the node. It is set only for a complete frame, since only that proves a container to be unassigned. The
+// caller must hold a.mu.
 func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 	a.updateAttachments(f)
 
@@ -43,6 +44,7 @@ func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 		return
 	}
 
+	// Anything missing from a complete frame has been deleted.
 	for id, r := range a.runners {
 		if !assigned[id] {
 			r.markDeleted()
@@ -54,7 +56,7 @@ func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 			continue
 		}
 
-		// Its record is gone: all that is known of the task is its container.
+		// Only the container is left. A runner for a placeholder task stops and removes it.
 		a.log.Info("removing the container of a task that is not assigned any more", "task", id, "container", containerID)
 		t := &cluster.Task{}
 		t.ID = id
@@ -64,7 +66,8 @@ func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 	}
 }
 
-// updateAttachments tells what a frame says of the attachments of the node's containers. a.mu is held.
+// updateAttachments tracks the attachments in a frame and passes any change on to the Membership. The caller must
+// hold a.mu.
 func (a *Agent) updateAttachments(f *protocol.Frame) {
 	changed := f.Complete
 	if f.Complete {
@@ -90,7 +93,8 @@ func (a *Agent) updateAttachments(f *protocol.Frame) {
 	}
 }
 
-// startRunner starts the runner of a task. a.mu is held.
+// startRunner starts the goroutine for a task. containerID names an existing container to adopt, if any. The caller
+// must hold a.mu.
 func (a *Agent) startRunner(t *cluster.Task, version uint64, containerID string) *runner {
 	r := newRunner(a, t, version, containerID)
 	a.runners[t.ID] = r
@@ -101,8 +105,8 @@ func (a *Agent) startRunner(t *cluster.Task, version uint64, containerID string)
 	return r
 }
 
-// handleRunnerExit forgets a runner, and begins anew if its task came back meanwhile: a swarm that was restored from a backup may
-// know a task again.
+// handleRunnerExit unregisters a finished runner. If the task was assigned again during its removal, which can happen
+// when the swarm is restored from a backup, it starts a new runner.
 func (a *Agent) handleRunnerExit(r *runner) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

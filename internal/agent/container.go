@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Docker's labels of a task's container.
+// The labels that Docker sets on a task's container.
 const (
 	labelTask        = "com.docker.swarm.task"
 	labelTaskID      = "com.docker.swarm.task.id"
@@ -25,15 +25,15 @@ const (
 	labelNodeID      = "com.docker.swarm.node.id"
 )
 
-// defaultGracePeriod is Docker's time between the stop signal and SIGKILL.
+// defaultGracePeriod is Docker's default delay between the stop signal and SIGKILL.
 const defaultGracePeriod = 10 * time.Second
 
-// taskName is Docker's name of a task: service.slot.id, or service.node.id for a task of a global service.
+// taskName returns Docker's name for a task: service.slot.id, or service.node.id in a global service.
 func taskName(t *cluster.Task) string {
 	return t.Name() + "." + t.ID
 }
 
-// gracePeriod is how long the task's container has to stop.
+// gracePeriod returns how long the task's container may take to stop before it is killed.
 func gracePeriod(t *cluster.Task) time.Duration {
 	if c := t.Spec.ContainerSpec; c != nil && c.StopGracePeriod != nil {
 		return *c.StopGracePeriod
@@ -41,8 +41,7 @@ func gracePeriod(t *cluster.Task) time.Duration {
 	return defaultGracePeriod
 }
 
-// containerSpec is the container of a task on the node. The error of a task that this version cannot run is for its
-// user.
+// containerSpec translates a task into a container spec. Errors are shown to the user in the task's status.
 func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	c := t.Spec.ContainerSpec
 	if c == nil {
@@ -85,6 +84,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	}, nil
 }
 
+// containerLabels merges the user's labels with Docker's task labels, which take precedence.
 func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map[string]string {
 	out := make(map[string]string, len(user)+6)
 	for k, v := range user {
@@ -100,7 +100,8 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 	return out
 }
 
-// stopTimeout is the grace period in whole seconds, rounded up, for who stops the container by itself.
+// stopTimeout returns the grace period rounded up to seconds, or nil if it is unset. It applies when the container is
+// stopped directly rather than by the agent.
 func stopTimeout(c *swarm.ContainerSpec) *int {
 	if c.StopGracePeriod == nil {
 		return nil
@@ -158,7 +159,7 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	return h, nil
 }
 
-// resourceLimits are what the container may use at most. Reservations are the business of placement.
+// resourceLimits returns the container's limits. Reservations only affect placement and are ignored here.
 func resourceLimits(r *swarm.ResourceRequirements) container.Resources {
 	var out container.Resources
 	if r == nil {
@@ -184,6 +185,7 @@ func resourceLimits(r *swarm.ResourceRequirements) container.Resources {
 	return out
 }
 
+// securityOptions translates privileges into the syntax of --security-opt.
 func securityOptions(p *swarm.Privileges) []string {
 	var out []string
 	if p.NoNewPrivileges {

@@ -187,7 +187,7 @@ func TestReportNeverGoesBack(t *testing.T) {
 		t.Errorf("the state went back: %+v", r.status)
 	}
 
-	// A manager takes news of the same state only with a later time, also from a clock that was set back.
+	// A manager accepts an update within one state only with a later timestamp, even if the clock was set back.
 	r.report(swarm.TaskStateReady, "prepared", "", nil)
 	if r.status.Message != "prepared" || !r.status.Timestamp.After(later) {
 		t.Errorf("the time went back: %+v", r.status)

@@ -7,15 +7,15 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// registryAuth are what the task's image is pulled with at the moment, nil for nothing, and a text that is the same for
-// the same ones.
+// registryAuth returns the current credentials for the task's image, or nil if there are none. It also returns their
+// encoded form, which can serve as a key.
 func (s *fileStore) registryAuth(t *cluster.Task) (auth *registry.AuthConfig, encoded string) {
 	f, ok := s.get(t.ServiceID)
 	if !ok || t.Spec.ContainerSpec == nil {
 		return nil, ""
 	}
 
-	// What cannot be read counts as none: the registry says that it wants some.
+	// Treat malformed credentials as missing. The registry will report it if it needs them.
 	byRepository, err := f.Credentials()
 	if err != nil {
 		return nil, ""

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestATaskIsPulledWithItsServicesCredentials runs tasks whose image only one user may have.
+// The image in this test can be pulled by one user only.
 func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -54,7 +54,7 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 			f.waitForState(id, swarm.TaskStateRunning)
 		}
 
-		// Those of one repository are not another's.
+		// Credentials apply only to their own repository.
 		for id, image := range map[string]string{"d": "r.example/team/other:1", "e": "r.example/team/bad:1"} {
 			n := newTask(id, 0)
 			n.Spec.ContainerSpec.Image = image

@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// createDriverSecret makes the secret s1, whose value a driver has.
+// createDriverSecret creates the driver-backed secret s1, and the config c1 that refers to it.
 func (f *fixture) createDriverSecret(tmpl *swarm.Driver) {
 	f.t.Helper()
 	f.update(func(tx *store.Tx) {
@@ -30,7 +30,7 @@ func (f *fixture) createDriverSecret(tmpl *swarm.Driver) {
 	f.createConfig("c1", "page", `{{secret "password"}}`, &swarm.Driver{Name: "golang"})
 }
 
-// TestADriverGivesEachTaskItsSecret has a driver that takes its time.
+// The driver in this test is slow, so the tasks have to wait for it.
 func TestADriverGivesEachTaskItsSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -72,7 +72,7 @@ func TestADriverGivesEachTaskItsSecret(t *testing.T) {
 			}
 		}
 
-		// A new session asks for no task whose container is there.
+		// A new session does not call the driver for tasks that already have a container.
 		f.link.Close()
 		settle(10 * time.Second)
 		if want := []string{"pass for a", "pass for b"}; !slices.Equal(asked, want) {
@@ -94,7 +94,7 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 			t.Errorf("the task says %q", st.Err)
 		}
 
-		// One that hangs has a deadline, and a task that is not wanted any more does not wait for it.
+		// A hanging driver times out, and does not delay a task's shutdown.
 		f.secretDriver = func(ctx context.Context, _ *cluster.Secret, _ *cluster.Task) ([]byte, error) {
 			<-ctx.Done()
 			return nil, fmt.Errorf("plugin vault: %w", ctx.Err())

@@ -10,10 +10,10 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// factsInterval is how often it is asked what of the node's facts has changed.
+// factsInterval is how often the node's facts are checked for changes.
 const factsInterval = 5 * time.Second
 
-// Facts are what the node says of itself beside its description.
+// Facts returns the properties that the node reports to the managers, except for its description.
 func (a *Agent) Facts() protocol.Facts {
 	return protocol.Facts{
 		Addr:       a.cfg.Addr,
@@ -24,8 +24,8 @@ func (a *Agent) Facts() protocol.Facts {
 	}
 }
 
-// reportFacts tells the manager when the disk becomes too full for new tasks and when it is not any more, how the node
-// encrypts once that is another way, and its addresses, until ctx ends. told is what the manager was told last.
+// reportFacts notifies the manager of changes to the node's disk-full state, encryption settings and addresses until
+// ctx is done. reported holds the facts that the manager already has.
 func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported protocol.Facts) {
 	tick := time.NewTicker(factsInterval)
 	defer tick.Stop()
@@ -45,7 +45,7 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 		report := protocol.NodeReport{NodeID: a.cfg.NodeID, Facts: &facts}
 		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
 		err := postWithTimeout(ctx, rt, statusTimeout, protocol.PathStatus, req)
-		if err != nil { // said again with the next tick
+		if err != nil { // retried on the next tick
 			a.log.Debug("reporting what changed of the node", "error", err)
 			continue
 		}

@@ -9,8 +9,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// The swarm learns when a node's disk is full, when it is not any more, and what it is at the begin of a session; what does
-// not change is not written.
+// The disk-full state is reported at the start of a session and on every change. An unchanged state is not rewritten.
 func TestAFullDiskIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

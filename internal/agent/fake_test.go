@@ -24,12 +24,12 @@ var (
 	_ agent.Network = (*fakeNetwork)(nil)
 )
 
-// fakeEngine keeps containers in memory. Its faults are set by the tests.
+// fakeEngine keeps containers in memory and lets tests inject faults.
 type fakeEngine struct {
 	mu         sync.Mutex
 	containers map[string]*fakeContainer // by ID
 	images     map[string]bool
-	remote     map[string]bool // what Pull finds
+	remote     map[string]bool // images that Pull can find
 	calls      map[string]int  // by method
 	serial     int
 
@@ -37,7 +37,7 @@ type fakeEngine struct {
 	fail                func(method, name string) error // may be nil
 	starting, maxStart  int
 	onStart             func(name string)
-	stopCode            int // that a container ends with when it is stopped
+	stopCode            int // exit code of a stopped container
 }
 
 type fakeContainer struct {
@@ -45,8 +45,8 @@ type fakeContainer struct {
 	spec          engine.Spec
 	state         container.State
 	changed       chan struct{}
-	timeout       *time.Duration // what Stop was given
-	ignoresSignal bool           // it ends only when it is killed
+	timeout       *time.Duration // as passed to Stop
+	ignoresSignal bool           // exits only when killed
 }
 
 func newFakeEngine(images ...string) *fakeEngine {
@@ -64,7 +64,7 @@ func newFakeEngine(images ...string) *fakeEngine {
 	return e
 }
 
-// beginCall counts a call and returns the fault that is set for it. e.mu is held when it returns.
+// beginCall locks e.mu, counts the call and returns any injected fault. The caller must unlock e.mu.
 func (e *fakeEngine) beginCall(method, name string) error {
 	e.mu.Lock()
 	e.calls[method]++
@@ -171,7 +171,7 @@ func (e *fakeEngine) Stop(ctx context.Context, name string, o engine.StopOptions
 	return nil
 }
 
-// exit ends a container.
+// exit makes a container exit with the given state.
 func (e *fakeEngine) exit(name string, s container.State) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -242,7 +242,7 @@ func (e *fakeEngine) Wait(ctx context.Context, name string, _ container.WaitCond
 	return out, nil
 }
 
-// Stats says that a container uses half a CPU and 64 MiB, 16 of which the kernel can take back.
+// Stats reports half a CPU and 64 MiB of memory, of which 16 MiB are reclaimable.
 func (e *fakeEngine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
 	s := &container.StatsResponse{ID: name, Read: time.Now()}
 	s.CPUStats.CPUUsage.TotalUsage = uint64(time.Now().UnixNano() / 2)
@@ -352,7 +352,7 @@ func (e *fakeEngine) WaitHealth(ctx context.Context, name string, known containe
 	}
 }
 
-// setFaults sets what fails from now on; nil for nothing.
+// setFaults installs a function that decides which calls fail. If it is nil, none do.
 func (e *fakeEngine) setFaults(f func(method, name string) error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -373,7 +373,7 @@ func (e *fakeEngine) setHealth(name string, s container.HealthStatus) {
 	c.set(st)
 }
 
-// get is a copy of a container, nil if there is none.
+// get returns a copy of a container, or nil if it does not exist.
 func (e *fakeEngine) get(name string) *fakeContainer {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -409,7 +409,7 @@ func (e *fakeEngine) running() int {
 	return n
 }
 
-// fakeNetwork remembers what it was given.
+// fakeNetwork records the last state that was applied.
 type fakeNetwork struct {
 	mu      sync.Mutex
 	current network.Desired

@@ -16,16 +16,17 @@ import (
 	"shoal.dev/shoal/internal/template"
 )
 
-// fileStore holds the secrets, configs and credentials of the node's tasks, in memory only, and what templates say of the
-// node.
+// fileStore holds the secrets, configs and registry credentials of the node's tasks, which the protocol calls files.
+// They are kept in memory only.
 type fileStore struct {
 	mu      sync.Mutex
-	files   map[string]protocol.File // by ID
-	arrived chan struct{}            // closed when there are other files; nil if nobody waits
-	node    template.Node
+	files   map[string]protocol.File // by secret or config ID; credentials by service ID
+	arrived chan struct{}            // closed when files arrive; nil if there are no waiters
+	node    template.Node            // the values of {{.Node}} in templates
 }
 
-// add takes what a frame brings. What it drops is dropped by drop, after the tasks have heard.
+// add stores the files of a frame; a complete frame replaces all files. The frame's dropped files are passed to
+// remove separately, after the runners have been updated.
 func (s *fileStore) add(f *protocol.Frame) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,11 +45,12 @@ func (s *fileStore) add(f *protocol.Frame) {
 	}
 }
 
-// fileWaitNoticeDelay is how long a task waits for its files before it says so. Most come with it, or at once after it.
+// fileWaitNoticeDelay is how long a task waits for its files before its status shows the wait. Most files arrive with
+// the task or right after it.
 const fileWaitNoticeDelay = time.Second
 
-// waitForFiles waits until none of the task's files is still to come. say is told for which ones, if that takes its time. The error is
-// ctx's.
+// waitForFiles blocks until none of the task's files is pending or ctx is done. If that takes a while, it calls
+// notify once with a message for the user.
 func (s *fileStore) waitForFiles(ctx context.Context, t *cluster.Task, notify func(string)) error {
 	notice := time.NewTimer(fileWaitNoticeDelay)
 	defer notice.Stop()
@@ -68,8 +70,8 @@ func (s *fileStore) waitForFiles(ctx context.Context, t *cluster.Task, notify fu
 	}
 }
 
-// pendingFiles says in words which of the task's files are still to come. news is closed when it is worth to look again; nil if all
-// are there.
+// pendingFiles summarizes the task's pending files, as in "2 secrets and 1 config", and returns a channel that is
+// closed when more files arrive. The channel is nil if nothing is pending.
 func (s *fileStore) pendingFiles(t *cluster.Task) (summary string, arrived <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,6 +126,7 @@ func (s *fileStore) remove(ids []string) {
 	}
 }
 
+// setNode records the node's properties for use in templates.
 func (s *fileStore) setNode(nodeID string, d swarm.NodeDescription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +145,7 @@ func (s *fileStore) get(id string) (protocol.File, bool) {
 	return f, ok
 }
 
-// getForTask is a secret or config as the task has it: one that a driver keeps may be another for every task.
+// getForTask returns a secret or config. It prefers a value specific to the task, as a secret driver provides.
 func (s *fileStore) getForTask(t *cluster.Task, id string) (protocol.File, bool) {
 	if f, ok := s.get(protocol.OwnFile(id, t.ID)); ok {
 		return f, true
@@ -156,8 +159,8 @@ func (s *fileStore) templateNode() template.Node {
 	return s.node
 }
 
-// expandedSpec is the container of a task with its templates expanded and its secrets and configs in it. The error of a
-// task that cannot have one is for its user, and shows no secret's bytes.
+// expandedSpec returns the task's container spec with templates expanded and secrets and configs added. Errors are
+// shown to the user and never contain secret data.
 func (s *fileStore) expandedSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	if t.Spec.ContainerSpec == nil {
 		return containerSpec(t, nodeID)
@@ -182,7 +185,7 @@ func (s *fileStore) expandedSpec(t *cluster.Task, nodeID string) (engine.Spec, e
 // expandFunc expands the template in the payload of a secret or config.
 type expandFunc func(*cluster.Task, template.Node, template.Files, []byte) ([]byte, error)
 
-// containerFiles are the files of the task's secrets and configs.
+// containerFiles returns the secrets and configs to mount in the task's container.
 func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]engine.File, error) {
 	var out []engine.File
 	payload := func(id string) ([]byte, bool) {

@@ -38,7 +38,7 @@ func (f *fixture) createConfig(id, name, payload string, tmpl *swarm.Driver) {
 	})
 }
 
-// taskWithFiles is a task that uses the secret s1 and the config c1.
+// taskWithFiles returns a task that uses the secret s1 and the config c1.
 func taskWithFiles(id string) *cluster.Task {
 	t := newTask(id, 0)
 	c := t.Spec.ContainerSpec
@@ -101,7 +101,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 			t.Errorf("inspect %+v, %v", in.Config, err)
 		}
 
-		// The agent writes what it has seen, and no secret.
+		// The state directory must not contain the secret.
 		settle(5 * time.Second)
 		stop()
 		err = filepath.WalkDir(f.dir, func(path string, d fs.DirEntry, err error) error {
@@ -120,7 +120,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 			t.Error(err)
 		}
 
-		// The next life takes the container over as it is.
+		// A restarted agent adopts the container unchanged.
 		f.startAgent()
 		settle(5 * time.Second)
 		if d := cmp.Diff(want, eng.Files(st.ContainerStatus.ContainerID)); d != "" {
@@ -135,7 +135,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 	})
 }
 
-// TestATaskWaitsForItsFiles gives a node more files than go with the frame that brings the task.
+// The task in this test has more files than fit in the frame that assigns it.
 func TestATaskWaitsForItsFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

@@ -32,21 +32,21 @@ type fixture struct {
 	eng          *fakeEngine
 	net          *fakeNetwork
 	dir          string
-	customEngine agent.Engine  // instead of eng, if not nil
-	diskFull     atomic.Int64  // what the agent finds its disk to be full with
-	counterReads atomic.Uint64 // how often connections were counted
-	// firewallWarning is the text of what drops tasks' packets.
+	customEngine agent.Engine  // replaces eng if not nil
+	diskFull     atomic.Int64  // result of Host.DiskFull
+	counterReads atomic.Uint64 // number of Host.Connections calls
+	// firewallWarning holds the result of Host.FirewallWarning.
 	firewallWarning atomic.Value
 
-	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error) // of secrets
-	listens      func(pid int) (bool, error)                                           // what the agent finds of containers' sockets; nil: it does not look
+	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error)
+	listens      func(pid int) (bool, error) // overrides Host.Listens if not nil
 
 	mu      sync.Mutex
-	handler http.Handler                              // what the agent connects to
-	wrap    func(http.RoundTripper) http.RoundTripper // of each new connection
-	link    *memhttp.Link                             // the newest
+	handler http.Handler                              // the manager that the agent connects to
+	wrap    func(http.RoundTripper) http.RoundTripper // applied to each new connection
+	link    *memhttp.Link                             // the latest connection
 	dials   int
-	down    bool // nothing can be reached
+	down    bool // dials fail
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -104,7 +104,7 @@ func runInBackground(t *testing.T, fn func(context.Context) error) (stop func())
 	return stop
 }
 
-// startAgent runs an agent on the bench's engine.
+// startAgent starts an agent on the fixture's engine.
 func (f *fixture) startAgent() (stop func()) {
 	eng := agent.Engine(f.eng)
 	if f.customEngine != nil {
@@ -124,7 +124,7 @@ func (f *fixture) startAgent() (stop func()) {
 	return runInBackground(f.t, a.Run)
 }
 
-// fixtureHost answers with the values that the test has set.
+// fixtureHost returns the values that the test has set.
 type fixtureHost struct {
 	agenttest.Host
 	fixture *fixture
@@ -197,7 +197,7 @@ func (f *fixture) update(fn func(*store.Tx)) {
 	}
 }
 
-// newTask is a task of n1, with an address on the mesh if addr is not 0.
+// newTask returns a task assigned to n1. Unless addr is 0, it has the mesh address 10.0.0.addr.
 func newTask(id string, addr byte) *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
 	t.ID, t.ServiceID, t.Slot, t.NodeID, t.DesiredState = id, "svc", 1, "n1", swarm.TaskStateRunning
@@ -222,7 +222,7 @@ func (f *fixture) createTasks(tasks ...*cluster.Task) {
 	})
 }
 
-// setDesired sets a task's desired state, and that no node sends it connections any more.
+// setDesired sets a task's desired state and marks it as released by the load balancers.
 func (f *fixture) setDesired(id string, s swarm.TaskState) {
 	f.t.Helper()
 	f.updateTask(id, func(t *cluster.Task) { t.DesiredState, t.Released = s, true })
@@ -255,14 +255,14 @@ func (f *fixture) status(id string) swarm.TaskStatus {
 	return t.Status
 }
 
-// waitForState waits until the task is in the state.
+// waitForState waits until the task is in the given state and returns its status.
 func (f *fixture) waitForState(id string, want swarm.TaskState) swarm.TaskStatus {
 	f.t.Helper()
 	f.waitUntil(string("task "+id+" is "+string(want)), func() bool { return f.status(id).State == want })
 	return f.status(id)
 }
 
-// waitUntil waits, a minute at most, until the condition holds.
+// waitUntil waits up to a minute for ok to return true.
 func (f *fixture) waitUntil(what string, ok func() bool) {
 	f.t.Helper()
 	for range 60_000 {
@@ -278,7 +278,7 @@ func (f *fixture) waitUntil(what string, ok func() bool) {
 	f.t.Fatalf("not within a minute: %s (task a: %+v)", what, t)
 }
 
-// settle lets everything happen that happens by itself within d.
+// settle advances the fake clock by d and waits until all goroutines are blocked.
 func settle(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()

@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// genericResourceEnv is how a container learns which generic resources it was given, in Docker's form:
-// DOCKER_RESOURCE_KIND=NUMBER or the names.
+// genericResourceEnv returns the environment variables that list a container's generic resources. As in Docker,
+// DOCKER_RESOURCE_<KIND> is set to a count or to comma-separated names.
 func genericResourceEnv(given []swarm.GenericResource) []string {
 	values := map[string][]string{}
 	for _, r := range given {

@@ -12,14 +12,13 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// unhealthyContainer is why a task failed whose container its health check condemned; Docker's words.
+// unhealthyContainer is Docker's error text for a task that failed its health check.
 const unhealthyContainer = "dockerexec: unhealthy container"
 
-// healthResult is what became of a container's health checks.
+// healthResult records whether a container was stopped for being unhealthy.
 type healthResult struct{ unhealthy atomic.Bool }
 
-// startHealthMonitor follows the health of a container that runs: its task runs once it is healthy, and it is stopped when it
-// is unhealthy. The function that is returned ends that; it must be called.
+// startHealthMonitor runs monitorHealth in a goroutine. The caller must call stop, which waits for it to exit.
 func (r *runner) startHealthMonitor(ctx context.Context) (result *healthResult, stop func()) {
 	result = &healthResult{}
 	ctx, cancel := context.WithCancel(ctx)
@@ -36,6 +35,8 @@ func (r *runner) startHealthMonitor(ctx context.Context) (result *healthResult, 
 	}
 }
 
+// monitorHealth reports the task as running once its container is healthy, and stops the container if it becomes
+// unhealthy.
 func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 	known := container.HealthStatus("")
 	backoff := minEngineBackoff
@@ -60,12 +61,13 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 		case container.NoHealthcheck:
 			return
 		case container.Healthy:
-			if cluster.Before(r.state(), swarm.TaskStateRunning) { // else it has been running, also before the daemon was started again
+			// A task that is already running, perhaps since before a daemon restart, keeps its timestamp.
+			if cluster.Before(r.state(), swarm.TaskStateRunning) {
 				r.report(swarm.TaskStateRunning, "started", "", nil)
 			}
 		case container.Unhealthy:
-			// Docker fails the task when the container has gone, so that the next one has its slot, its ports and its volumes
-			// for itself.
+			// As in Docker, the task fails only after its container has exited, so that the replacement finds the
+			// slot, ports and volumes free.
 			result.unhealthy.Store(true)
 			r.log.Warn("the container is unhealthy and is stopped", "container", r.containerID)
 			r.stopContainer(ctx)
@@ -75,15 +77,16 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 }
 
 const (
-	// listenTimeout is how long a container that nobody checks has for its first socket. Most need some milliseconds; one
-	// that never listens, or only later, is not held up any longer, since Docker does not wait at all.
+	// listenTimeout is how long a container without a health check gets to start listening. Most need milliseconds.
+	// The limit is short because some never listen, and Docker does not wait at all.
 	listenTimeout = time.Second
-	// listenPollInterval is the time between two looks.
+	// listenPollInterval is how often the container's sockets are checked.
 	listenPollInterval = 5 * time.Millisecond
 )
 
-// waitUntilListening waits until the container of a task listens that is to get connections from the routing mesh as soon as it runs, so
-// that none is refused. A health check knows better, if there is one.
+// waitUntilListening waits briefly for the container to accept connections. The routing mesh sends a task traffic as
+// soon as it is reported running, so an earlier report would cause refused connections. It skips tasks that are not
+// on the mesh or have a health check.
 func (r *runner) waitUntilListening(taskCtx context.Context, info *container.InspectResponse) {
 	if info.State.Health != nil || !meshAddr(r.currentTask()).IsValid() {
 		return
@@ -94,7 +97,7 @@ func (r *runner) waitUntilListening(taskCtx context.Context, info *container.Ins
 	defer cancel()
 
 	for {
-		// That it cannot be told is no reason to wait: the container may have ended.
+		// Give up on an error: the container may have exited.
 		if ok, err := r.agent.cfg.Host.Listens(info.State.Pid); ok || err != nil {
 			return
 		}

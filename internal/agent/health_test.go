@@ -44,7 +44,7 @@ func TestATaskRunsOnceItIsHealthy(t *testing.T) {
 	})
 }
 
-// Many tasks that are not healthy yet take no place from those that are to start.
+// Tasks that wait for their health check do not block other tasks from starting.
 func TestUnhealthyTasksHoldNobodyUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -62,8 +62,8 @@ func TestUnhealthyTasksHoldNobodyUp(t *testing.T) {
 func TestUnhealthy(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
-		healthy bool // before
-		code    int  // that it stops with
+		healthy bool // the container is healthy at first
+		code    int  // exit code when stopped
 		err     string
 	}{
 		{"while it starts", false, 143, "task: non-zero exit (143): dockerexec: unhealthy container"},
@@ -82,7 +82,7 @@ func TestUnhealthy(t *testing.T) {
 					f.waitForState("a", swarm.TaskStateRunning)
 				}
 
-				// An engine that fails for a moment changes nothing.
+				// Transient engine errors do not affect the outcome.
 				fails := 3
 				f.eng.setFaults(func(method, _ string) error {
 					if method == "Stop" && fails > 0 {
@@ -107,7 +107,7 @@ func TestUnhealthy(t *testing.T) {
 	}
 }
 
-// A container that ends by itself before it is healthy has failed for its own reason.
+// A container that exits before it is healthy fails with its own exit code.
 func TestEndsBeforeItIsHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -121,7 +121,7 @@ func TestEndsBeforeItIsHealthy(t *testing.T) {
 	})
 }
 
-// What an agent does not see because it is away, the next one finds.
+// A restarted agent picks up health changes that happened while it was down.
 func TestHealthWhileAway(t *testing.T) {
 	for _, tc := range []struct {
 		name          string
@@ -190,7 +190,7 @@ func TestHealthThatCannotBeFollowed(t *testing.T) {
 	})
 }
 
-// A task that connections are sent to as soon as it runs does not run before it can take them, unless that takes long.
+// A task on the routing mesh is reported as running once it listens, or after a timeout.
 func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
@@ -248,7 +248,7 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 	}
 }
 
-// A task that is not wanted any more waits for nothing.
+// A shutdown interrupts the wait for a listening socket.
 func TestATaskThatDoesNotListenStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// Host answers the agent's questions about the machine it runs on. Its methods are called concurrently; those without
+// Host gives the agent information about the machine it runs on. Its methods are called concurrently; those without
 // arguments are polled every few seconds and must be cheap.
 type Host interface {
 	// Describe returns the node's description, which is sent at the start of each session.
@@ -43,8 +43,8 @@ type Membership interface {
 	OnManagers(managers []swarm.Peer)
 	// OnNodes receives the routing mesh, which lists all nodes, whenever it changes.
 	OnNodes(mesh *network.Ingress)
-	// OnAttachments receives the overlay attachments of the node's plain containers, at the start of a session and
-	// whenever they change.
+	// OnAttachments receives the overlay attachments of the node's standalone containers, at the start of a session
+	// and whenever they change.
 	OnAttachments(attachments []cluster.Attachment)
 	// OnRole receives the node's desired role with every heartbeat.
 	OnRole(desired swarm.NodeRole)

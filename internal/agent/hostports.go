@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// hostPorts are the ports that the task's container publishes on the node, in the engine's terms.
+// hostPorts returns the exposed ports and bindings for the task's host-mode ports.
 func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 	if len(t.HostPorts) == 0 {
 		return nil, nil, nil
@@ -48,7 +48,7 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 	return exposed, bindings, nil
 }
 
-// hostAddresses are those of the node's that the task's ports are published at; the zero address is all.
+// hostAddresses returns the local addresses to bind the task's host-mode ports to. The zero address means all.
 func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 	publishing, err := cluster.PublishingOf(t.Labels)
 	if err != nil || publishing == nil || len(publishing.At) == 0 {
@@ -77,7 +77,7 @@ func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 	return addrs, nil
 }
 
-// portStatus is what the node's ports are that lead to the task's container, in the order of their numbers.
+// portStatus returns the host ports bound to the task's container, sorted.
 func portStatus(t *cluster.Task, info *container.InspectResponse) swarm.PortStatus {
 	var st swarm.PortStatus
 	if len(t.HostPorts) == 0 || info.NetworkSettings == nil {

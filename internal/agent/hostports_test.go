@@ -60,7 +60,7 @@ func TestHostPorts(t *testing.T) {
 	}
 }
 
-// TestHostPortsAtAddresses: a service may want its ports at some of the node's addresses only.
+// A service can restrict its host ports to some of the node's addresses.
 func TestHostPortsAtAddresses(t *testing.T) {
 	task := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080)}}
 	task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}

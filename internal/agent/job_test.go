@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/engine/fake"
 )
 
-// The task of a job wants to be complete. It runs once, and not again when the node begins anew.
+// A job's task runs once, and not again after the agent restarts.
 func TestAJobsTaskRunsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

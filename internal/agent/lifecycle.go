@@ -17,20 +17,24 @@ import (
 const (
 	listTimeout    = 30 * time.Second
 	inspectTimeout = 30 * time.Second
-	// engineCallTimeout bounds a creation or a start that has a slot; a loaded machine needs some seconds.
+	// engineCallTimeout bounds one create, start or remove call, not counting the wait for the limiter. A loaded
+	// machine needs several seconds.
 	engineCallTimeout = 2 * time.Minute
 	// pullTimeout bounds the pull of one image.
 	pullTimeout = time.Hour
-	// killTimeout is what an engine may need to kill a container after its grace period.
+	// killTimeout is how long the engine gets to kill a container after its grace period.
 	killTimeout = time.Minute
-	// minEngineBackoff and engineAgainMax are the times between tries of what must succeed in the end.
+	// minEngineBackoff and maxEngineBackoff bound the delay between retries of an engine call.
 	minEngineBackoff = 200 * time.Millisecond
 	maxEngineBackoff = 10 * time.Second
 )
 
-// execute brings the task to running and waits for its end. It returns nil for a task that is complete, errStop if the task
-// is not wanted any more, and else why it failed. ctx is the agent's: a creation or a start that has begun is not cut
-// off by a stop.
+// execute starts or adopts the task's container and waits for it to exit. It returns nil if the task completed,
+// errStopRequested if the task should stop, and otherwise the reason it failed.
+//
+// The steps in this file take two contexts. ctx is canceled when the agent shuts down; taskCtx is also canceled when
+// the task should stop. Waits use taskCtx, but create and start calls use ctx, so that a stop request never
+// interrupts one halfway.
 func (r *runner) execute(ctx, taskCtx context.Context) error {
 	if err := context.Cause(taskCtx); err != nil {
 		return err
@@ -38,7 +42,7 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 
 	taskState := r.state()
 	if r.containerID == "" && !cluster.Before(taskState, swarm.TaskStateStarting) {
-		// It was started in an earlier life and nothing is left of it. It must not be started a second time.
+		// The task was started earlier and its container has disappeared. A task must never start twice.
 		id := taskName(r.currentTask())
 		if c := r.containerStatus(); c != nil && c.ContainerID != "" {
 			id = c.ContainerID
@@ -81,7 +85,7 @@ func (r *runner) containerStatus() *swarm.ContainerStatus {
 	return r.status.ContainerStatus
 }
 
-// alreadyReported says whether the container runs as it was last reported.
+// alreadyReported reports whether the task's status has this container's ID and PID.
 func (r *runner) alreadyReported(info *container.InspectResponse) bool {
 	known := r.containerStatus()
 	return known != nil && *known == *runningStatus(info)
@@ -91,7 +95,7 @@ func runningStatus(info *container.InspectResponse) *swarm.ContainerStatus {
 	return &swarm.ContainerStatus{ContainerID: info.ID, PID: info.State.Pid}
 }
 
-// prepareAndStart makes the container, unless it is there, and starts it when the task is due.
+// prepareAndStart creates the container if necessary and starts it when the task is due.
 func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	t := r.currentTask()
 	r.report(swarm.TaskStateAccepted, "accepted", "", nil)
@@ -134,7 +138,7 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	return nil
 }
 
-// startContainer starts the container when a slot is free.
+// startContainer starts the container as soon as the limiter allows, and inspects it.
 func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.InspectResponse, error) {
 	if err := r.agent.limiter.acquire(taskCtx, true); err != nil {
 		return nil, err
@@ -150,13 +154,14 @@ func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.Inspec
 	return r.inspectContainer(ctx)
 }
 
-// reportStarted reports that the container runs. Its task does only once it is healthy, if it has a health check.
+// reportStarted reports the task as running, or as starting if it has yet to pass its health check.
 func (r *runner) reportStarted(info *container.InspectResponse) {
 	r.recordPorts(info)
 
 	awaitsHealth := info.State.Health != nil && info.State.Health.Status != container.Healthy
 	if awaitsHealth && cluster.Before(r.state(), swarm.TaskStateRunning) {
-		if r.state() != swarm.TaskStateStarting || !r.alreadyReported(info) { // it has been starting since it was said first
+		// Repeating an unchanged status would reset its timestamp.
+		if r.state() != swarm.TaskStateStarting || !r.alreadyReported(info) {
 			r.report(swarm.TaskStateStarting, "starting", "", runningStatus(info))
 		}
 		return
@@ -165,8 +170,8 @@ func (r *runner) reportStarted(info *container.InspectResponse) {
 	r.report(swarm.TaskStateRunning, "started", r.firewallWarning(), runningStatus(info))
 }
 
-// pullImage fetches an image, once for all tasks that need it at the time. An image that its digest names and that is here
-// needs no registry. Its error matters only if the image is not here then, as in Docker.
+// pullImage pulls the task's image, unless it is pinned by digest and already present. Concurrent tasks share one
+// pull. As in Docker, an error matters only if there is no local copy of the image.
 func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, ...any) }, t *cluster.Task) error {
 	ref := t.Spec.ContainerSpec.Image
 	if strings.Contains(ref, "@sha256:") {
@@ -178,7 +183,7 @@ func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, .
 		}
 	}
 
-	// Who may pull what somebody else may is not known here: tasks share a pull if they have the same credentials.
+	// Only tasks with the same credentials share a pull, because their access rights may differ otherwise.
 	auth, authKey := a.files.registryAuth(t)
 	done := a.pulls.DoChan(ref+" "+authKey, func() (any, error) {
 		ctx, cancel := context.WithTimeout(a.runCtx, pullTimeout)
@@ -198,6 +203,8 @@ func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, .
 	}
 }
 
+// createContainer creates the container and sets r.containerID. If the image is missing, pullErr is given as the
+// cause.
 func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec, pullErr error) error {
 	if err := r.agent.limiter.acquire(taskCtx, false); err != nil {
 		return err
@@ -217,7 +224,7 @@ func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec,
 	case err == nil:
 		return nil
 	case errdefs.IsConflict(err) || errdefs.IsAlreadyExists(err):
-		// An earlier try of ours succeeded without our knowing.
+		// An earlier attempt may have succeeded even though it returned an error. If so, adopt its container.
 		info, inspectErr := r.inspectByName(ctx, spec.Name)
 		if inspectErr == nil && info.Config.Labels[labelTaskID] == r.id {
 			r.containerID = info.ID
@@ -235,8 +242,8 @@ func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec,
 	return err
 }
 
-// retryWhileUnavailable repeats an operation of the engine while the engine is not available. Every try has its own deadline, and none
-// begins once the task is not wanted.
+// retryWhileUnavailable calls op, retrying with backoff while the engine is unavailable. Each attempt has its own
+// timeout, and none starts after taskCtx is canceled.
 func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(context.Context) error) error {
 	backoff := minEngineBackoff
 	for {
@@ -260,6 +267,7 @@ func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(con
 	}
 }
 
+// sleepContext sleeps for d. If ctx is done first, it returns the cause.
 func sleepContext(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -269,14 +277,15 @@ func sleepContext(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// waitUntilDue waits until the task is to run: it is wanted running, its time has come and the network is there.
+// waitUntilDue blocks until the task may start: its desired state has reached running, its start time has passed, and
+// the network is ready.
 func (r *runner) waitUntilDue(taskCtx context.Context) error {
 	for {
 		t, _, changed := r.watchTask()
 		var timer <-chan time.Time
 		delay := t.StartAt.Sub(r.agent.clock.now())
 		switch {
-		case cluster.Before(t.DesiredState, swarm.TaskStateRunning):
+		case cluster.Before(t.DesiredState, swarm.TaskStateRunning): // wait for an update
 		case delay > 0:
 			timer = time.After(delay)
 		default:
@@ -292,8 +301,8 @@ func (r *runner) waitUntilDue(taskCtx context.Context) error {
 	}
 }
 
-// waitForNetwork waits until the kernel holds what came with the task. A task that is on no network does not wait for one
-// that fails.
+// waitForNetwork blocks until the network state from the frame that assigned the task has been applied. If applying
+// fails, only tasks on the routing mesh keep waiting.
 func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
 	reported := ""
 	for {
@@ -315,7 +324,7 @@ func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
 	}
 }
 
-// waitForExit waits for the container's end, which it brings about itself if the container is unhealthy.
+// waitForExit waits for the container to exit, and monitors its health in the meantime.
 func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 	health, stopMonitor := r.startHealthMonitor(taskCtx)
 	defer stopMonitor()
@@ -350,7 +359,7 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 	}
 }
 
-// handleExit reports how the container ended.
+// handleExit reports the task as complete after a clean exit. Otherwise it returns an *exitError.
 func (r *runner) handleExit(ctx context.Context, code int, unhealthy bool) error {
 	if unhealthy {
 		return &exitError{code: code, reason: unhealthyContainer}
@@ -378,6 +387,7 @@ func (r *runner) inspectContainer(ctx context.Context) (*container.InspectRespon
 	return r.inspectByName(ctx, r.containerID)
 }
 
+// inspectByName inspects a container by name or ID. On success, State and Config are not nil.
 func (r *runner) inspectByName(ctx context.Context, name string) (*container.InspectResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
@@ -390,12 +400,13 @@ func (r *runner) inspectByName(ctx context.Context, name string) (*container.Ins
 	return info, err
 }
 
-// shutDown stops the container of a task that ended or is not wanted. It is false if ctx ended before.
+// shutDown stops the task's container, if any, and reports the task as shut down unless it is already in a terminal
+// state. It returns false if ctx is done first.
 func (r *runner) shutDown(ctx context.Context) bool {
 	terminal := cluster.Terminal(r.state())
 	var c *swarm.ContainerStatus
 	if r.containerID == "" && !terminal {
-		// A creation that was cut off may have left one.
+		// An interrupted create call may have left a container behind.
 		info, err := r.inspectByName(ctx, taskName(r.currentTask()))
 		if err == nil && info.Config.Labels[labelTaskID] == r.id {
 			r.containerID = info.ID
@@ -419,7 +430,7 @@ func (r *runner) shutDown(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// stopContainer stops the container, with the task's grace period. It is false if ctx ended before.
+// stopContainer stops the container with the task's grace period. It returns false if ctx is done first.
 func (r *runner) stopContainer(ctx context.Context) bool {
 	opts := engine.StopOptions{}
 	grace := defaultGracePeriod
@@ -435,7 +446,7 @@ func (r *runner) stopContainer(ctx context.Context) bool {
 	})
 }
 
-// removeContainer deletes the container.
+// removeContainer removes the task's container, if any, retrying until ctx is done.
 func (r *runner) removeContainer(ctx context.Context) {
 	if r.containerID == "" {
 		return
@@ -453,7 +464,8 @@ func (r *runner) removeContainer(ctx context.Context) {
 	})
 }
 
-// retryUntilDone repeats what has to succeed in the end, until it does or the container is gone. It is false if ctx ended.
+// retryUntilDone calls op with backoff until it succeeds or the container no longer exists. It returns false if ctx
+// is done first. verb names the operation in the log.
 func (r *runner) retryUntilDone(ctx context.Context, verb string, op func() error) bool {
 	for backoff := minEngineBackoff; ; backoff = min(2*backoff, maxEngineBackoff) {
 		err := op()

@@ -6,8 +6,8 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// checkClockSkew says when this node's clock begins or ceases to differ from the manager's, which answered a heartbeat
-// somewhen between two times of this clock.
+// checkClockSkew compares the manager's time in a heartbeat response with the midpoint of the round trip. It passes
+// the offset to the Membership and logs when the clocks drift apart or agree again.
 func (a *Agent) checkClockSkew(sent, received, managerTime time.Time) {
 	if managerTime.IsZero() {
 		return

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 )
 
-// watermark is the newest state of the swarm that the agent knows of. It outlives the process, so that after a restart a
-// manager that is behind is not believed.
+// watermark is the newest epoch and version that the agent has seen. It is persisted so that the agent rejects frames
+// from a stale manager even after a restart.
 type watermark struct {
 	Epoch   uint64
 	Version uint64
@@ -18,7 +18,7 @@ type watermark struct {
 
 const watermarkFile = "agent.json"
 
-// loadWatermark reads what saveSeen wrote; nothing is the zero value.
+// loadWatermark reads the watermark from dir. It returns the zero value if none was saved.
 func loadWatermark(dir string) (watermark, error) {
 	var mark watermark
 	b, err := os.ReadFile(filepath.Join(dir, watermarkFile))
@@ -35,7 +35,8 @@ func loadWatermark(dir string) (watermark, error) {
 	return mark, nil
 }
 
-// saveWatermark replaces the file whole. It reaches the disk at once only if durable, which a new epoch is worth.
+// saveWatermark atomically replaces the watermark in dir. It syncs the file only if durable is set, which is worth
+// the cost for a new epoch.
 func saveWatermark(dir string, mark watermark, durable bool) error {
 	b, err := json.Marshal(mark)
 	if err != nil {

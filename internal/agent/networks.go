@@ -13,7 +13,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// meshAddr is the task's address on the routing mesh: the one on no network that its specification names.
+// meshAddr returns the task's address on the routing mesh, or the zero address. The mesh is the only network that a
+// task is attached to without naming it in its spec.
 func meshAddr(t *cluster.Task) netip.Addr {
 	targets := cluster.Targets(&t.Spec)
 	for _, a := range t.NetworksAttachments {
@@ -24,8 +25,8 @@ func meshAddr(t *cluster.Task) netip.Addr {
 	return netip.Addr{}
 }
 
-// addNetworks puts a task's container on its networks, with the addresses that the swarm gave it. Beside them it is on the
-// host's network bridge, which is its way out, unless all of them lead nowhere else.
+// addNetworks adds the task's networks to a container spec, with the addresses that the swarm allocated. The
+// container also stays on the host's default bridge for outbound traffic, unless all its networks are internal.
 func addNetworks(t *cluster.Task, spec *engine.Spec, overlays []*network.Overlay) {
 	allInternal := !spec.Ingress.IsValid() && !cluster.On(&t.Spec, cluster.BridgeNetwork)
 	first := ""
@@ -62,14 +63,14 @@ func addNetworks(t *cluster.Task, spec *engine.Spec, overlays []*network.Overlay
 	}
 }
 
-// currentOverlays are those that the node knows at the moment.
+// currentOverlays returns the overlay networks assigned to the node.
 func (a *Agent) currentOverlays() []*network.Overlay {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.overlays
 }
 
-// Network is what the node's network is to be, and why the kernel does not hold it; nil if it does or is about to.
+// Network returns the node's desired network state and the error, if any, from the last attempt to apply one.
 func (a *Agent) Network() (network.Desired, error) {
 	a.applier.mu.Lock()
 	defer a.applier.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// taskOn is a task with an address on each of the networks; those in targets its specification names.
+// taskOn returns a task whose spec names targets and that has the addresses in attached, by network ID.
 func taskOn(targets []string, attached map[string]string) *cluster.Task {
 	t := &cluster.Task{}
 	for _, id := range targets {

@@ -9,10 +9,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// firewallPollInterval is how often it is asked what drops the packets of tasks.
+// firewallPollInterval is how often Host.FirewallWarning is polled.
 const firewallPollInterval = 5 * time.Second
 
-// firewallWarning is what drops the task's packets, if it has any that others send it.
+// firewallWarning returns the host's firewall warning, or "" if the task has neither networks nor host ports and so
+// receives no traffic.
 func (r *runner) firewallWarning() string {
 	if t := r.currentTask(); len(t.NetworksAttachments) == 0 && len(t.HostPorts) == 0 {
 		return ""
@@ -20,7 +21,7 @@ func (r *runner) firewallWarning() string {
 	return r.agent.cfg.Host.FirewallWarning()
 }
 
-// watchFirewall tells of every task that runs what drops its packets, and when nothing does any more, until ctx ends.
+// watchFirewall keeps the firewall warning in the status of running tasks up to date until ctx is done.
 func (a *Agent) watchFirewall(ctx context.Context) error {
 	tick := time.NewTicker(firewallPollInterval)
 	defer tick.Stop()
@@ -45,7 +46,7 @@ func (a *Agent) watchFirewall(ctx context.Context) error {
 		a.mu.Unlock()
 
 		for _, r := range runners {
-			if r.state() == swarm.TaskStateRunning { // one that has ended since stays so
+			if r.state() == swarm.TaskStateRunning { // if the task exits right now, report ignores this call
 				r.report(swarm.TaskStateRunning, r.message(), r.firewallWarning(), nil)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// A task that others send to says what drops its packets, while that is so.
+// A task that receives traffic shows the firewall warning for as long as it applies.
 func TestFirewallWarningIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

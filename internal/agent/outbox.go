@@ -13,31 +13,32 @@ import (
 )
 
 const (
-	// statusTimeout bounds one request with statuses; a manager answers when they are in the swarm's log.
+	// statusTimeout bounds one status request. The manager responds once the statuses are in the Raft log.
 	statusTimeout = 10 * time.Second
-	// minStatusBackoff and statusAgainMax are the times between tries while no manager takes them.
+	// minStatusBackoff and maxStatusBackoff bound the delay before a failed request is retried.
 	minStatusBackoff = 100 * time.Millisecond
 	maxStatusBackoff = 2 * time.Second
 )
 
-// outbox holds the newest status of each task until a manager has taken it.
+// outbox holds the latest status of each task until a manager has acknowledged it.
 type outbox struct {
 	wake chan struct{} // capacity 1
 
 	mu      sync.Mutex
-	pending map[string]pendingStatus
+	pending map[string]pendingStatus // by task ID
 	serial  uint64
 }
 
 type pendingStatus struct {
 	status swarm.TaskStatus
-	serial uint64 // tells it from a later one of the same task
+	serial uint64 // distinguishes this status from a later one of the same task
 }
 
 func newOutbox() outbox {
 	return outbox{wake: make(chan struct{}, 1), pending: map[string]pendingStatus{}}
 }
 
+// put queues a status, replacing any pending one of the same task.
 func (o *outbox) put(taskID string, s swarm.TaskStatus) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -47,7 +48,7 @@ func (o *outbox) put(taskID string, s swarm.TaskStatus) {
 	o.wakeSender()
 }
 
-// drop forgets a task whose record is gone.
+// drop discards the pending status of a deleted task.
 func (o *outbox) drop(taskID string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -61,7 +62,7 @@ func (o *outbox) wakeSender() {
 	}
 }
 
-// nextBatch is what to send now, at most [protocol.MaxStatuses].
+// nextBatch returns up to [protocol.MaxStatuses] pending statuses. They stay queued until acknowledged.
 func (o *outbox) nextBatch() map[string]pendingStatus {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -78,7 +79,7 @@ func (o *outbox) nextBatch() map[string]pendingStatus {
 	return out
 }
 
-// acknowledge forgets what was sent, unless there is something newer.
+// acknowledge dequeues the sent statuses, but keeps newer ones that have replaced them.
 func (o *outbox) acknowledge(sent map[string]pendingStatus) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -94,10 +95,10 @@ func (o *outbox) acknowledge(sent map[string]pendingStatus) {
 	}
 }
 
-// sendLoop delivers statuses over a session until ctx ends. One request is under way at a time: what changes meanwhile
-// goes with the next, so that statuses never overtake each other.
+// sendLoop delivers statuses over a session until ctx is done. Only one request is in flight at a time, so statuses
+// are never reordered.
 func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID string, log *slog.Logger) {
-	o.wakeSender() // what an earlier session did not deliver
+	o.wakeSender() // an earlier session may have left statuses behind
 	backoff := minStatusBackoff
 	for {
 		select {
@@ -126,7 +127,7 @@ func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID stri
 		case ctx.Err() != nil:
 			return
 		case protocol.Refused(err):
-			// Sending it again changes nothing. The next session begins with what is true then.
+			// Retrying would not help. The next session resends any status that the manager lacks.
 			log.Error("a manager refuses statuses", "error", err, "tasks", len(sent))
 			o.acknowledge(sent)
 			continue

@@ -36,7 +36,7 @@ func TestALostSession(t *testing.T) {
 		settle(time.Hour)
 		f.eng.exit(containerName("a"), container.State{ExitCode: 5})
 		settle(time.Minute)
-		if n := f.eng.running(); n != 1 || f.eng.count("Stop") != 1 { // the ended task's container is stopped once more
+		if n := f.eng.running(); n != 1 || f.eng.count("Stop") != 1 { // Stop is also called for the exited container
 			t.Errorf("%d containers run and %d were stopped while no manager was there", n, f.eng.count("Stop"))
 		}
 
@@ -74,7 +74,7 @@ func TestAManagerThatFallsSilent(t *testing.T) {
 		f.link.Stall()
 		f.mu.Unlock()
 		f.createTasks(newTask("a", 0))
-		f.eng.exit(containerName("old"), container.State{}) // its status is under way when the session ends
+		f.eng.exit(containerName("old"), container.State{}) // its status is in flight when the session ends
 		began := time.Now()
 		f.waitForState("a", swarm.TaskStateRunning)
 		f.waitForState("old", swarm.TaskStateComplete)
@@ -88,8 +88,8 @@ func TestAManagerThatFallsSilent(t *testing.T) {
 	})
 }
 
-// An agent that was killed may have started a task of which neither what it keeps on the disk nor the manager that it asks first
-// knows anything: that one was just started, too, or cut off. The task goes on.
+// A killed agent may have started a task that is newer than both its saved watermark and the replica of the first
+// manager it reaches, which may be freshly started or partitioned. The task must keep running.
 func TestStaleManagerAfterAgentRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -128,7 +128,7 @@ func TestStaleManagerAfterAgentRestart(t *testing.T) {
 	})
 }
 
-// A status whose request was under way when its session ended goes with the next session, unasked.
+// A status that was in flight when its session ended is resent in the next session.
 func TestAStatusThatWasUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -156,7 +156,7 @@ func TestAStatusThatWasUnderWay(t *testing.T) {
 	})
 }
 
-// lossyTransport loses the answers to statuses: the manager took them, the agent does not know.
+// lossyTransport delivers status requests but drops the responses.
 type lossyTransport struct {
 	next http.RoundTripper
 	mu   sync.Mutex
@@ -229,7 +229,7 @@ func TestStatusesAreSentUntilTheyAreTaken(t *testing.T) {
 	})
 }
 
-// Two deliveries of one frame, as a reconnect makes them, do nothing twice.
+// Receiving the same assignments again after a reconnect has no effect.
 func TestASecondCompleteFrameChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -338,7 +338,7 @@ func TestATaskThatEndedForTheSwarmIsStopped(t *testing.T) {
 	})
 }
 
-// oneFrameManager is a manager that sends one complete frame and then nothing but its life.
+// oneFrameManager returns a manager that sends one frame and then keeps the session open in silence.
 func oneFrameManager(f protocol.Frame) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != protocol.PathSession {
@@ -357,7 +357,7 @@ func oneFrameManager(f protocol.Frame) http.Handler {
 func TestStaleManagerIsRejected(t *testing.T) {
 	for _, tc := range []struct {
 		name           string
-		epoch, version uint64 // added to what the agent has seen
+		epoch, version uint64 // offsets from the agent's watermark
 		believed       bool
 	}{
 		{"the same version", 0, 0, true},
@@ -372,7 +372,7 @@ func TestStaleManagerIsRejected(t *testing.T) {
 				f.createTasks(newTask("a", 0))
 				f.waitForState("a", swarm.TaskStateRunning)
 				settle(5 * time.Second)
-				// It knows nothing of the task.
+				// The frame omits the task.
 				frame := protocol.Frame{
 					Complete:        true,
 					Epoch:           1 + tc.epoch,
@@ -399,7 +399,7 @@ func TestStaleManagerIsRejected(t *testing.T) {
 	}
 }
 
-// A task that a restored swarm knows again runs again.
+// A deleted task runs again if a restore from backup brings it back.
 func TestATaskThatComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -435,7 +435,7 @@ func TestATaskThatComesBack(t *testing.T) {
 	})
 }
 
-// A manager that does not reach the leader refuses heartbeats; the agent looks for another, but not without end.
+// A manager that cannot reach the leader rejects heartbeats. The agent switches managers, with backoff.
 func TestAManagerThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -518,7 +518,7 @@ func TestCorruptWatermarkIsIgnored(t *testing.T) {
 	})
 }
 
-// A manager that takes heartbeats but sends nothing is no use.
+// The agent abandons a manager that accepts heartbeats but sends no frames.
 func TestAManagerThatSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -539,7 +539,7 @@ func TestAManagerThatSendsNothing(t *testing.T) {
 	})
 }
 
-// A swarm that was restored from a backup learns again what it knew.
+// The agent resends the statuses that a swarm lost by being restored from a backup.
 func TestARestoredSwarmLearnsWhatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

@@ -15,24 +15,25 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
+// errStopRequested is the cause with which a task's context is canceled when the task should stop.
 var errStopRequested = errors.New("the task is not wanted any more")
 
-// runner is one task's life on the node, in one goroutine. Fields below status belong to that goroutine.
+// runner manages one task on this node, from its assignment to the removal of its container.
 type runner struct {
 	agent *Agent
 	id    string
 	log   *slog.Logger
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields down to status
 	task       *cluster.Task
-	version    uint64                  // of the frame that brought the task
-	deleted    bool                    // the task's record is gone
-	reassigned *cluster.Task           // the task after it was gone
-	cancelTask context.CancelCauseFunc // ends what brings the task up; nil if nothing does
-	changed    chan struct{}           // closed at every change of the above
-	status     swarm.TaskStatus        // the newest
+	version    uint64                  // version of the frame that assigned the task
+	deleted    bool                    // the task's record was deleted
+	reassigned *cluster.Task           // set if the task was assigned again after that
+	cancelTask context.CancelCauseFunc // interrupts execute; nil outside of it
+	changed    chan struct{}           // closed and replaced when task or deleted changes
+	status     swarm.TaskStatus        // the latest status
 
-	containerID string // ID; "" while there is none
+	containerID string // empty if there is no container; written only by the goroutine of run
 }
 
 func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *runner {
@@ -48,7 +49,8 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 	}
 }
 
-// updateTask takes a newer record of the task. It is false if the task is being removed.
+// updateTask passes a newer record of the task to the runner. If the task is already being removed, it saves the
+// record for the next runner and returns false.
 func (r *runner) updateTask(t *cluster.Task, version uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,7 +66,7 @@ func (r *runner) updateTask(t *cluster.Task, version uint64) bool {
 	return true
 }
 
-// markDeleted tells that the task's record is gone.
+// markDeleted notifies the runner that the task's record was deleted. The runner removes the container and exits.
 func (r *runner) markDeleted() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,6 +75,7 @@ func (r *runner) markDeleted() {
 	r.wakeLocked()
 }
 
+// wakeLocked signals a change to the runner's goroutine, and interrupts it if the task should stop.
 func (r *runner) wakeLocked() {
 	if r.cancelTask != nil && !r.shouldRunLocked() {
 		r.cancelTask(errStopRequested)
@@ -82,17 +85,20 @@ func (r *runner) wakeLocked() {
 	r.changed = make(chan struct{})
 }
 
-// shouldRunLocked says whether the container is to run: a task that nodes may still send connections goes on for a moment.
+// shouldRunLocked reports whether the container should keep running. A task that is being shut down keeps running
+// while other nodes may still route connections to it.
 func (r *runner) shouldRunLocked() bool { return !r.deleted && (r.task.WantsToRun() || r.task.Held()) }
 
-// reassignedTask is the task that came back after it was gone.
+// reassignedTask returns the task and its frame's version if it was assigned again after its deletion. Otherwise the
+// task is nil.
 func (r *runner) reassignedTask() (*cluster.Task, uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.reassigned, r.version
 }
 
-// watchTask is the task as it is wanted now, and a channel that is closed when that changes.
+// watchTask returns the task's latest record, whether it was deleted, and a channel that is closed when either
+// changes.
 func (r *runner) watchTask() (t *cluster.Task, deleted bool, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +111,7 @@ func (r *runner) state() swarm.TaskState {
 	return r.status.State
 }
 
-// resendStatus reports the status again if the swarm knows another one.
+// resendStatus queues the status again if it differs from the one that the manager knows.
 func (r *runner) resendStatus(known swarm.TaskStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,7 +120,8 @@ func (r *runner) resendStatus(known swarm.TaskStatus) {
 	}
 }
 
-// report sets the status. A state never goes back.
+// report updates the task's status and queues it for the manager. A nil c keeps the previous container status. It
+// does nothing if the state would move backwards or the task was deleted.
 func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm.ContainerStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -123,6 +130,7 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 		return
 	}
 
+	// Managers accept an update within the same state only if its timestamp is later.
 	at := r.agent.clock.now()
 	if !at.After(r.status.Timestamp) {
 		at = r.status.Timestamp.Add(time.Nanosecond)
@@ -134,7 +142,7 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 
 	ports := r.status.PortStatus
 	if cluster.Terminal(state) {
-		ports = swarm.PortStatus{} // the node has them back
+		ports = swarm.PortStatus{} // the host ports have been released
 	}
 
 	r.status = swarm.TaskStatus{
@@ -149,7 +157,7 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	r.log.Debug("task state", "state", state, "error", errText)
 }
 
-// oneLine joins the lines of a text: `service ps` and its like show a status as a cell of a table.
+// oneLine collapses text into a single line, because commands like `service ps` show a status in a table cell.
 func oneLine(text string) string {
 	var lines []string
 	for line := range strings.Lines(text) {
@@ -161,14 +169,15 @@ func oneLine(text string) string {
 	return strings.Join(lines, "; ")
 }
 
-// recordPorts notes the ports of the node that the next report is to name.
+// recordPorts saves the container's host ports for the next report.
 func (r *runner) recordPorts(info *container.InspectResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.status.PortStatus = portStatus(r.task, info)
 }
 
-// run lives the task's life until its record is gone and nothing is left of it, or ctx ends: then everything stays.
+// run executes the task, stops its container, and removes the container once the task's record is deleted. If ctx is
+// done first, it returns and leaves the container as it is.
 func (r *runner) run(ctx context.Context) {
 	if !cluster.Terminal(r.state()) {
 		taskCtx, stop := context.WithCancelCause(ctx)
@@ -199,6 +208,7 @@ func (r *runner) run(ctx context.Context) {
 		return
 	}
 
+	// Keep the container, and with it the logs, for as long as the task's record exists.
 	for {
 		_, deleted, changed := r.watchTask()
 		if deleted {
@@ -216,7 +226,8 @@ func (r *runner) run(ctx context.Context) {
 	r.removeContainer(ctx)
 }
 
-// reportFailure reports why the task ended: rejected if it never began to start, else failed, as in Docker.
+// reportFailure reports err as the task's final status. As in Docker, the state is rejected if the task never reached
+// starting, and failed otherwise.
 func (r *runner) reportFailure(err error) {
 	state := swarm.TaskStateRejected
 	if !cluster.Before(r.state(), swarm.TaskStateStarting) {
@@ -245,7 +256,7 @@ func (r *runner) message() string {
 	return r.status.Message
 }
 
-// exitError is a container that ended with an exit code other than 0, or had to.
+// exitError describes a container that exited with a non-zero code or was stopped for being unhealthy.
 type exitError struct {
 	code   int
 	reason string
@@ -264,7 +275,7 @@ func (e *exitError) Error() string {
 	return s
 }
 
-// causeError has Docker's words as its text and keeps what lies behind them.
+// causeError presents Docker's error text while wrapping the underlying cause.
 type causeError struct {
 	text  string
 	cause error

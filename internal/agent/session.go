@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// connectTimeout bounds the way to a manager; openTimeout that to its first frame, for which it may have to catch
-	// up.
-	connectTimeout    = 5 * time.Second
+	// connectTimeout bounds dialing a manager.
+	connectTimeout = 5 * time.Second
+	// firstFrameTimeout bounds the wait for the first frame. The manager may have to catch up with the leader first.
 	firstFrameTimeout = 10 * time.Second
-	// minReconnectDelay and againMax bound the random time between two sessions.
+	// minReconnectDelay and maxReconnectDelay bound the random delay between sessions.
 	minReconnectDelay = 100 * time.Millisecond
 	maxReconnectDelay = time.Second
-	// maxSilentPeriods is the number of heartbeat periods without a frame after which a manager is given up.
+	// maxSilentPeriods is the number of heartbeat periods without a frame after which a session is abandoned.
 	maxSilentPeriods = 3
-	// minFailureLimit is the number of heartbeats in a row that a manager may refuse, which it does while it does not reach
-	// the leader. It doubles up to patienceMax while no manager is better.
+	// minFailureLimit is the number of consecutive failed heartbeats after which the agent switches managers. A
+	// manager rejects heartbeats while it cannot reach the leader. The limit doubles with each switch, up to
+	// maxFailureLimit, until a heartbeat succeeds.
 	minFailureLimit = 2
 	maxFailureLimit = 16
 )
@@ -38,7 +39,7 @@ var (
 	errHeartbeatsRejected = errors.New("the manager does not accept heartbeats")
 )
 
-// runSessions keeps a session with some manager.
+// runSessions maintains a session with a manager, reconnecting until ctx is done.
 func (a *Agent) runSessions(ctx context.Context) error {
 	a.failureLimit.Store(minFailureLimit)
 	for {
@@ -57,7 +58,7 @@ func (a *Agent) runSessions(ctx context.Context) error {
 	}
 }
 
-// runSession connects to a manager and does what it says until the session ends, and says why it did.
+// runSession connects to a manager and applies its frames. It returns the error that ended the session.
 func (a *Agent) runSession(ctx context.Context) error {
 	dialCtx, cancelDial := context.WithTimeout(ctx, connectTimeout)
 	s, err := a.cfg.Membership.Connect(dialCtx)
@@ -71,7 +72,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 	}
 
 	ctx, endSession := context.WithCancelCause(ctx)
-	var senders sync.WaitGroup // they end before the next session begins, so that its statuses come after theirs
+	var senders sync.WaitGroup // awaited on return, so that statuses stay in order across sessions
 	defer senders.Wait()
 	defer endSession(nil)
 
@@ -128,6 +129,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 
 		if f.HeartbeatPeriod > 0 && f.HeartbeatPeriod != period {
 			period = f.HeartbeatPeriod
+			// Replace any period that sendHeartbeats has not received yet.
 			select {
 			case <-periodChanges:
 			default:
@@ -140,7 +142,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 			period = protocol.DefaultHeartbeat
 		}
 
-		watchdog.Stop() // what the agent itself needs for a frame is not the manager's silence
+		watchdog.Stop() // time spent applying a frame does not count as silence
 		if err := a.applyFrame(ctx, f); err != nil {
 			return causeOr(ctx, err)
 		}
@@ -156,7 +158,8 @@ func (a *Agent) runSession(ctx context.Context) error {
 	}
 }
 
-// causeOr is the reason for which ctx ended, if it did: it says more than the error that followed from it.
+// causeOr returns the cause of ctx if it is done, and err otherwise. The cause is more informative than the I/O error
+// that results from it.
 func causeOr(ctx context.Context, err error) error {
 	if c := context.Cause(ctx); c != nil {
 		return c
@@ -170,14 +173,15 @@ func postHeartbeat(ctx context.Context, rt http.RoundTripper, timeout time.Durat
 	return protocol.Beat(ctx, rt, req)
 }
 
-// heartbeatInterval is the time between two heartbeats: a tenth less than the period, so that a node that has missed three of
-// them is known to be down within three periods, the time to find out included.
+// heartbeatInterval returns the time between heartbeats. It is 10% shorter than the period, so that three missed
+// heartbeats and the time to detect them fit within three periods.
 func heartbeatInterval(period time.Duration) time.Duration { return period * 9 / 10 }
 
-// sendHeartbeats tells the manager that the node lives and which version its kernel holds.
+// sendHeartbeats reports that the node is alive, and which network version it has applied, until ctx is done. After
+// too many consecutive failures it calls endSession.
 func (a *Agent) sendHeartbeats(ctx context.Context, rt http.RoundTripper, period time.Duration, periodChanges <-chan time.Duration, endSession context.CancelCauseFunc) {
 	failures := 0
-	timer := time.NewTimer(rand.N(period)) // so that many nodes do not keep step
+	timer := time.NewTimer(rand.N(period)) // jitter keeps nodes from sending in lockstep
 	defer timer.Stop()
 
 	for {
@@ -225,7 +229,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, rt http.RoundTripper, period
 	}
 }
 
-// applyFrame does what a frame says.
+// applyFrame updates the node's network, files and tasks from a frame. It rejects frames older than the watermark.
 func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	a.mu.Lock()
 	seen := a.watermark
@@ -280,7 +284,7 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	a.watermark = watermark{Epoch: f.Epoch, Version: f.Version}
 	a.synced = true
 
-	// A complete frame is applied even if nothing changed: it repairs what others broke.
+	// A complete frame reapplies the network even if nothing changed, to repair any drift.
 	networkChanged := f.Complete || f.Mesh != nil || len(f.Overlays)+len(f.OverlaysGone) > 0
 	newEpoch := f.Epoch != seen.Epoch
 	a.applier.setDesired(network.Desired{
@@ -296,7 +300,7 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	return nil
 }
 
-// listTaskContainers are the tasks' containers that are there, by task.
+// listTaskContainers returns the IDs of all task containers on the node, by task ID.
 func (a *Agent) listTaskContainers(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()

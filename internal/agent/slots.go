@@ -6,17 +6,17 @@ import (
 	"sync"
 )
 
-// priorityLimiter bounds what is done at the same time. Who is urgent goes before who is not, so that of many tasks the first
-// run early: a start is urgent, a creation is not.
+// priorityLimiter is a semaphore that serves urgent waiters first. Starts are urgent and creations are not, so the
+// first tasks of a large batch run without waiting for the rest to be created.
 type priorityLimiter struct {
 	mu      sync.Mutex
 	free    int
-	waiters [2][]chan struct{} // by urgency; a channel is closed when its waiter has a slot
+	waiters [2][]chan struct{} // normal and urgent waiters; closing a channel grants a permit
 }
 
 func newPriorityLimiter(n int) *priorityLimiter { return &priorityLimiter{free: n} }
 
-// acquire waits for a slot. With a nil error the caller releases it.
+// acquire waits for a permit. If it returns nil, the caller must call release.
 func (l *priorityLimiter) acquire(ctx context.Context, urgent bool) error {
 	priority := 0
 	if urgent {
@@ -48,12 +48,13 @@ func (l *priorityLimiter) acquire(ctx context.Context, urgent bool) error {
 	l.mu.Unlock()
 
 	if i < 0 {
-		l.release() // it came at the same moment
+		l.release() // the permit was granted just as ctx was canceled
 	}
 
 	return context.Cause(ctx)
 }
 
+// release hands a permit to the next waiter, or frees it.
 func (l *priorityLimiter) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

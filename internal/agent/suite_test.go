@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/engine/fake"
 )
 
-// The same on the fake that passes the suite of the real engine.
+// This test runs the agent on engine/fake, which passes the same conformance suite as the real engine.
 func TestOnConformingEngine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

@@ -16,25 +16,26 @@ import (
 )
 
 const (
-	// usageInterval is the time between two measurements of a task.
+	// usageInterval is how often resource usage is sampled.
 	usageInterval = 10 * time.Second
-	// usageTimeout bounds one measurement of all tasks, and the request with it.
+	// usageTimeout bounds sampling all tasks and sending the result.
 	usageTimeout = 5 * time.Second
 )
 
-// usageMeter measures the tasks of the services that a manager names, for a manager that scales by it. Nothing waits for a
-// measurement, and one that is lost is not sent again.
+// usageMeter measures the resource usage of tasks for autoscaling. Reports are best effort: nothing waits for them,
+// and lost ones are not resent.
 type usageMeter struct {
 	mu       sync.Mutex
-	services []string // whose tasks are measured
+	services []string // IDs of the services that the manager wants measured
 
-	previous map[string]usageSample // by task, of the measurement before
+	previous map[string]usageSample // by task ID; used only by the goroutine of reportUsage
 }
 
+// usageSample holds a task's cumulative counters at one time.
 type usageSample struct {
 	at  time.Time
 	cpu uint64 // nanoseconds since the container started
-	// connections were begun to the task since somebody began to count.
+	// connections counts the connections opened to the task since an arbitrary point.
 	connections uint64
 }
 
@@ -44,17 +45,18 @@ func (m *usageMeter) setServices(services []string) {
 	m.services = services
 }
 
-// addSample is what a container used since the measurement before; ok is false for the first.
+// addSample records a sample and returns the task's usage since the previous one. ok is false if there is no
+// comparable previous sample.
 func (m *usageMeter) addSample(taskID string, stats *container.StatsResponse, connections uint64, now time.Time) (u protocol.TaskUsage, ok bool) {
 	prev, known := m.previous[taskID]
 	sample := usageSample{now, stats.CPUStats.CPUUsage.TotalUsage, connections}
 	m.previous[taskID] = sample
 	elapsed := sample.at.Sub(prev.at)
-	if !known || elapsed <= 0 || sample.cpu < prev.cpu { // another container
+	if !known || elapsed <= 0 || sample.cpu < prev.cpu { // a lower CPU counter means a different container
 		return u, false
 	}
 
-	// What the kernel takes back at once is no reason for more tasks: as docker stats shows it.
+	// Like docker stats, exclude inactive page cache. The kernel can reclaim it, so it is no reason to scale up.
 	memory := stats.MemoryStats.Usage
 	for _, k := range []string{"total_inactive_file", "inactive_file"} {
 		if v, found := stats.MemoryStats.Stats[k]; found && v <= memory {
@@ -64,7 +66,7 @@ func (m *usageMeter) addSample(taskID string, stats *container.StatsResponse, co
 	}
 
 	cpu := float64(sample.cpu-prev.cpu) / elapsed.Seconds()
-	if connections >= prev.connections { // otherwise they count from zero again
+	if connections >= prev.connections { // otherwise the counter was reset
 		connections -= prev.connections
 	}
 
@@ -76,7 +78,7 @@ func (m *usageMeter) addSample(taskID string, stats *container.StatsResponse, co
 	}, true
 }
 
-// reportUsage measures over a session until ctx ends.
+// reportUsage periodically sends the tasks' resource usage over a session until ctx is done.
 func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 	m := &a.meter
 	m.previous = map[string]usageSample{}
@@ -109,7 +111,7 @@ func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 	}
 }
 
-// collectUsage is what the services' tasks that run used since they were last measured.
+// collectUsage samples the running tasks of the given services and returns their usage since the last call.
 func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.TaskUsage {
 	a.mu.Lock()
 	var runners []*runner
@@ -134,7 +136,7 @@ func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.
 
 		stats, err := a.cfg.Engine.Stats(ctx, id)
 		if err != nil || stats.Read.IsZero() {
-			continue // it ended meanwhile
+			continue // the container has probably exited
 		}
 
 		seen[t.ID] = true
@@ -152,7 +154,7 @@ func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.
 	return out
 }
 
-// connectionCount is how many connections were begun to the task.
+// connectionCount sums the connection counters of the task's addresses.
 func connectionCount(t *cluster.Task, counters map[netip.Addr]uint64) (n uint64) {
 	for _, attachment := range t.NetworksAttachments {
 		for _, p := range attachment.Addresses {
@@ -162,7 +164,7 @@ func connectionCount(t *cluster.Task, counters map[netip.Addr]uint64) (n uint64)
 	return n
 }
 
-// runningContainerID is the ID of the task's container while it runs.
+// runningContainerID returns the ID of the task's container, or "" if the task is not running.
 func (r *runner) runningContainerID() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// The agent measures the tasks that it is told to, and no others, on average since the measurement before.
+// The agent measures only the services that the manager asks for, averaged since the previous sample.
 func TestTasksAreMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
