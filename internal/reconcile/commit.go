@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// maxGroups is how many groups go into one entry: enough that 1,000 tasks are a few entries, few enough that an
+	// maxGroupsPerEntry is how many groups go into one entry: enough that 1,000 tasks are a few entries, few enough that an
 	// entry is well under a megabyte and does not hold up Raft's heartbeats.
-	maxGroups = 256
-	// maxCommits is how many entries of one round are on their way at a time: while one is synced to the disk or applied,
+	maxGroupsPerEntry = 256
+	// maxInFlightEntries is how many entries of one round are on their way at a time: while one is synced to the disk or applied,
 	// the next is encoded.
-	maxCommits = 4
+	maxInFlightEntries = 4
 )
 
 // outcome is what became of a key's plan in one round.
@@ -27,89 +27,99 @@ type outcome struct {
 	committed, failed int // groups
 }
 
-// planned is a group with whose it is.
-type planned struct {
+// plannedGroup is a group with whose it is.
+type plannedGroup struct {
 	*outcome
 	group store.Group
 }
 
-// commits proposes what one round plans, in entries of a bounded size, some at a time: groups are independent of each other.
+// committer proposes what one round plans, in entries of a bounded size, some at a time: groups are independent of each other.
 // An entry that is full is on its way while the round plans on.
-type commits struct {
-	r    *Runner
-	ctx  context.Context // of the entries that are on their way
-	all  *errgroup.Group
-	work []planned // less than an entry
-	making
+type committer struct {
+	runner   *Runner
+	ctx      context.Context // of the entries that are on their way
+	inFlight *errgroup.Group
+	batch    []plannedGroup // less than an entry
+	taskDrafts
 }
 
-func newCommits(ctx context.Context, r *Runner) *commits {
-	all, ctx := errgroup.WithContext(ctx)
-	all.SetLimit(maxCommits)
-	return &commits{r: r, ctx: ctx, all: all}
+func newCommitter(ctx context.Context, r *Runner) *committer {
+	inFlight, ctx := errgroup.WithContext(ctx)
+	inFlight.SetLimit(maxInFlightEntries)
+	return &committer{runner: r, ctx: ctx, inFlight: inFlight}
 }
 
 // add takes the groups that were planned for a key.
-func (c *commits) add(o *outcome, groups []store.Group) {
-	makes := makes(groups)
+func (c *committer) add(o *outcome, groups []store.Group) {
+	canHold := onlyCreatesTasks(groups)
 	for _, g := range groups {
-		if p := (planned{o, g}); !c.goOn(g) && !(makes && c.begin(p)) {
-			c.propose(p)
+		if c.amendDraft(g) {
+			continue
 		}
+
+		p := plannedGroup{o, g}
+		if canHold && c.holdDraft(p) {
+			continue
+		}
+
+		c.enqueue(p)
 	}
 }
 
-// propose puts a group into an entry, and that on its way when it is full.
-func (c *commits) propose(p planned) {
-	if len(c.work) == maxGroups {
-		full := c.work
-		c.all.Go(func() error { return c.r.commit(c.ctx, full) })
-		c.work = make([]planned, 0, maxGroups)
+// enqueue puts a group into an entry, and that on its way when it is full.
+func (c *committer) enqueue(p plannedGroup) {
+	if len(c.batch) == maxGroupsPerEntry {
+		full := c.batch
+		c.inFlight.Go(func() error { return c.runner.commitBatch(c.ctx, full) })
+		c.batch = make([]plannedGroup, 0, maxGroupsPerEntry)
 	}
-	c.work = append(c.work, p)
+
+	c.batch = append(c.batch, p)
 }
 
-// finish proposes what is left and waits for everything.
-func (c *commits) finish() error {
+// flush proposes what is left and waits for everything.
+func (c *committer) flush() error {
 	for _, p := range c.groups {
-		c.propose(p)
+		c.enqueue(p)
 	}
+
 	var err error
-	if len(c.work) > 0 {
-		err = c.r.commit(c.ctx, c.work)
+	if len(c.batch) > 0 {
+		err = c.runner.commitBatch(c.ctx, c.batch)
 	}
-	return cmp.Or(err, c.all.Wait())
+	return cmp.Or(err, c.inFlight.Wait())
 }
 
-// commit proposes the work as one entry, or as several if it is too large for one.
-func (r *Runner) commit(ctx context.Context, work []planned) error {
-	groups := make([]store.Group, len(work))
-	for i, w := range work {
-		groups[i] = w.group
+// commitBatch proposes the work as one entry, or as several if it is too large for one.
+func (r *Runner) commitBatch(ctx context.Context, batch []plannedGroup) error {
+	groups := make([]store.Group, len(batch))
+	for i, p := range batch {
+		groups[i] = p.group
 	}
 
-	pctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	proposeCtx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	index, errs, err := r.cfg.Store.Propose(pctx, groups)
+	index, errs, err := r.cfg.Store.Propose(proposeCtx, groups)
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, store.ErrNotLeader):
 		return err
-	case errors.Is(err, store.ErrTooLarge) && len(work) > 1:
-		half := len(work) / 2
-		if err := r.commit(ctx, work[:half]); err != nil {
+	case errors.Is(err, store.ErrTooLarge) && len(batch) > 1:
+		half := len(batch) / 2
+		if err := r.commitBatch(ctx, batch[:half]); err != nil {
 			return err
 		}
 
-		return r.commit(ctx, work[half:])
+		return r.commitBatch(ctx, batch[half:])
 	default:
-		r.cfg.Log.Warn("a plan was not committed, or not known to be; planning again", "error", err, "groups", len(work))
+		r.cfg.Log.Warn("a plan was not committed, or not known to be; planning again", "error", err, "groups", len(batch))
 		r.outcomesMu.Lock()
 		defer r.outcomesMu.Unlock()
-		for _, w := range work {
-			w.failed++
+
+		for _, p := range batch {
+			p.failed++
 		}
 
 		return nil
@@ -117,15 +127,17 @@ func (r *Runner) commit(ctx context.Context, work []planned) error {
 
 	r.outcomesMu.Lock()
 	defer r.outcomesMu.Unlock()
-	for i, w := range work {
+	for i, p := range batch {
 		if errs[i] == nil {
-			w.committed++
+			p.committed++
 		} else {
-			w.failed++
+			p.failed++
 		}
 
 		if r.cfg.Log.Enabled(ctx, slog.LevelDebug) {
-			r.cfg.Log.Debug("planned", "planner", w.queue.planner.Name(), "key", w.key, "why", w.group.Why, "index", index, "conflict", errs[i])
+			r.cfg.Log.Debug("planned",
+				"planner", p.queue.planner.Name(), "key", p.key, "why", p.group.Why,
+				"index", index, "conflict", errs[i])
 		}
 	}
 

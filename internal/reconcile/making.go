@@ -9,23 +9,27 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// making is the tasks that planners of a round make. They are written when the round is planned, each once, with what later
+// taskDrafts is the tasks that planners of a round make. They are written when the round is planned, each once, with what later
 // planners of the round decided of it: most go from nothing to a node in one entry.
-type making struct {
-	groups []planned       // that make them
-	tasks  []*cluster.Task // as they are so far
-	at     map[string]made // by the task's ID
+type taskDrafts struct {
+	groups    []plannedGroup           // that make them
+	tasks     []*cluster.Task          // as they are so far
+	positions map[string]draftPosition // by the task's ID
 }
 
-// made says where a task is in a making.
-type made struct{ group, change, task int }
+// draftPosition says where a task is in a making.
+type draftPosition struct {
+	group  int // index into groups
+	change int // index into that group's changes
+	task   int // index into tasks
+}
 
-// makes says whether a plan does nothing to tasks but make new ones. Where it stops others, what it makes waits for the next
+// onlyCreatesTasks says whether a plan does nothing to tasks but make new ones. Where it stops others, what it makes waits for the next
 // round: a place is chosen by where a service's other tasks are.
-func makes(groups []store.Group) bool {
+func onlyCreatesTasks(groups []store.Group) bool {
 	for _, g := range groups {
 		for _, c := range g.Changes {
-			if c.Kind == cluster.KindTask && !creates(c) {
+			if c.Kind == cluster.KindTask && !isCreate(c) {
 				return false
 			}
 		}
@@ -33,51 +37,52 @@ func makes(groups []store.Group) bool {
 	return true
 }
 
-func creates(c store.Change) bool { return !c.Delete && c.Value.GetMeta().Version.Index == 0 }
+func isCreate(c store.Change) bool { return !c.Delete && c.Value.GetMeta().Version.Index == 0 }
 
-// begin keeps a group back that makes tasks; false: it makes none.
-func (m *making) begin(p planned) bool {
-	began := false
+// holdDraft keeps a group back that makes tasks; false: it makes none.
+func (d *taskDrafts) holdDraft(p plannedGroup) bool {
+	held := false
 	for i, c := range p.group.Changes {
 		t, ok := c.Value.(*cluster.Task)
 		if !ok {
 			continue
 		}
 
-		if m.at == nil {
-			m.at = map[string]made{}
+		if d.positions == nil {
+			d.positions = map[string]draftPosition{}
 		}
 
-		m.at[t.ID] = made{len(m.groups), i, len(m.tasks)}
-		m.tasks = append(m.tasks, t)
-		began = true
+		d.positions[t.ID] = draftPosition{len(d.groups), i, len(d.tasks)}
+		d.tasks = append(d.tasks, t)
+		held = true
 	}
 
-	if began {
-		m.groups = append(m.groups, p)
+	if held {
+		d.groups = append(d.groups, p)
 	}
 
-	return began
+	return held
 }
 
-// goOn adds a group about a task that is being made to the one that makes it; false: it is about none.
-func (m *making) goOn(g store.Group) bool {
-	var of *made
+// amendDraft adds a group about a task that is being made to the one that makes it; false: it is about none.
+func (d *taskDrafts) amendDraft(g store.Group) bool {
+	var pos *draftPosition
 	for _, c := range g.Changes {
-		if t, ok := m.at[c.ID]; ok && c.Kind == cluster.KindTask {
-			of = &t
+		if t, ok := d.positions[c.ID]; ok && c.Kind == cluster.KindTask {
+			pos = &t
 		}
 	}
 
-	if of == nil {
+	if pos == nil {
 		return false
 	}
 
-	into := &m.groups[of.group].group
+	into := &d.groups[pos.group].group
 	into.Why += ", " + g.Why
 	for _, c := range g.Changes {
 		if t, ok := c.Value.(*cluster.Task); ok {
-			into.Changes[of.change].Value, m.tasks[of.task] = t, t
+			into.Changes[pos.change].Value = t
+			d.tasks[pos.task] = t
 		} else {
 			into.Changes = append(into.Changes, c)
 		}
@@ -97,7 +102,7 @@ func (e Env) Waiting(snap *store.Snapshot, state swarm.TaskState) iter.Seq[*clus
 			}
 		}
 
-		for _, t := range e.made {
+		for _, t := range e.drafts {
 			if t.Status.State == state && !yield(t) {
 				return
 			}

@@ -13,7 +13,7 @@ import (
 )
 
 // A new service's tasks come into being with their addresses and nodes, or with why they have none.
-func TestTasksAreMadeAtOnce(t *testing.T) {
+func TestNewTasksAreWrittenOnce(t *testing.T) {
 	s := plantest.New(t)
 	network := &cluster.Network{}
 	network.ID, network.Spec.Name, network.Spec.Ingress = "ing", "ingress", true
@@ -21,7 +21,7 @@ func TestTasksAreMadeAtOnce(t *testing.T) {
 	s.Put(network)
 	s.Node("n1", func(n *cluster.Node) { n.Index, n.IngressAddr = 1, plantest.Subnet("10.0.0.9/32").Addr() })
 	s.Heard["n1"] = s.At
-	r := runner(s, planners()...)
+	r := newRunner(s, planners()...)
 	defer r.Close()
 	step(t, r, s.At)
 	s.Service("web", 5, func(v *cluster.Service) {
@@ -34,20 +34,20 @@ func TestTasksAreMadeAtOnce(t *testing.T) {
 	events, _ := w.Take()
 	placed, addrs := 0, map[string]bool{}
 	for _, e := range events {
-		k, ok := e.New.(*cluster.Task)
+		task, ok := e.New.(*cluster.Task)
 		if !ok {
 			continue
 		}
 
 		if e.Old != nil {
-			t.Errorf("task %s was written twice", k.Name())
+			t.Errorf("task %s was written twice", task.Name())
 		}
 
-		addrs[k.Address("ing").String()] = true
-		if k.NodeID == "n1" && k.Status.State == swarm.TaskStateAssigned {
+		addrs[task.Address("ing").String()] = true
+		if task.NodeID == "n1" && task.Status.State == swarm.TaskStateAssigned {
 			placed++
-		} else if k.Status.Err != "no suitable node (insufficient resources on 1 node)" {
-			t.Errorf("%s is %+v", k.Name(), k.Status)
+		} else if task.Status.Err != "no suitable node (insufficient resources on 1 node)" {
+			t.Errorf("%s is %+v", task.Name(), task.Status)
 		}
 	}
 
@@ -56,38 +56,38 @@ func TestTasksAreMadeAtOnce(t *testing.T) {
 	}
 }
 
-// maker makes a task, once.
-func maker(also ...store.Change) *fake {
-	return &fake{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
+// taskCreator makes a task, once.
+func taskCreator(also ...store.Change) *fakePlanner {
+	return &fakePlanner{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
 		if n > 1 {
 			return reconcile.Plan{}
 		}
-		k := &cluster.Task{}
-		k.ID, k.Status.State = "new", swarm.TaskStatePending
-		return reconcile.Plan{Groups: []store.Group{{Changes: []store.Change{store.Create(k)}}, {Changes: also}}}
+		task := &cluster.Task{}
+		task.ID, task.Status.State = "new", swarm.TaskStatePending
+		return reconcile.Plan{Groups: []store.Group{{Changes: []store.Change{store.Create(task)}}, {Changes: also}}}
 	}}
 }
 
-// finisher gives tasks that wait a node, and claims it.
-type finisher struct {
-	fake
+// taskPlacer gives tasks that wait a node, and claims it.
+type taskPlacer struct {
+	fakePlanner
 	saw []string
 }
 
-func (*finisher) Keys(*store.Snapshot, store.Event) []reconcile.Key { return []reconcile.Key{"all"} }
-func (*finisher) AllKeys(*store.Snapshot) []reconcile.Key           { return nil }
+func (*taskPlacer) Keys(*store.Snapshot, store.Event) []reconcile.Key { return []reconcile.Key{"all"} }
+func (*taskPlacer) AllKeys(*store.Snapshot) []reconcile.Key           { return nil }
 
-func (f *finisher) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (p reconcile.Plan) {
-	for k := range env.Waiting(snap, swarm.TaskStatePending) {
-		f.saw = append(f.saw, k.ID)
-		c := cluster.Fork(k)
+func (f *taskPlacer) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (p reconcile.Plan) {
+	for task := range env.Waiting(snap, swarm.TaskStatePending) {
+		f.saw = append(f.saw, task.ID)
+		c := cluster.Fork(task)
 		c.NodeID = "n1"
 		p.Groups = append(p.Groups, store.Group{Changes: []store.Change{store.PutBoth(c), store.Create(&cluster.Claim{ID: "seat"})}})
 	}
 	return p
 }
 
-func TestATaskThatIsBeingMade(t *testing.T) {
+func TestTaskDrafts(t *testing.T) {
 	old := &cluster.Task{}
 	old.ID = "old"
 	for name, c := range map[string]struct {
@@ -105,9 +105,9 @@ func TestATaskThatIsBeingMade(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := plantest.New(t)
 			s.Put(old)
-			claim(s, "k")
+			putClaim(s, "k")
 			if c.taken {
-				claim(s, "seat")
+				putClaim(s, "seat")
 			}
 
 			var also []store.Change
@@ -115,17 +115,17 @@ func TestATaskThatIsBeingMade(t *testing.T) {
 				also = c.also(s)
 			}
 
-			f := &finisher{}
-			r := runner(s, maker(also...), f)
+			f := &taskPlacer{}
+			r := newRunner(s, taskCreator(also...), f)
 			defer r.Close()
 			step(t, r, s.At)
 			if !slices.Equal(f.saw, c.saw) {
 				t.Errorf("a later planner saw %q, want %q", f.saw, c.saw)
 			}
 
-			k, made := store.Get[*cluster.Task](s.Store.Snapshot(), "new")
-			if made != c.made || made && (k.NodeID != "") != (c.saw != nil) {
-				t.Errorf("made: %v, %+v", made, k)
+			task, made := store.Get[*cluster.Task](s.Store.Snapshot(), "new")
+			if made != c.made || made && (task.NodeID != "") != (c.saw != nil) {
+				t.Errorf("made: %v, %+v", made, task)
 			}
 		})
 	}

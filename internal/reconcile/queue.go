@@ -16,12 +16,15 @@ type queue struct {
 
 func newQueue(p Planner) *queue {
 	return &queue{
-		planner: p, dirty: map[Key]bool{}, timers: timers{at: map[Key]time.Time{}},
-		failures: map[Key]int{}, notBefore: map[Key]time.Time{},
+		planner:   p,
+		dirty:     map[Key]bool{},
+		timers:    timers{deadlines: map[Key]time.Time{}},
+		failures:  map[Key]int{},
+		notBefore: map[Key]time.Time{},
 	}
 }
 
-func (q *queue) mark(keys ...Key) {
+func (q *queue) markDirty(keys ...Key) {
 	for _, k := range keys {
 		if !q.dirty[k] {
 			q.dirty[k] = true
@@ -30,13 +33,13 @@ func (q *queue) mark(keys ...Key) {
 	}
 }
 
-// take returns the keys to plan at now and forgets that they are dirty. Keys that rest stay.
-func (q *queue) take(now time.Time) []Key {
-	q.mark(q.timers.due(now)...)
-	var keys, rest []Key
+// takeReady returns the keys to plan at now and forgets that they are dirty. Keys that rest stay.
+func (q *queue) takeReady(now time.Time) []Key {
+	q.markDirty(q.timers.popDue(now)...)
+	var keys, deferred []Key
 	for _, k := range q.order {
 		if q.notBefore[k].After(now) {
-			rest = append(rest, k)
+			deferred = append(deferred, k)
 			continue
 		}
 
@@ -45,16 +48,16 @@ func (q *queue) take(now time.Time) []Key {
 		delete(q.notBefore, k)
 	}
 
-	q.order = rest
+	q.order = deferred
 	return keys
 }
 
-// again sets or, with the zero time, clears the key's timer.
-func (q *queue) again(k Key, at time.Time) { q.timers.set(k, at) }
+// setTimer sets or, with the zero time, clears the key's timer.
+func (q *queue) setTimer(k Key, at time.Time) { q.timers.set(k, at) }
 
-// done says what became of the key's plan. A key with groups that did not commit is dirty again; one of which nothing
+// recordOutcome says what became of the key's plan. A key with groups that did not commit is dirty again; one of which nothing
 // commits rests longer each time.
-func (q *queue) done(k Key, committed, failed int, now time.Time) {
+func (q *queue) recordOutcome(k Key, committed, failed int, now time.Time) {
 	if failed == 0 || committed > 0 {
 		delete(q.failures, k)
 	}
@@ -63,7 +66,7 @@ func (q *queue) done(k Key, committed, failed int, now time.Time) {
 		return
 	}
 
-	q.mark(k)
+	q.markDirty(k)
 	if committed > 0 {
 		return
 	}
@@ -71,13 +74,13 @@ func (q *queue) done(k Key, committed, failed int, now time.Time) {
 	n := q.failures[k]
 	q.failures[k] = n + 1
 	if n > 0 {
-		q.notBefore[k] = now.Add(min(backOff<<min(n-1, 16), maxBackOff))
+		q.notBefore[k] = now.Add(min(minConflictBackoff<<min(n-1, 16), maxConflictBackoff))
 	}
 }
 
-// next is when there is something to do: now for dirty keys, otherwise the first timer; zero for never.
-func (q *queue) next(now time.Time) time.Time {
-	next := q.timers.first()
+// nextWake is when there is something to do: now for dirty keys, otherwise the first timer; zero for never.
+func (q *queue) nextWake(now time.Time) time.Time {
+	next := q.timers.earliest()
 	for _, k := range q.order {
 		if t := q.notBefore[k]; t.After(now) {
 			next = earlier(next, t)

@@ -36,8 +36,8 @@ type Env struct {
 	NewID func() string
 	// Observed is what is volatile.
 	Observed Observed
-	// made are tasks that are not in the snapshot yet, see Waiting.
-	made []*cluster.Task
+	// drafts are tasks that are not in the snapshot yet, see Waiting.
+	drafts []*cluster.Task
 }
 
 // Observed is what is known of the nodes now and never goes through Raft. Its times are swarm time, like Env.Now: an

@@ -1,12 +1,12 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,10 +18,10 @@ import (
 const (
 	// proposeTimeout is how long one entry may take before its outcome counts as unknown.
 	proposeTimeout = 30 * time.Second
-	// backOff is the wait before the third try of a key whose plans conflict; it doubles up to maxBackOff. The second
+	// minConflictBackoff is the wait before the third try of a key whose plans conflict; it doubles up to maxBackOff. The second
 	// try is immediate: most conflicts are one status that came in between.
-	backOff    = 10 * time.Millisecond
-	maxBackOff = 2 * time.Second
+	minConflictBackoff = 10 * time.Millisecond
+	maxConflictBackoff = 2 * time.Second
 	// maxIdle bounds a sleep, so that a change of swarm time is noticed.
 	maxIdle = time.Minute
 )
@@ -40,7 +40,7 @@ type Config struct {
 // Runner is the control loop of one term of leadership: make a new one for the next term.
 type Runner struct {
 	cfg     Config
-	watch   *store.Watcher
+	watcher *store.Watcher
 	queues  []*queue
 	poked   chan struct{} // capacity 1
 	pokesMu sync.Mutex
@@ -63,6 +63,7 @@ func NewRunner(c Config) *Runner {
 	for _, p := range c.Planners {
 		r.queues = append(r.queues, newQueue(p))
 	}
+
 	return r
 }
 
@@ -72,11 +73,11 @@ func NewRunner(c Config) *Runner {
 func (r *Runner) Run(ctx context.Context) error {
 	defer r.Close()
 	for {
-		again, err := r.Begin(ctx)
+		delay, err := r.Begin(ctx)
 		if err == nil {
 			break
 		}
-		if err := r.pause(ctx, again, err); err != nil {
+		if err := r.waitToRetry(ctx, delay, err); err != nil {
 			return err
 		}
 	}
@@ -86,7 +87,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.wait(ctx, next); err != nil {
+		if err := r.waitForWork(ctx, next); err != nil {
 			return err
 		}
 	}
@@ -97,35 +98,37 @@ func (r *Runner) Run(ctx context.Context) error {
 func (r *Runner) Begin(ctx context.Context) (wait time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
+
 	if _, _, err := r.cfg.Store.Propose(ctx, nil); err != nil {
-		return maxBackOff / 10, fmt.Errorf("beginning to plan: %w", err)
+		return maxConflictBackoff / 10, fmt.Errorf("beginning to plan: %w", err)
 	}
-	r.start()
+
+	r.startWatch()
 	return 0, nil
 }
 
-func (r *Runner) start() {
+func (r *Runner) startWatch() {
 	w, snap := r.cfg.Store.Watch()
-	r.watch = w
-	r.markAll(snap)
+	r.watcher = w
+	r.markAllDirty(snap)
 }
 
-func (r *Runner) markAll(snap *store.Snapshot) {
+func (r *Runner) markAllDirty(snap *store.Snapshot) {
 	for _, q := range r.queues {
-		q.mark(q.planner.AllKeys(snap)...)
+		q.markDirty(q.planner.AllKeys(snap)...)
 	}
 }
 
 // Close lets go of the store. Run does it itself; whoever uses Step calls it at the end.
 func (r *Runner) Close() {
-	if r.watch != nil {
-		r.watch.Close()
-		r.watch = nil
+	if r.watcher != nil {
+		r.watcher.Close()
+		r.watcher = nil
 	}
 }
 
-// pause waits after an error unless the error ends the leadership.
-func (r *Runner) pause(ctx context.Context, d time.Duration, err error) error {
+// waitToRetry waits after an error unless the error ends the leadership.
+func (r *Runner) waitToRetry(ctx context.Context, d time.Duration, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -144,8 +147,8 @@ func (r *Runner) pause(ctx context.Context, d time.Duration, err error) error {
 	}
 }
 
-// wait sleeps until next (zero: until something happens).
-func (r *Runner) wait(ctx context.Context, next time.Time) error {
+// waitForWork sleeps until next (zero: until something happens).
+func (r *Runner) waitForWork(ctx context.Context, next time.Time) error {
 	d := maxIdle
 	if !next.IsZero() {
 		d = min(d, next.Sub(r.cfg.Store.Now()))
@@ -162,7 +165,7 @@ func (r *Runner) wait(ctx context.Context, next time.Time) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
-	case <-r.watch.Ready():
+	case <-r.watcher.Ready():
 	case <-r.poked:
 	case <-t.C:
 	case <-ctx.Done():
@@ -178,6 +181,7 @@ func (r *Runner) Poke(planner string, keys ...Key) {
 	r.pokesMu.Lock()
 	r.pokes = append(r.pokes, poke{planner, keys})
 	r.pokesMu.Unlock()
+
 	select {
 	case r.poked <- struct{}{}:
 	default:
@@ -189,56 +193,58 @@ func (r *Runner) Poke(planner string, keys ...Key) {
 // [store.ErrNotLeader] or ctx's cause; every other failure is tried again in later rounds. Without an earlier
 // [Runner.Begin] the first Step marks everything dirty.
 func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err error) {
-	if r.watch == nil {
-		r.start()
+	if r.watcher == nil {
+		r.startWatch()
 	}
 
-	events, _ := r.watch.Take()
+	events, _ := r.watcher.Take()
 	snap := r.cfg.Store.Snapshot()
-	r.mark(snap, events)
+	r.collectDirty(snap, events)
+
 	env := Env{Now: now, NewID: r.cfg.NewID, Observed: r.cfg.Observed}
-	commits := newCommits(ctx, r)
-	var keys []*outcome
+	commits := newCommitter(ctx, r)
+	var outcomes []*outcome
+
 	for _, q := range r.queues {
 		for _, t := range commits.tasks {
-			q.mark(q.planner.Keys(snap, store.Event{Kind: cluster.KindTask, ID: t.ID, New: t})...)
+			q.markDirty(q.planner.Keys(snap, store.Event{Kind: cluster.KindTask, ID: t.ID, New: t})...)
 		}
 
-		for _, key := range q.take(now) {
-			env.made = commits.tasks
+		for _, key := range q.takeReady(now) {
+			env.drafts = commits.tasks
 			p := q.planner.Plan(snap, key, env)
-			q.again(key, p.Again)
+			q.setTimer(key, p.Again)
 			r.setReasons(q.planner.Name(), key, p.Reasons)
 			o := &outcome{queue: q, key: key}
-			keys = append(keys, o)
+			outcomes = append(outcomes, o)
 			commits.add(o, p.Groups)
 		}
 	}
 
-	if err := commits.finish(); err != nil {
+	if err := commits.flush(); err != nil {
 		return time.Time{}, err
 	}
 
-	for _, o := range keys {
-		o.queue.done(o.key, o.committed, o.failed, now)
+	for _, o := range outcomes {
+		o.queue.recordOutcome(o.key, o.committed, o.failed, now)
 	}
 
 	for _, q := range r.queues {
-		next = earlier(next, q.next(now))
+		next = earlier(next, q.nextWake(now))
 	}
 
 	return next, nil
 }
 
-func (r *Runner) mark(snap *store.Snapshot, events []store.Event) {
+func (r *Runner) collectDirty(snap *store.Snapshot, events []store.Event) {
 	for _, e := range events {
 		if e.Reset {
-			r.markAll(snap)
+			r.markAllDirty(snap)
 			continue
 		}
 
 		for _, q := range r.queues {
-			q.mark(q.planner.Keys(snap, e)...)
+			q.markDirty(q.planner.Keys(snap, e)...)
 		}
 	}
 
@@ -246,10 +252,11 @@ func (r *Runner) mark(snap *store.Snapshot, events []store.Event) {
 	pokes := r.pokes
 	r.pokes = nil
 	r.pokesMu.Unlock()
+
 	for _, p := range pokes {
 		for _, q := range r.queues {
 			if q.planner.Name() == p.planner {
-				q.mark(p.keys...)
+				q.markDirty(p.keys...)
 			}
 		}
 	}
@@ -265,11 +272,13 @@ type Reason struct {
 func (r *Runner) setReasons(planner string, key Key, texts []string) {
 	r.reasonsMu.Lock()
 	defer r.reasonsMu.Unlock()
+
 	k := Reason{Planner: planner, Key: key}
 	if len(texts) == 0 {
 		delete(r.reasons, k)
 		return
 	}
+
 	r.reasons[k] = texts
 }
 
@@ -277,6 +286,7 @@ func (r *Runner) setReasons(planner string, key Key, texts []string) {
 func (r *Runner) Reasons() []Reason {
 	r.reasonsMu.Lock()
 	defer r.reasonsMu.Unlock()
+
 	var out []Reason
 	for k, texts := range r.reasons {
 		for _, t := range texts {
@@ -285,7 +295,7 @@ func (r *Runner) Reasons() []Reason {
 	}
 
 	slices.SortFunc(out, func(a, b Reason) int {
-		return strings.Compare(a.Planner+"\x00"+string(a.Key)+"\x00"+a.Text, b.Planner+"\x00"+string(b.Key)+"\x00"+b.Text)
+		return cmp.Or(cmp.Compare(a.Planner, b.Planner), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Text, b.Text))
 	})
 	return out
 }

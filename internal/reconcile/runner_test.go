@@ -24,24 +24,24 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// fake is a planner made of a function. Its keys are the IDs of claims that change.
-type fake struct {
+// fakePlanner is a planner made of a function. Its keys are the IDs of claims that change.
+type fakePlanner struct {
 	mu    sync.Mutex
 	plans []reconcile.Key
 	plan  func(snap *store.Snapshot, k reconcile.Key, n int) reconcile.Plan
 }
 
-func (f *fake) Name() string { return "fake" }
-func (f *fake) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
+func (f *fakePlanner) Name() string { return "fake" }
+func (f *fakePlanner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 	return []reconcile.Key{reconcile.Key(e.ID)}
 }
-func (f *fake) AllKeys(snap *store.Snapshot) (keys []reconcile.Key) {
+func (f *fakePlanner) AllKeys(snap *store.Snapshot) (keys []reconcile.Key) {
 	for c := range store.List[*cluster.Claim](snap) {
 		keys = append(keys, reconcile.Key(c.ID))
 	}
 	return keys
 }
-func (f *fake) Plan(snap *store.Snapshot, k reconcile.Key, _ reconcile.Env) reconcile.Plan {
+func (f *fakePlanner) Plan(snap *store.Snapshot, k reconcile.Key, _ reconcile.Env) reconcile.Plan {
 	f.mu.Lock()
 	f.plans = append(f.plans, k)
 	n := len(f.plans)
@@ -52,13 +52,13 @@ func (f *fake) Plan(snap *store.Snapshot, k reconcile.Key, _ reconcile.Env) reco
 	return f.plan(snap, k, n)
 }
 
-func (f *fake) count() int {
+func (f *fakePlanner) count() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.plans)
 }
 
-func runner(s *plantest.Swarm, ps ...reconcile.Planner) *reconcile.Runner {
+func newRunner(s *plantest.Swarm, ps ...reconcile.Planner) *reconcile.Runner {
 	return reconcile.NewRunner(reconcile.Config{
 		Store:    s.Store,
 		Observed: s,
@@ -68,9 +68,9 @@ func runner(s *plantest.Swarm, ps ...reconcile.Planner) *reconcile.Runner {
 	})
 }
 
-func claim(s *plantest.Swarm, id string) { s.Helper(); s.Put(&cluster.Claim{ID: id}) }
+func putClaim(s *plantest.Swarm, id string) { s.Helper(); s.Put(&cluster.Claim{ID: id}) }
 
-func create(id string) store.Group {
+func claimGroup(id string) store.Group {
 	return store.Group{Changes: []store.Change{store.Create(&cluster.Claim{ID: id})}}
 }
 
@@ -85,13 +85,13 @@ func step(t *testing.T, r *reconcile.Runner, now time.Time) time.Time {
 
 func TestStepPlansWhatIsDirty(t *testing.T) {
 	s := plantest.New(t)
-	claim(s, "old")
-	f := &fake{}
-	r := runner(s, f)
+	putClaim(s, "old")
+	f := &fakePlanner{}
+	r := newRunner(s, f)
 	defer r.Close()
 	step(t, r, s.At)
-	claim(s, "a")
-	claim(s, "b")
+	putClaim(s, "a")
+	putClaim(s, "b")
 	plantest.Change(s, "a", func(c *cluster.Claim) { c.Owner = "x" })
 	if next := step(t, r, s.At); !next.IsZero() {
 		t.Errorf("steps again at %v", next)
@@ -111,9 +111,9 @@ func TestStepPlansWhatIsDirty(t *testing.T) {
 
 func TestTimers(t *testing.T) {
 	s := plantest.New(t)
-	claim(s, "a")
+	putClaim(s, "a")
 	at := s.At.Add(time.Minute)
-	f := &fake{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
+	f := &fakePlanner{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
 		switch n {
 		case 1:
 			return reconcile.Plan{Again: at, Reasons: []string{"not yet"}}
@@ -123,7 +123,7 @@ func TestTimers(t *testing.T) {
 
 		return reconcile.Plan{}
 	}}
-	r := runner(s, f)
+	r := newRunner(s, f)
 	defer r.Close()
 	if next := step(t, r, s.At); !next.Equal(at) {
 		t.Errorf("next %v, want %v", next, at)
@@ -142,7 +142,7 @@ func TestTimers(t *testing.T) {
 		t.Errorf("next %v after %d plans", next, f.count())
 	}
 
-	claim(s, "b") // other keys leave the timer alone
+	putClaim(s, "b") // other keys leave the timer alone
 	if next := step(t, r, at); !next.Equal(at.Add(time.Hour)) {
 		t.Errorf("next %v", next)
 	}
@@ -153,31 +153,31 @@ func TestTimers(t *testing.T) {
 	}
 }
 
-// rival applies entries at once or fails.
-type rival struct {
-	s   *store.Store
-	err error
+// fakeProposer applies entries at once or fails.
+type fakeProposer struct {
+	store *store.Store
+	err   error
 }
 
-func (p *rival) Propose(_ context.Context, entry []byte) (*store.Result, error) {
+func (p *fakeProposer) Propose(_ context.Context, entry []byte) (*store.Result, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
-	return p.s.Apply(p.s.Index()+1, entry), nil
+	return p.store.Apply(p.store.Index()+1, entry), nil
 }
 
-func TestConflictsAreTriedAgainAndRest(t *testing.T) {
+func TestConflictsAreRetriedWithBackoff(t *testing.T) {
 	s := plantest.New(t)
-	claim(s, "taken")
-	claim(s, "k")
-	f := &fake{plan: func(_ *store.Snapshot, k reconcile.Key, n int) reconcile.Plan {
+	putClaim(s, "taken")
+	putClaim(s, "k")
+	f := &fakePlanner{plan: func(_ *store.Snapshot, k reconcile.Key, n int) reconcile.Plan {
 		if k != "k" {
 			return reconcile.Plan{}
 		}
 
-		return reconcile.Plan{Groups: []store.Group{create("taken")}}
+		return reconcile.Plan{Groups: []store.Group{claimGroup("taken")}}
 	}}
-	r := runner(s, f)
+	r := newRunner(s, f)
 	defer r.Close()
 	now := s.At
 	var waits []string
@@ -198,17 +198,17 @@ func TestConflictsAreTriedAgainAndRest(t *testing.T) {
 	}
 }
 
-func TestProgressDoesNotRest(t *testing.T) {
+func TestProgressAvoidsBackoff(t *testing.T) {
 	s := plantest.New(t)
-	claim(s, "taken")
-	f := &fake{plan: func(_ *store.Snapshot, k reconcile.Key, n int) reconcile.Plan {
+	putClaim(s, "taken")
+	f := &fakePlanner{plan: func(_ *store.Snapshot, k reconcile.Key, n int) reconcile.Plan {
 		if k != "taken" {
 			return reconcile.Plan{}
 		}
 
-		return reconcile.Plan{Groups: []store.Group{create("taken"), create(fmt.Sprint("new", n))}}
+		return reconcile.Plan{Groups: []store.Group{claimGroup("taken"), claimGroup(fmt.Sprint("new", n))}}
 	}}
-	r := runner(s, f)
+	r := newRunner(s, f)
 	defer r.Close()
 	for range 5 {
 		if next := step(t, r, s.At); !next.Equal(s.At) {
@@ -219,17 +219,17 @@ func TestProgressDoesNotRest(t *testing.T) {
 
 func TestErrors(t *testing.T) {
 	s := plantest.New(t)
-	claim(s, "k")
-	p := &rival{s: s.Store, err: errors.New("the line is dead")}
+	putClaim(s, "k")
+	p := &fakeProposer{store: s.Store, err: errors.New("the line is dead")}
 	s.Store.SetProposer(p)
-	f := &fake{plan: func(snap *store.Snapshot, _ reconcile.Key, _ int) reconcile.Plan {
+	f := &fakePlanner{plan: func(snap *store.Snapshot, _ reconcile.Key, _ int) reconcile.Plan {
 		if _, ok := store.Get[*cluster.Claim](snap, "done"); ok {
 			return reconcile.Plan{}
 		}
 
-		return reconcile.Plan{Groups: []store.Group{create("done")}}
+		return reconcile.Plan{Groups: []store.Group{claimGroup("done")}}
 	}}
-	r := runner(s, f)
+	r := newRunner(s, f)
 	defer r.Close()
 	if next := step(t, r, s.At); !next.Equal(s.At) {
 		t.Error("an unknown outcome is not tried again")
@@ -244,7 +244,7 @@ func TestErrors(t *testing.T) {
 	p.err = store.ErrNotLeader
 	plantest.Get[*cluster.Claim](s, "done")
 	f.plan = func(*store.Snapshot, reconcile.Key, int) reconcile.Plan {
-		return reconcile.Plan{Groups: []store.Group{create("more")}}
+		return reconcile.Plan{Groups: []store.Group{claimGroup("more")}}
 	}
 	r.Poke("fake", "k")
 	if _, err := r.Step(t.Context(), s.At); !errors.Is(err, store.ErrNotLeader) {
@@ -254,22 +254,22 @@ func TestErrors(t *testing.T) {
 
 func TestEntriesStayUnderTheLimit(t *testing.T) {
 	s := plantest.New(t)
-	claim(s, "k")
-	f := &fake{plan: func(snap *store.Snapshot, k reconcile.Key, n int) reconcile.Plan {
+	putClaim(s, "k")
+	f := &fakePlanner{plan: func(snap *store.Snapshot, k reconcile.Key, n int) reconcile.Plan {
 		if n > 1 {
 			return reconcile.Plan{}
 		}
 
 		var p reconcile.Plan
 		for i := range 300 {
-			g := create(fmt.Sprint("big", i))
+			g := claimGroup(fmt.Sprint("big", i))
 			g.Changes[0].Value.(*cluster.Claim).OwnerName = strings.Repeat("x", 100_000)
 			p.Groups = append(p.Groups, g)
 		}
 
 		return p
 	}}
-	r := runner(s, f)
+	r := newRunner(s, f)
 	defer r.Close()
 	step(t, r, s.At)
 	for i := range 300 {
@@ -281,7 +281,7 @@ func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := plantest.New(t)
 		due := time.Now().Add(30 * time.Second)
-		f := &fake{}
+		f := &fakePlanner{}
 		f.plan = func(_ *store.Snapshot, k reconcile.Key, _ int) reconcile.Plan {
 			if k == "late" && time.Now().Before(due) {
 				return reconcile.Plan{Again: due}
@@ -289,13 +289,13 @@ func TestRun(t *testing.T) {
 
 			return reconcile.Plan{}
 		}
-		r := runner(s, f)
+		r := newRunner(s, f)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- r.Run(ctx) }()
 		synctest.Wait()
-		claim(s, "a")
-		claim(s, "late")
+		putClaim(s, "a")
+		putClaim(s, "late")
 		synctest.Wait()
 		if n := f.count(); n != 2 {
 			t.Errorf("%d plans, want 2", n)
@@ -323,8 +323,8 @@ func TestRun(t *testing.T) {
 
 func TestRunEndsWithLeadership(t *testing.T) {
 	s := plantest.New(t)
-	s.Store.SetProposer(&rival{s: s.Store, err: store.ErrNotLeader})
-	if err := runner(s, &fake{}).Run(t.Context()); !errors.Is(err, store.ErrNotLeader) {
+	s.Store.SetProposer(&fakeProposer{store: s.Store, err: store.ErrNotLeader})
+	if err := newRunner(s, &fakePlanner{}).Run(t.Context()); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("%v", err)
 	}
 }
@@ -333,8 +333,8 @@ func planners() []reconcile.Planner {
 	return []reconcile.Planner{liveness.Planner{}, service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}}
 }
 
-// assigned waits until a service has so many assigned tasks.
-func assigned(t testing.TB, s *store.Store, id string, n int) {
+// waitAssigned waits until a service has so many assigned tasks.
+func waitAssigned(t testing.TB, s *store.Store, id string, n int) {
 	t.Helper()
 	w, snap := s.Watch()
 	defer w.Close()
@@ -376,7 +376,7 @@ func BenchmarkCreate(b *testing.B) {
 				s.Heard[id] = time.Now().Add(time.Hour)
 			}
 
-			r := runner(s, planners()...)
+			r := newRunner(s, planners()...)
 			ctx, cancel := context.WithCancel(b.Context())
 			done := make(chan error, 1)
 			go func() { done <- r.Run(ctx) }()
@@ -390,7 +390,7 @@ func BenchmarkCreate(b *testing.B) {
 						TargetPort: 80,
 					}}}
 				})
-				assigned(b, s.Store, id, int(n))
+				waitAssigned(b, s.Store, id, int(n))
 			}
 
 			cancel()

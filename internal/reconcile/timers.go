@@ -8,8 +8,8 @@ import (
 // timers is one time a key, and the keys by time. An entry of the heap whose time is not the key's any more is
 // ignored.
 type timers struct {
-	at   map[Key]time.Time
-	heap timerHeap
+	deadlines map[Key]time.Time
+	heap      timerHeap
 }
 
 type timer struct {
@@ -19,38 +19,38 @@ type timer struct {
 
 func (t *timers) set(k Key, at time.Time) {
 	if at.IsZero() {
-		delete(t.at, k)
+		delete(t.deadlines, k)
 		return
 	}
 
-	if t.at[k].Equal(at) {
+	if t.deadlines[k].Equal(at) {
 		return
 	}
 
-	t.at[k] = at
+	t.deadlines[k] = at
 	heap.Push(&t.heap, timer{at, k})
 }
 
-func (t *timers) drop() {
-	for len(t.heap) > 0 && !t.at[t.heap[0].key].Equal(t.heap[0].at) {
+func (t *timers) dropStale() {
+	for len(t.heap) > 0 && !t.deadlines[t.heap[0].key].Equal(t.heap[0].at) {
 		heap.Pop(&t.heap)
 	}
 }
 
-// due removes and returns the keys whose time has come.
-func (t *timers) due(now time.Time) []Key {
+// popDue removes and returns the keys whose time has come.
+func (t *timers) popDue(now time.Time) []Key {
 	var keys []Key
-	for t.drop(); len(t.heap) > 0 && !t.heap[0].at.After(now); t.drop() {
+	for t.dropStale(); len(t.heap) > 0 && !t.heap[0].at.After(now); t.dropStale() {
 		k := heap.Pop(&t.heap).(timer).key
-		delete(t.at, k)
+		delete(t.deadlines, k)
 		keys = append(keys, k)
 	}
 	return keys
 }
 
-// first is the earliest time, or zero.
-func (t *timers) first() time.Time {
-	t.drop()
+// earliest is the earliest time, or zero.
+func (t *timers) earliest() time.Time {
+	t.dropStale()
 	if len(t.heap) == 0 {
 		return time.Time{}
 	}

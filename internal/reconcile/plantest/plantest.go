@@ -45,13 +45,25 @@ func New(t testing.TB) *Swarm {
 }
 
 // NewID counts.
-func (s *Swarm) NewID() string { s.ids++; return fmt.Sprintf("id%05d", s.ids) }
+func (s *Swarm) NewID() string {
+	s.ids++
+	return fmt.Sprintf("id%05d", s.ids)
+}
 
 // LastHeard, LeaderSince, Applied and Usage are reconcile.Observed.
-func (s *Swarm) LastHeard(id string) (time.Time, bool) { t, ok := s.Heard[id]; return t, ok }
-func (s *Swarm) LeaderSince() time.Time                { return s.Leader }
-func (s *Swarm) Applied(id string) uint64              { return s.Holds[id] }
-func (s *Swarm) Usage(id string) (cluster.Usage, bool) { u, ok := s.Uses[id]; return u, ok }
+func (s *Swarm) LastHeard(id string) (time.Time, bool) {
+	t, ok := s.Heard[id]
+	return t, ok
+}
+
+func (s *Swarm) LeaderSince() time.Time { return s.Leader }
+
+func (s *Swarm) Applied(id string) uint64 { return s.Holds[id] }
+
+func (s *Swarm) Usage(id string) (cluster.Usage, bool) {
+	u, ok := s.Uses[id]
+	return u, ok
+}
 
 // Env is a planner's.
 func (s *Swarm) Env() reconcile.Env {
@@ -59,10 +71,10 @@ func (s *Swarm) Env() reconcile.Env {
 }
 
 // Put writes records, new or changed.
-func (s *Swarm) Put(os ...cluster.Object) {
+func (s *Swarm) Put(objects ...cluster.Object) {
 	s.Helper()
-	if _, err := s.Store.Update(context.Background(), func(tx *store.Tx) error {
-		for _, o := range os {
+	_, err := s.Store.Update(context.Background(), func(tx *store.Tx) error {
+		for _, o := range objects {
 			if o.GetMeta().Version.Index == 0 {
 				tx.Write(store.Create(o.Clone()))
 			} else {
@@ -71,7 +83,8 @@ func (s *Swarm) Put(os ...cluster.Object) {
 		}
 
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		s.Fatal(err)
 	}
 }
@@ -96,16 +109,16 @@ func (s *Swarm) Node(id string, change ...func(*cluster.Node)) *cluster.Node {
 // Service makes a service with so many replicas.
 func (s *Swarm) Service(id string, replicas uint64, change ...func(*cluster.Service)) *cluster.Service {
 	s.Helper()
-	v := &cluster.Service{}
-	v.ID, v.Spec.Name = id, id
-	v.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
-	v.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
+	svc := &cluster.Service{}
+	svc.ID, svc.Spec.Name = id, id
+	svc.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
+	svc.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
 	for _, f := range change {
-		f(v)
+		f(svc)
 	}
 
-	s.Put(v)
-	return v
+	s.Put(svc)
+	return svc
 }
 
 // Get is a record that must be there.

@@ -17,9 +17,9 @@ func TestNewDevicesAreAnUpdate(t *testing.T) {
 	before := r.Tasks("web")
 	label := func(labels map[string]string) {
 		plantest.Change(r.Swarm, "web", func(s *cluster.Service) { s.Spec.Labels = labels })
-		r.rest()
+		r.settle()
 		for range 4 {
-			r.turn("")
+			r.step("")
 		}
 	}
 	label(map[string]string{"a": "b"})
@@ -29,11 +29,11 @@ func TestNewDevicesAreAnUpdate(t *testing.T) {
 
 	label(map[string]string{cluster.LabelDevices: "/dev/fuse"})
 	running := 0
-	for _, k := range r.Tasks("web") {
-		if k.WantsToRun() {
+	for _, task := range r.Tasks("web") {
+		if task.WantsToRun() {
 			running++
-			if k.Access == nil || len(k.Access.Devices) != 1 {
-				t.Errorf("task %s has %+v", k.ID, k.Access)
+			if task.Access == nil || len(task.Access.Devices) != 1 {
+				t.Errorf("task %s has %+v", task.ID, task.Access)
 			}
 		}
 	}

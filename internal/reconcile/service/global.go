@@ -7,68 +7,70 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// global brings a global service or job to one task on every node that is for it. A node that is not stops its task; a
+// reconcileGlobal brings a global service or job to one task on every node that is for it. A node that is not stops its task; a
 // paused one keeps what it has as it is, and what ends there is not replaced, as in Swarm.
-func (pl *plan) global() {
-	active, dying := pl.slots()
-	have := map[string]bool{}
-	var fit, vacant []*slot
+func (b *planBuilder) reconcileGlobal() {
+	active, removing := b.loadSlots()
+	hasSlot := map[string]bool{}
+	var eligible, vacant []*slot
+
 	for _, s := range active {
-		have[s.node] = true
-		n, there := store.Get[*cluster.Node](pl.snap, s.node)
+		hasSlot[s.node] = true
+		n, exists := store.Get[*cluster.Node](b.snap, s.node)
 		switch {
-		case !there:
+		case !exists:
 			for _, t := range s.tasks {
-				pl.remove(t, "its node is gone")
+				b.removeTask(t, "its node is gone")
 			}
-		case pl.completed(s):
-		case pl.unfit(n) != "":
-			pl.halt(s, pl.unfit(n))
+		case b.settleIfComplete(s):
+		case b.ineligibleReason(n) != "":
+			b.shutDownSlot(s, b.ineligibleReason(n))
 		case n.Spec.Availability == swarm.NodeAvailabilityPause:
-			pl.pause(s)
-		case pl.stopped(s):
+			b.reconcilePausedSlot(s)
+		case b.shouldResume(s):
 			vacant = append(vacant, s)
 		default:
-			fit = append(fit, s)
+			eligible = append(eligible, s)
 		}
 	}
 
 	rolling := false
-	if pl.svc.JobStatus == nil {
-		ok := false
-		if rolling, ok = pl.rolls(fit); !ok {
+	if b.svc.JobStatus == nil {
+		var ok bool
+		rolling, ok = b.checkRollout(eligible)
+		if !ok {
 			return
 		}
 	}
 
-	for _, s := range fit {
-		pl.slot(s, rolling)
+	for _, s := range eligible {
+		b.reconcileSlot(s, rolling)
 	}
 
-	for n := range store.List[*cluster.Node](pl.snap) {
-		if !have[n.ID] && pl.takes(n) {
-			vacant = append(vacant, pl.vacant(place{node: n.ID}, dying))
+	for n := range store.List[*cluster.Node](b.snap) {
+		if !hasSlot[n.ID] && b.shouldStartOn(n) {
+			vacant = append(vacant, b.vacantSlot(slotID{node: n.ID}, removing))
 		}
 	}
 
 	if rolling {
-		pl.roll(fit, uint64(len(vacant)))
+		b.advanceRollout(eligible, uint64(len(vacant)))
 	}
 
 	for _, s := range vacant {
-		pl.start(s)
+		b.fillSlot(s)
 	}
 }
 
-// unfit says why a node is not for the global service, or "". A node that is not ready for the moment is.
-func (pl *plan) unfit(n *cluster.Node) string {
-	p := pl.svc.Spec.TaskTemplate.Placement
+// ineligibleReason says why a node is not for the global service, or "". A node that is not ready for the moment is.
+func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
+	p := b.svc.Spec.TaskTemplate.Placement
 	switch {
 	case n.Status.State == swarm.NodeStateDown:
 		return "its node is down"
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return "its node is drained"
-	case !pl.meets(p, n):
+	case !b.meetsConstraints(p, n):
 		return "its node does not meet the constraints"
 	case p != nil && !cluster.RunsOn(p.Platforms, n.Description.Platform):
 		return "its node is of another platform"
@@ -77,47 +79,50 @@ func (pl *plan) unfit(n *cluster.Node) string {
 	return ""
 }
 
-// takes says whether a node that has no task of the service gets one. A global job runs on the nodes that are there when
+// shouldStartOn says whether a node that has no task of the service gets one. A global job runs on the nodes that are there when
 // it begins.
-func (pl *plan) takes(n *cluster.Node) bool {
-	if job := pl.svc.JobStatus; job != nil && n.CreatedAt.After(job.LastExecution) {
+func (b *planBuilder) shouldStartOn(n *cluster.Node) bool {
+	if job := b.svc.JobStatus; job != nil && n.CreatedAt.After(job.LastExecution) {
 		return false
 	}
-	return n.Status.State == swarm.NodeStateReady && n.Spec.Availability != swarm.NodeAvailabilityPause && pl.unfit(n) == ""
+
+	return n.Status.State == swarm.NodeStateReady &&
+		n.Spec.Availability != swarm.NodeAvailabilityPause &&
+		b.ineligibleReason(n) == ""
 }
 
-// halt stops what is meant to run in the slot.
-func (pl *plan) halt(s *slot, why string) {
+// shutDownSlot stops what is meant to run in the slot.
+func (b *planBuilder) shutDownSlot(s *slot, reason string) {
 	for _, t := range s.tasks {
 		if t.WantsToRun() {
-			pl.group(s.String()+": "+why, desire(t, swarm.TaskStateShutdown))
+			b.addGroup(s.String()+": "+reason, desiredStateChange(t, swarm.TaskStateShutdown))
 		}
 	}
 }
 
-// pause leaves the slot of a paused node alone, but for what had begun.
-func (pl *plan) pause(s *slot) {
+// reconcilePausedSlot leaves the slot of a paused node alone, but for what had begun.
+func (b *planBuilder) reconcilePausedSlot(s *slot) {
 	cur := s.current
 	switch {
-	case pl.settleOthers(s), !cur.WantsToRun():
+	case b.resolveOverlap(s), !cur.WantsToRun():
 	case cur.Ended():
-		pl.group(s.String()+": the task has ended and its node is paused", desire(cur, swarm.TaskStateShutdown))
+		b.addGroup(s.String()+": the task has ended and its node is paused", desiredStateChange(cur, swarm.TaskStateShutdown))
 	case cur.DesiredState == swarm.TaskStateReady:
-		pl.promote(s)
+		b.promoteTask(s)
 	}
 }
 
-// stopped says whether the slot's task was stopped because of its node, so that there is one again when the node is for
+// shouldResume says whether the slot's task was stopped because of its node, so that there is one again when the node is for
 // the service, unless its restart policy wants no other.
-func (pl *plan) stopped(s *slot) bool {
+func (b *planBuilder) shouldResume(s *slot) bool {
 	cur := s.current
-	if cur.WantsToRun() || condition(cur) == swarm.RestartPolicyConditionNone {
+	if cur.WantsToRun() || restartCondition(cur) == swarm.RestartPolicyConditionNone {
 		return false
 	}
 
 	switch cur.Status.State {
 	case swarm.TaskStateComplete, swarm.TaskStateFailed, swarm.TaskStateRejected:
-		return pl.mayRestart(s)
+		return b.mayRestart(s)
 	}
 
 	return true

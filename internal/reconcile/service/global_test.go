@@ -20,8 +20,8 @@ import (
 
 func global(v *cluster.Service) { v.Spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }
 
-// become sets the state of the tasks on a node that are meant to run and have not ended.
-func become(s *plantest.Swarm, node string, state swarm.TaskState) {
+// setStateOnNode sets the state of the tasks on a node that are meant to run and have not ended.
+func setStateOnNode(s *plantest.Swarm, node string, state swarm.TaskState) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
 		if t.NodeID == node && t.WantsToRun() && !t.Ended() {
@@ -30,8 +30,8 @@ func become(s *plantest.Swarm, node string, state swarm.TaskState) {
 	}
 }
 
-// obey ends what is meant to end.
-func obey(s *plantest.Swarm) {
+// finishShutdowns ends what is meant to end.
+func finishShutdowns(s *plantest.Swarm) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
 		if !t.WantsToRun() && !t.Ended() {
@@ -49,12 +49,12 @@ func TestPlanGlobal(t *testing.T) {
 		plantest.Change(s, node, func(n *cluster.Node) { n.Status.State = st })
 	}
 	// up is the service with a running task on each of the two nodes.
-	up := func(s *plantest.Swarm, change ...func(*cluster.Service)) {
+	deploy := func(s *plantest.Swarm, change ...func(*cluster.Service)) {
 		s.Helper()
 		s.Service("web", 0, append([]func(*cluster.Service){global}, change...)...)
 		s.Plan(p)
-		become(s, "n1", swarm.TaskStateRunning)
-		become(s, "n2", swarm.TaskStateRunning)
+		setStateOnNode(s, "n1", swarm.TaskStateRunning)
+		setStateOnNode(s, "n2", swarm.TaskStateRunning)
 	}
 	tests := []struct {
 		name string
@@ -63,7 +63,7 @@ func TestPlanGlobal(t *testing.T) {
 	}{
 		{"create", func(s *plantest.Swarm) { s.Service("web", 0, global) }, []string{"0 pending/running n1", "0 pending/running n2"}},
 		{"a node joins", func(s *plantest.Swarm) {
-			up(s)
+			deploy(s)
 			s.Plan(p)
 			s.Node("n3")
 		}, []string{"0 pending/running n3", "0 running/running n1", "0 running/running n2"}},
@@ -72,17 +72,11 @@ func TestPlanGlobal(t *testing.T) {
 			s.Node("n4", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityPause })
 			s.Node("n5", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 			s.Node("n6", func(n *cluster.Node) {
-				n.Description.Platform = swarm.Platform{
-					OS:           "windows",
-					Architecture: "x86_64",
-				}
+				n.Description.Platform = swarm.Platform{OS: "windows", Architecture: "x86_64"}
 			})
 			for _, n := range []string{"n1", "n2"} {
 				plantest.Change(s, n, func(n *cluster.Node) {
-					n.Description.Platform = swarm.Platform{
-						OS:           "linux",
-						Architecture: "x86_64",
-					}
+					n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}
 				})
 			}
 
@@ -94,59 +88,59 @@ func TestPlanGlobal(t *testing.T) {
 			})
 		}, []string{"0 pending/running n1", "0 pending/running n2"}},
 		{"constraints", func(s *plantest.Swarm) {
-			up(s, func(v *cluster.Service) {
+			deploy(s, func(v *cluster.Service) {
 				v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.disk != hdd"}}
 			})
 			plantest.Change(s, "n2", func(n *cluster.Node) { n.Spec.Labels = map[string]string{"disk": "hdd"} })
 		}, []string{"0 running/running n1", "0 running/shutdown n2"}},
-		{"a node is drained", func(s *plantest.Swarm) { up(s); available(s, "n2", swarm.NodeAvailabilityDrain) },
+		{"a node is drained", func(s *plantest.Swarm) { deploy(s); available(s, "n2", swarm.NodeAvailabilityDrain) },
 			[]string{"0 running/running n1", "0 running/shutdown n2"}},
 		{"drained and active again: the old task ends first", func(s *plantest.Swarm) {
-			up(s)
+			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityDrain)
 			s.Plan(p)
 			available(s, "n2", swarm.NodeAvailabilityActive)
 		}, []string{"0 pending/ready n2", "0 running/running n1", "0 running/shutdown n2"}},
 		{"and then the new one starts", func(s *plantest.Swarm) {
-			up(s)
+			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityDrain)
 			s.Plan(p)
 			available(s, "n2", swarm.NodeAvailabilityActive)
 			s.Plan(p)
-			obey(s)
+			finishShutdowns(s)
 		}, []string{"0 pending/running n2", "0 running/running n1", "0 shutdown/shutdown n2"}},
-		{"a node is lost", func(s *plantest.Swarm) { up(s); state(s, "n2", swarm.NodeStateDown) },
+		{"a node is lost", func(s *plantest.Swarm) { deploy(s); state(s, "n2", swarm.NodeStateDown) },
 			[]string{"0 running/running n1", "0 running/shutdown n2"}},
 		{"a node is removed", func(s *plantest.Swarm) {
-			up(s)
+			deploy(s)
 			n := plantest.Get[*cluster.Node](s, "n2")
 			if _, err := s.Store.Update(s.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(n)); return nil }); err != nil {
 				s.Fatal(err)
 			}
 		}, []string{"0 running/remove n2", "0 running/running n1"}},
-		{"a paused node keeps its task", func(s *plantest.Swarm) { up(s); available(s, "n2", swarm.NodeAvailabilityPause) },
+		{"a paused node keeps its task", func(s *plantest.Swarm) { deploy(s); available(s, "n2", swarm.NodeAvailabilityPause) },
 			[]string{"0 running/running n1", "0 running/running n2"}},
 		{"and does not replace it", func(s *plantest.Swarm) {
-			up(s)
+			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityPause)
-			become(s, "n2", swarm.TaskStateFailed)
+			setStateOnNode(s, "n2", swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown n2", "0 running/running n1"}},
 		{"until it is active", func(s *plantest.Swarm) {
-			up(s)
+			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityPause)
-			become(s, "n2", swarm.TaskStateFailed)
+			setStateOnNode(s, "n2", swarm.TaskStateFailed)
 			s.Plan(p)
 			available(s, "n2", swarm.NodeAvailabilityActive)
 		}, []string{"0 failed/shutdown n2", "0 pending/running n2", "0 running/running n1"}},
-		{"a task that failed starts again on its node", func(s *plantest.Swarm) { up(s); become(s, "n2", swarm.TaskStateFailed) },
+		{"a task that failed starts again on its node", func(s *plantest.Swarm) { deploy(s); setStateOnNode(s, "n2", swarm.TaskStateFailed) },
 			[]string{"0 failed/shutdown n2", "0 pending/ready n2 attempt 1", "0 running/running n1"}},
 		{"condition none", func(s *plantest.Swarm) {
-			up(s, policy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
-			become(s, "n2", swarm.TaskStateFailed)
+			deploy(s, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
+			setStateOnNode(s, "n2", swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown n2", "0 running/running n1"}},
 		{"a finished task stays finished when its node comes back", func(s *plantest.Swarm) {
-			up(s, policy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
-			become(s, "n2", swarm.TaskStateComplete)
+			deploy(s, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
+			setStateOnNode(s, "n2", swarm.TaskStateComplete)
 			s.Plan(p)
 			state(s, "n2", swarm.NodeStateDown)
 			s.Plan(p)
@@ -160,7 +154,7 @@ func TestPlanGlobal(t *testing.T) {
 			s.Node("n2")
 			tt.do(s)
 			s.Settle(p)
-			if d := cmp.Diff(tt.want, show(s, "web")); d != "" {
+			if d := cmp.Diff(tt.want, describeTasks(s, "web")); d != "" {
 				t.Error(d)
 			}
 		})
@@ -183,7 +177,7 @@ func TestANewGlobalTask(t *testing.T) {
 }
 
 // A change of a node asks for every global service, of which it may have no task yet.
-func TestANodeAsksForGlobalServices(t *testing.T) {
+func TestNodeEventsReplanGlobalServices(t *testing.T) {
 	s := plantest.New(t)
 	s.Service("web", 0, global)
 	s.Service("api", 1)
@@ -226,17 +220,17 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 		t.Run(string(order), func(t *testing.T) {
 			r := newRollout(t, 0, swarm.UpdateConfig{Parallelism: 1, Order: order, Monitor: time.Second})
 			plantest.Change(r.Swarm, "web", global)
-			r.rest()
-			r.work("")
-			r.rest()
-			if got := r.shown(); got != "3 hello:1" {
+			r.settle()
+			r.runAgents("")
+			r.settle()
+			if got := r.runningImages(); got != "3 hello:1" {
 				t.Fatal(got)
 			}
 
-			r.image("hello:2")
-			least := 3
+			r.setImage("hello:2")
+			minRunning := 3
 			for range 30 {
-				r.turn("")
+				r.step("")
 				running := 0
 				perNode := map[string]int{}
 				for _, task := range r.Tasks("web") {
@@ -246,7 +240,7 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 					}
 				}
 
-				least = min(least, running)
+				minRunning = min(minRunning, running)
 				for n, c := range perNode {
 					if c > 2 || c > 1 && order == swarm.UpdateOrderStopFirst {
 						t.Fatalf("node %s runs %d tasks", n, c)
@@ -259,8 +253,8 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 				want = 3
 			}
 
-			if state, says := r.status(); state != swarm.UpdateStateCompleted || r.shown() != "3 hello:2" || least != want {
-				t.Errorf("%s: %s; %s; at least %d ran, want %d", state, says, r.shown(), least, want)
+			if state, message := r.status(); state != swarm.UpdateStateCompleted || r.runningImages() != "3 hello:2" || minRunning != want {
+				t.Errorf("%s: %s; %s; at least %d ran, want %d", state, message, r.runningImages(), minRunning, want)
 			}
 		})
 	}
@@ -273,16 +267,16 @@ func TestAGlobalServiceIsRolledBack(t *testing.T) {
 		Monitor:       5 * time.Second,
 	})
 	plantest.Change(r.Swarm, "web", global)
-	r.rest()
-	r.work("")
-	r.rest()
-	r.image("hello:2")
+	r.settle()
+	r.runAgents("")
+	r.settle()
+	r.setImage("hello:2")
 	for range 20 {
-		r.turn("hello:2")
+		r.step("hello:2")
 	}
 
-	if state, says := r.status(); state != swarm.UpdateStateRollbackCompleted || r.shown() != "3 hello:1" {
-		t.Errorf("%s: %s; %s", state, says, r.shown())
+	if state, message := r.status(); state != swarm.UpdateStateRollbackCompleted || r.runningImages() != "3 hello:1" {
+		t.Errorf("%s: %s; %s", state, message, r.runningImages())
 	}
 }
 
@@ -290,27 +284,27 @@ func TestAGlobalServiceIsRolledBack(t *testing.T) {
 func TestAnUpdatePassesAPausedNode(t *testing.T) {
 	r := newRollout(t, 0, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
 	plantest.Change(r.Swarm, "web", global)
-	r.rest()
-	r.work("")
-	r.rest()
+	r.settle()
+	r.runAgents("")
+	r.settle()
 	plantest.Change(r.Swarm, "n2", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityPause })
-	r.image("hello:2")
+	r.setImage("hello:2")
 	for range 10 {
-		r.turn("")
+		r.step("")
 	}
 
-	if state, _ := r.status(); state != swarm.UpdateStateCompleted || r.shown() != "1 hello:1, 2 hello:2" {
-		t.Fatalf("%s: %s", state, r.shown())
+	if state, _ := r.status(); state != swarm.UpdateStateCompleted || r.runningImages() != "1 hello:1, 2 hello:2" {
+		t.Fatalf("%s: %s", state, r.runningImages())
 	}
 
 	plantest.Change(r.Swarm, "n2", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityActive })
-	r.rest()
+	r.settle()
 	for range 10 {
-		r.turn("")
+		r.step("")
 	}
 
-	if state, _ := r.status(); state != swarm.UpdateStateCompleted || r.shown() != "3 hello:2" {
-		t.Errorf("%s: %s", state, r.shown())
+	if state, _ := r.status(); state != swarm.UpdateStateCompleted || r.runningImages() != "3 hello:2" {
+		t.Errorf("%s: %s", state, r.runningImages())
 	}
 }
 
@@ -323,11 +317,11 @@ func TestATaskLeavesANodeThatItDoesNotMatchAnyMore(t *testing.T) {
 	})
 	var p service.Planner
 	s.Plan(p)
-	run(s, "web", "n1")
+	runOnNodes(s, "web", "n1")
 	s.Settle(p)
 	plantest.Change(s, "n1", func(n *cluster.Node) { n.Spec.Labels = nil })
 	s.Settle(p)
-	if d := cmp.Diff([]string{"1 pending/ready", "1 running/shutdown n1"}, show(s, "web")); d != "" {
+	if d := cmp.Diff([]string{"1 pending/ready", "1 running/shutdown n1"}, describeTasks(s, "web")); d != "" {
 		t.Error(d)
 	}
 }
@@ -342,7 +336,7 @@ func TestNodesHaveOneTask(t *testing.T) {
 			s.Node(n)
 		}
 
-		s.Service("web", 0, global, policy(func(r *swarm.RestartPolicy) {
+		s.Service("web", 0, global, withRestartPolicy(func(r *swarm.RestartPolicy) {
 			r.Condition = rapid.SampledFrom([]swarm.RestartPolicyCondition{"any", "on-failure", "none"}).Draw(rt, "condition")
 		}), func(v *cluster.Service) {
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.zone != a"}}
@@ -382,13 +376,13 @@ func TestNodesHaveOneTask(t *testing.T) {
 
 			for _, id := range nodes {
 				n := plantest.Get[*cluster.Node](s, id)
-				isFor := n.Status.State == swarm.NodeStateReady && n.Spec.Availability == "active" && n.Spec.Labels["zone"] != "a"
-				away := n.Status.State == swarm.NodeStateDown || n.Spec.Availability == "drain" || n.Spec.Labels["zone"] == "a"
+				eligible := n.Status.State == swarm.NodeStateReady && n.Spec.Availability == "active" && n.Spec.Labels["zone"] != "a"
+				ineligible := n.Status.State == swarm.NodeStateDown || n.Spec.Availability == "drain" || n.Spec.Labels["zone"] == "a"
 				finished := slices.ContainsFunc(s.Tasks("web"), func(t *cluster.Task) bool { return t.NodeID == id && t.Ended() }) &&
 					plantest.Get[*cluster.Service](s, "web").Spec.TaskTemplate.RestartPolicy.Condition != "any"
 				none := plantest.Get[*cluster.Service](s, "web").Spec.TaskTemplate.RestartPolicy.Condition == "none"
-				if held[id] > 1 || away && held[id] > 0 || isFor && held[id] == 0 && !finished && !none {
-					rt.Fatalf("node %s has %d tasks:\n%s", id, held[id], strings.Join(show(s, "web"), "\n"))
+				if held[id] > 1 || ineligible && held[id] > 0 || eligible && held[id] == 0 && !finished && !none {
+					rt.Fatalf("node %s has %d tasks:\n%s", id, held[id], strings.Join(describeTasks(s, "web"), "\n"))
 				}
 			}
 		}

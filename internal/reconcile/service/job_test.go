@@ -52,9 +52,9 @@ func TestPlanJob(t *testing.T) {
 		s.Helper()
 		s.Service("web", 0, change...)
 		s.Plan(p)
-		run(s, "web", "n1", "n2")
+		runOnNodes(s, "web", "n1", "n2")
 	}
-	onFailure := policy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" })
+	onFailure := withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" })
 	tests := []struct {
 		name string
 		do   func(s *plantest.Swarm)
@@ -68,39 +68,39 @@ func TestPlanJob(t *testing.T) {
 		{"none at a time", func(s *plantest.Swarm) { s.Service("web", 0, job(5, 0)) }, nil},
 		{"the next begins when one is complete", func(s *plantest.Swarm) {
 			begin(s, job(3, 2))
-			end(s, "web", 0, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 		}, []string{"0 complete/complete n1", "1 running/complete n2", "2 pending/complete"}},
 		{"all are complete", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
-			end(s, "web", 0, swarm.TaskStateComplete)
-			end(s, "web", 1, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 1, swarm.TaskStateComplete)
 		}, []string{"0 complete/complete n1", "1 complete/complete n2"}},
 		{"one that failed is tried again after the delay", func(s *plantest.Swarm) {
 			begin(s, job(3, 1), onFailure)
-			end(s, "web", 0, swarm.TaskStateFailed)
+			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown n1", "0 pending/ready attempt 1"}},
 		{"and then started", func(s *plantest.Swarm) {
 			begin(s, job(3, 1), onFailure)
-			end(s, "web", 0, swarm.TaskStateFailed)
+			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 			s.Plan(p)
 			s.At = s.At.Add(5 * time.Second)
 		}, []string{"0 failed/shutdown n1", "0 pending/complete attempt 1"}},
 		{"condition any is for failures too, as a job ends", func(s *plantest.Swarm) {
-			begin(s, job(1, 1), policy(func(r *swarm.RestartPolicy) { r.Condition = "any" }))
-			end(s, "web", 0, swarm.TaskStateComplete)
+			begin(s, job(1, 1), withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "any" }))
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 		}, []string{"0 complete/complete n1"}},
 		{"condition none: the slot is lost and the others go on", func(s *plantest.Swarm) {
-			begin(s, job(2, 1), policy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
-			end(s, "web", 0, swarm.TaskStateFailed)
+			begin(s, job(2, 1), withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
+			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown n1", "1 pending/complete"}},
 		{"max attempts", func(s *plantest.Swarm) {
-			begin(s, job(1, 1), policy(func(r *swarm.RestartPolicy) {
+			begin(s, job(1, 1), withRestartPolicy(func(r *swarm.RestartPolicy) {
 				n, d := uint64(1), time.Duration(0)
 				r.Condition, r.MaxAttempts, r.Delay = "on-failure", &n, &d
 			}))
-			end(s, "web", 0, swarm.TaskStateFailed)
+			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 			s.Plan(p)
-			end(s, "web", 0, swarm.TaskStateFailed)
+			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown attempt 1", "0 failed/shutdown n1"}},
 		{"its node is lost", func(s *plantest.Swarm) {
 			begin(s, job(1, 1), onFailure)
@@ -118,56 +118,56 @@ func TestPlanJob(t *testing.T) {
 		}, []string{"0 complete/shutdown n1", "0 pending/shutdown"}},
 		{"run again", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
-			end(s, "web", 0, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			s.Plan(p)
 			rerun(s)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 running/shutdown n2"}},
 		{"with all at work when the old run has ended", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
-			end(s, "web", 0, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			rerun(s)
 			s.Settle(p)
-			obey(s)
+			finishShutdowns(s)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 pending/complete", "1 shutdown/shutdown n2"}},
 		{"or does not end", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
-			end(s, "web", 0, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			rerun(s)
 			s.Settle(p)
 			s.At = s.At.Add(61 * time.Second)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 pending/complete", "1 running/shutdown n2"}},
 		{"run again with fewer", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
-			end(s, "web", 0, swarm.TaskStateComplete)
-			end(s, "web", 1, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
+			setStateInSlot(s, "web", 1, swarm.TaskStateComplete)
 			rerun(s, job(1, 1))
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 complete/remove n2"}},
 		{"global: once on every node", func(s *plantest.Swarm) {
 			s.Service("web", 0, globalJob(s.At.Add(time.Hour)))
 			s.Plan(p)
-			become(s, "n1", swarm.TaskStateComplete)
-			become(s, "n2", swarm.TaskStateRunning)
+			setStateOnNode(s, "n1", swarm.TaskStateComplete)
+			setStateOnNode(s, "n2", swarm.TaskStateRunning)
 		}, []string{"0 complete/complete n1", "0 running/complete n2"}},
 		{"global: not on nodes that came later", func(s *plantest.Swarm) { s.Service("web", 0, globalJob(s.At.Add(-time.Hour))) }, nil},
 		{"global: on a node that was drained when it is back", func(s *plantest.Swarm) {
 			s.Service("web", 0, globalJob(s.At.Add(time.Hour)))
 			s.Plan(p)
-			become(s, "n1", swarm.TaskStateComplete)
-			become(s, "n2", swarm.TaskStateRunning)
+			setStateOnNode(s, "n1", swarm.TaskStateComplete)
+			setStateOnNode(s, "n2", swarm.TaskStateRunning)
 			for _, av := range []swarm.NodeAvailability{"drain", "active"} {
 				for _, n := range []string{"n1", "n2"} {
 					plantest.Change(s, n, func(n *cluster.Node) { n.Spec.Availability = av })
 				}
 
 				s.Plan(p)
-				obey(s)
+				finishShutdowns(s)
 			}
 		}, []string{"0 complete/complete n1", "0 pending/complete n2", "0 shutdown/shutdown n2"}},
 		{"global: run again", func(s *plantest.Swarm) {
 			s.Service("web", 0, globalJob(s.At.Add(time.Hour)))
 			s.Plan(p)
-			become(s, "n1", swarm.TaskStateComplete)
-			become(s, "n2", swarm.TaskStateRunning)
+			setStateOnNode(s, "n1", swarm.TaskStateComplete)
+			setStateOnNode(s, "n2", swarm.TaskStateRunning)
 			rerun(s)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete n1", "0 pending/ready n2", "0 running/shutdown n2"}},
 	}
@@ -178,7 +178,7 @@ func TestPlanJob(t *testing.T) {
 			s.Node("n2")
 			tt.do(s)
 			s.Settle(p)
-			if d := cmp.Diff(tt.want, show(s, "web")); d != "" {
+			if d := cmp.Diff(tt.want, describeTasks(s, "web")); d != "" {
 				t.Error(d)
 			}
 		})
@@ -197,7 +197,7 @@ func TestAJobEnds(t *testing.T) {
 
 		total := rapid.Uint64Range(0, 6).Draw(rt, "total")
 		concurrent := rapid.Uint64Range(1, 3).Draw(rt, "concurrent")
-		s.Service("web", 0, job(total, concurrent), policy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
+		s.Service("web", 0, job(total, concurrent), withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
 		check := func() {
 			s.Settle(service.Planner{}, reap.Planner{})
 			v := plantest.Get[*cluster.Service](s, "web")
@@ -217,7 +217,7 @@ func TestAJobEnds(t *testing.T) {
 			}
 
 			if working > concurrent || uint64(len(complete)) > total {
-				rt.Fatalf("%d at work, %d complete:\n%s", working, len(complete), strings.Join(show(s, "web"), "\n"))
+				rt.Fatalf("%d at work, %d complete:\n%s", working, len(complete), strings.Join(describeTasks(s, "web"), "\n"))
 			}
 		}
 		step := func(task *cluster.Task, st swarm.TaskState) {
@@ -248,7 +248,8 @@ func TestAJobEnds(t *testing.T) {
 			case k == 2:
 				s.At = s.At.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
 			case len(live) > 0:
-				step(rapid.SampledFrom(live).Draw(rt, "task"), rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete"}).Draw(rt, "becomes"))
+				step(rapid.SampledFrom(live).Draw(rt, "task"),
+					rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete"}).Draw(rt, "becomes"))
 			}
 
 			check()
@@ -283,7 +284,7 @@ func TestAJobEnds(t *testing.T) {
 		}
 
 		if uint64(len(done)) != total {
-			rt.Fatalf("%d of %d are complete:\n%s", len(done), total, strings.Join(show(s, "web"), "\n"))
+			rt.Fatalf("%d of %d are complete:\n%s", len(done), total, strings.Join(describeTasks(s, "web"), "\n"))
 		}
 	})
 }

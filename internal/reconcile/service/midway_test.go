@@ -22,48 +22,48 @@ func (r *rollout) running() (n int) {
 }
 
 // tick is a turn with the store's clock, which says when tasks were made, going on as well.
-func (r *rollout) tick(bad string) {
+func (r *rollout) tick(badImage string) {
 	r.Helper()
-	r.work(bad)
+	r.runAgents(badImage)
 	time.Sleep(time.Second)
 	r.At = time.Now()
-	r.rest()
+	r.settle()
 }
 
-// until takes turns until the update is in the state; between two of them no fewer than least tasks run.
-func (r *rollout) until(want swarm.UpdateState, least int, bad string) {
+// runUntil takes turns until the update is in the state; between two of them no fewer than least tasks run.
+func (r *rollout) runUntil(want swarm.UpdateState, minRunning int, badImage string) {
 	r.Helper()
 	for range 60 {
 		if state, _ := r.status(); state == want {
 			return
 		}
 
-		r.tick(bad)
-		if n := r.running(); n < least {
-			r.Fatalf("only %d tasks run: %s", n, r.shown())
+		r.tick(badImage)
+		if n := r.running(); n < minRunning {
+			r.Fatalf("only %d tasks run: %s", n, r.runningImages())
 		}
 	}
 
-	state, says := r.status()
-	r.Fatalf("%s: %s (%s), want %s", state, says, r.shown(), want)
+	state, message := r.status()
+	r.Fatalf("%s: %s (%s), want %s", state, message, r.runningImages(), want)
 }
 
 // TestANewUpdateInTheMiddleOfOne leaves no task of either older version, and never more than one slot at a time.
 func TestANewUpdateInTheMiddleOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
-		r.image("hello:2")
-		for r.shown() == "4 hello:1" || r.shown() == "3 hello:1" {
+		r.setImage("hello:2")
+		for r.runningImages() == "4 hello:1" || r.runningImages() == "3 hello:1" {
 			r.tick("")
 		}
 
-		if got := r.shown(); got == "4 hello:2" {
+		if got := r.runningImages(); got == "4 hello:2" {
 			t.Fatalf("the first update is not in the middle: %s", got)
 		}
 
-		r.image("hello:3")
-		r.until(swarm.UpdateStateCompleted, 3, "")
-		if got := r.shown(); got != "4 hello:3" {
+		r.setImage("hello:3")
+		r.runUntil(swarm.UpdateStateCompleted, 3, "")
+		if got := r.runningImages(); got != "4 hello:3" {
 			t.Errorf("%s run", got)
 		}
 
@@ -77,24 +77,24 @@ func TestANewUpdateInTheMiddleOfOne(t *testing.T) {
 func TestAPausedUpdateGoesOnWithTheNextOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 3, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
-		r.image("hello:bad")
-		r.until(swarm.UpdateStatePaused, 2, "hello:bad")
-		before := r.shown()
+		r.setImage("hello:bad")
+		r.runUntil(swarm.UpdateStatePaused, 2, "hello:bad")
+		before := r.runningImages()
 		for range 20 {
 			r.tick("hello:bad")
 		}
 
-		if state, says := r.status(); state != swarm.UpdateStatePaused || r.shown() != before {
-			t.Errorf("%s: %s, %s after %s", state, says, r.shown(), before)
+		if state, message := r.status(); state != swarm.UpdateStatePaused || r.runningImages() != before {
+			t.Errorf("%s: %s, %s after %s", state, message, r.runningImages(), before)
 		}
 
-		r.image("hello:2")
+		r.setImage("hello:2")
 		if state, _ := r.status(); state == swarm.UpdateStatePaused {
 			t.Error("the next update did not begin")
 		}
 
-		r.until(swarm.UpdateStateCompleted, 2, "")
-		if got := r.shown(); got != "3 hello:2" {
+		r.runUntil(swarm.UpdateStateCompleted, 2, "")
+		if got := r.runningImages(); got != "3 hello:2" {
 			t.Errorf("%s run", got)
 		}
 	})
@@ -108,17 +108,17 @@ func TestAnUpdateWhileANodeDies(t *testing.T) {
 			Monitor:       time.Second,
 			FailureAction: swarm.UpdateFailureActionRollback,
 		})
-		r.image("hello:2")
+		r.setImage("hello:2")
 		for range 4 {
 			r.tick("")
 		}
 
 		plantest.Change(r.Swarm, "n2", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
-		r.rest()
+		r.settle()
 		for range 60 {
-			for _, k := range r.Tasks("web") {
-				if k.NodeID == "" { // placement passes the node over
-					plantest.Change(r.Swarm, k.ID, func(k *cluster.Task) { k.NodeID = "n1" })
+			for _, task := range r.Tasks("web") {
+				if task.NodeID == "" { // placement passes the node over
+					plantest.Change(r.Swarm, task.ID, func(task *cluster.Task) { task.NodeID = "n1" })
 				}
 			}
 
@@ -129,19 +129,19 @@ func TestAnUpdateWhileANodeDies(t *testing.T) {
 			r.tick("")
 		}
 
-		state, says := r.status()
+		state, message := r.status()
 		if state != swarm.UpdateStateCompleted {
-			t.Errorf("%s: %s", state, says)
+			t.Errorf("%s: %s", state, message)
 		}
 
-		r.work("")
-		if got := r.shown(); got != "6 hello:2" {
+		r.runAgents("")
+		if got := r.runningImages(); got != "6 hello:2" {
 			t.Errorf("%s run", got)
 		}
 
-		for _, k := range r.Tasks("web") {
-			if k.WantsToRun() && k.NodeID == "n2" {
-				t.Errorf("task %s is on the node that died", k.ID)
+		for _, task := range r.Tasks("web") {
+			if task.WantsToRun() && task.NodeID == "n2" {
+				t.Errorf("task %s is on the node that died", task.ID)
 			}
 		}
 	})

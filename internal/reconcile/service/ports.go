@@ -9,9 +9,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// fitsBeside says whether the new task can start while the old one runs, as far as the ports go that it publishes on its
+// canRunBeside says whether the new task can start while the old one runs, as far as the ports go that it publishes on its
 // node. If no node that is for it has them free, it never can, so that the old one has to stop first whatever the order.
-func (pl *plan) fitsBeside(t, old *cluster.Task) bool {
+func (b *planBuilder) canRunBeside(t, old *cluster.Task) bool {
 	ports, held := cluster.FixedHostPorts(t.HostPorts), old.NodePorts()
 	if !slices.ContainsFunc(ports, func(p cluster.HostPort) bool { return slices.Contains(held, p) }) {
 		return true
@@ -20,9 +20,9 @@ func (pl *plan) fitsBeside(t, old *cluster.Task) bool {
 		return false
 	}
 
-	for n := range store.List[*cluster.Node](pl.snap) {
+	for n := range store.List[*cluster.Node](b.snap) {
 		if n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive &&
-			pl.meets(t.Spec.Placement, n) && pl.portsFree(n.ID, ports) {
+			b.meetsConstraints(t.Spec.Placement, n) && b.hostPortsFree(n.ID, ports) {
 			return true
 		}
 	}
@@ -30,8 +30,8 @@ func (pl *plan) fitsBeside(t, old *cluster.Task) bool {
 	return false
 }
 
-func (pl *plan) portsFree(node string, ports []cluster.HostPort) bool {
-	for t := range pl.snap.TasksByNode(node) {
+func (b *planBuilder) hostPortsFree(node string, ports []cluster.HostPort) bool {
+	for t := range b.snap.TasksByNode(node) {
 		if t.Ended() {
 			continue
 		}

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/reconcile/service"
 )
 
-// back rolls the service back by hand, as control does.
-func (r *rollout) back() {
+// rollBack rolls the service back by hand, as control does.
+func (r *rollout) rollBack() {
 	r.Helper()
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
 		now, prev := r.At, v.Clone().(*cluster.Service).Spec
@@ -26,7 +26,7 @@ func (r *rollout) back() {
 			Message:   "rollback in progress",
 		}
 	})
-	r.rest()
+	r.settle()
 }
 
 // TestARollbackHasItsOwnConfiguration goes back all at once where updates go one after the other.
@@ -39,16 +39,16 @@ func TestARollbackHasItsOwnConfiguration(t *testing.T) {
 				Order:       swarm.UpdateOrderStartFirst,
 			}
 		})
-		r.image("hello:2")
-		r.until(swarm.UpdateStateCompleted, 3, "")
-		r.back()
-		r.work("")
-		r.rest()
-		if got := r.shown(); got != "4 hello:1" {
+		r.setImage("hello:2")
+		r.runUntil(swarm.UpdateStateCompleted, 3, "")
+		r.rollBack()
+		r.runAgents("")
+		r.settle()
+		if got := r.runningImages(); got != "4 hello:1" {
 			t.Errorf("after one turn %s run", got)
 		}
 
-		r.until(swarm.UpdateStateRollbackCompleted, 4, "")
+		r.runUntil(swarm.UpdateStateRollbackCompleted, 4, "")
 	})
 }
 
@@ -76,16 +76,16 @@ func TestARollbackThatFailsPauses(t *testing.T) {
 						MaxFailureRatio: tt.ratio,
 					}
 				})
-				r.image("hello:2")
-				r.until(swarm.UpdateStateCompleted, 3, "")
-				r.back()
-				r.until(tt.state, 0, "hello:1")
+				r.setImage("hello:2")
+				r.runUntil(swarm.UpdateStateCompleted, 3, "")
+				r.rollBack()
+				r.runUntil(tt.state, 0, "hello:1")
 				for range 5 {
 					r.tick("hello:1")
 				}
 
-				if state, says := r.status(); state != tt.state || r.shown() != tt.shown {
-					t.Errorf("%s: %s, %s run", state, says, r.shown())
+				if state, message := r.status(); state != tt.state || r.runningImages() != tt.shown {
+					t.Errorf("%s: %s, %s run", state, message, r.runningImages())
 				}
 			})
 		})
@@ -96,9 +96,9 @@ func TestARollbackThatFailsPauses(t *testing.T) {
 func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
-		r.image("hello:2")
+		r.setImage("hello:2")
 		for range 60 {
-			if strings.Contains(r.shown(), "1 hello:2") {
+			if strings.Contains(r.runningImages(), "1 hello:2") {
 				break
 			}
 
@@ -106,19 +106,19 @@ func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 		}
 
 		kept := map[string]bool{}
-		for _, k := range r.Tasks("web") {
-			kept[k.ID] = k.WantsToRun() && k.Spec.ContainerSpec.Image == "hello:1" && k.Status.State == swarm.TaskStateRunning
+		for _, task := range r.Tasks("web") {
+			kept[task.ID] = task.WantsToRun() && task.Spec.ContainerSpec.Image == "hello:1" && task.Status.State == swarm.TaskStateRunning
 		}
 
-		r.back()
-		r.until(swarm.UpdateStateRollbackCompleted, 2, "")
-		if got := r.shown(); got != "4 hello:1" {
+		r.rollBack()
+		r.runUntil(swarm.UpdateStateRollbackCompleted, 2, "")
+		if got := r.runningImages(); got != "4 hello:1" {
 			t.Errorf("%s run", got)
 		}
 
-		for _, k := range r.Tasks("web") {
-			if kept[k.ID] && !k.WantsToRun() {
-				t.Errorf("task %s ran all the time and was replaced", k.ID)
+		for _, task := range r.Tasks("web") {
+			if kept[task.ID] && !task.WantsToRun() {
+				t.Errorf("task %s ran all the time and was replaced", task.ID)
 			}
 		}
 	})
@@ -132,16 +132,16 @@ func TestANodeThatReturnsRunsNothingTwice(t *testing.T) {
 	s.Service("web", 2)
 	var p service.Planner
 	s.Plan(p)
-	run(s, "web", "n1", "n2")
+	runOnNodes(s, "web", "n1", "n2")
 	state := func(to swarm.NodeState) {
 		plantest.Change(s, "n1", func(n *cluster.Node) { n.Status.State = to })
 		s.Settle(p)
 	}
 	state(swarm.NodeStateDown)
-	run(s, "web", "n2")
+	runOnNodes(s, "web", "n2")
 	state(swarm.NodeStateReady)
 	want := []string{"1 running/running n2", "1 running/shutdown n1", "2 running/running n2"}
-	if d := cmp.Diff(want, show(s, "web")); d != "" {
+	if d := cmp.Diff(want, describeTasks(s, "web")); d != "" {
 		t.Error(d)
 	}
 }

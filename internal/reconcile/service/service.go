@@ -42,8 +42,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindService:
 		old, _ := e.Old.(*cluster.Service)
 		svc, _ := e.New.(*cluster.Service)
-		if old != nil && svc != nil && old.Version == svc.Version && reflect.DeepEqual(old.UpdateStatus, svc.UpdateStatus) &&
-			reflect.DeepEqual(old.JobStatus, svc.JobStatus) && old.Replicas() == svc.Replicas() {
+		if old != nil && svc != nil && !serviceChanged(old, svc) {
 			return nil // only its endpoint changed, or how far its schedule is
 		}
 
@@ -51,8 +50,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
-		if old != nil && t != nil && old.DesiredState == t.DesiredState && old.Moving == t.Moving && old.Ended() == t.Ended() &&
-			!(t.RunningAt != old.RunningAt && updates(snap, t)) {
+		if old != nil && t != nil && !taskChanged(snap, old, t) {
 			return nil // a step of its life, or the node or an address that it was given: nothing changes here
 		}
 
@@ -64,7 +62,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
-		if old != nil && n != nil && sameNode(old, n) {
+		if old != nil && n != nil && !nodeChanged(old, n) {
 			return nil
 		}
 
@@ -90,19 +88,43 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-// sameNode says whether nothing changed of a node that decides whether a service may be there.
-func sameNode(a, b *cluster.Node) bool {
-	return a.Status == b.Status && reflect.DeepEqual(a.Spec, b.Spec) && a.Description.Hostname == b.Description.Hostname &&
-		a.Description.Platform == b.Description.Platform && maps.Equal(a.Description.Engine.Labels, b.Description.Engine.Labels)
+// serviceChanged reports whether a service changed in a way that affects its tasks.
+func serviceChanged(old, svc *cluster.Service) bool {
+	return old.Version != svc.Version ||
+		!reflect.DeepEqual(old.UpdateStatus, svc.UpdateStatus) ||
+		!reflect.DeepEqual(old.JobStatus, svc.JobStatus) ||
+		old.Replicas() != svc.Replicas()
 }
 
-// updates says whether the task's service has an update, or moves tasks, and so waits for those that come to run.
-func updates(snap *store.Snapshot, t *cluster.Task) bool {
+// taskChanged reports whether a task changed in a way that affects its service's plan.
+func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
+	return old.DesiredState != t.DesiredState ||
+		old.Moving != t.Moving ||
+		old.Ended() != t.Ended() ||
+		(old.RunningAt != t.RunningAt && awaitsRunningTasks(snap, t))
+}
+
+// nodeChanged says whether nothing changed of a node that decides whether a service may be there.
+func nodeChanged(a, b *cluster.Node) bool {
+	return a.Status != b.Status ||
+		!reflect.DeepEqual(a.Spec, b.Spec) ||
+		a.Description.Hostname != b.Description.Hostname ||
+		a.Description.Platform != b.Description.Platform ||
+		!maps.Equal(a.Description.Engine.Labels, b.Description.Engine.Labels)
+}
+
+// awaitsRunningTasks says whether the task's service has an update, or moves tasks, and so waits for those that come to run.
+func awaitsRunningTasks(snap *store.Snapshot, t *cluster.Task) bool {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-	if !ok || svc.UpdateStatus == nil || svc.Rebalances() {
-		return ok && svc.Rebalances()
+	if !ok {
+		return false
 	}
-	return svc.UpdateStatus.State != swarm.UpdateStateCompleted && svc.UpdateStatus.State != swarm.UpdateStateRollbackCompleted
+	if svc.Rebalances() {
+		return true
+	}
+
+	st := svc.UpdateStatus
+	return st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted
 }
 
 // AllKeys is every service, and those that are gone while their tasks are not.
@@ -131,229 +153,234 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return reconcile.Plan{}
 	}
 
-	pl := &plan{snap: snap, env: env}
+	b := &planBuilder{snap: snap, env: env}
 	svc, ok := store.Get[*cluster.Service](snap, id)
 	if !ok {
 		for t := range snap.TasksByService(id) {
-			pl.remove(t, "the service is gone")
+			b.removeTask(t, "the service is gone")
 		}
 
-		return pl.out
+		return b.plan
 	}
 
-	pl.svc = svc
-	pl.ingress = publishes(svc)
+	b.svc = svc
+	b.usesMesh = publishesOnMesh(svc)
+
 	switch m := svc.Spec.Mode; {
-	case pl.rests():
-		pl.rest()
+	case b.isIdleJob():
+		b.reconcileIdleJob()
 	case m.Global != nil, m.GlobalJob != nil:
-		pl.retire(nil)
-		pl.global()
+		b.retireEarlierRuns(nil)
+		b.reconcileGlobal()
 	case m.ReplicatedJob != nil:
-		pl.replicatedJob(m.ReplicatedJob)
+		b.reconcileReplicatedJob(m.ReplicatedJob)
 	default:
-		pl.scale(svc.Replicas())
+		b.reconcileReplicated(svc.Replicas())
 	}
 
-	return pl.out
+	return b.plan
 }
 
-// plan is a plan of one service in the making.
-type plan struct {
+// planBuilder is a plan of one service in the making.
+type planBuilder struct {
 	snap *store.Snapshot
 	env  reconcile.Env
 	svc  *cluster.Service
-	out  reconcile.Plan
-	// ingress says that the service's tasks need an address on the routing mesh.
-	ingress bool
-	// leaving are the slots in which a task of an older run of a job may still run, and until when it is waited for.
-	leaving map[place]time.Time
+	plan reconcile.Plan
+	// usesMesh says that the service's tasks need an address on the routing mesh.
+	usesMesh bool
+	// retiring are the slots in which a task of an older run of a job may still run, and until when it is waited for.
+	retiring map[slotID]time.Time
 	// claims are those of the service's slots, by their ID.
 	claims map[string]*cluster.Claim
 	// constraints are those that were parsed, by their text.
 	constraints map[string][]cluster.Constraint
 }
 
-func (pl *plan) group(why string, changes ...store.Change) {
-	pl.out.Groups = append(pl.out.Groups, store.Group{Why: why, Changes: changes})
+func (b *planBuilder) addGroup(reason string, changes ...store.Change) {
+	b.plan.Groups = append(b.plan.Groups, store.Group{Why: reason, Changes: changes})
 }
 
-func (pl *plan) again(at time.Time) {
-	if pl.out.Again.IsZero() || at.Before(pl.out.Again) {
-		pl.out.Again = at
+func (b *planBuilder) replanAt(at time.Time) {
+	if b.plan.Again.IsZero() || at.Before(b.plan.Again) {
+		b.plan.Again = at
 	}
 }
 
-// remove sets the task's desired state to remove. Nothing that a task is meant to be comes after that.
-func (pl *plan) remove(t *cluster.Task, why string) {
+// removeTask sets the task's desired state to remove. Nothing that a task is meant to be comes after that.
+func (b *planBuilder) removeTask(t *cluster.Task, reason string) {
 	if t.DesiredState != swarm.TaskStateRemove {
-		pl.group(why, desire(t, swarm.TaskStateRemove))
+		b.addGroup(reason, desiredStateChange(t, swarm.TaskStateRemove))
 	}
 }
 
-// desire is the change that gives a task a desired state.
-func desire(t *cluster.Task, s swarm.TaskState) store.Change {
+// desiredStateChange is the change that gives a task a desired state.
+func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
 	c := cluster.Fork(t)
 	c.DesiredState = s
 	return store.PutSpec(c)
 }
 
-// scale brings the service to so many slots and each slot to one task.
-func (pl *plan) scale(want uint64) {
-	active, dying := pl.slots()
-	for _, s := range slices.SortedFunc(maps.Values(dying), bySlot) {
+// reconcileReplicated brings the service to so many slots and each slot to one task.
+func (b *planBuilder) reconcileReplicated(replicas uint64) {
+	active, removing := b.loadSlots()
+	for _, s := range slices.SortedFunc(maps.Values(removing), compareSlots) {
 		for _, t := range s.tasks {
-			pl.remove(t, "scaled down")
+			b.removeTask(t, "scaled down")
 		}
 	}
 
-	if uint64(len(active)) > want {
-		surplus := bySurplus(active)
-		for _, s := range surplus[want:] {
+	if uint64(len(active)) > replicas {
+		sorted := sortForScaleDown(active)
+		for _, s := range sorted[replicas:] {
 			for _, t := range s.tasks {
-				pl.remove(t, "scaled down")
+				b.removeTask(t, "scaled down")
 			}
 		}
 
-		active = surplus[:want]
+		active = sorted[:replicas]
 	}
 
-	rolling, ok := pl.rolls(active)
+	rolling, ok := b.checkRollout(active)
 	if !ok {
 		return
 	}
 
-	have := make(map[int]bool, len(active))
+	taken := make(map[int]bool, len(active))
 	for _, s := range active {
-		have[s.number] = true
-		pl.slot(s, rolling)
+		taken[s.number] = true
+		b.reconcileSlot(s, rolling)
 	}
 
 	if rolling {
-		pl.roll(active, want-uint64(len(active)))
+		b.advanceRollout(active, replicas-uint64(len(active)))
 	}
 
 	n := 0
-	for missing := want - uint64(len(active)); missing > 0; missing-- {
-		for n++; have[n]; n++ {
+	for missing := replicas - uint64(len(active)); missing > 0; missing-- {
+		n++
+		for taken[n] {
+			n++
 		}
 
-		pl.start(pl.vacant(place{number: n}, dying))
+		b.fillSlot(b.vacantSlot(slotID{number: n}, removing))
 	}
 }
 
-// vacant is a slot that no task counts in; those that are being removed do not.
-func (pl *plan) vacant(p place, dying map[place]*slot) *slot {
-	if s := dying[p]; s != nil {
+// vacantSlot is a slot that no task counts in; those that are being removed do not.
+func (b *planBuilder) vacantSlot(id slotID, removing map[slotID]*slot) *slot {
+	if s := removing[id]; s != nil {
 		return s
 	}
-	return &slot{place: p}
+	return &slot{slotID: id}
 }
 
-// start makes a task in a slot that has none.
-func (pl *plan) start(s *slot) {
-	t := pl.newTask(s.place)
-	if pl.occupied(s) {
-		pl.await(t)
+// fillSlot makes a task in a slot that has none.
+func (b *planBuilder) fillSlot(s *slot) {
+	t := b.newTask(s.slotID)
+	if b.hasStoppingTask(s) {
+		b.deferStart(t)
 	}
-	pl.group(s.String()+" has no task", store.Create(t), pl.claim(s, t))
+
+	b.addGroup(s.String()+" has no task", store.Create(t), b.claimChange(s, t))
 }
 
-// place is what one task of a service holds at a time: a numbered slot, or a node if the service is global.
-type place struct {
+// slotID is what one task of a service holds at a time: a numbered slot, or a node if the service is global.
+type slotID struct {
 	number int
 	node   string
 }
 
-func placeOf(t *cluster.Task) place {
+func slotIDOf(t *cluster.Task) slotID {
 	if t.Global {
-		return place{node: t.NodeID}
+		return slotID{node: t.NodeID}
 	}
-	return place{number: t.Slot}
+	return slotID{number: t.Slot}
 }
 
-func (p place) String() string {
-	if p.node != "" {
-		return "node " + p.node
+func (id slotID) String() string {
+	if id.node != "" {
+		return "node " + id.node
 	}
-	return fmt.Sprintf("slot %d", p.number)
+	return fmt.Sprintf("slot %d", id.number)
 }
 
-func (p place) claimID(service string) string {
-	if p.node != "" {
-		return cluster.ClaimSlotNode(service, p.node)
+func (id slotID) claimID(serviceID string) string {
+	if id.node != "" {
+		return cluster.ClaimSlotNode(serviceID, id.node)
 	}
-	return cluster.ClaimSlot(service, p.number)
+	return cluster.ClaimSlot(serviceID, id.number)
 }
 
 // slot is one of a service's slots with all its tasks; of a job, those of its current run.
 type slot struct {
-	place
+	slotID
 	tasks   []*cluster.Task
 	claim   *cluster.Claim // nil: none
 	current *cluster.Task  // the one that counts
 }
 
-func bySlot(a, b *slot) int {
+func compareSlots(a, b *slot) int {
 	return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.node, b.node))
 }
 
-// slots are the service's slots in their order: those that count, and those whose tasks are all being removed.
-func (pl *plan) slots() (active []*slot, dying map[place]*slot) {
-	pl.claims = map[string]*cluster.Claim{}
-	for c := range store.Prefix[*cluster.Claim](pl.snap, cluster.ClaimSlots(pl.svc.ID)) {
-		pl.claims[c.ID] = c
+// loadSlots are the service's slots in their order: those that count, and those whose tasks are all being removed.
+func (b *planBuilder) loadSlots() (active []*slot, removing map[slotID]*slot) {
+	b.claims = map[string]*cluster.Claim{}
+	for c := range store.Prefix[*cluster.Claim](b.snap, cluster.ClaimSlots(b.svc.ID)) {
+		b.claims[c.ID] = c
 	}
 
 	var all []*slot
 	var s *slot
 	onNode := map[string]*slot{}
-	for t := range pl.snap.TasksByService(pl.svc.ID) {
-		if pl.old(t) {
+	for t := range b.snap.TasksByService(b.svc.ID) {
+		if b.isFromEarlierRun(t) {
 			continue
 		}
 
-		p := placeOf(t)
-		if s == nil || s.place != p { // those of a number follow each other, those on a node do not
-			if s = onNode[p.node]; s == nil {
-				s = &slot{place: p}
+		id := slotIDOf(t)
+		if s == nil || s.slotID != id { // those of a number follow each other, those on a node do not
+			s = onNode[id.node]
+			if s == nil {
+				s = &slot{slotID: id}
 				all = append(all, s)
 			}
 
-			if p.node != "" {
-				onNode[p.node] = s
+			if id.node != "" {
+				onNode[id.node] = s
 			}
 		}
 
 		s.tasks = append(s.tasks, t)
 	}
 
-	dying = map[place]*slot{}
+	removing = map[slotID]*slot{}
 	for _, s := range all {
-		s.claim = pl.claims[s.claimID(pl.svc.ID)]
-		s.current = s.pick()
+		s.claim = b.claims[s.claimID(b.svc.ID)]
+		s.current = s.findCurrent()
 		if s.current.DesiredState == swarm.TaskStateRemove {
-			dying[s.place] = s
+			removing[s.slotID] = s
 			continue
 		}
 
 		active = append(active, s)
 	}
 
-	slices.SortFunc(active, bySlot)
-	return active, dying
+	slices.SortFunc(active, compareSlots)
+	return active, removing
 }
 
-// pick is the task that holds the slot: the claim's owner, or else the newest, one that is meant to run before one
+// findCurrent is the task that holds the slot: the claim's owner, or else the newest, one that is meant to run before one
 // that is not.
-func (s *slot) pick() *cluster.Task {
+func (s *slot) findCurrent() *cluster.Task {
 	var best *cluster.Task
 	for _, t := range s.tasks {
 		if s.claim != nil && t.ID == s.claim.Owner {
 			return t
 		}
 
-		if best == nil || later(t, best) {
+		if best == nil || outranks(t, best) {
 			best = t
 		}
 	}
@@ -361,8 +388,8 @@ func (s *slot) pick() *cluster.Task {
 	return best
 }
 
-// later says whether a holds the slot rather than b, both without its claim.
-func later(a, b *cluster.Task) bool {
+// outranks says whether a holds the slot rather than b, both without its claim.
+func outranks(a, b *cluster.Task) bool {
 	return cmp.Or(
 		compareBool(a.WantsToRun(), b.WantsToRun()),
 		a.CreatedAt.Compare(b.CreatedAt),
@@ -380,51 +407,53 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// bySurplus sorts slots so that those to keep come first: running before not running, then those that leave the
+// sortForScaleDown sorts slots so that those to keep come first: running before not running, then those that leave the
 // service's tasks evenly spread over nodes, which is Swarm's rule.
-func bySurplus(slots []*slot) []*slot {
+func sortForScaleDown(slots []*slot) []*slot {
 	type ranked struct {
 		*slot
 		running bool
 		nth     int // the nth of the service's tasks on its node
 	}
-	rs := make([]ranked, len(slots))
+
+	ranking := make([]ranked, len(slots))
 	for i, s := range slots {
-		rs[i] = ranked{slot: s, running: s.current.WantsToRun() && s.current.Status.State == swarm.TaskStateRunning}
+		ranking[i] = ranked{slot: s, running: s.current.WantsToRun() && s.current.Status.State == swarm.TaskStateRunning}
 	}
 
 	order := func(a, b ranked) int {
 		return cmp.Or(-compareBool(a.running, b.running), cmp.Compare(a.nth, b.nth), cmp.Compare(a.number, b.number))
 	}
-	slices.SortFunc(rs, order)
+	slices.SortFunc(ranking, order)
+
 	onNode := map[string]int{}
-	for i := range rs {
-		if node := rs[i].current.NodeID; node != "" {
+	for i := range ranking {
+		if node := ranking[i].current.NodeID; node != "" {
 			onNode[node]++
-			rs[i].nth = onNode[node]
+			ranking[i].nth = onNode[node]
 		} else {
-			rs[i].nth = len(slots) + 1 // a task without a node is the cheapest to lose
+			ranking[i].nth = len(slots) + 1 // a task without a node is the cheapest to lose
 		}
 	}
 
-	slices.SortFunc(rs, order)
-	out := make([]*slot, len(rs))
-	for i := range rs {
-		out[i] = rs[i].slot
+	slices.SortFunc(ranking, order)
+	out := make([]*slot, len(ranking))
+	for i := range ranking {
+		out[i] = ranking[i].slot
 	}
 
 	return out
 }
 
-// claim is the change that makes the task the slot's owner.
-func (pl *plan) claim(s *slot, t *cluster.Task) store.Change {
+// claimChange is the change that makes the task the slot's owner.
+func (b *planBuilder) claimChange(s *slot, t *cluster.Task) store.Change {
 	c := s.claim
 	if c == nil && s.tasks == nil {
-		c = pl.claims[s.claimID(pl.svc.ID)]
+		c = b.claims[s.claimID(b.svc.ID)]
 	}
 
 	if c == nil {
-		return store.Create(&cluster.Claim{ID: s.claimID(pl.svc.ID), Owner: t.ID, OwnerName: t.Name()})
+		return store.Create(&cluster.Claim{ID: s.claimID(b.svc.ID), Owner: t.ID, OwnerName: t.Name()})
 	}
 
 	c = c.Clone().(*cluster.Claim)
@@ -433,35 +462,35 @@ func (pl *plan) claim(s *slot, t *cluster.Task) store.Change {
 }
 
 // newTask is a task of the service as it is now.
-func (pl *plan) newTask(p place) *cluster.Task {
+func (b *planBuilder) newTask(id slotID) *cluster.Task {
 	t := &cluster.Task{
-		ServiceName: pl.svc.Spec.Name,
-		SpecVersion: pl.svc.Version.Index,
-		Global:      p.node != "",
+		ServiceName: b.svc.Spec.Name,
+		SpecVersion: b.svc.Version.Index,
+		Global:      id.node != "",
 	}
-	t.ID = pl.env.NewID()
-	t.Labels = pl.svc.Spec.Labels
-	t.Spec = pl.svc.Spec.TaskTemplate
-	t.HostPorts = cluster.HostPorts(pl.svc.Spec.EndpointSpec)
-	t.Access = cluster.AccessOf(pl.svc)
-	t.ServiceID = pl.svc.ID
-	t.Slot, t.NodeID = p.number, p.node
-	t.DesiredState = pl.goal()
-	if job := pl.svc.JobStatus; job != nil {
+	t.ID = b.env.NewID()
+	t.Labels = b.svc.Spec.Labels
+	t.Spec = b.svc.Spec.TaskTemplate
+	t.HostPorts = cluster.HostPorts(b.svc.Spec.EndpointSpec)
+	t.Access = cluster.AccessOf(b.svc)
+	t.ServiceID = b.svc.ID
+	t.Slot, t.NodeID = id.number, id.node
+	t.DesiredState = b.targetState()
+	if job := b.svc.JobStatus; job != nil {
 		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
 	}
 
-	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: pl.env.Now}
-	if !pl.ingress && len(cluster.Targets(&t.Spec)) == 0 { // it needs no address, and so nothing before a node
+	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}
+	if !b.usesMesh && len(cluster.Targets(&t.Spec)) == 0 { // it needs no address, and so nothing before a node
 		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
 	}
 
 	return t
 }
 
-// goal is the desired state of a task that is to run.
-func (pl *plan) goal() swarm.TaskState {
-	if pl.svc.JobStatus != nil {
+// targetState is the desired state of a task that is to run.
+func (b *planBuilder) targetState() swarm.TaskState {
+	if b.svc.JobStatus != nil {
 		return swarm.TaskStateComplete
 	}
 	return swarm.TaskStateRunning

@@ -17,8 +17,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// show is the tasks of a service, a line each: slot, state, desired state, node; sorted.
-func show(s *plantest.Swarm, id string) []string {
+// describeTasks is the tasks of a service, a line each: slot, state, desired state, node; sorted.
+func describeTasks(s *plantest.Swarm, id string) []string {
 	var out []string
 	for _, t := range s.Tasks(id) {
 		line := fmt.Sprintf("%d %s/%s", t.Slot, t.Status.State, t.DesiredState)
@@ -37,8 +37,8 @@ func show(s *plantest.Swarm, id string) []string {
 	return out
 }
 
-// run puts the tasks of a service on nodes in the order of their slots, running.
-func run(s *plantest.Swarm, id string, nodes ...string) {
+// runOnNodes puts the tasks of a service on nodes in the order of their slots, running.
+func runOnNodes(s *plantest.Swarm, id string, nodes ...string) {
 	s.Helper()
 	ts := s.Tasks(id)
 	slices.SortFunc(ts, func(a, b *cluster.Task) int { return a.Slot - b.Slot })
@@ -53,14 +53,14 @@ func run(s *plantest.Swarm, id string, nodes ...string) {
 	}
 }
 
-func policy(f func(*swarm.RestartPolicy)) func(*cluster.Service) {
+func withRestartPolicy(f func(*swarm.RestartPolicy)) func(*cluster.Service) {
 	return func(v *cluster.Service) {
 		v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{}
 		f(v.Spec.TaskTemplate.RestartPolicy)
 	}
 }
 
-func end(s *plantest.Swarm, id string, slot int, state swarm.TaskState) {
+func setStateInSlot(s *plantest.Swarm, id string, slot int, state swarm.TaskState) {
 	s.Helper()
 	for _, t := range s.Tasks(id) {
 		if t.Slot == slot && !t.Ended() {
@@ -88,26 +88,26 @@ func TestPlan(t *testing.T) {
 		{"scale up fills the lowest slots", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			replicas(s, 3)
 		}, []string{"1 running/running n1", "2 pending/running", "3 pending/running"}},
 		{"scale down takes what does not run", func(s *plantest.Swarm) {
 			s.Service("web", 3)
 			s.Plan(p)
-			run(s, "web", "n1", "n2", "n2")
-			end(s, "web", 1, swarm.TaskStatePreparing)
+			runOnNodes(s, "web", "n1", "n2", "n2")
+			setStateInSlot(s, "web", 1, swarm.TaskStatePreparing)
 			replicas(s, 2)
 		}, []string{"1 preparing/remove n1", "2 running/running n2", "3 running/running n2"}},
 		{"scale down takes from the fullest node", func(s *plantest.Swarm) {
 			s.Service("web", 4)
 			s.Plan(p)
-			run(s, "web", "n1", "n2", "n2", "n2")
+			runOnNodes(s, "web", "n1", "n2", "n2", "n2")
 			replicas(s, 2)
 		}, []string{"1 running/running n1", "2 running/running n2", "3 running/remove n2", "4 running/remove n2"}},
 		{"scale down and up again", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			replicas(s, 0)
 			s.Plan(p)
 			replicas(s, 1)
@@ -115,8 +115,8 @@ func TestPlan(t *testing.T) {
 		{"service gone", func(s *plantest.Swarm) {
 			v := s.Service("web", 2)
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 2, swarm.TaskStateFailed)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 2, swarm.TaskStateFailed)
 			s.Plan(p)
 			v = plantest.Get[*cluster.Service](s, "web")
 			if _, err := s.Store.Update(s.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil }); err != nil {
@@ -126,14 +126,14 @@ func TestPlan(t *testing.T) {
 		{"a task that ended is replaced after the delay", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateFailed)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 		}, []string{"1 failed/shutdown n1", "1 pending/ready attempt 1"}},
 		{"and started then", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateComplete)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateComplete)
 			_, _, again := s.Plan(p)
 			if want := s.At.Add(5 * time.Second); !again.Equal(want) {
 				s.Errorf("looks again at %v, not %v", again, want)
@@ -144,10 +144,10 @@ func TestPlan(t *testing.T) {
 		{"one that ends before its delay is over is not replaced until then", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateFailed)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 			_, _, starts := s.Plan(p)
-			end(s, "web", 1, swarm.TaskStateRejected) // as it was being prepared
+			setStateInSlot(s, "web", 1, swarm.TaskStateRejected) // as it was being prepared
 			if _, _, again := s.Plan(p); !again.Equal(starts) {
 				s.Errorf("looks again at %v, not %v", again, starts)
 			}
@@ -159,63 +159,63 @@ func TestPlan(t *testing.T) {
 			s.At = starts
 		}, []string{"1 failed/shutdown n1", "1 pending/ready attempt 2", "1 rejected/shutdown attempt 1"}},
 		{"without a delay at once", func(s *plantest.Swarm) {
-			s.Service("web", 1, policy(func(r *swarm.RestartPolicy) { d := time.Duration(0); r.Delay = &d }))
+			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) { d := time.Duration(0); r.Delay = &d }))
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateRejected)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateRejected)
 		}, []string{"1 pending/running attempt 1", "1 rejected/shutdown n1"}},
 		{"condition none", func(s *plantest.Swarm) {
-			s.Service("web", 1, policy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
+			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateFailed)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 		}, []string{"1 failed/shutdown n1"}},
 		{"condition on-failure, completed", func(s *plantest.Swarm) {
-			s.Service("web", 1, policy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
+			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateComplete)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateComplete)
 		}, []string{"1 complete/shutdown n1"}},
 		{"condition on-failure, failed", func(s *plantest.Swarm) {
-			s.Service("web", 1, policy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
+			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
 			s.Plan(p)
-			run(s, "web", "n1")
-			end(s, "web", 1, swarm.TaskStateFailed)
+			runOnNodes(s, "web", "n1")
+			setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 		}, []string{"1 failed/shutdown n1", "1 pending/ready attempt 1"}},
 		{"max attempts", func(s *plantest.Swarm) {
-			s.Service("web", 1, policy(func(r *swarm.RestartPolicy) {
+			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) {
 				n, d := uint64(1), time.Duration(0)
 				r.MaxAttempts, r.Delay = &n, &d
 			}))
 			for range 3 {
 				s.Plan(p)
-				run(s, "web", "n1")
-				end(s, "web", 1, swarm.TaskStateFailed)
+				runOnNodes(s, "web", "n1")
+				setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 			}
 		}, []string{"1 failed/shutdown n1", "1 failed/shutdown n1 attempt 1"}},
 		{"node down: at once, without an attempt", func(s *plantest.Swarm) {
 			s.Service("web", 2)
 			s.Plan(p)
-			run(s, "web", "n1", "n2")
+			runOnNodes(s, "web", "n1", "n2")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 		}, []string{"1 pending/running", "1 running/shutdown n1", "2 running/running n2"}},
 		{"node down and condition none", func(s *plantest.Swarm) {
-			s.Service("web", 1, policy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
+			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 		}, []string{"1 running/shutdown n1"}},
 		{"node drained: the old one stops first", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 			s.Plan(p)
-			if got := show(s, "web"); !slices.Contains(got, "1 pending/ready") {
+			if got := describeTasks(s, "web"); !slices.Contains(got, "1 pending/ready") {
 				s.Error(got)
 			}
 
-			end(s, "web", 1, swarm.TaskStateShutdown)
+			setStateInSlot(s, "web", 1, swarm.TaskStateShutdown)
 			for _, t := range s.Tasks("web") {
 				if t.WantsToRun() { // end ended both
 					plantest.Change(s, t.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateReady })
@@ -225,7 +225,7 @@ func TestPlan(t *testing.T) {
 		{"node drained and the old one does not stop", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 			s.Plan(p)
 			s.At = s.At.Add(61 * time.Second)
@@ -233,18 +233,18 @@ func TestPlan(t *testing.T) {
 		{"node paused: nothing", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityPause })
 		}, []string{"1 running/running n1"}},
 		{"node gone", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "gone")
+			runOnNodes(s, "web", "gone")
 		}, []string{"1 pending/running", "1 running/shutdown gone"}},
 		{"a change of scale and labels leaves running tasks", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
-			run(s, "web", "n1")
+			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "web", func(v *cluster.Service) {
 				*v.Spec.Mode.Replicated.Replicas, v.Spec.Labels = 2, map[string]string{"a": "b"}
 			})
@@ -257,7 +257,7 @@ func TestPlan(t *testing.T) {
 			s.Node("n2")
 			tt.do(s)
 			s.Settle(p)
-			if d := cmp.Diff(tt.want, show(s, "web")); d != "" {
+			if d := cmp.Diff(tt.want, describeTasks(s, "web")); d != "" {
 				t.Error(d)
 			}
 		})
@@ -265,7 +265,7 @@ func TestPlan(t *testing.T) {
 }
 
 // What others make of the plan is no reason to plan again: a large service would be planned twice as often.
-func TestWhatOfATaskAsksForAPlan(t *testing.T) {
+func TestTaskEventsThatReplan(t *testing.T) {
 	s := plantest.New(t)
 	s.Service("web", 1)
 	s.Plan(service.Planner{})
@@ -336,37 +336,37 @@ func TestWhatANewTaskWaitsFor(t *testing.T) {
 func TestAttemptsWithinAWindow(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")
-	s.Service("web", 1, policy(func(r *swarm.RestartPolicy) {
+	s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) {
 		n, d, w := uint64(2), time.Duration(0), time.Minute
 		r.MaxAttempts, r.Delay, r.Window = &n, &d, &w
 	}))
 	var p service.Planner
 	for range 4 {
 		s.Plan(p)
-		run(s, "web", "n1")
-		end(s, "web", 1, swarm.TaskStateFailed)
+		runOnNodes(s, "web", "n1")
+		setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 	}
 
 	s.Plan(p)
 	if got := s.Tasks("web"); len(got) != 3 {
-		t.Fatalf("%d tasks, not 3: %v", len(got), show(s, "web"))
+		t.Fatalf("%d tasks, not 3: %v", len(got), describeTasks(s, "web"))
 	}
 
 	// Another service whose restarts lie outside of the window goes on.
-	s.Service("calm", 1, policy(func(r *swarm.RestartPolicy) {
+	s.Service("calm", 1, withRestartPolicy(func(r *swarm.RestartPolicy) {
 		n, d, w := uint64(2), time.Duration(0), time.Minute
 		r.MaxAttempts, r.Delay, r.Window = &n, &d, &w
 	}))
 	for range 4 {
 		s.Plan(p)
-		run(s, "calm", "n1")
-		end(s, "calm", 1, swarm.TaskStateFailed)
+		runOnNodes(s, "calm", "n1")
+		setStateInSlot(s, "calm", 1, swarm.TaskStateFailed)
 		s.At = s.At.Add(2 * time.Minute)
 	}
 
 	s.Plan(p)
 	if got := s.Tasks("calm"); len(got) != 5 {
-		t.Errorf("%d tasks, not 5: %v", len(got), show(s, "calm"))
+		t.Errorf("%d tasks, not 5: %v", len(got), describeTasks(s, "calm"))
 	}
 }
 
@@ -417,14 +417,14 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 				}
 
 				if held[task.Slot] {
-					rt.Fatalf("slot %d is held twice:\n%s", task.Slot, strings.Join(show(s, "web"), "\n"))
+					rt.Fatalf("slot %d is held twice:\n%s", task.Slot, strings.Join(describeTasks(s, "web"), "\n"))
 				}
 
 				held[task.Slot] = true
 			}
 
 			if want := *plantest.Get[*cluster.Service](s, "web").Spec.Mode.Replicated.Replicas; uint64(len(held)) != want {
-				rt.Fatalf("%d slots, not %d:\n%s", len(held), want, strings.Join(show(s, "web"), "\n"))
+				rt.Fatalf("%d slots, not %d:\n%s", len(held), want, strings.Join(describeTasks(s, "web"), "\n"))
 			}
 		}
 	})

@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// defaultDelay is the restart delay of a service that says nothing; Swarm's.
-	defaultDelay = 5 * time.Second
+	// defaultRestartDelay is the restart delay of a service that says nothing; Swarm's.
+	defaultRestartDelay = 5 * time.Second
 	// stopTimeout is how long a replacement waits for its predecessor to end before it is started anyway; Swarm's.
 	stopTimeout = time.Minute
 )
 
-// slot brings one slot to one task that is meant to run, or leaves it finished if the restart policy says so. While an
+// reconcileSlot brings one slot to one task that is meant to run, or leaves it finished if the restart policy says so. While an
 // update rolls, a task of an older template that does not run gives way at once: nobody misses it. Those that run are
 // roll's.
-func (pl *plan) slot(s *slot, rolling bool) {
-	if pl.settleOthers(s) {
+func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
+	if b.resolveOverlap(s) {
 		return
 	}
 
 	cur := s.current
-	if rolling && !pl.runs(cur) && pl.dirty(cur) {
-		pl.renew(s)
+	if rolling && !b.isServing(cur) && b.isOutdated(cur) {
+		b.updateSlot(s)
 		return
 	}
 
@@ -38,56 +38,56 @@ func (pl *plan) slot(s *slot, rolling bool) {
 	}
 
 	if cur.Ended() {
-		pl.restart(s)
+		b.restartTask(s)
 		return
 	}
 
-	if why := pl.lost(cur); why != "" {
-		pl.move(s, why)
+	if reason := b.evictionReason(cur); reason != "" {
+		b.evictTask(s, reason)
 		return
 	}
 
 	if cur.DesiredState == swarm.TaskStateReady {
-		pl.promote(s)
+		b.promoteTask(s)
 		return
 	}
 
-	if cur.Moving && pl.runs(cur) && !rolling && !pl.dirty(cur) {
-		pl.relocate(s)
+	if cur.Moving && b.isServing(cur) && !rolling && !b.isOutdated(cur) {
+		b.relocateTask(s)
 	}
 }
 
-// settleOthers decides on the tasks beside the current one that are meant to run. There is one at most, and only while
+// resolveOverlap decides on the tasks beside the current one that are meant to run. There is one at most, and only while
 // its successor, which is started first, does not run yet. It says whether it changed anything.
-func (pl *plan) settleOthers(s *slot) bool {
-	keep := pl.standIn(s)
-	if relocating(s) {
-		pl.again(pl.env.Now.Add(moveCheck))
+func (b *planBuilder) resolveOverlap(s *slot) bool {
+	standIn := b.findStandIn(s)
+	if isRelocating(s) {
+		b.replanAt(b.env.Now.Add(relocationPollInterval))
 	}
 
-	if keep != nil && keep.Moving && !s.current.WantsToRun() && !pl.dirty(keep) {
+	if standIn != nil && standIn.Moving && !s.current.WantsToRun() && !b.isOutdated(standIn) {
 		// Where it was to move, its successor could not run.
-		t := cluster.Fork(keep)
+		t := cluster.Fork(standIn)
 		t.Moving = false
-		pl.group(s.String()+" stays with the task that runs", pl.claim(s, keep), store.PutSpec(t))
+		b.addGroup(s.String()+" stays with the task that runs", b.claimChange(s, standIn), store.PutSpec(t))
 		return true
 	}
 
-	if keep != nil && pl.dirty(s.current) && !pl.dirty(keep) {
+	if standIn != nil && b.isOutdated(s.current) && !b.isOutdated(standIn) {
 		// The service has gone back to the template of the task that never stopped.
-		changes := []store.Change{pl.claim(s, keep)}
+		changes := []store.Change{b.claimChange(s, standIn)}
 		if s.current.WantsToRun() {
-			changes = append(changes, desire(s.current, swarm.TaskStateShutdown))
+			changes = append(changes, desiredStateChange(s.current, swarm.TaskStateShutdown))
 		}
 
-		pl.group(s.String()+" goes back to the task that runs", changes...)
+		b.addGroup(s.String()+" goes back to the task that runs", changes...)
 		return true
 	}
 
 	changed := false
 	for _, t := range s.tasks {
-		if t != s.current && t != keep && t.WantsToRun() {
-			pl.group(s.String()+" has another task", desire(t, swarm.TaskStateShutdown))
+		if t != s.current && t != standIn && t.WantsToRun() {
+			b.addGroup(s.String()+" has another task", desiredStateChange(t, swarm.TaskStateShutdown))
 			changed = true
 		}
 	}
@@ -95,29 +95,32 @@ func (pl *plan) settleOthers(s *slot) bool {
 	return changed
 }
 
-// standIn is the task that runs on until the slot's current one, which is its successor, does; nil: there is none. One
+// findStandIn is the task that runs on until the slot's current one, which is its successor, does; nil: there is none. One
 // that the service has gone back to runs on whatever the order: a rollback has an order of its own, and nothing is to
 // be stopped first.
-func (pl *plan) standIn(s *slot) *cluster.Task {
+func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	cur := s.current
-	st := pl.svc.UpdateStatus
+	st := b.svc.UpdateStatus
 	paused := st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused)
-	finished := !cur.WantsToRun() && !pl.dirty(cur) && !paused && !relocating(s) // and that is as it shall be
+	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s) // and that is as it shall be
 	if cur.Status.State == swarm.TaskStateRunning || finished {
 		return nil
 	}
 
-	first := pl.config().Order == swarm.UpdateOrderStartFirst
+	startFirst := b.rolloutConfig().Order == swarm.UpdateOrderStartFirst
 	var best *cluster.Task
 	for _, t := range s.tasks {
-		if t == cur || t.DesiredState != swarm.TaskStateRunning || t.Status.State != swarm.TaskStateRunning || pl.lost(t) != "" {
-			continue
-		}
-		if !first && !t.Moving && (!pl.dirty(cur) || pl.dirty(t)) {
+		running := t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
+		if t == cur || !running || b.evictionReason(t) != "" {
 			continue
 		}
 
-		if best == nil || cmp.Or(compareBool(pl.dirty(best), pl.dirty(t)), t.CreatedAt.Compare(best.CreatedAt), cmp.Compare(t.ID, best.ID)) > 0 {
+		mayOverlap := startFirst || t.Moving || (b.isOutdated(cur) && !b.isOutdated(t))
+		if !mayOverlap {
+			continue
+		}
+
+		if best == nil || b.betterStandIn(t, best) {
 			best = t
 		}
 	}
@@ -125,13 +128,22 @@ func (pl *plan) standIn(s *slot) *cluster.Task {
 	return best
 }
 
-// lost says why the task's node cannot be expected to run it, or "".
-func (pl *plan) lost(t *cluster.Task) string {
+// betterStandIn reports whether a is preferable to b as a stand-in: an up-to-date task wins, then the newer one.
+func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
+	return cmp.Or(
+		compareBool(!b.isOutdated(t), !b.isOutdated(other)),
+		t.CreatedAt.Compare(other.CreatedAt),
+		cmp.Compare(t.ID, other.ID),
+	) > 0
+}
+
+// evictionReason says why the task's node cannot be expected to run it, or "".
+func (b *planBuilder) evictionReason(t *cluster.Task) string {
 	if t.NodeID == "" {
 		return ""
 	}
 
-	n, ok := store.Get[*cluster.Node](pl.snap, t.NodeID)
+	n, ok := store.Get[*cluster.Node](b.snap, t.NodeID)
 	switch {
 	case !ok:
 		return "its node is gone"
@@ -139,24 +151,24 @@ func (pl *plan) lost(t *cluster.Task) string {
 		return "its node is down"
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return "its node is drained"
-	case !t.Global && !pl.meets(t.Spec.Placement, n):
+	case !t.Global && !b.meetsConstraints(t.Spec.Placement, n):
 		return "its node does not meet its constraints any more"
 	}
 
 	return ""
 }
 
-// meets says whether the node satisfies the constraints.
-func (pl *plan) meets(p *swarm.Placement, n *cluster.Node) bool {
+// meetsConstraints says whether the node satisfies the constraints.
+func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool {
 	if p == nil || len(p.Constraints) == 0 {
 		return true
 	}
 
 	text := strings.Join(p.Constraints, "\x00")
-	parsed, ok := pl.constraints[text]
+	parsed, ok := b.constraints[text]
 	if !ok {
-		for _, e := range p.Constraints {
-			c, err := cluster.ParseConstraint(e)
+		for _, expr := range p.Constraints {
+			c, err := cluster.ParseConstraint(expr)
 			if err != nil {
 				continue // control lets none of these in
 			}
@@ -164,137 +176,138 @@ func (pl *plan) meets(p *swarm.Placement, n *cluster.Node) bool {
 			parsed = append(parsed, c)
 		}
 
-		if pl.constraints == nil {
-			pl.constraints = map[string][]cluster.Constraint{}
+		if b.constraints == nil {
+			b.constraints = map[string][]cluster.Constraint{}
 		}
 
-		pl.constraints[text] = parsed
+		b.constraints[text] = parsed
 	}
 
 	return !slices.ContainsFunc(parsed, func(c cluster.Constraint) bool { return !c.Match(n) })
 }
 
-// restart replaces a task that ended, after the delay that its policy wants, or finishes the slot.
-func (pl *plan) restart(s *slot) {
+// restartTask replaces a task that ended, after the delay that its policy wants, or finishes the slot.
+func (b *planBuilder) restartTask(s *slot) {
 	cur := s.current
-	if !pl.mayRestart(s) {
-		pl.group(s.String()+" has finished", desire(cur, swarm.TaskStateShutdown))
+	if !b.mayRestart(s) {
+		b.addGroup(s.String()+" has finished", desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
 	}
 
-	t := pl.newTask(s.place)
-	if cur.Follows(pl.svc) {
+	t := b.newTask(s.slotID)
+	if cur.Follows(b.svc) {
 		t.Attempt = cur.Attempt + 1
 	}
 
-	delay := defaultDelay
-	if rp := cur.Spec.RestartPolicy; rp != nil && rp.Delay != nil {
-		delay = *rp.Delay
+	delay := defaultRestartDelay
+	if policy := cur.Spec.RestartPolicy; policy != nil && policy.Delay != nil {
+		delay = *policy.Delay
 	}
 
 	switch {
-	case pl.lost(cur) != "":
+	case b.evictionReason(cur) != "":
 		delay = 0 // it ended because of its node, or at the same time
-	case cur.DesiredState == swarm.TaskStateReady && pl.env.Now.Before(cur.StartAt):
+	case cur.DesiredState == swarm.TaskStateReady && b.env.Now.Before(cur.StartAt):
 		// It ended while it was prepared. Its delay counts all the same, or a task that no node can prepare would follow
 		// the other as fast as they are refused.
-		pl.again(cur.StartAt)
+		b.replanAt(cur.StartAt)
 		return
 	}
 
 	if delay > 0 {
 		t.DesiredState = swarm.TaskStateReady
-		t.StartAt = pl.env.Now.Add(delay)
-		pl.again(t.StartAt)
+		t.StartAt = b.env.Now.Add(delay)
+		b.replanAt(t.StartAt)
 	}
 
-	pl.replace(s, t, "the task has ended")
+	b.replaceTask(s, t, "the task has ended")
 }
 
-// move replaces a task that its node cannot run, without a delay: the task did nothing wrong.
-func (pl *plan) move(s *slot, why string) {
+// evictTask replaces a task that its node cannot run, without a delay: the task did nothing wrong.
+func (b *planBuilder) evictTask(s *slot, reason string) {
 	cur := s.current
-	if condition(cur) == swarm.RestartPolicyConditionNone {
-		pl.group(s.String()+" has finished: "+why, desire(cur, swarm.TaskStateShutdown))
+	if restartCondition(cur) == swarm.RestartPolicyConditionNone {
+		b.addGroup(s.String()+" has finished: "+reason, desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
 	}
 
-	t := pl.newTask(s.place)
-	if cur.Follows(pl.svc) {
+	t := b.newTask(s.slotID)
+	if cur.Follows(b.svc) {
 		t.Attempt = cur.Attempt
 	}
 
-	if pl.stopping(cur) {
-		pl.await(t)
+	if b.mayBeRunning(cur) {
+		b.deferStart(t)
 	}
 
-	pl.replace(s, t, why)
+	b.replaceTask(s, t, reason)
 }
 
-// await makes a new task wait until those before it in its slot have ended; see promote.
-func (pl *plan) await(t *cluster.Task) {
+// deferStart makes a new task wait until those before it in its slot have ended; see promote.
+func (b *planBuilder) deferStart(t *cluster.Task) {
 	t.DesiredState = swarm.TaskStateReady
-	t.StartAt = pl.env.Now
-	pl.again(pl.env.Now.Add(stopTimeout))
+	t.StartAt = b.env.Now
+	b.replanAt(b.env.Now.Add(stopTimeout))
 }
 
-// occupied says whether a task of the slot that is to stop may still run.
-func (pl *plan) occupied(s *slot) bool {
-	_, leaving := pl.leaving[s.place]
-	return leaving || slices.ContainsFunc(s.tasks, func(t *cluster.Task) bool {
-		return t.DesiredState == swarm.TaskStateShutdown && pl.stopping(t)
+// hasStoppingTask says whether a task of the slot that is to stop may still run.
+func (b *planBuilder) hasStoppingTask(s *slot) bool {
+	_, retiring := b.retiring[s.slotID]
+	return retiring || slices.ContainsFunc(s.tasks, func(t *cluster.Task) bool {
+		return t.DesiredState == swarm.TaskStateShutdown && b.mayBeRunning(t)
 	})
 }
 
-func (pl *plan) replace(s *slot, t *cluster.Task, why string) {
-	pl.group(s.String()+": "+why,
-		desire(s.current, swarm.TaskStateShutdown), store.Create(t), pl.claim(s, t))
+func (b *planBuilder) replaceTask(s *slot, t *cluster.Task, reason string) {
+	b.addGroup(s.String()+": "+reason,
+		desiredStateChange(s.current, swarm.TaskStateShutdown), store.Create(t), b.claimChange(s, t))
 }
 
-// promote lets a replacement start when its delay is over and its predecessor has ended.
-func (pl *plan) promote(s *slot) {
+// promoteTask lets a replacement start when its delay is over and its predecessor has ended.
+func (b *planBuilder) promoteTask(s *slot) {
 	cur := s.current
-	if pl.env.Now.Before(cur.StartAt) {
-		pl.again(cur.StartAt)
+	if b.env.Now.Before(cur.StartAt) {
+		b.replanAt(cur.StartAt)
 		return
 	}
 
 	for _, t := range s.tasks {
 		deadline := cur.CreatedAt.Add(stopTimeout)
-		if t.DesiredState == swarm.TaskStateShutdown && pl.stopping(t) && pl.env.Now.Before(deadline) {
-			pl.again(deadline)
+		if t.DesiredState == swarm.TaskStateShutdown && b.mayBeRunning(t) && b.env.Now.Before(deadline) {
+			b.replanAt(deadline)
 			return
 		}
 	}
 
-	if at, ok := pl.leaving[s.place]; ok {
-		pl.again(at)
+	if at, ok := b.retiring[s.slotID]; ok {
+		b.replanAt(at)
 		return
 	}
 
-	pl.group(s.String()+" may start", desire(cur, pl.goal()))
+	b.addGroup(s.String()+" may start", desiredStateChange(cur, b.targetState()))
 }
 
-// stopping says whether a task that is to stop may be expected to: it runs on a node that is there.
-func (pl *plan) stopping(t *cluster.Task) bool {
+// mayBeRunning says whether a task that is to stop may be expected to: it runs on a node that is there.
+func (b *planBuilder) mayBeRunning(t *cluster.Task) bool {
 	if t.Ended() || t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned) {
 		return false
 	}
-	n, ok := store.Get[*cluster.Node](pl.snap, t.NodeID)
+
+	n, ok := store.Get[*cluster.Node](b.snap, t.NodeID)
 	return ok && n.Status.State != swarm.NodeStateDown
 }
 
-func condition(t *cluster.Task) swarm.RestartPolicyCondition {
-	if rp := t.Spec.RestartPolicy; rp != nil && rp.Condition != "" {
-		return rp.Condition
+func restartCondition(t *cluster.Task) swarm.RestartPolicyCondition {
+	if policy := t.Spec.RestartPolicy; policy != nil && policy.Condition != "" {
+		return policy.Condition
 	}
 	return swarm.RestartPolicyConditionAny
 }
 
 // mayRestart says whether the restart policy wants another task after the current one, which has ended.
-func (pl *plan) mayRestart(s *slot) bool {
+func (b *planBuilder) mayRestart(s *slot) bool {
 	cur := s.current
-	switch condition(cur) {
+	switch restartCondition(cur) {
 	case swarm.RestartPolicyConditionNone:
 		return false
 	case swarm.RestartPolicyConditionOnFailure:
@@ -303,21 +316,21 @@ func (pl *plan) mayRestart(s *slot) bool {
 		}
 	}
 
-	rp := cur.Spec.RestartPolicy
-	if rp == nil || rp.MaxAttempts == nil || *rp.MaxAttempts == 0 {
+	policy := cur.Spec.RestartPolicy
+	if policy == nil || policy.MaxAttempts == nil || *policy.MaxAttempts == 0 {
 		return true
 	}
-	if rp.Window == nil || *rp.Window == 0 {
-		return cur.Attempt < *rp.MaxAttempts
+	if policy.Window == nil || *policy.Window == 0 {
+		return cur.Attempt < *policy.MaxAttempts
 	}
 
 	// Package reap keeps at least so many tasks of a slot as the policy counts.
-	var n uint64
+	var restarts uint64
 	for _, t := range s.tasks {
-		if t.Attempt > 0 && t.CreatedAt.After(pl.env.Now.Add(-*rp.Window)) {
-			n++
+		if t.Attempt > 0 && t.CreatedAt.After(b.env.Now.Add(-*policy.Window)) {
+			restarts++
 		}
 	}
 
-	return n < *rp.MaxAttempts
+	return restarts < *policy.MaxAttempts
 }

@@ -10,23 +10,23 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// defaultMonitor is how long a task of an update is watched if the service does not say; Docker's.
-const defaultMonitor = 5 * time.Second
+// defaultMonitorPeriod is how long a task of an update is watched if the service does not say; Docker's.
+const defaultMonitorPeriod = 5 * time.Second
 
-// config is how the service's tasks are replaced now.
-func (pl *plan) config() swarm.UpdateConfig {
-	c := pl.svc.Spec.UpdateConfig
-	if pl.back() {
-		c = pl.svc.Spec.RollbackConfig
+// rolloutConfig is how the service's tasks are replaced now.
+func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
+	cfg := b.svc.Spec.UpdateConfig
+	if b.isRollback() {
+		cfg = b.svc.Spec.RollbackConfig
 	}
 
 	out := swarm.UpdateConfig{Parallelism: 1}
-	if c != nil {
-		out = *c
+	if cfg != nil {
+		out = *cfg
 	}
 
 	if out.Monitor == 0 {
-		out.Monitor = defaultMonitor
+		out.Monitor = defaultMonitorPeriod
 	}
 
 	if out.FailureAction == "" {
@@ -36,20 +36,22 @@ func (pl *plan) config() swarm.UpdateConfig {
 	return out
 }
 
-// back says whether the update is a rollback.
-func (pl *plan) back() bool {
-	if pl.svc.UpdateStatus == nil {
+// isRollback says whether the update is a rollback.
+func (b *planBuilder) isRollback() bool {
+	if b.svc.UpdateStatus == nil {
 		return false
 	}
-	switch pl.svc.UpdateStatus.State {
+
+	switch b.svc.UpdateStatus.State {
 	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted:
 		return true
 	}
+
 	return false
 }
 
-// publishes says whether the service publishes ports on the routing mesh.
-func publishes(svc *cluster.Service) bool {
+// publishesOnMesh says whether the service publishes ports on the routing mesh.
+func publishesOnMesh(svc *cluster.Service) bool {
 	if svc.Spec.EndpointSpec == nil {
 		return false
 	}
@@ -63,37 +65,42 @@ func publishes(svc *cluster.Service) bool {
 	return false
 }
 
-// dirty says whether the task is not what the service says now: its template or the ports
+// isOutdated says whether the task is not what the service says now: its template or the ports
 // that it publishes on its node are others, or it was made when the service
 // did not publish anything, so that the routing mesh cannot reach it. Another version with the same template, such as
 // after a change of the scale or the labels, makes nothing dirty.
-func (pl *plan) dirty(t *cluster.Task) bool {
-	if pl.ingress && t.Status.State != swarm.TaskStateNew && len(t.NetworksAttachments) == 0 && t.WantsToRun() && !t.Ended() {
+func (b *planBuilder) isOutdated(t *cluster.Task) bool {
+	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew && len(t.NetworksAttachments) == 0
+	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
 		return true
 	}
-	return !t.Follows(pl.svc)
+
+	return !t.Follows(b.svc)
 }
 
-// rolls says whether tasks of an older template are to be replaced now. It keeps the update's status: begun, failed. ok is
+// checkRollout says whether tasks of an older template are to be replaced now. It keeps the update's status: begun, failed. ok is
 // false if it has failed just now: then nothing else is planned before that is known.
-func (pl *plan) rolls(active []*slot) (rolling, ok bool) {
-	st := pl.svc.UpdateStatus
+func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
+	status := b.svc.UpdateStatus
 	switch {
-	case st == nil, st.State == swarm.UpdateStateCompleted, st.State == swarm.UpdateStateRollbackCompleted:
-		if pl.pending(active) {
-			pl.status("the template has changed", swarm.UpdateStatus{
-				State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &pl.env.Now,
+	case status == nil, status.State == swarm.UpdateStateCompleted, status.State == swarm.UpdateStateRollbackCompleted:
+		if b.needsRollout(active) {
+			b.setUpdateStatus("the template has changed", swarm.UpdateStatus{
+				State:     swarm.UpdateStateUpdating,
+				Message:   "update in progress",
+				StartedAt: &b.env.Now,
 			})
 		}
 
 		return false, true // tasks of an update come after its beginning
-	case st.State == swarm.UpdateStatePaused, st.State == swarm.UpdateStateRollbackPaused:
+	case status.State == swarm.UpdateStatePaused, status.State == swarm.UpdateStateRollbackPaused:
 		return false, true
 	}
 
-	failed, first := 0, (*cluster.Task)(nil)
+	failed := 0
+	var first *cluster.Task
 	for _, s := range active {
-		if t := pl.failure(s); t != nil {
+		if t := b.firstFailure(s); t != nil {
 			failed++
 			if first == nil || t.EndedAt.Before(first.EndedAt) {
 				first = t
@@ -101,57 +108,62 @@ func (pl *plan) rolls(active []*slot) (rolling, ok bool) {
 		}
 	}
 
-	c := pl.config()
-	if c.FailureAction == swarm.UpdateFailureActionContinue || failed == 0 || float32(failed)/float32(len(active)) <= c.MaxFailureRatio {
+	cfg := b.rolloutConfig()
+	tolerable := failed == 0 || float32(failed)/float32(len(active)) <= cfg.MaxFailureRatio
+	if tolerable || cfg.FailureAction == swarm.UpdateFailureActionContinue {
 		return true, true
 	}
 
-	pl.fail(c, first)
+	b.failRollout(cfg, first)
 	return false, false
 }
 
-// fail acts on an update of which too many tasks failed; t is the first of them.
-func (pl *plan) fail(c swarm.UpdateConfig, t *cluster.Task) {
-	st := *pl.svc.UpdateStatus
-	why := "due to failure or early termination of task " + t.ID
-	prev := pl.svc.PreviousSpec
+// failRollout acts on an update of which too many tasks failed; t is the first of them.
+func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
+	status := *b.svc.UpdateStatus
+	reason := "due to failure or early termination of task " + t.ID
+	prev := b.svc.PreviousSpec
+	canRollBack := prev != nil && !reflect.DeepEqual(prev.TaskTemplate, b.svc.Spec.TaskTemplate)
+
 	switch {
-	case pl.back():
-		st.State, st.Message = swarm.UpdateStateRollbackPaused, "update paused "+why // Swarm's words for this, too
-		if c.FailureAction == swarm.UpdateFailureActionRollback {
-			st.Message = "rollback paused " + why // which is not rolled back
+	case b.isRollback():
+		status.State, status.Message = swarm.UpdateStateRollbackPaused, "update paused "+reason // Swarm's words for this, too
+		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
+			status.Message = "rollback paused " + reason // which is not rolled back
 		}
-	case c.FailureAction == swarm.UpdateFailureActionRollback && prev != nil && !reflect.DeepEqual(prev.TaskTemplate, pl.svc.Spec.TaskTemplate):
-		svc := pl.svc.Clone().(*cluster.Service)
+	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
+		svc := b.svc.Clone().(*cluster.Service)
 		// The ports stay as they are: they are claimed, and others may have claimed the old ones since.
 		endpoint := svc.Spec.EndpointSpec
 		svc.Spec, svc.PreviousSpec = *svc.PreviousSpec, nil
 		svc.Spec.EndpointSpec = endpoint
 		svc.UpdateStatus = &swarm.UpdateStatus{
-			State: swarm.UpdateStateRollbackStarted, Message: "update rolled back " + why, StartedAt: &pl.env.Now,
+			State:     swarm.UpdateStateRollbackStarted,
+			Message:   "update rolled back " + reason,
+			StartedAt: &b.env.Now,
 		}
-		pl.group("the update has failed: back to the previous specification", store.PutBoth(svc))
+		b.addGroup("the update has failed: back to the previous specification", store.PutBoth(svc))
 		return
 	default:
-		st.State, st.Message = swarm.UpdateStatePaused, "update paused "+why
+		status.State, status.Message = swarm.UpdateStatePaused, "update paused "+reason
 	}
 
-	pl.status("too many tasks have failed", st)
+	b.setUpdateStatus("too many tasks have failed", status)
 }
 
-func (pl *plan) status(why string, st swarm.UpdateStatus) {
-	svc := pl.svc.Clone().(*cluster.Service)
-	svc.UpdateStatus = &st
-	pl.group(why, store.PutState(svc))
+func (b *planBuilder) setUpdateStatus(reason string, status swarm.UpdateStatus) {
+	svc := b.svc.Clone().(*cluster.Service)
+	svc.UpdateStatus = &status
+	b.addGroup(reason, store.PutState(svc))
 }
 
-// pending says whether a slot has a task of an older template, or two tasks.
-func (pl *plan) pending(active []*slot) bool {
+// needsRollout says whether a slot has a task of an older template, or two tasks.
+func (b *planBuilder) needsRollout(active []*slot) bool {
 	for _, s := range active {
-		if pl.dirty(s.current) {
+		if b.isOutdated(s.current) {
 			return true
 		}
-		if doubled(s) && !relocating(s) {
+		if hasOverlap(s) && !isRelocating(s) {
 			return true
 		}
 	}
@@ -159,16 +171,16 @@ func (pl *plan) pending(active []*slot) bool {
 	return false
 }
 
-// ours says whether the update made the task.
-func (pl *plan) ours(t *cluster.Task) bool {
-	st := pl.svc.UpdateStatus
-	return !pl.dirty(t) && (st.StartedAt == nil || !t.CreatedAt.Before(*st.StartedAt))
+// isFromRollout says whether the update made the task.
+func (b *planBuilder) isFromRollout(t *cluster.Task) bool {
+	status := b.svc.UpdateStatus
+	return !b.isOutdated(t) && (status.StartedAt == nil || !t.CreatedAt.Before(*status.StartedAt))
 }
 
-// failure is the first task of the slot that the update made and that ended by itself before it had run for the time
+// firstFailure is the first task of the slot that the update made and that ended by itself before it had run for the time
 // that it is watched; nil: none. A slot counts once, however often it is tried. Package reap keeps such a task.
-func (pl *plan) failure(s *slot) *cluster.Task {
-	monitor := pl.config().Monitor
+func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
+	monitor := b.rolloutConfig().Monitor
 	var first *cluster.Task
 	for _, t := range s.tasks {
 		switch t.Status.State {
@@ -177,7 +189,8 @@ func (pl *plan) failure(s *slot) *cluster.Task {
 			continue
 		}
 
-		if pl.ours(t) && (t.RunningAt.IsZero() || t.EndedAt.Sub(t.RunningAt) <= monitor) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
+		exitedEarly := t.RunningAt.IsZero() || t.EndedAt.Sub(t.RunningAt) <= monitor
+		if exitedEarly && b.isFromRollout(t) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
 			first = t
 		}
 	}
@@ -185,11 +198,11 @@ func (pl *plan) failure(s *slot) *cluster.Task {
 	return first
 }
 
-// busy says until when the slot counts against the update's parallelism: without an end while its new task does not run,
+// busyUntil says until when the slot counts against the update's parallelism: without an end while its new task does not run,
 // then for the delay. The zero time: it does not.
-func (pl *plan) busy(s *slot, delay time.Duration) (until time.Time, endless bool) {
+func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, starting bool) {
 	for _, t := range s.tasks {
-		if !pl.ours(t) || t.Attempt > 0 {
+		if !b.isFromRollout(t) || t.Attempt > 0 {
 			continue
 		}
 
@@ -207,70 +220,73 @@ func (pl *plan) busy(s *slot, delay time.Duration) (until time.Time, endless boo
 		}
 	}
 
-	if !pl.env.Now.Before(until) {
+	if !b.env.Now.Before(until) {
 		until = time.Time{}
 	}
 
 	return until, false
 }
 
-// roll replaces running tasks of an older template, as many as the configuration allows, and ends the update when there
+// advanceRollout replaces running tasks of an older template, as many as the configuration allows, and ends the update when there
 // are none left and the new ones have been watched. missing is how many slots have no task yet.
-func (pl *plan) roll(active []*slot, missing uint64) {
-	c := pl.config()
-	var next []*slot
-	now := missing // slots in work
+func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
+	cfg := b.rolloutConfig()
+	var candidates []*slot
+	inProgress := missing // slots in work
 	done := missing == 0
+
 	for _, s := range active {
-		until, endless := pl.busy(s, c.Delay)
-		dirty, runs := pl.dirty(s.current), pl.runs(s.current)
+		until, starting := b.busyUntil(s, cfg.Delay)
+		outdated := b.isOutdated(s.current)
+		serving := b.isServing(s.current)
 		switch {
-		case dirty && runs:
-			next = append(next, s)
-		case dirty, endless, s.current.WantsToRun() && pl.lost(s.current) != "": // slot has replaced it just now, or an earlier plan
-			now++
+		case outdated && serving:
+			candidates = append(candidates, s)
+		case outdated, starting, s.current.WantsToRun() && b.evictionReason(s.current) != "": // slot has replaced it just now, or an earlier plan
+			inProgress++
 			done = false
 		case !until.IsZero():
-			now++
-			pl.again(until)
+			inProgress++
+			b.replanAt(until)
 			done = false
 		}
 
-		if watched := s.current.RunningAt.Add(c.Monitor); runs && pl.ours(s.current) && pl.env.Now.Before(watched) {
-			pl.again(watched)
+		monitorEnd := s.current.RunningAt.Add(cfg.Monitor)
+		if serving && b.isFromRollout(s.current) && b.env.Now.Before(monitorEnd) {
+			b.replanAt(monitorEnd)
 			done = false
 		}
 
-		if doubled(s) {
+		if hasOverlap(s) {
 			done = false
 		}
 	}
 
-	for _, s := range next {
+	for _, s := range candidates {
 		done = false
-		if c.Parallelism > 0 && now >= c.Parallelism {
+		if cfg.Parallelism > 0 && inProgress >= cfg.Parallelism {
 			break
 		}
-		if doubled(s) {
+		if hasOverlap(s) {
 			continue // slot sees to it
 		}
 
-		pl.renew(s)
-		now++
+		b.updateSlot(s)
+		inProgress++
 	}
 
 	if done {
-		pl.finish()
+		b.completeRollout()
 	}
 }
 
-// runs says whether somebody would miss the task.
-func (pl *plan) runs(t *cluster.Task) bool {
-	return t.WantsToRun() && t.Status.State == swarm.TaskStateRunning && pl.lost(t) == ""
+// isServing says whether somebody would miss the task.
+func (b *planBuilder) isServing(t *cluster.Task) bool {
+	return t.WantsToRun() && t.Status.State == swarm.TaskStateRunning && b.evictionReason(t) == ""
 }
 
-// doubled says whether a task beside the slot's current one is meant to run until that does.
-func doubled(s *slot) bool {
+// hasOverlap says whether a task beside the slot's current one is meant to run until that does.
+func hasOverlap(s *slot) bool {
 	if !s.current.WantsToRun() {
 		return false // it will not: its policy wants no other
 	}
@@ -284,29 +300,30 @@ func doubled(s *slot) bool {
 	return false
 }
 
-func (pl *plan) finish() {
-	st := *pl.svc.UpdateStatus
-	st.CompletedAt = &pl.env.Now
-	st.State, st.Message = swarm.UpdateStateCompleted, "update completed"
-	if pl.back() {
-		st.State, st.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
+func (b *planBuilder) completeRollout() {
+	status := *b.svc.UpdateStatus
+	status.CompletedAt = &b.env.Now
+	status.State, status.Message = swarm.UpdateStateCompleted, "update completed"
+	if b.isRollback() {
+		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
 	}
-	pl.status("all tasks have the template", st)
+
+	b.setUpdateStatus("all tasks have the template", status)
 }
 
-// renew replaces the slot's task by one of the service's template. A task that runs is stopped first, or left to stand
+// updateSlot replaces the slot's task by one of the service's template. A task that runs is stopped first, or left to stand
 // in if the configuration says so.
-func (pl *plan) renew(s *slot) {
+func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
-	t := pl.newTask(s.place)
-	if pl.runs(cur) && pl.config().Order == swarm.UpdateOrderStartFirst && pl.fitsBeside(t, cur) {
-		pl.group(s.String()+" is updated, the new task first", store.Create(t), pl.claim(s, t))
+	t := b.newTask(s.slotID)
+	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && b.canRunBeside(t, cur) {
+		b.addGroup(s.String()+" is updated, the new task first", store.Create(t), b.claimChange(s, t))
 		return
 	}
 
-	if pl.stopping(cur) || pl.occupied(s) {
-		pl.await(t)
+	if b.mayBeRunning(cur) || b.hasStoppingTask(s) {
+		b.deferStart(t)
 	}
 
-	pl.replace(s, t, "it is updated")
+	b.replaceTask(s, t, "it is updated")
 }

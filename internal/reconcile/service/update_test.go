@@ -37,31 +37,31 @@ func newRollout(t testing.TB, replicas uint64, c swarm.UpdateConfig, change ...f
 			f(v)
 		}
 	})
-	r.rest()
-	r.work("")
-	r.rest()
+	r.settle()
+	r.runAgents("")
+	r.settle()
 	return r
 }
 
-// rest plans until there is nothing to do at this time.
-func (r *rollout) rest() {
+// settle plans until there is nothing to do at this time.
+func (r *rollout) settle() {
 	r.Helper()
 	r.Settle(service.Planner{}, reap.Planner{})
 }
 
-// image updates the service as control does.
-func (r *rollout) image(name string) {
+// setImage updates the service as control does.
+func (r *rollout) setImage(name string) {
 	r.Helper()
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
 		prev := v.Clone().(*cluster.Service).Spec
 		v.PreviousSpec, v.UpdateStatus = &prev, nil
 		v.Spec.TaskTemplate.ContainerSpec.Image = name
 	})
-	r.rest()
+	r.settle()
 }
 
-// work lets the nodes do what tasks want: start, unless the image is bad, and stop.
-func (r *rollout) work(bad string) {
+// runAgents lets the nodes do what tasks want: start, unless the image is bad, and stop.
+func (r *rollout) runAgents(badImage string) {
 	r.Helper()
 	for _, t := range r.Tasks("web") {
 		to := t.Status.State
@@ -71,17 +71,17 @@ func (r *rollout) work(bad string) {
 			to = swarm.TaskStateShutdown
 		case t.DesiredState == swarm.TaskStateReady:
 			to = swarm.TaskStateReady
-		case bad != "" && t.Spec.ContainerSpec.Image == bad:
+		case badImage != "" && t.Spec.ContainerSpec.Image == badImage:
 			to = swarm.TaskStateRejected
 		default:
 			to = swarm.TaskStateRunning
 		}
 
-		r.become(t, to)
+		r.setState(t, to)
 	}
 }
 
-func (r *rollout) become(t *cluster.Task, to swarm.TaskState) {
+func (r *rollout) setState(t *cluster.Task, to swarm.TaskState) {
 	r.Helper()
 	if t.Status.State == to {
 		return
@@ -98,16 +98,16 @@ func (r *rollout) become(t *cluster.Task, to swarm.TaskState) {
 	})
 }
 
-// turn is nodes that work and a second that passes.
-func (r *rollout) turn(bad string) {
+// step is nodes that work and a second that passes.
+func (r *rollout) step(badImage string) {
 	r.Helper()
-	r.work(bad)
+	r.runAgents(badImage)
 	r.At = r.At.Add(time.Second)
-	r.rest()
+	r.settle()
 }
 
-// shown counts what is meant to run and runs, by image.
-func (r *rollout) shown() string {
+// runningImages counts what is meant to run and runs, by image.
+func (r *rollout) runningImages() string {
 	n := map[string]int{}
 	for _, t := range r.Tasks("web") {
 		if t.WantsToRun() && t.Status.State == swarm.TaskStateRunning {
@@ -156,17 +156,20 @@ func TestRollout(t *testing.T) {
 		{"start first", c(func(c *swarm.UpdateConfig) { c.Parallelism, c.Order = 0, swarm.UpdateOrderStartFirst }), false,
 			[]string{"3 hello:1", "3 hello:2"}, swarm.UpdateStateCompleted, "update completed"},
 		{"with a delay", c(func(c *swarm.UpdateConfig) { c.Order, c.Delay = swarm.UpdateOrderStartFirst, 3*time.Second }), false,
-			[]string{"3 hello:1", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "1 hello:1, 2 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
+			[]string{"3 hello:1", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "1 hello:1, 2 hello:2"},
+			swarm.UpdateStateUpdating, "update in progress"},
 		{"watched before it ends", c(func(c *swarm.UpdateConfig) {
 			c.Parallelism, c.Order, c.Monitor = 0, swarm.UpdateOrderStartFirst, 3*time.Second
 		}), false,
 			[]string{"3 hello:1", "3 hello:2", "3 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
 		{"fails and pauses", c(func(*swarm.UpdateConfig) {}), true,
-			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "2 hello:1"}, swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
+			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "2 hello:1"},
+			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
 		{"fails and goes on", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionContinue }), true,
 			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "", "", "", ""}, swarm.UpdateStateCompleted, "update completed"},
 		{"one of three may fail", c(func(c *swarm.UpdateConfig) { c.MaxFailureRatio = 0.4 }), true,
-			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1"}, swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
+			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1"},
+			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
 		{"fails and goes back", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionRollback }), true,
 			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"}, swarm.UpdateStateRollbackCompleted, "rollback completed"},
 		{"fails and goes back, start first", c(func(c *swarm.UpdateConfig) {
@@ -176,24 +179,24 @@ func TestRollout(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRollout(t, 3, tt.config)
-			bad := ""
+			badImage := ""
 			if tt.bad {
-				bad = "hello:2"
+				badImage = "hello:2"
 			}
 
-			r.image("hello:2")
-			got := []string{r.shown()}
+			r.setImage("hello:2")
+			got := []string{r.runningImages()}
 			for range len(tt.want) - 1 {
-				r.turn(bad)
-				got = append(got, r.shown())
+				r.step(badImage)
+				got = append(got, r.runningImages())
 			}
 
 			if d := cmp.Diff(tt.want, got); d != "" {
 				t.Error(d)
 			}
 
-			if state, says := r.status(); state != tt.state || !strings.HasPrefix(says, tt.says) {
-				t.Errorf("%s: %s, want %s: %s", state, says, tt.state, tt.says)
+			if state, message := r.status(); state != tt.state || !strings.HasPrefix(message, tt.says) {
+				t.Errorf("%s: %s, want %s: %s", state, message, tt.state, tt.says)
 			}
 		})
 	}
@@ -212,10 +215,10 @@ func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 		before[t.ID] = true
 	}
 
-	r.image("hello:2")
+	r.setImage("hello:2")
 	for range 4 {
-		r.turn("hello:2")
-		if got := r.shown(); got != "3 hello:1" {
+		r.step("hello:2")
+		if got := r.runningImages(); got != "3 hello:1" {
 			t.Errorf("%s run", got)
 		}
 	}
@@ -250,9 +253,9 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 		change   func(*rollout)
 		want     []string
 	}{
-		{"a node each", 3, func(r *rollout) { r.image("hello:2") }, []string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2"}},
-		{"a node more", 2, func(r *rollout) { r.image("hello:2") }, []string{"2 hello:1", "1 hello:1, 1 hello:2"}},
-		{"another port", 3, func(r *rollout) { plantest.Change(r.Swarm, "web", port(9090)); r.rest() }, []string{"3 hello:1", "3 hello:1"}},
+		{"a node each", 3, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2"}},
+		{"a node more", 2, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "1 hello:1, 1 hello:2"}},
+		{"another port", 3, func(r *rollout) { plantest.Change(r.Swarm, "web", port(9090)); r.settle() }, []string{"3 hello:1", "3 hello:1"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRollout(t, tt.replicas, swarm.UpdateConfig{
@@ -260,17 +263,17 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 				Order:       swarm.UpdateOrderStartFirst,
 				Monitor:     time.Second,
 			}, port(8080))
-			for _, k := range r.Tasks("web") {
-				if k.WantsToRun() && (len(k.HostPorts) != 1 || k.HostPorts[0].PublishedPort != 8080) {
-					t.Fatalf("task %s publishes %v", k.ID, k.HostPorts)
+			for _, task := range r.Tasks("web") {
+				if task.WantsToRun() && (len(task.HostPorts) != 1 || task.HostPorts[0].PublishedPort != 8080) {
+					t.Fatalf("task %s publishes %v", task.ID, task.HostPorts)
 				}
 			}
 
 			tt.change(r)
-			got := []string{r.shown()}
+			got := []string{r.runningImages()}
 			for range len(tt.want) - 1 {
-				r.turn("")
-				got = append(got, r.shown())
+				r.step("")
+				got = append(got, r.runningImages())
 			}
 
 			if d := cmp.Diff(tt.want, got); d != "" {
@@ -281,28 +284,28 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 }
 
 // A task that ends by itself counts as a failure of the update only while it is watched.
-func TestWatched(t *testing.T) {
+func TestMonitorPeriod(t *testing.T) {
 	for ran, want := range map[time.Duration]swarm.UpdateState{
 		2 * time.Second: swarm.UpdateStatePaused,
 		6 * time.Second: swarm.UpdateStateUpdating,
 	} {
 		t.Run(ran.String(), func(t *testing.T) {
 			r := newRollout(t, 2, swarm.UpdateConfig{Parallelism: 1, Delay: time.Hour, Monitor: 4 * time.Second})
-			r.image("hello:2")
+			r.setImage("hello:2")
 			for range 3 {
-				r.turn("")
+				r.step("")
 			}
 
 			for _, task := range r.Tasks("web") {
 				if task.Spec.ContainerSpec.Image == "hello:2" && !task.Ended() {
 					r.At = task.RunningAt.Add(ran)
-					r.become(task, swarm.TaskStateFailed)
+					r.setState(task, swarm.TaskStateFailed)
 				}
 			}
 
-			r.rest()
-			if state, says := r.status(); state != want {
-				t.Errorf("%s: %s, want %s", state, says, want)
+			r.settle()
+			if state, message := r.status(); state != want {
+				t.Errorf("%s: %s, want %s", state, message, want)
 			}
 		})
 	}
@@ -329,14 +332,14 @@ func TestFailuresWithoutHistory(t *testing.T) {
 		}}}
 		v.Spec.Labels = map[string]string{"a": "b"}
 	})
-	r.rest()
+	r.settle()
 	for range 20 {
-		r.turn("hello:2")
+		r.step("hello:2")
 	}
 
-	state, says := r.status()
+	state, message := r.status()
 	if state != swarm.UpdateStateRollbackCompleted {
-		t.Errorf("%s: %s", state, says)
+		t.Errorf("%s: %s", state, message)
 	}
 
 	v := plantest.Get[*cluster.Service](r.Swarm, "web")
@@ -344,7 +347,7 @@ func TestFailuresWithoutHistory(t *testing.T) {
 		t.Errorf("%+v", v.Spec)
 	}
 
-	if got := r.shown(); got != "3 hello:1" {
+	if got := r.runningImages(); got != "3 hello:1" {
 		t.Error(got)
 	}
 
