@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	// maxGroupsPerEntry is how many groups go into one entry: enough that 1,000 tasks are a few entries, few enough that an
-	// entry is well under a megabyte and does not hold up Raft's heartbeats.
+	// maxGroupsPerEntry limits the size of a Raft entry. It lets 1,000 tasks fit in a few entries, each well under a
+	// megabyte, so that they do not delay Raft heartbeats.
 	maxGroupsPerEntry = 256
-	// maxInFlightEntries is how many entries of one round are on their way at a time: while one is synced to the disk or applied,
-	// the next is encoded.
+	// maxInFlightEntries limits concurrent proposals, so that one entry can be encoded while another is being synced
+	// or applied.
 	maxInFlightEntries = 4
 )
 
-// outcome is what became of a key's plan in one round.
+// outcome counts how many groups of one key's plan committed or failed in a round.
 type outcome struct {
 	queue             *queue
 	key               Key
-	committed, failed int // groups
+	committed, failed int
 }
 
-// plannedGroup is a group with whose it is.
+// plannedGroup is a group together with the outcome that it counts towards.
 type plannedGroup struct {
 	*outcome
 	group store.Group
 }
 
-// committer proposes what one round plans, in entries of a bounded size, some at a time: groups are independent of each other.
-// An entry that is full is on its way while the round plans on.
+// committer batches the groups of one round into Raft entries. A full entry is proposed in the background while
+// planning continues, which is safe because groups are independent.
 type committer struct {
 	runner   *Runner
-	ctx      context.Context // of the entries that are on their way
+	ctx      context.Context // for the proposals
 	inFlight *errgroup.Group
-	batch    []plannedGroup // less than an entry
+	batch    []plannedGroup // the entry being filled
 	taskDrafts
 }
 
@@ -49,7 +49,7 @@ func newCommitter(ctx context.Context, r *Runner) *committer {
 	return &committer{runner: r, ctx: ctx, inFlight: inFlight}
 }
 
-// add takes the groups that were planned for a key.
+// add accepts the groups planned for one key. Groups that create tasks are held back as drafts.
 func (c *committer) add(o *outcome, groups []store.Group) {
 	canHold := onlyCreatesTasks(groups)
 	for _, g := range groups {
@@ -66,7 +66,7 @@ func (c *committer) add(o *outcome, groups []store.Group) {
 	}
 }
 
-// enqueue puts a group into an entry, and that on its way when it is full.
+// enqueue adds a group to the current batch. If that is full, it first proposes it and starts a new one.
 func (c *committer) enqueue(p plannedGroup) {
 	if len(c.batch) == maxGroupsPerEntry {
 		full := c.batch
@@ -77,7 +77,7 @@ func (c *committer) enqueue(p plannedGroup) {
 	c.batch = append(c.batch, p)
 }
 
-// flush proposes what is left and waits for everything.
+// flush proposes the drafts and the last batch, and waits for all proposals.
 func (c *committer) flush() error {
 	for _, p := range c.groups {
 		c.enqueue(p)
@@ -90,7 +90,8 @@ func (c *committer) flush() error {
 	return cmp.Or(err, c.inFlight.Wait())
 }
 
-// commitBatch proposes the work as one entry, or as several if it is too large for one.
+// commitBatch proposes a batch as one entry, splitting it if it is too large. It returns an error only if ctx is done
+// or leadership is lost; other failures are counted in the outcomes.
 func (r *Runner) commitBatch(ctx context.Context, batch []plannedGroup) error {
 	groups := make([]store.Group, len(batch))
 	for i, p := range batch {

@@ -9,23 +9,23 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// taskDrafts is the tasks that planners of a round make. They are written when the round is planned, each once, with what later
-// planners of the round decided of it: most go from nothing to a node in one entry.
+// taskDrafts holds the tasks created in the current round. Later planners amend them, and each is written once at the
+// end of the round. Most tasks thus get their addresses and node in the entry that creates them.
 type taskDrafts struct {
-	groups    []plannedGroup           // that make them
-	tasks     []*cluster.Task          // as they are so far
-	positions map[string]draftPosition // by the task's ID
+	groups    []plannedGroup           // the groups that create the tasks
+	tasks     []*cluster.Task          // with all amendments so far
+	positions map[string]draftPosition // by task ID
 }
 
-// draftPosition says where a task is in a making.
+// draftPosition locates a task in a taskDrafts.
 type draftPosition struct {
 	group  int // index into groups
 	change int // index into that group's changes
 	task   int // index into tasks
 }
 
-// onlyCreatesTasks says whether a plan does nothing to tasks but make new ones. Where it stops others, what it makes waits for the next
-// round: a place is chosen by where a service's other tasks are.
+// onlyCreatesTasks reports whether a plan leaves existing tasks untouched. Otherwise its new tasks are not drafted
+// and wait for the next round, because placement must first see which of the service's tasks were stopped.
 func onlyCreatesTasks(groups []store.Group) bool {
 	for _, g := range groups {
 		for _, c := range g.Changes {
@@ -39,7 +39,7 @@ func onlyCreatesTasks(groups []store.Group) bool {
 
 func isCreate(c store.Change) bool { return !c.Delete && c.Value.GetMeta().Version.Index == 0 }
 
-// holdDraft keeps a group back that makes tasks; false: it makes none.
+// holdDraft keeps a group until the end of the round if it creates tasks, and reports whether it did.
 func (d *taskDrafts) holdDraft(p plannedGroup) bool {
 	held := false
 	for i, c := range p.group.Changes {
@@ -64,7 +64,7 @@ func (d *taskDrafts) holdDraft(p plannedGroup) bool {
 	return held
 }
 
-// amendDraft adds a group about a task that is being made to the one that makes it; false: it is about none.
+// amendDraft merges a group that changes a drafted task into the group that creates it, and reports whether it did.
 func (d *taskDrafts) amendDraft(g store.Group) bool {
 	var pos *draftPosition
 	for _, c := range g.Changes {
@@ -91,9 +91,9 @@ func (d *taskDrafts) amendDraft(g store.Group) bool {
 	return true
 }
 
-// Waiting returns the tasks that no node knows of and that are in the state, which is new or pending: those of the snapshot, and then
-// those that planners before this one make in the same round. A group that writes one of the latter writes no other task; it becomes
-// part of the group that makes the task, and commits or conflicts with it.
+// Waiting returns the unassigned tasks in the given state, which must be new or pending: first those in the snapshot,
+// then those created by earlier planners in this round. A group that writes one of the latter must write no other
+// task. It is merged into the group that creates the task, and commits or conflicts with it.
 func (e Env) Waiting(snap *store.Snapshot, state swarm.TaskState) iter.Seq[*cluster.Task] {
 	return func(yield func(*cluster.Task) bool) {
 		for t := range snap.WaitingTasks(state) {

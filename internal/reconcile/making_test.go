@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A new service's tasks come into being with their addresses and nodes, or with why they have none.
+// A new service's tasks are written once, with their addresses and node or the reason they have none.
 func TestNewTasksAreWrittenOnce(t *testing.T) {
 	s := plantest.New(t)
 	network := &cluster.Network{}
@@ -56,7 +56,7 @@ func TestNewTasksAreWrittenOnce(t *testing.T) {
 	}
 }
 
-// taskCreator makes a task, once.
+// taskCreator returns a planner that creates a task in its first plan.
 func taskCreator(also ...store.Change) *fakePlanner {
 	return &fakePlanner{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
 		if n > 1 {
@@ -68,7 +68,7 @@ func taskCreator(also ...store.Change) *fakePlanner {
 	}}
 }
 
-// taskPlacer gives tasks that wait a node, and claims it.
+// taskPlacer is a planner that assigns pending tasks to a node and creates a claim.
 type taskPlacer struct {
 	fakePlanner
 	saw []string
@@ -91,8 +91,8 @@ func TestTaskDrafts(t *testing.T) {
 	old := &cluster.Task{}
 	old.ID = "old"
 	for name, c := range map[string]struct {
-		also  func(*plantest.Swarm) []store.Change // planned with it
-		taken bool                                 // what the later planner claims is another's
+		also  func(*plantest.Swarm) []store.Change // changes in the same plan
+		taken bool                                 // the later planner's claim already exists
 		saw   []string                             // by the later planner in the same round
 		made  bool
 	}{

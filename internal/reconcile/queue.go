@@ -2,15 +2,16 @@ package reconcile
 
 import "time"
 
-// queue is what one planner has to do: dirty keys in the order in which they became dirty, and times to look again.
-// It is not safe for concurrent use.
+// queue holds one planner's work: dirty keys in the order they were marked, and timers for replanning. It is not safe
+// for concurrent use.
 type queue struct {
 	planner Planner
 	order   []Key
 	dirty   map[Key]bool
 	timers  timers
-	// failures counts a key's plans of which nothing committed, one a round; notBefore is until when it rests.
-	failures  map[Key]int
+	// failures counts the consecutive rounds in which none of a key's groups committed.
+	failures map[Key]int
+	// notBefore holds the end of a key's backoff.
 	notBefore map[Key]time.Time
 }
 
@@ -33,7 +34,7 @@ func (q *queue) markDirty(keys ...Key) {
 	}
 }
 
-// takeReady returns the keys to plan at now and forgets that they are dirty. Keys that rest stay.
+// takeReady dequeues the keys that are dirty or due. Keys in backoff stay queued.
 func (q *queue) takeReady(now time.Time) []Key {
 	q.markDirty(q.timers.popDue(now)...)
 	var keys, deferred []Key
@@ -52,11 +53,10 @@ func (q *queue) takeReady(now time.Time) []Key {
 	return keys
 }
 
-// setTimer sets or, with the zero time, clears the key's timer.
+// setTimer schedules the key for replanning. The zero time cancels the timer.
 func (q *queue) setTimer(k Key, at time.Time) { q.timers.set(k, at) }
 
-// recordOutcome says what became of the key's plan. A key with groups that did not commit is dirty again; one of which nothing
-// commits rests longer each time.
+// recordOutcome marks the key dirty again if any of its groups failed. It backs off exponentially while none commit.
 func (q *queue) recordOutcome(k Key, committed, failed int, now time.Time) {
 	if failed == 0 || committed > 0 {
 		delete(q.failures, k)
@@ -78,7 +78,7 @@ func (q *queue) recordOutcome(k Key, committed, failed int, now time.Time) {
 	}
 }
 
-// nextWake is when there is something to do: now for dirty keys, otherwise the first timer; zero for never.
+// nextWake returns when a key will next be ready: now, the earliest timer or end of a backoff, or zero for never.
 func (q *queue) nextWake(now time.Time) time.Time {
 	next := q.timers.earliest()
 	for _, k := range q.order {

@@ -1,9 +1,12 @@
-// Package reconcile is the control loop: THE one runner, and the contract of the planners that it runs.
+// Package reconcile is the leader's control loop. It defines the [Planner] interface and the [Runner] that drives all
+// planners. The planners themselves, and with them all policy, are in the subpackages.
 //
-// A planner is a pure function from a snapshot to changes. The runner owns time, IDs and commits: it runs only on the
-// leader, marks everything dirty when leadership is gained, coalesces what became dirty, takes one snapshot a round,
-// plans, commits the plans' groups with their expected versions and plans again what conflicted. Tasks that a planner makes
-// are shown to those after it in the same round ([Env.Waiting]). It decides nothing about services, tasks or nodes.
+// A planner is a pure function from a store snapshot to groups of changes. The runner supplies time and IDs, and
+// commits the result. It works in rounds: it collects the keys that store events have made dirty, plans them all on
+// one snapshot, and proposes the groups. A group conflicts if a record has changed since the snapshot, in which case
+// its key is planned again. A new leader starts with every key dirty.
+//
+// Tasks that a planner creates are visible to later planners in the same round; see [Env.Waiting].
 package reconcile
 
 import (
@@ -13,66 +16,69 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Key names one thing that a planner plans: usually a record's ID.
+// Key identifies a unit of planning, usually by a record's ID.
 type Key string
 
-// Planner decides one kind of thing. It keeps no state between calls: everything it needs is in the arguments.
+// Planner makes one kind of decision. It must keep no state between calls.
 type Planner interface {
-	// Name is for logs: "service", "placement" …
+	// Name identifies the planner in logs and in [Runner.Poke].
 	Name() string
-	// Keys says what a change made dirty. For a Reset event the runner calls AllKeys instead.
+	// Keys returns the keys that an event makes dirty. For a Reset event, the runner calls AllKeys instead.
 	Keys(snap *store.Snapshot, e store.Event) []Key
-	// AllKeys is every key there is, for a new leader.
+	// AllKeys returns every key. A new leader plans them all.
 	AllKeys(snap *store.Snapshot) []Key
-	// Plan says what to change. Planning what is already as planned returns no groups.
+	// Plan returns the changes needed for a key. It returns no groups once the desired state is reached.
 	Plan(snap *store.Snapshot, key Key, env Env) Plan
 }
 
-// Env is what a planner needs and may not make itself.
+// Env holds a planner's inputs other than the snapshot.
 type Env struct {
-	// Now is swarm time.
+	// Now is the current swarm time: the leader's clock, continued monotonically from the Raft log.
 	Now time.Time
-	// NewID makes an ID for a record.
+	// NewID returns an ID for a new record.
 	NewID func() string
-	// Observed is what is volatile.
+	// Observed provides the state that is not in the store.
 	Observed Observed
-	// drafts are tasks that are not in the snapshot yet, see Waiting.
+	// drafts holds the tasks created earlier in this round; see Waiting.
 	drafts []*cluster.Task
 }
 
-// Observed is what is known of the nodes now and never goes through Raft. Its times are swarm time, like Env.Now: an
-// implementation keeps a monotonic reading and returns store.Now minus the age, so that a step of the host's clock
-// makes nobody look absent. It is safe for concurrent use.
+// Observed provides volatile information about nodes that never goes through Raft. It is safe for concurrent use.
+//
+// Its times are swarm time, like Env.Now. An implementation keeps a monotonic reading and returns store.Now minus its
+// age, so that a jump of the host's clock does not make nodes appear down.
 type Observed interface {
-	// LastHeard is when the node was last heard by any manager. ok is false for a node not heard since this manager
-	// became the leader.
+	// LastHeard returns when any manager last heard from the node. ok is false if none has since this manager became
+	// the leader.
 	LastHeard(nodeID string) (at time.Time, ok bool)
-	// LeaderSince is when this manager became the leader. Absence before one full period after it proves nothing.
+	// LeaderSince returns when this manager became the leader. A node's silence means nothing until a full period
+	// later.
 	LeaderSince() time.Time
-	// Applied is the store version that the node's kernel holds; 0 if it is not known.
+	// Applied returns the store version of the network state in the node's kernel, or 0 if it is unknown.
 	Applied(nodeID string) uint64
-	// Usage is what a task used lately, as its node said. ok is false if that is not known; only tasks of services that
-	// are scaled by it are measured.
+	// Usage returns a task's most recently reported resource usage. ok is false if there is none; only tasks of
+	// autoscaled services are measured.
 	Usage(taskID string) (u cluster.Usage, ok bool)
 }
 
-// Clocks is what an [Observed] may know besides: how far a node's clock is ahead of that of the manager that hears it, 0
-// while that does not matter.
+// Clocks is an optional interface of an [Observed].
 type Clocks interface {
+	// ClockOffset returns how far the node's clock is ahead of its manager's, or 0 if the difference is negligible.
 	ClockOffset(nodeID string) time.Duration
 }
 
-// Goodbyes is what an [Observed] may know besides: whether a node said that it leaves, and was not heard since.
+// Goodbyes is an optional interface of an [Observed].
 type Goodbyes interface {
+	// Gone reports whether the node announced that it is leaving and has not been heard from since.
 	Gone(nodeID string) bool
 }
 
-// Plan is what a planner wants. It is data and prints.
+// Plan is the result of planning one key. It is plain data.
 type Plan struct {
-	// Groups are independent of each other: each commits or conflicts by itself.
+	// Groups holds the changes. Each group commits or conflicts independently.
 	Groups []store.Group
-	// Again is when to plan this key again even if nothing changes; zero: never.
+	// Again is when to replan the key even if nothing changes. Zero means never.
 	Again time.Time
-	// Reasons say in words why something wanted was not planned.
+	// Reasons explains why desired changes could not be planned.
 	Reasons []string
 }

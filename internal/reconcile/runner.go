@@ -14,30 +14,29 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// What bounds a round.
 const (
 	// proposeTimeout is how long one entry may take before its outcome counts as unknown.
 	proposeTimeout = 30 * time.Second
-	// minConflictBackoff is the wait before the third try of a key whose plans conflict; it doubles up to maxBackOff. The second
-	// try is immediate: most conflicts are one status that came in between.
+	// minConflictBackoff is the delay before the third attempt at a key whose plans conflict; it doubles up to
+	// maxConflictBackoff. The second attempt is immediate, because most conflicts come from a single status update.
 	minConflictBackoff = 10 * time.Millisecond
 	maxConflictBackoff = 2 * time.Second
-	// maxIdle bounds a sleep, so that a change of swarm time is noticed.
+	// maxIdle bounds the sleep between rounds, so that a jump in swarm time is noticed.
 	maxIdle = time.Minute
 )
 
-// Config is what a [Runner] needs.
+// Config holds the dependencies of a [Runner].
 type Config struct {
 	Store    *store.Store
 	Observed Observed
-	// Planners plan in this order in every round, all on the same snapshot.
+	// Planners run in this order in every round, all on the same snapshot.
 	Planners []Planner
-	// NewID makes IDs for records.
+	// NewID returns an ID for a new record.
 	NewID func() string
 	Log   *slog.Logger
 }
 
-// Runner is the control loop of one term of leadership: make a new one for the next term.
+// Runner is the control loop for one term of leadership. Create a new one for each term.
 type Runner struct {
 	cfg     Config
 	watcher *store.Watcher
@@ -49,7 +48,7 @@ type Runner struct {
 	outcomesMu sync.Mutex // guards the outcomes of a round while it commits
 
 	reasonsMu sync.Mutex
-	reasons   map[Reason][]string // the texts by planner and key; Reason.Texts is nil in the map's keys
+	reasons   map[Reason][]string // texts by planner and key; Text is empty in the map's keys
 }
 
 type poke struct {
@@ -57,7 +56,7 @@ type poke struct {
 	keys    []Key
 }
 
-// NewRunner returns a runner that does nothing until [Runner.Run] or [Runner.Step].
+// NewRunner returns a runner. Drive it with [Runner.Run] or [Runner.Step].
 func NewRunner(c Config) *Runner {
 	r := &Runner{cfg: c, poked: make(chan struct{}, 1), reasons: map[Reason][]string{}}
 	for _, p := range c.Planners {
@@ -67,9 +66,10 @@ func NewRunner(c Config) *Runner {
 	return r
 }
 
-// Run plans until ctx ends, whose cause it returns, or until this manager is not the leader any more, which is
-// [store.ErrNotLeader]. It first commits an empty entry: when that has come back, the store has everything that
-// earlier leaders committed, so no plan overlaps theirs.
+// Run plans until ctx is done or leadership is lost, and returns the cause of ctx or [store.ErrNotLeader].
+//
+// It first commits an empty entry as a barrier. After that the store holds everything that earlier leaders committed,
+// so no plan duplicates theirs.
 func (r *Runner) Run(ctx context.Context) error {
 	defer r.Close()
 	for {
@@ -93,8 +93,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	}
 }
 
-// Begin commits the empty entry and marks everything dirty. After an error that is not the end of the leadership it
-// may be called again after the wait it returns.
+// Begin commits the barrier entry and marks every key dirty. After an error other than lost leadership, it may be
+// retried after the returned delay.
 func (r *Runner) Begin(ctx context.Context) (wait time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
@@ -119,7 +119,7 @@ func (r *Runner) markAllDirty(snap *store.Snapshot) {
 	}
 }
 
-// Close lets go of the store. Run does it itself; whoever uses Step calls it at the end.
+// Close stops watching the store. Run calls it on return; users of Step must call it themselves.
 func (r *Runner) Close() {
 	if r.watcher != nil {
 		r.watcher.Close()
@@ -127,7 +127,7 @@ func (r *Runner) Close() {
 	}
 }
 
-// waitToRetry waits after an error unless the error ends the leadership.
+// waitToRetry logs err and sleeps for d. It returns an error instead if ctx is done or leadership is lost.
 func (r *Runner) waitToRetry(ctx context.Context, d time.Duration, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -147,7 +147,7 @@ func (r *Runner) waitToRetry(ctx context.Context, d time.Duration, err error) er
 	}
 }
 
-// waitForWork sleeps until next (zero: until something happens).
+// waitForWork sleeps until the store changes, Poke is called, or next, if not zero, is reached.
 func (r *Runner) waitForWork(ctx context.Context, next time.Time) error {
 	d := maxIdle
 	if !next.IsZero() {
@@ -175,8 +175,8 @@ func (r *Runner) waitForWork(ctx context.Context, next time.Time) error {
 	return nil
 }
 
-// Poke marks keys of a planner dirty although nothing in the store changed; for what only [Observed] knows. It is
-// safe for concurrent use and never waits.
+// Poke marks keys of a planner dirty after a change in [Observed], which causes no store event. It is safe for
+// concurrent use and does not block.
 func (r *Runner) Poke(planner string, keys ...Key) {
 	r.pokesMu.Lock()
 	r.pokes = append(r.pokes, poke{planner, keys})
@@ -188,10 +188,11 @@ func (r *Runner) Poke(planner string, keys ...Key) {
 	}
 }
 
-// Step is one round: it takes what changed, plans what is dirty or due at now on one snapshot, and commits the plans.
-// It returns when to step next if nothing happens before: now, if there is more to do; zero, if never. Its error is
-// [store.ErrNotLeader] or ctx's cause; every other failure is tried again in later rounds. Without an earlier
-// [Runner.Begin] the first Step marks everything dirty.
+// Step runs one round: it plans all dirty and due keys on one snapshot and commits the plans. It returns when the
+// next round is needed in the absence of events: now if work remains, zero if never.
+//
+// The error is [store.ErrNotLeader] or the cause of ctx; other failures are retried in later rounds. If
+// [Runner.Begin] was not called, the first Step marks every key dirty.
 func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err error) {
 	if r.watcher == nil {
 		r.startWatch()
@@ -236,6 +237,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 	return next, nil
 }
 
+// collectDirty marks the keys affected by events and by calls of Poke.
 func (r *Runner) collectDirty(snap *store.Snapshot, events []store.Event) {
 	for _, e := range events {
 		if e.Reset {
@@ -262,7 +264,7 @@ func (r *Runner) collectDirty(snap *store.Snapshot, events []store.Event) {
 	}
 }
 
-// Reason is what a planner wanted and could not plan, in words.
+// Reason explains why a planner could not plan a desired change.
 type Reason struct {
 	Planner string
 	Key     Key
@@ -282,7 +284,7 @@ func (r *Runner) setReasons(planner string, key Key, texts []string) {
 	r.reasons[k] = texts
 }
 
-// Reasons is everything that was wanted and not planned, sorted. It is safe for concurrent use.
+// Reasons returns the reasons from the latest plan of every key, sorted. It is safe for concurrent use.
 func (r *Runner) Reasons() []Reason {
 	r.reasonsMu.Lock()
 	defer r.reasonsMu.Unlock()
@@ -300,7 +302,7 @@ func (r *Runner) Reasons() []Reason {
 	return out
 }
 
-// earlier is the earlier of two times; the zero time is never.
+// earlier returns the earlier of two times, treating the zero time as never.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b

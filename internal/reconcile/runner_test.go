@@ -24,7 +24,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// fakePlanner is a planner made of a function. Its keys are the IDs of claims that change.
+// fakePlanner plans by calling a function. Its keys are the IDs of claims.
 type fakePlanner struct {
 	mu    sync.Mutex
 	plans []reconcile.Key
@@ -153,7 +153,7 @@ func TestTimers(t *testing.T) {
 	}
 }
 
-// fakeProposer applies entries at once or fails.
+// fakeProposer applies entries immediately, or fails with err.
 type fakeProposer struct {
 	store *store.Store
 	err   error
@@ -192,7 +192,7 @@ func TestConflictsAreRetriedWithBackoff(t *testing.T) {
 	}
 
 	before := f.count()
-	step(t, r, now.Add(-time.Millisecond)) // still resting
+	step(t, r, now.Add(-time.Millisecond)) // still in backoff
 	if f.count() != before {
 		t.Error("planned while it rests")
 	}
@@ -333,7 +333,7 @@ func planners() []reconcile.Planner {
 	return []reconcile.Planner{liveness.Planner{}, service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}}
 }
 
-// waitAssigned waits until a service has so many assigned tasks.
+// waitAssigned waits until a service has n assigned tasks.
 func waitAssigned(t testing.TB, s *store.Store, id string, n int) {
 	t.Helper()
 	w, snap := s.Watch()
@@ -360,7 +360,7 @@ func waitAssigned(t testing.TB, s *store.Store, id string, n int) {
 	}
 }
 
-// BenchmarkCreate is from a service's record to its tasks' being assigned, without Raft.
+// BenchmarkCreate measures the time from creating a service until its tasks are assigned, without Raft.
 func BenchmarkCreate(b *testing.B) {
 	for _, n := range []uint64{1, 10, 100, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

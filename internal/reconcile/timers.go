@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// timers is one time a key, and the keys by time. An entry of the heap whose time is not the key's any more is
-// ignored.
+// timers holds at most one deadline per key. Heap entries that no longer match their key's deadline are dropped
+// lazily.
 type timers struct {
 	deadlines map[Key]time.Time
 	heap      timerHeap
@@ -37,7 +37,7 @@ func (t *timers) dropStale() {
 	}
 }
 
-// popDue removes and returns the keys whose time has come.
+// popDue removes and returns the keys whose deadline has been reached.
 func (t *timers) popDue(now time.Time) []Key {
 	var keys []Key
 	for t.dropStale(); len(t.heap) > 0 && !t.heap[0].at.After(now); t.dropStale() {
@@ -48,7 +48,7 @@ func (t *timers) popDue(now time.Time) []Key {
 	return keys
 }
 
-// earliest is the earliest time, or zero.
+// earliest returns the next deadline, or zero if there is none.
 func (t *timers) earliest() time.Time {
 	t.dropStale()
 	if len(t.heap) == 0 {

@@ -1,5 +1,4 @@
-// Package plantest is what tests of planners share: a store, what is observed of nodes, and a way to plan until nothing
-// is left to plan. Only tests import it.
+// Package plantest provides an in-memory swarm for testing planners.
 package plantest
 
 import (
@@ -16,20 +15,21 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Swarm is a store and what a planner is given besides.
+// Swarm holds a store and the other inputs of a planner, which tests set directly. It implements
+// [reconcile.Observed].
 type Swarm struct {
 	testing.TB
 	Store *store.Store
-	// At is swarm time; tests set it.
+	// At is the current swarm time.
 	At     time.Time
-	Heard  map[string]time.Time
-	Leader time.Time
-	Holds  map[string]uint64        // version that a node's kernel holds
-	Uses   map[string]cluster.Usage // of tasks
+	Heard  map[string]time.Time     // last heartbeat, by node ID
+	Leader time.Time                // start of the leader's term
+	Holds  map[string]uint64        // applied network version, by node ID
+	Uses   map[string]cluster.Usage // resource usage, by task ID
 	ids    int
 }
 
-// New is an empty swarm.
+// New returns an empty swarm.
 func New(t testing.TB) *Swarm {
 	s := &Swarm{
 		TB:    t,
@@ -44,33 +44,36 @@ func New(t testing.TB) *Swarm {
 	return s
 }
 
-// NewID counts.
+// NewID returns sequential IDs.
 func (s *Swarm) NewID() string {
 	s.ids++
 	return fmt.Sprintf("id%05d", s.ids)
 }
 
-// LastHeard, LeaderSince, Applied and Usage are reconcile.Observed.
+// LastHeard implements [reconcile.Observed].
 func (s *Swarm) LastHeard(id string) (time.Time, bool) {
 	t, ok := s.Heard[id]
 	return t, ok
 }
 
+// LeaderSince implements [reconcile.Observed].
 func (s *Swarm) LeaderSince() time.Time { return s.Leader }
 
+// Applied implements [reconcile.Observed].
 func (s *Swarm) Applied(id string) uint64 { return s.Holds[id] }
 
+// Usage implements [reconcile.Observed].
 func (s *Swarm) Usage(id string) (cluster.Usage, bool) {
 	u, ok := s.Uses[id]
 	return u, ok
 }
 
-// Env is a planner's.
+// Env returns the environment to pass to a planner.
 func (s *Swarm) Env() reconcile.Env {
 	return reconcile.Env{Now: s.At, NewID: s.NewID, Observed: s}
 }
 
-// Put writes records, new or changed.
+// Put creates or updates records.
 func (s *Swarm) Put(objects ...cluster.Object) {
 	s.Helper()
 	_, err := s.Store.Update(context.Background(), func(tx *store.Tx) error {
@@ -89,7 +92,7 @@ func (s *Swarm) Put(objects ...cluster.Object) {
 	}
 }
 
-// Node makes a node that is ready.
+// Node creates a ready worker node.
 func (s *Swarm) Node(id string, change ...func(*cluster.Node)) *cluster.Node {
 	s.Helper()
 	n := &cluster.Node{}
@@ -106,7 +109,7 @@ func (s *Swarm) Node(id string, change ...func(*cluster.Node)) *cluster.Node {
 	return n
 }
 
-// Service makes a service with so many replicas.
+// Service creates a replicated service.
 func (s *Swarm) Service(id string, replicas uint64, change ...func(*cluster.Service)) *cluster.Service {
 	s.Helper()
 	svc := &cluster.Service{}
@@ -121,7 +124,7 @@ func (s *Swarm) Service(id string, replicas uint64, change ...func(*cluster.Serv
 	return svc
 }
 
-// Get is a record that must be there.
+// Get returns a record, and fails the test if it does not exist.
 func Get[T cluster.Object](s *Swarm, id string) T {
 	s.Helper()
 	o, ok := store.Get[T](s.Store.Snapshot(), id)
@@ -131,7 +134,7 @@ func Get[T cluster.Object](s *Swarm, id string) T {
 	return o
 }
 
-// Change changes a record.
+// Change applies f to a copy of a record and stores the result.
 func Change[T cluster.Object](s *Swarm, id string, f func(T)) {
 	s.Helper()
 	c := Get[T](s, id).Clone().(T)
@@ -139,7 +142,7 @@ func Change[T cluster.Object](s *Swarm, id string, f func(T)) {
 	s.Put(c)
 }
 
-// Tasks are the tasks of a service.
+// Tasks returns the tasks of a service.
 func (s *Swarm) Tasks(service string) []*cluster.Task {
 	var ts []*cluster.Task
 	for t := range s.Store.Snapshot().TasksByService(service) {
@@ -148,8 +151,8 @@ func (s *Swarm) Tasks(service string) []*cluster.Task {
 	return ts
 }
 
-// Plan plans all keys of the planner once and commits; no group may conflict. It returns why each group was planned
-// and the reasons for what was not.
+// Plan plans every key once and commits the result; a conflict fails the test. It returns the Why of each group, the
+// plans' Reasons, and the earliest time to replan.
 func (s *Swarm) Plan(p reconcile.Planner) (why, reasons []string, again time.Time) {
 	s.Helper()
 	snap := s.Store.Snapshot()
@@ -181,7 +184,7 @@ func (s *Swarm) Plan(p reconcile.Planner) (why, reasons []string, again time.Tim
 	return why, reasons, again
 }
 
-// Settle plans until nothing is left, which must be soon (invariant 6: planning what is planned changes nothing).
+// Settle runs the planners until they plan no more changes. It fails the test if they do not converge in ten rounds.
 func (s *Swarm) Settle(ps ...reconcile.Planner) {
 	s.Helper()
 	for range 10 {
@@ -199,5 +202,5 @@ func (s *Swarm) Settle(ps ...reconcile.Planner) {
 	s.Error("the planners find something to change every time")
 }
 
-// Subnet is a prefix that must be one.
+// Subnet parses a prefix and panics if it is invalid.
 func Subnet(s string) netip.Prefix { return netip.MustParsePrefix(s) }

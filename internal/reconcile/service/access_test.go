@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// TestNewDevicesAreAnUpdate changes the labels of a service that runs.
+// Changing the devices label replaces the tasks; changing an ordinary label does not.
 func TestNewDevicesAreAnUpdate(t *testing.T) {
 	r := newRollout(t, 2, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
 	before := r.Tasks("web")

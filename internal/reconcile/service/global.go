@@ -7,8 +7,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// reconcileGlobal brings a global service or job to one task on every node that is for it. A node that is not stops its task; a
-// paused one keeps what it has as it is, and what ends there is not replaced, as in Swarm.
+// reconcileGlobal plans one task on every eligible node for a global service or job, and stops the tasks on
+// ineligible nodes. As in Swarm, a paused node keeps its task but gets no replacement if it exits.
 func (b *planBuilder) reconcileGlobal() {
 	active, removing := b.loadSlots()
 	hasSlot := map[string]bool{}
@@ -22,7 +22,7 @@ func (b *planBuilder) reconcileGlobal() {
 			for _, t := range s.tasks {
 				b.removeTask(t, "its node is gone")
 			}
-		case b.settleIfComplete(s):
+		case b.settleIfComplete(s): // the job is done on this node
 		case b.ineligibleReason(n) != "":
 			b.shutDownSlot(s, b.ineligibleReason(n))
 		case n.Spec.Availability == swarm.NodeAvailabilityPause:
@@ -62,7 +62,8 @@ func (b *planBuilder) reconcileGlobal() {
 	}
 }
 
-// ineligibleReason says why a node is not for the global service, or "". A node that is not ready for the moment is.
+// ineligibleReason returns why the global service must not run on the node, or "" if it may. A node that is not
+// ready, but not down either, stays eligible.
 func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 	p := b.svc.Spec.TaskTemplate.Placement
 	switch {
@@ -79,8 +80,8 @@ func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 	return ""
 }
 
-// shouldStartOn says whether a node that has no task of the service gets one. A global job runs on the nodes that are there when
-// it begins.
+// shouldStartOn reports whether a node that has no task of the service should get one. A global job runs only on
+// nodes that existed when the run started.
 func (b *planBuilder) shouldStartOn(n *cluster.Node) bool {
 	if job := b.svc.JobStatus; job != nil && n.CreatedAt.After(job.LastExecution) {
 		return false
@@ -91,7 +92,7 @@ func (b *planBuilder) shouldStartOn(n *cluster.Node) bool {
 		b.ineligibleReason(n) == ""
 }
 
-// shutDownSlot stops what is meant to run in the slot.
+// shutDownSlot shuts down all tasks of the slot.
 func (b *planBuilder) shutDownSlot(s *slot, reason string) {
 	for _, t := range s.tasks {
 		if t.WantsToRun() {
@@ -100,7 +101,7 @@ func (b *planBuilder) shutDownSlot(s *slot, reason string) {
 	}
 }
 
-// reconcilePausedSlot leaves the slot of a paused node alone, but for what had begun.
+// reconcilePausedSlot finishes the transitions that are in progress on a paused node, but creates no tasks.
 func (b *planBuilder) reconcilePausedSlot(s *slot) {
 	cur := s.current
 	switch {
@@ -112,8 +113,8 @@ func (b *planBuilder) reconcilePausedSlot(s *slot) {
 	}
 }
 
-// shouldResume says whether the slot's task was stopped because of its node, so that there is one again when the node is for
-// the service, unless its restart policy wants no other.
+// shouldResume reports whether a slot on an eligible node needs a new task because the last one was shut down, for
+// example while the node was drained. It respects the restart policy.
 func (b *planBuilder) shouldResume(s *slot) bool {
 	cur := s.current
 	if cur.WantsToRun() || restartCondition(cur) == swarm.RestartPolicyConditionNone {

@@ -20,7 +20,7 @@ import (
 
 func global(v *cluster.Service) { v.Spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }
 
-// setStateOnNode sets the state of the tasks on a node that are meant to run and have not ended.
+// setStateOnNode sets the state of a node's live tasks that are meant to run.
 func setStateOnNode(s *plantest.Swarm, node string, state swarm.TaskState) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
@@ -30,7 +30,7 @@ func setStateOnNode(s *plantest.Swarm, node string, state swarm.TaskState) {
 	}
 }
 
-// finishShutdowns ends what is meant to end.
+// finishShutdowns acts as the agents and stops all tasks that are meant to stop.
 func finishShutdowns(s *plantest.Swarm) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
@@ -48,7 +48,7 @@ func TestPlanGlobal(t *testing.T) {
 	state := func(s *plantest.Swarm, node string, st swarm.NodeState) {
 		plantest.Change(s, node, func(n *cluster.Node) { n.Status.State = st })
 	}
-	// up is the service with a running task on each of the two nodes.
+	// deploy creates the service with a running task on each of the two nodes.
 	deploy := func(s *plantest.Swarm, change ...func(*cluster.Service)) {
 		s.Helper()
 		s.Service("web", 0, append([]func(*cluster.Service){global}, change...)...)
@@ -176,7 +176,7 @@ func TestANewGlobalTask(t *testing.T) {
 	}
 }
 
-// A change of a node asks for every global service, of which it may have no task yet.
+// A node change replans every global service, even one without a task on that node.
 func TestNodeEventsReplanGlobalServices(t *testing.T) {
 	s := plantest.New(t)
 	s.Service("web", 0, global)
@@ -214,7 +214,7 @@ func TestNodeEventsReplanGlobalServices(t *testing.T) {
 	}
 }
 
-// An update of a global service goes from node to node as the configuration says.
+// A global service is updated node by node, following its update config.
 func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 	for _, order := range []swarm.UpdateOrder{swarm.UpdateOrderStopFirst, swarm.UpdateOrderStartFirst} {
 		t.Run(string(order), func(t *testing.T) {
@@ -280,7 +280,7 @@ func TestAGlobalServiceIsRolledBack(t *testing.T) {
 	}
 }
 
-// A paused node holds no update up; it is updated when it is active again.
+// A paused node does not block an update. Its task is updated once the node is active again.
 func TestAnUpdatePassesAPausedNode(t *testing.T) {
 	r := newRollout(t, 0, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
 	plantest.Change(r.Swarm, "web", global)
@@ -326,8 +326,8 @@ func TestATaskLeavesANodeThatItDoesNotMatchAnyMore(t *testing.T) {
 	}
 }
 
-// Whatever happens to nodes and tasks, a node has one task of a global service at most, a node that is for it has one
-// unless its task has finished, and planning comes to rest.
+// Under random events, planning converges, no node has more than one task of a global service, and every eligible
+// node has one unless its task has finished.
 func TestNodesHaveOneTask(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)
@@ -389,7 +389,7 @@ func TestNodesHaveOneTask(t *testing.T) {
 	})
 }
 
-// BenchmarkPlanGlobal makes a task for every node.
+// BenchmarkPlanGlobal measures planning a task for every node.
 func BenchmarkPlanGlobal(b *testing.B) {
 	for _, nodes := range []int{100, 1000} {
 		b.Run(fmt.Sprintf("%dnodes", nodes), func(b *testing.B) {

@@ -9,8 +9,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// reconcileReplicatedJob brings a job on. Every completion has a slot, from 0 as in Swarm; a slot whose task failed for good is
-// not tried again, so that the job ends with fewer.
+// reconcileReplicatedJob starts tasks, up to MaxConcurrent at a time, until the job has TotalCompletions slots. Slots
+// are numbered from 0, as in Swarm. A slot that exhausts its restart policy is not replaced, so the job then finishes
+// with fewer completions.
 func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
 	concurrent := uint64(1)
 	if j.MaxConcurrent != nil {
@@ -32,7 +33,7 @@ func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
 			continue
 		}
 
-		if uint64(s.number) >= total { // scaled within a run, as only a job on a schedule can be
+		if uint64(s.number) >= total { // scaled down during a run, which only scheduled jobs allow
 			for _, t := range s.tasks {
 				b.removeTask(t, "the job has fewer slots")
 			}
@@ -42,7 +43,7 @@ func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
 
 		b.reconcileSlot(s, false)
 		if s.current.WantsToRun() {
-			inProgress++ // also while it waits for its next try
+			inProgress++ // includes a task that is waiting out its restart delay
 		}
 	}
 
@@ -54,8 +55,8 @@ func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
 	}
 }
 
-// isIdleJob says whether the service is a job on a schedule between two runs, or before the first: what its specification
-// says now is for the next.
+// isIdleJob reports whether the service is a scheduled job that is waiting for its first or next run. Changes to its
+// spec take effect only with that run.
 func (b *planBuilder) isIdleJob() bool {
 	job := b.svc.JobStatus
 	if job == nil {
@@ -67,7 +68,7 @@ func (b *planBuilder) isIdleJob() bool {
 	return job.LastExecution.IsZero() || finished
 }
 
-// reconcileIdleJob begins nothing; what is left of a node that is gone goes.
+// reconcileIdleJob removes the tasks of a global job whose nodes were deleted. It starts nothing.
 func (b *planBuilder) reconcileIdleJob() {
 	for t := range b.snap.TasksByService(b.svc.ID) {
 		if _, exists := store.Get[*cluster.Node](b.snap, t.NodeID); t.Global && !exists {
@@ -76,14 +77,14 @@ func (b *planBuilder) reconcileIdleJob() {
 	}
 }
 
-// isFromEarlierRun says whether the task is of an older run of the job.
+// isFromEarlierRun reports whether the task belongs to an earlier run of the job.
 func (b *planBuilder) isFromEarlierRun(t *cluster.Task) bool {
 	job := b.svc.JobStatus
 	return job != nil && (t.JobIteration == nil || t.JobIteration.Index != job.JobIteration.Index)
 }
 
-// retireEarlierRuns stops the tasks of older runs of a job, and removes those of which the job has no slot any more; useless, which
-// may be nil, says which these are. It returns how many may still run, and notes their slots.
+// retireEarlierRuns shuts down the tasks of a job's earlier runs, or removes them if isSurplus, which may be nil,
+// returns true. It returns how many may still be running and records their slots in b.retiring.
 func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inProgress uint64) {
 	if b.svc.JobStatus == nil {
 		return 0
@@ -96,9 +97,9 @@ func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inP
 			continue
 		}
 
-		deadline := t.UpdatedAt.Add(stopTimeout) // since its desired state changed
+		deadline := t.UpdatedAt.Add(stopTimeout) // UpdatedAt is when its desired state changed
 		mayRun := b.mayBeRunning(t) && b.env.Now.Before(deadline)
-		if t.WantsToRun() && !t.Ended() { // if this change conflicts, it goes on
+		if t.WantsToRun() && !t.Ended() { // it keeps running until the change below commits
 			deadline = b.env.Now.Add(stopTimeout)
 			mayRun = true
 		}
@@ -120,8 +121,8 @@ func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inP
 	return inProgress
 }
 
-// settleIfComplete says whether the slot of a job is done: one of its tasks is complete, perhaps one on a node that was thought
-// to be lost. No other of them runs on, and the slot is that task's.
+// settleIfComplete reports whether any task in a job's slot has completed, even one on a node that was presumed down.
+// If so, it gives that task the slot's claim and shuts down the others.
 func (b *planBuilder) settleIfComplete(s *slot) bool {
 	if b.svc.JobStatus == nil {
 		return false

@@ -26,7 +26,7 @@ func job(total, concurrent uint64) func(*cluster.Service) {
 	}
 }
 
-// globalJob began at a time.
+// globalJob turns a service into a global job whose run started at the given time.
 func globalJob(at time.Time) func(*cluster.Service) {
 	return func(v *cluster.Service) {
 		v.Spec.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}
@@ -34,7 +34,7 @@ func globalJob(at time.Time) func(*cluster.Service) {
 	}
 }
 
-// rerun is an update of a job.
+// rerun updates the job, which starts its next run.
 func rerun(s *plantest.Swarm, change ...func(*cluster.Service)) {
 	s.Helper()
 	plantest.Change(s, "web", func(v *cluster.Service) {
@@ -185,8 +185,8 @@ func TestPlanJob(t *testing.T) {
 	}
 }
 
-// Whatever becomes of its tasks, a job never has more at work than it may, does nothing twice in one run, comes to rest,
-// and is done in the end.
+// Under random events, planning converges and a job respects its concurrency and completion limits. It eventually
+// finishes.
 func TestAJobEnds(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)
@@ -255,7 +255,7 @@ func TestAJobEnds(t *testing.T) {
 			check()
 		}
 
-		// From now on all goes well.
+		// No more failures from here on.
 		for _, n := range nodes {
 			plantest.Change(s, n, func(n *cluster.Node) { n.Status.State = swarm.NodeStateReady })
 		}
@@ -289,7 +289,7 @@ func TestAJobEnds(t *testing.T) {
 	})
 }
 
-// A task of a job belongs to its run and wants to be complete.
+// A job's task records its run and has the desired state complete.
 func TestANewJobTask(t *testing.T) {
 	s := plantest.New(t)
 	s.Service("web", 0, job(1, 1), func(v *cluster.Service) { v.JobStatus.JobIteration.Index = 3 })

@@ -21,7 +21,7 @@ func (r *rollout) running() (n int) {
 	return n
 }
 
-// tick is a turn with the store's clock, which says when tasks were made, going on as well.
+// tick is like step, but also advances the store's clock, which sets the creation time of tasks.
 func (r *rollout) tick(badImage string) {
 	r.Helper()
 	r.runAgents(badImage)
@@ -30,7 +30,7 @@ func (r *rollout) tick(badImage string) {
 	r.settle()
 }
 
-// runUntil takes turns until the update is in the state; between two of them no fewer than least tasks run.
+// runUntil ticks until the update reaches a state. It fails if fewer than minRunning tasks run after any tick.
 func (r *rollout) runUntil(want swarm.UpdateState, minRunning int, badImage string) {
 	r.Helper()
 	for range 60 {
@@ -48,7 +48,7 @@ func (r *rollout) runUntil(want swarm.UpdateState, minRunning int, badImage stri
 	r.Fatalf("%s: %s (%s), want %s", state, message, r.runningImages(), want)
 }
 
-// TestANewUpdateInTheMiddleOfOne leaves no task of either older version, and never more than one slot at a time.
+// An update that interrupts another replaces the tasks of both older versions, still one slot at a time.
 func TestANewUpdateInTheMiddleOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
@@ -73,7 +73,7 @@ func TestANewUpdateInTheMiddleOfOne(t *testing.T) {
 	})
 }
 
-// TestAPausedUpdateGoesOnWithTheNextOne stands still until somebody says what to do.
+// A paused update makes no progress until the user starts another.
 func TestAPausedUpdateGoesOnWithTheNextOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 3, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
@@ -100,7 +100,7 @@ func TestAPausedUpdateGoesOnWithTheNextOne(t *testing.T) {
 	})
 }
 
-// TestAnUpdateWhileANodeDies completes on the nodes that are left: a lost node is no failure of the new version.
+// An update completes on the remaining nodes. Losing a node does not count as a failure of the new version.
 func TestAnUpdateWhileANodeDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 6, swarm.UpdateConfig{
@@ -117,7 +117,7 @@ func TestAnUpdateWhileANodeDies(t *testing.T) {
 		r.settle()
 		for range 60 {
 			for _, task := range r.Tasks("web") {
-				if task.NodeID == "" { // placement passes the node over
+				if task.NodeID == "" { // placement would skip the dead node
 					plantest.Change(r.Swarm, task.ID, func(task *cluster.Task) { task.NodeID = "n1" })
 				}
 			}

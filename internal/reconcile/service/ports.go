@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// canRunBeside says whether the new task can start while the old one runs, as far as the ports go that it publishes on its
-// node. If no node that is for it has them free, it never can, so that the old one has to stop first whatever the order.
+// canRunBeside reports whether the host ports of t allow it to start while old is running. If the two share a port
+// and no suitable node has it free, old must stop first regardless of the update order.
 func (b *planBuilder) canRunBeside(t, old *cluster.Task) bool {
 	ports, held := cluster.FixedHostPorts(t.HostPorts), old.NodePorts()
 	if !slices.ContainsFunc(ports, func(p cluster.HostPort) bool { return slices.Contains(held, p) }) {
@@ -30,6 +30,7 @@ func (b *planBuilder) canRunBeside(t, old *cluster.Task) bool {
 	return false
 }
 
+// hostPortsFree reports whether no live task on the node uses any of the ports.
 func (b *planBuilder) hostPortsFree(node string, ports []cluster.HostPort) bool {
 	for t := range b.snap.TasksByNode(node) {
 		if t.Ended() {

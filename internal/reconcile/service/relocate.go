@@ -8,11 +8,11 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// relocationPollInterval is how often a slot with a task that is moving is looked at if nothing happens to it.
+// relocationPollInterval is how often a slot is replanned while its task is being relocated.
 const relocationPollInterval = 5 * time.Second
 
-// relocateTask replaces a task that is to move, which package rebalance decided. The new one runs before the old one stops,
-// unless the service's update configuration says otherwise: the old one is on another node, and in nobody's way.
+// relocateTask replaces a task that package rebalance has marked as Moving. The two tasks are on different nodes and
+// cannot conflict, so the new one starts first unless the update config asks for stop-first.
 func (b *planBuilder) relocateTask(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
@@ -27,7 +27,7 @@ func (b *planBuilder) relocateTask(s *slot) {
 	b.addGroup(s.String()+" moves to another node, the new task first", store.Create(t), b.claimChange(s, t))
 }
 
-// isRelocating says whether a task of the slot runs on until the one that it gives way to does.
+// isRelocating reports whether a relocated task is still waiting for its replacement to run.
 func isRelocating(s *slot) bool {
 	for _, t := range s.tasks {
 		if t != s.current && t.Moving && t.WantsToRun() {

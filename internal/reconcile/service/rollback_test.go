@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/service"
 )
 
-// rollBack rolls the service back by hand, as control does.
+// rollBack starts a manual rollback, as package control does.
 func (r *rollout) rollBack() {
 	r.Helper()
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
@@ -29,7 +29,7 @@ func (r *rollout) rollBack() {
 	r.settle()
 }
 
-// TestARollbackHasItsOwnConfiguration goes back all at once where updates go one after the other.
+// The rollback replaces all tasks at once, although updates go one by one.
 func TestARollbackHasItsOwnConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second}, func(v *cluster.Service) {
@@ -52,7 +52,7 @@ func TestARollbackHasItsOwnConfiguration(t *testing.T) {
 	})
 }
 
-// TestARollbackThatFailsPauses stands still: there is nothing to go back to. Its failure ratio is its own.
+// A rollback has its own failure ratio. It pauses on failure, since there is nothing further to roll back to.
 func TestARollbackThatFailsPauses(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
@@ -92,7 +92,7 @@ func TestARollbackThatFailsPauses(t *testing.T) {
 	}
 }
 
-// TestARollbackInTheMiddleOfAnUpdate leaves what was not updated yet alone.
+// A rollback does not touch tasks that the update had not reached.
 func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRollout(t, 4, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
@@ -124,7 +124,7 @@ func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 	})
 }
 
-// TestANodeThatReturnsRunsNothingTwice: what it ran has other tasks in its slots, and is stopped.
+// When a node comes back, the tasks that were replaced in the meantime stay shut down.
 func TestANodeThatReturnsRunsNothingTwice(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")

@@ -1,15 +1,32 @@
-// Package service plans services: which tasks there shall be.
+// Package service is the planner that turns services into tasks. It implements scaling, restart policies, eviction
+// from unusable nodes, rolling updates, rollbacks and jobs.
 //
-// It decides how many tasks a service has and in which slots, or on which nodes if it is global, when a task that ended
-// is replaced, when one is moved off a node that is down, drained, gone or does not meet its constraints any more, in
-// which order the tasks of an older template give way to those of the current one (rolling updates and rollbacks), and
-// how far a job is. It owns the desired state of tasks and the claims of slots while their
-// service exists, the service's UpdateStatus, and its Spec for one thing: to go back to PreviousSpec when an update fails
-// whose configuration says so. It never picks a node or an address and never deletes a task: it sets the desired state
-// to remove and package reap deletes.
+// Like every [reconcile.Planner], it is a pure function from a store snapshot to groups of changes; each group
+// commits atomically. The progress of an update is derived from stored records (UpdateStatus and task timestamps), so
+// a new leader continues where the old one stopped.
 //
-// Everything that an update remembers is in records (UpdateStatus, the times of tasks), so that a new leader goes on
-// where the old one stopped.
+// The planner writes the desired state of tasks, the claims of slots while their service exists, and the service's
+// UpdateStatus. It changes a service's Spec only for an automatic rollback. Choosing nodes and addresses is left to
+// packages placement and address. It never deletes a task either: it sets the desired state to remove, and package
+// reap deletes it.
+//
+// # Terms
+//
+//   - A slot is the position of one replica: a number, or a node for a global service. A task never restarts; it is
+//     replaced by a new task in the same slot.
+//   - A slot's claim is a record that names its current task. It is written together with each new task, so two plans
+//     cannot both fill the slot.
+//   - A task is outdated if it no longer matches its service's spec. A rollout, which is an update or a rollback,
+//     replaces outdated tasks.
+//   - A stand-in is an old task that keeps serving until its replacement runs, as in a start-first update.
+//   - A replacement that must wait is created with the desired state ready, and later promoted to running.
+//   - A run is one execution of a job (Docker's JobIteration).
+//
+// # Reading order
+//
+// [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
+// job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
+// (replace.go) on them. update.go paces rollouts; relocate.go and ports.go cover two special cases.
 package service
 
 import (
@@ -27,23 +44,23 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Planner plans one service a key; the key is the service's ID.
+// Planner plans the tasks of services. Its keys are service IDs.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "service".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "service" }
 
-// Keys is the service that changed, the service of a task whose place in its life changed, and, for a node that became
-// another as far as placement goes, the global services and those with tasks there.
+// Keys returns the services to replan after an event: the service that changed, the service of a task that changed,
+// or, for a node, all global services and all services with tasks on it.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
 		old, _ := e.Old.(*cluster.Service)
 		svc, _ := e.New.(*cluster.Service)
 		if old != nil && svc != nil && !serviceChanged(old, svc) {
-			return nil // only its endpoint changed, or how far its schedule is
+			return nil // for example, only its endpoint or schedule status changed
 		}
 
 		return []reconcile.Key{reconcile.Key(e.ID)}
@@ -51,7 +68,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
 		if old != nil && t != nil && !taskChanged(snap, old, t) {
-			return nil // a step of its life, or the node or an address that it was given: nothing changes here
+			return nil // for example, it was only given a node or an address
 		}
 
 		if t == nil {
@@ -104,7 +121,7 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 		(old.RunningAt != t.RunningAt && awaitsRunningTasks(snap, t))
 }
 
-// nodeChanged says whether nothing changed of a node that decides whether a service may be there.
+// nodeChanged reports whether a node changed in a way that affects which services may run on it.
 func nodeChanged(a, b *cluster.Node) bool {
 	return a.Status != b.Status ||
 		!reflect.DeepEqual(a.Spec, b.Spec) ||
@@ -113,7 +130,8 @@ func nodeChanged(a, b *cluster.Node) bool {
 		!maps.Equal(a.Description.Engine.Labels, b.Description.Engine.Labels)
 }
 
-// awaitsRunningTasks says whether the task's service has an update, or moves tasks, and so waits for those that come to run.
+// awaitsRunningTasks reports whether the task's service is being updated or rebalanced. Both advance when a new task
+// starts running.
 func awaitsRunningTasks(snap *store.Snapshot, t *cluster.Task) bool {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok {
@@ -127,7 +145,7 @@ func awaitsRunningTasks(snap *store.Snapshot, t *cluster.Task) bool {
 	return st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted
 }
 
-// AllKeys is every service, and those that are gone while their tasks are not.
+// AllKeys returns every service, including deleted ones that still have tasks.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	seen := map[string]bool{}
@@ -146,7 +164,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Plan plans one service.
+// Plan returns the changes that bring a service's tasks closer to its spec.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	id := string(key)
 	if id == "" {
@@ -181,47 +199,51 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return b.plan
 }
 
-// planBuilder is a plan of one service in the making.
+// planBuilder accumulates the plan for one service. Its methods only add changes to the plan; the snapshot and the
+// slots read from it do not reflect them.
 type planBuilder struct {
 	snap *store.Snapshot
 	env  reconcile.Env
 	svc  *cluster.Service
 	plan reconcile.Plan
-	// usesMesh says that the service's tasks need an address on the routing mesh.
+	// usesMesh is set if the service's tasks need an address on the routing mesh.
 	usesMesh bool
-	// retiring are the slots in which a task of an older run of a job may still run, and until when it is waited for.
+	// retiring holds the slots in which a task from an earlier run of the job may still be running, and the deadline
+	// for it to stop.
 	retiring map[slotID]time.Time
-	// claims are those of the service's slots, by their ID.
+	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim
-	// constraints are those that were parsed, by their text.
+	// constraints caches parsed placement constraints by their text.
 	constraints map[string][]cluster.Constraint
 }
 
+// addGroup adds changes that commit atomically. The reason is for diagnostics.
 func (b *planBuilder) addGroup(reason string, changes ...store.Change) {
 	b.plan.Groups = append(b.plan.Groups, store.Group{Why: reason, Changes: changes})
 }
 
+// replanAt asks for the service to be planned again no later than at.
 func (b *planBuilder) replanAt(at time.Time) {
 	if b.plan.Again.IsZero() || at.Before(b.plan.Again) {
 		b.plan.Again = at
 	}
 }
 
-// removeTask sets the task's desired state to remove. Nothing that a task is meant to be comes after that.
+// removeTask sets the task's desired state to remove, which is final.
 func (b *planBuilder) removeTask(t *cluster.Task, reason string) {
 	if t.DesiredState != swarm.TaskStateRemove {
 		b.addGroup(reason, desiredStateChange(t, swarm.TaskStateRemove))
 	}
 }
 
-// desiredStateChange is the change that gives a task a desired state.
+// desiredStateChange returns the change that sets a task's desired state.
 func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
 	c := cluster.Fork(t)
 	c.DesiredState = s
 	return store.PutSpec(c)
 }
 
-// reconcileReplicated brings the service to so many slots and each slot to one task.
+// reconcileReplicated scales the service to the given number of slots and reconciles each of them.
 func (b *planBuilder) reconcileReplicated(replicas uint64) {
 	active, removing := b.loadSlots()
 	for _, s := range slices.SortedFunc(maps.Values(removing), compareSlots) {
@@ -256,6 +278,7 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 		b.advanceRollout(active, replicas-uint64(len(active)))
 	}
 
+	// Scale up into the lowest unused slot numbers.
 	n := 0
 	for missing := replicas - uint64(len(active)); missing > 0; missing-- {
 		n++
@@ -267,7 +290,7 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 	}
 }
 
-// vacantSlot is a slot that no task counts in; those that are being removed do not.
+// vacantSlot returns the slot in which to create a task. It reuses a slot whose tasks are still being removed.
 func (b *planBuilder) vacantSlot(id slotID, removing map[slotID]*slot) *slot {
 	if s := removing[id]; s != nil {
 		return s
@@ -275,7 +298,7 @@ func (b *planBuilder) vacantSlot(id slotID, removing map[slotID]*slot) *slot {
 	return &slot{slotID: id}
 }
 
-// fillSlot makes a task in a slot that has none.
+// fillSlot creates a task in a vacant slot.
 func (b *planBuilder) fillSlot(s *slot) {
 	t := b.newTask(s.slotID)
 	if b.hasStoppingTask(s) {
@@ -285,7 +308,7 @@ func (b *planBuilder) fillSlot(s *slot) {
 	b.addGroup(s.String()+" has no task", store.Create(t), b.claimChange(s, t))
 }
 
-// slotID is what one task of a service holds at a time: a numbered slot, or a node if the service is global.
+// slotID identifies a slot within a service: by number, or by node ID if the service is global.
 type slotID struct {
 	number int
 	node   string
@@ -312,19 +335,20 @@ func (id slotID) claimID(serviceID string) string {
 	return cluster.ClaimSlot(serviceID, id.number)
 }
 
-// slot is one of a service's slots with all its tasks; of a job, those of its current run.
+// slot holds the current and past tasks of one replica. For a job, it holds only tasks of the current run.
 type slot struct {
 	slotID
 	tasks   []*cluster.Task
-	claim   *cluster.Claim // nil: none
-	current *cluster.Task  // the one that counts
+	claim   *cluster.Claim // nil if the slot is unclaimed
+	current *cluster.Task  // the task that holds the slot
 }
 
 func compareSlots(a, b *slot) int {
 	return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.node, b.node))
 }
 
-// loadSlots are the service's slots in their order: those that count, and those whose tasks are all being removed.
+// loadSlots groups the service's tasks into slots and fills b.claims. Slots whose current task is being removed are
+// returned in removing; the others in active, sorted.
 func (b *planBuilder) loadSlots() (active []*slot, removing map[slotID]*slot) {
 	b.claims = map[string]*cluster.Claim{}
 	for c := range store.Prefix[*cluster.Claim](b.snap, cluster.ClaimSlots(b.svc.ID)) {
@@ -340,7 +364,8 @@ func (b *planBuilder) loadSlots() (active []*slot, removing map[slotID]*slot) {
 		}
 
 		id := slotIDOf(t)
-		if s == nil || s.slotID != id { // those of a number follow each other, those on a node do not
+		// Tasks are ordered by slot number, but not by node, so the slots of a global service need a lookup.
+		if s == nil || s.slotID != id {
 			s = onNode[id.node]
 			if s == nil {
 				s = &slot{slotID: id}
@@ -371,8 +396,7 @@ func (b *planBuilder) loadSlots() (active []*slot, removing map[slotID]*slot) {
 	return active, removing
 }
 
-// findCurrent is the task that holds the slot: the claim's owner, or else the newest, one that is meant to run before one
-// that is not.
+// findCurrent returns the task that holds the slot: the claim's owner, or else the one that outranks the others.
 func (s *slot) findCurrent() *cluster.Task {
 	var best *cluster.Task
 	for _, t := range s.tasks {
@@ -388,7 +412,8 @@ func (s *slot) findCurrent() *cluster.Task {
 	return best
 }
 
-// outranks says whether a holds the slot rather than b, both without its claim.
+// outranks reports whether a rather than b should hold a slot that neither has claimed. A task that is meant to run
+// wins, then the newer one.
 func outranks(a, b *cluster.Task) bool {
 	return cmp.Or(
 		compareBool(a.WantsToRun(), b.WantsToRun()),
@@ -397,6 +422,7 @@ func outranks(a, b *cluster.Task) bool {
 	) > 0
 }
 
+// compareBool orders false before true.
 func compareBool(a, b bool) int {
 	switch {
 	case a == b:
@@ -407,13 +433,13 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// sortForScaleDown sorts slots so that those to keep come first: running before not running, then those that leave the
-// service's tasks evenly spread over nodes, which is Swarm's rule.
+// sortForScaleDown returns the slots with those to keep first. Like Swarm, it prefers running tasks, and then an even
+// spread across nodes.
 func sortForScaleDown(slots []*slot) []*slot {
 	type ranked struct {
 		*slot
 		running bool
-		nth     int // the nth of the service's tasks on its node
+		nth     int // 1 for the service's first task on a node, 2 for the second, and so on
 	}
 
 	ranking := make([]ranked, len(slots))
@@ -445,7 +471,7 @@ func sortForScaleDown(slots []*slot) []*slot {
 	return out
 }
 
-// claimChange is the change that makes the task the slot's owner.
+// claimChange returns the change that makes t the slot's current task.
 func (b *planBuilder) claimChange(s *slot, t *cluster.Task) store.Change {
 	c := s.claim
 	if c == nil && s.tasks == nil {
@@ -461,7 +487,7 @@ func (b *planBuilder) claimChange(s *slot, t *cluster.Task) store.Change {
 	return store.PutSpec(c)
 }
 
-// newTask is a task of the service as it is now.
+// newTask returns a task built from the service's current spec. It does not add it to the plan.
 func (b *planBuilder) newTask(id slotID) *cluster.Task {
 	t := &cluster.Task{
 		ServiceName: b.svc.Spec.Name,
@@ -481,14 +507,14 @@ func (b *planBuilder) newTask(id slotID) *cluster.Task {
 	}
 
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}
-	if !b.usesMesh && len(cluster.Targets(&t.Spec)) == 0 { // it needs no address, and so nothing before a node
+	if !b.usesMesh && len(cluster.Targets(&t.Spec)) == 0 { // no address to allocate: go straight to placement
 		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
 	}
 
 	return t
 }
 
-// targetState is the desired state of a task that is to run.
+// targetState returns the desired state that lets a task start: complete for jobs, running otherwise.
 func (b *planBuilder) targetState() swarm.TaskState {
 	if b.svc.JobStatus != nil {
 		return swarm.TaskStateComplete

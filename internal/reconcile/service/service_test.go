@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// describeTasks is the tasks of a service, a line each: slot, state, desired state, node; sorted.
+// describeTasks returns one line per task of a service, sorted: slot, state/desired state, node.
 func describeTasks(s *plantest.Swarm, id string) []string {
 	var out []string
 	for _, t := range s.Tasks(id) {
@@ -37,7 +37,7 @@ func describeTasks(s *plantest.Swarm, id string) []string {
 	return out
 }
 
-// runOnNodes puts the tasks of a service on nodes in the order of their slots, running.
+// runOnNodes assigns a service's unplaced tasks to the nodes in slot order and marks them as running.
 func runOnNodes(s *plantest.Swarm, id string, nodes ...string) {
 	s.Helper()
 	ts := s.Tasks(id)
@@ -217,7 +217,7 @@ func TestPlan(t *testing.T) {
 
 			setStateInSlot(s, "web", 1, swarm.TaskStateShutdown)
 			for _, t := range s.Tasks("web") {
-				if t.WantsToRun() { // end ended both
+				if t.WantsToRun() { // setStateInSlot also hit the replacement
 					plantest.Change(s, t.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateReady })
 				}
 			}
@@ -264,7 +264,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// What others make of the plan is no reason to plan again: a large service would be planned twice as often.
+// Changes by the other planners do not trigger a replan, which would double the work for a large service.
 func TestTaskEventsThatReplan(t *testing.T) {
 	s := plantest.New(t)
 	s.Service("web", 1)
@@ -352,7 +352,7 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 		t.Fatalf("%d tasks, not 3: %v", len(got), describeTasks(s, "web"))
 	}
 
-	// Another service whose restarts lie outside of the window goes on.
+	// A service whose restarts fall outside the window keeps restarting.
 	s.Service("calm", 1, withRestartPolicy(func(r *swarm.RestartPolicy) {
 		n, d, w := uint64(2), time.Duration(0), time.Minute
 		r.MaxAttempts, r.Delay, r.Window = &n, &d, &w
@@ -370,7 +370,7 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 	}
 }
 
-// Whatever happens to tasks and nodes, slots are held once, and planning comes to rest.
+// Under random events, planning converges and each slot has exactly one task that is meant to run.
 func TestSlotsAreHeldOnce(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)

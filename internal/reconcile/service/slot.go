@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// defaultRestartDelay is the restart delay of a service that says nothing; Swarm's.
+	// defaultRestartDelay is Swarm's default for RestartPolicy.Delay.
 	defaultRestartDelay = 5 * time.Second
-	// stopTimeout is how long a replacement waits for its predecessor to end before it is started anyway; Swarm's.
+	// stopTimeout is how long a replacement waits for its predecessor to stop before it starts anyway, as in Swarm.
 	stopTimeout = time.Minute
 )
 
-// reconcileSlot brings one slot to one task that is meant to run, or leaves it finished if the restart policy says so. While an
-// update rolls, a task of an older template that does not run gives way at once: nobody misses it. Those that run are
-// roll's.
+// reconcileSlot plans the next step towards one running task in the slot, as far as the restart policy allows. During
+// a rollout, it replaces an outdated task immediately if it is not serving, since that costs no availability. Serving
+// tasks are left to advanceRollout.
 func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	if b.resolveOverlap(s) {
 		return
@@ -34,7 +34,7 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	}
 
 	if !cur.WantsToRun() {
-		return // finished: its policy wants no other
+		return // the restart policy allowed no replacement
 	}
 
 	if cur.Ended() {
@@ -57,8 +57,9 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	}
 }
 
-// resolveOverlap decides on the tasks beside the current one that are meant to run. There is one at most, and only while
-// its successor, which is started first, does not run yet. It says whether it changed anything.
+// resolveOverlap handles tasks other than the current one that are still meant to run. It shuts down all but the
+// stand-in, or returns the slot to the stand-in if its replacement was abandoned. It reports whether it planned any
+// change.
 func (b *planBuilder) resolveOverlap(s *slot) bool {
 	standIn := b.findStandIn(s)
 	if isRelocating(s) {
@@ -66,7 +67,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 	}
 
 	if standIn != nil && standIn.Moving && !s.current.WantsToRun() && !b.isOutdated(standIn) {
-		// Where it was to move, its successor could not run.
+		// The replacement could not run on the new node. Cancel the relocation.
 		t := cluster.Fork(standIn)
 		t.Moving = false
 		b.addGroup(s.String()+" stays with the task that runs", b.claimChange(s, standIn), store.PutSpec(t))
@@ -74,7 +75,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 	}
 
 	if standIn != nil && b.isOutdated(s.current) && !b.isOutdated(standIn) {
-		// The service has gone back to the template of the task that never stopped.
+		// The service was rolled back to the stand-in's spec, so the stand-in can simply stay.
 		changes := []store.Change{b.claimChange(s, standIn)}
 		if s.current.WantsToRun() {
 			changes = append(changes, desiredStateChange(s.current, swarm.TaskStateShutdown))
@@ -95,14 +96,15 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 	return changed
 }
 
-// findStandIn is the task that runs on until the slot's current one, which is its successor, does; nil: there is none. One
-// that the service has gone back to runs on whatever the order: a rollback has an order of its own, and nothing is to
-// be stopped first.
+// findStandIn returns the task that should keep serving until the slot's current task runs, or nil. A running task
+// qualifies if the order is start-first, if it is being relocated, or if a rollback has made it up to date again. In
+// the last case the rollback's order is irrelevant, because the task needs no replacement.
 func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	cur := s.current
 	st := b.svc.UpdateStatus
 	paused := st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused)
-	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s) // and that is as it shall be
+	// A slot that its restart policy has ended for good needs no stand-in.
+	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s)
 	if cur.Status.State == swarm.TaskStateRunning || finished {
 		return nil
 	}
@@ -128,7 +130,7 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	return best
 }
 
-// betterStandIn reports whether a is preferable to b as a stand-in: an up-to-date task wins, then the newer one.
+// betterStandIn reports whether t is preferable to other as a stand-in: an up-to-date task wins, then the newer one.
 func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
 	return cmp.Or(
 		compareBool(!b.isOutdated(t), !b.isOutdated(other)),
@@ -137,7 +139,7 @@ func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
 	) > 0
 }
 
-// evictionReason says why the task's node cannot be expected to run it, or "".
+// evictionReason returns why the task must leave its node, or "" if it may stay.
 func (b *planBuilder) evictionReason(t *cluster.Task) string {
 	if t.NodeID == "" {
 		return ""
@@ -158,7 +160,7 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 	return ""
 }
 
-// meetsConstraints says whether the node satisfies the constraints.
+// meetsConstraints reports whether the node satisfies the placement constraints.
 func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool {
 	if p == nil || len(p.Constraints) == 0 {
 		return true
@@ -170,7 +172,7 @@ func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool
 		for _, expr := range p.Constraints {
 			c, err := cluster.ParseConstraint(expr)
 			if err != nil {
-				continue // control lets none of these in
+				continue // not reached: package control rejects invalid constraints
 			}
 
 			parsed = append(parsed, c)
@@ -186,7 +188,8 @@ func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool
 	return !slices.ContainsFunc(parsed, func(c cluster.Constraint) bool { return !c.Match(n) })
 }
 
-// restartTask replaces a task that ended, after the delay that its policy wants, or finishes the slot.
+// restartTask replaces a task that has terminated, after the restart delay. If the restart policy allows no
+// replacement, it only shuts the task down.
 func (b *planBuilder) restartTask(s *slot) {
 	cur := s.current
 	if !b.mayRestart(s) {
@@ -206,10 +209,10 @@ func (b *planBuilder) restartTask(s *slot) {
 
 	switch {
 	case b.evictionReason(cur) != "":
-		delay = 0 // it ended because of its node, or at the same time
+		delay = 0 // the node is probably to blame, not the task
 	case cur.DesiredState == swarm.TaskStateReady && b.env.Now.Before(cur.StartAt):
-		// It ended while it was prepared. Its delay counts all the same, or a task that no node can prepare would follow
-		// the other as fast as they are refused.
+		// The task failed while being prepared, during its own restart delay. Wait out that delay, or a task that no
+		// node can prepare would be replaced in a tight loop.
 		b.replanAt(cur.StartAt)
 		return
 	}
@@ -223,7 +226,8 @@ func (b *planBuilder) restartTask(s *slot) {
 	b.replaceTask(s, t, "the task has ended")
 }
 
-// evictTask replaces a task that its node cannot run, without a delay: the task did nothing wrong.
+// evictTask replaces a task that must leave its node. The task did not fail, so there is no restart delay and no
+// attempt is counted.
 func (b *planBuilder) evictTask(s *slot, reason string) {
 	cur := s.current
 	if restartCondition(cur) == swarm.RestartPolicyConditionNone {
@@ -243,14 +247,14 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 	b.replaceTask(s, t, reason)
 }
 
-// deferStart makes a new task wait until those before it in its slot have ended; see promote.
+// deferStart holds a new task in the ready state until its predecessors have stopped; see promoteTask.
 func (b *planBuilder) deferStart(t *cluster.Task) {
 	t.DesiredState = swarm.TaskStateReady
 	t.StartAt = b.env.Now
 	b.replanAt(b.env.Now.Add(stopTimeout))
 }
 
-// hasStoppingTask says whether a task of the slot that is to stop may still run.
+// hasStoppingTask reports whether a task of the slot was shut down but may still be running.
 func (b *planBuilder) hasStoppingTask(s *slot) bool {
 	_, retiring := b.retiring[s.slotID]
 	return retiring || slices.ContainsFunc(s.tasks, func(t *cluster.Task) bool {
@@ -258,12 +262,14 @@ func (b *planBuilder) hasStoppingTask(s *slot) bool {
 	})
 }
 
+// replaceTask atomically shuts down the slot's current task, creates t and gives it the claim.
 func (b *planBuilder) replaceTask(s *slot, t *cluster.Task, reason string) {
 	b.addGroup(s.String()+": "+reason,
 		desiredStateChange(s.current, swarm.TaskStateShutdown), store.Create(t), b.claimChange(s, t))
 }
 
-// promoteTask lets a replacement start when its delay is over and its predecessor has ended.
+// promoteTask lets a ready task start once its restart delay has passed and its predecessors have stopped or timed
+// out.
 func (b *planBuilder) promoteTask(s *slot) {
 	cur := s.current
 	if b.env.Now.Before(cur.StartAt) {
@@ -287,7 +293,8 @@ func (b *planBuilder) promoteTask(s *slot) {
 	b.addGroup(s.String()+" may start", desiredStateChange(cur, b.targetState()))
 }
 
-// mayBeRunning says whether a task that is to stop may be expected to: it runs on a node that is there.
+// mayBeRunning reports whether it is worth waiting for the task to stop: it has not terminated, and is assigned to a
+// node that is not down.
 func (b *planBuilder) mayBeRunning(t *cluster.Task) bool {
 	if t.Ended() || t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned) {
 		return false
@@ -304,7 +311,7 @@ func restartCondition(t *cluster.Task) swarm.RestartPolicyCondition {
 	return swarm.RestartPolicyConditionAny
 }
 
-// mayRestart says whether the restart policy wants another task after the current one, which has ended.
+// mayRestart reports whether the restart policy allows replacing the slot's terminated task.
 func (b *planBuilder) mayRestart(s *slot) bool {
 	cur := s.current
 	switch restartCondition(cur) {
@@ -324,7 +331,7 @@ func (b *planBuilder) mayRestart(s *slot) bool {
 		return cur.Attempt < *policy.MaxAttempts
 	}
 
-	// Package reap keeps at least so many tasks of a slot as the policy counts.
+	// Count the restarts within the window. Package reap keeps enough task history for this.
 	var restarts uint64
 	for _, t := range s.tasks {
 		if t.Attempt > 0 && t.CreatedAt.After(b.env.Now.Add(-*policy.Window)) {

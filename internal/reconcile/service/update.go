@@ -10,10 +10,11 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// defaultMonitorPeriod is how long a task of an update is watched if the service does not say; Docker's.
+// defaultMonitorPeriod is Docker's default for UpdateConfig.Monitor, the time for which a new task's exit counts as a
+// failure of the update.
 const defaultMonitorPeriod = 5 * time.Second
 
-// rolloutConfig is how the service's tasks are replaced now.
+// rolloutConfig returns the service's UpdateConfig, or its RollbackConfig for a rollback, with defaults applied.
 func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
 	cfg := b.svc.Spec.UpdateConfig
 	if b.isRollback() {
@@ -36,7 +37,7 @@ func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
 	return out
 }
 
-// isRollback says whether the update is a rollback.
+// isRollback reports whether the latest rollout is a rollback.
 func (b *planBuilder) isRollback() bool {
 	if b.svc.UpdateStatus == nil {
 		return false
@@ -50,7 +51,7 @@ func (b *planBuilder) isRollback() bool {
 	return false
 }
 
-// publishesOnMesh says whether the service publishes ports on the routing mesh.
+// publishesOnMesh reports whether the service publishes ports on the routing mesh.
 func publishesOnMesh(svc *cluster.Service) bool {
 	if svc.Spec.EndpointSpec == nil {
 		return false
@@ -65,10 +66,9 @@ func publishesOnMesh(svc *cluster.Service) bool {
 	return false
 }
 
-// isOutdated says whether the task is not what the service says now: its template or the ports
-// that it publishes on its node are others, or it was made when the service
-// did not publish anything, so that the routing mesh cannot reach it. Another version with the same template, such as
-// after a change of the scale or the labels, makes nothing dirty.
+// isOutdated reports whether the task must be replaced to match the service's spec. That is so if its template, host
+// ports or device access differ, or if it predates the service's first published port and so has no address on the
+// routing mesh. Changing only the replica count or ordinary labels outdates no task.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew && len(t.NetworksAttachments) == 0
 	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
@@ -78,8 +78,9 @@ func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 	return !t.Follows(b.svc)
 }
 
-// checkRollout says whether tasks of an older template are to be replaced now. It keeps the update's status: begun, failed. ok is
-// false if it has failed just now: then nothing else is planned before that is known.
+// checkRollout starts a rollout if one is needed, and checks a running one for failures. rolling reports whether
+// outdated tasks should be replaced now. ok is false if the rollout has just failed; the caller must then plan
+// nothing more until the new status is committed.
 func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	status := b.svc.UpdateStatus
 	switch {
@@ -92,7 +93,7 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 			})
 		}
 
-		return false, true // tasks of an update come after its beginning
+		return false, true // replace tasks in the next plan, once StartedAt is stored
 	case status.State == swarm.UpdateStatePaused, status.State == swarm.UpdateStateRollbackPaused:
 		return false, true
 	}
@@ -118,7 +119,7 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	return false, false
 }
 
-// failRollout acts on an update of which too many tasks failed; t is the first of them.
+// failRollout pauses or rolls back a rollout in which too many tasks failed. t is the first of them.
 func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 	status := *b.svc.UpdateStatus
 	reason := "due to failure or early termination of task " + t.ID
@@ -127,13 +128,13 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 
 	switch {
 	case b.isRollback():
-		status.State, status.Message = swarm.UpdateStateRollbackPaused, "update paused "+reason // Swarm's words for this, too
+		status.State, status.Message = swarm.UpdateStateRollbackPaused, "update paused "+reason // Swarm's wording, even here
 		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
-			status.Message = "rollback paused " + reason // which is not rolled back
+			status.Message = "rollback paused " + reason // a rollback cannot itself be rolled back
 		}
 	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
 		svc := b.svc.Clone().(*cluster.Service)
-		// The ports stay as they are: they are claimed, and others may have claimed the old ones since.
+		// Keep the current ports: another service may have claimed the previous ones in the meantime.
 		endpoint := svc.Spec.EndpointSpec
 		svc.Spec, svc.PreviousSpec = *svc.PreviousSpec, nil
 		svc.Spec.EndpointSpec = endpoint
@@ -157,7 +158,7 @@ func (b *planBuilder) setUpdateStatus(reason string, status swarm.UpdateStatus) 
 	b.addGroup(reason, store.PutState(svc))
 }
 
-// needsRollout says whether a slot has a task of an older template, or two tasks.
+// needsRollout reports whether any slot has an outdated task, or overlapping tasks outside of a relocation.
 func (b *planBuilder) needsRollout(active []*slot) bool {
 	for _, s := range active {
 		if b.isOutdated(s.current) {
@@ -171,14 +172,14 @@ func (b *planBuilder) needsRollout(active []*slot) bool {
 	return false
 }
 
-// isFromRollout says whether the update made the task.
+// isFromRollout reports whether the task was created during the current rollout.
 func (b *planBuilder) isFromRollout(t *cluster.Task) bool {
 	status := b.svc.UpdateStatus
 	return !b.isOutdated(t) && (status.StartedAt == nil || !t.CreatedAt.Before(*status.StartedAt))
 }
 
-// firstFailure is the first task of the slot that the update made and that ended by itself before it had run for the time
-// that it is watched; nil: none. A slot counts once, however often it is tried. Package reap keeps such a task.
+// firstFailure returns the slot's first task from this rollout that terminated on its own within the monitor period,
+// or nil. A slot thus counts as one failure however often it restarts. Package reap keeps such a task.
 func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
 	monitor := b.rolloutConfig().Monitor
 	var first *cluster.Task
@@ -198,8 +199,8 @@ func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
 	return first
 }
 
-// busyUntil says until when the slot counts against the update's parallelism: without an end while its new task does not run,
-// then for the delay. The zero time: it does not.
+// busyUntil returns how long the slot counts against the rollout's parallelism. starting is true while its new task
+// has yet to run. After that, until is the end of the update delay, or zero once that has passed.
 func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, starting bool) {
 	for _, t := range s.tasks {
 		if !b.isFromRollout(t) || t.Attempt > 0 {
@@ -227,12 +228,12 @@ func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, 
 	return until, false
 }
 
-// advanceRollout replaces running tasks of an older template, as many as the configuration allows, and ends the update when there
-// are none left and the new ones have been watched. missing is how many slots have no task yet.
+// advanceRollout replaces as many serving, outdated tasks as the parallelism allows. It completes the rollout when
+// none are left and the new tasks have outlived the monitor period. missing is the number of slots without a task.
 func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 	cfg := b.rolloutConfig()
 	var candidates []*slot
-	inProgress := missing // slots in work
+	inProgress := missing // slots that count against the parallelism
 	done := missing == 0
 
 	for _, s := range active {
@@ -242,7 +243,8 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 		switch {
 		case outdated && serving:
 			candidates = append(candidates, s)
-		case outdated, starting, s.current.WantsToRun() && b.evictionReason(s.current) != "": // slot has replaced it just now, or an earlier plan
+		case outdated, starting, s.current.WantsToRun() && b.evictionReason(s.current) != "":
+			// A replacement is under way, from reconcileSlot in this plan or from an earlier plan.
 			inProgress++
 			done = false
 		case !until.IsZero():
@@ -268,7 +270,7 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 			break
 		}
 		if hasOverlap(s) {
-			continue // slot sees to it
+			continue // resolveOverlap has to handle it first
 		}
 
 		b.updateSlot(s)
@@ -280,15 +282,15 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 	}
 }
 
-// isServing says whether somebody would miss the task.
+// isServing reports whether the task is running, is meant to, and may stay on its node.
 func (b *planBuilder) isServing(t *cluster.Task) bool {
 	return t.WantsToRun() && t.Status.State == swarm.TaskStateRunning && b.evictionReason(t) == ""
 }
 
-// hasOverlap says whether a task beside the slot's current one is meant to run until that does.
+// hasOverlap reports whether both the slot's current task and another one are meant to run.
 func hasOverlap(s *slot) bool {
 	if !s.current.WantsToRun() {
-		return false // it will not: its policy wants no other
+		return false
 	}
 
 	for _, t := range s.tasks {
@@ -311,8 +313,8 @@ func (b *planBuilder) completeRollout() {
 	b.setUpdateStatus("all tasks have the template", status)
 }
 
-// updateSlot replaces the slot's task by one of the service's template. A task that runs is stopped first, or left to stand
-// in if the configuration says so.
+// updateSlot replaces the slot's task with one built from the current spec. With start-first, a serving task stays as
+// a stand-in; otherwise it is stopped first.
 func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)

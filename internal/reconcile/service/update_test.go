@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/service"
 )
 
-// rollout is a service "web" that is updated, with nodes that do what they are told.
+// rollout is a fixture for updating the service "web" on simulated nodes.
 type rollout struct {
 	*plantest.Swarm
 }
@@ -43,13 +43,13 @@ func newRollout(t testing.TB, replicas uint64, c swarm.UpdateConfig, change ...f
 	return r
 }
 
-// settle plans until there is nothing to do at this time.
+// settle plans until nothing changes, without advancing time.
 func (r *rollout) settle() {
 	r.Helper()
 	r.Settle(service.Planner{}, reap.Planner{})
 }
 
-// setImage updates the service as control does.
+// setImage updates the service's image, as package control does.
 func (r *rollout) setImage(name string) {
 	r.Helper()
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
@@ -60,7 +60,7 @@ func (r *rollout) setImage(name string) {
 	r.settle()
 }
 
-// runAgents lets the nodes do what tasks want: start, unless the image is bad, and stop.
+// runAgents moves every task to its desired state, but rejects those with badImage.
 func (r *rollout) runAgents(badImage string) {
 	r.Helper()
 	for _, t := range r.Tasks("web") {
@@ -98,7 +98,7 @@ func (r *rollout) setState(t *cluster.Task, to swarm.TaskState) {
 	})
 }
 
-// step is nodes that work and a second that passes.
+// step runs the agents, advances time by a second and plans.
 func (r *rollout) step(badImage string) {
 	r.Helper()
 	r.runAgents(badImage)
@@ -106,7 +106,7 @@ func (r *rollout) step(badImage string) {
 	r.settle()
 }
 
-// runningImages counts what is meant to run and runs, by image.
+// runningImages counts the serving tasks by image, as in "2 hello:1, 1 hello:2".
 func (r *rollout) runningImages() string {
 	n := map[string]int{}
 	for _, t := range r.Tasks("web") {
@@ -132,7 +132,7 @@ func (r *rollout) status() (swarm.UpdateState, string) {
 	return st.State, st.Message
 }
 
-// Each line is what runs when the update has been asked for, and after each second.
+// want lists the running tasks right after the update is requested, and then after each second.
 func TestRollout(t *testing.T) {
 	c := func(f func(*swarm.UpdateConfig)) swarm.UpdateConfig {
 		c := swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second}
@@ -202,7 +202,7 @@ func TestRollout(t *testing.T) {
 	}
 }
 
-// The order of a rollback is its own. What was never stopped is not stopped for it.
+// A stop-first rollback does not stop the stand-ins left by a start-first update.
 func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 	r := newRollout(t, 3, swarm.UpdateConfig{
 		Monitor:       time.Second,
@@ -234,7 +234,7 @@ func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 	}
 }
 
-// What publishes a port of its node gives way to its successor, which could never have the port beside it.
+// Start-first falls back to stop-first if no node has the host port free for the replacement.
 func TestStartFirstWithHostPorts(t *testing.T) {
 	port := func(n uint32) func(*cluster.Service) {
 		return func(v *cluster.Service) {
@@ -283,7 +283,7 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 	}
 }
 
-// A task that ends by itself counts as a failure of the update only while it is watched.
+// A task's exit counts as a failure of the update only within the monitor period.
 func TestMonitorPeriod(t *testing.T) {
 	for ran, want := range map[time.Duration]swarm.UpdateState{
 		2 * time.Second: swarm.UpdateStatePaused,
@@ -311,7 +311,7 @@ func TestMonitorPeriod(t *testing.T) {
 	}
 }
 
-// Failures are remembered without a history of tasks, and an automatic rollback leaves the ports alone.
+// Failures are counted even with a task history limit of 0, and an automatic rollback keeps the ports.
 func TestFailuresWithoutHistory(t *testing.T) {
 	c := swarm.UpdateConfig{Parallelism: 1, MaxFailureRatio: 0.4, FailureAction: swarm.UpdateFailureActionRollback}
 	r := newRollout(t, 3, c)
@@ -323,7 +323,7 @@ func TestFailuresWithoutHistory(t *testing.T) {
 		prev := v.Clone().(*cluster.Service).Spec
 		v.PreviousSpec, v.UpdateStatus = &prev, nil
 		v.Spec.TaskTemplate.ContainerSpec.Image = "hello:2"
-		hour := time.Hour // until the next try: the slots do not fail at the same time again
+		hour := time.Hour // a long restart delay, so that each slot fails only once
 		v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Delay: &hour}
 		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
 			TargetPort:    80,
