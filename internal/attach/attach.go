@@ -26,22 +26,22 @@ import (
 )
 
 const (
-	// patience is how long a container waits for its place; Docker's. A host that has just started may have to wait for
+	// attachTimeout is how long a container waits for its place; Docker's. A host that has just started may have to wait for
 	// the swarm's managers to do so, too: within youth of its start it has patienceYoung.
-	patience      = 20 * time.Second
-	patienceYoung = 90 * time.Second
-	youth         = 2 * time.Minute
-	// askAgain is the time between two tries to ask the swarm, and lookAgain between two looks whether a network has come.
-	askAgain  = 200 * time.Millisecond
-	lookAgain = 10 * time.Millisecond
+	attachTimeout        = 20 * time.Second
+	startupAttachTimeout = 90 * time.Second
+	startupPeriod        = 2 * time.Minute
+	// attachRetryInterval is the time between two tries to ask the swarm, and lookAgain between two looks whether a network has come.
+	attachRetryInterval = 200 * time.Millisecond
+	networkPollInterval = 10 * time.Millisecond
 	// findTimeout bounds the question whether the swarm has a network.
 	findTimeout = 5 * time.Second
-	// grace is how long the place of a container that has ended is kept for it: one that is restarted keeps its address, and
+	// releaseGracePeriod is how long the place of a container that has ended is kept for it: one that is restarted keeps its address, and
 	// needs no manager for that.
-	grace = time.Second
-	// returnTimeout bounds one try to give places back, and returnAgain is the time between two.
-	returnTimeout = 2 * time.Second
-	returnAgain   = 5 * time.Second
+	releaseGracePeriod = time.Second
+	// releaseTimeout bounds one try to give places back, and returnAgain is the time between two.
+	releaseTimeout  = 2 * time.Second
+	releaseInterval = 5 * time.Second
 )
 
 // ErrAway says that no manager can be reached, so that nothing was asked.
@@ -59,33 +59,33 @@ type Swarm interface {
 // concurrent use, and for one container the engine calls one at a time.
 type Sandboxes struct {
 	engine.Sandboxes
-	log   *slog.Logger
-	began time.Time
-	wake  chan struct{} // capacity 1
+	log       *slog.Logger
+	createdAt time.Time
+	wake      chan struct{} // capacity 1
 
-	ready chan struct{} // closed once swarm is there
-	mu    sync.Mutex    // guards what follows
-	swarm Swarm
-	known map[string]cluster.Attachment // what the swarm holds for this node, by the ID of its task
-	fresh map[string]bool               // of those, what it has not told yet but answered
-	busy  map[string]bool               // containers whose places are being changed
-	left  map[string]bool               // attachments that the swarm was asked to take back: it may do so at any time
-	idle  map[string]time.Time          // since when no container holds an attachment
+	ready       chan struct{} // closed once swarm is there
+	mu          sync.Mutex    // guards what follows
+	swarm       Swarm
+	known       map[string]cluster.Attachment // what the swarm holds for this node, by the ID of its task
+	unconfirmed map[string]bool               // of those, what it has not told yet but answered
+	busy        map[string]bool               // containers whose places are being changed
+	releasing   map[string]bool               // attachments that the swarm was asked to take back: it may do so at any time
+	idleSince   map[string]time.Time          // since when no container holds an attachment
 }
 
 // New returns the network of host with no swarm yet; see [Sandboxes.Begin].
 func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 	return &Sandboxes{
-		Sandboxes: host,
-		log:       log,
-		began:     time.Now(),
-		wake:      make(chan struct{}, 1),
-		ready:     make(chan struct{}),
-		known:     map[string]cluster.Attachment{},
-		fresh:     map[string]bool{},
-		busy:      map[string]bool{},
-		left:      map[string]bool{},
-		idle:      map[string]time.Time{},
+		Sandboxes:   host,
+		log:         log,
+		createdAt:   time.Now(),
+		wake:        make(chan struct{}, 1),
+		ready:       make(chan struct{}),
+		known:       map[string]cluster.Attachment{},
+		unconfirmed: map[string]bool{},
+		busy:        map[string]bool{},
+		releasing:   map[string]bool{},
+		idleSince:   map[string]time.Time{},
 	}
 }
 
@@ -93,6 +93,7 @@ func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 func (s *Sandboxes) Begin(swarm Swarm) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.swarm = swarm
 	close(s.ready)
 }
@@ -101,27 +102,28 @@ func (s *Sandboxes) Begin(swarm Swarm) {
 func (s *Sandboxes) Take(list []cluster.Attachment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for id := range s.known {
-		if !s.fresh[id] {
+		if !s.unconfirmed[id] {
 			delete(s.known, id)
 		}
 	}
 
 	for _, a := range list {
 		s.known[a.TaskID] = a
-		delete(s.fresh, a.TaskID)
+		delete(s.unconfirmed, a.TaskID)
 	}
 
-	for id := range s.left {
+	for id := range s.releasing {
 		if _, ok := s.known[id]; !ok {
-			delete(s.left, id)
+			delete(s.releasing, id)
 		}
 	}
 
-	s.poke()
+	s.wakeReleaser()
 }
 
-func (s *Sandboxes) poke() {
+func (s *Sandboxes) wakeReleaser() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -130,72 +132,75 @@ func (s *Sandboxes) poke() {
 
 // Run gives back what no container holds until ctx ends.
 func (s *Sandboxes) Run(ctx context.Context) error {
-	again := time.NewTimer(0)
-	defer again.Stop()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+
 	for {
 		select {
 		case <-s.wake:
-		case <-again.C:
+		case <-timer.C:
 		case <-ctx.Done():
 			return nil
 		}
 
-		ids, soon := s.unused(time.Now())
-		if err := s.giveBack(ctx, ids); err != nil && ctx.Err() == nil {
+		ids, inGrace := s.findUnused(time.Now())
+		if err := s.releaseAttachments(ctx, ids); err != nil && ctx.Err() == nil {
 			s.log.Debug("attachments are not given back yet", "error", err)
 		}
 
-		if again.Reset(returnAgain); soon {
-			again.Reset(grace)
+		if timer.Reset(releaseInterval); inGrace {
+			timer.Reset(releaseGracePeriod)
 		}
 	}
 }
 
-// unused are the attachments that no container has held for a while, and whether there may soon be others.
-func (s *Sandboxes) unused(now time.Time) (ids []string, soon bool) {
-	on := map[string]map[string]network.EndpointResource{}
+// findUnused are the attachments that no container has held for a while, and whether there may soon be others.
+func (s *Sandboxes) findUnused(now time.Time) (ids []string, inGrace bool) {
+	endpoints := map[string]map[string]network.EndpointResource{}
 	for _, n := range s.LocalNetworks() {
-		on[n.ID] = n.Containers
+		endpoints[n.ID] = n.Containers
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	idle := map[string]time.Time{}
 	for id, a := range s.known {
-		p, used := on[a.NetworkID][a.ContainerID]
+		p, used := endpoints[a.NetworkID][a.ContainerID]
 		if s.busy[a.ContainerID] || used && p.IPv4Address.Addr() == a.Addr {
 			continue
 		}
 
-		since, was := s.idle[id]
-		if !was {
+		since, wasIdle := s.idleSince[id]
+		if !wasIdle {
 			since = now
 		}
 
-		if idle[id] = since; now.Sub(since) >= grace {
+		if idle[id] = since; now.Sub(since) >= releaseGracePeriod {
 			ids = append(ids, id)
 		} else {
-			soon = true
+			inGrace = true
 		}
 	}
 
-	s.idle = idle
-	return ids, soon
+	s.idleSince = idle
+	return ids, inGrace
 }
 
-// others are the attachments of a container that are not its places.
-func (s *Sandboxes) others(container string, places map[string]netip.Addr) (ids []string) {
+// staleAttachments are the attachments of a container that are not its places.
+func (s *Sandboxes) staleAttachments(container string, addrs map[string]netip.Addr) (ids []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for id, a := range s.known {
-		if a.ContainerID == container && places[a.NetworkID] != a.Addr {
+		if a.ContainerID == container && addrs[a.NetworkID] != a.Addr {
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-func (s *Sandboxes) giveBack(ctx context.Context, ids []string) error {
+func (s *Sandboxes) releaseAttachments(ctx context.Context, ids []string) error {
 	if len(ids) == 0 {
 		return nil
 	}
@@ -203,7 +208,7 @@ func (s *Sandboxes) giveBack(ctx context.Context, ids []string) error {
 	s.mu.Lock()
 	swarm := s.swarm
 	for _, id := range ids {
-		s.left[id] = true
+		s.releasing[id] = true
 	}
 	s.mu.Unlock()
 
@@ -211,18 +216,20 @@ func (s *Sandboxes) giveBack(ctx context.Context, ids []string) error {
 		return nil // it is tried again
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 	err := swarm.Detach(ctx, ids)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, id := range ids {
 		switch {
 		case err == nil:
 			delete(s.known, id)
-			delete(s.fresh, id)
+			delete(s.unconfirmed, id)
 		case errors.Is(err, ErrAway):
-			delete(s.left, id)
+			delete(s.releasing, id)
 		}
 	}
 
@@ -233,7 +240,7 @@ func (s *Sandboxes) giveBack(ctx context.Context, ids []string) error {
 // is meant rather than any whose ID happens to begin so: "db" could be either.
 func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 	n, err := s.Sandboxes.FindNetwork(ref)
-	if err == nil && called(n, ref) || err != nil && !errdefs.IsNotFound(err) && !errdefs.IsInvalidArgument(err) {
+	if err == nil && matchesExactly(n, ref) || err != nil && !errdefs.IsNotFound(err) && !errdefs.IsInvalidArgument(err) {
 		return n, err
 	}
 
@@ -246,15 +253,15 @@ func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), findTimeout)
 	defer cancel()
-	if of, ferr := swarm.Find(ctx, ref); ferr == nil && (errdefs.IsNotFound(err) || called(of, ref)) {
-		return of, nil
+	if remote, findErr := swarm.Find(ctx, ref); findErr == nil && (errdefs.IsNotFound(err) || matchesExactly(remote, ref)) {
+		return remote, nil
 	}
 
 	return n, err
 }
 
-// called says whether a network has the name or the ID, and not only an ID that begins so.
-func called(n *network.Inspect, ref string) bool { return n.Name == ref || n.ID == ref }
+// matchesExactly says whether a network has the name or the ID, and not only an ID that begins so.
+func matchesExactly(n *network.Inspect, ref string) bool { return n.Name == ref || n.ID == ref }
 
 // Attach implements engine.Sandboxes.
 func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attachment) (engine.Sandbox, error) {
@@ -264,19 +271,21 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 
 	s.setBusy(container, true)
 	defer s.setBusy(container, false)
-	wait := patience
-	if time.Since(s.began) < youth {
-		wait = patienceYoung
+
+	timeout := attachTimeout
+	if time.Since(s.createdAt) < startupPeriod {
+		timeout = startupAttachTimeout
 	}
 
-	waiting, cancel := context.WithTimeout(ctx, wait)
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	had := a.Networks
-	a.Networks = slices.Clone(had)
-	places := map[string]netip.Addr{} // by network; one of IPv6 goes with each
-	for i, r := range had {
+
+	requests := a.Networks
+	a.Networks = slices.Clone(requests)
+	addrs := map[string]netip.Addr{} // by network; one of IPv6 goes with each
+	for i, r := range requests {
 		n, err := s.Sandboxes.FindNetwork(r.Network)
-		if err == nil && !called(n, r.Network) || errdefs.IsInvalidArgument(err) {
+		if err == nil && !matchesExactly(n, r.Network) || errdefs.IsInvalidArgument(err) {
 			n, err = s.FindNetwork(r.Network)
 		}
 
@@ -284,29 +293,33 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 			continue
 		}
 
-		var at cluster.Attachment
+		var att cluster.Attachment
 		if err == nil {
-			at.NetworkID, at.Addr, at.Addr6 = n.ID, n.Containers[container].IPv4Address.Addr(), n.Containers[container].IPv6Address.Addr()
+			endpoint := n.Containers[container]
+			att.NetworkID = n.ID
+			att.Addr, att.Addr6 = endpoint.IPv4Address.Addr(), endpoint.IPv6Address.Addr()
 		}
 
-		if !at.Addr.IsValid() || !at.Fits(r.Addr, r.Addr6) { // else it is there
-			got, err := s.place(waiting, container, a.Name, at.NetworkID, r)
+		if !att.Addr.IsValid() || !att.Fits(r.Addr, r.Addr6) { // else it is there
+			got, err := s.acquireAttachment(waitCtx, container, a.Name, att.NetworkID, r)
 			if err != nil {
 				return engine.Sandbox{}, err
 			}
 
-			at = *got
+			att = *got
 		}
 
-		a.Networks[i].Network, a.Networks[i].Addr, a.Networks[i].Addr6, places[at.NetworkID] = at.NetworkID, at.Addr, at.Addr6, at.Addr
+		a.Networks[i].Network = att.NetworkID
+		a.Networks[i].Addr, a.Networks[i].Addr6 = att.Addr, att.Addr6
+		addrs[att.NetworkID] = att.Addr
 	}
 
-	sandbox, err := s.settle(ctx, waiting, container, a, places)
+	sandbox, err := s.attachWhenReady(ctx, waitCtx, container, a, addrs)
 	if err != nil {
 		return sandbox, err
 	}
 
-	if err := s.giveBack(ctx, s.others(container, places)); err != nil {
+	if err := s.releaseAttachments(ctx, s.staleAttachments(container, addrs)); err != nil {
 		s.log.Debug("a container's last place is not given back yet", "container", container, "error", err)
 	}
 
@@ -316,24 +329,25 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 func (s *Sandboxes) setBusy(id string, busy bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if busy {
 		s.busy[id] = true
 		return
 	}
 	delete(s.busy, id)
-	s.poke()
+	s.wakeReleaser()
 }
 
-// place is the container's on a network of the swarm: the one that it had, or a new one. networkID is "" if the network is
+// acquireAttachment is the container's on a network of the swarm: the one that it had, or a new one. networkID is "" if the network is
 // not on this host yet.
-func (s *Sandboxes) place(ctx context.Context, container, name, networkID string, r engine.EndpointRequest) (*cluster.Attachment, error) {
+func (s *Sandboxes) acquireAttachment(ctx context.Context, container, name, networkID string, r engine.EndpointRequest) (*cluster.Attachment, error) {
 	select {
 	case <-s.ready:
 	case <-ctx.Done():
-		return nil, errLate(ctx)
+		return nil, timeoutError(ctx)
 	}
 
-	ask := cluster.AttachRequest{
+	req := cluster.AttachRequest{
 		TaskID:      cluster.NewID(),
 		ContainerID: container,
 		Network:     cmp.Or(networkID, r.Network),
@@ -341,53 +355,57 @@ func (s *Sandboxes) place(ctx context.Context, container, name, networkID string
 		Addr6:       r.Addr6,
 		Names:       r.Names,
 	}
-	if len(ask.Names) == 0 {
-		ask.Names = []string{name}
+	if len(req.Names) == 0 {
+		req.Names = []string{name}
 	}
 
-	had, ok := s.had(container, networkID, &ask)
+	existing, ok := s.findReusable(container, networkID, &req)
 	if ok {
-		return had, nil
+		return existing, nil
 	}
 
 	s.mu.Lock()
 	swarm := s.swarm
 	s.mu.Unlock()
+
 	for {
-		at, err := swarm.Attach(ctx, ask)
+		att, err := swarm.Attach(ctx, req)
 		switch {
 		case err == nil:
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.known[at.TaskID], s.fresh[at.TaskID] = *at, true
-			return at, nil
+			s.known[att.TaskID] = *att
+			s.unconfirmed[att.TaskID] = true
+			return att, nil
 		case errdefs.IsNotFound(err):
 			return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", r.Network))
 		case errdefs.IsPermissionDenied(err):
-			return nil, refused(r.Network, "rpc error: code = PermissionDenied desc = network "+r.Network+" not manually attachable")
+			return nil, attachError(r.Network,
+				"rpc error: code = PermissionDenied desc = network "+r.Network+" not manually attachable")
 		case errdefs.IsInvalidArgument(err):
-			return nil, refused(r.Network, err.Error())
+			return nil, attachError(r.Network, err.Error())
 		}
 
 		select {
-		case <-time.After(askAgain):
+		case <-time.After(attachRetryInterval):
 		case <-ctx.Done():
-			return nil, refused(r.Network, fmt.Sprintf("%s: %s", errLate(ctx), err))
+			return nil, attachError(r.Network, fmt.Sprintf("%s: %s", timeoutError(ctx), err))
 		}
 	}
 }
 
-// had is the place that the swarm keeps for the container, if that is what is asked for and nobody has been asked to take
+// findReusable is the place that the swarm keeps for the container, if that is what is asked for and nobody has been asked to take
 // it back.
-func (s *Sandboxes) had(container, networkID string, ask *cluster.AttachRequest) (*cluster.Attachment, bool) {
+func (s *Sandboxes) findReusable(container, networkID string, req *cluster.AttachRequest) (*cluster.Attachment, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, a := range s.known {
 		switch {
 		case a.ContainerID != container:
-		case s.left[a.TaskID]:
-			ask.Anew = true
-		case a.NetworkID == networkID && a.Fits(ask.Addr, ask.Addr6):
+		case s.releasing[a.TaskID]:
+			req.Anew = true
+		case a.NetworkID == networkID && a.Fits(req.Addr, req.Addr6):
 			return &a, true
 		}
 	}
@@ -395,36 +413,36 @@ func (s *Sandboxes) had(container, networkID string, ask *cluster.AttachRequest)
 	return nil, false
 }
 
-// settle attaches the container as soon as its networks are on this host.
-func (s *Sandboxes) settle(ctx, waiting context.Context, container string, a engine.Attachment, places map[string]netip.Addr) (engine.Sandbox, error) {
+// attachWhenReady attaches the container as soon as its networks are on this host.
+func (s *Sandboxes) attachWhenReady(ctx, waitCtx context.Context, container string, a engine.Attachment, addrs map[string]netip.Addr) (engine.Sandbox, error) {
 	for {
-		late := false
-		for n := range places {
+		missing := false
+		for n := range addrs {
 			if _, err := s.Sandboxes.FindNetwork(n); errdefs.IsNotFound(err) {
-				late = true
+				missing = true
 			}
 		}
 
-		if !late {
-			with := a
-			with.Networks = s.withWayOut(a.Networks)
-			sandbox, err := s.Sandboxes.Attach(ctx, container, with)
-			if err == nil || len(places) == 0 || !errdefs.IsUnavailable(err) || !s.begun() {
+		if !missing {
+			full := a
+			full.Networks = s.withEgress(a.Networks)
+			sandbox, err := s.Sandboxes.Attach(ctx, container, full)
+			if err == nil || len(addrs) == 0 || !errdefs.IsUnavailable(err) || !s.hasSwarm() {
 				return sandbox, err
 			}
 		}
 
 		select {
-		case <-time.After(lookAgain):
-		case <-waiting.Done():
-			return engine.Sandbox{}, errLate(waiting)
+		case <-time.After(networkPollInterval):
+		case <-waitCtx.Done():
+			return engine.Sandbox{}, timeoutError(waitCtx)
 		}
 	}
 }
 
-// begun says whether the node has taken up its membership. Before that, what runs is only taken over, and nothing comes that
+// hasSwarm says whether the node has taken up its membership. Before that, what runs is only taken over, and nothing comes that
 // would be worth waiting for.
-func (s *Sandboxes) begun() bool {
+func (s *Sandboxes) hasSwarm() bool {
 	select {
 	case <-s.ready:
 		return true
@@ -433,10 +451,10 @@ func (s *Sandboxes) begun() bool {
 	}
 }
 
-// withWayOut adds the network bridge where a container has no other way out: an overlay network leads to its containers
+// withEgress adds the network bridge where a container has no other way out: an overlay network leads to its containers
 // only. In Docker that is docker_gwbridge.
-func (s *Sandboxes) withWayOut(list []engine.EndpointRequest) []engine.EndpointRequest {
-	wants := false
+func (s *Sandboxes) withEgress(list []engine.EndpointRequest) []engine.EndpointRequest {
+	needsEgress := false
 	for _, r := range list {
 		n, err := s.Sandboxes.FindNetwork(r.Network)
 		switch {
@@ -444,11 +462,11 @@ func (s *Sandboxes) withWayOut(list []engine.EndpointRequest) []engine.EndpointR
 		case n.Scope != "swarm":
 			return list
 		default:
-			wants = true
+			needsEgress = true
 		}
 	}
 
-	if !wants {
+	if !needsEgress {
 		return list
 	}
 
@@ -462,13 +480,15 @@ func (s *Sandboxes) Detach(ctx context.Context, id string) error {
 	return s.Sandboxes.Detach(ctx, id)
 }
 
-// refused says why a container is not on a network.
-func refused(network, why string) error {
+// attachError says why a container is not on a network.
+func attachError(networkName, reason string) error {
 	//lint:ignore ST1005 Docker's words
-	return fmt.Errorf("Could not attach to network %s: %s", network, why)
+	return fmt.Errorf("Could not attach to network %s: %s", networkName, reason)
 }
 
-// errLate is Docker's word for a place that did not come in time, or that the caller did not wait.
-func errLate(ctx context.Context) error {
-	return fmt.Errorf("attaching to network failed, make sure your network options are correct and check manager logs: %w", ctx.Err())
+// timeoutError is Docker's word for a place that did not come in time, or that the caller did not wait.
+func timeoutError(ctx context.Context) error {
+	return fmt.Errorf(
+		"attaching to network failed, make sure your network options are correct and check manager logs: %w",
+		ctx.Err())
 }

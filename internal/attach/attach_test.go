@@ -23,19 +23,19 @@ import (
 	"shoal.dev/shoal/internal/network/fake"
 )
 
-// swarmOf is a swarm with the network team, which comes to the host with the first attachment.
-type swarmOf struct {
-	host *fake.Network
-	mu   sync.Mutex // guards held and away: places are given back in the background
-	held map[string]cluster.Attachment
-	next netip.Addr
-	name string // of the network
-	away error  // no manager answers
-	asks int
+// fakeSwarm is a swarm with the network team, which comes to the host with the first attachment.
+type fakeSwarm struct {
+	host     *fake.Network
+	mu       sync.Mutex // guards held and away: places are given back in the background
+	held     map[string]cluster.Attachment
+	next     netip.Addr
+	name     string // of the network
+	err      error  // no manager answers
+	requests int
 }
 
-func newSwarm(host *fake.Network) *swarmOf {
-	return &swarmOf{
+func newFakeSwarm(host *fake.Network) *fakeSwarm {
+	return &fakeSwarm{
 		host: host,
 		held: map[string]cluster.Attachment{},
 		next: netip.MustParseAddr("10.9.0.10"),
@@ -43,8 +43,8 @@ func newSwarm(host *fake.Network) *swarmOf {
 	}
 }
 
-func (s *swarmOf) Find(_ context.Context, ref string) (*apinetwork.Inspect, error) {
-	if s.away != nil || ref != s.name && ref != "teamid" {
+func (s *fakeSwarm) Find(_ context.Context, ref string) (*apinetwork.Inspect, error) {
+	if s.err != nil || ref != s.name && ref != "teamid" {
 		return nil, errdefs.ErrNotFound.WithMessage("network " + ref + " not found")
 	}
 	i := &apinetwork.Inspect{}
@@ -52,10 +52,10 @@ func (s *swarmOf) Find(_ context.Context, ref string) (*apinetwork.Inspect, erro
 	return i, nil
 }
 
-func (s *swarmOf) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error) {
-	s.asks++
-	if s.away != nil {
-		return nil, s.away
+func (s *fakeSwarm) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error) {
+	s.requests++
+	if s.err != nil {
+		return nil, s.err
 	}
 
 	switch r.Network {
@@ -87,11 +87,11 @@ func (s *swarmOf) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster
 	}}})
 }
 
-func (s *swarmOf) Detach(_ context.Context, ids []string) error {
+func (s *fakeSwarm) Detach(_ context.Context, ids []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.away != nil {
-		return s.away
+	if s.err != nil {
+		return s.err
 	}
 
 	for _, id := range ids {
@@ -101,36 +101,36 @@ func (s *swarmOf) Detach(_ context.Context, ids []string) error {
 	return nil
 }
 
-// holds is what the swarm has at this moment.
-func (s *swarmOf) holds() map[string]cluster.Attachment {
+// attachments is what the swarm has at this moment.
+func (s *fakeSwarm) attachments() map[string]cluster.Attachment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.held)
 }
 
-// leave has no manager answer any more.
-func (s *swarmOf) leave(err error) {
+// setError has no manager answer any more.
+func (s *fakeSwarm) setError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.away = err
+	s.err = err
 }
 
-func (s *swarmOf) put(a cluster.Attachment) {
+func (s *fakeSwarm) put(a cluster.Attachment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.held[a.TaskID] = a
 }
 
-// tell is what the node's manager says.
-func (s *swarmOf) tell(a *attach.Sandboxes) {
+// notify is what the node's manager says.
+func (s *fakeSwarm) notify(a *attach.Sandboxes) {
 	var list []cluster.Attachment
-	for _, h := range s.holds() {
+	for _, h := range s.attachments() {
 		list = append(list, h)
 	}
 	a.Take(list)
 }
 
-func begin(t *testing.T, host *fake.Network, s *swarmOf) *attach.Sandboxes {
+func startSandboxes(t *testing.T, host *fake.Network, s *fakeSwarm) *attach.Sandboxes {
 	a := attach.New(host, slog.New(slog.DiscardHandler))
 	a.Begin(s)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -140,7 +140,7 @@ func begin(t *testing.T, host *fake.Network, s *swarmOf) *attach.Sandboxes {
 	return a
 }
 
-func on(networks ...string) engine.Attachment {
+func onNetworks(networks ...string) engine.Attachment {
 	a := engine.Attachment{Name: "one", Networks: []engine.EndpointRequest{}}
 	for _, n := range networks {
 		a.Networks = append(a.Networks, engine.EndpointRequest{Network: n, Names: []string{"one"}})
@@ -148,29 +148,29 @@ func on(networks ...string) engine.Attachment {
 	return a
 }
 
-func drivers(s engine.Sandbox) (out []string) {
+func endpointNames(s engine.Sandbox) (out []string) {
 	for _, e := range s.Endpoints {
 		out = append(out, e.Network+" "+e.Interface)
 	}
 	return out
 }
 
-func TestPlaces(t *testing.T) {
+func TestAttachAndRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
-		s := newSwarm(host)
-		a := begin(t, host, s)
+		s := newFakeSwarm(host)
+		a := startSandboxes(t, host, s)
 		if n, err := a.FindNetwork("team"); err != nil || n.ID != "teamid" {
 			t.Errorf("%v %v", n, err)
 		}
 
-		sandbox, err := a.Attach(t.Context(), "c1", on("team"))
+		sandbox, err := a.Attach(t.Context(), "c1", onNetworks("team"))
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		// The way out is the host's.
-		if got := drivers(sandbox); !slices.Equal(got, []string{"team eth0", "bridge eth1"}) {
+		if got := endpointNames(sandbox); !slices.Equal(got, []string{"team eth0", "bridge eth1"}) {
 			t.Errorf("it is on %v", got)
 		}
 
@@ -178,31 +178,31 @@ func TestPlaces(t *testing.T) {
 			t.Errorf("its address is %s", e.Addr)
 		}
 
-		s.tell(a)
-		if again, err := a.Attach(t.Context(), "c1", on("team", "bridge")); err != nil || again.On("team").Addr != sandbox.On("team").Addr || s.asks != 1 {
-			t.Errorf("%v %v, asked %d times", again, err, s.asks)
+		s.notify(a)
+		if again, err := a.Attach(t.Context(), "c1", onNetworks("team", "bridge")); err != nil || again.On("team").Addr != sandbox.On("team").Addr || s.requests != 1 {
+			t.Errorf("%v %v, asked %d times", again, err, s.requests)
 		}
 
 		// Off the network again.
-		if _, err := a.Attach(t.Context(), "c1", on("bridge")); err != nil || len(s.holds()) != 0 {
-			t.Errorf("%v, the swarm holds %v", err, s.holds())
+		if _, err := a.Attach(t.Context(), "c1", onNetworks("bridge")); err != nil || len(s.attachments()) != 0 {
+			t.Errorf("%v, the swarm holds %v", err, s.attachments())
 		}
 
-		r := on("team")
+		r := onNetworks("team")
 		r.Networks[0].Addr = netip.MustParseAddr("10.9.0.99")
 		if sandbox, err = a.Attach(t.Context(), "c1", r); err != nil || sandbox.On("team").Addr != r.Networks[0].Addr {
 			t.Errorf("%v %v", sandbox, err)
 		}
 
 		// One that ends keeps its place for a moment.
-		if err := a.Detach(t.Context(), "c1"); err != nil || len(s.holds()) != 1 {
-			t.Errorf("%v, the swarm holds %v", err, s.holds())
+		if err := a.Detach(t.Context(), "c1"); err != nil || len(s.attachments()) != 1 {
+			t.Errorf("%v, the swarm holds %v", err, s.attachments())
 		}
 
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if len(s.holds()) != 0 {
-			t.Errorf("the swarm holds %v", s.holds())
+		if len(s.attachments()) != 0 {
+			t.Errorf("the swarm holds %v", s.attachments())
 		}
 	})
 }
@@ -216,9 +216,9 @@ func TestANameThatAnIDBeginsWith(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		s := newSwarm(host)
+		s := newFakeSwarm(host)
 		s.name = own.ID[:2]
-		a := begin(t, host, s)
+		a := startSandboxes(t, host, s)
 		if n, err := a.FindNetwork(s.name); err != nil || n.ID != "teamid" {
 			t.Errorf("%q is %v %v", s.name, n, err)
 		}
@@ -227,8 +227,8 @@ func TestANameThatAnIDBeginsWith(t *testing.T) {
 			t.Errorf("%q is %v %v", own.ID[:12], n, err)
 		}
 
-		if sandbox, err := a.Attach(t.Context(), "c1", on(s.name)); err != nil || sandbox.On("teamid") == nil {
-			t.Errorf("it is on %v: %v", drivers(sandbox), err)
+		if sandbox, err := a.Attach(t.Context(), "c1", onNetworks(s.name)); err != nil || sandbox.On("teamid") == nil {
+			t.Errorf("it is on %v: %v", endpointNames(sandbox), err)
 		}
 	})
 }
@@ -236,23 +236,23 @@ func TestANameThatAnIDBeginsWith(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
-		s := newSwarm(host)
-		a := begin(t, host, s)
+		s := newFakeSwarm(host)
+		a := startSandboxes(t, host, s)
 		for network, want := range map[string]string{
 			"closed":  "Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable",
 			"nowhere": "network nowhere not found",
 		} {
 			began := time.Now()
-			if _, err := a.Attach(t.Context(), "c1", on(network)); err == nil || err.Error() != want || time.Since(began) != 0 {
+			if _, err := a.Attach(t.Context(), "c1", onNetworks(network)); err == nil || err.Error() != want || time.Since(began) != 0 {
 				t.Errorf("%s: %v", network, err)
 			}
 		}
 
 		// A host that has just started waits longer than one that has not.
-		s.leave(errors.New("no manager"))
+		s.setError(errors.New("no manager"))
 		for _, want := range []time.Duration{90 * time.Second, 20 * time.Second} {
 			began := time.Now()
-			_, err := a.Attach(t.Context(), "c1", on("team"))
+			_, err := a.Attach(t.Context(), "c1", onNetworks("team"))
 			if err == nil || !strings.Contains(err.Error(), "check manager logs: context deadline exceeded") || time.Since(began) != want {
 				t.Errorf("after %s: %v", time.Since(began), err)
 			}
@@ -266,12 +266,12 @@ func TestRefusals(t *testing.T) {
 func TestTasksAreNotAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
-		s := newSwarm(host)
-		a := begin(t, host, s)
-		r := on("team")
+		s := newFakeSwarm(host)
+		a := startSandboxes(t, host, s)
+		r := onNetworks("team")
 		r.Task = "t1"
-		if _, err := a.Attach(t.Context(), "c1", r); !errdefs.IsNotFound(err) || s.asks != 0 {
-			t.Errorf("%v, asked %d times", err, s.asks)
+		if _, err := a.Attach(t.Context(), "c1", r); !errdefs.IsNotFound(err) || s.requests != 0 {
+			t.Errorf("%v, asked %d times", err, s.requests)
 		}
 	})
 }
@@ -281,9 +281,9 @@ func TestTasksAreNotAskedFor(t *testing.T) {
 func TestWhatNobodyHoldsIsGivenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
-		s := newSwarm(host)
-		a := begin(t, host, s)
-		if _, err := a.Attach(t.Context(), "c1", on("team")); err != nil {
+		s := newFakeSwarm(host)
+		a := startSandboxes(t, host, s)
+		if _, err := a.Attach(t.Context(), "c1", onNetworks("team")); err != nil {
 			t.Fatal(err)
 		}
 
@@ -299,12 +299,12 @@ func TestWhatNobodyHoldsIsGivenBack(t *testing.T) {
 			NetworkID:   "teamid",
 			Addr:        netip.MustParseAddr("10.9.0.21"),
 		})
-		next := begin(t, host, s)
-		s.tell(next)
+		next := startSandboxes(t, host, s)
+		s.notify(next)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if held := s.holds(); len(held) != 1 || held["lost"].TaskID+held["old"].TaskID != "" {
-			t.Errorf("the swarm holds %v", s.holds())
+		if held := s.attachments(); len(held) != 1 || held["lost"].TaskID+held["old"].TaskID != "" {
+			t.Errorf("the swarm holds %v", s.attachments())
 		}
 	})
 }
@@ -313,20 +313,20 @@ func TestWhatNobodyHoldsIsGivenBack(t *testing.T) {
 func TestAPlaceIsKeptWhileNoManagerAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
-		s := newSwarm(host)
-		a := begin(t, host, s)
-		first, err := a.Attach(t.Context(), "c1", on("team"))
+		s := newFakeSwarm(host)
+		a := startSandboxes(t, host, s)
+		first, err := a.Attach(t.Context(), "c1", onNetworks("team"))
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		s.leave(attach.ErrAway)
+		s.setError(attach.ErrAway)
 		if err := a.Detach(t.Context(), "c1"); err != nil {
 			t.Fatal(err)
 		}
 
 		time.Sleep(time.Minute)
-		again, err := a.Attach(t.Context(), "c1", on("team"))
+		again, err := a.Attach(t.Context(), "c1", onNetworks("team"))
 		if err != nil || again.On("team").Addr != first.On("team").Addr {
 			t.Errorf("%v %v", again, err)
 		}

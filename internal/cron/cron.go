@@ -21,16 +21,16 @@ import (
 const (
 	// maxLength is the longest schedule in bytes: one that lists every minute has some 170.
 	maxLength = 1024
-	// overlap is more than clocks are ever put forward by at once.
-	overlap = 3 * time.Hour
+	// maxClockShift is more than clocks are ever put forward by at once.
+	maxClockShift = 3 * time.Hour
 )
 
 // Schedule is when something happens again and again. It is safe for concurrent use.
 type Schedule struct {
-	spec  robfig.Schedule // in zone, or of the clock on the wall in UTC
-	every time.Duration   // of @every; 0: spec says
-	wall  bool
-	zone  *time.Location
+	spec      robfig.Schedule // in zone, or of the clock on the wall in UTC
+	every     time.Duration   // of @every; 0: spec says
+	wallClock bool
+	zone      *time.Location
 }
 
 // Parse reads a schedule; zone is a name of the IANA's database, "" is UTC. The error says what is wrong, without
@@ -63,8 +63,8 @@ func Parse(text, zone string) (*Schedule, error) {
 	switch spec := s.spec.(type) {
 	case robfig.ConstantDelaySchedule:
 		s.every = spec.Delay // rounded to a second, and up to one
-		if said, err := time.ParseDuration(fields[len(fields)-1]); err != nil || said < time.Second {
-			return nil, fmt.Errorf("%s is too often, at least 1s", said)
+		if interval, err := time.ParseDuration(fields[len(fields)-1]); err != nil || interval < time.Second {
+			return nil, fmt.Errorf("%s is too often, at least 1s", interval)
 		}
 	case *robfig.SpecSchedule:
 		hours := "*"
@@ -74,8 +74,8 @@ func Parse(text, zone string) (*Schedule, error) {
 			hours = "0"
 		}
 
-		s.wall = !strings.HasPrefix(hours, "*") && hours != "?"
-		if spec.Location = loc; s.wall {
+		s.wallClock = !strings.HasPrefix(hours, "*") && hours != "?"
+		if spec.Location = loc; s.wallClock {
 			spec.Location = time.UTC
 		}
 
@@ -99,15 +99,15 @@ func (s *Schedule) Next(since, after time.Time) time.Time {
 		}
 
 		return since.Add((after.Sub(since)/s.every + 1) * s.every).UTC()
-	case !s.wall:
+	case !s.wallClock:
 		return s.spec.Next(after.In(s.zone)).UTC()
 	}
 
-	for w := onWall(after.In(s.zone)).Add(-overlap); ; {
+	for w := toWallClock(after.In(s.zone)).Add(-maxClockShift); ; {
 		if w = s.spec.Next(w); w.IsZero() {
 			return time.Time{}
 		}
-		if t := s.instant(w); t.After(after) {
+		if t := s.fromWallClock(w); t.After(after) {
 			return t.UTC()
 		}
 	}
@@ -115,14 +115,14 @@ func (s *Schedule) Next(since, after time.Time) time.Time {
 
 // Latest is the last time of the schedule in (after, until]; ok is false if there is none.
 func (s *Schedule) Latest(since, after, until time.Time) (at time.Time, ok bool) {
-	in := func(t time.Time) bool { return !t.IsZero() && !t.After(until) }
-	if !in(s.Next(since, after)) {
+	inRange := func(t time.Time) bool { return !t.IsZero() && !t.After(until) }
+	if !inRange(s.Next(since, after)) {
 		return time.Time{}, false
 	}
 
 	low, high := after, until // the first time after low has come, that after high has not
 	for high.Sub(low) > time.Second {
-		if mid := low.Add(high.Sub(low) / 2); in(s.Next(since, mid)) {
+		if mid := low.Add(high.Sub(low) / 2); inRange(s.Next(since, mid)) {
 			low = mid
 		} else {
 			high = mid
@@ -130,24 +130,24 @@ func (s *Schedule) Latest(since, after, until time.Time) (at time.Time, ok bool)
 	}
 
 	at = s.Next(since, low)
-	for next := s.Next(since, at); in(next); next = s.Next(since, at) {
+	for next := s.Next(since, at); inRange(next); next = s.Next(since, at) {
 		at = next
 	}
 
 	return at, true
 }
 
-// onWall is what a clock on the wall shows at a time of a zone, as a time in UTC.
-func onWall(t time.Time) time.Time {
+// toWallClock is what a clock on the wall shows at a time of a zone, as a time in UTC.
+func toWallClock(t time.Time) time.Time {
 	_, offset := t.Zone()
 	return t.UTC().Add(time.Duration(offset) * time.Second)
 }
 
-// instant is when a clock on the wall shows w for the first time, or, if it never does, what it would have been.
-func (s *Schedule) instant(w time.Time) time.Time {
+// fromWallClock is when a clock on the wall shows w for the first time, or, if it never does, what it would have been.
+func (s *Schedule) fromWallClock(w time.Time) time.Time {
 	before := s.offset(w.Add(-24 * time.Hour))
 	for _, o := range []time.Duration{before, s.offset(w.Add(24 * time.Hour))} {
-		if t := w.Add(-o); onWall(t.In(s.zone)).Equal(w) {
+		if t := w.Add(-o); toWallClock(t.In(s.zone)).Equal(w) {
 			return t
 		}
 	}

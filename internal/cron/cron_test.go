@@ -10,7 +10,7 @@ import (
 
 const layout = "2006-01-02 15:04:05 -0700"
 
-func at(t testing.TB, text string) time.Time {
+func parseTime(t testing.TB, text string) time.Time {
 	t.Helper()
 	v, err := time.Parse(layout, text)
 	if err != nil {
@@ -44,14 +44,14 @@ func TestNext(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			since := at(t, "2026-01-01 00:00:00 +0000")
-			after := at(t, c.after)
+			since := parseTime(t, "2026-01-01 00:00:00 +0000")
+			after := parseTime(t, c.after)
 			for _, w := range c.want {
-				if got := s.Next(since, after); !got.Equal(at(t, w)) {
+				if got := s.Next(since, after); !got.Equal(parseTime(t, w)) {
 					t.Fatalf("after %s comes %s, not %s", after, got, w)
 				}
 
-				after = at(t, w)
+				after = parseTime(t, w)
 			}
 		})
 	}
@@ -70,9 +70,9 @@ func TestLatest(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			after := at(t, c.after)
-			got, ok := s.Latest(after, after, at(t, c.until))
-			if ok != (c.want != "") || ok && !got.Equal(at(t, c.want)) {
+			after := parseTime(t, c.after)
+			got, ok := s.Latest(after, after, parseTime(t, c.until))
+			if ok != (c.want != "") || ok && !got.Equal(parseTime(t, c.want)) {
 				t.Errorf("%v %v", got, ok)
 			}
 		})

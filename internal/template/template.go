@@ -22,7 +22,10 @@ import (
 
 // Node is what templates know of the node that a task runs on.
 type Node struct {
-	ID, Hostname, OS, Architecture string
+	ID           string
+	Hostname     string
+	OS           string
+	Architecture string
 }
 
 // Files gives the payloads of the secrets and configs that a task uses, by ID.
@@ -62,13 +65,16 @@ func factsOf(t *cluster.Task, n Node) *facts {
 func Container(t *cluster.Task, n Node) (*swarm.ContainerSpec, error) {
 	c := *t.Spec.ContainerSpec
 	f := factsOf(t, n)
+
 	var err error
 	if c.Env, err = expandEnv(f, c.Env); err != nil {
 		return nil, fmt.Errorf("expanding env failed: %w", err)
 	}
+
 	if c.Mounts, err = expandMounts(f, c.Mounts); err != nil {
 		return nil, fmt.Errorf("expanding mounts failed: %w", err)
 	}
+
 	if c.Hostname, err = expand(f, c.Hostname, nil); err != nil {
 		return nil, fmt.Errorf("expanding hostname failed: %w", err)
 	}
@@ -81,6 +87,7 @@ func Hostname(t *cluster.Task, n Node) string {
 	if t.Spec.ContainerSpec == nil {
 		return ""
 	}
+
 	h, err := expand(factsOf(t, n), t.Spec.ContainerSpec.Hostname, nil)
 	if err != nil {
 		return ""
@@ -95,7 +102,12 @@ func Check(spec *swarm.ServiceSpec) error {
 	}
 
 	t := &cluster.Task{ServiceName: spec.Name}
-	t.ID, t.ServiceID, t.Slot, t.Labels, t.Spec = "taskid", "serviceid", 1, spec.Labels, spec.TaskTemplate
+	t.ID = "taskid"
+	t.ServiceID = "serviceid"
+	t.Slot = 1
+	t.Labels = spec.Labels
+	t.Spec = spec.TaskTemplate
+
 	_, err := Container(t, Node{
 		ID:           "nodeid",
 		Hostname:     "nodehostname",
@@ -106,14 +118,14 @@ func Check(spec *swarm.ServiceSpec) error {
 }
 
 func expandEnv(f *facts, env []string) ([]string, error) {
-	if !templated(env...) {
+	if !hasTemplate(env...) {
 		return env, nil
 	}
 
 	out := make([]string, len(env))
 	for i, kv := range env {
-		key, value, has := strings.Cut(kv, "=")
-		if out[i] = kv; !has {
+		key, value, hasValue := strings.Cut(kv, "=")
+		if out[i] = kv; !hasValue {
 			continue
 		}
 
@@ -135,6 +147,7 @@ func expandMounts(f *facts, mounts []mount.Mount) ([]mount.Mount, error) {
 		if m.Source, err = expand(f, m.Source, nil); err != nil {
 			return nil, fmt.Errorf("expanding mount source %q: %w", m.Source, err)
 		}
+
 		if m.Target, err = expand(f, m.Target, nil); err != nil {
 			return nil, fmt.Errorf("expanding mount target %q: %w", m.Target, err)
 		}
@@ -179,7 +192,7 @@ func expandMap(f *facts, in map[string]string) (map[string]string, error) {
 	return out, nil
 }
 
-func templated(texts ...string) bool {
+func hasTemplate(texts ...string) bool {
 	for _, s := range texts {
 		if strings.Contains(s, "{{") {
 			return true
@@ -188,29 +201,30 @@ func templated(texts ...string) bool {
 	return false
 }
 
-// errHidden stands for an error whose text may hold a part of a secret.
-var errHidden = errors.New("the template is not valid, or refers to what the task does not have (the reason is not shown, because it may hold a part of a secret)")
+// errRedacted stands for an error whose text may hold a part of a secret.
+var errRedacted = errors.New("the template is not valid, or refers to what the task does not have " +
+	"(the reason is not shown, because it may hold a part of a secret)")
 
 // Secret expands the payload of a secret that the task uses.
 func Secret(t *cluster.Task, n Node, f Files, payload []byte) ([]byte, error) {
 	b, _, err := expandPayload(t, n, f, payload)
 	if err != nil {
-		return nil, errHidden
+		return nil, errRedacted
 	}
 	return b, nil
 }
 
 // Config expands the payload of a config that the task uses.
 func Config(t *cluster.Task, n Node, f Files, payload []byte) ([]byte, error) {
-	b, secret, err := expandPayload(t, n, f, payload)
-	if err != nil && secret {
-		return nil, errHidden
+	b, readSecret, err := expandPayload(t, n, f, payload)
+	if err != nil && readSecret {
+		return nil, errRedacted
 	}
 	return b, err
 }
 
 // expandPayload also says whether the template has read a secret.
-func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte, secret bool, err error) {
+func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte, readSecret bool, err error) {
 	c, err := Container(t, n)
 	if err != nil {
 		return nil, false, err
@@ -218,7 +232,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 
 	s, err := expand(factsOf(t, n), string(payload), template.FuncMap{
 		"secret": func(target string) (string, error) {
-			secret = true
+			readSecret = true
 			for _, r := range c.Secrets {
 				if r.File == nil || r.File.Name != target {
 					continue
@@ -244,7 +258,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 		},
 		"env": func(name string) string {
 			for _, kv := range c.Env {
-				if k, v, has := strings.Cut(kv, "="); has && k == name {
+				if k, v, hasValue := strings.Cut(kv, "="); hasValue && k == name {
 					return v
 				}
 			}
@@ -252,36 +266,36 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 			return ""
 		},
 	})
-	return []byte(s), secret, err
+	return []byte(s), readSecret, err
 }
 
 // expand runs one template.
-func expand(f *facts, text string, more template.FuncMap) (string, error) {
-	if !templated(text) {
+func expand(f *facts, text string, extraFuncs template.FuncMap) (string, error) {
+	if !hasTemplate(text) {
 		return text, nil
 	}
 
-	w := &work{left: maxWork}
-	tmpl, err := template.New("expansion").Option("missingkey=error").Funcs(w.functions()).Funcs(more).Parse(text)
+	b := &budget{left: maxSteps}
+	tmpl, err := template.New("expansion").Option("missingkey=error").Funcs(b.functions()).Funcs(extraFuncs).Parse(text)
 	if err != nil {
 		return "", err
 	}
 
-	w.count(tmpl)
-	out := &bounded{}
+	b.instrument(tmpl)
+	out := &limitedBuffer{}
 	if err := tmpl.Execute(out, f); err != nil {
 		return "", err
 	}
 
-	return out.b.String(), nil
+	return out.buf.String(), nil
 }
 
-// bounded keeps what a template writes, up to a limit.
-type bounded struct{ b bytes.Buffer }
+// limitedBuffer keeps what a template writes, up to a limit.
+type limitedBuffer struct{ buf bytes.Buffer }
 
-func (o *bounded) Write(p []byte) (int, error) {
-	if o.b.Len()+len(p) > maxOutput {
+func (l *limitedBuffer) Write(p []byte) (int, error) {
+	if l.buf.Len()+len(p) > maxOutput {
 		return 0, errTooLarge
 	}
-	return o.b.Write(p)
+	return l.buf.Write(p)
 }

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/template"
 )
 
-func task() *cluster.Task {
+func newTask() *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
 	t.ID, t.ServiceID, t.NodeID, t.Slot = "t1", "s1", "n1", 3
 	t.Labels = map[string]string{"tier": "front"}
@@ -56,14 +56,14 @@ func files() template.Files {
 }
 
 func TestContainer(t *testing.T) {
-	in := task()
+	in := newTask()
 	before := in.Clone()
 	got, err := template.Container(in, node)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	want := *task().Spec.ContainerSpec
+	want := *newTask().Spec.ContainerSpec
 	want.Env = []string{"NAME=web.3.t1", "PLAIN=x", "UNSET"}
 	want.Hostname = "host1-3"
 	want.Mounts = []mount.Mount{{
@@ -95,12 +95,12 @@ func TestPayloads(t *testing.T) {
 		`{{range $k, $v := .Service.Labels}}{{$k}}={{$v}};{{end}}`:                                         "tier=front;",
 		`{{join "-" "a" "b"}} {{printf "%05d" 7}} {{if eq .Task.Slot "3"}}third{{else}}other{{end}}`:       "a-b 00007 third",
 	} {
-		got, err := template.Config(task(), node, files(), []byte(text))
+		got, err := template.Config(newTask(), node, files(), []byte(text))
 		if err != nil || string(got) != want {
 			t.Errorf("%s gives %q, %v", text, got, err)
 		}
 
-		if got, err = template.Secret(task(), node, files(), []byte(text)); err != nil || string(got) != want {
+		if got, err = template.Secret(newTask(), node, files(), []byte(text)); err != nil || string(got) != want {
 			t.Errorf("as a secret %s gives %q, %v", text, got, err)
 		}
 	}
@@ -122,7 +122,7 @@ func TestTemplatesThatCannotBe(t *testing.T) {
 		"a width of an argument": {`{{printf "%*d" 999999 1}}`, "printf"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := template.Config(task(), node, files(), []byte(c.text))
+			_, err := template.Config(newTask(), node, files(), []byte(c.text))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
@@ -153,13 +153,17 @@ func doubling() string {
 }
 
 func TestErrorsShowNoSecret(t *testing.T) {
-	for _, text := range []string{`{{range secret "password"}}{{end}}`, `{{index (secret "password") 99}}`, `{{template (secret "password")}}`, `{{len (secret "password") | printf "%q"  | call}}`} {
-		_, err := template.Config(task(), node, files(), []byte(text))
+	for _, text := range []string{
+		`{{range secret "password"}}{{end}}`,
+		`{{index (secret "password") 99}}`,
+		`{{template (secret "password")}}`,
+		`{{len (secret "password") | printf "%q"  | call}}`} {
+		_, err := template.Config(newTask(), node, files(), []byte(text))
 		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", text, err)
 		}
 
-		_, err = template.Secret(task(), node, files(), []byte("top "+text+" {{ secretstuff"))
+		_, err = template.Secret(newTask(), node, files(), []byte("top "+text+" {{ secretstuff"))
 		if err == nil || strings.Contains(err.Error(), "stuff") {
 			t.Errorf("a secret that is no template: %v", err)
 		}
@@ -167,13 +171,19 @@ func TestErrorsShowNoSecret(t *testing.T) {
 }
 
 func FuzzPayload(f *testing.F) {
-	for _, s := range []string{`{{.Service.Name}}`, `{{env "NAME"}}{{secret "password"}}`, `{{range 9}}{{.}}{{end}}`, doubling(), `{{with $x := print "a"}}{{$x}}{{end}}`, `{{block "a" .}}{{break}}{{end}}`} {
+	for _, s := range []string{
+		`{{.Service.Name}}`,
+		`{{env "NAME"}}{{secret "password"}}`,
+		`{{range 9}}{{.}}{{end}}`,
+		doubling(),
+		`{{with $x := print "a"}}{{$x}}{{end}}`,
+		`{{block "a" .}}{{break}}{{end}}`} {
 		f.Add([]byte(s))
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		a, errA := template.Config(task(), node, files(), text)
-		b, errB := template.Secret(task(), node, files(), text)
+		a, errA := template.Config(newTask(), node, files(), text)
+		b, errB := template.Secret(newTask(), node, files(), text)
 		if (errA == nil) != (errB == nil) || !bytes.Equal(a, b) && errA == nil {
 			t.Fatalf("%q: %q, %v and %q, %v", text, a, errA, b, errB)
 		}

@@ -13,51 +13,54 @@ import (
 const (
 	// maxOutput is how many bytes a template, or a function in one, may give.
 	maxOutput = 4 << 20
-	// maxWork is how many steps a template may take. A step is a run through a block, or 64 bytes of a function's result.
-	maxWork = 1 << 16
+	// maxSteps is how many steps a template may take. A step is a run through a block, or 64 bytes of a function's result.
+	maxSteps = 1 << 16
 	// maxFormat is the longest format of printf, and maxWidth the most digits of a width in it.
-	maxFormat, maxWidth = 64 << 10, 4
+	maxFormat = 64 << 10
+	// maxWidthDigits limits the digits of a width or precision in a printf format.
+	maxWidthDigits = 4
 )
 
 var (
-	errTooLarge = fmt.Errorf("the template gives more than %d bytes", maxOutput)
-	errTooMuch  = fmt.Errorf("the template takes more than %d steps", maxWork)
-	errWidth    = errors.New("printf: the format is too long or has too wide a field")
+	errTooLarge     = fmt.Errorf("the template gives more than %d bytes", maxOutput)
+	errTooManySteps = fmt.Errorf("the template takes more than %d steps", maxSteps)
+	errWidth        = errors.New("printf: the format is too long or has too wide a field")
 )
 
-// work is what a template may still do.
-type work struct{ left int }
+// budget is what a template may still do.
+type budget struct{ left int }
 
-func (w *work) spend(n int) error {
-	if w.left -= n; w.left < 0 {
-		return errTooMuch
+func (b *budget) spend(n int) error {
+	if b.left -= n; b.left < 0 {
+		return errTooManySteps
 	}
 	return nil
 }
 
 // step counts one run through a block.
-func (w *work) step() (string, error) { return "", w.spend(1) }
+func (b *budget) step() (string, error) { return "", b.spend(1) }
 
-func (w *work) result(s string) (string, error) {
+func (b *budget) chargeResult(s string) (string, error) {
 	if len(s) > maxOutput {
 		return "", errTooLarge
 	}
-	return s, w.spend(len(s) / 64)
+	return s, b.spend(len(s) / 64)
 }
 
 // functions are Swarm's join, text/template's functions that make text, with their results counted, and the step.
-func (w *work) functions() template.FuncMap {
+func (b *budget) functions() template.FuncMap {
 	counted := func(f func(...any) string) func(...any) (string, error) {
-		return func(args ...any) (string, error) { return w.result(f(args...)) }
+		return func(args ...any) (string, error) { return b.chargeResult(f(args...)) }
 	}
+
 	return template.FuncMap{
-		"shoalStep": w.step,
+		"shoalStep": b.step,
 		"join": func(s ...string) (string, error) {
 			if len(s) == 0 {
 				return "", nil
 			}
 
-			return w.result(strings.Join(s[1:], s[0]))
+			return b.chargeResult(strings.Join(s[1:], s[0]))
 		},
 		"print":    counted(fmt.Sprint),
 		"println":  counted(fmt.Sprintln),
@@ -65,55 +68,57 @@ func (w *work) functions() template.FuncMap {
 		"js":       counted(template.JSEscaper),
 		"urlquery": counted(template.URLQueryEscaper),
 		"printf": func(format string, args ...any) (string, error) {
-			if !narrow(format) {
+			if !isSafeFormat(format) {
 				return "", errWidth
 			}
 
-			return w.result(fmt.Sprintf(format, args...))
+			return b.chargeResult(fmt.Sprintf(format, args...))
 		},
 	}
 }
 
-// narrow says whether a format makes little text of little: no width comes from an argument or has many digits.
-func narrow(format string) bool {
+// isSafeFormat says whether a format makes little text of little: no width comes from an argument or has many digits.
+func isSafeFormat(format string) bool {
 	if len(format) > maxFormat {
 		return false
 	}
 
-	digits, in := 0, false
+	digits := 0
+	inVerb := false
 	for _, c := range format {
 		switch {
 		case c == '%':
-			in, digits = !in, 0
-		case !in:
+			inVerb = !inVerb
+			digits = 0
+		case !inVerb:
 		case c == '*':
 			return false
 		case c >= '0' && c <= '9':
-			if digits++; digits > maxWidth {
+			if digits++; digits > maxWidthDigits {
 				return false
 			}
 		case strings.ContainsRune("+-# .[]", c):
 			digits = 0
 		default:
-			in = false
+			inVerb = false
 		}
 	}
 
 	return true
 }
 
-// count has every block of the template begin with a step.
-func (w *work) count(t *template.Template) {
-	probe := template.Must(template.New("").Funcs(template.FuncMap{"shoalStep": w.step}).Parse("{{shoalStep}}"))
+// instrument has every block of the template begin with a step.
+func (b *budget) instrument(t *template.Template) {
+	probe := template.Must(template.New("").Funcs(template.FuncMap{"shoalStep": b.step}).Parse("{{shoalStep}}"))
 	step := probe.Root.Nodes[0]
 	for _, d := range t.Templates() {
 		if d.Tree != nil && d.Root != nil {
-			countList(d.Root, step)
+			instrumentList(d.Root, step)
 		}
 	}
 }
 
-func countList(l *parse.ListNode, step parse.Node) {
+func instrumentList(l *parse.ListNode, step parse.Node) {
 	if l == nil {
 		return
 	}
@@ -121,14 +126,14 @@ func countList(l *parse.ListNode, step parse.Node) {
 	for _, n := range l.Nodes {
 		switch n := n.(type) {
 		case *parse.IfNode:
-			countList(n.List, step)
-			countList(n.ElseList, step)
+			instrumentList(n.List, step)
+			instrumentList(n.ElseList, step)
 		case *parse.RangeNode:
-			countList(n.List, step)
-			countList(n.ElseList, step)
+			instrumentList(n.List, step)
+			instrumentList(n.ElseList, step)
 		case *parse.WithNode:
-			countList(n.List, step)
-			countList(n.ElseList, step)
+			instrumentList(n.List, step)
+			instrumentList(n.ElseList, step)
 		}
 	}
 

@@ -26,12 +26,12 @@ const (
 	// node's kernel holds a newer version, which nothing in the store says.
 	KeyHeld reconcile.Key = "held"
 
-	serviceKey reconcile.Key = "service/" // + ID: the endpoint
-	claimKey   reconcile.Key = "claim/"   // + ID: is the claim still in use?
+	serviceKeyPrefix reconcile.Key = "service/" // + ID: the endpoint
+	claimKeyPrefix   reconcile.Key = "claim/"   // + ID: is the claim still in use?
 )
 
-// pollReleased is how often the nodes are asked whether they have let go; nothing in the store says when they did.
-const pollReleased = 500 * time.Millisecond
+// releasePollInterval is how often the nodes are asked whether they have let go; nothing in the store says when they did.
+const releasePollInterval = 500 * time.Millisecond
 
 // Planner plans addresses and ports.
 type Planner struct{}
@@ -57,7 +57,7 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 
 		return []reconcile.Key{keyNodes, keyTasks}
 	case cluster.KindClaim:
-		if !releasable(e.ID) {
+		if !needsDeferredRelease(e.ID) {
 			return nil
 		}
 
@@ -69,7 +69,7 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 			return []reconcile.Key{keyReleased}
 		}
 
-		return []reconcile.Key{claimKey + reconcile.Key(e.ID)} // its owner may have gone at the same time
+		return []reconcile.Key{claimKeyPrefix + reconcile.Key(e.ID)} // its owner may have gone at the same time
 	}
 
 	return nil
@@ -80,7 +80,7 @@ func serviceKeys(e store.Event) []reconcile.Key {
 	s, _ := e.New.(*cluster.Service)
 	var keys []reconcile.Key
 	if s != nil {
-		keys = append(keys, serviceKey+reconcile.Key(e.ID))
+		keys = append(keys, serviceKeyPrefix+reconcile.Key(e.ID))
 	}
 
 	if old == nil {
@@ -89,13 +89,13 @@ func serviceKeys(e store.Event) []reconcile.Key {
 
 	for _, v := range old.Endpoint.VirtualIPs {
 		if s == nil || !slices.Contains(s.Endpoint.VirtualIPs, v) {
-			keys = append(keys, claimKey+reconcile.Key(cluster.ClaimAddr(v.NetworkID, v.Addr.Addr())))
+			keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimAddr(v.NetworkID, v.Addr.Addr())))
 		}
 	}
 
 	if s == nil {
 		for _, p := range old.Endpoint.Ports {
-			keys = append(keys, claimKey+reconcile.Key(cluster.ClaimPort(string(p.Protocol), p.PublishedPort)))
+			keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimPort(string(p.Protocol), p.PublishedPort)))
 		}
 	}
 
@@ -106,7 +106,7 @@ func taskKeys(e store.Event) []reconcile.Key {
 	old, _ := e.Old.(*cluster.Task)
 	t, _ := e.New.(*cluster.Task)
 	var keys []reconcile.Key
-	if t != nil && waiting(t) && (old == nil || !waiting(old)) {
+	if t != nil && needsAllocation(t) && (old == nil || !needsAllocation(old)) {
 		keys = append(keys, keyTasks)
 	}
 
@@ -117,7 +117,7 @@ func taskKeys(e store.Event) []reconcile.Key {
 	if old != nil && (t == nil || t.Ended() && !old.Ended()) {
 		for _, a := range old.NetworksAttachments {
 			for _, p := range a.Addresses {
-				keys = append(keys, claimKey+reconcile.Key(cluster.ClaimAddr(a.Network.ID, p.Addr())))
+				keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimAddr(a.Network.ID, p.Addr())))
 			}
 		}
 	}
@@ -135,13 +135,13 @@ func nodeKeys(e store.Event) []reconcile.Key {
 	}
 
 	old := e.Old.(*cluster.Node)
-	keys := []reconcile.Key{claimKey + reconcile.Key(cluster.ClaimNodeIndex(old.Index))}
+	keys := []reconcile.Key{claimKeyPrefix + reconcile.Key(cluster.ClaimNodeIndex(old.Index))}
 	// The claim's ID has the network's, which the node does not know; there is one per node, so look at all.
 	return append(keys, keyReleased)
 }
 
-// releasable says whether a claim is given back only when nodes have let go of it.
-func releasable(id string) bool {
+// needsDeferredRelease says whether a claim is given back only when nodes have let go of it.
+func needsDeferredRelease(id string) bool {
 	return strings.HasPrefix(id, "addr/") || strings.HasPrefix(id, "index/")
 }
 
@@ -149,12 +149,12 @@ func releasable(id string) bool {
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	keys := []reconcile.Key{keyNodes, keyTasks, keyReleased, KeyHeld}
 	for s := range store.List[*cluster.Service](snap) {
-		keys = append(keys, serviceKey+reconcile.Key(s.ID))
+		keys = append(keys, serviceKeyPrefix+reconcile.Key(s.ID))
 	}
 
 	for _, prefix := range []string{"addr/", "index/", "port/"} {
 		for c := range store.Prefix[*cluster.Claim](snap, prefix) {
-			keys = append(keys, claimKey+reconcile.Key(c.ID))
+			keys = append(keys, claimKeyPrefix+reconcile.Key(c.ID))
 		}
 	}
 
@@ -174,10 +174,10 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return planHeld(snap, env)
 	}
 
-	if id, ok := strings.CutPrefix(string(key), string(serviceKey)); ok {
+	if id, ok := strings.CutPrefix(string(key), string(serviceKeyPrefix)); ok {
 		return planService(snap, id)
 	}
-	if id, ok := strings.CutPrefix(string(key), string(claimKey)); ok {
+	if id, ok := strings.CutPrefix(string(key), string(claimKeyPrefix)); ok {
 		return planClaim(snap, id)
 	}
 

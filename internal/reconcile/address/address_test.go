@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func ingress(s *plantest.Swarm, subnet string) {
+func putIngress(s *plantest.Swarm, subnet string) {
 	s.Helper()
 	n := &cluster.Network{}
 	n.ID = "ing"
@@ -34,7 +34,7 @@ func publish(published uint32) func(*cluster.Service) {
 	}
 }
 
-func task(s *plantest.Swarm, service string) *cluster.Task {
+func putTask(s *plantest.Swarm, service string) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{}
 	t.ID, t.ServiceID, t.Slot = s.NewID(), service, 1
@@ -43,20 +43,20 @@ func task(s *plantest.Swarm, service string) *cluster.Task {
 	return t
 }
 
-func get(s *plantest.Swarm, t *cluster.Task) *cluster.Task {
+func reload(s *plantest.Swarm, t *cluster.Task) *cluster.Task {
 	return plantest.Get[*cluster.Task](s, t.ID)
 }
 
 func TestTasks(t *testing.T) {
 	s := plantest.New(t)
-	ingress(s, "10.0.0.0/24")
+	putIngress(s, "10.0.0.0/24")
 	s.Service("web", 1, publish(8080))
 	s.Service("job", 1)
-	web, job := task(s, "web"), task(s, "job")
-	stopped := task(s, "web")
+	web, job := putTask(s, "web"), putTask(s, "job")
+	stopped := putTask(s, "web")
 	plantest.Change(s, stopped.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateRemove })
 	s.Settle(address.Planner{})
-	w := get(s, web)
+	w := reload(s, web)
 	addr := w.Address("ing")
 	if w.Status.State != swarm.TaskStatePending || w.Status.Message != "pending task scheduling" || !netip.MustParsePrefix("10.0.0.0/24").Contains(addr) {
 		t.Errorf("%+v %v", w.Status, addr)
@@ -70,17 +70,17 @@ func TestTasks(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 
-	if j := get(s, job); j.Status.State != swarm.TaskStatePending || j.NetworksAttachments != nil {
+	if j := reload(s, job); j.Status.State != swarm.TaskStatePending || j.NetworksAttachments != nil {
 		t.Errorf("a task that publishes nothing: %+v", j)
 	}
 
-	if x := get(s, stopped); x.Status.State != swarm.TaskStateNew {
+	if x := reload(s, stopped); x.Status.State != swarm.TaskStateNew {
 		t.Errorf("a task that is to go: %+v", x.Status)
 	}
 }
 
-// attachment is a container of node n1 that asks for an address on a network.
-func attachment(s *plantest.Swarm, network, asked string) *cluster.Task {
+// putAttachment is a container of node n1 that asks for an address on a network.
+func putAttachment(s *plantest.Swarm, network, asked string) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{ServiceName: "box"}
 	t.ID, t.NodeID = s.NewID(), "n1"
@@ -110,19 +110,19 @@ func TestAttachments(t *testing.T) {
 	}, {Subnet: netip.MustParsePrefix("fd07::/64")}}}
 	s.Put(n)
 	var p address.Planner
-	any, outside := attachment(s, "team", ""), attachment(s, "team", "10.7.0.9")
+	dynamic, outside := putAttachment(s, "team", ""), putAttachment(s, "team", "10.7.0.9")
 	s.Settle(p)
-	if k := get(s, any); k.Status.State != swarm.TaskStateRunning || k.RunningAt.IsZero() || !netip.MustParsePrefix("10.7.0.128/25").Contains(k.Address("team")) {
+	if k := reload(s, dynamic); k.Status.State != swarm.TaskStateRunning || k.RunningAt.IsZero() || !netip.MustParsePrefix("10.7.0.128/25").Contains(k.Address("team")) {
 		t.Errorf("%+v %v", k.Status, k.Address("team"))
 	}
 
-	if k := get(s, outside); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
+	if k := reload(s, outside); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
 		t.Errorf("an address outside of the range: %+v", k)
 	}
 
-	six := attachment(s, "team", "fd07::9")
+	six := putAttachment(s, "team", "fd07::9")
 	s.Settle(p)
-	if k := get(s, six); k.Address6("team") != netip.MustParseAddr("fd07::9") || !k.Address("team").IsValid() {
+	if k := reload(s, six); k.Address6("team") != netip.MustParseAddr("fd07::9") || !k.Address("team").IsValid() {
 		t.Errorf("an address of IPv6: %+v", k)
 	}
 
@@ -131,9 +131,9 @@ func TestAttachments(t *testing.T) {
 		"10.7.0.9": "Address already in use", "10.7.0.1": "Address already in use", "10.7.0.0": "no configured subnet contains IP address 10.7.0.0",
 		"10.7.0.255": "no configured subnet contains IP address 10.7.0.255", "10.8.0.1": "no configured subnet contains IP address 10.8.0.1",
 	} {
-		k := attachment(s, "team", asked)
+		k := putAttachment(s, "team", asked)
 		s.Settle(p)
-		if got := get(s, k).Status; got.State != swarm.TaskStateNew || got.Err != want {
+		if got := reload(s, k).Status; got.State != swarm.TaskStateNew || got.Err != want {
 			t.Errorf("%s: %+v", asked, got)
 		}
 
@@ -142,19 +142,19 @@ func TestAttachments(t *testing.T) {
 
 	// One that was just given back is waited for.
 	s.Holds["n1"] = 0
-	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(get(s, outside))); return nil }); err != nil {
+	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(reload(s, outside))); return nil }); err != nil {
 		t.Fatal(err)
 	}
 
-	again := attachment(s, "team", "10.7.0.9")
+	again := putAttachment(s, "team", "10.7.0.9")
 	s.Settle(p)
-	if got := get(s, again).Status; got.State != swarm.TaskStateNew || got.Err != "" {
+	if got := reload(s, again).Status; got.State != swarm.TaskStateNew || got.Err != "" {
 		t.Errorf("while a node holds the address: %+v", got)
 	}
 
 	s.Holds["n1"] = s.Store.Index()
 	s.Settle(p)
-	if k := get(s, again); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
+	if k := reload(s, again); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
 		t.Errorf("%+v", k)
 	}
 }
@@ -162,22 +162,22 @@ func TestAttachments(t *testing.T) {
 func TestWhatTasksWaitFor(t *testing.T) {
 	s := plantest.New(t)
 	s.Service("web", 1, publish(8080))
-	a := task(s, "web")
+	a := putTask(s, "web")
 	s.Settle(address.Planner{})
-	if got := get(s, a).Status; got.State != swarm.TaskStateNew || got.Err != "service needs ingress network, but no ingress network is present" {
+	if got := reload(s, a).Status; got.State != swarm.TaskStateNew || got.Err != "service needs ingress network, but no ingress network is present" {
 		t.Errorf("%+v", got)
 	}
 
-	ingress(s, "10.0.0.0/29") // five addresses besides the gateway
+	putIngress(s, "10.0.0.0/29") // five addresses besides the gateway
 	var ts []*cluster.Task
 	for range 5 {
-		ts = append(ts, task(s, "web"))
+		ts = append(ts, putTask(s, "web"))
 	}
 
 	s.Settle(address.Planner{})
 	waiting := 0
 	for _, k := range append(ts, a) {
-		k = get(s, k)
+		k = reload(s, k)
 		if k.Status.State == swarm.TaskStateNew {
 			waiting++
 			if k.Status.Err != "could not find an available IP in subnet 10.0.0.0/29 of network ingress" {
@@ -195,15 +195,15 @@ func TestWhatTasksWaitFor(t *testing.T) {
 
 func TestAnAddressIsReusedOnlyWhenNobodyRoutesToIt(t *testing.T) {
 	s := plantest.New(t)
-	ingress(s, "10.0.0.0/24")
+	putIngress(s, "10.0.0.0/24")
 	s.Service("web", 1, publish(8080))
 	s.Node("a")
 	s.Node("b")
 	s.Node("down", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
-	k := task(s, "web")
+	k := putTask(s, "web")
 	var p address.Planner
 	s.Settle(p)
-	id := cluster.ClaimAddr("ing", get(s, k).Address("ing"))
+	id := cluster.ClaimAddr("ing", reload(s, k).Address("ing"))
 	plantest.Change(s, k.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "a", swarm.TaskStateRunning })
 	s.Settle(p)
 	if c := plantest.Get[*cluster.Claim](s, id); c.ReleasedAt != 0 {
@@ -240,7 +240,7 @@ func TestNodes(t *testing.T) {
 		t.Errorf("%d %v", n.Index, n.IngressAddr)
 	}
 
-	ingress(s, "10.0.0.0/24")
+	putIngress(s, "10.0.0.0/24")
 	s.Node("b")
 	s.Node("c")
 	s.Settle(p)
@@ -339,7 +339,7 @@ func TestAddressesAreUnique(t *testing.T) {
 		s := plantest.New(t)
 		bits := rapid.IntRange(26, 30).Draw(rt, "bits")
 		subnet := netip.MustParsePrefix(fmt.Sprintf("10.9.8.0/%d", bits))
-		ingress(s, subnet.String())
+		putIngress(s, subnet.String())
 		s.Service("web", 1, publish(8080))
 		s.Node("n")
 		var p address.Planner
@@ -348,10 +348,10 @@ func TestAddressesAreUnique(t *testing.T) {
 		for range rapid.IntRange(1, 30).Draw(rt, "steps") {
 			if rapid.Bool().Draw(rt, "more") || len(ts) == 0 {
 				for range rapid.IntRange(1, 20).Draw(rt, "tasks") {
-					ts = append(ts, task(s, "web"))
+					ts = append(ts, putTask(s, "web"))
 				}
 			} else {
-				k := get(s, ts[rapid.IntRange(0, len(ts)-1).Draw(rt, "which")])
+				k := reload(s, ts[rapid.IntRange(0, len(ts)-1).Draw(rt, "which")])
 				if !k.Ended() {
 					plantest.Change(s, k.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "n", swarm.TaskStateFailed })
 				}
@@ -362,7 +362,7 @@ func TestAddressesAreUnique(t *testing.T) {
 			seen := map[netip.Addr]string{plantest.Get[*cluster.Node](s, "n").IngressAddr: "n"}
 			live, waiting := 0, 0
 			for _, k := range ts {
-				k = get(s, k)
+				k = reload(s, k)
 				a := k.Address("ing")
 				switch {
 				case k.Ended():
@@ -390,7 +390,7 @@ func BenchmarkTasks(b *testing.B) {
 	for _, n := range []int{1, 1000} {
 		b.Run(fmt.Sprintf("%dtasks/60000taken", n), func(b *testing.B) {
 			s := plantest.New(b)
-			ingress(s, "10.0.0.0/16")
+			putIngress(s, "10.0.0.0/16")
 			s.Service("web", 1, publish(8080))
 			base := netip.MustParseAddr("10.0.0.2")
 			for chunk := range 60 {
@@ -410,7 +410,7 @@ func BenchmarkTasks(b *testing.B) {
 			}
 
 			for range n {
-				task(s, "web")
+				putTask(s, "web")
 			}
 
 			var p address.Planner
@@ -428,7 +428,7 @@ func BenchmarkTasks(b *testing.B) {
 // TestNodesMoveToANewRoutingMesh gives nodes addresses on the one that comes after another.
 func TestNodesMoveToANewRoutingMesh(t *testing.T) {
 	s := plantest.New(t)
-	ingress(s, "10.0.0.0/24")
+	putIngress(s, "10.0.0.0/24")
 	s.Node("a")
 	var p address.Planner
 	s.Settle(p)

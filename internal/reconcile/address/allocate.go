@@ -21,8 +21,8 @@ const (
 	lastPort  = 32767
 )
 
-// waiting says whether the task waits for what this planner gives.
-func waiting(t *cluster.Task) bool {
+// needsAllocation says whether the task waits for what this planner gives.
+func needsAllocation(t *cluster.Task) bool {
 	return t.Status.State == swarm.TaskStateNew && t.WantsToRun()
 }
 
@@ -31,11 +31,11 @@ func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	a := &allocator{snap: snap, publishes: map[string]bool{}, pools: map[string][]*pool{}}
 	for t := range env.Waiting(snap, swarm.TaskStateNew) {
-		if !waiting(t) {
+		if !needsAllocation(t) {
 			continue
 		}
 
-		g, problem := a.task(t, env)
+		g, problem := a.allocateTask(t, env)
 		if problem != "" {
 			plan.Reasons = append(plan.Reasons, fmt.Sprintf("task %s: %s", t.ID, problem))
 		}
@@ -53,28 +53,28 @@ type allocator struct {
 	snap      *store.Snapshot
 	publishes map[string]bool    // by service ID
 	pools     map[string][]*pool // by network ID
-	soon      bool               // the address that was asked for last is about to be free
+	freeSoon  bool               // the address that was asked for last is about to be free
 }
 
-// task plans one task, or says why it cannot.
-func (a *allocator) task(t *cluster.Task, env reconcile.Env) (g store.Group, problem string) {
-	a.soon = false
+// allocateTask plans one task, or says why it cannot.
+func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Group, problem string) {
+	a.freeSoon = false
 	c := cluster.Fork(t)
 	pending := swarm.TaskStatus{State: swarm.TaskStatePending, Message: "pending task scheduling", Timestamp: env.Now}
 	if t.Attaches() { // its node has the container, and waits for the address only
 		pending.State, pending.Message = swarm.TaskStateRunning, "attached"
 	}
 
-	networks, problem := a.networks(t)
+	networks, problem := a.requiredNetworks(t)
 	if problem == "" && len(networks) == 0 {
 		c.Status = pending
 		return store.Group{Why: "needs no address", Changes: []store.Change{store.PutState(c)}}, ""
 	}
 
 	var claims []store.Change
-	var got []string
+	var allocated []string
 	for _, n := range networks {
-		addrs, why := a.addresses(n, t.ID, t.Asked, t.Asked6)
+		addrs, why := a.allocateAddrs(n, t.ID, t.Asked, t.Asked6)
 		if why != "" {
 			problem = why
 			break
@@ -85,7 +85,7 @@ func (a *allocator) task(t *cluster.Task, env reconcile.Env) (g store.Group, pro
 			Addresses: addrs,
 		})
 		for _, p := range addrs {
-			got = append(got, p.Addr().String())
+			allocated = append(allocated, p.Addr().String())
 			claims = append(claims, store.Create(&cluster.Claim{
 				ID:        cluster.ClaimAddr(n.ID, p.Addr()),
 				Owner:     t.ID,
@@ -95,7 +95,7 @@ func (a *allocator) task(t *cluster.Task, env reconcile.Env) (g store.Group, pro
 	}
 
 	if problem != "" {
-		if t.Status.Err == problem || a.soon {
+		if t.Status.Err == problem || a.freeSoon {
 			return store.Group{}, problem
 		}
 
@@ -106,14 +106,14 @@ func (a *allocator) task(t *cluster.Task, env reconcile.Env) (g store.Group, pro
 
 	c.SetStatus(pending, env.Now)
 	return store.Group{
-		Why:     "gets address " + strings.Join(got, ", "),
+		Why:     "gets address " + strings.Join(allocated, ", "),
 		Changes: append([]store.Change{store.PutBoth(c)}, claims...),
 	}, ""
 }
 
-// networks are the networks that the task needs an address on: the routing mesh first.
-func (a *allocator) networks(t *cluster.Task) (list []*cluster.Network, problem string) {
-	if a.published(t.ServiceID) {
+// requiredNetworks are the networks that the task needs an address on: the routing mesh first.
+func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, problem string) {
+	if a.publishesOnMesh(t.ServiceID) {
 		n, ok := a.snap.IngressNetwork()
 		if !ok {
 			return nil, "service needs ingress network, but no ingress network is present"
@@ -134,7 +134,7 @@ func (a *allocator) networks(t *cluster.Task) (list []*cluster.Network, problem 
 	return list, ""
 }
 
-func (a *allocator) published(serviceID string) bool {
+func (a *allocator) publishesOnMesh(serviceID string) bool {
 	v, ok := a.publishes[serviceID]
 	if !ok {
 		svc, found := store.Get[*cluster.Service](a.snap, serviceID)
@@ -144,73 +144,73 @@ func (a *allocator) published(serviceID string) bool {
 	return v
 }
 
-// addresses gives out an address of each family of the network, that of IPv4 first, for a task or a service: those that are asked
+// allocateAddrs gives out an address of each family of the network, that of IPv4 first, for a task or a service: those that are asked
 // for, if any are.
-func (a *allocator) addresses(n *cluster.Network, owner string, asked4, asked6 netip.Addr) (got []netip.Prefix, problem string) {
+func (a *allocator) allocateAddrs(n *cluster.Network, owner string, requested4, requested6 netip.Addr) (allocated []netip.Prefix, problem string) {
 	pools, ok := a.pools[n.ID]
 	if !ok {
 		pools = newPools(a.snap, n)
 		a.pools[n.ID] = pools
 	}
 
-	families := []netip.Addr{asked4, asked6}
+	families := []netip.Addr{requested4, requested6}
 	if n.Spec.Ingress { // there an address of IPv6 follows from each of IPv4, see network.Twin
 		families = families[:1]
 	}
 
-	for i, asked := range families {
+	for i, requested := range families {
 		bits := []int{32, 128}[i]
-		var of []*pool
+		var familyPools []*pool
 		for _, p := range pools {
 			if p.prefix.Addr().BitLen() == bits {
-				of = append(of, p)
+				familyPools = append(familyPools, p)
 			}
 		}
 
-		if len(of) == 0 {
-			if asked.IsValid() {
-				return nil, fmt.Sprintf("no configured subnet contains IP address %s", asked)
+		if len(familyPools) == 0 {
+			if requested.IsValid() {
+				return nil, fmt.Sprintf("no configured subnet contains IP address %s", requested)
 			}
 
 			continue
 		}
 
-		if asked.IsValid() {
-			p := of[max(0, slices.IndexFunc(of, func(p *pool) bool { return p.prefix.Contains(asked) }))]
-			if problem, a.soon = p.take(asked); problem != "" {
+		if requested.IsValid() {
+			p := familyPools[max(0, slices.IndexFunc(familyPools, func(p *pool) bool { return p.prefix.Contains(requested) }))]
+			if problem, a.freeSoon = p.allocateExact(requested); problem != "" {
 				return nil, problem
 			}
 
-			got = append(got, netip.PrefixFrom(asked, p.prefix.Bits()))
+			allocated = append(allocated, netip.PrefixFrom(requested, p.prefix.Bits()))
 			continue
 		}
 
-		p, addr := anyOf(of, owner)
+		p, addr := allocateFromAny(familyPools, owner)
 		if p == nil {
-			return nil, fmt.Sprintf("could not find an available IP in subnet %s of network %s", prefixes(of), n.Spec.Name)
+			return nil, fmt.Sprintf("could not find an available IP in subnet %s of network %s", joinPrefixes(familyPools), n.Spec.Name)
 		}
 
-		got = append(got, netip.PrefixFrom(addr, p.prefix.Bits()))
+		allocated = append(allocated, netip.PrefixFrom(addr, p.prefix.Bits()))
 	}
 
-	if len(got) == 0 {
+	if len(allocated) == 0 {
 		return nil, fmt.Sprintf("network %s has no subnet to take an address from", n.Spec.Name)
 	}
 
-	return got, ""
+	return allocated, ""
 }
 
-// anyOf gives out an address of the first pool that has one.
-func anyOf(pools []*pool, owner string) (*pool, netip.Addr) {
+// allocateFromAny gives out an address of the first pool that has one.
+func allocateFromAny(pools []*pool, owner string) (*pool, netip.Addr) {
 	for _, p := range pools {
-		if addr, ok := p.next(owner); ok {
+		if addr, ok := p.allocateFor(owner); ok {
 			return p, addr
 		}
 	}
 	return nil, netip.Addr{}
 }
 
-func prefixes(pools []*pool) string {
+func joinPrefixes(pools []*pool) string {
 	var out []string
 	for _, p := range pools {
 		out = append(out, p.prefix.String())
@@ -234,13 +234,14 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 	var p *pool
 	ingress, ok := snap.IngressNetwork()
 	if ok {
-		p = newPool(snap, ingress)
+		p = newIPv4Pool(snap, ingress)
 	}
 
-	index, offset := uint32(1), uint32(0)
+	index := uint32(1)
+	offset := uint32(0)
 	for n := range store.List[*cluster.Node](snap) {
-		placed := p == nil || onIngress(snap, ingress.ID, n)
-		if n.Index != 0 && placed {
+		hasAddr := p == nil || hasMeshAddr(snap, ingress.ID, n)
+		if n.Index != 0 && hasAddr {
 			continue
 		}
 
@@ -267,8 +268,8 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 			}))
 		}
 
-		if !placed {
-			addr, ok := p.from(offset)
+		if !hasAddr {
+			addr, ok := p.allocateFrom(offset)
 			if ok {
 				offset = p.offset(addr) + 1
 				c.IngressAddr = addr
@@ -278,13 +279,16 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 					OwnerName: n.Description.Hostname,
 				}))
 			} else {
-				plan.Reasons = append(plan.Reasons, fmt.Sprintf("node %s: could not find an available IP in subnet %s of network %s", n.ID, p.prefix, ingress.Spec.Name))
+				plan.Reasons = append(plan.Reasons, fmt.Sprintf(
+					"node %s: could not find an available IP in subnet %s of network %s",
+					n.ID, p.prefix, ingress.Spec.Name))
 			}
 		}
 
 		if len(claims) > 0 {
 			plan.Groups = append(plan.Groups, store.Group{
-				Why: "node gets its number and address", Changes: append(claims, store.PutSpec(c)),
+				Why:     "node gets its number and address",
+				Changes: append(claims, store.PutSpec(c)),
 			})
 		}
 	}
@@ -292,9 +296,9 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 	return plan
 }
 
-// onIngress says whether the node has an address on this routing mesh, and not of one that was there before.
-func onIngress(snap *store.Snapshot, network string, n *cluster.Node) bool {
-	c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(network, n.IngressAddr))
+// hasMeshAddr says whether the node has an address on this routing mesh, and not of one that was there before.
+func hasMeshAddr(snap *store.Snapshot, networkID string, n *cluster.Node) bool {
+	c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(networkID, n.IngressAddr))
 	return n.IngressAddr.IsValid() && ok && c.Owner == n.ID
 }
 
@@ -311,10 +315,10 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	}
 
 	var plan reconcile.Plan
-	had := slices.Clone(svc.Endpoint.Ports)
+	previous := slices.Clone(svc.Endpoint.Ports)
 	var ports []swarm.PortConfig
 	var claims []store.Change
-	var given map[string]bool // claims not to ask for
+	var reserved map[string]bool // claims not to ask for
 	for _, p := range spec.Ports {
 		p = withDefaults(p)
 		if p.PublishedPort != 0 || p.PublishMode == swarm.PortConfigPublishModeHost {
@@ -323,37 +327,39 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 		}
 
 		// A port that was given before stays.
-		i := slices.IndexFunc(had, func(h swarm.PortConfig) bool {
-			h2 := h
-			h2.PublishedPort = 0
-			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(h.Protocol), h.PublishedPort))
-			return h2 == p && ok && c.Owner == svc.ID
+		i := slices.IndexFunc(previous, func(prev swarm.PortConfig) bool {
+			unassigned := prev
+			unassigned.PublishedPort = 0
+			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(prev.Protocol), prev.PublishedPort))
+			return unassigned == p && ok && c.Owner == svc.ID
 		})
 		if i >= 0 {
-			ports = append(ports, had[i])
-			had = slices.Delete(had, i, i+1)
+			ports = append(ports, previous[i])
+			previous = slices.Delete(previous, i, i+1)
 			continue
 		}
 
-		if given == nil {
-			given = hostPorts(snap)
+		if reserved == nil {
+			reserved = hostPortClaimIDs(snap)
 		}
 
-		port, ok := freePort(snap, svc.ID, p, given)
+		port, ok := findFreePort(snap, svc.ID, p, reserved)
 		if !ok {
-			plan.Reasons = append(plan.Reasons, fmt.Sprintf("service %s: no %s port between %d and %d is free", svc.Spec.Name, p.Protocol, firstPort, lastPort))
+			plan.Reasons = append(plan.Reasons, fmt.Sprintf("service %s: no %s port between %d and %d is free",
+				svc.Spec.Name, p.Protocol, firstPort, lastPort))
 			continue
 		}
 
 		p.PublishedPort = port
 		id := cluster.ClaimPort(string(p.Protocol), port)
-		given[id] = true
+		reserved[id] = true
 		claims = append(claims, store.Create(&cluster.Claim{ID: id, Owner: svc.ID, OwnerName: svc.Spec.Name}))
 		ports = append(ports, p)
 	}
 
-	vips, more, problems := virtualIPs(snap, svc, spec.Mode)
-	claims, plan.Reasons = append(claims, more...), append(plan.Reasons, problems...)
+	vips, vipClaims, problems := allocateVIPs(snap, svc, spec.Mode)
+	claims = append(claims, vipClaims...)
+	plan.Reasons = append(plan.Reasons, problems...)
 	if len(plan.Reasons) > 0 || samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips) {
 		return plan
 	}
@@ -361,13 +367,14 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	c := svc.Clone().(*cluster.Service)
 	c.Endpoint.Spec, c.Endpoint.Ports, c.Endpoint.VirtualIPs = spec, ports, vips
 	changes := append(claims, store.PutState(c))
+
 	// Claims of ports that the service does not publish any more.
-	for _, h := range svc.Endpoint.Ports {
-		still := slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
-			return p.Protocol == h.Protocol && p.PublishedPort == h.PublishedPort
+	for _, prev := range svc.Endpoint.Ports {
+		stillPublished := slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
+			return p.Protocol == prev.Protocol && p.PublishedPort == prev.PublishedPort
 		})
-		old, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(h.Protocol), h.PublishedPort))
-		if !still && ok && old.Owner == svc.ID {
+		old, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(prev.Protocol), prev.PublishedPort))
+		if !stillPublished && ok && old.Owner == svc.ID {
 			changes = append(changes, store.Delete(old))
 		}
 	}
@@ -376,9 +383,9 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	return plan
 }
 
-// virtualIPs are the service's addresses on its networks, one of each of its families unless it is found by its tasks' addresses; those
+// allocateVIPs are the service's addresses on its networks, one of each of its families unless it is found by its tasks' addresses; those
 // that it has stay.
-func virtualIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.ResolutionMode) (vips []swarm.EndpointVirtualIP, claims []store.Change, problems []string) {
+func allocateVIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.ResolutionMode) (vips []swarm.EndpointVirtualIP, claims []store.Change, problems []string) {
 	if mode == swarm.ResolutionModeDNSRR {
 		return nil, nil, nil
 	}
@@ -390,18 +397,19 @@ func virtualIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.Resolutio
 			continue // its tasks say so
 		}
 
-		had := false
+		hasVIP := false
 		for _, v := range svc.Endpoint.VirtualIPs {
 			if v.NetworkID == id {
-				had, vips = true, append(vips, v)
+				hasVIP = true
+				vips = append(vips, v)
 			}
 		}
 
-		if had {
+		if hasVIP {
 			continue
 		}
 
-		addrs, problem := a.addresses(n, svc.ID, netip.Addr{}, netip.Addr{})
+		addrs, problem := a.allocateAddrs(n, svc.ID, netip.Addr{}, netip.Addr{})
 		if problem != "" {
 			problems = append(problems, fmt.Sprintf("service %s: %s", svc.Spec.Name, problem))
 			continue
@@ -435,9 +443,9 @@ func samePorts(e swarm.Endpoint, spec swarm.EndpointSpec, ports []swarm.PortConf
 	return e.Spec.Mode == spec.Mode && slices.Equal(e.Spec.Ports, spec.Ports) && slices.Equal(e.Ports, ports)
 }
 
-// hostPorts are the claims of the ports that services publish on their tasks' nodes: nobody has claimed them, but the
+// hostPortClaimIDs are the claims of the ports that services publish on their tasks' nodes: nobody has claimed them, but the
 // routing mesh cannot have them.
-func hostPorts(snap *store.Snapshot) map[string]bool {
+func hostPortClaimIDs(snap *store.Snapshot) map[string]bool {
 	taken := map[string]bool{}
 	for s := range store.List[*cluster.Service](snap) {
 		for _, p := range cluster.FixedHostPorts(cluster.HostPorts(s.Spec.EndpointSpec)) {
@@ -447,17 +455,18 @@ func hostPorts(snap *store.Snapshot) map[string]bool {
 	return taken
 }
 
-// freePort finds a port for the service; where it starts to look depends on the service and the port inside, so that
+// findFreePort finds a port for the service; where it starts to look depends on the service and the port inside, so that
 // two services planned at the same time rarely choose the same.
-func freePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, given map[string]bool) (uint32, bool) {
+func findFreePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, reserved map[string]bool) (uint32, bool) {
 	h := fnv.New32a()
 	fmt.Fprintf(h, "%s/%s/%d", serviceID, p.Protocol, p.TargetPort)
+
 	const n = lastPort - firstPort + 1
 	start := h.Sum32() % n
 	for i := range uint32(n) {
 		port := firstPort + (start+i)%n
 		id := cluster.ClaimPort(string(p.Protocol), port)
-		if given[id] {
+		if reserved[id] {
 			continue
 		}
 		if _, ok := store.Get[*cluster.Claim](snap, id); !ok {

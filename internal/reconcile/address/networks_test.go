@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func overlay(s *plantest.Swarm, id string, subnets ...string) {
+func putOverlay(s *plantest.Swarm, id string, subnets ...string) {
 	s.Helper()
 	n := &cluster.Network{}
 	n.ID, n.Spec.Name = id, id
@@ -24,7 +24,7 @@ func overlay(s *plantest.Swarm, id string, subnets ...string) {
 	s.Put(n)
 }
 
-func on(networks ...string) func(*cluster.Service) {
+func onNetworks(networks ...string) func(*cluster.Service) {
 	return func(v *cluster.Service) {
 		v.Spec.TaskTemplate.Networks = nil
 		for _, n := range networks {
@@ -33,8 +33,8 @@ func on(networks ...string) func(*cluster.Service) {
 	}
 }
 
-func taskOn(s *plantest.Swarm, service string, networks ...string) *cluster.Task {
-	t := task(s, service)
+func putTaskOn(s *plantest.Swarm, service string, networks ...string) *cluster.Task {
+	t := putTask(s, service)
 	plantest.Change(s, t.ID, func(t *cluster.Task) {
 		for _, n := range networks {
 			t.Spec.Networks = append(t.Spec.Networks, swarm.NetworkAttachmentConfig{Target: n})
@@ -46,31 +46,31 @@ func taskOn(s *plantest.Swarm, service string, networks ...string) *cluster.Task
 func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 	s := plantest.New(t)
 	var p address.Planner
-	ingress(s, "10.0.0.0/24")
-	overlay(s, "a", "10.1.0.0/24")
-	overlay(s, "b", "10.2.0.0/25")
-	s.Service("web", 1, publish(8080), on("a", "b"))
-	k := taskOn(s, "web", "a", "b")
-	host := taskOn(s, "quiet", "host")
-	lost := taskOn(s, "quiet", "gone")
+	putIngress(s, "10.0.0.0/24")
+	putOverlay(s, "a", "10.1.0.0/24")
+	putOverlay(s, "b", "10.2.0.0/25")
+	s.Service("web", 1, publish(8080), onNetworks("a", "b"))
+	task := putTaskOn(s, "web", "a", "b")
+	host := putTaskOn(s, "quiet", "host")
+	lost := putTaskOn(s, "quiet", "gone")
 	s.Settle(p)
-	got := get(s, k)
+	got := reload(s, task)
 	if len(got.NetworksAttachments) != 3 || got.NetworksAttachments[0].Network.ID != "ing" {
 		t.Fatalf("%+v", got.NetworksAttachments)
 	}
 
 	for n, subnet := range map[string]string{"ing": "10.0.0.0/24", "a": "10.1.0.0/24", "b": "10.2.0.0/25"} {
 		a := got.Address(n)
-		if !netip.MustParsePrefix(subnet).Contains(a) || plantest.Get[*cluster.Claim](s, cluster.ClaimAddr(n, a)).Owner != k.ID {
+		if !netip.MustParsePrefix(subnet).Contains(a) || plantest.Get[*cluster.Claim](s, cluster.ClaimAddr(n, a)).Owner != task.ID {
 			t.Errorf("on %s: %v", n, a)
 		}
 	}
 
-	if h := get(s, host); h.Status.State != swarm.TaskStatePending || len(h.NetworksAttachments) != 0 {
+	if h := reload(s, host); h.Status.State != swarm.TaskStatePending || len(h.NetworksAttachments) != 0 {
 		t.Errorf("a task on the host's network: %+v", h.Status)
 	}
 
-	if l := get(s, lost); l.Status.State != swarm.TaskStateNew || l.Status.Err != "network gone is not there any more: update the service to use another one" {
+	if l := reload(s, lost); l.Status.State != swarm.TaskStateNew || l.Status.Err != "network gone is not there any more: update the service to use another one" {
 		t.Errorf("%+v", l.Status)
 	}
 }
@@ -79,17 +79,17 @@ func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 func TestAllAddressesOrNone(t *testing.T) {
 	s := plantest.New(t)
 	var p address.Planner
-	overlay(s, "a", "10.1.0.0/24")
-	overlay(s, "full", "10.2.0.0/30") // one address beside the gateway
+	putOverlay(s, "a", "10.1.0.0/24")
+	putOverlay(s, "full", "10.2.0.0/30") // one address beside the gateway
 	s.Service("web", 1)
-	first, second := taskOn(s, "web", "a", "full"), taskOn(s, "web", "a", "full")
+	first, second := putTaskOn(s, "web", "a", "full"), putTaskOn(s, "web", "a", "full")
 	s.Settle(p)
 	waiting := 0
-	for _, k := range []*cluster.Task{get(s, first), get(s, second)} {
-		if k.Status.State == swarm.TaskStateNew {
+	for _, task := range []*cluster.Task{reload(s, first), reload(s, second)} {
+		if task.Status.State == swarm.TaskStateNew {
 			waiting++
-			if len(k.NetworksAttachments) != 0 || k.Status.Err != "could not find an available IP in subnet 10.2.0.0/30 of network full" {
-				t.Errorf("%+v", k)
+			if len(task.NetworksAttachments) != 0 || task.Status.Err != "could not find an available IP in subnet 10.2.0.0/30 of network full" {
+				t.Errorf("%+v", task)
 			}
 		}
 	}
@@ -108,10 +108,10 @@ func TestVirtualAddresses(t *testing.T) {
 	s := plantest.New(t)
 	var p address.Planner
 	s.Node("n")
-	overlay(s, "a", "10.1.0.0/24")
-	overlay(s, "b", "10.2.0.0/24")
-	s.Service("web", 1, on("a", "host", "b"))
-	s.Service("rr", 1, on("a"), func(v *cluster.Service) { v.Spec.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR} })
+	putOverlay(s, "a", "10.1.0.0/24")
+	putOverlay(s, "b", "10.2.0.0/24")
+	s.Service("web", 1, onNetworks("a", "host", "b"))
+	s.Service("rr", 1, onNetworks("a"), func(v *cluster.Service) { v.Spec.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR} })
 	s.Settle(p)
 	web := func() []swarm.EndpointVirtualIP { return plantest.Get[*cluster.Service](s, "web").Endpoint.VirtualIPs }
 	had := web()
@@ -124,7 +124,7 @@ func TestVirtualAddresses(t *testing.T) {
 	}
 
 	// The address stays when another network goes, whose address is free when nodes let go of it.
-	plantest.Change(s, "web", on("b"))
+	plantest.Change(s, "web", onNetworks("b"))
 	s.Settle(p)
 	if now := web(); !slices.Equal(now, had[1:]) {
 		t.Errorf("%+v", now)
@@ -158,9 +158,9 @@ func TestFamiliesAndSubnets(t *testing.T) {
 	s := plantest.New(t)
 	var p address.Planner
 	s.Node("n")
-	overlay(s, "both", "fd01::/64", "10.1.0.0/24")
-	overlay(s, "two", "10.2.0.0/30", "10.3.0.0/30") // an address each beside the gateways
-	s.Service("web", 1, on("both"))
+	putOverlay(s, "both", "fd01::/64", "10.1.0.0/24")
+	putOverlay(s, "two", "10.2.0.0/30", "10.3.0.0/30") // an address each beside the gateways
+	s.Service("web", 1, onNetworks("both"))
 	s.Service("rr", 1)
 	s.Settle(p)
 	web := plantest.Get[*cluster.Service](s, "web").Endpoint.VirtualIPs
@@ -171,9 +171,9 @@ func TestFamiliesAndSubnets(t *testing.T) {
 	seen := map[netip.Addr]bool{web[0].Addr.Addr(): true, web[1].Addr.Addr(): true}
 	var last *cluster.Task
 	for range 50 {
-		last = taskOn(s, "web", "both")
+		last = putTaskOn(s, "web", "both")
 		s.Settle(p)
-		got := get(s, last).Addresses("both")
+		got := reload(s, last).Addresses("both")
 		if len(got) != 2 || !netip.MustParsePrefix("10.1.0.0/24").Contains(got[0].Addr()) || !netip.MustParsePrefix("fd01::/64").Contains(got[1].Addr()) || got[1].Bits() != 64 {
 			t.Fatalf("%v", got)
 		}
@@ -187,7 +187,7 @@ func TestFamiliesAndSubnets(t *testing.T) {
 		}
 	}
 
-	freed := get(s, last).Addresses("both")
+	freed := reload(s, last).Addresses("both")
 	plantest.Change(s, last.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
 	s.Settle(p)
 	for _, a := range freed {
@@ -196,11 +196,11 @@ func TestFamiliesAndSubnets(t *testing.T) {
 		}
 	}
 
-	one, two, three := taskOn(s, "rr", "two"), taskOn(s, "rr", "two"), taskOn(s, "rr", "two")
+	one, two, three := putTaskOn(s, "rr", "two"), putTaskOn(s, "rr", "two"), putTaskOn(s, "rr", "two")
 	s.Settle(p)
 	got := map[string]int{}
-	for _, k := range []*cluster.Task{one, two, three} {
-		got[get(s, k).Address("two").String()+get(s, k).Status.Err]++
+	for _, task := range []*cluster.Task{one, two, three} {
+		got[reload(s, task).Address("two").String()+reload(s, task).Status.Err]++
 	}
 
 	if got["10.2.0.2"] != 1 || got["10.3.0.2"] != 1 || got["invalid IPcould not find an available IP in subnet 10.2.0.0/30, 10.3.0.0/30 of network two"] != 1 {

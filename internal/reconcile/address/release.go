@@ -19,12 +19,12 @@ func planClaim(snap *store.Snapshot, id string) reconcile.Plan {
 	if !ok || c.ReleasedAt != 0 || inUse(snap, c) {
 		return reconcile.Plan{}
 	}
-	return reconcile.Plan{Groups: []store.Group{release(snap, c)}}
+	return reconcile.Plan{Groups: []store.Group{releaseClaim(snap, c)}}
 }
 
-// release lets go of a claim: at once if no node's kernel can hold what it claims.
-func release(snap *store.Snapshot, c *cluster.Claim) store.Group {
-	if !releasable(c.ID) {
+// releaseClaim lets go of a claim: at once if no node's kernel can hold what it claims.
+func releaseClaim(snap *store.Snapshot, c *cluster.Claim) store.Group {
+	if !needsDeferredRelease(c.ID) {
 		return store.Group{Why: "its owner is gone", Changes: []store.Change{store.Delete(c)}}
 	}
 
@@ -62,7 +62,8 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 			return true
 		}
 		if t, ok := store.Get[*cluster.Task](snap, c.Owner); ok {
-			return !t.Ended() && slices.ContainsFunc(t.Addresses(network), func(p netip.Prefix) bool { return p.Addr() == addr })
+			return !t.Ended() &&
+				slices.ContainsFunc(t.Addresses(network), func(p netip.Prefix) bool { return p.Addr() == addr })
 		}
 		if s, ok := store.Get[*cluster.Service](snap, c.Owner); ok {
 			return slices.ContainsFunc(s.Endpoint.VirtualIPs, func(v swarm.EndpointVirtualIP) bool {
@@ -82,19 +83,20 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
-	asked := false
+	computed := false
 	for _, prefix := range []string{"addr/", "index/"} {
 		for c := range store.Prefix[*cluster.Claim](snap, prefix) {
 			if c.ReleasedAt == 0 {
 				if !inUse(snap, c) {
-					plan.Groups = append(plan.Groups, release(snap, c))
+					plan.Groups = append(plan.Groups, releaseClaim(snap, c))
 				}
 
 				continue
 			}
 
-			if !asked {
-				asked, applied = true, appliedEverywhere(snap, env, true)
+			if !computed {
+				computed = true
+				applied = minAppliedVersion(snap, env, true)
 			}
 
 			if applied >= c.ReleasedAt {
@@ -103,7 +105,7 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 					Changes: []store.Change{store.Delete(c)},
 				})
 			} else {
-				plan.Again = env.Now.Add(pollReleased)
+				plan.Again = env.Now.Add(releasePollInterval)
 			}
 		}
 	}
@@ -111,47 +113,48 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	return plan
 }
 
-// returning is how long after it was last heard a node that is down is still waited for before an address is used
+// rejoinWindow is how long after it was last heard a node that is down is still waited for before an address is used
 // again. It may be on its way back: connected, with routes from before it was cut off, and ready in a moment.
-const returning = time.Minute
+const rejoinWindow = time.Minute
 
-// appliedEverywhere is the version that the kernels of all nodes have at least: of those that are ready and, if asked
+// minAppliedVersion is the version that the kernels of all nodes have at least: of those that are ready and, if asked
 // for, of those that may be coming back. A node that was away for longer gets the whole state before it takes part.
-func appliedEverywhere(snap *store.Snapshot, env reconcile.Env, andReturning bool) uint64 {
-	least := snap.Index()
+func minAppliedVersion(snap *store.Snapshot, env reconcile.Env, includeRejoining bool) uint64 {
+	lowest := snap.Index()
 	for n := range store.List[*cluster.Node](snap) {
 		wait := n.Status.State == swarm.NodeStateReady
-		if at, ok := env.Observed.LastHeard(n.ID); andReturning && ok && env.Now.Sub(at) < returning {
+		if at, ok := env.Observed.LastHeard(n.ID); includeRejoining && ok && env.Now.Sub(at) < rejoinWindow {
 			wait = true
 		}
 
 		if wait {
-			least = min(least, env.Observed.Applied(n.ID))
+			lowest = min(lowest, env.Observed.Applied(n.ID))
 		}
 	}
 
-	return least
+	return lowest
 }
 
-// holdAtMost bounds how long a task goes on for the sake of connections that a node might still send it: a node that
+// maxHoldTime bounds how long a task goes on for the sake of connections that a node might still send it: a node that
 // does not get its kernel to the newest state within that time must not keep a service from being stopped.
-const holdAtMost = 3 * time.Second
+const maxHoldTime = 3 * time.Second
 
 // planHeld lets the tasks go that no ready node's kernel sends connections to any more.
 func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
-	asked := false
+	computed := false
 	for t := range snap.HeldTasks() {
-		if !asked {
-			asked, applied = true, appliedEverywhere(snap, env, false)
+		if !computed {
+			computed = true
+			applied = minAppliedVersion(snap, env, false)
 		}
 
 		// The mesh lost the task when its desired state changed, which wrote its specification.
-		latest := t.UpdatedAt.Add(holdAtMost)
-		if applied < t.Version.Index && env.Now.Before(latest) {
-			if plan.Again.IsZero() || latest.Before(plan.Again) {
-				plan.Again = latest
+		deadline := t.UpdatedAt.Add(maxHoldTime)
+		if applied < t.Version.Index && env.Now.Before(deadline) {
+			if plan.Again.IsZero() || deadline.Before(plan.Again) {
+				plan.Again = deadline
 			}
 
 			continue

@@ -7,6 +7,7 @@
 package authority
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"time"
@@ -23,8 +24,8 @@ const (
 	// who does not has to join again. Docker waits until such a node is removed, however long, and trusts the old root
 	// until then.
 	Patience = 24 * time.Hour
-	// maxNamed is how many members are named of those that are waited for.
-	maxNamed = 5
+	// maxListedNodes is how many members are named of those that are waited for.
+	maxListedNodes = 5
 )
 
 // key is the one thing to plan.
@@ -50,8 +51,10 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
-		if old == nil || n == nil || old.Status.State != n.Status.State || old.Description.TLSInfo.TrustRoot != n.Description.TLSInfo.TrustRoot ||
-			string(old.Description.TLSInfo.CertIssuerPublicKey) != string(n.Description.TLSInfo.CertIssuerPublicKey) {
+		if old == nil || n == nil ||
+			old.Status.State != n.Status.State ||
+			old.Description.TLSInfo.TrustRoot != n.Description.TLSInfo.TrustRoot ||
+			!bytes.Equal(old.Description.TLSInfo.CertIssuerPublicKey, n.Description.TLSInfo.CertIssuerPublicKey) {
 			return []reconcile.Key{key}
 		}
 	}
@@ -70,13 +73,13 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		return reconcile.Plan{}
 	}
 
-	late := !env.Now.Before(a.Next.Began.Add(Patience))
+	timedOut := !env.Now.Before(a.Next.Began.Add(Patience))
 	var missing []string
-	away := 0
+	abandoned := 0
 	for n := range store.List[*cluster.Node](snap) {
 		switch {
 		case n.HasIssuer(s):
-		case n.Status.State == swarm.NodeStateReady || !late:
+		case n.Status.State == swarm.NodeStateReady || !timedOut:
 			name := n.Description.Hostname
 			if n.Status.State != swarm.NodeStateReady {
 				name += " (" + string(n.Status.State) + ")"
@@ -84,31 +87,32 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 
 			missing = append(missing, name)
 		default:
-			away++
+			abandoned++
 		}
 	}
 
 	if len(missing) > 0 {
-		p := reconcile.Plan{Reasons: []string{waiting(missing)}}
-		if !late {
+		p := reconcile.Plan{Reasons: []string{waitingReason(missing)}}
+		if !timedOut {
 			p.Again = a.Next.Began.Add(Patience)
 		}
 
 		return p
 	}
 
-	next, shown := a.Clone().(*cluster.Authority), s.Clone().(*cluster.Swarm)
-	next.Finish(shown)
+	next := a.Clone().(*cluster.Authority)
+	nextSwarm := s.Clone().(*cluster.Swarm)
+	next.Finish(nextSwarm)
 	return reconcile.Plan{Groups: []store.Group{{
-		Why:     fmt.Sprintf("every member has a certificate of the new root (%d are away for too long)", away),
-		Changes: []store.Change{store.PutSpec(next), store.PutBoth(shown)},
+		Why:     fmt.Sprintf("every member has a certificate of the new root (%d are away for too long)", abandoned),
+		Changes: []store.Change{store.PutSpec(next), store.PutBoth(nextSwarm)},
 	}}}
 }
 
-func waiting(names []string) string {
+func waitingReason(names []string) string {
 	text := fmt.Sprintf("%d nodes have no certificate of the new root yet: ", len(names))
-	if more := len(names) - maxNamed; more > 0 {
-		return text + strings.Join(names[:maxNamed], ", ") + fmt.Sprintf(" and %d more", more)
+	if more := len(names) - maxListedNodes; more > 0 {
+		return text + strings.Join(names[:maxListedNodes], ", ") + fmt.Sprintf(" and %d more", more)
 	}
 	return text + strings.Join(names, ", ")
 }

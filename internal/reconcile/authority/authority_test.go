@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// rotating is a swarm of which some nodes have a certificate of the new root, and others of the old one.
-func rotating(t *testing.T, nodes map[string]swarm.NodeState, have ...string) *plantest.Swarm {
+// rotatingSwarm is a swarm of which some nodes have a certificate of the new root, and others of the old one.
+func rotatingSwarm(t *testing.T, nodes map[string]swarm.NodeState, renewed ...string) *plantest.Swarm {
 	s := plantest.New(t)
 	sw := &cluster.Swarm{}
 	sw.TLSInfo = swarm.TLSInfo{
@@ -47,7 +47,7 @@ func rotating(t *testing.T, nodes map[string]swarm.NodeState, have ...string) *p
 		})
 	}
 
-	for _, id := range have {
+	for _, id := range renewed {
 		renew(s, id)
 	}
 
@@ -58,7 +58,7 @@ func renew(s *plantest.Swarm, id string) {
 	plantest.Change(s, id, func(n *cluster.Node) { n.Description.TLSInfo.CertIssuerPublicKey = []byte("new key") })
 }
 
-func over(t *testing.T, s *plantest.Swarm) bool {
+func rotationDone(t *testing.T, s *plantest.Swarm) bool {
 	t.Helper()
 	sw, a := plantest.Get[*cluster.Swarm](s, cluster.SingletonID), plantest.Get[*cluster.Authority](s, cluster.SingletonID)
 	if sw.RootRotationInProgress != (a.Next != nil) {
@@ -99,11 +99,11 @@ func TestPlan(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := rotating(t, tt.nodes, tt.have...)
+			s := rotatingSwarm(t, tt.nodes, tt.have...)
 			began := s.At
 			s.At = s.At.Add(tt.after)
 			_, reasons, again := s.Plan(authority.Planner{})
-			if over(t, s) != tt.over || strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
+			if rotationDone(t, s) != tt.over || strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
 				t.Errorf("over %v, reasons %q", !tt.over, reasons)
 			}
 
@@ -125,7 +125,7 @@ func TestKeys(t *testing.T) {
 		},
 		"neither": func(s *plantest.Swarm) { plantest.Change(s, "a", func(n *cluster.Node) { n.Index = 9 }) },
 	} {
-		s := rotating(t, map[string]swarm.NodeState{"a": swarm.NodeStateReady})
+		s := rotatingSwarm(t, map[string]swarm.NodeState{"a": swarm.NodeStateReady})
 		w, _ := s.Store.Watch()
 		change(s)
 		events, _ := w.Take()

@@ -24,12 +24,12 @@ import (
 const (
 	// Period is the time between two looks at a service, and from one change to the next; that of Kubernetes.
 	Period = 15 * time.Second
-	// soon is the time to the next look while nothing is known.
-	soon = 5 * time.Second
-	// fresh is how old a measurement may be: nodes measure every 10 s.
-	fresh = 45 * time.Second
-	// upStep is how many are added at a time at least, where the service says nothing; that of Kubernetes.
-	upStep = 4
+	// noDataInterval is the time to the next look while nothing is known.
+	noDataInterval = 5 * time.Second
+	// maxSampleAge is how old a measurement may be: nodes measure every 10 s.
+	maxSampleAge = 45 * time.Second
+	// minDefaultUpStep is how many are added at a time at least, where the service says nothing; that of Kubernetes.
+	minDefaultUpStep = 4
 )
 
 // Planner plans one service a key; the key is the service's ID.
@@ -42,19 +42,19 @@ func (Planner) Name() string { return "autoscale" }
 
 // Keys is a service that is scaled by its usage, or was, when it changed.
 func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
-	if s, _ := e.New.(*cluster.Service); s != nil && concerns(s) {
+	if s, _ := e.New.(*cluster.Service); s != nil && usesAutoscaling(s) {
 		return []reconcile.Key{reconcile.Key(s.ID)}
 	}
 	return nil
 }
 
-func concerns(s *cluster.Service) bool { return s.Scale != nil || cluster.Autoscales(&s.Spec) }
+func usesAutoscaling(s *cluster.Service) bool { return s.Scale != nil || cluster.Autoscales(&s.Spec) }
 
 // AllKeys is every service that is scaled by its usage, or was.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Service](snap) {
-		if concerns(s) {
+		if usesAutoscaling(s) {
 			keys = append(keys, reconcile.Key(s.ID))
 		}
 	}
@@ -64,141 +64,136 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 // Plan plans one service.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	old, ok := store.Get[*cluster.Service](snap, string(key))
-	if !ok || !concerns(old) {
+	if !ok || !usesAutoscaling(old) {
 		return reconcile.Plan{}
 	}
 
-	a, err := cluster.AutoscaleOf(&old.Spec)
+	cfg, err := cluster.AutoscaleOf(&old.Spec)
 	if err != nil { // control lets none of these in
 		return reconcile.Plan{Reasons: []string{err.Error()}}
 	}
 
 	s := old.Clone().(*cluster.Service)
-	out := reconcile.Plan{}
-	if a == nil || s.Replicas() == 0 {
+	plan := reconcile.Plan{}
+	if cfg == nil || s.Replicas() == 0 {
 		s.Scale = nil
 		if old.Scale != nil {
-			out.Groups = []store.Group{{Why: "it is scaled by hand", Changes: []store.Change{store.PutState(s)}}}
+			plan.Groups = []store.Group{{Why: "it is scaled by hand", Changes: []store.Change{store.PutState(s)}}}
 		}
 
-		return out
+		return plan
 	}
 
-	out.Again = env.Now.Add(Period)
-	now := old.Replicas()
+	plan.Again = env.Now.Add(Period)
+	current := old.Replicas()
 	if s.Scale == nil {
-		s.Scale = &cluster.ScaleStatus{Replicas: now, ChangedAt: env.Now}
-		s.Scale.Want(now, env.Now, a.DownWindow)
+		s.Scale = &cluster.ScaleStatus{Replicas: current, ChangedAt: env.Now}
+		s.Scale.Want(current, env.Now, cfg.DownWindow)
 	}
 
 	why := "its replicas are within its bounds"
-	if s.Scale.Replicas != now { // the bounds are others
-		s.Scale.Decide(now, env.Now, fmt.Sprintf("the bounds are %d to %d", a.Min, a.Max))
+	if s.Scale.Replicas != current { // the bounds are others
+		s.Scale.Decide(current, env.Now, fmt.Sprintf("the bounds are %d to %d", cfg.Min, cfg.Max))
 	}
 
-	switch want, text, ok := Wanted(snap, old, a, env); {
+	switch want, text, ok := Wanted(snap, old, cfg, env); {
 	case !ok:
-		out.Reasons, out.Again = []string{text}, env.Now.Add(soon)
+		plan.Reasons = []string{text}
+		plan.Again = env.Now.Add(noDataInterval)
 	default:
-		s.Scale.Want(want, env.Now, max(a.UpWindow, a.DownWindow))
-		to, bound := settle(s.Scale, a, now, want, env.Now)
-		out.Reasons = []string{text + bound}
+		s.Scale.Want(want, env.Now, max(cfg.UpWindow, cfg.DownWindow))
+		next, limitNote := stabilize(s.Scale, cfg, current, want, env.Now)
+		plan.Reasons = []string{text + limitNote}
 		if env.Now.Before(s.Scale.ChangedAt.Add(Period)) {
-			out.Again = s.Scale.ChangedAt.Add(Period)
+			plan.Again = s.Scale.ChangedAt.Add(Period)
 			break
 		}
 
-		if to != now {
-			s.Scale.Decide(to, env.Now, text+bound)
+		if next != current {
+			s.Scale.Decide(next, env.Now, text+limitNote)
 			why = text
 		}
 	}
 
 	if !reflect.DeepEqual(old.Scale, s.Scale) {
-		out.Groups = []store.Group{{Why: why, Changes: []store.Change{store.PutState(s)}}}
+		plan.Groups = []store.Group{{Why: why, Changes: []store.Change{store.PutState(s)}}}
 	}
 
-	return out
+	return plan
 }
 
-// settle is how many replicas there shall be now, where so many are wanted; bound says what keeps it from that.
-func settle(st *cluster.ScaleStatus, a *cluster.Autoscale, now, want uint64, at time.Time) (to uint64, bound string) {
-	least, _ := st.Extremes(at.Add(-a.UpWindow))
-	_, most := st.Extremes(at.Add(-a.DownWindow))
-	to = now
+// stabilize is how many replicas there shall be now, where so many are wanted; bound says what keeps it from that.
+func stabilize(st *cluster.ScaleStatus, cfg *cluster.Autoscale, current, want uint64, at time.Time) (next uint64, limitNote string) {
+	least, _ := st.Extremes(at.Add(-cfg.UpWindow))
+	_, most := st.Extremes(at.Add(-cfg.DownWindow))
+	next = current
 	switch {
-	case want > now:
-		if to = max(now, min(want, least)); to < want {
-			bound = fmt.Sprintf("; not %d before that was wanted for %s", want, a.UpWindow)
+	case want > current:
+		if next = max(current, min(want, least)); next < want {
+			limitNote = fmt.Sprintf("; not %d before that was wanted for %s", want, cfg.UpWindow)
 		}
 
-		step := max(upStep, now)
-		if a.UpStep > 0 {
-			step = a.UpStep
+		step := max(minDefaultUpStep, current)
+		if cfg.UpStep > 0 {
+			step = cfg.UpStep
 		}
 
-		if to > now+step {
-			to, bound = now+step, fmt.Sprintf("; %d at a time", step)
+		if next > current+step {
+			next = current + step
+			limitNote = fmt.Sprintf("; %d at a time", step)
 		}
-	case want < now:
-		if to = min(now, max(want, most)); to > want {
-			bound = fmt.Sprintf("; not %d before that was wanted for %s", want, a.DownWindow)
+	case want < current:
+		if next = min(current, max(want, most)); next > want {
+			limitNote = fmt.Sprintf("; not %d before that was wanted for %s", want, cfg.DownWindow)
 		}
 
-		if a.DownStep > 0 && to+a.DownStep < now {
-			to, bound = now-a.DownStep, fmt.Sprintf("; %d at a time", a.DownStep)
+		if cfg.DownStep > 0 && next+cfg.DownStep < current {
+			next = current - cfg.DownStep
+			limitNote = fmt.Sprintf("; %d at a time", cfg.DownStep)
 		}
 	}
 
-	return to, bound
+	return next, limitNote
 }
 
 // Wanted is how many replicas the usage of the service's tasks asks for, within its bounds, and why; ok is false while
 // that cannot be said.
-func Wanted(snap *store.Snapshot, svc *cluster.Service, a *cluster.Autoscale, env reconcile.Env) (want uint64, why string, ok bool) {
+func Wanted(snap *store.Snapshot, svc *cluster.Service, cfg *cluster.Autoscale, env reconcile.Env) (want uint64, why string, ok bool) {
 	since := env.Observed.LeaderSince()
 	if env.Now.Before(since.Add(Period)) {
 		return 0, "the leader is new and waits for measurements", false
 	}
 
-	var known []cluster.Usage
+	var measured []cluster.Usage
 	for t := range snap.TasksByService(svc.ID) {
 		u, ok := env.Observed.Usage(t.ID)
-		if ok && t.WantsToRun() && t.Status.State == swarm.TaskStateRunning && !u.At.Before(since) && env.Now.Sub(u.At) <= fresh {
-			known = append(known, u)
+		recent := ok && !u.At.Before(since) && env.Now.Sub(u.At) <= maxSampleAge
+		if recent && t.WantsToRun() && t.Status.State == swarm.TaskStateRunning {
+			measured = append(measured, u)
 		}
 	}
 
-	tasks := max(int(svc.Replicas()), len(known)) // more, while an update starts new ones first
-	if len(known) == 0 {
-		return 0, fmt.Sprintf("none of %d tasks has been measured within %s", tasks, fresh), false
+	tasks := max(int(svc.Replicas()), len(measured)) // more, while an update starts new ones first
+	if len(measured) == 0 {
+		return 0, fmt.Sprintf("none of %d tasks has been measured within %s", tasks, maxSampleAge), false
 	}
 
-	for _, m := range []struct {
-		name        string
-		unit        string
-		digits      int     // after the point
-		target, one float64 // one unit of what a task uses
-		of          func(cluster.Usage) float64
-	}{
-		{"cpu", "%", 0, a.CPU, float64(a.PerCPU) / 100, func(u cluster.Usage) float64 { return float64(u.NanoCPUs) }},
-		{"memory", "%", 0, a.Memory, float64(a.PerMemory) / 100, func(u cluster.Usage) float64 { return float64(u.MemoryBytes) }},
-		{"connections", "/s", 1, a.Connections, 1, func(u cluster.Usage) float64 { return u.Connections }},
-	} {
+	for _, m := range metricsOf(cfg) {
 		if m.target == 0 {
 			continue
 		}
 
 		sum := 0.0
-		for _, u := range known {
-			sum += max(0, m.of(u)) / m.one
+		for _, u := range measured {
+			sum += max(0, m.value(u)) / m.perUnit
 		}
 
-		n := ask(sum, m.target, len(known), tasks, a.Tolerance)
-		n = min(max(n, a.Min), a.Max)
+		n := replicasForTarget(sum, m.target, len(measured), tasks, cfg.Tolerance)
+		n = min(max(n, cfg.Min), cfg.Max)
 		if n > want || why == "" {
-			want, why = n, fmt.Sprintf("%s %.*f%s of %g%s", m.name, m.digits, sum/float64(len(known)), m.unit, m.target, m.unit)
-			if missing := tasks - len(known); missing > 0 {
+			want = n
+			why = fmt.Sprintf("%s %.*f%s of %g%s", m.name, m.digits, sum/float64(len(measured)), m.unit, m.target, m.unit)
+			if missing := tasks - len(measured); missing > 0 {
 				why += fmt.Sprintf(", %d of %d tasks not measured", missing, tasks)
 			}
 		}
@@ -207,21 +202,58 @@ func Wanted(snap *store.Snapshot, svc *cluster.Service, a *cluster.Autoscale, en
 	return want, why + fmt.Sprintf(": %d wanted", want), true
 }
 
-// ask is how many tasks bring usage to its target. sum is the usage of those that were measured, in the target's unit.
-func ask(sum, target float64, known, tasks int, tolerance float64) uint64 {
-	ratio := sum / float64(known) / target
-	if within(ratio, tolerance) {
+// metric is a quantity that a service can be scaled by.
+type metric struct {
+	name    string
+	unit    string
+	digits  int     // decimal places in messages
+	target  float64 // per task, in unit; 0 if the service does not scale by this metric
+	perUnit float64 // the raw value that equals one unit
+	value   func(cluster.Usage) float64
+}
+
+func metricsOf(cfg *cluster.Autoscale) []metric {
+	return []metric{
+		{
+			name:    "cpu",
+			unit:    "%",
+			target:  cfg.CPU,
+			perUnit: float64(cfg.PerCPU) / 100,
+			value:   func(u cluster.Usage) float64 { return float64(u.NanoCPUs) },
+		},
+		{
+			name:    "memory",
+			unit:    "%",
+			target:  cfg.Memory,
+			perUnit: float64(cfg.PerMemory) / 100,
+			value:   func(u cluster.Usage) float64 { return float64(u.MemoryBytes) },
+		},
+		{
+			name:    "connections",
+			unit:    "/s",
+			digits:  1,
+			target:  cfg.Connections,
+			perUnit: 1,
+			value:   func(u cluster.Usage) float64 { return u.Connections },
+		},
+	}
+}
+
+// replicasForTarget is how many tasks bring usage to its target. sum is the usage of those that were measured, in the target's unit.
+func replicasForTarget(sum, target float64, measured, tasks int, tolerance float64) uint64 {
+	ratio := sum / float64(measured) / target
+	if withinTolerance(ratio, tolerance) {
 		return uint64(tasks)
 	}
 
 	up := ratio > 1
-	if missing := tasks - known; missing > 0 {
+	if missing := tasks - measured; missing > 0 {
 		if !up {
 			sum += float64(missing) * target
 		}
 
 		ratio = sum / float64(tasks) / target
-		if within(ratio, tolerance) || up != (ratio > 1) {
+		if withinTolerance(ratio, tolerance) || up != (ratio > 1) {
 			return uint64(tasks)
 		}
 	}
@@ -230,4 +262,4 @@ func ask(sum, target float64, known, tasks int, tolerance float64) uint64 {
 	return uint64(max(0, math.Ceil(ratio*float64(tasks)-1e-9)))
 }
 
-func within(ratio, tolerance float64) bool { return math.Abs(ratio-1) <= tolerance }
+func withinTolerance(ratio, tolerance float64) bool { return math.Abs(ratio-1) <= tolerance }

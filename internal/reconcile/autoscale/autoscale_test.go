@@ -18,7 +18,7 @@ import (
 // harness is a swarm with one service, "web", whose tasks reserve a tenth of a CPU and are to use half of that.
 type harness struct{ *plantest.Swarm }
 
-func begin(t testing.TB, replicas uint64, labels map[string]string) harness {
+func newHarness(t testing.TB, replicas uint64, labels map[string]string) harness {
 	s := harness{plantest.New(t)}
 	s.Node("n1")
 	s.Service("web", replicas, func(v *cluster.Service) {
@@ -74,8 +74,8 @@ func (s harness) measure(total float64, unknown int) {
 	}
 }
 
-// pass lets a load go on for a while, with measurements and plans, and returns the number of replicas then.
-func (s harness) pass(d time.Duration, total float64, unknown int) uint64 {
+// runLoad lets a load go on for a while, with measurements and plans, and returns the number of replicas then.
+func (s harness) runLoad(d time.Duration, total float64, unknown int) uint64 {
 	s.Helper()
 	for ; d > 0; d -= autoscale.Period {
 		s.At = s.At.Add(autoscale.Period)
@@ -100,24 +100,24 @@ func TestPlan(t *testing.T) {
 		want     uint64
 		last     string // reason of the last decision
 	}{
-		{"on target", 2, nil, func(s harness) { s.pass(time.Hour, 100, 0) }, 2, ""},
-		{"within the tolerance", 2, nil, func(s harness) { s.pass(time.Hour, 109, 0) }, 2, ""},
-		{"more", 2, nil, func(s harness) { s.pass(15*time.Second, 200, 0) }, 4, "cpu 100% of 50%: 4 wanted"},
-		{"no more than the bound", 2, nil, func(s harness) { s.pass(time.Minute, 5000, 0) }, 10, "cpu 833% of 50%: 10 wanted"},
-		{"more a step at a time", 1, l{"up-step": "2"}, func(s harness) { s.pass(30*time.Second, 500, 0) }, 5, "cpu 167% of 50%: 10 wanted; 2 at a time"},
-		{"more after its window", 2, l{"up-window": "1m"}, func(s harness) { s.pass(45*time.Second, 200, 0) }, 2, ""},
-		{"fewer after the window", 4, nil, func(s harness) { s.pass(6*time.Minute, 50, 0) }, 1, "cpu 12% of 50%: 1 wanted"},
-		{"not fewer before", 4, nil, func(s harness) { s.pass(4*time.Minute, 50, 0) }, 4, ""},
-		{"fewer a step at a time", 8, l{"down-step": "3", "down-window": "0s"}, func(s harness) { s.pass(30*time.Second, 50, 0) }, 2, "cpu 10% of 50%: 1 wanted; 3 at a time"},
-		{"no fewer than the bound", 4, l{"min": "3", "down-window": "0s"}, func(s harness) { s.pass(time.Hour, 0, 0) }, 3, "cpu 0% of 50%: 3 wanted"},
+		{"on target", 2, nil, func(s harness) { s.runLoad(time.Hour, 100, 0) }, 2, ""},
+		{"within the tolerance", 2, nil, func(s harness) { s.runLoad(time.Hour, 109, 0) }, 2, ""},
+		{"more", 2, nil, func(s harness) { s.runLoad(15*time.Second, 200, 0) }, 4, "cpu 100% of 50%: 4 wanted"},
+		{"no more than the bound", 2, nil, func(s harness) { s.runLoad(time.Minute, 5000, 0) }, 10, "cpu 833% of 50%: 10 wanted"},
+		{"more a step at a time", 1, l{"up-step": "2"}, func(s harness) { s.runLoad(30*time.Second, 500, 0) }, 5, "cpu 167% of 50%: 10 wanted; 2 at a time"},
+		{"more after its window", 2, l{"up-window": "1m"}, func(s harness) { s.runLoad(45*time.Second, 200, 0) }, 2, ""},
+		{"fewer after the window", 4, nil, func(s harness) { s.runLoad(6*time.Minute, 50, 0) }, 1, "cpu 12% of 50%: 1 wanted"},
+		{"not fewer before", 4, nil, func(s harness) { s.runLoad(4*time.Minute, 50, 0) }, 4, ""},
+		{"fewer a step at a time", 8, l{"down-step": "3", "down-window": "0s"}, func(s harness) { s.runLoad(30*time.Second, 50, 0) }, 2, "cpu 10% of 50%: 1 wanted; 3 at a time"},
+		{"no fewer than the bound", 4, l{"min": "3", "down-window": "0s"}, func(s harness) { s.runLoad(time.Hour, 0, 0) }, 3, "cpu 0% of 50%: 3 wanted"},
 		{"a peak within the window keeps them", 2, nil, func(s harness) {
-			s.pass(15*time.Second, 300, 0)
-			s.pass(3*time.Minute, 50, 0)
+			s.runLoad(15*time.Second, 300, 0)
+			s.runLoad(3*time.Minute, 50, 0)
 		}, 6, "cpu 150% of 50%: 6 wanted"},
-		{"nothing is known", 3, l{"down-window": "0s"}, func(s harness) { s.pass(time.Hour, 1000, 3) }, 3, ""},
-		{"what is not known counts as idle for more", 4, nil, func(s harness) { s.pass(15*time.Second, 400, 2) }, 4, ""},
-		{"and as on target for fewer", 4, l{"down-window": "0s"}, func(s harness) { s.pass(15*time.Second, 40, 2) }, 3, "cpu 10% of 50%, 2 of 4 tasks not measured: 3 wanted"},
-		{"the one that wants most counts", 2, l{"memory": "5"}, func(s harness) { s.pass(15*time.Second, 10, 0) }, 4, "memory 10% of 5%: 4 wanted"},
+		{"nothing is known", 3, l{"down-window": "0s"}, func(s harness) { s.runLoad(time.Hour, 1000, 3) }, 3, ""},
+		{"what is not known counts as idle for more", 4, nil, func(s harness) { s.runLoad(15*time.Second, 400, 2) }, 4, ""},
+		{"and as on target for fewer", 4, l{"down-window": "0s"}, func(s harness) { s.runLoad(15*time.Second, 40, 2) }, 3, "cpu 10% of 50%, 2 of 4 tasks not measured: 3 wanted"},
+		{"the one that wants most counts", 2, l{"memory": "5"}, func(s harness) { s.runLoad(15*time.Second, 10, 0) }, 4, "memory 10% of 5%: 4 wanted"},
 		{"connections", 2, l{"connections": "20"}, func(s harness) {
 			s.At = s.At.Add(autoscale.Period)
 			s.measure(100, 0)
@@ -130,7 +130,7 @@ func TestPlan(t *testing.T) {
 		}, 5, "connections 45.0/s of 20/s: 5 wanted"},
 		{"scaled to nothing", 4, nil, func(s harness) {
 			plantest.Change(s.Swarm, "web", func(v *cluster.Service) { *v.Spec.Mode.Replicated.Replicas, v.Scale = 0, nil })
-			s.pass(time.Hour, 1000, 0)
+			s.runLoad(time.Hour, 1000, 0)
 		}, 0, ""},
 		{"other bounds", 4, nil, func(s harness) {
 			plantest.Change(s.Swarm, "web", func(v *cluster.Service) { v.Spec.Labels[cluster.LabelScaleMin] = "6" })
@@ -149,7 +149,7 @@ func TestPlan(t *testing.T) {
 		}, 2, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := begin(t, c.replicas, c.labels)
+			s := newHarness(t, c.replicas, c.labels)
 			c.do(s)
 			svc := plantest.Get[*cluster.Service](s.Swarm, "web")
 			if n := svc.Replicas(); n != c.want {
@@ -177,14 +177,14 @@ func TestAConstantLoadSettles(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		low := rapid.IntRange(1, 5).Draw(rt, "min")
 		high := low + rapid.IntRange(0, 8).Draw(rt, "more")
-		s := begin(t, uint64(rapid.IntRange(1, 12).Draw(rt, "replicas")), map[string]string{
+		s := newHarness(t, uint64(rapid.IntRange(1, 12).Draw(rt, "replicas")), map[string]string{
 			"min": fmt.Sprint(low), "max": fmt.Sprint(high), "down-window": rapid.SampledFrom([]string{"0s", "1m"}).Draw(rt, "down"),
 			"up-window": rapid.SampledFrom([]string{"0s", "30s"}).Draw(rt, "up"),
 		})
 		load := float64(rapid.IntRange(0, 800).Draw(rt, "load"))
 		var was []uint64
 		for range 30 {
-			n := s.pass(autoscale.Period, load, 0)
+			n := s.runLoad(autoscale.Period, load, 0)
 			if n < uint64(low) || n > uint64(high) {
 				rt.Fatalf("%d replicas, from %d to %d", n, low, high)
 			}
@@ -209,7 +209,7 @@ func TestAConstantLoadSettles(t *testing.T) {
 // A load that changes never makes fewer before the window is over, and the record stays small.
 func TestTheWindowIsKept(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		s := begin(t, 3, map[string]string{"down-window": "2m"})
+		s := newHarness(t, 3, map[string]string{"down-window": "2m"})
 		type point struct {
 			at time.Time
 			n  uint64
@@ -217,7 +217,7 @@ func TestTheWindowIsKept(t *testing.T) {
 		var wanted []point
 		before := s.replicas()
 		for range rapid.IntRange(1, 40).Draw(rt, "steps") {
-			n := s.pass(autoscale.Period, float64(rapid.IntRange(0, 700).Draw(rt, "load")), 0)
+			n := s.runLoad(autoscale.Period, float64(rapid.IntRange(0, 700).Draw(rt, "load")), 0)
 			st := plantest.Get[*cluster.Service](s.Swarm, "web").Scale
 			wanted = append(wanted, point{s.At, st.Wanted[len(st.Wanted)-1].Replicas})
 			for _, p := range wanted {

@@ -26,13 +26,14 @@ func (Planner) Name() string { return "gate" }
 // Keys is a service that waits and has changed, and those that wait for a service that has changed or has a task that has.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var keys []reconcile.Key
-	waiting := func(name string) {
+	addDependents := func(name string) {
 		for s := range snap.WaitingServices() {
 			if s.Waits(name) {
 				keys = append(keys, reconcile.Key(s.ID))
 			}
 		}
 	}
+
 	switch e.Kind {
 	case cluster.KindService:
 		if s, _ := e.New.(*cluster.Service); s != nil {
@@ -40,13 +41,13 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 				keys = append(keys, reconcile.Key(s.ID))
 			}
 
-			waiting(s.Spec.Name)
+			addDependents(s.Spec.Name)
 		}
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
 		if t != nil && (old == nil || old.Status.State != t.Status.State || old.DesiredState != t.DesiredState) {
-			waiting(t.ServiceName)
+			addDependents(t.ServiceName)
 		}
 	}
 
@@ -71,7 +72,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 
 	met := slices.Clone(s.Met)
 	for _, d := range s.Unmet() {
-		if on, ok := snap.DependedOn(s, d); ok && holds(snap, on, d.Condition) {
+		if target, ok := snap.DependedOn(s, d); ok && serviceSatisfies(snap, target, d.Condition) {
 			met = append(met, d.String())
 		}
 	}
@@ -88,10 +89,10 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 	}}}
 }
 
-// holds says whether as many slots of the service as it shall have are as the condition says; of one that follows the nodes,
+// serviceSatisfies says whether as many slots of the service as it shall have are as the condition says; of one that follows the nodes,
 // all that there are, and of a job those of its present run.
-func holds(snap *store.Snapshot, s *cluster.Service, condition string) bool {
-	good, all := map[string]bool{}, map[string]bool{}
+func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string) bool {
+	satisfied, all := map[string]bool{}, map[string]bool{}
 	for t := range snap.TasksByService(s.ID) {
 		if s.JobStatus != nil && (t.JobIteration == nil || t.JobIteration.Index != s.JobStatus.JobIteration.Index) {
 			continue
@@ -102,8 +103,8 @@ func holds(snap *store.Snapshot, s *cluster.Service, condition string) bool {
 			all[slot] = true
 		}
 
-		if satisfies(t, condition) {
-			all[slot], good[slot] = true, true
+		if taskSatisfies(t, condition) {
+			all[slot], satisfied[slot] = true, true
 		}
 	}
 
@@ -117,11 +118,11 @@ func holds(snap *store.Snapshot, s *cluster.Service, condition string) bool {
 		want = int(s.Replicas())
 	}
 
-	return len(good) >= want
+	return len(satisfied) >= want
 }
 
-// satisfies says whether the task is as the condition says.
-func satisfies(t *cluster.Task, condition string) bool {
+// taskSatisfies says whether the task is as the condition says.
+func taskSatisfies(t *cluster.Task, condition string) bool {
 	switch t.Status.State {
 	case swarm.TaskStateComplete:
 		return true

@@ -85,11 +85,12 @@ func TestConditions(t *testing.T) {
 			}
 
 			if len(c.tasks) > 0 { // a task's event asks for the plan
-				if keys := (gate.Planner{}).Keys(s.Store.Snapshot(), store.Event{
+				keys := (gate.Planner{}).Keys(s.Store.Snapshot(), store.Event{
 					Kind: cluster.KindTask,
 					ID:   last.ID,
 					New:  last,
-				}); !slices.Equal(keys, []reconcile.Key{"web"}) {
+				})
+				if !slices.Equal(keys, []reconcile.Key{"web"}) {
 					t.Errorf("keys %v", keys)
 				}
 			}

@@ -55,14 +55,15 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 		return reconcile.Plan{}
 	}
 
-	lowest, highest, who := 0, 0, ""
+	lowest, highest := 0, 0
+	oldestManager := ""
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Spec.Role != swarm.NodeRoleManager && n.ManagerStatus == nil { // one that is being demoted still is a manager
 			continue
 		}
 
 		if l := n.LevelOf(); lowest == 0 || l < lowest {
-			lowest, who = l, n.Description.Hostname
+			lowest, oldestManager = l, n.Description.Hostname
 		}
 
 		highest = max(highest, n.LevelOf())
@@ -70,7 +71,9 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 
 	var p reconcile.Plan
 	if lowest < highest {
-		p.Reasons = []string{fmt.Sprintf("the swarm stays at feature level %d until manager %s has a newer version; others know level %d", max(lowest, s.LevelOf()), who, highest)}
+		p.Reasons = []string{fmt.Sprintf(
+			"the swarm stays at feature level %d until manager %s has a newer version; others know level %d",
+			max(lowest, s.LevelOf()), oldestManager, highest)}
 	}
 
 	switch next := cluster.Adopt(s); {

@@ -12,19 +12,19 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// clocks is what is observed of a swarm with clocks.
-type clocks struct {
+// skewedSwarm is what is observed of a swarm with clocks.
+type skewedSwarm struct {
 	*plantest.Swarm
 	offset time.Duration
 }
 
-func (c *clocks) ClockOffset(string) time.Duration { return c.offset }
+func (c *skewedSwarm) ClockOffset(string) time.Duration { return c.offset }
 
-func TestAClockThatIsWrongIsSaid(t *testing.T) {
+func TestClockSkewIsReported(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
 	s.Heard["a"] = s.At
-	c := &clocks{Swarm: s}
+	c := &skewedSwarm{Swarm: s}
 	for _, tt := range []struct {
 		offset time.Duration
 		want   string
@@ -52,11 +52,8 @@ func TestAClockThatIsWrongIsSaid(t *testing.T) {
 			t.Errorf("at %s: %+v", tt.offset, n.Status)
 		}
 
-		if plan := (liveness.Planner{}).Plan(s.Store.Snapshot(), "a", reconcile.Env{
-			Now:      s.At,
-			NewID:    s.NewID,
-			Observed: c,
-		}); len(plan.Groups) != 0 {
+		env := reconcile.Env{Now: s.At, NewID: s.NewID, Observed: c}
+		if plan := (liveness.Planner{}).Plan(s.Store.Snapshot(), "a", env); len(plan.Groups) != 0 {
 			t.Errorf("at %s: planned again", tt.offset)
 		}
 	}

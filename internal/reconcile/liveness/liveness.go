@@ -19,9 +19,9 @@ const (
 	DefaultPeriod = 2 * time.Second
 	// Missed is after how many heartbeats that did not come a node is down.
 	Missed = 3
-	// poll is how often a node that is not ready is looked at: it is heard without a change in the store. Whoever
+	// pollInterval is how often a node that is not ready is looked at: it is heard without a change in the store. Whoever
 	// hears it may poke the runner, which is quicker.
-	poll = 250 * time.Millisecond
+	pollInterval = 250 * time.Millisecond
 )
 
 // Planner plans one node a key; the key is the node's ID.
@@ -87,7 +87,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if !heard {
 		since = env.Observed.LeaderSince()
 		if since.IsZero() { // it has not begun to listen: absence means nothing
-			return reconcile.Plan{Again: env.Now.Add(poll)}
+			return reconcile.Plan{Again: env.Now.Add(pollInterval)}
 		}
 
 		if n.CreatedAt.After(since) {
@@ -96,32 +96,33 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	deadline := since.Add(Silence(Period(snap.Swarm())))
-	goodbyes, _ := env.Observed.(reconcile.Goodbyes)
+	departures, _ := env.Observed.(reconcile.Goodbyes)
 	switch {
-	case heard && goodbyes != nil && goodbyes.Gone(n.ID):
-		plan := status(n, swarm.NodeStateDown, "the node left the swarm", "it said goodbye")
-		plan.Again = env.Now.Add(poll)
+	case heard && departures != nil && departures.Gone(n.ID):
+		plan := planStatus(n, swarm.NodeStateDown, "the node left the swarm", "it said goodbye")
+		plan.Again = env.Now.Add(pollInterval)
 		return plan
 	case !env.Now.Before(deadline):
-		plan := status(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
-		plan.Again = env.Now.Add(poll)
+		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
+		plan.Again = env.Now.Add(pollInterval)
 		return plan
 	case heard:
-		plan := status(n, swarm.NodeStateReady, clock(n, env.Observed), "heard")
+		plan := planStatus(n, swarm.NodeStateReady, clockSkewMessage(n, env.Observed), "heard")
 		plan.Again = deadline
 		return plan
 	case n.Status.State == swarm.NodeStateReady:
 		return reconcile.Plan{Again: deadline}
 	}
 
-	return reconcile.Plan{Again: env.Now.Add(poll)}
+	return reconcile.Plan{Again: env.Now.Add(pollInterval)}
 }
 
-// status is the plan that gives the node a state.
-func status(n *cluster.Node, s swarm.NodeState, message, why string) reconcile.Plan {
+// planStatus is the plan that gives the node a state.
+func planStatus(n *cluster.Node, s swarm.NodeState, message, why string) reconcile.Plan {
 	if n.Status.State == s && (s != swarm.NodeStateReady || n.Status.Message == message) {
 		return reconcile.Plan{}
 	}
+
 	c := n.Clone().(*cluster.Node)
 	c.Status.State, c.Status.Message = s, message
 	return reconcile.Plan{Groups: []store.Group{{Why: why, Changes: []store.Change{store.PutState(c)}}}}

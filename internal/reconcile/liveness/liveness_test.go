@@ -77,16 +77,16 @@ func TestANodeThatJoinsHasItsTime(t *testing.T) {
 	}
 }
 
-// gone is what is observed of a swarm whose nodes said goodbye.
-type gone struct{ *plantest.Swarm }
+// departedSwarm is what is observed of a swarm whose nodes said goodbye.
+type departedSwarm struct{ *plantest.Swarm }
 
-func (gone) Gone(string) bool { return true }
+func (departedSwarm) Gone(string) bool { return true }
 
 func TestANodeThatSaidGoodbyeIsDownAtOnce(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
 	s.Heard["a"] = s.At
-	env := reconcile.Env{Now: s.At, NewID: s.NewID, Observed: gone{s}}
+	env := reconcile.Env{Now: s.At, NewID: s.NewID, Observed: departedSwarm{s}}
 	plan := liveness.Planner{}.Plan(s.Store.Snapshot(), "a", env)
 	if _, errs, err := s.Store.Propose(t.Context(), plan.Groups); err != nil || len(errs) != 1 || errs[0] != nil {
 		t.Fatal(errs, err)

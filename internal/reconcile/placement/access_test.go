@@ -22,23 +22,23 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 	}
 	s.Put(allow("false"))
 	for _, id := range []string{"plain", "privileged"} {
-		k := &cluster.Task{}
-		k.ID, k.ServiceID, k.DesiredState, k.Status.State = id, id, swarm.TaskStateRunning, swarm.TaskStatePending
+		task := &cluster.Task{}
+		task.ID, task.ServiceID, task.DesiredState, task.Status.State = id, id, swarm.TaskStateRunning, swarm.TaskStatePending
 		if id == "privileged" {
-			k.Access = &cluster.Access{Privileged: true}
+			task.Access = &cluster.Access{Privileged: true}
 		}
 
-		s.Put(k)
+		s.Put(task)
 	}
 
 	s.Settle(placement.Planner{})
-	if k := plantest.Get[*cluster.Task](s, "plain"); k.NodeID != "n1" {
-		t.Errorf("a task that asks for nothing is %+v", k.Status)
+	if task := plantest.Get[*cluster.Task](s, "plain"); task.NodeID != "n1" {
+		t.Errorf("a task that asks for nothing is %+v", task.Status)
 	}
 
 	const why = "no suitable node (devices and privileges are not allowed in this swarm, see swarm update --allow-privileged)"
-	if k := plantest.Get[*cluster.Task](s, "privileged"); k.NodeID != "" || k.Status.Err != why || k.Status.State != swarm.TaskStatePending {
-		t.Errorf("a privileged task is on %q, %+v", k.NodeID, k.Status)
+	if task := plantest.Get[*cluster.Task](s, "privileged"); task.NodeID != "" || task.Status.Err != why || task.Status.State != swarm.TaskStatePending {
+		t.Errorf("a privileged task is on %q, %+v", task.NodeID, task.Status)
 	}
 
 	keys := func(old, now *cluster.Swarm) int {
@@ -50,7 +50,7 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 
 	plantest.Change(s, cluster.SingletonID, func(sw *cluster.Swarm) { sw.Spec.Labels[cluster.LabelAllowPrivileged] = "true" })
 	s.Settle(placement.Planner{})
-	if k := plantest.Get[*cluster.Task](s, "privileged"); k.NodeID != "n1" {
-		t.Errorf("once allowed it is %+v", k.Status)
+	if task := plantest.Get[*cluster.Task](s, "privileged"); task.NodeID != "n1" {
+		t.Errorf("once allowed it is %+v", task.Status)
 	}
 }

@@ -20,45 +20,46 @@ const (
 	failureWindow = 5 * time.Minute
 )
 
-// board is the nodes with what runs on them, during one plan.
-type board struct {
+// nodeSet is the nodes with what runs on them, during one plan.
+type nodeSet struct {
 	snap     *store.Snapshot
-	nodes    []seat // in the order of their IDs
-	services map[string]*count
+	nodes    []nodeInfo // in the order of their IDs
+	services map[string]*serviceCounts
 }
 
-// count is what a service has, by node. All its jobs share it, so that each sees what the others have placed.
-type count struct {
-	own      map[string]int // tasks that are meant to run, but for those that are moving away
+// serviceCounts is what a service has, by node. All its jobs share it, so that each sees what the others have placed.
+type serviceCounts struct {
+	active   map[string]int // tasks that are meant to run, but for those that are moving away
 	leaving  map[string]int // those
 	failures map[string]int // lately
 }
 
-// leave and stay say of one more task on the node that it is moving away, or is not.
-func (c *count) leave(node string) { c.leaving[node]++ }
-func (c *count) stay(node string)  { c.leaving[node]-- }
+// addLeaving and stay say of one more task on the node that it is moving away, or is not.
+func (c *serviceCounts) addLeaving(node string)    { c.leaving[node]++ }
+func (c *serviceCounts) removeLeaving(node string) { c.leaving[node]-- }
 
-// seat is a node with what is left of it.
-type seat struct {
+// nodeInfo is a node with what is left of it.
+type nodeInfo struct {
 	*cluster.Node
-	cpu, memory int64 // free, in billionths of a CPU and bytes
-	tasks       int   // that have not ended
-	hash        uint64
-	detail      *detail // nil: nobody has asked yet
+	cpu       int64 // free, in billionths of a CPU
+	memory    int64 // free, in bytes
+	liveTasks int   // that have not ended
+	hash      uint64
+	details   *nodeDetails // nil: nobody has asked yet
 }
 
-// detail is what of a node few tasks ask for: it is found by reading the node's tasks.
-type detail struct {
-	generic pool
+// nodeDetails is what of a node few tasks ask for: it is found by reading the node's tasks.
+type nodeDetails struct {
+	generic resourcePool
 	ports   map[cluster.HostPort]bool // that tasks have
 }
 
-func newBoard(snap *store.Snapshot) *board {
-	b := &board{snap: snap, services: map[string]*count{}}
+func newNodeSet(snap *store.Snapshot) *nodeSet {
+	set := &nodeSet{snap: snap, services: map[string]*serviceCounts{}}
 	for n := range store.List[*cluster.Node](snap) {
 		h := fnv.New64a()
 		h.Write([]byte(n.ID)) // a hash.Hash never fails
-		b.nodes = append(b.nodes, seat{
+		set.nodes = append(set.nodes, nodeInfo{
 			Node:   n,
 			cpu:    n.Description.Resources.NanoCPUs,
 			memory: n.Description.Resources.MemoryBytes,
@@ -67,56 +68,59 @@ func newBoard(snap *store.Snapshot) *board {
 	}
 
 	for l := range snap.Loads() {
-		if s := b.seat(l.NodeID); s != nil {
-			s.cpu, s.memory, s.tasks = s.cpu-l.NanoCPUs, s.memory-l.MemoryBytes, l.Tasks
+		if info := set.findNode(l.NodeID); info != nil {
+			info.cpu -= l.NanoCPUs
+			info.memory -= l.MemoryBytes
+			info.liveTasks = l.Tasks
 		}
 	}
 
-	return b
+	return set
 }
 
-// seat is the node's, or nil if it is gone.
-func (b *board) seat(node string) *seat {
-	i, ok := slices.BinarySearchFunc(b.nodes, node, func(s seat, id string) int { return cmp.Compare(s.ID, id) })
+// findNode is the node's, or nil if it is gone.
+func (set *nodeSet) findNode(node string) *nodeInfo {
+	i, ok := slices.BinarySearchFunc(set.nodes, node, func(info nodeInfo, id string) int { return cmp.Compare(info.ID, id) })
 	if !ok {
 		return nil
 	}
-	return &b.nodes[i]
+	return &set.nodes[i]
 }
 
-// details are the seat's.
-func (b *board) details(s *seat) *detail {
-	if s.detail == nil {
-		s.detail = &detail{
-			generic: newPool(s.Description.Resources.GenericResources),
+// loadDetails are the seat's.
+func (set *nodeSet) loadDetails(info *nodeInfo) *nodeDetails {
+	if info.details == nil {
+		info.details = &nodeDetails{
+			generic: newResourcePool(info.Description.Resources.GenericResources),
 			ports:   map[cluster.HostPort]bool{},
 		}
-		for t := range b.snap.TasksByNode(s.ID) {
+		for t := range set.snap.TasksByNode(info.ID) {
 			if t.TakesRoom() {
-				s.detail.take(t)
-				s.detail.generic.take(t.GenericResources)
+				info.details.reservePorts(t)
+				info.details.generic.subtract(t.GenericResources)
 			}
 		}
 	}
 
-	return s.detail
+	return info.details
 }
 
-func (d *detail) take(t *cluster.Task) {
+func (d *nodeDetails) reservePorts(t *cluster.Task) {
 	for _, p := range t.NodePorts() {
 		d.ports[p] = true
 	}
 }
 
-// book books a task that the plan places.
-func (b *board) book(s *seat, t *cluster.Task) {
+// reserveTask books a task that the plan places.
+func (set *nodeSet) reserveTask(info *nodeInfo, t *cluster.Task) {
 	if len(t.HostPorts) > 0 {
-		b.details(s).take(t)
+		set.loadDetails(info).reservePorts(t)
 	}
+
 	r := cluster.Reservations(&t.Spec)
-	s.cpu -= r.NanoCPUs
-	s.memory -= r.MemoryBytes
-	s.tasks++
+	info.cpu -= r.NanoCPUs
+	info.memory -= r.MemoryBytes
+	info.liveTasks++
 }
 
 // The filters, in the order in which a node meets them.
@@ -131,16 +135,19 @@ const (
 	filterPlatform
 	filterPorts
 	filterMaxReplicas
-	filters
+	numFilters
 )
 
-// explain says in Swarm's words why so many nodes did not pass a filter.
-func explain(filter, nodes int) string {
+// noFilter is the result for a node that passes all filters.
+const noFilter = numFilters
+
+// filterMessage says in Swarm's words why so many nodes did not pass a filter.
+func filterMessage(filter, nodes int) string {
 	if filter == filterMaxReplicas {
 		return "max replicas per node limit exceed"
 	}
 	if filter == filterAccess {
-		return notAllowed
+		return accessDeniedMessage
 	}
 
 	if filter == filterReady {
@@ -167,9 +174,9 @@ func explain(filter, nodes int) string {
 	return fmt.Sprintf("%s on %d nodes", what, nodes)
 }
 
-// job is what tasks of one service and specification ask for.
-type job struct {
-	board       *board
+// placer is what tasks of one service and specification ask for.
+type placer struct {
+	nodes       *nodeSet
 	task        *cluster.Task // one of them
 	reserve     swarm.Resources
 	generic     map[string]int64 // by kind
@@ -178,47 +185,49 @@ type job struct {
 	encrypted   bool // it is on an encrypted network
 	maxReplicas int
 	spread      []string // label descriptors
-	count       *count
-	seats       []*option
-	groups      map[string]int // the service's tasks by spread group
-	static      [filters]int   // how many nodes never pass, by filter
-	choice      *choice        // nil before the first task
-	refused     string         // see refusal; "" before the first
+	counts      *serviceCounts
+	candidates  []*candidate
+	groups      map[string]int  // the service's tasks by spread group
+	excluded    [numFilters]int // how many nodes never pass, by filter
+	ranking     *ranking        // nil before the first task
+	rejection   string          // see refusal; "" before the first
 }
 
-// option is a node that a job may choose.
-type option struct {
-	*seat
-	groups []string
-	tie    uint64 // orders equal nodes
+// candidate is a node that a job may choose.
+type candidate struct {
+	*nodeInfo
+	groups     []string
+	tieBreaker uint64 // orders equal nodes
 	// blocked is the filter other than readiness and resources that the node never passes, or filters.
 	blocked int
 }
 
-func (b *board) newJob(t *cluster.Task, now time.Time) *job {
-	j := &job{
-		board:   b,
+func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
+	pl := &placer{
+		nodes:   set,
 		task:    t,
 		reserve: cluster.Reservations(&t.Spec),
 		groups:  map[string]int{},
 	}
-	j.ports = cluster.FixedHostPorts(t.HostPorts)
-	j.plugins = plugins(&t.Spec)
-	on := cluster.Targets(&t.Spec)
+	pl.ports = cluster.FixedHostPorts(t.HostPorts)
+	pl.plugins = requiredPlugins(&t.Spec)
+
+	networks := cluster.Targets(&t.Spec)
 	for _, a := range t.NetworksAttachments { // the routing mesh among them
-		on = append(on, a.Network.ID)
+		networks = append(networks, a.Network.ID)
 	}
 
-	j.encrypted = slices.ContainsFunc(on, func(id string) bool {
-		n, ok := store.Get[*cluster.Network](b.snap, id)
+	pl.encrypted = slices.ContainsFunc(networks, func(id string) bool {
+		n, ok := store.Get[*cluster.Network](set.snap, id)
 		return ok && n.Encrypted()
 	})
-	j.generic = wanted(j.reserve.GenericResources)
+	pl.generic = requestedAmounts(pl.reserve.GenericResources)
+
 	var constraints []cluster.Constraint
 	var platforms []swarm.Platform
 	valid := true
 	if p := t.Spec.Placement; p != nil {
-		j.maxReplicas = int(min(p.MaxReplicas, 1<<31-1))
+		pl.maxReplicas = int(min(p.MaxReplicas, 1<<31-1))
 		platforms = p.Platforms
 		for _, e := range p.Constraints {
 			c, err := cluster.ParseConstraint(e)
@@ -228,65 +237,70 @@ func (b *board) newJob(t *cluster.Task, now time.Time) *job {
 
 		for _, pref := range p.Preferences {
 			if pref.Spread != nil {
-				j.spread = append(j.spread, pref.Spread.SpreadDescriptor)
+				pl.spread = append(pl.spread, pref.Spread.SpreadDescriptor)
 			}
 		}
 	}
 
-	j.count = b.ofService(t.ServiceID, now)
+	pl.counts = set.countTasks(t.ServiceID, now)
+
 	// Equal nodes are in another order in each plan, so that the first node of the list is nothing special.
 	h := fnv.New64a()
 	h.Write([]byte(t.ID))
 	seed := h.Sum64() | 1
-	refused := forbidden(b.snap, t)
-	options := make([]option, len(b.nodes))
-	j.seats = make([]*option, 0, len(b.nodes))
-	for i := range b.nodes {
-		s := &b.nodes[i]
-		if s.Status.State != swarm.NodeStateReady || s.Spec.Availability != swarm.NodeAvailabilityActive && s.Spec.Availability != "" {
-			j.static[filterReady]++
+
+	denied := accessDenied(set.snap, t)
+	candidates := make([]candidate, len(set.nodes))
+	pl.candidates = make([]*candidate, 0, len(set.nodes))
+	for i := range set.nodes {
+		info := &set.nodes[i]
+		active := info.Spec.Availability == swarm.NodeAvailabilityActive || info.Spec.Availability == ""
+		if info.Status.State != swarm.NodeStateReady || !active {
+			pl.excluded[filterReady]++
 			continue
 		}
 
-		o := &options[i]
-		o.seat, o.blocked, o.tie = s, filters, (s.hash^seed)*seed
+		cand := &candidates[i]
+		cand.nodeInfo = info
+		cand.blocked = noFilter
+		cand.tieBreaker = (info.hash ^ seed) * seed
 		switch {
-		case s.DiskFull > 0:
-			o.blocked = filterDisk
-		case refused:
-			o.blocked = filterAccess
-		case len(missingPlugins(j.plugins, s.Node)) > 0:
-			o.blocked = filterPlugins
-		case j.encrypted && !s.Encryption.Can():
-			o.blocked = filterEncryption
-		case !valid || slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(s.Node) }):
-			o.blocked = filterConstraints
-		case !cluster.RunsOn(platforms, s.Description.Platform):
-			o.blocked = filterPlatform
+		case info.DiskFull > 0:
+			cand.blocked = filterDisk
+		case denied:
+			cand.blocked = filterAccess
+		case len(missingPlugins(pl.plugins, info.Node)) > 0:
+			cand.blocked = filterPlugins
+		case pl.encrypted && !info.Encryption.Can():
+			cand.blocked = filterEncryption
+		case !valid || slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(info.Node) }):
+			cand.blocked = filterConstraints
+		case !cluster.RunsOn(platforms, info.Description.Platform):
+			cand.blocked = filterPlatform
 		}
 
-		o.groups = j.groupsOf(s.Node)
-		j.seats = append(j.seats, o)
+		cand.groups = pl.spreadGroups(info.Node)
+		pl.candidates = append(pl.candidates, cand)
 	}
 
-	if len(j.spread) > 0 {
-		for id, n := range j.count.own {
-			if s := b.seat(id); s != nil {
-				for _, g := range j.groupsOf(s.Node) {
-					j.groups[g] += n
+	if len(pl.spread) > 0 {
+		for id, n := range pl.counts.active {
+			if info := set.findNode(id); info != nil {
+				for _, g := range pl.spreadGroups(info.Node) {
+					pl.groups[g] += n
 				}
 			}
 		}
 	}
 
-	return j
+	return pl
 }
 
-// groupsOf are the groups that a node belongs to, a preference each; a later one divides the groups of those before.
-func (j *job) groupsOf(n *cluster.Node) []string {
+// spreadGroups are the groups that a node belongs to, a preference each; a later one divides the groups of those before.
+func (pl *placer) spreadGroups(n *cluster.Node) []string {
 	var out []string
 	var path strings.Builder
-	for _, d := range j.spread {
+	for _, d := range pl.spread {
 		v, _ := cluster.NodeLabel(d, n)
 		fmt.Fprintf(&path, "%q", v)
 		out = append(out, path.String())
@@ -294,25 +308,26 @@ func (j *job) groupsOf(n *cluster.Node) []string {
 	return out
 }
 
-// ofService counts what the service has.
-func (b *board) ofService(id string, now time.Time) *count {
-	if c := b.services[id]; c != nil {
+// countTasks counts what the service has.
+func (set *nodeSet) countTasks(id string, now time.Time) *serviceCounts {
+	if c := set.services[id]; c != nil {
 		return c
 	}
 
-	c := &count{own: map[string]int{}, leaving: map[string]int{}, failures: map[string]int{}}
-	b.services[id] = c
-	for t := range b.snap.TasksByService(id) {
-		if !placed(t) {
+	c := &serviceCounts{active: map[string]int{}, leaving: map[string]int{}, failures: map[string]int{}}
+	set.services[id] = c
+	for t := range set.snap.TasksByService(id) {
+		if !isPlaced(t) {
 			continue
 		}
 
+		failed := t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
 		switch {
 		case t.WantsToRun() && !t.Ended() && t.Moving:
 			c.leaving[t.NodeID]++
 		case t.WantsToRun() && !t.Ended():
-			c.own[t.NodeID]++
-		case (t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected) && t.Status.Timestamp.After(now.Add(-failureWindow)):
+			c.active[t.NodeID]++
+		case failed && t.Status.Timestamp.After(now.Add(-failureWindow)):
 			c.failures[t.NodeID]++
 		}
 	}
@@ -320,107 +335,113 @@ func (b *board) ofService(id string, now time.Time) *count {
 	return c
 }
 
-// place books the best node for the task, with the generic resources that it is given there, or returns nil if there is
+// placeTask books the best node for the task, with the generic resources that it is given there, or returns nil if there is
 // none.
-func (j *job) place(t *cluster.Task) (*cluster.Node, []swarm.GenericResource) {
-	best := j.best(t)
+func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericResource) {
+	best := pl.bestCandidate(t)
 	if best == nil {
 		return nil, nil
 	}
 
-	j.board.book(best.seat, t)
-	j.count.own[best.ID]++
+	pl.nodes.reserveTask(best.nodeInfo, t)
+	pl.counts.active[best.ID]++
 	for _, g := range best.groups {
-		j.groups[g]++
+		pl.groups[g]++
 	}
 
-	if len(j.generic) == 0 {
+	if len(pl.generic) == 0 {
 		return best.Node, nil
 	}
 
-	return best.Node, j.board.details(best.seat).generic.claim(j.generic)
+	return best.Node, pl.nodes.loadDetails(best.nodeInfo).generic.allocate(pl.generic)
 }
 
-// best is the node to place the task on, or nil.
-func (j *job) best(t *cluster.Task) *option {
+// bestCandidate is the node to place the task on, or nil.
+func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
 	if !t.Global {
-		if j.choice == nil {
-			j.choice = newChoice(j, j.seats)
+		if pl.ranking == nil {
+			pl.ranking = newRanking(pl, pl.candidates)
 		}
 
-		return j.choice.best()
+		return pl.ranking.best()
 	}
 
-	if only := j.seatsOf(t); len(only) > 0 && j.check(only[0]) == filters {
+	if only := pl.candidatesFor(t); len(only) > 0 && pl.failingFilter(only[0]) == noFilter {
 		return only[0]
 	}
 
 	return nil
 }
 
-// seatsOf are the nodes that the task may choose: one of a global service has no choice.
-func (j *job) seatsOf(t *cluster.Task) []*option {
+// candidatesFor are the nodes that the task may choose: one of a global service has no choice.
+func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 	if !t.Global {
-		return j.seats
+		return pl.candidates
 	}
-	i, ok := slices.BinarySearchFunc(j.seats, t.NodeID, func(o *option, id string) int { return cmp.Compare(o.ID, id) })
+
+	i, ok := slices.BinarySearchFunc(pl.candidates, t.NodeID, func(cand *candidate, id string) int { return cmp.Compare(cand.ID, id) })
 	if !ok {
 		return nil
 	}
-	return j.seats[i : i+1]
+
+	return pl.candidates[i : i+1]
 }
 
-// refusal says in Swarm's words why there is no node, the most frequent reason first, or why a global task's node is
+// rejectionMessage says in Swarm's words why there is no node, the most frequent reason first, or why a global task's node is
 // none. It is asked once the plan places nothing more.
-func (j *job) refusal(t *cluster.Task) string {
+func (pl *placer) rejectionMessage(t *cluster.Task) string {
 	if t.Global {
-		if o := j.seatsOf(t); len(o) > 0 {
-			return explain(j.check(o[0]), 1)
+		if cand := pl.candidatesFor(t); len(cand) > 0 {
+			return filterMessage(pl.failingFilter(cand[0]), 1)
 		}
 
-		return explain(filterReady, 1)
+		return filterMessage(filterReady, 1)
 	}
 
-	if j.refused == "" {
-		failed := j.static
-		for _, o := range j.seats {
-			if f := j.check(o); f != filters {
+	if pl.rejection == "" {
+		failed := pl.excluded
+		for _, cand := range pl.candidates {
+			if f := pl.failingFilter(cand); f != noFilter {
 				failed[f]++
 			}
 		}
 
-		j.refused = sentence(failed)
+		pl.rejection = noSuitableNodeMessage(failed)
 	}
 
-	return j.refused
+	return pl.rejection
 }
 
-// check is the first filter that the node does not pass now, or filters.
-func (j *job) check(o *option) int {
-	if o.blocked == filterDisk {
+// failingFilter is the first filter that the node does not pass now, or filters.
+func (pl *placer) failingFilter(cand *candidate) int {
+	if cand.blocked == filterDisk {
 		return filterDisk
 	}
-	if j.reserve.NanoCPUs > 0 && j.reserve.NanoCPUs > o.cpu || j.reserve.MemoryBytes > 0 && j.reserve.MemoryBytes > o.memory ||
-		len(j.generic) > 0 && !j.board.details(o.seat).generic.has(j.generic) {
+	if pl.reserve.NanoCPUs > 0 && pl.reserve.NanoCPUs > cand.cpu ||
+		pl.reserve.MemoryBytes > 0 && pl.reserve.MemoryBytes > cand.memory ||
+		len(pl.generic) > 0 && !pl.nodes.loadDetails(cand.nodeInfo).generic.hasEnough(pl.generic) {
 		return filterResources
 	}
-	if o.blocked != filters {
-		return o.blocked
+	if cand.blocked != noFilter {
+		return cand.blocked
 	}
-	if len(j.ports) > 0 && slices.ContainsFunc(j.ports, func(p cluster.HostPort) bool { return j.board.details(o.seat).ports[p] }) {
+	portInUse := func(p cluster.HostPort) bool { return pl.nodes.loadDetails(cand.nodeInfo).ports[p] }
+	if slices.ContainsFunc(pl.ports, portInUse) {
 		return filterPorts
 	}
-	if j.maxReplicas > 0 && j.count.own[o.ID]+j.count.leaving[o.ID] >= j.maxReplicas {
+	if pl.maxReplicas > 0 && pl.counts.active[cand.ID]+pl.counts.leaving[cand.ID] >= pl.maxReplicas {
 		return filterMaxReplicas
 	}
 
-	return filters
+	return noFilter
 }
 
-// failures is how badly the service fares on the node; a few failures are nothing.
-func (j *job) failures(o *option) int { return max(j.count.failures[o.ID], maxFailures-1) }
+// failureScore is how badly the service fares on the node; a few failures are nothing.
+func (pl *placer) failureScore(cand *candidate) int {
+	return max(pl.counts.failures[cand.ID], maxFailures-1)
+}
 
-func sentence(failed [filters]int) string {
+func noSuitableNodeMessage(failed [numFilters]int) string {
 	var order []int
 	for f, n := range failed {
 		if n > 0 {
@@ -431,7 +452,7 @@ func sentence(failed [filters]int) string {
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(failed[b], failed[a]) })
 	var parts []string
 	for _, f := range order {
-		parts = append(parts, explain(f, failed[f]))
+		parts = append(parts, filterMessage(f, failed[f]))
 	}
 
 	if len(parts) == 0 {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// choice finds the best node for each task of a job in turn without looking at all of them every time: one where the
+// ranking finds the best node for each task of a job in turn without looking at all of them every time: one where the
 // service does not keep failing, in the spread group with the fewest of its tasks, with the fewest of its tasks, with the
 // fewest tasks at all.
 //
@@ -16,107 +16,108 @@ import (
 //
 // Nodes are ordered within the groups that the job is spread over, and groups by their best: a task that is placed makes one
 // group worse, not each of its nodes.
-type choice struct {
-	job  *job
-	root *spot
+type ranking struct {
+	placer *placer
+	root   *rankEntry
 }
 
-// spot is a node, or the nodes of one group.
-type spot struct {
+// rankEntry is a node, or the nodes of one group.
+type rankEntry struct {
 	// key orders spots of one level, the lower the better, as it was when last looked at: of a node the service's tasks and
 	// all tasks there; of a group what rank says, then the key of its best.
-	key  []int64
-	node *option // of a group its best
-	kids spots   // of a group; those that are dropped are missing
-	rank func() int64
+	key      []int64
+	node     *candidate // of a group its best
+	children rankHeap   // of a group; those that are dropped are missing
+	rank     func() int64
 }
 
-// newChoice orders nodes for the job.
-func newChoice(j *job, seats []*option) *choice {
-	c := &choice{job: j}
-	leaves := make([]spot, len(seats))
-	keys := make([]int64, 2*len(seats))
-	var all spots
-	for i, o := range seats {
-		leaves[i] = spot{node: o, key: keys[2*i : 2*i+2 : 2*i+2]}
-		if c.look(&leaves[i]) {
+// newRanking orders nodes for the job.
+func newRanking(pl *placer, candidates []*candidate) *ranking {
+	r := &ranking{placer: pl}
+	leaves := make([]rankEntry, len(candidates))
+	keys := make([]int64, 2*len(candidates))
+	var all rankHeap
+	for i, cand := range candidates {
+		leaves[i] = rankEntry{node: cand, key: keys[2*i : 2*i+2 : 2*i+2]}
+		if r.refresh(&leaves[i]) {
 			all = append(all, &leaves[i])
 		}
 	}
 
-	c.root = c.group(all, 0, func() int64 { return 0 })
-	return c
+	r.root = r.buildGroup(all, 0, func() int64 { return 0 })
+	return r
 }
 
-// standing is what the node is compared by with others, the lower the better, also if the job may not have it: a zero, the
+// sortKey is what the node is compared by with others, the lower the better, also if the job may not have it: a zero, the
 // failures, the tasks in each of its groups, the service's tasks there, all tasks there.
-func (j *job) standing(o *option) []int64 {
-	c, leaf := &choice{job: j}, &spot{node: o, key: make([]int64, 2)}
-	c.look(leaf)
-	return c.group(spots{leaf}, 0, func() int64 { return 0 }).key
+func (pl *placer) sortKey(cand *candidate) []int64 {
+	r := &ranking{placer: pl}
+	leaf := &rankEntry{node: cand, key: make([]int64, 2)}
+	r.refresh(leaf)
+	return r.buildGroup(rankHeap{leaf}, 0, func() int64 { return 0 }).key
 }
 
-// group makes the spot of nodes that are alike down to the level: below all nodes are those that failed as often, and below
+// buildGroup makes the spot of nodes that are alike down to the level: below all nodes are those that failed as often, and below
 // them a level for each preference.
-func (c *choice) group(nodes spots, level int, rank func() int64) *spot {
-	s := &spot{kids: nodes, rank: rank}
+func (r *ranking) buildGroup(nodes rankHeap, level int, rank func() int64) *rankEntry {
+	e := &rankEntry{children: nodes, rank: rank}
 	switch {
 	case level == 0:
-		s.kids = divide(nodes, c.job.failures, func(failures int, ns spots) *spot {
-			return c.group(ns, 1, func() int64 { return int64(failures) })
+		e.children = partition(nodes, r.placer.failureScore, func(failures int, ns rankHeap) *rankEntry {
+			return r.buildGroup(ns, 1, func() int64 { return int64(failures) })
 		})
-	case level <= len(c.job.spread):
-		name := func(o *option) string { return o.groups[level-1] }
-		s.kids = divide(nodes, name, func(g string, ns spots) *spot {
-			return c.group(ns, level+1, func() int64 { return int64(c.job.groups[g]) })
+	case level <= len(r.placer.spread):
+		name := func(cand *candidate) string { return cand.groups[level-1] }
+		e.children = partition(nodes, name, func(g string, ns rankHeap) *rankEntry {
+			return r.buildGroup(ns, level+1, func() int64 { return int64(r.placer.groups[g]) })
 		})
 	}
 
-	heap.Init(&s.kids)
-	s.take()
-	return s
+	heap.Init(&e.children)
+	e.adoptBestChild()
+	return e
 }
 
-// divide makes a spot of the nodes of each group, in no order.
-func divide[K comparable](nodes spots, group func(*option) K, make func(K, spots) *spot) (out spots) {
-	by := map[K]spots{}
+// partition makes a spot of the nodes of each group, in no order.
+func partition[K comparable](nodes rankHeap, keyOf func(*candidate) K, build func(K, rankHeap) *rankEntry) (out rankHeap) {
+	groups := map[K]rankHeap{}
 	for _, n := range nodes {
-		k := group(n.node)
-		by[k] = append(by[k], n)
+		k := keyOf(n.node)
+		groups[k] = append(groups[k], n)
 	}
 
-	for k, ns := range by {
-		out = append(out, make(k, ns))
+	for k, ns := range groups {
+		out = append(out, build(k, ns))
 	}
 
 	return out
 }
 
 // best is the node to place the next task on, or nil if no node is left.
-func (c *choice) best() *option {
-	if !c.look(c.root) {
+func (r *ranking) best() *candidate {
+	if !r.refresh(r.root) {
 		return nil
 	}
-	return c.root.node
+	return r.root.node
 }
 
-// look brings the spot's key up to date; false: the job may have no node of it.
-func (c *choice) look(s *spot) bool {
-	if s.rank == nil {
-		s.key[0], s.key[1] = int64(c.job.count.own[s.node.ID]), int64(s.node.tasks)
-		return c.job.check(s.node) == filters
+// refresh brings the spot's key up to date; false: the job may have no node of it.
+func (r *ranking) refresh(e *rankEntry) bool {
+	if e.rank == nil {
+		e.key[0], e.key[1] = int64(r.placer.counts.active[e.node.ID]), int64(e.node.liveTasks)
+		return r.placer.failingFilter(e.node) == noFilter
 	}
 
-	for len(s.kids) > 0 {
-		top := s.kids[0]
-		if !c.look(top) {
-			heap.Pop(&s.kids)
+	for len(e.children) > 0 {
+		top := e.children[0]
+		if !r.refresh(top) {
+			heap.Pop(&e.children)
 			continue
 		}
 
-		heap.Fix(&s.kids, 0)
-		if s.kids[0] == top {
-			s.take()
+		heap.Fix(&e.children, 0)
+		if e.children[0] == top {
+			e.adoptBestChild()
 			return true
 		}
 	}
@@ -124,31 +125,32 @@ func (c *choice) look(s *spot) bool {
 	return false
 }
 
-// take gives a group its rank and the key of its best.
-func (s *spot) take() {
-	s.key = append(s.key[:0], s.rank())
-	if len(s.kids) > 0 {
-		s.key, s.node = append(s.key, s.kids[0].key...), s.kids[0].node
+// adoptBestChild gives a group its rank and the key of its best.
+func (e *rankEntry) adoptBestChild() {
+	e.key = append(e.key[:0], e.rank())
+	if len(e.children) > 0 {
+		e.key = append(e.key, e.children[0].key...)
+		e.node = e.children[0].node
 	}
 }
 
-// spots is a heap with the best spot first.
-type spots []*spot
+// rankHeap is a heap with the best spot first.
+type rankHeap []*rankEntry
 
-func (h spots) Len() int      { return len(h) }
-func (h spots) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *spots) Push(x any)   { *h = append(*h, x.(*spot)) }
-func (h *spots) Pop() any {
+func (h rankHeap) Len() int       { return len(h) }
+func (h rankHeap) Swap(i, pl int) { h[i], h[pl] = h[pl], h[i] }
+func (h *rankHeap) Push(x any)    { *h = append(*h, x.(*rankEntry)) }
+func (h *rankHeap) Pop() any {
 	last := len(*h) - 1
-	s := (*h)[last]
+	e := (*h)[last]
 	*h = (*h)[:last]
-	return s
+	return e
 }
 
-func (h spots) Less(i, j int) bool {
-	a, b := h[i], h[j]
+func (h rankHeap) Less(i, pl int) bool {
+	a, b := h[i], h[pl]
 	if c := slices.Compare(a.key, b.key); c != 0 {
 		return c < 0
 	}
-	return cmp.Or(cmp.Compare(a.node.tie, b.node.tie), cmp.Compare(a.node.ID, b.node.ID)) < 0
+	return cmp.Or(cmp.Compare(a.node.tieBreaker, b.node.tieBreaker), cmp.Compare(a.node.ID, b.node.ID)) < 0
 }

@@ -13,13 +13,13 @@ import (
 )
 
 // better says whether a is to be preferred to b, looking at everything anew: what choice must agree with.
-func (j *job) better(a, b *option) bool {
-	order := cmp.Compare(j.failures(a), j.failures(b))
-	for i := range j.spread {
-		order = cmp.Or(order, cmp.Compare(j.groups[a.groups[i]], j.groups[b.groups[i]]))
+func (pl *placer) better(a, b *candidate) bool {
+	order := cmp.Compare(pl.failureScore(a), pl.failureScore(b))
+	for i := range pl.spread {
+		order = cmp.Or(order, cmp.Compare(pl.groups[a.groups[i]], pl.groups[b.groups[i]]))
 	}
-	return cmp.Or(order, cmp.Compare(j.count.own[a.ID], j.count.own[b.ID]), cmp.Compare(a.tasks, b.tasks),
-		cmp.Compare(a.tie, b.tie), cmp.Compare(a.ID, b.ID)) < 0
+	return cmp.Or(order, cmp.Compare(pl.counts.active[a.ID], pl.counts.active[b.ID]), cmp.Compare(a.liveTasks, b.liveTasks),
+		cmp.Compare(a.tieBreaker, b.tieBreaker), cmp.Compare(a.ID, b.ID)) < 0
 }
 
 // Whatever several jobs place in whatever order, the choice of each is the node that looking at all nodes finds.
@@ -40,49 +40,49 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 			})
 		}
 
-		wish := func(service string) *cluster.Task {
-			k := &cluster.Task{}
-			k.ID, k.ServiceID, k.DesiredState = s.NewID(), service, swarm.TaskStateRunning
-			k.Spec.Placement = &swarm.Placement{}
-			k.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{}}
-			return k
+		newTask := func(service string) *cluster.Task {
+			task := &cluster.Task{}
+			task.ID, task.ServiceID, task.DesiredState = s.NewID(), service, swarm.TaskStateRunning
+			task.Spec.Placement = &swarm.Placement{}
+			task.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{}}
+			return task
 		}
 		for range rapid.IntRange(0, 24).Draw(rt, "tasks there") {
-			k := wish(rapid.SampledFrom(names).Draw(rt, "service"))
-			k.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // it may be gone
-			k.Status.State = rapid.SampledFrom([]swarm.TaskState{"running", "assigned", "failed"}).Draw(rt, "state")
-			k.Status.Timestamp = s.At
-			s.Put(k)
+			task := newTask(rapid.SampledFrom(names).Draw(rt, "service"))
+			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // it may be gone
+			task.Status.State = rapid.SampledFrom([]swarm.TaskState{"running", "assigned", "failed"}).Draw(rt, "state")
+			task.Status.Timestamp = s.At
+			s.Put(task)
 		}
 
-		b := newBoard(s.Store.Snapshot())
-		var jobs []*job
+		b := newNodeSet(s.Store.Snapshot())
+		var placers []*placer
 		for _, name := range append(names, "a") {
-			k := wish(name)
-			k.Spec.Resources.Reservations.NanoCPUs = rapid.Int64Range(0, 2).Draw(rt, "reserve")
-			k.Spec.Placement.MaxReplicas = rapid.SampledFrom([]uint64{0, 0, 1, 3}).Draw(rt, "max")
+			task := newTask(name)
+			task.Spec.Resources.Reservations.NanoCPUs = rapid.Int64Range(0, 2).Draw(rt, "reserve")
+			task.Spec.Placement.MaxReplicas = rapid.SampledFrom([]uint64{0, 0, 1, 3}).Draw(rt, "max")
 			for _, l := range []string{"zone", "rack"} {
 				if rapid.Bool().Draw(rt, "spread over "+l) {
-					k.Spec.Placement.Preferences = append(k.Spec.Placement.Preferences,
+					task.Spec.Placement.Preferences = append(task.Spec.Placement.Preferences,
 						swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels." + l}})
 				}
 			}
 
-			jobs = append(jobs, b.newJob(k, s.At))
+			placers = append(placers, b.newPlacer(task, s.At))
 		}
 
 		for range rapid.IntRange(1, 20).Draw(rt, "placements") {
-			j := rapid.SampledFrom(jobs).Draw(rt, "job")
-			var want *option
-			for _, o := range j.seats {
-				if j.check(o) == filters && (want == nil || j.better(o, want)) {
-					want = o
+			pl := rapid.SampledFrom(placers).Draw(rt, "job")
+			var want *candidate
+			for _, cand := range pl.candidates {
+				if pl.failingFilter(cand) == noFilter && (want == nil || pl.better(cand, want)) {
+					want = cand
 				}
 			}
 
-			k := wish(j.task.ServiceID)
-			k.Spec = j.task.Spec
-			n, _ := j.place(k)
+			task := newTask(pl.task.ServiceID)
+			task.Spec = pl.task.Spec
+			n, _ := pl.placeTask(task)
 			switch {
 			case want == nil && n != nil:
 				rt.Fatalf("placed on %s, where no node is left", n.ID)

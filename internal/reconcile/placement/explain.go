@@ -16,7 +16,7 @@ import (
 )
 
 // filterNames are what explanations call the filters.
-var filterNames = [filters]string{
+var filterNames = [numFilters]string{
 	filterReady:       "ready",
 	filterDisk:        "disk",
 	filterResources:   "resources",
@@ -38,47 +38,53 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		Rebalancing: svc.Rebalancing,
 		Nodes:       []cluster.NodeVerdict{},
 		Waiting:     []cluster.WaitingTasks{},
-		Failures:    failures(snap, svc.ID),
+		Failures:    summarizeFailures(snap, svc.ID),
 	}
-	b := newBoard(snap)
+
+	set := newNodeSet(snap)
 	next := &cluster.Task{HostPorts: cluster.HostPorts(svc.Spec.EndpointSpec)}
 	next.Access = cluster.AccessOf(svc)
 	next.ServiceID, next.Spec = svc.ID, svc.Spec.TaskTemplate
-	j := b.newJob(next, now)
+	pl := set.newPlacer(next, now)
 
-	var passed []*option
+	var passed []*candidate
 	var refused []cluster.NodeVerdict
-	options := map[string]*option{}
-	for _, o := range j.seats {
-		options[o.ID] = o
+	candidates := map[string]*candidate{}
+	for _, cand := range pl.candidates {
+		candidates[cand.ID] = cand
 	}
 
-	for i := range b.nodes {
-		s := &b.nodes[i]
-		o := options[s.ID]
-		if o == nil {
-			o = &option{seat: s, groups: j.groupsOf(s.Node)}
-			v := j.verdict(o)
-			v.Filter, v.Refusal = filterNames[filterReady], unready(s.Node)
+	for i := range set.nodes {
+		node := &set.nodes[i]
+		cand := candidates[node.ID]
+		if cand == nil {
+			cand = &candidate{nodeInfo: node, groups: pl.spreadGroups(node.Node)}
+			v := pl.verdict(cand)
+			v.Filter, v.Refusal = filterNames[filterReady], unavailableReason(node.Node)
 			refused = append(refused, v)
 			continue
 		}
 
-		if f := j.check(o); f != filters {
-			v := j.verdict(o)
-			v.Filter, v.Refusal = filterNames[f], j.refusalOf(o, f)
+		if f := pl.failingFilter(cand); f != noFilter {
+			v := pl.verdict(cand)
+			v.Filter, v.Refusal = filterNames[f], pl.rejectionDetail(cand, f)
 			refused = append(refused, v)
 			continue
 		}
 
-		passed = append(passed, o)
+		passed = append(passed, cand)
 	}
 
-	slices.SortFunc(passed, func(x, y *option) int {
-		return cmp.Or(slices.Compare(j.standing(x), j.standing(y)), cmp.Compare(x.Description.Hostname, y.Description.Hostname), cmp.Compare(x.ID, y.ID))
+	slices.SortFunc(passed, func(x, y *candidate) int {
+		return cmp.Or(
+			slices.Compare(pl.sortKey(x), pl.sortKey(y)),
+			cmp.Compare(x.Description.Hostname, y.Description.Hostname),
+			cmp.Compare(x.ID, y.ID),
+		)
 	})
-	for i, o := range passed {
-		v := j.verdict(o)
+
+	for i, cand := range passed {
+		v := pl.verdict(cand)
 		v.Rank = i + 1
 		e.Nodes = append(e.Nodes, v)
 	}
@@ -87,31 +93,31 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		return cmp.Or(cmp.Compare(x.Hostname, y.Hostname), cmp.Compare(x.ID, y.ID))
 	})
 	e.Nodes = append(e.Nodes, refused...)
-	e.Waiting = append(e.Waiting, b.waiting(svc.ID, now)...)
+	e.Waiting = append(e.Waiting, set.explainWaiting(svc.ID, now)...)
 	return e
 }
 
-func (j *job) verdict(o *option) cluster.NodeVerdict {
-	v := cluster.NodeVerdict{ID: o.ID, Hostname: o.Description.Hostname, Score: cluster.NodeScore{
-		Failures: j.count.failures[o.ID],
-		Avoided:  j.failures(o) >= maxFailures,
-		Own:      j.count.own[o.ID],
-		Tasks:    o.tasks,
+func (pl *placer) verdict(cand *candidate) cluster.NodeVerdict {
+	v := cluster.NodeVerdict{ID: cand.ID, Hostname: cand.Description.Hostname, Score: cluster.NodeScore{
+		Failures: pl.counts.failures[cand.ID],
+		Avoided:  pl.failureScore(cand) >= maxFailures,
+		Own:      pl.counts.active[cand.ID],
+		Tasks:    cand.liveTasks,
 	}}
-	for i, label := range j.spread {
-		value, _ := cluster.NodeLabel(label, o.Node)
+	for i, label := range pl.spread {
+		value, _ := cluster.NodeLabel(label, cand.Node)
 		v.Score.Spread = append(v.Score.Spread, cluster.SpreadGroup{
 			Label: label,
 			Value: value,
-			Tasks: j.groups[o.groups[i]],
+			Tasks: pl.groups[cand.groups[i]],
 		})
 	}
 
 	return v
 }
 
-// unready says why a node takes no tasks at all.
-func unready(n *cluster.Node) string {
+// unavailableReason says why a node takes no tasks at all.
+func unavailableReason(n *cluster.Node) string {
 	if n.Status.State != swarm.NodeStateReady {
 		if n.Status.Message != "" {
 			return fmt.Sprintf("the node is %s: %s", n.Status.State, n.Status.Message)
@@ -127,98 +133,102 @@ func unready(n *cluster.Node) string {
 	return "the node is paused"
 }
 
-// refusalOf says why the node does not pass the filter, with what is asked and what there is.
-func (j *job) refusalOf(o *option, filter int) string {
+// rejectionDetail says why the node does not pass the filter, with what is asked and what there is.
+func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 	switch filter {
 	case filterDisk:
-		return fmt.Sprintf("the disk was found %d%% full", o.DiskFull)
+		return fmt.Sprintf("the disk was found %d%% full", cand.DiskFull)
 	case filterResources:
-		return strings.Join(j.shortages(o), "; ")
+		return strings.Join(pl.shortages(cand), "; ")
 	case filterPlugins:
 		var missing []string
-		for _, p := range missingPlugins(j.plugins, o.Node) {
+		for _, p := range missingPlugins(pl.plugins, cand.Node) {
 			missing = append(missing, strings.ToLower(p.Type)+" driver "+p.Name)
 		}
 
 		return "missing plugin: " + strings.Join(missing, ", ")
 	case filterEncryption:
-		return "encrypted networks are not possible there: " + o.Encryption.Refusal()
+		return "encrypted networks are not possible there: " + cand.Encryption.Refusal()
 	case filterConstraints:
-		for _, e := range j.task.Spec.Placement.Constraints {
+		for _, e := range pl.task.Spec.Placement.Constraints {
 			c, err := cluster.ParseConstraint(e)
 			if err != nil {
 				return fmt.Sprintf("constraint %q: %s", e, err)
 			}
-			if !c.Match(o.Node) {
-				return fmt.Sprintf("constraint %s: the node has %q", e, c.Have(o.Node))
+			if !c.Match(cand.Node) {
+				return fmt.Sprintf("constraint %s: the node has %q", e, c.Have(cand.Node))
 			}
 		}
 	case filterPlatform:
 		var want []string
-		for _, p := range j.task.Spec.Placement.Platforms {
+		for _, p := range pl.task.Spec.Placement.Platforms {
 			want = append(want, p.OS+"/"+p.Architecture)
 		}
 
-		have := o.Description.Platform
-		return fmt.Sprintf("the image is for %s, the node is %s/%s", strings.Join(want, ", "), have.OS, have.Architecture)
+		have := cand.Description.Platform
+		return fmt.Sprintf("the image is for %s, the node is %s/%s",
+			strings.Join(want, ", "), have.OS, have.Architecture)
 	case filterPorts:
 		var taken []string
-		for _, p := range j.ports {
-			if j.board.details(o.seat).ports[p] {
+		for _, p := range pl.ports {
+			if pl.nodes.loadDetails(cand.nodeInfo).ports[p] {
 				taken = append(taken, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
 			}
 		}
 
 		return "host-mode port already in use: " + strings.Join(taken, ", ")
 	case filterMaxReplicas:
-		return fmt.Sprintf("max replicas per node: %d allowed, %d there", j.maxReplicas, j.count.own[o.ID]+j.count.leaving[o.ID])
+		return fmt.Sprintf("max replicas per node: %d allowed, %d there",
+			pl.maxReplicas, pl.counts.active[cand.ID]+pl.counts.leaving[cand.ID])
 	}
 
-	return explain(filter, 1)
+	return filterMessage(filter, 1)
 }
 
 // shortages are what the node has too little of.
-func (j *job) shortages(o *option) []string {
+func (pl *placer) shortages(cand *candidate) []string {
 	var out []string
-	if asked := j.reserve.NanoCPUs; asked > 0 && asked > o.cpu {
-		out = append(out, fmt.Sprintf("cpu: %g asked, %g free", float64(asked)/1e9, float64(max(o.cpu, 0))/1e9))
+	if requested := pl.reserve.NanoCPUs; requested > 0 && requested > cand.cpu {
+		out = append(out, fmt.Sprintf("cpu: %g asked, %g free", float64(requested)/1e9, float64(max(cand.cpu, 0))/1e9))
 	}
 
-	if asked := j.reserve.MemoryBytes; asked > 0 && asked > o.memory {
-		out = append(out, fmt.Sprintf("memory: %s asked, %s free", units.BytesSize(float64(asked)), units.BytesSize(float64(max(o.memory, 0)))))
+	if requested := pl.reserve.MemoryBytes; requested > 0 && requested > cand.memory {
+		out = append(out, fmt.Sprintf("memory: %s asked, %s free",
+			units.BytesSize(float64(requested)), units.BytesSize(float64(max(cand.memory, 0)))))
 	}
 
-	for _, kind := range slices.Sorted(maps.Keys(j.generic)) {
-		has := j.board.details(o.seat).generic
-		if asked := j.generic[kind]; !has.has(map[string]int64{kind: asked}) {
-			out = append(out, fmt.Sprintf("%s: %d asked, %d free", kind, asked, max(has.counts[kind], int64(len(has.names[kind])), 0)))
+	for _, kind := range slices.Sorted(maps.Keys(pl.generic)) {
+		pool := pl.nodes.loadDetails(cand.nodeInfo).generic
+		if requested := pl.generic[kind]; !pool.hasEnough(map[string]int64{kind: requested}) {
+			free := max(pool.counts[kind], int64(len(pool.names[kind])), 0)
+			out = append(out, fmt.Sprintf("%s: %d asked, %d free", kind, requested, free))
 		}
 	}
 
 	return out
 }
 
-// waiting says why tasks of the service have no node yet.
-func (b *board) waiting(service string, now time.Time) []cluster.WaitingTasks {
+// explainWaiting says why tasks of the service have no node yet.
+func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.WaitingTasks {
 	byReason := map[string][]string{}
-	var j *job
-	waits := waits{snap: b.snap}
-	for t := range b.snap.TasksByService(service) {
-		if !t.WantsToRun() || t.Ended() || placed(t) {
+	var pl *placer
+	deps := dependencyCache{snap: set.snap}
+	for t := range set.snap.TasksByService(service) {
+		if !t.WantsToRun() || t.Ended() || isPlaced(t) {
 			continue
 		}
 
 		reason := t.Status.Err
 		switch {
-		case pending(t) && waits.forWhat(t) != "":
-			reason = waits.forWhat(t)
-		case pending(t):
-			if j == nil || j.task.SpecVersion != t.SpecVersion || !sameWants(j.task, t) {
-				j = b.newJob(t, now)
+		case isPending(t) && deps.waitReason(t) != "":
+			reason = deps.waitReason(t)
+		case isPending(t):
+			if pl == nil || pl.task.SpecVersion != t.SpecVersion || !sameRequirements(pl.task, t) {
+				pl = set.newPlacer(t, now)
 			}
 
-			if reason = "a node is about to be chosen"; !slices.ContainsFunc(j.seatsOf(t), func(o *option) bool { return j.check(o) == filters }) {
-				reason = j.refusal(t)
+			if reason = "a node is about to be chosen"; !slices.ContainsFunc(pl.candidatesFor(t), func(cand *candidate) bool { return pl.failingFilter(cand) == noFilter }) {
+				reason = pl.rejectionMessage(t)
 			}
 		case reason == "":
 			reason = "waits for its addresses"
@@ -239,12 +249,15 @@ func (b *board) waiting(service string, now time.Time) []cluster.WaitingTasks {
 	return out
 }
 
-// failures are the service's failed tasks that are still known.
-func failures(snap *store.Snapshot, service string) []cluster.TaskFailures {
+// summarizeFailures are the service's failed tasks that are still known.
+func summarizeFailures(snap *store.Snapshot, service string) []cluster.TaskFailures {
 	type kind struct {
-		node, state, err string
-		code             int
+		node  string
+		state string
+		err   string
+		code  int
 	}
+
 	byKind := map[kind]*cluster.TaskFailures{}
 	for t := range snap.TasksByService(service) {
 		if t.Status.State != swarm.TaskStateFailed && t.Status.State != swarm.TaskStateRejected {

@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// lines are what an explanation says, a line each.
-func lines(e cluster.Explanation) []string {
+// explanationLines are what an explanation says, a line each.
+func explanationLines(e cluster.Explanation) []string {
 	var out []string
 	for _, n := range e.Nodes {
 		line := fmt.Sprintf("%s: %d of the service, %d of all", n.ID, n.Score.Own, n.Score.Tasks)
@@ -89,23 +89,23 @@ func TestExplain(t *testing.T) {
 		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{hostPort("tcp", 8080)}}
 	})
 	plantest.Change(s, "unlabelled", func(n *cluster.Node) { n.Spec.Labels = map[string]string{"zone": "X"} })
-	task(s, "other", on("full", "running"), reserve(3e9, 1<<30))
-	task(s, "other", on("full", "starting"), reserve(0, 5<<30))
-	task(s, "other", on("taken", "running"), onPorts(hostPort("tcp", 8080)))
-	task(s, "web", on("many", "running"))
+	putTask(s, "other", onNode("full", "running"), reserve(3e9, 1<<30))
+	putTask(s, "other", onNode("full", "starting"), reserve(0, 5<<30))
+	putTask(s, "other", onNode("taken", "running"), onPorts(hostPort("tcp", 8080)))
+	putTask(s, "web", onNode("many", "running"))
 	for range 5 {
-		task(s, "web", on("failing", "failed"), func(t *cluster.Task) {
+		putTask(s, "web", onNode("failing", "failed"), func(t *cluster.Task) {
 			t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.At, "task: non-zero exit (3)"
 			t.Status.ContainerStatus = &swarm.ContainerStatus{ExitCode: 3}
 		})
 	}
 
-	task(s, "web", on("second", "rejected"), func(t *cluster.Task) {
+	putTask(s, "web", onNode("second", "rejected"), func(t *cluster.Task) {
 		t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.At.Add(-time.Hour), "No such image: x"
 	})
-	task(s, "web", constraint("node.labels.zone==nowhere"))
-	task(s, "web", func(t *cluster.Task) { t.Status.State = swarm.TaskStateNew })
-	task(s, "web", func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = 3 })
+	putTask(s, "web", constraint("node.labels.zone==nowhere"))
+	putTask(s, "web", func(t *cluster.Task) { t.Status.State = swarm.TaskStateNew })
+	putTask(s, "web", func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = 3 })
 
 	want := []string{
 		"best: 0 of the service, 0 of all, node.labels.zone=b has 0",
@@ -127,7 +127,7 @@ func TestExplain(t *testing.T) {
 		"5 failed on host-failing: task: non-zero exit (3) (3)",
 		"1 rejected on host-second: No such image: x (0)",
 	}
-	if diff := cmp.Diff(want, lines(placement.Explain(s.Store.Snapshot(), svc, s.At))); diff != "" {
+	if diff := cmp.Diff(want, explanationLines(placement.Explain(s.Store.Snapshot(), svc, s.At))); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -153,11 +153,11 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 		})
 		for range 10 {
 			e := placement.Explain(s.Store.Snapshot(), svc, s.At)
-			k := task(s, "web", func(t *cluster.Task) { t.Spec = svc.Spec.TaskTemplate })
+			task := putTask(s, "web", func(t *cluster.Task) { t.Spec = svc.Spec.TaskTemplate })
 			s.Settle(placement.Planner{})
-			first, got := e.Nodes[0], where(s, k)
+			first, got := e.Nodes[0], nodeOf(s, task)
 			if first.Rank == 0 {
-				if err := plantest.Get[*cluster.Task](s, k.ID).Status.Err; got != "" || !strings.HasPrefix(err, "no suitable node (") {
+				if err := plantest.Get[*cluster.Task](s, task.ID).Status.Err; got != "" || !strings.HasPrefix(err, "no suitable node (") {
 					rt.Fatalf("no node is ranked: on %q, %q", got, err)
 				}
 
@@ -172,15 +172,15 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 				}
 			}
 
-			if got == "" || !cmp.Equal(ranked(chosen), ranked(first)) {
+			if got == "" || !cmp.Equal(rankingScores(chosen), rankingScores(first)) {
 				rt.Fatalf("on %q: %+v; first is %+v", got, chosen, first)
 			}
 		}
 	})
 }
 
-// ranked is what of a verdict decides.
-func ranked(v cluster.NodeVerdict) []int {
+// rankingScores is what of a verdict decides.
+func rankingScores(v cluster.NodeVerdict) []int {
 	out := []int{min(v.Rank, 1), v.Score.Own, v.Score.Tasks}
 	for _, g := range v.Score.Spread {
 		out = append(out, g.Tasks)

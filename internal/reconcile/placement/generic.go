@@ -7,16 +7,16 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// pool is what a node has left of its generic resources: by kind a number or names.
-type pool struct {
+// resourcePool is what a node has left of its generic resources: by kind a number or names.
+type resourcePool struct {
 	counts map[string]int64
 	names  map[string][]string // sorted
 }
 
-func newPool(has []swarm.GenericResource) pool {
-	p := pool{}
-	for _, r := range has {
-		p.put(r)
+func newResourcePool(resources []swarm.GenericResource) resourcePool {
+	p := resourcePool{}
+	for _, r := range resources {
+		p.add(r)
 	}
 	for _, names := range p.names {
 		slices.Sort(names)
@@ -24,7 +24,7 @@ func newPool(has []swarm.GenericResource) pool {
 	return p
 }
 
-func (p *pool) put(r swarm.GenericResource) {
+func (p *resourcePool) add(r swarm.GenericResource) {
 	if d := r.DiscreteResourceSpec; d != nil {
 		if p.counts == nil {
 			p.counts = map[string]int64{}
@@ -42,9 +42,9 @@ func (p *pool) put(r swarm.GenericResource) {
 	}
 }
 
-// take books what a task was given.
-func (p *pool) take(given []swarm.GenericResource) {
-	for _, r := range given {
+// subtract books what a task was given.
+func (p *resourcePool) subtract(granted []swarm.GenericResource) {
+	for _, r := range granted {
 		if d := r.DiscreteResourceSpec; d != nil && p.counts != nil {
 			p.counts[d.Kind] -= d.Value
 		}
@@ -54,14 +54,14 @@ func (p *pool) take(given []swarm.GenericResource) {
 	}
 }
 
-// wanted is how much of each kind a task asks for. Control lets only numbers in.
-func wanted(ask []swarm.GenericResource) map[string]int64 {
-	if len(ask) == 0 {
+// requestedAmounts is how much of each kind a task asks for. Control lets only numbers in.
+func requestedAmounts(requests []swarm.GenericResource) map[string]int64 {
+	if len(requests) == 0 {
 		return nil
 	}
 
 	w := map[string]int64{}
-	for _, r := range ask {
+	for _, r := range requests {
 		if d := r.DiscreteResourceSpec; d != nil && d.Value > 0 {
 			w[d.Kind] += d.Value
 		}
@@ -70,7 +70,7 @@ func wanted(ask []swarm.GenericResource) map[string]int64 {
 	return w
 }
 
-func (p *pool) has(want map[string]int64) bool {
+func (p *resourcePool) hasEnough(want map[string]int64) bool {
 	for kind, n := range want {
 		if n > p.counts[kind] && n > int64(len(p.names[kind])) {
 			return false
@@ -79,13 +79,13 @@ func (p *pool) has(want map[string]int64) bool {
 	return true
 }
 
-// claim picks and books what a task is given, names in their order; the pool has it.
-func (p *pool) claim(want map[string]int64) []swarm.GenericResource {
-	var given []swarm.GenericResource
+// allocate picks and books what a task is given, names in their order; the pool has it.
+func (p *resourcePool) allocate(want map[string]int64) []swarm.GenericResource {
+	var granted []swarm.GenericResource
 	for _, kind := range slices.Sorted(maps.Keys(want)) {
 		n := want[kind]
 		if n <= p.counts[kind] {
-			given = append(given, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
+			granted = append(granted, swarm.GenericResource{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
 				Kind:  kind,
 				Value: n,
 			}})
@@ -93,13 +93,13 @@ func (p *pool) claim(want map[string]int64) []swarm.GenericResource {
 		}
 
 		for _, name := range p.names[kind][:n] {
-			given = append(given, swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{
+			granted = append(granted, swarm.GenericResource{NamedResourceSpec: &swarm.NamedGenericResource{
 				Kind:  kind,
 				Value: name,
 			}})
 		}
 	}
 
-	p.take(given)
-	return given
+	p.subtract(granted)
+	return granted
 }

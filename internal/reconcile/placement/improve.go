@@ -27,13 +27,13 @@ func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Ti
 		return nil
 	}
 
-	j := newBoard(snap).newJob(tasks[0], now)
-	on := map[string][]*cluster.Task{}
+	pl := newNodeSet(snap).newPlacer(tasks[0], now)
+	tasksByNode := map[string][]*cluster.Task{}
 	for _, t := range tasks {
-		on[t.NodeID] = append(on[t.NodeID], t)
+		tasksByNode[t.NodeID] = append(tasksByNode[t.NodeID], t)
 	}
 
-	for _, ts := range on { // the youngest goes first
+	for _, ts := range tasksByNode { // the youngest goes first
 		slices.SortFunc(ts, func(a, b *cluster.Task) int {
 			return cmp.Or(b.CreatedAt.Compare(a.CreatedAt), cmp.Compare(a.ID, b.ID))
 		})
@@ -41,45 +41,45 @@ func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Ti
 
 	var out []Move
 	for len(out) < limit {
-		from, to := j.improvement(on)
+		from, to := pl.findMove(tasksByNode)
 		if to == nil {
 			break
 		}
 
-		t := on[from.ID][0]
-		on[from.ID] = on[from.ID][1:]
+		t := tasksByNode[from.ID][0]
+		tasksByNode[from.ID] = tasksByNode[from.ID][1:]
 		out = append(out, Move{Task: t, To: to.Node})
-		j.count.leave(from.ID)
-		j.recount(from, -1)
-		j.board.book(to.seat, t)
-		if len(j.generic) > 0 {
-			j.board.details(to.seat).generic.claim(j.generic)
+		pl.counts.addLeaving(from.ID)
+		pl.adjustCount(from, -1)
+		pl.nodes.reserveTask(to.nodeInfo, t)
+		if len(pl.generic) > 0 {
+			pl.nodes.loadDetails(to.nodeInfo).generic.allocate(pl.generic)
 		}
 
-		j.recount(to, 1)
+		pl.adjustCount(to, 1)
 	}
 
 	return out
 }
 
-// recount counts a task more or less on the node.
-func (j *job) recount(o *option, n int) {
-	j.count.own[o.ID] += n
-	for _, g := range o.groups {
-		j.groups[g] += n
+// adjustCount counts a task more or less on the node.
+func (pl *placer) adjustCount(cand *candidate, n int) {
+	pl.counts.active[cand.ID] += n
+	for _, g := range cand.groups {
+		pl.groups[g] += n
 	}
 }
 
-// improvement is a node that one of the tasks is to leave and the one to which it goes; nil: none improves anything.
-func (j *job) improvement(on map[string][]*cluster.Task) (from, to *option) {
-	for _, src := range j.fullest(on) {
-		j.count.leave(src.ID)
-		j.recount(src, -1)
-		others := slices.DeleteFunc(slices.Clone(j.seats), func(o *option) bool { return o == src })
-		best := newChoice(j, others).best()
-		better := best != nil && precedes(j.standing(best), j.standing(src))
-		j.recount(src, 1)
-		j.count.stay(src.ID)
+// findMove is a node that one of the tasks is to leave and the one to which it goes; nil: none improves anything.
+func (pl *placer) findMove(tasksByNode map[string][]*cluster.Task) (from, to *candidate) {
+	for _, src := range pl.fullestNodes(tasksByNode) {
+		pl.counts.addLeaving(src.ID)
+		pl.adjustCount(src, -1)
+		others := slices.DeleteFunc(slices.Clone(pl.candidates), func(cand *candidate) bool { return cand == src })
+		best := newRanking(pl, others).best()
+		better := best != nil && spreadsBetter(pl.sortKey(best), pl.sortKey(src))
+		pl.adjustCount(src, 1)
+		pl.counts.removeLeaving(src.ID)
 		if better {
 			return src, best
 		}
@@ -88,35 +88,35 @@ func (j *job) improvement(on map[string][]*cluster.Task) (from, to *option) {
 	return nil, nil
 }
 
-// precedes compares standings. The number of failures must not be worse, and of the rest only the service's own tasks
+// spreadsBetter compares standings. The number of failures must not be worse, and of the rest only the service's own tasks
 // count: what others have on a node is no reason to move.
-func precedes(a, b []int64) bool {
+func spreadsBetter(a, b []int64) bool {
 	return a[1] <= b[1] && slices.Compare(a[2:len(a)-1], b[2:len(b)-1]) < 0
 }
 
-// fullest are the nodes with the most of the service's tasks in each of the innermost groups, the fullest group first: if
+// fullestNodes are the nodes with the most of the service's tasks in each of the innermost groups, the fullest group first: if
 // no task of these improves anything by moving, none in their groups does. Nodes that the service may not have, or that
 // take no new tasks, are left as they are.
-func (j *job) fullest(on map[string][]*cluster.Task) []*option {
-	by := map[string]*option{}
-	for _, o := range j.seats {
-		if o.blocked != filters || len(on[o.ID]) == 0 {
+func (pl *placer) fullestNodes(tasksByNode map[string][]*cluster.Task) []*candidate {
+	byGroup := map[string]*candidate{}
+	for _, cand := range pl.candidates {
+		if cand.blocked != noFilter || len(tasksByNode[cand.ID]) == 0 {
 			continue
 		}
 
-		g := strings.Join(o.groups, "/")
-		if had := by[g]; had == nil || j.count.own[had.ID] < j.count.own[o.ID] {
-			by[g] = o
+		g := strings.Join(cand.groups, "/")
+		if prev := byGroup[g]; prev == nil || pl.counts.active[prev.ID] < pl.counts.active[cand.ID] {
+			byGroup[g] = cand
 		}
 	}
 
-	var out []*option
-	for _, o := range by {
-		out = append(out, o)
+	var out []*candidate
+	for _, cand := range byGroup {
+		out = append(out, cand)
 	}
 
-	slices.SortFunc(out, func(a, b *option) int {
-		return cmp.Or(slices.Compare(j.standing(b), j.standing(a)), cmp.Compare(a.ID, b.ID))
+	slices.SortFunc(out, func(a, b *candidate) int {
+		return cmp.Or(slices.Compare(pl.sortKey(b), pl.sortKey(a)), cmp.Compare(a.ID, b.ID))
 	})
 	return out
 }

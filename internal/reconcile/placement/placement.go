@@ -31,34 +31,38 @@ func (Planner) Name() string { return "placement" }
 
 // Keys asks for a plan when a task came to wait, and when something may have made room.
 func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
-	if matters(e) {
+	if affectsPlacement(e) {
 		return []reconcile.Key{keyPending}
 	}
 	return nil
 }
 
-func matters(e store.Event) bool {
+func affectsPlacement(e store.Event) bool {
 	switch e.Kind {
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
 		switch {
 		case t == nil:
-			return placed(old) && !old.Ended()
-		case pending(t):
-			return old == nil || !pending(old)
+			return isPlaced(old) && !old.Ended()
+		case isPending(t):
+			return old == nil || !isPending(old)
 		}
 
-		return old != nil && placed(old) && (t.Ended() != old.Ended() || t.WantsToRun() != old.WantsToRun())
+		return old != nil && isPlaced(old) && (t.Ended() != old.Ended() || t.WantsToRun() != old.WantsToRun())
 	case cluster.KindSwarm:
-		return allows(e)
+		return accessPolicyChanged(e)
 	case cluster.KindService:
-		return gated(e)
+		return dependenciesChanged(e)
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
-		return old == nil || n == nil || old.Status != n.Status || old.DiskFull != n.DiskFull || old.Encryption != n.Encryption ||
-			!reflect.DeepEqual(old.Spec, n.Spec) || !reflect.DeepEqual(old.Description, n.Description)
+		return old == nil || n == nil ||
+			old.Status != n.Status ||
+			old.DiskFull != n.DiskFull ||
+			old.Encryption != n.Encryption ||
+			!reflect.DeepEqual(old.Spec, n.Spec) ||
+			!reflect.DeepEqual(old.Description, n.Description)
 	}
 
 	return false
@@ -67,27 +71,27 @@ func matters(e store.Event) bool {
 // AllKeys is the one key.
 func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key{keyPending} }
 
-// pending says whether the task waits for a node.
-func pending(t *cluster.Task) bool {
+// isPending says whether the task waits for a node.
+func isPending(t *cluster.Task) bool {
 	return (t.NodeID == "" || t.Global) && t.Status.State == swarm.TaskStatePending && t.WantsToRun()
 }
 
-// placed says whether the task takes room on its node.
-func placed(t *cluster.Task) bool {
+// isPlaced says whether the task takes room on its node.
+func isPlaced(t *cluster.Task) bool {
 	return t.NodeID != "" && !cluster.Before(t.Status.State, swarm.TaskStateAssigned)
 }
 
 // Plan places every pending task for which there is room, the oldest first.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
 	var tasks []*cluster.Task
-	had := 0 // so many are written already; those that are being made come after them, in the order in which they are made
+	stored := 0 // so many are written already; those that are being made come after them, in the order in which they are made
 	for t := range env.Waiting(snap, swarm.TaskStatePending) {
-		if !pending(t) {
+		if !isPending(t) {
 			continue
 		}
 
 		if tasks = append(tasks, t); t.Version.Index != 0 {
-			had = len(tasks)
+			stored = len(tasks)
 		}
 	}
 
@@ -95,34 +99,36 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		return reconcile.Plan{}
 	}
 
-	slices.SortFunc(tasks[:had], func(a, b *cluster.Task) int {
+	slices.SortFunc(tasks[:stored], func(a, b *cluster.Task) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ServiceID, b.ServiceID),
 			cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.ID, b.ID))
 	})
-	b := newBoard(snap)
+
+	b := newNodeSet(snap)
 	var plan reconcile.Plan
-	var jobs = map[jobKey]*job{}
-	var left []*cluster.Task
-	job := func(t *cluster.Task) *job {
-		k := jobKey{t.ServiceID, t.SpecVersion}
-		j := jobs[k]
-		if j == nil || !sameWants(j.task, t) {
-			j = b.newJob(t, env.Now)
-			jobs[k] = j
+	placers := map[placerKey]*placer{}
+	var unplaced []*cluster.Task
+	placerFor := func(t *cluster.Task) *placer {
+		k := placerKey{t.ServiceID, t.SpecVersion}
+		pl := placers[k]
+		if pl == nil || !sameRequirements(pl.task, t) {
+			pl = b.newPlacer(t, env.Now)
+			placers[k] = pl
 		}
 
-		return j
+		return pl
 	}
-	waits := waits{snap: snap}
+
+	deps := dependencyCache{snap: snap}
 	for _, t := range tasks {
-		if waits.forWhat(t) != "" {
-			left = append(left, t)
+		if deps.waitReason(t) != "" {
+			unplaced = append(unplaced, t)
 			continue
 		}
 
-		n, generic := job(t).place(t)
+		n, generic := placerFor(t).placeTask(t)
 		if n == nil {
-			left = append(left, t)
+			unplaced = append(unplaced, t)
 			continue
 		}
 
@@ -145,10 +151,10 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 
 	// The explanations come last, when the nodes are as full as this plan leaves them: otherwise the next plan, finding
 	// them fuller, would say something else.
-	for _, t := range left {
-		problem := waits.forWhat(t)
+	for _, t := range unplaced {
+		problem := deps.waitReason(t)
 		if problem == "" {
-			problem = job(t).refusal(t)
+			problem = placerFor(t).rejectionMessage(t)
 		}
 
 		plan.Reasons = append(plan.Reasons, "task "+t.ID+": "+problem)
@@ -162,16 +168,23 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	return plan
 }
 
-// jobKey tells tasks apart that cannot be placed alike.
-type jobKey struct {
+// placerKey tells tasks apart that cannot be placed alike.
+type placerKey struct {
 	service string
 	version uint64
 }
 
-// sameWants says whether two tasks ask the same of a node.
-func sameWants(a, b *cluster.Task) bool {
-	return a == b || slices.Equal(a.HostPorts, b.HostPorts) && (a.Access == nil) == (b.Access == nil) &&
-		(a.Spec.ContainerSpec == b.Spec.ContainerSpec || slices.Equal(plugins(&a.Spec), plugins(&b.Spec))) &&
-		(a.Spec.Placement == b.Spec.Placement || reflect.DeepEqual(a.Spec.Placement, b.Spec.Placement)) &&
-		(a.Spec.Resources == b.Spec.Resources || reflect.DeepEqual(cluster.Reservations(&a.Spec), cluster.Reservations(&b.Spec)))
+// sameRequirements says whether two tasks ask the same of a node.
+func sameRequirements(a, b *cluster.Task) bool {
+	if a == b {
+		return true
+	}
+
+	// Tasks of one spec usually share pointers, which saves the deep comparisons.
+	x, y := &a.Spec, &b.Spec
+	return slices.Equal(a.HostPorts, b.HostPorts) &&
+		(a.Access == nil) == (b.Access == nil) &&
+		(x.ContainerSpec == y.ContainerSpec || slices.Equal(requiredPlugins(x), requiredPlugins(y))) &&
+		(x.Placement == y.Placement || reflect.DeepEqual(x.Placement, y.Placement)) &&
+		(x.Resources == y.Resources || reflect.DeepEqual(cluster.Reservations(x), cluster.Reservations(y)))
 }

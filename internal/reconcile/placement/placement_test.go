@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// task makes a pending task.
-func task(s *plantest.Swarm, service string, change ...func(*cluster.Task)) *cluster.Task {
+// putTask makes a pending task.
+func putTask(s *plantest.Swarm, service string, change ...func(*cluster.Task)) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{}
 	t.ID, t.ServiceID, t.Slot = s.NewID(), service, 1
@@ -44,7 +44,7 @@ func reserve(cpu, memory int64) func(*cluster.Task) {
 	}
 }
 
-func on(node string, state swarm.TaskState) func(*cluster.Task) {
+func onNode(node string, state swarm.TaskState) func(*cluster.Task) {
 	return func(t *cluster.Task) { t.NodeID, t.Status.State = node, state }
 }
 
@@ -64,7 +64,7 @@ func hostPort(protocol network.IPProtocol, port uint32) swarm.PortConfig {
 	}
 }
 
-func where(s *plantest.Swarm, t *cluster.Task) string {
+func nodeOf(s *plantest.Swarm, t *cluster.Task) string {
 	return plantest.Get[*cluster.Task](s, t.ID).NodeID
 }
 
@@ -100,7 +100,7 @@ func TestFilters(t *testing.T) {
 		{"a full disk", func(s *plantest.Swarm) {
 			s.Node("a", func(n *cluster.Node) { n.DiskFull = 91 })
 			s.Node("b")
-			task(s, "web", on("b", "running"))
+			putTask(s, "web", onNode("b", "running"))
 		}, func(*cluster.Task) {}, "b", ""},
 		{"full disks", func(s *plantest.Swarm) {
 			s.Node("a", func(n *cluster.Node) { n.DiskFull = 91 })
@@ -113,7 +113,7 @@ func TestFilters(t *testing.T) {
 		{"an encrypted network", func(s *plantest.Swarm) {
 			secret(s)
 			s.Node("c", func(n *cluster.Node) { n.Encryption.Key = "key" })
-			task(s, "web", on("c", "running"))
+			putTask(s, "web", onNode("c", "running"))
 		}, onSecret, "c", ""},
 		{"an encrypted routing mesh and nobody who can", secret, func(t *cluster.Task) {
 			t.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: "secret"}}}
@@ -124,26 +124,17 @@ func TestFilters(t *testing.T) {
 			"no suitable node (scheduling constraints not satisfied on 3 nodes)"},
 		{"platform", func(s *plantest.Swarm) {
 			s.Node("a", func(n *cluster.Node) {
-				n.Description.Platform = swarm.Platform{
-					OS:           "linux",
-					Architecture: "aarch64",
-				}
+				n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "aarch64"}
 			})
 			s.Node("b", func(n *cluster.Node) {
-				n.Description.Platform = swarm.Platform{
-					OS:           "linux",
-					Architecture: "x86_64",
-				}
+				n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}
 			})
 		}, func(t *cluster.Task) {
 			t.Spec.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"}}
 		}, "b", ""},
 		{"no platform", func(s *plantest.Swarm) {
 			s.Node("a", func(n *cluster.Node) {
-				n.Description.Platform = swarm.Platform{
-					OS:           "linux",
-					Architecture: "aarch64",
-				}
+				n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "aarch64"}
 			})
 		}, func(t *cluster.Task) {
 			t.Spec.Placement.Platforms = []swarm.Platform{{OS: "linux", Architecture: "amd64"}}
@@ -152,87 +143,87 @@ func TestFilters(t *testing.T) {
 			s.Node("a")
 			s.Node("b")
 			s.Node("c", state("down", "active"))
-			task(s, "other", on("a", "running"), reserve(3e9, 0))
-			task(s, "other", on("b", "running"), reserve(0, 7<<30))
+			putTask(s, "other", onNode("a", "running"), reserve(3e9, 0))
+			putTask(s, "other", onNode("b", "running"), reserve(0, 7<<30))
 		}, reserve(2e9, 2<<30), "", "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"},
 		{"what ended takes no room", func(s *plantest.Swarm) {
 			s.Node("a")
-			task(s, "other", on("a", "failed"), reserve(3e9, 0))
+			putTask(s, "other", onNode("a", "failed"), reserve(3e9, 0))
 		}, reserve(2e9, 0), "a", ""},
 		{"what stops takes room", func(s *plantest.Swarm) {
 			s.Node("a")
-			task(s, "other", on("a", "running"), reserve(3e9, 0), func(t *cluster.Task) { t.DesiredState = "shutdown" })
+			putTask(s, "other", onNode("a", "running"), reserve(3e9, 0), func(t *cluster.Task) { t.DesiredState = "shutdown" })
 		}, reserve(2e9, 0), "", "no suitable node (insufficient resources on 1 node)"},
 		{"max replicas", func(s *plantest.Swarm) {
 			s.Node("a")
-			task(s, "web", on("a", "running"))
+			putTask(s, "web", onNode("a", "running"))
 		}, func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = 1 }, "", "no suitable node (max replicas per node limit exceed)"},
 		{"host port", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
-			task(s, "other", on("a", "running"), onPorts(hostPort("tcp", 8080)))
+			putTask(s, "other", onNode("a", "running"), onPorts(hostPort("tcp", 8080)))
 		}, onPorts(hostPort("", 8080)), "b", ""},
 		{"no host port", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
-			task(s, "web", on("a", "running"), onPorts(hostPort("tcp", 8080)))
-			task(s, "other", on("b", "starting"), onPorts(hostPort("tcp", 8080)), func(t *cluster.Task) { t.DesiredState = "shutdown" })
+			putTask(s, "web", onNode("a", "running"), onPorts(hostPort("tcp", 8080)))
+			putTask(s, "other", onNode("b", "starting"), onPorts(hostPort("tcp", 8080)), func(t *cluster.Task) { t.DesiredState = "shutdown" })
 		}, onPorts(hostPort("tcp", 9090), hostPort("tcp", 8080)), "", "no suitable node (host-mode port already in use on 2 nodes)"},
 		{"a host port of the other protocol, and of what ended", func(s *plantest.Swarm) {
 			s.Node("a")
-			task(s, "other", on("a", "running"), onPorts(hostPort("udp", 8080)))
-			task(s, "other", on("a", "failed"), onPorts(hostPort("tcp", 8080)))
+			putTask(s, "other", onNode("a", "running"), onPorts(hostPort("udp", 8080)))
+			putTask(s, "other", onNode("a", "failed"), onPorts(hostPort("tcp", 8080)))
 		}, onPorts(hostPort("tcp", 8080)), "a", ""},
 		{"a host port that the node chose", func(s *plantest.Swarm) {
 			s.Node("a")
-			task(s, "other", on("a", "running"), onPorts(hostPort("tcp", 0)), func(t *cluster.Task) {
+			putTask(s, "other", onNode("a", "running"), onPorts(hostPort("tcp", 0)), func(t *cluster.Task) {
 				t.Status.PortStatus.Ports = []swarm.PortConfig{hostPort("tcp", 32768)}
 			})
 		}, onPorts(hostPort("tcp", 32768)), "", "no suitable node (host-mode port already in use on 1 node)"},
 		{"host ports left open", func(s *plantest.Swarm) {
 			s.Node("a")
-			task(s, "other", on("a", "running"), onPorts(hostPort("tcp", 0)))
+			putTask(s, "other", onNode("a", "running"), onPorts(hostPort("tcp", 0)))
 		}, onPorts(hostPort("tcp", 0)), "a", ""},
 		{"fewest of the service before fewest at all", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
-			task(s, "web", on("a", "running"))
+			putTask(s, "web", onNode("a", "running"))
 			for range 3 {
-				task(s, "other", on("b", "running"))
+				putTask(s, "other", onNode("b", "running"))
 			}
 		}, func(*cluster.Task) {}, "b", ""},
 		{"fewest tasks", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
-			task(s, "other", on("a", "running"))
+			putTask(s, "other", onNode("a", "running"))
 		}, func(*cluster.Task) {}, "b", ""},
 		{"a node on which the service keeps failing", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
 			for range 5 {
-				task(s, "web", on("a", "failed"), func(t *cluster.Task) { t.DesiredState = "shutdown"; t.Status.Timestamp = s.At })
+				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) { t.DesiredState = "shutdown"; t.Status.Timestamp = s.At })
 			}
 
-			task(s, "web", on("b", "running"))
+			putTask(s, "web", onNode("b", "running"))
 		}, func(*cluster.Task) {}, "b", ""},
 		{"failed long ago", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
 			for range 5 {
-				task(s, "web", on("a", "failed"), func(t *cluster.Task) {
+				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) {
 					t.DesiredState = "shutdown"
 					t.Status.Timestamp = s.At.Add(-6 * time.Minute)
 				})
 			}
 
-			task(s, "web", on("b", "running"))
+			putTask(s, "web", onNode("b", "running"))
 		}, func(*cluster.Task) {}, "a", ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			s := plantest.New(t)
 			tt.nodes(s)
-			k := task(s, "web", tt.change)
+			k := putTask(s, "web", tt.change)
 			s.Settle(placement.Planner{})
 			got := plantest.Get[*cluster.Task](s, k.ID)
 			if got.NodeID != tt.node || got.Status.Err != tt.err {
@@ -256,11 +247,11 @@ func TestGlobalTasks(t *testing.T) {
 		other func(*cluster.Task) // a task of another service
 		err   string              // "": assigned
 	}{
-		{"room", func(*cluster.Node) {}, on("a", "running"), ""},
-		{"no room", func(*cluster.Node) {}, func(t *cluster.Task) { on("a", "running")(t); reserve(3e9, 0)(t) }, "insufficient resources on 1 node"},
+		{"room", func(*cluster.Node) {}, onNode("a", "running"), ""},
+		{"no room", func(*cluster.Node) {}, func(t *cluster.Task) { onNode("a", "running")(t); reserve(3e9, 0)(t) }, "insufficient resources on 1 node"},
 		{"what is not placed takes none", func(*cluster.Node) {}, func(t *cluster.Task) { global("a")(t); reserve(3e9, 0)(t); t.Status.State = "new" }, ""},
-		{"paused", func(n *cluster.Node) { n.Spec.Availability = "pause" }, on("b", "running"), "1 node not available for new tasks"},
-		{"constraint", func(n *cluster.Node) { n.Spec.Role = "manager" }, on("b", "running"), "scheduling constraints not satisfied on 1 node"},
+		{"paused", func(n *cluster.Node) { n.Spec.Availability = "pause" }, onNode("b", "running"), "1 node not available for new tasks"},
+		{"constraint", func(n *cluster.Node) { n.Spec.Role = "manager" }, onNode("b", "running"), "scheduling constraints not satisfied on 1 node"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -268,8 +259,8 @@ func TestGlobalTasks(t *testing.T) {
 			s.Node("a", tt.node)
 			s.Node("b")
 			s.Node("c")
-			task(s, "other", tt.other)
-			k := task(s, "web", global("a"), reserve(2e9, 0), constraint("node.role==worker"))
+			putTask(s, "other", tt.other)
+			k := putTask(s, "web", global("a"), reserve(2e9, 0), constraint("node.role==worker"))
 			s.Settle(placement.Planner{})
 			got := plantest.Get[*cluster.Task](s, k.ID)
 			if got.NodeID != "a" || got.Status.Err != tt.err {
@@ -304,10 +295,10 @@ func TestGenericResources(t *testing.T) {
 		}
 	}
 	var p placement.Planner
-	ssd, gpu, other := task(s, "web", want("ssd", 1)), task(s, "api", want("gpu", 1)), task(s, "api", want("gpu", 1))
+	ssd, gpu, other := putTask(s, "web", want("ssd", 1)), putTask(s, "api", want("gpu", 1)), putTask(s, "api", want("gpu", 1))
 	s.Settle(p)
-	full, none := task(s, "web", want("ssd", 2)), task(s, "web", want("tpu", 1))
-	third := task(s, "api", want("gpu", 1))
+	full, none := putTask(s, "web", want("ssd", 2)), putTask(s, "web", want("tpu", 1))
+	third := putTask(s, "api", want("gpu", 1))
 	s.Settle(p)
 	show := func(k *cluster.Task) string {
 		k = plantest.Get[*cluster.Task](s, k.ID)
@@ -349,14 +340,14 @@ func TestSpreadOverLabels(t *testing.T) {
 	inB := 0
 	var ts []*cluster.Task
 	for range 8 {
-		ts = append(ts, task(s, "web", func(t *cluster.Task) {
+		ts = append(ts, putTask(s, "web", func(t *cluster.Task) {
 			t.Spec.Placement.Preferences = []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}}}
 		}))
 	}
 
 	s.Settle(placement.Planner{})
 	for _, k := range ts {
-		if where(s, k) == "n3" {
+		if nodeOf(s, k) == "n3" {
 			inB++
 		}
 	}
@@ -379,7 +370,7 @@ func TestNestedSpread(t *testing.T) {
 	per := map[string]int{}
 	var ts []*cluster.Task
 	for range 12 {
-		ts = append(ts, task(s, "web", func(t *cluster.Task) {
+		ts = append(ts, putTask(s, "web", func(t *cluster.Task) {
 			for _, d := range []string{"node.labels.zone", "engine.labels.rack"} {
 				t.Spec.Placement.Preferences = append(t.Spec.Placement.Preferences, swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: d}})
 			}
@@ -388,7 +379,7 @@ func TestNestedSpread(t *testing.T) {
 
 	s.Settle(placement.Planner{})
 	for _, k := range ts {
-		per[where(s, k)]++
+		per[nodeOf(s, k)]++
 	}
 
 	// Four a zone, of which a node without the label is one; in zone a two a rack; in rack 1 of zone a one a node.
@@ -401,7 +392,7 @@ func TestNestedSpread(t *testing.T) {
 func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a", func(n *cluster.Node) { n.DiskFull = 91 })
-	k := task(s, "web")
+	k := putTask(s, "web")
 	var p placement.Planner
 	s.Settle(p)
 	w, _ := s.Store.Watch()
@@ -412,7 +403,7 @@ func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	}
 
 	s.Settle(p)
-	if where(s, k) != "a" {
+	if nodeOf(s, k) != "a" {
 		t.Error("not placed when there was room")
 	}
 }
@@ -420,11 +411,11 @@ func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
-	full := task(s, "other", on("a", "running"), reserve(4e9, 0))
-	k := task(s, "web", reserve(1e9, 0))
+	full := putTask(s, "other", onNode("a", "running"), reserve(4e9, 0))
+	k := putTask(s, "web", reserve(1e9, 0))
 	var p placement.Planner
 	s.Settle(p)
-	if where(s, k) != "" {
+	if nodeOf(s, k) != "" {
 		t.Fatal("placed without room")
 	}
 
@@ -437,7 +428,7 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	}
 
 	s.Settle(p)
-	if where(s, k) != "a" || plantest.Get[*cluster.Task](s, k.ID).Status.Err != "" {
+	if nodeOf(s, k) != "a" || plantest.Get[*cluster.Task](s, k.ID).Status.Err != "" {
 		t.Error("not placed when there was room")
 	}
 }
@@ -450,13 +441,13 @@ func TestHostPortsInOnePlan(t *testing.T) {
 	var p placement.Planner
 	var ts []*cluster.Task
 	for i := range 3 {
-		ts = append(ts, task(s, fmt.Sprint("web", i), onPorts(hostPort("tcp", 8080))))
+		ts = append(ts, putTask(s, fmt.Sprint("web", i), onPorts(hostPort("tcp", 8080))))
 	}
 
 	s.Settle(p)
 	per := map[string][]string{}
 	for _, k := range ts {
-		per[where(s, k)] = append(per[where(s, k)], k.ID)
+		per[nodeOf(s, k)] = append(per[nodeOf(s, k)], k.ID)
 	}
 
 	if len(per["a"]) != 1 || len(per["b"]) != 1 || len(per[""]) != 1 {
@@ -485,14 +476,14 @@ func TestRoomIsKept(t *testing.T) {
 		cpu := rapid.Int64Range(0, 4).Draw(rt, "reservation") * 1e9
 		var ts []*cluster.Task
 		for range rapid.IntRange(1, 30).Draw(rt, "tasks") {
-			ts = append(ts, task(s, "web", reserve(cpu, 0), func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = limit }))
+			ts = append(ts, putTask(s, "web", reserve(cpu, 0), func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = limit }))
 		}
 
 		s.Settle(placement.Planner{})
 		per := map[string]int64{}
 		left := 0
 		for _, k := range ts {
-			if n := where(s, k); n != "" {
+			if n := nodeOf(s, k); n != "" {
 				per[n]++
 			} else {
 				left++
@@ -534,11 +525,11 @@ func BenchmarkPlan(b *testing.B) {
 			}
 
 			for i := range 1000 {
-				task(s, "old", on(fmt.Sprint("n", i%nodes), "running"))
+				putTask(s, "old", onNode(fmt.Sprint("n", i%nodes), "running"))
 			}
 
 			for range 1000 {
-				task(s, "web", reserve(1e6, 1<<20), constraint("node.role==worker"))
+				putTask(s, "web", reserve(1e6, 1<<20), constraint("node.role==worker"))
 			}
 
 			var p placement.Planner

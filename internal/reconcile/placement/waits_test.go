@@ -19,9 +19,9 @@ func TestATaskWaits(t *testing.T) {
 	s.Service("web", 1, func(v *cluster.Service) {
 		v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelDependsOn: "db:service_healthy,mq"}
 	})
-	k := &cluster.Task{}
-	k.ID, k.ServiceID, k.Slot, k.Status.State, k.DesiredState = "t", "web", 1, swarm.TaskStatePending, swarm.TaskStateRunning
-	s.Put(k)
+	task := &cluster.Task{}
+	task.ID, task.ServiceID, task.Slot, task.Status.State, task.DesiredState = "t", "web", 1, swarm.TaskStatePending, swarm.TaskStateRunning
+	s.Put(task)
 	s.Settle(placement.Planner{})
 	got := plantest.Get[*cluster.Task](s, "t")
 	if want := "waits for shop_db (healthy), mq (there is no such service)"; got.NodeID != "" || got.Status.Err != want {
@@ -34,12 +34,13 @@ func TestATaskWaits(t *testing.T) {
 
 	old := plantest.Get[*cluster.Service](s, "web")
 	plantest.Change(s, "web", func(v *cluster.Service) { v.Met = []string{"db (healthy)", "mq (started)"} })
-	if keys := (placement.Planner{}).Keys(s.Store.Snapshot(), store.Event{
+	keys := (placement.Planner{}).Keys(s.Store.Snapshot(), store.Event{
 		Kind: cluster.KindService,
 		ID:   "web",
 		Old:  old,
 		New:  plantest.Get[*cluster.Service](s, "web"),
-	}); len(keys) != 1 {
+	})
+	if len(keys) != 1 {
 		t.Errorf("keys %v", keys)
 	}
 

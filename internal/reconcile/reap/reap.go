@@ -34,24 +34,26 @@ func (Planner) Name() string { return "reap" }
 // Keys is the service of a task that may have served its time, of a slot that another task holds now, and of the tasks on
 // a node that is gone.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
-	return append(p.ofTasks(snap, e), freed(snap, e)...)
+	return append(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e)...)
 }
 
-// ofTasks are the keys but for those of older versions.
-func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
+// taskAndClaimKeys are the keys but for those of older versions.
+func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
 		switch {
 		case t == nil:
-			return []reconcile.Key{keyOf(old)}
+			return []reconcile.Key{taskKey(old)}
 		case t.Attaches() && old == nil: // its node may have gone at the same time
-		case t.WantsToRun() || old != nil && old.DesiredState == t.DesiredState && old.Ended() == t.Ended() && old.NodeID == t.NodeID:
+		case t.WantsToRun():
+			return nil
+		case old != nil && old.DesiredState == t.DesiredState && old.Ended() == t.Ended() && old.NodeID == t.NodeID:
 			return nil
 		}
 
-		return []reconcile.Key{keyOf(t)}
+		return []reconcile.Key{taskKey(t)}
 	case cluster.KindClaim:
 		if strings.HasPrefix(e.ID, removedPrefix) && e.Old == nil {
 			return []reconcile.Key{reconcile.Key(e.ID)}
@@ -69,7 +71,7 @@ func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		var keys []reconcile.Key
 		seen := map[reconcile.Key]bool{}
 		for t := range snap.TasksByNode(e.ID) {
-			if k := keyOf(t); !seen[k] {
+			if k := taskKey(t); !seen[k] {
 				seen[k] = true
 				keys = append(keys, k)
 			}
@@ -79,13 +81,13 @@ func (p Planner) ofTasks(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindService:
 		old, _ := e.Old.(*cluster.Service)
 		s, _ := e.New.(*cluster.Service)
-		if updating(old) && !updating(s) {
+		if isUpdating(old) && !isUpdating(s) {
 			return []reconcile.Key{reconcile.Key(e.ID)}
 		}
 	case cluster.KindSwarm:
 		old, _ := e.Old.(*cluster.Swarm)
 		s, _ := e.New.(*cluster.Swarm)
-		if old != nil && s != nil && history(old) != history(s) {
+		if old != nil && s != nil && historyLimit(old) != historyLimit(s) {
 			return p.AllKeys(snap)
 		}
 	}
@@ -103,8 +105,9 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 			keys = append(keys, reconcile.Key(id))
 		}
 	}
+
 	for t := range store.List[*cluster.Task](snap) {
-		add(string(keyOf(t)))
+		add(string(taskKey(t)))
 	}
 
 	for c := range store.Prefix[*cluster.Claim](snap, slotPrefix("")) {
@@ -116,14 +119,14 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 		add(c.ID)
 	}
 
-	return append(keys, olderVersions(snap)...)
+	return append(keys, allVersionKeys(snap)...)
 }
 
 // nodePrefix and a node's ID are the key of its attachments.
 const nodePrefix = "node/"
 
-// keyOf is the key of what becomes of a task.
-func keyOf(t *cluster.Task) reconcile.Key {
+// taskKey is the key of what becomes of a task.
+func taskKey(t *cluster.Task) reconcile.Key {
 	if t.Attaches() {
 		return reconcile.Key(nodePrefix + t.NodeID)
 	}
@@ -133,15 +136,15 @@ func keyOf(t *cluster.Task) reconcile.Key {
 // removedPrefix is what the IDs of the marks of removed nodes begin with; each is a key of its own.
 var removedPrefix = cluster.ClaimRemoved("")
 
-// removed deletes the mark of a removed node when no certificate of it can be valid any more.
-func removed(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
+// planTombstone deletes the mark of a removed node when no certificate of it can be valid any more.
+func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	c, ok := store.Get[*cluster.Claim](snap, id)
 	s := snap.Swarm()
 	if !ok || s == nil {
 		return reconcile.Plan{}
 	}
-	if over := s.CertsOver(c.CreatedAt); env.Now.Before(over) {
-		return reconcile.Plan{Again: over}
+	if expiry := s.CertsOver(c.CreatedAt); env.Now.Before(expiry) {
+		return reconcile.Plan{Again: expiry}
 	}
 
 	return reconcile.Plan{Groups: []store.Group{{
@@ -158,14 +161,14 @@ func slotPrefix(serviceID string) string {
 	return strings.TrimSuffix(cluster.ClaimSlot(serviceID, 0), "0") // also what the claims of nodes begin with
 }
 
-// updating says whether the service is being updated or rolled back. It may be nil.
-func updating(s *cluster.Service) bool {
+// isUpdating says whether the service is being updated or rolled back. It may be nil.
+func isUpdating(s *cluster.Service) bool {
 	return s != nil && s.UpdateStatus != nil &&
 		(s.UpdateStatus.State == swarm.UpdateStateUpdating || s.UpdateStatus.State == swarm.UpdateStateRollbackStarted)
 }
 
-// history is how many ended tasks of a slot are kept; negative: all.
-func history(s *cluster.Swarm) int64 {
+// historyLimit is how many ended tasks of a slot are kept; negative: all.
+func historyLimit(s *cluster.Swarm) int64 {
 	if s == nil || s.Spec.Orchestration.TaskHistoryRetentionLimit == nil {
 		return defaultHistory
 	}
@@ -179,24 +182,24 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return reconcile.Plan{}
 	}
 	if strings.HasPrefix(id, removedPrefix) {
-		return removed(snap, id, env)
+		return planTombstone(snap, id, env)
 	}
-	if file, ok := versionOf(key); ok {
-		return prune(snap, file, env)
+	if file, ok := parseVersionKey(key); ok {
+		return planVersion(snap, file, env)
 	}
 
 	r := &reaper{
-		snap: snap,
-		env:  env,
-		keep: history(snap.Swarm()),
-		gone: map[string]bool{},
+		snap:         snap,
+		env:          env,
+		keep:         historyLimit(snap.Swarm()),
+		deletedNodes: map[string]bool{},
 	}
 	if node, ok := strings.CutPrefix(id, nodePrefix); ok {
-		r.attachments(node)
-		return r.out
+		r.reapAttachments(node)
+		return r.plan
 	}
 
-	if svc, ok := store.Get[*cluster.Service](snap, id); ok && updating(svc) && r.keep == 0 {
+	if svc, ok := store.Get[*cluster.Service](snap, id); ok && isUpdating(svc) && r.keep == 0 {
 		r.keep = 1 // the service planner counts the slots whose tasks failed
 	}
 
@@ -207,62 +210,62 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	for _, s := range slices.Sorted(maps.Keys(slots)) {
 		c, _ := store.Get[*cluster.Claim](snap, s)
-		r.slot(slots[s], c)
+		r.reapSlot(slots[s], c)
 	}
 
 	for c := range store.Prefix[*cluster.Claim](snap, slotPrefix(id)) {
 		if slots[c.ID] == nil {
-			r.group("the slot has no task", store.Delete(c))
+			r.addGroup("the slot has no task", store.Delete(c))
 		}
 	}
 
-	return r.out
+	return r.plan
 }
 
 // reaper is a plan in the making.
 type reaper struct {
-	snap *store.Snapshot
-	env  reconcile.Env
-	keep int64
-	gone map[string]bool // by node ID, nodes that were looked up
-	out  reconcile.Plan
+	snap         *store.Snapshot
+	env          reconcile.Env
+	keep         int64
+	deletedNodes map[string]bool // by node ID, nodes that were looked up
+	plan         reconcile.Plan
 }
 
-func (r *reaper) group(why string, changes ...store.Change) {
-	r.out.Groups = append(r.out.Groups, store.Group{Why: why, Changes: changes})
+func (r *reaper) addGroup(why string, changes ...store.Change) {
+	r.plan.Groups = append(r.plan.Groups, store.Group{Why: why, Changes: changes})
 }
 
-// slot plans the tasks of one slot and its claim, which may be nil.
-func (r *reaper) slot(tasks []*cluster.Task, claim *cluster.Claim) {
-	var dead, old []*cluster.Task
+// reapSlot plans the tasks of one slot and its claim, which may be nil.
+func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
+	var toDelete, history []*cluster.Task
 	for _, t := range tasks {
 		if t.WantsToRun() {
 			continue
 		}
 
 		// Nobody reports on a task that no node has or whose node is gone.
-		orphan := !t.Ended() && (unplaced(t) || r.nodeGone(t.NodeID))
+		orphan := !t.Ended() && (neverAssigned(t) || r.isNodeDeleted(t.NodeID))
 		switch {
 		case t.DesiredState == swarm.TaskStateRemove:
 			if t.Ended() || orphan {
-				dead = append(dead, t)
+				toDelete = append(toDelete, t)
 			}
 		case orphan:
-			r.end(t)
-		case completes(t, tasks, claim):
+			r.setFinalStatus(t)
+		case isUnclaimedCompletion(t, tasks, claim):
 		case t.Ended() && (claim == nil || claim.Owner != t.ID): // the owner says whether the slot has finished
-			old = append(old, t)
+			history = append(history, t)
 		}
 	}
 
-	dead = append(dead, r.excess(old)...)
-	if len(dead) == 0 {
+	toDelete = append(toDelete, r.excessHistory(history)...)
+	if len(toDelete) == 0 {
 		return
 	}
 
-	if len(dead) < len(tasks) || claim == nil {
-		for _, t := range dead {
-			r.group("the task has served its time", store.Delete(t))
+	if len(toDelete) < len(tasks) || claim == nil {
+		for _, t := range toDelete {
+			r.addGroup("the task has served its time", store.Delete(t))
 		}
 
 		return
@@ -270,85 +273,97 @@ func (r *reaper) slot(tasks []*cluster.Task, claim *cluster.Claim) {
 
 	// The last tasks of the slot take the claim with them, so that none is left behind.
 	changes := []store.Change{store.Delete(claim)}
-	for _, t := range dead {
+	for _, t := range toDelete {
 		changes = append(changes, store.Delete(t))
 	}
 
-	r.group("the slot has served its time", changes...)
+	r.addGroup("the slot has served its time", changes...)
 }
 
-// attachments deletes those of a node if it is gone: nobody gives them back.
-func (r *reaper) attachments(node string) {
-	if !r.nodeGone(node) {
+// reapAttachments deletes those of a node if it is gone: nobody gives them back.
+func (r *reaper) reapAttachments(node string) {
+	if !r.isNodeDeleted(node) {
 		return
 	}
 	for t := range r.snap.TasksByNode(node) {
 		if t.Attaches() {
-			r.group("the container's node is gone", store.Delete(t))
+			r.addGroup("the container's node is gone", store.Delete(t))
 		}
 	}
 }
 
-// completes says whether the task has done the work of its job's slot while the slot is still another's: the service planner
+// isUnclaimedCompletion says whether the task has done the work of its job's slot while the slot is still another's: the service planner
 // is about to give it the slot, which must not lose who completed it before that.
-func completes(t *cluster.Task, tasks []*cluster.Task, claim *cluster.Claim) bool {
+func isUnclaimedCompletion(t *cluster.Task, tasks []*cluster.Task, claim *cluster.Claim) bool {
 	if claim == nil || t.JobIteration == nil || t.Status.State != swarm.TaskStateComplete {
 		return false
 	}
+
 	i := slices.IndexFunc(tasks, func(o *cluster.Task) bool { return o.ID == claim.Owner })
-	return i >= 0 && tasks[i].JobIteration != nil && *tasks[i].JobIteration == *t.JobIteration && tasks[i].Status.State != swarm.TaskStateComplete
+	if i < 0 {
+		return false
+	}
+
+	owner := tasks[i]
+	sameRun := owner.JobIteration != nil && *owner.JobIteration == *t.JobIteration
+	return sameRun && owner.Status.State != swarm.TaskStateComplete
 }
 
-// excess is the oldest of a slot's ended tasks, those beyond what is kept.
-func (r *reaper) excess(old []*cluster.Task) []*cluster.Task {
+// excessHistory is the oldest of a slot's ended tasks, those beyond what is kept.
+func (r *reaper) excessHistory(history []*cluster.Task) []*cluster.Task {
 	keep := r.keep
 	if keep < 0 {
 		return nil
 	}
 
-	for _, t := range old {
+	for _, t := range history {
 		// The service planner counts the tasks of a slot for this policy.
-		if rp := t.Spec.RestartPolicy; rp != nil && rp.MaxAttempts != nil && *rp.MaxAttempts > 0 && *rp.MaxAttempts < 1<<31 {
+		rp := t.Spec.RestartPolicy
+		if rp != nil && rp.MaxAttempts != nil && *rp.MaxAttempts > 0 && *rp.MaxAttempts < 1<<31 {
 			keep = max(keep, int64(*rp.MaxAttempts)+1)
 		}
 	}
 
-	if int64(len(old)) <= keep {
+	if int64(len(history)) <= keep {
 		return nil
 	}
 
-	slices.SortFunc(old, func(a, b *cluster.Task) int {
-		return cmp.Or(b.CreatedAt.Compare(a.CreatedAt), cmp.Compare(b.Version.Index, a.Version.Index), cmp.Compare(a.ID, b.ID))
+	slices.SortFunc(history, func(a, b *cluster.Task) int {
+		return cmp.Or(
+			b.CreatedAt.Compare(a.CreatedAt),
+			cmp.Compare(b.Version.Index, a.Version.Index),
+			cmp.Compare(a.ID, b.ID),
+		)
 	})
-	return old[keep:]
+	return history[keep:]
 }
 
-// unplaced says whether no node has ever had the task; one of a global service names its node before that.
-func unplaced(t *cluster.Task) bool {
+// neverAssigned says whether no node has ever had the task; one of a global service names its node before that.
+func neverAssigned(t *cluster.Task) bool {
 	return t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned)
 }
 
-func (r *reaper) nodeGone(id string) bool {
-	gone, ok := r.gone[id]
+func (r *reaper) isNodeDeleted(id string) bool {
+	gone, ok := r.deletedNodes[id]
 	if !ok {
-		_, there := store.Get[*cluster.Node](r.snap, id)
-		gone = !there
-		r.gone[id] = gone
+		_, exists := store.Get[*cluster.Node](r.snap, id)
+		gone = !exists
+		r.deletedNodes[id] = gone
 	}
 	return gone
 }
 
-// end gives a task that nobody reports on its last status. Writing both parts makes sure that it has not been placed
+// setFinalStatus gives a task that nobody reports on its last status. Writing both parts makes sure that it has not been placed
 // at the same time.
-func (r *reaper) end(t *cluster.Task) {
+func (r *reaper) setFinalStatus(t *cluster.Task) {
 	c := cluster.Fork(t)
 	c.Status.Timestamp, c.Status.Err = r.env.Now, ""
 	c.Status.State, c.Status.Message = swarm.TaskStateShutdown, "shutdown"
 	why := "the task never had a node"
-	if !unplaced(t) {
+	if !neverAssigned(t) {
 		c.Status.State, c.Status.Message = swarm.TaskStateOrphaned, "Task belonged to a node that has been deleted"
 		why = "the task's node is gone"
 	}
 
-	r.group(why, store.PutBoth(c))
+	r.addGroup(why, store.PutBoth(c))
 }

@@ -12,17 +12,18 @@ import (
 // versionPrefix begins the keys of older versions of secrets and configs; their IDs follow.
 const versionPrefix = "version/"
 
-// freed are the keys of the older versions that an event may have left without use.
-func freed(snap *store.Snapshot, e store.Event) []reconcile.Key {
+// affectedVersionKeys are the keys of the older versions that an event may have left without use.
+func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var keys []reconcile.Key
 	add := func(id string) {
-		if _, _, ok := olderVersion(snap, id); ok {
+		if _, _, ok := getSuperseded(snap, id); ok {
 			keys = append(keys, reconcile.Key(versionPrefix+id))
 		}
 	}
+
 	switch old := e.Old.(type) {
 	case *cluster.Service:
-		for id := range usedBy(old) {
+		for id := range referencedFiles(old) {
 			add(id)
 		}
 	case *cluster.Task:
@@ -44,19 +45,19 @@ func freed(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return keys
 }
 
-// olderVersion is the secret or config of the ID and its name, if it is an older version.
-func olderVersion(snap *store.Snapshot, id string) (o cluster.Object, name string, ok bool) {
-	if s, is := store.Get[*cluster.Secret](snap, id); is {
+// getSuperseded is the secret or config of the ID and its name, if it is an older version.
+func getSuperseded(snap *store.Snapshot, id string) (o cluster.Object, name string, ok bool) {
+	if s, found := store.Get[*cluster.Secret](snap, id); found {
 		return s, s.Spec.Name, s.VersionOf != ""
 	}
-	if c, is := store.Get[*cluster.Config](snap, id); is {
+	if c, found := store.Get[*cluster.Config](snap, id); found {
 		return c, c.Spec.Name, c.VersionOf != ""
 	}
 	return nil, "", false
 }
 
-// usedBy are the secrets and configs of a service, with those that it would have after a rollback.
-func usedBy(s *cluster.Service) map[string]bool {
+// referencedFiles are the secrets and configs of a service, with those that it would have after a rollback.
+func referencedFiles(s *cluster.Service) map[string]bool {
 	ids := map[string]bool{}
 	for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
 		ids[id] = true
@@ -71,52 +72,53 @@ func usedBy(s *cluster.Service) map[string]bool {
 	return ids
 }
 
-// unusedTime is how long an older version is kept that nothing uses any more: `stack rm` lists what it removes and takes
+// unusedRetention is how long an older version is kept that nothing uses any more: `stack rm` lists what it removes and takes
 // what has gone meanwhile for a failure.
-const unusedTime = time.Minute
+const unusedRetention = time.Minute
 
-// prune deletes an older version of a secret or a config that nothing has used for [unusedTime]. Its name goes along: who
+// planVersion deletes an older version of a secret or a config that nothing has used for [unusedRetention]. Its name goes along: who
 // refers to it at the same time writes the name's claim.
-func prune(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
-	o, name, ok := olderVersion(snap, id)
+func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
+	o, name, ok := getSuperseded(snap, id)
 	if !ok {
 		return reconcile.Plan{}
 	}
 
-	if unused := versioned(o).UnusedAt; used(snap, id) == unused.IsZero() {
-		if unused.IsZero() || env.Now.Before(unused.Add(unusedTime)) {
-			return reconcile.Plan{Again: again(unused)}
+	unusedAt := versioned(o).UnusedAt
+	markIsCurrent := isReferenced(snap, id) == unusedAt.IsZero()
+	if markIsCurrent {
+		if unusedAt.IsZero() || env.Now.Before(unusedAt.Add(unusedRetention)) {
+			return reconcile.Plan{Again: deletionTime(unusedAt)}
 		}
 
 		return reconcile.Plan{Groups: []store.Group{{
 			Why:     "nothing uses the older version " + name,
-			Changes: deletion(snap, o, name),
+			Changes: deleteChanges(snap, o, name),
 		}}}
 	}
 
 	o = o.Clone()
-	v, why := versioned(o), "the older version "+name+" is used again"
+	v := versioned(o)
+	why := "the older version " + name + " is used again"
 	if v.UnusedAt.IsZero() {
-		v.UnusedAt, why = env.Now, "nothing uses the older version "+name+" any more"
+		v.UnusedAt = env.Now
+		why = "nothing uses the older version " + name + " any more"
 	} else {
 		v.UnusedAt = time.Time{}
 	}
 
 	return reconcile.Plan{
-		Groups: []store.Group{{
-			Why:     why,
-			Changes: []store.Change{store.PutSpec(o)},
-		}},
-		Again: again(v.UnusedAt),
+		Groups: []store.Group{{Why: why, Changes: []store.Change{store.PutSpec(o)}}},
+		Again:  deletionTime(v.UnusedAt),
 	}
 }
 
-// again is when to look again at what has not been used since then; the zero time is not.
-func again(unused time.Time) time.Time {
-	if unused.IsZero() {
-		return unused
+// deletionTime is when to look again at what has not been used since then; the zero time is not.
+func deletionTime(unusedAt time.Time) time.Time {
+	if unusedAt.IsZero() {
+		return unusedAt
 	}
-	return unused.Add(unusedTime)
+	return unusedAt.Add(unusedRetention)
 }
 
 func versioned(o cluster.Object) *cluster.Versioned {
@@ -126,7 +128,7 @@ func versioned(o cluster.Object) *cluster.Versioned {
 	return &o.(*cluster.Config).Versioned
 }
 
-func deletion(snap *store.Snapshot, o cluster.Object, name string) []store.Change {
+func deleteChanges(snap *store.Snapshot, o cluster.Object, name string) []store.Change {
 	changes := []store.Change{store.Delete(o)}
 	if cl, ok := store.Get[*cluster.Claim](snap, cluster.ClaimName(o.Kind(), name)); ok && cl.Owner == o.Key() {
 		changes = append(changes, store.Delete(cl))
@@ -137,11 +139,11 @@ func deletion(snap *store.Snapshot, o cluster.Object, name string) []store.Chang
 	return changes
 }
 
-// used says whether a service uses the secret or config, could roll back to it or has a task with it, or a config keeps
+// isReferenced says whether a service uses the secret or config, could roll back to it or has a task with it, or a config keeps
 // it.
-func used(snap *store.Snapshot, id string) bool {
+func isReferenced(snap *store.Snapshot, id string) bool {
 	for s := range store.List[*cluster.Service](snap) {
-		if usedBy(s)[id] {
+		if referencedFiles(s)[id] {
 			return true
 		}
 	}
@@ -169,8 +171,8 @@ func used(snap *store.Snapshot, id string) bool {
 	return false
 }
 
-// olderVersions are the keys of all of them.
-func olderVersions(snap *store.Snapshot) []reconcile.Key {
+// allVersionKeys are the keys of all of them.
+func allVersionKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Secret](snap) {
 		if s.VersionOf != "" {
@@ -187,7 +189,7 @@ func olderVersions(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// versionOf is the ID that a key names; ok is false for other keys.
-func versionOf(k reconcile.Key) (id string, ok bool) {
+// parseVersionKey is the ID that a key names; ok is false for other keys.
+func parseVersionKey(k reconcile.Key) (id string, ok bool) {
 	return strings.CutPrefix(string(k), versionPrefix)
 }

@@ -16,16 +16,10 @@ import (
 func TestOlderVersions(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")
-	secret := func(id, name, of string) {
+	secret := func(id, name, versionOf string) {
 		x := &cluster.Secret{}
-		x.ID, x.Spec.Name, x.VersionOf = id, name, of
-		s.Put(x, &cluster.SecretData{
-			ID:   id,
-			Data: []byte(id),
-		}, &cluster.Claim{
-			ID:    cluster.ClaimName(cluster.KindSecret, name),
-			Owner: id,
-		})
+		x.ID, x.Spec.Name, x.VersionOf = id, name, versionOf
+		s.Put(x, &cluster.SecretData{ID: id, Data: []byte(id)}, &cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, name), Owner: id})
 	}
 	secret("old", "pass.v1", "pass")
 	secret("new", "pass", "")
@@ -46,7 +40,7 @@ func TestOlderVersions(t *testing.T) {
 	s.Put(keeps, task, &cluster.Claim{ID: cluster.ClaimSlot("web", 1), Owner: "t"})
 
 	// left plans for what an event asks for, as the runner does.
-	left := func(e store.Event) bool {
+	survives := func(e store.Event) bool {
 		t.Helper()
 		for _, k := range (reap.Planner{}).Keys(s.Store.Snapshot(), e) {
 			if plan := (reap.Planner{}).Plan(s.Store.Snapshot(), k, s.Env()); len(plan.Groups) > 0 {
@@ -62,7 +56,7 @@ func TestOlderVersions(t *testing.T) {
 	s.Settle(reap.Planner{})
 	web := plantest.Get[*cluster.Service](s, "web")
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = nil })
-	if !left(store.Event{
+	if !survives(store.Event{
 		Kind: cluster.KindService,
 		ID:   "web",
 		Old:  web,
@@ -73,7 +67,7 @@ func TestOlderVersions(t *testing.T) {
 
 	was := plantest.Get[*cluster.Task](s, "t")
 	plantest.Change(s, "t", func(k *cluster.Task) { k.Status.State = "shutdown" })
-	if !left(store.Event{
+	if !survives(store.Event{
 		Kind: cluster.KindTask,
 		ID:   "t",
 		Old:  was,
@@ -86,7 +80,7 @@ func TestOlderVersions(t *testing.T) {
 	plantest.Change(s, "rev", func(c *cluster.Config) { c.Spec.Labels = nil })
 	rev2 := plantest.Get[*cluster.Config](s, "rev")
 	for range 2 {
-		if !left(store.Event{
+		if !survives(store.Event{
 			Kind: cluster.KindConfig,
 			ID:   "rev",
 			Old:  rev,
@@ -107,7 +101,7 @@ func TestOlderVersions(t *testing.T) {
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = nil })
 	s.Settle(reap.Planner{})
 	s.At = s.At.Add(2 * time.Minute)
-	if left(store.Event{
+	if survives(store.Event{
 		Kind: cluster.KindConfig,
 		ID:   "rev",
 		Old:  rev,

@@ -20,9 +20,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// retry is when a service that is not even is looked at again though nothing of it changed: tasks of others may have made
+// recheckInterval is when a service that is not even is looked at again though nothing of it changed: tasks of others may have made
 // room, and failures on a node be forgotten.
-const retry = 30 * time.Second
+const recheckInterval = 30 * time.Second
 
 // Planner plans one service a key; the key is the service's ID.
 type Planner struct{}
@@ -42,7 +42,8 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
-		if old != nil && t != nil && old.Version == t.Version && old.Ended() == t.Ended() && old.RunningAt == t.RunningAt {
+		if old != nil && t != nil &&
+			old.Version == t.Version && old.Ended() == t.Ended() && old.RunningAt == t.RunningAt {
 			return nil // a step of its life that changes nothing here
 		}
 
@@ -56,7 +57,12 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
-		if old == nil || n == nil || old.Status.State != n.Status.State || old.DiskFull != n.DiskFull || old.Encryption != n.Encryption || !reflect.DeepEqual(old.Spec, n.Spec) || !reflect.DeepEqual(old.Description, n.Description) {
+		if old == nil || n == nil ||
+			old.Status.State != n.Status.State ||
+			old.DiskFull != n.DiskFull ||
+			old.Encryption != n.Encryption ||
+			!reflect.DeepEqual(old.Spec, n.Spec) ||
+			!reflect.DeepEqual(old.Description, n.Description) {
 			return p.AllKeys(snap)
 		}
 	}
@@ -83,9 +89,9 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	var plan reconcile.Plan
-	running, busy, why := look(snap, svc)
-	if why != "" {
-		plan.Reasons = []string{"service " + svc.ID + " is not rebalanced: " + why}
+	running, busy, blocker := surveyTasks(snap, svc)
+	if blocker != "" {
+		plan.Reasons = []string{"service " + svc.ID + " is not rebalanced: " + blocker}
 		return plan
 	}
 
@@ -108,8 +114,9 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		})
 	}
 
-	if len(moves) == 0 && svc.Spec.Labels[cluster.LabelRebalance] == cluster.RebalanceAuto && uneven(snap, svc, running) {
-		plan.Again = env.Now.Add(retry)
+	auto := svc.Spec.Labels[cluster.LabelRebalance] == cluster.RebalanceAuto
+	if len(moves) == 0 && auto && mayBeUneven(snap, svc, running) {
+		plan.Again = env.Now.Add(recheckInterval)
 	}
 
 	if len(moves) == 0 && busy == 0 && svc.Rebalancing {
@@ -124,17 +131,17 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return plan
 }
 
-// uneven says whether the service could be spread better if some node were not full or of no use to it.
-func uneven(snap *store.Snapshot, svc *cluster.Service, running []*cluster.Task) bool {
-	own := map[string]int{}
+// mayBeUneven says whether the service could be spread better if some node were not full or of no use to it.
+func mayBeUneven(snap *store.Snapshot, svc *cluster.Service, running []*cluster.Task) bool {
+	perNode := map[string]int{}
 	for _, t := range running {
-		own[t.NodeID]++
+		perNode[t.NodeID]++
 	}
 
 	least, most := len(running), 0
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive {
-			least, most = min(least, own[n.ID]), max(most, own[n.ID])
+			least, most = min(least, perNode[n.ID]), max(most, perNode[n.ID])
 		}
 	}
 
@@ -150,10 +157,11 @@ func parallelism(svc *cluster.Service) uint64 {
 	return 1
 }
 
-// look finds the tasks that run and may move, and how many slots lack a running task or have one that is being replaced.
+// surveyTasks finds the tasks that run and may move, and how many slots lack a running task or have one that is being replaced.
 // why says what must be over before anything moves, or "".
-func look(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, busy int, why string) {
-	if st := svc.UpdateStatus; st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted {
+func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, busy int, blocker string) {
+	st := svc.UpdateStatus
+	if st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted {
 		return nil, 0, "its update is " + string(st.State)
 	}
 
@@ -168,17 +176,17 @@ func look(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, 
 		}
 
 		c, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
-		switch holds := ok && c.Owner == t.ID; {
+		switch ownsSlot := ok && c.Owner == t.ID; {
 		case !t.Follows(svc):
 			return nil, 0, "it is about to be updated"
 		case t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned):
 			return nil, 0, "task " + t.ID + " waits for a node"
-		case holds && t.Moving:
+		case ownsSlot && t.Moving:
 			return nil, 0, "task " + t.ID + " is about to move"
-		case !holds: // it stands in for its successor, which is counted
+		case !ownsSlot: // it stands in for its successor, which is counted
 		case t.Status.State != swarm.TaskStateRunning:
 			busy++
-		case movable(t):
+		case isMovable(t):
 			running = append(running, t)
 		}
 	}
@@ -190,8 +198,8 @@ func look(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, 
 	return running, busy, ""
 }
 
-// movable says whether the restart policy lets another task follow this one.
-func movable(t *cluster.Task) bool {
+// isMovable says whether the restart policy lets another task follow this one.
+func isMovable(t *cluster.Task) bool {
 	rp := t.Spec.RestartPolicy
 	return rp == nil || rp.Condition != swarm.RestartPolicyConditionNone
 }

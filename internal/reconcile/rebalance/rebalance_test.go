@@ -27,9 +27,9 @@ func auto(v *cluster.Service) {
 // world is a swarm whose nodes do at once what they are told.
 type world struct {
 	*plantest.Swarm
-	least int // tasks that ran at the fewest, since it was last set
-	most  int // tasks of one slot that were meant to run, at the most
-	moved int
+	minRunning int // tasks that ran at the fewest, since it was last set
+	maxPerSlot int // tasks of one slot that were meant to run, at the most
+	moved      int
 	// broken are the nodes on which what starts fails.
 	broken map[string]bool
 }
@@ -58,11 +58,11 @@ func (w *world) step() bool {
 	for _, t := range w.Tasks("web") {
 		switch {
 		case !t.WantsToRun() && !t.Ended() && t.NodeID != "":
-			w.become(t, swarm.TaskStateShutdown)
+			w.setState(t, swarm.TaskStateShutdown)
 		case t.Status.State == swarm.TaskStateAssigned && t.DesiredState == swarm.TaskStateRunning && w.broken[t.NodeID]:
-			w.become(t, swarm.TaskStateFailed)
+			w.setState(t, swarm.TaskStateFailed)
 		case t.Status.State == swarm.TaskStateAssigned && t.DesiredState == swarm.TaskStateRunning:
-			w.become(t, swarm.TaskStateRunning)
+			w.setState(t, swarm.TaskStateRunning)
 		}
 	}
 
@@ -70,7 +70,7 @@ func (w *world) step() bool {
 	return w.Store.Index() != before
 }
 
-func (w *world) become(t *cluster.Task, s swarm.TaskState) {
+func (w *world) setState(t *cluster.Task, s swarm.TaskState) {
 	plantest.Change(w.Swarm, t.ID, func(t *cluster.Task) {
 		st := t.Status
 		st.State, st.Timestamp = s, w.At
@@ -89,9 +89,9 @@ func (w *world) count() {
 		}
 	}
 
-	w.least = min(w.least, running)
+	w.minRunning = min(w.minRunning, running)
 	for _, n := range slots {
-		w.most = max(w.most, n)
+		w.maxPerSlot = max(w.maxPerSlot, n)
 	}
 }
 
@@ -130,7 +130,7 @@ func (w *world) nodes() map[string]bool {
 	return out
 }
 
-func newWorld(t testing.TB) *world { return &world{Swarm: plantest.New(t), least: 1 << 30} }
+func newWorld(t testing.TB) *world { return &world{Swarm: plantest.New(t), minRunning: 1 << 30} }
 
 func TestRebalance(t *testing.T) {
 	order := func(o swarm.UpdateOrder, p uint64) func(*cluster.Service) {
@@ -209,7 +209,7 @@ func TestRebalance(t *testing.T) {
 				t.Fatal("it does not come to rest at the beginning")
 			}
 
-			w.least, w.most, w.moved = 1<<30, 0, 0
+			w.minRunning, w.maxPerSlot, w.moved = 1<<30, 0, 0
 			tt.later(w)
 			rest := w.settle()
 			got := w.spread()
@@ -228,16 +228,16 @@ func TestRebalance(t *testing.T) {
 				}
 			}
 
-			if w.least < tt.least {
-				t.Errorf("only %d tasks ran, want %d", w.least, tt.least)
+			if w.minRunning < tt.least {
+				t.Errorf("only %d tasks ran, want %d", w.minRunning, tt.least)
 			}
 
 			if tt.moved >= 0 && (w.moved != tt.moved || !rest) {
 				t.Errorf("%d tasks moved, want %d; at rest: %v", w.moved, tt.moved, rest)
 			}
 
-			if w.most > 2 {
-				t.Errorf("%d tasks in one slot", w.most)
+			if w.maxPerSlot > 2 {
+				t.Errorf("%d tasks in one slot", w.maxPerSlot)
 			}
 
 			if plantest.Get[*cluster.Service](w.Swarm, "web").Rebalancing {
@@ -302,22 +302,22 @@ func TestComesToRest(t *testing.T) {
 		w.step()
 		w.step()
 		w.step()
-		w.least, w.most, w.moved = 1<<30, 0, 0
+		w.minRunning, w.maxPerSlot, w.moved = 1<<30, 0, 0
 		w.count()
-		had := w.least
+		had := w.minRunning
 		if !w.settle() {
 			rt.Fatalf("it does not come to rest: %v", w.spread())
 		}
 
-		if w.most > 2 || w.moved > 3*int(replicas) {
-			rt.Fatalf("%d tasks in a slot, %d moved", w.most, w.moved)
+		if w.maxPerSlot > 2 || w.moved > 3*int(replicas) {
+			rt.Fatalf("%d tasks in a slot, %d moved", w.maxPerSlot, w.moved)
 		}
 
-		if lost := max(0, int(replicas)-int(parallel)); parallel > 0 && w.least < min(had, lost) {
-			rt.Fatalf("only %d of %d tasks ran with a parallelism of %d", w.least, replicas, parallel)
+		if lost := max(0, int(replicas)-int(parallel)); parallel > 0 && w.minRunning < min(had, lost) {
+			rt.Fatalf("only %d of %d tasks ran with a parallelism of %d", w.minRunning, replicas, parallel)
 		}
 
-		if waits(w) || len(spread) > 0 {
+		if hasUnplacedTask(w) || len(spread) > 0 {
 			return
 		}
 
@@ -334,8 +334,8 @@ func TestComesToRest(t *testing.T) {
 	})
 }
 
-// waits says whether a task of the service has no node.
-func waits(w *world) bool {
+// hasUnplacedTask says whether a task of the service has no node.
+func hasUnplacedTask(w *world) bool {
 	return slices.ContainsFunc(w.Tasks("web"), func(t *cluster.Task) bool { return t.WantsToRun() && t.NodeID == "" })
 }
 

@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	// late is how late a run begins before that is worth saying.
-	late = 30 * time.Second
-	// emptyAfter is when a run that has no task at all has ended: nothing was for it.
-	emptyAfter = 10 * time.Second
+	// lateThreshold is how late a run begins before that is worth saying.
+	lateThreshold = 30 * time.Second
+	// emptyRunTimeout is when a run that has no task at all has ended: nothing was for it.
+	emptyRunTimeout = 10 * time.Second
 	// defaultHistory is how many runs are kept in a swarm that does not say: as many as package reap keeps of tasks.
 	defaultHistory = 5
 	// minHistory is the run at work and what was skipped since; maxHistory bounds the record.
-	minHistory, maxHistory = 2, 50
+	minHistory = 2
+	// maxHistory bounds the size of the record.
+	maxHistory = 50
 )
 
 // Planner plans one service a key; the key is the service's ID.
@@ -41,16 +43,19 @@ func (Planner) Name() string { return "schedule" }
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
-		if s, _ := e.New.(*cluster.Service); s != nil && concerns(s) {
+		if s, _ := e.New.(*cluster.Service); s != nil && usesSchedule(s) {
 			return []reconcile.Key{reconcile.Key(s.ID)}
 		}
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
-		if t == nil || t.JobIteration == nil || old != nil && old.Status.State == t.Status.State && old.WantsToRun() == t.WantsToRun() {
+		if t == nil || t.JobIteration == nil {
 			return nil
 		}
-		if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && concerns(s) {
+		if old != nil && old.Status.State == t.Status.State && old.WantsToRun() == t.WantsToRun() {
+			return nil
+		}
+		if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && usesSchedule(s) {
 			return []reconcile.Key{reconcile.Key(s.ID)}
 		}
 	}
@@ -58,13 +63,13 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-func concerns(s *cluster.Service) bool { return s.Schedule != nil || cluster.Scheduled(&s.Spec) }
+func usesSchedule(s *cluster.Service) bool { return s.Schedule != nil || cluster.Scheduled(&s.Spec) }
 
 // AllKeys is every service that has a schedule, or had one.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Service](snap) {
-		if concerns(s) {
+		if usesSchedule(s) {
 			keys = append(keys, reconcile.Key(s.ID))
 		}
 	}
@@ -74,117 +79,121 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 // Plan plans one service.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	old, ok := store.Get[*cluster.Service](snap, string(key))
-	if !ok || !concerns(old) {
+	if !ok || !usesSchedule(old) {
 		return reconcile.Plan{}
 	}
 
-	pl := &plan{snap: snap, now: env.Now, svc: old.Clone().(*cluster.Service)}
+	b := &planBuilder{snap: snap, now: env.Now, svc: old.Clone().(*cluster.Service)}
 	sched, err := cluster.ScheduleOf(&old.Spec)
 	switch {
 	case err != nil: // control lets none of these in
 		return reconcile.Plan{Reasons: []string{err.Error()}}
 	case sched == nil || old.JobStatus == nil:
-		pl.svc.Schedule, pl.why = nil, "it has no schedule any more"
+		b.svc.Schedule = nil
+		b.reason = "it has no schedule any more"
 	default:
-		pl.plan(sched)
+		b.applySchedule(sched)
 	}
 
-	if reflect.DeepEqual(old.Schedule, pl.svc.Schedule) && reflect.DeepEqual(old.JobStatus, pl.svc.JobStatus) {
-		return pl.out
+	if reflect.DeepEqual(old.Schedule, b.svc.Schedule) && reflect.DeepEqual(old.JobStatus, b.svc.JobStatus) {
+		return b.out
 	}
 
-	pl.out.Groups = []store.Group{{Why: pl.why, Changes: []store.Change{store.PutState(pl.svc)}}}
-	return pl.out
+	b.out.Groups = []store.Group{{Why: b.reason, Changes: []store.Change{store.PutState(b.svc)}}}
+	return b.out
 }
 
-// plan is a plan of one service in the making.
-type plan struct {
-	snap *store.Snapshot
-	now  time.Time
-	svc  *cluster.Service // to be written
-	st   *cluster.ScheduleStatus
-	why  string
-	out  reconcile.Plan
+// planBuilder is a plan of one service in the making.
+type planBuilder struct {
+	snap   *store.Snapshot
+	now    time.Time
+	svc    *cluster.Service // to be written
+	status *cluster.ScheduleStatus
+	reason string
+	out    reconcile.Plan
 }
 
-func (pl *plan) plan(s *cluster.Schedule) {
-	if pl.svc.Schedule == nil {
-		pl.svc.Schedule = &cluster.ScheduleStatus{}
+func (b *planBuilder) applySchedule(s *cluster.Schedule) {
+	if b.svc.Schedule == nil {
+		b.svc.Schedule = &cluster.ScheduleStatus{}
 	}
 
-	pl.st = pl.svc.Schedule
-	if pl.st.Schedule != s.String() {
-		pl.st.Schedule, pl.why = s.String(), "the schedule is another"
-		pl.since(s, pl.now)
+	b.status = b.svc.Schedule
+	if b.status.Schedule != s.String() {
+		b.status.Schedule = s.String()
+		b.reason = "the schedule is another"
+		b.advanceTo(s, b.now)
 	}
 
-	pl.notice()
-	pl.end()
-	if !pl.st.Next.IsZero() && !pl.now.Before(pl.st.Next) {
-		pl.due(s)
+	b.recordManualRun()
+	b.recordResult()
+	if !b.status.Next.IsZero() && !b.now.Before(b.status.Next) {
+		b.startDueRun(s)
 	}
 
-	if n := len(pl.st.Runs) - history(pl.snap.Swarm()); n > 0 {
-		pl.st.Runs = pl.st.Runs[n:]
+	if n := len(b.status.Runs) - historyLimit(b.snap.Swarm()); n > 0 {
+		b.status.Runs = b.status.Runs[n:]
 	}
 
-	if next := pl.st.Next; !next.IsZero() && (pl.out.Again.IsZero() || next.Before(pl.out.Again)) {
-		pl.out.Again = next
+	if next := b.status.Next; !next.IsZero() && (b.out.Again.IsZero() || next.Before(b.out.Again)) {
+		b.out.Again = next
 	}
 }
 
-// since notes that all times up to one are dealt with.
-func (pl *plan) since(s *cluster.Schedule, at time.Time) {
+// advanceTo notes that all times up to one are dealt with.
+func (b *planBuilder) advanceTo(s *cluster.Schedule, at time.Time) {
 	at = at.UTC()
-	pl.st.Since, pl.st.Next = at, time.Time{}
+	b.status.Since, b.status.Next = at, time.Time{}
 	if !s.Suspended {
-		pl.st.Next = s.Next(at, at)
+		b.status.Next = s.Next(at, at)
 	}
 }
 
-// notice notes a run that a user began.
-func (pl *plan) notice() {
-	job := pl.svc.JobStatus
-	if last := pl.st.Last(); job.LastExecution.IsZero() || last != nil && last.Run >= job.JobIteration.Index {
+// recordManualRun notes a run that a user began.
+func (b *planBuilder) recordManualRun() {
+	job := b.svc.JobStatus
+	if last := b.status.Last(); job.LastExecution.IsZero() || last != nil && last.Run >= job.JobIteration.Index {
 		return
 	}
 
-	pl.replaced()
-	pl.add(cluster.JobRun{
+	b.markReplaced()
+	b.appendRun(cluster.JobRun{
 		Run:       job.JobIteration.Index,
 		StartedAt: job.LastExecution,
 		Result:    cluster.RunRunning,
 		Reason:    "by hand",
 	})
-	pl.why = "it was run by hand"
+	b.reason = "it was run by hand"
 }
 
-// replaced notes that the run at work gives way to the next.
-func (pl *plan) replaced() {
-	if last := pl.st.Last(); last != nil && last.Result == cluster.RunRunning {
-		last.Result, last.EndedAt, last.Reason = cluster.RunReplaced, pl.now, "another run began"
+// markReplaced notes that the run at work gives way to the next.
+func (b *planBuilder) markReplaced() {
+	if last := b.status.Last(); last != nil && last.Result == cluster.RunRunning {
+		last.Result = cluster.RunReplaced
+		last.EndedAt = b.now
+		last.Reason = "another run began"
 	}
 }
 
-func (pl *plan) add(r cluster.JobRun) { pl.st.Runs = append(pl.st.Runs, r) }
+func (b *planBuilder) appendRun(r cluster.JobRun) { b.status.Runs = append(b.status.Runs, r) }
 
-// end notes that the run at work has ended.
-func (pl *plan) end() {
-	last := pl.st.Last()
+// recordResult notes that the run at work has ended.
+func (b *planBuilder) recordResult() {
+	last := b.status.Last()
 	if last == nil || last.Result != cluster.RunRunning {
 		return
 	}
 
-	done, failed, works, total := cluster.JobProgress(pl.svc, pl.snap.TasksByService(pl.svc.ID))
+	done, failed, active, total := cluster.JobProgress(b.svc, b.snap.TasksByService(b.svc.ID))
 	switch {
-	case works > 0 || done+failed < total:
+	case active > 0 || done+failed < total:
 		return
-	case total == 0 && pl.now.Before(last.StartedAt.Add(emptyAfter)):
-		pl.out.Again = last.StartedAt.Add(emptyAfter)
+	case total == 0 && b.now.Before(last.StartedAt.Add(emptyRunTimeout)):
+		b.out.Again = last.StartedAt.Add(emptyRunTimeout)
 		return
 	}
 
-	last.EndedAt, last.Result = pl.now, cluster.RunComplete
+	last.EndedAt, last.Result = b.now, cluster.RunComplete
 	switch {
 	case failed > 0:
 		last.Result, last.Reason = cluster.RunFailed, fmt.Sprintf("%d of %d tasks failed for good", failed, total)
@@ -192,66 +201,68 @@ func (pl *plan) end() {
 		last.Reason = "nothing was to be done"
 	}
 
-	pl.why = fmt.Sprintf("run %d has ended", last.Run)
+	b.reason = fmt.Sprintf("run %d has ended", last.Run)
 }
 
-// due decides on the times that have come: the last of them runs, if it is not too late and nothing forbids it.
-func (pl *plan) due(s *cluster.Schedule) {
-	since, next := pl.st.Since, pl.st.Next
-	oldest := pl.now.Add(-s.Deadline)
+// startDueRun decides on the times that have come: the last of them runs, if it is not too late and nothing forbids it.
+func (b *planBuilder) startDueRun(s *cluster.Schedule) {
+	since, next := b.status.Since, b.status.Next
+	oldest := b.now.Add(-s.Deadline)
 	if since.After(oldest) {
 		oldest = since
 	}
 
-	at, ok := s.Latest(since, oldest, pl.now)
+	at, ok := s.Latest(since, oldest, b.now)
 	if !ok { // all are too long ago
-		at, _ = s.Latest(since, since, pl.now)
-		pl.skip(at, fmt.Sprintf("it would have begun %s late, more than the deadline of %s", pl.now.Sub(at).Round(time.Second), s.Deadline))
-		pl.since(s, at)
+		at, _ = s.Latest(since, since, b.now)
+		b.recordSkip(at, fmt.Sprintf("it would have begun %s late, more than the deadline of %s",
+			b.now.Sub(at).Round(time.Second), s.Deadline))
+		b.advanceTo(s, at)
 		return
 	}
 
-	pl.since(s, at)
-	last := pl.st.Last()
+	b.advanceTo(s, at)
+	last := b.status.Last()
 	if last != nil && last.Result == cluster.RunRunning && !s.Replace {
-		pl.skip(at, fmt.Sprintf("run %d is still at work", last.Run))
+		b.recordSkip(at, fmt.Sprintf("run %d is still at work", last.Run))
 		return
 	}
 
-	pl.replaced()
-	job := pl.svc.JobStatus
+	b.markReplaced()
+	job := b.svc.JobStatus
 	job.JobIteration.Index++
-	job.LastExecution = pl.now
+	job.LastExecution = b.now
 	r := cluster.JobRun{
 		Run:       job.JobIteration.Index,
 		Scheduled: at,
-		StartedAt: pl.now,
+		StartedAt: b.now,
 		Result:    cluster.RunRunning,
 	}
-	if by := pl.now.Sub(at); by > late {
-		r.Reason = fmt.Sprintf("%s late", by.Round(time.Second))
+	if delay := b.now.Sub(at); delay > lateThreshold {
+		r.Reason = fmt.Sprintf("%s late", delay.Round(time.Second))
 		if next.Before(at) {
 			r.Reason += ", and for earlier times as well"
 		}
 	}
 
-	pl.add(r)
-	pl.why = fmt.Sprintf("run %d is due", r.Run)
+	b.appendRun(r)
+	b.reason = fmt.Sprintf("run %d is due", r.Run)
 }
 
-// skip notes that a time passes without a run; of several in a row the last stands for all.
-func (pl *plan) skip(at time.Time, why string) {
-	pl.why = "a time is skipped: " + why
-	r := cluster.JobRun{Scheduled: at, Result: cluster.RunSkipped, Reason: why}
-	if n := len(pl.st.Runs); n > 0 && pl.st.Runs[n-1].Result == cluster.RunSkipped {
-		pl.st.Runs[n-1] = r
+// recordSkip notes that a time passes without a run; of several in a row the last stands for all.
+func (b *planBuilder) recordSkip(at time.Time, reason string) {
+	b.reason = "a time is skipped: " + reason
+	r := cluster.JobRun{Scheduled: at, Result: cluster.RunSkipped, Reason: reason}
+	if n := len(b.status.Runs); n > 0 && b.status.Runs[n-1].Result == cluster.RunSkipped {
+		b.status.Runs[n-1] = r
 		return
 	}
-	pl.add(r)
+
+	b.appendRun(r)
 }
 
-// history is how many runs are kept.
-func history(s *cluster.Swarm) int {
+// historyLimit is how many runs are kept.
+func historyLimit(s *cluster.Swarm) int {
 	n := int64(defaultHistory)
 	if s != nil && s.Spec.Orchestration.TaskHistoryRetentionLimit != nil {
 		if n = *s.Spec.Orchestration.TaskHistoryRetentionLimit; n < 0 { // all

@@ -38,7 +38,7 @@ func scheduled(total uint64, labels ...string) func(*cluster.Service) {
 // harness is a swarm with one scheduled job, "web".
 type harness struct{ *plantest.Swarm }
 
-func begin(t testing.TB, total uint64, labels ...string) harness {
+func newHarness(t testing.TB, total uint64, labels ...string) harness {
 	s := harness{plantest.New(t)}
 	s.At = midnight
 	s.Node("n1")
@@ -52,15 +52,15 @@ func (s harness) plan() {
 	s.Settle(schedule.Planner{}, service.Planner{})
 }
 
-// pass lets minutes pass and plans.
-func (s harness) pass(minutes float64) {
+// advance lets minutes pass and plans.
+func (s harness) advance(minutes float64) {
 	s.Helper()
 	s.At = s.At.Add(time.Duration(minutes * float64(time.Minute)))
 	s.plan()
 }
 
-// end ends the tasks that work, in a state, and plans.
-func (s harness) end(state swarm.TaskState) {
+// finishTasks ends the tasks that work, in a state, and plans.
+func (s harness) finishTasks(state swarm.TaskState) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
 		if t.WantsToRun() && !t.Ended() {
@@ -76,8 +76,8 @@ func (s harness) edit(f func(v *cluster.Service)) {
 	s.plan()
 }
 
-// byHand is a run that a user begins.
-func (s harness) byHand() {
+// runManually is a run that a user begins.
+func (s harness) runManually() {
 	s.Helper()
 	s.edit(func(v *cluster.Service) {
 		v.JobStatus.JobIteration.Index++
@@ -115,65 +115,65 @@ func TestPlan(t *testing.T) {
 		do     func(s harness)
 		want   []string
 	}{
-		{"nothing before its time", nil, func(s harness) { s.pass(9.9) }, nil},
-		{"at its time", nil, func(s harness) { s.pass(10) }, []string{"1 10 10 running"}},
-		{"and it ends well", nil, func(s harness) { s.pass(10); s.end("complete") }, []string{"1 10 10 complete"}},
+		{"nothing before its time", nil, func(s harness) { s.advance(9.9) }, nil},
+		{"at its time", nil, func(s harness) { s.advance(10) }, []string{"1 10 10 running"}},
+		{"and it ends well", nil, func(s harness) { s.advance(10); s.finishTasks("complete") }, []string{"1 10 10 complete"}},
 		{"or not", nil, func(s harness) {
 			s.edit(func(v *cluster.Service) {
 				v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
 			})
-			s.pass(10)
-			s.end("failed")
+			s.advance(10)
+			s.finishTasks("failed")
 		}, []string{"1 10 10 failed 2 of 2 tasks failed for good"}},
-		{"and again", nil, func(s harness) { s.pass(10); s.end("complete"); s.pass(10) }, []string{"1 10 10 complete", "2 20 20 running"}},
-		{"forbidden while it works", nil, func(s harness) { s.pass(10); s.pass(10); s.pass(10) },
+		{"and again", nil, func(s harness) { s.advance(10); s.finishTasks("complete"); s.advance(10) }, []string{"1 10 10 complete", "2 20 20 running"}},
+		{"forbidden while it works", nil, func(s harness) { s.advance(10); s.advance(10); s.advance(10) },
 			[]string{"1 10 10 running", "0 30 - skipped run 1 is still at work"}},
-		{"and allowed when it has ended", nil, func(s harness) { s.pass(10); s.pass(10); s.end("complete"); s.pass(5); s.pass(5) },
+		{"and allowed when it has ended", nil, func(s harness) { s.advance(10); s.advance(10); s.finishTasks("complete"); s.advance(5); s.advance(5) },
 			[]string{"1 10 10 complete", "0 20 - skipped run 1 is still at work", "2 30 30 running"}},
-		{"replaced while it works", []string{"concurrency=replace"}, func(s harness) { s.pass(10); s.pass(10) },
+		{"replaced while it works", []string{"concurrency=replace"}, func(s harness) { s.advance(10); s.advance(10) },
 			[]string{"1 10 10 replaced another run began", "2 20 20 running"}},
-		{"the last of those that were missed", nil, func(s harness) { s.pass(47) }, []string{"1 40 47 running 7m0s late, and for earlier times as well"}},
-		{"one that was missed", nil, func(s harness) { s.pass(12) }, []string{"1 10 12 running 2m0s late"}},
-		{"too late", []string{"deadline=5m"}, func(s harness) { s.pass(17) },
+		{"the last of those that were missed", nil, func(s harness) { s.advance(47) }, []string{"1 40 47 running 7m0s late, and for earlier times as well"}},
+		{"one that was missed", nil, func(s harness) { s.advance(12) }, []string{"1 10 12 running 2m0s late"}},
+		{"too late", []string{"deadline=5m"}, func(s harness) { s.advance(17) },
 			[]string{"0 10 - skipped it would have begun 7m0s late, more than the deadline of 5m0s"}},
-		{"too late, and the next", []string{"deadline=5m"}, func(s harness) { s.pass(37); s.pass(3) },
+		{"too late, and the next", []string{"deadline=5m"}, func(s harness) { s.advance(37); s.advance(3) },
 			[]string{"0 30 - skipped it would have begun 7m0s late, more than the deadline of 5m0s", "1 40 40 running"}},
-		{"suspended", []string{"suspend=true"}, func(s harness) { s.pass(10); s.pass(10) }, nil},
+		{"suspended", []string{"suspend=true"}, func(s harness) { s.advance(10); s.advance(10) }, nil},
 		{"what passed while it was suspended is not made up for", []string{"suspend=true"}, func(s harness) {
-			s.pass(15)
+			s.advance(15)
 			s.edit(func(v *cluster.Service) { delete(v.Spec.Labels, cluster.LabelSuspend) })
-			s.pass(1)
-			s.pass(4)
+			s.advance(1)
+			s.advance(4)
 		}, []string{"1 20 20 running"}},
 		{"another schedule", nil, func(s harness) {
 			s.edit(func(v *cluster.Service) { v.Spec.Labels[cluster.LabelSchedule] = "@every 3m" })
-			s.pass(3)
-			s.end("complete")
-			s.pass(4)
+			s.advance(3)
+			s.finishTasks("complete")
+			s.advance(4)
 		}, []string{"1 3 3 complete", "2 6 7 running 1m0s late"}},
-		{"by hand", nil, func(s harness) { s.pass(1); s.byHand(); s.end("complete"); s.pass(9) },
+		{"by hand", nil, func(s harness) { s.advance(1); s.runManually(); s.finishTasks("complete"); s.advance(9) },
 			[]string{"1 - 1 complete by hand", "2 10 10 running"}},
-		{"by hand while it works", nil, func(s harness) { s.pass(10); s.byHand() },
+		{"by hand while it works", nil, func(s harness) { s.advance(10); s.runManually() },
 			[]string{"1 10 10 replaced another run began", "2 - 10 running by hand"}},
 		{"no schedule any more", nil, func(s harness) {
-			s.pass(10)
+			s.advance(10)
 			s.edit(func(v *cluster.Service) { delete(v.Spec.Labels, cluster.LabelSchedule) })
-			s.pass(10)
+			s.advance(10)
 		}, nil},
 		{"no more than are kept", nil, func(s harness) {
 			for range 8 {
-				s.pass(10)
-				s.end("complete")
+				s.advance(10)
+				s.finishTasks("complete")
 			}
 		}, []string{"4 40 40 complete", "5 50 50 complete", "6 60 60 complete", "7 70 70 complete", "8 80 80 complete"}},
 		{"scaled down while it works", nil, func(s harness) {
-			s.pass(10)
+			s.advance(10)
 			s.edit(func(v *cluster.Service) { *v.Spec.Mode.ReplicatedJob.TotalCompletions = 1 })
-			s.end("complete")
+			s.finishTasks("complete")
 		}, []string{"1 10 10 complete"}},
 		{"scaled between runs", nil, func(s harness) {
-			s.pass(10)
-			s.end("complete")
+			s.advance(10)
+			s.finishTasks("complete")
 			s.edit(func(v *cluster.Service) { *v.Spec.Mode.ReplicatedJob.TotalCompletions = 9 })
 			if n := len(s.Tasks("web")); n != 2 {
 				s.Errorf("%d tasks after one run of 2", n)
@@ -181,12 +181,12 @@ func TestPlan(t *testing.T) {
 		}, []string{"1 10 10 complete"}},
 		{"nothing to do", nil, func(s harness) {
 			s.edit(func(v *cluster.Service) { *v.Spec.Mode.ReplicatedJob.TotalCompletions = 0 })
-			s.pass(10)
-			s.pass(1)
+			s.advance(10)
+			s.advance(1)
 		}, []string{"1 10 10 complete nothing was to be done"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := begin(t, 2, c.labels...)
+			s := newHarness(t, 2, c.labels...)
 			c.do(s)
 			if d := cmp.Diff(c.want, s.runs()); d != "" {
 				t.Error(d)
@@ -197,24 +197,24 @@ func TestPlan(t *testing.T) {
 
 // What the planner writes never makes a user's update out of sequence.
 func TestOnlyTheStatePartIsWritten(t *testing.T) {
-	s := begin(t, 1)
+	s := newHarness(t, 1)
 	before := plantest.Get[*cluster.Service](s.Swarm, "web").Version
-	s.pass(10)
-	s.end("complete")
+	s.advance(10)
+	s.finishTasks("complete")
 	if now := plantest.Get[*cluster.Service](s.Swarm, "web").Version; now != before {
 		t.Errorf("the version is %v, was %v", now, before)
 	}
 }
 
 func TestKeys(t *testing.T) {
-	s := begin(t, 1)
+	s := newHarness(t, 1)
 	s.Service("other", 1)
 	var p schedule.Planner
-	if d := cmp.Diff([]string{"web"}, texts(p.AllKeys(s.Store.Snapshot()))); d != "" {
+	if d := cmp.Diff([]string{"web"}, keyStrings(p.AllKeys(s.Store.Snapshot()))); d != "" {
 		t.Error(d)
 	}
 
-	s.pass(10)
+	s.advance(10)
 	task := s.Tasks("web")[0]
 	ended := task.Clone().(*cluster.Task)
 	ended.Status.State = swarm.TaskStateComplete
@@ -234,13 +234,13 @@ func TestKeys(t *testing.T) {
 			New:  plantest.Get[*cluster.Service](s.Swarm, "web"),
 		}, []string{"web"}},
 	} {
-		if d := cmp.Diff(c.want, texts(p.Keys(snap, c.e))); d != "" {
+		if d := cmp.Diff(c.want, keyStrings(p.Keys(snap, c.e))); d != "" {
 			t.Errorf("%s: %s", name, d)
 		}
 	}
 }
 
-func texts[K ~string](keys []K) (out []string) {
+func keyStrings[K ~string](keys []K) (out []string) {
 	for _, k := range keys {
 		out = append(out, string(k))
 	}
@@ -257,16 +257,16 @@ func TestRuns(t *testing.T) {
 			labels = append(labels, "concurrency=replace")
 		}
 
-		s := begin(t, uint64(rapid.IntRange(1, 3).Draw(rt, "tasks")), labels...)
+		s := newHarness(t, uint64(rapid.IntRange(1, 3).Draw(rt, "tasks")), labels...)
 		seen := map[uint64]cluster.JobRun{}
 		for range rapid.IntRange(1, 30).Draw(rt, "steps") {
 			switch rapid.IntRange(0, 5).Draw(rt, "what") {
 			case 0:
-				s.end(swarm.TaskStateComplete)
+				s.finishTasks(swarm.TaskStateComplete)
 			case 1:
-				s.byHand()
+				s.runManually()
 			default:
-				s.pass(float64(rapid.IntRange(0, 35).Draw(rt, "minutes")))
+				s.advance(float64(rapid.IntRange(0, 35).Draw(rt, "minutes")))
 			}
 
 			svc := plantest.Get[*cluster.Service](s.Swarm, "web")
