@@ -1,9 +1,10 @@
-// Package attach puts plain containers, those that a user starts, on the swarm's networks.
+// Package attach connects standalone containers to the swarm's overlay networks.
 //
-// It decides when the swarm is asked for a place, how long a container waits for it, and when a place is given back. It
-// stands between the engine and the host's network, and owns nothing that lasts: what the swarm holds for this node, the
-// node's manager says, and what containers hold, the host's network does. A place that the swarm holds and no container
-// does is given back; so nothing is lost by a restart, of the daemon or the host. It never gives an address.
+// It wraps the host's [engine.Sandboxes]. Before a container joins an overlay network, it requests an attachment,
+// which carries the container's address, from a manager, and waits for the network to reach this host.
+//
+// It allocates no addresses and persists nothing. The manager reports the node's attachments, the host's network
+// reports which are in use, and the rest are released. A restart of the daemon or host therefore leaks none.
 package attach
 
 import (
@@ -26,54 +27,56 @@ import (
 )
 
 const (
-	// attachTimeout is how long a container waits for its place; Docker's. A host that has just started may have to wait for
-	// the swarm's managers to do so, too: within youth of its start it has patienceYoung.
-	attachTimeout        = 20 * time.Second
+	// attachTimeout is how long a container waits for its attachments, as in Docker.
+	attachTimeout = 20 * time.Second
+	// startupAttachTimeout applies instead during startupPeriod, when the managers may still be starting too.
 	startupAttachTimeout = 90 * time.Second
 	startupPeriod        = 2 * time.Minute
-	// attachRetryInterval is the time between two tries to ask the swarm, and lookAgain between two looks whether a network has come.
+	// attachRetryInterval is the delay between attach requests.
 	attachRetryInterval = 200 * time.Millisecond
+	// networkPollInterval is how often the host is checked for a network's arrival.
 	networkPollInterval = 10 * time.Millisecond
-	// findTimeout bounds the question whether the swarm has a network.
+	// findTimeout bounds looking up a network in the swarm.
 	findTimeout = 5 * time.Second
-	// releaseGracePeriod is how long the place of a container that has ended is kept for it: one that is restarted keeps its address, and
-	// needs no manager for that.
+	// releaseGracePeriod is how long a stopped container's attachment is kept. A restarting container thus keeps its
+	// address and needs no manager.
 	releaseGracePeriod = time.Second
-	// releaseTimeout bounds one try to give places back, and returnAgain is the time between two.
-	releaseTimeout  = 2 * time.Second
+	// releaseTimeout bounds one release request.
+	releaseTimeout = 2 * time.Second
+	// releaseInterval is how often unused attachments are released.
 	releaseInterval = 5 * time.Second
 )
 
-// ErrAway says that no manager can be reached, so that nothing was asked.
+// ErrAway means that no manager is reachable and the request was not sent.
 var ErrAway = errors.New("there is no connection to a manager")
 
-// Swarm is the swarm as this node reaches it. Errors are NotFound, PermissionDenied and InvalidArgument where asking again
-// is of no use; NotFound, without a swarm; [ErrAway] while nobody can be asked.
+// Swarm sends requests to the managers. NotFound, PermissionDenied and InvalidArgument errors are permanent. Methods
+// return NotFound if the node is not in a swarm, and [ErrAway] if no manager is reachable.
 type Swarm interface {
 	Find(ctx context.Context, network string) (*network.Inspect, error)
 	Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error)
 	Detach(ctx context.Context, taskIDs []string) error
 }
 
-// Sandboxes is a host's network with the swarm's networks. It implements engine.Sandboxes; its methods are safe for
-// concurrent use, and for one container the engine calls one at a time.
+// Sandboxes extends the host's [engine.Sandboxes] with the swarm's networks. Its methods are safe for concurrent use;
+// the engine serializes the calls for any one container.
 type Sandboxes struct {
 	engine.Sandboxes
 	log       *slog.Logger
 	createdAt time.Time
 	wake      chan struct{} // capacity 1
 
-	ready       chan struct{} // closed once swarm is there
-	mu          sync.Mutex    // guards what follows
+	ready       chan struct{} // closed once swarm is set
+	mu          sync.Mutex    // guards the fields below
 	swarm       Swarm
-	known       map[string]cluster.Attachment // what the swarm holds for this node, by the ID of its task
-	unconfirmed map[string]bool               // of those, what it has not told yet but answered
-	busy        map[string]bool               // containers whose places are being changed
-	releasing   map[string]bool               // attachments that the swarm was asked to take back: it may do so at any time
-	idleSince   map[string]time.Time          // since when no container holds an attachment
+	known       map[string]cluster.Attachment // the node's attachments, by task ID
+	unconfirmed map[string]bool               // granted, but not yet listed by the manager
+	busy        map[string]bool               // containers with an Attach or Detach in progress
+	releasing   map[string]bool               // release was requested and may take effect at any time
+	idleSince   map[string]time.Time          // when each unused attachment was first seen unused
 }
 
-// New returns the network of host with no swarm yet; see [Sandboxes.Begin].
+// New wraps host. Call [Sandboxes.Begin] to connect it to the swarm.
 func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 	return &Sandboxes{
 		Sandboxes:   host,
@@ -89,7 +92,8 @@ func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 	}
 }
 
-// Begin says how the swarm is reached, once the node has taken up its membership. Until then containers wait.
+// Begin sets the connection to the swarm. Call it once, after the node has restored its membership; until then,
+// containers that need an attachment wait.
 func (s *Sandboxes) Begin(swarm Swarm) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +102,7 @@ func (s *Sandboxes) Begin(swarm Swarm) {
 	close(s.ready)
 }
 
-// Take says what the swarm holds for this node.
+// Take records the node's attachments as listed by its manager.
 func (s *Sandboxes) Take(list []cluster.Attachment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,7 +134,7 @@ func (s *Sandboxes) wakeReleaser() {
 	}
 }
 
-// Run gives back what no container holds until ctx ends.
+// Run releases unused attachments until ctx is done.
 func (s *Sandboxes) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -154,7 +158,8 @@ func (s *Sandboxes) Run(ctx context.Context) error {
 	}
 }
 
-// findUnused are the attachments that no container has held for a while, and whether there may soon be others.
+// findUnused returns the attachments that have been unused for releaseGracePeriod, and whether others are still
+// within it.
 func (s *Sandboxes) findUnused(now time.Time) (ids []string, inGrace bool) {
 	endpoints := map[string]map[string]network.EndpointResource{}
 	for _, n := range s.LocalNetworks() {
@@ -187,7 +192,7 @@ func (s *Sandboxes) findUnused(now time.Time) (ids []string, inGrace bool) {
 	return ids, inGrace
 }
 
-// staleAttachments are the attachments of a container that are not its places.
+// staleAttachments returns a container's attachments that do not match addrs, its current addresses by network ID.
 func (s *Sandboxes) staleAttachments(container string, addrs map[string]netip.Addr) (ids []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -200,6 +205,7 @@ func (s *Sandboxes) staleAttachments(container string, addrs map[string]netip.Ad
 	return ids
 }
 
+// releaseAttachments asks the swarm to delete attachments.
 func (s *Sandboxes) releaseAttachments(ctx context.Context, ids []string) error {
 	if len(ids) == 0 {
 		return nil
@@ -213,7 +219,7 @@ func (s *Sandboxes) releaseAttachments(ctx context.Context, ids []string) error 
 	s.mu.Unlock()
 
 	if swarm == nil {
-		return nil // it is tried again
+		return nil // Run retries later
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
@@ -236,8 +242,8 @@ func (s *Sandboxes) releaseAttachments(ctx context.Context, ids []string) error 
 	return err
 }
 
-// FindNetwork implements engine.LocalNetworks: it also finds networks of the swarm that are not on this host. One that is called so
-// is meant rather than any whose ID happens to begin so: "db" could be either.
+// FindNetwork implements engine.LocalNetworks. It also finds swarm networks that are not on this host. An exact match
+// wins over an ID prefix, since a name like "db" could be either.
 func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 	n, err := s.Sandboxes.FindNetwork(ref)
 	if err == nil && matchesExactly(n, ref) || err != nil && !errdefs.IsNotFound(err) && !errdefs.IsInvalidArgument(err) {
@@ -260,7 +266,7 @@ func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 	return n, err
 }
 
-// matchesExactly says whether a network has the name or the ID, and not only an ID that begins so.
+// matchesExactly reports whether ref is the network's name or full ID.
 func matchesExactly(n *network.Inspect, ref string) bool { return n.Name == ref || n.ID == ref }
 
 // Attach implements engine.Sandboxes.
@@ -282,7 +288,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 
 	requests := a.Networks
 	a.Networks = slices.Clone(requests)
-	addrs := map[string]netip.Addr{} // by network; one of IPv6 goes with each
+	addrs := map[string]netip.Addr{} // IPv4 address by network ID; it also identifies the IPv6 address
 	for i, r := range requests {
 		n, err := s.Sandboxes.FindNetwork(r.Network)
 		if err == nil && !matchesExactly(n, r.Network) || errdefs.IsInvalidArgument(err) {
@@ -300,7 +306,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 			att.Addr, att.Addr6 = endpoint.IPv4Address.Addr(), endpoint.IPv6Address.Addr()
 		}
 
-		if !att.Addr.IsValid() || !att.Fits(r.Addr, r.Addr6) { // else it is there
+		if !att.Addr.IsValid() || !att.Fits(r.Addr, r.Addr6) { // not yet attached as requested
 			got, err := s.acquireAttachment(waitCtx, container, a.Name, att.NetworkID, r)
 			if err != nil {
 				return engine.Sandbox{}, err
@@ -338,8 +344,8 @@ func (s *Sandboxes) setBusy(id string, busy bool) {
 	s.wakeReleaser()
 }
 
-// acquireAttachment is the container's on a network of the swarm: the one that it had, or a new one. networkID is "" if the network is
-// not on this host yet.
+// acquireAttachment returns the container's existing attachment to a swarm network, or requests a new one. networkID
+// is empty if the network is not on this host yet.
 func (s *Sandboxes) acquireAttachment(ctx context.Context, container, name, networkID string, r engine.EndpointRequest) (*cluster.Attachment, error) {
 	select {
 	case <-s.ready:
@@ -394,8 +400,8 @@ func (s *Sandboxes) acquireAttachment(ctx context.Context, container, name, netw
 	}
 }
 
-// findReusable is the place that the swarm keeps for the container, if that is what is asked for and nobody has been asked to take
-// it back.
+// findReusable returns an attachment of the container that matches the request and is not being released. If it sees
+// one that is being released, it flags req to ask for a new one.
 func (s *Sandboxes) findReusable(container, networkID string, req *cluster.AttachRequest) (*cluster.Attachment, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -413,7 +419,7 @@ func (s *Sandboxes) findReusable(container, networkID string, req *cluster.Attac
 	return nil, false
 }
 
-// attachWhenReady attaches the container as soon as its networks are on this host.
+// attachWhenReady attaches the container as soon as all of its networks have reached this host.
 func (s *Sandboxes) attachWhenReady(ctx, waitCtx context.Context, container string, a engine.Attachment, addrs map[string]netip.Addr) (engine.Sandbox, error) {
 	for {
 		missing := false
@@ -440,8 +446,8 @@ func (s *Sandboxes) attachWhenReady(ctx, waitCtx context.Context, container stri
 	}
 }
 
-// hasSwarm says whether the node has taken up its membership. Before that, what runs is only taken over, and nothing comes that
-// would be worth waiting for.
+// hasSwarm reports whether the node has restored its membership. Before that the engine only adopts running
+// containers, and no network will arrive that is worth waiting for.
 func (s *Sandboxes) hasSwarm() bool {
 	select {
 	case <-s.ready:
@@ -451,8 +457,8 @@ func (s *Sandboxes) hasSwarm() bool {
 	}
 }
 
-// withEgress adds the network bridge where a container has no other way out: an overlay network leads to its containers
-// only. In Docker that is docker_gwbridge.
+// withEgress adds the default bridge if the container has no other route to the outside, since an overlay network
+// reaches only its own containers. Docker uses docker_gwbridge for this.
 func (s *Sandboxes) withEgress(list []engine.EndpointRequest) []engine.EndpointRequest {
 	needsEgress := false
 	for _, r := range list {
@@ -476,17 +482,17 @@ func (s *Sandboxes) withEgress(list []engine.EndpointRequest) []engine.EndpointR
 // Detach implements engine.Sandboxes.
 func (s *Sandboxes) Detach(ctx context.Context, id string) error {
 	s.setBusy(id, true)
-	defer s.setBusy(id, false) // Run looks then
+	defer s.setBusy(id, false) // wakes Run, which releases the attachments
 	return s.Sandboxes.Detach(ctx, id)
 }
 
-// attachError says why a container is not on a network.
+// attachError returns Docker's error for a failed attachment.
 func attachError(networkName, reason string) error {
 	//lint:ignore ST1005 Docker's words
 	return fmt.Errorf("Could not attach to network %s: %s", networkName, reason)
 }
 
-// timeoutError is Docker's word for a place that did not come in time, or that the caller did not wait.
+// timeoutError returns Docker's error for an attachment that timed out or was canceled.
 func timeoutError(ctx context.Context) error {
 	return fmt.Errorf(
 		"attaching to network failed, make sure your network options are correct and check manager logs: %w",

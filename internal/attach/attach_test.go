@@ -23,14 +23,14 @@ import (
 	"shoal.dev/shoal/internal/network/fake"
 )
 
-// fakeSwarm is a swarm with the network team, which comes to the host with the first attachment.
+// fakeSwarm has one network, "team", which reaches the host with the first attachment.
 type fakeSwarm struct {
 	host     *fake.Network
-	mu       sync.Mutex // guards held and away: places are given back in the background
+	mu       sync.Mutex // guards held and err, since attachments are released in the background
 	held     map[string]cluster.Attachment
 	next     netip.Addr
 	name     string // of the network
-	err      error  // no manager answers
+	err      error  // set while the managers are unreachable
 	requests int
 }
 
@@ -101,14 +101,14 @@ func (s *fakeSwarm) Detach(_ context.Context, ids []string) error {
 	return nil
 }
 
-// attachments is what the swarm has at this moment.
+// attachments returns a copy of the swarm's attachments.
 func (s *fakeSwarm) attachments() map[string]cluster.Attachment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.held)
 }
 
-// setError has no manager answer any more.
+// setError makes all further requests fail.
 func (s *fakeSwarm) setError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +121,7 @@ func (s *fakeSwarm) put(a cluster.Attachment) {
 	s.held[a.TaskID] = a
 }
 
-// notify is what the node's manager says.
+// notify sends the attachment list, as the node's manager would.
 func (s *fakeSwarm) notify(a *attach.Sandboxes) {
 	var list []cluster.Attachment
 	for _, h := range s.attachments() {
@@ -169,7 +169,7 @@ func TestAttachAndRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// The way out is the host's.
+		// The host's bridge is added for outbound traffic.
 		if got := endpointNames(sandbox); !slices.Equal(got, []string{"team eth0", "bridge eth1"}) {
 			t.Errorf("it is on %v", got)
 		}
@@ -183,7 +183,7 @@ func TestAttachAndRelease(t *testing.T) {
 			t.Errorf("%v %v, asked %d times", again, err, s.requests)
 		}
 
-		// Off the network again.
+		// Disconnecting releases the attachment.
 		if _, err := a.Attach(t.Context(), "c1", onNetworks("bridge")); err != nil || len(s.attachments()) != 0 {
 			t.Errorf("%v, the swarm holds %v", err, s.attachments())
 		}
@@ -194,7 +194,7 @@ func TestAttachAndRelease(t *testing.T) {
 			t.Errorf("%v %v", sandbox, err)
 		}
 
-		// One that ends keeps its place for a moment.
+		// A stopped container keeps its attachment for the grace period.
 		if err := a.Detach(t.Context(), "c1"); err != nil || len(s.attachments()) != 1 {
 			t.Errorf("%v, the swarm holds %v", err, s.attachments())
 		}
@@ -207,7 +207,7 @@ func TestAttachAndRelease(t *testing.T) {
 	})
 }
 
-// TestANameThatAnIDBeginsWith: a network of the swarm is found by its name although the ID of one of the host's begins so.
+// A swarm network's name wins over a local network's ID prefix.
 func TestANameThatAnIDBeginsWith(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
@@ -262,7 +262,7 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestTasksAreNotAskedFor leaves the containers of tasks alone: they have the swarm's addresses already.
+// The containers of tasks already have their addresses and need no attachment.
 func TestTasksAreNotAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
@@ -276,8 +276,7 @@ func TestTasksAreNotAskedFor(t *testing.T) {
 	})
 }
 
-// TestWhatNobodyHoldsIsGivenBack: a daemon that died in between has its places known by the manager and by the host's
-// network only; what both know stays, what the manager alone knows goes.
+// After a daemon restart, attachments in use on the host are kept and the others are released.
 func TestWhatNobodyHoldsIsGivenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}
@@ -309,7 +308,7 @@ func TestWhatNobodyHoldsIsGivenBack(t *testing.T) {
 	})
 }
 
-// TestAPlaceIsKeptWhileNoManagerAnswers: nobody can have given the address to another one.
+// If the release was never sent, the address cannot have been reassigned and is reused.
 func TestAPlaceIsKeptWhileNoManagerAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fake.Network{}

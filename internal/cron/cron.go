@@ -1,11 +1,11 @@
-// Package cron says at which times a schedule comes: cron's five fields, or one of its words (@daily, @every 1h30m), in
-// a time zone.
+// Package cron computes when a schedule fires. A schedule is five cron fields or a descriptor (@daily, @every 1h30m),
+// in a time zone. The package neither reads the clock nor runs anything.
 //
-// It decides what a schedule means where clocks are changed: one whose hour field begins with * goes by time that
-// passes, so that it comes every hour of a day of 23 or 25 hours; any other goes by the clock on the wall, so that it
-// comes once a day: one that falls into the hour that is left out comes as much later, one that falls into the hour that
-// comes twice comes the first time. The fields are read by github.com/robfig/cron/v3, which Kubernetes uses as well; the
-// time zones are in the binary. It owns no clock and never runs anything.
+// Across daylight saving changes, a schedule whose hour field starts with * follows elapsed time, so it fires in
+// every hour of a 23- or 25-hour day. Any other schedule follows the wall clock: a time in the skipped hour is
+// postponed by the length of the gap, and a time in the repeated hour fires only the first time.
+//
+// Fields are parsed by github.com/robfig/cron/v3, as in Kubernetes. Time zone data is embedded in the binary.
 package cron
 
 import (
@@ -19,24 +19,24 @@ import (
 )
 
 const (
-	// maxLength is the longest schedule in bytes: one that lists every minute has some 170.
+	// maxLength limits a schedule's length in bytes. Listing every minute takes about 170.
 	maxLength = 1024
-	// maxClockShift is more than clocks are ever put forward by at once.
+	// maxClockShift is longer than any daylight saving gap.
 	maxClockShift = 3 * time.Hour
 )
 
-// Schedule is when something happens again and again. It is safe for concurrent use.
+// Schedule is a parsed schedule. It is safe for concurrent use.
 type Schedule struct {
-	spec      robfig.Schedule // in zone, or of the clock on the wall in UTC
-	every     time.Duration   // of @every; 0: spec says
+	spec      robfig.Schedule // evaluated in zone, or on wall-clock times in UTC if wallClock is set
+	every     time.Duration   // the interval of @every, otherwise 0
 	wallClock bool
 	zone      *time.Location
 }
 
-// Parse reads a schedule; zone is a name of the IANA's database, "" is UTC. The error says what is wrong, without
-// naming the schedule.
+// Parse parses a schedule. zone is an IANA time zone name, or "" for UTC. The caller should add the schedule's text
+// to an error.
 func Parse(text, zone string) (*Schedule, error) {
-	if zone == "Local" { // of which node?
+	if zone == "Local" { // ambiguous across nodes
 		return nil, errors.New("unknown time zone Local")
 	}
 
@@ -62,7 +62,7 @@ func Parse(text, zone string) (*Schedule, error) {
 
 	switch spec := s.spec.(type) {
 	case robfig.ConstantDelaySchedule:
-		s.every = spec.Delay // rounded to a second, and up to one
+		s.every = spec.Delay // whole seconds, at least one
 		if interval, err := time.ParseDuration(fields[len(fields)-1]); err != nil || interval < time.Second {
 			return nil, fmt.Errorf("%s is too often, at least 1s", interval)
 		}
@@ -89,8 +89,8 @@ func Parse(text, zone string) (*Schedule, error) {
 	return s, nil
 }
 
-// Next is the first time of the schedule after a time; since is when the schedule was set, or a time of it: what @every
-// counts from.
+// Next returns the first firing time later than after. since is the origin for @every: when the schedule was set, or
+// any earlier firing time.
 func (s *Schedule) Next(since, after time.Time) time.Time {
 	switch {
 	case s.every > 0:
@@ -113,14 +113,15 @@ func (s *Schedule) Next(since, after time.Time) time.Time {
 	}
 }
 
-// Latest is the last time of the schedule in (after, until]; ok is false if there is none.
+// Latest returns the last firing time in (after, until]. ok is false if there is none.
 func (s *Schedule) Latest(since, after, until time.Time) (at time.Time, ok bool) {
 	inRange := func(t time.Time) bool { return !t.IsZero() && !t.After(until) }
 	if !inRange(s.Next(since, after)) {
 		return time.Time{}, false
 	}
 
-	low, high := after, until // the first time after low has come, that after high has not
+	// Binary search. Invariant: the first firing after low is in range, and the first after high is not.
+	low, high := after, until
 	for high.Sub(low) > time.Second {
 		if mid := low.Add(high.Sub(low) / 2); inRange(s.Next(since, mid)) {
 			low = mid
@@ -137,13 +138,14 @@ func (s *Schedule) Latest(since, after, until time.Time) (at time.Time, ok bool)
 	return at, true
 }
 
-// toWallClock is what a clock on the wall shows at a time of a zone, as a time in UTC.
+// toWallClock returns the time in UTC that has the same wall-clock reading as t.
 func toWallClock(t time.Time) time.Time {
 	_, offset := t.Zone()
 	return t.UTC().Add(time.Duration(offset) * time.Second)
 }
 
-// fromWallClock is when a clock on the wall shows w for the first time, or, if it never does, what it would have been.
+// fromWallClock returns the first instant at which the zone's clock shows w. If w is skipped, it uses the offset from
+// before the change.
 func (s *Schedule) fromWallClock(w time.Time) time.Time {
 	before := s.offset(w.Add(-24 * time.Hour))
 	for _, o := range []time.Duration{before, s.offset(w.Add(24 * time.Hour))} {
@@ -154,7 +156,7 @@ func (s *Schedule) fromWallClock(w time.Time) time.Time {
 	return w.Add(-before)
 }
 
-// offset is that of the zone at a time.
+// offset returns the zone's UTC offset at t.
 func (s *Schedule) offset(t time.Time) time.Duration {
 	_, o := t.In(s.zone).Zone()
 	return time.Duration(o) * time.Second

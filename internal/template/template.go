@@ -1,9 +1,9 @@
-// Package template expands the templates that a service's specification and the payloads of secrets and configs may
-// have: `{{.Service.Name}}`, `{{.Node.Hostname}}`, `{{.Task.Slot}}` and, in payloads, `{{env "X"}}`, `{{secret "x"}}`
+// Package template expands the Go templates in service specs and in the payloads of secrets and configs:
+// `{{.Service.Name}}`, `{{.Node.Hostname}}`, `{{.Task.Slot}}` and, in payloads only, `{{env "X"}}`, `{{secret "x"}}`
 // and `{{config "y"}}`.
 //
-// It decides which fields are templates, what they may refer to and how much one may compute. It owns nothing and
-// touches nothing: the same task, node and files give the same result. An error never shows a secret's bytes.
+// Expansion is deterministic, has no side effects, and is limited in steps and output size. Errors never contain
+// secret data.
 package template
 
 import (
@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Node is what templates know of the node that a task runs on.
+// Node holds the node properties that templates can use.
 type Node struct {
 	ID           string
 	Hostname     string
@@ -28,12 +28,12 @@ type Node struct {
 	Architecture string
 }
 
-// Files gives the payloads of the secrets and configs that a task uses, by ID.
+// Files looks up the payloads of a task's secrets and configs by ID.
 type Files struct {
 	Secret, Config func(id string) (data []byte, ok bool)
 }
 
-// facts is what a template sees; the names are Swarm's.
+// facts is the data passed to a template. The field names are Swarm's.
 type facts struct {
 	Service struct {
 		ID, Name string
@@ -51,7 +51,7 @@ func factsOf(t *cluster.Task, n Node) *facts {
 	f.Service.ID, f.Service.Name, f.Service.Labels = t.ServiceID, t.ServiceName, t.Labels
 	f.Node.ID, f.Node.Hostname = n.ID, n.Hostname
 	f.Node.Platform.Architecture, f.Node.Platform.OS = n.Architecture, n.OS
-	f.Task.ID, f.Task.Slot = t.ID, n.ID // a task of a global service is known by its node
+	f.Task.ID, f.Task.Slot = t.ID, n.ID // a global task's slot is its node ID
 	if t.Slot != 0 {
 		f.Task.Slot = strconv.Itoa(t.Slot)
 	}
@@ -60,8 +60,8 @@ func factsOf(t *cluster.Task, n Node) *facts {
 	return f
 }
 
-// Container returns the task's container specification with its environment, host name and mounts expanded. The
-// task's own is not changed; what has no template is shared with it.
+// Container returns the task's container spec with the environment, hostname and mounts expanded. It does not modify
+// the task, but the result shares memory with it.
 func Container(t *cluster.Task, n Node) (*swarm.ContainerSpec, error) {
 	c := *t.Spec.ContainerSpec
 	f := factsOf(t, n)
@@ -82,7 +82,7 @@ func Container(t *cluster.Task, n Node) (*swarm.ContainerSpec, error) {
 	return &c, nil
 }
 
-// Hostname is the host name that the specification gives the task's container, "" if it gives none that is valid.
+// Hostname returns the task's expanded hostname, or "" if it is unset or its template is invalid.
 func Hostname(t *cluster.Task, n Node) string {
 	if t.Spec.ContainerSpec == nil {
 		return ""
@@ -95,7 +95,7 @@ func Hostname(t *cluster.Task, n Node) string {
 	return h
 }
 
-// Check says what is wrong with the templates of a specification, as far as that can be known without a task.
+// Check validates a service's templates by expanding them for a placeholder task.
 func Check(spec *swarm.ServiceSpec) error {
 	if spec.TaskTemplate.ContainerSpec == nil {
 		return nil
@@ -201,7 +201,7 @@ func hasTemplate(texts ...string) bool {
 	return false
 }
 
-// errRedacted stands for an error whose text may hold a part of a secret.
+// errRedacted replaces an error whose text might contain secret data.
 var errRedacted = errors.New("the template is not valid, or refers to what the task does not have " +
 	"(the reason is not shown, because it may hold a part of a secret)")
 
@@ -223,7 +223,7 @@ func Config(t *cluster.Task, n Node, f Files, payload []byte) ([]byte, error) {
 	return b, err
 }
 
-// expandPayload also says whether the template has read a secret.
+// expandPayload expands a secret or config, and reports whether the template tried to read a secret.
 func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte, readSecret bool, err error) {
 	c, err := Container(t, n)
 	if err != nil {
@@ -269,7 +269,7 @@ func expandPayload(t *cluster.Task, n Node, f Files, payload []byte) (out []byte
 	return []byte(s), readSecret, err
 }
 
-// expand runs one template.
+// expand executes one template, with extraFuncs in addition to the standard functions.
 func expand(f *facts, text string, extraFuncs template.FuncMap) (string, error) {
 	if !hasTemplate(text) {
 		return text, nil
@@ -290,7 +290,7 @@ func expand(f *facts, text string, extraFuncs template.FuncMap) (string, error) 
 	return out.buf.String(), nil
 }
 
-// limitedBuffer keeps what a template writes, up to a limit.
+// limitedBuffer collects up to maxOutput bytes.
 type limitedBuffer struct{ buf bytes.Buffer }
 
 func (l *limitedBuffer) Write(p []byte) (int, error) {

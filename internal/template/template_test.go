@@ -141,7 +141,7 @@ func TestTemplatesThatCannotBe(t *testing.T) {
 	}
 }
 
-// doubling is a template that calls two of the next kind, sixty times.
+// doubling returns a chain of sixty templates, each of which calls the next twice.
 func doubling() string {
 	var b strings.Builder
 	for i := range 60 {

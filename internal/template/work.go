@@ -8,14 +8,14 @@ import (
 	"text/template/parse"
 )
 
-// A template may loop over a number, call itself and double a variable. These bounds end what was not meant to end: far
-// above what a configuration file needs, and below what a manager would notice.
+// Templates can loop, recurse and double a variable. These limits stop a runaway template. They are far above what a
+// config file needs, and too low to burden a manager.
 const (
-	// maxOutput is how many bytes a template, or a function in one, may give.
+	// maxOutput limits the bytes produced by a template or by one function call.
 	maxOutput = 4 << 20
-	// maxSteps is how many steps a template may take. A step is a run through a block, or 64 bytes of a function's result.
+	// maxSteps limits a template's work. A step is one execution of a block, or 64 bytes of a function's result.
 	maxSteps = 1 << 16
-	// maxFormat is the longest format of printf, and maxWidth the most digits of a width in it.
+	// maxFormat limits the length of a printf format.
 	maxFormat = 64 << 10
 	// maxWidthDigits limits the digits of a width or precision in a printf format.
 	maxWidthDigits = 4
@@ -27,7 +27,7 @@ var (
 	errWidth        = errors.New("printf: the format is too long or has too wide a field")
 )
 
-// budget is what a template may still do.
+// budget counts the steps that a template has left.
 type budget struct{ left int }
 
 func (b *budget) spend(n int) error {
@@ -37,7 +37,7 @@ func (b *budget) spend(n int) error {
 	return nil
 }
 
-// step counts one run through a block.
+// step charges for one execution of a block.
 func (b *budget) step() (string, error) { return "", b.spend(1) }
 
 func (b *budget) chargeResult(s string) (string, error) {
@@ -47,7 +47,7 @@ func (b *budget) chargeResult(s string) (string, error) {
 	return s, b.spend(len(s) / 64)
 }
 
-// functions are Swarm's join, text/template's functions that make text, with their results counted, and the step.
+// functions returns Swarm's join, metered versions of the built-ins that produce text, and the step counter.
 func (b *budget) functions() template.FuncMap {
 	counted := func(f func(...any) string) func(...any) (string, error) {
 		return func(args ...any) (string, error) { return b.chargeResult(f(args...)) }
@@ -77,7 +77,8 @@ func (b *budget) functions() template.FuncMap {
 	}
 }
 
-// isSafeFormat says whether a format makes little text of little: no width comes from an argument or has many digits.
+// isSafeFormat reports whether a printf format has bounded output: no width comes from an argument or has too many
+// digits.
 func isSafeFormat(format string) bool {
 	if len(format) > maxFormat {
 		return false
@@ -107,7 +108,7 @@ func isSafeFormat(format string) bool {
 	return true
 }
 
-// instrument has every block of the template begin with a step.
+// instrument inserts a call of step at the start of every block.
 func (b *budget) instrument(t *template.Template) {
 	probe := template.Must(template.New("").Funcs(template.FuncMap{"shoalStep": b.step}).Parse("{{shoalStep}}"))
 	step := probe.Root.Nodes[0]

@@ -1,10 +1,13 @@
-// Package address gives out what the swarm's addresses and ports are made of: a task's address on the routing mesh and
-// on each of its networks, a node's small number and its own address on the mesh, a service's virtual address on each of
-// its networks, and its published ports that the user left open.
+// Package address is the planner that allocates addresses and ports: a task's addresses on the routing mesh and its
+// networks, a node's index and mesh address, and a service's VIPs and dynamic published ports.
 //
-// It decides when something that was in use may be used again: an address or a node's number only after every node
-// that is ready has let go of it. It owns the claims of addresses, node numbers and dynamic ports, the first step of the life
-// of a task that needs an address (new to pending) and the endpoint of a service. It never touches a kernel and never picks a node.
+// Each allocation is stored as a claim, a record whose creation fails if the value is taken. Addresses and node
+// indexes are freed in two steps: the claim is marked as released, and deleted once every ready node has applied a
+// network state without it. Likewise, a stopping task is held, that is, kept running, until no node routes
+// connections to it.
+//
+// The planner writes those claims and the endpoints of services, and moves tasks that need an address from new to
+// pending. It never programs the kernel or chooses nodes.
 package address
 
 import (
@@ -17,20 +20,20 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// The keys. Allocations are one key each, so that one plan sees what it has given out itself.
+// The planner's keys. All new tasks share one key, as do all nodes, so that a plan sees its own allocations.
 const (
-	keyTasks    reconcile.Key = "tasks"    // all tasks that are new
-	keyNodes    reconcile.Key = "nodes"    // all nodes without a number or an address
-	keyReleased reconcile.Key = "released" // all claims that wait for nodes to let go
-	// KeyHeld is all tasks that wait for nodes to let go, so that they can be stopped. It is to be planned whenever a
-	// node's kernel holds a newer version, which nothing in the store says.
+	keyTasks    reconcile.Key = "tasks"    // all new tasks
+	keyNodes    reconcile.Key = "nodes"    // all nodes without an index or a mesh address
+	keyReleased reconcile.Key = "released" // all released claims
+	// KeyHeld covers all held tasks. It must be poked whenever a node applies a newer network version, because that
+	// causes no store event.
 	KeyHeld reconcile.Key = "held"
 
-	serviceKeyPrefix reconcile.Key = "service/" // + ID: the endpoint
-	claimKeyPrefix   reconcile.Key = "claim/"   // + ID: is the claim still in use?
+	serviceKeyPrefix reconcile.Key = "service/" // followed by a service ID: plans its endpoint
+	claimKeyPrefix   reconcile.Key = "claim/"   // followed by a claim ID: releases the claim if it is unused
 )
 
-// releasePollInterval is how often the nodes are asked whether they have let go; nothing in the store says when they did.
+// releasePollInterval is how often released claims are checked. The nodes' progress causes no store event.
 const releasePollInterval = 500 * time.Millisecond
 
 // Planner plans addresses and ports.
@@ -38,10 +41,10 @@ type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "address".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "address" }
 
-// Keys says what a change asks for and what it may have freed.
+// Keys returns the keys for the allocations that an event requires and the claims that it may have freed.
 func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindTask:
@@ -63,13 +66,13 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 
 		c, ok := e.New.(*cluster.Claim)
 		switch {
-		case !ok: // somebody may have waited for it
+		case !ok: // deleted: a node or task may be waiting for the value
 			return []reconcile.Key{keyNodes, keyTasks}
 		case c.ReleasedAt != 0:
 			return []reconcile.Key{keyReleased}
 		}
 
-		return []reconcile.Key{claimKeyPrefix + reconcile.Key(e.ID)} // its owner may have gone at the same time
+		return []reconcile.Key{claimKeyPrefix + reconcile.Key(e.ID)} // its owner may have been deleted concurrently
 	}
 
 	return nil
@@ -136,16 +139,17 @@ func nodeKeys(e store.Event) []reconcile.Key {
 
 	old := e.Old.(*cluster.Node)
 	keys := []reconcile.Key{claimKeyPrefix + reconcile.Key(cluster.ClaimNodeIndex(old.Index))}
-	// The claim's ID has the network's, which the node does not know; there is one per node, so look at all.
+	// The ID of the node's address claim contains the network's ID, which the node record lacks. keyReleased scans
+	// all claims.
 	return append(keys, keyReleased)
 }
 
-// needsDeferredRelease says whether a claim is given back only when nodes have let go of it.
+// needsDeferredRelease reports whether a claim may be deleted only after all nodes have dropped its value.
 func needsDeferredRelease(id string) bool {
 	return strings.HasPrefix(id, "addr/") || strings.HasPrefix(id, "index/")
 }
 
-// AllKeys is everything: a new leader does not know what the old one had begun.
+// AllKeys returns the shared keys and one for each service and claim.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	keys := []reconcile.Key{keyNodes, keyTasks, keyReleased, KeyHeld}
 	for s := range store.List[*cluster.Service](snap) {
@@ -161,7 +165,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Plan plans one key.
+// Plan implements [reconcile.Planner].
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	switch key {
 	case keyTasks:

@@ -79,7 +79,7 @@ func TestTasks(t *testing.T) {
 	}
 }
 
-// putAttachment is a container of node n1 that asks for an address on a network.
+// putAttachment creates the attachment of a container on n1, optionally with a requested address.
 func putAttachment(s *plantest.Swarm, network, asked string) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{ServiceName: "box"}
@@ -140,7 +140,7 @@ func TestAttachments(t *testing.T) {
 		plantest.Change(s, k.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateRemove })
 	}
 
-	// One that was just given back is waited for.
+	// A request for an address that was just released waits without an error.
 	s.Holds["n1"] = 0
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(reload(s, outside))); return nil }); err != nil {
 		t.Fatal(err)
@@ -254,7 +254,7 @@ func TestNodes(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 
-	// What a removed node had is given out again when the others have let go.
+	// A removed node's index and address are reused once the other nodes have dropped them.
 	b := plantest.Get[*cluster.Node](s, "b")
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(b)); return nil }); err != nil {
 		t.Fatal(err)
@@ -300,7 +300,7 @@ func TestServices(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 
-	// The port stays when something else changes, and goes when it is not published any more.
+	// A dynamic port survives other changes, and is freed when it is unpublished.
 	plantest.Change(s, "open", func(v *cluster.Service) {
 		v.Spec.EndpointSpec.Ports = append(v.Spec.EndpointSpec.Ports, swarm.PortConfig{Protocol: "udp", TargetPort: 53})
 	})
@@ -317,7 +317,7 @@ func TestServices(t *testing.T) {
 		}
 	}
 
-	// A service that is gone leaves no claim behind.
+	// A deleted service leaves no claim behind.
 	s.Service("gone", 1, publish(0))
 	s.Settle(p)
 	v := plantest.Get[*cluster.Service](s, "gone")
@@ -344,7 +344,7 @@ func TestAddressesAreUnique(t *testing.T) {
 		s.Node("n")
 		var p address.Planner
 		var ts []*cluster.Task
-		room := 1<<(32-bits) - 4 // without the subnet's own, the broadcast, the gateway's and the node's
+		room := 1<<(32-bits) - 4 // minus the network, broadcast, gateway and node addresses
 		for range rapid.IntRange(1, 30).Draw(rt, "steps") {
 			if rapid.Bool().Draw(rt, "more") || len(ts) == 0 {
 				for range rapid.IntRange(1, 20).Draw(rt, "tasks") {
@@ -385,7 +385,7 @@ func TestAddressesAreUnique(t *testing.T) {
 	})
 }
 
-// BenchmarkTasks gives 1,000 tasks an address when 60,000 of 65,533 are taken, and one.
+// BenchmarkTasks allocates for 1 and for 1,000 tasks while 60,000 of 65,533 addresses are taken.
 func BenchmarkTasks(b *testing.B) {
 	for _, n := range []int{1, 1000} {
 		b.Run(fmt.Sprintf("%dtasks/60000taken", n), func(b *testing.B) {
@@ -425,7 +425,7 @@ func BenchmarkTasks(b *testing.B) {
 	}
 }
 
-// TestNodesMoveToANewRoutingMesh gives nodes addresses on the one that comes after another.
+// Nodes get new addresses when the ingress network is replaced.
 func TestNodesMoveToANewRoutingMesh(t *testing.T) {
 	s := plantest.New(t)
 	putIngress(s, "10.0.0.0/24")

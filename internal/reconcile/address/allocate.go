@@ -15,18 +15,18 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// The range of published ports that users leave open; Swarm's.
+// The range of dynamically assigned published ports, as in Swarm.
 const (
 	firstPort = 30000
 	lastPort  = 32767
 )
 
-// needsAllocation says whether the task waits for what this planner gives.
+// needsAllocation reports whether the task is waiting for this planner.
 func needsAllocation(t *cluster.Task) bool {
 	return t.Status.State == swarm.TaskStateNew && t.WantsToRun()
 }
 
-// planTasks gives every new task what it needs and makes it pending.
+// planTasks allocates the addresses of all new tasks and moves them to pending.
 func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	a := &allocator{snap: snap, publishes: map[string]bool{}, pools: map[string][]*pool{}}
@@ -48,20 +48,20 @@ func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	return plan
 }
 
-// allocator gives addresses to tasks during one plan.
+// allocator allocates addresses during one plan.
 type allocator struct {
 	snap      *store.Snapshot
 	publishes map[string]bool    // by service ID
 	pools     map[string][]*pool // by network ID
-	freeSoon  bool               // the address that was asked for last is about to be free
+	freeSoon  bool               // the last requested address is taken, but about to be freed
 }
 
-// allocateTask plans one task, or says why it cannot.
+// allocateTask plans all of a task's addresses. If one is unavailable, it claims none and returns the problem.
 func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Group, problem string) {
 	a.freeSoon = false
 	c := cluster.Fork(t)
 	pending := swarm.TaskStatus{State: swarm.TaskStatePending, Message: "pending task scheduling", Timestamp: env.Now}
-	if t.Attaches() { // its node has the container, and waits for the address only
+	if t.Attaches() { // a standalone container needs only the address
 		pending.State, pending.Message = swarm.TaskStateRunning, "attached"
 	}
 
@@ -111,7 +111,7 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 	}, ""
 }
 
-// requiredNetworks are the networks that the task needs an address on: the routing mesh first.
+// requiredNetworks returns the networks on which the task needs an address, the routing mesh first.
 func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, problem string) {
 	if a.publishesOnMesh(t.ServiceID) {
 		n, ok := a.snap.IngressNetwork()
@@ -144,8 +144,8 @@ func (a *allocator) publishesOnMesh(serviceID string) bool {
 	return v
 }
 
-// allocateAddrs gives out an address of each family of the network, that of IPv4 first, for a task or a service: those that are asked
-// for, if any are.
+// allocateAddrs allocates one address per family of the network for a task or service, IPv4 first. It uses requested4
+// and requested6 if they are valid.
 func (a *allocator) allocateAddrs(n *cluster.Network, owner string, requested4, requested6 netip.Addr) (allocated []netip.Prefix, problem string) {
 	pools, ok := a.pools[n.ID]
 	if !ok {
@@ -154,7 +154,7 @@ func (a *allocator) allocateAddrs(n *cluster.Network, owner string, requested4, 
 	}
 
 	families := []netip.Addr{requested4, requested6}
-	if n.Spec.Ingress { // there an address of IPv6 follows from each of IPv4, see network.Twin
+	if n.Spec.Ingress { // on the mesh, the IPv6 address is derived from the IPv4 address
 		families = families[:1]
 	}
 
@@ -200,7 +200,7 @@ func (a *allocator) allocateAddrs(n *cluster.Network, owner string, requested4, 
 	return allocated, ""
 }
 
-// allocateFromAny gives out an address of the first pool that has one.
+// allocateFromAny allocates an address from the first pool that is not full.
 func allocateFromAny(pools []*pool, owner string) (*pool, netip.Addr) {
 	for _, p := range pools {
 		if addr, ok := p.allocateFor(owner); ok {
@@ -218,7 +218,7 @@ func joinPrefixes(pools []*pool) string {
 	return strings.Join(out, ", ")
 }
 
-// ingressPorts are the ports that the routing mesh publishes.
+// ingressPorts returns the ports that are published on the routing mesh.
 func ingressPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
 	if e == nil {
 		return nil
@@ -228,7 +228,7 @@ func ingressPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
 	})
 }
 
-// planNodes gives every node a number and an address on the routing mesh, the lowest first.
+// planNodes gives each node that lacks them the lowest free index and mesh address.
 func planNodes(snap *store.Snapshot) reconcile.Plan {
 	var plan reconcile.Plan
 	var p *pool
@@ -296,13 +296,13 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 	return plan
 }
 
-// hasMeshAddr says whether the node has an address on this routing mesh, and not of one that was there before.
+// hasMeshAddr reports whether the node has an address on this ingress network, as opposed to a deleted one.
 func hasMeshAddr(snap *store.Snapshot, networkID string, n *cluster.Node) bool {
 	c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(networkID, n.IngressAddr))
 	return n.IngressAddr.IsValid() && ok && c.Owner == n.ID
 }
 
-// planService fills the service's endpoint: what its specification says, with a port where it left one open.
+// planService derives the service's endpoint from its spec, allocating dynamic ports and VIPs.
 func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	svc, ok := store.Get[*cluster.Service](snap, id)
 	if !ok {
@@ -318,7 +318,7 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	previous := slices.Clone(svc.Endpoint.Ports)
 	var ports []swarm.PortConfig
 	var claims []store.Change
-	var reserved map[string]bool // claims not to ask for
+	var reserved map[string]bool // claim IDs to avoid; loaded on first use
 	for _, p := range spec.Ports {
 		p = withDefaults(p)
 		if p.PublishedPort != 0 || p.PublishMode == swarm.PortConfigPublishModeHost {
@@ -326,7 +326,7 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 			continue
 		}
 
-		// A port that was given before stays.
+		// Keep a port that was assigned earlier.
 		i := slices.IndexFunc(previous, func(prev swarm.PortConfig) bool {
 			unassigned := prev
 			unassigned.PublishedPort = 0
@@ -368,7 +368,7 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	c.Endpoint.Spec, c.Endpoint.Ports, c.Endpoint.VirtualIPs = spec, ports, vips
 	changes := append(claims, store.PutState(c))
 
-	// Claims of ports that the service does not publish any more.
+	// Free the ports that the service no longer publishes.
 	for _, prev := range svc.Endpoint.Ports {
 		stillPublished := slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
 			return p.Protocol == prev.Protocol && p.PublishedPort == prev.PublishedPort
@@ -383,8 +383,8 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	return plan
 }
 
-// allocateVIPs are the service's addresses on its networks, one of each of its families unless it is found by its tasks' addresses; those
-// that it has stay.
+// allocateVIPs returns one VIP per network and address family, keeping existing ones, and the claims for the new
+// ones. A service in DNS round-robin mode has none.
 func allocateVIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.ResolutionMode) (vips []swarm.EndpointVirtualIP, claims []store.Change, problems []string) {
 	if mode == swarm.ResolutionModeDNSRR {
 		return nil, nil, nil
@@ -394,7 +394,7 @@ func allocateVIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.Resolut
 	for _, id := range cluster.Targets(&svc.Spec.TaskTemplate) {
 		n, ok := store.Get[*cluster.Network](snap, id)
 		if !ok {
-			continue // its tasks say so
+			continue // reported in the status of its tasks
 		}
 
 		hasVIP := false
@@ -428,7 +428,7 @@ func allocateVIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.Resolut
 	return vips, claims, problems
 }
 
-// withDefaults is the port with what Swarm fills in.
+// withDefaults fills in Swarm's default protocol and publish mode.
 func withDefaults(p swarm.PortConfig) swarm.PortConfig {
 	if p.Protocol == "" {
 		p.Protocol = network.TCP
@@ -443,8 +443,8 @@ func samePorts(e swarm.Endpoint, spec swarm.EndpointSpec, ports []swarm.PortConf
 	return e.Spec.Mode == spec.Mode && slices.Equal(e.Spec.Ports, spec.Ports) && slices.Equal(e.Ports, ports)
 }
 
-// hostPortClaimIDs are the claims of the ports that services publish on their tasks' nodes: nobody has claimed them, but the
-// routing mesh cannot have them.
+// hostPortClaimIDs returns the claim IDs that correspond to all fixed host-mode ports. Such ports are not claimed,
+// but the routing mesh must avoid them.
 func hostPortClaimIDs(snap *store.Snapshot) map[string]bool {
 	taken := map[string]bool{}
 	for s := range store.List[*cluster.Service](snap) {
@@ -455,8 +455,8 @@ func hostPortClaimIDs(snap *store.Snapshot) map[string]bool {
 	return taken
 }
 
-// findFreePort finds a port for the service; where it starts to look depends on the service and the port inside, so that
-// two services planned at the same time rarely choose the same.
+// findFreePort finds an unused dynamic port. The search starts at a hash of the service and target port, so that
+// services planned in the same round rarely collide.
 func findFreePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, reserved map[string]bool) (uint32, bool) {
 	h := fnv.New32a()
 	fmt.Fprintf(h, "%s/%s/%d", serviceID, p.Protocol, p.TargetPort)

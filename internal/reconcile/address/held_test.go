@@ -66,7 +66,7 @@ func TestANodeThatComesBackIsWaitedFor(t *testing.T) {
 	s.Settle(p)
 	id := cluster.ClaimAddr("ing", reload(s, task).Address("ing"))
 	plantest.Change(s, task.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
-	// It is heard again, with the routes of before it was cut off, and will be ready in a moment.
+	// The node reconnects with stale routes and is about to become ready.
 	s.Heard["back"] = s.At
 	s.Settle(p)
 	s.Holds["a"] = s.Store.Index()

@@ -75,7 +75,7 @@ func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 	}
 }
 
-// A task that cannot have all its addresses has none: half of them would be lost.
+// A task gets all of its addresses or none, since a partial allocation would leak.
 func TestAllAddressesOrNone(t *testing.T) {
 	s := plantest.New(t)
 	var p address.Planner
@@ -123,7 +123,7 @@ func TestVirtualAddresses(t *testing.T) {
 		t.Errorf("a service that is found by its tasks has %+v", v)
 	}
 
-	// The address stays when another network goes, whose address is free when nodes let go of it.
+	// Leaving a network keeps the other VIP. The dropped VIP is freed once the nodes have caught up.
 	plantest.Change(s, "web", onNetworks("b"))
 	s.Settle(p)
 	if now := web(); !slices.Equal(now, had[1:]) {
@@ -152,8 +152,8 @@ func TestVirtualAddresses(t *testing.T) {
 	}
 }
 
-// A network with both families gives an address of each, which are claimed and rest alike; one with several subnets goes on to
-// the next when one is full.
+// A dual-stack network yields an address of each family; both are claimed and released alike. When one subnet is
+// full, the next is used.
 func TestFamiliesAndSubnets(t *testing.T) {
 	s := plantest.New(t)
 	var p address.Planner

@@ -11,26 +11,27 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// maxProbes is how many addresses are looked up one by one before all claims of the pool are read at once.
+// maxProbes is how many addresses are looked up individually before all of the pool's claims are loaded.
 const maxProbes = 64
 
-// maxIPv6PoolSize bounds how many addresses of an IPv6 subnet are given out to those that ask for none; others may be asked for.
+// maxIPv6PoolSize limits the part of an IPv6 subnet used for automatic allocation. The rest can be requested
+// explicitly.
 const maxIPv6PoolSize = 1 << 20
 
-// pool is the addresses of one subnet of a network, of either family, during one plan.
+// pool allocates from one IPv4 or IPv6 subnet during one plan.
 type pool struct {
 	snap      *store.Snapshot
 	network   string
 	prefix    netip.Prefix
-	first     netip.Addr // of the addresses that may be given out
+	first     netip.Addr // start of the range for automatic allocation
 	size      uint32
 	gateway   netip.Addr
 	allocated map[netip.Addr]bool // by this plan
-	taken     []uint64            // bit per offset; nil until all claims were read
+	taken     []uint64            // one bit per offset; nil until loadClaims
 	full      bool
 }
 
-// newPools are the pools of the network's subnets; none if it has no subnet yet.
+// newPools returns a pool for each usable subnet of the network.
 func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 	var out []*pool
 	for _, c := range n.Subnets() {
@@ -52,7 +53,7 @@ func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 			gateway:   c.Gateway,
 			allocated: map[netip.Addr]bool{},
 		}
-		// The first address of a subnet names it and the last is its broadcast address.
+		// Skip the network and broadcast addresses.
 		p.first = ipRange.Addr().Next()
 		p.size = maxIPv6PoolSize
 		if bits := addrBits - ipRange.Bits(); addrBits == 32 || bits < 20 {
@@ -65,7 +66,7 @@ func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 	return out
 }
 
-// newIPv4Pool is the pool of the network's first IPv4 subnet, or nil if it has none yet.
+// newIPv4Pool returns the pool of the network's first IPv4 subnet, or nil.
 func newIPv4Pool(snap *store.Snapshot, n *cluster.Network) *pool {
 	for _, p := range newPools(snap, n) {
 		if p.prefix.Addr().Is4() {
@@ -75,13 +76,13 @@ func newIPv4Pool(snap *store.Snapshot, n *cluster.Network) *pool {
 	return nil
 }
 
-// low32 is an address' last 32 bits, in which those of a pool differ.
+// low32 returns the last 32 bits of an address. A pool's addresses differ only in those.
 func low32(a netip.Addr) uint32 {
 	b := a.As16()
 	return binary.BigEndian.Uint32(b[12:])
 }
 
-// offset is how far an address is from the first; it is size or more for one that is not given out by itself.
+// offset returns the distance of a from p.first. It is at least p.size if a is outside the pool's range.
 func (p *pool) offset(a netip.Addr) uint32 {
 	x, y := a.As16(), p.first.As16()
 	if [12]byte(x[:12]) != [12]byte(y[:12]) {
@@ -96,7 +97,7 @@ func (p *pool) addr(offset uint32) netip.Addr {
 	return netip.AddrFrom16(b).Unmap()
 }
 
-// isFree says whether the address at offset is nobody's.
+// isFree reports whether the address at offset is available.
 func (p *pool) isFree(offset uint32) bool {
 	if p.taken != nil {
 		return p.taken[offset/64]&(1<<(offset%64)) == 0
@@ -111,7 +112,7 @@ func (p *pool) isFree(offset uint32) bool {
 	return !ok
 }
 
-// loadClaims reads all claims, so that a look-up costs nothing from then on.
+// loadClaims reads all of the network's claims into the bitmap p.taken.
 func (p *pool) loadClaims() {
 	p.taken = make([]uint64, p.size/64+1)
 	p.markTaken(p.gateway)
@@ -128,14 +129,14 @@ func (p *pool) loadClaims() {
 	}
 }
 
-// markTaken notes in taken that an address is somebody's.
+// markTaken sets the address's bit, if the bitmap is loaded.
 func (p *pool) markTaken(a netip.Addr) {
 	if o := p.offset(a); p.taken != nil && o < p.size {
 		p.taken[o/64] |= 1 << (o % 64)
 	}
 }
 
-// allocateFrom gives out the first free address at or after offset, going round; ok is false if there is none.
+// allocateFrom allocates the first free address at or after offset, wrapping around. ok is false if the pool is full.
 func (p *pool) allocateFrom(offset uint32) (a netip.Addr, ok bool) {
 	if p.full || p.size == 0 {
 		return netip.Addr{}, false
@@ -149,7 +150,7 @@ func (p *pool) allocateFrom(offset uint32) (a netip.Addr, ok bool) {
 
 		o := (offset + i) % p.size
 		if p.taken != nil && o%64 == 0 && o+64 <= p.size && p.taken[o/64] == ^uint64(0) {
-			i += 63 // none of these 64
+			i += 63 // skip a full word
 			continue
 		}
 
@@ -169,8 +170,8 @@ func (p *pool) markAllocated(a netip.Addr) {
 	p.markTaken(a)
 }
 
-// allocateExact gives out an address that somebody asks for, or says in Docker's words why it cannot. soon says that its last owner
-// has let go of it and some node has not yet.
+// allocateExact allocates a requested address, or returns Docker's error text. freeSoon is true if its previous owner
+// no longer uses it and the claim merely awaits deletion.
 func (p *pool) allocateExact(a netip.Addr) (problem string, freeSoon bool) {
 	if !p.prefix.Contains(a) || a == p.prefix.Masked().Addr() || !p.prefix.Contains(a.Next()) {
 		return fmt.Sprintf("no configured subnet contains IP address %s", a), false
@@ -185,8 +186,8 @@ func (p *pool) allocateExact(a netip.Addr) (problem string, freeSoon bool) {
 	return "", false
 }
 
-// allocateFor gives out an address for a task. Where it starts to look depends on the task, so that an address that was just
-// freed is not the next to be taken and a look-up rarely meets a neighbour.
+// allocateFor allocates any address. The search starts at a hash of the owner's ID, which makes collisions rare and
+// avoids reusing an address that was just freed.
 func (p *pool) allocateFor(ownerID string) (a netip.Addr, ok bool) {
 	h := fnv.New32a()
 	h.Write([]byte(ownerID)) // a hash.Hash never fails

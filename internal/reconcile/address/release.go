@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// planClaim releases a claim that nobody uses any more.
+// planClaim releases a claim if it is unused.
 func planClaim(snap *store.Snapshot, id string) reconcile.Plan {
 	c, ok := store.Get[*cluster.Claim](snap, id)
 	if !ok || c.ReleasedAt != 0 || inUse(snap, c) {
@@ -22,15 +22,15 @@ func planClaim(snap *store.Snapshot, id string) reconcile.Plan {
 	return reconcile.Plan{Groups: []store.Group{releaseClaim(snap, c)}}
 }
 
-// releaseClaim lets go of a claim: at once if no node's kernel can hold what it claims.
+// releaseClaim marks a claim as released, or deletes it if the nodes need not be waited for.
 func releaseClaim(snap *store.Snapshot, c *cluster.Claim) store.Group {
 	if !needsDeferredRelease(c.ID) {
 		return store.Group{Why: "its owner is gone", Changes: []store.Change{store.Delete(c)}}
 	}
 
 	n := c.Clone().(*cluster.Claim)
-	// The snapshot no longer has the use; nodes that have applied as much do not have it either. For a task that ended,
-	// the version at which it did is enough.
+	// The value is unused in this snapshot, so a node that has applied this version has dropped it. For a terminated
+	// task, the version at which it terminated is enough.
 	n.ReleasedAt = snap.Index()
 	if t, ok := store.Get[*cluster.Task](snap, c.Owner); ok && t.Ended() {
 		n.ReleasedAt = t.StateVersion
@@ -39,7 +39,7 @@ func releaseClaim(snap *store.Snapshot, c *cluster.Claim) store.Group {
 	return store.Group{Why: "its owner has let go", Changes: []store.Change{store.PutSpec(n)}}
 }
 
-// inUse says whether what the claim claims is still its owner's.
+// inUse reports whether the claim's owner still uses the claimed value.
 func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 	kind, rest, _ := strings.Cut(c.ID, "/")
 	switch kind {
@@ -58,7 +58,7 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 		if _, ok := store.Get[*cluster.Network](snap, network); !ok {
 			return false
 		}
-		if c.Owner == network { // reserved
+		if c.Owner == network { // reserved by the network itself
 			return true
 		}
 		if t, ok := store.Get[*cluster.Task](snap, c.Owner); ok {
@@ -78,8 +78,8 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 	return true
 }
 
-// planReleased deletes the released claims that every ready node has let go of, and releases those of nodes that are
-// gone.
+// planReleased deletes the released claims that all ready nodes have dropped. It also releases unused claims, such as
+// those of deleted nodes.
 func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
@@ -113,12 +113,12 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	return plan
 }
 
-// rejoinWindow is how long after it was last heard a node that is down is still waited for before an address is used
-// again. It may be on its way back: connected, with routes from before it was cut off, and ready in a moment.
+// rejoinWindow is how long after its last heartbeat a down node still delays the reuse of addresses. It may be
+// reconnecting, with stale routes, and about to become ready.
 const rejoinWindow = time.Minute
 
-// minAppliedVersion is the version that the kernels of all nodes have at least: of those that are ready and, if asked
-// for, of those that may be coming back. A node that was away for longer gets the whole state before it takes part.
+// minAppliedVersion returns the lowest network version applied by any ready node and, optionally, by any node heard
+// within rejoinWindow. A node that was away for longer receives the full state before it takes part again.
 func minAppliedVersion(snap *store.Snapshot, env reconcile.Env, includeRejoining bool) uint64 {
 	lowest := snap.Index()
 	for n := range store.List[*cluster.Node](snap) {
@@ -135,11 +135,11 @@ func minAppliedVersion(snap *store.Snapshot, env reconcile.Env, includeRejoining
 	return lowest
 }
 
-// maxHoldTime bounds how long a task goes on for the sake of connections that a node might still send it: a node that
-// does not get its kernel to the newest state within that time must not keep a service from being stopped.
+// maxHoldTime limits how long a stopping task keeps running for connections that nodes may still send to it. A
+// lagging node must not keep a service from stopping.
 const maxHoldTime = 3 * time.Second
 
-// planHeld lets the tasks go that no ready node's kernel sends connections to any more.
+// planHeld lets held tasks stop once no ready node routes connections to them.
 func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
@@ -150,7 +150,7 @@ func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 			applied = minAppliedVersion(snap, env, false)
 		}
 
-		// The mesh lost the task when its desired state changed, which wrote its specification.
+		// The task left the mesh when its desired state changed, which set UpdatedAt and Version.
 		deadline := t.UpdatedAt.Add(maxHoldTime)
 		if applied < t.Version.Index && env.Now.Before(deadline) {
 			if plan.Again.IsZero() || deadline.Before(plan.Again) {

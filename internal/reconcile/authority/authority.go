@@ -1,9 +1,8 @@
-// Package authority decides when the rotation of the swarm's root is over.
+// Package authority is the planner that completes a rotation of the swarm's root CA.
 //
-// While one is under way, nodes get certificates of the new root one by one, over the links that they have (package node),
-// and the cross-signed certificate makes them good for who trusts the old root. This planner only watches: when every
-// member has one, the old root goes, and with it the old join tokens. It owns the end of the Authority record's Next
-// and of what the Swarm record shows of it. It signs nothing.
+// During a rotation, nodes renew their certificates one by one over their existing links (see package node). A
+// cross-signed certificate keeps them valid for peers that still trust the old root. Once every node has renewed,
+// this planner retires the old root and join tokens by updating the Authority and Swarm records. It signs nothing.
 package authority
 
 import (
@@ -20,26 +19,25 @@ import (
 )
 
 const (
-	// Patience is how long a rotation waits for members that are not there: who comes back within a day is carried over,
-	// who does not has to join again. Docker waits until such a node is removed, however long, and trusts the old root
-	// until then.
+	// rotationTimeout is how long a rotation waits for nodes that are not ready. A node that returns later has to
+	// rejoin. Docker instead keeps trusting the old root until such a node is removed.
 	Patience = 24 * time.Hour
-	// maxListedNodes is how many members are named of those that are waited for.
+	// maxListedNodes limits how many outstanding nodes are named in the plan's reason.
 	maxListedNodes = 5
 )
 
-// key is the one thing to plan.
+// key is the planner's only key.
 const key reconcile.Key = "authority"
 
-// Planner plans the one authority.
+// Planner completes root rotations.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "authority".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "authority" }
 
-// Keys is the authority, where a rotation is under way and a member changed in what it waits for.
+// Keys triggers a plan when the authority changes or, during a rotation, a node's state or certificate does.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindAuthority:
@@ -62,10 +60,10 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-// AllKeys is the authority.
+// AllKeys returns the only key.
 func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key{key} }
 
-// Plan ends a rotation that every member has followed.
+// Plan completes the rotation once every node has renewed its certificate or timed out.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
 	s := snap.Swarm()
 	a, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// rotatingSwarm is a swarm of which some nodes have a certificate of the new root, and others of the old one.
+// rotatingSwarm returns a swarm in mid-rotation. The nodes in renewed have a certificate from the new root.
 func rotatingSwarm(t *testing.T, nodes map[string]swarm.NodeState, renewed ...string) *plantest.Swarm {
 	s := plantest.New(t)
 	sw := &cluster.Swarm{}
@@ -116,7 +116,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// TestKeys sees that what may end a rotation is noticed, and nothing else.
+// Only events that can complete a rotation trigger a plan.
 func TestKeys(t *testing.T) {
 	for name, change := range map[string]func(*plantest.Swarm){
 		"renewed": func(s *plantest.Swarm) { renew(s, "a") },

@@ -1,11 +1,15 @@
-// Package autoscale chooses the number of replicas of services that are scaled by their usage.
+// Package autoscale is the planner that sets the replica count of services from their resource usage.
 //
-// It decides as Kubernetes' HorizontalPodAutoscaler does: what is wanted is the number of tasks times usage over target,
-// unless that is within the tolerance; a task of which nothing is known counts as idle where there would be more and as
-// on target where there would be fewer; of several targets the one that wants most counts; and what was wanted within a
-// window bounds what is done. It owns the service's Scale together with package control, which starts it where a user
-// scaled to. It never leaves the bounds, makes no tasks, and decides nothing on what was measured before this manager
-// became the leader: what is remembered, the wishes within the windows, is in the record.
+// It follows Kubernetes' HorizontalPodAutoscaler:
+//
+//   - The recommended count is tasks * usage / target, unless the ratio is within the tolerance.
+//   - An unmeasured task counts as idle when scaling up, and as on target when scaling down.
+//   - With several metrics, the highest recommendation wins.
+//   - Recommendations within a stabilization window limit each change.
+//
+// It writes the service's Scale, which package control resets when a user scales manually. It stays within the
+// configured bounds and creates no tasks. Measurements from before this manager became the leader are ignored; past
+// recommendations are kept in the record.
 package autoscale
 
 import (
@@ -22,25 +26,25 @@ import (
 )
 
 const (
-	// Period is the time between two looks at a service, and from one change to the next; that of Kubernetes.
+	// Period is the time between evaluations, and the minimum time between changes, as in Kubernetes.
 	Period = 15 * time.Second
-	// noDataInterval is the time to the next look while nothing is known.
+	// noDataInterval is the time between evaluations while there are no measurements.
 	noDataInterval = 5 * time.Second
-	// maxSampleAge is how old a measurement may be: nodes measure every 10 s.
+	// maxSampleAge is the age above which a measurement is ignored. Agents measure every 10 seconds.
 	maxSampleAge = 45 * time.Second
-	// minDefaultUpStep is how many are added at a time at least, where the service says nothing; that of Kubernetes.
+	// minDefaultUpStep is the floor of the default scale-up limit, which is otherwise to double, as in Kubernetes.
 	minDefaultUpStep = 4
 )
 
-// Planner plans one service a key; the key is the service's ID.
+// Planner scales services. Its keys are service IDs.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "autoscale".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "autoscale" }
 
-// Keys is a service that is scaled by its usage, or was, when it changed.
+// Keys returns a changed service if it is or was autoscaled.
 func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 	if s, _ := e.New.(*cluster.Service); s != nil && usesAutoscaling(s) {
 		return []reconcile.Key{reconcile.Key(s.ID)}
@@ -50,7 +54,7 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 
 func usesAutoscaling(s *cluster.Service) bool { return s.Scale != nil || cluster.Autoscales(&s.Spec) }
 
-// AllKeys is every service that is scaled by its usage, or was.
+// AllKeys returns every service that is or was autoscaled.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Service](snap) {
@@ -61,7 +65,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Plan plans one service.
+// Plan evaluates a service's usage and updates its Scale.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	old, ok := store.Get[*cluster.Service](snap, string(key))
 	if !ok || !usesAutoscaling(old) {
@@ -69,7 +73,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	cfg, err := cluster.AutoscaleOf(&old.Spec)
-	if err != nil { // control lets none of these in
+	if err != nil { // not reached: package control rejects invalid settings
 		return reconcile.Plan{Reasons: []string{err.Error()}}
 	}
 
@@ -92,7 +96,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	why := "its replicas are within its bounds"
-	if s.Scale.Replicas != current { // the bounds are others
+	if s.Scale.Replicas != current { // the bounds have changed
 		s.Scale.Decide(current, env.Now, fmt.Sprintf("the bounds are %d to %d", cfg.Min, cfg.Max))
 	}
 
@@ -122,7 +126,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return plan
 }
 
-// stabilize is how many replicas there shall be now, where so many are wanted; bound says what keeps it from that.
+// stabilize applies the stabilization windows and step limits to a recommendation. It returns the new replica count,
+// and a message suffix that explains any difference.
 func stabilize(st *cluster.ScaleStatus, cfg *cluster.Autoscale, current, want uint64, at time.Time) (next uint64, limitNote string) {
 	least, _ := st.Extremes(at.Add(-cfg.UpWindow))
 	_, most := st.Extremes(at.Add(-cfg.DownWindow))
@@ -156,8 +161,8 @@ func stabilize(st *cluster.ScaleStatus, cfg *cluster.Autoscale, current, want ui
 	return next, limitNote
 }
 
-// Wanted is how many replicas the usage of the service's tasks asks for, within its bounds, and why; ok is false while
-// that cannot be said.
+// Wanted returns the replica count that the service's usage calls for, within its bounds, and an explanation. ok is
+// false if there are no usable measurements.
 func Wanted(snap *store.Snapshot, svc *cluster.Service, cfg *cluster.Autoscale, env reconcile.Env) (want uint64, why string, ok bool) {
 	since := env.Observed.LeaderSince()
 	if env.Now.Before(since.Add(Period)) {
@@ -173,7 +178,7 @@ func Wanted(snap *store.Snapshot, svc *cluster.Service, cfg *cluster.Autoscale, 
 		}
 	}
 
-	tasks := max(int(svc.Replicas()), len(measured)) // more, while an update starts new ones first
+	tasks := max(int(svc.Replicas()), len(measured)) // may exceed Replicas during a start-first update
 	if len(measured) == 0 {
 		return 0, fmt.Sprintf("none of %d tasks has been measured within %s", tasks, maxSampleAge), false
 	}
@@ -239,7 +244,8 @@ func metricsOf(cfg *cluster.Autoscale) []metric {
 	}
 }
 
-// replicasForTarget is how many tasks bring usage to its target. sum is the usage of those that were measured, in the target's unit.
+// replicasForTarget returns the task count that brings usage to the target. sum is the total usage of the measured
+// tasks, in the target's unit.
 func replicasForTarget(sum, target float64, measured, tasks int, tolerance float64) uint64 {
 	ratio := sum / float64(measured) / target
 	if withinTolerance(ratio, tolerance) {
@@ -258,7 +264,7 @@ func replicasForTarget(sum, target float64, measured, tasks int, tolerance float
 		}
 	}
 
-	// What a division leaves over its last digits asks for nobody.
+	// The epsilon keeps a rounding error from adding a replica.
 	return uint64(max(0, math.Ceil(ratio*float64(tasks)-1e-9)))
 }
 

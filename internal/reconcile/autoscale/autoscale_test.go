@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/service"
 )
 
-// harness is a swarm with one service, "web", whose tasks reserve a tenth of a CPU and are to use half of that.
+// harness is a swarm with one service, "web", whose tasks reserve 0.1 CPU and have a target of 50%.
 type harness struct{ *plantest.Swarm }
 
 func newHarness(t testing.TB, replicas uint64, labels map[string]string) harness {
@@ -44,7 +44,7 @@ func newHarness(t testing.TB, replicas uint64, labels map[string]string) harness
 	return s
 }
 
-// plan plans, and what was made runs.
+// plan runs the planners and moves all tasks to their desired state.
 func (s harness) plan() {
 	s.Helper()
 	s.Settle(autoscale.Planner{}, service.Planner{})
@@ -58,7 +58,7 @@ func (s harness) plan() {
 	}
 }
 
-// measure says what all tasks together use, in percent of one's reservation; those of the last ones are not known.
+// measure sets the total CPU usage, in percent of one task's reservation. The last unknown tasks stay unmeasured.
 func (s harness) measure(total float64, unknown int) {
 	s.Helper()
 	clear(s.Uses)
@@ -74,7 +74,7 @@ func (s harness) measure(total float64, unknown int) {
 	}
 }
 
-// runLoad lets a load go on for a while, with measurements and plans, and returns the number of replicas then.
+// runLoad applies a constant load for d and returns the resulting replica count.
 func (s harness) runLoad(d time.Duration, total float64, unknown int) uint64 {
 	s.Helper()
 	for ; d > 0; d -= autoscale.Period {
@@ -172,7 +172,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// A load that stays as it is leads to one number of replicas and to no other, never outside of the bounds.
+// Under constant load, the replica count converges without oscillating and stays within its bounds.
 func TestAConstantLoadSettles(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		low := rapid.IntRange(1, 5).Draw(rt, "min")
@@ -206,7 +206,7 @@ func TestAConstantLoadSettles(t *testing.T) {
 	})
 }
 
-// A load that changes never makes fewer before the window is over, and the record stays small.
+// Under varying load, scaling down respects the window and the record stays small.
 func TestTheWindowIsKept(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := newHarness(t, 3, map[string]string{"down-window": "2m"})

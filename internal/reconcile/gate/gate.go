@@ -1,8 +1,8 @@
-// Package gate decides whether a service may start as far as the services go that it depends on.
+// Package gate is the planner that tracks startup dependencies between services.
 //
-// It owns Service.Met: which dependencies have been met once. A dependency that was met is not looked at again, so that
-// neither a restart nor more replicas wait for it. It never holds a task back itself: package placement gives none of a
-// service that waits a node, and says for what it waits.
+// It records satisfied dependencies in Service.Met. They are never checked again, so restarts and new replicas do not
+// wait. The gate is enforced by package placement, which assigns no task of a service with unmet dependencies and
+// reports what it is waiting for.
 package gate
 
 import (
@@ -15,15 +15,15 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Planner plans one service that waits a key; the key is its ID.
+// Planner records met dependencies. Its keys are the IDs of waiting services.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "gate".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "gate" }
 
-// Keys is a service that waits and has changed, and those that wait for a service that has changed or has a task that has.
+// Keys returns the waiting services affected by a change to themselves, to a dependency or to one of its tasks.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var keys []reconcile.Key
 	addDependents := func(name string) {
@@ -54,7 +54,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return keys
 }
 
-// AllKeys is every service that waits.
+// AllKeys returns every service with unmet dependencies.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range snap.WaitingServices() {
@@ -63,7 +63,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Plan notes which dependencies of the service are met now.
+// Plan records the service's newly met dependencies.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) reconcile.Plan {
 	s, ok := store.Get[*cluster.Service](snap, string(key))
 	if !ok {
@@ -89,8 +89,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 	}}}
 }
 
-// serviceSatisfies says whether as many slots of the service as it shall have are as the condition says; of one that follows the nodes,
-// all that there are, and of a job those of its present run.
+// serviceSatisfies reports whether enough slots of the service satisfy the condition: the desired number, or all
+// existing ones for a global service. For a job, only the current run counts.
 func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string) bool {
 	satisfied, all := map[string]bool{}, map[string]bool{}
 	for t := range snap.TasksByService(s.ID) {
@@ -111,7 +111,7 @@ func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string
 	want := max(len(all), 1)
 	switch m := s.Spec.Mode; {
 	case m.ReplicatedJob != nil && condition != cluster.ServiceCompleted:
-		want = 1 // how many of its tasks run at a time is its own affair
+		want = 1 // a job may limit its concurrency, so one task is enough
 	case m.ReplicatedJob != nil && m.ReplicatedJob.TotalCompletions != nil:
 		want = int(*m.ReplicatedJob.TotalCompletions)
 	case m.Replicated != nil:
@@ -121,7 +121,7 @@ func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string
 	return len(satisfied) >= want
 }
 
-// taskSatisfies says whether the task is as the condition says.
+// taskSatisfies reports whether the task satisfies the condition.
 func taskSatisfies(t *cluster.Task, condition string) bool {
 	switch t.Status.State {
 	case swarm.TaskStateComplete:

@@ -74,7 +74,7 @@ func TestConditions(t *testing.T) {
 				s.Put(x)
 				last = x
 			}
-			for _, k := range []int{1, 2} { // an older run of a job says nothing
+			for _, k := range []int{1, 2} { // earlier runs of a job are ignored
 				if c.mode.ReplicatedJob != nil {
 					put(state{k, "complete", "remove"}, 0)
 				}
@@ -84,7 +84,7 @@ func TestConditions(t *testing.T) {
 				put(k, 1)
 			}
 
-			if len(c.tasks) > 0 { // a task's event asks for the plan
+			if len(c.tasks) > 0 { // a task event triggers the plan
 				keys := (gate.Planner{}).Keys(s.Store.Snapshot(), store.Event{
 					Kind: cluster.KindTask,
 					ID:   last.ID,
@@ -104,7 +104,7 @@ func TestConditions(t *testing.T) {
 				return
 			}
 
-			// What was met stays met.
+			// A met dependency stays met.
 			for _, k := range s.Tasks("db") {
 				plantest.Change(s, k.ID, func(x *cluster.Task) { x.Status.State = "failed" })
 			}
@@ -113,7 +113,7 @@ func TestConditions(t *testing.T) {
 				t.Error("it waits again")
 			}
 
-			// Another dependency is looked at for itself.
+			// A new dependency is evaluated separately.
 			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Labels[cluster.LabelDependsOn] += ",cache" })
 			if u := plantest.Get[*cluster.Service](s, "web").Unmet(); len(u) != 1 || u[0].String() != "cache (started)" {
 				t.Errorf("waits for %v", u)

@@ -1,7 +1,7 @@
-// Package level decides of which feature level the swarm's records may be: the lowest of what its managers' versions know.
+// Package level is the planner that raises the swarm's feature level to the highest one that all managers support.
 //
-// It owns Swarm.Level, which it only raises, and what a version writes once the swarm has its level. See package cluster
-// for what a level is.
+// It writes Swarm.Level, which never decreases, and the changes that a release makes once its level is reached. See
+// package cluster for what a level is.
 package level
 
 import (
@@ -16,15 +16,15 @@ import (
 
 const key reconcile.Key = "level"
 
-// Planner plans the one level.
+// Planner raises the feature level. It has a single key.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "level".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "level" }
 
-// Keys is the level, where the swarm's changed, or a node's level or role did.
+// Keys triggers a plan when the swarm's level, or a node's level or role, changes.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindSwarm:
@@ -44,11 +44,11 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-// AllKeys is the level.
+// AllKeys returns the only key.
 func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key{key} }
 
-// Plan raises the swarm's level to the lowest of its managers', those that are down among them: one that comes back must
-// be able to read what was written. Where a level is held back it says by whom.
+// Plan raises the swarm's level to the lowest level among its managers. Managers that are down count too, since they
+// must be able to read the records when they return. The plan's reasons name a manager that holds the level back.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reconcile.Plan {
 	s := snap.Swarm()
 	if s == nil {
@@ -58,7 +58,8 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 	lowest, highest := 0, 0
 	oldestManager := ""
 	for n := range store.List[*cluster.Node](snap) {
-		if n.Spec.Role != swarm.NodeRoleManager && n.ManagerStatus == nil { // one that is being demoted still is a manager
+		// A node that is being demoted still counts as a manager.
+		if n.Spec.Role != swarm.NodeRoleManager && n.ManagerStatus == nil {
 			continue
 		}
 

@@ -11,8 +11,8 @@ import (
 
 const clockMessagePrefix = "the node's clock is "
 
-// clockSkewMessage is what is to be said of a node's clock. What was said stays until it is right again, so that a clock that drifts
-// makes no writes.
+// clockSkewMessage returns the status message for a node with a skewed clock, or "". An existing message is kept
+// until the skew is gone, so that a drifting clock causes no writes.
 func clockSkewMessage(n *cluster.Node, o reconcile.Observed) string {
 	clocks, ok := o.(reconcile.Clocks)
 	if !ok {

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// skewedSwarm is what is observed of a swarm with clocks.
+// skewedSwarm reports the same clock offset for every node.
 type skewedSwarm struct {
 	*plantest.Swarm
 	offset time.Duration
@@ -31,7 +31,7 @@ func TestClockSkewIsReported(t *testing.T) {
 	}{
 		{0, ""},
 		{10 * time.Minute, "the node's clock is 10m0s ahead of the managers': set them by NTP"},
-		{9 * time.Minute, "the node's clock is 10m0s ahead of the managers': set them by NTP"}, // it drifts, and nothing is written
+		{9 * time.Minute, "the node's clock is 10m0s ahead of the managers': set them by NTP"}, // drift causes no write
 		{0, ""},
 		{-time.Minute, "the node's clock is 1m0s behind the managers': set them by NTP"},
 	} {

@@ -1,7 +1,7 @@
-// Package liveness decides which nodes are ready and which are down.
+// Package liveness is the planner that marks nodes as ready or down, based on their heartbeats.
 //
-// It owns the state and message of a node's status, from when each node was last heard. It never talks to a node and
-// never touches tasks: package service moves those of a node that is down.
+// It writes the state and message of a node's status. It neither contacts nodes nor changes tasks; package service
+// evicts the tasks of a node that is down.
 package liveness
 
 import (
@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// DefaultPeriod is the time between two heartbeats of a node in a swarm that does not say.
+	// DefaultPeriod is the default heartbeat period.
 	DefaultPeriod = 2 * time.Second
-	// Missed is after how many heartbeats that did not come a node is down.
+	// maxMissedHeartbeats is the number of missed heartbeats after which a node is down.
 	Missed = 3
-	// pollInterval is how often a node that is not ready is looked at: it is heard without a change in the store. Whoever
-	// hears it may poke the runner, which is quicker.
+	// pollInterval is how often a node that is not ready is replanned, since a heartbeat causes no store event. The
+	// heartbeat's receiver may poke the runner for a faster reaction.
 	pollInterval = 250 * time.Millisecond
 )
 
-// Planner plans one node a key; the key is the node's ID.
+// Planner updates the status of nodes. Its keys are node IDs.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "liveness".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "liveness" }
 
-// Keys is the node whose status changed, and every node if the period did.
+// Keys returns a node whose status changed, or all nodes if the heartbeat period changed.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindNode:
@@ -54,7 +54,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-// AllKeys is every node.
+// AllKeys returns every node.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for n := range store.List[*cluster.Node](snap) {
@@ -63,7 +63,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Period is the swarm's time between heartbeats.
+// Period returns the swarm's heartbeat period.
 func Period(s *cluster.Swarm) time.Duration {
 	if s != nil && s.Spec.Dispatcher.HeartbeatPeriod > 0 {
 		return s.Spec.Dispatcher.HeartbeatPeriod
@@ -71,22 +71,22 @@ func Period(s *cluster.Swarm) time.Duration {
 	return DefaultPeriod
 }
 
-// Silence is how long a node may be silent before it is down. Agents send their heartbeats a tenth earlier than the
-// period, so that [Missed] of them are missing a little before so many periods are over: the rest is for finding out.
+// Silence returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than the period,
+// which leaves time to detect maxMissedHeartbeats misses within as many periods.
 func Silence(period time.Duration) time.Duration { return Missed * period * 9 / 10 }
 
-// Plan plans one node.
+// Plan updates a node's status from its last heartbeat.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	n, ok := store.Get[*cluster.Node](snap, string(key))
 	if !ok {
 		return reconcile.Plan{}
 	}
 
-	// A node that was not heard had as much time since this manager began to listen, or since it joined.
+	// Without a heartbeat, count from when this manager became the leader or the node joined, whichever is later.
 	since, heard := env.Observed.LastHeard(n.ID)
 	if !heard {
 		since = env.Observed.LeaderSince()
-		if since.IsZero() { // it has not begun to listen: absence means nothing
+		if since.IsZero() { // not tracking heartbeats yet, so silence means nothing
 			return reconcile.Plan{Again: env.Now.Add(pollInterval)}
 		}
 
@@ -117,7 +117,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return reconcile.Plan{Again: env.Now.Add(pollInterval)}
 }
 
-// planStatus is the plan that gives the node a state.
+// planStatus returns a plan that sets the node's state, or an empty one if it is up to date.
 func planStatus(n *cluster.Node, s swarm.NodeState, message, why string) reconcile.Plan {
 	if n.Status.State == s && (s != swarm.NodeStateReady || n.Status.Message == message) {
 		return reconcile.Plan{}

@@ -77,7 +77,7 @@ func TestANodeThatJoinsHasItsTime(t *testing.T) {
 	}
 }
 
-// departedSwarm is what is observed of a swarm whose nodes said goodbye.
+// departedSwarm reports that every node has left.
 type departedSwarm struct{ *plantest.Swarm }
 
 func (departedSwarm) Gone(string) bool { return true }

@@ -5,15 +5,15 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// accessDeniedMessage is why no node takes a task that asks for more than the swarm gives services any more.
+// accessDeniedMessage is the reason given for a task that requests access which the swarm no longer allows.
 const accessDeniedMessage = "devices and privileges are not allowed in this swarm, see swarm update --allow-privileged"
 
-// accessDenied says whether the swarm gives the task what it asks for of its node.
+// accessDenied reports whether the task requests devices or privileges although the swarm does not allow them.
 func accessDenied(snap *store.Snapshot, t *cluster.Task) bool {
 	return t.Access != nil && !cluster.AllowsAccess(snap.Swarm())
 }
 
-// accessPolicyChanged says whether an event of the swarm's settings lets tasks in that were forbidden.
+// accessPolicyChanged reports whether a swarm event toggles whether devices and privileges are allowed.
 func accessPolicyChanged(e store.Event) bool {
 	old, _ := e.Old.(*cluster.Swarm)
 	s, _ := e.New.(*cluster.Swarm)

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestWhatTheSwarmDoesNotAllowWaits places tasks that ask for a device while the swarm says yes, no and yes again.
+// A privileged task stays pending until the swarm allows privileges.
 func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")

@@ -14,44 +14,44 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A node on which so many of a service's tasks failed within failureWindow is taken last; Swarm's numbers.
+// A node on which maxFailures tasks of a service failed within failureWindow is chosen last. The values are Swarm's.
 const (
 	maxFailures   = 5
 	failureWindow = 5 * time.Minute
 )
 
-// nodeSet is the nodes with what runs on them, during one plan.
+// nodeSet tracks the nodes' free capacity during one plan, including the plan's own placements.
 type nodeSet struct {
 	snap     *store.Snapshot
-	nodes    []nodeInfo // in the order of their IDs
-	services map[string]*serviceCounts
+	nodes    []nodeInfo                // sorted by ID
+	services map[string]*serviceCounts // by service ID
 }
 
-// serviceCounts is what a service has, by node. All its jobs share it, so that each sees what the others have placed.
+// serviceCounts counts a service's tasks by node ID. All placers of the service share it, so that each sees the
+// others' placements.
 type serviceCounts struct {
-	active   map[string]int // tasks that are meant to run, but for those that are moving away
-	leaving  map[string]int // those
-	failures map[string]int // lately
+	active   map[string]int // tasks that are meant to run and are not moving away
+	leaving  map[string]int // tasks that are moving away
+	failures map[string]int // tasks that failed within failureWindow
 }
 
-// addLeaving and stay say of one more task on the node that it is moving away, or is not.
 func (c *serviceCounts) addLeaving(node string)    { c.leaving[node]++ }
 func (c *serviceCounts) removeLeaving(node string) { c.leaving[node]-- }
 
-// nodeInfo is a node with what is left of it.
+// nodeInfo is a node and its free capacity.
 type nodeInfo struct {
 	*cluster.Node
-	cpu       int64 // free, in billionths of a CPU
-	memory    int64 // free, in bytes
-	liveTasks int   // that have not ended
-	hash      uint64
-	details   *nodeDetails // nil: nobody has asked yet
+	cpu       int64        // free, in billionths of a CPU
+	memory    int64        // free, in bytes
+	liveTasks int          // that have not ended
+	hash      uint64       // of the node's ID
+	details   *nodeDetails // loaded on first use
 }
 
-// nodeDetails is what of a node few tasks ask for: it is found by reading the node's tasks.
+// nodeDetails holds the capacity that few tasks need and that takes a scan of the node's tasks to compute.
 type nodeDetails struct {
 	generic resourcePool
-	ports   map[cluster.HostPort]bool // that tasks have
+	ports   map[cluster.HostPort]bool // in use
 }
 
 func newNodeSet(snap *store.Snapshot) *nodeSet {
@@ -78,7 +78,7 @@ func newNodeSet(snap *store.Snapshot) *nodeSet {
 	return set
 }
 
-// findNode is the node's, or nil if it is gone.
+// findNode returns the node with the given ID, or nil.
 func (set *nodeSet) findNode(node string) *nodeInfo {
 	i, ok := slices.BinarySearchFunc(set.nodes, node, func(info nodeInfo, id string) int { return cmp.Compare(info.ID, id) })
 	if !ok {
@@ -87,7 +87,7 @@ func (set *nodeSet) findNode(node string) *nodeInfo {
 	return &set.nodes[i]
 }
 
-// loadDetails are the seat's.
+// loadDetails returns a node's details, computing them on first use.
 func (set *nodeSet) loadDetails(info *nodeInfo) *nodeDetails {
 	if info.details == nil {
 		info.details = &nodeDetails{
@@ -111,7 +111,7 @@ func (d *nodeDetails) reservePorts(t *cluster.Task) {
 	}
 }
 
-// reserveTask books a task that the plan places.
+// reserveTask deducts a task's CPU, memory and host ports from the node's free capacity.
 func (set *nodeSet) reserveTask(info *nodeInfo, t *cluster.Task) {
 	if len(t.HostPorts) > 0 {
 		set.loadDetails(info).reservePorts(t)
@@ -123,7 +123,7 @@ func (set *nodeSet) reserveTask(info *nodeInfo, t *cluster.Task) {
 	info.liveTasks++
 }
 
-// The filters, in the order in which a node meets them.
+// The filters that can reject a node, in the order in which they are applied.
 const (
 	filterReady = iota
 	filterDisk
@@ -141,7 +141,7 @@ const (
 // noFilter is the result for a node that passes all filters.
 const noFilter = numFilters
 
-// filterMessage says in Swarm's words why so many nodes did not pass a filter.
+// filterMessage describes, in Swarm's wording, that a filter rejected the given number of nodes.
 func filterMessage(filter, nodes int) string {
 	if filter == filterMaxReplicas {
 		return "max replicas per node limit exceed"
@@ -174,34 +174,35 @@ func filterMessage(filter, nodes int) string {
 	return fmt.Sprintf("%s on %d nodes", what, nodes)
 }
 
-// placer is what tasks of one service and specification ask for.
+// placer places tasks that belong to the same service and have the same requirements.
 type placer struct {
 	nodes       *nodeSet
-	task        *cluster.Task // one of them
+	task        *cluster.Task // a representative task
 	reserve     swarm.Resources
 	generic     map[string]int64 // by kind
 	ports       []cluster.HostPort
 	plugins     []swarm.PluginDescription
-	encrypted   bool // it is on an encrypted network
+	encrypted   bool // the tasks use an encrypted network
 	maxReplicas int
-	spread      []string // label descriptors
+	spread      []string // the labels of the spread preferences
 	counts      *serviceCounts
-	candidates  []*candidate
-	groups      map[string]int  // the service's tasks by spread group
-	excluded    [numFilters]int // how many nodes never pass, by filter
-	ranking     *ranking        // nil before the first task
-	rejection   string          // see refusal; "" before the first
+	candidates  []*candidate    // the available nodes, sorted by ID
+	groups      map[string]int  // number of the service's tasks, by spread group
+	excluded    [numFilters]int // number of nodes left out of candidates, by filter
+	ranking     *ranking        // built on first use
+	rejection   string          // cached result of rejectionMessage
 }
 
-// candidate is a node that a job may choose.
+// candidate is a ready, active node as seen by one placer.
 type candidate struct {
 	*nodeInfo
-	groups     []string
-	tieBreaker uint64 // orders equal nodes
-	// blocked is the filter other than readiness and resources that the node never passes, or filters.
+	groups     []string // see spreadGroups
+	tieBreaker uint64   // orders otherwise equal nodes
+	// blocked is the first filter that rejects the node regardless of its load, or noFilter.
 	blocked int
 }
 
+// newPlacer returns a placer for tasks like t. It evaluates the filters whose results cannot change during the plan.
 func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl := &placer{
 		nodes:   set,
@@ -213,7 +214,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl.plugins = requiredPlugins(&t.Spec)
 
 	networks := cluster.Targets(&t.Spec)
-	for _, a := range t.NetworksAttachments { // the routing mesh among them
+	for _, a := range t.NetworksAttachments { // includes the routing mesh
 		networks = append(networks, a.Network.ID)
 	}
 
@@ -244,7 +245,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 
 	pl.counts = set.countTasks(t.ServiceID, now)
 
-	// Equal nodes are in another order in each plan, so that the first node of the list is nothing special.
+	// Seed the tie-breaker with the task's ID, so that no node is favored across plans.
 	h := fnv.New64a()
 	h.Write([]byte(t.ID))
 	seed := h.Sum64() | 1
@@ -296,7 +297,8 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	return pl
 }
 
-// spreadGroups are the groups that a node belongs to, a preference each; a later one divides the groups of those before.
+// spreadGroups returns the node's group for each spread preference. Each preference subdivides the groups of the
+// previous one.
 func (pl *placer) spreadGroups(n *cluster.Node) []string {
 	var out []string
 	var path strings.Builder
@@ -308,7 +310,7 @@ func (pl *placer) spreadGroups(n *cluster.Node) []string {
 	return out
 }
 
-// countTasks counts what the service has.
+// countTasks returns the task counts of a service, computing them on first use.
 func (set *nodeSet) countTasks(id string, now time.Time) *serviceCounts {
 	if c := set.services[id]; c != nil {
 		return c
@@ -335,8 +337,8 @@ func (set *nodeSet) countTasks(id string, now time.Time) *serviceCounts {
 	return c
 }
 
-// placeTask books the best node for the task, with the generic resources that it is given there, or returns nil if there is
-// none.
+// placeTask reserves room on the best node. It returns the node and the generic resources granted there, or nil if no
+// node fits.
 func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericResource) {
 	best := pl.bestCandidate(t)
 	if best == nil {
@@ -356,7 +358,7 @@ func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericReso
 	return best.Node, pl.nodes.loadDetails(best.nodeInfo).generic.allocate(pl.generic)
 }
 
-// bestCandidate is the node to place the task on, or nil.
+// bestCandidate returns the node to place the task on, or nil.
 func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
 	if !t.Global {
 		if pl.ranking == nil {
@@ -373,7 +375,7 @@ func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
 	return nil
 }
 
-// candidatesFor are the nodes that the task may choose: one of a global service has no choice.
+// candidatesFor returns the nodes to consider for a task. A global task is bound to its own node.
 func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 	if !t.Global {
 		return pl.candidates
@@ -387,8 +389,8 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 	return pl.candidates[i : i+1]
 }
 
-// rejectionMessage says in Swarm's words why there is no node, the most frequent reason first, or why a global task's node is
-// none. It is asked once the plan places nothing more.
+// rejectionMessage explains in Swarm's wording why the task cannot be placed. The result is cached, so call it only
+// after all placements of the plan.
 func (pl *placer) rejectionMessage(t *cluster.Task) string {
 	if t.Global {
 		if cand := pl.candidatesFor(t); len(cand) > 0 {
@@ -412,7 +414,7 @@ func (pl *placer) rejectionMessage(t *cluster.Task) string {
 	return pl.rejection
 }
 
-// failingFilter is the first filter that the node does not pass now, or filters.
+// failingFilter returns the first filter that currently rejects the node, or noFilter.
 func (pl *placer) failingFilter(cand *candidate) int {
 	if cand.blocked == filterDisk {
 		return filterDisk
@@ -436,11 +438,12 @@ func (pl *placer) failingFilter(cand *candidate) int {
 	return noFilter
 }
 
-// failureScore is how badly the service fares on the node; a few failures are nothing.
+// failureScore ranks a node by the service's recent failures on it. All counts below maxFailures score the same.
 func (pl *placer) failureScore(cand *candidate) int {
 	return max(pl.counts.failures[cand.ID], maxFailures-1)
 }
 
+// noSuitableNodeMessage summarizes how many nodes each filter rejected, most frequent first.
 func noSuitableNodeMessage(failed [numFilters]int) string {
 	var order []int
 	for f, n := range failed {

@@ -6,32 +6,31 @@ import (
 	"slices"
 )
 
-// ranking finds the best node for each task of a job in turn without looking at all of them every time: one where the
-// service does not keep failing, in the spread group with the fewest of its tasks, with the fewest of its tasks, with the
-// fewest tasks at all.
+// ranking yields the best node for each successive task of a placer without scanning all nodes every time. It
+// prefers, in order: nodes on which the service does not keep failing, the spread group with the fewest of its tasks,
+// the node with the fewest of its tasks, and the node with the fewest tasks overall.
 //
-// During a plan a node only gets worse for a job: what the plan places takes room and is counted, and nothing is given
-// back. So the nodes are ordered once. Where a node has become worse since, by this job or another, its place in the order
-// is too good; it is put right when the node comes up, and a node that the job may not have then is dropped for good.
+// A plan only consumes capacity, so a node's rank can only get worse. The nodes are therefore ordered once and
+// corrected lazily: when a node reaches the top, its key is refreshed, and it is dropped if a filter now rejects it.
 //
-// Nodes are ordered within the groups that the job is spread over, and groups by their best: a task that is placed makes one
-// group worse, not each of its nodes.
+// The structure is a tree of heaps with one level per spread preference. Placing a task then changes the rank of one
+// group rather than of each of its nodes.
 type ranking struct {
 	placer *placer
 	root   *rankEntry
 }
 
-// rankEntry is a node, or the nodes of one group.
+// rankEntry is an element of the ranking tree: a single node, or a group of nodes.
 type rankEntry struct {
-	// key orders spots of one level, the lower the better, as it was when last looked at: of a node the service's tasks and
-	// all tasks there; of a group what rank says, then the key of its best.
+	// key orders the entries of one level as of their last refresh; lower is better. For a node it holds the
+	// service's task count and the total task count. For a group it holds rank followed by the key of its best child.
 	key      []int64
-	node     *candidate // of a group its best
-	children rankHeap   // of a group; those that are dropped are missing
-	rank     func() int64
+	node     *candidate   // for a group, its best node
+	children rankHeap     // a group's children that have not been dropped
+	rank     func() int64 // nil for a single node
 }
 
-// newRanking orders nodes for the job.
+// newRanking ranks candidates for a placer.
 func newRanking(pl *placer, candidates []*candidate) *ranking {
 	r := &ranking{placer: pl}
 	leaves := make([]rankEntry, len(candidates))
@@ -48,8 +47,8 @@ func newRanking(pl *placer, candidates []*candidate) *ranking {
 	return r
 }
 
-// sortKey is what the node is compared by with others, the lower the better, also if the job may not have it: a zero, the
-// failures, the tasks in each of its groups, the service's tasks there, all tasks there.
+// sortKey returns a node's full ranking key, even if a filter rejects it; lower is better. It holds a zero, the
+// failure score, the task count of each spread group, the service's tasks on the node, and all tasks on the node.
 func (pl *placer) sortKey(cand *candidate) []int64 {
 	r := &ranking{placer: pl}
 	leaf := &rankEntry{node: cand, key: make([]int64, 2)}
@@ -57,8 +56,8 @@ func (pl *placer) sortKey(cand *candidate) []int64 {
 	return r.buildGroup(rankHeap{leaf}, 0, func() int64 { return 0 }).key
 }
 
-// buildGroup makes the spot of nodes that are alike down to the level: below all nodes are those that failed as often, and below
-// them a level for each preference.
+// buildGroup builds the subtree for nodes at the given level. Level 0 splits them by failure score, and each further
+// level by one spread preference.
 func (r *ranking) buildGroup(nodes rankHeap, level int, rank func() int64) *rankEntry {
 	e := &rankEntry{children: nodes, rank: rank}
 	switch {
@@ -78,7 +77,7 @@ func (r *ranking) buildGroup(nodes rankHeap, level int, rank func() int64) *rank
 	return e
 }
 
-// partition makes a spot of the nodes of each group, in no order.
+// partition groups the nodes by key and builds an entry for each group, in no particular order.
 func partition[K comparable](nodes rankHeap, keyOf func(*candidate) K, build func(K, rankHeap) *rankEntry) (out rankHeap) {
 	groups := map[K]rankHeap{}
 	for _, n := range nodes {
@@ -93,7 +92,7 @@ func partition[K comparable](nodes rankHeap, keyOf func(*candidate) K, build fun
 	return out
 }
 
-// best is the node to place the next task on, or nil if no node is left.
+// best returns the node for the next task, or nil if none is left.
 func (r *ranking) best() *candidate {
 	if !r.refresh(r.root) {
 		return nil
@@ -101,7 +100,7 @@ func (r *ranking) best() *candidate {
 	return r.root.node
 }
 
-// refresh brings the spot's key up to date; false: the job may have no node of it.
+// refresh updates an entry's key. It returns false if the filters now reject all of the entry's nodes.
 func (r *ranking) refresh(e *rankEntry) bool {
 	if e.rank == nil {
 		e.key[0], e.key[1] = int64(r.placer.counts.active[e.node.ID]), int64(e.node.liveTasks)
@@ -125,7 +124,7 @@ func (r *ranking) refresh(e *rankEntry) bool {
 	return false
 }
 
-// adoptBestChild gives a group its rank and the key of its best.
+// adoptBestChild sets a group's key and node from its rank and its best child.
 func (e *rankEntry) adoptBestChild() {
 	e.key = append(e.key[:0], e.rank())
 	if len(e.children) > 0 {
@@ -134,7 +133,7 @@ func (e *rankEntry) adoptBestChild() {
 	}
 }
 
-// rankHeap is a heap with the best spot first.
+// rankHeap is a heap with the best entry first.
 type rankHeap []*rankEntry
 
 func (h rankHeap) Len() int       { return len(h) }

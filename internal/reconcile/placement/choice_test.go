@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// better says whether a is to be preferred to b, looking at everything anew: what choice must agree with.
+// better reports whether a is preferable to b. It is the naive reference for ranking.
 func (pl *placer) better(a, b *candidate) bool {
 	order := cmp.Compare(pl.failureScore(a), pl.failureScore(b))
 	for i := range pl.spread {
@@ -22,7 +22,7 @@ func (pl *placer) better(a, b *candidate) bool {
 		cmp.Compare(a.tieBreaker, b.tieBreaker), cmp.Compare(a.ID, b.ID)) < 0
 }
 
-// Whatever several jobs place in whatever order, the choice of each is the node that looking at all nodes finds.
+// However several placers interleave, each picks the node that a full scan would pick.
 func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)
@@ -49,7 +49,7 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 		}
 		for range rapid.IntRange(0, 24).Draw(rt, "tasks there") {
 			task := newTask(rapid.SampledFrom(names).Draw(rt, "service"))
-			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // it may be gone
+			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // may not exist
 			task.Status.State = rapid.SampledFrom([]swarm.TaskState{"running", "assigned", "failed"}).Draw(rt, "state")
 			task.Status.Timestamp = s.At
 			s.Put(task)

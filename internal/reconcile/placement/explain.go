@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// filterNames are what explanations call the filters.
+// filterNames holds the names of the filters in an explanation.
 var filterNames = [numFilters]string{
 	filterReady:       "ready",
 	filterDisk:        "disk",
@@ -29,8 +29,8 @@ var filterNames = [numFilters]string{
 	filterMaxReplicas: "max replicas",
 }
 
-// Explain says where the service's next task would go and why, and why its tasks wait or failed. It asks the functions
-// that place tasks, on the snapshot as it is.
+// Explain reports where the service's next task would be placed and why, and why its tasks are pending or have
+// failed. It uses the same code as the planner.
 func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.Explanation {
 	e := cluster.Explanation{
 		ServiceID:   svc.ID,
@@ -116,7 +116,7 @@ func (pl *placer) verdict(cand *candidate) cluster.NodeVerdict {
 	return v
 }
 
-// unavailableReason says why a node takes no tasks at all.
+// unavailableReason returns why a node accepts no tasks at all.
 func unavailableReason(n *cluster.Node) string {
 	if n.Status.State != swarm.NodeStateReady {
 		if n.Status.Message != "" {
@@ -133,7 +133,7 @@ func unavailableReason(n *cluster.Node) string {
 	return "the node is paused"
 }
 
-// rejectionDetail says why the node does not pass the filter, with what is asked and what there is.
+// rejectionDetail returns why a filter rejects the node, with the requested and available values.
 func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 	switch filter {
 	case filterDisk:
@@ -185,7 +185,7 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 	return filterMessage(filter, 1)
 }
 
-// shortages are what the node has too little of.
+// shortages describes each resource of which the node has too little.
 func (pl *placer) shortages(cand *candidate) []string {
 	var out []string
 	if requested := pl.reserve.NanoCPUs; requested > 0 && requested > cand.cpu {
@@ -208,7 +208,7 @@ func (pl *placer) shortages(cand *candidate) []string {
 	return out
 }
 
-// explainWaiting says why tasks of the service have no node yet.
+// explainWaiting groups the service's unplaced tasks by the reason they are waiting.
 func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.WaitingTasks {
 	byReason := map[string][]string{}
 	var pl *placer
@@ -249,7 +249,7 @@ func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.Wait
 	return out
 }
 
-// summarizeFailures are the service's failed tasks that are still known.
+// summarizeFailures groups the failed tasks in the service's history by node and error, most recent first.
 func summarizeFailures(snap *store.Snapshot, service string) []cluster.TaskFailures {
 	type kind struct {
 		node  string

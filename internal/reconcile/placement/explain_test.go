@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// explanationLines are what an explanation says, a line each.
+// explanationLines formats an explanation with one line per item.
 func explanationLines(e cluster.Explanation) []string {
 	var out []string
 	for _, n := range e.Nodes {
@@ -132,7 +132,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// The node that is ranked first is the one that gets the next task, and if none is ranked there is none.
+// The top-ranked node gets the next task. If no node is ranked, the task stays pending.
 func TestExplainIsWhatIsDone(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)
@@ -164,7 +164,7 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 				break
 			}
 
-			// Nodes that are equal in all that counts are told apart by the task.
+			// Ties depend on the task's ID, so compare scores rather than nodes.
 			chosen := e.Nodes[0]
 			for _, n := range e.Nodes {
 				if n.ID == got {
@@ -179,7 +179,7 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 	})
 }
 
-// rankingScores is what of a verdict decides.
+// rankingScores returns the parts of a verdict that determine its rank.
 func rankingScores(v cluster.NodeVerdict) []int {
 	out := []int{min(v.Rank, 1), v.Score.Own, v.Score.Tasks}
 	for _, g := range v.Score.Spread {

@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// resourcePool is what a node has left of its generic resources: by kind a number or names.
+// resourcePool holds a node's free generic resources by kind, as a count or as a list of names.
 type resourcePool struct {
 	counts map[string]int64
 	names  map[string][]string // sorted
@@ -42,7 +42,7 @@ func (p *resourcePool) add(r swarm.GenericResource) {
 	}
 }
 
-// subtract books what a task was given.
+// subtract removes the resources granted to a task from the pool.
 func (p *resourcePool) subtract(granted []swarm.GenericResource) {
 	for _, r := range granted {
 		if d := r.DiscreteResourceSpec; d != nil && p.counts != nil {
@@ -54,7 +54,7 @@ func (p *resourcePool) subtract(granted []swarm.GenericResource) {
 	}
 }
 
-// requestedAmounts is how much of each kind a task asks for. Control lets only numbers in.
+// requestedAmounts sums a task's generic reservations by kind. Package control admits only counts, not names.
 func requestedAmounts(requests []swarm.GenericResource) map[string]int64 {
 	if len(requests) == 0 {
 		return nil
@@ -79,7 +79,8 @@ func (p *resourcePool) hasEnough(want map[string]int64) bool {
 	return true
 }
 
-// allocate picks and books what a task is given, names in their order; the pool has it.
+// allocate removes the requested amounts from the pool and returns them, choosing names in sorted order. The pool
+// must have enough.
 func (p *resourcePool) allocate(want map[string]int64) []swarm.GenericResource {
 	var granted []swarm.GenericResource
 	for _, kind := range slices.Sorted(maps.Keys(want)) {

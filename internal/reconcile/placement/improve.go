@@ -16,12 +16,13 @@ type Move struct {
 	To   *cluster.Node
 }
 
-// Improve says which of a service's tasks to replace by others so that the service is spread better, at most so many, the
-// best first. The tasks are of one specification and run. A task moves only where [Planner] would place its successor
-// while the task is leaving ([cluster.Task.Moving]), and only if that node has fewer of the service's tasks, or is in a
-// spread group with fewer, even when the task itself is not counted. So each move makes the sum of the squared counts
-// smaller, of the outermost groups that it changes first: a service that is moved until there is nothing to improve comes
-// to rest, and nothing moves back.
+// Improve returns up to limit moves that spread a service more evenly, best first. The tasks must be running and
+// share one spec.
+//
+// A task moves only to where [Planner] would place its replacement while it is marked [cluster.Task.Moving], and only
+// if that node or its spread group has fewer of the service's tasks even without counting the task itself. Each move
+// thus lowers the sum of squared counts at the outermost level that it changes, so rebalancing terminates and no task
+// moves back.
 func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Time) []Move {
 	if len(tasks) == 0 || limit <= 0 {
 		return nil
@@ -33,7 +34,7 @@ func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Ti
 		tasksByNode[t.NodeID] = append(tasksByNode[t.NodeID], t)
 	}
 
-	for _, ts := range tasksByNode { // the youngest goes first
+	for _, ts := range tasksByNode { // move the newest task first
 		slices.SortFunc(ts, func(a, b *cluster.Task) int {
 			return cmp.Or(b.CreatedAt.Compare(a.CreatedAt), cmp.Compare(a.ID, b.ID))
 		})
@@ -62,7 +63,7 @@ func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Ti
 	return out
 }
 
-// adjustCount counts a task more or less on the node.
+// adjustCount adds n to the service's task count on the node and in its spread groups.
 func (pl *placer) adjustCount(cand *candidate, n int) {
 	pl.counts.active[cand.ID] += n
 	for _, g := range cand.groups {
@@ -70,7 +71,7 @@ func (pl *placer) adjustCount(cand *candidate, n int) {
 	}
 }
 
-// findMove is a node that one of the tasks is to leave and the one to which it goes; nil: none improves anything.
+// findMove returns the source and target of a move that improves the spread, or nils.
 func (pl *placer) findMove(tasksByNode map[string][]*cluster.Task) (from, to *candidate) {
 	for _, src := range pl.fullestNodes(tasksByNode) {
 		pl.counts.addLeaving(src.ID)
@@ -88,15 +89,15 @@ func (pl *placer) findMove(tasksByNode map[string][]*cluster.Task) (from, to *ca
 	return nil, nil
 }
 
-// spreadsBetter compares standings. The number of failures must not be worse, and of the rest only the service's own tasks
-// count: what others have on a node is no reason to move.
+// spreadsBetter reports whether the sort key a is better than b for rebalancing. The failure score must be no worse.
+// Beyond that only the service's own tasks count, since other services are no reason to move.
 func spreadsBetter(a, b []int64) bool {
 	return a[1] <= b[1] && slices.Compare(a[2:len(a)-1], b[2:len(b)-1]) < 0
 }
 
-// fullestNodes are the nodes with the most of the service's tasks in each of the innermost groups, the fullest group first: if
-// no task of these improves anything by moving, none in their groups does. Nodes that the service may not have, or that
-// take no new tasks, are left as they are.
+// fullestNodes returns the node with the most of the service's tasks in each innermost spread group, fullest group
+// first. If moving a task from it does not help, no move from its group does. Blocked and unavailable nodes are left
+// alone.
 func (pl *placer) fullestNodes(tasksByNode map[string][]*cluster.Task) []*candidate {
 	byGroup := map[string]*candidate{}
 	for _, cand := range pl.candidates {

@@ -1,9 +1,11 @@
-// Package placement decides on which node a pending task runs.
+// Package placement is the scheduler: the planner that assigns pending tasks to nodes.
 //
-// It owns one step of a task's life, pending to assigned, and the explanation of a task that fits nowhere. For a task of
-// a global service, which has its node already, it decides whether the node has room now. It plans all
-// pending tasks in one plan, on the snapshot and on what the plan itself has placed, so that a node is never
-// overfilled. It never moves a task that has a node and never looks at what only one manager knows.
+// It moves tasks from pending to assigned, or records why no node fits. A global task already names its node, so for
+// it the planner only checks that there is room. All pending tasks are placed in a single plan that accounts for its
+// own placements, so no node is overcommitted. It never moves an assigned task, and uses only replicated state.
+//
+// A nodeSet tracks free capacity. For each set of similar tasks, a placer applies the filters and takes the best
+// remaining node from a ranking. [Explain] and [Improve] reuse them.
 package placement
 
 import (
@@ -18,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// keyPending is the only key: all tasks that wait for a node.
+// keyPending is the only key. It covers all pending tasks.
 const keyPending reconcile.Key = "pending"
 
 // Planner places tasks.
@@ -26,10 +28,10 @@ type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "placement".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "placement" }
 
-// Keys asks for a plan when a task came to wait, and when something may have made room.
+// Keys triggers a plan when a task becomes pending or an event may have made room.
 func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 	if affectsPlacement(e) {
 		return []reconcile.Key{keyPending}
@@ -68,15 +70,15 @@ func affectsPlacement(e store.Event) bool {
 	return false
 }
 
-// AllKeys is the one key.
+// AllKeys returns the only key.
 func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key{keyPending} }
 
-// isPending says whether the task waits for a node.
+// isPending reports whether the task is waiting to be placed.
 func isPending(t *cluster.Task) bool {
 	return (t.NodeID == "" || t.Global) && t.Status.State == swarm.TaskStatePending && t.WantsToRun()
 }
 
-// isPlaced says whether the task takes room on its node.
+// isPlaced reports whether the task has been assigned to a node.
 func isPlaced(t *cluster.Task) bool {
 	return t.NodeID != "" && !cluster.Before(t.Status.State, swarm.TaskStateAssigned)
 }
@@ -84,7 +86,7 @@ func isPlaced(t *cluster.Task) bool {
 // Plan places every pending task for which there is room, the oldest first.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
 	var tasks []*cluster.Task
-	stored := 0 // so many are written already; those that are being made come after them, in the order in which they are made
+	stored := 0 // stored tasks come first; this round's new tasks follow, already in creation order
 	for t := range env.Waiting(snap, swarm.TaskStatePending) {
 		if !isPending(t) {
 			continue
@@ -149,8 +151,8 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		})
 	}
 
-	// The explanations come last, when the nodes are as full as this plan leaves them: otherwise the next plan, finding
-	// them fuller, would say something else.
+	// Explain rejections only after all placements. Otherwise the next plan would find the nodes fuller and rewrite
+	// the messages.
 	for _, t := range unplaced {
 		problem := deps.waitReason(t)
 		if problem == "" {
@@ -168,13 +170,13 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	return plan
 }
 
-// placerKey tells tasks apart that cannot be placed alike.
+// placerKey identifies the tasks that can usually share a placer.
 type placerKey struct {
 	service string
 	version uint64
 }
 
-// sameRequirements says whether two tasks ask the same of a node.
+// sameRequirements reports whether two tasks require the same of a node.
 func sameRequirements(a, b *cluster.Task) bool {
 	if a == b {
 		return true

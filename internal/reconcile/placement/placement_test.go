@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/plantest"
 )
 
-// putTask makes a pending task.
+// putTask creates a pending task.
 func putTask(s *plantest.Swarm, service string, change ...func(*cluster.Task)) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{}
@@ -80,7 +80,7 @@ func TestFilters(t *testing.T) {
 		n.ID, n.DriverState.Options = "secret", map[string]string{cluster.OptionEncrypted: ""}
 		s.Put(n)
 		s.Node("a", func(n *cluster.Node) { n.Encryption.Failure = "no /dev/net/tun" })
-		s.Node("b") // of an older version
+		s.Node("b") // runs an older version
 	}
 	onSecret := func(t *cluster.Task) { t.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: "secret"}} }
 	tests := []struct {
@@ -323,7 +323,7 @@ func TestGenericResources(t *testing.T) {
 		}
 	}
 
-	// What a task leaves, the next one gets.
+	// A finished task's resources go to the next task.
 	plantest.Change(s, gpu.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateComplete })
 	s.Settle(p)
 	if got := show(third); got != "b U1" {
@@ -382,13 +382,14 @@ func TestNestedSpread(t *testing.T) {
 		per[nodeOf(s, k)]++
 	}
 
-	// Four a zone, of which a node without the label is one; in zone a two a rack; in rack 1 of zone a one a node.
+	// Four tasks per zone, with the unlabeled node as its own zone. Zone a has two per rack, and its rack 1 one per
+	// node.
 	if want := map[string]int{"n1": 1, "n2": 1, "n3": 2, "n4": 4, "n5": 4}; !maps.Equal(per, want) {
 		t.Errorf("%v, want %v", per, want)
 	}
 }
 
-// A task that waits for a disk starts when there is room on it.
+// A task blocked by a full disk is placed once the disk has room.
 func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a", func(n *cluster.Node) { n.DiskFull = 91 })
@@ -433,7 +434,7 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	}
 }
 
-// One plan gives a port of a node to one task; the rest wait, and one more starts when one ends.
+// A plan gives a node's port to only one task. Another is placed when that task exits.
 func TestHostPortsInOnePlan(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
@@ -515,7 +516,7 @@ func TestRoomIsKept(t *testing.T) {
 	})
 }
 
-// BenchmarkPlan places 1,000 tasks; the nodes run as many already.
+// BenchmarkPlan places 1,000 tasks on nodes that already run 1,000 others.
 func BenchmarkPlan(b *testing.B) {
 	for _, nodes := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprintf("1000tasks/%dnodes", nodes), func(b *testing.B) {

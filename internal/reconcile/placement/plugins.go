@@ -15,7 +15,7 @@ const (
 	pluginLog    = "Log"
 )
 
-// builtInPlugins are the drivers that every node has, whatever it says.
+// builtInPlugins lists the drivers that every node has, even if it does not advertise them.
 var builtInPlugins = []swarm.PluginDescription{
 	{Type: pluginVolume, Name: "local"},
 	{Type: pluginLog, Name: "json-file"},
@@ -23,8 +23,8 @@ var builtInPlugins = []swarm.PluginDescription{
 	{Type: pluginLog, Name: "none"},
 }
 
-// requiredPlugins are the drivers of volumes and logs that a task needs beyond those that every node has. Those of networks are
-// checked when a network is made.
+// requiredPlugins returns the volume and log drivers that a task needs, other than built-in ones. Network drivers are
+// checked when a network is created.
 func requiredPlugins(spec *swarm.TaskSpec) []swarm.PluginDescription {
 	var out []swarm.PluginDescription
 	need := func(kind, name string) {
@@ -49,7 +49,7 @@ func requiredPlugins(spec *swarm.TaskSpec) []swarm.PluginDescription {
 	return out
 }
 
-// missingPlugins are those of the plugins that the node does not have.
+// missingPlugins returns the needed plugins that the node lacks.
 func missingPlugins(need []swarm.PluginDescription, n *cluster.Node) []swarm.PluginDescription {
 	var out []swarm.PluginDescription
 	for _, p := range need {

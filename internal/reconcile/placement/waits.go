@@ -7,13 +7,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// dependencyCache knows which services wait for others, during one plan.
+// dependencyCache caches the unmet dependencies of services during one plan.
 type dependencyCache struct {
 	snap    *store.Snapshot
-	reasons map[string]string // by service
+	reasons map[string]string // by service ID
 }
 
-// waitReason says what the task's service waits for; "" is nothing.
+// waitReason describes the unmet dependencies of the task's service, or returns "" if there are none.
 func (c *dependencyCache) waitReason(t *cluster.Task) string {
 	reason, ok := c.reasons[t.ServiceID]
 	if ok {
@@ -46,7 +46,7 @@ func (c *dependencyCache) waitReason(t *cluster.Task) string {
 	return reason
 }
 
-// dependenciesChanged says whether an event changes what a service waits for.
+// dependenciesChanged reports whether an event changes how many unmet dependencies a service has.
 func dependenciesChanged(e store.Event) bool {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestATaskWaits holds a task back until what its service depends on was there.
+// A task stays pending until its service's dependencies are met.
 func TestATaskWaits(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")

@@ -1,9 +1,13 @@
-// Package reap deletes what has served its time: tasks that were to be removed and have ended, old tasks beyond the
-// history that the swarm keeps, the claims of slots that have no task left, the marks of removed nodes whose certificates
-// are over, and older versions of secrets and configs that nothing uses.
+// Package reap is the planner that garbage-collects records. It deletes:
 //
-// It owns the deletion of tasks, slot claims, those marks and those versions, and the last status of a task that nobody else can report on: one
-// that never had a node, or whose node is gone. It never decides that a task shall end.
+//   - terminated tasks that are marked for removal or exceed the task history limit;
+//   - the claims of empty slots;
+//   - the network attachments of deleted nodes;
+//   - the tombstones of removed nodes, once their certificates have expired;
+//   - superseded versions of secrets and configs that are no longer used.
+//
+// It also writes the final status of tasks that no agent will report on, because they were never assigned or their
+// node was deleted. It never decides that a task should stop.
 package reap
 
 import (
@@ -19,25 +23,24 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// defaultHistory is how many ended tasks of a slot are kept in a swarm that does not say; Swarm's.
+// defaultHistory is Swarm's default for the number of terminated tasks kept per slot.
 const defaultHistory = 5
 
-// Planner plans the tasks of one service a key; the key is the service's ID. The attachments of a node, which have no
-// service, are a key, too, and so are the mark of a removed node and an older version of a secret or a config.
+// Planner deletes obsolete records. A key is a service ID, or has one of the prefixes nodePrefix, removedPrefix and
+// versionPrefix.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "reap".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "reap" }
 
-// Keys is the service of a task that may have served its time, of a slot that another task holds now, and of the tasks on
-// a node that is gone.
+// Keys returns the keys under which an event may have made records obsolete.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return append(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e)...)
 }
 
-// taskAndClaimKeys are the keys but for those of older versions.
+// taskAndClaimKeys returns the keys for an event, except those of superseded versions.
 func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindTask:
@@ -46,7 +49,7 @@ func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconci
 		switch {
 		case t == nil:
 			return []reconcile.Key{taskKey(old)}
-		case t.Attaches() && old == nil: // its node may have gone at the same time
+		case t.Attaches() && old == nil: // its node may have been deleted concurrently
 		case t.WantsToRun():
 			return nil
 		case old != nil && old.DesiredState == t.DesiredState && old.Ended() == t.Ended() && old.NodeID == t.NodeID:
@@ -95,7 +98,8 @@ func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconci
 	return nil
 }
 
-// AllKeys is every service that has tasks or slots, whether it is there or gone.
+// AllKeys returns the keys of all tasks, slot claims, tombstones and superseded versions, even if their service was
+// deleted.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	seen := map[string]bool{}
 	var keys []reconcile.Key
@@ -122,10 +126,10 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return append(keys, allVersionKeys(snap)...)
 }
 
-// nodePrefix and a node's ID are the key of its attachments.
+// nodePrefix, followed by a node ID, is the key of that node's attachments.
 const nodePrefix = "node/"
 
-// taskKey is the key of what becomes of a task.
+// taskKey returns the key under which a task is planned.
 func taskKey(t *cluster.Task) reconcile.Key {
 	if t.Attaches() {
 		return reconcile.Key(nodePrefix + t.NodeID)
@@ -133,10 +137,10 @@ func taskKey(t *cluster.Task) reconcile.Key {
 	return reconcile.Key(t.ServiceID)
 }
 
-// removedPrefix is what the IDs of the marks of removed nodes begin with; each is a key of its own.
+// removedPrefix starts the ID of a tombstone, the claim that marks a node as removed. The ID is also its key.
 var removedPrefix = cluster.ClaimRemoved("")
 
-// planTombstone deletes the mark of a removed node when no certificate of it can be valid any more.
+// planTombstone deletes a removed node's tombstone once all of its certificates must have expired.
 func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	c, ok := store.Get[*cluster.Claim](snap, id)
 	s := snap.Swarm()
@@ -153,21 +157,21 @@ func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile
 	}}}
 }
 
-// slotPrefix is what the IDs of a service's slot claims begin with; of all of them, for "".
+// slotPrefix returns the ID prefix of a service's slot claims, or of all slot claims if serviceID is empty.
 func slotPrefix(serviceID string) string {
 	if serviceID == "" {
 		return "slot/"
 	}
-	return strings.TrimSuffix(cluster.ClaimSlot(serviceID, 0), "0") // also what the claims of nodes begin with
+	return strings.TrimSuffix(cluster.ClaimSlot(serviceID, 0), "0") // also matches the per-node slots of a global service
 }
 
-// isUpdating says whether the service is being updated or rolled back. It may be nil.
+// isUpdating reports whether the service, which may be nil, is being updated or rolled back.
 func isUpdating(s *cluster.Service) bool {
 	return s != nil && s.UpdateStatus != nil &&
 		(s.UpdateStatus.State == swarm.UpdateStateUpdating || s.UpdateStatus.State == swarm.UpdateStateRollbackStarted)
 }
 
-// historyLimit is how many ended tasks of a slot are kept; negative: all.
+// historyLimit returns how many terminated tasks to keep per slot. A negative value means all.
 func historyLimit(s *cluster.Swarm) int64 {
 	if s == nil || s.Spec.Orchestration.TaskHistoryRetentionLimit == nil {
 		return defaultHistory
@@ -175,7 +179,7 @@ func historyLimit(s *cluster.Swarm) int64 {
 	return *s.Spec.Orchestration.TaskHistoryRetentionLimit
 }
 
-// Plan plans one service's tasks.
+// Plan returns the deletions and final statuses for a key.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	id := string(key)
 	if id == "" {
@@ -222,12 +226,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return r.plan
 }
 
-// reaper is a plan in the making.
+// reaper accumulates the plan for one service or one node's attachments.
 type reaper struct {
 	snap         *store.Snapshot
 	env          reconcile.Env
 	keep         int64
-	deletedNodes map[string]bool // by node ID, nodes that were looked up
+	deletedNodes map[string]bool // cache of isNodeDeleted
 	plan         reconcile.Plan
 }
 
@@ -243,7 +247,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 			continue
 		}
 
-		// Nobody reports on a task that no node has or whose node is gone.
+		// No agent reports on a task that is unassigned or whose node was deleted.
 		orphan := !t.Ended() && (neverAssigned(t) || r.isNodeDeleted(t.NodeID))
 		switch {
 		case t.DesiredState == swarm.TaskStateRemove:
@@ -253,7 +257,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 		case orphan:
 			r.setFinalStatus(t)
 		case isUnclaimedCompletion(t, tasks, claim):
-		case t.Ended() && (claim == nil || claim.Owner != t.ID): // the owner says whether the slot has finished
+		case t.Ended() && (claim == nil || claim.Owner != t.ID): // the owner records that the slot has finished
 			history = append(history, t)
 		}
 	}
@@ -271,7 +275,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 		return
 	}
 
-	// The last tasks of the slot take the claim with them, so that none is left behind.
+	// Delete the claim atomically with the slot's last tasks, so that it cannot leak.
 	changes := []store.Change{store.Delete(claim)}
 	for _, t := range toDelete {
 		changes = append(changes, store.Delete(t))
@@ -280,7 +284,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 	r.addGroup("the slot has served its time", changes...)
 }
 
-// reapAttachments deletes those of a node if it is gone: nobody gives them back.
+// reapAttachments deletes the attachments of a deleted node, which can no longer release them itself.
 func (r *reaper) reapAttachments(node string) {
 	if !r.isNodeDeleted(node) {
 		return
@@ -292,8 +296,8 @@ func (r *reaper) reapAttachments(node string) {
 	}
 }
 
-// isUnclaimedCompletion says whether the task has done the work of its job's slot while the slot is still another's: the service planner
-// is about to give it the slot, which must not lose who completed it before that.
+// isUnclaimedCompletion reports whether the task completed its job's slot while another task still holds the claim.
+// It must be kept until the service planner has given it the claim.
 func isUnclaimedCompletion(t *cluster.Task, tasks []*cluster.Task, claim *cluster.Claim) bool {
 	if claim == nil || t.JobIteration == nil || t.Status.State != swarm.TaskStateComplete {
 		return false
@@ -309,7 +313,7 @@ func isUnclaimedCompletion(t *cluster.Task, tasks []*cluster.Task, claim *cluste
 	return sameRun && owner.Status.State != swarm.TaskStateComplete
 }
 
-// excessHistory is the oldest of a slot's ended tasks, those beyond what is kept.
+// excessHistory returns those of a slot's terminated tasks that exceed the history limit. The newest are kept.
 func (r *reaper) excessHistory(history []*cluster.Task) []*cluster.Task {
 	keep := r.keep
 	if keep < 0 {
@@ -317,7 +321,7 @@ func (r *reaper) excessHistory(history []*cluster.Task) []*cluster.Task {
 	}
 
 	for _, t := range history {
-		// The service planner counts the tasks of a slot for this policy.
+		// The service planner needs enough history to enforce MaxAttempts.
 		rp := t.Spec.RestartPolicy
 		if rp != nil && rp.MaxAttempts != nil && *rp.MaxAttempts > 0 && *rp.MaxAttempts < 1<<31 {
 			keep = max(keep, int64(*rp.MaxAttempts)+1)
@@ -338,7 +342,7 @@ func (r *reaper) excessHistory(history []*cluster.Task) []*cluster.Task {
 	return history[keep:]
 }
 
-// neverAssigned says whether no node has ever had the task; one of a global service names its node before that.
+// neverAssigned reports whether the task has not reached any node. A global task has a NodeID even before that.
 func neverAssigned(t *cluster.Task) bool {
 	return t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned)
 }
@@ -353,8 +357,8 @@ func (r *reaper) isNodeDeleted(id string) bool {
 	return gone
 }
 
-// setFinalStatus gives a task that nobody reports on its last status. Writing both parts makes sure that it has not been placed
-// at the same time.
+// setFinalStatus terminates a task that no agent will report on. It writes both spec and state, so that it conflicts
+// with a concurrent placement.
 func (r *reaper) setFinalStatus(t *cluster.Task) {
 	c := cluster.Fork(t)
 	c.Status.Timestamp, c.Status.Err = r.env.Now, ""

@@ -163,7 +163,7 @@ func TestTheNewestAreKept(t *testing.T) {
 	}
 }
 
-// TestAttachmentsGoWithTheirNode: nobody else gives them back.
+// A deleted node cannot release its attachments, so they are reaped.
 func TestAttachmentsGoWithTheirNode(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("stays")

@@ -9,10 +9,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// versionPrefix begins the keys of older versions of secrets and configs; their IDs follow.
+// versionPrefix, followed by an ID, is the key of a superseded version of a secret or config.
 const versionPrefix = "version/"
 
-// affectedVersionKeys are the keys of the older versions that an event may have left without use.
+// affectedVersionKeys returns the keys of the superseded versions that an event may have left unused.
 func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var keys []reconcile.Key
 	add := func(id string) {
@@ -45,7 +45,7 @@ func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return keys
 }
 
-// getSuperseded is the secret or config of the ID and its name, if it is an older version.
+// getSuperseded returns a secret or config and its name. ok is true only if it is a superseded version.
 func getSuperseded(snap *store.Snapshot, id string) (o cluster.Object, name string, ok bool) {
 	if s, found := store.Get[*cluster.Secret](snap, id); found {
 		return s, s.Spec.Name, s.VersionOf != ""
@@ -56,7 +56,7 @@ func getSuperseded(snap *store.Snapshot, id string) (o cluster.Object, name stri
 	return nil, "", false
 }
 
-// referencedFiles are the secrets and configs of a service, with those that it would have after a rollback.
+// referencedFiles returns the IDs of the secrets and configs in a service's current and previous spec.
 func referencedFiles(s *cluster.Service) map[string]bool {
 	ids := map[string]bool{}
 	for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
@@ -72,12 +72,12 @@ func referencedFiles(s *cluster.Service) map[string]bool {
 	return ids
 }
 
-// unusedRetention is how long an older version is kept that nothing uses any more: `stack rm` lists what it removes and takes
-// what has gone meanwhile for a failure.
+// unusedRetention is how long an unused version is kept. `stack rm` lists objects before it removes them, and fails
+// if one has disappeared in between.
 const unusedRetention = time.Minute
 
-// planVersion deletes an older version of a secret or a config that nothing has used for [unusedRetention]. Its name goes along: who
-// refers to it at the same time writes the name's claim.
+// planVersion keeps the UnusedAt of a superseded secret or config up to date, and deletes it after [unusedRetention].
+// Deleting its name claim as well conflicts with any request that concurrently starts using it.
 func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	o, name, ok := getSuperseded(snap, id)
 	if !ok {
@@ -113,7 +113,7 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	}
 }
 
-// deletionTime is when to look again at what has not been used since then; the zero time is not.
+// deletionTime returns when to delete a version that became unused at the given time, or zero if that is zero.
 func deletionTime(unusedAt time.Time) time.Time {
 	if unusedAt.IsZero() {
 		return unusedAt
@@ -139,8 +139,8 @@ func deleteChanges(snap *store.Snapshot, o cluster.Object, name string) []store.
 	return changes
 }
 
-// isReferenced says whether a service uses the secret or config, could roll back to it or has a task with it, or a config keeps
-// it.
+// isReferenced reports whether a secret or config is used by a service's current or previous spec or by a live task,
+// or is pinned by a config.
 func isReferenced(snap *store.Snapshot, id string) bool {
 	for s := range store.List[*cluster.Service](snap) {
 		if referencedFiles(s)[id] {
@@ -171,7 +171,7 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 	return false
 }
 
-// allVersionKeys are the keys of all of them.
+// allVersionKeys returns the keys of all superseded versions.
 func allVersionKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Secret](snap) {
@@ -189,7 +189,7 @@ func allVersionKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// parseVersionKey is the ID that a key names; ok is false for other keys.
+// parseVersionKey returns the ID in a version key. ok is false for other keys.
 func parseVersionKey(k reconcile.Key) (id string, ok bool) {
 	return strings.CutPrefix(string(k), versionPrefix)
 }

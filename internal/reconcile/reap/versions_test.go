@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestOlderVersions takes away, one by one, what keeps an older version of a secret.
+// This test removes the references to a superseded secret one by one.
 func TestOlderVersions(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")
@@ -39,7 +39,7 @@ func TestOlderVersions(t *testing.T) {
 	task.Status.State, task.DesiredState = "running", "shutdown"
 	s.Put(keeps, task, &cluster.Claim{ID: cluster.ClaimSlot("web", 1), Owner: "t"})
 
-	// left plans for what an event asks for, as the runner does.
+	// survives plans the keys for an event, as the runner would, and reports whether the secret still exists.
 	survives := func(e store.Event) bool {
 		t.Helper()
 		for _, k := range (reap.Planner{}).Keys(s.Store.Snapshot(), e) {
@@ -90,7 +90,7 @@ func TestOlderVersions(t *testing.T) {
 		}
 	}
 
-	// Used once more, it is kept.
+	// A new reference cancels the deletion.
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = &swarm.ServiceSpec{TaskTemplate: with("old")} })
 	s.At = s.At.Add(2 * time.Minute)
 	s.Settle(reap.Planner{})

@@ -1,10 +1,10 @@
-// Package rebalance decides which tasks of a service move to nodes that have fewer of them: after a node joined or came
-// back, for a service whose label says so, or once because a user asked.
+// Package rebalance is the planner that evens out a service's tasks across nodes, for example after a node joins or
+// returns. It acts continuously on services that opt in by label, or once on a user's request.
 //
-// It owns [cluster.Task.Moving] until the service planner, which replaces such a task, takes it back, and the end of
-// [cluster.Service.Rebalancing]. Where a task could go it asks package placement, which places the successor by the same
-// rules. It never makes or stops a task, and it waits while the service is updated, while tasks of it wait for a node, and
-// while as many of its tasks are being replaced as its update configuration allows.
+// It sets [cluster.Task.Moving] on the tasks that package placement suggests, and clears
+// [cluster.Service.Rebalancing] when done. It never creates or stops a task: the service planner replaces the marked
+// ones. It waits while the service is being updated or has unplaced tasks, and respects the parallelism of its update
+// config.
 package rebalance
 
 import (
@@ -20,19 +20,19 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// recheckInterval is when a service that is not even is looked at again though nothing of it changed: tasks of others may have made
-// room, and failures on a node be forgotten.
+// recheckInterval is how often an unevenly spread service is replanned without an event. Other services may have
+// freed capacity, or failures on a node may have expired.
 const recheckInterval = 30 * time.Second
 
-// Planner plans one service a key; the key is the service's ID.
+// Planner marks tasks for relocation. Its keys are service IDs.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "rebalance".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "rebalance" }
 
-// Keys is a service that is to be balanced when it, one of its tasks or any node has become another as far as that goes.
+// Keys returns the rebalancing services affected by a change to a service, task or node.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
@@ -44,7 +44,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		t, _ := e.New.(*cluster.Task)
 		if old != nil && t != nil &&
 			old.Version == t.Version && old.Ended() == t.Ended() && old.RunningAt == t.RunningAt {
-			return nil // a step of its life that changes nothing here
+			return nil // an intermediate status
 		}
 
 		if t == nil {
@@ -70,7 +70,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-// AllKeys is every service that is to be balanced.
+// AllKeys returns every service that has rebalancing enabled or requested.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Service](snap) {
@@ -81,7 +81,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Plan marks the tasks that are to move now.
+// Plan marks the tasks that should move now.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	svc, ok := store.Get[*cluster.Service](snap, string(key))
 	if !ok || !svc.Rebalances() {
@@ -131,7 +131,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return plan
 }
 
-// mayBeUneven says whether the service could be spread better if some node were not full or of no use to it.
+// mayBeUneven reports whether the service might be spread better if all active nodes could take its tasks.
 func mayBeUneven(snap *store.Snapshot, svc *cluster.Service, running []*cluster.Task) bool {
 	perNode := map[string]int{}
 	for _, t := range running {
@@ -149,7 +149,7 @@ func mayBeUneven(snap *store.Snapshot, svc *cluster.Service, running []*cluster.
 	return most-least > 1 || p != nil && len(p.Preferences) > 0
 }
 
-// parallelism is how many tasks of the service may be replaced at a time; 0: all.
+// parallelism returns how many tasks may be replaced at a time. Zero means no limit.
 func parallelism(svc *cluster.Service) uint64 {
 	if c := svc.Spec.UpdateConfig; c != nil {
 		return c.Parallelism
@@ -157,8 +157,8 @@ func parallelism(svc *cluster.Service) uint64 {
 	return 1
 }
 
-// surveyTasks finds the tasks that run and may move, and how many slots lack a running task or have one that is being replaced.
-// why says what must be over before anything moves, or "".
+// surveyTasks returns the running tasks that may move, and the number of slots whose task is missing or still
+// starting. If nothing may move yet, blocker gives the reason.
 func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, busy int, blocker string) {
 	st := svc.UpdateStatus
 	if st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted {
@@ -168,7 +168,7 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 	slots := map[int]bool{}
 	for t := range snap.TasksByService(svc.ID) {
 		if t.DesiredState != swarm.TaskStateRemove {
-			slots[t.Slot] = true // also one that has finished
+			slots[t.Slot] = true // including finished slots
 		}
 
 		if !t.WantsToRun() {
@@ -183,7 +183,7 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 			return nil, 0, "task " + t.ID + " waits for a node"
 		case ownsSlot && t.Moving:
 			return nil, 0, "task " + t.ID + " is about to move"
-		case !ownsSlot: // it stands in for its successor, which is counted
+		case !ownsSlot: // a stand-in; its replacement is counted instead
 		case t.Status.State != swarm.TaskStateRunning:
 			busy++
 		case isMovable(t):
@@ -198,7 +198,7 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 	return running, busy, ""
 }
 
-// isMovable says whether the restart policy lets another task follow this one.
+// isMovable reports whether the restart policy allows replacing the task.
 func isMovable(t *cluster.Task) bool {
 	rp := t.Spec.RestartPolicy
 	return rp == nil || rp.Condition != swarm.RestartPolicyConditionNone

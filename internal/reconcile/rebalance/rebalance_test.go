@@ -19,22 +19,22 @@ import (
 	"shoal.dev/shoal/internal/reconcile/service"
 )
 
-// auto gives a service the policy.
+// auto enables automatic rebalancing.
 func auto(v *cluster.Service) {
 	v.Spec.Labels = map[string]string{cluster.LabelRebalance: cluster.RebalanceAuto}
 }
 
-// world is a swarm whose nodes do at once what they are told.
+// world is a swarm whose simulated agents act immediately.
 type world struct {
 	*plantest.Swarm
-	minRunning int // tasks that ran at the fewest, since it was last set
-	maxPerSlot int // tasks of one slot that were meant to run, at the most
+	minRunning int // fewest running tasks since the last reset
+	maxPerSlot int // most tasks that were meant to run in one slot
 	moved      int
-	// broken are the nodes on which what starts fails.
+	// broken holds the nodes on which every task fails.
 	broken map[string]bool
 }
 
-// step is a round of the planners and of the nodes. It says whether anything changed.
+// step runs the planners and agents once, and reports whether anything changed.
 func (w *world) step() bool {
 	w.Helper()
 	before := w.Store.Index()
@@ -95,7 +95,7 @@ func (w *world) count() {
 	}
 }
 
-// settle goes on until nothing changes any more.
+// settle steps until nothing changes, and reports whether that happened.
 func (w *world) settle() bool {
 	for range 300 {
 		if !w.step() {
@@ -105,7 +105,7 @@ func (w *world) settle() bool {
 	return false
 }
 
-// spread is how many of the service's tasks each node has.
+// spread returns the number of the service's tasks on each node.
 func (w *world) spread() map[string]int {
 	out := map[string]int{}
 	for n := range w.nodes() {
@@ -247,8 +247,8 @@ func TestRebalance(t *testing.T) {
 	}
 }
 
-// From any state of any swarm a service comes to rest, with as many tasks as it had, in order, and as evenly as the filters
-// let it be: no node that could take a task has two fewer than another, whose spread groups are the same.
+// Rebalancing converges from any state, respects the parallelism, and spreads as evenly as the filters allow: without
+// spread preferences, no node that could take a task has two fewer than another.
 func TestComesToRest(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t)
@@ -298,7 +298,7 @@ func TestComesToRest(t *testing.T) {
 			}
 		}
 
-		// A drained node's tasks move at once; what counts is the rebalancing after that.
+		// Let the evictions from drained nodes pass; only the rebalancing after them is measured.
 		w.step()
 		w.step()
 		w.step()
@@ -334,7 +334,7 @@ func TestComesToRest(t *testing.T) {
 	})
 }
 
-// hasUnplacedTask says whether a task of the service has no node.
+// hasUnplacedTask reports whether a task of the service has no node.
 func hasUnplacedTask(w *world) bool {
 	return slices.ContainsFunc(w.Tasks("web"), func(t *cluster.Task) bool { return t.WantsToRun() && t.NodeID == "" })
 }
@@ -343,7 +343,7 @@ func active(w *world, id string) bool {
 	return plantest.Get[*cluster.Node](w.Swarm, id).Spec.Availability == swarm.NodeAvailabilityActive
 }
 
-// What makes a node eligible asks for a plan, and so does the end of a move.
+// A joining node replans only the services that rebalance.
 func TestKeys(t *testing.T) {
 	w := newWorld(t)
 	w.Node("a")

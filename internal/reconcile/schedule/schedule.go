@@ -1,11 +1,10 @@
-// Package schedule runs jobs at the times of their schedules.
+// Package schedule is the planner that runs jobs on their cron schedules.
 //
-// It decides when a job runs on its own, when a time is skipped and why, and whether a run has ended and how. It owns
-// the service's Schedule, and the JobStatus of a service that has a schedule together with package control, which runs
-// jobs by hand. It makes no tasks: package service makes those of the run that JobStatus names.
+// It starts or skips runs and records their results in the service's Schedule. To start a run it advances JobStatus,
+// as package control does for a manual run; package service then creates the tasks.
 //
-// A time that comes while there is no leader is made up for once there is one, within the schedule's deadline, and of
-// several only the last. All that it remembers is in the record, so that a new leader runs nothing twice.
+// Of the runs missed while there was no leader, the latest is started if it is still within the schedule's deadline.
+// All state is in the service record, so a new leader never starts a run twice.
 package schedule
 
 import (
@@ -19,27 +18,27 @@ import (
 )
 
 const (
-	// lateThreshold is how late a run begins before that is worth saying.
+	// lateThreshold is the delay above which a run is recorded as late.
 	lateThreshold = 30 * time.Second
-	// emptyRunTimeout is when a run that has no task at all has ended: nothing was for it.
+	// emptyRunTimeout is how long a run may have no tasks before it counts as complete.
 	emptyRunTimeout = 10 * time.Second
-	// defaultHistory is how many runs are kept in a swarm that does not say: as many as package reap keeps of tasks.
+	// defaultHistory is the default number of runs to keep. It matches the task history in package reap.
 	defaultHistory = 5
-	// minHistory is the run at work and what was skipped since; maxHistory bounds the record.
+	// minHistory leaves room for the active run and one skipped run after it.
 	minHistory = 2
 	// maxHistory bounds the size of the record.
 	maxHistory = 50
 )
 
-// Planner plans one service a key; the key is the service's ID.
+// Planner starts scheduled runs. Its keys are service IDs.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
 
-// Name is "schedule".
+// Name implements [reconcile.Planner].
 func (Planner) Name() string { return "schedule" }
 
-// Keys is a service that has a schedule, or had one, when it changed or a task of it ended or gave up.
+// Keys returns a service that has or had a schedule when it, or the state of one of its tasks, changes.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
@@ -65,7 +64,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 
 func usesSchedule(s *cluster.Service) bool { return s.Schedule != nil || cluster.Scheduled(&s.Spec) }
 
-// AllKeys is every service that has a schedule, or had one.
+// AllKeys returns every service that has or had a schedule.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Service](snap) {
@@ -76,7 +75,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Plan plans one service.
+// Plan updates a job's run history and starts a run if one is due.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	old, ok := store.Get[*cluster.Service](snap, string(key))
 	if !ok || !usesSchedule(old) {
@@ -86,7 +85,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	b := &planBuilder{snap: snap, now: env.Now, svc: old.Clone().(*cluster.Service)}
 	sched, err := cluster.ScheduleOf(&old.Spec)
 	switch {
-	case err != nil: // control lets none of these in
+	case err != nil: // not reached: package control rejects invalid schedules
 		return reconcile.Plan{Reasons: []string{err.Error()}}
 	case sched == nil || old.JobStatus == nil:
 		b.svc.Schedule = nil
@@ -103,12 +102,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return b.out
 }
 
-// planBuilder is a plan of one service in the making.
+// planBuilder accumulates the plan for one service.
 type planBuilder struct {
 	snap   *store.Snapshot
 	now    time.Time
-	svc    *cluster.Service // to be written
-	status *cluster.ScheduleStatus
+	svc    *cluster.Service        // a copy, modified in place
+	status *cluster.ScheduleStatus // svc.Schedule
 	reason string
 	out    reconcile.Plan
 }
@@ -140,7 +139,7 @@ func (b *planBuilder) applySchedule(s *cluster.Schedule) {
 	}
 }
 
-// advanceTo notes that all times up to one are dealt with.
+// advanceTo marks all scheduled times through at as handled, and computes the next.
 func (b *planBuilder) advanceTo(s *cluster.Schedule, at time.Time) {
 	at = at.UTC()
 	b.status.Since, b.status.Next = at, time.Time{}
@@ -149,7 +148,7 @@ func (b *planBuilder) advanceTo(s *cluster.Schedule, at time.Time) {
 	}
 }
 
-// recordManualRun notes a run that a user began.
+// recordManualRun adds a run that a user started to the history.
 func (b *planBuilder) recordManualRun() {
 	job := b.svc.JobStatus
 	if last := b.status.Last(); job.LastExecution.IsZero() || last != nil && last.Run >= job.JobIteration.Index {
@@ -166,7 +165,7 @@ func (b *planBuilder) recordManualRun() {
 	b.reason = "it was run by hand"
 }
 
-// markReplaced notes that the run at work gives way to the next.
+// markReplaced records that the active run, if any, is being replaced by a new one.
 func (b *planBuilder) markReplaced() {
 	if last := b.status.Last(); last != nil && last.Result == cluster.RunRunning {
 		last.Result = cluster.RunReplaced
@@ -177,7 +176,7 @@ func (b *planBuilder) markReplaced() {
 
 func (b *planBuilder) appendRun(r cluster.JobRun) { b.status.Runs = append(b.status.Runs, r) }
 
-// recordResult notes that the run at work has ended.
+// recordResult records the result of the active run if it has finished.
 func (b *planBuilder) recordResult() {
 	last := b.status.Last()
 	if last == nil || last.Result != cluster.RunRunning {
@@ -204,7 +203,7 @@ func (b *planBuilder) recordResult() {
 	b.reason = fmt.Sprintf("run %d has ended", last.Run)
 }
 
-// startDueRun decides on the times that have come: the last of them runs, if it is not too late and nothing forbids it.
+// startDueRun starts a run for the latest time that is due, unless the deadline or the concurrency policy forbids it.
 func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 	since, next := b.status.Since, b.status.Next
 	oldest := b.now.Add(-s.Deadline)
@@ -213,7 +212,7 @@ func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 	}
 
 	at, ok := s.Latest(since, oldest, b.now)
-	if !ok { // all are too long ago
+	if !ok { // all are past the deadline
 		at, _ = s.Latest(since, since, b.now)
 		b.recordSkip(at, fmt.Sprintf("it would have begun %s late, more than the deadline of %s",
 			b.now.Sub(at).Round(time.Second), s.Deadline))
@@ -249,7 +248,7 @@ func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 	b.reason = fmt.Sprintf("run %d is due", r.Run)
 }
 
-// recordSkip notes that a time passes without a run; of several in a row the last stands for all.
+// recordSkip records a skipped run. Of consecutive skips, only the last is kept.
 func (b *planBuilder) recordSkip(at time.Time, reason string) {
 	b.reason = "a time is skipped: " + reason
 	r := cluster.JobRun{Scheduled: at, Result: cluster.RunSkipped, Reason: reason}
@@ -261,11 +260,11 @@ func (b *planBuilder) recordSkip(at time.Time, reason string) {
 	b.appendRun(r)
 }
 
-// historyLimit is how many runs are kept.
+// historyLimit returns how many runs to keep.
 func historyLimit(s *cluster.Swarm) int {
 	n := int64(defaultHistory)
 	if s != nil && s.Spec.Orchestration.TaskHistoryRetentionLimit != nil {
-		if n = *s.Spec.Orchestration.TaskHistoryRetentionLimit; n < 0 { // all
+		if n = *s.Spec.Orchestration.TaskHistoryRetentionLimit; n < 0 { // unlimited
 			n = maxHistory
 		}
 	}

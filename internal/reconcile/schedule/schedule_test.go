@@ -19,7 +19,7 @@ import (
 
 var midnight = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// every ten minutes, of so many tasks.
+// scheduled turns a service into a job of total tasks that runs every ten minutes.
 func scheduled(total uint64, labels ...string) func(*cluster.Service) {
 	return func(v *cluster.Service) {
 		v.Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{
@@ -52,14 +52,14 @@ func (s harness) plan() {
 	s.Settle(schedule.Planner{}, service.Planner{})
 }
 
-// advance lets minutes pass and plans.
+// advance moves the clock forward and plans.
 func (s harness) advance(minutes float64) {
 	s.Helper()
 	s.At = s.At.Add(time.Duration(minutes * float64(time.Minute)))
 	s.plan()
 }
 
-// finishTasks ends the tasks that work, in a state, and plans.
+// finishTasks moves all live tasks to the given state and plans.
 func (s harness) finishTasks(state swarm.TaskState) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
@@ -76,7 +76,7 @@ func (s harness) edit(f func(v *cluster.Service)) {
 	s.plan()
 }
 
-// runManually is a run that a user begins.
+// runManually starts a run as a user would.
 func (s harness) runManually() {
 	s.Helper()
 	s.edit(func(v *cluster.Service) {
@@ -85,7 +85,7 @@ func (s harness) runManually() {
 	})
 }
 
-// runs are the service's runs: number, minutes when it was due and began, result.
+// runs formats the run history: number, scheduled minute, start minute, result and reason.
 func (s harness) runs() []string {
 	s.Helper()
 	var out []string
@@ -195,7 +195,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// What the planner writes never makes a user's update out of sequence.
+// The planner's writes never make a user's update fail as out of sequence.
 func TestOnlyTheStatePartIsWritten(t *testing.T) {
 	s := newHarness(t, 1)
 	before := plantest.Get[*cluster.Service](s.Swarm, "web").Version
@@ -247,8 +247,8 @@ func keyStrings[K ~string](keys []K) (out []string) {
 	return out
 }
 
-// Whatever happens, no run begins before its time or twice for one, none beside another that is forbidden, and what is
-// planned stays as it is.
+// Under random events, no run starts early, twice or against the concurrency policy, and recorded results never
+// change.
 func TestRuns(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		var labels []string
