@@ -167,7 +167,12 @@ func causeOr(ctx context.Context, err error) error {
 	return err
 }
 
-func postHeartbeat(ctx context.Context, rt http.RoundTripper, timeout time.Duration, req protocol.HeartbeatRequest) (protocol.HeartbeatResponse, error) {
+func postHeartbeat(
+	ctx context.Context,
+	rt http.RoundTripper,
+	timeout time.Duration,
+	req protocol.HeartbeatRequest,
+) (protocol.HeartbeatResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return protocol.Beat(ctx, rt, req)
@@ -179,7 +184,13 @@ func heartbeatInterval(period time.Duration) time.Duration { return period * 9 /
 
 // sendHeartbeats reports that the node is alive, and which network version it has applied, until ctx is done. After
 // too many consecutive failures it calls endSession.
-func (a *Agent) sendHeartbeats(ctx context.Context, rt http.RoundTripper, period time.Duration, periodChanges <-chan time.Duration, endSession context.CancelCauseFunc) {
+func (a *Agent) sendHeartbeats(
+	ctx context.Context,
+	rt http.RoundTripper,
+	period time.Duration,
+	periodChanges <-chan time.Duration,
+	endSession context.CancelCauseFunc,
+) {
 	failures := 0
 	timer := time.NewTimer(rand.N(period)) // jitter keeps nodes from sending in lockstep
 	defer timer.Stop()

@@ -47,7 +47,12 @@ func (m *usageMeter) setServices(services []string) {
 
 // addSample records a sample and returns the task's usage since the previous one. ok is false if there is no
 // comparable previous sample.
-func (m *usageMeter) addSample(taskID string, stats *container.StatsResponse, connections uint64, now time.Time) (u protocol.TaskUsage, ok bool) {
+func (m *usageMeter) addSample(
+	taskID string,
+	stats *container.StatsResponse,
+	connections uint64,
+	now time.Time,
+) (u protocol.TaskUsage, ok bool) {
 	prev, known := m.previous[taskID]
 	sample := usageSample{now, stats.CPUStats.CPUUsage.TotalUsage, connections}
 	m.previous[taskID] = sample

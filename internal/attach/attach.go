@@ -152,7 +152,8 @@ func (s *Sandboxes) Run(ctx context.Context) error {
 			s.log.Debug("attachments are not given back yet", "error", err)
 		}
 
-		if timer.Reset(releaseInterval); inGrace {
+		timer.Reset(releaseInterval)
+		if inGrace {
 			timer.Reset(releaseGracePeriod)
 		}
 	}
@@ -181,7 +182,8 @@ func (s *Sandboxes) findUnused(now time.Time) (ids []string, inGrace bool) {
 			since = now
 		}
 
-		if idle[id] = since; now.Sub(since) >= releaseGracePeriod {
+		idle[id] = since
+		if now.Sub(since) >= releaseGracePeriod {
 			ids = append(ids, id)
 		} else {
 			inGrace = true
@@ -346,7 +348,11 @@ func (s *Sandboxes) setBusy(id string, busy bool) {
 
 // acquireAttachment returns the container's existing attachment to a swarm network, or requests a new one. networkID
 // is empty if the network is not on this host yet.
-func (s *Sandboxes) acquireAttachment(ctx context.Context, container, name, networkID string, r engine.EndpointRequest) (*cluster.Attachment, error) {
+func (s *Sandboxes) acquireAttachment(
+	ctx context.Context,
+	container, name, networkID string,
+	r engine.EndpointRequest,
+) (*cluster.Attachment, error) {
 	select {
 	case <-s.ready:
 	case <-ctx.Done():
@@ -420,7 +426,12 @@ func (s *Sandboxes) findReusable(container, networkID string, req *cluster.Attac
 }
 
 // attachWhenReady attaches the container as soon as all of its networks have reached this host.
-func (s *Sandboxes) attachWhenReady(ctx, waitCtx context.Context, container string, a engine.Attachment, addrs map[string]netip.Addr) (engine.Sandbox, error) {
+func (s *Sandboxes) attachWhenReady(
+	ctx, waitCtx context.Context,
+	container string,
+	a engine.Attachment,
+	addrs map[string]netip.Addr,
+) (engine.Sandbox, error) {
 	for {
 		missing := false
 		for n := range addrs {

@@ -56,7 +56,8 @@ func Parse(text, zone string) (*Schedule, error) {
 	}
 
 	s := &Schedule{zone: loc}
-	if s.spec, err = robfig.ParseStandard(strings.Join(fields, " ")); err != nil {
+	s.spec, err = robfig.ParseStandard(strings.Join(fields, " "))
+	if err != nil {
 		return nil, err
 	}
 
@@ -75,7 +76,8 @@ func Parse(text, zone string) (*Schedule, error) {
 		}
 
 		s.wallClock = !strings.HasPrefix(hours, "*") && hours != "?"
-		if spec.Location = loc; s.wallClock {
+		spec.Location = loc
+		if s.wallClock {
 			spec.Location = time.UTC
 		}
 
@@ -104,7 +106,8 @@ func (s *Schedule) Next(since, after time.Time) time.Time {
 	}
 
 	for w := toWallClock(after.In(s.zone)).Add(-maxClockShift); ; {
-		if w = s.spec.Next(w); w.IsZero() {
+		w = s.spec.Next(w)
+		if w.IsZero() {
 			return time.Time{}
 		}
 		if t := s.fromWallClock(w); t.After(after) {

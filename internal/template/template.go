@@ -67,15 +67,18 @@ func Container(t *cluster.Task, n Node) (*swarm.ContainerSpec, error) {
 	f := factsOf(t, n)
 
 	var err error
-	if c.Env, err = expandEnv(f, c.Env); err != nil {
+	c.Env, err = expandEnv(f, c.Env)
+	if err != nil {
 		return nil, fmt.Errorf("expanding env failed: %w", err)
 	}
 
-	if c.Mounts, err = expandMounts(f, c.Mounts); err != nil {
+	c.Mounts, err = expandMounts(f, c.Mounts)
+	if err != nil {
 		return nil, fmt.Errorf("expanding mounts failed: %w", err)
 	}
 
-	if c.Hostname, err = expand(f, c.Hostname, nil); err != nil {
+	c.Hostname, err = expand(f, c.Hostname, nil)
+	if err != nil {
 		return nil, fmt.Errorf("expanding hostname failed: %w", err)
 	}
 
@@ -125,7 +128,8 @@ func expandEnv(f *facts, env []string) ([]string, error) {
 	out := make([]string, len(env))
 	for i, kv := range env {
 		key, value, hasValue := strings.Cut(kv, "=")
-		if out[i] = kv; !hasValue {
+		out[i] = kv
+		if !hasValue {
 			continue
 		}
 
@@ -144,23 +148,27 @@ func expandMounts(f *facts, mounts []mount.Mount) ([]mount.Mount, error) {
 	out := make([]mount.Mount, 0, len(mounts))
 	for _, m := range mounts {
 		var err error
-		if m.Source, err = expand(f, m.Source, nil); err != nil {
+		m.Source, err = expand(f, m.Source, nil)
+		if err != nil {
 			return nil, fmt.Errorf("expanding mount source %q: %w", m.Source, err)
 		}
 
-		if m.Target, err = expand(f, m.Target, nil); err != nil {
+		m.Target, err = expand(f, m.Target, nil)
+		if err != nil {
 			return nil, fmt.Errorf("expanding mount target %q: %w", m.Target, err)
 		}
 
 		if m.VolumeOptions != nil {
 			v := *m.VolumeOptions
-			if v.Labels, err = expandMap(f, v.Labels); err != nil {
+			v.Labels, err = expandMap(f, v.Labels)
+			if err != nil {
 				return nil, fmt.Errorf("expanding volume labels: %w", err)
 			}
 
 			if v.DriverConfig != nil {
 				d := *v.DriverConfig
-				if d.Options, err = expandMap(f, d.Options); err != nil {
+				d.Options, err = expandMap(f, d.Options)
+				if err != nil {
 					return nil, fmt.Errorf("expanding volume driver config: %w", err)
 				}
 
@@ -184,7 +192,8 @@ func expandMap(f *facts, in map[string]string) (map[string]string, error) {
 	out := make(map[string]string, len(in))
 	for k, v := range in {
 		var err error
-		if out[k], err = expand(f, v, nil); err != nil {
+		out[k], err = expand(f, v, nil)
+		if err != nil {
 			return nil, fmt.Errorf("expanding map entry %q=%q: %w", k, v, err)
 		}
 	}

@@ -31,7 +31,8 @@ var (
 type budget struct{ left int }
 
 func (b *budget) spend(n int) error {
-	if b.left -= n; b.left < 0 {
+	b.left -= n
+	if b.left < 0 {
 		return errTooManySteps
 	}
 	return nil
@@ -95,7 +96,8 @@ func isSafeFormat(format string) bool {
 		case c == '*':
 			return false
 		case c >= '0' && c <= '9':
-			if digits++; digits > maxWidthDigits {
+			digits++
+			if digits > maxWidthDigits {
 				return false
 			}
 		case strings.ContainsRune("+-# .[]", c):

@@ -146,7 +146,11 @@ func (a *allocator) publishesOnMesh(serviceID string) bool {
 
 // allocateAddrs allocates one address per family of the network for a task or service, IPv4 first. It uses requested4
 // and requested6 if they are valid.
-func (a *allocator) allocateAddrs(n *cluster.Network, owner string, requested4, requested6 netip.Addr) (allocated []netip.Prefix, problem string) {
+func (a *allocator) allocateAddrs(
+	n *cluster.Network,
+	owner string,
+	requested4, requested6 netip.Addr,
+) (allocated []netip.Prefix, problem string) {
 	pools, ok := a.pools[n.ID]
 	if !ok {
 		pools = newPools(a.snap, n)
@@ -177,7 +181,8 @@ func (a *allocator) allocateAddrs(n *cluster.Network, owner string, requested4, 
 
 		if requested.IsValid() {
 			p := familyPools[max(0, slices.IndexFunc(familyPools, func(p *pool) bool { return p.prefix.Contains(requested) }))]
-			if problem, a.freeSoon = p.allocateExact(requested); problem != "" {
+			problem, a.freeSoon = p.allocateExact(requested)
+			if problem != "" {
 				return nil, problem
 			}
 
@@ -385,7 +390,11 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 
 // allocateVIPs returns one VIP per network and address family, keeping existing ones, and the claims for the new
 // ones. A service in DNS round-robin mode has none.
-func allocateVIPs(snap *store.Snapshot, svc *cluster.Service, mode swarm.ResolutionMode) (vips []swarm.EndpointVirtualIP, claims []store.Change, problems []string) {
+func allocateVIPs(
+	snap *store.Snapshot,
+	svc *cluster.Service,
+	mode swarm.ResolutionMode,
+) (vips []swarm.EndpointVirtualIP, claims []store.Change, problems []string) {
 	if mode == swarm.ResolutionModeDNSRR {
 		return nil, nil, nil
 	}

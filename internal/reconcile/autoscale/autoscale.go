@@ -128,13 +128,19 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 // stabilize applies the stabilization windows and step limits to a recommendation. It returns the new replica count,
 // and a message suffix that explains any difference.
-func stabilize(st *cluster.ScaleStatus, cfg *cluster.Autoscale, current, want uint64, at time.Time) (next uint64, limitNote string) {
+func stabilize(
+	st *cluster.ScaleStatus,
+	cfg *cluster.Autoscale,
+	current, want uint64,
+	at time.Time,
+) (next uint64, limitNote string) {
 	least, _ := st.Extremes(at.Add(-cfg.UpWindow))
 	_, most := st.Extremes(at.Add(-cfg.DownWindow))
 	next = current
 	switch {
 	case want > current:
-		if next = max(current, min(want, least)); next < want {
+		next = max(current, min(want, least))
+		if next < want {
 			limitNote = fmt.Sprintf("; not %d before that was wanted for %s", want, cfg.UpWindow)
 		}
 
@@ -148,7 +154,8 @@ func stabilize(st *cluster.ScaleStatus, cfg *cluster.Autoscale, current, want ui
 			limitNote = fmt.Sprintf("; %d at a time", step)
 		}
 	case want < current:
-		if next = min(current, max(want, most)); next > want {
+		next = min(current, max(want, most))
+		if next > want {
 			limitNote = fmt.Sprintf("; not %d before that was wanted for %s", want, cfg.DownWindow)
 		}
 
@@ -163,7 +170,12 @@ func stabilize(st *cluster.ScaleStatus, cfg *cluster.Autoscale, current, want ui
 
 // Wanted returns the replica count that the service's usage calls for, within its bounds, and an explanation. ok is
 // false if there are no usable measurements.
-func Wanted(snap *store.Snapshot, svc *cluster.Service, cfg *cluster.Autoscale, env reconcile.Env) (want uint64, why string, ok bool) {
+func Wanted(
+	snap *store.Snapshot,
+	svc *cluster.Service,
+	cfg *cluster.Autoscale,
+	env reconcile.Env,
+) (want uint64, why string, ok bool) {
 	since := env.Observed.LeaderSince()
 	if env.Now.Before(since.Add(Period)) {
 		return 0, "the leader is new and waits for measurements", false

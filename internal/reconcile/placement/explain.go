@@ -227,7 +227,8 @@ func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.Wait
 				pl = set.newPlacer(t, now)
 			}
 
-			if reason = "a node is about to be chosen"; !slices.ContainsFunc(pl.candidatesFor(t), func(cand *candidate) bool { return pl.failingFilter(cand) == noFilter }) {
+			reason = "a node is about to be chosen"
+			if !slices.ContainsFunc(pl.candidatesFor(t), func(cand *candidate) bool { return pl.failingFilter(cand) == noFilter }) {
 				reason = pl.rejectionMessage(t)
 			}
 		case reason == "":

@@ -92,7 +92,8 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			continue
 		}
 
-		if tasks = append(tasks, t); t.Version.Index != 0 {
+		tasks = append(tasks, t)
+		if t.Version.Index != 0 {
 			stored = len(tasks)
 		}
 	}

@@ -264,7 +264,8 @@ func (b *planBuilder) recordSkip(at time.Time, reason string) {
 func historyLimit(s *cluster.Swarm) int {
 	n := int64(defaultHistory)
 	if s != nil && s.Spec.Orchestration.TaskHistoryRetentionLimit != nil {
-		if n = *s.Spec.Orchestration.TaskHistoryRetentionLimit; n < 0 { // unlimited
+		n = *s.Spec.Orchestration.TaskHistoryRetentionLimit
+		if n < 0 { // unlimited
 			n = maxHistory
 		}
 	}
