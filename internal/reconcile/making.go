@@ -91,10 +91,10 @@ func (d *taskDrafts) amendDraft(g store.Group) bool {
 	return true
 }
 
-// Waiting returns the unassigned tasks in the given state, which must be new or pending: first those in the snapshot,
+// WaitingTasks returns the unassigned tasks in the given state, which must be new or pending: first those in the snapshot,
 // then those created by earlier planners in this round. A group that writes one of the latter must write no other
 // task. It is merged into the group that creates the task, and commits or conflicts with it.
-func (e Env) Waiting(snap *store.Snapshot, state swarm.TaskState) iter.Seq[*cluster.Task] {
+func (e Env) WaitingTasks(snap *store.Snapshot, state swarm.TaskState) iter.Seq[*cluster.Task] {
 	return func(yield func(*cluster.Task) bool) {
 		for t := range snap.WaitingTasks(state) {
 			if !yield(t) {

@@ -20,17 +20,17 @@ func TestNewTasksAreWrittenOnce(t *testing.T) {
 	network.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: plantest.Subnet("10.0.0.0/24")}}}
 	s.Put(network)
 	s.Node("n1", func(n *cluster.Node) { n.Index, n.IngressAddr = 1, plantest.Subnet("10.0.0.9/32").Addr() })
-	s.Heard["n1"] = s.At
+	s.Heard["n1"] = s.Now
 	r := newRunner(s, planners()...)
 	defer r.Close()
-	step(t, r, s.At)
+	step(t, r, s.Now)
 	s.Service("web", 5, func(v *cluster.Service) {
 		v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80}}}
 		v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e9}}
 	})
 	w, _ := s.Store.Watch()
 	defer w.Close()
-	step(t, r, s.At)
+	step(t, r, s.Now)
 	events, _ := w.Take()
 	placed, addrs := 0, map[string]bool{}
 	for _, e := range events {
@@ -78,7 +78,7 @@ func (*taskPlacer) Keys(*store.Snapshot, store.Event) []reconcile.Key { return [
 func (*taskPlacer) AllKeys(*store.Snapshot) []reconcile.Key           { return nil }
 
 func (f *taskPlacer) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (p reconcile.Plan) {
-	for task := range env.Waiting(snap, swarm.TaskStatePending) {
+	for task := range env.WaitingTasks(snap, swarm.TaskStatePending) {
 		f.saw = append(f.saw, task.ID)
 		c := cluster.Fork(task)
 		c.NodeID = "n1"
@@ -118,7 +118,7 @@ func TestTaskDrafts(t *testing.T) {
 			f := &taskPlacer{}
 			r := newRunner(s, taskCreator(also...), f)
 			defer r.Close()
-			step(t, r, s.At)
+			step(t, r, s.Now)
 			if !slices.Equal(f.saw, c.saw) {
 				t.Errorf("a later planner saw %q, want %q", f.saw, c.saw)
 			}

@@ -6,7 +6,7 @@
 // one snapshot, and proposes the groups. A group conflicts if a record has changed since the snapshot, in which case
 // its key is planned again. A new leader starts with every key dirty.
 //
-// Tasks that a planner creates are visible to later planners in the same round; see [Env.Waiting].
+// Tasks that a planner creates are visible to later planners in the same round; see [Env.WaitingTasks].
 package reconcile
 
 import (
@@ -39,7 +39,7 @@ type Env struct {
 	NewID func() string
 	// Observed provides the state that is not in the store.
 	Observed Observed
-	// drafts holds the tasks created earlier in this round; see Waiting.
+	// drafts holds the tasks created earlier in this round; see WaitingTasks.
 	drafts []*cluster.Task
 }
 
@@ -61,8 +61,8 @@ type Observed interface {
 	Usage(taskID string) (u cluster.Usage, ok bool)
 }
 
-// Clocks is an optional interface of an [Observed].
-type Clocks interface {
+// ClockObserver is an optional interface of an [Observed].
+type ClockObserver interface {
 	// ClockOffset returns how far the node's clock is ahead of its manager's, or 0 if the difference is negligible.
 	ClockOffset(nodeID string) time.Duration
 }

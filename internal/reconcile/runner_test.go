@@ -89,11 +89,11 @@ func TestStepPlansWhatIsDirty(t *testing.T) {
 	f := &fakePlanner{}
 	r := newRunner(s, f)
 	defer r.Close()
-	step(t, r, s.At)
+	step(t, r, s.Now)
 	putClaim(s, "a")
 	putClaim(s, "b")
 	plantest.Change(s, "a", func(c *cluster.Claim) { c.Owner = "x" })
-	if next := step(t, r, s.At); !next.IsZero() {
+	if next := step(t, r, s.Now); !next.IsZero() {
 		t.Errorf("steps again at %v", next)
 	}
 
@@ -103,7 +103,7 @@ func TestStepPlansWhatIsDirty(t *testing.T) {
 
 	r.Poke("fake", "p", "p")
 	r.Poke("other", "q")
-	step(t, r, s.At)
+	step(t, r, s.Now)
 	if got := fmt.Sprint(f.plans); got != "[old a b p]" {
 		t.Errorf("planned %s", got)
 	}
@@ -112,7 +112,7 @@ func TestStepPlansWhatIsDirty(t *testing.T) {
 func TestTimers(t *testing.T) {
 	s := plantest.New(t)
 	putClaim(s, "a")
-	at := s.At.Add(time.Minute)
+	at := s.Now.Add(time.Minute)
 	f := &fakePlanner{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
 		switch n {
 		case 1:
@@ -125,7 +125,7 @@ func TestTimers(t *testing.T) {
 	}}
 	r := newRunner(s, f)
 	defer r.Close()
-	if next := step(t, r, s.At); !next.Equal(at) {
+	if next := step(t, r, s.Now); !next.Equal(at) {
 		t.Errorf("next %v, want %v", next, at)
 	}
 
@@ -179,7 +179,7 @@ func TestConflictsAreRetriedWithBackoff(t *testing.T) {
 	}}
 	r := newRunner(s, f)
 	defer r.Close()
-	now := s.At
+	now := s.Now
 	var waits []string
 	for range 6 {
 		next := step(t, r, now)
@@ -211,8 +211,8 @@ func TestProgressAvoidsBackoff(t *testing.T) {
 	r := newRunner(s, f)
 	defer r.Close()
 	for range 5 {
-		if next := step(t, r, s.At); !next.Equal(s.At) {
-			t.Fatalf("next in %v, want now", next.Sub(s.At))
+		if next := step(t, r, s.Now); !next.Equal(s.Now) {
+			t.Fatalf("next in %v, want now", next.Sub(s.Now))
 		}
 	}
 }
@@ -231,12 +231,12 @@ func TestErrors(t *testing.T) {
 	}}
 	r := newRunner(s, f)
 	defer r.Close()
-	if next := step(t, r, s.At); !next.Equal(s.At) {
+	if next := step(t, r, s.Now); !next.Equal(s.Now) {
 		t.Error("an unknown outcome is not tried again")
 	}
 
 	p.err = nil
-	step(t, r, s.At)
+	step(t, r, s.Now)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), "done"); !ok {
 		t.Error("not done when the line was back")
 	}
@@ -247,7 +247,7 @@ func TestErrors(t *testing.T) {
 		return reconcile.Plan{Groups: []store.Group{claimGroup("more")}}
 	}
 	r.Poke("fake", "k")
-	if _, err := r.Step(t.Context(), s.At); !errors.Is(err, store.ErrNotLeader) {
+	if _, err := r.Step(t.Context(), s.Now); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("%v", err)
 	}
 }
@@ -271,7 +271,7 @@ func TestEntriesStayUnderTheLimit(t *testing.T) {
 	}}
 	r := newRunner(s, f)
 	defer r.Close()
-	step(t, r, s.At)
+	step(t, r, s.Now)
 	for i := range 300 {
 		plantest.Get[*cluster.Claim](s, fmt.Sprint("big", i))
 	}

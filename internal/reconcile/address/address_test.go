@@ -112,18 +112,18 @@ func TestAttachments(t *testing.T) {
 	var p address.Planner
 	dynamic, outside := putAttachment(s, "team", ""), putAttachment(s, "team", "10.7.0.9")
 	s.Settle(p)
-	if k := reload(s, dynamic); k.Status.State != swarm.TaskStateRunning || k.RunningAt.IsZero() || !netip.MustParsePrefix("10.7.0.128/25").Contains(k.Address("team")) {
-		t.Errorf("%+v %v", k.Status, k.Address("team"))
+	if task := reload(s, dynamic); task.Status.State != swarm.TaskStateRunning || task.RunningAt.IsZero() || !netip.MustParsePrefix("10.7.0.128/25").Contains(task.Address("team")) {
+		t.Errorf("%+v %v", task.Status, task.Address("team"))
 	}
 
-	if k := reload(s, outside); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
-		t.Errorf("an address outside of the range: %+v", k)
+	if task := reload(s, outside); task.Address("team") != netip.MustParseAddr("10.7.0.9") {
+		t.Errorf("an address outside of the range: %+v", task)
 	}
 
 	six := putAttachment(s, "team", "fd07::9")
 	s.Settle(p)
-	if k := reload(s, six); k.Address6("team") != netip.MustParseAddr("fd07::9") || !k.Address("team").IsValid() {
-		t.Errorf("an address of IPv6: %+v", k)
+	if task := reload(s, six); task.Address6("team") != netip.MustParseAddr("fd07::9") || !task.Address("team").IsValid() {
+		t.Errorf("an address of IPv6: %+v", task)
 	}
 
 	for asked, want := range map[string]string{
@@ -131,17 +131,17 @@ func TestAttachments(t *testing.T) {
 		"10.7.0.9": "Address already in use", "10.7.0.1": "Address already in use", "10.7.0.0": "no configured subnet contains IP address 10.7.0.0",
 		"10.7.0.255": "no configured subnet contains IP address 10.7.0.255", "10.8.0.1": "no configured subnet contains IP address 10.8.0.1",
 	} {
-		k := putAttachment(s, "team", asked)
+		task := putAttachment(s, "team", asked)
 		s.Settle(p)
-		if got := reload(s, k).Status; got.State != swarm.TaskStateNew || got.Err != want {
+		if got := reload(s, task).Status; got.State != swarm.TaskStateNew || got.Err != want {
 			t.Errorf("%s: %+v", asked, got)
 		}
 
-		plantest.Change(s, k.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateRemove })
+		plantest.Change(s, task.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateRemove })
 	}
 
 	// A request for an address that was just released waits without an error.
-	s.Holds["n1"] = 0
+	s.AppliedVersions["n1"] = 0
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(reload(s, outside))); return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -152,10 +152,10 @@ func TestAttachments(t *testing.T) {
 		t.Errorf("while a node holds the address: %+v", got)
 	}
 
-	s.Holds["n1"] = s.Store.Index()
+	s.AppliedVersions["n1"] = s.Store.Index()
 	s.Settle(p)
-	if k := reload(s, again); k.Address("team") != netip.MustParseAddr("10.7.0.9") {
-		t.Errorf("%+v", k)
+	if task := reload(s, again); task.Address("team") != netip.MustParseAddr("10.7.0.9") {
+		t.Errorf("%+v", task)
 	}
 }
 
@@ -176,15 +176,15 @@ func TestWhatTasksWaitFor(t *testing.T) {
 
 	s.Settle(address.Planner{})
 	waiting := 0
-	for _, k := range append(ts, a) {
-		k = reload(s, k)
-		if k.Status.State == swarm.TaskStateNew {
+	for _, task := range append(ts, a) {
+		task = reload(s, task)
+		if task.Status.State == swarm.TaskStateNew {
 			waiting++
-			if k.Status.Err != "could not find an available IP in subnet 10.0.0.0/29 of network ingress" {
-				t.Error(k.Status.Err)
+			if task.Status.Err != "could not find an available IP in subnet 10.0.0.0/29 of network ingress" {
+				t.Error(task.Status.Err)
 			}
-		} else if k.Status.Err != "" {
-			t.Errorf("an old problem stays: %s", k.Status.Err)
+		} else if task.Status.Err != "" {
+			t.Errorf("an old problem stays: %s", task.Status.Err)
 		}
 	}
 
@@ -200,31 +200,31 @@ func TestAnAddressIsReusedOnlyWhenNobodyRoutesToIt(t *testing.T) {
 	s.Node("a")
 	s.Node("b")
 	s.Node("down", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
-	k := putTask(s, "web")
+	task := putTask(s, "web")
 	var p address.Planner
 	s.Settle(p)
-	id := cluster.ClaimAddr("ing", reload(s, k).Address("ing"))
-	plantest.Change(s, k.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "a", swarm.TaskStateRunning })
+	id := cluster.ClaimAddr("ing", reload(s, task).Address("ing"))
+	plantest.Change(s, task.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "a", swarm.TaskStateRunning })
 	s.Settle(p)
 	if c := plantest.Get[*cluster.Claim](s, id); c.ReleasedAt != 0 {
 		t.Fatal("released while in use")
 	}
 
-	plantest.Change(s, k.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
+	plantest.Change(s, task.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
 	ended := s.Store.Index()
 	s.Settle(p)
 	if c := plantest.Get[*cluster.Claim](s, id); c.ReleasedAt != ended {
 		t.Fatalf("released at %d, not %d", c.ReleasedAt, ended)
 	}
 
-	s.Holds["a"] = ended
+	s.AppliedVersions["a"] = ended
 	s.Settle(p)
 	plantest.Get[*cluster.Claim](s, id) // node b may still route to it
 	if _, _, again := s.Plan(p); again.IsZero() {
 		t.Error("nobody looks again")
 	}
 
-	s.Holds["b"] = ended
+	s.AppliedVersions["b"] = ended
 	s.Settle(p)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), id); ok {
 		t.Error("the claim is still there")
@@ -267,7 +267,7 @@ func TestNodes(t *testing.T) {
 	}
 
 	for _, id := range []string{"a", "c", "d"} {
-		s.Holds[id] = s.Store.Index()
+		s.AppliedVersions[id] = s.Store.Index()
 	}
 
 	s.Settle(p)
@@ -351,30 +351,30 @@ func TestAddressesAreUnique(t *testing.T) {
 					ts = append(ts, putTask(s, "web"))
 				}
 			} else {
-				k := reload(s, ts[rapid.IntRange(0, len(ts)-1).Draw(rt, "which")])
-				if !k.Ended() {
-					plantest.Change(s, k.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "n", swarm.TaskStateFailed })
+				task := reload(s, ts[rapid.IntRange(0, len(ts)-1).Draw(rt, "which")])
+				if !task.Ended() {
+					plantest.Change(s, task.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "n", swarm.TaskStateFailed })
 				}
 			}
 
-			s.Holds["n"] = s.Store.Index() + 100
+			s.AppliedVersions["n"] = s.Store.Index() + 100
 			s.Settle(p)
 			seen := map[netip.Addr]string{plantest.Get[*cluster.Node](s, "n").IngressAddr: "n"}
 			live, waiting := 0, 0
-			for _, k := range ts {
-				k = reload(s, k)
-				a := k.Address("ing")
+			for _, task := range ts {
+				task = reload(s, task)
+				a := task.Address("ing")
 				switch {
-				case k.Ended():
+				case task.Ended():
 				case !a.IsValid():
 					waiting++
 				default:
 					live++
 					if seen[a] != "" || !subnet.Contains(a) || a == subnet.Addr() || a == subnet.Addr().Next() {
-						rt.Fatalf("task %s has %v, %q", k.ID, a, seen[a])
+						rt.Fatalf("task %s has %v, %q", task.ID, a, seen[a])
 					}
 
-					seen[a] = k.ID
+					seen[a] = task.ID
 				}
 			}
 
@@ -396,9 +396,9 @@ func BenchmarkTasks(b *testing.B) {
 			for chunk := range 60 {
 				var cs []cluster.Object
 				for i := range 1000 {
-					k := uint32(chunk*1000 + i)
+					offset := uint32(chunk*1000 + i)
 					a := base.As4()
-					v := uint32(a[2])<<8 | uint32(a[3]) + k
+					v := uint32(a[2])<<8 | uint32(a[3]) + offset
 					cs = append(cs, &cluster.Claim{
 						ID:         cluster.ClaimAddr("ing", netip.AddrFrom4([4]byte{10, 0, byte(v >> 8), byte(v)})),
 						Owner:      "x",
@@ -444,7 +444,7 @@ func TestNodesMoveToANewRoutingMesh(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s.Holds["a"] = s.Store.Index() + 100
+	s.AppliedVersions["a"] = s.Store.Index() + 100
 	s.Settle(p)
 	n := plantest.Get[*cluster.Node](s, "a")
 	snap := s.Store.Snapshot()

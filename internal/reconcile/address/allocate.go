@@ -30,7 +30,7 @@ func needsAllocation(t *cluster.Task) bool {
 func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	a := &allocator{snap: snap, publishes: map[string]bool{}, pools: map[string][]*pool{}}
-	for t := range env.Waiting(snap, swarm.TaskStateNew) {
+	for t := range env.WaitingTasks(snap, swarm.TaskStateNew) {
 		if !needsAllocation(t) {
 			continue
 		}

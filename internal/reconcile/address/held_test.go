@@ -32,13 +32,13 @@ func TestATaskIsStoppedOnlyWhenNobodySendsItConnections(t *testing.T) {
 	}
 	t.Run("both nodes let go", func(t *testing.T) {
 		s, task, stopped := begin(t)
-		s.Holds["a"], s.Holds["b"] = stopped, stopped-1
+		s.AppliedVersions["a"], s.AppliedVersions["b"] = stopped, stopped-1
 		_, _, again := s.Plan(address.Planner{})
 		if reload(s, task).Released || again.IsZero() {
 			t.Fatalf("node b still sends it connections; to be looked at again: %v", again)
 		}
 
-		s.Holds["b"] = stopped
+		s.AppliedVersions["b"] = stopped
 		s.Settle(address.Planner{})
 		if !reload(s, task).Released {
 			t.Error("still held")
@@ -46,8 +46,8 @@ func TestATaskIsStoppedOnlyWhenNobodySendsItConnections(t *testing.T) {
 	})
 	t.Run("a node does not come along", func(t *testing.T) {
 		s, task, stopped := begin(t)
-		s.Holds["a"] = stopped
-		s.At = reload(s, task).UpdatedAt.Add(4 * time.Second)
+		s.AppliedVersions["a"] = stopped
+		s.Now = reload(s, task).UpdatedAt.Add(4 * time.Second)
 		s.Settle(address.Planner{})
 		if !reload(s, task).Released {
 			t.Error("still held after the time-out")
@@ -67,12 +67,12 @@ func TestANodeThatComesBackIsWaitedFor(t *testing.T) {
 	id := cluster.ClaimAddr("ing", reload(s, task).Address("ing"))
 	plantest.Change(s, task.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
 	// The node reconnects with stale routes and is about to become ready.
-	s.Heard["back"] = s.At
+	s.Heard["back"] = s.Now
 	s.Settle(p)
-	s.Holds["a"] = s.Store.Index()
+	s.AppliedVersions["a"] = s.Store.Index()
 	s.Settle(p)
 	plantest.Get[*cluster.Claim](s, id)
-	s.Heard["back"] = s.At.Add(-time.Hour)
+	s.Heard["back"] = s.Now.Add(-time.Hour)
 	s.Settle(p)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), id); ok {
 		t.Error("a node that is gone for good keeps addresses from being used")

@@ -135,7 +135,7 @@ func TestVirtualAddresses(t *testing.T) {
 		t.Error("the address is still held")
 	}
 
-	s.Holds["n"] = s.Store.Index()
+	s.AppliedVersions["n"] = s.Store.Index()
 	s.Settle(p)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), freed); ok {
 		t.Error("the address is never free again")

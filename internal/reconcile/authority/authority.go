@@ -21,7 +21,7 @@ import (
 const (
 	// rotationTimeout is how long a rotation waits for nodes that are not ready. A node that returns later has to
 	// rejoin. Docker instead keeps trusting the old root until such a node is removed.
-	Patience = 24 * time.Hour
+	rotationTimeout = 24 * time.Hour
 	// maxListedNodes limits how many outstanding nodes are named in the plan's reason.
 	maxListedNodes = 5
 )
@@ -71,7 +71,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		return reconcile.Plan{}
 	}
 
-	timedOut := !env.Now.Before(a.Next.Began.Add(Patience))
+	timedOut := !env.Now.Before(a.Next.Began.Add(rotationTimeout))
 	var missing []string
 	abandoned := 0
 	for n := range store.List[*cluster.Node](snap) {
@@ -92,7 +92,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	if len(missing) > 0 {
 		p := reconcile.Plan{Reasons: []string{waitingReason(missing)}}
 		if !timedOut {
-			p.Again = a.Next.Began.Add(Patience)
+			p.Again = a.Next.Began.Add(rotationTimeout)
 		}
 
 		return p

@@ -31,7 +31,7 @@ func rotatingSwarm(t *testing.T, nodes map[string]swarm.NodeState, renewed ...st
 			Cert:        []byte("new"),
 			PrivateKey:  []byte("new"),
 			CrossSigned: []byte("cross"),
-			Began:       s.At,
+			Began:       s.Now,
 			Tokens:      swarm.JoinTokens{Worker: "new worker", Manager: "new manager"},
 		},
 	}
@@ -92,22 +92,22 @@ func TestPlan(t *testing.T) {
 		{"nobody", nodes, nil, 0, false, "3 nodes have no certificate of the new root yet: host-a, host-b, host-c (down)", true},
 		{"one is down", nodes, []string{"a", "b"}, 0, false, "1 nodes have no certificate of the new root yet: host-c (down)", true},
 		{"all", nodes, []string{"a", "b", "c"}, 0, true, "", false},
-		{"one is down for a day", nodes, []string{"a", "b"}, authority.Patience, true, "", false},
-		{"one is there and late", nodes, []string{"a"}, authority.Patience, false, "1 nodes have no certificate of the new root yet: host-b", false},
+		{"one is down for a day", nodes, []string{"a", "b"}, authority.RotationTimeout, true, "", false},
+		{"one is there and late", nodes, []string{"a"}, authority.RotationTimeout, false, "1 nodes have no certificate of the new root yet: host-b", false},
 		{"one that joins", map[string]swarm.NodeState{"a": unknown}, nil, 0, false, "host-a (unknown)", true},
 		{"many", map[string]swarm.NodeState{"a": ready, "b": ready, "c": ready, "d": ready, "e": ready, "f": ready, "g": ready}, nil, 0, false, "host-e and 2 more", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			s := rotatingSwarm(t, tt.nodes, tt.have...)
-			began := s.At
-			s.At = s.At.Add(tt.after)
+			began := s.Now
+			s.Now = s.Now.Add(tt.after)
 			_, reasons, again := s.Plan(authority.Planner{})
 			if rotationDone(t, s) != tt.over || strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
 				t.Errorf("over %v, reasons %q", !tt.over, reasons)
 			}
 
-			if want := began.Add(authority.Patience); again.IsZero() == tt.again || tt.again && !again.Equal(want) {
+			if want := began.Add(authority.RotationTimeout); again.IsZero() == tt.again || tt.again && !again.Equal(want) {
 				t.Errorf("looks again at %v", again)
 			}
 

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// Period is the time between evaluations, and the minimum time between changes, as in Kubernetes.
-	Period = 15 * time.Second
+	// syncPeriod is the time between evaluations, and the minimum time between changes, as in Kubernetes.
+	syncPeriod = 15 * time.Second
 	// noDataInterval is the time between evaluations while there are no measurements.
 	noDataInterval = 5 * time.Second
 	// maxSampleAge is the age above which a measurement is ignored. Agents measure every 10 seconds.
@@ -88,7 +88,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	}
 
-	plan.Again = env.Now.Add(Period)
+	plan.Again = env.Now.Add(syncPeriod)
 	current := old.Replicas()
 	if s.Scale == nil {
 		s.Scale = &cluster.ScaleStatus{Replicas: current, ChangedAt: env.Now}
@@ -100,7 +100,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		s.Scale.Decide(current, env.Now, fmt.Sprintf("the bounds are %d to %d", cfg.Min, cfg.Max))
 	}
 
-	switch want, text, ok := Wanted(snap, old, cfg, env); {
+	switch want, text, ok := recommendReplicas(snap, old, cfg, env); {
 	case !ok:
 		plan.Reasons = []string{text}
 		plan.Again = env.Now.Add(noDataInterval)
@@ -108,8 +108,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		s.Scale.Want(want, env.Now, max(cfg.UpWindow, cfg.DownWindow))
 		next, limitNote := stabilize(s.Scale, cfg, current, want, env.Now)
 		plan.Reasons = []string{text + limitNote}
-		if env.Now.Before(s.Scale.ChangedAt.Add(Period)) {
-			plan.Again = s.Scale.ChangedAt.Add(Period)
+		if env.Now.Before(s.Scale.ChangedAt.Add(syncPeriod)) {
+			plan.Again = s.Scale.ChangedAt.Add(syncPeriod)
 			break
 		}
 
@@ -168,16 +168,16 @@ func stabilize(
 	return next, limitNote
 }
 
-// Wanted returns the replica count that the service's usage calls for, within its bounds, and an explanation. ok is
+// recommendReplicas returns the replica count that the service's usage calls for, within its bounds, and an explanation. ok is
 // false if there are no usable measurements.
-func Wanted(
+func recommendReplicas(
 	snap *store.Snapshot,
 	svc *cluster.Service,
 	cfg *cluster.Autoscale,
 	env reconcile.Env,
 ) (want uint64, why string, ok bool) {
 	since := env.Observed.LeaderSince()
-	if env.Now.Before(since.Add(Period)) {
+	if env.Now.Before(since.Add(syncPeriod)) {
 		return 0, "the leader is new and waits for measurements", false
 	}
 

@@ -61,7 +61,7 @@ func (s harness) plan() {
 // measure sets the total CPU usage, in percent of one task's reservation. The last unknown tasks stay unmeasured.
 func (s harness) measure(total float64, unknown int) {
 	s.Helper()
-	clear(s.Uses)
+	clear(s.TaskUsage)
 	var run []string
 	for _, t := range s.Tasks("web") {
 		if t.WantsToRun() {
@@ -70,15 +70,15 @@ func (s harness) measure(total float64, unknown int) {
 	}
 
 	for _, id := range run[:max(0, len(run)-unknown)] {
-		s.Uses[id] = cluster.Usage{At: s.At, NanoCPUs: int64(total / float64(len(run)) * 1e6), MemoryBytes: 10 << 20}
+		s.TaskUsage[id] = cluster.Usage{At: s.Now, NanoCPUs: int64(total / float64(len(run)) * 1e6), MemoryBytes: 10 << 20}
 	}
 }
 
 // runLoad applies a constant load for d and returns the resulting replica count.
 func (s harness) runLoad(d time.Duration, total float64, unknown int) uint64 {
 	s.Helper()
-	for ; d > 0; d -= autoscale.Period {
-		s.At = s.At.Add(autoscale.Period)
+	for ; d > 0; d -= autoscale.SyncPeriod {
+		s.Now = s.Now.Add(autoscale.SyncPeriod)
 		s.measure(total, unknown)
 		s.plan()
 	}
@@ -119,11 +119,11 @@ func TestPlan(t *testing.T) {
 		{"and as on target for fewer", 4, l{"down-window": "0s"}, func(s harness) { s.runLoad(15*time.Second, 40, 2) }, 3, "cpu 10% of 50%, 2 of 4 tasks not measured: 3 wanted"},
 		{"the one that wants most counts", 2, l{"memory": "5"}, func(s harness) { s.runLoad(15*time.Second, 10, 0) }, 4, "memory 10% of 5%: 4 wanted"},
 		{"connections", 2, l{"connections": "20"}, func(s harness) {
-			s.At = s.At.Add(autoscale.Period)
+			s.Now = s.Now.Add(autoscale.SyncPeriod)
 			s.measure(100, 0)
-			for id, u := range s.Uses {
+			for id, u := range s.TaskUsage {
 				u.Connections = 45
-				s.Uses[id] = u
+				s.TaskUsage[id] = u
 			}
 
 			s.plan()
@@ -137,14 +137,14 @@ func TestPlan(t *testing.T) {
 			s.plan()
 		}, 6, "the bounds are 6 to 10"},
 		{"a new leader waits", 2, nil, func(s harness) {
-			s.At = s.At.Add(time.Hour)
-			s.Leader = s.At.Add(-time.Second)
+			s.Now = s.Now.Add(time.Hour)
+			s.LeaderStart = s.Now.Add(-time.Second)
 			s.measure(1000, 0)
 			s.plan()
 		}, 2, ""},
 		{"what is old says nothing", 2, nil, func(s harness) {
 			s.measure(1000, 0)
-			s.At = s.At.Add(time.Minute)
+			s.Now = s.Now.Add(time.Minute)
 			s.plan()
 		}, 2, ""},
 	} {
@@ -184,7 +184,7 @@ func TestAConstantLoadSettles(t *testing.T) {
 		load := float64(rapid.IntRange(0, 800).Draw(rt, "load"))
 		var was []uint64
 		for range 30 {
-			n := s.runLoad(autoscale.Period, load, 0)
+			n := s.runLoad(autoscale.SyncPeriod, load, 0)
 			if n < uint64(low) || n > uint64(high) {
 				rt.Fatalf("%d replicas, from %d to %d", n, low, high)
 			}
@@ -217,12 +217,12 @@ func TestTheWindowIsKept(t *testing.T) {
 		var wanted []point
 		before := s.replicas()
 		for range rapid.IntRange(1, 40).Draw(rt, "steps") {
-			n := s.runLoad(autoscale.Period, float64(rapid.IntRange(0, 700).Draw(rt, "load")), 0)
+			n := s.runLoad(autoscale.SyncPeriod, float64(rapid.IntRange(0, 700).Draw(rt, "load")), 0)
 			st := plantest.Get[*cluster.Service](s.Swarm, "web").Scale
-			wanted = append(wanted, point{s.At, st.Wanted[len(st.Wanted)-1].Replicas})
+			wanted = append(wanted, point{s.Now, st.Wanted[len(st.Wanted)-1].Replicas})
 			for _, p := range wanted {
-				if n < before && p.at.After(s.At.Add(-2*time.Minute)) && p.n > n {
-					rt.Fatalf("from %d to %d although %d were wanted %s before", before, n, p.n, s.At.Sub(p.at))
+				if n < before && p.at.After(s.Now.Add(-2*time.Minute)) && p.n > n {
+					rt.Fatalf("from %d to %d although %d were wanted %s before", before, n, p.n, s.Now.Sub(p.at))
 				}
 			}
 

@@ -14,7 +14,7 @@ const clockMessagePrefix = "the node's clock is "
 // clockSkewMessage returns the status message for a node with a skewed clock, or "". An existing message is kept
 // until the skew is gone, so that a drifting clock causes no writes.
 func clockSkewMessage(n *cluster.Node, o reconcile.Observed) string {
-	clocks, ok := o.(reconcile.Clocks)
+	clocks, ok := o.(reconcile.ClockObserver)
 	if !ok {
 		return ""
 	}

@@ -23,7 +23,7 @@ func (c *skewedSwarm) ClockOffset(string) time.Duration { return c.offset }
 func TestClockSkewIsReported(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
-	s.Heard["a"] = s.At
+	s.Heard["a"] = s.Now
 	c := &skewedSwarm{Swarm: s}
 	for _, tt := range []struct {
 		offset time.Duration
@@ -38,7 +38,7 @@ func TestClockSkewIsReported(t *testing.T) {
 		c.offset = tt.offset
 		for range 2 {
 			plan := liveness.Planner{}.Plan(s.Store.Snapshot(), "a", reconcile.Env{
-				Now:      s.At,
+				Now:      s.Now,
 				NewID:    s.NewID,
 				Observed: c,
 			})
@@ -52,7 +52,7 @@ func TestClockSkewIsReported(t *testing.T) {
 			t.Errorf("at %s: %+v", tt.offset, n.Status)
 		}
 
-		env := reconcile.Env{Now: s.At, NewID: s.NewID, Observed: c}
+		env := reconcile.Env{Now: s.Now, NewID: s.NewID, Observed: c}
 		if plan := (liveness.Planner{}).Plan(s.Store.Snapshot(), "a", env); len(plan.Groups) != 0 {
 			t.Errorf("at %s: planned again", tt.offset)
 		}

@@ -18,7 +18,7 @@ const (
 	// DefaultPeriod is the default heartbeat period.
 	DefaultPeriod = 2 * time.Second
 	// maxMissedHeartbeats is the number of missed heartbeats after which a node is down.
-	Missed = 3
+	maxMissedHeartbeats = 3
 	// pollInterval is how often a node that is not ready is replanned, since a heartbeat causes no store event. The
 	// heartbeat's receiver may poke the runner for a faster reaction.
 	pollInterval = 250 * time.Millisecond
@@ -63,8 +63,8 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	return keys
 }
 
-// Period returns the swarm's heartbeat period.
-func Period(s *cluster.Swarm) time.Duration {
+// heartbeatPeriod returns the swarm's heartbeat period.
+func heartbeatPeriod(s *cluster.Swarm) time.Duration {
 	if s != nil && s.Spec.Dispatcher.HeartbeatPeriod > 0 {
 		return s.Spec.Dispatcher.HeartbeatPeriod
 	}
@@ -73,7 +73,7 @@ func Period(s *cluster.Swarm) time.Duration {
 
 // Silence returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than the period,
 // which leaves time to detect maxMissedHeartbeats misses within as many periods.
-func Silence(period time.Duration) time.Duration { return Missed * period * 9 / 10 }
+func Silence(period time.Duration) time.Duration { return maxMissedHeartbeats * period * 9 / 10 }
 
 // Plan updates a node's status from its last heartbeat.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
@@ -95,7 +95,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		}
 	}
 
-	deadline := since.Add(Silence(Period(snap.Swarm())))
+	deadline := since.Add(Silence(heartbeatPeriod(snap.Swarm())))
 	departures, _ := env.Observed.(reconcile.Goodbyes)
 	switch {
 	case heard && departures != nil && departures.Gone(n.ID):

@@ -43,14 +43,14 @@ func TestPlan(t *testing.T) {
 			w.Spec.Dispatcher.HeartbeatPeriod = tt.period
 			s.Put(w)
 			s.Node("a", func(n *cluster.Node) { n.Status.State = tt.state })
-			s.At = s.At.Add(time.Hour) // the node is an hour old
-			s.Leader = time.Time{}
+			s.Now = s.Now.Add(time.Hour) // the node is an hour old
+			s.LeaderStart = time.Time{}
 			if tt.leader >= 0 {
-				s.Leader = s.At.Add(-tt.leader)
+				s.LeaderStart = s.Now.Add(-tt.leader)
 			}
 
 			if tt.heard >= 0 {
-				s.Heard["a"] = s.At.Add(-tt.heard)
+				s.Heard["a"] = s.Now.Add(-tt.heard)
 			}
 
 			s.Settle(liveness.Planner{})
@@ -60,7 +60,7 @@ func TestPlan(t *testing.T) {
 				t.Errorf("%+v", n.Status)
 			}
 
-			if got := again.Sub(s.At); got != tt.again {
+			if got := again.Sub(s.Now); got != tt.again {
 				t.Errorf("looks again in %v, want %v", got, tt.again)
 			}
 		})
@@ -70,7 +70,7 @@ func TestPlan(t *testing.T) {
 func TestANodeThatJoinsHasItsTime(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a", func(n *cluster.Node) { n.Status.State = swarm.NodeStateUnknown })
-	s.At = time.Now().Add(time.Second)
+	s.Now = time.Now().Add(time.Second)
 	s.Settle(liveness.Planner{})
 	if n := plantest.Get[*cluster.Node](s, "a"); n.Status.State != swarm.NodeStateUnknown {
 		t.Errorf("a node that joined a second ago is %s", n.Status.State)
@@ -85,8 +85,8 @@ func (departedSwarm) Gone(string) bool { return true }
 func TestANodeThatSaidGoodbyeIsDownAtOnce(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
-	s.Heard["a"] = s.At
-	env := reconcile.Env{Now: s.At, NewID: s.NewID, Observed: departedSwarm{s}}
+	s.Heard["a"] = s.Now
+	env := reconcile.Env{Now: s.Now, NewID: s.NewID, Observed: departedSwarm{s}}
 	plan := liveness.Planner{}.Plan(s.Store.Snapshot(), "a", env)
 	if _, errs, err := s.Store.Propose(t.Context(), plan.Groups); err != nil || len(errs) != 1 || errs[0] != nil {
 		t.Fatal(errs, err)

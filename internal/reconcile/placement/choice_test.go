@@ -23,7 +23,7 @@ func (pl *placer) better(a, b *candidate) bool {
 }
 
 // However several placers interleave, each picks the node that a full scan would pick.
-func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
+func TestRankingMatchesFullScan(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)
 		names := []string{"a", "b", "c"}
@@ -51,7 +51,7 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 			task := newTask(rapid.SampledFrom(names).Draw(rt, "service"))
 			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // may not exist
 			task.Status.State = rapid.SampledFrom([]swarm.TaskState{"running", "assigned", "failed"}).Draw(rt, "state")
-			task.Status.Timestamp = s.At
+			task.Status.Timestamp = s.Now
 			s.Put(task)
 		}
 
@@ -68,7 +68,7 @@ func TestChoiceIsTheBestOfAllNodes(t *testing.T) {
 				}
 			}
 
-			placers = append(placers, b.newPlacer(task, s.At))
+			placers = append(placers, b.newPlacer(task, s.Now))
 		}
 
 		for range rapid.IntRange(1, 20).Draw(rt, "placements") {

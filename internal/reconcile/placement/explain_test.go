@@ -95,13 +95,13 @@ func TestExplain(t *testing.T) {
 	putTask(s, "web", onNode("many", "running"))
 	for range 5 {
 		putTask(s, "web", onNode("failing", "failed"), func(t *cluster.Task) {
-			t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.At, "task: non-zero exit (3)"
+			t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.Now, "task: non-zero exit (3)"
 			t.Status.ContainerStatus = &swarm.ContainerStatus{ExitCode: 3}
 		})
 	}
 
 	putTask(s, "web", onNode("second", "rejected"), func(t *cluster.Task) {
-		t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.At.Add(-time.Hour), "No such image: x"
+		t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.Now.Add(-time.Hour), "No such image: x"
 	})
 	putTask(s, "web", constraint("node.labels.zone==nowhere"))
 	putTask(s, "web", func(t *cluster.Task) { t.Status.State = swarm.TaskStateNew })
@@ -127,7 +127,7 @@ func TestExplain(t *testing.T) {
 		"5 failed on host-failing: task: non-zero exit (3) (3)",
 		"1 rejected on host-second: No such image: x (0)",
 	}
-	if diff := cmp.Diff(want, explanationLines(placement.Explain(s.Store.Snapshot(), svc, s.At))); diff != "" {
+	if diff := cmp.Diff(want, explanationLines(placement.Explain(s.Store.Snapshot(), svc, s.Now))); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -152,7 +152,7 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e9}}
 		})
 		for range 10 {
-			e := placement.Explain(s.Store.Snapshot(), svc, s.At)
+			e := placement.Explain(s.Store.Snapshot(), svc, s.Now)
 			task := putTask(s, "web", func(t *cluster.Task) { t.Spec = svc.Spec.TaskTemplate })
 			s.Settle(placement.Planner{})
 			first, got := e.Nodes[0], nodeOf(s, task)

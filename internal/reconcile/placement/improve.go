@@ -16,14 +16,14 @@ type Move struct {
 	To   *cluster.Node
 }
 
-// Improve returns up to limit moves that spread a service more evenly, best first. The tasks must be running and
+// SuggestMoves returns up to limit moves that spread a service more evenly, best first. The tasks must be running and
 // share one spec.
 //
 // A task moves only to where [Planner] would place its replacement while it is marked [cluster.Task.Moving], and only
 // if that node or its spread group has fewer of the service's tasks even without counting the task itself. Each move
 // thus lowers the sum of squared counts at the outermost level that it changes, so rebalancing terminates and no task
 // moves back.
-func Improve(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Time) []Move {
+func SuggestMoves(snap *store.Snapshot, tasks []*cluster.Task, limit int, now time.Time) []Move {
 	if len(tasks) == 0 || limit <= 0 {
 		return nil
 	}

@@ -5,7 +5,7 @@
 // own placements, so no node is overcommitted. It never moves an assigned task, and uses only replicated state.
 //
 // A nodeSet tracks free capacity. For each set of similar tasks, a placer applies the filters and takes the best
-// remaining node from a ranking. [Explain] and [Improve] reuse them.
+// remaining node from a ranking. [Explain] and [SuggestMoves] reuse them.
 package placement
 
 import (
@@ -87,7 +87,7 @@ func isPlaced(t *cluster.Task) bool {
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
 	var tasks []*cluster.Task
 	stored := 0 // stored tasks come first; this round's new tasks follow, already in creation order
-	for t := range env.Waiting(snap, swarm.TaskStatePending) {
+	for t := range env.WaitingTasks(snap, swarm.TaskStatePending) {
 		if !isPending(t) {
 			continue
 		}

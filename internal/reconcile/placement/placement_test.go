@@ -69,8 +69,8 @@ func nodeOf(s *plantest.Swarm, t *cluster.Task) string {
 }
 
 func TestFilters(t *testing.T) {
-	label := func(k, v string) func(*cluster.Node) {
-		return func(n *cluster.Node) { n.Spec.Labels = map[string]string{k: v} }
+	label := func(key, v string) func(*cluster.Node) {
+		return func(n *cluster.Node) { n.Spec.Labels = map[string]string{key: v} }
 	}
 	state := func(st swarm.NodeState, av swarm.NodeAvailability) func(*cluster.Node) {
 		return func(n *cluster.Node) { n.Status.State, n.Spec.Availability = st, av }
@@ -201,7 +201,7 @@ func TestFilters(t *testing.T) {
 			s.Node("a")
 			s.Node("b")
 			for range 5 {
-				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) { t.DesiredState = "shutdown"; t.Status.Timestamp = s.At })
+				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) { t.DesiredState = "shutdown"; t.Status.Timestamp = s.Now })
 			}
 
 			putTask(s, "web", onNode("b", "running"))
@@ -212,7 +212,7 @@ func TestFilters(t *testing.T) {
 			for range 5 {
 				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) {
 					t.DesiredState = "shutdown"
-					t.Status.Timestamp = s.At.Add(-6 * time.Minute)
+					t.Status.Timestamp = s.Now.Add(-6 * time.Minute)
 				})
 			}
 
@@ -223,9 +223,9 @@ func TestFilters(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s := plantest.New(t)
 			tt.nodes(s)
-			k := putTask(s, "web", tt.change)
+			task := putTask(s, "web", tt.change)
 			s.Settle(placement.Planner{})
-			got := plantest.Get[*cluster.Task](s, k.ID)
+			got := plantest.Get[*cluster.Task](s, task.ID)
 			if got.NodeID != tt.node || got.Status.Err != tt.err {
 				t.Errorf("on node %q, %q; want %q, %q", got.NodeID, got.Status.Err, tt.node, tt.err)
 			}
@@ -260,9 +260,9 @@ func TestGlobalTasks(t *testing.T) {
 			s.Node("b")
 			s.Node("c")
 			putTask(s, "other", tt.other)
-			k := putTask(s, "web", global("a"), reserve(2e9, 0), constraint("node.role==worker"))
+			task := putTask(s, "web", global("a"), reserve(2e9, 0), constraint("node.role==worker"))
 			s.Settle(placement.Planner{})
-			got := plantest.Get[*cluster.Task](s, k.ID)
+			got := plantest.Get[*cluster.Task](s, task.ID)
 			if got.NodeID != "a" || got.Status.Err != tt.err {
 				t.Errorf("on node %q, %q; want %q", got.NodeID, got.Status.Err, tt.err)
 			}
@@ -300,10 +300,10 @@ func TestGenericResources(t *testing.T) {
 	full, none := putTask(s, "web", want("ssd", 2)), putTask(s, "web", want("tpu", 1))
 	third := putTask(s, "api", want("gpu", 1))
 	s.Settle(p)
-	show := func(k *cluster.Task) string {
-		k = plantest.Get[*cluster.Task](s, k.ID)
-		out := k.NodeID + k.Status.Err
-		for _, r := range k.GenericResources {
+	show := func(task *cluster.Task) string {
+		task = plantest.Get[*cluster.Task](s, task.ID)
+		out := task.NodeID + task.Status.Err
+		for _, r := range task.GenericResources {
 			if r.NamedResourceSpec != nil {
 				out += " " + r.NamedResourceSpec.Value
 			} else {
@@ -346,8 +346,8 @@ func TestSpreadOverLabels(t *testing.T) {
 	}
 
 	s.Settle(placement.Planner{})
-	for _, k := range ts {
-		if nodeOf(s, k) == "n3" {
+	for _, task := range ts {
+		if nodeOf(s, task) == "n3" {
 			inB++
 		}
 	}
@@ -361,9 +361,9 @@ func TestSpreadOverLabels(t *testing.T) {
 func TestNestedSpread(t *testing.T) {
 	s := plantest.New(t)
 	for _, n := range []struct{ id, zone, rack string }{{"n1", "a", "1"}, {"n2", "a", "1"}, {"n3", "a", "2"}, {"n4", "b", "1"}, {"n5", "", ""}} {
-		s.Node(n.id, func(k *cluster.Node) {
-			k.Spec.Labels = map[string]string{"zone": n.zone}
-			k.Description.Engine.Labels = map[string]string{"rack": n.rack}
+		s.Node(n.id, func(node *cluster.Node) {
+			node.Spec.Labels = map[string]string{"zone": n.zone}
+			node.Description.Engine.Labels = map[string]string{"rack": n.rack}
 		})
 	}
 
@@ -378,8 +378,8 @@ func TestNestedSpread(t *testing.T) {
 	}
 
 	s.Settle(placement.Planner{})
-	for _, k := range ts {
-		per[nodeOf(s, k)]++
+	for _, task := range ts {
+		per[nodeOf(s, task)]++
 	}
 
 	// Four tasks per zone, with the unlabeled node as its own zone. Zone a has two per rack, and its rack 1 one per
@@ -393,7 +393,7 @@ func TestNestedSpread(t *testing.T) {
 func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a", func(n *cluster.Node) { n.DiskFull = 91 })
-	k := putTask(s, "web")
+	task := putTask(s, "web")
 	var p placement.Planner
 	s.Settle(p)
 	w, _ := s.Store.Watch()
@@ -404,7 +404,7 @@ func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	}
 
 	s.Settle(p)
-	if nodeOf(s, k) != "a" {
+	if nodeOf(s, task) != "a" {
 		t.Error("not placed when there was room")
 	}
 }
@@ -413,10 +413,10 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("a")
 	full := putTask(s, "other", onNode("a", "running"), reserve(4e9, 0))
-	k := putTask(s, "web", reserve(1e9, 0))
+	task := putTask(s, "web", reserve(1e9, 0))
 	var p placement.Planner
 	s.Settle(p)
-	if nodeOf(s, k) != "" {
+	if nodeOf(s, task) != "" {
 		t.Fatal("placed without room")
 	}
 
@@ -429,7 +429,7 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	}
 
 	s.Settle(p)
-	if nodeOf(s, k) != "a" || plantest.Get[*cluster.Task](s, k.ID).Status.Err != "" {
+	if nodeOf(s, task) != "a" || plantest.Get[*cluster.Task](s, task.ID).Status.Err != "" {
 		t.Error("not placed when there was room")
 	}
 }
@@ -447,8 +447,8 @@ func TestHostPortsInOnePlan(t *testing.T) {
 
 	s.Settle(p)
 	per := map[string][]string{}
-	for _, k := range ts {
-		per[nodeOf(s, k)] = append(per[nodeOf(s, k)], k.ID)
+	for _, task := range ts {
+		per[nodeOf(s, task)] = append(per[nodeOf(s, task)], task.ID)
 	}
 
 	if len(per["a"]) != 1 || len(per["b"]) != 1 || len(per[""]) != 1 {
@@ -483,8 +483,8 @@ func TestRoomIsKept(t *testing.T) {
 		s.Settle(placement.Planner{})
 		per := map[string]int64{}
 		left := 0
-		for _, k := range ts {
-			if n := nodeOf(s, k); n != "" {
+		for _, task := range ts {
+			if n := nodeOf(s, task); n != "" {
 				per[n]++
 			} else {
 				left++

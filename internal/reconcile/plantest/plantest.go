@@ -20,26 +20,26 @@ import (
 type Swarm struct {
 	testing.TB
 	Store *store.Store
-	// At is the current swarm time.
-	At     time.Time
-	Heard  map[string]time.Time     // last heartbeat, by node ID
-	Leader time.Time                // start of the leader's term
-	Holds  map[string]uint64        // applied network version, by node ID
-	Uses   map[string]cluster.Usage // resource usage, by task ID
-	ids    int
+	// Now is the current swarm time.
+	Now             time.Time
+	Heard           map[string]time.Time     // last heartbeat, by node ID
+	LeaderStart     time.Time                // start of the leader's term
+	AppliedVersions map[string]uint64        // applied network version, by node ID
+	TaskUsage       map[string]cluster.Usage // resource usage, by task ID
+	ids             int
 }
 
 // New returns an empty swarm.
 func New(t testing.TB) *Swarm {
 	s := &Swarm{
-		TB:    t,
-		Store: store.New(),
-		At:    time.Now(),
-		Heard: map[string]time.Time{},
-		Holds: map[string]uint64{},
-		Uses:  map[string]cluster.Usage{},
+		TB:              t,
+		Store:           store.New(),
+		Now:             time.Now(),
+		Heard:           map[string]time.Time{},
+		AppliedVersions: map[string]uint64{},
+		TaskUsage:       map[string]cluster.Usage{},
 	}
-	s.Leader = s.At.Add(-time.Hour)
+	s.LeaderStart = s.Now.Add(-time.Hour)
 	store.NewLocal(s.Store)
 	return s
 }
@@ -57,20 +57,20 @@ func (s *Swarm) LastHeard(id string) (time.Time, bool) {
 }
 
 // LeaderSince implements [reconcile.Observed].
-func (s *Swarm) LeaderSince() time.Time { return s.Leader }
+func (s *Swarm) LeaderSince() time.Time { return s.LeaderStart }
 
 // Applied implements [reconcile.Observed].
-func (s *Swarm) Applied(id string) uint64 { return s.Holds[id] }
+func (s *Swarm) Applied(id string) uint64 { return s.AppliedVersions[id] }
 
 // Usage implements [reconcile.Observed].
 func (s *Swarm) Usage(id string) (cluster.Usage, bool) {
-	u, ok := s.Uses[id]
+	u, ok := s.TaskUsage[id]
 	return u, ok
 }
 
 // Env returns the environment to pass to a planner.
 func (s *Swarm) Env() reconcile.Env {
-	return reconcile.Env{Now: s.At, NewID: s.NewID, Observed: s}
+	return reconcile.Env{Now: s.Now, NewID: s.NewID, Observed: s}
 }
 
 // Put creates or updates records.

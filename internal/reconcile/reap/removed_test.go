@@ -36,7 +36,7 @@ func TestAMarkStaysAsLongAsACertificateOfTheRemovedNodeMayBeValid(t *testing.T) 
 			w.Spec.CAConfig.NodeCertExpiry = c.expiry
 			s.Put(w)
 			s.Put(&cluster.Claim{ID: cluster.ClaimRemoved("n1"), Owner: "n1"})
-			s.At = s.At.Add(c.after)
+			s.Now = s.Now.Add(c.after)
 			s.Settle(reap.Planner{})
 			if _, stays := store.Get[*cluster.Claim](s.Store.Snapshot(), cluster.ClaimRemoved("n1")); stays != c.stays {
 				t.Errorf("it stays: %v", stays)

@@ -92,7 +92,7 @@ func TestOlderVersions(t *testing.T) {
 
 	// A new reference cancels the deletion.
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = &swarm.ServiceSpec{TaskTemplate: with("old")} })
-	s.At = s.At.Add(2 * time.Minute)
+	s.Now = s.Now.Add(2 * time.Minute)
 	s.Settle(reap.Planner{})
 	if !plantest.Get[*cluster.Secret](s, "old").UnusedAt.IsZero() {
 		t.Error("it counts as unused")
@@ -100,7 +100,7 @@ func TestOlderVersions(t *testing.T) {
 
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = nil })
 	s.Settle(reap.Planner{})
-	s.At = s.At.Add(2 * time.Minute)
+	s.Now = s.Now.Add(2 * time.Minute)
 	if survives(store.Event{
 		Kind: cluster.KindConfig,
 		ID:   "rev",

@@ -104,7 +104,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	}
 
-	moves := placement.Improve(snap, running, limit, env.Now)
+	moves := placement.SuggestMoves(snap, running, limit, env.Now)
 	for _, m := range moves {
 		t := cluster.Fork(m.Task)
 		t.Moving = true

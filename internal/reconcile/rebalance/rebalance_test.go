@@ -66,15 +66,15 @@ func (w *world) step() bool {
 		}
 	}
 
-	w.At = w.At.Add(time.Second)
+	w.Now = w.Now.Add(time.Second)
 	return w.Store.Index() != before
 }
 
 func (w *world) setState(t *cluster.Task, s swarm.TaskState) {
 	plantest.Change(w.Swarm, t.ID, func(t *cluster.Task) {
 		st := t.Status
-		st.State, st.Timestamp = s, w.At
-		t.SetStatus(st, w.At)
+		st.State, st.Timestamp = s, w.Now
+		t.SetStatus(st, w.Now)
 	})
 }
 
@@ -123,7 +123,7 @@ func (w *world) spread() map[string]int {
 
 func (w *world) nodes() map[string]bool {
 	out := map[string]bool{}
-	e := placement.Explain(w.Store.Snapshot(), plantest.Get[*cluster.Service](w.Swarm, "web"), w.At)
+	e := placement.Explain(w.Store.Snapshot(), plantest.Get[*cluster.Service](w.Swarm, "web"), w.Now)
 	for _, n := range e.Nodes {
 		out[n.ID] = n.Filter == ""
 	}

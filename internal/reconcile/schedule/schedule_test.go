@@ -40,7 +40,7 @@ type harness struct{ *plantest.Swarm }
 
 func newHarness(t testing.TB, total uint64, labels ...string) harness {
 	s := harness{plantest.New(t)}
-	s.At = midnight
+	s.Now = midnight
 	s.Node("n1")
 	s.Service("web", 0, scheduled(total, labels...))
 	s.plan()
@@ -55,7 +55,7 @@ func (s harness) plan() {
 // advance moves the clock forward and plans.
 func (s harness) advance(minutes float64) {
 	s.Helper()
-	s.At = s.At.Add(time.Duration(minutes * float64(time.Minute)))
+	s.Now = s.Now.Add(time.Duration(minutes * float64(time.Minute)))
 	s.plan()
 }
 
@@ -81,7 +81,7 @@ func (s harness) runManually() {
 	s.Helper()
 	s.edit(func(v *cluster.Service) {
 		v.JobStatus.JobIteration.Index++
-		v.JobStatus.LastExecution = s.At
+		v.JobStatus.LastExecution = s.Now
 	})
 }
 
@@ -314,8 +314,8 @@ func TestRuns(t *testing.T) {
 				rt.Fatalf("%d runs are kept", len(svc.Schedule.Runs))
 			}
 
-			if n := svc.Schedule.Next; !n.After(s.At) {
-				rt.Fatalf("the next time is %s, now it is %s", n, s.At)
+			if n := svc.Schedule.Next; !n.After(s.Now) {
+				rt.Fatalf("the next time is %s, now it is %s", n, s.Now)
 			}
 		}
 	})

@@ -25,7 +25,7 @@ func setStateOnNode(s *plantest.Swarm, node string, state swarm.TaskState) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
 		if t.NodeID == node && t.WantsToRun() && !t.Ended() {
-			plantest.Change(s, t.ID, func(t *cluster.Task) { st := t.Status; st.State = state; t.SetStatus(st, s.At) })
+			plantest.Change(s, t.ID, func(t *cluster.Task) { st := t.Status; st.State = state; t.SetStatus(st, s.Now) })
 		}
 	}
 }
@@ -35,7 +35,7 @@ func finishShutdowns(s *plantest.Swarm) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
 		if !t.WantsToRun() && !t.Ended() {
-			plantest.Change(s, t.ID, func(t *cluster.Task) { st := t.Status; st.State = swarm.TaskStateShutdown; t.SetStatus(st, s.At) })
+			plantest.Change(s, t.ID, func(t *cluster.Task) { st := t.Status; st.State = swarm.TaskStateShutdown; t.SetStatus(st, s.Now) })
 		}
 	}
 }
@@ -355,7 +355,7 @@ func TestNodesHaveOneTask(t *testing.T) {
 				zone := rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "zone")
 				plantest.Change(s, node, func(n *cluster.Node) { n.Spec.Labels = map[string]string{"zone": zone} })
 			case k == 3:
-				s.At = s.At.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
+				s.Now = s.Now.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
 			case len(ts) > 0:
 				task := rapid.SampledFrom(ts).Draw(rt, "task")
 				if task.Ended() {

@@ -83,7 +83,7 @@ func TestPlanJob(t *testing.T) {
 			begin(s, job(3, 1), onFailure)
 			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 			s.Plan(p)
-			s.At = s.At.Add(5 * time.Second)
+			s.Now = s.Now.Add(5 * time.Second)
 		}, []string{"0 failed/shutdown n1", "0 pending/complete attempt 1"}},
 		{"condition any is for failures too, as a job ends", func(s *plantest.Swarm) {
 			begin(s, job(1, 1), withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "any" }))
@@ -134,7 +134,7 @@ func TestPlanJob(t *testing.T) {
 			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			rerun(s)
 			s.Settle(p)
-			s.At = s.At.Add(61 * time.Second)
+			s.Now = s.Now.Add(61 * time.Second)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 pending/complete", "1 running/shutdown n2"}},
 		{"run again with fewer", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
@@ -143,14 +143,14 @@ func TestPlanJob(t *testing.T) {
 			rerun(s, job(1, 1))
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 complete/remove n2"}},
 		{"global: once on every node", func(s *plantest.Swarm) {
-			s.Service("web", 0, globalJob(s.At.Add(time.Hour)))
+			s.Service("web", 0, globalJob(s.Now.Add(time.Hour)))
 			s.Plan(p)
 			setStateOnNode(s, "n1", swarm.TaskStateComplete)
 			setStateOnNode(s, "n2", swarm.TaskStateRunning)
 		}, []string{"0 complete/complete n1", "0 running/complete n2"}},
-		{"global: not on nodes that came later", func(s *plantest.Swarm) { s.Service("web", 0, globalJob(s.At.Add(-time.Hour))) }, nil},
+		{"global: not on nodes that came later", func(s *plantest.Swarm) { s.Service("web", 0, globalJob(s.Now.Add(-time.Hour))) }, nil},
 		{"global: on a node that was drained when it is back", func(s *plantest.Swarm) {
-			s.Service("web", 0, globalJob(s.At.Add(time.Hour)))
+			s.Service("web", 0, globalJob(s.Now.Add(time.Hour)))
 			s.Plan(p)
 			setStateOnNode(s, "n1", swarm.TaskStateComplete)
 			setStateOnNode(s, "n2", swarm.TaskStateRunning)
@@ -164,7 +164,7 @@ func TestPlanJob(t *testing.T) {
 			}
 		}, []string{"0 complete/complete n1", "0 pending/complete n2", "0 shutdown/shutdown n2"}},
 		{"global: run again", func(s *plantest.Swarm) {
-			s.Service("web", 0, globalJob(s.At.Add(time.Hour)))
+			s.Service("web", 0, globalJob(s.Now.Add(time.Hour)))
 			s.Plan(p)
 			setStateOnNode(s, "n1", swarm.TaskStateComplete)
 			setStateOnNode(s, "n2", swarm.TaskStateRunning)
@@ -246,7 +246,7 @@ func TestAJobEnds(t *testing.T) {
 				st := rapid.SampledFrom([]swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}).Draw(rt, "state")
 				plantest.Change(s, rapid.SampledFrom(nodes).Draw(rt, "node"), func(n *cluster.Node) { n.Status.State = st })
 			case k == 2:
-				s.At = s.At.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
+				s.Now = s.Now.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
 			case len(live) > 0:
 				step(rapid.SampledFrom(live).Draw(rt, "task"),
 					rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete"}).Draw(rt, "becomes"))
@@ -271,7 +271,7 @@ func TestAJobEnds(t *testing.T) {
 				}
 			}
 
-			s.At = s.At.Add(5 * time.Second)
+			s.Now = s.Now.Add(5 * time.Second)
 			check()
 		}
 

@@ -26,7 +26,7 @@ func (r *rollout) tick(badImage string) {
 	r.Helper()
 	r.runAgents(badImage)
 	time.Sleep(time.Second)
-	r.At = time.Now()
+	r.Now = time.Now()
 	r.settle()
 }
 

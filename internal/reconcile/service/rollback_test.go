@@ -18,7 +18,7 @@ import (
 func (r *rollout) rollBack() {
 	r.Helper()
 	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
-		now, prev := r.At, v.Clone().(*cluster.Service).Spec
+		now, prev := r.Now, v.Clone().(*cluster.Service).Spec
 		v.Spec, v.PreviousSpec = *v.PreviousSpec, &prev
 		v.UpdateStatus = &swarm.UpdateStatus{
 			State:     swarm.UpdateStateRollbackStarted,

@@ -135,11 +135,11 @@ func TestPlan(t *testing.T) {
 			runOnNodes(s, "web", "n1")
 			setStateInSlot(s, "web", 1, swarm.TaskStateComplete)
 			_, _, again := s.Plan(p)
-			if want := s.At.Add(5 * time.Second); !again.Equal(want) {
+			if want := s.Now.Add(5 * time.Second); !again.Equal(want) {
 				s.Errorf("looks again at %v, not %v", again, want)
 			}
 
-			s.At = again
+			s.Now = again
 		}, []string{"1 complete/shutdown n1", "1 pending/running attempt 1"}},
 		{"one that ends before its delay is over is not replaced until then", func(s *plantest.Swarm) {
 			s.Service("web", 1)
@@ -156,7 +156,7 @@ func TestPlan(t *testing.T) {
 				s.Errorf("%d tasks before the delay is over, not 2", n)
 			}
 
-			s.At = starts
+			s.Now = starts
 		}, []string{"1 failed/shutdown n1", "1 pending/ready attempt 2", "1 rejected/shutdown attempt 1"}},
 		{"without a delay at once", func(s *plantest.Swarm) {
 			s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) { d := time.Duration(0); r.Delay = &d }))
@@ -228,7 +228,7 @@ func TestPlan(t *testing.T) {
 			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 			s.Plan(p)
-			s.At = s.At.Add(61 * time.Second)
+			s.Now = s.Now.Add(61 * time.Second)
 		}, []string{"1 pending/running", "1 running/shutdown n1"}},
 		{"node paused: nothing", func(s *plantest.Swarm) {
 			s.Service("web", 1)
@@ -276,8 +276,8 @@ func TestTaskEventsThatReplan(t *testing.T) {
 	}{
 		"a node":    {func(t *cluster.Task) { t.NodeID, t.Status.State = "n1", swarm.TaskStateAssigned }, false},
 		"addresses": {func(t *cluster.Task) { t.NetworksAttachments = make([]swarm.NetworkAttachment, 1) }, false},
-		"running":   {func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.At) }, false},
-		"its end":   {func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed}, s.At) }, true},
+		"running":   {func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Now) }, false},
+		"its end":   {func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed}, s.Now) }, true},
 		"a move":    {func(t *cluster.Task) { t.Moving = true }, true},
 		"a stop":    {func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown }, true},
 	} {
@@ -302,7 +302,7 @@ func TestANewTask(t *testing.T) {
 	s.Plan(service.Planner{})
 	v, task := plantest.Get[*cluster.Service](s, "web"), s.Tasks("web")[0]
 	if task.ServiceName != "web" || task.SpecVersion != v.Version.Index || task.Labels["a"] != "b" ||
-		task.Spec.ContainerSpec.Image != "hello:1" || task.Status.Message != "pending task scheduling" || !task.Status.Timestamp.Equal(s.At) {
+		task.Spec.ContainerSpec.Image != "hello:1" || task.Status.Message != "pending task scheduling" || !task.Status.Timestamp.Equal(s.Now) {
 		t.Errorf("%+v", task)
 	}
 
@@ -361,7 +361,7 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 		s.Plan(p)
 		runOnNodes(s, "calm", "n1")
 		setStateInSlot(s, "calm", 1, swarm.TaskStateFailed)
-		s.At = s.At.Add(2 * time.Minute)
+		s.Now = s.Now.Add(2 * time.Minute)
 	}
 
 	s.Plan(p)
@@ -391,7 +391,7 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 				st := rapid.SampledFrom([]swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}).Draw(rt, "state")
 				plantest.Change(s, rapid.SampledFrom(nodes).Draw(rt, "node"), func(n *cluster.Node) { n.Status.State = st })
 			case k == 2:
-				s.At = s.At.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
+				s.Now = s.Now.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
 			case len(ts) > 0:
 				task := rapid.SampledFrom(ts).Draw(rt, "task")
 				if task.Ended() {

@@ -94,7 +94,7 @@ func (r *rollout) setState(t *cluster.Task, to swarm.TaskState) {
 
 		st := t.Status
 		st.State = to
-		t.SetStatus(st, r.At)
+		t.SetStatus(st, r.Now)
 	})
 }
 
@@ -102,7 +102,7 @@ func (r *rollout) setState(t *cluster.Task, to swarm.TaskState) {
 func (r *rollout) step(badImage string) {
 	r.Helper()
 	r.runAgents(badImage)
-	r.At = r.At.Add(time.Second)
+	r.Now = r.Now.Add(time.Second)
 	r.settle()
 }
 
@@ -298,7 +298,7 @@ func TestMonitorPeriod(t *testing.T) {
 
 			for _, task := range r.Tasks("web") {
 				if task.Spec.ContainerSpec.Image == "hello:2" && !task.Ended() {
-					r.At = task.RunningAt.Add(ran)
+					r.Now = task.RunningAt.Add(ran)
 					r.setState(task, swarm.TaskStateFailed)
 				}
 			}

@@ -1,0 +1,3 @@
+package authority
+
+const RotationTimeout = rotationTimeout

@@ -1,0 +1,3 @@
+package autoscale
+
+const SyncPeriod = syncPeriod
