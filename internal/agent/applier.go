@@ -138,3 +138,34 @@ func (n *networkApplier) apply(ctx context.Context, d network.Desired) error {
 	defer cancel()
 	return n.net.Apply(ctx, d)
 }
+
+// desiredState returns the latest desired network state.
+func (n *networkApplier) desiredState() network.Desired {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.desired
+}
+
+// avoidNodes sets the nodes whose tasks get no new connections. It reports whether the set changed.
+func (n *networkApplier) avoidNodes(unreachable map[string]bool) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	same := len(unreachable) == len(n.unreachable)
+	for node := range unreachable {
+		same = same && n.unreachable[node]
+	}
+
+	if same {
+		return false
+	}
+
+	n.unreachable = unreachable
+	n.dirty = true
+	select {
+	case n.wake <- struct{}{}:
+	default:
+	}
+
+	return true
+}

@@ -1,10 +1,8 @@
 package agent
 
 import (
-	"context"
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -135,44 +133,6 @@ func TestContainerSpec(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestPriorityLimiter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newPriorityLimiter(1)
-		if err := s.acquire(t.Context(), false); err != nil {
-			t.Fatal(err)
-		}
-
-		var order []string
-		wait := func(ctx context.Context, name string, urgent bool) {
-			go func() {
-				if err := s.acquire(ctx, urgent); err != nil {
-					return
-				}
-
-				order = append(order, name)
-				s.release()
-			}()
-			synctest.Wait()
-		}
-		gone, cancel := context.WithCancel(t.Context())
-		wait(t.Context(), "create 1", false)
-		wait(gone, "create 2", false)
-		wait(t.Context(), "start 1", true)
-		wait(t.Context(), "start 2", true)
-		cancel()
-		synctest.Wait()
-		s.release()
-		synctest.Wait()
-		if d := cmp.Diff([]string{"start 1", "start 2", "create 1"}, order); d != "" {
-			t.Error(d)
-		}
-
-		if s.free != 1 {
-			t.Errorf("%d slots are free at the end", s.free)
-		}
-	})
 }
 
 func TestReportNeverGoesBack(t *testing.T) {

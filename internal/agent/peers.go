@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/network"
 )
 
 const (
@@ -98,35 +97,4 @@ func (a *Agent) probePeers(ctx context.Context, targets map[string]netip.AddrPor
 	}
 
 	_ = probes.Wait() // the probes never return an error
-}
-
-// desiredState returns the latest desired network state.
-func (n *networkApplier) desiredState() network.Desired {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.desired
-}
-
-// avoidNodes sets the nodes whose tasks get no new connections. It reports whether the set changed.
-func (n *networkApplier) avoidNodes(unreachable map[string]bool) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-
-	same := len(unreachable) == len(n.unreachable)
-	for node := range unreachable {
-		same = same && n.unreachable[node]
-	}
-
-	if same {
-		return false
-	}
-
-	n.unreachable = unreachable
-	n.dirty = true
-	select {
-	case n.wake <- struct{}{}:
-	default:
-	}
-
-	return true
 }

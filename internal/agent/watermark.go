@@ -1,12 +1,14 @@
 package agent
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // watermark is the newest epoch and version that the agent has seen. It is persisted so that the agent rejects frames
@@ -60,6 +62,37 @@ func saveWatermark(dir string, mark watermark, durable bool) error {
 	if err != nil {
 		os.Remove(f.Name())
 		return fmt.Errorf("writing what the agent has seen: %w", err)
+	}
+
+	return nil
+}
+
+// persistWatermark saves the watermark once a second if it has changed, and a last time when ctx is done.
+func (a *Agent) persistWatermark(ctx context.Context) error {
+	var saved watermark
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+
+	for done := false; !done; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			done = true
+		}
+
+		a.mu.Lock()
+		current := a.watermark
+		a.mu.Unlock()
+		if current == saved {
+			continue
+		}
+
+		if err := saveWatermark(a.cfg.StateDir, current, current.Epoch != saved.Epoch); err != nil {
+			a.log.Warn("cannot keep what the agent has seen", "error", err)
+			continue
+		}
+
+		saved = current
 	}
 
 	return nil

@@ -1,0 +1,200 @@
+package address
+
+import (
+	"fmt"
+	"hash/fnv"
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/reconcile"
+	"shoal.dev/shoal/internal/store"
+)
+
+// The range of dynamically assigned published ports, as in Swarm.
+const (
+	firstPort = 30000
+	lastPort  = 32767
+)
+
+// planService derives the service's endpoint from its spec, allocating dynamic ports and VIPs.
+func planService(snap *store.Snapshot, id string) reconcile.Plan {
+	svc, ok := store.Get[*cluster.Service](snap, id)
+	if !ok {
+		return reconcile.Plan{}
+	}
+
+	var spec swarm.EndpointSpec
+	if svc.Spec.EndpointSpec != nil {
+		spec = *svc.Spec.EndpointSpec
+	}
+
+	var plan reconcile.Plan
+	previous := slices.Clone(svc.Endpoint.Ports)
+	var ports []swarm.PortConfig
+	var claims []store.Change
+	var reserved map[string]bool // claim IDs to avoid; loaded on first use
+	for _, p := range spec.Ports {
+		p = withDefaults(p)
+		if p.PublishedPort != 0 || p.PublishMode == swarm.PortConfigPublishModeHost {
+			ports = append(ports, p)
+			continue
+		}
+
+		// Keep a port that was assigned earlier.
+		i := slices.IndexFunc(previous, func(prev swarm.PortConfig) bool {
+			unassigned := prev
+			unassigned.PublishedPort = 0
+			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(prev.Protocol), prev.PublishedPort))
+			return unassigned == p && ok && c.Owner == svc.ID
+		})
+		if i >= 0 {
+			ports = append(ports, previous[i])
+			previous = slices.Delete(previous, i, i+1)
+			continue
+		}
+
+		if reserved == nil {
+			reserved = hostPortClaimIDs(snap)
+		}
+
+		port, ok := findFreePort(snap, svc.ID, p, reserved)
+		if !ok {
+			plan.Reasons = append(plan.Reasons, fmt.Sprintf("service %s: no %s port between %d and %d is free",
+				svc.Spec.Name, p.Protocol, firstPort, lastPort))
+			continue
+		}
+
+		p.PublishedPort = port
+		id := cluster.ClaimPort(string(p.Protocol), port)
+		reserved[id] = true
+		claims = append(claims, store.Create(&cluster.Claim{ID: id, Owner: svc.ID, OwnerName: svc.Spec.Name}))
+		ports = append(ports, p)
+	}
+
+	vips, vipClaims, problems := allocateVIPs(snap, svc, spec.Mode)
+	claims = append(claims, vipClaims...)
+	plan.Reasons = append(plan.Reasons, problems...)
+	if len(plan.Reasons) > 0 || samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips) {
+		return plan
+	}
+
+	c := svc.Clone().(*cluster.Service)
+	c.Endpoint.Spec, c.Endpoint.Ports, c.Endpoint.VirtualIPs = spec, ports, vips
+	changes := append(claims, store.PutState(c))
+
+	// Free the ports that the service no longer publishes.
+	for _, prev := range svc.Endpoint.Ports {
+		stillPublished := slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
+			return p.Protocol == prev.Protocol && p.PublishedPort == prev.PublishedPort
+		})
+		old, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(prev.Protocol), prev.PublishedPort))
+		if !stillPublished && ok && old.Owner == svc.ID {
+			changes = append(changes, store.Delete(old))
+		}
+	}
+
+	plan.Groups = []store.Group{{Why: "service gets its endpoint", Changes: changes}}
+	return plan
+}
+
+// allocateVIPs returns one VIP per network and address family, keeping existing ones, and the claims for the new
+// ones. A service in DNS round-robin mode has none.
+func allocateVIPs(
+	snap *store.Snapshot,
+	svc *cluster.Service,
+	mode swarm.ResolutionMode,
+) (vips []swarm.EndpointVirtualIP, claims []store.Change, problems []string) {
+	if mode == swarm.ResolutionModeDNSRR {
+		return nil, nil, nil
+	}
+
+	a := &allocator{snap: snap, pools: map[string][]*pool{}}
+	for _, id := range cluster.Targets(&svc.Spec.TaskTemplate) {
+		n, ok := store.Get[*cluster.Network](snap, id)
+		if !ok {
+			continue // reported in the status of its tasks
+		}
+
+		hasVIP := false
+		for _, v := range svc.Endpoint.VirtualIPs {
+			if v.NetworkID == id {
+				hasVIP = true
+				vips = append(vips, v)
+			}
+		}
+
+		if hasVIP {
+			continue
+		}
+
+		addrs, problem := a.allocateAddrs(n, svc.ID, netip.Addr{}, netip.Addr{})
+		if problem != "" {
+			problems = append(problems, fmt.Sprintf("service %s: %s", svc.Spec.Name, problem))
+			continue
+		}
+
+		for _, p := range addrs {
+			vips = append(vips, swarm.EndpointVirtualIP{NetworkID: id, Addr: p})
+			claims = append(claims, store.Create(&cluster.Claim{
+				ID:        cluster.ClaimAddr(id, p.Addr()),
+				Owner:     svc.ID,
+				OwnerName: svc.Spec.Name,
+			}))
+		}
+	}
+
+	return vips, claims, problems
+}
+
+// withDefaults fills in Swarm's default protocol and publish mode.
+func withDefaults(p swarm.PortConfig) swarm.PortConfig {
+	if p.Protocol == "" {
+		p.Protocol = network.TCP
+	}
+	if p.PublishMode == "" {
+		p.PublishMode = swarm.PortConfigPublishModeIngress
+	}
+	return p
+}
+
+func samePorts(e swarm.Endpoint, spec swarm.EndpointSpec, ports []swarm.PortConfig) bool {
+	return e.Spec.Mode == spec.Mode && slices.Equal(e.Spec.Ports, spec.Ports) && slices.Equal(e.Ports, ports)
+}
+
+// hostPortClaimIDs returns the claim IDs that correspond to all fixed host-mode ports. Such ports are not claimed,
+// but the routing mesh must avoid them.
+func hostPortClaimIDs(snap *store.Snapshot) map[string]bool {
+	taken := map[string]bool{}
+	for s := range store.List[*cluster.Service](snap) {
+		for _, p := range cluster.FixedHostPorts(cluster.HostPorts(s.Spec.EndpointSpec)) {
+			taken[cluster.ClaimPort(p.Protocol, p.Port)] = true
+		}
+	}
+	return taken
+}
+
+// findFreePort finds an unused dynamic port. The search starts at a hash of the service and target port, so that
+// services planned in the same round rarely collide.
+func findFreePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, reserved map[string]bool) (uint32, bool) {
+	h := fnv.New32a()
+	fmt.Fprintf(h, "%s/%s/%d", serviceID, p.Protocol, p.TargetPort)
+
+	const n = lastPort - firstPort + 1
+	start := h.Sum32() % n
+	for i := range uint32(n) {
+		port := firstPort + (start+i)%n
+		id := cluster.ClaimPort(string(p.Protocol), port)
+		if reserved[id] {
+			continue
+		}
+		if _, ok := store.Get[*cluster.Claim](snap, id); !ok {
+			return port, true
+		}
+	}
+
+	return 0, false
+}

@@ -1,0 +1,94 @@
+package service
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// reconcileReplicated scales the service to the given number of slots and reconciles each of them.
+func (b *planBuilder) reconcileReplicated(replicas uint64) {
+	active, removing := b.loadSlots()
+	for _, s := range slices.SortedFunc(maps.Values(removing), compareSlots) {
+		for _, t := range s.tasks {
+			b.removeTask(t, "scaled down")
+		}
+	}
+
+	if uint64(len(active)) > replicas {
+		sorted := sortForScaleDown(active)
+		for _, s := range sorted[replicas:] {
+			for _, t := range s.tasks {
+				b.removeTask(t, "scaled down")
+			}
+		}
+
+		active = sorted[:replicas]
+	}
+
+	rolling, ok := b.checkRollout(active)
+	if !ok {
+		return
+	}
+
+	taken := make(map[int]bool, len(active))
+	for _, s := range active {
+		taken[s.number] = true
+		b.reconcileSlot(s, rolling)
+	}
+
+	if rolling {
+		b.advanceRollout(active, replicas-uint64(len(active)))
+	}
+
+	// Scale up into the lowest unused slot numbers.
+	n := 0
+	for missing := replicas - uint64(len(active)); missing > 0; missing-- {
+		n++
+		for taken[n] {
+			n++
+		}
+
+		b.fillSlot(b.vacantSlot(slotID{number: n}, removing))
+	}
+}
+
+// sortForScaleDown returns the slots with those to keep first. Like Swarm, it prefers running tasks, and then an even
+// spread across nodes.
+func sortForScaleDown(slots []*slot) []*slot {
+	type ranked struct {
+		*slot
+		running bool
+		nth     int // 1 for the service's first task on a node, 2 for the second, and so on
+	}
+
+	ranking := make([]ranked, len(slots))
+	for i, s := range slots {
+		ranking[i] = ranked{slot: s, running: s.current.WantsToRun() && s.current.Status.State == swarm.TaskStateRunning}
+	}
+
+	order := func(a, b ranked) int {
+		return cmp.Or(-compareBool(a.running, b.running), cmp.Compare(a.nth, b.nth), cmp.Compare(a.number, b.number))
+	}
+	slices.SortFunc(ranking, order)
+
+	onNode := map[string]int{}
+	for i := range ranking {
+		if node := ranking[i].current.NodeID; node != "" {
+			onNode[node]++
+			ranking[i].nth = onNode[node]
+		} else {
+			ranking[i].nth = len(slots) + 1 // a task without a node is the cheapest to lose
+		}
+	}
+
+	slices.SortFunc(ranking, order)
+	out := make([]*slot, len(ranking))
+	for i := range ranking {
+		out[i] = ranking[i].slot
+	}
+
+	return out
+}
