@@ -37,7 +37,9 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 		}
 
 		facts := a.Facts()
-		if facts.DiskFull == reported.DiskFull && facts.Encryption == reported.Encryption && slices.Equal(facts.Addrs, reported.Addrs) {
+		if facts.DiskFull == reported.DiskFull &&
+			facts.Encryption == reported.Encryption &&
+			slices.Equal(facts.Addrs, reported.Addrs) {
 			continue
 		}
 

@@ -227,7 +227,8 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 		}
 
 		f := engine.File{Target: cluster.SecretTarget(ref.File.Name), Mode: ref.File.Mode.Perm()}
-		if err := add("secret", ref.SecretName, ref.SecretID, f, ref.File.UID, ref.File.GID, template.Secret); err != nil {
+		err := add("secret", ref.SecretName, ref.SecretID, f, ref.File.UID, ref.File.GID, template.Secret)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -238,7 +239,8 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 		}
 
 		f := engine.File{Target: cluster.ConfigTarget(ref.File.Name), Mode: ref.File.Mode.Perm()}
-		if err := add("config", ref.ConfigName, ref.ConfigID, f, ref.File.UID, ref.File.GID, template.Config); err != nil {
+		err := add("config", ref.ConfigName, ref.ConfigID, f, ref.File.UID, ref.File.GID, template.Config)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -46,7 +46,8 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 		case ctx.Err() != nil || errdefs.IsNotFound(err):
 			return
 		case err != nil:
-			r.log.Warn("cannot follow the health of the container", "container", r.containerID, "error", err, "again", backoff)
+			r.log.Warn("cannot follow the health of the container",
+				"container", r.containerID, "error", err, "again", backoff)
 			if sleepContext(ctx, backoff) != nil {
 				return
 			}

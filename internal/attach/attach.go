@@ -53,7 +53,7 @@ var ErrAway = errors.New("there is no connection to a manager")
 // Swarm sends requests to the managers. NotFound, PermissionDenied and InvalidArgument errors are permanent. Methods
 // return NotFound if the node is not in a swarm, and [ErrAway] if no manager is reachable.
 type Swarm interface {
-	Find(ctx context.Context, network string) (*network.Inspect, error)
+	Find(ctx context.Context, ref string) (*network.Inspect, error)
 	Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error)
 	Detach(ctx context.Context, taskIDs []string) error
 }
@@ -248,7 +248,8 @@ func (s *Sandboxes) releaseAttachments(ctx context.Context, ids []string) error 
 // wins over an ID prefix, since a name like "db" could be either.
 func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 	n, err := s.Sandboxes.FindNetwork(ref)
-	if err == nil && matchesExactly(n, ref) || err != nil && !errdefs.IsNotFound(err) && !errdefs.IsInvalidArgument(err) {
+	lookupFailed := err != nil && !errdefs.IsNotFound(err) && !errdefs.IsInvalidArgument(err)
+	if lookupFailed || (err == nil && matchesExactly(n, ref)) {
 		return n, err
 	}
 
@@ -261,7 +262,9 @@ func (s *Sandboxes) FindNetwork(ref string) (*network.Inspect, error) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), findTimeout)
 	defer cancel()
-	if remote, findErr := swarm.Find(ctx, ref); findErr == nil && (errdefs.IsNotFound(err) || matchesExactly(remote, ref)) {
+
+	remote, findErr := swarm.Find(ctx, ref)
+	if findErr == nil && (errdefs.IsNotFound(err) || matchesExactly(remote, ref)) {
 		return remote, nil
 	}
 

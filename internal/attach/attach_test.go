@@ -179,7 +179,8 @@ func TestAttachAndRelease(t *testing.T) {
 		}
 
 		s.notify(a)
-		if again, err := a.Attach(t.Context(), "c1", onNetworks("team", "bridge")); err != nil || again.On("team").Addr != sandbox.On("team").Addr || s.requests != 1 {
+		if again, err := a.Attach(t.Context(), "c1", onNetworks("team", "bridge")); err != nil ||
+			again.On("team").Addr != sandbox.On("team").Addr || s.requests != 1 {
 			t.Errorf("%v %v, asked %d times", again, err, s.requests)
 		}
 

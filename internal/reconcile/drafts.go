@@ -91,9 +91,9 @@ func (d *taskDrafts) amendDraft(g store.Group) bool {
 	return true
 }
 
-// WaitingTasks returns the unassigned tasks in the given state, which must be new or pending: first those in the snapshot,
-// then those created by earlier planners in this round. A group that writes one of the latter must write no other
-// task. It is merged into the group that creates the task, and commits or conflicts with it.
+// WaitingTasks returns the unassigned tasks in the given state, which must be new or pending: first those in the
+// snapshot, then those created by earlier planners in this round. A group that writes one of the latter must write no
+// other task. It is merged into the group that creates the task, and commits or conflicts with it.
 func (e Env) WaitingTasks(snap *store.Snapshot, state swarm.TaskState) iter.Seq[*cluster.Task] {
 	return func(yield func(*cluster.Task) bool) {
 		for t := range snap.WaitingTasks(state) {

@@ -21,7 +21,7 @@ func TestNewTasksAreWrittenOnce(t *testing.T) {
 	s.Put(network)
 	s.Node("n1", func(n *cluster.Node) { n.Index, n.IngressAddr = 1, plantest.Subnet("10.0.0.9/32").Addr() })
 	s.Heard["n1"] = s.Now
-	r := newRunner(s, planners()...)
+	r := newTestRunner(s, planners()...)
 	defer r.Close()
 	step(t, r, s.Now)
 	s.Service("web", 5, func(v *cluster.Service) {
@@ -116,7 +116,7 @@ func TestTaskDrafts(t *testing.T) {
 			}
 
 			f := &taskPlacer{}
-			r := newRunner(s, taskCreator(also...), f)
+			r := newTestRunner(s, taskCreator(also...), f)
 			defer r.Close()
 			step(t, r, s.Now)
 			if !slices.Equal(f.saw, c.saw) {

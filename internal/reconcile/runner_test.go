@@ -58,7 +58,7 @@ func (f *fakePlanner) count() int {
 	return len(f.plans)
 }
 
-func newRunner(s *plantest.Swarm, ps ...reconcile.Planner) *reconcile.Runner {
+func newTestRunner(s *plantest.Swarm, ps ...reconcile.Planner) *reconcile.Runner {
 	return reconcile.NewRunner(reconcile.Config{
 		Store:    s.Store,
 		Observed: s,
@@ -87,7 +87,7 @@ func TestStepPlansWhatIsDirty(t *testing.T) {
 	s := plantest.New(t)
 	putClaim(s, "old")
 	f := &fakePlanner{}
-	r := newRunner(s, f)
+	r := newTestRunner(s, f)
 	defer r.Close()
 	step(t, r, s.Now)
 	putClaim(s, "a")
@@ -123,7 +123,7 @@ func TestTimers(t *testing.T) {
 
 		return reconcile.Plan{}
 	}}
-	r := newRunner(s, f)
+	r := newTestRunner(s, f)
 	defer r.Close()
 	if next := step(t, r, s.Now); !next.Equal(at) {
 		t.Errorf("next %v, want %v", next, at)
@@ -177,7 +177,7 @@ func TestConflictsAreRetriedWithBackoff(t *testing.T) {
 
 		return reconcile.Plan{Groups: []store.Group{claimGroup("taken")}}
 	}}
-	r := newRunner(s, f)
+	r := newTestRunner(s, f)
 	defer r.Close()
 	now := s.Now
 	var waits []string
@@ -208,7 +208,7 @@ func TestProgressAvoidsBackoff(t *testing.T) {
 
 		return reconcile.Plan{Groups: []store.Group{claimGroup("taken"), claimGroup(fmt.Sprint("new", n))}}
 	}}
-	r := newRunner(s, f)
+	r := newTestRunner(s, f)
 	defer r.Close()
 	for range 5 {
 		if next := step(t, r, s.Now); !next.Equal(s.Now) {
@@ -229,7 +229,7 @@ func TestErrors(t *testing.T) {
 
 		return reconcile.Plan{Groups: []store.Group{claimGroup("done")}}
 	}}
-	r := newRunner(s, f)
+	r := newTestRunner(s, f)
 	defer r.Close()
 	if next := step(t, r, s.Now); !next.Equal(s.Now) {
 		t.Error("an unknown outcome is not tried again")
@@ -269,7 +269,7 @@ func TestEntriesStayUnderTheLimit(t *testing.T) {
 
 		return p
 	}}
-	r := newRunner(s, f)
+	r := newTestRunner(s, f)
 	defer r.Close()
 	step(t, r, s.Now)
 	for i := range 300 {
@@ -289,7 +289,7 @@ func TestRun(t *testing.T) {
 
 			return reconcile.Plan{}
 		}
-		r := newRunner(s, f)
+		r := newTestRunner(s, f)
 		ctx, cancel := context.WithCancelCause(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- r.Run(ctx) }()
@@ -324,7 +324,7 @@ func TestRun(t *testing.T) {
 func TestRunEndsWithLeadership(t *testing.T) {
 	s := plantest.New(t)
 	s.Store.SetProposer(&fakeProposer{store: s.Store, err: store.ErrNotLeader})
-	if err := newRunner(s, &fakePlanner{}).Run(t.Context()); !errors.Is(err, store.ErrNotLeader) {
+	if err := newTestRunner(s, &fakePlanner{}).Run(t.Context()); !errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("%v", err)
 	}
 }
@@ -376,7 +376,7 @@ func BenchmarkCreate(b *testing.B) {
 				s.Heard[id] = time.Now().Add(time.Hour)
 			}
 
-			r := newRunner(s, planners()...)
+			r := newTestRunner(s, planners()...)
 			ctx, cancel := context.WithCancel(b.Context())
 			done := make(chan error, 1)
 			go func() { done <- r.Run(ctx) }()

@@ -112,7 +112,8 @@ func TestAttachments(t *testing.T) {
 	var p address.Planner
 	dynamic, outside := putAttachment(s, "team", ""), putAttachment(s, "team", "10.7.0.9")
 	s.Settle(p)
-	if task := reload(s, dynamic); task.Status.State != swarm.TaskStateRunning || task.RunningAt.IsZero() || !netip.MustParsePrefix("10.7.0.128/25").Contains(task.Address("team")) {
+	if task := reload(s, dynamic); task.Status.State != swarm.TaskStateRunning || task.RunningAt.IsZero() ||
+		!netip.MustParsePrefix("10.7.0.128/25").Contains(task.Address("team")) {
 		t.Errorf("%+v %v", task.Status, task.Address("team"))
 	}
 

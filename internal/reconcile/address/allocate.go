@@ -172,7 +172,9 @@ func (a *allocator) allocateAddrs(
 		}
 
 		if requested.IsValid() {
-			p := familyPools[max(0, slices.IndexFunc(familyPools, func(p *pool) bool { return p.prefix.Contains(requested) }))]
+			// If no pool contains the address, the first one reports the error.
+			match := slices.IndexFunc(familyPools, func(p *pool) bool { return p.prefix.Contains(requested) })
+			p := familyPools[max(0, match)]
 			problem, a.freeSoon = p.allocateExact(requested)
 			if problem != "" {
 				return nil, problem
@@ -184,7 +186,8 @@ func (a *allocator) allocateAddrs(
 
 		p, addr := allocateFromAny(familyPools, owner)
 		if p == nil {
-			return nil, fmt.Sprintf("could not find an available IP in subnet %s of network %s", joinPrefixes(familyPools), n.Spec.Name)
+			return nil, fmt.Sprintf("could not find an available IP in subnet %s of network %s",
+				joinPrefixes(familyPools), n.Spec.Name)
 		}
 
 		allocated = append(allocated, netip.PrefixFrom(addr, p.prefix.Bits()))

@@ -115,7 +115,8 @@ func TestVirtualAddresses(t *testing.T) {
 	s.Settle(p)
 	web := func() []swarm.EndpointVirtualIP { return plantest.Get[*cluster.Service](s, "web").Endpoint.VirtualIPs }
 	had := web()
-	if len(had) != 2 || had[0].NetworkID != "a" || !netip.MustParsePrefix("10.1.0.0/24").Contains(had[0].Addr.Addr()) || had[1].NetworkID != "b" || had[1].Addr.Bits() != 24 {
+	if len(had) != 2 || had[0].NetworkID != "a" || !netip.MustParsePrefix("10.1.0.0/24").Contains(had[0].Addr.Addr()) ||
+		had[1].NetworkID != "b" || had[1].Addr.Bits() != 24 {
 		t.Fatalf("%+v", had)
 	}
 
@@ -174,12 +175,14 @@ func TestFamiliesAndSubnets(t *testing.T) {
 		last = putTaskOn(s, "web", "both")
 		s.Settle(p)
 		got := reload(s, last).Addresses("both")
-		if len(got) != 2 || !netip.MustParsePrefix("10.1.0.0/24").Contains(got[0].Addr()) || !netip.MustParsePrefix("fd01::/64").Contains(got[1].Addr()) || got[1].Bits() != 64 {
+		if len(got) != 2 || !netip.MustParsePrefix("10.1.0.0/24").Contains(got[0].Addr()) ||
+			!netip.MustParsePrefix("fd01::/64").Contains(got[1].Addr()) || got[1].Bits() != 64 {
 			t.Fatalf("%v", got)
 		}
 
 		for _, a := range got {
-			if seen[a.Addr()] || a.Addr() == netip.MustParseAddr("fd01::1") || plantest.Get[*cluster.Claim](s, cluster.ClaimAddr("both", a.Addr())).Owner != last.ID {
+			if seen[a.Addr()] || a.Addr() == netip.MustParseAddr("fd01::1") ||
+				plantest.Get[*cluster.Claim](s, cluster.ClaimAddr("both", a.Addr())).Owner != last.ID {
 				t.Errorf("%s is somebody else's", a)
 			}
 

@@ -95,7 +95,8 @@ func TestPlan(t *testing.T) {
 		{"one is down for a day", nodes, []string{"a", "b"}, authority.RotationTimeout, true, "", false},
 		{"one is there and late", nodes, []string{"a"}, authority.RotationTimeout, false, "1 nodes have no certificate of the new root yet: host-b", false},
 		{"one that joins", map[string]swarm.NodeState{"a": unknown}, nil, 0, false, "host-a (unknown)", true},
-		{"many", map[string]swarm.NodeState{"a": ready, "b": ready, "c": ready, "d": ready, "e": ready, "f": ready, "g": ready}, nil, 0, false, "host-e and 2 more", true},
+		{"many", map[string]swarm.NodeState{"a": ready, "b": ready, "c": ready, "d": ready, "e": ready, "f": ready, "g": ready},
+			nil, 0, false, "host-e and 2 more", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -103,7 +104,8 @@ func TestPlan(t *testing.T) {
 			began := s.Now
 			s.Now = s.Now.Add(tt.after)
 			_, reasons, again := s.Plan(authority.Planner{})
-			if rotationDone(t, s) != tt.over || strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
+			if rotationDone(t, s) != tt.over ||
+				strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
 				t.Errorf("over %v, reasons %q", !tt.over, reasons)
 			}
 

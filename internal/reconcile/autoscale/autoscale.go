@@ -168,8 +168,8 @@ func stabilize(
 	return next, limitNote
 }
 
-// recommendReplicas returns the replica count that the service's usage calls for, within its bounds, and an explanation. ok is
-// false if there are no usable measurements.
+// recommendReplicas returns the replica count that the service's usage calls for, within its bounds, and an
+// explanation. ok is false if there are no usable measurements.
 func recommendReplicas(
 	snap *store.Snapshot,
 	svc *cluster.Service,
@@ -209,7 +209,8 @@ func recommendReplicas(
 		n = min(max(n, cfg.Min), cfg.Max)
 		if n > want || why == "" {
 			want = n
-			why = fmt.Sprintf("%s %.*f%s of %g%s", m.name, m.digits, sum/float64(len(measured)), m.unit, m.target, m.unit)
+			mean := sum / float64(len(measured))
+			why = fmt.Sprintf("%s %.*f%s of %g%s", m.name, m.digits, mean, m.unit, m.target, m.unit)
 			if missing := tasks - len(measured); missing > 0 {
 				why += fmt.Sprintf(", %d of %d tasks not measured", missing, tasks)
 			}

@@ -108,7 +108,8 @@ func TestPlan(t *testing.T) {
 		{"more after its window", 2, l{"up-window": "1m"}, func(s harness) { s.runLoad(45*time.Second, 200, 0) }, 2, ""},
 		{"fewer after the window", 4, nil, func(s harness) { s.runLoad(6*time.Minute, 50, 0) }, 1, "cpu 12% of 50%: 1 wanted"},
 		{"not fewer before", 4, nil, func(s harness) { s.runLoad(4*time.Minute, 50, 0) }, 4, ""},
-		{"fewer a step at a time", 8, l{"down-step": "3", "down-window": "0s"}, func(s harness) { s.runLoad(30*time.Second, 50, 0) }, 2, "cpu 10% of 50%: 1 wanted; 3 at a time"},
+		{"fewer a step at a time", 8, l{"down-step": "3", "down-window": "0s"}, func(s harness) { s.runLoad(30*time.Second, 50, 0) },
+			2, "cpu 10% of 50%: 1 wanted; 3 at a time"},
 		{"no fewer than the bound", 4, l{"min": "3", "down-window": "0s"}, func(s harness) { s.runLoad(time.Hour, 0, 0) }, 3, "cpu 0% of 50%: 3 wanted"},
 		{"a peak within the window keeps them", 2, nil, func(s harness) {
 			s.runLoad(15*time.Second, 300, 0)
@@ -116,7 +117,8 @@ func TestPlan(t *testing.T) {
 		}, 6, "cpu 150% of 50%: 6 wanted"},
 		{"nothing is known", 3, l{"down-window": "0s"}, func(s harness) { s.runLoad(time.Hour, 1000, 3) }, 3, ""},
 		{"what is not known counts as idle for more", 4, nil, func(s harness) { s.runLoad(15*time.Second, 400, 2) }, 4, ""},
-		{"and as on target for fewer", 4, l{"down-window": "0s"}, func(s harness) { s.runLoad(15*time.Second, 40, 2) }, 3, "cpu 10% of 50%, 2 of 4 tasks not measured: 3 wanted"},
+		{"and as on target for fewer", 4, l{"down-window": "0s"}, func(s harness) { s.runLoad(15*time.Second, 40, 2) },
+			3, "cpu 10% of 50%, 2 of 4 tasks not measured: 3 wanted"},
 		{"the one that wants most counts", 2, l{"memory": "5"}, func(s harness) { s.runLoad(15*time.Second, 10, 0) }, 4, "memory 10% of 5%: 4 wanted"},
 		{"connections", 2, l{"connections": "20"}, func(s harness) {
 			s.Now = s.Now.Add(autoscale.SyncPeriod)

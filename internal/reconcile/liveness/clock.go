@@ -26,7 +26,8 @@ func clockSkewMessage(n *cluster.Node, o reconcile.Observed) string {
 	case strings.HasPrefix(n.Status.Message, clockMessagePrefix):
 		return n.Status.Message
 	case offset > 0:
-		return fmt.Sprintf("%s%s ahead of the managers': set them by NTP", clockMessagePrefix, offset.Round(time.Second))
+		return fmt.Sprintf("%s%s ahead of the managers': set them by NTP",
+			clockMessagePrefix, offset.Round(time.Second))
 	}
 
 	return fmt.Sprintf("%s%s behind the managers': set them by NTP", clockMessagePrefix, (-offset).Round(time.Second))

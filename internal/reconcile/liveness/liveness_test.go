@@ -32,7 +32,8 @@ func TestPlan(t *testing.T) {
 		{"three beats missed", swarm.NodeStateReady, 3 * period, time.Hour, 0, swarm.NodeStateDown, "heartbeat failure", 250 * time.Millisecond},
 		{"a longer period", swarm.NodeStateReady, 3 * period, time.Hour, 5 * time.Second, swarm.NodeStateReady, "", liveness.Silence(5*time.Second) - 3*period},
 		{"not heard by a new leader", swarm.NodeStateReady, never, time.Second, 0, swarm.NodeStateReady, "", liveness.Silence(period) - time.Second},
-		{"not heard by a new leader for too long", swarm.NodeStateReady, never, 3 * period, 0, swarm.NodeStateDown, "heartbeat failure", 250 * time.Millisecond},
+		{"not heard by a new leader for too long", swarm.NodeStateReady, never, 3 * period, 0,
+			swarm.NodeStateDown, "heartbeat failure", 250 * time.Millisecond},
 		{"down and not heard by a new leader", swarm.NodeStateDown, never, time.Second, 0, swarm.NodeStateDown, "", 250 * time.Millisecond},
 		{"a leader that does not listen yet", swarm.NodeStateReady, never, never, 0, swarm.NodeStateReady, "", 250 * time.Millisecond},
 	}

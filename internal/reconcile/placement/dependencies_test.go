@@ -28,7 +28,8 @@ func TestATaskWaits(t *testing.T) {
 		t.Fatalf("on %q, %q", got.NodeID, got.Status.Err)
 	}
 
-	if e := placement.Explain(s.Store.Snapshot(), plantest.Get[*cluster.Service](s, "web"), s.Now); len(e.Waiting) != 1 || e.Waiting[0].Reason != got.Status.Err {
+	if e := placement.Explain(s.Store.Snapshot(), plantest.Get[*cluster.Service](s, "web"), s.Now); len(e.Waiting) != 1 ||
+		e.Waiting[0].Reason != got.Status.Err {
 		t.Errorf("the explanation is %+v", e.Waiting)
 	}
 

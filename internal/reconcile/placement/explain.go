@@ -228,7 +228,8 @@ func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.Wait
 			}
 
 			reason = "a node is about to be chosen"
-			if !slices.ContainsFunc(pl.candidatesFor(t), func(cand *candidate) bool { return pl.failingFilter(cand) == noFilter }) {
+			fits := func(cand *candidate) bool { return pl.failingFilter(cand) == noFilter }
+			if !slices.ContainsFunc(pl.candidatesFor(t), fits) {
 				reason = pl.rejectionMessage(t)
 			}
 		case reason == "":

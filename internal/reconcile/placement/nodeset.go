@@ -78,7 +78,9 @@ func newNodeSet(snap *store.Snapshot) *nodeSet {
 
 // findNode returns the node with the given ID, or nil.
 func (set *nodeSet) findNode(node string) *nodeInfo {
-	i, ok := slices.BinarySearchFunc(set.nodes, node, func(info nodeInfo, id string) int { return cmp.Compare(info.ID, id) })
+	i, ok := slices.BinarySearchFunc(set.nodes, node, func(info nodeInfo, id string) int {
+		return cmp.Compare(info.ID, id)
+	})
 	if !ok {
 		return nil
 	}

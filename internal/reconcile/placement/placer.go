@@ -245,7 +245,9 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 		return pl.candidates
 	}
 
-	i, ok := slices.BinarySearchFunc(pl.candidates, t.NodeID, func(cand *candidate, id string) int { return cmp.Compare(cand.ID, id) })
+	i, ok := slices.BinarySearchFunc(pl.candidates, t.NodeID, func(cand *candidate, id string) int {
+		return cmp.Compare(cand.ID, id)
+	})
 	if !ok {
 		return nil
 	}

@@ -78,7 +78,11 @@ func (r *ranking) buildGroup(nodes rankHeap, level int, rank func() int64) *rank
 }
 
 // partition groups the nodes by key and builds an entry for each group, in no particular order.
-func partition[K comparable](nodes rankHeap, keyOf func(*candidate) K, build func(K, rankHeap) *rankEntry) (out rankHeap) {
+func partition[K comparable](
+	nodes rankHeap,
+	keyOf func(*candidate) K,
+	build func(K, rankHeap) *rankEntry,
+) (out rankHeap) {
 	groups := map[K]rankHeap{}
 	for _, n := range nodes {
 		k := keyOf(n.node)

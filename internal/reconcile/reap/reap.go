@@ -162,7 +162,7 @@ func slotPrefix(serviceID string) string {
 	if serviceID == "" {
 		return "slot/"
 	}
-	return strings.TrimSuffix(cluster.ClaimSlot(serviceID, 0), "0") // also matches the per-node slots of a global service
+	return strings.TrimSuffix(cluster.ClaimSlot(serviceID, 0), "0") // also matches per-node slots
 }
 
 // isUpdating reports whether the service, which may be nil, is being updated or rolled back.

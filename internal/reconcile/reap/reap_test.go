@@ -77,7 +77,8 @@ func TestPlan(t *testing.T) {
 			[]string{"1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 running/running"}, 1},
 		{"history of two", func(s *plantest.Swarm) { limit(s, 2); history(s, 8) }, []string{"1 failed/shutdown", "1 failed/shutdown", "1 running/running"}, 1},
 		{"no history", func(s *plantest.Swarm) { limit(s, 0); history(s, 3) }, []string{"1 running/running"}, 1},
-		{"all history", func(s *plantest.Swarm) { limit(s, -1); history(s, 7) }, append(slices.Repeat([]string{"1 failed/shutdown"}, 7), "1 running/running"), 1},
+		{"all history", func(s *plantest.Swarm) { limit(s, -1); history(s, 7) },
+			append(slices.Repeat([]string{"1 failed/shutdown"}, 7), "1 running/running"), 1},
 		{"no history, but the task that says that the slot has finished", func(s *plantest.Swarm) {
 			limit(s, 0)
 			claim(s, 1, task(s, 1, "complete", "shutdown", "n1").ID)
@@ -187,7 +188,10 @@ func TestAttachmentsGoWithTheirNode(t *testing.T) {
 		t.Errorf("left are %v", got)
 	}
 
-	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(plantest.Get[*cluster.Node](s, "goes"))); return nil }); err != nil {
+	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error {
+		tx.Write(store.Delete(plantest.Get[*cluster.Node](s, "goes")))
+		return nil
+	}); err != nil {
 		t.Fatal(err)
 	}
 

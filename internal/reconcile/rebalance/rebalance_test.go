@@ -153,8 +153,10 @@ func TestRebalance(t *testing.T) {
 			plantest.Change(w.Swarm, "web", func(v *cluster.Service) { v.Rebalancing = true })
 		}, map[string]int{"a": 2, "b": 2, "c": 2}, 6, 2},
 		{"stop first", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 1)(v) }, third, map[string]int{"a": 2, "b": 2, "c": 2}, 5, 2},
-		{"stop first, two at a time", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 2)(v) }, third, map[string]int{"a": 2, "b": 2, "c": 2}, 4, 2},
-		{"stop first, all at a time", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 0)(v) }, third, map[string]int{"a": 2, "b": 2, "c": 2}, 4, 2},
+		{"stop first, two at a time", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 2)(v) },
+			third, map[string]int{"a": 2, "b": 2, "c": 2}, 4, 2},
+		{"stop first, all at a time", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 0)(v) },
+			third, map[string]int{"a": 2, "b": 2, "c": 2}, 4, 2},
 		{"start first", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStartFirst, 0)(v) }, third, map[string]int{"a": 2, "b": 2, "c": 2}, 6, 2},
 		{"a node that it may not have", func(v *cluster.Service) {
 			auto(v)

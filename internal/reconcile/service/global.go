@@ -107,7 +107,8 @@ func (b *planBuilder) reconcilePausedSlot(s *slot) {
 	switch {
 	case b.resolveOverlap(s), !cur.WantsToRun():
 	case cur.Ended():
-		b.addGroup(s.String()+": the task has ended and its node is paused", desiredStateChange(cur, swarm.TaskStateShutdown))
+		b.addGroup(s.String()+": the task has ended and its node is paused",
+			desiredStateChange(cur, swarm.TaskStateShutdown))
 	case cur.DesiredState == swarm.TaskStateReady:
 		b.promoteTask(s)
 	}

@@ -66,7 +66,8 @@ func sortForScaleDown(slots []*slot) []*slot {
 
 	ranking := make([]ranked, len(slots))
 	for i, s := range slots {
-		ranking[i] = ranked{slot: s, running: s.current.WantsToRun() && s.current.Status.State == swarm.TaskStateRunning}
+		running := s.current.WantsToRun() && s.current.Status.State == swarm.TaskStateRunning
+		ranking[i] = ranked{slot: s, running: running}
 	}
 
 	order := func(a, b ranked) int {

@@ -128,7 +128,8 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 
 	switch {
 	case b.isRollback():
-		status.State, status.Message = swarm.UpdateStateRollbackPaused, "update paused "+reason // Swarm's wording, even here
+		status.State = swarm.UpdateStateRollbackPaused
+		status.Message = "update paused " + reason // Swarm's wording, even for a rollback
 		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
 			status.Message = "rollback paused " + reason // a rollback cannot itself be rolled back
 		}
