@@ -149,7 +149,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	mark, err := loadWatermark(a.cfg.StateDir)
 	if err != nil {
 		// Without the watermark the agent may trust a stale manager, which is still better than not running.
-		a.log.Warn("what the agent had seen of the swarm is lost", "error", err)
+		a.log.Warn("cannot load the last seen swarm version", "error", err)
 	}
 
 	g, ctx := errgroup.WithContext(ctx)

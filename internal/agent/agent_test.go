@@ -515,7 +515,7 @@ func TestTasksThatCannotRunSayWhy(t *testing.T) {
 		{"a bad template", func(s *swarm.TaskSpec) { s.ContainerSpec.Hostname = "{{.Nothing}}" },
 			`expanding hostname failed: template: expansion:1:2: executing "expansion" at <.Nothing>: can't evaluate field Nothing in type *template.facts`},
 		{"a plugin", func(s *swarm.TaskSpec) { s.ContainerSpec = nil },
-			"the task has no container; plugins and network attachments as tasks are not there yet"},
+			"the task has no container; plugins and network attachments as tasks are not supported"},
 		{"a bad host", func(s *swarm.TaskSpec) { s.ContainerSpec.Hosts = []string{"1.2.3.4"} }, `invalid host "1.2.3.4": it needs an address and a name`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

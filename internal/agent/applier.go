@@ -127,7 +127,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 			continue
 		}
 
-		log.Error("the network cannot be brought to what is desired", "version", d.Version, "error", err, "again", backoff)
+		log.Error("cannot apply the desired network state", "version", d.Version, "error", err, "again", backoff)
 		retry = time.After(backoff)
 		backoff = min(2*backoff, maxApplyBackoff)
 	}

@@ -57,7 +57,7 @@ func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 		}
 
 		// Only the container is left. A runner for a placeholder task stops and removes it.
-		a.log.Info("removing the container of a task that is not assigned any more",
+		a.log.Info("removing the container of a task that is no longer assigned",
 			"task", id, "container", containerID)
 		t := &cluster.Task{}
 		t.ID = id

@@ -22,7 +22,7 @@ func (a *Agent) checkClockSkew(sent, received, managerTime time.Time) {
 			a.log.Warn("the clock of this node differs from the manager's: set both by NTP",
 				"ahead", offset.Round(time.Second))
 		} else {
-			a.log.Info("the clock of this node is right again")
+			a.log.Info("the clock of this node is in sync again")
 		}
 	}
 }

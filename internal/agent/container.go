@@ -46,7 +46,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	c := t.Spec.ContainerSpec
 	if c == nil {
 		return engine.Spec{}, errdefs.ErrNotImplemented.WithMessage(
-			"the task has no container; plugins and network attachments as tasks are not there yet")
+			"the task has no container; plugins and network attachments as tasks are not supported")
 	}
 
 	host, err := hostConfig(t, c)

@@ -48,7 +48,7 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
 		err := postWithTimeout(ctx, rt, statusTimeout, protocol.PathStatus, req)
 		if err != nil { // retried on the next tick
-			a.log.Debug("reporting what changed of the node", "error", err)
+			a.log.Debug("cannot report the node's changed properties", "error", err)
 			continue
 		}
 

@@ -46,7 +46,7 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 		case ctx.Err() != nil || errdefs.IsNotFound(err):
 			return
 		case err != nil:
-			r.log.Warn("cannot follow the health of the container",
+			r.log.Warn("cannot watch the container's health",
 				"container", r.containerID, "error", err, "again", backoff)
 			if sleepContext(ctx, backoff) != nil {
 				return
@@ -70,7 +70,7 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 			// As in Docker, the task fails only after its container has exited, so that the replacement finds the
 			// slot, ports and volumes free.
 			result.unhealthy.Store(true)
-			r.log.Warn("the container is unhealthy and is stopped", "container", r.containerID)
+			r.log.Warn("stopping the unhealthy container", "container", r.containerID)
 			r.stopContainer(ctx)
 			return
 		}

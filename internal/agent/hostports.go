@@ -70,7 +70,7 @@ func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 
 	if len(addrs) == 0 {
 		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-			"this node has no address of label %s=%s: constrain the service to nodes that do",
+			"this node has no address matching label %s=%s: constrain the service to nodes that do",
 			cluster.LabelPublishAddress, t.Labels[cluster.LabelPublishAddress]))
 	}
 

@@ -128,12 +128,12 @@ func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID stri
 			return
 		case protocol.Refused(err):
 			// Retrying would not help. The next session resends any status that the manager lacks.
-			log.Error("a manager refuses statuses", "error", err, "tasks", len(sent))
+			log.Error("the manager rejected task statuses", "error", err, "tasks", len(sent))
 			o.acknowledge(sent)
 			continue
 		}
 
-		log.Debug("statuses were not taken", "error", err, "tasks", len(sent), "again", backoff)
+		log.Debug("cannot send task statuses", "error", err, "tasks", len(sent), "again", backoff)
 		select {
 		case <-time.After(backoff):
 		case <-ctx.Done():

@@ -67,7 +67,7 @@ func (a *Agent) watchPeers(ctx context.Context) error {
 		}
 
 		if a.applier.avoidNodes(unreachable) && len(unreachable) > 0 {
-			a.log.Warn("the swarm has no leader: new connections go to the nodes that answer",
+			a.log.Warn("the swarm has no leader: routing new connections to reachable nodes only",
 				"node", a.cfg.NodeID, "without", slices.Sorted(maps.Keys(unreachable)))
 		}
 	}

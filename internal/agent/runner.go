@@ -16,7 +16,7 @@ import (
 )
 
 // errStopRequested is the cause with which a task's context is canceled when the task should stop.
-var errStopRequested = errors.New("the task is not wanted any more")
+var errStopRequested = errors.New("the task was asked to stop")
 
 // runner manages one task on this node, from its assignment to the removal of its container.
 type runner struct {

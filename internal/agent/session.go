@@ -34,7 +34,7 @@ const (
 )
 
 var (
-	errManagerSilent      = errors.New("the manager was not heard for three heartbeat periods")
+	errManagerSilent      = errors.New("the manager was silent for three heartbeat periods")
 	errConnectionLost     = errors.New("the connection to the manager was lost")
 	errHeartbeatsRejected = errors.New("the manager does not accept heartbeats")
 )
@@ -124,7 +124,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 			return causeOr(ctx, err)
 		}
 		if first != f.Complete {
-			return errors.New("the manager sent a complete frame at the wrong place")
+			return errors.New("the manager sent a complete frame out of order")
 		}
 
 		if f.HeartbeatPeriod > 0 && f.HeartbeatPeriod != period {
@@ -248,7 +248,7 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 
 	switch {
 	case f.Epoch < seen.Epoch:
-		return fmt.Errorf("the manager is of epoch %s of the swarm, the node has seen epoch %s",
+		return fmt.Errorf("the manager is at epoch %s of the swarm, the node has seen epoch %s",
 			cluster.FormatEpoch(f.Epoch), cluster.FormatEpoch(seen.Epoch))
 	case f.Epoch == seen.Epoch && f.Version < seen.Version:
 		return fmt.Errorf("the manager is at version %d of the swarm, the node has seen version %d",

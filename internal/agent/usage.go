@@ -108,7 +108,7 @@ func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 		for batch := range slices.Chunk(a.collectUsage(roundCtx, services), protocol.MaxStatuses) {
 			req := protocol.UsageRequest{NodeID: a.cfg.NodeID, Tasks: batch}
 			if err := protocol.Post(roundCtx, rt, protocol.PathUsage, req); err != nil && ctx.Err() == nil {
-				a.log.Debug("what tasks use was not taken", "error", err)
+				a.log.Debug("cannot send resource usage", "error", err)
 			}
 		}
 
@@ -127,7 +127,7 @@ func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.
 
 	counters, err := a.cfg.Host.Connections()
 	if err != nil {
-		a.log.Debug("connections were not counted", "error", err)
+		a.log.Debug("cannot count connections", "error", err)
 	}
 
 	var out []protocol.TaskUsage

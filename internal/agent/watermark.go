@@ -28,10 +28,10 @@ func loadWatermark(dir string) (watermark, error) {
 		return mark, nil
 	}
 	if err != nil {
-		return mark, fmt.Errorf("reading what the agent has seen: %w", err)
+		return mark, fmt.Errorf("reading the agent's state: %w", err)
 	}
 	if err := json.Unmarshal(b, &mark); err != nil {
-		return watermark{}, fmt.Errorf("reading what the agent has seen from %s: %w", filepath.Join(dir, watermarkFile), err)
+		return watermark{}, fmt.Errorf("reading the agent's state from %s: %w", filepath.Join(dir, watermarkFile), err)
 	}
 
 	return mark, nil
@@ -47,7 +47,7 @@ func saveWatermark(dir string, mark watermark, durable bool) error {
 
 	f, err := os.CreateTemp(dir, watermarkFile+".*")
 	if err != nil {
-		return fmt.Errorf("writing what the agent has seen: %w", err)
+		return fmt.Errorf("writing the agent's state: %w", err)
 	}
 
 	_, err = f.Write(b)
@@ -61,7 +61,7 @@ func saveWatermark(dir string, mark watermark, durable bool) error {
 	}
 	if err != nil {
 		os.Remove(f.Name())
-		return fmt.Errorf("writing what the agent has seen: %w", err)
+		return fmt.Errorf("writing the agent's state: %w", err)
 	}
 
 	return nil
@@ -88,7 +88,7 @@ func (a *Agent) persistWatermark(ctx context.Context) error {
 		}
 
 		if err := saveWatermark(a.cfg.StateDir, current, current.Epoch != saved.Epoch); err != nil {
-			a.log.Warn("cannot keep what the agent has seen", "error", err)
+			a.log.Warn("cannot save the last seen swarm version", "error", err)
 			continue
 		}
 

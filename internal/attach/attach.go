@@ -149,7 +149,7 @@ func (s *Sandboxes) Run(ctx context.Context) error {
 
 		ids, inGrace := s.findUnused(time.Now())
 		if err := s.releaseAttachments(ctx, ids); err != nil && ctx.Err() == nil {
-			s.log.Debug("attachments are not given back yet", "error", err)
+			s.log.Debug("cannot release attachments yet", "error", err)
 		}
 
 		timer.Reset(releaseInterval)
@@ -331,7 +331,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 	}
 
 	if err := s.releaseAttachments(ctx, s.staleAttachments(container, addrs)); err != nil {
-		s.log.Debug("a container's last place is not given back yet", "container", container, "error", err)
+		s.log.Debug("cannot release a container's old attachments yet", "container", container, "error", err)
 	}
 
 	return sandbox, nil

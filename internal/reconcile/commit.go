@@ -115,7 +115,7 @@ func (r *Runner) commitBatch(ctx context.Context, batch []plannedGroup) error {
 
 		return r.commitBatch(ctx, batch[half:])
 	default:
-		r.cfg.Log.Warn("a plan was not committed, or not known to be; planning again", "error", err, "groups", len(batch))
+		r.cfg.Log.Warn("a plan may not have been committed; planning again", "error", err, "groups", len(batch))
 		r.outcomesMu.Lock()
 		defer r.outcomesMu.Unlock()
 

@@ -22,7 +22,7 @@ const (
 )
 
 var (
-	errTooLarge     = fmt.Errorf("the template gives more than %d bytes", maxOutput)
+	errTooLarge     = fmt.Errorf("the template produces more than %d bytes", maxOutput)
 	errTooManySteps = fmt.Errorf("the template takes more than %d steps", maxSteps)
 	errWidth        = errors.New("printf: the format is too long or has too wide a field")
 )

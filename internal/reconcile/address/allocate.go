@@ -117,7 +117,7 @@ func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, 
 	for _, id := range cluster.Targets(&t.Spec) {
 		n, ok := store.Get[*cluster.Network](a.snap, id)
 		if !ok {
-			return nil, "network " + id + " is not there any more: update the service to use another one"
+			return nil, "network " + id + " no longer exists: update the service to use another one"
 		}
 
 		list = append(list, n)

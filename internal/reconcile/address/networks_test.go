@@ -70,7 +70,7 @@ func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 		t.Errorf("a task on the host's network: %+v", h.Status)
 	}
 
-	if l := reload(s, lost); l.Status.State != swarm.TaskStateNew || l.Status.Err != "network gone is not there any more: update the service to use another one" {
+	if l := reload(s, lost); l.Status.State != swarm.TaskStateNew || l.Status.Err != "network gone no longer exists: update the service to use another one" {
 		t.Errorf("%+v", l.Status)
 	}
 }

@@ -36,7 +36,7 @@ func releaseClaim(snap *store.Snapshot, c *cluster.Claim) store.Group {
 		n.ReleasedAt = t.StateVersion
 	}
 
-	return store.Group{Why: "its owner has let go", Changes: []store.Change{store.PutSpec(n)}}
+	return store.Group{Why: "its owner no longer uses it", Changes: []store.Change{store.PutSpec(n)}}
 }
 
 // inUse reports whether the claim's owner still uses the claimed value.

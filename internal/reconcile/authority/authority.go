@@ -102,7 +102,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	nextSwarm := s.Clone().(*cluster.Swarm)
 	next.Finish(nextSwarm)
 	return reconcile.Plan{Groups: []store.Group{{
-		Why:     fmt.Sprintf("every member has a certificate of the new root (%d are away for too long)", abandoned),
+		Why:     fmt.Sprintf("every member has a certificate of the new root (%d timed out)", abandoned),
 		Changes: []store.Change{store.PutSpec(next), store.PutBoth(nextSwarm)},
 	}}}
 }

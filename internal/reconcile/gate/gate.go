@@ -84,7 +84,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 	c := cluster.Fork(s)
 	c.Met = met
 	return reconcile.Plan{Groups: []store.Group{{
-		Why:     "what it depends on is there",
+		Why:     "a dependency is met",
 		Changes: []store.Change{store.PutState(c)},
 	}}}
 }

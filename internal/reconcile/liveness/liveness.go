@@ -99,7 +99,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	departures, _ := env.Observed.(reconcile.Goodbyes)
 	switch {
 	case heard && departures != nil && departures.Gone(n.ID):
-		plan := planStatus(n, swarm.NodeStateDown, "the node left the swarm", "it said goodbye")
+		plan := planStatus(n, swarm.NodeStateDown, "the node left the swarm", "it announced its departure")
 		plan.Again = env.Now.Add(pollInterval)
 		return plan
 	case !env.Now.Before(deadline):

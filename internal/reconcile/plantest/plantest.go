@@ -199,7 +199,7 @@ func (s *Swarm) Settle(ps ...reconcile.Planner) {
 		}
 	}
 
-	s.Error("the planners find something to change every time")
+	s.Error("the planners do not converge")
 }
 
 // Subnet parses a prefix and panics if it is invalid.

@@ -152,7 +152,7 @@ func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile
 	}
 
 	return reconcile.Plan{Groups: []store.Group{{
-		Why:     "the removed node's certificates are over",
+		Why:     "the removed node's certificates have expired",
 		Changes: []store.Change{store.Delete(c)},
 	}}}
 }
@@ -269,7 +269,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 
 	if len(toDelete) < len(tasks) || claim == nil {
 		for _, t := range toDelete {
-			r.addGroup("the task has served its time", store.Delete(t))
+			r.addGroup("the task is obsolete", store.Delete(t))
 		}
 
 		return
@@ -281,7 +281,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 		changes = append(changes, store.Delete(t))
 	}
 
-	r.addGroup("the slot has served its time", changes...)
+	r.addGroup("the slot is obsolete", changes...)
 }
 
 // reapAttachments deletes the attachments of a deleted node, which can no longer release them itself.

@@ -109,7 +109,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		t := cluster.Fork(m.Task)
 		t.Moving = true
 		plan.Groups = append(plan.Groups, store.Group{
-			Why:     fmt.Sprintf("task %s moves to node %s, which has fewer of the service's", t.ID, m.To.ID),
+			Why:     fmt.Sprintf("task %s moves to node %s, which has fewer of the service's tasks", t.ID, m.To.ID),
 			Changes: []store.Change{store.PutSpec(t)},
 		})
 	}

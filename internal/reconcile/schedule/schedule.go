@@ -120,7 +120,7 @@ func (b *planBuilder) applySchedule(s *cluster.Schedule) {
 	b.status = b.svc.Schedule
 	if b.status.Schedule != s.String() {
 		b.status.Schedule = s.String()
-		b.reason = "the schedule is another"
+		b.reason = "the schedule changed"
 		b.advanceTo(s, b.now)
 	}
 
@@ -250,7 +250,7 @@ func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 
 // recordSkip records a skipped run. Of consecutive skips, only the last is kept.
 func (b *planBuilder) recordSkip(at time.Time, reason string) {
-	b.reason = "a time is skipped: " + reason
+	b.reason = "a run is skipped: " + reason
 	r := cluster.JobRun{Scheduled: at, Result: cluster.RunSkipped, Reason: reason}
 	if n := len(b.status.Runs); n > 0 && b.status.Runs[n-1].Result == cluster.RunSkipped {
 		b.status.Runs[n-1] = r

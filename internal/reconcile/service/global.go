@@ -74,7 +74,7 @@ func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 	case !b.meetsConstraints(p, n):
 		return "its node does not meet the constraints"
 	case p != nil && !cluster.RunsOn(p.Platforms, n.Description.Platform):
-		return "its node is of another platform"
+		return "its node has a different platform"
 	}
 
 	return ""

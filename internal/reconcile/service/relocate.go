@@ -24,7 +24,7 @@ func (b *planBuilder) relocateTask(s *slot) {
 	}
 
 	b.replanAt(b.env.Now.Add(relocationPollInterval))
-	b.addGroup(s.String()+" moves to another node, the new task first", store.Create(t), b.claimChange(s, t))
+	b.addGroup(s.String()+" moves to another node (start-first)", store.Create(t), b.claimChange(s, t))
 }
 
 // isRelocating reports whether a relocated task is still waiting for its replacement to run.

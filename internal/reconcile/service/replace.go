@@ -70,7 +70,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 		// The replacement could not run on the new node. Cancel the relocation.
 		t := cluster.Fork(standIn)
 		t.Moving = false
-		b.addGroup(s.String()+" stays with the task that runs", b.claimChange(s, standIn), store.PutSpec(t))
+		b.addGroup(s.String()+" keeps its running task", b.claimChange(s, standIn), store.PutSpec(t))
 		return true
 	}
 
@@ -81,7 +81,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 			changes = append(changes, desiredStateChange(s.current, swarm.TaskStateShutdown))
 		}
 
-		b.addGroup(s.String()+" goes back to the task that runs", changes...)
+		b.addGroup(s.String()+" reverts to its running task", changes...)
 		return true
 	}
 
@@ -154,7 +154,7 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return "its node is drained"
 	case !t.Global && !b.meetsConstraints(t.Spec.Placement, n):
-		return "its node does not meet its constraints any more"
+		return "its node no longer meets its constraints"
 	}
 
 	return ""

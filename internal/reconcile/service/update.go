@@ -144,7 +144,7 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 			Message:   "update rolled back " + reason,
 			StartedAt: &b.env.Now,
 		}
-		b.addGroup("the update has failed: back to the previous specification", store.PutBoth(svc))
+		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
 		return
 	default:
 		status.State, status.Message = swarm.UpdateStatePaused, "update paused "+reason
@@ -311,7 +311,7 @@ func (b *planBuilder) completeRollout() {
 		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
 	}
 
-	b.setUpdateStatus("all tasks have the template", status)
+	b.setUpdateStatus("all tasks are up to date", status)
 }
 
 // updateSlot replaces the slot's task with one built from the current spec. With start-first, a serving task stays as
@@ -320,7 +320,7 @@ func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
 	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && b.canRunBeside(t, cur) {
-		b.addGroup(s.String()+" is updated, the new task first", store.Create(t), b.claimChange(s, t))
+		b.addGroup(s.String()+" is updated (start-first)", store.Create(t), b.claimChange(s, t))
 		return
 	}
 
