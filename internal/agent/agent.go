@@ -14,7 +14,8 @@
 //   - A record is an object in the managers' store. A finished task's container is kept until the task's record is
 //     deleted.
 //   - The version is the position in the Raft log that a frame reflects. Versions are comparable only within an
-//     epoch, which advances when the swarm's history is rewritten, as by a restore from backup.
+//     epoch, which advances when the swarm's history is rewritten, as by a restore from backup. The watermark is the
+//     newest epoch and version that the agent has seen.
 //   - Swarm time is the leader's clock. All task timestamps use it.
 //   - The routing mesh (Docker's ingress network) serves a published port on every node.
 //   - An attachment connects a standalone container to an overlay network. It arrives as a task with nothing to run.

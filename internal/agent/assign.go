@@ -19,7 +19,7 @@ func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 	assigned := map[string]bool{}
 	for _, t := range f.Tasks {
 		if t.Attaches() {
-			continue
+			continue // handled by updateAttachments
 		}
 
 		assigned[t.ID] = true

@@ -16,6 +16,7 @@ func (a *Agent) checkClockSkew(sent, received, managerTime time.Time) {
 
 	ahead := sent.Add(received.Sub(sent) / 2).Sub(managerTime)
 	a.cfg.Membership.OnClock(ahead)
+
 	offset := protocol.ClockOffset(ahead)
 	if skewed := offset != 0; a.clockSkewed.CompareAndSwap(!skewed, skewed) {
 		if skewed {

@@ -29,6 +29,7 @@ func (a *Agent) Facts() protocol.Facts {
 func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported protocol.Facts) {
 	tick := time.NewTicker(factsInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:

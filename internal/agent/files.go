@@ -54,6 +54,7 @@ const fileWaitNoticeDelay = time.Second
 func (s *fileStore) waitForFiles(ctx context.Context, t *cluster.Task, notify func(string)) error {
 	notice := time.NewTimer(fileWaitNoticeDelay)
 	defer notice.Stop()
+
 	for {
 		summary, arrived := s.pendingFiles(t)
 		if arrived == nil {

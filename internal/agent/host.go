@@ -37,7 +37,7 @@ type Host interface {
 // Membership connects the agent to the swarm's managers and receives what they tell the node besides its tasks. The On
 // methods may be called concurrently. They must neither block nor modify their arguments.
 type Membership interface {
-	// Connect opens a session with a manager, if possible another one than last time. ctx bounds only the dial.
+	// Connect opens a session, if possible with a different manager than last time. ctx bounds only the dial.
 	Connect(ctx context.Context) (Session, error)
 	// OnManagers receives the swarm's managers whenever they change.
 	OnManagers(managers []swarm.Peer)

@@ -75,7 +75,8 @@ func TestHostPortsAtAddresses(t *testing.T) {
 	}
 
 	task.Labels[cluster.LabelPublishAddress] = "192.0.2.1"
-	if _, err := containerSpec(task, "n1"); err == nil || !strings.Contains(err.Error(), "this node has no address matching label shoal.publish.address=192.0.2.1") {
+	if _, err := containerSpec(task, "n1"); err == nil ||
+		!strings.Contains(err.Error(), "this node has no address matching label shoal.publish.address=192.0.2.1") {
 		t.Errorf("%v", err)
 	}
 }

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -68,7 +69,6 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 		if err := r.prepareAndStart(ctx, taskCtx); err != nil {
 			return err
 		}
-
 	}
 
 	return r.waitForExit(ctx, taskCtx)
@@ -140,7 +140,7 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 
 // startContainer starts the container as soon as the limiter allows, and inspects it.
 func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.InspectResponse, error) {
-	if err := r.agent.limiter.acquire(taskCtx, true); err != nil {
+	if err := r.agent.limiter.acquire(taskCtx, priorityUrgent); err != nil {
 		return nil, err
 	}
 	defer r.agent.limiter.release()
@@ -172,7 +172,7 @@ func (r *runner) reportStarted(info *container.InspectResponse) {
 
 // pullImage pulls the task's image, unless it is pinned by digest and already present. Concurrent tasks share one
 // pull. As in Docker, an error matters only if there is no local copy of the image.
-func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, ...any) }, t *cluster.Task) error {
+func (a *Agent) pullImage(taskCtx context.Context, log *slog.Logger, t *cluster.Task) error {
 	ref := t.Spec.ContainerSpec.Image
 	if strings.Contains(ref, "@sha256:") {
 		inspectCtx, cancel := context.WithTimeout(taskCtx, inspectTimeout)
@@ -183,7 +183,7 @@ func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, .
 		}
 	}
 
-	// Only tasks with the same credentials share a pull, because their access rights may differ otherwise.
+	// Only tasks with the same credentials share a pull, since different credentials may grant different access.
 	auth, authKey := a.files.registryAuth(t)
 	done := a.pulls.DoChan(ref+" "+authKey, func() (any, error) {
 		ctx, cancel := context.WithTimeout(a.runCtx, pullTimeout)
@@ -206,7 +206,7 @@ func (a *Agent) pullImage(taskCtx context.Context, log interface{ Warn(string, .
 // createContainer creates the container and sets r.containerID. If the image is missing, pullErr is given as the
 // cause.
 func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec, pullErr error) error {
-	if err := r.agent.limiter.acquire(taskCtx, false); err != nil {
+	if err := r.agent.limiter.acquire(taskCtx, priorityNormal); err != nil {
 		return err
 	}
 	defer r.agent.limiter.release()
@@ -307,7 +307,7 @@ func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
 	reported := ""
 	for {
 		st, changed := r.agent.applier.watchStatus()
-		if st.applied >= r.version || st.err != nil && !onMesh {
+		if st.applied >= r.version || (st.err != nil && !onMesh) {
 			return nil
 		}
 
@@ -453,7 +453,7 @@ func (r *runner) removeContainer(ctx context.Context) {
 	}
 
 	r.retryUntilDone(ctx, "remove", func() error {
-		if err := r.agent.limiter.acquire(ctx, false); err != nil {
+		if err := r.agent.limiter.acquire(ctx, priorityNormal); err != nil {
 			return err
 		}
 		defer r.agent.limiter.release()

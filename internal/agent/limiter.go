@@ -11,18 +11,21 @@ import (
 type priorityLimiter struct {
 	mu      sync.Mutex
 	free    int
-	waiters [2][]chan struct{} // normal and urgent waiters; closing a channel grants a permit
+	waiters [2][]chan struct{} // by priority; closing a channel grants a permit
 }
+
+// priority selects a queue of a priorityLimiter.
+type priority int
+
+const (
+	priorityNormal priority = iota
+	priorityUrgent
+)
 
 func newPriorityLimiter(n int) *priorityLimiter { return &priorityLimiter{free: n} }
 
 // acquire waits for a permit. If it returns nil, the caller must call release.
-func (l *priorityLimiter) acquire(ctx context.Context, urgent bool) error {
-	priority := 0
-	if urgent {
-		priority = 1
-	}
-
+func (l *priorityLimiter) acquire(ctx context.Context, prio priority) error {
 	l.mu.Lock()
 	if l.free > 0 {
 		l.free--
@@ -31,7 +34,7 @@ func (l *priorityLimiter) acquire(ctx context.Context, urgent bool) error {
 	}
 
 	ch := make(chan struct{})
-	l.waiters[priority] = append(l.waiters[priority], ch)
+	l.waiters[prio] = append(l.waiters[prio], ch)
 	l.mu.Unlock()
 
 	select {
@@ -41,9 +44,9 @@ func (l *priorityLimiter) acquire(ctx context.Context, urgent bool) error {
 	}
 
 	l.mu.Lock()
-	i := slices.Index(l.waiters[priority], ch)
+	i := slices.Index(l.waiters[prio], ch)
 	if i >= 0 {
-		l.waiters[priority] = slices.Delete(l.waiters[priority], i, i+1)
+		l.waiters[prio] = slices.Delete(l.waiters[prio], i, i+1)
 	}
 	l.mu.Unlock()
 
@@ -59,10 +62,10 @@ func (l *priorityLimiter) release() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	for _, priority := range []int{1, 0} {
-		if len(l.waiters[priority]) > 0 {
-			close(l.waiters[priority][0])
-			l.waiters[priority] = l.waiters[priority][1:]
+	for _, prio := range []priority{priorityUrgent, priorityNormal} {
+		if len(l.waiters[prio]) > 0 {
+			close(l.waiters[prio][0])
+			l.waiters[prio] = l.waiters[prio][1:]
 			return
 		}
 	}

@@ -11,14 +11,14 @@ import (
 func TestPriorityLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newPriorityLimiter(1)
-		if err := s.acquire(t.Context(), false); err != nil {
+		if err := s.acquire(t.Context(), priorityNormal); err != nil {
 			t.Fatal(err)
 		}
 
 		var order []string
-		wait := func(ctx context.Context, name string, urgent bool) {
+		wait := func(ctx context.Context, name string, prio priority) {
 			go func() {
-				if err := s.acquire(ctx, urgent); err != nil {
+				if err := s.acquire(ctx, prio); err != nil {
 					return
 				}
 
@@ -28,10 +28,10 @@ func TestPriorityLimiter(t *testing.T) {
 			synctest.Wait()
 		}
 		gone, cancel := context.WithCancel(t.Context())
-		wait(t.Context(), "create 1", false)
-		wait(gone, "create 2", false)
-		wait(t.Context(), "start 1", true)
-		wait(t.Context(), "start 2", true)
+		wait(t.Context(), "create 1", priorityNormal)
+		wait(gone, "create 2", priorityNormal)
+		wait(t.Context(), "start 1", priorityUrgent)
+		wait(t.Context(), "start 2", priorityUrgent)
 		cancel()
 		synctest.Wait()
 		s.release()

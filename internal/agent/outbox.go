@@ -99,6 +99,7 @@ func (o *outbox) acknowledge(sent map[string]pendingStatus) {
 // are never reordered.
 func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID string, log *slog.Logger) {
 	o.wakeSender() // an earlier session may have left statuses behind
+
 	backoff := minStatusBackoff
 	for {
 		select {

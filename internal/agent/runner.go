@@ -70,6 +70,7 @@ func (r *runner) updateTask(t *cluster.Task, version uint64) bool {
 func (r *runner) markDeleted() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.deleted = true
 	r.reassigned = nil
 	r.wakeLocked()

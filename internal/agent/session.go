@@ -258,6 +258,7 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	}
 
 	a.clock.observe(f.Now)
+
 	var existing map[string]string
 	if f.Complete {
 		var err error

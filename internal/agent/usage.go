@@ -56,6 +56,7 @@ func (m *usageMeter) addSample(
 	prev, known := m.previous[taskID]
 	sample := usageSample{now, stats.CPUStats.CPUUsage.TotalUsage, connections}
 	m.previous[taskID] = sample
+
 	elapsed := sample.at.Sub(prev.at)
 	if !known || elapsed <= 0 || sample.cpu < prev.cpu { // a lower CPU counter means a different container
 		return u, false
@@ -87,8 +88,10 @@ func (m *usageMeter) addSample(
 func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 	m := &a.meter
 	m.previous = map[string]usageSample{}
+
 	tick := time.NewTicker(usageInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:
@@ -99,6 +102,7 @@ func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 		m.mu.Lock()
 		services := m.services
 		m.mu.Unlock()
+
 		if len(services) == 0 {
 			clear(m.previous)
 			continue
@@ -133,7 +137,7 @@ func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.
 	var out []protocol.TaskUsage
 	seen := map[string]bool{}
 	for _, r := range runners {
-		t, _, _ := r.watchTask()
+		t := r.currentTask()
 		id := r.runningContainerID()
 		if id == "" || !slices.Contains(services, t.ServiceID) {
 			continue

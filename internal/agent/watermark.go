@@ -83,6 +83,7 @@ func (a *Agent) persistWatermark(ctx context.Context) error {
 		a.mu.Lock()
 		current := a.watermark
 		a.mu.Unlock()
+
 		if current == saved {
 			continue
 		}

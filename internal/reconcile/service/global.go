@@ -35,7 +35,7 @@ func (b *planBuilder) reconcileGlobal() {
 	}
 
 	rolling := false
-	if b.svc.JobStatus == nil {
+	if b.svc.JobStatus == nil { // jobs have no rollouts
 		var ok bool
 		rolling, ok = b.checkRollout(eligible)
 		if !ok {
@@ -105,7 +105,7 @@ func (b *planBuilder) shutDownSlot(s *slot, reason string) {
 func (b *planBuilder) reconcilePausedSlot(s *slot) {
 	cur := s.current
 	switch {
-	case b.resolveOverlap(s), !cur.WantsToRun():
+	case b.resolveOverlap(s), !cur.WantsToRun(): // nothing more to do
 	case cur.Ended():
 		b.addGroup(s.String()+": the task has ended and its node is paused",
 			desiredStateChange(cur, swarm.TaskStateShutdown))

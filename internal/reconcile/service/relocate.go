@@ -17,6 +17,7 @@ func (b *planBuilder) relocateTask(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
 	t.Attempt = cur.Attempt
+
 	if c := b.svc.Spec.UpdateConfig; c != nil && c.Order == swarm.UpdateOrderStopFirst {
 		b.deferStart(t)
 		b.replaceTask(s, t, "it moves to another node")

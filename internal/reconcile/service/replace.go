@@ -103,6 +103,7 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	cur := s.current
 	st := b.svc.UpdateStatus
 	paused := st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused)
+
 	// A slot that its restart policy has ended for good needs no stand-in.
 	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s)
 	if cur.Status.State == swarm.TaskStateRunning || finished {

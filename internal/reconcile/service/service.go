@@ -20,6 +20,7 @@
 //     replaces outdated tasks.
 //   - A stand-in is an old task that keeps serving until its replacement runs, as in a start-first update.
 //   - A replacement that must wait is created with the desired state ready, and later promoted to running.
+//   - A task is meant to run until its desired state becomes shutdown or remove.
 //   - A run is one execution of a job (Docker's JobIteration).
 //
 // # Reading order
@@ -164,7 +165,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	id := string(key)
 	if id == "" {
-		return reconcile.Plan{}
+		return reconcile.Plan{} // tasks without a service are network attachments
 	}
 
 	b := &planBuilder{snap: snap, env: env}

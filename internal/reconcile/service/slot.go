@@ -140,7 +140,7 @@ func compareBool(a, b bool) int {
 func (b *planBuilder) claimChange(s *slot, t *cluster.Task) store.Change {
 	c := s.claim
 	if c == nil && s.tasks == nil {
-		c = b.claims[s.claimID(b.svc.ID)]
+		c = b.claims[s.claimID(b.svc.ID)] // the claim may have outlived the slot's tasks
 	}
 
 	if c == nil {
