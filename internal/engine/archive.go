@@ -8,49 +8,50 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Archives is the files of containers, running, paused or not. Of a running one they are what its processes see, its
-// volumes and tmpfs among them; of one that does not run, its root file system with its volumes and binds. Paths are
-// the container's, and no link of it leads out. File systems of the kernel, such as /proc, are not there.
+// Archives reads and writes the files of containers in any state. For a running container these are the files its
+// processes see, including volumes and tmpfs mounts; for a stopped one, its root file system with its volumes and
+// bind mounts. Paths are resolved inside the container, and symlinks cannot escape it. Kernel file systems such as
+// /proc are excluded.
 //
-// What is not there is NotFound: "Could not find the file PATH in container NAME". While files of a container that does
-// not run are read or written, it is not started or removed.
+// A missing file yields NotFound: "Could not find the file PATH in container NAME". A stopped container cannot be
+// started or removed while its files are being read or written.
 type Archives interface {
-	// StatFile says what is at a path. A link is not followed, unless the path ends in a slash.
+	// StatFile describes the file at path. It follows a final symlink only if path ends in a slash.
 	StatFile(ctx context.Context, name, path string) (container.PathStat, error)
-	// ReadFiles writes what is at a path, with all below it, as a tar archive whose names begin with the path's last
-	// part. open is called once, when it is known what is there; it gives the archive's reader.
+	// ReadFiles archives the tree at path as a tar stream whose names start with the base name of path. It calls open
+	// once, after finding the file, to get the writer for the archive.
 	ReadFiles(ctx context.Context, name, path string, open func(container.PathStat) (io.Writer, error)) error
-	// WriteFiles writes a tar archive, plain or compressed (gzip, bzip2, xz, zstd), into the folder at a path. What it
-	// had written before it failed stays. InvalidArgument if that is no folder, is read-only, or if the archive names
-	// something outside of it.
+	// WriteFiles extracts a tar archive, plain or compressed (gzip, bzip2, xz, zstd), into the directory at path. A
+	// failure does not undo earlier writes. It returns InvalidArgument if path is not a writable directory or an
+	// entry points outside it.
 	WriteFiles(ctx context.Context, name, path string, archive io.Reader, o WriteOptions) error
-	// Export writes the root file system as a tar archive, without what is mounted into it. Nothing was written to w if
-	// it cannot begin.
+	// Export writes the root file system, without its mounts, as a tar archive. If the export cannot start, nothing
+	// is written to w.
 	Export(ctx context.Context, name string, w io.Writer) error
-	// Changes lists, by path, how the root file system differs from the image.
+	// Changes lists the differences between the root file system and the image, sorted by path.
 	Changes(ctx context.Context, name string) ([]container.FilesystemChange, error)
 }
 
-// WriteOptions say how an archive is written into a container.
+// WriteOptions controls how an archive is extracted into a container.
 type WriteOptions struct {
-	// OwnerUser gives everything to the user that the container runs as; else the archive says whose it is.
+	// OwnerUser makes the container's user own all files, instead of the owners recorded in the archive.
 	OwnerUser bool
-	// KeepKinds refuses to replace a folder by something else, or something else by a folder.
+	// KeepKinds refuses to replace a directory with a non-directory, or vice versa.
 	KeepKinds bool
 }
 
-// Committer makes images of containers.
+// Committer creates images from containers.
 type Committer interface {
-	// Commit makes an image of the container's image, what the container has changed, and its settings. It returns the
-	// image's ID. A bad change is InvalidArgument and makes nothing.
+	// Commit creates an image from the container's file system and config, and returns its ID. If one of o.Changes is
+	// invalid, it returns InvalidArgument and creates nothing.
 	Commit(ctx context.Context, name string, o CommitOptions) (id string, err error)
 }
 
-// CommitOptions says what is special about an image that is made of a container.
+// CommitOptions holds the parameters of a commit.
 type CommitOptions struct {
-	Ref             reference.NamedTagged // nil: it gets no name
+	Ref             reference.NamedTagged // nil leaves the image untagged
 	Author, Comment string
-	Pause           bool              // freeze a running container meanwhile
-	Config          *container.Config // instead of the container's, which fills what it leaves open; may be nil
-	Changes         []string          // instructions of a Dockerfile that say what becomes of the settings, one each
+	Pause           bool              // pause a running container during the commit
+	Config          *container.Config // overrides the container's config where set; may be nil
+	Changes         []string          // Dockerfile instructions to apply to the config, one per element
 }

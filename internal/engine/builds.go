@@ -12,49 +12,50 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Builder builds images. What it builds is among [Images] when it is done.
+// Builder builds images and adds them to the engine's [Images].
 type Builder interface {
-	// Build builds an image and returns its ID. The context is a tar archive, or what o.Remote names. What is done is
-	// reported in lines for people.
+	// Build builds an image and returns its ID. The build context is the tar archive, or o.Remote if set.
+	// Human-readable progress is written to report.
 	Build(ctx context.Context, archive io.Reader, o BuildOptions, report io.Writer) (id string, err error)
-	// ServeBuildKit speaks BuildKit's own protocol on a connection, as buildx does, until it ends.
+	// ServeBuildKit serves BuildKit's native protocol, which buildx uses, until conn closes.
 	ServeBuildKit(ctx context.Context, conn net.Conn) error
-	// ServeSession lets a build ask its client for files, secrets and credentials, until the connection ends. The header is that of the
-	// client's request, which names the session.
+	// ServeSession lets a build request files, secrets and credentials from its client until conn closes. header is
+	// the client's request header, which identifies the session.
 	ServeSession(ctx context.Context, conn net.Conn, header map[string][]string) error
-	// BuildCache lists what is kept of builds.
+	// BuildCache lists the records in the build cache.
 	BuildCache(ctx context.Context) ([]build.CacheRecord, error)
-	// PruneBuildCache frees what no build uses.
+	// PruneBuildCache removes cache records that no build is using.
 	PruneBuildCache(ctx context.Context, o PruneBuildOptions) (*build.CachePruneReport, error)
 }
 
-// BuildOptions is what POST /build asks for.
+// BuildOptions holds the parameters of POST /build.
 type BuildOptions struct {
-	Names      []string // of the image: familiar names with a tag, "latest" if it has none
-	Remote     string   // URL of a Git repository, an archive or a Dockerfile, instead of an archive; "" for none
-	Dockerfile string   // path in the context; "" is Dockerfile
-	Target     string   // the stage to build; "" is the last
-	// Args with nil take their value from the environment, of which a daemon has none: they are left out.
+	Names      []string // image names in familiar form; the default tag is "latest"
+	Remote     string   // optional URL of the context: a Git repository, an archive or a Dockerfile
+	Dockerfile string   // path in the context; defaults to "Dockerfile"
+	Target     string   // stage to build; defaults to the last
+	// Args are the build arguments. Nil values refer to the client's environment, so the daemon skips them.
 	Args      map[string]*string
 	Labels    map[string]string
 	CacheFrom []string // images whose layers may be reused
 	Platform  *ocispec.Platform
-	Network   string   // "default", "none" or "host"; "" is default
-	Hosts     []string // further names, NAME:ADDRESS
-	ShmSize   int64    // bytes; 0 is 64 MB
+	Network   string   // "default" (or ""), "none" or "host"
+	Hosts     []string // extra /etc/hosts entries, as NAME:ADDRESS
+	ShmSize   int64    // in bytes; defaults to 64 MB
 	Ulimits   []*container.Ulimit
 	NoCache   bool
-	Pull      bool // ask the registry also for images that are here
-	// Auth are the credentials by registry.
+	Pull      bool // check the registry even for images that exist locally
+	// Auth holds credentials, keyed by registry.
 	Auth map[string]registry.AuthConfig
 }
 
-// PruneBuildOptions says what of the build cache may go.
+// PruneBuildOptions selects the build cache records to remove.
 type PruneBuildOptions struct {
-	All bool // also what is of images, and of the frontend
-	// Filters are BuildKit's, such as type=regular or id~=…
+	All bool // include image and frontend records
+	// Filters use BuildKit's syntax, such as "type=regular".
 	Filters []string
-	Unused  time.Duration // only what was not used for so long
-	// Reserved bytes are kept in any case, MaxUsed are used at most afterwards, MinFree are free on the disk; 0 is no bound.
+	Unused  time.Duration // only records unused for at least this long
+	// Limits in bytes, 0 for none: the cache size to keep regardless, the maximum cache size after the prune, and the
+	// free disk space to aim for.
 	Reserved, MaxUsed, MinFree int64
 }

@@ -1,11 +1,11 @@
-// Package engine is the contract of what runs containers on one host: images, containers, their logs and exit codes.
+// Package engine defines the interface of the container engine on one host: images, containers, logs and exit codes.
 //
-// It decides nothing; it says what an implementation guarantees. Package containerd implements it on containerd and
-// our shim, package fake in memory, and package enginetest is the suite that both pass. The types are the Engine
-// API's own, so that nothing is converted on the way to a client. Consumers declare the part of [Engine] they use.
+// It contains no policy, only the guarantees of an implementation. Package containerd implements it with containerd
+// and Shoal's shim, package fake implements it in memory, and both pass the suite in package enginetest. It uses the
+// Engine API's types, so responses need no conversion. Consumers declare the subset of [Engine] they use.
 //
-// Errors are of the errdefs taxonomy (github.com/containerd/errdefs): NotFound, Conflict, InvalidArgument,
-// Unavailable …, with Docker's words. Every method ends when its context does. All methods are safe for concurrent use.
+// Errors carry Docker's messages and a class from github.com/containerd/errdefs, such as NotFound, Conflict,
+// InvalidArgument or Unavailable. All methods return when their context is done and are safe for concurrent use.
 package engine
 
 import (
@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/api/types/volume"
 )
 
-// Engine is everything. It survives its own death: containers, logs and exit codes stay while it is away, and a new
-// instance on the same data finds them as they are.
+// Engine is a complete container engine. Containers, logs and exit codes survive a crash or restart of the daemon: a
+// new instance on the same data directory picks them up.
 type Engine interface {
 	Containers
 	Execs
@@ -36,94 +36,96 @@ type Engine interface {
 	Usage(ctx context.Context) (Usage, error)
 }
 
-// Containers is the life of containers. A container is named by its name, its ID or an unambiguous prefix of it.
+// Containers manages containers. A name argument is a container's name, its ID, or a unique prefix of its ID.
 type Containers interface {
 	Life
-	// Create makes a container that does not run. It fails with NotFound if the image is not there (it does not
-	// pull) and Conflict if the name is taken.
+	// Create creates a container without starting it. It never pulls: it returns NotFound if the image is missing. It
+	// returns Conflict if the name is taken.
 	Create(ctx context.Context, s Spec) (id string, warnings []string, err error)
-	// Start runs it. Starting a running container does nothing.
+	// Start starts a container. It does nothing if the container is running.
 	Start(ctx context.Context, name string) error
-	// Stop sends the stop signal and, after the grace period, SIGKILL; it returns when the container has exited.
-	// Stopping a container that does not run does nothing.
+	// Stop sends the stop signal, then SIGKILL after the grace period, and waits for the container to exit. It does
+	// nothing if the container is not running.
 	Stop(ctx context.Context, name string, o StopOptions) error
-	// Kill sends a signal, by name or number, "" being SIGKILL. Conflict if the container does not run.
+	// Kill sends a signal, given by name or number; "" means SIGKILL. It returns Conflict if the container is not
+	// running.
 	Kill(ctx context.Context, name, signal string) error
-	// Remove deletes it; Conflict if it runs and force is false.
+	// Remove deletes a container. It returns Conflict if the container is running and force is false.
 	Remove(ctx context.Context, name string, force bool) error
-	// Purge is Remove, and takes the volumes along that were made for the container without a name. Volumes that it
-	// or others named stay.
+	// Purge is like Remove but also deletes the container's anonymous volumes. Volumes that any container refers to
+	// by name are kept.
 	Purge(ctx context.Context, name string, force bool) error
-	// Wait returns a channel that gives one result when the condition holds. The condition is looked at before Wait
-	// returns, so that nothing between Wait and a later Start is missed.
+	// Wait returns a channel that delivers one result when the condition holds. The waiter is registered before Wait
+	// returns, so it cannot miss the exit of a container started afterwards.
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan WaitResult, error)
 	Inspect(ctx context.Context, name string) (*container.InspectResponse, error)
 	List(ctx context.Context, o ListOptions) ([]container.Summary, error)
-	// Logs calls each for every line, oldest first, and returns nil at the end or, with Follow, when the container
-	// has exited and all was read. An error of each ends it and is returned.
+	// Logs calls each for every log line, oldest first. It returns at the end of the log or, with o.Follow, once the
+	// container has exited and the log is drained. If each returns an error, Logs stops and returns it.
 	Logs(ctx context.Context, name string, o LogOptions, each func(LogLine) error) error
 }
 
-// Volumes is the volumes of the driver "local", by name. A volume that a container names is made when the container is,
-// and stays when it goes.
+// Volumes manages volumes of the "local" driver. A named volume is created with the first container that refers to
+// it, and outlives that container.
 type Volumes interface {
-	// CreateVolume makes a volume, with a made-up name if it has none. One of the name that is there already is
-	// returned as it is.
+	// CreateVolume creates a volume, generating a name if none is given. An existing volume with that name is
+	// returned unchanged.
 	CreateVolume(ctx context.Context, r volume.CreateRequest) (*volume.Volume, error)
-	// Volumes lists them by name. Filters are those of GET /volumes: name, label, dangling, driver.
+	// Volumes lists volumes, sorted by name. It accepts the filters of GET /volumes: name, label, dangling, driver.
 	Volumes(ctx context.Context, filters map[string][]string) ([]volume.Volume, error)
 	InspectVolume(ctx context.Context, name string) (*volume.Volume, error)
-	// RemoveVolume fails with Conflict while a container uses it, running or not, whatever force is; force succeeds
-	// if there is no such volume.
+	// RemoveVolume deletes a volume. It returns Conflict, even with force, if any container uses the volume, running
+	// or not. With force, a missing volume is not an error.
 	RemoveVolume(ctx context.Context, name string, force bool) error
-	// PruneVolumes removes those that no container uses and nobody named, with the filter all=true also named ones.
-	// Other filters are label and label!.
+	// PruneVolumes removes unused anonymous volumes; the filter all=true includes named ones. It also accepts the
+	// filters label and label!.
 	PruneVolumes(ctx context.Context, filters map[string][]string) (*volume.PruneReport, error)
 }
 
-// Spec is a container to be created: what POST /containers/create says, and what only Shoal says.
+// Spec describes a container to create: the parameters of POST /containers/create and Shoal's additions.
 type Spec struct {
-	Name       string // "" makes one up
-	Platform   string // "" is the host's
+	Name       string // generated if empty
+	Platform   string // defaults to the host's
 	Config     *container.Config
 	HostConfig *container.HostConfig
 	// Ingress is the container's address on the routing mesh; zero for none.
 	Ingress netip.Addr
-	// Networks are the networks that it is on beside that of HostConfig.NetworkMode, and the settings on each, by the
-	// network's name or ID.
+	// Networks holds endpoint settings, keyed by network name or ID. The container joins these networks in addition
+	// to HostConfig.NetworkMode.
 	Networks map[string]*network.EndpointSettings
-	// Files are placed in the container, read-only and in memory: none of them is ever on a disk of the host. They go
-	// with the container's first end, or with a start that fails with another class than Unavailable, so a container
-	// with files starts once; until then they survive the daemon. No two have one target.
+	// Files are mounted read-only from memory and never touch the host's disks. Their targets must be distinct. They
+	// survive a daemon restart, but are discarded when the container exits or a start fails with any error other than
+	// Unavailable. A container with files can therefore run only once.
 	Files []File
 }
 
-// StopOptions says how to stop. The zero value takes both from the container, then Docker's defaults (SIGTERM, 10 s).
+// StopOptions controls how a container is stopped. Unset fields fall back to the container's config, then to Docker's
+// defaults (SIGTERM, 10 s).
 type StopOptions struct {
 	Signal  string
 	Timeout *time.Duration
 }
 
-// WaitResult is how a container ended.
+// WaitResult holds a container's exit code, or the error that interrupted the wait.
 type WaitResult struct {
 	ExitCode int
 	Err      error
 }
 
-// ListOptions chooses containers. Filters are those of GET /containers/json; an unknown one is InvalidArgument.
+// ListOptions selects containers. Filters are as in GET /containers/json; an unknown filter yields InvalidArgument.
 type ListOptions struct {
-	All     bool // also those that do not run
-	Limit   int  // the newest so many, running or not; 0 is no limit
+	All     bool // include stopped containers
+	Limit   int  // list only the newest n, running or not; 0 for no limit
 	Size    bool
 	Filters map[string][]string
 }
 
-// LogOptions chooses log lines.
+// LogOptions selects log lines.
 type LogOptions struct {
 	Stdout, Stderr bool
 	Follow         bool
-	Since, Until   time.Time // zero: no bound
-	Tail           int       // the last so many lines; negative: all
+	Since, Until   time.Time // zero means unbounded
+	Tail           int       // only the last n lines; negative for all
 }
 
 // LogLine is a line that a container wrote, with its newline if it had one.
@@ -131,61 +133,62 @@ type LogLine struct {
 	Stream string // "stdout" or "stderr"
 	Time   time.Time
 	Line   []byte
-	Attrs  map[string]string // what the log's options add: labels, variables, a tag
+	Attrs  map[string]string // labels, environment variables and tag selected by the log options
 }
 
-// Usage is what the engine holds.
+// Usage counts an engine's containers by state, and its images.
 type Usage struct {
 	Running, Paused, Stopped, Images int
 }
 
-// Sandboxes gives containers their network. The engine consumes it; the network implements it.
+// Sandboxes provides containers with network namespaces. The network layer implements it for the engine.
 type Sandboxes interface {
-	// Attach makes or finds the network namespace of a container, puts it on the networks that are asked for and returns
-	// where it is. It may be called again for the same container, also while it runs; what is asked for then replaces
-	// what was before, and addresses and ports that were given stay. It fails with Conflict if a port is taken, with
-	// PermissionDenied if an address is, and with NotFound if there is no such network; Detach must follow, or another
-	// Attach.
+	// Attach creates or finds a container's network namespace and connects it to the requested networks. It may be
+	// called again, even while the container runs: the new request replaces the old one, and allocated addresses and
+	// ports are kept.
+	//
+	// It returns Conflict if a port is in use, PermissionDenied if an address is in use, and NotFound if a network
+	// does not exist. Even after an error, the caller must call Detach or Attach again.
 	Attach(ctx context.Context, id string, a Attachment) (Sandbox, error)
-	// Detach drops the namespace and gives addresses and ports back. Detaching what is not attached does nothing.
+	// Detach deletes the namespace and releases its addresses and ports. It does nothing for an unknown id.
 	Detach(ctx context.Context, id string) error
 	LocalNetworks
 }
 
-// Attachment is what a container wants of the network.
+// Attachment describes the networking that a container needs.
 type Attachment struct {
-	Name    string     // the container's, for messages
-	Task    string     // the ID of the swarm's task that the container is of, which has its addresses; "" for a plain one
-	Ingress netip.Addr // its address on the routing mesh; zero for none
+	Name    string     // container name, for messages
+	Task    string     // ID of the swarm task, which owns the addresses; "" for a plain container
+	Ingress netip.Addr // address on the routing mesh; zero for none
 	Ports   []PortRequest
-	// Networks are those that it is on; nil is the network bridge.
+	// Networks lists the networks to join. Nil means the default bridge network.
 	Networks []EndpointRequest
-	// Resolvers are the name servers that it asks for names that are no container's, as it reaches them; none is the
-	// host's.
+	// Resolvers are the upstream DNS servers for external names, as addressed from inside the container. If empty,
+	// the host's are used.
 	Resolvers []netip.Addr
 }
 
-// PortRequest asks that a port of the host leads to one of the container.
+// PortRequest is a request to publish a container port on the host.
 type PortRequest struct {
 	Port network.Port
-	// HostIP is the address of the host at which it does; zero is all of them, of each family that the container has.
+	// HostIP is the address to publish on. Zero means all addresses of each IP family that the container has.
 	HostIP netip.Addr `json:",omitzero"`
-	// First and Last bound the host's port; both 0 leave it to the network.
+	// First and Last are the range to pick the host port from. If both are 0, any port will do.
 	First, Last uint16
 }
 
-// PublishedPort is a port of the host that leads to one of the container.
+// PublishedPort maps a host port to a container port.
 type PublishedPort struct {
 	Port     network.Port
-	HostIP   netip.Addr // 0.0.0.0 is all of IPv4, :: all of IPv6
-	HostPort uint16     // 0 is none: the port is reached at the container's own address
+	HostIP   netip.Addr // 0.0.0.0 and :: mean all addresses of that family
+	HostPort uint16     // 0 if the port is only reachable at the container's own address
 }
 
-// Sandbox is a container's network.
+// Sandbox describes a container's network namespace.
 type Sandbox struct {
 	NetNS     string // path of its network namespace
 	Endpoints []Endpoint
 	Ports     []PublishedPort `json:",omitempty"`
-	// Names says that names are resolved by a server at 127.0.0.11 inside the namespace.
+	// Names is true if the embedded DNS server listens at 127.0.0.11 inside the namespace.
 	Names bool `json:",omitempty"`
 }

@@ -5,31 +5,31 @@ import (
 	"time"
 )
 
-// KeptEvents is how many events of the past are kept: as many as Docker keeps (moby's daemon/events, eventsLimit).
+// KeptEvents is the number of past events kept for replay. It matches eventsLimit in moby's daemon/events.
 const KeptEvents = 256
 
-// MaxBehind is how many events a reader may be behind before it is cut off. Docker drops what a reader does not take
-// within 100 ms once 1024 wait for it (moby's daemon/events, bufferSize): there a loss is not seen.
+// MaxBehind is the number of events that may queue up for a subscriber before it is disconnected. Docker instead
+// silently drops an event after 100 ms once 1024 are queued (bufferSize in moby's daemon/events).
 const MaxBehind = 8192
 
-// Feed is what happened on this host, in order. It begins anew with the daemon.
+// Feed is the host's ordered event stream. Events do not survive a daemon restart.
 type Feed interface {
-	// Events delivers what happens from now on, in order and without gaps, until ctx ends; then the channel is closed.
-	// A reader that is more than [MaxBehind] events behind is cut off: its channel is closed, though ctx goes on.
+	// Events delivers new events in order and without gaps. The channel is closed when ctx is done, or earlier if the
+	// subscriber falls more than [MaxBehind] events behind.
 	Events(ctx context.Context) <-chan Event
-	// Recall is Events, and returns what is kept of what happened since a time, oldest first: nothing is twice in both
-	// and nothing is missing between them. The zero time is all that is kept, at most [KeptEvents].
+	// Recall is like Events but also returns the retained events since the given time, oldest first. There is no
+	// overlap or gap between past and live. The zero time returns all retained events, at most [KeptEvents].
 	Recall(ctx context.Context, since time.Time) (past []Event, live <-chan Event)
-	// Announce adds what happened elsewhere: in the swarm, to the daemon. The event's time is set.
+	// Announce publishes an event from outside the engine, such as a swarm or daemon event. It sets the event's time.
 	Announce(Event)
 }
 
-// Event is something that happened to an object. Type and Action are those of package events of the Engine API.
+// Event records a change to an object. Type and Action take the values of the Engine API's events package.
 type Event struct {
 	Type       string
 	Action     string
 	ID         string
 	Attributes map[string]string // name, image, exitCode, signal, and the container's labels
-	Scope      string            // "swarm", or "" for this host's
-	Time       time.Time         // of this host's clock; never before that of the event before
+	Scope      string            // "swarm", or "" for a local event
+	Time       time.Time         // by this host's clock; never earlier than the previous event
 }

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 )
 
-// File is a file that a container gets and its image does not have, such as a secret.
+// File is a file injected into a container, such as a secret.
 type File struct {
 	Target   string // absolute path in the container
 	UID, GID int
@@ -13,13 +13,13 @@ type File struct {
 	Data     []byte
 }
 
-// String keeps the bytes out of whatever prints the file.
+// String describes the file without revealing its contents.
 func (f File) String() string { return fmt.Sprintf("%s (%d bytes)", f.Target, len(f.Data)) }
 
-// GoString is String.
+// GoString hides the contents from %#v as well.
 func (f File) GoString() string { return f.String() }
 
-// Targets are where the files go, in their order.
+// Targets returns the target paths of files, in order.
 func Targets(files []File) []string {
 	var out []string
 	for _, f := range files {

@@ -6,11 +6,11 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Healths is how containers with a health check are doing. The engine probes them itself, as Docker does; Inspect and
-// List show it, and Events tells of every change as "health_status: STATUS".
+// Healths exposes the results of health checks. As in Docker, the engine runs the probes, Inspect and List show the
+// status, and each change produces a "health_status: STATUS" event.
 type Healths interface {
-	// WaitHealth returns the health of a container as soon as it is another one than known; "" is none of them, so that
-	// it returns at once. That of a container without a health check is "none". A container that ends keeps its last
-	// one. NotFound if there is no such container, or no longer.
+	// WaitHealth waits until the container's health status differs from known, and returns it. If known is "", it
+	// returns immediately. The status is "none" without a health check, and an exited container keeps its last
+	// status. It returns NotFound if the container does not exist or is removed.
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
 }

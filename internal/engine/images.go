@@ -12,102 +12,104 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Images is images: those that are here, and what brings them here and away. An image is one target, a manifest or an
-// index of manifests for several platforms; its ID is the target's digest. A reference is a familiar name with a tag or
-// a digest, "latest" if it has neither, or an image's ID or an unambiguous prefix of it.
+// Images stores and transfers images. An image is a manifest or a multi-platform index, whose digest is the image ID.
+// A reference is a name in familiar form with a tag (default "latest") or digest, an image ID, or a unique prefix of
+// an ID.
 type Images interface {
 	LocalImages
 	ImageArchives
 	Registries
 }
 
-// LocalImages is the images that are here. A platform that is nil means this host's if the image has it, and otherwise
-// the first that is here; one that is given and is not here is NotFound.
+// LocalImages manages the images stored on this host. A nil platform selects the host's platform if the image has it,
+// otherwise the first one stored. Requesting a platform that is not stored yields NotFound.
 type LocalImages interface {
-	// Images lists them, newest first.
+	// Images lists images, newest first.
 	Images(ctx context.Context, o ImageListOptions) ([]image.Summary, error)
-	// InspectImage shows an image as it is for a platform. Manifests is always filled in.
+	// InspectImage describes an image for one platform. It always fills in Manifests.
 	InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error)
-	// ImageHistory gives the steps that made an image, newest first.
+	// ImageHistory returns an image's build steps, newest first.
 	ImageHistory(ctx context.Context, ref string, platform *ocispec.Platform) ([]image.HistoryResponseItem, error)
-	// TagImage gives an image another name. An image that had that name before stays, without it.
+	// TagImage adds a name to an image. If another image had that name, it is untagged but not deleted.
 	TagImage(ctx context.Context, ref, name string) error
-	// RemoveImage untags ref and deletes what is unused afterwards; Conflict while a container uses it. What force
-	// overcomes is as with Docker: stopped containers, and, for an ID, several names. The bytes are free on return.
+	// RemoveImage untags ref and deletes content that becomes unused, freeing the space before it returns. It returns
+	// Conflict if a container uses the image. As in Docker, force overrides stopped containers and, when ref is an
+	// ID, multiple names.
 	RemoveImage(ctx context.Context, ref string, force bool) ([]image.DeleteResponse, error)
-	// PruneImages removes images without a name and, with the filter dangling=false, all that no container uses. Other
-	// filters are label, label! and until.
+	// PruneImages removes dangling images or, with the filter dangling=false, all unused images. It also accepts the
+	// filters label, label! and until.
 	PruneImages(ctx context.Context, filters map[string][]string) (*image.PruneReport, error)
 }
 
-// ImageArchives is images as files.
+// ImageArchives imports and exports images as tar archives.
 type ImageArchives interface {
-	// Load imports an OCI layout or a docker-archive from a tar stream and returns the names it brought.
+	// Load imports an OCI layout or a docker-archive from a tar stream and returns the names of the loaded images.
 	Load(ctx context.Context, r io.Reader) ([]string, error)
-	// Save writes images as one tar stream that is both. A name without a tag means all of its tags. With platforms,
-	// only those. Nothing is written before all of refs were found.
+	// Save writes images as a tar stream that is both an OCI layout and a docker-archive. A name without a tag
+	// selects all its tags, and a non-empty platforms limits the platforms. Nothing is written until all refs are
+	// resolved.
 	Save(ctx context.Context, refs []string, platforms []ocispec.Platform, w io.Writer) error
-	// Import makes an image of one layer from a tar stream, compressed or not, and returns its ID.
+	// Import creates a single-layer image from a tar stream, which may be compressed, and returns its ID.
 	Import(ctx context.Context, r io.Reader, o ImportOptions) (string, error)
 }
 
-// Registries is what goes between here and registries. Credentials go to the reference's own registry only.
+// Registries transfers images to and from registries. Credentials are sent only to the reference's own registry.
 //
-// A registry that is silent for [StallTime] in the middle of a transfer ends it with Unavailable; whatever ends one, the
-// error names the registry or the reference, and what came so far is used by the next try.
+// A transfer that stalls for [StallTime] fails with Unavailable. Every error names the registry or the reference, and
+// a retry reuses the data already transferred.
 type Registries interface {
-	// Pull fetches ref. It reports Docker's progress messages; report may be nil. It succeeds at once if all is there
-	// already. An image that had that name before stays, without it.
+	// Pull fetches ref, skipping content that is already stored. It passes Docker's progress messages to report,
+	// which may be nil. If another image had that name, it is untagged but not deleted.
 	Pull(ctx context.Context, ref string, o PullOptions, report func(jsonstream.Message)) error
-	// Push sends ref's image there. report may be nil.
+	// Push uploads an image to its registry. report may be nil.
 	Push(ctx context.Context, ref string, o PushOptions, report func(jsonstream.Message)) error
 	// Distribution asks the registry for ref's digest and platforms without pulling.
 	Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error)
-	// Login checks credentials with the registry at their ServerAddress, docker.io if that is empty. The token that it
-	// returns, "" for none, can be used instead of the password. Unauthorized if the registry refuses them.
+	// Login verifies credentials with the registry at auth.ServerAddress (default docker.io), and returns
+	// Unauthorized if they are rejected. A non-empty token can be used in place of the password.
 	Login(ctx context.Context, auth *registry.AuthConfig) (token string, err error)
 }
 
-// PullOptions says how to pull.
+// PullOptions holds the parameters of a pull.
 type PullOptions struct {
-	Auth     *registry.AuthConfig // nil: none
-	Platform *ocispec.Platform    // nil: this host's
-	AllTags  bool                 // of the repository; ref's tag does not matter
+	Auth     *registry.AuthConfig // nil for anonymous access
+	Platform *ocispec.Platform    // defaults to the host's
+	AllTags  bool                 // pull every tag of the repository, ignoring the tag in ref
 }
 
-// PushOptions says how to push.
+// PushOptions holds the parameters of a push.
 type PushOptions struct {
-	Auth     *registry.AuthConfig // nil: none
-	Platform *ocispec.Platform    // nil: all that is here
-	AllTags  bool                 // of the repository; ref's tag does not matter
+	Auth     *registry.AuthConfig // nil for anonymous access
+	Platform *ocispec.Platform    // defaults to all stored platforms
+	AllTags  bool                 // push every tag of the repository, ignoring the tag in ref
 }
 
-// ImportOptions says what becomes of an imported layer.
+// ImportOptions describes the image to create from an imported layer.
 type ImportOptions struct {
 	Name     string            // "" for none
-	Message  string            // of the history
-	Platform *ocispec.Platform // nil: this host's
-	Changes  []string          // instructions of a Dockerfile that set the image's configuration
+	Message  string            // comment in the image history
+	Platform *ocispec.Platform // defaults to the host's
+	Changes  []string          // Dockerfile instructions to apply to the image config
 }
 
-// ImageListOptions chooses images. Filters are those of GET /images/json.
+// ImageListOptions selects images. Filters are as in GET /images/json.
 type ImageListOptions struct {
 	All        bool
-	SharedSize bool // fill SharedSize, otherwise -1
+	SharedSize bool // compute each image's SharedSize instead of reporting -1
 	Filters    map[string][]string
 }
 
-// Disk counts bytes.
+// Disk reports disk usage.
 type Disk interface {
-	// DiskUsage says what the kinds that are asked for take, with an entry for each object. The build cache is left out.
+	// DiskUsage returns the space used by each object of the selected kinds. It excludes the build cache.
 	DiskUsage(ctx context.Context, o DiskUsageOptions) (*system.DiskUsage, error)
 }
 
-// DiskUsageOptions chooses kinds of objects.
+// DiskUsageOptions selects the kinds of objects to measure.
 type DiskUsageOptions struct {
 	Containers, Images, Volumes bool
 }
 
-// StallTime is how long a registry may send nothing in the middle of an answer, or take nothing in the middle of a
-// request, before the transfer ends. Docker waits for ever; a minute is what its clients' proxies mostly allow.
+// StallTime is how long a registry transfer may make no progress, in either direction, before it fails. Docker has no
+// such timeout; one minute is a common limit in proxies.
 const StallTime = time.Minute

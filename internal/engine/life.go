@@ -6,28 +6,29 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Life is what may become of a container beyond start, stop and removal. The restart policies of Create's settings are
-// carried out by the engine itself, with Docker's delays; a container that waits for its restart is in the state
-// "restarting", which the API also calls running.
+// Life holds the container operations beyond start, stop and remove. The engine applies restart policies itself, with
+// Docker's backoff. During the backoff a container is in the "restarting" state, which the API also reports as
+// running.
 type Life interface {
-	// Restart stops a container as Stop does and starts it again. One that does not run is started.
+	// Restart stops a container, if it is running, and starts it again.
 	Restart(ctx context.Context, name string, o StopOptions) error
-	// Pause freezes a container's processes; Conflict if it does not run or is paused.
+	// Pause freezes a container's processes. It returns Conflict if the container is stopped or already paused.
 	Pause(ctx context.Context, name string) error
-	// Unpause lets them go on; Conflict if it is not paused.
+	// Unpause resumes a container. It returns Conflict if the container is not paused.
 	Unpause(ctx context.Context, name string) error
-	// Rename gives a container another name; Conflict if that is taken.
+	// Rename changes a container's name. It returns Conflict if the name is taken.
 	Rename(ctx context.Context, name, to string) error
-	// Unlink takes away a link, named CONTAINER/ALIAS, from the container that has it.
+	// Unlink removes a legacy link, given as CONTAINER/ALIAS.
 	Unlink(ctx context.Context, link string) error
-	// Top lists a running container's processes as `ps` with those arguments does on the host; none is "-ef".
+	// Top lists a running container's processes like `ps` on the host. args defaults to "-ef".
 	Top(ctx context.Context, name string, args []string) (*container.TopResponse, error)
-	// Stats is one sample, without the one before it. A container that does not run has its ID and name only.
+	// Stats returns one sample, leaving the fields of the previous sample empty. For a stopped container it sets only
+	// the ID and name.
 	Stats(ctx context.Context, name string) (*container.StatsResponse, error)
-	// Update changes limits, also of a running container, and the restart policy. Zero fields stay as they are.
+	// Update changes resource limits and the restart policy, even of a running container. It ignores zero fields.
 	Update(ctx context.Context, name string, u container.UpdateConfig) (warnings []string, err error)
-	// Prune removes the containers that are not active. Filters are label, label! and until.
+	// Prune removes stopped containers. It accepts the filters label, label! and until.
 	Prune(ctx context.Context, filters map[string][]string) (container.PruneReport, error)
-	// Size is how many bytes a container has written and how large its file system is with its image.
+	// Size returns the size in bytes of a container's writable layer and of its whole root file system.
 	Size(ctx context.Context, name string) (rw, rootFS int64, err error)
 }

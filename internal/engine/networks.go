@@ -7,57 +7,59 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// Networks is the networks of one host and which containers are on them. A network is named by its ID, its name or an
-// unambiguous prefix of its ID. The predefined ones are bridge, host and none.
+// Networks manages the host's local networks and connects containers to them. A ref is a network's ID, its name, or a
+// unique prefix of its ID. The networks bridge, host and none are predefined.
 type Networks interface {
-	// CreateNetwork makes a network of the driver bridge and returns it. Conflict if the name is taken.
+	// CreateNetwork creates a bridge network. It returns Conflict if the name is taken.
 	CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error)
-	// RemoveNetwork fails with PermissionDenied while a running container is on it, or if it is predefined.
+	// RemoveNetwork deletes a network. It returns PermissionDenied if the network is predefined or has a running
+	// container.
 	RemoveNetwork(ctx context.Context, ref string) error
-	// PruneNetworks removes those that no running container is on. Filters are label, label! and until.
+	// PruneNetworks removes networks without running containers. It accepts the filters label, label! and until.
 	PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error)
-	// LocalNetworks lists them with the running containers that are on each, by name.
+	// LocalNetworks lists the networks with their running containers, sorted by name.
 	LocalNetworks() []network.Inspect
-	// Connect puts a container on one more network, at once if it runs, else when it starts. s may be nil.
+	// Connect adds a container to a network: immediately if it is running, otherwise when it starts. s may be nil.
 	Connect(ctx context.Context, ref, container string, s *network.EndpointSettings) error
-	// Disconnect takes it off again. With force, it need not be known whether there is such a network.
+	// Disconnect removes a container from a network. With force, the network need not exist.
 	Disconnect(ctx context.Context, ref, container string, force bool) error
 }
 
-// LocalNetworks keeps the networks of one host. The engine consumes it; the network implements it beside [Sandboxes].
+// LocalNetworks stores the host's local networks. The network layer implements it as part of [Sandboxes].
 type LocalNetworks interface {
-	// CreateNetwork, RemoveNetwork and LocalNetworks are as in [Networks]. What was removed is returned.
+	// CreateNetwork, RemoveNetwork and LocalNetworks behave as in [Networks]. RemoveNetwork also returns the removed
+	// network.
 	CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error)
 	RemoveNetwork(ctx context.Context, ref string) (*network.Inspect, error)
 	LocalNetworks() []network.Inspect
-	// FindNetwork gives one, or NotFound.
+	// FindNetwork returns the network that ref names, or NotFound.
 	FindNetwork(ref string) (*network.Inspect, error)
 }
 
-// EndpointRequest asks that a container is on a network.
+// EndpointRequest is a request to connect a container to a network.
 type EndpointRequest struct {
-	Network string     // its name or ID
-	Addr    netip.Addr `json:",omitzero"`  // zero: any
-	Addr6   netip.Addr `json:",omitzero"`  // the same of IPv6
-	MAC     string     `json:",omitempty"` // "": made from the address
-	// LinkLocal are further addresses, of 169.254.0.0/16 and fe80::/64, which nobody else keeps count of.
+	Network string     // name or ID
+	Addr    netip.Addr `json:",omitzero"`  // IPv4 address; allocated if zero
+	Addr6   netip.Addr `json:",omitzero"`  // IPv6 address; allocated if zero
+	MAC     string     `json:",omitempty"` // derived from the IP address if empty
+	// LinkLocal holds extra addresses in 169.254.0.0/16 or fe80::/64. They are not tracked by IPAM.
 	LinkLocal []netip.Addr `json:",omitempty"`
-	// Names are what the container is called on the network; the first is what its address is called.
+	// Names are the container's DNS names on the network. Reverse lookups return the first.
 	Names []string `json:",omitempty"`
-	// Links are names that only this container has for others: an alias and the name that it stands for.
+	// Links maps aliases, visible only to this container, to the names of other containers.
 	Links map[string]string `json:",omitempty"`
-	// Priority chooses the network of the default route: the highest, see [Sandbox.Gateway].
+	// Priority ranks this network as a candidate for the default route; see [Sandbox.Gateway].
 	Priority int `json:",omitempty"`
-	// Interface is the name of its interface in the container; "" is eth0, eth1 …
+	// Interface is the interface name inside the container. It defaults to eth0, eth1 and so on.
 	Interface string `json:",omitempty"`
-	// Sysctls are values for that interface by their path below /proc/sys, in which [IFNAME] stands for its name.
+	// Sysctls holds the interface's sysctls, keyed by path below /proc/sys with [IFNAME] in place of its name.
 	Sysctls map[string]string `json:",omitempty"`
 }
 
-// IFNAME stands for the name of an interface that is not known yet.
+// IFNAME is the placeholder for an interface name in a sysctl path.
 const IFNAME = "IFNAME"
 
-// Endpoint is a container's place on a network.
+// Endpoint describes a container's connection to a network.
 type Endpoint struct {
 	ID        string
 	NetworkID string
@@ -65,19 +67,19 @@ type Endpoint struct {
 	Driver    string
 	Interface string // "eth0"
 	Addr      netip.Addr
-	Bits      int // length of the subnet's prefix
+	Bits      int // prefix length of the subnet
 	Gateway   netip.Addr
-	// Addr6, Bits6 and Gateway6 are the same of IPv6. A network has addresses of either family, or of both.
+	// Addr6, Bits6 and Gateway6 are the IPv6 counterparts. A network may have either family or both.
 	Addr6    netip.Addr `json:",omitzero"`
 	Bits6    int        `json:",omitzero"`
 	Gateway6 netip.Addr `json:",omitzero"`
 	MAC      string
-	Internal bool // the network has no way out
+	Internal bool // the network has no external connectivity
 	Names    []string
 	Priority int
 }
 
-// On gives the endpoint on the network of that ID or name, or nil.
+// On returns the endpoint on the network with the given ID or name, or nil.
 func (s *Sandbox) On(network string) *Endpoint {
 	for i := range s.Endpoints {
 		if e := &s.Endpoints[i]; e.NetworkID == network || e.Network == network {
@@ -87,14 +89,13 @@ func (s *Sandbox) On(network string) *Endpoint {
 	return nil
 }
 
-// Gateway gives the endpoint that the container's default route leads through, and its published ports to; nil if there
-// is none. It is Docker's choice: the highest priority, of equal ones the first by the network's name, never an
-// internal network.
+// Gateway returns the endpoint that carries the container's default route and published ports, or nil. Like Docker,
+// it picks the non-internal network with the highest priority, breaking ties by network name.
 func (s *Sandbox) Gateway() *Endpoint {
 	return s.way(func(e *Endpoint) netip.Addr { return e.Gateway })
 }
 
-// Gateway6 is [Sandbox.Gateway] of IPv6.
+// Gateway6 is like [Sandbox.Gateway] for IPv6.
 func (s *Sandbox) Gateway6() *Endpoint {
 	return s.way(func(e *Endpoint) netip.Addr { return e.Gateway6 })
 }

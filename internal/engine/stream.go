@@ -7,53 +7,55 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Execs is further commands in running containers. An instance is named by the ID that CreateExec gave; it is kept in
-// memory only, until some minutes after its end or until its container goes.
+// Execs runs additional commands in running containers. Exec instances are held in memory only, until a few minutes
+// after they exit or until their container is removed.
 type Execs interface {
-	// CreateExec prepares a command; nothing runs yet. Conflict if the container does not run.
+	// CreateExec creates an exec instance without running it. It returns Conflict if the container is not running.
 	CreateExec(ctx context.Context, name string, r container.ExecCreateRequest) (id string, err error)
-	// StartExec runs it and, unless o.Detach, returns when it has ended and all its output was written, or when the
-	// client's end broke, said the detach keys or, on a terminal, sent no more. What goes on then, goes on unheard. An
-	// instance starts once; Conflict the second time. An error before o.Open was called leaves the instance as it was.
+	// StartExec runs an exec instance. Unless o.Detach is set, it waits until the command has exited and its output
+	// is written. It returns early if the client disconnects, sends the detach keys, or closes the input of a
+	// terminal; the command then keeps running and its output is discarded.
+	//
+	// A second start returns Conflict. An error before o.Open is called leaves the instance unchanged.
 	StartExec(ctx context.Context, id string, o ExecStart) error
 	ResizeExec(ctx context.Context, id string, height, width uint) error
-	// InspectExec says how it is doing. The exit code is there before StartExec returns.
+	// InspectExec returns the state of an exec instance. The exit code is recorded before StartExec returns.
 	InspectExec(ctx context.Context, id string) (*container.ExecInspectResponse, error)
 }
 
-// Attachments is the standard streams of containers' first processes.
+// Attachments connects clients to the standard streams of a container's main process.
 type Attachments interface {
-	// Attach connects to them and returns when the container has ended and all its output was written, or as
-	// StartExec does when the client's end ended. A container that does not run is waited for: what it writes from its
-	// first byte on is heard.
+	// Attach copies the streams until the container has exited and its output is written, or until the client leaves
+	// as described for StartExec. If the container is not running, Attach waits for it to start and captures its
+	// output from the first byte.
 	Attach(ctx context.Context, name string, o AttachOptions) error
-	// Resize sets the size of the container's terminal; Conflict if the container does not run.
+	// Resize sets the size of the container's terminal. It returns Conflict if the container is not running.
 	Resize(ctx context.Context, name string, height, width uint) error
 }
 
-// Streams are a client's ends. They may still be read and written, until that fails, after the call they were given to
-// has returned: whoever made them closes them then.
+// Streams holds a client's standard streams. The engine may keep using them, until I/O fails, after the call that
+// received them has returned. The caller must close them once it returns.
 type Streams struct {
-	Stdin          io.Reader // nil: none
-	Stdout, Stderr io.Writer // nil: not wanted. A terminal writes to Stdout only.
+	Stdin          io.Reader // nil for no input
+	Stdout, Stderr io.Writer // nil discards the output; a terminal uses only Stdout
 }
 
-// ExecStart says how to run a prepared command.
+// ExecStart holds the parameters for starting an exec instance.
 type ExecStart struct {
 	Detach      bool
-	ConsoleSize *[2]uint // height and width; nil for what CreateExec said
-	// Open is called once, when nothing stands against running the command any more, unless Detach. It gives the
-	// client's ends; its error ends the start.
+	ConsoleSize *[2]uint // height and width; defaults to the size given to CreateExec
+	// Open returns the client's streams; an error aborts the start. Unless Detach is set, it is called once, after
+	// all checks have passed.
 	Open func() (Streams, error)
 }
 
-// AttachOptions says what to attach to.
+// AttachOptions holds the parameters of an attach.
 type AttachOptions struct {
 	Stdin, Stdout, Stderr bool
-	Logs                  bool // first what the container's log holds
-	Stream                bool // then what it writes from now on
-	// DetachKeys end the attachment to a terminal, such as "ctrl-p,ctrl-q", which "" stands for.
+	Logs                  bool // replay the container's log first
+	Stream                bool // stream live output
+	// DetachKeys is the key sequence that detaches from a terminal. It defaults to "ctrl-p,ctrl-q".
 	DetachKeys string
-	// Open is called once, when what the container writes from now on is heard. It gives the client's ends.
+	// Open returns the client's streams. It is called once, after the engine has subscribed to the output.
 	Open func() (Streams, error)
 }

@@ -1,8 +1,7 @@
-// Package dockerfile reads the instructions of a Dockerfile that set an image's configuration, as `docker commit -c` and
-// `docker import -c` take them.
+// Package dockerfile applies Dockerfile instructions to an image config, for `docker commit -c` and `docker import
+// -c`.
 //
-// It decides which instructions may stand there and what each does to a configuration. It owns nothing and runs nothing:
-// it builds no image.
+// It defines which instructions are allowed and how each changes the config. It runs nothing and builds no images.
 package dockerfile
 
 import (
@@ -21,14 +20,14 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// allowed are the instructions that change a configuration and nothing else.
+// allowedInstructions lists the instructions that affect only the config.
 var allowed = []string{"cmd", "entrypoint", "env", "expose", "healthcheck", "label", "onbuild", "stopsignal", "user", "volume", "workdir"}
 
-// maxChanges is how many bytes changes may have together; a Dockerfile of real images has a few KiB.
+// maxChangesSize limits the total size of the changes, in bytes. Real Dockerfiles have a few KiB.
 const maxChanges = 1 << 20
 
-// Apply returns a copy of c with changes made to it, in their order; c itself stays as it is. What cannot be read is
-// InvalidArgument with Docker's words, and then nothing is returned.
+// Apply returns a copy of c with the changes applied in order. For an invalid change it returns InvalidArgument with
+// Docker's message.
 func Apply(c *container.Config, changes []string) (*container.Config, error) {
 	out := clone(c)
 	text := strings.Join(changes, "\n")
@@ -79,7 +78,7 @@ func bad(format string, args ...any) error {
 	return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 }
 
-// clone copies what apply changes in place.
+// cloneConfig copies c, including the slices and maps that applyInstruction modifies in place.
 func clone(c *container.Config) *container.Config {
 	out := *c
 	out.Env, out.OnBuild = slices.Clone(c.Env), slices.Clone(c.OnBuild)
@@ -142,7 +141,7 @@ func put[V any](m *map[string]V, key string, value V) {
 	(*m)[key] = value
 }
 
-// inShell is a command line, as an argument of the shell if it was not written as a list.
+// commandLine returns the argv for l, wrapped in the shell if it was written in shell form.
 func inShell(c *container.Config, l instructions.ShellDependantCmdLine) []string {
 	if !l.PrependShell {
 		return l.CmdLine

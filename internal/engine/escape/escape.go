@@ -1,7 +1,7 @@
-// Package escape finds detach keys in what a user types at a container's terminal.
+// Package escape detects the detach key sequence in terminal input.
 //
-// It decides the notation of key sequences, which is Docker's (letters, and ctrl- with a letter or one of @ [ \ ] ^ _,
-// separated by commas), and which bytes reach the container. It owns nothing.
+// Sequences use Docker's notation: a comma-separated list of keys, each a letter, or ctrl- followed by a letter or
+// one of @ [ \ ] ^ _. The package holds no resources.
 package escape
 
 import (
@@ -12,13 +12,13 @@ import (
 	"strings"
 )
 
-// Default is the sequence that an empty one stands for.
+// defaultKeys is Docker's default detach sequence.
 const Default = "ctrl-p,ctrl-q"
 
-// ErrDetached is what a Reader returns after the keys.
+// ErrDetached is returned by a [Reader] that has read the detach sequence.
 var ErrDetached = errors.New("read escape sequence")
 
-// Parse reads a key sequence; "" is Default.
+// Parse converts a key sequence to bytes. An empty string means "ctrl-p,ctrl-q".
 func Parse(keys string) ([]byte, error) {
 	if keys == "" {
 		keys = Default
@@ -44,18 +44,18 @@ func Parse(keys string) ([]byte, error) {
 	return out, nil
 }
 
-// Reader passes on what r gives until it has given keys, and then ErrDetached. A beginning of the sequence is held back
-// until it is clear that it is none.
+// Reader passes input through until it reads the detach sequence, then returns [ErrDetached]. It holds back a partial
+// match until the match fails.
 type Reader struct {
 	r       io.Reader
 	keys    []byte
 	matched int
 	buf     []byte
-	out     []byte // still to be passed on
-	err     error  // after out
+	out     []byte // scanned but not yet returned
+	err     error  // returned once out is drained
 }
 
-// NewReader reads from r. An empty sequence never matches.
+// NewReader returns a Reader that scans r for keys. An empty sequence never matches.
 func NewReader(r io.Reader, keys []byte) *Reader {
 	return &Reader{r: r, keys: keys, buf: make([]byte, 32<<10)}
 }
@@ -89,7 +89,7 @@ func (r *Reader) scan(b []byte) {
 	}
 
 	for _, c := range b {
-		// On a mismatch the longest end of what was held that still begins the sequence stays held.
+		// On a mismatch, keep holding the longest suffix that is still a prefix of the sequence.
 		for r.matched > 0 && c != r.keys[r.matched] {
 			held := r.keys[:r.matched]
 			keep := r.matched - 1

@@ -53,7 +53,7 @@ func TestReader(t *testing.T) {
 	}
 }
 
-// FuzzReader compares with looking for the keys in the whole.
+// FuzzReader compares the streaming search with bytes.Cut.
 func FuzzReader(f *testing.F) {
 	f.Add([]byte("a\x10\x11b"), []byte("\x10\x11"))
 	f.Add([]byte("aaab"), []byte("aab"))

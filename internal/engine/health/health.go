@@ -1,8 +1,7 @@
-// Package health decides when containers are probed and how they are: the schedule and the state machine of Docker's
-// health checks, the same for every engine.
+// Package health implements the schedule and state machine of Docker's health checks for all engines.
 //
-// It owns one goroutine for each container that is watched, and a second one while a probe runs. It runs no command
-// and keeps no record: an engine gives it a [Probe] and takes what came out of it.
+// It runs one goroutine per watched container, and a second during a probe. It executes no commands and stores no
+// records: the engine supplies a [Probe] and receives the results.
 package health
 
 import (
@@ -22,23 +21,23 @@ const (
 	defaultRetries       = 3
 )
 
-// shortest is the least value of a duration; Docker's.
+// minDuration is Docker's lower limit for the durations in a health check.
 const shortest = time.Millisecond
 
-// maxLog is how many results are kept; Docker's.
+// maxLogEntries is the number of probe results kept, as in Docker.
 const maxLog = 5
 
 // Check is a health check with Docker's defaults filled in.
 type Check struct {
 	Command       []string
 	Interval      time.Duration // between probes, from the end of one to the start of the next
-	Timeout       time.Duration // of one probe, from when its command runs
-	StartPeriod   time.Duration // from the container's start, in which failures do not count
-	StartInterval time.Duration // between probes in it
+	Timeout       time.Duration // per probe, counted from when its command starts
+	StartPeriod   time.Duration // time after the container's start during which failures do not count
+	StartInterval time.Duration // between probes during the start period
 	Retries       int           // failures in a row that make a container unhealthy
 }
 
-// Of is the health check of a container, nil if it has none.
+// Of returns the health check configured in c, or nil if there is none.
 func Of(c *container.Config) *Check {
 	h := c.Healthcheck
 	if h == nil || len(h.Test) < 2 {
@@ -62,7 +61,7 @@ func Of(c *container.Config) *Check {
 		}
 
 		k.Command = slices.Concat(shell, h.Test[1:])
-	default: // NONE, and what nobody knows
+	default: // NONE or unknown
 		return nil
 	}
 
@@ -80,7 +79,7 @@ func def[T comparable](field *T, value T) {
 	}
 }
 
-// Validate refuses what Docker refuses, and a kind of test without a command. The error is InvalidArgument.
+// Validate returns InvalidArgument for a config that Docker rejects, and for a test without a command.
 func Validate(h *container.HealthConfig) error {
 	if h == nil {
 		return nil
@@ -108,8 +107,7 @@ func Validate(h *container.HealthConfig) error {
 	return nil
 }
 
-// Merged fills what a container's settings leave open from its image's, field by field as Docker does. Neither is
-// changed.
+// Merged returns own with its unset fields filled in from image, as Docker does. It modifies neither.
 func Merged(own, image *container.HealthConfig) *container.HealthConfig {
 	if own == nil || image == nil {
 		if own == nil {
@@ -132,8 +130,8 @@ func Merged(own, image *container.HealthConfig) *container.HealthConfig {
 	return &m
 }
 
-// Begin is the health of a container that starts: what was found out in earlier runs stays in the log only, as in
-// Docker. last is its health before, nil for none.
+// Begin returns the health of a container that is starting. As in Docker, only the log carries over from the previous
+// health, last, which may be nil.
 func (k *Check) Begin(last *container.Health) *container.Health {
 	h := &container.Health{Status: container.Starting}
 	if last != nil {
@@ -142,8 +140,8 @@ func (k *Check) Begin(last *container.Health) *container.Health {
 	return h
 }
 
-// Delay is the time to the next probe of a container that started so long ago. In the start period it is short, and no
-// longer than what is left of it, so that failures count from its end on.
+// nextDelay returns the time until the next probe. It never overshoots the end of the start period, so that failures
+// count from that moment on.
 func (k *Check) Delay(s container.HealthStatus, sinceStart time.Duration) time.Duration {
 	left := k.StartPeriod - max(sinceStart, 0)
 	switch {
@@ -156,7 +154,7 @@ func (k *Check) Delay(s container.HealthStatus, sinceStart time.Duration) time.D
 	}
 }
 
-// Judge is the health of a container after a probe. h is not changed.
+// applyResult returns the health that follows h after probe result r. It does not modify h.
 func (k *Check) Judge(h *container.Health, r *container.HealthcheckResult, started time.Time) *container.Health {
 	n := &container.Health{Status: h.Status, FailingStreak: h.FailingStreak}
 	n.Log = append(slices.Clone(h.Log[max(0, len(h.Log)+1-maxLog):]), r)

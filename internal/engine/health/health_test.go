@@ -138,10 +138,10 @@ func TestDelay(t *testing.T) {
 	}
 }
 
-// probes is what a container's probes do, one after the other; the last one goes on.
+// probeScript runs a sequence of probes, repeating the last one.
 type probes struct {
 	do    []Probe
-	began []time.Duration // since the first watch
+	began []time.Duration // relative to start
 	start time.Time
 }
 
@@ -154,7 +154,7 @@ func ends(code int) Probe {
 	return func(_ context.Context, _ io.Writer, running func()) (int, error) { running(); return code, nil }
 }
 
-// hangs does not end before it is killed, nor for some time after that.
+// hangingProbe returns a probe that blocks until it is canceled, and for the given time after that.
 func hangs(after time.Duration) Probe {
 	return func(ctx context.Context, out io.Writer, running func()) (int, error) {
 		running()
@@ -165,7 +165,7 @@ func hangs(after time.Duration) Probe {
 	}
 }
 
-// watch runs probes for some time and returns what was published, "status streak exit-code output" each.
+// runWatch probes for duration d and returns each published health as "status streak exit-code output".
 func watch(t *testing.T, k *Check, p *probes, d time.Duration) []string {
 	t.Helper()
 	var got []string
@@ -261,7 +261,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// A watch that is stopped while it probes kills the probe and publishes nothing; another one takes its place.
+// A watch that is replaced during a probe kills the probe and publishes nothing.
 func TestStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w Watches

@@ -12,30 +12,29 @@ import (
 )
 
 const (
-	// startTime is how long a probe's command may take to run; it does not count for the check's timeout. Docker's.
+	// startTimeout is how long a probe's command may take to start. As in Docker, the check's timeout excludes it.
 	startTime = 30 * time.Second
-	// killTime is how long a probe may take to end when it was told to. One that takes longer is left alone, and none
-	// is begun beside it.
+	// killTimeout is how long to wait for a canceled probe. If it takes longer, no new probe starts until it returns.
 	killTime = 5 * time.Second
-	// maxOutput is how much of a probe's output is kept, in bytes; Docker's.
+	// maxOutput is the number of bytes of probe output kept, as in Docker.
 	maxOutput = 4096
-	// failed is the exit code of a probe that has none; Docker's.
+	// noExitCode is reported, as in Docker, for a probe that did not run to completion.
 	failed = -1
 )
 
-// Probe runs a check's command once and returns its exit code. It calls running when the command runs. When ctx ends
-// it kills the command; it returns when nothing of it is left.
+// Probe runs a check's command once and returns its exit code. It calls running once the command has started. It must
+// kill the command when ctx is done, and clean up before returning.
 type Probe func(ctx context.Context, out io.Writer, running func()) (exitCode int, err error)
 
-// Watch is what is needed to watch a container.
+// Watch holds the configuration and state for probing one container.
 type Watch struct {
 	Check   *Check
-	Started time.Time         // the container's start
-	Health  *container.Health // as it is now
+	Started time.Time         // when the container started
+	Health  *container.Health // current health
 	Probe   Probe
-	// Publish is told the health after each probe, unless ctx has ended.
+	// Publish receives the health after each probe, unless ctx is done.
 	Publish func(ctx context.Context, h *container.Health)
-	left    <-chan outcome // of a probe that would not end
+	left    <-chan outcome // result of a probe that outlived killTimeout
 }
 
 type outcome struct {
@@ -43,7 +42,7 @@ type outcome struct {
 	err  error
 }
 
-// run probes until ctx ends, and then returns when its probe has ended or would not.
+// run probes the container until ctx is done, then waits up to killTimeout for a probe in progress.
 func (w *Watch) run(ctx context.Context) {
 	t := time.NewTimer(w.Check.Delay(w.Health.Status, time.Since(w.Started)))
 	defer t.Stop()
@@ -65,7 +64,7 @@ func (w *Watch) run(ctx context.Context) {
 	}
 }
 
-// once runs a probe to its end, at the latest the check's.
+// probeOnce runs one probe, canceling it if it times out.
 func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 	r := &container.HealthcheckResult{Start: time.Now(), ExitCode: failed}
 	defer func() { r.End = time.Now() }()
@@ -123,7 +122,7 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 	}
 }
 
-// await gives a probe that was told to end the time to do so.
+// awaitCanceled waits up to killTimeout for a canceled probe, then records it as stuck.
 func (w *Watch) await(done <-chan outcome) {
 	t := time.NewTimer(killTime)
 	defer t.Stop()
@@ -134,7 +133,7 @@ func (w *Watch) await(done <-chan outcome) {
 	}
 }
 
-// output keeps the beginning of what is written to it.
+// limitedBuffer keeps the first maxOutput bytes written to it.
 type output struct {
 	mu  sync.Mutex
 	b   strings.Builder
@@ -163,14 +162,15 @@ func (o *output) String() string {
 	return o.b.String()
 }
 
-// Watches are the containers of an engine that are watched. The zero value watches none. It is safe for concurrent use.
+// Watches runs the health checks of an engine's containers. The zero value is ready to use. It is safe for concurrent
+// use.
 type Watches struct {
 	mu      sync.Mutex
 	stop    map[string]context.CancelFunc // by container ID
 	running sync.WaitGroup
 }
 
-// Start watches a container until Stop or the end of ctx. A watch that it had before is stopped.
+// Start probes a container until Stop is called or ctx is done. It replaces any earlier watch of that container.
 func (w *Watches) Start(ctx context.Context, id string, c Watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -191,8 +191,8 @@ func (w *Watches) Start(ctx context.Context, id string, c Watch) {
 	w.running.Go(func() { c.run(ctx) })
 }
 
-// Stop ends the watch of a container. Nothing is published once the watch sees its context's end, and a probe that
-// runs is killed; Stop does not wait for that.
+// Stop cancels a container's watch without waiting for it. Once the watch notices, it kills any running probe and
+// publishes nothing more.
 func (w *Watches) Stop(id string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -202,7 +202,7 @@ func (w *Watches) Stop(id string) {
 	}
 }
 
-// StopAll ends all watches.
+// StopAll cancels all watches.
 func (w *Watches) StopAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -212,7 +212,7 @@ func (w *Watches) StopAll() {
 	}
 }
 
-// Settle waits until all watches that were stopped, or whose context has ended, are over, but no longer than limit.
+// Settle waits, at most for timeout, until all watches have returned. The caller must cancel them first.
 func (w *Watches) Settle(limit time.Duration) {
 	over := make(chan struct{})
 	go func() { w.running.Wait(); close(over) }()

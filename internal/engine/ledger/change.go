@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// NotRunning is the refusal of what needs a process; nil if the container has one.
+// NotRunning returns a Conflict error unless c has a process.
 func NotRunning(c *Container) error {
 	switch {
 	case c.State.Status == container.StateRestarting:
@@ -19,7 +19,7 @@ func NotRunning(c *Container) error {
 	return nil
 }
 
-// Paused is c after it was frozen, or the reason why it cannot be.
+// Paused returns a copy of c in the paused state, or an error if c cannot be paused.
 func Paused(c *Container) (*Container, error) {
 	if c.State.Status == container.StatePaused {
 		return nil, Errorf(errdefs.ErrConflict, "Container %s is already paused", c.ID)
@@ -33,7 +33,7 @@ func Paused(c *Container) (*Container, error) {
 	return &n, nil
 }
 
-// Unpaused is c after it was let go on, or the reason why it cannot be.
+// Unpaused returns a copy of c in the running state, or an error if c is not paused.
 func Unpaused(c *Container) (*Container, error) {
 	if c.State.Status != container.StatePaused {
 		return nil, Errorf(errdefs.ErrConflict, "Container %s is not paused", c.ID)
@@ -43,8 +43,8 @@ func Unpaused(c *Container) (*Container, error) {
 	return &n, nil
 }
 
-// Rename gives c, whose lock the caller holds, another name. save, which makes the change durable, is called when the
-// name is free; should it fail, nothing has changed.
+// Rename changes the name of c, whose lock the caller must hold. It reserves the new name and calls save to persist
+// the change. If save fails, nothing changes.
 func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) error {
 	to = strings.TrimPrefix(to, "/")
 	switch to {
@@ -81,7 +81,8 @@ func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) er
 	return err
 }
 
-// Updated is c with other limits and another restart policy. Whether the limits make sense is for the engine to check.
+// Updated returns a copy of c with the limits and restart policy in u applied. The engine must validate the resulting
+// limits.
 func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	refuse := func(class error, format string, args ...any) error {
 		return Errorf(class, "Cannot update container %s: %s", c.ID, Errorf(class, format, args...))
@@ -135,7 +136,7 @@ func set[T comparable](field *T, v T) {
 	}
 }
 
-// Prunable returns the containers that a prune with the filters removes.
+// Prunable returns the stopped containers that match the prune filters.
 func (l *Ledger) Prunable(filters map[string][]string, now time.Time) ([]*Container, error) {
 	until := now
 	for key, values := range filters {
@@ -181,7 +182,7 @@ next:
 	return list, nil
 }
 
-// ReportPrune reports that a prune has ended.
+// ReportPrune emits the event for a completed container prune.
 func (l *Ledger) ReportPrune(reclaimed string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,18 +11,18 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// killGrace is how long a container may take to disappear after SIGKILL.
+// killTimeout is how long a container may take to exit after SIGKILL.
 const killGrace = 30 * time.Second
 
-// Ending is what of a container's end only the engine that runs it can bring about.
+// Ending holds the engine-specific operations needed to stop a container.
 type Ending struct {
-	// Save keeps a container's record over a death of the daemon. Nil keeps none.
+	// Save persists a container's record across daemon restarts. It may be nil.
 	Save func(context.Context, *Container) error
-	// Signal reports a signal and sends it to the first process. That the container has ended meanwhile is no error.
+	// Signal emits a kill event and signals the main process. It succeeds if the container has already exited.
 	Signal func(context.Context, *Container, unix.Signal) error
 }
 
-// Stop is engine.Containers' Stop.
+// Stop implements [engine.Containers.Stop] using the engine's hooks.
 func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by Ending) error {
 	c, err := l.Find(name)
 	if err != nil {
@@ -43,7 +43,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 		return err
 	}
 
-	// Waiting begins before the signal, and without the container's lock, which its end takes.
+	// Start waiting before sending the signal. The container's lock must not be held: the exit handler takes it.
 	wctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done, err := l.Wait(wctx, c.ID, container.WaitConditionNotRunning)
@@ -82,7 +82,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 	return nil
 }
 
-// Kill is engine.Containers' Kill.
+// Kill implements [engine.Containers.Kill] using the engine's hooks.
 func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error {
 	if signal == "" {
 		signal = "SIGKILL"
@@ -111,7 +111,7 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 		return by.Signal(ctx, c, s)
 	}
 
-	// Docker returns from a SIGKILL when the container is gone.
+	// Like Docker, wait for the container to exit after SIGKILL.
 	done, err := l.Wait(ctx, c.ID, container.WaitConditionNotRunning)
 	if err != nil {
 		return err
@@ -134,8 +134,8 @@ func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
 	}
 }
 
-// halt takes down that a user wants the end of a container, so that no policy restarts it, also after a death of the
-// daemon, and returns it as it is then.
+// recordUserStop durably marks c as stopped by a user, so that its restart policy does not restart it. It returns the
+// updated container.
 func (l *Ledger) halt(ctx context.Context, c *Container, by Ending) (*Container, error) {
 	if !c.Active() || c.HostConfig.RestartPolicy.IsNone() {
 		return c, nil
@@ -162,7 +162,7 @@ func (l *Ledger) halt(ctx context.Context, c *Container, by Ending) (*Container,
 	return n, nil
 }
 
-// Restart is engine.Life's Restart on an engine.
+// Restart implements [engine.Life.Restart] with the Stop and Start methods of e.
 func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, o engine.StopOptions) error {
 	c, unlock, err := l.Lock(ctx, name)
 	if err != nil {

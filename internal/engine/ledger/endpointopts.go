@@ -8,16 +8,16 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Docker's options of a container's place on a network, in its DriverOpts.
+// Docker's keys in an endpoint's DriverOpts.
 const (
 	optionInterface = "com.docker.network.endpoint.ifname"
 	optionSysctls   = "com.docker.network.endpoint.sysctls"
 )
 
-// validInterface is what the kernel takes as an interface's name; "." and ".." it does not.
+// validInterface matches interface names that the kernel accepts, which excludes "." and "..".
 var validInterface = regexp.MustCompile(`^[^\s/:%.][^\s/:%]{0,14}$`)
 
-// endpointOptions puts into r what a user's options say of the container's interface. Others are for other drivers.
+// applyEndpointOptions parses the interface name and sysctls in opts into r. It ignores other drivers' options.
 func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
 	if name := o[optionInterface]; name != "" {
 		if !validInterface.MatchString(name) || name == "lo" {
@@ -34,7 +34,7 @@ func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
 	r.Sysctls = map[string]string{}
 	for s := range strings.SplitSeq(o[optionSysctls], ",") {
 		name, value, ok := strings.Cut(s, "=")
-		// net.ipv4.conf.IFNAME.log_martians; clients may make it lower case
+		// For example net.ipv4.conf.IFNAME.log_martians. Clients may lowercase the name.
 		f := strings.Split(name, ".")
 		if !ok || strings.Contains(name, "/") || len(f) != 5 || f[0] != "net" || f[1] != "ipv4" && f[1] != "ipv6" && f[1] != "mpls" || !strings.EqualFold(f[3], "IFNAME") {
 			return fmt.Errorf("unrecognised network interface sysctl '%s'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'", s)

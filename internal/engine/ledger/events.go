@@ -10,12 +10,12 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// subscriber holds the events that one consumer has not taken yet; a slow one holds nobody up.
+// subscriber queues events for one consumer, so that a slow consumer blocks no other.
 type subscriber struct {
 	mu    sync.Mutex
 	queue []engine.Event
-	over  bool          // it was too slow, and gets no more
-	more  chan struct{} // of size 1
+	over  bool          // the queue filled up; no more events are added
+	more  chan struct{} // capacity 1
 }
 
 // Events implements engine.Feed.
@@ -29,7 +29,7 @@ func (l *Ledger) Events(ctx context.Context) <-chan engine.Event {
 func (l *Ledger) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Times never go back, so what is wanted is the end of what is kept.
+	// Event times never decrease, so l.past is sorted.
 	first, _ := slices.BinarySearchFunc(l.past, since, func(e engine.Event, t time.Time) int { return e.Time.Compare(t) })
 	return slices.Clone(l.past[first:]), l.subscribe(ctx)
 }
@@ -41,7 +41,7 @@ func (l *Ledger) Announce(e engine.Event) {
 	l.emit(e)
 }
 
-// subscribe needs the lock held.
+// subscribeLocked adds a subscriber and returns its channel. l.mu must be held.
 func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 	s := &subscriber{more: make(chan struct{}, 1)}
 	l.subs[s] = struct{}{}
@@ -80,14 +80,14 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 	return out
 }
 
-// Report reports something that changed no container, such as a signal sent to one.
+// Report emits a container event that involves no state change, such as a signal.
 func (l *Ledger) Report(c *Container, action string, attrs map[string]string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.emitContainer(c, action, attrs)
 }
 
-// ReportVolume reports something that happened to a volume.
+// ReportVolume emits a volume event.
 func (l *Ledger) ReportVolume(name, action string, attrs map[string]string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,8 +115,9 @@ func (l *Ledger) emitContainer(c *Container, action string, attrs map[string]str
 	})
 }
 
+// emit timestamps e, retains it and queues it for all subscribers. l.mu must be held.
 func (l *Ledger) emit(e engine.Event) {
-	// The wall clock may be set back; the order of events may not.
+	// Keep event times in order even if the wall clock is set back.
 	e.Time = time.Now().Round(0)
 	if e.Time.Before(l.lastRun) {
 		e.Time = l.lastRun

@@ -12,32 +12,32 @@ import (
 	"shoal.dev/shoal/internal/engine/escape"
 )
 
-// execKept is how long the record of an ended exec stays, so that a client can ask for its exit code. Docker's
-// daemon looks for old ones at this interval, too.
+// execRetention is how long a finished exec is kept so that clients can read its exit code. It matches Docker's
+// cleanup interval.
 const execKept = 5 * time.Minute
 
-// Exec is a further command in a container. The exported fields do not change.
+// Exec is an exec instance: an additional command in a container. Its exported fields are immutable.
 type Exec struct {
 	ID        string // 64 hexadecimal digits
 	Container *Container
 	Request   container.ExecCreateRequest
-	Keys      []byte // that detach
+	Keys      []byte // detach keys
 	mu        sync.Mutex
 	begun     bool
 	pid       int
 	code      *int
 	endedAt   time.Time
 	running   bool
-	started   chan struct{} // closed when it runs, or never will
+	started   chan struct{} // closed once the command has started or failed to
 }
 
-// Execs holds them. The zero value is empty. It is safe for concurrent use.
+// Execs holds an engine's exec instances. The zero value is ready to use. It is safe for concurrent use.
 type Execs struct {
 	mu   sync.Mutex
 	byID map[string]*Exec
 }
 
-// Active returns a container in which a command can run.
+// findForExec returns the named container, or an error if its state does not allow an exec.
 func (l *Ledger) Active(name string) (*Container, error) {
 	c, err := l.Find(name)
 	if err != nil {
@@ -58,7 +58,7 @@ func (l *Ledger) Active(name string) (*Container, error) {
 	return c, nil
 }
 
-// Add takes in a command for a container of l, whose events it reports.
+// Add creates an exec instance in the named container and emits exec_create.
 func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exec, error) {
 	c, err := l.Active(name)
 	if err != nil {
@@ -109,7 +109,7 @@ func (ex *Exec) expired() bool {
 	return ex.code != nil && time.Since(ex.endedAt) > execKept
 }
 
-// Find returns the one of that ID.
+// Find returns the exec instance with the given ID.
 func (x *Execs) Find(id string) (*Exec, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -119,7 +119,7 @@ func (x *Execs) Find(id string) (*Exec, error) {
 	return nil, Errorf(errdefs.ErrNotFound, "No such exec instance: %s", id)
 }
 
-// Of lists the IDs of a container's commands that have not ended, as `inspect` shows them; nil for none.
+// Of returns the IDs of a container's unfinished exec instances, or nil if there are none.
 func (x *Execs) Of(container string) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -133,7 +133,7 @@ func (x *Execs) Of(container string) []string {
 	return ids
 }
 
-// Drop forgets the commands of a container that is gone.
+// Drop deletes the exec instances of a removed container.
 func (x *Execs) Drop(container string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -144,7 +144,7 @@ func (x *Execs) Drop(container string) {
 	}
 }
 
-// Begin claims the command for the one who starts it.
+// Begin claims an exec instance, so that only the caller can start it.
 func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 	ex, err := x.Find(id)
 	if err != nil {
@@ -163,7 +163,7 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 		return nil, Errorf(errdefs.ErrConflict, "exec command %s has already run", ex.ID)
 	case ex.begun:
 		return nil, Errorf(errdefs.ErrConflict, "exec command %s is already running", ex.ID)
-	case c.State.Pid != ex.Container.State.Pid: // it was prepared for an earlier run, and what it needs may differ now
+	case c.State.Pid != ex.Container.State.Pid: // created during an earlier run, so its settings may be stale
 		return nil, Errorf(errdefs.ErrConflict, "container %s was restarted since exec command %s was created", c.ID, ex.ID)
 	}
 
@@ -171,15 +171,15 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 	return ex, nil
 }
 
-// release gives a claim back: nothing was started.
+// releaseClaim undoes the claim on an instance that was never started.
 func (ex *Exec) release() {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	ex.begun = false
 }
 
-// Open asks for the client's ends, keeps those that the command was to have and reports that it is about to run. An error
-// gives the claim back.
+// Open opens the client's streams, drops those the request did not attach, and emits exec_start. On error it releases
+// the claim.
 func (ex *Exec) Open(l *Ledger, o engine.ExecStart) (s engine.Streams, err error) {
 	if !o.Detach {
 		if s, err = o.Open(); err != nil {
@@ -205,12 +205,12 @@ func (ex *Exec) Open(l *Ledger, o engine.ExecStart) (s engine.Streams, err error
 	return s, nil
 }
 
-// Begun reports that the command is about to run.
+// Begun emits exec_start.
 func (ex *Exec) Begun(l *Ledger) {
 	l.Report(ex.Container, "exec_start: "+strings.Join(ex.Request.Cmd, " "), map[string]string{"execID": ex.ID})
 }
 
-// Started notes that the command runs.
+// Started records that the command is running.
 func (ex *Exec) Started(pid int) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
@@ -218,7 +218,7 @@ func (ex *Exec) Started(pid int) {
 	close(ex.started)
 }
 
-// Failed notes that the command did not start.
+// Failed records that the command failed to start.
 func (ex *Exec) Failed(code int) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
@@ -226,7 +226,7 @@ func (ex *Exec) Failed(code int) {
 	close(ex.started)
 }
 
-// End notes and reports its end.
+// End records the exit code and emits exec_die.
 func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
 	ex.mu.Lock()
 	ex.running, ex.pid, ex.code, ex.endedAt = false, 0, &code, time.Now()
@@ -235,17 +235,17 @@ func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
 	l.Report(ex.Container, "exec_die", attrs)
 }
 
-// Ended says whether it has ended or failed to start.
+// Ended reports whether the command has exited or failed to start.
 func (ex *Exec) Ended() bool {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	return ex.code != nil
 }
 
-// Ready is closed when it runs, or never will.
+// Ready returns a channel that is closed once the command has started or failed to.
 func (ex *Exec) Ready() <-chan struct{} { return ex.started }
 
-// Inspect is the command as the API shows it.
+// Inspect returns the API representation of the exec instance.
 func (ex *Exec) Inspect() *container.ExecInspectResponse {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// CheckFiles refuses files that cannot be placed.
+// CheckFiles validates the targets, owners and modes of injected files.
 func CheckFiles(files []engine.File) error {
 	taken := map[string]bool{}
 	for _, f := range files {
@@ -30,7 +30,7 @@ func CheckFiles(files []engine.File) error {
 	return nil
 }
 
-// FilesGone is the refusal to start a container whose files went with its first end, or with the machine's.
+// FilesGone returns the error for starting a container whose injected files were lost to an exit or a reboot.
 func FilesGone(c *Container) error {
 	return Errorf(errdefs.ErrFailedPrecondition, "container %s cannot be started again: its secrets and configs were in memory only and are gone", c.Name)
 }

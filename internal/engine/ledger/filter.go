@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// filters are those of GET /containers/json that mean something here. A container passes if it passes every key, and
-// a key if it passes one of its values, or all of them for labels and annotations.
+// containerFilters holds the supported filters of GET /containers/json. A container must match every key. It matches
+// a key if it matches any of its values or, for labels and annotations, all of them.
 var filters = map[string]func(l *Ledger, c *Container, value string) (bool, error){
 	"id":   func(_ *Ledger, c *Container, v string) (bool, error) { return strings.HasPrefix(c.ID, v), nil },
 	"name": func(_ *Ledger, c *Container, v string) (bool, error) { return matchName(c.Name, v) },
@@ -66,11 +66,11 @@ var filters = map[string]func(l *Ledger, c *Container, value string) (bool, erro
 	"publish": func(_ *Ledger, c *Container, v string) (bool, error) {
 		return matchPort(v, slices.Collect(maps.Keys(c.HostConfig.PortBindings)))
 	},
-	"isolation": func(_ *Ledger, _ *Container, v string) (bool, error) { // Linux knows one
+	"isolation": func(_ *Ledger, _ *Container, v string) (bool, error) { // Linux has only the default
 		return container.Isolation(v).IsDefault(), nil
 	},
 	"network": func(_ *Ledger, c *Container, v string) (bool, error) {
-		for name, e := range endpoints(c) { // a name, an ID or the beginning of one
+		for name, e := range endpoints(c) { // v is a name, an ID or an ID prefix
 			if name == v || v != "" && strings.HasPrefix(e.NetworkID, v) {
 				return true, nil
 			}
@@ -84,8 +84,7 @@ var filters = map[string]func(l *Ledger, c *Container, value string) (bool, erro
 	},
 }
 
-// List implements engine.Containers. imageIDs resolves the values of the filter "ancestor" to the IDs of the images
-// that they mean.
+// List implements [engine.Containers.List]. imageIDs resolves a value of the "ancestor" filter to image IDs.
 func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) ([]container.Summary, error) {
 	for key := range o.Filters {
 		if filters[key] == nil && key != "ancestor" {
@@ -154,7 +153,7 @@ func (l *Ledger) pass(c *Container, want map[string][]string) (bool, error) {
 	return true, nil
 }
 
-// matchPort says whether a port is among those that a filter means: PORT[-PORT][/PROTOCOL].
+// matchPort reports whether any of the ports is in the range v, given as PORT[-PORT][/PROTOCOL].
 func matchPort(v string, have []network.Port) (bool, error) {
 	want, err := network.ParsePortRange(v)
 	if err != nil {
@@ -165,7 +164,7 @@ func matchPort(v string, have []network.Port) (bool, error) {
 	}), nil
 }
 
-// matchName says whether a name matches a pattern; Docker allows regular expressions and a slash before the name.
+// matchName reports whether name, with or without a leading slash, matches a regular expression, as in Docker.
 func matchName(name, pattern string) (bool, error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
@@ -174,14 +173,14 @@ func matchName(name, pattern string) (bool, error) {
 	return re.MatchString(name) || re.MatchString("/"+name), nil
 }
 
-// MatchLabel says whether labels hold what "key" or "key=value" asks for.
+// MatchLabel reports whether labels match a "key" or "key=value" filter.
 func MatchLabel(labels map[string]string, want string) bool {
 	key, value, exact := strings.Cut(want, "=")
 	got, has := labels[key]
 	return has && (!exact || got == value)
 }
 
-// NetworkName is the name of the network that a mode means.
+// NetworkName returns the name of the network that a network mode selects.
 func NetworkName(m container.NetworkMode) string {
 	if m == "" || m == "default" {
 		return "bridge"

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Health is the container's health: "none" if it has no health check or never ran.
+// Health returns the container's health status, which is "none" if it has no health check or has never run.
 func (c *Container) Health() container.HealthStatus {
 	if c.State.Health == nil {
 		return container.NoHealthcheck
@@ -14,7 +14,7 @@ func (c *Container) Health() container.HealthStatus {
 	return c.State.Health.Status
 }
 
-// Probed is c with the health that a probe found, and the events to report.
+// Probed returns a copy of c with health h, and the events to emit for the change.
 func Probed(c *Container, h *container.Health) (*Container, []Action) {
 	n := *c
 	n.State.Health = h
@@ -35,7 +35,7 @@ func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.He
 		}
 
 		now := e.c.Health()
-		name = e.c.ID // it may get another name
+		name = e.c.ID // in case it is renamed
 		if e.probed == nil {
 			e.probed = make(chan struct{})
 		}
@@ -54,7 +54,7 @@ func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.He
 	}
 }
 
-// tellHealth wakes those who wait for another health. The ledger's lock is held.
+// notifyHealth wakes callers of WaitHealth. The ledger's mutex must be held.
 func (e *entry) tellHealth() {
 	if e.probed != nil {
 		close(e.probed)
@@ -62,7 +62,7 @@ func (e *entry) tellHealth() {
 	}
 }
 
-// healthShown is c's as `inspect` shows it, nil for none.
+// inspectHealth returns a copy of c's health for `inspect`, or nil if it has none.
 func healthShown(c *Container) *container.Health {
 	h := c.State.Health
 	if h == nil {
@@ -76,7 +76,7 @@ func healthShown(c *Container) *container.Health {
 	}
 }
 
-// healthSummary is c's as `ps` shows it.
+// healthSummary returns c's health for `ps`.
 func healthSummary(c *Container) *container.HealthSummary {
 	s := &container.HealthSummary{Status: c.Health()}
 	if h := c.State.Health; h != nil {
@@ -85,7 +85,7 @@ func healthSummary(c *Container) *container.HealthSummary {
 	return s
 }
 
-// Forget takes out a command that has ended, or never began, before its time.
+// Forget deletes a finished or never started exec instance without waiting for it to expire.
 func (x *Execs) Forget(id string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

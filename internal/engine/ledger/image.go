@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// ImageConfig is the part of a container's settings that an image of it has.
+// ImageConfig converts a container config to an image config.
 func ImageConfig(c *container.Config) dockerspec.DockerOCIImageConfig {
 	out := dockerspec.DockerOCIImageConfig{
 		ImageConfig: ocispec.ImageConfig{
@@ -39,7 +39,7 @@ func ImageConfig(c *container.Config) dockerspec.DockerOCIImageConfig {
 	return out
 }
 
-// ReportCommit reports that an image was made of a container.
+// ReportCommit emits the events for committing c as image id.
 func (l *Ledger) ReportCommit(c *Container, id string, o engine.CommitOptions) {
 	l.ReportImage(id, id, "create", nil)
 	name := ""

@@ -17,17 +17,17 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Dangling begins the names under which images are kept that have none; what follows is the image's ID.
+// Dangling prefixes the ID of an untagged image to form the name it is stored under.
 const Dangling = "shoal-dangling@"
 
-// ImageName is a name of a local image.
+// ImageName maps a name to a local image.
 type ImageName struct {
-	Name string // canonical, such as docker.io/library/a:1, or beginning with Dangling
+	Name string // canonical, such as docker.io/library/a:1, or a dangling name
 	ID   string // sha256:…
 }
 
-// ParseImageName reads a reference as a user writes it: "latest" if it has neither tag nor digest, and without the tag if
-// it has both.
+// ParseImageName normalizes a user's image reference. It adds "latest" if there is neither tag nor digest, and drops
+// the tag if there are both.
 func ParseImageName(ref string) (reference.Named, error) {
 	n, err := reference.ParseDockerRef(ref)
 	if err != nil {
@@ -36,7 +36,7 @@ func ParseImageName(ref string) (reference.Named, error) {
 	return n, nil
 }
 
-// ParseImageTag reads a name that an image is to be given: a repository with a tag, "latest" if it has none.
+// ParseImageTag parses a new name for an image: a repository with a tag, which defaults to "latest".
 func ParseImageTag(name string) (reference.NamedTagged, error) {
 	n, err := reference.ParseNormalizedNamed(name)
 	if err != nil {
@@ -57,7 +57,7 @@ func ParseImageTag(name string) (reference.NamedTagged, error) {
 	return t, nil
 }
 
-// ParsePlatform reads OS/ARCHITECTURE[/VARIANT]; nil for "".
+// ParsePlatform parses OS/ARCHITECTURE[/VARIANT]. It returns nil for "".
 func ParsePlatform(s string) (*ocispec.Platform, error) {
 	if s == "" {
 		return nil, nil
@@ -69,7 +69,7 @@ func ParsePlatform(s string) (*ocispec.Platform, error) {
 	return &p, nil
 }
 
-// FamiliarImage is a canonical name as users write it; "" for the name of an image that has none.
+// FamiliarImage converts a canonical name to the short form that users type. It returns "" for a dangling name.
 func FamiliarImage(name string) string {
 	if strings.HasPrefix(name, Dangling) {
 		return ""
@@ -81,14 +81,15 @@ func FamiliarImage(name string) string {
 	return reference.FamiliarString(n)
 }
 
-// Removal is what removing a reference to an image comes to.
+// Removal is the plan for removing an image reference.
 type Removal struct {
-	Drop []string // these names
-	Keep bool     // but the image stays, without a name
-	Last bool     // they are all that the image has
+	Drop []string // names to remove
+	Keep bool     // keep the image as a dangling image
+	Last bool     // Drop holds all of the image's names
 }
 
-// PlanRemoval decides it: ref means the image id, which has names, of which ref is one if byName. users are its containers.
+// PlanRemoval plans the removal of ref, which resolves to image id. byName is true if ref is a name rather than an
+// ID. names holds all of the image's names, and users the containers created from it.
 func PlanRemoval(ref, id string, byName bool, names []string, users []*Container, force bool) (*Removal, error) {
 	short := id[7:19]
 	refuse := func(what, how, why string, args ...any) (*Removal, error) {
@@ -130,8 +131,9 @@ func PlanRemoval(ref, id string, byName bool, names []string, users []*Container
 	return all, nil
 }
 
-// sameReferences are the names that go together with one: its tag, and what has no tag if no other tag of the repository
-// is there. Without a tag but with a digest all of the repository; without a name what goes with the first.
+// sameReferences returns the names to remove together with named. For a tag, these are the tag itself and, if it is
+// the repository's last tag, the repository's digest references. For a digest, they are all names in the repository.
+// A nil named stands for the first name.
 func sameReferences(named reference.Named, names []string) []string {
 	var same, digests []string
 	others := false
@@ -168,8 +170,8 @@ func sameReferences(named reference.Named, names []string) []string {
 	return same
 }
 
-// PlanPrune chooses the names to remove, sorted: those of images without a name, or of all images, that eligible lets
-// pass and no container needs. A container needs the name that it was made by, and one name of its image at least.
+// PlanPrune returns the sorted names to prune: the eligible ones that no container needs, limited to dangling images
+// if danglingOnly is set. A container needs the name it was created with, and at least one name of its image.
 func PlanPrune(all []ImageName, users map[string][]*Container, danglingOnly bool, eligible func(ImageName) bool) []ImageName {
 	count := map[string]int{}
 	var drop []ImageName
@@ -206,7 +208,7 @@ func needs(c *Container, n ImageName) bool {
 		return false
 	}
 
-	if t, ok := ref.(reference.NamedTagged); ok { // of a name with a tag and a digest, both
+	if t, ok := ref.(reference.NamedTagged); ok { // a reference with a tag and a digest needs both names
 		if plain, err := reference.WithTag(reference.TrimNamed(ref), t.Tag()); err == nil && plain.String() == n.Name {
 			return true
 		}
@@ -216,27 +218,27 @@ func needs(c *Container, n ImageName) bool {
 	return err == nil && named.String() == n.Name
 }
 
-// ImageFacts is what filters ask of an image.
+// ImageFacts holds the image attributes that filters match on.
 type ImageFacts struct {
-	Names   []string // canonical, or Dangling
+	Names   []string // canonical or dangling names
 	Labels  map[string]string
 	Created time.Time // when it was built
-	Came    time.Time // when it came here
+	Came    time.Time // when it was added to this host
 }
 
-// Filters for [ImageFilter].
+// The filter keys accepted when listing and pruning images.
 var (
 	listFilters  = []string{"before", "dangling", "label", "label!", "reference", "since", "until"}
 	pruneFilters = []string{"dangling", "label", "label!", "until"}
 )
 
-// ImageFilter reads filters of GET /images/json. The function it returns gives the names of an image that pass, none if
-// the image does not. find gives the creation time of the image that a reference means.
+// ImageFilter compiles the filters of GET /images/json into a function that returns an image's matching names, or
+// none if the image is filtered out. createdAt returns the creation time of a referenced image.
 func ImageFilter(o engine.ImageListOptions, now time.Time, find func(ref string) (time.Time, error)) (func(ImageFacts) []string, error) {
 	return imageFilter(o.Filters, listFilters, now, find)
 }
 
-// ImagePruneFilter reads filters of POST /images/prune.
+// ImagePruneFilter compiles the filters of POST /images/prune.
 func ImagePruneFilter(filters map[string][]string, now time.Time) (danglingOnly bool, pass func(ImageFacts) bool, err error) {
 	rest := maps.Clone(filters)
 	danglingOnly = true
@@ -246,7 +248,7 @@ func ImagePruneFilter(filters map[string][]string, now time.Time) (danglingOnly 
 		}
 	}
 
-	delete(rest, "dangling") // false means "also others" here
+	delete(rest, "dangling") // for a prune, false means all images, not just tagged ones
 	f, err := imageFilter(rest, pruneFilters, now, nil)
 	return danglingOnly, func(i ImageFacts) bool { return len(f(i)) > 0 }, err
 }
@@ -320,10 +322,10 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 	}, nil
 }
 
-// someName is for finding out whether a pattern is one.
+// sampleName is matched against patterns to check their syntax.
 var someName, _ = reference.WithName("a.test/b")
 
-// ImageTags are the familiar tags and digests that names of an image stand for, sorted.
+// ImageTags returns the sorted RepoTags and RepoDigests, in familiar form, of an image with the given names.
 func ImageTags(id string, names []string) (tags, digests []string) {
 	tags, digests = []string{}, []string{}
 	for _, name := range names {
@@ -346,8 +348,8 @@ func ImageTags(id string, names []string) (tags, digests []string) {
 	return tags, digests
 }
 
-// ReportImage reports something that happened to an image. Docker names it in the events pull and push by its reference,
-// and in the others by its ID.
+// ReportImage emits an image event. As in Docker, id is the reference for pull and push events and the image ID for
+// all others.
 func (l *Ledger) ReportImage(id, name, action string, labels map[string]string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -362,7 +364,7 @@ func (l *Ledger) ReportImage(id, name, action string, labels map[string]string) 
 	})
 }
 
-// ReportImagePrune reports how many bytes a prune of images has freed.
+// ReportImagePrune emits the event for an image prune that freed the given number of bytes.
 func (l *Ledger) ReportImagePrune(reclaimed uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

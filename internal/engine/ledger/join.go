@@ -5,9 +5,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// WithDonors is h with the containers whose namespaces it joins, and those that it has links to, named by their IDs, so
-// that a rename does not part them. As in Docker, all must be there now but that of the network, which must when the
-// container starts.
+// WithDonors returns a copy of h that refers to its donors (see [Donors]) by ID, so that renaming them is harmless.
+// As in Docker, they must already exist, except for the network donor, which need only exist at start.
 func (l *Ledger) WithDonors(h *container.HostConfig) (*container.HostConfig, error) {
 	n := *h
 	if n.PidMode.IsContainer() {
@@ -41,8 +40,8 @@ func (l *Ledger) WithDonors(h *container.HostConfig) (*container.HostConfig, err
 	return &n, nil
 }
 
-// Donors are the IDs of the containers that must run before c does: those whose namespaces it joins, and those that it
-// has links to.
+// Donors returns the IDs of the containers that must be running before c starts, because c joins their namespaces or
+// links to them.
 func Donors(c *Container) []string {
 	var list []string
 	if m := c.HostConfig.PidMode; m.IsContainer() {
@@ -67,7 +66,7 @@ func Donors(c *Container) []string {
 	return list
 }
 
-// CanJoin says why c cannot have the namespaces and links that it is to have now.
+// CanJoin returns an error if c cannot currently join its donors' namespaces or set up its links.
 func (l *Ledger) CanJoin(c *Container) error {
 	for _, x := range []struct {
 		joins bool
@@ -87,12 +86,12 @@ func (l *Ledger) CanJoin(c *Container) error {
 	return l.canLink(c)
 }
 
-// NetworkDonor is the running container whose network c joins.
+// NetworkDonor returns the running container whose network namespace c joins.
 func (l *Ledger) NetworkDonor(c *Container) (*Container, error) {
 	name := c.HostConfig.NetworkMode.ConnectedContainer()
 	d, err := l.Find(name)
 	switch {
-	case err != nil: // not NotFound: what is started is there
+	case err != nil: // not NotFound, which would suggest that c itself is missing
 		return nil, Errorf(errdefs.ErrInternal, "joining network namespace of container: %s", err)
 	case d.ID == c.ID:
 		return nil, Errorf(errdefs.ErrInternal, "cannot join own network namespace")
@@ -105,12 +104,12 @@ func (l *Ledger) NetworkDonor(c *Container) (*Container, error) {
 	return d, nil
 }
 
-// PIDDonor is the running container whose processes c sees.
+// PIDDonor returns the running container whose PID namespace c joins.
 func (l *Ledger) PIDDonor(c *Container) (*Container, error) {
 	return l.donor(c.HostConfig.PidMode.Container(), "failed to join PID namespace")
 }
 
-// IPCDonor is the running container whose IPC namespace and shared memory c uses. It must offer them.
+// IPCDonor returns the running container whose IPC namespace and shared memory c joins. They must be shareable.
 func (l *Ledger) IPCDonor(c *Container) (*Container, error) {
 	const what = "failed to join IPC namespace"
 	name := c.HostConfig.IpcMode.Container()

@@ -1,9 +1,8 @@
-// Package ledger is the part of an engine that is the same whatever runs the containers: which containers there are,
-// under which names, in which state, who waits for them, and what happened, in order. Both engines (containerd, fake)
-// keep their containers in one.
+// Package ledger holds the runtime-independent state of an engine: containers, their names and states, waiters, and
+// the event stream. Both the containerd engine and the fake engine are built on it.
 //
-// It decides Docker's rules about names, prefixes, filters, wait conditions and event order, and how a container is
-// shown. It owns memory only: it starts nothing, writes nothing, and has no goroutines but those of its subscribers.
+// It implements Docker's rules for names, ID prefixes, filters, wait conditions, event order and API responses. It
+// works in memory only: it starts no processes, writes no files, and runs goroutines only for event subscribers.
 package ledger
 
 import (
@@ -28,26 +27,28 @@ import (
 	"shoal.dev/shoal/internal/engine/health"
 )
 
-// Container is what is known of one container. A value in the ledger is immutable: to change one, change a copy and
-// Put it. It is also the form in which an engine may persist it.
+// Container is the record of one container, which an engine may persist as is. Records in the ledger are immutable:
+// to change one, modify a copy and Put it.
 type Container struct {
 	ID         string // 64 hexadecimal digits
-	Name       string // without the slash that the API puts before it
+	Name       string // without the API's leading slash
 	Created    time.Time
 	Config     *container.Config // with the image's defaults filled in
 	HostConfig *container.HostConfig
 	ImageID    string
-	Manifest   *ocispec.Descriptor `json:",omitempty"` // the image's manifest for the container's platform; nil if not known
-	Ingress    netip.Addr
-	Networks   map[string]*network.EndpointSettings `json:",omitempty"` // what it is on when it runs, by the networks' names
-	Mounts     []container.MountPoint
-	Subpaths   map[string]string `json:",omitempty"` // by destination, the part of a volume that is mounted there
-	Files      []string          `json:",omitempty"` // targets of the files that were given for it, by number; see engine.File
-	Dir        string            // folder of the container's own files; "" if it has none
-	State      State
+	// Manifest is the image's manifest for the container's platform, or nil if unknown.
+	Manifest *ocispec.Descriptor `json:",omitempty"`
+	Ingress  netip.Addr
+	// Networks holds the networks that the container joins when it runs, keyed by name.
+	Networks map[string]*network.EndpointSettings `json:",omitempty"`
+	Mounts   []container.MountPoint
+	Subpaths map[string]string `json:",omitempty"` // volume subpaths, keyed by mount destination
+	Files    []string          `json:",omitempty"` // targets of the injected files, in order; see engine.File
+	Dir      string            // the container's data directory; may be empty
+	State    State
 }
 
-// State is how a container is doing.
+// State holds a container's runtime state.
 type State struct {
 	Status     container.ContainerState
 	Pid        int
@@ -57,15 +58,15 @@ type State struct {
 	StartedAt  time.Time
 	FinishedAt time.Time
 	Sandbox    engine.Sandbox
-	Stopped    bool          // a user wanted the end of this run
-	Restarts   int           // by its restart policy, since a user started it
-	Backoff    time.Duration // the delay before the last of them
-	Keep       bool          // its end is part of a user's restart, so AutoRemove does not apply
-	// Health is what probes found out; nil before the first start and without a health check. It is not changed.
+	Stopped    bool          // a user stopped this run
+	Restarts   int           // restarts by policy since a user last started it
+	Backoff    time.Duration // delay before the latest such restart
+	Keep       bool          // a user is restarting it, so AutoRemove does not apply to this exit
+	// Health holds the probe results and is immutable. It is nil before the first start or without a health check.
 	Health *container.Health `json:",omitempty"`
 }
 
-// Running says whether the container has a process.
+// Running reports whether the container has a process, paused or not.
 func (c *Container) Running() bool {
 	return c.State.Status == container.StateRunning || c.State.Status == container.StatePaused
 }
@@ -74,23 +75,23 @@ func (c *Container) Running() bool {
 type Ledger struct {
 	mu      sync.Mutex
 	byID    map[string]*entry
-	names   map[string]string // name -> ID; also of containers being created
+	names   map[string]string // name -> ID, including containers being created
 	subs    map[*subscriber]struct{}
 	past    []engine.Event // the latest engine.KeptEvents, oldest first
-	lastRun time.Time      // time of the last event, so that times never go back
+	lastRun time.Time      // keeps event times from decreasing
 }
 
 type entry struct {
 	c       *Container
-	lock    chan struct{} // of size 1: held while the container is started, ended or removed
+	lock    chan struct{} // capacity 1; held while starting, stopping or removing the container
 	waiters map[*waiter]struct{}
-	probed  chan struct{} // closed when the health changes; nil while nobody waits for that
+	probed  chan struct{} // closed when the health status changes; nil without waiters
 	shown   shown
 }
 
 type waiter struct {
 	on container.WaitCondition
-	ch chan engine.WaitResult // of size 1
+	ch chan engine.WaitResult // capacity 1
 }
 
 // New returns an empty ledger.
@@ -98,7 +99,7 @@ func New() *Ledger {
 	return &Ledger{byID: map[string]*entry{}, names: map[string]string{}, subs: map[*subscriber]struct{}{}}
 }
 
-// NewID makes up a container ID.
+// NewID returns a random container ID.
 func NewID() string {
 	var b [32]byte
 	rand.Read(b[:]) // never fails
@@ -107,8 +108,8 @@ func NewID() string {
 
 var validName = regexp.MustCompile(`^/?[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
-// Reserve takes a name for the container id that is about to be made; an empty name makes one up. It fails with
-// Conflict if the name is taken. Add or Release must follow.
+// Reserve reserves and returns a name for container id, generating one if name is empty. It returns Conflict if the
+// name is taken. The caller must follow up with Add or Release.
 func (l *Ledger) Reserve(name, id string) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,7 +131,7 @@ func (l *Ledger) Reserve(name, id string) (string, error) {
 	return name, nil
 }
 
-// Release gives a reserved name back.
+// Release frees a reserved name, unless the container was added.
 func (l *Ledger) Release(name, id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,7 +140,7 @@ func (l *Ledger) Release(name, id string) {
 	}
 }
 
-// Add takes in a container that was made, or found at start; action, if not empty, is the event to report.
+// Add inserts a container that was just created or was restored at startup. It emits action as an event if non-empty.
 func (l *Ledger) Add(c *Container, action string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -150,8 +151,8 @@ func (l *Ledger) Add(c *Container, action string) {
 	}
 }
 
-// Put replaces a container by a changed copy and reports the actions as events, in order. Whoever waited for what
-// this brought about is told before Put returns. A container that was dropped stays so.
+// Put replaces a container's record and emits actions as events, in order. Waiters are notified before it returns. It
+// does nothing if the container has been dropped.
 func (l *Ledger) Put(c *Container, actions ...Action) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -176,13 +177,13 @@ func (l *Ledger) Put(c *Container, actions ...Action) {
 	}
 }
 
-// Action is an event to report about a container.
+// Action describes a container event to emit.
 type Action struct {
 	Name       string
-	Attributes map[string]string // beside the name, the image and the labels
+	Attributes map[string]string // in addition to the name, image and labels
 }
 
-// Drop takes a container out and reports its destruction.
+// Drop removes a container and emits its destroy event.
 func (l *Ledger) Drop(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,7 +209,7 @@ func (e *entry) tell(r engine.WaitResult, on ...container.WaitCondition) {
 	}
 }
 
-// Find returns the container of that name, ID or unambiguous prefix of an ID.
+// Find returns the container with the given name, ID or unique ID prefix.
 func (l *Ledger) Find(name string) (*Container, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -251,7 +252,8 @@ func (l *Ledger) find(name string) (*entry, error) {
 	return found, nil
 }
 
-// Lock waits until nobody else starts, ends or removes the container, and returns it as it is then.
+// Lock acquires the lock that serializes starting, stopping and removing a container. It returns the current record
+// and a function that releases the lock.
 func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), error) {
 	l.mu.Lock()
 	e, err := l.find(name)
@@ -277,7 +279,7 @@ func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), err
 	return e.c, unlock, nil
 }
 
-// Wait implements engine.Containers. The channel holds one result when the condition holds, or when ctx ends.
+// Wait implements [engine.Containers.Wait]. The channel delivers one result when the condition holds or ctx is done.
 func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error) {
 	switch on {
 	case "":
@@ -348,8 +350,8 @@ func (l *Ledger) Usage() engine.Usage {
 	return u
 }
 
-// Merged fills what c leaves open from the image's configuration, as Docker does. Neither is changed. It fails if
-// nothing says what to run, or how a health check is to run.
+// Merged returns a copy of c with unset fields filled in from the image's config, as Docker does. It fails if there
+// is no command or the health check is invalid.
 func Merged(c *container.Config, img *container.Config) (*container.Config, error) {
 	m := *c
 	if img == nil {
@@ -425,7 +427,7 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 	return &m, nil
 }
 
-// classed is an error of a class of errdefs whose text does not name the class.
+// classError is an error that belongs to an errdefs class but omits the class name from its message.
 type classed struct {
 	class error
 	text  string
@@ -434,7 +436,8 @@ type classed struct {
 func (e *classed) Error() string { return e.text }
 func (e *classed) Unwrap() error { return e.class }
 
-// Errorf makes an error of a class of errdefs without the class's name in its text, which is Docker's.
+// Errorf returns an error of the given errdefs class. Unlike %w, it keeps the class name out of the message, which
+// can therefore match Docker's exactly.
 func Errorf(class error, format string, args ...any) error {
 	return &classed{class: class, text: fmt.Sprintf(format, args...)}
 }

@@ -12,16 +12,17 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// Links on the network bridge, where nobody else resolves names: the linked container stands in /etc/hosts. On other
-// networks a link is an answer of the name server, see engine.EndpointRequest. A container's settings name the linked
-// one by its ID, so that a rename does not part them.
+// This file implements legacy links on the default bridge network. That network has no embedded DNS, so linked
+// containers are listed in /etc/hosts. Other networks resolve links through DNS; see engine.EndpointRequest. Links
+// are stored by container ID so that they survive a rename.
 
-// linksHosts says whether the links of these settings are entries of /etc/hosts.
+// hasLegacyLinks reports whether h has links that are implemented as /etc/hosts entries.
 func linksHosts(h *container.HostConfig) bool {
 	return len(h.Links) > 0 && NetworkName(h.NetworkMode) == network.NetworkBridge
 }
 
-// withLinked names linked containers by their IDs. They must be there and, as in Docker, have a network of their own.
+// resolveLinks rewrites h.Links to use container IDs. The targets must exist and, as in Docker, must not use the host
+// network.
 func (l *Ledger) withLinked(h *container.HostConfig) error {
 	if !linksHosts(h) {
 		return nil
@@ -39,7 +40,7 @@ func (l *Ledger) withLinked(h *container.HostConfig) error {
 			to = c.HostConfig.NetworkMode.ConnectedContainer()
 			c, err = l.Find(to)
 		}
-		if err != nil { // not NotFound: clients would look for the image
+		if err != nil { // not NotFound, which would make clients pull the image
 			return Errorf(errdefs.ErrInvalidArgument, "could not get container for %s: %s", to, err)
 		}
 		if c.HostConfig.NetworkMode.IsHost() {
@@ -53,7 +54,8 @@ func (l *Ledger) withLinked(h *container.HostConfig) error {
 	return nil
 }
 
-// Unlink is engine.Life's of an engine. save, which makes the change durable and known to the container, is called with its lock held.
+// Unlink implements [engine.Life.Unlink]. It calls save, with the container's lock held, to persist the change and
+// apply it to the container.
 func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) error) error {
 	gone := Errorf(errdefs.ErrNotFound, "No such container: %s", name)
 	path := strings.TrimPrefix(name, "/")
@@ -94,7 +96,7 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 	return nil
 }
 
-// linked are the containers that c has links to, as far as they are there, by the names that it has for them.
+// linkTargets returns the existing containers that c links to, keyed by alias.
 func (l *Ledger) linked(c *Container) map[string]*Container {
 	if !linksHosts(c.HostConfig) {
 		return nil
@@ -111,7 +113,7 @@ func (l *Ledger) linked(c *Container) map[string]*Container {
 	return all
 }
 
-// canLink says why c cannot have its links now.
+// checkLinks returns an error unless all of c's link targets are running on the default bridge network.
 func (l *Ledger) canLink(c *Container) error {
 	for alias, to := range l.linked(c) {
 		if !to.Running() {
@@ -125,7 +127,7 @@ func (l *Ledger) canLink(c *Container) error {
 	return nil
 }
 
-// LinkedHosts are the names that c's links give addresses, those of containers that run.
+// LinkedHosts returns the /etc/hosts entries for the running containers that c links to.
 func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 	hosts := map[netip.Addr][]string{}
 	for alias, to := range l.linked(c) {
@@ -144,7 +146,7 @@ func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 	return hosts
 }
 
-// LinkedTo are the running containers that have a link to the container id.
+// LinkedTo returns the running containers that link to container id.
 func (l *Ledger) LinkedTo(id string) []*Container {
 	return slices.DeleteFunc(l.All(), func(c *Container) bool {
 		return !c.Running() || !linksHosts(c.HostConfig) ||
@@ -152,7 +154,7 @@ func (l *Ledger) LinkedTo(id string) []*Container {
 	})
 }
 
-// Inspect is the container as `inspect` shows it, see the function Inspect, with its links as Docker writes them.
+// Inspect returns the `inspect` response for c, with links in Docker's format. The engine adds sizes and file paths.
 func (l *Ledger) Inspect(c *Container) *container.InspectResponse {
 	r := Inspect(c)
 	if linked := l.linked(c); linked != nil {

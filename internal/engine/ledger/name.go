@@ -2,7 +2,7 @@ package ledger
 
 import "math/rand/v2"
 
-// inventName makes up a name for a container that was given none: two words, as Docker does.
+// randomName generates a two-word container name in Docker's style.
 func inventName() string {
 	manner := []string{
 		"amber", "bold", "brisk", "calm", "clever", "coral", "deep", "eager", "early", "fleet", "gentle", "glad",

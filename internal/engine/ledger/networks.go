@@ -19,18 +19,18 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// labelTask says which of the swarm's tasks a container is of; the agent sets it.
+// labelTask is the label in which the agent stores a container's swarm task ID.
 const labelTask = "com.docker.swarm.task.id"
 
-// Finder finds a network of the host.
+// Finder looks up a network on this host.
 type Finder func(ref string) (*network.Inspect, error)
 
-// Networks is what a new container is on: the network of its mode and those that it names, by the networks' names. A
-// network that is not there yet is kept under the name given; the start will miss it.
+// Networks returns the endpoint settings of a new container, keyed by network name: the network of its mode and those
+// in want. A network that does not exist yet keeps the given name and must exist when the container starts.
 func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings, find Finder) (map[string]*network.EndpointSettings, error) {
 	mode := NetworkName(h.NetworkMode)
 	if h.NetworkMode.IsContainer() {
-		for ref := range want { // clients name it here, too
+		for ref := range want { // clients repeat the mode here
 			if ref != string(h.NetworkMode) {
 				return nil, errShared()
 			}
@@ -79,7 +79,7 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 
 	for name, s := range out {
 		if n := known(find, name); n != nil && !container.NetworkMode(name).IsUserDefined() {
-			s.NetworkID = n.ID // it stays
+			s.NetworkID = n.ID // the ID of a predefined network is stable
 		}
 	}
 
@@ -105,7 +105,8 @@ func known(find Finder, ref string) *network.Inspect {
 	return n
 }
 
-// checked is what a user said of a place on a network, without what a user cannot say; n is nil if it is not there yet.
+// sanitizeEndpoint validates s and returns a copy with only the fields that users may set. n is nil if the network
+// does not exist yet.
 func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*network.EndpointSettings, error) {
 	if s == nil {
 		return &network.EndpointSettings{}, nil
@@ -179,7 +180,7 @@ func contains(n *network.Inspect, a netip.Addr) bool {
 	return slices.ContainsFunc(n.IPAM.Config, func(c network.IPAMConfig) bool { return c.Subnet.Contains(a) })
 }
 
-// link reads "container:alias" or "container".
+// parseLink parses "container:alias" or "container".
 func link(s string) (to, alias string) {
 	to, alias, two := strings.Cut(s, ":")
 	if !two {
@@ -188,13 +189,13 @@ func link(s string) (to, alias string) {
 	return strings.TrimPrefix(to, "/"), alias
 }
 
-// Attachment is what the container wants of the network.
+// Attachment returns the request for the container's network sandbox.
 func (c *Container) Attachment() (engine.Attachment, error) {
 	ports, err := PortRequests(c.Config.ExposedPorts, c.HostConfig)
 	if err != nil {
 		return engine.Attachment{}, err
 	}
-	if c.Networks[network.NetworkNone] != nil { // a namespace of its own, with nothing in it
+	if c.Networks[network.NetworkNone] != nil { // an empty namespace
 		return engine.Attachment{Name: c.Name, Networks: []engine.EndpointRequest{}, Resolvers: c.HostConfig.DNS}, nil
 	}
 
@@ -205,13 +206,13 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 		Ports:     ports,
 		Resolvers: c.HostConfig.DNS,
 	}
-	if c.Networks == nil { // of before there were others than the bridge
+	if c.Networks == nil { // old records have no Networks and imply the default bridge
 		return a, nil
 	}
 
 	a.Networks = []engine.EndpointRequest{}
 	first := NetworkName(c.HostConfig.NetworkMode)
-	names := slices.SortedFunc(maps.Keys(c.Networks), func(a, b string) int { // that of the mode is eth0
+	names := slices.SortedFunc(maps.Keys(c.Networks), func(a, b string) int { // the mode's network is eth0
 		return cmp.Or(-cmp.Compare(btoi(a == first), btoi(b == first)), cmp.Compare(a, b))
 	})
 	for _, name := range names {
@@ -251,8 +252,8 @@ func btoi(b bool) int {
 	return 0
 }
 
-// dnsNames is what the container is called on a network: its name, its aliases, its short ID and its host name. On the
-// network bridge it has none, as in Docker.
+// dnsNames returns the container's DNS names on a network: its name, aliases, short ID and hostname. As in Docker, it
+// has none on predefined networks.
 func (c *Container) dnsNames(name string, aliases []string) []string {
 	if !container.NetworkMode(name).IsUserDefined() {
 		return nil
@@ -268,18 +269,18 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 	return out
 }
 
-// Connect is engine.Networks' of an engine. rewire makes n of c, whose lock is held: it attaches n if c runs, writes it
-// down, and returns it.
+// Connect implements [engine.Networks.Connect]. It calls apply with the container's lock held. apply must attach
+// updated if the container is running, persist it, and return the final record.
 func (l *Ledger) Connect(ctx context.Context, find Finder, ref, name string, s *network.EndpointSettings, rewire func(c, n *Container) (*Container, error)) error {
 	return l.rewire(ctx, find, ref, name, false, func(c *Container, n *network.Inspect) (*Container, error) { return connected(c, ref, n, s) }, rewire)
 }
 
-// Disconnect is engine.Networks' of an engine; see Connect.
+// Disconnect implements [engine.Networks.Disconnect]. See [Ledger.Connect] for apply.
 func (l *Ledger) Disconnect(ctx context.Context, find Finder, ref, name string, force bool, rewire func(c, n *Container) (*Container, error)) error {
 	return l.rewire(ctx, find, ref, name, force, func(c *Container, n *network.Inspect) (*Container, error) { return disconnected(c, ref, n) }, rewire)
 }
 
-// rewire changes the networks of a container. A running one, unless forced, is on networks that are there only.
+// changeNetworks connects or disconnects a container. If it is running, the network must exist unless force is set.
 func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, force bool, change func(*Container, *network.Inspect) (*Container, error), rewire func(c, n *Container) (*Container, error)) error {
 	c, unlock, err := l.Lock(ctx, name)
 	if err != nil {
@@ -305,11 +306,11 @@ func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, forc
 	return nil
 }
 
-// UsesSandbox says whether the container has a namespace that the network makes: also on the network none, which it can
-// leave for another one while it runs.
+// UsesSandbox reports whether the container has its own network namespace. That includes the "none" network, which a
+// running container can leave for another.
 func (c *Container) UsesSandbox() bool { return c.HostConfig.NetworkMode.IsPrivate() }
 
-// connected is the container with one more network, n, or, if that is not there yet, the one named ref.
+// withNetwork returns a copy of c connected to n. If the network does not exist yet, n is nil and ref is its name.
 func connected(c *Container, ref string, n *network.Inspect, s *network.EndpointSettings) (*Container, error) {
 	name := ref
 	if n != nil {
@@ -346,14 +347,14 @@ func connected(c *Container, ref string, n *network.Inspect, s *network.Endpoint
 	}
 
 	if n != nil && !container.NetworkMode(name).IsUserDefined() {
-		settings.NetworkID = n.ID // it stays
+		settings.NetworkID = n.ID // the ID of a predefined network is stable
 	}
 
 	out.Networks[name] = settings
 	return &out, nil
 }
 
-// disconnected is the container without a network.
+// withoutNetwork returns a copy of c disconnected from n, or from ref if n is nil.
 func disconnected(c *Container, ref string, n *network.Inspect) (*Container, error) {
 	name := ref
 	if n != nil {
@@ -381,7 +382,7 @@ func disconnected(c *Container, ref string, n *network.Inspect) (*Container, err
 	return &out, nil
 }
 
-// Placed is the container where the network has put it. It remembers the IDs of its networks when it has ended.
+// Placed returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the run.
 func (c *Container) Placed(s engine.Sandbox) *Container {
 	n := *c
 	n.State.Sandbox, n.Networks = s, maps.Clone(c.Networks)
@@ -396,7 +397,7 @@ func (c *Container) Placed(s engine.Sandbox) *Container {
 	return &n
 }
 
-// endpoints is the container's places as `inspect` and `ps` show them.
+// endpointSettings returns the container's endpoints for `inspect` and `ps`.
 func endpoints(c *Container) map[string]*network.EndpointSettings {
 	all := c.Networks
 	if all == nil && !c.HostConfig.NetworkMode.IsContainer() {
@@ -422,10 +423,11 @@ func endpoints(c *Container) map[string]*network.EndpointSettings {
 	return out
 }
 
-// PruneNetworks has those networks of a host removed that no container is on and that pass the filters of POST
-// /networks/prune. One that somebody uses by now stays.
+// PruneNetworks calls remove for each unused local network that matches the filters of POST /networks/prune. It skips
+// networks that have come into use in the meantime.
 func (l *Ledger) PruneNetworks(all []network.Inspect, filters map[string][]string, remove func(id string) error) (*network.PruneReport, error) {
-	all = slices.DeleteFunc(slices.Clone(all), func(n network.Inspect) bool { return n.Scope == "swarm" }) // not the host's to remove
+	// Swarm networks are pruned by the managers.
+	all = slices.DeleteFunc(slices.Clone(all), func(n network.Inspect) bool { return n.Scope == "swarm" })
 	list, err := Prunable(all, filters)
 	if err != nil {
 		return nil, err
@@ -447,7 +449,7 @@ func (l *Ledger) PruneNetworks(all []network.Inspect, filters map[string][]strin
 	return out, nil
 }
 
-// Prunable are the networks that POST /networks/prune with these filters removes if nobody uses them.
+// Prunable returns the unused networks that match the filters of POST /networks/prune.
 func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspect, error) {
 	var until time.Time
 	for k, values := range want {
@@ -485,7 +487,7 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 	return out, nil
 }
 
-// ReportNetwork reports something that happened to a network.
+// ReportNetwork emits a network event.
 func (l *Ledger) ReportNetwork(n *network.Inspect, action string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -497,7 +499,7 @@ func (l *Ledger) ReportNetwork(n *network.Inspect, action string) {
 	})
 }
 
-// ReportEndpoints reports which networks a container came to, and which it left.
+// ReportEndpoints emits disconnect and connect events for the difference between two states of a sandbox.
 func (l *Ledger) ReportEndpoints(container string, old, now engine.Sandbox) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

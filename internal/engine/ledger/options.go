@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// CheckOptions refuses settings that no host could give, as Docker does: what is malformed, and what contradicts
-// itself. c is what the user asked for, before the image's settings are filled in.
+// CheckOptions rejects malformed or conflicting settings, as Docker does. The checks are independent of the host. c
+// is the user's config before it is merged with the image's.
 func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	bad := func(format string, args ...any) error {
 		return Errorf(errdefs.ErrInvalidArgument, format, args...)
@@ -19,7 +19,7 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 		return err
 	}
 
-	const longest = 64 // HOST_NAME_MAX of the kernel
+	const longest = 64 // the kernel's HOST_NAME_MAX
 	switch {
 	case h.UTSMode.IsHost() && c.Hostname != "":
 		return bad("conflicting options: hostname and the UTS mode")
@@ -68,7 +68,7 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	return nil
 }
 
-// checkJoinedNetwork refuses what only the container that has the network can set.
+// checkJoinedNetwork rejects options that conflict with joining another container's network namespace.
 func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 	if h.NetworkMode != "container" && !h.NetworkMode.IsContainer() {
 		return nil
@@ -94,7 +94,7 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 	return nil
 }
 
-// checkExtraHost looks at a NAME:ADDRESS of --add-host.
+// checkExtraHost validates an --add-host value of the form NAME:ADDRESS.
 func checkExtraHost(e string) error {
 	name, ip, ok := strings.Cut(e, ":")
 	if !ok || name == "" {

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// PortRequests are the ports of the host that a container's settings ask for, in order; none without a network of its
-// own. exposed are what the image and the settings expose.
+// PortRequests returns the ports to publish, in allocation order, or none if the container shares a network
+// namespace. exposed holds the ports exposed by the image and the config.
 func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.PortRequest, error) {
 	var list []engine.PortRequest
 	for p, bindings := range h.PortBindings {
@@ -50,7 +50,7 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 		}
 	}
 
-	// Those that leave a choice come last, so that they do not take what another one needs.
+	// Allocate narrow ranges first, so that a flexible request does not take a port that another one needs.
 	slices.SortFunc(list, func(a, b engine.PortRequest) int {
 		free := func(r engine.PortRequest) int {
 			if r.First == 0 {
@@ -68,7 +68,7 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 	return list, nil
 }
 
-// portRange reads a port of the host: "", "0", "8080" or "8000-8010".
+// parseHostPorts parses a host port or range: "", "0", "8080" or "8000-8010".
 func portRange(s string) (first, last uint16, err error) {
 	if s == "" || s == "0" {
 		return 0, 0, nil
@@ -88,7 +88,7 @@ func portRange(s string) (first, last uint16, err error) {
 	return uint16(a), uint16(b), nil
 }
 
-// portMap is the container's ports as `inspect` shows them: published ones with the host's, others with none.
+// portMap returns the container's ports for `inspect`. Unpublished ports have no bindings.
 func portMap(c *Container) network.PortMap {
 	m := network.PortMap{}
 	for p := range c.Config.ExposedPorts {
@@ -111,7 +111,7 @@ func portMap(c *Container) network.PortMap {
 	return m
 }
 
-// ports is the container's ports as `ps` shows them: as portMap has them, without a map for each of a long list.
+// portSummaries returns the container's ports for `ps`. It avoids portMap, which would allocate a map per container.
 func ports(c *Container) []container.PortSummary {
 	list := []container.PortSummary{}
 	for _, p := range c.State.Sandbox.Ports {

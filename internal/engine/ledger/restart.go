@@ -9,27 +9,25 @@ import (
 	"shoal.dev/shoal/internal/engine/health"
 )
 
-// The delays between a container's restarts, which are Docker's: the first, the longest, and how long a run lasts
-// after which they begin anew. In between each is twice the one before.
+// Docker's restart backoff. It doubles with each restart and resets after a run of at least stableRunTime.
 const (
 	restartFirst = 100 * time.Millisecond
 	restartMost  = time.Minute
 	restartCalm  = 10 * time.Second
 )
 
-// Active says whether the container runs or is about to be restarted; the API shows both as running.
+// Active reports whether the container is running or waiting to restart. The API shows both as running.
 func (c *Container) Active() bool {
 	return c.Running() || c.State.Status == container.StateRestarting
 }
 
-// Started is the state of a container that runs from now on. A user's start, unlike a restart by policy, forgets
-// earlier restarts.
+// Started returns the state of c after a start at now. A start by a user resets the restart count and backoff.
 func (c *Container) Started(now time.Time, byPolicy bool) State {
 	s := State{
 		Status:     container.StateRunning,
 		StartedAt:  now,
-		FinishedAt: c.State.FinishedAt,
-	} // the last end stays to be seen
+		FinishedAt: c.State.FinishedAt, // the previous exit time stays visible
+	}
 	if byPolicy {
 		s.Restarts, s.Backoff = c.State.Restarts, c.State.Backoff
 	}
@@ -41,7 +39,8 @@ func (c *Container) Started(now time.Time, byPolicy bool) State {
 	return s
 }
 
-// Ended is c after its process has ended: it exited or, if its policy wants it so, restarts after State.Backoff.
+// Ended returns a copy of c after its process has exited. If the restart policy applies, the state is "restarting"
+// and State.Backoff holds the delay.
 func Ended(c *Container, code int, at time.Time, oom bool) *Container {
 	n := *c
 	n.State.Status, n.State.Pid, n.State.Sandbox = container.StateExited, 0, engine.Sandbox{}
@@ -59,7 +58,7 @@ func Ended(c *Container, code int, at time.Time, oom bool) *Container {
 	return &n
 }
 
-// policyWants says whether the restart policy asks for a restart after an exit that no user caused.
+// shouldRestart reports whether the restart policy applies to an exit with this code that no user caused.
 func (c *Container) policyWants(code int) bool {
 	switch p := c.HostConfig.RestartPolicy; {
 	case p.IsAlways(), p.IsUnlessStopped():
@@ -70,8 +69,8 @@ func (c *Container) policyWants(code int) bool {
 	return false
 }
 
-// Halted is c after a user's stop: one that waits for its restart has exited, and one that runs will not be restarted
-// when it ends.
+// Halted returns a copy of c marked as stopped by a user. That cancels a pending restart and prevents another after
+// the current run.
 func Halted(c *Container) *Container {
 	n := *c
 	n.State.Stopped = true
@@ -81,8 +80,8 @@ func Halted(c *Container) *Container {
 	return &n
 }
 
-// StartsWithDaemon says whether a container that has exited is started when the daemon starts, as in Docker: "always"
-// also after a user's stop, "unless-stopped" not.
+// StartsWithDaemon reports whether an exited container should start when the daemon does. As in Docker, the "always"
+// policy applies even after a user's stop, and "unless-stopped" does not.
 func (c *Container) StartsWithDaemon() bool {
 	if c.State.Status != container.StateExited || c.State.StartedAt.IsZero() {
 		return false
@@ -91,7 +90,7 @@ func (c *Container) StartsWithDaemon() bool {
 	return p.IsAlways() || p.IsUnlessStopped() && !c.State.Stopped
 }
 
-// Again says whether c, as found now, still waits for the restart that was planned for it as planned.
+// Again reports whether c is still waiting for the restart scheduled for planned, an earlier record of it.
 func (c *Container) Again(planned *Container) bool {
 	return c.State.Status == container.StateRestarting && c.State.FinishedAt.Equal(planned.State.FinishedAt)
 }

@@ -15,12 +15,12 @@ import (
 
 type portKey = network.Port
 
-// Argv is what a container runs.
+// Argv returns the container's entrypoint followed by its command.
 func (c *Container) Argv() []string {
 	return slices.Concat(c.Config.Entrypoint, c.Config.Cmd)
 }
 
-// LogPath is where the container's log is; "" if it has none.
+// LogPath returns the path of the container's log file, or "" if it has none.
 func (c *Container) LogPath() string {
 	switch {
 	case c.Dir == "" || c.HostConfig.LogConfig.Type == "none":
@@ -31,7 +31,7 @@ func (c *Container) LogPath() string {
 	return filepath.Join(c.Dir, "container.log")
 }
 
-// shownLogPath is where `inspect` says that the log is: as in Docker, that of json-file only.
+// inspectLogPath returns the log path for `inspect`. As in Docker, only the json-file driver reports one.
 func (c *Container) shownLogPath() string {
 	if t := c.HostConfig.LogConfig.Type; t != "" && t != "json-file" {
 		return ""
@@ -39,13 +39,13 @@ func (c *Container) shownLogPath() string {
 	return c.LogPath()
 }
 
-// shown is a container's summary as it was last made, but for what changes by itself.
+// cachedSummary holds the `ps` summary of one record, without the time-dependent status text.
 type shown struct {
 	of      *Container
 	summary container.Summary
 }
 
-// summaries are the containers as `ps` shows them. What they refer to is shared between lists: nobody changes it.
+// summaries returns the `ps` summaries of the containers. Their maps and slices are shared and must not be modified.
 func (l *Ledger) summaries(all []*Container) []container.Summary {
 	now := time.Now()
 	list := make([]container.Summary, len(all))
@@ -57,7 +57,7 @@ func (l *Ledger) summaries(all []*Container) []container.Summary {
 			e = &entry{}
 		}
 
-		if e.shown.of != c { // a container that changes is another one
+		if e.shown.of != c { // records are immutable, so any change yields a new pointer
 			e.shown = shown{c, summary(c)}
 		}
 
@@ -96,7 +96,7 @@ func summary(c *Container) container.Summary {
 	return s
 }
 
-// Inspect is the container as `inspect` shows it, without what only an engine knows: sizes and paths of its files.
+// inspectResponse converts a record to an `inspect` response.
 func Inspect(c *Container) *container.InspectResponse {
 	argv := c.Argv()
 	path, args := "", []string{}
@@ -145,7 +145,7 @@ func Inspect(c *Container) *container.InspectResponse {
 	}
 }
 
-// command is a command line as `ps` shows it: an argument with a space in quotes.
+// formatCommand joins a command line for `ps`, quoting arguments that contain whitespace.
 func command(argv []string) string {
 	var b strings.Builder
 	for i, a := range argv {
@@ -162,7 +162,7 @@ func command(argv []string) string {
 	return b.String()
 }
 
-// statusText is Docker's sentence about a state: "Up 3 minutes", "Exited (0) 2 hours ago".
+// statusText describes a state in Docker's words, such as "Up 3 minutes" or "Exited (0) 2 hours ago".
 func statusText(s *State, now time.Time) string {
 	switch s.Status {
 	case container.StateRunning:

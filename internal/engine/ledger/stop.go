@@ -13,11 +13,11 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// defaultGrace is how long a stop waits before it kills; Docker's.
+// defaultGracePeriod is Docker's default delay between the stop signal and SIGKILL.
 const defaultGrace = 10 * time.Second
 
-// StopSettings are how to stop c: as asked, else as its settings say, else Docker's defaults. A negative grace has no
-// end.
+// stopSettings returns the stop signal and grace period, from o, c's config or Docker's defaults, in that order. A
+// negative grace period is unlimited.
 func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duration, error) {
 	name, grace := o.Signal, defaultGrace
 	if name == "" {
@@ -40,13 +40,13 @@ func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 	return s, grace, err
 }
 
-// Ends says whether a user who sends the signal wants the container's end: SIGKILL or its own stop signal.
+// Ends reports whether s counts as a request to stop c: it is SIGKILL or c's stop signal.
 func Ends(c *Container, s unix.Signal) bool {
 	stop, _, err := StopSettings(c, engine.StopOptions{})
 	return s == unix.SIGKILL || err == nil && s == stop
 }
 
-// ParseSignal reads a signal's name, with or without SIG, or its number.
+// ParseSignal parses a signal number, or a name with or without the SIG prefix.
 func ParseSignal(s string) (unix.Signal, error) {
 	invalid := Errorf(errdefs.ErrInvalidArgument, "invalid signal: %s", s)
 	if n, err := strconv.Atoi(s); err == nil {
@@ -58,7 +58,7 @@ func ParseSignal(s string) (unix.Signal, error) {
 	}
 
 	name := strings.TrimPrefix(strings.ToUpper(s), "SIG")
-	const realtimeMin, realtimeMax = 34, 64 // glibc's, which Docker's names mean
+	const realtimeMin, realtimeMax = 34, 64 // glibc's values, as in Docker
 	if off, ok := strings.CutPrefix(name, "RTMIN"); ok {
 		if n, err := strconv.Atoi("0" + strings.TrimPrefix(off, "+")); err == nil && realtimeMin+n <= realtimeMax {
 			return unix.Signal(realtimeMin + n), nil
@@ -74,7 +74,7 @@ func ParseSignal(s string) (unix.Signal, error) {
 	return 0, invalid
 }
 
-// EndActions are the events of a container that has ended.
+// EndActions returns the events to emit for a container that has exited.
 func EndActions(c *Container) []Action {
 	var list []Action
 	if c.State.OOMKilled {
@@ -86,7 +86,7 @@ func EndActions(c *Container) []Action {
 	}})
 }
 
-// Running is the refusal to remove a container that is active.
+// Running returns the error for removing an active container without force.
 func Running(c *Container) error {
 	if c.State.Status == container.StatePaused {
 		return Errorf(errdefs.ErrConflict, "cannot remove container %q: container is paused and must be unpaused first", "/"+c.Name)

@@ -8,8 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// parseUntil reads the value of a filter "until": Unix seconds with or without a fraction, a date, or a duration
-// before now.
+// parseUntil parses an "until" filter: Unix seconds with an optional fraction, a date, or a duration before now.
 func parseUntil(v string, now time.Time) (time.Time, error) {
 	if d, err := time.ParseDuration(v); err == nil {
 		return now.Add(-d), nil

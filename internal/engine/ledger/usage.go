@@ -5,7 +5,7 @@ import (
 	"github.com/moby/moby/api/types/image"
 )
 
-// ContainerUsage sums up what containers have written. What those that are not active have can be reclaimed.
+// ContainerUsage totals the containers' writable layers. The layers of stopped containers count as reclaimable.
 func ContainerUsage(list []container.Summary) *container.DiskUsage {
 	u := &container.DiskUsage{TotalCount: int64(len(list)), Items: list}
 	for i := range list {
@@ -22,7 +22,7 @@ func ContainerUsage(list []container.Summary) *container.DiskUsage {
 	return u
 }
 
-// ImageUsage sums up images that take total bytes together. What no container uses can be reclaimed.
+// ImageUsage summarizes images that together occupy total bytes. Space that no container uses counts as reclaimable.
 func ImageUsage(list []image.Summary, total int64) *image.DiskUsage {
 	u := &image.DiskUsage{
 		TotalCount:  int64(len(list)),
