@@ -138,7 +138,10 @@ type LogLine struct {
 
 // Usage counts an engine's containers by state, and its images.
 type Usage struct {
-	Running, Paused, Stopped, Images int
+	Running int
+	Paused  int
+	Stopped int
+	Images  int
 }
 
 // Sandboxes provides containers with network namespaces. The network layer implements it for the engine.

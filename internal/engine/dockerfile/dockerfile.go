@@ -21,7 +21,9 @@ import (
 )
 
 // allowedInstructions lists the instructions that affect only the config.
-var allowed = []string{"cmd", "entrypoint", "env", "expose", "healthcheck", "label", "onbuild", "stopsignal", "user", "volume", "workdir"}
+var allowed = []string{
+	"cmd", "entrypoint", "env", "expose", "healthcheck", "label", "onbuild", "stopsignal", "user", "volume", "workdir",
+}
 
 // maxChangesSize limits the total size of the changes, in bytes. Real Dockerfiles have a few KiB.
 const maxChanges = 1 << 20
@@ -81,8 +83,11 @@ func bad(format string, args ...any) error {
 // cloneConfig copies c, including the slices and maps that applyInstruction modifies in place.
 func clone(c *container.Config) *container.Config {
 	out := *c
-	out.Env, out.OnBuild = slices.Clone(c.Env), slices.Clone(c.OnBuild)
-	out.Labels, out.Volumes, out.ExposedPorts = maps.Clone(c.Labels), maps.Clone(c.Volumes), maps.Clone(c.ExposedPorts)
+	out.Env = slices.Clone(c.Env)
+	out.OnBuild = slices.Clone(c.OnBuild)
+	out.Labels = maps.Clone(c.Labels)
+	out.Volumes = maps.Clone(c.Volumes)
+	out.ExposedPorts = maps.Clone(c.ExposedPorts)
 	return &out
 }
 

@@ -33,7 +33,7 @@ func TestApply(t *testing.T) {
 		{"labels", container.Config{Labels: map[string]string{"a": "1"}}, []string{"LABEL a=2 b=3"}, container.Config{Labels: map[string]string{"a": "2", "b": "3"}}},
 		{"ports", container.Config{}, []string{"EXPOSE 80 53/udp 90-91"},
 			container.Config{ExposedPorts: network.PortSet{port("80/tcp"): {}, port("53/udp"): {}, port("90/tcp"): {}, port("91/tcp"): {}}}},
-		{"folders", container.Config{WorkingDir: "/a"}, []string{"WORKDIR b", `VOLUME ["/v", "/w"]`},
+		{"directories", container.Config{WorkingDir: "/a"}, []string{"WORKDIR b", `VOLUME ["/v", "/w"]`},
 			container.Config{WorkingDir: "/a/b", Volumes: map[string]struct{}{"/v": {}, "/w": {}}}},
 		{"the rest", container.Config{}, []string{"USER u:g", "STOPSIGNAL INT", "ONBUILD RUN x", "HEALTHCHECK --interval=3s CMD true"},
 			container.Config{User: "u:g", StopSignal: "INT", OnBuild: []string{"RUN x"},

@@ -51,6 +51,7 @@ func Of(c *container.Config) *Check {
 		StartInterval: h.StartInterval,
 		Retries:       h.Retries,
 	}
+
 	switch h.Test[0] {
 	case "CMD":
 		k.Command = h.Test[1:]
@@ -88,10 +89,16 @@ func Validate(h *container.HealthConfig) error {
 	bad := func(format string, args ...any) error {
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 	}
+
 	for _, d := range []struct {
 		name  string
 		value time.Duration
-	}{{"Interval", h.Interval}, {"Timeout", h.Timeout}, {"StartPeriod", h.StartPeriod}, {"StartInterval", h.StartInterval}} {
+	}{
+		{"Interval", h.Interval},
+		{"Timeout", h.Timeout},
+		{"StartPeriod", h.StartPeriod},
+		{"StartInterval", h.StartInterval},
+	} {
 		if d.value != 0 && d.value < shortest {
 			return bad("%s in Healthcheck cannot be less than %s", d.name, shortest)
 		}
@@ -109,11 +116,10 @@ func Validate(h *container.HealthConfig) error {
 
 // Merged returns own with its unset fields filled in from image, as Docker does. It modifies neither.
 func Merged(own, image *container.HealthConfig) *container.HealthConfig {
-	if own == nil || image == nil {
-		if own == nil {
-			return image
-		}
-
+	if own == nil {
+		return image
+	}
+	if image == nil {
 		return own
 	}
 

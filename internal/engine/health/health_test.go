@@ -96,10 +96,7 @@ func TestMerged(t *testing.T) {
 			StartInterval: 4,
 			Retries:       5,
 		}},
-		{"other times", &container.HealthConfig{
-			Interval: 9,
-			Retries:  9,
-		}, image, &container.HealthConfig{
+		{"other times", &container.HealthConfig{Interval: 9, Retries: 9}, image, &container.HealthConfig{
 			Test:          []string{"CMD", "i"},
 			Interval:      9,
 			Timeout:       2,
@@ -224,10 +221,11 @@ func TestWatch(t *testing.T) {
 		{"they do once it was healthy", period, []Probe{ends(0), ends(1), ends(1), ends(0)},
 			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 ", "healthy 0 0 "}, []time.Duration{2 * s, 5 * s, 15 * s, 25 * s, 35 * s}},
 		{"too long", every, []Probe{hangs(0)},
-			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 Health check exceeded timeout (3s): hm", "unhealthy 3 -1 Health check exceeded timeout (3s): hm"},
+			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 Health check exceeded timeout (3s): hm",
+				"unhealthy 3 -1 Health check exceeded timeout (3s): hm"},
 			[]time.Duration{10 * s, 23 * s, 36 * s}},
 		{"cannot be killed", every, []Probe{hangs(20 * s), ends(0)},
-			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 the health check before has not ended yet although it was killed", "healthy 0 0 "},
+			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 the previous health check was killed but has not exited yet", "healthy 0 0 "},
 			[]time.Duration{10 * s, 38 * s}},
 		{"does not start", every, []Probe{func(ctx context.Context, _ io.Writer, _ func()) (int, error) { <-ctx.Done(); return 0, ctx.Err() }},
 			[]string{"starting 1 -1 the health check did not start within 30s"}, []time.Duration{10 * s}},
@@ -237,7 +235,7 @@ func TestWatch(t *testing.T) {
 			running()
 			for range 3 {
 				if n, err := out.Write(make([]byte, 2000)); n != 2000 || err != nil {
-					return 0, errors.New("what is too much is to be swallowed")
+					return 0, errors.New("excess output must be discarded without an error")
 				}
 			}
 
@@ -290,7 +288,7 @@ func TestStop(t *testing.T) {
 		w.Start(t.Context(), "a", c("again", ends(0)))
 		synctest.Wait()
 		if killed != 1 {
-			t.Error("the probe of the watch before runs on")
+			t.Error("the probe of the replaced watch is still running")
 		}
 
 		time.Sleep(2500 * time.Millisecond)
@@ -308,7 +306,7 @@ func TestStop(t *testing.T) {
 		cancel()
 		w.Start(over, "c", c("c", ends(0)))
 		if slices.Contains(got, "c") {
-			t.Error("a watch began after the end")
+			t.Error("a watch started with a canceled context")
 		}
 	})
 }

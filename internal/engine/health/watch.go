@@ -34,7 +34,8 @@ type Watch struct {
 	Probe   Probe
 	// Publish receives the health after each probe, unless ctx is done.
 	Publish func(ctx context.Context, h *container.Health)
-	left    <-chan outcome // result of a probe that outlived killTimeout
+
+	left <-chan outcome // result of a probe that outlived killTimeout
 }
 
 type outcome struct {
@@ -68,23 +69,28 @@ func (w *Watch) run(ctx context.Context) {
 func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 	r := &container.HealthcheckResult{Start: time.Now(), ExitCode: failed}
 	defer func() { r.End = time.Now() }()
+
 	if w.left != nil {
 		select {
 		case <-w.left:
 			w.left = nil
 		default:
-			r.Output = "the health check before has not ended yet although it was killed"
+			r.Output = "the previous health check was killed but has not exited yet"
 			return r
 		}
 	}
 
 	pctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out, done, begun := &output{}, make(chan outcome, 1), make(chan struct{})
+
+	out := &output{}
+	done := make(chan outcome, 1)
+	begun := make(chan struct{})
 	go func() {
 		code, err := w.Probe(pctx, out, sync.OnceFunc(func() { close(begun) }))
 		done <- outcome{code, err}
 	}()
+
 	limit := time.NewTimer(startTime)
 	defer limit.Stop()
 	var running <-chan struct{} = begun
@@ -174,6 +180,7 @@ type Watches struct {
 func (w *Watches) Start(ctx context.Context, id string, c Watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if stop := w.stop[id]; stop != nil {
 		stop()
 	}
@@ -216,6 +223,7 @@ func (w *Watches) StopAll() {
 func (w *Watches) Settle(limit time.Duration) {
 	over := make(chan struct{})
 	go func() { w.running.Wait(); close(over) }()
+
 	t := time.NewTimer(limit)
 	defer t.Stop()
 	select {

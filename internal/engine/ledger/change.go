@@ -38,6 +38,7 @@ func Unpaused(c *Container) (*Container, error) {
 	if c.State.Status != container.StatePaused {
 		return nil, Errorf(errdefs.ErrConflict, "Container %s is not paused", c.ID)
 	}
+
 	n := *c
 	n.State.Status = container.StateRunning
 	return &n, nil
@@ -66,6 +67,7 @@ func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) er
 
 	n := *c
 	n.Name = to
+
 	drop := to
 	if err = save(&n); err == nil {
 		drop = c.Name
@@ -87,6 +89,7 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	refuse := func(class error, format string, args ...any) error {
 		return Errorf(class, "Cannot update container %s: %s", c.ID, Errorf(class, format, args...))
 	}
+
 	if err := container.ValidateRestartPolicy(u.RestartPolicy); err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
@@ -124,6 +127,7 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	set(&h.MemoryReservation, u.MemoryReservation)
 	set(&h.BlkioWeight, u.BlkioWeight)
 	set(&h.PidsLimit, u.PidsLimit)
+
 	n := *c
 	n.HostConfig = &h
 	return &n, nil

@@ -46,6 +46,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 	// Start waiting before sending the signal. The container's lock must not be held: the exit handler takes it.
 	wctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	done, err := l.Wait(wctx, c.ID, container.WaitConditionNotRunning)
 	if err != nil {
 		return err

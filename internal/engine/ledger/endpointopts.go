@@ -36,8 +36,11 @@ func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
 		name, value, ok := strings.Cut(s, "=")
 		// For example net.ipv4.conf.IFNAME.log_martians. Clients may lowercase the name.
 		f := strings.Split(name, ".")
-		if !ok || strings.Contains(name, "/") || len(f) != 5 || f[0] != "net" || f[1] != "ipv4" && f[1] != "ipv6" && f[1] != "mpls" || !strings.EqualFold(f[3], "IFNAME") {
-			return fmt.Errorf("unrecognised network interface sysctl '%s'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'", s)
+		perInterface := len(f) == 5 && f[0] == "net" && strings.EqualFold(f[3], "IFNAME") &&
+			(f[1] == "ipv4" || f[1] == "ipv6" || f[1] == "mpls")
+		if !ok || strings.Contains(name, "/") || !perInterface {
+			return fmt.Errorf("unrecognised network interface sysctl '%s'; "+
+				"represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'", s)
 		}
 
 		r.Sysctls[strings.Join([]string{f[0], f[1], f[2], engine.IFNAME, f[4]}, "/")] = value

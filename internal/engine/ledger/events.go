@@ -29,6 +29,7 @@ func (l *Ledger) Events(ctx context.Context) <-chan engine.Event {
 func (l *Ledger) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	// Event times never decrease, so l.past is sorted.
 	first, _ := slices.BinarySearchFunc(l.past, since, func(e engine.Event, t time.Time) int { return e.Time.Compare(t) })
 	return slices.Clone(l.past[first:]), l.subscribe(ctx)
@@ -45,6 +46,7 @@ func (l *Ledger) Announce(e engine.Event) {
 func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 	s := &subscriber{more: make(chan struct{}, 1)}
 	l.subs[s] = struct{}{}
+
 	out := make(chan engine.Event)
 	go func() {
 		defer close(out)
@@ -53,6 +55,7 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 			delete(l.subs, s)
 			l.mu.Unlock()
 		}()
+
 		for {
 			select {
 			case <-s.more:
@@ -64,6 +67,7 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 			batch, over := s.queue, s.over
 			s.queue = nil
 			s.mu.Unlock()
+
 			for _, e := range batch {
 				select {
 				case out <- e:

@@ -22,13 +22,14 @@ type Exec struct {
 	Container *Container
 	Request   container.ExecCreateRequest
 	Keys      []byte // detach keys
-	mu        sync.Mutex
-	begun     bool
-	pid       int
-	code      *int
-	endedAt   time.Time
-	running   bool
-	started   chan struct{} // closed once the command has started or failed to
+
+	mu      sync.Mutex
+	begun   bool
+	pid     int
+	code    *int
+	endedAt time.Time
+	running bool
+	started chan struct{} // closed once the command has started or failed to
 }
 
 // Execs holds an engine's exec instances. The zero value is ready to use. It is safe for concurrent use.
@@ -86,6 +87,7 @@ func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exe
 		Keys:      keys,
 		started:   make(chan struct{}),
 	}
+
 	x.mu.Lock()
 	if x.byID == nil {
 		x.byID = map[string]*Exec{}
@@ -99,6 +101,7 @@ func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exe
 
 	x.byID[ex.ID] = ex
 	x.mu.Unlock()
+
 	l.Report(c, "exec_create: "+strings.Join(r.Cmd, " "), map[string]string{"execID": ex.ID})
 	return ex, nil
 }
@@ -123,6 +126,7 @@ func (x *Execs) Find(id string) (*Exec, error) {
 func (x *Execs) Of(container string) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	var ids []string
 	for id, ex := range x.byID {
 		if ex.Container.ID == container && !ex.Ended() {
@@ -137,6 +141,7 @@ func (x *Execs) Of(container string) []string {
 func (x *Execs) Drop(container string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	for id, ex := range x.byID {
 		if ex.Container.ID == container {
 			delete(x.byID, id)
@@ -158,6 +163,7 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
+
 	switch {
 	case ex.code != nil:
 		return nil, Errorf(errdefs.ErrConflict, "exec command %s has already run", ex.ID)
@@ -229,8 +235,10 @@ func (ex *Exec) Failed(code int) {
 // End records the exit code and emits exec_die.
 func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
 	ex.mu.Lock()
-	ex.running, ex.pid, ex.code, ex.endedAt = false, 0, &code, time.Now()
+	ex.running, ex.pid = false, 0
+	ex.code, ex.endedAt = &code, time.Now()
 	ex.mu.Unlock()
+
 	attrs["execID"] = ex.ID
 	l.Report(ex.Container, "exec_die", attrs)
 }
@@ -249,8 +257,10 @@ func (ex *Exec) Ready() <-chan struct{} { return ex.started }
 func (ex *Exec) Inspect() *container.ExecInspectResponse {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
+
 	r := &ex.Request
-	user, privileged := r.User, r.Privileged
+	privileged := r.Privileged
+	user := r.User
 	if user == "" {
 		user = ex.Container.Config.User
 	}

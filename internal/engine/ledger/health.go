@@ -41,7 +41,9 @@ func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.He
 		}
 
 		probed := e.probed
+
 		l.mu.Unlock()
+
 		if now != known {
 			return now, nil
 		}

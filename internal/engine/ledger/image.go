@@ -28,6 +28,7 @@ func ImageConfig(c *container.Config) dockerspec.DockerOCIImageConfig {
 			Shell:       c.Shell,
 		},
 	}
+
 	for p := range c.ExposedPorts {
 		if out.ExposedPorts == nil {
 			out.ExposedPorts = map[string]struct{}{}
@@ -42,10 +43,12 @@ func ImageConfig(c *container.Config) dockerspec.DockerOCIImageConfig {
 // ReportCommit emits the events for committing c as image id.
 func (l *Ledger) ReportCommit(c *Container, id string, o engine.CommitOptions) {
 	l.ReportImage(id, id, "create", nil)
+
 	name := ""
 	if o.Ref != nil {
 		name = reference.FamiliarString(o.Ref)
 		l.ReportImage(id, name, "tag", nil)
 	}
+
 	l.Report(c, "commit", map[string]string{"comment": o.Comment, "imageID": id, "imageRef": name})
 }

@@ -95,6 +95,7 @@ func PlanRemoval(ref, id string, byName bool, names []string, users []*Container
 	refuse := func(what, how, why string, args ...any) (*Removal, error) {
 		return nil, Errorf(errdefs.ErrConflict, "conflict: unable to delete %s (%s) - %s", what, how, fmt.Sprintf(why, args...))
 	}
+
 	var named reference.Named
 	if byName {
 		named, _ = ParseImageName(ref)
@@ -108,7 +109,8 @@ func PlanRemoval(ref, id string, byName bool, names []string, users []*Container
 	all := &Removal{Drop: names, Last: true}
 	if byName && len(users) > 0 {
 		if !force {
-			return refuse(reference.FamiliarString(named), "must be forced", "container %s is using its referenced image %s", users[0].ID[:12], short)
+			return refuse(reference.FamiliarString(named), "must be forced",
+				"container %s is using its referenced image %s", users[0].ID[:12], short)
 		}
 
 		all.Keep = true
@@ -353,6 +355,7 @@ func ImageTags(id string, names []string) (tags, digests []string) {
 func (l *Ledger) ReportImage(id, name, action string, labels map[string]string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	a := map[string]string{}
 	maps.Copy(a, labels)
 	a["name"] = name

@@ -41,7 +41,9 @@ type Container struct {
 	Ingress  netip.Addr
 	// Networks holds the networks that the container joins when it runs, keyed by name.
 	Networks map[string]*network.EndpointSettings `json:",omitempty"`
-	Mounts   []container.MountPoint
+
+	Mounts []container.MountPoint
+
 	Subpaths map[string]string `json:",omitempty"` // volume subpaths, keyed by mount destination
 	Files    []string          `json:",omitempty"` // targets of the injected files, in order; see engine.File
 	Dir      string            // the container's data directory; may be empty
@@ -113,8 +115,11 @@ var validName = regexp.MustCompile(`^/?[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 func (l *Ledger) Reserve(name, id string) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if name == "" {
-		for name = inventName(); l.names[name] != ""; name = inventName() + "_" + id[:4] {
+		name = inventName()
+		for l.names[name] != "" {
+			name = inventName() + "_" + id[:4]
 		}
 	} else if !validName.MatchString(name) {
 		return "", Errorf(errdefs.ErrInvalidArgument,
@@ -156,6 +161,7 @@ func (l *Ledger) Add(c *Container, action string) {
 func (l *Ledger) Put(c *Container, actions ...Action) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	e := l.byID[c.ID]
 	if e == nil {
 		return
@@ -187,6 +193,7 @@ type Action struct {
 func (l *Ledger) Drop(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	e := l.byID[id]
 	if e == nil {
 		return
@@ -283,6 +290,7 @@ func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), err
 func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error) {
 	switch on {
 	case "":
+
 		on = container.WaitConditionNotRunning
 	case container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved:
 	default:
@@ -291,6 +299,7 @@ func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitConditi
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	e, err := l.find(name)
 	if err != nil {
 		return nil, err
@@ -317,6 +326,7 @@ func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitConditi
 // All returns every container, newest first.
 func (l *Ledger) All() []*Container {
 	l.mu.Lock()
+
 	defer l.mu.Unlock()
 	all := make([]*Container, 0, len(l.byID))
 	for _, e := range l.byID {
@@ -375,6 +385,7 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 	}
 
 	m.Healthcheck = health.Merged(c.Healthcheck, img.Healthcheck)
+
 	// A new entrypoint drops the image's command; [""] means none at all.
 	if len(m.Entrypoint) == 0 {
 		if len(m.Cmd) == 0 {
@@ -414,7 +425,7 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 
 	for p := range c.ExposedPorts {
 		if m.ExposedPorts == nil {
-			m.ExposedPorts = map[portKey]struct{}{}
+			m.ExposedPorts = map[network.Port]struct{}{}
 		}
 
 		m.ExposedPorts[p] = struct{}{}

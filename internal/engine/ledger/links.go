@@ -44,7 +44,8 @@ func (l *Ledger) withLinked(h *container.HostConfig) error {
 			return Errorf(errdefs.ErrInvalidArgument, "could not get container for %s: %s", to, err)
 		}
 		if c.HostConfig.NetworkMode.IsHost() {
-			return Errorf(errdefs.ErrInvalidArgument, "conflicting options: host type networking can't be used with links. This would result in undefined behavior")
+			return Errorf(errdefs.ErrInvalidArgument, "conflicting options: host type networking can't be used with links. "+
+				"This would result in undefined behavior")
 		}
 
 		links = append(links, c.ID+":"+alias)

@@ -123,6 +123,7 @@ func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*net
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	own := container.NetworkMode(name).IsUserDefined()
+
 	if c := out.IPAMConfig; c != nil {
 		c.IPv4Address, c.IPv6Address = c.IPv4Address.Unmap(), c.IPv6Address.Unmap()
 		switch {
@@ -219,7 +220,8 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 		s := c.Networks[name]
 		r := engine.EndpointRequest{Network: name, Priority: s.GwPriority, Names: c.dnsNames(name, s.Aliases)}
 		if s.IPAMConfig != nil {
-			r.Addr, r.Addr6, r.LinkLocal = s.IPAMConfig.IPv4Address, s.IPAMConfig.IPv6Address, s.IPAMConfig.LinkLocalIPs
+			r.Addr, r.Addr6 = s.IPAMConfig.IPv4Address, s.IPAMConfig.IPv6Address
+			r.LinkLocal = s.IPAMConfig.LinkLocalIPs
 		}
 
 		if len(s.MacAddress) > 0 {
@@ -271,17 +273,19 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 
 // Connect implements [engine.Networks.Connect]. It calls apply with the container's lock held. apply must attach
 // updated if the container is running, persist it, and return the final record.
-func (l *Ledger) Connect(ctx context.Context, find Finder, ref, name string, s *network.EndpointSettings, rewire func(c, n *Container) (*Container, error)) error {
-	return l.rewire(ctx, find, ref, name, false, func(c *Container, n *network.Inspect) (*Container, error) { return connected(c, ref, n, s) }, rewire)
+func (l *Ledger) Connect(ctx context.Context, find Finder, ref, name string, s *network.EndpointSettings, rewire func(old, updated *Container) (*Container, error)) error {
+	connect := func(c *Container, n *network.Inspect) (*Container, error) { return connected(c, ref, n, s) }
+	return l.rewire(ctx, find, ref, name, false, connect, rewire)
 }
 
 // Disconnect implements [engine.Networks.Disconnect]. See [Ledger.Connect] for apply.
-func (l *Ledger) Disconnect(ctx context.Context, find Finder, ref, name string, force bool, rewire func(c, n *Container) (*Container, error)) error {
-	return l.rewire(ctx, find, ref, name, force, func(c *Container, n *network.Inspect) (*Container, error) { return disconnected(c, ref, n) }, rewire)
+func (l *Ledger) Disconnect(ctx context.Context, find Finder, ref, name string, force bool, rewire func(old, updated *Container) (*Container, error)) error {
+	disconnect := func(c *Container, n *network.Inspect) (*Container, error) { return disconnected(c, ref, n) }
+	return l.rewire(ctx, find, ref, name, force, disconnect, rewire)
 }
 
 // changeNetworks connects or disconnects a container. If it is running, the network must exist unless force is set.
-func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, force bool, change func(*Container, *network.Inspect) (*Container, error), rewire func(c, n *Container) (*Container, error)) error {
+func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, force bool, change func(*Container, *network.Inspect) (*Container, error), rewire func(old, updated *Container) (*Container, error)) error {
 	c, unlock, err := l.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -385,7 +389,8 @@ func disconnected(c *Container, ref string, n *network.Inspect) (*Container, err
 // Placed returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the run.
 func (c *Container) Placed(s engine.Sandbox) *Container {
 	n := *c
-	n.State.Sandbox, n.Networks = s, maps.Clone(c.Networks)
+	n.State.Sandbox = s
+	n.Networks = maps.Clone(c.Networks)
 	for _, p := range s.Endpoints {
 		if old := n.Networks[p.Network]; old != nil && old.NetworkID != p.NetworkID {
 			e := old.Copy()
@@ -408,7 +413,8 @@ func endpoints(c *Container) map[string]*network.EndpointSettings {
 	for name, s := range all {
 		e := s.Copy()
 		if p := c.State.Sandbox.On(name); p != nil {
-			e.NetworkID, e.EndpointID, e.IPAddress, e.IPPrefixLen, e.Gateway = p.NetworkID, p.ID, p.Addr, p.Bits, p.Gateway
+			e.NetworkID, e.EndpointID = p.NetworkID, p.ID
+			e.IPAddress, e.IPPrefixLen, e.Gateway = p.Addr, p.Bits, p.Gateway
 			if mac, err := net.ParseMAC(p.MAC); err == nil {
 				e.MacAddress = network.HardwareAddr(mac)
 			}
@@ -475,9 +481,11 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 	var out []network.Inspect
 	for _, n := range all {
 		predefined := !container.NetworkMode(n.Name).IsUserDefined()
-		if predefined || n.Ingress || n.ConfigOnly || len(n.Containers) > 0 || !until.IsZero() && n.Created.After(until) ||
-			slices.ContainsFunc(want["label"], lacks(n)) ||
-			len(want["label!"]) > 0 && !slices.ContainsFunc(want["label!"], lacks(n)) {
+		protected := predefined || n.Ingress || n.ConfigOnly || len(n.Containers) > 0
+		tooNew := !until.IsZero() && n.Created.After(until)
+		excludedByLabel := slices.ContainsFunc(want["label"], lacks(n)) ||
+			len(want["label!"]) > 0 && !slices.ContainsFunc(want["label!"], lacks(n))
+		if protected || tooNew || excludedByLabel {
 			continue
 		}
 
@@ -503,6 +511,7 @@ func (l *Ledger) ReportNetwork(n *network.Inspect, action string) {
 func (l *Ledger) ReportEndpoints(container string, old, now engine.Sandbox) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	report := func(action string, list []engine.Endpoint, others *engine.Sandbox) {
 		for _, p := range list {
 			if o := others.On(p.NetworkID); o != nil && o.ID == p.ID {
@@ -519,6 +528,7 @@ func (l *Ledger) ReportEndpoints(container string, old, now engine.Sandbox) {
 			})
 		}
 	}
+
 	report("disconnect", old.Endpoints, &now)
 	report("connect", now.Endpoints, &old)
 }

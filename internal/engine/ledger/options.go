@@ -15,6 +15,7 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	bad := func(format string, args ...any) error {
 		return Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
+
 	if err := checkJoinedNetwork(c, h); err != nil {
 		return err
 	}
@@ -24,7 +25,8 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	case h.UTSMode.IsHost() && c.Hostname != "":
 		return bad("conflicting options: hostname and the UTS mode")
 	case h.NetworkMode.IsHost() && len(h.Links) > 0:
-		return bad("conflicting options: host type networking can't be used with links. This would result in undefined behavior")
+		return bad("conflicting options: host type networking can't be used with links. " +
+			"This would result in undefined behavior")
 	case len(c.Hostname) > longest:
 		return bad("hostname %q is too long (maximum %d bytes)", c.Hostname, longest)
 	case !h.IpcMode.Valid():
@@ -80,7 +82,8 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 	}{
 		{h.NetworkMode.ConnectedContainer() == "", "invalid network mode: invalid container format container:<name|id>"},
 		{c.Hostname != "", "conflicting options: hostname and the network mode"},
-		{len(h.Links) > 0, "conflicting options: container type network can't be used with links. This would result in undefined behavior"},
+		{len(h.Links) > 0, "conflicting options: container type network can't be used with links. " +
+			"This would result in undefined behavior"},
 		{len(h.DNS) > 0, "conflicting options: dns and the network mode"},
 		{len(h.ExtraHosts) > 0, "conflicting options: custom host-to-IP mapping and the network mode"},
 		{len(h.PortBindings) > 0 || h.PublishAllPorts, "conflicting options: port publishing and the container type network mode"},

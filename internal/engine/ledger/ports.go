@@ -26,7 +26,8 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 		for _, b := range bindings {
 			r := engine.PortRequest{Port: p, HostIP: b.HostIP.Unmap()}
 			if r.HostIP == netip.IPv6Loopback() {
-				return nil, Errorf(errdefs.ErrNotImplemented, "not implemented yet: a port published at ::1, from where the kernel leads to no container: publish %s at 127.0.0.1", p)
+				return nil, Errorf(errdefs.ErrNotImplemented, "not implemented yet: a port published at ::1, "+
+					"which the kernel cannot forward to a container: publish %s at 127.0.0.1", p)
 			}
 
 			var err error
@@ -59,8 +60,14 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 
 			return int(r.Last - r.First)
 		}
-		return cmp.Or(cmp.Compare(free(a), free(b)), cmp.Compare(a.Port.String(), b.Port.String()), a.HostIP.Compare(b.HostIP), cmp.Compare(a.First, b.First))
+		return cmp.Or(
+			cmp.Compare(free(a), free(b)),
+			cmp.Compare(a.Port.String(), b.Port.String()),
+			a.HostIP.Compare(b.HostIP),
+			cmp.Compare(a.First, b.First),
+		)
 	})
+
 	if !h.NetworkMode.IsPrivate() {
 		return nil, nil
 	}
@@ -127,10 +134,12 @@ func ports(c *Container) []container.PortSummary {
 
 	private := func(p network.Port) {
 		s := container.PortSummary{PrivatePort: p.Num(), Type: string(p.Proto())}
-		if !slices.ContainsFunc(list, func(o container.PortSummary) bool { return o.PrivatePort == s.PrivatePort && o.Type == s.Type }) {
+		samePort := func(o container.PortSummary) bool { return o.PrivatePort == s.PrivatePort && o.Type == s.Type }
+		if !slices.ContainsFunc(list, samePort) {
 			list = append(list, s)
 		}
 	}
+
 	for p := range c.Config.ExposedPorts {
 		private(p)
 	}
@@ -140,7 +149,12 @@ func ports(c *Container) []container.PortSummary {
 	}
 
 	slices.SortFunc(list, func(a, b container.PortSummary) int {
-		return cmp.Or(cmp.Compare(a.PrivatePort, b.PrivatePort), cmp.Compare(a.Type, b.Type), a.IP.Compare(b.IP), cmp.Compare(a.PublicPort, b.PublicPort))
+		return cmp.Or(
+			cmp.Compare(a.PrivatePort, b.PrivatePort),
+			cmp.Compare(a.Type, b.Type),
+			a.IP.Compare(b.IP),
+			cmp.Compare(a.PublicPort, b.PublicPort),
+		)
 	})
 	return list
 }

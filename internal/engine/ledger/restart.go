@@ -43,8 +43,12 @@ func (c *Container) Started(now time.Time, byPolicy bool) State {
 // and State.Backoff holds the delay.
 func Ended(c *Container, code int, at time.Time, oom bool) *Container {
 	n := *c
-	n.State.Status, n.State.Pid, n.State.Sandbox = container.StateExited, 0, engine.Sandbox{}
-	n.State.ExitCode, n.State.FinishedAt, n.State.OOMKilled = code, at, oom
+	n.State.Status = container.StateExited
+	n.State.Pid = 0
+	n.State.Sandbox = engine.Sandbox{}
+	n.State.ExitCode = code
+	n.State.FinishedAt = at
+	n.State.OOMKilled = oom
 	if c.State.Stopped || !c.policyWants(code) {
 		return &n
 	}

@@ -9,11 +9,8 @@ import (
 
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/storage"
 )
-
-type portKey = network.Port
 
 // Argv returns the container's entrypoint followed by its command.
 func (c *Container) Argv() []string {
@@ -49,6 +46,7 @@ type shown struct {
 func (l *Ledger) summaries(all []*Container) []container.Summary {
 	now := time.Now()
 	list := make([]container.Summary, len(all))
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i, c := range all {

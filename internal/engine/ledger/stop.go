@@ -19,7 +19,7 @@ const defaultGrace = 10 * time.Second
 // stopSettings returns the stop signal and grace period, from o, c's config or Docker's defaults, in that order. A
 // negative grace period is unlimited.
 func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duration, error) {
-	name, grace := o.Signal, defaultGrace
+	name := o.Signal
 	if name == "" {
 		name = c.Config.StopSignal
 	}
@@ -28,6 +28,7 @@ func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 		name = "SIGTERM"
 	}
 
+	grace := defaultGrace
 	if c.Config.StopTimeout != nil {
 		grace = time.Duration(*c.Config.StopTimeout) * time.Second
 	}
@@ -58,6 +59,7 @@ func ParseSignal(s string) (unix.Signal, error) {
 	}
 
 	name := strings.TrimPrefix(strings.ToUpper(s), "SIG")
+
 	const realtimeMin, realtimeMax = 34, 64 // glibc's values, as in Docker
 	if off, ok := strings.CutPrefix(name, "RTMIN"); ok {
 		if n, err := strconv.Atoi("0" + strings.TrimPrefix(off, "+")); err == nil && realtimeMin+n <= realtimeMax {
@@ -92,5 +94,6 @@ func Running(c *Container) error {
 		return Errorf(errdefs.ErrConflict, "cannot remove container %q: container is paused and must be unpaused first", "/"+c.Name)
 	}
 	return Errorf(errdefs.ErrConflict,
-		"cannot remove container %q: container is %s: stop the container before removing or force remove", "/"+c.Name, c.State.Status)
+		"cannot remove container %q: container is %s: stop the container before removing or force remove",
+		"/"+c.Name, c.State.Status)
 }
