@@ -80,9 +80,9 @@ type Endpoint struct {
 }
 
 // On returns the endpoint on the network with the given ID or name, or nil.
-func (s *Sandbox) On(network string) *Endpoint {
+func (s *Sandbox) On(ref string) *Endpoint {
 	for i := range s.Endpoints {
-		if e := &s.Endpoints[i]; e.NetworkID == network || e.Network == network {
+		if e := &s.Endpoints[i]; e.NetworkID == ref || e.Network == ref {
 			return e
 		}
 	}
@@ -92,15 +92,15 @@ func (s *Sandbox) On(network string) *Endpoint {
 // Gateway returns the endpoint that carries the container's default route and published ports, or nil. Like Docker,
 // it picks the non-internal network with the highest priority, breaking ties by network name.
 func (s *Sandbox) Gateway() *Endpoint {
-	return s.way(func(e *Endpoint) netip.Addr { return e.Gateway })
+	return s.selectGateway(func(e *Endpoint) netip.Addr { return e.Gateway })
 }
 
 // Gateway6 is like [Sandbox.Gateway] for IPv6.
 func (s *Sandbox) Gateway6() *Endpoint {
-	return s.way(func(e *Endpoint) netip.Addr { return e.Gateway6 })
+	return s.selectGateway(func(e *Endpoint) netip.Addr { return e.Gateway6 })
 }
 
-func (s *Sandbox) way(gateway func(*Endpoint) netip.Addr) *Endpoint {
+func (s *Sandbox) selectGateway(gateway func(*Endpoint) netip.Addr) *Endpoint {
 	var best *Endpoint
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]

@@ -21,33 +21,33 @@ import (
 )
 
 // allowedInstructions lists the instructions that affect only the config.
-var allowed = []string{
+var allowedInstructions = []string{
 	"cmd", "entrypoint", "env", "expose", "healthcheck", "label", "onbuild", "stopsignal", "user", "volume", "workdir",
 }
 
 // maxChangesSize limits the total size of the changes, in bytes. Real Dockerfiles have a few KiB.
-const maxChanges = 1 << 20
+const maxChangesSize = 1 << 20
 
 // Apply returns a copy of c with the changes applied in order. For an invalid change it returns InvalidArgument with
 // Docker's message.
 func Apply(c *container.Config, changes []string) (*container.Config, error) {
-	out := clone(c)
+	out := cloneConfig(c)
 	text := strings.Join(changes, "\n")
 	if strings.TrimSpace(text) == "" {
 		return out, nil
 	}
-	if len(text) > maxChanges {
-		return nil, bad("the changes have %d bytes, more than %d", len(text), maxChanges)
+	if len(text) > maxChangesSize {
+		return nil, invalidf("the changes have %d bytes, more than %d", len(text), maxChangesSize)
 	}
 
 	file, err := parser.Parse(strings.NewReader(text))
 	if err != nil {
-		return nil, bad("%s", err)
+		return nil, invalidf("%s", err)
 	}
 
 	for _, n := range file.AST.Children {
-		if !slices.Contains(allowed, strings.ToLower(n.Value)) {
-			return nil, bad("%s is not a valid change command", n.Value)
+		if !slices.Contains(allowedInstructions, strings.ToLower(n.Value)) {
+			return nil, invalidf("%s is not a valid change command", n.Value)
 		}
 	}
 
@@ -55,7 +55,7 @@ func Apply(c *container.Config, changes []string) (*container.Config, error) {
 	for _, n := range file.AST.Children {
 		command, err := instructions.ParseCommand(n)
 		if err != nil {
-			return nil, bad("%s", err)
+			return nil, invalidf("%s", err)
 		}
 
 		if x, ok := command.(instructions.SupportsSingleWordExpansion); ok {
@@ -64,11 +64,11 @@ func Apply(c *container.Config, changes []string) (*container.Config, error) {
 				return s, err
 			})
 			if err != nil {
-				return nil, bad("%s", err)
+				return nil, invalidf("%s", err)
 			}
 		}
 
-		if err := apply(out, command); err != nil {
+		if err := applyInstruction(out, command); err != nil {
 			return nil, err
 		}
 	}
@@ -76,12 +76,12 @@ func Apply(c *container.Config, changes []string) (*container.Config, error) {
 	return out, nil
 }
 
-func bad(format string, args ...any) error {
+func invalidf(format string, args ...any) error {
 	return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 }
 
 // cloneConfig copies c, including the slices and maps that applyInstruction modifies in place.
-func clone(c *container.Config) *container.Config {
+func cloneConfig(c *container.Config) *container.Config {
 	out := *c
 	out.Env = slices.Clone(c.Env)
 	out.OnBuild = slices.Clone(c.OnBuild)
@@ -91,7 +91,7 @@ func clone(c *container.Config) *container.Config {
 	return &out
 }
 
-func apply(c *container.Config, command instructions.Command) error {
+func applyInstruction(c *container.Config, command instructions.Command) error {
 	switch i := command.(type) {
 	case *instructions.EnvCommand:
 		for _, kv := range i.Env {
@@ -100,12 +100,12 @@ func apply(c *container.Config, command instructions.Command) error {
 		}
 	case *instructions.LabelCommand:
 		for _, kv := range i.Labels {
-			put(&c.Labels, kv.Key, kv.Value)
+			setKey(&c.Labels, kv.Key, kv.Value)
 		}
 	case *instructions.CmdCommand:
-		c.Cmd = inShell(c, i.ShellDependantCmdLine)
+		c.Cmd = commandLine(c, i.ShellDependantCmdLine)
 	case *instructions.EntrypointCommand:
-		c.Entrypoint, c.Cmd = inShell(c, i.ShellDependantCmdLine), nil
+		c.Entrypoint, c.Cmd = commandLine(c, i.ShellDependantCmdLine), nil
 	case *instructions.UserCommand:
 		c.User = i.User
 	case *instructions.WorkdirCommand:
@@ -117,13 +117,13 @@ func apply(c *container.Config, command instructions.Command) error {
 	case *instructions.VolumeCommand:
 		for _, v := range i.Volumes {
 			if v == "" {
-				return bad("VOLUME specified can not be an empty string")
+				return invalidf("VOLUME specified can not be an empty string")
 			}
 
-			put(&c.Volumes, v, struct{}{})
+			setKey(&c.Volumes, v, struct{}{})
 		}
 	case *instructions.ExposeCommand:
-		return expose(c, i.Ports)
+		return exposePorts(c, i.Ports)
 	case *instructions.StopSignalCommand:
 		if _, err := ledger.ParseSignal(i.Signal); err != nil {
 			return err
@@ -139,7 +139,7 @@ func apply(c *container.Config, command instructions.Command) error {
 	return nil
 }
 
-func put[V any](m *map[string]V, key string, value V) {
+func setKey[V any](m *map[string]V, key string, value V) {
 	if *m == nil {
 		*m = map[string]V{}
 	}
@@ -147,7 +147,7 @@ func put[V any](m *map[string]V, key string, value V) {
 }
 
 // commandLine returns the argv for l, wrapped in the shell if it was written in shell form.
-func inShell(c *container.Config, l instructions.ShellDependantCmdLine) []string {
+func commandLine(c *container.Config, l instructions.ShellDependantCmdLine) []string {
 	if !l.PrependShell {
 		return l.CmdLine
 	}
@@ -158,11 +158,11 @@ func inShell(c *container.Config, l instructions.ShellDependantCmdLine) []string
 	return append(slices.Clone(sh), l.CmdLine...)
 }
 
-func expose(c *container.Config, ports []string) error {
+func exposePorts(c *container.Config, ports []string) error {
 	for _, p := range ports {
 		r, err := network.ParsePortRange(p)
 		if err != nil {
-			return bad("%s", err)
+			return invalidf("%s", err)
 		}
 
 		for n := range r.All() {

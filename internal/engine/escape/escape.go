@@ -13,7 +13,7 @@ import (
 )
 
 // defaultKeys is Docker's default detach sequence.
-const Default = "ctrl-p,ctrl-q"
+const defaultKeys = "ctrl-p,ctrl-q"
 
 // ErrDetached is returned by a [Reader] that has read the detach sequence.
 var ErrDetached = errors.New("read escape sequence")
@@ -21,7 +21,7 @@ var ErrDetached = errors.New("read escape sequence")
 // Parse converts a key sequence to bytes. An empty string means "ctrl-p,ctrl-q".
 func Parse(keys string) ([]byte, error) {
 	if keys == "" {
-		keys = Default
+		keys = defaultKeys
 	}
 
 	var out []byte
@@ -47,7 +47,7 @@ func Parse(keys string) ([]byte, error) {
 // Reader passes input through until it reads the detach sequence, then returns [ErrDetached]. It holds back a partial
 // match until the match fails.
 type Reader struct {
-	r       io.Reader
+	src     io.Reader
 	keys    []byte
 	matched int
 	buf     []byte
@@ -57,7 +57,7 @@ type Reader struct {
 
 // NewReader returns a Reader that scans r for keys. An empty sequence never matches.
 func NewReader(r io.Reader, keys []byte) *Reader {
-	return &Reader{r: r, keys: keys, buf: make([]byte, 32<<10)}
+	return &Reader{src: r, keys: keys, buf: make([]byte, 32<<10)}
 }
 
 // Read implements io.Reader.
@@ -67,7 +67,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 			return 0, r.err
 		}
 
-		n, err := r.r.Read(r.buf)
+		n, err := r.src.Read(r.buf)
 		r.err = err
 		r.scan(r.buf[:n])
 		if err != nil && !errors.Is(r.err, ErrDetached) {

@@ -22,10 +22,10 @@ const (
 )
 
 // minDuration is Docker's lower limit for the durations in a health check.
-const shortest = time.Millisecond
+const minDuration = time.Millisecond
 
 // maxLogEntries is the number of probe results kept, as in Docker.
-const maxLog = 5
+const maxLogEntries = 5
 
 // Check is a health check with Docker's defaults filled in.
 type Check struct {
@@ -44,7 +44,7 @@ func Of(c *container.Config) *Check {
 		return nil
 	}
 
-	k := &Check{
+	check := &Check{
 		Interval:      h.Interval,
 		Timeout:       h.Timeout,
 		StartPeriod:   h.StartPeriod,
@@ -54,26 +54,26 @@ func Of(c *container.Config) *Check {
 
 	switch h.Test[0] {
 	case "CMD":
-		k.Command = h.Test[1:]
+		check.Command = h.Test[1:]
 	case "CMD-SHELL":
 		shell := c.Shell
 		if len(shell) == 0 {
 			shell = []string{"/bin/sh", "-c"}
 		}
 
-		k.Command = slices.Concat(shell, h.Test[1:])
+		check.Command = slices.Concat(shell, h.Test[1:])
 	default: // NONE or unknown
 		return nil
 	}
 
-	def(&k.Interval, defaultInterval)
-	def(&k.Timeout, defaultTimeout)
-	def(&k.StartInterval, defaultStartInterval)
-	def(&k.Retries, defaultRetries)
-	return k
+	setDefault(&check.Interval, defaultInterval)
+	setDefault(&check.Timeout, defaultTimeout)
+	setDefault(&check.StartInterval, defaultStartInterval)
+	setDefault(&check.Retries, defaultRetries)
+	return check
 }
 
-func def[T comparable](field *T, value T) {
+func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
 		*field = value
@@ -86,7 +86,7 @@ func Validate(h *container.HealthConfig) error {
 		return nil
 	}
 
-	bad := func(format string, args ...any) error {
+	invalid := func(format string, args ...any) error {
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 	}
 
@@ -99,16 +99,16 @@ func Validate(h *container.HealthConfig) error {
 		{"StartPeriod", h.StartPeriod},
 		{"StartInterval", h.StartInterval},
 	} {
-		if d.value != 0 && d.value < shortest {
-			return bad("%s in Healthcheck cannot be less than %s", d.name, shortest)
+		if d.value != 0 && d.value < minDuration {
+			return invalid("%s in Healthcheck cannot be less than %s", d.name, minDuration)
 		}
 	}
 
 	if h.Retries < 0 {
-		return bad("Retries in Healthcheck cannot be negative")
+		return invalid("Retries in Healthcheck cannot be negative")
 	}
 	if len(h.Test) == 1 && (h.Test[0] == "CMD" || h.Test[0] == "CMD-SHELL") {
-		return bad("Test in Healthcheck has no command after %s", h.Test[0])
+		return invalid("Test in Healthcheck has no command after %s", h.Test[0])
 	}
 
 	return nil
@@ -128,17 +128,17 @@ func Merged(own, image *container.HealthConfig) *container.HealthConfig {
 		m.Test = image.Test
 	}
 
-	def(&m.Interval, image.Interval)
-	def(&m.Timeout, image.Timeout)
-	def(&m.StartPeriod, image.StartPeriod)
-	def(&m.StartInterval, image.StartInterval)
-	def(&m.Retries, image.Retries)
+	setDefault(&m.Interval, image.Interval)
+	setDefault(&m.Timeout, image.Timeout)
+	setDefault(&m.StartPeriod, image.StartPeriod)
+	setDefault(&m.StartInterval, image.StartInterval)
+	setDefault(&m.Retries, image.Retries)
 	return &m
 }
 
 // Begin returns the health of a container that is starting. As in Docker, only the log carries over from the previous
 // health, last, which may be nil.
-func (k *Check) Begin(last *container.Health) *container.Health {
+func (c *Check) Begin(last *container.Health) *container.Health {
 	h := &container.Health{Status: container.Starting}
 	if last != nil {
 		h.Log = last.Log
@@ -148,31 +148,31 @@ func (k *Check) Begin(last *container.Health) *container.Health {
 
 // nextDelay returns the time until the next probe. It never overshoots the end of the start period, so that failures
 // count from that moment on.
-func (k *Check) Delay(s container.HealthStatus, sinceStart time.Duration) time.Duration {
-	left := k.StartPeriod - max(sinceStart, 0)
+func (c *Check) nextDelay(s container.HealthStatus, sinceStart time.Duration) time.Duration {
+	left := c.StartPeriod - max(sinceStart, 0)
 	switch {
 	case left <= 0:
-		return k.Interval
+		return c.Interval
 	case s == container.Starting:
-		return min(k.StartInterval, left)
+		return min(c.StartInterval, left)
 	default:
-		return min(k.Interval, left)
+		return min(c.Interval, left)
 	}
 }
 
 // applyResult returns the health that follows h after probe result r. It does not modify h.
-func (k *Check) Judge(h *container.Health, r *container.HealthcheckResult, started time.Time) *container.Health {
-	n := &container.Health{Status: h.Status, FailingStreak: h.FailingStreak}
-	n.Log = append(slices.Clone(h.Log[max(0, len(h.Log)+1-maxLog):]), r)
+func (c *Check) applyResult(h *container.Health, r *container.HealthcheckResult, started time.Time) *container.Health {
+	next := &container.Health{Status: h.Status, FailingStreak: h.FailingStreak}
+	next.Log = append(slices.Clone(h.Log[max(0, len(h.Log)+1-maxLogEntries):]), r)
 	switch {
 	case r.ExitCode == 0:
-		n.Status, n.FailingStreak = container.Healthy, 0
-	case h.Status == container.Starting && r.Start.Sub(started) < k.StartPeriod:
+		next.Status, next.FailingStreak = container.Healthy, 0
+	case h.Status == container.Starting && r.Start.Sub(started) < c.StartPeriod:
 	default:
-		if n.FailingStreak++; n.FailingStreak >= k.Retries {
-			n.Status = container.Unhealthy
+		if next.FailingStreak++; next.FailingStreak >= c.Retries {
+			next.Status = container.Unhealthy
 		}
 	}
 
-	return n
+	return next
 }

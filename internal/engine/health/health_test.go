@@ -116,7 +116,7 @@ func TestDelay(t *testing.T) {
 	period := &Check{Interval: 30, StartInterval: 5, StartPeriod: 100}
 	for _, tc := range []struct {
 		name   string
-		k      *Check
+		check  *Check
 		status container.HealthStatus
 		since  time.Duration
 		want   time.Duration
@@ -129,30 +129,30 @@ func TestDelay(t *testing.T) {
 		{"after it", period, container.Starting, 100, 30},
 		{"a clock that was set back", period, container.Starting, -1000, 5},
 	} {
-		if got := tc.k.Delay(tc.status, tc.since); got != tc.want {
+		if got := tc.check.nextDelay(tc.status, tc.since); got != tc.want {
 			t.Errorf("%s: %d, want %d", tc.name, got, tc.want)
 		}
 	}
 }
 
 // probeScript runs a sequence of probes, repeating the last one.
-type probes struct {
-	do    []Probe
+type probeScript struct {
+	steps []Probe
 	began []time.Duration // relative to start
 	start time.Time
 }
 
-func (p *probes) run(ctx context.Context, out io.Writer, running func()) (int, error) {
+func (p *probeScript) run(ctx context.Context, out io.Writer, running func()) (int, error) {
 	p.began = append(p.began, time.Since(p.start))
-	return p.do[min(len(p.began), len(p.do))-1](ctx, out, running)
+	return p.steps[min(len(p.began), len(p.steps))-1](ctx, out, running)
 }
 
-func ends(code int) Probe {
+func exitsWith(code int) Probe {
 	return func(_ context.Context, _ io.Writer, running func()) (int, error) { running(); return code, nil }
 }
 
 // hangingProbe returns a probe that blocks until it is canceled, and for the given time after that.
-func hangs(after time.Duration) Probe {
+func hangingProbe(after time.Duration) Probe {
 	return func(ctx context.Context, out io.Writer, running func()) (int, error) {
 		running()
 		fmt.Fprint(out, "hm")
@@ -163,7 +163,7 @@ func hangs(after time.Duration) Probe {
 }
 
 // runWatch probes for duration d and returns each published health as "status streak exit-code output".
-func watch(t *testing.T, k *Check, p *probes, d time.Duration) []string {
+func runWatch(t *testing.T, check *Check, p *probeScript, d time.Duration) []string {
 	t.Helper()
 	var got []string
 	p.start = time.Now()
@@ -171,14 +171,14 @@ func watch(t *testing.T, k *Check, p *probes, d time.Duration) []string {
 	defer cancel()
 	var all Watches
 	all.Start(ctx, "c", Watch{
-		Check:   k,
+		Check:   check,
 		Started: time.Now(),
-		Health:  k.Begin(nil),
+		Health:  check.Begin(nil),
 		Probe:   p.run,
 		Publish: func(_ context.Context, h *container.Health) {
 			r := h.Log[len(h.Log)-1]
 			got = append(got, fmt.Sprintf("%s %d %d %s", h.Status, h.FailingStreak, r.ExitCode, r.Output))
-			if len(h.Log) > maxLog {
+			if len(h.Log) > maxLogEntries {
 				t.Errorf("%d results are kept", len(h.Log))
 			}
 		},
@@ -206,30 +206,30 @@ func TestWatch(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name  string
-		k     *Check
+		check *Check
 		do    []Probe
 		want  []string
 		began []time.Duration
 	}{
-		{"healthy, then not, then again", every, []Probe{ends(0), ends(1), ends(1), ends(0)},
+		{"healthy, then not, then again", every, []Probe{exitsWith(0), exitsWith(1), exitsWith(1), exitsWith(0)},
 			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 "}, []time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
-		{"never healthy", every, []Probe{ends(2)},
+		{"never healthy", every, []Probe{exitsWith(2)},
 			[]string{"starting 1 2 ", "unhealthy 2 2 ", "unhealthy 3 2 ", "unhealthy 4 2 "}, []time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
-		{"failures in the start period do not count", period, []Probe{ends(1)},
+		{"failures in the start period do not count", period, []Probe{exitsWith(1)},
 			[]string{"starting 0 1 ", "starting 0 1 ", "starting 1 1 ", "unhealthy 2 1 ", "unhealthy 3 1 ", "unhealthy 4 1 "},
 			[]time.Duration{2 * s, 4 * s, 5 * s, 15 * s, 25 * s, 35 * s}},
-		{"they do once it was healthy", period, []Probe{ends(0), ends(1), ends(1), ends(0)},
+		{"they do once it was healthy", period, []Probe{exitsWith(0), exitsWith(1), exitsWith(1), exitsWith(0)},
 			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 ", "healthy 0 0 "}, []time.Duration{2 * s, 5 * s, 15 * s, 25 * s, 35 * s}},
-		{"too long", every, []Probe{hangs(0)},
+		{"too long", every, []Probe{hangingProbe(0)},
 			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 Health check exceeded timeout (3s): hm",
 				"unhealthy 3 -1 Health check exceeded timeout (3s): hm"},
 			[]time.Duration{10 * s, 23 * s, 36 * s}},
-		{"cannot be killed", every, []Probe{hangs(20 * s), ends(0)},
+		{"cannot be killed", every, []Probe{hangingProbe(20 * s), exitsWith(0)},
 			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 the previous health check was killed but has not exited yet", "healthy 0 0 "},
 			[]time.Duration{10 * s, 38 * s}},
 		{"does not start", every, []Probe{func(ctx context.Context, _ io.Writer, _ func()) (int, error) { <-ctx.Done(); return 0, ctx.Err() }},
 			[]string{"starting 1 -1 the health check did not start within 30s"}, []time.Duration{10 * s}},
-		{"no such program", every, []Probe{func(context.Context, io.Writer, func()) (int, error) { return 0, errors.New("not found") }, ends(0)},
+		{"no such program", every, []Probe{func(context.Context, io.Writer, func()) (int, error) { return 0, errors.New("not found") }, exitsWith(0)},
 			[]string{"starting 1 -1 not found", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "}, []time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
 		{"talks", every, []Probe{func(_ context.Context, out io.Writer, running func()) (int, error) {
 			running()
@@ -240,13 +240,13 @@ func TestWatch(t *testing.T) {
 			}
 
 			return 0, nil
-		}, ends(0)}, []string{"healthy 0 0 " + strings.Repeat("\x00", 4096) + "...", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "},
+		}, exitsWith(0)}, []string{"healthy 0 0 " + strings.Repeat("\x00", 4096) + "...", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "},
 			[]time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &probes{do: tc.do}
-				got := watch(t, tc.k, p, 44*s)
+				p := &probeScript{steps: tc.do}
+				got := runWatch(t, tc.check, p, 44*s)
 				if d := cmp.Diff(tc.want, got); d != "" {
 					t.Errorf("published (-want +got):\n%s", d)
 				}
@@ -264,7 +264,7 @@ func TestStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w Watches
 		var got []string
-		c := func(name string, p Probe) Watch {
+		newWatch := func(name string, p Probe) Watch {
 			return Watch{
 				Check: &Check{
 					Interval: time.Second,
@@ -278,14 +278,14 @@ func TestStop(t *testing.T) {
 			}
 		}
 		killed := 0
-		w.Start(t.Context(), "a", c("a", func(ctx context.Context, _ io.Writer, running func()) (int, error) {
+		w.Start(t.Context(), "a", newWatch("a", func(ctx context.Context, _ io.Writer, running func()) (int, error) {
 			running()
 			<-ctx.Done()
 			killed++
 			return 0, nil
 		}))
 		time.Sleep(1500 * time.Millisecond)
-		w.Start(t.Context(), "a", c("again", ends(0)))
+		w.Start(t.Context(), "a", newWatch("again", exitsWith(0)))
 		synctest.Wait()
 		if killed != 1 {
 			t.Error("the probe of the replaced watch is still running")
@@ -294,7 +294,7 @@ func TestStop(t *testing.T) {
 		time.Sleep(2500 * time.Millisecond)
 		w.Stop("a")
 		w.Stop("nobody")
-		w.Start(t.Context(), "b", c("b", ends(0)))
+		w.Start(t.Context(), "b", newWatch("b", exitsWith(0)))
 		w.StopAll()
 		w.Settle(time.Minute)
 		time.Sleep(time.Minute)
@@ -302,9 +302,9 @@ func TestStop(t *testing.T) {
 			t.Error(d)
 		}
 
-		over, cancel := context.WithCancel(t.Context())
+		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
-		w.Start(over, "c", c("c", ends(0)))
+		w.Start(canceled, "c", newWatch("c", exitsWith(0)))
 		if slices.Contains(got, "c") {
 			t.Error("a watch started with a canceled context")
 		}

@@ -13,13 +13,13 @@ import (
 
 const (
 	// startTimeout is how long a probe's command may take to start. As in Docker, the check's timeout excludes it.
-	startTime = 30 * time.Second
+	startTimeout = 30 * time.Second
 	// killTimeout is how long to wait for a canceled probe. If it takes longer, no new probe starts until it returns.
-	killTime = 5 * time.Second
+	killTimeout = 5 * time.Second
 	// maxOutput is the number of bytes of probe output kept, as in Docker.
 	maxOutput = 4096
 	// noExitCode is reported, as in Docker, for a probe that did not run to completion.
-	failed = -1
+	noExitCode = -1
 )
 
 // Probe runs a check's command once and returns its exit code. It calls running once the command has started. It must
@@ -35,17 +35,17 @@ type Watch struct {
 	// Publish receives the health after each probe, unless ctx is done.
 	Publish func(ctx context.Context, h *container.Health)
 
-	left <-chan outcome // result of a probe that outlived killTimeout
+	stuck <-chan probeResult // result of a probe that outlived killTimeout
 }
 
-type outcome struct {
+type probeResult struct {
 	code int
 	err  error
 }
 
 // run probes the container until ctx is done, then waits up to killTimeout for a probe in progress.
 func (w *Watch) run(ctx context.Context) {
-	t := time.NewTimer(w.Check.Delay(w.Health.Status, time.Since(w.Started)))
+	t := time.NewTimer(w.Check.nextDelay(w.Health.Status, time.Since(w.Started)))
 	defer t.Stop()
 	for {
 		select {
@@ -54,26 +54,26 @@ func (w *Watch) run(ctx context.Context) {
 			return
 		}
 
-		r := w.once(ctx)
+		r := w.probeOnce(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 
-		w.Health = w.Check.Judge(w.Health, r, w.Started)
+		w.Health = w.Check.applyResult(w.Health, r, w.Started)
 		w.Publish(ctx, w.Health)
-		t.Reset(w.Check.Delay(w.Health.Status, time.Since(w.Started)))
+		t.Reset(w.Check.nextDelay(w.Health.Status, time.Since(w.Started)))
 	}
 }
 
 // probeOnce runs one probe, canceling it if it times out.
-func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
-	r := &container.HealthcheckResult{Start: time.Now(), ExitCode: failed}
+func (w *Watch) probeOnce(ctx context.Context) *container.HealthcheckResult {
+	r := &container.HealthcheckResult{Start: time.Now(), ExitCode: noExitCode}
 	defer func() { r.End = time.Now() }()
 
-	if w.left != nil {
+	if w.stuck != nil {
 		select {
-		case <-w.left:
-			w.left = nil
+		case <-w.stuck:
+			w.stuck = nil
 		default:
 			r.Output = "the previous health check was killed but has not exited yet"
 			return r
@@ -83,22 +83,22 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 	pctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	out := &output{}
-	done := make(chan outcome, 1)
-	begun := make(chan struct{})
+	out := &limitedBuffer{}
+	done := make(chan probeResult, 1)
+	started := make(chan struct{})
 	go func() {
-		code, err := w.Probe(pctx, out, sync.OnceFunc(func() { close(begun) }))
-		done <- outcome{code, err}
+		code, err := w.Probe(pctx, out, sync.OnceFunc(func() { close(started) }))
+		done <- probeResult{code, err}
 	}()
 
-	limit := time.NewTimer(startTime)
-	defer limit.Stop()
-	var running <-chan struct{} = begun
+	timer := time.NewTimer(startTimeout)
+	defer timer.Stop()
+	var running <-chan struct{} = started
 	for {
 		select {
 		case <-running:
 			running = nil
-			limit.Reset(w.Check.Timeout)
+			timer.Reset(w.Check.Timeout)
 		case o := <-done:
 			if o.err != nil {
 				r.Output = o.err.Error()
@@ -107,11 +107,11 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 			}
 
 			return r
-		case <-limit.C:
+		case <-timer.C:
 			cancel()
-			w.await(done)
+			w.awaitCanceled(done)
 			if running != nil {
-				r.Output = fmt.Sprintf("the health check did not start within %s", startTime)
+				r.Output = fmt.Sprintf("the health check did not start within %s", startTimeout)
 				return r
 			}
 
@@ -122,50 +122,50 @@ func (w *Watch) once(ctx context.Context) *container.HealthcheckResult {
 
 			return r
 		case <-ctx.Done():
-			w.await(done)
+			w.awaitCanceled(done)
 			return r
 		}
 	}
 }
 
 // awaitCanceled waits up to killTimeout for a canceled probe, then records it as stuck.
-func (w *Watch) await(done <-chan outcome) {
-	t := time.NewTimer(killTime)
+func (w *Watch) awaitCanceled(done <-chan probeResult) {
+	t := time.NewTimer(killTimeout)
 	defer t.Stop()
 	select {
 	case <-done:
 	case <-t.C:
-		w.left = done
+		w.stuck = done
 	}
 }
 
 // limitedBuffer keeps the first maxOutput bytes written to it.
-type output struct {
-	mu  sync.Mutex
-	b   strings.Builder
-	cut bool
+type limitedBuffer struct {
+	mu        sync.Mutex
+	buf       strings.Builder
+	truncated bool
 }
 
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	room := maxOutput - o.b.Len()
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	room := maxOutput - b.buf.Len()
 	if len(p) > room {
-		o.cut = true
-		o.b.Write(p[:room])
+		b.truncated = true
+		b.buf.Write(p[:room])
 		return len(p), nil
 	}
 
-	return o.b.Write(p)
+	return b.buf.Write(p)
 }
 
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.cut {
-		return o.b.String() + "..."
+func (b *limitedBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.truncated {
+		return b.buf.String() + "..."
 	}
-	return o.b.String()
+	return b.buf.String()
 }
 
 // Watches runs the health checks of an engine's containers. The zero value is ready to use. It is safe for concurrent
@@ -177,7 +177,7 @@ type Watches struct {
 }
 
 // Start probes a container until Stop is called or ctx is done. It replaces any earlier watch of that container.
-func (w *Watches) Start(ctx context.Context, id string, c Watch) {
+func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -195,7 +195,7 @@ func (w *Watches) Start(ctx context.Context, id string, c Watch) {
 	}
 
 	w.stop[id] = stop
-	w.running.Go(func() { c.run(ctx) })
+	w.running.Go(func() { watch.run(ctx) })
 }
 
 // Stop cancels a container's watch without waiting for it. Once the watch notices, it kills any running probe and
@@ -220,14 +220,14 @@ func (w *Watches) StopAll() {
 }
 
 // Settle waits, at most for timeout, until all watches have returned. The caller must cancel them first.
-func (w *Watches) Settle(limit time.Duration) {
-	over := make(chan struct{})
-	go func() { w.running.Wait(); close(over) }()
+func (w *Watches) Settle(timeout time.Duration) {
+	done := make(chan struct{})
+	go func() { w.running.Wait(); close(done) }()
 
-	t := time.NewTimer(limit)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
-	case <-over:
+	case <-done:
 	case <-t.C:
 	}
 }

@@ -28,9 +28,9 @@ func Paused(c *Container) (*Container, error) {
 		return nil, err
 	}
 
-	n := *c
-	n.State.Status = container.StatePaused
-	return &n, nil
+	updated := *c
+	updated.State.Status = container.StatePaused
+	return &updated, nil
 }
 
 // Unpaused returns a copy of c in the running state, or an error if c is not paused.
@@ -39,23 +39,23 @@ func Unpaused(c *Container) (*Container, error) {
 		return nil, Errorf(errdefs.ErrConflict, "Container %s is not paused", c.ID)
 	}
 
-	n := *c
-	n.State.Status = container.StateRunning
-	return &n, nil
+	updated := *c
+	updated.State.Status = container.StateRunning
+	return &updated, nil
 }
 
 // Rename changes the name of c, whose lock the caller must hold. It reserves the new name and calls save to persist
 // the change. If save fails, nothing changes.
-func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) error {
-	to = strings.TrimPrefix(to, "/")
-	switch to {
+func (l *Ledger) Rename(c *Container, newName string, save func(*Container) error) error {
+	newName = strings.TrimPrefix(newName, "/")
+	switch newName {
 	case "":
 		return Errorf(errdefs.ErrInvalidArgument, "Neither old nor new names may be empty")
 	case c.Name:
 		return Errorf(errdefs.ErrInvalidArgument, "Renaming a container with the same name as its current name")
 	}
 
-	to, err := l.Reserve(to, c.ID)
+	newName, err := l.Reserve(newName, c.ID)
 	if err != nil {
 		class := error(errdefs.ErrConflict)
 		if errdefs.IsInvalidArgument(err) {
@@ -65,19 +65,19 @@ func (l *Ledger) Rename(c *Container, to string, save func(*Container) error) er
 		return Errorf(class, "Error when allocating new name: %s", err)
 	}
 
-	n := *c
-	n.Name = to
+	updated := *c
+	updated.Name = newName
 
-	drop := to
-	if err = save(&n); err == nil {
-		drop = c.Name
-		l.Put(&n, Action{Name: "rename", Attributes: map[string]string{"oldName": "/" + c.Name}})
+	unusedName := newName
+	if err = save(&updated); err == nil {
+		unusedName = c.Name
+		l.Put(&updated, Action{Name: "rename", Attributes: map[string]string{"oldName": "/" + c.Name}})
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.names[drop] == c.ID {
-		delete(l.names, drop)
+	if l.names[unusedName] == c.ID {
+		delete(l.names, unusedName)
 	}
 
 	return err
@@ -116,24 +116,24 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 		return nil, refuse(errdefs.ErrConflict, "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time")
 	}
 
-	set(&h.CPUShares, u.CPUShares)
-	set(&h.NanoCPUs, u.NanoCPUs)
-	set(&h.CPUPeriod, u.CPUPeriod)
-	set(&h.CPUQuota, u.CPUQuota)
-	set(&h.CpusetCpus, u.CpusetCpus)
-	set(&h.CpusetMems, u.CpusetMems)
-	set(&h.Memory, u.Memory)
-	set(&h.MemorySwap, u.MemorySwap)
-	set(&h.MemoryReservation, u.MemoryReservation)
-	set(&h.BlkioWeight, u.BlkioWeight)
-	set(&h.PidsLimit, u.PidsLimit)
+	setIfNonZero(&h.CPUShares, u.CPUShares)
+	setIfNonZero(&h.NanoCPUs, u.NanoCPUs)
+	setIfNonZero(&h.CPUPeriod, u.CPUPeriod)
+	setIfNonZero(&h.CPUQuota, u.CPUQuota)
+	setIfNonZero(&h.CpusetCpus, u.CpusetCpus)
+	setIfNonZero(&h.CpusetMems, u.CpusetMems)
+	setIfNonZero(&h.Memory, u.Memory)
+	setIfNonZero(&h.MemorySwap, u.MemorySwap)
+	setIfNonZero(&h.MemoryReservation, u.MemoryReservation)
+	setIfNonZero(&h.BlkioWeight, u.BlkioWeight)
+	setIfNonZero(&h.PidsLimit, u.PidsLimit)
 
-	n := *c
-	n.HostConfig = &h
-	return &n, nil
+	updated := *c
+	updated.HostConfig = &h
+	return &updated, nil
 }
 
-func set[T comparable](field *T, v T) {
+func setIfNonZero[T comparable](field *T, v T) {
 	var zero T
 	if v != zero {
 		*field = v

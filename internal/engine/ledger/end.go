@@ -12,7 +12,7 @@ import (
 )
 
 // killTimeout is how long a container may take to exit after SIGKILL.
-const killGrace = 30 * time.Second
+const killTimeout = 30 * time.Second
 
 // Ending holds the engine-specific operations needed to stop a container.
 type Ending struct {
@@ -23,20 +23,20 @@ type Ending struct {
 }
 
 // Stop implements [engine.Containers.Stop] using the engine's hooks.
-func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by Ending) error {
+func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, hooks Ending) error {
 	c, err := l.Find(name)
 	if err != nil {
 		return err
 	}
 
-	signal, grace, err := StopSettings(c, o)
+	signal, grace, err := stopSettings(c, o)
 	if err != nil {
 		return err
 	}
 
-	waited := c.State.Status == container.StateRestarting
-	if c, err = l.halt(ctx, c, by); err != nil || !c.Running() {
-		if err == nil && waited {
+	wasRestarting := c.State.Status == container.StateRestarting
+	if c, err = l.recordUserStop(ctx, c, hooks); err != nil || !c.Running() {
+		if err == nil && wasRestarting {
 			l.Report(c, "stop", nil)
 		}
 
@@ -51,7 +51,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 	if err != nil {
 		return err
 	}
-	if err := by.Signal(ctx, c, signal); err != nil {
+	if err := hooks.Signal(ctx, c, signal); err != nil {
 		return err
 	}
 
@@ -68,7 +68,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 			return r.Err
 		}
 	case <-deadline:
-		if err := by.Signal(ctx, c, unix.SIGKILL); err != nil {
+		if err := hooks.Signal(ctx, c, unix.SIGKILL); err != nil {
 			return err
 		}
 		if err := awaitKilled(c, done); err != nil {
@@ -76,15 +76,15 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, by
 		}
 	}
 
-	if n, err := l.Find(c.ID); err == nil {
-		l.Report(n, "stop", nil)
+	if updated, err := l.Find(c.ID); err == nil {
+		l.Report(updated, "stop", nil)
 	}
 
 	return nil
 }
 
 // Kill implements [engine.Containers.Kill] using the engine's hooks.
-func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error {
+func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks Ending) error {
 	if signal == "" {
 		signal = "SIGKILL"
 	}
@@ -103,13 +103,13 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 	}
 
 	if Ends(c, s) {
-		if c, err = l.halt(ctx, c, by); err != nil || !c.Running() {
+		if c, err = l.recordUserStop(ctx, c, hooks); err != nil || !c.Running() {
 			return err
 		}
 	}
 
 	if s != unix.SIGKILL {
-		return by.Signal(ctx, c, s)
+		return hooks.Signal(ctx, c, s)
 	}
 
 	// Like Docker, wait for the container to exit after SIGKILL.
@@ -117,7 +117,7 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 	if err != nil {
 		return err
 	}
-	if err := by.Signal(ctx, c, s); err != nil {
+	if err := hooks.Signal(ctx, c, s); err != nil {
 		return err
 	}
 
@@ -125,19 +125,19 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, by Ending) error
 }
 
 func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
-	t := time.NewTimer(killGrace)
+	t := time.NewTimer(killTimeout)
 	defer t.Stop()
 	select {
 	case r := <-done:
 		return r.Err
 	case <-t.C:
-		return Errorf(context.DeadlineExceeded, "container %s has not gone %s after it was killed", c.ID[:12], killGrace)
+		return Errorf(context.DeadlineExceeded, "container %s has not gone %s after it was killed", c.ID[:12], killTimeout)
 	}
 }
 
 // recordUserStop durably marks c as stopped by a user, so that its restart policy does not restart it. It returns the
 // updated container.
-func (l *Ledger) halt(ctx context.Context, c *Container, by Ending) (*Container, error) {
+func (l *Ledger) recordUserStop(ctx context.Context, c *Container, hooks Ending) (*Container, error) {
 	if !c.Active() || c.HostConfig.RestartPolicy.IsNone() {
 		return c, nil
 	}
@@ -152,15 +152,15 @@ func (l *Ledger) halt(ctx context.Context, c *Container, by Ending) (*Container,
 		return c, nil
 	}
 
-	n := Halted(c)
-	if by.Save != nil {
-		if err := by.Save(ctx, n); err != nil {
+	updated := Halted(c)
+	if hooks.Save != nil {
+		if err := hooks.Save(ctx, updated); err != nil {
 			return nil, err
 		}
 	}
 
-	l.Put(n)
-	return n, nil
+	l.Put(updated)
+	return updated, nil
 }
 
 // Restart implements [engine.Life.Restart] with the Stop and Start methods of e.
@@ -171,9 +171,9 @@ func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, 
 	}
 
 	if c.HostConfig.AutoRemove && c.Running() {
-		n := *c
-		n.State.Keep = true
-		l.Put(&n)
+		updated := *c
+		updated.State.Keep = true
+		l.Put(&updated)
 	}
 
 	unlock()

@@ -18,8 +18,8 @@ const (
 var validInterface = regexp.MustCompile(`^[^\s/:%.][^\s/:%]{0,14}$`)
 
 // applyEndpointOptions parses the interface name and sysctls in opts into r. It ignores other drivers' options.
-func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
-	if name := o[optionInterface]; name != "" {
+func applyEndpointOptions(opts map[string]string, r *engine.EndpointRequest) error {
+	if name := opts[optionInterface]; name != "" {
 		if !validInterface.MatchString(name) || name == "lo" {
 			return fmt.Errorf("invalid interface name: %q", name)
 		}
@@ -27,12 +27,12 @@ func endpointOptions(o map[string]string, r *engine.EndpointRequest) error {
 		r.Interface = name
 	}
 
-	if o[optionSysctls] == "" {
+	if opts[optionSysctls] == "" {
 		return nil
 	}
 
 	r.Sysctls = map[string]string{}
-	for s := range strings.SplitSeq(o[optionSysctls], ",") {
+	for s := range strings.SplitSeq(opts[optionSysctls], ",") {
 		name, value, ok := strings.Cut(s, "=")
 		// For example net.ipv4.conf.IFNAME.log_martians. Clients may lowercase the name.
 		f := strings.Split(name, ".")

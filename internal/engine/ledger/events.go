@@ -12,17 +12,17 @@ import (
 
 // subscriber queues events for one consumer, so that a slow consumer blocks no other.
 type subscriber struct {
-	mu    sync.Mutex
-	queue []engine.Event
-	over  bool          // the queue filled up; no more events are added
-	more  chan struct{} // capacity 1
+	mu         sync.Mutex
+	queue      []engine.Event
+	overflowed bool          // the queue filled up; no more events are added
+	wake       chan struct{} // capacity 1
 }
 
 // Events implements engine.Feed.
 func (l *Ledger) Events(ctx context.Context) <-chan engine.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.subscribe(ctx)
+	return l.subscribeLocked(ctx)
 }
 
 // Recall implements engine.Feed.
@@ -32,7 +32,7 @@ func (l *Ledger) Recall(ctx context.Context, since time.Time) ([]engine.Event, <
 
 	// Event times never decrease, so l.past is sorted.
 	first, _ := slices.BinarySearchFunc(l.past, since, func(e engine.Event, t time.Time) int { return e.Time.Compare(t) })
-	return slices.Clone(l.past[first:]), l.subscribe(ctx)
+	return slices.Clone(l.past[first:]), l.subscribeLocked(ctx)
 }
 
 // Announce implements engine.Feed.
@@ -43,8 +43,8 @@ func (l *Ledger) Announce(e engine.Event) {
 }
 
 // subscribeLocked adds a subscriber and returns its channel. l.mu must be held.
-func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
-	s := &subscriber{more: make(chan struct{}, 1)}
+func (l *Ledger) subscribeLocked(ctx context.Context) <-chan engine.Event {
+	s := &subscriber{wake: make(chan struct{}, 1)}
 	l.subs[s] = struct{}{}
 
 	out := make(chan engine.Event)
@@ -58,13 +58,13 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 
 		for {
 			select {
-			case <-s.more:
+			case <-s.wake:
 			case <-ctx.Done():
 				return
 			}
 
 			s.mu.Lock()
-			batch, over := s.queue, s.over
+			batch, overflowed := s.queue, s.overflowed
 			s.queue = nil
 			s.mu.Unlock()
 
@@ -76,7 +76,7 @@ func (l *Ledger) subscribe(ctx context.Context) <-chan engine.Event {
 				}
 			}
 
-			if over {
+			if overflowed {
 				return
 			}
 		}
@@ -123,11 +123,11 @@ func (l *Ledger) emitContainer(c *Container, action string, attrs map[string]str
 func (l *Ledger) emit(e engine.Event) {
 	// Keep event times in order even if the wall clock is set back.
 	e.Time = time.Now().Round(0)
-	if e.Time.Before(l.lastRun) {
-		e.Time = l.lastRun
+	if e.Time.Before(l.lastEventTime) {
+		e.Time = l.lastEventTime
 	}
 
-	l.lastRun = e.Time
+	l.lastEventTime = e.Time
 	if len(l.past) == engine.KeptEvents {
 		l.past = slices.Delete(l.past, 0, 1)
 	}
@@ -135,13 +135,13 @@ func (l *Ledger) emit(e engine.Event) {
 	l.past = append(l.past, e)
 	for s := range l.subs {
 		s.mu.Lock()
-		if s.over = s.over || len(s.queue) == engine.MaxBehind; !s.over {
+		if s.overflowed = s.overflowed || len(s.queue) == engine.MaxBehind; !s.overflowed {
 			s.queue = append(s.queue, e)
 		}
 		s.mu.Unlock()
 
 		select {
-		case s.more <- struct{}{}:
+		case s.wake <- struct{}{}:
 		default:
 		}
 	}

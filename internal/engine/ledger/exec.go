@@ -14,7 +14,7 @@ import (
 
 // execRetention is how long a finished exec is kept so that clients can read its exit code. It matches Docker's
 // cleanup interval.
-const execKept = 5 * time.Minute
+const execRetention = 5 * time.Minute
 
 // Exec is an exec instance: an additional command in a container. Its exported fields are immutable.
 type Exec struct {
@@ -23,13 +23,13 @@ type Exec struct {
 	Request   container.ExecCreateRequest
 	Keys      []byte // detach keys
 
-	mu      sync.Mutex
-	begun   bool
-	pid     int
-	code    *int
-	endedAt time.Time
-	running bool
-	started chan struct{} // closed once the command has started or failed to
+	mu       sync.Mutex
+	claimed  bool
+	pid      int
+	exitCode *int
+	endedAt  time.Time
+	running  bool
+	started  chan struct{} // closed once the command has started or failed to
 }
 
 // Execs holds an engine's exec instances. The zero value is ready to use. It is safe for concurrent use.
@@ -39,7 +39,7 @@ type Execs struct {
 }
 
 // findForExec returns the named container, or an error if its state does not allow an exec.
-func (l *Ledger) Active(name string) (*Container, error) {
+func (l *Ledger) findForExec(name string) (*Container, error) {
 	c, err := l.Find(name)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func (l *Ledger) Active(name string) (*Container, error) {
 
 // Add creates an exec instance in the named container and emits exec_create.
 func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exec, error) {
-	c, err := l.Active(name)
+	c, err := l.findForExec(name)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exe
 func (ex *Exec) expired() bool {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
-	return ex.code != nil && time.Since(ex.endedAt) > execKept
+	return ex.exitCode != nil && time.Since(ex.endedAt) > execRetention
 }
 
 // Find returns the exec instance with the given ID.
@@ -123,13 +123,13 @@ func (x *Execs) Find(id string) (*Exec, error) {
 }
 
 // Of returns the IDs of a container's unfinished exec instances, or nil if there are none.
-func (x *Execs) Of(container string) []string {
+func (x *Execs) Of(containerID string) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	var ids []string
 	for id, ex := range x.byID {
-		if ex.Container.ID == container && !ex.Ended() {
+		if ex.Container.ID == containerID && !ex.Ended() {
 			ids = append(ids, id)
 		}
 	}
@@ -138,12 +138,12 @@ func (x *Execs) Of(container string) []string {
 }
 
 // Drop deletes the exec instances of a removed container.
-func (x *Execs) Drop(container string) {
+func (x *Execs) Drop(containerID string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	for id, ex := range x.byID {
-		if ex.Container.ID == container {
+		if ex.Container.ID == containerID {
 			delete(x.byID, id)
 		}
 	}
@@ -156,7 +156,7 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 		return nil, err
 	}
 
-	c, err := l.Active(ex.Container.ID)
+	c, err := l.findForExec(ex.Container.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -165,23 +165,23 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 	defer ex.mu.Unlock()
 
 	switch {
-	case ex.code != nil:
+	case ex.exitCode != nil:
 		return nil, Errorf(errdefs.ErrConflict, "exec command %s has already run", ex.ID)
-	case ex.begun:
+	case ex.claimed:
 		return nil, Errorf(errdefs.ErrConflict, "exec command %s is already running", ex.ID)
 	case c.State.Pid != ex.Container.State.Pid: // created during an earlier run, so its settings may be stale
 		return nil, Errorf(errdefs.ErrConflict, "container %s was restarted since exec command %s was created", c.ID, ex.ID)
 	}
 
-	ex.begun = true
+	ex.claimed = true
 	return ex, nil
 }
 
 // releaseClaim undoes the claim on an instance that was never started.
-func (ex *Exec) release() {
+func (ex *Exec) releaseClaim() {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
-	ex.begun = false
+	ex.claimed = false
 }
 
 // Open opens the client's streams, drops those the request did not attach, and emits exec_start. On error it releases
@@ -189,7 +189,7 @@ func (ex *Exec) release() {
 func (ex *Exec) Open(l *Ledger, o engine.ExecStart) (s engine.Streams, err error) {
 	if !o.Detach {
 		if s, err = o.Open(); err != nil {
-			ex.release()
+			ex.releaseClaim()
 			return engine.Streams{}, err
 		}
 	}
@@ -228,7 +228,7 @@ func (ex *Exec) Started(pid int) {
 func (ex *Exec) Failed(code int) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
-	ex.code, ex.endedAt = &code, time.Now()
+	ex.exitCode, ex.endedAt = &code, time.Now()
 	close(ex.started)
 }
 
@@ -236,7 +236,7 @@ func (ex *Exec) Failed(code int) {
 func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
 	ex.mu.Lock()
 	ex.running, ex.pid = false, 0
-	ex.code, ex.endedAt = &code, time.Now()
+	ex.exitCode, ex.endedAt = &code, time.Now()
 	ex.mu.Unlock()
 
 	attrs["execID"] = ex.ID
@@ -247,7 +247,7 @@ func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
 func (ex *Exec) Ended() bool {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
-	return ex.code != nil
+	return ex.exitCode != nil
 }
 
 // Ready returns a channel that is closed once the command has started or failed to.
@@ -268,7 +268,7 @@ func (ex *Exec) Inspect() *container.ExecInspectResponse {
 	return &container.ExecInspectResponse{
 		ID:          ex.ID,
 		Running:     ex.running,
-		ExitCode:    ex.code,
+		ExitCode:    ex.exitCode,
 		Pid:         ex.pid,
 		ContainerID: ex.Container.ID,
 		OpenStdin:   r.AttachStdin,

@@ -16,7 +16,7 @@ import (
 
 // containerFilters holds the supported filters of GET /containers/json. A container must match every key. It matches
 // a key if it matches any of its values or, for labels and annotations, all of them.
-var filters = map[string]func(l *Ledger, c *Container, value string) (bool, error){
+var containerFilters = map[string]func(l *Ledger, c *Container, value string) (bool, error){
 	"id":   func(_ *Ledger, c *Container, v string) (bool, error) { return strings.HasPrefix(c.ID, v), nil },
 	"name": func(_ *Ledger, c *Container, v string) (bool, error) { return matchName(c.Name, v) },
 	"label": func(_ *Ledger, c *Container, v string) (bool, error) {
@@ -30,8 +30,8 @@ var filters = map[string]func(l *Ledger, c *Container, value string) (bool, erro
 		if err != nil {
 			return false, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'is-task=[%s]'", v)
 		}
-		_, is := c.Config.Labels[labelTask]
-		return is == want, nil
+		_, isTask := c.Config.Labels[labelTask]
+		return isTask == want, nil
 	},
 	"status": func(_ *Ledger, c *Container, v string) (bool, error) {
 		if err := container.ValidateContainerState(container.ContainerState(v)); err != nil {
@@ -70,7 +70,7 @@ var filters = map[string]func(l *Ledger, c *Container, value string) (bool, erro
 		return container.Isolation(v).IsDefault(), nil
 	},
 	"network": func(_ *Ledger, c *Container, v string) (bool, error) {
-		for name, e := range endpoints(c) { // v is a name, an ID or an ID prefix
+		for name, e := range endpointSettings(c) { // v is a name, an ID or an ID prefix
 			if name == v || v != "" && strings.HasPrefix(e.NetworkID, v) {
 				return true, nil
 			}
@@ -87,7 +87,7 @@ var filters = map[string]func(l *Ledger, c *Container, value string) (bool, erro
 // List implements [engine.Containers.List]. imageIDs resolves a value of the "ancestor" filter to image IDs.
 func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) ([]container.Summary, error) {
 	for key := range o.Filters {
-		if filters[key] == nil && key != "ancestor" {
+		if containerFilters[key] == nil && key != "ancestor" {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", key)
 		}
 	}
@@ -110,7 +110,7 @@ func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) 
 			continue
 		}
 
-		ok, err := l.pass(c, o.Filters)
+		ok, err := l.matchFilters(c, o.Filters)
 		if err != nil {
 			return nil, err
 		}
@@ -127,25 +127,25 @@ func (l *Ledger) List(o engine.ListOptions, imageIDs func(ref string) []string) 
 	return l.summaries(list), nil
 }
 
-func (l *Ledger) pass(c *Container, want map[string][]string) (bool, error) {
+func (l *Ledger) matchFilters(c *Container, want map[string][]string) (bool, error) {
 	for key, values := range want {
 		if key == "ancestor" || len(values) == 0 {
 			continue
 		}
 
-		passed := 0
+		matched := 0
 		for _, v := range values {
-			ok, err := filters[key](l, c, v)
+			ok, err := containerFilters[key](l, c, v)
 			if err != nil {
 				return false, err
 			}
 
 			if ok {
-				passed++
+				matched++
 			}
 		}
 
-		if passed == 0 || (key == "label" || key == "annotation") && passed < len(values) {
+		if matched == 0 || (key == "label" || key == "annotation") && matched < len(values) {
 			return false, nil
 		}
 	}

@@ -28,28 +28,28 @@ func Probed(c *Container, h *container.Health) (*Container, []Action) {
 func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
 	for {
 		l.mu.Lock()
-		e, err := l.find(name)
+		e, err := l.findLocked(name)
 		if err != nil {
 			l.mu.Unlock()
 			return "", err
 		}
 
-		now := e.c.Health()
-		name = e.c.ID // in case it is renamed
-		if e.probed == nil {
-			e.probed = make(chan struct{})
+		status := e.record.Health()
+		name = e.record.ID // in case it is renamed
+		if e.healthChanged == nil {
+			e.healthChanged = make(chan struct{})
 		}
 
-		probed := e.probed
+		healthChanged := e.healthChanged
 
 		l.mu.Unlock()
 
-		if now != known {
-			return now, nil
+		if status != known {
+			return status, nil
 		}
 
 		select {
-		case <-probed:
+		case <-healthChanged:
 		case <-ctx.Done():
 			return "", context.Cause(ctx)
 		}
@@ -57,15 +57,15 @@ func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.He
 }
 
 // notifyHealth wakes callers of WaitHealth. The ledger's mutex must be held.
-func (e *entry) tellHealth() {
-	if e.probed != nil {
-		close(e.probed)
-		e.probed = nil
+func (e *entry) notifyHealth() {
+	if e.healthChanged != nil {
+		close(e.healthChanged)
+		e.healthChanged = nil
 	}
 }
 
 // inspectHealth returns a copy of c's health for `inspect`, or nil if it has none.
-func healthShown(c *Container) *container.Health {
+func inspectHealth(c *Container) *container.Health {
 	h := c.State.Health
 	if h == nil {
 		return nil

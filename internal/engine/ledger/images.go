@@ -92,8 +92,8 @@ type Removal struct {
 // ID. names holds all of the image's names, and users the containers created from it.
 func PlanRemoval(ref, id string, byName bool, names []string, users []*Container, force bool) (*Removal, error) {
 	short := id[7:19]
-	refuse := func(what, how, why string, args ...any) (*Removal, error) {
-		return nil, Errorf(errdefs.ErrConflict, "conflict: unable to delete %s (%s) - %s", what, how, fmt.Sprintf(why, args...))
+	refuse := func(target, forceHint, format string, args ...any) (*Removal, error) {
+		return nil, Errorf(errdefs.ErrConflict, "conflict: unable to delete %s (%s) - %s", target, forceHint, fmt.Sprintf(format, args...))
 	}
 
 	var named reference.Named
@@ -138,7 +138,7 @@ func PlanRemoval(ref, id string, byName bool, names []string, users []*Container
 // A nil named stands for the first name.
 func sameReferences(named reference.Named, names []string) []string {
 	var same, digests []string
-	others := false
+	hasOtherTags := false
 	for _, name := range names {
 		n, err := reference.ParseNormalizedNamed(name)
 		if err != nil || strings.HasPrefix(name, Dangling) {
@@ -159,13 +159,13 @@ func sameReferences(named reference.Named, names []string) []string {
 		case !tagged, ok && t.Tag() == want.Tag():
 			same = append(same, name)
 		case ok:
-			others = true
+			hasOtherTags = true
 		default:
 			digests = append(digests, name)
 		}
 	}
 
-	if !others {
+	if !hasOtherTags {
 		same = append(same, digests...)
 	}
 
@@ -182,7 +182,7 @@ func PlanPrune(all []ImageName, users map[string][]*Container, danglingOnly bool
 		if danglingOnly && !strings.HasPrefix(n.Name, Dangling) || !eligible(n) {
 			continue
 		}
-		if slices.ContainsFunc(users[n.ID], func(c *Container) bool { return needs(c, n) }) {
+		if slices.ContainsFunc(users[n.ID], func(c *Container) bool { return needsImageName(c, n) }) {
 			continue
 		}
 
@@ -200,7 +200,7 @@ func PlanPrune(all []ImageName, users map[string][]*Container, danglingOnly bool
 	})
 }
 
-func needs(c *Container, n ImageName) bool {
+func needsImageName(c *Container, n ImageName) bool {
 	if strings.HasPrefix(n.Name, Dangling) {
 		return true
 	}
@@ -236,8 +236,8 @@ var (
 
 // ImageFilter compiles the filters of GET /images/json into a function that returns an image's matching names, or
 // none if the image is filtered out. createdAt returns the creation time of a referenced image.
-func ImageFilter(o engine.ImageListOptions, now time.Time, find func(ref string) (time.Time, error)) (func(ImageFacts) []string, error) {
-	return imageFilter(o.Filters, listFilters, now, find)
+func ImageFilter(o engine.ImageListOptions, now time.Time, createdAt func(ref string) (time.Time, error)) (func(ImageFacts) []string, error) {
+	return compileImageFilter(o.Filters, listFilters, now, createdAt)
 }
 
 // ImagePruneFilter compiles the filters of POST /images/prune.
@@ -251,12 +251,12 @@ func ImagePruneFilter(filters map[string][]string, now time.Time) (danglingOnly 
 	}
 
 	delete(rest, "dangling") // for a prune, false means all images, not just tagged ones
-	f, err := imageFilter(rest, pruneFilters, now, nil)
+	f, err := compileImageFilter(rest, pruneFilters, now, nil)
 	return danglingOnly, func(i ImageFacts) bool { return len(f(i)) > 0 }, err
 }
 
-func imageFilter(filters map[string][]string, known []string, now time.Time, find func(string) (time.Time, error)) (func(ImageFacts) []string, error) {
-	var image []func(ImageFacts) bool
+func compileImageFilter(filters map[string][]string, known []string, now time.Time, createdAt func(string) (time.Time, error)) (func(ImageFacts) []string, error) {
+	var imageChecks []func(ImageFacts) bool
 	var name []func(string) bool
 	for _, key := range slices.Sorted(maps.Keys(filters)) {
 		if !slices.Contains(known, key) {
@@ -274,21 +274,21 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 				name = append(name, func(n string) bool { return strings.HasPrefix(n, Dangling) == want })
 			case "label", "label!":
 				want := key == "label"
-				image = append(image, func(i ImageFacts) bool { return MatchLabel(i.Labels, v) == want })
+				imageChecks = append(imageChecks, func(i ImageFacts) bool { return MatchLabel(i.Labels, v) == want })
 			case "until":
 				t, err := parseUntil(v, now)
 				if err != nil {
 					return nil, err
 				}
 
-				image = append(image, func(i ImageFacts) bool { return i.Came.Before(t) })
+				imageChecks = append(imageChecks, func(i ImageFacts) bool { return i.Came.Before(t) })
 			case "before", "since":
-				t, err := find(v)
+				t, err := createdAt(v)
 				if err != nil {
 					return nil, err
 				}
 
-				image = append(image, func(i ImageFacts) bool {
+				imageChecks = append(imageChecks, func(i ImageFacts) bool {
 					return key == "before" && i.Created.Before(t) || key == "since" && i.Created.After(t)
 				})
 			}
@@ -297,7 +297,7 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 
 	if patterns := filters["reference"]; len(patterns) > 0 {
 		for _, p := range patterns {
-			if _, err := reference.FamiliarMatch(p, someName); err != nil {
+			if _, err := reference.FamiliarMatch(p, sampleName); err != nil {
 				return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'reference=%s': %s", p, err)
 			}
 		}
@@ -312,7 +312,7 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 	}
 
 	return func(i ImageFacts) []string {
-		for _, f := range image {
+		for _, f := range imageChecks {
 			if !f(i) {
 				return nil
 			}
@@ -325,7 +325,7 @@ func imageFilter(filters map[string][]string, known []string, now time.Time, fin
 }
 
 // sampleName is matched against patterns to check their syntax.
-var someName, _ = reference.WithName("a.test/b")
+var sampleName, _ = reference.WithName("a.test/b")
 
 // ImageTags returns the sorted RepoTags and RepoDigests, in familiar form, of an image with the given names.
 func ImageTags(id string, names []string) (tags, digests []string) {

@@ -33,7 +33,7 @@ func (l *Ledger) WithDonors(h *container.HostConfig) (*container.HostConfig, err
 		}
 	}
 
-	if err := l.withLinked(&n); err != nil {
+	if err := l.resolveLinks(&n); err != nil {
 		return nil, err
 	}
 
@@ -56,9 +56,9 @@ func Donors(c *Container) []string {
 		list = append(list, m.ConnectedContainer())
 	}
 
-	if linksHosts(c.HostConfig) {
+	if hasLegacyLinks(c.HostConfig) {
 		for _, s := range c.HostConfig.Links {
-			to, _ := link(s)
+			to, _ := parseLink(s)
 			list = append(list, to)
 		}
 	}
@@ -83,7 +83,7 @@ func (l *Ledger) CanJoin(c *Container) error {
 		}
 	}
 
-	return l.canLink(c)
+	return l.checkLinks(c)
 }
 
 // NetworkDonor returns the running container whose network namespace c joins.
@@ -106,32 +106,32 @@ func (l *Ledger) NetworkDonor(c *Container) (*Container, error) {
 
 // PIDDonor returns the running container whose PID namespace c joins.
 func (l *Ledger) PIDDonor(c *Container) (*Container, error) {
-	return l.donor(c.HostConfig.PidMode.Container(), "failed to join PID namespace")
+	return l.findDonor(c.HostConfig.PidMode.Container(), "failed to join PID namespace")
 }
 
 // IPCDonor returns the running container whose IPC namespace and shared memory c joins. They must be shareable.
 func (l *Ledger) IPCDonor(c *Container) (*Container, error) {
-	const what = "failed to join IPC namespace"
+	const errPrefix = "failed to join IPC namespace"
 	name := c.HostConfig.IpcMode.Container()
-	d, err := l.donor(name, what)
+	d, err := l.findDonor(name, errPrefix)
 	if err != nil {
 		return nil, err
 	}
 	if m := d.HostConfig.IpcMode; !m.IsShareable() && !m.IsHost() && !m.IsContainer() {
 		return nil, Errorf(errdefs.ErrInvalidArgument,
-			"%s: container %s: non-shareable IPC (hint: use IpcMode:shareable for the donor container)", what, name)
+			"%s: container %s: non-shareable IPC (hint: use IpcMode:shareable for the donor container)", errPrefix, name)
 	}
 
 	return d, nil
 }
 
-func (l *Ledger) donor(name, what string) (*Container, error) {
+func (l *Ledger) findDonor(name, errPrefix string) (*Container, error) {
 	d, err := l.Find(name)
 	if err != nil {
-		return nil, Errorf(errdefs.ErrInvalidArgument, "%s: %s", what, err)
+		return nil, Errorf(errdefs.ErrInvalidArgument, "%s: %s", errPrefix, err)
 	}
 	if err := NotRunning(d); err != nil {
-		return nil, Errorf(errdefs.ErrConflict, "%s: %s", what, err)
+		return nil, Errorf(errdefs.ErrConflict, "%s: %s", errPrefix, err)
 	}
 	return d, nil
 }

@@ -75,25 +75,25 @@ func (c *Container) Running() bool {
 
 // Ledger holds containers. It is safe for concurrent use.
 type Ledger struct {
-	mu      sync.Mutex
-	byID    map[string]*entry
-	names   map[string]string // name -> ID, including containers being created
-	subs    map[*subscriber]struct{}
-	past    []engine.Event // the latest engine.KeptEvents, oldest first
-	lastRun time.Time      // keeps event times from decreasing
+	mu            sync.Mutex
+	byID          map[string]*entry
+	names         map[string]string // name -> ID, including containers being created
+	subs          map[*subscriber]struct{}
+	past          []engine.Event // the latest engine.KeptEvents, oldest first
+	lastEventTime time.Time      // keeps event times from decreasing
 }
 
 type entry struct {
-	c       *Container
-	lock    chan struct{} // capacity 1; held while starting, stopping or removing the container
-	waiters map[*waiter]struct{}
-	probed  chan struct{} // closed when the health status changes; nil without waiters
-	shown   shown
+	record        *Container
+	lock          chan struct{} // capacity 1; held while starting, stopping or removing the container
+	waiters       map[*waiter]struct{}
+	healthChanged chan struct{} // closed when the health status changes; nil without waiters
+	cached        cachedSummary
 }
 
 type waiter struct {
-	on container.WaitCondition
-	ch chan engine.WaitResult // capacity 1
+	condition container.WaitCondition
+	result    chan engine.WaitResult // capacity 1
 }
 
 // New returns an empty ledger.
@@ -117,9 +117,9 @@ func (l *Ledger) Reserve(name, id string) (string, error) {
 	defer l.mu.Unlock()
 
 	if name == "" {
-		name = inventName()
+		name = randomName()
 		for l.names[name] != "" {
-			name = inventName() + "_" + id[:4]
+			name = randomName() + "_" + id[:4]
 		}
 	} else if !validName.MatchString(name) {
 		return "", Errorf(errdefs.ErrInvalidArgument,
@@ -149,7 +149,7 @@ func (l *Ledger) Release(name, id string) {
 func (l *Ledger) Add(c *Container, action string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.byID[c.ID] = &entry{c: c, lock: make(chan struct{}, 1), waiters: map[*waiter]struct{}{}}
+	l.byID[c.ID] = &entry{record: c, lock: make(chan struct{}, 1), waiters: map[*waiter]struct{}{}}
 	l.names[c.Name] = c.ID
 	if action != "" {
 		l.emitContainer(c, action, nil)
@@ -167,19 +167,19 @@ func (l *Ledger) Put(c *Container, actions ...Action) {
 		return
 	}
 
-	ended := e.c.Running() && !c.Running() || e.c.Active() && !c.Active()
-	probed := e.c.Health() != c.Health()
-	e.c = c
+	ended := e.record.Running() && !c.Running() || e.record.Active() && !c.Active()
+	healthChanged := e.record.Health() != c.Health()
+	e.record = c
 	for _, a := range actions {
 		l.emitContainer(c, a.Name, a.Attributes)
 	}
 
 	if ended {
-		e.tell(engine.WaitResult{ExitCode: c.State.ExitCode}, container.WaitConditionNotRunning, container.WaitConditionNextExit)
+		e.notifyWaiters(engine.WaitResult{ExitCode: c.State.ExitCode}, container.WaitConditionNotRunning, container.WaitConditionNextExit)
 	}
 
-	if probed {
-		e.tellHealth()
+	if healthChanged {
+		e.notifyHealth()
 	}
 }
 
@@ -200,17 +200,17 @@ func (l *Ledger) Drop(id string) {
 	}
 
 	delete(l.byID, id)
-	delete(l.names, e.c.Name)
-	l.emitContainer(e.c, "destroy", nil)
-	e.tell(engine.WaitResult{ExitCode: e.c.State.ExitCode},
+	delete(l.names, e.record.Name)
+	l.emitContainer(e.record, "destroy", nil)
+	e.notifyWaiters(engine.WaitResult{ExitCode: e.record.State.ExitCode},
 		container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved)
-	e.tellHealth()
+	e.notifyHealth()
 }
 
-func (e *entry) tell(r engine.WaitResult, on ...container.WaitCondition) {
+func (e *entry) notifyWaiters(r engine.WaitResult, conditions ...container.WaitCondition) {
 	for w := range e.waiters {
-		if slices.Contains(on, w.on) {
-			w.ch <- r
+		if slices.Contains(conditions, w.condition) {
+			w.result <- r
 			delete(e.waiters, w)
 		}
 	}
@@ -220,14 +220,14 @@ func (e *entry) tell(r engine.WaitResult, on ...container.WaitCondition) {
 func (l *Ledger) Find(name string) (*Container, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e, err := l.find(name)
+	e, err := l.findLocked(name)
 	if err != nil {
 		return nil, err
 	}
-	return e.c, nil
+	return e.record, nil
 }
 
-func (l *Ledger) find(name string) (*entry, error) {
+func (l *Ledger) findLocked(name string) (*entry, error) {
 	if e := l.byID[name]; e != nil {
 		return e, nil
 	}
@@ -263,7 +263,7 @@ func (l *Ledger) find(name string) (*entry, error) {
 // and a function that releases the lock.
 func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), error) {
 	l.mu.Lock()
-	e, err := l.find(name)
+	e, err := l.findLocked(name)
 	l.mu.Unlock()
 	if err != nil {
 		return nil, nil, err
@@ -278,37 +278,37 @@ func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), err
 	unlock := func() { <-e.lock }
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.byID[e.c.ID] != e { // it was removed while we waited
+	if l.byID[e.record.ID] != e { // it was removed while we waited
 		unlock()
 		return nil, nil, Errorf(errdefs.ErrNotFound, "No such container: %s", name)
 	}
 
-	return e.c, unlock, nil
+	return e.record, unlock, nil
 }
 
 // Wait implements [engine.Containers.Wait]. The channel delivers one result when the condition holds or ctx is done.
-func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error) {
-	switch on {
+func (l *Ledger) Wait(ctx context.Context, name string, condition container.WaitCondition) (<-chan engine.WaitResult, error) {
+	switch condition {
 	case "":
 
-		on = container.WaitConditionNotRunning
+		condition = container.WaitConditionNotRunning
 	case container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved:
 	default:
-		return nil, Errorf(errdefs.ErrInvalidArgument, "invalid condition: %q", string(on))
+		return nil, Errorf(errdefs.ErrInvalidArgument, "invalid condition: %q", string(condition))
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	e, err := l.find(name)
+	e, err := l.findLocked(name)
 	if err != nil {
 		return nil, err
 	}
 
-	w := &waiter{on: on, ch: make(chan engine.WaitResult, 1)}
-	if on == container.WaitConditionNotRunning && !e.c.Active() {
-		w.ch <- engine.WaitResult{ExitCode: e.c.State.ExitCode}
-		return w.ch, nil
+	w := &waiter{condition: condition, result: make(chan engine.WaitResult, 1)}
+	if condition == container.WaitConditionNotRunning && !e.record.Active() {
+		w.result <- engine.WaitResult{ExitCode: e.record.State.ExitCode}
+		return w.result, nil
 	}
 
 	e.waiters[w] = struct{}{}
@@ -317,10 +317,10 @@ func (l *Ledger) Wait(ctx context.Context, name string, on container.WaitConditi
 		defer l.mu.Unlock()
 		if _, waits := e.waiters[w]; waits {
 			delete(e.waiters, w)
-			w.ch <- engine.WaitResult{Err: context.Cause(ctx)}
+			w.result <- engine.WaitResult{Err: context.Cause(ctx)}
 		}
 	})
-	return w.ch, nil
+	return w.result, nil
 }
 
 // All returns every container, newest first.
@@ -330,7 +330,7 @@ func (l *Ledger) All() []*Container {
 	defer l.mu.Unlock()
 	all := make([]*Container, 0, len(l.byID))
 	for _, e := range l.byID {
-		all = append(all, e.c)
+		all = append(all, e.record)
 	}
 
 	slices.SortFunc(all, func(a, b *Container) int {
@@ -439,16 +439,16 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 }
 
 // classError is an error that belongs to an errdefs class but omits the class name from its message.
-type classed struct {
+type classError struct {
 	class error
 	text  string
 }
 
-func (e *classed) Error() string { return e.text }
-func (e *classed) Unwrap() error { return e.class }
+func (e *classError) Error() string { return e.text }
+func (e *classError) Unwrap() error { return e.class }
 
 // Errorf returns an error of the given errdefs class. Unlike %w, it keeps the class name out of the message, which
 // can therefore match Docker's exactly.
 func Errorf(class error, format string, args ...any) error {
-	return &classed{class: class, text: fmt.Sprintf(format, args...)}
+	return &classError{class: class, text: fmt.Sprintf(format, args...)}
 }

@@ -17,31 +17,31 @@ import (
 // are stored by container ID so that they survive a rename.
 
 // hasLegacyLinks reports whether h has links that are implemented as /etc/hosts entries.
-func linksHosts(h *container.HostConfig) bool {
+func hasLegacyLinks(h *container.HostConfig) bool {
 	return len(h.Links) > 0 && NetworkName(h.NetworkMode) == network.NetworkBridge
 }
 
 // resolveLinks rewrites h.Links to use container IDs. The targets must exist and, as in Docker, must not use the host
 // network.
-func (l *Ledger) withLinked(h *container.HostConfig) error {
-	if !linksHosts(h) {
+func (l *Ledger) resolveLinks(h *container.HostConfig) error {
+	if !hasLegacyLinks(h) {
 		return nil
 	}
 
 	links := make([]string, 0, len(h.Links))
 	for _, s := range h.Links {
-		to, alias := link(s)
-		if to == "" || alias == "" || strings.Contains(alias, ":") {
+		target, alias := parseLink(s)
+		if target == "" || alias == "" || strings.Contains(alias, ":") {
 			return Errorf(errdefs.ErrInvalidArgument, "bad format for links: %s", s)
 		}
 
-		c, err := l.Find(to)
+		c, err := l.Find(target)
 		for err == nil && c.HostConfig.NetworkMode.IsContainer() {
-			to = c.HostConfig.NetworkMode.ConnectedContainer()
-			c, err = l.Find(to)
+			target = c.HostConfig.NetworkMode.ConnectedContainer()
+			c, err = l.Find(target)
 		}
 		if err != nil { // not NotFound, which would make clients pull the image
-			return Errorf(errdefs.ErrInvalidArgument, "could not get container for %s: %s", to, err)
+			return Errorf(errdefs.ErrInvalidArgument, "could not get container for %s: %s", target, err)
 		}
 		if c.HostConfig.NetworkMode.IsHost() {
 			return Errorf(errdefs.ErrInvalidArgument, "conflicting options: host type networking can't be used with links. "+
@@ -58,7 +58,7 @@ func (l *Ledger) withLinked(h *container.HostConfig) error {
 // Unlink implements [engine.Life.Unlink]. It calls save, with the container's lock held, to persist the change and
 // apply it to the container.
 func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) error) error {
-	gone := Errorf(errdefs.ErrNotFound, "No such container: %s", name)
+	notFound := Errorf(errdefs.ErrNotFound, "No such container: %s", name)
 	path := strings.TrimPrefix(name, "/")
 	i := strings.LastIndexByte(path, '/')
 	if i < 0 {
@@ -71,7 +71,7 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 
 	c, unlock, err := l.Lock(ctx, path[:i])
 	if errdefs.IsNotFound(err) {
-		return gone
+		return notFound
 	}
 	if err != nil {
 		return err
@@ -80,11 +80,11 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 
 	h := *c.HostConfig
 	h.Links = slices.DeleteFunc(slices.Clone(h.Links), func(s string) bool {
-		_, alias := link(s)
+		_, alias := parseLink(s)
 		return alias == path[i+1:]
 	})
-	if !linksHosts(c.HostConfig) || len(h.Links) == len(c.HostConfig.Links) {
-		return gone
+	if !hasLegacyLinks(c.HostConfig) || len(h.Links) == len(c.HostConfig.Links) {
+		return notFound
 	}
 
 	n := *c
@@ -98,15 +98,15 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 }
 
 // linkTargets returns the existing containers that c links to, keyed by alias.
-func (l *Ledger) linked(c *Container) map[string]*Container {
-	if !linksHosts(c.HostConfig) {
+func (l *Ledger) linkTargets(c *Container) map[string]*Container {
+	if !hasLegacyLinks(c.HostConfig) {
 		return nil
 	}
 
 	all := map[string]*Container{}
 	for _, s := range c.HostConfig.Links {
-		to, alias := link(s)
-		if other, err := l.Find(to); err == nil {
+		target, alias := parseLink(s)
+		if other, err := l.Find(target); err == nil {
 			all[alias] = other
 		}
 	}
@@ -115,13 +115,13 @@ func (l *Ledger) linked(c *Container) map[string]*Container {
 }
 
 // checkLinks returns an error unless all of c's link targets are running on the default bridge network.
-func (l *Ledger) canLink(c *Container) error {
-	for alias, to := range l.linked(c) {
-		if !to.Running() {
-			return Errorf(errdefs.ErrConflict, "Cannot link to a non running container: /%s AS /%s/%s", to.Name, c.Name, alias)
+func (l *Ledger) checkLinks(c *Container) error {
+	for alias, target := range l.linkTargets(c) {
+		if !target.Running() {
+			return Errorf(errdefs.ErrConflict, "Cannot link to a non running container: /%s AS /%s/%s", target.Name, c.Name, alias)
 		}
-		if to.State.Sandbox.On(network.NetworkBridge) == nil {
-			return Errorf(errdefs.ErrConflict, "Cannot link to /%s, as it does not belong to the default network", to.Name)
+		if target.State.Sandbox.On(network.NetworkBridge) == nil {
+			return Errorf(errdefs.ErrConflict, "Cannot link to /%s, as it does not belong to the default network", target.Name)
 		}
 	}
 
@@ -131,13 +131,13 @@ func (l *Ledger) canLink(c *Container) error {
 // LinkedHosts returns the /etc/hosts entries for the running containers that c links to.
 func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 	hosts := map[netip.Addr][]string{}
-	for alias, to := range l.linked(c) {
-		p := to.State.Sandbox.On(network.NetworkBridge)
-		if !to.Running() || p == nil {
+	for alias, target := range l.linkTargets(c) {
+		p := target.State.Sandbox.On(network.NetworkBridge)
+		if !target.Running() || p == nil {
 			continue
 		}
 
-		for _, name := range []string{alias, to.Config.Hostname, to.Name} {
+		for _, name := range []string{alias, target.Config.Hostname, target.Name} {
 			if !slices.Contains(hosts[p.Addr], name) {
 				hosts[p.Addr] = append(hosts[p.Addr], name)
 			}
@@ -150,19 +150,19 @@ func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 // LinkedTo returns the running containers that link to container id.
 func (l *Ledger) LinkedTo(id string) []*Container {
 	return slices.DeleteFunc(l.All(), func(c *Container) bool {
-		return !c.Running() || !linksHosts(c.HostConfig) ||
-			!slices.ContainsFunc(c.HostConfig.Links, func(s string) bool { to, _ := link(s); return to == id })
+		return !c.Running() || !hasLegacyLinks(c.HostConfig) ||
+			!slices.ContainsFunc(c.HostConfig.Links, func(s string) bool { target, _ := parseLink(s); return target == id })
 	})
 }
 
 // Inspect returns the `inspect` response for c, with links in Docker's format. The engine adds sizes and file paths.
 func (l *Ledger) Inspect(c *Container) *container.InspectResponse {
-	r := Inspect(c)
-	if linked := l.linked(c); linked != nil {
+	r := inspectResponse(c)
+	if linked := l.linkTargets(c); linked != nil {
 		h := *c.HostConfig
 		h.Links = make([]string, 0, len(linked))
-		for alias, to := range linked {
-			h.Links = append(h.Links, fmt.Sprintf("/%s:/%s/%s", to.Name, c.Name, alias))
+		for alias, target := range linked {
+			h.Links = append(h.Links, fmt.Sprintf("/%s:/%s/%s", target.Name, c.Name, alias))
 		}
 
 		slices.Sort(h.Links)

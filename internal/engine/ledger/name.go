@@ -3,8 +3,8 @@ package ledger
 import "math/rand/v2"
 
 // randomName generates a two-word container name in Docker's style.
-func inventName() string {
-	manner := []string{
+func randomName() string {
+	adjectives := []string{
 		"amber", "bold", "brisk", "calm", "clever", "coral", "deep", "eager", "early", "fleet", "gentle", "glad",
 		"golden", "keen", "kind", "lively", "lucky", "merry", "nimble", "patient", "placid", "proud", "quick",
 		"quiet", "silver", "sleek", "sturdy", "sunny", "tidal", "wandering",
@@ -14,5 +14,5 @@ func inventName() string {
 		"gurnard", "haddock", "hake", "halibut", "herring", "ling", "mackerel", "minnow", "mullet", "perch", "pike",
 		"plaice", "pollock", "roach", "salmon", "sardine", "smelt", "sprat", "tench", "trout", "tuna", "turbot",
 	}
-	return manner[rand.IntN(len(manner))] + "_" + fish[rand.IntN(len(fish))]
+	return adjectives[rand.IntN(len(adjectives))] + "_" + fish[rand.IntN(len(fish))]
 }

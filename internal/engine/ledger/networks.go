@@ -32,7 +32,7 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 	if h.NetworkMode.IsContainer() {
 		for ref := range want { // clients repeat the mode here
 			if ref != string(h.NetworkMode) {
-				return nil, errShared()
+				return nil, errSharedNamespace()
 			}
 		}
 
@@ -45,13 +45,13 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 			ref = network.NetworkBridge
 		}
 
-		n := known(find, ref)
+		n := findOrNil(find, ref)
 		name := ref
 		if n != nil {
 			name = n.Name
 		}
 
-		s, err := checked(name, n, s)
+		s, err := sanitizeEndpoint(name, n, s)
 		if err != nil {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid config for network %s: %s", ref, err)
 		}
@@ -60,7 +60,7 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 	}
 
 	name := mode
-	if n := known(find, mode); n != nil {
+	if n := findOrNil(find, mode); n != nil {
 		name = n.Name
 	}
 
@@ -70,15 +70,15 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 
 	if len(out) > 1 {
 		if h.NetworkMode.IsHost() || out[network.NetworkHost] != nil {
-			return nil, errShared()
+			return nil, errSharedNamespace()
 		}
 		if h.NetworkMode.IsNone() || out[network.NetworkNone] != nil {
-			return nil, errPrivate()
+			return nil, errNoneNetwork()
 		}
 	}
 
 	for name, s := range out {
-		if n := known(find, name); n != nil && !container.NetworkMode(name).IsUserDefined() {
+		if n := findOrNil(find, name); n != nil && !container.NetworkMode(name).IsUserDefined() {
 			s.NetworkID = n.ID // the ID of a predefined network is stable
 		}
 	}
@@ -86,15 +86,15 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 	return out, nil
 }
 
-func errShared() error {
+func errSharedNamespace() error {
 	return Errorf(errdefs.ErrInvalidArgument, "container sharing network namespace with another container or host cannot be connected to any other network")
 }
 
-func errPrivate() error {
+func errNoneNetwork() error {
 	return Errorf(errdefs.ErrInvalidArgument, "container cannot be connected to multiple networks with one of the networks in private (none) mode")
 }
 
-func known(find Finder, ref string) *network.Inspect {
+func findOrNil(find Finder, ref string) *network.Inspect {
 	if find == nil {
 		return nil
 	}
@@ -107,7 +107,7 @@ func known(find Finder, ref string) *network.Inspect {
 
 // sanitizeEndpoint validates s and returns a copy with only the fields that users may set. n is nil if the network
 // does not exist yet.
-func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*network.EndpointSettings, error) {
+func sanitizeEndpoint(name string, n *network.Inspect, s *network.EndpointSettings) (*network.EndpointSettings, error) {
 	if s == nil {
 		return &network.EndpointSettings{}, nil
 	}
@@ -121,53 +121,53 @@ func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*net
 		MacAddress: slices.Clone(s.MacAddress),
 	}
 	var errs []error
-	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	own := container.NetworkMode(name).IsUserDefined()
+	addError := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	userDefined := container.NetworkMode(name).IsUserDefined()
 
 	if c := out.IPAMConfig; c != nil {
 		c.IPv4Address, c.IPv6Address = c.IPv4Address.Unmap(), c.IPv6Address.Unmap()
 		switch {
-		case !own && (c.IPv4Address.IsValid() || c.IPv6Address.IsValid()):
-			bad("user-specified IP address is supported on user-defined networks only")
+		case !userDefined && (c.IPv4Address.IsValid() || c.IPv6Address.IsValid()):
+			addError("user-specified IP address is supported on user-defined networks only")
 		case c.IPv4Address.IsValid() && (!c.IPv4Address.Is4() || c.IPv4Address.IsUnspecified()):
-			bad("invalid IPv4 address: %s", c.IPv4Address)
+			addError("invalid IPv4 address: %s", c.IPv4Address)
 		case c.IPv6Address.IsValid() && (!c.IPv6Address.Is6() || c.IPv6Address.IsUnspecified()):
-			bad("invalid IPv6 address: %s", c.IPv6Address)
+			addError("invalid IPv6 address: %s", c.IPv6Address)
 		default:
 			for _, a := range []netip.Addr{c.IPv4Address, c.IPv6Address} {
-				if a.IsValid() && n != nil && !contains(n, a) {
-					bad("no configured subnet contains IP address %s", a)
+				if a.IsValid() && n != nil && !subnetsContain(n, a) {
+					addError("no configured subnet contains IP address %s", a)
 				}
 			}
 		}
 
 		for i, a := range c.LinkLocalIPs {
 			if c.LinkLocalIPs[i] = a.Unmap(); !a.Unmap().IsLinkLocalUnicast() {
-				bad("invalid link-local IP address: %s", a)
+				addError("invalid link-local IP address: %s", a)
 			}
 		}
 	}
 
-	if !own && len(out.Aliases) > 0 {
-		bad("network-scoped aliases are only supported for user-defined networks")
+	if !userDefined && len(out.Aliases) > 0 {
+		addError("network-scoped aliases are only supported for user-defined networks")
 	}
 
-	if !own && len(out.Links) > 0 {
-		bad("links are only supported for user-defined networks")
+	if !userDefined && len(out.Links) > 0 {
+		addError("links are only supported for user-defined networks")
 	}
 
 	if m := out.MacAddress; len(m) > 0 && (len(m) != 6 || m[0]&1 != 0) {
-		bad("invalid MAC address: %s", m)
+		addError("invalid MAC address: %s", m)
 	}
 
 	for _, l := range out.Links {
-		if to, alias := link(l); to == "" || alias == "" {
-			bad("invalid link: %q", l)
+		if target, alias := parseLink(l); target == "" || alias == "" {
+			addError("invalid link: %q", l)
 		}
 	}
 
-	if err := endpointOptions(out.DriverOpts, &engine.EndpointRequest{}); err != nil {
-		bad("%w", err)
+	if err := applyEndpointOptions(out.DriverOpts, &engine.EndpointRequest{}); err != nil {
+		addError("%w", err)
 	}
 
 	if len(errs) > 0 {
@@ -177,17 +177,17 @@ func checked(name string, n *network.Inspect, s *network.EndpointSettings) (*net
 	return out, nil
 }
 
-func contains(n *network.Inspect, a netip.Addr) bool {
+func subnetsContain(n *network.Inspect, a netip.Addr) bool {
 	return slices.ContainsFunc(n.IPAM.Config, func(c network.IPAMConfig) bool { return c.Subnet.Contains(a) })
 }
 
 // parseLink parses "container:alias" or "container".
-func link(s string) (to, alias string) {
-	to, alias, two := strings.Cut(s, ":")
-	if !two {
-		alias = to
+func parseLink(s string) (target, alias string) {
+	target, alias, hasAlias := strings.Cut(s, ":")
+	if !hasAlias {
+		alias = target
 	}
-	return strings.TrimPrefix(to, "/"), alias
+	return strings.TrimPrefix(target, "/"), alias
 }
 
 // Attachment returns the request for the container's network sandbox.
@@ -214,7 +214,7 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	a.Networks = []engine.EndpointRequest{}
 	first := NetworkName(c.HostConfig.NetworkMode)
 	names := slices.SortedFunc(maps.Keys(c.Networks), func(a, b string) int { // the mode's network is eth0
-		return cmp.Or(-cmp.Compare(btoi(a == first), btoi(b == first)), cmp.Compare(a, b))
+		return cmp.Or(-cmp.Compare(boolToInt(a == first), boolToInt(b == first)), cmp.Compare(a, b))
 	})
 	for _, name := range names {
 		s := c.Networks[name]
@@ -229,15 +229,15 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 		}
 
 		for _, l := range s.Links {
-			to, alias := link(l)
+			target, alias := parseLink(l)
 			if r.Links == nil {
 				r.Links = map[string]string{}
 			}
 
-			r.Links[alias] = to
+			r.Links[alias] = target
 		}
 
-		if err := endpointOptions(s.DriverOpts, &r); err != nil {
+		if err := applyEndpointOptions(s.DriverOpts, &r); err != nil {
 			return a, err
 		}
 
@@ -247,7 +247,7 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	return a, nil
 }
 
-func btoi(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
@@ -273,19 +273,19 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 
 // Connect implements [engine.Networks.Connect]. It calls apply with the container's lock held. apply must attach
 // updated if the container is running, persist it, and return the final record.
-func (l *Ledger) Connect(ctx context.Context, find Finder, ref, name string, s *network.EndpointSettings, rewire func(old, updated *Container) (*Container, error)) error {
-	connect := func(c *Container, n *network.Inspect) (*Container, error) { return connected(c, ref, n, s) }
-	return l.rewire(ctx, find, ref, name, false, connect, rewire)
+func (l *Ledger) Connect(ctx context.Context, find Finder, ref, name string, s *network.EndpointSettings, apply func(old, updated *Container) (*Container, error)) error {
+	connect := func(c *Container, n *network.Inspect) (*Container, error) { return withNetwork(c, ref, n, s) }
+	return l.changeNetworks(ctx, find, ref, name, false, connect, apply)
 }
 
 // Disconnect implements [engine.Networks.Disconnect]. See [Ledger.Connect] for apply.
-func (l *Ledger) Disconnect(ctx context.Context, find Finder, ref, name string, force bool, rewire func(old, updated *Container) (*Container, error)) error {
-	disconnect := func(c *Container, n *network.Inspect) (*Container, error) { return disconnected(c, ref, n) }
-	return l.rewire(ctx, find, ref, name, force, disconnect, rewire)
+func (l *Ledger) Disconnect(ctx context.Context, find Finder, ref, name string, force bool, apply func(old, updated *Container) (*Container, error)) error {
+	disconnect := func(c *Container, n *network.Inspect) (*Container, error) { return withoutNetwork(c, ref, n) }
+	return l.changeNetworks(ctx, find, ref, name, force, disconnect, apply)
 }
 
 // changeNetworks connects or disconnects a container. If it is running, the network must exist unless force is set.
-func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, force bool, change func(*Container, *network.Inspect) (*Container, error), rewire func(old, updated *Container) (*Container, error)) error {
+func (l *Ledger) changeNetworks(ctx context.Context, find Finder, ref, name string, force bool, change func(*Container, *network.Inspect) (*Container, error), apply func(old, updated *Container) (*Container, error)) error {
 	c, unlock, err := l.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -301,7 +301,7 @@ func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, forc
 	if err != nil {
 		return err
 	}
-	if n, err = rewire(c, n); err != nil {
+	if n, err = apply(c, n); err != nil {
 		return err
 	}
 
@@ -315,7 +315,7 @@ func (l *Ledger) rewire(ctx context.Context, find Finder, ref, name string, forc
 func (c *Container) UsesSandbox() bool { return c.HostConfig.NetworkMode.IsPrivate() }
 
 // withNetwork returns a copy of c connected to n. If the network does not exist yet, n is nil and ref is its name.
-func connected(c *Container, ref string, n *network.Inspect, s *network.EndpointSettings) (*Container, error) {
+func withNetwork(c *Container, ref string, n *network.Inspect, s *network.EndpointSettings) (*Container, error) {
 	name := ref
 	if n != nil {
 		name = n.Name
@@ -326,12 +326,12 @@ func connected(c *Container, ref string, n *network.Inspect, s *network.Endpoint
 	case name == network.NetworkHost && !mode.IsHost():
 		return nil, Errorf(errdefs.ErrInvalidArgument, "cannot connect container to host network - container must be created in host network mode")
 	case mode.IsContainer(), mode.IsHost() && name != network.NetworkHost:
-		return nil, errShared()
+		return nil, errSharedNamespace()
 	case len(c.Networks) > 0 && (name == network.NetworkNone) != (c.Networks[network.NetworkNone] != nil):
-		return nil, errPrivate()
+		return nil, errNoneNetwork()
 	}
 
-	settings, err := checked(name, n, s)
+	settings, err := sanitizeEndpoint(name, n, s)
 	if err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
@@ -359,7 +359,7 @@ func connected(c *Container, ref string, n *network.Inspect, s *network.Endpoint
 }
 
 // withoutNetwork returns a copy of c disconnected from n, or from ref if n is nil.
-func disconnected(c *Container, ref string, n *network.Inspect) (*Container, error) {
+func withoutNetwork(c *Container, ref string, n *network.Inspect) (*Container, error) {
 	name := ref
 	if n != nil {
 		name = n.Name
@@ -403,7 +403,7 @@ func (c *Container) Placed(s engine.Sandbox) *Container {
 }
 
 // endpointSettings returns the container's endpoints for `inspect` and `ps`.
-func endpoints(c *Container) map[string]*network.EndpointSettings {
+func endpointSettings(c *Container) map[string]*network.EndpointSettings {
 	all := c.Networks
 	if all == nil && !c.HostConfig.NetworkMode.IsContainer() {
 		all = map[string]*network.EndpointSettings{NetworkName(c.HostConfig.NetworkMode): {}}
@@ -508,7 +508,7 @@ func (l *Ledger) ReportNetwork(n *network.Inspect, action string) {
 }
 
 // ReportEndpoints emits disconnect and connect events for the difference between two states of a sandbox.
-func (l *Ledger) ReportEndpoints(container string, old, now engine.Sandbox) {
+func (l *Ledger) ReportEndpoints(containerID string, old, current engine.Sandbox) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -523,12 +523,12 @@ func (l *Ledger) ReportEndpoints(container string, old, now engine.Sandbox) {
 				Action: action,
 				ID:     p.NetworkID,
 				Attributes: map[string]string{
-					"container": container, "name": p.Network, "type": p.Driver,
+					"container": containerID, "name": p.Network, "type": p.Driver,
 				},
 			})
 		}
 	}
 
-	report("disconnect", old.Endpoints, &now)
-	report("connect", now.Endpoints, &old)
+	report("disconnect", old.Endpoints, &current)
+	report("connect", current.Endpoints, &old)
 }

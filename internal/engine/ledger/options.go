@@ -12,7 +12,7 @@ import (
 // CheckOptions rejects malformed or conflicting settings, as Docker does. The checks are independent of the host. c
 // is the user's config before it is merged with the image's.
 func CheckOptions(c *container.Config, h *container.HostConfig) error {
-	bad := func(format string, args ...any) error {
+	invalid := func(format string, args ...any) error {
 		return Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
 
@@ -20,44 +20,44 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 		return err
 	}
 
-	const longest = 64 // the kernel's HOST_NAME_MAX
+	const maxHostnameLen = 64 // the kernel's HOST_NAME_MAX
 	switch {
 	case h.UTSMode.IsHost() && c.Hostname != "":
-		return bad("conflicting options: hostname and the UTS mode")
+		return invalid("conflicting options: hostname and the UTS mode")
 	case h.NetworkMode.IsHost() && len(h.Links) > 0:
-		return bad("conflicting options: host type networking can't be used with links. " +
+		return invalid("conflicting options: host type networking can't be used with links. " +
 			"This would result in undefined behavior")
-	case len(c.Hostname) > longest:
-		return bad("hostname %q is too long (maximum %d bytes)", c.Hostname, longest)
+	case len(c.Hostname) > maxHostnameLen:
+		return invalid("hostname %q is too long (maximum %d bytes)", c.Hostname, maxHostnameLen)
 	case !h.IpcMode.Valid():
-		return bad("invalid IPC mode: %v", h.IpcMode)
+		return invalid("invalid IPC mode: %v", h.IpcMode)
 	case !h.PidMode.Valid():
-		return bad("invalid PID mode: %v", h.PidMode)
+		return invalid("invalid PID mode: %v", h.PidMode)
 	case !h.UTSMode.Valid():
-		return bad("invalid UTS mode: %v", h.UTSMode)
+		return invalid("invalid UTS mode: %v", h.UTSMode)
 	case !h.CgroupnsMode.Valid():
-		return bad("invalid cgroup namespace mode: %v", h.CgroupnsMode)
+		return invalid("invalid cgroup namespace mode: %v", h.CgroupnsMode)
 	case !h.UsernsMode.Valid():
-		return bad("invalid user namespace mode: %v", h.UsernsMode)
+		return invalid("invalid user namespace mode: %v", h.UsernsMode)
 	case !h.Isolation.IsValid():
-		return bad("invalid isolation (%s): %s only supports 'default'", h.Isolation, runtime.GOOS)
+		return invalid("invalid isolation (%s): %s only supports 'default'", h.Isolation, runtime.GOOS)
 	case h.IOMaximumBandwidth != 0:
-		return bad("invalid option: QoS maximum bandwidth configuration is not supported on %s", runtime.GOOS)
+		return invalid("invalid option: QoS maximum bandwidth configuration is not supported on %s", runtime.GOOS)
 	case h.IOMaximumIOps != 0:
-		return bad("invalid option: QoS maximum IOPs configuration is not supported on %s", runtime.GOOS)
+		return invalid("invalid option: QoS maximum IOPs configuration is not supported on %s", runtime.GOOS)
 	case h.CPUShares < 0:
-		return bad("invalid CPU shares (%d): value must be a positive integer", h.CPUShares)
+		return invalid("invalid CPU shares (%d): value must be a positive integer", h.CPUShares)
 	case h.OomScoreAdj < -1000 || h.OomScoreAdj > 1000:
-		return bad("Invalid value %d, range for oom score adj is [-1000, 1000]", h.OomScoreAdj)
+		return invalid("Invalid value %d, range for oom score adj is [-1000, 1000]", h.OomScoreAdj)
 	case h.ShmSize < 0:
-		return bad("SHM size can not be less than 0")
+		return invalid("SHM size can not be less than 0")
 	case len(h.StorageOpt) > 0:
-		return bad("--storage-opt is supported only for overlay over xfs with 'pquota' mount option")
+		return invalid("--storage-opt is supported only for overlay over xfs with 'pquota' mount option")
 	}
 
 	for k := range h.Annotations {
 		if k == "" {
-			return bad("invalid Annotations: the empty string is not permitted as an annotation key")
+			return invalid("invalid Annotations: the empty string is not permitted as an annotation key")
 		}
 	}
 
@@ -77,8 +77,8 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 	}
 
 	for _, x := range []struct {
-		is    bool
-		words string
+		invalid bool
+		message string
 	}{
 		{h.NetworkMode.ConnectedContainer() == "", "invalid network mode: invalid container format container:<name|id>"},
 		{c.Hostname != "", "conflicting options: hostname and the network mode"},
@@ -89,8 +89,8 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 		{len(h.PortBindings) > 0 || h.PublishAllPorts, "conflicting options: port publishing and the container type network mode"},
 		{len(c.ExposedPorts) > 0, "conflicting options: port exposing and the container type network mode"},
 	} {
-		if x.is {
-			return Errorf(errdefs.ErrInvalidArgument, "%s", x.words)
+		if x.invalid {
+			return Errorf(errdefs.ErrInvalidArgument, "%s", x.message)
 		}
 	}
 

@@ -31,7 +31,7 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 			}
 
 			var err error
-			if r.First, r.Last, err = portRange(b.HostPort); err != nil {
+			if r.First, r.Last, err = parseHostPorts(b.HostPort); err != nil {
 				return nil, err
 			}
 
@@ -53,7 +53,7 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 
 	// Allocate narrow ranges first, so that a flexible request does not take a port that another one needs.
 	slices.SortFunc(list, func(a, b engine.PortRequest) int {
-		free := func(r engine.PortRequest) int {
+		rangeWidth := func(r engine.PortRequest) int {
 			if r.First == 0 {
 				return 1 << 16
 			}
@@ -61,7 +61,7 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 			return int(r.Last - r.First)
 		}
 		return cmp.Or(
-			cmp.Compare(free(a), free(b)),
+			cmp.Compare(rangeWidth(a), rangeWidth(b)),
 			cmp.Compare(a.Port.String(), b.Port.String()),
 			a.HostIP.Compare(b.HostIP),
 			cmp.Compare(a.First, b.First),
@@ -76,13 +76,13 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 }
 
 // parseHostPorts parses a host port or range: "", "0", "8080" or "8000-8010".
-func portRange(s string) (first, last uint16, err error) {
+func parseHostPorts(s string) (first, last uint16, err error) {
 	if s == "" || s == "0" {
 		return 0, 0, nil
 	}
 
-	from, to, is := strings.Cut(s, "-")
-	if !is {
+	from, to, isRange := strings.Cut(s, "-")
+	if !isRange {
 		to = from
 	}
 
@@ -119,7 +119,7 @@ func portMap(c *Container) network.PortMap {
 }
 
 // portSummaries returns the container's ports for `ps`. It avoids portMap, which would allocate a map per container.
-func ports(c *Container) []container.PortSummary {
+func portSummaries(c *Container) []container.PortSummary {
 	list := []container.PortSummary{}
 	for _, p := range c.State.Sandbox.Ports {
 		if p.HostPort != 0 {
@@ -132,7 +132,7 @@ func ports(c *Container) []container.PortSummary {
 		}
 	}
 
-	private := func(p network.Port) {
+	addUnpublished := func(p network.Port) {
 		s := container.PortSummary{PrivatePort: p.Num(), Type: string(p.Proto())}
 		samePort := func(o container.PortSummary) bool { return o.PrivatePort == s.PrivatePort && o.Type == s.Type }
 		if !slices.ContainsFunc(list, samePort) {
@@ -141,11 +141,11 @@ func ports(c *Container) []container.PortSummary {
 	}
 
 	for p := range c.Config.ExposedPorts {
-		private(p)
+		addUnpublished(p)
 	}
 
 	for p := range c.HostConfig.PortBindings {
-		private(p)
+		addUnpublished(p)
 	}
 
 	slices.SortFunc(list, func(a, b container.PortSummary) int {

@@ -11,9 +11,9 @@ import (
 
 // Docker's restart backoff. It doubles with each restart and resets after a run of at least stableRunTime.
 const (
-	restartFirst = 100 * time.Millisecond
-	restartMost  = time.Minute
-	restartCalm  = 10 * time.Second
+	minRestartBackoff = 100 * time.Millisecond
+	maxRestartBackoff = time.Minute
+	stableRunTime     = 10 * time.Second
 )
 
 // Active reports whether the container is running or waiting to restart. The API shows both as running.
@@ -32,8 +32,8 @@ func (c *Container) Started(now time.Time, byPolicy bool) State {
 		s.Restarts, s.Backoff = c.State.Restarts, c.State.Backoff
 	}
 
-	if k := health.Of(c.Config); k != nil {
-		s.Health = k.Begin(c.State.Health)
+	if check := health.Of(c.Config); check != nil {
+		s.Health = check.Begin(c.State.Health)
 	}
 
 	return s
@@ -42,28 +42,28 @@ func (c *Container) Started(now time.Time, byPolicy bool) State {
 // Ended returns a copy of c after its process has exited. If the restart policy applies, the state is "restarting"
 // and State.Backoff holds the delay.
 func Ended(c *Container, code int, at time.Time, oom bool) *Container {
-	n := *c
-	n.State.Status = container.StateExited
-	n.State.Pid = 0
-	n.State.Sandbox = engine.Sandbox{}
-	n.State.ExitCode = code
-	n.State.FinishedAt = at
-	n.State.OOMKilled = oom
-	if c.State.Stopped || !c.policyWants(code) {
-		return &n
+	updated := *c
+	updated.State.Status = container.StateExited
+	updated.State.Pid = 0
+	updated.State.Sandbox = engine.Sandbox{}
+	updated.State.ExitCode = code
+	updated.State.FinishedAt = at
+	updated.State.OOMKilled = oom
+	if c.State.Stopped || !c.shouldRestart(code) {
+		return &updated
 	}
 
-	if n.State.Backoff = min(2*c.State.Backoff, restartMost); c.State.Backoff == 0 || at.Sub(c.State.StartedAt) >= restartCalm {
-		n.State.Backoff = restartFirst
+	if updated.State.Backoff = min(2*c.State.Backoff, maxRestartBackoff); c.State.Backoff == 0 || at.Sub(c.State.StartedAt) >= stableRunTime {
+		updated.State.Backoff = minRestartBackoff
 	}
 
-	n.State.Status = container.StateRestarting
-	n.State.Restarts++
-	return &n
+	updated.State.Status = container.StateRestarting
+	updated.State.Restarts++
+	return &updated
 }
 
 // shouldRestart reports whether the restart policy applies to an exit with this code that no user caused.
-func (c *Container) policyWants(code int) bool {
+func (c *Container) shouldRestart(code int) bool {
 	switch p := c.HostConfig.RestartPolicy; {
 	case p.IsAlways(), p.IsUnlessStopped():
 		return true
@@ -76,12 +76,12 @@ func (c *Container) policyWants(code int) bool {
 // Halted returns a copy of c marked as stopped by a user. That cancels a pending restart and prevents another after
 // the current run.
 func Halted(c *Container) *Container {
-	n := *c
-	n.State.Stopped = true
-	if n.State.Status == container.StateRestarting {
-		n.State.Status = container.StateExited
+	updated := *c
+	updated.State.Stopped = true
+	if updated.State.Status == container.StateRestarting {
+		updated.State.Status = container.StateExited
 	}
-	return &n
+	return &updated
 }
 
 // StartsWithDaemon reports whether an exited container should start when the daemon does. As in Docker, the "always"

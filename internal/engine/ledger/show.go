@@ -29,7 +29,7 @@ func (c *Container) LogPath() string {
 }
 
 // inspectLogPath returns the log path for `inspect`. As in Docker, only the json-file driver reports one.
-func (c *Container) shownLogPath() string {
+func (c *Container) inspectLogPath() string {
 	if t := c.HostConfig.LogConfig.Type; t != "" && t != "json-file" {
 		return ""
 	}
@@ -37,8 +37,8 @@ func (c *Container) shownLogPath() string {
 }
 
 // cachedSummary holds the `ps` summary of one record, without the time-dependent status text.
-type shown struct {
-	of      *Container
+type cachedSummary struct {
+	record  *Container
 	summary container.Summary
 }
 
@@ -55,29 +55,29 @@ func (l *Ledger) summaries(all []*Container) []container.Summary {
 			e = &entry{}
 		}
 
-		if e.shown.of != c { // records are immutable, so any change yields a new pointer
-			e.shown = shown{c, summary(c)}
+		if e.cached.record != c { // records are immutable, so any change yields a new pointer
+			e.cached = cachedSummary{c, buildSummary(c)}
 		}
 
-		list[i] = e.shown.summary
+		list[i] = e.cached.summary
 		list[i].Status = statusText(&c.State, now)
 	}
 
 	return list
 }
 
-func summary(c *Container) container.Summary {
+func buildSummary(c *Container) container.Summary {
 	s := container.Summary{
 		ID:              c.ID,
 		Names:           []string{"/" + c.Name},
 		Image:           c.Config.Image,
 		ImageID:         c.ImageID,
-		Command:         command(c.Argv()),
+		Command:         formatCommand(c.Argv()),
 		Created:         c.Created.Unix(),
-		Ports:           ports(c),
+		Ports:           portSummaries(c),
 		Labels:          c.Config.Labels,
 		State:           c.State.Status,
-		NetworkSettings: &container.NetworkSettingsSummary{Networks: endpoints(c)},
+		NetworkSettings: &container.NetworkSettingsSummary{Networks: endpointSettings(c)},
 		Mounts:          c.Mounts,
 		Health:          healthSummary(c),
 	}
@@ -95,7 +95,7 @@ func summary(c *Container) container.Summary {
 }
 
 // inspectResponse converts a record to an `inspect` response.
-func Inspect(c *Container) *container.InspectResponse {
+func inspectResponse(c *Container) *container.InspectResponse {
 	argv := c.Argv()
 	path, args := "", []string{}
 	if len(argv) > 0 {
@@ -123,12 +123,12 @@ func Inspect(c *Container) *container.InspectResponse {
 			Error:      c.State.Error,
 			StartedAt:  c.State.StartedAt.UTC().Format(time.RFC3339Nano),
 			FinishedAt: c.State.FinishedAt.UTC().Format(time.RFC3339Nano),
-			Health:     healthShown(c),
+			Health:     inspectHealth(c),
 		},
 		Image:                   c.ImageID,
 		RestartCount:            c.State.Restarts,
 		Name:                    "/" + c.Name,
-		LogPath:                 c.shownLogPath(),
+		LogPath:                 c.inspectLogPath(),
 		Platform:                "linux",
 		HostConfig:              c.HostConfig,
 		Storage:                 &storage.Storage{},
@@ -138,13 +138,13 @@ func Inspect(c *Container) *container.InspectResponse {
 		NetworkSettings: &container.NetworkSettings{
 			SandboxKey: c.State.Sandbox.NetNS,
 			Ports:      portMap(c),
-			Networks:   endpoints(c),
+			Networks:   endpointSettings(c),
 		},
 	}
 }
 
 // formatCommand joins a command line for `ps`, quoting arguments that contain whitespace.
-func command(argv []string) string {
+func formatCommand(argv []string) string {
 	var b strings.Builder
 	for i, a := range argv {
 		switch {

@@ -14,11 +14,11 @@ import (
 )
 
 // defaultGracePeriod is Docker's default delay between the stop signal and SIGKILL.
-const defaultGrace = 10 * time.Second
+const defaultGracePeriod = 10 * time.Second
 
 // stopSettings returns the stop signal and grace period, from o, c's config or Docker's defaults, in that order. A
 // negative grace period is unlimited.
-func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duration, error) {
+func stopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duration, error) {
 	name := o.Signal
 	if name == "" {
 		name = c.Config.StopSignal
@@ -28,7 +28,7 @@ func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 		name = "SIGTERM"
 	}
 
-	grace := defaultGrace
+	grace := defaultGracePeriod
 	if c.Config.StopTimeout != nil {
 		grace = time.Duration(*c.Config.StopTimeout) * time.Second
 	}
@@ -43,7 +43,7 @@ func StopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 
 // Ends reports whether s counts as a request to stop c: it is SIGKILL or c's stop signal.
 func Ends(c *Container, s unix.Signal) bool {
-	stop, _, err := StopSettings(c, engine.StopOptions{})
+	stop, _, err := stopSettings(c, engine.StopOptions{})
 	return s == unix.SIGKILL || err == nil && s == stop
 }
 
