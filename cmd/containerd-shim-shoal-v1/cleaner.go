@@ -13,11 +13,11 @@ import (
 	"github.com/containerd/containerd/v2/pkg/shim"
 )
 
-// cleaner is the shim manager with a short way for `delete`. containerd calls that after every container, also when
-// all went well and there is nothing left to clean; then it need not run runc once more.
+// fastStopManager is containerd's shim manager with a fast path for `delete`. containerd calls that after every
+// container, and after a clean exit there is no need to run runc again.
 type cleaner struct{ shim.Shim }
 
-// Stop cleans up what a shim left, as the manager does, unless runc knows no such container any more.
+// Stop cleans up after a shim. It skips the full cleanup if runc has already deleted the container.
 func (c cleaner) Stop(ctx context.Context, id string) (shim.StopStatus, error) {
 	defer removeSocket(id)
 	if st, ok := cleanAlready(ctx, id); ok {
@@ -26,7 +26,7 @@ func (c cleaner) Stop(ctx context.Context, id string) (shim.StopStatus, error) {
 	return c.Shim.Stop(ctx, id)
 }
 
-// removeSocket removes the socket of a container's shim, which one that was killed leaves.
+// removeSocket removes the socket that a killed shim leaves behind.
 func removeSocket(id string) {
 	cwd, err := os.Getwd()
 	if err != nil {
@@ -41,9 +41,10 @@ func removeSocket(id string) {
 		return
 	}
 
-	_ = shim.RemoveSocket(at.Address) // it is gone if all went well
+	_ = shim.RemoveSocket(at.Address) // already gone after a clean exit
 }
 
+// tryFastStop unmounts the rootfs and returns the recorded exit, provided that runc has deleted the container.
 func cleanAlready(ctx context.Context, id string) (st shim.StopStatus, ok bool) {
 	cwd, err := os.Getwd()
 	if err != nil {
@@ -66,7 +67,7 @@ func cleanAlready(ctx context.Context, id string) (st shim.StopStatus, ok bool) 
 
 	e, err := runc.ReadExitStatus(bundle)
 	if err != nil {
-		return st, false // it never ran, or was killed with its shim: the long way
+		return st, false // it never ran, or was killed with its shim
 	}
 	if err := mount.UnmountRecursive(filepath.Join(bundle, "rootfs"), 0); err != nil {
 		return st, false

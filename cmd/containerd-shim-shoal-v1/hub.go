@@ -17,20 +17,20 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-// hub offers a container's streams to whoever connects to its socket: the daemon, once for each attached client. With
-// nobody there, nothing waits.
+// attachServer serves a container's streams on a Unix socket. The daemon connects once per attached client. Without
+// clients, output never blocks.
 type hub struct {
-	l          *net.UnixListener // nil: nothing is offered
-	stdin      *os.File          // nil: none
+	l          *net.UnixListener // nil if attaching is disabled
+	stdin      *os.File          // nil if the container has no input
 	closeStdin func()            // closes the runtime's own end
 
 	mu        sync.Mutex
 	listeners map[*listener]struct{}
-	rushed    bool           // the container has ended: it waits for nobody
+	rushed    bool           // the container has exited, so slow clients no longer block output
 	over      bool           // all output was sent
-	written   sync.WaitGroup // listeners' writers
+	written   sync.WaitGroup // one writeLoop per client
 
-	input sync.Mutex // one frame at a time goes into stdin
+	input sync.Mutex // serializes writes to stdin
 }
 
 type listener struct {
@@ -38,7 +38,7 @@ type listener struct {
 	queue *shimdata.Queue
 }
 
-// offer opens the socket, and a FIFO for input if the container is to have one.
+// startAttachServer opens the attach socket and, if the container takes input, a FIFO for it.
 func (c *kept) offer(r *taskapi.CreateTaskRequest, closeStdin func()) (*hub, error) {
 	h := &hub{closeStdin: closeStdin, listeners: map[*listener]struct{}{}}
 	if c.target.Stdin {
@@ -47,7 +47,7 @@ func (c *kept) offer(r *taskapi.CreateTaskRequest, closeStdin func()) (*hub, err
 			return nil, err
 		}
 
-		// For reading, too: so it opens before the runtime has its end.
+		// O_RDWR lets the open succeed before the runtime has opened the read end.
 		f, err := os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
 		if err != nil {
 			return nil, err
@@ -77,7 +77,7 @@ func (h *hub) accept() {
 	for {
 		conn, err := h.l.AcceptUnix()
 		if err != nil {
-			return // the container has ended
+			return // the server was closed
 		}
 
 		l := &listener{conn: conn, queue: shimdata.NewQueue()}
@@ -100,7 +100,7 @@ func (h *hub) accept() {
 	}
 }
 
-// write sends a listener its frames until it leaves or the container has ended.
+// writeLoop sends frames to a client until it disconnects or the container exits.
 func (h *hub) write(l *listener) {
 	defer func() {
 		l.queue.Drop()
@@ -112,7 +112,7 @@ func (h *hub) write(l *listener) {
 	for {
 		b, more := l.queue.Pop()
 		if !more {
-			_, _ = l.conn.Write(shimdata.AppendFrame(nil, shimdata.FrameEnd, nil)) // or it has left
+			_, _ = l.conn.Write(shimdata.AppendFrame(nil, shimdata.FrameEnd, nil)) // the client may be gone
 			return
 		}
 
@@ -122,7 +122,7 @@ func (h *hub) write(l *listener) {
 	}
 }
 
-// read takes a listener's input until it leaves.
+// readLoop forwards a client's input until it disconnects.
 func (h *hub) read(l *listener) {
 	defer func() {
 		l.queue.Drop()
@@ -159,10 +159,10 @@ func (h *hub) closeInput() error {
 	if h.stdin == nil {
 		return nil
 	}
-	return h.stdin.Close() // the second time it fails, and matters not
+	return h.stdin.Close() // a second close fails harmlessly
 }
 
-// send gives all listeners a part of a stream. It waits for those that are far behind.
+// broadcast queues output for all clients. It blocks on clients that are far behind.
 func (h *hub) send(kind byte, data []byte) {
 	h.mu.Lock()
 	if len(h.listeners) == 0 {
@@ -178,11 +178,11 @@ func (h *hub) send(kind byte, data []byte) {
 
 	b := shimdata.AppendFrame(nil, kind, data)
 	for _, l := range to {
-		l.queue.Push(b) // unless it has left
+		l.queue.Push(b) // dropped if the client is gone
 	}
 }
 
-// rush lets the container wait for nobody any more: it has ended, and its last output must come through.
+// disableBackpressure stops slow clients from blocking the final output of an exited container.
 func (h *hub) rush() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -192,10 +192,10 @@ func (h *hub) rush() {
 	}
 }
 
-// end is called when all output was sent. It returns when the listeners have got it, or after the time given.
+// shutdown closes the server after the last broadcast. It waits up to timeout for clients to receive their output.
 func (h *hub) end(patience time.Duration) {
 	if h.l != nil {
-		h.l.Close() // and removes the socket
+		h.l.Close() // also removes the socket
 	}
 
 	h.mu.Lock()
@@ -210,7 +210,7 @@ func (h *hub) end(patience time.Duration) {
 	_ = h.closeInput()
 }
 
-// tap passes on what it reads from a stream to the hub as well.
+// broadcastReader broadcasts everything that is read through it.
 type tap struct {
 	r    io.Reader
 	h    *hub
@@ -225,7 +225,7 @@ func (t tap) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// copy writes a stream to the log and to those who listen until it ends.
+// copyOutput copies a stream to the log and to attached clients until EOF.
 func (c *kept) copy(stream string, r io.Reader) error {
 	from := tap{r: r, h: c.hub, kind: shimdata.FrameStdout}
 	if stream == "stderr" {
@@ -240,7 +240,7 @@ func (c *kept) copy(stream string, r io.Reader) error {
 	return c.log.Copy(stream, from)
 }
 
-// closeStdin closes the runtime's end of a container's input, so that the container sees the end.
+// closeStdin closes the runtime's end of a container's input, so that the container reads EOF.
 func (k *keeper) closeStdin(id string) {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
 	defer cancel()

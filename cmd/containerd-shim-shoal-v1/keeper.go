@@ -24,11 +24,11 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-// drainTime is how long Delete waits for the last output of a container whose processes are gone. A process that
-// escaped (--pid=host) may hold the pipes open for ever.
+// drainTimeout is how long Delete waits for an exited container's remaining output. A process that outlives the
+// container (--pid=host) may hold the pipes open forever.
 const drainTime = 10 * time.Second
 
-// keeper is containerd's task service with the stdout URL of package shimdata understood.
+// taskService extends containerd's task service to handle the stdout URLs of package shimdata.
 type keeper struct {
 	taskapi.TTRPCTaskService
 
@@ -36,23 +36,23 @@ type keeper struct {
 	kept map[string]*kept // by container ID
 }
 
-// kept is what the shim holds for a container of ours.
+// containerState holds the shim's resources for one container.
 type kept struct {
 	target shimdata.Target
 	drain  sync.WaitGroup
-	log    *shimdata.LogWriter // nil: the output is thrown away
+	log    *shimdata.LogWriter // nil if output is not logged
 	hub    *hub
-	pidfd  int       // of the first process, or -1
+	pidfd  int       // of the main process, or -1
 	oom    *oomWatch // nil until the container is created
 }
 
-// RegisterTTRPC makes shim.RunShim serve the keeper.
+// RegisterTTRPC makes shim.RunShim serve this service rather than the embedded one.
 func (k *keeper) RegisterTTRPC(s *ttrpc.Server) error {
 	taskapi.RegisterTTRPCTaskService(s, k)
 	return nil
 }
 
-// Create replaces our stdout URL by FIFOs that this process reads.
+// Create replaces a shimdata stdout URL with FIFOs that this process reads, then creates the task.
 func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*taskapi.CreateTaskResponse, error) {
 	target, ours, err := shimdata.ParseTarget(r.Stdout)
 	if err != nil {
@@ -73,7 +73,7 @@ func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*tas
 		return nil, errgrpc.ToGRPC(fmt.Errorf("log of container %s: %w", r.ID, err))
 	}
 
-	// The exit of a process that ends at once is recorded under its ID, so it must be known before the process runs.
+	// Register the container first, so that an immediate exit can be recorded.
 	k.mu.Lock()
 	k.kept[r.ID] = c
 	k.mu.Unlock()
@@ -96,7 +96,7 @@ func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*tas
 	return resp, nil
 }
 
-// Kill signals the first process itself: a pidfd cannot hit a stranger, and it spares a run of runc.
+// Kill signals the main process through its pidfd, which is immune to PID reuse and saves running runc.
 func (k *keeper) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty, error) {
 	if r.ExecID == "" && !r.All {
 		k.mu.Lock()
@@ -120,11 +120,10 @@ func (k *keeper) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty
 	return k.TTRPCTaskService.Kill(ctx, r)
 }
 
-// Delete returns only when all that the container wrote is in its log.
+// Delete deletes the task and waits until all its output is in the log.
 func (k *keeper) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi.DeleteResponse, error) {
 	if r.ExecID == "" {
-		// Whoever listens may be slow. The runtime waits for the last output, and in the end throws away what nobody took
-		// from it: so it is taken.
+		// The runtime discards output that is not read in time, so slow clients must not hold up reading.
 		k.mu.Lock()
 		if c := k.kept[r.ID]; c != nil {
 			c.hub.rush()
@@ -140,7 +139,7 @@ func (k *keeper) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi
 	return resp, err
 }
 
-// forget waits for the container's output and lets go of what was held for it.
+// removeContainer waits for a container's output to drain and releases its resources.
 func (k *keeper) forget(id string) {
 	k.mu.Lock()
 	c := k.kept[id]
@@ -161,7 +160,7 @@ func (k *keeper) forget(id string) {
 	c.release()
 }
 
-// release lets go of the log, the listeners, which get what they have not got yet, and the process.
+// release closes the log, flushes and disconnects attached clients, and closes the pidfd.
 func (c *kept) release() {
 	if c.log != nil {
 		c.log.Close()
@@ -172,8 +171,8 @@ func (c *kept) release() {
 	}
 }
 
-// open makes a FIFO a stream, puts its path into r and starts to read it. The returned files keep the FIFOs open for
-// writing until the runtime has opened them, lest the readers see an end.
+// openOutput creates a FIFO for each output stream, stores its path in r and starts reading it. The caller must keep
+// the returned write ends open until the runtime has opened its own, or the readers would see EOF.
 func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.File, err error) {
 	if c.target.Log != "" {
 		if c.log, err = shimdata.OpenLog(c.target); err != nil {
@@ -232,7 +231,7 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 	return writers, nil
 }
 
-// recorder writes an exit down before it is published.
+// exitRecorder writes a container's exit to disk before publishing it.
 type recorder struct {
 	shim.Publisher
 	k *keeper

@@ -1,9 +1,9 @@
-// Command containerd-shim-shoal-v1 keeps one container: it is runc's parent, writes the container's log and how it
-// ended to files, and tells containerd about both. It outlives shoald, which is why it is a process of its own, and
-// it is small because its start is paid with every container.
+// Command containerd-shim-shoal-v1 supervises one container. It is runc's parent, writes the container's log and exit
+// status to files, and reports to containerd. It is a separate process so that it outlives shoald, and it is small
+// because every container start pays for it.
 //
-// It is containerd's runc shim with two things added: a log writer inside it (no process a container for logs) and
-// an exit record that is on disk before anybody is told. It decides nothing about containers.
+// It is containerd's runc shim with two additions: a built-in log writer, which saves a logging process per
+// container, and an exit record that reaches the disk before the exit is published. It contains no policy.
 package main
 
 import (
@@ -45,7 +45,7 @@ func main() {
 // registerTaskService registers the shim's one plugin. SIGCHLD goes to sigchld once the plugin has started; the
 // short-lived "start" and "delete" calls start no plugin and wait for their children themselves.
 func registerTaskService(sigchld chan<- os.Signal) {
-	// shim.RunShim starts whatever the packages linked in registered in their init; ours is the only plugin wanted.
+	// shim.RunShim starts every plugin that an imported package has registered, so drop those.
 	registry.Reset()
 	registry.Register(&plugin.Registration{
 		Type:     plugins.TTRPCPlugin,

@@ -12,19 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// oomWatch knows whether the kernel has killed processes of a container's cgroup for want of memory. systemd removes a cgroup
-// as soon as its last process has ended, which may be before anybody has read what was counted.
+// oomWatch tracks OOM kills in a container's cgroup. Reading the counter at exit is not enough, because systemd
+// removes a cgroup as soon as its last process exits.
 type oomWatch struct {
-	path   string   // the kernel's counter, or ""
-	events *os.File // tells of its changes; nil with cgroup v1, which notifies nobody of this file
+	path   string   // file with the kernel's counter, or ""
+	events *os.File // inotify on path; nil on cgroup v1, which sends no events for it
 
 	mu     sync.Mutex
-	seen   int64 // the count when it was last read
-	gone   bool  // the counter is
-	missed bool  // its last change could not be read any more
+	seen   int64
+	gone   bool // the counter file was removed
+	missed bool // it was removed before its last change could be read
 }
 
-// watchOOM follows a counter until its file is gone.
+// watchOOM watches the counter file at path until it is removed.
 func watchOOM(path string) *oomWatch {
 	w := &oomWatch{path: path}
 	if filepath.Base(path) != eventsV2 {
@@ -49,16 +49,16 @@ func watchOOM(path string) *oomWatch {
 	w.events = f
 	go func() {
 		defer f.Close()
-		_ = conn.Read(w.look) // it fails where there is nothing to wait for any more
+		_ = conn.Read(w.look) // fails only if there is nothing left to wait for
 	}()
 	return w
 }
 
-// look takes in what has happened so far, and says whether the counter is gone.
+// drainEvents processes pending inotify events and reports whether the counter file is gone.
 func (w *oomWatch) look(fd uintptr) (gone bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	events := make([]byte, 16*unix.SizeofInotifyEvent) // those of a file have no name
+	events := make([]byte, 16*unix.SizeofInotifyEvent) // events for a watched file carry no name
 	for {
 		n, err := unix.Read(int(fd), events)
 		if err != nil || n <= 0 {
@@ -78,8 +78,8 @@ func (w *oomWatch) look(fd uintptr) (gone bool) {
 	}
 }
 
-// killed says it of a container that has ended with this code. Where the last change of its counter was missed, a first process
-// that was killed tells which one that was.
+// oomKilled reports whether a container that exited with code had an OOM kill. If the file's last change was missed,
+// an exit by SIGKILL counts as one.
 func (w *oomWatch) killed(code int) bool {
 	if w == nil {
 		return false
@@ -88,7 +88,7 @@ func (w *oomWatch) killed(code int) bool {
 	n, _ := readOOM(w.path)
 	if w.events != nil {
 		if conn, err := w.events.SyscallConn(); err == nil {
-			_ = conn.Control(func(fd uintptr) { w.look(fd) }) // it fails once all is known
+			_ = conn.Control(func(fd uintptr) { w.look(fd) }) // fails once the watch has finished
 		}
 	}
 
@@ -97,11 +97,11 @@ func (w *oomWatch) killed(code int) bool {
 	return max(n, w.seen) > 0 || w.missed && code == 128+int(unix.SIGKILL)
 }
 
-// eventsV2 is the name of cgroup v2's counter.
+// memoryEventsFile holds the OOM kill counter on cgroup v2.
 const eventsV2 = "memory.events"
 
-// oomCounter is the file in which the kernel counts its kills for want of memory in pid's cgroup: memory.oom_control
-// of cgroup v1, memory.events of v2. The count is read at the end because the event may come after the exit.
+// oomCounterPath returns the file that counts OOM kills in pid's cgroup: memory.oom_control on cgroup v1,
+// memory.events on v2. The shim relies on the counter because the OOM event may arrive after the exit.
 func oomCounter(pid int) string {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
 	if err != nil {
@@ -123,7 +123,7 @@ func oomCounter(pid int) string {
 	return unified
 }
 
-// readOOM reads the line "oom_kill N" that both kinds of file have. It is not ok if there is no such file any more.
+// readOOMKills parses the "oom_kill N" line, which both files have. ok is false if the file is gone.
 func readOOM(path string) (n int64, ok bool) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// TestOOMKillIsKnownAfterTheCgroup: systemd may remove the cgroup before the shim gets to read what the kernel counted.
+// systemd may remove the cgroup before the shim reads its OOM kill counter.
 func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 	for name, test := range map[string]struct {
-		counts []string // one after the other, at once
+		counts []string // written in quick succession
 		code   int
 		want   bool
 	}{
@@ -35,7 +35,7 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			for range 2 { // also when all was taken in
+			for range 2 { // the result must not change once the events are drained
 				if got := w.killed(test.code); got != test.want {
 					t.Errorf("killed for want of memory: %t", got)
 				}

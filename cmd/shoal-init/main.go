@@ -1,13 +1,12 @@
-// Command shoal-init is the first process of a container that was asked for one (--init). It is mounted where Docker
-// has its own, at /sbin/docker-init, and called in the same way: docker-init -- COMMAND [ARG…].
+// Command shoal-init is PID 1 in containers started with --init. Like Docker's init, it is mounted at
+// /sbin/docker-init and invoked as docker-init -- COMMAND [ARG...].
 //
-// It runs the command in a process group of its own, and in the foreground if there is a terminal; it passes on the
-// signals that it gets, reaps processes that lost their parents, and ends as the command ended: with its exit code, or
-// 128 and the number of the signal. It decides nothing else and opens no file. It is a binary of its own, with as
-// little in it as can be, because it stays in memory with every container that has it.
+// It runs the command in its own process group, in the foreground if there is a terminal. It forwards signals, reaps
+// orphans, and exits with the command's exit code, or 128 plus the signal number. It opens no files. It is a
+// separate, minimal binary because it stays in memory in every container that uses it.
 //
-// Three signals are not passed on although they could be: SIGURG, which Go's runtime sends to itself, and 32 to 34,
-// which C libraries keep for themselves and Go does not tell of.
+// It does not forward SIGURG, which the Go runtime sends to itself, or signals 32 to 34, which C libraries reserve
+// and Go does not deliver.
 package main
 
 import (
@@ -21,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/children"
 )
 
-// foreground is the first argument of the second one of us, which a terminal needs; see inForeground.
+// foregroundFlag marks the re-executed child that takes over the terminal; see execInForeground.
 const foreground = "--foreground"
 
 func main() {
@@ -32,11 +31,11 @@ func main() {
 		inForeground(argv[1], argv[2:])
 	}
 
-	// First of all, lest a signal finds only Go's runtime, and before the command runs, lest one is missed.
+	// Subscribe first, so that no signal gets the Go runtime's default handling and the command's exit is not missed.
 	told, ended := make(chan os.Signal, 128), make(chan os.Signal, 1)
 	signal.Notify(told, forwarded()...)
 	signal.Notify(ended, syscall.SIGCHLD)
-	runtime.GOMAXPROCS(1) // each thread counts for the container's limit of processes
+	runtime.GOMAXPROCS(1) // threads count against the container's PID limit
 	if len(argv) > 0 && argv[0] == "--" {
 		argv = argv[1:]
 	}
@@ -54,7 +53,7 @@ func main() {
 	for {
 		select {
 		case s := <-told:
-			_ = syscall.Kill(pid, s.(syscall.Signal)) // it may have ended, which is told next
+			_ = syscall.Kill(pid, s.(syscall.Signal)) // if the command has exited, SIGCHLD follows
 		case <-ended:
 			children.Reap(func(child, exitCode int) {
 				if child == pid {
@@ -65,8 +64,8 @@ func main() {
 	}
 }
 
-// forwarded are the signals that are passed on: all but those that cannot be caught, that mean a fault of our own, or
-// that a terminal sends to who is in the background.
+// forwardedSignals returns all signals except those that cannot be caught, concern this process itself, or are sent
+// by a terminal to background processes.
 func forwarded() []os.Signal {
 	own := func(s syscall.Signal) bool {
 		switch s {
@@ -88,7 +87,7 @@ func forwarded() []os.Signal {
 	return list
 }
 
-// start runs the command and returns its process ID.
+// startCommand starts the command and returns its PID.
 func start(path string, argv []string) int {
 	attr := &syscall.ProcAttr{
 		Env:   syscall.Environ(),
@@ -109,17 +108,17 @@ func start(path string, argv []string) int {
 	return pid
 }
 
-// inForeground takes the terminal for our process group and becomes the command. A process of Go cannot do that between
-// fork and exec, and from the parent it would come too late for a command that reads at once.
+// execInForeground makes this process group the terminal's foreground group and execs the command. Go cannot run this
+// between fork and exec, and doing it from the parent would race with a command that reads immediately.
 func inForeground(path string, argv []string) {
-	signal.Ignore(syscall.SIGTTOU) // whoever takes the terminal from the background would be stopped
+	signal.Ignore(syscall.SIGTTOU) // or the ioctl would stop this background process
 	group := int32(syscall.Getpid())
 	_, _, _ = syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCSPGRP, uintptr(unsafe.Pointer(&group)))
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU) // for the command it is as it was: exec resets handlers
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU) // exec resets a handler, but would keep SIG_IGN
 	failed(path, syscall.Exec(path, argv, syscall.Environ()).(syscall.Errno))
 }
 
-// find looks a command up as execvp(3) does.
+// lookPath searches for a command as execvp(3) does.
 func find(name string) (string, syscall.Errno) {
 	if strings.Contains(name, "/") {
 		return name, 0
@@ -153,7 +152,7 @@ func find(name string) (string, syscall.Errno) {
 	return "", err
 }
 
-// failed ends with a shell's exit code for a command that does not run.
+// exitExecFailed exits with the code that a shell uses for a command it cannot run.
 func failed(name string, err syscall.Errno) {
 	code := 126
 	if err == syscall.ENOENT {

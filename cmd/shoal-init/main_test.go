@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestMain is the program itself when a test runs it.
+// TestMain acts as shoal-init when a test re-executes the test binary.
 func TestMain(m *testing.M) {
 	if os.Getenv("SHOAL_INIT_TEST") != "" {
 		main()
@@ -35,9 +35,9 @@ func TestEndsAsTheCommand(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		argv []string
-		path string // "" is ours
+		path string // PATH; inherited if empty
 		code int
-		out  string // the end of what it says
+		out  string // expected suffix of the output
 	}{
 		{"well", []string{"--", "sh", "-c", "echo a $1", "x", "b c"}, "", 0, "a b c\n"},
 		{"badly", []string{"--", "sh", "-c", "exit 7"}, "", 7, ""},

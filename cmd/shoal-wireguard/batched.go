@@ -10,15 +10,15 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// batched reads as many packets from the interface as there are. The library reads one at a time, which is a large one of
-// TCP that it cuts up; of the swarm's networks come tunnels' packets, which are small ones already, and each would go its own
-// way through queues, locks and system calls.
+// batchedTUN reads all queued packets in one call. wireguard-go reads one packet at a time and batches only by
+// splitting large TCP segments. Overlay traffic consists of small VXLAN packets, each of which would otherwise pass
+// through its queues, locks and system calls alone.
 type batched struct {
 	tun.Device
 	raw syscall.RawConn
 }
 
-// headerLen is the length of what the kernel puts before each packet, struct virtio_net_hdr.
+// virtioHeaderLen is the size of struct virtio_net_hdr, which the kernel prepends to each packet.
 const headerLen = 10
 
 func batch(link tun.Device) (tun.Device, error) {
@@ -27,7 +27,7 @@ func batch(link tun.Device) (tun.Device, error) {
 		return nil, err
 	}
 
-	// Without offloads the kernel gives packets that are cut up and have their checksums, so that the header says nothing.
+	// With offloads disabled, packets arrive segmented and checksummed, so the header can be ignored.
 	if e := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, 0) }); e != nil || err != nil {
 		return nil, fmt.Errorf("switch offloads off: %w", errors.Join(e, err))
 	}
@@ -35,7 +35,7 @@ func batch(link tun.Device) (tun.Device, error) {
 	return &batched{link, raw}, nil
 }
 
-// Read implements tun.Device. It waits for one packet and takes those that are there with it.
+// Read implements tun.Device. It waits for one packet and returns it with any others that are queued.
 func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error) {
 	closed := b.raw.Read(func(fd uintptr) bool {
 		for n < len(bufs) {
@@ -53,7 +53,7 @@ func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error
 		return true
 	})
 	switch {
-	case n > 0: // an error comes again
+	case n > 0: // any error will recur on the next call
 		return n, nil
 	case closed != nil, errors.Is(err, unix.EBADFD):
 		return 0, os.ErrClosed

@@ -1,8 +1,9 @@
-// Command shoal-wireguard is WireGuard in user space, for hosts whose kernel has none: an interface in a network namespace
-// whose packets leave, encrypted, by the namespace that the process is in. shoald starts it while the host has a task on an
-// encrypted network, and tells it keys and nodes over its socket, in WireGuard's own configuration protocol.
+// Command shoal-wireguard runs WireGuard in user space, for kernels without it. It creates an interface in a given
+// network namespace and sends the encrypted packets from its own. shoald runs it while the host has a task on an
+// encrypted network, and configures keys and peers over its socket with WireGuard's configuration protocol.
 //
-// It is a process of its own so that the network goes on while shoald restarts. It ends when its interface is removed.
+// It is a separate process so that traffic keeps flowing while shoald restarts. It exits when its interface is
+// removed.
 package main
 
 import (
@@ -22,7 +23,7 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// memoryLimit is from where on the garbage collector works harder, in bytes. Packets wait in buffers of 64 KB each.
+// memoryLimit is the Go runtime's soft memory limit, in bytes. Each queued packet takes a 64 KB buffer.
 const memoryLimit = 64 << 20
 
 func main() {
@@ -43,7 +44,7 @@ func run(args []string) error {
 		return err
 	}
 
-	// It would log every packet that cannot be sent while a link is down, into a file that nobody empties.
+	// Disable logging: while a link is down, every dropped packet would add a line to a file that is never rotated.
 	dev := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
 	defer dev.Close()
 	control, err := listen(args[2])
@@ -76,7 +77,7 @@ func run(args []string) error {
 	return nil
 }
 
-// open makes the interface in the namespace at the path.
+// openDevice creates the interface in the network namespace at the given path.
 func open(namespace, name string) (tun.Device, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -109,7 +110,7 @@ func open(namespace, name string) (tun.Device, error) {
 	return batch(link)
 }
 
-// tunnel makes a TUN interface where the thread is.
+// createTUN creates a TUN interface in the calling thread's network namespace.
 func tunnel(name string) (int, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -129,7 +130,7 @@ func tunnel(name string) (int, error) {
 	return fd, nil
 }
 
-// listen makes the socket, which the host's root alone may use: it tells the private key.
+// listenControl creates the control socket. Only root may use it, because it exposes the private key.
 func listen(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err

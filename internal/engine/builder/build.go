@@ -103,13 +103,13 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 	return result.ExporterResponse[exptypes.ExporterImageDigestKey], nil
 }
 
-// buildError keeps the class of an error that came from BuildKit, and leaves its own words for it out.
+// buildError strips BuildKit's prefix from err and classifies it as Unknown.
 func buildError(err error) error {
 	text := strings.TrimPrefix(err.Error(), "failed to solve: ")
 	return ledger.Errorf(errdefs.ErrUnknown, "%s", text)
 }
 
-// frontendAttrs says it in BuildKit's words; see its frontend/dockerfile.
+// frontendAttrs translates build options to the attributes of BuildKit's frontend/dockerfile.
 func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 	a := map[string]string{"image-resolve-mode": "local"}
 	if o.Pull {
@@ -184,7 +184,7 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 	return a, nil
 }
 
-// credentials answers BuildKit's questions from those of the request.
+// newAuthProvider serves BuildKit the registry credentials from the build request.
 func credentials(o *engine.BuildOptions) authprovider.AuthConfigProvider {
 	return func(_ context.Context, host string, _ []string, _ authprovider.ExpireCachedAuthCheck) (types.AuthConfig, error) {
 		if host == authprovider.DockerHubRegistryHost {

@@ -1,8 +1,8 @@
-// Package builder builds images with BuildKit, in this process.
+// Package builder builds images with an in-process BuildKit.
 //
-// It decides how BuildKit is put together: it works on the engine's own images and snapshots, runs its steps with runc on the network
-// bridge, and leaves every image that it makes to the engine to name. It owns the build cache, everything below its folder. It does
-// nothing until somebody builds, and never decides what a Dockerfile means: that is BuildKit's.
+// BuildKit shares the engine's images and snapshots, runs build steps with runc on the default bridge network, and
+// hands each result to the engine to name. The package owns the build cache in its directory. It starts BuildKit on
+// first use and leaves all interpretation of Dockerfiles to it.
 package builder
 
 import (
@@ -28,21 +28,21 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Config says what the builder works on.
+// Config holds the builder's settings and dependencies.
 type Config struct {
-	Root string // durable: the cache
-	// Containerd has the images and snapshots, in that namespace.
+	Root string // persistent directory for the build cache
+	// Containerd stores the images and snapshots, in Namespace.
 	Containerd  *client.Client
 	Namespace   string
 	Snapshotter string
 	Registries  docker.RegistryHosts
-	// Name gives an image that was built a name, which another may have had.
+	// Name tags a built image, moving the name from another image if necessary.
 	Name func(ctx context.Context, name string, target ocispec.Descriptor) error
-	// Sandboxes gives steps their network; nil gives them none.
+	// Sandboxes provides networking for build steps. If nil, they have none.
 	Sandboxes    engine.Sandboxes
-	Runtime      string // program of runc
+	Runtime      string // the runc binary
 	CgroupParent string
-	// AppArmor gives the profile of steps, "" for none, and sees that it is loaded.
+	// AppArmor loads the profile for build steps and returns its name, or "" for none.
 	AppArmor func() (string, error)
 	Log      *slog.Logger
 }
@@ -55,12 +55,12 @@ type Builder struct {
 
 	mu     sync.Mutex
 	closed bool
-	kit    *kit // nil until somebody builds
+	kit    *kit // nil until first use
 }
 
 var _ engine.Builder = (*Builder)(nil)
 
-// kit is BuildKit as it runs.
+// instance is a running BuildKit.
 type kit struct {
 	control  *control.Controller
 	sessions *session.Manager
@@ -70,8 +70,8 @@ type kit struct {
 	stop     context.CancelFunc
 }
 
-// New returns a builder that has done nothing yet but to end what a daemon that died while it built left behind. Where it cannot, it
-// says so in the log: nobody has to build.
+// New returns a Builder without starting BuildKit. It cleans up after builds that a daemon crash interrupted. A
+// failed cleanup is only logged, since the daemon is useful without builds.
 func New(ctx context.Context, cfg Config) *Builder {
 	b := &Builder{cfg: cfg, contexts: contexts{open: map[string]*upload{}}, slots: newSlots(cfg.Sandboxes)}
 	if err := errors.Join(cfg.endSteps(ctx), b.slots.clean(ctx)); err != nil {
@@ -80,7 +80,7 @@ func New(ctx context.Context, cfg Config) *Builder {
 	return b
 }
 
-// Close ends builds that still run, and waits for them.
+// Close cancels running builds and waits for them.
 func (b *Builder) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,12 +92,12 @@ func (b *Builder) Close() error {
 	k := b.kit
 	b.kit = nil
 	k.stop()
-	_ = k.client.Close() // in memory
+	_ = k.client.Close() // an in-memory connection
 	k.server.Stop()
 	return k.control.Close()
 }
 
-// start makes BuildKit if it does not run yet.
+// ensureStarted returns the BuildKit instance, starting it if necessary.
 func (b *Builder) start() (*kit, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -160,7 +160,8 @@ func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[st
 	return k.serveSession(ctx, conn, header)
 }
 
-// serveSession ends with the connection. By itself BuildKit would find out after some seconds that nobody is there, and warn.
+// serveSession serves a session until conn closes. On its own, BuildKit would notice that only after several seconds,
+// and log a warning.
 func (k *kit) serveSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
 	ctx, end := context.WithCancel(ctx)
 	defer end()

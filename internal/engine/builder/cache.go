@@ -10,15 +10,15 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// What is kept of builds without being asked. The first that applies to something decides.
+// Limits for the automatic garbage collection of the build cache.
 const (
-	maxCache     = 10 << 30 // bytes; Docker's default is a tenth of the disk, or so
+	maxCache     = 10 << 30 // bytes; Docker defaults to about a tenth of the disk
 	sourcesTime  = 48 * time.Hour
-	maxSources   = 512 << 20 // bytes of contexts and caches of RUN --mount, after sourcesTime
+	maxSources   = 512 << 20 // bytes of contexts and RUN --mount caches older than maxSourceAge
 	longestCache = 60 * 24 * time.Hour
 )
 
-// keep is the policy by which the cache is cleaned after builds.
+// gcPolicy returns the rules for trimming the cache after builds, in order of precedence.
 func keep() []buildkit.PruneInfo {
 	return []buildkit.PruneInfo{
 		{
@@ -32,7 +32,7 @@ func keep() []buildkit.PruneInfo {
 	}
 }
 
-// unused says that nobody has built anything: then there is no cache to look at, and no need to start BuildKit.
+// neverUsed reports whether nothing has ever been built, so that cache requests need not start BuildKit.
 func (b *Builder) unused() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

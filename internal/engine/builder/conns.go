@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// conns is a listener whose connections are handed to it.
+// connListener is a net.Listener that is fed existing connections.
 type conns struct {
 	next   chan net.Conn
 	closed chan struct{}
@@ -34,7 +34,7 @@ func (c *conns) Close() error {
 // Addr implements net.Listener.
 func (c *conns) Addr() net.Addr { return &net.UnixAddr{Name: "buildkit", Net: "unix"} }
 
-// dial connects within the process.
+// dial opens an in-process connection to the listener.
 func (c *conns) dial() (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	select {
@@ -45,7 +45,7 @@ func (c *conns) dial() (net.Conn, error) {
 	}
 }
 
-// serve hands a connection over and returns when it has ended.
+// serve hands conn to Accept and waits until it is closed or ctx is done.
 func (c *conns) serve(ctx context.Context, conn net.Conn) error {
 	watched := &watched{Conn: conn, done: make(chan struct{})}
 	select {
@@ -62,7 +62,7 @@ func (c *conns) serve(ctx context.Context, conn net.Conn) error {
 	}
 }
 
-// watched says when it is closed.
+// closeNotifyConn closes done when it is closed.
 type watched struct {
 	net.Conn
 	once sync.Once
@@ -74,7 +74,7 @@ func (w *watched) Close() error {
 	return w.Conn.Close()
 }
 
-// ending tells when nothing more can be read.
+// cancelOnErrorConn calls cancel when a read fails.
 type ending struct {
 	net.Conn
 	end context.CancelFunc

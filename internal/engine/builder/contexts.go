@@ -10,20 +10,20 @@ import (
 	"github.com/moby/buildkit/util/tracing"
 )
 
-// contextHost is the host of URLs that lead to contexts which clients send. No name of a host ends so.
+// contextHost is the host in the URLs of uploaded build contexts. No real host ends in .invalid.
 const contextHost = "context.shoal.invalid"
 
-// contexts lets BuildKit read a client's context as it reads a URL: it unpacks archives safely, in a root of their own. Other URLs
-// are asked for as they are.
+// contextTransport serves uploaded build contexts to BuildKit as URLs, because BuildKit unpacks archives from URLs
+// safely, in their own root. Requests for other URLs pass through.
 type contexts struct {
 	mu   sync.Mutex
 	open map[string]*upload
 }
 
-// upload is read once.
+// upload is a build context, which can be read only once.
 type upload struct{ io.Reader }
 
-// add gives a context a URL, until done is called.
+// register makes a build context available at url until done is called.
 func (c *contexts) add(r io.Reader) (url string, done func()) {
 	id := identity.NewID()
 	c.mu.Lock()

@@ -16,11 +16,11 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// maxSteps is how many steps run at a time, of all builds.
+// maxSteps limits the number of concurrent steps across all builds.
 const maxSteps = 8
 
-// slots are the places on the network bridge that steps take in turn. They have names that stay, so that those of a daemon that died
-// are found.
+// sandboxPool lends build steps a sandbox on the default bridge network. The sandbox IDs are fixed, so that leftovers
+// of a crashed daemon can be found.
 type slots struct {
 	sandboxes engine.Sandboxes
 	free      chan string
@@ -35,7 +35,7 @@ func newSlots(s engine.Sandboxes) *slots {
 	return all
 }
 
-// clean frees all of them, before the first is taken.
+// detachAll removes leftover sandboxes. It must be called before the pool is used.
 func (s *slots) clean(ctx context.Context) error {
 	if s.sandboxes == nil {
 		return nil
@@ -75,7 +75,7 @@ func (s *slots) New(ctx context.Context, _ string, _ network.NamespaceOptions) (
 // Close implements network.Provider.
 func (s *slots) Close() error { return nil }
 
-// place is a step's network.
+// stepSandbox is the network namespace of one build step.
 type place struct {
 	slots    *slots
 	id, path string
@@ -90,7 +90,7 @@ func (p *place) Set(s *specs.Spec) error {
 	})(context.Background(), nil, nil, s)
 }
 
-// Sample implements network.Namespace: nothing is measured.
+// Sample implements network.Namespace. It collects no statistics.
 func (p *place) Sample() (*types.NetworkSample, error) { return nil, nil }
 
 // Close implements network.Namespace.

@@ -14,13 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endTimeout bounds the end of one step.
+// killStepTimeout limits how long killing one step may take.
 const endTimeout = 20 * time.Second
 
-// steps is where the bundles of steps are.
+// stepsDir returns the directory that holds the OCI bundles of build steps.
 func (c *Config) steps() string { return filepath.Join(c.Root, "steps") }
 
-// endSteps ends the steps that run on although the daemon that began them has died, and removes their bundles.
+// killOrphanedSteps kills the steps left running by a crashed daemon and removes their bundles.
 func (c *Config) endSteps(ctx context.Context) error {
 	entries, err := os.ReadDir(c.steps())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -49,7 +49,7 @@ func (c *Config) endStep(ctx context.Context, id string) error {
 		return fmt.Errorf("unmount %s: %w", root, err)
 	}
 
-	// Not with all that is in it: should it be mounted still, that is the cache.
+	// Not RemoveAll: if the rootfs is still mounted, that would delete cache content.
 	if err := os.Remove(root); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -11,7 +11,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// store is the engine's images, in its namespace. What is built is named by the engine, so that an image that loses its name stays.
+// imageStore exposes the engine's images to BuildKit. Naming goes through the engine, so that an image that loses its
+// name is kept as a dangling image.
 type store struct {
 	images    images.Store
 	namespace string
@@ -47,7 +48,7 @@ func (s *store) Delete(ctx context.Context, name string, opts ...images.DeleteOp
 	return s.images.Delete(s.in(ctx), name, opts...)
 }
 
-// differ makes and applies layers in a namespace.
+// namespacedDiffer creates and applies layers in a fixed containerd namespace.
 type differ struct {
 	client.DiffService
 	namespace string

@@ -47,8 +47,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// newController puts BuildKit together. What it opens ends with its Close, and with ctx; or at once, if it fails: another try would
-// wait for ever for a file that is open.
+// newController assembles BuildKit. Closing the controller and canceling ctx release its resources. On error it
+// closes the databases itself, or a retry would block forever on their file locks.
 func (b *Builder) newController(ctx context.Context, sessions *session.Manager) (_ *control.Controller, err error) {
 	sayVersion()
 	var opened []io.Closer
@@ -70,7 +70,7 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 		return nil, err
 	}
 
-	// The contexts that clients send are read where URLs are.
+	// Uploaded build contexts are read through the HTTP source.
 	urls, err := http.NewSource(http.Opt{CacheAccessor: made.CacheMgr, Transport: &b.contexts})
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 			"local":    localcache.ResolveCacheImporterFunc(sessions),
 			"registry": registrycache.ResolveCacheImporterFunc(sessions, made.ContentStore(), b.cfg.Registries),
 		},
-		Entitlements:   []string{string(entitlements.EntitlementNetworkHost)}, // as Docker's daemon
+		Entitlements:   []string{string(entitlements.EntitlementNetworkHost)}, // as in dockerd
 		HistoryDB:      history,
 		LeaseManager:   made.LeaseManager(),
 		ContentStore:   made.ContentStore(),
@@ -125,7 +125,7 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 	})
 }
 
-// sayVersion has BuildKit know which one it is, for clients that ask. By itself only its own program does.
+// setBuildKitVersion sets the version that BuildKit reports to clients, which only its own binary has built in.
 func sayVersion() {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -139,7 +139,7 @@ func sayVersion() {
 	}
 }
 
-// workerOpt says what a worker works with: the engine's images, content and snapshots.
+// workerOpt configures a worker that uses the engine's images, content and snapshots.
 func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	c, root := b.cfg.Containerd, b.cfg.Root
 	id, err := base.ID(root)
@@ -158,7 +158,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	run, err := runcexecutor.New(runcexecutor.Opt{
 		Root: b.cfg.steps(), CommandCandidates: []string{b.cfg.Runtime}, DefaultCgroupParent: b.cfg.CgroupParent,
 		ProcessMode: oci.ProcessSandbox, ApparmorProfile: profile,
-		ResourceMonitor: &resources.Monitor{}, // which measures nothing
+		ResourceMonitor: &resources.Monitor{}, // the zero value measures nothing
 	}, networks)
 	if err != nil {
 		return base.WorkerOpt{}, err
@@ -169,7 +169,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		return base.WorkerOpt{}, err
 	}
 
-	// Last, since nobody would close it.
+	// Open this last, so that no error path has to close it.
 	md, err := metadata.NewStore(filepath.Join(root, "metadata.db"))
 	if err != nil {
 		return base.WorkerOpt{}, err
@@ -207,7 +207,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	}, nil
 }
 
-// engineWorker has Docker's name for the exporter that leaves an image with the engine, as buildx calls it.
+// engineWorker adds the "moby" exporter, which buildx requests to store an image in the engine.
 type engineWorker struct{ *base.Worker }
 
 // Exporter implements worker.Worker.
@@ -222,14 +222,14 @@ func (w *engineWorker) Exporter(name string, sm *session.Manager) (exporter.Expo
 	return here{e}, nil
 }
 
-// here is an exporter whose images are ready to run, and are kept without a name, too.
+// engineExporter unpacks exported images so that they are ready to run, and keeps them even if they have no name.
 type here struct{ exporter.Exporter }
 
 // Resolve implements exporter.Exporter.
 func (h here) Resolve(ctx context.Context, id int, attrs map[string]string) (exporter.ExporterInstance, error) {
 	all := map[string]string{
 		string(exptypes.OptKeyUnpack): "true", string(exptypes.OptKeyDanglingEmptyOnly): "true",
-		string(exptypes.OptKeyDanglingPrefix): ledger.Dangling[:len(ledger.Dangling)-1], // it puts the @ itself
+		string(exptypes.OptKeyDanglingPrefix): ledger.Dangling[:len(ledger.Dangling)-1], // BuildKit appends the @
 	}
 	for k, v := range attrs {
 		all[k] = v

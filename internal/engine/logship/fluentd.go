@@ -17,14 +17,14 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// fluentd speaks Fluentd's forward protocol, version 1, in its forward mode: [tag, [[time, record], ...], options], in
-// MessagePack. Fluent Bit and Vector take it, too.
+// fluentd implements the forward mode of Fluentd's forward protocol v1: [tag, [[time, record], ...], options] in
+// MessagePack. Fluent Bit and Vector accept it too.
 type fluentd struct {
 	wire
 	tag     string
 	about   map[string]string
-	precise bool // times to the nanosecond
-	ack     bool // the server confirms what it has taken
+	precise bool // send nanosecond timestamps
+	ack     bool // wait for the server to acknowledge each batch
 }
 
 func openFluentd(opts map[string]string, c Container) (Sender, error) {
@@ -34,7 +34,7 @@ func openFluentd(opts map[string]string, c Container) (Sender, error) {
 		at = "tcp://127.0.0.1:" + port
 	}
 
-	if !bytes.Contains([]byte(at), []byte("://")) { // of old, an address alone
+	if !bytes.Contains([]byte(at), []byte("://")) { // legacy form without a scheme
 		at = "tcp://" + at
 	}
 
@@ -122,7 +122,7 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 	})
 }
 
-// msgpack is as much of MessagePack as it takes.
+// msgpack encodes the subset of MessagePack that the forward protocol needs.
 type msgpack struct{ b []byte }
 
 func (m *msgpack) array(n int) {
@@ -159,7 +159,7 @@ func (m *msgpack) texts(all map[string]string) {
 	}
 }
 
-// time is seconds, or the protocol's own type of seconds and nanoseconds.
+// writeTime appends t as Unix seconds or, with subSecond, as the protocol's EventTime.
 func (m *msgpack) time(t time.Time, precise bool) {
 	if precise {
 		m.b = binary.BigEndian.AppendUint32(append(m.b, 0xd7, 0), uint32(t.Unix()))

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Graylog's format over UDP: a message that does not fit into a datagram comes in at most 128 chunks.
+// Over UDP, GELF splits a message that exceeds a datagram into at most 128 chunks.
 const (
 	gelfChunk  = 1420 - gelfHeader
 	gelfHeader = 12
@@ -27,7 +27,7 @@ type gelf struct {
 	udp      bool
 	host     string
 	about    map[string]any
-	compress func([]byte) ([]byte, error) // nil: not at all
+	compress func([]byte) ([]byte, error) // nil for no compression
 }
 
 func openGELF(opts map[string]string, c Container) (Sender, error) {
@@ -55,7 +55,7 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 		},
 	}
 	for k, v := range c.Extra {
-		if k != "id" { // "_id" is the server's own
+		if k != "id" { // "_id" is reserved
 			g.about["_"+k] = v
 		}
 	}
@@ -128,7 +128,7 @@ func (g *gelf) Send(ctx context.Context, lines []engine.LogLine) error {
 		var all bytes.Buffer
 		for _, l := range lines {
 			if text(l) == "" {
-				continue // the server refuses it
+				continue // servers reject empty messages
 			}
 
 			m, err := g.message(l)
@@ -169,7 +169,7 @@ func sendChunks(conn net.Conn, m []byte) error {
 
 	n := (len(m) + gelfChunk - 1) / gelfChunk
 	if n > gelfChunks {
-		return nil // no server takes it; lines are cut far below that, so it is the labels
+		return nil // too large for any server; only labels can cause this, as lines are much shorter
 	}
 
 	head := []byte{0x1e, 0x0f, 0, 0, 0, 0, 0, 0, 0, 0, 0, byte(n)}

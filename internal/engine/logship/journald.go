@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// journalSocket is where systemd's journal listens, in its own protocol: fields of one entry in one datagram.
+// journalSocket accepts journald's native protocol, with one entry per datagram.
 const journalSocket = "/run/systemd/journal/socket"
 
 type journald struct {
@@ -49,7 +49,7 @@ func journal(socket string, c Container) *journald {
 	return &journald{wire: wire{dial: plain("unixgram", socket)}, about: about}
 }
 
-// fieldName makes a field's name, which the journal has in capitals, of a label's or a variable's.
+// journalFieldName converts a label or environment variable name to an uppercase journal field name.
 func fieldName(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
@@ -80,7 +80,7 @@ func (j *journald) Send(ctx context.Context, lines []engine.LogLine) error {
 	})
 }
 
-// entry writes fields as the journal reads them: a value with a line's end in it goes by its length.
+// encodeJournalEntry encodes fields in the native protocol. Values with newlines are length-prefixed.
 func entry(fields map[string]string) []byte {
 	var b bytes.Buffer
 	for _, k := range slices.Sorted(maps.Keys(fields)) {

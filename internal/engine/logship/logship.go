@@ -1,8 +1,8 @@
-// Package logship sends containers' output to log servers: syslog, GELF, fluentd and journald, with Docker's options and
-// in the form that Docker's drivers of these names send.
+// Package logship sends container output to syslog, GELF, fluentd and journald, with the options and wire formats of
+// Docker's log drivers.
 //
-// It decides which options are valid and how a line looks on its way. It owns the connection. It never keeps a line: one
-// that was not taken is the caller's to send again, who has it on the disk.
+// It validates options, formats lines and owns the connection. It does not buffer: after a failure, the caller
+// resends the lines from disk.
 package logship
 
 import (
@@ -22,28 +22,27 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// sendTime is how long a server may take to accept a batch of lines.
+// sendTimeout is how long a server may take to accept a batch of lines.
 const sendTime = 10 * time.Second
 
-// Container is what servers are told of a container with each of its lines.
+// Container holds the metadata sent with each of a container's lines.
 type Container struct {
 	ID, Name, ImageID, Image, Command string
 	Created                           time.Time
-	Tag                               string            // what the option tag says, or its default
-	Extra                             map[string]string // chosen labels and variables
+	Tag                               string            // the "tag" option, or its default
+	Extra                             map[string]string // selected labels and environment variables
 }
 
-// Sender sends lines to one server, one call at a time. After an error of Send none, some or all of the lines have come
-// through, and the next call connects anew. An error whose class is InvalidArgument is no matter of the connection: it
-// will be the same the next time.
+// Sender sends lines to one server. It is not safe for concurrent use. If Send fails, any number of the lines may
+// have been delivered, and the next call reconnects. An InvalidArgument error is permanent.
 type Sender interface {
 	Send(ctx context.Context, lines []engine.LogLine) error
 	Close() error
 }
 
-// driver is how one kind of server is spoken to.
+// driver describes one log driver.
 type driver struct {
-	options []string // beside those of every driver
+	options []string // in addition to commonOptions
 	open    func(opts map[string]string, c Container) (Sender, error)
 }
 
@@ -57,19 +56,19 @@ func drivers() map[string]driver {
 	}
 }
 
-// Is says whether a driver is of this package.
+// Is reports whether this package implements the named driver.
 func Is(name string) bool { return drivers()[name].open != nil }
 
-// Names are the drivers that this host has, which are all but journald where systemd's journal does not run.
+// Names returns the drivers available on this host. It includes journald only if the journal is running.
 func Names() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(drivers())), func(name string) bool { return name == "journald" && !hasJournal() })
 }
 
-// common are the options of every driver; what they mean is not this package's matter.
+// commonOptions are accepted by every driver and interpreted by the caller.
 var common = []string{"cache-compress", "cache-disabled", "cache-max-file", "cache-max-size", "env", "env-regex", "labels", "labels-regex", "max-buffer-size", "mode", "tag"}
 
-// Open prepares to send a container's lines; it connects with the first. It fails with InvalidArgument, in Docker's
-// words, for options that cannot be.
+// Open returns a Sender for the named driver, which connects on the first Send. For invalid options it returns
+// InvalidArgument with Docker's message.
 func Open(name string, opts map[string]string, c Container) (Sender, error) {
 	d, ok := drivers()[name]
 	if !ok {
@@ -85,7 +84,7 @@ func Open(name string, opts map[string]string, c Container) (Sender, error) {
 	return d.open(opts, c)
 }
 
-// refusal is an error of the class InvalidArgument in Docker's words.
+// optionError is an InvalidArgument error whose message omits the class name.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }
@@ -93,8 +92,8 @@ func (refusal) Unwrap() error   { return errdefs.ErrInvalidArgument }
 
 func invalid(format string, args ...any) error { return refusal(fmt.Sprintf(format, args...)) }
 
-// address reads SCHEME://HOST[:PORT] or SCHEME://PATH of one of the schemes. It returns a network and an address of
-// package net; of "tcp+tls" the network is that.
+// parseAddress parses SCHEME://HOST[:PORT] or SCHEME://PATH, with port as the default. It returns the scheme, which
+// must be one of schemes, and an address for package net.
 func address(option, s, port string, schemes ...string) (network, addr string, err error) {
 	u, err := url.Parse(s)
 	if err != nil || !slices.Contains(schemes, u.Scheme) {
@@ -127,7 +126,7 @@ func address(option, s, port string, schemes ...string) (network, addr string, e
 	return u.Scheme, net.JoinHostPort(u.Hostname(), port), nil
 }
 
-// wire is a connection that is made when it is needed, and anew after a failure.
+// lazyConn is a connection that is dialed on first use and redialed after a failure.
 type wire struct {
 	dial func(context.Context) (net.Conn, error)
 	conn net.Conn
@@ -137,7 +136,7 @@ func plain(network, addr string) func(context.Context) (net.Conn, error) {
 	return func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, addr) }
 }
 
-// use gives the connection to f, which ends in time. If it fails the connection is not used again.
+// withConn calls f with the connection, limited by sendTimeout. It closes the connection if f fails.
 func (w *wire) use(ctx context.Context, f func(net.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTime)
 	defer cancel()
@@ -150,7 +149,7 @@ func (w *wire) use(ctx context.Context, f func(net.Conn) error) error {
 		w.conn = conn
 	}
 
-	deadline, _ := ctx.Deadline() // it has one
+	deadline, _ := ctx.Deadline() // set above
 	err := w.conn.SetDeadline(deadline)
 	if err == nil {
 		stop := context.AfterFunc(ctx, func() { _ = w.conn.SetDeadline(time.Now()) })
@@ -174,13 +173,13 @@ func (w *wire) Close() error {
 	return err
 }
 
-// text is a line without its end.
+// lineText returns a line without its newline.
 func text(l engine.LogLine) string { return strings.TrimSuffix(string(l.Line), "\n") }
 
-// partial says whether the line goes on in the next.
+// isPartial reports whether the line continues in the next one.
 func partial(l engine.LogLine) bool { return len(l.Line) > 0 && l.Line[len(l.Line)-1] != '\n' }
 
-// The severities of syslog that streams have.
+// The syslog severities of stderr and stdout.
 const (
 	severityError = 3
 	severityInfo  = 6

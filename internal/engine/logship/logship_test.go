@@ -44,7 +44,7 @@ func lines(texts ...string) (all []engine.LogLine) {
 	return all
 }
 
-// packets listens for datagrams. next gives the next one.
+// listenPackets starts a datagram server. next returns the next datagram.
 func packets(t *testing.T, network, addr string) (at string, next func() []byte) {
 	t.Helper()
 	l, err := net.ListenPacket(network, addr)
@@ -69,7 +69,7 @@ func packets(t *testing.T, network, addr string) (at string, next func() []byte)
 	}
 }
 
-// connections listens for streams, one after the other.
+// listenStreams starts a stream server. next returns the next connection.
 func connections(t *testing.T, network, addr string) (at string, next func() net.Conn) {
 	t.Helper()
 	l, err := net.Listen(network, addr)
@@ -135,12 +135,12 @@ func TestSyslog(t *testing.T) {
 			t.Errorf("format %q: %q; want %s", format, got, want)
 		}
 
-		if got := next(); !bytes.HasPrefix(got, []byte("<27>")) { // an error
+		if got := next(); !bytes.HasPrefix(got, []byte("<27>")) { // stderr has severity "error"
 			t.Errorf("format %q: %q", format, got)
 		}
 	}
 
-	// Over TCP each has an end; a connection that broke is made anew.
+	// Over TCP, messages end in a newline and a broken connection is redialed.
 	addr, conns := connections(t, "tcp", "127.0.0.1:0")
 	s := send(t, "syslog", map[string]string{"syslog-address": "tcp://" + addr, "syslog-facility": "local3"}, lines("one\n", "two\n")...)
 	conn := conns()
@@ -164,7 +164,7 @@ func TestSyslog(t *testing.T) {
 		t.Errorf("after the connection broke: %q, %v", got, err)
 	}
 
-	// The host's own socket.
+	// A local socket.
 	socket := filepath.Join(t.TempDir(), "log")
 	_, next := packets(t, "unixgram", socket)
 	send(t, "syslog", map[string]string{"syslog-address": "unix://" + socket}, lines("one\n")...)
@@ -201,13 +201,13 @@ func TestGELF(t *testing.T) {
 	}
 	addr, next := packets(t, "udp", "127.0.0.1:0")
 	send(t, "gelf", map[string]string{"gelf-address": "udp://" + addr}, lines("one\n", "\n", "three\n")...)
-	for _, text := range []string{"one", "three"} { // no server takes an empty one
+	for _, text := range []string{"one", "three"} { // the empty line is skipped
 		if d := cmp.Diff(want(text, 6), unzip(next())); d != "" {
 			t.Error(d)
 		}
 	}
 
-	// What does not fit into a packet comes in several.
+	// A message larger than a datagram is chunked.
 	long := strings.Repeat("long ", 1000)
 	send(t, "gelf", map[string]string{"gelf-address": "udp://" + addr, "gelf-compression-type": "none"}, lines(long+"\n")...)
 	var whole []byte
@@ -235,7 +235,8 @@ func TestGELF(t *testing.T) {
 	}
 }
 
-// unpack reads as much of MessagePack as Fluentd's clients send, by the specification and not by our writer.
+// decodeMsgpack decodes the subset of MessagePack that Fluentd clients send. It follows the specification and shares
+// no code with the encoder.
 func unpack(t *testing.T, r *bufio.Reader) any {
 	t.Helper()
 	take := func(n int) []byte {
@@ -301,7 +302,7 @@ func TestFluentd(t *testing.T) {
 		t.Error(d)
 	}
 
-	// With confirmations a batch counts only once the server has said so.
+	// With acks enabled, Send succeeds only once the server acknowledges the batch.
 	s, err := Open("fluentd", map[string]string{"fluentd-address": "tcp://" + addr, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"}, subject())
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// facilities by their numbers, see RFC 5424, table 1; "" has no name.
+// facilities holds the facility names, indexed by code (RFC 5424, table 1). Unnamed codes are "".
 var facilities = []string{"kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "", "", "", "",
 	"local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7"}
 
@@ -34,7 +34,7 @@ func facility(s string) (int, error) {
 	return 0, invalid("invalid syslog facility")
 }
 
-// syslogFormat writes one message. Times are the line's own, in RFC 3164 without a year and in the host's zone.
+// syslogFormat formats one message with the line's timestamp in local time. RFC 3164 omits the year.
 type syslogFormat func(priority int, host, tag string, l engine.LogLine) string
 
 func syslogFormats() map[string]syslogFormat {
@@ -44,7 +44,7 @@ func syslogFormats() map[string]syslogFormat {
 		}
 	}
 	return map[string]syslogFormat{
-		"": func(priority int, _, tag string, l engine.LogLine) string { // that of a host's own socket
+		"": func(priority int, _, tag string, l engine.LogLine) string { // the local socket's format
 			return fmt.Sprintf("<%d>%s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), tag, os.Getpid(), text(l))
 		},
 		"rfc3164": func(priority int, host, tag string, l engine.LogLine) string {
@@ -57,11 +57,11 @@ func syslogFormats() map[string]syslogFormat {
 
 type syslog struct {
 	wire
-	priority  int // of the facility
+	priority  int // the facility bits
 	host, tag string
 	format    syslogFormat
-	stream    bool // messages need an end
-	counted   bool // a message is preceded by its length, see RFC 5425
+	stream    bool // terminate each message with a newline
+	counted   bool // prefix each message with its length (RFC 5425)
 }
 
 func openSyslog(opts map[string]string, c Container) (Sender, error) {
@@ -98,7 +98,7 @@ func openSyslog(opts map[string]string, c Container) (Sender, error) {
 
 	s.stream = network != "udp" && network != "unixgram"
 	s.dial = plain(network, addr)
-	if network == "unix" { // what the host has there may be of either kind
+	if network == "unix" { // may be a stream or a datagram socket
 		s.dial = func(ctx context.Context) (net.Conn, error) { return eitherUnix(ctx, addr) }
 		s.stream = false // see Send
 	}
@@ -119,7 +119,7 @@ func openSyslog(opts map[string]string, c Container) (Sender, error) {
 }
 
 func syslogTLS(opts map[string]string) (*tls.Config, error) {
-	_, skip := opts["syslog-tls-skip-verify"] // whatever its value is, as in Docker
+	_, skip := opts["syslog-tls-skip-verify"] // the value is ignored, as in Docker
 	config := &tls.Config{InsecureSkipVerify: skip, MinVersion: tls.VersionTLS12}
 	if file := opts["syslog-tls-ca-cert"]; file != "" {
 		pem, err := os.ReadFile(file)
@@ -145,7 +145,7 @@ func syslogTLS(opts map[string]string) (*tls.Config, error) {
 	return config, nil
 }
 
-// localSyslog connects to the host's own server.
+// dialLocalSyslog connects to the host's syslog socket.
 func localSyslog(ctx context.Context) (conn net.Conn, err error) {
 	for _, path := range []string{"/dev/log", "/var/run/syslog", "/var/run/log"} {
 		if conn, err = eitherUnix(ctx, path); err == nil {

@@ -19,17 +19,17 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Layers are the folders of an overlay: what was written, and what it was written on, the topmost first.
+// Layers holds the directories of an overlay mount: the writable layer and the image layers, topmost first.
 type Layers struct {
 	Upper string
 	Lower []string
-	// Hidden are paths that the engine itself makes in Upper, to mount on: an empty file or folder there does not
-	// count, nor a folder that has nothing else.
+	// Hidden lists the mount points that the engine creates in Upper. They do not count as changes while empty, and
+	// neither do directories that contain nothing else.
 	Hidden []string
 }
 
-// Changes lists what differs from the lower layers, a folder before what is in it. It is Docker's list: a folder
-// counts as changed if its mode or owner did, or if it holds a change.
+// Changes lists the differences from the lower layers, parents first. As in Docker, a directory counts as modified if
+// its mode or owner changed or it contains a change.
 func (l Layers) Changes(ctx context.Context) ([]container.FilesystemChange, error) {
 	upper, err := openFolder(l.Upper)
 	if err != nil {
@@ -83,11 +83,11 @@ type comparer struct {
 	list   []container.FilesystemChange
 }
 
-// old is what the lower layers have under a name.
+// lowerEntry is a file as seen through the lower layers.
 type old struct {
 	st      unix.Stat_t
-	fd      int   // of O_PATH, of the topmost that has it
-	folders []int // if it is a folder, all that make it up, the topmost first, fd among them
+	fd      int   // O_PATH descriptor in the topmost layer that has the file
+	folders []int // for a directory, its descriptors in all merged layers, starting with fd
 }
 
 func (o *old) close() {
@@ -100,7 +100,7 @@ func (o *old) close() {
 	closeAll(o.folders)
 }
 
-// folder compares a folder of the upper layer with those of the lower ones.
+// compareDir compares a directory in the upper layer with its counterparts in the lower layers.
 func (c *comparer) folder(upper int, lower []int, at string, depth int) error {
 	if depth >= maxDepth {
 		return fmt.Errorf("%s is more than %d folders deep", at, maxDepth)
@@ -196,7 +196,7 @@ func (c *comparer) add(kind container.ChangeType, at string) {
 	c.list = append(c.list, container.FilesystemChange{Kind: kind, Path: at})
 }
 
-// replaced lists what is gone because a folder was removed and made again.
+// addOpaqueDeletions records the files that vanished because a directory was removed and recreated.
 func (c *comparer) replaced(upper int, lower []int, at string) error {
 	seen := map[string]bool{}
 	for _, dir := range lower {
@@ -208,7 +208,7 @@ func (c *comparer) replaced(upper int, lower []int, at string) error {
 			seen[name] = true
 			var st unix.Stat_t
 			if unix.Fstatat(upper, name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil {
-				return nil // it is compared like any other
+				return nil // handled by compareDir
 			}
 
 			was, err := below(lower, name)
@@ -228,7 +228,7 @@ func (c *comparer) replaced(upper int, lower []int, at string) error {
 	return nil
 }
 
-// below finds a name in the lower layers' folders; nil if they do not have it.
+// lookupLower looks up name in the lower layers' directories. It returns nil if it does not exist there.
 func below(lower []int, name string) (*old, error) {
 	var was *old
 	for _, dir := range lower {
@@ -271,14 +271,14 @@ func below(lower []int, name string) (*old, error) {
 
 func whiteout(st *unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == 0 }
 
-// opaque says whether an overlay's folder hides those of the layers below it.
+// isOpaque reports whether an overlay directory hides its counterparts in lower layers.
 func opaque(fd int) bool {
 	var b [1]byte
 	n, err := unix.Getxattr(proc(fd), "trusted.overlay.opaque", b[:])
 	return err == nil && n == 1 && b[0] == 'y'
 }
 
-// differs compares what Docker compares.
+// statDiffers reports whether two files differ in the attributes that Docker compares.
 func differs(a, b *unix.Stat_t) bool {
 	if a.Mode != b.Mode || a.Uid != b.Uid || a.Gid != b.Gid || a.Rdev != b.Rdev {
 		return true
@@ -287,12 +287,12 @@ func differs(a, b *unix.Stat_t) bool {
 		return false
 	}
 
-	// A layer's archive has whole seconds.
+	// Layer archives truncate times to seconds.
 	sameTime := a.Mtim.Sec == b.Mtim.Sec && (a.Mtim.Nsec == b.Mtim.Nsec || a.Mtim.Nsec == 0 || b.Mtim.Nsec == 0)
 	return a.Size != b.Size || !sameTime
 }
 
-// Archive writes changes as an image's layer.
+// Archive writes changes to w as an image layer.
 func (l Layers) Archive(ctx context.Context, w io.Writer, changes []container.FilesystemChange) error {
 	dir, err := os.Open(l.Upper)
 	if err != nil {
@@ -339,7 +339,7 @@ func (k *packer) changed(dir int, name string) error {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	if whiteout(&st) { // removed since it was listed; what the layer says of it then is what it was before
+	if whiteout(&st) { // removed since it was listed, so leave it out of the layer
 		return nil
 	}
 

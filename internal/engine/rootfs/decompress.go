@@ -9,13 +9,13 @@ import (
 	"github.com/moby/go-archive/compression"
 )
 
-// maxWindow bounds the memory for a zstd stream, as the program zstd does.
+// maxZstdWindow limits the memory for decoding a zstd stream. It matches the zstd program's limit.
 const maxWindow = 128 << 20
 
-// decompress reads gzip, bzip2, xz and zstd, and anything else as it is. Programs that it runs for that (xz, unpigz)
-// are the host's.
+// decompress decodes gzip, bzip2, xz and zstd, and passes other data through. Any helper programs it runs (xz,
+// unpigz) are the host's.
 func decompress(r io.Reader) (_ io.Reader, done func(), err error) {
-	const magic = 10 // bytes that tell the formats apart
+	const magic = 10 // enough to detect the format
 	b := bufio.NewReader(r)
 	head, err := b.Peek(magic)
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// jail is a container's root beside files that are none of its business.
+// jail is a container root next to host files that it must not reach.
 type jail struct {
 	*testing.T
 	root    *Root
 	dir     string // the root
-	outside string // a folder beside it, with the file secret
+	outside string // a sibling directory that holds the file "secret"
 }
 
 const secret = "the host's"
@@ -56,7 +56,7 @@ func (j *jail) must(err error) {
 
 func (j *jail) link(to, name string) { j.Helper(); j.must(os.Symlink(to, filepath.Join(j.dir, name))) }
 
-// intact fails if anything outside has changed.
+// checkIntact fails the test if anything outside the root has changed.
 func (j *jail) intact() {
 	j.Helper()
 	list, err := os.ReadDir(j.outside)
@@ -83,7 +83,7 @@ func (j *jail) unpack(to string, o UnpackOptions, headers ...*tar.Header) error 
 	return f.Unpack(j.Context(), bytes.NewReader(pack(headers...)), o)
 }
 
-// pack makes an archive; every plain file's text is "new".
+// buildTar returns an archive in which every regular file contains "new".
 func pack(headers ...*tar.Header) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -117,7 +117,7 @@ func pack(headers ...*tar.Header) []byte {
 
 func regular(name string) *tar.Header { return &tar.Header{Typeflag: tar.TypeReg, Name: name} }
 
-// TestReadEscapes asks for the secret in every way that a path and a container's own links give.
+// TestReadEscapes checks that no path or symlink in the container reaches the secret.
 func TestReadEscapes(t *testing.T) {
 	j := newJail(t)
 	j.link(filepath.Join(j.outside, "secret"), "absolute")
@@ -126,7 +126,7 @@ func TestReadEscapes(t *testing.T) {
 	j.link(j.outside, "folder")
 	j.link("tmp/../../outside", "tmp/up")
 	j.link("folder", "twice")
-	j.must(os.Link(filepath.Join(j.outside, "secret"), filepath.Join(j.dir, "hard"))) // inside by right
+	j.must(os.Link(filepath.Join(j.outside, "secret"), filepath.Join(j.dir, "hard"))) // legitimately inside
 	for _, p := range []string{"absolute", "relative", "far", "folder/secret", "tmp/up/secret", "twice/secret", "../outside/secret",
 		"/../outside/secret", "tmp/../../outside/secret", "tmp/up/../secret", j.outside + "/secret"} {
 		if b, err := j.root.ReadFile(p, 100); err == nil {
@@ -160,7 +160,7 @@ func TestReadEscapes(t *testing.T) {
 	}
 }
 
-// TestLinkTargets is what a client follows itself.
+// TestLinkTargets checks LinkTarget, which clients use to follow symlinks.
 func TestLinkTargets(t *testing.T) {
 	j := newJail(t)
 	for _, l := range [][2]string{{"/etc", "a"}, {"../../../etc/mark", "b"}, {"a/mark", "c"}, {"/missing/x", "d"}, {"d", "e"}, {"f", "f"}} {
@@ -182,7 +182,7 @@ func TestLinkTargets(t *testing.T) {
 	}
 }
 
-// TestMagicLinks are the links of /proc that lead to another process's root or file without any path.
+// TestMagicLinks checks that the /proc links to a process's root and open files are refused.
 func TestMagicLinks(t *testing.T) {
 	host, err := os.Open("/")
 	if err != nil {
@@ -207,7 +207,7 @@ func TestMagicLinks(t *testing.T) {
 	}
 }
 
-// TestWriteEscapes unpacks archives that mean to write outside, over what a container has put there for them.
+// TestWriteEscapes unpacks archives that try to write outside the root, some with help from the container.
 func TestWriteEscapes(t *testing.T) {
 	up := func(typ byte, name, to string) *tar.Header {
 		return &tar.Header{Typeflag: typ, Name: name, Linkname: to}
@@ -216,8 +216,8 @@ func TestWriteEscapes(t *testing.T) {
 		name    string
 		before  func(*jail)
 		archive func(*jail) []*tar.Header
-		refused string // part of the words; "" if it goes well
-		inside  string // a plain file with the new text afterwards
+		refused string // substring of the error; "" for success
+		inside  string // a regular file that must contain "new" afterwards
 	}{
 		{"dots", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("../outside/secret")} }, `invalid entry name "../outside/secret"`, ""},
 		{"dots behind a slash", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("/../outside/new")} }, "invalid entry name", ""},
@@ -304,7 +304,7 @@ func TestWriteEscapes(t *testing.T) {
 	}
 }
 
-// TestWriteStaysInFolder: the archive's root is the folder, not the container's.
+// An archive is confined to the target directory, not just to the container.
 func TestWriteStaysInFolder(t *testing.T) {
 	j := newJail(t)
 	j.link("../etc", "tmp/rel")
@@ -327,7 +327,7 @@ func TestWriteStaysInFolder(t *testing.T) {
 	}
 }
 
-// swap exchanges a folder and a link to the outside as fast as it can until the test ends (CVE-2018-15664).
+// startSwapping keeps exchanging a directory with a symlink to the outside until the test ends (CVE-2018-15664).
 func (j *jail) swap() {
 	j.Helper()
 	a, b := filepath.Join(j.dir, "x"), filepath.Join(j.dir, "y")
@@ -381,7 +381,7 @@ func TestReadRace(t *testing.T) {
 	}
 }
 
-// TestWriteOverLink: a link that comes back as fast as it is removed is not written through.
+// A symlink that is recreated as fast as it is removed is never written through.
 func TestWriteOverLink(t *testing.T) {
 	j := newJail(t)
 	stop, done := make(chan struct{}), make(chan struct{})
@@ -426,7 +426,7 @@ func TestWriteRace(t *testing.T) {
 	}
 }
 
-// TestSameFileAtOnce: of several archives with a file of one name the last wins, and none fails.
+// Concurrent extractions of the same file all succeed.
 func TestSameFileAtOnce(t *testing.T) {
 	j := newJail(t)
 	var wg sync.WaitGroup
@@ -447,7 +447,7 @@ func TestSameFileAtOnce(t *testing.T) {
 	}
 }
 
-// TestDepth: a container that nests folders without end costs an error, not all descriptors.
+// Excessive nesting yields an error instead of exhausting file descriptors.
 func TestDepth(t *testing.T) {
 	j := newJail(t)
 	fd, err := unix.Open(j.dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)

@@ -15,14 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// capability is the one extended attribute that archives hold, as Docker's do.
+// xattrCapability is the only extended attribute that is archived, as in Docker.
 const capability = "security.capability"
 
-// maxSeen bounds how many files with several names are remembered; further ones are written once for each name.
+// maxTrackedInodes limits how many hard-linked files are tracked. Beyond it, each link is archived as a copy.
 const maxSeen = 1 << 20
 
-// Pack writes what is at a path as a tar archive, with all that is below it. Names in it begin with the path's last
-// part. File systems of the kernel, and the devices in /dev, are left out unless they are asked for themselves.
+// Pack writes the tree at p as a tar archive whose names start with the base name of p. It skips kernel file systems,
+// and skips /dev unless p points into it.
 func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
 	p = Clean(p)
 	fd, err := r.lookUp(p)
@@ -48,7 +48,7 @@ func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
 	return k.w.Close()
 }
 
-// Export writes all that is below the root as a tar archive.
+// Export writes the whole root as a tar archive.
 func (r *Root) Export(ctx context.Context, w io.Writer) error {
 	k := newPacker(ctx, w)
 	if err := k.below(r.fd(), "", 0); err != nil {
@@ -60,8 +60,8 @@ func (r *Root) Export(ctx context.Context, w io.Writer) error {
 type packer struct {
 	ctx     context.Context
 	w       *tar.Writer
-	seen    map[inode]string // the first name of files that have several
-	devices string           // where the walk began; "/" has the folder /dev below it
+	seen    map[inode]string // first archived name of each hard-linked file
+	devices string           // where the walk began; if "/", the contents of /dev are skipped
 }
 
 type inode struct{ dev, ino uint64 }
@@ -70,7 +70,7 @@ func newPacker(ctx context.Context, w io.Writer) *packer {
 	return &packer{ctx: ctx, w: tar.NewWriter(w), seen: map[inode]string{}}
 }
 
-// add writes what a descriptor of O_PATH names, and all below it.
+// addTree archives the tree at the O_PATH descriptor fd.
 func (k *packer) add(fd int, name string, depth int) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
@@ -86,7 +86,7 @@ func (k *packer) add(fd int, name string, depth int) error {
 	return k.below(fd, name+"/", depth)
 }
 
-// below writes what is in a folder. Names get the prefix.
+// addChildren archives the contents of a directory, prepending prefix to their names.
 func (k *packer) below(fd int, prefix string, depth int) error {
 	if depth >= maxDepth {
 		return fmt.Errorf("%s is more than %d folders deep", prefix, maxDepth)
@@ -128,7 +128,7 @@ func (k *packer) below(fd int, prefix string, depth int) error {
 	})
 }
 
-// names calls each for the names in a folder, in order as far as they fit into memory at once.
+// forEachName calls each for every name in a directory. Names are sorted within each batch, to bound memory.
 func names(fd int, each func(string) error) error {
 	n, err := unix.Openat(fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -156,7 +156,7 @@ func names(fd int, each func(string) error) error {
 	}
 }
 
-// one writes one entry. Sockets have none.
+// addEntry archives a single file of any type. It skips sockets.
 func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
 	h := &tar.Header{
 		Name:    name,
@@ -223,8 +223,8 @@ func (k *packer) file(fd int, st *unix.Stat_t, h *tar.Header) error {
 		return err
 	}
 
-	// A file that grows meanwhile is cut, one that shrinks is filled up with zeros, as tar does: what comes after it
-	// in the archive must stay readable.
+	// Like tar, truncate a file that has grown and zero-pad one that has shrunk, so that the rest of the archive
+	// stays readable.
 	n, err := io.Copy(k.w, io.LimitReader(f, st.Size))
 	if err == nil && n < st.Size {
 		_, err = io.CopyN(k.w, zeros{}, st.Size-n)
@@ -233,13 +233,13 @@ func (k *packer) file(fd int, st *unix.Stat_t, h *tar.Header) error {
 	return err
 }
 
-// zeros reads as nothing but zeros.
+// zeroReader is an endless source of zero bytes.
 type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
 func capabilityOf(fd int) string {
-	var b [64]byte // the largest, of revision 3, has 24
+	var b [64]byte // the largest format, revision 3, takes 24 bytes
 	n, err := unix.Getxattr(proc(fd), capability, b[:])
 	if err != nil {
 		return ""

@@ -1,20 +1,19 @@
-// Package rootfs reads and writes the files of containers from outside of them.
+// Package rootfs reads and writes a container's files from outside the container.
 //
-// It decides what a path means in a container (its links lead nowhere else than for the container itself), which files
-// an archive gets, what an archive may write, and which files of an overlay differ from the image below it. It owns no
-// mount and no container: who opens a [Root] says what it is the root of.
+// It resolves paths as the container would, packs and unpacks tar archives, and diffs an overlay against its image.
+// It owns no mounts or containers: the caller supplies the directory for a [Root].
 //
-// # Why nothing leads out
+// # Preventing escapes
 //
-// The content of a container is foreign, and it may change while it is read. So no path is ever looked at first and
-// used afterwards. A path goes to the kernel as it is, with openat2 and RESOLVE_IN_ROOT: absolute links and ".." end at
-// the root's own descriptor, also while somebody renames folders, and links of /proc ("magic links") are refused. Every
-// other step is one name in an open folder, and follows no link. A file is opened by its descriptor once it is known to
-// be a plain file, so that no device or pipe is. What is written is always a new file: whatever was there is unlinked
-// before, so that no write goes through a link, a device or a second name of a file.
+// A container's content is untrusted and may change during an operation, so no path is checked first and used later.
+// Paths go straight to openat2 with RESOLVE_IN_ROOT. Absolute symlinks and ".." stop at the root's descriptor, even
+// during concurrent renames, and the magic links in /proc are refused. Every other step opens a single name in an
+// open directory without following symlinks. A file is reopened through its descriptor only once it is known to be
+// regular, so devices and FIFOs are never opened. Writes always unlink the old file and create a new one, so they
+// never go through a symlink, device or hard link.
 //
-// No thread changes its root or its mount namespace, so that it does not matter which thread Go runs a step on, and
-// no program, no library and no file of a container is loaded or run.
+// No thread changes its root or mount namespace, so any goroutine may run any step. No program, library or other file
+// from a container is ever loaded or executed.
 package rootfs
 
 import (
@@ -34,23 +33,23 @@ import (
 )
 
 const (
-	// scoped resolves links as the root's own processes would see them.
+	// resolveInRoot resolves symlinks as the container's processes would.
 	scoped = unix.RESOLVE_IN_ROOT
-	// plain follows no link at all.
+	// resolveNoSymlinks refuses all symlinks.
 	plain = unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS
-	// maxDepth bounds how many folders deep a walk goes, and so how many descriptors it holds.
+	// maxDepth limits the depth of a walk, and thus the number of descriptors it holds.
 	maxDepth = 512
-	// maxLinks is the kernel's own bound of symbolic links in a path.
+	// maxSymlinks is the kernel's limit on symlinks in a path.
 	maxLinks = 40
 )
 
-// Root is a folder that is the root of every path asked of it. Its methods may be called at the same time.
+// Root is a directory in which paths are resolved as if it were "/". It is safe for concurrent use.
 type Root struct{ dir *os.File }
 
-// New takes over an open folder.
+// New returns a Root that takes ownership of dir.
 func New(dir *os.File) *Root { return &Root{dir} }
 
-// Close closes the folder.
+// Close closes the directory.
 func (r *Root) Close() error { return r.dir.Close() }
 
 func (r *Root) fd() int { return int(r.dir.Fd()) }
@@ -62,8 +61,8 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 		how.Mode = 0o600
 	}
 
-	// The kernel says EAGAIN when a rename kept it from seeing whether ".." leads out. Whoever renames all the time
-	// gets no answer.
+	// The kernel returns EAGAIN if a concurrent rename kept it from verifying "..". Limit the retries in case the
+	// container renames continuously.
 	const tries = 128
 	var err error
 	for range tries {
@@ -79,7 +78,7 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 	return -1, &fs.PathError{Op: "open", Path: name, Err: err}
 }
 
-// Clean makes a path absolute, and keeps the slash or the "/." at its end, which ask for what a link leads to.
+// cleanPath makes p absolute and clean. It keeps a trailing "/" or "/.", which asks to follow a final symlink.
 func Clean(p string) string {
 	abs := path.Join("/", p)
 	switch {
@@ -93,7 +92,7 @@ func Clean(p string) string {
 	return abs
 }
 
-// lookUp opens what is at a clean path, without following a link that is its last part.
+// openPath returns an O_PATH descriptor for a cleaned path, without following a final symlink.
 func (r *Root) lookUp(p string) (int, error) {
 	fd, err := openat2(r.fd(), p, unix.O_PATH|unix.O_NOFOLLOW, scoped)
 	if err != nil {
@@ -108,7 +107,7 @@ func (r *Root) lookUp(p string) (int, error) {
 	return fd, nil
 }
 
-// kernels are the file systems whose files are the kernel's own words: to read or write them does things.
+// kernelFilesystems lists the pseudo file systems in which reads and writes have side effects.
 var kernels = []int64{unix.PROC_SUPER_MAGIC, unix.SYSFS_MAGIC, unix.CGROUP_SUPER_MAGIC, unix.CGROUP2_SUPER_MAGIC,
 	unix.DEVPTS_SUPER_MAGIC, unix.DEBUGFS_MAGIC, unix.TRACEFS_MAGIC, unix.SECURITYFS_MAGIC, unix.BPF_FS_MAGIC,
 	unix.NSFS_MAGIC, unix.SELINUX_MAGIC, 0x19800202 /* mqueue */, 0x62656570 /* configfs */, 0x6165676C /* pstore */}
@@ -118,7 +117,7 @@ func ofKernel(fd int) bool {
 	return unix.Fstatfs(fd, &st) == nil && slices.Contains(kernels, int64(st.Type))
 }
 
-// where is the path of a descriptor, as seen from the root.
+// pathOf returns the path of fd as seen from inside the root.
 func (r *Root) where(fd int) (string, error) {
 	full, err := os.Readlink(proc(fd))
 	if err != nil {
@@ -133,11 +132,11 @@ func (r *Root) where(fd int) (string, error) {
 	return path.Join("/", strings.TrimPrefix(full, strings.TrimSuffix(top, "/"))), nil
 }
 
-// proc names an open file by its descriptor, in our own /proc.
+// procPath returns the path of fd in this process's /proc.
 func proc(fd int) string { return fmt.Sprintf("/proc/self/fd/%d", fd) }
 
-// Stat says what is at a path. A link is not followed, unless the path ends in a slash; where it leads to, as far as
-// that is there, is its LinkTarget.
+// Stat describes the file at p. It follows a final symlink only if p ends in a slash. For a symlink, LinkTarget is
+// resolved as far as it exists.
 func (r *Root) Stat(p string) (container.PathStat, error) {
 	p = Clean(p)
 	fd, err := r.lookUp(p)
@@ -164,7 +163,7 @@ func (r *Root) Stat(p string) (container.PathStat, error) {
 	return s, nil
 }
 
-// follow is the path that a link leads to, as far as there is anything.
+// resolveLink follows the symlink at p as far as its targets exist and returns the resulting path.
 func (r *Root) follow(p string) string {
 	for range maxLinks {
 		if fd, err := openat2(r.fd(), p, unix.O_PATH, scoped); err == nil {
@@ -206,7 +205,8 @@ func readlink(fd int) (string, error) {
 	return string(b[:n]), nil
 }
 
-// ReadFile reads a small plain file, following links; fs.ErrNotExist if there is none.
+// ReadFile reads a regular file of at most limit bytes, following symlinks. It returns fs.ErrNotExist if p is missing
+// or is not a regular file.
 func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 	fd, err := openat2(r.fd(), path.Join("/", p), unix.O_PATH, scoped)
 	if err != nil {
@@ -240,7 +240,7 @@ func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 	return b[:n], err
 }
 
-// reopen opens a plain file, which a descriptor of O_PATH names, for reading.
+// reopenForRead opens the regular file behind an O_PATH descriptor for reading.
 func reopen(fd int) (*os.File, error) {
 	n, err := unix.Open(proc(fd), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -249,7 +249,7 @@ func reopen(fd int) (*os.File, error) {
 	return os.NewFile(uintptr(n), "file"), nil
 }
 
-// Mountpoint opens the place at which something is to be mounted, and makes it if it is not there: a folder, or a file.
+// Mountpoint opens a mount target, creating it as a directory or a file if it is missing.
 func (r *Root) Mountpoint(p string, folder bool) (*os.File, error) {
 	p = path.Join("/", p)
 	fd, err := openat2(r.fd(), p, unix.O_PATH, scoped)
@@ -276,7 +276,7 @@ func (r *Root) makeFile(p string) (int, error) {
 	return openat2(dir, path.Base(p), unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY, plain)
 }
 
-// makeFolders opens a folder below dir and makes what is missing of it.
+// mkdirAllAt opens the directory p below dir, creating any missing components.
 func makeFolders(dir int, p string) (int, error) {
 	fd, err := openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, scoped)
 	if !errors.Is(err, fs.ErrNotExist) || path.Dir(p) == p {
@@ -289,7 +289,7 @@ func makeFolders(dir int, p string) (int, error) {
 	}
 	defer unix.Close(up)
 
-	const implied = 0o755 // Docker's
+	const implied = 0o755 // as in Docker
 	if err := unix.Mkdirat(up, path.Base(p), implied); err != nil && err != unix.EEXIST {
 		return -1, &fs.PathError{Op: "mkdir", Path: p, Err: err}
 	}
@@ -297,7 +297,7 @@ func makeFolders(dir int, p string) (int, error) {
 	return openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, scoped)
 }
 
-// fileMode is the API's form of the kernel's mode.
+// fileMode converts a kernel mode to an fs.FileMode.
 func fileMode(m uint32) fs.FileMode {
 	mode := fs.FileMode(m & 0o777)
 	switch m & unix.S_IFMT {
@@ -324,7 +324,7 @@ func fileMode(m uint32) fs.FileMode {
 	return mode
 }
 
-// gone says that a file went away between its being listed and its being opened.
+// isVanished reports whether err means that a file was removed between being listed and opened.
 func gone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESTALE)
 }

@@ -85,7 +85,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestNames are Docker's names in archives, by how the path is written.
+// TestNames checks that entry names depend on the spelling of the path as they do in Docker.
 func TestNames(t *testing.T) {
 	j := newJail(t)
 	j.link("etc", "l")
@@ -144,7 +144,7 @@ func TestFolder(t *testing.T) {
 	}
 }
 
-// TestMountpoint makes places to mount on where the container's links say, and no further.
+// Mountpoint follows the container's symlinks, but never out of the root.
 func TestMountpoint(t *testing.T) {
 	j := newJail(t)
 	j.link("/run", "tmp/run")
@@ -223,7 +223,7 @@ func TestCompressed(t *testing.T) {
 	}
 }
 
-// TestChanges compares folders as an overlay leaves them.
+// TestChanges diffs directories laid out as overlayfs would leave them.
 func TestChanges(t *testing.T) {
 	j := newJail(t)
 	mk := func(layer string) func(string, string) {
@@ -258,7 +258,7 @@ func TestChanges(t *testing.T) {
 	mid("e/young", "x")
 	low("kind", "x")
 	low("tree/x/y", "x")
-	up("a/same", "x") // copied up and put back
+	up("a/same", "x") // copied up but unchanged
 	up("a", "folder")
 	up("b/gone", "whiteout")
 	up("c", "opaque")

@@ -18,24 +18,24 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Owner is a user and a group of a container, by number.
+// Owner is a numeric user and group in a container.
 type Owner struct{ UID, GID int }
 
-// UnpackOptions say how an archive is written.
+// UnpackOptions controls how an archive is extracted.
 type UnpackOptions struct {
-	Owner *Owner // of everything written; nil: what the archive says
-	// KeepKinds refuses to replace a folder by something else, or something else by a folder.
+	Owner *Owner // owner of all files; nil keeps the archive's owners
+	// KeepKinds refuses to replace a directory with a non-directory, or vice versa.
 	KeepKinds bool
 }
 
-// Folder is a folder of a container that an archive can be written to. Nothing in the archive leads out of it.
+// Folder is a container directory to extract archives into. No archive entry can escape it.
 type Folder struct {
 	fd    int
-	Path  string // in the container, with all links followed
+	Path  string // in the container, with symlinks resolved
 	asked string
 }
 
-// Folder opens the folder at a path, following links. InvalidArgument with Docker's words if it is none.
+// Folder opens the directory at p, following symlinks. It returns InvalidArgument if p is not a directory.
 func (r *Root) Folder(p string) (*Folder, error) {
 	fd, err := openat2(r.fd(), Clean(p), unix.O_PATH, scoped)
 	if err != nil {
@@ -62,16 +62,16 @@ func (r *Root) Folder(p string) (*Folder, error) {
 	return f, nil
 }
 
-// Close closes the folder.
+// Close closes the directory.
 func (f *Folder) Close() { unix.Close(f.fd) }
 
-// ReadOnly says whether the folder is on a mount that cannot be written to.
+// ReadOnly reports whether the directory is on a read-only mount.
 func (f *Folder) ReadOnly() bool {
 	var st unix.Statfs_t
 	return unix.Fstatfs(f.fd, &st) == nil && st.Flags&unix.ST_RDONLY != 0
 }
 
-// Unpack writes a tar archive, which may be compressed, into the folder.
+// Unpack extracts a tar archive, which may be compressed, into the directory.
 func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions) error {
 	r, done, err := decompress(archive)
 	if err != nil {
@@ -101,7 +101,7 @@ func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions)
 type unpacker struct {
 	*Folder
 	options UnpackOptions
-	folders []dated // whose times are set when nothing more is written into them
+	folders []dated // set last, because writing into a directory changes its mtime
 }
 
 type dated struct {
@@ -109,7 +109,7 @@ type dated struct {
 	at   time.Time
 }
 
-// maxDated bounds how many folders wait for their time; further ones get it early, and may lose it again.
+// maxPendingTimes limits the deferred directory mtimes. At the limit they are set early and may be overwritten.
 const maxDated = 1 << 16
 
 func (u *unpacker) entry(h *tar.Header, content io.Reader) error {
@@ -136,17 +136,17 @@ func (u *unpacker) entry(h *tar.Header, content io.Reader) error {
 	}
 
 	for tries := 0; ; tries++ {
-		// What the container, or another archive, makes at the same place in this moment is replaced as well.
+		// Retry if the container or another extraction recreates the path concurrently.
 		if err = u.put(dir, name, h, content); !errors.Is(err, fs.ErrExist) || tries == mostTries {
 			return err
 		}
 	}
 }
 
-// mostTries is how often an entry is made at a place that somebody else always takes.
+// maxCreateRetries limits the retries for an entry whose path keeps being recreated.
 const mostTries = 100
 
-// put makes an entry in place of what is there. Nothing of content is read if it fails because something is there again.
+// createEntry replaces any existing file with the entry. If it fails with fs.ErrExist, content has not been read.
 func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) error {
 	base := path.Base(name)
 	there, err := u.clear(dir, base, name, h.Typeflag == tar.TypeDir)
@@ -189,10 +189,11 @@ func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) e
 	return u.describe(fd, h)
 }
 
-// device is the kernel's number of a device.
+// deviceNumber returns the kernel device number for h.
 func device(h *tar.Header) int { return int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))) }
 
-// clear removes what stands where an entry goes, and says whether a folder stays there for a folder.
+// removeExisting removes the file in the way of an entry. It keeps a directory if the entry is one too, and reports
+// whether it did.
 func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, err error) {
 	var st unix.Stat_t
 	err = unix.Fstatat(dir, base, &st, unix.AT_SYMLINK_NOFOLLOW)
@@ -219,7 +220,7 @@ func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, e
 		return false, nil
 	}
 
-	root, err := os.OpenRoot(proc(dir)) // removes without following links, folder by folder
+	root, err := os.OpenRoot(proc(dir)) // os.Root removes a tree without following symlinks
 	if err != nil {
 		return false, err
 	}
@@ -243,7 +244,7 @@ func (u *unpacker) file(dir int, base string, h *tar.Header, content io.Reader) 
 	return errors.Join(err, f.Close())
 }
 
-// link gives a file of the folder another name. The last part of neither name is followed.
+// createHardLink links to another file under the extraction directory. It follows a final symlink in neither path.
 func (u *unpacker) link(dir int, base, to string) error {
 	target := path.Clean(strings.TrimLeft(to, "/"))
 	if target == "." || !filepath.IsLocal(target) {
@@ -268,8 +269,8 @@ func (u *unpacker) link(dir int, base, to string) error {
 	return nil
 }
 
-// describe gives what a descriptor names its owner, attributes, mode and time, in this order: a change of the owner
-// takes the set-user-ID bit and the capability away.
+// setMetadata sets the owner, xattrs, mode and mtime of fd. The owner comes first because chown clears the setuid bit
+// and file capabilities.
 func (u *unpacker) describe(fd int, h *tar.Header) error {
 	owner := Owner{h.Uid, h.Gid}
 	if u.options.Owner != nil {
@@ -301,7 +302,7 @@ func (u *unpacker) describe(fd int, h *tar.Header) error {
 }
 
 func setTime(fd int, at time.Time) error {
-	// What no file system can hold is the epoch, as in Docker.
+	// As in Docker, an out-of-range time becomes the epoch.
 	if at.Unix() < 0 || at.Unix() > 1<<33 {
 		at = time.Unix(0, 0)
 	}
@@ -316,12 +317,12 @@ func setTime(fd int, at time.Time) error {
 
 func (u *unpacker) date(name string, at time.Time) {
 	if len(u.folders) == maxDated {
-		_ = u.setTimes() // early; what is wrong with a folder shows when something is written into it
+		_ = u.setTimes() // a broken directory fails the next write into it anyway
 	}
 	u.folders = append(u.folders, dated{name, at})
 }
 
-// setTimes gives folders the times that writing into them has changed.
+// flushDirTimes applies the deferred directory mtimes.
 func (u *unpacker) setTimes() error {
 	for _, d := range u.folders {
 		fd, err := openat2(u.fd, d.name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_DIRECTORY, scoped)

@@ -14,25 +14,24 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Mount is a mount that a container asks for.
+// Mount is a mount requested by a container.
 type Mount struct {
 	container.MountPoint
-	// Options are what --mount says of a volume; nil for none. Options.Subpath is the part of the volume, or of the image, that
-	// is mounted.
+	// Options holds the volume options of --mount, or nil. Options.Subpath also applies to image mounts.
 	Options *mount.VolumeOptions
 	nocopy  bool
 }
 
-// Host is what [Plan] needs to know of the host.
+// Host holds the lookups that [Plan] needs.
 type Host struct {
-	// Exists says whether there is such a file; nil believes it.
+	// Exists reports whether a host path exists. If nil, all paths are assumed to.
 	Exists func(path string) bool
-	// Container finds one for --volumes-from.
+	// Container looks up a container for --volumes-from.
 	Container func(name string) (*ledger.Container, error)
 }
 
-// Plan says which mounts a container with these settings gets, in Docker's order of precedence, and refuses what is
-// wrong with them. cfg has the image's volumes. A volume without a name is yet to be made.
+// Plan validates a container's mount settings and returns its mounts, applying Docker's order of precedence. cfg must
+// include the image's volumes. Anonymous volumes have no name yet.
 func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, error) {
 	if h.VolumeDriver != "" && h.VolumeDriver != driver {
 		return nil, ledger.Errorf(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", h.VolumeDriver, h.VolumeDriver)
@@ -105,7 +104,7 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 	return list, nil
 }
 
-// fromOthers are the mounts of other containers, of which the last wins.
+// inheritedMounts returns the mounts for --volumes-from. If destinations collide, the last container wins.
 func fromOthers(names []string, host Host) ([]Mount, error) {
 	var list []Mount
 	for _, spec := range names {
@@ -253,12 +252,12 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 	return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "mount type unknown: %q", string(m.Type))
 }
 
-// outside says whether a path below a volume or an image is none.
+// invalidSubpath reports whether sub is absolute, is not clean, or escapes its volume or image.
 func outside(sub string) bool {
 	return sub != "" && (path.IsAbs(sub) || sub != path.Clean(sub) || sub == ".." || strings.HasPrefix(sub, "../"))
 }
 
-// parseBind reads the short form of --volume: SOURCE:TARGET[:OPTIONS], where SOURCE is a path or a volume's name.
+// parseBind parses the short form of --volume: SOURCE:TARGET[:OPTIONS], where SOURCE is a path or a volume name.
 func parseBind(b string) (Mount, error) {
 	f := strings.Split(b, ":")
 	if len(f) < 2 || len(f) > 3 || f[0] == "" || f[1] == "" {
@@ -308,7 +307,7 @@ func parseBind(b string) (Mount, error) {
 	return m, nil
 }
 
-// Subpaths are the parts of volumes that are mounted, by destination; nil if all are mounted whole.
+// Subpaths returns the subpaths of mounts, keyed by destination, or nil if there are none.
 func Subpaths(mounts []Mount) map[string]string {
 	var out map[string]string
 	for _, m := range mounts {

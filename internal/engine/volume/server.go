@@ -15,20 +15,20 @@ import (
 	ctrmount "github.com/containerd/containerd/v2/core/mount"
 )
 
-// Mounter is the one argument with which the daemon's program mounts what it reads, see [MountOrdered], and ends. While the kernel waits
-// for a server that does not answer, a process can be ended, and a thread of the daemon cannot.
+// Mounter is the argument that makes the daemon's binary run [MountOrdered] and exit. Network file systems are
+// mounted in a helper process because, unlike a thread, it can be killed while the kernel waits for a dead server.
 const Mounter = "mount-volume"
 
-// patience is how long a server may take for a mount. The kernel alone waits for minutes, or for ever.
+// remoteMountTimeout limits mounting a network file system. The kernel would wait for minutes, or forever.
 const patience = 30 * time.Second
 
-// order is a mount and where it goes.
+// mountRequest is the input of the mount helper.
 type order struct {
 	Mount ctrmount.Mount
 	At    string
 }
 
-// MountOrdered does what the daemon asks of the process that it has started.
+// MountOrdered is the body of the mount helper process. It reads one request from in and performs the mount.
 func MountOrdered(in io.Reader) error {
 	var o order
 	if err := json.NewDecoder(in).Decode(&o); err != nil {
@@ -37,8 +37,8 @@ func MountOrdered(in io.Reader) error {
 	return mountHere(o.Mount, o.At)
 }
 
-// mountHere mounts, and says of a failure only what the kernel does: the rest of containerd's words has the options, and a password
-// with them.
+// mountDirect mounts m in this process. It returns only the errno, because containerd's error includes the mount
+// options, which may hold a password.
 func mountHere(m ctrmount.Mount, at string) error {
 	err := m.Mount(at)
 	var why syscall.Errno
@@ -48,7 +48,7 @@ func mountHere(m ctrmount.Mount, at string) error {
 	return err
 }
 
-// mountServed mounts what a server has, within patience.
+// mountRemote mounts a network file system in a helper process, giving up after remoteMountTimeout.
 func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string) error {
 	ctx, end := context.WithTimeoutCause(ctx, patience, fmt.Errorf("%s has not answered within %s: is it on, and reached from this host?", server, patience))
 	defer end()
@@ -59,7 +59,7 @@ func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string
 
 	c := exec.CommandContext(ctx, "/proc/self/exe", Mounter)
 	var said bytes.Buffer
-	c.Stdin, c.Stderr = bytes.NewReader(in), &said // the options may have a password, which arguments would show
+	c.Stdin, c.Stderr = bytes.NewReader(in), &said // not in argv, which would expose a password
 	if err := c.Run(); ctx.Err() != nil {
 		return context.Cause(ctx)
 	} else if text := strings.TrimPrefix(strings.TrimSpace(said.String()), "shoald: "); err != nil && text != "" {
@@ -69,7 +69,7 @@ func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string
 	}
 }
 
-// server is who has what a mount is of; "" if this host has it.
+// remoteServer returns the server of a network mount, or "" for a local one.
 func server(m ctrmount.Mount) string {
 	for _, o := range m.Options {
 		if host, ok := strings.CutPrefix(o, "addr="); ok {

@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/volume"
 )
 
-// Usage says how many bytes each volume takes and how many containers name it. A volume whose files are elsewhere has
-// size -1, as with Docker. What no container names can be reclaimed.
+// Usage returns each volume's size in bytes and its reference count. As in Docker, a volume backed by another file
+// system has size -1. Unreferenced volumes count as reclaimable.
 func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 	s.mu.Lock()
 	var all []*entry

@@ -24,8 +24,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Claim makes the volumes that mounts need and notes that the container uses them, until Release. It returns what
-// `inspect` shows of all mounts. If it fails it has let go of everything again.
+// Claim creates the volumes that mounts need and marks them as used by container id until [Store.Release]. It returns
+// the mount points for `inspect`. On error it releases everything it has claimed.
 func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]container.MountPoint, error) {
 	points := make([]container.MountPoint, 0, len(mounts))
 	var named []string
@@ -58,8 +58,8 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 	return points, nil
 }
 
-// Hold notes that a container found at start uses these volumes, and whether it runs. A volume that was taken away
-// behind our back is missed when the container starts.
+// Hold restores the volume references of a container found at startup. It skips volumes that were deleted externally;
+// those cause an error when the container starts.
 func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
 	for _, p := range points {
 		e, err := s.find(p.Name)
@@ -78,7 +78,7 @@ func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
 	}
 }
 
-// Settle unmounts what no container holds: what a daemon that died left mounted.
+// Settle unmounts the volumes that no running container uses, which a crashed daemon may have left mounted.
 func (s *Store) Settle() error {
 	s.mu.Lock()
 	all := make([]*entry, 0, len(s.byName))
@@ -99,8 +99,8 @@ func (s *Store) Settle() error {
 	return errors.Join(errs...)
 }
 
-// Release notes that a container is gone. With anonymous, the volumes that were made for it without a name go too,
-// unless another container uses them; named says which it named itself. It returns what could not be removed.
+// Release drops the references of a removed container. With removeAnonymous, it also deletes the container's
+// anonymous volumes, except those in use elsewhere or listed in named. It continues after errors and joins them.
 func (s *Store) Release(_ context.Context, id string, points []container.MountPoint, anonymousToo bool, named ...string) error {
 	var errs []error
 	for _, p := range points {
@@ -125,7 +125,7 @@ func (s *Store) Release(_ context.Context, id string, points []container.MountPo
 	return errors.Join(errs...)
 }
 
-// Named are the volumes that a container's settings name.
+// Named returns the mount sources in h, which include every volume that the container refers to by name.
 func Named(h *container.HostConfig) []string {
 	var names []string
 	for _, b := range h.Binds {
@@ -140,8 +140,7 @@ func Named(h *container.HostConfig) []string {
 	return names
 }
 
-// Mount makes the container's volumes ready to be mounted into it, until Unmount. If it fails it has undone
-// everything.
+// Mount prepares a container's volumes for bind mounting until [Store.Unmount]. On error it undoes its work.
 func (s *Store) Mount(ctx context.Context, id string, points []container.MountPoint) error {
 	for i, p := range points {
 		if p.Type != mount.TypeVolume {
@@ -182,7 +181,7 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 	return nil
 }
 
-// Unmount says that the container has ended.
+// Unmount releases the mounts of a container that has exited.
 func (s *Store) Unmount(id string, points []container.MountPoint) error {
 	var errs []error
 	for _, p := range points {
@@ -193,6 +192,7 @@ func (s *Store) Unmount(id string, points []container.MountPoint) error {
 	return errors.Join(errs...)
 }
 
+// unmountOne drops container id's mount reference and unmounts the volume if it was the last.
 func (s *Store) let(e *entry, id string) error {
 	e.work.Lock()
 	defer e.work.Unlock()
@@ -209,7 +209,7 @@ func (s *Store) let(e *entry, id string) error {
 	return s.unmount(e)
 }
 
-// mount mounts what the volume's options name. e.work is held.
+// mountBacking mounts the file system given in the volume's options, if any. e.mu must be held.
 func (s *Store) mount(ctx context.Context, e *entry) error {
 	if s.dir == "" {
 		return nil
@@ -252,8 +252,9 @@ func (s *Store) mount(ctx context.Context, e *entry) error {
 	return nil
 }
 
-// mountOf is the mount that a volume's options name. The kernel resolves no names, so the server's address takes the place of
-// its name: in addr= and, for cifs without addr=, in the device. lookup is that of a [net.Resolver].
+// mountFromOptions converts a volume's options to a mount. The kernel does not resolve hostnames, so it replaces the
+// server's name with its address: in addr= or, for CIFS without addr=, in the device. lookup is
+// [net.Resolver.LookupNetIP].
 func mountOf(ctx context.Context, options map[string]string, lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)) (ctrmount.Mount, error) {
 	resolve := func(host string) (string, error) {
 		if a, err := netip.ParseAddr(host); err == nil {
@@ -269,7 +270,7 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 			all[i] = all[i].Unmap()
 		}
 
-		if i := slices.IndexFunc(all, netip.Addr.Is4); i >= 0 { // as in Docker
+		if i := slices.IndexFunc(all, netip.Addr.Is4); i >= 0 { // prefer IPv4, as Docker does
 			return all[i].String(), nil
 		}
 
@@ -305,7 +306,7 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 	return m, nil
 }
 
-// unmount undoes mount. e.work is held.
+// unmountBacking undoes mountBacking. e.mu must be held.
 func (s *Store) unmount(e *entry) error {
 	if s.dir == "" || len(e.Options) == 0 {
 		return nil
@@ -320,8 +321,8 @@ func (s *Store) unmount(e *entry) error {
 	return nil
 }
 
-// mounted says whether something is mounted on dir. It does not touch dir itself: who asks after a file of a server that is gone
-// waits for it.
+// isMounted reports whether dir is a mount point. It never accesses dir itself, which would block if its server is
+// down.
 func mounted(dir string) (bool, error) {
 	parent, err := filepath.EvalSymlinks(filepath.Dir(dir))
 	if errors.Is(err, os.ErrNotExist) {
@@ -335,8 +336,8 @@ func mounted(dir string) (bool, error) {
 	return len(at) > 0, err
 }
 
-// Populate copies what the image has at the places of new, empty volumes into them, with owners, modes and links.
-// rootfs is called at most once and gives the image's files to its function.
+// Populate seeds empty volumes with the image's content at their destinations, preserving owners, modes and links. It
+// calls withRootfs at most once to get access to the image's files.
 func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points []container.MountPoint, rootfs func(func(root string) error) error) error {
 	if s.dir == "" {
 		return nil
@@ -383,9 +384,9 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 	})
 }
 
-// fill copies src into the empty volume. The copy is made beside it and then put in by one rename, so that a crash
-// leaves it empty or whole, and so that a container that has the volume already cannot lead our writes elsewhere by a
-// symbolic link. Such a container keeps the volume to itself.
+// seed copies src into the volume if it is empty and no other container has it mounted. It stages the copy and
+// renames it into place, so that a crash leaves the volume empty or complete, and no container can redirect the
+// writes with a symlink.
 func (s *Store) fill(e *entry, src string) error {
 	e.work.Lock()
 	defer e.work.Unlock()
@@ -397,7 +398,7 @@ func (s *Store) fill(e *entry, src string) error {
 	if empty, err := isEmpty(data); err != nil || !empty {
 		return err
 	}
-	if len(e.Options) > 0 { // on another file system, where no rename leads
+	if len(e.Options) > 0 { // cannot rename across file systems
 		return fs.CopyDir(data, src)
 	}
 
@@ -412,7 +413,7 @@ func (s *Store) fill(e *entry, src string) error {
 		return err
 	}
 
-	// Not os.Rename, which refuses folders.
+	// os.Rename refuses to replace a directory.
 	if err := unix.Rename(staged, data); err != nil && !errors.Is(err, unix.ENOTEMPTY) && !errors.Is(err, unix.EEXIST) {
 		return err
 	}
@@ -435,8 +436,8 @@ func isEmpty(dir string) (bool, error) {
 	return false, err
 }
 
-// Source opens the part of a mounted volume that a container gets and returns a path that stays what it is until
-// close, whatever containers do to the volume meanwhile: a mount at the path `at`, which is made.
+// Source bind mounts subpath of the volume at dir onto target, which it creates. Until cleanup is called, target
+// refers to the same file no matter how containers change the volume.
 func Source(dir, subpath, at string) (closed func() error, err error) {
 	base, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

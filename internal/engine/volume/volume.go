@@ -1,11 +1,12 @@
-// Package volume keeps the volumes of one host: Docker's driver "local".
+// Package volume implements Docker's "local" volume driver.
 //
-// It decides what a volume may be called and which options it takes, which mounts a container asks for, who uses a
-// volume and when it may go, and what of an image a new volume begins with. It owns the folder that it is opened on:
-// NAME/_data holds a volume's files, NAME/volume.json what it is, and names that begin with a dot are work in progress,
-// which [Open] removes. A volume appears and disappears by one rename, so that a crash leaves it whole or not there.
-// Who uses a volume is in memory only: the engine says it again when it starts. It never touches files outside its
-// folder, but for mounting what a volume's options name.
+// It validates volume names and options, computes a container's mounts, counts references, and seeds new volumes from
+// images. References are held in memory only; the engine restores them at startup.
+//
+// A [Store] owns its directory: NAME/_data holds a volume's files, NAME/volume.json its metadata, and entries
+// starting with a dot are unfinished work that [Open] removes. Volumes are created and removed by a single rename, so
+// a crash never leaves a partial one. The store touches nothing outside its directory, except to mount the file
+// system given in a volume's options.
 package volume
 
 import (
@@ -33,14 +34,14 @@ import (
 
 const (
 	driver = "local"
-	// anonymous is the label of volumes that nobody named; Docker's.
+	// labelAnonymous is Docker's label for anonymous volumes.
 	anonymous = "com.docker.volume.anonymous"
 
 	dataName, recordName = "_data", "volume.json"
-	maxName              = 255 // bytes of a file's name
+	maxName              = 255 // NAME_MAX, in bytes
 )
 
-// record is a volume as its file says.
+// record is the content of volume.json.
 type record struct {
 	Name    string
 	Created time.Time
@@ -48,10 +49,11 @@ type record struct {
 	Options map[string]string
 }
 
-// entry is a volume and who uses it. Store.mu guards users; work is held while its files or its mount change.
+// entry holds a volume and its references. Store.mu guards users. entry.mu guards the fields below it, and is held
+// while the volume's files or mount change.
 type entry struct {
 	record
-	users map[string]bool // containers that name it
+	users map[string]bool // containers that refer to the volume
 
 	work  sync.Mutex
 	gone  bool
@@ -60,20 +62,20 @@ type entry struct {
 
 // Store holds the volumes of a host. Its methods are safe for concurrent use.
 type Store struct {
-	dir    string // "": nothing is written, for tests
+	dir    string // "" for an in-memory store
 	report Report
 
 	mu     sync.Mutex
 	byName map[string]*entry
 }
 
-// Report is told of every event: create, mount, unmount, destroy.
+// Report receives volume events: create, mount, unmount, destroy and prune.
 type Report func(name, action string, attributes map[string]string)
 
-// Memory is a store that writes and mounts nothing.
+// Memory returns a store that neither writes nor mounts anything, for tests.
 func Memory(r Report) *Store { return &Store{report: r, byName: map[string]*entry{}} }
 
-// Open reads the volumes in dir, which it makes if need be.
+// Open loads the volumes in dir, creating dir if necessary.
 func Open(dir string, r Report) (*Store, error) {
 	s := &Store{dir: dir, report: r, byName: map[string]*entry{}}
 	if err := os.MkdirAll(dir, 0o701); err != nil {
@@ -168,7 +170,8 @@ func check(r volume.CreateRequest) error {
 	return nil
 }
 
-// claim makes the volume, unless it is there already, and notes that user uses it; "" is nobody.
+// getOrCreate returns the requested volume, creating it if necessary. If user is a container ID rather than "", it
+// adds a reference.
 func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) (*entry, error) {
 	if r.Name == "" {
 		var b [32]byte
@@ -199,7 +202,7 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 			}
 			s.mu.Unlock()
 
-			e.work.Lock() // until it is made, or removed
+			e.work.Lock() // wait for a concurrent create or remove
 			gone := e.gone
 			e.work.Unlock()
 			if gone {
@@ -245,7 +248,7 @@ func (s *Store) forget(e *entry) {
 	}
 }
 
-// write makes the volume's folder, whole or not at all.
+// createDir atomically creates the volume's directory.
 func (s *Store) write(rec *record) (err error) {
 	if s.dir == "" {
 		return nil
@@ -272,7 +275,7 @@ func (s *Store) write(rec *record) (err error) {
 	if err := os.Mkdir(filepath.Join(tmp, dataName), 0o755); err != nil {
 		return err
 	}
-	if err := os.Chmod(filepath.Join(tmp, dataName), 0o755); err != nil { // whatever the umask
+	if err := os.Chmod(filepath.Join(tmp, dataName), 0o755); err != nil { // override the umask
 		return err
 	}
 
@@ -359,7 +362,7 @@ func (s *Store) remove(e *entry) error {
 		return ledger.Errorf(errdefs.ErrConflict, "remove %s: volume is in use - [%s]", e.Name, strings.Join(users, ", "))
 	}
 
-	// From here on a claim of the same name waits for the lock that we hold, and then makes a new volume.
+	// A claim that has already found e waits for e.mu, then retries and creates a new volume.
 	delete(s.byName, e.Name)
 	s.mu.Unlock()
 	if err := s.erase(e); err != nil {
@@ -378,7 +381,7 @@ func (s *Store) erase(e *entry) error {
 	if s.dir == "" {
 		return nil
 	}
-	if err := s.unmount(e); err != nil { // or its files on another file system would go
+	if err := s.unmount(e); err != nil { // never delete files on the backing file system
 		return err
 	}
 
@@ -395,7 +398,7 @@ func (s *Store) erase(e *entry) error {
 	return os.RemoveAll(tmp)
 }
 
-// filters are those of GET /volumes. label asks for all of its values, the others for one.
+// listFilters holds the filters of GET /volumes. All values of label must match; for other keys, any value.
 var filters = map[string]func(e *entry, used bool, v string) (bool, error){
 	"name": func(e *entry, _ bool, v string) (bool, error) {
 		re, err := regexp.Compile(v)
@@ -425,7 +428,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 		}
 	}
 
-	for k, values := range f { // also if there is no volume to ask it of
+	for k, values := range f { // validate the values even if there are no volumes
 		for _, v := range values {
 			if _, err := filters[k](&entry{}, false, v); err != nil {
 				return nil, err
@@ -505,7 +508,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 
 		size := s.size(e)
 		if err := s.remove(e); err != nil {
-			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) { // somebody was quicker
+			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) { // used or removed in the meantime
 				continue
 			}
 
@@ -520,7 +523,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 	return r, nil
 }
 
-// size is what removing the volume frees, in bytes; nothing for one whose files are elsewhere.
+// diskSize returns the number of bytes that removing the volume frees: 0 if another file system backs it.
 func (s *Store) size(e *entry) (sum uint64) {
 	if s.dir == "" || len(e.Options) > 0 {
 		return 0
@@ -528,7 +531,7 @@ func (s *Store) size(e *entry) (sum uint64) {
 
 	_ = filepath.WalkDir(s.data(e.Name), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
-			return nil // what cannot be read does not count
+			return nil // skip directories and unreadable entries
 		}
 
 		if i, err := d.Info(); err == nil {

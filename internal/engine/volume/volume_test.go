@@ -39,7 +39,7 @@ func TestReopen(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// What a daemon that died leaves: a volume half made, one half removed, a copy half done, and somebody's folder.
+	// Leftovers of a crash during a create, a remove and a copy, and an unrelated directory.
 	for _, left := range []string{".new-1/_data", ".gone-1/v/_data", ".copy-1/_data", "foreign"} {
 		if err := os.MkdirAll(filepath.Join(dir, left), 0o700); err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestReopen(t *testing.T) {
 	}
 }
 
-// TestSourceStaysInside: a container that owns a volume leads no mount of it elsewhere.
+// A container that controls a volume's content cannot redirect a subpath mount outside it.
 func TestSourceStaysInside(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("mounting needs root")
@@ -209,7 +209,7 @@ func FuzzParseBind(f *testing.F) {
 	})
 }
 
-// What mount(2) gets for a volume on a server, without one.
+// TestVolumesOnServers checks the mount(2) arguments for network volumes. It needs no server.
 func TestVolumesOnServers(t *testing.T) {
 	hosts := map[string][]netip.Addr{
 		"nas":  {netip.MustParseAddr("fd00::9"), netip.MustParseAddr("::ffff:192.0.2.9")},
@@ -264,7 +264,7 @@ func TestAFailedMountShowsNoPassword(t *testing.T) {
 	}
 }
 
-// TestServer tells which mounts are a server's: they are not left to the kernel's patience.
+// TestServer checks which mounts count as remote and so get a timeout.
 func TestServer(t *testing.T) {
 	for _, test := range []struct{ options, source, want string }{
 		{"rw,addr=192.0.2.7", ":/export", "192.0.2.7"}, {"username=u", "//192.0.2.8/share/x", "192.0.2.8"}, {"size=1m", "tmpfs", ""}, {"bind", "/srv", ""},
