@@ -96,6 +96,7 @@ func (h *hub) accept() {
 		h.listeners[l] = struct{}{}
 		h.written.Go(func() { h.write(l) })
 		h.mu.Unlock()
+
 		go h.read(l)
 	}
 }
@@ -109,6 +110,7 @@ func (h *hub) write(l *listener) {
 		h.mu.Unlock()
 		l.conn.Close()
 	}()
+
 	for {
 		b, more := l.queue.Pop()
 		if !more {
@@ -128,6 +130,7 @@ func (h *hub) read(l *listener) {
 		l.queue.Drop()
 		l.conn.Close()
 	}()
+
 	buf := make([]byte, shimdata.MaxFrame)
 	for {
 		kind, data, err := shimdata.ReadFrame(l.conn, buf)

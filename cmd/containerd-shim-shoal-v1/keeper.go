@@ -77,6 +77,7 @@ func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*tas
 	k.mu.Lock()
 	k.kept[r.ID] = c
 	k.mu.Unlock()
+
 	resp, err := k.TTRPCTaskService.Create(ctx, r)
 	for _, w := range writers { // the runtime holds its own ends now, or never will
 		w.Close()
@@ -195,6 +196,7 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 			}
 		}
 	}()
+
 	streams := map[string]*string{"stdout": &r.Stdout, "stderr": &r.Stderr}
 	if r.Terminal {
 		delete(streams, "stderr") // a terminal has one stream

@@ -64,7 +64,8 @@ func registerTaskService(sigchld chan<- os.Signal) {
 
 			signal.Notify(sigchld, syscall.SIGCHLD)
 			k := &keeper{kept: map[string]*kept{}}
-			k.TTRPCTaskService, err = task.NewTaskService(ic.Context, recorder{pub.(shim.Publisher), k}, stop.(shutdown.Service))
+			publisher := recorder{pub.(shim.Publisher), k}
+			k.TTRPCTaskService, err = task.NewTaskService(ic.Context, publisher, stop.(shutdown.Service))
 			return k, err
 		},
 	})

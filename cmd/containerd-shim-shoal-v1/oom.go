@@ -58,6 +58,7 @@ func watchOOM(path string) *oomWatch {
 func (w *oomWatch) look(fd uintptr) (gone bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	events := make([]byte, 16*unix.SizeofInotifyEvent) // events for a watched file carry no name
 	for {
 		n, err := unix.Read(int(fd), events)
@@ -73,7 +74,8 @@ func (w *oomWatch) look(fd uintptr) (gone bool) {
 		if count, ok := readOOM(w.path); ok {
 			w.seen = count
 		} else {
-			w.gone, w.missed = true, w.missed || changed
+			w.gone = true
+			w.missed = w.missed || changed
 		}
 	}
 }

@@ -13,9 +13,9 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 		code   int
 		want   bool
 	}{
-		"nothing happened":              {nil, 137, false},
-		"killed for want of memory":     {[]string{"oom 2\noom_kill 1\n"}, 137, true},
-		"a limit was met, and it ended": {[]string{"max 7\noom_kill 0\n"}, 0, false},
+		"nothing happened":          {nil, 137, false},
+		"OOM kill":                  {[]string{"oom 2\noom_kill 1\n"}, 137, true},
+		"limit reached, clean exit": {[]string{"max 7\noom_kill 0\n"}, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), eventsV2)
@@ -37,7 +37,7 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 
 			for range 2 { // the result must not change once the events are drained
 				if got := w.killed(test.code); got != test.want {
-					t.Errorf("killed for want of memory: %t", got)
+					t.Errorf("oomKilled = %t", got)
 				}
 			}
 		})

@@ -32,10 +32,12 @@ func main() {
 	}
 
 	// Subscribe first, so that no signal gets the Go runtime's default handling and the command's exit is not missed.
-	told, ended := make(chan os.Signal, 128), make(chan os.Signal, 1)
+	told := make(chan os.Signal, 128)
+	ended := make(chan os.Signal, 1)
 	signal.Notify(told, forwarded()...)
 	signal.Notify(ended, syscall.SIGCHLD)
 	runtime.GOMAXPROCS(1) // threads count against the container's PID limit
+
 	if len(argv) > 0 && argv[0] == "--" {
 		argv = argv[1:]
 	}
@@ -69,13 +71,15 @@ func main() {
 func forwarded() []os.Signal {
 	own := func(s syscall.Signal) bool {
 		switch s {
-		case syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGCHLD, syscall.SIGURG, syscall.SIGFPE, syscall.SIGILL, syscall.SIGSEGV,
+		case syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGCHLD, syscall.SIGURG,
+			syscall.SIGFPE, syscall.SIGILL, syscall.SIGSEGV,
 			syscall.SIGBUS, syscall.SIGABRT, syscall.SIGTRAP, syscall.SIGSYS, syscall.SIGTTIN, syscall.SIGTTOU:
 			return true
 		}
 
 		return false
 	}
+
 	const last = 64
 	var list []os.Signal
 	for s := syscall.Signal(1); s <= last; s++ {
@@ -96,7 +100,8 @@ func start(path string, argv []string) int {
 	}
 	name := path
 	var group int32
-	if _, _, err := syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCGPGRP, uintptr(unsafe.Pointer(&group))); err == 0 {
+	_, _, errno := syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCGPGRP, uintptr(unsafe.Pointer(&group)))
+	if errno == 0 { // stdin is a terminal
 		name, argv = "/proc/self/exe", append([]string{os.Args[0], foreground, path}, argv...)
 	}
 

@@ -39,8 +39,8 @@ func TestEndsAsTheCommand(t *testing.T) {
 		code int
 		out  string // expected suffix of the output
 	}{
-		{"well", []string{"--", "sh", "-c", "echo a $1", "x", "b c"}, "", 0, "a b c\n"},
-		{"badly", []string{"--", "sh", "-c", "exit 7"}, "", 7, ""},
+		{"success", []string{"--", "sh", "-c", "echo a $1", "x", "b c"}, "", 0, "a b c\n"},
+		{"failure", []string{"--", "sh", "-c", "exit 7"}, "", 7, ""},
 		{"by a signal", []string{"--", "sh", "-c", "kill -TERM $$"}, "", 143, ""},
 		{"without --", []string{"/bin/sh", "-c", "exit 8"}, "", 8, ""},
 		{"an option of the command's", []string{"--", "sh", "-c", "echo $0", "--"}, "", 0, "--\n"},
@@ -49,7 +49,7 @@ func TestEndsAsTheCommand(t *testing.T) {
 		{"not there by its path", []string{"--", dir + "/nothing"}, "", 127, "failed: no such file or directory\n"},
 		{"no program", []string{"--", file}, "", 126, "failed: permission denied\n"},
 		{"no program in the path", []string{"--", "text"}, dir, 126, "failed: permission denied\n"},
-		{"a folder", []string{"--", dir}, "", 126, "failed: permission denied\n"},
+		{"a directory", []string{"--", dir}, "", 126, "failed: permission denied\n"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			cmd := initOf(tc.argv...)

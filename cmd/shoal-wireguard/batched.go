@@ -28,8 +28,9 @@ func batch(link tun.Device) (tun.Device, error) {
 	}
 
 	// With offloads disabled, packets arrive segmented and checksummed, so the header can be ignored.
-	if e := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, 0) }); e != nil || err != nil {
-		return nil, fmt.Errorf("switch offloads off: %w", errors.Join(e, err))
+	controlErr := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, 0) })
+	if controlErr != nil || err != nil {
+		return nil, fmt.Errorf("switch offloads off: %w", errors.Join(controlErr, err))
 	}
 
 	return &batched{link, raw}, nil
@@ -52,6 +53,7 @@ func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error
 
 		return true
 	})
+
 	switch {
 	case n > 0: // any error will recur on the next call
 		return n, nil

@@ -47,6 +47,7 @@ func run(args []string) error {
 	// Disable logging: while a link is down, every dropped packet would add a line to a file that is never rotated.
 	dev := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
 	defer dev.Close()
+
 	control, err := listen(args[2])
 	if err != nil {
 		return err
@@ -63,6 +64,7 @@ func run(args []string) error {
 			go dev.IpcHandle(c)
 		}
 	}()
+
 	if err := dev.Up(); err != nil {
 		return err
 	}
@@ -81,6 +83,7 @@ func run(args []string) error {
 func open(namespace, name string) (tun.Device, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+
 	home, err := netns.Get()
 	if err != nil {
 		return nil, err

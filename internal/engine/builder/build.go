@@ -55,13 +55,15 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 		defer done()
 	}
 
+	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: credentials(&o)}
 	opt := buildkit.SolveOpt{
-		Frontend: "dockerfile.v0", FrontendAttrs: attrs,
+		Frontend:      "dockerfile.v0",
+		FrontendAttrs: attrs,
 		Exports: []buildkit.ExportEntry{{
 			Type:  buildkit.ExporterImage,
 			Attrs: map[string]string{string(exptypes.OptKeyName): strings.Join(names, ",")},
 		}},
-		Session: []session.Attachable{authprovider.NewDockerAuthProvider(authprovider.DockerAuthProviderConfig{AuthConfigProvider: credentials(&o)})},
+		Session: []session.Attachable{authprovider.NewDockerAuthProvider(auth)},
 	}
 	for _, from := range o.CacheFrom {
 		opt.CacheImports = append(opt.CacheImports, buildkit.CacheOptionsEntry{
@@ -92,6 +94,7 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 		_, err := display.UpdateFrom(context.WithoutCancel(ctx), status) // until Solve closes it
 		return err
 	})
+
 	if err := g.Wait(); err != nil {
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
@@ -186,7 +189,12 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 
 // newAuthProvider serves BuildKit the registry credentials from the build request.
 func credentials(o *engine.BuildOptions) authprovider.AuthConfigProvider {
-	return func(_ context.Context, host string, _ []string, _ authprovider.ExpireCachedAuthCheck) (types.AuthConfig, error) {
+	return func(
+		_ context.Context,
+		host string,
+		_ []string,
+		_ authprovider.ExpireCachedAuthCheck,
+	) (types.AuthConfig, error) {
 		if host == authprovider.DockerHubRegistryHost {
 			host = authprovider.DockerHubConfigfileKey
 		}

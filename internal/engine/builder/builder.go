@@ -84,6 +84,7 @@ func New(ctx context.Context, cfg Config) *Builder {
 func (b *Builder) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	b.closed = true
 	if b.kit == nil {
 		return nil
@@ -101,6 +102,7 @@ func (b *Builder) Close() error {
 func (b *Builder) start() (*kit, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.closed {
 		return nil, errdefs.ErrUnavailable.WithMessage("the daemon is stopping: build again when it is back")
 	}
@@ -114,6 +116,7 @@ func (b *Builder) start() (*kit, error) {
 	k := &kit{conns: newConns()}
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
+
 	var err error
 	if k.sessions, err = session.NewManager(); err == nil {
 		k.control, err = b.newController(ctx, k.sessions)
@@ -123,16 +126,23 @@ func (b *Builder) start() (*kit, error) {
 		return nil, fmt.Errorf("start BuildKit: %w; its cache, %s, can be removed", err, b.cfg.Root)
 	}
 
-	k.server = grpc.NewServer(grpc.UnaryInterceptor(grpcerrors.UnaryServerInterceptor), grpc.StreamInterceptor(grpcerrors.StreamServerInterceptor),
-		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize), grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize))
+	k.server = grpc.NewServer(
+		grpc.UnaryInterceptor(grpcerrors.UnaryServerInterceptor),
+		grpc.StreamInterceptor(grpcerrors.StreamServerInterceptor),
+		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize),
+		grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize),
+	)
 	k.control.Register(k.server)
 	go func() { _ = k.server.Serve(k.conns) }() // until Close
-	if k.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(func(context.Context, string) (net.Conn, error) { return k.conns.dial() }),
-		buildkit.WithSessionDialer(func(_ context.Context, _ string, header map[string][]string) (net.Conn, error) {
-			ours, theirs := net.Pipe()
-			go func() { _ = k.serveSession(ctx, theirs, header) }() // until the client closes its end
-			return ours, nil
-		})); err != nil {
+
+	dial := func(context.Context, string) (net.Conn, error) { return k.conns.dial() }
+	dialSession := func(_ context.Context, _ string, header map[string][]string) (net.Conn, error) {
+		ours, theirs := net.Pipe()
+		go func() { _ = k.serveSession(ctx, theirs, header) }() // until the client closes its end
+		return ours, nil
+	}
+	k.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(dial), buildkit.WithSessionDialer(dialSession))
+	if err != nil {
 		stop()
 		k.server.Stop()
 		return nil, errors.Join(fmt.Errorf("start BuildKit: %w", err), k.control.Close())

@@ -88,7 +88,10 @@ func (b *Builder) PruneBuildCache(ctx context.Context, o engine.PruneBuildOption
 
 	gone := make(chan buildkit.UsageInfo)
 	done := make(chan error, 1)
-	opts := []buildkit.PruneOption{buildkit.WithFilter(o.Filters), buildkit.WithKeepOpt(o.Unused, o.Reserved, o.MaxUsed, o.MinFree)}
+	opts := []buildkit.PruneOption{
+		buildkit.WithFilter(o.Filters),
+		buildkit.WithKeepOpt(o.Unused, o.Reserved, o.MaxUsed, o.MinFree),
+	}
 	if o.All {
 		opts = append(opts, buildkit.PruneAll)
 	}

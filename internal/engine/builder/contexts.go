@@ -60,6 +60,7 @@ func (c *contexts) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	id := r.URL.Path[1:]
 	u, ok := c.open[id]
 	if !ok {

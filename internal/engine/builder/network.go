@@ -84,10 +84,8 @@ type place struct {
 
 // Set implements network.Namespace.
 func (p *place) Set(s *specs.Spec) error {
-	return oci.WithLinuxNamespace(specs.LinuxNamespace{
-		Type: specs.NetworkNamespace,
-		Path: p.path,
-	})(context.Background(), nil, nil, s)
+	join := oci.WithLinuxNamespace(specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: p.path})
+	return join(context.Background(), nil, nil, s)
 }
 
 // Sample implements network.Namespace. It collects no statistics.

@@ -40,12 +40,14 @@ func (c *Config) endSteps(ctx context.Context) error {
 func (c *Config) endStep(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
+
 	if out, err := exec.CommandContext(ctx, c.Runtime, "delete", "--force", id).CombinedOutput(); err != nil {
 		return fmt.Errorf("end build step %s: %w: %s", id, err, bytes.TrimSpace(out))
 	}
 
 	root := filepath.Join(c.steps(), id, "rootfs")
-	if err := unix.Unmount(root, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
+	err := unix.Unmount(root, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("unmount %s: %w", root, err)
 	}
 

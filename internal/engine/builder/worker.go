@@ -59,6 +59,7 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 			}
 		}
 	}()
+
 	opt, err := b.workerOpt()
 	if err != nil {
 		return nil, err
@@ -109,7 +110,8 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)),
 		CacheStore:   store,
 		ResolveCacheExporterFuncs: map[string]remotecache.ResolveCacheExporterFunc{
-			"inline": inlinecache.ResolveCacheExporterFunc(), "local": localcache.ResolveCacheExporterFunc(sessions),
+			"inline":   inlinecache.ResolveCacheExporterFunc(),
+			"local":    localcache.ResolveCacheExporterFunc(sessions),
 			"registry": registrycache.ResolveCacheExporterFunc(sessions, b.cfg.Registries),
 		},
 		ResolveCacheImporterFuncs: map[string]remotecache.ResolveCacheImporterFunc{
@@ -148,17 +150,23 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	}
 
 	networks := map[pb.NetMode]network.Provider{
-		pb.NetMode_UNSET: b.slots, pb.NetMode_HOST: network.NewHostProvider(), pb.NetMode_NONE: network.NewNoneProvider(),
+		pb.NetMode_UNSET: b.slots,
+		pb.NetMode_HOST:  network.NewHostProvider(),
+		pb.NetMode_NONE:  network.NewNoneProvider(),
 	}
+
 	profile, err := b.cfg.AppArmor()
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
 
 	run, err := runcexecutor.New(runcexecutor.Opt{
-		Root: b.cfg.steps(), CommandCandidates: []string{b.cfg.Runtime}, DefaultCgroupParent: b.cfg.CgroupParent,
-		ProcessMode: oci.ProcessSandbox, ApparmorProfile: profile,
-		ResourceMonitor: &resources.Monitor{}, // the zero value measures nothing
+		Root:                b.cfg.steps(),
+		CommandCandidates:   []string{b.cfg.Runtime},
+		DefaultCgroupParent: b.cfg.CgroupParent,
+		ProcessMode:         oci.ProcessSandbox,
+		ApparmorProfile:     profile,
+		ResourceMonitor:     &resources.Monitor{}, // the zero value measures nothing
 	}, networks)
 	if err != nil {
 		return base.WorkerOpt{}, err
@@ -177,17 +185,20 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 
 	lm := leaseutil.WithNamespace(c.LeasesService(), b.cfg.Namespace)
 	content := snapshot.NewContentStore(c.ContentStore(), b.cfg.Namespace)
+	snapshots := c.SnapshotService(b.cfg.Snapshotter)
+	labels := map[string]string{label.Executor: "oci", label.Snapshotter: b.cfg.Snapshotter, label.Hostname: host}
 	differ := &differ{c.DiffService(), b.cfg.Namespace}
+
 	return base.WorkerOpt{
 		ID:               id,
 		Root:             root,
-		Labels:           map[string]string{label.Executor: "oci", label.Snapshotter: b.cfg.Snapshotter, label.Hostname: host},
+		Labels:           labels,
 		Platforms:        []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())},
 		GCPolicy:         keep(),
 		NetworkProviders: networks,
 		Executor:         run,
 		ParallelismSem:   semaphore.NewWeighted(maxSteps),
-		Snapshotter:      snapshot.NewSnapshotter(b.cfg.Snapshotter, c.SnapshotService(b.cfg.Snapshotter), b.cfg.Namespace, nil),
+		Snapshotter:      snapshot.NewSnapshotter(b.cfg.Snapshotter, snapshots, b.cfg.Namespace, nil),
 		ContentStore:     content,
 		Applier:          differ,
 		Differ:           differ,
@@ -228,8 +239,9 @@ type here struct{ exporter.Exporter }
 // Resolve implements exporter.Exporter.
 func (h here) Resolve(ctx context.Context, id int, attrs map[string]string) (exporter.ExporterInstance, error) {
 	all := map[string]string{
-		string(exptypes.OptKeyUnpack): "true", string(exptypes.OptKeyDanglingEmptyOnly): "true",
-		string(exptypes.OptKeyDanglingPrefix): ledger.Dangling[:len(ledger.Dangling)-1], // BuildKit appends the @
+		string(exptypes.OptKeyUnpack):            "true",
+		string(exptypes.OptKeyDanglingEmptyOnly): "true",
+		string(exptypes.OptKeyDanglingPrefix):    ledger.Dangling[:len(ledger.Dangling)-1], // BuildKit appends the @
 	}
 	for k, v := range attrs {
 		all[k] = v

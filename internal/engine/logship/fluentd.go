@@ -55,7 +55,12 @@ func openFluentd(opts map[string]string, c Container) (Sender, error) {
 		}
 	}
 
-	flags := map[string]*bool{"fluentd-sub-second-precision": &f.precise, "fluentd-request-ack": &f.ack, "fluentd-async": new(bool), "fluentd-async-connect": new(bool)}
+	flags := map[string]*bool{
+		"fluentd-sub-second-precision": &f.precise,
+		"fluentd-request-ack":          &f.ack,
+		"fluentd-async":                new(bool),
+		"fluentd-async-connect":        new(bool),
+	}
 	for k, to := range flags {
 		if v, set := opts[k]; set {
 			if *to, err = strconv.ParseBool(v); err != nil {

@@ -50,8 +50,13 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 		udp:  network == "udp",
 		host: host,
 		about: map[string]any{
-			"_container_id": c.ID, "_container_name": c.Name, "_image_id": c.ImageID, "_image_name": c.Image,
-			"_command": c.Command, "_tag": c.Tag, "_created": c.Created.UTC().Format(time.RFC3339Nano),
+			"_container_id":   c.ID,
+			"_container_name": c.Name,
+			"_image_id":       c.ImageID,
+			"_image_name":     c.Image,
+			"_command":        c.Command,
+			"_tag":            c.Tag,
+			"_created":        c.Created.UTC().Format(time.RFC3339Nano),
 		},
 	}
 	for k, v := range c.Extra {
@@ -113,8 +118,11 @@ func compressed(open func(io.Writer) (io.WriteCloser, error)) func([]byte) ([]by
 
 func (g *gelf) message(l engine.LogLine) ([]byte, error) {
 	m := map[string]any{
-		"version": "1.1", "host": g.host, "short_message": text(l), "level": severity(l),
-		"timestamp": json.Number(strconv.FormatFloat(float64(l.Time.UnixMilli())/1000, 'f', 3, 64)),
+		"version":       "1.1",
+		"host":          g.host,
+		"short_message": text(l),
+		"level":         severity(l),
+		"timestamp":     json.Number(strconv.FormatFloat(float64(l.Time.UnixMilli())/1000, 'f', 3, 64)),
 	}
 	for k, v := range g.about {
 		m[k] = v

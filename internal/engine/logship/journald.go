@@ -37,8 +37,12 @@ func hasJournal() bool {
 
 func journal(socket string, c Container) *journald {
 	about := map[string]string{
-		"CONTAINER_ID": c.ID[:min(12, len(c.ID))], "CONTAINER_ID_FULL": c.ID, "CONTAINER_NAME": c.Name, "CONTAINER_TAG": c.Tag,
-		"IMAGE_NAME": c.Image, "SYSLOG_IDENTIFIER": c.Tag,
+		"CONTAINER_ID":      c.ID[:min(12, len(c.ID))],
+		"CONTAINER_ID_FULL": c.ID,
+		"CONTAINER_NAME":    c.Name,
+		"CONTAINER_TAG":     c.Tag,
+		"IMAGE_NAME":        c.Image,
+		"SYSLOG_IDENTIFIER": c.Tag,
 	}
 	for k, v := range c.Extra {
 		if k = fieldName(k); k != "" {
@@ -65,7 +69,8 @@ func (j *journald) Send(ctx context.Context, lines []engine.LogLine) error {
 	return j.use(ctx, func(conn net.Conn) error {
 		for _, l := range lines {
 			fields := maps.Clone(j.about)
-			fields["MESSAGE"], fields["PRIORITY"] = text(l), strconv.Itoa(severity(l))
+			fields["MESSAGE"] = text(l)
+			fields["PRIORITY"] = strconv.Itoa(severity(l))
 			fields["SYSLOG_TIMESTAMP"] = l.Time.Format(time.RFC3339Nano)
 			if partial(l) {
 				fields["CONTAINER_PARTIAL_MESSAGE"] = "true"

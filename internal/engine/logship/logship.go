@@ -27,10 +27,14 @@ const sendTime = 10 * time.Second
 
 // Container holds the metadata sent with each of a container's lines.
 type Container struct {
-	ID, Name, ImageID, Image, Command string
-	Created                           time.Time
-	Tag                               string            // the "tag" option, or its default
-	Extra                             map[string]string // selected labels and environment variables
+	ID      string
+	Name    string
+	ImageID string
+	Image   string
+	Command string
+	Created time.Time
+	Tag     string            // the "tag" option, or its default
+	Extra   map[string]string // selected labels and environment variables
 }
 
 // Sender sends lines to one server. It is not safe for concurrent use. If Send fails, any number of the lines may
@@ -48,11 +52,20 @@ type driver struct {
 
 func drivers() map[string]driver {
 	return map[string]driver{
-		"syslog": {[]string{"syslog-address", "syslog-facility", "syslog-format", "syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify"}, openSyslog},
-		"gelf":   {[]string{"gelf-address", "gelf-compression-level", "gelf-compression-type", "gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay"}, openGELF},
-		"fluentd": {[]string{"fluentd-address", "fluentd-async", "fluentd-async-connect", "fluentd-async-reconnect-interval", "fluentd-buffer-limit", "fluentd-max-retries",
-			"fluentd-read-timeout", "fluentd-request-ack", "fluentd-retry-wait", "fluentd-sub-second-precision", "fluentd-write-timeout"}, openFluentd},
-		"journald": {nil, openJournald},
+		"syslog": {open: openSyslog, options: []string{
+			"syslog-address", "syslog-facility", "syslog-format",
+			"syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify",
+		}},
+		"gelf": {open: openGELF, options: []string{
+			"gelf-address", "gelf-compression-level", "gelf-compression-type",
+			"gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay",
+		}},
+		"fluentd": {open: openFluentd, options: []string{
+			"fluentd-address", "fluentd-async", "fluentd-async-connect", "fluentd-async-reconnect-interval",
+			"fluentd-buffer-limit", "fluentd-max-retries", "fluentd-read-timeout", "fluentd-request-ack",
+			"fluentd-retry-wait", "fluentd-sub-second-precision", "fluentd-write-timeout",
+		}},
+		"journald": {open: openJournald},
 	}
 }
 
@@ -65,7 +78,10 @@ func Names() []string {
 }
 
 // commonOptions are accepted by every driver and interpreted by the caller.
-var common = []string{"cache-compress", "cache-disabled", "cache-max-file", "cache-max-size", "env", "env-regex", "labels", "labels-regex", "max-buffer-size", "mode", "tag"}
+var common = []string{
+	"cache-compress", "cache-disabled", "cache-max-file", "cache-max-size",
+	"env", "env-regex", "labels", "labels-regex", "max-buffer-size", "mode", "tag",
+}
 
 // Open returns a Sender for the named driver, which connects on the first Send. For invalid options it returns
 // InvalidArgument with Docker's message.
@@ -140,6 +156,7 @@ func plain(network, addr string) func(context.Context) (net.Conn, error) {
 func (w *wire) use(ctx context.Context, f func(net.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTime)
 	defer cancel()
+
 	if w.conn == nil {
 		conn, err := w.dial(ctx)
 		if err != nil {

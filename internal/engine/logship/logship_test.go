@@ -353,7 +353,8 @@ func TestJournald(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := "COM_EXAMPLE_A_B\n\x09\x00\x00\x00\x00\x00\x00\x00two\nlines\nCONTAINER_ID=abababababab\nCONTAINER_ID_FULL=" + subject().ID + "\nCONTAINER_NAME=web\nCONTAINER_TAG=t\n" +
+	want := "COM_EXAMPLE_A_B\n\x09\x00\x00\x00\x00\x00\x00\x00two\nlines\nCONTAINER_ID=abababababab\nCONTAINER_ID_FULL=" + subject().ID +
+		"\nCONTAINER_NAME=web\nCONTAINER_TAG=t\n" +
 		"IMAGE_NAME=i\nMESSAGE=one\nPRIORITY=6\nSYSLOG_IDENTIFIER=t\nSYSLOG_TIMESTAMP=2026-03-04T05:06:07.891234567Z\n"
 	if d := cmp.Diff(want, string(next())); d != "" {
 		t.Error(d)

@@ -16,8 +16,11 @@ import (
 )
 
 // facilities holds the facility names, indexed by code (RFC 5424, table 1). Unnamed codes are "".
-var facilities = []string{"kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "", "", "", "",
-	"local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7"}
+var facilities = []string{
+	"kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news",
+	"uucp", "cron", "authpriv", "ftp", "", "", "", "",
+	"local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
+}
 
 func facility(s string) (int, error) {
 	if s == "" {
@@ -43,6 +46,7 @@ func syslogFormats() map[string]syslogFormat {
 			return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, l.Time.Local().Format(stamp), host, tag, os.Getpid(), tag, text(l))
 		}
 	}
+
 	return map[string]syslogFormat{
 		"": func(priority int, _, tag string, l engine.LogLine) string { // the local socket's format
 			return fmt.Sprintf("<%d>%s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), tag, os.Getpid(), text(l))

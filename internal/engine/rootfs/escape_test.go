@@ -64,7 +64,8 @@ func (j *jail) intact() {
 	b, err := os.ReadFile(filepath.Join(j.outside, "secret"))
 	st, serr := os.Stat(filepath.Join(j.outside, "secret"))
 	dir, derr := os.Stat(j.outside)
-	if err := errors.Join(err, serr, derr); err != nil || st.Sys().(*syscall.Stat_t).Nlink != 1 || len(list) != 1 || string(b) != secret || st.Mode().Perm() != 0o600 || dir.Mode().Perm() != 0o755 {
+	if err := errors.Join(err, serr, derr); err != nil || st.Sys().(*syscall.Stat_t).Nlink != 1 || len(list) != 1 ||
+		string(b) != secret || st.Mode().Perm() != 0o600 || dir.Mode().Perm() != 0o755 {
 		j.Errorf("outside has changed: %v, %q, %v", list, b, err)
 	}
 
@@ -191,7 +192,10 @@ func TestMagicLinks(t *testing.T) {
 
 	root := New(host)
 	defer root.Close()
-	for _, p := range []string{"/proc/self/root/etc", "/proc/self/cwd", "/proc/self/exe", "/proc/self/fd/0", "/proc/version", "/proc", "/proc/self", "/sys/kernel", "/proc/thread-self/root/"} {
+	for _, p := range []string{
+		"/proc/self/root/etc", "/proc/self/cwd", "/proc/self/exe", "/proc/self/fd/0",
+		"/proc/version", "/proc", "/proc/self", "/sys/kernel", "/proc/thread-self/root/",
+	} {
 		if st, err := root.Stat(p); err == nil {
 			t.Errorf("%s was looked at: %+v", p, st)
 		}
@@ -223,26 +227,27 @@ func TestWriteEscapes(t *testing.T) {
 		{"dots behind a slash", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("/../outside/new")} }, "invalid entry name", ""},
 		{"dots in the middle", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("tmp/../../outside/new")} }, "invalid entry name", ""},
 		{"an absolute name", nil, func(j *jail) []*tar.Header { return []*tar.Header{regular(j.outside + "/secret")} }, "", "HERE/secret"},
-		{"an absolute link", func(j *jail) { j.link(j.outside, "l") }, func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "no such file", ""},
+		{"an absolute link", func(j *jail) { j.link(j.outside, "l") },
+			func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "no such file", ""},
 		{"a link that dangles inside", func(j *jail) { j.link(j.outside, "l"); j.must(os.MkdirAll(filepath.Join(j.dir, j.outside), 0o755)) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "", "HERE/secret"},
-		{"a relative link", func(j *jail) { j.link("../outside", "l") }, func(*jail) []*tar.Header { return []*tar.Header{regular("l/new")} }, "no such file", ""},
+		{"a relative link", func(j *jail) { j.link("../outside", "l") },
+			func(*jail) []*tar.Header { return []*tar.Header{regular("l/new")} }, "no such file", ""},
 		{"a link of the archive's", nil, func(j *jail) []*tar.Header {
 			return []*tar.Header{up(tar.TypeSymlink, "l", "../outside"), regular("l/secret")}
 		}, "no such file", ""},
 		{"an absolute link of the archive's", nil, func(j *jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeSymlink, "l", j.outside), {
-				Typeflag: tar.TypeDir,
-				Name:     "l/",
-			}, regular("l/new")}
+			return []*tar.Header{up(tar.TypeSymlink, "l", j.outside), {Typeflag: tar.TypeDir, Name: "l/"}, regular("l/new")}
 		}, "", "l/new"},
-		{"a link in the file's place", func(j *jail) { j.link("../outside/secret", "f") }, func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
+		{"a link in the file's place", func(j *jail) { j.link("../outside/secret", "f") },
+			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a link in a folder's place", func(j *jail) { j.link("../outside", "d") }, func(*jail) []*tar.Header {
 			return []*tar.Header{{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o777}, regular("d/new")}
 		}, "", "d/new"},
 		{"a folder that holds a link, replaced", func(j *jail) { j.must(os.Mkdir(j.dir+"/d", 0o755)); j.link("../../outside", "d/l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("d")} }, "", "d"},
-		{"another name of a file outside", func(j *jail) { j.must(os.Link(j.outside+"/secret", j.dir+"/f")) }, func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
+		{"another name of a file outside", func(j *jail) { j.must(os.Link(j.outside+"/secret", j.dir+"/f")) },
+			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a hard link by dots", nil, func(*jail) []*tar.Header {
 			return []*tar.Header{up(tar.TypeLink, "h", "../outside/secret")}
 		}, `invalid hardlink target "../outside/secret"`, ""},
@@ -255,7 +260,8 @@ func TestWriteEscapes(t *testing.T) {
 		{"a hard link to a link", func(j *jail) { j.link("../outside/secret", "l") }, func(*jail) []*tar.Header {
 			return []*tar.Header{up(tar.TypeLink, "h", "l"), regular("h")}
 		}, "", "h"},
-		{"a pipe in the file's place", func(j *jail) { j.must(unix.Mkfifo(j.dir+"/f", 0o600)) }, func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
+		{"a pipe in the file's place", func(j *jail) { j.must(unix.Mkfifo(j.dir+"/f", 0o600)) },
+			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a device in the file's place", func(j *jail) { j.must(unix.Mknod(j.dir+"/f", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3)))) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a device of the archive's, written to", nil, func(*jail) []*tar.Header {
@@ -308,15 +314,12 @@ func TestWriteEscapes(t *testing.T) {
 func TestWriteStaysInFolder(t *testing.T) {
 	j := newJail(t)
 	j.link("../etc", "tmp/rel")
-	for _, h := range []*tar.Header{regular("../etc/mark"), regular("rel/mark"), {
-		Typeflag: tar.TypeLink,
-		Name:     "h",
-		Linkname: "../etc/mark",
-	}, {
-		Typeflag: tar.TypeLink,
-		Name:     "h",
-		Linkname: "rel/mark",
-	}} {
+	for _, h := range []*tar.Header{
+		regular("../etc/mark"),
+		regular("rel/mark"),
+		{Typeflag: tar.TypeLink, Name: "h", Linkname: "../etc/mark"},
+		{Typeflag: tar.TypeLink, Name: "h", Linkname: "rel/mark"},
+	} {
 		if err := j.unpack("/tmp", UnpackOptions{}, h); err == nil {
 			t.Errorf("%s, %s: unpacked", h.Name, h.Linkname)
 		}
@@ -357,7 +360,8 @@ func TestReadRace(t *testing.T) {
 	inside := 0
 	for range races {
 		if b, err := j.root.ReadFile("/x/secret", 100); err == nil {
-			if inside++; string(b) != "inside" {
+			inside++
+			if string(b) != "inside" {
 				t.Fatalf("read %q", b)
 			}
 		}
@@ -371,7 +375,8 @@ func TestReadRace(t *testing.T) {
 		}
 
 		var b bytes.Buffer
-		if _ = j.root.Export(t.Context(), &b); strings.Contains(b.String(), secret) {
+		_ = j.root.Export(t.Context(), &b)
+		if strings.Contains(b.String(), secret) {
 			t.Fatal("exported")
 		}
 	}
@@ -410,10 +415,8 @@ func TestWriteRace(t *testing.T) {
 	j.swap()
 	good := 0
 	for range races {
-		if err := j.unpack("/", UnpackOptions{}, regular("x/secret"), regular("x/new"), &tar.Header{
-			Typeflag: tar.TypeFifo,
-			Name:     "x/pipe",
-		}); err == nil {
+		fifo := &tar.Header{Typeflag: tar.TypeFifo, Name: "x/pipe"}
+		if err := j.unpack("/", UnpackOptions{}, regular("x/secret"), regular("x/new"), fifo); err == nil {
 			good++
 		}
 
@@ -467,11 +470,7 @@ func TestDepth(t *testing.T) {
 }
 
 func FuzzUnpack(f *testing.F) {
-	f.Add(pack(regular("a"), &tar.Header{
-		Typeflag: tar.TypeSymlink,
-		Name:     "l",
-		Linkname: "../outside",
-	}, regular("l/secret")))
+	f.Add(pack(regular("a"), &tar.Header{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside"}, regular("l/secret")))
 	f.Add(pack(&tar.Header{Typeflag: tar.TypeLink, Name: "h", Linkname: "etc/mark"}, regular("../x")))
 	f.Add([]byte("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"))
 	f.Add([]byte("BZh91AY&SY"))

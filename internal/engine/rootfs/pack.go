@@ -137,6 +137,7 @@ func names(fd int, each func(string) error) error {
 
 	d := os.NewFile(uintptr(n), "folder")
 	defer d.Close()
+
 	const atOnce = 1 << 16
 	for {
 		list, err := d.Readdirnames(atOnce)
@@ -166,6 +167,7 @@ func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
 		ModTime: time.Unix(st.Mtim.Unix()).Truncate(time.Second),
 		Format:  tar.FormatPAX,
 	}
+
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFDIR:
 		h.Typeflag, h.Name = tar.TypeDir, name+"/"

@@ -315,7 +315,12 @@ func fileMode(m uint32) fs.FileMode {
 		mode |= fs.ModeDevice | fs.ModeCharDevice
 	}
 
-	for bit, flag := range map[uint32]fs.FileMode{unix.S_ISUID: fs.ModeSetuid, unix.S_ISGID: fs.ModeSetgid, unix.S_ISVTX: fs.ModeSticky} {
+	specialBits := map[uint32]fs.FileMode{
+		unix.S_ISUID: fs.ModeSetuid,
+		unix.S_ISGID: fs.ModeSetgid,
+		unix.S_ISVTX: fs.ModeSticky,
+	}
+	for bit, flag := range specialBits {
 		if m&bit != 0 {
 			mode |= flag
 		}

@@ -129,17 +129,12 @@ func TestFolder(t *testing.T) {
 		t.Errorf("a file for a folder: %v", err)
 	}
 
-	if err := j.unpack("/etc", keep, &tar.Header{
-		Typeflag: tar.TypeDir,
-		Name:     "mark/",
-	}); !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite non-directory "mark" with directory "/etc"` {
+	err := j.unpack("/etc", keep, &tar.Header{Typeflag: tar.TypeDir, Name: "mark/"})
+	if !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite non-directory "mark" with directory "/etc"` {
 		t.Errorf("a folder for a file: %v", err)
 	}
 
-	if err := j.unpack("/etc", keep, regular("mark"), &tar.Header{
-		Typeflag: tar.TypeDir,
-		Name:     "new/",
-	}, regular("new/deep/er")); err != nil {
+	if err := j.unpack("/etc", keep, regular("mark"), &tar.Header{Typeflag: tar.TypeDir, Name: "new/"}, regular("new/deep/er")); err != nil {
 		t.Errorf("what keeps the kinds: %v", err)
 	}
 }

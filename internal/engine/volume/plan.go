@@ -141,6 +141,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 	invalid := func(format string, args ...any) (Mount, error) {
 		return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount config for type %q: %s", string(m.Type), fmt.Sprintf(format, args...))
 	}
+
 	if m.Target == "" {
 		return invalid("field Target must not be empty")
 	}
@@ -154,9 +155,10 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 		Destination: path.Clean(m.Target),
 		RW:          !m.ReadOnly,
 	}}
+
 	for _, o := range []struct {
 		set  bool
-		what string
+		name string
 		kind mount.Type
 	}{
 		{m.BindOptions != nil, "BindOptions", mount.TypeBind},
@@ -165,7 +167,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 		{m.ImageOptions != nil, "ImageOptions", mount.TypeImage},
 	} {
 		if o.set && m.Type != o.kind {
-			return invalid("field %s must not be specified", o.what)
+			return invalid("field %s must not be specified", o.name)
 		}
 	}
 
@@ -211,7 +213,10 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 
 		return p, nil
 	case mount.TypeVolume:
-		p.Source, p.Name, p.Driver, p.Mode, p.Options = "", m.Source, driver, "z", m.VolumeOptions
+		p.Name, p.Source = m.Source, ""
+		p.Driver = driver
+		p.Mode = "z"
+		p.Options = m.VolumeOptions
 		if o := m.VolumeOptions; o != nil {
 			p.nocopy = o.NoCopy
 			if o.Subpath != "" && m.Source == "" {
@@ -276,14 +281,18 @@ func parseBind(b string) (Mount, error) {
 				"If you intended to pass a host directory, use absolute path", f[0], f[0], "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 		}
 
-		m.Type, m.Source, m.Name, m.Driver, m.Mode = mount.TypeVolume, "", f[0], driver, "z"
+		m.Type = mount.TypeVolume
+		m.Name, m.Source = f[0], ""
+		m.Driver = driver
+		m.Mode = "z"
 	} else {
 		m.Propagation = mount.PropagationRPrivate
 	}
 
 	if !path.IsAbs(f[1]) || path.Clean(f[1]) == "/" {
 		return m, ledger.Errorf(errdefs.ErrInvalidArgument,
-			"invalid volume specification: '%s': invalid mount config for type %q: invalid mount path: '%s' mount path must be absolute", b, string(m.Type), f[1])
+			"invalid volume specification: '%s': invalid mount config for type %q: "+
+				"invalid mount path: '%s' mount path must be absolute", b, string(m.Type), f[1])
 	}
 	if len(f) < 3 {
 		return m, nil

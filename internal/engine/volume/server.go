@@ -50,8 +50,10 @@ func mountHere(m ctrmount.Mount, at string) error {
 
 // mountRemote mounts a network file system in a helper process, giving up after remoteMountTimeout.
 func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string) error {
-	ctx, end := context.WithTimeoutCause(ctx, patience, fmt.Errorf("%s has not answered within %s: is it on, and reached from this host?", server, patience))
+	errTimeout := fmt.Errorf("%s has not answered within %s: is it on, and reached from this host?", server, patience)
+	ctx, end := context.WithTimeoutCause(ctx, patience, errTimeout)
 	defer end()
+
 	in, err := json.Marshal(order{m, at})
 	if err != nil {
 		return err
@@ -59,14 +61,18 @@ func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string
 
 	c := exec.CommandContext(ctx, "/proc/self/exe", Mounter)
 	var said bytes.Buffer
-	c.Stdin, c.Stderr = bytes.NewReader(in), &said // not in argv, which would expose a password
-	if err := c.Run(); ctx.Err() != nil {
+	c.Stdin = bytes.NewReader(in) // not in argv, which would expose a password
+	c.Stderr = &said
+
+	err = c.Run()
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
-	} else if text := strings.TrimPrefix(strings.TrimSpace(said.String()), "shoald: "); err != nil && text != "" {
-		return errors.New(text)
-	} else {
-		return err
 	}
+	if text := strings.TrimPrefix(strings.TrimSpace(said.String()), "shoald: "); err != nil && text != "" {
+		return errors.New(text)
+	}
+
+	return err
 }
 
 // remoteServer returns the server of a network mount, or "" for a local one.

@@ -28,6 +28,7 @@ func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 		s.mu.Lock()
 		users := int64(len(e.users))
 		s.mu.Unlock()
+
 		size := int64(-1)
 		if len(e.Options) == 0 {
 			size = int64(s.size(e))

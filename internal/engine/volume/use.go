@@ -70,6 +70,7 @@ func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
 		s.mu.Lock()
 		e.users[id] = true
 		s.mu.Unlock()
+
 		e.work.Lock()
 		if running {
 			e.holds[id] = true
@@ -162,6 +163,7 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 
 	e.work.Lock()
 	defer e.work.Unlock()
+
 	if e.gone {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", p.Name)
 	}
@@ -174,8 +176,13 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 
 	if !e.holds[id] {
 		e.holds[id] = true
-		s.report(p.Name, "mount", map[string]string{"driver": driver, "container": id, "destination": p.Destination,
-			"read/write": fmt.Sprint(p.RW), "propagation": string(p.Propagation)})
+		s.report(p.Name, "mount", map[string]string{
+			"driver":      driver,
+			"container":   id,
+			"destination": p.Destination,
+			"read/write":  fmt.Sprint(p.RW),
+			"propagation": string(p.Propagation),
+		})
 	}
 
 	return nil
@@ -196,6 +203,7 @@ func (s *Store) Unmount(id string, points []container.MountPoint) error {
 func (s *Store) let(e *entry, id string) error {
 	e.work.Lock()
 	defer e.work.Unlock()
+
 	if !e.holds[id] {
 		return nil
 	}
@@ -276,6 +284,7 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 
 		return all[0].String(), nil
 	}
+
 	m := ctrmount.Mount{Type: options["type"], Source: options["device"]}
 	named := false
 	for o := range strings.SplitSeq(options["o"], ",") {
@@ -285,7 +294,8 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 				return m, err
 			}
 
-			o, named = "addr="+ip, true
+			o = "addr=" + ip
+			named = true
 		}
 
 		if o != "" {
@@ -390,6 +400,7 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 func (s *Store) fill(e *entry, src string) error {
 	e.work.Lock()
 	defer e.work.Unlock()
+
 	if len(e.holds) > 1 {
 		return nil
 	}
@@ -445,8 +456,10 @@ func Source(dir, subpath, at string) (closed func() error, err error) {
 	}
 	defer unix.Close(base)
 
-	fd, err := unix.Openat2(base, subpath, &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC,
-		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS})
+	fd, err := unix.Openat2(base, subpath, &unix.OpenHow{
+		Flags:   unix.O_PATH | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
+	})
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot access path %s: %s", filepath.Join(dir, subpath), err)
 	}
@@ -459,8 +472,11 @@ func Source(dir, subpath, at string) (closed func() error, err error) {
 
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
 		err = os.MkdirAll(at, 0o700)
-	} else if err = os.MkdirAll(filepath.Dir(at), 0o700); err == nil {
-		err = os.WriteFile(at, nil, 0o600)
+	} else {
+		err = os.MkdirAll(filepath.Dir(at), 0o700)
+		if err == nil {
+			err = os.WriteFile(at, nil, 0o600)
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -37,8 +37,9 @@ const (
 	// labelAnonymous is Docker's label for anonymous volumes.
 	anonymous = "com.docker.volume.anonymous"
 
-	dataName, recordName = "_data", "volume.json"
-	maxName              = 255 // NAME_MAX, in bytes
+	dataName   = "_data"
+	recordName = "volume.json"
+	maxName    = 255 // NAME_MAX, in bytes
 )
 
 // record is the content of volume.json.
@@ -134,6 +135,7 @@ func check(r volume.CreateRequest) error {
 	bad := func(class error, format string, args ...any) error {
 		return ledger.Errorf(class, "create %s: %s", r.Name, fmt.Sprintf(format, args...))
 	}
+
 	if r.ClusterVolumeSpec != nil {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "cluster volumes are not supported: they are not implemented by Shoal")
 	}
@@ -225,6 +227,7 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 		e.work.Lock()
 		s.byName[r.Name] = e
 		s.mu.Unlock()
+
 		err := s.write(&e.record)
 		if err != nil {
 			e.gone = true
@@ -351,6 +354,7 @@ func (s *Store) Remove(_ context.Context, name string, force bool) error {
 func (s *Store) remove(e *entry) error {
 	e.work.Lock()
 	defer e.work.Unlock()
+
 	if e.gone {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", e.Name)
 	}
@@ -365,6 +369,7 @@ func (s *Store) remove(e *entry) error {
 	// A claim that has already found e waits for e.mu, then retries and creates a new volume.
 	delete(s.byName, e.Name)
 	s.mu.Unlock()
+
 	if err := s.erase(e); err != nil {
 		s.mu.Lock()
 		s.byName[e.Name] = e
@@ -438,6 +443,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	list := []volume.Volume{}
 	for _, name := range slices.Sorted(maps.Keys(s.byName)) {
 		e := s.byName[name]

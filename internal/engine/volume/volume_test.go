@@ -147,7 +147,9 @@ func TestFillIsAllOrNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := errors.Join(os.Chmod(src, os.ModeSticky|0o777), os.WriteFile(filepath.Join(src, "d", "f"), []byte("x"), 0o640), os.Symlink("d/f", filepath.Join(src, "l"))); err != nil {
+	if err := errors.Join(os.Chmod(src, os.ModeSticky|0o777),
+		os.WriteFile(filepath.Join(src, "d", "f"), []byte("x"), 0o640),
+		os.Symlink("d/f", filepath.Join(src, "l"))); err != nil {
 		t.Fatal(err)
 	}
 
@@ -269,10 +271,8 @@ func TestServer(t *testing.T) {
 	for _, test := range []struct{ options, source, want string }{
 		{"rw,addr=192.0.2.7", ":/export", "192.0.2.7"}, {"username=u", "//192.0.2.8/share/x", "192.0.2.8"}, {"size=1m", "tmpfs", ""}, {"bind", "/srv", ""},
 	} {
-		if got := server(ctrmount.Mount{
-			Source:  test.source,
-			Options: strings.Split(test.options, ","),
-		}); got != test.want {
+		m := ctrmount.Mount{Source: test.source, Options: strings.Split(test.options, ",")}
+		if got := server(m); got != test.want {
 			t.Errorf("%s %s: %q", test.source, test.options, got)
 		}
 	}
