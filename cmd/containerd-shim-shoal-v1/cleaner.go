@@ -15,15 +15,15 @@ import (
 
 // fastStopManager is containerd's shim manager with a fast path for `delete`. containerd calls that after every
 // container, and after a clean exit there is no need to run runc again.
-type cleaner struct{ shim.Shim }
+type fastStopManager struct{ shim.Shim }
 
 // Stop cleans up after a shim. It skips the full cleanup if runc has already deleted the container.
-func (c cleaner) Stop(ctx context.Context, id string) (shim.StopStatus, error) {
+func (m fastStopManager) Stop(ctx context.Context, id string) (shim.StopStatus, error) {
 	defer removeSocket(id)
-	if st, ok := cleanAlready(ctx, id); ok {
+	if st, ok := tryFastStop(ctx, id); ok {
 		return st, nil
 	}
-	return c.Shim.Stop(ctx, id)
+	return m.Shim.Stop(ctx, id)
 }
 
 // removeSocket removes the socket that a killed shim leaves behind.
@@ -34,18 +34,18 @@ func removeSocket(id string) {
 	}
 
 	b, err := os.ReadFile(filepath.Join(filepath.Dir(cwd), id, "bootstrap.json"))
-	var at struct {
+	var bootstrap struct {
 		Address string `json:"address"`
 	}
-	if err != nil || json.Unmarshal(b, &at) != nil || at.Address == "" {
+	if err != nil || json.Unmarshal(b, &bootstrap) != nil || bootstrap.Address == "" {
 		return
 	}
 
-	_ = shim.RemoveSocket(at.Address) // already gone after a clean exit
+	_ = shim.RemoveSocket(bootstrap.Address) // already gone after a clean exit
 }
 
 // tryFastStop unmounts the rootfs and returns the recorded exit, provided that runc has deleted the container.
-func cleanAlready(ctx context.Context, id string) (st shim.StopStatus, ok bool) {
+func tryFastStop(ctx context.Context, id string) (st shim.StopStatus, ok bool) {
 	cwd, err := os.Getwd()
 	if err != nil {
 		return st, false

@@ -19,28 +19,28 @@ import (
 
 // attachServer serves a container's streams on a Unix socket. The daemon connects once per attached client. Without
 // clients, output never blocks.
-type hub struct {
-	l          *net.UnixListener // nil if attaching is disabled
+type attachServer struct {
+	listener   *net.UnixListener // nil if attaching is disabled
 	stdin      *os.File          // nil if the container has no input
 	closeStdin func()            // closes the runtime's own end
 
-	mu        sync.Mutex
-	listeners map[*listener]struct{}
-	rushed    bool           // the container has exited, so slow clients no longer block output
-	over      bool           // all output was sent
-	written   sync.WaitGroup // one writeLoop per client
+	mu      sync.Mutex
+	clients map[*attachClient]struct{}
+	exited  bool           // the container has exited, so slow clients no longer block output
+	closed  bool           // all output was sent
+	writers sync.WaitGroup // one writeLoop per client
 
-	input sync.Mutex // serializes writes to stdin
+	stdinMu sync.Mutex // serializes writes to stdin
 }
 
-type listener struct {
+type attachClient struct {
 	conn  *net.UnixConn
 	queue *shimdata.Queue
 }
 
 // startAttachServer opens the attach socket and, if the container takes input, a FIFO for it.
-func (c *kept) offer(r *taskapi.CreateTaskRequest, closeStdin func()) (*hub, error) {
-	h := &hub{closeStdin: closeStdin, listeners: map[*listener]struct{}{}}
+func (c *containerState) startAttachServer(r *taskapi.CreateTaskRequest, closeStdin func()) (*attachServer, error) {
+	srv := &attachServer{closeStdin: closeStdin, clients: map[*attachClient]struct{}{}}
 	if c.target.Stdin {
 		path := filepath.Join(r.Bundle, "stdin.fifo")
 		if err := syscall.Mkfifo(path, 0o600); err != nil && !errors.Is(err, os.ErrExist) {
@@ -53,184 +53,184 @@ func (c *kept) offer(r *taskapi.CreateTaskRequest, closeStdin func()) (*hub, err
 			return nil, err
 		}
 
-		h.stdin, r.Stdin = f, path
+		srv.stdin, r.Stdin = f, path
 	}
 
 	if c.target.Attach == "" {
-		return h, nil
+		return srv, nil
 	}
 	if err := os.Remove(c.target.Attach); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, errors.Join(err, h.closeInput())
+		return nil, errors.Join(err, srv.closeInput())
 	}
 
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: c.target.Attach, Net: "unix"})
 	if err != nil {
-		return nil, errors.Join(err, h.closeInput())
+		return nil, errors.Join(err, srv.closeInput())
 	}
 
-	h.l = l
-	go h.accept()
-	return h, nil
+	srv.listener = l
+	go srv.acceptLoop()
+	return srv, nil
 }
 
-func (h *hub) accept() {
+func (srv *attachServer) acceptLoop() {
 	for {
-		conn, err := h.l.AcceptUnix()
+		conn, err := srv.listener.AcceptUnix()
 		if err != nil {
 			return // the server was closed
 		}
 
-		l := &listener{conn: conn, queue: shimdata.NewQueue()}
-		h.mu.Lock()
-		if h.over {
-			h.mu.Unlock()
+		client := &attachClient{conn: conn, queue: shimdata.NewQueue()}
+		srv.mu.Lock()
+		if srv.closed {
+			srv.mu.Unlock()
 			conn.Close()
 			return
 		}
 
-		if h.rushed {
-			l.queue.Rush()
+		if srv.exited {
+			client.queue.Rush()
 		}
 
-		l.queue.Push(shimdata.AppendFrame(nil, shimdata.FrameHello, shimdata.Hello(time.Now())))
-		h.listeners[l] = struct{}{}
-		h.written.Go(func() { h.write(l) })
-		h.mu.Unlock()
+		client.queue.Push(shimdata.AppendFrame(nil, shimdata.FrameHello, shimdata.Hello(time.Now())))
+		srv.clients[client] = struct{}{}
+		srv.writers.Go(func() { srv.writeLoop(client) })
+		srv.mu.Unlock()
 
-		go h.read(l)
+		go srv.readLoop(client)
 	}
 }
 
 // writeLoop sends frames to a client until it disconnects or the container exits.
-func (h *hub) write(l *listener) {
+func (srv *attachServer) writeLoop(client *attachClient) {
 	defer func() {
-		l.queue.Drop()
-		h.mu.Lock()
-		delete(h.listeners, l)
-		h.mu.Unlock()
-		l.conn.Close()
+		client.queue.Drop()
+		srv.mu.Lock()
+		delete(srv.clients, client)
+		srv.mu.Unlock()
+		client.conn.Close()
 	}()
 
 	for {
-		b, more := l.queue.Pop()
+		b, more := client.queue.Pop()
 		if !more {
-			_, _ = l.conn.Write(shimdata.AppendFrame(nil, shimdata.FrameEnd, nil)) // the client may be gone
+			_, _ = client.conn.Write(shimdata.AppendFrame(nil, shimdata.FrameEnd, nil)) // the client may be gone
 			return
 		}
 
-		if _, err := l.conn.Write(b); err != nil {
+		if _, err := client.conn.Write(b); err != nil {
 			return
 		}
 	}
 }
 
 // readLoop forwards a client's input until it disconnects.
-func (h *hub) read(l *listener) {
+func (srv *attachServer) readLoop(client *attachClient) {
 	defer func() {
-		l.queue.Drop()
-		l.conn.Close()
+		client.queue.Drop()
+		client.conn.Close()
 	}()
 
 	buf := make([]byte, shimdata.MaxFrame)
 	for {
-		kind, data, err := shimdata.ReadFrame(l.conn, buf)
+		kind, data, err := shimdata.ReadFrame(client.conn, buf)
 		if err != nil {
 			return
 		}
 
 		switch kind {
 		case shimdata.FrameStdin:
-			if h.stdin == nil {
+			if srv.stdin == nil {
 				continue
 			}
 
-			h.input.Lock()
-			_, _ = h.stdin.Write(data) // fails when the input was closed
-			h.input.Unlock()
+			srv.stdinMu.Lock()
+			_, _ = srv.stdin.Write(data) // fails when the input was closed
+			srv.stdinMu.Unlock()
 		case shimdata.FrameEnd:
-			if h.stdin != nil {
-				h.input.Lock()
-				_ = h.closeInput()
-				h.input.Unlock()
-				h.closeStdin()
+			if srv.stdin != nil {
+				srv.stdinMu.Lock()
+				_ = srv.closeInput()
+				srv.stdinMu.Unlock()
+				srv.closeStdin()
 			}
 		}
 	}
 }
 
-func (h *hub) closeInput() error {
-	if h.stdin == nil {
+func (srv *attachServer) closeInput() error {
+	if srv.stdin == nil {
 		return nil
 	}
-	return h.stdin.Close() // a second close fails harmlessly
+	return srv.stdin.Close() // a second close fails harmlessly
 }
 
 // broadcast queues output for all clients. It blocks on clients that are far behind.
-func (h *hub) send(kind byte, data []byte) {
-	h.mu.Lock()
-	if len(h.listeners) == 0 {
-		h.mu.Unlock()
+func (srv *attachServer) broadcast(kind byte, data []byte) {
+	srv.mu.Lock()
+	if len(srv.clients) == 0 {
+		srv.mu.Unlock()
 		return
 	}
 
-	to := make([]*listener, 0, len(h.listeners))
-	for l := range h.listeners {
-		to = append(to, l)
+	clients := make([]*attachClient, 0, len(srv.clients))
+	for client := range srv.clients {
+		clients = append(clients, client)
 	}
-	h.mu.Unlock()
+	srv.mu.Unlock()
 
 	b := shimdata.AppendFrame(nil, kind, data)
-	for _, l := range to {
-		l.queue.Push(b) // dropped if the client is gone
+	for _, client := range clients {
+		client.queue.Push(b) // dropped if the client is gone
 	}
 }
 
 // disableBackpressure stops slow clients from blocking the final output of an exited container.
-func (h *hub) rush() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.rushed = true
-	for l := range h.listeners {
-		l.queue.Rush()
+func (srv *attachServer) disableBackpressure() {
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	srv.exited = true
+	for client := range srv.clients {
+		client.queue.Rush()
 	}
 }
 
 // shutdown closes the server after the last broadcast. It waits up to timeout for clients to receive their output.
-func (h *hub) end(patience time.Duration) {
-	if h.l != nil {
-		h.l.Close() // also removes the socket
+func (srv *attachServer) shutdown(timeout time.Duration) {
+	if srv.listener != nil {
+		srv.listener.Close() // also removes the socket
 	}
 
-	h.mu.Lock()
-	h.over = true
-	for l := range h.listeners {
-		l.queue.Finish()
-		_ = l.conn.SetWriteDeadline(time.Now().Add(patience))
+	srv.mu.Lock()
+	srv.closed = true
+	for client := range srv.clients {
+		client.queue.Finish()
+		_ = client.conn.SetWriteDeadline(time.Now().Add(timeout))
 	}
-	h.mu.Unlock()
+	srv.mu.Unlock()
 
-	h.written.Wait()
-	_ = h.closeInput()
+	srv.writers.Wait()
+	_ = srv.closeInput()
 }
 
 // broadcastReader broadcasts everything that is read through it.
-type tap struct {
-	r    io.Reader
-	h    *hub
-	kind byte
+type broadcastReader struct {
+	src    io.Reader
+	server *attachServer
+	kind   byte
 }
 
-func (t tap) Read(p []byte) (int, error) {
-	n, err := t.r.Read(p)
+func (r broadcastReader) Read(p []byte) (int, error) {
+	n, err := r.src.Read(p)
 	if n > 0 {
-		t.h.send(t.kind, p[:n])
+		r.server.broadcast(r.kind, p[:n])
 	}
 	return n, err
 }
 
 // copyOutput copies a stream to the log and to attached clients until EOF.
-func (c *kept) copy(stream string, r io.Reader) error {
-	from := tap{r: r, h: c.hub, kind: shimdata.FrameStdout}
+func (c *containerState) copyOutput(stream string, r io.Reader) error {
+	from := broadcastReader{src: r, server: c.attach, kind: shimdata.FrameStdout}
 	if stream == "stderr" {
 		from.kind = shimdata.FrameStderr
 	}
@@ -244,10 +244,10 @@ func (c *kept) copy(stream string, r io.Reader) error {
 }
 
 // closeStdin closes the runtime's end of a container's input, so that the container reads EOF.
-func (k *keeper) closeStdin(id string) {
-	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
+func (svc *taskService) closeStdin(id string) {
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
-	if _, err := k.TTRPCTaskService.CloseIO(ctx, &taskapi.CloseIORequest{ID: id, Stdin: true}); err != nil {
+	if _, err := svc.TTRPCTaskService.CloseIO(ctx, &taskapi.CloseIORequest{ID: id, Stdin: true}); err != nil {
 		log.L.WithError(err).Debugf("closing the input of container %s", id)
 	}
 }

@@ -26,87 +26,87 @@ import (
 
 // drainTimeout is how long Delete waits for an exited container's remaining output. A process that outlives the
 // container (--pid=host) may hold the pipes open forever.
-const drainTime = 10 * time.Second
+const drainTimeout = 10 * time.Second
 
 // taskService extends containerd's task service to handle the stdout URLs of package shimdata.
-type keeper struct {
+type taskService struct {
 	taskapi.TTRPCTaskService
 
-	mu   sync.Mutex
-	kept map[string]*kept // by container ID
+	mu         sync.Mutex
+	containers map[string]*containerState // by container ID
 }
 
 // containerState holds the shim's resources for one container.
-type kept struct {
+type containerState struct {
 	target shimdata.Target
 	drain  sync.WaitGroup
 	log    *shimdata.LogWriter // nil if output is not logged
-	hub    *hub
+	attach *attachServer
 	pidfd  int       // of the main process, or -1
 	oom    *oomWatch // nil until the container is created
 }
 
 // RegisterTTRPC makes shim.RunShim serve this service rather than the embedded one.
-func (k *keeper) RegisterTTRPC(s *ttrpc.Server) error {
-	taskapi.RegisterTTRPCTaskService(s, k)
+func (svc *taskService) RegisterTTRPC(s *ttrpc.Server) error {
+	taskapi.RegisterTTRPCTaskService(s, svc)
 	return nil
 }
 
 // Create replaces a shimdata stdout URL with FIFOs that this process reads, then creates the task.
-func (k *keeper) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*taskapi.CreateTaskResponse, error) {
+func (svc *taskService) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*taskapi.CreateTaskResponse, error) {
 	target, ours, err := shimdata.ParseTarget(r.Stdout)
 	if err != nil {
 		return nil, errgrpc.ToGRPCf(errdefs.ErrInvalidArgument, "%s", err)
 	}
 	if !ours {
-		return k.TTRPCTaskService.Create(ctx, r)
+		return svc.TTRPCTaskService.Create(ctx, r)
 	}
 
-	c := &kept{target: target, pidfd: -1}
-	if c.hub, err = c.offer(r, func() { k.closeStdin(r.ID) }); err != nil {
+	c := &containerState{target: target, pidfd: -1}
+	if c.attach, err = c.startAttachServer(r, func() { svc.closeStdin(r.ID) }); err != nil {
 		return nil, errgrpc.ToGRPC(fmt.Errorf("streams of container %s: %w", r.ID, err))
 	}
 
-	writers, err := c.open(ctx, r)
+	writers, err := c.openOutput(ctx, r)
 	if err != nil {
-		c.hub.end(0)
+		c.attach.shutdown(0)
 		return nil, errgrpc.ToGRPC(fmt.Errorf("log of container %s: %w", r.ID, err))
 	}
 
 	// Register the container first, so that an immediate exit can be recorded.
-	k.mu.Lock()
-	k.kept[r.ID] = c
-	k.mu.Unlock()
+	svc.mu.Lock()
+	svc.containers[r.ID] = c
+	svc.mu.Unlock()
 
-	resp, err := k.TTRPCTaskService.Create(ctx, r)
+	resp, err := svc.TTRPCTaskService.Create(ctx, r)
 	for _, w := range writers { // the runtime holds its own ends now, or never will
 		w.Close()
 	}
 	if err != nil {
-		k.forget(r.ID)
+		svc.removeContainer(r.ID)
 		return nil, err
 	}
 
 	if fd, err := unix.PidfdOpen(int(resp.Pid), 0); err == nil {
-		k.mu.Lock()
+		svc.mu.Lock()
 		c.pidfd = fd
-		k.mu.Unlock()
+		svc.mu.Unlock()
 	}
 
-	c.oom = watchOOM(oomCounter(int(resp.Pid)))
+	c.oom = watchOOM(oomCounterPath(int(resp.Pid)))
 	return resp, nil
 }
 
 // Kill signals the main process through its pidfd, which is immune to PID reuse and saves running runc.
-func (k *keeper) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty, error) {
+func (svc *taskService) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty, error) {
 	if r.ExecID == "" && !r.All {
-		k.mu.Lock()
-		c := k.kept[r.ID]
+		svc.mu.Lock()
+		c := svc.containers[r.ID]
 		fd := -1
 		if c != nil {
 			fd = c.pidfd
 		}
-		k.mu.Unlock()
+		svc.mu.Unlock()
 
 		if fd >= 0 {
 			switch err := unix.PidfdSendSignal(fd, unix.Signal(r.Signal), nil, 0); {
@@ -118,34 +118,34 @@ func (k *keeper) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty
 		}
 	}
 
-	return k.TTRPCTaskService.Kill(ctx, r)
+	return svc.TTRPCTaskService.Kill(ctx, r)
 }
 
 // Delete deletes the task and waits until all its output is in the log.
-func (k *keeper) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi.DeleteResponse, error) {
+func (svc *taskService) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi.DeleteResponse, error) {
 	if r.ExecID == "" {
 		// The runtime discards output that is not read in time, so slow clients must not hold up reading.
-		k.mu.Lock()
-		if c := k.kept[r.ID]; c != nil {
-			c.hub.rush()
+		svc.mu.Lock()
+		if c := svc.containers[r.ID]; c != nil {
+			c.attach.disableBackpressure()
 		}
-		k.mu.Unlock()
+		svc.mu.Unlock()
 	}
 
-	resp, err := k.TTRPCTaskService.Delete(ctx, r)
+	resp, err := svc.TTRPCTaskService.Delete(ctx, r)
 	if err == nil && r.ExecID == "" {
-		k.forget(r.ID)
+		svc.removeContainer(r.ID)
 	}
 
 	return resp, err
 }
 
 // removeContainer waits for a container's output to drain and releases its resources.
-func (k *keeper) forget(id string) {
-	k.mu.Lock()
-	c := k.kept[id]
-	delete(k.kept, id)
-	k.mu.Unlock()
+func (svc *taskService) removeContainer(id string) {
+	svc.mu.Lock()
+	c := svc.containers[id]
+	delete(svc.containers, id)
+	svc.mu.Unlock()
 	if c == nil {
 		return
 	}
@@ -154,19 +154,19 @@ func (k *keeper) forget(id string) {
 	go func() { c.drain.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(drainTime):
-		log.L.Warnf("container %s: output not drained after %s", id, drainTime)
+	case <-time.After(drainTimeout):
+		log.L.Warnf("container %s: output not drained after %s", id, drainTimeout)
 	}
 
 	c.release()
 }
 
 // release closes the log, flushes and disconnects attached clients, and closes the pidfd.
-func (c *kept) release() {
+func (c *containerState) release() {
 	if c.log != nil {
 		c.log.Close()
 	}
-	c.hub.end(drainTime / 2)
+	c.attach.shutdown(drainTimeout / 2)
 	if c.pidfd >= 0 {
 		unix.Close(c.pidfd)
 	}
@@ -174,7 +174,7 @@ func (c *kept) release() {
 
 // openOutput creates a FIFO for each output stream, stores its path in r and starts reading it. The caller must keep
 // the returned write ends open until the runtime has opened its own, or the readers would see EOF.
-func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.File, err error) {
+func (c *containerState) openOutput(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.File, err error) {
 	if c.target.Log != "" {
 		if c.log, err = shimdata.OpenLog(c.target); err != nil {
 			return nil, err
@@ -224,7 +224,7 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 		*field = path
 		c.drain.Go(func() {
 			defer rd.Close()
-			if err := c.copy(name, rd); err != nil {
+			if err := c.copyOutput(name, rd); err != nil {
 				log.G(ctx).WithError(err).Errorf("log of container %s", r.ID)
 			}
 		})
@@ -234,28 +234,28 @@ func (c *kept) open(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.
 }
 
 // exitRecorder writes a container's exit to disk before publishing it.
-type recorder struct {
+type exitRecorder struct {
 	shim.Publisher
-	k *keeper
+	service *taskService
 }
 
-func (p recorder) Publish(ctx context.Context, topic string, e events.Event) error {
-	if x, ok := e.(*apievents.TaskExit); ok && x.ID == x.ContainerID {
-		p.k.mu.Lock()
-		c := p.k.kept[x.ContainerID]
-		p.k.mu.Unlock()
+func (r exitRecorder) Publish(ctx context.Context, topic string, e events.Event) error {
+	if exit, ok := e.(*apievents.TaskExit); ok && exit.ID == exit.ContainerID {
+		r.service.mu.Lock()
+		c := r.service.containers[exit.ContainerID]
+		r.service.mu.Unlock()
 		if c != nil {
 			err := shimdata.WriteExit(c.target.Exit, shimdata.Exit{
-				Pid:       int(x.Pid),
-				Code:      int(x.ExitStatus),
-				At:        x.ExitedAt.AsTime(),
-				OOMKilled: c.oom.killed(int(x.ExitStatus)),
+				Pid:       int(exit.Pid),
+				Code:      int(exit.ExitStatus),
+				At:        exit.ExitedAt.AsTime(),
+				OOMKilled: c.oom.oomKilled(int(exit.ExitStatus)),
 			})
 			if err != nil {
-				log.G(ctx).WithError(err).Errorf("exit record of container %s", x.ContainerID)
+				log.G(ctx).WithError(err).Errorf("exit record of container %s", exit.ContainerID)
 			}
 		}
 	}
 
-	return p.Publisher.Publish(ctx, topic, e)
+	return r.Publisher.Publish(ctx, topic, e)
 }

@@ -28,7 +28,7 @@ func main() {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		shims := cleaner{manager.NewShimManager("io.containerd.runc.v2")}
+		shims := fastStopManager{manager.NewShimManager("io.containerd.runc.v2")}
 		shim.RunShim(context.Background(), shims, func(c *shim.Config) { c.NoReaper = true })
 	}()
 
@@ -63,10 +63,10 @@ func registerTaskService(sigchld chan<- os.Signal) {
 			}
 
 			signal.Notify(sigchld, syscall.SIGCHLD)
-			k := &keeper{kept: map[string]*kept{}}
-			publisher := recorder{pub.(shim.Publisher), k}
-			k.TTRPCTaskService, err = task.NewTaskService(ic.Context, publisher, stop.(shutdown.Service))
-			return k, err
+			svc := &taskService{containers: map[string]*containerState{}}
+			publisher := exitRecorder{pub.(shim.Publisher), svc}
+			svc.TTRPCTaskService, err = task.NewTaskService(ic.Context, publisher, stop.(shutdown.Service))
+			return svc, err
 		},
 	})
 }

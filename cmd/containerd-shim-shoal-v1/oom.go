@@ -18,16 +18,16 @@ type oomWatch struct {
 	path   string   // file with the kernel's counter, or ""
 	events *os.File // inotify on path; nil on cgroup v1, which sends no events for it
 
-	mu     sync.Mutex
-	seen   int64
-	gone   bool // the counter file was removed
-	missed bool // it was removed before its last change could be read
+	mu        sync.Mutex
+	lastCount int64
+	gone      bool // the counter file was removed
+	missed    bool // it was removed before its last change could be read
 }
 
 // watchOOM watches the counter file at path until it is removed.
 func watchOOM(path string) *oomWatch {
 	w := &oomWatch{path: path}
-	if filepath.Base(path) != eventsV2 {
+	if filepath.Base(path) != memoryEventsFile {
 		return w
 	}
 
@@ -49,13 +49,13 @@ func watchOOM(path string) *oomWatch {
 	w.events = f
 	go func() {
 		defer f.Close()
-		_ = conn.Read(w.look) // fails only if there is nothing left to wait for
+		_ = conn.Read(w.drainEvents) // fails only if there is nothing left to wait for
 	}()
 	return w
 }
 
 // drainEvents processes pending inotify events and reports whether the counter file is gone.
-func (w *oomWatch) look(fd uintptr) (gone bool) {
+func (w *oomWatch) drainEvents(fd uintptr) (gone bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -71,8 +71,8 @@ func (w *oomWatch) look(fd uintptr) (gone bool) {
 			changed = changed || binary.NativeEndian.Uint32(e[4:])&unix.IN_MODIFY != 0 // wd, mask, cookie, len
 		}
 
-		if count, ok := readOOM(w.path); ok {
-			w.seen = count
+		if count, ok := readOOMKills(w.path); ok {
+			w.lastCount = count
 		} else {
 			w.gone = true
 			w.missed = w.missed || changed
@@ -82,29 +82,29 @@ func (w *oomWatch) look(fd uintptr) (gone bool) {
 
 // oomKilled reports whether a container that exited with code had an OOM kill. If the file's last change was missed,
 // an exit by SIGKILL counts as one.
-func (w *oomWatch) killed(code int) bool {
+func (w *oomWatch) oomKilled(code int) bool {
 	if w == nil {
 		return false
 	}
 
-	n, _ := readOOM(w.path)
+	n, _ := readOOMKills(w.path)
 	if w.events != nil {
 		if conn, err := w.events.SyscallConn(); err == nil {
-			_ = conn.Control(func(fd uintptr) { w.look(fd) }) // fails once the watch has finished
+			_ = conn.Control(func(fd uintptr) { w.drainEvents(fd) }) // fails once the watch has finished
 		}
 	}
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return max(n, w.seen) > 0 || w.missed && code == 128+int(unix.SIGKILL)
+	return max(n, w.lastCount) > 0 || w.missed && code == 128+int(unix.SIGKILL)
 }
 
 // memoryEventsFile holds the OOM kill counter on cgroup v2.
-const eventsV2 = "memory.events"
+const memoryEventsFile = "memory.events"
 
 // oomCounterPath returns the file that counts OOM kills in pid's cgroup: memory.oom_control on cgroup v1,
 // memory.events on v2. The shim relies on the counter because the OOM event may arrive after the exit.
-func oomCounter(pid int) string {
+func oomCounterPath(pid int) string {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
 	if err != nil {
 		return ""
@@ -118,7 +118,7 @@ func oomCounter(pid int) string {
 		case strings.Contains(","+f[1]+",", ",memory,"):
 			return filepath.Join("/sys/fs/cgroup/memory", f[2], "memory.oom_control")
 		case f[0] == "0" && f[1] == "":
-			unified = filepath.Join("/sys/fs/cgroup", f[2], eventsV2)
+			unified = filepath.Join("/sys/fs/cgroup", f[2], memoryEventsFile)
 		}
 	}
 
@@ -126,7 +126,7 @@ func oomCounter(pid int) string {
 }
 
 // readOOMKills parses the "oom_kill N" line, which both files have. ok is false if the file is gone.
-func readOOM(path string) (n int64, ok bool) {
+func readOOMKills(path string) (n int64, ok bool) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, false

@@ -18,7 +18,7 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 		"limit reached, clean exit": {[]string{"max 7\noom_kill 0\n"}, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			path := filepath.Join(t.TempDir(), eventsV2)
+			path := filepath.Join(t.TempDir(), memoryEventsFile)
 			write := func(text string) {
 				t.Helper()
 				if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -36,14 +36,14 @@ func TestOOMKillIsKnownAfterTheCgroup(t *testing.T) {
 			}
 
 			for range 2 { // the result must not change once the events are drained
-				if got := w.killed(test.code); got != test.want {
+				if got := w.oomKilled(test.code); got != test.want {
 					t.Errorf("oomKilled = %t", got)
 				}
 			}
 		})
 	}
 
-	if (*oomWatch)(nil).killed(137) {
+	if (*oomWatch)(nil).oomKilled(137) {
 		t.Error("a container that was not created was killed")
 	}
 }

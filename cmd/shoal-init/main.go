@@ -21,21 +21,21 @@ import (
 )
 
 // foregroundFlag marks the re-executed child that takes over the terminal; see execInForeground.
-const foreground = "--foreground"
+const foregroundFlag = "--foreground"
 
 func main() {
 	runtime.LockOSThread() // children.Reap must run on the thread that starts the command
 
 	argv := os.Args[1:]
-	if len(argv) > 2 && argv[0] == foreground {
-		inForeground(argv[1], argv[2:])
+	if len(argv) > 2 && argv[0] == foregroundFlag {
+		execInForeground(argv[1], argv[2:])
 	}
 
 	// Subscribe first, so that no signal gets the Go runtime's default handling and the command's exit is not missed.
-	told := make(chan os.Signal, 128)
-	ended := make(chan os.Signal, 1)
-	signal.Notify(told, forwarded()...)
-	signal.Notify(ended, syscall.SIGCHLD)
+	signals := make(chan os.Signal, 128)
+	sigchld := make(chan os.Signal, 1)
+	signal.Notify(signals, forwardedSignals()...)
+	signal.Notify(sigchld, syscall.SIGCHLD)
 	runtime.GOMAXPROCS(1) // threads count against the container's PID limit
 
 	if len(argv) > 0 && argv[0] == "--" {
@@ -46,17 +46,17 @@ func main() {
 		die(1, "usage: docker-init -- COMMAND [ARG...]")
 	}
 
-	path, err := find(argv[0])
+	path, err := lookPath(argv[0])
 	if err != 0 {
-		failed(argv[0], err)
+		exitExecFailed(argv[0], err)
 	}
 
-	pid := start(path, argv)
+	pid := startCommand(path, argv)
 	for {
 		select {
-		case s := <-told:
+		case s := <-signals:
 			_ = syscall.Kill(pid, s.(syscall.Signal)) // if the command has exited, SIGCHLD follows
-		case <-ended:
+		case <-sigchld:
 			children.Reap(func(child, exitCode int) {
 				if child == pid {
 					os.Exit(exitCode)
@@ -68,8 +68,8 @@ func main() {
 
 // forwardedSignals returns all signals except those that cannot be caught, concern this process itself, or are sent
 // by a terminal to background processes.
-func forwarded() []os.Signal {
-	own := func(s syscall.Signal) bool {
+func forwardedSignals() []os.Signal {
+	excluded := func(s syscall.Signal) bool {
 		switch s {
 		case syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGCHLD, syscall.SIGURG,
 			syscall.SIGFPE, syscall.SIGILL, syscall.SIGSEGV,
@@ -80,10 +80,10 @@ func forwarded() []os.Signal {
 		return false
 	}
 
-	const last = 64
+	const maxSignal = 64
 	var list []os.Signal
-	for s := syscall.Signal(1); s <= last; s++ {
-		if !own(s) {
+	for s := syscall.Signal(1); s <= maxSignal; s++ {
+		if !excluded(s) {
 			list = append(list, s)
 		}
 	}
@@ -92,7 +92,7 @@ func forwarded() []os.Signal {
 }
 
 // startCommand starts the command and returns its PID.
-func start(path string, argv []string) int {
+func startCommand(path string, argv []string) int {
 	attr := &syscall.ProcAttr{
 		Env:   syscall.Environ(),
 		Files: []uintptr{0, 1, 2},
@@ -102,12 +102,12 @@ func start(path string, argv []string) int {
 	var group int32
 	_, _, errno := syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCGPGRP, uintptr(unsafe.Pointer(&group)))
 	if errno == 0 { // stdin is a terminal
-		name, argv = "/proc/self/exe", append([]string{os.Args[0], foreground, path}, argv...)
+		name, argv = "/proc/self/exe", append([]string{os.Args[0], foregroundFlag, path}, argv...)
 	}
 
 	pid, err := syscall.ForkExec(name, argv, attr)
 	if err != nil {
-		failed(path, err.(syscall.Errno))
+		exitExecFailed(path, err.(syscall.Errno))
 	}
 
 	return pid
@@ -115,16 +115,16 @@ func start(path string, argv []string) int {
 
 // execInForeground makes this process group the terminal's foreground group and execs the command. Go cannot run this
 // between fork and exec, and doing it from the parent would race with a command that reads immediately.
-func inForeground(path string, argv []string) {
+func execInForeground(path string, argv []string) {
 	signal.Ignore(syscall.SIGTTOU) // or the ioctl would stop this background process
 	group := int32(syscall.Getpid())
 	_, _, _ = syscall.RawSyscall(syscall.SYS_IOCTL, 0, syscall.TIOCSPGRP, uintptr(unsafe.Pointer(&group)))
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU) // exec resets a handler, but would keep SIG_IGN
-	failed(path, syscall.Exec(path, argv, syscall.Environ()).(syscall.Errno))
+	exitExecFailed(path, syscall.Exec(path, argv, syscall.Environ()).(syscall.Errno))
 }
 
 // lookPath searches for a command as execvp(3) does.
-func find(name string) (string, syscall.Errno) {
+func lookPath(name string) (string, syscall.Errno) {
 	if strings.Contains(name, "/") {
 		return name, 0
 	}
@@ -158,7 +158,7 @@ func find(name string) (string, syscall.Errno) {
 }
 
 // exitExecFailed exits with the code that a shell uses for a command it cannot run.
-func failed(name string, err syscall.Errno) {
+func exitExecFailed(name string, err syscall.Errno) {
 	code := 126
 	if err == syscall.ENOENT {
 		code = 127

@@ -19,13 +19,13 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func initOf(argv ...string) *exec.Cmd {
+func initCommand(argv ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], argv...)
 	cmd.Env = append(os.Environ(), "SHOAL_INIT_TEST=1")
 	return cmd
 }
 
-func TestEndsAsTheCommand(t *testing.T) {
+func TestExitCode(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "text")
 	if err := os.WriteFile(file, []byte("no program"), 0o644); err != nil {
@@ -52,7 +52,7 @@ func TestEndsAsTheCommand(t *testing.T) {
 		{"a directory", []string{"--", dir}, "", 126, "failed: permission denied\n"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			cmd := initOf(tc.argv...)
+			cmd := initCommand(tc.argv...)
 			if tc.path != "" {
 				cmd.Env = append(cmd.Env, "PATH="+tc.path)
 			}
@@ -70,8 +70,8 @@ func TestEndsAsTheCommand(t *testing.T) {
 	}
 }
 
-func TestPassesSignalsOn(t *testing.T) {
-	cmd := initOf("--", "sh", "-c", `trap "echo usr1; exit 5" USR1; echo ready; while :; do sleep 0.05; done`)
+func TestForwardsSignals(t *testing.T) {
+	cmd := initCommand("--", "sh", "-c", `trap "echo usr1; exit 5" USR1; echo ready; while :; do sleep 0.05; done`)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -82,17 +82,17 @@ func TestPassesSignalsOn(t *testing.T) {
 	}
 	defer func() { _ = cmd.Process.Kill() }()
 
-	said := make([]byte, 64)
-	if n, err := out.Read(said); err != nil || string(said[:n]) != "ready\n" {
-		t.Fatalf("%q, %v", said[:n], err)
+	buf := make([]byte, 64)
+	if n, err := out.Read(buf); err != nil || string(buf[:n]) != "ready\n" {
+		t.Fatalf("%q, %v", buf[:n], err)
 	}
 
 	if err := cmd.Process.Signal(syscall.SIGUSR1); err != nil {
 		t.Fatal(err)
 	}
 
-	if n, err := out.Read(said); err != nil || string(said[:n]) != "usr1\n" {
-		t.Errorf("%q, %v", said[:n], err)
+	if n, err := out.Read(buf); err != nil || string(buf[:n]) != "usr1\n" {
+		t.Errorf("%q, %v", buf[:n], err)
 	}
 
 	_ = cmd.Wait()

@@ -13,15 +13,15 @@ import (
 // batchedTUN reads all queued packets in one call. wireguard-go reads one packet at a time and batches only by
 // splitting large TCP segments. Overlay traffic consists of small VXLAN packets, each of which would otherwise pass
 // through its queues, locks and system calls alone.
-type batched struct {
+type batchedTUN struct {
 	tun.Device
 	raw syscall.RawConn
 }
 
 // virtioHeaderLen is the size of struct virtio_net_hdr, which the kernel prepends to each packet.
-const headerLen = 10
+const virtioHeaderLen = 10
 
-func batch(link tun.Device) (tun.Device, error) {
+func newBatchedTUN(link tun.Device) (tun.Device, error) {
 	raw, err := link.File().SyscallConn()
 	if err != nil {
 		return nil, err
@@ -33,20 +33,20 @@ func batch(link tun.Device) (tun.Device, error) {
 		return nil, fmt.Errorf("switch offloads off: %w", errors.Join(controlErr, err))
 	}
 
-	return &batched{link, raw}, nil
+	return &batchedTUN{link, raw}, nil
 }
 
 // Read implements tun.Device. It waits for one packet and returns it with any others that are queued.
-func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error) {
-	closed := b.raw.Read(func(fd uintptr) bool {
+func (b *batchedTUN) Read(bufs [][]byte, sizes []int, offset int) (n int, err error) {
+	closedErr := b.raw.Read(func(fd uintptr) bool {
 		for n < len(bufs) {
 			var got int
-			switch got, err = unix.Read(int(fd), bufs[n][offset-headerLen:]); {
+			switch got, err = unix.Read(int(fd), bufs[n][offset-virtioHeaderLen:]); {
 			case errors.Is(err, unix.EINTR):
 			case err != nil:
 				return n > 0 || !errors.Is(err, unix.EAGAIN)
 			default:
-				sizes[n] = max(0, got-headerLen)
+				sizes[n] = max(0, got-virtioHeaderLen)
 				n++
 			}
 		}
@@ -57,7 +57,7 @@ func (b *batched) Read(bufs [][]byte, sizes []int, offset int) (n int, err error
 	switch {
 	case n > 0: // any error will recur on the next call
 		return n, nil
-	case closed != nil, errors.Is(err, unix.EBADFD):
+	case closedErr != nil, errors.Is(err, unix.EBADFD):
 		return 0, os.ErrClosed
 	}
 

@@ -39,7 +39,7 @@ func run(args []string) error {
 	}
 
 	debug.SetMemoryLimit(memoryLimit)
-	link, err := open(args[0], args[1])
+	link, err := openDevice(args[0], args[1])
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func run(args []string) error {
 	dev := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
 	defer dev.Close()
 
-	control, err := listen(args[2])
+	control, err := listenControl(args[2])
 	if err != nil {
 		return err
 	}
@@ -69,10 +69,10 @@ func run(args []string) error {
 		return err
 	}
 
-	end := make(chan os.Signal, 1)
-	signal.Notify(end, syscall.SIGINT, syscall.SIGTERM)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	select {
-	case <-end:
+	case <-signals:
 	case <-dev.Wait():
 	}
 
@@ -80,28 +80,28 @@ func run(args []string) error {
 }
 
 // openDevice creates the interface in the network namespace at the given path.
-func open(namespace, name string) (tun.Device, error) {
+func openDevice(namespace, name string) (tun.Device, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
-	home, err := netns.Get()
+	originalNS, err := netns.Get()
 	if err != nil {
 		return nil, err
 	}
-	defer home.Close()
+	defer originalNS.Close()
 
-	there, err := netns.GetFromPath(namespace)
+	targetNS, err := netns.GetFromPath(namespace)
 	if err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", namespace, err)
 	}
-	defer there.Close()
+	defer targetNS.Close()
 
-	if err := netns.Set(there); err != nil {
+	if err := netns.Set(targetNS); err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", namespace, err)
 	}
 
-	fd, err := tunnel(name)
-	if err = errors.Join(err, netns.Set(home)); err != nil {
+	fd, err := createTUN(name)
+	if err = errors.Join(err, netns.Set(originalNS)); err != nil {
 		return nil, err
 	}
 
@@ -110,11 +110,11 @@ func open(namespace, name string) (tun.Device, error) {
 		return nil, err
 	}
 
-	return batch(link)
+	return newBatchedTUN(link)
 }
 
 // createTUN creates a TUN interface in the calling thread's network namespace.
-func tunnel(name string) (int, error) {
+func createTUN(name string) (int, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return 0, fmt.Errorf("open /dev/net/tun: %w", err)
@@ -134,7 +134,7 @@ func tunnel(name string) (int, error) {
 }
 
 // listenControl creates the control socket. Only root may use it, because it exposes the private key.
-func listen(path string) (net.Listener, error) {
+func listenControl(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}

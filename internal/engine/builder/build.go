@@ -44,18 +44,18 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 		return "", err
 	}
 
-	k, err := b.start()
+	bk, err := b.ensureStarted()
 	if err != nil {
 		return "", err
 	}
 
 	if o.Remote == "" {
 		var done func()
-		attrs["context"], done = b.contexts.add(archive)
+		attrs["context"], done = b.contexts.register(archive)
 		defer done()
 	}
 
-	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: credentials(&o)}
+	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: newAuthProvider(&o)}
 	opt := buildkit.SolveOpt{
 		Frontend:      "dockerfile.v0",
 		FrontendAttrs: attrs,
@@ -82,12 +82,12 @@ func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOp
 	}
 
 	var (
-		status = make(chan *buildkit.SolveStatus)
-		result *buildkit.SolveResponse
-		g, gc  = errgroup.WithContext(ctx)
+		status      = make(chan *buildkit.SolveStatus)
+		result      *buildkit.SolveResponse
+		g, groupCtx = errgroup.WithContext(ctx)
 	)
 	g.Go(func() (err error) {
-		result, err = k.client.Solve(gc, nil, opt, status)
+		result, err = bk.client.Solve(groupCtx, nil, opt, status)
 		return err
 	})
 	g.Go(func() error {
@@ -114,45 +114,45 @@ func buildError(err error) error {
 
 // frontendAttrs translates build options to the attributes of BuildKit's frontend/dockerfile.
 func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
-	a := map[string]string{"image-resolve-mode": "local"}
+	attrs := map[string]string{"image-resolve-mode": "local"}
 	if o.Pull {
-		a["image-resolve-mode"] = "pull"
+		attrs["image-resolve-mode"] = "pull"
 	}
 
 	for key, value := range map[string]string{"context": o.Remote, "filename": o.Dockerfile, "target": o.Target} {
 		if value != "" {
-			a[key] = value
+			attrs[key] = value
 		}
 	}
 
 	for name, value := range o.Args {
 		if value != nil {
-			a["build-arg:"+name] = *value
+			attrs["build-arg:"+name] = *value
 		}
 	}
 
 	for name, value := range o.Labels {
-		a["label:"+name] = value
+		attrs["label:"+name] = value
 	}
 
 	if o.NoCache {
-		a["no-cache"] = ""
+		attrs["no-cache"] = ""
 	}
 
 	if o.Platform != nil {
-		a["platform"] = platforms.FormatAll(*o.Platform)
+		attrs["platform"] = platforms.FormatAll(*o.Platform)
 	}
 
 	switch o.Network {
 	case "", "default", "bridge":
 	case "none", "host":
-		a["force-network-mode"] = o.Network
+		attrs["force-network-mode"] = o.Network
 	default:
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "network mode %q not supported by a build: use default, none or host", o.Network)
 	}
 
 	if o.ShmSize > 0 {
-		a["shm-size"] = strconv.FormatInt(o.ShmSize, 10)
+		attrs["shm-size"] = strconv.FormatInt(o.ShmSize, 10)
 	}
 
 	var hosts, limits []string
@@ -181,14 +181,14 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 		}
 
 		w.Flush()
-		a[key] = strings.TrimSpace(line.String())
+		attrs[key] = strings.TrimSpace(line.String())
 	}
 
-	return a, nil
+	return attrs, nil
 }
 
 // newAuthProvider serves BuildKit the registry credentials from the build request.
-func credentials(o *engine.BuildOptions) authprovider.AuthConfigProvider {
+func newAuthProvider(o *engine.BuildOptions) authprovider.AuthConfigProvider {
 	return func(
 		_ context.Context,
 		host string,

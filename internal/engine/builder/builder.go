@@ -49,23 +49,23 @@ type Config struct {
 
 // Builder implements engine.Builder.
 type Builder struct {
-	cfg      Config
-	contexts contexts
-	slots    *slots
+	cfg       Config
+	contexts  contextTransport
+	sandboxes *sandboxPool
 
-	mu     sync.Mutex
-	closed bool
-	kit    *kit // nil until first use
+	mu      sync.Mutex
+	closed  bool
+	running *instance // nil until first use
 }
 
 var _ engine.Builder = (*Builder)(nil)
 
 // instance is a running BuildKit.
-type kit struct {
+type instance struct {
 	control  *control.Controller
 	sessions *session.Manager
 	server   *grpc.Server
-	conns    *conns
+	listener *connListener
 	client   *buildkit.Client
 	stop     context.CancelFunc
 }
@@ -73,8 +73,8 @@ type kit struct {
 // New returns a Builder without starting BuildKit. It cleans up after builds that a daemon crash interrupted. A
 // failed cleanup is only logged, since the daemon is useful without builds.
 func New(ctx context.Context, cfg Config) *Builder {
-	b := &Builder{cfg: cfg, contexts: contexts{open: map[string]*upload{}}, slots: newSlots(cfg.Sandboxes)}
-	if err := errors.Join(cfg.endSteps(ctx), b.slots.clean(ctx)); err != nil {
+	b := &Builder{cfg: cfg, contexts: contextTransport{uploads: map[string]*upload{}}, sandboxes: newSandboxPool(cfg.Sandboxes)}
+	if err := errors.Join(cfg.killOrphanedSteps(ctx), b.sandboxes.detachAll(ctx)); err != nil {
 		cfg.Log.Warn("what is left of a build that was cut off cannot be removed", "error", err)
 	}
 	return b
@@ -86,94 +86,94 @@ func (b *Builder) Close() error {
 	defer b.mu.Unlock()
 
 	b.closed = true
-	if b.kit == nil {
+	if b.running == nil {
 		return nil
 	}
 
-	k := b.kit
-	b.kit = nil
-	k.stop()
-	_ = k.client.Close() // an in-memory connection
-	k.server.Stop()
-	return k.control.Close()
+	bk := b.running
+	b.running = nil
+	bk.stop()
+	_ = bk.client.Close() // an in-memory connection
+	bk.server.Stop()
+	return bk.control.Close()
 }
 
 // ensureStarted returns the BuildKit instance, starting it if necessary.
-func (b *Builder) start() (*kit, error) {
+func (b *Builder) ensureStarted() (*instance, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	if b.closed {
 		return nil, errdefs.ErrUnavailable.WithMessage("the daemon is stopping: build again when it is back")
 	}
-	if b.kit != nil {
-		return b.kit, nil
+	if b.running != nil {
+		return b.running, nil
 	}
-	if err := os.MkdirAll(b.cfg.steps(), 0o700); err != nil {
+	if err := os.MkdirAll(b.cfg.stepsDir(), 0o700); err != nil {
 		return nil, err
 	}
 
-	k := &kit{conns: newConns()}
+	bk := &instance{listener: newConnListener()}
 	ctx, stop := context.WithCancel(context.Background())
-	k.stop = stop
+	bk.stop = stop
 
 	var err error
-	if k.sessions, err = session.NewManager(); err == nil {
-		k.control, err = b.newController(ctx, k.sessions)
+	if bk.sessions, err = session.NewManager(); err == nil {
+		bk.control, err = b.newController(ctx, bk.sessions)
 	}
 	if err != nil {
 		stop()
 		return nil, fmt.Errorf("start BuildKit: %w; its cache, %s, can be removed", err, b.cfg.Root)
 	}
 
-	k.server = grpc.NewServer(
+	bk.server = grpc.NewServer(
 		grpc.UnaryInterceptor(grpcerrors.UnaryServerInterceptor),
 		grpc.StreamInterceptor(grpcerrors.StreamServerInterceptor),
 		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize),
 		grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize),
 	)
-	k.control.Register(k.server)
-	go func() { _ = k.server.Serve(k.conns) }() // until Close
+	bk.control.Register(bk.server)
+	go func() { _ = bk.server.Serve(bk.listener) }() // until Close
 
-	dial := func(context.Context, string) (net.Conn, error) { return k.conns.dial() }
+	dial := func(context.Context, string) (net.Conn, error) { return bk.listener.dial() }
 	dialSession := func(_ context.Context, _ string, header map[string][]string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
-		go func() { _ = k.serveSession(ctx, theirs, header) }() // until the client closes its end
+		go func() { _ = bk.serveSession(ctx, theirs, header) }() // until the client closes its end
 		return ours, nil
 	}
-	k.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(dial), buildkit.WithSessionDialer(dialSession))
+	bk.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(dial), buildkit.WithSessionDialer(dialSession))
 	if err != nil {
 		stop()
-		k.server.Stop()
-		return nil, errors.Join(fmt.Errorf("start BuildKit: %w", err), k.control.Close())
+		bk.server.Stop()
+		return nil, errors.Join(fmt.Errorf("start BuildKit: %w", err), bk.control.Close())
 	}
 
-	b.kit = k
-	return k, nil
+	b.running = bk
+	return bk, nil
 }
 
 // ServeBuildKit implements engine.Builder.
 func (b *Builder) ServeBuildKit(ctx context.Context, conn net.Conn) error {
-	k, err := b.start()
+	bk, err := b.ensureStarted()
 	if err != nil {
 		return err
 	}
-	return k.conns.serve(ctx, conn)
+	return bk.listener.serve(ctx, conn)
 }
 
 // ServeSession implements engine.Builder.
 func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
-	k, err := b.start()
+	bk, err := b.ensureStarted()
 	if err != nil {
 		return err
 	}
-	return k.serveSession(ctx, conn, header)
+	return bk.serveSession(ctx, conn, header)
 }
 
 // serveSession serves a session until conn closes. On its own, BuildKit would notice that only after several seconds,
 // and log a warning.
-func (k *kit) serveSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
-	ctx, end := context.WithCancel(ctx)
-	defer end()
-	return k.sessions.HandleConn(ctx, &ending{conn, end}, header)
+func (bk *instance) serveSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return bk.sessions.HandleConn(ctx, &cancelOnErrorConn{conn, cancel}, header)
 }

@@ -12,45 +12,45 @@ import (
 
 // Limits for the automatic garbage collection of the build cache.
 const (
-	maxCache     = 10 << 30 // bytes; Docker defaults to about a tenth of the disk
-	sourcesTime  = 48 * time.Hour
-	maxSources   = 512 << 20 // bytes of contexts and RUN --mount caches older than maxSourceAge
-	longestCache = 60 * 24 * time.Hour
+	maxCacheSize  = 10 << 30 // bytes; Docker defaults to about a tenth of the disk
+	maxSourceAge  = 48 * time.Hour
+	maxSourceSize = 512 << 20 // bytes of contexts and RUN --mount caches older than maxSourceAge
+	maxCacheAge   = 60 * 24 * time.Hour
 )
 
 // gcPolicy returns the rules for trimming the cache after builds, in order of precedence.
-func keep() []buildkit.PruneInfo {
+func gcPolicy() []buildkit.PruneInfo {
 	return []buildkit.PruneInfo{
 		{
 			Filter:       []string{"type==source.local,type==exec.cachemount,type==source.git.checkout"},
-			KeepDuration: sourcesTime,
-			MaxUsedSpace: maxSources,
+			KeepDuration: maxSourceAge,
+			MaxUsedSpace: maxSourceSize,
 		},
-		{KeepDuration: longestCache, MaxUsedSpace: maxCache},
-		{MaxUsedSpace: maxCache},
-		{All: true, MaxUsedSpace: maxCache},
+		{KeepDuration: maxCacheAge, MaxUsedSpace: maxCacheSize},
+		{MaxUsedSpace: maxCacheSize},
+		{All: true, MaxUsedSpace: maxCacheSize},
 	}
 }
 
 // neverUsed reports whether nothing has ever been built, so that cache requests need not start BuildKit.
-func (b *Builder) unused() bool {
+func (b *Builder) neverUsed() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.kit == nil && !exists(b.cfg.Root)
+	return b.running == nil && !exists(b.cfg.Root)
 }
 
 // BuildCache implements engine.Builder.
 func (b *Builder) BuildCache(ctx context.Context) ([]build.CacheRecord, error) {
-	if b.unused() {
+	if b.neverUsed() {
 		return nil, nil
 	}
 
-	k, err := b.start()
+	bk, err := b.ensureStarted()
 	if err != nil {
 		return nil, err
 	}
 
-	all, err := k.client.DiskUsage(ctx)
+	all, err := bk.client.DiskUsage(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -77,16 +77,16 @@ func (b *Builder) BuildCache(ctx context.Context) ([]build.CacheRecord, error) {
 // PruneBuildCache implements engine.Builder.
 func (b *Builder) PruneBuildCache(ctx context.Context, o engine.PruneBuildOptions) (*build.CachePruneReport, error) {
 	report := &build.CachePruneReport{CachesDeleted: []string{}}
-	if b.unused() {
+	if b.neverUsed() {
 		return report, nil
 	}
 
-	k, err := b.start()
+	bk, err := b.ensureStarted()
 	if err != nil {
 		return nil, err
 	}
 
-	gone := make(chan buildkit.UsageInfo)
+	pruned := make(chan buildkit.UsageInfo)
 	done := make(chan error, 1)
 	opts := []buildkit.PruneOption{
 		buildkit.WithFilter(o.Filters),
@@ -96,8 +96,8 @@ func (b *Builder) PruneBuildCache(ctx context.Context, o engine.PruneBuildOption
 		opts = append(opts, buildkit.PruneAll)
 	}
 
-	go func() { done <- k.client.Prune(ctx, gone, opts...); close(gone) }()
-	for u := range gone {
+	go func() { done <- bk.client.Prune(ctx, pruned, opts...); close(pruned) }()
+	for u := range pruned {
 		report.CachesDeleted = append(report.CachesDeleted, u.ID)
 		report.SpaceReclaimed += uint64(u.Size)
 	}

@@ -7,50 +7,52 @@ import (
 )
 
 // connListener is a net.Listener that is fed existing connections.
-type conns struct {
+type connListener struct {
 	next   chan net.Conn
 	closed chan struct{}
 	once   sync.Once
 }
 
-func newConns() *conns { return &conns{next: make(chan net.Conn), closed: make(chan struct{})} }
+func newConnListener() *connListener {
+	return &connListener{next: make(chan net.Conn), closed: make(chan struct{})}
+}
 
 // Accept implements net.Listener.
-func (c *conns) Accept() (net.Conn, error) {
+func (l *connListener) Accept() (net.Conn, error) {
 	select {
-	case conn := <-c.next:
+	case conn := <-l.next:
 		return conn, nil
-	case <-c.closed:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
 // Close implements net.Listener.
-func (c *conns) Close() error {
-	c.once.Do(func() { close(c.closed) })
+func (l *connListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
 // Addr implements net.Listener.
-func (c *conns) Addr() net.Addr { return &net.UnixAddr{Name: "buildkit", Net: "unix"} }
+func (l *connListener) Addr() net.Addr { return &net.UnixAddr{Name: "buildkit", Net: "unix"} }
 
 // dial opens an in-process connection to the listener.
-func (c *conns) dial() (net.Conn, error) {
+func (l *connListener) dial() (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	select {
-	case c.next <- theirs:
+	case l.next <- theirs:
 		return ours, nil
-	case <-c.closed:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
 // serve hands conn to Accept and waits until it is closed or ctx is done.
-func (c *conns) serve(ctx context.Context, conn net.Conn) error {
-	watched := &watched{Conn: conn, done: make(chan struct{})}
+func (l *connListener) serve(ctx context.Context, conn net.Conn) error {
+	watched := &closeNotifyConn{Conn: conn, done: make(chan struct{})}
 	select {
-	case c.next <- watched:
-	case <-c.closed:
+	case l.next <- watched:
+	case <-l.closed:
 		return net.ErrClosed
 	}
 
@@ -63,27 +65,27 @@ func (c *conns) serve(ctx context.Context, conn net.Conn) error {
 }
 
 // closeNotifyConn closes done when it is closed.
-type watched struct {
+type closeNotifyConn struct {
 	net.Conn
 	once sync.Once
 	done chan struct{}
 }
 
-func (w *watched) Close() error {
-	w.once.Do(func() { close(w.done) })
-	return w.Conn.Close()
+func (c *closeNotifyConn) Close() error {
+	c.once.Do(func() { close(c.done) })
+	return c.Conn.Close()
 }
 
 // cancelOnErrorConn calls cancel when a read fails.
-type ending struct {
+type cancelOnErrorConn struct {
 	net.Conn
-	end context.CancelFunc
+	cancel context.CancelFunc
 }
 
-func (e *ending) Read(b []byte) (int, error) {
-	n, err := e.Conn.Read(b)
+func (c *cancelOnErrorConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
 	if err != nil {
-		e.end()
+		c.cancel()
 	}
 	return n, err
 }

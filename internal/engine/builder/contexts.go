@@ -15,34 +15,34 @@ const contextHost = "context.shoal.invalid"
 
 // contextTransport serves uploaded build contexts to BuildKit as URLs, because BuildKit unpacks archives from URLs
 // safely, in their own root. Requests for other URLs pass through.
-type contexts struct {
-	mu   sync.Mutex
-	open map[string]*upload
+type contextTransport struct {
+	mu      sync.Mutex
+	uploads map[string]*upload
 }
 
 // upload is a build context, which can be read only once.
 type upload struct{ io.Reader }
 
 // register makes a build context available at url until done is called.
-func (c *contexts) add(r io.Reader) (url string, done func()) {
+func (c *contextTransport) register(r io.Reader) (url string, done func()) {
 	id := identity.NewID()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.open[id] = &upload{r}
+	c.uploads[id] = &upload{r}
 	return "http://" + contextHost + "/" + id, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.open, id)
+		delete(c.uploads, id)
 	}
 }
 
 // RoundTrip implements http.RoundTripper.
-func (c *contexts) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c *contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Host != contextHost {
 		return tracing.DefaultTransport.RoundTrip(r)
 	}
 
-	answer := &http.Response{
+	resp := &http.Response{
 		Status:        "200 OK",
 		StatusCode:    http.StatusOK,
 		Proto:         "HTTP/1.1",
@@ -54,20 +54,20 @@ func (c *contexts) RoundTrip(r *http.Request) (*http.Response, error) {
 		Body:          http.NoBody,
 	}
 	if r.Method != http.MethodGet {
-		answer.Status, answer.StatusCode = "405 Method Not Allowed", http.StatusMethodNotAllowed
-		return answer, nil
+		resp.Status, resp.StatusCode = "405 Method Not Allowed", http.StatusMethodNotAllowed
+		return resp, nil
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	id := r.URL.Path[1:]
-	u, ok := c.open[id]
+	u, ok := c.uploads[id]
 	if !ok {
 		return nil, fmt.Errorf("the context %s was read already, or its client is gone", id)
 	}
 
-	delete(c.open, id)
-	answer.Body = io.NopCloser(u)
-	return answer, nil
+	delete(c.uploads, id)
+	resp.Body = io.NopCloser(u)
+	return resp, nil
 }

@@ -21,22 +21,22 @@ const maxSteps = 8
 
 // sandboxPool lends build steps a sandbox on the default bridge network. The sandbox IDs are fixed, so that leftovers
 // of a crashed daemon can be found.
-type slots struct {
+type sandboxPool struct {
 	sandboxes engine.Sandboxes
 	free      chan string
 }
 
-func newSlots(s engine.Sandboxes) *slots {
-	all := &slots{sandboxes: s, free: make(chan string, maxSteps)}
+func newSandboxPool(s engine.Sandboxes) *sandboxPool {
+	pool := &sandboxPool{sandboxes: s, free: make(chan string, maxSteps)}
 	for i := range maxSteps {
 		id := sha256.Sum256(fmt.Appendf(nil, "build step %d", i))
-		all.free <- hex.EncodeToString(id[:])
+		pool.free <- hex.EncodeToString(id[:])
 	}
-	return all
+	return pool
 }
 
 // detachAll removes leftover sandboxes. It must be called before the pool is used.
-func (s *slots) clean(ctx context.Context) error {
+func (s *sandboxPool) detachAll(ctx context.Context) error {
 	if s.sandboxes == nil {
 		return nil
 	}
@@ -52,50 +52,50 @@ func (s *slots) clean(ctx context.Context) error {
 }
 
 // New implements network.Provider.
-func (s *slots) New(ctx context.Context, _ string, _ network.NamespaceOptions) (network.Namespace, error) {
+func (s *sandboxPool) New(ctx context.Context, _ string, _ network.NamespaceOptions) (network.Namespace, error) {
 	if s.sandboxes == nil {
 		return network.NewNoneProvider().New(ctx, "", network.NamespaceOptions{})
 	}
 
 	select {
 	case id := <-s.free:
-		box, err := s.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
+		sandbox, err := s.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
 		if err != nil {
 			err = errors.Join(fmt.Errorf("the network of a build step: %w", err), s.sandboxes.Detach(context.WithoutCancel(ctx), id))
 			s.free <- id
 			return nil, err
 		}
 
-		return &place{slots: s, id: id, path: box.NetNS}, nil
+		return &stepSandbox{pool: s, id: id, path: sandbox.NetNS}, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 }
 
 // Close implements network.Provider.
-func (s *slots) Close() error { return nil }
+func (s *sandboxPool) Close() error { return nil }
 
 // stepSandbox is the network namespace of one build step.
-type place struct {
-	slots    *slots
+type stepSandbox struct {
+	pool     *sandboxPool
 	id, path string
 	once     sync.Once
 }
 
 // Set implements network.Namespace.
-func (p *place) Set(s *specs.Spec) error {
-	join := oci.WithLinuxNamespace(specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: p.path})
+func (sb *stepSandbox) Set(s *specs.Spec) error {
+	join := oci.WithLinuxNamespace(specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: sb.path})
 	return join(context.Background(), nil, nil, s)
 }
 
 // Sample implements network.Namespace. It collects no statistics.
-func (p *place) Sample() (*types.NetworkSample, error) { return nil, nil }
+func (sb *stepSandbox) Sample() (*types.NetworkSample, error) { return nil, nil }
 
 // Close implements network.Namespace.
-func (p *place) Close() (err error) {
-	p.once.Do(func() {
-		err = p.slots.sandboxes.Detach(context.Background(), p.id)
-		p.slots.free <- p.id
+func (sb *stepSandbox) Close() (err error) {
+	sb.once.Do(func() {
+		err = sb.pool.sandboxes.Detach(context.Background(), sb.id)
+		sb.pool.free <- sb.id
 	})
 	return err
 }

@@ -15,14 +15,14 @@ import (
 )
 
 // killStepTimeout limits how long killing one step may take.
-const endTimeout = 20 * time.Second
+const killStepTimeout = 20 * time.Second
 
 // stepsDir returns the directory that holds the OCI bundles of build steps.
-func (c *Config) steps() string { return filepath.Join(c.Root, "steps") }
+func (c *Config) stepsDir() string { return filepath.Join(c.Root, "steps") }
 
 // killOrphanedSteps kills the steps left running by a crashed daemon and removes their bundles.
-func (c *Config) endSteps(ctx context.Context) error {
-	entries, err := os.ReadDir(c.steps())
+func (c *Config) killOrphanedSteps(ctx context.Context) error {
+	entries, err := os.ReadDir(c.stepsDir())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -30,22 +30,22 @@ func (c *Config) endSteps(ctx context.Context) error {
 	errs := []error{err}
 	for _, e := range entries {
 		if e.IsDir() {
-			errs = append(errs, c.endStep(ctx, e.Name()))
+			errs = append(errs, c.killStep(ctx, e.Name()))
 		}
 	}
 
 	return errors.Join(errs...)
 }
 
-func (c *Config) endStep(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, endTimeout)
+func (c *Config) killStep(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, killStepTimeout)
 	defer cancel()
 
 	if out, err := exec.CommandContext(ctx, c.Runtime, "delete", "--force", id).CombinedOutput(); err != nil {
 		return fmt.Errorf("end build step %s: %w: %s", id, err, bytes.TrimSpace(out))
 	}
 
-	root := filepath.Join(c.steps(), id, "rootfs")
+	root := filepath.Join(c.stepsDir(), id, "rootfs")
 	err := unix.Unmount(root, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("unmount %s: %w", root, err)
@@ -56,5 +56,5 @@ func (c *Config) endStep(ctx context.Context, id string) error {
 		return err
 	}
 
-	return os.RemoveAll(filepath.Join(c.steps(), id))
+	return os.RemoveAll(filepath.Join(c.stepsDir(), id))
 }

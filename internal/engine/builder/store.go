@@ -13,53 +13,53 @@ import (
 
 // imageStore exposes the engine's images to BuildKit. Naming goes through the engine, so that an image that loses its
 // name is kept as a dangling image.
-type store struct {
+type imageStore struct {
 	images    images.Store
 	namespace string
-	name      func(ctx context.Context, name string, target ocispec.Descriptor) error
+	setName   func(ctx context.Context, name string, target ocispec.Descriptor) error
 }
 
-func (s *store) in(ctx context.Context) context.Context {
+func (s *imageStore) withNamespace(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, s.namespace)
 }
 
 // Get implements images.Store.
-func (s *store) Get(ctx context.Context, name string) (images.Image, error) {
-	return s.images.Get(s.in(ctx), name)
+func (s *imageStore) Get(ctx context.Context, name string) (images.Image, error) {
+	return s.images.Get(s.withNamespace(ctx), name)
 }
 
 // List implements images.Store.
-func (s *store) List(ctx context.Context, filters ...string) ([]images.Image, error) {
-	return s.images.List(s.in(ctx), filters...)
+func (s *imageStore) List(ctx context.Context, filters ...string) ([]images.Image, error) {
+	return s.images.List(s.withNamespace(ctx), filters...)
 }
 
 // Create implements images.Store.
-func (s *store) Create(ctx context.Context, img images.Image) (images.Image, error) {
-	return img, s.name(ctx, img.Name, img.Target)
+func (s *imageStore) Create(ctx context.Context, img images.Image) (images.Image, error) {
+	return img, s.setName(ctx, img.Name, img.Target)
 }
 
 // Update implements images.Store.
-func (s *store) Update(ctx context.Context, img images.Image, _ ...string) (images.Image, error) {
+func (s *imageStore) Update(ctx context.Context, img images.Image, _ ...string) (images.Image, error) {
 	return s.Create(ctx, img)
 }
 
 // Delete implements images.Store.
-func (s *store) Delete(ctx context.Context, name string, opts ...images.DeleteOpt) error {
-	return s.images.Delete(s.in(ctx), name, opts...)
+func (s *imageStore) Delete(ctx context.Context, name string, opts ...images.DeleteOpt) error {
+	return s.images.Delete(s.withNamespace(ctx), name, opts...)
 }
 
 // namespacedDiffer creates and applies layers in a fixed containerd namespace.
-type differ struct {
+type namespacedDiffer struct {
 	client.DiffService
 	namespace string
 }
 
 // Apply implements diff.Applier.
-func (d *differ) Apply(ctx context.Context, layer ocispec.Descriptor, to []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
+func (d *namespacedDiffer) Apply(ctx context.Context, layer ocispec.Descriptor, to []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
 	return d.DiffService.Apply(namespaces.WithNamespace(ctx, d.namespace), layer, to, opts...)
 }
 
 // Compare implements diff.Comparer.
-func (d *differ) Compare(ctx context.Context, lower, upper []mount.Mount, opts ...diff.Opt) (ocispec.Descriptor, error) {
+func (d *namespacedDiffer) Compare(ctx context.Context, lower, upper []mount.Mount, opts ...diff.Opt) (ocispec.Descriptor, error) {
 	return d.DiffService.Compare(namespaces.WithNamespace(ctx, d.namespace), lower, upper, opts...)
 }

@@ -50,7 +50,7 @@ import (
 // newController assembles BuildKit. Closing the controller and canceling ctx release its resources. On error it
 // closes the databases itself, or a retry would block forever on their file locks.
 func (b *Builder) newController(ctx context.Context, sessions *session.Manager) (_ *control.Controller, err error) {
-	sayVersion()
+	setBuildKitVersion()
 	var opened []io.Closer
 	defer func() {
 		for _, o := range opened {
@@ -66,20 +66,20 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 	}
 
 	opened = append(opened, opt.MetadataStore)
-	made, err := base.NewWorker(ctx, opt)
+	baseWorker, err := base.NewWorker(ctx, opt)
 	if err != nil {
 		return nil, err
 	}
 
 	// Uploaded build contexts are read through the HTTP source.
-	urls, err := http.NewSource(http.Opt{CacheAccessor: made.CacheMgr, Transport: &b.contexts})
+	urls, err := http.NewSource(http.Opt{CacheAccessor: baseWorker.CacheMgr, Transport: &b.contexts})
 	if err != nil {
 		return nil, err
 	}
 
-	made.SourceManager.Register(urls)
+	baseWorker.SourceManager.Register(urls)
 	workers := &worker.Controller{}
-	if err := workers.Add(&engineWorker{made}); err != nil {
+	if err := workers.Add(&engineWorker{baseWorker}); err != nil {
 		return nil, err
 	}
 
@@ -116,19 +116,19 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 		},
 		ResolveCacheImporterFuncs: map[string]remotecache.ResolveCacheImporterFunc{
 			"local":    localcache.ResolveCacheImporterFunc(sessions),
-			"registry": registrycache.ResolveCacheImporterFunc(sessions, made.ContentStore(), b.cfg.Registries),
+			"registry": registrycache.ResolveCacheImporterFunc(sessions, baseWorker.ContentStore(), b.cfg.Registries),
 		},
 		Entitlements:   []string{string(entitlements.EntitlementNetworkHost)}, // as in dockerd
 		HistoryDB:      history,
-		LeaseManager:   made.LeaseManager(),
-		ContentStore:   made.ContentStore(),
-		GarbageCollect: made.GarbageCollect,
+		LeaseManager:   baseWorker.LeaseManager(),
+		ContentStore:   baseWorker.ContentStore(),
+		GarbageCollect: baseWorker.GarbageCollect,
 		GracefulStop:   ctx.Done(),
 	})
 }
 
 // setBuildKitVersion sets the version that BuildKit reports to clients, which only its own binary has built in.
-func sayVersion() {
+func setBuildKitVersion() {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return
@@ -150,7 +150,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	}
 
 	networks := map[pb.NetMode]network.Provider{
-		pb.NetMode_UNSET: b.slots,
+		pb.NetMode_UNSET: b.sandboxes,
 		pb.NetMode_HOST:  network.NewHostProvider(),
 		pb.NetMode_NONE:  network.NewNoneProvider(),
 	}
@@ -160,8 +160,8 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		return base.WorkerOpt{}, err
 	}
 
-	run, err := runcexecutor.New(runcexecutor.Opt{
-		Root:                b.cfg.steps(),
+	executor, err := runcexecutor.New(runcexecutor.Opt{
+		Root:                b.cfg.stepsDir(),
 		CommandCandidates:   []string{b.cfg.Runtime},
 		DefaultCgroupParent: b.cfg.CgroupParent,
 		ProcessMode:         oci.ProcessSandbox,
@@ -187,22 +187,22 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	content := snapshot.NewContentStore(c.ContentStore(), b.cfg.Namespace)
 	snapshots := c.SnapshotService(b.cfg.Snapshotter)
 	labels := map[string]string{label.Executor: "oci", label.Snapshotter: b.cfg.Snapshotter, label.Hostname: host}
-	differ := &differ{c.DiffService(), b.cfg.Namespace}
+	differ := &namespacedDiffer{c.DiffService(), b.cfg.Namespace}
 
 	return base.WorkerOpt{
 		ID:               id,
 		Root:             root,
 		Labels:           labels,
 		Platforms:        []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())},
-		GCPolicy:         keep(),
+		GCPolicy:         gcPolicy(),
 		NetworkProviders: networks,
-		Executor:         run,
+		Executor:         executor,
 		ParallelismSem:   semaphore.NewWeighted(maxSteps),
 		Snapshotter:      snapshot.NewSnapshotter(b.cfg.Snapshotter, snapshots, b.cfg.Namespace, nil),
 		ContentStore:     content,
 		Applier:          differ,
 		Differ:           differ,
-		ImageStore:       &store{c.ImageService(), b.cfg.Namespace, b.cfg.Name},
+		ImageStore:       &imageStore{c.ImageService(), b.cfg.Namespace, b.cfg.Name},
 		RegistryHosts:    b.cfg.Registries,
 		LeaseManager:     lm,
 		GarbageCollect: func(ctx context.Context) (gc.Stats, error) {
@@ -230,14 +230,14 @@ func (w *engineWorker) Exporter(name string, sm *session.Manager) (exporter.Expo
 	if err != nil || name != buildkit.ExporterImage {
 		return e, err
 	}
-	return here{e}, nil
+	return engineExporter{e}, nil
 }
 
 // engineExporter unpacks exported images so that they are ready to run, and keeps them even if they have no name.
-type here struct{ exporter.Exporter }
+type engineExporter struct{ exporter.Exporter }
 
 // Resolve implements exporter.Exporter.
-func (h here) Resolve(ctx context.Context, id int, attrs map[string]string) (exporter.ExporterInstance, error) {
+func (e engineExporter) Resolve(ctx context.Context, id int, attrs map[string]string) (exporter.ExporterInstance, error) {
 	all := map[string]string{
 		string(exptypes.OptKeyUnpack):            "true",
 		string(exptypes.OptKeyDanglingEmptyOnly): "true",
@@ -246,5 +246,5 @@ func (h here) Resolve(ctx context.Context, id int, attrs map[string]string) (exp
 	for k, v := range attrs {
 		all[k] = v
 	}
-	return h.Exporter.Resolve(ctx, id, all)
+	return e.Exporter.Resolve(ctx, id, all)
 }

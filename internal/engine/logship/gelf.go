@@ -17,25 +17,25 @@ import (
 
 // Over UDP, GELF splits a message that exceeds a datagram into at most 128 chunks.
 const (
-	gelfChunk  = 1420 - gelfHeader
-	gelfHeader = 12
-	gelfChunks = 128
+	gelfChunkSize  = 1420 - gelfHeaderSize
+	gelfHeaderSize = 12
+	maxGELFChunks  = 128
 )
 
 type gelf struct {
-	wire
+	lazyConn
 	udp      bool
 	host     string
-	about    map[string]any
+	metadata map[string]any
 	compress func([]byte) ([]byte, error) // nil for no compression
 }
 
 func openGELF(opts map[string]string, c Container) (Sender, error) {
 	if opts["gelf-address"] == "" {
-		return nil, invalid("gelf-address is a required parameter")
+		return nil, invalidf("gelf-address is a required parameter")
 	}
 
-	network, addr, err := address("gelf-address", opts["gelf-address"], "", "udp", "tcp")
+	network, addr, err := parseAddress("gelf-address", opts["gelf-address"], "", "udp", "tcp")
 	if err != nil {
 		return nil, err
 	}
@@ -46,10 +46,10 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 	}
 
 	g := &gelf{
-		wire: wire{dial: plain(network, addr)},
-		udp:  network == "udp",
-		host: host,
-		about: map[string]any{
+		lazyConn: lazyConn{dial: plainDialer(network, addr)},
+		udp:      network == "udp",
+		host:     host,
+		metadata: map[string]any{
 			"_container_id":   c.ID,
 			"_container_name": c.Name,
 			"_image_id":       c.ImageID,
@@ -61,14 +61,14 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 	}
 	for k, v := range c.Extra {
 		if k != "id" { // "_id" is reserved
-			g.about["_"+k] = v
+			g.metadata["_"+k] = v
 		}
 	}
 
 	for _, k := range []string{"gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay"} {
 		if v, set := opts[k]; set {
 			if n, err := strconv.Atoi(v); g.udp || err != nil || n < 0 {
-				return nil, invalid("%q must be a positive integer, with TCP only", k)
+				return nil, invalidf("%q must be a positive integer, with TCP only", k)
 			}
 		}
 	}
@@ -76,31 +76,31 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 	level := gzip.BestSpeed
 	if v, set := opts["gelf-compression-level"]; set {
 		if level, err = strconv.Atoi(v); !g.udp || err != nil || level < gzip.DefaultCompression || level > gzip.BestCompression {
-			return nil, invalid("unknown value %q for log opt \"gelf-compression-level\" for gelf log driver", v)
+			return nil, invalidf("unknown value %q for log opt \"gelf-compression-level\" for gelf log driver", v)
 		}
 	}
 
 	kind, set := opts["gelf-compression-type"]
 	if set && !g.udp {
-		return nil, invalid("compression is only supported on UDP")
+		return nil, invalidf("compression is only supported on UDP")
 	}
 
 	switch kind {
 	case "", "gzip":
 		if g.udp {
-			g.compress = compressed(func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriterLevel(w, level) })
+			g.compress = newCompressor(func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriterLevel(w, level) })
 		}
 	case "zlib":
-		g.compress = compressed(func(w io.Writer) (io.WriteCloser, error) { return zlib.NewWriterLevel(w, level) })
+		g.compress = newCompressor(func(w io.Writer) (io.WriteCloser, error) { return zlib.NewWriterLevel(w, level) })
 	case "none":
 	default:
-		return nil, invalid("unknown value %q for log opt \"gelf-compression-type\" for gelf log driver", kind)
+		return nil, invalidf("unknown value %q for log opt \"gelf-compression-type\" for gelf log driver", kind)
 	}
 
 	return g, nil
 }
 
-func compressed(open func(io.Writer) (io.WriteCloser, error)) func([]byte) ([]byte, error) {
+func newCompressor(open func(io.Writer) (io.WriteCloser, error)) func([]byte) ([]byte, error) {
 	return func(b []byte) ([]byte, error) {
 		var out bytes.Buffer
 		w, err := open(&out)
@@ -116,15 +116,15 @@ func compressed(open func(io.Writer) (io.WriteCloser, error)) func([]byte) ([]by
 	}
 }
 
-func (g *gelf) message(l engine.LogLine) ([]byte, error) {
+func (g *gelf) encodeMessage(l engine.LogLine) ([]byte, error) {
 	m := map[string]any{
 		"version":       "1.1",
 		"host":          g.host,
-		"short_message": text(l),
+		"short_message": lineText(l),
 		"level":         severity(l),
 		"timestamp":     json.Number(strconv.FormatFloat(float64(l.Time.UnixMilli())/1000, 'f', 3, 64)),
 	}
-	for k, v := range g.about {
+	for k, v := range g.metadata {
 		m[k] = v
 	}
 	return json.Marshal(m)
@@ -132,14 +132,14 @@ func (g *gelf) message(l engine.LogLine) ([]byte, error) {
 
 // Send implements Sender.
 func (g *gelf) Send(ctx context.Context, lines []engine.LogLine) error {
-	return g.use(ctx, func(conn net.Conn) error {
+	return g.withConn(ctx, func(conn net.Conn) error {
 		var all bytes.Buffer
 		for _, l := range lines {
-			if text(l) == "" {
+			if lineText(l) == "" {
 				continue // servers reject empty messages
 			}
 
-			m, err := g.message(l)
+			m, err := g.encodeMessage(l)
 			if err != nil {
 				return err
 			}
@@ -170,13 +170,13 @@ func (g *gelf) Send(ctx context.Context, lines []engine.LogLine) error {
 }
 
 func sendChunks(conn net.Conn, m []byte) error {
-	if len(m) <= gelfChunk+gelfHeader {
+	if len(m) <= gelfChunkSize+gelfHeaderSize {
 		_, err := conn.Write(m)
 		return err
 	}
 
-	n := (len(m) + gelfChunk - 1) / gelfChunk
-	if n > gelfChunks {
+	n := (len(m) + gelfChunkSize - 1) / gelfChunkSize
+	if n > maxGELFChunks {
 		return nil // too large for any server; only labels can cause this, as lines are much shorter
 	}
 
@@ -184,8 +184,8 @@ func sendChunks(conn net.Conn, m []byte) error {
 	rand.Read(head[2:10]) // never fails
 	for i := range n {
 		head[10] = byte(i)
-		part := m[i*gelfChunk : min(len(m), (i+1)*gelfChunk)]
-		if _, err := conn.Write(append(head[:gelfHeader:gelfHeader], part...)); err != nil {
+		part := m[i*gelfChunkSize : min(len(m), (i+1)*gelfChunkSize)]
+		if _, err := conn.Write(append(head[:gelfHeaderSize:gelfHeaderSize], part...)); err != nil {
 			return err
 		}
 	}

@@ -19,15 +19,15 @@ import (
 const journalSocket = "/run/systemd/journal/socket"
 
 type journald struct {
-	wire
-	about map[string]string
+	lazyConn
+	metadata map[string]string
 }
 
 func openJournald(_ map[string]string, c Container) (Sender, error) {
 	if !hasJournal() {
-		return nil, invalid("journald is not enabled on this host")
+		return nil, invalidf("journald is not enabled on this host")
 	}
-	return journal(journalSocket, c), nil
+	return newJournald(journalSocket, c), nil
 }
 
 func hasJournal() bool {
@@ -35,8 +35,8 @@ func hasJournal() bool {
 	return err == nil
 }
 
-func journal(socket string, c Container) *journald {
-	about := map[string]string{
+func newJournald(socket string, c Container) *journald {
+	metadata := map[string]string{
 		"CONTAINER_ID":      c.ID[:min(12, len(c.ID))],
 		"CONTAINER_ID_FULL": c.ID,
 		"CONTAINER_NAME":    c.Name,
@@ -45,16 +45,16 @@ func journal(socket string, c Container) *journald {
 		"SYSLOG_IDENTIFIER": c.Tag,
 	}
 	for k, v := range c.Extra {
-		if k = fieldName(k); k != "" {
-			about[k] = v
+		if k = journalFieldName(k); k != "" {
+			metadata[k] = v
 		}
 	}
 
-	return &journald{wire: wire{dial: plain("unixgram", socket)}, about: about}
+	return &journald{lazyConn: lazyConn{dial: plainDialer("unixgram", socket)}, metadata: metadata}
 }
 
 // journalFieldName converts a label or environment variable name to an uppercase journal field name.
-func fieldName(s string) string {
+func journalFieldName(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
 			return r
@@ -66,17 +66,17 @@ func fieldName(s string) string {
 
 // Send implements Sender.
 func (j *journald) Send(ctx context.Context, lines []engine.LogLine) error {
-	return j.use(ctx, func(conn net.Conn) error {
+	return j.withConn(ctx, func(conn net.Conn) error {
 		for _, l := range lines {
-			fields := maps.Clone(j.about)
-			fields["MESSAGE"] = text(l)
+			fields := maps.Clone(j.metadata)
+			fields["MESSAGE"] = lineText(l)
 			fields["PRIORITY"] = strconv.Itoa(severity(l))
 			fields["SYSLOG_TIMESTAMP"] = l.Time.Format(time.RFC3339Nano)
-			if partial(l) {
+			if isPartial(l) {
 				fields["CONTAINER_PARTIAL_MESSAGE"] = "true"
 			}
 
-			if _, err := conn.Write(entry(fields)); err != nil {
+			if _, err := conn.Write(encodeJournalEntry(fields)); err != nil {
 				return err
 			}
 		}
@@ -86,7 +86,7 @@ func (j *journald) Send(ctx context.Context, lines []engine.LogLine) error {
 }
 
 // encodeJournalEntry encodes fields in the native protocol. Values with newlines are length-prefixed.
-func entry(fields map[string]string) []byte {
+func encodeJournalEntry(fields map[string]string) []byte {
 	var b bytes.Buffer
 	for _, k := range slices.Sorted(maps.Keys(fields)) {
 		v := fields[k]

@@ -23,7 +23,7 @@ import (
 )
 
 // sendTimeout is how long a server may take to accept a batch of lines.
-const sendTime = 10 * time.Second
+const sendTimeout = 10 * time.Second
 
 // Container holds the metadata sent with each of a container's lines.
 type Container struct {
@@ -78,7 +78,7 @@ func Names() []string {
 }
 
 // commonOptions are accepted by every driver and interpreted by the caller.
-var common = []string{
+var commonOptions = []string{
 	"cache-compress", "cache-disabled", "cache-max-file", "cache-max-size",
 	"env", "env-regex", "labels", "labels-regex", "max-buffer-size", "mode", "tag",
 }
@@ -88,12 +88,12 @@ var common = []string{
 func Open(name string, opts map[string]string, c Container) (Sender, error) {
 	d, ok := drivers()[name]
 	if !ok {
-		return nil, invalid("logger: no log driver named '%s' is registered", name)
+		return nil, invalidf("logger: no log driver named '%s' is registered", name)
 	}
 
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
-		if !slices.Contains(common, k) && !slices.Contains(d.options, k) {
-			return nil, invalid("unknown log opt '%s' for %s log driver", k, name)
+		if !slices.Contains(commonOptions, k) && !slices.Contains(d.options, k) {
+			return nil, invalidf("unknown log opt '%s' for %s log driver", k, name)
 		}
 	}
 
@@ -101,34 +101,34 @@ func Open(name string, opts map[string]string, c Container) (Sender, error) {
 }
 
 // optionError is an InvalidArgument error whose message omits the class name.
-type refusal string
+type optionError string
 
-func (r refusal) Error() string { return string(r) }
-func (refusal) Unwrap() error   { return errdefs.ErrInvalidArgument }
+func (e optionError) Error() string { return string(e) }
+func (optionError) Unwrap() error   { return errdefs.ErrInvalidArgument }
 
-func invalid(format string, args ...any) error { return refusal(fmt.Sprintf(format, args...)) }
+func invalidf(format string, args ...any) error { return optionError(fmt.Sprintf(format, args...)) }
 
 // parseAddress parses SCHEME://HOST[:PORT] or SCHEME://PATH, with port as the default. It returns the scheme, which
 // must be one of schemes, and an address for package net.
-func address(option, s, port string, schemes ...string) (network, addr string, err error) {
+func parseAddress(option, s, port string, schemes ...string) (network, addr string, err error) {
 	u, err := url.Parse(s)
 	if err != nil || !slices.Contains(schemes, u.Scheme) {
-		return "", "", invalid("%s should be in form proto://address (%s), got %q", option, strings.Join(schemes, ", "), s)
+		return "", "", invalidf("%s should be in form proto://address (%s), got %q", option, strings.Join(schemes, ", "), s)
 	}
 
 	if strings.HasPrefix(u.Scheme, "unix") {
 		if u.Path == "" {
-			return "", "", invalid("%s: %q names no socket", option, s)
+			return "", "", invalidf("%s: %q names no socket", option, s)
 		}
 
 		return u.Scheme, u.Path, nil
 	}
 
 	if u.Path != "" && u.Path != "/" {
-		return "", "", invalid("%s: %q has a path, but a server has none", option, s)
+		return "", "", invalidf("%s: %q has a path, but a server has none", option, s)
 	}
 	if u.Hostname() == "" {
-		return "", "", invalid("%s: %q names no host", option, s)
+		return "", "", invalidf("%s: %q names no host", option, s)
 	}
 
 	if p := u.Port(); p != "" {
@@ -136,65 +136,65 @@ func address(option, s, port string, schemes ...string) (network, addr string, e
 	}
 
 	if port == "" {
-		return "", "", invalid("%s: %q names no port", option, s)
+		return "", "", invalidf("%s: %q names no port", option, s)
 	}
 
 	return u.Scheme, net.JoinHostPort(u.Hostname(), port), nil
 }
 
 // lazyConn is a connection that is dialed on first use and redialed after a failure.
-type wire struct {
+type lazyConn struct {
 	dial func(context.Context) (net.Conn, error)
 	conn net.Conn
 }
 
-func plain(network, addr string) func(context.Context) (net.Conn, error) {
+func plainDialer(network, addr string) func(context.Context) (net.Conn, error) {
 	return func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, addr) }
 }
 
 // withConn calls f with the connection, limited by sendTimeout. It closes the connection if f fails.
-func (w *wire) use(ctx context.Context, f func(net.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, sendTime)
+func (lc *lazyConn) withConn(ctx context.Context, f func(net.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 
-	if w.conn == nil {
-		conn, err := w.dial(ctx)
+	if lc.conn == nil {
+		conn, err := lc.dial(ctx)
 		if err != nil {
 			return err
 		}
 
-		w.conn = conn
+		lc.conn = conn
 	}
 
 	deadline, _ := ctx.Deadline() // set above
-	err := w.conn.SetDeadline(deadline)
+	err := lc.conn.SetDeadline(deadline)
 	if err == nil {
-		stop := context.AfterFunc(ctx, func() { _ = w.conn.SetDeadline(time.Now()) })
-		err = f(w.conn)
+		stop := context.AfterFunc(ctx, func() { _ = lc.conn.SetDeadline(time.Now()) })
+		err = f(lc.conn)
 		stop()
 	}
 	if err != nil {
-		err = errors.Join(err, w.Close())
+		err = errors.Join(err, lc.Close())
 	}
 
 	return err
 }
 
 // Close implements Sender.
-func (w *wire) Close() error {
-	if w.conn == nil {
+func (lc *lazyConn) Close() error {
+	if lc.conn == nil {
 		return nil
 	}
-	err := w.conn.Close()
-	w.conn = nil
+	err := lc.conn.Close()
+	lc.conn = nil
 	return err
 }
 
 // lineText returns a line without its newline.
-func text(l engine.LogLine) string { return strings.TrimSuffix(string(l.Line), "\n") }
+func lineText(l engine.LogLine) string { return strings.TrimSuffix(string(l.Line), "\n") }
 
 // isPartial reports whether the line continues in the next one.
-func partial(l engine.LogLine) bool { return len(l.Line) > 0 && l.Line[len(l.Line)-1] != '\n' }
+func isPartial(l engine.LogLine) bool { return len(l.Line) > 0 && l.Line[len(l.Line)-1] != '\n' }
 
 // The syslog severities of stderr and stdout.
 const (

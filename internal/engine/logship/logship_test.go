@@ -22,16 +22,16 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-var at = time.Date(2026, 3, 4, 5, 6, 7, 891234567, time.UTC)
+var testTime = time.Date(2026, 3, 4, 5, 6, 7, 891234567, time.UTC)
 
-func subject() Container {
+func testContainer() Container {
 	return Container{
 		ID:      strings.Repeat("ab", 32),
 		Name:    "web",
 		ImageID: "sha256:1",
 		Image:   "hello:1",
 		Command: "/hello -v",
-		Created: at,
+		Created: testTime,
 		Tag:     "abababababab",
 		Extra:   map[string]string{"tier": "front"},
 	}
@@ -39,13 +39,13 @@ func subject() Container {
 
 func lines(texts ...string) (all []engine.LogLine) {
 	for i, s := range texts {
-		all = append(all, engine.LogLine{Stream: []string{"stdout", "stderr"}[i%2], Time: at, Line: []byte(s)})
+		all = append(all, engine.LogLine{Stream: []string{"stdout", "stderr"}[i%2], Time: testTime, Line: []byte(s)})
 	}
 	return all
 }
 
 // listenPackets starts a datagram server. next returns the next datagram.
-func packets(t *testing.T, network, addr string) (at string, next func() []byte) {
+func listenPackets(t *testing.T, network, addr string) (boundAddr string, next func() []byte) {
 	t.Helper()
 	l, err := net.ListenPacket(network, addr)
 	if err != nil {
@@ -70,7 +70,7 @@ func packets(t *testing.T, network, addr string) (at string, next func() []byte)
 }
 
 // listenStreams starts a stream server. next returns the next connection.
-func connections(t *testing.T, network, addr string) (at string, next func() net.Conn) {
+func listenStreams(t *testing.T, network, addr string) (boundAddr string, next func() net.Conn) {
 	t.Helper()
 	l, err := net.Listen(network, addr)
 	if err != nil {
@@ -103,7 +103,7 @@ func connections(t *testing.T, network, addr string) (at string, next func() net
 
 func send(t *testing.T, driver string, opts map[string]string, l ...engine.LogLine) Sender {
 	t.Helper()
-	s, err := Open(driver, opts, subject())
+	s, err := Open(driver, opts, testContainer())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,14 +122,14 @@ func TestSyslog(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	stamp := at.Local().Format(time.Stamp)
+	stamp := testTime.Local().Format(time.Stamp)
 	for format, want := range map[string]string{
 		"":             `^<30>` + stamp + ` abababababab\[\d+\]: one$`,
 		"rfc3164":      `^<30>` + stamp + ` ` + host + ` abababababab\[\d+\]: one$`,
-		"rfc5424":      `^<30>1 ` + regexp.QuoteMeta(at.Local().Format(time.RFC3339)) + ` ` + host + ` abababababab \d+ abababababab - one$`,
+		"rfc5424":      `^<30>1 ` + regexp.QuoteMeta(testTime.Local().Format(time.RFC3339)) + ` ` + host + ` abababababab \d+ abababababab - one$`,
 		"rfc5424micro": `^<30>1 2026-03-04T\d\d:06:07\.891234(Z|[+-]\d\d:\d\d) ` + host + ` abababababab \d+ abababababab - one$`,
 	} {
-		addr, next := packets(t, "udp", "127.0.0.1:0")
+		addr, next := listenPackets(t, "udp", "127.0.0.1:0")
 		send(t, "syslog", map[string]string{"syslog-address": "udp://" + addr, "syslog-format": format}, lines("one\n", "two\n")...)
 		if got := next(); !regexp.MustCompile(want).Match(got) {
 			t.Errorf("format %q: %q; want %s", format, got, want)
@@ -141,7 +141,7 @@ func TestSyslog(t *testing.T) {
 	}
 
 	// Over TCP, messages end in a newline and a broken connection is redialed.
-	addr, conns := connections(t, "tcp", "127.0.0.1:0")
+	addr, conns := listenStreams(t, "tcp", "127.0.0.1:0")
 	s := send(t, "syslog", map[string]string{"syslog-address": "tcp://" + addr, "syslog-facility": "local3"}, lines("one\n", "two\n")...)
 	conn := conns()
 	r := bufio.NewReader(conn)
@@ -166,7 +166,7 @@ func TestSyslog(t *testing.T) {
 
 	// A local socket.
 	socket := filepath.Join(t.TempDir(), "log")
-	_, next := packets(t, "unixgram", socket)
+	_, next := listenPackets(t, "unixgram", socket)
 	send(t, "syslog", map[string]string{"syslog-address": "unix://" + socket}, lines("one\n")...)
 	if got := next(); !bytes.HasSuffix(got, []byte(": one")) {
 		t.Errorf("%q", got)
@@ -181,7 +181,7 @@ func TestGELF(t *testing.T) {
 
 	want := func(text string, level int) string {
 		b, _ := json.Marshal(map[string]any{"version": "1.1", "host": host, "short_message": text, "level": level, "timestamp": json.Number("1772600767.891"),
-			"_container_id": subject().ID, "_container_name": "web", "_image_id": "sha256:1", "_image_name": "hello:1", "_command": "/hello -v",
+			"_container_id": testContainer().ID, "_container_name": "web", "_image_id": "sha256:1", "_image_name": "hello:1", "_command": "/hello -v",
 			"_tag": "abababababab", "_created": "2026-03-04T05:06:07.891234567Z", "_tier": "front"})
 		return string(b)
 	}
@@ -199,7 +199,7 @@ func TestGELF(t *testing.T) {
 
 		return string(text)
 	}
-	addr, next := packets(t, "udp", "127.0.0.1:0")
+	addr, next := listenPackets(t, "udp", "127.0.0.1:0")
 	send(t, "gelf", map[string]string{"gelf-address": "udp://" + addr}, lines("one\n", "\n", "three\n")...)
 	for _, text := range []string{"one", "three"} { // the empty line is skipped
 		if d := cmp.Diff(want(text, 6), unzip(next())); d != "" {
@@ -225,8 +225,8 @@ func TestGELF(t *testing.T) {
 		t.Error(d)
 	}
 
-	at, conns := connections(t, "tcp", "127.0.0.1:0")
-	send(t, "gelf", map[string]string{"gelf-address": "tcp://" + at}, lines("one\n", "two\n")...)
+	boundAddr, conns := listenStreams(t, "tcp", "127.0.0.1:0")
+	send(t, "gelf", map[string]string{"gelf-address": "tcp://" + boundAddr}, lines("one\n", "two\n")...)
 	r := bufio.NewReader(conns())
 	for i, text := range []string{"one", "two"} {
 		if got, err := r.ReadString(0); err != nil || got != want(text, 6-3*i)+"\x00" {
@@ -237,7 +237,7 @@ func TestGELF(t *testing.T) {
 
 // decodeMsgpack decodes the subset of MessagePack that Fluentd clients send. It follows the specification and shares
 // no code with the encoder.
-func unpack(t *testing.T, r *bufio.Reader) any {
+func decodeMsgpack(t *testing.T, r *bufio.Reader) any {
 	t.Helper()
 	take := func(n int) []byte {
 		b := make([]byte, n)
@@ -250,7 +250,7 @@ func unpack(t *testing.T, r *bufio.Reader) any {
 	list := func(n int) []any {
 		all := []any{}
 		for range n {
-			all = append(all, unpack(t, r))
+			all = append(all, decodeMsgpack(t, r))
 		}
 
 		return all
@@ -258,8 +258,8 @@ func unpack(t *testing.T, r *bufio.Reader) any {
 	dict := func(n int) map[string]any {
 		all := map[string]any{}
 		for range n {
-			k := fmt.Sprint(unpack(t, r))
-			all[k] = unpack(t, r)
+			k := fmt.Sprint(decodeMsgpack(t, r))
+			all[k] = decodeMsgpack(t, r)
 		}
 
 		return all
@@ -292,18 +292,18 @@ func unpack(t *testing.T, r *bufio.Reader) any {
 
 func TestFluentd(t *testing.T) {
 	record := func(source, text string) map[string]any {
-		return map[string]any{"container_id": subject().ID, "container_name": "/web", "source": source, "log": text, "tier": "front"}
+		return map[string]any{"container_id": testContainer().ID, "container_name": "/web", "source": source, "log": text, "tier": "front"}
 	}
-	addr, conns := connections(t, "tcp", "127.0.0.1:0")
+	addr, conns := listenStreams(t, "tcp", "127.0.0.1:0")
 	send(t, "fluentd", map[string]string{"fluentd-address": addr}, lines("one\n", "two\n")...)
-	second := at.Truncate(time.Second)
+	second := testTime.Truncate(time.Second)
 	want := []any{"abababababab", []any{[]any{second, record("stdout", "one")}, []any{second, record("stderr", "two")}}, map[string]any{}}
-	if d := cmp.Diff(want, unpack(t, bufio.NewReader(conns()))); d != "" {
+	if d := cmp.Diff(want, decodeMsgpack(t, bufio.NewReader(conns()))); d != "" {
 		t.Error(d)
 	}
 
 	// With acks enabled, Send succeeds only once the server acknowledges the batch.
-	s, err := Open("fluentd", map[string]string{"fluentd-address": "tcp://" + addr, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"}, subject())
+	s, err := Open("fluentd", map[string]string{"fluentd-address": "tcp://" + addr, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"}, testContainer())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -315,34 +315,34 @@ func TestFluentd(t *testing.T) {
 	}
 
 	many[39] = "cut off"
-	for _, honest := range []bool{false, true} {
+	for _, acknowledge := range []bool{false, true} {
 		sent := make(chan error, 1)
 		go func() { sent <- s.Send(t.Context(), lines(many...)) }()
 		conn := conns()
-		got := unpack(t, bufio.NewReader(conn)).([]any)
+		got := decodeMsgpack(t, bufio.NewReader(conn)).([]any)
 		events := got[1].([]any)
-		if len(events) != 40 || events[39].([]any)[0] != at || events[39].([]any)[1].(map[string]any)["partial_message"] != "true" {
+		if len(events) != 40 || events[39].([]any)[0] != testTime || events[39].([]any)[1].(map[string]any)["partial_message"] != "true" {
 			t.Errorf("%d events, the last %v", len(events), events[len(events)-1])
 		}
 
 		chunk := got[2].(map[string]any)["chunk"].(string)
-		if honest {
+		if acknowledge {
 			fmt.Fprintf(conn, "\x81\xa3ack\xb8%s", chunk) // 24 characters
 		} else {
 			conn.Close()
 		}
 
-		if err := <-sent; (err == nil) != honest {
-			t.Errorf("confirmed: %v; error %v", honest, err)
+		if err := <-sent; (err == nil) != acknowledge {
+			t.Errorf("confirmed: %v; error %v", acknowledge, err)
 		}
 	}
 }
 
 func TestJournald(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "journal")
-	_, next := packets(t, "unixgram", socket)
-	j := journal(socket, Container{
-		ID:    subject().ID,
+	_, next := listenPackets(t, "unixgram", socket)
+	j := newJournald(socket, Container{
+		ID:    testContainer().ID,
 		Name:  "web",
 		Tag:   "t",
 		Image: "i",
@@ -353,7 +353,7 @@ func TestJournald(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := "COM_EXAMPLE_A_B\n\x09\x00\x00\x00\x00\x00\x00\x00two\nlines\nCONTAINER_ID=abababababab\nCONTAINER_ID_FULL=" + subject().ID +
+	want := "COM_EXAMPLE_A_B\n\x09\x00\x00\x00\x00\x00\x00\x00two\nlines\nCONTAINER_ID=abababababab\nCONTAINER_ID_FULL=" + testContainer().ID +
 		"\nCONTAINER_NAME=web\nCONTAINER_TAG=t\n" +
 		"IMAGE_NAME=i\nMESSAGE=one\nPRIORITY=6\nSYSLOG_IDENTIFIER=t\nSYSLOG_TIMESTAMP=2026-03-04T05:06:07.891234567Z\n"
 	if d := cmp.Diff(want, string(next())); d != "" {
@@ -374,7 +374,7 @@ func TestBadOptions(t *testing.T) {
 		{"fluentd", "fluentd-request-ack", "maybe", "neither true nor false"},
 		{"fluentd", "fluentd-address", "udp://a:1", "fluentd-address should be in form proto://address"},
 	} {
-		_, err := Open(test.driver, map[string]string{test.option: test.value}, subject())
+		_, err := Open(test.driver, map[string]string{test.option: test.value}, testContainer())
 		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.words) {
 			t.Errorf("%s %s=%s: %v; want %q", test.driver, test.option, test.value, err, test.words)
 		}

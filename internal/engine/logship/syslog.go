@@ -22,7 +22,7 @@ var facilities = []string{
 	"local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 }
 
-func facility(s string) (int, error) {
+func parseFacility(s string) (int, error) {
 	if s == "" {
 		s = "daemon"
 	}
@@ -34,7 +34,7 @@ func facility(s string) (int, error) {
 		return n, nil
 	}
 
-	return 0, invalid("invalid syslog facility")
+	return 0, invalidf("invalid syslog facility")
 }
 
 // syslogFormat formats one message with the line's timestamp in local time. RFC 3164 omits the year.
@@ -43,16 +43,16 @@ type syslogFormat func(priority int, host, tag string, l engine.LogLine) string
 func syslogFormats() map[string]syslogFormat {
 	rfc5424 := func(stamp string) syslogFormat {
 		return func(priority int, host, tag string, l engine.LogLine) string {
-			return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, l.Time.Local().Format(stamp), host, tag, os.Getpid(), tag, text(l))
+			return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, l.Time.Local().Format(stamp), host, tag, os.Getpid(), tag, lineText(l))
 		}
 	}
 
 	return map[string]syslogFormat{
 		"": func(priority int, _, tag string, l engine.LogLine) string { // the local socket's format
-			return fmt.Sprintf("<%d>%s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), tag, os.Getpid(), text(l))
+			return fmt.Sprintf("<%d>%s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), tag, os.Getpid(), lineText(l))
 		},
 		"rfc3164": func(priority int, host, tag string, l engine.LogLine) string {
-			return fmt.Sprintf("<%d>%s %s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), host, tag, os.Getpid(), text(l))
+			return fmt.Sprintf("<%d>%s %s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), host, tag, os.Getpid(), lineText(l))
 		},
 		"rfc5424":      rfc5424(time.RFC3339),
 		"rfc5424micro": rfc5424("2006-01-02T15:04:05.000000Z07:00"),
@@ -60,23 +60,23 @@ func syslogFormats() map[string]syslogFormat {
 }
 
 type syslog struct {
-	wire
-	priority  int // the facility bits
-	host, tag string
-	format    syslogFormat
-	stream    bool // terminate each message with a newline
-	counted   bool // prefix each message with its length (RFC 5425)
+	lazyConn
+	priority      int // the facility bits
+	host, tag     string
+	format        syslogFormat
+	stream        bool // terminate each message with a newline
+	octetCounting bool // prefix each message with its length (RFC 5425)
 }
 
 func openSyslog(opts map[string]string, c Container) (Sender, error) {
-	f, err := facility(opts["syslog-facility"])
+	f, err := parseFacility(opts["syslog-facility"])
 	if err != nil {
 		return nil, err
 	}
 
 	format, ok := syslogFormats()[opts["syslog-format"]]
 	if !ok {
-		return nil, invalid("invalid syslog format")
+		return nil, invalidf("invalid syslog format")
 	}
 
 	host, err := hostname()
@@ -91,29 +91,29 @@ func openSyslog(opts map[string]string, c Container) (Sender, error) {
 		format:   format,
 	}
 	if opts["syslog-address"] == "" {
-		s.dial = localSyslog
+		s.dial = dialLocalSyslog
 		return s, nil
 	}
 
-	network, addr, err := address("syslog-address", opts["syslog-address"], "514", "udp", "tcp", "tcp+tls", "unix", "unixgram")
+	network, addr, err := parseAddress("syslog-address", opts["syslog-address"], "514", "udp", "tcp", "tcp+tls", "unix", "unixgram")
 	if err != nil {
 		return nil, err
 	}
 
 	s.stream = network != "udp" && network != "unixgram"
-	s.dial = plain(network, addr)
+	s.dial = plainDialer(network, addr)
 	if network == "unix" { // may be a stream or a datagram socket
-		s.dial = func(ctx context.Context) (net.Conn, error) { return eitherUnix(ctx, addr) }
+		s.dial = func(ctx context.Context) (net.Conn, error) { return dialUnix(ctx, addr) }
 		s.stream = false // see Send
 	}
 
 	if network == "tcp+tls" {
-		config, err := syslogTLS(opts)
+		config, err := syslogTLSConfig(opts)
 		if err != nil {
 			return nil, err
 		}
 
-		s.counted = opts["syslog-format"] == "rfc5424" || opts["syslog-format"] == "rfc5424micro"
+		s.octetCounting = opts["syslog-format"] == "rfc5424" || opts["syslog-format"] == "rfc5424micro"
 		s.dial = func(ctx context.Context) (net.Conn, error) {
 			return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", addr)
 		}
@@ -122,25 +122,25 @@ func openSyslog(opts map[string]string, c Container) (Sender, error) {
 	return s, nil
 }
 
-func syslogTLS(opts map[string]string) (*tls.Config, error) {
+func syslogTLSConfig(opts map[string]string) (*tls.Config, error) {
 	_, skip := opts["syslog-tls-skip-verify"] // the value is ignored, as in Docker
 	config := &tls.Config{InsecureSkipVerify: skip, MinVersion: tls.VersionTLS12}
 	if file := opts["syslog-tls-ca-cert"]; file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
-			return nil, invalid("syslog-tls-ca-cert: %s", err)
+			return nil, invalidf("syslog-tls-ca-cert: %s", err)
 		}
 
 		config.RootCAs = x509.NewCertPool()
 		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, invalid("syslog-tls-ca-cert: %s holds no certificate", file)
+			return nil, invalidf("syslog-tls-ca-cert: %s holds no certificate", file)
 		}
 	}
 
 	if opts["syslog-tls-cert"] != "" || opts["syslog-tls-key"] != "" {
 		cert, err := tls.LoadX509KeyPair(opts["syslog-tls-cert"], opts["syslog-tls-key"])
 		if err != nil {
-			return nil, invalid("syslog-tls-cert: %s", err)
+			return nil, invalidf("syslog-tls-cert: %s", err)
 		}
 
 		config.Certificates = []tls.Certificate{cert}
@@ -150,32 +150,32 @@ func syslogTLS(opts map[string]string) (*tls.Config, error) {
 }
 
 // dialLocalSyslog connects to the host's syslog socket.
-func localSyslog(ctx context.Context) (conn net.Conn, err error) {
+func dialLocalSyslog(ctx context.Context) (conn net.Conn, err error) {
 	for _, path := range []string{"/dev/log", "/var/run/syslog", "/var/run/log"} {
-		if conn, err = eitherUnix(ctx, path); err == nil {
+		if conn, err = dialUnix(ctx, path); err == nil {
 			return conn, nil
 		}
 	}
 	return nil, fmt.Errorf("no syslog server on this host: %w", err)
 }
 
-func eitherUnix(ctx context.Context, path string) (net.Conn, error) {
-	conn, err := plain("unixgram", path)(ctx)
+func dialUnix(ctx context.Context, path string) (net.Conn, error) {
+	conn, err := plainDialer("unixgram", path)(ctx)
 	if err != nil {
-		conn, err = plain("unix", path)(ctx)
+		conn, err = plainDialer("unix", path)(ctx)
 	}
 	return conn, err
 }
 
 // Send implements Sender.
 func (s *syslog) Send(ctx context.Context, lines []engine.LogLine) error {
-	return s.use(ctx, func(conn net.Conn) error {
+	return s.withConn(ctx, func(conn net.Conn) error {
 		stream := s.stream || conn.RemoteAddr().Network() == "unix"
 		var b bytes.Buffer
 		for _, l := range lines {
 			m := s.format(s.priority|severity(l), s.host, s.tag, l)
 			switch {
-			case s.counted:
+			case s.octetCounting:
 				fmt.Fprintf(&b, "%d %s", len(m), m)
 			case stream:
 				b.WriteString(m + "\n")

@@ -31,7 +31,7 @@ type Layers struct {
 // Changes lists the differences from the lower layers, parents first. As in Docker, a directory counts as modified if
 // its mode or owner changed or it contains a change.
 func (l Layers) Changes(ctx context.Context) ([]container.FilesystemChange, error) {
-	upper, err := openFolder(l.Upper)
+	upper, err := openDirFD(l.Upper)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (l Layers) Changes(ctx context.Context) ([]container.FilesystemChange, erro
 	var lower []int
 	defer func() { closeAll(lower) }()
 	for _, dir := range l.Lower {
-		fd, err := openFolder(dir)
+		fd, err := openDirFD(dir)
 		if err != nil {
 			return nil, err
 		}
@@ -55,15 +55,15 @@ func (l Layers) Changes(ctx context.Context) ([]container.FilesystemChange, erro
 		lower = append(lower, fd)
 	}
 
-	if err := c.folder(upper, lower, "/", 0); err != nil {
+	if err := c.compareDir(upper, lower, "/", 0); err != nil {
 		return nil, err
 	}
 
-	slices.SortFunc(c.list, func(a, b container.FilesystemChange) int { return strings.Compare(a.Path, b.Path) })
-	return c.list, nil
+	slices.SortFunc(c.changes, func(a, b container.FilesystemChange) int { return strings.Compare(a.Path, b.Path) })
+	return c.changes, nil
 }
 
-func openFolder(dir string) (int, error) {
+func openDirFD(dir string) (int, error) {
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, &fs.PathError{Op: "open", Path: dir, Err: err}
@@ -78,41 +78,41 @@ func closeAll(fds []int) {
 }
 
 type comparer struct {
-	ctx    context.Context
-	hidden map[string]bool
-	list   []container.FilesystemChange
+	ctx     context.Context
+	hidden  map[string]bool
+	changes []container.FilesystemChange
 }
 
 // lowerEntry is a file as seen through the lower layers.
-type old struct {
-	st      unix.Stat_t
-	fd      int   // O_PATH descriptor in the topmost layer that has the file
-	folders []int // for a directory, its descriptors in all merged layers, starting with fd
+type lowerEntry struct {
+	st   unix.Stat_t
+	fd   int   // O_PATH descriptor in the topmost layer that has the file
+	dirs []int // for a directory, its descriptors in all merged layers, starting with fd
 }
 
-func (o *old) close() {
-	if o == nil {
+func (e *lowerEntry) close() {
+	if e == nil {
 		return
 	}
-	if o.folders == nil {
-		unix.Close(o.fd)
+	if e.dirs == nil {
+		unix.Close(e.fd)
 	}
-	closeAll(o.folders)
+	closeAll(e.dirs)
 }
 
 // compareDir compares a directory in the upper layer with its counterparts in the lower layers.
-func (c *comparer) folder(upper int, lower []int, at string, depth int) error {
+func (c *comparer) compareDir(upper int, lower []int, fullPath string, depth int) error {
 	if depth >= maxDepth {
-		return fmt.Errorf("%s is more than %d folders deep", at, maxDepth)
+		return fmt.Errorf("%s is more than %d folders deep", fullPath, maxDepth)
 	}
 
-	return names(upper, func(name string) error {
+	return forEachName(upper, func(name string) error {
 		if c.ctx.Err() != nil {
 			return context.Cause(c.ctx)
 		}
 
-		fd, err := openat2(upper, name, unix.O_PATH|unix.O_NOFOLLOW, plain)
-		if gone(err) {
+		fd, err := openat2(upper, name, unix.O_PATH|unix.O_NOFOLLOW, resolveNoSymlinks)
+		if isVanished(err) {
 			return nil
 		}
 		if err != nil {
@@ -120,87 +120,87 @@ func (c *comparer) folder(upper int, lower []int, at string, depth int) error {
 		}
 		defer unix.Close(fd)
 
-		was, err := below(lower, name)
+		original, err := lookupLower(lower, name)
 		if err != nil {
 			return err
 		}
-		defer was.close()
+		defer original.close()
 
-		return c.compare(fd, was, path.Join(at, name), depth)
+		return c.compareEntry(fd, original, path.Join(fullPath, name), depth)
 	})
 }
 
-func (c *comparer) compare(fd int, was *old, at string, depth int) error {
+func (c *comparer) compareEntry(fd int, original *lowerEntry, fullPath string, depth int) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
 
-	if whiteout(&st) {
-		if was != nil {
-			c.add(container.ChangeDelete, at)
+	if isWhiteout(&st) {
+		if original != nil {
+			c.add(container.ChangeDelete, fullPath)
 		}
 
 		return nil
 	}
 
 	for _, attr := range []string{"trusted.overlay.redirect", "trusted.overlay.metacopy"} {
-		if _, err := unix.Getxattr(proc(fd), attr, nil); err == nil {
-			return ledger.Errorf(errdefs.ErrNotImplemented, "%s was moved by an overlay with redirect_dir or metacopy, which are not supported", at)
+		if _, err := unix.Getxattr(procPath(fd), attr, nil); err == nil {
+			return ledger.Errorf(errdefs.ErrNotImplemented, "%s was moved by an overlay with redirect_dir or metacopy, which are not supported", fullPath)
 		}
 	}
 
-	begin := len(c.list)
+	begin := len(c.changes)
 	switch {
-	case was == nil:
-		c.add(container.ChangeAdd, at)
-	case differs(&was.st, &st) || capabilityOf(fd) != capabilityOf(was.fd):
-		c.add(container.ChangeModify, at)
+	case original == nil:
+		c.add(container.ChangeAdd, fullPath)
+	case statDiffers(&original.st, &st) || readCapability(fd) != readCapability(original.fd):
+		c.add(container.ChangeModify, fullPath)
 	}
 
-	own := len(c.list)
+	childrenBegin := len(c.changes)
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
-		opaque := opaque(fd)
+		opaque := isOpaque(fd)
 		var lower []int
-		if was != nil && !opaque {
-			lower = was.folders
+		if original != nil && !opaque {
+			lower = original.dirs
 		}
 
-		if was != nil && opaque {
-			if err := c.replaced(fd, was.folders, at); err != nil {
+		if original != nil && opaque {
+			if err := c.addOpaqueDeletions(fd, original.dirs, fullPath); err != nil {
 				return err
 			}
 
-			lower = was.folders
+			lower = original.dirs
 		}
 
-		if err := c.folder(fd, lower, at, depth+1); err != nil {
+		if err := c.compareDir(fd, lower, fullPath, depth+1); err != nil {
 			return err
 		}
 
-		if own == begin && len(c.list) > own {
-			c.list = slices.Insert(c.list, begin, container.FilesystemChange{Kind: container.ChangeModify, Path: at})
+		if childrenBegin == begin && len(c.changes) > childrenBegin {
+			c.changes = slices.Insert(c.changes, begin, container.FilesystemChange{Kind: container.ChangeModify, Path: fullPath})
 		}
 	} else if st.Size > 0 {
 		return nil
 	}
 
-	if was == nil && c.hidden[at] && len(c.list) == own {
-		c.list = c.list[:begin]
+	if original == nil && c.hidden[fullPath] && len(c.changes) == childrenBegin {
+		c.changes = c.changes[:begin]
 	}
 
 	return nil
 }
 
-func (c *comparer) add(kind container.ChangeType, at string) {
-	c.list = append(c.list, container.FilesystemChange{Kind: kind, Path: at})
+func (c *comparer) add(kind container.ChangeType, fullPath string) {
+	c.changes = append(c.changes, container.FilesystemChange{Kind: kind, Path: fullPath})
 }
 
 // addOpaqueDeletions records the files that vanished because a directory was removed and recreated.
-func (c *comparer) replaced(upper int, lower []int, at string) error {
+func (c *comparer) addOpaqueDeletions(upper int, lower []int, fullPath string) error {
 	seen := map[string]bool{}
 	for _, dir := range lower {
-		err := names(dir, func(name string) error {
+		err := forEachName(dir, func(name string) error {
 			if seen[name] {
 				return nil
 			}
@@ -211,13 +211,13 @@ func (c *comparer) replaced(upper int, lower []int, at string) error {
 				return nil // handled by compareDir
 			}
 
-			was, err := below(lower, name)
-			if err != nil || was == nil {
+			original, err := lookupLower(lower, name)
+			if err != nil || original == nil {
 				return err
 			}
 
-			was.close()
-			c.add(container.ChangeDelete, path.Join(at, name))
+			original.close()
+			c.add(container.ChangeDelete, path.Join(fullPath, name))
 			return nil
 		})
 		if err != nil {
@@ -229,10 +229,10 @@ func (c *comparer) replaced(upper int, lower []int, at string) error {
 }
 
 // lookupLower looks up name in the lower layers' directories. It returns nil if it does not exist there.
-func below(lower []int, name string) (*old, error) {
-	var was *old
+func lookupLower(lower []int, name string) (*lowerEntry, error) {
+	var original *lowerEntry
 	for _, dir := range lower {
-		fd, err := openat2(dir, name, unix.O_PATH|unix.O_NOFOLLOW, plain)
+		fd, err := openat2(dir, name, unix.O_PATH|unix.O_NOFOLLOW, resolveNoSymlinks)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -242,44 +242,44 @@ func below(lower []int, name string) (*old, error) {
 			err = unix.Fstat(fd, &st)
 		}
 		if err != nil {
-			was.close()
+			original.close()
 			return nil, err
 		}
 
-		folder := st.Mode&unix.S_IFMT == unix.S_IFDIR
-		if whiteout(&st) || was != nil && !folder {
+		isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
+		if isWhiteout(&st) || original != nil && !isDir {
 			unix.Close(fd)
-			return was, nil
+			return original, nil
 		}
 
-		if was == nil {
-			was = &old{st: st, fd: fd}
+		if original == nil {
+			original = &lowerEntry{st: st, fd: fd}
 		}
 
-		if !folder {
-			return was, nil
+		if !isDir {
+			return original, nil
 		}
 
-		was.folders = append(was.folders, fd)
-		if opaque(fd) {
-			return was, nil
+		original.dirs = append(original.dirs, fd)
+		if isOpaque(fd) {
+			return original, nil
 		}
 	}
 
-	return was, nil
+	return original, nil
 }
 
-func whiteout(st *unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == 0 }
+func isWhiteout(st *unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == 0 }
 
 // isOpaque reports whether an overlay directory hides its counterparts in lower layers.
-func opaque(fd int) bool {
+func isOpaque(fd int) bool {
 	var b [1]byte
-	n, err := unix.Getxattr(proc(fd), "trusted.overlay.opaque", b[:])
+	n, err := unix.Getxattr(procPath(fd), "trusted.overlay.opaque", b[:])
 	return err == nil && n == 1 && b[0] == 'y'
 }
 
 // statDiffers reports whether two files differ in the attributes that Docker compares.
-func differs(a, b *unix.Stat_t) bool {
+func statDiffers(a, b *unix.Stat_t) bool {
 	if a.Mode != b.Mode || a.Uid != b.Uid || a.Gid != b.Gid || a.Rdev != b.Rdev {
 		return true
 	}
@@ -300,7 +300,7 @@ func (l Layers) Archive(ctx context.Context, w io.Writer, changes []container.Fi
 	}
 	defer dir.Close()
 
-	k := newPacker(ctx, w)
+	pk := newPacker(ctx, w)
 	for _, c := range changes {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -313,23 +313,23 @@ func (l Layers) Archive(ctx context.Context, w io.Writer, changes []container.Fi
 				Name:     path.Join(path.Dir(name), ".wh."+path.Base(name)),
 				Mode:     0o600,
 			}
-			if err := k.w.WriteHeader(h); err != nil {
+			if err := pk.tw.WriteHeader(h); err != nil {
 				return err
 			}
 
 			continue
 		}
 
-		if err := k.changed(int(dir.Fd()), name); err != nil && !gone(err) {
+		if err := pk.addChanged(int(dir.Fd()), name); err != nil && !isVanished(err) {
 			return err
 		}
 	}
 
-	return k.w.Close()
+	return pk.tw.Close()
 }
 
-func (k *packer) changed(dir int, name string) error {
-	fd, err := openat2(dir, name, unix.O_PATH|unix.O_NOFOLLOW, plain)
+func (pk *packer) addChanged(dir int, name string) error {
+	fd, err := openat2(dir, name, unix.O_PATH|unix.O_NOFOLLOW, resolveNoSymlinks)
 	if err != nil {
 		return err
 	}
@@ -339,9 +339,9 @@ func (k *packer) changed(dir int, name string) error {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	if whiteout(&st) { // removed since it was listed, so leave it out of the layer
+	if isWhiteout(&st) { // removed since it was listed, so leave it out of the layer
 		return nil
 	}
 
-	return k.one(fd, &st, name)
+	return pk.addEntry(fd, &st, name)
 }

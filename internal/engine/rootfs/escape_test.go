@@ -54,10 +54,13 @@ func (j *jail) must(err error) {
 	}
 }
 
-func (j *jail) link(to, name string) { j.Helper(); j.must(os.Symlink(to, filepath.Join(j.dir, name))) }
+func (j *jail) symlink(to, name string) {
+	j.Helper()
+	j.must(os.Symlink(to, filepath.Join(j.dir, name)))
+}
 
 // checkIntact fails the test if anything outside the root has changed.
-func (j *jail) intact() {
+func (j *jail) checkIntact() {
 	j.Helper()
 	list, err := os.ReadDir(j.outside)
 	j.must(err)
@@ -81,11 +84,11 @@ func (j *jail) unpack(to string, o UnpackOptions, headers ...*tar.Header) error 
 		return err
 	}
 	defer f.Close()
-	return f.Unpack(j.Context(), bytes.NewReader(pack(headers...)), o)
+	return f.Unpack(j.Context(), bytes.NewReader(buildTar(headers...)), o)
 }
 
 // buildTar returns an archive in which every regular file contains "new".
-func pack(headers ...*tar.Header) []byte {
+func buildTar(headers ...*tar.Header) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, h := range headers {
@@ -121,12 +124,12 @@ func regular(name string) *tar.Header { return &tar.Header{Typeflag: tar.TypeReg
 // TestReadEscapes checks that no path or symlink in the container reaches the secret.
 func TestReadEscapes(t *testing.T) {
 	j := newJail(t)
-	j.link(filepath.Join(j.outside, "secret"), "absolute")
-	j.link("../outside/secret", "relative")
-	j.link("../../../../../../.."+j.outside+"/secret", "far")
-	j.link(j.outside, "folder")
-	j.link("tmp/../../outside", "tmp/up")
-	j.link("folder", "twice")
+	j.symlink(filepath.Join(j.outside, "secret"), "absolute")
+	j.symlink("../outside/secret", "relative")
+	j.symlink("../../../../../../.."+j.outside+"/secret", "far")
+	j.symlink(j.outside, "folder")
+	j.symlink("tmp/../../outside", "tmp/up")
+	j.symlink("folder", "twice")
 	j.must(os.Link(filepath.Join(j.outside, "secret"), filepath.Join(j.dir, "hard"))) // legitimately inside
 	for _, p := range []string{"absolute", "relative", "far", "folder/secret", "tmp/up/secret", "twice/secret", "../outside/secret",
 		"/../outside/secret", "tmp/../../outside/secret", "tmp/up/../secret", j.outside + "/secret"} {
@@ -165,7 +168,7 @@ func TestReadEscapes(t *testing.T) {
 func TestLinkTargets(t *testing.T) {
 	j := newJail(t)
 	for _, l := range [][2]string{{"/etc", "a"}, {"../../../etc/mark", "b"}, {"a/mark", "c"}, {"/missing/x", "d"}, {"d", "e"}, {"f", "f"}} {
-		j.link(l[0], l[1])
+		j.symlink(l[0], l[1])
 	}
 
 	for name, want := range map[string]string{"a": "/etc", "b": "/etc/mark", "c": "/etc/mark", "d": "/missing/x", "e": "/missing/x"} {
@@ -213,7 +216,7 @@ func TestMagicLinks(t *testing.T) {
 
 // TestWriteEscapes unpacks archives that try to write outside the root, some with help from the container.
 func TestWriteEscapes(t *testing.T) {
-	up := func(typ byte, name, to string) *tar.Header {
+	linkHeader := func(typ byte, name, to string) *tar.Header {
 		return &tar.Header{Typeflag: typ, Name: name, Linkname: to}
 	}
 	for _, test := range []struct {
@@ -227,38 +230,38 @@ func TestWriteEscapes(t *testing.T) {
 		{"dots behind a slash", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("/../outside/new")} }, "invalid entry name", ""},
 		{"dots in the middle", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("tmp/../../outside/new")} }, "invalid entry name", ""},
 		{"an absolute name", nil, func(j *jail) []*tar.Header { return []*tar.Header{regular(j.outside + "/secret")} }, "", "HERE/secret"},
-		{"an absolute link", func(j *jail) { j.link(j.outside, "l") },
+		{"an absolute link", func(j *jail) { j.symlink(j.outside, "l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "no such file", ""},
-		{"a link that dangles inside", func(j *jail) { j.link(j.outside, "l"); j.must(os.MkdirAll(filepath.Join(j.dir, j.outside), 0o755)) },
+		{"a link that dangles inside", func(j *jail) { j.symlink(j.outside, "l"); j.must(os.MkdirAll(filepath.Join(j.dir, j.outside), 0o755)) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "", "HERE/secret"},
-		{"a relative link", func(j *jail) { j.link("../outside", "l") },
+		{"a relative link", func(j *jail) { j.symlink("../outside", "l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/new")} }, "no such file", ""},
 		{"a link of the archive's", nil, func(j *jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeSymlink, "l", "../outside"), regular("l/secret")}
+			return []*tar.Header{linkHeader(tar.TypeSymlink, "l", "../outside"), regular("l/secret")}
 		}, "no such file", ""},
 		{"an absolute link of the archive's", nil, func(j *jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeSymlink, "l", j.outside), {Typeflag: tar.TypeDir, Name: "l/"}, regular("l/new")}
+			return []*tar.Header{linkHeader(tar.TypeSymlink, "l", j.outside), {Typeflag: tar.TypeDir, Name: "l/"}, regular("l/new")}
 		}, "", "l/new"},
-		{"a link in the file's place", func(j *jail) { j.link("../outside/secret", "f") },
+		{"a link in the file's place", func(j *jail) { j.symlink("../outside/secret", "f") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
-		{"a link in a folder's place", func(j *jail) { j.link("../outside", "d") }, func(*jail) []*tar.Header {
+		{"a link in a folder's place", func(j *jail) { j.symlink("../outside", "d") }, func(*jail) []*tar.Header {
 			return []*tar.Header{{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o777}, regular("d/new")}
 		}, "", "d/new"},
-		{"a folder that holds a link, replaced", func(j *jail) { j.must(os.Mkdir(j.dir+"/d", 0o755)); j.link("../../outside", "d/l") },
+		{"a folder that holds a link, replaced", func(j *jail) { j.must(os.Mkdir(j.dir+"/d", 0o755)); j.symlink("../../outside", "d/l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("d")} }, "", "d"},
 		{"another name of a file outside", func(j *jail) { j.must(os.Link(j.outside+"/secret", j.dir+"/f")) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a hard link by dots", nil, func(*jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeLink, "h", "../outside/secret")}
+			return []*tar.Header{linkHeader(tar.TypeLink, "h", "../outside/secret")}
 		}, `invalid hardlink target "../outside/secret"`, ""},
 		{"a hard link by an absolute name", nil, func(j *jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeLink, "h", j.outside+"/secret"), regular("h")}
+			return []*tar.Header{linkHeader(tar.TypeLink, "h", j.outside+"/secret"), regular("h")}
 		}, "no such file", ""},
-		{"a hard link through a link", func(j *jail) { j.link("../outside", "l") }, func(*jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeLink, "h", "l/secret")}
+		{"a hard link through a link", func(j *jail) { j.symlink("../outside", "l") }, func(*jail) []*tar.Header {
+			return []*tar.Header{linkHeader(tar.TypeLink, "h", "l/secret")}
 		}, "no such file", ""},
-		{"a hard link to a link", func(j *jail) { j.link("../outside/secret", "l") }, func(*jail) []*tar.Header {
-			return []*tar.Header{up(tar.TypeLink, "h", "l"), regular("h")}
+		{"a hard link to a link", func(j *jail) { j.symlink("../outside/secret", "l") }, func(*jail) []*tar.Header {
+			return []*tar.Header{linkHeader(tar.TypeLink, "h", "l"), regular("h")}
 		}, "", "h"},
 		{"a pipe in the file's place", func(j *jail) { j.must(unix.Mkfifo(j.dir+"/f", 0o600)) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
@@ -294,7 +297,7 @@ func TestWriteEscapes(t *testing.T) {
 				t.Errorf("error %v, want %q", err, test.refused)
 			}
 
-			j.intact()
+			j.checkIntact()
 			if test.inside != "" {
 				p := filepath.Join(j.dir, strings.Replace(test.inside, "HERE", j.outside, 1))
 				st, err := os.Lstat(p)
@@ -313,7 +316,7 @@ func TestWriteEscapes(t *testing.T) {
 // An archive is confined to the target directory, not just to the container.
 func TestWriteStaysInFolder(t *testing.T) {
 	j := newJail(t)
-	j.link("../etc", "tmp/rel")
+	j.symlink("../etc", "tmp/rel")
 	for _, h := range []*tar.Header{
 		regular("../etc/mark"),
 		regular("rel/mark"),
@@ -331,12 +334,12 @@ func TestWriteStaysInFolder(t *testing.T) {
 }
 
 // startSwapping keeps exchanging a directory with a symlink to the outside until the test ends (CVE-2018-15664).
-func (j *jail) swap() {
+func (j *jail) startSwapping() {
 	j.Helper()
 	a, b := filepath.Join(j.dir, "x"), filepath.Join(j.dir, "y")
 	j.must(os.Mkdir(a, 0o755))
 	j.must(os.WriteFile(filepath.Join(a, "secret"), []byte("inside"), 0o644))
-	j.link("../outside", "y")
+	j.symlink("../outside", "y")
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -352,13 +355,13 @@ func (j *jail) swap() {
 	j.Cleanup(func() { close(stop); <-done })
 }
 
-const races = 3000
+const raceIterations = 3000
 
 func TestReadRace(t *testing.T) {
 	j := newJail(t)
-	j.swap()
+	j.startSwapping()
 	inside := 0
-	for range races {
+	for range raceIterations {
 		if b, err := j.root.ReadFile("/x/secret", 100); err == nil {
 			inside++
 			if string(b) != "inside" {
@@ -403,18 +406,18 @@ func TestWriteOverLink(t *testing.T) {
 			}
 		}
 	}()
-	for range races {
+	for range raceIterations {
 		_ = j.unpack("/", UnpackOptions{}, regular("f"))
 	}
 
-	j.intact()
+	j.checkIntact()
 }
 
 func TestWriteRace(t *testing.T) {
 	j := newJail(t)
-	j.swap()
+	j.startSwapping()
 	good := 0
-	for range races {
+	for range raceIterations {
 		fifo := &tar.Header{Typeflag: tar.TypeFifo, Name: "x/pipe"}
 		if err := j.unpack("/", UnpackOptions{}, regular("x/secret"), regular("x/new"), fifo); err == nil {
 			good++
@@ -423,7 +426,7 @@ func TestWriteRace(t *testing.T) {
 		_ = j.unpack("/x", UnpackOptions{}, regular("secret"), regular("sub/new"))
 	}
 
-	j.intact()
+	j.checkIntact()
 	if good == 0 {
 		t.Error("the race was never won by the folder: nothing was tried")
 	}
@@ -435,7 +438,7 @@ func TestSameFileAtOnce(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
-			for range races {
+			for range raceIterations {
 				if err := j.unpack("/", UnpackOptions{}, regular("f")); err != nil {
 					t.Error(err)
 					return
@@ -470,8 +473,8 @@ func TestDepth(t *testing.T) {
 }
 
 func FuzzUnpack(f *testing.F) {
-	f.Add(pack(regular("a"), &tar.Header{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside"}, regular("l/secret")))
-	f.Add(pack(&tar.Header{Typeflag: tar.TypeLink, Name: "h", Linkname: "etc/mark"}, regular("../x")))
+	f.Add(buildTar(regular("a"), &tar.Header{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside"}, regular("l/secret")))
+	f.Add(buildTar(&tar.Header{Typeflag: tar.TypeLink, Name: "h", Linkname: "etc/mark"}, regular("../x")))
 	f.Add([]byte("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"))
 	f.Add([]byte("BZh91AY&SY"))
 	f.Add([]byte("\x28\xb5\x2f\xfd\x00\x00\x00\x00\x00\x00"))
@@ -481,7 +484,7 @@ func FuzzUnpack(f *testing.F) {
 		j.must(err)
 		defer to.Close()
 		_ = to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{})
-		j.intact()
+		j.checkIntact()
 		if b, err := os.ReadFile(filepath.Join(j.dir, "etc", "mark")); err != nil || string(b) != "inside" {
 			t.Errorf("%q, %v", b, err)
 		}

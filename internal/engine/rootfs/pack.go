@@ -16,16 +16,16 @@ import (
 )
 
 // xattrCapability is the only extended attribute that is archived, as in Docker.
-const capability = "security.capability"
+const xattrCapability = "security.capability"
 
 // maxTrackedInodes limits how many hard-linked files are tracked. Beyond it, each link is archived as a copy.
-const maxSeen = 1 << 20
+const maxTrackedInodes = 1 << 20
 
 // Pack writes the tree at p as a tar archive whose names start with the base name of p. It skips kernel file systems,
 // and skips /dev unless p points into it.
 func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
-	p = Clean(p)
-	fd, err := r.lookUp(p)
+	p = cleanPath(p)
+	fd, err := r.openPath(p)
 	if err != nil {
 		return err
 	}
@@ -36,58 +36,58 @@ func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
 		base = ""
 	}
 
-	k := newPacker(ctx, w)
-	k.devices, err = r.where(fd)
+	pk := newPacker(ctx, w)
+	pk.startPath, err = r.pathOf(fd)
 	if err != nil {
 		return err
 	}
-	if err := k.add(fd, base, 0); err != nil {
+	if err := pk.addTree(fd, base, 0); err != nil {
 		return err
 	}
 
-	return k.w.Close()
+	return pk.tw.Close()
 }
 
 // Export writes the whole root as a tar archive.
 func (r *Root) Export(ctx context.Context, w io.Writer) error {
-	k := newPacker(ctx, w)
-	if err := k.below(r.fd(), "", 0); err != nil {
+	pk := newPacker(ctx, w)
+	if err := pk.addChildren(r.fd(), "", 0); err != nil {
 		return err
 	}
-	return k.w.Close()
+	return pk.tw.Close()
 }
 
 type packer struct {
-	ctx     context.Context
-	w       *tar.Writer
-	seen    map[inode]string // first archived name of each hard-linked file
-	devices string           // where the walk began; if "/", the contents of /dev are skipped
+	ctx       context.Context
+	tw        *tar.Writer
+	seen      map[inode]string // first archived name of each hard-linked file
+	startPath string           // where the walk began; if "/", the contents of /dev are skipped
 }
 
 type inode struct{ dev, ino uint64 }
 
 func newPacker(ctx context.Context, w io.Writer) *packer {
-	return &packer{ctx: ctx, w: tar.NewWriter(w), seen: map[inode]string{}}
+	return &packer{ctx: ctx, tw: tar.NewWriter(w), seen: map[inode]string{}}
 }
 
 // addTree archives the tree at the O_PATH descriptor fd.
-func (k *packer) add(fd int, name string, depth int) error {
+func (pk *packer) addTree(fd int, name string, depth int) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	if err := k.one(fd, &st, name); err != nil {
+	if err := pk.addEntry(fd, &st, name); err != nil {
 		return err
 	}
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return nil
 	}
 
-	return k.below(fd, name+"/", depth)
+	return pk.addChildren(fd, name+"/", depth)
 }
 
 // addChildren archives the contents of a directory, prepending prefix to their names.
-func (k *packer) below(fd int, prefix string, depth int) error {
+func (pk *packer) addChildren(fd int, prefix string, depth int) error {
 	if depth >= maxDepth {
 		return fmt.Errorf("%s is more than %d folders deep", prefix, maxDepth)
 	}
@@ -97,13 +97,13 @@ func (k *packer) below(fd int, prefix string, depth int) error {
 		return err
 	}
 
-	return names(fd, func(name string) error {
-		if err := k.ctx.Err(); err != nil {
-			return context.Cause(k.ctx)
+	return forEachName(fd, func(name string) error {
+		if err := pk.ctx.Err(); err != nil {
+			return context.Cause(pk.ctx)
 		}
 
-		child, err := openat2(fd, name, unix.O_PATH|unix.O_NOFOLLOW, plain)
-		if gone(err) {
+		child, err := openat2(fd, name, unix.O_PATH|unix.O_NOFOLLOW, resolveNoSymlinks)
+		if isVanished(err) {
 			return nil
 		}
 		if err != nil {
@@ -116,31 +116,31 @@ func (k *packer) below(fd int, prefix string, depth int) error {
 			return err
 		}
 
-		if st.Dev != dir.Dev && (ofKernel(child) || depth == 0 && k.devices == "/" && name == "dev") {
+		if st.Dev != dir.Dev && (onKernelFS(child) || depth == 0 && pk.startPath == "/" && name == "dev") {
 			if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 				return nil
 			}
 
-			return k.one(child, &st, prefix+name)
+			return pk.addEntry(child, &st, prefix+name)
 		}
 
-		return k.add(child, prefix+name, depth+1)
+		return pk.addTree(child, prefix+name, depth+1)
 	})
 }
 
 // forEachName calls each for every name in a directory. Names are sorted within each batch, to bound memory.
-func names(fd int, each func(string) error) error {
+func forEachName(fd int, each func(string) error) error {
 	n, err := unix.Openat(fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return &fs.PathError{Op: "open", Path: proc(fd), Err: err}
+		return &fs.PathError{Op: "open", Path: procPath(fd), Err: err}
 	}
 
 	d := os.NewFile(uintptr(n), "folder")
 	defer d.Close()
 
-	const atOnce = 1 << 16
+	const batchSize = 1 << 16
 	for {
-		list, err := d.Readdirnames(atOnce)
+		list, err := d.Readdirnames(batchSize)
 		slices.Sort(list)
 		for _, name := range list {
 			if err := each(name); err != nil {
@@ -158,7 +158,7 @@ func names(fd int, each func(string) error) error {
 }
 
 // addEntry archives a single file of any type. It skips sockets.
-func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
+func (pk *packer) addEntry(fd int, st *unix.Stat_t, name string) error {
 	h := &tar.Header{
 		Name:    name,
 		Mode:    int64(st.Mode & 0o7777),
@@ -179,7 +179,7 @@ func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
 
 		h.Typeflag, h.Linkname = tar.TypeSymlink, to
 	case unix.S_IFREG:
-		return k.file(fd, st, h)
+		return pk.addRegular(fd, st, h)
 	case unix.S_IFIFO:
 		h.Typeflag = tar.TypeFifo
 	case unix.S_IFCHR, unix.S_IFBLK:
@@ -193,56 +193,56 @@ func (k *packer) one(fd int, st *unix.Stat_t, name string) error {
 		return nil
 	}
 
-	return k.w.WriteHeader(h)
+	return pk.tw.WriteHeader(h)
 }
 
-func (k *packer) file(fd int, st *unix.Stat_t, h *tar.Header) error {
+func (pk *packer) addRegular(fd int, st *unix.Stat_t, h *tar.Header) error {
 	h.Typeflag = tar.TypeReg
 	if st.Nlink > 1 {
 		id := inode{st.Dev, st.Ino}
-		if first, ok := k.seen[id]; ok {
+		if first, ok := pk.seen[id]; ok {
 			h.Typeflag, h.Linkname = tar.TypeLink, first
-			return k.w.WriteHeader(h)
+			return pk.tw.WriteHeader(h)
 		}
 
-		if len(k.seen) < maxSeen {
-			k.seen[id] = h.Name
+		if len(pk.seen) < maxTrackedInodes {
+			pk.seen[id] = h.Name
 		}
 	}
 
-	f, err := reopen(fd)
+	f, err := reopenForRead(fd)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 
-	if v := capabilityOf(fd); v != "" {
-		h.PAXRecords = map[string]string{"SCHILY.xattr." + capability: v}
+	if v := readCapability(fd); v != "" {
+		h.PAXRecords = map[string]string{"SCHILY.xattr." + xattrCapability: v}
 	}
 
 	h.Size = st.Size
-	if err := k.w.WriteHeader(h); err != nil {
+	if err := pk.tw.WriteHeader(h); err != nil {
 		return err
 	}
 
 	// Like tar, truncate a file that has grown and zero-pad one that has shrunk, so that the rest of the archive
 	// stays readable.
-	n, err := io.Copy(k.w, io.LimitReader(f, st.Size))
+	n, err := io.Copy(pk.tw, io.LimitReader(f, st.Size))
 	if err == nil && n < st.Size {
-		_, err = io.CopyN(k.w, zeros{}, st.Size-n)
+		_, err = io.CopyN(pk.tw, zeroReader{}, st.Size-n)
 	}
 
 	return err
 }
 
 // zeroReader is an endless source of zero bytes.
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
+func (zeroReader) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
-func capabilityOf(fd int) string {
+func readCapability(fd int) string {
 	var b [64]byte // the largest format, revision 3, takes 24 bytes
-	n, err := unix.Getxattr(proc(fd), capability, b[:])
+	n, err := unix.Getxattr(procPath(fd), xattrCapability, b[:])
 	if err != nil {
 		return ""
 	}

@@ -34,13 +34,13 @@ import (
 
 const (
 	// resolveInRoot resolves symlinks as the container's processes would.
-	scoped = unix.RESOLVE_IN_ROOT
+	resolveInRoot = unix.RESOLVE_IN_ROOT
 	// resolveNoSymlinks refuses all symlinks.
-	plain = unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS
+	resolveNoSymlinks = unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS
 	// maxDepth limits the depth of a walk, and thus the number of descriptors it holds.
 	maxDepth = 512
 	// maxSymlinks is the kernel's limit on symlinks in a path.
-	maxLinks = 40
+	maxSymlinks = 40
 )
 
 // Root is a directory in which paths are resolved as if it were "/". It is safe for concurrent use.
@@ -63,9 +63,9 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 
 	// The kernel returns EAGAIN if a concurrent rename kept it from verifying "..". Limit the retries in case the
 	// container renames continuously.
-	const tries = 128
+	const maxAttempts = 128
 	var err error
-	for range tries {
+	for range maxAttempts {
 		var fd int
 		if fd, err = unix.Openat2(dir, name, &how); err == nil {
 			return fd, nil
@@ -79,7 +79,7 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 }
 
 // cleanPath makes p absolute and clean. It keeps a trailing "/" or "/.", which asks to follow a final symlink.
-func Clean(p string) string {
+func cleanPath(p string) string {
 	abs := path.Join("/", p)
 	switch {
 	case abs == "/":
@@ -93,13 +93,13 @@ func Clean(p string) string {
 }
 
 // openPath returns an O_PATH descriptor for a cleaned path, without following a final symlink.
-func (r *Root) lookUp(p string) (int, error) {
-	fd, err := openat2(r.fd(), p, unix.O_PATH|unix.O_NOFOLLOW, scoped)
+func (r *Root) openPath(p string) (int, error) {
+	fd, err := openat2(r.fd(), p, unix.O_PATH|unix.O_NOFOLLOW, resolveInRoot)
 	if err != nil {
 		return -1, err
 	}
 
-	if ofKernel(fd) {
+	if onKernelFS(fd) {
 		unix.Close(fd)
 		return -1, &fs.PathError{Op: "open", Path: p, Err: unix.ENOENT}
 	}
@@ -108,23 +108,23 @@ func (r *Root) lookUp(p string) (int, error) {
 }
 
 // kernelFilesystems lists the pseudo file systems in which reads and writes have side effects.
-var kernels = []int64{unix.PROC_SUPER_MAGIC, unix.SYSFS_MAGIC, unix.CGROUP_SUPER_MAGIC, unix.CGROUP2_SUPER_MAGIC,
+var kernelFilesystems = []int64{unix.PROC_SUPER_MAGIC, unix.SYSFS_MAGIC, unix.CGROUP_SUPER_MAGIC, unix.CGROUP2_SUPER_MAGIC,
 	unix.DEVPTS_SUPER_MAGIC, unix.DEBUGFS_MAGIC, unix.TRACEFS_MAGIC, unix.SECURITYFS_MAGIC, unix.BPF_FS_MAGIC,
 	unix.NSFS_MAGIC, unix.SELINUX_MAGIC, 0x19800202 /* mqueue */, 0x62656570 /* configfs */, 0x6165676C /* pstore */}
 
-func ofKernel(fd int) bool {
+func onKernelFS(fd int) bool {
 	var st unix.Statfs_t
-	return unix.Fstatfs(fd, &st) == nil && slices.Contains(kernels, int64(st.Type))
+	return unix.Fstatfs(fd, &st) == nil && slices.Contains(kernelFilesystems, int64(st.Type))
 }
 
 // pathOf returns the path of fd as seen from inside the root.
-func (r *Root) where(fd int) (string, error) {
-	full, err := os.Readlink(proc(fd))
+func (r *Root) pathOf(fd int) (string, error) {
+	full, err := os.Readlink(procPath(fd))
 	if err != nil {
 		return "", err
 	}
 
-	top, err := os.Readlink(proc(r.fd()))
+	top, err := os.Readlink(procPath(r.fd()))
 	if err != nil {
 		return "", err
 	}
@@ -133,13 +133,13 @@ func (r *Root) where(fd int) (string, error) {
 }
 
 // procPath returns the path of fd in this process's /proc.
-func proc(fd int) string { return fmt.Sprintf("/proc/self/fd/%d", fd) }
+func procPath(fd int) string { return fmt.Sprintf("/proc/self/fd/%d", fd) }
 
 // Stat describes the file at p. It follows a final symlink only if p ends in a slash. For a symlink, LinkTarget is
 // resolved as far as it exists.
 func (r *Root) Stat(p string) (container.PathStat, error) {
-	p = Clean(p)
-	fd, err := r.lookUp(p)
+	p = cleanPath(p)
+	fd, err := r.openPath(p)
 	if err != nil {
 		return container.PathStat{}, err
 	}
@@ -157,40 +157,40 @@ func (r *Root) Stat(p string) (container.PathStat, error) {
 		Mtime: time.Unix(st.Mtim.Unix()),
 	}
 	if st.Mode&unix.S_IFMT == unix.S_IFLNK {
-		s.LinkTarget = r.follow(p)
+		s.LinkTarget = r.resolveLink(p)
 	}
 
 	return s, nil
 }
 
 // resolveLink follows the symlink at p as far as its targets exist and returns the resulting path.
-func (r *Root) follow(p string) string {
-	for range maxLinks {
-		if fd, err := openat2(r.fd(), p, unix.O_PATH, scoped); err == nil {
+func (r *Root) resolveLink(p string) string {
+	for range maxSymlinks {
+		if fd, err := openat2(r.fd(), p, unix.O_PATH, resolveInRoot); err == nil {
 			defer unix.Close(fd)
-			if at, err := r.where(fd); err == nil {
-				return at
+			if resolved, err := r.pathOf(fd); err == nil {
+				return resolved
 			}
 
 			return p
 		}
 
-		fd, err := openat2(r.fd(), p, unix.O_PATH|unix.O_NOFOLLOW, scoped)
+		fd, err := openat2(r.fd(), p, unix.O_PATH|unix.O_NOFOLLOW, resolveInRoot)
 		if err != nil {
 			return p
 		}
 
-		to, err := readlink(fd)
+		target, err := readlink(fd)
 		unix.Close(fd)
 		if err != nil {
 			return p
 		}
 
-		if !path.IsAbs(to) {
-			to = path.Join(path.Dir(p), to)
+		if !path.IsAbs(target) {
+			target = path.Join(path.Dir(p), target)
 		}
 
-		p = path.Clean(to)
+		p = path.Clean(target)
 	}
 
 	return p
@@ -208,7 +208,7 @@ func readlink(fd int) (string, error) {
 // ReadFile reads a regular file of at most limit bytes, following symlinks. It returns fs.ErrNotExist if p is missing
 // or is not a regular file.
 func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
-	fd, err := openat2(r.fd(), path.Join("/", p), unix.O_PATH, scoped)
+	fd, err := openat2(r.fd(), path.Join("/", p), unix.O_PATH, resolveInRoot)
 	if err != nil {
 		return nil, err
 	}
@@ -218,14 +218,14 @@ func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, err
 	}
-	if st.Mode&unix.S_IFMT != unix.S_IFREG || ofKernel(fd) {
+	if st.Mode&unix.S_IFMT != unix.S_IFREG || onKernelFS(fd) {
 		return nil, &fs.PathError{Op: "open", Path: p, Err: fs.ErrNotExist}
 	}
 	if st.Size > limit {
 		return nil, fmt.Errorf("%s has %d bytes, more than %d", p, st.Size, limit)
 	}
 
-	f, err := reopen(fd)
+	f, err := reopenForRead(fd)
 	if err != nil {
 		return nil, err
 	}
@@ -241,8 +241,8 @@ func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 }
 
 // reopenForRead opens the regular file behind an O_PATH descriptor for reading.
-func reopen(fd int) (*os.File, error) {
-	n, err := unix.Open(proc(fd), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+func reopenForRead(fd int) (*os.File, error) {
+	n, err := unix.Open(procPath(fd), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -250,14 +250,14 @@ func reopen(fd int) (*os.File, error) {
 }
 
 // Mountpoint opens a mount target, creating it as a directory or a file if it is missing.
-func (r *Root) Mountpoint(p string, folder bool) (*os.File, error) {
+func (r *Root) Mountpoint(p string, isDir bool) (*os.File, error) {
 	p = path.Join("/", p)
-	fd, err := openat2(r.fd(), p, unix.O_PATH, scoped)
+	fd, err := openat2(r.fd(), p, unix.O_PATH, resolveInRoot)
 	if errors.Is(err, fs.ErrNotExist) {
-		if folder {
-			fd, err = makeFolders(r.fd(), p)
+		if isDir {
+			fd, err = mkdirAllAt(r.fd(), p)
 		} else {
-			fd, err = r.makeFile(p)
+			fd, err = r.createFile(p)
 		}
 	}
 	if err != nil {
@@ -267,34 +267,34 @@ func (r *Root) Mountpoint(p string, folder bool) (*os.File, error) {
 	return os.NewFile(uintptr(fd), p), nil
 }
 
-func (r *Root) makeFile(p string) (int, error) {
-	dir, err := makeFolders(r.fd(), path.Dir(p))
+func (r *Root) createFile(p string) (int, error) {
+	dir, err := mkdirAllAt(r.fd(), path.Dir(p))
 	if err != nil {
 		return -1, err
 	}
 	defer unix.Close(dir)
-	return openat2(dir, path.Base(p), unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY, plain)
+	return openat2(dir, path.Base(p), unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY, resolveNoSymlinks)
 }
 
 // mkdirAllAt opens the directory p below dir, creating any missing components.
-func makeFolders(dir int, p string) (int, error) {
-	fd, err := openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, scoped)
+func mkdirAllAt(dir int, p string) (int, error) {
+	fd, err := openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, resolveInRoot)
 	if !errors.Is(err, fs.ErrNotExist) || path.Dir(p) == p {
 		return fd, err
 	}
 
-	up, err := makeFolders(dir, path.Dir(p))
+	parent, err := mkdirAllAt(dir, path.Dir(p))
 	if err != nil {
 		return -1, err
 	}
-	defer unix.Close(up)
+	defer unix.Close(parent)
 
-	const implied = 0o755 // as in Docker
-	if err := unix.Mkdirat(up, path.Base(p), implied); err != nil && err != unix.EEXIST {
+	const impliedDirMode = 0o755 // as in Docker
+	if err := unix.Mkdirat(parent, path.Base(p), impliedDirMode); err != nil && err != unix.EEXIST {
 		return -1, &fs.PathError{Op: "mkdir", Path: p, Err: err}
 	}
 
-	return openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, scoped)
+	return openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, resolveInRoot)
 }
 
 // fileMode converts a kernel mode to an fs.FileMode.
@@ -330,6 +330,6 @@ func fileMode(m uint32) fs.FileMode {
 }
 
 // isVanished reports whether err means that a file was removed between being listed and opened.
-func gone(err error) bool {
+func isVanished(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ESTALE)
 }

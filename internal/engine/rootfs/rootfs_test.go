@@ -27,7 +27,7 @@ func TestRoundTrip(t *testing.T) {
 	d := filepath.Join(j.dir, "tmp", "d")
 	j.must(os.Mkdir(d, 0o755))
 	j.must(os.WriteFile(d+"/f", []byte("text"), 0o644))
-	j.must(unix.Setxattr(d+"/f", capability, []byte("\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"), 0))
+	j.must(unix.Setxattr(d+"/f", xattrCapability, []byte("\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"), 0))
 	j.must(os.Link(d+"/f", d+"/g"))
 	j.must(os.Symlink("/nowhere", d+"/l"))
 	j.must(unix.Mkfifo(d+"/p", 0o600))
@@ -63,24 +63,24 @@ func TestRoundTrip(t *testing.T) {
 	defer to.Close()
 	j.must(to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{}))
 	for _, p := range []string{"", "/f", "/g", "/l", "/p", "/n", "/s"} {
-		var was, is unix.Stat_t
-		j.must(unix.Lstat(d+p, &was))
-		j.must(unix.Lstat(filepath.Join(j.dir, "etc", "d")+p, &is))
-		if was.Mode != is.Mode || was.Uid != is.Uid || was.Gid != is.Gid || was.Size != is.Size || was.Rdev != is.Rdev || p != "/l" && was.Mtim != is.Mtim {
-			t.Errorf("%s was %+v, is %+v", p, was, is)
+		var src, dst unix.Stat_t
+		j.must(unix.Lstat(d+p, &src))
+		j.must(unix.Lstat(filepath.Join(j.dir, "etc", "d")+p, &dst))
+		if src.Mode != dst.Mode || src.Uid != dst.Uid || src.Gid != dst.Gid || src.Size != dst.Size || src.Rdev != dst.Rdev || p != "/l" && src.Mtim != dst.Mtim {
+			t.Errorf("%s was %+v, is %+v", p, src, dst)
 		}
 	}
 
-	var cap [32]byte
-	if n, err := unix.Getxattr(filepath.Join(j.dir, "etc", "d", "g"), capability, cap[:]); n != 20 {
+	var caps [32]byte
+	if n, err := unix.Getxattr(filepath.Join(j.dir, "etc", "d", "g"), xattrCapability, caps[:]); n != 20 {
 		t.Errorf("capability of %d bytes, %v", n, err)
 	}
 
 	j.must(to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{Owner: &Owner{11, 12}}))
 	for _, p := range []string{"d", "d/l", "d/s", "d/g"} {
-		var is unix.Stat_t
-		if err := unix.Lstat(filepath.Join(j.dir, "etc", p), &is); err != nil || is.Uid != 11 || is.Gid != 12 {
-			t.Errorf("%s belongs to %d:%d, %v", p, is.Uid, is.Gid, err)
+		var dst unix.Stat_t
+		if err := unix.Lstat(filepath.Join(j.dir, "etc", p), &dst); err != nil || dst.Uid != 11 || dst.Gid != 12 {
+			t.Errorf("%s belongs to %d:%d, %v", p, dst.Uid, dst.Gid, err)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestRoundTrip(t *testing.T) {
 // TestNames checks that entry names depend on the spelling of the path as they do in Docker.
 func TestNames(t *testing.T) {
 	j := newJail(t)
-	j.link("etc", "l")
+	j.symlink("etc", "l")
 	for p, want := range map[string]string{"/etc": "etc/ etc/mark", "etc/": "etc/ etc/mark", "/etc/.": "./ ./mark", "/l": "l", "/l/": "l/ l/mark",
 		"/etc/mark": "mark", "/": "/ /etc/ /etc/mark /l /tmp/"} {
 		var b bytes.Buffer
@@ -111,7 +111,7 @@ func TestNames(t *testing.T) {
 
 func TestFolder(t *testing.T) {
 	j := newJail(t)
-	j.link("/etc", "tmp/l")
+	j.symlink("/etc", "tmp/l")
 	if f, err := j.root.Folder("tmp/l"); err != nil || f.Path != "/etc" || f.ReadOnly() {
 		t.Errorf("%+v, %v", f, err)
 	}
@@ -142,8 +142,8 @@ func TestFolder(t *testing.T) {
 // Mountpoint follows the container's symlinks, but never out of the root.
 func TestMountpoint(t *testing.T) {
 	j := newJail(t)
-	j.link("/run", "tmp/run")
-	j.link("../../outside", "tmp/out")
+	j.symlink("/run", "tmp/run")
+	j.symlink("../../outside", "tmp/out")
 	j.must(os.Mkdir(filepath.Join(j.dir, "run"), 0o755))
 	for _, m := range []struct {
 		p      string
@@ -169,12 +169,12 @@ func TestMountpoint(t *testing.T) {
 		}
 	}
 
-	j.intact()
+	j.checkIntact()
 }
 
 func TestCompressed(t *testing.T) {
 	j := newJail(t)
-	plain := pack(regular("f"))
+	plain := buildTar(regular("f"))
 	program := func(name string) func() ([]byte, error) {
 		return func() ([]byte, error) {
 			c := exec.Command(name, "-c")
@@ -182,7 +182,7 @@ func TestCompressed(t *testing.T) {
 			return c.Output()
 		}
 	}
-	for name, made := range map[string]func() ([]byte, error){
+	for name, compress := range map[string]func() ([]byte, error){
 		"plain": func() ([]byte, error) { return plain, nil },
 		"gzip": func() ([]byte, error) {
 			var b bytes.Buffer
@@ -198,7 +198,7 @@ func TestCompressed(t *testing.T) {
 		"bzip2": program("bzip2"),
 		"xz":    program("xz"),
 	} {
-		b, err := made()
+		b, err := compress()
 		if errors.Is(err, exec.ErrNotFound) {
 			t.Logf("%s is not installed: not tried", name)
 			continue

@@ -30,29 +30,29 @@ type UnpackOptions struct {
 
 // Folder is a container directory to extract archives into. No archive entry can escape it.
 type Folder struct {
-	fd    int
-	Path  string // in the container, with symlinks resolved
-	asked string
+	fd            int
+	Path          string // in the container, with symlinks resolved
+	requestedPath string
 }
 
 // Folder opens the directory at p, following symlinks. It returns InvalidArgument if p is not a directory.
 func (r *Root) Folder(p string) (*Folder, error) {
-	fd, err := openat2(r.fd(), Clean(p), unix.O_PATH, scoped)
+	fd, err := openat2(r.fd(), cleanPath(p), unix.O_PATH, resolveInRoot)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &Folder{fd: fd, asked: Clean(p)}
+	f := &Folder{fd: fd, requestedPath: cleanPath(p)}
 	var st unix.Stat_t
 	err = unix.Fstat(fd, &st)
 	switch {
 	case err != nil:
-	case ofKernel(fd):
+	case onKernelFS(fd):
 		err = &fs.PathError{Op: "open", Path: p, Err: unix.ENOENT}
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
 		err = ledger.Errorf(errdefs.ErrInvalidArgument, "extraction point is not a directory")
 	default:
-		f.Path, err = r.where(fd)
+		f.Path, err = r.pathOf(fd)
 	}
 	if err != nil {
 		f.Close()
@@ -83,16 +83,16 @@ func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions)
 	for t := tar.NewReader(r); ; {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
-			return u.setTimes()
+			return u.flushDirTimes()
 		}
 
 		if err == nil && ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
 		if err != nil {
-			return errors.Join(err, u.setTimes())
+			return errors.Join(err, u.flushDirTimes())
 		}
-		if err := u.entry(h, t); err != nil {
+		if err := u.extractEntry(h, t); err != nil {
 			return err
 		}
 	}
@@ -100,19 +100,19 @@ func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions)
 
 type unpacker struct {
 	*Folder
-	options UnpackOptions
-	folders []dated // set last, because writing into a directory changes its mtime
+	options      UnpackOptions
+	pendingTimes []dirTime // set last, because writing into a directory changes its mtime
 }
 
-type dated struct {
-	name string
-	at   time.Time
+type dirTime struct {
+	name  string
+	mtime time.Time
 }
 
 // maxPendingTimes limits the deferred directory mtimes. At the limit they are set early and may be overwritten.
-const maxDated = 1 << 16
+const maxPendingTimes = 1 << 16
 
-func (u *unpacker) entry(h *tar.Header, content io.Reader) error {
+func (u *unpacker) extractEntry(h *tar.Header, content io.Reader) error {
 	if h.Typeflag == tar.TypeXGlobalHeader {
 		return nil
 	}
@@ -125,52 +125,52 @@ func (u *unpacker) entry(h *tar.Header, content io.Reader) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid entry name %q", h.Name)
 	}
 
-	dir, err := makeFolders(u.fd, path.Dir(name))
+	dir, err := mkdirAllAt(u.fd, path.Dir(name))
 	if err != nil {
 		return err
 	}
 	defer unix.Close(dir)
 
-	if ofKernel(dir) {
+	if onKernelFS(dir) {
 		return &fs.PathError{Op: "create", Path: name, Err: unix.EPERM}
 	}
 
 	for tries := 0; ; tries++ {
 		// Retry if the container or another extraction recreates the path concurrently.
-		if err = u.put(dir, name, h, content); !errors.Is(err, fs.ErrExist) || tries == mostTries {
+		if err = u.createEntry(dir, name, h, content); !errors.Is(err, fs.ErrExist) || tries == maxCreateRetries {
 			return err
 		}
 	}
 }
 
 // maxCreateRetries limits the retries for an entry whose path keeps being recreated.
-const mostTries = 100
+const maxCreateRetries = 100
 
 // createEntry replaces any existing file with the entry. If it fails with fs.ErrExist, content has not been read.
-func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) error {
+func (u *unpacker) createEntry(dir int, name string, h *tar.Header, content io.Reader) error {
 	base := path.Base(name)
-	there, err := u.clear(dir, base, name, h.Typeflag == tar.TypeDir)
+	keptDir, err := u.removeExisting(dir, base, name, h.Typeflag == tar.TypeDir)
 	if err != nil {
 		return err
 	}
 
 	switch h.Typeflag {
 	case tar.TypeReg:
-		return u.file(dir, base, h, content)
+		return u.createRegular(dir, base, h, content)
 	case tar.TypeDir:
-		if !there {
+		if !keptDir {
 			err = unix.Mkdirat(dir, base, 0o700)
 		}
 
-		u.date(name, h.ModTime)
+		u.deferDirTime(name, h.ModTime)
 	case tar.TypeSymlink:
 		err = unix.Symlinkat(h.Linkname, dir, base)
 	case tar.TypeLink:
-		return u.link(dir, base, h.Linkname)
+		return u.createHardLink(dir, base, h.Linkname)
 	case tar.TypeChar:
-		err = unix.Mknodat(dir, base, unix.S_IFCHR|0o600, device(h))
+		err = unix.Mknodat(dir, base, unix.S_IFCHR|0o600, deviceNumber(h))
 	case tar.TypeBlock:
-		err = unix.Mknodat(dir, base, unix.S_IFBLK|0o600, device(h))
+		err = unix.Mknodat(dir, base, unix.S_IFBLK|0o600, deviceNumber(h))
 	case tar.TypeFifo:
 		err = unix.Mknodat(dir, base, unix.S_IFIFO|0o600, 0)
 	default:
@@ -180,21 +180,21 @@ func (u *unpacker) put(dir int, name string, h *tar.Header, content io.Reader) e
 		return &fs.PathError{Op: "create", Path: name, Err: err}
 	}
 
-	fd, err := openat2(dir, base, unix.O_PATH|unix.O_NOFOLLOW, plain)
+	fd, err := openat2(dir, base, unix.O_PATH|unix.O_NOFOLLOW, resolveNoSymlinks)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
 
-	return u.describe(fd, h)
+	return u.setMetadata(fd, h)
 }
 
 // deviceNumber returns the kernel device number for h.
-func device(h *tar.Header) int { return int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))) }
+func deviceNumber(h *tar.Header) int { return int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))) }
 
 // removeExisting removes the file in the way of an entry. It keeps a directory if the entry is one too, and reports
 // whether it did.
-func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, err error) {
+func (u *unpacker) removeExisting(dir int, base, name string, isDir bool) (keptDir bool, err error) {
 	var st unix.Stat_t
 	err = unix.Fstatat(dir, base, &st, unix.AT_SYMLINK_NOFOLLOW)
 	if err == unix.ENOENT {
@@ -204,15 +204,15 @@ func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, e
 		return false, &fs.PathError{Op: "stat", Path: name, Err: err}
 	}
 
-	was := st.Mode&unix.S_IFMT == unix.S_IFDIR
+	wasDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
 	switch {
-	case was && folder:
+	case wasDir && isDir:
 		return true, nil
-	case was && u.options.KeepKinds:
-		return false, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite directory %q with non-directory %q", name, u.asked)
-	case folder && u.options.KeepKinds:
-		return false, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite non-directory %q with directory %q", name, u.asked)
-	case !was:
+	case wasDir && u.options.KeepKinds:
+		return false, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite directory %q with non-directory %q", name, u.requestedPath)
+	case isDir && u.options.KeepKinds:
+		return false, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite non-directory %q with directory %q", name, u.requestedPath)
+	case !wasDir:
 		if err := unix.Unlinkat(dir, base, 0); err != nil && err != unix.ENOENT {
 			return false, &fs.PathError{Op: "remove", Path: name, Err: err}
 		}
@@ -220,7 +220,7 @@ func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, e
 		return false, nil
 	}
 
-	root, err := os.OpenRoot(proc(dir)) // os.Root removes a tree without following symlinks
+	root, err := os.OpenRoot(procPath(dir)) // os.Root removes a tree without following symlinks
 	if err != nil {
 		return false, err
 	}
@@ -229,8 +229,8 @@ func (u *unpacker) clear(dir int, base, name string, folder bool) (there bool, e
 	return false, root.RemoveAll(base)
 }
 
-func (u *unpacker) file(dir int, base string, h *tar.Header, content io.Reader) error {
-	fd, err := openat2(dir, base, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_NOFOLLOW, plain)
+func (u *unpacker) createRegular(dir int, base string, h *tar.Header, content io.Reader) error {
+	fd, err := openat2(dir, base, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_NOFOLLOW, resolveNoSymlinks)
 	if err != nil {
 		return err
 	}
@@ -238,20 +238,20 @@ func (u *unpacker) file(dir int, base string, h *tar.Header, content io.Reader) 
 	f := os.NewFile(uintptr(fd), h.Name)
 	_, err = io.Copy(f, content)
 	if err == nil {
-		err = u.describe(fd, h)
+		err = u.setMetadata(fd, h)
 	}
 
 	return errors.Join(err, f.Close())
 }
 
 // createHardLink links to another file under the extraction directory. It follows a final symlink in neither path.
-func (u *unpacker) link(dir int, base, to string) error {
+func (u *unpacker) createHardLink(dir int, base, to string) error {
 	target := path.Clean(strings.TrimLeft(to, "/"))
 	if target == "." || !filepath.IsLocal(target) {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid hardlink target %q", to)
 	}
 
-	from, err := openat2(u.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY, scoped)
+	from, err := openat2(u.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY, resolveInRoot)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func (u *unpacker) link(dir int, base, to string) error {
 
 // setMetadata sets the owner, xattrs, mode and mtime of fd. The owner comes first because chown clears the setuid bit
 // and file capabilities.
-func (u *unpacker) describe(fd int, h *tar.Header) error {
+func (u *unpacker) setMetadata(fd int, h *tar.Header) error {
 	owner := Owner{h.Uid, h.Gid}
 	if u.options.Owner != nil {
 		owner = *u.options.Owner
@@ -289,54 +289,54 @@ func (u *unpacker) describe(fd int, h *tar.Header) error {
 		if !ok {
 			continue
 		}
-		if err := unix.Setxattr(proc(fd), attr, []byte(value), 0); err != nil && err != unix.EPERM {
+		if err := unix.Setxattr(procPath(fd), attr, []byte(value), 0); err != nil && err != unix.EPERM {
 			return &fs.PathError{Op: "setxattr", Path: h.Name, Err: err}
 		}
 	}
 
-	if err := unix.Chmod(proc(fd), uint32(h.Mode&0o7777)); err != nil {
+	if err := unix.Chmod(procPath(fd), uint32(h.Mode&0o7777)); err != nil {
 		return &fs.PathError{Op: "chmod", Path: h.Name, Err: err}
 	}
 
 	return setTime(fd, h.ModTime)
 }
 
-func setTime(fd int, at time.Time) error {
+func setTime(fd int, mtime time.Time) error {
 	// As in Docker, an out-of-range time becomes the epoch.
-	if at.Unix() < 0 || at.Unix() > 1<<33 {
-		at = time.Unix(0, 0)
+	if mtime.Unix() < 0 || mtime.Unix() > 1<<33 {
+		mtime = time.Unix(0, 0)
 	}
 
-	ts := unix.NsecToTimespec(at.UnixNano())
-	if err := unix.UtimesNanoAt(unix.AT_FDCWD, proc(fd), []unix.Timespec{ts, ts}, 0); err != nil {
-		return &fs.PathError{Op: "utimes", Path: proc(fd), Err: err}
+	ts := unix.NsecToTimespec(mtime.UnixNano())
+	if err := unix.UtimesNanoAt(unix.AT_FDCWD, procPath(fd), []unix.Timespec{ts, ts}, 0); err != nil {
+		return &fs.PathError{Op: "utimes", Path: procPath(fd), Err: err}
 	}
 
 	return nil
 }
 
-func (u *unpacker) date(name string, at time.Time) {
-	if len(u.folders) == maxDated {
-		_ = u.setTimes() // a broken directory fails the next write into it anyway
+func (u *unpacker) deferDirTime(name string, mtime time.Time) {
+	if len(u.pendingTimes) == maxPendingTimes {
+		_ = u.flushDirTimes() // a broken directory fails the next write into it anyway
 	}
-	u.folders = append(u.folders, dated{name, at})
+	u.pendingTimes = append(u.pendingTimes, dirTime{name, mtime})
 }
 
 // flushDirTimes applies the deferred directory mtimes.
-func (u *unpacker) setTimes() error {
-	for _, d := range u.folders {
-		fd, err := openat2(u.fd, d.name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_DIRECTORY, scoped)
+func (u *unpacker) flushDirTimes() error {
+	for _, d := range u.pendingTimes {
+		fd, err := openat2(u.fd, d.name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_DIRECTORY, resolveInRoot)
 		if err != nil {
 			continue // it was replaced
 		}
 
-		err = setTime(fd, d.at)
+		err = setTime(fd, d.mtime)
 		unix.Close(fd)
 		if err != nil {
 			return err
 		}
 	}
 
-	u.folders = u.folders[:0]
+	u.pendingTimes = u.pendingTimes[:0]
 	return nil
 }

@@ -33,11 +33,11 @@ type Host struct {
 // Plan validates a container's mount settings and returns its mounts, applying Docker's order of precedence. cfg must
 // include the image's volumes. Anonymous volumes have no name yet.
 func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, error) {
-	if h.VolumeDriver != "" && h.VolumeDriver != driver {
+	if h.VolumeDriver != "" && h.VolumeDriver != driverName {
 		return nil, ledger.Errorf(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", h.VolumeDriver, h.VolumeDriver)
 	}
 
-	inherited, err := fromOthers(h.VolumesFrom, host)
+	inherited, err := inheritedMounts(h.VolumesFrom, host)
 	if err != nil {
 		return nil, err
 	}
@@ -61,11 +61,11 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 		own = append(own, m)
 	}
 
-	at := func(list []Mount, dest string) bool {
+	hasDestination := func(list []Mount, dest string) bool {
 		return slices.ContainsFunc(list, func(m Mount) bool { return m.Destination == dest })
 	}
 	for i, m := range own {
-		if at(own[:i], m.Destination) {
+		if hasDestination(own[:i], m.Destination) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", m.Destination)
 		}
 	}
@@ -77,25 +77,25 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 		if !path.IsAbs(dest) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount path: '%s' mount path must be absolute", dest)
 		}
-		if at(own, path.Clean(dest)) {
+		if hasDestination(own, path.Clean(dest)) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", dest)
 		}
 	}
 
-	list := slices.DeleteFunc(inherited, func(m Mount) bool { return at(own, m.Destination) })
+	list := slices.DeleteFunc(inherited, func(m Mount) bool { return hasDestination(own, m.Destination) })
 	list = append(list, own...)
 	for _, dest := range slices.Sorted(maps.Keys(cfg.Volumes)) {
 		clean := path.Clean(dest)
 		if !path.IsAbs(dest) || clean == "/" {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volume specification: '%s': invalid mount path: '%s' mount path must be absolute", dest, dest)
 		}
-		if _, tmpfs := h.Tmpfs[dest]; tmpfs || at(list, clean) {
+		if _, tmpfs := h.Tmpfs[dest]; tmpfs || hasDestination(list, clean) {
 			continue
 		}
 
 		list = append(list, Mount{MountPoint: container.MountPoint{
 			Type:        mount.TypeVolume,
-			Driver:      driver,
+			Driver:      driverName,
 			Destination: clean,
 			RW:          true,
 		}})
@@ -105,11 +105,11 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 }
 
 // inheritedMounts returns the mounts for --volumes-from. If destinations collide, the last container wins.
-func fromOthers(names []string, host Host) ([]Mount, error) {
+func inheritedMounts(names []string, host Host) ([]Mount, error) {
 	var list []Mount
 	for _, spec := range names {
-		name, mode, has := strings.Cut(spec, ":")
-		if name == "" || has && !slices.Contains([]string{"ro", "rw", "z", "Z"}, mode) {
+		name, mode, hasMode := strings.Cut(spec, ":")
+		if name == "" || hasMode && !slices.Contains([]string{"ro", "rw", "z", "Z"}, mode) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volumes-from specification: '%s'", spec)
 		}
 
@@ -214,7 +214,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 		return p, nil
 	case mount.TypeVolume:
 		p.Name, p.Source = m.Source, ""
-		p.Driver = driver
+		p.Driver = driverName
 		p.Mode = "z"
 		p.Options = m.VolumeOptions
 		if o := m.VolumeOptions; o != nil {
@@ -222,10 +222,10 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 			if o.Subpath != "" && m.Source == "" {
 				return invalid("must not set Subpath when using anonymous volumes")
 			}
-			if outside(o.Subpath) {
+			if invalidSubpath(o.Subpath) {
 				return invalid("invalid mount options: %q: subpath must be a relative path within the volume", o.Subpath)
 			}
-			if d := o.DriverConfig; d != nil && d.Name != "" && d.Name != driver {
+			if d := o.DriverConfig; d != nil && d.Name != "" && d.Name != driverName {
 				return Mount{}, ledger.Errorf(errdefs.ErrNotFound, "create %s: error looking up volume plugin %s: plugin %q not found", m.Source, d.Name, d.Name)
 			}
 		}
@@ -242,7 +242,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 		}
 
 		if o := m.ImageOptions; o != nil {
-			if outside(o.Subpath) {
+			if invalidSubpath(o.Subpath) {
 				return invalid("invalid mount options: %q: subpath must be a relative path within the image", o.Subpath)
 			}
 
@@ -258,7 +258,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 }
 
 // invalidSubpath reports whether sub is absolute, is not clean, or escapes its volume or image.
-func outside(sub string) bool {
+func invalidSubpath(sub string) bool {
 	return sub != "" && (path.IsAbs(sub) || sub != path.Clean(sub) || sub == ".." || strings.HasPrefix(sub, "../"))
 }
 
@@ -283,7 +283,7 @@ func parseBind(b string) (Mount, error) {
 
 		m.Type = mount.TypeVolume
 		m.Name, m.Source = f[0], ""
-		m.Driver = driver
+		m.Driver = driverName
 		m.Mode = "z"
 	} else {
 		m.Propagation = mount.PropagationRPrivate

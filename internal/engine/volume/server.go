@@ -20,55 +20,55 @@ import (
 const Mounter = "mount-volume"
 
 // remoteMountTimeout limits mounting a network file system. The kernel would wait for minutes, or forever.
-const patience = 30 * time.Second
+const remoteMountTimeout = 30 * time.Second
 
 // mountRequest is the input of the mount helper.
-type order struct {
+type mountRequest struct {
 	Mount ctrmount.Mount
 	At    string
 }
 
 // MountOrdered is the body of the mount helper process. It reads one request from in and performs the mount.
 func MountOrdered(in io.Reader) error {
-	var o order
-	if err := json.NewDecoder(in).Decode(&o); err != nil {
+	var req mountRequest
+	if err := json.NewDecoder(in).Decode(&req); err != nil {
 		return err
 	}
-	return mountHere(o.Mount, o.At)
+	return mountDirect(req.Mount, req.At)
 }
 
 // mountDirect mounts m in this process. It returns only the errno, because containerd's error includes the mount
 // options, which may hold a password.
-func mountHere(m ctrmount.Mount, at string) error {
-	err := m.Mount(at)
-	var why syscall.Errno
-	if errors.As(err, &why) {
-		return why
+func mountDirect(m ctrmount.Mount, target string) error {
+	err := m.Mount(target)
+	var errno syscall.Errno
+	if errors.As(err, &errno) {
+		return errno
 	}
 	return err
 }
 
 // mountRemote mounts a network file system in a helper process, giving up after remoteMountTimeout.
-func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string) error {
-	errTimeout := fmt.Errorf("%s has not answered within %s: is it on, and reached from this host?", server, patience)
-	ctx, end := context.WithTimeoutCause(ctx, patience, errTimeout)
-	defer end()
+func mountRemote(ctx context.Context, server string, m ctrmount.Mount, target string) error {
+	errTimeout := fmt.Errorf("%s has not answered within %s: is it on, and reached from this host?", server, remoteMountTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, remoteMountTimeout, errTimeout)
+	defer cancel()
 
-	in, err := json.Marshal(order{m, at})
+	in, err := json.Marshal(mountRequest{m, target})
 	if err != nil {
 		return err
 	}
 
-	c := exec.CommandContext(ctx, "/proc/self/exe", Mounter)
-	var said bytes.Buffer
-	c.Stdin = bytes.NewReader(in) // not in argv, which would expose a password
-	c.Stderr = &said
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", Mounter)
+	var stderr bytes.Buffer
+	cmd.Stdin = bytes.NewReader(in) // not in argv, which would expose a password
+	cmd.Stderr = &stderr
 
-	err = c.Run()
+	err = cmd.Run()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if text := strings.TrimPrefix(strings.TrimSpace(said.String()), "shoald: "); err != nil && text != "" {
+	if text := strings.TrimPrefix(strings.TrimSpace(stderr.String()), "shoald: "); err != nil && text != "" {
 		return errors.New(text)
 	}
 
@@ -76,7 +76,7 @@ func mountServed(ctx context.Context, server string, m ctrmount.Mount, at string
 }
 
 // remoteServer returns the server of a network mount, or "" for a local one.
-func server(m ctrmount.Mount) string {
+func remoteServer(m ctrmount.Mount) string {
 	for _, o := range m.Options {
 		if host, ok := strings.CutPrefix(o, "addr="); ok {
 			return host

@@ -24,14 +24,14 @@ func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 			break
 		}
 
-		v := s.show(e)
+		v := s.toAPI(e)
 		s.mu.Lock()
 		users := int64(len(e.users))
 		s.mu.Unlock()
 
 		size := int64(-1)
 		if len(e.Options) == 0 {
-			size = int64(s.size(e))
+			size = int64(s.diskSize(e))
 		}
 
 		v.UsageData = &volume.UsageData{RefCount: users, Size: size}

@@ -44,12 +44,12 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 				}
 			}
 
-			e, err := s.claim(ctx, r, id)
+			e, err := s.getOrCreate(ctx, r, id)
 			if err != nil {
 				return nil, errors.Join(err, s.Release(ctx, id, points, true, named...))
 			}
 
-			p.Name, p.Source, p.Driver = e.Name, s.data(e.Name), driver
+			p.Name, p.Source, p.Driver = e.Name, s.dataDir(e.Name), driverName
 		}
 
 		points = append(points, p)
@@ -71,11 +71,11 @@ func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
 		e.users[id] = true
 		s.mu.Unlock()
 
-		e.work.Lock()
+		e.mu.Lock()
 		if running {
-			e.holds[id] = true
+			e.mountedBy[id] = true
 		}
-		e.work.Unlock()
+		e.mu.Unlock()
 	}
 }
 
@@ -90,11 +90,11 @@ func (s *Store) Settle() error {
 
 	var errs []error
 	for _, e := range all {
-		e.work.Lock()
-		if len(e.holds) == 0 {
-			errs = append(errs, s.unmount(e))
+		e.mu.Lock()
+		if len(e.mountedBy) == 0 {
+			errs = append(errs, s.unmountBacking(e))
 		}
-		e.work.Unlock()
+		e.mu.Unlock()
 	}
 
 	return errors.Join(errs...)
@@ -102,7 +102,7 @@ func (s *Store) Settle() error {
 
 // Release drops the references of a removed container. With removeAnonymous, it also deletes the container's
 // anonymous volumes, except those in use elsewhere or listed in named. It continues after errors and joins them.
-func (s *Store) Release(_ context.Context, id string, points []container.MountPoint, anonymousToo bool, named ...string) error {
+func (s *Store) Release(_ context.Context, id string, points []container.MountPoint, removeAnonymous bool, named ...string) error {
 	var errs []error
 	for _, p := range points {
 		e, err := s.find(p.Name)
@@ -110,15 +110,15 @@ func (s *Store) Release(_ context.Context, id string, points []container.MountPo
 			continue
 		}
 
-		errs = append(errs, s.let(e, id))
+		errs = append(errs, s.unmountOne(e, id))
 		s.mu.Lock()
 		delete(e.users, id)
 		s.mu.Unlock()
-		if _, unnamed := e.Labels[anonymous]; !anonymousToo || !unnamed || slices.Contains(named, p.Name) {
+		if _, unnamed := e.Labels[labelAnonymous]; !removeAnonymous || !unnamed || slices.Contains(named, p.Name) {
 			continue
 		}
 
-		if err := s.remove(e); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
+		if err := s.removeIfUnused(e); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
 			errs = append(errs, err)
 		}
 	}
@@ -161,23 +161,23 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 		return err
 	}
 
-	e.work.Lock()
-	defer e.work.Unlock()
+	e.mu.Lock()
+	defer e.mu.Unlock()
 
-	if e.gone {
+	if e.removed {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", p.Name)
 	}
 
-	if len(e.holds) == 0 {
-		if err := s.mount(ctx, e); err != nil {
+	if len(e.mountedBy) == 0 {
+		if err := s.mountBacking(ctx, e); err != nil {
 			return err
 		}
 	}
 
-	if !e.holds[id] {
-		e.holds[id] = true
+	if !e.mountedBy[id] {
+		e.mountedBy[id] = true
 		s.report(p.Name, "mount", map[string]string{
-			"driver":      driver,
+			"driver":      driverName,
 			"container":   id,
 			"destination": p.Destination,
 			"read/write":  fmt.Sprint(p.RW),
@@ -193,58 +193,58 @@ func (s *Store) Unmount(id string, points []container.MountPoint) error {
 	var errs []error
 	for _, p := range points {
 		if e, err := s.find(p.Name); p.Type == mount.TypeVolume && err == nil {
-			errs = append(errs, s.let(e, id))
+			errs = append(errs, s.unmountOne(e, id))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // unmountOne drops container id's mount reference and unmounts the volume if it was the last.
-func (s *Store) let(e *entry, id string) error {
-	e.work.Lock()
-	defer e.work.Unlock()
+func (s *Store) unmountOne(e *entry, id string) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 
-	if !e.holds[id] {
+	if !e.mountedBy[id] {
 		return nil
 	}
 
-	delete(e.holds, id)
-	s.report(e.Name, "unmount", map[string]string{"driver": driver, "container": id})
-	if len(e.holds) > 0 {
+	delete(e.mountedBy, id)
+	s.report(e.Name, "unmount", map[string]string{"driver": driverName, "container": id})
+	if len(e.mountedBy) > 0 {
 		return nil
 	}
 
-	return s.unmount(e)
+	return s.unmountBacking(e)
 }
 
 // mountBacking mounts the file system given in the volume's options, if any. e.mu must be held.
-func (s *Store) mount(ctx context.Context, e *entry) error {
+func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 	if s.dir == "" {
 		return nil
 	}
 
 	if len(e.Options) > 0 {
-		if is, err := mounted(s.data(e.Name)); err != nil || is {
+		if ok, err := isMounted(s.dataDir(e.Name)); err != nil || ok {
 			return err
 		}
 	}
 
-	if _, err := os.Stat(s.data(e.Name)); err != nil {
+	if _, err := os.Stat(s.dataDir(e.Name)); err != nil {
 		return ledger.Errorf(errdefs.ErrNotFound, "the folder of the volume %s is missing: %s", e.Name, err)
 	}
 	if len(e.Options) == 0 {
 		return nil
 	}
 
-	m, err := mountOf(ctx, e.Options, net.DefaultResolver.LookupNetIP)
+	m, err := mountFromOptions(ctx, e.Options, net.DefaultResolver.LookupNetIP)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "failed to mount local volume: error resolving passed in network volume address: %s", err)
 	}
 
-	if from := server(m); from != "" {
-		err = mountServed(ctx, from, m, s.data(e.Name))
+	if host := remoteServer(m); host != "" {
+		err = mountRemote(ctx, host, m, s.dataDir(e.Name))
 	} else {
-		err = mountHere(m, s.data(e.Name))
+		err = mountDirect(m, s.dataDir(e.Name))
 	}
 	if err != nil {
 		for i, o := range m.Options {
@@ -254,7 +254,7 @@ func (s *Store) mount(ctx context.Context, e *entry) error {
 		}
 
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "failed to mount local volume: mount %s:%s, type: %s, data: %s: %s",
-			m.Source, s.data(e.Name), m.Type, strings.Join(m.Options, ","), err)
+			m.Source, s.dataDir(e.Name), m.Type, strings.Join(m.Options, ","), err)
 	}
 
 	return nil
@@ -263,30 +263,30 @@ func (s *Store) mount(ctx context.Context, e *entry) error {
 // mountFromOptions converts a volume's options to a mount. The kernel does not resolve hostnames, so it replaces the
 // server's name with its address: in addr= or, for CIFS without addr=, in the device. lookup is
 // [net.Resolver.LookupNetIP].
-func mountOf(ctx context.Context, options map[string]string, lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)) (ctrmount.Mount, error) {
+func mountFromOptions(ctx context.Context, options map[string]string, lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)) (ctrmount.Mount, error) {
 	resolve := func(host string) (string, error) {
 		if a, err := netip.ParseAddr(host); err == nil {
 			return a.String(), nil
 		}
 
-		all, err := lookup(ctx, "ip", host)
+		addrs, err := lookup(ctx, "ip", host)
 		if err != nil {
 			return "", err
 		}
 
-		for i := range all {
-			all[i] = all[i].Unmap()
+		for i := range addrs {
+			addrs[i] = addrs[i].Unmap()
 		}
 
-		if i := slices.IndexFunc(all, netip.Addr.Is4); i >= 0 { // prefer IPv4, as Docker does
-			return all[i].String(), nil
+		if i := slices.IndexFunc(addrs, netip.Addr.Is4); i >= 0 { // prefer IPv4, as Docker does
+			return addrs[i].String(), nil
 		}
 
-		return all[0].String(), nil
+		return addrs[0].String(), nil
 	}
 
 	m := ctrmount.Mount{Type: options["type"], Source: options["device"]}
-	named := false
+	hasAddr := false
 	for o := range strings.SplitSeq(options["o"], ",") {
 		if host, ok := strings.CutPrefix(o, "addr="); ok && host != "" {
 			ip, err := resolve(host)
@@ -295,7 +295,7 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 			}
 
 			o = "addr=" + ip
-			named = true
+			hasAddr = true
 		}
 
 		if o != "" {
@@ -303,7 +303,7 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 		}
 	}
 
-	if rest, ok := strings.CutPrefix(m.Source, "//"); ok && m.Type == "cifs" && !named {
+	if rest, ok := strings.CutPrefix(m.Source, "//"); ok && m.Type == "cifs" && !hasAddr {
 		host, share, _ := strings.Cut(rest, "/")
 		ip, err := resolve(host)
 		if err != nil {
@@ -317,14 +317,14 @@ func mountOf(ctx context.Context, options map[string]string, lookup func(ctx con
 }
 
 // unmountBacking undoes mountBacking. e.mu must be held.
-func (s *Store) unmount(e *entry) error {
+func (s *Store) unmountBacking(e *entry) error {
 	if s.dir == "" || len(e.Options) == 0 {
 		return nil
 	}
-	if is, err := mounted(s.data(e.Name)); err != nil || !is {
+	if ok, err := isMounted(s.dataDir(e.Name)); err != nil || !ok {
 		return err
 	}
-	if err := unix.Unmount(s.data(e.Name), unix.MNT_DETACH); err != nil {
+	if err := unix.Unmount(s.dataDir(e.Name), unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount volume %s: %w", e.Name, err)
 	}
 
@@ -333,7 +333,7 @@ func (s *Store) unmount(e *entry) error {
 
 // isMounted reports whether dir is a mount point. It never accesses dir itself, which would block if its server is
 // down.
-func mounted(dir string) (bool, error) {
+func isMounted(dir string) (bool, error) {
 	parent, err := filepath.EvalSymlinks(filepath.Dir(dir))
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
@@ -342,13 +342,13 @@ func mounted(dir string) (bool, error) {
 		return false, err
 	}
 
-	at, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(filepath.Join(parent, filepath.Base(dir))))
-	return len(at) > 0, err
+	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(filepath.Join(parent, filepath.Base(dir))))
+	return len(mounts) > 0, err
 }
 
 // Populate seeds empty volumes with the image's content at their destinations, preserving owners, modes and links. It
 // calls withRootfs at most once to get access to the image's files.
-func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points []container.MountPoint, rootfs func(func(root string) error) error) error {
+func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points []container.MountPoint, withRootfs func(func(root string) error) error) error {
 	if s.dir == "" {
 		return nil
 	}
@@ -357,7 +357,7 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 	for i, m := range mounts {
 		whole := m.Options == nil || m.Options.Subpath == ""
 		if m.Type == mount.TypeVolume && !m.nocopy && whole {
-			if empty, err := isEmpty(s.data(points[i].Name)); err != nil || empty {
+			if empty, err := isEmpty(s.dataDir(points[i].Name)); err != nil || empty {
 				todo = append(todo, points[i])
 			}
 		}
@@ -367,7 +367,7 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 		return nil
 	}
 
-	return rootfs(func(root string) error {
+	return withRootfs(func(root string) error {
 		for _, p := range todo {
 			src, err := fs.RootPath(root, p.Destination)
 			if err != nil {
@@ -382,7 +382,7 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 
 			e, err := s.find(p.Name)
 			if err == nil {
-				err = s.fill(e, src)
+				err = s.seed(e, src)
 			}
 
 			if err = errors.Join(err, s.Unmount(id, []container.MountPoint{p})); err != nil {
@@ -397,15 +397,15 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 // seed copies src into the volume if it is empty and no other container has it mounted. It stages the copy and
 // renames it into place, so that a crash leaves the volume empty or complete, and no container can redirect the
 // writes with a symlink.
-func (s *Store) fill(e *entry, src string) error {
-	e.work.Lock()
-	defer e.work.Unlock()
+func (s *Store) seed(e *entry, src string) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 
-	if len(e.holds) > 1 {
+	if len(e.mountedBy) > 1 {
 		return nil
 	}
 
-	data := s.data(e.Name)
+	data := s.dataDir(e.Name)
 	if empty, err := isEmpty(data); err != nil || !empty {
 		return err
 	}
@@ -419,7 +419,7 @@ func (s *Store) fill(e *entry, src string) error {
 	}
 	defer os.RemoveAll(tmp)
 
-	staged := filepath.Join(tmp, dataName)
+	staged := filepath.Join(tmp, dataDirName)
 	if err := fs.CopyDir(staged, src); err != nil {
 		return err
 	}
@@ -449,7 +449,7 @@ func isEmpty(dir string) (bool, error) {
 
 // Source bind mounts subpath of the volume at dir onto target, which it creates. Until cleanup is called, target
 // refers to the same file no matter how containers change the volume.
-func Source(dir, subpath, at string) (closed func() error, err error) {
+func Source(dir, subpath, target string) (cleanup func() error, err error) {
 	base, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: dir, Err: err}
@@ -471,19 +471,19 @@ func Source(dir, subpath, at string) (closed func() error, err error) {
 	}
 
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
-		err = os.MkdirAll(at, 0o700)
+		err = os.MkdirAll(target, 0o700)
 	} else {
-		err = os.MkdirAll(filepath.Dir(at), 0o700)
+		err = os.MkdirAll(filepath.Dir(target), 0o700)
 		if err == nil {
-			err = os.WriteFile(at, nil, 0o600)
+			err = os.WriteFile(target, nil, 0o600)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), at, "", unix.MS_BIND, ""); err != nil {
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", filepath.Join(dir, subpath), err), os.Remove(at))
+	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), target, "", unix.MS_BIND, ""); err != nil {
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", filepath.Join(dir, subpath), err), os.Remove(target))
 	}
 
-	return func() error { return errors.Join(unix.Unmount(at, unix.MNT_DETACH), os.Remove(at)) }, nil
+	return func() error { return errors.Join(unix.Unmount(target, unix.MNT_DETACH), os.Remove(target)) }, nil
 }

@@ -33,13 +33,13 @@ import (
 )
 
 const (
-	driver = "local"
+	driverName = "local"
 	// labelAnonymous is Docker's label for anonymous volumes.
-	anonymous = "com.docker.volume.anonymous"
+	labelAnonymous = "com.docker.volume.anonymous"
 
-	dataName   = "_data"
-	recordName = "volume.json"
-	maxName    = 255 // NAME_MAX, in bytes
+	dataDirName    = "_data"
+	recordFileName = "volume.json"
+	maxNameLen     = 255 // NAME_MAX, in bytes
 )
 
 // record is the content of volume.json.
@@ -56,9 +56,9 @@ type entry struct {
 	record
 	users map[string]bool // containers that refer to the volume
 
-	work  sync.Mutex
-	gone  bool
-	holds map[string]bool // containers for which it is mounted
+	mu        sync.Mutex
+	removed   bool
+	mountedBy map[string]bool // containers for which it is mounted
 }
 
 // Store holds the volumes of a host. Its methods are safe for concurrent use.
@@ -97,7 +97,7 @@ func Open(dir string, r Report) (*Store, error) {
 			continue
 		}
 
-		b, err := os.ReadFile(filepath.Join(dir, d.Name(), recordName))
+		b, err := os.ReadFile(filepath.Join(dir, d.Name(), recordFileName))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // not ours
 		}
@@ -117,54 +117,54 @@ func Open(dir string, r Report) (*Store, error) {
 }
 
 func newEntry(rec record) *entry {
-	return &entry{record: rec, users: map[string]bool{}, holds: map[string]bool{}}
+	return &entry{record: rec, users: map[string]bool{}, mountedBy: map[string]bool{}}
 }
 
 // Create implements engine.Volumes.
 func (s *Store) Create(ctx context.Context, r volume.CreateRequest) (*volume.Volume, error) {
-	e, err := s.claim(ctx, r, "")
+	e, err := s.getOrCreate(ctx, r, "")
 	if err != nil {
 		return nil, err
 	}
-	return s.show(e), nil
+	return s.toAPI(e), nil
 }
 
 var validName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
-func check(r volume.CreateRequest) error {
-	bad := func(class error, format string, args ...any) error {
+func validateCreate(r volume.CreateRequest) error {
+	createError := func(class error, format string, args ...any) error {
 		return ledger.Errorf(class, "create %s: %s", r.Name, fmt.Sprintf(format, args...))
 	}
 
 	if r.ClusterVolumeSpec != nil {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "cluster volumes are not supported: they are not implemented by Shoal")
 	}
-	if r.Driver != "" && r.Driver != driver {
-		return bad(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", r.Driver, r.Driver)
+	if r.Driver != "" && r.Driver != driverName {
+		return createError(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", r.Driver, r.Driver)
 	}
 
 	switch {
 	case len(r.Name) == 1:
-		return bad(errdefs.ErrInvalidArgument, "volume name is too short, names should be at least two alphanumeric characters")
+		return createError(errdefs.ErrInvalidArgument, "volume name is too short, names should be at least two alphanumeric characters")
 	case !validName.MatchString(r.Name):
-		return bad(errdefs.ErrInvalidArgument, "%q includes invalid characters for a local volume name, only %q are allowed. "+
+		return createError(errdefs.ErrInvalidArgument, "%q includes invalid characters for a local volume name, only %q are allowed. "+
 			"If you intended to pass a host directory, use absolute path", r.Name, "[a-zA-Z0-9][a-zA-Z0-9_.-]")
-	case len(r.Name) > maxName:
-		return bad(errdefs.ErrInvalidArgument, "volume name is too long: it has %d characters and may have %d", len(r.Name), maxName)
+	case len(r.Name) > maxNameLen:
+		return createError(errdefs.ErrInvalidArgument, "volume name is too long: it has %d characters and may have %d", len(r.Name), maxNameLen)
 	}
 
 	needs := map[string][]string{"type": {"device"}, "device": {"type"}, "o": {"type", "device"}}
 	for _, k := range slices.Sorted(maps.Keys(r.DriverOpts)) {
 		if k == "size" {
-			return bad(errdefs.ErrInvalidArgument, "quota size requested but no quota support")
+			return createError(errdefs.ErrInvalidArgument, "quota size requested but no quota support")
 		}
 		if needs[k] == nil {
-			return bad(errdefs.ErrInvalidArgument, "invalid option: %q", k)
+			return createError(errdefs.ErrInvalidArgument, "invalid option: %q", k)
 		}
 
 		for _, other := range needs[k] {
 			if _, ok := r.DriverOpts[other]; !ok {
-				return bad(errdefs.ErrInvalidArgument, "missing required option: %q", other)
+				return createError(errdefs.ErrInvalidArgument, "missing required option: %q", other)
 			}
 		}
 	}
@@ -174,7 +174,7 @@ func check(r volume.CreateRequest) error {
 
 // getOrCreate returns the requested volume, creating it if necessary. If user is a container ID rather than "", it
 // adds a reference.
-func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) (*entry, error) {
+func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user string) (*entry, error) {
 	if r.Name == "" {
 		var b [32]byte
 		_, _ = rand.Read(b[:]) // never fails
@@ -184,10 +184,10 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 			r.Labels = map[string]string{}
 		}
 
-		r.Labels[anonymous] = ""
+		r.Labels[labelAnonymous] = ""
 	}
 
-	if err := check(r); err != nil {
+	if err := validateCreate(r); err != nil {
 		return nil, err
 	}
 
@@ -204,10 +204,10 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 			}
 			s.mu.Unlock()
 
-			e.work.Lock() // wait for a concurrent create or remove
-			gone := e.gone
-			e.work.Unlock()
-			if gone {
+			e.mu.Lock() // wait for a concurrent create or remove
+			removed := e.removed
+			e.mu.Unlock()
+			if removed {
 				continue
 			}
 
@@ -224,26 +224,26 @@ func (s *Store) claim(ctx context.Context, r volume.CreateRequest, user string) 
 			e.users[user] = true
 		}
 
-		e.work.Lock()
+		e.mu.Lock()
 		s.byName[r.Name] = e
 		s.mu.Unlock()
 
-		err := s.write(&e.record)
+		err := s.createDir(&e.record)
 		if err != nil {
-			e.gone = true
-			s.forget(e)
+			e.removed = true
+			s.dropEntry(e)
 		}
-		e.work.Unlock()
+		e.mu.Unlock()
 		if err != nil {
 			return nil, fmt.Errorf("create %s: %w", r.Name, err)
 		}
 
-		s.report(r.Name, "create", map[string]string{"driver": driver})
+		s.report(r.Name, "create", map[string]string{"driver": driverName})
 		return e, nil
 	}
 }
 
-func (s *Store) forget(e *entry) {
+func (s *Store) dropEntry(e *entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byName[e.Name] == e {
@@ -252,7 +252,7 @@ func (s *Store) forget(e *entry) {
 }
 
 // createDir atomically creates the volume's directory.
-func (s *Store) write(rec *record) (err error) {
+func (s *Store) createDir(rec *record) (err error) {
 	if s.dir == "" {
 		return nil
 	}
@@ -275,14 +275,14 @@ func (s *Store) write(rec *record) (err error) {
 	if err := os.Chmod(tmp, 0o701); err != nil {
 		return err
 	}
-	if err := os.Mkdir(filepath.Join(tmp, dataName), 0o755); err != nil {
+	if err := os.Mkdir(filepath.Join(tmp, dataDirName), 0o755); err != nil {
 		return err
 	}
-	if err := os.Chmod(filepath.Join(tmp, dataName), 0o755); err != nil { // override the umask
+	if err := os.Chmod(filepath.Join(tmp, dataDirName), 0o755); err != nil { // override the umask
 		return err
 	}
 
-	f, err := os.OpenFile(filepath.Join(tmp, recordName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := os.OpenFile(filepath.Join(tmp, recordFileName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -291,7 +291,7 @@ func (s *Store) write(rec *record) (err error) {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp, s.path(rec.Name)); err != nil {
+	if err := os.Rename(tmp, s.volumeDir(rec.Name)); err != nil {
 		return err
 	}
 
@@ -306,8 +306,8 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-func (s *Store) path(name string) string { return filepath.Join(s.dir, name) }
-func (s *Store) data(name string) string { return filepath.Join(s.dir, name, dataName) }
+func (s *Store) volumeDir(name string) string { return filepath.Join(s.dir, name) }
+func (s *Store) dataDir(name string) string   { return filepath.Join(s.dir, name, dataDirName) }
 
 func (s *Store) find(name string) (*entry, error) {
 	s.mu.Lock()
@@ -324,15 +324,15 @@ func (s *Store) Inspect(_ context.Context, name string) (*volume.Volume, error) 
 	if err != nil {
 		return nil, err
 	}
-	return s.show(e), nil
+	return s.toAPI(e), nil
 }
 
-func (s *Store) show(e *entry) *volume.Volume {
+func (s *Store) toAPI(e *entry) *volume.Volume {
 	return &volume.Volume{
 		Name:       e.Name,
-		Driver:     driver,
+		Driver:     driverName,
 		Scope:      "local",
-		Mountpoint: s.data(e.Name),
+		Mountpoint: s.dataDir(e.Name),
 		Labels:     maps.Clone(e.Labels),
 		Options:    maps.Clone(e.Options),
 		CreatedAt:  e.Created.Format(time.RFC3339),
@@ -348,14 +348,14 @@ func (s *Store) Remove(_ context.Context, name string, force bool) error {
 		}
 		return err
 	}
-	return s.remove(e)
+	return s.removeIfUnused(e)
 }
 
-func (s *Store) remove(e *entry) error {
-	e.work.Lock()
-	defer e.work.Unlock()
+func (s *Store) removeIfUnused(e *entry) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 
-	if e.gone {
+	if e.removed {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", e.Name)
 	}
 
@@ -370,23 +370,23 @@ func (s *Store) remove(e *entry) error {
 	delete(s.byName, e.Name)
 	s.mu.Unlock()
 
-	if err := s.erase(e); err != nil {
+	if err := s.deleteDir(e); err != nil {
 		s.mu.Lock()
 		s.byName[e.Name] = e
 		s.mu.Unlock()
 		return fmt.Errorf("remove %s: %w", e.Name, err)
 	}
 
-	e.gone = true
-	s.report(e.Name, "destroy", map[string]string{"driver": driver})
+	e.removed = true
+	s.report(e.Name, "destroy", map[string]string{"driver": driverName})
 	return nil
 }
 
-func (s *Store) erase(e *entry) error {
+func (s *Store) deleteDir(e *entry) error {
 	if s.dir == "" {
 		return nil
 	}
-	if err := s.unmount(e); err != nil { // never delete files on the backing file system
+	if err := s.unmountBacking(e); err != nil { // never delete files on the backing file system
 		return err
 	}
 
@@ -395,7 +395,7 @@ func (s *Store) erase(e *entry) error {
 		return err
 	}
 
-	if err := os.Rename(s.path(e.Name), filepath.Join(tmp, "v")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Rename(s.volumeDir(e.Name), filepath.Join(tmp, "v")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		_ = os.Remove(tmp)
 		return err
 	}
@@ -404,7 +404,7 @@ func (s *Store) erase(e *entry) error {
 }
 
 // listFilters holds the filters of GET /volumes. All values of label must match; for other keys, any value.
-var filters = map[string]func(e *entry, used bool, v string) (bool, error){
+var listFilters = map[string]func(e *entry, used bool, v string) (bool, error){
 	"name": func(e *entry, _ bool, v string) (bool, error) {
 		re, err := regexp.Compile(v)
 		if err != nil {
@@ -413,7 +413,7 @@ var filters = map[string]func(e *entry, used bool, v string) (bool, error){
 		return re.MatchString(e.Name), nil
 	},
 	"label":  func(e *entry, _ bool, v string) (bool, error) { return ledger.MatchLabel(e.Labels, v), nil },
-	"driver": func(_ *entry, _ bool, v string) (bool, error) { return v == driver, nil },
+	"driver": func(_ *entry, _ bool, v string) (bool, error) { return v == driverName, nil },
 	"dangling": func(_ *entry, used bool, v string) (bool, error) {
 		switch v {
 		case "true", "1":
@@ -428,14 +428,14 @@ var filters = map[string]func(e *entry, used bool, v string) (bool, error){
 // List implements engine.Volumes.
 func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume, error) {
 	for k := range f {
-		if filters[k] == nil {
+		if listFilters[k] == nil {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", k)
 		}
 	}
 
 	for k, values := range f { // validate the values even if there are no volumes
 		for _, v := range values {
-			if _, err := filters[k](&entry{}, false, v); err != nil {
+			if _, err := listFilters[k](&entry{}, false, v); err != nil {
 				return nil, err
 			}
 		}
@@ -451,7 +451,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 		for k, values := range f {
 			n := 0
 			for _, v := range values {
-				ok, err := filters[k](e, len(e.users) > 0, v)
+				ok, err := listFilters[k](e, len(e.users) > 0, v)
 				if err != nil {
 					return nil, err
 				}
@@ -465,7 +465,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 		}
 
 		if passes {
-			list = append(list, *s.show(e))
+			list = append(list, *s.toAPI(e))
 		}
 	}
 
@@ -495,7 +495,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 	var idle []*entry
 	for _, name := range slices.Sorted(maps.Keys(s.byName)) {
 		e := s.byName[name]
-		_, unnamed := e.Labels[anonymous]
+		_, unnamed := e.Labels[labelAnonymous]
 		if len(e.users) > 0 || !all && !unnamed ||
 			slices.ContainsFunc(f["label"], func(v string) bool { return !ledger.MatchLabel(e.Labels, v) }) ||
 			slices.ContainsFunc(f["label!"], func(v string) bool { return ledger.MatchLabel(e.Labels, v) }) {
@@ -512,8 +512,8 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 			return r, err
 		}
 
-		size := s.size(e)
-		if err := s.remove(e); err != nil {
+		size := s.diskSize(e)
+		if err := s.removeIfUnused(e); err != nil {
 			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) { // used or removed in the meantime
 				continue
 			}
@@ -530,12 +530,12 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 }
 
 // diskSize returns the number of bytes that removing the volume frees: 0 if another file system backs it.
-func (s *Store) size(e *entry) (sum uint64) {
+func (s *Store) diskSize(e *entry) (sum uint64) {
 	if s.dir == "" || len(e.Options) > 0 {
 		return 0
 	}
 
-	_ = filepath.WalkDir(s.data(e.Name), func(_ string, d fs.DirEntry, err error) error {
+	_ = filepath.WalkDir(s.dataDir(e.Name), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return nil // skip directories and unreadable entries
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 )
 
-func open(t *testing.T, dir string) *Store {
+func openTestStore(t *testing.T, dir string) *Store {
 	t.Helper()
 	s, err := Open(dir, func(string, string, map[string]string) {})
 	if err != nil {
@@ -29,7 +29,7 @@ func open(t *testing.T, dir string) *Store {
 
 func TestReopen(t *testing.T) {
 	dir := t.TempDir()
-	s := open(t, dir)
+	s := openTestStore(t, dir)
 	v, err := s.Create(t.Context(), volume.CreateRequest{Name: "data", Labels: map[string]string{"a": "b"}})
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestReopen(t *testing.T) {
 		}
 	}
 
-	s = open(t, dir)
+	s = openTestStore(t, dir)
 	got, err := s.Inspect(t.Context(), "data")
 	if d := cmp.Diff(v, got); err != nil || d != "" {
 		t.Errorf("%v\n%s", err, d)
@@ -82,7 +82,7 @@ func TestReopen(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := os.WriteFile(filepath.Join(dir, "torn", recordName), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "torn", recordFileName), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
@@ -113,13 +113,13 @@ func TestSourceStaysInside(t *testing.T) {
 	}
 
 	for _, sub := range []string{"up", "abs", "deep", "missing", "../x", "/etc"} {
-		if closed, err := Source(dir, sub, at); err == nil {
-			t.Errorf("%s was mounted: %v", sub, closed())
+		if cleanup, err := Source(dir, sub, at); err == nil {
+			t.Errorf("%s was mounted: %v", sub, cleanup())
 		}
 	}
 
 	for _, sub := range []string{"sub", "sub/f"} {
-		closed, err := Source(dir, sub, at)
+		cleanup, err := Source(dir, sub, at)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestSourceStaysInside(t *testing.T) {
 			}
 		}
 
-		if err := closed(); err != nil {
+		if err := cleanup(); err != nil {
 			t.Error(err)
 		}
 
@@ -141,7 +141,7 @@ func TestSourceStaysInside(t *testing.T) {
 }
 
 func TestFillIsAllOrNothing(t *testing.T) {
-	s := open(t, t.TempDir())
+	s := openTestStore(t, t.TempDir())
 	src := t.TempDir()
 	if err := os.Mkdir(filepath.Join(src, "d"), 0o751); err != nil {
 		t.Fatal(err)
@@ -159,26 +159,26 @@ func TestFillIsAllOrNothing(t *testing.T) {
 		populate bool
 	}{
 		{"empty", func(*entry) {}, true},
-		{"full", func(e *entry) { _ = os.WriteFile(filepath.Join(s.data(e.Name), "own"), nil, 0o600) }, false},
-		{"of others", func(e *entry) { e.holds["a"], e.holds["b"] = true, true }, false},
+		{"full", func(e *entry) { _ = os.WriteFile(filepath.Join(s.dataDir(e.Name), "own"), nil, 0o600) }, false},
+		{"of others", func(e *entry) { e.mountedBy["a"], e.mountedBy["b"] = true, true }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			e, err := s.claim(t.Context(), volume.CreateRequest{}, "")
+			e, err := s.getOrCreate(t.Context(), volume.CreateRequest{}, "")
 			if err != nil {
 				t.Fatal(err)
 			}
 
 			test.before(e)
-			if err := s.fill(e, src); err != nil {
+			if err := s.seed(e, src); err != nil {
 				t.Fatal(err)
 			}
 
-			st, err := os.Stat(s.data(e.Name))
+			st, err := os.Stat(s.dataDir(e.Name))
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			link, _ := os.Readlink(filepath.Join(s.data(e.Name), "l"))
+			link, _ := os.Readlink(filepath.Join(s.dataDir(e.Name), "l"))
 			if got := link == "d/f" && st.Mode()&os.ModeSticky != 0 && st.Mode().Perm() == 0o777; got != test.populate {
 				t.Errorf("populated: %v, mode %v, link %q", got, st.Mode(), link)
 			}
@@ -234,7 +234,7 @@ func TestVolumesOnServers(t *testing.T) {
 		"no server":      {"tmpfs", "tmpfs", "size=1m,,uid=1", "tmpfs", "size=1m,uid=1", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, err := mountOf(t.Context(), map[string]string{"type": test.kind, "device": test.device, "o": test.o}, lookup)
+			m, err := mountFromOptions(t.Context(), map[string]string{"type": test.kind, "device": test.device, "o": test.o}, lookup)
 			if test.err != "" {
 				if err == nil || err.Error() != test.err {
 					t.Errorf("error %v", err)
@@ -251,7 +251,7 @@ func TestVolumesOnServers(t *testing.T) {
 }
 
 func TestAFailedMountShowsNoPassword(t *testing.T) {
-	s := open(t, t.TempDir())
+	s := openTestStore(t, t.TempDir())
 	_, err := s.Create(t.Context(), volume.CreateRequest{
 		Name:       "secret",
 		DriverOpts: map[string]string{"type": "no-such-type", "device": "x", "o": "username=u,password=hush"},
@@ -272,7 +272,7 @@ func TestServer(t *testing.T) {
 		{"rw,addr=192.0.2.7", ":/export", "192.0.2.7"}, {"username=u", "//192.0.2.8/share/x", "192.0.2.8"}, {"size=1m", "tmpfs", ""}, {"bind", "/srv", ""},
 	} {
 		m := ctrmount.Mount{Source: test.source, Options: strings.Split(test.options, ",")}
-		if got := server(m); got != test.want {
+		if got := remoteServer(m); got != test.want {
 			t.Errorf("%s %s: %q", test.source, test.options, got)
 		}
 	}
