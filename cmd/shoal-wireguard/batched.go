@@ -30,7 +30,7 @@ func newBatchedTUN(link tun.Device) (tun.Device, error) {
 	// With offloads disabled, packets arrive segmented and checksummed, so the header can be ignored.
 	controlErr := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, 0) })
 	if controlErr != nil || err != nil {
-		return nil, fmt.Errorf("switch offloads off: %w", errors.Join(controlErr, err))
+		return nil, fmt.Errorf("disable offloads: %w", errors.Join(controlErr, err))
 	}
 
 	return &batchedTUN{link, raw}, nil

@@ -127,7 +127,7 @@ func createTUN(name string) (int, error) {
 
 	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
-		return 0, fmt.Errorf("make interface %s: %w", name, err)
+		return 0, fmt.Errorf("create interface %s: %w", name, err)
 	}
 
 	return fd, nil

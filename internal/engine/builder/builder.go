@@ -75,7 +75,7 @@ type instance struct {
 func New(ctx context.Context, cfg Config) *Builder {
 	b := &Builder{cfg: cfg, contexts: contextTransport{uploads: map[string]*upload{}}, sandboxes: newSandboxPool(cfg.Sandboxes)}
 	if err := errors.Join(cfg.killOrphanedSteps(ctx), b.sandboxes.detachAll(ctx)); err != nil {
-		cfg.Log.Warn("what is left of a build that was cut off cannot be removed", "error", err)
+		cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)
 	}
 	return b
 }

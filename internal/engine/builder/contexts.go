@@ -64,7 +64,7 @@ func (c *contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	id := r.URL.Path[1:]
 	u, ok := c.uploads[id]
 	if !ok {
-		return nil, fmt.Errorf("the context %s was read already, or its client is gone", id)
+		return nil, fmt.Errorf("build context %s was already read, or its client has disconnected", id)
 	}
 
 	delete(c.uploads, id)

@@ -42,7 +42,7 @@ func (c *Config) killStep(ctx context.Context, id string) error {
 	defer cancel()
 
 	if out, err := exec.CommandContext(ctx, c.Runtime, "delete", "--force", id).CombinedOutput(); err != nil {
-		return fmt.Errorf("end build step %s: %w: %s", id, err, bytes.TrimSpace(out))
+		return fmt.Errorf("kill build step %s: %w: %s", id, err, bytes.TrimSpace(out))
 	}
 
 	root := filepath.Join(c.stepsDir(), id, "rootfs")

@@ -131,7 +131,7 @@ func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
 	case r := <-done:
 		return r.Err
 	case <-t.C:
-		return Errorf(context.DeadlineExceeded, "container %s has not gone %s after it was killed", c.ID[:12], killTimeout)
+		return Errorf(context.DeadlineExceeded, "container %s is still running %s after it was killed", c.ID[:12], killTimeout)
 	}
 }
 

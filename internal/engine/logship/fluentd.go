@@ -113,14 +113,14 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 		for n := 0; n < len(got); {
 			k, err := conn.Read(got[n:])
 			if err != nil {
-				return fmt.Errorf("the server does not confirm: %w", err)
+				return fmt.Errorf("no acknowledgment from the server: %w", err)
 			}
 
 			n += k
 		}
 
 		if !bytes.Contains(got, []byte(options["chunk"])) {
-			return fmt.Errorf("the server confirms something else")
+			return fmt.Errorf("the server acknowledged a different batch")
 		}
 
 		return nil

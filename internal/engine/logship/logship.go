@@ -125,7 +125,7 @@ func parseAddress(option, s, port string, schemes ...string) (network, addr stri
 	}
 
 	if u.Path != "" && u.Path != "/" {
-		return "", "", invalidf("%s: %q has a path, but a server has none", option, s)
+		return "", "", invalidf("%s: %q has a path, which only a Unix socket address may have", option, s)
 	}
 	if u.Hostname() == "" {
 		return "", "", invalidf("%s: %q names no host", option, s)
@@ -212,7 +212,7 @@ func severity(l engine.LogLine) int {
 func hostname() (string, error) {
 	name, err := os.Hostname()
 	if err != nil {
-		return "", fmt.Errorf("the host's name: %w", err)
+		return "", fmt.Errorf("get hostname: %w", err)
 	}
 	return name, nil
 }

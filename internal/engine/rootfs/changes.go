@@ -103,7 +103,7 @@ func (e *lowerEntry) close() {
 // compareDir compares a directory in the upper layer with its counterparts in the lower layers.
 func (c *comparer) compareDir(upper int, lower []int, fullPath string, depth int) error {
 	if depth >= maxDepth {
-		return fmt.Errorf("%s is more than %d folders deep", fullPath, maxDepth)
+		return fmt.Errorf("%s is more than %d directories deep", fullPath, maxDepth)
 	}
 
 	return forEachName(upper, func(name string) error {

@@ -467,7 +467,7 @@ func TestDepth(t *testing.T) {
 	}
 
 	unix.Close(fd)
-	if err := j.root.Export(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), "folders deep") {
+	if err := j.root.Export(t.Context(), io.Discard); err == nil || !strings.Contains(err.Error(), "directories deep") {
 		t.Errorf("export: %v", err)
 	}
 }

@@ -89,7 +89,7 @@ func (pk *packer) addTree(fd int, name string, depth int) error {
 // addChildren archives the contents of a directory, prepending prefix to their names.
 func (pk *packer) addChildren(fd int, prefix string, depth int) error {
 	if depth >= maxDepth {
-		return fmt.Errorf("%s is more than %d folders deep", prefix, maxDepth)
+		return fmt.Errorf("%s is more than %d directories deep", prefix, maxDepth)
 	}
 
 	var dir unix.Stat_t

@@ -50,7 +50,7 @@ func mountDirect(m ctrmount.Mount, target string) error {
 
 // mountRemote mounts a network file system in a helper process, giving up after remoteMountTimeout.
 func mountRemote(ctx context.Context, server string, m ctrmount.Mount, target string) error {
-	errTimeout := fmt.Errorf("%s has not answered within %s: is it on, and reached from this host?", server, remoteMountTimeout)
+	errTimeout := fmt.Errorf("%s has not answered within %s: is it up and reachable from this host?", server, remoteMountTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, remoteMountTimeout, errTimeout)
 	defer cancel()
 

@@ -230,7 +230,7 @@ func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 	}
 
 	if _, err := os.Stat(s.dataDir(e.Name)); err != nil {
-		return ledger.Errorf(errdefs.ErrNotFound, "the folder of the volume %s is missing: %s", e.Name, err)
+		return ledger.Errorf(errdefs.ErrNotFound, "the directory of volume %s is missing: %s", e.Name, err)
 	}
 	if len(e.Options) == 0 {
 		return nil

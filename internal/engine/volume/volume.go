@@ -150,7 +150,7 @@ func validateCreate(r volume.CreateRequest) error {
 		return createError(errdefs.ErrInvalidArgument, "%q includes invalid characters for a local volume name, only %q are allowed. "+
 			"If you intended to pass a host directory, use absolute path", r.Name, "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 	case len(r.Name) > maxNameLen:
-		return createError(errdefs.ErrInvalidArgument, "volume name is too long: it has %d characters and may have %d", len(r.Name), maxNameLen)
+		return createError(errdefs.ErrInvalidArgument, "volume name is too long: it has %d characters, the maximum is %d", len(r.Name), maxNameLen)
 	}
 
 	needs := map[string][]string{"type": {"device"}, "device": {"type"}, "o": {"type", "device"}}
