@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// archive makes a tar archive: "NAME/" is a folder, "NAME=TEXT" a file.
+// buildTar returns a tar archive of entries: "NAME/" is a directory and "NAME=TEXT" a file.
 func archive(entries ...string) io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -29,7 +29,7 @@ func archive(entries ...string) io.Reader {
 		}
 
 		if err := errors.Join(w.WriteHeader(h), writeAll(w, text)); err != nil {
-			panic(err) // memory does not fail
+			panic(err) // writing to memory cannot fail
 		}
 	}
 
@@ -42,7 +42,7 @@ func archive(entries ...string) io.Reader {
 
 func writeAll(w io.Writer, s string) error { _, err := io.WriteString(w, s); return err }
 
-// entries reads an archive back into archive's notation.
+// tarEntries lists an archive in the notation of buildTar.
 func (s *suite) entries(r io.Reader) []string {
 	s.Helper()
 	list := []string{}
@@ -100,7 +100,7 @@ func (s *suite) changes(id string) []string {
 	return got
 }
 
-// archives writes and reads files of a container that does not run, runs, is paused and has ended.
+// testArchives writes and reads the files of a created, running, paused and exited container.
 func archives(s *suite) {
 	id := s.create(engine.Spec{}, "print ready", "sleep")
 	s.same("changes of a new container", s.changes(id), []string{})

@@ -37,7 +37,7 @@ func pause(s *suite) {
 	}
 
 	s.same("state", string(s.inspect(id).State.Status), "running")
-	// A paused container can be stopped: the signal lets it go on.
+	// A paused container can be stopped: the signal unpauses it.
 	for _, end := range []func() error{
 		func() error { return s.Engine.Stop(s.ctx, id, engine.StopOptions{}) },
 		func() error { return s.Engine.Remove(s.ctx, id, true) },
@@ -195,11 +195,11 @@ func update(s *suite) {
 	s.refused(change(container.UpdateConfig{Resources: container.Resources{CPUQuota: 1000}}), errdefs.IsConflict, "CPU Quota cannot be updated as NanoCPUs has already been set")
 	s.refused(change(container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "often"}}), errdefs.IsInvalidArgument, "unknown policy 'often'")
 	s.same("settings after refusals", s.inspect(id).HostConfig.Memory, int64(96<<20))
-	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil { // which does not mean that it is to end
+	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil { // not the stop signal
 		s.Fatal(err)
 	}
 
-	s.restarts(id, 1) // the new policy holds
+	s.restarts(id, 1) // the new policy applies
 	once := s.create(engine.Spec{HostConfig: &container.HostConfig{AutoRemove: true}}, "sleep")
 	_, err = s.Engine.Update(s.ctx, once, container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "always"}})
 	s.refused(err, errdefs.IsConflict, "Restart policy cannot be updated because AutoRemove is enabled for the container")

@@ -20,7 +20,7 @@ func (s *suite) commit(name string, o engine.CommitOptions) string {
 	return id
 }
 
-// commit makes images of a container that does not run and of one that runs, and containers of these images.
+// testCommit commits a stopped and a running container, and creates containers from the result.
 func commit(s *suite) {
 	ref, err := reference.WithTag(reference.TrimNamed(must(reference.ParseNormalizedNamed("made/here"))), "1")
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package enginetest is what every implementation of engine.Engine must do, as tests. Package containerd runs it on
-// real containers, package fake on its own, so that what agents are tested against is what they will meet.
+// Package enginetest is the conformance suite for implementations of engine.Engine. Both the containerd engine and
+// the fake run it, so that agents are tested against the behavior they meet in production.
 package enginetest
 
 import (
@@ -15,28 +15,31 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Fixture is an engine under test. The suite removes the containers that it makes.
+// Fixture is an engine under test. The suite removes the containers it creates.
 type Fixture struct {
 	Engine engine.Engine
-	// Image is the familiar name of a local image whose containers run what Command gives.
+	// Image is the familiar name of a local image that can run the commands from Command.
 	Image string
-	// Remote is the familiar name of an image, of the same kind, that is not local but can be pulled, on which no
-	// container was ever made.
+	// Remote is the familiar name of a similar image that is not local but can be pulled. No container may ever have
+	// been created from it.
 	Remote string
-	// Command makes a command of steps: "print TEXT" and "warn TEXT" write a line to stdout and stderr, "exit N" ends,
-	// "sleep" waits for a signal and ends by it, "sleep DURATION" waits, "stubborn" ignores SIGTERM from there on,
-	// "cat" writes its input to stdout until that is over.
+	// Command turns steps into a command line:
+	//   - "print TEXT" and "warn TEXT" write a line to stdout and stderr
+	//   - "exit N" exits with code N
+	//   - "sleep" waits until a signal terminates it, and "sleep DURATION" waits for the duration
+	//   - "stubborn" ignores SIGTERM from then on
+	//   - "cat" copies stdin to stdout until EOF
 	Command func(steps ...string) []string
 }
 
-// TakenPort is the port of the host that the network of an engine under test refuses with Conflict and the words
-// "port is already allocated". It gives whatever else is asked for.
+// TakenPort is the host port that the fixture's network must reject with a Conflict error containing "port is already
+// allocated". It must grant all other ports.
 const TakenPort = 666
 
-// timeout bounds one test; it is long for the sake of slow machines.
+// testTimeout limits one test. It is generous to allow for slow machines.
 const timeout = time.Minute
 
-// Run runs the suite. open is called once a test; it may give the same engine every time.
+// Run runs the suite. It calls open once per test; open may return the same engine every time.
 func Run(t *testing.T, open func(t *testing.T) Fixture) {
 	for _, test := range []struct {
 		name string
@@ -132,7 +135,7 @@ func Run(t *testing.T, open func(t *testing.T) Fixture) {
 	}
 }
 
-// suite is one running test.
+// suite holds the state of one running test.
 type suite struct {
 	*testing.T
 	Fixture
@@ -187,7 +190,7 @@ func (s *suite) run(steps ...string) string {
 	return id
 }
 
-// sleeper starts a container that waits for signals, and waits until it does.
+// startSleeper starts a container that waits for signals, and returns once it is ready for them.
 func (s *suite) sleeper(spec engine.Spec) string {
 	s.Helper()
 	id := s.create(spec, "print ready", "sleep")
@@ -196,7 +199,7 @@ func (s *suite) sleeper(spec engine.Spec) string {
 	return id
 }
 
-// ready waits until the container has said something n times.
+// waitForLines waits until the container has logged n lines.
 func (s *suite) ready(id string, n int) {
 	s.Helper()
 	s.until("the container is ready", func() bool { return len(s.lines(id, both)) == n })
@@ -229,7 +232,7 @@ func (s *suite) inspect(id string) *container.InspectResponse {
 	return i
 }
 
-// lines reads the log, "out: x" and "err: x" a line.
+// logLines returns the container's log with each line prefixed by "out: " or "err: ".
 func (s *suite) lines(id string, o engine.LogOptions) []string {
 	s.Helper()
 	var got []string
@@ -244,14 +247,14 @@ func (s *suite) lines(id string, o engine.LogOptions) []string {
 	return got
 }
 
-// cleanUp is a context for what has to be done after the test.
+// cleanupContext returns a context that is still live during the test's cleanup.
 func (s *suite) cleanUp() context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	s.Cleanup(cancel)
 	return ctx
 }
 
-// refused checks an error's class and words.
+// wantErr checks that err has the given class and contains message.
 func (s *suite) refused(err error, class func(error) bool, words string) {
 	s.Helper()
 	if err == nil || !class(err) || !strings.Contains(err.Error(), words) {
@@ -281,7 +284,7 @@ func (s *suite) same(what string, got, want any) {
 	}
 }
 
-// until waits for a condition.
+// waitFor polls until cond returns true, failing at the test's timeout.
 func (s *suite) until(what string, is func() bool) {
 	s.Helper()
 	t := time.NewTicker(10 * time.Millisecond)

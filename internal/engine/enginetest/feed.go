@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// eventsRecalled sees that the past joins the present without a gap, and that a bounded part of it is kept.
+// testEventsRecalled checks that past and live events join without a gap, and that retention is bounded.
 func eventsRecalled(s *suite) {
 	id := s.create(engine.Spec{Name: "past"}, "sleep")
 	s.start(id)
@@ -57,7 +57,7 @@ func eventsRecalled(s *suite) {
 	s.same("events of the future", len(none), 0)
 }
 
-// eventsAnnounced sees that what others announce comes in its turn, with a time.
+// testEventsAnnounced checks that external events arrive in order and are timestamped.
 func eventsAnnounced(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
@@ -85,12 +85,12 @@ func eventsAnnounced(s *suite) {
 	}
 }
 
-// eventsTooSlow sees that a reader that takes nothing is cut off, and that one that reads misses nothing meanwhile.
+// testEventsTooSlow checks that a stalled subscriber is disconnected while another misses nothing.
 func eventsTooSlow(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	slow, good := s.Engine.Events(ctx), s.Engine.Events(ctx)
-	// What a reader's own goroutine holds already does not count, so this is twice the bound and more.
+	// The batch that a subscriber's goroutine has already taken does not count, so send more than twice the limit.
 	const n = 2*engine.MaxBehind + 10
 	for i := range n {
 		s.Engine.Announce(engine.Event{Type: "daemon", Action: "reload", ID: strconv.Itoa(i)})

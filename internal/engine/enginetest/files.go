@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// files are given for one run: the container starts with them once, and nothing that the engine shows has their bytes.
+// testFiles checks that injected files last for one run and that Inspect does not reveal their contents.
 func files(s *suite) {
 	for name, bad := range map[string][]engine.File{
 		"a relative target":  {{Target: "run/secrets/a"}},

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// quick is a health check that probes every 50 ms.
+// fastHealthcheck returns a health check that probes every 50 ms.
 func quick(test ...string) *container.HealthConfig {
 	return &container.HealthConfig{
 		Test:     test,
@@ -21,14 +21,14 @@ func quick(test ...string) *container.HealthConfig {
 	}
 }
 
-// probed starts a container with a health check of steps.
+// startWithHealthcheck starts a container whose health check runs the given steps.
 func (s *suite) probed(steps ...string) string {
 	s.Helper()
 	h := quick(append([]string{"CMD"}, s.Command(steps...)...)...)
 	return s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: h}})
 }
 
-// health waits until the health is another one than known.
+// waitHealth waits until the health status differs from known.
 func (s *suite) health(id string, known container.HealthStatus) container.HealthStatus {
 	s.Helper()
 	h, err := s.Engine.WaitHealth(s.ctx, id, known)
@@ -108,7 +108,7 @@ func healthy(s *suite) {
 
 	s.same("results", len(s.inspect(id).State.Health.Log), 5)
 
-	// Probes end with the container; a start begins anew.
+	// Probing stops when the container exits, and the status resets on the next start.
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func unhealthy(s *suite) {
 	s.same("health by a shell", s.health(id, container.Starting), container.Unhealthy)
 }
 
-// probeHangs is a probe that does not end: it is killed, and counts as a failure.
+// testProbeHangs checks that a hanging probe is killed and counts as a failure.
 func probeHangs(s *suite) {
 	h := quick(append([]string{"CMD"}, s.Command("print waiting", "sleep")...)...)
 	h.Timeout, h.Retries = 300*time.Millisecond, 1
@@ -155,7 +155,7 @@ func probeHangs(s *suite) {
 	s.same("result", []any{r.ExitCode, r.Output}, []any{-1, "Health check exceeded timeout (300ms): waiting\n"})
 }
 
-// probePaused is a container that is not probed while it is frozen.
+// testProbePaused checks that a paused container is not probed.
 func probePaused(s *suite) {
 	id := s.probed("exit 0")
 	s.same("health", s.health(id, container.Starting), container.Healthy)

@@ -64,7 +64,7 @@ func pull(s *suite) {
 	s.same("removal", s.removed(s.Remote), []string{"Untagged: " + s.Remote, "Deleted: " + i.ID})
 }
 
-// removed removes an image and gives the lines that a client prints.
+// removeImage removes an image and returns the lines that a client would print.
 func (s *suite) removed(ref string) []string {
 	s.Helper()
 	gone, err := s.Engine.RemoveImage(s.ctx, ref, false)
@@ -104,7 +104,7 @@ func imageInUse(s *suite) {
 	s.refused(err, errdefs.IsConflict, fmt.Sprintf("conflict: unable to delete %s (must be forced) - container %s is using its referenced image %s", s.Image, id[:12], i.ID[7:19]))
 	s.same("names after refusals", s.image(s.Image).RepoTags, []string{s.Image})
 
-	// By force the name goes, and the image stays for its container.
+	// Force removes the name but keeps the image for its container.
 	gone, err := s.Engine.RemoveImage(s.ctx, s.Image, true)
 	if err != nil {
 		s.Fatal(err)
@@ -118,7 +118,7 @@ func imageInUse(s *suite) {
 		s.Fatal(err)
 	}
 
-	// With another name left, a name goes without force though a container runs.
+	// If another name remains, no force is needed even while a container runs.
 	if err := s.Engine.TagImage(s.ctx, s.Image, "spare:1"); err != nil {
 		s.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func imageInUse(s *suite) {
 	s.same("removal of a spare name", s.removed("spare:1"), []string{"Untagged: spare:1"})
 }
 
-// image inspects an image that has to be there.
+// inspectImage inspects an image that must exist.
 func (s *suite) image(ref string) *image.InspectResponse {
 	s.Helper()
 	i, err := s.Engine.InspectImage(s.ctx, ref, nil)

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// imported makes an image that is like no other.
+// importImage creates an image that is unique to this test and these changes.
 func (s *suite) imported(name string, changes ...string) string {
 	s.Helper()
 	id, err := s.Engine.Import(s.ctx, s.archive(), engine.ImportOptions{
@@ -33,7 +33,7 @@ func (s *suite) imported(name string, changes ...string) string {
 	return id
 }
 
-// archive is a tar stream with one file, whose content is the test's name.
+// uniqueLayer returns a tar stream with one file, which contains the test's name.
 func (s *suite) archive() io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -83,7 +83,7 @@ func tagImage(s *suite) {
 	_, err := s.Engine.RemoveImage(s.ctx, a, false)
 	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+a[7:19]+" (must be forced) - image is referenced in multiple repositories")
 
-	// A name that moves leaves the image that had it without one.
+	// Moving a name untags the image that had it.
 	if err := s.Engine.TagImage(s.ctx, b, "tag/c:latest"); err != nil {
 		s.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// network makes a network that goes with the test.
+// createNetwork creates a network that is removed after the test.
 func (s *suite) network(name, subnet string, labels map[string]string) string {
 	s.Helper()
 	n, err := s.Engine.CreateNetwork(s.ctx, network.CreateRequest{
@@ -44,7 +44,7 @@ func (s *suite) networkNames() []string {
 	return names
 }
 
-// networks: making and removing them, and their events.
+// testNetworks covers creating and removing networks, and their events.
 func networks(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
@@ -70,7 +70,7 @@ func networks(s *suite) {
 	}
 }
 
-// networksOfContainers: containers on networks, before they run, while they do and after.
+// testNetworksOfContainers covers a container's endpoints before, during and after a run.
 func networksOfContainers(s *suite) {
 	front, back := s.network("net-front", "10.202.0.0/24", nil), s.network("net-back", "10.203.0.0/24", nil)
 	addr := netip.MustParseAddr

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// join is containers that use the namespaces of others.
+// testJoin covers containers that join another container's namespaces.
 func join(s *suite) {
 	donor := s.create(engine.Spec{
 		Name:       "donor",
@@ -52,7 +52,7 @@ func join(s *suite) {
 	s.refused(s.Engine.Start(s.ctx, orphan), errdefs.IsInternal, "joining network namespace of container: No such container: nobody")
 }
 
-// links is containers on the network bridge that have names for others.
+// testLinks covers legacy links on the default bridge network.
 func links(s *suite) {
 	db := s.create(engine.Spec{Name: "links-db", HostConfig: &container.HostConfig{NetworkMode: "bridge"}}, "sleep")
 	linked := func(h container.HostConfig) (string, error) {
@@ -96,7 +96,7 @@ func links(s *suite) {
 	s.refused(s.Engine.Unlink(s.ctx, "links-app"), errdefs.IsInternal, "Conflict, cannot remove the default link name of the container")
 }
 
-// badOptions is what no host can give.
+// testBadOptions covers options that are invalid on any host.
 func badOptions(s *suite) {
 	port := network.MustParsePort("80/tcp")
 	joined := container.HostConfig{NetworkMode: "container:x"}

@@ -94,7 +94,7 @@ func ports(s *suite) {
 	}
 
 	s.refused(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "port is already allocated")
-	s.result(removed) // a client waits for this before it ends
+	s.result(removed) // `run --rm` waits for this before it exits
 	_, err = s.Engine.Inspect(s.ctx, id)
 	s.refused(err, errdefs.IsNotFound, "No such container")
 

@@ -19,7 +19,7 @@ func policy(name container.RestartPolicyMode, most int) engine.Spec {
 	}}}
 }
 
-// restarts waits until a container has been restarted n times by its policy.
+// waitForRestarts waits until a container's policy has restarted it n times.
 func (s *suite) restarts(id string, n int) {
 	s.Helper()
 	s.until("the container was restarted", func() bool { return s.inspect(id).RestartCount >= n })
@@ -30,7 +30,7 @@ func restartPolicies(s *suite) {
 		name     string
 		spec     engine.Spec
 		steps    []string
-		restarts int // at least; exact if it ends
+		restarts int // exact if ends is set, otherwise a minimum
 		ends     bool
 	}{
 		{"no", policy("no", 0), []string{"print x", "exit 1"}, 0, true},
@@ -81,7 +81,7 @@ func restartEvents(s *suite) {
 
 	s.same("events", got, []string{"create", "start", "die 5", "start", "die 5"})
 	s.until("exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
-	s.start(id) // a user's start begins to count anew
+	s.start(id) // a user's start resets the count
 	s.until("restarted again", func() bool {
 		i := s.inspect(id)
 		return i.RestartCount == 1 && i.State.Status == container.StateExited
@@ -91,7 +91,7 @@ func restartEvents(s *suite) {
 func stopWhileRestarting(s *suite) {
 	id := s.create(policy("always", 0), "exit 1")
 	s.start(id)
-	s.restarts(id, 2) // the delay is 200 ms and more from here on
+	s.restarts(id, 2) // the backoff is now at least 200 ms
 	var i *container.InspectResponse
 	s.until("it waits for its restart", func() bool {
 		i = s.inspect(id)
@@ -118,7 +118,7 @@ func stopWhileRestarting(s *suite) {
 	s.result(ch)
 	i = s.inspect(id)
 	s.same("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting}, []any{"exited", false, false})
-	// It stays so for longer than the delay that was running.
+	// It must stay stopped beyond the pending backoff.
 	runs := i.RestartCount
 	select {
 	case <-time.After(time.Second):
@@ -149,7 +149,7 @@ func stopEndsPolicy(s *suite) {
 		s.same("restarts after "+name, s.inspect(id).RestartCount, 0)
 	}
 
-	// A signal that is not meant to end it leaves the policy as it is.
+	// Other signals leave the restart policy in effect.
 	id := s.sleeper(policy("always", 0))
 	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil {
 		s.Fatal(err)

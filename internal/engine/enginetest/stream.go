@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// client is somebody who is connected to streams.
+// client is the client side of an attach or exec.
 type client struct {
 	in       *io.PipeWriter
 	streams  engine.Streams
@@ -24,7 +24,7 @@ type client struct {
 	done     chan error
 }
 
-// safeBuffer may be read while it is written.
+// safeBuffer is a buffer that is safe for concurrent use.
 type safeBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -49,7 +49,7 @@ func (c *client) open() (engine.Streams, error) {
 	return c.streams, nil
 }
 
-// attach returns when the client is attached.
+// attach attaches a new client and waits until its streams are open.
 func (s *suite) attach(name string, o engine.AttachOptions) *client {
 	s.Helper()
 	c := newClient()
@@ -60,7 +60,7 @@ func (s *suite) attach(name string, o engine.AttachOptions) *client {
 	case <-c.opened:
 	case err := <-c.done:
 		select {
-		case <-c.opened: // it had so little to say that it has ended already
+		case <-c.opened: // it opened and has already finished
 			c.done <- err
 		default:
 			s.Fatalf("attach: %v", err)
@@ -91,7 +91,7 @@ func (s *suite) exec(name string, r container.ExecCreateRequest) string {
 	return id
 }
 
-// start runs an exec to its end, with this input, and gives its output and exit code.
+// startExec runs an exec to completion with the given input, and returns its output and exit code.
 func (s *suite) startExec(id, input string) (out, errOut string, code int) {
 	s.Helper()
 	c := newClient()
@@ -132,14 +132,14 @@ func exec(s *suite) {
 	s.same("ExecIDs after the end", len(s.inspect(name).ExecIDs), 0)
 	s.refused(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" has already run")
 
-	// Input, to its end, and a lot of it.
+	// A large input is delivered up to EOF.
 	input := strings.Repeat("0123456789abcde\n", 40000)
 	out, _, code = s.startExec(s.exec(name, cmd("cat", "exit 4")), input)
 	if out != input || code != 4 {
 		s.Errorf("cat gave %d of %d bytes back and ended with %d", len(out), len(input), code)
 	}
 
-	// What is not asked for is not there.
+	// Streams that were not requested are not attached.
 	r := cmd("cat", "print x", "warn y")
 	r.AttachStdin, r.AttachStderr = false, false
 	out, errOut, code = s.startExec(s.exec(name, r), "lost")
@@ -185,7 +185,7 @@ func execMissing(s *suite) {
 	}
 }
 
-// execBroken is a client whose connection cannot be taken over: the exec can be started again.
+// testExecBroken checks that an exec can be started again after opening the client's streams has failed.
 func execBroken(s *suite) {
 	name := s.sleeper(engine.Spec{})
 	id := s.exec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "exit 5"), AttachStdout: true})
@@ -228,7 +228,7 @@ func execDetach(s *suite) {
 	}
 }
 
-// execOutlives is a client that goes while its command runs on.
+// testExecOutlives checks that a command keeps running after its client disconnects.
 func execOutlives(s *suite) {
 	name := s.sleeper(engine.Spec{})
 	id := s.exec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "sleep"), AttachStdout: true})
@@ -257,7 +257,7 @@ func execOutlives(s *suite) {
 	})
 }
 
-// attachBefore is what `docker run` does: attach, then start. Nothing may be missing.
+// testAttachBefore attaches and then starts, as `docker run` does. No output may be lost.
 func attachBefore(s *suite) {
 	id := s.create(engine.Spec{}, "print one", "warn two", "exit 3")
 	c := s.attach(id, engine.AttachOptions{Stream: true})
@@ -296,7 +296,7 @@ func attachStdin(s *suite) {
 	s.same("exit code", s.wait(id), 7)
 }
 
-// attachTwice is a container whose input stays open when a client ends its own.
+// testAttachTwice checks that, without StdinOnce, a container's stdin stays open when a client closes its own.
 func attachTwice(s *suite) {
 	spec := engine.Spec{Config: &container.Config{OpenStdin: true}}
 	id := s.create(spec, "print ready", "cat")
@@ -362,7 +362,7 @@ func attachDetach(s *suite) {
 	s.refused(s.Engine.Resize(s.ctx, id, 1, 1), errdefs.IsConflict, "container "+id+" is not running")
 }
 
-// attachRemoved is a client that waits for a container that goes instead of starting.
+// testAttachRemoved checks that a waiting client is released if the container is removed instead of started.
 func attachRemoved(s *suite) {
 	id := s.create(engine.Spec{}, "exit 0")
 	c := s.attach(id, engine.AttachOptions{Stream: true})

@@ -76,7 +76,7 @@ func volumes(s *suite) {
 	}
 }
 
-// volumeOf is the name of the volume that a container has at a place.
+// mountAt returns the container's mount at dest.
 func (s *suite) volumeOf(id, dest string) container.MountPoint {
 	s.Helper()
 	for _, m := range s.inspect(id).Mounts {
@@ -114,7 +114,8 @@ func volumesOfContainers(s *suite) {
 	}
 
 	s.wait(id)
-	s.refused(s.Engine.RemoveVolume(s.ctx, "vc-named", false), errdefs.IsConflict, "volume is in use") // it may start again
+	// A stopped container still holds its volumes.
+	s.refused(s.Engine.RemoveVolume(s.ctx, "vc-named", false), errdefs.IsConflict, "volume is in use")
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
@@ -150,7 +151,7 @@ func volumesOfContainers(s *suite) {
 		s.same("after rm -v", s.volumes(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), []string{"vc-named"})
 	}
 
-	// A container that cannot be made leaves no volume.
+	// A failed create leaves no volumes behind.
 	before := len(s.volumes(nil))
 	_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{
 		Image:   s.Image,

@@ -20,15 +20,15 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// tree is the files of a container by their absolute paths. It has no links to follow, no users and no mounts.
+// fileTree holds a container's files by absolute path. It does not model symlink resolution, users or mounts.
 type tree map[string]file
 
 type file struct {
-	head tar.Header // its name is not used
+	head tar.Header // Name is unused
 	data string
 }
 
-// base is what every image has that was not made of a container.
+// baseFiles returns the files of every image that was not created by a commit.
 func base() tree {
 	t := tree{}
 	for _, dir := range []string{"/", "/bin", "/etc", "/tmp"} {
@@ -44,8 +44,8 @@ func base() tree {
 	return t
 }
 
-// tree returns a container's files, or its image's if it has written none. The caller holds the lock and does not
-// write to them.
+// containerFiles returns a container's files, which are its image's until it writes any. The caller must hold e.mu
+// and must not modify the result.
 func (e *Engine) tree(c *ledger.Container) tree {
 	if t := e.trees[c.ID]; t != nil {
 		return t
@@ -116,7 +116,7 @@ func (e *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 	return nil
 }
 
-// pack writes what is at p and below it, under the name base.
+// pack archives the tree at p under the name base.
 func (t tree) pack(w io.Writer, p, base string, top bool) error {
 	a := tar.NewWriter(w)
 	for _, at := range slices.Sorted(maps.Keys(t)) {
@@ -146,7 +146,7 @@ func (t tree) pack(w io.Writer, p, base string, top bool) error {
 	return a.Close()
 }
 
-// WriteFiles implements engine.Archives. It reads plain archives only.
+// WriteFiles implements engine.Archives for uncompressed archives.
 func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader, o engine.WriteOptions) error {
 	c, old, err := e.findFile(name, p)
 	if err != nil {

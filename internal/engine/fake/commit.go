@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// made is an image that was made of a container.
+// committedImage is an image created from a container.
 type made struct {
 	files  tree
 	config *container.Config
@@ -66,7 +66,7 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	return id, nil
 }
 
-// layersOf makes up an image's layers. The caller holds the lock.
+// imageLayers returns synthetic layer digests for an image. e.mu must be held.
 func (e *Engine) layersOf(id string) []string {
 	if m := e.made[id]; m != nil {
 		return append([]string{}, m.layers...)
@@ -74,7 +74,7 @@ func (e *Engine) layersOf(id string) []string {
 	return []string{digestOf("layer of " + id)}
 }
 
-// imageConfig is what containers of an image inherit.
+// imageConfig returns the config that containers inherit from an image.
 func (e *Engine) imageConfig(id string) *container.Config {
 	e.mu.Lock()
 	defer e.mu.Unlock()

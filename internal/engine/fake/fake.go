@@ -1,7 +1,8 @@
-// Package fake is an engine in memory. Its containers run no code: their command says what they do (see [Engine]), and
-// a test may make them crash, starts fail and pulls be slow. It is for the tests of agents and for the simulator, so it
-// is cheap (a container is a few hundred bytes and, unless it waits for a time, no goroutine and no timer) and uses time
-// only through package time, so that it runs in a synctest bubble.
+// Package fake is an in-memory engine for agent tests and the simulator. Its containers run no code: their command is
+// a script (see [Engine]), and tests can inject crashes, failures and delays.
+//
+// A container costs a few hundred bytes and, unless it sleeps for a duration, no goroutine or timer. All timing goes
+// through package time, so the engine works in a synctest bubble.
 package fake
 
 import (
@@ -25,29 +26,29 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// Engine implements engine.Engine. What a container does is its command, joined by spaces and cut at semicolons:
+// Engine implements engine.Engine. A container's command is joined with spaces and split at semicolons into steps:
 //
 //	print TEXT      writes a line to stdout
 //	warn TEXT       writes a line to stderr
-//	sleep           waits for a signal that ends it
-//	sleep DURATION  waits so long
-//	stubborn        ignores all signals but SIGKILL from there on
-//	exit N          ends; the end of the command is exit 0
-//	oom             ends as if the memory had run out
-//	cat             writes to stdout what comes to its input, until that is over
+//	sleep           waits until a signal terminates the container
+//	sleep DURATION  waits for the duration
+//	stubborn        ignores all later signals except SIGKILL
+//	exit N          exits with code N; running out of steps exits with 0
+//	oom             exits as if OOM-killed
+//	cat             copies stdin to stdout until EOF
 //
-// A command of which no step is known, such as that of a real image, waits like "sleep".
+// A command with no known step, such as a real image's, behaves like "sleep".
 //
-// The exported fields are set before the first call and not changed afterwards; the methods named after what they
-// spoil may be called at any time.
+// Set the exported fields before the first call and do not change them afterwards. Methods that inject faults, such
+// as [Engine.Crash], may be called at any time.
 type Engine struct {
 	// AnyImage lets every well-formed reference be pulled, without [Engine.Offer].
 	AnyImage bool
 	// PullTime and StartTime are how long a pull and a start take.
 	PullTime, StartTime time.Duration
-	// Door, if set, says whom the registry of an image lets in; auth is nil for nobody.
+	// Door, if set, authorizes access to an image's registry. auth is nil for anonymous requests.
 	Door func(image reference.Named, auth *registry.AuthConfig) error
-	// Sandboxes, if set, gives containers their network as in the real engine.
+	// Sandboxes, if set, provides container networking as in the real engine.
 	Sandboxes engine.Sandboxes
 
 	ledger  *ledger.Ledger
@@ -56,21 +57,21 @@ type Engine struct {
 	volumes *volume.Store
 
 	mu         sync.Mutex
-	runs       map[string]*run // by container ID, of containers that ran
+	runs       map[string]*run // by container ID, once started or attached to
 	files      map[string][]engine.File
 	local      map[string]string // canonical name -> image ID
-	remote     map[string]string // likewise, what can be pulled
+	remote     map[string]string // the same for images that can be pulled
 	pictures   map[string]*picture
 	failPulls  error
 	failStarts error
 	nextPid    int
-	trees      map[string]tree  // by container ID, of those that wrote
-	made       map[string]*made // by image ID, of images that were made of containers
+	trees      map[string]tree  // by container ID, once it has written files
+	made       map[string]*made // by image ID
 }
 
 var _ engine.Engine = (*Engine)(nil)
 
-// New returns an engine that holds no image.
+// New returns an engine with no images.
 func New() *Engine {
 	l := ledger.New()
 	return &Engine{
@@ -87,7 +88,7 @@ func New() *Engine {
 	}
 }
 
-// Close ends all containers without a word, as a machine that loses power does. No timer is left.
+// Close halts all containers without emitting events, like a power loss. It stops all timers.
 func (e *Engine) Close() {
 	e.watches.StopAll()
 	e.mu.Lock()
@@ -100,13 +101,13 @@ func (e *Engine) Close() {
 	}
 }
 
-// FailPulls makes every pull fail with err from now on; nil lets them succeed.
+// failPulls makes all later pulls fail with err. A nil err lets them succeed again.
 func (e *Engine) FailPulls(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.failPulls = err }
 
-// FailStarts makes every start fail with err from now on; nil lets them succeed.
+// failStarts makes all later starts fail with err. A nil err lets them succeed again.
 func (e *Engine) FailStarts(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.failStarts = err }
 
-// Crash ends a running container with an exit code, as if its program had.
+// Crash makes a running container exit with the given code.
 func (e *Engine) Crash(name string, code int) error {
 	c, err := e.ledger.Find(name)
 	if err != nil {
@@ -249,14 +250,14 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	return id, []string{}, nil
 }
 
-// Files are what was placed in a container and is there still.
+// Files returns the injected files that a container still has.
 func (e *Engine) Files(id string) []engine.File {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.files[id]
 }
 
-// newID is like the ledger's, without the system's entropy, which costs more than all the rest.
+// newID is like ledger.NewID but avoids crypto/rand, which would dominate the cost of a fake container.
 func newID() string {
 	var b [32]byte
 	for i := 0; i < len(b); i += 8 {
@@ -268,7 +269,7 @@ func newID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// check refuses what the real engine refuses.
+// validateConfig rejects the settings that the real engine rejects.
 func check(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err
@@ -369,5 +370,5 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 	}
 }
 
-// digestOf makes up a digest for a name; the same one for the same name.
+// fakeDigest returns a deterministic digest for s.
 func digestOf(s string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(s))) }

@@ -30,7 +30,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// net gives a container every port that it asks for but the one that is taken.
+// portConflictNetwork publishes any port except enginetest.TakenPort.
 type net struct{ *netfake.Network }
 
 func (n net) Attach(ctx context.Context, id string, a engine.Attachment) (engine.Sandbox, error) {
@@ -42,7 +42,7 @@ func (n net) Attach(ctx context.Context, id string, a engine.Attachment) (engine
 	return n.Network.Attach(ctx, id, a)
 }
 
-// In a bubble an hour of waiting takes no time, and nothing is left behind.
+// In a synctest bubble, an hour's sleep takes no real time and leaks nothing.
 func TestVirtualTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New()

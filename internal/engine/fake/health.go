@@ -17,7 +17,7 @@ func (e *Engine) WaitHealth(ctx context.Context, name string, known container.He
 	return e.ledger.WaitHealth(ctx, name, known)
 }
 
-// watchHealth begins to probe c if it has a health check and runs, and ends that if not. The caller holds its lock.
+// watchHealth starts c's health check if c is running and stops it otherwise. The caller must hold c's lock.
 func (e *Engine) watchHealth(c *ledger.Container) {
 	k := health.Of(c.Config)
 	if k == nil {
@@ -41,7 +41,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 			}
 			defer unlock()
 
-			e.mu.Lock() // what ends a container does not take its lock
+			e.mu.Lock() // exitContainer takes e.mu, not the container's lock
 			defer e.mu.Unlock()
 			if c, err = e.ledger.Find(c.ID); err == nil && ctx.Err() == nil {
 				n, actions := ledger.Probed(c, h)
@@ -51,7 +51,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	})
 }
 
-// probe runs a health check: steps like those of a container, without a shell.
+// runProbe runs a health check command as a script of steps, without a shell.
 func (e *Engine) probe(ctx context.Context, c *ledger.Container, out io.Writer, running func()) (int, error) {
 	ex, err := e.execs.Add(e.ledger, c.ID, container.ExecCreateRequest{
 		Cmd:          c.Config.Healthcheck.Test[1:],

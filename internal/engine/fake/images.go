@@ -18,23 +18,24 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// AddImage makes an image local.
+// addImage adds a local image.
 func (e *Engine) AddImage(ref string) error { return e.add(e.local, ref) }
 
-// Offer lets an image be pulled.
+// Offer makes an image available for pulling.
 func (e *Engine) Offer(ref string) error { return e.add(e.remote, ref) }
 
-// picture is what is known of an image beside its names.
-type picture struct { // kept when the image goes: what has the same ID is the same
+// imageMeta holds an image's metadata. It is kept after the image is removed, since an ID always means the same
+// image.
+type picture struct {
 	config  container.Config
 	created time.Time
 	comment string
 }
 
-// imageSize is what every image takes, in bytes, and all of it is its own.
+// imageSize is the size of every image in bytes. Images share no layers.
 const imageSize = 1000
 
-// platform is that of every image.
+// imagePlatform is the platform of every image.
 var platform = ocispec.Platform{OS: "linux", Architecture: "amd64"}
 
 func (e *Engine) add(to map[string]string, ref string) error {
@@ -48,7 +49,7 @@ func (e *Engine) add(to map[string]string, ref string) error {
 	return nil
 }
 
-// idOf is an image's ID: the digest that its name pins, or one made of its name.
+// imageID returns the digest that n pins, or else one derived from its name.
 func idOf(n reference.Named) string {
 	if d, ok := n.(reference.Digested); ok {
 		return d.Digest().String()
@@ -56,7 +57,7 @@ func idOf(n reference.Named) string {
 	return digestOf(n.String())
 }
 
-// picture gives what is known of an image. The caller holds the lock.
+// metaFor returns an image's metadata, creating it if necessary. e.mu must be held.
 func (e *Engine) picture(id string) *picture {
 	p := e.pictures[id]
 	if p == nil {
@@ -66,7 +67,7 @@ func (e *Engine) picture(id string) *picture {
 	return p
 }
 
-// find returns the ID of the local image that ref means.
+// findImage returns the ID of the local image that ref refers to.
 func (e *Engine) find(ref string) (string, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -101,7 +102,7 @@ func (e *Engine) findLocked(ref string) (string, error) {
 	return "", ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", shown)
 }
 
-// findFor is findLocked for a platform.
+// findImageForPlatform is like findImageLocked but also checks the platform. e.mu must be held.
 func (e *Engine) findFor(ref string, want *ocispec.Platform) (string, error) {
 	id, err := e.findLocked(ref)
 	if err == nil && want != nil && (want.OS != platform.OS || want.Architecture != platform.Architecture) {
@@ -110,7 +111,7 @@ func (e *Engine) findFor(ref string, want *ocispec.Platform) (string, error) {
 	return id, err
 }
 
-// names are the canonical names of a local image, sorted. The caller holds the lock.
+// imageNames returns the sorted canonical names of a local image. e.mu must be held.
 func (e *Engine) names(id string) []string {
 	var names []string
 	for name, other := range e.local {
@@ -122,7 +123,7 @@ func (e *Engine) names(id string) []string {
 	return names
 }
 
-// name gives an image a name. What had that name before stays, without it. The caller holds the lock.
+// setImageName points name at image id. An image that loses its last name becomes dangling. e.mu must be held.
 func (e *Engine) name(name, id string) {
 	if old, ok := e.local[name]; ok && old != id && len(e.names(old)) == 1 {
 		e.local[ledger.Dangling+old] = old
@@ -143,7 +144,7 @@ func (e *Engine) facts(id string) ledger.ImageFacts {
 	}
 }
 
-// users are the containers of each image.
+// containersByImage groups all containers by image ID.
 func (e *Engine) users() map[string][]*ledger.Container {
 	m := map[string][]*ledger.Container{}
 	for _, c := range e.ledger.All() {
@@ -319,7 +320,7 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 	return append(out, e.deleted(id)), nil
 }
 
-// dropName takes a name away and adds the line for it. The caller holds the lock.
+// dropName removes a name and appends its "Untagged" entry to out. e.mu must be held.
 func (e *Engine) dropName(name, id string, out *[]image.DeleteResponse) {
 	if shown := ledger.FamiliarImage(name); shown != "" {
 		e.ledger.ReportImage(id, shown, "untag", nil)

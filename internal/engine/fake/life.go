@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// change replaces a container under its lock.
+// updateContainer replaces a container's record under its lock and emits action.
 func (e *Engine) change(ctx context.Context, name, action string, to func(*ledger.Container) (*ledger.Container, error)) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
@@ -29,7 +29,7 @@ func (e *Engine) change(ctx context.Context, name, action string, to func(*ledge
 	return err
 }
 
-// Pause implements engine.Life; the steps of a container go on all the same.
+// Pause implements engine.Life. The container's script keeps running.
 func (e *Engine) Pause(ctx context.Context, name string) error {
 	return e.change(ctx, name, "pause", ledger.Paused)
 }
@@ -70,7 +70,7 @@ func (e *Engine) Unlink(ctx context.Context, link string) error {
 	return e.ledger.Unlink(ctx, link, func(*ledger.Container) error { return nil })
 }
 
-// Top implements engine.Life: a container has one process.
+// Top implements engine.Life. Every container has one process.
 func (e *Engine) Top(_ context.Context, name string, _ []string) (*container.TopResponse, error) {
 	c, err := e.ledger.Find(name)
 	if err == nil {
@@ -84,7 +84,7 @@ func (e *Engine) Top(_ context.Context, name string, _ []string) (*container.Top
 		Processes: [][]string{{"root", strconv.Itoa(c.State.Pid), "1", "0", "00:00", "?", "00:00:00", strings.Join(c.Argv(), " ")}}}, nil
 }
 
-// Stats implements engine.Life: a container uses one CPU all the time, and a MiB.
+// Stats implements engine.Life. Every container uses one full CPU and 1 MiB of memory.
 func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {
@@ -111,7 +111,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 
 // Update implements engine.Life.
 func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConfig) ([]string, error) {
-	const leastMemory = 6 << 20 // Docker's
+	const leastMemory = 6 << 20 // as in Docker
 	err := e.change(ctx, name, "update", func(c *ledger.Container) (*ledger.Container, error) {
 		if u.Memory != 0 && u.Memory < leastMemory {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Minimum memory limit allowed is 6MB")
@@ -141,7 +141,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 	return r, nil
 }
 
-// Size implements engine.Life: containers write no files.
+// Size implements engine.Life. Both sizes are always 0.
 func (e *Engine) Size(_ context.Context, name string) (rw, rootFS int64, err error) {
 	_, err = e.ledger.Find(name)
 	return 0, 0, err

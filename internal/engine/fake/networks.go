@@ -70,7 +70,7 @@ func (e *Engine) Disconnect(ctx context.Context, ref, name string, force bool) e
 	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.rewire(ctx))
 }
 
-// rewire makes the same container with other networks; see ledger.Ledger.Connect.
+// applyNetworks returns the apply callback for [ledger.Ledger.Connect] and Disconnect.
 func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledger.Container, error) {
 	return func(c, n *ledger.Container) (*ledger.Container, error) {
 		if !c.Running() || !e.usesSandbox(c) {

@@ -23,7 +23,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// offered returns the ID of what a pull of n with the credentials would bring.
+// resolveRemote returns the ID of the image that pulling n with these credentials would fetch.
 func (e *Engine) offered(n reference.Named, auth *registry.AuthConfig) (string, error) {
 	if e.Door != nil {
 		if err := e.Door(n, auth); err != nil {
@@ -149,7 +149,7 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 
 func layerOf(id string) string { return digestOf("layer of " + id)[7:19] }
 
-// Push implements engine.Registries: what is pushed can be pulled.
+// Push implements engine.Registries. A pushed image can be pulled.
 func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, report func(jsonstream.Message)) error {
 	n, err := ledger.ParseImageName(ref)
 	if err != nil {
@@ -225,7 +225,7 @@ func (e *Engine) Distribution(_ context.Context, ref string, auth *registry.Auth
 	}, nil
 }
 
-// Login implements engine.Registries: every password but "wrong" is right.
+// Login implements engine.Registries. It accepts every password except "wrong".
 func (e *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, error) {
 	if auth.Password == "wrong" {
 		return "", ledger.Errorf(errdefs.ErrUnauthenticated, "login attempt to https://%s/v2/ failed with status: 401 Unauthorized", auth.ServerAddress)
@@ -233,8 +233,8 @@ func (e *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, er
 	return "", nil
 }
 
-// Load implements engine.ImageArchives: the stream holds canonical names of images, one a line, each with its ID unless
-// that is the one made of its name.
+// Load implements engine.ImageArchives. The archive has one "NAME [ID]" line per image. A missing ID is derived from
+// the name.
 func (e *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
@@ -288,7 +288,7 @@ func (e *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w 
 	return nil
 }
 
-// Import implements engine.ImageArchives. An empty stream is no archive.
+// Import implements engine.ImageArchives. It only hashes the stream.
 func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) (string, error) {
 	config, err := dockerfile.Apply(&container.Config{}, o.Changes)
 	if err != nil {
@@ -328,7 +328,7 @@ func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 	return id, nil
 }
 
-// DiskUsage implements engine.Disk. Containers take nothing.
+// DiskUsage implements engine.Disk. Containers use no space.
 func (e *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*system.DiskUsage, error) {
 	u := &system.DiskUsage{}
 	if o.Containers {

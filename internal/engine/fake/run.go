@@ -17,16 +17,16 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// run is what a container does.
+// process holds the state of a container's script.
 type run struct {
 	log      []engine.LogLine
-	grown    chan struct{} // closed when log has grown, and at the end
-	steps    []string      // still to do
+	grown    chan struct{} // closed and replaced when log grows or the container exits
+	steps    []string      // remaining steps
 	stubborn bool
-	timer    *time.Timer // of a step that waits for a time
-	begin    int         // counts starts and ends, so that a timer of an earlier one does nothing
-	input    []byte      // not read yet
-	noInput  bool        // no more will come
+	timer    *time.Timer // for a timed sleep or a restart backoff
+	begin    int         // incremented on each start and exit, to disarm stale timers
+	input    []byte      // unread stdin
+	noInput  bool
 }
 
 // Start implements engine.Containers.
@@ -47,7 +47,7 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 	return e.start(ctx, c, false)
 }
 
-// start starts c, whose lock the caller holds. byPolicy is for a restart that no user asked for.
+// startContainer starts c, whose lock the caller must hold. byPolicy is true for an automatic restart.
 func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) error {
 	if err := pause(ctx, e.StartTime); err != nil {
 		return err
@@ -88,7 +88,7 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 	}
 	if err != nil {
 		if e.usesSandbox(c) {
-			_ = e.Sandboxes.Detach(ctx, c.ID) // the start's error is the one to tell
+			_ = e.Sandboxes.Detach(ctx, c.ID) // the start error takes precedence
 			e.ledger.ReportEndpoints(c.ID, n.State.Sandbox, engine.Sandbox{})
 		}
 
@@ -133,7 +133,7 @@ func (e *Engine) usesSandbox(c *ledger.Container) bool {
 	return e.Sandboxes != nil && c.UsesSandbox()
 }
 
-// pause waits for d, or for ctx.
+// sleepContext waits until d has passed or ctx is done.
 func pause(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
@@ -166,7 +166,7 @@ func steps(argv []string) []string {
 	return list
 }
 
-// advance does a container's steps up to the next one that waits.
+// runSteps executes a container's steps until one blocks.
 func (e *Engine) advance(id string, r *run, begin int) {
 	e.mu.Lock()
 	for r.begin == begin {
@@ -220,7 +220,7 @@ func (e *Engine) advance(id string, r *run, begin int) {
 	e.mu.Unlock()
 }
 
-// end ends a container's run. Of several who want to, the first decides.
+// exitContainer records a container's exit. Of concurrent calls, the first wins.
 func (e *Engine) end(id string, code int, oom bool) {
 	e.mu.Lock()
 	r := e.runs[id]
@@ -246,7 +246,7 @@ func (e *Engine) end(id string, code int, oom bool) {
 	}
 	e.mu.Unlock()
 
-	_ = e.volumes.Unmount(id, c.Mounts) // in memory it cannot fail
+	_ = e.volumes.Unmount(id, c.Mounts) // an in-memory store cannot fail
 	if c.State.Sandbox.NetNS != "" {
 		_ = e.Sandboxes.Detach(context.Background(), id)
 		e.ledger.ReportEndpoints(id, c.State.Sandbox, engine.Sandbox{})
@@ -257,7 +257,7 @@ func (e *Engine) end(id string, code int, oom bool) {
 	}
 }
 
-// again restarts a container as its policy wants, unless a user was quicker.
+// restartByPolicy performs a scheduled restart, unless a user has intervened.
 func (e *Engine) again(planned *ledger.Container) {
 	c, unlock, err := e.ledger.Lock(context.Background(), planned.ID)
 	if err != nil {
@@ -265,12 +265,13 @@ func (e *Engine) again(planned *ledger.Container) {
 	}
 	defer unlock()
 	if c.Again(planned) {
-		_ = e.start(context.Background(), c, true) // its error is in the container's state
+		_ = e.start(context.Background(), c, true) // the error is stored in the container's state
 	}
 }
 
 func (e *Engine) drop(c *ledger.Container, volumes bool) {
-	_ = e.volumes.Release(context.Background(), c.ID, c.Mounts, volumes, volume.Named(c.HostConfig)...) // in memory it cannot fail
+	// An in-memory store cannot fail.
+	_ = e.volumes.Release(context.Background(), c.ID, c.Mounts, volumes, volume.Named(c.HostConfig)...)
 	e.ledger.Drop(c.ID)
 	e.execs.Drop(c.ID)
 	e.mu.Lock()
@@ -283,13 +284,13 @@ func (e *Engine) drop(c *ledger.Container, volumes bool) {
 		}
 
 		delete(e.runs, c.ID)
-		r.begin += 2 // whoever waits for a start or an end has it
+		r.begin += 2 // release clients that wait for a start and an exit
 		close(r.grown)
 		r.grown = make(chan struct{})
 	}
 }
 
-// ending is what the ledger needs to end containers; there is nothing to keep.
+// stopHooks returns the ledger's hooks for stopping containers. There is nothing to persist.
 func (e *Engine) ending() ledger.Ending {
 	return ledger.Ending{Signal: func(_ context.Context, c *ledger.Container, s unix.Signal) error {
 		e.signal(c, int(s))
@@ -307,7 +308,7 @@ func (e *Engine) Restart(ctx context.Context, name string, o engine.StopOptions)
 	return e.ledger.Restart(ctx, e, name, o)
 }
 
-// signal ends a container as a program without a handler would, unless it is stubborn.
+// sendSignal terminates a container like a process without signal handlers, unless it has run the "stubborn" step.
 func (e *Engine) signal(c *ledger.Container, n int) {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(n)})
 	e.mu.Lock()
@@ -315,7 +316,7 @@ func (e *Engine) signal(c *ledger.Container, n int) {
 	ignored := r != nil && r.stubborn && n != 9
 	e.mu.Unlock()
 	if ledger.Ends(c, unix.Signal(n)) {
-		// As in the real one a frozen container goes on, or it could not end. The caller may hold its lock.
+		// As in the real engine, unpause the container so that it can exit. The caller may hold its lock.
 		if cur, err := e.ledger.Find(c.ID); err == nil {
 			if n, err := ledger.Unpaused(cur); err == nil {
 				e.ledger.Put(n, ledger.Action{Name: "unpause"})

@@ -44,7 +44,7 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	}
 
 	if now, err := e.ledger.Find(c.ID); err == nil && !now.Running() {
-		last++ // it starts first
+		last++ // wait for the next run to finish
 	}
 	e.mu.Unlock()
 
@@ -69,7 +69,7 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 				continue
 			}
 			if _, err := to.Write(l.Line); err != nil {
-				return nil // the client has gone
+				return nil // the client disconnected
 			}
 		}
 
@@ -95,7 +95,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 
 var errOver = errors.New("the input is over")
 
-// input feeds a container. It returns nil after the detach keys and errOver if the container was told of the end.
+// feedInput copies a client's input to a container. It returns nil after the detach keys, and errStdinClosed if it
+// closed the container's stdin.
 func (e *Engine) input(c *ledger.Container, r *run, from io.Reader, keys []byte) error {
 	if c.Config.Tty {
 		from = escape.NewReader(from, keys)
@@ -161,8 +162,8 @@ func (e *Engine) ResizeExec(_ context.Context, id string, _, _ uint) error {
 	return err
 }
 
-// StartExec implements engine.Execs. The command is of the same kind as a container's; one that begins with "missing"
-// is not found.
+// StartExec implements engine.Execs. The command is a script like a container's. One that starts with "missing" fails
+// as not found.
 func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) error {
 	ex, err := e.execs.Begin(e.ledger, id)
 	if err != nil {
@@ -203,11 +204,11 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	}
 }
 
-// runExec does a command's steps. At the end of ctx it is killed.
+// runExec executes an exec's steps. The command is killed when ctx is done.
 func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams) (code int, err error) {
 	say := func(w io.Writer, line []byte) {
 		if w != nil {
-			_, _ = w.Write(line) // a client that has gone does not stop a command
+			_, _ = w.Write(line) // a disconnected client does not stop the command
 		}
 	}
 	for _, step := range steps(ex.Request.Cmd) {
@@ -246,7 +247,7 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 
 			cancel()
 			if werr == nil || ctx.Err() != nil {
-				return 137, err // with its container
+				return 137, err // killed, or its container exited
 			}
 		}
 	}
