@@ -79,7 +79,8 @@ func (s *suite) put(id, path string, entries ...string) {
 func (s *suite) get(id, path string) []string {
 	s.Helper()
 	var b bytes.Buffer
-	if err := s.Engine.ReadFiles(s.ctx, id, path, func(container.PathStat) (io.Writer, error) { return &b, nil }); err != nil {
+	open := func(container.PathStat) (io.Writer, error) { return &b, nil }
+	if err := s.Engine.ReadFiles(s.ctx, id, path, open); err != nil {
 		s.Fatalf("read files: %v", err)
 	}
 	return s.entries(&b)
@@ -105,6 +106,7 @@ func archives(s *suite) {
 	id := s.create(engine.Spec{}, "print ready", "sleep")
 	s.same("changes of a new container", s.changes(id), []string{})
 	s.put(id, "/tmp", "one=1", "sub/", "sub/two=22")
+
 	look := func(when string) {
 		s.Helper()
 		s.same("the folder, "+when, s.get(id, "/tmp/sub"), []string{"sub/", "sub/two=22"})
@@ -132,6 +134,7 @@ func archives(s *suite) {
 			}
 		}
 	}
+
 	look("before the start")
 	s.start(id)
 	s.ready(id, 1)
@@ -183,8 +186,10 @@ func archivesBadInput(s *suite) {
 	s.refused(write("/", engine.WriteOptions{KeepKinds: true}, "etc=1"), errdefs.IsInvalidArgument, `cannot overwrite directory "etc" with non-directory "/"`)
 	s.refused(write("/etc", engine.WriteOptions{KeepKinds: true}, "mark/"), errdefs.IsInvalidArgument, `cannot overwrite non-directory "mark" with directory "/etc"`)
 	s.same("changes by what was refused", s.changes(id), []string{})
-	if err := s.Engine.WriteFiles(s.ctx, id, "/tmp", strings.NewReader("no archive, but long enough to be taken for a header of one"+strings.Repeat(".", 512)), engine.WriteOptions{}); err == nil {
-		s.Error("what is no archive was taken for one")
+
+	garbage := "no archive, but long enough to be taken for a header of one" + strings.Repeat(".", 512)
+	if err := s.Engine.WriteFiles(s.ctx, id, "/tmp", strings.NewReader(garbage), engine.WriteOptions{}); err == nil {
+		s.Error("an invalid archive was accepted")
 	}
 
 	ro := s.create(engine.Spec{HostConfig: &container.HostConfig{ReadonlyRootfs: true}}, "print ready", "sleep")

@@ -17,6 +17,7 @@ func pause(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	ch := s.Engine.Events(ctx)
+
 	id := s.create(engine.Spec{Name: "frozen"}, "print ready", "sleep")
 	s.refused(s.Engine.Pause(s.ctx, "frozen"), errdefs.IsConflict, "container "+id+" is not running")
 	s.start(id)
@@ -37,6 +38,7 @@ func pause(s *suite) {
 	}
 
 	s.same("state", string(s.inspect(id).State.Status), "running")
+
 	// A paused container can be stopped: the signal unpauses it.
 	for _, end := range []func() error{
 		func() error { return s.Engine.Stop(s.ctx, id, engine.StopOptions{}) },
@@ -71,6 +73,7 @@ func rename(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	ch := s.Engine.Events(ctx)
+
 	id := s.create(engine.Spec{Name: "r-old"}, "sleep")
 	other := s.create(engine.Spec{Name: "r-other"}, "sleep")
 	for to, want := range map[string]struct {
@@ -80,7 +83,8 @@ func rename(s *suite) {
 		"":      {errdefs.IsInvalidArgument, "Neither old nor new names may be empty"},
 		"r-old": {errdefs.IsInvalidArgument, "Renaming a container with the same name as its current name"},
 		"a/b":   {errdefs.IsInvalidArgument, "Invalid container name (a/b), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"},
-		"r-other": {errdefs.IsConflict, fmt.Sprintf("Error when allocating new name: Conflict. The container name %q is already in use by container %q. "+
+		"r-other": {errdefs.IsConflict, fmt.Sprintf("Error when allocating new name: "+
+			"Conflict. The container name %q is already in use by container %q. "+
 			"You have to remove (or rename) that container to be able to reuse that name.", "/r-other", other)},
 	} {
 		s.refused(s.Engine.Rename(s.ctx, "r-old", to), want.class, want.words)
@@ -143,13 +147,15 @@ func stats(s *suite) {
 
 		return r
 	}
+
 	r := sample()
 	s.same("before the start", []any{r.ID, r.Name, r.Read.IsZero(), r.MemoryStats.Usage}, []any{id, "/measured", true, uint64(0)})
 	s.start(id)
 	s.ready(id, 1)
 	one := sample()
 	s.same("limit", one.MemoryStats.Limit, uint64(64<<20))
-	if one.Read.IsZero() || one.MemoryStats.Usage == 0 || one.PidsStats.Current == 0 || one.CPUStats.CPUUsage.TotalUsage == 0 || one.CPUStats.SystemUsage == 0 || one.CPUStats.OnlineCPUs == 0 {
+	if one.Read.IsZero() || one.MemoryStats.Usage == 0 || one.PidsStats.Current == 0 ||
+		one.CPUStats.CPUUsage.TotalUsage == 0 || one.CPUStats.SystemUsage == 0 || one.CPUStats.OnlineCPUs == 0 {
 		s.Errorf("sample %+v", one)
 	}
 
@@ -171,6 +177,7 @@ func update(s *suite) {
 		_, err := s.Engine.Update(s.ctx, id, u)
 		return err
 	}
+
 	if err := change(container.UpdateConfig{Resources: container.Resources{
 		Memory:    96 << 20,
 		NanoCPUs:  5e8,
@@ -200,6 +207,7 @@ func update(s *suite) {
 	}
 
 	s.restarts(id, 1) // the new policy applies
+
 	once := s.create(engine.Spec{HostConfig: &container.HostConfig{AutoRemove: true}}, "sleep")
 	_, err = s.Engine.Update(s.ctx, once, container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "always"}})
 	s.refused(err, errdefs.IsConflict, "Restart policy cannot be updated because AutoRemove is enabled for the container")
@@ -209,10 +217,13 @@ func prune(s *suite) {
 	labels := func(v string) engine.Spec {
 		return engine.Spec{Config: &container.Config{Labels: map[string]string{"prune": v}}}
 	}
-	keep, gone, running := s.create(labels("keep"), "sleep"), s.create(labels("yes"), "exit 0"), s.create(labels("yes"), "sleep")
+	keep := s.create(labels("keep"), "sleep")
+	gone := s.create(labels("yes"), "exit 0")
+	running := s.create(labels("yes"), "sleep")
 	s.start(gone)
 	s.wait(gone)
 	s.start(running)
+
 	mine := func(more map[string][]string) container.PruneReport {
 		s.Helper()
 		more["label"] = append(more["label"], "prune")
@@ -223,10 +234,13 @@ func prune(s *suite) {
 
 		return r
 	}
+
 	s.same("until an hour ago", mine(map[string][]string{"until": {"1h"}}).ContainersDeleted, []string{})
 	s.same("all but", mine(map[string][]string{"label!": {"prune=keep"}}).ContainersDeleted, []string{gone})
-	s.same("the rest", mine(map[string][]string{"until": {fmt.Sprint(time.Now().Add(time.Hour).Unix())}}).ContainersDeleted, []string{keep})
+	inAnHour := fmt.Sprint(time.Now().Add(time.Hour).Unix())
+	s.same("the rest", mine(map[string][]string{"until": {inAnHour}}).ContainersDeleted, []string{keep})
 	s.same("what runs", string(s.inspect(running).State.Status), "running")
+
 	_, err := s.Engine.Prune(s.ctx, map[string][]string{"colour": {"red"}})
 	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
 	_, err = s.Engine.Prune(s.ctx, map[string][]string{"until": {"soon"}})

@@ -34,7 +34,8 @@ func commit(s *suite) {
 	}
 
 	same := s.commit(id, engine.CommitOptions{})
-	if i, err := s.Engine.InspectImage(s.ctx, same, nil); err != nil || !slices.Equal(i.RootFS.Layers, parent.RootFS.Layers) || len(i.RepoTags) != 0 {
+	i, err := s.Engine.InspectImage(s.ctx, same, nil)
+	if err != nil || !slices.Equal(i.RootFS.Layers, parent.RootFS.Layers) || len(i.RepoTags) != 0 {
 		s.Errorf("an image of an unchanged container: %+v, %v", i, err)
 	}
 
@@ -46,7 +47,7 @@ func commit(s *suite) {
 		Comment: "a note",
 		Changes: []string{"ENV C=d", "LABEL of=commit", "WORKDIR /tmp"},
 	})
-	i, err := s.Engine.InspectImage(s.ctx, "made/here:1", nil)
+	i, err = s.Engine.InspectImage(s.ctx, "made/here:1", nil)
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -57,7 +58,8 @@ func commit(s *suite) {
 		s.Errorf("environment %q", i.Config.Env)
 	}
 
-	if n := len(parent.RootFS.Layers); len(i.RootFS.Layers) != n+1 || !slices.Equal(i.RootFS.Layers[:n], parent.RootFS.Layers) {
+	n := len(parent.RootFS.Layers)
+	if len(i.RootFS.Layers) != n+1 || !slices.Equal(i.RootFS.Layers[:n], parent.RootFS.Layers) {
 		s.Errorf("layers %q on %q", i.RootFS.Layers, parent.RootFS.Layers)
 	}
 

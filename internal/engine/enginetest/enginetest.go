@@ -41,7 +41,7 @@ const timeout = time.Minute
 
 // Run runs the suite. It calls open once per test; open may return the same engine every time.
 func Run(t *testing.T, open func(t *testing.T) Fixture) {
-	for _, test := range []struct {
+	tests := []struct {
 		name string
 		do   func(*suite)
 	}{
@@ -125,7 +125,9 @@ func Run(t *testing.T, open func(t *testing.T) Fixture) {
 		{"ImageEvents", imageEvents},
 		{"DiskUsage", diskUsage},
 		{"Usage", usage},
-	} {
+	}
+
+	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
@@ -237,7 +239,8 @@ func (s *suite) lines(id string, o engine.LogOptions) []string {
 	s.Helper()
 	var got []string
 	err := s.Engine.Logs(s.ctx, id, o, func(l engine.LogLine) error {
-		got = append(got, map[string]string{"stdout": "out: ", "stderr": "err: "}[l.Stream]+strings.TrimSuffix(string(l.Line), "\n"))
+		prefix := map[string]string{"stdout": "out: ", "stderr": "err: "}[l.Stream]
+		got = append(got, prefix+strings.TrimSuffix(string(l.Line), "\n"))
 		return nil
 	})
 	if err != nil {

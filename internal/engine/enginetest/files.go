@@ -32,11 +32,8 @@ func files(s *suite) {
 	}
 
 	id := s.create(engine.Spec{Files: []engine.File{
+		{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("canary-31f0")},
 		{
-			Target: "/run/secrets/pass",
-			Mode:   0o400,
-			Data:   []byte("canary-31f0"),
-		}, {
 			Target: "/etc/deep/in/conf",
 			UID:    7,
 			GID:    8,
@@ -56,7 +53,8 @@ func files(s *suite) {
 		s.Errorf("inspect shows a file: %s, %v", b, err)
 	}
 
-	if err := s.Engine.Start(s.ctx, id); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "were in memory only and are gone") {
+	err = s.Engine.Start(s.ctx, id)
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "were in memory only and are gone") {
 		s.Errorf("a second start: %v", err)
 	}
 }

@@ -51,7 +51,9 @@ func healthy(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	events := s.Engine.Events(ctx)
-	id := s.create(engine.Spec{Config: &container.Config{Healthcheck: quick(append([]string{"CMD"}, s.Command("print fine", "exit 0")...)...)}}, "sleep")
+
+	check := quick(append([]string{"CMD"}, s.Command("print fine", "exit 0")...)...)
+	id := s.create(engine.Spec{Config: &container.Config{Healthcheck: check}}, "sleep")
 	if h := s.inspect(id).State.Health; h != nil {
 		s.Errorf("before the start: %+v", h)
 	}
@@ -74,6 +76,7 @@ func healthy(s *suite) {
 
 	s.same("filter healthy", len(s.list(false, map[string][]string{"id": {id}, "health": {"healthy"}})), 1)
 	s.same("filter none", len(s.list(false, map[string][]string{"id": {id}, "health": {"none", "unhealthy", "starting"}})), 0)
+
 	var got []string
 	exec := ""
 	for e := range events {
@@ -99,6 +102,7 @@ func healthy(s *suite) {
 	}
 
 	s.same("events", got, []string{"create", "start", "exec_create", "exec_start", "exec_die", "health_status: healthy"})
+
 	s.until("five results, not more", func() bool { return len(s.inspect(id).State.Health.Log) == 5 })
 	last := func() time.Time { log := s.inspect(id).State.Health.Log; return log[len(log)-1].Start }
 	for range 2 {
@@ -186,21 +190,22 @@ func healthBadInput(s *suite) {
 		edit func(*container.HealthConfig)
 		want string
 	}{
-		{func(h *container.HealthConfig) { h.Interval = -time.Second }, "Interval in Healthcheck cannot be less than 1ms"},
-		{func(h *container.HealthConfig) { h.Timeout = time.Microsecond }, "Timeout in Healthcheck cannot be less than 1ms"},
+		{func(h *container.HealthConfig) { h.Interval = -time.Second },
+			"Interval in Healthcheck cannot be less than 1ms"},
+		{func(h *container.HealthConfig) { h.Timeout = time.Microsecond },
+			"Timeout in Healthcheck cannot be less than 1ms"},
 		{func(h *container.HealthConfig) { h.StartPeriod = 1 }, "StartPeriod in Healthcheck cannot be less than 1ms"},
-		{func(h *container.HealthConfig) { h.StartInterval = 1 }, "StartInterval in Healthcheck cannot be less than 1ms"},
+		{func(h *container.HealthConfig) { h.StartInterval = 1 },
+			"StartInterval in Healthcheck cannot be less than 1ms"},
 		{func(h *container.HealthConfig) { h.Retries = -1 }, "Retries in Healthcheck cannot be negative"},
 		{func(h *container.HealthConfig) { h.Test = []string{"CMD"} }, "Test in Healthcheck has no command after CMD"},
 	} {
 		h := quick("CMD", "x")
 		tc.edit(h)
-		_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{
-			Image:       s.Image,
-			Cmd:         s.Command("sleep"),
-			Healthcheck: h,
-		},
-			HostConfig: &container.HostConfig{NetworkMode: "none"}})
+		_, _, err := s.Engine.Create(s.ctx, engine.Spec{
+			Config:     &container.Config{Image: s.Image, Cmd: s.Command("sleep"), Healthcheck: h},
+			HostConfig: &container.HostConfig{NetworkMode: "none"},
+		})
 		s.refused(err, errdefs.IsInvalidArgument, tc.want)
 	}
 

@@ -24,7 +24,10 @@ func pull(s *suite) {
 		s.Fatal(err)
 	}
 
-	for _, want := range []string{"Pulling from ", "Pulling fs layer", "Downloading", "Download complete", "Pull complete", "Digest: sha256:", "Status: Downloaded newer image for " + s.Remote} {
+	for _, want := range []string{
+		"Pulling from ", "Pulling fs layer", "Downloading", "Download complete", "Pull complete",
+		"Digest: sha256:", "Status: Downloaded newer image for " + s.Remote,
+	} {
 		if !slices.ContainsFunc(said, func(m string) bool { return strings.HasPrefix(m, want) }) {
 			s.Errorf("the pull did not say %q: %q", want, said)
 		}
@@ -92,16 +95,20 @@ func imageInUse(s *suite) {
 	s.start(id)
 	i := s.image(s.Image)
 	_, err := s.Engine.RemoveImage(s.ctx, i.ID, true)
-	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+" (cannot be forced) - image is being used by running container "+id[:12])
+	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+
+		" (cannot be forced) - image is being used by running container "+id[:12])
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
 
 	s.wait(id)
 	_, err = s.Engine.RemoveImage(s.ctx, i.ID[7:19], false)
-	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+" (must be forced) - image is being used by stopped container "+id[:12])
+	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+
+		" (must be forced) - image is being used by stopped container "+id[:12])
 	_, err = s.Engine.RemoveImage(s.ctx, s.Image, false)
-	s.refused(err, errdefs.IsConflict, fmt.Sprintf("conflict: unable to delete %s (must be forced) - container %s is using its referenced image %s", s.Image, id[:12], i.ID[7:19]))
+	s.refused(err, errdefs.IsConflict, fmt.Sprintf(
+		"conflict: unable to delete %s (must be forced) - container %s is using its referenced image %s",
+		s.Image, id[:12], i.ID[7:19]))
 	s.same("names after refusals", s.image(s.Image).RepoTags, []string{s.Image})
 
 	// Force removes the name but keeps the image for its container.

@@ -145,12 +145,17 @@ func imageFilters(s *suite) {
 		s.same("images", s.tags(test.filters), test.want)
 	}
 
-	list, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{"dangling": {"1"}, "label": {"colour"}}})
+	dangling := map[string][]string{"dangling": {"1"}, "label": {"colour"}}
+	list, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: dangling})
 	if err != nil || len(list) != 1 || list[0].Labels["colour"] != "none" {
 		s.Errorf("images without a name: %+v, %v", list, err)
 	}
 
-	for filter, words := range map[string]string{"dangling=maybe": "invalid filter 'dangling=", "until=yesterdayish": "invalid filter 'until=", "reference=[": "invalid filter 'reference="} {
+	for filter, words := range map[string]string{
+		"dangling=maybe":     "invalid filter 'dangling=",
+		"until=yesterdayish": "invalid filter 'until=",
+		"reference=[":        "invalid filter 'reference=",
+	} {
 		key, value, _ := strings.Cut(filter, "=")
 		_, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{key: {value}}})
 		s.refused(err, errdefs.IsInvalidArgument, words)
@@ -176,14 +181,15 @@ func imageHistory(s *suite) {
 func imagePlatforms(s *suite) {
 	here := s.image(s.Image)
 	own := &ocispec.Platform{OS: here.Os, Architecture: here.Architecture}
-	if i, err := s.Engine.InspectImage(s.ctx, s.Image, own); err != nil || i.ID != here.ID || len(i.Manifests) != 1 || !i.Manifests[0].Available {
+	i, err := s.Engine.InspectImage(s.ctx, s.Image, own)
+	if err != nil || i.ID != here.ID || len(i.Manifests) != 1 || !i.Manifests[0].Available {
 		s.Errorf("inspect for this host: %+v, %v", i, err)
 	}
 
 	const words = "image with reference %s was found but does not provide the specified platform (linux/s390x)"
 	other := &ocispec.Platform{OS: "linux", Architecture: "s390x"}
 	want := strings.ReplaceAll(words, "%s", s.Image)
-	_, err := s.Engine.InspectImage(s.ctx, s.Image, other)
+	_, err = s.Engine.InspectImage(s.ctx, s.Image, other)
 	s.refused(err, errdefs.IsNotFound, want)
 	_, err = s.Engine.ImageHistory(s.ctx, s.Image, other)
 	s.refused(err, errdefs.IsNotFound, want)
@@ -205,10 +211,7 @@ func pruneImages(s *suite) {
 	}
 
 	id, _, err := s.Engine.Create(s.ctx, engine.Spec{
-		Config: &container.Config{
-			Image: "prune/used:1",
-			Cmd:   []string{"x"},
-		},
+		Config:     &container.Config{Image: "prune/used:1", Cmd: []string{"x"}},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 	})
 	if err != nil {
@@ -227,7 +230,8 @@ func pruneImages(s *suite) {
 			s.Fatal(err)
 		}
 
-		if (r.SpaceReclaimed > 0) != slices.ContainsFunc(removalLines(r.ImagesDeleted), func(l string) bool { return strings.HasPrefix(l, "Deleted: ") }) {
+		isDeletion := func(l string) bool { return strings.HasPrefix(l, "Deleted: ") }
+		if (r.SpaceReclaimed > 0) != slices.ContainsFunc(removalLines(r.ImagesDeleted), isDeletion) {
 			s.Errorf("%d bytes reclaimed, removed %v", r.SpaceReclaimed, r.ImagesDeleted)
 		}
 
@@ -248,7 +252,11 @@ func pruneImages(s *suite) {
 	s.same("all", prune(mine("dangling=false")), []string{"Untagged: prune/idle:1", "Deleted: " + idle, "Untagged: prune/used:2"})
 	s.same("what a container uses", s.image(used).RepoTags, []string{"prune/used:1"})
 	s.same("what has another label", s.tags(map[string][]string{"reference": {"prune/kept"}}), []string{"prune/kept:1"})
-	for filter, words := range map[string]string{"dangling=maybe": "invalid filter 'dangling=", "until=x": "invalid filter 'until=", "reference=a": "invalid filter 'reference'"} {
+	for filter, words := range map[string]string{
+		"dangling=maybe": "invalid filter 'dangling=",
+		"until=x":        "invalid filter 'until=",
+		"reference=a":    "invalid filter 'reference'",
+	} {
 		key, value, _ := strings.Cut(filter, "=")
 		_, err := s.Engine.PruneImages(s.ctx, map[string][]string{key: {value}})
 		s.refused(err, errdefs.IsInvalidArgument, words)
@@ -309,6 +317,7 @@ func push(s *suite) {
 			s.Errorf("the push did not say %q: %q", want, said)
 		}
 	}
+
 	if err := s.Engine.Push(s.ctx, repo+":1", engine.PushOptions{}, say); err != nil {
 		s.Fatal(err)
 	}
@@ -415,11 +424,13 @@ func diskUsage(s *suite) {
 	}
 
 	c, i, vol := u.ContainerUsage, u.ImageUsage, u.VolumeUsage
-	if c == nil || c.ActiveCount == 0 || int(c.TotalCount) != len(c.Items) || !slices.ContainsFunc(c.Items, func(x container.Summary) bool { return x.ID == id }) {
+	if c == nil || c.ActiveCount == 0 || int(c.TotalCount) != len(c.Items) ||
+		!slices.ContainsFunc(c.Items, func(x container.Summary) bool { return x.ID == id }) {
 		s.Errorf("containers: %+v", c)
 	}
 
-	if vol == nil || int(vol.TotalCount) != len(vol.Items) || !slices.ContainsFunc(vol.Items, func(x volume.Volume) bool { return x.Name == v.Name && x.UsageData != nil && x.UsageData.RefCount == 0 }) {
+	isOurs := func(x volume.Volume) bool { return x.Name == v.Name && x.UsageData != nil && x.UsageData.RefCount == 0 }
+	if vol == nil || int(vol.TotalCount) != len(vol.Items) || !slices.ContainsFunc(vol.Items, isOurs) {
 		s.Errorf("volumes: %+v", vol)
 	}
 

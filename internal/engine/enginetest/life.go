@@ -161,8 +161,9 @@ func nameConflict(s *suite) {
 			HostConfig: &container.HostConfig{NetworkMode: "none"}}
 	}
 	_, _, err := s.Engine.Create(s.ctx, spec("taken"))
-	s.refused(err, errdefs.IsConflict, fmt.Sprintf("Conflict. The container name %q is already in use by container %q. "+
-		"You have to remove (or rename) that container to be able to reuse that name.", "/taken", id))
+	s.refused(err, errdefs.IsConflict, fmt.Sprintf(
+		"Conflict. The container name %q is already in use by container %q. "+
+			"You have to remove (or rename) that container to be able to reuse that name.", "/taken", id))
 	_, _, err = s.Engine.Create(s.ctx, spec("no/good"))
 	s.refused(err, errdefs.IsInvalidArgument, "Invalid container name (no/good), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
@@ -177,30 +178,44 @@ func badInput(s *suite) {
 		return engine.Spec{Name: "bad", Config: &container.Config{Image: s.Image, Cmd: s.Command("sleep")},
 			HostConfig: &container.HostConfig{NetworkMode: "none"}}
 	}
+
 	for _, test := range []struct {
 		name  string
 		spoil func(*engine.Spec)
 		class func(error) bool
 		words string
 	}{
-		{"no configuration", func(c *engine.Spec) { c.Config = nil }, errdefs.IsInvalidArgument, "config cannot be empty"},
-		{"unknown image", func(c *engine.Spec) { c.Config.Image = "missing:7" }, errdefs.IsNotFound, "No such image: missing:7"},
-		{"image without a tag", func(c *engine.Spec) { c.Config.Image = "missing" }, errdefs.IsNotFound, "No such image: missing:latest"},
-		{"no reference", func(c *engine.Spec) { c.Config.Image = "A b" }, errdefs.IsInvalidArgument, "invalid reference format"},
-		{"restart policy and removal", func(c *engine.Spec) { c.HostConfig.RestartPolicy.Name, c.HostConfig.AutoRemove = "always", true }, errdefs.IsInvalidArgument, "can't create 'AutoRemove' container with restart policy"},
-		{"unknown restart policy", func(c *engine.Spec) { c.HostConfig.RestartPolicy.Name = "often" }, errdefs.IsInvalidArgument, "unknown policy 'often'"},
+		{"no configuration", func(c *engine.Spec) { c.Config = nil },
+			errdefs.IsInvalidArgument, "config cannot be empty"},
+		{"unknown image", func(c *engine.Spec) { c.Config.Image = "missing:7" },
+			errdefs.IsNotFound, "No such image: missing:7"},
+		{"image without a tag", func(c *engine.Spec) { c.Config.Image = "missing" },
+			errdefs.IsNotFound, "No such image: missing:latest"},
+		{"no reference", func(c *engine.Spec) { c.Config.Image = "A b" },
+			errdefs.IsInvalidArgument, "invalid reference format"},
+		{"restart policy and removal", func(c *engine.Spec) {
+			c.HostConfig.RestartPolicy.Name, c.HostConfig.AutoRemove = "always", true
+		}, errdefs.IsInvalidArgument, "can't create 'AutoRemove' container with restart policy"},
+		{"unknown restart policy", func(c *engine.Spec) { c.HostConfig.RestartPolicy.Name = "often" },
+			errdefs.IsInvalidArgument, "unknown policy 'often'"},
 		{"a port that is none", func(c *engine.Spec) {
 			c.HostConfig.PortBindings = network.PortMap{network.MustParsePort("80/tcp"): {{HostPort: "9-7"}}}
 		}, errdefs.IsInvalidArgument, `invalid port specification: "9-7"`},
 		{"an address on the bridge", func(c *engine.Spec) {
-			c.HostConfig.NetworkMode, c.Networks = "bridge", map[string]*network.EndpointSettings{"bridge": {IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: netip.MustParseAddr("172.18.0.9")}}}
-		}, errdefs.IsInvalidArgument, "invalid config for network bridge: invalid endpoint settings:\nuser-specified IP address is supported on user-defined networks only"},
+			ipam := &network.EndpointIPAMConfig{IPv4Address: netip.MustParseAddr("172.18.0.9")}
+			c.HostConfig.NetworkMode = "bridge"
+			c.Networks = map[string]*network.EndpointSettings{"bridge": {IPAMConfig: ipam}}
+		}, errdefs.IsInvalidArgument, "invalid config for network bridge: invalid endpoint settings:\n" +
+			"user-specified IP address is supported on user-defined networks only"},
 		{"an alias on the bridge", func(c *engine.Spec) {
-			c.HostConfig.NetworkMode, c.Networks = "bridge", map[string]*network.EndpointSettings{"bridge": {Aliases: []string{"x"}}}
+			c.HostConfig.NetworkMode = "bridge"
+			c.Networks = map[string]*network.EndpointSettings{"bridge": {Aliases: []string{"x"}}}
 		}, errdefs.IsInvalidArgument, "network-scoped aliases are only supported for user-defined networks"},
 		{"host and another network", func(c *engine.Spec) {
-			c.HostConfig.NetworkMode, c.Networks = "host", map[string]*network.EndpointSettings{"bridge": {}}
-		}, errdefs.IsInvalidArgument, "container sharing network namespace with another container or host cannot be connected to any other network"},
+			c.HostConfig.NetworkMode = "host"
+			c.Networks = map[string]*network.EndpointSettings{"bridge": {}}
+		}, errdefs.IsInvalidArgument, "container sharing network namespace with another container or host " +
+			"cannot be connected to any other network"},
 	} {
 		s.Run(test.name, func(t *testing.T) {
 			spec := base()
@@ -214,7 +229,8 @@ func badInput(s *suite) {
 }
 
 func kill(s *suite) {
-	for signal, code := range map[string]int{"": 137, "KILL": 137, "SIGKILL": 137, "9": 137, "SIGTERM": 143, "term": 143, "15": 143} {
+	codes := map[string]int{"": 137, "KILL": 137, "SIGKILL": 137, "9": 137, "SIGTERM": 143, "term": 143, "15": 143}
+	for signal, code := range codes {
 		id := s.sleeper(engine.Spec{})
 		if err := s.Engine.Kill(s.ctx, id, signal); err != nil {
 			s.Errorf("kill %q: %v", signal, err)

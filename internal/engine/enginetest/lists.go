@@ -29,6 +29,7 @@ func filters(s *suite) {
 	s.start("f-second")
 	s.wait("f-second")
 	image := s.inspect(first).Image
+
 	for _, test := range []struct {
 		all     bool
 		filters map[string][]string
@@ -98,7 +99,8 @@ func logs(s *suite) {
 		return o
 	}
 	var times []time.Time
-	if err := s.Engine.Logs(s.ctx, id, both, func(l engine.LogLine) error { times = append(times, l.Time); return nil }); err != nil || len(times) != 3 {
+	collect := func(l engine.LogLine) error { times = append(times, l.Time); return nil }
+	if err := s.Engine.Logs(s.ctx, id, both, collect); err != nil || len(times) != 3 {
 		s.Fatalf("%d lines, %v; want 3", len(times), err)
 	}
 

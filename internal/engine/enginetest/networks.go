@@ -72,7 +72,8 @@ func networks(s *suite) {
 
 // testNetworksOfContainers covers a container's endpoints before, during and after a run.
 func networksOfContainers(s *suite) {
-	front, back := s.network("net-front", "10.202.0.0/24", nil), s.network("net-back", "10.203.0.0/24", nil)
+	front := s.network("net-front", "10.202.0.0/24", nil)
+	back := s.network("net-back", "10.203.0.0/24", nil)
 	addr := netip.MustParseAddr
 	at := func(a string) *network.EndpointSettings {
 		return &network.EndpointSettings{
@@ -83,8 +84,11 @@ func networksOfContainers(s *suite) {
 	places := func(id string) map[string]*network.EndpointSettings { return s.inspect(id).NetworkSettings.Networks }
 	names := func(id string) []string { return slices.Sorted(maps.Keys(places(id))) }
 
-	id := s.create(engine.Spec{Name: "net-one", HostConfig: &container.HostConfig{NetworkMode: "net-front"},
-		Networks: map[string]*network.EndpointSettings{"net-front": at("10.202.0.50"), back[:12]: {GwPriority: 1}}}, "sleep")
+	id := s.create(engine.Spec{
+		Name:       "net-one",
+		HostConfig: &container.HostConfig{NetworkMode: "net-front"},
+		Networks:   map[string]*network.EndpointSettings{"net-front": at("10.202.0.50"), back[:12]: {GwPriority: 1}},
+	}, "sleep")
 	s.same("before the start", names(id), []string{"net-back", "net-front"})
 	s.start(id)
 	e := places(id)["net-front"]
@@ -92,6 +96,7 @@ func networksOfContainers(s *suite) {
 		fmt.Sprintln("10.202.0.50 24 10.202.0.1", front, true, []string{"web"}, []string{"net-one", "web", id[:12]}))
 	s.same("by network", s.list(false, map[string][]string{"network": {"net-front"}}), []string{"net-one"})
 	s.same("by network ID", s.list(false, map[string][]string{"network": {back[:8]}}), []string{"net-one"})
+
 	s.refused(s.Engine.RemoveNetwork(s.ctx, "net-back"), errdefs.IsPermissionDenied, `network net-back has active endpoints (name:"net-one" id:"`)
 	s.refused(s.Engine.Connect(s.ctx, "net-back", id, nil), errdefs.IsPermissionDenied, "endpoint with name net-one already exists in network net-back")
 	s.refused(s.Engine.Connect(s.ctx, "net-none", id, nil), errdefs.IsNotFound, "network net-none not found")
@@ -124,8 +129,11 @@ func networksOfContainers(s *suite) {
 		s.Error(err)
 	}
 
-	other := s.create(engine.Spec{Name: "net-two", HostConfig: &container.HostConfig{NetworkMode: "net-front"},
-		Networks: map[string]*network.EndpointSettings{"net-front": at("10.202.0.50")}}, "sleep")
+	other := s.create(engine.Spec{
+		Name:       "net-two",
+		HostConfig: &container.HostConfig{NetworkMode: "net-front"},
+		Networks:   map[string]*network.EndpointSettings{"net-front": at("10.202.0.50")},
+	}, "sleep")
 	s.refused(s.Engine.Start(s.ctx, other), errdefs.IsPermissionDenied, "failed to set up container networking: Address already in use")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
@@ -134,7 +142,9 @@ func networksOfContainers(s *suite) {
 	s.wait(id)
 	s.until("its address is free", func() bool { return s.Engine.Start(s.ctx, other) == nil })
 	e = places(id)["net-front"]
-	s.same("after the end", fmt.Sprintf("%v %t %q %s", names(id), e.IPAddress.IsValid(), e.EndpointID, e.IPAMConfig.IPv4Address), `[bridge net-front] false "" 10.202.0.50`)
+	s.same("after the end",
+		fmt.Sprintf("%v %t %q %s", names(id), e.IPAddress.IsValid(), e.EndpointID, e.IPAMConfig.IPv4Address),
+		`[bridge net-front] false "" 10.202.0.50`)
 
 	s.same("by network ID after the end", s.list(true, map[string][]string{"network": {front}, "name": {"net-one"}}), []string{"net-one"})
 

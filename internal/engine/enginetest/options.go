@@ -24,11 +24,13 @@ func join(s *suite) {
 	pid := guest(container.HostConfig{PidMode: "container:donor"})
 	ipc := guest(container.HostConfig{IpcMode: "container:donor"})
 	closed := guest(container.HostConfig{IpcMode: "container:private"})
+
 	h := s.inspect(net).HostConfig
 	s.same("the mode names the ID", string(h.NetworkMode), "container:"+donor)
 	s.refused(s.Engine.Start(s.ctx, net), errdefs.IsConflict, "cannot join network namespace of a non running container: container donor is created")
 	s.refused(s.Engine.Start(s.ctx, pid), errdefs.IsConflict, "failed to join PID namespace: container "+donor+" is not running")
 	s.refused(s.Engine.Start(s.ctx, ipc), errdefs.IsConflict, "failed to join IPC namespace: container "+donor+" is not running")
+
 	s.start(donor)
 	s.start(private)
 	if err := s.Engine.Rename(s.ctx, donor, "renamed"); err != nil {
@@ -57,15 +59,13 @@ func links(s *suite) {
 	db := s.create(engine.Spec{Name: "links-db", HostConfig: &container.HostConfig{NetworkMode: "bridge"}}, "sleep")
 	linked := func(h container.HostConfig) (string, error) {
 		id, _, err := s.Engine.Create(s.ctx, engine.Spec{
-			Name: "links-app",
-			Config: &container.Config{
-				Image: s.Image,
-				Cmd:   []string{"sleep"},
-			},
+			Name:       "links-app",
+			Config:     &container.Config{Image: s.Image, Cmd: []string{"sleep"}},
 			HostConfig: &h,
 		})
 		return id, err
 	}
+
 	_, err := linked(container.HostConfig{Links: []string{"nobody:db"}})
 	s.refused(err, errdefs.IsInvalidArgument, "could not get container for nobody: No such container: nobody")
 	_, err = linked(container.HostConfig{Links: []string{"links-db:a:b"}})
@@ -89,7 +89,11 @@ func links(s *suite) {
 	}
 
 	s.same("without one", s.inspect(app).HostConfig.Links, []string{"/links-new:/links-app/links-db"})
-	for link, words := range map[string]string{"links-app/store": "No such container: links-app/store", "nobody/store": "No such container: nobody/store", "nobody": "No such container: nobody"} {
+	for link, words := range map[string]string{
+		"links-app/store": "No such container: links-app/store",
+		"nobody/store":    "No such container: nobody/store",
+		"nobody":          "No such container: nobody",
+	} {
 		s.refused(s.Engine.Unlink(s.ctx, link), errdefs.IsNotFound, words)
 	}
 

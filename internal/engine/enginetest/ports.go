@@ -12,7 +12,9 @@ import (
 )
 
 func ports(s *suite) {
-	web, dns, extra := network.MustParsePort("8080/tcp"), network.MustParsePort("53/udp"), network.MustParsePort("9999/tcp")
+	web := network.MustParsePort("8080/tcp")
+	dns := network.MustParsePort("53/udp")
+	extra := network.MustParsePort("9999/tcp")
 	bind := func(port string) []network.PortBinding { return []network.PortBinding{{HostPort: port}} }
 	spec := func(name string, h container.HostConfig) engine.Spec {
 		h.NetworkMode = "bridge"
@@ -38,6 +40,7 @@ func ports(s *suite) {
 
 		return out
 	}
+
 	all := netip.IPv4Unspecified()
 	id := s.create(spec("ports", container.HostConfig{PortBindings: network.PortMap{
 		web: bind("28080"),
@@ -51,12 +54,14 @@ func ports(s *suite) {
 			PrivatePort: 53,
 			PublicPort:  28053,
 			Type:        "udp",
-		}, {
+		},
+		{
 			IP:          all,
 			PrivatePort: 8080,
 			PublicPort:  28080,
 			Type:        "tcp",
-		}}))
+		},
+	}))
 	m := s.inspect(id).NetworkSettings.Ports
 	if len(m[web]) != 1 || m[web][0].HostIP != all || m[web][0].HostPort != "28080" || len(m[dns]) != 1 {
 		s.Errorf("inspect: %+v", m)

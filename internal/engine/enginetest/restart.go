@@ -107,7 +107,8 @@ func stopWhileRestarting(s *suite) {
 		s.Fatal(err)
 	}
 
-	if err := s.Engine.Remove(s.ctx, id, false); err == nil || !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "stop the container before removing") {
+	err = s.Engine.Remove(s.ctx, id, false)
+	if err == nil || !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "stop the container before removing") {
 		s.Errorf("removal of an active container: %v", err)
 	}
 
@@ -118,6 +119,7 @@ func stopWhileRestarting(s *suite) {
 	s.result(ch)
 	i = s.inspect(id)
 	s.same("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting}, []any{"exited", false, false})
+
 	// It must stay stopped beyond the pending backoff.
 	runs := i.RestartCount
 	select {
@@ -186,7 +188,8 @@ func userRestart(s *suite) {
 		}
 	}
 
-	if want := []string{"create", "start", "kill", "die", "stop", "start", "restart", "kill", "die"}; len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
+	want := []string{"create", "start", "kill", "die", "stop", "start", "restart", "kill", "die"}
+	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
 		s.Errorf("events %v; want %v and then stop and destroy in either order", got, want)
 	}
 

@@ -35,6 +35,7 @@ func (b *safeBuffer) Write(p []byte) (int, error) {
 	defer b.mu.Unlock()
 	return b.b.Write(p)
 }
+
 func (b *safeBuffer) String() string { b.mu.Lock(); defer b.mu.Unlock(); return b.b.String() }
 
 func newClient() *client {
@@ -53,7 +54,8 @@ func (c *client) open() (engine.Streams, error) {
 func (s *suite) attach(name string, o engine.AttachOptions) *client {
 	s.Helper()
 	c := newClient()
-	o.Open, o.Stdout, o.Stderr = c.open, true, true
+	o.Open = c.open
+	o.Stdout, o.Stderr = true, true
 	go func() { c.done <- s.Engine.Attach(s.ctx, name, o) }()
 	s.Cleanup(func() { c.in.Close() })
 	select {
@@ -119,6 +121,7 @@ func exec(s *suite) {
 		r.Cmd = s.Command(steps...)
 		return r
 	}
+
 	id := s.exec(name, cmd("print hello", "warn oh", "exit 3"))
 	s.same("ExecIDs", s.inspect(name).ExecIDs, []string{id})
 	i, err := s.Engine.InspectExec(s.ctx, id)
@@ -175,7 +178,9 @@ func execMissing(s *suite) {
 	id := s.exec(name, container.ExecCreateRequest{Cmd: []string{"missing-program"}, AttachStdout: true})
 	c := newClient()
 	err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Open: c.open})
-	if want := `OCI runtime exec failed: exec failed: unable to start container process: exec: "missing-program": executable file not found in $PATH: unknown`; err == nil || err.Error() != want {
+	const want = `OCI runtime exec failed: exec failed: unable to start container process: ` +
+		`exec: "missing-program": executable file not found in $PATH: unknown`
+	if err == nil || err.Error() != want {
 		s.Errorf("error %v; want %s", err, want)
 	}
 
@@ -190,7 +195,8 @@ func execBroken(s *suite) {
 	name := s.sleeper(engine.Spec{})
 	id := s.exec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "exit 5"), AttachStdout: true})
 	boom := errors.New("boom")
-	if err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Open: func() (engine.Streams, error) { return engine.Streams{}, boom }}); !errors.Is(err, boom) {
+	failOpen := func() (engine.Streams, error) { return engine.Streams{}, boom }
+	if err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Open: failOpen}); !errors.Is(err, boom) {
 		s.Errorf("error %v; want boom", err)
 	}
 	out, _, code := s.startExec(id, "")
@@ -235,7 +241,7 @@ func execOutlives(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	c := newClient()
 	go func() { c.done <- s.Engine.StartExec(ctx, id, engine.ExecStart{Open: c.open}) }()
-	s.until("the command has said something", func() bool { return c.out.String() == "x\n" })
+	s.until("the command has written its output", func() bool { return c.out.String() == "x\n" })
 	cancel()
 	if err := <-c.done; !errors.Is(err, context.Canceled) {
 		s.Errorf("start: %v; want that it was cancelled", err)
@@ -266,6 +272,7 @@ func attachBefore(s *suite) {
 	s.same("streams", []string{c.out.String(), c.err.String()}, []string{"one\n", "two\n"})
 	s.same("exit code", s.wait(id), 3)
 	s.same("the log has it, too", slices.Sorted(slices.Values(s.lines(id, both))), []string{"err: two", "out: one"})
+
 	// A second run, with the log of the first.
 	c = s.attach(id, engine.AttachOptions{Stream: true, Logs: true})
 	s.start(id)
@@ -320,7 +327,7 @@ func attachTwice(s *suite) {
 	}
 
 	s.ended(listener)
-	s.same("who only listened heard all", listener.out.String(), "first\nsecond\n")
+	s.same("output of the read-only client", listener.out.String(), "first\nsecond\n")
 }
 
 func attachDetach(s *suite) {

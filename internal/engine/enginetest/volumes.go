@@ -126,15 +126,13 @@ func volumesOfContainers(s *suite) {
 	}
 
 	for _, auto := range []bool{false, true} {
-		id = s.create(engine.Spec{Config: &container.Config{Volumes: map[string]struct{}{"/anon": {}}},
+		id = s.create(engine.Spec{
+			Config: &container.Config{Volumes: map[string]struct{}{"/anon": {}}},
 			HostConfig: &container.HostConfig{
 				AutoRemove: auto,
-				Mounts: []mount.Mount{{
-					Type:   mount.TypeVolume,
-					Source: "vc-named",
-					Target: "/named",
-				}},
-			}}, "exit 0")
+				Mounts:     []mount.Mount{{Type: mount.TypeVolume, Source: "vc-named", Target: "/named"}},
+			},
+		}, "exit 0")
 		anon = s.volumeOf(id, "/anon")
 		removed, err := s.Engine.Wait(s.ctx, id, container.WaitConditionRemoved)
 		if err != nil {
@@ -153,20 +151,19 @@ func volumesOfContainers(s *suite) {
 
 	// A failed create leaves no volumes behind.
 	before := len(s.volumes(nil))
-	_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{
-		Image:   s.Image,
-		Cmd:     []string{"x"},
-		Volumes: map[string]struct{}{"/a": {}},
-	},
+	badDriver := &mount.Driver{Options: map[string]string{"colour": "red"}}
+	_, _, err := s.Engine.Create(s.ctx, engine.Spec{
+		Config: &container.Config{Image: s.Image, Cmd: []string{"x"}, Volumes: map[string]struct{}{"/a": {}}},
 		HostConfig: &container.HostConfig{NetworkMode: "none", Mounts: []mount.Mount{
 			{Type: mount.TypeVolume, Target: "/b"},
 			{
 				Type:          mount.TypeVolume,
 				Source:        "vc-new",
 				Target:        "/c",
-				VolumeOptions: &mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"colour": "red"}}},
+				VolumeOptions: &mount.VolumeOptions{DriverConfig: badDriver},
 			},
-		}}})
+		}},
+	})
 	s.refused(err, errdefs.IsInvalidArgument, `create vc-new: invalid option: "colour"`)
 	s.same("volumes", len(s.volumes(nil)), before)
 }
@@ -175,14 +172,15 @@ func sorted(names ...string) []string { return slices.Sorted(slices.Values(names
 
 func volumesFrom(s *suite) {
 	first := s.create(engine.Spec{
-		Config: &container.Config{Volumes: map[string]struct{}{"/a": {}, "/b": {}}},
-		HostConfig: &container.HostConfig{
-			Binds: []string{"/tmp:/t:ro"}},
+		Config:     &container.Config{Volumes: map[string]struct{}{"/a": {}, "/b": {}}},
+		HostConfig: &container.HostConfig{Binds: []string{"/tmp:/t:ro"}},
 	}, "sleep")
 	id := s.create(engine.Spec{
 		Config: &container.Config{Volumes: map[string]struct{}{"/a": {}}},
 		HostConfig: &container.HostConfig{
-			VolumesFrom: []string{first + ":ro"}, Mounts: []mount.Mount{{Type: mount.TypeVolume, Target: "/b"}}},
+			VolumesFrom: []string{first + ":ro"},
+			Mounts:      []mount.Mount{{Type: mount.TypeVolume, Target: "/b"}},
+		},
 	}, "sleep")
 	a, b, c := s.volumeOf(first, "/a"), s.volumeOf(id, "/a"), s.volumeOf(id, "/t")
 	s.same("volume", []any{b.Name, b.RW, c.Source, c.RW}, []any{a.Name, false, "/tmp", false})
@@ -197,9 +195,9 @@ func volumesFrom(s *suite) {
 
 		_, err := s.Engine.InspectVolume(s.ctx, a.Name)
 		if c == first && err != nil {
-			s.Errorf("a volume went that is in use: %v", err)
+			s.Errorf("a volume in use was removed: %v", err)
 		} else if c == id && !errdefs.IsNotFound(err) {
-			s.Errorf("a volume stays that nothing uses: %v", err)
+			s.Errorf("an unused volume was kept: %v", err)
 		}
 	}
 
@@ -252,26 +250,16 @@ func volumesBadInput(s *suite) {
 	}{
 		{volume.CreateRequest{Name: "x"}, errdefs.IsInvalidArgument, "create x: volume name is too short, names should be at least two alphanumeric characters"},
 		{volume.CreateRequest{Name: "../x"}, errdefs.IsInvalidArgument, `create ../x: "../x" includes invalid characters for a local volume name`},
-		{volume.CreateRequest{
-			Name:   "bad",
-			Driver: "rex",
-		}, errdefs.IsNotFound, `create bad: error looking up volume plugin rex: plugin "rex" not found`},
-		{volume.CreateRequest{
-			Name:       "bad",
-			DriverOpts: map[string]string{"type": "tmpfs"},
-		}, errdefs.IsInvalidArgument, `create bad: missing required option: "device"`},
-		{volume.CreateRequest{
-			Name:       "bad",
-			DriverOpts: map[string]string{"o": "ro", "device": "x"},
-		}, errdefs.IsInvalidArgument, `create bad: missing required option: "type"`},
-		{volume.CreateRequest{
-			Name:       "bad",
-			DriverOpts: map[string]string{"size": "1g"},
-		}, errdefs.IsInvalidArgument, "quota size requested but no quota support"},
-		{volume.CreateRequest{
-			Name:              "bad",
-			ClusterVolumeSpec: &volume.ClusterVolumeSpec{},
-		}, errdefs.IsNotImplemented, "cluster volumes are not supported"},
+		{volume.CreateRequest{Name: "bad", Driver: "rex"},
+			errdefs.IsNotFound, `create bad: error looking up volume plugin rex: plugin "rex" not found`},
+		{volume.CreateRequest{Name: "bad", DriverOpts: map[string]string{"type": "tmpfs"}},
+			errdefs.IsInvalidArgument, `create bad: missing required option: "device"`},
+		{volume.CreateRequest{Name: "bad", DriverOpts: map[string]string{"o": "ro", "device": "x"}},
+			errdefs.IsInvalidArgument, `create bad: missing required option: "type"`},
+		{volume.CreateRequest{Name: "bad", DriverOpts: map[string]string{"size": "1g"}},
+			errdefs.IsInvalidArgument, "quota size requested but no quota support"},
+		{volume.CreateRequest{Name: "bad", ClusterVolumeSpec: &volume.ClusterVolumeSpec{}},
+			errdefs.IsNotImplemented, "cluster volumes are not supported"},
 	} {
 		_, err := s.Engine.CreateVolume(s.ctx, test.r)
 		s.refused(err, test.class, test.words)
@@ -343,10 +331,7 @@ func volumesBadInput(s *suite) {
 	} {
 		test.h.NetworkMode = "none"
 		_, _, err := s.Engine.Create(s.ctx, engine.Spec{
-			Config: &container.Config{
-				Image: s.Image,
-				Cmd:   []string{"x"},
-			},
+			Config:     &container.Config{Image: s.Image, Cmd: []string{"x"}},
 			HostConfig: &test.h,
 		})
 		s.refused(err, test.class, test.words)

@@ -68,6 +68,7 @@ func (e *Engine) findFile(name, p string) (*ledger.Container, tree, error) {
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	t := e.tree(c)
 	if _, ok := t[path.Join("/", p)]; !ok {
 		return c, t, ledger.Errorf(errdefs.ErrNotFound, "Could not find the file %s in container %s", p, name)
@@ -242,6 +243,7 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 	e.mu.Lock()
 	was := e.imageTree(c.ImageID)
 	e.mu.Unlock()
+
 	kinds := map[string]container.ChangeType{}
 	note := func(p string, kind container.ChangeType) {
 		kinds[p] = kind
@@ -251,6 +253,7 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 			}
 		}
 	}
+
 	for p, f := range t {
 		o, ok := was[p]
 		switch {

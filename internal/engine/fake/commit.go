@@ -41,6 +41,7 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	}
 
 	id := "sha256:" + newID()
+
 	e.mu.Lock()
 	m := &made{
 		files:  maps.Clone(t),
@@ -54,7 +55,9 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 
 	e.made[id] = m
 	p := e.picture(id)
-	p.config, p.created, p.comment = *cfg, time.Now(), o.Comment
+	p.config = *cfg
+	p.created = time.Now()
+	p.comment = o.Comment
 	image := ledger.Dangling + id
 	if o.Ref != nil {
 		image = o.Ref.String()
@@ -62,6 +65,7 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 
 	e.name(image, id)
 	e.mu.Unlock()
+
 	e.ledger.ReportCommit(c, id, o)
 	return id, nil
 }

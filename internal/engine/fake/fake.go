@@ -137,6 +137,7 @@ func (e *Engine) Usage(context.Context) (engine.Usage, error) {
 	u := e.ledger.Usage()
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	ids := map[string]bool{}
 	for _, id := range e.local {
 		ids[id] = true
@@ -346,6 +347,7 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 		cur, err := e.ledger.Find(c.ID)
 		running := err == nil && cur.Running()
 		e.mu.Unlock()
+
 		for _, l := range lines {
 			if !o.Until.IsZero() && l.Time.After(o.Until) {
 				return nil

@@ -25,8 +25,12 @@ func TestConformance(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		return enginetest.Fixture{Engine: e, Image: "busybox:test", Remote: "registry.test/team/busybox:1",
-			Command: func(steps ...string) []string { return []string{strings.Join(steps, "; ")} }}
+		return enginetest.Fixture{
+			Engine:  e,
+			Image:   "busybox:test",
+			Remote:  "registry.test/team/busybox:1",
+			Command: func(steps ...string) []string { return []string{strings.Join(steps, "; ")} },
+		}
 	})
 }
 

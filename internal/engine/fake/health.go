@@ -30,7 +30,9 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	}
 
 	e.watches.Start(context.Background(), c.ID, health.Watch{
-		Check: k, Started: c.State.StartedAt, Health: c.State.Health,
+		Check:   k,
+		Started: c.State.StartedAt,
+		Health:  c.State.Health,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
 			return e.probe(ctx, c, out, running)
 		},

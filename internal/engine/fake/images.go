@@ -157,6 +157,7 @@ func (e *Engine) users() map[string][]*ledger.Container {
 func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.Summary, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	filter, err := ledger.ImageFilter(o, time.Now(), func(ref string) (time.Time, error) {
 		id, err := e.findLocked(ref)
 		if err != nil {
@@ -215,6 +216,7 @@ func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.S
 func (e *Engine) InspectImage(_ context.Context, ref string, want *ocispec.Platform) (*image.InspectResponse, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	id, err := e.findFor(ref, want)
 	if err != nil {
 		return nil, err
@@ -254,6 +256,7 @@ func (e *Engine) InspectImage(_ context.Context, ref string, want *ocispec.Platf
 func (e *Engine) ImageHistory(_ context.Context, ref string, want *ocispec.Platform) ([]image.HistoryResponseItem, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	id, err := e.findFor(ref, want)
 	if err != nil {
 		return nil, err
@@ -279,6 +282,7 @@ func (e *Engine) TagImage(_ context.Context, ref, name string) error {
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	id, err := e.findLocked(ref)
 	if err != nil {
 		return err
@@ -293,6 +297,7 @@ func (e *Engine) TagImage(_ context.Context, ref, name string) error {
 func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image.DeleteResponse, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	id, err := e.findLocked(ref)
 	if err != nil {
 		return nil, err
@@ -345,6 +350,7 @@ func (e *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	var all []ledger.ImageName
 	for name, id := range e.local {
 		all = append(all, ledger.ImageName{Name: name, ID: id})

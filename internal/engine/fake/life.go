@@ -80,8 +80,11 @@ func (e *Engine) Top(_ context.Context, name string, _ []string) (*container.Top
 		return nil, err
 	}
 
-	return &container.TopResponse{Titles: []string{"UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"},
-		Processes: [][]string{{"root", strconv.Itoa(c.State.Pid), "1", "0", "00:00", "?", "00:00:00", strings.Join(c.Argv(), " ")}}}, nil
+	pid := strconv.Itoa(c.State.Pid)
+	return &container.TopResponse{
+		Titles:    []string{"UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"},
+		Processes: [][]string{{"root", pid, "1", "0", "00:00", "?", "00:00:00", strings.Join(c.Argv(), " ")}},
+	}, nil
 }
 
 // Stats implements engine.Life. Every container uses one full CPU and 1 MiB of memory.

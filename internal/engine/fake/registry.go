@@ -33,6 +33,7 @@ func (e *Engine) offered(n reference.Named, auth *registry.AuthConfig) (string, 
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.failPulls != nil {
 		return "", e.failPulls
 	}
@@ -114,6 +115,7 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 	}
 
 	report(jsonstream.Message{ID: tag, Status: "Pulling from " + reference.Path(n)})
+
 	e.mu.Lock()
 	same := e.local[n.String()] == id
 	e.mu.Unlock()
@@ -122,12 +124,9 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 		layer := layerOf(id)
 		report(jsonstream.Message{ID: layer, Status: "Pulling fs layer"})
 		report(jsonstream.Message{
-			ID:     layer,
-			Status: "Downloading",
-			Progress: &jsonstream.Progress{
-				Current: 1,
-				Total:   1,
-			},
+			ID:       layer,
+			Status:   "Downloading",
+			Progress: &jsonstream.Progress{Current: 1, Total: 1},
 		})
 		if err := pause(ctx, e.PullTime); err != nil {
 			return err
@@ -163,6 +162,7 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 	report(jsonstream.Message{Status: "The push refers to repository [" + n.Name() + "]"})
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	names := []string{n.String()}
 	if o.AllTags {
 		names = nil
@@ -267,6 +267,7 @@ func (e *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 func (e *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w io.Writer) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	var ids []string
 	for _, ref := range refs {
 		id, err := e.findLocked(ref)
@@ -317,8 +318,11 @@ func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	p := e.picture(id)
-	p.config, p.created, p.comment = *config, time.Now(), o.Message
+	p.config = *config
+	p.created = time.Now()
+	p.comment = o.Message
 	e.name(name, id)
 	if shown := ledger.FamiliarImage(name); shown != "" {
 		e.ledger.ReportImage(id, shown, "tag", config.Labels)

@@ -55,6 +55,7 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 
 	n := *c
 	n.State = c.Started(time.Now(), byPolicy)
+
 	e.mu.Lock()
 	err := e.failStarts
 	if err == nil && len(c.Files) > 0 && e.files[c.ID] == nil {
@@ -64,6 +65,7 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 	e.nextPid++
 	n.State.Pid = e.nextPid
 	e.mu.Unlock()
+
 	if err == nil {
 		err = e.ledger.CanJoin(c)
 	}
@@ -114,6 +116,7 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 
 	e.ledger.Put(&n, ledger.Action{Name: "start"})
 	e.watchHealth(&n)
+
 	e.mu.Lock()
 	r := e.runs[c.ID]
 	if r == nil {
@@ -121,10 +124,13 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 		e.runs[c.ID] = r
 	}
 
-	r.steps, r.stubborn = steps(c.Argv()), false
-	r.input, r.noInput = nil, !c.Config.OpenStdin
+	r.steps = steps(c.Argv())
+	r.stubborn = false
+	r.input = nil
+	r.noInput = !c.Config.OpenStdin
 	r.begin++
 	e.mu.Unlock()
+
 	e.advance(c.ID, r, r.begin)
 	return nil
 }
@@ -274,6 +280,7 @@ func (e *Engine) drop(c *ledger.Container, volumes bool) {
 	_ = e.volumes.Release(context.Background(), c.ID, c.Mounts, volumes, volume.Named(c.HostConfig)...)
 	e.ledger.Drop(c.ID)
 	e.execs.Drop(c.ID)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.files, c.ID)
@@ -311,10 +318,12 @@ func (e *Engine) Restart(ctx context.Context, name string, o engine.StopOptions)
 // sendSignal terminates a container like a process without signal handlers, unless it has run the "stubborn" step.
 func (e *Engine) signal(c *ledger.Container, n int) {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(n)})
+
 	e.mu.Lock()
 	r := e.runs[c.ID]
 	ignored := r != nil && r.stubborn && n != 9
 	e.mu.Unlock()
+
 	if ledger.Ends(c, unix.Signal(n)) {
 		// As in the real engine, unpause the container so that it can exit. The caller may hold its lock.
 		if cur, err := e.ledger.Find(c.ID); err == nil {

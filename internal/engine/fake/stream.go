@@ -38,7 +38,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		e.runs[c.ID] = r
 	}
 
-	next, last := len(r.log), r.begin
+	last := r.begin
+	next := len(r.log)
 	if o.Logs {
 		next = 0
 	}
@@ -60,9 +61,12 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 
 	for {
 		e.mu.Lock()
-		lines, grown, ended := slices.Clone(r.log[next:]), r.grown, r.begin > last
+		lines := slices.Clone(r.log[next:])
+		grown := r.grown
+		ended := r.begin > last
 		next = len(r.log)
 		e.mu.Unlock()
+
 		for _, l := range lines {
 			to := map[string]io.Writer{"stdout": s.Stdout, "stderr": s.Stderr}[l.Stream]
 			if l.Stream == "stdout" && !o.Stdout || l.Stream == "stderr" && !o.Stderr || to == nil {
@@ -93,7 +97,7 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	}
 }
 
-var errOver = errors.New("the input is over")
+var errOver = errors.New("stdin closed")
 
 // feedInput copies a client's input to a container. It returns nil after the detach keys, and errStdinClosed if it
 // closed the container's stdin.
@@ -109,7 +113,8 @@ func (e *Engine) input(c *ledger.Container, r *run, from io.Reader, keys []byte)
 		e.mu.Lock()
 		r.input = append(r.input, buf[:n]...)
 		r.noInput = r.noInput || once
-		begin, cats := r.begin, len(r.steps) > 0 && r.steps[0] == "cat"
+		begin := r.begin
+		cats := len(r.steps) > 0 && r.steps[0] == "cat"
 		e.mu.Unlock()
 		if cats {
 			e.advance(c.ID, r, begin)
@@ -211,6 +216,7 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 			_, _ = w.Write(line) // a disconnected client does not stop the command
 		}
 	}
+
 	for _, step := range steps(ex.Request.Cmd) {
 		verb, arg, _ := strings.Cut(step, " ")
 		switch verb {
