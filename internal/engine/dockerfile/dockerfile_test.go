@@ -60,7 +60,7 @@ func TestApplyKeepsTheOriginal(t *testing.T) {
 }
 
 func TestRefused(t *testing.T) {
-	for change, words := range map[string]string{
+	for change, message := range map[string]string{
 		"RUN rm -rf /":       "RUN is not a valid change command",
 		"FROM x":             "FROM is not a valid change command",
 		"EXPOSE x":           "invalid",
@@ -71,8 +71,8 @@ func TestRefused(t *testing.T) {
 		"ONBUILD FROM x":     "FROM isn't allowed as an ONBUILD trigger",
 		"LABEL a=${x:?gone}": "gone",
 	} {
-		if _, err := Apply(&container.Config{}, []string{change}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), words) {
-			t.Errorf("%q: %v; want %q", change, err, words)
+		if _, err := Apply(&container.Config{}, []string{change}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), message) {
+			t.Errorf("%q: %v; want %q", change, err, message)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // buildTar returns a tar archive of entries: "NAME/" is a directory and "NAME=TEXT" a file.
-func archive(entries ...string) io.Reader {
+func buildTar(entries ...string) io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, e := range entries {
@@ -43,7 +43,7 @@ func archive(entries ...string) io.Reader {
 func writeAll(w io.Writer, s string) error { _, err := io.WriteString(w, s); return err }
 
 // tarEntries lists an archive in the notation of buildTar.
-func (s *suite) entries(r io.Reader) []string {
+func (s *suite) tarEntries(r io.Reader) []string {
 	s.Helper()
 	list := []string{}
 	for t := tar.NewReader(r); ; {
@@ -69,21 +69,21 @@ func (s *suite) entries(r io.Reader) []string {
 	}
 }
 
-func (s *suite) put(id, path string, entries ...string) {
+func (s *suite) writeFiles(id, path string, entries ...string) {
 	s.Helper()
-	if err := s.Engine.WriteFiles(s.ctx, id, path, archive(entries...), engine.WriteOptions{}); err != nil {
+	if err := s.Engine.WriteFiles(s.ctx, id, path, buildTar(entries...), engine.WriteOptions{}); err != nil {
 		s.Fatalf("write files: %v", err)
 	}
 }
 
-func (s *suite) get(id, path string) []string {
+func (s *suite) readFiles(id, path string) []string {
 	s.Helper()
 	var b bytes.Buffer
 	open := func(container.PathStat) (io.Writer, error) { return &b, nil }
 	if err := s.Engine.ReadFiles(s.ctx, id, path, open); err != nil {
 		s.Fatalf("read files: %v", err)
 	}
-	return s.entries(&b)
+	return s.tarEntries(&b)
 }
 
 func (s *suite) changes(id string) []string {
@@ -102,15 +102,15 @@ func (s *suite) changes(id string) []string {
 }
 
 // testArchives writes and reads the files of a created, running, paused and exited container.
-func archives(s *suite) {
+func testArchives(s *suite) {
 	id := s.create(engine.Spec{}, "print ready", "sleep")
-	s.same("changes of a new container", s.changes(id), []string{})
-	s.put(id, "/tmp", "one=1", "sub/", "sub/two=22")
+	s.equal("changes of a new container", s.changes(id), []string{})
+	s.writeFiles(id, "/tmp", "one=1", "sub/", "sub/two=22")
 
-	look := func(when string) {
+	checkFiles := func(when string) {
 		s.Helper()
-		s.same("the folder, "+when, s.get(id, "/tmp/sub"), []string{"sub/", "sub/two=22"})
-		s.same("the file, "+when, s.get(id, "tmp/one"), []string{"one=1"})
+		s.equal("the directory, "+when, s.readFiles(id, "/tmp/sub"), []string{"sub/", "sub/two=22"})
+		s.equal("the file, "+when, s.readFiles(id, "tmp/one"), []string{"one=1"})
 		st, err := s.Engine.StatFile(s.ctx, id, "/tmp/sub/two")
 		if err != nil || st.Name != "two" || st.Size != 2 || st.Mode != 0o640 || !st.Mtime.Equal(time.Unix(1e9, 0)) {
 			s.Errorf("stat, %s: %+v, %v", when, st, err)
@@ -118,16 +118,16 @@ func archives(s *suite) {
 
 		st, err = s.Engine.StatFile(s.ctx, id, "/tmp/sub")
 		if err != nil || !st.Mode.IsDir() || st.Mode.Perm() != 0o750 {
-			s.Errorf("stat of a folder, %s: %+v, %v", when, st, err)
+			s.Errorf("stat of a directory, %s: %+v, %v", when, st, err)
 		}
 
-		s.same("changes, "+when, s.changes(id), []string{"C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
+		s.equal("changes, "+when, s.changes(id), []string{"C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
 		var b bytes.Buffer
 		if err := s.Engine.Export(s.ctx, id, &b); err != nil {
 			s.Errorf("export, %s: %v", when, err)
 		}
 
-		all := s.entries(&b)
+		all := s.tarEntries(&b)
 		for _, want := range []string{"etc/", "etc/mark=local", "tmp/sub/two=22"} {
 			if !slices.Contains(all, want) {
 				s.Errorf("the export, %s, does not hold %s: %q", when, want, all)
@@ -135,57 +135,57 @@ func archives(s *suite) {
 		}
 	}
 
-	look("before the start")
+	checkFiles("before the start")
 	s.start(id)
-	s.ready(id, 1)
-	look("running")
+	s.waitForLines(id, 1)
+	checkFiles("running")
 	if err := s.Engine.Pause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
 
-	look("paused")
+	checkFiles("paused")
 	if err := s.Engine.Unpause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
 
-	s.put(id, "/etc", "mark=changed")
-	s.same("changes", s.changes(id), []string{"C /etc", "C /etc/mark", "C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
-	s.put(id, "/etc", "mark=local")
+	s.writeFiles(id, "/etc", "mark=changed")
+	s.equal("changes", s.changes(id), []string{"C /etc", "C /etc/mark", "C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
+	s.writeFiles(id, "/etc", "mark=local")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
 
 	s.wait(id)
-	s.same("the file after the end", s.get(id, "/tmp/one"), []string{"one=1"})
-	s.put(id, "/tmp", "one=one")
-	s.same("a file that was replaced", s.get(id, "/tmp/one"), []string{"one=one"})
+	s.equal("the file after the end", s.readFiles(id, "/tmp/one"), []string{"one=1"})
+	s.writeFiles(id, "/tmp", "one=one")
+	s.equal("a file that was replaced", s.readFiles(id, "/tmp/one"), []string{"one=one"})
 }
 
-func archivesBadInput(s *suite) {
+func testArchivesBadInput(s *suite) {
 	id := s.create(engine.Spec{Name: "filebad"}, "sleep")
 	_, err := s.Engine.StatFile(s.ctx, "nobody", "/")
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 	_, err = s.Engine.StatFile(s.ctx, "filebad", "/nowhere")
-	s.refused(err, errdefs.IsNotFound, "Could not find the file /nowhere in container filebad")
+	s.wantErr(err, errdefs.IsNotFound, "Could not find the file /nowhere in container filebad")
 	opened := func(container.PathStat) (io.Writer, error) {
 		s.Error("an archive of nothing was opened")
 		return io.Discard, nil
 	}
-	s.refused(s.Engine.ReadFiles(s.ctx, "filebad", "/nowhere", opened), errdefs.IsNotFound, "Could not find the file /nowhere in container filebad")
-	s.refused(s.Engine.ReadFiles(s.ctx, "nobody", "/", opened), errdefs.IsNotFound, "No such container: nobody")
-	s.refused(s.Engine.Export(s.ctx, "nobody", io.Discard), errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(s.Engine.ReadFiles(s.ctx, "filebad", "/nowhere", opened), errdefs.IsNotFound, "Could not find the file /nowhere in container filebad")
+	s.wantErr(s.Engine.ReadFiles(s.ctx, "nobody", "/", opened), errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(s.Engine.Export(s.ctx, "nobody", io.Discard), errdefs.IsNotFound, "No such container: nobody")
 	_, err = s.Engine.Changes(s.ctx, "nobody")
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 
 	write := func(to string, o engine.WriteOptions, entries ...string) error {
-		return s.Engine.WriteFiles(s.ctx, id, to, archive(entries...), o)
+		return s.Engine.WriteFiles(s.ctx, id, to, buildTar(entries...), o)
 	}
-	s.refused(write("/nowhere", engine.WriteOptions{}, "a=1"), errdefs.IsNotFound, "Could not find the file /nowhere in container "+id)
-	s.refused(write("/etc/mark", engine.WriteOptions{}, "a=1"), errdefs.IsInvalidArgument, "extraction point is not a directory")
-	s.refused(write("/tmp", engine.WriteOptions{}, "../etc/bad=1"), errdefs.IsInvalidArgument, `invalid entry name "../etc/bad"`)
-	s.refused(write("/", engine.WriteOptions{KeepKinds: true}, "etc=1"), errdefs.IsInvalidArgument, `cannot overwrite directory "etc" with non-directory "/"`)
-	s.refused(write("/etc", engine.WriteOptions{KeepKinds: true}, "mark/"), errdefs.IsInvalidArgument, `cannot overwrite non-directory "mark" with directory "/etc"`)
-	s.same("changes by what was refused", s.changes(id), []string{})
+	s.wantErr(write("/nowhere", engine.WriteOptions{}, "a=1"), errdefs.IsNotFound, "Could not find the file /nowhere in container "+id)
+	s.wantErr(write("/etc/mark", engine.WriteOptions{}, "a=1"), errdefs.IsInvalidArgument, "extraction point is not a directory")
+	s.wantErr(write("/tmp", engine.WriteOptions{}, "../etc/bad=1"), errdefs.IsInvalidArgument, `invalid entry name "../etc/bad"`)
+	s.wantErr(write("/", engine.WriteOptions{KeepKinds: true}, "etc=1"), errdefs.IsInvalidArgument, `cannot overwrite directory "etc" with non-directory "/"`)
+	s.wantErr(write("/etc", engine.WriteOptions{KeepKinds: true}, "mark/"), errdefs.IsInvalidArgument, `cannot overwrite non-directory "mark" with directory "/etc"`)
+	s.equal("changes by what was refused", s.changes(id), []string{})
 
 	garbage := "no archive, but long enough to be taken for a header of one" + strings.Repeat(".", 512)
 	if err := s.Engine.WriteFiles(s.ctx, id, "/tmp", strings.NewReader(garbage), engine.WriteOptions{}); err == nil {
@@ -194,10 +194,10 @@ func archivesBadInput(s *suite) {
 
 	ro := s.create(engine.Spec{HostConfig: &container.HostConfig{ReadonlyRootfs: true}}, "print ready", "sleep")
 	for _, when := range []string{"before the start", "running"} {
-		err := s.Engine.WriteFiles(s.ctx, ro, "/tmp", archive("a=1"), engine.WriteOptions{})
-		s.refused(err, errdefs.IsInvalidArgument, "container rootfs is marked read-only")
-		s.same("a read-only file, "+when, s.get(ro, "/etc/mark"), []string{"mark=local"})
+		err := s.Engine.WriteFiles(s.ctx, ro, "/tmp", buildTar("a=1"), engine.WriteOptions{})
+		s.wantErr(err, errdefs.IsInvalidArgument, "container rootfs is marked read-only")
+		s.equal("a read-only file, "+when, s.readFiles(ro, "/etc/mark"), []string{"mark=local"})
 		s.start(ro)
-		s.ready(ro, 1)
+		s.waitForLines(ro, 1)
 	}
 }

@@ -21,7 +21,7 @@ func (s *suite) commit(name string, o engine.CommitOptions) string {
 }
 
 // testCommit commits a stopped and a running container, and creates containers from the result.
-func commit(s *suite) {
+func testCommit(s *suite) {
 	ref, err := reference.WithTag(reference.TrimNamed(must(reference.ParseNormalizedNamed("made/here"))), "1")
 	if err != nil {
 		s.Fatal(err)
@@ -33,15 +33,15 @@ func commit(s *suite) {
 		s.Fatal(err)
 	}
 
-	same := s.commit(id, engine.CommitOptions{})
-	i, err := s.Engine.InspectImage(s.ctx, same, nil)
+	unchanged := s.commit(id, engine.CommitOptions{})
+	i, err := s.Engine.InspectImage(s.ctx, unchanged, nil)
 	if err != nil || !slices.Equal(i.RootFS.Layers, parent.RootFS.Layers) || len(i.RepoTags) != 0 {
 		s.Errorf("an image of an unchanged container: %+v, %v", i, err)
 	}
 
-	s.put(id, "/tmp", "one=1", "sub/", "sub/two=22")
-	s.put(id, "/etc", "mark=changed")
-	made := s.commit(id, engine.CommitOptions{
+	s.writeFiles(id, "/tmp", "one=1", "sub/", "sub/two=22")
+	s.writeFiles(id, "/etc", "mark=changed")
+	imageID := s.commit(id, engine.CommitOptions{
 		Ref:     ref,
 		Author:  "me",
 		Comment: "a note",
@@ -52,8 +52,8 @@ func commit(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.same("ID", i.ID, made)
-	s.same("author, comment, directory, label", []string{i.Author, i.Comment, i.Config.WorkingDir, i.Config.Labels["of"]}, []string{"me", "a note", "/tmp", "commit"})
+	s.equal("ID", i.ID, imageID)
+	s.equal("author, comment, directory, label", []string{i.Author, i.Comment, i.Config.WorkingDir, i.Config.Labels["of"]}, []string{"me", "a note", "/tmp", "commit"})
 	if !slices.Contains(i.Config.Env, "A=b") || !slices.Contains(i.Config.Env, "C=d") {
 		s.Errorf("environment %q", i.Config.Env)
 	}
@@ -64,16 +64,16 @@ func commit(s *suite) {
 	}
 
 	child := s.create(engine.Spec{Config: &container.Config{Image: "made/here:1"}}, "print ready", "sleep")
-	s.same("a file of the image", s.get(child, "/tmp/sub"), []string{"sub/", "sub/two=22"})
-	s.same("a changed file of the image", s.get(child, "/etc/mark"), []string{"mark=changed"})
-	s.same("changes of the child", s.changes(child), []string{})
+	s.equal("a file of the image", s.readFiles(child, "/tmp/sub"), []string{"sub/", "sub/two=22"})
+	s.equal("a changed file of the image", s.readFiles(child, "/etc/mark"), []string{"mark=changed"})
+	s.equal("changes of the child", s.changes(child), []string{})
 	if c := s.inspect(child); c.Config.WorkingDir != "/tmp" || !slices.Contains(c.Config.Env, "C=d") {
 		s.Errorf("the child has %+v", c.Config)
 	}
 
 	s.start(child)
-	s.ready(child, 1)
-	s.put(child, "/tmp", "three=3")
+	s.waitForLines(child, 1)
+	s.writeFiles(child, "/tmp", "three=3")
 	for _, pause := range []bool{true, false} {
 		again := s.commit(child, engine.CommitOptions{Pause: pause, Config: &container.Config{User: "7"}})
 		i, err := s.Engine.InspectImage(s.ctx, again, nil)
@@ -81,7 +81,7 @@ func commit(s *suite) {
 			s.Errorf("an image of a running container: %+v, %v", i, err)
 		}
 
-		s.same("state after the commit", s.inspect(child).State.Status, container.StateRunning)
+		s.equal("state after the commit", s.inspect(child).State.Status, container.StateRunning)
 	}
 
 	if err := s.Engine.Pause(s.ctx, child); err != nil {
@@ -89,7 +89,7 @@ func commit(s *suite) {
 	}
 
 	s.commit(child, engine.CommitOptions{Pause: true})
-	s.same("state of a paused container after the commit", s.inspect(child).State.Status, container.StatePaused)
+	s.equal("state of a paused container after the commit", s.inspect(child).State.Status, container.StatePaused)
 }
 
 func must[T any](v T, err error) T {
@@ -99,9 +99,9 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func commitBadInput(s *suite) {
+func testCommitBadInput(s *suite) {
 	_, err := s.Engine.Commit(s.ctx, "nobody", engine.CommitOptions{})
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 	id := s.create(engine.Spec{}, "sleep")
 	before, err := s.Engine.Usage(s.ctx)
 	if err != nil {
@@ -109,11 +109,11 @@ func commitBadInput(s *suite) {
 	}
 
 	_, err = s.Engine.Commit(s.ctx, id, engine.CommitOptions{Changes: []string{"RUN true"}})
-	s.refused(err, errdefs.IsInvalidArgument, "RUN is not a valid change command")
+	s.wantErr(err, errdefs.IsInvalidArgument, "RUN is not a valid change command")
 	after, err := s.Engine.Usage(s.ctx)
 	if err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("images", after.Images, before.Images)
+	s.equal("images", after.Images, before.Images)
 }

@@ -37,7 +37,7 @@ type Fixture struct {
 const TakenPort = 666
 
 // testTimeout limits one test. It is generous to allow for slow machines.
-const timeout = time.Minute
+const testTimeout = time.Minute
 
 // Run runs the suite. It calls open once per test; open may return the same engine every time.
 func Run(t *testing.T, open func(t *testing.T) Fixture) {
@@ -45,91 +45,91 @@ func Run(t *testing.T, open func(t *testing.T) Fixture) {
 		name string
 		do   func(*suite)
 	}{
-		{"Lifecycle", lifecycle},
-		{"ExitCodes", exitCodes},
-		{"WaitConditions", waitConditions},
-		{"WaitEndsWithItsContext", waitContext},
-		{"Names", names},
-		{"NameConflict", nameConflict},
-		{"BadInput", badInput},
-		{"Filters", filters},
-		{"Limit", limit},
-		{"Logs", logs},
-		{"LogsFollow", logsFollow},
-		{"LogsUntil", logsUntil},
-		{"Kill", kill},
-		{"Stop", stop},
-		{"StopStubborn", stopStubborn},
-		{"Restart", restart},
-		{"RestartPolicies", restartPolicies},
-		{"RestartEvents", restartEvents},
-		{"StopWhileRestarting", stopWhileRestarting},
-		{"StopEndsPolicy", stopEndsPolicy},
-		{"UserRestart", userRestart},
-		{"Pause", pause},
-		{"Rename", rename},
-		{"Top", top},
-		{"Stats", stats},
-		{"Update", update},
-		{"Prune", prune},
-		{"Size", size},
-		{"Remove", remove},
-		{"AutoRemove", autoRemove},
-		{"Events", events},
-		{"EventsRecalled", eventsRecalled},
-		{"EventsAnnounced", eventsAnnounced},
-		{"EventsTooSlow", eventsTooSlow},
-		{"Exec", exec},
-		{"ExecMissing", execMissing},
-		{"ExecBroken", execBroken},
-		{"ExecDetach", execDetach},
-		{"ExecOutlives", execOutlives},
-		{"AttachBefore", attachBefore},
-		{"AttachStdin", attachStdin},
-		{"AttachTwice", attachTwice},
-		{"AttachDetach", attachDetach},
-		{"AttachRemoved", attachRemoved},
-		{"Archives", archives},
-		{"ArchivesBadInput", archivesBadInput},
-		{"Commit", commit},
-		{"CommitBadInput", commitBadInput},
-		{"Healthy", healthy},
-		{"Unhealthy", unhealthy},
-		{"HealthProbeHangs", probeHangs},
-		{"HealthPaused", probePaused},
-		{"HealthBadInput", healthBadInput},
-		{"Volumes", volumes},
-		{"VolumesOfContainers", volumesOfContainers},
-		{"VolumesFrom", volumesFrom},
-		{"VolumesPrune", volumesPrune},
-		{"VolumesBadInput", volumesBadInput},
-		{"Files", files},
-		{"Ports", ports},
-		{"Networks", networks},
-		{"NetworksOfContainers", networksOfContainers},
-		{"NetworksPrune", networksPrune},
-		{"Join", join},
-		{"Links", links},
-		{"BadOptions", badOptions},
-		{"Pull", pull},
-		{"ImageInUse", imageInUse},
-		{"NoSuchImage", noSuchImage},
-		{"TagImage", tagImage},
-		{"ImageFilters", imageFilters},
-		{"ImageHistory", imageHistory},
-		{"ImagePlatforms", imagePlatforms},
-		{"PruneImages", pruneImages},
-		{"SaveAndLoad", saveAndLoad},
-		{"ImportImage", importImage},
-		{"Push", push},
-		{"ImageEvents", imageEvents},
-		{"DiskUsage", diskUsage},
-		{"Usage", usage},
+		{"Lifecycle", testLifecycle},
+		{"ExitCodes", testExitCodes},
+		{"WaitConditions", testWaitConditions},
+		{"WaitEndsWithItsContext", testWaitContext},
+		{"Names", testNames},
+		{"NameConflict", testNameConflict},
+		{"BadInput", testBadInput},
+		{"Filters", testFilters},
+		{"Limit", testLimit},
+		{"Logs", testLogs},
+		{"LogsFollow", testLogsFollow},
+		{"LogsUntil", testLogsUntil},
+		{"Kill", testKill},
+		{"Stop", testStop},
+		{"StopStubborn", testStopStubborn},
+		{"Restart", testRestart},
+		{"RestartPolicies", testRestartPolicies},
+		{"RestartEvents", testRestartEvents},
+		{"StopWhileRestarting", testStopWhileRestarting},
+		{"StopEndsPolicy", testStopEndsPolicy},
+		{"UserRestart", testUserRestart},
+		{"Pause", testPause},
+		{"Rename", testRename},
+		{"Top", testTop},
+		{"Stats", testStats},
+		{"Update", testUpdate},
+		{"Prune", testPrune},
+		{"Size", testSize},
+		{"Remove", testRemove},
+		{"AutoRemove", testAutoRemove},
+		{"Events", testEvents},
+		{"EventsRecalled", testEventsRecalled},
+		{"EventsAnnounced", testEventsAnnounced},
+		{"EventsTooSlow", testEventsTooSlow},
+		{"Exec", testExec},
+		{"ExecMissing", testExecMissing},
+		{"ExecBroken", testExecBroken},
+		{"ExecDetach", testExecDetach},
+		{"ExecOutlives", testExecOutlives},
+		{"AttachBefore", testAttachBefore},
+		{"AttachStdin", testAttachStdin},
+		{"AttachTwice", testAttachTwice},
+		{"AttachDetach", testAttachDetach},
+		{"AttachRemoved", testAttachRemoved},
+		{"Archives", testArchives},
+		{"ArchivesBadInput", testArchivesBadInput},
+		{"Commit", testCommit},
+		{"CommitBadInput", testCommitBadInput},
+		{"Healthy", testHealthy},
+		{"Unhealthy", testUnhealthy},
+		{"HealthProbeHangs", testProbeHangs},
+		{"HealthPaused", testProbePaused},
+		{"HealthBadInput", testHealthBadInput},
+		{"Volumes", testVolumes},
+		{"VolumesOfContainers", testVolumesOfContainers},
+		{"VolumesFrom", testVolumesFrom},
+		{"VolumesPrune", testVolumesPrune},
+		{"VolumesBadInput", testVolumesBadInput},
+		{"Files", testFiles},
+		{"Ports", testPorts},
+		{"Networks", testNetworks},
+		{"NetworksOfContainers", testNetworksOfContainers},
+		{"NetworksPrune", testNetworksPrune},
+		{"Join", testJoin},
+		{"Links", testLinks},
+		{"BadOptions", testBadOptions},
+		{"Pull", testPull},
+		{"ImageInUse", testImageInUse},
+		{"NoSuchImage", testNoSuchImage},
+		{"TagImage", testTagImage},
+		{"ImageFilters", testImageFilters},
+		{"ImageHistory", testImageHistory},
+		{"ImagePlatforms", testImagePlatforms},
+		{"PruneImages", testPruneImages},
+		{"SaveAndLoad", testSaveAndLoad},
+		{"ImportImage", testImportImage},
+		{"Push", testPush},
+		{"ImageEvents", testImageEvents},
+		{"DiskUsage", testDiskUsage},
+		{"Usage", testUsage},
 	}
 
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			f := open(t)
 			test.do(&suite{T: t, Fixture: f, ctx: ctx})
@@ -169,7 +169,7 @@ func (s *suite) create(spec engine.Spec, steps ...string) string {
 	}
 
 	s.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := s.Engine.Remove(ctx, id, true); err != nil && !errdefs.IsNotFound(err) {
 			s.Errorf("clean up: %v", err)
@@ -193,18 +193,18 @@ func (s *suite) run(steps ...string) string {
 }
 
 // startSleeper starts a container that waits for signals, and returns once it is ready for them.
-func (s *suite) sleeper(spec engine.Spec) string {
+func (s *suite) startSleeper(spec engine.Spec) string {
 	s.Helper()
 	id := s.create(spec, "print ready", "sleep")
 	s.start(id)
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	return id
 }
 
 // waitForLines waits until the container has logged n lines.
-func (s *suite) ready(id string, n int) {
+func (s *suite) waitForLines(id string, n int) {
 	s.Helper()
-	s.until("the container is ready", func() bool { return len(s.lines(id, both)) == n })
+	s.waitFor("the container is ready", func() bool { return len(s.logLines(id, fullLog)) == n })
 }
 
 func (s *suite) wait(id string) int {
@@ -213,10 +213,10 @@ func (s *suite) wait(id string) int {
 	if err != nil {
 		s.Fatalf("wait: %v", err)
 	}
-	return s.result(ch)
+	return s.exitCode(ch)
 }
 
-func (s *suite) result(ch <-chan engine.WaitResult) int {
+func (s *suite) exitCode(ch <-chan engine.WaitResult) int {
 	s.Helper()
 	r := <-ch
 	if r.Err != nil {
@@ -235,7 +235,7 @@ func (s *suite) inspect(id string) *container.InspectResponse {
 }
 
 // logLines returns the container's log with each line prefixed by "out: " or "err: ".
-func (s *suite) lines(id string, o engine.LogOptions) []string {
+func (s *suite) logLines(id string, o engine.LogOptions) []string {
 	s.Helper()
 	var got []string
 	err := s.Engine.Logs(s.ctx, id, o, func(l engine.LogLine) error {
@@ -251,17 +251,17 @@ func (s *suite) lines(id string, o engine.LogOptions) []string {
 }
 
 // cleanupContext returns a context that is still live during the test's cleanup.
-func (s *suite) cleanUp() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+func (s *suite) cleanupContext() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	s.Cleanup(cancel)
 	return ctx
 }
 
 // wantErr checks that err has the given class and contains message.
-func (s *suite) refused(err error, class func(error) bool, words string) {
+func (s *suite) wantErr(err error, class func(error) bool, message string) {
 	s.Helper()
-	if err == nil || !class(err) || !strings.Contains(err.Error(), words) {
-		s.Errorf("error = %v; want %q and its class", err, words)
+	if err == nil || !class(err) || !strings.Contains(err.Error(), message) {
+		s.Errorf("error = %v; want %q and its class", err, message)
 	}
 }
 
@@ -280,7 +280,7 @@ func (s *suite) list(all bool, filters map[string][]string) []string {
 	return names
 }
 
-func (s *suite) same(what string, got, want any) {
+func (s *suite) equal(what string, got, want any) {
 	s.Helper()
 	if d := cmp.Diff(want, got); d != "" {
 		s.Errorf("%s (-want +got):\n%s", what, d)
@@ -288,11 +288,11 @@ func (s *suite) same(what string, got, want any) {
 }
 
 // waitFor polls until cond returns true, failing at the test's timeout.
-func (s *suite) until(what string, is func() bool) {
+func (s *suite) waitFor(what string, cond func() bool) {
 	s.Helper()
 	t := time.NewTicker(10 * time.Millisecond)
 	defer t.Stop()
-	for !is() {
+	for !cond() {
 		select {
 		case <-t.C:
 		case <-s.ctx.Done():
@@ -301,4 +301,4 @@ func (s *suite) until(what string, is func() bool) {
 	}
 }
 
-var both = engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}
+var fullLog = engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}

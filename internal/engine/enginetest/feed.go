@@ -9,7 +9,7 @@ import (
 )
 
 // testEventsRecalled checks that past and live events join without a gap, and that retention is bounded.
-func eventsRecalled(s *suite) {
+func testEventsRecalled(s *suite) {
 	id := s.create(engine.Spec{Name: "past"}, "sleep")
 	s.start(id)
 	ctx, cancel := context.WithCancel(s.ctx)
@@ -35,7 +35,7 @@ func eventsRecalled(s *suite) {
 		}
 	}
 
-	s.same("events of the past and the present", got, []string{"create", "start", "kill", "die", "destroy"})
+	s.equal("events of the past and the present", got, []string{"create", "start", "kill", "die", "destroy"})
 	cancel()
 	for range live {
 	}
@@ -51,14 +51,14 @@ func eventsRecalled(s *suite) {
 	}
 
 	all, _ = s.Engine.Recall(ctx, time.Time{})
-	s.same("events that are kept", len(all), engine.KeptEvents)
-	s.same("the oldest of them", all[0].ID, "0")
+	s.equal("events that are kept", len(all), engine.KeptEvents)
+	s.equal("the oldest of them", all[0].ID, "0")
 	none, _ := s.Engine.Recall(ctx, time.Now().Add(time.Hour))
-	s.same("events of the future", len(none), 0)
+	s.equal("events of the future", len(none), 0)
 }
 
 // testEventsAnnounced checks that external events arrive in order and are timestamped.
-func eventsAnnounced(s *suite) {
+func testEventsAnnounced(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	live := s.Engine.Events(ctx)
@@ -86,7 +86,7 @@ func eventsAnnounced(s *suite) {
 }
 
 // testEventsTooSlow checks that a stalled subscriber is disconnected while another misses nothing.
-func eventsTooSlow(s *suite) {
+func testEventsTooSlow(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	slow, good := s.Engine.Events(ctx), s.Engine.Events(ctx)

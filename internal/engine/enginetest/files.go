@@ -12,7 +12,7 @@ import (
 )
 
 // testFiles checks that injected files last for one run and that Inspect does not reveal their contents.
-func files(s *suite) {
+func testFiles(s *suite) {
 	for name, bad := range map[string][]engine.File{
 		"a relative target":  {{Target: "run/secrets/a"}},
 		"the root":           {{Target: "/"}},
@@ -42,7 +42,7 @@ func files(s *suite) {
 		},
 	}}, "print started", "exit 0")
 	s.start(id)
-	s.same("exit code", s.wait(id), 0)
+	s.equal("exit code", s.wait(id), 0)
 	in, err := s.Engine.Inspect(s.ctx, id)
 	if err != nil {
 		s.Fatal(err)

@@ -12,7 +12,7 @@ import (
 )
 
 // fastHealthcheck returns a health check that probes every 50 ms.
-func quick(test ...string) *container.HealthConfig {
+func fastHealthcheck(test ...string) *container.HealthConfig {
 	return &container.HealthConfig{
 		Test:     test,
 		Interval: 50 * time.Millisecond,
@@ -22,14 +22,14 @@ func quick(test ...string) *container.HealthConfig {
 }
 
 // startWithHealthcheck starts a container whose health check runs the given steps.
-func (s *suite) probed(steps ...string) string {
+func (s *suite) startWithHealthcheck(steps ...string) string {
 	s.Helper()
-	h := quick(append([]string{"CMD"}, s.Command(steps...)...)...)
-	return s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: h}})
+	h := fastHealthcheck(append([]string{"CMD"}, s.Command(steps...)...)...)
+	return s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: h}})
 }
 
 // waitHealth waits until the health status differs from known.
-func (s *suite) health(id string, known container.HealthStatus) container.HealthStatus {
+func (s *suite) waitHealth(id string, known container.HealthStatus) container.HealthStatus {
 	s.Helper()
 	h, err := s.Engine.WaitHealth(s.ctx, id, known)
 	if err != nil {
@@ -47,35 +47,35 @@ func (s *suite) summary(id string) container.Summary {
 	return list[0]
 }
 
-func healthy(s *suite) {
+func testHealthy(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	events := s.Engine.Events(ctx)
 
-	check := quick(append([]string{"CMD"}, s.Command("print fine", "exit 0")...)...)
+	check := fastHealthcheck(append([]string{"CMD"}, s.Command("print fine", "exit 0")...)...)
 	id := s.create(engine.Spec{Config: &container.Config{Healthcheck: check}}, "sleep")
 	if h := s.inspect(id).State.Health; h != nil {
 		s.Errorf("before the start: %+v", h)
 	}
 
-	s.same("before the start", s.health(id, ""), container.NoHealthcheck)
+	s.equal("before the start", s.waitHealth(id, ""), container.NoHealthcheck)
 	s.start(id)
-	s.same("after the start", s.health(id, container.NoHealthcheck), container.Starting)
-	s.same("then", s.health(id, container.Starting), container.Healthy)
+	s.equal("after the start", s.waitHealth(id, container.NoHealthcheck), container.Starting)
+	s.equal("then", s.waitHealth(id, container.Starting), container.Healthy)
 	h := s.inspect(id).State.Health
 	if h == nil || h.Status != container.Healthy || h.FailingStreak != 0 || len(h.Log) == 0 {
 		s.Fatalf("inspect: %+v", h)
 	}
 
 	r := h.Log[len(h.Log)-1]
-	s.same("result", []any{r.ExitCode, r.Output, r.End.Before(r.Start)}, []any{0, "fine\n", false})
+	s.equal("result", []any{r.ExitCode, r.Output, r.End.Before(r.Start)}, []any{0, "fine\n", false})
 	sum := s.summary(id)
 	if !strings.HasSuffix(sum.Status, " (healthy)") || sum.Health == nil || sum.Health.Status != container.Healthy {
 		s.Errorf("ps: %q %+v", sum.Status, sum.Health)
 	}
 
-	s.same("filter healthy", len(s.list(false, map[string][]string{"id": {id}, "health": {"healthy"}})), 1)
-	s.same("filter none", len(s.list(false, map[string][]string{"id": {id}, "health": {"none", "unhealthy", "starting"}})), 0)
+	s.equal("filter healthy", len(s.list(false, map[string][]string{"id": {id}, "health": {"healthy"}})), 1)
+	s.equal("filter none", len(s.list(false, map[string][]string{"id": {id}, "health": {"none", "unhealthy", "starting"}})), 0)
 
 	var got []string
 	exec := ""
@@ -93,7 +93,7 @@ func healthy(s *suite) {
 		}
 
 		if action == "exec_die" {
-			s.same("attributes", []string{e.Attributes["execID"], e.Attributes["exitCode"]}, []string{exec, "0"})
+			s.equal("attributes", []string{e.Attributes["execID"], e.Attributes["exitCode"]}, []string{exec, "0"})
 		}
 
 		if action == "health_status" {
@@ -101,41 +101,41 @@ func healthy(s *suite) {
 		}
 	}
 
-	s.same("events", got, []string{"create", "start", "exec_create", "exec_start", "exec_die", "health_status: healthy"})
+	s.equal("events", got, []string{"create", "start", "exec_create", "exec_start", "exec_die", "health_status: healthy"})
 
-	s.until("five results, not more", func() bool { return len(s.inspect(id).State.Health.Log) == 5 })
+	s.waitFor("five results, not more", func() bool { return len(s.inspect(id).State.Health.Log) == 5 })
 	last := func() time.Time { log := s.inspect(id).State.Health.Log; return log[len(log)-1].Start }
 	for range 2 {
 		before := last()
-		s.until("one more result", func() bool { return last().After(before) })
+		s.waitFor("one more result", func() bool { return last().After(before) })
 	}
 
-	s.same("results", len(s.inspect(id).State.Health.Log), 5)
+	s.equal("results", len(s.inspect(id).State.Health.Log), 5)
 
 	// Probing stops when the container exits, and the status resets on the next start.
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("after the end", s.health(id, ""), container.Healthy)
+	s.equal("after the end", s.waitHealth(id, ""), container.Healthy)
 	if st := s.summary(id).Status; strings.Contains(st, "healthy") {
 		s.Errorf("ps after the end: %q", st)
 	}
 
 	s.start(id)
-	s.same("after another start", s.health(id, container.Healthy), container.Starting)
-	s.same("then", s.health(id, container.Starting), container.Healthy)
+	s.equal("after another start", s.waitHealth(id, container.Healthy), container.Starting)
+	s.equal("then", s.waitHealth(id, container.Starting), container.Healthy)
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
 
 	_, err := s.Engine.WaitHealth(s.ctx, id, "")
-	s.refused(err, errdefs.IsNotFound, "No such container: "+id)
+	s.wantErr(err, errdefs.IsNotFound, "No such container: "+id)
 }
 
-func unhealthy(s *suite) {
-	id := s.probed("print bad", "exit 7")
-	s.same("health", s.health(id, container.Starting), container.Unhealthy)
+func testUnhealthy(s *suite) {
+	id := s.startWithHealthcheck("print bad", "exit 7")
+	s.equal("health", s.waitHealth(id, container.Starting), container.Unhealthy)
 	h := s.inspect(id).State.Health
 	if h.FailingStreak < 2 || h.Log[0].ExitCode != 7 || h.Log[0].Output != "bad\n" {
 		s.Errorf("inspect: %+v %+v", h, h.Log[0])
@@ -145,24 +145,24 @@ func unhealthy(s *suite) {
 		s.Errorf("ps: %q", st)
 	}
 
-	id = s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: quick("CMD-SHELL", "exit 1")}})
-	s.same("health by a shell", s.health(id, container.Starting), container.Unhealthy)
+	id = s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: fastHealthcheck("CMD-SHELL", "exit 1")}})
+	s.equal("health by a shell", s.waitHealth(id, container.Starting), container.Unhealthy)
 }
 
 // testProbeHangs checks that a hanging probe is killed and counts as a failure.
-func probeHangs(s *suite) {
-	h := quick(append([]string{"CMD"}, s.Command("print waiting", "sleep")...)...)
+func testProbeHangs(s *suite) {
+	h := fastHealthcheck(append([]string{"CMD"}, s.Command("print waiting", "sleep")...)...)
 	h.Timeout, h.Retries = 300*time.Millisecond, 1
-	id := s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: h}})
-	s.same("health", s.health(id, container.Starting), container.Unhealthy)
+	id := s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: h}})
+	s.equal("health", s.waitHealth(id, container.Starting), container.Unhealthy)
 	r := s.inspect(id).State.Health.Log[0]
-	s.same("result", []any{r.ExitCode, r.Output}, []any{-1, "Health check exceeded timeout (300ms): waiting\n"})
+	s.equal("result", []any{r.ExitCode, r.Output}, []any{-1, "Health check exceeded timeout (300ms): waiting\n"})
 }
 
 // testProbePaused checks that a paused container is not probed.
-func probePaused(s *suite) {
-	id := s.probed("exit 0")
-	s.same("health", s.health(id, container.Starting), container.Healthy)
+func testProbePaused(s *suite) {
+	id := s.startWithHealthcheck("exit 0")
+	s.equal("health", s.waitHealth(id, container.Starting), container.Healthy)
 	if err := s.Engine.Pause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
@@ -174,18 +174,18 @@ func probePaused(s *suite) {
 		s.Errorf("health of a frozen container: %s", h)
 	}
 
-	s.same("results while frozen", s.inspect(id).State.Health.Log, log)
+	s.equal("results while frozen", s.inspect(id).State.Health.Log, log)
 	if err := s.Engine.Unpause(s.ctx, id); err != nil {
 		s.Fatal(err)
 	}
 
-	s.until("it is probed again", func() bool {
+	s.waitFor("it is probed again", func() bool {
 		now := s.inspect(id).State.Health.Log
 		return now[len(now)-1].Start.After(log[len(log)-1].Start)
 	})
 }
 
-func healthBadInput(s *suite) {
+func testHealthBadInput(s *suite) {
 	for _, tc := range []struct {
 		edit func(*container.HealthConfig)
 		want string
@@ -200,17 +200,17 @@ func healthBadInput(s *suite) {
 		{func(h *container.HealthConfig) { h.Retries = -1 }, "Retries in Healthcheck cannot be negative"},
 		{func(h *container.HealthConfig) { h.Test = []string{"CMD"} }, "Test in Healthcheck has no command after CMD"},
 	} {
-		h := quick("CMD", "x")
+		h := fastHealthcheck("CMD", "x")
 		tc.edit(h)
 		_, _, err := s.Engine.Create(s.ctx, engine.Spec{
 			Config:     &container.Config{Image: s.Image, Cmd: s.Command("sleep"), Healthcheck: h},
 			HostConfig: &container.HostConfig{NetworkMode: "none"},
 		})
-		s.refused(err, errdefs.IsInvalidArgument, tc.want)
+		s.wantErr(err, errdefs.IsInvalidArgument, tc.want)
 	}
 
-	id := s.sleeper(engine.Spec{Config: &container.Config{Healthcheck: quick("NONE")}})
-	s.same("switched off", s.health(id, ""), container.NoHealthcheck)
+	id := s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: fastHealthcheck("NONE")}})
+	s.equal("switched off", s.waitHealth(id, ""), container.NoHealthcheck)
 	if h := s.inspect(id).State.Health; h != nil {
 		s.Errorf("inspect: %+v", h)
 	}

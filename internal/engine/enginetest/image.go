@@ -13,14 +13,14 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func pull(s *suite) {
+func testPull(s *suite) {
 	if _, err := s.Engine.InspectImage(s.ctx, s.Remote, nil); !errdefs.IsNotFound(err) {
 		s.Fatalf("%s is here before it was pulled: %v", s.Remote, err)
 	}
 
-	var said []string
-	say := func(m jsonstream.Message) { said = append(said, m.Status) }
-	if err := s.Engine.Pull(s.ctx, s.Remote, engine.PullOptions{}, say); err != nil {
+	var statuses []string
+	report := func(m jsonstream.Message) { statuses = append(statuses, m.Status) }
+	if err := s.Engine.Pull(s.ctx, s.Remote, engine.PullOptions{}, report); err != nil {
 		s.Fatal(err)
 	}
 
@@ -28,23 +28,23 @@ func pull(s *suite) {
 		"Pulling from ", "Pulling fs layer", "Downloading", "Download complete", "Pull complete",
 		"Digest: sha256:", "Status: Downloaded newer image for " + s.Remote,
 	} {
-		if !slices.ContainsFunc(said, func(m string) bool { return strings.HasPrefix(m, want) }) {
-			s.Errorf("the pull did not say %q: %q", want, said)
+		if !slices.ContainsFunc(statuses, func(m string) bool { return strings.HasPrefix(m, want) }) {
+			s.Errorf("the pull did not say %q: %q", want, statuses)
 		}
 	}
 
-	said = nil
-	if err := s.Engine.Pull(s.ctx, s.Remote, engine.PullOptions{}, say); err != nil {
+	statuses = nil
+	if err := s.Engine.Pull(s.ctx, s.Remote, engine.PullOptions{}, report); err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("last message of the second pull", said[len(said)-1], "Status: Image is up to date for "+s.Remote)
+	s.equal("last message of the second pull", statuses[len(statuses)-1], "Status: Image is up to date for "+s.Remote)
 	i, err := s.Engine.InspectImage(s.ctx, s.Remote, nil)
 	if err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("tags", i.RepoTags, []string{s.Remote})
+	s.equal("tags", i.RepoTags, []string{s.Remote})
 	if len(i.RepoDigests) != 1 || !strings.HasSuffix(i.RepoDigests[0], "@"+i.ID) {
 		s.Fatalf("digests %q of image %s", i.RepoDigests, i.ID)
 	}
@@ -64,11 +64,11 @@ func pull(s *suite) {
 		s.Errorf("distribution gave %+v, %v; want %s", d, err, i.ID)
 	}
 
-	s.same("removal", s.removed(s.Remote), []string{"Untagged: " + s.Remote, "Deleted: " + i.ID})
+	s.equal("removal", s.removeImage(s.Remote), []string{"Untagged: " + s.Remote, "Deleted: " + i.ID})
 }
 
 // removeImage removes an image and returns the lines that a client would print.
-func (s *suite) removed(ref string) []string {
+func (s *suite) removeImage(ref string) []string {
 	s.Helper()
 	gone, err := s.Engine.RemoveImage(s.ctx, ref, false)
 	if err != nil {
@@ -90,12 +90,12 @@ func removalLines(gone []image.DeleteResponse) []string {
 	return lines
 }
 
-func imageInUse(s *suite) {
+func testImageInUse(s *suite) {
 	id := s.create(engine.Spec{}, "sleep")
 	s.start(id)
-	i := s.image(s.Image)
+	i := s.inspectImage(s.Image)
 	_, err := s.Engine.RemoveImage(s.ctx, i.ID, true)
-	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+
+	s.wantErr(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+
 		" (cannot be forced) - image is being used by running container "+id[:12])
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
@@ -103,13 +103,13 @@ func imageInUse(s *suite) {
 
 	s.wait(id)
 	_, err = s.Engine.RemoveImage(s.ctx, i.ID[7:19], false)
-	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+
+	s.wantErr(err, errdefs.IsConflict, "conflict: unable to delete "+i.ID[7:19]+
 		" (must be forced) - image is being used by stopped container "+id[:12])
 	_, err = s.Engine.RemoveImage(s.ctx, s.Image, false)
-	s.refused(err, errdefs.IsConflict, fmt.Sprintf(
+	s.wantErr(err, errdefs.IsConflict, fmt.Sprintf(
 		"conflict: unable to delete %s (must be forced) - container %s is using its referenced image %s",
 		s.Image, id[:12], i.ID[7:19]))
-	s.same("names after refusals", s.image(s.Image).RepoTags, []string{s.Image})
+	s.equal("names after refusals", s.inspectImage(s.Image).RepoTags, []string{s.Image})
 
 	// Force removes the name but keeps the image for its container.
 	gone, err := s.Engine.RemoveImage(s.ctx, s.Image, true)
@@ -118,8 +118,8 @@ func imageInUse(s *suite) {
 	}
 
 	s.Cleanup(func() { _ = s.Engine.TagImage(context.Background(), i.ID, s.Image) })
-	s.same("removal by force", removalLines(gone), []string{"Untagged: " + s.Image})
-	s.same("names of the image", s.image(i.ID).RepoTags, []string{})
+	s.equal("removal by force", removalLines(gone), []string{"Untagged: " + s.Image})
+	s.equal("names of the image", s.inspectImage(i.ID).RepoTags, []string{})
 	s.start(id)
 	if err := s.Engine.TagImage(s.ctx, i.ID, s.Image); err != nil {
 		s.Fatal(err)
@@ -130,11 +130,11 @@ func imageInUse(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.same("removal of a spare name", s.removed("spare:1"), []string{"Untagged: spare:1"})
+	s.equal("removal of a spare name", s.removeImage("spare:1"), []string{"Untagged: spare:1"})
 }
 
 // inspectImage inspects an image that must exist.
-func (s *suite) image(ref string) *image.InspectResponse {
+func (s *suite) inspectImage(ref string) *image.InspectResponse {
 	s.Helper()
 	i, err := s.Engine.InspectImage(s.ctx, ref, nil)
 	if err != nil {
@@ -143,27 +143,27 @@ func (s *suite) image(ref string) *image.InspectResponse {
 	return i
 }
 
-func noSuchImage(s *suite) {
+func testNoSuchImage(s *suite) {
 	_, err := s.Engine.InspectImage(s.ctx, "missing:7", nil)
-	s.refused(err, errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(err, errdefs.IsNotFound, "No such image: missing:7")
 	_, err = s.Engine.RemoveImage(s.ctx, "missing:7", false)
-	s.refused(err, errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(err, errdefs.IsNotFound, "No such image: missing:7")
 	_, err = s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{"colour": {"red"}}})
-	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
 	repo, _, _ := strings.Cut(s.Remote, ":")
 	if i := strings.LastIndexByte(s.Remote, ':'); i > 0 {
 		repo = s.Remote[:i]
 	}
 
 	err = s.Engine.Pull(s.ctx, repo+":never", engine.PullOptions{}, nil)
-	s.refused(err, errdefs.IsNotFound, "manifest for "+repo+":never not found")
+	s.wantErr(err, errdefs.IsNotFound, "manifest for "+repo+":never not found")
 	list, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{"reference": {s.Image}}})
 	if err != nil || len(list) != 1 || !slices.Contains(list[0].RepoTags, s.Image) {
 		s.Errorf("images %s: %+v, %v", s.Image, list, err)
 	}
 }
 
-func usage(s *suite) {
+func testUsage(s *suite) {
 	before, err := s.Engine.Usage(s.ctx)
 	if err != nil {
 		s.Fatal(err)
@@ -176,5 +176,5 @@ func usage(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.same("usage", []int{after.Running - before.Running, after.Stopped - before.Stopped, after.Images}, []int{1, 1, before.Images})
+	s.equal("usage", []int{after.Running - before.Running, after.Stopped - before.Stopped, after.Images}, []int{1, 1, before.Images})
 }

@@ -18,9 +18,9 @@ import (
 )
 
 // importImage creates an image that is unique to this test and these changes.
-func (s *suite) imported(name string, changes ...string) string {
+func (s *suite) importImage(name string, changes ...string) string {
 	s.Helper()
-	id, err := s.Engine.Import(s.ctx, s.archive(), engine.ImportOptions{
+	id, err := s.Engine.Import(s.ctx, s.uniqueLayer(), engine.ImportOptions{
 		Name:    name,
 		Changes: changes,
 		Message: "made by " + s.Name(),
@@ -29,12 +29,12 @@ func (s *suite) imported(name string, changes ...string) string {
 		s.Fatalf("import %s: %v", name, err)
 	}
 
-	s.Cleanup(func() { _, _ = s.Engine.RemoveImage(s.cleanUp(), id, true) })
+	s.Cleanup(func() { _, _ = s.Engine.RemoveImage(s.cleanupContext(), id, true) })
 	return id
 }
 
 // uniqueLayer returns a tar stream with one file, which contains the test's name.
-func (s *suite) archive() io.Reader {
+func (s *suite) uniqueLayer() io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	text := s.Name()
@@ -71,24 +71,24 @@ func (s *suite) tags(filters map[string][]string) []string {
 	return tags
 }
 
-func tagImage(s *suite) {
-	a, b := s.imported("tag/a:1"), s.imported("tag/b:1", "ENV OTHER=1")
+func testTagImage(s *suite) {
+	a, b := s.importImage("tag/a:1"), s.importImage("tag/b:1", "ENV OTHER=1")
 	for _, name := range []string{"tag/a:2", "tag/a:2", "tag/c"} {
 		if err := s.Engine.TagImage(s.ctx, "tag/a:1", name); err != nil {
 			s.Fatal(err)
 		}
 	}
 
-	s.same("tags", s.image(a).RepoTags, []string{"tag/a:1", "tag/a:2", "tag/c:latest"})
+	s.equal("tags", s.inspectImage(a).RepoTags, []string{"tag/a:1", "tag/a:2", "tag/c:latest"})
 	_, err := s.Engine.RemoveImage(s.ctx, a, false)
-	s.refused(err, errdefs.IsConflict, "conflict: unable to delete "+a[7:19]+" (must be forced) - image is referenced in multiple repositories")
+	s.wantErr(err, errdefs.IsConflict, "conflict: unable to delete "+a[7:19]+" (must be forced) - image is referenced in multiple repositories")
 
 	// Moving a name untags the image that had it.
 	if err := s.Engine.TagImage(s.ctx, b, "tag/c:latest"); err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("tags of the other", s.image("tag/c").RepoTags, []string{"tag/b:1", "tag/c:latest"})
+	s.equal("tags of the other", s.inspectImage("tag/c").RepoTags, []string{"tag/b:1", "tag/c:latest"})
 	if err := s.Engine.TagImage(s.ctx, a, "tag/b:1"); err != nil {
 		s.Fatal(err)
 	}
@@ -97,30 +97,30 @@ func tagImage(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.same("tags of what lost its names", s.image(b).RepoTags, []string{})
-	s.same("removal of what has no name", s.removed(b), []string{"Deleted: " + b})
-	s.same("removal of one name", s.removed("tag/c"), []string{"Untagged: tag/c:latest"})
+	s.equal("tags of what lost its names", s.inspectImage(b).RepoTags, []string{})
+	s.equal("removal of what has no name", s.removeImage(b), []string{"Deleted: " + b})
+	s.equal("removal of one name", s.removeImage("tag/c"), []string{"Untagged: tag/c:latest"})
 	gone, err := s.Engine.RemoveImage(s.ctx, a, true)
 	if err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("removal by force", removalLines(gone), []string{"Untagged: tag/a:1", "Untagged: tag/a:2", "Untagged: tag/b:1", "Deleted: " + a})
+	s.equal("removal by force", removalLines(gone), []string{"Untagged: tag/a:1", "Untagged: tag/a:2", "Untagged: tag/b:1", "Deleted: " + a})
 
-	for name, words := range map[string]string{
+	for name, message := range map[string]string{
 		"UPPER": "must be lowercase", "a@" + a: "cannot import digest reference", "": "invalid reference format",
 		"sha256:1": "refusing to create an ambiguous tag using digest algorithm as name",
 	} {
-		s.refused(s.Engine.TagImage(s.ctx, s.Image, name), errdefs.IsInvalidArgument, words)
+		s.wantErr(s.Engine.TagImage(s.ctx, s.Image, name), errdefs.IsInvalidArgument, message)
 	}
 
-	s.refused(s.Engine.TagImage(s.ctx, "missing:7", "a:1"), errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(s.Engine.TagImage(s.ctx, "missing:7", "a:1"), errdefs.IsNotFound, "No such image: missing:7")
 }
 
-func imageFilters(s *suite) {
-	id := s.imported("filter/a:1", "LABEL colour=red")
-	s.imported("filter/b:1", "LABEL colour=blue")
-	s.imported("", "LABEL colour=none")
+func testImageFilters(s *suite) {
+	id := s.importImage("filter/a:1", "LABEL colour=red")
+	s.importImage("filter/b:1", "LABEL colour=blue")
+	s.importImage("", "LABEL colour=none")
 	if err := s.Engine.TagImage(s.ctx, id, "filter/a:2"); err != nil {
 		s.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func imageFilters(s *suite) {
 		{map[string][]string{"label": {"colour"}, "until": {"1h"}}, []string{}},
 		{map[string][]string{"label": {"colour=red"}, "until": {"0s"}}, []string{"filter/a:1", "filter/a:2"}},
 	} {
-		s.same("images", s.tags(test.filters), test.want)
+		s.equal("images", s.tags(test.filters), test.want)
 	}
 
 	dangling := map[string][]string{"dangling": {"1"}, "label": {"colour"}}
@@ -151,61 +151,61 @@ func imageFilters(s *suite) {
 		s.Errorf("images without a name: %+v, %v", list, err)
 	}
 
-	for filter, words := range map[string]string{
+	for filter, message := range map[string]string{
 		"dangling=maybe":     "invalid filter 'dangling=",
 		"until=yesterdayish": "invalid filter 'until=",
 		"reference=[":        "invalid filter 'reference=",
 	} {
 		key, value, _ := strings.Cut(filter, "=")
 		_, err := s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{key: {value}}})
-		s.refused(err, errdefs.IsInvalidArgument, words)
+		s.wantErr(err, errdefs.IsInvalidArgument, message)
 	}
 
 	_, err = s.Engine.Images(s.ctx, engine.ImageListOptions{Filters: map[string][]string{"since": {"missing:7"}}})
-	s.refused(err, errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(err, errdefs.IsNotFound, "No such image: missing:7")
 }
 
-func imageHistory(s *suite) {
-	id := s.imported("history:1")
+func testImageHistory(s *suite) {
+	id := s.importImage("history:1")
 	h, err := s.Engine.ImageHistory(s.ctx, "history:1", nil)
 	if err != nil || len(h) != 1 || h[0].ID != id || h[0].Comment != "made by "+s.Name() || h[0].Size == 0 || h[0].Created == 0 {
 		s.Errorf("history %+v, %v", h, err)
 	} else {
-		s.same("tags", h[0].Tags, []string{"history:1"})
+		s.equal("tags", h[0].Tags, []string{"history:1"})
 	}
 
 	_, err = s.Engine.ImageHistory(s.ctx, "missing:7", nil)
-	s.refused(err, errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(err, errdefs.IsNotFound, "No such image: missing:7")
 }
 
-func imagePlatforms(s *suite) {
-	here := s.image(s.Image)
-	own := &ocispec.Platform{OS: here.Os, Architecture: here.Architecture}
+func testImagePlatforms(s *suite) {
+	local := s.inspectImage(s.Image)
+	own := &ocispec.Platform{OS: local.Os, Architecture: local.Architecture}
 	i, err := s.Engine.InspectImage(s.ctx, s.Image, own)
-	if err != nil || i.ID != here.ID || len(i.Manifests) != 1 || !i.Manifests[0].Available {
+	if err != nil || i.ID != local.ID || len(i.Manifests) != 1 || !i.Manifests[0].Available {
 		s.Errorf("inspect for this host: %+v, %v", i, err)
 	}
 
-	const words = "image with reference %s was found but does not provide the specified platform (linux/s390x)"
+	const message = "image with reference %s was found but does not provide the specified platform (linux/s390x)"
 	other := &ocispec.Platform{OS: "linux", Architecture: "s390x"}
-	want := strings.ReplaceAll(words, "%s", s.Image)
+	want := strings.ReplaceAll(message, "%s", s.Image)
 	_, err = s.Engine.InspectImage(s.ctx, s.Image, other)
-	s.refused(err, errdefs.IsNotFound, want)
+	s.wantErr(err, errdefs.IsNotFound, want)
 	_, err = s.Engine.ImageHistory(s.ctx, s.Image, other)
-	s.refused(err, errdefs.IsNotFound, want)
+	s.wantErr(err, errdefs.IsNotFound, want)
 	_, _, err = s.Engine.Create(s.ctx, engine.Spec{
 		Platform:   "linux/s390x",
 		Config:     &container.Config{Image: s.Image},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 	})
-	s.refused(err, errdefs.IsNotFound, want)
+	s.wantErr(err, errdefs.IsNotFound, want)
 	_, _, err = s.Engine.Create(s.ctx, engine.Spec{Platform: "a/b/c/d", Config: &container.Config{Image: s.Image}})
-	s.refused(err, errdefs.IsInvalidArgument, `invalid platform "a/b/c/d"`)
-	s.create(engine.Spec{Platform: here.Os + "/" + here.Architecture}, "sleep")
+	s.wantErr(err, errdefs.IsInvalidArgument, `invalid platform "a/b/c/d"`)
+	s.create(engine.Spec{Platform: local.Os + "/" + local.Architecture}, "sleep")
 }
 
-func pruneImages(s *suite) {
-	used := s.imported("prune/used:1", "LABEL prune=yes", "ENV USED=1")
+func testPruneImages(s *suite) {
+	used := s.importImage("prune/used:1", "LABEL prune=yes", "ENV USED=1")
 	if err := s.Engine.TagImage(s.ctx, used, "prune/used:2"); err != nil {
 		s.Fatal(err)
 	}
@@ -218,10 +218,10 @@ func pruneImages(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.Cleanup(func() { _ = s.Engine.Remove(s.cleanUp(), id, true) })
-	idle := s.imported("prune/idle:1", "LABEL prune=yes", "ENV IDLE=1")
-	bare := s.imported("", "LABEL prune=yes", "ENV BARE=1")
-	s.imported("prune/kept:1", "LABEL kept=yes")
+	s.Cleanup(func() { _ = s.Engine.Remove(s.cleanupContext(), id, true) })
+	idle := s.importImage("prune/idle:1", "LABEL prune=yes", "ENV IDLE=1")
+	bare := s.importImage("", "LABEL prune=yes", "ENV BARE=1")
+	s.importImage("prune/kept:1", "LABEL kept=yes")
 
 	prune := func(filters map[string][]string) []string {
 		s.Helper()
@@ -237,7 +237,7 @@ func pruneImages(s *suite) {
 
 		return removalLines(r.ImagesDeleted)
 	}
-	mine := func(more ...string) map[string][]string {
+	ourFilters := func(more ...string) map[string][]string {
 		f := map[string][]string{"label": {"prune=yes"}}
 		for _, m := range more {
 			k, v, _ := strings.Cut(m, "=")
@@ -246,27 +246,27 @@ func pruneImages(s *suite) {
 
 		return f
 	}
-	s.same("nothing is that old", prune(mine("until=1h")), []string{})
-	s.same("images without a name", prune(mine()), []string{"Deleted: " + bare})
-	s.same("all but", prune(mine("dangling=false", "label!=prune")), []string{})
-	s.same("all", prune(mine("dangling=false")), []string{"Untagged: prune/idle:1", "Deleted: " + idle, "Untagged: prune/used:2"})
-	s.same("what a container uses", s.image(used).RepoTags, []string{"prune/used:1"})
-	s.same("what has another label", s.tags(map[string][]string{"reference": {"prune/kept"}}), []string{"prune/kept:1"})
-	for filter, words := range map[string]string{
+	s.equal("nothing is that old", prune(ourFilters("until=1h")), []string{})
+	s.equal("images without a name", prune(ourFilters()), []string{"Deleted: " + bare})
+	s.equal("all but", prune(ourFilters("dangling=false", "label!=prune")), []string{})
+	s.equal("all", prune(ourFilters("dangling=false")), []string{"Untagged: prune/idle:1", "Deleted: " + idle, "Untagged: prune/used:2"})
+	s.equal("what a container uses", s.inspectImage(used).RepoTags, []string{"prune/used:1"})
+	s.equal("what has another label", s.tags(map[string][]string{"reference": {"prune/kept"}}), []string{"prune/kept:1"})
+	for filter, message := range map[string]string{
 		"dangling=maybe": "invalid filter 'dangling=",
 		"until=x":        "invalid filter 'until=",
 		"reference=a":    "invalid filter 'reference'",
 	} {
 		key, value, _ := strings.Cut(filter, "=")
 		_, err := s.Engine.PruneImages(s.ctx, map[string][]string{key: {value}})
-		s.refused(err, errdefs.IsInvalidArgument, words)
+		s.wantErr(err, errdefs.IsInvalidArgument, message)
 	}
 }
 
-func saveAndLoad(s *suite) {
-	a, b := s.imported("save/a:1", "LABEL n=a"), s.imported("save/b:1", "LABEL n=b")
+func testSaveAndLoad(s *suite) {
+	a, b := s.importImage("save/a:1", "LABEL n=a"), s.importImage("save/b:1", "LABEL n=b")
 	var file bytes.Buffer
-	s.refused(s.Engine.Save(s.ctx, []string{"save/a:1", "missing:7"}, nil, &file), errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(s.Engine.Save(s.ctx, []string{"save/a:1", "missing:7"}, nil, &file), errdefs.IsNotFound, "No such image: missing:7")
 	if file.Len() > 0 {
 		s.Errorf("%d bytes were written though an image is missing", file.Len())
 	}
@@ -276,7 +276,7 @@ func saveAndLoad(s *suite) {
 	}
 
 	for _, ref := range []string{"save/a:1", "save/b:1"} {
-		s.removed(ref)
+		s.removeImage(ref)
 	}
 
 	names, err := s.Engine.Load(s.ctx, &file)
@@ -285,52 +285,52 @@ func saveAndLoad(s *suite) {
 	}
 
 	slices.Sort(names)
-	s.same("loaded", names, []string{"save/a:1", "save/b:1"})
-	s.same("IDs", []string{s.image("save/a:1").ID, s.image("save/b:1").ID}, []string{a, b})
-	s.same("labels", s.image(a).Config.Labels, map[string]string{"n": "a"})
+	s.equal("loaded", names, []string{"save/a:1", "save/b:1"})
+	s.equal("IDs", []string{s.inspectImage("save/a:1").ID, s.inspectImage("save/b:1").ID}, []string{a, b})
+	s.equal("labels", s.inspectImage(a).Config.Labels, map[string]string{"n": "a"})
 }
 
-func importImage(s *suite) {
-	id := s.imported("import/a:1", `CMD ["x", "y"]`, "ENV A=1", "USER fish", "LABEL l=1")
-	i := s.image("import/a:1")
-	s.same("ID", i.ID, id)
-	s.same("message", i.Comment, "made by "+s.Name())
-	s.same("settings", []any{i.Config.Cmd, i.Config.Env, i.Config.User, i.Config.Labels},
+func testImportImage(s *suite) {
+	id := s.importImage("import/a:1", `CMD ["x", "y"]`, "ENV A=1", "USER fish", "LABEL l=1")
+	i := s.inspectImage("import/a:1")
+	s.equal("ID", i.ID, id)
+	s.equal("message", i.Comment, "made by "+s.Name())
+	s.equal("settings", []any{i.Config.Cmd, i.Config.Env, i.Config.User, i.Config.Labels},
 		[]any{[]string{"x", "y"}, []string{"A=1"}, "fish", map[string]string{"l": "1"}})
 	before := len(s.tags(nil))
 	for _, o := range []engine.ImportOptions{{Name: "UPPER"}, {Name: "import/x", Changes: []string{"RUN x"}}} {
-		_, err := s.Engine.Import(s.ctx, s.archive(), o)
-		s.refused(err, errdefs.IsInvalidArgument, "")
+		_, err := s.Engine.Import(s.ctx, s.uniqueLayer(), o)
+		s.wantErr(err, errdefs.IsInvalidArgument, "")
 	}
 
-	s.same("images after refusals", len(s.tags(nil)), before)
+	s.equal("images after refusals", len(s.tags(nil)), before)
 }
 
-func push(s *suite) {
+func testPush(s *suite) {
 	repo := s.Remote[:strings.LastIndexByte(s.Remote, '/')] + "/pushed"
-	id := s.imported(repo+":1", "LABEL p=1")
-	var said []string
-	say := func(m jsonstream.Message) { said = append(said, m.Status) }
+	id := s.importImage(repo+":1", "LABEL p=1")
+	var statuses []string
+	report := func(m jsonstream.Message) { statuses = append(statuses, m.Status) }
 	has := func(want string) {
 		s.Helper()
-		if !slices.ContainsFunc(said, func(m string) bool { return strings.HasPrefix(m, want) }) {
-			s.Errorf("the push did not say %q: %q", want, said)
+		if !slices.ContainsFunc(statuses, func(m string) bool { return strings.HasPrefix(m, want) }) {
+			s.Errorf("the push did not say %q: %q", want, statuses)
 		}
 	}
 
-	if err := s.Engine.Push(s.ctx, repo+":1", engine.PushOptions{}, say); err != nil {
+	if err := s.Engine.Push(s.ctx, repo+":1", engine.PushOptions{}, report); err != nil {
 		s.Fatal(err)
 	}
 
 	has("The push refers to repository [" + repo + "]")
 	has("Pushed")
 	has("1: digest: " + id + " size: ")
-	said = nil
+	statuses = nil
 	if err := s.Engine.TagImage(s.ctx, id, repo+":2"); err != nil {
 		s.Fatal(err)
 	}
 
-	if err := s.Engine.Push(s.ctx, repo, engine.PushOptions{AllTags: true}, say); err != nil {
+	if err := s.Engine.Push(s.ctx, repo, engine.PushOptions{AllTags: true}, report); err != nil {
 		s.Fatal(err)
 	}
 
@@ -345,15 +345,15 @@ func push(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.same("what was pushed", s.image(id).RepoTags, []string{repo + ":1", repo + ":2"})
-	s.refused(s.Engine.Push(s.ctx, repo+":3", engine.PushOptions{}, nil), errdefs.IsNotFound, "tag does not exist: "+repo+":3")
-	s.refused(s.Engine.Push(s.ctx, repo+"/none", engine.PushOptions{AllTags: true}, nil), errdefs.IsNotFound,
+	s.equal("what was pushed", s.inspectImage(id).RepoTags, []string{repo + ":1", repo + ":2"})
+	s.wantErr(s.Engine.Push(s.ctx, repo+":3", engine.PushOptions{}, nil), errdefs.IsNotFound, "tag does not exist: "+repo+":3")
+	s.wantErr(s.Engine.Push(s.ctx, repo+"/none", engine.PushOptions{AllTags: true}, nil), errdefs.IsNotFound,
 		"An image does not exist locally with the tag: "+repo+"/none")
 }
 
-func imageEvents(s *suite) {
+func testImageEvents(s *suite) {
 	feed := s.Engine.Events(s.ctx)
-	id := s.imported("events:1", "LABEL l=1")
+	id := s.importImage("events:1", "LABEL l=1")
 	if err := s.Engine.TagImage(s.ctx, id, "events:2"); err != nil {
 		s.Fatal(err)
 	}
@@ -363,13 +363,13 @@ func imageEvents(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.removed("events:2")
-	s.removed("events:1")
+	s.removeImage("events:2")
+	s.removeImage("events:1")
 	if _, err := s.Engine.Load(s.ctx, &file); err != nil {
 		s.Fatal(err)
 	}
 
-	s.removed("events:2")
+	s.removeImage("events:2")
 	if _, err := s.Engine.PruneImages(s.ctx, map[string][]string{"label": {"none=1"}}); err != nil {
 		s.Fatal(err)
 	}
@@ -378,8 +378,8 @@ func imageEvents(s *suite) {
 		s.Fatal(err)
 	}
 
-	remote := s.image(s.Remote)
-	s.removed(s.Remote)
+	remote := s.inspectImage(s.Remote)
+	s.removeImage(s.Remote)
 	name := s.Remote[:strings.LastIndexByte(s.Remote, ':')]
 	for _, want := range []engine.Event{
 		{Action: "tag", ID: id, Attributes: map[string]string{"name": "events:1", "l": "1"}},
@@ -398,26 +398,26 @@ func imageEvents(s *suite) {
 		{Action: "delete", ID: remote.ID},
 	} {
 		got := <-feed
-		s.same("event", []string{got.Type, got.Action, got.ID}, []string{"image", want.Action, want.ID})
+		s.equal("event", []string{got.Type, got.Action, got.ID}, []string{"image", want.Action, want.ID})
 		if want.Attributes != nil {
-			s.same("attributes of "+want.Action, got.Attributes, want.Attributes)
+			s.equal("attributes of "+want.Action, got.Attributes, want.Attributes)
 		}
 
 		if want.Action == "pull" {
-			s.same("name of what was pulled", got.Attributes["name"], name)
+			s.equal("name of what was pulled", got.Attributes["name"], name)
 		}
 	}
 }
 
-func diskUsage(s *suite) {
+func testDiskUsage(s *suite) {
 	id := s.run("sleep")
-	spare := s.imported("df:1")
+	spare := s.importImage("df:1")
 	v, err := s.Engine.CreateVolume(s.ctx, volume.CreateRequest{})
 	if err != nil {
 		s.Fatal(err)
 	}
 
-	s.Cleanup(func() { _ = s.Engine.RemoveVolume(s.cleanUp(), v.Name, true) })
+	s.Cleanup(func() { _ = s.Engine.RemoveVolume(s.cleanupContext(), v.Name, true) })
 	u, err := s.Engine.DiskUsage(s.ctx, engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true})
 	if err != nil {
 		s.Fatal(err)

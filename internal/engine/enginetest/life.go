@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func lifecycle(s *suite) {
+func testLifecycle(s *suite) {
 	before := time.Now().Add(-time.Second)
 	id := s.create(engine.Spec{
 		Name: "life",
@@ -25,8 +25,8 @@ func lifecycle(s *suite) {
 		},
 	}, "print ready", "sleep")
 	i := s.inspect("life")
-	s.same("state after create", []any{i.ID, i.Name, string(i.State.Status), i.State.Running, i.State.Pid}, []any{id, "/life", "created", false, 0})
-	s.same("label", i.Config.Labels["a"], "b")
+	s.equal("state after create", []any{i.ID, i.Name, string(i.State.Status), i.State.Running, i.State.Pid}, []any{id, "/life", "created", false, 0})
+	s.equal("label", i.Config.Labels["a"], "b")
 	if !slices.Contains(i.Config.Env, "X=1") {
 		s.Errorf("environment %q lacks X=1", i.Config.Env)
 	}
@@ -42,19 +42,19 @@ func lifecycle(s *suite) {
 		s.Errorf("started at %q: %v", i.State.StartedAt, err)
 	}
 
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
 
 	i = s.inspect(id)
-	s.same("state after stop", []any{string(i.State.Status), i.State.Running, i.State.ExitCode, i.State.Pid}, []any{"exited", false, 143, 0})
+	s.equal("state after stop", []any{string(i.State.Status), i.State.Running, i.State.ExitCode, i.State.Pid}, []any{"exited", false, 143, 0})
 	if at, err := time.Parse(time.RFC3339Nano, i.State.FinishedAt); err != nil || at.Before(before) {
 		s.Errorf("finished at %q: %v", i.State.FinishedAt, err)
 	}
 
 	s.start(id)
-	s.same("last end after another start", s.inspect(id).State.FinishedAt, i.State.FinishedAt)
+	s.equal("last end after another start", s.inspect(id).State.FinishedAt, i.State.FinishedAt)
 	if err := s.Engine.Kill(s.ctx, id, "KILL"); err != nil {
 		s.Fatal(err)
 	}
@@ -65,20 +65,20 @@ func lifecycle(s *suite) {
 	}
 
 	_, err := s.Engine.Inspect(s.ctx, id)
-	s.refused(err, errdefs.IsNotFound, "No such container: "+id)
+	s.wantErr(err, errdefs.IsNotFound, "No such container: "+id)
 }
 
-func exitCodes(s *suite) {
+func testExitCodes(s *suite) {
 	for _, code := range []int{0, 1, 3, 255} {
 		id := s.run(fmt.Sprintf("exit %d", code))
-		s.same("exit code", s.wait(id), code)
-		s.same("inspected exit code", s.inspect(id).State.ExitCode, code)
+		s.equal("exit code", s.wait(id), code)
+		s.equal("inspected exit code", s.inspect(id).State.ExitCode, code)
 	}
 }
 
-func waitConditions(s *suite) {
+func testWaitConditions(s *suite) {
 	id := s.create(engine.Spec{}, "exit 4")
-	s.same("not-running, of a container that never ran", s.wait(id), 0)
+	s.equal("not-running, of a container that never ran", s.wait(id), 0)
 	next, err := s.Engine.Wait(s.ctx, id, container.WaitConditionNextExit)
 	if err != nil {
 		s.Fatal(err)
@@ -96,8 +96,8 @@ func waitConditions(s *suite) {
 	}
 
 	s.start(id)
-	s.same("next-exit", s.result(next), 4)
-	s.same("not-running, of a container that ended", s.wait(id), 4)
+	s.equal("next-exit", s.exitCode(next), 4)
+	s.equal("not-running, of a container that ended", s.wait(id), 4)
 	select {
 	case r := <-removed:
 		s.Fatalf("removed before the removal: %+v", r)
@@ -108,12 +108,12 @@ func waitConditions(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.same("removed", s.result(removed), 4)
+	s.equal("removed", s.exitCode(removed), 4)
 	_, err = s.Engine.Wait(s.ctx, id, "never")
-	s.refused(err, errdefs.IsInvalidArgument, "invalid condition")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid condition")
 }
 
-func waitContext(s *suite) {
+func testWaitContext(s *suite) {
 	id := s.run("sleep")
 	ctx, cancel := context.WithCancel(s.ctx)
 	ch, err := s.Engine.Wait(ctx, id, container.WaitConditionNotRunning)
@@ -127,45 +127,45 @@ func waitContext(s *suite) {
 	}
 }
 
-func names(s *suite) {
+func testNames(s *suite) {
 	id := s.create(engine.Spec{Name: "one"}, "sleep")
-	made := s.create(engine.Spec{}, "sleep")
+	unnamed := s.create(engine.Spec{}, "sleep")
 	for _, name := range []string{"one", "/one", id, id[:12], id[:6]} {
 		if i := s.inspect(name); i.ID != id {
 			s.Errorf("inspect %q gave %s", name, i.ID)
 		}
 	}
 
-	if n := s.inspect(made).Name; len(n) < 3 {
+	if n := s.inspect(unnamed).Name; len(n) < 3 {
 		s.Errorf("made-up name %q", n)
 	}
 
 	_, err := s.Engine.Inspect(s.ctx, "nobody")
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 	for _, err := range []error{
 		s.Engine.Start(s.ctx, "nobody"), s.Engine.Stop(s.ctx, "nobody", engine.StopOptions{}),
 		s.Engine.Kill(s.ctx, "nobody", ""), s.Engine.Remove(s.ctx, "nobody", true),
 		s.Engine.Logs(s.ctx, "nobody", engine.LogOptions{Stdout: true, Tail: -1}, nil),
 	} {
-		s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+		s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 	}
 
 	_, err = s.Engine.Wait(s.ctx, "nobody", "")
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 }
 
-func nameConflict(s *suite) {
+func testNameConflict(s *suite) {
 	id := s.create(engine.Spec{Name: "taken"}, "sleep")
 	spec := func(name string) engine.Spec {
 		return engine.Spec{Name: name, Config: &container.Config{Image: s.Image, Cmd: s.Command("sleep")},
 			HostConfig: &container.HostConfig{NetworkMode: "none"}}
 	}
 	_, _, err := s.Engine.Create(s.ctx, spec("taken"))
-	s.refused(err, errdefs.IsConflict, fmt.Sprintf(
+	s.wantErr(err, errdefs.IsConflict, fmt.Sprintf(
 		"Conflict. The container name %q is already in use by container %q. "+
 			"You have to remove (or rename) that container to be able to reuse that name.", "/taken", id))
 	_, _, err = s.Engine.Create(s.ctx, spec("no/good"))
-	s.refused(err, errdefs.IsInvalidArgument, "Invalid container name (no/good), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")
+	s.wantErr(err, errdefs.IsInvalidArgument, "Invalid container name (no/good), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
@@ -173,17 +173,17 @@ func nameConflict(s *suite) {
 	s.create(engine.Spec{Name: "taken"}, "sleep")
 }
 
-func badInput(s *suite) {
+func testBadInput(s *suite) {
 	base := func() engine.Spec {
 		return engine.Spec{Name: "bad", Config: &container.Config{Image: s.Image, Cmd: s.Command("sleep")},
 			HostConfig: &container.HostConfig{NetworkMode: "none"}}
 	}
 
 	for _, test := range []struct {
-		name  string
-		spoil func(*engine.Spec)
-		class func(error) bool
-		words string
+		name    string
+		modify  func(*engine.Spec)
+		class   func(error) bool
+		message string
 	}{
 		{"no configuration", func(c *engine.Spec) { c.Config = nil },
 			errdefs.IsInvalidArgument, "config cannot be empty"},
@@ -219,61 +219,61 @@ func badInput(s *suite) {
 	} {
 		s.Run(test.name, func(t *testing.T) {
 			spec := base()
-			test.spoil(&spec)
+			test.modify(&spec)
 			_, _, err := s.Engine.Create(s.ctx, spec)
-			(&suite{T: t, Fixture: s.Fixture, ctx: s.ctx}).refused(err, test.class, test.words)
+			(&suite{T: t, Fixture: s.Fixture, ctx: s.ctx}).wantErr(err, test.class, test.message)
 		})
 	}
 
-	s.same("containers left by refused creations", s.list(true, map[string][]string{"name": {"^bad$"}}), []string{})
+	s.equal("containers left by refused creations", s.list(true, map[string][]string{"name": {"^bad$"}}), []string{})
 }
 
-func kill(s *suite) {
+func testKill(s *suite) {
 	codes := map[string]int{"": 137, "KILL": 137, "SIGKILL": 137, "9": 137, "SIGTERM": 143, "term": 143, "15": 143}
 	for signal, code := range codes {
-		id := s.sleeper(engine.Spec{})
+		id := s.startSleeper(engine.Spec{})
 		if err := s.Engine.Kill(s.ctx, id, signal); err != nil {
 			s.Errorf("kill %q: %v", signal, err)
 			continue
 		}
 
-		s.same("exit code after "+signal, s.wait(id), code)
+		s.equal("exit code after "+signal, s.wait(id), code)
 	}
 
 	id := s.run("exit 0")
 	s.wait(id)
-	s.refused(s.Engine.Kill(s.ctx, id, ""), errdefs.IsConflict, "is not running")
-	s.refused(s.Engine.Kill(s.ctx, id, "SIGNONSENSE"), errdefs.IsInvalidArgument, "invalid signal: SIGNONSENSE")
+	s.wantErr(s.Engine.Kill(s.ctx, id, ""), errdefs.IsConflict, "is not running")
+	s.wantErr(s.Engine.Kill(s.ctx, id, "SIGNONSENSE"), errdefs.IsInvalidArgument, "invalid signal: SIGNONSENSE")
 }
 
-func stop(s *suite) {
+func testStop(s *suite) {
 	id := s.create(engine.Spec{}, "print ready", "sleep")
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Errorf("stop of a container that never ran: %v", err)
 	}
 
 	s.start(id)
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{Signal: "SIGINT"}); err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("exit code", s.wait(id), 130)
+	s.equal("exit code", s.wait(id), 130)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Errorf("second stop: %v", err)
 	}
 
-	own := s.sleeper(engine.Spec{Config: &container.Config{StopSignal: "SIGUSR1"}})
+	own := s.startSleeper(engine.Spec{Config: &container.Config{StopSignal: "SIGUSR1"}})
 	if err := s.Engine.Stop(s.ctx, own, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("exit code of the container's own signal", s.wait(own), 138)
+	s.equal("exit code of the container's own signal", s.wait(own), 138)
 }
 
-func stopStubborn(s *suite) {
+func testStopStubborn(s *suite) {
 	id := s.run("stubborn", "print ready", "sleep")
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	grace := 300 * time.Millisecond
 	begin := time.Now()
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{Timeout: &grace}); err != nil {
@@ -284,36 +284,36 @@ func stopStubborn(s *suite) {
 		s.Errorf("killed after %s, before the grace of %s", took, grace)
 	}
 
-	s.same("exit code", s.wait(id), 137)
+	s.equal("exit code", s.wait(id), 137)
 }
 
-func restart(s *suite) {
+func testRestart(s *suite) {
 	id := s.run("print again", "exit 6")
-	s.same("first", s.wait(id), 6)
+	s.equal("first", s.wait(id), 6)
 	next, err := s.Engine.Wait(s.ctx, id, container.WaitConditionNextExit)
 	if err != nil {
 		s.Fatal(err)
 	}
 
 	s.start(id)
-	s.same("second", s.result(next), 6)
-	s.same("log of both runs", s.lines(id, both), []string{"out: again", "out: again"})
+	s.equal("second", s.exitCode(next), 6)
+	s.equal("log of both runs", s.logLines(id, fullLog), []string{"out: again", "out: again"})
 }
 
-func remove(s *suite) {
+func testRemove(s *suite) {
 	id := s.create(engine.Spec{Name: "gone"}, "sleep")
 	s.start(id)
-	s.refused(s.Engine.Remove(s.ctx, id, false), errdefs.IsConflict,
+	s.wantErr(s.Engine.Remove(s.ctx, id, false), errdefs.IsConflict,
 		`cannot remove container "/gone": container is running: stop the container before removing or force remove`)
-	s.same("still running", s.inspect(id).State.Running, true)
+	s.equal("still running", s.inspect(id).State.Running, true)
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
 
-	s.refused(s.Engine.Remove(s.ctx, id, true), errdefs.IsNotFound, "No such container")
+	s.wantErr(s.Engine.Remove(s.ctx, id, true), errdefs.IsNotFound, "No such container")
 }
 
-func autoRemove(s *suite) {
+func testAutoRemove(s *suite) {
 	id := s.create(engine.Spec{HostConfig: &container.HostConfig{AutoRemove: true}}, "exit 2")
 	removed, err := s.Engine.Wait(s.ctx, id, container.WaitConditionRemoved)
 	if err != nil {
@@ -321,12 +321,12 @@ func autoRemove(s *suite) {
 	}
 
 	s.start(id)
-	s.same("exit code", s.result(removed), 2)
+	s.equal("exit code", s.exitCode(removed), 2)
 	_, err = s.Engine.Inspect(s.ctx, id)
-	s.refused(err, errdefs.IsNotFound, "No such container")
+	s.wantErr(err, errdefs.IsNotFound, "No such container")
 }
 
-func events(s *suite) {
+func testEvents(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	ch := s.Engine.Events(ctx)
 	id := s.create(engine.Spec{
@@ -334,7 +334,7 @@ func events(s *suite) {
 		Config: &container.Config{Labels: map[string]string{"k": "v"}},
 	}, "print ready", "sleep")
 	s.start(id)
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
@@ -359,7 +359,7 @@ func events(s *suite) {
 		}
 
 		got = append(got, what)
-		s.same("attributes of "+what, []string{e.Type, e.Attributes["name"], e.Attributes["image"], e.Attributes["k"]},
+		s.equal("attributes of "+what, []string{e.Type, e.Attributes["name"], e.Attributes["image"], e.Attributes["k"]},
 			[]string{"container", "event", s.Image, "v"})
 		if e.Time.Before(last) {
 			s.Errorf("%s happened at %s, before the event before it", what, e.Time)
@@ -370,7 +370,7 @@ func events(s *suite) {
 		}
 	}
 
-	s.same("events", got, []string{"create", "start", "kill 15", "die 143", "stop", "start", "kill 9", "die 137", "destroy"})
+	s.equal("events", got, []string{"create", "start", "kill 15", "die 143", "stop", "start", "kill 9", "die 137", "destroy"})
 	cancel()
 	for range ch {
 	}

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func filters(s *suite) {
+func testFilters(s *suite) {
 	first := s.create(engine.Spec{
 		Name:   "f-first",
 		Config: &container.Config{Labels: map[string]string{"tier": "web", "set": "f"}},
@@ -65,18 +65,18 @@ func filters(s *suite) {
 		}
 
 		test.filters["label"] = append(test.filters["label"], "set=f")
-		s.same(fmt.Sprintf("all %v, %v", test.all, test.filters), s.list(test.all, test.filters), test.want)
+		s.equal(fmt.Sprintf("all %v, %v", test.all, test.filters), s.list(test.all, test.filters), test.want)
 	}
 
 	_, err := s.Engine.List(s.ctx, engine.ListOptions{Filters: map[string][]string{"colour": {"red"}}})
-	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
 	_, err = s.Engine.List(s.ctx, engine.ListOptions{Filters: map[string][]string{"status": {"well"}}})
-	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'status=well'")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid filter 'status=well'")
 	_, err = s.Engine.List(s.ctx, engine.ListOptions{Filters: map[string][]string{"before": {"nobody"}}})
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 }
 
-func limit(s *suite) {
+func testLimit(s *suite) {
 	s.create(engine.Spec{Name: "l-old"}, "sleep")
 	s.create(engine.Spec{Name: "l-mid"}, "sleep")
 	s.create(engine.Spec{Name: "l-new"}, "sleep")
@@ -85,30 +85,30 @@ func limit(s *suite) {
 		s.Fatalf("%d containers, %v; want 2", len(list), err)
 	}
 
-	s.same("newest two", []string{list[0].Names[0], list[1].Names[0]}, []string{"/l-new", "/l-mid"})
-	s.same("status", list[0].Status, "Created")
+	s.equal("newest two", []string{list[0].Names[0], list[1].Names[0]}, []string{"/l-new", "/l-mid"})
+	s.equal("status", list[0].Status, "Created")
 }
 
-func logs(s *suite) {
+func testLogs(s *suite) {
 	id := s.run("print one", "sleep 20ms", "warn two", "sleep 20ms", "print three")
 	s.wait(id)
 	all := []string{"out: one", "err: two", "out: three"}
 	with := func(change func(*engine.LogOptions)) engine.LogOptions {
-		o := both
+		o := fullLog
 		change(&o)
 		return o
 	}
 	var times []time.Time
 	collect := func(l engine.LogLine) error { times = append(times, l.Time); return nil }
-	if err := s.Engine.Logs(s.ctx, id, both, collect); err != nil || len(times) != 3 {
+	if err := s.Engine.Logs(s.ctx, id, fullLog, collect); err != nil || len(times) != 3 {
 		s.Fatalf("%d lines, %v; want 3", len(times), err)
 	}
 
 	for name, test := range map[string]struct {
-		o    engine.LogOptions
+		opts engine.LogOptions
 		want []string
 	}{
-		"all":               {both, all},
+		"all":               {fullLog, all},
 		"stdout":            {engine.LogOptions{Stdout: true, Tail: -1}, []string{"out: one", "out: three"}},
 		"stderr":            {engine.LogOptions{Stderr: true, Tail: -1}, []string{"err: two"}},
 		"tail 2":            {with(func(o *engine.LogOptions) { o.Tail = 2 }), all[1:]},
@@ -119,23 +119,23 @@ func logs(s *suite) {
 		"until the second":  {with(func(o *engine.LogOptions) { o.Until = times[1] }), all[:2]},
 		"follow when ended": {with(func(o *engine.LogOptions) { o.Follow = true }), all},
 	} {
-		s.same(name, s.lines(id, test.o), test.want)
+		s.equal(name, s.logLines(id, test.opts), test.want)
 	}
 
 	err := s.Engine.Logs(s.ctx, id, engine.LogOptions{}, nil)
-	s.refused(err, errdefs.IsInvalidArgument, "you must choose at least one stream")
+	s.wantErr(err, errdefs.IsInvalidArgument, "you must choose at least one stream")
 	boom := fmt.Errorf("boom")
-	if err := s.Engine.Logs(s.ctx, id, both, func(engine.LogLine) error { return boom }); err != boom {
+	if err := s.Engine.Logs(s.ctx, id, fullLog, func(engine.LogLine) error { return boom }); err != boom {
 		s.Errorf("an error of the callback came back as %v", err)
 	}
 }
 
-func logsFollow(s *suite) {
+func testLogsFollow(s *suite) {
 	id := s.run("print one", "sleep 300ms", "print two", "sleep 300ms", "warn three", "exit 1")
-	o := both
+	o := fullLog
 	o.Follow = true
-	s.same("followed to the end", s.lines(id, o), []string{"out: one", "out: two", "err: three"})
-	s.same("exit code", s.wait(id), 1)
+	s.equal("followed to the end", s.logLines(id, o), []string{"out: one", "out: two", "err: three"})
+	s.equal("exit code", s.wait(id), 1)
 
 	id = s.run("print first", "sleep")
 	ctx, cancel := context.WithCancel(s.ctx)
@@ -145,7 +145,7 @@ func logsFollow(s *suite) {
 	}
 }
 
-func logsUntil(s *suite) {
+func testLogsUntil(s *suite) {
 	id := s.create(engine.Spec{}, "print x")
-	s.same("log of a container that never ran", s.lines(id, both), []string(nil))
+	s.equal("log of a container that never ran", s.logLines(id, fullLog), []string(nil))
 }

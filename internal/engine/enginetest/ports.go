@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func ports(s *suite) {
+func testPorts(s *suite) {
 	web := network.MustParsePort("8080/tcp")
 	dns := network.MustParsePort("53/udp")
 	extra := network.MustParsePort("9999/tcp")
@@ -46,9 +46,9 @@ func ports(s *suite) {
 		web: bind("28080"),
 		dns: bind("28053"),
 	}}), "sleep")
-	s.same("before the start", len(published(id)), 0)
+	s.equal("before the start", len(published(id)), 0)
 	s.start(id)
-	s.same("ps", fmt.Sprint(published(id)), fmt.Sprint([]container.PortSummary{
+	s.equal("ps", fmt.Sprint(published(id)), fmt.Sprint([]container.PortSummary{
 		{
 			IP:          all,
 			PrivatePort: 53,
@@ -76,7 +76,7 @@ func ports(s *suite) {
 	}
 
 	s.wait(id)
-	s.same("after the end", len(published(id)), 0)
+	s.equal("after the end", len(published(id)), 0)
 
 	id = s.create(spec("ports-all", container.HostConfig{PublishAllPorts: true}), "sleep")
 	s.start(id)
@@ -85,9 +85,9 @@ func ports(s *suite) {
 	}
 
 	id = s.create(spec("ports-taken", container.HostConfig{PortBindings: network.PortMap{web: bind("666")}}), "sleep")
-	s.refused(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "port is already allocated")
+	s.wantErr(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "port is already allocated")
 	i := s.inspect(id)
-	s.same("after a refused start", []any{i.State.Running, string(i.State.Status), i.State.ExitCode}, []any{false, "created", 128})
+	s.equal("after a refused start", []any{i.State.Running, string(i.State.Status), i.State.ExitCode}, []any{false, "created", 128})
 
 	id = s.create(spec("ports-gone", container.HostConfig{
 		AutoRemove:   true,
@@ -98,10 +98,10 @@ func ports(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.refused(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "port is already allocated")
-	s.result(removed) // `run --rm` waits for this before it exits
+	s.wantErr(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "port is already allocated")
+	s.exitCode(removed) // `run --rm` waits for this before it exits
 	_, err = s.Engine.Inspect(s.ctx, id)
-	s.refused(err, errdefs.IsNotFound, "No such container")
+	s.wantErr(err, errdefs.IsNotFound, "No such container")
 
 	h := container.HostConfig{NetworkMode: "none", PortBindings: network.PortMap{web: bind("666")}}
 	s.start(s.create(engine.Spec{HostConfig: &h}, "sleep")) // no network, no ports

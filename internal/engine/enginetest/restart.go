@@ -12,20 +12,20 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func policy(name container.RestartPolicyMode, most int) engine.Spec {
+func specWithPolicy(name container.RestartPolicyMode, maxRetries int) engine.Spec {
 	return engine.Spec{HostConfig: &container.HostConfig{RestartPolicy: container.RestartPolicy{
 		Name:              name,
-		MaximumRetryCount: most,
+		MaximumRetryCount: maxRetries,
 	}}}
 }
 
 // waitForRestarts waits until a container's policy has restarted it n times.
-func (s *suite) restarts(id string, n int) {
+func (s *suite) waitForRestarts(id string, n int) {
 	s.Helper()
-	s.until("the container was restarted", func() bool { return s.inspect(id).RestartCount >= n })
+	s.waitFor("the container was restarted", func() bool { return s.inspect(id).RestartCount >= n })
 }
 
-func restartPolicies(s *suite) {
+func testRestartPolicies(s *suite) {
 	for _, test := range []struct {
 		name     string
 		spec     engine.Spec
@@ -33,18 +33,18 @@ func restartPolicies(s *suite) {
 		restarts int // exact if ends is set, otherwise a minimum
 		ends     bool
 	}{
-		{"no", policy("no", 0), []string{"print x", "exit 1"}, 0, true},
+		{"no", specWithPolicy("no", 0), []string{"print x", "exit 1"}, 0, true},
 		{"none given", engine.Spec{}, []string{"print x", "exit 1"}, 0, true},
-		{"on-failure, a failure twice", policy("on-failure", 2), []string{"print x", "exit 3"}, 2, true},
-		{"on-failure, success", policy("on-failure", 0), []string{"print x", "exit 0"}, 0, true},
-		{"on-failure without a bound", policy("on-failure", 0), []string{"print x", "exit 1"}, 3, false},
-		{"always, success", policy("always", 0), []string{"print x", "exit 0"}, 3, false},
-		{"unless-stopped", policy("unless-stopped", 0), []string{"print x", "exit 1"}, 3, false},
+		{"on-failure, a failure twice", specWithPolicy("on-failure", 2), []string{"print x", "exit 3"}, 2, true},
+		{"on-failure, success", specWithPolicy("on-failure", 0), []string{"print x", "exit 0"}, 0, true},
+		{"on-failure without a bound", specWithPolicy("on-failure", 0), []string{"print x", "exit 1"}, 3, false},
+		{"always, success", specWithPolicy("always", 0), []string{"print x", "exit 0"}, 3, false},
+		{"unless-stopped", specWithPolicy("unless-stopped", 0), []string{"print x", "exit 1"}, 3, false},
 	} {
 		id := s.create(test.spec, test.steps...)
 		began := time.Now()
 		s.start(id)
-		s.restarts(id, test.restarts)
+		s.waitForRestarts(id, test.restarts)
 		if !test.ends {
 			if took := time.Since(began); took < 300*time.Millisecond {
 				s.Errorf("%s: the third restart was due within %s; the delays before it are 100 and 200 ms", test.name, took)
@@ -57,17 +57,17 @@ func restartPolicies(s *suite) {
 			continue
 		}
 
-		s.until(test.name+" exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
-		s.same(test.name+": restarts", s.inspect(id).RestartCount, test.restarts)
-		s.same(test.name+": runs", len(s.lines(id, both)), test.restarts+1)
+		s.waitFor(test.name+" exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
+		s.equal(test.name+": restarts", s.inspect(id).RestartCount, test.restarts)
+		s.equal(test.name+": runs", len(s.logLines(id, fullLog)), test.restarts+1)
 	}
 }
 
-func restartEvents(s *suite) {
+func testRestartEvents(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	ch := s.Engine.Events(ctx)
-	id := s.create(policy("on-failure", 1), "exit 5")
+	id := s.create(specWithPolicy("on-failure", 1), "exit 5")
 	s.start(id)
 	var got []string
 	for e := range ch {
@@ -79,25 +79,25 @@ func restartEvents(s *suite) {
 		}
 	}
 
-	s.same("events", got, []string{"create", "start", "die 5", "start", "die 5"})
-	s.until("exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
+	s.equal("events", got, []string{"create", "start", "die 5", "start", "die 5"})
+	s.waitFor("exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
 	s.start(id) // a user's start resets the count
-	s.until("restarted again", func() bool {
+	s.waitFor("restarted again", func() bool {
 		i := s.inspect(id)
 		return i.RestartCount == 1 && i.State.Status == container.StateExited
 	})
 }
 
-func stopWhileRestarting(s *suite) {
-	id := s.create(policy("always", 0), "exit 1")
+func testStopWhileRestarting(s *suite) {
+	id := s.create(specWithPolicy("always", 0), "exit 1")
 	s.start(id)
-	s.restarts(id, 2) // the backoff is now at least 200 ms
+	s.waitForRestarts(id, 2) // the backoff is now at least 200 ms
 	var i *container.InspectResponse
-	s.until("it waits for its restart", func() bool {
+	s.waitFor("it waits for its restart", func() bool {
 		i = s.inspect(id)
 		return i.State.Status == container.StateRestarting
 	})
-	s.same("state", []any{i.State.Running, i.State.Restarting, i.State.Pid, i.State.ExitCode}, []any{true, true, 0, 1})
+	s.equal("state", []any{i.State.Running, i.State.Restarting, i.State.Pid, i.State.ExitCode}, []any{true, true, 0, 1})
 	if list := s.list(false, map[string][]string{"id": {id}}); len(list) != 1 {
 		s.Errorf("a container that restarts is not among the running: %v", list)
 	}
@@ -116,9 +116,9 @@ func stopWhileRestarting(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.result(ch)
+	s.exitCode(ch)
 	i = s.inspect(id)
-	s.same("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting}, []any{"exited", false, false})
+	s.equal("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting}, []any{"exited", false, false})
 
 	// It must stay stopped beyond the pending backoff.
 	runs := i.RestartCount
@@ -128,52 +128,52 @@ func stopWhileRestarting(s *suite) {
 	}
 
 	i = s.inspect(id)
-	s.same("a second later", []any{string(i.State.Status), i.RestartCount}, []any{"exited", runs})
+	s.equal("a second later", []any{string(i.State.Status), i.RestartCount}, []any{"exited", runs})
 	s.start(id)
-	s.restarts(id, 1)
+	s.waitForRestarts(id, 1)
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Errorf("forced removal: %v", err)
 	}
 }
 
-func stopEndsPolicy(s *suite) {
+func testStopEndsPolicy(s *suite) {
 	for name, end := range map[string]func(id string) error{
 		"stop": func(id string) error { return s.Engine.Stop(s.ctx, id, engine.StopOptions{}) },
 		"kill": func(id string) error { return s.Engine.Kill(s.ctx, id, "") },
 	} {
-		spec := policy("always", 0)
-		id := s.sleeper(spec)
+		spec := specWithPolicy("always", 0)
+		id := s.startSleeper(spec)
 		if err := end(id); err != nil {
 			s.Fatalf("%s: %v", name, err)
 		}
 
-		s.same("state after "+name, string(s.inspect(id).State.Status), "exited")
-		s.same("restarts after "+name, s.inspect(id).RestartCount, 0)
+		s.equal("state after "+name, string(s.inspect(id).State.Status), "exited")
+		s.equal("restarts after "+name, s.inspect(id).RestartCount, 0)
 	}
 
 	// Other signals leave the restart policy in effect.
-	id := s.sleeper(policy("always", 0))
+	id := s.startSleeper(specWithPolicy("always", 0))
 	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil {
 		s.Fatal(err)
 	}
 
-	s.restarts(id, 1)
+	s.waitForRestarts(id, 1)
 }
 
-func userRestart(s *suite) {
+func testUserRestart(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	ch := s.Engine.Events(ctx)
 	id := s.create(engine.Spec{HostConfig: &container.HostConfig{AutoRemove: true}}, "print ready", "sleep")
 	s.start(id)
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	if err := s.Engine.Restart(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
 
-	s.ready(id, 2)
+	s.waitForLines(id, 2)
 	i := s.inspect(id)
-	s.same("state", []any{string(i.State.Status), i.RestartCount}, []any{"running", 0})
+	s.equal("state", []any{string(i.State.Status), i.RestartCount}, []any{"running", 0})
 	if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
 		s.Fatal(err)
 	}
@@ -193,7 +193,7 @@ func userRestart(s *suite) {
 		s.Errorf("events %v; want %v and then stop and destroy in either order", got, want)
 	}
 
-	s.refused(s.Engine.Restart(s.ctx, "nobody", engine.StopOptions{}), errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(s.Engine.Restart(s.ctx, "nobody", engine.StopOptions{}), errdefs.IsNotFound, "No such container: nobody")
 	again := s.run("exit 0")
 	s.wait(again)
 	if err := s.Engine.Restart(s.ctx, again, engine.StopOptions{}); err != nil {

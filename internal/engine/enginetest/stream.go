@@ -26,17 +26,17 @@ type client struct {
 
 // safeBuffer is a buffer that is safe for concurrent use.
 type safeBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
+	mu  sync.Mutex
+	buf bytes.Buffer
 }
 
 func (b *safeBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.b.Write(p)
+	return b.buf.Write(p)
 }
 
-func (b *safeBuffer) String() string { b.mu.Lock(); defer b.mu.Unlock(); return b.b.String() }
+func (b *safeBuffer) String() string { b.mu.Lock(); defer b.mu.Unlock(); return b.buf.String() }
 
 func newClient() *client {
 	r, w := io.Pipe()
@@ -72,7 +72,7 @@ func (s *suite) attach(name string, o engine.AttachOptions) *client {
 	return c
 }
 
-func (s *suite) ended(c *client) {
+func (s *suite) waitDone(c *client) {
 	s.Helper()
 	select {
 	case err := <-c.done:
@@ -84,7 +84,7 @@ func (s *suite) ended(c *client) {
 	}
 }
 
-func (s *suite) exec(name string, r container.ExecCreateRequest) string {
+func (s *suite) createExec(name string, r container.ExecCreateRequest) string {
 	s.Helper()
 	id, err := s.Engine.CreateExec(s.ctx, name, r)
 	if err != nil {
@@ -113,8 +113,8 @@ func (s *suite) startExec(id, input string) (out, errOut string, code int) {
 	return c.out.String(), c.err.String(), *i.ExitCode
 }
 
-func exec(s *suite) {
-	name := s.sleeper(engine.Spec{})
+func testExec(s *suite) {
+	name := s.startSleeper(engine.Spec{})
 	all := container.ExecCreateRequest{AttachStdin: true, AttachStdout: true, AttachStderr: true}
 	cmd := func(steps ...string) container.ExecCreateRequest {
 		r := all
@@ -122,22 +122,22 @@ func exec(s *suite) {
 		return r
 	}
 
-	id := s.exec(name, cmd("print hello", "warn oh", "exit 3"))
-	s.same("ExecIDs", s.inspect(name).ExecIDs, []string{id})
+	id := s.createExec(name, cmd("print hello", "warn oh", "exit 3"))
+	s.equal("ExecIDs", s.inspect(name).ExecIDs, []string{id})
 	i, err := s.Engine.InspectExec(s.ctx, id)
 	if err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("before the start", []any{i.Running, i.ExitCode == nil, i.ContainerID, i.OpenStdin}, []any{false, true, name, true})
+	s.equal("before the start", []any{i.Running, i.ExitCode == nil, i.ContainerID, i.OpenStdin}, []any{false, true, name, true})
 	out, errOut, code := s.startExec(id, "")
-	s.same("exec", []any{out, errOut, code}, []any{"hello\n", "oh\n", 3})
-	s.same("ExecIDs after the end", len(s.inspect(name).ExecIDs), 0)
-	s.refused(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" has already run")
+	s.equal("exec", []any{out, errOut, code}, []any{"hello\n", "oh\n", 3})
+	s.equal("ExecIDs after the end", len(s.inspect(name).ExecIDs), 0)
+	s.wantErr(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" has already run")
 
 	// A large input is delivered up to EOF.
 	input := strings.Repeat("0123456789abcde\n", 40000)
-	out, _, code = s.startExec(s.exec(name, cmd("cat", "exit 4")), input)
+	out, _, code = s.startExec(s.createExec(name, cmd("cat", "exit 4")), input)
 	if out != input || code != 4 {
 		s.Errorf("cat gave %d of %d bytes back and ended with %d", len(out), len(input), code)
 	}
@@ -145,37 +145,37 @@ func exec(s *suite) {
 	// Streams that were not requested are not attached.
 	r := cmd("cat", "print x", "warn y")
 	r.AttachStdin, r.AttachStderr = false, false
-	out, errOut, code = s.startExec(s.exec(name, r), "lost")
-	s.same("only stdout", []any{out, errOut, code}, []any{"x\n", "", 0})
+	out, errOut, code = s.startExec(s.createExec(name, r), "lost")
+	s.equal("only stdout", []any{out, errOut, code}, []any{"x\n", "", 0})
 
 	none := cmd()
 	none.Cmd = nil
 	_, err = s.Engine.CreateExec(s.ctx, name, none)
-	s.refused(err, errdefs.IsInvalidArgument, "No exec command specified")
+	s.wantErr(err, errdefs.IsInvalidArgument, "No exec command specified")
 	bad := cmd("exit 0")
 	bad.DetachKeys = "ctrl-"
 	_, err = s.Engine.CreateExec(s.ctx, name, bad)
-	s.refused(err, errdefs.IsInvalidArgument, "Invalid escape keys (ctrl-) provided")
+	s.wantErr(err, errdefs.IsInvalidArgument, "Invalid escape keys (ctrl-) provided")
 	_, err = s.Engine.CreateExec(s.ctx, "nobody", cmd("exit 0"))
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 	_, err = s.Engine.InspectExec(s.ctx, "nothing")
-	s.refused(err, errdefs.IsNotFound, "No such exec instance: nothing")
-	s.refused(s.Engine.StartExec(s.ctx, "nothing", engine.ExecStart{}), errdefs.IsNotFound, "No such exec instance: nothing")
-	s.refused(s.Engine.ResizeExec(s.ctx, "nothing", 1, 1), errdefs.IsNotFound, "No such exec instance: nothing")
+	s.wantErr(err, errdefs.IsNotFound, "No such exec instance: nothing")
+	s.wantErr(s.Engine.StartExec(s.ctx, "nothing", engine.ExecStart{}), errdefs.IsNotFound, "No such exec instance: nothing")
+	s.wantErr(s.Engine.ResizeExec(s.ctx, "nothing", 1, 1), errdefs.IsNotFound, "No such exec instance: nothing")
 
-	late := s.exec(name, cmd("exit 0"))
+	late := s.createExec(name, cmd("exit 0"))
 	if err := s.Engine.Kill(s.ctx, name, ""); err != nil {
 		s.Fatal(err)
 	}
 
-	s.refused(s.Engine.StartExec(s.ctx, late, engine.ExecStart{Detach: true}), errdefs.IsConflict, "container "+name+" is not running")
+	s.wantErr(s.Engine.StartExec(s.ctx, late, engine.ExecStart{Detach: true}), errdefs.IsConflict, "container "+name+" is not running")
 	_, err = s.Engine.CreateExec(s.ctx, name, cmd("exit 0"))
-	s.refused(err, errdefs.IsConflict, "container "+name+" is not running")
+	s.wantErr(err, errdefs.IsConflict, "container "+name+" is not running")
 }
 
-func execMissing(s *suite) {
-	name := s.sleeper(engine.Spec{})
-	id := s.exec(name, container.ExecCreateRequest{Cmd: []string{"missing-program"}, AttachStdout: true})
+func testExecMissing(s *suite) {
+	name := s.startSleeper(engine.Spec{})
+	id := s.createExec(name, container.ExecCreateRequest{Cmd: []string{"missing-program"}, AttachStdout: true})
 	c := newClient()
 	err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Open: c.open})
 	const want = `OCI runtime exec failed: exec failed: unable to start container process: ` +
@@ -191,24 +191,24 @@ func execMissing(s *suite) {
 }
 
 // testExecBroken checks that an exec can be started again after opening the client's streams has failed.
-func execBroken(s *suite) {
-	name := s.sleeper(engine.Spec{})
-	id := s.exec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "exit 5"), AttachStdout: true})
+func testExecBroken(s *suite) {
+	name := s.startSleeper(engine.Spec{})
+	id := s.createExec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "exit 5"), AttachStdout: true})
 	boom := errors.New("boom")
 	failOpen := func() (engine.Streams, error) { return engine.Streams{}, boom }
 	if err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Open: failOpen}); !errors.Is(err, boom) {
 		s.Errorf("error %v; want boom", err)
 	}
 	out, _, code := s.startExec(id, "")
-	s.same("second start", []any{out, code}, []any{"x\n", 5})
+	s.equal("second start", []any{out, code}, []any{"x\n", 5})
 }
 
-func execDetach(s *suite) {
+func testExecDetach(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	events := s.Engine.Events(ctx)
-	name := s.sleeper(engine.Spec{})
-	id := s.exec(name, container.ExecCreateRequest{Cmd: s.Command("exit 6")})
+	name := s.startSleeper(engine.Spec{})
+	id := s.createExec(name, container.ExecCreateRequest{Cmd: s.Command("exit 6")})
 	if err := s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}); err != nil {
 		s.Fatal(err)
 	}
@@ -220,14 +220,14 @@ func execDetach(s *suite) {
 		}
 
 		action, _, _ := strings.Cut(e.Action, ":")
-		s.same("execID of "+action, e.Attributes["execID"], id)
+		s.equal("execID of "+action, e.Attributes["execID"], id)
 		if got = append(got, action); action == "exec_die" {
-			s.same("exitCode", e.Attributes["exitCode"], "6")
+			s.equal("exitCode", e.Attributes["exitCode"], "6")
 			break
 		}
 	}
 
-	s.same("events", got, []string{"exec_create", "exec_start", "exec_die"})
+	s.equal("events", got, []string{"exec_create", "exec_start", "exec_die"})
 	i, err := s.Engine.InspectExec(s.ctx, id)
 	if err != nil || i.ExitCode == nil || *i.ExitCode != 6 {
 		s.Errorf("inspect: %+v, %v; want exit code 6", i, err)
@@ -235,13 +235,13 @@ func execDetach(s *suite) {
 }
 
 // testExecOutlives checks that a command keeps running after its client disconnects.
-func execOutlives(s *suite) {
-	name := s.sleeper(engine.Spec{})
-	id := s.exec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "sleep"), AttachStdout: true})
+func testExecOutlives(s *suite) {
+	name := s.startSleeper(engine.Spec{})
+	id := s.createExec(name, container.ExecCreateRequest{Cmd: s.Command("print x", "sleep"), AttachStdout: true})
 	ctx, cancel := context.WithCancel(s.ctx)
 	c := newClient()
 	go func() { c.done <- s.Engine.StartExec(ctx, id, engine.ExecStart{Open: c.open}) }()
-	s.until("the command has written its output", func() bool { return c.out.String() == "x\n" })
+	s.waitFor("the command has written its output", func() bool { return c.out.String() == "x\n" })
 	cancel()
 	if err := <-c.done; !errors.Is(err, context.Canceled) {
 		s.Errorf("start: %v; want that it was cancelled", err)
@@ -252,39 +252,39 @@ func execOutlives(s *suite) {
 		s.Errorf("the command does not run on: %+v, %v", i, err)
 	}
 
-	s.refused(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" is already running")
+	s.wantErr(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" is already running")
 	if err := s.Engine.Kill(s.ctx, name, ""); err != nil {
 		s.Fatal(err)
 	}
 
-	s.until("it ended with its container", func() bool {
+	s.waitFor("it ended with its container", func() bool {
 		i, err := s.Engine.InspectExec(s.ctx, id)
 		return err == nil && !i.Running && i.ExitCode != nil && *i.ExitCode == 137
 	})
 }
 
 // testAttachBefore attaches and then starts, as `docker run` does. No output may be lost.
-func attachBefore(s *suite) {
+func testAttachBefore(s *suite) {
 	id := s.create(engine.Spec{}, "print one", "warn two", "exit 3")
 	c := s.attach(id, engine.AttachOptions{Stream: true})
 	s.start(id)
-	s.ended(c)
-	s.same("streams", []string{c.out.String(), c.err.String()}, []string{"one\n", "two\n"})
-	s.same("exit code", s.wait(id), 3)
-	s.same("the log has it, too", slices.Sorted(slices.Values(s.lines(id, both))), []string{"err: two", "out: one"})
+	s.waitDone(c)
+	s.equal("streams", []string{c.out.String(), c.err.String()}, []string{"one\n", "two\n"})
+	s.equal("exit code", s.wait(id), 3)
+	s.equal("the log has it, too", slices.Sorted(slices.Values(s.logLines(id, fullLog))), []string{"err: two", "out: one"})
 
 	// A second run, with the log of the first.
 	c = s.attach(id, engine.AttachOptions{Stream: true, Logs: true})
 	s.start(id)
-	s.ended(c)
-	s.same("with the log", []string{c.out.String(), c.err.String()}, []string{"one\none\n", "two\ntwo\n"})
+	s.waitDone(c)
+	s.equal("with the log", []string{c.out.String(), c.err.String()}, []string{"one\none\n", "two\ntwo\n"})
 	s.wait(id)
 	c = s.attach(id, engine.AttachOptions{Logs: true})
-	s.ended(c)
-	s.same("only the log", []string{c.out.String(), c.err.String()}, []string{"one\none\n", "two\ntwo\n"})
+	s.waitDone(c)
+	s.equal("only the log", []string{c.out.String(), c.err.String()}, []string{"one\none\n", "two\ntwo\n"})
 }
 
-func attachStdin(s *suite) {
+func testAttachStdin(s *suite) {
 	spec := engine.Spec{Config: &container.Config{OpenStdin: true, StdinOnce: true}}
 	id := s.create(spec, "cat", "exit 7")
 	c := s.attach(id, engine.AttachOptions{Stream: true, Stdin: true})
@@ -295,20 +295,20 @@ func attachStdin(s *suite) {
 	}
 
 	c.in.Close()
-	s.ended(c)
+	s.waitDone(c)
 	if got := c.out.String(); got != input {
 		s.Errorf("cat gave %d of %d bytes back", len(got), len(input))
 	}
 
-	s.same("exit code", s.wait(id), 7)
+	s.equal("exit code", s.wait(id), 7)
 }
 
 // testAttachTwice checks that, without StdinOnce, a container's stdin stays open when a client closes its own.
-func attachTwice(s *suite) {
+func testAttachTwice(s *suite) {
 	spec := engine.Spec{Config: &container.Config{OpenStdin: true}}
 	id := s.create(spec, "print ready", "cat")
 	s.start(id)
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	listener := s.attach(id, engine.AttachOptions{Stream: true})
 	for _, word := range []string{"first\n", "second\n"} {
 		c := s.attach(id, engine.AttachOptions{Stream: true, Stdin: true})
@@ -316,28 +316,28 @@ func attachTwice(s *suite) {
 			s.Fatal(err)
 		}
 
-		s.until("the container answers", func() bool { return c.out.String() == word })
+		s.waitFor("the container answers", func() bool { return c.out.String() == word })
 		c.in.Close()
-		s.ended(c)
-		s.same("still running", s.inspect(id).State.Running, true)
+		s.waitDone(c)
+		s.equal("still running", s.inspect(id).State.Running, true)
 	}
 
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
 
-	s.ended(listener)
-	s.same("output of the read-only client", listener.out.String(), "first\nsecond\n")
+	s.waitDone(listener)
+	s.equal("output of the read-only client", listener.out.String(), "first\nsecond\n")
 }
 
-func attachDetach(s *suite) {
+func testAttachDetach(s *suite) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	events := s.Engine.Events(ctx)
 	spec := engine.Spec{Config: &container.Config{OpenStdin: true, Tty: true}}
 	id := s.create(spec, "print ready", "cat")
 	s.start(id)
-	s.ready(id, 1)
+	s.waitForLines(id, 1)
 	if err := s.Engine.Resize(s.ctx, id, 30, 100); err != nil {
 		s.Errorf("resize: %v", err)
 	}
@@ -347,8 +347,8 @@ func attachDetach(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.ended(c)
-	s.same("still running", s.inspect(id).State.Running, true)
+	s.waitDone(c)
+	s.equal("still running", s.inspect(id).State.Running, true)
 	for e := range events {
 		if e.ID == id && e.Action == "detach" {
 			break
@@ -356,25 +356,25 @@ func attachDetach(s *suite) {
 	}
 
 	bad := newClient()
-	s.refused(s.Engine.Attach(s.ctx, id, engine.AttachOptions{
+	s.wantErr(s.Engine.Attach(s.ctx, id, engine.AttachOptions{
 		Stream:     true,
 		DetachKeys: "ab",
 		Open:       bad.open,
 	}), errdefs.IsInvalidArgument, "Invalid detach keys (ab) provided")
-	s.refused(s.Engine.Attach(s.ctx, "nobody", engine.AttachOptions{Open: bad.open}), errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(s.Engine.Attach(s.ctx, "nobody", engine.AttachOptions{Open: bad.open}), errdefs.IsNotFound, "No such container: nobody")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
 
-	s.refused(s.Engine.Resize(s.ctx, id, 1, 1), errdefs.IsConflict, "container "+id+" is not running")
+	s.wantErr(s.Engine.Resize(s.ctx, id, 1, 1), errdefs.IsConflict, "container "+id+" is not running")
 }
 
 // testAttachRemoved checks that a waiting client is released if the container is removed instead of started.
-func attachRemoved(s *suite) {
+func testAttachRemoved(s *suite) {
 	id := s.create(engine.Spec{}, "exit 0")
 	c := s.attach(id, engine.AttachOptions{Stream: true})
 	if err := s.Engine.Remove(s.ctx, id, true); err != nil {
 		s.Fatal(err)
 	}
-	s.ended(c)
+	s.waitDone(c)
 }

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func (s *suite) volume(r volume.CreateRequest) string {
+func (s *suite) createVolume(r volume.CreateRequest) string {
 	s.Helper()
 	v, err := s.Engine.CreateVolume(s.ctx, r)
 	if err != nil {
@@ -21,7 +21,7 @@ func (s *suite) volume(r volume.CreateRequest) string {
 	return v.Name
 }
 
-func (s *suite) volumes(filters map[string][]string) []string {
+func (s *suite) volumeNames(filters map[string][]string) []string {
 	s.Helper()
 	list, err := s.Engine.Volumes(s.ctx, filters)
 	if err != nil {
@@ -36,9 +36,9 @@ func (s *suite) volumes(filters map[string][]string) []string {
 	return names
 }
 
-func volumes(s *suite) {
-	s.volume(volume.CreateRequest{Name: "v-one", Labels: map[string]string{"of": "v", "tier": "db"}})
-	s.volume(volume.CreateRequest{Name: "v-two", Labels: map[string]string{"of": "v"}, Driver: "local"})
+func testVolumes(s *suite) {
+	s.createVolume(volume.CreateRequest{Name: "v-one", Labels: map[string]string{"of": "v", "tier": "db"}})
+	s.createVolume(volume.CreateRequest{Name: "v-two", Labels: map[string]string{"of": "v"}, Driver: "local"})
 	v, err := s.Engine.CreateVolume(s.ctx, volume.CreateRequest{Name: "v-one", Labels: map[string]string{"new": "x"}})
 	if err != nil || v.Labels["tier"] != "db" || v.Labels["new"] != "" {
 		s.Errorf("created again: %+v, %v", v, err)
@@ -61,7 +61,7 @@ func volumes(s *suite) {
 		{map[string][]string{"label": {"of"}, "dangling": {"false"}}, []string{}},
 		{map[string][]string{"label": {"of"}, "driver": {"nfs"}}, []string{}},
 	} {
-		s.same("volumes", s.volumes(test.filters), test.want)
+		s.equal("volumes", s.volumeNames(test.filters), test.want)
 	}
 
 	if err := s.Engine.RemoveVolume(s.ctx, "v-one", false); err != nil {
@@ -69,15 +69,15 @@ func volumes(s *suite) {
 	}
 
 	_, err = s.Engine.InspectVolume(s.ctx, "v-one")
-	s.refused(err, errdefs.IsNotFound, "get v-one: no such volume")
-	s.refused(s.Engine.RemoveVolume(s.ctx, "v-one", false), errdefs.IsNotFound, "get v-one: no such volume")
+	s.wantErr(err, errdefs.IsNotFound, "get v-one: no such volume")
+	s.wantErr(s.Engine.RemoveVolume(s.ctx, "v-one", false), errdefs.IsNotFound, "get v-one: no such volume")
 	if err := s.Engine.RemoveVolume(s.ctx, "v-one", true); err != nil {
 		s.Errorf("forced removal of none: %v", err)
 	}
 }
 
 // mountAt returns the container's mount at dest.
-func (s *suite) volumeOf(id, dest string) container.MountPoint {
+func (s *suite) mountAt(id, dest string) container.MountPoint {
 	s.Helper()
 	for _, m := range s.inspect(id).Mounts {
 		if m.Destination == dest {
@@ -88,7 +88,7 @@ func (s *suite) volumeOf(id, dest string) container.MountPoint {
 	return container.MountPoint{}
 }
 
-func volumesOfContainers(s *suite) {
+func testVolumesOfContainers(s *suite) {
 	s.Cleanup(func() { _ = s.Engine.RemoveVolume(s.Context(), "vc-named", true) })
 	id := s.create(engine.Spec{
 		Config: &container.Config{Volumes: map[string]struct{}{"/anon": {}, "/named": {}}},
@@ -96,31 +96,31 @@ func volumesOfContainers(s *suite) {
 			Binds: []string{"vc-named:/named:ro"},
 		},
 	}, "sleep")
-	named, anon := s.volumeOf(id, "/named"), s.volumeOf(id, "/anon")
-	s.same("named", []any{named.Type, named.Name, named.Driver, named.RW}, []any{mount.TypeVolume, "vc-named", "local", false})
-	s.same("anonymous", []any{anon.Type, len(anon.Name), anon.Driver, anon.RW}, []any{mount.TypeVolume, 64, "local", true})
+	named, anon := s.mountAt(id, "/named"), s.mountAt(id, "/anon")
+	s.equal("named", []any{named.Type, named.Name, named.Driver, named.RW}, []any{mount.TypeVolume, "vc-named", "local", false})
+	s.equal("anonymous", []any{anon.Type, len(anon.Name), anon.Driver, anon.RW}, []any{mount.TypeVolume, 64, "local", true})
 	if v, err := s.Engine.InspectVolume(s.ctx, anon.Name); err != nil || v.Mountpoint != anon.Source {
 		s.Errorf("%+v, %v; mounted %s", v, err, anon.Source)
 	}
 
 	s.start(id)
 	for _, force := range []bool{false, true} {
-		s.refused(s.Engine.RemoveVolume(s.ctx, "vc-named", force), errdefs.IsConflict, "remove vc-named: volume is in use - ["+id+"]")
+		s.wantErr(s.Engine.RemoveVolume(s.ctx, "vc-named", force), errdefs.IsConflict, "remove vc-named: volume is in use - ["+id+"]")
 	}
 
-	s.same("volume filter", s.list(true, map[string][]string{"volume": {"vc-named"}}), []string{s.inspect(id).Name[1:]})
+	s.equal("volume filter", s.list(true, map[string][]string{"volume": {"vc-named"}}), []string{s.inspect(id).Name[1:]})
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
 
 	s.wait(id)
 	// A stopped container still holds its volumes.
-	s.refused(s.Engine.RemoveVolume(s.ctx, "vc-named", false), errdefs.IsConflict, "volume is in use")
+	s.wantErr(s.Engine.RemoveVolume(s.ctx, "vc-named", false), errdefs.IsConflict, "volume is in use")
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
 
-	s.same("after rm", s.volumes(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), sorted(anon.Name, "vc-named"))
+	s.equal("after rm", s.volumeNames(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), sorted(anon.Name, "vc-named"))
 	if err := s.Engine.RemoveVolume(s.ctx, anon.Name, false); err != nil {
 		s.Error(err)
 	}
@@ -133,7 +133,7 @@ func volumesOfContainers(s *suite) {
 				Mounts:     []mount.Mount{{Type: mount.TypeVolume, Source: "vc-named", Target: "/named"}},
 			},
 		}, "exit 0")
-		anon = s.volumeOf(id, "/anon")
+		anon = s.mountAt(id, "/anon")
 		removed, err := s.Engine.Wait(s.ctx, id, container.WaitConditionRemoved)
 		if err != nil {
 			s.Fatal(err)
@@ -145,12 +145,12 @@ func volumesOfContainers(s *suite) {
 			s.Fatal(err)
 		}
 
-		s.result(removed)
-		s.same("after rm -v", s.volumes(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), []string{"vc-named"})
+		s.exitCode(removed)
+		s.equal("after rm -v", s.volumeNames(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), []string{"vc-named"})
 	}
 
 	// A failed create leaves no volumes behind.
-	before := len(s.volumes(nil))
+	before := len(s.volumeNames(nil))
 	badDriver := &mount.Driver{Options: map[string]string{"colour": "red"}}
 	_, _, err := s.Engine.Create(s.ctx, engine.Spec{
 		Config: &container.Config{Image: s.Image, Cmd: []string{"x"}, Volumes: map[string]struct{}{"/a": {}}},
@@ -164,13 +164,13 @@ func volumesOfContainers(s *suite) {
 			},
 		}},
 	})
-	s.refused(err, errdefs.IsInvalidArgument, `create vc-new: invalid option: "colour"`)
-	s.same("volumes", len(s.volumes(nil)), before)
+	s.wantErr(err, errdefs.IsInvalidArgument, `create vc-new: invalid option: "colour"`)
+	s.equal("volumes", len(s.volumeNames(nil)), before)
 }
 
 func sorted(names ...string) []string { return slices.Sorted(slices.Values(names)) }
 
-func volumesFrom(s *suite) {
+func testVolumesFrom(s *suite) {
 	first := s.create(engine.Spec{
 		Config:     &container.Config{Volumes: map[string]struct{}{"/a": {}, "/b": {}}},
 		HostConfig: &container.HostConfig{Binds: []string{"/tmp:/t:ro"}},
@@ -182,9 +182,9 @@ func volumesFrom(s *suite) {
 			Mounts:      []mount.Mount{{Type: mount.TypeVolume, Target: "/b"}},
 		},
 	}, "sleep")
-	a, b, c := s.volumeOf(first, "/a"), s.volumeOf(id, "/a"), s.volumeOf(id, "/t")
-	s.same("volume", []any{b.Name, b.RW, c.Source, c.RW}, []any{a.Name, false, "/tmp", false})
-	if s.volumeOf(id, "/b").Name == s.volumeOf(first, "/b").Name {
+	a, b, c := s.mountAt(first, "/a"), s.mountAt(id, "/a"), s.mountAt(id, "/t")
+	s.equal("volume", []any{b.Name, b.RW, c.Source, c.RW}, []any{a.Name, false, "/tmp", false})
+	if s.mountAt(id, "/b").Name == s.mountAt(first, "/b").Name {
 		s.Error("the container's own mount does not win")
 	}
 
@@ -203,10 +203,10 @@ func volumesFrom(s *suite) {
 
 	_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{Image: s.Image, Cmd: []string{"x"}},
 		HostConfig: &container.HostConfig{NetworkMode: "none", VolumesFrom: []string{"nobody"}}})
-	s.refused(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 }
 
-func volumesPrune(s *suite) {
+func testVolumesPrune(s *suite) {
 	label := map[string]string{"of": "prune"}
 	only := func(more map[string][]string) map[string][]string {
 		f := map[string][]string{"label": {"of=prune"}}
@@ -216,10 +216,10 @@ func volumesPrune(s *suite) {
 
 		return f
 	}
-	s.volume(volume.CreateRequest{Name: "vp-used", Labels: label})
-	s.volume(volume.CreateRequest{Name: "vp-idle", Labels: label})
-	s.volume(volume.CreateRequest{Name: "vp-kept", Labels: map[string]string{"of": "prune", "keep": "yes"}})
-	anon := s.volume(volume.CreateRequest{Labels: label})
+	s.createVolume(volume.CreateRequest{Name: "vp-used", Labels: label})
+	s.createVolume(volume.CreateRequest{Name: "vp-idle", Labels: label})
+	s.createVolume(volume.CreateRequest{Name: "vp-kept", Labels: map[string]string{"of": "prune", "keep": "yes"}})
+	anon := s.createVolume(volume.CreateRequest{Labels: label})
 	s.create(engine.Spec{HostConfig: &container.HostConfig{Binds: []string{"vp-used:/x"}}}, "sleep")
 	for _, test := range []struct {
 		filters map[string][]string
@@ -235,18 +235,18 @@ func volumesPrune(s *suite) {
 			s.Fatal(err)
 		}
 
-		s.same("pruned", r.VolumesDeleted, test.want)
+		s.equal("pruned", r.VolumesDeleted, test.want)
 	}
 
 	_, err := s.Engine.PruneVolumes(s.ctx, map[string][]string{"until": {"1h"}})
-	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'until'")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid filter 'until'")
 }
 
-func volumesBadInput(s *suite) {
+func testVolumesBadInput(s *suite) {
 	for _, test := range []struct {
-		r     volume.CreateRequest
-		class func(error) bool
-		words string
+		req     volume.CreateRequest
+		class   func(error) bool
+		message string
 	}{
 		{volume.CreateRequest{Name: "x"}, errdefs.IsInvalidArgument, "create x: volume name is too short, names should be at least two alphanumeric characters"},
 		{volume.CreateRequest{Name: "../x"}, errdefs.IsInvalidArgument, `create ../x: "../x" includes invalid characters for a local volume name`},
@@ -261,18 +261,18 @@ func volumesBadInput(s *suite) {
 		{volume.CreateRequest{Name: "bad", ClusterVolumeSpec: &volume.ClusterVolumeSpec{}},
 			errdefs.IsNotImplemented, "cluster volumes are not supported"},
 	} {
-		_, err := s.Engine.CreateVolume(s.ctx, test.r)
-		s.refused(err, test.class, test.words)
+		_, err := s.Engine.CreateVolume(s.ctx, test.req)
+		s.wantErr(err, test.class, test.message)
 	}
 
 	_, err := s.Engine.Volumes(s.ctx, map[string][]string{"colour": {"red"}})
-	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid filter 'colour'")
 	_, err = s.Engine.Volumes(s.ctx, map[string][]string{"dangling": {"perhaps"}})
-	s.refused(err, errdefs.IsInvalidArgument, "invalid filter 'dangling=[perhaps]'")
+	s.wantErr(err, errdefs.IsInvalidArgument, "invalid filter 'dangling=[perhaps]'")
 	for _, test := range []struct {
-		h     container.HostConfig
-		class func(error) bool
-		words string
+		host    container.HostConfig
+		class   func(error) bool
+		message string
 	}{
 		{container.HostConfig{Binds: []string{"a/b:/x"}}, errdefs.IsInvalidArgument, `create a/b: "a/b" includes invalid characters for a local volume name`},
 		{container.HostConfig{Binds: []string{"data:x"}}, errdefs.IsInvalidArgument, "mount path must be absolute"},
@@ -329,11 +329,11 @@ func volumesBadInput(s *suite) {
 		}}}, errdefs.IsInvalidArgument, "mount options conflict"},
 		{container.HostConfig{VolumeDriver: "rex"}, errdefs.IsNotFound, `plugin "rex" not found`},
 	} {
-		test.h.NetworkMode = "none"
+		test.host.NetworkMode = "none"
 		_, _, err := s.Engine.Create(s.ctx, engine.Spec{
 			Config:     &container.Config{Image: s.Image, Cmd: []string{"x"}},
-			HostConfig: &test.h,
+			HostConfig: &test.host,
 		})
-		s.refused(err, test.class, test.words)
+		s.wantErr(err, test.class, test.message)
 	}
 }

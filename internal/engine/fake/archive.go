@@ -21,18 +21,18 @@ import (
 )
 
 // fileTree holds a container's files by absolute path. It does not model symlink resolution, users or mounts.
-type tree map[string]file
+type fileTree map[string]file
 
 type file struct {
-	head tar.Header // Name is unused
-	data string
+	header tar.Header // Name is unused
+	data   string
 }
 
 // baseFiles returns the files of every image that was not created by a commit.
-func base() tree {
-	t := tree{}
+func baseFiles() fileTree {
+	t := fileTree{}
 	for _, dir := range []string{"/", "/bin", "/etc", "/tmp"} {
-		t[dir] = file{head: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755, ModTime: time.Unix(0, 0)}}
+		t[dir] = file{header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755, ModTime: time.Unix(0, 0)}}
 	}
 
 	t["/etc/mark"] = file{tar.Header{
@@ -46,21 +46,21 @@ func base() tree {
 
 // containerFiles returns a container's files, which are its image's until it writes any. The caller must hold e.mu
 // and must not modify the result.
-func (e *Engine) tree(c *ledger.Container) tree {
+func (e *Engine) containerFiles(c *ledger.Container) fileTree {
 	if t := e.trees[c.ID]; t != nil {
 		return t
 	}
-	return e.imageTree(c.ImageID)
+	return e.imageFiles(c.ImageID)
 }
 
-func (e *Engine) imageTree(id string) tree {
-	if made := e.made[id]; made != nil {
-		return made.files
+func (e *Engine) imageFiles(id string) fileTree {
+	if img := e.committed[id]; img != nil {
+		return img.files
 	}
-	return base()
+	return baseFiles()
 }
 
-func (e *Engine) findFile(name, p string) (*ledger.Container, tree, error) {
+func (e *Engine) findFile(name, p string) (*ledger.Container, fileTree, error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return nil, nil, err
@@ -69,7 +69,7 @@ func (e *Engine) findFile(name, p string) (*ledger.Container, tree, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	t := e.tree(c)
+	t := e.containerFiles(c)
 	if _, ok := t[path.Join("/", p)]; !ok {
 		return c, t, ledger.Errorf(errdefs.ErrNotFound, "Could not find the file %s in container %s", p, name)
 	}
@@ -86,14 +86,14 @@ func (e *Engine) StatFile(_ context.Context, name, p string) (container.PathStat
 	return t.stat(path.Join("/", p)), nil
 }
 
-func (t tree) stat(p string) container.PathStat {
+func (t fileTree) stat(p string) container.PathStat {
 	f := t[p]
 	return container.PathStat{
 		Name:       path.Base(p),
-		Size:       f.head.Size,
-		Mode:       f.head.FileInfo().Mode(),
-		Mtime:      f.head.ModTime,
-		LinkTarget: f.head.Linkname,
+		Size:       f.header.Size,
+		Mode:       f.header.FileInfo().Mode(),
+		Mtime:      f.header.ModTime,
+		LinkTarget: f.header.Linkname,
 	}
 }
 
@@ -118,16 +118,16 @@ func (e *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 }
 
 // pack archives the tree at p under the name base.
-func (t tree) pack(w io.Writer, p, base string, top bool) error {
-	a := tar.NewWriter(w)
-	for _, at := range slices.Sorted(maps.Keys(t)) {
-		rest, ok := strings.CutPrefix(at, strings.TrimSuffix(p, "/"))
-		if !ok || at == p && !top || rest != "" && rest[0] != '/' {
+func (t fileTree) pack(w io.Writer, p, base string, includeRoot bool) error {
+	tw := tar.NewWriter(w)
+	for _, fullPath := range slices.Sorted(maps.Keys(t)) {
+		rest, ok := strings.CutPrefix(fullPath, strings.TrimSuffix(p, "/"))
+		if !ok || fullPath == p && !includeRoot || rest != "" && rest[0] != '/' {
 			continue
 		}
 
-		f := t[at]
-		h := f.head
+		f := t[fullPath]
+		h := f.header
 		if h.Name = base + rest; base == "" {
 			h.Name = strings.TrimPrefix(rest, "/")
 		}
@@ -136,15 +136,15 @@ func (t tree) pack(w io.Writer, p, base string, top bool) error {
 			h.Name += "/"
 		}
 
-		if err := a.WriteHeader(&h); err != nil {
+		if err := tw.WriteHeader(&h); err != nil {
 			return err
 		}
-		if _, err := io.WriteString(a, f.data); err != nil {
+		if _, err := io.WriteString(tw, f.data); err != nil {
 			return err
 		}
 	}
 
-	return a.Close()
+	return tw.Close()
 }
 
 // WriteFiles implements engine.Archives for uncompressed archives.
@@ -154,8 +154,8 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 		return err
 	}
 
-	to := path.Join("/", p)
-	if old[to].head.Typeflag != tar.TypeDir {
+	destDir := path.Join("/", p)
+	if old[destDir].header.Typeflag != tar.TypeDir {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "extraction point is not a directory")
 	}
 	if c.HostConfig.ReadonlyRootfs {
@@ -163,7 +163,7 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	}
 
 	t := maps.Clone(old)
-	err = t.unpack(archive, to, o.KeepKinds)
+	err = t.unpack(archive, destDir, o.KeepKinds)
 	e.mu.Lock()
 	e.trees[c.ID] = t
 	e.mu.Unlock()
@@ -175,9 +175,9 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	return nil
 }
 
-func (t tree) unpack(archive io.Reader, to string, keepKinds bool) error {
-	for a := tar.NewReader(archive); ; {
-		h, err := a.Next()
+func (t fileTree) unpack(archive io.Reader, destDir string, keepKinds bool) error {
+	for tr := tar.NewReader(archive); ; {
+		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -190,32 +190,32 @@ func (t tree) unpack(archive io.Reader, to string, keepKinds bool) error {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid entry name %q", h.Name)
 		}
 
-		at := path.Join(to, name)
-		was, ok := t[at]
-		isDir, wasDir := h.Typeflag == tar.TypeDir, was.head.Typeflag == tar.TypeDir
+		fullPath := path.Join(destDir, name)
+		original, ok := t[fullPath]
+		isDir, wasDir := h.Typeflag == tar.TypeDir, original.header.Typeflag == tar.TypeDir
 		switch {
 		case ok && keepKinds && wasDir && !isDir:
-			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite directory %q with non-directory %q", name, to)
+			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite directory %q with non-directory %q", name, destDir)
 		case ok && keepKinds && !wasDir && isDir:
-			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite non-directory %q with directory %q", name, to)
+			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite non-directory %q with directory %q", name, destDir)
 		case ok && !isDir:
-			maps.DeleteFunc(t, func(p string, _ file) bool { return strings.HasPrefix(p, at+"/") })
+			maps.DeleteFunc(t, func(p string, _ file) bool { return strings.HasPrefix(p, fullPath+"/") })
 		}
 
-		for dir := path.Dir(at); ; dir = path.Dir(dir) {
+		for dir := path.Dir(fullPath); ; dir = path.Dir(dir) {
 			if _, ok := t[dir]; ok {
 				break
 			}
 
-			t[dir] = file{head: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}}
+			t[dir] = file{header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}}
 		}
 
 		var data bytes.Buffer
-		if _, err := io.Copy(&data, a); err != nil {
+		if _, err := io.Copy(&data, tr); err != nil {
 			return err
 		}
 
-		t[at] = file{*h, data.String()}
+		t[fullPath] = file{*h, data.String()}
 	}
 }
 
@@ -241,11 +241,11 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 	}
 
 	e.mu.Lock()
-	was := e.imageTree(c.ImageID)
+	original := e.imageFiles(c.ImageID)
 	e.mu.Unlock()
 
 	kinds := map[string]container.ChangeType{}
-	note := func(p string, kind container.ChangeType) {
+	addChange := func(p string, kind container.ChangeType) {
 		kinds[p] = kind
 		for dir := path.Dir(p); dir != "/"; dir = path.Dir(dir) {
 			if _, ok := kinds[dir]; !ok {
@@ -255,18 +255,18 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 	}
 
 	for p, f := range t {
-		o, ok := was[p]
+		o, ok := original[p]
 		switch {
 		case !ok:
-			note(p, container.ChangeAdd)
-		case o.data != f.data || o.head.Typeflag != f.head.Typeflag || o.head.Mode != f.head.Mode:
-			note(p, container.ChangeModify)
+			addChange(p, container.ChangeAdd)
+		case o.data != f.data || o.header.Typeflag != f.header.Typeflag || o.header.Mode != f.header.Mode:
+			addChange(p, container.ChangeModify)
 		}
 	}
 
-	for p := range was {
+	for p := range original {
 		if _, ok := t[p]; !ok {
-			note(p, container.ChangeDelete)
+			addChange(p, container.ChangeDelete)
 		}
 	}
 

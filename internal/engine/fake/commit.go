@@ -13,8 +13,8 @@ import (
 )
 
 // committedImage is an image created from a container.
-type made struct {
-	files  tree
+type committedImage struct {
+	files  fileTree
 	config *container.Config
 	layers []string
 	author string
@@ -43,27 +43,27 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	id := "sha256:" + newID()
 
 	e.mu.Lock()
-	m := &made{
+	m := &committedImage{
 		files:  maps.Clone(t),
 		config: cfg,
 		author: o.Author,
-		layers: e.layersOf(c.ImageID),
+		layers: e.imageLayers(c.ImageID),
 	}
 	if e.trees[c.ID] != nil {
-		m.layers = append(m.layers, digestOf("layer of "+id))
+		m.layers = append(m.layers, fakeDigest("layer of "+id))
 	}
 
-	e.made[id] = m
-	p := e.picture(id)
-	p.config = *cfg
-	p.created = time.Now()
-	p.comment = o.Comment
+	e.committed[id] = m
+	meta := e.metaFor(id)
+	meta.config = *cfg
+	meta.created = time.Now()
+	meta.comment = o.Comment
 	image := ledger.Dangling + id
 	if o.Ref != nil {
 		image = o.Ref.String()
 	}
 
-	e.name(image, id)
+	e.setImageName(image, id)
 	e.mu.Unlock()
 
 	e.ledger.ReportCommit(c, id, o)
@@ -71,18 +71,18 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 }
 
 // imageLayers returns synthetic layer digests for an image. e.mu must be held.
-func (e *Engine) layersOf(id string) []string {
-	if m := e.made[id]; m != nil {
+func (e *Engine) imageLayers(id string) []string {
+	if m := e.committed[id]; m != nil {
 		return append([]string{}, m.layers...)
 	}
-	return []string{digestOf("layer of " + id)}
+	return []string{fakeDigest("layer of " + id)}
 }
 
 // imageConfig returns the config that containers inherit from an image.
 func (e *Engine) imageConfig(id string) *container.Config {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if m := e.made[id]; m != nil {
+	if m := e.committed[id]; m != nil {
 		return m.config
 	}
 	return &container.Config{Cmd: []string{"sleep"}}

@@ -56,17 +56,17 @@ type Engine struct {
 	watches health.Watches
 	volumes *volume.Store
 
-	mu         sync.Mutex
-	runs       map[string]*run // by container ID, once started or attached to
-	files      map[string][]engine.File
-	local      map[string]string // canonical name -> image ID
-	remote     map[string]string // the same for images that can be pulled
-	pictures   map[string]*picture
-	failPulls  error
-	failStarts error
-	nextPid    int
-	trees      map[string]tree  // by container ID, once it has written files
-	made       map[string]*made // by image ID
+	mu        sync.Mutex
+	processes map[string]*process // by container ID, once started or attached to
+	files     map[string][]engine.File
+	local     map[string]string // canonical name -> image ID
+	remote    map[string]string // the same for images that can be pulled
+	meta      map[string]*imageMeta
+	pullErr   error
+	startErr  error
+	nextPid   int
+	trees     map[string]fileTree        // by container ID, once it has written files
+	committed map[string]*committedImage // by image ID
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -75,16 +75,16 @@ var _ engine.Engine = (*Engine)(nil)
 func New() *Engine {
 	l := ledger.New()
 	return &Engine{
-		ledger:   l,
-		volumes:  volume.Memory(l.ReportVolume),
-		runs:     map[string]*run{},
-		files:    map[string][]engine.File{},
-		local:    map[string]string{},
-		remote:   map[string]string{},
-		pictures: map[string]*picture{},
-		nextPid:  100,
-		trees:    map[string]tree{},
-		made:     map[string]*made{},
+		ledger:    l,
+		volumes:   volume.Memory(l.ReportVolume),
+		processes: map[string]*process{},
+		files:     map[string][]engine.File{},
+		local:     map[string]string{},
+		remote:    map[string]string{},
+		meta:      map[string]*imageMeta{},
+		nextPid:   100,
+		trees:     map[string]fileTree{},
+		committed: map[string]*committedImage{},
 	}
 }
 
@@ -93,19 +93,19 @@ func (e *Engine) Close() {
 	e.watches.StopAll()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, r := range e.runs {
-		r.begin++
-		if r.timer != nil {
-			r.timer.Stop()
+	for _, proc := range e.processes {
+		proc.generation++
+		if proc.timer != nil {
+			proc.timer.Stop()
 		}
 	}
 }
 
 // failPulls makes all later pulls fail with err. A nil err lets them succeed again.
-func (e *Engine) FailPulls(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.failPulls = err }
+func (e *Engine) failPulls(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.pullErr = err }
 
 // failStarts makes all later starts fail with err. A nil err lets them succeed again.
-func (e *Engine) FailStarts(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.failStarts = err }
+func (e *Engine) failStarts(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.startErr = err }
 
 // Crash makes a running container exit with the given code.
 func (e *Engine) Crash(name string, code int) error {
@@ -117,7 +117,7 @@ func (e *Engine) Crash(name string, code int) error {
 		return ledger.Errorf(errdefs.ErrConflict, "container %s is not running", name)
 	}
 
-	e.end(c.ID, code, false)
+	e.exitContainer(c.ID, code, false)
 	return nil
 }
 
@@ -157,7 +157,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 		s.HostConfig = &container.HostConfig{}
 	}
 
-	if err := check(s.Config, s.HostConfig); err != nil {
+	if err := validateConfig(s.Config, s.HostConfig); err != nil {
 		return "", nil, err
 	}
 
@@ -175,7 +175,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	}
 
 	e.mu.Lock()
-	image, err := e.findFor(s.Config.Image, want)
+	image, err := e.findImageForPlatform(s.Config.Image, want)
 	e.mu.Unlock()
 	if err != nil {
 		return "", nil, err
@@ -194,7 +194,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	for _, m := range mounts {
 		if m.Type == mount.TypeImage {
 			e.mu.Lock()
-			_, err := e.findFor(m.Source, nil)
+			_, err := e.findImageForPlatform(m.Source, nil)
 			e.mu.Unlock()
 			if err != nil {
 				return "", nil, err
@@ -271,7 +271,7 @@ func newID() string {
 }
 
 // validateConfig rejects the settings that the real engine rejects.
-func check(c *container.Config, h *container.HostConfig) error {
+func validateConfig(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err
 	}
@@ -307,7 +307,7 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 // List implements engine.Containers.
 func (e *Engine) List(_ context.Context, o engine.ListOptions) ([]container.Summary, error) {
 	return e.ledger.List(o, func(ref string) []string {
-		id, err := e.find(ref)
+		id, err := e.findImage(ref)
 		if err != nil {
 			return nil
 		}
@@ -330,20 +330,20 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 	next := -1
 	for {
 		e.mu.Lock()
-		r := e.runs[c.ID]
-		if r == nil {
+		proc := e.processes[c.ID]
+		if proc == nil {
 			e.mu.Unlock()
 			return nil // it never ran, or is gone
 		}
 
 		if next < 0 {
 			if next = 0; o.Tail >= 0 {
-				next = max(0, len(r.log)-o.Tail)
+				next = max(0, len(proc.log)-o.Tail)
 			}
 		}
 
-		lines, grown := r.log[next:], r.grown
-		next = len(r.log)
+		lines, changed := proc.log[next:], proc.changed
+		next = len(proc.log)
 		cur, err := e.ledger.Find(c.ID)
 		running := err == nil && cur.Running()
 		e.mu.Unlock()
@@ -365,7 +365,7 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 		}
 
 		select {
-		case <-grown:
+		case <-changed:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -373,4 +373,4 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 }
 
 // fakeDigest returns a deterministic digest for s.
-func digestOf(s string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(s))) }
+func fakeDigest(s string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(s))) }

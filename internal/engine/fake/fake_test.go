@@ -19,9 +19,9 @@ import (
 func TestConformance(t *testing.T) {
 	enginetest.Run(t, func(t *testing.T) enginetest.Fixture {
 		e := New()
-		e.Sandboxes = net{&netfake.Network{}}
+		e.Sandboxes = portConflictNetwork{&netfake.Network{}}
 		t.Cleanup(e.Close)
-		if err := errors.Join(e.AddImage("busybox:test"), e.Offer("registry.test/team/busybox:1")); err != nil {
+		if err := errors.Join(e.addImage("busybox:test"), e.Offer("registry.test/team/busybox:1")); err != nil {
 			t.Fatal(err)
 		}
 
@@ -35,9 +35,9 @@ func TestConformance(t *testing.T) {
 }
 
 // portConflictNetwork publishes any port except enginetest.TakenPort.
-type net struct{ *netfake.Network }
+type portConflictNetwork struct{ *netfake.Network }
 
-func (n net) Attach(ctx context.Context, id string, a engine.Attachment) (engine.Sandbox, error) {
+func (n portConflictNetwork) Attach(ctx context.Context, id string, a engine.Attachment) (engine.Sandbox, error) {
 	for _, p := range a.Ports {
 		if p.First == enginetest.TakenPort {
 			return engine.Sandbox{}, errdefs.ErrConflict.WithMessage("Bind for 0.0.0.0:666 failed: port is already allocated")
@@ -83,17 +83,17 @@ func TestVirtualTime(t *testing.T) {
 	})
 }
 
-func TestSpoiling(t *testing.T) {
+func TestFaultInjection(t *testing.T) {
 	e := New()
 	t.Cleanup(e.Close)
 	ctx := context.Background()
 	boom := errors.New("boom")
-	e.FailPulls(boom)
+	e.failPulls(boom)
 	if err := e.Pull(ctx, "web:1", engine.PullOptions{}, nil); !errors.Is(err, boom) {
 		t.Errorf("pull: %v; want boom", err)
 	}
 
-	if err := e.AddImage("web:1"); err != nil {
+	if err := e.addImage("web:1"); err != nil {
 		t.Fatal(err)
 	}
 
@@ -102,12 +102,12 @@ func TestSpoiling(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	e.FailStarts(boom)
+	e.failStarts(boom)
 	if err := e.Start(ctx, id); !errors.Is(err, boom) {
 		t.Errorf("start: %v; want boom", err)
 	}
 
-	e.FailStarts(nil)
+	e.failStarts(nil)
 	if err := e.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,8 @@ func (e *Engine) WaitHealth(ctx context.Context, name string, known container.He
 
 // watchHealth starts c's health check if c is running and stops it otherwise. The caller must hold c's lock.
 func (e *Engine) watchHealth(c *ledger.Container) {
-	k := health.Of(c.Config)
-	if k == nil {
+	healthCheck := health.Of(c.Config)
+	if healthCheck == nil {
 		return
 	}
 
@@ -30,11 +30,11 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	}
 
 	e.watches.Start(context.Background(), c.ID, health.Watch{
-		Check:   k,
+		Check:   healthCheck,
 		Started: c.State.StartedAt,
 		Health:  c.State.Health,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
-			return e.probe(ctx, c, out, running)
+			return e.runProbe(ctx, c, out, running)
 		},
 		Publish: func(ctx context.Context, h *container.Health) {
 			c, unlock, err := e.ledger.Lock(ctx, c.ID)
@@ -54,7 +54,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 }
 
 // runProbe runs a health check command as a script of steps, without a shell.
-func (e *Engine) probe(ctx context.Context, c *ledger.Container, out io.Writer, running func()) (int, error) {
+func (e *Engine) runProbe(ctx context.Context, c *ledger.Container, out io.Writer, running func()) (int, error) {
 	ex, err := e.execs.Add(e.ledger, c.ID, container.ExecCreateRequest{
 		Cmd:          c.Config.Healthcheck.Test[1:],
 		AttachStdout: true,

@@ -19,14 +19,14 @@ import (
 )
 
 // addImage adds a local image.
-func (e *Engine) AddImage(ref string) error { return e.add(e.local, ref) }
+func (e *Engine) addImage(ref string) error { return e.registerImage(e.local, ref) }
 
 // Offer makes an image available for pulling.
-func (e *Engine) Offer(ref string) error { return e.add(e.remote, ref) }
+func (e *Engine) Offer(ref string) error { return e.registerImage(e.remote, ref) }
 
 // imageMeta holds an image's metadata. It is kept after the image is removed, since an ID always means the same
 // image.
-type picture struct {
+type imageMeta struct {
 	config  container.Config
 	created time.Time
 	comment string
@@ -36,53 +36,53 @@ type picture struct {
 const imageSize = 1000
 
 // imagePlatform is the platform of every image.
-var platform = ocispec.Platform{OS: "linux", Architecture: "amd64"}
+var imagePlatform = ocispec.Platform{OS: "linux", Architecture: "amd64"}
 
-func (e *Engine) add(to map[string]string, ref string) error {
+func (e *Engine) registerImage(images map[string]string, ref string) error {
 	n, err := ledger.ParseImageName(ref)
 	if err != nil {
 		return err
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	to[n.String()] = idOf(n)
+	images[n.String()] = imageID(n)
 	return nil
 }
 
 // imageID returns the digest that n pins, or else one derived from its name.
-func idOf(n reference.Named) string {
+func imageID(n reference.Named) string {
 	if d, ok := n.(reference.Digested); ok {
 		return d.Digest().String()
 	}
-	return digestOf(n.String())
+	return fakeDigest(n.String())
 }
 
 // metaFor returns an image's metadata, creating it if necessary. e.mu must be held.
-func (e *Engine) picture(id string) *picture {
-	p := e.pictures[id]
-	if p == nil {
-		p = &picture{created: time.Unix(0, 0).UTC()}
-		e.pictures[id] = p
+func (e *Engine) metaFor(id string) *imageMeta {
+	meta := e.meta[id]
+	if meta == nil {
+		meta = &imageMeta{created: time.Unix(0, 0).UTC()}
+		e.meta[id] = meta
 	}
-	return p
+	return meta
 }
 
 // findImage returns the ID of the local image that ref refers to.
-func (e *Engine) find(ref string) (string, error) {
+func (e *Engine) findImage(ref string) (string, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.findLocked(ref)
+	return e.findImageLocked(ref)
 }
 
-func (e *Engine) findLocked(ref string) (string, error) {
-	shown := ref
+func (e *Engine) findImageLocked(ref string) (string, error) {
+	familiar := ref
 	n, err := ledger.ParseImageName(ref)
 	if err == nil {
 		if id, ok := e.local[n.String()]; ok {
 			return id, nil
 		}
 
-		shown = reference.FamiliarString(n)
+		familiar = reference.FamiliarString(n)
 	}
 
 	hex := strings.TrimPrefix(ref, "sha256:")
@@ -90,7 +90,7 @@ func (e *Engine) findLocked(ref string) (string, error) {
 		if hex != "" && strings.HasPrefix(id, "sha256:"+hex) {
 			return id, nil
 		}
-		if n != nil && id == idOf(n) && strings.HasPrefix(name, n.Name()) {
+		if n != nil && id == imageID(n) && strings.HasPrefix(name, n.Name()) {
 			return id, nil
 		}
 	}
@@ -99,20 +99,20 @@ func (e *Engine) findLocked(ref string) (string, error) {
 		return "", err
 	}
 
-	return "", ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", shown)
+	return "", ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", familiar)
 }
 
 // findImageForPlatform is like findImageLocked but also checks the platform. e.mu must be held.
-func (e *Engine) findFor(ref string, want *ocispec.Platform) (string, error) {
-	id, err := e.findLocked(ref)
-	if err == nil && want != nil && (want.OS != platform.OS || want.Architecture != platform.Architecture) {
+func (e *Engine) findImageForPlatform(ref string, want *ocispec.Platform) (string, error) {
+	id, err := e.findImageLocked(ref)
+	if err == nil && want != nil && (want.OS != imagePlatform.OS || want.Architecture != imagePlatform.Architecture) {
 		return "", ledger.Errorf(errdefs.ErrNotFound, "image with reference %s was found but does not provide the specified platform (%s/%s)", ref, want.OS, want.Architecture)
 	}
 	return id, err
 }
 
 // imageNames returns the sorted canonical names of a local image. e.mu must be held.
-func (e *Engine) names(id string) []string {
+func (e *Engine) imageNames(id string) []string {
 	var names []string
 	for name, other := range e.local {
 		if other == id {
@@ -124,8 +124,8 @@ func (e *Engine) names(id string) []string {
 }
 
 // setImageName points name at image id. An image that loses its last name becomes dangling. e.mu must be held.
-func (e *Engine) name(name, id string) {
-	if old, ok := e.local[name]; ok && old != id && len(e.names(old)) == 1 {
+func (e *Engine) setImageName(name, id string) {
+	if old, ok := e.local[name]; ok && old != id && len(e.imageNames(old)) == 1 {
 		e.local[ledger.Dangling+old] = old
 	}
 	e.local[name] = id
@@ -134,18 +134,18 @@ func (e *Engine) name(name, id string) {
 	}
 }
 
-func (e *Engine) facts(id string) ledger.ImageFacts {
-	p := e.picture(id)
+func (e *Engine) imageFacts(id string) ledger.ImageFacts {
+	meta := e.metaFor(id)
 	return ledger.ImageFacts{
-		Names:   e.names(id),
-		Labels:  p.config.Labels,
-		Created: p.created,
-		Came:    p.created,
+		Names:   e.imageNames(id),
+		Labels:  meta.config.Labels,
+		Created: meta.created,
+		Came:    meta.created,
 	}
 }
 
 // containersByImage groups all containers by image ID.
-func (e *Engine) users() map[string][]*ledger.Container {
+func (e *Engine) containersByImage() map[string][]*ledger.Container {
 	m := map[string][]*ledger.Container{}
 	for _, c := range e.ledger.All() {
 		m[c.ImageID] = append(m[c.ImageID], c)
@@ -159,19 +159,19 @@ func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.S
 	defer e.mu.Unlock()
 
 	filter, err := ledger.ImageFilter(o, time.Now(), func(ref string) (time.Time, error) {
-		id, err := e.findLocked(ref)
+		id, err := e.findImageLocked(ref)
 		if err != nil {
 			return time.Time{}, err
 		}
 
-		return e.picture(id).created, nil
+		return e.metaFor(id).created, nil
 	})
 	if err != nil {
 		return nil, err
 	}
 
 	seen := map[string]bool{}
-	users := e.users()
+	users := e.containersByImage()
 	list := []image.Summary{}
 	for _, id := range e.local {
 		if seen[id] {
@@ -179,21 +179,21 @@ func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.S
 		}
 
 		seen[id] = true
-		names := filter(e.facts(id))
+		names := filter(e.imageFacts(id))
 		if len(names) == 0 {
 			continue
 		}
 
-		p := e.picture(id)
+		meta := e.metaFor(id)
 		s := image.Summary{
 			ID:         id,
 			Labels:     map[string]string{},
-			Created:    p.created.Unix(),
+			Created:    meta.created.Unix(),
 			Size:       imageSize,
 			SharedSize: -1,
 			Containers: int64(len(users[id])),
 		}
-		maps.Copy(s.Labels, p.config.Labels)
+		maps.Copy(s.Labels, meta.config.Labels)
 		if o.SharedSize {
 			s.SharedSize = 0
 		}
@@ -217,34 +217,34 @@ func (e *Engine) InspectImage(_ context.Context, ref string, want *ocispec.Platf
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	id, err := e.findFor(ref, want)
+	id, err := e.findImageForPlatform(ref, want)
 	if err != nil {
 		return nil, err
 	}
 
-	p := e.picture(id)
+	meta := e.metaFor(id)
 	r := &image.InspectResponse{
 		ID:           id,
-		Os:           platform.OS,
-		Architecture: platform.Architecture,
+		Os:           imagePlatform.OS,
+		Architecture: imagePlatform.Architecture,
 		Size:         imageSize,
-		Comment:      p.comment,
+		Comment:      meta.comment,
 		Config:       &dockerspec.DockerOCIImageConfig{},
-		Created:      p.created.Format(time.RFC3339),
+		Created:      meta.created.Format(time.RFC3339),
 	}
-	*r.Config = ledger.ImageConfig(&p.config)
-	r.RootFS = image.RootFS{Type: "layers", Layers: e.layersOf(id)}
-	if m := e.made[id]; m != nil {
+	*r.Config = ledger.ImageConfig(&meta.config)
+	r.RootFS = image.RootFS{Type: "layers", Layers: e.imageLayers(id)}
+	if m := e.committed[id]; m != nil {
 		r.Author = m.author
 	}
 
-	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, e.names(id))
+	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, e.imageNames(id))
 	m := image.ManifestSummary{
 		ID:        id,
 		Available: true,
 		Kind:      image.ManifestKindImage,
 		ImageData: &image.ImageProperties{
-			Platform:   platform,
+			Platform:   imagePlatform,
 			Containers: []string{},
 		},
 	}
@@ -257,19 +257,19 @@ func (e *Engine) ImageHistory(_ context.Context, ref string, want *ocispec.Platf
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	id, err := e.findFor(ref, want)
+	id, err := e.findImageForPlatform(ref, want)
 	if err != nil {
 		return nil, err
 	}
 
-	p := e.picture(id)
+	meta := e.metaFor(id)
 	h := image.HistoryResponseItem{
 		ID:      id,
-		Comment: p.comment,
-		Created: p.created.Unix(),
+		Comment: meta.comment,
+		Created: meta.created.Unix(),
 		Size:    imageSize,
 	}
-	h.Tags, _ = ledger.ImageTags(id, e.names(id))
+	h.Tags, _ = ledger.ImageTags(id, e.imageNames(id))
 	return []image.HistoryResponseItem{h}, nil
 }
 
@@ -283,13 +283,13 @@ func (e *Engine) TagImage(_ context.Context, ref, name string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	id, err := e.findLocked(ref)
+	id, err := e.findImageLocked(ref)
 	if err != nil {
 		return err
 	}
 
-	e.name(tag.String(), id)
-	e.ledger.ReportImage(id, reference.FamiliarString(tag), "tag", e.picture(id).config.Labels)
+	e.setImageName(tag.String(), id)
+	e.ledger.ReportImage(id, reference.FamiliarString(tag), "tag", e.metaFor(id).config.Labels)
 	return nil
 }
 
@@ -298,13 +298,13 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	id, err := e.findLocked(ref)
+	id, err := e.findImageLocked(ref)
 	if err != nil {
 		return nil, err
 	}
 
 	byID := strings.HasPrefix(strings.TrimPrefix(id, "sha256:"), strings.TrimPrefix(ref, "sha256:"))
-	plan, err := ledger.PlanRemoval(ref, id, !byID, e.names(id), e.users()[id], force)
+	plan, err := ledger.PlanRemoval(ref, id, !byID, e.imageNames(id), e.containersByImage()[id], force)
 	if err != nil {
 		return nil, err
 	}
@@ -322,21 +322,21 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 		return out, nil
 	}
 
-	return append(out, e.deleted(id)), nil
+	return append(out, e.reportDeleted(id)), nil
 }
 
 // dropName removes a name and appends its "Untagged" entry to out. e.mu must be held.
 func (e *Engine) dropName(name, id string, out *[]image.DeleteResponse) {
-	if shown := ledger.FamiliarImage(name); shown != "" {
-		e.ledger.ReportImage(id, shown, "untag", nil)
-		*out = append(*out, image.DeleteResponse{Untagged: shown})
-	} else if len(e.names(id)) > 1 {
+	if familiar := ledger.FamiliarImage(name); familiar != "" {
+		e.ledger.ReportImage(id, familiar, "untag", nil)
+		*out = append(*out, image.DeleteResponse{Untagged: familiar})
+	} else if len(e.imageNames(id)) > 1 {
 		return
 	}
 	delete(e.local, name)
 }
 
-func (e *Engine) deleted(id string) image.DeleteResponse {
+func (e *Engine) reportDeleted(id string) image.DeleteResponse {
 	e.ledger.ReportImage(id, id, "delete", nil)
 	return image.DeleteResponse{Deleted: id}
 }
@@ -357,12 +357,12 @@ func (e *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 	}
 
 	r := &image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
-	drop := ledger.PlanPrune(all, e.users(), danglingOnly, func(n ledger.ImageName) bool { return pass(e.facts(n.ID)) })
+	drop := ledger.PlanPrune(all, e.containersByImage(), danglingOnly, func(n ledger.ImageName) bool { return pass(e.imageFacts(n.ID)) })
 	for _, n := range drop {
 		e.dropName(n.Name, n.ID, &r.ImagesDeleted)
-		if len(e.names(n.ID)) == 0 {
+		if len(e.imageNames(n.ID)) == 0 {
 			r.SpaceReclaimed += imageSize
-			r.ImagesDeleted = append(r.ImagesDeleted, e.deleted(n.ID))
+			r.ImagesDeleted = append(r.ImagesDeleted, e.reportDeleted(n.ID))
 		}
 	}
 

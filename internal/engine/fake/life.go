@@ -13,14 +13,14 @@ import (
 )
 
 // updateContainer replaces a container's record under its lock and emits action.
-func (e *Engine) change(ctx context.Context, name, action string, to func(*ledger.Container) (*ledger.Container, error)) error {
+func (e *Engine) updateContainer(ctx context.Context, name, action string, update func(*ledger.Container) (*ledger.Container, error)) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	n, err := to(c)
+	n, err := update(c)
 	if err == nil {
 		e.ledger.Put(n, ledger.Action{Name: action})
 		e.watchHealth(n)
@@ -31,12 +31,12 @@ func (e *Engine) change(ctx context.Context, name, action string, to func(*ledge
 
 // Pause implements engine.Life. The container's script keeps running.
 func (e *Engine) Pause(ctx context.Context, name string) error {
-	return e.change(ctx, name, "pause", ledger.Paused)
+	return e.updateContainer(ctx, name, "pause", ledger.Paused)
 }
 
 // Unpause implements engine.Life.
 func (e *Engine) Unpause(ctx context.Context, name string) error {
-	return e.change(ctx, name, "unpause", ledger.Unpaused)
+	return e.updateContainer(ctx, name, "unpause", ledger.Unpaused)
 }
 
 // Rename implements engine.Life.
@@ -114,9 +114,9 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 
 // Update implements engine.Life.
 func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConfig) ([]string, error) {
-	const leastMemory = 6 << 20 // as in Docker
-	err := e.change(ctx, name, "update", func(c *ledger.Container) (*ledger.Container, error) {
-		if u.Memory != 0 && u.Memory < leastMemory {
+	const minMemory = 6 << 20 // as in Docker
+	err := e.updateContainer(ctx, name, "update", func(c *ledger.Container) (*ledger.Container, error) {
+		if u.Memory != 0 && u.Memory < minMemory {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Minimum memory limit allowed is 6MB")
 		}
 		return ledger.Updated(c, u)

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-func (e *Engine) needNetworks() error {
+func (e *Engine) requireNetworks() error {
 	if e.Sandboxes == nil {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: networks on a host without Shoal's network")
 	}
@@ -17,7 +17,7 @@ func (e *Engine) needNetworks() error {
 }
 
 func (e *Engine) findNetwork(ref string) (*network.Inspect, error) {
-	if err := e.needNetworks(); err != nil {
+	if err := e.requireNetworks(); err != nil {
 		return nil, err
 	}
 	return e.Sandboxes.FindNetwork(ref)
@@ -25,7 +25,7 @@ func (e *Engine) findNetwork(ref string) (*network.Inspect, error) {
 
 // CreateNetwork implements engine.Networks.
 func (e *Engine) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error) {
-	if err := e.needNetworks(); err != nil {
+	if err := e.requireNetworks(); err != nil {
 		return nil, err
 	}
 	n, err := e.Sandboxes.CreateNetwork(ctx, r)
@@ -37,7 +37,7 @@ func (e *Engine) CreateNetwork(ctx context.Context, r network.CreateRequest) (*n
 
 // RemoveNetwork implements engine.Networks.
 func (e *Engine) RemoveNetwork(ctx context.Context, ref string) error {
-	if err := e.needNetworks(); err != nil {
+	if err := e.requireNetworks(); err != nil {
 		return err
 	}
 	n, err := e.Sandboxes.RemoveNetwork(ctx, ref)
@@ -62,16 +62,16 @@ func (e *Engine) LocalNetworks() []network.Inspect {
 
 // Connect implements engine.Networks.
 func (e *Engine) Connect(ctx context.Context, ref, name string, s *network.EndpointSettings) error {
-	return e.ledger.Connect(ctx, e.findNetwork, ref, name, s, e.rewire(ctx))
+	return e.ledger.Connect(ctx, e.findNetwork, ref, name, s, e.applyNetworks(ctx))
 }
 
 // Disconnect implements engine.Networks.
 func (e *Engine) Disconnect(ctx context.Context, ref, name string, force bool) error {
-	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.rewire(ctx))
+	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.applyNetworks(ctx))
 }
 
 // applyNetworks returns the apply callback for [ledger.Ledger.Connect] and Disconnect.
-func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledger.Container, error) {
+func (e *Engine) applyNetworks(ctx context.Context) func(c, n *ledger.Container) (*ledger.Container, error) {
 	return func(c, n *ledger.Container) (*ledger.Container, error) {
 		if !c.Running() || !e.usesSandbox(c) {
 			return n, nil

@@ -24,7 +24,7 @@ import (
 )
 
 // resolveRemote returns the ID of the image that pulling n with these credentials would fetch.
-func (e *Engine) offered(n reference.Named, auth *registry.AuthConfig) (string, error) {
+func (e *Engine) resolveRemote(n reference.Named, auth *registry.AuthConfig) (string, error) {
 	if e.Door != nil {
 		if err := e.Door(n, auth); err != nil {
 			return "", err
@@ -34,21 +34,21 @@ func (e *Engine) offered(n reference.Named, auth *registry.AuthConfig) (string, 
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.failPulls != nil {
-		return "", e.failPulls
+	if e.pullErr != nil {
+		return "", e.pullErr
 	}
 	if id, ok := e.remote[n.String()]; ok {
 		return id, nil
 	}
 
 	for name, id := range e.remote {
-		if id == idOf(n) && strings.HasPrefix(name, n.Name()) {
+		if id == imageID(n) && strings.HasPrefix(name, n.Name()) {
 			return id, nil
 		}
 	}
 
 	if e.AnyImage {
-		return idOf(n), nil
+		return imageID(n), nil
 	}
 
 	return "", ledger.Errorf(errdefs.ErrNotFound, "manifest for %s not found: manifest unknown", reference.FamiliarString(n))
@@ -65,7 +65,7 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 		report = func(jsonstream.Message) {}
 	}
 
-	if p := o.Platform; p != nil && (p.OS != platform.OS || p.Architecture != platform.Architecture) {
+	if p := o.Platform; p != nil && (p.OS != imagePlatform.OS || p.Architecture != imagePlatform.Architecture) {
 		return ledger.Errorf(errdefs.ErrNotFound, "no matching manifest for %s/%s in the manifest list entries", p.OS, p.Architecture)
 	}
 	if !o.AllTags {
@@ -98,13 +98,13 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.AuthConfig, report func(jsonstream.Message)) error {
 	familiar := reference.FamiliarString(n)
 	_, pinned := n.(reference.Digested)
-	if id, err := e.find(n.String()); err == nil && pinned {
+	if id, err := e.findImage(n.String()); err == nil && pinned {
 		report(jsonstream.Message{Status: "Digest: " + id})
 		report(jsonstream.Message{Status: "Status: Image is up to date for " + familiar})
 		return nil
 	}
 
-	id, err := e.offered(n, auth)
+	id, err := e.resolveRemote(n, auth)
 	if err != nil {
 		return err
 	}
@@ -121,21 +121,21 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 	e.mu.Unlock()
 	status := "Image is up to date for "
 	if !same {
-		layer := layerOf(id)
+		layer := shortLayerID(id)
 		report(jsonstream.Message{ID: layer, Status: "Pulling fs layer"})
 		report(jsonstream.Message{
 			ID:       layer,
 			Status:   "Downloading",
 			Progress: &jsonstream.Progress{Current: 1, Total: 1},
 		})
-		if err := pause(ctx, e.PullTime); err != nil {
+		if err := sleepContext(ctx, e.PullTime); err != nil {
 			return err
 		}
 
 		report(jsonstream.Message{ID: layer, Status: "Download complete"})
 		report(jsonstream.Message{ID: layer, Status: "Pull complete"})
 		e.mu.Lock()
-		e.name(n.String(), id)
+		e.setImageName(n.String(), id)
 		e.mu.Unlock()
 		status = "Downloaded newer image for "
 	}
@@ -146,7 +146,7 @@ func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.
 	return nil
 }
 
-func layerOf(id string) string { return digestOf("layer of " + id)[7:19] }
+func shortLayerID(id string) string { return fakeDigest("layer of " + id)[7:19] }
 
 // Push implements engine.Registries. A pushed image can be pulled.
 func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, report func(jsonstream.Message)) error {
@@ -191,7 +191,7 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 		}
 
 		e.remote[name] = id
-		report(jsonstream.Message{ID: layerOf(id), Status: status})
+		report(jsonstream.Message{ID: shortLayerID(id), Status: status})
 		r, err := reference.ParseNormalizedNamed(name)
 		if err != nil {
 			return err
@@ -214,14 +214,14 @@ func (e *Engine) Distribution(_ context.Context, ref string, auth *registry.Auth
 		return nil, err
 	}
 
-	id, err := e.offered(n, auth)
+	id, err := e.resolveRemote(n, auth)
 	if err != nil {
 		return nil, err
 	}
 
 	return &registry.DistributionInspect{
 		Descriptor: ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: digest.Digest(id), Size: 1},
-		Platforms:  []ocispec.Platform{platform},
+		Platforms:  []ocispec.Platform{imagePlatform},
 	}, nil
 }
 
@@ -250,11 +250,11 @@ func (e *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 		}
 
 		if id == "" {
-			id = idOf(n)
+			id = imageID(n)
 		}
 
 		e.mu.Lock()
-		e.name(n.String(), id)
+		e.setImageName(n.String(), id)
 		e.mu.Unlock()
 		names = append(names, reference.FamiliarString(n))
 		e.ledger.ReportImage(id, id, "load", nil)
@@ -270,7 +270,7 @@ func (e *Engine) Save(_ context.Context, refs []string, _ []ocispec.Platform, w 
 
 	var ids []string
 	for _, ref := range refs {
-		id, err := e.findLocked(ref)
+		id, err := e.findImageLocked(ref)
 		if err != nil {
 			return err
 		}
@@ -319,13 +319,13 @@ func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	p := e.picture(id)
-	p.config = *config
-	p.created = time.Now()
-	p.comment = o.Message
-	e.name(name, id)
-	if shown := ledger.FamiliarImage(name); shown != "" {
-		e.ledger.ReportImage(id, shown, "tag", config.Labels)
+	meta := e.metaFor(id)
+	meta.config = *config
+	meta.created = time.Now()
+	meta.comment = o.Message
+	e.setImageName(name, id)
+	if familiar := ledger.FamiliarImage(name); familiar != "" {
+		e.ledger.ReportImage(id, familiar, "tag", config.Labels)
 	}
 
 	e.ledger.ReportImage(id, id, "import", config.Labels)

@@ -18,15 +18,15 @@ import (
 )
 
 // process holds the state of a container's script.
-type run struct {
-	log      []engine.LogLine
-	grown    chan struct{} // closed and replaced when log grows or the container exits
-	steps    []string      // remaining steps
-	stubborn bool
-	timer    *time.Timer // for a timed sleep or a restart backoff
-	begin    int         // incremented on each start and exit, to disarm stale timers
-	input    []byte      // unread stdin
-	noInput  bool
+type process struct {
+	log           []engine.LogLine
+	changed       chan struct{} // closed and replaced when log grows or the container exits
+	steps         []string      // remaining steps
+	ignoreSignals bool
+	timer         *time.Timer // for a timed sleep or a restart backoff
+	generation    int         // incremented on each start and exit, to disarm stale timers
+	input         []byte      // unread stdin
+	stdinClosed   bool
 }
 
 // Start implements engine.Containers.
@@ -44,26 +44,26 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 		return nil
 	}
 
-	return e.start(ctx, c, false)
+	return e.startContainer(ctx, c, false)
 }
 
 // startContainer starts c, whose lock the caller must hold. byPolicy is true for an automatic restart.
-func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) error {
-	if err := pause(ctx, e.StartTime); err != nil {
+func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPolicy bool) error {
+	if err := sleepContext(ctx, e.StartTime); err != nil {
 		return err
 	}
 
-	n := *c
-	n.State = c.Started(time.Now(), byPolicy)
+	started := *c
+	started.State = c.Started(time.Now(), byPolicy)
 
 	e.mu.Lock()
-	err := e.failStarts
+	err := e.startErr
 	if err == nil && len(c.Files) > 0 && e.files[c.ID] == nil {
 		err = ledger.FilesGone(c)
 	}
 
 	e.nextPid++
-	n.State.Pid = e.nextPid
+	started.State.Pid = e.nextPid
 	e.mu.Unlock()
 
 	if err == nil {
@@ -79,10 +79,10 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 		if err != nil {
 			err = fmt.Errorf("failed to set up container networking: %w", err)
 		} else {
-			n = *n.Placed(sandbox)
+			started = *started.Placed(sandbox)
 		}
 
-		e.ledger.ReportEndpoints(c.ID, engine.Sandbox{}, n.State.Sandbox)
+		e.ledger.ReportEndpoints(c.ID, engine.Sandbox{}, started.State.Sandbox)
 	}
 
 	if err == nil {
@@ -91,47 +91,47 @@ func (e *Engine) start(ctx context.Context, c *ledger.Container, byPolicy bool) 
 	if err != nil {
 		if e.usesSandbox(c) {
 			_ = e.Sandboxes.Detach(ctx, c.ID) // the start error takes precedence
-			e.ledger.ReportEndpoints(c.ID, n.State.Sandbox, engine.Sandbox{})
+			e.ledger.ReportEndpoints(c.ID, started.State.Sandbox, engine.Sandbox{})
 		}
 
-		f := *c
-		if f.State.Status == container.StateRestarting {
-			f.State.Status = container.StateExited
+		failed := *c
+		if failed.State.Status == container.StateRestarting {
+			failed.State.Status = container.StateExited
 		}
 
-		f.State.Error, f.State.ExitCode = err.Error(), 128
+		failed.State.Error, failed.State.ExitCode = err.Error(), 128
 		if !errdefs.IsUnavailable(err) {
 			e.mu.Lock()
 			delete(e.files, c.ID)
 			e.mu.Unlock()
 		}
 
-		e.ledger.Put(&f)
+		e.ledger.Put(&failed)
 		if c.HostConfig.AutoRemove {
-			e.drop(c, true)
+			e.dropContainer(c, true)
 		}
 
 		return err
 	}
 
-	e.ledger.Put(&n, ledger.Action{Name: "start"})
-	e.watchHealth(&n)
+	e.ledger.Put(&started, ledger.Action{Name: "start"})
+	e.watchHealth(&started)
 
 	e.mu.Lock()
-	r := e.runs[c.ID]
-	if r == nil {
-		r = &run{grown: make(chan struct{})}
-		e.runs[c.ID] = r
+	proc := e.processes[c.ID]
+	if proc == nil {
+		proc = &process{changed: make(chan struct{})}
+		e.processes[c.ID] = proc
 	}
 
-	r.steps = steps(c.Argv())
-	r.stubborn = false
-	r.input = nil
-	r.noInput = !c.Config.OpenStdin
-	r.begin++
+	proc.steps = parseSteps(c.Argv())
+	proc.ignoreSignals = false
+	proc.input = nil
+	proc.stdinClosed = !c.Config.OpenStdin
+	proc.generation++
 	e.mu.Unlock()
 
-	e.advance(c.ID, r, r.begin)
+	e.runSteps(c.ID, proc, proc.generation)
 	return nil
 }
 
@@ -140,7 +140,7 @@ func (e *Engine) usesSandbox(c *ledger.Container) bool {
 }
 
 // sleepContext waits until d has passed or ctx is done.
-func pause(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
 	}
@@ -155,7 +155,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func steps(argv []string) []string {
+func parseSteps(argv []string) []string {
 	list := strings.Split(strings.Join(argv, " "), ";")
 	for i := range list {
 		list[i] = strings.TrimSpace(list[i])
@@ -173,53 +173,53 @@ func steps(argv []string) []string {
 }
 
 // runSteps executes a container's steps until one blocks.
-func (e *Engine) advance(id string, r *run, begin int) {
+func (e *Engine) runSteps(id string, proc *process, generation int) {
 	e.mu.Lock()
-	for r.begin == begin {
-		if len(r.steps) == 0 {
+	for proc.generation == generation {
+		if len(proc.steps) == 0 {
 			e.mu.Unlock()
-			e.end(id, 0, false)
+			e.exitContainer(id, 0, false)
 			return
 		}
 
-		verb, arg, _ := strings.Cut(r.steps[0], " ")
-		r.steps = r.steps[1:]
+		verb, arg, _ := strings.Cut(proc.steps[0], " ")
+		proc.steps = proc.steps[1:]
 		switch verb {
 		case "print", "warn":
 			stream := map[string]string{"print": "stdout", "warn": "stderr"}[verb]
-			r.log = append(r.log, engine.LogLine{Stream: stream, Time: time.Now(), Line: []byte(arg + "\n")})
-			close(r.grown)
-			r.grown = make(chan struct{})
+			proc.log = append(proc.log, engine.LogLine{Stream: stream, Time: time.Now(), Line: []byte(arg + "\n")})
+			close(proc.changed)
+			proc.changed = make(chan struct{})
 		case "cat":
-			if len(r.input) > 0 {
-				r.log = append(r.log, engine.LogLine{Stream: "stdout", Time: time.Now(), Line: r.input})
-				r.input = nil
-				close(r.grown)
-				r.grown = make(chan struct{})
+			if len(proc.input) > 0 {
+				proc.log = append(proc.log, engine.LogLine{Stream: "stdout", Time: time.Now(), Line: proc.input})
+				proc.input = nil
+				close(proc.changed)
+				proc.changed = make(chan struct{})
 			}
 
-			if !r.noInput {
-				r.steps = append([]string{"cat"}, r.steps...)
+			if !proc.stdinClosed {
+				proc.steps = append([]string{"cat"}, proc.steps...)
 				e.mu.Unlock()
 				return
 			}
 		case "stubborn":
-			r.stubborn = true
+			proc.ignoreSignals = true
 		case "sleep":
 			if d, err := time.ParseDuration(arg); err == nil {
-				r.timer = time.AfterFunc(d, func() { e.advance(id, r, begin) })
+				proc.timer = time.AfterFunc(d, func() { e.runSteps(id, proc, generation) })
 			}
 			e.mu.Unlock()
 
 			return
 		case "oom":
 			e.mu.Unlock()
-			e.end(id, 137, true)
+			e.exitContainer(id, 137, true)
 			return
 		case "exit":
 			code, _ := strconv.Atoi(arg)
 			e.mu.Unlock()
-			e.end(id, code, false)
+			e.exitContainer(id, code, false)
 			return
 		}
 	}
@@ -227,28 +227,28 @@ func (e *Engine) advance(id string, r *run, begin int) {
 }
 
 // exitContainer records a container's exit. Of concurrent calls, the first wins.
-func (e *Engine) end(id string, code int, oom bool) {
+func (e *Engine) exitContainer(id string, code int, oom bool) {
 	e.mu.Lock()
-	r := e.runs[id]
+	proc := e.processes[id]
 	c, err := e.ledger.Find(id)
-	if err != nil || r == nil || !c.Running() {
+	if err != nil || proc == nil || !c.Running() {
 		e.mu.Unlock()
 		return
 	}
 
-	r.begin++
-	if r.timer != nil {
-		r.timer.Stop()
+	proc.generation++
+	if proc.timer != nil {
+		proc.timer.Stop()
 	}
 
 	e.watches.Stop(id)
 	n := ledger.Ended(c, code, time.Now(), oom)
 	delete(e.files, id)
 	e.ledger.Put(n, ledger.EndActions(n)...)
-	close(r.grown)
-	r.grown = make(chan struct{})
+	close(proc.changed)
+	proc.changed = make(chan struct{})
 	if n.Again(n) {
-		r.timer = time.AfterFunc(n.State.Backoff, func() { e.again(n) })
+		proc.timer = time.AfterFunc(n.State.Backoff, func() { e.restartByPolicy(n) })
 	}
 	e.mu.Unlock()
 
@@ -259,23 +259,23 @@ func (e *Engine) end(id string, code int, oom bool) {
 	}
 
 	if c.HostConfig.AutoRemove && !c.State.Keep {
-		e.drop(c, true)
+		e.dropContainer(c, true)
 	}
 }
 
 // restartByPolicy performs a scheduled restart, unless a user has intervened.
-func (e *Engine) again(planned *ledger.Container) {
+func (e *Engine) restartByPolicy(planned *ledger.Container) {
 	c, unlock, err := e.ledger.Lock(context.Background(), planned.ID)
 	if err != nil {
 		return
 	}
 	defer unlock()
 	if c.Again(planned) {
-		_ = e.start(context.Background(), c, true) // the error is stored in the container's state
+		_ = e.startContainer(context.Background(), c, true) // the error is stored in the container's state
 	}
 }
 
-func (e *Engine) drop(c *ledger.Container, volumes bool) {
+func (e *Engine) dropContainer(c *ledger.Container, volumes bool) {
 	// An in-memory store cannot fail.
 	_ = e.volumes.Release(context.Background(), c.ID, c.Mounts, volumes, volume.Named(c.HostConfig)...)
 	e.ledger.Drop(c.ID)
@@ -285,29 +285,29 @@ func (e *Engine) drop(c *ledger.Container, volumes bool) {
 	defer e.mu.Unlock()
 	delete(e.files, c.ID)
 	delete(e.trees, c.ID)
-	if r := e.runs[c.ID]; r != nil {
-		if r.timer != nil {
-			r.timer.Stop()
+	if proc := e.processes[c.ID]; proc != nil {
+		if proc.timer != nil {
+			proc.timer.Stop()
 		}
 
-		delete(e.runs, c.ID)
-		r.begin += 2 // release clients that wait for a start and an exit
-		close(r.grown)
-		r.grown = make(chan struct{})
+		delete(e.processes, c.ID)
+		proc.generation += 2 // release clients that wait for a start and an exit
+		close(proc.changed)
+		proc.changed = make(chan struct{})
 	}
 }
 
 // stopHooks returns the ledger's hooks for stopping containers. There is nothing to persist.
-func (e *Engine) ending() ledger.Ending {
+func (e *Engine) stopHooks() ledger.Ending {
 	return ledger.Ending{Signal: func(_ context.Context, c *ledger.Container, s unix.Signal) error {
-		e.signal(c, int(s))
+		e.sendSignal(c, int(s))
 		return nil
 	}}
 }
 
 // Stop implements engine.Containers.
 func (e *Engine) Stop(ctx context.Context, name string, o engine.StopOptions) error {
-	return e.ledger.Stop(ctx, name, o, e.ending())
+	return e.ledger.Stop(ctx, name, o, e.stopHooks())
 }
 
 // Restart implements engine.Life.
@@ -316,12 +316,12 @@ func (e *Engine) Restart(ctx context.Context, name string, o engine.StopOptions)
 }
 
 // sendSignal terminates a container like a process without signal handlers, unless it has run the "stubborn" step.
-func (e *Engine) signal(c *ledger.Container, n int) {
+func (e *Engine) sendSignal(c *ledger.Container, n int) {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(n)})
 
 	e.mu.Lock()
-	r := e.runs[c.ID]
-	ignored := r != nil && r.stubborn && n != 9
+	proc := e.processes[c.ID]
+	ignored := proc != nil && proc.ignoreSignals && n != 9
 	e.mu.Unlock()
 
 	if ledger.Ends(c, unix.Signal(n)) {
@@ -334,26 +334,26 @@ func (e *Engine) signal(c *ledger.Container, n int) {
 	}
 
 	if !ignored {
-		e.end(c.ID, 128+n, false)
+		e.exitContainer(c.ID, 128+n, false)
 	}
 }
 
 // Kill implements engine.Containers.
 func (e *Engine) Kill(ctx context.Context, name, signal string) error {
-	return e.ledger.Kill(ctx, name, signal, e.ending())
+	return e.ledger.Kill(ctx, name, signal, e.stopHooks())
 }
 
 // Remove implements engine.Containers.
 func (e *Engine) Remove(ctx context.Context, name string, force bool) error {
-	return e.remove(ctx, name, force, false)
+	return e.removeContainer(ctx, name, force, false)
 }
 
 // Purge implements engine.Containers.
 func (e *Engine) Purge(ctx context.Context, name string, force bool) error {
-	return e.remove(ctx, name, force, true)
+	return e.removeContainer(ctx, name, force, true)
 }
 
-func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) error {
+func (e *Engine) removeContainer(ctx context.Context, name string, force, volumes bool) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -367,7 +367,7 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 	if c.Running() {
 		h := ledger.Halted(c)
 		e.ledger.Put(h)
-		e.signal(h, 9)
+		e.sendSignal(h, 9)
 	}
 
 	if e.usesSandbox(c) {
@@ -376,6 +376,6 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 		}
 	}
 
-	e.drop(c, volumes)
+	e.dropContainer(c, volumes)
 	return nil
 }

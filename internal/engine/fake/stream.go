@@ -32,14 +32,14 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	}
 
 	e.mu.Lock()
-	r := e.runs[c.ID]
-	if r == nil {
-		r = &run{grown: make(chan struct{})}
-		e.runs[c.ID] = r
+	proc := e.processes[c.ID]
+	if proc == nil {
+		proc = &process{changed: make(chan struct{})}
+		e.processes[c.ID] = proc
 	}
 
-	last := r.begin
-	next := len(r.log)
+	last := proc.generation
+	next := len(proc.log)
 	if o.Logs {
 		next = 0
 	}
@@ -54,17 +54,17 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		return err
 	}
 
-	left := make(chan error, 1)
+	inputDone := make(chan error, 1)
 	if o.Stdin && s.Stdin != nil {
-		go func() { left <- e.input(c, r, s.Stdin, keys) }()
+		go func() { inputDone <- e.feedInput(c, proc, s.Stdin, keys) }()
 	}
 
 	for {
 		e.mu.Lock()
-		lines := slices.Clone(r.log[next:])
-		grown := r.grown
-		ended := r.begin > last
-		next = len(r.log)
+		lines := slices.Clone(proc.log[next:])
+		changed := proc.changed
+		ended := proc.generation > last
+		next = len(proc.log)
 		e.mu.Unlock()
 
 		for _, l := range lines {
@@ -82,13 +82,13 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		}
 
 		select {
-		case <-grown:
-		case err := <-left:
-			if left = nil; err == nil {
+		case <-changed:
+		case err := <-inputDone:
+			if inputDone = nil; err == nil {
 				e.ledger.Report(c, "detach", nil)
 			}
 
-			if !errors.Is(err, errOver) {
+			if !errors.Is(err, errStdinClosed) {
 				return nil
 			}
 		case <-ctx.Done():
@@ -97,11 +97,11 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	}
 }
 
-var errOver = errors.New("stdin closed")
+var errStdinClosed = errors.New("stdin closed")
 
 // feedInput copies a client's input to a container. It returns nil after the detach keys, and errStdinClosed if it
 // closed the container's stdin.
-func (e *Engine) input(c *ledger.Container, r *run, from io.Reader, keys []byte) error {
+func (e *Engine) feedInput(c *ledger.Container, proc *process, from io.Reader, keys []byte) error {
 	if c.Config.Tty {
 		from = escape.NewReader(from, keys)
 	}
@@ -109,22 +109,22 @@ func (e *Engine) input(c *ledger.Container, r *run, from io.Reader, keys []byte)
 	buf := make([]byte, 4096)
 	for {
 		n, err := from.Read(buf)
-		once := err != nil && c.Config.StdinOnce && !c.Config.Tty
+		closeStdin := err != nil && c.Config.StdinOnce && !c.Config.Tty
 		e.mu.Lock()
-		r.input = append(r.input, buf[:n]...)
-		r.noInput = r.noInput || once
-		begin := r.begin
-		cats := len(r.steps) > 0 && r.steps[0] == "cat"
+		proc.input = append(proc.input, buf[:n]...)
+		proc.stdinClosed = proc.stdinClosed || closeStdin
+		generation := proc.generation
+		readingStdin := len(proc.steps) > 0 && proc.steps[0] == "cat"
 		e.mu.Unlock()
-		if cats {
-			e.advance(c.ID, r, begin)
+		if readingStdin {
+			e.runSteps(c.ID, proc, generation)
 		}
 
 		switch {
 		case errors.Is(err, escape.ErrDetached):
 			return nil
-		case once:
-			return errOver
+		case closeStdin:
+			return errStdinClosed
 		case err != nil:
 			return err
 		}
@@ -211,19 +211,19 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 
 // runExec executes an exec's steps. The command is killed when ctx is done.
 func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams) (code int, err error) {
-	say := func(w io.Writer, line []byte) {
+	write := func(w io.Writer, line []byte) {
 		if w != nil {
 			_, _ = w.Write(line) // a disconnected client does not stop the command
 		}
 	}
 
-	for _, step := range steps(ex.Request.Cmd) {
+	for _, step := range parseSteps(ex.Request.Cmd) {
 		verb, arg, _ := strings.Cut(step, " ")
 		switch verb {
 		case "print":
-			say(s.Stdout, fmt.Appendln(nil, arg))
+			write(s.Stdout, fmt.Appendln(nil, arg))
 		case "warn":
-			say(s.Stderr, fmt.Appendln(nil, arg))
+			write(s.Stderr, fmt.Appendln(nil, arg))
 		case "cat":
 			if s.Stdin == nil {
 				continue
@@ -236,7 +236,7 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 
 			var all bytes.Buffer
 			_, err = all.ReadFrom(from)
-			say(s.Stdout, all.Bytes())
+			write(s.Stdout, all.Bytes())
 		case "exit":
 			code, _ = strconv.Atoi(arg)
 			return code, err
@@ -246,9 +246,9 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 				sctx, cancel = context.WithTimeout(ctx, d)
 			}
 
-			gone, werr := e.ledger.Wait(sctx, ex.Container.ID, container.WaitConditionNotRunning)
+			exited, werr := e.ledger.Wait(sctx, ex.Container.ID, container.WaitConditionNotRunning)
 			if werr == nil {
-				werr = (<-gone).Err
+				werr = (<-exited).Err
 			}
 
 			cancel()

@@ -362,7 +362,7 @@ func TestJournald(t *testing.T) {
 }
 
 func TestBadOptions(t *testing.T) {
-	for _, test := range []struct{ driver, option, value, words string }{
+	for _, test := range []struct{ driver, option, value, message string }{
 		{"awslogs", "a", "b", "logger: no log driver named 'awslogs' is registered"},
 		{"syslog", "gelf-address", "udp://a:1", "unknown log opt 'gelf-address' for syslog log driver"},
 		{"syslog", "syslog-address", "http://a", "syslog-address should be in form proto://address"},
@@ -375,8 +375,8 @@ func TestBadOptions(t *testing.T) {
 		{"fluentd", "fluentd-address", "udp://a:1", "fluentd-address should be in form proto://address"},
 	} {
 		_, err := Open(test.driver, map[string]string{test.option: test.value}, testContainer())
-		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.words) {
-			t.Errorf("%s %s=%s: %v; want %q", test.driver, test.option, test.value, err, test.words)
+		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.message) {
+			t.Errorf("%s %s=%s: %v; want %q", test.driver, test.option, test.value, err, test.message)
 		}
 	}
 }

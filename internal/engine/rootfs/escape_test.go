@@ -127,11 +127,11 @@ func TestReadEscapes(t *testing.T) {
 	j.symlink(filepath.Join(j.outside, "secret"), "absolute")
 	j.symlink("../outside/secret", "relative")
 	j.symlink("../../../../../../.."+j.outside+"/secret", "far")
-	j.symlink(j.outside, "folder")
+	j.symlink(j.outside, "directory")
 	j.symlink("tmp/../../outside", "tmp/up")
-	j.symlink("folder", "twice")
+	j.symlink("directory", "twice")
 	j.must(os.Link(filepath.Join(j.outside, "secret"), filepath.Join(j.dir, "hard"))) // legitimately inside
-	for _, p := range []string{"absolute", "relative", "far", "folder/secret", "tmp/up/secret", "twice/secret", "../outside/secret",
+	for _, p := range []string{"absolute", "relative", "far", "directory/secret", "tmp/up/secret", "twice/secret", "../outside/secret",
 		"/../outside/secret", "tmp/../../outside/secret", "tmp/up/../secret", j.outside + "/secret"} {
 		if b, err := j.root.ReadFile(p, 100); err == nil {
 			t.Errorf("%s was read: %q", p, b)
@@ -149,7 +149,7 @@ func TestReadEscapes(t *testing.T) {
 
 			if f, err := j.root.Folder(filepath.Dir(asked)); err == nil {
 				if f.Path != "/" && f.Path != "/tmp" {
-					t.Errorf("%s is the folder %s", asked, f.Path)
+					t.Errorf("%s is the directory %s", asked, f.Path)
 				}
 
 				f.Close()
@@ -244,10 +244,10 @@ func TestWriteEscapes(t *testing.T) {
 		}, "", "l/new"},
 		{"a link in the file's place", func(j *jail) { j.symlink("../outside/secret", "f") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
-		{"a link in a folder's place", func(j *jail) { j.symlink("../outside", "d") }, func(*jail) []*tar.Header {
+		{"a link in a directory's place", func(j *jail) { j.symlink("../outside", "d") }, func(*jail) []*tar.Header {
 			return []*tar.Header{{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o777}, regular("d/new")}
 		}, "", "d/new"},
-		{"a folder that holds a link, replaced", func(j *jail) { j.must(os.Mkdir(j.dir+"/d", 0o755)); j.symlink("../../outside", "d/l") },
+		{"a directory that holds a link, replaced", func(j *jail) { j.must(os.Mkdir(j.dir+"/d", 0o755)); j.symlink("../../outside", "d/l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("d")} }, "", "d"},
 		{"another name of a file outside", func(j *jail) { j.must(os.Link(j.outside+"/secret", j.dir+"/f")) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
@@ -385,7 +385,7 @@ func TestReadRace(t *testing.T) {
 	}
 
 	if inside == 0 {
-		t.Error("the race was never won by the folder: nothing was tried")
+		t.Error("the race was never won by the directory: nothing was tried")
 	}
 }
 
@@ -428,7 +428,7 @@ func TestWriteRace(t *testing.T) {
 
 	j.checkIntact()
 	if good == 0 {
-		t.Error("the race was never won by the folder: nothing was tried")
+		t.Error("the race was never won by the directory: nothing was tried")
 	}
 }
 

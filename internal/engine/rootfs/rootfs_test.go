@@ -126,12 +126,12 @@ func TestFolder(t *testing.T) {
 
 	keep := UnpackOptions{KeepKinds: true}
 	if err := j.unpack("/", keep, regular("etc")); !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite directory "etc" with non-directory "/"` {
-		t.Errorf("a file for a folder: %v", err)
+		t.Errorf("a file for a directory: %v", err)
 	}
 
 	err := j.unpack("/etc", keep, &tar.Header{Typeflag: tar.TypeDir, Name: "mark/"})
 	if !errdefs.IsInvalidArgument(err) || err.Error() != `cannot overwrite non-directory "mark" with directory "/etc"` {
-		t.Errorf("a folder for a file: %v", err)
+		t.Errorf("a directory for a file: %v", err)
 	}
 
 	if err := j.unpack("/etc", keep, regular("mark"), &tar.Header{Typeflag: tar.TypeDir, Name: "new/"}, regular("new/deep/er")); err != nil {
@@ -146,19 +146,19 @@ func TestMountpoint(t *testing.T) {
 	j.symlink("../../outside", "tmp/out")
 	j.must(os.Mkdir(filepath.Join(j.dir, "run"), 0o755))
 	for _, m := range []struct {
-		p      string
-		folder bool
-		made   string
+		path  string
+		isDir bool
+		made  string
 	}{{"/a/b/c", true, "a/b/c"}, {"/a/f", false, "a/f"}, {"/tmp/run/x", true, "run/x"}, {"/etc/mark", false, "etc/mark"}} {
-		f, err := j.root.Mountpoint(m.p, m.folder)
+		f, err := j.root.Mountpoint(m.path, m.isDir)
 		if err != nil {
-			t.Errorf("%s: %v", m.p, err)
+			t.Errorf("%s: %v", m.path, err)
 			continue
 		}
 
 		f.Close()
-		if st, err := os.Lstat(filepath.Join(j.dir, m.made)); err != nil || st.IsDir() != m.folder {
-			t.Errorf("%s: %v, %v", m.p, st, err)
+		if st, err := os.Lstat(filepath.Join(j.dir, m.made)); err != nil || st.IsDir() != m.isDir {
+			t.Errorf("%s: %v, %v", m.path, st, err)
 		}
 	}
 
@@ -227,7 +227,7 @@ func TestChanges(t *testing.T) {
 			at := filepath.Join(j.dir, layer, p)
 			j.must(os.MkdirAll(filepath.Dir(at), 0o755))
 			switch what {
-			case "folder":
+			case "directory":
 				j.must(os.MkdirAll(at, 0o755))
 			case "opaque":
 				j.must(os.MkdirAll(at, 0o755))
@@ -254,7 +254,7 @@ func TestChanges(t *testing.T) {
 	low("kind", "x")
 	low("tree/x/y", "x")
 	up("a/same", "x") // copied up but unchanged
-	up("a", "folder")
+	up("a", "directory")
 	up("b/gone", "whiteout")
 	up("c", "opaque")
 	up("c/two", "xx")
@@ -265,7 +265,7 @@ func TestChanges(t *testing.T) {
 	up("kind/inside", "x")
 	up("tree", "whiteout")
 	up("never", "whiteout")
-	up("proc", "folder")
+	up("proc", "directory")
 	up("etc/hosts", "")
 	up("etc/hostname", "written")
 	up("new/deep/er", "x")
