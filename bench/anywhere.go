@@ -10,11 +10,11 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// execs is how many commands one value is the mean of.
+// execsPerSample is the number of execs averaged into one value.
 const execs = 10
 
-// anywhere measures how long a command in a task's container takes until its first byte: asked on the container's own
-// node, and through a manager on another one, which a peer may not be able to.
+// measureRemoteExec measures the time to the first byte of an exec in a task's container: on the container's own
+// node, and through a manager on another node, which a peer may not support.
 func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
 	one := uint64(1)
 	made, err := g.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: swarm.ServiceSpec{
@@ -77,7 +77,7 @@ func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
 	return g.remove(ctx, made.ID)
 }
 
-// firstByte runs a command that says something, and waits for that.
+// timeFirstByte execs echo and returns the time until its first byte arrives.
 func firstByte(ctx context.Context, c *client.Client, id string) (time.Duration, error) {
 	begin := time.Now()
 	ex, err := c.ExecCreate(ctx, id, client.ExecCreateOptions{Cmd: []string{"echo", "x"}, AttachStdout: true})

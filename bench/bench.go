@@ -1,9 +1,8 @@
-// Package bench measures Shoal on the lab: how long services take to start and to go, how many are created a second,
-// how long a loss lasts, and what a daemon costs.
+// Package bench benchmarks Shoal in the lab: how long services take to start and stop, how many can be created per
+// second, how long recovery takes, and what a daemon costs.
 //
-// It decides what a figure means and from when to when it is taken; each measurement says so. It looks from outside
-// only: the Engine API, and what the kernel tells of processes. A peer that has the same API is measured beside it, in the
-// same lab, by the same client, run by run in turn.
+// Each measurement documents the interval it times. All observe from outside, through the Engine API and the kernel's
+// process statistics. A peer with the same API is measured in the same lab with the same client, in alternating runs.
 package bench
 
 import (
@@ -20,15 +19,15 @@ import (
 	"time"
 )
 
-// Figure is what one measurement gave.
+// Figure holds the values of one metric for one side.
 type Figure struct {
 	Name   string    `json:"name"`
-	Of     string    `json:"of"` // the side
+	Of     string    `json:"of"` // name of the side
 	Unit   string    `json:"unit"`
-	Values []float64 `json:"values"` // one a run, in the order of the runs
+	Values []float64 `json:"values"` // one per run, in order
 }
 
-// Median returns the middle one of the values, or the mean of the two in the middle. It is 0 without values.
+// median returns the median of the values, or 0 if there are none.
 func (f Figure) Median() float64 {
 	v := slices.Sorted(slices.Values(f.Values))
 	if len(v) == 0 {
@@ -37,7 +36,7 @@ func (f Figure) Median() float64 {
 	return (v[(len(v)-1)/2] + v[len(v)/2]) / 2
 }
 
-// Machine is where the figures were taken.
+// Machine describes the host that ran the benchmark.
 type Machine struct {
 	Processor string `json:"processor"`
 	Cores     int    `json:"cores"`
@@ -47,18 +46,18 @@ type Machine struct {
 	Commit    string `json:"commit"`
 }
 
-// Report is a run of the benchmark.
+// Report holds the results of a benchmark.
 type Report struct {
 	Command string    `json:"command"`
 	When    time.Time `json:"when"`
 	Machine Machine   `json:"machine"`
 	Figures []Figure  `json:"figures"`
-	Failed  []string  `json:"failed,omitempty"` // measurements that gave no figure, and why
+	Failed  []string  `json:"failed,omitempty"` // failed measurements, with their errors
 
-	side string // that figures are added for
+	side string // the side that record adds values for
 }
 
-// add puts values to a figure, which it makes at the first.
+// record appends values to a figure of the current side, creating the figure if necessary.
 func (r *Report) add(name, unit string, values ...float64) {
 	for i := range r.Figures {
 		if r.Figures[i].Name == name && r.Figures[i].Of == r.side {
@@ -98,13 +97,13 @@ func (r *Report) Print(w io.Writer) error {
 	return nil
 }
 
-// Add puts values to the figure of a side, which it makes at the first.
+// Add appends values to a figure of the given side, creating the figure if necessary.
 func (r *Report) Add(of, name, unit string, values ...float64) {
 	r.side = of
 	r.add(name, unit, values...)
 }
 
-// byName are the figures with the sides of each beside each other, otherwise in their order.
+// groupedByName returns the figures in order, with all sides of each figure adjacent.
 func (r *Report) byName() []Figure {
 	var out []Figure
 	for _, first := range r.Figures {
@@ -122,8 +121,9 @@ func (r *Report) byName() []Figure {
 	return out
 }
 
-// ratio is the figure of the first side to that of another, run by run: their median. The sides take turns, so that a machine that
-// slows down slows both. Where a run is missing it is that of the medians. The first side's own line has none.
+// formatRatio returns the median of the per-run ratios between the first side and f, or "" for the first side itself.
+// Because the sides alternate, this cancels out drift in the machine's speed. If a run is missing, it returns the
+// ratio of the medians.
 func (r *Report) ratio(f Figure) string {
 	for _, first := range r.Figures {
 		if first.Name == f.Name && first.Of != f.Of && !slices.Contains(f.Values, 0) {
@@ -147,7 +147,7 @@ func (r *Report) ratio(f Figure) string {
 	return ""
 }
 
-// number prints three figures or so.
+// formatNumber formats v with about three significant digits.
 func number(v float64) string {
 	switch {
 	case v >= 100:
@@ -158,7 +158,7 @@ func number(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
-// Save writes the report as JSON into a folder, under its time and commit, and returns the file's name.
+// Save writes the report to a JSON file in dir, named after its time and commit, and returns the path.
 func (r *Report) Save(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
@@ -173,7 +173,7 @@ func (r *Report) Save(dir string) (string, error) {
 	return file, os.WriteFile(file, append(data, '\n'), 0o644)
 }
 
-// ThisMachine says where we are. What cannot be found out is left empty.
+// ThisMachine describes the current host, leaving unknown fields empty.
 func ThisMachine() Machine {
 	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), Processor: field("/proc/cpuinfo", "model name")}
 	if _, err := fmt.Sscanf(field("/proc/meminfo", "MemTotal"), "%d", &m.MemoryMB); err == nil {
@@ -191,7 +191,7 @@ func ThisMachine() Machine {
 	return m
 }
 
-// field returns the value of a line "name: value" of a file of /proc.
+// procField returns the value of a "name: value" line in a /proc file.
 func field(file, name string) string {
 	data, err := os.ReadFile(file)
 	if err != nil {

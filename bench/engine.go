@@ -51,12 +51,11 @@ func removeContainer(ctx context.Context, c *client.Client, id string) error {
 	return err
 }
 
-// containers measures one container's whole life, from the request to create it until it is removed by force, alone and
-// eight at a time.
+// measureContainers measures a container's lifecycle from create to forced removal, serially and eight at a time.
 func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 	for _, load := range []struct {
 		name         string
-		at, a, warms int // so many at a time, each so often
+		at, a, warms int
 	}{{"alone", 1, 20, 2}, {"8 at a time", 8, 5, 1}} {
 		if _, err := lives(ctx, g, load.at, load.warms); err != nil {
 			return err
@@ -96,7 +95,7 @@ func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 	return nil
 }
 
-// lives lets containers live, so many at a time and each of these so often, and says how long all took.
+// cycleContainers has each worker create, start and remove perWorker containers, and returns the total time.
 func lives(ctx context.Context, g *rig, at, each int) (time.Duration, error) {
 	c := g.clients[0]
 	errs := make([]error, at)
@@ -121,10 +120,10 @@ func lives(ctx context.Context, g *rig, at, each int) (time.Duration, error) {
 	return time.Since(begin), errors.Join(errs...)
 }
 
-// crowd is how many idle containers the memory of one is taken of.
+// idleContainers is the number of containers that memory use is averaged over.
 const crowd = 20
 
-// memory takes what idle containers cost beside their own processes: their shims, and what the daemons grew by.
+// measureMemory measures the overhead of an idle container: its shim, and the growth of the daemons.
 func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 	c := g.clients[0]
 	before, err := g.daemonPSS(1)
@@ -191,15 +190,15 @@ func parent(pid int) (int, error) {
 	return strconv.Atoi(strings.Fields(after)[1])
 }
 
-// What a container writes for the measurement of logs: lines of 128 bytes, from a file, so that making them costs
-// nothing meanwhile.
+// The size of the test log and of its lines, in bytes. The container copies it from a file, so that generating it is
+// not timed.
 const (
 	logBytes = 64 << 20
 	logLine  = 128
 )
 
-// logs measures how fast a container's output goes into its log, between the time stamps of its first and its last
-// line, and how fast it is read back. Both daemons write json-file without a bound.
+// measureLogs measures the write throughput of a log, between its first and last timestamps, and the read throughput.
+// Both daemons use json-file without a size limit.
 func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 	c := g.clients[0]
 	script := fmt.Sprintf("yes %s | head -c %d >/tmp/f; cat /tmp/f", strings.Repeat("x", logLine-1), logBytes)
@@ -247,8 +246,8 @@ func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 	return nil
 }
 
-// readLog reads a log, at most so many lines if lines is not 0, and returns the first line's time and how many bytes the
-// container wrote of it.
+// readLog reads the given number of log lines, or all if lines is 0, and counts their bytes. Unless lines is 0, it
+// also returns the first timestamp.
 func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) (first time.Time, bytes int, err error) {
 	o := client.ContainerLogsOptions{ShowStdout: true, Tail: tail, Timestamps: lines > 0}
 	body, err := c.ContainerLogs(ctx, id, o)
@@ -294,7 +293,7 @@ func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) 
 	return first, bytes, nil
 }
 
-// many is how many containers a list is taken of, and listings how often that is done a run.
+// The number of containers to list, and the number of listings per run.
 const (
 	many     = 1000
 	listings = 20
@@ -319,11 +318,11 @@ func thousand(ctx context.Context, g *rig, _ *Report) error {
 	return errors.Join(errs...)
 }
 
-// clientGC is the percentage at which shoal collects garbage, see its main.
+// clientGCPercent is the GC percentage that cmd/shoal sets.
 const clientGC = 400
 
-// ps measures the list of a thousand containers, as the client's library gets it in a program that collects garbage as shoal does,
-// and the whole command.
+// measurePS measures listing a thousand containers, through the client library with shoal's GC setting and as a
+// complete command.
 func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(clientGC))
 	var times Figure
@@ -370,14 +369,14 @@ func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 	return nil
 }
 
-// bigName is an image of bigLayers layers of bigLayer bytes that cannot be compressed.
+// The image for the pull benchmark. Its layers are incompressible.
 const (
 	bigName   = lab.Registry + "/bench/big:1"
 	bigLayers = 6
 	bigLayer  = 8 << 20
 )
 
-// bigImage brings the image to the lab's registry; it is the same for each side.
+// pushBigImage pushes the image to the lab's registry. It is identical for all sides.
 func bigImage(ctx context.Context, _ *rig, _ *Report) error {
 	img, err := random.Image(bigLayer, bigLayers, random.WithSource(rand.NewSource(1)))
 	if err != nil {
@@ -392,7 +391,7 @@ func bigImage(ctx context.Context, _ *rig, _ *Report) error {
 	return remote.Write(ref, img, remote.WithContext(ctx), remote.WithTransport(lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport))
 }
 
-// pulls measures a pull of an image that is not there.
+// measurePull measures pulling an image that the host does not have.
 func pulls(ctx context.Context, g *rig, r *Report, _ int) error {
 	c := g.clients[0]
 	machine, err := machineCPU()

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// failover measures from the moment at which the leader loses its power until another manager accepts a change, and nothing
-// else, so that it can be repeated often.
+// measureFailover measures the time from the leader's power loss until another manager accepts a write. It measures
+// nothing else, so that it can be repeated often.
 func failover(ctx context.Context, g *rig, r *Report, run int) error {
 	lost, err := g.leader(ctx)
 	if err != nil {
@@ -19,7 +19,7 @@ func failover(ctx context.Context, g *rig, r *Report, run int) error {
 	}
 
 	at := lost%3 + 1
-	// The same manager may have to be asked who is there: all three take part, and have for a while.
+	// Make sure that the surviving manager sees the leader as ready before killing it.
 	if _, err := g.nodeIs(ctx, at, lost, swarm.NodeStateReady); err != nil {
 		return err
 	}
@@ -53,11 +53,11 @@ func failover(ctx context.Context, g *rig, r *Report, run int) error {
 	})
 }
 
-// accepted asks for changes through host at until one is made.
+// waitWriteAccepted retries a write through host via until one succeeds.
 func (r *rig) accepted(ctx context.Context, at int, name string) error {
 	var tries atomic.Int64
 	return poll(ctx, 10*time.Millisecond, func() error {
-		// A request that was sent to the dead leader may hang; the next need not.
+		// A request forwarded to the dead leader may hang, so give up early and retry.
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err := r.create(try, at, fmt.Sprintf("%s-%d", name, tries.Add(1)), 0)
@@ -65,8 +65,7 @@ func (r *rig) accepted(ctx context.Context, at int, name string) error {
 	})
 }
 
-// membership measures `swarm init` and `swarm join` as a manager and as a worker, from the request to its answer, on hosts
-// that are in no swarm.
+// measureMembership measures the latency of `swarm init`, and of `swarm join` as a manager and as a worker.
 func membership(ctx context.Context, g *rig, r *Report, _ int) error {
 	for _, c := range g.clients {
 		if _, err := c.SwarmLeave(ctx, client.SwarmLeaveOptions{Force: true}); err != nil {

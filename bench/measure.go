@@ -16,36 +16,36 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// Options says what to measure.
+// Options selects what to measure.
 type Options struct {
-	Runs  int            // of each measurement
-	Only  *regexp.Regexp // names of the measurements to make; nil is all
-	Sides []Side         // who is measured, in one lab and in turn; none is Shoal alone
+	Runs  int            // per measurement
+	Only  *regexp.Regexp // selects measurements by name; nil for all
+	Sides []Side         // daemons to compare; defaults to Shoal alone
 	Out   io.Writer      // for progress
 }
 
-// Side is one of those that are compared.
+// Side is one of the daemons being compared.
 type Side struct {
-	Name   string // as the table shows it, with the version
-	Daemon string // absolute path; "" is shoald
+	Name   string // as shown in the table, with the version
+	Daemon string // absolute path; defaults to shoald
 }
 
-// Images of the lab's registry that the measurements run.
+// Images in the lab's registry.
 const (
 	helloImage = "hello:1"
 	shellImage = "busybox:latest"
 )
 
-// measurement is a part of the benchmark with a swarm of its own, so that none finds the leavings of another.
+// measurement is one part of the benchmark. Each gets a fresh swarm, so that none affects another.
 type measurement struct {
 	name            string
-	nodes, managers int                                        // of each side; without managers there is no swarm
-	prepare         func(context.Context, *rig, *Report) error // once; may be nil
+	nodes, managers int                                        // per side; 0 managers means no swarm
+	prepare         func(context.Context, *rig, *Report) error // runs once; may be nil
 	run             func(context.Context, *rig, *Report, int) error
 }
 
-// Measurements is what there is, in order. All but the loss of a worker are on three managers, as the figures for
-// Docker were.
+// measurements returns all measurements in order. Most swarms have three managers, to match the reference figures for
+// Docker.
 func measurements() []measurement {
 	return []measurement{
 		{"containers", 1, 0, nil, containers},
@@ -70,17 +70,17 @@ func measurements() []measurement {
 	}
 }
 
-// alone says whether a measurement is of the first side only: Docker's routing mesh needs IPVS, which not every kernel has.
+// firstSideOnly reports whether m skips the peers. Docker's routing mesh needs IPVS, which some kernels lack.
 func (m measurement) alone() bool { return m.name == "traffic" }
 
-// settle is how long a swarm is left alone before its idle cost is taken, and over how long that is.
+// idlePeriod is how long an idle swarm is observed.
 const settle = 10 * time.Second
 
-// measureWithin bounds one run of one measurement.
+// runTimeout limits one run of one measurement.
 const measureWithin = 3 * time.Minute
 
-// Run makes the measurements and puts their figures into the report. A measurement that fails is noted there and does
-// not end the others.
+// Run runs the measurements and adds their figures to r. A failed measurement is recorded in r and does not stop the
+// others.
 func Run(ctx context.Context, l *lab.Lab, o Options, r *Report) error {
 	for _, m := range measurements() {
 		if o.Only != nil && !o.Only.MatchString(m.name) {
@@ -135,7 +135,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 
 	for i := range o.Runs {
 		fmt.Fprintf(o.Out, " %d", i+1)
-		// In turn: what the machine does meanwhile falls on all sides alike.
+		// Alternate the sides, so that background load affects them equally.
 		for j, g := range rigs {
 			r.side = sides[j].Name
 			run, cancel := context.WithTimeout(ctx, measureWithin)
@@ -150,7 +150,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 	return nil
 }
 
-// idle takes the memory and the CPU time of each daemon of a swarm that has nothing to do.
+// measureIdle measures the memory and CPU use of each daemon in an idle swarm.
 func idle(ctx context.Context, g *rig, r *Report, _ int) error {
 	wait := time.NewTimer(settle)
 	defer wait.Stop()
@@ -183,8 +183,8 @@ func idle(ctx context.Context, g *rig, r *Report, _ int) error {
 	return nil
 }
 
-// start measures from the request for a service of so many tasks until all run, and from the request to remove it
-// until no host has a container of it, with the image already there.
+// measureStart measures the time from creating a service until all its tasks run, and from removing it until all its
+// containers are gone. The image is already pulled.
 func start(tasks int) func(context.Context, *rig, *Report, int) error {
 	return func(ctx context.Context, g *rig, r *Report, run int) error {
 		daemons, err := g.daemonCPU()
@@ -236,14 +236,14 @@ func start(tasks int) func(context.Context, *rig, *Report, int) error {
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 const (
-	// writers is how many clients create services at once.
+	// concurrentWriters is the number of clients that create services at once.
 	writers = 64
-	// maxCreations and createWithin bound the load: whichever comes first ends it.
+	// The load stops after maxCreations or creationTimeout, whichever comes first.
 	maxCreations = 4000
 	createWithin = 8 * time.Second
 )
 
-// creations counts the services without tasks that are created a second through three managers.
+// measureCreations measures how many zero-replica services three managers can create per second.
 func creations(ctx context.Context, g *rig, r *Report, run int) error {
 	load, cancel := context.WithTimeout(ctx, createWithin)
 	defer cancel()
@@ -294,7 +294,7 @@ func creations(ctx context.Context, g *rig, r *Report, run int) error {
 	return g.removeAll(ctx, ids)
 }
 
-// removeAll removes services, many at once, so that the next run starts with none.
+// removeServices removes services concurrently, so that the next run starts with none.
 func (r *rig) removeAll(ctx context.Context, ids <-chan string) error {
 	var wg sync.WaitGroup
 	var failed atomic.Pointer[error]
@@ -317,7 +317,7 @@ func (r *rig) removeAll(ctx context.Context, ids <-chan string) error {
 	return nil
 }
 
-// sixName is the service that must survive a loss.
+// survivorService is the name of the service that must survive the loss of a node.
 const sixName = "six"
 
 func six(ctx context.Context, g *rig, _ *Report) error {
@@ -327,8 +327,8 @@ func six(ctx context.Context, g *rig, _ *Report) error {
 	return g.running(ctx, 1, sixName, 6, nil)
 }
 
-// leaderLoss measures from the moment at which the leader loses its power until another manager accepts a change,
-// until its node is down, and until its tasks run elsewhere.
+// measureLeaderLoss measures the time from the leader's power loss until another manager accepts a write, until the
+// node is marked down, and until its tasks run elsewhere.
 func leaderLoss(ctx context.Context, g *rig, r *Report, run int) error {
 	lost, err := g.leader(ctx)
 	if err != nil {
@@ -353,7 +353,7 @@ func leaderLoss(ctx context.Context, g *rig, r *Report, run int) error {
 	return g.afterLoss(ctx, r, "leader", at, lost, id, begin)
 }
 
-// workerLoss measures from the moment at which a worker loses its power until it is down, and until its tasks run
+// measureWorkerLoss measures the time from a worker's power loss until it is marked down, and until its tasks run
 // elsewhere.
 func workerLoss(ctx context.Context, g *rig, r *Report, _ int) error {
 	const lost = 4
@@ -370,7 +370,8 @@ func workerLoss(ctx context.Context, g *rig, r *Report, _ int) error {
 	return g.afterLoss(ctx, r, "worker", 1, lost, id, begin)
 }
 
-// afterLoss takes the figures of a loss and mends it: the next run finds tasks on every node again.
+// measureRecovery records the figures after a node loss. It then restarts the node and redistributes the tasks for
+// the next run.
 func (r *rig) afterLoss(ctx context.Context, rep *Report, who string, at, lost int, id string, begin time.Time) error {
 	if _, err := r.nodeIs(ctx, at, lost, swarm.NodeStateDown); err != nil {
 		return err
@@ -398,7 +399,7 @@ func (r *rig) afterLoss(ctx context.Context, rep *Report, who string, at, lost i
 	return nil
 }
 
-// scale sets the number of tasks of the service that must survive, and waits for them.
+// scaleSurvivor scales survivorService and waits for its tasks.
 func (r *rig) scale(ctx context.Context, at int, replicas uint64) error {
 	c := r.clients[at-1]
 	err := poll(ctx, 50*time.Millisecond, func() error {

@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// peerPackages are Debian's packages that make a dockerd that runs without being installed: the daemon and what it
-// needs beside a usual system. runc is the machine's, as for Shoal.
+// peerPackages are the Debian packages needed to run dockerd on a typical system without installing it. Like Shoal,
+// it uses the host's runc.
 var peerPackages = []string{"docker.io", "containerd", "iptables", "libdevmapper1.02.1", "libip4tc2", "libip6tc2", "libxtables12", "libnftnl11", "libnetfilter-conntrack3", "libnfnetlink0"}
 
-// wrapper starts the unpacked daemon with its own programs and libraries. $0 is the wrapper's path.
+// dockerdWrapper is a script that runs the unpacked dockerd with its own binaries and libraries.
 const wrapper = `#!/bin/sh
 root=$(dirname "$0")/root
 export PATH="$root/usr/sbin:$root/usr/bin:$PATH"
@@ -23,8 +23,8 @@ export LD_LIBRARY_PATH XTABLES_LIBDIR=$(echo "$root"/usr/lib/*-linux-gnu/xtables
 exec dockerd "$@"
 `
 
-// Docker fetches Debian's docker.io into a folder, if it is not there yet, and returns it as a side to compare with. It
-// is unpacked and not installed: nothing of the machine changes and nothing starts by itself.
+// Docker downloads Debian's docker.io into dir, if necessary, and returns it as a Side. The packages are unpacked
+// rather than installed, so the host is unchanged and no service starts.
 func Docker(ctx context.Context, dir string) (Side, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -42,10 +42,11 @@ func Docker(ctx context.Context, dir string) (Side, error) {
 	return Side{Name: "Docker " + strings.TrimSpace(string(version)), Daemon: daemon}, err
 }
 
-// leftover is what dockerd makes even where its data are elsewhere.
+// defaultDockerRoot is created by dockerd even if its data root is elsewhere.
 const leftover = "/var/lib/docker"
 
-// Tidy returns what removes the peer's leftover, which is Docker's own on a machine that has it.
+// PeerCleanup returns a function that removes what the peer leaves in /var/lib/docker. If that directory already
+// exists, it belongs to the host's Docker and the function does nothing.
 func Tidy() func() error {
 	if _, err := os.Stat(leftover); !errors.Is(err, os.ErrNotExist) {
 		return func() error { return nil }
@@ -63,7 +64,7 @@ func Tidy() func() error {
 	}
 }
 
-// fetch unpacks Debian packages below root, a folder in dir, and returns their files.
+// unpackDebs downloads Debian packages into dir, unpacks them into its subdirectory root, and returns the .deb files.
 func fetch(ctx context.Context, dir, root string, packages []string) ([]string, error) {
 	if err := os.RemoveAll(dir); err != nil {
 		return nil, err
@@ -96,7 +97,7 @@ func fetchDocker(ctx context.Context, dir, daemon, stamp string) error {
 		return err
 	}
 
-	// The alternatives that an installation would make.
+	// Create the symlinks that update-alternatives would.
 	for _, tool := range []string{"iptables", "ip6tables", "iptables-save", "iptables-restore"} {
 		link := filepath.Join(root, "usr", "sbin", tool)
 		if err := os.Symlink("xtables-nft-multi", link); err != nil {

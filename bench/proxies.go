@@ -14,19 +14,18 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// proxyPackages are Debian's packages of the proxies that the mesh is compared with, and of what a usual system lacks of
-// theirs.
+// proxyPackages are the Debian packages of the proxies to compare with, and the dependencies a typical system lacks.
 var proxyPackages = []string{"haproxy", "nginx", "libnginx-mod-stream", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1"}
 
-// proxy is one that a user would put before a service where there is no mesh.
+// proxy is a TCP proxy that a user might run instead of the routing mesh.
 type proxy struct {
 	name   string
 	port   int
-	config string // with PORT, SERVER and ROOT, the folder of the unpacked packages
+	config string // template with PORT, SERVER and ROOT, the directory of the unpacked packages
 	args   []string
 }
 
-// nginx removes its pid file when it ends, whatever it is: never name a device.
+// Never use a device such as /dev/null as nginx's PID file: nginx deletes it on exit.
 var proxies = []proxy{
 	{"HAProxy", 9001, `global
   nbthread 2
@@ -51,7 +50,7 @@ stream { server { listen PORT reuseport; proxy_pass SERVER; } }
 `, []string{"usr/sbin/nginx", "-e", "stderr", "-c"}},
 }
 
-// fetchProxies unpacks the proxies into a folder, if they are not there yet. Nothing is installed.
+// fetchProxies unpacks the proxies into dir, if necessary. Nothing is installed.
 func fetchProxies(ctx context.Context, dir string) (root string, err error) {
 	root = filepath.Join(dir, "root")
 	stamp := filepath.Join(dir, "done")
@@ -65,7 +64,7 @@ func fetchProxies(ctx context.Context, dir string) (root string, err error) {
 	return root, os.WriteFile(stamp, nil, 0o644)
 }
 
-// startProxies starts all before the server on the first host, and returns once they listen.
+// startProxies starts all proxies on the first host, in front of server, and waits until they respond.
 func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ func(), err error) {
 	dir := filepath.Join(r.lab.Root, "bin", "proxies")
 	root, err := fetchProxies(ctx, dir)

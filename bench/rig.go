@@ -16,14 +16,14 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// rig is the hosts of one side in a lab, and a client of each host's Engine API. Hosts are numbered from 1 on each side.
+// testbed holds one side's lab hosts and an Engine API client for each. Each side numbers its hosts from 1.
 type rig struct {
 	lab     *lab.Lab
-	base    int              // how many hosts of the lab stand before this side's first
-	clients []*client.Client // of host 1, 2, …
+	base    int              // number of lab hosts before this side's first
+	clients []*client.Client // clients[0] is for host 1
 }
 
-// newRigs makes a lab with as many hosts for each side, with the image on each and, with managers, a swarm a side.
+// newTestbeds brings up a lab with m.nodes hosts per side and sets up each side.
 func newRigs(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*rig, error) {
 	o := lab.Options{Nodes: m.nodes * len(sides), LogLevel: "warn", Daemons: map[int]string{}}
 	for i, s := range sides {
@@ -48,7 +48,7 @@ func newRigs(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*r
 	return rigs, nil
 }
 
-// fill connects to the side's hosts and brings them to where the measurement begins.
+// setUp connects to the hosts, pulls the images and, if m has managers, forms a swarm.
 func (r *rig) fill(ctx context.Context, m measurement) error {
 	for n := 1; n <= m.nodes; n++ {
 		c, err := r.newClient(n)
@@ -97,7 +97,7 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 		}
 	}
 
-	// A first service shows that every node runs tasks.
+	// Run a first service to verify that the nodes accept tasks.
 	id, err := r.create(ctx, 1, "first", uint64(2*m.nodes))
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 
 func (r *rig) host(n int) lab.Host { return r.lab.Host(r.base + n) }
 
-// pull brings an image of the lab's registry to a host.
+// pullImage pulls an image from the lab's registry.
 func pull(ctx context.Context, c *client.Client, image string) error {
 	p, err := c.ImagePull(ctx, image, client.ImagePullOptions{})
 	if err != nil {
@@ -123,7 +123,7 @@ func pull(ctx context.Context, c *client.Client, image string) error {
 	return nil
 }
 
-// newClient returns a client of host n with connections of its own.
+// newClient returns a client for host n with its own connection pool.
 func (r *rig) newClient(n int) (*client.Client, error) {
 	return client.New(client.WithHost("unix://" + r.host(n).Socket))
 }
@@ -134,7 +134,7 @@ func (r *rig) close() {
 	}
 }
 
-// create makes a service through host n and returns its ID.
+// createService creates a service through host n and returns its ID.
 func (r *rig) create(ctx context.Context, n int, name string, replicas uint64) (string, error) {
 	return create(ctx, r.clients[n-1], name, replicas)
 }
@@ -152,12 +152,12 @@ func replicated(name string, replicas uint64) swarm.ServiceSpec {
 	}
 }
 
-// running waits until count tasks of a service run on nodes that are not lost.
+// waitRunning polls host via until count tasks of a service run on nodes that are not in lost.
 func (r *rig) running(ctx context.Context, at int, service string, count int, lost map[string]bool) error {
 	return r.runningOf(ctx, at, client.Filters{}.Add("service", service), count, lost)
 }
 
-// runningOf is running for the tasks that a filter lets through.
+// waitRunningFiltered is like waitRunning for the tasks that match f.
 func (r *rig) runningOf(ctx context.Context, at int, f client.Filters, count int, lost map[string]bool) error {
 	return poll(ctx, pace(count), func() error {
 		res, err := r.clients[at-1].TaskList(ctx, client.TaskListOptions{Filters: f})
@@ -180,7 +180,7 @@ func (r *rig) runningOf(ctx context.Context, at int, f client.Filters, count int
 	})
 }
 
-// remove removes a service and waits until no host has a container of it.
+// removeService removes a service and waits until all its containers are gone.
 func (r *rig) remove(ctx context.Context, service string) error {
 	if _, err := r.clients[0].ServiceRemove(ctx, service, client.ServiceRemoveOptions{}); err != nil {
 		return err
@@ -188,7 +188,7 @@ func (r *rig) remove(ctx context.Context, service string) error {
 	return r.emptied(ctx, "com.docker.swarm.service.id="+service)
 }
 
-// emptied waits until no host has a container with the label.
+// waitNoContainers waits until no host has a container with the label.
 func (r *rig) emptied(ctx context.Context, label string) error {
 	for i, c := range r.clients {
 		err := poll(ctx, 20*time.Millisecond, func() error {
@@ -210,7 +210,7 @@ func (r *rig) emptied(ctx context.Context, label string) error {
 	return nil
 }
 
-// nodeIs waits until the node of host n has a state, as host at sees it, and returns its ID.
+// waitNodeState polls host via until the node of host n has the given state, and returns the node's ID.
 func (r *rig) nodeIs(ctx context.Context, at, n int, state swarm.NodeState) (string, error) {
 	var id string
 	err := poll(ctx, 20*time.Millisecond, func() error {
@@ -235,7 +235,7 @@ func (r *rig) nodeIs(ctx context.Context, at, n int, state swarm.NodeState) (str
 	return id, err
 }
 
-// leader returns the number of the host that leads the managers.
+// findLeader returns the host number of the Raft leader.
 func (r *rig) leader(ctx context.Context) (int, error) {
 	leader := 0
 	err := poll(ctx, 20*time.Millisecond, func() error {
@@ -257,11 +257,11 @@ func (r *rig) leader(ctx context.Context) (int, error) {
 	return leader, err
 }
 
-// pace is how often to ask about so many tasks: often enough for a figure to two places, and so that asking costs
-// little beside what is measured.
+// pollInterval returns how often to poll that many tasks: often enough for two significant digits, but rarely enough
+// not to disturb the measurement.
 func pace(tasks int) time.Duration { return time.Duration(5+tasks) * time.Millisecond }
 
-// poll asks cond until it returns nil or ctx ends; then it returns what cond last said.
+// poll calls cond until it returns nil. If ctx is done first, the error includes cond's last one.
 func poll(ctx context.Context, every time.Duration, cond func() error) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -284,10 +284,10 @@ func poll(ctx context.Context, every time.Duration, cond func() error) error {
 	}
 }
 
-// clockTick is the kernel's unit of CPU time in /proc, 1/100 s on every architecture that Linux has (proc_pid_stat(5)).
+// clockTick is the unit of CPU time in /proc on all Linux architectures (proc_pid_stat(5)).
 const clockTick = 10 * time.Millisecond
 
-// daemons are the processes that are the engine of host n: the daemon, and a containerd that it started for itself.
+// daemonPIDs returns the PIDs of host n's daemon and of any containerd that it started.
 func (r *rig) daemons(n int) ([]int, error) {
 	pid, err := r.lab.DaemonPID(r.base + n)
 	if err != nil {
@@ -314,7 +314,7 @@ func (r *rig) daemons(n int) ([]int, error) {
 	return pids, nil
 }
 
-// childrenOf are the children of all threads of a process.
+// childPIDs returns the children of all threads of a process.
 func childrenOf(pid int) ([]string, error) {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	if err != nil {
@@ -325,7 +325,7 @@ func childrenOf(pid int) ([]string, error) {
 	for _, t := range threads {
 		data, err := os.ReadFile(t)
 		if err != nil {
-			continue // the thread has ended
+			continue // the thread has exited
 		}
 
 		all = append(all, strings.Fields(string(data))...)
@@ -334,7 +334,7 @@ func childrenOf(pid int) ([]string, error) {
 	return all, nil
 }
 
-// daemonCPU is the CPU time that all daemons of the side have used.
+// daemonCPU returns the total CPU time of the side's daemons.
 func (r *rig) daemonCPU() (time.Duration, error) {
 	var sum time.Duration
 	for n := range r.clients {
@@ -356,7 +356,7 @@ func (r *rig) daemonCPU() (time.Duration, error) {
 	return sum, nil
 }
 
-// CPUTime is the CPU time that a process has used, in steps of 10 ms.
+// CPUTime returns the CPU time of a process, with a resolution of 10 ms.
 func CPUTime(pid int) (sum time.Duration, err error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -377,7 +377,7 @@ func CPUTime(pid int) (sum time.Duration, err error) {
 	return sum, nil
 }
 
-// daemonPSS is the memory in MB of the engine of host n.
+// daemonPSS returns the memory use of host n's daemons, in MB.
 func (r *rig) daemonPSS(n int) (float64, error) {
 	pids, err := r.daemons(n)
 	if err != nil {
@@ -397,8 +397,8 @@ func (r *rig) daemonPSS(n int) (float64, error) {
 	return sum, nil
 }
 
-// machineCPU is the CPU time that the whole machine has used: daemons, shims, runc, containers, and us. In a control group
-// namespace it is that of the namespace's group only, so that what else the machine does is not counted.
+// machineCPU returns the CPU time of the whole machine: daemons, shims, runc, containers and the benchmark. Inside a
+// cgroup namespace it covers only that cgroup, which excludes unrelated load.
 func machineCPU() (time.Duration, error) {
 	for _, dir := range []string{"cpuacct", "cpu,cpuacct"} { // cgroup v1 counts in nanoseconds
 		if data, err := os.ReadFile(filepath.Join("/sys/fs/cgroup", dir, "cpuacct.usage")); err == nil {
@@ -417,7 +417,7 @@ func machineCPU() (time.Duration, error) {
 	return time.Duration(us) * time.Microsecond, err
 }
 
-// PSS is the memory of a process in MB, its part of what it shares included.
+// PSS returns the proportional set size of a process, in MB.
 func PSS(pid int) (float64, error) {
 	var kb float64
 	v := field(fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss")

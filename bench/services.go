@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// What is measured of services, stacks and their logs; the sizes are those of the project's targets.
+// Parameters of the service, stack and log measurements. They match the project's performance targets.
 const (
 	otherImage    = "hello:2"
 	updateTasks   = 20
@@ -28,7 +28,7 @@ const (
 	logLines      = 100_000
 )
 
-// rolling makes the service that is updated, with both images on every node.
+// prepareUpdate pulls the second image on every node and creates the service to update.
 func rolling(ctx context.Context, g *rig, _ *Report) error {
 	for _, c := range g.clients {
 		if err := pull(ctx, c, otherImage); err != nil {
@@ -50,7 +50,7 @@ func rolling(ctx context.Context, g *rig, _ *Report) error {
 	return g.running(ctx, 1, res.ID, updateTasks, nil)
 }
 
-// update measures a rolling update from the request until the service says that it is complete.
+// measureUpdate measures a rolling update, from the request until its status is "completed".
 func update(ctx context.Context, g *rig, r *Report, run int) error {
 	c := g.clients[0]
 	s, err := c.ServiceInspect(ctx, "rolling", client.ServiceInspectOptions{})
@@ -74,7 +74,7 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 			return err
 		}
 
-		// The status of the update before is there until this one begins.
+		// The previous update's status remains until this one starts.
 		st, old := now.Service.UpdateStatus, s.Service.UpdateStatus
 		if st == nil || st.State != swarm.UpdateStateCompleted || old != nil && old.StartedAt != nil && st.StartedAt.Equal(*old.StartedAt) {
 			return fmt.Errorf("the update is %+v", st)
@@ -90,8 +90,7 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 	return g.running(ctx, 1, s.Service.ID, updateTasks, nil)
 }
 
-// stack measures from the start of the stock client's stack deploy until all tasks of the stack run. What it leaves is
-// removed before the next.
+// measureStack measures the time from starting `docker stack deploy` until all tasks run. It then removes the stack.
 func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 	dir, err := os.MkdirTemp("", "bench-stack-")
 	if err != nil {
@@ -149,7 +148,7 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 	})
 }
 
-// writing makes the service whose tasks have written their lines.
+// prepareServiceLogs creates a service and waits until its tasks have written their logs.
 func writing(ctx context.Context, g *rig, _ *Report) error {
 	spec := replicated("writing", logTasks)
 	script := fmt.Sprintf("yes %s | head -n %d; exec sleep 100000", strings.Repeat("x", logLine-1), logLines/logTasks)
@@ -186,10 +185,10 @@ func writing(ctx context.Context, g *rig, _ *Report) error {
 	return nil
 }
 
-// quiet is how long no line may come until a log is taken for all that there is: Docker 20.10 does not always end it.
+// logIdleTimeout is the silence after which a log counts as complete. Docker 20.10 does not always close the stream.
 const quiet = 5 * time.Second
 
-// serviceLogs measures the reading of a service's whole log through the API, up to the last line that comes.
+// measureServiceLogs measures reading a service's log through the API, up to the last line received.
 func serviceLogs(ctx context.Context, g *rig, r *Report, _ int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -214,11 +213,11 @@ func serviceLogs(ctx context.Context, g *rig, r *Report, _ int) error {
 	return nil
 }
 
-// counter counts lines.
+// lineCounter is a writer that counts lines.
 type counter struct {
 	n    int
-	last time.Time   // when the newest came
-	over *time.Timer // goes off when none comes any more
+	last time.Time   // time of the latest write
+	over *time.Timer // fires after logIdleTimeout without a write
 }
 
 func (c *counter) Write(p []byte) (int, error) {

@@ -24,30 +24,30 @@ import (
 )
 
 const (
-	trafficPort    = 8080 // published for the server
+	trafficPort    = 8080 // the server's published port
 	trafficNetwork = "traffic"
 
-	// What one run takes of each way, in rounds: the ways in turn and then back, since the machine's speed drifts. Requests
-	// have a connection each, and few enough of those that the kernel's table of connections does not fill up over ten runs.
+	// The load per route and round. Rounds alternate the order of the routes, because the machine's speed drifts.
+	// Each request uses a new connection; the counts keep ten runs from filling the conntrack table.
 	trafficRounds   = 8
 	trafficBytes    = 128 << 20 // over one connection
-	trafficRequests = 250       // one after the other
-	trafficCrowd    = 248       // by trafficAtOnce
+	trafficRequests = 250       // serial
+	trafficCrowd    = 248       // spread over trafficWorkers
 	trafficAtOnce   = 4
 )
 
-// way is one of the ways to the server that are compared.
+// route is one of the network paths to the server that are compared.
 type way struct {
 	name string
-	from string // file of the network namespace of who asks
+	from string // path of the client's network namespace
 	to   string // address and port
-	own  *ports // from which it asks; nil for any
+	own  *ports // nil for any
 
-	bytes, crowd time.Duration   // how long all of them took so far
-	one          []time.Duration // how long each request took
+	bytes, crowd time.Duration   // totals over all rounds
+	one          []time.Duration // of the serial requests
 }
 
-// measure takes one round.
+// measureRound runs one round of load over the route.
 func (w *way) measure(ctx context.Context) error {
 	took, err := download(ctx, w)
 	if err != nil {
@@ -67,8 +67,7 @@ func (w *way) measure(ctx context.Context) error {
 	return err
 }
 
-// trafficServices makes a server with a published port and a virtual address, and a container that asks it, both on the
-// first host.
+// prepareTraffic creates a server with a published port and a VIP, and a client container, both on the first host.
 func trafficServices(ctx context.Context, r *rig, _ *Report) error {
 	c := r.clients[0]
 	if _, err := c.NetworkCreate(ctx, trafficNetwork, client.NetworkCreateOptions{Driver: "overlay"}); err != nil {
@@ -104,14 +103,14 @@ func trafficServices(ctx context.Context, r *rig, _ *Report) error {
 		}
 	}
 
-	// A task runs before every node's kernel knows it.
+	// A task is reported as running before the routing mesh forwards to it.
 	return poll(ctx, 20*time.Millisecond, func() error {
 		return lab.Within(r.namespace(), func() error { return ask(ctx, r.published(), nil) })
 	})
 }
 
-// traffic takes throughput, connections a second and latency of each way to a container: through the routing mesh, a
-// virtual address and two proxies, and directly.
+// measureTraffic measures throughput, connection rate and latency to a container: through the routing mesh, through a
+// VIP, through two proxies, and directly.
 func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
 	side := r.side
 	defer func() { r.side = side }()
@@ -143,7 +142,8 @@ func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
 	return nil
 }
 
-// ways finds the addresses and starts the proxies, until stop. Each group begins with what the others are compared with.
+// setUpRoutes resolves the routes and runs the proxies until stop is called. The first route from each origin is the
+// baseline for the others.
 func (r *rig) ways(ctx context.Context) (ways []*way, stop func(), err error) {
 	server, err := r.task(ctx, "server")
 	if err != nil {
@@ -202,20 +202,20 @@ func (r *rig) ways(ctx context.Context) (ways []*way, stop func(), err error) {
 		})
 	}
 
-	for i, w := range ways { // at most four of them ask from one namespace, one after the other in the list
+	for i, w := range ways { // at most four routes share a namespace, and they are adjacent
 		w.own = &ports{first: 10000 + i%4*portsAWay}
 	}
 
 	return ways, stop, nil
 }
 
-// namespace is the first host's.
+// hostNetns returns the path of the first host's network namespace.
 func (r *rig) namespace() string { return "/run/netns/" + r.host(1).Namespace }
 
-// published is where the first host answers for the server.
+// publishedAddr returns the server's published address on the first host.
 func (r *rig) published() string { return net.JoinHostPort(r.host(1).Addr, strconv.Itoa(trafficPort)) }
 
-// where is a task that runs: its container's network namespace, its address on the network and its service's there.
+// taskEndpoint holds a running task's network namespace, its overlay address and its service's VIP.
 type where struct{ namespace, address, vip string }
 
 func (r *rig) task(ctx context.Context, service string) (where, error) {
@@ -264,7 +264,7 @@ func (r *rig) task(ctx context.Context, service string) (where, error) {
 	return w, nil
 }
 
-// reachable is which of the container's addresses its host reaches directly, with the server's port.
+// findDirectAddr returns a host:port of the server's container that its host can reach directly.
 func reachable(ctx context.Context, host, container string) (string, error) {
 	var addrs []net.Addr
 	err := lab.Within(container, func() error {
@@ -294,7 +294,7 @@ func reachable(ctx context.Context, host, container string) (string, error) {
 	return "", fmt.Errorf("the host reaches none of the addresses %v", addrs)
 }
 
-// requests asks the server, so many at a time and each so often, and says how long each request took.
+// timeRequests has each worker send perWorker requests, and returns their latencies.
 func requests(ctx context.Context, w *way, at, each int) ([]time.Duration, error) {
 	took := make([][]time.Duration, at)
 	errs := make([]error, at)
@@ -320,11 +320,11 @@ func requests(ctx context.Context, w *way, at, each int) ([]time.Duration, error
 	return slices.Concat(took...), errors.Join(errs...)
 }
 
-// portsAWay is how many source ports a way has. Ways that lead to one server must not share any: a connection that differs from one of
-// the last minute only by how it is led is the same to the server, which lets it wait for a second.
+// portsPerRoute is the size of each route's source port range. Routes to one server must not share ports: the server
+// would take a connection for one from the last minute, and delay it by a second.
 const portsAWay = 13000
 
-// ports are the source ports of a way, one after the other.
+// portRange hands out a route's source ports in sequence.
 type ports struct {
 	first int
 	next  atomic.Int32
@@ -338,7 +338,7 @@ func (p *ports) dialer() *net.Dialer {
 	return d
 }
 
-// dial connects on this very thread, and so from its namespace.
+// dial connects from the calling thread, and thus from its network namespace.
 func dial(ctx context.Context, to string, from *ports) (net.Conn, error) {
 	conn, err := from.dialer().DialContext(ctx, "tcp", to)
 	for range 100 {
@@ -355,7 +355,7 @@ func dial(ctx context.Context, to string, from *ports) (net.Conn, error) {
 	return conn, conn.SetDeadline(time.Now().Add(time.Minute))
 }
 
-// ask makes a connection, a request and waits for the end of the answer.
+// getHealthz sends one request on a new connection and reads the whole response.
 func ask(ctx context.Context, to string, from *ports) error {
 	conn, err := dial(ctx, to, from)
 	if err != nil {
@@ -375,7 +375,7 @@ func ask(ctx context.Context, to string, from *ports) error {
 	return err
 }
 
-// download is how long trafficBytes take over a connection of their own.
+// timeDownload returns the time to download trafficBytes over a new connection.
 func download(ctx context.Context, w *way) (took time.Duration, err error) {
 	err = lab.Within(w.from, func() error {
 		conn, err := dial(ctx, w.to, w.own)

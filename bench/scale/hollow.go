@@ -28,20 +28,20 @@ import (
 	"shoal.dev/shoal/internal/node/config"
 )
 
-// HollowOptions is the size of a swarm of hollow nodes.
+// HollowOptions configures the benchmark with hollow nodes, which are simulated workers that run no containers.
 type HollowOptions struct {
-	Nodes, Services, Tasks int // Tasks in all
-	// Runs is how often each answer is measured.
+	Nodes, Services, Tasks int // Tasks is the total over all services
+	// Runs is the number of times each request is timed.
 	Runs int
-	// Profile is a folder in which the manager leaves profiles of its heap and its CPU time; "": none.
+	// Profile is the directory for the manager's heap and CPU profiles, or "" for none.
 	Profile string
 	Out     io.Writer
 }
 
-// hollowAddr is the manager's address, which only this network namespace has.
+// hollowAddr is the manager's address. It exists only in the benchmark's network namespace.
 const hollowAddr = "198.18.0.1"
 
-// hollowManager is a manager in a process of its own.
+// hollowManager controls a manager that runs as a child process.
 type hollowManager struct {
 	dir    string
 	cmd    *exec.Cmd
@@ -49,8 +49,8 @@ type hollowManager struct {
 	nodes  []*hollowNode
 }
 
-// Hollow measures one manager of a swarm of hollow nodes, and its restart. The calling process must have a network namespace
-// and a mount namespace for itself, and be root: the manager is all that shoald is, with its engine and its network.
+// Hollow measures a single manager with hollow nodes, before and after a restart. The manager is a complete shoald,
+// so the caller must be root and have its own network and mount namespaces.
 func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	for _, args := range [][]string{
 		{"link", "set", "lo", "up"}, {"addr", "add", hollowAddr + "/32", "dev", "lo"},
@@ -115,7 +115,7 @@ func (o HollowOptions) side() string {
 	return fmt.Sprintf("%d nodes, %d services, %d tasks", o.Nodes, o.Services, o.Tasks)
 }
 
-// fill makes the swarm and waits until all of it runs.
+// populate creates the swarm, its nodes and its services, and waits until all tasks run.
 func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Report) error {
 	if err := m.call(ctx, "POST", "/swarm/init", swarm.InitRequest{
 		ListenAddr:    "0.0.0.0:2377",
@@ -197,7 +197,7 @@ func (m *hollowManager) services(ctx context.Context) (list []swarm.Service, err
 	return list, m.call(ctx, "GET", "/services?status=true", nil, &list)
 }
 
-// ready waits until so many nodes are.
+// waitReady waits until the given number of workers are ready.
 func (m *hollowManager) ready(ctx context.Context, nodes int) error {
 	for {
 		var list []swarm.Node
@@ -212,7 +212,7 @@ func (m *hollowManager) ready(ctx context.Context, nodes int) error {
 			}
 		}
 
-		if ready > nodes { // and the manager
+		if ready > nodes { // the manager is a node too
 			return nil
 		}
 		if err := pause(ctx, 50*time.Millisecond); err != nil {
@@ -221,7 +221,7 @@ func (m *hollowManager) ready(ctx context.Context, nodes int) error {
 	}
 }
 
-// measure takes what the manager costs at rest and how fast it answers.
+// measureIdle measures the idle manager's memory and the latency of list requests.
 func (m *hollowManager) measure(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
 	fmt.Fprintf(o.Out, "measuring %s\n", when)
 	const rest = 15 * time.Second
@@ -263,7 +263,7 @@ func (m *hollowManager) measure(ctx context.Context, o HollowOptions, r *bench.R
 			return err
 		}
 
-		// What the manager does for its nodes at the same time is in it.
+		// This includes the manager's background work for its nodes.
 		r.Add(o.side(), q.name+" "+when+", CPU of the manager, on average", "ms", float64((after-before).Milliseconds())/float64(o.Runs))
 	}
 
@@ -312,7 +312,7 @@ func (m *hollowManager) call(ctx context.Context, method, path string, in, out a
 	return json.Unmarshal(data, out)
 }
 
-// start starts the manager and waits until it answers.
+// start starts the manager and waits until its API responds.
 func (m *hollowManager) start(ctx context.Context, profile string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -365,10 +365,10 @@ func (m *hollowManager) stop() error {
 	return m.cmd.Wait()
 }
 
-// ManagerCommand is the first argument of the process that is the manager.
+// ManagerCommand is the first argument of the child process that must call [RunManager].
 const ManagerCommand = "manager-of-hollow-nodes"
 
-// RunManager is the manager's process: what shoald does, with its state in dir, and profiles where they are asked for.
+// RunManager runs the equivalent of shoald with its state in dir. If profile is set, it writes profiles there.
 func RunManager(ctx context.Context, dir, profile string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -378,7 +378,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 	cfg := config.Default()
 	cfg.Hosts = []string{"unix://" + filepath.Join(dir, "s")}
 	cfg.DataRoot, cfg.ExecRoot, cfg.Pidfile = filepath.Join(dir, "data"), filepath.Join(dir, "x"), ""
-	cfg.Shim, cfg.InitPath = self, self // nothing is started
+	cfg.Shim, cfg.InitPath = self, self // never executed
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
@@ -395,7 +395,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 	return node.Run(ctx, cfg, cluster.NewID()[:8], log, node.Reloader{})
 }
 
-// profiles records the CPU time until stop, and the heap at every SIGUSR1.
+// startProfiling records a CPU profile until stop is called, and a heap profile on every SIGUSR1.
 func profiles(dir string) (stop func(), err error) {
 	name := func(kind string) string {
 		return filepath.Join(dir, fmt.Sprintf("%s-%d.prof", kind, os.Getpid()))

@@ -23,21 +23,21 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// hollowNode is a worker without containers and without a kernel: it joins as a worker does, holds a link as an agent does,
-// and says of every task that it runs, or has stopped, as soon as it is told to.
+// hollowNode is a simulated worker with no containers or networking. It joins and holds a session like a real agent,
+// and immediately reports each task as having reached its desired state.
 type hollowNode struct {
 	name, manager string
-	addr          string      // where other nodes would send tunnels to it
-	dial          link.Dialer // nil: from this process's network
+	addr          string      // advertised tunnel address
+	dial          link.Dialer // nil dials from this process's network namespace
 	id            string
 	identity      *pki.Holder
-	tasks         map[string]swarm.TaskState // as it has reported them
+	tasks         map[string]swarm.TaskState // last reported states
 	version       atomic.Uint64
-	heard         atomic.Int64 // when the routing mesh changed first since it was set to 0, in Unix nanoseconds
+	heard         atomic.Int64 // first routing mesh update since the reset to 0, in Unix nanoseconds
 }
 
-// Join has so many hollow nodes join a swarm that is there, and keeps them there until ctx ends. They are at the address addr,
-// and reach the manager (host:port) by dial.
+// Join adds hollow nodes to an existing swarm and keeps them connected until ctx is done. They advertise addr and use
+// dial to reach the manager (host:port).
 func Join(ctx context.Context, nodes int, manager, token, addr string, dial link.Dialer) error {
 	joins, joining := errgroup.WithContext(ctx)
 	for i := range nodes {
@@ -60,7 +60,7 @@ func Join(ctx context.Context, nodes int, manager, token, addr string, dial link
 	return joins.Wait()
 }
 
-// join asks for membership until the manager, which lets few join a second from one address, has time.
+// join joins the swarm. It retries, because the manager rate-limits joins per address.
 func (h *hollowNode) join(ctx context.Context, token string) error {
 	t, err := pki.ParseToken(token)
 	if err != nil {
@@ -144,10 +144,10 @@ func (h *hollowNode) description() swarm.NodeDescription {
 	return d
 }
 
-// run keeps a session until ctx ends.
+// run maintains a session until ctx is done.
 func (h *hollowNode) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		_ = h.session(ctx) // the manager is being started again
+		_ = h.session(ctx) // fails while the manager restarts
 		select {
 		case <-time.After(100*time.Millisecond + rand.N(400*time.Millisecond)):
 		case <-ctx.Done():
@@ -217,7 +217,7 @@ func (h *hollowNode) beat(ctx context.Context, rt http.RoundTripper) {
 	}
 }
 
-// report says of the frame's tasks what they are meant to be.
+// reportTasks reports the frame's tasks as having reached their desired state.
 func (h *hollowNode) report(ctx context.Context, rt http.RoundTripper, f *protocol.Frame) error {
 	var statuses []protocol.TaskStatus
 	for _, t := range f.Tasks {

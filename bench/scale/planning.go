@@ -16,15 +16,15 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Options says what is measured.
+// Options configures the planning benchmark.
 type Options struct {
-	// Runs is how often each is measured.
+	// Runs is the number of runs per scenario.
 	Runs int
-	// Only has what is measured, as the name of the shape and where its entries go: "1 service of …, in memory"; nil: all.
+	// Only selects runs by scenario and storage, such as "1 service of ..., in memory". Nil selects all.
 	Only *regexp.Regexp
-	// Scale divides every size, for tests; 0 and 1 measure what the names say.
+	// Scale divides all sizes, for tests. 0 and 1 mean full size.
 	Scale int
-	// Out is told what is being done.
+	// Out receives progress messages.
 	Out io.Writer
 }
 
@@ -32,21 +32,21 @@ func (o Options) wants(name string) bool { return o.Only == nil || o.Only.MatchS
 
 func (o Options) size(n int) int { return max(n/max(o.Scale, 1), 1) }
 
-// shape is a swarm, and a change of which the planning is measured.
+// scenario is an initial swarm and a change whose planning is timed.
 type shape struct {
 	name string
-	// before makes the swarm that the change finds.
+	// setUp creates the initial swarm.
 	before func(context.Context, *planning) error
-	// change writes the change; the time runs from here until the planners have nothing more to say, with everything committed.
+	// change writes the change. The timing runs from here until all resulting plans are committed.
 	change func(context.Context, *planning) error
-	// tasks is how many tasks the change makes, and state how they are at the end.
+	// tasks is the number of tasks that the change creates, and state their expected final state.
 	tasks int
 	state swarm.TaskState
 }
 
-// Planning measures from a changed service to committed placements: the write of the change, all planners of a manager
-// in their rounds, and the writes of the plans. Every shape is measured with entries that go through the encoding only
-// ("in memory") and with the log of a single manager, synced to the disk ("single manager").
+// Planning measures the time from a service change to committed placements: writing the change, running the planners,
+// and writing their plans. Each scenario runs with log entries that are only encoded ("in memory") and with a Raft
+// log synced to disk ("single manager").
 func Planning(ctx context.Context, o Options, r *bench.Report) error {
 	for _, sh := range shapes(o) {
 		for _, side := range []string{"in memory", "single manager"} {
@@ -123,7 +123,7 @@ func shapes(o Options) []shape {
 	return all
 }
 
-// one is a service that is created on an empty swarm.
+// oneService creates a service in an empty swarm.
 func one(nodes, tasks int) shape {
 	return shape{
 		name:   fmt.Sprintf("1 service of %d tasks onto %d nodes", tasks, nodes),
@@ -133,7 +133,7 @@ func one(nodes, tasks int) shape {
 	}
 }
 
-// many is services that are created at once.
+// manyServices creates several services at once.
 func many(nodes, services, each int) shape {
 	return shape{
 		name:   fmt.Sprintf("%d services of %d tasks onto %d nodes", services, each, nodes),
@@ -143,7 +143,7 @@ func many(nodes, services, each int) shape {
 	}
 }
 
-// beside is a small service that is created in a swarm with tasks of others, which run.
+// busySwarm creates a small service in a swarm that already runs other tasks.
 func beside(nodes, others, tasks int) shape {
 	return shape{
 		name: fmt.Sprintf("1 service of %d tasks beside %d others on %d nodes", tasks, others, nodes),
@@ -165,7 +165,7 @@ func beside(nodes, others, tasks int) shape {
 	}
 }
 
-// pending is a service that asks for more than any node has.
+// unschedulable creates a service that reserves more than any node has.
 func pending(nodes, tasks int) shape {
 	return shape{
 		name:   fmt.Sprintf("%d tasks that fit on none of %d nodes", tasks, nodes),
@@ -179,8 +179,8 @@ func pending(nodes, tasks int) shape {
 	}
 }
 
-// loose is tasks that belong to no service, as in the benchmark of Swarm's scheduler: they are placed one by one and get no
-// address.
+// standaloneTasks creates tasks without a service, like the benchmark of Swarm's scheduler. They are placed one by
+// one and get no address.
 func loose(nodes, tasks int) shape {
 	return shape{
 		name:   fmt.Sprintf("%d tasks of no service onto %d nodes", tasks, nodes),
@@ -208,7 +208,7 @@ func (p *planning) services(name string, count, each int) []cluster.Object {
 	return all
 }
 
-// processTime is the CPU time of this process.
+// processCPU returns the CPU time of this process.
 func processTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -217,7 +217,7 @@ func processTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// allocations is how many bytes were allocated so far.
+// totalAllocated returns the number of bytes allocated so far.
 func allocations() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

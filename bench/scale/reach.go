@@ -11,10 +11,11 @@ import (
 	"shoal.dev/shoal/bench"
 )
 
-// reachRuns is how often a published service loses a task, and gets one; with 100 nodes a thousand arrivals each.
+// propagationRuns is how often a published service is scaled down and up. With 100 nodes, that gives 1000 samples
+// each.
 const reachRuns = 10
 
-// reach measures how long a change of the routing mesh is under way: from the request until each node has been told.
+// measurePropagation measures the time from a request that changes the routing mesh until each node has the update.
 func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Report) error {
 	fmt.Fprintln(o.Out, "changes are sent to all nodes")
 	var p planning
@@ -54,8 +55,7 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// told makes a change and says when each node got a frame with the mesh, counted from the request's beginning. It returns
-// a while after that.
+// timeMeshUpdate calls change and returns how long each node took to receive a frame with the routing mesh.
 func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.Duration, error) {
 	for _, n := range m.nodes {
 		n.heard.Store(0)
@@ -92,7 +92,7 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 		}
 	}
 
-	// The manager's book of what the nodes have applied follows, and is not to be part of the next change.
+	// Let the manager record what the nodes have applied, so that this work is not timed with the next change.
 	return took, pause(ctx, time.Second)
 }
 

@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/bench/scale"
 )
 
-// Every shape, made small, ends as it should, on both kinds of log.
+// A scaled-down version of every scenario reaches its expected state, with both kinds of log.
 func TestPlanning(t *testing.T) {
 	r := &bench.Report{}
 	if err := scale.Planning(t.Context(), scale.Options{Runs: 1, Scale: 200, Out: io.Discard}, r); err != nil {

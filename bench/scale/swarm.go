@@ -1,9 +1,9 @@
-// Package scale measures the control plane without containers: how long planning takes, and what a manager of a large
-// swarm costs.
+// Package scale benchmarks the control plane without containers: how long planning takes, and what a manager of a
+// large swarm costs.
 //
-// It decides the shapes that are measured and from when to when; each measurement says so. It uses the parts of a manager
-// as a manager does (the store, the runner with all its planners, the log on the disk) and leaves out what makes no
-// plan: links, agents, kernels. It judges nothing: a figure is kept beside those of earlier runs.
+// Each measurement documents the interval it times. The planning benchmark uses a manager's real store, planners and
+// Raft log, but no links, agents or networking. There are no thresholds: figures are saved for comparison with
+// earlier runs.
 package scale
 
 import (
@@ -31,17 +31,17 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// chunk is how many records the shapes are made with at a time.
+// batchSize is the number of records written per proposal.
 const chunk = 500
 
-// planning is a manager's store and runner.
+// controlPlane holds a manager's store and reconcile runner.
 type planning struct {
 	store  *store.Store
 	runner *reconcile.Runner
 }
 
-// newPlanning makes an empty swarm. With onDisk its log is that of a single manager, synced to a temporary folder entry by
-// entry; otherwise entries are encoded, decoded and applied, and kept nowhere. done ends it.
+// newControlPlane creates an empty swarm; done tears it down. With onDisk, each entry is synced to a single manager's
+// Raft log in a temporary directory. Otherwise entries are encoded, decoded and applied, but not stored.
 func newPlanning(ctx context.Context, onDisk bool) (p *planning, done func() error, err error) {
 	p = &planning{store: store.New()}
 	done = func() error { return nil }
@@ -60,7 +60,7 @@ func newPlanning(ctx context.Context, onDisk bool) (p *planning, done func() err
 	return p, done, p.put(ctx, sw, ingress)
 }
 
-// logOnDisk gives the store the log of a manager that is alone.
+// openRaftLog backs the store with a single-member Raft group.
 func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err error) {
 	dir, err := os.MkdirTemp("", "shoal-scale-")
 	if err != nil {
@@ -110,14 +110,14 @@ func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err erro
 	}
 }
 
-// layer carries raft over the loopback device, to nobody.
+// loopbackLayer is a Raft stream layer on the loopback interface. It has no peers.
 type layer struct{ net.Listener }
 
 func (layer) Dial(a raft.ServerAddress, d time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", string(a), d)
 }
 
-// LastHeard, LeaderSince and Applied are reconcile.Observed: every node is there and up to date.
+// LastHeard and the following methods implement reconcile.Observed: every node is alive and up to date.
 func (p *planning) LastHeard(string) (time.Time, bool) { return p.store.Now(), true }
 func (p *planning) LeaderSince() time.Time             { return p.store.Now().Add(-time.Hour) }
 func (p *planning) Usage(string) (cluster.Usage, bool) { return cluster.Usage{}, false }
@@ -125,7 +125,7 @@ func (p *planning) Applied(string) uint64              { return p.store.Index() 
 
 func (p *planning) id() string { return cluster.NewID() }
 
-// put writes records that are not there yet.
+// createRecords writes new records in batches.
 func (p *planning) put(ctx context.Context, records ...cluster.Object) error {
 	for len(records) > 0 {
 		n := min(len(records), chunk)
@@ -159,7 +159,7 @@ func (p *planning) propose(ctx context.Context, groups []store.Group) error {
 	return nil
 }
 
-// nodes makes nodes that are ready, with room for everything.
+// addNodes creates ready nodes with ample resources.
 func (p *planning) nodes(ctx context.Context, count int) error {
 	all := make([]cluster.Object, count)
 	for i := range all {
@@ -181,7 +181,7 @@ func (p *planning) nodes(ctx context.Context, count int) error {
 	return p.put(ctx, all...)
 }
 
-// newService is a service as control writes it.
+// newService returns a service record with the defaults that package control fills in.
 func (p *planning) newService(name string, replicas uint64) *cluster.Service {
 	s := &cluster.Service{}
 	s.ID = p.id()
@@ -212,7 +212,7 @@ func (p *planning) newService(name string, replicas uint64) *cluster.Service {
 	return s
 }
 
-// lead begins a term of leadership and plans what there is to plan.
+// becomeLeader starts a leadership term and runs the planners to completion.
 func (p *planning) lead(ctx context.Context) error {
 	p.runner = reconcile.NewRunner(reconcile.Config{
 		Store:    p.store,
@@ -228,7 +228,7 @@ func (p *planning) lead(ctx context.Context) error {
 	return p.settle(ctx)
 }
 
-// settle plans and commits until the planners have nothing more to say.
+// converge runs the planners until they propose no more changes.
 func (p *planning) settle(ctx context.Context) error {
 	for {
 		before := p.store.Index()
@@ -241,7 +241,7 @@ func (p *planning) settle(ctx context.Context) error {
 	}
 }
 
-// run gives every task that has a node the state that its agent would report at the end.
+// markTasksRunning moves all assigned tasks to the running state, as their agents would.
 func (p *planning) run(ctx context.Context) error {
 	var groups []store.Group
 	for t := range store.List[*cluster.Task](p.store.Snapshot()) {
@@ -272,7 +272,7 @@ func (p *planning) run(ctx context.Context) error {
 	return p.settle(ctx)
 }
 
-// count is how many of the tasks are as want says.
+// countTasks returns the number of tasks for which want returns true.
 func (p *planning) count(want func(*cluster.Task) bool) int {
 	n := 0
 	for t := range store.List[*cluster.Task](p.store.Snapshot()) {

@@ -1,4 +1,4 @@
-// Command bench measures Shoal on a lab that it makes and removes, prints the figures and keeps them as JSON.
+// Command bench benchmarks Shoal in a temporary lab, prints the figures and saves them as JSON.
 package main
 
 import (
@@ -81,7 +81,7 @@ func run(ctx context.Context) (err error) {
 	if err := r.Print(os.Stdout); err != nil {
 		return err
 	}
-	if interrupted != nil { // what there is has been shown, and is not kept
+	if interrupted != nil { // partial results are printed but not saved
 		return interrupted
 	}
 

@@ -1,5 +1,5 @@
-// Command hollow measures one manager of a swarm of many nodes that have no containers. It needs root and starts itself
-// again in a network namespace and a mount namespace of its own.
+// Command hollow benchmarks a single manager with many simulated nodes. It needs root and re-executes itself in new
+// network and mount namespaces.
 package main
 
 import (
@@ -28,7 +28,7 @@ func main() {
 	}
 }
 
-// alone is set in the environment of the process that has namespaces of its own.
+// envIsolated is set in the environment of the re-executed process.
 const alone = "SHOAL_BENCH_ALONE"
 
 func run(ctx context.Context) error {

@@ -1,4 +1,4 @@
-// Command scale measures the control plane without containers, prints the figures and keeps them as JSON.
+// Command scale benchmarks the control plane without containers, prints the figures and saves them as JSON.
 package main
 
 import (
@@ -57,7 +57,7 @@ func run(ctx context.Context) (err error) {
 	}
 
 	if *allocs != "" {
-		runtime.MemProfileRate = 64 << 10 // before anything large is made, as its doc asks
+		runtime.MemProfileRate = 64 << 10 // must be set before the allocations of interest
 	}
 
 	r := &bench.Report{
@@ -91,7 +91,7 @@ func run(ctx context.Context) (err error) {
 	return nil
 }
 
-// writeAllocs writes what was allocated since the start, by where.
+// writeAllocs writes a profile of all allocations since the start.
 func writeAllocs(file string) error {
 	f, err := os.Create(file)
 	if err != nil {
