@@ -32,7 +32,8 @@ func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
 		return err
 	}
 
-	tasks, err := g.clients[0].TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", made.ID)})
+	filters := make(client.Filters).Add("service", made.ID)
+	tasks, err := g.clients[0].TaskList(ctx, client.TaskListOptions{Filters: filters})
 	if err != nil || len(tasks.Items) != 1 {
 		return fmt.Errorf("%d tasks: %w", len(tasks.Items), err)
 	}
@@ -54,7 +55,11 @@ func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
 		return fmt.Errorf("no host is node %s", tasks.Items[0].NodeID)
 	}
 
-	for what, c := range map[string]*client.Client{"on its own node": g.clients[at], "through another manager": g.clients[(at+1)%len(g.clients)]} {
+	clients := map[string]*client.Client{
+		"on its own node":         g.clients[at],
+		"through another manager": g.clients[(at+1)%len(g.clients)],
+	}
+	for what, c := range clients {
 		var sum time.Duration
 		for range execs {
 			took, err := firstByte(ctx, c, id)

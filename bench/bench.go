@@ -79,6 +79,7 @@ func (r *Report) Print(w io.Writer) error {
 	m := r.Machine
 	fmt.Fprintf(w, "%s\n%s, commit %s\n%d × %s, %d MB, Linux %s, %s\n\n", r.Command, r.When.Format(time.RFC3339), m.Commit,
 		m.Cores, m.Processor, m.MemoryMB, m.Kernel, m.Go)
+
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "median\tfrom\tto\truns\tunit\tratio\t  figure")
 	for _, f := range r.byName() {

@@ -38,11 +38,8 @@ func TestReport(t *testing.T) {
 	r := &Report{
 		Command: "bench",
 		When:    time.Unix(0, 0).UTC(),
-		Machine: Machine{
-			Commit: "abc",
-			Cores:  2,
-		},
-		Failed: []string{"leader: why"},
+		Machine: Machine{Commit: "abc", Cores: 2},
+		Failed:  []string{"leader: why"},
 	}
 	r.side = "Shoal"
 	r.add("start", "s", 1.5)
@@ -56,7 +53,13 @@ func TestReport(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, w := range []string{"1.50   0.50   2.50      3", "start: Shoal\n     3.00   3.00   3.00      1      s    0.50  start: Docker 1\n", "120", "FAILED leader: why", "commit abc"} {
+	for _, w := range []string{
+		"1.50   0.50   2.50      3",
+		"start: Shoal\n     3.00   3.00   3.00      1      s    0.50  start: Docker 1\n",
+		"120",
+		"FAILED leader: why",
+		"commit abc",
+	} {
 		if !strings.Contains(table.String(), w) {
 			t.Errorf("%q is not in\n%s", w, &table)
 		}

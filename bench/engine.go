@@ -54,10 +54,12 @@ func removeContainer(ctx context.Context, c *client.Client, id string) error {
 // measureContainers measures a container's lifecycle from create to forced removal, serially and eight at a time.
 func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 	for _, load := range []struct {
-		name         string
-		at, a, warms int
+		name      string
+		workers   int
+		perWorker int
+		warmUps   int // per worker
 	}{{"alone", 1, 20, 2}, {"8 at a time", 8, 5, 1}} {
-		if _, err := lives(ctx, g, load.at, load.warms); err != nil {
+		if _, err := lives(ctx, g, load.workers, load.warmUps); err != nil {
 			return err
 		}
 
@@ -71,7 +73,7 @@ func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 			return err
 		}
 
-		took, err := lives(ctx, g, load.at, load.a)
+		took, err := lives(ctx, g, load.workers, load.perWorker)
 		if err != nil {
 			return err
 		}
@@ -86,7 +88,7 @@ func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 			return err
 		}
 
-		n := float64(load.at * load.a)
+		n := float64(load.workers * load.perWorker)
 		r.add("container create, start, rm -f, "+load.name, "ms", ms(took)/n)
 		r.add("CPU of the machine for that, "+load.name, "ms", ms(machineAfter-machine)/n)
 		r.add("CPU of the daemons for that, "+load.name, "ms", ms(daemonsAfter-daemons)/n)
@@ -137,6 +139,7 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 			err = errors.Join(err, removeContainer(ctx, c, id))
 		}
 	}()
+
 	for range crowd {
 		id, err := startContainer(ctx, c, idleCommand)
 		if err != nil {
@@ -325,6 +328,7 @@ const clientGC = 400
 // complete command.
 func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(clientGC))
+
 	var times Figure
 	before, err := g.daemonCPU()
 	if err != nil {
@@ -351,10 +355,12 @@ func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 
 	r.add(fmt.Sprintf("ps -a of %d containers", many), "ms", times.Median())
 	r.add("CPU of the daemons for that", "ms", ms(after-before)/listings)
+
 	for _, name := range []string{"shoal", "clients/docker"} {
 		var whole Figure
 		for range listings {
-			cmd := exec.CommandContext(ctx, filepath.Join(g.lab.Root, "bin", name), "-H", g.clients[0].DaemonHost(), "ps", "-a")
+			program := filepath.Join(g.lab.Root, "bin", name)
+			cmd := exec.CommandContext(ctx, program, "-H", g.clients[0].DaemonHost(), "ps", "-a")
 			begin := time.Now()
 			if out, err := cmd.CombinedOutput(); err != nil {
 				return fmt.Errorf("%s ps: %w: %s", name, err, out)
@@ -388,7 +394,8 @@ func bigImage(ctx context.Context, _ *rig, _ *Report) error {
 		return err
 	}
 
-	return remote.Write(ref, img, remote.WithContext(ctx), remote.WithTransport(lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport))
+	transport := lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport
+	return remote.Write(ref, img, remote.WithContext(ctx), remote.WithTransport(transport))
 }
 
 // measurePull measures pulling an image that the host does not have.

@@ -44,7 +44,8 @@ func failover(ctx context.Context, g *rig, r *Report, run int) error {
 		}
 
 		for _, n := range res.Items {
-			if n.Status.State != swarm.NodeStateReady || n.ManagerStatus == nil || n.ManagerStatus.Reachability != swarm.ReachabilityReachable {
+			isReachable := n.ManagerStatus != nil && n.ManagerStatus.Reachability == swarm.ReachabilityReachable
+			if n.Status.State != swarm.NodeStateReady || !isReachable {
 				return fmt.Errorf("%s is %s", n.Description.Hostname, n.Status.State)
 			}
 		}
@@ -88,7 +89,11 @@ func membership(ctx context.Context, g *rig, r *Report, _ int) error {
 		return err
 	}
 
-	for n, as := range map[int]struct{ role, token string }{2: {"manager", sw.Swarm.JoinTokens.Manager}, 3: {"worker", sw.Swarm.JoinTokens.Worker}} {
+	joiners := map[int]struct{ role, token string }{
+		2: {"manager", sw.Swarm.JoinTokens.Manager},
+		3: {"worker", sw.Swarm.JoinTokens.Worker},
+	}
+	for n, as := range joiners {
 		begin := time.Now()
 		o := client.SwarmJoinOptions{
 			JoinToken:   as.token,

@@ -115,6 +115,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 
 	up, cancel := context.WithTimeout(ctx, measureWithin)
 	defer cancel()
+
 	rigs, err := newRigs(up, l, sides, m)
 	defer func() {
 		for _, g := range rigs {
@@ -154,6 +155,7 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 func idle(ctx context.Context, g *rig, r *Report, _ int) error {
 	wait := time.NewTimer(settle)
 	defer wait.Stop()
+
 	before, err := g.daemonCPU()
 	if err != nil {
 		return err
@@ -247,10 +249,12 @@ const (
 func creations(ctx context.Context, g *rig, r *Report, run int) error {
 	load, cancel := context.WithTimeout(ctx, createWithin)
 	defer cancel()
+
 	var next, done atomic.Int64
 	var wg sync.WaitGroup
 	ids := make(chan string, maxCreations)
 	errs := make(chan error, writers)
+
 	begin := time.Now()
 	for i := range writers {
 		c, err := g.newClient(i%len(g.clients) + 1)
@@ -285,6 +289,7 @@ func creations(ctx context.Context, g *rig, r *Report, run int) error {
 	took := time.Since(begin)
 	close(ids)
 	r.add(fmt.Sprintf("service creations, %d clients, three managers", writers), "/s", float64(done.Load())/took.Seconds())
+
 	select {
 	case err := <-errs:
 		return err

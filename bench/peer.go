@@ -12,7 +12,10 @@ import (
 
 // peerPackages are the Debian packages needed to run dockerd on a typical system without installing it. Like Shoal,
 // it uses the host's runc.
-var peerPackages = []string{"docker.io", "containerd", "iptables", "libdevmapper1.02.1", "libip4tc2", "libip6tc2", "libxtables12", "libnftnl11", "libnetfilter-conntrack3", "libnfnetlink0"}
+var peerPackages = []string{
+	"docker.io", "containerd", "iptables", "libdevmapper1.02.1",
+	"libip4tc2", "libip6tc2", "libxtables12", "libnftnl11", "libnetfilter-conntrack3", "libnfnetlink0",
+}
 
 // dockerdWrapper is a script that runs the unpacked dockerd with its own binaries and libraries.
 const wrapper = `#!/bin/sh
@@ -72,7 +75,9 @@ func fetch(ctx context.Context, dir, root string, packages []string) ([]string, 
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return nil, err
 	}
-	if err := command(ctx, dir, "apt-get", append([]string{"download", "-q", "-o", "APT::Sandbox::User=root"}, packages...)...); err != nil {
+
+	args := append([]string{"download", "-q", "-o", "APT::Sandbox::User=root"}, packages...)
+	if err := command(ctx, dir, "apt-get", args...); err != nil {
 		return nil, err
 	}
 

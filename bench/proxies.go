@@ -15,7 +15,9 @@ import (
 )
 
 // proxyPackages are the Debian packages of the proxies to compare with, and the dependencies a typical system lacks.
-var proxyPackages = []string{"haproxy", "nginx", "libnginx-mod-stream", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1"}
+var proxyPackages = []string{
+	"haproxy", "nginx", "libnginx-mod-stream", "liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1",
+}
 
 // proxy is a TCP proxy that a user might run instead of the routing mesh.
 type proxy struct {
@@ -90,9 +92,11 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 			stop()
 		}
 	}()
+
 	for _, p := range proxies {
 		file := filepath.Join(dir, strconv.Itoa(p.port)+".conf")
-		if err := os.WriteFile(file, []byte(strings.NewReplacer("PORT", strconv.Itoa(p.port), "SERVER", server, "ROOT", root).Replace(p.config)), 0o644); err != nil {
+		config := strings.NewReplacer("PORT", strconv.Itoa(p.port), "SERVER", server, "ROOT", root).Replace(p.config)
+		if err := os.WriteFile(file, []byte(config), 0o644); err != nil {
 			return nil, nil, err
 		}
 
@@ -111,6 +115,7 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 		}
 
 		ends = append(ends, cmd.Wait)
+
 		to := net.JoinHostPort(r.host(1).Addr, strconv.Itoa(p.port))
 		up, done := context.WithTimeout(ctx, 10*time.Second)
 		err = lab.Wait(up, p.name+" answers", func(ctx context.Context) error {

@@ -265,6 +265,7 @@ func pace(tasks int) time.Duration { return time.Duration(5+tasks) * time.Millis
 func poll(ctx context.Context, every time.Duration, cond func() error) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
+
 	var last error
 	for {
 		err := cond()
@@ -306,7 +307,8 @@ func (r *rig) daemons(n int) ([]int, error) {
 			return nil, err
 		}
 
-		if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", child)); strings.TrimSpace(string(name)) == "containerd" {
+		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", child))
+		if strings.TrimSpace(string(name)) == "containerd" {
 			pids = append(pids, child)
 		}
 	}

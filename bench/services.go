@@ -60,6 +60,7 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 
 	spec := s.Service.Spec
 	spec.TaskTemplate.ContainerSpec.Image = []string{otherImage, helloImage}[run%2]
+
 	begin := time.Now()
 	if _, err := c.ServiceUpdate(ctx, s.Service.ID, client.ServiceUpdateOptions{
 		Version: s.Service.Version,
@@ -86,7 +87,9 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 		return err
 	}
 
-	r.add(fmt.Sprintf("rolling update of %d tasks, %d at a time, %s monitored", updateTasks, updateAtATime, updateMonitor), "s", time.Since(begin).Seconds())
+	name := fmt.Sprintf("rolling update of %d tasks, %d at a time, %s monitored",
+		updateTasks, updateAtATime, updateMonitor)
+	r.add(name, "s", time.Since(begin).Seconds())
 	return g.running(ctx, 1, s.Service.ID, updateTasks, nil)
 }
 
@@ -118,6 +121,7 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 
 		return nil
 	}
+
 	begin := time.Now()
 	if err := docker("stack", "deploy", "--detach", "--compose-file", compose, "bench"); err != nil {
 		return err
@@ -125,7 +129,8 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 
 	deployed := time.Since(begin)
 	tasks := stackServices * stackReplicas
-	if err := g.runningOf(ctx, 1, client.Filters{}.Add("label", "com.docker.stack.namespace=bench"), tasks, nil); err != nil {
+	inStack := client.Filters{}.Add("label", "com.docker.stack.namespace=bench")
+	if err := g.runningOf(ctx, 1, inStack, tasks, nil); err != nil {
 		return err
 	}
 
@@ -139,7 +144,8 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 	}
 
 	return poll(ctx, 100*time.Millisecond, func() error {
-		left, err := g.clients[0].NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("name", "bench_default")})
+		filters := client.Filters{}.Add("name", "bench_default")
+		left, err := g.clients[0].NetworkList(ctx, client.NetworkListOptions{Filters: filters})
 		if err == nil && len(left.Items) > 0 {
 			err = errors.New("the stack's network is still there")
 		}
@@ -152,7 +158,8 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 func writing(ctx context.Context, g *rig, _ *Report) error {
 	spec := replicated("writing", logTasks)
 	script := fmt.Sprintf("yes %s | head -n %d; exec sleep 100000", strings.Repeat("x", logLine-1), logLines/logTasks)
-	spec.TaskTemplate.ContainerSpec.Image, spec.TaskTemplate.ContainerSpec.Command = shellImage, []string{"sh", "-c", script}
+	spec.TaskTemplate.ContainerSpec.Image = shellImage
+	spec.TaskTemplate.ContainerSpec.Command = []string{"sh", "-c", script}
 	res, err := g.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 	if err != nil {
 		return err
@@ -162,7 +169,8 @@ func writing(ctx context.Context, g *rig, _ *Report) error {
 	}
 
 	for _, c := range g.clients {
-		all, err := c.ContainerList(ctx, client.ContainerListOptions{Filters: client.Filters{}.Add("label", "com.docker.swarm.service.id="+res.ID)})
+		filters := client.Filters{}.Add("label", "com.docker.swarm.service.id="+res.ID)
+		all, err := c.ContainerList(ctx, client.ContainerListOptions{Filters: filters})
 		if err != nil {
 			return err
 		}
@@ -192,6 +200,7 @@ const quiet = 5 * time.Second
 func serviceLogs(ctx context.Context, g *rig, r *Report, _ int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	begin := time.Now()
 	body, err := g.clients[0].ServiceLogs(ctx, "writing", client.ServiceLogsOptions{ShowStdout: true})
 	if err != nil {

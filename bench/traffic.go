@@ -55,12 +55,14 @@ func (w *way) measure(ctx context.Context) error {
 	}
 
 	w.bytes += took
+
 	one, err := requests(ctx, w, 1, trafficRequests)
 	if err != nil {
 		return err
 	}
 
 	w.one = append(w.one, one...)
+
 	begin := time.Now()
 	_, err = requests(ctx, w, trafficAtOnce, trafficCrowd/trafficAtOnce)
 	w.crowd += time.Since(begin)
@@ -114,6 +116,7 @@ func trafficServices(ctx context.Context, r *rig, _ *Report) error {
 func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
 	side := r.side
 	defer func() { r.side = side }()
+
 	ways, stop, err := g.ways(ctx)
 	if err != nil {
 		return err
@@ -189,6 +192,7 @@ func (r *rig) ways(ctx context.Context) (ways []*way, stop func(), err error) {
 			to:   net.JoinHostPort(r.host(2).Addr, strconv.Itoa(trafficPort)),
 		},
 	}
+
 	proxies, stop, err := r.startProxies(ctx, direct)
 	if err != nil {
 		return nil, nil, err
@@ -225,7 +229,8 @@ func (r *rig) task(ctx context.Context, service string) (where, error) {
 		return where{}, err
 	}
 
-	tasks, err := c.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", service).Add("desired-state", "running")})
+	filters := client.Filters{}.Add("service", service).Add("desired-state", "running")
+	tasks, err := c.TaskList(ctx, client.TaskListOptions{Filters: filters})
 	if err != nil {
 		return where{}, err
 	}

@@ -69,15 +69,18 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, "unix", filepath.Join(dir, "s"))
-		}, MaxIdleConnsPerHost: 64,
+		},
+		MaxIdleConnsPerHost: 64,
 	}}}
 	defer func() { err = errors.Join(err, m.stop(), os.RemoveAll(dir)) }()
+
 	if err := m.start(ctx, o.Profile); err != nil {
 		return err
 	}
 
 	ctx, end := context.WithCancel(ctx)
 	defer end()
+
 	if err := m.fill(ctx, o, r); err != nil {
 		return err
 	}
@@ -130,7 +133,7 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 		return err
 	}
 
-	fmt.Fprintf(o.Out, "%d nodes join\n", o.Nodes)
+	fmt.Fprintf(o.Out, "joining %d nodes\n", o.Nodes)
 	m.nodes = make([]*hollowNode, o.Nodes)
 	joins, joining := errgroup.WithContext(ctx)
 	joins.SetLimit(8)
@@ -154,14 +157,15 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 		return err
 	}
 
-	fmt.Fprintf(o.Out, "%d services are created\n", o.Services)
+	fmt.Fprintf(o.Out, "creating %d services\n", o.Services)
 	began := time.Now()
 	var p planning
 	creations, creating := errgroup.WithContext(ctx)
 	creations.SetLimit(32)
 	for i := range o.Services {
 		creations.Go(func() error {
-			return m.call(creating, "POST", "/services/create", p.newService(fmt.Sprintf("service-%05d", i), uint64(o.Tasks/o.Services)).Spec, nil)
+			spec := p.newService(fmt.Sprintf("service-%05d", i), uint64(o.Tasks/o.Services)).Spec
+			return m.call(creating, "POST", "/services/create", spec, nil)
 		})
 	}
 
@@ -170,6 +174,7 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 	}
 
 	r.Add(o.side(), "services created a second, 32 clients", "/s", float64(o.Services)/time.Since(began).Seconds())
+
 	for {
 		services, err := m.services(ctx)
 		if err != nil {
@@ -186,7 +191,7 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 			return nil
 		}
 
-		fmt.Fprintf(o.Out, "%d tasks run\n", running)
+		fmt.Fprintf(o.Out, "%d tasks running\n", running)
 		if err := pause(ctx, 2*time.Second); err != nil {
 			return err
 		}
@@ -242,7 +247,11 @@ func (m *hollowManager) measure(ctx context.Context, o HollowOptions, r *bench.R
 		}
 	}
 
-	for _, q := range []struct{ name, path string }{{"service ls", "/services?status=true"}, {"node ls", "/nodes"}, {"service ps", "/tasks?filters=" + `{"service":["service-00001"]}`}} {
+	for _, q := range []struct{ name, path string }{
+		{"service ls", "/services?status=true"},
+		{"node ls", "/nodes"},
+		{"service ps", "/tasks?filters=" + `{"service":["service-00001"]}`},
+	} {
 		before, err := bench.CPUTime(pid)
 		if err != nil {
 			return err
@@ -377,7 +386,9 @@ func RunManager(ctx context.Context, dir, profile string) error {
 
 	cfg := config.Default()
 	cfg.Hosts = []string{"unix://" + filepath.Join(dir, "s")}
-	cfg.DataRoot, cfg.ExecRoot, cfg.Pidfile = filepath.Join(dir, "data"), filepath.Join(dir, "x"), ""
+	cfg.DataRoot = filepath.Join(dir, "data")
+	cfg.ExecRoot = filepath.Join(dir, "x")
+	cfg.Pidfile = ""
 	cfg.Shim, cfg.InitPath = self, self // never executed
 	if err := cfg.Validate(); err != nil {
 		return err

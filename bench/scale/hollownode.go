@@ -95,6 +95,7 @@ func (h *hollowNode) join(ctx context.Context, token string) error {
 func (h *hollowNode) ask(ctx context.Context, t pki.Token, token string, csr []byte) (cert, root []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	c, err := link.JoinDial(ctx, h.dial, h.manager, t)
 	if err != nil {
 		return nil, nil, err
@@ -102,7 +103,11 @@ func (h *hollowNode) ask(ctx context.Context, t pki.Token, token string, csr []b
 	defer c.Close()
 
 	body, err := json.Marshal(map[string]any{
-		"Token": token, "CSR": csr, "Availability": swarm.NodeAvailabilityActive, "AdvertiseAddr": ":2377", "Description": h.description(),
+		"Token":         token,
+		"CSR":           csr,
+		"Availability":  swarm.NodeAvailabilityActive,
+		"AdvertiseAddr": ":2377",
+		"Description":   h.description(),
 	})
 	if err != nil {
 		return nil, nil, err
@@ -169,6 +174,7 @@ func (h *hollowNode) session(ctx context.Context) error {
 
 	ctx, end := context.WithCancel(ctx)
 	defer end()
+
 	resp, err := protocol.Open(ctx, l, protocol.PathSession, protocol.SessionRequest{
 		Version:     h.version.Load(),
 		Epoch:       1,
@@ -184,6 +190,7 @@ func (h *hollowNode) session(ctx context.Context) error {
 	defer beats.Wait()
 	defer end()
 	beats.Go(func() { h.beat(ctx, l) })
+
 	frames := bufio.NewReader(resp.Body)
 	h.tasks = map[string]swarm.TaskState{}
 	for {
@@ -248,10 +255,8 @@ func (h *hollowNode) report(ctx context.Context, rt http.RoundTripper, f *protoc
 
 	for len(statuses) > 0 {
 		n := min(len(statuses), protocol.MaxStatuses)
-		if err := protocol.Post(ctx, rt, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
-			NodeID:   h.id,
-			Statuses: statuses[:n],
-		}}}); err != nil {
+		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: h.id, Statuses: statuses[:n]}}}
+		if err := protocol.Post(ctx, rt, protocol.PathStatus, req); err != nil {
 			return err
 		}
 

@@ -82,7 +82,9 @@ func (sh shape) measure(ctx context.Context, side string, r *bench.Report) (err 
 
 	had := p.count(func(t *cluster.Task) bool { return t.Status.State == sh.state })
 	runtime.GC()
-	cpu, allocated, began := processTime(), allocations(), time.Now()
+	cpu := processTime()
+	allocated := allocations()
+	began := time.Now()
 	if err := sh.change(ctx, p); err != nil {
 		return err
 	}
@@ -94,8 +96,9 @@ func (sh shape) measure(ctx context.Context, side string, r *bench.Report) (err 
 	r.Add(side, sh.name, "ms", float64(took.Microseconds())/1000)
 	r.Add(side, sh.name+", CPU", "ms", float64((processTime()-cpu).Microseconds())/1000)
 	r.Add(side, sh.name+", allocated", "MB", float64(allocations()-allocated)/1e6)
+
 	if n := p.count(func(t *cluster.Task) bool { return t.Status.State == sh.state }) - had; n != sh.tasks {
-		return fmt.Errorf("%d tasks are %s, %d should be", n, sh.state, sh.tasks)
+		return fmt.Errorf("%d tasks are %s, want %d", n, sh.state, sh.tasks)
 	}
 
 	return nil
@@ -129,7 +132,8 @@ func one(nodes, tasks int) shape {
 		name:   fmt.Sprintf("1 service of %d tasks onto %d nodes", tasks, nodes),
 		before: func(ctx context.Context, p *planning) error { return p.nodes(ctx, nodes) },
 		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.newService("web", uint64(tasks))) },
-		tasks:  tasks, state: swarm.TaskStateAssigned,
+		tasks:  tasks,
+		state:  swarm.TaskStateAssigned,
 	}
 }
 
@@ -139,7 +143,8 @@ func many(nodes, services, each int) shape {
 		name:   fmt.Sprintf("%d services of %d tasks onto %d nodes", services, each, nodes),
 		before: func(ctx context.Context, p *planning) error { return p.nodes(ctx, nodes) },
 		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.services("web", services, each)...) },
-		tasks:  services * each, state: swarm.TaskStateAssigned,
+		tasks:  services * each,
+		state:  swarm.TaskStateAssigned,
 	}
 }
 
@@ -161,7 +166,8 @@ func beside(nodes, others, tasks int) shape {
 			return p.run(ctx)
 		},
 		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.newService("web", uint64(tasks))) },
-		tasks:  tasks, state: swarm.TaskStateAssigned,
+		tasks:  tasks,
+		state:  swarm.TaskStateAssigned,
 	}
 }
 
@@ -175,7 +181,8 @@ func pending(nodes, tasks int) shape {
 			s.Spec.TaskTemplate.Resources.Reservations.NanoCPUs = 1000e9
 			return p.put(ctx, s)
 		},
-		tasks: tasks, state: swarm.TaskStatePending,
+		tasks: tasks,
+		state: swarm.TaskStatePending,
 	}
 }
 
@@ -189,14 +196,16 @@ func loose(nodes, tasks int) shape {
 			all := make([]cluster.Object, tasks)
 			for i := range all {
 				t := &cluster.Task{}
-				t.ID, t.DesiredState = p.id(), swarm.TaskStateRunning
+				t.ID = p.id()
+				t.DesiredState = swarm.TaskStateRunning
 				t.Status = swarm.TaskStatus{State: swarm.TaskStatePending, Timestamp: p.store.Now()}
 				all[i] = t
 			}
 
 			return p.put(ctx, all...)
 		},
-		tasks: tasks, state: swarm.TaskStateAssigned,
+		tasks: tasks,
+		state: swarm.TaskStateAssigned,
 	}
 }
 

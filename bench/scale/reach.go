@@ -17,12 +17,13 @@ const reachRuns = 10
 
 // measurePropagation measures the time from a request that changes the routing mesh until each node has the update.
 func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Report) error {
-	fmt.Fprintln(o.Out, "changes are sent to all nodes")
+	fmt.Fprintln(o.Out, "measuring routing mesh propagation")
 	var p planning
 	spec := p.newService("reached", 2).Spec
 	spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080}}}
 	var created swarm.ServiceCreateResponse
-	if _, err := m.told(ctx, func() error { return m.call(ctx, "POST", "/services/create", spec, &created) }); err != nil {
+	create := func() error { return m.call(ctx, "POST", "/services/create", spec, &created) }
+	if _, err := m.told(ctx, create); err != nil {
 		return err
 	}
 
@@ -38,7 +39,8 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 
 			s.Spec.Mode.Replicated.Replicas = &c.replicas
 			took, err := m.told(ctx, func() error {
-				return m.call(ctx, "POST", fmt.Sprintf("/services/%s/update?version=%d", created.ID, s.Version.Index), s.Spec, nil)
+				path := fmt.Sprintf("/services/%s/update?version=%d", created.ID, s.Version.Index)
+				return m.call(ctx, "POST", path, s.Spec, nil)
 			})
 			if err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
@@ -85,7 +87,7 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 			break
 		}
 		if time.Now().After(end) {
-			return nil, fmt.Errorf("%d nodes of %d have not heard of it", missing, len(m.nodes))
+			return nil, fmt.Errorf("%d of %d nodes did not receive the update", missing, len(m.nodes))
 		}
 		if err := pause(ctx, 5*time.Millisecond); err != nil {
 			return nil, err

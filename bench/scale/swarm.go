@@ -53,8 +53,11 @@ func newPlanning(ctx context.Context, onDisk bool) (p *planning, done func() err
 		store.NewLocal(p.store)
 	}
 
-	sw, ingress := &cluster.Swarm{}, &cluster.Network{}
-	sw.ID, ingress.ID = cluster.SingletonID, "ingress"
+	sw := &cluster.Swarm{}
+	sw.ID = cluster.SingletonID
+
+	ingress := &cluster.Network{}
+	ingress.ID = "ingress"
 	ingress.Spec.Name, ingress.Spec.Ingress = "ingress", true
 	ingress.IPAMOptions = ipam("10.0.0.0/10")
 	return p, done, p.put(ctx, sw, ingress)
@@ -93,6 +96,7 @@ func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err erro
 
 		return err
 	}
+
 	if err := cons.Bootstrap(); err != nil {
 		return nil, err
 	}
@@ -190,9 +194,11 @@ func (p *planning) newService(name string, replicas uint64) *cluster.Service {
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
 	s.Spec.TaskTemplate = swarm.TaskSpec{
 		ContainerSpec: &swarm.ContainerSpec{
-			Image: "registry.example/hello:1@sha256:0000000000000000000000000000000000000000000000000000000000000000",
-			Env:   []string{"GREETING=hello", "WHO=world"}, Args: []string{"serve", "--port", "8080"},
-			Isolation: "default", StopGracePeriod: new(10 * time.Second),
+			Image:           "registry.example/hello:1@sha256:0000000000000000000000000000000000000000000000000000000000000000",
+			Env:             []string{"GREETING=hello", "WHO=world"},
+			Args:            []string{"serve", "--port", "8080"},
+			Isolation:       "default",
+			StopGracePeriod: new(10 * time.Second),
 		},
 		Resources: &swarm.ResourceRequirements{
 			Limits: &swarm.Limit{MemoryBytes: 64 << 20},
@@ -219,7 +225,10 @@ func (p *planning) lead(ctx context.Context) error {
 		Observed: p,
 		NewID:    p.id,
 		Log:      slog.New(slog.DiscardHandler),
-		Planners: []reconcile.Planner{liveness.Planner{}, service.Planner{}, address.Planner{}, placement.Planner{}, rebalance.Planner{}, reap.Planner{}},
+		Planners: []reconcile.Planner{
+			liveness.Planner{}, service.Planner{}, address.Planner{},
+			placement.Planner{}, rebalance.Planner{}, reap.Planner{},
+		},
 	})
 	if _, err := p.runner.Begin(ctx); err != nil {
 		return err
@@ -251,7 +260,9 @@ func (p *planning) run(ctx context.Context) error {
 
 		c := t.Clone().(*cluster.Task)
 		c.SetStatus(swarm.TaskStatus{
-			State: swarm.TaskStateRunning, Message: "started", Timestamp: p.store.Now(),
+			State:           swarm.TaskStateRunning,
+			Message:         "started",
+			Timestamp:       p.store.Now(),
 			ContainerStatus: &swarm.ContainerStatus{ContainerID: t.ID + t.ID, PID: 1},
 		}, p.store.Now())
 		if groups = append(groups, store.Group{Changes: []store.Change{store.PutState(c)}}); len(groups) == chunk {

@@ -28,12 +28,15 @@ func main() {
 }
 
 func run(ctx context.Context) (err error) {
-	runs := flag.Int("runs", 5, "how often each is measured")
-	only := flag.String("only", "", "measure only what matches this `expression`: containers, memory, logs, ps, pull, idle, start, update, stack, service logs, creations, leader, failover, membership, worker, traffic")
-	peer := flag.Bool("peer", true, "measure Debian's Docker beside Shoal, fetched into bin/peer")
-	results := flag.String("results", filepath.Join("bench", "results"), "`folder` for the JSON")
+	runs := flag.Int("runs", 5, "number of runs per measurement")
+	only := flag.String("only", "", "run only the measurements that match this `expression`: "+
+		"containers, memory, logs, ps, pull, idle, start, update, stack, service logs, "+
+		"creations, leader, failover, membership, worker, traffic")
+	peer := flag.Bool("peer", true, "also measure Debian's Docker, downloaded to bin/peer")
+	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report")
 	keep := flag.Bool("keep", false, "leave the last lab up")
 	flag.Parse()
+
 	o := bench.Options{Runs: *runs, Out: os.Stderr}
 	if *only != "" {
 		if o.Only, err = regexp.Compile(*only); err != nil {
@@ -90,9 +93,9 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 
-	fmt.Println("\nkept in", file)
+	fmt.Println("\nsaved to", file)
 	if len(r.Failed) > 0 {
-		return fmt.Errorf("%d measurements gave no figure", len(r.Failed))
+		return fmt.Errorf("%d measurements failed", len(r.Failed))
 	}
 
 	return nil

@@ -37,13 +37,14 @@ func run(ctx context.Context) error {
 	}
 
 	o := scale.HollowOptions{Out: os.Stderr}
-	flag.IntVar(&o.Nodes, "nodes", 200, "how many nodes join")
-	flag.IntVar(&o.Services, "services", 10_000, "how many services there are")
-	flag.IntVar(&o.Tasks, "tasks", 100_000, "how many tasks they have in all")
-	flag.IntVar(&o.Runs, "runs", 5, "how often each answer is measured")
-	flag.StringVar(&o.Profile, "profile", "", "`folder` for profiles of the manager")
-	results := flag.String("results", filepath.Join("bench", "results"), "`folder` for the JSON; empty: keep nothing")
+	flag.IntVar(&o.Nodes, "nodes", 200, "number of simulated nodes")
+	flag.IntVar(&o.Services, "services", 10_000, "number of services")
+	flag.IntVar(&o.Tasks, "tasks", 100_000, "total number of tasks")
+	flag.IntVar(&o.Runs, "runs", 5, "number of times each request is timed")
+	flag.StringVar(&o.Profile, "profile", "", "`directory` for profiles of the manager")
+	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report; empty for none")
 	flag.Parse()
+
 	if os.Getenv(alone) == "" {
 		self, err := os.Executable()
 		if err != nil {
@@ -51,7 +52,8 @@ func run(ctx context.Context) error {
 		}
 
 		c := exec.CommandContext(ctx, self, os.Args[1:]...)
-		c.Stdout, c.Stderr, c.Env = os.Stdout, os.Stderr, append(os.Environ(), alone+"=1")
+		c.Stdout, c.Stderr = os.Stdout, os.Stderr
+		c.Env = append(os.Environ(), alone+"=1")
 		c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
 		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS}
 		return c.Run()
@@ -75,6 +77,6 @@ func run(ctx context.Context) error {
 		return err
 	}
 
-	fmt.Println("\nkept in", file)
+	fmt.Println("\nsaved to", file)
 	return nil
 }

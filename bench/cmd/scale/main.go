@@ -30,12 +30,13 @@ func main() {
 }
 
 func run(ctx context.Context) (err error) {
-	runs := flag.Int("runs", 5, "how often each is measured")
-	only := flag.String("only", "", "measure only what matches this `expression`")
-	results := flag.String("results", filepath.Join("bench", "results"), "`folder` for the JSON; empty: keep nothing")
+	runs := flag.Int("runs", 5, "number of runs per scenario")
+	only := flag.String("only", "", "run only the scenarios that match this `expression`")
+	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report; empty for none")
 	profile := flag.String("cpuprofile", "", "write a CPU profile to this `file`")
-	allocs := flag.String("memprofile", "", "write a profile of what was allocated to this `file`")
+	allocs := flag.String("memprofile", "", "write an allocation profile to this `file`")
 	flag.Parse()
+
 	o := scale.Options{Runs: *runs, Out: os.Stderr}
 	if *only != "" {
 		if o.Only, err = regexp.Compile(*only); err != nil {
@@ -87,7 +88,7 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 
-	fmt.Println("\nkept in", file)
+	fmt.Println("\nsaved to", file)
 	return nil
 }
 
