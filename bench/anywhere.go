@@ -11,13 +11,13 @@ import (
 )
 
 // execsPerSample is the number of execs averaged into one value.
-const execs = 10
+const execsPerSample = 10
 
 // measureRemoteExec measures the time to the first byte of an exec in a task's container: on the container's own
 // node, and through a manager on another node, which a peer may not support.
-func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
+func measureRemoteExec(ctx context.Context, tb *testbed, r *Report, run int) error {
 	one := uint64(1)
-	made, err := g.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: swarm.ServiceSpec{
+	created, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: swarm.ServiceSpec{
 		Annotations: swarm.Annotations{Name: fmt.Sprintf("anywhere%d", run)},
 		TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{
 			Image:   shellImage,
@@ -28,41 +28,41 @@ func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
 	if err != nil {
 		return err
 	}
-	if err := g.running(ctx, 1, made.ID, 1, nil); err != nil {
+	if err := tb.waitRunning(ctx, 1, created.ID, 1, nil); err != nil {
 		return err
 	}
 
-	filters := make(client.Filters).Add("service", made.ID)
-	tasks, err := g.clients[0].TaskList(ctx, client.TaskListOptions{Filters: filters})
+	filters := make(client.Filters).Add("service", created.ID)
+	tasks, err := tb.clients[0].TaskList(ctx, client.TaskListOptions{Filters: filters})
 	if err != nil || len(tasks.Items) != 1 {
 		return fmt.Errorf("%d tasks: %w", len(tasks.Items), err)
 	}
 
 	id := tasks.Items[0].Status.ContainerStatus.ContainerID
-	at := -1
-	for i, c := range g.clients {
+	taskHost := -1
+	for i, c := range tb.clients {
 		info, err := c.Info(ctx, client.InfoOptions{})
 		if err != nil {
 			return err
 		}
 
 		if info.Info.Swarm.NodeID == tasks.Items[0].NodeID {
-			at = i
+			taskHost = i
 		}
 	}
 
-	if at < 0 {
+	if taskHost < 0 {
 		return fmt.Errorf("no host is node %s", tasks.Items[0].NodeID)
 	}
 
 	clients := map[string]*client.Client{
-		"on its own node":         g.clients[at],
-		"through another manager": g.clients[(at+1)%len(g.clients)],
+		"on its own node":         tb.clients[taskHost],
+		"through another manager": tb.clients[(taskHost+1)%len(tb.clients)],
 	}
 	for what, c := range clients {
 		var sum time.Duration
-		for range execs {
-			took, err := firstByte(ctx, c, id)
+		for range execsPerSample {
+			took, err := timeFirstByte(ctx, c, id)
 			if errdefs.IsNotFound(err) {
 				sum = 0
 				break
@@ -75,15 +75,15 @@ func anywhere(ctx context.Context, g *rig, r *Report, run int) error {
 		}
 
 		if sum > 0 {
-			r.add("exec, first byte, "+what, "ms", ms(sum/execs))
+			r.record("exec, first byte, "+what, "ms", ms(sum/execsPerSample))
 		}
 	}
 
-	return g.remove(ctx, made.ID)
+	return tb.removeService(ctx, created.ID)
 }
 
 // timeFirstByte execs echo and returns the time until its first byte arrives.
-func firstByte(ctx context.Context, c *client.Client, id string) (time.Duration, error) {
+func timeFirstByte(ctx context.Context, c *client.Client, id string) (time.Duration, error) {
 	begin := time.Now()
 	ex, err := c.ExecCreate(ctx, id, client.ExecCreateOptions{Cmd: []string{"echo", "x"}, AttachStdout: true})
 	if err != nil {

@@ -28,7 +28,7 @@ type Figure struct {
 }
 
 // median returns the median of the values, or 0 if there are none.
-func (f Figure) Median() float64 {
+func (f Figure) median() float64 {
 	v := slices.Sorted(slices.Values(f.Values))
 	if len(v) == 0 {
 		return 0
@@ -58,7 +58,7 @@ type Report struct {
 }
 
 // record appends values to a figure of the current side, creating the figure if necessary.
-func (r *Report) add(name, unit string, values ...float64) {
+func (r *Report) record(name, unit string, values ...float64) {
 	for i := range r.Figures {
 		if r.Figures[i].Name == name && r.Figures[i].Of == r.side {
 			r.Figures[i].Values = append(r.Figures[i].Values, values...)
@@ -82,9 +82,9 @@ func (r *Report) Print(w io.Writer) error {
 
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "median\tfrom\tto\truns\tunit\tratio\t  figure")
-	for _, f := range r.byName() {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t  %s: %s\n", number(f.Median()), number(slices.Min(f.Values)), number(slices.Max(f.Values)),
-			len(f.Values), f.Unit, r.ratio(f), f.Name, f.Of)
+	for _, f := range r.groupedByName() {
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t  %s: %s\n", formatNumber(f.median()), formatNumber(slices.Min(f.Values)), formatNumber(slices.Max(f.Values)),
+			len(f.Values), f.Unit, r.formatRatio(f), f.Name, f.Of)
 	}
 
 	if err := t.Flush(); err != nil {
@@ -99,13 +99,13 @@ func (r *Report) Print(w io.Writer) error {
 }
 
 // Add appends values to a figure of the given side, creating the figure if necessary.
-func (r *Report) Add(of, name, unit string, values ...float64) {
-	r.side = of
-	r.add(name, unit, values...)
+func (r *Report) Add(side, name, unit string, values ...float64) {
+	r.side = side
+	r.record(name, unit, values...)
 }
 
 // groupedByName returns the figures in order, with all sides of each figure adjacent.
-func (r *Report) byName() []Figure {
+func (r *Report) groupedByName() []Figure {
 	var out []Figure
 	for _, first := range r.Figures {
 		if slices.ContainsFunc(out, func(f Figure) bool { return f.Name == first.Name }) {
@@ -125,11 +125,11 @@ func (r *Report) byName() []Figure {
 // formatRatio returns the median of the per-run ratios between the first side and f, or "" for the first side itself.
 // Because the sides alternate, this cancels out drift in the machine's speed. If a run is missing, it returns the
 // ratio of the medians.
-func (r *Report) ratio(f Figure) string {
+func (r *Report) formatRatio(f Figure) string {
 	for _, first := range r.Figures {
 		if first.Name == f.Name && first.Of != f.Of && !slices.Contains(f.Values, 0) {
 			if len(first.Values) != len(f.Values) {
-				return number(first.Median() / f.Median())
+				return formatNumber(first.median() / f.median())
 			}
 
 			var runs Figure
@@ -137,7 +137,7 @@ func (r *Report) ratio(f Figure) string {
 				runs.Values = append(runs.Values, first.Values[i]/v)
 			}
 
-			return number(runs.Median())
+			return formatNumber(runs.median())
 		}
 
 		if first.Name == f.Name {
@@ -149,7 +149,7 @@ func (r *Report) ratio(f Figure) string {
 }
 
 // formatNumber formats v with about three significant digits.
-func number(v float64) string {
+func formatNumber(v float64) string {
 	switch {
 	case v >= 100:
 		return fmt.Sprintf("%.0f", v)
@@ -176,8 +176,8 @@ func (r *Report) Save(dir string) (string, error) {
 
 // ThisMachine describes the current host, leaving unknown fields empty.
 func ThisMachine() Machine {
-	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), Processor: field("/proc/cpuinfo", "model name")}
-	if _, err := fmt.Sscanf(field("/proc/meminfo", "MemTotal"), "%d", &m.MemoryMB); err == nil {
+	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(), Processor: procField("/proc/cpuinfo", "model name")}
+	if _, err := fmt.Sscanf(procField("/proc/meminfo", "MemTotal"), "%d", &m.MemoryMB); err == nil {
 		m.MemoryMB /= 1024
 	}
 
@@ -193,7 +193,7 @@ func ThisMachine() Machine {
 }
 
 // procField returns the value of a "name: value" line in a /proc file.
-func field(file, name string) string {
+func procField(file, name string) string {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return ""

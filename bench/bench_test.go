@@ -27,7 +27,7 @@ func TestMedian(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			f := Figure{Values: tt.values}
-			if got := f.Median(); got != tt.want {
+			if got := f.median(); got != tt.want {
 				t.Errorf("median %v, want %v", got, tt.want)
 			}
 		})
@@ -42,11 +42,11 @@ func TestReport(t *testing.T) {
 		Failed:  []string{"leader: why"},
 	}
 	r.side = "Shoal"
-	r.add("start", "s", 1.5)
-	r.add("start", "s", 0.5, 2.5)
-	r.add("memory", "MB", 120)
+	r.record("start", "s", 1.5)
+	r.record("start", "s", 0.5, 2.5)
+	r.record("memory", "MB", 120)
 	r.side = "Docker 1"
-	r.add("start", "s", 3)
+	r.record("start", "s", 3)
 	r.side = ""
 	var table bytes.Buffer
 	if err := r.Print(&table); err != nil {
@@ -85,7 +85,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestPollSaysWhatItWaitedFor(t *testing.T) {
+func TestPollReturnsLastError(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	err := poll(ctx, time.Millisecond, func() error { return errors.New("3 of 4 run") })

@@ -52,18 +52,18 @@ func removeContainer(ctx context.Context, c *client.Client, id string) error {
 }
 
 // measureContainers measures a container's lifecycle from create to forced removal, serially and eight at a time.
-func containers(ctx context.Context, g *rig, r *Report, _ int) error {
+func measureContainers(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	for _, load := range []struct {
 		name      string
 		workers   int
 		perWorker int
 		warmUps   int // per worker
 	}{{"alone", 1, 20, 2}, {"8 at a time", 8, 5, 1}} {
-		if _, err := lives(ctx, g, load.workers, load.warmUps); err != nil {
+		if _, err := cycleContainers(ctx, tb, load.workers, load.warmUps); err != nil {
 			return err
 		}
 
-		daemons, err := g.daemonCPU()
+		daemons, err := tb.daemonCPU()
 		if err != nil {
 			return err
 		}
@@ -73,12 +73,12 @@ func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 			return err
 		}
 
-		took, err := lives(ctx, g, load.workers, load.perWorker)
+		took, err := cycleContainers(ctx, tb, load.workers, load.perWorker)
 		if err != nil {
 			return err
 		}
 
-		daemonsAfter, err := g.daemonCPU()
+		daemonsAfter, err := tb.daemonCPU()
 		if err != nil {
 			return err
 		}
@@ -89,23 +89,23 @@ func containers(ctx context.Context, g *rig, r *Report, _ int) error {
 		}
 
 		n := float64(load.workers * load.perWorker)
-		r.add("container create, start, rm -f, "+load.name, "ms", ms(took)/n)
-		r.add("CPU of the machine for that, "+load.name, "ms", ms(machineAfter-machine)/n)
-		r.add("CPU of the daemons for that, "+load.name, "ms", ms(daemonsAfter-daemons)/n)
+		r.record("container create, start, rm -f, "+load.name, "ms", ms(took)/n)
+		r.record("CPU of the machine for that, "+load.name, "ms", ms(machineAfter-machine)/n)
+		r.record("CPU of the daemons for that, "+load.name, "ms", ms(daemonsAfter-daemons)/n)
 	}
 
 	return nil
 }
 
 // cycleContainers has each worker create, start and remove perWorker containers, and returns the total time.
-func lives(ctx context.Context, g *rig, at, each int) (time.Duration, error) {
-	c := g.clients[0]
-	errs := make([]error, at)
+func cycleContainers(ctx context.Context, tb *testbed, workers, perWorker int) (time.Duration, error) {
+	c := tb.clients[0]
+	errs := make([]error, workers)
 	begin := time.Now()
 	var wg sync.WaitGroup
-	for i := range at {
+	for i := range workers {
 		wg.Go(func() {
-			for range each {
+			for range perWorker {
 				id, err := startContainer(ctx, c, idleCommand)
 				if err == nil {
 					err = removeContainer(ctx, c, id)
@@ -123,12 +123,12 @@ func lives(ctx context.Context, g *rig, at, each int) (time.Duration, error) {
 }
 
 // idleContainers is the number of containers that memory use is averaged over.
-const crowd = 20
+const idleContainers = 20
 
 // measureMemory measures the overhead of an idle container: its shim, and the growth of the daemons.
-func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
-	c := g.clients[0]
-	before, err := g.daemonPSS(1)
+func measureMemory(ctx context.Context, tb *testbed, r *Report, _ int) (err error) {
+	c := tb.clients[0]
+	before, err := tb.daemonPSS(1)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		}
 	}()
 
-	for range crowd {
+	for range idleContainers {
 		id, err := startContainer(ctx, c, idleCommand)
 		if err != nil {
 			return err
@@ -149,7 +149,7 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		ids = append(ids, id)
 	}
 
-	after, err := g.daemonPSS(1)
+	after, err := tb.daemonPSS(1)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 			return err
 		}
 
-		shim, err := parent(res.Container.State.Pid)
+		shim, err := parentPID(res.Container.State.Pid)
 		if err != nil {
 			return err
 		}
@@ -179,12 +179,12 @@ func memory(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		sum += mb
 	}
 
-	r.add(fmt.Sprintf("shim memory an idle container, of %d (PSS)", crowd), "MB", sum/crowd)
-	r.add(fmt.Sprintf("daemon memory an idle container, of %d (PSS)", crowd), "MB", (after-before)/crowd)
+	r.record(fmt.Sprintf("shim memory an idle container, of %d (PSS)", idleContainers), "MB", sum/idleContainers)
+	r.record(fmt.Sprintf("daemon memory an idle container, of %d (PSS)", idleContainers), "MB", (after-before)/idleContainers)
 	return nil
 }
 
-func parent(pid int) (int, error) {
+func parentPID(pid int) (int, error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
@@ -196,15 +196,15 @@ func parent(pid int) (int, error) {
 // The size of the test log and of its lines, in bytes. The container copies it from a file, so that generating it is
 // not timed.
 const (
-	logBytes = 64 << 20
-	logLine  = 128
+	logBytes     = 64 << 20
+	logLineBytes = 128
 )
 
 // measureLogs measures the write throughput of a log, between its first and last timestamps, and the read throughput.
 // Both daemons use json-file without a size limit.
-func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
-	c := g.clients[0]
-	script := fmt.Sprintf("yes %s | head -c %d >/tmp/f; cat /tmp/f", strings.Repeat("x", logLine-1), logBytes)
+func measureLogs(ctx context.Context, tb *testbed, r *Report, _ int) (err error) {
+	c := tb.clients[0]
+	script := fmt.Sprintf("yes %s | head -c %d >/tmp/f; cat /tmp/f", strings.Repeat("x", logLineBytes-1), logBytes)
 	id, err := createContainer(ctx, c, []string{"sh", "-c", script})
 	if err != nil {
 		return err
@@ -235,7 +235,7 @@ func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		return err
 	}
 
-	r.add("log written", "MB/s", logBytes/1e6/last.Sub(first).Seconds())
+	r.record("log written", "MB/s", logBytes/1e6/last.Sub(first).Seconds())
 	begin := time.Now()
 	_, n, err := readLog(ctx, c, id, "all", 0)
 	if err != nil {
@@ -245,7 +245,7 @@ func logs(ctx context.Context, g *rig, r *Report, _ int) (err error) {
 		return fmt.Errorf("the log has %d bytes, not %d", n, logBytes)
 	}
 
-	r.add("log read", "MB/s", logBytes/1e6/time.Since(begin).Seconds())
+	r.record("log read", "MB/s", logBytes/1e6/time.Since(begin).Seconds())
 	return nil
 }
 
@@ -298,18 +298,18 @@ func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) 
 
 // The number of containers to list, and the number of listings per run.
 const (
-	many     = 1000
-	listings = 20
+	psContainers = 1000
+	psListings   = 20
 )
 
-func thousand(ctx context.Context, g *rig, _ *Report) error {
-	c := g.clients[0]
-	const at = 8
-	errs := make([]error, at)
+func preparePS(ctx context.Context, tb *testbed, _ *Report) error {
+	c := tb.clients[0]
+	const workers = 8
+	errs := make([]error, workers)
 	var wg sync.WaitGroup
-	for i := range at {
+	for i := range workers {
 		wg.Go(func() {
-			for range many / at {
+			for range psContainers / workers {
 				if _, errs[i] = createContainer(ctx, c, idleCommand); errs[i] != nil {
 					return
 				}
@@ -322,54 +322,54 @@ func thousand(ctx context.Context, g *rig, _ *Report) error {
 }
 
 // clientGCPercent is the GC percentage that cmd/shoal sets.
-const clientGC = 400
+const clientGCPercent = 400
 
 // measurePS measures listing a thousand containers, through the client library with shoal's GC setting and as a
 // complete command.
-func ps(ctx context.Context, g *rig, r *Report, _ int) error {
-	defer debug.SetGCPercent(debug.SetGCPercent(clientGC))
+func measurePS(ctx context.Context, tb *testbed, r *Report, _ int) error {
+	defer debug.SetGCPercent(debug.SetGCPercent(clientGCPercent))
 
 	var times Figure
-	before, err := g.daemonCPU()
+	before, err := tb.daemonCPU()
 	if err != nil {
 		return err
 	}
 
-	for range listings {
+	for range psListings {
 		begin := time.Now()
-		res, err := g.clients[0].ContainerList(ctx, client.ContainerListOptions{All: true})
+		res, err := tb.clients[0].ContainerList(ctx, client.ContainerListOptions{All: true})
 		if err != nil {
 			return err
 		}
-		if len(res.Items) != many {
-			return fmt.Errorf("the list has %d containers, not %d", len(res.Items), many)
+		if len(res.Items) != psContainers {
+			return fmt.Errorf("the list has %d containers, not %d", len(res.Items), psContainers)
 		}
 
 		times.Values = append(times.Values, ms(time.Since(begin)))
 	}
 
-	after, err := g.daemonCPU()
+	after, err := tb.daemonCPU()
 	if err != nil {
 		return err
 	}
 
-	r.add(fmt.Sprintf("ps -a of %d containers", many), "ms", times.Median())
-	r.add("CPU of the daemons for that", "ms", ms(after-before)/listings)
+	r.record(fmt.Sprintf("ps -a of %d containers", psContainers), "ms", times.median())
+	r.record("CPU of the daemons for that", "ms", ms(after-before)/psListings)
 
-	for _, name := range []string{"shoal", "clients/docker"} {
+	for _, cli := range []string{"shoal", "clients/docker"} {
 		var whole Figure
-		for range listings {
-			program := filepath.Join(g.lab.Root, "bin", name)
-			cmd := exec.CommandContext(ctx, program, "-H", g.clients[0].DaemonHost(), "ps", "-a")
+		for range psListings {
+			program := filepath.Join(tb.lab.Root, "bin", cli)
+			cmd := exec.CommandContext(ctx, program, "-H", tb.clients[0].DaemonHost(), "ps", "-a")
 			begin := time.Now()
 			if out, err := cmd.CombinedOutput(); err != nil {
-				return fmt.Errorf("%s ps: %w: %s", name, err, out)
+				return fmt.Errorf("%s ps: %w: %s", cli, err, out)
 			}
 
 			whole.Values = append(whole.Values, ms(time.Since(begin)))
 		}
 
-		r.add("the command of "+name, "ms", whole.Median())
+		r.record("the command of "+cli, "ms", whole.median())
 	}
 
 	return nil
@@ -377,19 +377,19 @@ func ps(ctx context.Context, g *rig, r *Report, _ int) error {
 
 // The image for the pull benchmark. Its layers are incompressible.
 const (
-	bigName   = lab.Registry + "/bench/big:1"
-	bigLayers = 6
-	bigLayer  = 8 << 20
+	bigImageName = lab.Registry + "/bench/big:1"
+	bigLayers    = 6
+	bigLayerSize = 8 << 20
 )
 
 // pushBigImage pushes the image to the lab's registry. It is identical for all sides.
-func bigImage(ctx context.Context, _ *rig, _ *Report) error {
-	img, err := random.Image(bigLayer, bigLayers, random.WithSource(rand.NewSource(1)))
+func pushBigImage(ctx context.Context, _ *testbed, _ *Report) error {
+	img, err := random.Image(bigLayerSize, bigLayers, random.WithSource(rand.NewSource(1)))
 	if err != nil {
 		return err
 	}
 
-	ref, err := name.ParseReference(bigName, name.Insecure)
+	ref, err := name.ParseReference(bigImageName, name.Insecure)
 	if err != nil {
 		return err
 	}
@@ -399,15 +399,15 @@ func bigImage(ctx context.Context, _ *rig, _ *Report) error {
 }
 
 // measurePull measures pulling an image that the host does not have.
-func pulls(ctx context.Context, g *rig, r *Report, _ int) error {
-	c := g.clients[0]
+func measurePull(ctx context.Context, tb *testbed, r *Report, _ int) error {
+	c := tb.clients[0]
 	machine, err := machineCPU()
 	if err != nil {
 		return err
 	}
 
 	begin := time.Now()
-	if err := pull(ctx, c, bigName); err != nil {
+	if err := pullImage(ctx, c, bigImageName); err != nil {
 		return err
 	}
 
@@ -417,8 +417,8 @@ func pulls(ctx context.Context, g *rig, r *Report, _ int) error {
 		return err
 	}
 
-	r.add(fmt.Sprintf("pull of %d layers of %d MB", bigLayers, bigLayer>>20), "s", took.Seconds())
-	r.add("CPU of the machine for that", "s", (machineAfter - machine).Seconds())
-	_, err = c.ImageRemove(ctx, bigName, client.ImageRemoveOptions{})
+	r.record(fmt.Sprintf("pull of %d layers of %d MB", bigLayers, bigLayerSize>>20), "s", took.Seconds())
+	r.record("CPU of the machine for that", "s", (machineAfter - machine).Seconds())
+	_, err = c.ImageRemove(ctx, bigImageName, client.ImageRemoveOptions{})
 	return err
 }

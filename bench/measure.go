@@ -39,45 +39,45 @@ const (
 // measurement is one part of the benchmark. Each gets a fresh swarm, so that none affects another.
 type measurement struct {
 	name            string
-	nodes, managers int                                        // per side; 0 managers means no swarm
-	prepare         func(context.Context, *rig, *Report) error // runs once; may be nil
-	run             func(context.Context, *rig, *Report, int) error
+	nodes, managers int                                            // per side; 0 managers means no swarm
+	prepare         func(context.Context, *testbed, *Report) error // runs once; may be nil
+	run             func(context.Context, *testbed, *Report, int) error
 }
 
 // measurements returns all measurements in order. Most swarms have three managers, to match the reference figures for
 // Docker.
 func measurements() []measurement {
 	return []measurement{
-		{"containers", 1, 0, nil, containers},
-		{"memory", 1, 0, nil, memory},
-		{"logs", 1, 0, nil, logs},
-		{"ps", 1, 0, thousand, ps},
-		{"pull", 1, 0, bigImage, pulls},
-		{"idle", 3, 3, nil, idle},
-		{"start 1", 3, 3, nil, start(1)},
-		{"start 10", 3, 3, nil, start(10)},
-		{"start 100", 3, 3, nil, start(100)},
-		{"update", 3, 3, rolling, update},
-		{"stack", 3, 3, nil, stack},
-		{"service logs", 3, 3, writing, serviceLogs},
-		{"creations", 3, 3, nil, creations},
-		{"leader", 3, 3, six, leaderLoss},
-		{"failover", 3, 3, nil, failover},
-		{"membership", 3, 1, nil, membership},
-		{"worker", 4, 3, six, workerLoss},
-		{"anywhere", 3, 3, nil, anywhere},
-		{"traffic", 2, 1, trafficServices, traffic},
+		{"containers", 1, 0, nil, measureContainers},
+		{"memory", 1, 0, nil, measureMemory},
+		{"logs", 1, 0, nil, measureLogs},
+		{"ps", 1, 0, preparePS, measurePS},
+		{"pull", 1, 0, pushBigImage, measurePull},
+		{"idle", 3, 3, nil, measureIdle},
+		{"start 1", 3, 3, nil, measureStart(1)},
+		{"start 10", 3, 3, nil, measureStart(10)},
+		{"start 100", 3, 3, nil, measureStart(100)},
+		{"update", 3, 3, prepareUpdate, measureUpdate},
+		{"stack", 3, 3, nil, measureStack},
+		{"service logs", 3, 3, prepareServiceLogs, measureServiceLogs},
+		{"creations", 3, 3, nil, measureCreations},
+		{"leader", 3, 3, createSurvivor, measureLeaderLoss},
+		{"failover", 3, 3, nil, measureFailover},
+		{"membership", 3, 1, nil, measureMembership},
+		{"worker", 4, 3, createSurvivor, measureWorkerLoss},
+		{"anywhere", 3, 3, nil, measureRemoteExec},
+		{"traffic", 2, 1, prepareTraffic, measureTraffic},
 	}
 }
 
 // firstSideOnly reports whether m skips the peers. Docker's routing mesh needs IPVS, which some kernels lack.
-func (m measurement) alone() bool { return m.name == "traffic" }
+func (m measurement) firstSideOnly() bool { return m.name == "traffic" }
 
 // idlePeriod is how long an idle swarm is observed.
-const settle = 10 * time.Second
+const idlePeriod = 10 * time.Second
 
 // runTimeout limits one run of one measurement.
-const measureWithin = 3 * time.Minute
+const runTimeout = 3 * time.Minute
 
 // Run runs the measurements and adds their figures to r. A failed measurement is recorded in r and does not stop the
 // others.
@@ -88,7 +88,7 @@ func Run(ctx context.Context, l *lab.Lab, o Options, r *Report) error {
 		}
 
 		fmt.Fprintf(o.Out, "%s:", m.name)
-		if err := m.all(ctx, l, o, r); err != nil {
+		if err := m.runAll(ctx, l, o, r); err != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
@@ -103,23 +103,23 @@ func Run(ctx context.Context, l *lab.Lab, o Options, r *Report) error {
 	return nil
 }
 
-func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) (err error) {
+func (m measurement) runAll(ctx context.Context, l *lab.Lab, o Options, r *Report) (err error) {
 	sides := o.Sides
 	if len(sides) == 0 {
 		sides = []Side{{Name: "Shoal"}}
 	}
 
-	if m.alone() {
+	if m.firstSideOnly() {
 		sides = sides[:1]
 	}
 
-	up, cancel := context.WithTimeout(ctx, measureWithin)
+	setupCtx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 
-	rigs, err := newRigs(up, l, sides, m)
+	testbeds, err := newTestbeds(setupCtx, l, sides, m)
 	defer func() {
-		for _, g := range rigs {
-			g.close()
+		for _, tb := range testbeds {
+			tb.close()
 		}
 	}()
 	if err != nil {
@@ -127,8 +127,8 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 	}
 
 	if m.prepare != nil {
-		for i, g := range rigs {
-			if err := m.prepare(up, g, r); err != nil {
+		for i, tb := range testbeds {
+			if err := m.prepare(setupCtx, tb, r); err != nil {
 				return fmt.Errorf("%s: %w", sides[i].Name, err)
 			}
 		}
@@ -137,10 +137,10 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 	for i := range o.Runs {
 		fmt.Fprintf(o.Out, " %d", i+1)
 		// Alternate the sides, so that background load affects them equally.
-		for j, g := range rigs {
+		for j, tb := range testbeds {
 			r.side = sides[j].Name
-			run, cancel := context.WithTimeout(ctx, measureWithin)
-			err := m.run(run, g, r, i)
+			runCtx, cancel := context.WithTimeout(ctx, runTimeout)
+			err := m.run(runCtx, tb, r, i)
 			cancel()
 			if err != nil {
 				return fmt.Errorf("%s, run %d: %w", r.side, i+1, err)
@@ -152,11 +152,11 @@ func (m measurement) all(ctx context.Context, l *lab.Lab, o Options, r *Report) 
 }
 
 // measureIdle measures the memory and CPU use of each daemon in an idle swarm.
-func idle(ctx context.Context, g *rig, r *Report, _ int) error {
-	wait := time.NewTimer(settle)
+func measureIdle(ctx context.Context, tb *testbed, r *Report, _ int) error {
+	wait := time.NewTimer(idlePeriod)
 	defer wait.Stop()
 
-	before, err := g.daemonCPU()
+	before, err := tb.daemonCPU()
 	if err != nil {
 		return err
 	}
@@ -167,19 +167,19 @@ func idle(ctx context.Context, g *rig, r *Report, _ int) error {
 	case <-wait.C:
 	}
 
-	after, err := g.daemonCPU()
+	after, err := tb.daemonCPU()
 	if err != nil {
 		return err
 	}
 
-	r.add("idle CPU of a manager", "% of a core", 100*(after-before).Seconds()/settle.Seconds()/float64(len(g.clients)))
-	for n := range g.clients {
-		mb, err := g.daemonPSS(n + 1)
+	r.record("idle CPU of a manager", "% of a core", 100*(after-before).Seconds()/idlePeriod.Seconds()/float64(len(tb.clients)))
+	for n := range tb.clients {
+		mb, err := tb.daemonPSS(n + 1)
 		if err != nil {
 			return err
 		}
 
-		r.add("idle memory of a manager, engine included (PSS)", "MB", mb)
+		r.record("idle memory of a manager, engine included (PSS)", "MB", mb)
 	}
 
 	return nil
@@ -187,9 +187,9 @@ func idle(ctx context.Context, g *rig, r *Report, _ int) error {
 
 // measureStart measures the time from creating a service until all its tasks run, and from removing it until all its
 // containers are gone. The image is already pulled.
-func start(tasks int) func(context.Context, *rig, *Report, int) error {
-	return func(ctx context.Context, g *rig, r *Report, run int) error {
-		daemons, err := g.daemonCPU()
+func measureStart(tasks int) func(context.Context, *testbed, *Report, int) error {
+	return func(ctx context.Context, tb *testbed, r *Report, run int) error {
+		daemons, err := tb.daemonCPU()
 		if err != nil {
 			return err
 		}
@@ -200,16 +200,16 @@ func start(tasks int) func(context.Context, *rig, *Report, int) error {
 		}
 
 		begin := time.Now()
-		id, err := g.create(ctx, 1, fmt.Sprintf("start-%d", run), uint64(tasks))
+		id, err := tb.createService(ctx, 1, fmt.Sprintf("start-%d", run), uint64(tasks))
 		if err != nil {
 			return err
 		}
-		if err := g.running(ctx, 1, id, tasks, nil); err != nil {
+		if err := tb.waitRunning(ctx, 1, id, tasks, nil); err != nil {
 			return err
 		}
 
 		took := time.Since(begin)
-		daemonsAfter, err := g.daemonCPU()
+		daemonsAfter, err := tb.daemonCPU()
 		if err != nil {
 			return err
 		}
@@ -219,18 +219,18 @@ func start(tasks int) func(context.Context, *rig, *Report, int) error {
 			return err
 		}
 
-		r.add(fmt.Sprintf("service create until %d run", tasks), "s", took.Seconds())
+		r.record(fmt.Sprintf("service create until %d run", tasks), "s", took.Seconds())
 		if tasks > 1 { // the kernel counts in hundredths of a second
-			r.add(fmt.Sprintf("CPU of all daemons a task started, of %d", tasks), "ms", ms(daemonsAfter-daemons)/float64(tasks))
-			r.add(fmt.Sprintf("CPU of the machine a task started, of %d", tasks), "ms", ms(machineAfter-machine)/float64(tasks))
+			r.record(fmt.Sprintf("CPU of all daemons a task started, of %d", tasks), "ms", ms(daemonsAfter-daemons)/float64(tasks))
+			r.record(fmt.Sprintf("CPU of the machine a task started, of %d", tasks), "ms", ms(machineAfter-machine)/float64(tasks))
 		}
 
 		begin = time.Now()
-		if err := g.remove(ctx, id); err != nil {
+		if err := tb.removeService(ctx, id); err != nil {
 			return err
 		}
 
-		r.add(fmt.Sprintf("service rm until %d are gone", tasks), "s", time.Since(begin).Seconds())
+		r.record(fmt.Sprintf("service rm until %d are gone", tasks), "s", time.Since(begin).Seconds())
 		return nil
 	}
 }
@@ -239,40 +239,40 @@ func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 const (
 	// concurrentWriters is the number of clients that create services at once.
-	writers = 64
+	concurrentWriters = 64
 	// The load stops after maxCreations or creationTimeout, whichever comes first.
-	maxCreations = 4000
-	createWithin = 8 * time.Second
+	maxCreations    = 4000
+	creationTimeout = 8 * time.Second
 )
 
 // measureCreations measures how many zero-replica services three managers can create per second.
-func creations(ctx context.Context, g *rig, r *Report, run int) error {
-	load, cancel := context.WithTimeout(ctx, createWithin)
+func measureCreations(ctx context.Context, tb *testbed, r *Report, run int) error {
+	loadCtx, cancel := context.WithTimeout(ctx, creationTimeout)
 	defer cancel()
 
 	var next, done atomic.Int64
 	var wg sync.WaitGroup
 	ids := make(chan string, maxCreations)
-	errs := make(chan error, writers)
+	errs := make(chan error, concurrentWriters)
 
 	begin := time.Now()
-	for i := range writers {
-		c, err := g.newClient(i%len(g.clients) + 1)
+	for i := range concurrentWriters {
+		c, err := tb.newClient(i%len(tb.clients) + 1)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
 
 		wg.Go(func() {
-			for load.Err() == nil {
+			for loadCtx.Err() == nil {
 				n := next.Add(1)
 				if n > maxCreations {
 					return
 				}
 
-				id, err := create(load, c, fmt.Sprintf("c%d-%d", run, n), 0)
+				id, err := createReplicated(loadCtx, c, fmt.Sprintf("c%d-%d", run, n), 0)
 				if err != nil {
-					if load.Err() == nil {
+					if loadCtx.Err() == nil {
 						errs <- err
 					}
 
@@ -288,7 +288,7 @@ func creations(ctx context.Context, g *rig, r *Report, run int) error {
 	wg.Wait()
 	took := time.Since(begin)
 	close(ids)
-	r.add(fmt.Sprintf("service creations, %d clients, three managers", writers), "/s", float64(done.Load())/took.Seconds())
+	r.record(fmt.Sprintf("service creations, %d clients, three managers", concurrentWriters), "/s", float64(done.Load())/took.Seconds())
 
 	select {
 	case err := <-errs:
@@ -296,15 +296,15 @@ func creations(ctx context.Context, g *rig, r *Report, run int) error {
 	default:
 	}
 
-	return g.removeAll(ctx, ids)
+	return tb.removeServices(ctx, ids)
 }
 
 // removeServices removes services concurrently, so that the next run starts with none.
-func (r *rig) removeAll(ctx context.Context, ids <-chan string) error {
+func (tb *testbed) removeServices(ctx context.Context, ids <-chan string) error {
 	var wg sync.WaitGroup
 	var failed atomic.Pointer[error]
-	for i := range writers {
-		c := r.clients[i%len(r.clients)]
+	for i := range concurrentWriters {
+		c := tb.clients[i%len(tb.clients)]
 		wg.Go(func() {
 			for id := range ids {
 				if _, err := c.ServiceRemove(ctx, id, client.ServiceRemoveOptions{}); err != nil {
@@ -323,80 +323,80 @@ func (r *rig) removeAll(ctx context.Context, ids <-chan string) error {
 }
 
 // survivorService is the name of the service that must survive the loss of a node.
-const sixName = "six"
+const survivorService = "six"
 
-func six(ctx context.Context, g *rig, _ *Report) error {
-	if _, err := g.create(ctx, 1, sixName, 6); err != nil {
+func createSurvivor(ctx context.Context, tb *testbed, _ *Report) error {
+	if _, err := tb.createService(ctx, 1, survivorService, 6); err != nil {
 		return err
 	}
-	return g.running(ctx, 1, sixName, 6, nil)
+	return tb.waitRunning(ctx, 1, survivorService, 6, nil)
 }
 
 // measureLeaderLoss measures the time from the leader's power loss until another manager accepts a write, until the
 // node is marked down, and until its tasks run elsewhere.
-func leaderLoss(ctx context.Context, g *rig, r *Report, run int) error {
-	lost, err := g.leader(ctx)
+func measureLeaderLoss(ctx context.Context, tb *testbed, r *Report, run int) error {
+	lost, err := tb.findLeader(ctx)
 	if err != nil {
 		return err
 	}
 
-	at := lost%3 + 1
-	id, err := g.nodeIs(ctx, at, lost, swarm.NodeStateReady)
+	via := lost%3 + 1
+	id, err := tb.waitNodeState(ctx, via, lost, swarm.NodeStateReady)
 	if err != nil {
 		return err
 	}
 
 	begin := time.Now()
-	if err := g.lab.Kill(ctx, g.base+lost); err != nil {
+	if err := tb.lab.Kill(ctx, tb.base+lost); err != nil {
 		return err
 	}
-	if err := g.accepted(ctx, at, fmt.Sprintf("after-%d", run)); err != nil {
+	if err := tb.waitWriteAccepted(ctx, via, fmt.Sprintf("after-%d", run)); err != nil {
 		return err
 	}
 
-	r.add("leader killed until the next change is accepted", "s", time.Since(begin).Seconds())
-	return g.afterLoss(ctx, r, "leader", at, lost, id, begin)
+	r.record("leader killed until the next change is accepted", "s", time.Since(begin).Seconds())
+	return tb.measureRecovery(ctx, r, "leader", via, lost, id, begin)
 }
 
 // measureWorkerLoss measures the time from a worker's power loss until it is marked down, and until its tasks run
 // elsewhere.
-func workerLoss(ctx context.Context, g *rig, r *Report, _ int) error {
+func measureWorkerLoss(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	const lost = 4
-	id, err := g.nodeIs(ctx, 1, lost, swarm.NodeStateReady)
+	id, err := tb.waitNodeState(ctx, 1, lost, swarm.NodeStateReady)
 	if err != nil {
 		return err
 	}
 
 	begin := time.Now()
-	if err := g.lab.Kill(ctx, g.base+lost); err != nil {
+	if err := tb.lab.Kill(ctx, tb.base+lost); err != nil {
 		return err
 	}
 
-	return g.afterLoss(ctx, r, "worker", 1, lost, id, begin)
+	return tb.measureRecovery(ctx, r, "worker", 1, lost, id, begin)
 }
 
 // measureRecovery records the figures after a node loss. It then restarts the node and redistributes the tasks for
 // the next run.
-func (r *rig) afterLoss(ctx context.Context, rep *Report, who string, at, lost int, id string, begin time.Time) error {
-	if _, err := r.nodeIs(ctx, at, lost, swarm.NodeStateDown); err != nil {
+func (tb *testbed) measureRecovery(ctx context.Context, rep *Report, role string, via, lost int, id string, begin time.Time) error {
+	if _, err := tb.waitNodeState(ctx, via, lost, swarm.NodeStateDown); err != nil {
 		return err
 	}
 
-	rep.add(who+" killed until its node is down", "s", time.Since(begin).Seconds())
-	if err := r.running(ctx, at, sixName, 6, map[string]bool{id: true}); err != nil {
+	rep.record(role+" killed until its node is down", "s", time.Since(begin).Seconds())
+	if err := tb.waitRunning(ctx, via, survivorService, 6, map[string]bool{id: true}); err != nil {
 		return err
 	}
 
-	rep.add(who+" killed until its tasks run elsewhere", "s", time.Since(begin).Seconds())
-	if err := r.lab.Start(ctx, r.base+lost); err != nil {
+	rep.record(role+" killed until its tasks run elsewhere", "s", time.Since(begin).Seconds())
+	if err := tb.lab.Start(ctx, tb.base+lost); err != nil {
 		return err
 	}
-	if _, err := r.nodeIs(ctx, at, lost, swarm.NodeStateReady); err != nil {
+	if _, err := tb.waitNodeState(ctx, via, lost, swarm.NodeStateReady); err != nil {
 		return err
 	}
 
 	for _, replicas := range []uint64{0, 6} {
-		if err := r.scale(ctx, at, replicas); err != nil {
+		if err := tb.scaleSurvivor(ctx, via, replicas); err != nil {
 			return err
 		}
 	}
@@ -405,10 +405,10 @@ func (r *rig) afterLoss(ctx context.Context, rep *Report, who string, at, lost i
 }
 
 // scaleSurvivor scales survivorService and waits for its tasks.
-func (r *rig) scale(ctx context.Context, at int, replicas uint64) error {
-	c := r.clients[at-1]
+func (tb *testbed) scaleSurvivor(ctx context.Context, via int, replicas uint64) error {
+	c := tb.clients[via-1]
 	err := poll(ctx, 50*time.Millisecond, func() error {
-		s, err := c.ServiceInspect(ctx, sixName, client.ServiceInspectOptions{})
+		s, err := c.ServiceInspect(ctx, survivorService, client.ServiceInspectOptions{})
 		if err != nil {
 			return err
 		}
@@ -427,5 +427,5 @@ func (r *rig) scale(ctx context.Context, at int, replicas uint64) error {
 		return err
 	}
 
-	return r.running(ctx, at, sixName, int(replicas), nil)
+	return tb.waitRunning(ctx, via, survivorService, int(replicas), nil)
 }

@@ -18,7 +18,7 @@ var peerPackages = []string{
 }
 
 // dockerdWrapper is a script that runs the unpacked dockerd with its own binaries and libraries.
-const wrapper = `#!/bin/sh
+const dockerdWrapper = `#!/bin/sh
 root=$(dirname "$0")/root
 export PATH="$root/usr/sbin:$root/usr/bin:$PATH"
 for lib in "$root"/usr/lib/*-linux-gnu "$root"/lib/*-linux-gnu; do LD_LIBRARY_PATH=$lib:$LD_LIBRARY_PATH; done
@@ -46,20 +46,20 @@ func Docker(ctx context.Context, dir string) (Side, error) {
 }
 
 // defaultDockerRoot is created by dockerd even if its data root is elsewhere.
-const leftover = "/var/lib/docker"
+const defaultDockerRoot = "/var/lib/docker"
 
 // PeerCleanup returns a function that removes what the peer leaves in /var/lib/docker. If that directory already
 // exists, it belongs to the host's Docker and the function does nothing.
-func Tidy() func() error {
-	if _, err := os.Stat(leftover); !errors.Is(err, os.ErrNotExist) {
+func PeerCleanup() func() error {
+	if _, err := os.Stat(defaultDockerRoot); !errors.Is(err, os.ErrNotExist) {
 		return func() error { return nil }
 	}
 
 	return func() error {
-		if err := os.RemoveAll(filepath.Join(leftover, "network")); err != nil {
+		if err := os.RemoveAll(filepath.Join(defaultDockerRoot, "network")); err != nil {
 			return err
 		}
-		if err := os.Remove(leftover); !errors.Is(err, os.ErrNotExist) {
+		if err := os.Remove(defaultDockerRoot); !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 
@@ -68,7 +68,7 @@ func Tidy() func() error {
 }
 
 // unpackDebs downloads Debian packages into dir, unpacks them into its subdirectory root, and returns the .deb files.
-func fetch(ctx context.Context, dir, root string, packages []string) ([]string, error) {
+func unpackDebs(ctx context.Context, dir, root string, packages []string) ([]string, error) {
 	if err := os.RemoveAll(dir); err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func fetch(ctx context.Context, dir, root string, packages []string) ([]string, 
 	}
 
 	args := append([]string{"download", "-q", "-o", "APT::Sandbox::User=root"}, packages...)
-	if err := command(ctx, dir, "apt-get", args...); err != nil {
+	if err := runCommand(ctx, dir, "apt-get", args...); err != nil {
 		return nil, err
 	}
 
@@ -87,7 +87,7 @@ func fetch(ctx context.Context, dir, root string, packages []string) ([]string, 
 	}
 
 	for _, d := range debs {
-		if err := command(ctx, dir, "dpkg", "-x", d, root); err != nil {
+		if err := runCommand(ctx, dir, "dpkg", "-x", d, root); err != nil {
 			return nil, err
 		}
 	}
@@ -97,7 +97,7 @@ func fetch(ctx context.Context, dir, root string, packages []string) ([]string, 
 
 func fetchDocker(ctx context.Context, dir, daemon, stamp string) error {
 	root := filepath.Join(dir, "root")
-	debs, err := fetch(ctx, dir, root, peerPackages)
+	debs, err := unpackDebs(ctx, dir, root, peerPackages)
 	if err != nil {
 		return err
 	}
@@ -110,11 +110,11 @@ func fetchDocker(ctx context.Context, dir, daemon, stamp string) error {
 		}
 	}
 
-	if err := os.WriteFile(daemon, []byte(wrapper), 0o755); err != nil {
+	if err := os.WriteFile(daemon, []byte(dockerdWrapper), 0o755); err != nil {
 		return err
 	}
 
-	out, err := exec.CommandContext(ctx, "dpkg-deb", "-f", debOf(debs, "docker.io_"), "Version").Output()
+	out, err := exec.CommandContext(ctx, "dpkg-deb", "-f", findDeb(debs, "docker.io_"), "Version").Output()
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func fetchDocker(ctx context.Context, dir, daemon, stamp string) error {
 	return os.WriteFile(stamp, out, 0o644)
 }
 
-func debOf(debs []string, prefix string) string {
+func findDeb(debs []string, prefix string) string {
 	for _, d := range debs {
 		if strings.HasPrefix(filepath.Base(d), prefix) {
 			return d
@@ -131,7 +131,7 @@ func debOf(debs []string, prefix string) string {
 	return prefix
 }
 
-func command(ctx context.Context, dir, name string, args ...string) error {
+func runCommand(ctx context.Context, dir, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -59,7 +59,7 @@ func fetchProxies(ctx context.Context, dir string) (root string, err error) {
 	if _, err := os.Stat(stamp); err == nil {
 		return root, nil
 	}
-	if _, err := fetch(ctx, dir, root, proxyPackages); err != nil {
+	if _, err := unpackDebs(ctx, dir, root, proxyPackages); err != nil {
 		return "", fmt.Errorf("fetch the proxies: %w", err)
 	}
 
@@ -67,8 +67,8 @@ func fetchProxies(ctx context.Context, dir string) (root string, err error) {
 }
 
 // startProxies starts all proxies on the first host, in front of server, and waits until they respond.
-func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ func(), err error) {
-	dir := filepath.Join(r.lab.Root, "bin", "proxies")
+func (tb *testbed) startProxies(ctx context.Context, server string) (_ []proxy, _ func(), err error) {
+	dir := filepath.Join(tb.lab.Root, "bin", "proxies")
 	root, err := fetchProxies(ctx, dir)
 	if err != nil {
 		return nil, nil, err
@@ -80,11 +80,11 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	var ends []func() error
+	var waits []func() error
 	stop := func() {
 		cancel()
-		for _, end := range ends {
-			_ = end() // killed
+		for _, wait := range waits {
+			_ = wait() // killed
 		}
 	}
 	defer func() {
@@ -101,7 +101,7 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 		}
 
 		args := append([]string{"env", "LD_LIBRARY_PATH=" + libs[0], filepath.Join(root, p.args[0])}, p.args[1:]...)
-		cmd := r.lab.Command(ctx, r.base+1, append(args, file)...)
+		cmd := tb.lab.Command(ctx, tb.base+1, append(args, file)...)
 		log, err := os.Create(file + ".log")
 		if err != nil {
 			return nil, nil, err
@@ -114,12 +114,12 @@ func (r *rig) startProxies(ctx context.Context, server string) (_ []proxy, _ fun
 			return nil, nil, err
 		}
 
-		ends = append(ends, cmd.Wait)
+		waits = append(waits, cmd.Wait)
 
-		to := net.JoinHostPort(r.host(1).Addr, strconv.Itoa(p.port))
-		up, done := context.WithTimeout(ctx, 10*time.Second)
-		err = lab.Wait(up, p.name+" answers", func(ctx context.Context) error {
-			return lab.Within("/run/netns/"+lab.ClientNamespace, func() error { return ask(ctx, to, nil) })
+		to := net.JoinHostPort(tb.host(1).Addr, strconv.Itoa(p.port))
+		setupCtx, done := context.WithTimeout(ctx, 10*time.Second)
+		err = lab.Wait(setupCtx, p.name+" answers", func(ctx context.Context) error {
+			return lab.Within("/run/netns/"+lab.ClientNamespace, func() error { return getHealthz(ctx, to, nil) })
 		})
 		done()
 		if err != nil {

@@ -17,14 +17,14 @@ import (
 )
 
 // testbed holds one side's lab hosts and an Engine API client for each. Each side numbers its hosts from 1.
-type rig struct {
+type testbed struct {
 	lab     *lab.Lab
 	base    int              // number of lab hosts before this side's first
 	clients []*client.Client // clients[0] is for host 1
 }
 
 // newTestbeds brings up a lab with m.nodes hosts per side and sets up each side.
-func newRigs(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*rig, error) {
+func newTestbeds(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*testbed, error) {
 	o := lab.Options{Nodes: m.nodes * len(sides), LogLevel: "warn", Daemons: map[int]string{}}
 	for i, s := range sides {
 		for n := 1; n <= m.nodes; n++ {
@@ -36,29 +36,29 @@ func newRigs(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*r
 		return nil, err
 	}
 
-	var rigs []*rig
+	var testbeds []*testbed
 	for i, s := range sides {
-		r := &rig{lab: l, base: i * m.nodes}
-		rigs = append(rigs, r)
-		if err := r.fill(ctx, m); err != nil {
-			return rigs, fmt.Errorf("%s: %w", s.Name, err)
+		tb := &testbed{lab: l, base: i * m.nodes}
+		testbeds = append(testbeds, tb)
+		if err := tb.setUp(ctx, m); err != nil {
+			return testbeds, fmt.Errorf("%s: %w", s.Name, err)
 		}
 	}
 
-	return rigs, nil
+	return testbeds, nil
 }
 
 // setUp connects to the hosts, pulls the images and, if m has managers, forms a swarm.
-func (r *rig) fill(ctx context.Context, m measurement) error {
+func (tb *testbed) setUp(ctx context.Context, m measurement) error {
 	for n := 1; n <= m.nodes; n++ {
-		c, err := r.newClient(n)
+		c, err := tb.newClient(n)
 		if err != nil {
 			return err
 		}
 
-		r.clients = append(r.clients, c)
+		tb.clients = append(tb.clients, c)
 		for _, image := range []string{helloImage, shellImage} {
-			if err := pull(ctx, c, image); err != nil {
+			if err := pullImage(ctx, c, image); err != nil {
 				return err
 			}
 		}
@@ -68,15 +68,15 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 		return nil
 	}
 
-	first := r.host(1).Addr
-	if _, err := r.clients[0].SwarmInit(ctx, client.SwarmInitOptions{
+	first := tb.host(1).Addr
+	if _, err := tb.clients[0].SwarmInit(ctx, client.SwarmInitOptions{
 		AdvertiseAddr: first,
 		ListenAddr:    "0.0.0.0:2377",
 	}); err != nil {
 		return err
 	}
 
-	sw, err := r.clients[0].SwarmInspect(ctx, client.SwarmInspectOptions{})
+	sw, err := tb.clients[0].SwarmInspect(ctx, client.SwarmInspectOptions{})
 	if err != nil {
 		return err
 	}
@@ -92,27 +92,27 @@ func (r *rig) fill(ctx context.Context, m measurement) error {
 			RemoteAddrs: []string{first + ":2377"},
 			ListenAddr:  "0.0.0.0:2377",
 		}
-		if _, err := r.clients[n-1].SwarmJoin(ctx, o); err != nil {
-			return fmt.Errorf("%s joins: %w", r.host(n).Name, err)
+		if _, err := tb.clients[n-1].SwarmJoin(ctx, o); err != nil {
+			return fmt.Errorf("%s joins: %w", tb.host(n).Name, err)
 		}
 	}
 
 	// Run a first service to verify that the nodes accept tasks.
-	id, err := r.create(ctx, 1, "first", uint64(2*m.nodes))
+	id, err := tb.createService(ctx, 1, "first", uint64(2*m.nodes))
 	if err != nil {
 		return err
 	}
-	if err := r.running(ctx, 1, id, 2*m.nodes, nil); err != nil {
+	if err := tb.waitRunning(ctx, 1, id, 2*m.nodes, nil); err != nil {
 		return err
 	}
 
-	return r.remove(ctx, id)
+	return tb.removeService(ctx, id)
 }
 
-func (r *rig) host(n int) lab.Host { return r.lab.Host(r.base + n) }
+func (tb *testbed) host(n int) lab.Host { return tb.lab.Host(tb.base + n) }
 
 // pullImage pulls an image from the lab's registry.
-func pull(ctx context.Context, c *client.Client, image string) error {
+func pullImage(ctx context.Context, c *client.Client, image string) error {
 	p, err := c.ImagePull(ctx, image, client.ImagePullOptions{})
 	if err != nil {
 		return fmt.Errorf("pull %s: %w", image, err)
@@ -124,27 +124,27 @@ func pull(ctx context.Context, c *client.Client, image string) error {
 }
 
 // newClient returns a client for host n with its own connection pool.
-func (r *rig) newClient(n int) (*client.Client, error) {
-	return client.New(client.WithHost("unix://" + r.host(n).Socket))
+func (tb *testbed) newClient(n int) (*client.Client, error) {
+	return client.New(client.WithHost("unix://" + tb.host(n).Socket))
 }
 
-func (r *rig) close() {
-	for _, c := range r.clients {
+func (tb *testbed) close() {
+	for _, c := range tb.clients {
 		c.Close()
 	}
 }
 
 // createService creates a service through host n and returns its ID.
-func (r *rig) create(ctx context.Context, n int, name string, replicas uint64) (string, error) {
-	return create(ctx, r.clients[n-1], name, replicas)
+func (tb *testbed) createService(ctx context.Context, n int, name string, replicas uint64) (string, error) {
+	return createReplicated(ctx, tb.clients[n-1], name, replicas)
 }
 
-func create(ctx context.Context, c *client.Client, name string, replicas uint64) (string, error) {
-	res, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: replicated(name, replicas)})
+func createReplicated(ctx context.Context, c *client.Client, name string, replicas uint64) (string, error) {
+	res, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: replicatedSpec(name, replicas)})
 	return res.ID, err
 }
 
-func replicated(name string, replicas uint64) swarm.ServiceSpec {
+func replicatedSpec(name string, replicas uint64) swarm.ServiceSpec {
 	return swarm.ServiceSpec{
 		Annotations:  swarm.Annotations{Name: name},
 		TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: helloImage}},
@@ -153,27 +153,27 @@ func replicated(name string, replicas uint64) swarm.ServiceSpec {
 }
 
 // waitRunning polls host via until count tasks of a service run on nodes that are not in lost.
-func (r *rig) running(ctx context.Context, at int, service string, count int, lost map[string]bool) error {
-	return r.runningOf(ctx, at, client.Filters{}.Add("service", service), count, lost)
+func (tb *testbed) waitRunning(ctx context.Context, via int, service string, count int, lost map[string]bool) error {
+	return tb.waitRunningFiltered(ctx, via, client.Filters{}.Add("service", service), count, lost)
 }
 
 // waitRunningFiltered is like waitRunning for the tasks that match f.
-func (r *rig) runningOf(ctx context.Context, at int, f client.Filters, count int, lost map[string]bool) error {
-	return poll(ctx, pace(count), func() error {
-		res, err := r.clients[at-1].TaskList(ctx, client.TaskListOptions{Filters: f})
+func (tb *testbed) waitRunningFiltered(ctx context.Context, via int, f client.Filters, count int, lost map[string]bool) error {
+	return poll(ctx, pollInterval(count), func() error {
+		res, err := tb.clients[via-1].TaskList(ctx, client.TaskListOptions{Filters: f})
 		if err != nil {
 			return err
 		}
 
-		on := 0
+		running := 0
 		for _, t := range res.Items {
 			if t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning && !lost[t.NodeID] {
-				on++
+				running++
 			}
 		}
 
-		if on != count {
-			return fmt.Errorf("%d of %d tasks run", on, count)
+		if running != count {
+			return fmt.Errorf("%d of %d tasks run", running, count)
 		}
 
 		return nil
@@ -181,16 +181,16 @@ func (r *rig) runningOf(ctx context.Context, at int, f client.Filters, count int
 }
 
 // removeService removes a service and waits until all its containers are gone.
-func (r *rig) remove(ctx context.Context, service string) error {
-	if _, err := r.clients[0].ServiceRemove(ctx, service, client.ServiceRemoveOptions{}); err != nil {
+func (tb *testbed) removeService(ctx context.Context, service string) error {
+	if _, err := tb.clients[0].ServiceRemove(ctx, service, client.ServiceRemoveOptions{}); err != nil {
 		return err
 	}
-	return r.emptied(ctx, "com.docker.swarm.service.id="+service)
+	return tb.waitNoContainers(ctx, "com.docker.swarm.service.id="+service)
 }
 
 // waitNoContainers waits until no host has a container with the label.
-func (r *rig) emptied(ctx context.Context, label string) error {
-	for i, c := range r.clients {
+func (tb *testbed) waitNoContainers(ctx context.Context, label string) error {
+	for i, c := range tb.clients {
 		err := poll(ctx, 20*time.Millisecond, func() error {
 			res, err := c.ContainerList(ctx, client.ContainerListOptions{
 				All:     true,
@@ -211,16 +211,16 @@ func (r *rig) emptied(ctx context.Context, label string) error {
 }
 
 // waitNodeState polls host via until the node of host n has the given state, and returns the node's ID.
-func (r *rig) nodeIs(ctx context.Context, at, n int, state swarm.NodeState) (string, error) {
+func (tb *testbed) waitNodeState(ctx context.Context, via, n int, state swarm.NodeState) (string, error) {
 	var id string
 	err := poll(ctx, 20*time.Millisecond, func() error {
-		res, err := r.clients[at-1].NodeList(ctx, client.NodeListOptions{})
+		res, err := tb.clients[via-1].NodeList(ctx, client.NodeListOptions{})
 		if err != nil {
 			return err
 		}
 
 		for _, node := range res.Items {
-			if node.Description.Hostname == r.host(n).Name {
+			if node.Description.Hostname == tb.host(n).Name {
 				id = node.ID
 				if node.Status.State == state {
 					return nil
@@ -236,10 +236,10 @@ func (r *rig) nodeIs(ctx context.Context, at, n int, state swarm.NodeState) (str
 }
 
 // findLeader returns the host number of the Raft leader.
-func (r *rig) leader(ctx context.Context) (int, error) {
+func (tb *testbed) findLeader(ctx context.Context) (int, error) {
 	leader := 0
 	err := poll(ctx, 20*time.Millisecond, func() error {
-		res, err := r.clients[0].NodeList(ctx, client.NodeListOptions{})
+		res, err := tb.clients[0].NodeList(ctx, client.NodeListOptions{})
 		if err != nil {
 			return err
 		}
@@ -247,7 +247,7 @@ func (r *rig) leader(ctx context.Context) (int, error) {
 		for _, node := range res.Items {
 			if node.ManagerStatus != nil && node.ManagerStatus.Leader {
 				_, err := fmt.Sscanf(node.Description.Hostname, "node%d", &leader)
-				leader -= r.base
+				leader -= tb.base
 				return err
 			}
 		}
@@ -259,11 +259,11 @@ func (r *rig) leader(ctx context.Context) (int, error) {
 
 // pollInterval returns how often to poll that many tasks: often enough for two significant digits, but rarely enough
 // not to disturb the measurement.
-func pace(tasks int) time.Duration { return time.Duration(5+tasks) * time.Millisecond }
+func pollInterval(tasks int) time.Duration { return time.Duration(5+tasks) * time.Millisecond }
 
 // poll calls cond until it returns nil. If ctx is done first, the error includes cond's last one.
-func poll(ctx context.Context, every time.Duration, cond func() error) error {
-	tick := time.NewTicker(every)
+func poll(ctx context.Context, interval time.Duration, cond func() error) error {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 
 	var last error
@@ -289,14 +289,14 @@ func poll(ctx context.Context, every time.Duration, cond func() error) error {
 const clockTick = 10 * time.Millisecond
 
 // daemonPIDs returns the PIDs of host n's daemon and of any containerd that it started.
-func (r *rig) daemons(n int) ([]int, error) {
-	pid, err := r.lab.DaemonPID(r.base + n)
+func (tb *testbed) daemonPIDs(n int) ([]int, error) {
+	pid, err := tb.lab.DaemonPID(tb.base + n)
 	if err != nil {
 		return nil, err
 	}
 
 	pids := []int{pid}
-	children, err := childrenOf(pid)
+	children, err := childPIDs(pid)
 	if err != nil {
 		return nil, err
 	}
@@ -317,7 +317,7 @@ func (r *rig) daemons(n int) ([]int, error) {
 }
 
 // childPIDs returns the children of all threads of a process.
-func childrenOf(pid int) ([]string, error) {
+func childPIDs(pid int) ([]string, error) {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	if err != nil {
 		return nil, err
@@ -337,10 +337,10 @@ func childrenOf(pid int) ([]string, error) {
 }
 
 // daemonCPU returns the total CPU time of the side's daemons.
-func (r *rig) daemonCPU() (time.Duration, error) {
+func (tb *testbed) daemonCPU() (time.Duration, error) {
 	var sum time.Duration
-	for n := range r.clients {
-		pids, err := r.daemons(n + 1)
+	for n := range tb.clients {
+		pids, err := tb.daemonPIDs(n + 1)
 		if err != nil {
 			return 0, err
 		}
@@ -380,8 +380,8 @@ func CPUTime(pid int) (sum time.Duration, err error) {
 }
 
 // daemonPSS returns the memory use of host n's daemons, in MB.
-func (r *rig) daemonPSS(n int) (float64, error) {
-	pids, err := r.daemons(n)
+func (tb *testbed) daemonPSS(n int) (float64, error) {
+	pids, err := tb.daemonPIDs(n)
 	if err != nil {
 		return 0, err
 	}
@@ -422,7 +422,7 @@ func machineCPU() (time.Duration, error) {
 // PSS returns the proportional set size of a process, in MB.
 func PSS(pid int) (float64, error) {
 	var kb float64
-	v := field(fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss")
+	v := procField(fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss")
 	if _, err := fmt.Sscanf(v, "%f", &kb); err != nil {
 		return 0, fmt.Errorf("memory of process %d: %q", pid, v)
 	}

@@ -18,41 +18,41 @@ import (
 
 // Parameters of the service, stack and log measurements. They match the project's performance targets.
 const (
-	otherImage    = "hello:2"
-	updateTasks   = 20
-	updateAtATime = 5
-	updateMonitor = time.Second
-	stackServices = 50
-	stackReplicas = 2
-	logTasks      = 20
-	logLines      = 100_000
+	otherImage        = "hello:2"
+	updateTasks       = 20
+	updateParallelism = 5
+	updateMonitor     = time.Second
+	stackServices     = 50
+	stackReplicas     = 2
+	logTasks          = 20
+	logLines          = 100_000
 )
 
 // prepareUpdate pulls the second image on every node and creates the service to update.
-func rolling(ctx context.Context, g *rig, _ *Report) error {
-	for _, c := range g.clients {
-		if err := pull(ctx, c, otherImage); err != nil {
+func prepareUpdate(ctx context.Context, tb *testbed, _ *Report) error {
+	for _, c := range tb.clients {
+		if err := pullImage(ctx, c, otherImage); err != nil {
 			return err
 		}
 	}
 
-	spec := replicated("rolling", updateTasks)
+	spec := replicatedSpec("rolling", updateTasks)
 	spec.UpdateConfig = &swarm.UpdateConfig{
-		Parallelism: updateAtATime,
+		Parallelism: updateParallelism,
 		Monitor:     updateMonitor,
 		Order:       swarm.UpdateOrderStopFirst,
 	}
-	res, err := g.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	res, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 	if err != nil {
 		return err
 	}
 
-	return g.running(ctx, 1, res.ID, updateTasks, nil)
+	return tb.waitRunning(ctx, 1, res.ID, updateTasks, nil)
 }
 
 // measureUpdate measures a rolling update, from the request until its status is "completed".
-func update(ctx context.Context, g *rig, r *Report, run int) error {
-	c := g.clients[0]
+func measureUpdate(ctx context.Context, tb *testbed, r *Report, run int) error {
+	c := tb.clients[0]
 	s, err := c.ServiceInspect(ctx, "rolling", client.ServiceInspectOptions{})
 	if err != nil {
 		return err
@@ -69,14 +69,14 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 		return err
 	}
 
-	err = poll(ctx, pace(updateTasks), func() error {
-		now, err := c.ServiceInspect(ctx, s.Service.ID, client.ServiceInspectOptions{})
+	err = poll(ctx, pollInterval(updateTasks), func() error {
+		current, err := c.ServiceInspect(ctx, s.Service.ID, client.ServiceInspectOptions{})
 		if err != nil {
 			return err
 		}
 
 		// The previous update's status remains until this one starts.
-		st, old := now.Service.UpdateStatus, s.Service.UpdateStatus
+		st, old := current.Service.UpdateStatus, s.Service.UpdateStatus
 		if st == nil || st.State != swarm.UpdateStateCompleted || old != nil && old.StartedAt != nil && st.StartedAt.Equal(*old.StartedAt) {
 			return fmt.Errorf("the update is %+v", st)
 		}
@@ -88,13 +88,13 @@ func update(ctx context.Context, g *rig, r *Report, run int) error {
 	}
 
 	name := fmt.Sprintf("rolling update of %d tasks, %d at a time, %s monitored",
-		updateTasks, updateAtATime, updateMonitor)
-	r.add(name, "s", time.Since(begin).Seconds())
-	return g.running(ctx, 1, s.Service.ID, updateTasks, nil)
+		updateTasks, updateParallelism, updateMonitor)
+	r.record(name, "s", time.Since(begin).Seconds())
+	return tb.waitRunning(ctx, 1, s.Service.ID, updateTasks, nil)
 }
 
 // measureStack measures the time from starting `docker stack deploy` until all tasks run. It then removes the stack.
-func stack(ctx context.Context, g *rig, r *Report, _ int) error {
+func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	dir, err := os.MkdirTemp("", "bench-stack-")
 	if err != nil {
 		return err
@@ -113,8 +113,8 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 	}
 
 	docker := func(args ...string) error {
-		cmd := exec.CommandContext(ctx, filepath.Join(g.lab.Root, "bin", "clients", "docker"), args...)
-		cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+g.host(1).Socket, "DOCKER_CONFIG="+dir)
+		cmd := exec.CommandContext(ctx, filepath.Join(tb.lab.Root, "bin", "clients", "docker"), args...)
+		cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tb.host(1).Socket, "DOCKER_CONFIG="+dir)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("docker %s: %w: %s", strings.Join(args, " "), err, out)
 		}
@@ -130,22 +130,22 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 	deployed := time.Since(begin)
 	tasks := stackServices * stackReplicas
 	inStack := client.Filters{}.Add("label", "com.docker.stack.namespace=bench")
-	if err := g.runningOf(ctx, 1, inStack, tasks, nil); err != nil {
+	if err := tb.waitRunningFiltered(ctx, 1, inStack, tasks, nil); err != nil {
 		return err
 	}
 
-	r.add(fmt.Sprintf("stack deploy of %d services until %d tasks run", stackServices, tasks), "s", time.Since(begin).Seconds())
-	r.add("its client's part of that", "s", deployed.Seconds())
+	r.record(fmt.Sprintf("stack deploy of %d services until %d tasks run", stackServices, tasks), "s", time.Since(begin).Seconds())
+	r.record("its client's part of that", "s", deployed.Seconds())
 	if err := docker("stack", "rm", "bench"); err != nil {
 		return err
 	}
-	if err := g.emptied(ctx, "com.docker.stack.namespace=bench"); err != nil {
+	if err := tb.waitNoContainers(ctx, "com.docker.stack.namespace=bench"); err != nil {
 		return err
 	}
 
 	return poll(ctx, 100*time.Millisecond, func() error {
 		filters := client.Filters{}.Add("name", "bench_default")
-		left, err := g.clients[0].NetworkList(ctx, client.NetworkListOptions{Filters: filters})
+		left, err := tb.clients[0].NetworkList(ctx, client.NetworkListOptions{Filters: filters})
 		if err == nil && len(left.Items) > 0 {
 			err = errors.New("the stack's network is still there")
 		}
@@ -155,20 +155,20 @@ func stack(ctx context.Context, g *rig, r *Report, _ int) error {
 }
 
 // prepareServiceLogs creates a service and waits until its tasks have written their logs.
-func writing(ctx context.Context, g *rig, _ *Report) error {
-	spec := replicated("writing", logTasks)
-	script := fmt.Sprintf("yes %s | head -n %d; exec sleep 100000", strings.Repeat("x", logLine-1), logLines/logTasks)
+func prepareServiceLogs(ctx context.Context, tb *testbed, _ *Report) error {
+	spec := replicatedSpec("writing", logTasks)
+	script := fmt.Sprintf("yes %s | head -n %d; exec sleep 100000", strings.Repeat("x", logLineBytes-1), logLines/logTasks)
 	spec.TaskTemplate.ContainerSpec.Image = shellImage
 	spec.TaskTemplate.ContainerSpec.Command = []string{"sh", "-c", script}
-	res, err := g.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+	res, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 	if err != nil {
 		return err
 	}
-	if err := g.running(ctx, 1, res.ID, logTasks, nil); err != nil {
+	if err := tb.waitRunning(ctx, 1, res.ID, logTasks, nil); err != nil {
 		return err
 	}
 
-	for _, c := range g.clients {
+	for _, c := range tb.clients {
 		filters := client.Filters{}.Add("label", "com.docker.swarm.service.id="+res.ID)
 		all, err := c.ContainerList(ctx, client.ContainerListOptions{Filters: filters})
 		if err != nil {
@@ -178,7 +178,7 @@ func writing(ctx context.Context, g *rig, _ *Report) error {
 		for _, task := range all.Items {
 			err := poll(ctx, 100*time.Millisecond, func() error {
 				_, n, err := readLog(ctx, c, task.ID, "all", 0)
-				if err == nil && n != logLines/logTasks*logLine {
+				if err == nil && n != logLines/logTasks*logLineBytes {
 					err = fmt.Errorf("a task has written %d bytes", n)
 				}
 
@@ -194,44 +194,44 @@ func writing(ctx context.Context, g *rig, _ *Report) error {
 }
 
 // logIdleTimeout is the silence after which a log counts as complete. Docker 20.10 does not always close the stream.
-const quiet = 5 * time.Second
+const logIdleTimeout = 5 * time.Second
 
 // measureServiceLogs measures reading a service's log through the API, up to the last line received.
-func serviceLogs(ctx context.Context, g *rig, r *Report, _ int) error {
+func measureServiceLogs(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	begin := time.Now()
-	body, err := g.clients[0].ServiceLogs(ctx, "writing", client.ServiceLogsOptions{ShowStdout: true})
+	body, err := tb.clients[0].ServiceLogs(ctx, "writing", client.ServiceLogsOptions{ShowStdout: true})
 	if err != nil {
 		return err
 	}
 	defer body.Close()
 
-	lines := counter{over: time.AfterFunc(quiet, cancel)}
+	lines := lineCounter{idle: time.AfterFunc(logIdleTimeout, cancel)}
 	if _, err := stdcopy.StdCopy(&lines, &lines, body); err != nil && ctx.Err() == nil {
 		return err
 	}
-	if lines.n == 0 {
+	if lines.count == 0 {
 		return errors.New("the log has no lines")
 	}
 
 	name := fmt.Sprintf("service logs of %d tasks, %d lines", logTasks, logLines)
-	r.add(name, "1000 lines/s", float64(lines.n)/1000/lines.last.Sub(begin).Seconds())
-	r.add(name+": that came", "", float64(lines.n))
+	r.record(name, "1000 lines/s", float64(lines.count)/1000/lines.last.Sub(begin).Seconds())
+	r.record(name+": that came", "", float64(lines.count))
 	return nil
 }
 
 // lineCounter is a writer that counts lines.
-type counter struct {
-	n    int
-	last time.Time   // time of the latest write
-	over *time.Timer // fires after logIdleTimeout without a write
+type lineCounter struct {
+	count int
+	last  time.Time   // time of the latest write
+	idle  *time.Timer // fires after logIdleTimeout without a write
 }
 
-func (c *counter) Write(p []byte) (int, error) {
-	c.n += bytes.Count(p, []byte{'\n'})
+func (c *lineCounter) Write(p []byte) (int, error) {
+	c.count += bytes.Count(p, []byte{'\n'})
 	c.last = time.Now()
-	c.over.Reset(quiet)
+	c.idle.Reset(logIdleTimeout)
 	return len(p), nil
 }

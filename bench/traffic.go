@@ -32,46 +32,46 @@ const (
 	trafficRounds   = 8
 	trafficBytes    = 128 << 20 // over one connection
 	trafficRequests = 250       // serial
-	trafficCrowd    = 248       // spread over trafficWorkers
-	trafficAtOnce   = 4
+	trafficBurst    = 248       // spread over trafficWorkers
+	trafficWorkers  = 4
 )
 
 // route is one of the network paths to the server that are compared.
-type way struct {
-	name string
-	from string // path of the client's network namespace
-	to   string // address and port
-	own  *ports // nil for any
+type route struct {
+	name     string
+	from     string     // path of the client's network namespace
+	to       string     // address and port
+	srcPorts *portRange // nil for any
 
-	bytes, crowd time.Duration   // totals over all rounds
-	one          []time.Duration // of the serial requests
+	downloadTime, burstTime time.Duration   // totals over all rounds
+	latencies               []time.Duration // of the serial requests
 }
 
 // measureRound runs one round of load over the route.
-func (w *way) measure(ctx context.Context) error {
-	took, err := download(ctx, w)
+func (rt *route) measureRound(ctx context.Context) error {
+	took, err := timeDownload(ctx, rt)
 	if err != nil {
 		return err
 	}
 
-	w.bytes += took
+	rt.downloadTime += took
 
-	one, err := requests(ctx, w, 1, trafficRequests)
+	latencies, err := timeRequests(ctx, rt, 1, trafficRequests)
 	if err != nil {
 		return err
 	}
 
-	w.one = append(w.one, one...)
+	rt.latencies = append(rt.latencies, latencies...)
 
 	begin := time.Now()
-	_, err = requests(ctx, w, trafficAtOnce, trafficCrowd/trafficAtOnce)
-	w.crowd += time.Since(begin)
+	_, err = timeRequests(ctx, rt, trafficWorkers, trafficBurst/trafficWorkers)
+	rt.burstTime += time.Since(begin)
 	return err
 }
 
 // prepareTraffic creates a server with a published port and a VIP, and a client container, both on the first host.
-func trafficServices(ctx context.Context, r *rig, _ *Report) error {
-	c := r.clients[0]
+func prepareTraffic(ctx context.Context, tb *testbed, _ *Report) error {
+	c := tb.clients[0]
 	if _, err := c.NetworkCreate(ctx, trafficNetwork, client.NetworkCreateOptions{Driver: "overlay"}); err != nil {
 		return err
 	}
@@ -100,46 +100,46 @@ func trafficServices(ctx context.Context, r *rig, _ *Report) error {
 		if err != nil {
 			return err
 		}
-		if err := r.running(ctx, 1, res.ID, 1, nil); err != nil {
+		if err := tb.waitRunning(ctx, 1, res.ID, 1, nil); err != nil {
 			return err
 		}
 	}
 
 	// A task is reported as running before the routing mesh forwards to it.
 	return poll(ctx, 20*time.Millisecond, func() error {
-		return lab.Within(r.namespace(), func() error { return ask(ctx, r.published(), nil) })
+		return lab.Within(tb.hostNetns(), func() error { return getHealthz(ctx, tb.publishedAddr(), nil) })
 	})
 }
 
 // measureTraffic measures throughput, connection rate and latency to a container: through the routing mesh, through a
 // VIP, through two proxies, and directly.
-func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
+func measureTraffic(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	side := r.side
 	defer func() { r.side = side }()
 
-	ways, stop, err := g.ways(ctx)
+	routes, stop, err := tb.setUpRoutes(ctx)
 	if err != nil {
 		return err
 	}
 	defer stop()
 
 	for range trafficRounds {
-		for _, w := range ways {
-			if err := w.measure(ctx); err != nil {
-				return fmt.Errorf("%s: %w", w.name, err)
+		for _, rt := range routes {
+			if err := rt.measureRound(ctx); err != nil {
+				return fmt.Errorf("%s: %w", rt.name, err)
 			}
 		}
 
-		slices.Reverse(ways)
+		slices.Reverse(routes)
 	}
 
-	for _, w := range ways {
-		slices.Sort(w.one)
-		from, way, _ := strings.Cut(w.name, ": ")
-		r.Add(side+", "+way, "throughput "+from, "Gbit/s", trafficRounds*trafficBytes*8/1e9/w.bytes.Seconds())
-		r.Add(side+", "+way, "connections a second "+from, "1/s", trafficRounds*trafficCrowd/w.crowd.Seconds())
-		r.Add(side+", "+way, "a request on a connection of its own, p50, "+from, "ms", ms(w.one[len(w.one)/2]))
-		r.Add(side+", "+way, "a request on a connection of its own, p99, "+from, "ms", ms(w.one[len(w.one)*99/100]))
+	for _, rt := range routes {
+		slices.Sort(rt.latencies)
+		from, routeName, _ := strings.Cut(rt.name, ": ")
+		r.Add(side+", "+routeName, "throughput "+from, "Gbit/s", trafficRounds*trafficBytes*8/1e9/rt.downloadTime.Seconds())
+		r.Add(side+", "+routeName, "connections a second "+from, "1/s", trafficRounds*trafficBurst/rt.burstTime.Seconds())
+		r.Add(side+", "+routeName, "a request on a connection of its own, p50, "+from, "ms", ms(rt.latencies[len(rt.latencies)/2]))
+		r.Add(side+", "+routeName, "a request on a connection of its own, p99, "+from, "ms", ms(rt.latencies[len(rt.latencies)*99/100]))
 	}
 
 	return nil
@@ -147,130 +147,132 @@ func traffic(ctx context.Context, g *rig, r *Report, _ int) error {
 
 // setUpRoutes resolves the routes and runs the proxies until stop is called. The first route from each origin is the
 // baseline for the others.
-func (r *rig) ways(ctx context.Context) (ways []*way, stop func(), err error) {
-	server, err := r.task(ctx, "server")
+func (tb *testbed) setUpRoutes(ctx context.Context) (routes []*route, stop func(), err error) {
+	server, err := tb.findTask(ctx, "server")
 	if err != nil {
 		return nil, nil, err
 	}
 
-	asker, err := r.task(ctx, "asker")
+	clientTask, err := tb.findTask(ctx, "asker")
 	if err != nil {
 		return nil, nil, err
 	}
 
-	host := r.namespace()
+	host := tb.hostNetns()
 	outside := "/run/netns/" + lab.ClientNamespace
-	direct, err := reachable(ctx, host, server.namespace)
+	direct, err := findDirectAddr(ctx, host, server.namespace)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	published := r.published()
-	ways = []*way{
+	published := tb.publishedAddr()
+	routes = []*route{
 		{name: "from the node: mesh", from: host, to: published},
 		{name: "from the node: direct", from: host, to: direct},
 		{name: "from the node: direct again", from: host, to: direct},
 		{
 			name: "from a container of the node: virtual address",
-			from: asker.namespace,
+			from: clientTask.namespace,
 			to:   net.JoinHostPort(server.vip, "80"),
 		},
 		{
 			name: "from a container of the node: direct",
-			from: asker.namespace,
+			from: clientTask.namespace,
 			to:   net.JoinHostPort(server.address, "80"),
 		},
 		{
 			name: "from a container of the node: direct again",
-			from: asker.namespace,
+			from: clientTask.namespace,
 			to:   net.JoinHostPort(server.address, "80"),
 		},
 		{name: "from outside: mesh", from: outside, to: published},
 		{
 			name: "from outside: mesh, by another node",
 			from: outside,
-			to:   net.JoinHostPort(r.host(2).Addr, strconv.Itoa(trafficPort)),
+			to:   net.JoinHostPort(tb.host(2).Addr, strconv.Itoa(trafficPort)),
 		},
 	}
 
-	proxies, stop, err := r.startProxies(ctx, direct)
+	proxies, stop, err := tb.startProxies(ctx, direct)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	for _, p := range proxies {
-		ways = append(ways, &way{
+		routes = append(routes, &route{
 			name: "from outside: " + p.name,
 			from: outside,
-			to:   net.JoinHostPort(r.host(1).Addr, strconv.Itoa(p.port)),
+			to:   net.JoinHostPort(tb.host(1).Addr, strconv.Itoa(p.port)),
 		})
 	}
 
-	for i, w := range ways { // at most four routes share a namespace, and they are adjacent
-		w.own = &ports{first: 10000 + i%4*portsAWay}
+	for i, rt := range routes { // at most four routes share a namespace, and they are adjacent
+		rt.srcPorts = &portRange{first: 10000 + i%4*portsPerRoute}
 	}
 
-	return ways, stop, nil
+	return routes, stop, nil
 }
 
 // hostNetns returns the path of the first host's network namespace.
-func (r *rig) namespace() string { return "/run/netns/" + r.host(1).Namespace }
+func (tb *testbed) hostNetns() string { return "/run/netns/" + tb.host(1).Namespace }
 
 // publishedAddr returns the server's published address on the first host.
-func (r *rig) published() string { return net.JoinHostPort(r.host(1).Addr, strconv.Itoa(trafficPort)) }
+func (tb *testbed) publishedAddr() string {
+	return net.JoinHostPort(tb.host(1).Addr, strconv.Itoa(trafficPort))
+}
 
 // taskEndpoint holds a running task's network namespace, its overlay address and its service's VIP.
-type where struct{ namespace, address, vip string }
+type taskEndpoint struct{ namespace, address, vip string }
 
-func (r *rig) task(ctx context.Context, service string) (where, error) {
-	c := r.clients[0]
-	net, err := c.NetworkInspect(ctx, trafficNetwork, client.NetworkInspectOptions{})
+func (tb *testbed) findTask(ctx context.Context, service string) (taskEndpoint, error) {
+	c := tb.clients[0]
+	overlay, err := c.NetworkInspect(ctx, trafficNetwork, client.NetworkInspectOptions{})
 	if err != nil {
-		return where{}, err
+		return taskEndpoint{}, err
 	}
 
 	filters := client.Filters{}.Add("service", service).Add("desired-state", "running")
 	tasks, err := c.TaskList(ctx, client.TaskListOptions{Filters: filters})
 	if err != nil {
-		return where{}, err
+		return taskEndpoint{}, err
 	}
 	if len(tasks.Items) != 1 || tasks.Items[0].Status.ContainerStatus == nil {
-		return where{}, fmt.Errorf("%d tasks of %s, want one that runs", len(tasks.Items), service)
+		return taskEndpoint{}, fmt.Errorf("%d tasks of %s, want one that runs", len(tasks.Items), service)
 	}
 
 	t := tasks.Items[0]
 	con, err := c.ContainerInspect(ctx, t.Status.ContainerStatus.ContainerID, client.ContainerInspectOptions{})
 	if err != nil {
-		return where{}, err
+		return taskEndpoint{}, err
 	}
 
-	w := where{namespace: fmt.Sprintf("/proc/%d/ns/net", con.Container.State.Pid)}
+	ep := taskEndpoint{namespace: fmt.Sprintf("/proc/%d/ns/net", con.Container.State.Pid)}
 	for _, a := range t.NetworksAttachments {
-		if a.Network.ID == net.Network.ID && len(a.Addresses) > 0 {
-			w.address = a.Addresses[0].Addr().String()
+		if a.Network.ID == overlay.Network.ID && len(a.Addresses) > 0 {
+			ep.address = a.Addresses[0].Addr().String()
 		}
 	}
 
 	s, err := c.ServiceInspect(ctx, service, client.ServiceInspectOptions{})
 	if err != nil {
-		return where{}, err
+		return taskEndpoint{}, err
 	}
 
 	for _, v := range s.Service.Endpoint.VirtualIPs {
-		if v.NetworkID == net.Network.ID {
-			w.vip = v.Addr.Addr().String()
+		if v.NetworkID == overlay.Network.ID {
+			ep.vip = v.Addr.Addr().String()
 		}
 	}
 
-	if w.address == "" || w.vip == "" {
-		return where{}, fmt.Errorf("%s has the address %q and the virtual address %q on %s", service, w.address, w.vip, trafficNetwork)
+	if ep.address == "" || ep.vip == "" {
+		return taskEndpoint{}, fmt.Errorf("%s has the address %q and the virtual address %q on %s", service, ep.address, ep.vip, trafficNetwork)
 	}
 
-	return w, nil
+	return ep, nil
 }
 
 // findDirectAddr returns a host:port of the server's container that its host can reach directly.
-func reachable(ctx context.Context, host, container string) (string, error) {
+func findDirectAddr(ctx context.Context, host, container string) (string, error) {
 	var addrs []net.Addr
 	err := lab.Within(container, func() error {
 		var err error
@@ -288,8 +290,8 @@ func reachable(ctx context.Context, host, container string) (string, error) {
 		}
 
 		to := netip.AddrPortFrom(p.Addr(), 80).String()
-		try, cancel := context.WithTimeout(ctx, time.Second)
-		err = lab.Within(host, func() error { return ask(try, to, nil) })
+		attemptCtx, cancel := context.WithTimeout(ctx, time.Second)
+		err = lab.Within(host, func() error { return getHealthz(attemptCtx, to, nil) })
 		cancel()
 		if err == nil {
 			return to, nil
@@ -300,16 +302,16 @@ func reachable(ctx context.Context, host, container string) (string, error) {
 }
 
 // timeRequests has each worker send perWorker requests, and returns their latencies.
-func requests(ctx context.Context, w *way, at, each int) ([]time.Duration, error) {
-	took := make([][]time.Duration, at)
-	errs := make([]error, at)
+func timeRequests(ctx context.Context, rt *route, workers, perWorker int) ([]time.Duration, error) {
+	took := make([][]time.Duration, workers)
+	errs := make([]error, workers)
 	var wg sync.WaitGroup
-	for i := range at {
+	for i := range workers {
 		wg.Go(func() {
-			errs[i] = lab.Within(w.from, func() error {
-				for range each {
+			errs[i] = lab.Within(rt.from, func() error {
+				for range perWorker {
 					begin := time.Now()
-					if err := ask(ctx, w.to, w.own); err != nil {
+					if err := getHealthz(ctx, rt.to, rt.srcPorts); err != nil {
 						return err
 					}
 
@@ -327,24 +329,24 @@ func requests(ctx context.Context, w *way, at, each int) ([]time.Duration, error
 
 // portsPerRoute is the size of each route's source port range. Routes to one server must not share ports: the server
 // would take a connection for one from the last minute, and delay it by a second.
-const portsAWay = 13000
+const portsPerRoute = 13000
 
 // portRange hands out a route's source ports in sequence.
-type ports struct {
+type portRange struct {
 	first int
 	next  atomic.Int32
 }
 
-func (p *ports) dialer() *net.Dialer {
+func (p *portRange) dialer() *net.Dialer {
 	d := &net.Dialer{FallbackDelay: -1, Timeout: 5 * time.Second}
 	if p != nil {
-		d.LocalAddr = &net.TCPAddr{Port: p.first + int(p.next.Add(1))%portsAWay}
+		d.LocalAddr = &net.TCPAddr{Port: p.first + int(p.next.Add(1))%portsPerRoute}
 	}
 	return d
 }
 
 // dial connects from the calling thread, and thus from its network namespace.
-func dial(ctx context.Context, to string, from *ports) (net.Conn, error) {
+func dial(ctx context.Context, to string, from *portRange) (net.Conn, error) {
 	conn, err := from.dialer().DialContext(ctx, "tcp", to)
 	for range 100 {
 		if from == nil || !errors.Is(err, syscall.EADDRINUSE) {
@@ -361,7 +363,7 @@ func dial(ctx context.Context, to string, from *ports) (net.Conn, error) {
 }
 
 // getHealthz sends one request on a new connection and reads the whole response.
-func ask(ctx context.Context, to string, from *ports) error {
+func getHealthz(ctx context.Context, to string, from *portRange) error {
 	conn, err := dial(ctx, to, from)
 	if err != nil {
 		return err
@@ -372,18 +374,18 @@ func ask(ctx context.Context, to string, from *ports) error {
 		return err
 	}
 
-	answer, err := io.ReadAll(conn)
-	if err == nil && !bytes.HasSuffix(answer, []byte("ok\n")) {
-		err = fmt.Errorf("%s answered %q", to, answer)
+	resp, err := io.ReadAll(conn)
+	if err == nil && !bytes.HasSuffix(resp, []byte("ok\n")) {
+		err = fmt.Errorf("%s answered %q", to, resp)
 	}
 
 	return err
 }
 
 // timeDownload returns the time to download trafficBytes over a new connection.
-func download(ctx context.Context, w *way) (took time.Duration, err error) {
-	err = lab.Within(w.from, func() error {
-		conn, err := dial(ctx, w.to, w.own)
+func timeDownload(ctx context.Context, rt *route) (took time.Duration, err error) {
+	err = lab.Within(rt.from, func() error {
+		conn, err := dial(ctx, rt.to, rt.srcPorts)
 		if err != nil {
 			return err
 		}

@@ -78,16 +78,16 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 		return err
 	}
 
-	ctx, end := context.WithCancel(ctx)
-	defer end()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 
-	if err := m.fill(ctx, o, r); err != nil {
+	if err := m.populate(ctx, o, r); err != nil {
 		return err
 	}
-	if err := m.measure(ctx, o, r, "after the start"); err != nil {
+	if err := m.measureIdle(ctx, o, r, "after the start"); err != nil {
 		return err
 	}
-	if err := m.reach(ctx, o, r); err != nil {
+	if err := m.measurePropagation(ctx, o, r); err != nil {
 		return err
 	}
 	if err := m.stop(); err != nil {
@@ -106,12 +106,12 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	}
 
 	r.Add(o.side(), "restart until services are listed, CPU", "s", used.Seconds())
-	if err := m.ready(ctx, o.Nodes); err != nil {
+	if err := m.waitReady(ctx, o.Nodes); err != nil {
 		return err
 	}
 
 	r.Add(o.side(), "restart until every node is ready", "s", time.Since(began).Seconds())
-	return m.measure(ctx, o, r, "after a restart")
+	return m.measureIdle(ctx, o, r, "after a restart")
 }
 
 func (o HollowOptions) side() string {
@@ -119,7 +119,7 @@ func (o HollowOptions) side() string {
 }
 
 // populate creates the swarm, its nodes and its services, and waits until all tasks run.
-func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Report) error {
+func (m *hollowManager) populate(ctx context.Context, o HollowOptions, r *bench.Report) error {
 	if err := m.call(ctx, "POST", "/swarm/init", swarm.InitRequest{
 		ListenAddr:    "0.0.0.0:2377",
 		AdvertiseAddr: hollowAddr,
@@ -135,12 +135,12 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 
 	fmt.Fprintf(o.Out, "joining %d nodes\n", o.Nodes)
 	m.nodes = make([]*hollowNode, o.Nodes)
-	joins, joining := errgroup.WithContext(ctx)
+	joins, joinCtx := errgroup.WithContext(ctx)
 	joins.SetLimit(8)
 	for i := range o.Nodes {
 		joins.Go(func() error {
 			h := &hollowNode{name: fmt.Sprintf("hollow-%d", i), manager: hollowAddr + ":2377", addr: "127.0.0.1"}
-			if err := h.join(joining, sw.JoinTokens.Worker); err != nil {
+			if err := h.join(joinCtx, sw.JoinTokens.Worker); err != nil {
 				return err
 			}
 
@@ -153,19 +153,19 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 	if err := joins.Wait(); err != nil {
 		return err
 	}
-	if err := m.ready(ctx, o.Nodes); err != nil {
+	if err := m.waitReady(ctx, o.Nodes); err != nil {
 		return err
 	}
 
 	fmt.Fprintf(o.Out, "creating %d services\n", o.Services)
 	began := time.Now()
-	var p planning
-	creations, creating := errgroup.WithContext(ctx)
+	var p controlPlane
+	creations, createCtx := errgroup.WithContext(ctx)
 	creations.SetLimit(32)
 	for i := range o.Services {
 		creations.Go(func() error {
 			spec := p.newService(fmt.Sprintf("service-%05d", i), uint64(o.Tasks/o.Services)).Spec
-			return m.call(creating, "POST", "/services/create", spec, nil)
+			return m.call(createCtx, "POST", "/services/create", spec, nil)
 		})
 	}
 
@@ -176,7 +176,7 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 	r.Add(o.side(), "services created a second, 32 clients", "/s", float64(o.Services)/time.Since(began).Seconds())
 
 	for {
-		services, err := m.services(ctx)
+		services, err := m.listServices(ctx)
 		if err != nil {
 			return err
 		}
@@ -192,18 +192,18 @@ func (m *hollowManager) fill(ctx context.Context, o HollowOptions, r *bench.Repo
 		}
 
 		fmt.Fprintf(o.Out, "%d tasks running\n", running)
-		if err := pause(ctx, 2*time.Second); err != nil {
+		if err := sleepContext(ctx, 2*time.Second); err != nil {
 			return err
 		}
 	}
 }
 
-func (m *hollowManager) services(ctx context.Context) (list []swarm.Service, err error) {
+func (m *hollowManager) listServices(ctx context.Context) (list []swarm.Service, err error) {
 	return list, m.call(ctx, "GET", "/services?status=true", nil, &list)
 }
 
 // waitReady waits until the given number of workers are ready.
-func (m *hollowManager) ready(ctx context.Context, nodes int) error {
+func (m *hollowManager) waitReady(ctx context.Context, nodes int) error {
 	for {
 		var list []swarm.Node
 		if err := m.call(ctx, "GET", "/nodes", nil, &list); err != nil {
@@ -220,17 +220,17 @@ func (m *hollowManager) ready(ctx context.Context, nodes int) error {
 		if ready > nodes { // the manager is a node too
 			return nil
 		}
-		if err := pause(ctx, 50*time.Millisecond); err != nil {
+		if err := sleepContext(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}
 }
 
 // measureIdle measures the idle manager's memory and the latency of list requests.
-func (m *hollowManager) measure(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
+func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
 	fmt.Fprintf(o.Out, "measuring %s\n", when)
-	const rest = 15 * time.Second
-	if err := pause(ctx, rest); err != nil {
+	const settleTime = 15 * time.Second
+	if err := sleepContext(ctx, settleTime); err != nil {
 		return err
 	}
 
@@ -395,7 +395,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 	}
 
 	if profile != "" {
-		stop, err := profiles(profile)
+		stop, err := startProfiling(profile)
 		if err != nil {
 			return err
 		}
@@ -407,7 +407,7 @@ func RunManager(ctx context.Context, dir, profile string) error {
 }
 
 // startProfiling records a CPU profile until stop is called, and a heap profile on every SIGUSR1.
-func profiles(dir string) (stop func(), err error) {
+func startProfiling(dir string) (stop func(), err error) {
 	name := func(kind string) string {
 		return filepath.Join(dir, fmt.Sprintf("%s-%d.prof", kind, os.Getpid()))
 	}
@@ -419,10 +419,10 @@ func profiles(dir string) (stop func(), err error) {
 		return nil, err
 	}
 
-	asked := make(chan os.Signal, 1)
-	signal.Notify(asked, syscall.SIGUSR1)
+	sigusr1 := make(chan os.Signal, 1)
+	signal.Notify(sigusr1, syscall.SIGUSR1)
 	go func() {
-		for range asked {
+		for range sigusr1 {
 			runtime.GC()
 			if h, err := os.Create(name("heap")); err == nil {
 				_ = pprof.WriteHeapProfile(h)

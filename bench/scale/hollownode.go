@@ -26,20 +26,20 @@ import (
 // hollowNode is a simulated worker with no containers or networking. It joins and holds a session like a real agent,
 // and immediately reports each task as having reached its desired state.
 type hollowNode struct {
-	name, manager string
-	addr          string      // advertised tunnel address
-	dial          link.Dialer // nil dials from this process's network namespace
-	id            string
-	identity      *pki.Holder
-	tasks         map[string]swarm.TaskState // last reported states
-	version       atomic.Uint64
-	heard         atomic.Int64 // first routing mesh update since the reset to 0, in Unix nanoseconds
+	name, manager  string
+	addr           string      // advertised tunnel address
+	dial           link.Dialer // nil dials from this process's network namespace
+	id             string
+	identity       *pki.Holder
+	tasks          map[string]swarm.TaskState // last reported states
+	version        atomic.Uint64
+	meshReceivedAt atomic.Int64 // first routing mesh update since the reset to 0, in Unix nanoseconds
 }
 
 // Join adds hollow nodes to an existing swarm and keeps them connected until ctx is done. They advertise addr and use
 // dial to reach the manager (host:port).
 func Join(ctx context.Context, nodes int, manager, token, addr string, dial link.Dialer) error {
-	joins, joining := errgroup.WithContext(ctx)
+	joins, joinCtx := errgroup.WithContext(ctx)
 	for i := range nodes {
 		h := &hollowNode{
 			name:    fmt.Sprintf("hollow-%d", i),
@@ -48,7 +48,7 @@ func Join(ctx context.Context, nodes int, manager, token, addr string, dial link
 			dial:    dial,
 		}
 		joins.Go(func() error {
-			err := h.join(joining, token)
+			err := h.join(joinCtx, token)
 			if err == nil {
 				go h.run(ctx)
 			}
@@ -73,7 +73,7 @@ func (h *hollowNode) join(ctx context.Context, token string) error {
 	}
 
 	for {
-		cert, root, err := h.ask(ctx, t, token, csr)
+		cert, root, err := h.requestJoin(ctx, t, token, csr)
 		if err == nil {
 			id, err := pki.NewIdentity(key, cert, root)
 			if err != nil {
@@ -92,7 +92,7 @@ func (h *hollowNode) join(ctx context.Context, token string) error {
 	}
 }
 
-func (h *hollowNode) ask(ctx context.Context, t pki.Token, token string, csr []byte) (cert, root []byte, err error) {
+func (h *hollowNode) requestJoin(ctx context.Context, t pki.Token, token string, csr []byte) (cert, root []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
@@ -152,7 +152,7 @@ func (h *hollowNode) description() swarm.NodeDescription {
 // run maintains a session until ctx is done.
 func (h *hollowNode) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		_ = h.session(ctx) // fails while the manager restarts
+		_ = h.runSession(ctx) // fails while the manager restarts
 		select {
 		case <-time.After(100*time.Millisecond + rand.N(400*time.Millisecond)):
 		case <-ctx.Done():
@@ -160,7 +160,7 @@ func (h *hollowNode) run(ctx context.Context) {
 	}
 }
 
-func (h *hollowNode) session(ctx context.Context) error {
+func (h *hollowNode) runSession(ctx context.Context) error {
 	l, err := link.Dial(ctx, h.manager, link.DialConfig{
 		Identity:  h.identity,
 		Dial:      h.dial,
@@ -172,8 +172,8 @@ func (h *hollowNode) session(ctx context.Context) error {
 	}
 	defer l.Close()
 
-	ctx, end := context.WithCancel(ctx)
-	defer end()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 
 	resp, err := protocol.Open(ctx, l, protocol.PathSession, protocol.SessionRequest{
 		Version:     h.version.Load(),
@@ -188,8 +188,8 @@ func (h *hollowNode) session(ctx context.Context) error {
 
 	var beats sync.WaitGroup
 	defer beats.Wait()
-	defer end()
-	beats.Go(func() { h.beat(ctx, l) })
+	defer cancel()
+	beats.Go(func() { h.sendHeartbeats(ctx, l) })
 
 	frames := bufio.NewReader(resp.Body)
 	h.tasks = map[string]swarm.TaskState{}
@@ -200,17 +200,17 @@ func (h *hollowNode) session(ctx context.Context) error {
 		}
 
 		if f.Mesh != nil {
-			h.heard.CompareAndSwap(0, time.Now().UnixNano())
+			h.meshReceivedAt.CompareAndSwap(0, time.Now().UnixNano())
 		}
 
 		h.version.Store(f.Version)
-		if err := h.report(ctx, l, f); err != nil {
+		if err := h.reportTasks(ctx, l, f); err != nil {
 			return err
 		}
 	}
 }
 
-func (h *hollowNode) beat(ctx context.Context, rt http.RoundTripper) {
+func (h *hollowNode) sendHeartbeats(ctx context.Context, rt http.RoundTripper) {
 	for {
 		if _, err := protocol.Beat(ctx, rt, protocol.HeartbeatRequest{Applied: h.version.Load()}); err != nil {
 			return
@@ -225,7 +225,7 @@ func (h *hollowNode) beat(ctx context.Context, rt http.RoundTripper) {
 }
 
 // reportTasks reports the frame's tasks as having reached their desired state.
-func (h *hollowNode) report(ctx context.Context, rt http.RoundTripper, f *protocol.Frame) error {
+func (h *hollowNode) reportTasks(ctx context.Context, rt http.RoundTripper, f *protocol.Frame) error {
 	var statuses []protocol.TaskStatus
 	for _, t := range f.Tasks {
 		want := swarm.TaskStateRunning

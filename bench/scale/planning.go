@@ -28,17 +28,17 @@ type Options struct {
 	Out io.Writer
 }
 
-func (o Options) wants(name string) bool { return o.Only == nil || o.Only.MatchString(name) }
+func (o Options) selects(name string) bool { return o.Only == nil || o.Only.MatchString(name) }
 
-func (o Options) size(n int) int { return max(n/max(o.Scale, 1), 1) }
+func (o Options) scaled(n int) int { return max(n/max(o.Scale, 1), 1) }
 
 // scenario is an initial swarm and a change whose planning is timed.
-type shape struct {
+type scenario struct {
 	name string
 	// setUp creates the initial swarm.
-	before func(context.Context, *planning) error
+	setUp func(context.Context, *controlPlane) error
 	// change writes the change. The timing runs from here until all resulting plans are committed.
-	change func(context.Context, *planning) error
+	change func(context.Context, *controlPlane) error
 	// tasks is the number of tasks that the change creates, and state their expected final state.
 	tasks int
 	state swarm.TaskState
@@ -48,16 +48,16 @@ type shape struct {
 // and writing their plans. Each scenario runs with log entries that are only encoded ("in memory") and with a Raft
 // log synced to disk ("single manager").
 func Planning(ctx context.Context, o Options, r *bench.Report) error {
-	for _, sh := range shapes(o) {
+	for _, sc := range scenarios(o) {
 		for _, side := range []string{"in memory", "single manager"} {
-			if !o.wants(sh.name + ", " + side) {
+			if !o.selects(sc.name + ", " + side) {
 				continue
 			}
 
 			for range o.Runs {
-				fmt.Fprintf(o.Out, "%s, %s\n", sh.name, side)
-				if err := sh.measure(ctx, side, r); err != nil {
-					return fmt.Errorf("%s, %s: %w", sh.name, side, err)
+				fmt.Fprintf(o.Out, "%s, %s\n", sc.name, side)
+				if err := sc.measure(ctx, side, r); err != nil {
+					return fmt.Errorf("%s, %s: %w", sc.name, side, err)
 				}
 			}
 		}
@@ -66,120 +66,126 @@ func Planning(ctx context.Context, o Options, r *bench.Report) error {
 	return nil
 }
 
-func (sh shape) measure(ctx context.Context, side string, r *bench.Report) (err error) {
-	p, done, err := newPlanning(ctx, side == "single manager")
+func (sc scenario) measure(ctx context.Context, side string, r *bench.Report) (err error) {
+	p, done, err := newControlPlane(ctx, side == "single manager")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, done()) }()
 
-	if err := sh.before(ctx, p); err != nil {
+	if err := sc.setUp(ctx, p); err != nil {
 		return err
 	}
-	if err := p.lead(ctx); err != nil {
+	if err := p.becomeLeader(ctx); err != nil {
 		return err
 	}
 
-	had := p.count(func(t *cluster.Task) bool { return t.Status.State == sh.state })
+	existing := p.countTasks(func(t *cluster.Task) bool { return t.Status.State == sc.state })
 	runtime.GC()
-	cpu := processTime()
-	allocated := allocations()
+	cpu := processCPU()
+	allocated := totalAllocated()
 	began := time.Now()
-	if err := sh.change(ctx, p); err != nil {
+	if err := sc.change(ctx, p); err != nil {
 		return err
 	}
-	if err := p.settle(ctx); err != nil {
+	if err := p.converge(ctx); err != nil {
 		return err
 	}
 
 	took := time.Since(began)
-	r.Add(side, sh.name, "ms", float64(took.Microseconds())/1000)
-	r.Add(side, sh.name+", CPU", "ms", float64((processTime()-cpu).Microseconds())/1000)
-	r.Add(side, sh.name+", allocated", "MB", float64(allocations()-allocated)/1e6)
+	r.Add(side, sc.name, "ms", float64(took.Microseconds())/1000)
+	r.Add(side, sc.name+", CPU", "ms", float64((processCPU()-cpu).Microseconds())/1000)
+	r.Add(side, sc.name+", allocated", "MB", float64(totalAllocated()-allocated)/1e6)
 
-	if n := p.count(func(t *cluster.Task) bool { return t.Status.State == sh.state }) - had; n != sh.tasks {
-		return fmt.Errorf("%d tasks are %s, want %d", n, sh.state, sh.tasks)
+	if n := p.countTasks(func(t *cluster.Task) bool { return t.Status.State == sc.state }) - existing; n != sc.tasks {
+		return fmt.Errorf("%d tasks are %s, want %d", n, sc.state, sc.tasks)
 	}
 
 	return nil
 }
 
-func shapes(o Options) []shape {
-	all := []shape{
-		one(o.size(1_000), o.size(10_000)), one(o.size(10_000), o.size(100_000)),
-		many(o.size(1_000), o.size(1_000), 100),
-		one(o.size(10_000), 1),
-		pending(o.size(1_000), o.size(2_000)),
+func scenarios(o Options) []scenario {
+	all := []scenario{
+		oneService(o.scaled(1_000), o.scaled(10_000)), oneService(o.scaled(10_000), o.scaled(100_000)),
+		manyServices(o.scaled(1_000), o.scaled(1_000), 100),
+		oneService(o.scaled(10_000), 1),
+		unschedulable(o.scaled(1_000), o.scaled(2_000)),
 	}
 	for _, tasks := range []int{10, 100, 1_000} {
-		all = append(all, one(o.size(1_000), o.size(tasks)))
+		all = append(all, oneService(o.scaled(1_000), o.scaled(tasks)))
 	}
 
 	for _, others := range []int{0, 1_000, 10_000, 100_000} {
-		all = append(all, beside(o.size(1_000), o.size(others+1)-1, 10))
+		all = append(all, busySwarm(o.scaled(1_000), o.scaled(others+1)-1, 10))
 	}
 
 	for _, s := range [][2]int{{1_000, 1_000}, {1_000, 10_000}, {1_000, 100_000}, {100_000, 1_000}} {
-		all = append(all, loose(o.size(s[0]), o.size(s[1])))
+		all = append(all, standaloneTasks(o.scaled(s[0]), o.scaled(s[1])))
 	}
 
 	return all
 }
 
 // oneService creates a service in an empty swarm.
-func one(nodes, tasks int) shape {
-	return shape{
-		name:   fmt.Sprintf("1 service of %d tasks onto %d nodes", tasks, nodes),
-		before: func(ctx context.Context, p *planning) error { return p.nodes(ctx, nodes) },
-		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.newService("web", uint64(tasks))) },
-		tasks:  tasks,
-		state:  swarm.TaskStateAssigned,
+func oneService(nodes, tasks int) scenario {
+	return scenario{
+		name:  fmt.Sprintf("1 service of %d tasks onto %d nodes", tasks, nodes),
+		setUp: func(ctx context.Context, p *controlPlane) error { return p.addNodes(ctx, nodes) },
+		change: func(ctx context.Context, p *controlPlane) error {
+			return p.createRecords(ctx, p.newService("web", uint64(tasks)))
+		},
+		tasks: tasks,
+		state: swarm.TaskStateAssigned,
 	}
 }
 
 // manyServices creates several services at once.
-func many(nodes, services, each int) shape {
-	return shape{
-		name:   fmt.Sprintf("%d services of %d tasks onto %d nodes", services, each, nodes),
-		before: func(ctx context.Context, p *planning) error { return p.nodes(ctx, nodes) },
-		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.services("web", services, each)...) },
-		tasks:  services * each,
-		state:  swarm.TaskStateAssigned,
+func manyServices(nodes, services, replicas int) scenario {
+	return scenario{
+		name:  fmt.Sprintf("%d services of %d tasks onto %d nodes", services, replicas, nodes),
+		setUp: func(ctx context.Context, p *controlPlane) error { return p.addNodes(ctx, nodes) },
+		change: func(ctx context.Context, p *controlPlane) error {
+			return p.createRecords(ctx, p.newServices("web", services, replicas)...)
+		},
+		tasks: services * replicas,
+		state: swarm.TaskStateAssigned,
 	}
 }
 
 // busySwarm creates a small service in a swarm that already runs other tasks.
-func beside(nodes, others, tasks int) shape {
-	return shape{
+func busySwarm(nodes, others, tasks int) scenario {
+	return scenario{
 		name: fmt.Sprintf("1 service of %d tasks beside %d others on %d nodes", tasks, others, nodes),
-		before: func(ctx context.Context, p *planning) error {
-			if err := p.nodes(ctx, nodes); err != nil {
+		setUp: func(ctx context.Context, p *controlPlane) error {
+			if err := p.addNodes(ctx, nodes); err != nil {
 				return err
 			}
-			if err := p.put(ctx, p.services("other", others/100, 100)...); err != nil {
+			if err := p.createRecords(ctx, p.newServices("other", others/100, 100)...); err != nil {
 				return err
 			}
-			if err := p.lead(ctx); err != nil {
+			if err := p.becomeLeader(ctx); err != nil {
 				return err
 			}
 
-			return p.run(ctx)
+			return p.markTasksRunning(ctx)
 		},
-		change: func(ctx context.Context, p *planning) error { return p.put(ctx, p.newService("web", uint64(tasks))) },
-		tasks:  tasks,
-		state:  swarm.TaskStateAssigned,
+		change: func(ctx context.Context, p *controlPlane) error {
+			return p.createRecords(ctx, p.newService("web", uint64(tasks)))
+		},
+		tasks: tasks,
+		state: swarm.TaskStateAssigned,
 	}
 }
 
 // unschedulable creates a service that reserves more than any node has.
-func pending(nodes, tasks int) shape {
-	return shape{
-		name:   fmt.Sprintf("%d tasks that fit on none of %d nodes", tasks, nodes),
-		before: func(ctx context.Context, p *planning) error { return p.nodes(ctx, nodes) },
-		change: func(ctx context.Context, p *planning) error {
+func unschedulable(nodes, tasks int) scenario {
+	return scenario{
+		name:  fmt.Sprintf("%d tasks that fit on none of %d nodes", tasks, nodes),
+		setUp: func(ctx context.Context, p *controlPlane) error { return p.addNodes(ctx, nodes) },
+		change: func(ctx context.Context, p *controlPlane) error {
 			s := p.newService("huge", uint64(tasks))
 			s.Spec.TaskTemplate.Resources.Reservations.NanoCPUs = 1000e9
-			return p.put(ctx, s)
+			return p.createRecords(ctx, s)
 		},
 		tasks: tasks,
 		state: swarm.TaskStatePending,
@@ -188,37 +194,37 @@ func pending(nodes, tasks int) shape {
 
 // standaloneTasks creates tasks without a service, like the benchmark of Swarm's scheduler. They are placed one by
 // one and get no address.
-func loose(nodes, tasks int) shape {
-	return shape{
-		name:   fmt.Sprintf("%d tasks of no service onto %d nodes", tasks, nodes),
-		before: func(ctx context.Context, p *planning) error { return p.nodes(ctx, nodes) },
-		change: func(ctx context.Context, p *planning) error {
+func standaloneTasks(nodes, tasks int) scenario {
+	return scenario{
+		name:  fmt.Sprintf("%d tasks of no service onto %d nodes", tasks, nodes),
+		setUp: func(ctx context.Context, p *controlPlane) error { return p.addNodes(ctx, nodes) },
+		change: func(ctx context.Context, p *controlPlane) error {
 			all := make([]cluster.Object, tasks)
 			for i := range all {
 				t := &cluster.Task{}
-				t.ID = p.id()
+				t.ID = p.newID()
 				t.DesiredState = swarm.TaskStateRunning
 				t.Status = swarm.TaskStatus{State: swarm.TaskStatePending, Timestamp: p.store.Now()}
 				all[i] = t
 			}
 
-			return p.put(ctx, all...)
+			return p.createRecords(ctx, all...)
 		},
 		tasks: tasks,
 		state: swarm.TaskStateAssigned,
 	}
 }
 
-func (p *planning) services(name string, count, each int) []cluster.Object {
+func (p *controlPlane) newServices(name string, count, replicas int) []cluster.Object {
 	all := make([]cluster.Object, count)
 	for i := range all {
-		all[i] = p.newService(fmt.Sprintf("%s-%d", name, i), uint64(each))
+		all[i] = p.newService(fmt.Sprintf("%s-%d", name, i), uint64(replicas))
 	}
 	return all
 }
 
 // processCPU returns the CPU time of this process.
-func processTime() time.Duration {
+func processCPU() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0
@@ -227,7 +233,7 @@ func processTime() time.Duration {
 }
 
 // totalAllocated returns the number of bytes allocated so far.
-func allocations() uint64 {
+func totalAllocated() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.TotalAlloc

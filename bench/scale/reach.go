@@ -13,21 +13,21 @@ import (
 
 // propagationRuns is how often a published service is scaled down and up. With 100 nodes, that gives 1000 samples
 // each.
-const reachRuns = 10
+const propagationRuns = 10
 
 // measurePropagation measures the time from a request that changes the routing mesh until each node has the update.
-func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Report) error {
+func (m *hollowManager) measurePropagation(ctx context.Context, o HollowOptions, r *bench.Report) error {
 	fmt.Fprintln(o.Out, "measuring routing mesh propagation")
-	var p planning
+	var p controlPlane
 	spec := p.newService("reached", 2).Spec
 	spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080}}}
 	var created swarm.ServiceCreateResponse
 	create := func() error { return m.call(ctx, "POST", "/services/create", spec, &created) }
-	if _, err := m.told(ctx, create); err != nil {
+	if _, err := m.timeMeshUpdate(ctx, create); err != nil {
 		return err
 	}
 
-	for range reachRuns {
+	for range propagationRuns {
 		for _, c := range []struct {
 			replicas uint64
 			name     string
@@ -38,7 +38,7 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 			}
 
 			s.Spec.Mode.Replicated.Replicas = &c.replicas
-			took, err := m.told(ctx, func() error {
+			took, err := m.timeMeshUpdate(ctx, func() error {
 				path := fmt.Sprintf("/services/%s/update?version=%d", created.ID, s.Version.Index)
 				return m.call(ctx, "POST", path, s.Spec, nil)
 			})
@@ -58,9 +58,9 @@ func (m *hollowManager) reach(ctx context.Context, o HollowOptions, r *bench.Rep
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 // timeMeshUpdate calls change and returns how long each node took to receive a frame with the routing mesh.
-func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.Duration, error) {
+func (m *hollowManager) timeMeshUpdate(ctx context.Context, change func() error) ([]time.Duration, error) {
 	for _, n := range m.nodes {
-		n.heard.Store(0)
+		n.meshReceivedAt.Store(0)
 	}
 
 	began := time.Now()
@@ -69,14 +69,14 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 	}
 
 	took := make([]time.Duration, len(m.nodes))
-	for end := began.Add(10 * time.Second); ; {
+	for deadline := began.Add(10 * time.Second); ; {
 		missing := 0
 		for i, n := range m.nodes {
 			if took[i] > 0 {
 				continue
 			}
 
-			if at := n.heard.Load(); at != 0 {
+			if at := n.meshReceivedAt.Load(); at != 0 {
 				took[i] = time.Unix(0, at).Sub(began)
 			} else {
 				missing++
@@ -86,19 +86,19 @@ func (m *hollowManager) told(ctx context.Context, change func() error) ([]time.D
 		if missing == 0 {
 			break
 		}
-		if time.Now().After(end) {
+		if time.Now().After(deadline) {
 			return nil, fmt.Errorf("%d of %d nodes did not receive the update", missing, len(m.nodes))
 		}
-		if err := pause(ctx, 5*time.Millisecond); err != nil {
+		if err := sleepContext(ctx, 5*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}
 
 	// Let the manager record what the nodes have applied, so that this work is not timed with the next change.
-	return took, pause(ctx, time.Second)
+	return took, sleepContext(ctx, time.Second)
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil

@@ -32,21 +32,21 @@ import (
 )
 
 // batchSize is the number of records written per proposal.
-const chunk = 500
+const batchSize = 500
 
 // controlPlane holds a manager's store and reconcile runner.
-type planning struct {
+type controlPlane struct {
 	store  *store.Store
 	runner *reconcile.Runner
 }
 
 // newControlPlane creates an empty swarm; done tears it down. With onDisk, each entry is synced to a single manager's
 // Raft log in a temporary directory. Otherwise entries are encoded, decoded and applied, but not stored.
-func newPlanning(ctx context.Context, onDisk bool) (p *planning, done func() error, err error) {
-	p = &planning{store: store.New()}
+func newControlPlane(ctx context.Context, onDisk bool) (p *controlPlane, done func() error, err error) {
+	p = &controlPlane{store: store.New()}
 	done = func() error { return nil }
 	if onDisk {
-		if done, err = logOnDisk(ctx, p.store); err != nil {
+		if done, err = openRaftLog(ctx, p.store); err != nil {
 			return nil, nil, err
 		}
 	} else {
@@ -59,12 +59,12 @@ func newPlanning(ctx context.Context, onDisk bool) (p *planning, done func() err
 	ingress := &cluster.Network{}
 	ingress.ID = "ingress"
 	ingress.Spec.Name, ingress.Spec.Ingress = "ingress", true
-	ingress.IPAMOptions = ipam("10.0.0.0/10")
-	return p, done, p.put(ctx, sw, ingress)
+	ingress.IPAMOptions = ipamOptions("10.0.0.0/10")
+	return p, done, p.createRecords(ctx, sw, ingress)
 }
 
 // openRaftLog backs the store with a single-member Raft group.
-func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err error) {
+func openRaftLog(ctx context.Context, s *store.Store) (done func() error, err error) {
 	dir, err := os.MkdirTemp("", "shoal-scale-")
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err erro
 		Dir:    filepath.Join(dir, "raft"),
 		NodeID: "manager",
 		Addr:   l.Addr().String(),
-		Layer:  layer{l},
+		Layer:  loopbackLayer{l},
 		Store:  s,
 		Key:    make([]byte, 32),
 		Log:    slog.New(slog.DiscardHandler),
@@ -115,24 +115,24 @@ func logOnDisk(ctx context.Context, s *store.Store) (done func() error, err erro
 }
 
 // loopbackLayer is a Raft stream layer on the loopback interface. It has no peers.
-type layer struct{ net.Listener }
+type loopbackLayer struct{ net.Listener }
 
-func (layer) Dial(a raft.ServerAddress, d time.Duration) (net.Conn, error) {
+func (loopbackLayer) Dial(a raft.ServerAddress, d time.Duration) (net.Conn, error) {
 	return net.DialTimeout("tcp", string(a), d)
 }
 
 // LastHeard and the following methods implement reconcile.Observed: every node is alive and up to date.
-func (p *planning) LastHeard(string) (time.Time, bool) { return p.store.Now(), true }
-func (p *planning) LeaderSince() time.Time             { return p.store.Now().Add(-time.Hour) }
-func (p *planning) Usage(string) (cluster.Usage, bool) { return cluster.Usage{}, false }
-func (p *planning) Applied(string) uint64              { return p.store.Index() }
+func (p *controlPlane) LastHeard(string) (time.Time, bool) { return p.store.Now(), true }
+func (p *controlPlane) LeaderSince() time.Time             { return p.store.Now().Add(-time.Hour) }
+func (p *controlPlane) Usage(string) (cluster.Usage, bool) { return cluster.Usage{}, false }
+func (p *controlPlane) Applied(string) uint64              { return p.store.Index() }
 
-func (p *planning) id() string { return cluster.NewID() }
+func (p *controlPlane) newID() string { return cluster.NewID() }
 
 // createRecords writes new records in batches.
-func (p *planning) put(ctx context.Context, records ...cluster.Object) error {
+func (p *controlPlane) createRecords(ctx context.Context, records ...cluster.Object) error {
 	for len(records) > 0 {
-		n := min(len(records), chunk)
+		n := min(len(records), batchSize)
 		groups := make([]store.Group, n)
 		for i, o := range records[:n] {
 			groups[i].Changes = []store.Change{store.Create(o)}
@@ -148,7 +148,7 @@ func (p *planning) put(ctx context.Context, records ...cluster.Object) error {
 	return nil
 }
 
-func (p *planning) propose(ctx context.Context, groups []store.Group) error {
+func (p *controlPlane) propose(ctx context.Context, groups []store.Group) error {
 	_, errs, err := p.store.Propose(ctx, groups)
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func (p *planning) propose(ctx context.Context, groups []store.Group) error {
 }
 
 // addNodes creates ready nodes with ample resources.
-func (p *planning) nodes(ctx context.Context, count int) error {
+func (p *controlPlane) addNodes(ctx context.Context, count int) error {
 	all := make([]cluster.Object, count)
 	for i := range all {
 		n := &cluster.Node{}
@@ -182,13 +182,13 @@ func (p *planning) nodes(ctx context.Context, count int) error {
 		all[i] = n
 	}
 
-	return p.put(ctx, all...)
+	return p.createRecords(ctx, all...)
 }
 
 // newService returns a service record with the defaults that package control fills in.
-func (p *planning) newService(name string, replicas uint64) *cluster.Service {
+func (p *controlPlane) newService(name string, replicas uint64) *cluster.Service {
 	s := &cluster.Service{}
-	s.ID = p.id()
+	s.ID = p.newID()
 	s.Spec.Name = name
 	s.Spec.Labels = map[string]string{"com.docker.stack.namespace": "scale"}
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
@@ -219,11 +219,11 @@ func (p *planning) newService(name string, replicas uint64) *cluster.Service {
 }
 
 // becomeLeader starts a leadership term and runs the planners to completion.
-func (p *planning) lead(ctx context.Context) error {
+func (p *controlPlane) becomeLeader(ctx context.Context) error {
 	p.runner = reconcile.NewRunner(reconcile.Config{
 		Store:    p.store,
 		Observed: p,
-		NewID:    p.id,
+		NewID:    p.newID,
 		Log:      slog.New(slog.DiscardHandler),
 		Planners: []reconcile.Planner{
 			liveness.Planner{}, service.Planner{}, address.Planner{},
@@ -234,11 +234,11 @@ func (p *planning) lead(ctx context.Context) error {
 		return err
 	}
 
-	return p.settle(ctx)
+	return p.converge(ctx)
 }
 
 // converge runs the planners until they propose no more changes.
-func (p *planning) settle(ctx context.Context) error {
+func (p *controlPlane) converge(ctx context.Context) error {
 	for {
 		before := p.store.Index()
 		if _, err := p.runner.Step(ctx, p.store.Now()); err != nil {
@@ -251,7 +251,7 @@ func (p *planning) settle(ctx context.Context) error {
 }
 
 // markTasksRunning moves all assigned tasks to the running state, as their agents would.
-func (p *planning) run(ctx context.Context) error {
+func (p *controlPlane) markTasksRunning(ctx context.Context) error {
 	var groups []store.Group
 	for t := range store.List[*cluster.Task](p.store.Snapshot()) {
 		if t.Status.State != swarm.TaskStateAssigned {
@@ -265,7 +265,7 @@ func (p *planning) run(ctx context.Context) error {
 			Timestamp:       p.store.Now(),
 			ContainerStatus: &swarm.ContainerStatus{ContainerID: t.ID + t.ID, PID: 1},
 		}, p.store.Now())
-		if groups = append(groups, store.Group{Changes: []store.Change{store.PutState(c)}}); len(groups) == chunk {
+		if groups = append(groups, store.Group{Changes: []store.Change{store.PutState(c)}}); len(groups) == batchSize {
 			if err := p.propose(ctx, groups); err != nil {
 				return err
 			}
@@ -280,11 +280,11 @@ func (p *planning) run(ctx context.Context) error {
 		}
 	}
 
-	return p.settle(ctx)
+	return p.converge(ctx)
 }
 
 // countTasks returns the number of tasks for which want returns true.
-func (p *planning) count(want func(*cluster.Task) bool) int {
+func (p *controlPlane) countTasks(want func(*cluster.Task) bool) int {
 	n := 0
 	for t := range store.List[*cluster.Task](p.store.Snapshot()) {
 		if want(t) {
@@ -294,7 +294,7 @@ func (p *planning) count(want func(*cluster.Task) bool) int {
 	return n
 }
 
-func ipam(subnet string) *swarm.IPAMOptions {
+func ipamOptions(subnet string) *swarm.IPAMOptions {
 	p := netip.MustParsePrefix(subnet)
 	return &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: p, Gateway: p.Addr().Next()}}}
 }

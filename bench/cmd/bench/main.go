@@ -67,10 +67,10 @@ func run(ctx context.Context) (err error) {
 	}
 
 	if !*keep {
-		tidy := bench.Tidy()
+		cleanUp := bench.PeerCleanup()
 		defer func() {
 			if derr := l.Down(context.WithoutCancel(ctx)); err == nil {
-				err = cmp.Or(derr, tidy())
+				err = cmp.Or(derr, cleanUp())
 			}
 		}()
 	}

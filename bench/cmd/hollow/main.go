@@ -29,7 +29,7 @@ func main() {
 }
 
 // envIsolated is set in the environment of the re-executed process.
-const alone = "SHOAL_BENCH_ALONE"
+const envIsolated = "SHOAL_BENCH_ALONE"
 
 func run(ctx context.Context) error {
 	if len(os.Args) == 4 && os.Args[1] == scale.ManagerCommand {
@@ -45,7 +45,7 @@ func run(ctx context.Context) error {
 	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report; empty for none")
 	flag.Parse()
 
-	if os.Getenv(alone) == "" {
+	if os.Getenv(envIsolated) == "" {
 		self, err := os.Executable()
 		if err != nil {
 			return err
@@ -53,7 +53,7 @@ func run(ctx context.Context) error {
 
 		c := exec.CommandContext(ctx, self, os.Args[1:]...)
 		c.Stdout, c.Stderr = os.Stdout, os.Stderr
-		c.Env = append(os.Environ(), alone+"=1")
+		c.Env = append(os.Environ(), envIsolated+"=1")
 		c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
 		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS}
 		return c.Run()
