@@ -77,13 +77,15 @@ func (r *Report) record(name, unit string, values ...float64) {
 // Print writes the report as a table.
 func (r *Report) Print(w io.Writer) error {
 	m := r.Machine
-	fmt.Fprintf(w, "%s\n%s, commit %s\n%d × %s, %d MB, Linux %s, %s\n\n", r.Command, r.When.Format(time.RFC3339), m.Commit,
+	fmt.Fprintf(w, "%s\n%s, commit %s\n%d × %s, %d MB, Linux %s, %s\n\n",
+		r.Command, r.When.Format(time.RFC3339), m.Commit,
 		m.Cores, m.Processor, m.MemoryMB, m.Kernel, m.Go)
 
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "median\tfrom\tto\truns\tunit\tratio\t  figure")
 	for _, f := range r.groupedByName() {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t  %s: %s\n", formatNumber(f.median()), formatNumber(slices.Min(f.Values)), formatNumber(slices.Max(f.Values)),
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t  %s: %s\n", formatNumber(f.median()),
+			formatNumber(slices.Min(f.Values)), formatNumber(slices.Max(f.Values)),
 			len(f.Values), f.Unit, r.formatRatio(f), f.Name, f.Of)
 	}
 

@@ -180,7 +180,8 @@ func measureMemory(ctx context.Context, tb *testbed, r *Report, _ int) (err erro
 	}
 
 	r.record(fmt.Sprintf("shim memory an idle container, of %d (PSS)", idleContainers), "MB", sum/idleContainers)
-	r.record(fmt.Sprintf("daemon memory an idle container, of %d (PSS)", idleContainers), "MB", (after-before)/idleContainers)
+	r.record(fmt.Sprintf("daemon memory an idle container, of %d (PSS)", idleContainers),
+		"MB", (after-before)/idleContainers)
 	return nil
 }
 
@@ -251,7 +252,12 @@ func measureLogs(ctx context.Context, tb *testbed, r *Report, _ int) (err error)
 
 // readLog reads the given number of log lines, or all if lines is 0, and counts their bytes. Unless lines is 0, it
 // also returns the first timestamp.
-func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) (first time.Time, bytes int, err error) {
+func readLog(
+	ctx context.Context,
+	c *client.Client,
+	id, tail string,
+	lines int,
+) (first time.Time, bytes int, err error) {
 	o := client.ContainerLogsOptions{ShowStdout: true, Tail: tail, Timestamps: lines > 0}
 	body, err := c.ContainerLogs(ctx, id, o)
 	if err != nil {
@@ -285,7 +291,8 @@ func readLog(ctx context.Context, c *client.Client, id, tail string, lines int) 
 
 		stamp, rest, _ := strings.Cut(string(frame), " ")
 		if i == 0 {
-			if first, err = time.Parse(time.RFC3339Nano, stamp); err != nil {
+			first, err = time.Parse(time.RFC3339Nano, stamp)
+			if err != nil {
 				return first, bytes, err
 			}
 		}
@@ -310,7 +317,8 @@ func preparePS(ctx context.Context, tb *testbed, _ *Report) error {
 	for i := range workers {
 		wg.Go(func() {
 			for range psContainers / workers {
-				if _, errs[i] = createContainer(ctx, c, idleCommand); errs[i] != nil {
+				_, errs[i] = createContainer(ctx, c, idleCommand)
+				if errs[i] != nil {
 					return
 				}
 			}

@@ -172,7 +172,8 @@ func measureIdle(ctx context.Context, tb *testbed, r *Report, _ int) error {
 		return err
 	}
 
-	r.record("idle CPU of a manager", "% of a core", 100*(after-before).Seconds()/idlePeriod.Seconds()/float64(len(tb.clients)))
+	r.record("idle CPU of a manager", "% of a core",
+		100*(after-before).Seconds()/idlePeriod.Seconds()/float64(len(tb.clients)))
 	for n := range tb.clients {
 		mb, err := tb.daemonPSS(n + 1)
 		if err != nil {
@@ -221,8 +222,10 @@ func measureStart(tasks int) func(context.Context, *testbed, *Report, int) error
 
 		r.record(fmt.Sprintf("service create until %d run", tasks), "s", took.Seconds())
 		if tasks > 1 { // the kernel counts in hundredths of a second
-			r.record(fmt.Sprintf("CPU of all daemons a task started, of %d", tasks), "ms", ms(daemonsAfter-daemons)/float64(tasks))
-			r.record(fmt.Sprintf("CPU of the machine a task started, of %d", tasks), "ms", ms(machineAfter-machine)/float64(tasks))
+			r.record(fmt.Sprintf("CPU of all daemons a task started, of %d", tasks),
+				"ms", ms(daemonsAfter-daemons)/float64(tasks))
+			r.record(fmt.Sprintf("CPU of the machine a task started, of %d", tasks),
+				"ms", ms(machineAfter-machine)/float64(tasks))
 		}
 
 		begin = time.Now()
@@ -288,7 +291,8 @@ func measureCreations(ctx context.Context, tb *testbed, r *Report, run int) erro
 	wg.Wait()
 	took := time.Since(begin)
 	close(ids)
-	r.record(fmt.Sprintf("service creations, %d clients, three managers", concurrentWriters), "/s", float64(done.Load())/took.Seconds())
+	r.record(fmt.Sprintf("service creations, %d clients, three managers", concurrentWriters),
+		"/s", float64(done.Load())/took.Seconds())
 
 	select {
 	case err := <-errs:
@@ -377,7 +381,14 @@ func measureWorkerLoss(ctx context.Context, tb *testbed, r *Report, _ int) error
 
 // measureRecovery records the figures after a node loss. It then restarts the node and redistributes the tasks for
 // the next run.
-func (tb *testbed) measureRecovery(ctx context.Context, rep *Report, role string, via, lost int, id string, begin time.Time) error {
+func (tb *testbed) measureRecovery(
+	ctx context.Context,
+	rep *Report,
+	role string,
+	via, lost int,
+	id string,
+	begin time.Time,
+) error {
 	if _, err := tb.waitNodeState(ctx, via, lost, swarm.NodeStateDown); err != nil {
 		return err
 	}

@@ -158,7 +158,13 @@ func (tb *testbed) waitRunning(ctx context.Context, via int, service string, cou
 }
 
 // waitRunningFiltered is like waitRunning for the tasks that match f.
-func (tb *testbed) waitRunningFiltered(ctx context.Context, via int, f client.Filters, count int, lost map[string]bool) error {
+func (tb *testbed) waitRunningFiltered(
+	ctx context.Context,
+	via int,
+	f client.Filters,
+	count int,
+	lost map[string]bool,
+) error {
 	return poll(ctx, pollInterval(count), func() error {
 		res, err := tb.clients[via-1].TaskList(ctx, client.TaskListOptions{Filters: f})
 		if err != nil {

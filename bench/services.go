@@ -77,7 +77,8 @@ func measureUpdate(ctx context.Context, tb *testbed, r *Report, run int) error {
 
 		// The previous update's status remains until this one starts.
 		st, old := current.Service.UpdateStatus, s.Service.UpdateStatus
-		if st == nil || st.State != swarm.UpdateStateCompleted || old != nil && old.StartedAt != nil && st.StartedAt.Equal(*old.StartedAt) {
+		if st == nil || st.State != swarm.UpdateStateCompleted ||
+			old != nil && old.StartedAt != nil && st.StartedAt.Equal(*old.StartedAt) {
 			return fmt.Errorf("the update is %+v", st)
 		}
 
@@ -134,7 +135,8 @@ func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 		return err
 	}
 
-	r.record(fmt.Sprintf("stack deploy of %d services until %d tasks run", stackServices, tasks), "s", time.Since(begin).Seconds())
+	r.record(fmt.Sprintf("stack deploy of %d services until %d tasks run", stackServices, tasks),
+		"s", time.Since(begin).Seconds())
 	r.record("its client's part of that", "s", deployed.Seconds())
 	if err := docker("stack", "rm", "bench"); err != nil {
 		return err
@@ -157,7 +159,8 @@ func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 // prepareServiceLogs creates a service and waits until its tasks have written their logs.
 func prepareServiceLogs(ctx context.Context, tb *testbed, _ *Report) error {
 	spec := replicatedSpec("writing", logTasks)
-	script := fmt.Sprintf("yes %s | head -n %d; exec sleep 100000", strings.Repeat("x", logLineBytes-1), logLines/logTasks)
+	script := fmt.Sprintf("yes %s | head -n %d; exec sleep 100000",
+		strings.Repeat("x", logLineBytes-1), logLines/logTasks)
 	spec.TaskTemplate.ContainerSpec.Image = shellImage
 	spec.TaskTemplate.ContainerSpec.Command = []string{"sh", "-c", script}
 	res, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})

@@ -136,10 +136,14 @@ func measureTraffic(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	for _, rt := range routes {
 		slices.Sort(rt.latencies)
 		from, routeName, _ := strings.Cut(rt.name, ": ")
-		r.Add(side+", "+routeName, "throughput "+from, "Gbit/s", trafficRounds*trafficBytes*8/1e9/rt.downloadTime.Seconds())
-		r.Add(side+", "+routeName, "connections a second "+from, "1/s", trafficRounds*trafficBurst/rt.burstTime.Seconds())
-		r.Add(side+", "+routeName, "a request on a connection of its own, p50, "+from, "ms", ms(rt.latencies[len(rt.latencies)/2]))
-		r.Add(side+", "+routeName, "a request on a connection of its own, p99, "+from, "ms", ms(rt.latencies[len(rt.latencies)*99/100]))
+		r.Add(side+", "+routeName, "throughput "+from, "Gbit/s",
+			trafficRounds*trafficBytes*8/1e9/rt.downloadTime.Seconds())
+		r.Add(side+", "+routeName, "connections a second "+from, "1/s",
+			trafficRounds*trafficBurst/rt.burstTime.Seconds())
+		r.Add(side+", "+routeName, "a request on a connection of its own, p50, "+from,
+			"ms", ms(rt.latencies[len(rt.latencies)/2]))
+		r.Add(side+", "+routeName, "a request on a connection of its own, p99, "+from,
+			"ms", ms(rt.latencies[len(rt.latencies)*99/100]))
 	}
 
 	return nil
@@ -265,7 +269,8 @@ func (tb *testbed) findTask(ctx context.Context, service string) (taskEndpoint, 
 	}
 
 	if ep.address == "" || ep.vip == "" {
-		return taskEndpoint{}, fmt.Errorf("%s has the address %q and the virtual address %q on %s", service, ep.address, ep.vip, trafficNetwork)
+		return taskEndpoint{}, fmt.Errorf("%s has the address %q and the virtual address %q on %s",
+			service, ep.address, ep.vip, trafficNetwork)
 	}
 
 	return ep, nil

@@ -273,10 +273,12 @@ func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *ben
 		}
 
 		// This includes the manager's background work for its nodes.
-		r.Add(o.side(), q.name+" "+when+", CPU of the manager, on average", "ms", float64((after-before).Milliseconds())/float64(o.Runs))
+		r.Add(o.side(), q.name+" "+when+", CPU of the manager, on average", "ms",
+			float64((after-before).Milliseconds())/float64(o.Runs))
 	}
 
-	if mb, err = bench.PSS(pid); err != nil {
+	mb, err = bench.PSS(pid)
+	if err != nil {
 		return err
 	}
 

@@ -92,7 +92,12 @@ func (h *hollowNode) join(ctx context.Context, token string) error {
 	}
 }
 
-func (h *hollowNode) requestJoin(ctx context.Context, t pki.Token, token string, csr []byte) (cert, root []byte, err error) {
+func (h *hollowNode) requestJoin(
+	ctx context.Context,
+	t pki.Token,
+	token string,
+	csr []byte,
+) (cert, root []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 

@@ -48,7 +48,8 @@ func (m *hollowManager) measurePropagation(ctx context.Context, o HollowOptions,
 
 			slices.Sort(took)
 			r.Add(o.side(), "request until the middle node hears of "+c.name, "ms", milliseconds(took[len(took)/2]))
-			r.Add(o.side(), "request until 99 % of the nodes hear of "+c.name, "ms", milliseconds(took[len(took)*99/100]))
+			r.Add(o.side(), "request until 99 % of the nodes hear of "+c.name,
+				"ms", milliseconds(took[len(took)*99/100]))
 		}
 	}
 

@@ -34,6 +34,9 @@ import (
 // batchSize is the number of records written per proposal.
 const batchSize = 500
 
+// pinnedImage is an image reference of realistic length.
+const pinnedImage = "registry.example/hello:1@sha256:0000000000000000000000000000000000000000000000000000000000000000"
+
 // controlPlane holds a manager's store and reconcile runner.
 type controlPlane struct {
 	store  *store.Store
@@ -46,7 +49,8 @@ func newControlPlane(ctx context.Context, onDisk bool) (p *controlPlane, done fu
 	p = &controlPlane{store: store.New()}
 	done = func() error { return nil }
 	if onDisk {
-		if done, err = openRaftLog(ctx, p.store); err != nil {
+		done, err = openRaftLog(ctx, p.store)
+		if err != nil {
 			return nil, nil, err
 		}
 	} else {
@@ -192,9 +196,10 @@ func (p *controlPlane) newService(name string, replicas uint64) *cluster.Service
 	s.Spec.Name = name
 	s.Spec.Labels = map[string]string{"com.docker.stack.namespace": "scale"}
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
+
 	s.Spec.TaskTemplate = swarm.TaskSpec{
 		ContainerSpec: &swarm.ContainerSpec{
-			Image:           "registry.example/hello:1@sha256:0000000000000000000000000000000000000000000000000000000000000000",
+			Image:           pinnedImage,
 			Env:             []string{"GREETING=hello", "WHO=world"},
 			Args:            []string{"serve", "--port", "8080"},
 			Isolation:       "default",
@@ -265,7 +270,8 @@ func (p *controlPlane) markTasksRunning(ctx context.Context) error {
 			Timestamp:       p.store.Now(),
 			ContainerStatus: &swarm.ContainerStatus{ContainerID: t.ID + t.ID, PID: 1},
 		}, p.store.Now())
-		if groups = append(groups, store.Group{Changes: []store.Change{store.PutState(c)}}); len(groups) == batchSize {
+		groups = append(groups, store.Group{Changes: []store.Change{store.PutState(c)}})
+		if len(groups) == batchSize {
 			if err := p.propose(ctx, groups); err != nil {
 				return err
 			}

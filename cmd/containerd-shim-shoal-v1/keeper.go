@@ -63,7 +63,8 @@ func (svc *taskService) Create(ctx context.Context, r *taskapi.CreateTaskRequest
 	}
 
 	c := &containerState{target: target, pidfd: -1}
-	if c.attach, err = c.startAttachServer(r, func() { svc.closeStdin(r.ID) }); err != nil {
+	c.attach, err = c.startAttachServer(r, func() { svc.closeStdin(r.ID) })
+	if err != nil {
 		return nil, errgrpc.ToGRPC(fmt.Errorf("streams of container %s: %w", r.ID, err))
 	}
 
@@ -176,7 +177,8 @@ func (c *containerState) release() {
 // the returned write ends open until the runtime has opened its own, or the readers would see EOF.
 func (c *containerState) openOutput(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.File, err error) {
 	if c.target.Log != "" {
-		if c.log, err = shimdata.OpenLog(c.target); err != nil {
+		c.log, err = shimdata.OpenLog(c.target)
+		if err != nil {
 			return nil, err
 		}
 	} else if c.target.Attach == "" {

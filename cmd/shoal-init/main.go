@@ -66,8 +66,8 @@ func main() {
 	}
 }
 
-// forwardedSignals returns all signals except those that cannot be caught, concern this process itself, or are sent
-// by a terminal to background processes.
+// forwardedSignals returns the signals to pass on to the command. It excludes uncatchable signals, signals about this
+// process itself, and the terminal's signals to background processes.
 func forwardedSignals() []os.Signal {
 	excluded := func(s syscall.Signal) bool {
 		switch s {

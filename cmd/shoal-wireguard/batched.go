@@ -41,7 +41,8 @@ func (b *batchedTUN) Read(bufs [][]byte, sizes []int, offset int) (n int, err er
 	closedErr := b.raw.Read(func(fd uintptr) bool {
 		for n < len(bufs) {
 			var got int
-			switch got, err = unix.Read(int(fd), bufs[n][offset-virtioHeaderLen:]); {
+			got, err = unix.Read(int(fd), bufs[n][offset-virtioHeaderLen:])
+			switch {
 			case errors.Is(err, unix.EINTR):
 			case err != nil:
 				return n > 0 || !errors.Is(err, unix.EAGAIN)

@@ -101,7 +101,8 @@ func openDevice(namespace, name string) (tun.Device, error) {
 	}
 
 	fd, err := createTUN(name)
-	if err = errors.Join(err, netns.Set(originalNS)); err != nil {
+	err = errors.Join(err, netns.Set(originalNS))
+	if err != nil {
 		return nil, err
 	}
 

@@ -39,7 +39,8 @@ func run(ctx context.Context) (err error) {
 
 	o := bench.Options{Runs: *runs, Out: os.Stderr}
 	if *only != "" {
-		if o.Only, err = regexp.Compile(*only); err != nil {
+		o.Only, err = regexp.Compile(*only)
+		if err != nil {
 			return err
 		}
 	}

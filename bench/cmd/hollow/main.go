@@ -42,7 +42,8 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.Tasks, "tasks", 100_000, "total number of tasks")
 	flag.IntVar(&o.Runs, "runs", 5, "number of times each request is timed")
 	flag.StringVar(&o.Profile, "profile", "", "`directory` for profiles of the manager")
-	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report; empty for none")
+	results := flag.String("results", filepath.Join("bench", "results"),
+		"`directory` for the JSON report; empty for none")
 	flag.Parse()
 
 	if os.Getenv(envIsolated) == "" {

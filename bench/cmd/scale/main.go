@@ -32,14 +32,16 @@ func main() {
 func run(ctx context.Context) (err error) {
 	runs := flag.Int("runs", 5, "number of runs per scenario")
 	only := flag.String("only", "", "run only the scenarios that match this `expression`")
-	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report; empty for none")
+	results := flag.String("results", filepath.Join("bench", "results"),
+		"`directory` for the JSON report; empty for none")
 	profile := flag.String("cpuprofile", "", "write a CPU profile to this `file`")
 	allocs := flag.String("memprofile", "", "write an allocation profile to this `file`")
 	flag.Parse()
 
 	o := scale.Options{Runs: *runs, Out: os.Stderr}
 	if *only != "" {
-		if o.Only, err = regexp.Compile(*only); err != nil {
+		o.Only, err = regexp.Compile(*only)
+		if err != nil {
 			return err
 		}
 	}

@@ -28,7 +28,12 @@ import (
 )
 
 // Build implements engine.Builder.
-func (b *Builder) Build(ctx context.Context, archive io.Reader, o engine.BuildOptions, report io.Writer) (string, error) {
+func (b *Builder) Build(
+	ctx context.Context,
+	archive io.Reader,
+	o engine.BuildOptions,
+	report io.Writer,
+) (string, error) {
 	var names []string
 	for _, n := range o.Names {
 		ref, err := ledger.ParseImageTag(n)
@@ -148,7 +153,8 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 	case "none", "host":
 		attrs["force-network-mode"] = o.Network
 	default:
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "network mode %q not supported by a build: use default, none or host", o.Network)
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"network mode %q not supported by a build: use default, none or host", o.Network)
 	}
 
 	if o.ShmSize > 0 {

@@ -73,7 +73,11 @@ type instance struct {
 // New returns a Builder without starting BuildKit. It cleans up after builds that a daemon crash interrupted. A
 // failed cleanup is only logged, since the daemon is useful without builds.
 func New(ctx context.Context, cfg Config) *Builder {
-	b := &Builder{cfg: cfg, contexts: contextTransport{uploads: map[string]*upload{}}, sandboxes: newSandboxPool(cfg.Sandboxes)}
+	b := &Builder{
+		cfg:       cfg,
+		contexts:  contextTransport{uploads: map[string]*upload{}},
+		sandboxes: newSandboxPool(cfg.Sandboxes),
+	}
 	if err := errors.Join(cfg.killOrphanedSteps(ctx), b.sandboxes.detachAll(ctx)); err != nil {
 		cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)
 	}
@@ -118,7 +122,8 @@ func (b *Builder) ensureStarted() (*instance, error) {
 	bk.stop = stop
 
 	var err error
-	if bk.sessions, err = session.NewManager(); err == nil {
+	bk.sessions, err = session.NewManager()
+	if err == nil {
 		bk.control, err = b.newController(ctx, bk.sessions)
 	}
 	if err != nil {

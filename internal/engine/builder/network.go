@@ -61,7 +61,8 @@ func (s *sandboxPool) New(ctx context.Context, _ string, _ network.NamespaceOpti
 	case id := <-s.free:
 		sandbox, err := s.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
 		if err != nil {
-			err = errors.Join(fmt.Errorf("set up the network of a build step: %w", err), s.sandboxes.Detach(context.WithoutCancel(ctx), id))
+			err = errors.Join(fmt.Errorf("set up the network of a build step: %w", err),
+				s.sandboxes.Detach(context.WithoutCancel(ctx), id))
 			s.free <- id
 			return nil, err
 		}

@@ -55,11 +55,20 @@ type namespacedDiffer struct {
 }
 
 // Apply implements diff.Applier.
-func (d *namespacedDiffer) Apply(ctx context.Context, layer ocispec.Descriptor, to []mount.Mount, opts ...diff.ApplyOpt) (ocispec.Descriptor, error) {
+func (d *namespacedDiffer) Apply(
+	ctx context.Context,
+	layer ocispec.Descriptor,
+	to []mount.Mount,
+	opts ...diff.ApplyOpt,
+) (ocispec.Descriptor, error) {
 	return d.DiffService.Apply(namespaces.WithNamespace(ctx, d.namespace), layer, to, opts...)
 }
 
 // Compare implements diff.Comparer.
-func (d *namespacedDiffer) Compare(ctx context.Context, lower, upper []mount.Mount, opts ...diff.Opt) (ocispec.Descriptor, error) {
+func (d *namespacedDiffer) Compare(
+	ctx context.Context,
+	lower, upper []mount.Mount,
+	opts ...diff.Opt,
+) (ocispec.Descriptor, error) {
 	return d.DiffService.Compare(namespaces.WithNamespace(ctx, d.namespace), lower, upper, opts...)
 }

@@ -237,7 +237,11 @@ func (w *engineWorker) Exporter(name string, sm *session.Manager) (exporter.Expo
 type engineExporter struct{ exporter.Exporter }
 
 // Resolve implements exporter.Exporter.
-func (e engineExporter) Resolve(ctx context.Context, id int, attrs map[string]string) (exporter.ExporterInstance, error) {
+func (e engineExporter) Resolve(
+	ctx context.Context,
+	id int,
+	attrs map[string]string,
+) (exporter.ExporterInstance, error) {
 	all := map[string]string{
 		string(exptypes.OptKeyUnpack):            "true",
 		string(exptypes.OptKeyDanglingEmptyOnly): "true",

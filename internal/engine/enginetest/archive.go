@@ -24,7 +24,8 @@ func buildTar(entries ...string) io.Reader {
 		h := &tar.Header{Typeflag: tar.TypeReg, Mode: 0o640, ModTime: time.Unix(1e9, 0)}
 		var text string
 		h.Name, text, _ = strings.Cut(e, "=")
-		if h.Size = int64(len(text)); strings.HasSuffix(e, "/") {
+		h.Size = int64(len(text))
+		if strings.HasSuffix(e, "/") {
 			h.Typeflag, h.Mode = tar.TypeDir, 0o750
 		}
 
@@ -149,7 +150,8 @@ func testArchives(s *suite) {
 	}
 
 	s.writeFiles(id, "/etc", "mark=changed")
-	s.equal("changes", s.changes(id), []string{"C /etc", "C /etc/mark", "C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
+	s.equal("changes", s.changes(id),
+		[]string{"C /etc", "C /etc/mark", "C /tmp", "A /tmp/one", "A /tmp/sub", "A /tmp/sub/two"})
 	s.writeFiles(id, "/etc", "mark=local")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
@@ -171,7 +173,8 @@ func testArchivesBadInput(s *suite) {
 		s.Error("an archive of nothing was opened")
 		return io.Discard, nil
 	}
-	s.wantErr(s.Engine.ReadFiles(s.ctx, "filebad", "/nowhere", opened), errdefs.IsNotFound, "Could not find the file /nowhere in container filebad")
+	s.wantErr(s.Engine.ReadFiles(s.ctx, "filebad", "/nowhere", opened),
+		errdefs.IsNotFound, "Could not find the file /nowhere in container filebad")
 	s.wantErr(s.Engine.ReadFiles(s.ctx, "nobody", "/", opened), errdefs.IsNotFound, "No such container: nobody")
 	s.wantErr(s.Engine.Export(s.ctx, "nobody", io.Discard), errdefs.IsNotFound, "No such container: nobody")
 	_, err = s.Engine.Changes(s.ctx, "nobody")
@@ -180,11 +183,16 @@ func testArchivesBadInput(s *suite) {
 	write := func(to string, o engine.WriteOptions, entries ...string) error {
 		return s.Engine.WriteFiles(s.ctx, id, to, buildTar(entries...), o)
 	}
-	s.wantErr(write("/nowhere", engine.WriteOptions{}, "a=1"), errdefs.IsNotFound, "Could not find the file /nowhere in container "+id)
-	s.wantErr(write("/etc/mark", engine.WriteOptions{}, "a=1"), errdefs.IsInvalidArgument, "extraction point is not a directory")
-	s.wantErr(write("/tmp", engine.WriteOptions{}, "../etc/bad=1"), errdefs.IsInvalidArgument, `invalid entry name "../etc/bad"`)
-	s.wantErr(write("/", engine.WriteOptions{KeepKinds: true}, "etc=1"), errdefs.IsInvalidArgument, `cannot overwrite directory "etc" with non-directory "/"`)
-	s.wantErr(write("/etc", engine.WriteOptions{KeepKinds: true}, "mark/"), errdefs.IsInvalidArgument, `cannot overwrite non-directory "mark" with directory "/etc"`)
+	s.wantErr(write("/nowhere", engine.WriteOptions{}, "a=1"),
+		errdefs.IsNotFound, "Could not find the file /nowhere in container "+id)
+	s.wantErr(write("/etc/mark", engine.WriteOptions{}, "a=1"),
+		errdefs.IsInvalidArgument, "extraction point is not a directory")
+	s.wantErr(write("/tmp", engine.WriteOptions{}, "../etc/bad=1"),
+		errdefs.IsInvalidArgument, `invalid entry name "../etc/bad"`)
+	s.wantErr(write("/", engine.WriteOptions{KeepKinds: true}, "etc=1"),
+		errdefs.IsInvalidArgument, `cannot overwrite directory "etc" with non-directory "/"`)
+	s.wantErr(write("/etc", engine.WriteOptions{KeepKinds: true}, "mark/"),
+		errdefs.IsInvalidArgument, `cannot overwrite non-directory "mark" with directory "/etc"`)
 	s.equal("changes by what was refused", s.changes(id), []string{})
 
 	garbage := "no archive, but long enough to be taken for a header of one" + strings.Repeat(".", 512)

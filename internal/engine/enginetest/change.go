@@ -28,7 +28,8 @@ func testPause(s *suite) {
 	}
 
 	i := s.inspect(id)
-	s.equal("state", []any{string(i.State.Status), i.State.Running, i.State.Paused, i.State.Pid != 0}, []any{"paused", true, true, true})
+	s.equal("state", []any{string(i.State.Status), i.State.Running, i.State.Paused, i.State.Pid != 0},
+		[]any{"paused", true, true, true})
 	s.equal("listed", s.list(false, map[string][]string{"status": {"paused"}, "id": {id}}), []string{"frozen"})
 	s.wantErr(s.Engine.Pause(s.ctx, id), errdefs.IsConflict, "Container "+id+" is already paused")
 	s.wantErr(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "cannot start a paused container, try unpause instead")
@@ -57,7 +58,8 @@ func testPause(s *suite) {
 	var got []string
 	for e := range ch {
 		if e.ID == id {
-			if got = append(got, e.Action); e.Action == "destroy" {
+			got = append(got, e.Action)
+			if e.Action == "destroy" {
 				break
 			}
 		}
@@ -82,7 +84,8 @@ func testRename(s *suite) {
 	}{
 		"":      {errdefs.IsInvalidArgument, "Neither old nor new names may be empty"},
 		"r-old": {errdefs.IsInvalidArgument, "Renaming a container with the same name as its current name"},
-		"a/b":   {errdefs.IsInvalidArgument, "Invalid container name (a/b), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"},
+		"a/b": {errdefs.IsInvalidArgument,
+			"Invalid container name (a/b), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed"},
 		"r-other": {errdefs.IsConflict, fmt.Sprintf("Error when allocating new name: "+
 			"Conflict. The container name %q is already in use by container %q. "+
 			"You have to remove (or rename) that container to be able to reuse that name.", "/r-other", other)},
@@ -149,7 +152,8 @@ func testStats(s *suite) {
 	}
 
 	r := sample()
-	s.equal("before the start", []any{r.ID, r.Name, r.Read.IsZero(), r.MemoryStats.Usage}, []any{id, "/measured", true, uint64(0)})
+	s.equal("before the start", []any{r.ID, r.Name, r.Read.IsZero(), r.MemoryStats.Usage},
+		[]any{id, "/measured", true, uint64(0)})
 	s.start(id)
 	s.waitForLines(id, 1)
 	one := sample()
@@ -160,7 +164,8 @@ func testStats(s *suite) {
 	}
 
 	two := sample()
-	if two.CPUStats.CPUUsage.TotalUsage < one.CPUStats.CPUUsage.TotalUsage || two.CPUStats.SystemUsage < one.CPUStats.SystemUsage || two.Read.Before(one.Read) {
+	if two.CPUStats.CPUUsage.TotalUsage < one.CPUStats.CPUUsage.TotalUsage ||
+		two.CPUStats.SystemUsage < one.CPUStats.SystemUsage || two.Read.Before(one.Read) {
 		s.Errorf("a later sample is smaller: %+v, %+v", one, two)
 	}
 
@@ -191,16 +196,20 @@ func testUpdate(s *suite) {
 	}
 
 	h := s.inspect(id).HostConfig
-	s.equal("settings", []any{h.Memory, h.NanoCPUs, *h.PidsLimit, string(h.RestartPolicy.Name)}, []any{int64(96 << 20), int64(5e8), pids, "always"})
+	s.equal("settings", []any{h.Memory, h.NanoCPUs, *h.PidsLimit, string(h.RestartPolicy.Name)},
+		[]any{int64(96 << 20), int64(5e8), pids, "always"})
 	r, err := s.Engine.Stats(s.ctx, id)
 	if err != nil {
 		s.Fatal(err)
 	}
 
 	s.equal("the kernel's limit", r.MemoryStats.Limit, uint64(96<<20))
-	s.wantErr(change(container.UpdateConfig{Resources: container.Resources{Memory: 1 << 20}}), errdefs.IsInvalidArgument, "Minimum memory limit allowed is 6MB")
-	s.wantErr(change(container.UpdateConfig{Resources: container.Resources{CPUQuota: 1000}}), errdefs.IsConflict, "CPU Quota cannot be updated as NanoCPUs has already been set")
-	s.wantErr(change(container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "often"}}), errdefs.IsInvalidArgument, "unknown policy 'often'")
+	s.wantErr(change(container.UpdateConfig{Resources: container.Resources{Memory: 1 << 20}}),
+		errdefs.IsInvalidArgument, "Minimum memory limit allowed is 6MB")
+	s.wantErr(change(container.UpdateConfig{Resources: container.Resources{CPUQuota: 1000}}),
+		errdefs.IsConflict, "CPU Quota cannot be updated as NanoCPUs has already been set")
+	s.wantErr(change(container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "often"}}),
+		errdefs.IsInvalidArgument, "unknown policy 'often'")
 	s.equal("settings after refusals", s.inspect(id).HostConfig.Memory, int64(96<<20))
 	if err := s.Engine.Kill(s.ctx, id, "SIGINT"); err != nil { // not the stop signal
 		s.Fatal(err)
@@ -209,8 +218,10 @@ func testUpdate(s *suite) {
 	s.waitForRestarts(id, 1) // the new policy applies
 
 	once := s.create(engine.Spec{HostConfig: &container.HostConfig{AutoRemove: true}}, "sleep")
-	_, err = s.Engine.Update(s.ctx, once, container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "always"}})
-	s.wantErr(err, errdefs.IsConflict, "Restart policy cannot be updated because AutoRemove is enabled for the container")
+	_, err = s.Engine.Update(s.ctx, once,
+		container.UpdateConfig{RestartPolicy: container.RestartPolicy{Name: "always"}})
+	s.wantErr(err,
+		errdefs.IsConflict, "Restart policy cannot be updated because AutoRemove is enabled for the container")
 }
 
 func testPrune(s *suite) {

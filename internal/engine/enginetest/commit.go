@@ -53,7 +53,9 @@ func testCommit(s *suite) {
 	}
 
 	s.equal("ID", i.ID, imageID)
-	s.equal("author, comment, directory, label", []string{i.Author, i.Comment, i.Config.WorkingDir, i.Config.Labels["of"]}, []string{"me", "a note", "/tmp", "commit"})
+	s.equal("author, comment, directory, label",
+		[]string{i.Author, i.Comment, i.Config.WorkingDir, i.Config.Labels["of"]},
+		[]string{"me", "a note", "/tmp", "commit"})
 	if !slices.Contains(i.Config.Env, "A=b") || !slices.Contains(i.Config.Env, "C=d") {
 		s.Errorf("environment %q", i.Config.Env)
 	}
@@ -77,7 +79,8 @@ func testCommit(s *suite) {
 	for _, pause := range []bool{true, false} {
 		again := s.commit(child, engine.CommitOptions{Pause: pause, Config: &container.Config{User: "7"}})
 		i, err := s.Engine.InspectImage(s.ctx, again, nil)
-		if err != nil || i.Config.User != "7" || i.Config.WorkingDir != "/tmp" || len(i.RootFS.Layers) != len(parent.RootFS.Layers)+2 {
+		if err != nil || i.Config.User != "7" || i.Config.WorkingDir != "/tmp" ||
+			len(i.RootFS.Layers) != len(parent.RootFS.Layers)+2 {
 			s.Errorf("an image of a running container: %+v, %v", i, err)
 		}
 

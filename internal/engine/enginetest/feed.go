@@ -42,7 +42,8 @@ func testEventsRecalled(s *suite) {
 
 	all, _ := s.Engine.Recall(ctx, time.Time{})
 	since, _ := s.Engine.Recall(ctx, all[len(all)-1].Time)
-	if len(since) == 0 || since[len(since)-1].Action != all[len(all)-1].Action || since[0].Time.Before(all[len(all)-1].Time) {
+	if len(since) == 0 || since[len(since)-1].Action != all[len(all)-1].Action ||
+		since[0].Time.Before(all[len(all)-1].Time) {
 		s.Errorf("since the last event: %+v", since)
 	}
 

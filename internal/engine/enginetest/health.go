@@ -75,7 +75,8 @@ func testHealthy(s *suite) {
 	}
 
 	s.equal("filter healthy", len(s.list(false, map[string][]string{"id": {id}, "health": {"healthy"}})), 1)
-	s.equal("filter none", len(s.list(false, map[string][]string{"id": {id}, "health": {"none", "unhealthy", "starting"}})), 0)
+	s.equal("filter none",
+		len(s.list(false, map[string][]string{"id": {id}, "health": {"none", "unhealthy", "starting"}})), 0)
 
 	var got []string
 	exec := ""
@@ -101,7 +102,8 @@ func testHealthy(s *suite) {
 		}
 	}
 
-	s.equal("events", got, []string{"create", "start", "exec_create", "exec_start", "exec_die", "health_status: healthy"})
+	s.equal("events", got,
+		[]string{"create", "start", "exec_create", "exec_start", "exec_die", "health_status: healthy"})
 
 	s.waitFor("five results, not more", func() bool { return len(s.inspect(id).State.Health.Log) == 5 })
 	last := func() time.Time { log := s.inspect(id).State.Health.Log; return log[len(log)-1].Start }

@@ -176,5 +176,6 @@ func testUsage(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.equal("usage", []int{after.Running - before.Running, after.Stopped - before.Stopped, after.Images}, []int{1, 1, before.Images})
+	s.equal("usage", []int{after.Running - before.Running, after.Stopped - before.Stopped, after.Images},
+		[]int{1, 1, before.Images})
 }

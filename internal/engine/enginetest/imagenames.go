@@ -81,7 +81,8 @@ func testTagImage(s *suite) {
 
 	s.equal("tags", s.inspectImage(a).RepoTags, []string{"tag/a:1", "tag/a:2", "tag/c:latest"})
 	_, err := s.Engine.RemoveImage(s.ctx, a, false)
-	s.wantErr(err, errdefs.IsConflict, "conflict: unable to delete "+a[7:19]+" (must be forced) - image is referenced in multiple repositories")
+	s.wantErr(err, errdefs.IsConflict,
+		"conflict: unable to delete "+a[7:19]+" (must be forced) - image is referenced in multiple repositories")
 
 	// Moving a name untags the image that had it.
 	if err := s.Engine.TagImage(s.ctx, b, "tag/c:latest"); err != nil {
@@ -105,7 +106,8 @@ func testTagImage(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.equal("removal by force", removalLines(gone), []string{"Untagged: tag/a:1", "Untagged: tag/a:2", "Untagged: tag/b:1", "Deleted: " + a})
+	s.equal("removal by force", removalLines(gone),
+		[]string{"Untagged: tag/a:1", "Untagged: tag/a:2", "Untagged: tag/b:1", "Deleted: " + a})
 
 	for name, message := range map[string]string{
 		"UPPER": "must be lowercase", "a@" + a: "cannot import digest reference", "": "invalid reference format",
@@ -168,7 +170,8 @@ func testImageFilters(s *suite) {
 func testImageHistory(s *suite) {
 	id := s.importImage("history:1")
 	h, err := s.Engine.ImageHistory(s.ctx, "history:1", nil)
-	if err != nil || len(h) != 1 || h[0].ID != id || h[0].Comment != "made by "+s.Name() || h[0].Size == 0 || h[0].Created == 0 {
+	if err != nil || len(h) != 1 || h[0].ID != id || h[0].Comment != "made by "+s.Name() ||
+		h[0].Size == 0 || h[0].Created == 0 {
 		s.Errorf("history %+v, %v", h, err)
 	} else {
 		s.equal("tags", h[0].Tags, []string{"history:1"})
@@ -249,9 +252,11 @@ func testPruneImages(s *suite) {
 	s.equal("nothing is that old", prune(ourFilters("until=1h")), []string{})
 	s.equal("images without a name", prune(ourFilters()), []string{"Deleted: " + bare})
 	s.equal("all but", prune(ourFilters("dangling=false", "label!=prune")), []string{})
-	s.equal("all", prune(ourFilters("dangling=false")), []string{"Untagged: prune/idle:1", "Deleted: " + idle, "Untagged: prune/used:2"})
+	s.equal("all", prune(ourFilters("dangling=false")),
+		[]string{"Untagged: prune/idle:1", "Deleted: " + idle, "Untagged: prune/used:2"})
 	s.equal("what a container uses", s.inspectImage(used).RepoTags, []string{"prune/used:1"})
-	s.equal("what has another label", s.tags(map[string][]string{"reference": {"prune/kept"}}), []string{"prune/kept:1"})
+	s.equal("what has another label", s.tags(map[string][]string{"reference": {"prune/kept"}}),
+		[]string{"prune/kept:1"})
 	for filter, message := range map[string]string{
 		"dangling=maybe": "invalid filter 'dangling=",
 		"until=x":        "invalid filter 'until=",
@@ -266,7 +271,8 @@ func testPruneImages(s *suite) {
 func testSaveAndLoad(s *suite) {
 	a, b := s.importImage("save/a:1", "LABEL n=a"), s.importImage("save/b:1", "LABEL n=b")
 	var file bytes.Buffer
-	s.wantErr(s.Engine.Save(s.ctx, []string{"save/a:1", "missing:7"}, nil, &file), errdefs.IsNotFound, "No such image: missing:7")
+	s.wantErr(s.Engine.Save(s.ctx, []string{"save/a:1", "missing:7"}, nil, &file),
+		errdefs.IsNotFound, "No such image: missing:7")
 	if file.Len() > 0 {
 		s.Errorf("%d bytes were written though an image is missing", file.Len())
 	}
@@ -346,7 +352,8 @@ func testPush(s *suite) {
 	}
 
 	s.equal("what was pushed", s.inspectImage(id).RepoTags, []string{repo + ":1", repo + ":2"})
-	s.wantErr(s.Engine.Push(s.ctx, repo+":3", engine.PushOptions{}, nil), errdefs.IsNotFound, "tag does not exist: "+repo+":3")
+	s.wantErr(s.Engine.Push(s.ctx, repo+":3", engine.PushOptions{}, nil),
+		errdefs.IsNotFound, "tag does not exist: "+repo+":3")
 	s.wantErr(s.Engine.Push(s.ctx, repo+"/none", engine.PushOptions{AllTags: true}, nil), errdefs.IsNotFound,
 		"An image does not exist locally with the tag: "+repo+"/none")
 }
@@ -434,7 +441,8 @@ func testDiskUsage(s *suite) {
 		s.Errorf("volumes: %+v", vol)
 	}
 
-	if i == nil || i.ActiveCount == 0 || int(i.TotalCount) != len(i.Items) || i.TotalSize == 0 || i.Reclaimable == 0 || i.Reclaimable >= i.TotalSize {
+	if i == nil || i.ActiveCount == 0 || int(i.TotalCount) != len(i.Items) || i.TotalSize == 0 ||
+		i.Reclaimable == 0 || i.Reclaimable >= i.TotalSize {
 		s.Fatalf("images: %+v", i)
 	}
 
@@ -444,7 +452,8 @@ func testDiskUsage(s *suite) {
 		}
 	}
 
-	if u, err = s.Engine.DiskUsage(s.ctx, engine.DiskUsageOptions{Volumes: true}); err != nil || u.ContainerUsage != nil || u.ImageUsage != nil || u.VolumeUsage == nil {
+	u, err = s.Engine.DiskUsage(s.ctx, engine.DiskUsageOptions{Volumes: true})
+	if err != nil || u.ContainerUsage != nil || u.ImageUsage != nil || u.VolumeUsage == nil {
 		s.Errorf("usage of volumes alone: %+v, %v", u, err)
 	}
 }

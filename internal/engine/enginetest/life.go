@@ -25,7 +25,8 @@ func testLifecycle(s *suite) {
 		},
 	}, "print ready", "sleep")
 	i := s.inspect("life")
-	s.equal("state after create", []any{i.ID, i.Name, string(i.State.Status), i.State.Running, i.State.Pid}, []any{id, "/life", "created", false, 0})
+	s.equal("state after create", []any{i.ID, i.Name, string(i.State.Status), i.State.Running, i.State.Pid},
+		[]any{id, "/life", "created", false, 0})
 	s.equal("label", i.Config.Labels["a"], "b")
 	if !slices.Contains(i.Config.Env, "X=1") {
 		s.Errorf("environment %q lacks X=1", i.Config.Env)
@@ -48,7 +49,8 @@ func testLifecycle(s *suite) {
 	}
 
 	i = s.inspect(id)
-	s.equal("state after stop", []any{string(i.State.Status), i.State.Running, i.State.ExitCode, i.State.Pid}, []any{"exited", false, 143, 0})
+	s.equal("state after stop", []any{string(i.State.Status), i.State.Running, i.State.ExitCode, i.State.Pid},
+		[]any{"exited", false, 143, 0})
 	if at, err := time.Parse(time.RFC3339Nano, i.State.FinishedAt); err != nil || at.Before(before) {
 		s.Errorf("finished at %q: %v", i.State.FinishedAt, err)
 	}
@@ -165,7 +167,8 @@ func testNameConflict(s *suite) {
 		"Conflict. The container name %q is already in use by container %q. "+
 			"You have to remove (or rename) that container to be able to reuse that name.", "/taken", id))
 	_, _, err = s.Engine.Create(s.ctx, spec("no/good"))
-	s.wantErr(err, errdefs.IsInvalidArgument, "Invalid container name (no/good), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")
+	s.wantErr(err,
+		errdefs.IsInvalidArgument, "Invalid container name (no/good), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")
 	if err := s.Engine.Remove(s.ctx, id, false); err != nil {
 		s.Fatal(err)
 	}
@@ -365,12 +368,14 @@ func testEvents(s *suite) {
 			s.Errorf("%s happened at %s, before the event before it", what, e.Time)
 		}
 
-		if last = e.Time; e.Action == "destroy" {
+		last = e.Time
+		if e.Action == "destroy" {
 			break
 		}
 	}
 
-	s.equal("events", got, []string{"create", "start", "kill 15", "die 143", "stop", "start", "kill 9", "die 137", "destroy"})
+	s.equal("events", got,
+		[]string{"create", "start", "kill 15", "die 143", "stop", "start", "kill 9", "die 137", "destroy"})
 	cancel()
 	for range ch {
 	}

@@ -56,7 +56,8 @@ func testNetworks(s *suite) {
 	s.wantErr(err, errdefs.IsConflict, "network with name net-a already exists")
 	_, err = s.Engine.CreateNetwork(s.ctx, network.CreateRequest{Name: "host"})
 	s.wantErr(err, errdefs.IsPermissionDenied, "operation is not permitted on predefined host network ")
-	s.wantErr(s.Engine.RemoveNetwork(s.ctx, "bridge"), errdefs.IsPermissionDenied, "bridge is a pre-defined network and cannot be removed")
+	s.wantErr(s.Engine.RemoveNetwork(s.ctx, "bridge"),
+		errdefs.IsPermissionDenied, "bridge is a pre-defined network and cannot be removed")
 	s.wantErr(s.Engine.RemoveNetwork(s.ctx, "net-b"), errdefs.IsNotFound, "network net-b not found")
 	if err := s.Engine.RemoveNetwork(s.ctx, id[:10]); err != nil {
 		s.Fatal(err)
@@ -87,23 +88,33 @@ func testNetworksOfContainers(s *suite) {
 	id := s.create(engine.Spec{
 		Name:       "net-one",
 		HostConfig: &container.HostConfig{NetworkMode: "net-front"},
-		Networks:   map[string]*network.EndpointSettings{"net-front": withAddr("10.202.0.50"), back[:12]: {GwPriority: 1}},
+		Networks: map[string]*network.EndpointSettings{
+			"net-front": withAddr("10.202.0.50"),
+			back[:12]:   {GwPriority: 1},
+		},
 	}, "sleep")
 	s.equal("before the start", names(id), []string{"net-back", "net-front"})
 	s.start(id)
 	e := endpoints(id)["net-front"]
-	s.equal("where it is", fmt.Sprintln(e.IPAddress, e.IPPrefixLen, e.Gateway, e.NetworkID, e.EndpointID != "", e.Aliases, e.DNSNames),
+	s.equal("where it is",
+		fmt.Sprintln(e.IPAddress, e.IPPrefixLen, e.Gateway, e.NetworkID, e.EndpointID != "", e.Aliases, e.DNSNames),
 		fmt.Sprintln("10.202.0.50 24 10.202.0.1", front, true, []string{"web"}, []string{"net-one", "web", id[:12]}))
 	s.equal("by network", s.list(false, map[string][]string{"network": {"net-front"}}), []string{"net-one"})
 	s.equal("by network ID", s.list(false, map[string][]string{"network": {back[:8]}}), []string{"net-one"})
 
-	s.wantErr(s.Engine.RemoveNetwork(s.ctx, "net-back"), errdefs.IsPermissionDenied, `network net-back has active endpoints (name:"net-one" id:"`)
-	s.wantErr(s.Engine.Connect(s.ctx, "net-back", id, nil), errdefs.IsPermissionDenied, "endpoint with name net-one already exists in network net-back")
+	s.wantErr(s.Engine.RemoveNetwork(s.ctx, "net-back"),
+		errdefs.IsPermissionDenied, `network net-back has active endpoints (name:"net-one" id:"`)
+	s.wantErr(s.Engine.Connect(s.ctx, "net-back", id, nil),
+		errdefs.IsPermissionDenied, "endpoint with name net-one already exists in network net-back")
 	s.wantErr(s.Engine.Connect(s.ctx, "net-none", id, nil), errdefs.IsNotFound, "network net-none not found")
-	s.wantErr(s.Engine.Connect(s.ctx, "host", id, nil), errdefs.IsInvalidArgument, "cannot connect container to host network - container must be created in host network mode")
-	s.wantErr(s.Engine.Connect(s.ctx, "none", id, nil), errdefs.IsInvalidArgument, "container cannot be connected to multiple networks with one of the networks in private (none) mode")
-	s.wantErr(s.Engine.Connect(s.ctx, "net-back", "net-nobody", nil), errdefs.IsNotFound, "No such container: net-nobody")
-	s.wantErr(s.Engine.Disconnect(s.ctx, "bridge", id, false), errdefs.IsInternal, "container "+id+" is not connected to network bridge")
+	s.wantErr(s.Engine.Connect(s.ctx, "host", id, nil), errdefs.IsInvalidArgument,
+		"cannot connect container to host network - container must be created in host network mode")
+	s.wantErr(s.Engine.Connect(s.ctx, "none", id, nil), errdefs.IsInvalidArgument,
+		"container cannot be connected to multiple networks with one of the networks in private (none) mode")
+	s.wantErr(s.Engine.Connect(s.ctx, "net-back", "net-nobody", nil),
+		errdefs.IsNotFound, "No such container: net-nobody")
+	s.wantErr(s.Engine.Disconnect(s.ctx, "bridge", id, false),
+		errdefs.IsInternal, "container "+id+" is not connected to network bridge")
 
 	ctx, cancel := context.WithCancel(s.ctx)
 	events := s.Engine.Events(ctx)
@@ -117,7 +128,8 @@ func testNetworksOfContainers(s *suite) {
 
 	for _, want := range [][]string{{"disconnect", back, "net-back"}, {"connect", "", "bridge"}} {
 		e := <-events
-		if e.Type != "network" || e.Action != want[0] || want[1] != "" && e.ID != want[1] || e.Attributes["name"] != want[2] || e.Attributes["container"] != id {
+		if e.Type != "network" || e.Action != want[0] || want[1] != "" && e.ID != want[1] ||
+			e.Attributes["name"] != want[2] || e.Attributes["container"] != id {
 			s.Errorf("event %+v; want %q", e, want)
 		}
 	}
@@ -134,7 +146,8 @@ func testNetworksOfContainers(s *suite) {
 		HostConfig: &container.HostConfig{NetworkMode: "net-front"},
 		Networks:   map[string]*network.EndpointSettings{"net-front": withAddr("10.202.0.50")},
 	}, "sleep")
-	s.wantErr(s.Engine.Start(s.ctx, other), errdefs.IsPermissionDenied, "failed to set up container networking: Address already in use")
+	s.wantErr(s.Engine.Start(s.ctx, other),
+		errdefs.IsPermissionDenied, "failed to set up container networking: Address already in use")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
@@ -146,13 +159,15 @@ func testNetworksOfContainers(s *suite) {
 		fmt.Sprintf("%v %t %q %s", names(id), e.IPAddress.IsValid(), e.EndpointID, e.IPAMConfig.IPv4Address),
 		`[bridge net-front] false "" 10.202.0.50`)
 
-	s.equal("by network ID after the end", s.list(true, map[string][]string{"network": {front}, "name": {"net-one"}}), []string{"net-one"})
+	s.equal("by network ID after the end", s.list(true, map[string][]string{"network": {front}, "name": {"net-one"}}),
+		[]string{"net-one"})
 
 	missing := s.create(engine.Spec{
 		Name:       "net-three",
 		HostConfig: &container.HostConfig{NetworkMode: "net-later"},
 	}, "sleep")
-	s.wantErr(s.Engine.Start(s.ctx, missing), errdefs.IsNotFound, "failed to set up container networking: network net-later not found")
+	s.wantErr(s.Engine.Start(s.ctx, missing),
+		errdefs.IsNotFound, "failed to set up container networking: network net-later not found")
 	if err := s.Engine.Disconnect(s.ctx, "net-later", missing, true); err != nil {
 		s.Error(err)
 	}
@@ -166,7 +181,8 @@ func testNetworksOfContainers(s *suite) {
 
 	alone := s.create(engine.Spec{Name: "net-four", HostConfig: &container.HostConfig{NetworkMode: "none"}}, "sleep")
 	s.start(alone)
-	s.wantErr(s.Engine.Connect(s.ctx, "net-front", alone, nil), errdefs.IsInvalidArgument, "container cannot be connected to multiple networks with one of the networks in private (none) mode")
+	s.wantErr(s.Engine.Connect(s.ctx, "net-front", alone, nil), errdefs.IsInvalidArgument,
+		"container cannot be connected to multiple networks with one of the networks in private (none) mode")
 	if err := s.Engine.Disconnect(s.ctx, "none", alone, false); err != nil {
 		s.Fatal(err)
 	}

@@ -27,9 +27,12 @@ func testJoin(s *suite) {
 
 	h := s.inspect(net).HostConfig
 	s.equal("the mode names the ID", string(h.NetworkMode), "container:"+donor)
-	s.wantErr(s.Engine.Start(s.ctx, net), errdefs.IsConflict, "cannot join network namespace of a non running container: container donor is created")
-	s.wantErr(s.Engine.Start(s.ctx, pid), errdefs.IsConflict, "failed to join PID namespace: container "+donor+" is not running")
-	s.wantErr(s.Engine.Start(s.ctx, ipc), errdefs.IsConflict, "failed to join IPC namespace: container "+donor+" is not running")
+	s.wantErr(s.Engine.Start(s.ctx, net),
+		errdefs.IsConflict, "cannot join network namespace of a non running container: container donor is created")
+	s.wantErr(s.Engine.Start(s.ctx, pid),
+		errdefs.IsConflict, "failed to join PID namespace: container "+donor+" is not running")
+	s.wantErr(s.Engine.Start(s.ctx, ipc),
+		errdefs.IsConflict, "failed to join IPC namespace: container "+donor+" is not running")
 
 	s.start(donor)
 	s.start(private)
@@ -42,7 +45,8 @@ func testJoin(s *suite) {
 	}
 
 	s.equal("networks of its own", len(s.inspect(net).NetworkSettings.Networks), 0)
-	s.wantErr(s.Engine.Start(s.ctx, closed), errdefs.IsInvalidArgument, "non-shareable IPC (hint: use IpcMode:shareable for the donor container)")
+	s.wantErr(s.Engine.Start(s.ctx, closed),
+		errdefs.IsInvalidArgument, "non-shareable IPC (hint: use IpcMode:shareable for the donor container)")
 
 	for _, h := range []container.HostConfig{{PidMode: "container:nobody"}, {IpcMode: "container:nobody"}} {
 		h.NetworkMode = "none"
@@ -51,7 +55,8 @@ func testJoin(s *suite) {
 	}
 
 	orphan := guest(container.HostConfig{NetworkMode: "container:nobody"})
-	s.wantErr(s.Engine.Start(s.ctx, orphan), errdefs.IsInternal, "joining network namespace of container: No such container: nobody")
+	s.wantErr(s.Engine.Start(s.ctx, orphan),
+		errdefs.IsInternal, "joining network namespace of container: No such container: nobody")
 }
 
 // testLinks covers legacy links on the default bridge network.
@@ -76,14 +81,16 @@ func testLinks(s *suite) {
 	}
 
 	s.Cleanup(func() { _ = s.Engine.Remove(context.Background(), app, true) })
-	s.wantErr(s.Engine.Start(s.ctx, app), errdefs.IsConflict, "Cannot link to a non running container: /links-db AS /links-app/")
+	s.wantErr(s.Engine.Start(s.ctx, app),
+		errdefs.IsConflict, "Cannot link to a non running container: /links-db AS /links-app/")
 	s.start(db)
 	if err := s.Engine.Rename(s.ctx, db, "links-new"); err != nil {
 		s.Fatal(err)
 	}
 
 	s.start(app)
-	s.equal("shown", s.inspect(app).HostConfig.Links, []string{"/links-new:/links-app/links-db", "/links-new:/links-app/store"})
+	s.equal("shown", s.inspect(app).HostConfig.Links,
+		[]string{"/links-new:/links-app/links-db", "/links-new:/links-app/store"})
 	if err := s.Engine.Unlink(s.ctx, "links-app/store"); err != nil {
 		s.Fatal(err)
 	}
@@ -97,7 +104,8 @@ func testLinks(s *suite) {
 		s.wantErr(s.Engine.Unlink(s.ctx, link), errdefs.IsNotFound, message)
 	}
 
-	s.wantErr(s.Engine.Unlink(s.ctx, "links-app"), errdefs.IsInternal, "Conflict, cannot remove the default link name of the container")
+	s.wantErr(s.Engine.Unlink(s.ctx, "links-app"),
+		errdefs.IsInternal, "Conflict, cannot remove the default link name of the container")
 }
 
 // testBadOptions covers options that are invalid on any host.

@@ -87,7 +87,8 @@ func testPorts(s *suite) {
 	id = s.create(spec("ports-taken", container.HostConfig{PortBindings: network.PortMap{web: bind("666")}}), "sleep")
 	s.wantErr(s.Engine.Start(s.ctx, id), errdefs.IsConflict, "port is already allocated")
 	i := s.inspect(id)
-	s.equal("after a refused start", []any{i.State.Running, string(i.State.Status), i.State.ExitCode}, []any{false, "created", 128})
+	s.equal("after a refused start", []any{i.State.Running, string(i.State.Status), i.State.ExitCode},
+		[]any{false, "created", 128})
 
 	id = s.create(spec("ports-gone", container.HostConfig{
 		AutoRemove:   true,

@@ -47,7 +47,8 @@ func testRestartPolicies(s *suite) {
 		s.waitForRestarts(id, test.restarts)
 		if !test.ends {
 			if took := time.Since(began); took < 300*time.Millisecond {
-				s.Errorf("%s: the third restart was due within %s; the delays before it are 100 and 200 ms", test.name, took)
+				s.Errorf("%s: the third restart was due within %s; the delays before it are 100 and 200 ms",
+					test.name, took)
 			}
 
 			if err := s.Engine.Stop(s.ctx, id, engine.StopOptions{}); err != nil {
@@ -74,7 +75,9 @@ func testRestartEvents(s *suite) {
 		if e.ID != id {
 			continue
 		}
-		if got = append(got, strings.TrimSpace(e.Action+" "+e.Attributes["exitCode"])); len(got) == 5 {
+
+		got = append(got, strings.TrimSpace(e.Action+" "+e.Attributes["exitCode"]))
+		if len(got) == 5 {
 			break
 		}
 	}
@@ -118,7 +121,8 @@ func testStopWhileRestarting(s *suite) {
 
 	s.exitCode(ch)
 	i = s.inspect(id)
-	s.equal("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting}, []any{"exited", false, false})
+	s.equal("state after the stop", []any{string(i.State.Status), i.State.Running, i.State.Restarting},
+		[]any{"exited", false, false})
 
 	// It must stay stopped beyond the pending backoff.
 	runs := i.RestartCount

@@ -129,11 +129,13 @@ func testExec(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.equal("before the start", []any{i.Running, i.ExitCode == nil, i.ContainerID, i.OpenStdin}, []any{false, true, name, true})
+	s.equal("before the start", []any{i.Running, i.ExitCode == nil, i.ContainerID, i.OpenStdin},
+		[]any{false, true, name, true})
 	out, errOut, code := s.startExec(id, "")
 	s.equal("exec", []any{out, errOut, code}, []any{"hello\n", "oh\n", 3})
 	s.equal("ExecIDs after the end", len(s.inspect(name).ExecIDs), 0)
-	s.wantErr(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" has already run")
+	s.wantErr(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}),
+		errdefs.IsConflict, "exec command "+id+" has already run")
 
 	// A large input is delivered up to EOF.
 	input := strings.Repeat("0123456789abcde\n", 40000)
@@ -160,7 +162,8 @@ func testExec(s *suite) {
 	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
 	_, err = s.Engine.InspectExec(s.ctx, "nothing")
 	s.wantErr(err, errdefs.IsNotFound, "No such exec instance: nothing")
-	s.wantErr(s.Engine.StartExec(s.ctx, "nothing", engine.ExecStart{}), errdefs.IsNotFound, "No such exec instance: nothing")
+	s.wantErr(s.Engine.StartExec(s.ctx, "nothing", engine.ExecStart{}),
+		errdefs.IsNotFound, "No such exec instance: nothing")
 	s.wantErr(s.Engine.ResizeExec(s.ctx, "nothing", 1, 1), errdefs.IsNotFound, "No such exec instance: nothing")
 
 	late := s.createExec(name, cmd("exit 0"))
@@ -168,7 +171,8 @@ func testExec(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.wantErr(s.Engine.StartExec(s.ctx, late, engine.ExecStart{Detach: true}), errdefs.IsConflict, "container "+name+" is not running")
+	s.wantErr(s.Engine.StartExec(s.ctx, late, engine.ExecStart{Detach: true}),
+		errdefs.IsConflict, "container "+name+" is not running")
 	_, err = s.Engine.CreateExec(s.ctx, name, cmd("exit 0"))
 	s.wantErr(err, errdefs.IsConflict, "container "+name+" is not running")
 }
@@ -221,7 +225,8 @@ func testExecDetach(s *suite) {
 
 		action, _, _ := strings.Cut(e.Action, ":")
 		s.equal("execID of "+action, e.Attributes["execID"], id)
-		if got = append(got, action); action == "exec_die" {
+		got = append(got, action)
+		if action == "exec_die" {
 			s.equal("exitCode", e.Attributes["exitCode"], "6")
 			break
 		}
@@ -252,7 +257,8 @@ func testExecOutlives(s *suite) {
 		s.Errorf("the command does not run on: %+v, %v", i, err)
 	}
 
-	s.wantErr(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}), errdefs.IsConflict, "exec command "+id+" is already running")
+	s.wantErr(s.Engine.StartExec(s.ctx, id, engine.ExecStart{Detach: true}),
+		errdefs.IsConflict, "exec command "+id+" is already running")
 	if err := s.Engine.Kill(s.ctx, name, ""); err != nil {
 		s.Fatal(err)
 	}
@@ -271,7 +277,8 @@ func testAttachBefore(s *suite) {
 	s.waitDone(c)
 	s.equal("streams", []string{c.out.String(), c.err.String()}, []string{"one\n", "two\n"})
 	s.equal("exit code", s.wait(id), 3)
-	s.equal("the log has it, too", slices.Sorted(slices.Values(s.logLines(id, fullLog))), []string{"err: two", "out: one"})
+	s.equal("the log has it, too", slices.Sorted(slices.Values(s.logLines(id, fullLog))),
+		[]string{"err: two", "out: one"})
 
 	// A second run, with the log of the first.
 	c = s.attach(id, engine.AttachOptions{Stream: true, Logs: true})
@@ -361,7 +368,8 @@ func testAttachDetach(s *suite) {
 		DetachKeys: "ab",
 		Open:       bad.open,
 	}), errdefs.IsInvalidArgument, "Invalid detach keys (ab) provided")
-	s.wantErr(s.Engine.Attach(s.ctx, "nobody", engine.AttachOptions{Open: bad.open}), errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(s.Engine.Attach(s.ctx, "nobody", engine.AttachOptions{Open: bad.open}),
+		errdefs.IsNotFound, "No such container: nobody")
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}

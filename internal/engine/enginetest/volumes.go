@@ -97,18 +97,22 @@ func testVolumesOfContainers(s *suite) {
 		},
 	}, "sleep")
 	named, anon := s.mountAt(id, "/named"), s.mountAt(id, "/anon")
-	s.equal("named", []any{named.Type, named.Name, named.Driver, named.RW}, []any{mount.TypeVolume, "vc-named", "local", false})
-	s.equal("anonymous", []any{anon.Type, len(anon.Name), anon.Driver, anon.RW}, []any{mount.TypeVolume, 64, "local", true})
+	s.equal("named", []any{named.Type, named.Name, named.Driver, named.RW},
+		[]any{mount.TypeVolume, "vc-named", "local", false})
+	s.equal("anonymous", []any{anon.Type, len(anon.Name), anon.Driver, anon.RW},
+		[]any{mount.TypeVolume, 64, "local", true})
 	if v, err := s.Engine.InspectVolume(s.ctx, anon.Name); err != nil || v.Mountpoint != anon.Source {
 		s.Errorf("%+v, %v; mounted %s", v, err, anon.Source)
 	}
 
 	s.start(id)
 	for _, force := range []bool{false, true} {
-		s.wantErr(s.Engine.RemoveVolume(s.ctx, "vc-named", force), errdefs.IsConflict, "remove vc-named: volume is in use - ["+id+"]")
+		s.wantErr(s.Engine.RemoveVolume(s.ctx, "vc-named", force),
+			errdefs.IsConflict, "remove vc-named: volume is in use - ["+id+"]")
 	}
 
-	s.equal("volume filter", s.list(true, map[string][]string{"volume": {"vc-named"}}), []string{s.inspect(id).Name[1:]})
+	s.equal("volume filter", s.list(true, map[string][]string{"volume": {"vc-named"}}),
+		[]string{s.inspect(id).Name[1:]})
 	if err := s.Engine.Kill(s.ctx, id, ""); err != nil {
 		s.Fatal(err)
 	}
@@ -120,7 +124,8 @@ func testVolumesOfContainers(s *suite) {
 		s.Fatal(err)
 	}
 
-	s.equal("after rm", s.volumeNames(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), sorted(anon.Name, "vc-named"))
+	s.equal("after rm", s.volumeNames(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}),
+		sorted(anon.Name, "vc-named"))
 	if err := s.Engine.RemoveVolume(s.ctx, anon.Name, false); err != nil {
 		s.Error(err)
 	}
@@ -146,7 +151,8 @@ func testVolumesOfContainers(s *suite) {
 		}
 
 		s.exitCode(removed)
-		s.equal("after rm -v", s.volumeNames(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}), []string{"vc-named"})
+		s.equal("after rm -v", s.volumeNames(map[string][]string{"name": {"^" + anon.Name + "$", "^vc-named$"}}),
+			[]string{"vc-named"})
 	}
 
 	// A failed create leaves no volumes behind.
@@ -248,8 +254,10 @@ func testVolumesBadInput(s *suite) {
 		class   func(error) bool
 		message string
 	}{
-		{volume.CreateRequest{Name: "x"}, errdefs.IsInvalidArgument, "create x: volume name is too short, names should be at least two alphanumeric characters"},
-		{volume.CreateRequest{Name: "../x"}, errdefs.IsInvalidArgument, `create ../x: "../x" includes invalid characters for a local volume name`},
+		{volume.CreateRequest{Name: "x"}, errdefs.IsInvalidArgument,
+			"create x: volume name is too short, names should be at least two alphanumeric characters"},
+		{volume.CreateRequest{Name: "../x"},
+			errdefs.IsInvalidArgument, `create ../x: "../x" includes invalid characters for a local volume name`},
 		{volume.CreateRequest{Name: "bad", Driver: "rex"},
 			errdefs.IsNotFound, `create bad: error looking up volume plugin rex: plugin "rex" not found`},
 		{volume.CreateRequest{Name: "bad", DriverOpts: map[string]string{"type": "tmpfs"}},
@@ -274,10 +282,12 @@ func testVolumesBadInput(s *suite) {
 		class   func(error) bool
 		message string
 	}{
-		{container.HostConfig{Binds: []string{"a/b:/x"}}, errdefs.IsInvalidArgument, `create a/b: "a/b" includes invalid characters for a local volume name`},
+		{container.HostConfig{Binds: []string{"a/b:/x"}},
+			errdefs.IsInvalidArgument, `create a/b: "a/b" includes invalid characters for a local volume name`},
 		{container.HostConfig{Binds: []string{"data:x"}}, errdefs.IsInvalidArgument, "mount path must be absolute"},
 		{container.HostConfig{Binds: []string{"data:/x:rshared"}}, errdefs.IsInvalidArgument, "invalid mode: rshared"},
-		{container.HostConfig{Binds: []string{"data:/x", "/tmp:/x/"}}, errdefs.IsInvalidArgument, "Duplicate mount point: /x"},
+		{container.HostConfig{Binds: []string{"data:/x", "/tmp:/x/"}},
+			errdefs.IsInvalidArgument, "Duplicate mount point: /x"},
 		{container.HostConfig{Mounts: []mount.Mount{{
 			Type:          mount.TypeVolume,
 			Source:        "data",
@@ -305,8 +315,10 @@ func testVolumesBadInput(s *suite) {
 			Target:      "/x",
 			BindOptions: &mount.BindOptions{},
 		}}}, errdefs.IsInvalidArgument, "field BindOptions must not be specified"},
-		{container.HostConfig{Tmpfs: map[string]string{"/": ""}}, errdefs.IsInvalidArgument, "invalid specification: destination can't be '/'"},
-		{container.HostConfig{Tmpfs: map[string]string{"x": ""}}, errdefs.IsInvalidArgument, "invalid mount path: 'x' mount path must be absolute"},
+		{container.HostConfig{Tmpfs: map[string]string{"/": ""}},
+			errdefs.IsInvalidArgument, "invalid specification: destination can't be '/'"},
+		{container.HostConfig{Tmpfs: map[string]string{"x": ""}},
+			errdefs.IsInvalidArgument, "invalid mount path: 'x' mount path must be absolute"},
 		{container.HostConfig{Mounts: []mount.Mount{{
 			Type:         mount.TypeTmpfs,
 			Target:       "/x",

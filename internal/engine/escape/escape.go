@@ -106,7 +106,8 @@ func (r *Reader) scan(b []byte) {
 			continue
 		}
 
-		if r.matched++; r.matched == len(r.keys) {
+		r.matched++
+		if r.matched == len(r.keys) {
 			r.err = ErrDetached
 			r.matched = 0
 			return

@@ -128,7 +128,8 @@ func (t fileTree) pack(w io.Writer, p, base string, includeRoot bool) error {
 
 		f := t[fullPath]
 		h := f.header
-		if h.Name = base + rest; base == "" {
+		h.Name = base + rest
+		if base == "" {
 			h.Name = strings.TrimPrefix(rest, "/")
 		}
 
@@ -195,9 +196,11 @@ func (t fileTree) unpack(archive io.Reader, destDir string, keepKinds bool) erro
 		isDir, wasDir := h.Typeflag == tar.TypeDir, original.header.Typeflag == tar.TypeDir
 		switch {
 		case ok && keepKinds && wasDir && !isDir:
-			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite directory %q with non-directory %q", name, destDir)
+			return ledger.Errorf(errdefs.ErrInvalidArgument,
+				"cannot overwrite directory %q with non-directory %q", name, destDir)
 		case ok && keepKinds && !wasDir && isDir:
-			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite non-directory %q with directory %q", name, destDir)
+			return ledger.Errorf(errdefs.ErrInvalidArgument,
+				"cannot overwrite non-directory %q with directory %q", name, destDir)
 		case ok && !isDir:
 			maps.DeleteFunc(t, func(p string, _ file) bool { return strings.HasPrefix(p, fullPath+"/") })
 		}

@@ -36,7 +36,9 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	if err != nil {
 		return "", err
 	}
-	if cfg, err = ledger.Merged(cfg, c.Config); err != nil {
+
+	cfg, err = ledger.Merged(cfg, c.Config)
+	if err != nil {
 		return "", err
 	}
 

@@ -150,7 +150,8 @@ func (e *Engine) Usage(context.Context) (engine.Usage, error) {
 // Create implements engine.Containers.
 func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, error) {
 	if s.Config == nil {
-		return "", nil, ledger.Errorf(errdefs.ErrInvalidArgument, "config cannot be empty in order to create a container")
+		return "", nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"config cannot be empty in order to create a container")
 	}
 
 	if s.HostConfig == nil {
@@ -162,7 +163,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	}
 
 	var err error
-	if s.HostConfig, err = e.ledger.WithDonors(s.HostConfig); err != nil {
+	s.HostConfig, err = e.ledger.WithDonors(s.HostConfig)
+	if err != nil {
 		return "", nil, err
 	}
 	if err := ledger.CheckFiles(s.Files); err != nil {
@@ -224,7 +226,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	}
 
 	h := *s.HostConfig
-	if h.NetworkMode = container.NetworkMode(ledger.NetworkName(h.NetworkMode)); h.RestartPolicy.Name == "" {
+	h.NetworkMode = container.NetworkMode(ledger.NetworkName(h.NetworkMode))
+	if h.RestartPolicy.Name == "" {
 		h.RestartPolicy.Name = container.RestartPolicyDisabled
 	}
 
@@ -337,7 +340,8 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 		}
 
 		if next < 0 {
-			if next = 0; o.Tail >= 0 {
+			next = 0
+			if o.Tail >= 0 {
 				next = max(0, len(proc.log)-o.Tail)
 			}
 		}

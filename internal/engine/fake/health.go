@@ -13,7 +13,11 @@ import (
 )
 
 // WaitHealth implements engine.Healths.
-func (e *Engine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
+func (e *Engine) WaitHealth(
+	ctx context.Context,
+	name string,
+	known container.HealthStatus,
+) (container.HealthStatus, error) {
 	return e.ledger.WaitHealth(ctx, name, known)
 }
 
@@ -45,7 +49,8 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 
 			e.mu.Lock() // exitContainer takes e.mu, not the container's lock
 			defer e.mu.Unlock()
-			if c, err = e.ledger.Find(c.ID); err == nil && ctx.Err() == nil {
+			c, err = e.ledger.Find(c.ID)
+			if err == nil && ctx.Err() == nil {
 				n, actions := ledger.Probed(c, h)
 				e.ledger.Put(n, actions...)
 			}

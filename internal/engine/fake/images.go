@@ -106,7 +106,9 @@ func (e *Engine) findImageLocked(ref string) (string, error) {
 func (e *Engine) findImageForPlatform(ref string, want *ocispec.Platform) (string, error) {
 	id, err := e.findImageLocked(ref)
 	if err == nil && want != nil && (want.OS != imagePlatform.OS || want.Architecture != imagePlatform.Architecture) {
-		return "", ledger.Errorf(errdefs.ErrNotFound, "image with reference %s was found but does not provide the specified platform (%s/%s)", ref, want.OS, want.Architecture)
+		return "", ledger.Errorf(errdefs.ErrNotFound,
+			"image with reference %s was found but does not provide the specified platform (%s/%s)",
+			ref, want.OS, want.Architecture)
 	}
 	return id, err
 }
@@ -253,7 +255,11 @@ func (e *Engine) InspectImage(_ context.Context, ref string, want *ocispec.Platf
 }
 
 // ImageHistory implements engine.LocalImages.
-func (e *Engine) ImageHistory(_ context.Context, ref string, want *ocispec.Platform) ([]image.HistoryResponseItem, error) {
+func (e *Engine) ImageHistory(
+	_ context.Context,
+	ref string,
+	want *ocispec.Platform,
+) ([]image.HistoryResponseItem, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -357,7 +363,9 @@ func (e *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 	}
 
 	r := &image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
-	drop := ledger.PlanPrune(all, e.containersByImage(), danglingOnly, func(n ledger.ImageName) bool { return pass(e.imageFacts(n.ID)) })
+	drop := ledger.PlanPrune(all, e.containersByImage(), danglingOnly, func(n ledger.ImageName) bool {
+		return pass(e.imageFacts(n.ID))
+	})
 	for _, n := range drop {
 		e.dropName(n.Name, n.ID, &r.ImagesDeleted)
 		if len(e.imageNames(n.ID)) == 0 {

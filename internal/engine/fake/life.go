@@ -13,7 +13,11 @@ import (
 )
 
 // updateContainer replaces a container's record under its lock and emits action.
-func (e *Engine) updateContainer(ctx context.Context, name, action string, update func(*ledger.Container) (*ledger.Container, error)) error {
+func (e *Engine) updateContainer(
+	ctx context.Context,
+	name, action string,
+	update func(*ledger.Container) (*ledger.Container, error),
+) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err

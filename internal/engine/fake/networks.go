@@ -11,7 +11,8 @@ import (
 
 func (e *Engine) requireNetworks() error {
 	if e.Sandboxes == nil {
-		return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: networks on a host without Shoal's network")
+		return ledger.Errorf(errdefs.ErrNotImplemented,
+			"not implemented yet: networks on a host without Shoal's network")
 	}
 	return nil
 }

@@ -51,7 +51,8 @@ func (e *Engine) resolveRemote(n reference.Named, auth *registry.AuthConfig) (st
 		return imageID(n), nil
 	}
 
-	return "", ledger.Errorf(errdefs.ErrNotFound, "manifest for %s not found: manifest unknown", reference.FamiliarString(n))
+	return "", ledger.Errorf(errdefs.ErrNotFound,
+		"manifest for %s not found: manifest unknown", reference.FamiliarString(n))
 }
 
 // Pull implements engine.Registries.
@@ -66,7 +67,8 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 	}
 
 	if p := o.Platform; p != nil && (p.OS != imagePlatform.OS || p.Architecture != imagePlatform.Architecture) {
-		return ledger.Errorf(errdefs.ErrNotFound, "no matching manifest for %s/%s in the manifest list entries", p.OS, p.Architecture)
+		return ledger.Errorf(errdefs.ErrNotFound,
+			"no matching manifest for %s/%s in the manifest list entries", p.OS, p.Architecture)
 	}
 	if !o.AllTags {
 		return e.pullOne(ctx, n, o.Auth, report)
@@ -95,7 +97,12 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 	return nil
 }
 
-func (e *Engine) pullOne(ctx context.Context, n reference.Named, auth *registry.AuthConfig, report func(jsonstream.Message)) error {
+func (e *Engine) pullOne(
+	ctx context.Context,
+	n reference.Named,
+	auth *registry.AuthConfig,
+	report func(jsonstream.Message),
+) error {
 	familiar := reference.FamiliarString(n)
 	_, pinned := n.(reference.Digested)
 	if id, err := e.findImage(n.String()); err == nil && pinned {
@@ -173,7 +180,8 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 		}
 
 		if len(names) == 0 {
-			return ledger.Errorf(errdefs.ErrNotFound, "An image does not exist locally with the tag: %s", reference.FamiliarName(n))
+			return ledger.Errorf(errdefs.ErrNotFound,
+				"An image does not exist locally with the tag: %s", reference.FamiliarName(n))
 		}
 	}
 
@@ -208,7 +216,11 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 }
 
 // Distribution implements engine.Registries.
-func (e *Engine) Distribution(_ context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (e *Engine) Distribution(
+	_ context.Context,
+	ref string,
+	auth *registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
 	n, err := ledger.ParseImageName(ref)
 	if err != nil {
 		return nil, err
@@ -228,7 +240,8 @@ func (e *Engine) Distribution(_ context.Context, ref string, auth *registry.Auth
 // Login implements engine.Registries. It accepts every password except "wrong".
 func (e *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, error) {
 	if auth.Password == "wrong" {
-		return "", ledger.Errorf(errdefs.ErrUnauthenticated, "login attempt to https://%s/v2/ failed with status: 401 Unauthorized", auth.ServerAddress)
+		return "", ledger.Errorf(errdefs.ErrUnauthenticated,
+			"login attempt to https://%s/v2/ failed with status: 401 Unauthorized", auth.ServerAddress)
 	}
 	return "", nil
 }

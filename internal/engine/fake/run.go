@@ -73,7 +73,8 @@ func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPoli
 	if err == nil && e.usesSandbox(c) {
 		var a engine.Attachment
 		var sandbox engine.Sandbox
-		if a, err = c.Attachment(); err == nil {
+		a, err = c.Attachment()
+		if err == nil {
 			sandbox, err = e.Sandboxes.Attach(ctx, c.ID, a)
 		}
 		if err != nil {

@@ -84,7 +84,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		select {
 		case <-changed:
 		case err := <-inputDone:
-			if inputDone = nil; err == nil {
+			inputDone = nil
+			if err == nil {
 				e.ledger.Report(c, "detach", nil)
 			}
 
@@ -182,8 +183,9 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 
 	if strings.HasPrefix(ex.Request.Cmd[0], "missing") {
 		ex.Failed(127)
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "OCI runtime exec failed: exec failed: unable to start container process: "+
-			"exec: %q: executable file not found in $PATH: unknown", ex.Request.Cmd[0])
+		return ledger.Errorf(errdefs.ErrInvalidArgument,
+			"OCI runtime exec failed: exec failed: unable to start container process: "+
+				"exec: %q: executable file not found in $PATH: unknown", ex.Request.Cmd[0])
 	}
 
 	ex.Started(1000)

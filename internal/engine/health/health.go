@@ -169,7 +169,8 @@ func (c *Check) applyResult(h *container.Health, r *container.HealthcheckResult,
 		next.Status, next.FailingStreak = container.Healthy, 0
 	case h.Status == container.Starting && r.Start.Sub(started) < c.StartPeriod:
 	default:
-		if next.FailingStreak++; next.FailingStreak >= c.Retries {
+		next.FailingStreak++
+		if next.FailingStreak >= c.Retries {
 			next.Status = container.Unhealthy
 		}
 	}

@@ -69,7 +69,8 @@ func (l *Ledger) Rename(c *Container, newName string, save func(*Container) erro
 	updated.Name = newName
 
 	unusedName := newName
-	if err = save(&updated); err == nil {
+	err = save(&updated)
+	if err == nil {
 		unusedName = c.Name
 		l.Put(&updated, Action{Name: "rename", Attributes: map[string]string{"oldName": "/" + c.Name}})
 	}
@@ -97,7 +98,8 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	h := *c.HostConfig
 	if u.RestartPolicy.Name != "" {
 		if h.AutoRemove && !u.RestartPolicy.IsNone() {
-			return nil, refuse(errdefs.ErrConflict, "Restart policy cannot be updated because AutoRemove is enabled for the container")
+			return nil, refuse(errdefs.ErrConflict,
+				"Restart policy cannot be updated because AutoRemove is enabled for the container")
 		}
 
 		h.RestartPolicy = u.RestartPolicy
@@ -113,7 +115,8 @@ func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
 	case u.CPUQuota != 0 && h.NanoCPUs > 0:
 		return nil, refuse(errdefs.ErrConflict, "CPU Quota cannot be updated as NanoCPUs has already been set")
 	case u.Memory != 0 && u.MemorySwap == 0 && h.MemorySwap > 0 && u.Memory > h.MemorySwap:
-		return nil, refuse(errdefs.ErrConflict, "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time")
+		return nil, refuse(errdefs.ErrConflict,
+			"Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time")
 	}
 
 	setIfNonZero(&h.CPUShares, u.CPUShares)

@@ -35,7 +35,8 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, ho
 	}
 
 	wasRestarting := c.State.Status == container.StateRestarting
-	if c, err = l.recordUserStop(ctx, c, hooks); err != nil || !c.Running() {
+	c, err = l.recordUserStop(ctx, c, hooks)
+	if err != nil || !c.Running() {
 		if err == nil && wasRestarting {
 			l.Report(c, "stop", nil)
 		}
@@ -103,7 +104,8 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks Ending) er
 	}
 
 	if Ends(c, s) {
-		if c, err = l.recordUserStop(ctx, c, hooks); err != nil || !c.Running() {
+		c, err = l.recordUserStop(ctx, c, hooks)
+		if err != nil || !c.Running() {
 			return err
 		}
 	}
@@ -131,7 +133,8 @@ func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
 	case r := <-done:
 		return r.Err
 	case <-t.C:
-		return Errorf(context.DeadlineExceeded, "container %s is still running %s after it was killed", c.ID[:12], killTimeout)
+		return Errorf(context.DeadlineExceeded,
+			"container %s is still running %s after it was killed", c.ID[:12], killTimeout)
 	}
 }
 

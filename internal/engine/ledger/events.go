@@ -31,7 +31,9 @@ func (l *Ledger) Recall(ctx context.Context, since time.Time) ([]engine.Event, <
 	defer l.mu.Unlock()
 
 	// Event times never decrease, so l.past is sorted.
-	first, _ := slices.BinarySearchFunc(l.past, since, func(e engine.Event, t time.Time) int { return e.Time.Compare(t) })
+	first, _ := slices.BinarySearchFunc(l.past, since, func(e engine.Event, t time.Time) int {
+		return e.Time.Compare(t)
+	})
 	return slices.Clone(l.past[first:]), l.subscribeLocked(ctx)
 }
 
@@ -135,7 +137,8 @@ func (l *Ledger) emit(e engine.Event) {
 	l.past = append(l.past, e)
 	for s := range l.subs {
 		s.mu.Lock()
-		if s.overflowed = s.overflowed || len(s.queue) == engine.MaxBehind; !s.overflowed {
+		s.overflowed = s.overflowed || len(s.queue) == engine.MaxBehind
+		if !s.overflowed {
 			s.queue = append(s.queue, e)
 		}
 		s.mu.Unlock()

@@ -170,7 +170,8 @@ func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
 	case ex.claimed:
 		return nil, Errorf(errdefs.ErrConflict, "exec command %s is already running", ex.ID)
 	case c.State.Pid != ex.Container.State.Pid: // created during an earlier run, so its settings may be stale
-		return nil, Errorf(errdefs.ErrConflict, "container %s was restarted since exec command %s was created", c.ID, ex.ID)
+		return nil, Errorf(errdefs.ErrConflict,
+			"container %s was restarted since exec command %s was created", c.ID, ex.ID)
 	}
 
 	ex.claimed = true
@@ -188,7 +189,8 @@ func (ex *Exec) releaseClaim() {
 // the claim.
 func (ex *Exec) Open(l *Ledger, o engine.ExecStart) (s engine.Streams, err error) {
 	if !o.Detach {
-		if s, err = o.Open(); err != nil {
+		s, err = o.Open()
+		if err != nil {
 			ex.releaseClaim()
 			return engine.Streams{}, err
 		}

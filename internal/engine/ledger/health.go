@@ -25,7 +25,11 @@ func Probed(c *Container, h *container.Health) (*Container, []Action) {
 }
 
 // WaitHealth implements engine.Healths.
-func (l *Ledger) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
+func (l *Ledger) WaitHealth(
+	ctx context.Context,
+	name string,
+	known container.HealthStatus,
+) (container.HealthStatus, error) {
 	for {
 		l.mu.Lock()
 		e, err := l.findLocked(name)

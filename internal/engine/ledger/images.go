@@ -51,7 +51,8 @@ func ParseImageTag(name string) (reference.NamedTagged, error) {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "unexpected reference: %q", name)
 	}
 	if reference.FamiliarName(t) == digest.Canonical.String() {
-		return nil, Errorf(errdefs.ErrInvalidArgument, "refusing to create an ambiguous tag using digest algorithm as name")
+		return nil, Errorf(errdefs.ErrInvalidArgument,
+			"refusing to create an ambiguous tag using digest algorithm as name")
 	}
 
 	return t, nil
@@ -93,7 +94,8 @@ type Removal struct {
 func PlanRemoval(ref, id string, byName bool, names []string, users []*Container, force bool) (*Removal, error) {
 	short := id[7:19]
 	refuse := func(target, forceHint, format string, args ...any) (*Removal, error) {
-		return nil, Errorf(errdefs.ErrConflict, "conflict: unable to delete %s (%s) - %s", target, forceHint, fmt.Sprintf(format, args...))
+		return nil, Errorf(errdefs.ErrConflict,
+			"conflict: unable to delete %s (%s) - %s", target, forceHint, fmt.Sprintf(format, args...))
 	}
 
 	var named reference.Named
@@ -174,7 +176,12 @@ func sameReferences(named reference.Named, names []string) []string {
 
 // PlanPrune returns the sorted names to prune: the eligible ones that no container needs, limited to dangling images
 // if danglingOnly is set. A container needs the name it was created with, and at least one name of its image.
-func PlanPrune(all []ImageName, users map[string][]*Container, danglingOnly bool, eligible func(ImageName) bool) []ImageName {
+func PlanPrune(
+	all []ImageName,
+	users map[string][]*Container,
+	danglingOnly bool,
+	eligible func(ImageName) bool,
+) []ImageName {
 	count := map[string]int{}
 	var drop []ImageName
 	for _, n := range all {
@@ -236,16 +243,24 @@ var (
 
 // ImageFilter compiles the filters of GET /images/json into a function that returns an image's matching names, or
 // none if the image is filtered out. createdAt returns the creation time of a referenced image.
-func ImageFilter(o engine.ImageListOptions, now time.Time, createdAt func(ref string) (time.Time, error)) (func(ImageFacts) []string, error) {
+func ImageFilter(
+	o engine.ImageListOptions,
+	now time.Time,
+	createdAt func(ref string) (time.Time, error),
+) (func(ImageFacts) []string, error) {
 	return compileImageFilter(o.Filters, listFilters, now, createdAt)
 }
 
 // ImagePruneFilter compiles the filters of POST /images/prune.
-func ImagePruneFilter(filters map[string][]string, now time.Time) (danglingOnly bool, pass func(ImageFacts) bool, err error) {
+func ImagePruneFilter(
+	filters map[string][]string,
+	now time.Time,
+) (danglingOnly bool, pass func(ImageFacts) bool, err error) {
 	rest := maps.Clone(filters)
 	danglingOnly = true
 	for _, v := range filters["dangling"] {
-		if danglingOnly, err = strconv.ParseBool(v); err != nil {
+		danglingOnly, err = strconv.ParseBool(v)
+		if err != nil {
 			return false, nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'dangling=[%s]'", v)
 		}
 	}
@@ -255,7 +270,12 @@ func ImagePruneFilter(filters map[string][]string, now time.Time) (danglingOnly 
 	return danglingOnly, func(i ImageFacts) bool { return len(f(i)) > 0 }, err
 }
 
-func compileImageFilter(filters map[string][]string, known []string, now time.Time, createdAt func(string) (time.Time, error)) (func(ImageFacts) []string, error) {
+func compileImageFilter(
+	filters map[string][]string,
+	known []string,
+	now time.Time,
+	createdAt func(string) (time.Time, error),
+) (func(ImageFacts) []string, error) {
 	var imageChecks []func(ImageFacts) bool
 	var name []func(string) bool
 	for _, key := range slices.Sorted(maps.Keys(filters)) {

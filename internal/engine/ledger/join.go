@@ -96,9 +96,13 @@ func (l *Ledger) NetworkDonor(c *Container) (*Container, error) {
 	case d.ID == c.ID:
 		return nil, Errorf(errdefs.ErrInternal, "cannot join own network namespace")
 	case d.State.Status == container.StateRestarting:
-		return nil, Errorf(errdefs.ErrConflict, "cannot join network namespace of container: Container %s is restarting, wait until the container is running", name)
+		return nil, Errorf(errdefs.ErrConflict,
+			"cannot join network namespace of container: "+
+				"Container %s is restarting, wait until the container is running",
+			name)
 	case !d.Running():
-		return nil, Errorf(errdefs.ErrConflict, "cannot join network namespace of a non running container: container %s is %s", d.Name, d.State.Status)
+		return nil, Errorf(errdefs.ErrConflict,
+			"cannot join network namespace of a non running container: container %s is %s", d.Name, d.State.Status)
 	}
 
 	return d, nil
@@ -119,7 +123,8 @@ func (l *Ledger) IPCDonor(c *Container) (*Container, error) {
 	}
 	if m := d.HostConfig.IpcMode; !m.IsShareable() && !m.IsHost() && !m.IsContainer() {
 		return nil, Errorf(errdefs.ErrInvalidArgument,
-			"%s: container %s: non-shareable IPC (hint: use IpcMode:shareable for the donor container)", errPrefix, name)
+			"%s: container %s: non-shareable IPC (hint: use IpcMode:shareable for the donor container)",
+			errPrefix, name)
 	}
 
 	return d, nil

@@ -175,7 +175,8 @@ func (l *Ledger) Put(c *Container, actions ...Action) {
 	}
 
 	if ended {
-		e.notifyWaiters(engine.WaitResult{ExitCode: c.State.ExitCode}, container.WaitConditionNotRunning, container.WaitConditionNextExit)
+		e.notifyWaiters(engine.WaitResult{ExitCode: c.State.ExitCode},
+			container.WaitConditionNotRunning, container.WaitConditionNextExit)
 	}
 
 	if healthChanged {
@@ -287,7 +288,11 @@ func (l *Ledger) Lock(ctx context.Context, name string) (*Container, func(), err
 }
 
 // Wait implements [engine.Containers.Wait]. The channel delivers one result when the condition holds or ctx is done.
-func (l *Ledger) Wait(ctx context.Context, name string, condition container.WaitCondition) (<-chan engine.WaitResult, error) {
+func (l *Ledger) Wait(
+	ctx context.Context,
+	name string,
+	condition container.WaitCondition,
+) (<-chan engine.WaitResult, error) {
 	switch condition {
 	case "":
 

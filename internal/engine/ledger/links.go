@@ -44,8 +44,9 @@ func (l *Ledger) resolveLinks(h *container.HostConfig) error {
 			return Errorf(errdefs.ErrInvalidArgument, "could not get container for %s: %s", target, err)
 		}
 		if c.HostConfig.NetworkMode.IsHost() {
-			return Errorf(errdefs.ErrInvalidArgument, "conflicting options: host type networking can't be used with links. "+
-				"This would result in undefined behavior")
+			return Errorf(errdefs.ErrInvalidArgument,
+				"conflicting options: host type networking can't be used with links. "+
+					"This would result in undefined behavior")
 		}
 
 		links = append(links, c.ID+":"+alias)
@@ -118,10 +119,12 @@ func (l *Ledger) linkTargets(c *Container) map[string]*Container {
 func (l *Ledger) checkLinks(c *Container) error {
 	for alias, target := range l.linkTargets(c) {
 		if !target.Running() {
-			return Errorf(errdefs.ErrConflict, "Cannot link to a non running container: /%s AS /%s/%s", target.Name, c.Name, alias)
+			return Errorf(errdefs.ErrConflict,
+				"Cannot link to a non running container: /%s AS /%s/%s", target.Name, c.Name, alias)
 		}
 		if target.State.Sandbox.On(network.NetworkBridge) == nil {
-			return Errorf(errdefs.ErrConflict, "Cannot link to /%s, as it does not belong to the default network", target.Name)
+			return Errorf(errdefs.ErrConflict,
+				"Cannot link to /%s, as it does not belong to the default network", target.Name)
 		}
 	}
 
@@ -151,7 +154,10 @@ func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 func (l *Ledger) LinkedTo(id string) []*Container {
 	return slices.DeleteFunc(l.All(), func(c *Container) bool {
 		return !c.Running() || !hasLegacyLinks(c.HostConfig) ||
-			!slices.ContainsFunc(c.HostConfig.Links, func(s string) bool { target, _ := parseLink(s); return target == id })
+			!slices.ContainsFunc(c.HostConfig.Links, func(s string) bool {
+				target, _ := parseLink(s)
+				return target == id
+			})
 	})
 }
 

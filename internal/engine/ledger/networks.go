@@ -27,7 +27,11 @@ type Finder func(ref string) (*network.Inspect, error)
 
 // Networks returns the endpoint settings of a new container, keyed by network name: the network of its mode and those
 // in want. A network that does not exist yet keeps the given name and must exist when the container starts.
-func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings, find Finder) (map[string]*network.EndpointSettings, error) {
+func Networks(
+	h *container.HostConfig,
+	want map[string]*network.EndpointSettings,
+	find Finder,
+) (map[string]*network.EndpointSettings, error) {
 	mode := NetworkName(h.NetworkMode)
 	if h.NetworkMode.IsContainer() {
 		for ref := range want { // clients repeat the mode here
@@ -87,11 +91,13 @@ func Networks(h *container.HostConfig, want map[string]*network.EndpointSettings
 }
 
 func errSharedNamespace() error {
-	return Errorf(errdefs.ErrInvalidArgument, "container sharing network namespace with another container or host cannot be connected to any other network")
+	return Errorf(errdefs.ErrInvalidArgument,
+		"container sharing network namespace with another container or host cannot be connected to any other network")
 }
 
 func errNoneNetwork() error {
-	return Errorf(errdefs.ErrInvalidArgument, "container cannot be connected to multiple networks with one of the networks in private (none) mode")
+	return Errorf(errdefs.ErrInvalidArgument,
+		"container cannot be connected to multiple networks with one of the networks in private (none) mode")
 }
 
 func findOrNil(find Finder, ref string) *network.Inspect {
@@ -142,7 +148,8 @@ func sanitizeEndpoint(name string, n *network.Inspect, s *network.EndpointSettin
 		}
 
 		for i, a := range c.LinkLocalIPs {
-			if c.LinkLocalIPs[i] = a.Unmap(); !a.Unmap().IsLinkLocalUnicast() {
+			c.LinkLocalIPs[i] = a.Unmap()
+			if !a.Unmap().IsLinkLocalUnicast() {
 				addError("invalid link-local IP address: %s", a)
 			}
 		}
@@ -273,19 +280,38 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 
 // Connect implements [engine.Networks.Connect]. It calls apply with the container's lock held. apply must attach
 // updated if the container is running, persist it, and return the final record.
-func (l *Ledger) Connect(ctx context.Context, find Finder, ref, name string, s *network.EndpointSettings, apply func(old, updated *Container) (*Container, error)) error {
+func (l *Ledger) Connect(
+	ctx context.Context,
+	find Finder,
+	ref, name string,
+	s *network.EndpointSettings,
+	apply func(old, updated *Container) (*Container, error),
+) error {
 	connect := func(c *Container, n *network.Inspect) (*Container, error) { return withNetwork(c, ref, n, s) }
 	return l.changeNetworks(ctx, find, ref, name, false, connect, apply)
 }
 
 // Disconnect implements [engine.Networks.Disconnect]. See [Ledger.Connect] for apply.
-func (l *Ledger) Disconnect(ctx context.Context, find Finder, ref, name string, force bool, apply func(old, updated *Container) (*Container, error)) error {
+func (l *Ledger) Disconnect(
+	ctx context.Context,
+	find Finder,
+	ref, name string,
+	force bool,
+	apply func(old, updated *Container) (*Container, error),
+) error {
 	disconnect := func(c *Container, n *network.Inspect) (*Container, error) { return withoutNetwork(c, ref, n) }
 	return l.changeNetworks(ctx, find, ref, name, force, disconnect, apply)
 }
 
 // changeNetworks connects or disconnects a container. If it is running, the network must exist unless force is set.
-func (l *Ledger) changeNetworks(ctx context.Context, find Finder, ref, name string, force bool, change func(*Container, *network.Inspect) (*Container, error), apply func(old, updated *Container) (*Container, error)) error {
+func (l *Ledger) changeNetworks(
+	ctx context.Context,
+	find Finder,
+	ref, name string,
+	force bool,
+	change func(*Container, *network.Inspect) (*Container, error),
+	apply func(old, updated *Container) (*Container, error),
+) error {
 	c, unlock, err := l.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -301,7 +327,9 @@ func (l *Ledger) changeNetworks(ctx context.Context, find Finder, ref, name stri
 	if err != nil {
 		return err
 	}
-	if n, err = apply(c, n); err != nil {
+
+	n, err = apply(c, n)
+	if err != nil {
 		return err
 	}
 
@@ -324,7 +352,8 @@ func withNetwork(c *Container, ref string, n *network.Inspect, s *network.Endpoi
 	mode := c.HostConfig.NetworkMode
 	switch {
 	case name == network.NetworkHost && !mode.IsHost():
-		return nil, Errorf(errdefs.ErrInvalidArgument, "cannot connect container to host network - container must be created in host network mode")
+		return nil, Errorf(errdefs.ErrInvalidArgument,
+			"cannot connect container to host network - container must be created in host network mode")
 	case mode.IsContainer(), mode.IsHost() && name != network.NetworkHost:
 		return nil, errSharedNamespace()
 	case len(c.Networks) > 0 && (name == network.NetworkNone) != (c.Networks[network.NetworkNone] != nil):
@@ -338,7 +367,8 @@ func withNetwork(c *Container, ref string, n *network.Inspect, s *network.Endpoi
 
 	if c.Networks[name] != nil {
 		if c.Running() {
-			return nil, Errorf(errdefs.ErrPermissionDenied, "endpoint with name %s already exists in network %s", c.Name, name)
+			return nil, Errorf(errdefs.ErrPermissionDenied,
+				"endpoint with name %s already exists in network %s", c.Name, name)
 		}
 
 		return c, nil
@@ -367,7 +397,8 @@ func withoutNetwork(c *Container, ref string, n *network.Inspect) (*Container, e
 
 	switch {
 	case c.HostConfig.NetworkMode.IsHost() && name == network.NetworkHost:
-		return nil, Errorf(errdefs.ErrInvalidArgument, "cannot disconnect container from host network - container was created in host network mode")
+		return nil, Errorf(errdefs.ErrInvalidArgument,
+			"cannot disconnect container from host network - container was created in host network mode")
 	case c.Networks[name] == nil && (c.Networks != nil || name != network.NetworkBridge):
 		if c.Running() {
 			return nil, Errorf(errdefs.ErrInternal, "container %s is not connected to network %s", c.ID, name)
@@ -431,7 +462,11 @@ func endpointSettings(c *Container) map[string]*network.EndpointSettings {
 
 // PruneNetworks calls remove for each unused local network that matches the filters of POST /networks/prune. It skips
 // networks that have come into use in the meantime.
-func (l *Ledger) PruneNetworks(all []network.Inspect, filters map[string][]string, remove func(id string) error) (*network.PruneReport, error) {
+func (l *Ledger) PruneNetworks(
+	all []network.Inspect,
+	filters map[string][]string,
+	remove func(id string) error,
+) (*network.PruneReport, error) {
 	// Swarm networks are pruned by the managers.
 	all = slices.DeleteFunc(slices.Clone(all), func(n network.Inspect) bool { return n.Scope == "swarm" })
 	list, err := Prunable(all, filters)
@@ -463,11 +498,13 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 		case "label", "label!":
 		case "until":
 			if len(values) > 1 {
-				return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter: 'until' cannot be specified more than once")
+				return nil, Errorf(errdefs.ErrInvalidArgument,
+					"invalid filter: 'until' cannot be specified more than once")
 			}
 
 			var err error
-			if until, err = parseUntil(values[0], time.Now()); err != nil {
+			until, err = parseUntil(values[0], time.Now())
+			if err != nil {
 				return nil, err
 			}
 		default:

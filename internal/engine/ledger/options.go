@@ -80,13 +80,15 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 		invalid bool
 		message string
 	}{
-		{h.NetworkMode.ConnectedContainer() == "", "invalid network mode: invalid container format container:<name|id>"},
+		{h.NetworkMode.ConnectedContainer() == "",
+			"invalid network mode: invalid container format container:<name|id>"},
 		{c.Hostname != "", "conflicting options: hostname and the network mode"},
 		{len(h.Links) > 0, "conflicting options: container type network can't be used with links. " +
 			"This would result in undefined behavior"},
 		{len(h.DNS) > 0, "conflicting options: dns and the network mode"},
 		{len(h.ExtraHosts) > 0, "conflicting options: custom host-to-IP mapping and the network mode"},
-		{len(h.PortBindings) > 0 || h.PublishAllPorts, "conflicting options: port publishing and the container type network mode"},
+		{len(h.PortBindings) > 0 || h.PublishAllPorts,
+			"conflicting options: port publishing and the container type network mode"},
 		{len(c.ExposedPorts) > 0, "conflicting options: port exposing and the container type network mode"},
 	} {
 		if x.invalid {

@@ -31,7 +31,8 @@ func PortRequests(exposed network.PortSet, h *container.HostConfig) ([]engine.Po
 			}
 
 			var err error
-			if r.First, r.Last, err = parseHostPorts(b.HostPort); err != nil {
+			r.First, r.Last, err = parseHostPorts(b.HostPort)
+			if err != nil {
 				return nil, err
 			}
 

@@ -53,7 +53,8 @@ func Ended(c *Container, code int, at time.Time, oom bool) *Container {
 		return &updated
 	}
 
-	if updated.State.Backoff = min(2*c.State.Backoff, maxRestartBackoff); c.State.Backoff == 0 || at.Sub(c.State.StartedAt) >= stableRunTime {
+	updated.State.Backoff = min(2*c.State.Backoff, maxRestartBackoff)
+	if c.State.Backoff == 0 || at.Sub(c.State.StartedAt) >= stableRunTime {
 		updated.State.Backoff = minRestartBackoff
 	}
 

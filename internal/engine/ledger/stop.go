@@ -91,7 +91,8 @@ func EndActions(c *Container) []Action {
 // Running returns the error for removing an active container without force.
 func Running(c *Container) error {
 	if c.State.Status == container.StatePaused {
-		return Errorf(errdefs.ErrConflict, "cannot remove container %q: container is paused and must be unpaused first", "/"+c.Name)
+		return Errorf(errdefs.ErrConflict,
+			"cannot remove container %q: container is paused and must be unpaused first", "/"+c.Name)
 	}
 	return Errorf(errdefs.ErrConflict,
 		"cannot remove container %q: container is %s: stop the container before removing or force remove",

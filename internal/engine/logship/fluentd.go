@@ -63,7 +63,8 @@ func openFluentd(opts map[string]string, c Container) (Sender, error) {
 	}
 	for k, field := range flags {
 		if v, set := opts[k]; set {
-			if *field, err = strconv.ParseBool(v); err != nil {
+			*field, err = strconv.ParseBool(v)
+			if err != nil {
 				return nil, invalidf("invalid value for %s: %q is neither true nor false", k, v)
 			}
 		}

@@ -75,7 +75,8 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 
 	level := gzip.BestSpeed
 	if v, set := opts["gelf-compression-level"]; set {
-		if level, err = strconv.Atoi(v); !g.udp || err != nil || level < gzip.DefaultCompression || level > gzip.BestCompression {
+		level, err = strconv.Atoi(v)
+		if !g.udp || err != nil || level < gzip.DefaultCompression || level > gzip.BestCompression {
 			return nil, invalidf("unknown value %q for log opt \"gelf-compression-level\" for gelf log driver", v)
 		}
 	}
@@ -88,7 +89,9 @@ func openGELF(opts map[string]string, c Container) (Sender, error) {
 	switch kind {
 	case "", "gzip":
 		if g.udp {
-			g.compress = newCompressor(func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriterLevel(w, level) })
+			g.compress = newCompressor(func(w io.Writer) (io.WriteCloser, error) {
+				return gzip.NewWriterLevel(w, level)
+			})
 		}
 	case "zlib":
 		g.compress = newCompressor(func(w io.Writer) (io.WriteCloser, error) { return zlib.NewWriterLevel(w, level) })
@@ -150,7 +153,8 @@ func (g *gelf) Send(ctx context.Context, lines []engine.LogLine) error {
 			}
 
 			if g.compress != nil {
-				if m, err = g.compress(m); err != nil {
+				m, err = g.compress(m)
+				if err != nil {
 					return err
 				}
 			}

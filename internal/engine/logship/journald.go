@@ -45,7 +45,8 @@ func newJournald(socket string, c Container) *journald {
 		"SYSLOG_IDENTIFIER": c.Tag,
 	}
 	for k, v := range c.Extra {
-		if k = journalFieldName(k); k != "" {
+		k = journalFieldName(k)
+		if k != "" {
 			metadata[k] = v
 		}
 	}

@@ -74,7 +74,9 @@ func Is(name string) bool { return drivers()[name].open != nil }
 
 // Names returns the drivers available on this host. It includes journald only if the journal is running.
 func Names() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(drivers())), func(name string) bool { return name == "journald" && !hasJournal() })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(drivers())), func(name string) bool {
+		return name == "journald" && !hasJournal()
+	})
 }
 
 // commonOptions are accepted by every driver and interpreted by the caller.
@@ -113,7 +115,8 @@ func invalidf(format string, args ...any) error { return optionError(fmt.Sprintf
 func parseAddress(option, s, port string, schemes ...string) (network, addr string, err error) {
 	u, err := url.Parse(s)
 	if err != nil || !slices.Contains(schemes, u.Scheme) {
-		return "", "", invalidf("%s should be in form proto://address (%s), got %q", option, strings.Join(schemes, ", "), s)
+		return "", "", invalidf("%s should be in form proto://address (%s), got %q",
+			option, strings.Join(schemes, ", "), s)
 	}
 
 	if strings.HasPrefix(u.Scheme, "unix") {

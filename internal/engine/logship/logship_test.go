@@ -303,7 +303,8 @@ func TestFluentd(t *testing.T) {
 	}
 
 	// With acks enabled, Send succeeds only once the server acknowledges the batch.
-	s, err := Open("fluentd", map[string]string{"fluentd-address": "tcp://" + addr, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"}, testContainer())
+	s, err := Open("fluentd", map[string]string{"fluentd-address": "tcp://" + addr, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"},
+		testContainer())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -43,16 +43,19 @@ type syslogFormat func(priority int, host, tag string, l engine.LogLine) string
 func syslogFormats() map[string]syslogFormat {
 	rfc5424 := func(stamp string) syslogFormat {
 		return func(priority int, host, tag string, l engine.LogLine) string {
-			return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s", priority, l.Time.Local().Format(stamp), host, tag, os.Getpid(), tag, lineText(l))
+			return fmt.Sprintf("<%d>1 %s %s %s %d %s - %s",
+				priority, l.Time.Local().Format(stamp), host, tag, os.Getpid(), tag, lineText(l))
 		}
 	}
 
 	return map[string]syslogFormat{
 		"": func(priority int, _, tag string, l engine.LogLine) string { // the local socket's format
-			return fmt.Sprintf("<%d>%s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), tag, os.Getpid(), lineText(l))
+			return fmt.Sprintf("<%d>%s %s[%d]: %s",
+				priority, l.Time.Local().Format(time.Stamp), tag, os.Getpid(), lineText(l))
 		},
 		"rfc3164": func(priority int, host, tag string, l engine.LogLine) string {
-			return fmt.Sprintf("<%d>%s %s %s[%d]: %s", priority, l.Time.Local().Format(time.Stamp), host, tag, os.Getpid(), lineText(l))
+			return fmt.Sprintf("<%d>%s %s %s[%d]: %s",
+				priority, l.Time.Local().Format(time.Stamp), host, tag, os.Getpid(), lineText(l))
 		},
 		"rfc5424":      rfc5424(time.RFC3339),
 		"rfc5424micro": rfc5424("2006-01-02T15:04:05.000000Z07:00"),
@@ -95,7 +98,8 @@ func openSyslog(opts map[string]string, c Container) (Sender, error) {
 		return s, nil
 	}
 
-	network, addr, err := parseAddress("syslog-address", opts["syslog-address"], "514", "udp", "tcp", "tcp+tls", "unix", "unixgram")
+	network, addr, err := parseAddress("syslog-address", opts["syslog-address"],
+		"514", "udp", "tcp", "tcp+tls", "unix", "unixgram")
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +156,8 @@ func syslogTLSConfig(opts map[string]string) (*tls.Config, error) {
 // dialLocalSyslog connects to the host's syslog socket.
 func dialLocalSyslog(ctx context.Context) (conn net.Conn, err error) {
 	for _, path := range []string{"/dev/log", "/var/run/syslog", "/var/run/log"} {
-		if conn, err = dialUnix(ctx, path); err == nil {
+		conn, err = dialUnix(ctx, path)
+		if err == nil {
 			return conn, nil
 		}
 	}

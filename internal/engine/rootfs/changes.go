@@ -146,7 +146,8 @@ func (c *comparer) compareEntry(fd int, original *lowerEntry, fullPath string, d
 
 	for _, attr := range []string{"trusted.overlay.redirect", "trusted.overlay.metacopy"} {
 		if _, err := unix.Getxattr(procPath(fd), attr, nil); err == nil {
-			return ledger.Errorf(errdefs.ErrNotImplemented, "%s was moved by an overlay with redirect_dir or metacopy, which are not supported", fullPath)
+			return ledger.Errorf(errdefs.ErrNotImplemented,
+				"%s was moved by an overlay with redirect_dir or metacopy, which are not supported", fullPath)
 		}
 	}
 
@@ -179,7 +180,8 @@ func (c *comparer) compareEntry(fd int, original *lowerEntry, fullPath string, d
 		}
 
 		if childrenBegin == begin && len(c.changes) > childrenBegin {
-			c.changes = slices.Insert(c.changes, begin, container.FilesystemChange{Kind: container.ChangeModify, Path: fullPath})
+			c.changes = slices.Insert(c.changes, begin,
+				container.FilesystemChange{Kind: container.ChangeModify, Path: fullPath})
 		}
 	} else if st.Size > 0 {
 		return nil

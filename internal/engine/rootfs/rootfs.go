@@ -67,7 +67,8 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 	var err error
 	for range maxAttempts {
 		var fd int
-		if fd, err = unix.Openat2(dir, name, &how); err == nil {
+		fd, err = unix.Openat2(dir, name, &how)
+		if err == nil {
 			return fd, nil
 		}
 		if err != unix.EAGAIN && err != unix.EINTR {
@@ -108,9 +109,14 @@ func (r *Root) openPath(p string) (int, error) {
 }
 
 // kernelFilesystems lists the pseudo file systems in which reads and writes have side effects.
-var kernelFilesystems = []int64{unix.PROC_SUPER_MAGIC, unix.SYSFS_MAGIC, unix.CGROUP_SUPER_MAGIC, unix.CGROUP2_SUPER_MAGIC,
-	unix.DEVPTS_SUPER_MAGIC, unix.DEBUGFS_MAGIC, unix.TRACEFS_MAGIC, unix.SECURITYFS_MAGIC, unix.BPF_FS_MAGIC,
-	unix.NSFS_MAGIC, unix.SELINUX_MAGIC, 0x19800202 /* mqueue */, 0x62656570 /* configfs */, 0x6165676C /* pstore */}
+var kernelFilesystems = []int64{
+	unix.PROC_SUPER_MAGIC, unix.SYSFS_MAGIC, unix.CGROUP_SUPER_MAGIC, unix.CGROUP2_SUPER_MAGIC,
+	unix.DEVPTS_SUPER_MAGIC, unix.DEBUGFS_MAGIC, unix.TRACEFS_MAGIC, unix.SECURITYFS_MAGIC,
+	unix.BPF_FS_MAGIC, unix.NSFS_MAGIC, unix.SELINUX_MAGIC,
+	0x19800202, // mqueue
+	0x62656570, // configfs
+	0x6165676C, // pstore
+}
 
 func onKernelFS(fd int) bool {
 	var st unix.Statfs_t

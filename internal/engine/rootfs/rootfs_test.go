@@ -66,7 +66,8 @@ func TestRoundTrip(t *testing.T) {
 		var src, dst unix.Stat_t
 		j.must(unix.Lstat(d+p, &src))
 		j.must(unix.Lstat(filepath.Join(j.dir, "etc", "d")+p, &dst))
-		if src.Mode != dst.Mode || src.Uid != dst.Uid || src.Gid != dst.Gid || src.Size != dst.Size || src.Rdev != dst.Rdev || p != "/l" && src.Mtim != dst.Mtim {
+		if src.Mode != dst.Mode || src.Uid != dst.Uid || src.Gid != dst.Gid || src.Size != dst.Size ||
+			src.Rdev != dst.Rdev || p != "/l" && src.Mtim != dst.Mtim {
 			t.Errorf("%s was %+v, is %+v", p, src, dst)
 		}
 	}

@@ -137,7 +137,8 @@ func (u *unpacker) extractEntry(h *tar.Header, content io.Reader) error {
 
 	for tries := 0; ; tries++ {
 		// Retry if the container or another extraction recreates the path concurrently.
-		if err = u.createEntry(dir, name, h, content); !errors.Is(err, fs.ErrExist) || tries == maxCreateRetries {
+		err = u.createEntry(dir, name, h, content)
+		if !errors.Is(err, fs.ErrExist) || tries == maxCreateRetries {
 			return err
 		}
 	}
@@ -209,9 +210,11 @@ func (u *unpacker) removeExisting(dir int, base, name string, isDir bool) (keptD
 	case wasDir && isDir:
 		return true, nil
 	case wasDir && u.options.KeepKinds:
-		return false, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite directory %q with non-directory %q", name, u.requestedPath)
+		return false, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot overwrite directory %q with non-directory %q", name, u.requestedPath)
 	case isDir && u.options.KeepKinds:
-		return false, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot overwrite non-directory %q with directory %q", name, u.requestedPath)
+		return false, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot overwrite non-directory %q with directory %q", name, u.requestedPath)
 	case !wasDir:
 		if err := unix.Unlinkat(dir, base, 0); err != nil && err != unix.ENOENT {
 			return false, &fs.PathError{Op: "remove", Path: name, Err: err}

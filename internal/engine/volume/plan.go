@@ -34,7 +34,8 @@ type Host struct {
 // include the image's volumes. Anonymous volumes have no name yet.
 func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, error) {
 	if h.VolumeDriver != "" && h.VolumeDriver != driverName {
-		return nil, ledger.Errorf(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", h.VolumeDriver, h.VolumeDriver)
+		return nil, ledger.Errorf(errdefs.ErrNotFound,
+			"error looking up volume plugin %s: plugin %q not found", h.VolumeDriver, h.VolumeDriver)
 	}
 
 	inherited, err := inheritedMounts(h.VolumesFrom, host)
@@ -75,7 +76,8 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid specification: destination can't be '/'")
 		}
 		if !path.IsAbs(dest) {
-			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount path: '%s' mount path must be absolute", dest)
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"invalid mount path: '%s' mount path must be absolute", dest)
 		}
 		if hasDestination(own, path.Clean(dest)) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", dest)
@@ -87,7 +89,8 @@ func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, e
 	for _, dest := range slices.Sorted(maps.Keys(cfg.Volumes)) {
 		clean := path.Clean(dest)
 		if !path.IsAbs(dest) || clean == "/" {
-			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volume specification: '%s': invalid mount path: '%s' mount path must be absolute", dest, dest)
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"invalid volume specification: '%s': invalid mount path: '%s' mount path must be absolute", dest, dest)
 		}
 		if _, tmpfs := h.Tmpfs[dest]; tmpfs || hasDestination(list, clean) {
 			continue
@@ -139,7 +142,8 @@ func inheritedMounts(names []string, host Host) ([]Mount, error) {
 
 func parseMount(m *mount.Mount, host Host) (Mount, error) {
 	invalid := func(format string, args ...any) (Mount, error) {
-		return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount config for type %q: %s", string(m.Type), fmt.Sprintf(format, args...))
+		return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"invalid mount config for type %q: %s", string(m.Type), fmt.Sprintf(format, args...))
 	}
 
 	if m.Target == "" {
@@ -185,7 +189,8 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 
 		p.Propagation = mount.PropagationRPrivate
 		if m.BindOptions != nil && m.BindOptions.Propagation != "" {
-			if p.Propagation = m.BindOptions.Propagation; !slices.Contains(mount.Propagations, p.Propagation) {
+			p.Propagation = m.BindOptions.Propagation
+			if !slices.Contains(mount.Propagations, p.Propagation) {
 				return invalid("invalid propagation mode: %s", p.Propagation)
 			}
 		}
@@ -223,10 +228,12 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 				return invalid("must not set Subpath when using anonymous volumes")
 			}
 			if invalidSubpath(o.Subpath) {
-				return invalid("invalid mount options: %q: subpath must be a relative path within the volume", o.Subpath)
+				return invalid("invalid mount options: %q: subpath must be a relative path within the volume",
+					o.Subpath)
 			}
 			if d := o.DriverConfig; d != nil && d.Name != "" && d.Name != driverName {
-				return Mount{}, ledger.Errorf(errdefs.ErrNotFound, "create %s: error looking up volume plugin %s: plugin %q not found", m.Source, d.Name, d.Name)
+				return Mount{}, ledger.Errorf(errdefs.ErrNotFound,
+					"create %s: error looking up volume plugin %s: plugin %q not found", m.Source, d.Name, d.Name)
 			}
 		}
 
@@ -251,7 +258,8 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 
 		return p, nil
 	case mount.TypeCluster:
-		return Mount{}, ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: mounts of type %q", string(m.Type))
+		return Mount{}, ledger.Errorf(errdefs.ErrNotImplemented,
+			"not implemented yet: mounts of type %q", string(m.Type))
 	}
 
 	return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "mount type unknown: %q", string(m.Type))
@@ -277,8 +285,10 @@ func parseBind(b string) (Mount, error) {
 	}}
 	if !path.IsAbs(f[0]) {
 		if !validName.MatchString(f[0]) {
-			return m, ledger.Errorf(errdefs.ErrInvalidArgument, "create %s: %q includes invalid characters for a local volume name, only %q are allowed. "+
-				"If you intended to pass a host directory, use absolute path", f[0], f[0], "[a-zA-Z0-9][a-zA-Z0-9_.-]")
+			return m, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"create %s: %q includes invalid characters for a local volume name, only %q are allowed. "+
+					"If you intended to pass a host directory, use absolute path",
+				f[0], f[0], "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 		}
 
 		m.Type = mount.TypeVolume
@@ -309,7 +319,8 @@ func parseBind(b string) (Mount, error) {
 		case m.Type == mount.TypeBind && slices.Contains(mount.Propagations, mount.Propagation(o)):
 			m.Propagation = mount.Propagation(o)
 		default:
-			return m, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volume specification: '%s': invalid mode: %s", b, f[2])
+			return m, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"invalid volume specification: '%s': invalid mode: %s", b, f[2])
 		}
 	}
 

@@ -28,7 +28,7 @@ type mountRequest struct {
 	At    string
 }
 
-// MountOrdered is the body of the mount helper process. It reads one request from in and performs the mount.
+// MountOrdered runs in the mount helper process. It reads one request from in and performs the mount.
 func MountOrdered(in io.Reader) error {
 	var req mountRequest
 	if err := json.NewDecoder(in).Decode(&req); err != nil {
@@ -50,7 +50,8 @@ func mountDirect(m ctrmount.Mount, target string) error {
 
 // mountRemote mounts a network file system in a helper process, giving up after remoteMountTimeout.
 func mountRemote(ctx context.Context, server string, m ctrmount.Mount, target string) error {
-	errTimeout := fmt.Errorf("%s has not answered within %s: is it up and reachable from this host?", server, remoteMountTimeout)
+	errTimeout := fmt.Errorf("%s has not answered within %s: is it up and reachable from this host?",
+		server, remoteMountTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, remoteMountTimeout, errTimeout)
 	defer cancel()
 

@@ -41,7 +41,8 @@ func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 		}
 
 		if size > 0 {
-			if u.TotalSize += size; users == 0 {
+			u.TotalSize += size
+			if users == 0 {
 				u.Reclaimable += size
 			}
 		}

@@ -102,7 +102,13 @@ func (s *Store) Settle() error {
 
 // Release drops the references of a removed container. With removeAnonymous, it also deletes the container's
 // anonymous volumes, except those in use elsewhere or listed in named. It continues after errors and joins them.
-func (s *Store) Release(_ context.Context, id string, points []container.MountPoint, removeAnonymous bool, named ...string) error {
+func (s *Store) Release(
+	_ context.Context,
+	id string,
+	points []container.MountPoint,
+	removeAnonymous bool,
+	named ...string,
+) error {
 	var errs []error
 	for _, p := range points {
 		e, err := s.find(p.Name)
@@ -238,7 +244,8 @@ func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 
 	m, err := mountFromOptions(ctx, e.Options, net.DefaultResolver.LookupNetIP)
 	if err != nil {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "failed to mount local volume: error resolving passed in network volume address: %s", err)
+		return ledger.Errorf(errdefs.ErrInvalidArgument,
+			"failed to mount local volume: error resolving passed in network volume address: %s", err)
 	}
 
 	if host := remoteServer(m); host != "" {
@@ -253,7 +260,8 @@ func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 			}
 		}
 
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "failed to mount local volume: mount %s:%s, type: %s, data: %s: %s",
+		return ledger.Errorf(errdefs.ErrInvalidArgument,
+			"failed to mount local volume: mount %s:%s, type: %s, data: %s: %s",
 			m.Source, s.dataDir(e.Name), m.Type, strings.Join(m.Options, ","), err)
 	}
 
@@ -263,7 +271,11 @@ func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 // mountFromOptions converts a volume's options to a mount. The kernel does not resolve hostnames, so it replaces the
 // server's name with its address: in addr= or, for CIFS without addr=, in the device. lookup is
 // [net.Resolver.LookupNetIP].
-func mountFromOptions(ctx context.Context, options map[string]string, lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)) (ctrmount.Mount, error) {
+func mountFromOptions(
+	ctx context.Context,
+	options map[string]string,
+	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error),
+) (ctrmount.Mount, error) {
 	resolve := func(host string) (string, error) {
 		if a, err := netip.ParseAddr(host); err == nil {
 			return a.String(), nil
@@ -348,7 +360,13 @@ func isMounted(dir string) (bool, error) {
 
 // Populate seeds empty volumes with the image's content at their destinations, preserving owners, modes and links. It
 // calls withRootfs at most once to get access to the image's files.
-func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points []container.MountPoint, withRootfs func(func(root string) error) error) error {
+func (s *Store) Populate(
+	ctx context.Context,
+	id string,
+	mounts []Mount,
+	points []container.MountPoint,
+	withRootfs func(func(root string) error) error,
+) error {
 	if s.dir == "" {
 		return nil
 	}
@@ -385,7 +403,8 @@ func (s *Store) Populate(ctx context.Context, id string, mounts []Mount, points 
 				err = s.seed(e, src)
 			}
 
-			if err = errors.Join(err, s.Unmount(id, []container.MountPoint{p})); err != nil {
+			err = errors.Join(err, s.Unmount(id, []container.MountPoint{p}))
+			if err != nil {
 				return fmt.Errorf("copy the image's %s into volume %s: %w", p.Destination, p.Name, err)
 			}
 		}
@@ -461,7 +480,8 @@ func Source(dir, subpath, target string) (cleanup func() error, err error) {
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 	})
 	if err != nil {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot access path %s: %s", filepath.Join(dir, subpath), err)
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot access path %s: %s", filepath.Join(dir, subpath), err)
 	}
 	defer unix.Close(fd)
 

@@ -107,7 +107,8 @@ func Open(dir string, r Report) (*Store, error) {
 
 		var rec record
 		if err := json.Unmarshal(b, &rec); err != nil || rec.Name != d.Name() {
-			return nil, fmt.Errorf("the record of the volume %s in %s cannot be read: restore or remove it", d.Name(), dir)
+			return nil, fmt.Errorf("the record of the volume %s in %s cannot be read: restore or remove it",
+				d.Name(), dir)
 		}
 
 		s.byName[rec.Name] = newEntry(rec)
@@ -137,20 +138,25 @@ func validateCreate(r volume.CreateRequest) error {
 	}
 
 	if r.ClusterVolumeSpec != nil {
-		return ledger.Errorf(errdefs.ErrNotImplemented, "cluster volumes are not supported: they are not implemented by Shoal")
+		return ledger.Errorf(errdefs.ErrNotImplemented,
+			"cluster volumes are not supported: they are not implemented by Shoal")
 	}
 	if r.Driver != "" && r.Driver != driverName {
-		return createError(errdefs.ErrNotFound, "error looking up volume plugin %s: plugin %q not found", r.Driver, r.Driver)
+		return createError(errdefs.ErrNotFound,
+			"error looking up volume plugin %s: plugin %q not found", r.Driver, r.Driver)
 	}
 
 	switch {
 	case len(r.Name) == 1:
-		return createError(errdefs.ErrInvalidArgument, "volume name is too short, names should be at least two alphanumeric characters")
+		return createError(errdefs.ErrInvalidArgument,
+			"volume name is too short, names should be at least two alphanumeric characters")
 	case !validName.MatchString(r.Name):
-		return createError(errdefs.ErrInvalidArgument, "%q includes invalid characters for a local volume name, only %q are allowed. "+
-			"If you intended to pass a host directory, use absolute path", r.Name, "[a-zA-Z0-9][a-zA-Z0-9_.-]")
+		return createError(errdefs.ErrInvalidArgument,
+			"%q includes invalid characters for a local volume name, only %q are allowed. "+
+				"If you intended to pass a host directory, use absolute path", r.Name, "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 	case len(r.Name) > maxNameLen:
-		return createError(errdefs.ErrInvalidArgument, "volume name is too long: it has %d characters, the maximum is %d", len(r.Name), maxNameLen)
+		return createError(errdefs.ErrInvalidArgument,
+			"volume name is too long: it has %d characters, the maximum is %d", len(r.Name), maxNameLen)
 	}
 
 	needs := map[string][]string{"type": {"device"}, "device": {"type"}, "o": {"type", "device"}}
@@ -288,7 +294,8 @@ func (s *Store) createDir(rec *record) (err error) {
 	}
 
 	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err != nil {
 		return err
 	}
 	if err := os.Rename(tmp, s.volumeDir(rec.Name)); err != nil {
@@ -363,7 +370,8 @@ func (s *Store) removeIfUnused(e *entry) error {
 	if len(e.users) > 0 {
 		users := slices.Sorted(maps.Keys(e.users))
 		s.mu.Unlock()
-		return ledger.Errorf(errdefs.ErrConflict, "remove %s: volume is in use - [%s]", e.Name, strings.Join(users, ", "))
+		return ledger.Errorf(errdefs.ErrConflict,
+			"remove %s: volume is in use - [%s]", e.Name, strings.Join(users, ", "))
 	}
 
 	// A claim that has already found e waits for e.mu, then retries and creates a new volume.

@@ -205,7 +205,8 @@ func FuzzParseBind(f *testing.F) {
 			t.Errorf("%q became %+v", s, m)
 		}
 
-		if m.Type == mount.TypeBind && !path.IsAbs(m.Source) || m.Type == mount.TypeVolume && (m.Source != "" || strings.ContainsAny(m.Name, "/\x00") || strings.HasPrefix(m.Name, ".")) {
+		if m.Type == mount.TypeBind && !path.IsAbs(m.Source) ||
+			m.Type == mount.TypeVolume && (m.Source != "" || strings.ContainsAny(m.Name, "/\x00") || strings.HasPrefix(m.Name, ".")) {
 			t.Errorf("%q became %+v", s, m)
 		}
 	})
