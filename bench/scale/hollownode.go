@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
-	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch/protocol"
@@ -27,37 +26,12 @@ import (
 // and immediately reports each task as having reached its desired state.
 type hollowNode struct {
 	name, manager  string
-	addr           string      // advertised tunnel address
-	dial           link.Dialer // nil dials from this process's network namespace
+	addr           string // advertised tunnel address
 	id             string
 	identity       *pki.Holder
 	tasks          map[string]swarm.TaskState // last reported states
 	version        atomic.Uint64
 	meshReceivedAt atomic.Int64 // first routing mesh update since the reset to 0, in Unix nanoseconds
-}
-
-// Join adds hollow nodes to an existing swarm and keeps them connected until ctx is done. They advertise addr and use
-// dial to reach the manager (host:port).
-func Join(ctx context.Context, nodes int, manager, token, addr string, dial link.Dialer) error {
-	joins, joinCtx := errgroup.WithContext(ctx)
-	for i := range nodes {
-		h := &hollowNode{
-			name:    fmt.Sprintf("hollow-%d", i),
-			manager: manager,
-			addr:    addr,
-			dial:    dial,
-		}
-		joins.Go(func() error {
-			err := h.join(joinCtx, token)
-			if err == nil {
-				go h.run(ctx)
-			}
-
-			return err
-		})
-	}
-
-	return joins.Wait()
 }
 
 // join joins the swarm. It retries, because the manager rate-limits joins per address.
@@ -101,7 +75,7 @@ func (h *hollowNode) requestJoin(
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
-	c, err := link.JoinDial(ctx, h.dial, h.manager, t)
+	c, err := link.JoinDial(ctx, nil, h.manager, t)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,7 +142,6 @@ func (h *hollowNode) run(ctx context.Context) {
 func (h *hollowNode) runSession(ctx context.Context) error {
 	l, err := link.Dial(ctx, h.manager, link.DialConfig{
 		Identity:  h.identity,
-		Dial:      h.dial,
 		Log:       slog.New(slog.DiscardHandler),
 		DeadAfter: time.Minute,
 	})
