@@ -286,3 +286,10 @@ func (ex *Exec) Inspect() *container.ExecInspectResponse {
 		},
 	}
 }
+
+// Forget deletes a finished or never started exec instance without waiting for it to expire.
+func (x *Execs) Forget(id string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	delete(x.byID, id)
+}

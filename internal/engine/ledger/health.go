@@ -90,10 +90,3 @@ func healthSummary(c *Container) *container.HealthSummary {
 	}
 	return s
 }
-
-// Forget deletes a finished or never started exec instance without waiting for it to expire.
-func (x *Execs) Forget(id string) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	delete(x.byID, id)
-}

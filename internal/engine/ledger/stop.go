@@ -1,9 +1,7 @@
 package ledger
 
 import (
-	"fmt"
-	"strconv"
-	"strings"
+	"context"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -13,88 +11,185 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// defaultGracePeriod is Docker's default delay between the stop signal and SIGKILL.
-const defaultGracePeriod = 10 * time.Second
+// killTimeout is how long a container may take to exit after SIGKILL.
+const killTimeout = 30 * time.Second
 
-// stopSettings returns the stop signal and grace period, from o, c's config or Docker's defaults, in that order. A
-// negative grace period is unlimited.
-func stopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duration, error) {
-	name := o.Signal
-	if name == "" {
-		name = c.Config.StopSignal
-	}
-
-	if name == "" {
-		name = "SIGTERM"
-	}
-
-	grace := defaultGracePeriod
-	if c.Config.StopTimeout != nil {
-		grace = time.Duration(*c.Config.StopTimeout) * time.Second
-	}
-
-	if o.Timeout != nil {
-		grace = *o.Timeout
-	}
-
-	s, err := ParseSignal(name)
-	return s, grace, err
+// Ending holds the engine-specific operations needed to stop a container.
+type Ending struct {
+	// Save persists a container's record across daemon restarts. It may be nil.
+	Save func(context.Context, *Container) error
+	// Signal emits a kill event and signals the main process. It succeeds if the container has already exited.
+	Signal func(context.Context, *Container, unix.Signal) error
 }
 
-// Ends reports whether s counts as a request to stop c: it is SIGKILL or c's stop signal.
-func Ends(c *Container, s unix.Signal) bool {
-	stop, _, err := stopSettings(c, engine.StopOptions{})
-	return s == unix.SIGKILL || err == nil && s == stop
-}
+// Stop implements [engine.Containers.Stop] using the engine's hooks.
+func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, hooks Ending) error {
+	c, err := l.Find(name)
+	if err != nil {
+		return err
+	}
 
-// ParseSignal parses a signal number, or a name with or without the SIG prefix.
-func ParseSignal(s string) (unix.Signal, error) {
-	invalid := Errorf(errdefs.ErrInvalidArgument, "invalid signal: %s", s)
-	if n, err := strconv.Atoi(s); err == nil {
-		if n <= 0 || n > 64 {
-			return 0, invalid
+	signal, grace, err := stopSettings(c, o)
+	if err != nil {
+		return err
+	}
+
+	wasRestarting := c.State.Status == container.StateRestarting
+	c, err = l.recordUserStop(ctx, c, hooks)
+	if err != nil || !c.Running() {
+		if err == nil && wasRestarting {
+			l.Report(c, "stop", nil)
 		}
 
-		return unix.Signal(n), nil
+		return err
 	}
 
-	name := strings.TrimPrefix(strings.ToUpper(s), "SIG")
+	// Start waiting before sending the signal. The container's lock must not be held: the exit handler takes it.
+	wctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 
-	const realtimeMin, realtimeMax = 34, 64 // glibc's values, as in Docker
-	if off, ok := strings.CutPrefix(name, "RTMIN"); ok {
-		if n, err := strconv.Atoi("0" + strings.TrimPrefix(off, "+")); err == nil && realtimeMin+n <= realtimeMax {
-			return unix.Signal(realtimeMin + n), nil
+	done, err := l.Wait(wctx, c.ID, container.WaitConditionNotRunning)
+	if err != nil {
+		return err
+	}
+	if err := hooks.Signal(ctx, c, signal); err != nil {
+		return err
+	}
+
+	var deadline <-chan time.Time
+	if grace >= 0 {
+		t := time.NewTimer(grace)
+		defer t.Stop()
+		deadline = t.C
+	}
+
+	select {
+	case r := <-done:
+		if r.Err != nil {
+			return r.Err
 		}
-
-		return 0, invalid
+	case <-deadline:
+		if err := hooks.Signal(ctx, c, unix.SIGKILL); err != nil {
+			return err
+		}
+		if err := awaitKilled(c, done); err != nil {
+			return err
+		}
 	}
 
-	if n := unix.SignalNum("SIG" + name); n != 0 {
-		return n, nil
+	if updated, err := l.Find(c.ID); err == nil {
+		l.Report(updated, "stop", nil)
 	}
 
-	return 0, invalid
+	return nil
 }
 
-// EndActions returns the events to emit for a container that has exited.
-func EndActions(c *Container) []Action {
-	var list []Action
-	if c.State.OOMKilled {
-		list = append(list, Action{Name: "oom"})
+// Kill implements [engine.Containers.Kill] using the engine's hooks.
+func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks Ending) error {
+	if signal == "" {
+		signal = "SIGKILL"
 	}
-	return append(list, Action{Name: "die", Attributes: map[string]string{
-		"exitCode":     fmt.Sprint(c.State.ExitCode),
-		"execDuration": fmt.Sprint(int(c.State.FinishedAt.Sub(c.State.StartedAt).Seconds())),
-	}})
+
+	s, err := ParseSignal(signal)
+	if err != nil {
+		return err
+	}
+
+	c, err := l.Find(name)
+	if err != nil {
+		return err
+	}
+	if !c.Active() {
+		return Errorf(errdefs.ErrConflict, "cannot kill container: %s: container %s is not running", name, c.ID)
+	}
+
+	if Ends(c, s) {
+		c, err = l.recordUserStop(ctx, c, hooks)
+		if err != nil || !c.Running() {
+			return err
+		}
+	}
+
+	if s != unix.SIGKILL {
+		return hooks.Signal(ctx, c, s)
+	}
+
+	// Like Docker, wait for the container to exit after SIGKILL.
+	done, err := l.Wait(ctx, c.ID, container.WaitConditionNotRunning)
+	if err != nil {
+		return err
+	}
+	if err := hooks.Signal(ctx, c, s); err != nil {
+		return err
+	}
+
+	return awaitKilled(c, done)
 }
 
-// Running returns the error for removing an active container without force.
-func Running(c *Container) error {
-	if c.State.Status == container.StatePaused {
-		return Errorf(errdefs.ErrConflict,
-			"cannot remove container %q: container is paused and must be unpaused first", "/"+c.Name)
+func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
+	t := time.NewTimer(killTimeout)
+	defer t.Stop()
+	select {
+	case r := <-done:
+		return r.Err
+	case <-t.C:
+		return Errorf(context.DeadlineExceeded,
+			"container %s is still running %s after it was killed", c.ID[:12], killTimeout)
 	}
-	return Errorf(errdefs.ErrConflict,
-		"cannot remove container %q: container is %s: stop the container before removing or force remove",
-		"/"+c.Name, c.State.Status)
+}
+
+// recordUserStop durably marks c as stopped by a user, so that its restart policy does not restart it. It returns the
+// updated container.
+func (l *Ledger) recordUserStop(ctx context.Context, c *Container, hooks Ending) (*Container, error) {
+	if !c.Active() || c.HostConfig.RestartPolicy.IsNone() {
+		return c, nil
+	}
+
+	c, unlock, err := l.Lock(ctx, c.ID)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	if !c.Active() {
+		return c, nil
+	}
+
+	updated := Halted(c)
+	if hooks.Save != nil {
+		if err := hooks.Save(ctx, updated); err != nil {
+			return nil, err
+		}
+	}
+
+	l.Put(updated)
+	return updated, nil
+}
+
+// Restart implements [engine.Life.Restart] with the Stop and Start methods of e.
+func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, o engine.StopOptions) error {
+	c, unlock, err := l.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	if c.HostConfig.AutoRemove && c.Running() {
+		updated := *c
+		updated.State.Keep = true
+		l.Put(&updated)
+	}
+
+	unlock()
+	if err := e.Stop(ctx, c.ID, o); err != nil {
+		return err
+	}
+	if err := e.Start(ctx, c.ID); err != nil {
+		return err
+	}
+
+	if c, err := l.Find(c.ID); err == nil {
+		l.Report(c, "restart", nil)
+	}
+
+	return nil
 }
