@@ -24,20 +24,20 @@ type contextTransport struct {
 type upload struct{ io.Reader }
 
 // register makes a build context available at url until done is called.
-func (c *contextTransport) register(r io.Reader) (url string, done func()) {
+func (t *contextTransport) register(r io.Reader) (url string, done func()) {
 	id := identity.NewID()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.uploads[id] = &upload{r}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.uploads[id] = &upload{r}
 	return "http://" + contextHost + "/" + id, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.uploads, id)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.uploads, id)
 	}
 }
 
 // RoundTrip implements http.RoundTripper.
-func (c *contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t *contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Host != contextHost {
 		return tracing.DefaultTransport.RoundTrip(r)
 	}
@@ -58,16 +58,16 @@ func (c *contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return resp, nil
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
 	id := r.URL.Path[1:]
-	u, ok := c.uploads[id]
+	u, ok := t.uploads[id]
 	if !ok {
 		return nil, fmt.Errorf("build context %s was already read, or its client has disconnected", id)
 	}
 
-	delete(c.uploads, id)
+	delete(t.uploads, id)
 	resp.Body = io.NopCloser(u)
 	return resp, nil
 }

@@ -36,45 +36,45 @@ func newSandboxPool(s engine.Sandboxes) *sandboxPool {
 }
 
 // detachAll removes leftover sandboxes. It must be called before the pool is used.
-func (s *sandboxPool) detachAll(ctx context.Context) error {
-	if s.sandboxes == nil {
+func (p *sandboxPool) detachAll(ctx context.Context) error {
+	if p.sandboxes == nil {
 		return nil
 	}
 
 	var errs []error
 	for range maxSteps {
-		id := <-s.free
-		errs = append(errs, s.sandboxes.Detach(ctx, id))
-		s.free <- id
+		id := <-p.free
+		errs = append(errs, p.sandboxes.Detach(ctx, id))
+		p.free <- id
 	}
 
 	return errors.Join(errs...)
 }
 
 // New implements network.Provider.
-func (s *sandboxPool) New(ctx context.Context, _ string, _ network.NamespaceOptions) (network.Namespace, error) {
-	if s.sandboxes == nil {
+func (p *sandboxPool) New(ctx context.Context, _ string, _ network.NamespaceOptions) (network.Namespace, error) {
+	if p.sandboxes == nil {
 		return network.NewNoneProvider().New(ctx, "", network.NamespaceOptions{})
 	}
 
 	select {
-	case id := <-s.free:
-		sandbox, err := s.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
+	case id := <-p.free:
+		sandbox, err := p.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
 		if err != nil {
 			err = errors.Join(fmt.Errorf("set up the network of a build step: %w", err),
-				s.sandboxes.Detach(context.WithoutCancel(ctx), id))
-			s.free <- id
+				p.sandboxes.Detach(context.WithoutCancel(ctx), id))
+			p.free <- id
 			return nil, err
 		}
 
-		return &stepSandbox{pool: s, id: id, path: sandbox.NetNS}, nil
+		return &stepSandbox{pool: p, id: id, path: sandbox.NetNS}, nil
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 }
 
 // Close implements network.Provider.
-func (s *sandboxPool) Close() error { return nil }
+func (p *sandboxPool) Close() error { return nil }
 
 // stepSandbox is the network namespace of one build step.
 type stepSandbox struct {

@@ -24,10 +24,10 @@ func (e *Engine) updateContainer(
 	}
 	defer unlock()
 
-	n, err := update(c)
+	updated, err := update(c)
 	if err == nil {
-		e.ledger.Put(n, ledger.Action{Name: action})
-		e.watchHealth(n)
+		e.ledger.Put(updated, ledger.Action{Name: action})
+		e.watchHealth(updated)
 	}
 
 	return err
@@ -56,14 +56,14 @@ func (e *Engine) Rename(ctx context.Context, name, to string) error {
 		return err
 	}
 
-	n, err := e.ledger.Find(c.ID)
+	updated, err := e.ledger.Find(c.ID)
 	if err != nil {
 		return err
 	}
 
-	a, err := n.Attachment()
+	a, err := updated.Attachment()
 	if err == nil {
-		_, err = e.Sandboxes.Attach(ctx, n.ID, a)
+		_, err = e.Sandboxes.Attach(ctx, updated.ID, a)
 	}
 
 	return err

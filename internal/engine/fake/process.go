@@ -243,13 +243,13 @@ func (e *Engine) exitContainer(id string, code int, oom bool) {
 	}
 
 	e.watches.Stop(id)
-	n := ledger.Ended(c, code, time.Now(), oom)
+	exited := ledger.Ended(c, code, time.Now(), oom)
 	delete(e.files, id)
-	e.ledger.Put(n, ledger.EndActions(n)...)
+	e.ledger.Put(exited, ledger.EndActions(exited)...)
 	close(proc.changed)
 	proc.changed = make(chan struct{})
-	if n.Again(n) {
-		proc.timer = time.AfterFunc(n.State.Backoff, func() { e.restartByPolicy(n) })
+	if exited.Again(exited) {
+		proc.timer = time.AfterFunc(exited.State.Backoff, func() { e.restartByPolicy(exited) })
 	}
 	e.mu.Unlock()
 

@@ -8,36 +8,36 @@ import (
 // WithDonors returns a copy of h that refers to its donors (see [Donors]) by ID, so that renaming them is harmless.
 // As in Docker, they must already exist, except for the network donor, which need only exist at start.
 func (l *Ledger) WithDonors(h *container.HostConfig) (*container.HostConfig, error) {
-	n := *h
-	if n.PidMode.IsContainer() {
-		c, err := l.Find(n.PidMode.Container())
+	resolved := *h
+	if resolved.PidMode.IsContainer() {
+		c, err := l.Find(resolved.PidMode.Container())
 		if err != nil {
 			return nil, err
 		}
 
-		n.PidMode = container.PidMode("container:" + c.ID)
+		resolved.PidMode = container.PidMode("container:" + c.ID)
 	}
 
-	if n.IpcMode.IsContainer() {
-		c, err := l.Find(n.IpcMode.Container())
+	if resolved.IpcMode.IsContainer() {
+		c, err := l.Find(resolved.IpcMode.Container())
 		if err != nil {
 			return nil, err
 		}
 
-		n.IpcMode = container.IpcMode("container:" + c.ID)
+		resolved.IpcMode = container.IpcMode("container:" + c.ID)
 	}
 
-	if n.NetworkMode.IsContainer() {
-		if c, err := l.Find(n.NetworkMode.ConnectedContainer()); err == nil {
-			n.NetworkMode = container.NetworkMode("container:" + c.ID)
+	if resolved.NetworkMode.IsContainer() {
+		if c, err := l.Find(resolved.NetworkMode.ConnectedContainer()); err == nil {
+			resolved.NetworkMode = container.NetworkMode("container:" + c.ID)
 		}
 	}
 
-	if err := l.resolveLinks(&n); err != nil {
+	if err := l.resolveLinks(&resolved); err != nil {
 		return nil, err
 	}
 
-	return &n, nil
+	return &resolved, nil
 }
 
 // Donors returns the IDs of the containers that must be running before c starts, because c joins their namespaces or
@@ -68,7 +68,7 @@ func Donors(c *Container) []string {
 
 // CanJoin returns an error if c cannot currently join its donors' namespaces or set up its links.
 func (l *Ledger) CanJoin(c *Container) error {
-	for _, x := range []struct {
+	for _, ns := range []struct {
 		joins bool
 		donor func(*Container) (*Container, error)
 	}{
@@ -76,8 +76,8 @@ func (l *Ledger) CanJoin(c *Container) error {
 		{c.HostConfig.IpcMode.IsContainer(), l.IPCDonor},
 		{c.HostConfig.PidMode.IsContainer(), l.PIDDonor},
 	} {
-		if x.joins {
-			if _, err := x.donor(c); err != nil {
+		if ns.joins {
+			if _, err := ns.donor(c); err != nil {
 				return err
 			}
 		}

@@ -16,12 +16,12 @@ func (c *Container) Health() container.HealthStatus {
 
 // Probed returns a copy of c with health h, and the events to emit for the change.
 func Probed(c *Container, h *container.Health) (*Container, []Action) {
-	n := *c
-	n.State.Health = h
+	updated := *c
+	updated.State.Health = h
 	if c.Health() == h.Status {
-		return &n, nil
+		return &updated, nil
 	}
-	return &n, []Action{{Name: "health_status: " + string(h.Status)}}
+	return &updated, []Action{{Name: "health_status: " + string(h.Status)}}
 }
 
 // WaitHealth implements engine.Healths.

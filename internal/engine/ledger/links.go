@@ -88,13 +88,13 @@ func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) 
 		return notFound
 	}
 
-	n := *c
-	n.HostConfig = &h
-	if err := save(&n); err != nil {
+	updated := *c
+	updated.HostConfig = &h
+	if err := save(&updated); err != nil {
 		return err
 	}
 
-	l.Put(&n)
+	l.Put(&updated)
 	return nil
 }
 

@@ -323,18 +323,18 @@ func (l *Ledger) changeNetworks(
 		return err
 	}
 
-	n, err := change(c, found)
+	updated, err := change(c, found)
 	if err != nil {
 		return err
 	}
 
-	n, err = apply(c, n)
+	updated, err = apply(c, updated)
 	if err != nil {
 		return err
 	}
 
-	l.Put(n)
-	l.ReportEndpoints(n.ID, c.State.Sandbox, n.State.Sandbox)
+	l.Put(updated)
+	l.ReportEndpoints(updated.ID, c.State.Sandbox, updated.State.Sandbox)
 	return nil
 }
 
@@ -419,18 +419,18 @@ func withoutNetwork(c *Container, ref string, n *network.Inspect) (*Container, e
 
 // Placed returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the run.
 func (c *Container) Placed(s engine.Sandbox) *Container {
-	n := *c
-	n.State.Sandbox = s
-	n.Networks = maps.Clone(c.Networks)
-	for _, p := range s.Endpoints {
-		if old := n.Networks[p.Network]; old != nil && old.NetworkID != p.NetworkID {
+	updated := *c
+	updated.State.Sandbox = s
+	updated.Networks = maps.Clone(c.Networks)
+	for _, ep := range s.Endpoints {
+		if old := updated.Networks[ep.Network]; old != nil && old.NetworkID != ep.NetworkID {
 			e := old.Copy()
-			e.NetworkID = p.NetworkID
-			n.Networks[p.Network] = e
+			e.NetworkID = ep.NetworkID
+			updated.Networks[ep.Network] = e
 		}
 	}
 
-	return &n
+	return &updated
 }
 
 // endpointSettings returns the container's endpoints for `inspect` and `ps`.
@@ -443,14 +443,14 @@ func endpointSettings(c *Container) map[string]*network.EndpointSettings {
 	out := make(map[string]*network.EndpointSettings, len(all))
 	for name, s := range all {
 		e := s.Copy()
-		if p := c.State.Sandbox.On(name); p != nil {
-			e.NetworkID, e.EndpointID = p.NetworkID, p.ID
-			e.IPAddress, e.IPPrefixLen, e.Gateway = p.Addr, p.Bits, p.Gateway
-			if mac, err := net.ParseMAC(p.MAC); err == nil {
+		if ep := c.State.Sandbox.On(name); ep != nil {
+			e.NetworkID, e.EndpointID = ep.NetworkID, ep.ID
+			e.IPAddress, e.IPPrefixLen, e.Gateway = ep.Addr, ep.Bits, ep.Gateway
+			if mac, err := net.ParseMAC(ep.MAC); err == nil {
 				e.MacAddress = network.HardwareAddr(mac)
 			}
 
-			e.GlobalIPv6Address, e.GlobalIPv6PrefixLen, e.IPv6Gateway = p.Addr6, p.Bits6, p.Gateway6
+			e.GlobalIPv6Address, e.GlobalIPv6PrefixLen, e.IPv6Gateway = ep.Addr6, ep.Bits6, ep.Gateway6
 		}
 
 		e.DNSNames = c.dnsNames(name, s.Aliases)
@@ -491,9 +491,9 @@ func (l *Ledger) PruneNetworks(
 }
 
 // Prunable returns the unused networks that match the filters of POST /networks/prune.
-func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspect, error) {
+func Prunable(all []network.Inspect, filters map[string][]string) ([]network.Inspect, error) {
 	var until time.Time
-	for k, values := range want {
+	for k, values := range filters {
 		switch k {
 		case "label", "label!":
 		case "until":
@@ -520,8 +520,8 @@ func Prunable(all []network.Inspect, want map[string][]string) ([]network.Inspec
 		predefined := !container.NetworkMode(n.Name).IsUserDefined()
 		protected := predefined || n.Ingress || n.ConfigOnly || len(n.Containers) > 0
 		tooNew := !until.IsZero() && n.Created.After(until)
-		excludedByLabel := slices.ContainsFunc(want["label"], lacks(n)) ||
-			len(want["label!"]) > 0 && !slices.ContainsFunc(want["label!"], lacks(n))
+		excludedByLabel := slices.ContainsFunc(filters["label"], lacks(n)) ||
+			len(filters["label!"]) > 0 && !slices.ContainsFunc(filters["label!"], lacks(n))
 		if protected || tooNew || excludedByLabel {
 			continue
 		}
@@ -550,17 +550,17 @@ func (l *Ledger) ReportEndpoints(containerID string, old, current engine.Sandbox
 	defer l.mu.Unlock()
 
 	report := func(action string, list []engine.Endpoint, others *engine.Sandbox) {
-		for _, p := range list {
-			if o := others.On(p.NetworkID); o != nil && o.ID == p.ID {
+		for _, ep := range list {
+			if o := others.On(ep.NetworkID); o != nil && o.ID == ep.ID {
 				continue
 			}
 
 			l.emit(engine.Event{
 				Type:   "network",
 				Action: action,
-				ID:     p.NetworkID,
+				ID:     ep.NetworkID,
 				Attributes: map[string]string{
-					"container": containerID, "name": p.Network, "type": p.Driver,
+					"container": containerID, "name": ep.Network, "type": ep.Driver,
 				},
 			})
 		}

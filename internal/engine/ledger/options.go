@@ -76,7 +76,7 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 		return nil
 	}
 
-	for _, x := range []struct {
+	for _, rule := range []struct {
 		invalid bool
 		message string
 	}{
@@ -91,8 +91,8 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 			"conflicting options: port publishing and the container type network mode"},
 		{len(c.ExposedPorts) > 0, "conflicting options: port exposing and the container type network mode"},
 	} {
-		if x.invalid {
-			return Errorf(errdefs.ErrInvalidArgument, "%s", x.message)
+		if rule.invalid {
+			return Errorf(errdefs.ErrInvalidArgument, "%s", rule.message)
 		}
 	}
 
