@@ -129,7 +129,9 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	}
 
 	if d := c.DNSConfig; d != nil {
-		h.DNS, h.DNSSearch, h.DNSOptions = d.Nameservers, d.Search, d.Options
+		h.DNS = d.Nameservers
+		h.DNSSearch = d.Search
+		h.DNSOptions = d.Options
 	}
 
 	for _, line := range c.Hosts {

@@ -35,12 +35,29 @@ func TestContainerSpec(t *testing.T) {
 			s.Config.Labels["com.docker.swarm.task.name"] = "web.n1.t1"
 		}},
 		{"what to run", func(_ *cluster.Task, c *swarm.ContainerSpec) {
-			c.Command, c.Args, c.Env, c.Dir, c.User, c.Groups = []string{"/hello"}, []string{"-v"}, []string{"A=1"}, "/d", "1:2", []string{"3"}
-			c.Hostname, c.TTY, c.OpenStdin, c.StopSignal, c.Init = "h", true, true, "SIGINT", &yes
+			c.Command = []string{"/hello"}
+			c.Args = []string{"-v"}
+			c.Env = []string{"A=1"}
+			c.Dir = "/d"
+			c.User = "1:2"
+			c.Groups = []string{"3"}
+			c.Hostname = "h"
+			c.TTY = true
+			c.OpenStdin = true
+			c.StopSignal = "SIGINT"
+			c.Init = &yes
 		}, func(s *engine.Spec) {
-			s.Config.Entrypoint, s.Config.Cmd, s.Config.Env = []string{"/hello"}, []string{"-v"}, []string{"A=1"}
-			s.Config.WorkingDir, s.Config.User, s.HostConfig.GroupAdd = "/d", "1:2", []string{"3"}
-			s.Config.Hostname, s.Config.Tty, s.Config.OpenStdin, s.Config.StopSignal, s.HostConfig.Init = "h", true, true, "SIGINT", &yes
+			s.Config.Entrypoint = []string{"/hello"}
+			s.Config.Cmd = []string{"-v"}
+			s.Config.Env = []string{"A=1"}
+			s.Config.WorkingDir = "/d"
+			s.Config.User = "1:2"
+			s.HostConfig.GroupAdd = []string{"3"}
+			s.Config.Hostname = "h"
+			s.Config.Tty = true
+			s.Config.OpenStdin = true
+			s.Config.StopSignal = "SIGINT"
+			s.HostConfig.Init = &yes
 		}},
 		{"a user's label never hides ours", func(_ *cluster.Task, c *swarm.ContainerSpec) {
 			c.Labels = map[string]string{"x": "y", "com.docker.swarm.task.id": "other"}
@@ -59,7 +76,9 @@ func TestContainerSpec(t *testing.T) {
 				SwapBytes:    &swap, MemorySwappiness: &swappiness,
 			}
 		}, func(s *engine.Spec) {
-			s.HostConfig.NanoCPUs, s.HostConfig.Memory, s.HostConfig.PidsLimit = 5e8, 1<<26, &pids
+			s.HostConfig.NanoCPUs = 5e8
+			s.HostConfig.Memory = 1 << 26
+			s.HostConfig.PidsLimit = &pids
 			s.HostConfig.MemorySwap, s.HostConfig.MemorySwappiness = 1<<26+1<<20, &swappiness
 		}},
 		{"swap without end", func(t *cluster.Task, _ *swarm.ContainerSpec) {
@@ -98,7 +117,9 @@ func TestContainerSpec(t *testing.T) {
 			}
 		}, func(s *engine.Spec) {
 			s.HostConfig.ExtraHosts = []string{"db:10.1.1.1", "db.local:10.1.1.1", "six:::1"}
-			s.HostConfig.DNS, s.HostConfig.DNSSearch, s.HostConfig.DNSOptions = []netip.Addr{netip.MustParseAddr("9.9.9.9")}, []string{"x"}, []string{"ndots:1"}
+			s.HostConfig.DNS = []netip.Addr{netip.MustParseAddr("9.9.9.9")}
+			s.HostConfig.DNSSearch = []string{"x"}
+			s.HostConfig.DNSOptions = []string{"ndots:1"}
 		}},
 		{"on the mesh", func(t *cluster.Task, _ *swarm.ContainerSpec) {
 			t.NetworksAttachments = []swarm.NetworkAttachment{{}, {Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.7/24")}}}
@@ -111,7 +132,10 @@ func TestContainerSpec(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			task := &cluster.Task{ServiceName: "web"}
-			task.ID, task.ServiceID, task.Slot, task.NodeID = "t1", "svc", 3, "n1"
+			task.ID = "t1"
+			task.ServiceID = "svc"
+			task.Slot = 3
+			task.NodeID = "n1"
 			task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
 			tc.edit(task, task.Spec.ContainerSpec)
 			want := engine.Spec{

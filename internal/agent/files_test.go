@@ -23,7 +23,9 @@ func (f *fixture) createSecret(id, name, payload string, tmpl *swarm.Driver) {
 	f.t.Helper()
 	f.update(func(tx *store.Tx) {
 		s := &cluster.Secret{}
-		s.ID, s.Spec.Name, s.Spec.Templating = id, name, tmpl
+		s.ID = id
+		s.Spec.Name = name
+		s.Spec.Templating = tmpl
 		tx.Write(store.Create(s))
 		tx.Write(store.Create(&cluster.SecretData{ID: id, Data: []byte(payload)}))
 	})
@@ -33,7 +35,10 @@ func (f *fixture) createConfig(id, name, payload string, tmpl *swarm.Driver) {
 	f.t.Helper()
 	f.update(func(tx *store.Tx) {
 		c := &cluster.Config{}
-		c.ID, c.Spec.Name, c.Spec.Data, c.Spec.Templating = id, name, []byte(payload), tmpl
+		c.ID = id
+		c.Spec.Name = name
+		c.Spec.Data = []byte(payload)
+		c.Spec.Templating = tmpl
 		tx.Write(store.Create(c))
 	})
 }

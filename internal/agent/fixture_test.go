@@ -61,7 +61,9 @@ func newFixture(t *testing.T) *fixture {
 	f.update(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Swarm{Epoch: 1}))
 		n := &cluster.Network{}
-		n.ID, n.Spec.Name, n.Spec.Ingress = "net", "ingress", true
+		n.ID = "net"
+		n.Spec.Name = "ingress"
+		n.Spec.Ingress = true
 		n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.0.0.0/16")}}}
 		n.DriverState.Options = map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "4096"}
 		tx.Write(store.Create(n))
@@ -200,7 +202,11 @@ func (f *fixture) update(fn func(*store.Tx)) {
 // newTask returns a task assigned to n1. Unless addr is 0, it has the mesh address 10.0.0.addr.
 func newTask(id string, addr byte) *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
-	t.ID, t.ServiceID, t.Slot, t.NodeID, t.DesiredState = id, "svc", 1, "n1", swarm.TaskStateRunning
+	t.ID = id
+	t.ServiceID = "svc"
+	t.Slot = 1
+	t.NodeID = "n1"
+	t.DesiredState = swarm.TaskStateRunning
 	t.Status.State = swarm.TaskStateAssigned
 	t.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
 	if addr > 0 {

@@ -21,7 +21,7 @@ func (h probeHost) Reachable(_ context.Context, addr netip.AddrPort) bool { retu
 
 // Without a leader to mark nodes as down, the agent avoids an unreachable node's tasks until a leader removes them or
 // the node responds again.
-func TestUnreachablePeersAreAvoided(t *testing.T) {
+func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 	local, remote := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 	d := network.Desired{Self: "n1", Ingress: &network.Ingress{
 		Endpoints: []network.Endpoint{{Addr: local, NodeID: "n1"}, {Addr: remote, NodeID: "n2"}},

@@ -90,7 +90,7 @@ func TestAManagerThatFallsSilent(t *testing.T) {
 
 // A killed agent may have started a task that is newer than both its saved watermark and the replica of the first
 // manager it reaches, which may be freshly started or partitioned. The task must keep running.
-func TestStaleManagerAfterAgentRestart(t *testing.T) {
+func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		behind := store.New()

@@ -31,7 +31,9 @@ func BenchmarkHollowNodes(b *testing.B) {
 		update(b, st, func(tx *store.Tx) {
 			tx.Write(store.Create(&cluster.Swarm{Epoch: 1}))
 			n := &cluster.Network{}
-			n.ID, n.Spec.Name, n.Spec.Ingress = "net", "ingress", true
+			n.ID = "net"
+			n.Spec.Name = "ingress"
+			n.Spec.Ingress = true
 			n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.0.0.0/16")}}}
 			n.DriverState.Options = map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "4096"}
 			tx.Write(store.Create(n))

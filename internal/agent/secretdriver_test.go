@@ -24,7 +24,10 @@ func (f *fixture) createDriverSecret(tmpl *swarm.Driver) {
 	f.t.Helper()
 	f.update(func(tx *store.Tx) {
 		s := &cluster.Secret{}
-		s.ID, s.Spec.Name, s.Spec.Driver, s.Spec.Templating = "s1", "pass", &swarm.Driver{Name: "vault"}, tmpl
+		s.ID = "s1"
+		s.Spec.Name = "pass"
+		s.Spec.Driver = &swarm.Driver{Name: "vault"}
+		s.Spec.Templating = tmpl
 		tx.Write(store.Create(s))
 	})
 	f.createConfig("c1", "page", `{{secret "password"}}`, &swarm.Driver{Name: "golang"})

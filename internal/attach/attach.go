@@ -293,7 +293,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 
 	requests := a.Networks
 	a.Networks = slices.Clone(requests)
-	addrs := map[string]netip.Addr{} // IPv4 address by network ID; it also identifies the IPv6 address
+	addrs := map[string]netip.Addr{} // IPv4 address by network ID
 	for i, r := range requests {
 		n, err := s.Sandboxes.FindNetwork(r.Network)
 		if err == nil && !matchesExactly(n, r.Network) || errdefs.IsInvalidArgument(err) {
@@ -345,6 +345,7 @@ func (s *Sandboxes) setBusy(id string, busy bool) {
 		s.busy[id] = true
 		return
 	}
+
 	delete(s.busy, id)
 	s.wakeReleaser()
 }

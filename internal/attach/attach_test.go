@@ -48,7 +48,9 @@ func (s *fakeSwarm) Find(_ context.Context, ref string) (*apinetwork.Inspect, er
 		return nil, errdefs.ErrNotFound.WithMessage("network " + ref + " not found")
 	}
 	i := &apinetwork.Inspect{}
-	i.ID, i.Name, i.Scope = "teamid", s.name, "swarm"
+	i.ID = "teamid"
+	i.Name = s.name
+	i.Scope = "swarm"
 	return i, nil
 }
 

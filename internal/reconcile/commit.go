@@ -100,6 +100,7 @@ func (r *Runner) commitBatch(ctx context.Context, batch []plannedGroup) error {
 
 	proposeCtx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
+
 	index, errs, err := r.cfg.Store.Propose(proposeCtx, groups)
 	switch {
 	case err == nil:
@@ -128,6 +129,7 @@ func (r *Runner) commitBatch(ctx context.Context, batch []plannedGroup) error {
 
 	r.outcomesMu.Lock()
 	defer r.outcomesMu.Unlock()
+
 	for i, p := range batch {
 		if errs[i] == nil {
 			p.committed++

@@ -24,8 +24,8 @@ type draftPosition struct {
 	task   int // index into tasks
 }
 
-// onlyCreatesTasks reports whether a plan leaves existing tasks untouched. Otherwise its new tasks are not drafted
-// and wait for the next round, because placement must first see which of the service's tasks were stopped.
+// onlyCreatesTasks reports whether a plan leaves existing tasks untouched. If not, its new tasks are committed as
+// they are and placed in the next round, because placement must first see which tasks were stopped.
 func onlyCreatesTasks(groups []store.Group) bool {
 	for _, g := range groups {
 		for _, c := range g.Changes {

@@ -16,7 +16,9 @@ import (
 func TestNewTasksAreWrittenOnce(t *testing.T) {
 	s := plantest.New(t)
 	network := &cluster.Network{}
-	network.ID, network.Spec.Name, network.Spec.Ingress = "ing", "ingress", true
+	network.ID = "ing"
+	network.Spec.Name = "ingress"
+	network.Spec.Ingress = true
 	network.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: plantest.Subnet("10.0.0.0/24")}}}
 	s.Put(network)
 	s.Node("n1", func(n *cluster.Node) { n.Index, n.IngressAddr = 1, plantest.Subnet("10.0.0.9/32").Addr() })

@@ -188,8 +188,8 @@ func (r *Runner) Poke(planner string, keys ...Key) {
 	}
 }
 
-// Step runs one round: it plans all dirty and due keys on one snapshot and commits the plans. It returns when the
-// next round is needed in the absence of events: now if work remains, zero if never.
+// Step runs one round: it plans all dirty and due keys on one snapshot and commits the plans. next is the time of the
+// next round in the absence of events: now if work remains, zero if none is needed.
 //
 // The error is [store.ErrNotLeader] or the cause of ctx; other failures are retried in later rounds. If
 // [Runner.Begin] was not called, the first Step marks every key dirty.
@@ -207,6 +207,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 	var outcomes []*outcome
 
 	for _, q := range r.queues {
+		// Tasks drafted by earlier planners have caused no store event yet.
 		for _, t := range commits.tasks {
 			q.markDirty(q.planner.Keys(snap, store.Event{Kind: cluster.KindTask, ID: t.ID, New: t})...)
 		}

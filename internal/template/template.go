@@ -48,7 +48,9 @@ type facts struct {
 
 func factsOf(t *cluster.Task, n Node) *facts {
 	f := &facts{}
-	f.Service.ID, f.Service.Name, f.Service.Labels = t.ServiceID, t.ServiceName, t.Labels
+	f.Service.ID = t.ServiceID
+	f.Service.Name = t.ServiceName
+	f.Service.Labels = t.Labels
 	f.Node.ID, f.Node.Hostname = n.ID, n.Hostname
 	f.Node.Platform.Architecture, f.Node.Platform.OS = n.Architecture, n.OS
 	f.Task.ID, f.Task.Slot = t.ID, n.ID // a global task's slot is its node ID

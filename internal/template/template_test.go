@@ -15,7 +15,10 @@ import (
 
 func newTask() *cluster.Task {
 	t := &cluster.Task{ServiceName: "web"}
-	t.ID, t.ServiceID, t.NodeID, t.Slot = "t1", "s1", "n1", 3
+	t.ID = "t1"
+	t.ServiceID = "s1"
+	t.NodeID = "n1"
+	t.Slot = 3
 	t.Labels = map[string]string{"tier": "front"}
 	t.Spec.ContainerSpec = &swarm.ContainerSpec{
 		Env:      []string{"NAME={{.Task.Name}}", "PLAIN=x", "UNSET"},

@@ -37,7 +37,9 @@ func publish(published uint32) func(*cluster.Service) {
 func putTask(s *plantest.Swarm, service string) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{}
-	t.ID, t.ServiceID, t.Slot = s.NewID(), service, 1
+	t.ID = s.NewID()
+	t.ServiceID = service
+	t.Slot = 1
 	t.DesiredState, t.Status.State = swarm.TaskStateRunning, swarm.TaskStateNew
 	s.Put(t)
 	return t

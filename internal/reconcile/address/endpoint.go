@@ -83,7 +83,9 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	}
 
 	c := svc.Clone().(*cluster.Service)
-	c.Endpoint.Spec, c.Endpoint.Ports, c.Endpoint.VirtualIPs = spec, ports, vips
+	c.Endpoint.Spec = spec
+	c.Endpoint.Ports = ports
+	c.Endpoint.VirtualIPs = vips
 	changes := append(claims, store.PutState(c))
 
 	// Free the ports that the service no longer publishes.

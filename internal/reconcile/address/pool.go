@@ -36,7 +36,8 @@ func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 	var out []*pool
 	for _, c := range n.Subnets() {
 		addrBits := c.Subnet.Addr().BitLen()
-		if addrBits-c.Subnet.Bits() > 24 && addrBits == 32 || addrBits-c.Subnet.Bits() < 2 {
+		hostBits := addrBits - c.Subnet.Bits()
+		if hostBits < 2 || (addrBits == 32 && hostBits > 24) {
 			continue
 		}
 
@@ -53,6 +54,7 @@ func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 			gateway:   c.Gateway,
 			allocated: map[netip.Addr]bool{},
 		}
+
 		// Skip the network and broadcast addresses.
 		p.first = ipRange.Addr().Next()
 		p.size = maxIPv6PoolSize

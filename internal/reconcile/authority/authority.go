@@ -76,7 +76,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	abandoned := 0
 	for n := range store.List[*cluster.Node](snap) {
 		switch {
-		case n.HasIssuer(s):
+		case n.HasIssuer(s): // already renewed
 		case n.Status.State == swarm.NodeStateReady || !timedOut:
 			name := n.Description.Hostname
 			if n.Status.State != swarm.NodeStateReady {

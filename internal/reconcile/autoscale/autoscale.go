@@ -32,7 +32,7 @@ const (
 	noDataInterval = 5 * time.Second
 	// maxSampleAge is the age above which a measurement is ignored. Agents measure every 10 seconds.
 	maxSampleAge = 45 * time.Second
-	// minDefaultUpStep is the floor of the default scale-up limit, which is otherwise to double, as in Kubernetes.
+	// By default, one scale-up may double the replicas or add minDefaultUpStep, whichever is more, as in Kubernetes.
 	minDefaultUpStep = 4
 )
 
@@ -137,6 +137,7 @@ func stabilize(
 	least, _ := st.Extremes(at.Add(-cfg.UpWindow))
 	_, most := st.Extremes(at.Add(-cfg.DownWindow))
 	next = current
+
 	switch {
 	case want > current:
 		next = max(current, min(want, least))

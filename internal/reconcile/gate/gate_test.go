@@ -66,7 +66,11 @@ func TestConditions(t *testing.T) {
 			last := &cluster.Task{}
 			put := func(k state, run uint64) {
 				x := &cluster.Task{ServiceName: "shop_db"}
-				x.ID, x.ServiceID, x.Slot, x.Status.State, x.DesiredState = s.NewID(), "db", k.slot, k.state, k.desired
+				x.ID = s.NewID()
+				x.ServiceID = "db"
+				x.Slot = k.slot
+				x.Status.State = k.state
+				x.DesiredState = k.desired
 				if c.mode.ReplicatedJob != nil {
 					x.JobIteration = &swarm.Version{Index: run}
 				}

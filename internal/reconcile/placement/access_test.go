@@ -23,7 +23,10 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 	s.Put(allow("false"))
 	for _, id := range []string{"plain", "privileged"} {
 		task := &cluster.Task{}
-		task.ID, task.ServiceID, task.DesiredState, task.Status.State = id, id, swarm.TaskStateRunning, swarm.TaskStatePending
+		task.ID = id
+		task.ServiceID = id
+		task.DesiredState = swarm.TaskStateRunning
+		task.Status.State = swarm.TaskStatePending
 		if id == "privileged" {
 			task.Access = &cluster.Access{Privileged: true}
 		}

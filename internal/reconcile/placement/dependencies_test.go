@@ -20,7 +20,11 @@ func TestATaskWaits(t *testing.T) {
 		v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelDependsOn: "db:service_healthy,mq"}
 	})
 	task := &cluster.Task{}
-	task.ID, task.ServiceID, task.Slot, task.Status.State, task.DesiredState = "t", "web", 1, swarm.TaskStatePending, swarm.TaskStateRunning
+	task.ID = "t"
+	task.ServiceID = "web"
+	task.Slot = 1
+	task.Status.State = swarm.TaskStatePending
+	task.DesiredState = swarm.TaskStateRunning
 	s.Put(task)
 	s.Settle(placement.Planner{})
 	got := plantest.Get[*cluster.Task](s, "t")

@@ -95,13 +95,17 @@ func TestExplain(t *testing.T) {
 	putTask(s, "web", onNode("many", "running"))
 	for range 5 {
 		putTask(s, "web", onNode("failing", "failed"), func(t *cluster.Task) {
-			t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.Now, "task: non-zero exit (3)"
+			t.DesiredState = "shutdown"
+			t.Status.Timestamp = s.Now
+			t.Status.Err = "task: non-zero exit (3)"
 			t.Status.ContainerStatus = &swarm.ContainerStatus{ExitCode: 3}
 		})
 	}
 
 	putTask(s, "web", onNode("second", "rejected"), func(t *cluster.Task) {
-		t.DesiredState, t.Status.Timestamp, t.Status.Err = "shutdown", s.Now.Add(-time.Hour), "No such image: x"
+		t.DesiredState = "shutdown"
+		t.Status.Timestamp = s.Now.Add(-time.Hour)
+		t.Status.Err = "No such image: x"
 	})
 	putTask(s, "web", constraint("node.labels.zone==nowhere"))
 	putTask(s, "web", func(t *cluster.Task) { t.Status.State = swarm.TaskStateNew })

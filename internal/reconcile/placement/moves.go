@@ -50,6 +50,7 @@ func SuggestMoves(snap *store.Snapshot, tasks []*cluster.Task, limit int, now ti
 		t := tasksByNode[from.ID][0]
 		tasksByNode[from.ID] = tasksByNode[from.ID][1:]
 		out = append(out, Move{Task: t, To: to.Node})
+
 		pl.counts.addLeaving(from.ID)
 		pl.adjustCount(from, -1)
 		pl.nodes.reserveTask(to.nodeInfo, t)
@@ -74,11 +75,14 @@ func (pl *placer) adjustCount(cand *candidate, n int) {
 // findMove returns the source and target of a move that improves the spread, or nils.
 func (pl *placer) findMove(tasksByNode map[string][]*cluster.Task) (from, to *candidate) {
 	for _, src := range pl.fullestNodes(tasksByNode) {
+		// Tentatively take a task off src.
 		pl.counts.addLeaving(src.ID)
 		pl.adjustCount(src, -1)
+
 		others := slices.DeleteFunc(slices.Clone(pl.candidates), func(cand *candidate) bool { return cand == src })
 		best := newRanking(pl, others).best()
 		better := best != nil && spreadsBetter(pl.sortKey(best), pl.sortKey(src))
+
 		pl.adjustCount(src, 1)
 		pl.counts.removeLeaving(src.ID)
 		if better {

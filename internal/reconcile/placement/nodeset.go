@@ -41,7 +41,7 @@ type nodeInfo struct {
 	*cluster.Node
 	cpu       int64        // free, in billionths of a CPU
 	memory    int64        // free, in bytes
-	liveTasks int          // that have not ended
+	liveTasks int          // tasks that have not terminated
 	hash      uint64       // of the node's ID
 	details   *nodeDetails // loaded on first use
 }

@@ -107,7 +107,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.ID, b.ID))
 	})
 
-	b := newNodeSet(snap)
+	nodes := newNodeSet(snap)
 	var plan reconcile.Plan
 	placers := map[placerKey]*placer{}
 	var unplaced []*cluster.Task
@@ -115,7 +115,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		k := placerKey{t.ServiceID, t.SpecVersion}
 		pl := placers[k]
 		if pl == nil || !sameRequirements(pl.task, t) {
-			pl = b.newPlacer(t, env.Now)
+			pl = nodes.newPlacer(t, env.Now)
 			placers[k] = pl
 		}
 

@@ -20,7 +20,9 @@ import (
 func putTask(s *plantest.Swarm, service string, change ...func(*cluster.Task)) *cluster.Task {
 	s.Helper()
 	t := &cluster.Task{}
-	t.ID, t.ServiceID, t.Slot = s.NewID(), service, 1
+	t.ID = s.NewID()
+	t.ServiceID = service
+	t.Slot = 1
 	t.DesiredState, t.Status.State = swarm.TaskStateRunning, swarm.TaskStatePending
 	t.Spec.Placement = &swarm.Placement{}
 	for _, f := range change {

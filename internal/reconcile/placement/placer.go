@@ -293,6 +293,7 @@ func (pl *placer) failingFilter(cand *candidate) int {
 	if cand.blocked != noFilter {
 		return cand.blocked
 	}
+
 	portInUse := func(p cluster.HostPort) bool { return pl.nodes.loadDetails(cand.nodeInfo).ports[p] }
 	if slices.ContainsFunc(pl.ports, portInUse) {
 		return filterPorts

@@ -140,9 +140,9 @@ func (e *rankEntry) adoptBestChild() {
 // rankHeap is a heap with the best entry first.
 type rankHeap []*rankEntry
 
-func (h rankHeap) Len() int       { return len(h) }
-func (h rankHeap) Swap(i, pl int) { h[i], h[pl] = h[pl], h[i] }
-func (h *rankHeap) Push(x any)    { *h = append(*h, x.(*rankEntry)) }
+func (h rankHeap) Len() int      { return len(h) }
+func (h rankHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *rankHeap) Push(x any)   { *h = append(*h, x.(*rankEntry)) }
 func (h *rankHeap) Pop() any {
 	last := len(*h) - 1
 	e := (*h)[last]
@@ -150,8 +150,8 @@ func (h *rankHeap) Pop() any {
 	return e
 }
 
-func (h rankHeap) Less(i, pl int) bool {
-	a, b := h[i], h[pl]
+func (h rankHeap) Less(i, j int) bool {
+	a, b := h[i], h[j]
 	if c := slices.Compare(a.key, b.key); c != 0 {
 		return c < 0
 	}

@@ -42,7 +42,9 @@ func TestRankingMatchesFullScan(t *testing.T) {
 
 		newTask := func(service string) *cluster.Task {
 			task := &cluster.Task{}
-			task.ID, task.ServiceID, task.DesiredState = s.NewID(), service, swarm.TaskStateRunning
+			task.ID = s.NewID()
+			task.ServiceID = service
+			task.DesiredState = swarm.TaskStateRunning
 			task.Spec.Placement = &swarm.Placement{}
 			task.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{}}
 			return task

@@ -230,7 +230,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 type reaper struct {
 	snap         *store.Snapshot
 	env          reconcile.Env
-	keep         int64
+	keep         int64           // see historyLimit
 	deletedNodes map[string]bool // cache of isNodeDeleted
 	plan         reconcile.Plan
 }
@@ -256,7 +256,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 			}
 		case orphan:
 			r.setFinalStatus(t)
-		case isUnclaimedCompletion(t, tasks, claim):
+		case isUnclaimedCompletion(t, tasks, claim): // keep it
 		case t.Ended() && (claim == nil || claim.Owner != t.ID): // the owner records that the slot has finished
 			history = append(history, t)
 		}
@@ -289,6 +289,7 @@ func (r *reaper) reapAttachments(node string) {
 	if !r.isNodeDeleted(node) {
 		return
 	}
+
 	for t := range r.snap.TasksByNode(node) {
 		if t.Attaches() {
 			r.addGroup("the container's node is gone", store.Delete(t))

@@ -18,7 +18,10 @@ func TestPlan(t *testing.T) {
 	type T = cluster.Task
 	task := func(s *plantest.Swarm, slot int, state, desired swarm.TaskState, node string, change ...func(*T)) *T {
 		k := &T{}
-		k.ID, k.ServiceID, k.Slot, k.NodeID = fmt.Sprintf("%d-%s", slot, s.NewID()), "web", slot, node
+		k.ID = fmt.Sprintf("%d-%s", slot, s.NewID())
+		k.ServiceID = "web"
+		k.Slot = slot
+		k.NodeID = node
 		k.Status.State, k.DesiredState = state, desired
 		for _, f := range change {
 			f(k)
@@ -148,7 +151,10 @@ func TestTheNewestAreKept(t *testing.T) {
 	s.Node("n1")
 	for i := range 9 {
 		k := &cluster.Task{}
-		k.ID, k.ServiceID, k.Slot, k.NodeID = fmt.Sprint("t", i), "web", 1, "n1"
+		k.ID = fmt.Sprint("t", i)
+		k.ServiceID = "web"
+		k.Slot = 1
+		k.NodeID = "n1"
 		k.Status.State, k.DesiredState = "failed", "shutdown"
 		s.Put(k)
 	}
@@ -171,7 +177,10 @@ func TestAttachmentsGoWithTheirNode(t *testing.T) {
 	s.Node("goes")
 	for _, id := range []string{"stays", "goes"} {
 		k := &cluster.Task{}
-		k.ID, k.NodeID, k.DesiredState, k.Status.State = "on-"+id, id, swarm.TaskStateRunning, swarm.TaskStateRunning
+		k.ID = "on-" + id
+		k.NodeID = id
+		k.DesiredState = swarm.TaskStateRunning
+		k.Status.State = swarm.TaskStateRunning
 		k.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: "c"}
 		s.Put(k)
 	}

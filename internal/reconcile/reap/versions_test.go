@@ -18,7 +18,9 @@ func TestOlderVersions(t *testing.T) {
 	s.Node("n1")
 	secret := func(id, name, versionOf string) {
 		x := &cluster.Secret{}
-		x.ID, x.Spec.Name, x.VersionOf = id, name, versionOf
+		x.ID = id
+		x.Spec.Name = name
+		x.VersionOf = versionOf
 		s.Put(x, &cluster.SecretData{ID: id, Data: []byte(id)}, &cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, name), Owner: id})
 	}
 	secret("old", "pass.v1", "pass")
@@ -33,9 +35,15 @@ func TestOlderVersions(t *testing.T) {
 		v.Spec.TaskTemplate, v.PreviousSpec = with("new"), &swarm.ServiceSpec{TaskTemplate: with("old")}
 	})
 	keeps := &cluster.Config{}
-	keeps.ID, keeps.Spec.Name, keeps.Spec.Labels = "rev", "shop.revision.1", map[string]string{cluster.LabelKeeps: "other,old"}
+	keeps.ID = "rev"
+	keeps.Spec.Name = "shop.revision.1"
+	keeps.Spec.Labels = map[string]string{cluster.LabelKeeps: "other,old"}
 	task := &cluster.Task{}
-	task.ID, task.ServiceID, task.Slot, task.NodeID, task.Spec = "t", "web", 1, "n1", with("old")
+	task.ID = "t"
+	task.ServiceID = "web"
+	task.Slot = 1
+	task.NodeID = "n1"
+	task.Spec = with("old")
 	task.Status.State, task.DesiredState = "running", "shutdown"
 	s.Put(keeps, task, &cluster.Claim{ID: cluster.ClaimSlot("web", 1), Owner: "t"})
 

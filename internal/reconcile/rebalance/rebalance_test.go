@@ -211,7 +211,9 @@ func TestRebalance(t *testing.T) {
 				t.Fatal("it does not come to rest at the beginning")
 			}
 
-			w.minRunning, w.maxPerSlot, w.moved = 1<<30, 0, 0
+			w.minRunning = 1 << 30
+			w.maxPerSlot = 0
+			w.moved = 0
 			tt.later(w)
 			rest := w.settle()
 			got := w.spread()
@@ -304,7 +306,9 @@ func TestComesToRest(t *testing.T) {
 		w.step()
 		w.step()
 		w.step()
-		w.minRunning, w.maxPerSlot, w.moved = 1<<30, 0, 0
+		w.minRunning = 1 << 30
+		w.maxPerSlot = 0
+		w.moved = 0
 		w.count()
 		had := w.minRunning
 		if !w.settle() {

@@ -96,7 +96,9 @@ func TestPlanJob(t *testing.T) {
 		{"max attempts", func(s *plantest.Swarm) {
 			begin(s, job(1, 1), withRestartPolicy(func(r *swarm.RestartPolicy) {
 				n, d := uint64(1), time.Duration(0)
-				r.Condition, r.MaxAttempts, r.Delay = "on-failure", &n, &d
+				r.Condition = "on-failure"
+				r.MaxAttempts = &n
+				r.Delay = &d
 			}))
 			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 			s.Plan(p)

@@ -338,7 +338,9 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 	s.Node("n1")
 	s.Service("web", 1, withRestartPolicy(func(r *swarm.RestartPolicy) {
 		n, d, w := uint64(2), time.Duration(0), time.Minute
-		r.MaxAttempts, r.Delay, r.Window = &n, &d, &w
+		r.MaxAttempts = &n
+		r.Delay = &d
+		r.Window = &w
 	}))
 	var p service.Planner
 	for range 4 {
@@ -355,7 +357,9 @@ func TestAttemptsWithinAWindow(t *testing.T) {
 	// A service whose restarts fall outside the window keeps restarting.
 	s.Service("calm", 1, withRestartPolicy(func(r *swarm.RestartPolicy) {
 		n, d, w := uint64(2), time.Duration(0), time.Minute
-		r.MaxAttempts, r.Delay, r.Window = &n, &d, &w
+		r.MaxAttempts = &n
+		r.Delay = &d
+		r.Window = &w
 	}))
 	for range 4 {
 		s.Plan(p)

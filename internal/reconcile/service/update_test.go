@@ -159,7 +159,9 @@ func TestRollout(t *testing.T) {
 			[]string{"3 hello:1", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "1 hello:1, 2 hello:2"},
 			swarm.UpdateStateUpdating, "update in progress"},
 		{"watched before it ends", c(func(c *swarm.UpdateConfig) {
-			c.Parallelism, c.Order, c.Monitor = 0, swarm.UpdateOrderStartFirst, 3*time.Second
+			c.Parallelism = 0
+			c.Order = swarm.UpdateOrderStartFirst
+			c.Monitor = 3 * time.Second
 		}), false,
 			[]string{"3 hello:1", "3 hello:2", "3 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
 		{"fails and pauses", c(func(*swarm.UpdateConfig) {}), true,
@@ -173,7 +175,9 @@ func TestRollout(t *testing.T) {
 		{"fails and goes back", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionRollback }), true,
 			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"}, swarm.UpdateStateRollbackCompleted, "rollback completed"},
 		{"fails and goes back, start first", c(func(c *swarm.UpdateConfig) {
-			c.FailureAction, c.Order, c.Parallelism = swarm.UpdateFailureActionRollback, swarm.UpdateOrderStartFirst, 0
+			c.FailureAction = swarm.UpdateFailureActionRollback
+			c.Order = swarm.UpdateOrderStartFirst
+			c.Parallelism = 0
 		}), true, []string{"3 hello:1", "3 hello:1", "3 hello:1"}, swarm.UpdateStateRollbackCompleted, "rollback completed"},
 	}
 	for _, tt := range tests {
