@@ -7,7 +7,14 @@ import (
 )
 
 // siblings name docker/cli's command of each kind of object that completes the objects' names.
-var siblings = map[string]string{"config": "inspect", "network": "inspect", "node": "inspect", "secret": "inspect", "service": "inspect", "stack": "ps"}
+var siblings = map[string]string{
+	"config":  "inspect",
+	"network": "inspect",
+	"node":    "inspect",
+	"secret":  "inspect",
+	"service": "inspect",
+	"stack":   "ps",
+}
 
 // completeNames has our own commands complete names as docker/cli's commands beside them do, and files where they take one.
 func completeNames(root *cobra.Command) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -117,7 +118,16 @@ func TestDryRunCommands(t *testing.T) {
 	}
 
 	root, _, _ := newRoot(dc)
-	if missing := dryrun.Missing(root); len(missing) > 0 {
-		t.Errorf("there are no commands %q any more", missing)
+	for _, name := range dryrun.Commands {
+		cmd := root
+		for word := range strings.FieldsSeq(name) {
+			if cmd != nil {
+				cmd = find(cmd, word)
+			}
+		}
+
+		if cmd == nil || cmd.Flags().Lookup("dry-run") == nil {
+			t.Errorf("command %q is missing or has no --dry-run flag", name)
+		}
 	}
 }

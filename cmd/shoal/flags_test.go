@@ -91,6 +91,7 @@ func TestServiceFlags(t *testing.T) {
 			})
 		}
 	})
+
 	t.Run("shoal", func(t *testing.T) { newFlagTest(t, "shoal").run() })
 	t.Run("docker", func(t *testing.T) {
 		path, err := exec.LookPath("docker")
@@ -193,6 +194,7 @@ func newFlagTest(t *testing.T, client string) *flagTest {
 func (f *flagTest) cli(stdin string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(f.Context(), time.Minute)
 	defer cancel()
+
 	c := exec.CommandContext(ctx, f.client, args...)
 	c.Env = append(os.Environ(), "DOCKER_HOST=unix://"+f.sock, "DOCKER_CONFIG="+f.work, "GORACE=atexit_sleep_ms=0")
 	c.Stdin = strings.NewReader(stdin)
@@ -252,6 +254,7 @@ func (f *flagTest) run() {
 			}
 		}
 	}
+
 	refused("create", createRefusals, "--name", "refused", "--no-resolve-image", "hello:1")
 	refused("update", updateRefusals, "job")
 	if _, ok := f.store.Snapshot().ServiceByName("refused"); ok {

@@ -46,9 +46,11 @@ var createFlags = map[string][]row{
 		{"--mode replicated", "{{.Service.Spec.Mode.Replicated.Replicas}}", "1"},
 		{"--replicas 1", "{{.Tasks}}", "1"},
 		{"--replicas-max-per-node 2", "{{.Task.Spec.Placement.MaxReplicas}}", "2"},
-		{"--mount type=volume,source=data{{.Task.Slot}},target=/data,readonly,volume-nocopy,volume-subpath=sub,volume-driver=local,volume-label=l=m,volume-opt=type=tmpfs,volume-opt=device=tmpfs",
+		{"--mount type=volume,source=data{{.Task.Slot}},target=/data,readonly,volume-nocopy,volume-subpath=sub," +
+			"volume-driver=local,volume-label=l=m,volume-opt=type=tmpfs,volume-opt=device=tmpfs",
 			`{{json (index .Container.HostConfig.Mounts 0)}}`,
-			`{"Type":"volume","Source":"data1","Target":"/data","ReadOnly":true,"VolumeOptions":{"NoCopy":true,"Labels":{"l":"m"},"Subpath":"sub","DriverConfig":{"Name":"local","Options":{"device":"tmpfs","type":"tmpfs"}}}}`},
+			`{"Type":"volume","Source":"data1","Target":"/data","ReadOnly":true,` +
+				`"VolumeOptions":{"NoCopy":true,"Labels":{"l":"m"},"Subpath":"sub","DriverConfig":{"Name":"local","Options":{"device":"tmpfs","type":"tmpfs"}}}}`},
 		{"--mount type=tmpfs,target=/scratch,tmpfs-size=1m,tmpfs-mode=1770", `{{json (index .Container.HostConfig.Mounts 1)}}`,
 			`{"Type":"tmpfs","Target":"/scratch","TmpfsOptions":{"SizeBytes":1048576,"Mode":1016}}`},
 		{"--mount type=bind,source=/srv,target=/srv,bind-propagation=rslave", `{{json (index .Container.HostConfig.Mounts 2)}}`,
@@ -97,9 +99,10 @@ var createFlags = map[string][]row{
 
 // createRefusals are flags that no node can do, and in which words they are refused.
 var createRefusals = map[string]string{
-	"--isolation process":                      "invalid isolation (process): linux only supports 'default'",
-	"--credential-spec file://spec.json":       "credential specs and SELinux labels (ContainerSpec.Privileges) are not implemented by Shoal yet",
-	"--log-driver awslogs":                     "log drivers other than fluentd, gelf, journald, json-file, local, none, syslog (TaskTemplate.LogDriver) are not implemented by Shoal yet",
+	"--isolation process":                "invalid isolation (process): linux only supports 'default'",
+	"--credential-spec file://spec.json": "credential specs and SELinux labels (ContainerSpec.Privileges) are not implemented by Shoal yet",
+	"--log-driver awslogs": "log drivers other than fluentd, gelf, journald, json-file, local, none, syslog " +
+		"(TaskTemplate.LogDriver) are not implemented by Shoal yet",
 	"--mount type=npipe,source=x,target=\\\\x": `mounts of type "npipe" (ContainerSpec.Mounts) are not implemented by Shoal yet`,
 }
 

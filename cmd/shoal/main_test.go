@@ -84,25 +84,20 @@ func serve(e *testscript.Env, control httpapi.Control) (string, error) {
 	}
 
 	jobs, _ := control.(httpapi.Jobs)
-	eng.Lines = []engine.LogLine{{
-		Stream: "stdout",
-		Line:   []byte("use docker run\n"),
-	}, {
-		Stream: "stderr",
-		Line:   []byte("a complaint\n"),
-	}}
+	eng.Lines = []engine.LogLine{
+		{Stream: "stdout", Line: []byte("use docker run\n")},
+		{Stream: "stderr", Line: []byte("a complaint\n")},
+	}
 	sick := &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
+		{Check: "daemon", Level: doctor.OK, Found: "shoald 0.1.0 runs, in no swarm"},
 		{
-			Check: "daemon",
-			Level: doctor.OK,
-			Found: "shoald 0.1.0 runs, in no swarm",
-		}, {
 			Check:  "clock",
 			Level:  doctor.Failure,
 			Found:  "a minute off",
 			Remedy: "timedatectl set-ntp true",
 		},
 	}}}
+
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: httpapi.New(httpapi.Config{
 		Containers: eng,
 		Images:     eng,
@@ -227,25 +222,35 @@ func TestText(t *testing.T) {
 	}
 
 	_, _, texts := newRoot(dc)
-	for in, want := range map[string]string{
-		"docker image ls, docker image list, docker images": "shoal image ls, shoal image list, shoal images",
-		apitest.NotManager:                                 strings.ReplaceAll(apitest.NotManager, "docker", "shoal"),
-		"Use `docker service ps x` to check":               "Use `shoal service ps x` to check",
-		"docker: no such image\n\nRun 'docker run --help'": "shoal: no such image\n\nRun 'shoal run --help'",
-		"run docker --debug swarm init":                    "run shoal --debug swarm init",
-		"image docker.io/library/docker":                   "image docker.io/library/docker",
-		"com.docker.swarm.task docker-compose":             "com.docker.swarm.task docker-compose",
-		"/usr/bin/docker run":                              "/usr/bin/docker run",
-		"Docker Hub":                                       "Docker Hub",
-		"Cannot connect to the Docker daemon at unix:///run/shoal.sock. Is the docker daemon running?": "Cannot connect to the Shoal daemon at unix:///run/shoal.sock. Is shoald running?",
-		// What docker/cli prints where this test does not come by.
-		"To login with a different account, run 'docker logout' followed by 'docker login'":                              "To login with a different account, run 'shoal logout' followed by 'shoal login'",
-		"run the `docker swarm unlock`\ncommand and provide":                                                             "run the `shoal swarm unlock`\ncommand and provide",
-		"No images found matching \"ls\": did you mean \"docker image ls\"?\n":                                           "No images found matching \"ls\": did you mean \"shoal image ls\"?\n",
-		`this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm`: `this node is not a swarm manager. Use "shoal swarm init" or "shoal swarm join" to connect this node to swarm`,
-	} {
-		if got := texts().Text(in); got != want {
-			t.Errorf("%q becomes %q, want %q", in, got, want)
+	tests := []struct{ in, want string }{
+		{"docker image ls, docker image list, docker images", "shoal image ls, shoal image list, shoal images"},
+		{apitest.NotManager, strings.ReplaceAll(apitest.NotManager, "docker", "shoal")},
+		{"Use `docker service ps x` to check", "Use `shoal service ps x` to check"},
+		{"docker: no such image\n\nRun 'docker run --help'", "shoal: no such image\n\nRun 'shoal run --help'"},
+		{"run docker --debug swarm init", "run shoal --debug swarm init"},
+		{"image docker.io/library/docker", "image docker.io/library/docker"},
+		{"com.docker.swarm.task docker-compose", "com.docker.swarm.task docker-compose"},
+		{"/usr/bin/docker run", "/usr/bin/docker run"},
+		{"Docker Hub", "Docker Hub"},
+		{
+			"Cannot connect to the Docker daemon at unix:///run/shoal.sock. Is the docker daemon running?",
+			"Cannot connect to the Shoal daemon at unix:///run/shoal.sock. Is shoald running?",
+		},
+		// Messages of docker/cli that no script triggers.
+		{
+			"To login with a different account, run 'docker logout' followed by 'docker login'",
+			"To login with a different account, run 'shoal logout' followed by 'shoal login'",
+		},
+		{"run the `docker swarm unlock`\ncommand and provide", "run the `shoal swarm unlock`\ncommand and provide"},
+		{"No images found matching \"ls\": did you mean \"docker image ls\"?\n", "No images found matching \"ls\": did you mean \"shoal image ls\"?\n"},
+		{
+			`this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm`,
+			`this node is not a swarm manager. Use "shoal swarm init" or "shoal swarm join" to connect this node to swarm`,
+		},
+	}
+	for _, tt := range tests {
+		if got := texts().Error(errors.New(tt.in)).Error(); got != tt.want {
+			t.Errorf("%q becomes %q, want %q", tt.in, got, tt.want)
 		}
 	}
 

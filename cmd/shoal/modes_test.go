@@ -75,7 +75,8 @@ func TestModes(t *testing.T) {
 
 // until REGEXP COMMAND... asks again until the answer is so.
 func until(ts *testscript.TestScript, _ bool, args []string) {
-	re, deadline := regexp.MustCompile("(?m)"+args[0]), time.Now().Add(20*time.Second)
+	re := regexp.MustCompile("(?m)" + args[0])
+	deadline := time.Now().Add(20 * time.Second)
 	for {
 		err := ts.Exec(args[1], args[2:]...)
 		out := ts.ReadFile("stdout")
@@ -119,8 +120,11 @@ func toySwarm() (ctl *control.Control, stop func(), err error) {
 
 	ctl = control.New(noRegistry{})
 	ctl.Activate(&control.Manager{
-		NodeID: "node1id", Store: s, ReadBarrier: func(context.Context) error { return nil },
-		Leader: func() string { return "node1id" }, MayDemote: func(string) error { return nil },
+		NodeID:      "node1id",
+		Store:       s,
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      func() string { return "node1id" },
+		MayDemote:   func(string) error { return nil },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    s,

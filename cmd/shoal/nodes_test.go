@@ -67,7 +67,8 @@ func TestNodes(t *testing.T) {
 
 // untilSaid is the command until REGEXP COMMAND...: it asks again until the answer is so.
 func untilSaid(ts *testscript.TestScript, _ bool, args []string) {
-	re, deadline := regexp.MustCompile("(?m)"+args[0]), time.Now().Add(30*time.Second)
+	re := regexp.MustCompile("(?m)" + args[0])
+	deadline := time.Now().Add(30 * time.Second)
 	for {
 		err := ts.Exec(args[1], args[2:]...)
 		out := ts.ReadFile("stdout")
@@ -169,8 +170,11 @@ func newNodes(t *testing.T) *nodes {
 
 	w.control = control.New(w.engines["node1id"])
 	w.control.Activate(&control.Manager{
-		NodeID: "node1id", Store: w.store, ReadBarrier: func(context.Context) error { return nil },
-		Leader: func() string { return "node1id" }, MayDemote: func(string) error { return errors.New("no") },
+		NodeID:      "node1id",
+		Store:       w.store,
+		ReadBarrier: func(context.Context) error { return nil },
+		Leader:      func() string { return "node1id" },
+		MayDemote:   func(string) error { return errors.New("no") },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    w.store,

@@ -15,11 +15,14 @@ import (
 // wanted that not every daemon has that this client can speak to.
 func supported(cmd *cobra.Command, dc *command.DockerCli) error {
 	tooOld := func(want string) bool {
-		return want != "" && versions.GreaterThan(want, client.MinAPIVersion) && versions.LessThan(dc.CurrentVersion(), want)
+		return want != "" && versions.GreaterThan(want, client.MinAPIVersion) &&
+			versions.LessThan(dc.CurrentVersion(), want)
 	}
+
 	for c := cmd; c != nil; c = c.Parent() {
 		if v := c.Annotations["version"]; tooOld(v) {
-			return fmt.Errorf("%s requires API version %s, but the daemon's API version is %s", cmd.CommandPath(), v, dc.CurrentVersion())
+			return fmt.Errorf("%s requires API version %s, but the daemon's API version is %s",
+				cmd.CommandPath(), v, dc.CurrentVersion())
 		}
 	}
 
@@ -30,8 +33,10 @@ func supported(cmd *cobra.Command, dc *command.DockerCli) error {
 		}
 
 		if v := f.Annotations["version"]; len(v) == 1 && tooOld(v[0]) {
-			errs = append(errs, fmt.Errorf(`"--%s" requires API version %s, but the daemon's API version is %s`, f.Name, v[0], dc.CurrentVersion()))
+			errs = append(errs, fmt.Errorf(`"--%s" requires API version %s, but the daemon's API version is %s`,
+				f.Name, v[0], dc.CurrentVersion()))
 		}
 	})
+
 	return errors.Join(errs...)
 }

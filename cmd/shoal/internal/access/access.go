@@ -36,7 +36,9 @@ const (
 // AddFlags puts the flags into the commands of root.
 func AddFlags(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
-		"service create": create, "service update": update, "swarm update": allow,
+		"service create": create,
+		"service update": update,
+		"swarm update":   allow,
 	} {
 		if c, _, err := root.Find(strings.Fields(path)); err == nil && c != root && c.RunE != nil {
 			add(c, cli)
@@ -56,8 +58,11 @@ func before(c *cobra.Command, f func(c *cobra.Command, args []string) error) {
 }
 
 func create(c *cobra.Command, _ command.Cli) {
-	privileged := c.Flags().Bool(flagPrivileged, false, "Give extended privileges to the containers, if the swarm allows it")
-	devices := c.Flags().StringArray(flagDevice, nil, "Add a device of the node to the containers, if the swarm allows it")
+	privileged := c.Flags().Bool(flagPrivileged, false,
+		"Give extended privileges to the containers, if the swarm allows it")
+	devices := c.Flags().StringArray(flagDevice, nil,
+		"Add a device of the node to the containers, if the swarm allows it")
+
 	before(c, func(c *cobra.Command, _ []string) error {
 		if *privileged {
 			if err := c.Flags().Set("label", labelPrivileged+"=true"); err != nil {
@@ -74,13 +79,21 @@ func create(c *cobra.Command, _ command.Cli) {
 }
 
 func update(c *cobra.Command, cli command.Cli) {
-	privileged := c.Flags().Bool(flagPrivileged, false, "Give extended privileges to the containers, if the swarm allows it (true|false)")
-	add := c.Flags().StringArray(flagDeviceAdd, nil, "Add a device of the node to the containers, if the swarm allows it")
+	privileged := c.Flags().Bool(flagPrivileged, false,
+		"Give extended privileges to the containers, if the swarm allows it (true|false)")
+	add := c.Flags().StringArray(flagDeviceAdd, nil,
+		"Add a device of the node to the containers, if the swarm allows it")
 	rm := c.Flags().StringArray(flagDeviceRm, nil, "Remove a device by its path on the node")
+
 	before(c, func(c *cobra.Command, args []string) error {
 		flags := c.Flags()
 		if flags.Changed(flagPrivileged) {
-			if err := setLabel(flags, labelPrivileged, map[bool]string{true: "true"}[*privileged]); err != nil {
+			value := ""
+			if *privileged {
+				value = "true"
+			}
+
+			if err := setLabel(flags, labelPrivileged, value); err != nil {
 				return err
 			}
 		}
@@ -120,6 +133,7 @@ func setLabel(flags *pflag.FlagSet, label, value string) error {
 
 func allow(c *cobra.Command, cli command.Cli) {
 	on := c.Flags().Bool(flagAllow, false, "Allow services with --privileged and --device, which gives whoever may create services the root of every node (true|false)")
+
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if !c.Flags().Changed(flagAllow) {

@@ -28,8 +28,17 @@ const atOnce = 32
 // AddCommands puts flags into the commands of root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
-		"ps": addPs, "container ls": addPs, "events": addEvents, "system events": addEvents, "top": addTop,
-		"exec": addTasks, "container exec": addTasks, "logs": addTasks, "container logs": addTasks, "attach": addTasks, "container attach": addTasks,
+		"ps":               addPs,
+		"container ls":     addPs,
+		"events":           addEvents,
+		"system events":    addEvents,
+		"top":              addTop,
+		"exec":             addTasks,
+		"container exec":   addTasks,
+		"logs":             addTasks,
+		"container logs":   addTasks,
+		"attach":           addTasks,
+		"container attach": addTasks,
 	} {
 		if c, _, err := root.Find(strings.Fields(path)); err == nil && c != root && c.RunE != nil {
 			add(c, cli)
@@ -85,7 +94,12 @@ func warnDown(cli command.Cli, list []member) {
 
 // askAll calls ask for every node that is up, several at a time. What a node answers wrongly is in the error, with its
 // name.
-func askAll(ctx context.Context, cli command.Cli, list []member, ask func(context.Context, member, client.APIClient) error) error {
+func askAll(
+	ctx context.Context,
+	cli command.Cli,
+	list []member,
+	ask func(context.Context, member, client.APIClient) error,
+) error {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, atOnce)
 	errs := make([]error, len(list))
@@ -97,6 +111,7 @@ func askAll(ctx context.Context, cli command.Cli, list []member, ask func(contex
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
+
 			api, err := m.at(cli.Client())
 			if err == nil {
 				defer api.Close()

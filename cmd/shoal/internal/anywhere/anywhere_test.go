@@ -157,7 +157,8 @@ func TestWhatIsUsed(t *testing.T) {
 
 	var out strings.Builder
 	got.write(&out)
-	if text := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(text, "TASK NODE CPU %") || !strings.Contains(text, "web.1.x node1 50.00% 10B / 50B 3B / 4B") {
+	text := strings.Join(strings.Fields(out.String()), " ")
+	if !strings.Contains(text, "TASK NODE CPU %") || !strings.Contains(text, "web.1.x node1 50.00% 10B / 50B 3B / 4B") {
 		t.Errorf("the table:\n%s", out.String())
 	}
 }

@@ -69,6 +69,7 @@ func showEvents(c *cobra.Command, dockerCLI command.Cli) error {
 
 	ctx, cancel := context.WithCancelCause(c.Context())
 	defer cancel(nil)
+
 	w := &watcher{
 		api:     dockerCLI.Client(),
 		err:     dockerCLI.Err(),
@@ -87,6 +88,7 @@ func showEvents(c *cobra.Command, dockerCLI command.Cli) error {
 		w.wg.Wait()
 		close(ended)
 	}()
+
 	return w.merge(ctx, ended, func(e events.Message) error { return printEvent(dockerCLI.Out(), e, tmpl) })
 }
 
@@ -114,6 +116,7 @@ func (w *watcher) refresh(ctx context.Context, first bool) error {
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	there := map[string]bool{}
 	for _, m := range list {
 		there[m.id] = true
@@ -184,6 +187,7 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	res := api.Events(ctx, *o)
 	for {
 		select {
@@ -235,6 +239,7 @@ func (w *watcher) merge(ctx context.Context, ended <-chan struct{}, each func(ev
 
 	tick := time.NewTicker(settle / 5)
 	defer tick.Stop()
+
 	for {
 		last := false
 		select {
@@ -315,6 +320,7 @@ func printEvent(out io.Writer, e events.Message, tmpl *template.Template) error 
 		tail = " (" + strings.Join(attrs, ", ") + ")"
 	}
 
-	_, err := fmt.Fprintf(out, "%s %s %s %s%s\n", time.Unix(0, e.TimeNano).Format(eventTime), e.Type, e.Action, e.Actor.ID, tail)
+	timestamp := time.Unix(0, e.TimeNano).Format(eventTime)
+	_, err := fmt.Fprintf(out, "%s %s %s %s%s\n", timestamp, e.Type, e.Action, e.Actor.ID, tail)
 	return err
 }

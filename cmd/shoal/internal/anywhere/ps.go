@@ -64,6 +64,7 @@ func ps(c *cobra.Command, cli command.Cli) error {
 	}
 
 	warnDown(cli, nodes)
+
 	var mu sync.Mutex
 	var list []resident
 	failed := askAll(c.Context(), cli, nodes, func(ctx context.Context, m member, api client.APIClient) error {
@@ -76,14 +77,17 @@ func ps(c *cobra.Command, cli command.Cli) error {
 
 		return err
 	})
+
 	newest := func(a, b resident) int { return cmp.Compare(b.Created, a.Created) }
-	if slices.SortFunc(list, newest); last > 0 {
+	slices.SortFunc(list, newest)
+	if last > 0 {
 		list = list[:min(last, len(list))]
 	}
 
 	slices.SortStableFunc(list, func(a, b resident) int {
 		return cmp.Or(strings.Compare(a.node.name, b.node.name), strings.Compare(a.node.id, b.node.id))
 	})
+
 	format, _ := flags.GetString("format")
 	if format == "" {
 		format = cli.ConfigFile().PsFormat

@@ -39,10 +39,12 @@ func addTop(c *cobra.Command, dockerCLI command.Cli) {
 	run := c.RunE
 	c.Use = "top [OPTIONS] [CONTAINER [ps OPTIONS]]"
 	c.Short = "Display the running processes of a container, or what the nodes, services and tasks of the swarm use"
+
 	once := c.Flags().Bool("no-stream", false, "Without a container: print one result and end")
 	var format string
 	daemon.FormatFlag(c, &format)
 	c.Args = nil
+
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			return run(c, args)
@@ -100,7 +102,9 @@ func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) e
 		if err := pause(ctx, interval); err != nil {
 			return err
 		}
-		if nodes, err = members(ctx, dockerCLI.Client()); err != nil {
+
+		nodes, err = members(ctx, dockerCLI.Client())
+		if err != nil {
 			return err
 		}
 
@@ -168,7 +172,9 @@ func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[
 					return // it has ended meanwhile
 				}
 
-				s.node, errs[i] = m, err
+				s.node = m
+				errs[i] = err
+
 				mu.Lock()
 				defer mu.Unlock()
 				out[c.ID] = s
@@ -204,7 +210,8 @@ func sampleOne(ctx context.Context, api client.APIClient, c container.Summary) (
 		droppable = n
 	}
 
-	s.use.Memory, s.use.Limit = int64(v.MemoryStats.Usage-min(droppable, v.MemoryStats.Usage)), int64(v.MemoryStats.Limit)
+	s.use.Memory = int64(v.MemoryStats.Usage - min(droppable, v.MemoryStats.Usage))
+	s.use.Limit = int64(v.MemoryStats.Limit)
 	for _, n := range v.Networks {
 		s.use.Received += int64(n.RxBytes)
 		s.use.Sent += int64(n.TxBytes)
@@ -243,20 +250,26 @@ func tabulate(list []member, before, now map[string]sample) Table {
 		}
 
 		services[service].add(u)
-		u.Name, u.Node, u.Containers = s.labels[labelTaskName], s.node.name, 1
+		u.Name = s.labels[labelTaskName]
+		u.Node = s.node.name
+		u.Containers = 1
 		t.Tasks = append(t.Tasks, u)
 	}
 
 	flat := func(m map[string]*Use) []Use {
 		out := []Use{}
-		for _, u := range slices.SortedFunc(maps.Values(m), func(a, b *Use) int { return strings.Compare(a.Name, b.Name) }) {
+		byName := func(a, b *Use) int { return strings.Compare(a.Name, b.Name) }
+		for _, u := range slices.SortedFunc(maps.Values(m), byName) {
 			out = append(out, *u)
 		}
 
 		return out
 	}
+
 	t.Nodes, t.Services = flat(nodes), flat(services)
-	slices.SortFunc(t.Tasks, func(a, b Use) int { return cmp.Or(cmp.Compare(b.CPU, a.CPU), strings.Compare(a.Name, b.Name)) })
+	slices.SortFunc(t.Tasks, func(a, b Use) int {
+		return cmp.Or(cmp.Compare(b.CPU, a.CPU), strings.Compare(a.Name, b.Name))
+	})
 	return t
 }
 
@@ -277,6 +290,7 @@ func (t Table) write(w io.Writer) {
 
 		tw.Flush()
 	}
+
 	count := func(u Use) string { return fmt.Sprint(u.Containers) }
 	part("NODE\tCONTAINERS", t.Nodes, count)
 	fmt.Fprintln(w)

@@ -20,7 +20,8 @@ var phrases = strings.NewReplacer(
 	"Is the docker daemon running?", "Is shoald running?",
 	"failed to connect to the docker API at", "failed to connect to the Shoal API at",
 	"trying to connect to the docker API at", "trying to connect to the Shoal API at",
-	"Cannot connect to the Docker daemon. Is the docker daemon running on this host?", "Cannot connect to the Shoal daemon. Is shoald running on this host?",
+	"Cannot connect to the Docker daemon. Is the docker daemon running on this host?",
+	"Cannot connect to the Shoal daemon. Is shoald running on this host?",
 	"the Docker host's", "the host's",
 	"Docker daemon", "Shoal daemon",
 	"docker daemon", "Shoal daemon",
@@ -43,8 +44,10 @@ func New(root *cobra.Command) *Texts {
 		names = append(names, regexp.QuoteMeta(c.Name()))
 	}
 	slices.Sort(names)
+
 	// Not preceded by what makes it a part of a name or a path, such as com.docker.swarm or /usr/bin/docker.
-	return &Texts{regexp.MustCompile(`(^|[^\w./-])docker((?: --?\w[\w-]*(?:=\S*)?)* (?:` + strings.Join(names, "|") + `)\b)`)}
+	pattern := `(^|[^\w./-])docker((?: --?\w[\w-]*(?:=\S*)?)* (?:` + strings.Join(names, "|") + `)\b)`
+	return &Texts{regexp.MustCompile(pattern)}
 }
 
 // Text changes one text.

@@ -157,7 +157,8 @@ func (a *adaptation) profiles() {
 			}
 		}
 
-		if len(of) == 0 || slices.Contains(a.active, "*") || slices.ContainsFunc(of, func(p string) bool { return slices.Contains(a.active, p) }) {
+		isActive := func(profile string) bool { return slices.Contains(a.active, profile) }
+		if len(of) == 0 || isActive("*") || slices.ContainsFunc(of, isActive) {
 			continue
 		}
 
@@ -173,7 +174,9 @@ func (a *adaptation) profiles() {
 func (a *adaptation) build(name string) {
 	for s := range a.each(name) {
 		if _, ok := s["build"]; ok {
-			a.refuse(fmt.Sprintf("services.%s.build: a swarm builds no images: build it, push it to a registry that every node reaches, and name it by `image`", name), name, "build")
+			msg := fmt.Sprintf("services.%s.build: a swarm builds no images: "+
+				"build it, push it to a registry that every node reaches, and name it by `image`", name)
+			a.refuse(msg, name, "build")
 			return
 		}
 	}
@@ -193,7 +196,8 @@ func (a *adaptation) dependencies(name string) {
 				n := need{on, conditions[0], true}
 				long, ok := v[on].(map[string]any)
 				if !ok {
-					a.refuse(fmt.Sprintf("services.%s.depends_on.%s must be a mapping", name, on), name, "depends_on", on)
+					msg := fmt.Sprintf("services.%s.depends_on.%s must be a mapping", name, on)
+					a.refuse(msg, name, "depends_on", on)
 				}
 
 				if c, ok := long["condition"]; ok {
@@ -205,7 +209,9 @@ func (a *adaptation) dependencies(name string) {
 				}
 
 				if !slices.Contains(conditions, n.condition) {
-					a.refuse(fmt.Sprintf("services.%s.depends_on.%s.condition %q is none of %s", name, on, n.condition, strings.Join(conditions, ", ")), name, "depends_on", on, "condition")
+					msg := fmt.Sprintf("services.%s.depends_on.%s.condition %q is none of %s",
+						name, on, n.condition, strings.Join(conditions, ", "))
+					a.refuse(msg, name, "depends_on", on, "condition")
 				}
 
 				all = append(all, n)
@@ -221,12 +227,16 @@ func (a *adaptation) dependencies(name string) {
 		switch {
 		case slices.Contains(known, n.service):
 			// What a later file says of a service counts.
-			a.needs[name] = append(slices.DeleteFunc(a.needs[name], func(o need) bool { return o.service == n.service }), n)
+			others := slices.DeleteFunc(a.needs[name], func(o need) bool { return o.service == n.service })
+			a.needs[name] = append(others, n)
 		case !n.required:
 		case off:
-			a.refuse(fmt.Sprintf("service %q depends on service %q, whose profiles are not active: use --profile %s", name, n.service, of[0]), name, "depends_on", n.service)
+			msg := fmt.Sprintf("service %q depends on service %q, whose profiles are not active: use --profile %s",
+				name, n.service, of[0])
+			a.refuse(msg, name, "depends_on", n.service)
 		default:
-			a.refuse(fmt.Sprintf("service %q depends on undefined service %q", name, n.service), name, "depends_on", n.service)
+			msg := fmt.Sprintf("service %q depends on undefined service %q", name, n.service)
+			a.refuse(msg, name, "depends_on", n.service)
 		}
 	}
 }
@@ -268,7 +278,8 @@ func (a *adaptation) access(name string) {
 		for _, d := range list {
 			text, ok := d.(string)
 			if !ok {
-				a.refuse(fmt.Sprintf("services.%s.devices: %v is not HOST[:CONTAINER[:PERMISSIONS]]", name, d), name, "devices")
+				msg := fmt.Sprintf("services.%s.devices: %v is not HOST[:CONTAINER[:PERMISSIONS]]", name, d)
+				a.refuse(msg, name, "devices")
 			}
 
 			devices = append(devices, text)
@@ -322,7 +333,9 @@ func (a *adaptation) restart(name string) {
 		if n, err := strconv.ParseUint(count, 10, 31); err == nil {
 			policy["max_attempts"] = int(n)
 		} else if counted {
-			a.refuse(fmt.Sprintf("services.%s.restart: invalid restart policy %q: the number of attempts must be a number", name, text), name, "restart")
+			msg := fmt.Sprintf("services.%s.restart: invalid restart policy %q: "+
+				"the number of attempts must be a number", name, text)
+			a.refuse(msg, name, "restart")
 		}
 	default:
 		a.refuse(fmt.Sprintf("services.%s.restart: invalid restart policy %q", name, text), name, "restart")

@@ -14,31 +14,111 @@ func TestAdapt(t *testing.T) {
 		want    []string
 		changed bool
 	}{
-		"nothing to do": {[]string{"services: {a: {image: x, deploy: {replicas: 2}}}"}, []string{"services: {a: {image: x, deploy: {replicas: 2}}}"}, false},
-		"short": {[]string{"services: {a: {depends_on: [b, c]}, b: {}, c: {}}"},
-			[]string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_started,c:service_started'}}}, b: {}, c: {}}"}, true},
-		"long": {[]string{"services: {a: {depends_on: {b: {condition: service_healthy}, c: {condition: service_started, required: false}, d: {condition: service_completed_successfully, restart: true}}}, b: {}, d: {}}"},
-			[]string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully'}}}, b: {}, d: {}}"}, true},
-		"in two files": {[]string{"services: {a: {depends_on: [b]}, b: {}, c: {}}", "services: {a: {depends_on: {b: {condition: service_healthy}, c: {}}}}"},
-			[]string{"services: {a: {}, b: {}, c: {}}", "services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,c:service_started'}}}}"}, true},
-		"access": {[]string{"services: {a: {privileged: true, devices: ['/dev/a:/dev/b:r', /dev/c], deploy: {labels: [x=y]}}, b: {privileged: 'false'}}"},
-			[]string{"services: {a: {deploy: {labels: [x=y, 'shoal.devices=/dev/a:/dev/b:r,/dev/c', shoal.privileged=true]}}, b: {}}"}, true},
-		"restart": {[]string{"services: {a: {restart: '${RESTART}'}, b: {restart: 'no'}, c: {restart: unless-stopped}, d: {restart: always, deploy: {restart_policy: {condition: none}}}, e: {restart: always, deploy: {mode: replicated-job}}}"},
-			[]string{"services: {a: {deploy: {restart_policy: {condition: on-failure, max_attempts: 3}}}, b: {deploy: {restart_policy: {condition: none}}}, c: {deploy: {restart_policy: {condition: any}}}, d: {deploy: {restart_policy: {condition: none}}}, e: {deploy: {mode: replicated-job}}}"}, true},
-		"profiles": {[]string{"services: {a: {}, b: {profiles: [debug]}, c: {profiles: [debug, more]}, d: {profiles: [given]}}"},
-			[]string{"services: {a: {}, c: {}, d: {}}"}, true},
-		"versions that differ": {[]string{"{version: '3.8', services: {a: {}}}", "services: {a: {}}"}, []string{"services: {a: {}}", "services: {a: {}}"}, true},
-		"a version that lacks a key": {[]string{"{version: '3.8', services: {a: {deploy: {resources: {limits: {pids: 9}}}}}}"},
-			[]string{"services: {a: {deploy: {resources: {limits: {pids: 9}}}}}"}, true},
-		"a version that has all": {[]string{"{version: '3.8', services: {a: {}}}"}, []string{"{version: '3.8', services: {a: {}}}"}, false},
-		"contents": {[]string{"{services: {}, secrets: {s: {environment: RESTART}}, configs: {c: {content: '${RESTART}!'}, d: {external: true}}}"},
-			[]string{"{services: {}, secrets: {s: {file: '/kept/on-failure:3'}}, configs: {c: {file: '/kept/on-failure:3!'}, d: {external: true}}}"}, true},
-		"what Compose's config prints": {[]string{"{name: shop, services: {a: {command: null, ports: [{mode: ingress, target: 80, published: '8080', name: x}], secrets: [{source: s, mode: '0440'}], volumes: [{type: tmpfs, target: /t, tmpfs: {size: '67108864'}}], env_file: [{path: a.env}, {path: b.env, required: false}], deploy: {resources: {limits: {cpus: 0.5}}}}}, networks: {default: {name: shop_default}, out: {name: proxy, external: true}}}"},
-			[]string{"{networks: {default: {}, out: {name: proxy, external: true}}, services: {a: {ports: [{mode: ingress, target: 80, published: 8080}], secrets: [{source: s, mode: 288}], volumes: [{type: tmpfs, target: /t, tmpfs: {size: 67108864}}], env_file: [a.env], deploy: {resources: {limits: {cpus: '0.5'}}}}}}"}, true},
-		"files in memory": {[]string{"{version: '3.3', services: {a: {tmpfs: /run, shm_size: 64mb}, b: {tmpfs: ['/tmp:size=1k,mode=1777', /c], volumes: ['d:/d']}}}"},
-			[]string{"services: {a: {volumes: [{type: tmpfs, target: /run}, {type: tmpfs, target: /dev/shm, tmpfs: {size: 67108864}}]}, b: {volumes: ['d:/d', {type: tmpfs, target: /tmp, tmpfs: {size: 1024}}, {type: tmpfs, target: /c}]}}"}, true},
-		"of version 2": {[]string{"services: {a: {mem_limit: 50m, cpus: 0.5, pids_limit: 9, scale: 2, pull_policy: always}, b: {mem_limit: 1g, scale: 3, deploy: {replicas: 1, resources: {limits: {memory: 2g}}}}}"},
-			[]string{"services: {a: {deploy: {replicas: 2, resources: {limits: {memory: 50m, cpus: '0.5', pids: 9}}}}, b: {deploy: {replicas: 1, resources: {limits: {memory: 2g}}}}}"}, true},
+		"nothing to do": {
+			files:   []string{"services: {a: {image: x, deploy: {replicas: 2}}}"},
+			want:    []string{"services: {a: {image: x, deploy: {replicas: 2}}}"},
+			changed: false,
+		},
+		"short": {
+			files:   []string{"services: {a: {depends_on: [b, c]}, b: {}, c: {}}"},
+			want:    []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_started,c:service_started'}}}, b: {}, c: {}}"},
+			changed: true,
+		},
+		"long": {
+			files: []string{
+				"services: {a: {depends_on: {b: {condition: service_healthy}, c: {condition: service_started, required: false}, " +
+					"d: {condition: service_completed_successfully, restart: true}}}, b: {}, d: {}}",
+			},
+			want:    []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully'}}}, b: {}, d: {}}"},
+			changed: true,
+		},
+		"in two files": {
+			files: []string{"services: {a: {depends_on: [b]}, b: {}, c: {}}", "services: {a: {depends_on: {b: {condition: service_healthy}, c: {}}}}"},
+			want: []string{
+				"services: {a: {}, b: {}, c: {}}",
+				"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,c:service_started'}}}}",
+			},
+			changed: true,
+		},
+		"access": {
+			files:   []string{"services: {a: {privileged: true, devices: ['/dev/a:/dev/b:r', /dev/c], deploy: {labels: [x=y]}}, b: {privileged: 'false'}}"},
+			want:    []string{"services: {a: {deploy: {labels: [x=y, 'shoal.devices=/dev/a:/dev/b:r,/dev/c', shoal.privileged=true]}}, b: {}}"},
+			changed: true,
+		},
+		"restart": {
+			files: []string{
+				"services: {a: {restart: '${RESTART}'}, b: {restart: 'no'}, c: {restart: unless-stopped}, " +
+					"d: {restart: always, deploy: {restart_policy: {condition: none}}}, e: {restart: always, deploy: {mode: replicated-job}}}",
+			},
+			want: []string{
+				"services: {a: {deploy: {restart_policy: {condition: on-failure, max_attempts: 3}}}, " +
+					"b: {deploy: {restart_policy: {condition: none}}}, c: {deploy: {restart_policy: {condition: any}}}, " +
+					"d: {deploy: {restart_policy: {condition: none}}}, e: {deploy: {mode: replicated-job}}}",
+			},
+			changed: true,
+		},
+		"profiles": {
+			files:   []string{"services: {a: {}, b: {profiles: [debug]}, c: {profiles: [debug, more]}, d: {profiles: [given]}}"},
+			want:    []string{"services: {a: {}, c: {}, d: {}}"},
+			changed: true,
+		},
+		"versions that differ": {
+			files:   []string{"{version: '3.8', services: {a: {}}}", "services: {a: {}}"},
+			want:    []string{"services: {a: {}}", "services: {a: {}}"},
+			changed: true,
+		},
+		"a version that lacks a key": {
+			files:   []string{"{version: '3.8', services: {a: {deploy: {resources: {limits: {pids: 9}}}}}}"},
+			want:    []string{"services: {a: {deploy: {resources: {limits: {pids: 9}}}}}"},
+			changed: true,
+		},
+		"a version that has all": {
+			files:   []string{"{version: '3.8', services: {a: {}}}"},
+			want:    []string{"{version: '3.8', services: {a: {}}}"},
+			changed: false,
+		},
+		"contents": {
+			files: []string{"{services: {}, secrets: {s: {environment: RESTART}}, configs: {c: {content: '${RESTART}!'}, d: {external: true}}}"},
+			want: []string{
+				"{services: {}, secrets: {s: {file: '/kept/on-failure:3'}}, configs: {c: {file: '/kept/on-failure:3!'}, d: {external: true}}}",
+			},
+			changed: true,
+		},
+		"what Compose's config prints": {
+			files: []string{
+				"{name: shop, services: {a: {command: null, ports: [{mode: ingress, target: 80, published: '8080', name: x}], " +
+					"secrets: [{source: s, mode: '0440'}], volumes: [{type: tmpfs, target: /t, tmpfs: {size: '67108864'}}], " +
+					"env_file: [{path: a.env}, {path: b.env, required: false}], deploy: {resources: {limits: {cpus: 0.5}}}}}, " +
+					"networks: {default: {name: shop_default}, out: {name: proxy, external: true}}}",
+			},
+			want: []string{
+				"{networks: {default: {}, out: {name: proxy, external: true}}, " +
+					"services: {a: {ports: [{mode: ingress, target: 80, published: 8080}], secrets: [{source: s, mode: 288}], " +
+					"volumes: [{type: tmpfs, target: /t, tmpfs: {size: 67108864}}], env_file: [a.env], deploy: {resources: {limits: {cpus: '0.5'}}}}}}",
+			},
+			changed: true,
+		},
+		"files in memory": {
+			files: []string{
+				"{version: '3.3', services: {a: {tmpfs: /run, shm_size: 64mb}, b: {tmpfs: ['/tmp:size=1k,mode=1777', /c], volumes: ['d:/d']}}}",
+			},
+			want: []string{
+				"services: {a: {volumes: [{type: tmpfs, target: /run}, {type: tmpfs, target: /dev/shm, tmpfs: {size: 67108864}}]}, " +
+					"b: {volumes: ['d:/d', {type: tmpfs, target: /tmp, tmpfs: {size: 1024}}, {type: tmpfs, target: /c}]}}",
+			},
+			changed: true,
+		},
+		"of version 2": {
+			files: []string{
+				"services: {a: {mem_limit: 50m, cpus: 0.5, pids_limit: 9, scale: 2, pull_policy: always}, " +
+					"b: {mem_limit: 1g, scale: 3, deploy: {replicas: 1, resources: {limits: {memory: 2g}}}}}",
+			},
+			want: []string{
+				"services: {a: {deploy: {replicas: 2, resources: {limits: {memory: 50m, cpus: '0.5', pids: 9}}}}, " +
+					"b: {deploy: {replicas: 1, resources: {limits: {memory: 2g}}}}}",
+			},
+			changed: true,
+		},
 	} {
 		var files, want []map[string]any
 		for i := range c.files {

@@ -33,9 +33,13 @@ const maxFile = 4 << 20
 // AddCommands puts the command below root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
-		Use: "compose", Short: "Look at Compose files", Args: cli.NoArgs,
-		RunE: command.ShowHelp(dockerCLI.Err()), DisableFlagsInUseLine: true,
+		Use:                   "compose",
+		Short:                 "Look at Compose files",
+		Args:                  cli.NoArgs,
+		RunE:                  command.ShowHelp(dockerCLI.Err()),
+		DisableFlagsInUseLine: true,
 	}
+
 	var profiles []string
 	check := &cobra.Command{
 		Use:   "validate [OPTIONS] FILE [FILE...]",
@@ -69,6 +73,7 @@ The exit code is 1 if a deploy of the files would be refused. Keys that a deploy
 			return nil
 		},
 	}
+
 	check.Flags().StringArrayVar(&profiles, "profile", nil, `Profile of services to look at, too ("*" is all)`)
 	parent.AddCommand(check)
 	root.AddCommand(parent)
@@ -128,7 +133,8 @@ func validate(names []string, stdin io.Reader, profiles []string, env map[string
 	}
 
 	slices.SortStableFunc(out, func(a, b finding) int {
-		return cmp.Or(cmp.Compare(slices.Index(names, a.file), slices.Index(names, b.file)), cmp.Compare(a.line, b.line))
+		byFile := cmp.Compare(slices.Index(names, a.file), slices.Index(names, b.file))
+		return cmp.Or(byFile, cmp.Compare(a.line, b.line))
 	})
 	return out, nil
 }
@@ -157,7 +163,8 @@ func ReadFile(name string, stdin io.Reader) ([]byte, error) {
 func parseFile(name string, text []byte) (source, error) {
 	s := source{name: name, root: &yaml.Node{}}
 	var err error
-	if s.dict, err = ParseYAML(text); err != nil {
+	s.dict, err = ParseYAML(text)
+	if err != nil {
 		return s, err
 	}
 	return s, yaml.Unmarshal(text, s.root)
@@ -188,12 +195,14 @@ func (s source) keys() (out []finding) {
 			case key.Value == "tmpfs":
 				out = append(out, s.tmpfs(path, service, key)...)
 			case types.ForbiddenProperties[key.Value] != "":
-				out = append(out, finding{s.name, key.Line, path + " is refused: " + types.ForbiddenProperties[key.Value], true})
+				msg := path + " is refused: " + types.ForbiddenProperties[key.Value]
+				out = append(out, finding{s.name, key.Line, msg, true})
 			case slices.Contains(adapted, key.Value): // what is wrong with it is found by loading
 			case slices.Contains(types.UnsupportedProperties, key.Value), slices.Contains(noMeaning, key.Value):
 				out = append(out, finding{s.name, key.Line, path + " is ignored: a service has no such setting", false})
 			case types.DeprecatedProperties[key.Value] != "":
-				out = append(out, finding{s.name, key.Line, path + " is ignored: " + types.DeprecatedProperties[key.Value], false})
+				msg := path + " is ignored: " + types.DeprecatedProperties[key.Value]
+				out = append(out, finding{s.name, key.Line, msg, false})
 			}
 		}
 	}
@@ -211,7 +220,9 @@ func (s source) tmpfs(path string, service, key *yaml.Node) (out []finding) {
 
 	for _, e := range entries {
 		if _, _, others := tmpfs(e.Value); len(others) > 0 {
-			out = append(out, finding{s.name, e.Line, fmt.Sprintf("%s: %s is ignored: of files in memory a service has the size only", path, strings.Join(others, ",")), false})
+			msg := fmt.Sprintf("%s: %s is ignored: of files in memory a service has the size only",
+				path, strings.Join(others, ","))
+			out = append(out, finding{s.name, e.Line, msg, false})
 		}
 	}
 
@@ -236,7 +247,13 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 		dicts[i] = s.dict
 	}
 
-	for _, p := range adapt(dicts, Around{profiles, env, d.WorkingDir, func(string) (string, error) { return os.DevNull, nil }}).problems {
+	opts := Around{
+		Profiles: profiles,
+		Env:      env,
+		Dir:      d.WorkingDir,
+		Keep:     func(string) (string, error) { return os.DevNull, nil },
+	}
+	for _, p := range adapt(dicts, opts).problems {
 		out = append(out, locate(files, p.path, p.text))
 	}
 
@@ -251,9 +268,11 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 	for _, svc := range cfg.Services {
 		at := []string{"services", svc.Name}
 		if svc.Image == "" && !builds(files, svc.Name) {
-			out = append(out, locate(files, at, fmt.Sprintf("invalid image reference for service %s: no image specified", svc.Name)))
+			msg := fmt.Sprintf("invalid image reference for service %s: no image specified", svc.Name)
+			out = append(out, locate(files, at, msg))
 		} else if _, err := reference.ParseAnyReference(svc.Image); svc.Image != "" && err != nil {
-			out = append(out, locate(files, append(at, "image"), fmt.Sprintf("invalid image reference for service %s: %s", svc.Name, err)))
+			msg := fmt.Sprintf("invalid image reference for service %s: %s", svc.Name, err)
+			out = append(out, locate(files, append(at, "image"), msg))
 		}
 
 		for name := range svc.Networks {
@@ -291,7 +310,9 @@ var (
 
 // builds says whether a service has an image that would be built.
 func builds(files []source, name string) bool {
-	return slices.ContainsFunc(files, func(s source) bool { return child(child(child(s.root, "services"), name), "build") != nil })
+	return slices.ContainsFunc(files, func(s source) bool {
+		return child(child(child(s.root, "services"), name), "build") != nil
+	})
 }
 
 // blame finds the line that an error of the loader is about by the path that its text has.
@@ -320,7 +341,8 @@ func locate(files []source, path []string, text string) finding {
 				break
 			}
 
-			if node = v; i+1 >= depth {
+			node = v
+			if i+1 >= depth {
 				best, depth = finding{s.name, k.Line, text, true}, i+1
 			}
 		}

@@ -12,33 +12,123 @@ func TestValidate(t *testing.T) {
 		text string
 		want []string
 	}{
-		"nothing":            {"services:\n  a: {image: x}\n", nil},
-		"no YAML":            {"services:\n  a: {image: x\n  b: 1\n", []string{":2: error: line 2: did not find"}},
-		"a wrong indent":     {"services:\n  a:\n    image: x\n   command: y\n  b: {image: x}\n", []string{":4: error: line 4: did not find expected key"}},
-		"a tab":              {"services:\n\ta: 1\n", []string{":2: error: line 2: found character that cannot start any token"}},
-		"a list":             {"- a\n", []string{": error: top-level object must be a mapping"}},
-		"an unknown key":     {"services:\n  a:\n    image: x\n    colour: red\n", []string{":4: error: services.a: additional property 'colour' is not allowed"}},
-		"a deep unknown key": {"services:\n  a:\n    image: x\n    deploy:\n      mode: global\n      colour: red\n", []string{":6: error: services.a.deploy: additional property 'colour' is not allowed"}},
-		"a wrong type":       {"services:\n  a:\n    image: x\n    deploy:\n      replicas: many\n", []string{":5: error: services.a.deploy.replicas: must be an integer"}},
-		"a wrong port":       {"services:\n  a:\n    image: x\n    ports:\n      - 80\n      - nothing\n", []string{":6: error: "}},
-		"no image":           {"services:\n  a:\n    command: x\n", []string{":2: error: invalid image reference for service a: no image specified"}},
-		"a bad image":        {"services:\n  a:\n    image: 'X:'\n", []string{":3: error: invalid image reference for service a: "}},
-		"ignored keys": {"services:\n  a:\n    image: x\n    build: .\n    links: [b]\n    container_name: n\n", []string{
-			":4: error: services.a.build: a swarm builds no images: build it, push it", ":5: warning: services.a.links is ignored", ":6: warning: services.a.container_name is ignored"}},
-		"refused keys":             {"services:\n  a:\n    image: x\n    cpuset: \"0\"\n", []string{":4: error: services.a.cpuset is refused: Set resource limits using deploy.resources"}},
-		"what services understand": {"services:\n  a:\n    image: x\n    depends_on: {b: {condition: service_healthy}}\n    devices: [/dev/a]\n    privileged: true\n    restart: always\n    init: true\n  b: {image: x, profiles: [on]}\n", nil},
-		"build without an image":   {"services:\n  a:\n    build: {context: .}\n", []string{":3: error: services.a.build: "}},
-		"order of nothing":         {"services:\n  a:\n    image: x\n    depends_on:\n      - b\n", []string{`:5: error: service "a" depends on undefined service "b"`}},
-		"order of what is off":     {"services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, profiles: [off]}\n", []string{`:2: error: service "a" depends on service "b", whose profiles are not active: use --profile off`}},
-		"a cycle":                  {"services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, depends_on: [c]}\n  c: {image: x, depends_on: [a]}\n", []string{":2: error: dependency cycle: a -> b -> c -> a"}},
-		"a bad condition":          {"services:\n  a:\n    image: x\n    depends_on:\n      b:\n        condition: ready\n  b: {image: x}\n", []string{`:6: error: services.a.depends_on.b.condition "ready" is none of service_started`}},
-		"a bad restart":            {"services:\n  a:\n    image: x\n    restart: on-failure:many\n  b:\n    image: x\n    restart: often\n", []string{`:4: error: services.a.restart: invalid restart policy "on-failure:many"`, `:7: error: services.b.restart: invalid restart policy "often"`}},
-		"options of tmpfs":         {"services:\n  a:\n    image: x\n    shm_size: 1g\n    tmpfs:\n      - /a:size=1m,noexec\n      - /b:size=1m,uid=5,exec\n", []string{":7: warning: services.a.tmpfs: uid=5,exec is ignored"}},
-		"a bad size":               {"services:\n  a:\n    image: x\n    shm_size: large\n", []string{":4: error: services.a.shm_size: invalid size: 'large'"}},
-		"a merged key":             {"x-a: &a\n  image: x\n  links: [b]\nservices:\n  a:\n    <<: *a\n", []string{":3: warning: services.a.links is ignored"}},
-		"unknown reference":        {"services:\n  a:\n    image: x\n    networks: [n]\n    secrets: [s]\n    configs: [c]\n    volumes: ['data:/v']\n", []string{`:4: error: undefined network "n"`, `:5: error: undefined secret "s"`, `:6: error: undefined config "c"`, `:7: error: undefined volume "data"`}},
-		"an unset secret":          {"services:\n  a: {image: x}\nsecrets:\n  s:\n    environment: NOT_SET\n", []string{`:5: error: environment variable "NOT_SET" required by secret "s" is not set`}},
-		"a variable":               {"services:\n  a:\n    image: ${IMAGE:?is wanted}\n", []string{": error: "}},
+		"nothing": {
+			text: "services:\n  a: {image: x}\n",
+			want: nil,
+		},
+		"no YAML": {
+			text: "services:\n  a: {image: x\n  b: 1\n",
+			want: []string{":2: error: line 2: did not find"},
+		},
+		"a wrong indent": {
+			text: "services:\n  a:\n    image: x\n   command: y\n  b: {image: x}\n",
+			want: []string{":4: error: line 4: did not find expected key"},
+		},
+		"a tab": {
+			text: "services:\n\ta: 1\n",
+			want: []string{":2: error: line 2: found character that cannot start any token"},
+		},
+		"a list": {
+			text: "- a\n",
+			want: []string{": error: top-level object must be a mapping"},
+		},
+		"an unknown key": {
+			text: "services:\n  a:\n    image: x\n    colour: red\n",
+			want: []string{":4: error: services.a: additional property 'colour' is not allowed"},
+		},
+		"a deep unknown key": {
+			text: "services:\n  a:\n    image: x\n    deploy:\n      mode: global\n      colour: red\n",
+			want: []string{":6: error: services.a.deploy: additional property 'colour' is not allowed"},
+		},
+		"a wrong type": {
+			text: "services:\n  a:\n    image: x\n    deploy:\n      replicas: many\n",
+			want: []string{":5: error: services.a.deploy.replicas: must be an integer"},
+		},
+		"a wrong port": {
+			text: "services:\n  a:\n    image: x\n    ports:\n      - 80\n      - nothing\n",
+			want: []string{":6: error: "},
+		},
+		"no image": {
+			text: "services:\n  a:\n    command: x\n",
+			want: []string{":2: error: invalid image reference for service a: no image specified"},
+		},
+		"a bad image": {
+			text: "services:\n  a:\n    image: 'X:'\n",
+			want: []string{":3: error: invalid image reference for service a: "},
+		},
+		"ignored keys": {
+			text: "services:\n  a:\n    image: x\n    build: .\n    links: [b]\n    container_name: n\n",
+			want: []string{
+				":4: error: services.a.build: a swarm builds no images: build it, push it",
+				":5: warning: services.a.links is ignored",
+				":6: warning: services.a.container_name is ignored",
+			},
+		},
+		"refused keys": {
+			text: "services:\n  a:\n    image: x\n    cpuset: \"0\"\n",
+			want: []string{":4: error: services.a.cpuset is refused: Set resource limits using deploy.resources"},
+		},
+		"what services understand": {
+			text: "services:\n  a:\n    image: x\n    depends_on: {b: {condition: service_healthy}}\n    devices: [/dev/a]\n" +
+				"    privileged: true\n    restart: always\n    init: true\n  b: {image: x, profiles: [on]}\n",
+			want: nil,
+		},
+		"build without an image": {
+			text: "services:\n  a:\n    build: {context: .}\n",
+			want: []string{":3: error: services.a.build: "},
+		},
+		"order of nothing": {
+			text: "services:\n  a:\n    image: x\n    depends_on:\n      - b\n",
+			want: []string{`:5: error: service "a" depends on undefined service "b"`},
+		},
+		"order of what is off": {
+			text: "services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, profiles: [off]}\n",
+			want: []string{`:2: error: service "a" depends on service "b", whose profiles are not active: use --profile off`},
+		},
+		"a cycle": {
+			text: "services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, depends_on: [c]}\n  c: {image: x, depends_on: [a]}\n",
+			want: []string{":2: error: dependency cycle: a -> b -> c -> a"},
+		},
+		"a bad condition": {
+			text: "services:\n  a:\n    image: x\n    depends_on:\n      b:\n        condition: ready\n  b: {image: x}\n",
+			want: []string{`:6: error: services.a.depends_on.b.condition "ready" is none of service_started`},
+		},
+		"a bad restart": {
+			text: "services:\n  a:\n    image: x\n    restart: on-failure:many\n  b:\n    image: x\n    restart: often\n",
+			want: []string{
+				`:4: error: services.a.restart: invalid restart policy "on-failure:many"`,
+				`:7: error: services.b.restart: invalid restart policy "often"`,
+			},
+		},
+		"options of tmpfs": {
+			text: "services:\n  a:\n    image: x\n    shm_size: 1g\n    tmpfs:\n      - /a:size=1m,noexec\n      - /b:size=1m,uid=5,exec\n",
+			want: []string{":7: warning: services.a.tmpfs: uid=5,exec is ignored"},
+		},
+		"a bad size": {
+			text: "services:\n  a:\n    image: x\n    shm_size: large\n",
+			want: []string{":4: error: services.a.shm_size: invalid size: 'large'"},
+		},
+		"a merged key": {
+			text: "x-a: &a\n  image: x\n  links: [b]\nservices:\n  a:\n    <<: *a\n",
+			want: []string{":3: warning: services.a.links is ignored"},
+		},
+		"unknown reference": {
+			text: "services:\n  a:\n    image: x\n    networks: [n]\n    secrets: [s]\n    configs: [c]\n    volumes: ['data:/v']\n",
+			want: []string{
+				`:4: error: undefined network "n"`,
+				`:5: error: undefined secret "s"`,
+				`:6: error: undefined config "c"`,
+				`:7: error: undefined volume "data"`,
+			},
+		},
+		"an unset secret": {
+			text: "services:\n  a: {image: x}\nsecrets:\n  s:\n    environment: NOT_SET\n",
+			want: []string{`:5: error: environment variable "NOT_SET" required by secret "s" is not set`},
+		},
+		"a variable": {
+			text: "services:\n  a:\n    image: ${IMAGE:?is wanted}\n",
+			want: []string{": error: "},
+		},
 	} {
 		file := filepath.Join(t.TempDir(), "f.yaml")
 		if err := os.WriteFile(file, []byte(c.text), 0o600); err != nil {

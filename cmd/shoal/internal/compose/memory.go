@@ -27,6 +27,7 @@ func (a *adaptation) memory(name string, s map[string]any) {
 			s["volumes"] = append(list, v)
 		}
 	}
+
 	if v := s["tmpfs"]; v != nil {
 		for _, entry := range listed(v) {
 			target, size, _ := tmpfs(a.text(entry))

@@ -70,7 +70,8 @@ func entry(n *yaml.Node, key string) (k, v *yaml.Node) {
 		}
 
 		for _, v := range n.Content {
-			if v = inner(v); v != nil && v.Kind == yaml.ScalarNode && v.Value == key {
+			v = inner(v)
+			if v != nil && v.Kind == yaml.ScalarNode && v.Value == key {
 				return v, v
 			}
 		}

@@ -16,7 +16,10 @@ import (
 
 // oldLimits are the limits of version 2, which Compose still takes, and where a deploy has them.
 var oldLimits = map[string][2]string{
-	"mem_limit": {"limits", "memory"}, "cpus": {"limits", "cpus"}, "pids_limit": {"limits", "pids"}, "mem_reservation": {"reservations", "memory"},
+	"mem_limit":       {"limits", "memory"},
+	"cpus":            {"limits", "cpus"},
+	"pids_limit":      {"limits", "pids"},
+	"mem_reservation": {"reservations", "memory"},
 }
 
 // noMeaning are keys that say how Compose works, not what a service is.
@@ -122,8 +125,10 @@ func (a *adaptation) contents(f map[string]any, kind string) {
 		o, _ := all[name].(map[string]any)
 		text, found := "", false
 		if v, ok := o["environment"]; ok {
-			if text, found = a.Env[a.text(v)]; !found {
-				a.problems = append(a.problems, problem{[]string{kind + "s", name, "environment"}, fmt.Sprintf("environment variable %q required by %s %q is not set", a.text(v), kind, name)})
+			text, found = a.Env[a.text(v)]
+			if !found {
+				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", a.text(v), kind, name)
+				a.problems = append(a.problems, problem{[]string{kind + "s", name, "environment"}, msg})
 				a.drop(o, "environment")
 				o["external"] = true // it is refused for this, not for that it is nothing
 				continue
@@ -138,7 +143,8 @@ func (a *adaptation) contents(f map[string]any, kind string) {
 
 		file, err := a.Keep(text)
 		if err != nil {
-			a.problems = append(a.problems, problem{[]string{kind + "s", name}, fmt.Sprintf("%s %q: %s", kind, name, err)})
+			msg := fmt.Sprintf("%s %q: %s", kind, name, err)
+			a.problems = append(a.problems, problem{[]string{kind + "s", name}, msg})
 			continue
 		}
 
@@ -175,7 +181,8 @@ func (a *adaptation) environmentFiles(s map[string]any) {
 	}
 
 	if long {
-		s["env_file"], a.changed = out, true
+		s["env_file"] = out
+		a.changed = true
 	}
 }
 
@@ -196,7 +203,8 @@ func (a *adaptation) limits(name string) {
 		for _, part := range resources {
 			if m, ok := part.(map[string]any); ok && m["cpus"] != nil {
 				if _, text := m["cpus"].(string); !text {
-					m["cpus"], a.changed = fmt.Sprint(m["cpus"]), true
+					m["cpus"] = fmt.Sprint(m["cpus"])
+					a.changed = true
 				}
 			}
 		}
@@ -257,7 +265,8 @@ func (a *adaptation) drop(from map[string]any, keys ...string) {
 func (a *adaptation) number(in map[string]any, key string, base int) {
 	if text, ok := in[key].(string); ok {
 		if n, err := strconv.ParseUint(a.text(text), base, 63); err == nil {
-			in[key], a.changed = int(n), true
+			in[key] = int(n)
+			a.changed = true
 		}
 	}
 }

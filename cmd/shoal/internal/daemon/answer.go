@@ -25,7 +25,8 @@ func Read(ctx context.Context, cli command.Cli, method, path string, most int64,
 		fmt.Fprintln(cli.Err(), "WARNING:", why)
 	}
 
-	if body, err = io.ReadAll(io.LimitReader(resp.Body, most)); err == nil {
+	body, err = io.ReadAll(io.LimitReader(resp.Body, most))
+	if err == nil {
 		err = json.Unmarshal(body, out)
 	}
 	if err != nil {

@@ -28,7 +28,12 @@ const MaxRefusal = 64 << 10
 
 // Ask asks the daemon at a path of Shoal's own, over the connection that the client's context names. A refusal is an
 // error in Docker's words. Whoever gets the answer closes its body.
-func Ask(ctx context.Context, cli command.Cli, method, path, contentType string, body io.Reader) (*http.Response, error) {
+func Ask(
+	ctx context.Context,
+	cli command.Cli,
+	method, path, contentType string,
+	body io.Reader,
+) (*http.Response, error) {
 	api := cli.Client()
 	req, err := http.NewRequestWithContext(ctx, method, "http://shoald"+path, body)
 	if err != nil {
@@ -68,7 +73,8 @@ func Ask(ctx context.Context, cli command.Cli, method, path, contentType string,
 	defer resp.Body.Close()
 
 	var refusal struct{ Message string }
-	if err := json.NewDecoder(io.LimitReader(resp.Body, MaxRefusal)).Decode(&refusal); err != nil || refusal.Message == "" {
+	err = json.NewDecoder(io.LimitReader(resp.Body, MaxRefusal)).Decode(&refusal)
+	if err != nil || refusal.Message == "" {
 		refusal.Message = resp.Status
 	}
 

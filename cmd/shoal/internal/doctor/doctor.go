@@ -55,10 +55,13 @@ managers and the peers that are named can be reached. One line each: how it is, 
 Where no daemon runs on this host, the client looks itself. Nothing is changed.
 
 The exit code is 1 if something does not work; a warning is worth knowing and no more.`,
-		Args:                  cli.NoArgs,
-		RunE:                  func(cmd *cobra.Command, _ []string) error { return run(cmd.Context(), dockerCLI, host, o) },
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return run(cmd.Context(), dockerCLI, host, o)
+		},
 		DisableFlagsInUseLine: true,
 	}
+
 	defaults := doctor.DefaultFacts()
 	f := cmd.Flags()
 	f.StringArrayVar(&o.peers, "peer", nil, `Other host that must be reached on the swarm's ports (format: "HOST[:PORT]")`)
@@ -76,7 +79,9 @@ func run(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o
 		if !client.IsErrConnectionFailed(err) || !strings.HasPrefix(socket, "unix://") {
 			return err
 		}
-		if report, body, err = examine(ctx, host(), o, socket, err); err != nil {
+
+		report, body, err = examine(ctx, host(), o, socket, err)
+		if err != nil {
 			return err
 		}
 	}

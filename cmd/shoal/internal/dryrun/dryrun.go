@@ -43,10 +43,12 @@ const (
 )
 
 // commands are those that have the flag.
-var commands = []string{
+var Commands = []string{
 	"service create", "service update", "service scale", "service rollback", "service rm",
 	"stack deploy", "stack rm", "stack rollback",
-	"network create", "network rm", "secret create", "secret rotate", "secret rm", "config create", "config rotate", "config rm",
+	"network create", "network rm",
+	"secret create", "secret rotate", "secret rm",
+	"config create", "config rotate", "config rm",
 	"node update", "node promote", "node demote", "node rm", "swarm update", "swarm import",
 }
 
@@ -125,7 +127,7 @@ func (c *Cli) rewind() {
 
 // AddCommands adds the flag and the command to root.
 func (c *Cli) AddCommands(root *cobra.Command) {
-	for _, name := range commands {
+	for _, name := range Commands {
 		cmd := find(root, name)
 		if cmd == nil || cmd.RunE == nil {
 			continue
@@ -138,17 +140,6 @@ func (c *Cli) AddCommands(root *cobra.Command) {
 
 		c.addFlag(cmd)
 	}
-}
-
-// Missing are the commands that have no flag because they are not there, which a test wants to know after an upgrade
-// of docker/cli.
-func Missing(root *cobra.Command) (missing []string) {
-	for _, name := range commands {
-		if cmd := find(root, name); cmd == nil || cmd.Flags().Lookup("dry-run") == nil {
-			missing = append(missing, name)
-		}
-	}
-	return missing
 }
 
 func find(c *cobra.Command, path string) *cobra.Command {
@@ -249,7 +240,8 @@ The exit code is 0 if nothing would change, 2 if something would, and 1 if the d
 				values[i] = changes[i]
 			}
 
-			if err := daemon.Print(c, format, body, func(w io.Writer) { Show(w, changes, Would) }, values...); err != nil {
+			printText := func(w io.Writer) { Show(w, changes, Would) }
+			if err := daemon.Print(c, format, body, printText, values...); err != nil {
 				return err
 			}
 			if len(changes) > 0 {
@@ -261,6 +253,7 @@ The exit code is 0 if nothing would change, 2 if something would, and 1 if the d
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,
 	}
+
 	deploy.Flags().VisitAll(func(f *pflag.Flag) {
 		if !slices.Contains(ofWaiting, f.Name) {
 			cmd.Flags().AddFlag(f)
@@ -298,6 +291,7 @@ func (c *Cli) Rehearse(cmd *cobra.Command, args []string, run func(*cobra.Comman
 
 	c.err = streams.NewOut(io.Discard)
 	defer func() { c.err = nil }()
+
 	if err := c.try(cmd, args, run, id, map[string]string{"resolve-image": "never"}); !errdefs.IsNotImplemented(err) {
 		return err
 	}
@@ -315,13 +309,20 @@ func (c *Cli) open(ctx context.Context) (id string, end func(), err error) {
 	return opened.ID, func() {
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 		defer cancel()
-		var nothing struct{}
-		_, _ = daemon.Read(end, c.Cli, http.MethodDelete, path+"/"+opened.ID, daemon.MaxRefusal, &nothing) // the daemon forgets it without, too
+
+		// Best effort: the daemon expires abandoned copies.
+		_, _ = daemon.Read(end, c.Cli, http.MethodDelete, path+"/"+opened.ID, daemon.MaxRefusal, &struct{}{})
 	}, nil
 }
 
 // try runs a command against a copy, with other values of its flags.
-func (c *Cli) try(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error, id string, flags map[string]string) error {
+func (c *Cli) try(
+	cmd *cobra.Command,
+	args []string,
+	run func(*cobra.Command, []string) error,
+	id string,
+	flags map[string]string,
+) error {
 	api, err := daemon.Client(c.Cli.Client(), header, id)
 	if err != nil {
 		return err
@@ -358,9 +359,11 @@ func (c *Cli) try(cmd *cobra.Command, args []string, run func(*cobra.Command, []
 
 // Change is Shoal's httpapi.DryRunChange.
 type Change struct {
-	Kind, Action, ID, Name string
-	Fields                 []Field `json:",omitempty"`
-	Tasks                  *Tasks  `json:",omitempty"`
+	Kind     string
+	Action   string
+	ID, Name string
+	Fields   []Field `json:",omitempty"`
+	Tasks    *Tasks  `json:",omitempty"`
 }
 
 // Tasks is Shoal's httpapi.DryRunTasks.

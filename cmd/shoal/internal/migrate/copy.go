@@ -31,7 +31,12 @@ type copier struct {
 }
 
 // copyTo makes what the new swarm has not. auth gives the credentials for an image, as a request carries them.
-func (o *origin) copyTo(ctx context.Context, api client.APIClient, secrets string, auth func(image string) (string, error)) (*copier, error) {
+func (o *origin) copyTo(
+	ctx context.Context,
+	api client.APIClient,
+	secrets string,
+	auth func(image string) (string, error),
+) (*copier, error) {
 	c := &copier{
 		origin: o,
 		api:    api,
@@ -39,7 +44,11 @@ func (o *origin) copyTo(ctx context.Context, api client.APIClient, secrets strin
 		ids:    map[string]string{},
 	}
 	for _, step := range []func(context.Context) error{
-		c.copyNodes, c.copyNetworks, c.copyConfigs, func(ctx context.Context) error { return c.copySecrets(ctx, secrets) }, c.copyServices,
+		c.copyNodes,
+		c.copyNetworks,
+		c.copyConfigs,
+		func(ctx context.Context) error { return c.copySecrets(ctx, secrets) },
+		c.copyServices,
 	} {
 		if err := step(ctx); err != nil {
 			return nil, err
@@ -58,7 +67,9 @@ func (c *copier) copyNodes(ctx context.Context) error {
 
 	c.strangers = nil
 	for _, old := range c.nodes {
-		i := slices.IndexFunc(here.Items, func(n swarm.Node) bool { return n.Description.Hostname == old.Description.Hostname })
+		i := slices.IndexFunc(here.Items, func(n swarm.Node) bool {
+			return n.Description.Hostname == old.Description.Hostname
+		})
 		if i < 0 {
 			if len(old.Spec.Labels) > 0 {
 				c.strangers = append(c.strangers, old.Description.Hostname)
@@ -172,7 +183,7 @@ func (c *copier) copySecrets(ctx context.Context, folder string) error {
 
 		if old.Spec.Driver == nil {
 			if folder != "" {
-				old.Spec.Data, err = fs.ReadFile(os.DirFS(folder), name) // which no name of the other swarm leads out of
+				old.Spec.Data, err = fs.ReadFile(os.DirFS(folder), name) // DirFS keeps the name from escaping dir
 			}
 
 			if folder == "" || errors.Is(err, fs.ErrNotExist) {

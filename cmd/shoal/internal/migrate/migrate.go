@@ -58,8 +58,10 @@ Everything is tried first: what would be refused changes nothing. The content of
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,
 	}
+
 	cmd.Flags().Var(&filter, "filter", `Copy only some services, as "service ls" filters them`)
 	cmd.Flags().StringVar(&secrets, "secrets", "", "Folder that has each secret's content in a file of its name")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		o, err := readFrom(ctx, append(args, dockerHost)[0], filter.Value(), dockerCLI.Err())
@@ -74,6 +76,7 @@ Everything is tried first: what would be refused changes nothing. The content of
 			})
 			return err
 		}
+
 		if dockerCLI.Trying() {
 			return run(cmd, nil)
 		}
@@ -108,7 +111,8 @@ Everything is tried first: what would be refused changes nothing. The content of
 
 // readFrom reads the other swarm, which a host or a context names.
 func readFrom(ctx context.Context, name string, services client.Filters, stderr io.Writer) (*origin, error) {
-	other, err := command.NewDockerCli(command.WithBaseContext(ctx), command.WithErrorStream(stderr)) // which is told of a context that is not there
+	// docker/cli reports an unknown context on the error stream.
+	other, err := command.NewDockerCli(command.WithBaseContext(ctx), command.WithErrorStream(stderr))
 	if err != nil {
 		return nil, err
 	}
@@ -124,6 +128,7 @@ func readFrom(ctx context.Context, name string, services client.Filters, stderr 
 
 	api := other.Client()
 	defer api.Close()
+
 	info, err := api.Info(ctx, client.InfoOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

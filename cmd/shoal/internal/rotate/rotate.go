@@ -77,7 +77,8 @@ The content that it had is no update. Versions that nothing uses any more are re
 			}
 
 			if !r.Updated {
-				_, err := fmt.Fprintf(dockerCLI.Out(), "%s: no update: it has this content already (version %d)\n", args[0], r.Version)
+				_, err := fmt.Fprintf(dockerCLI.Out(), "%s: no update: it has this content already (version %d)\n",
+					args[0], r.Version)
 				return err
 			}
 
@@ -96,7 +97,9 @@ The content that it had is no update. Versions that nothing uses any more are re
 			return errors.Join(errs...)
 		},
 	}
-	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the services to converge")
+
+	cmd.Flags().BoolVarP(&detach, "detach", "d", false,
+		"Exit immediately instead of waiting for the services to converge")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "Suppress progress output")
 	return cmd
 }
@@ -107,7 +110,8 @@ func rotate(ctx context.Context, dockerCLI command.Cli, kind, ref string, data [
 		return nil, err
 	}
 
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, "/shoal/v1/"+kind+"s/"+url.PathEscape(ref)+"/rotate", "application/json", bytes.NewReader(body))
+	path := "/shoal/v1/" + kind + "s/" + url.PathEscape(ref) + "/rotate"
+	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +164,8 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var all []version
-			body, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodGet, "/shoal/v1/"+kind+"s/"+url.PathEscape(args[0])+"/versions", maxAnswer, &all)
+			path := "/shoal/v1/" + kind + "s/" + url.PathEscape(args[0]) + "/versions"
+			body, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodGet, path, maxAnswer, &all)
 			if err != nil {
 				return err
 			}
@@ -174,7 +179,9 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 				tw := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 				fmt.Fprintln(tw, "VERSION\tNAME\tID\tCREATED\tSERVICES")
 				for _, v := range all {
-					fmt.Fprintf(tw, "%d\t%s\t%s\t%s ago\t%s\n", v.Version, v.Name, v.ID, units.HumanDuration(time.Since(v.CreatedAt)), strings.Join(v.Services, ", "))
+					age := units.HumanDuration(time.Since(v.CreatedAt))
+					services := strings.Join(v.Services, ", ")
+					fmt.Fprintf(tw, "%d\t%s\t%s\t%s ago\t%s\n", v.Version, v.Name, v.ID, age, services)
 				}
 
 				_ = tw.Flush() // into memory

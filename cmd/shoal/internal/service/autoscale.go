@@ -21,14 +21,16 @@ const maxScale = 1 << 20
 
 // serviceScale is what the daemon answers; its fields are documented in internal/control.
 type serviceScale struct {
-	ServiceID, ServiceName    string
-	Min, Max                  uint64
-	CPU, Memory, Tolerance    float64
-	Connections               float64
-	UpWindow, DownWindow, Why string
-	Replicas, Wanted          uint64
-	ChangedAt                 time.Time
-	Decisions                 []struct {
+	ServiceID, ServiceName string
+	Min, Max               uint64
+	CPU, Memory            float64
+	Tolerance              float64
+	Connections            float64
+	UpWindow, DownWindow   string
+	Why                    string
+	Replicas, Wanted       uint64
+	ChangedAt              time.Time
+	Decisions              []struct {
 		At       time.Time
 		From, To uint64
 		Reason   string
@@ -55,7 +57,8 @@ the number of replicas with their reasons.`,
 
 func runAutoscale(ctx context.Context, dockerCLI command.Cli, name, format string) error {
 	var s serviceScale
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, "/shoal/v1/services/"+url.PathEscape(name)+"/autoscale", maxScale, &s)
+	path := "/shoal/v1/services/" + url.PathEscape(name) + "/autoscale"
+	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxScale, &s)
 	if err != nil {
 		return err
 	}

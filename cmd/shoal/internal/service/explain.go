@@ -34,9 +34,10 @@ type explanation struct {
 }
 
 type node struct {
-	ID, Hostname, Filter, Refusal string
-	Rank                          int
-	Score                         struct {
+	ID, Hostname    string
+	Filter, Refusal string
+	Rank            int
+	Score           struct {
 		Failures   int
 		Avoided    bool
 		Spread     []group
@@ -50,10 +51,13 @@ type group struct {
 }
 
 type failure struct {
-	NodeID, Hostname, State, Err string
-	ExitCode, Count              int
-	Last                         time.Time
-	LastTask                     string
+	NodeID, Hostname string
+	State            string
+	Err              string
+	ExitCode         int
+	Count            int
+	Last             time.Time
+	LastTask         string
 }
 
 func newExplainCommand(dockerCLI command.Cli) *cobra.Command {
@@ -85,7 +89,8 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 // ask asks the daemon for a service's explanation.
 func ask(ctx context.Context, dockerCLI command.Cli, name string) (*explanation, []byte, error) {
 	var e explanation
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, "/shoal/v1/services/"+url.PathEscape(name)+"/explain", maxExplanation, &e)
+	path := "/shoal/v1/services/" + url.PathEscape(name) + "/explain"
+	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxExplanation, &e)
 	return &e, body, err
 }
 
@@ -107,7 +112,8 @@ func (e *explanation) table(w io.Writer, now time.Time) {
 			spread = append(spread, fmt.Sprintf("%s=%s: %d", g.Label, g.Value, g.Tasks))
 		}
 
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\t%s\n", n.name(), rank, n.Score.Own, n.Score.Tasks, strings.Join(spread, ", "), why)
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\t%s\n",
+			n.name(), rank, n.Score.Own, n.Score.Tasks, strings.Join(spread, ", "), why)
 	}
 
 	_ = t.Flush() // into memory
@@ -129,7 +135,8 @@ func (e *explanation) table(w io.Writer, now time.Time) {
 			where = f.NodeID
 		}
 
-		fmt.Fprintf(w, "  %s: %s on %s, last %s ago", count(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
+		fmt.Fprintf(w, "  %s: %s on %s, last %s ago",
+			count(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
 		if f.ExitCode != 0 {
 			fmt.Fprintf(w, ", exit code %d", f.ExitCode)
 		}

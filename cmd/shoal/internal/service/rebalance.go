@@ -41,12 +41,14 @@ A service with the label shoal.rebalance=auto does so by itself when a node join
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,
 	}
-	cmd.Flags().BoolVarP(&detach, "detach", "d", false, "Exit immediately instead of waiting for the service to be balanced")
+	cmd.Flags().BoolVarP(&detach, "detach", "d", false,
+		"Exit immediately instead of waiting for the service to be balanced")
 	return cmd
 }
 
 func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detach bool) error {
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, "/shoal/v1/services/"+url.PathEscape(name)+"/rebalance", "", nil)
+	path := "/shoal/v1/services/" + url.PathEscape(name) + "/rebalance"
+	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
 		return err
 	}
@@ -60,6 +62,7 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 	said := ""
 	tick := time.NewTicker(rebalancePoll)
 	defer tick.Stop()
+
 	for {
 		e, _, err := ask(ctx, dockerCLI, name)
 		if err != nil {
@@ -71,13 +74,11 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 			return nil
 		}
 
-		for _, w := range e.Waiting { // it waits for these, which may take long
-			if w.Reason != said {
-				said = w.Reason
-				fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, count(len(w.Tasks), "task"), w.Reason)
-			}
-
-			break
+		// Rebalancing stalls while tasks are pending, so show the first reason whenever it changes.
+		if len(e.Waiting) > 0 && e.Waiting[0].Reason != said {
+			w := e.Waiting[0]
+			said = w.Reason
+			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, count(len(w.Tasks), "task"), w.Reason)
 		}
 
 		select {

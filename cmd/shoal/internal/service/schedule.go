@@ -23,10 +23,14 @@ const maxSchedules = 64 << 20
 
 // jobSchedule is what the daemon answers; its fields are documented in internal/control.
 type jobSchedule struct {
-	ServiceID, ServiceName, Schedule, Timezone, Concurrency, Deadline string
-	Suspended                                                         bool
-	Next                                                              time.Time
-	Runs                                                              []jobRun
+	ServiceID, ServiceName string
+	Schedule               string
+	Timezone               string
+	Concurrency            string
+	Deadline               string
+	Suspended              bool
+	Next                   time.Time
+	Runs                   []jobRun
 }
 
 type jobRun struct {
@@ -116,7 +120,8 @@ func (s *jobSchedule) print(w io.Writer, now time.Time) {
 			took = r.EndedAt.Sub(r.StartedAt).Round(time.Millisecond).String()
 		}
 
-		fmt.Fprintln(t, strings.Join([]string{number, stamp(r.Scheduled), stamp(r.StartedAt), took, r.Result, r.Reason}, "\t"))
+		cells := []string{number, stamp(r.Scheduled), stamp(r.StartedAt), took, r.Result, r.Reason}
+		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
 	_ = t.Flush() // into memory
@@ -166,7 +171,8 @@ job's schedule forbids another.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r struct{ Run uint64 }
 			path := "/shoal/v1/services/" + url.PathEscape(args[0]) + "/run"
-			if _, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodPost, path, daemon.MaxRefusal, &r); err != nil {
+			_, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodPost, path, daemon.MaxRefusal, &r)
+			if err != nil {
 				return err
 			}
 

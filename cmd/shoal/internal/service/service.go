@@ -20,7 +20,13 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 				}
 			}
 
-			c.AddCommand(newScheduleCommand(cli), newRunCommand(cli), newAutoscaleCommand(cli), newExplainCommand(cli), newRebalanceCommand(cli))
+			c.AddCommand(
+				newScheduleCommand(cli),
+				newRunCommand(cli),
+				newAutoscaleCommand(cli),
+				newExplainCommand(cli),
+				newRebalanceCommand(cli),
+			)
 		}
 	}
 }

@@ -37,13 +37,15 @@ func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 
 		files := make([]map[string]any, len(texts))
 		for i, text := range texts {
-			if files[i], err = compose.ParseYAML(text); err != nil {
+			files[i], err = compose.ParseYAML(text)
+			if err != nil {
 				return fmt.Errorf("%s: %w", given[i], err)
 			}
 		}
 
 		kept := &contents{}
 		defer kept.remove()
+
 		changed, err := compose.Adapt(files, compose.Around{
 			Profiles: *profiles,
 			Env:      compose.Environment(),
@@ -80,10 +82,12 @@ type contents struct {
 
 func (c *contents) keep(text string) (path string, err error) {
 	if c.dir == "" {
-		if c.dir, err = os.MkdirTemp("", "shoal-contents"); err != nil {
+		c.dir, err = os.MkdirTemp("", "shoal-contents")
+		if err != nil {
 			return "", err
 		}
 	}
+
 	c.n++
 	path = filepath.Join(c.dir, strconv.Itoa(c.n))
 	return path, os.WriteFile(path, []byte(text), 0o600)
@@ -114,7 +118,12 @@ func readFiles(names []string, in io.Reader) (texts [][]byte, stdin []byte, err 
 }
 
 // replace puts files in the place of those that the flag names, until back is called.
-func replace(names pflag.SliceValue, given []string, files []map[string]any, cli *dryrun.Cli) (back func(), err error) {
+func replace(
+	names pflag.SliceValue,
+	given []string,
+	files []map[string]any,
+	cli *dryrun.Cli,
+) (back func(), err error) {
 	wd, err := os.Getwd()
 	if err != nil {
 		return nil, err
@@ -136,6 +145,7 @@ func replace(names pflag.SliceValue, given []string, files []map[string]any, cli
 			back()
 		}
 	}()
+
 	with := []string{"-"}
 	for i, f := range files {
 		text, err := yaml.Marshal(f)

@@ -81,7 +81,9 @@ func existing(cli command.Cli, kind, id, name string, inspect func(ref string) (
 	if !errdefs.IsNotFound(err) {
 		return found, err
 	}
-	if found, err = inspect(name); err == nil {
+
+	found, err = inspect(name)
+	if err == nil {
 		fmt.Fprintf(cli.Err(), "WARNING: %s %s: the version that the revision had is gone, the present one is used\n", kind, name)
 	}
 	return found, err

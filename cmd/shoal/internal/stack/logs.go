@@ -29,8 +29,11 @@ const maxLine = 1 << 20
 
 // line is one that a task wrote.
 type line struct {
-	at, service, task, text string
-	stderr                  bool
+	at      string // RFC 3339 timestamp, compared as a string
+	service string // name
+	task    string // ID
+	text    string
+	stderr  bool
 }
 
 func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
@@ -65,13 +68,17 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 				}
 			}
 
-			o.ShowStdout, o.ShowStderr, o.Timestamps, o.Details = true, true, true, true
+			o.ShowStdout, o.ShowStderr = true, true
+			o.Timestamps = true
+			o.Details = true
 			return logs(cmd.Context(), dockerCLI.Client(), have, o, p.print)
 		},
 	})
+
 	f := cmd.Flags()
 	f.BoolVarP(&o.Follow, "follow", "f", false, "Follow log output")
-	f.StringVar(&o.Since, "since", "", `Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
+	f.StringVar(&o.Since, "since", "",
+		`Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
 	f.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the logs of each service")
 	f.BoolVarP(&timestamps, "timestamps", "t", false, "Show timestamps")
 	f.BoolVar(&noColour, "no-color", false, "Do not tell services apart by colors")
@@ -79,12 +86,20 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 }
 
 // logs calls each for every line of the services: by their times, or, of what is followed, as they come.
-func logs(ctx context.Context, api client.APIClient, of map[string]swarm.Service, o client.ServiceLogsOptions, each func(context.Context, line) error) error {
+func logs(
+	ctx context.Context,
+	api client.APIClient,
+	of map[string]swarm.Service,
+	o client.ServiceLogsOptions,
+	each func(context.Context, line) error,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel() // before it is waited for
+
 	names := slices.Sorted(maps.Keys(of))
 	errs := make([]error, len(names))
 	streams := make([]chan line, len(names))
@@ -169,9 +184,16 @@ func inTurn(ctx context.Context, streams []chan line, each func(context.Context,
 }
 
 // read reads one service's log to its end.
-func read(ctx context.Context, api client.APIClient, s swarm.Service, o client.ServiceLogsOptions, to chan<- line) error {
+func read(
+	ctx context.Context,
+	api client.APIClient,
+	s swarm.Service,
+	o client.ServiceLogsOptions,
+	to chan<- line,
+) error {
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.TTY {
-		return fmt.Errorf("service %s: its tasks have terminals, whose output has no lines: see 'service logs --raw'", s.Spec.Name)
+		return fmt.Errorf("service %s: its tasks have terminals, whose output has no lines: see 'service logs --raw'",
+			s.Spec.Name)
 	}
 
 	body, err := api.ServiceLogs(ctx, s.ID, o)
@@ -196,7 +218,7 @@ func read(ctx context.Context, api client.APIClient, s swarm.Service, o client.S
 			}
 		}}
 	}
-	if _, err = stdcopy.StdCopy(pass(false), pass(true), body); err != nil && ctx.Err() == nil {
+	if _, err := stdcopy.StdCopy(pass(false), pass(true), body); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("service %s: %w", s.Spec.Name, err)
 	}
 

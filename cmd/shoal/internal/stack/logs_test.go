@@ -111,7 +111,8 @@ func TestLogsOfSome(t *testing.T) {
 	n := 0
 	err := logs(t.Context(), api, map[string]swarm.Service{"shop_a": service("a"), "gone": service("gone"), "tty": terminal}, client.ServiceLogsOptions{},
 		func(context.Context, line) error { n++; return nil })
-	if n != 1 || err == nil || !strings.Contains(err.Error(), "service shop_gone: no such service") || !strings.Contains(err.Error(), "service tty: its tasks have terminals") {
+	if n != 1 || err == nil || !strings.Contains(err.Error(), "service shop_gone: no such service") ||
+		!strings.Contains(err.Error(), "service tty: its tasks have terminals") {
 		t.Errorf("%d lines, %v", n, err)
 	}
 }
@@ -123,8 +124,10 @@ func TestFollow(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		n := 0
-		err := logs(ctx, api, map[string]swarm.Service{"a": service("a"), "b": service("b")}, client.ServiceLogsOptions{Follow: true}, func(context.Context, line) error {
-			if n++; n == 2 {
+		stack := map[string]swarm.Service{"a": service("a"), "b": service("b")}
+		err := logs(ctx, api, stack, client.ServiceLogsOptions{Follow: true}, func(context.Context, line) error {
+			n++
+			if n == 2 {
 				cancel()
 			}
 

@@ -59,11 +59,13 @@ func revisions(ctx context.Context, api client.APIClient, stack string) ([]revis
 	var out []revision
 	for _, c := range list.Items {
 		r := revision{id: c.ID, created: c.CreatedAt}
-		if r.number, err = strconv.Atoi(c.Spec.Labels[labelRevision]); err != nil {
+		r.number, err = strconv.Atoi(c.Spec.Labels[labelRevision])
+		if err != nil {
 			continue // not one of ours
 		}
 		if err := json.Unmarshal(c.Spec.Data, &r); err != nil {
-			return nil, fmt.Errorf("reading config %s, which is revision %d of stack %s: %w", c.Spec.Name, r.number, stack, err)
+			return nil, fmt.Errorf("reading config %s, which is revision %d of stack %s: %w",
+				c.Spec.Name, r.number, stack, err)
 		}
 
 		out = append(out, r)
@@ -138,7 +140,11 @@ func record(ctx context.Context, api client.APIClient, stack string, files []fil
 
 	spec := swarm.ConfigSpec{Data: data}
 	spec.Name = fmt.Sprintf("%s.revision.%d", stack, next)
-	spec.Labels = map[string]string{convert.LabelNamespace: stack, labelRevision: strconv.Itoa(next), labelKeeps: strings.Join(filesIn(now), ",")}
+	spec.Labels = map[string]string{
+		convert.LabelNamespace: stack,
+		labelRevision:          strconv.Itoa(next),
+		labelKeeps:             strings.Join(filesIn(now), ","),
+	}
 	if _, err := api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: spec}); err != nil {
 		return fmt.Errorf("keeping revision %d of stack %s: %w", next, stack, err)
 	}
@@ -177,7 +183,10 @@ func recordDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 			return run(cmd, args)
 		}
 
-		ctx, api, stack := cmd.Context(), cli.Client(), args[0]
+		ctx := cmd.Context()
+		api := cli.Client()
+		stack := args[0]
+
 		// A stack that cannot be read is for the deploy to say.
 		if have, err := services(ctx, api, stack); err == nil && len(have) > 0 {
 			if all, err := revisions(ctx, api, stack); err == nil && len(all) == 0 {
@@ -235,7 +244,8 @@ Every deploy that changes a stack makes one, and so does a rollback. The last 10
 			w := tabwriter.NewWriter(dockerCLI.Out(), 10, 1, 3, ' ', 0)
 			fmt.Fprintln(w, "REVISION\tCREATED\tSERVICES\tFILES")
 			for _, r := range slices.Backward(all) {
-				fmt.Fprintf(w, "%d\t%s ago\t%d\t%d\n", r.number, units.HumanDuration(time.Since(r.created)), len(r.Services), len(r.Files))
+				fmt.Fprintf(w, "%d\t%s ago\t%d\t%d\n",
+					r.number, units.HumanDuration(time.Since(r.created)), len(r.Services), len(r.Files))
 			}
 
 			return w.Flush()

@@ -21,7 +21,8 @@ removed. That is a new revision, so that a rollback can be rolled back.
 Networks, secrets and configs that a service of the revision uses must be there still.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, stack := cmd.Context(), args[0]
+			ctx := cmd.Context()
+			stack := args[0]
 			all, err := revisions(ctx, dockerCLI.Client(), stack)
 			if err != nil {
 				return err
@@ -94,10 +95,13 @@ The exit code is 0 if nothing has changed, 2 if something has. 'stack plan' comp
 			}
 
 			// A job that the way back would run has not changed.
-			changes = slices.DeleteFunc(changes, func(c dryrun.Change) bool { return c.Action == "update" && len(c.Fields) == 0 })
+			changes = slices.DeleteFunc(changes, func(c dryrun.Change) bool {
+				return c.Action == "update" && len(c.Fields) == 0
+			})
 			for i := range changes { // they are those of the way back
 				c := &changes[i]
-				c.Action, c.Tasks = actions[c.Action], nil
+				c.Action = actions[c.Action]
+				c.Tasks = nil
 				for j, f := range c.Fields {
 					c.Fields[j].From, c.Fields[j].To = f.To, f.From
 				}

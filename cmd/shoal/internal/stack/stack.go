@@ -85,7 +85,8 @@ func nothing(stack string) error { return fmt.Errorf("nothing found in stack: %s
 
 // own are the marks of a command that the stack command of docker/cli has, too.
 func own(c *cobra.Command) *cobra.Command {
-	c.Annotations, c.DisableFlagsInUseLine = daemon.OnManager(), true
+	c.Annotations = daemon.OnManager()
+	c.DisableFlagsInUseLine = true
 	return c
 }
 

@@ -32,7 +32,9 @@ const (
 
 // waitFlags gives a command --wait and --timeout.
 func waitFlags(cmd *cobra.Command, usage string) (wait *bool, limit *time.Duration) {
-	return cmd.Flags().Bool("wait", false, usage), cmd.Flags().Duration("timeout", defaultTimeout, "How long --wait waits")
+	wait = cmd.Flags().Bool("wait", false, usage)
+	limit = cmd.Flags().Duration("timeout", defaultTimeout, "Maximum time to wait with --wait")
+	return wait, limit
 }
 
 // waiting bounds a command that is waited for here and not in docker/cli. The error at the end says how long it was.
@@ -43,6 +45,7 @@ func waiting(cmd *cobra.Command, limit time.Duration) (context.Context, context.
 	if err := cmd.Flags().Set("detach", "true"); err != nil {
 		return nil, nil, err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("not within %s", limit))
 	return ctx, cancel, nil
 }
@@ -76,6 +79,7 @@ func waitForDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 
 		report, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), reportTime)
 		defer cancel()
+
 		late, _ := unsettled(report, cli.Client(), args[0]) // the last look of the wait may have been cut off
 		why(report, cli.Err(), cli.Client(), late)
 		return fmt.Errorf("stack %s does not run as it was deployed: %w", args[0], err)
@@ -98,8 +102,9 @@ func unsettled(ctx context.Context, api client.APIClient, stack string) (map[str
 		}
 
 		switch {
-		case s.UpdateStatus != nil && slices.Contains([]swarm.UpdateState{swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted}, s.UpdateStatus.State):
-			failed = append(failed, fmt.Errorf("service %s: %s: %s", name, s.UpdateStatus.State, s.UpdateStatus.Message))
+		case updateFailed(&s):
+			update := s.UpdateStatus
+			failed = append(failed, fmt.Errorf("service %s: %s: %s", name, update.State, update.Message))
 		case done:
 			delete(late, name)
 		}
@@ -107,7 +112,8 @@ func unsettled(ctx context.Context, api client.APIClient, stack string) (map[str
 
 	if len(failed) > 0 {
 		maps.DeleteFunc(late, func(_ string, s swarm.Service) bool {
-			return updating(&s) && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks == s.ServiceStatus.DesiredTasks
+			st := s.ServiceStatus
+			return updating(&s) && st != nil && st.RunningTasks == st.DesiredTasks
 		})
 	}
 
@@ -126,15 +132,20 @@ func settled(ctx context.Context, api client.APIClient, s *swarm.Service) (bool,
 	if s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil {
 		return st.RunningTasks == 0 && st.CompletedTasks > 0, nil
 	}
-	if rp := s.Spec.TaskTemplate.RestartPolicy; st.RunningTasks == st.DesiredTasks || rp == nil || rp.Condition == swarm.RestartPolicyConditionAny {
+
+	policy := s.Spec.TaskTemplate.RestartPolicy
+	alwaysRestarts := policy == nil || policy.Condition == swarm.RestartPolicyConditionAny
+	if st.RunningTasks == st.DesiredTasks || alwaysRestarts {
 		return st.RunningTasks == st.DesiredTasks, nil
 	}
 
 	// Nothing follows a task that has completed: its slot is as the service says, too.
-	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")})
+	filters := make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")
+	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
 	good := map[int]bool{}
 	for _, t := range list.Items {
-		if t.Status.State == swarm.TaskStateComplete || t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning {
+		running := t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning
+		if running || t.Status.State == swarm.TaskStateComplete {
 			good[t.Slot] = true
 		}
 	}
@@ -143,7 +154,17 @@ func settled(ctx context.Context, api client.APIClient, s *swarm.Service) (bool,
 }
 
 func updating(s *swarm.Service) bool {
-	return s.UpdateStatus != nil && (s.UpdateStatus.State == swarm.UpdateStateUpdating || s.UpdateStatus.State == swarm.UpdateStateRollbackStarted)
+	return hasUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
+}
+
+// updateFailed reports whether the service's last update was paused or rolled back.
+func updateFailed(s *swarm.Service) bool {
+	return hasUpdateState(s,
+		swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}
+
+func hasUpdateState(s *swarm.Service, states ...swarm.UpdateState) bool {
+	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
 }
 
 // why prints what keeps services from running: their tasks' errors and what these wrote last. What cannot be read is
@@ -165,7 +186,8 @@ func why(ctx context.Context, w io.Writer, api client.APIClient, late map[string
 		slices.SortFunc(list.Items, func(a, b swarm.Task) int { return b.Status.Timestamp.Compare(a.Status.Timestamp) })
 		for _, t := range list.Items {
 			text := cmp.Or(t.Status.Err, t.Status.Message)
-			works := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete || t.DesiredState == swarm.TaskStateShutdown
+			works := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete ||
+				t.DesiredState == swarm.TaskStateShutdown
 			if t.Status.Err == "" && (works || failed) || seen[text] {
 				continue
 			}
@@ -186,6 +208,7 @@ func lastOf(ctx context.Context, api client.APIClient, task string) string {
 		return ""
 	}
 	defer logs.Close()
+
 	var out bytes.Buffer
 	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLog)) // what there is of it
 	return out.String()
@@ -228,7 +251,8 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		left, down := "", []string(nil)
+		var left string
+		var down []string
 		err = poll(ctx, pollTime, func() (bool, error) {
 			left, down, err = remains(ctx, cli.Client(), args, ids)
 			return left == "", err
@@ -288,5 +312,10 @@ func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (l
 }
 
 func ended(s swarm.TaskState) bool {
-	return slices.Contains([]swarm.TaskState{swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected, swarm.TaskStateRemove, swarm.TaskStateOrphaned}, s)
+	switch s {
+	case swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed,
+		swarm.TaskStateRejected, swarm.TaskStateRemove, swarm.TaskStateOrphaned:
+		return true
+	}
+	return false
 }

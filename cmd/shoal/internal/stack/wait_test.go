@@ -92,9 +92,10 @@ func TestRemains(t *testing.T) {
 		left  string
 		down  string
 	}{
-		"nothing":                {nil, "", ""},
-		"ended":                  {[]swarm.Task{task("t", "s", "up", swarm.TaskStateShutdown)}, "", ""},
-		"running":                {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning), task("t", "s", "up", swarm.TaskStateRunning)}, "task t is running", ""},
+		"nothing": {nil, "", ""},
+		"ended":   {[]swarm.Task{task("t", "s", "up", swarm.TaskStateShutdown)}, "", ""},
+		"running": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning), task("t", "s", "up", swarm.TaskStateRunning)},
+			"task t is running", ""},
 		"on a node that is down": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning), task("b", "s", "off", swarm.TaskStateRunning)}, "", "off"},
 		"of another stack":       {[]swarm.Task{task("t", "other", "up", swarm.TaskStateRunning)}, "", ""},
 	} {

@@ -17,7 +17,9 @@ const flagAdvertise = "advertise-addr"
 // addAddress gives `swarm update` the flag with which a manager is told its own new address. The other flags are
 // docker/cli's, and are for the whole swarm.
 func addAddress(update *cobra.Command, dockerCLI command.Cli) {
-	update.Flags().String(flagAdvertise, "", `Change this manager's own advertised address (format: "<ip|interface>[:port]")`)
+	update.Flags().String(flagAdvertise, "",
+		`Change this manager's own advertised address (format: "<ip|interface>[:port]")`)
+
 	rest := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {
 		f := cmd.Flags().Lookup(flagAdvertise)
@@ -36,7 +38,8 @@ func addAddress(update *cobra.Command, dockerCLI command.Cli) {
 }
 
 func readdress(ctx context.Context, dockerCLI command.Cli, addr string) error {
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, "/shoal/v1/swarm/address?"+url.Values{"advertise": {addr}}.Encode(), "", nil)
+	path := "/shoal/v1/swarm/address?" + url.Values{"advertise": {addr}}.Encode()
+	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
 		return err
 	}

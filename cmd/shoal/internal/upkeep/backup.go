@@ -36,8 +36,10 @@ certificate authority. Any manager can be asked; nothing is interrupted. The dae
 ends the file, and the client reads the file back.
 
 The file is not encrypted and holds the swarm's private keys and every secret. It is made readable by its owner only.`,
-		Args:                  cli.ExactArgs(1),
-		RunE:                  func(cmd *cobra.Command, args []string) error { return runBackup(cmd.Context(), dockerCLI, args[0]) },
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runBackup(cmd.Context(), dockerCLI, args[0])
+		},
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,
 	}
@@ -85,7 +87,8 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 		}
 	}()
 
-	if size, err = io.Copy(f, from); err != nil {
+	size, err = io.Copy(f, from)
+	if err != nil {
 		return 0, fmt.Errorf("the backup was cut off: %w", err)
 	}
 	if err := f.Sync(); err != nil {
@@ -158,15 +161,19 @@ func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
 
 Managers of the old swarm are workers in the restored one until they join it again; its workers go on as members if
 they know this node's address as a manager's. Do not restore while the old swarm still runs: there would be two.`,
-		Args:                  cli.ExactArgs(1),
-		RunE:                  func(cmd *cobra.Command, args []string) error { return runRestore(cmd.Context(), dockerCLI, args[0], o) },
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runRestore(cmd.Context(), dockerCLI, args[0], o)
+		},
 		Annotations:           map[string]string{"version": "1.24", "swarm": ""}, // on a node in no swarm
 		DisableFlagsInUseLine: true,
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&o.advertise, "advertise-addr", "", `Advertised address (format: "<ip|interface>[:port]")`)
 	f.StringVar(&o.listen, "listen-addr", "0.0.0.0:2377", `Listen address (format: "<ip|interface>[:port]")`)
-	f.StringVar(&o.dataPath, "data-path-addr", "", `Address or interface to use for data path traffic (format: "<ip|interface>")`)
+	f.StringVar(&o.dataPath, "data-path-addr", "",
+		`Address or interface to use for data path traffic (format: "<ip|interface>")`)
 	return cmd
 }
 

@@ -29,12 +29,15 @@ const maxHealth = 1 << 20
 
 // health is what the daemon answers; its fields are documented in internal/httpapi.
 type health struct {
-	Status                               string
-	Reasons                              []string
-	Leader                               string
-	Epoch                                uint64
-	Voters, Quorum, Reachable, Tolerance int
-	Managers                             []managerHealth
+	Status    string
+	Reasons   []string
+	Leader    string
+	Epoch     uint64
+	Voters    int
+	Quorum    int
+	Reachable int
+	Tolerance int
+	Managers  []managerHealth
 }
 
 type managerHealth struct {
@@ -96,7 +99,9 @@ func (h *health) table(w io.Writer, now time.Time) {
 		fmt.Fprintf(w, "  %s\n", r)
 	}
 
-	fmt.Fprintf(w, "Managers: %d of %d reachable, %d needed, %d may be lost\n\n", h.Reachable, h.Voters, h.Quorum, h.Tolerance)
+	fmt.Fprintf(w, "Managers: %d of %d reachable, %d needed, %d may be lost\n\n",
+		h.Reachable, h.Voters, h.Quorum, h.Tolerance)
+
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "HOSTNAME\tADDRESS\tSTATUS\tLAG\tLAST CONTACT\tCERTIFICATE\tDISK FREE")
 	for _, m := range h.Managers {

@@ -28,8 +28,9 @@ type networkCheck struct {
 }
 
 type networkOnNode struct {
-	ID, Name, NodeID, Hostname string
-	Differences                []string
+	ID, Name         string
+	NodeID, Hostname string
+	Differences      []string
 }
 
 type silentNode struct{ NodeID, Hostname, Why string }
@@ -62,7 +63,8 @@ The exit code is 0 if all agree, 1 if anything differs or a node that is not dow
 
 func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) error {
 	var n networkCheck
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, "/shoal/v1/networks/check?network="+url.QueryEscape(ref), maxCheck, &n)
+	path := "/shoal/v1/networks/check?network=" + url.QueryEscape(ref)
+	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxCheck, &n)
 	if err != nil {
 		return err
 	}
