@@ -136,7 +136,7 @@ var allowed = regexp.MustCompile(strings.Join([]string{
 	`--docker\b`, `\b[Dd]ocker endpoint`, // the name of a flag and of a kind of endpoint in a context
 	`(?:,|^ {6,}) *--docker`,
 	`/var/run/docker\.sock`,
-	`a Docker swarm`, `Docker gives no secret`, // where `swarm import` copies from
+	`a Docker swarm`, // the source of `swarm import`
 }, "|"))
 
 var dockerWord = regexp.MustCompile(`(?i)docker`)

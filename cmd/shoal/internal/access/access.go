@@ -61,7 +61,7 @@ func create(c *cobra.Command, _ command.Cli) {
 	privileged := c.Flags().Bool(flagPrivileged, false,
 		"Give extended privileges to the containers, if the swarm allows it")
 	devices := c.Flags().StringArray(flagDevice, nil,
-		"Add a device of the node to the containers, if the swarm allows it")
+		"Add a host device to the containers, if the swarm allows it")
 
 	before(c, func(c *cobra.Command, _ []string) error {
 		if *privileged {
@@ -82,7 +82,7 @@ func update(c *cobra.Command, cli command.Cli) {
 	privileged := c.Flags().Bool(flagPrivileged, false,
 		"Give extended privileges to the containers, if the swarm allows it (true|false)")
 	add := c.Flags().StringArray(flagDeviceAdd, nil,
-		"Add a device of the node to the containers, if the swarm allows it")
+		"Add a host device to the containers, if the swarm allows it")
 	rm := c.Flags().StringArray(flagDeviceRm, nil, "Remove a device by its path on the node")
 
 	before(c, func(c *cobra.Command, args []string) error {
@@ -132,7 +132,8 @@ func setLabel(flags *pflag.FlagSet, label, value string) error {
 }
 
 func allow(c *cobra.Command, cli command.Cli) {
-	on := c.Flags().Bool(flagAllow, false, "Allow services with --privileged and --device, which gives whoever may create services the root of every node (true|false)")
+	on := c.Flags().Bool(flagAllow, false, "Allow services with --privileged and --device; "+
+		"anyone who can create services then has root on every node (true|false)")
 
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -184,7 +185,8 @@ func warn(c *cobra.Command, cli command.Cli) error {
 
 	for _, s := range list.Items {
 		if on, _ := strconv.ParseBool(s.Spec.Labels[labelPrivileged]); on || s.Spec.Labels[labelDevices] != "" {
-			fmt.Fprintf(cli.Err(), "WARNING: service %s has devices or privileges: tasks of it that run keep them, and new ones wait\n", s.Spec.Name)
+			fmt.Fprintf(cli.Err(), "WARNING: service %s has devices or privileges: "+
+				"tasks of it that run keep them, and new ones wait\n", s.Spec.Name)
 		}
 	}
 

@@ -87,7 +87,7 @@ func (m member) at(base client.APIClient) (*client.Client, error) {
 func warnDown(cli command.Cli, list []member) {
 	for _, m := range list {
 		if m.down != "" {
-			fmt.Fprintf(cli.Err(), "WARNING: node %s is %s: it is not asked\n", m.name, m.down)
+			fmt.Fprintf(cli.Err(), "WARNING: node %s is %s and was skipped\n", m.name, m.down)
 		}
 	}
 }

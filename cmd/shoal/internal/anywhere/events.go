@@ -124,7 +124,7 @@ func (w *watcher) refresh(ctx context.Context, first bool) error {
 		case w.follows[m.id] != nil:
 		case m.down != "":
 			if first {
-				fmt.Fprintf(w.err, "WARNING: node %s is %s: its events are not shown until it is back\n", m.name, m.down)
+				fmt.Fprintf(w.err, "WARNING: node %s is %s: no events until it is back\n", m.name, m.down)
 			}
 		default:
 			ctx, cancel := context.WithCancel(ctx)
@@ -161,7 +161,7 @@ func (w *watcher) follow(ctx context.Context, m member, o client.EventsListOptio
 			return
 		case !said:
 			said = true
-			fmt.Fprintf(w.err, "WARNING: the events of node %s cannot be read now, and are tried again: %v\n", m.name, err)
+			fmt.Fprintf(w.err, "WARNING: cannot read the events of node %s, retrying: %v\n", m.name, err)
 		}
 
 		select {
@@ -247,7 +247,7 @@ func (w *watcher) merge(ctx context.Context, ended <-chan struct{}, each func(ev
 			queue = append(queue, waiting{e, time.Now()})
 			if e.Type == events.NodeEventType {
 				if err := w.refresh(ctx, false); err != nil && ctx.Err() == nil {
-					fmt.Fprintf(w.err, "WARNING: which nodes there are is not known now: %v\n", err)
+					fmt.Fprintf(w.err, "WARNING: cannot refresh the list of nodes: %v\n", err)
 				}
 			}
 

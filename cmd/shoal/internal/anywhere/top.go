@@ -38,9 +38,9 @@ const (
 func addTop(c *cobra.Command, dockerCLI command.Cli) {
 	run := c.RunE
 	c.Use = "top [OPTIONS] [CONTAINER [ps OPTIONS]]"
-	c.Short = "Display the running processes of a container, or what the nodes, services and tasks of the swarm use"
+	c.Short = "Display a container's processes, or the swarm's resource usage"
 
-	once := c.Flags().Bool("no-stream", false, "Without a container: print one result and end")
+	once := c.Flags().Bool("no-stream", false, "Without a container: print one result and exit")
 	var format string
 	daemon.FormatFlag(c, &format)
 	c.Args = nil
@@ -50,7 +50,7 @@ func addTop(c *cobra.Command, dockerCLI command.Cli) {
 			return run(c, args)
 		}
 		if c.Flags().Changed("format") && !*once {
-			return errors.New("--format wants --no-stream")
+			return errors.New("--format requires --no-stream")
 		}
 
 		return top(c.Context(), dockerCLI, *once, format)

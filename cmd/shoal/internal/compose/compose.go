@@ -34,7 +34,7 @@ const maxFile = 4 << 20
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:                   "compose",
-		Short:                 "Look at Compose files",
+		Short:                 "Check Compose files",
 		Args:                  cli.NoArgs,
 		RunE:                  command.ShowHelp(dockerCLI.Err()),
 		DisableFlagsInUseLine: true,
@@ -43,10 +43,12 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	var profiles []string
 	check := &cobra.Command{
 		Use:   "validate [OPTIONS] FILE [FILE...]",
-		Short: "Say what is wrong in Compose files, and what of them a stack does not have",
-		Long: `Say what is wrong in Compose files, and what of them a stack does not have, each with its line.
+		Short: "Check Compose files for errors and ignored keys",
+		Long: `Check Compose files as 'stack deploy' reads them, and report errors and ignored
+keys with their line numbers.
 
-The exit code is 1 if a deploy of the files would be refused. Keys that a deploy ignores are no error.`,
+The exit code is 1 if a deploy of the files would be refused. Ignored keys are
+only warnings.`,
 		Args:                  cli.RequiresMinArgs(1),
 		DisableFlagsInUseLine: true,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -74,7 +76,7 @@ The exit code is 1 if a deploy of the files would be refused. Keys that a deploy
 		},
 	}
 
-	check.Flags().StringArrayVar(&profiles, "profile", nil, `Profile of services to look at, too ("*" is all)`)
+	check.Flags().StringArrayVar(&profiles, "profile", nil, `Also check the services of this profile ("*" for all)`)
 	parent.AddCommand(check)
 	root.AddCommand(parent)
 }
@@ -220,7 +222,7 @@ func (s source) tmpfs(path string, service, key *yaml.Node) (out []finding) {
 
 	for _, e := range entries {
 		if _, _, others := tmpfs(e.Value); len(others) > 0 {
-			msg := fmt.Sprintf("%s: %s is ignored: of files in memory a service has the size only",
+			msg := fmt.Sprintf("%s: %s is ignored: a service's tmpfs supports only the size option",
 				path, strings.Join(others, ","))
 			out = append(out, finding{s.name, e.Line, msg, false})
 		}

@@ -47,14 +47,16 @@ func newCommand(dockerCLI command.Cli, host func() *doctor.Host) *cobra.Command 
 	var o options
 	cmd := &cobra.Command{
 		Use:   "doctor [OPTIONS]",
-		Short: "Examine the host for what Shoal needs of it",
-		Long: `Examine the daemon's host for what Shoal needs of it: the kernel, cgroups, runc and nft, the ports of the swarm, other
-programs' packet filters, forwarding, the table of connections, the MTU, the clock, the disk, and whether the swarm's
-managers and the peers that are named can be reached. One line each: how it is, what was found, and a command that helps.
+		Short: "Check that the host meets Shoal's requirements",
+		Long: `Check that the daemon's host meets Shoal's requirements: kernel, cgroups, runc
+and nft, swarm ports, other programs' firewalls, IP forwarding, conntrack
+table, MTU, clock, disk, and connectivity to the managers and to each --peer.
+Each check prints its status, what was found and, if needed, a command to run.
 
-Where no daemon runs on this host, the client looks itself. Nothing is changed.
+If no daemon is running on this host, the client runs the checks itself.
+Nothing is changed.
 
-The exit code is 1 if something does not work; a warning is worth knowing and no more.`,
+The exit code is 1 if a check fails. Warnings do not affect it.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run(cmd.Context(), dockerCLI, host, o)
@@ -64,8 +66,9 @@ The exit code is 1 if something does not work; a warning is worth knowing and no
 
 	defaults := doctor.DefaultFacts()
 	f := cmd.Flags()
-	f.StringArrayVar(&o.peers, "peer", nil, `Other host that must be reached on the swarm's ports (format: "HOST[:PORT]")`)
-	f.StringVar(&o.dataRoot, "data-root", defaults.DataRoot, "Folder of the daemon's data, where no daemon runs")
+	f.StringArrayVar(&o.peers, "peer", nil,
+		`Host that must be reachable on the swarm's ports (format: "HOST[:PORT]")`)
+	f.StringVar(&o.dataRoot, "data-root", defaults.DataRoot, "Data directory to check if no daemon is running")
 	daemon.FormatFlag(cmd, &o.format)
 	return cmd
 }
@@ -108,7 +111,7 @@ func examine(ctx context.Context, h *doctor.Host, o options, socket string, why 
 	daemon := doctor.Finding{
 		Check:  "daemon",
 		Level:  doctor.Failure,
-		Found:  "nobody answers at " + socket,
+		Found:  "no daemon is listening at " + socket,
 		Remedy: "systemctl start shoal",
 	}
 	if errors.Is(why, os.ErrPermission) {

@@ -156,7 +156,7 @@ func find(c *cobra.Command, path string) *cobra.Command {
 // addFlag gives a command its --dry-run.
 func (c *Cli) addFlag(cmd *cobra.Command) {
 	run := cmd.RunE
-	dry := cmd.Flags().Bool("dry-run", false, "Print what would change in the swarm, and change nothing")
+	dry := cmd.Flags().Bool("dry-run", false, "Show what would change in the swarm without changing it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*dry {
 			return run(cmd, args)
@@ -175,13 +175,14 @@ func (c *Cli) addFlag(cmd *cobra.Command) {
 // addPlanFlag gives `stack deploy` its --plan.
 func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 	run := deploy.RunE
-	ask := deploy.Flags().Bool("plan", false, "Show what would change, and ask before it is done")
+	ask := deploy.Flags().Bool("plan", false, "Show what would change and ask for confirmation")
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*ask {
 			return run(cmd, args)
 		}
 		if files, err := cmd.Flags().GetStringSlice("compose-file"); err != nil || slices.Contains(files, "-") {
-			return errors.Join(errors.New("with --plan the Compose file cannot be read from standard input, where the answer is read"), err)
+			const msg = "--plan cannot read the Compose file from standard input, which it needs for the confirmation"
+			return errors.Join(errors.New(msg), err)
 		}
 
 		changes, err := c.Try(cmd, args, run)
@@ -217,10 +218,12 @@ func (c *Cli) planCommand(deploy *cobra.Command) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "plan [OPTIONS] STACK",
-		Short: "Show what a deploy of a stack would change",
-		Long: `Show what a deploy of a stack would change, object by object and field by field, and change nothing.
+		Short: "Show what deploying a stack would change",
+		Long: `Show what deploying a stack would change, object by object and field by field.
+Nothing is changed.
 
-The exit code is 0 if nothing would change, 2 if something would, and 1 if the deploy would be refused.`,
+The exit code is 0 if there are no changes, 2 if there are changes, and 1 if
+the deploy would be refused.`,
 		Args:              deploy.Args,
 		ValidArgsFunction: deploy.ValidArgsFunction,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -145,7 +145,8 @@ func (c *copier) copyConfigs(ctx context.Context) error {
 		here, err := c.api.ConfigInspect(ctx, old.Spec.Name, client.ConfigInspectOptions{})
 		switch {
 		case err == nil && !bytes.Equal(here.Config.Spec.Data, old.Spec.Data):
-			return fmt.Errorf("config %s is here already, with another content: remove it, or rename one of them", old.Spec.Name)
+			return fmt.Errorf("config %s already exists with different content: remove it, or rename one of them",
+				old.Spec.Name)
 		case err == nil:
 			c.ids[old.ID] = here.Config.ID
 			c.there = append(c.there, "config "+old.Spec.Name)
@@ -203,7 +204,9 @@ func (c *copier) copySecrets(ctx context.Context, folder string) error {
 	}
 
 	if len(missing) > 0 {
-		return fmt.Errorf("the content of secrets is missing, which Docker does not give away. Put each into a file of its name in a folder, and name the folder by --secrets, or create them here before: %s", strings.Join(missing, ", "))
+		return fmt.Errorf("the content of secrets is missing, because Docker's API does not return it. "+
+			"Save each secret to a file of the same name and pass the directory with --secrets, "+
+			"or create them in this swarm first: %s", strings.Join(missing, ", "))
 	}
 
 	return nil

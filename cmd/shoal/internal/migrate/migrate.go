@@ -40,27 +40,32 @@ func newImportCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "import [OPTIONS] [HOST|CONTEXT]",
-		Short: "Copy services from a Docker swarm, with what they use",
-		Long: `Copy the services of a Docker swarm to this one, with their networks, configs and secrets and the labels of nodes
-that have the same host name here. The other swarm goes on as it is.
+		Short: "Copy services and their dependencies from a Docker swarm",
+		Long: `Copy the services of a Docker swarm to this one, with their networks, configs
+and secrets. Node labels are copied to the nodes with the same hostname. The
+source swarm is not changed, and the content of volumes is not copied.
 
-It is named by the address of one of its managers, such as ssh://root@host or tcp://host:2375, or by a context; the
-default is ` + dockerHost + `. What is here already, by its name, is left as it is, so that the command can be repeated,
-or be used for one stack after the other:
+Name the source by a context or by a manager's address, such as ssh://root@host
+or tcp://host:2375. The default is ` + dockerHost + `.
 
-    shoal swarm import --filter label=com.docker.stack.namespace=shop ssh://root@host
+Objects whose name already exists here are skipped, so you can repeat the
+command or import one stack at a time:
 
-Docker gives no secret away. Where a container has one, it can be read: docker exec CONTAINER cat /run/secrets/NAME.
-Put each into a file of its name, in a folder that --secrets names, or create it here before.
+    shoal swarm import --filter label=com.docker.stack.namespace=shop \
+        ssh://root@host
 
-Everything is tried first: what would be refused changes nothing. The content of volumes is not copied.`,
+The API does not return the content of secrets. Read each secret from
+/run/secrets/NAME in a container that uses it, save it to a file called NAME
+and pass the directory with --secrets. Or create the secrets here first.
+
+The import starts with a dry run: if any step is refused, nothing is changed.`,
 		Args:                  cli.RequiresMaxArgs(1),
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,
 	}
 
-	cmd.Flags().Var(&filter, "filter", `Copy only some services, as "service ls" filters them`)
-	cmd.Flags().StringVar(&secrets, "secrets", "", "Folder that has each secret's content in a file of its name")
+	cmd.Flags().Var(&filter, "filter", `Copy only matching services (same filters as "service ls")`)
+	cmd.Flags().StringVar(&secrets, "secrets", "", "Directory with one file per secret, named after the secret")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
@@ -95,9 +100,9 @@ Everything is tried first: what would be refused changes nothing. The content of
 
 		dryrun.Show(dockerCLI.Out(), changes, dryrun.Done)
 		for _, n := range []struct{ what, names string }{
-			{"Left as they are, since they are here already", strings.Join(done.there, ", ")},
-			{"Volumes are made anew where tasks start. Their content is on the old nodes, to be copied by you", strings.Join(o.volumes(), ", ")},
-			{"Labels of nodes that are not here", strings.Join(o.strangers, ", ")},
+			{"Skipped because they already exist", strings.Join(done.there, ", ")},
+			{"Volumes are created empty. Copy their content from the old nodes", strings.Join(o.volumes(), ", ")},
+			{"Labels not copied, because these nodes are not in this swarm", strings.Join(o.strangers, ", ")},
 		} {
 			if n.names != "" {
 				fmt.Fprintf(dockerCLI.Err(), "%s: %s\n", n.what, n.names)

@@ -57,11 +57,13 @@ func newRotateCommand(dockerCLI *dryrun.Cli, kind string) *cobra.Command {
 	upper := strings.ToUpper(kind)
 	cmd := &cobra.Command{
 		Use:   "rotate [OPTIONS] " + upper + " FILE|-",
-		Short: "Give a " + kind + " a new content and update the services that use it",
-		Long: `Give a ` + kind + ` a new content from a file or STDIN, and update the services that use it.
+		Short: "Replace a " + kind + "'s content and update the services that use it",
+		Long: `Replace a ` + kind + `'s content from a file or STDIN, and update the services that
+use it.
 
-The new version takes the name; each service is updated by its own update policy, and goes back with 'service rollback'.
-The content that it had is no update. Versions that nothing uses any more are removed.`,
+The new version takes over the name. Each service follows its own update
+policy, and 'service rollback' returns it to the previous version. If the
+content is unchanged, nothing is updated. Unused versions are removed.`,
 		Args:                  cli.ExactArgs(2),
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,
@@ -158,7 +160,7 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:                   "versions [OPTIONS] " + strings.ToUpper(kind),
-		Short:                 "List the versions of a " + kind + " that there are, the newest first",
+		Short:                 "List the versions of a " + kind + ", newest first",
 		Args:                  cli.ExactArgs(1),
 		Annotations:           daemon.OnManager(),
 		DisableFlagsInUseLine: true,

@@ -41,9 +41,10 @@ func newAutoscaleCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "autoscale [OPTIONS] SERVICE",
-		Short: "Show how a service is scaled by its usage",
-		Long: `Show how a service is scaled by its usage: bounds, targets, what usage asks for now and why, and the last changes of
-the number of replicas with their reasons.`,
+		Short: "Show the autoscaling status of a service",
+		Long: `Show the autoscaling status of a service: its replica limits and targets, how
+many replicas the current usage calls for and why, and the latest scaling
+decisions with their reasons.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAutoscale(cmd.Context(), dockerCLI, args[0], format)

@@ -64,9 +64,10 @@ func newExplainCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "explain [OPTIONS] SERVICE",
-		Short: "Show why a service's tasks run where they do, wait or fail",
-		Long: `Show where the scheduler would put the service's next task and how every node scored, which nodes are refused and
-why, why tasks wait, and how tasks failed lately.`,
+		Short: "Explain the placement, delays and failures of a service's tasks",
+		Long: `Show where the scheduler would place the service's next task, how each node
+scored, which nodes are ruled out and why, why tasks are pending, and which
+tasks failed recently.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runExplain(cmd.Context(), dockerCLI, args[0], format)

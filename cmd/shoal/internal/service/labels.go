@@ -11,26 +11,52 @@ import (
 
 // labelled are the flags of `create` and `update` that stand for a label of the service, which is what the daemon reads
 // and any other client may write.
-var labelled = []struct{ flag, label, kind, usage string }{
-	{"schedule", labelSchedule, "string", `Run the job by a schedule ("0 3 * * *", "@daily", "@every 1h")`},
-	{"schedule-timezone", labelSchedule + ".timezone", "string", `Time zone of the schedule ("Europe/Berlin") (default "UTC")`},
-	{"schedule-concurrency", labelSchedule + ".concurrency", "string", `What happens when a run is due while another works ("forbid", "replace") (default "forbid")`},
-	{"schedule-deadline", labelSchedule + ".deadline", "duration", `How late a run may begin (default "1h")`},
-	{"schedule-suspend", labelSchedule + ".suspend", "bool", "Suspend the schedule"},
-	{"publish-address", labelPublish + "address", "list", `Publish ports at these addresses of the nodes only ("10.0.0.0/8,192.0.2.7")`},
-	{"publish-masquerade", labelPublish + "masquerade", "bool", "Have tasks see the node that was asked instead of the client"},
-	{"sticky", labelSticky, "bool", "Have new connections from one address go to the same task"},
-	{"rebalance", labelRebalance, "string", `Move tasks when nodes join or return ("auto", "manual") (default "manual")`},
-	{"autoscale-min", labelAutoscale + "min", "uint", "Fewest replicas of a service that is scaled by its usage (default 1)"},
-	{"autoscale-max", labelAutoscale + "max", "uint", "Most replicas; scales the service by its usage"},
-	{"autoscale-cpu", labelAutoscale + "cpu", "percent", "CPU to use on average, in percent of the reservation or else the limit"},
-	{"autoscale-memory", labelAutoscale + "memory", "percent", "Memory to use on average, in percent of the reservation or else the limit"},
-	{"autoscale-connections", labelAutoscale + "connections", "float", "New connections a second, through the routing mesh, for each task to have on average"},
-	{"autoscale-up-window", labelAutoscale + "up-window", "duration", `How long more replicas must be wanted (default "0s")`},
-	{"autoscale-down-window", labelAutoscale + "down-window", "duration", `How long fewer replicas must be wanted (default "5m")`},
-	{"autoscale-up-step", labelAutoscale + "up-step", "uint", "Most replicas to add at a time (default 4, or as many as there are)"},
-	{"autoscale-down-step", labelAutoscale + "down-step", "uint", "Most replicas to remove at a time (default any number)"},
-	{"autoscale-tolerance", labelAutoscale + "tolerance", "float", "Part by which usage may be off its target (default 0.1)"},
+var labelled = []struct {
+	flag  string
+	label string
+	kind  string // value type shown in the help
+	usage string
+}{
+	{"schedule", labelSchedule, "string",
+		`Run the job on a schedule ("0 3 * * *", "@daily", "@every 1h")`},
+	{"schedule-timezone", labelSchedule + ".timezone", "string",
+		`Time zone of the schedule ("Europe/Berlin") (default "UTC")`},
+	{"schedule-concurrency", labelSchedule + ".concurrency", "string",
+		`Action when a run is due while another is in progress ("forbid", "replace") (default "forbid")`},
+	{"schedule-deadline", labelSchedule + ".deadline", "duration",
+		`How late a run may start (default "1h")`},
+	{"schedule-suspend", labelSchedule + ".suspend", "bool",
+		"Suspend the schedule"},
+
+	{"publish-address", labelPublish + "address", "list",
+		`Publish ports only on these node addresses ("10.0.0.0/8,192.0.2.7")`},
+	{"publish-masquerade", labelPublish + "masquerade", "bool",
+		"Show tasks the address of the receiving node instead of the client's"},
+	{"sticky", labelSticky, "bool",
+		"Send new connections from the same address to the same task"},
+	{"rebalance", labelRebalance, "string",
+		`Move tasks when nodes join or return ("auto", "manual") (default "manual")`},
+
+	{"autoscale-min", labelAutoscale + "min", "uint",
+		"Minimum number of replicas when autoscaling (default 1)"},
+	{"autoscale-max", labelAutoscale + "max", "uint",
+		"Maximum number of replicas; enables autoscaling"},
+	{"autoscale-cpu", labelAutoscale + "cpu", "percent",
+		"Target average CPU usage, in percent of the reservation or else the limit"},
+	{"autoscale-memory", labelAutoscale + "memory", "percent",
+		"Target average memory usage, in percent of the reservation or else the limit"},
+	{"autoscale-connections", labelAutoscale + "connections", "float",
+		"Target average of new routing mesh connections per second and task"},
+	{"autoscale-up-window", labelAutoscale + "up-window", "duration",
+		`How long usage must stay high before scaling up (default "0s")`},
+	{"autoscale-down-window", labelAutoscale + "down-window", "duration",
+		`How long usage must stay low before scaling down (default "5m")`},
+	{"autoscale-up-step", labelAutoscale + "up-step", "uint",
+		"Maximum replicas to add at a time (default 4, or the current number if higher)"},
+	{"autoscale-down-step", labelAutoscale + "down-step", "uint",
+		"Maximum replicas to remove at a time (default unlimited)"},
+	{"autoscale-tolerance", labelAutoscale + "tolerance", "float",
+		"Fraction by which usage may deviate from its target (default 0.1)"},
 }
 
 const (
@@ -47,7 +73,7 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 	for _, l := range labelled {
 		usage := l.usage
 		if !create {
-			usage += `; "" takes it away`
+			usage += `; "" unsets it`
 		}
 
 		if l.kind == "bool" {

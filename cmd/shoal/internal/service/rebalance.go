@@ -22,11 +22,13 @@ func newRebalanceCommand(dockerCLI command.Cli) *cobra.Command {
 	var detach bool
 	cmd := &cobra.Command{
 		Use:   "rebalance [OPTIONS] SERVICE [SERVICE...]",
-		Short: "Move tasks of services to nodes that have fewer of them",
-		Long: `Move tasks of replicated services until they are spread over the nodes as new ones would be. As many tasks move at a
-time as the service's update parallelism says, each one's successor first unless the update order is stop-first.
+		Short: "Spread the tasks of services evenly over the nodes",
+		Long: `Move tasks of replicated services until they are spread over the nodes as new
+tasks would be. The service's update parallelism sets how many move at a time.
+Each replacement starts first, unless the update order is stop-first.
 
-A service with the label shoal.rebalance=auto does so by itself when a node joins or comes back.`,
+A service with the label shoal.rebalance=auto is rebalanced automatically when
+a node joins or comes back.`,
 		Args: cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var errs []error

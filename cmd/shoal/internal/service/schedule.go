@@ -43,9 +43,9 @@ func newScheduleCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "schedule [OPTIONS] [SERVICE]",
-		Short: "Show the jobs that run by a schedule",
-		Long: `Show the jobs that run by a schedule, with their last run and their next, or one of them with its last runs and the
-times that it was skipped, and why.`,
+		Short: "Show scheduled jobs",
+		Long: `List the scheduled jobs with their last and next run. With SERVICE, show that
+job's recent runs, including skipped runs and why they were skipped.`,
 		Args: cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runSchedule(cmd.Context(), dockerCLI, strings.Join(args, ""), format)
@@ -165,8 +165,9 @@ func newRunCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "run SERVICE",
 		Short: "Run a job now",
-		Long: `Run a job now, whatever its schedule, and print the number of the run. While a run is at work it is refused if the
-job's schedule forbids another.`,
+		Long: `Run a job now, regardless of its schedule, and print the run's number. The
+command fails if a run is in progress and the job's schedule forbids
+concurrent runs.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r struct{ Run uint64 }

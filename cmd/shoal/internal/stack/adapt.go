@@ -21,7 +21,7 @@ import (
 // is the first file's, the others below a directory of their own. Files that do not need it are left alone.
 func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 	run := load.RunE
-	profiles := load.Flags().StringArray("profile", nil, `Profile of services to deploy, too ("*" is all)`)
+	profiles := load.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
 	load.RunE = func(cmd *cobra.Command, args []string) error {
 		flag := cmd.Flags().Lookup("compose-file")
 		names, ok := flag.Value.(pflag.SliceValue)

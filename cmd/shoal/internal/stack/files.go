@@ -84,7 +84,7 @@ func existing(cli command.Cli, kind, id, name string, inspect func(ref string) (
 
 	found, err = inspect(name)
 	if err == nil {
-		fmt.Fprintf(cli.Err(), "WARNING: %s %s: the version that the revision had is gone, the present one is used\n", kind, name)
+		fmt.Fprintf(cli.Err(), "WARNING: %s %s: the revision's version is gone, using the current one\n", kind, name)
 	}
 	return found, err
 }

@@ -81,7 +81,7 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 		`Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
 	f.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the logs of each service")
 	f.BoolVarP(&timestamps, "timestamps", "t", false, "Show timestamps")
-	f.BoolVar(&noColour, "no-color", false, "Do not tell services apart by colors")
+	f.BoolVar(&noColour, "no-color", false, "Do not color service names")
 	return cmd
 }
 

@@ -146,12 +146,12 @@ func record(ctx context.Context, api client.APIClient, stack string, files []fil
 		labelKeeps:             strings.Join(filesIn(now), ","),
 	}
 	if _, err := api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: spec}); err != nil {
-		return fmt.Errorf("keeping revision %d of stack %s: %w", next, stack, err)
+		return fmt.Errorf("saving revision %d of stack %s: %w", next, stack, err)
 	}
 
 	for len(all) >= maxRevisions {
 		if _, err := api.ConfigRemove(ctx, all[0].id, client.ConfigRemoveOptions{}); err != nil {
-			return fmt.Errorf("forgetting revision %d of stack %s: %w", all[0].number, stack, err)
+			return fmt.Errorf("removing revision %d of stack %s: %w", all[0].number, stack, err)
 		}
 
 		all = all[1:]
@@ -225,9 +225,10 @@ func newHistoryCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := own(&cobra.Command{
 		Use:   "history [OPTIONS] STACK",
 		Short: "List the revisions of a stack",
-		Long: `List the revisions of a stack, the newest first.
+		Long: `List the revisions of a stack, newest first.
 
-Every deploy that changes a stack makes one, and so does a rollback. The last 10 are kept.`,
+Each deploy or rollback that changes the stack creates a revision. The last 10
+are kept.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			all, err := revisions(cmd.Context(), dockerCLI.Client(), args[0])

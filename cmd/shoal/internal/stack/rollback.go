@@ -14,11 +14,12 @@ func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var to int
 	cmd := own(&cobra.Command{
 		Use:   "rollback [OPTIONS] STACK",
-		Short: "Make a stack what it was at a previous revision",
-		Long: `Make a stack what it was at a previous revision: services are updated, each by its own update policy, made, and
-removed. That is a new revision, so that a rollback can be rolled back.
+		Short: "Revert a stack to a previous revision",
+		Long: `Revert a stack to a previous revision. Services are created, removed or updated,
+each by its own update policy. The result is a new revision, so a rollback can
+itself be rolled back.
 
-Networks, secrets and configs that a service of the revision uses must be there still.`,
+The networks, secrets and configs that the revision uses must still exist.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := cmd.Context()
@@ -51,7 +52,7 @@ Networks, secrets and configs that a service of the revision uses must be there 
 			return record(ctx, dockerCLI.Client(), stack, r.Files)
 		},
 	})
-	cmd.Flags().IntVar(&to, "to", 0, "Number of the revision, see 'stack history' (default: the one before the last)")
+	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
 	return cmd
 }
 
@@ -63,10 +64,11 @@ func newDiffCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	cmd := own(&cobra.Command{
 		Use:   "diff [OPTIONS] STACK",
 		Short: "Show what has changed in a stack since it was deployed",
-		Long: `Show what somebody has changed in a stack's services since its last revision, field by field: from what was deployed
-to what is there.
+		Long: `Show what has changed in a stack's services since its latest revision, field by
+field, from the deployed value to the current one. To compare the stack with a
+Compose file, use 'stack plan'.
 
-The exit code is 0 if nothing has changed, 2 if something has. 'stack plan' compares with a file.`,
+The exit code is 0 if nothing has changed, and 2 if something has.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			stack := args[0]
@@ -115,6 +117,6 @@ The exit code is 0 if nothing has changed, 2 if something has. 'stack plan' comp
 			return nil
 		},
 	})
-	cmd.Flags().IntVar(&since, "since", 0, "Number of the revision to compare with, see 'stack history' (default: the last)")
+	cmd.Flags().IntVar(&since, "since", 0, "Revision to compare with, see 'stack history' (default: the latest)")
 	return cmd
 }

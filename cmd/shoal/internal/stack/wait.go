@@ -46,14 +46,14 @@ func waiting(cmd *cobra.Command, limit time.Duration) (context.Context, context.
 		return nil, nil, err
 	}
 
-	ctx, cancel := context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("not within %s", limit))
+	ctx, cancel := context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("timed out after %s", limit))
 	return ctx, cancel, nil
 }
 
 // waitForDeploys gives `stack deploy` its --wait.
 func waitForDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 	run := deploy.RunE
-	wait, limit := waitFlags(deploy, "Wait until the stack runs as it was deployed, or say what does not")
+	wait, limit := waitFlags(deploy, "Wait for the stack to converge, and explain why if it does not")
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*wait || cli.Trying() {
 			return run(cmd, args)
@@ -218,7 +218,7 @@ func lastOf(ctx context.Context, api client.APIClient, task string) string {
 // before the tasks do.
 func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 	run := rm.RunE
-	wait, limit := waitFlags(rm, "Wait until the stack's tasks have ended and its networks are gone")
+	wait, limit := waitFlags(rm, "Wait until the stack's tasks have stopped and its networks are gone")
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
 		detach, err := cmd.Flags().GetBool("detach")
 		if err != nil {
@@ -262,7 +262,8 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 		}
 
 		if err == nil && len(down) > 0 {
-			fmt.Fprintf(cli.Err(), "WARNING: not waited for what runs on nodes that are down, where it ends once they are back: %s\n", strings.Join(down, ", "))
+			fmt.Fprintf(cli.Err(), "WARNING: did not wait for tasks on nodes that are down; "+
+				"they will stop when their node is back: %s\n", strings.Join(down, ", "))
 		}
 
 		return err
@@ -304,7 +305,7 @@ func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (l
 		}
 
 		for _, n := range networks.Items {
-			return fmt.Sprintf("network %s is there", n.Name), nil, nil
+			return fmt.Sprintf("network %s still exists", n.Name), nil, nil
 		}
 	}
 

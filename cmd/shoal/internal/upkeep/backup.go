@@ -31,11 +31,13 @@ func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "backup FILE|-",
 		Short: "Save the swarm's state to a file",
-		Long: `Save all of the swarm's state to a file: services, networks, secrets, configs, nodes, settings, tokens and the
-certificate authority. Any manager can be asked; nothing is interrupted. The daemon reads everything back before it
-ends the file, and the client reads the file back.
+		Long: `Save all of the swarm's state to a file: services, networks, secrets, configs,
+nodes, settings, tokens and the certificate authority. It works on any manager
+and interrupts nothing. Both the daemon and the client verify the backup by
+reading it back.
 
-The file is not encrypted and holds the swarm's private keys and every secret. It is made readable by its owner only.`,
+The file is not encrypted and holds the swarm's private keys and every secret.
+Only its owner can read it.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runBackup(cmd.Context(), dockerCLI, args[0])
@@ -144,7 +146,7 @@ func checkBackup(r io.Reader) error {
 	case string(head) != backupMagic:
 		return errors.New("it is not a backup of a swarm")
 	case !bytes.Equal(tail, sum.Sum(nil)):
-		return errors.New("the backup is cut off or damaged: its digest is not that of its content")
+		return errors.New("the backup is cut off or damaged: its digest does not match its content")
 	}
 
 	return nil
@@ -156,11 +158,14 @@ func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
 	var o restoreOptions
 	cmd := &cobra.Command{
 		Use:   "restore [OPTIONS] FILE",
-		Short: "Make a swarm from a backup",
-		Long: `Make a swarm of this node alone from a backup, with everything that the backup has. The node must be in no swarm.
+		Short: "Restore a swarm from a backup",
+		Long: `Restore a swarm from a backup, with this node as its only manager. The node must
+not be part of a swarm.
 
-Managers of the old swarm are workers in the restored one until they join it again; its workers go on as members if
-they know this node's address as a manager's. Do not restore while the old swarm still runs: there would be two.`,
+The old managers are listed as workers until they join again. The old workers
+remain members if they know this node's address as that of a manager.
+
+Do not restore while the old swarm is still running: you would have two swarms.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runRestore(cmd.Context(), dockerCLI, args[0], o)

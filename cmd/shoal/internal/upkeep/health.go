@@ -55,12 +55,16 @@ func newHealthCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "health [OPTIONS]",
-		Short: "Show how the swarm's managers are",
-		Long: `Show how the swarm's managers are, as the asked one sees them: who leads, who can be reached, how many may still be
-lost, how far behind each is, when its certificate ends and how much of its disk is free. It works without a majority.
+		Short: "Show the health of the swarm's managers",
+		Long: `Show the health of the swarm's managers as this manager sees it: the leader,
+which managers are reachable, how many more may be lost, and each one's lag,
+certificate expiry and free disk space. It works without a quorum.
 
-The exit code is for monitoring: 0 all is well, 1 something is wrong and changes are accepted, 2 the majority or the
-leader is missing and changes are refused, 3 it is not known.`,
+Exit codes, for monitoring:
+  0  healthy
+  1  degraded, but changes are accepted
+  2  no quorum or no leader, changes are refused
+  3  unknown`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runHealth(cmd.Context(), dockerCLI, format)

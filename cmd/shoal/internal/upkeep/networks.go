@@ -39,12 +39,15 @@ func newCheckCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "check [OPTIONS] [NETWORK]",
-		Short: "Compare the swarm's networks with what its nodes have",
-		Long: `Compare what the swarm's records say of its networks with what each node was told and with the node's kernel: routes,
-neighbours, forwarding entries, rules and interfaces. What is missing in a kernel is said, and repaired, as it is by itself
-within seconds. Each network on each node is a line that says "ok", or one for each difference.
+		Short: "Check that the swarm's networks are set up on every node",
+		Long: `Compare the swarm's networks with the configuration each node received and with
+the node's kernel: routes, neighbors, forwarding entries, rules and interfaces.
+Anything missing from a kernel is reported and repaired; nodes also repair it
+on their own within seconds. For each network and node, the output has one "ok"
+line or one line per difference.
 
-The exit code is 0 if all agree, 1 if anything differs or a node that is not down does not answer.`,
+The exit code is 1 if anything differs, or if a node fails to respond although
+it is not down.`,
 		Args: cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ref := ""
