@@ -28,7 +28,7 @@ import (
 // TestDryRun runs the scripts of testdata/dryrun against a swarm that is real but for its containers.
 func TestDryRun(t *testing.T) {
 	cmds := transcript.Commands()
-	cmds["until"] = until
+	cmds["until"] = cmdUntil
 	testscript.Run(t, testscript.Params{Dir: "testdata/dryrun", Cmds: cmds, Setup: func(e *testscript.Env) error {
 		sock, _, err := serveToySwarm(e)
 		e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir, "DOCKER_HOST=unix://"+sock)
@@ -38,7 +38,7 @@ func TestDryRun(t *testing.T) {
 
 // serveToySwarm serves the API of a swarm of three nodes, with dry runs, on a socket until the script ends.
 func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err error) {
-	ctl, stop, err := toySwarm()
+	ctl, stop, err := startToySwarm()
 	if err != nil {
 		return "", nil, err
 	}
@@ -65,7 +65,7 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 		Host:       apitest.Host{},
 		Swarm:      sw,
 		Control:    ctl,
-		Networks:   &ofSwarm{control: ctl},
+		Networks:   &swarmNetworks{control: ctl},
 		DryRuns:    runs,
 	}))}
 	done := make(chan error, 1)
@@ -74,16 +74,16 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 	return sock, ctl, nil
 }
 
-// ofSwarm are a swarm's networks without a host's.
-type ofSwarm struct {
-	others
+// swarmNetworks are a swarm's networks without a host's.
+type swarmNetworks struct {
+	unimplementedNetworks
 	control *control.Control
 }
 
-// others panic when they are called.
-type others interface{ httpapi.Networks }
+// unimplementedNetworks panic when they are called.
+type unimplementedNetworks interface{ httpapi.Networks }
 
-func (n *ofSwarm) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
+func (n *swarmNetworks) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
 	f, err := local.NewFilter(filters)
 	if err != nil {
 		return nil, err
@@ -92,12 +92,12 @@ func (n *ofSwarm) Networks(ctx context.Context, filters map[string][]string) ([]
 	return slices.DeleteFunc(all, func(i network.Inspect) bool { return !f.Match(&i) }), err
 }
 
-func (n *ofSwarm) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
+func (n *swarmNetworks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
 	id, err := n.control.CreateNetwork(ctx, r)
 	return &network.CreateResponse{ID: id}, err
 }
 
-func (n *ofSwarm) Network(ctx context.Context, ref, scope string, _ bool) (*network.Inspect, error) {
+func (n *swarmNetworks) Network(ctx context.Context, ref, scope string, _ bool) (*network.Inspect, error) {
 	all, err := n.control.Networks(ctx)
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (n *ofSwarm) Network(ctx context.Context, ref, scope string, _ bool) (*netw
 	return local.Pick(all, ref, scope)
 }
 
-func (n *ofSwarm) RemoveNetwork(ctx context.Context, ref string) error {
+func (n *swarmNetworks) RemoveNetwork(ctx context.Context, ref string) error {
 	return n.control.RemoveNetwork(ctx, ref, false)
 }
 
@@ -122,7 +122,7 @@ func TestDryRunCommands(t *testing.T) {
 		cmd := root
 		for word := range strings.FieldsSeq(name) {
 			if cmd != nil {
-				cmd = find(cmd, word)
+				cmd = findSubcommand(cmd, word)
 			}
 		}
 

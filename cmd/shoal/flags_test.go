@@ -31,8 +31,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// arrival is what became of a service's flags: the newest task's container as the engine was asked for it, and the records.
-type arrival struct {
+// flagEffects is what became of a service's flags: the newest task's container as the engine was asked for it, and the records.
+type flagEffects struct {
 	Container *container.InspectResponse
 	Files     []string // where the engine put secrets and configs
 	Service   *cluster.Service
@@ -106,17 +106,17 @@ func TestServiceFlags(t *testing.T) {
 // flagTest is a client and a swarm.
 type flagTest struct {
 	*testing.T
-	*nodes
+	*agentSwarm
 	client, work, sock string
 	help               map[string]string // of a command
 }
 
-// nets are the host's networks and the one that a service calls "host".
-type nets struct{ *hostNetworks }
+// networksWithHost are the host's networks and the one that a service calls "host".
+type networksWithHost struct{ *hostNetworks }
 
 type hostNetworks = apitest.Networks
 
-func (n nets) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
+func (n networksWithHost) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
 	if ref != cluster.HostNetwork {
 		return n.hostNetworks.Network(ctx, ref, scope, verbose)
 	}
@@ -125,8 +125,8 @@ func (n nets) Network(ctx context.Context, ref, scope string, verbose bool) (*ne
 	return i, nil
 }
 
-// api serves the swarm on a socket whose path is short enough.
-func (w *nodes) api(t *testing.T) string {
+// serveAPI serves the swarm on a socket whose path is short enough.
+func (as *agentSwarm) serveAPI(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
 		t.Fatal(err)
@@ -147,8 +147,8 @@ func (w *nodes) api(t *testing.T) string {
 		Usage:      eng,
 		Host:       apitest.Host{},
 		Swarm:      sw,
-		Control:    w.control,
-		Networks:   nets{&apitest.Networks{}},
+		Control:    as.control,
+		Networks:   networksWithHost{&apitest.Networks{}},
 		Version:    "0.1.0",
 	})}
 	done := make(chan error, 1)
@@ -161,15 +161,15 @@ func (w *nodes) api(t *testing.T) string {
 }
 
 func newFlagTest(t *testing.T, client string) *flagTest {
-	w := newNodes(t)
-	t.Cleanup(w.stop)
+	as := newAgentSwarm(t)
+	t.Cleanup(as.stop)
 	f := &flagTest{
-		T:      t,
-		nodes:  w,
-		client: client,
-		work:   t.TempDir(),
-		sock:   w.api(t),
-		help:   map[string]string{},
+		T:          t,
+		agentSwarm: as,
+		client:     client,
+		work:       t.TempDir(),
+		sock:       as.serveAPI(t),
+		help:       map[string]string{},
 	}
 	for name, text := range map[string]string{"env": "B=file\n", "config.json": `{"auths": {"https://index.docker.io/v1/": {"auth": "YWRhOmxvdmVsYWNl"}}}`} {
 		if err := os.WriteFile(filepath.Join(f.work, name), []byte(text), 0o600); err != nil {
@@ -178,20 +178,20 @@ func newFlagTest(t *testing.T, client string) *flagTest {
 	}
 
 	for _, name := range []string{"create", "update"} {
-		f.help[name], _ = f.cli("", "service", name, "--help")
+		f.help[name], _ = f.runClient("", "service", name, "--help")
 	}
 
-	f.must("", "swarm", "init")
+	f.mustRunClient("", "swarm", "init")
 	for _, n := range []string{"1", "2"} {
-		f.must("bytes", "secret", "create", "s"+n, "-")
-		f.must("bytes", "config", "create", "c"+n, "-")
+		f.mustRunClient("bytes", "secret", "create", "s"+n, "-")
+		f.mustRunClient("bytes", "config", "create", "c"+n, "-")
 	}
 
 	return f
 }
 
-// cli runs the client and returns what it says.
-func (f *flagTest) cli(stdin string, args ...string) (string, error) {
+// runClient runs the client and returns what it says.
+func (f *flagTest) runClient(stdin string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(f.Context(), time.Minute)
 	defer cancel()
 
@@ -202,27 +202,27 @@ func (f *flagTest) cli(stdin string, args ...string) (string, error) {
 	return string(out), err
 }
 
-func (f *flagTest) must(stdin string, args ...string) {
+func (f *flagTest) mustRunClient(stdin string, args ...string) {
 	f.Helper()
-	if out, err := f.cli(stdin, args...); err != nil {
+	if out, err := f.runClient(stdin, args...); err != nil {
 		f.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 }
 
-// known are the rows of flags that the client has: a stock client may be older than the one that is linked in.
-func (f *flagTest) known(command string, rows []row) []row {
-	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !f.has(command, r.args) })
+// supportedRows are the rows of flags that the client has: a stock client may be older than the one that is linked in.
+func (f *flagTest) supportedRows(subcommand string, rows []flagRow) []flagRow {
+	return slices.DeleteFunc(slices.Clone(rows), func(r flagRow) bool { return !f.supportsFlags(subcommand, r.args) })
 }
 
-func (f *flagTest) has(command, args string) bool {
+func (f *flagTest) supportsFlags(subcommand, args string) bool {
 	return !slices.ContainsFunc(strings.Fields(args), func(a string) bool {
 		name, _, _ := strings.Cut(a, "=")
-		return strings.HasPrefix(a, "--") && !strings.Contains(f.help[command], " "+name+" ") && !strings.Contains(f.help[command], " "+name+"\n")
+		return strings.HasPrefix(a, "--") && !strings.Contains(f.help[subcommand], " "+name+" ") && !strings.Contains(f.help[subcommand], " "+name+"\n")
 	})
 }
 
-func (f *flagTest) args(command string, rows []row) []string {
-	args := []string{"service", command}
+func (f *flagTest) commandArgs(subcommand string, rows []flagRow) []string {
+	args := []string{"service", subcommand}
 	for _, r := range rows {
 		args = append(args, strings.Fields(strings.ReplaceAll(r.args, "$WORK", f.work))...)
 	}
@@ -231,26 +231,26 @@ func (f *flagTest) args(command string, rows []row) []string {
 
 func (f *flagTest) run() {
 	for name, rows := range createFlags {
-		rows = f.known("create", rows)
-		f.must("", append(f.args("create", rows), "hello:1", "one")...)
-		f.arrive(name, "create", rows)
+		rows = f.supportedRows("create", rows)
+		f.mustRunClient("", append(f.commandArgs("create", rows), "hello:1", "one")...)
+		f.waitForEffects(name, "create", rows)
 	}
 
 	for i, rows := range updateFlags {
-		rows = f.known("update", rows)
-		f.must("", append(f.args("update", rows), "all")...)
-		f.arrive("all", fmt.Sprint("update ", i+1), rows)
+		rows = f.supportedRows("update", rows)
+		f.mustRunClient("", append(f.commandArgs("update", rows), "all")...)
+		f.waitForEffects("all", fmt.Sprint("update ", i+1), rows)
 	}
 
-	refused := func(command string, refusals map[string]string, last ...string) {
+	refused := func(subcommand string, refusals map[string]string, last ...string) {
 		for args, want := range refusals {
-			if !f.has(command, args) {
+			if !f.supportsFlags(subcommand, args) {
 				continue
 			}
 
-			out, err := f.cli("", slices.Concat([]string{"service", command, "--detach"}, strings.Fields(args), last)...)
+			out, err := f.runClient("", slices.Concat([]string{"service", subcommand, "--detach"}, strings.Fields(args), last)...)
 			if err == nil || !strings.Contains(out, want) {
-				f.Errorf("service %s %s: %v, %s", command, args, err, out)
+				f.Errorf("service %s %s: %v, %s", subcommand, args, err, out)
 			}
 		}
 	}
@@ -262,20 +262,20 @@ func (f *flagTest) run() {
 	}
 }
 
-// arrive waits until every row of a service has arrived.
-func (f *flagTest) arrive(service, what string, rows []row) {
+// waitForEffects waits until every row of a service has arrived.
+func (f *flagTest) waitForEffects(service, what string, rows []flagRow) {
 	f.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for {
 		var wrong []string
-		a := f.look(service)
+		effects := f.observe(service)
 		for _, r := range rows {
-			if r.at == "" {
+			if r.template == "" {
 				continue
 			}
 
-			if got := a.show(r.at); got != r.want {
-				wrong = append(wrong, fmt.Sprintf("service %s: %s: %s is %s, want %s", what, r.args, r.at, got, r.want))
+			if got := effects.render(r.template); got != r.want {
+				wrong = append(wrong, fmt.Sprintf("service %s: %s: %s is %s, want %s", what, r.args, r.template, got, r.want))
 			}
 		}
 
@@ -291,55 +291,55 @@ func (f *flagTest) arrive(service, what string, rows []row) {
 	}
 }
 
-// look finds the newest task of a service that has a container.
-func (f *flagTest) look(service string) *arrival {
+// observe finds the newest task of a service that has a container.
+func (f *flagTest) observe(service string) *flagEffects {
 	snap := f.store.Snapshot()
-	a := &arrival{
+	effects := &flagEffects{
 		Container: &container.InspectResponse{
 			Config:     &container.Config{},
 			HostConfig: &container.HostConfig{},
 		},
 		Task: &cluster.Task{},
 	}
-	a.Service, _ = snap.ServiceByName(service)
-	if a.Service == nil {
+	effects.Service, _ = snap.ServiceByName(service)
+	if effects.Service == nil {
 		f.Fatalf("there is no service %s", service)
 	}
 
 	found := false
-	for t := range snap.TasksByService(a.Service.ID) {
+	for t := range snap.TasksByService(effects.Service.ID) {
 		if !t.WantsToRun() {
 			continue
 		}
 
-		a.Tasks++
-		has := !cluster.Before(t.Status.State, swarm.TaskStateReady)
-		if t.Follows(a.Service) && (has || !found) && (has != found || t.CreatedAt.After(a.Task.CreatedAt)) {
-			a.Task, found = t, has
+		effects.Tasks++
+		hasContainer := !cluster.Before(t.Status.State, swarm.TaskStateReady)
+		if t.Follows(effects.Service) && (hasContainer || !found) && (hasContainer != found || t.CreatedAt.After(effects.Task.CreatedAt)) {
+			effects.Task, found = t, hasContainer
 		}
 	}
 
-	if auth, ok := store.Get[*cluster.Credentials](snap, a.Service.ID); ok {
-		a.Auth = auth.Auth
+	if auth, ok := store.Get[*cluster.Credentials](snap, effects.Service.ID); ok {
+		effects.Auth = auth.Auth
 	}
 
-	eng := f.engines[a.Task.NodeID]
+	eng := f.engines[effects.Task.NodeID]
 	if eng == nil || !found {
-		return a
+		return effects
 	}
 
-	if c, err := eng.Inspect(f.Context(), a.Task.Name()+"."+a.Task.ID); err == nil {
-		a.Container = c
+	if c, err := eng.Inspect(f.Context(), effects.Task.Name()+"."+effects.Task.ID); err == nil {
+		effects.Container = c
 		for _, file := range eng.Files(c.ID) {
-			a.Files = append(a.Files, file.Target)
+			effects.Files = append(effects.Files, file.Target)
 		}
 	}
 
-	return a
+	return effects
 }
 
-// show is a template over the arrival; what it asks for and is not there is what the template says of that.
-func (a *arrival) show(text string) string {
+// render is a template over the arrival; what it asks for and is not there is what the template says of that.
+func (e *flagEffects) render(text string) string {
 	t, err := template.New("").Funcs(template.FuncMap{
 		"has": func(list []string, s string) bool { return slices.Contains(list, s) },
 		"json": func(v any) (string, error) {
@@ -352,7 +352,7 @@ func (a *arrival) show(text string) string {
 	}
 
 	var b bytes.Buffer
-	if err := t.Execute(&b, a); err != nil {
+	if err := t.Execute(&b, e); err != nil {
 		return err.Error()
 	}
 

@@ -1,10 +1,10 @@
 package main
 
-// row is arguments of a command and where they arrive: a template over an [arrival], and what it becomes.
-type row struct{ args, at, want string }
+// flagRow is arguments of a command and where they arrive: a template over an [flagEffects], and what it becomes.
+type flagRow struct{ args, template, want string }
 
 // The flags of `service create`. Those of one group make one service.
-var createFlags = map[string][]row{
+var createFlags = map[string][]flagRow{
 	"all": {
 		{"--name all", "{{.Service.Spec.Name}}", "all"},
 		{"--detach --quiet", "", ""},
@@ -108,7 +108,7 @@ var createRefusals = map[string]string{
 
 // The flags of `service update`, of the service "all": in one update those that add, and in one after it those that
 // take away.
-var updateFlags = [][]row{{
+var updateFlags = [][]flagRow{{
 	{"--detach --quiet", "", ""},
 	{"--args two", "{{.Container.Config.Cmd}}", "[two]"},
 	{"--image hello:2 --no-resolve-image", "{{.Container.Config.Image}}", "hello:2"},

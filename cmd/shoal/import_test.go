@@ -12,7 +12,7 @@ import (
 // are brought to, and $OTHER in the place of Docker's.
 func TestImport(t *testing.T) {
 	cmds := transcript.Commands()
-	cmds["until"] = until
+	cmds["until"] = cmdUntil
 	testscript.Run(t, testscript.Params{Dir: "testdata/import", Cmds: cmds, Setup: func(e *testscript.Env) error {
 		sock, _, err := serveToySwarm(e)
 		if err != nil {

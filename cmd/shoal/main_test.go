@@ -30,33 +30,33 @@ import (
 func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"shoal": main}) }
 
 // TestShoal runs the scripts of testdata/shoal with the client against an API in memory.
-func TestShoal(t *testing.T) { scripts(t, "testdata/shoal", "shoal") }
+func TestShoal(t *testing.T) { runScripts(t, "testdata/shoal", "shoal") }
 
 // TestBoth runs the scripts of testdata/both with our client, then with the stock docker client: the results must be
 // the same.
 func TestBoth(t *testing.T) {
-	t.Run("shoal", func(t *testing.T) { scripts(t, "testdata/both", "shoal") })
+	t.Run("shoal", func(t *testing.T) { runScripts(t, "testdata/both", "shoal") })
 	t.Run("docker", func(t *testing.T) {
 		path, err := exec.LookPath("docker")
 		if err != nil {
 			t.Skip("there is no docker client on this machine")
 		}
-		scripts(t, "testdata/both", path)
+		runScripts(t, "testdata/both", path)
 	})
 }
 
-func scripts(t *testing.T, dir, client string) {
+func runScripts(t *testing.T, dir, client string) {
 	t.Helper()
 	testscript.Run(t, testscript.Params{
 		Dir:   dir,
 		Cmds:  transcript.Commands(),
-		Setup: func(e *testscript.Env) error { return setup(e, client, nil) },
+		Setup: func(e *testscript.Env) error { return setupScript(e, client, nil) },
 	})
 }
 
-// setup serves an API to a script's client; a nil control is one in memory.
-func setup(e *testscript.Env, client string, control httpapi.Control) error {
-	sock, err := serve(e, control)
+// setupScript serves an API to a script's client; a nil control is one in memory.
+func setupScript(e *testscript.Env, client string, control httpapi.Control) error {
+	sock, err := serveFakeAPI(e, control)
 	if err != nil {
 		return err
 	}
@@ -65,8 +65,8 @@ func setup(e *testscript.Env, client string, control httpapi.Control) error {
 	return os.Mkdir(filepath.Join(e.WorkDir, "home"), 0o700)
 }
 
-// serve answers with backends in memory on a socket whose path is short enough.
-func serve(e *testscript.Env, control httpapi.Control) (string, error) {
+// serveFakeAPI answers with backends in memory on a socket whose path is short enough.
+func serveFakeAPI(e *testscript.Env, control httpapi.Control) (string, error) {
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
 		return "", err
@@ -88,7 +88,7 @@ func serve(e *testscript.Env, control httpapi.Control) (string, error) {
 		{Stream: "stdout", Line: []byte("use docker run\n")},
 		{Stream: "stderr", Line: []byte("a complaint\n")},
 	}
-	sick := &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
+	failingDoctor := &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
 		{Check: "daemon", Level: doctor.OK, Found: "shoald 0.1.0 runs, in no swarm"},
 		{
 			Check:  "clock",
@@ -112,7 +112,7 @@ func serve(e *testscript.Env, control httpapi.Control) (string, error) {
 		Control:    control,
 		TaskLogs:   sw,
 		Networks:   &apitest.Networks{},
-		Doctor:     sick,
+		Doctor:     failingDoctor,
 		Version:    "0.1.0",
 	})}
 	done := make(chan error, 1)
@@ -125,8 +125,8 @@ func serve(e *testscript.Env, control httpapi.Control) (string, error) {
 	return sock, nil
 }
 
-// allowed is what may say docker in a text of ours, and why.
-var allowed = regexp.MustCompile(strings.Join([]string{
+// allowedDockerWords is what may say docker in a text of ours, and why.
+var allowedDockerWords = regexp.MustCompile(strings.Join([]string{
 	`docker\.io`, `docs\.docker\.com`, `com\.docker\.[\w.]+`, `DOCKER_\w+`, // names that are Docker's
 	`Docker Hub`,              // the registry
 	`[Dd]ocker content trust`, // a thing of Docker's that is gone
@@ -161,7 +161,7 @@ func TestHelp(t *testing.T) {
 		}
 
 		for line := range strings.Lines(out.String()) {
-			if dockerWord.MatchString(allowed.ReplaceAllString(line, "")) {
+			if dockerWord.MatchString(allowedDockerWords.ReplaceAllString(line, "")) {
 				t.Errorf("%s --help says: %s", c.CommandPath(), line)
 			}
 		}
@@ -184,14 +184,14 @@ func TestTexts(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	root, _, texts := newRoot(dc)
-	texts().Tree(root)
+	root, _, rewriter := newRoot(dc)
+	rewriter().RewriteTree(root)
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
 		all := []string{c.Use, c.Short, c.Long, c.Example, c.Deprecated, c.Annotations["aliases"], c.Annotations["additionalHelp"]}
 		all = append(all, strings.Split(c.Flags().FlagUsages(), "\n")...)
 		for _, s := range all {
-			if dockerWord.MatchString(allowed.ReplaceAllString(s, "")) {
+			if dockerWord.MatchString(allowedDockerWords.ReplaceAllString(s, "")) {
 				t.Errorf("%s says: %s", c.CommandPath(), s)
 			}
 		}
@@ -209,8 +209,8 @@ func TestWrapped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, _, texts := newRoot(dc)
-	if missing := brand.NewCli(dc, texts).Wrap(root); len(missing) > 0 {
+	root, _, rewriter := newRoot(dc)
+	if missing := brand.NewCli(dc, rewriter).Wrap(root); len(missing) > 0 {
 		t.Errorf("there are no commands %q any more", missing)
 	}
 }
@@ -221,7 +221,7 @@ func TestText(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, _, texts := newRoot(dc)
+	_, _, rewriter := newRoot(dc)
 	tests := []struct{ in, want string }{
 		{"docker image ls, docker image list, docker images", "shoal image ls, shoal image list, shoal images"},
 		{apitest.NotManager, strings.ReplaceAll(apitest.NotManager, "docker", "shoal")},
@@ -249,13 +249,13 @@ func TestText(t *testing.T) {
 		},
 	}
 	for _, tt := range tests {
-		if got := texts().Error(errors.New(tt.in)).Error(); got != tt.want {
+		if got := rewriter().RewriteError(errors.New(tt.in)).Error(); got != tt.want {
 			t.Errorf("%q becomes %q, want %q", tt.in, got, tt.want)
 		}
 	}
 
 	status := cli.StatusError{StatusCode: 125, Status: "docker: x"}
-	renamed := texts().Error(status)
+	renamed := rewriter().RewriteError(status)
 	var got cli.StatusError
 	if renamed.Error() != "shoal: x" || !errors.As(renamed, &got) || got.StatusCode != 125 {
 		t.Errorf("the error becomes %v with code %d", renamed, got.StatusCode)
@@ -270,8 +270,8 @@ func TestExitCode(t *testing.T) {
 		"none":     {nil, 0},
 		"an error": {errors.New("exit code test: this line is expected"), 1},
 		"a status": {cli.StatusError{StatusCode: 126}, 126},
-		"SIGINT":   {signalled{2}, 130},
-		"SIGTERM":  {signalled{15}, 143},
+		"SIGINT":   {signalError{2}, 130},
+		"SIGTERM":  {signalError{15}, 143},
 		"canceled": {context.Canceled, 1},
 	} {
 		if got := exitCode(t.Context(), c.err); got != c.want {

@@ -49,16 +49,16 @@ func TestModes(t *testing.T) {
 				return client == "shoal", nil
 			},
 			Cmds: map[string]func(*testscript.TestScript, bool, []string){
-				"until": until,
+				"until": cmdUntil,
 			},
 			Setup: func(e *testscript.Env) error {
-				ctl, stop, err := toySwarm()
+				ctl, stop, err := startToySwarm()
 				if err != nil {
 					return err
 				}
 
 				e.Defer(stop)
-				return setup(e, client, ctl)
+				return setupScript(e, client, ctl)
 			},
 		})
 	}
@@ -73,8 +73,8 @@ func TestModes(t *testing.T) {
 	})
 }
 
-// until REGEXP COMMAND... asks again until the answer is so.
-func until(ts *testscript.TestScript, _ bool, args []string) {
+// cmdUntil REGEXP COMMAND... asks again until the answer is so.
+func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {
 	re := regexp.MustCompile("(?m)" + args[0])
 	deadline := time.Now().Add(20 * time.Second)
 	for {
@@ -90,8 +90,8 @@ func until(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// toySwarm is a swarm of node1, node2 and node3, until stop is called.
-func toySwarm() (ctl *control.Control, stop func(), err error) {
+// startToySwarm is a swarm of node1, node2 and node3, until stop is called.
+func startToySwarm() (ctl *control.Control, stop func(), err error) {
 	s := store.New()
 	store.NewLocal(s)
 	if _, err := s.Update(context.Background(), func(tx *store.Tx) error {
@@ -136,7 +136,7 @@ func toySwarm() (ctl *control.Control, stop func(), err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = runner.Run(ctx) }) // it ends with ctx
-	wg.Go(func() { toyNodes(ctx, s) })
+	wg.Go(func() { runToyNodes(ctx, s) })
 	return ctl, func() { cancel(); wg.Wait() }, nil
 }
 
@@ -153,16 +153,16 @@ func (o toyObserved) LeaderSince() time.Time             { return time.Time{} }
 func (o toyObserved) Usage(string) (cluster.Usage, bool) { return cluster.Usage{}, false }
 func (o toyObserved) Applied(string) uint64              { return o.s.Index() }
 
-// toyNodes does what tasks want: those of jobs, and those whose command is true, end well after a moment, unless their
+// runToyNodes does what tasks want: those of jobs, and those whose command is true, end well after a moment, unless their
 // command is false.
-func toyNodes(ctx context.Context, s *store.Store) {
+func runToyNodes(ctx context.Context, s *store.Store) {
 	w, _ := s.Watch()
 	defer w.Close()
 	for {
 		w.Take()
 		next := map[string]swarm.TaskState{}
 		for t := range store.List[*cluster.Task](s.Snapshot()) {
-			if to := toyNext(t); to != t.Status.State {
+			if to := nextToyState(t); to != t.Status.State {
 				next[t.ID] = to
 			}
 		}
@@ -172,7 +172,7 @@ func toyNodes(ctx context.Context, s *store.Store) {
 			_, err := s.Update(ctx, func(tx *store.Tx) error {
 				for _, id := range slices.Sorted(maps.Keys(next)) {
 					t, ok := store.Get[*cluster.Task](tx.Snapshot, id)
-					if !ok || toyNext(t) != next[id] {
+					if !ok || nextToyState(t) != next[id] {
 						continue
 					}
 
@@ -205,23 +205,23 @@ func toyNodes(ctx context.Context, s *store.Store) {
 	}
 }
 
-func toyNext(t *cluster.Task) swarm.TaskState {
-	now := t.Status.State
+func nextToyState(t *cluster.Task) swarm.TaskState {
+	state := t.Status.State
 	switch {
-	case t.Ended() || cluster.Before(now, swarm.TaskStateAssigned):
-		return now
+	case t.Ended() || cluster.Before(state, swarm.TaskStateAssigned):
+		return state
 	case !t.WantsToRun():
 		return swarm.TaskStateShutdown
 	case t.DesiredState == swarm.TaskStateReady:
 		return swarm.TaskStateReady
-	case now != swarm.TaskStateRunning:
+	case state != swarm.TaskStateRunning:
 		return swarm.TaskStateRunning
 	case slices.Equal(t.Spec.ContainerSpec.Args, []string{"true"}):
 		return swarm.TaskStateComplete
 	case slices.Equal(t.Spec.ContainerSpec.Args, []string{"false"}):
 		return swarm.TaskStateFailed
 	case t.JobIteration == nil, slices.Equal(t.Spec.ContainerSpec.Args, []string{"sleep"}):
-		return now
+		return state
 	}
 
 	return swarm.TaskStateComplete

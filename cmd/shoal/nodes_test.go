@@ -46,11 +46,11 @@ func TestNodes(t *testing.T) {
 		testscript.Run(t, testscript.Params{
 			Dir:       "testdata/nodes",
 			Condition: func(cond string) (bool, error) { return cond == "shoal" && client == "shoal", nil },
-			Cmds:      map[string]func(*testscript.TestScript, bool, []string){"until": untilSaid},
+			Cmds:      map[string]func(*testscript.TestScript, bool, []string){"until": cmdUntilSlow},
 			Setup: func(e *testscript.Env) error {
-				w := newNodes(t)
-				e.Defer(w.stop)
-				return setup(e, client, w.control)
+				as := newAgentSwarm(t)
+				e.Defer(as.stop)
+				return setupScript(e, client, as.control)
 			},
 		})
 	}
@@ -65,8 +65,8 @@ func TestNodes(t *testing.T) {
 	})
 }
 
-// untilSaid is the command until REGEXP COMMAND...: it asks again until the answer is so.
-func untilSaid(ts *testscript.TestScript, _ bool, args []string) {
+// cmdUntilSlow is the command until REGEXP COMMAND...: it asks again until the answer is so.
+func cmdUntilSlow(ts *testscript.TestScript, _ bool, args []string) {
 	re := regexp.MustCompile("(?m)" + args[0])
 	deadline := time.Now().Add(30 * time.Second)
 	for {
@@ -82,28 +82,28 @@ func untilSaid(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// nodes is a swarm with the daemon's control, planners, dispatch and agents.
-type nodes struct {
+// agentSwarm is a swarm with the daemon's control, planners, dispatch and agents.
+type agentSwarm struct {
 	control *control.Control
 	store   *store.Store
 	engines map[string]*fake.Engine // by node ID
 	stop    func()
 }
 
-// secretDoor lets ada into the registry private.example, and everybody into any other.
-func secretDoor(image reference.Named, auth *registry.AuthConfig) error {
+// authorizePull lets ada into the registry private.example, and everybody into any other.
+func authorizePull(image reference.Named, auth *registry.AuthConfig) error {
 	if reference.Domain(image) == "private.example" && (auth == nil || auth.Username != "ada" || auth.Password != "lovelace") {
 		return errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")
 	}
 	return nil
 }
 
-func newNodes(t *testing.T) *nodes {
+func newAgentSwarm(t *testing.T) *agentSwarm {
 	t.Helper()
-	w := &nodes{store: store.New(), engines: map[string]*fake.Engine{}}
-	store.NewLocal(w.store)
+	as := &agentSwarm{store: store.New(), engines: map[string]*fake.Engine{}}
+	store.NewLocal(as.store)
 	names := []string{"node1", "node2"}
-	if _, err := w.store.Update(t.Context(), func(tx *store.Tx) error {
+	if _, err := as.store.Update(t.Context(), func(tx *store.Tx) error {
 		sw := &cluster.Swarm{Epoch: 1}
 		sw.ID = "swarmid"
 		tx.Write(store.Create(sw))
@@ -131,7 +131,7 @@ func newNodes(t *testing.T) *nodes {
 		})
 	}
 	srv := dispatch.New(dispatch.Config{
-		Store:  w.store,
+		Store:  as.store,
 		NodeID: "m1",
 		Log:    log,
 		Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
@@ -140,8 +140,8 @@ func newNodes(t *testing.T) *nodes {
 	run(srv.Run)
 	for _, name := range names {
 		eng := fake.New()
-		eng.AnyImage, eng.Door = true, secretDoor
-		w.engines[name+"id"] = eng
+		eng.AnyImage, eng.Door = true, authorizePull
+		as.engines[name+"id"] = eng
 		dir := t.TempDir()
 		a := agent.New(agent.Config{
 			NodeID:   name + "id",
@@ -168,30 +168,30 @@ func newNodes(t *testing.T) *nodes {
 		run(a.Run)
 	}
 
-	w.control = control.New(w.engines["node1id"])
-	w.control.Activate(&control.Manager{
+	as.control = control.New(as.engines["node1id"])
+	as.control.Activate(&control.Manager{
 		NodeID:      "node1id",
-		Store:       w.store,
+		Store:       as.store,
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "node1id" },
 		MayDemote:   func(string) error { return errors.New("no") },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
-		Store:    w.store,
-		Observed: toyObserved{w.store},
+		Store:    as.store,
+		Observed: toyObserved{as.store},
 		NewID:    cluster.NewID,
 		Log:      log,
 		Planners: []reconcile.Planner{service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}},
 	})
 	run(runner.Run)
-	w.stop = sync.OnceFunc(func() {
+	as.stop = sync.OnceFunc(func() {
 		cancel()
 		wg.Wait()
-		for _, eng := range w.engines {
+		for _, eng := range as.engines {
 			eng.Close()
 		}
 	})
-	return w
+	return as
 }
 
 type noKernel struct{}

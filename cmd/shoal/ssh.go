@@ -14,9 +14,9 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// dialBySSH makes hosts of the form ssh://USER@HOST run `shoal system dial-stdio` there, as docker runs docker.
-func dialBySSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
-	host, err := hostOf(dc, opts)
+// configureSSH makes hosts of the form ssh://USER@HOST run `shoal system dial-stdio` there, as docker runs docker.
+func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
+	host, err := daemonHost(dc, opts)
 	if err != nil || !strings.HasPrefix(host, "ssh://") {
 		return nil // a context that is not there is reported when it is used
 	}
@@ -50,8 +50,8 @@ func dialBySSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 	return command.WithAPIClientOptions(client.WithDialContext(helper.Dialer))(dc)
 }
 
-// hostOf is the address that the client will speak to.
-func hostOf(dc *command.DockerCli, opts *cliflags.ClientOptions) (string, error) {
+// daemonHost is the address that the client will speak to.
+func daemonHost(dc *command.DockerCli, opts *cliflags.ClientOptions) (string, error) {
 	if len(opts.Hosts) == 1 {
 		return opts.Hosts[0], nil
 	}

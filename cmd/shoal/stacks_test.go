@@ -29,7 +29,7 @@ func TestStacks(t *testing.T) {
 
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata/stacks",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "same": same, "both": both},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": cmdUntil, "same": cmdSame, "both": cmdBoth},
 		Setup: func(e *testscript.Env) error {
 			var swarms [2]*control.Control
 			for i, name := range []string{"OURS", "STOCK"} {
@@ -44,13 +44,13 @@ func TestStacks(t *testing.T) {
 
 			e.Values["swarms"] = swarms
 			e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir, "DOCKER="+stock)
-			return stackFiles(e.WorkDir)
+			return writeStackFiles(e.WorkDir)
 		},
 	})
 }
 
-// stackFiles writes what is too long for a script: a stack of fifty services, and secrets and configs at their bounds.
-func stackFiles(dir string) error {
+// writeStackFiles writes what is too long for a script: a stack of fifty services, and secrets and configs at their bounds.
+func writeStackFiles(dir string) error {
 	var fifty strings.Builder
 	fifty.WriteString("services:\n")
 	for i := range 50 {
@@ -72,12 +72,12 @@ func stackFiles(dir string) error {
 	return nil
 }
 
-// both [REGEXP] COMMAND… runs `shoal COMMAND…` and `docker COMMAND…`, each against its own swarm. With ! both must fail and
+// cmdBoth [REGEXP] COMMAND… runs `shoal COMMAND…` and `docker COMMAND…`, each against its own swarm. With ! both must fail and
 // say the regular expression.
-func both(ts *testscript.TestScript, neg bool, args []string) {
-	words := ""
+func cmdBoth(ts *testscript.TestScript, neg bool, args []string) {
+	pattern := ""
 	if neg {
-		words, args = args[0], args[1:]
+		pattern, args = args[0], args[1:]
 	}
 
 	for _, c := range [][2]string{{"shoal", "OURS"}, {ts.Getenv("DOCKER"), "STOCK"}} {
@@ -87,17 +87,17 @@ func both(ts *testscript.TestScript, neg bool, args []string) {
 		}
 
 		if neg {
-			ts.Check(matches(words, ts.ReadFile("stderr"), filepath.Base(c[0])))
+			ts.Check(checkMatch(pattern, ts.ReadFile("stderr"), filepath.Base(c[0])))
 		}
 	}
 }
 
-// same fails if the two swarms' services, networks, secrets or configs differ in what users say of them.
-func same(ts *testscript.TestScript, _ bool, _ []string) {
+// cmdSame fails if the two swarms' services, networks, secrets or configs differ in what users say of them.
+func cmdSame(ts *testscript.TestScript, _ bool, _ []string) {
 	swarms := ts.Value("swarms").([2]*control.Control)
-	ours, err := described(swarms[0])
+	ours, err := specsByName(swarms[0])
 	ts.Check(err)
-	stock, err := described(swarms[1])
+	stock, err := specsByName(swarms[1])
 	ts.Check(err)
 	if len(stock) == 0 {
 		ts.Fatalf("there is nothing to compare")
@@ -108,8 +108,8 @@ func same(ts *testscript.TestScript, _ bool, _ []string) {
 	}
 }
 
-// described is what was said of each object of a swarm, by its kind and name, with names in the place of IDs.
-func described(c *control.Control) (map[string]any, error) {
+// specsByName is what was said of each object of a swarm, by its kind and name, with names in the place of IDs.
+func specsByName(c *control.Control) (map[string]any, error) {
 	ctx := context.Background()
 	services, err := c.Services(ctx, nil, false)
 	if err != nil {
@@ -162,11 +162,11 @@ func described(c *control.Control) (map[string]any, error) {
 	return out, json.Unmarshal([]byte(strings.NewReplacer(names...).Replace(string(data))), &out)
 }
 
-// matches says how text does not match.
-func matches(words, text, who string) error {
-	re, err := regexp.Compile("(?m)" + words)
+// checkMatch says how text does not match.
+func checkMatch(pattern, text, clientName string) error {
+	re, err := regexp.Compile("(?m)" + pattern)
 	if err == nil && !re.MatchString(text) {
-		err = fmt.Errorf("%s does not say %s:\n%s", who, words, text)
+		err = fmt.Errorf("%s does not say %s:\n%s", clientName, pattern, text)
 	}
 	return err
 }

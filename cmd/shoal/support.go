@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// supported refuses a command or a flag that the daemon is too old for. The daemon is asked only if a version is
+// checkAPIVersion refuses a command or a flag that the daemon is too old for. The daemon is asked only if a version is
 // wanted that not every daemon has that this client can speak to.
-func supported(cmd *cobra.Command, dc *command.DockerCli) error {
+func checkAPIVersion(cmd *cobra.Command, dc *command.DockerCli) error {
 	tooOld := func(want string) bool {
 		return want != "" && versions.GreaterThan(want, client.MinAPIVersion) &&
 			versions.LessThan(dc.CurrentVersion(), want)

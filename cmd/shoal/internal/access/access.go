@@ -36,9 +36,9 @@ const (
 // AddFlags puts the flags into the commands of root.
 func AddFlags(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
-		"service create": create,
-		"service update": update,
-		"swarm update":   allow,
+		"service create": addCreateFlags,
+		"service update": addUpdateFlags,
+		"swarm update":   addAllowFlag,
 	} {
 		if c, _, err := root.Find(strings.Fields(path)); err == nil && c != root && c.RunE != nil {
 			add(c, cli)
@@ -46,8 +46,8 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 	}
 }
 
-// before lets f run before the command itself.
-func before(c *cobra.Command, f func(c *cobra.Command, args []string) error) {
+// runBefore lets f run before the command itself.
+func runBefore(c *cobra.Command, f func(c *cobra.Command, args []string) error) {
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if err := f(c, args); err != nil {
@@ -57,13 +57,13 @@ func before(c *cobra.Command, f func(c *cobra.Command, args []string) error) {
 	}
 }
 
-func create(c *cobra.Command, _ command.Cli) {
+func addCreateFlags(c *cobra.Command, _ command.Cli) {
 	privileged := c.Flags().Bool(flagPrivileged, false,
 		"Give extended privileges to the containers, if the swarm allows it")
 	devices := c.Flags().StringArray(flagDevice, nil,
 		"Add a host device to the containers, if the swarm allows it")
 
-	before(c, func(c *cobra.Command, _ []string) error {
+	runBefore(c, func(c *cobra.Command, _ []string) error {
 		if *privileged {
 			if err := c.Flags().Set("label", labelPrivileged+"=true"); err != nil {
 				return err
@@ -78,14 +78,14 @@ func create(c *cobra.Command, _ command.Cli) {
 	})
 }
 
-func update(c *cobra.Command, cli command.Cli) {
+func addUpdateFlags(c *cobra.Command, cli command.Cli) {
 	privileged := c.Flags().Bool(flagPrivileged, false,
 		"Give extended privileges to the containers, if the swarm allows it (true|false)")
 	add := c.Flags().StringArray(flagDeviceAdd, nil,
 		"Add a host device to the containers, if the swarm allows it")
 	rm := c.Flags().StringArray(flagDeviceRm, nil, "Remove a device by its path on the node")
 
-	before(c, func(c *cobra.Command, args []string) error {
+	runBefore(c, func(c *cobra.Command, args []string) error {
 		flags := c.Flags()
 		if flags.Changed(flagPrivileged) {
 			value := ""
@@ -107,14 +107,14 @@ func update(c *cobra.Command, cli command.Cli) {
 			return err
 		}
 
-		return setLabel(flags, labelDevices, changed(s.Service.Spec.Labels[labelDevices], *add, *rm))
+		return setLabel(flags, labelDevices, editDeviceList(s.Service.Spec.Labels[labelDevices], *add, *rm))
 	})
 }
 
-// changed is a list of devices with some more and some less.
-func changed(had string, add, rm []string) string {
+// editDeviceList is a list of devices with some more and some less.
+func editDeviceList(current string, add, rm []string) string {
 	var list []string
-	for _, d := range append(strings.Split(had, ","), add...) {
+	for _, d := range append(strings.Split(current, ","), add...) {
 		host, _, _ := strings.Cut(d, ":")
 		if d != "" && !slices.Contains(rm, host) && !slices.Contains(list, d) {
 			list = append(list, d)
@@ -131,8 +131,8 @@ func setLabel(flags *pflag.FlagSet, label, value string) error {
 	return flags.Set("label-add", label+"="+value)
 }
 
-func allow(c *cobra.Command, cli command.Cli) {
-	on := c.Flags().Bool(flagAllow, false, "Allow services with --privileged and --device; "+
+func addAllowFlag(c *cobra.Command, cli command.Cli) {
+	allowed := c.Flags().Bool(flagAllow, false, "Allow services with --privileged and --device; "+
 		"anyone who can create services then has root on every node (true|false)")
 
 	run := c.RunE
@@ -151,7 +151,7 @@ func allow(c *cobra.Command, cli command.Cli) {
 			sw.Swarm.Spec.Labels = map[string]string{}
 		}
 
-		sw.Swarm.Spec.Labels[labelAllow] = strconv.FormatBool(*on)
+		sw.Swarm.Spec.Labels[labelAllow] = strconv.FormatBool(*allowed)
 		if _, err := api.SwarmUpdate(c.Context(), client.SwarmUpdateOptions{
 			Version: sw.Swarm.Version,
 			Spec:    sw.Swarm.Spec,
@@ -159,15 +159,15 @@ func allow(c *cobra.Command, cli command.Cli) {
 			return err
 		}
 
-		if !*on {
-			if err := warn(c, cli); err != nil {
+		if !*allowed {
+			if err := warnPrivilegedServices(c, cli); err != nil {
 				return err
 			}
 		}
 
-		others := false
-		c.Flags().Visit(func(f *pflag.Flag) { others = others || f.Name != flagAllow })
-		if others {
+		otherFlags := false
+		c.Flags().Visit(func(f *pflag.Flag) { otherFlags = otherFlags || f.Name != flagAllow })
+		if otherFlags {
 			return run(c, args)
 		}
 
@@ -176,8 +176,8 @@ func allow(c *cobra.Command, cli command.Cli) {
 	}
 }
 
-// warn names the services whose tasks go on with what the swarm does not allow any more.
-func warn(c *cobra.Command, cli command.Cli) error {
+// warnPrivilegedServices names the services whose tasks go on with what the swarm does not allow any more.
+func warnPrivilegedServices(c *cobra.Command, cli command.Cli) error {
 	list, err := cli.Client().ServiceList(c.Context(), client.ServiceListOptions{})
 	if err != nil {
 		return err

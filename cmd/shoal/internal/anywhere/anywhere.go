@@ -22,23 +22,23 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// atOnce is how many requests are under way at a time.
-const atOnce = 32
+// maxConcurrentRequests is how many requests are under way at a time.
+const maxConcurrentRequests = 32
 
 // AddCommands puts flags into the commands of root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
-		"ps":               addPs,
-		"container ls":     addPs,
-		"events":           addEvents,
-		"system events":    addEvents,
-		"top":              addTop,
-		"exec":             addTasks,
-		"container exec":   addTasks,
-		"logs":             addTasks,
-		"container logs":   addTasks,
-		"attach":           addTasks,
-		"container attach": addTasks,
+		"ps":               extendPs,
+		"container ls":     extendPs,
+		"events":           extendEvents,
+		"system events":    extendEvents,
+		"top":              extendTop,
+		"exec":             acceptTaskIDs,
+		"container exec":   acceptTaskIDs,
+		"logs":             acceptTaskIDs,
+		"container logs":   acceptTaskIDs,
+		"attach":           acceptTaskIDs,
+		"container attach": acceptTaskIDs,
 	} {
 		if c, _, err := root.Find(strings.Fields(path)); err == nil && c != root && c.RunE != nil {
 			add(c, cli)
@@ -48,13 +48,13 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 
 // member is a node of the swarm.
 type member struct {
-	id, name string
-	down     string // why it is not asked, "" if it is
-	memory   int64  // bytes
+	id, name  string
+	downState string // why it is not asked, "" if it is
+	memory    int64  // bytes
 }
 
-// members lists the nodes by their names.
-func members(ctx context.Context, api client.APIClient) ([]member, error) {
+// listMembers lists the nodes by their names.
+func listMembers(ctx context.Context, api client.APIClient) ([]member, error) {
 	list, err := api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func members(ctx context.Context, api client.APIClient) ([]member, error) {
 		}
 
 		if n.Status.State != swarm.NodeStateReady {
-			m.down = string(n.Status.State)
+			m.downState = string(n.Status.State)
 		}
 
 		out = append(out, m)
@@ -78,44 +78,44 @@ func members(ctx context.Context, api client.APIClient) ([]member, error) {
 	return out, nil
 }
 
-// at is the API of a node.
-func (m member) at(base client.APIClient) (*client.Client, error) {
-	return daemon.Client(base, daemon.HeaderNode, m.id)
+// newClient is the API of a node.
+func (m member) newClient(base client.APIClient) (*client.Client, error) {
+	return daemon.NewClient(base, daemon.HeaderNode, m.id)
 }
 
 // warnDown names the nodes that are not asked.
 func warnDown(cli command.Cli, list []member) {
 	for _, m := range list {
-		if m.down != "" {
-			fmt.Fprintf(cli.Err(), "WARNING: node %s is %s and was skipped\n", m.name, m.down)
+		if m.downState != "" {
+			fmt.Fprintf(cli.Err(), "WARNING: node %s is %s and was skipped\n", m.name, m.downState)
 		}
 	}
 }
 
-// askAll calls ask for every node that is up, several at a time. What a node answers wrongly is in the error, with its
+// forEachNode calls ask for every node that is up, several at a time. What a node answers wrongly is in the error, with its
 // name.
-func askAll(
+func forEachNode(
 	ctx context.Context,
 	cli command.Cli,
 	list []member,
-	ask func(context.Context, member, client.APIClient) error,
+	fn func(context.Context, member, client.APIClient) error,
 ) error {
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, atOnce)
+	sem := make(chan struct{}, maxConcurrentRequests)
 	errs := make([]error, len(list))
 	for i, m := range list {
-		if m.down != "" {
+		if m.downState != "" {
 			continue
 		}
 
 		wg.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
+			sem <- struct{}{}
+			defer func() { <-sem }()
 
-			api, err := m.at(cli.Client())
+			api, err := m.newClient(cli.Client())
 			if err == nil {
 				defer api.Close()
-				err = ask(ctx, m, api)
+				err = fn(ctx, m, api)
 			}
 			if err != nil {
 				errs[i] = fmt.Errorf("node %s: %w", m.name, err)
@@ -127,15 +127,15 @@ func askAll(
 	return errors.Join(errs...)
 }
 
-// taskID is what may be the ID of a task, or the beginning that is printed of it, and cannot be that of a container.
-var taskID = regexp.MustCompile(`^[0-9a-z]{0,24}[g-z][0-9a-z]{0,24}$`)
+// taskIDPattern is what may be the ID of a task, or the beginning that is printed of it, and cannot be that of a container.
+var taskIDPattern = regexp.MustCompile(`^[0-9a-z]{0,24}[g-z][0-9a-z]{0,24}$`)
 
-// addTasks lets a command whose first argument is a container take the ID of a task. The daemon cannot do that where a
+// acceptTaskIDs lets a command whose first argument is a container take the ID of a task. The daemon cannot do that where a
 // command inspects the container first: to Docker's `inspect` the ID of a task means the task.
-func addTasks(c *cobra.Command, cli command.Cli) {
+func acceptTaskIDs(c *cobra.Command, cli command.Cli) {
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if len(args) > 0 && len(args[0]) >= 12 && len(args[0]) <= 25 && taskID.MatchString(args[0]) {
+		if len(args) > 0 && len(args[0]) >= 12 && len(args[0]) <= 25 && taskIDPattern.MatchString(args[0]) {
 			t, err := cli.Client().TaskInspect(c.Context(), args[0], client.TaskInspectOptions{})
 			if s := t.Task.Status.ContainerStatus; err == nil && s != nil && s.ContainerID != "" {
 				args = append([]string{s.ContainerID}, args[1:]...)

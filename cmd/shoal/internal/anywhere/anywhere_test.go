@@ -16,22 +16,22 @@ import (
 // Events that come out of order, from nodes that are slow by less than the others wait, are put in order.
 func TestEventsAreInTheOrderOfTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &watcher{in: make(chan events.Message)}
-		ended := make(chan struct{})
+		w := &eventWatcher{incoming: make(chan events.Message)}
+		done := make(chan struct{})
 		began := time.Now()
 		go func() {
-			defer close(ended)
+			defer close(done)
 			for _, x := range []struct {
 				after time.Duration
 				nano  int64
-			}{{0, 3}, {0, 1}, {settle / 2, 2}, {2 * settle, 5}, {settle / 5, 4}} {
+			}{{0, 3}, {0, 1}, {reorderWindow / 2, 2}, {2 * reorderWindow, 5}, {reorderWindow / 5, 4}} {
 				time.Sleep(x.after)
-				w.in <- events.Message{TimeNano: x.nano}
+				w.incoming <- events.Message{TimeNano: x.nano}
 			}
 		}()
 		var got []int64
-		if err := w.merge(t.Context(), ended, func(e events.Message) error {
-			if e.TimeNano < 4 && time.Since(began) > 2*settle {
+		if err := w.mergeEvents(t.Context(), done, func(e events.Message) error {
+			if e.TimeNano < 4 && time.Since(began) > 2*reorderWindow {
 				t.Errorf("event %d waited for %s", e.TimeNano, time.Since(began))
 			}
 
@@ -47,7 +47,7 @@ func TestEventsAreInTheOrderOfTime(t *testing.T) {
 
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errors.New("lost"))
-		if err := w.merge(ctx, nil, nil); err == nil || err.Error() != "lost" {
+		if err := w.mergeEvents(ctx, nil, nil); err == nil || err.Error() != "lost" {
 			t.Errorf("the end of the connection is %v", err)
 		}
 	})
@@ -56,16 +56,16 @@ func TestEventsAreInTheOrderOfTime(t *testing.T) {
 // A list of what was is in order, also where a node is slow to answer.
 func TestAListOfEventsIsInTheOrderOfTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &watcher{in: make(chan events.Message), opts: client.EventsListOptions{Until: "1"}}
-		ended := make(chan struct{})
+		w := &eventWatcher{incoming: make(chan events.Message), opts: client.EventsListOptions{Until: "1"}}
+		done := make(chan struct{})
 		go func() {
-			defer close(ended)
-			w.in <- events.Message{TimeNano: 2}
+			defer close(done)
+			w.incoming <- events.Message{TimeNano: 2}
 			time.Sleep(4 * time.Second)
-			w.in <- events.Message{TimeNano: 1}
+			w.incoming <- events.Message{TimeNano: 1}
 		}()
 		var got []int64
-		if err := w.merge(t.Context(), ended, func(e events.Message) error { got = append(got, e.TimeNano); return nil }); err != nil {
+		if err := w.mergeEvents(t.Context(), done, func(e events.Message) error { got = append(got, e.TimeNano); return nil }); err != nil {
 			t.Fatal(err)
 		}
 
@@ -75,15 +75,15 @@ func TestAListOfEventsIsInTheOrderOfTime(t *testing.T) {
 	})
 }
 
-func TestWhatIsUsed(t *testing.T) {
+func TestBuildReport(t *testing.T) {
 	n1, n2 := member{id: "1", name: "node1", memory: 100}, member{id: "2", name: "node2"}
 	at := time.Unix(1000, 0)
-	one := func(n member, service string, seconds int, cpu time.Duration) sample {
+	newSample := func(n member, service string, seconds int, cpu time.Duration) sample {
 		s := sample{
 			node: n,
 			at:   at.Add(time.Duration(seconds) * time.Second),
 			cpu:  uint64(cpu),
-			use: Use{
+			usage: resourceUsage{
 				Memory:   10,
 				Limit:    50,
 				Received: 3,
@@ -96,11 +96,11 @@ func TestWhatIsUsed(t *testing.T) {
 
 		return s
 	}
-	before := map[string]sample{"a": one(n1, "web", 0, time.Second), "b": one(n1, "", 0, 0)}
-	now := map[string]sample{"a": one(n1, "web", 2, 2*time.Second), "b": one(n1, "", 1, 2*time.Second), "new": one(n2, "db", 1, time.Hour)}
-	got := tabulate([]member{n1, n2, {id: "3", name: "node3", down: "down"}}, before, now)
-	want := Table{
-		Nodes: []Use{{
+	before := map[string]sample{"a": newSample(n1, "web", 0, time.Second), "b": newSample(n1, "", 0, 0)}
+	now := map[string]sample{"a": newSample(n1, "web", 2, 2*time.Second), "b": newSample(n1, "", 1, 2*time.Second), "new": newSample(n2, "db", 1, time.Hour)}
+	got := buildReport([]member{n1, n2, {id: "3", name: "node3", downState: "down"}}, before, now)
+	want := usageReport{
+		Nodes: []resourceUsage{{
 			Name:       "node1",
 			Containers: 2,
 			CPU:        250,
@@ -115,7 +115,7 @@ func TestWhatIsUsed(t *testing.T) {
 			Received:   3,
 			Sent:       4,
 		}},
-		Services: []Use{{
+		Services: []resourceUsage{{
 			Name:       "db",
 			Containers: 1,
 			Memory:     10,
@@ -129,7 +129,7 @@ func TestWhatIsUsed(t *testing.T) {
 			Received:   3,
 			Sent:       4,
 		}},
-		Tasks: []Use{
+		Tasks: []resourceUsage{
 			{
 				Name:       "web.1.x",
 				Node:       "node1",
@@ -163,11 +163,11 @@ func TestWhatIsUsed(t *testing.T) {
 	}
 }
 
-func TestWhatMayBeATask(t *testing.T) {
+func TestTaskIDPattern(t *testing.T) {
 	for id, want := range map[string]bool{
 		"xvhhlaskfmnr": true, "0123456789ab": false, "web.1": false, strings.Repeat("z", 25): true, "Zz0123456789": false,
 	} {
-		if got := taskID.MatchString(id); got != want {
+		if got := taskIDPattern.MatchString(id); got != want {
 			t.Errorf("%s: %v", id, got)
 		}
 	}

@@ -24,19 +24,19 @@ import (
 )
 
 const (
-	// settle is how long an event waits for earlier ones of other nodes.
-	settle = 250 * time.Millisecond
-	// settleList is the same where --until asks for a list: a node that is slow to answer is waited for.
-	settleList = 5 * time.Second
-	// again is the time between tries to reach a node.
-	again = time.Second
+	// reorderWindow is how long an event waits for earlier ones of other nodes.
+	reorderWindow = 250 * time.Millisecond
+	// listReorderWindow is the same where --until asks for a list: a node that is slow to answer is waited for.
+	listReorderWindow = 5 * time.Second
+	// retryInterval is the time between tries to reach a node.
+	retryInterval = time.Second
 	// attributeNode has the name of the node that an event is of.
 	attributeNode = "node"
-	// eventTime is RFC 3339 with all nine digits, as docker/cli prints it.
-	eventTime = "2006-01-02T15:04:05.000000000Z07:00"
+	// eventTimeFormat is RFC 3339 with all nine digits, as docker/cli prints it.
+	eventTimeFormat = "2006-01-02T15:04:05.000000000Z07:00"
 )
 
-func addEvents(c *cobra.Command, cli command.Cli) {
+func extendEvents(c *cobra.Command, cli command.Cli) {
 	run := c.RunE
 	all := c.Flags().Bool("swarm", false, "Show the events of all nodes of the swarm")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -70,46 +70,46 @@ func showEvents(c *cobra.Command, dockerCLI command.Cli) error {
 	ctx, cancel := context.WithCancelCause(c.Context())
 	defer cancel(nil)
 
-	w := &watcher{
-		api:     dockerCLI.Client(),
-		err:     dockerCLI.Err(),
-		opts:    o,
-		self:    info.Info.Swarm.NodeID,
-		fail:    cancel,
-		in:      make(chan events.Message),
-		follows: map[string]context.CancelFunc{},
+	w := &eventWatcher{
+		api:       dockerCLI.Client(),
+		stderr:    dockerCLI.Err(),
+		opts:      o,
+		selfID:    info.Info.Swarm.NodeID,
+		fail:      cancel,
+		incoming:  make(chan events.Message),
+		following: map[string]context.CancelFunc{},
 	}
-	if err := w.refresh(ctx, true); err != nil {
+	if err := w.refreshNodes(ctx, true); err != nil {
 		return err
 	}
 
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		w.wg.Wait()
-		close(ended)
+		close(done)
 	}()
 
-	return w.merge(ctx, ended, func(e events.Message) error { return printEvent(dockerCLI.Out(), e, tmpl) })
+	return w.mergeEvents(ctx, done, func(e events.Message) error { return printEvent(dockerCLI.Out(), e, tmpl) })
 }
 
-// watcher follows the events of all nodes. Those of the swarm's records, which every manager has, it takes from the
+// eventWatcher follows the events of all nodes. Those of the swarm's records, which every manager has, it takes from the
 // manager that is asked.
-type watcher struct {
-	api  client.APIClient
-	err  io.Writer
-	opts client.EventsListOptions
-	self string
-	fail context.CancelCauseFunc
-	in   chan events.Message
-	wg   sync.WaitGroup // nodes that are followed
+type eventWatcher struct {
+	api      client.APIClient
+	stderr   io.Writer
+	opts     client.EventsListOptions
+	selfID   string
+	fail     context.CancelCauseFunc
+	incoming chan events.Message
+	wg       sync.WaitGroup // nodes that are followed
 
-	mu      sync.Mutex
-	follows map[string]context.CancelFunc // by node ID
+	mu        sync.Mutex
+	following map[string]context.CancelFunc // by node ID
 }
 
-// refresh begins to follow nodes that are not followed yet, and ends those that are gone.
-func (w *watcher) refresh(ctx context.Context, first bool) error {
-	list, err := members(ctx, w.api)
+// refreshNodes begins to follow nodes that are not followed yet, and ends those that are gone.
+func (w *eventWatcher) refreshNodes(ctx context.Context, first bool) error {
+	list, err := listMembers(ctx, w.api)
 	if err != nil {
 		return err
 	}
@@ -117,72 +117,72 @@ func (w *watcher) refresh(ctx context.Context, first bool) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	there := map[string]bool{}
+	present := map[string]bool{}
 	for _, m := range list {
-		there[m.id] = true
+		present[m.id] = true
 		switch {
-		case w.follows[m.id] != nil:
-		case m.down != "":
+		case w.following[m.id] != nil:
+		case m.downState != "":
 			if first {
-				fmt.Fprintf(w.err, "WARNING: node %s is %s: no events until it is back\n", m.name, m.down)
+				fmt.Fprintf(w.stderr, "WARNING: node %s is %s: no events until it is back\n", m.name, m.downState)
 			}
 		default:
 			ctx, cancel := context.WithCancel(ctx)
-			w.follows[m.id] = cancel
+			w.following[m.id] = cancel
 			o := w.opts
 			if !first && o.Since == "" {
-				o.Since = fmt.Sprintf("%.9f", float64(time.Now().Add(-again).UnixNano())/1e9)
+				o.Since = fmt.Sprintf("%.9f", float64(time.Now().Add(-retryInterval).UnixNano())/1e9)
 			}
 
-			w.wg.Go(func() { w.follow(ctx, m, o) })
+			w.wg.Go(func() { w.followNode(ctx, m, o) })
 		}
 	}
 
-	for id, cancel := range w.follows {
-		if !there[id] {
+	for id, cancel := range w.following {
+		if !present[id] {
 			cancel()
-			delete(w.follows, id)
+			delete(w.following, id)
 		}
 	}
 
 	return nil
 }
 
-// follow passes on a node's events until ctx ends or the time that was asked for comes.
-func (w *watcher) follow(ctx context.Context, m member, o client.EventsListOptions) {
-	said := false
+// followNode passes on a node's events until ctx ends or the time that was asked for comes.
+func (w *eventWatcher) followNode(ctx context.Context, m member, o client.EventsListOptions) {
+	warned := false
 	for {
-		err := w.read(ctx, m, &o, func() { said = false })
+		err := w.readEvents(ctx, m, &o, func() { warned = false })
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return
-		case m.id == w.self:
+		case m.id == w.selfID:
 			w.fail(err)
 			return
-		case !said:
-			said = true
-			fmt.Fprintf(w.err, "WARNING: cannot read the events of node %s, retrying: %v\n", m.name, err)
+		case !warned:
+			warned = true
+			fmt.Fprintf(w.stderr, "WARNING: cannot read the events of node %s, retrying: %v\n", m.name, err)
 		}
 
 		select {
-		case <-time.After(again):
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// read reads once from a node; nil is the end of what was asked for. o goes on behind the last event.
-func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOptions, heard func()) error {
+// readEvents reads once from a node; nil is the end of what was asked for. o goes on behind the last event.
+func (w *eventWatcher) readEvents(ctx context.Context, m member, o *client.EventsListOptions, onEvent func()) error {
 	api := w.api
-	if m.id != w.self {
-		far, err := m.at(w.api)
+	if m.id != w.selfID {
+		remote, err := m.newClient(w.api)
 		if err != nil {
 			return err
 		}
-		defer far.Close()
+		defer remote.Close()
 
-		api = far
+		api = remote
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -192,9 +192,9 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 	for {
 		select {
 		case e := <-res.Messages:
-			heard()
+			onEvent()
 			o.Since = fmt.Sprintf("%d.%09d", (e.TimeNano+1)/1e9, (e.TimeNano+1)%1e9)
-			if m.id != w.self && e.Scope == "swarm" {
+			if m.id != w.selfID && e.Scope == "swarm" {
 				continue
 			}
 
@@ -207,7 +207,7 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 			}
 
 			select {
-			case w.in <- e:
+			case w.incoming <- e:
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			}
@@ -225,50 +225,50 @@ func (w *watcher) read(ctx context.Context, m member, o *client.EventsListOption
 	}
 }
 
-// merge passes events on in the order of their times, as far as their nodes' clocks agree.
-func (w *watcher) merge(ctx context.Context, ended <-chan struct{}, each func(events.Message) error) error {
-	type waiting struct {
+// mergeEvents passes events on in the order of their times, as far as their nodes' clocks agree.
+func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, emit func(events.Message) error) error {
+	type queuedEvent struct {
 		events.Message
-		came time.Time
+		received time.Time
 	}
-	var queue []waiting
-	wait := settle
+	var queue []queuedEvent
+	wait := reorderWindow
 	if w.opts.Until != "" {
-		wait = settleList
+		wait = listReorderWindow
 	}
 
-	tick := time.NewTicker(settle / 5)
+	tick := time.NewTicker(reorderWindow / 5)
 	defer tick.Stop()
 
 	for {
 		last := false
 		select {
-		case e := <-w.in:
-			queue = append(queue, waiting{e, time.Now()})
+		case e := <-w.incoming:
+			queue = append(queue, queuedEvent{e, time.Now()})
 			if e.Type == events.NodeEventType {
-				if err := w.refresh(ctx, false); err != nil && ctx.Err() == nil {
-					fmt.Fprintf(w.err, "WARNING: cannot refresh the list of nodes: %v\n", err)
+				if err := w.refreshNodes(ctx, false); err != nil && ctx.Err() == nil {
+					fmt.Fprintf(w.stderr, "WARNING: cannot refresh the list of nodes: %v\n", err)
 				}
 			}
 
 			continue
 		case <-tick.C:
-		case <-ended:
+		case <-done:
 			last = true
 		case <-ctx.Done():
 		}
 
-		slices.SortStableFunc(queue, func(a, b waiting) int { return cmp.Compare(a.TimeNano, b.TimeNano) })
+		slices.SortStableFunc(queue, func(a, b queuedEvent) int { return cmp.Compare(a.TimeNano, b.TimeNano) })
 		// One that has waited long enough takes with it those that are earlier.
 		n := 0
 		for i, e := range queue {
-			if last || ctx.Err() != nil || time.Since(e.came) >= wait {
+			if last || ctx.Err() != nil || time.Since(e.received) >= wait {
 				n = i + 1
 			}
 		}
 
 		for _, e := range queue[:n] {
-			if err := each(e.Message); err != nil {
+			if err := emit(e.Message); err != nil {
 				return err
 			}
 		}
@@ -320,7 +320,7 @@ func printEvent(out io.Writer, e events.Message, tmpl *template.Template) error 
 		tail = " (" + strings.Join(attrs, ", ") + ")"
 	}
 
-	timestamp := time.Unix(0, e.TimeNano).Format(eventTime)
+	timestamp := time.Unix(0, e.TimeNano).Format(eventTimeFormat)
 	_, err := fmt.Fprintf(out, "%s %s %s %s%s\n", timestamp, e.Type, e.Action, e.Actor.ID, tail)
 	return err
 }

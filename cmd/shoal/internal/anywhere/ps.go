@@ -24,41 +24,41 @@ const labelNode = "NODE"
 // nodeField is {{.Node}} in a format.
 var nodeField = regexp.MustCompile(`\.Node\b`)
 
-func addPs(c *cobra.Command, cli command.Cli) {
+func extendPs(c *cobra.Command, cli command.Cli) {
 	run := c.RunE
 	all := c.Flags().Bool("swarm", false, "Show the containers of all nodes of the swarm")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if !*all {
 			return run(c, args)
 		}
-		return ps(c, cli)
+		return runPs(c, cli)
 	}
 }
 
-// resident is a container of a node.
-type resident struct {
+// nodeContainer is a container of a node.
+type nodeContainer struct {
 	container.Summary
 	node member
 }
 
-func ps(c *cobra.Command, cli command.Cli) error {
+func runPs(c *cobra.Command, cli command.Cli) error {
 	flags := c.Flags()
-	on := func(name string) bool { b, err := flags.GetBool(name); return err == nil && b }
+	boolFlag := func(name string) bool { b, err := flags.GetBool(name); return err == nil && b }
 	last, err := flags.GetInt("last")
 	if err != nil {
 		return err
 	}
 
-	if on("latest") && last == -1 {
+	if boolFlag("latest") && last == -1 {
 		last = 1
 	}
 
-	o := client.ContainerListOptions{All: on("all"), Limit: last, Size: on("size")}
+	o := client.ContainerListOptions{All: boolFlag("all"), Limit: last, Size: boolFlag("size")}
 	if f, ok := flags.Lookup("filter").Value.(*opts.FilterOpt); ok {
 		o.Filters = f.Value()
 	}
 
-	nodes, err := members(c.Context(), cli.Client())
+	nodes, err := listMembers(c.Context(), cli.Client())
 	if err != nil {
 		return err
 	}
@@ -66,25 +66,25 @@ func ps(c *cobra.Command, cli command.Cli) error {
 	warnDown(cli, nodes)
 
 	var mu sync.Mutex
-	var list []resident
-	failed := askAll(c.Context(), cli, nodes, func(ctx context.Context, m member, api client.APIClient) error {
+	var list []nodeContainer
+	nodeErrs := forEachNode(c.Context(), cli, nodes, func(ctx context.Context, m member, api client.APIClient) error {
 		got, err := api.ContainerList(ctx, o)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, s := range got.Items {
-			list = append(list, resident{s, m})
+			list = append(list, nodeContainer{s, m})
 		}
 
 		return err
 	})
 
-	newest := func(a, b resident) int { return cmp.Compare(b.Created, a.Created) }
+	newest := func(a, b nodeContainer) int { return cmp.Compare(b.Created, a.Created) }
 	slices.SortFunc(list, newest)
 	if last > 0 {
 		list = list[:min(last, len(list))]
 	}
 
-	slices.SortStableFunc(list, func(a, b resident) int {
+	slices.SortStableFunc(list, func(a, b nodeContainer) int {
 		return cmp.Or(strings.Compare(a.node.name, b.node.name), strings.Compare(a.node.id, b.node.id))
 	})
 
@@ -93,14 +93,14 @@ func ps(c *cobra.Command, cli command.Cli) error {
 		format = cli.ConfigFile().PsFormat
 	}
 
-	if err := writeContainers(cli, list, format, on("quiet"), o.Size, !on("no-trunc")); err != nil {
+	if err := writeContainers(cli, list, format, boolFlag("quiet"), o.Size, !boolFlag("no-trunc")); err != nil {
 		return err
 	}
 
-	return failed
+	return nodeErrs
 }
 
-func writeContainers(cli command.Cli, list []resident, format string, quiet, size, trunc bool) error {
+func writeContainers(cli command.Cli, list []nodeContainer, format string, quiet, size, trunc bool) error {
 	if format == formatter.JSONFormatKey && !quiet {
 		return writeJSON(cli, list, trunc)
 	}
@@ -125,17 +125,17 @@ func writeContainers(cli command.Cli, list []resident, format string, quiet, siz
 }
 
 // writeJSON writes what docker/cli does, with the node.
-func writeJSON(cli command.Cli, list []resident, trunc bool) error {
+func writeJSON(cli command.Cli, list []nodeContainer, trunc bool) error {
 	for _, r := range list {
-		var one bytes.Buffer
+		var buf bytes.Buffer
 		fields := map[string]any{}
 		err := formatter.ContainerWrite(formatter.Context{
-			Output: &one,
+			Output: &buf,
 			Format: formatter.JSONFormatKey,
 			Trunc:  trunc,
 		}, []container.Summary{r.Summary})
 		if err == nil {
-			err = json.Unmarshal(one.Bytes(), &fields)
+			err = json.Unmarshal(buf.Bytes(), &fields)
 		}
 		if err != nil {
 			return err

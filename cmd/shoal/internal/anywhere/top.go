@@ -25,8 +25,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// interval is the time between two samples, over which the use of processors is measured.
-const interval = time.Second
+// sampleInterval is the time between two samples, over which the use of processors is measured.
+const sampleInterval = time.Second
 
 // The labels of a task's container.
 const (
@@ -34,15 +34,15 @@ const (
 	labelService  = "com.docker.swarm.service.name"
 )
 
-// addTop makes `top` without a container show what the swarm uses.
-func addTop(c *cobra.Command, dockerCLI command.Cli) {
+// extendTop makes `top` without a container show what the swarm uses.
+func extendTop(c *cobra.Command, dockerCLI command.Cli) {
 	run := c.RunE
 	c.Use = "top [OPTIONS] [CONTAINER [ps OPTIONS]]"
 	c.Short = "Display a container's processes, or the swarm's resource usage"
 
 	once := c.Flags().Bool("no-stream", false, "Without a container: print one result and exit")
 	var format string
-	daemon.FormatFlag(c, &format)
+	daemon.AddFormatFlag(c, &format)
 	c.Args = nil
 
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -53,12 +53,12 @@ func addTop(c *cobra.Command, dockerCLI command.Cli) {
 			return errors.New("--format requires --no-stream")
 		}
 
-		return top(c.Context(), dockerCLI, *once, format)
+		return runTop(c.Context(), dockerCLI, *once, format)
 	}
 }
 
-// Use is what something uses now.
-type Use struct {
+// resourceUsage is what something uses now.
+type resourceUsage struct {
 	Name       string
 	Node       string  `json:",omitempty"` // of a task
 	Containers int     // that run
@@ -69,7 +69,7 @@ type Use struct {
 	Sent       int64   // bytes
 }
 
-func (u *Use) add(o Use) {
+func (u *resourceUsage) add(o resourceUsage) {
 	u.Containers++
 	u.CPU += o.CPU
 	u.Memory += o.Memory
@@ -77,8 +77,8 @@ func (u *Use) add(o Use) {
 	u.Sent += o.Sent
 }
 
-// Table is what `top` shows.
-type Table struct{ Nodes, Services, Tasks []Use }
+// usageReport is what `top` shows.
+type usageReport struct{ Nodes, Services, Tasks []resourceUsage }
 
 // sample is what a container had used at a time.
 type sample struct {
@@ -87,11 +87,11 @@ type sample struct {
 	node   member
 	at     time.Time
 	cpu    uint64 // nanoseconds
-	use    Use
+	usage  resourceUsage
 }
 
-func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) error {
-	nodes, err := members(ctx, dockerCLI.Client())
+func runTop(ctx context.Context, dockerCLI command.Cli, once bool, format string) error {
+	nodes, err := listMembers(ctx, dockerCLI.Client())
 	if err != nil {
 		return err
 	}
@@ -99,28 +99,28 @@ func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) e
 	warnDown(dockerCLI, nodes)
 	before, _ := sampleAll(ctx, dockerCLI, nodes) // what fails is told of the second sample
 	for {
-		if err := pause(ctx, interval); err != nil {
+		if err := sleepContext(ctx, sampleInterval); err != nil {
 			return err
 		}
 
-		nodes, err = members(ctx, dockerCLI.Client())
+		nodes, err = listMembers(ctx, dockerCLI.Client())
 		if err != nil {
 			return err
 		}
 
-		now, failed := sampleAll(ctx, dockerCLI, nodes)
+		now, nodeErrs := sampleAll(ctx, dockerCLI, nodes)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 
-		t := tabulate(nodes, before, now)
+		report := buildReport(nodes, before, now)
 		if once {
-			body, err := json.Marshal(t)
+			body, err := json.Marshal(report)
 			if err == nil {
-				err = daemon.Print(dockerCLI, format, body, t.write, t)
+				err = daemon.Print(dockerCLI, format, body, report.write, report)
 			}
 
-			return errors.Join(err, failed)
+			return errors.Join(err, nodeErrs)
 		}
 
 		var screen bytes.Buffer
@@ -128,9 +128,9 @@ func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) e
 			screen.WriteString("\x1b[H\x1b[2J") // as `stats` does
 		}
 
-		t.write(&screen)
-		if failed != nil {
-			fmt.Fprintln(&screen, "\n"+failed.Error())
+		report.write(&screen)
+		if nodeErrs != nil {
+			fmt.Fprintln(&screen, "\n"+nodeErrs.Error())
 		}
 
 		if _, err := dockerCLI.Out().Write(screen.Bytes()); err != nil {
@@ -141,7 +141,7 @@ func top(ctx context.Context, dockerCLI command.Cli, once bool, format string) e
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -154,20 +154,20 @@ func pause(ctx context.Context, d time.Duration) error {
 func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[string]sample, error) {
 	var mu sync.Mutex
 	out := map[string]sample{}
-	err := askAll(ctx, dockerCLI, nodes, func(ctx context.Context, m member, api client.APIClient) error {
+	err := forEachNode(ctx, dockerCLI, nodes, func(ctx context.Context, m member, api client.APIClient) error {
 		list, err := api.ContainerList(ctx, client.ContainerListOptions{})
 		if err != nil {
 			return err
 		}
 
 		var wg sync.WaitGroup
-		slots := make(chan struct{}, atOnce)
+		sem := make(chan struct{}, maxConcurrentRequests)
 		errs := make([]error, len(list.Items))
 		for i, c := range list.Items {
 			wg.Go(func() {
-				slots <- struct{}{}
-				defer func() { <-slots }()
-				s, err := sampleOne(ctx, api, c)
+				sem <- struct{}{}
+				defer func() { <-sem }()
+				s, err := sampleContainer(ctx, api, c)
 				if errdefs.IsNotFound(err) || errdefs.IsConflict(err) {
 					return // it has ended meanwhile
 				}
@@ -187,7 +187,7 @@ func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[
 	return out, err
 }
 
-func sampleOne(ctx context.Context, api client.APIClient, c container.Summary) (sample, error) {
+func sampleContainer(ctx context.Context, api client.APIClient, c container.Summary) (sample, error) {
 	s := sample{labels: c.Labels}
 	if len(c.Names) > 0 {
 		s.name = strings.TrimPrefix(c.Names[0], "/")
@@ -199,41 +199,41 @@ func sampleOne(ctx context.Context, api client.APIClient, c container.Summary) (
 	}
 	defer res.Body.Close()
 
-	var v container.StatsResponse
-	if err := json.NewDecoder(res.Body).Decode(&v); err != nil {
+	var stats container.StatsResponse
+	if err := json.NewDecoder(res.Body).Decode(&stats); err != nil {
 		return s, err
 	}
 
-	s.at, s.cpu = v.Read, v.CPUStats.CPUUsage.TotalUsage
-	droppable := v.MemoryStats.Stats["inactive_file"] // cgroup v2
-	if n, ok := v.MemoryStats.Stats["total_inactive_file"]; ok {
-		droppable = n
+	s.at, s.cpu = stats.Read, stats.CPUStats.CPUUsage.TotalUsage
+	reclaimable := stats.MemoryStats.Stats["inactive_file"] // cgroup v2
+	if n, ok := stats.MemoryStats.Stats["total_inactive_file"]; ok {
+		reclaimable = n
 	}
 
-	s.use.Memory = int64(v.MemoryStats.Usage - min(droppable, v.MemoryStats.Usage))
-	s.use.Limit = int64(v.MemoryStats.Limit)
-	for _, n := range v.Networks {
-		s.use.Received += int64(n.RxBytes)
-		s.use.Sent += int64(n.TxBytes)
+	s.usage.Memory = int64(stats.MemoryStats.Usage - min(reclaimable, stats.MemoryStats.Usage))
+	s.usage.Limit = int64(stats.MemoryStats.Limit)
+	for _, n := range stats.Networks {
+		s.usage.Received += int64(n.RxBytes)
+		s.usage.Sent += int64(n.TxBytes)
 	}
 
 	return s, nil
 }
 
-// tabulate adds up what was used between two samples.
-func tabulate(list []member, before, now map[string]sample) Table {
-	nodes, services := map[string]*Use{}, map[string]*Use{}
+// buildReport adds up what was used between two samples.
+func buildReport(list []member, before, now map[string]sample) usageReport {
+	nodes, services := map[string]*resourceUsage{}, map[string]*resourceUsage{}
 	for _, m := range list {
-		if m.down == "" {
-			nodes[m.id] = &Use{Name: m.name, Limit: m.memory}
+		if m.downState == "" {
+			nodes[m.id] = &resourceUsage{Name: m.name, Limit: m.memory}
 		}
 	}
 
-	t := Table{Tasks: []Use{}}
+	report := usageReport{Tasks: []resourceUsage{}}
 	for id, s := range now {
-		u := s.use
-		if was, ok := before[id]; ok && s.at.After(was.at) && s.cpu >= was.cpu {
-			u.CPU = 100 * float64(s.cpu-was.cpu) / float64(s.at.Sub(was.at))
+		u := s.usage
+		if prev, ok := before[id]; ok && s.at.After(prev.at) && s.cpu >= prev.cpu {
+			u.CPU = 100 * float64(s.cpu-prev.cpu) / float64(s.at.Sub(prev.at))
 		}
 
 		if n := nodes[s.node.id]; n != nil {
@@ -246,19 +246,19 @@ func tabulate(list []member, before, now map[string]sample) Table {
 		}
 
 		if services[service] == nil {
-			services[service] = &Use{Name: service}
+			services[service] = &resourceUsage{Name: service}
 		}
 
 		services[service].add(u)
 		u.Name = s.labels[labelTaskName]
 		u.Node = s.node.name
 		u.Containers = 1
-		t.Tasks = append(t.Tasks, u)
+		report.Tasks = append(report.Tasks, u)
 	}
 
-	flat := func(m map[string]*Use) []Use {
-		out := []Use{}
-		byName := func(a, b *Use) int { return strings.Compare(a.Name, b.Name) }
+	sorted := func(m map[string]*resourceUsage) []resourceUsage {
+		out := []resourceUsage{}
+		byName := func(a, b *resourceUsage) int { return strings.Compare(a.Name, b.Name) }
 		for _, u := range slices.SortedFunc(maps.Values(m), byName) {
 			out = append(out, *u)
 		}
@@ -266,17 +266,17 @@ func tabulate(list []member, before, now map[string]sample) Table {
 		return out
 	}
 
-	t.Nodes, t.Services = flat(nodes), flat(services)
-	slices.SortFunc(t.Tasks, func(a, b Use) int {
+	report.Nodes, report.Services = sorted(nodes), sorted(services)
+	slices.SortFunc(report.Tasks, func(a, b resourceUsage) int {
 		return cmp.Or(cmp.Compare(b.CPU, a.CPU), strings.Compare(a.Name, b.Name))
 	})
-	return t
+	return report
 }
 
 // write prints the table for people; of tasks the busiest come first.
-func (t Table) write(w io.Writer) {
+func (r usageReport) write(w io.Writer) {
 	tw := tabwriter.NewWriter(w, 0, 1, 3, ' ', 0)
-	part := func(head string, list []Use, mid func(Use) string) {
+	writeTable := func(head string, list []resourceUsage, secondColumn func(resourceUsage) string) {
 		fmt.Fprintf(tw, "%s\tCPU %%\tMEM USAGE / LIMIT\tNET I/O\n", head)
 		for _, u := range list {
 			memory := units.BytesSize(float64(u.Memory))
@@ -284,17 +284,17 @@ func (t Table) write(w io.Writer) {
 				memory += " / " + units.BytesSize(float64(u.Limit))
 			}
 
-			fmt.Fprintf(tw, "%s\t%s\t%.2f%%\t%s\t%s / %s\n", u.Name, mid(u), u.CPU, memory,
+			fmt.Fprintf(tw, "%s\t%s\t%.2f%%\t%s\t%s / %s\n", u.Name, secondColumn(u), u.CPU, memory,
 				units.HumanSizeWithPrecision(float64(u.Received), 3), units.HumanSizeWithPrecision(float64(u.Sent), 3))
 		}
 
 		tw.Flush()
 	}
 
-	count := func(u Use) string { return fmt.Sprint(u.Containers) }
-	part("NODE\tCONTAINERS", t.Nodes, count)
+	count := func(u resourceUsage) string { return fmt.Sprint(u.Containers) }
+	writeTable("NODE\tCONTAINERS", r.Nodes, count)
 	fmt.Fprintln(w)
-	part("SERVICE\tTASKS", t.Services, count)
+	writeTable("SERVICE\tTASKS", r.Services, count)
 	fmt.Fprintln(w)
-	part("TASK\tNODE", t.Tasks, func(u Use) string { return u.Node })
+	writeTable("TASK\tNODE", r.Tasks, func(u resourceUsage) string { return u.Node })
 }

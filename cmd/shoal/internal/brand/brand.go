@@ -33,12 +33,12 @@ var phrases = strings.NewReplacer(
 	"run the same docker engine version", "run the same version of Shoal",
 )
 
-// Texts changes texts for one command tree. The zero value is not usable; [New] makes one.
-type Texts struct{ command *regexp.Regexp }
+// Rewriter changes texts for one command tree. The zero value is not usable; [New] makes one.
+type Rewriter struct{ command *regexp.Regexp }
 
 // New makes the texts of a tree's commands: "docker image ls" becomes "shoal image ls" because the tree has a command
 // `image`. Making them costs a compiled expression, so it is done only when there is something to say.
-func New(root *cobra.Command) *Texts {
+func New(root *cobra.Command) *Rewriter {
 	var names []string
 	for _, c := range root.Commands() {
 		names = append(names, regexp.QuoteMeta(c.Name()))
@@ -47,17 +47,17 @@ func New(root *cobra.Command) *Texts {
 
 	// Not preceded by what makes it a part of a name or a path, such as com.docker.swarm or /usr/bin/docker.
 	pattern := `(^|[^\w./-])docker((?: --?\w[\w-]*(?:=\S*)?)* (?:` + strings.Join(names, "|") + `)\b)`
-	return &Texts{regexp.MustCompile(pattern)}
+	return &Rewriter{regexp.MustCompile(pattern)}
 }
 
-// Text changes one text.
-func (t *Texts) Text(s string) string {
+// rewrite changes one text.
+func (rw *Rewriter) rewrite(s string) string {
 	if !strings.Contains(s, "ocker") {
 		return s
 	}
 
 	s = phrases.Replace(s)
-	s = t.command.ReplaceAllString(s, "${1}shoal${2}")
+	s = rw.command.ReplaceAllString(s, "${1}shoal${2}")
 	if rest, ok := strings.CutPrefix(s, "docker: "); ok { // how `run` begins its errors
 		s = "shoal: " + rest
 	}
@@ -65,53 +65,53 @@ func (t *Texts) Text(s string) string {
 	return s
 }
 
-// Command changes the help of one command and what it says of its children.
-func (t *Texts) Command(c *cobra.Command) {
-	t.one(c)
+// RewriteCommand changes the help of one command and what it says of its children.
+func (rw *Rewriter) RewriteCommand(c *cobra.Command) {
+	rw.rewriteHelp(c)
 	for _, child := range c.Commands() {
-		child.Short = t.Text(child.Short)
+		child.Short = rw.rewrite(child.Short)
 	}
 }
 
-// Tree changes the help of every command.
-func (t *Texts) Tree(c *cobra.Command) {
-	t.one(c)
+// RewriteTree changes the help of every command.
+func (rw *Rewriter) RewriteTree(c *cobra.Command) {
+	rw.rewriteHelp(c)
 	for _, child := range c.Commands() {
-		t.Tree(child)
+		rw.RewriteTree(child)
 	}
 }
 
-func (t *Texts) one(c *cobra.Command) {
+func (rw *Rewriter) rewriteHelp(c *cobra.Command) {
 	for _, s := range []*string{&c.Use, &c.Short, &c.Long, &c.Example, &c.Deprecated} {
-		*s = t.Text(*s)
+		*s = rw.rewrite(*s)
 	}
 
 	if a := c.Annotations["aliases"]; a != "" {
-		c.Annotations["aliases"] = t.Text(a)
+		c.Annotations["aliases"] = rw.rewrite(a)
 	}
 
 	flag := func(f *pflag.Flag) {
-		f.Usage, f.Deprecated = t.Text(f.Usage), t.Text(f.Deprecated)
+		f.Usage, f.Deprecated = rw.rewrite(f.Usage), rw.rewrite(f.Deprecated)
 	}
 	c.LocalNonPersistentFlags().VisitAll(flag)
 	c.PersistentFlags().VisitAll(flag)
 }
 
-// Error changes the text of an error and keeps everything else of it: its class, its exit code.
-func (t *Texts) Error(err error) error {
+// RewriteError changes the text of an error and keeps everything else of it: its class, its exit code.
+func (rw *Rewriter) RewriteError(err error) error {
 	if err == nil {
 		return nil
 	}
-	if s := t.Text(err.Error()); s != err.Error() {
-		return &renamed{err, s}
+	if s := rw.rewrite(err.Error()); s != err.Error() {
+		return &rewrittenError{err, s}
 	}
 	return err
 }
 
-type renamed struct {
+type rewrittenError struct {
 	error
 	text string
 }
 
-func (r *renamed) Error() string { return r.text }
-func (r *renamed) Unwrap() error { return r.error }
+func (r *rewrittenError) Error() string { return r.text }
+func (r *rewrittenError) Unwrap() error { return r.error }

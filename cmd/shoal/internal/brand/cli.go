@@ -9,49 +9,49 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// advice is the commands whose output is docker/cli's own words and no data of the user's, so that it may be changed
+// rewrittenOutput is the commands whose output is docker/cli's own words and no data of the user's, so that it may be changed
 // as it is written. Of `image ls` that is stderr only: what it lists is the user's. Of `info` it is what the daemon says is
 // wrong, too, which names the command that helps.
-var advice = map[string]stream{
-	"swarm init":       out | errs,
-	"swarm join-token": out | errs,
-	"swarm unlock-key": out | errs,
-	"swarm ca":         errs,
-	"swarm update":     out | errs,
-	"service create":   out | errs,
-	"service update":   out | errs,
-	"service rollback": out | errs,
-	"service scale":    out | errs,
-	"stack deploy":     out | errs,
-	"network rm":       out | errs,
-	"login":            errs,
-	"image ls":         errs,
-	"images":           errs,
-	"info":             errs | wrong,
-	"system info":      errs | wrong,
+var rewrittenOutput = map[string]streamSet{
+	"swarm init":       stdout | stderr,
+	"swarm join-token": stdout | stderr,
+	"swarm unlock-key": stdout | stderr,
+	"swarm ca":         stderr,
+	"swarm update":     stdout | stderr,
+	"service create":   stdout | stderr,
+	"service update":   stdout | stderr,
+	"service rollback": stdout | stderr,
+	"service scale":    stdout | stderr,
+	"stack deploy":     stdout | stderr,
+	"network rm":       stdout | stderr,
+	"login":            stderr,
+	"image ls":         stderr,
+	"images":           stderr,
+	"info":             stderr | errorLines,
+	"system info":      stderr | errorLines,
 }
 
-type stream int
+type streamSet int
 
 const (
-	out stream = 1 << iota
-	errs
-	wrong // lines of the standard output that begin with wrongLine
+	stdout streamSet = 1 << iota
+	stderr
+	errorLines // lines of the standard output that begin with wrongLine
 )
 
-// wrongLine is how `info` begins the line with the swarm's error.
-const wrongLine = "  Error: "
+// errorLinePrefix is how `info` begins the line with the swarm's error.
+const errorLinePrefix = "  Error: "
 
-// Cli is docker/cli's Cli with streams that change texts while a command of [advice] runs.
+// Cli is docker/cli's Cli with streams that change texts while a command of [rewrittenOutput] runs.
 type Cli struct {
 	*command.DockerCli
-	texts    func() *Texts
+	rewriter func() *Rewriter
 	out, err *streams.Out // nil: unchanged
 }
 
 // NewCli wraps a Cli; texts is called once a command begins whose output is changed.
-func NewCli(c *command.DockerCli, texts func() *Texts) *Cli {
-	return &Cli{DockerCli: c, texts: texts}
+func NewCli(c *command.DockerCli, rewriter func() *Rewriter) *Cli {
+	return &Cli{DockerCli: c, rewriter: rewriter}
 }
 
 // Out is the standard output.
@@ -70,11 +70,11 @@ func (c *Cli) Err() *streams.Out {
 	return c.DockerCli.Err()
 }
 
-// Wrap makes the commands of [advice] under root change their output. It returns the paths that the tree does not
+// Wrap makes the commands of [rewrittenOutput] under root change their output. It returns the paths that the tree does not
 // have, which a test wants to know after an upgrade of docker/cli.
 func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
-	for path, which := range advice {
-		cmd := find(root, strings.Fields(path))
+	for path, which := range rewrittenOutput {
+		cmd := findCommand(root, strings.Fields(path))
 		if cmd == nil || cmd.RunE == nil {
 			missing = append(missing, path)
 			continue
@@ -82,17 +82,17 @@ func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
 
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			t := c.texts()
-			if which&out != 0 {
-				c.out = changed(c.DockerCli.Out(), t, "")
+			rw := c.rewriter()
+			if which&stdout != 0 {
+				c.out = rewriteStream(c.DockerCli.Out(), rw, "")
 			}
 
-			if which&wrong != 0 {
-				c.out = changed(c.DockerCli.Out(), t, wrongLine)
+			if which&errorLines != 0 {
+				c.out = rewriteStream(c.DockerCli.Out(), rw, errorLinePrefix)
 			}
 
-			if which&errs != 0 {
-				c.err = changed(c.DockerCli.Err(), t, "")
+			if which&stderr != 0 {
+				c.err = rewriteStream(c.DockerCli.Err(), rw, "")
 			}
 
 			return run(cmd, args)
@@ -102,41 +102,41 @@ func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
 	return missing
 }
 
-func find(c *cobra.Command, path []string) *cobra.Command {
+func findCommand(c *cobra.Command, path []string) *cobra.Command {
 	if len(path) == 0 {
 		return c
 	}
 
 	for _, child := range c.Commands() {
 		if child.Name() == path[0] {
-			return find(child, path[1:])
+			return findCommand(child, path[1:])
 		}
 	}
 
 	return nil
 }
 
-// changed is a stream like o with other texts, or only those that begin with something. It is a terminal if o is one; the terminal's size is then that of
+// rewriteStream is a stream like o with other texts, or only those that begin with something. It is a terminal if o is one; the terminal's size is then that of
 // stdin, since the type takes a descriptor only from a file.
-func changed(o *streams.Out, t *Texts, begin string) *streams.Out {
-	n := streams.NewOut(writer{o, t, begin})
-	n.SetIsTerminal(o.IsTerminal())
-	return n
+func rewriteStream(dst *streams.Out, rw *Rewriter, prefix string) *streams.Out {
+	out := streams.NewOut(rewritingWriter{dst, rw, prefix})
+	out.SetIsTerminal(dst.IsTerminal())
+	return out
 }
 
-// writer changes each write by itself: docker/cli writes a message with one call.
-type writer struct {
-	w     io.Writer
-	t     *Texts
-	begin string
+// rewritingWriter changes each write by itself: docker/cli writes a message with one call.
+type rewritingWriter struct {
+	dst      io.Writer
+	rewriter *Rewriter
+	prefix   string
 }
 
-func (w writer) Write(b []byte) (int, error) {
+func (w rewritingWriter) Write(b []byte) (int, error) {
 	text := string(b)
-	if strings.HasPrefix(text, w.begin) {
-		text = w.t.Text(text)
+	if strings.HasPrefix(text, w.prefix) {
+		text = w.rewriter.rewrite(text)
 	}
-	if _, err := io.WriteString(w.w, text); err != nil {
+	if _, err := io.WriteString(w.dst, text); err != nil {
 		return 0, err
 	}
 	return len(b), nil

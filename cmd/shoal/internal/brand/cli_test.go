@@ -10,11 +10,11 @@ import (
 )
 
 // Of what `info` prints the swarm's error is changed, which names commands, and nothing that is the user's.
-func TestTheErrorOfASwarm(t *testing.T) {
+func TestInfoRewritesOnlyErrorLine(t *testing.T) {
 	root := &cobra.Command{Use: "shoal"}
 	root.AddCommand(&cobra.Command{Use: "swarm"})
 	var got bytes.Buffer
-	out := changed(streams.NewOut(&got), New(root), wrongLine)
+	out := rewriteStream(streams.NewOut(&got), New(root), errorLinePrefix)
 	for _, line := range []string{`  Error: run "docker swarm leave"`, "  note=docker swarm leave"} {
 		if _, err := fmt.Fprintln(out, line); err != nil {
 			t.Fatal(err)

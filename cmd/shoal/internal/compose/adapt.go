@@ -27,29 +27,29 @@ type problem struct {
 	text string
 }
 
-// Around is what is around files and says what they mean.
-type Around struct {
+// Options is what is around files and says what they mean.
+type Options struct {
 	Profiles []string // those that are active, beside COMPOSE_PROFILES
 	Env      map[string]string
 	Dir      string // where relative paths begin
-	// Keep is given the content of a secret or a config that has it in the file or in a variable, and says which file has
+	// WriteContent is given the content of a secret or a config that has it in the file or in a variable, and says which file has
 	// it while it is deployed.
-	Keep func(content string) (file string, err error)
+	WriteContent func(content string) (file string, err error)
 }
 
-// adaptation is files on their way to what docker/cli deploys.
-type adaptation struct {
-	Around
-	files    []map[string]any
-	active   []string
-	problems []problem
-	changed  bool
-	off      map[string][]string // services that no active profile has, with theirs
-	needs    map[string][]need
+// adapter is files on their way to what docker/cli deploys.
+type adapter struct {
+	Options
+	files          []map[string]any
+	activeProfiles []string
+	problems       []problem
+	changed        bool
+	disabled       map[string][]string // services that no active profile has, with theirs
+	deps           map[string][]dependency
 }
 
-// need is a dependency.
-type need struct {
+// dependency is a dependency.
+type dependency struct {
 	service, condition string
 	required           bool
 }
@@ -57,8 +57,8 @@ type need struct {
 // Adapt says what the files, which are merged in their order, mean in what docker/cli deploys to a swarm: it rewrites
 // depends_on, devices, privileged, restart and profiles and what the Compose specification has grown, and refuses build. It says whether it changed anything; an error
 // names all that it refuses, and the files are of no use then.
-func Adapt(files []map[string]any, around Around) (changed bool, err error) {
-	a := adapt(files, around)
+func Adapt(files []map[string]any, opts Options) (changed bool, err error) {
+	a := runAdapter(files, opts)
 	var errs []error
 	for _, p := range a.problems {
 		errs = append(errs, errors.New(p.text))
@@ -66,38 +66,38 @@ func Adapt(files []map[string]any, around Around) (changed bool, err error) {
 	return a.changed, errors.Join(errs...)
 }
 
-func adapt(files []map[string]any, around Around) *adaptation {
-	a := &adaptation{
-		Around: around,
-		files:  files,
-		active: slices.Clone(around.Profiles),
-		off:    map[string][]string{},
-		needs:  map[string][]need{},
+func runAdapter(files []map[string]any, opts Options) *adapter {
+	a := &adapter{
+		Options:        opts,
+		files:          files,
+		activeProfiles: slices.Clone(opts.Profiles),
+		disabled:       map[string][]string{},
+		deps:           map[string][]dependency{},
 	}
-	for p := range strings.SplitSeq(around.Env["COMPOSE_PROFILES"], ",") {
-		a.active = append(a.active, strings.TrimSpace(p))
-	}
-
-	a.specification()
-	a.profiles()
-	for _, name := range a.names() {
-		a.build(name)
-		a.dependencies(name)
-		a.access(name)
-		a.restart(name)
+	for p := range strings.SplitSeq(opts.Env["COMPOSE_PROFILES"], ",") {
+		a.activeProfiles = append(a.activeProfiles, strings.TrimSpace(p))
 	}
 
-	a.cycles()
-	a.label()
+	a.convertComposeSpec()
+	a.applyProfiles()
+	for _, name := range a.serviceNames() {
+		a.refuseBuild(name)
+		a.readDependencies(name)
+		a.convertHostAccess(name)
+		a.convertRestart(name)
+	}
+
+	a.refuseCycles()
+	a.labelDependencies()
 	return a
 }
 
-func (a *adaptation) refuse(text string, path ...string) {
+func (a *adapter) refuse(text string, path ...string) {
 	a.problems = append(a.problems, problem{append([]string{"services"}, path...), text})
 }
 
-// each yields the parts of a service, a file each.
-func (a *adaptation) each(name string) func(func(map[string]any) bool) {
+// definitions yields the parts of a service, a file each.
+func (a *adapter) definitions(name string) func(func(map[string]any) bool) {
 	return func(yield func(map[string]any) bool) {
 		for _, f := range a.files {
 			services, _ := f["services"].(map[string]any)
@@ -108,8 +108,8 @@ func (a *adaptation) each(name string) func(func(map[string]any) bool) {
 	}
 }
 
-// names are those of all services, sorted.
-func (a *adaptation) names() []string {
+// serviceNames are those of all services, sorted.
+func (a *adapter) serviceNames() []string {
 	all := map[string]bool{}
 	for _, f := range a.files {
 		services, _ := f["services"].(map[string]any)
@@ -120,9 +120,9 @@ func (a *adaptation) names() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// take removes a service's key from all files and returns its values.
-func (a *adaptation) take(name, key string) (values []any) {
-	for s := range a.each(name) {
+// takeKey removes a service's key from all files and returns its values.
+func (a *adapter) takeKey(name, key string) (values []any) {
+	for s := range a.definitions(name) {
 		if v, ok := s[key]; ok {
 			values = append(values, v)
 			delete(s, key)
@@ -132,8 +132,8 @@ func (a *adaptation) take(name, key string) (values []any) {
 	return values
 }
 
-// text is a scalar with its variables filled in.
-func (a *adaptation) text(v any) string {
+// interpolate is a scalar with its variables filled in.
+func (a *adapter) interpolate(v any) string {
 	s := fmt.Sprint(v)
 	out, err := template.Substitute(s, func(k string) (string, bool) { v, ok := a.Env[k]; return v, ok })
 	if err != nil {
@@ -142,27 +142,27 @@ func (a *adaptation) text(v any) string {
 	return out
 }
 
-// profiles takes away the services of profiles that are not active.
-func (a *adaptation) profiles() {
-	for _, name := range a.names() {
-		var of []string
-		for _, v := range a.take(name, "profiles") {
+// applyProfiles takes away the services of profiles that are not active.
+func (a *adapter) applyProfiles() {
+	for _, name := range a.serviceNames() {
+		var profiles []string
+		for _, v := range a.takeKey(name, "profiles") {
 			list, ok := v.([]any)
 			if !ok {
 				a.refuse(fmt.Sprintf("services.%s.profiles must be a list", name), name)
 			}
 
 			for _, p := range list {
-				of = append(of, a.text(p))
+				profiles = append(profiles, a.interpolate(p))
 			}
 		}
 
-		isActive := func(profile string) bool { return slices.Contains(a.active, profile) }
-		if len(of) == 0 || isActive("*") || slices.ContainsFunc(of, isActive) {
+		isActive := func(profile string) bool { return slices.Contains(a.activeProfiles, profile) }
+		if len(profiles) == 0 || isActive("*") || slices.ContainsFunc(profiles, isActive) {
 			continue
 		}
 
-		a.off[name] = of
+		a.disabled[name] = profiles
 		for _, f := range a.files {
 			if services, ok := f["services"].(map[string]any); ok {
 				delete(services, name)
@@ -171,8 +171,8 @@ func (a *adaptation) profiles() {
 	}
 }
 
-func (a *adaptation) build(name string) {
-	for s := range a.each(name) {
+func (a *adapter) refuseBuild(name string) {
+	for s := range a.definitions(name) {
 		if _, ok := s["build"]; ok {
 			msg := fmt.Sprintf("services.%s.build: a swarm builds no images: "+
 				"build it, push it to a registry that every node reaches, and name it by `image`", name)
@@ -182,98 +182,98 @@ func (a *adaptation) build(name string) {
 	}
 }
 
-// dependencies reads both forms of depends_on.
-func (a *adaptation) dependencies(name string) {
-	var all []need
-	for _, v := range a.take(name, "depends_on") {
+// readDependencies reads both forms of depends_on.
+func (a *adapter) readDependencies(name string) {
+	var all []dependency
+	for _, v := range a.takeKey(name, "depends_on") {
 		switch v := v.(type) {
 		case []any:
-			for _, on := range v {
-				all = append(all, need{a.text(on), conditions[0], true})
+			for _, target := range v {
+				all = append(all, dependency{a.interpolate(target), conditions[0], true})
 			}
 		case map[string]any:
-			for _, on := range slices.Sorted(maps.Keys(v)) {
-				n := need{on, conditions[0], true}
-				long, ok := v[on].(map[string]any)
+			for _, target := range slices.Sorted(maps.Keys(v)) {
+				dep := dependency{target, conditions[0], true}
+				long, ok := v[target].(map[string]any)
 				if !ok {
-					msg := fmt.Sprintf("services.%s.depends_on.%s must be a mapping", name, on)
-					a.refuse(msg, name, "depends_on", on)
+					msg := fmt.Sprintf("services.%s.depends_on.%s must be a mapping", name, target)
+					a.refuse(msg, name, "depends_on", target)
 				}
 
 				if c, ok := long["condition"]; ok {
-					n.condition = a.text(c)
+					dep.condition = a.interpolate(c)
 				}
 
 				if r, ok := long["required"].(bool); ok {
-					n.required = r
+					dep.required = r
 				}
 
-				if !slices.Contains(conditions, n.condition) {
+				if !slices.Contains(conditions, dep.condition) {
 					msg := fmt.Sprintf("services.%s.depends_on.%s.condition %q is none of %s",
-						name, on, n.condition, strings.Join(conditions, ", "))
-					a.refuse(msg, name, "depends_on", on, "condition")
+						name, target, dep.condition, strings.Join(conditions, ", "))
+					a.refuse(msg, name, "depends_on", target, "condition")
 				}
 
-				all = append(all, n)
+				all = append(all, dep)
 			}
 		default:
 			a.refuse(fmt.Sprintf("services.%s.depends_on must be a list or a mapping", name), name, "depends_on")
 		}
 	}
 
-	known := a.names()
-	for _, n := range all {
-		of, off := a.off[n.service]
+	known := a.serviceNames()
+	for _, dep := range all {
+		profiles, disabled := a.disabled[dep.service]
 		switch {
-		case slices.Contains(known, n.service):
+		case slices.Contains(known, dep.service):
 			// What a later file says of a service counts.
-			others := slices.DeleteFunc(a.needs[name], func(o need) bool { return o.service == n.service })
-			a.needs[name] = append(others, n)
-		case !n.required:
-		case off:
+			others := slices.DeleteFunc(a.deps[name], func(o dependency) bool { return o.service == dep.service })
+			a.deps[name] = append(others, dep)
+		case !dep.required:
+		case disabled:
 			msg := fmt.Sprintf("service %q depends on service %q, whose profiles are not active: use --profile %s",
-				name, n.service, of[0])
-			a.refuse(msg, name, "depends_on", n.service)
+				name, dep.service, profiles[0])
+			a.refuse(msg, name, "depends_on", dep.service)
 		default:
-			msg := fmt.Sprintf("service %q depends on undefined service %q", name, n.service)
-			a.refuse(msg, name, "depends_on", n.service)
+			msg := fmt.Sprintf("service %q depends on undefined service %q", name, dep.service)
+			a.refuse(msg, name, "depends_on", dep.service)
 		}
 	}
 }
 
-// cycles refuses dependencies of services on themselves.
-func (a *adaptation) cycles() {
-	done := map[string]bool{}
-	for _, name := range slices.Sorted(maps.Keys(a.needs)) {
-		if way := a.way(name, nil, done); way != nil {
-			a.refuse("dependency cycle: "+strings.Join(way, " -> "), way[0], "depends_on", way[1])
+// refuseCycles refuses dependencies of services on themselves.
+func (a *adapter) refuseCycles() {
+	visited := map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(a.deps)) {
+		if cycle := a.findCycle(name, nil, visited); cycle != nil {
+			a.refuse("dependency cycle: "+strings.Join(cycle, " -> "), cycle[0], "depends_on", cycle[1])
 		}
 	}
 }
 
-// way is a cycle that is found from a service on.
-func (a *adaptation) way(name string, before []string, done map[string]bool) []string {
-	if i := slices.Index(before, name); i >= 0 {
-		return append(slices.Clone(before[i:]), name)
+// findCycle is a cycle that is found from a service on.
+func (a *adapter) findCycle(name string, path []string, visited map[string]bool) []string {
+	if i := slices.Index(path, name); i >= 0 {
+		return append(slices.Clone(path[i:]), name)
 	}
-	if done[name] {
+	if visited[name] {
 		return nil
 	}
 
-	done[name] = true
-	for _, n := range a.needs[name] {
-		if way := a.way(n.service, append(slices.Clip(before), name), done); way != nil {
-			return way
+	visited[name] = true
+	for _, dep := range a.deps[name] {
+		if cycle := a.findCycle(dep.service, append(slices.Clip(path), name), visited); cycle != nil {
+			return cycle
 		}
 	}
 
 	return nil
 }
 
-// access turns devices and privileged into labels. A manager refuses them where the swarm does not allow them.
-func (a *adaptation) access(name string) {
+// convertHostAccess turns devices and privileged into labels. A manager refuses them where the swarm does not allow them.
+func (a *adapter) convertHostAccess(name string) {
 	var devices []string
-	for _, v := range a.take(name, "devices") {
+	for _, v := range a.takeKey(name, "devices") {
 		list, _ := v.([]any)
 		for _, d := range list {
 			text, ok := d.(string)
@@ -290,8 +290,8 @@ func (a *adaptation) access(name string) {
 		a.setLabel(name, labelDevices, strings.Join(devices, ","))
 	}
 
-	for _, v := range a.take(name, "privileged") {
-		on, err := strconv.ParseBool(a.text(v))
+	for _, v := range a.takeKey(name, "privileged") {
+		on, err := strconv.ParseBool(a.interpolate(v))
 		if err != nil {
 			a.refuse(fmt.Sprintf("services.%s.privileged must be true or false", name), name, "privileged")
 		}
@@ -302,37 +302,37 @@ func (a *adaptation) access(name string) {
 	}
 }
 
-// restart is deploy.restart_policy where that is not given.
-func (a *adaptation) restart(name string) {
-	values := a.take(name, "restart")
+// convertRestart is deploy.restart_policy where that is not given.
+func (a *adapter) convertRestart(name string) {
+	values := a.takeKey(name, "restart")
 	if len(values) == 0 {
 		return
 	}
 
-	job, given := false, false
+	job, hasPolicy := false, false
 	var last map[string]any
-	for s := range a.each(name) {
+	for s := range a.definitions(name) {
 		deploy, _ := s["deploy"].(map[string]any)
 		_, has := deploy["restart_policy"]
-		given = given || has
+		hasPolicy = hasPolicy || has
 		mode, _ := deploy["mode"].(string)
 		job = job || strings.HasSuffix(mode, "-job")
 		last = s
 	}
 
-	text := a.text(values[len(values)-1])
-	kind, count, counted := strings.Cut(text, ":")
+	text := a.interpolate(values[len(values)-1])
+	kind, count, hasCount := strings.Cut(text, ":")
 	policy := map[string]any{}
 	switch {
-	case kind == "no" && !counted, text == "false":
+	case kind == "no" && !hasCount, text == "false":
 		policy["condition"] = "none"
-	case (kind == "always" || kind == "unless-stopped") && !counted:
+	case (kind == "always" || kind == "unless-stopped") && !hasCount:
 		policy["condition"] = "any"
 	case kind == "on-failure":
 		policy["condition"] = kind
 		if n, err := strconv.ParseUint(count, 10, 31); err == nil {
 			policy["max_attempts"] = int(n)
-		} else if counted {
+		} else if hasCount {
 			msg := fmt.Sprintf("services.%s.restart: invalid restart policy %q: "+
 				"the number of attempts must be a number", name, text)
 			a.refuse(msg, name, "restart")
@@ -341,17 +341,17 @@ func (a *adaptation) restart(name string) {
 		a.refuse(fmt.Sprintf("services.%s.restart: invalid restart policy %q", name, text), name, "restart")
 	}
 
-	if given || job && policy["condition"] == "any" {
+	if hasPolicy || job && policy["condition"] == "any" {
 		return // a job that has completed is not restarted
 	}
 
-	if deploy := deployOf(last); deploy != nil {
+	if deploy := ensureDeploy(last); deploy != nil {
 		deploy["restart_policy"] = policy
 	}
 }
 
-// deployOf is a service's `deploy`, made if there is none; nil if it is no mapping, which the loader refuses.
-func deployOf(s map[string]any) map[string]any {
+// ensureDeploy is a service's `deploy`, made if there is none; nil if it is no mapping, which the loader refuses.
+func ensureDeploy(s map[string]any) map[string]any {
 	if s["deploy"] == nil {
 		s["deploy"] = map[string]any{}
 	}
@@ -359,25 +359,25 @@ func deployOf(s map[string]any) map[string]any {
 	return deploy
 }
 
-// label writes the dependencies.
-func (a *adaptation) label() {
-	for name, needs := range a.needs {
+// labelDependencies writes the dependencies.
+func (a *adapter) labelDependencies() {
+	for name, deps := range a.deps {
 		var terms []string
-		for _, n := range needs {
-			terms = append(terms, n.service+":"+n.condition)
+		for _, dep := range deps {
+			terms = append(terms, dep.service+":"+dep.condition)
 		}
 		a.setLabel(name, labelDependsOn, strings.Join(terms, ","))
 	}
 }
 
 // setLabel gives a service a label, in the last of the files that have the service.
-func (a *adaptation) setLabel(name, label, value string) {
+func (a *adapter) setLabel(name, label, value string) {
 	var last map[string]any
-	for s := range a.each(name) {
+	for s := range a.definitions(name) {
 		last = s
 	}
 
-	deploy := deployOf(last)
+	deploy := ensureDeploy(last)
 	if deploy == nil {
 		return
 	}

@@ -132,11 +132,11 @@ func TestAdapt(t *testing.T) {
 			}
 		}
 
-		changed, err := Adapt(files, Around{
-			Profiles: []string{"given"},
-			Env:      env,
-			Dir:      t.TempDir(),
-			Keep:     func(content string) (string, error) { return "/kept/" + content, nil },
+		changed, err := Adapt(files, Options{
+			Profiles:     []string{"given"},
+			Env:          env,
+			Dir:          t.TempDir(),
+			WriteContent: func(content string) (string, error) { return "/kept/" + content, nil },
 		})
 		if d := cmp.Diff(want, files); err != nil || d != "" || changed != c.changed {
 			t.Errorf("%s: changed %t, %v\n%s", name, changed, err, d)

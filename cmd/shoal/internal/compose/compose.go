@@ -27,8 +27,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxFile is how many bytes a Compose file may have.
-const maxFile = 4 << 20
+// maxFileSize is how many bytes a Compose file may have.
+const maxFileSize = 4 << 20
 
 // AddCommands puts the command below root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
@@ -90,18 +90,18 @@ type finding struct {
 }
 
 func (f finding) String() string {
-	where, what := f.file, "warning"
+	where, severity := f.file, "warning"
 	if f.line > 0 {
 		where += ":" + strconv.Itoa(f.line)
 	}
 	if f.fatal {
-		what = "error"
+		severity = "error"
 	}
-	return where + ": " + what + ": " + f.text
+	return where + ": " + severity + ": " + f.text
 }
 
-// source is a file that is YAML.
-type source struct {
+// sourceFile is a file that is YAML.
+type sourceFile struct {
 	name string
 	root *yaml.Node
 	dict map[string]any
@@ -110,7 +110,7 @@ type source struct {
 // validate gives the findings of files that are merged in their order. An error is for a file that cannot be read.
 func validate(names []string, stdin io.Reader, profiles []string, env map[string]string) ([]finding, error) {
 	var out []finding
-	var files []source
+	var files []sourceFile
 	for _, name := range names {
 		text, err := ReadFile(name, stdin)
 		if err != nil {
@@ -119,7 +119,7 @@ func validate(names []string, stdin io.Reader, profiles []string, env map[string
 
 		s, err := parseFile(name, text)
 		if err != nil {
-			out = append(out, finding{name, lineOf(err), strings.TrimPrefix(err.Error(), "yaml: "), true})
+			out = append(out, finding{name, errorLine(err), strings.TrimPrefix(err.Error(), "yaml: "), true})
 			continue
 		}
 
@@ -127,11 +127,11 @@ func validate(names []string, stdin io.Reader, profiles []string, env map[string
 	}
 
 	for _, s := range files {
-		out = append(out, s.keys()...)
+		out = append(out, s.checkKeys()...)
 	}
 
 	if len(files) == len(names) {
-		out = append(out, load(files, profiles, env)...)
+		out = append(out, checkByLoading(files, profiles, env)...)
 	}
 
 	slices.SortStableFunc(out, func(a, b finding) int {
@@ -154,16 +154,16 @@ func ReadFile(name string, stdin io.Reader) ([]byte, error) {
 		r = f
 	}
 
-	text, err := io.ReadAll(io.LimitReader(r, maxFile+1))
-	if err == nil && len(text) > maxFile {
-		err = fmt.Errorf("%s has more than %d bytes", name, maxFile)
+	text, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
+	if err == nil && len(text) > maxFileSize {
+		err = fmt.Errorf("%s has more than %d bytes", name, maxFileSize)
 	}
 
 	return text, err
 }
 
-func parseFile(name string, text []byte) (source, error) {
-	s := source{name: name, root: &yaml.Node{}}
+func parseFile(name string, text []byte) (sourceFile, error) {
+	s := sourceFile{name: name, root: &yaml.Node{}}
 	var err error
 	s.dict, err = ParseYAML(text)
 	if err != nil {
@@ -174,8 +174,8 @@ func parseFile(name string, text []byte) (source, error) {
 
 var yamlLine = regexp.MustCompile(`line (\d+)`)
 
-// lineOf is the line that an error of the YAML parser names.
-func lineOf(err error) int {
+// errorLine is the line that an error of the YAML parser names.
+func errorLine(err error) int {
 	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
 		n, _ := strconv.Atoi(m[1])
 		return n
@@ -183,24 +183,24 @@ func lineOf(err error) int {
 	return 0
 }
 
-// adapted are the keys that [Adapt] sees to.
-var adapted = []string{"build", "depends_on", "devices", "privileged", "profiles", "restart", "shm_size"}
+// adaptedKeys are the keys that [Adapt] sees to.
+var adaptedKeys = []string{"build", "depends_on", "devices", "privileged", "profiles", "restart", "shm_size"}
 
-// keys finds the keys of services that a deploy refuses or ignores.
-func (s source) keys() (out []finding) {
-	for name, service := range pairs(child(s.root, "services")) {
-		for key := range pairs(service) {
+// checkKeys finds the keys of services that a deploy refuses or ignores.
+func (s sourceFile) checkKeys() (out []finding) {
+	for name, service := range mappingPairs(child(s.root, "services")) {
+		for key := range mappingPairs(service) {
 			path := "services." + name.Value + "." + key.Value
-			_, limit := oldLimits[key.Value]
+			_, limit := v2Limits[key.Value]
 			switch {
 			case limit: // it is one of deploy.resources
 			case key.Value == "tmpfs":
-				out = append(out, s.tmpfs(path, service, key)...)
+				out = append(out, s.checkTmpfs(path, service, key)...)
 			case types.ForbiddenProperties[key.Value] != "":
 				msg := path + " is refused: " + types.ForbiddenProperties[key.Value]
 				out = append(out, finding{s.name, key.Line, msg, true})
-			case slices.Contains(adapted, key.Value): // what is wrong with it is found by loading
-			case slices.Contains(types.UnsupportedProperties, key.Value), slices.Contains(noMeaning, key.Value):
+			case slices.Contains(adaptedKeys, key.Value): // what is wrong with it is found by loading
+			case slices.Contains(types.UnsupportedProperties, key.Value), slices.Contains(composeOnlyKeys, key.Value):
 				out = append(out, finding{s.name, key.Line, path + " is ignored: a service has no such setting", false})
 			case types.DeprecatedProperties[key.Value] != "":
 				msg := path + " is ignored: " + types.DeprecatedProperties[key.Value]
@@ -212,8 +212,8 @@ func (s source) keys() (out []finding) {
 	return out
 }
 
-// tmpfs finds the options of files in memory that a deploy ignores.
-func (s source) tmpfs(path string, service, key *yaml.Node) (out []finding) {
+// checkTmpfs finds the options of files in memory that a deploy ignores.
+func (s sourceFile) checkTmpfs(path string, service, key *yaml.Node) (out []finding) {
 	v := child(service, key.Value)
 	entries := []*yaml.Node{v}
 	if v.Kind == yaml.SequenceNode {
@@ -221,9 +221,9 @@ func (s source) tmpfs(path string, service, key *yaml.Node) (out []finding) {
 	}
 
 	for _, e := range entries {
-		if _, _, others := tmpfs(e.Value); len(others) > 0 {
+		if _, _, unsupported := parseTmpfs(e.Value); len(unsupported) > 0 {
 			msg := fmt.Sprintf("%s: %s is ignored: a service's tmpfs supports only the size option",
-				path, strings.Join(others, ","))
+				path, strings.Join(unsupported, ","))
 			out = append(out, finding{s.name, e.Line, msg, false})
 		}
 	}
@@ -231,8 +231,8 @@ func (s source) tmpfs(path string, service, key *yaml.Node) (out []finding) {
 	return out
 }
 
-// load reads the files as a deploy does.
-func load(files []source, profiles []string, env map[string]string) []finding {
+// checkByLoading reads the files as a deploy does.
+func checkByLoading(files []sourceFile, profiles []string, env map[string]string) []finding {
 	d := types.ConfigDetails{Environment: env, WorkingDir: "."}
 	if dir, err := filepath.Abs(filepath.Dir(files[0].name)); err == nil && files[0].name != "-" {
 		d.WorkingDir = dir
@@ -249,14 +249,14 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 		dicts[i] = s.dict
 	}
 
-	opts := Around{
-		Profiles: profiles,
-		Env:      env,
-		Dir:      d.WorkingDir,
-		Keep:     func(string) (string, error) { return os.DevNull, nil },
+	opts := Options{
+		Profiles:     profiles,
+		Env:          env,
+		Dir:          d.WorkingDir,
+		WriteContent: func(string) (string, error) { return os.DevNull, nil },
 	}
-	for _, p := range adapt(dicts, opts).problems {
-		out = append(out, locate(files, p.path, p.text))
+	for _, p := range runAdapter(dicts, opts).problems {
+		out = append(out, errorAt(files, p.path, p.text))
 	}
 
 	cfg, err := loader.Load(d)
@@ -264,40 +264,40 @@ func load(files []source, profiles []string, env map[string]string) []finding {
 		return out // they are found by their keys
 	}
 	if err != nil {
-		return append(out, blame(files, err.Error()))
+		return append(out, locateLoaderError(files, err.Error()))
 	}
 
 	for _, svc := range cfg.Services {
-		at := []string{"services", svc.Name}
-		if svc.Image == "" && !builds(files, svc.Name) {
+		path := []string{"services", svc.Name}
+		if svc.Image == "" && !hasBuild(files, svc.Name) {
 			msg := fmt.Sprintf("invalid image reference for service %s: no image specified", svc.Name)
-			out = append(out, locate(files, at, msg))
+			out = append(out, errorAt(files, path, msg))
 		} else if _, err := reference.ParseAnyReference(svc.Image); svc.Image != "" && err != nil {
 			msg := fmt.Sprintf("invalid image reference for service %s: %s", svc.Name, err)
-			out = append(out, locate(files, append(at, "image"), msg))
+			out = append(out, errorAt(files, append(path, "image"), msg))
 		}
 
 		for name := range svc.Networks {
 			if _, ok := cfg.Networks[name]; !ok && name != "default" {
-				out = append(out, locate(files, append(at, "networks"), fmt.Sprintf("undefined network %q", name)))
+				out = append(out, errorAt(files, append(path, "networks"), fmt.Sprintf("undefined network %q", name)))
 			}
 		}
 
 		for _, ref := range svc.Secrets {
 			if _, ok := cfg.Secrets[ref.Source]; !ok {
-				out = append(out, locate(files, append(at, "secrets"), fmt.Sprintf("undefined secret %q", ref.Source)))
+				out = append(out, errorAt(files, append(path, "secrets"), fmt.Sprintf("undefined secret %q", ref.Source)))
 			}
 		}
 
 		for _, ref := range svc.Configs {
 			if _, ok := cfg.Configs[ref.Source]; !ok {
-				out = append(out, locate(files, append(at, "configs"), fmt.Sprintf("undefined config %q", ref.Source)))
+				out = append(out, errorAt(files, append(path, "configs"), fmt.Sprintf("undefined config %q", ref.Source)))
 			}
 		}
 
 		for _, v := range svc.Volumes {
 			if _, ok := cfg.Volumes[v.Source]; !ok && v.Type == "volume" && v.Source != "" {
-				out = append(out, locate(files, append(at, "volumes"), fmt.Sprintf("undefined volume %q", v.Source)))
+				out = append(out, errorAt(files, append(path, "volumes"), fmt.Sprintf("undefined volume %q", v.Source)))
 			}
 		}
 	}
@@ -310,35 +310,35 @@ var (
 	extraKey   = regexp.MustCompile(`additional property '([^']+)'`)
 )
 
-// builds says whether a service has an image that would be built.
-func builds(files []source, name string) bool {
-	return slices.ContainsFunc(files, func(s source) bool {
+// hasBuild says whether a service has an image that would be built.
+func hasBuild(files []sourceFile, name string) bool {
+	return slices.ContainsFunc(files, func(s sourceFile) bool {
 		return child(child(child(s.root, "services"), name), "build") != nil
 	})
 }
 
-// blame finds the line that an error of the loader is about by the path that its text has.
-func blame(files []source, text string) finding {
+// locateLoaderError finds the line that an error of the loader is about by the path that its text has.
+func locateLoaderError(files []sourceFile, text string) finding {
 	m := schemaPath.FindStringSubmatch(text)
 	if m == nil {
 		return finding{files[0].name, 0, text, true}
 	}
 
-	at := strings.Split(m[1], ".")
+	path := strings.Split(m[1], ".")
 	if extra := extraKey.FindStringSubmatch(text); extra != nil {
-		at = append(at, extra[1])
+		path = append(path, extra[1])
 	}
 
-	return locate(files, at, text)
+	return errorAt(files, path, text)
 }
 
-// locate is a finding at the deepest part of the path that the last of the files has.
-func locate(files []source, path []string, text string) finding {
+// errorAt is a finding at the deepest part of the path that the last of the files has.
+func errorAt(files []sourceFile, path []string, text string) finding {
 	best, depth := finding{files[0].name, 0, text, true}, 0
 	for _, s := range files {
 		node := s.root
 		for i, key := range path {
-			k, v := entry(node, key)
+			k, v := findEntry(node, key)
 			if v == nil {
 				break
 			}

@@ -8,9 +8,9 @@ import (
 	"github.com/docker/go-units"
 )
 
-// memory makes mounts of `tmpfs` and `shm_size`, which docker/cli passes over without a word: a service has its files in
+// convertTmpfs makes mounts of `tmpfs` and `shm_size`, which docker/cli passes over without a word: a service has its files in
 // memory as a volume of that type. What a later file mounts at the same place counts, as with all volumes.
-func (a *adaptation) memory(name string, s map[string]any) {
+func (a *adapter) convertTmpfs(name string, s map[string]any) {
 	mount := func(key, target, size string) {
 		v := map[string]any{"type": "tmpfs", "target": target}
 		if size != "" {
@@ -29,41 +29,41 @@ func (a *adaptation) memory(name string, s map[string]any) {
 	}
 
 	if v := s["tmpfs"]; v != nil {
-		for _, entry := range listed(v) {
-			target, size, _ := tmpfs(a.text(entry))
+		for _, entry := range asList(v) {
+			target, size, _ := parseTmpfs(a.interpolate(entry))
 			mount("tmpfs", target, size)
 		}
 
-		a.drop(s, "tmpfs")
+		a.dropKeys(s, "tmpfs")
 	}
 
 	if v := s["shm_size"]; v != nil {
-		mount("shm_size", "/dev/shm", a.text(v))
-		a.drop(s, "shm_size")
+		mount("shm_size", "/dev/shm", a.interpolate(v))
+		a.dropKeys(s, "shm_size")
 	}
 }
 
-// listed is what a key says that has one value or a list.
-func listed(v any) []any {
+// asList is what a key says that has one value or a list.
+func asList(v any) []any {
 	if list, ok := v.([]any); ok {
 		return list
 	}
 	return []any{v}
 }
 
-// always are options that files in memory have anyway.
-var always = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
+// defaultTmpfsOptions are options that files in memory have anyway.
+var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
 
-// tmpfs reads an entry of `tmpfs`, TARGET[:OPTION[,OPTION…]]; others are the options that a service's mount cannot have.
-func tmpfs(entry string) (target, size string, others []string) {
+// parseTmpfs reads an entry of `tmpfs`, TARGET[:OPTION[,OPTION…]]; others are the options that a service's mount cannot have.
+func parseTmpfs(entry string) (target, size string, unsupported []string) {
 	target, options, _ := strings.Cut(entry, ":")
 	for o := range strings.SplitSeq(options, ",") {
 		if n, ok := strings.CutPrefix(o, "size="); ok {
 			size = n
-		} else if !slices.Contains(always, o) {
-			others = append(others, o)
+		} else if !slices.Contains(defaultTmpfsOptions, o) {
+			unsupported = append(unsupported, o)
 		}
 	}
 
-	return target, size, others
+	return target, size, unsupported
 }

@@ -14,70 +14,70 @@ import (
 	"github.com/docker/cli/cli/compose/schema"
 )
 
-// oldLimits are the limits of version 2, which Compose still takes, and where a deploy has them.
-var oldLimits = map[string][2]string{
+// v2Limits are the limits of version 2, which Compose still takes, and where a deploy has them.
+var v2Limits = map[string][2]string{
 	"mem_limit":       {"limits", "memory"},
 	"cpus":            {"limits", "cpus"},
 	"pids_limit":      {"limits", "pids"},
 	"mem_reservation": {"reservations", "memory"},
 }
 
-// noMeaning are keys that say how Compose works, not what a service is.
-var noMeaning = []string{"attach", "develop", "pull_policy"}
+// composeOnlyKeys are keys that say how Compose works, not what a service is.
+var composeOnlyKeys = []string{"attach", "develop", "pull_policy"}
 
-// specification says in the words of docker/cli's schema what the Compose specification says otherwise since, so that
+// convertComposeSpec says in the words of docker/cli's schema what the Compose specification says otherwise since, so that
 // files which are written for Compose, and what its `config` prints, can be deployed.
-func (a *adaptation) specification() {
-	for _, name := range a.names() {
-		for s := range a.each(name) {
-			a.memory(name, s)
+func (a *adapter) convertComposeSpec() {
+	for _, name := range a.serviceNames() {
+		for s := range a.definitions(name) {
+			a.convertTmpfs(name, s)
 		}
 	}
 
-	a.version()
+	a.dropOutdatedVersions()
 	for _, f := range a.files {
-		a.project(f)
+		a.dropProjectName(f)
 		for _, kind := range []string{"secret", "config"} {
-			a.contents(f, kind)
+			a.writeInlineContents(f, kind)
 		}
 	}
 
-	for _, name := range a.names() {
-		for s := range a.each(name) {
+	for _, name := range a.serviceNames() {
+		for s := range a.definitions(name) {
 			for key, v := range s {
-				if v == nil || slices.Contains(noMeaning, key) {
+				if v == nil || slices.Contains(composeOnlyKeys, key) {
 					delete(s, key)
 					a.changed = true
 				}
 			}
 
-			a.environmentFiles(s)
+			a.convertEnvFiles(s)
 			for _, p := range mappings(s["ports"]) {
-				a.drop(p, "name", "app_protocol")
-				a.number(p, "published", 10)
+				a.dropKeys(p, "name", "app_protocol")
+				a.convertToInt(p, "published", 10)
 			}
 
 			for _, v := range mappings(s["volumes"]) {
 				if tmpfs, ok := v["tmpfs"].(map[string]any); ok {
-					a.number(tmpfs, "size", 10)
+					a.convertToInt(tmpfs, "size", 10)
 				}
 			}
 
 			for _, key := range []string{"secrets", "configs"} {
 				for _, r := range mappings(s[key]) {
-					a.number(r, "mode", 8)
+					a.convertToInt(r, "mode", 8)
 				}
 			}
 		}
 
-		a.replicas(name)
-		a.limits(name)
+		a.convertScale(name)
+		a.convertLimits(name)
 	}
 }
 
-// version has files that name versions which differ, or that lack what they use, read as the newest: it is a superset,
+// dropOutdatedVersions has files that name versions which differ, or that lack what they use, read as the newest: it is a superset,
 // and Compose ignores the key.
-func (a *adaptation) version() {
+func (a *adapter) dropOutdatedVersions() {
 	all := map[string]bool{}
 	outdated := false
 	for _, f := range a.files {
@@ -95,66 +95,66 @@ func (a *adaptation) version() {
 	}
 
 	for _, f := range a.files {
-		a.drop(f, "version")
+		a.dropKeys(f, "version")
 	}
 }
 
-// project removes the name that Compose would give the whole, and the names that follow from it: a stack's is said when it
+// dropProjectName removes the name that Compose would give the whole, and the names that follow from it: a stack's is said when it
 // is deployed, and its objects are called after it.
-func (a *adaptation) project(f map[string]any) {
+func (a *adapter) dropProjectName(f map[string]any) {
 	project, ok := f["name"]
 	if !ok {
 		return
 	}
 
-	a.drop(f, "name")
+	a.dropKeys(f, "name")
 	for _, kind := range []string{"networks", "volumes", "secrets", "configs"} {
 		all, _ := f[kind].(map[string]any)
 		for key, v := range all {
 			if o, _ := v.(map[string]any); o["name"] == fmt.Sprintf("%v_%s", project, key) {
-				a.drop(o, "name")
+				a.dropKeys(o, "name")
 			}
 		}
 	}
 }
 
-// contents gives secrets or configs that are no files one each.
-func (a *adaptation) contents(f map[string]any, kind string) {
+// writeInlineContents gives secrets or configs that are no files one each.
+func (a *adapter) writeInlineContents(f map[string]any, kind string) {
 	all, _ := f[kind+"s"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		o, _ := all[name].(map[string]any)
 		text, found := "", false
 		if v, ok := o["environment"]; ok {
-			text, found = a.Env[a.text(v)]
+			text, found = a.Env[a.interpolate(v)]
 			if !found {
-				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", a.text(v), kind, name)
+				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", a.interpolate(v), kind, name)
 				a.problems = append(a.problems, problem{[]string{kind + "s", name, "environment"}, msg})
-				a.drop(o, "environment")
+				a.dropKeys(o, "environment")
 				o["external"] = true // it is refused for this, not for that it is nothing
 				continue
 			}
 		} else if v, ok := o["content"]; ok && kind == "config" {
-			text, found = a.text(v), true
+			text, found = a.interpolate(v), true
 		}
 
 		if !found {
 			continue
 		}
 
-		file, err := a.Keep(text)
+		file, err := a.WriteContent(text)
 		if err != nil {
 			msg := fmt.Sprintf("%s %q: %s", kind, name, err)
 			a.problems = append(a.problems, problem{[]string{kind + "s", name}, msg})
 			continue
 		}
 
-		a.drop(o, "environment", "content")
+		a.dropKeys(o, "environment", "content")
 		o["file"] = file
 	}
 }
 
-// environmentFiles turns the long form into the short one.
-func (a *adaptation) environmentFiles(s map[string]any) {
+// convertEnvFiles turns the long form into the short one.
+func (a *adapter) convertEnvFiles(s map[string]any) {
 	list, _ := s["env_file"].([]any)
 	var out []any
 	long := false
@@ -167,7 +167,7 @@ func (a *adaptation) environmentFiles(s map[string]any) {
 
 		long = true
 		if required, given := m["required"].(bool); given && !required {
-			path := a.text(m["path"])
+			path := a.interpolate(m["path"])
 			if !filepath.IsAbs(path) {
 				path = filepath.Join(a.Dir, path)
 			}
@@ -186,18 +186,18 @@ func (a *adaptation) environmentFiles(s map[string]any) {
 	}
 }
 
-// replicas is `scale` where a deploy says nothing of replicas.
-func (a *adaptation) replicas(name string) {
-	values := a.take(name, "scale")
+// convertScale is `scale` where a deploy says nothing of replicas.
+func (a *adapter) convertScale(name string) {
+	values := a.takeKey(name, "scale")
 	if len(values) == 0 {
 		return
 	}
-	a.unlessGiven(name, values[len(values)-1], "replicas")
+	a.setDeployDefault(name, values[len(values)-1], "replicas")
 }
 
-// limits are those of version 2 where a deploy has none, and numbers of CPUs that are written as such.
-func (a *adaptation) limits(name string) {
-	for s := range a.each(name) {
+// convertLimits are those of version 2 where a deploy has none, and numbers of CPUs that are written as such.
+func (a *adapter) convertLimits(name string) {
+	for s := range a.definitions(name) {
 		deploy, _ := s["deploy"].(map[string]any)
 		resources, _ := deploy["resources"].(map[string]any)
 		for _, part := range resources {
@@ -210,49 +210,49 @@ func (a *adaptation) limits(name string) {
 		}
 	}
 
-	for _, key := range slices.Sorted(maps.Keys(oldLimits)) {
-		if values := a.take(name, key); len(values) > 0 {
+	for _, key := range slices.Sorted(maps.Keys(v2Limits)) {
+		if values := a.takeKey(name, key); len(values) > 0 {
 			v := values[len(values)-1]
 			if key != "pids_limit" {
 				v = fmt.Sprint(v)
 			}
 
-			a.unlessGiven(name, v, "resources", oldLimits[key][0], oldLimits[key][1])
+			a.setDeployDefault(name, v, "resources", v2Limits[key][0], v2Limits[key][1])
 		}
 	}
 }
 
-// unlessGiven sets a value below a service's `deploy`, in the last of the files that have the service, if none has one.
-func (a *adaptation) unlessGiven(name string, v any, path ...string) {
+// setDeployDefault sets a value below a service's `deploy`, in the last of the files that have the service, if none has one.
+func (a *adapter) setDeployDefault(name string, v any, path ...string) {
 	var last map[string]any
-	for s := range a.each(name) {
+	for s := range a.definitions(name) {
 		last = s
-		at, _ := s["deploy"].(map[string]any)
+		section, _ := s["deploy"].(map[string]any)
 		for _, key := range path[:len(path)-1] {
-			at, _ = at[key].(map[string]any)
+			section, _ = section[key].(map[string]any)
 		}
 
-		if at[path[len(path)-1]] != nil {
+		if section[path[len(path)-1]] != nil {
 			return
 		}
 	}
 
-	at := deployOf(last)
+	section := ensureDeploy(last)
 	for _, key := range path[:len(path)-1] {
-		if at != nil && at[key] == nil {
-			at[key] = map[string]any{}
+		if section != nil && section[key] == nil {
+			section[key] = map[string]any{}
 		}
 
-		at, _ = at[key].(map[string]any)
+		section, _ = section[key].(map[string]any)
 	}
 
-	if at != nil { // else it is no mapping, which the loader refuses
-		at[path[len(path)-1]] = v
+	if section != nil { // else it is no mapping, which the loader refuses
+		section[path[len(path)-1]] = v
 	}
 }
 
-// drop removes keys.
-func (a *adaptation) drop(from map[string]any, keys ...string) {
+// dropKeys removes keys.
+func (a *adapter) dropKeys(from map[string]any, keys ...string) {
 	for _, key := range keys {
 		if _, ok := from[key]; ok {
 			delete(from, key)
@@ -261,10 +261,10 @@ func (a *adaptation) drop(from map[string]any, keys ...string) {
 	}
 }
 
-// number makes a number of a text that is one.
-func (a *adaptation) number(in map[string]any, key string, base int) {
+// convertToInt makes a number of a text that is one.
+func (a *adapter) convertToInt(in map[string]any, key string, base int) {
 	if text, ok := in[key].(string); ok {
-		if n, err := strconv.ParseUint(a.text(text), base, 63); err == nil {
+		if n, err := strconv.ParseUint(a.interpolate(text), base, 63); err == nil {
 			in[key] = int(n)
 			a.changed = true
 		}

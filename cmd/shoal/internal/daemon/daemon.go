@@ -17,18 +17,20 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// OnManager marks a command that only managers answer, as docker/cli's own are marked.
-func OnManager() map[string]string { return map[string]string{"version": "1.24", "swarm": "manager"} }
+// ManagerAnnotations marks a command that only managers answer, as docker/cli's own are marked.
+func ManagerAnnotations() map[string]string {
+	return map[string]string{"version": "1.24", "swarm": "manager"}
+}
 
 // StaleHeader is on answers that a manager gave from what it last knew; see internal/node.
 const StaleHeader = "Shoal-Stale"
 
-// MaxRefusal is how many bytes of a refusal are read.
-const MaxRefusal = 64 << 10
+// MaxShortResponse is how many bytes of a refusal are read.
+const MaxShortResponse = 64 << 10
 
-// Ask asks the daemon at a path of Shoal's own, over the connection that the client's context names. A refusal is an
+// Do asks the daemon at a path of Shoal's own, over the connection that the client's context names. A refusal is an
 // error in Docker's words. Whoever gets the answer closes its body.
-func Ask(
+func Do(
 	ctx context.Context,
 	cli command.Cli,
 	method, path, contentType string,
@@ -72,11 +74,11 @@ func Ask(
 	}
 	defer resp.Body.Close()
 
-	var refusal struct{ Message string }
-	err = json.NewDecoder(io.LimitReader(resp.Body, MaxRefusal)).Decode(&refusal)
-	if err != nil || refusal.Message == "" {
-		refusal.Message = resp.Status
+	var apiErr struct{ Message string }
+	err = json.NewDecoder(io.LimitReader(resp.Body, MaxShortResponse)).Decode(&apiErr)
+	if err != nil || apiErr.Message == "" {
+		apiErr.Message = resp.Status
 	}
 
-	return nil, errors.New("Error response from daemon: " + refusal.Message)
+	return nil, errors.New("Error response from daemon: " + apiErr.Message)
 }

@@ -15,9 +15,9 @@ const (
 	HeaderNode = "Shoal-Node"
 )
 
-// Client is the daemon's API over the connection of base's context, with a further header on every request. Unless that
+// NewClient is the daemon's API over the connection of base's context, with a further header on every request. Unless that
 // names a node, it is the API of the node that EnvNode names.
-func Client(base client.APIClient, header, value string) (*client.Client, error) {
+func NewClient(base client.APIClient, header, value string) (*client.Client, error) {
 	headers := map[string]string{header: value}
 	if node := os.Getenv(EnvNode); node != "" && header != HeaderNode {
 		headers[HeaderNode] = node

@@ -29,8 +29,8 @@ import (
 // exitFailure is the exit code if something does not work.
 const exitFailure = 1
 
-// maxReport is how many bytes of a report are read: a finding is some 300.
-const maxReport = 1 << 20
+// maxReportSize is how many bytes of a report are read: a finding is some 300.
+const maxReportSize = 1 << 20
 
 // AddCommands puts the command below root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
@@ -59,7 +59,7 @@ Nothing is changed.
 The exit code is 1 if a check fails. Warnings do not affect it.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd.Context(), dockerCLI, host, o)
+			return runDoctor(cmd.Context(), dockerCLI, host, o)
 		},
 		DisableFlagsInUseLine: true,
 	}
@@ -69,21 +69,21 @@ The exit code is 1 if a check fails. Warnings do not affect it.`,
 	f.StringArrayVar(&o.peers, "peer", nil,
 		`Host that must be reachable on the swarm's ports (format: "HOST[:PORT]")`)
 	f.StringVar(&o.dataRoot, "data-root", defaults.DataRoot, "Data directory to check if no daemon is running")
-	daemon.FormatFlag(cmd, &o.format)
+	daemon.AddFormatFlag(cmd, &o.format)
 	return cmd
 }
 
-func run(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o options) error {
+func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o options) error {
 	var report doctor.Report
 	path := "/shoal/v1/doctor?" + url.Values{"peer": o.peers}.Encode()
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxReport, &report)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxReportSize, &report)
 	if err != nil {
 		socket := dockerCLI.DockerEndpoint().Host
 		if !client.IsErrConnectionFailed(err) || !strings.HasPrefix(socket, "unix://") {
 			return err
 		}
 
-		report, body, err = examine(ctx, host(), o, socket, err)
+		report, body, err = examineLocally(ctx, host(), o, socket, err)
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func run(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o
 		values[i] = f
 	}
 
-	if err := daemon.Print(dockerCLI, o.format, body, func(w io.Writer) { table(w, &report) }, values...); err != nil {
+	if err := daemon.Print(dockerCLI, o.format, body, func(w io.Writer) { printReport(w, &report) }, values...); err != nil {
 		return err
 	}
 	if report.Failed() {
@@ -104,28 +104,28 @@ func run(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o
 	return nil
 }
 
-// examine looks at this host, whose daemon could not be reached at a socket.
-func examine(ctx context.Context, h *doctor.Host, o options, socket string, why error) (doctor.Report, []byte, error) {
-	f := doctor.DefaultFacts()
-	f.DataRoot, f.Peers = o.dataRoot, o.peers
-	daemon := doctor.Finding{
+// examineLocally looks at this host, whose daemon could not be reached at a socket.
+func examineLocally(ctx context.Context, h *doctor.Host, o options, socket string, connErr error) (doctor.Report, []byte, error) {
+	facts := doctor.DefaultFacts()
+	facts.DataRoot, facts.Peers = o.dataRoot, o.peers
+	finding := doctor.Finding{
 		Check:  "daemon",
 		Level:  doctor.Failure,
 		Found:  "no daemon is listening at " + socket,
 		Remedy: "systemctl start shoal",
 	}
-	if errors.Is(why, os.ErrPermission) {
-		daemon.Found, daemon.Remedy = "this user may not use "+socket, "sudo shoal doctor"
+	if errors.Is(connErr, os.ErrPermission) {
+		finding.Found, finding.Remedy = "this user may not use "+socket, "sudo shoal doctor"
 	}
 
-	report := h.Examine(ctx, f)
-	report.Findings = slices.Insert(report.Findings, 0, daemon)
+	report := h.Examine(ctx, facts)
+	report.Findings = slices.Insert(report.Findings, 0, finding)
 	body, err := json.Marshal(report)
 	return *report, body, err
 }
 
-// table is for people. Found and Remedy are of one line each.
-func table(w io.Writer, r *doctor.Report) {
+// printReport is for people. Found and Remedy are of one line each.
+func printReport(w io.Writer, r *doctor.Report) {
 	t := tabwriter.NewWriter(w, 8, 1, 2, ' ', 0)
 	fmt.Fprintln(t, "CHECK\tSTATUS\tFOUND")
 	for _, f := range r.Findings {

@@ -31,15 +31,15 @@ import (
 )
 
 const (
-	path   = "/shoal/v1/dryruns"
-	header = "Shoal-Dry-Run" // see Shoal's package internal/dryrun
+	apiPath      = "/shoal/v1/dryruns"
+	headerDryRun = "Shoal-Dry-Run" // see Shoal's package internal/dryrun
 
 	// ExitChanges is the exit code of a plan that would change something, as terraform's and diff's are not 0 either.
 	ExitChanges = 2
-	// maxChanges is how many bytes of them are read: a service that is new has some 2,000.
-	maxChanges = 64 << 20
-	// endTimeout bounds how long the end of a dry run is told to the daemon, which forgets it anyway.
-	endTimeout = 5 * time.Second
+	// maxChangesSize is how many bytes of them are read: a service that is new has some 2,000.
+	maxChangesSize = 64 << 20
+	// discardTimeout bounds how long the end of a dry run is told to the daemon, which forgets it anyway.
+	discardTimeout = 5 * time.Second
 )
 
 // commands are those that have the flag.
@@ -56,25 +56,25 @@ var Commands = []string{
 // success is not shown.
 type Cli struct {
 	command.Cli
-	api client.APIClient
-	out *streams.Out
-	err *streams.Out
-	in  *streams.In
-	fed []byte // what in gives
-	id  string // of the dry run
+	api       client.APIClient
+	out       *streams.Out
+	err       *streams.Out
+	in        *streams.In
+	stdinData []byte // what in gives
+	id        string // of the dry run
 }
 
 // NewCli wraps a command line.
 func NewCli(c command.Cli) *Cli { return &Cli{Cli: c} }
 
-// Trying says whether a command is being tried.
-func (c *Cli) Trying() bool { return c.api != nil }
+// InDryRun says whether a command is being tried.
+func (c *Cli) InDryRun() bool { return c.api != nil }
 
-// Header is that of requests at paths of Shoal's own; see [daemon.Ask].
+// Header is that of requests at paths of Shoal's own; see [daemon.Do].
 func (c *Cli) Header() http.Header {
 	h := http.Header{}
 	if c.id != "" {
-		h.Set(header, c.id)
+		h.Set(headerDryRun, c.id)
 	}
 	return h
 }
@@ -111,50 +111,50 @@ func (c *Cli) In() *streams.In {
 	return c.Cli.In()
 }
 
-// Feed puts a text in the place of the standard input until back is called. A command that is tried first gets it twice.
-func (c *Cli) Feed(text []byte) (back func()) {
-	in, fed := c.in, c.fed
-	c.fed = text
-	c.rewind()
-	return func() { c.in, c.fed = in, fed }
+// SetStdin puts a text in the place of the standard input until back is called. A command that is tried first gets it twice.
+func (c *Cli) SetStdin(text []byte) (restore func()) {
+	in, data := c.in, c.stdinData
+	c.stdinData = text
+	c.rewindStdin()
+	return func() { c.in, c.stdinData = in, data }
 }
 
-func (c *Cli) rewind() {
-	if c.fed != nil {
-		c.in = streams.NewIn(io.NopCloser(bytes.NewReader(c.fed)))
+func (c *Cli) rewindStdin() {
+	if c.stdinData != nil {
+		c.in = streams.NewIn(io.NopCloser(bytes.NewReader(c.stdinData)))
 	}
 }
 
 // AddCommands adds the flag and the command to root.
 func (c *Cli) AddCommands(root *cobra.Command) {
 	for _, name := range Commands {
-		cmd := find(root, name)
+		cmd := findCommand(root, name)
 		if cmd == nil || cmd.RunE == nil {
 			continue
 		}
 
 		if name == "stack deploy" {
-			cmd.Parent().AddCommand(c.planCommand(cmd))
+			cmd.Parent().AddCommand(c.newPlanCommand(cmd))
 			c.addPlanFlag(cmd)
 		}
 
-		c.addFlag(cmd)
+		c.addDryRunFlag(cmd)
 	}
 }
 
-func find(c *cobra.Command, path string) *cobra.Command {
+func findCommand(c *cobra.Command, path string) *cobra.Command {
 	for name := range strings.FieldsSeq(path) {
-		at := slices.IndexFunc(c.Commands(), func(x *cobra.Command) bool { return x.Name() == name })
-		if at < 0 {
+		i := slices.IndexFunc(c.Commands(), func(x *cobra.Command) bool { return x.Name() == name })
+		if i < 0 {
 			return nil
 		}
-		c = c.Commands()[at]
+		c = c.Commands()[i]
 	}
 	return c
 }
 
-// addFlag gives a command its --dry-run.
-func (c *Cli) addFlag(cmd *cobra.Command) {
+// addDryRunFlag gives a command its --dry-run.
+func (c *Cli) addDryRunFlag(cmd *cobra.Command) {
 	run := cmd.RunE
 	dry := cmd.Flags().Bool("dry-run", false, "Show what would change in the swarm without changing it")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -162,12 +162,12 @@ func (c *Cli) addFlag(cmd *cobra.Command) {
 			return run(cmd, args)
 		}
 
-		changes, err := c.Try(cmd, args, run)
+		changes, err := c.DryRun(cmd, args, run)
 		if err != nil {
 			return err
 		}
 
-		Show(c.Out(), changes, Would)
+		PrintChanges(c.Out(), changes, planned)
 		return nil
 	}
 }
@@ -185,12 +185,12 @@ func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 			return errors.Join(errors.New(msg), err)
 		}
 
-		changes, err := c.Try(cmd, args, run)
+		changes, err := c.DryRun(cmd, args, run)
 		if err != nil {
 			return err
 		}
 
-		Show(c.Out(), changes, Would)
+		PrintChanges(c.Out(), changes, planned)
 		if len(changes) == 0 {
 			return nil
 		}
@@ -209,11 +209,11 @@ func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 	}
 }
 
-// ofWaiting are the flags of a deploy that say how it is waited for.
-var ofWaiting = []string{"detach", "quiet", "timeout", "wait"}
+// waitFlags are the flags of a deploy that say how it is waited for.
+var waitFlags = []string{"detach", "quiet", "timeout", "wait"}
 
-// planCommand is `stack plan`: a deploy that is only tried, with its flags.
-func (c *Cli) planCommand(deploy *cobra.Command) *cobra.Command {
+// newPlanCommand is `stack plan`: a deploy that is only tried, with its flags.
+func (c *Cli) newPlanCommand(deploy *cobra.Command) *cobra.Command {
 	run := deploy.RunE
 	var format string
 	cmd := &cobra.Command{
@@ -228,7 +228,7 @@ the deploy would be refused.`,
 		ValidArgsFunction: deploy.ValidArgsFunction,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			deploy.SetContext(cmd.Context())
-			changes, err := c.Try(deploy, args, run)
+			changes, err := c.DryRun(deploy, args, run)
 			if err != nil {
 				return err
 			}
@@ -243,7 +243,7 @@ the deploy would be refused.`,
 				values[i] = changes[i]
 			}
 
-			printText := func(w io.Writer) { Show(w, changes, Would) }
+			printText := func(w io.Writer) { PrintChanges(w, changes, planned) }
 			if err := daemon.Print(c, format, body, printText, values...); err != nil {
 				return err
 			}
@@ -253,101 +253,101 @@ the deploy would be refused.`,
 
 			return nil
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 
 	deploy.Flags().VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains(ofWaiting, f.Name) {
+		if !slices.Contains(waitFlags, f.Name) {
 			cmd.Flags().AddFlag(f)
 		}
 	})
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }
 
-// Try runs a command against a copy of the swarm's records and returns what it changed there.
-func (c *Cli) Try(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) ([]Change, error) {
-	id, end, err := c.open(cmd.Context())
+// DryRun runs a command against a copy of the swarm's records and returns what it changed there.
+func (c *Cli) DryRun(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) ([]Change, error) {
+	id, discard, err := c.createCopy(cmd.Context())
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer discard()
 
-	if err := c.try(cmd, args, run, id, nil); err != nil {
+	if err := c.runOnCopy(cmd, args, run, id, nil); err != nil {
 		return nil, err
 	}
 
 	var changes []Change
-	_, err = daemon.Read(cmd.Context(), c.Cli, http.MethodGet, path+"/"+id, maxChanges, &changes)
+	_, err = daemon.DoJSON(cmd.Context(), c.Cli, http.MethodGet, apiPath+"/"+id, maxChangesSize, &changes)
 	return changes, err
 }
 
-// Rehearse says why a command that makes several changes would be refused, before it makes the first. A daemon that cannot
+// Preflight says why a command that makes several changes would be refused, before it makes the first. A daemon that cannot
 // try it, such as Docker's, refuses nothing here. Registries are not asked: they refuse nothing, either.
-func (c *Cli) Rehearse(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
-	id, end, err := c.open(cmd.Context())
+func (c *Cli) Preflight(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
+	id, discard, err := c.createCopy(cmd.Context())
 	if err != nil {
 		return nil // what is wrong the command says itself
 	}
-	defer end()
+	defer discard()
 
 	c.err = streams.NewOut(io.Discard)
 	defer func() { c.err = nil }()
 
-	if err := c.try(cmd, args, run, id, map[string]string{"resolve-image": "never"}); !errdefs.IsNotImplemented(err) {
+	if err := c.runOnCopy(cmd, args, run, id, map[string]string{"resolve-image": "never"}); !errdefs.IsNotImplemented(err) {
 		return err
 	}
 
 	return nil
 }
 
-// open has the daemon make a copy, which is there until end is called.
-func (c *Cli) open(ctx context.Context) (id string, end func(), err error) {
+// createCopy has the daemon make a copy, which is there until end is called.
+func (c *Cli) createCopy(ctx context.Context) (id string, discard func(), err error) {
 	var opened struct{ ID string }
-	if _, err := daemon.Read(ctx, c.Cli, http.MethodPost, path, daemon.MaxRefusal, &opened); err != nil {
+	if _, err := daemon.DoJSON(ctx, c.Cli, http.MethodPost, apiPath, daemon.MaxShortResponse, &opened); err != nil {
 		return "", nil, err
 	}
 
 	return opened.ID, func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
 		defer cancel()
 
 		// Best effort: the daemon expires abandoned copies.
-		_, _ = daemon.Read(end, c.Cli, http.MethodDelete, path+"/"+opened.ID, daemon.MaxRefusal, &struct{}{})
+		_, _ = daemon.DoJSON(ctx, c.Cli, http.MethodDelete, apiPath+"/"+opened.ID, daemon.MaxShortResponse, &struct{}{})
 	}, nil
 }
 
-// try runs a command against a copy, with other values of its flags.
-func (c *Cli) try(
+// runOnCopy runs a command against a copy, with other values of its flags.
+func (c *Cli) runOnCopy(
 	cmd *cobra.Command,
 	args []string,
 	run func(*cobra.Command, []string) error,
 	id string,
 	flags map[string]string,
 ) error {
-	api, err := daemon.Client(c.Cli.Client(), header, id)
+	api, err := daemon.NewClient(c.Cli.Client(), headerDryRun, id)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
-	set := map[string]string{"detach": "true"} // a copy starts no tasks that could be waited for
-	maps.Copy(set, flags)
-	for name, value := range set {
+	overrides := map[string]string{"detach": "true"} // a copy starts no tasks that could be waited for
+	maps.Copy(overrides, flags)
+	for name, value := range overrides {
 		f := cmd.Flags().Lookup(name)
 		if f == nil {
 			continue
 		}
 
-		was, changed := f.Value.String(), f.Changed
+		oldValue, changed := f.Value.String(), f.Changed
 		if err := f.Value.Set(value); err != nil {
 			return err
 		}
 
 		f.Changed = true
 		defer func() {
-			_ = f.Value.Set(was) // it had it
+			_ = f.Value.Set(oldValue) // it had it
 			f.Changed = changed
 		}()
 	}
@@ -355,7 +355,7 @@ func (c *Cli) try(
 	c.api, c.out, c.id = api, streams.NewOut(io.Discard), id
 	defer func() {
 		c.api, c.out, c.id = nil, nil, ""
-		c.rewind()
+		c.rewindStdin()
 	}()
 	return run(cmd, args)
 }
@@ -378,23 +378,23 @@ type Tasks struct {
 // Field is Shoal's httpapi.DryRunField.
 type Field struct{ Path, From, To string }
 
-var signs = map[string]string{"create": "+", "update": "~", "remove": "-"}
+var actionSigns = map[string]string{"create": "+", "update": "~", "remove": "-"}
 
 // Tense is how changes are spoken of.
-type Tense struct{ none, one string }
+type Tense struct{ noChanges, countFormat string }
 
 // Changes that would be made, and those that were.
 var (
-	Would = Tense{"Nothing would change.", "%d to %s"}
-	Done  = Tense{"Nothing has changed.", "%d %sd"}
+	planned = Tense{"Nothing would change.", "%d to %s"}
+	Applied = Tense{"Nothing has changed.", "%d %sd"}
 )
 
-// Show prints changes for people.
-func Show(w io.Writer, changes []Change, t Tense) {
+// PrintChanges prints changes for people.
+func PrintChanges(w io.Writer, changes []Change, t Tense) {
 	counts := map[string]int{}
 	for _, c := range changes {
 		counts[c.Action]++
-		fmt.Fprintf(w, "%s %s %s%s\n", signs[c.Action], c.Kind, c.Name, effect(c))
+		fmt.Fprintf(w, "%s %s %s%s\n", actionSigns[c.Action], c.Kind, c.Name, describeTaskChanges(c))
 		for _, f := range c.Fields {
 			switch {
 			case f.From == "":
@@ -408,20 +408,20 @@ func Show(w io.Writer, changes []Change, t Tense) {
 	}
 
 	if len(changes) == 0 {
-		fmt.Fprintln(w, t.none)
+		fmt.Fprintln(w, t.noChanges)
 		return
 	}
 
 	var parts []string
 	for _, a := range slices.Sorted(maps.Keys(counts)) {
-		parts = append(parts, fmt.Sprintf(t.one, counts[a], a))
+		parts = append(parts, fmt.Sprintf(t.countFormat, counts[a], a))
 	}
 
 	fmt.Fprintf(w, "\n%s.\n", strings.Join(parts, ", "))
 }
 
-// effect says what becomes of a service's tasks.
-func effect(c Change) string {
+// describeTaskChanges says what becomes of a service's tasks.
+func describeTaskChanges(c Change) string {
 	if c.Tasks == nil {
 		return ""
 	}
@@ -455,13 +455,13 @@ func effect(c Change) string {
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 
-// maxShown is how many characters of a value are printed.
-const maxShown = 120
+// maxValueWidth is how many characters of a value are printed.
+const maxValueWidth = 120
 
 func oneLine(s string) string {
 	r := []rune(strings.ReplaceAll(s, "\n", `\n`))
-	if len(r) > maxShown {
-		return string(r[:maxShown]) + "…"
+	if len(r) > maxValueWidth {
+		return string(r[:maxValueWidth]) + "…"
 	}
 	return string(r)
 }

@@ -21,33 +21,33 @@ const optionVNI = "com.docker.network.driver.overlay.vxlanid_list"
 
 // copier writes to the new swarm.
 type copier struct {
-	*origin
+	*sourceSwarm
 	api  client.APIClient
 	auth func(image string) (string, error)
 	// ids leads from what the other swarm has, by ID, to the same here.
 	ids map[string]string
-	// there is what the new swarm had already: "network shop_default".
-	there []string
+	// skipped is what the new swarm had already: "network shop_default".
+	skipped []string
 }
 
 // copyTo makes what the new swarm has not. auth gives the credentials for an image, as a request carries them.
-func (o *origin) copyTo(
+func (src *sourceSwarm) copyTo(
 	ctx context.Context,
 	api client.APIClient,
-	secrets string,
+	secretsDir string,
 	auth func(image string) (string, error),
 ) (*copier, error) {
 	c := &copier{
-		origin: o,
-		api:    api,
-		auth:   auth,
-		ids:    map[string]string{},
+		sourceSwarm: src,
+		api:         api,
+		auth:        auth,
+		ids:         map[string]string{},
 	}
 	for _, step := range []func(context.Context) error{
 		c.copyNodes,
 		c.copyNetworks,
 		c.copyConfigs,
-		func(ctx context.Context) error { return c.copySecrets(ctx, secrets) },
+		func(ctx context.Context) error { return c.copySecrets(ctx, secretsDir) },
 		c.copyServices,
 	} {
 		if err := step(ctx); err != nil {
@@ -60,25 +60,25 @@ func (o *origin) copyTo(
 
 // copyNodes gives the nodes of the same host names the labels that they lack.
 func (c *copier) copyNodes(ctx context.Context) error {
-	here, err := c.api.NodeList(ctx, client.NodeListOptions{})
+	existing, err := c.api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return err
 	}
 
-	c.strangers = nil
+	c.missingNodes = nil
 	for _, old := range c.nodes {
-		i := slices.IndexFunc(here.Items, func(n swarm.Node) bool {
+		i := slices.IndexFunc(existing.Items, func(n swarm.Node) bool {
 			return n.Description.Hostname == old.Description.Hostname
 		})
 		if i < 0 {
 			if len(old.Spec.Labels) > 0 {
-				c.strangers = append(c.strangers, old.Description.Hostname)
+				c.missingNodes = append(c.missingNodes, old.Description.Hostname)
 			}
 
 			continue
 		}
 
-		n := here.Items[i]
+		n := existing.Items[i]
 		c.ids[old.ID] = n.ID
 		labels := maps.Clone(old.Spec.Labels)
 		if labels == nil {
@@ -105,11 +105,11 @@ func (c *copier) copyNodes(ctx context.Context) error {
 func (c *copier) copyNetworks(ctx context.Context) error {
 	for _, id := range slices.Sorted(maps.Keys(c.networks)) {
 		n := c.networks[id]
-		here, err := c.api.NetworkInspect(ctx, n.Name, client.NetworkInspectOptions{})
+		existing, err := c.api.NetworkInspect(ctx, n.Name, client.NetworkInspectOptions{})
 		if err == nil {
-			c.ids[id] = here.Network.ID
+			c.ids[id] = existing.Network.ID
 			if n.Scope == "swarm" {
-				c.there = append(c.there, "network "+n.Name)
+				c.skipped = append(c.skipped, "network "+n.Name)
 			}
 
 			continue
@@ -121,7 +121,7 @@ func (c *copier) copyNetworks(ctx context.Context) error {
 
 		options := maps.Clone(n.Options)
 		delete(options, optionVNI)
-		made, err := c.api.NetworkCreate(ctx, n.Name, client.NetworkCreateOptions{
+		created, err := c.api.NetworkCreate(ctx, n.Name, client.NetworkCreateOptions{
 			Driver:     n.Driver,
 			EnableIPv6: &n.EnableIPv6,
 			IPAM:       &n.IPAM,
@@ -134,7 +134,7 @@ func (c *copier) copyNetworks(ctx context.Context) error {
 			return fmt.Errorf("network %s: %w", n.Name, err)
 		}
 
-		c.ids[id] = made.ID
+		c.ids[id] = created.ID
 	}
 
 	return nil
@@ -142,39 +142,39 @@ func (c *copier) copyNetworks(ctx context.Context) error {
 
 func (c *copier) copyConfigs(ctx context.Context) error {
 	for _, old := range c.configs {
-		here, err := c.api.ConfigInspect(ctx, old.Spec.Name, client.ConfigInspectOptions{})
+		existing, err := c.api.ConfigInspect(ctx, old.Spec.Name, client.ConfigInspectOptions{})
 		switch {
-		case err == nil && !bytes.Equal(here.Config.Spec.Data, old.Spec.Data):
+		case err == nil && !bytes.Equal(existing.Config.Spec.Data, old.Spec.Data):
 			return fmt.Errorf("config %s already exists with different content: remove it, or rename one of them",
 				old.Spec.Name)
 		case err == nil:
-			c.ids[old.ID] = here.Config.ID
-			c.there = append(c.there, "config "+old.Spec.Name)
+			c.ids[old.ID] = existing.Config.ID
+			c.skipped = append(c.skipped, "config "+old.Spec.Name)
 			continue
 		case !errdefs.IsNotFound(err):
 			return fmt.Errorf("config %s: %w", old.Spec.Name, err)
 		}
 
-		made, err := c.api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: old.Spec})
+		created, err := c.api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: old.Spec})
 		if err != nil {
 			return fmt.Errorf("config %s: %w", old.Spec.Name, err)
 		}
 
-		c.ids[old.ID] = made.ID
+		c.ids[old.ID] = created.ID
 	}
 
 	return nil
 }
 
 // copySecrets takes the contents from a folder.
-func (c *copier) copySecrets(ctx context.Context, folder string) error {
+func (c *copier) copySecrets(ctx context.Context, dir string) error {
 	var missing []string
 	for _, old := range c.secrets {
 		name := old.Spec.Name
-		here, err := c.api.SecretInspect(ctx, name, client.SecretInspectOptions{})
+		existing, err := c.api.SecretInspect(ctx, name, client.SecretInspectOptions{})
 		if err == nil {
-			c.ids[old.ID] = here.Secret.ID
-			c.there = append(c.there, "secret "+name)
+			c.ids[old.ID] = existing.Secret.ID
+			c.skipped = append(c.skipped, "secret "+name)
 			continue
 		}
 
@@ -183,11 +183,11 @@ func (c *copier) copySecrets(ctx context.Context, folder string) error {
 		}
 
 		if old.Spec.Driver == nil {
-			if folder != "" {
-				old.Spec.Data, err = fs.ReadFile(os.DirFS(folder), name) // DirFS keeps the name from escaping dir
+			if dir != "" {
+				old.Spec.Data, err = fs.ReadFile(os.DirFS(dir), name) // DirFS keeps the name from escaping dir
 			}
 
-			if folder == "" || errors.Is(err, fs.ErrNotExist) {
+			if dir == "" || errors.Is(err, fs.ErrNotExist) {
 				missing = append(missing, name)
 				continue
 			} else if err != nil {
@@ -195,12 +195,12 @@ func (c *copier) copySecrets(ctx context.Context, folder string) error {
 			}
 		}
 
-		made, err := c.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: old.Spec})
+		created, err := c.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: old.Spec})
 		if err != nil {
 			return fmt.Errorf("secret %s: %w", name, err)
 		}
 
-		c.ids[old.ID] = made.ID
+		c.ids[old.ID] = created.ID
 	}
 
 	if len(missing) > 0 {
@@ -217,7 +217,7 @@ func (c *copier) copyServices(ctx context.Context) error {
 		name := s.Spec.Name
 		_, err := c.api.ServiceInspect(ctx, name, client.ServiceInspectOptions{})
 		if err == nil {
-			c.there = append(c.there, "service "+name)
+			c.skipped = append(c.skipped, "service "+name)
 			continue
 		}
 
@@ -230,7 +230,7 @@ func (c *copier) copyServices(ctx context.Context) error {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
 		if _, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{
-			Spec:                c.translate(s.Spec),
+			Spec:                c.translateIDs(s.Spec),
 			EncodedRegistryAuth: auth,
 		}); err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
@@ -240,8 +240,8 @@ func (c *copier) copyServices(ctx context.Context) error {
 	return nil
 }
 
-// translate puts this swarm's IDs in the place of the other's.
-func (c *copier) translate(s swarm.ServiceSpec) swarm.ServiceSpec {
+// translateIDs puts this swarm's IDs in the place of the other's.
+func (c *copier) translateIDs(s swarm.ServiceSpec) swarm.ServiceSpec {
 	t := &s.TaskTemplate
 	t.Networks = slices.Clone(t.Networks)
 	for i, n := range t.Networks {

@@ -25,18 +25,18 @@ import (
 const dockerHost = "unix:///var/run/docker.sock"
 
 // AddCommands puts the command below root's `swarm`.
-func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
+func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() == "swarm" {
-			c.AddCommand(newImportCommand(cli))
+			c.AddCommand(newImportCommand(dockerCLI))
 		}
 	}
 }
 
 func newImportCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var (
-		filter  = opts.NewFilterOpt()
-		secrets string
+		filter     = opts.NewFilterOpt()
+		secretsDir string
 	)
 	cmd := &cobra.Command{
 		Use:   "import [OPTIONS] [HOST|CONTEXT]",
@@ -60,33 +60,33 @@ and pass the directory with --secrets. Or create the secrets here first.
 
 The import starts with a dry run: if any step is refused, nothing is changed.`,
 		Args:                  cli.RequiresMaxArgs(1),
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 
 	cmd.Flags().Var(&filter, "filter", `Copy only matching services (same filters as "service ls")`)
-	cmd.Flags().StringVar(&secrets, "secrets", "", "Directory with one file per secret, named after the secret")
+	cmd.Flags().StringVar(&secretsDir, "secrets", "", "Directory with one file per secret, named after the secret")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
-		o, err := readFrom(ctx, append(args, dockerHost)[0], filter.Value(), dockerCLI.Err())
+		src, err := connectAndRead(ctx, append(args, dockerHost)[0], filter.Value(), dockerCLI.Err())
 		if err != nil {
 			return err
 		}
 
-		var done *copier
+		var result *copier
 		run := func(*cobra.Command, []string) (err error) {
-			done, err = o.copyTo(ctx, dockerCLI.Client(), secrets, func(image string) (string, error) {
+			result, err = src.copyTo(ctx, dockerCLI.Client(), secretsDir, func(image string) (string, error) {
 				return command.RetrieveAuthTokenFromImage(dockerCLI.ConfigFile(), image)
 			})
 			return err
 		}
 
-		if dockerCLI.Trying() {
+		if dockerCLI.InDryRun() {
 			return run(cmd, nil)
 		}
 
-		changes, err := dockerCLI.Try(cmd, nil, run)
+		changes, err := dockerCLI.DryRun(cmd, nil, run)
 		if err != nil {
 			return err
 		}
@@ -98,11 +98,11 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 			changes[i].Fields = nil // --dry-run shows them
 		}
 
-		dryrun.Show(dockerCLI.Out(), changes, dryrun.Done)
+		dryrun.PrintChanges(dockerCLI.Out(), changes, dryrun.Applied)
 		for _, n := range []struct{ what, names string }{
-			{"Skipped because they already exist", strings.Join(done.there, ", ")},
-			{"Volumes are created empty. Copy their content from the old nodes", strings.Join(o.volumes(), ", ")},
-			{"Labels not copied, because these nodes are not in this swarm", strings.Join(o.strangers, ", ")},
+			{"Skipped because they already exist", strings.Join(result.skipped, ", ")},
+			{"Volumes are created empty. Copy their content from the old nodes", strings.Join(src.volumes(), ", ")},
+			{"Labels not copied, because these nodes are not in this swarm", strings.Join(src.missingNodes, ", ")},
 		} {
 			if n.names != "" {
 				fmt.Fprintf(dockerCLI.Err(), "%s: %s\n", n.what, n.names)
@@ -114,8 +114,8 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 	return cmd
 }
 
-// readFrom reads the other swarm, which a host or a context names.
-func readFrom(ctx context.Context, name string, services client.Filters, stderr io.Writer) (*origin, error) {
+// connectAndRead reads the other swarm, which a host or a context names.
+func connectAndRead(ctx context.Context, name string, services client.Filters, stderr io.Writer) (*sourceSwarm, error) {
 	// docker/cli reports an unknown context on the error stream.
 	other, err := command.NewDockerCli(command.WithBaseContext(ctx), command.WithErrorStream(stderr))
 	if err != nil {
@@ -142,10 +142,10 @@ func readFrom(ctx context.Context, name string, services client.Filters, stderr 
 		return nil, fmt.Errorf("%s (%s) is not a manager of a swarm: name one of its managers", name, info.Info.Name)
 	}
 
-	read, err := readOrigin(ctx, api, services)
+	src, err := readSource(ctx, api, services)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 
-	return read, nil
+	return src, nil
 }

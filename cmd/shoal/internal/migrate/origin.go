@@ -11,21 +11,21 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// origin is what was read of the other swarm and is to be copied.
-type origin struct {
+// sourceSwarm is what was read of the other swarm and is to be copied.
+type sourceSwarm struct {
 	services []swarm.Service
 	// networks, by ID, are those of the swarm but the routing mesh, and the host's own that services use.
 	networks map[string]network.Network
 	configs  []swarm.Config
 	secrets  []swarm.Secret
 	nodes    []swarm.Node
-	// strangers are the host names of nodes with labels that the new swarm does not have.
-	strangers []string
+	// missingNodes are the host names of nodes with labels that the new swarm does not have.
+	missingNodes []string
 }
 
-// readOrigin reads the services that the filters let through. Without filters the rest comes whole, else what they use.
-func readOrigin(ctx context.Context, api client.APIClient, only client.Filters) (*origin, error) {
-	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: only})
+// readSource reads the services that the filters let through. Without filters the rest comes whole, else what they use.
+func readSource(ctx context.Context, api client.APIClient, filters client.Filters) (*sourceSwarm, error) {
+	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: filters})
 	if err != nil {
 		return nil, err
 	}
@@ -50,43 +50,43 @@ func readOrigin(ctx context.Context, api client.APIClient, only client.Filters) 
 		return nil, err
 	}
 
-	o := &origin{networks: map[string]network.Network{}, nodes: nodes.Items}
+	src := &sourceSwarm{networks: map[string]network.Network{}, nodes: nodes.Items}
 	used := map[string]bool{}
 	for _, s := range services.Items {
 		if s.Spec.TaskTemplate.ContainerSpec == nil { // a plugin, or a container's place on a network
 			continue
 		}
 
-		o.services = append(o.services, s)
-		for id := range uses(&s.Spec.TaskTemplate) {
+		src.services = append(src.services, s)
+		for id := range referencedObjects(&s.Spec.TaskTemplate) {
 			used[id] = true
 		}
 	}
 
-	all := len(only) == 0
+	all := len(filters) == 0
 	for _, n := range networks.Items {
 		if !n.Ingress && (used[n.ID] || used[n.Name] || all && n.Scope == "swarm") {
-			o.networks[n.ID] = n.Network
+			src.networks[n.ID] = n.Network
 		}
 	}
 
 	for _, c := range configs.Items {
 		if all || used[c.ID] {
-			whole, err := api.ConfigInspect(ctx, c.ID, client.ConfigInspectOptions{})
+			inspected, err := api.ConfigInspect(ctx, c.ID, client.ConfigInspectOptions{})
 			if err != nil {
 				return nil, err
 			}
 
-			o.configs = append(o.configs, whole.Config)
+			src.configs = append(src.configs, inspected.Config)
 		}
 	}
 
-	o.secrets = slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !all && !used[s.ID] })
-	return o, nil
+	src.secrets = slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !all && !used[s.ID] })
+	return src, nil
 }
 
-// uses yields the networks, by ID or name, and the IDs of configs and secrets that a task has.
-func uses(t *swarm.TaskSpec) map[string]bool {
+// referencedObjects yields the networks, by ID or name, and the IDs of configs and secrets that a task has.
+func referencedObjects(t *swarm.TaskSpec) map[string]bool {
 	used := map[string]bool{}
 	for _, n := range t.Networks {
 		used[n.Target] = true
@@ -104,9 +104,9 @@ func uses(t *swarm.TaskSpec) map[string]bool {
 }
 
 // volumes are the names of those that services mount.
-func (o *origin) volumes() []string {
+func (src *sourceSwarm) volumes() []string {
 	names := map[string]bool{}
-	for _, s := range o.services {
+	for _, s := range src.services {
 		for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
 			if m.Type == mount.TypeVolume && m.Source != "" {
 				names[m.Source] = true

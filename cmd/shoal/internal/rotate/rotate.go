@@ -29,17 +29,17 @@ import (
 )
 
 const (
-	// maxFile is how many bytes are read of a file, more than the daemon takes of a config.
-	maxFile = 1 << 20
-	// maxAnswer is how many bytes are read of an answer: a service that was updated has 30.
-	maxAnswer = 16 << 20
+	// maxFileSize is how many bytes are read of a file, more than the daemon takes of a config.
+	maxFileSize = 1 << 20
+	// maxResponseSize is how many bytes are read of an answer: a service that was updated has 30.
+	maxResponseSize = 16 << 20
 )
 
 // AddCommands puts the commands below root's `secret` and `config`.
-func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
+func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() == "secret" || c.Name() == "config" {
-			c.AddCommand(newRotateCommand(cli, c.Name()), newVersionsCommand(cli, c.Name()))
+			c.AddCommand(newRotateCommand(dockerCLI, c.Name()), newVersionsCommand(dockerCLI, c.Name()))
 		}
 	}
 }
@@ -65,7 +65,7 @@ The new version takes over the name. Each service follows its own update
 policy, and 'service rollback' returns it to the previous version. If the
 content is unchanged, nothing is updated. Unused versions are removed.`,
 		Args:                  cli.ExactArgs(2),
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			data, err := readFile(args[1], dockerCLI.In())
@@ -73,7 +73,7 @@ content is unchanged, nothing is updated. Unused versions are removed.`,
 				return err
 			}
 
-			r, err := rotate(cmd.Context(), dockerCLI, kind, args[0], data)
+			r, err := requestRotation(cmd.Context(), dockerCLI, kind, args[0], data)
 			if err != nil {
 				return err
 			}
@@ -106,21 +106,21 @@ content is unchanged, nothing is updated. Unused versions are removed.`,
 	return cmd
 }
 
-func rotate(ctx context.Context, dockerCLI command.Cli, kind, ref string, data []byte) (*rotation, error) {
+func requestRotation(ctx context.Context, dockerCLI command.Cli, kind, ref string, data []byte) (*rotation, error) {
 	body, err := json.Marshal(struct{ Data []byte }{data})
 	if err != nil {
 		return nil, err
 	}
 
 	path := "/shoal/v1/" + kind + "s/" + url.PathEscape(ref) + "/rotate"
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 
 	var r rotation
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&r); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseSize)).Decode(&r); err != nil {
 		return nil, fmt.Errorf("reading the daemon's answer: %w", err)
 	}
 
@@ -139,9 +139,9 @@ func readFile(name string, stdin io.Reader) ([]byte, error) {
 		r = f
 	}
 
-	data, err := io.ReadAll(io.LimitReader(r, maxFile+1))
-	if err == nil && len(data) > maxFile {
-		err = fmt.Errorf("%s has more than %d bytes", name, maxFile)
+	data, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
+	if err == nil && len(data) > maxFileSize {
+		err = fmt.Errorf("%s has more than %d bytes", name, maxFileSize)
 	}
 
 	return data, err
@@ -162,12 +162,12 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 		Use:                   "versions [OPTIONS] " + strings.ToUpper(kind),
 		Short:                 "List the versions of a " + kind + ", newest first",
 		Args:                  cli.ExactArgs(1),
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var all []version
 			path := "/shoal/v1/" + kind + "s/" + url.PathEscape(args[0]) + "/versions"
-			body, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodGet, path, maxAnswer, &all)
+			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxResponseSize, &all)
 			if err != nil {
 				return err
 			}
@@ -190,6 +190,6 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 			}, values...)
 		},
 	}
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }

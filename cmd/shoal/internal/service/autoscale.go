@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxScale is how many bytes of an answer are read: ten decisions are some 1,500.
-const maxScale = 1 << 20
+// maxScaleSize is how many bytes of an answer are read: ten decisions are some 1,500.
+const maxScaleSize = 1 << 20
 
 // serviceScale is what the daemon answers; its fields are documented in internal/control.
 type serviceScale struct {
@@ -49,17 +49,17 @@ decisions with their reasons.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAutoscale(cmd.Context(), dockerCLI, args[0], format)
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }
 
 func runAutoscale(ctx context.Context, dockerCLI command.Cli, name, format string) error {
 	var s serviceScale
 	path := "/shoal/v1/services/" + url.PathEscape(name) + "/autoscale"
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxScale, &s)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxScaleSize, &s)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (s *serviceScale) print(w io.Writer) {
 	fmt.Fprintln(t, "CHANGED\tFROM\tTO\tREASON")
 	for i := len(s.Decisions) - 1; i >= 0; i-- {
 		d := s.Decisions[i]
-		fmt.Fprintf(t, "%s\t%d\t%d\t%s\n", stamp(d.At), d.From, d.To, d.Reason)
+		fmt.Fprintf(t, "%s\t%d\t%d\t%s\n", formatTime(d.At), d.From, d.To, d.Reason)
 	}
 
 	_ = t.Flush() // into memory

@@ -18,14 +18,14 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxExplanation is how many bytes of an answer are read: a node is some 300.
-const maxExplanation = 64 << 20
+// maxExplanationSize is how many bytes of an answer are read: a node is some 300.
+const maxExplanationSize = 64 << 20
 
 // explanation is what the daemon answers; its fields are documented in internal/cluster.
 type explanation struct {
 	ServiceID, ServiceName string
 	Rebalancing            bool
-	Nodes                  []node
+	Nodes                  []nodeScore
 	Waiting                []struct {
 		Reason string
 		Tasks  []string
@@ -33,19 +33,19 @@ type explanation struct {
 	Failures []failure
 }
 
-type node struct {
+type nodeScore struct {
 	ID, Hostname    string
 	Filter, Refusal string
 	Rank            int
 	Score           struct {
 		Failures   int
 		Avoided    bool
-		Spread     []group
+		Spread     []spreadGroup
 		Own, Tasks int
 	}
 }
 
-type group struct {
+type spreadGroup struct {
 	Label, Value string
 	Tasks        int
 }
@@ -72,30 +72,30 @@ tasks failed recently.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runExplain(cmd.Context(), dockerCLI, args[0], format)
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }
 
 func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string) error {
-	e, body, err := ask(ctx, dockerCLI, name)
+	e, body, err := fetchExplanation(ctx, dockerCLI, name)
 	if err != nil {
 		return err
 	}
-	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { e.table(w, time.Now()) }, e)
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { e.print(w, time.Now()) }, e)
 }
 
-// ask asks the daemon for a service's explanation.
-func ask(ctx context.Context, dockerCLI command.Cli, name string) (*explanation, []byte, error) {
+// fetchExplanation asks the daemon for a service's explanation.
+func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (*explanation, []byte, error) {
 	var e explanation
 	path := "/shoal/v1/services/" + url.PathEscape(name) + "/explain"
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxExplanation, &e)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxExplanationSize, &e)
 	return &e, body, err
 }
 
-func (e *explanation) table(w io.Writer, now time.Time) {
+func (e *explanation) print(w io.Writer, now time.Time) {
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "NODE\tRANK\tOF SERVICE\tOF ALL\tSPREAD\tWHY NOT")
 	for _, n := range e.Nodes {
@@ -123,7 +123,7 @@ func (e *explanation) table(w io.Writer, now time.Time) {
 	}
 
 	for _, r := range e.Waiting {
-		fmt.Fprintf(w, "  %s: %s\n", count(len(r.Tasks), "task"), r.Reason)
+		fmt.Fprintf(w, "  %s: %s\n", pluralize(len(r.Tasks), "task"), r.Reason)
 	}
 
 	if len(e.Failures) > 0 {
@@ -137,7 +137,7 @@ func (e *explanation) table(w io.Writer, now time.Time) {
 		}
 
 		fmt.Fprintf(w, "  %s: %s on %s, last %s ago",
-			count(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
+			pluralize(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
 		if f.ExitCode != 0 {
 			fmt.Fprintf(w, ", exit code %d", f.ExitCode)
 		}
@@ -146,16 +146,16 @@ func (e *explanation) table(w io.Writer, now time.Time) {
 	}
 }
 
-func (n *node) name() string {
+func (n *nodeScore) name() string {
 	if n.Hostname != "" {
 		return n.Hostname
 	}
 	return n.ID
 }
 
-func count(n int, what string) string {
+func pluralize(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }

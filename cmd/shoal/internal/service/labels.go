@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// labelled are the flags of `create` and `update` that stand for a label of the service, which is what the daemon reads
+// labelFlags are the flags of `create` and `update` that stand for a label of the service, which is what the daemon reads
 // and any other client may write.
-var labelled = []struct {
+var labelFlags = []struct {
 	flag  string
 	label string
 	kind  string // value type shown in the help
@@ -70,7 +70,7 @@ const (
 // addLabelFlags gives `service create` and `service update` the flags.
 func addLabelFlags(cli command.Cli, c *cobra.Command) {
 	create := c.Name() == "create"
-	for _, l := range labelled {
+	for _, l := range labelFlags {
 		usage := l.usage
 		if !create {
 			usage += `; "" unsets it`
@@ -81,7 +81,7 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 			continue
 		}
 
-		c.Flags().Var(&text{kind: l.kind}, l.flag, usage)
+		c.Flags().Var(&rawValue{kind: l.kind}, l.flag, usage)
 	}
 
 	run := c.RunE
@@ -89,7 +89,7 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 		if err := writeLabels(cmd, create); err != nil {
 			return err
 		}
-		if err := waitForNothing(cli, cmd, args, create); err != nil {
+		if err := detachIfScheduled(cli, cmd, args, create); err != nil {
 			return err
 		}
 
@@ -97,23 +97,23 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 	}
 }
 
-// text is a flag's value as it was written; the daemon reads it.
-type text struct{ value, kind string }
+// rawValue is a flag's value as it was written; the daemon reads it.
+type rawValue struct{ value, kind string }
 
-func (t *text) String() string         { return t.value }
-func (t *text) Set(value string) error { t.value = value; return nil }
-func (t *text) Type() string           { return t.kind }
+func (v *rawValue) String() string         { return v.value }
+func (v *rawValue) Set(value string) error { v.value = value; return nil }
+func (v *rawValue) Type() string           { return v.kind }
 
 // writeLabels turns the flags that were given into those of labels.
 func writeLabels(cmd *cobra.Command, create bool) error {
-	for _, l := range labelled {
+	for _, l := range labelFlags {
 		f := cmd.Flags().Lookup(l.flag)
 		if !f.Changed {
 			continue
 		}
 
 		value := f.Value.String()
-		name, said := "label-add", l.label+"="+value
+		name, arg := "label-add", l.label+"="+value
 		switch empty := value == "" || l.kind == "bool" && value == "false"; {
 		case empty && create:
 			if value != "" {
@@ -124,10 +124,10 @@ func writeLabels(cmd *cobra.Command, create bool) error {
 		case create:
 			name = "label"
 		case empty:
-			name, said = "label-rm", l.label
+			name, arg = "label-rm", l.label
 		}
 
-		if err := cmd.Flags().Set(name, said); err != nil {
+		if err := cmd.Flags().Set(name, arg); err != nil {
 			return err
 		}
 	}
@@ -135,28 +135,28 @@ func writeLabels(cmd *cobra.Command, create bool) error {
 	return nil
 }
 
-// waitForNothing detaches from a job that is not going to run now: the client would wait for its next run.
-func waitForNothing(cli command.Cli, cmd *cobra.Command, args []string, create bool) error {
+// detachIfScheduled detaches from a job that is not going to run now: the client would wait for its next run.
+func detachIfScheduled(cli command.Cli, cmd *cobra.Command, args []string, create bool) error {
 	flags := cmd.Flags()
 	if flags.Changed("detach") {
 		return nil
 	}
 
-	waits := flags.Changed("schedule")
-	if create && !waits {
+	scheduled := flags.Changed("schedule")
+	if create && !scheduled {
 		for _, l := range strings.Split(flags.Lookup("label").Value.String(), " ") {
-			waits = waits || strings.HasPrefix(strings.Trim(l, "[]"), labelSchedule+"=")
+			scheduled = scheduled || strings.HasPrefix(strings.Trim(l, "[]"), labelSchedule+"=")
 		}
 	}
 
-	if !create && !waits && !flags.Changed("force") && len(args) == 1 {
+	if !create && !scheduled && !flags.Changed("force") && len(args) == 1 {
 		// What is wrong with the name is said by the command itself.
 		if s, err := cli.Client().ServiceInspect(cmd.Context(), args[0], client.ServiceInspectOptions{}); err == nil {
-			_, waits = s.Service.Spec.Labels[labelSchedule]
+			_, scheduled = s.Service.Spec.Labels[labelSchedule]
 		}
 	}
 
-	if waits && !flags.Changed("force") {
+	if scheduled && !flags.Changed("force") {
 		return flags.Set("detach", "true")
 	}
 

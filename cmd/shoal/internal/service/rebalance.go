@@ -15,8 +15,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// rebalancePoll is how often it is asked whether a service is balanced.
-const rebalancePoll = 300 * time.Millisecond
+// rebalancePollInterval is how often it is asked whether a service is balanced.
+const rebalancePollInterval = 300 * time.Millisecond
 
 func newRebalanceCommand(dockerCLI command.Cli) *cobra.Command {
 	var detach bool
@@ -40,7 +40,7 @@ a node joins or comes back.`,
 
 			return errors.Join(errs...)
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false,
@@ -50,7 +50,7 @@ a node joins or comes back.`,
 
 func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detach bool) error {
 	path := "/shoal/v1/services/" + url.PathEscape(name) + "/rebalance"
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, path, "", nil)
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
 		return err
 	}
@@ -61,12 +61,12 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 		return nil
 	}
 
-	said := ""
-	tick := time.NewTicker(rebalancePoll)
+	lastReason := ""
+	tick := time.NewTicker(rebalancePollInterval)
 	defer tick.Stop()
 
 	for {
-		e, _, err := ask(ctx, dockerCLI, name)
+		e, _, err := fetchExplanation(ctx, dockerCLI, name)
 		if err != nil {
 			return err
 		}
@@ -77,10 +77,10 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 		}
 
 		// Rebalancing stalls while tasks are pending, so show the first reason whenever it changes.
-		if len(e.Waiting) > 0 && e.Waiting[0].Reason != said {
+		if len(e.Waiting) > 0 && e.Waiting[0].Reason != lastReason {
 			w := e.Waiting[0]
-			said = w.Reason
-			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, count(len(w.Tasks), "task"), w.Reason)
+			lastReason = w.Reason
+			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, pluralize(len(w.Tasks), "task"), w.Reason)
 		}
 
 		select {

@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxSchedules is how many bytes of an answer are read: a service with its runs is some 2,000.
-const maxSchedules = 64 << 20
+// maxSchedulesSize is how many bytes of an answer are read: a service with its runs is some 2,000.
+const maxSchedulesSize = 64 << 20
 
 // jobSchedule is what the daemon answers; its fields are documented in internal/control.
 type jobSchedule struct {
@@ -50,10 +50,10 @@ job's recent runs, including skipped runs and why they were skipped.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runSchedule(cmd.Context(), dockerCLI, strings.Join(args, ""), format)
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }
 
@@ -70,7 +70,7 @@ func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string
 		into = &all[0]
 	}
 
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxSchedules, into)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxSchedulesSize, into)
 	if err != nil {
 		return err
 	}
@@ -84,21 +84,21 @@ func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string
 		if name != "" {
 			all[0].print(w, time.Now())
 		} else {
-			tableOfSchedules(w, all, time.Now())
+			printSchedules(w, all, time.Now())
 		}
 	}, values...)
 }
 
-func tableOfSchedules(w io.Writer, all []jobSchedule, now time.Time) {
+func printSchedules(w io.Writer, all []jobSchedule, now time.Time) {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "NAME\tSCHEDULE\tTIME ZONE\tNEXT RUN\tLAST RUN\tRESULT")
 	for _, s := range all {
 		last, result := "", ""
-		if r := s.last(); r != nil {
+		if r := s.lastRun(); r != nil {
 			last, result = units.HumanDuration(now.Sub(r.StartedAt))+" ago", r.Result
 		}
 
-		fmt.Fprintln(t, strings.Join([]string{s.ServiceName, s.Schedule, s.zone(), s.next(now), last, result}, "\t"))
+		fmt.Fprintln(t, strings.Join([]string{s.ServiceName, s.Schedule, s.zone(), s.formatNextRun(now), last, result}, "\t"))
 	}
 
 	_ = t.Flush() // into memory
@@ -106,7 +106,7 @@ func tableOfSchedules(w io.Writer, all []jobSchedule, now time.Time) {
 
 func (s *jobSchedule) print(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Service:     %s\nSchedule:    %s %s\nConcurrency: %s\nDeadline:    %s\nNext run:    %s\n\n",
-		s.ServiceName, s.Schedule, s.zone(), s.Concurrency, s.Deadline, s.next(now))
+		s.ServiceName, s.Schedule, s.zone(), s.Concurrency, s.Deadline, s.formatNextRun(now))
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "RUN\tSCHEDULED\tSTARTED\tTOOK\tRESULT\tREASON")
 	for i := len(s.Runs) - 1; i >= 0; i-- {
@@ -120,7 +120,7 @@ func (s *jobSchedule) print(w io.Writer, now time.Time) {
 			took = r.EndedAt.Sub(r.StartedAt).Round(time.Millisecond).String()
 		}
 
-		cells := []string{number, stamp(r.Scheduled), stamp(r.StartedAt), took, r.Result, r.Reason}
+		cells := []string{number, formatTime(r.Scheduled), formatTime(r.StartedAt), took, r.Result, r.Reason}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
@@ -134,18 +134,18 @@ func (s *jobSchedule) zone() string {
 	return s.Timezone
 }
 
-func (s *jobSchedule) next(now time.Time) string {
+func (s *jobSchedule) formatNextRun(now time.Time) string {
 	switch {
 	case s.Suspended:
 		return "suspended"
 	case s.Next.IsZero():
 		return ""
 	}
-	return fmt.Sprintf("%s (in %s)", stamp(s.Next), units.HumanDuration(max(0, s.Next.Sub(now))))
+	return fmt.Sprintf("%s (in %s)", formatTime(s.Next), units.HumanDuration(max(0, s.Next.Sub(now))))
 }
 
-// last is the newest run that is not a time that was skipped.
-func (s *jobSchedule) last() *jobRun {
+// lastRun is the newest run that is not a time that was skipped.
+func (s *jobSchedule) lastRun() *jobRun {
 	for i := len(s.Runs) - 1; i >= 0; i-- {
 		if s.Runs[i].Run != 0 {
 			return &s.Runs[i]
@@ -154,7 +154,7 @@ func (s *jobSchedule) last() *jobRun {
 	return nil
 }
 
-func stamp(t time.Time) string {
+func formatTime(t time.Time) string {
 	if t.IsZero() {
 		return "-"
 	}
@@ -172,7 +172,7 @@ concurrent runs.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r struct{ Run uint64 }
 			path := "/shoal/v1/services/" + url.PathEscape(args[0]) + "/run"
-			_, err := daemon.Read(cmd.Context(), dockerCLI, http.MethodPost, path, daemon.MaxRefusal, &r)
+			_, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodPost, path, daemon.MaxShortResponse, &r)
 			if err != nil {
 				return err
 			}
@@ -180,7 +180,7 @@ concurrent runs.`,
 			fmt.Fprintf(dockerCLI.Out(), "%s: run %d\n", args[0], r.Run)
 			return nil
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 }

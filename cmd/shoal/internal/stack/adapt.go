@@ -43,14 +43,14 @@ func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 			}
 		}
 
-		kept := &contents{}
-		defer kept.remove()
+		inline := &contentDir{}
+		defer inline.remove()
 
-		changed, err := compose.Adapt(files, compose.Around{
-			Profiles: *profiles,
-			Env:      compose.Environment(),
-			Dir:      filepath.Dir(given[0]),
-			Keep:     kept.keep,
+		changed, err := compose.Adapt(files, compose.Options{
+			Profiles:     *profiles,
+			Env:          compose.Environment(),
+			Dir:          filepath.Dir(given[0]),
+			WriteContent: inline.write,
 		})
 		if err != nil {
 			return err
@@ -58,29 +58,29 @@ func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 
 		if !changed {
 			if stdin != nil {
-				defer cli.Feed(stdin)()
+				defer cli.SetStdin(stdin)()
 			}
 
 			return run(cmd, args)
 		}
 
-		back, err := replace(names, given, files, cli)
+		restore, err := substituteFiles(names, given, files, cli)
 		if err != nil {
 			return err
 		}
-		defer back()
+		defer restore()
 
 		return run(cmd, args)
 	}
 }
 
-// contents are files for what Compose files have in themselves or in the environment. Only their owner reads them.
-type contents struct {
-	dir string
-	n   int
+// contentDir are files for what Compose files have in themselves or in the environment. Only their owner reads them.
+type contentDir struct {
+	dir   string
+	count int
 }
 
-func (c *contents) keep(text string) (path string, err error) {
+func (c *contentDir) write(text string) (path string, err error) {
 	if c.dir == "" {
 		c.dir, err = os.MkdirTemp("", "shoal-contents")
 		if err != nil {
@@ -88,12 +88,12 @@ func (c *contents) keep(text string) (path string, err error) {
 		}
 	}
 
-	c.n++
-	path = filepath.Join(c.dir, strconv.Itoa(c.n))
+	c.count++
+	path = filepath.Join(c.dir, strconv.Itoa(c.count))
 	return path, os.WriteFile(path, []byte(text), 0o600)
 }
 
-func (c *contents) remove() {
+func (c *contentDir) remove() {
 	if c.dir != "" {
 		os.RemoveAll(c.dir)
 	}
@@ -117,13 +117,13 @@ func readFiles(names []string, in io.Reader) (texts [][]byte, stdin []byte, err 
 	return texts, stdin, nil
 }
 
-// replace puts files in the place of those that the flag names, until back is called.
-func replace(
+// substituteFiles puts files in the place of those that the flag names, until back is called.
+func substituteFiles(
 	names pflag.SliceValue,
 	given []string,
 	files []map[string]any,
 	cli *dryrun.Cli,
-) (back func(), err error) {
+) (restore func(), err error) {
 	wd, err := os.Getwd()
 	if err != nil {
 		return nil, err
@@ -135,18 +135,18 @@ func replace(
 	}
 
 	undo := []func(){func() { os.RemoveAll(dir) }}
-	back = func() {
+	restore = func() {
 		for _, f := range slices.Backward(undo) {
 			f()
 		}
 	}
 	defer func() {
 		if err != nil {
-			back()
+			restore()
 		}
 	}()
 
-	with := []string{"-"}
+	substitutes := []string{"-"}
 	for i, f := range files {
 		text, err := yaml.Marshal(f)
 		if err != nil {
@@ -154,7 +154,7 @@ func replace(
 		}
 
 		if i == 0 {
-			undo = append(undo, cli.Feed(text))
+			undo = append(undo, cli.SetStdin(text))
 			continue
 		}
 
@@ -163,7 +163,7 @@ func replace(
 			return nil, err
 		}
 
-		with = append(with, path)
+		substitutes = append(substitutes, path)
 	}
 
 	if given[0] != "-" {
@@ -174,10 +174,10 @@ func replace(
 		undo = append(undo, func() { _ = os.Chdir(wd) }) // it was there just now
 	}
 
-	if err := names.Replace(with); err != nil {
+	if err := names.Replace(substitutes); err != nil {
 		return nil, err
 	}
 
 	undo = append(undo, func() { _ = names.Replace(given) }) // it took them before
-	return back, nil
+	return restore, nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// filesIn are the IDs of the secrets and configs that services use.
-func filesIn(specs map[string]swarm.ServiceSpec) []string {
+// secretAndConfigIDs are the IDs of the secrets and configs that services use.
+func secretAndConfigIDs(specs map[string]swarm.ServiceSpec) []string {
 	var ids []string
 	for _, s := range specs {
 		c := s.TaskTemplate.ContainerSpec
@@ -33,9 +33,9 @@ func filesIn(specs map[string]swarm.ServiceSpec) []string {
 	return slices.Compact(ids)
 }
 
-// resolved is a specification with the secrets and configs that there are: the very versions that it names or, where one
+// resolveReferences is a specification with the secrets and configs that there are: the very versions that it names or, where one
 // was removed, what has its name now, which is said.
-func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.ServiceSpec, error) {
+func resolveReferences(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.ServiceSpec, error) {
 	if s.TaskTemplate.ContainerSpec == nil {
 		return s, nil
 	}
@@ -45,7 +45,7 @@ func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.
 	c.Secrets, c.Configs = slices.Clone(c.Secrets), slices.Clone(c.Configs)
 	api := cli.Client()
 	for i, ref := range c.Secrets {
-		id, err := existing(cli, "secret", ref.SecretID, ref.SecretName, func(ref string) (string, error) {
+		id, err := resolveID(cli, "secret", ref.SecretID, ref.SecretName, func(ref string) (string, error) {
 			found, err := api.SecretInspect(ctx, ref, client.SecretInspectOptions{})
 			return found.Secret.ID, err
 		})
@@ -59,7 +59,7 @@ func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.
 	}
 
 	for i, ref := range c.Configs {
-		id, err := existing(cli, "config", ref.ConfigID, ref.ConfigName, func(ref string) (string, error) {
+		id, err := resolveID(cli, "config", ref.ConfigID, ref.ConfigName, func(ref string) (string, error) {
 			found, err := api.ConfigInspect(ctx, ref, client.ConfigInspectOptions{})
 			return found.Config.ID, err
 		})
@@ -75,8 +75,8 @@ func resolved(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.
 	return s, nil
 }
 
-// existing is the ID of what has the ID or else the name.
-func existing(cli command.Cli, kind, id, name string, inspect func(ref string) (string, error)) (string, error) {
+// resolveID is the ID of what has the ID or else the name.
+func resolveID(cli command.Cli, kind, id, name string, inspect func(ref string) (string, error)) (string, error) {
 	found, err := inspect(id)
 	if !errdefs.IsNotFound(err) {
 		return found, err

@@ -21,57 +21,57 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// colours are ANSI's for text, without black, white and the red of errors.
-var colours = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
+// colors are ANSI's for text, without black, white and the red of errors.
+var colors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 
-// maxLine is how many bytes of one line are read; the daemon cuts at 16 KiB.
-const maxLine = 1 << 20
+// maxLineSize is how many bytes of one line are read; the daemon cuts at 16 KiB.
+const maxLineSize = 1 << 20
 
-// line is one that a task wrote.
-type line struct {
-	at      string // RFC 3339 timestamp, compared as a string
-	service string // name
-	task    string // ID
-	text    string
-	stderr  bool
+// logLine is one that a task wrote.
+type logLine struct {
+	timestamp string // RFC 3339 timestamp, compared as a string
+	service   string // name
+	task      string // ID
+	text      string
+	stderr    bool
 }
 
 func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 	var o client.ServiceLogsOptions
-	var noColour, timestamps bool
-	cmd := own(&cobra.Command{
+	var noColor, timestamps bool
+	cmd := managerCommand(&cobra.Command{
 		Use:   "logs [OPTIONS] STACK",
 		Short: "Fetch the logs of all services of a stack",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			have, err := services(cmd.Context(), dockerCLI.Client(), args[0])
+			services, err := listServices(cmd.Context(), dockerCLI.Client(), args[0])
 			if err != nil {
 				return err
 			}
-			if len(have) == 0 {
-				return nothing(args[0])
+			if len(services) == 0 {
+				return errEmptyStack(args[0])
 			}
 
-			p := &printer{
+			p := &logPrinter{
 				api:        dockerCLI.Client(),
 				out:        dockerCLI.Out(),
 				err:        dockerCLI.Err(),
 				timestamps: timestamps,
 				tasks:      map[string]string{},
-				colour:     map[string]string{},
+				color:      map[string]string{},
 			}
-			_, quiet := os.LookupEnv("NO_COLOR")
-			for i, name := range slices.Sorted(maps.Keys(have)) {
+			_, noColorEnv := os.LookupEnv("NO_COLOR")
+			for i, name := range slices.Sorted(maps.Keys(services)) {
 				p.width = max(p.width, len(name))
-				if dockerCLI.Out().IsTerminal() && !quiet && !noColour {
-					p.colour[name] = colours[i%len(colours)]
+				if dockerCLI.Out().IsTerminal() && !noColorEnv && !noColor {
+					p.color[name] = colors[i%len(colors)]
 				}
 			}
 
 			o.ShowStdout, o.ShowStderr = true, true
 			o.Timestamps = true
 			o.Details = true
-			return logs(cmd.Context(), dockerCLI.Client(), have, o, p.print)
+			return streamLogs(cmd.Context(), dockerCLI.Client(), services, o, p.print)
 		},
 	})
 
@@ -81,17 +81,17 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 		`Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
 	f.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the logs of each service")
 	f.BoolVarP(&timestamps, "timestamps", "t", false, "Show timestamps")
-	f.BoolVar(&noColour, "no-color", false, "Do not color service names")
+	f.BoolVar(&noColor, "no-color", false, "Do not color service names")
 	return cmd
 }
 
-// logs calls each for every line of the services: by their times, or, of what is followed, as they come.
-func logs(
+// streamLogs calls each for every line of the services: by their times, or, of what is followed, as they come.
+func streamLogs(
 	ctx context.Context,
 	api client.APIClient,
-	of map[string]swarm.Service,
+	services map[string]swarm.Service,
 	o client.ServiceLogsOptions,
-	each func(context.Context, line) error,
+	emit func(context.Context, logLine) error,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -100,22 +100,22 @@ func logs(
 	defer wg.Wait()
 	defer cancel() // before it is waited for
 
-	names := slices.Sorted(maps.Keys(of))
+	names := slices.Sorted(maps.Keys(services))
 	errs := make([]error, len(names))
-	streams := make([]chan line, len(names))
+	streams := make([]chan logLine, len(names))
 	for i, name := range names {
-		streams[i] = make(chan line)
+		streams[i] = make(chan logLine)
 		wg.Go(func() {
 			defer close(streams[i])
-			errs[i] = read(ctx, api, of[name], o, streams[i])
+			errs[i] = readServiceLog(ctx, api, services[name], o, streams[i])
 		})
 	}
 
 	var err error
 	if o.Follow {
-		err = inTurn(ctx, streams, each)
+		err = mergeByArrival(ctx, streams, emit)
 	} else {
-		err = byTime(ctx, streams, each)
+		err = mergeByTime(ctx, streams, emit)
 	}
 	if err != nil {
 		return err
@@ -124,9 +124,9 @@ func logs(
 	return errors.Join(errs...)
 }
 
-// byTime merges streams that are each in the order of time.
-func byTime(ctx context.Context, streams []chan line, each func(context.Context, line) error) error {
-	heads := make([]*line, len(streams))
+// mergeByTime merges streams that are each in the order of time.
+func mergeByTime(ctx context.Context, streams []chan logLine, emit func(context.Context, logLine) error) error {
+	heads := make([]*logLine, len(streams))
 	for {
 		first := -1
 		for i, s := range streams {
@@ -139,7 +139,7 @@ func byTime(ctx context.Context, streams []chan line, each func(context.Context,
 				heads[i] = &l
 			}
 
-			if first < 0 || heads[i].at < heads[first].at {
+			if first < 0 || heads[i].timestamp < heads[first].timestamp {
 				first = i
 			}
 		}
@@ -147,7 +147,7 @@ func byTime(ctx context.Context, streams []chan line, each func(context.Context,
 		if first < 0 {
 			return context.Cause(ctx)
 		}
-		if err := each(ctx, *heads[first]); err != nil {
+		if err := emit(ctx, *heads[first]); err != nil {
 			return err
 		}
 
@@ -155,9 +155,9 @@ func byTime(ctx context.Context, streams []chan line, each func(context.Context,
 	}
 }
 
-// inTurn passes on what comes.
-func inTurn(ctx context.Context, streams []chan line, each func(context.Context, line) error) error {
-	all := make(chan line)
+// mergeByArrival passes on what comes.
+func mergeByArrival(ctx context.Context, streams []chan logLine, emit func(context.Context, logLine) error) error {
+	all := make(chan logLine)
 	var wg sync.WaitGroup
 	for _, s := range streams {
 		wg.Go(func() {
@@ -175,7 +175,7 @@ func inTurn(ctx context.Context, streams []chan line, each func(context.Context,
 		close(all)
 	}()
 	for l := range all {
-		if err := each(ctx, l); err != nil {
+		if err := emit(ctx, l); err != nil {
 			return err
 		}
 	}
@@ -183,13 +183,13 @@ func inTurn(ctx context.Context, streams []chan line, each func(context.Context,
 	return context.Cause(ctx)
 }
 
-// read reads one service's log to its end.
-func read(
+// readServiceLog reads one service's log to its end.
+func readServiceLog(
 	ctx context.Context,
 	api client.APIClient,
 	s swarm.Service,
 	o client.ServiceLogsOptions,
-	to chan<- line,
+	to chan<- logLine,
 ) error {
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.TTY {
 		return fmt.Errorf("service %s: its tasks have terminals, whose output has no lines: see 'service logs --raw'",
@@ -202,9 +202,9 @@ func read(
 	}
 	defer body.Close()
 
-	pass := func(stderr bool) io.Writer {
-		return &lines{each: func(b []byte) error {
-			l, ok := parse(b)
+	newWriter := func(stderr bool) io.Writer {
+		return &lineWriter{emit: func(b []byte) error {
+			l, ok := parseLogLine(b)
 			if !ok {
 				return nil
 			}
@@ -218,48 +218,48 @@ func read(
 			}
 		}}
 	}
-	if _, err := stdcopy.StdCopy(pass(false), pass(true), body); err != nil && ctx.Err() == nil {
+	if _, err := stdcopy.StdCopy(newWriter(false), newWriter(true), body); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("service %s: %w", s.Spec.Name, err)
 	}
 
 	return nil
 }
 
-// lines cuts what is written to it. It passes each line on before Write returns, so that those of two streams keep
+// lineWriter cuts what is written to it. It passes each line on before Write returns, so that those of two streams keep
 // their order.
-type lines struct {
-	each func([]byte) error
-	rest []byte
+type lineWriter struct {
+	emit func([]byte) error
+	buf  []byte
 }
 
-func (l *lines) Write(b []byte) (int, error) {
-	l.rest = append(l.rest, b...)
+func (l *lineWriter) Write(b []byte) (int, error) {
+	l.buf = append(l.buf, b...)
 	for {
-		one, rest, whole := bytes.Cut(l.rest, []byte("\n"))
-		if !whole {
-			if len(l.rest) > maxLine {
-				return 0, fmt.Errorf("a line of more than %d bytes", maxLine)
+		line, rest, found := bytes.Cut(l.buf, []byte("\n"))
+		if !found {
+			if len(l.buf) > maxLineSize {
+				return 0, fmt.Errorf("a line of more than %d bytes", maxLineSize)
 			}
 
 			return len(b), nil
 		}
 
-		if err := l.each(one); err != nil {
+		if err := l.emit(line); err != nil {
 			return 0, err
 		}
 
-		l.rest = rest
+		l.buf = rest
 	}
 }
 
-// parse reads "TIME key=value,key=value TEXT".
-func parse(b []byte) (line, bool) {
+// parseLogLine reads "TIME key=value,key=value TEXT".
+func parseLogLine(b []byte) (logLine, bool) {
 	parts := bytes.SplitN(b, []byte(" "), 3)
 	if len(parts) < 3 {
-		return line{}, false
+		return logLine{}, false
 	}
 
-	l := line{at: string(parts[0]), text: string(parts[2])}
+	l := logLine{timestamp: string(parts[0]), text: string(parts[2])}
 	for pair := range strings.SplitSeq(string(parts[1]), ",") {
 		k, v, _ := strings.Cut(pair, "=")
 		if k == "com.docker.swarm.task.id" {
@@ -270,17 +270,17 @@ func parse(b []byte) (line, bool) {
 	return l, true
 }
 
-// printer prints lines for people.
-type printer struct {
+// logPrinter prints lines for people.
+type logPrinter struct {
 	api        client.APIClient
 	out, err   io.Writer
 	timestamps bool
 	width      int               // of the longest service's name
-	colour     map[string]string // by service
+	color      map[string]string // by service
 	tasks      map[string]string // their names, by ID
 }
 
-func (p *printer) print(ctx context.Context, l line) error {
+func (p *logPrinter) print(ctx context.Context, l logLine) error {
 	name, ok := p.tasks[l.task]
 	if !ok {
 		name = l.service
@@ -294,12 +294,12 @@ func (p *printer) print(ctx context.Context, l line) error {
 	}
 
 	prefix := fmt.Sprintf("%-*s |", p.width+3, name)
-	if c := p.colour[l.service]; c != "" {
+	if c := p.color[l.service]; c != "" {
 		prefix = "\x1b[" + c + "m" + prefix + "\x1b[0m"
 	}
 
 	if p.timestamps {
-		prefix += " " + l.at
+		prefix += " " + l.timestamp
 	}
 
 	w := p.out

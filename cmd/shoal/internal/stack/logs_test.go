@@ -15,11 +15,11 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// written has logs of services by their IDs; a line begins with its stream.
-type written struct {
+// logsClient has logs of services by their IDs; a line begins with its stream.
+type logsClient struct {
 	client.APIClient
-	lines map[string][]string
-	stays bool // the stream does not end by itself
+	lines    map[string][]string
+	keepOpen bool // the stream does not end by itself
 }
 
 type body struct {
@@ -29,8 +29,8 @@ type body struct {
 
 func (b body) Close() error { b.close(); return nil }
 
-func (w written) ServiceLogs(ctx context.Context, id string, _ client.ServiceLogsOptions) (client.ServiceLogsResult, error) {
-	lines, ok := w.lines[id]
+func (c logsClient) ServiceLogs(ctx context.Context, id string, _ client.ServiceLogsOptions) (client.ServiceLogsResult, error) {
+	lines, ok := c.lines[id]
 	if !ok {
 		return nil, errors.New("no such service")
 	}
@@ -52,14 +52,14 @@ func (w written) ServiceLogs(ctx context.Context, id string, _ client.ServiceLog
 			}
 		}
 
-		if !w.stays {
+		if !c.keepOpen {
 			pw.Close()
 		}
 	}()
 	return body{r, func() { stop(); r.Close() }}, nil
 }
 
-func (w written) TaskInspect(_ context.Context, id string, _ client.TaskInspectOptions) (client.TaskInspectResult, error) {
+func (c logsClient) TaskInspect(_ context.Context, id string, _ client.TaskInspectOptions) (client.TaskInspectResult, error) {
 	return client.TaskInspectResult{Task: swarm.Task{ID: id, Slot: 1}}, nil
 }
 
@@ -70,23 +70,23 @@ func service(id string) swarm.Service {
 }
 
 func TestLogsByTime(t *testing.T) {
-	api := written{lines: map[string][]string{"a": {"01 one", "!03 three  with spaces", "05 five"}, "b": {"02 two", "04 four"}, "c": nil}}
-	of := map[string]swarm.Service{}
+	api := logsClient{lines: map[string][]string{"a": {"01 one", "!03 three  with spaces", "05 five"}, "b": {"02 two", "04 four"}, "c": nil}}
+	services := map[string]swarm.Service{}
 	for id := range api.lines {
-		of["shop_"+id] = service(id)
+		services["shop_"+id] = service(id)
 	}
 
 	var out, errs strings.Builder
-	p := &printer{
-		api:    api,
-		out:    &out,
-		err:    &errs,
-		width:  6,
-		tasks:  map[string]string{},
-		colour: map[string]string{"shop_b": "33"},
+	p := &logPrinter{
+		api:   api,
+		out:   &out,
+		err:   &errs,
+		width: 6,
+		tasks: map[string]string{},
+		color: map[string]string{"shop_b": "33"},
 	}
 	var order []string
-	err := logs(t.Context(), api, of, client.ServiceLogsOptions{}, func(ctx context.Context, l line) error {
+	err := streamLogs(t.Context(), api, services, client.ServiceLogsOptions{}, func(ctx context.Context, l logLine) error {
 		order = append(order, strings.Fields(l.text)[0])
 		return p.print(ctx, l)
 	})
@@ -104,13 +104,13 @@ func TestLogsByTime(t *testing.T) {
 }
 
 // What cannot be read of one service is said, after the lines of the others.
-func TestLogsOfSome(t *testing.T) {
-	api := written{lines: map[string][]string{"a": {"01 one"}}}
+func TestLogsWithFailingServices(t *testing.T) {
+	api := logsClient{lines: map[string][]string{"a": {"01 one"}}}
 	terminal := service("a")
 	terminal.Spec.Name, terminal.Spec.TaskTemplate.ContainerSpec = "tty", &swarm.ContainerSpec{TTY: true}
 	n := 0
-	err := logs(t.Context(), api, map[string]swarm.Service{"shop_a": service("a"), "gone": service("gone"), "tty": terminal}, client.ServiceLogsOptions{},
-		func(context.Context, line) error { n++; return nil })
+	err := streamLogs(t.Context(), api, map[string]swarm.Service{"shop_a": service("a"), "gone": service("gone"), "tty": terminal}, client.ServiceLogsOptions{},
+		func(context.Context, logLine) error { n++; return nil })
 	if n != 1 || err == nil || !strings.Contains(err.Error(), "service shop_gone: no such service") ||
 		!strings.Contains(err.Error(), "service tty: its tasks have terminals") {
 		t.Errorf("%d lines, %v", n, err)
@@ -120,12 +120,12 @@ func TestLogsOfSome(t *testing.T) {
 // A log that is followed comes as it is written, and ends, with all that reads it, when its reader goes.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		api := written{lines: map[string][]string{"a": {"01 one"}, "b": {"02 two"}}, stays: true}
+		api := logsClient{lines: map[string][]string{"a": {"01 one"}, "b": {"02 two"}}, keepOpen: true}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		n := 0
 		stack := map[string]swarm.Service{"a": service("a"), "b": service("b")}
-		err := logs(ctx, api, stack, client.ServiceLogsOptions{Follow: true}, func(context.Context, line) error {
+		err := streamLogs(ctx, api, stack, client.ServiceLogsOptions{Follow: true}, func(context.Context, logLine) error {
 			n++
 			if n == 2 {
 				cancel()

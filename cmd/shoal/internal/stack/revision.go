@@ -38,7 +38,7 @@ const (
 // revision is a stack as it was deployed once. Services refer to networks by name, because one that is made anew has
 // another ID.
 type revision struct {
-	Files    []file `json:",omitempty"`
+	Files    []composeFile `json:",omitempty"`
 	Services map[string]swarm.ServiceSpec
 
 	number  int
@@ -46,12 +46,12 @@ type revision struct {
 	created time.Time
 }
 
-// file is a Compose file that was deployed.
-type file struct{ Name, Text string }
+// composeFile is a Compose file that was deployed.
+type composeFile struct{ Name, Text string }
 
-// revisions are those of a stack, the oldest first.
-func revisions(ctx context.Context, api client.APIClient, stack string) ([]revision, error) {
-	list, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: ofStack(stack).Add("label", labelRevision)})
+// listRevisions are those of a stack, the oldest first.
+func listRevisions(ctx context.Context, api client.APIClient, stack string) ([]revision, error) {
+	list, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: stackFilter(stack).Add("label", labelRevision)})
 	if err != nil {
 		return nil, err
 	}
@@ -75,9 +75,9 @@ func revisions(ctx context.Context, api client.APIClient, stack string) ([]revis
 	return out, nil
 }
 
-// present is the stack as it is.
-func present(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.ServiceSpec, error) {
-	have, err := services(ctx, api, stack)
+// currentSpecs is the stack as it is.
+func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.ServiceSpec, error) {
+	services, err := listServices(ctx, api, stack)
 	if err != nil {
 		return nil, err
 	}
@@ -93,16 +93,16 @@ func present(ctx context.Context, api client.APIClient, stack string) (map[strin
 	}
 
 	out := map[string]swarm.ServiceSpec{}
-	for name, s := range have {
-		out[name] = portable(s.Spec, names)
+	for name, s := range services {
+		out[name] = portableSpec(s.Spec, names)
 	}
 
 	return out, nil
 }
 
-// portable is a specification with the networks' names in place of their IDs. The count of forced updates is no part
+// portableSpec is a specification with the networks' names in place of their IDs. The count of forced updates is no part
 // of what somebody wants.
-func portable(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpec {
+func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpec {
 	s.TaskTemplate.ForceUpdate = 0
 	s.TaskTemplate.Networks = slices.Clone(s.TaskTemplate.Networks)
 	for i, n := range s.TaskTemplate.Networks {
@@ -111,14 +111,14 @@ func portable(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpec {
 	return s
 }
 
-// record keeps the stack as it is now as a revision, unless the last one says the same, and forgets the oldest.
-func record(ctx context.Context, api client.APIClient, stack string, files []file) error {
-	all, err := revisions(ctx, api, stack)
+// saveRevision keeps the stack as it is now as a revision, unless the last one says the same, and forgets the oldest.
+func saveRevision(ctx context.Context, api client.APIClient, stack string, files []composeFile) error {
+	all, err := listRevisions(ctx, api, stack)
 	if err != nil {
 		return err
 	}
 
-	now, err := present(ctx, api, stack)
+	specs, err := currentSpecs(ctx, api, stack)
 	if err != nil {
 		return err
 	}
@@ -126,14 +126,14 @@ func record(ctx context.Context, api client.APIClient, stack string, files []fil
 	next := 1
 	if len(all) > 0 {
 		last := all[len(all)-1]
-		if same(last.Services, now) {
+		if equalSpecs(last.Services, specs) {
 			return nil
 		}
 
 		next = last.number + 1
 	}
 
-	data, err := json.Marshal(revision{Files: files, Services: now})
+	data, err := json.Marshal(revision{Files: files, Services: specs})
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func record(ctx context.Context, api client.APIClient, stack string, files []fil
 	spec.Labels = map[string]string{
 		convert.LabelNamespace: stack,
 		labelRevision:          strconv.Itoa(next),
-		labelKeeps:             strings.Join(filesIn(now), ","),
+		labelKeeps:             strings.Join(secretAndConfigIDs(specs), ","),
 	}
 	if _, err := api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: spec}); err != nil {
 		return fmt.Errorf("saving revision %d of stack %s: %w", next, stack, err)
@@ -160,14 +160,14 @@ func record(ctx context.Context, api client.APIClient, stack string, files []fil
 	return nil
 }
 
-// same compares as the API does: what is not there and what is empty are one.
-func same(a, b map[string]swarm.ServiceSpec) bool {
-	one, err1 := normal(a)
-	other, err2 := normal(b)
+// equalSpecs compares as the API does: what is not there and what is empty are one.
+func equalSpecs(a, b map[string]swarm.ServiceSpec) bool {
+	one, err1 := roundTripJSON(a)
+	other, err2 := roundTripJSON(b)
 	return err1 == nil && err2 == nil && reflect.DeepEqual(one, other)
 }
 
-func normal(v any) (out any, err error) {
+func roundTripJSON(v any) (out any, err error) {
 	text, err := json.Marshal(v)
 	if err == nil {
 		err = json.Unmarshal(text, &out)
@@ -176,21 +176,21 @@ func normal(v any) (out any, err error) {
 }
 
 // recordDeploys has every deploy that succeeds kept, and before the first one of a stack what is there already.
-func recordDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
+func recordDeploys(deploy *cobra.Command, dockerCLI *dryrun.Cli) {
 	run := deploy.RunE
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if cli.Trying() {
+		if dockerCLI.InDryRun() {
 			return run(cmd, args)
 		}
 
 		ctx := cmd.Context()
-		api := cli.Client()
+		api := dockerCLI.Client()
 		stack := args[0]
 
 		// A stack that cannot be read is for the deploy to say.
-		if have, err := services(ctx, api, stack); err == nil && len(have) > 0 {
-			if all, err := revisions(ctx, api, stack); err == nil && len(all) == 0 {
-				if err := record(ctx, api, stack, nil); err != nil {
+		if services, err := listServices(ctx, api, stack); err == nil && len(services) > 0 {
+			if all, err := listRevisions(ctx, api, stack); err == nil && len(all) == 0 {
+				if err := saveRevision(ctx, api, stack, nil); err != nil {
 					return err
 				}
 			}
@@ -200,12 +200,12 @@ func recordDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		return record(ctx, api, stack, filesOf(cmd))
+		return saveRevision(ctx, api, stack, readDeployedFiles(cmd))
 	}
 }
 
-// filesOf reads the Compose files again. One from standard input is gone.
-func filesOf(deploy *cobra.Command) (files []file) {
+// readDeployedFiles reads the Compose files again. One from standard input is gone.
+func readDeployedFiles(deploy *cobra.Command) (files []composeFile) {
 	names, err := deploy.Flags().GetStringSlice("compose-file")
 	if err != nil {
 		return nil
@@ -213,7 +213,7 @@ func filesOf(deploy *cobra.Command) (files []file) {
 
 	for _, name := range names {
 		if text, err := os.ReadFile(name); err == nil && name != "-" {
-			files = append(files, file{name, string(text)})
+			files = append(files, composeFile{name, string(text)})
 		}
 	}
 
@@ -222,7 +222,7 @@ func filesOf(deploy *cobra.Command) (files []file) {
 
 func newHistoryCommand(dockerCLI command.Cli) *cobra.Command {
 	var show int
-	cmd := own(&cobra.Command{
+	cmd := managerCommand(&cobra.Command{
 		Use:   "history [OPTIONS] STACK",
 		Short: "List the revisions of a stack",
 		Long: `List the revisions of a stack, newest first.
@@ -231,12 +231,12 @@ Each deploy or rollback that changes the stack creates a revision. The last 10
 are kept.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			all, err := revisions(cmd.Context(), dockerCLI.Client(), args[0])
+			all, err := listRevisions(cmd.Context(), dockerCLI.Client(), args[0])
 			if err != nil {
 				return err
 			}
 			if len(all) == 0 {
-				return noRevision(args[0])
+				return errNoRevisions(args[0])
 			}
 			if show != 0 {
 				return showFiles(dockerCLI, args[0], all, show)
@@ -257,7 +257,7 @@ are kept.`,
 }
 
 func showFiles(dockerCLI command.Cli, stack string, all []revision, number int) error {
-	r, err := pick(stack, all, number)
+	r, err := findRevision(stack, all, number)
 	if err != nil {
 		return err
 	}
@@ -272,47 +272,47 @@ func showFiles(dockerCLI command.Cli, stack string, all []revision, number int) 
 	return nil
 }
 
-func noRevision(stack string) error {
+func errNoRevisions(stack string) error {
 	return fmt.Errorf("stack %s has no revision: revisions are made by `shoal stack deploy`", stack)
 }
 
-// pick is the revision of that number.
-func pick(stack string, all []revision, number int) (revision, error) {
-	at := slices.IndexFunc(all, func(r revision) bool { return r.number == number })
-	if at < 0 {
-		have := make([]string, 0, len(all))
+// findRevision is the revision of that number.
+func findRevision(stack string, all []revision, number int) (revision, error) {
+	i := slices.IndexFunc(all, func(r revision) bool { return r.number == number })
+	if i < 0 {
+		numbers := make([]string, 0, len(all))
 		for _, r := range all {
-			have = append(have, strconv.Itoa(r.number))
+			numbers = append(numbers, strconv.Itoa(r.number))
 		}
 
-		return revision{}, fmt.Errorf("stack %s has no revision %d: there are %v", stack, number, have)
+		return revision{}, fmt.Errorf("stack %s has no revision %d: there are %v", stack, number, numbers)
 	}
 
-	return all[at], nil
+	return all[i], nil
 }
 
-// apply makes the stack what the revision says: services are updated, made and removed. What they use must be there.
-func apply(ctx context.Context, cli command.Cli, stack string, r revision) error {
-	api := cli.Client()
-	have, err := services(ctx, api, stack)
+// applyRevision makes the stack what the revision says: services are updated, made and removed. What they use must be there.
+func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision) error {
+	api := dockerCLI.Client()
+	services, err := listServices(ctx, api, stack)
 	if err != nil {
 		return err
 	}
 
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(r.Services)) {
-		spec, err := resolved(ctx, cli, r.Services[name])
+		spec, err := resolveReferences(ctx, dockerCLI, r.Services[name])
 		if err != nil {
 			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
 			continue
 		}
 
-		if s, ok := have[name]; ok {
-			fmt.Fprintf(cli.Out(), "Updating service %s (id: %s)\n", name, s.ID)
+		if s, ok := services[name]; ok {
+			fmt.Fprintf(dockerCLI.Out(), "Updating service %s (id: %s)\n", name, s.ID)
 			spec.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
 			_, err = api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: spec})
 		} else {
-			fmt.Fprintln(cli.Out(), "Creating service", name)
+			fmt.Fprintln(dockerCLI.Out(), "Creating service", name)
 			_, err = api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 		}
 		if err != nil {
@@ -320,10 +320,10 @@ func apply(ctx context.Context, cli command.Cli, stack string, r revision) error
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(have)) {
+	for _, name := range slices.Sorted(maps.Keys(services)) {
 		if _, ok := r.Services[name]; !ok {
-			fmt.Fprintln(cli.Out(), "Removing service", name)
-			if _, err := api.ServiceRemove(ctx, have[name].ID, client.ServiceRemoveOptions{}); err != nil {
+			fmt.Fprintln(dockerCLI.Out(), "Removing service", name)
+			if _, err := api.ServiceRemove(ctx, services[name].ID, client.ServiceRemoveOptions{}); err != nil {
 				errs = append(errs, fmt.Errorf("service %s: %w", name, err))
 			}
 		}

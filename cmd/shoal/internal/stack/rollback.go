@@ -12,7 +12,7 @@ import (
 
 func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var to int
-	cmd := own(&cobra.Command{
+	cmd := managerCommand(&cobra.Command{
 		Use:   "rollback [OPTIONS] STACK",
 		Short: "Revert a stack to a previous revision",
 		Long: `Revert a stack to a previous revision. Services are created, removed or updated,
@@ -24,44 +24,44 @@ The networks, secrets and configs that the revision uses must still exist.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := cmd.Context()
 			stack := args[0]
-			all, err := revisions(ctx, dockerCLI.Client(), stack)
+			all, err := listRevisions(ctx, dockerCLI.Client(), stack)
 			if err != nil {
 				return err
 			}
 
 			switch {
 			case len(all) == 0:
-				return noRevision(stack)
+				return errNoRevisions(stack)
 			case to == 0 && len(all) == 1:
 				return fmt.Errorf("stack %s has one revision only: there is nothing to go back to", stack)
 			case to == 0:
 				to = all[len(all)-2].number
 			}
 
-			r, err := pick(stack, all, to)
+			r, err := findRevision(stack, all, to)
 			if err != nil {
 				return err
 			}
-			if err := apply(ctx, dockerCLI, stack, r); err != nil {
+			if err := applyRevision(ctx, dockerCLI, stack, r); err != nil {
 				return err
 			}
-			if dockerCLI.Trying() {
+			if dockerCLI.InDryRun() {
 				return nil
 			}
 
-			return record(ctx, dockerCLI.Client(), stack, r.Files)
+			return saveRevision(ctx, dockerCLI.Client(), stack, r.Files)
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
 	return cmd
 }
 
-// actions are those of the way back.
-var actions = map[string]string{"create": "remove", "remove": "create", "update": "update"}
+// inverseActions are those of the way back.
+var inverseActions = map[string]string{"create": "remove", "remove": "create", "update": "update"}
 
 func newDiffCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var since int
-	cmd := own(&cobra.Command{
+	cmd := managerCommand(&cobra.Command{
 		Use:   "diff [OPTIONS] STACK",
 		Short: "Show what has changed in a stack since it was deployed",
 		Long: `Show what has changed in a stack's services since its latest revision, field by
@@ -72,25 +72,25 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			stack := args[0]
-			all, err := revisions(cmd.Context(), dockerCLI.Client(), stack)
+			all, err := listRevisions(cmd.Context(), dockerCLI.Client(), stack)
 			if err != nil {
 				return err
 			}
 			if len(all) == 0 {
-				return noRevision(stack)
+				return errNoRevisions(stack)
 			}
 
 			if since == 0 {
 				since = all[len(all)-1].number
 			}
 
-			r, err := pick(stack, all, since)
+			r, err := findRevision(stack, all, since)
 			if err != nil {
 				return err
 			}
 
-			changes, err := dockerCLI.Try(cmd, args, func(cmd *cobra.Command, _ []string) error {
-				return apply(cmd.Context(), dockerCLI, stack, r)
+			changes, err := dockerCLI.DryRun(cmd, args, func(cmd *cobra.Command, _ []string) error {
+				return applyRevision(cmd.Context(), dockerCLI, stack, r)
 			})
 			if err != nil {
 				return err
@@ -102,14 +102,14 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 			})
 			for i := range changes { // they are those of the way back
 				c := &changes[i]
-				c.Action = actions[c.Action]
+				c.Action = inverseActions[c.Action]
 				c.Tasks = nil
 				for j, f := range c.Fields {
 					c.Fields[j].From, c.Fields[j].To = f.To, f.From
 				}
 			}
 
-			dryrun.Show(dockerCLI.Out(), changes, dryrun.Done)
+			dryrun.PrintChanges(dockerCLI.Out(), changes, dryrun.Applied)
 			if len(changes) > 0 {
 				return cli.StatusError{StatusCode: dryrun.ExitChanges}
 			}

@@ -34,12 +34,12 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 			case "config":
 				adaptFiles(sub, cli)
 			case "deploy":
-				rehearse(sub, cli)
+				addPreflight(sub, cli)
 				adaptFiles(sub, cli)
 				recordDeploys(sub, cli)
-				waitForDeploys(sub, cli)
+				addDeployWait(sub, cli)
 			case "rm":
-				waitForRemovals(sub, cli)
+				addRemoveWait(sub, cli)
 			}
 		}
 
@@ -47,12 +47,12 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// rehearse has a deploy that would be refused change nothing, where Docker's leaves what came before the refusal.
-func rehearse(deploy *cobra.Command, cli *dryrun.Cli) {
+// addPreflight has a deploy that would be refused change nothing, where Docker's leaves what came before the refusal.
+func addPreflight(deploy *cobra.Command, cli *dryrun.Cli) {
 	run := deploy.RunE
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if !cli.Trying() {
-			if err := cli.Rehearse(cmd, args, run); err != nil {
+		if !cli.InDryRun() {
+			if err := cli.Preflight(cmd, args, run); err != nil {
 				return err
 			}
 		}
@@ -61,14 +61,14 @@ func rehearse(deploy *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// ofStack filters what belongs to a stack.
-func ofStack(name string) client.Filters {
+// stackFilter filters what belongs to a stack.
+func stackFilter(name string) client.Filters {
 	return make(client.Filters).Add("label", convert.LabelNamespace+"="+name)
 }
 
-// services are the stack's, by name.
-func services(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
-	list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(stack), Status: true})
+// listServices are the stack's, by name.
+func listServices(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
+	list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: stackFilter(stack), Status: true})
 	if err != nil {
 		return nil, err
 	}
@@ -81,18 +81,18 @@ func services(ctx context.Context, api client.APIClient, stack string) (map[stri
 	return out, nil
 }
 
-func nothing(stack string) error { return fmt.Errorf("nothing found in stack: %s", stack) }
+func errEmptyStack(stack string) error { return fmt.Errorf("nothing found in stack: %s", stack) }
 
-// own are the marks of a command that the stack command of docker/cli has, too.
-func own(c *cobra.Command) *cobra.Command {
-	c.Annotations = daemon.OnManager()
+// managerCommand are the marks of a command that the stack command of docker/cli has, too.
+func managerCommand(c *cobra.Command) *cobra.Command {
+	c.Annotations = daemon.ManagerAnnotations()
 	c.DisableFlagsInUseLine = true
 	return c
 }
 
 // poll asks until it is told that it is done, or ctx ends.
-func poll(ctx context.Context, every time.Duration, done func() (bool, error)) error {
-	tick := time.NewTicker(every)
+func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		if ok, err := done(); ok || err != nil {

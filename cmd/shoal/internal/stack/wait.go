@@ -21,45 +21,45 @@ import (
 )
 
 const (
-	// pollTime is how often a wait asks. Each asking reads the stack's services or tasks.
-	pollTime = 250 * time.Millisecond
-	// reportTime bounds how long is spent on saying why a wait failed.
-	reportTime = 10 * time.Second
-	// lastLines is how many lines of a failed task's log are shown, and at most of maxLog bytes.
-	lastLines = "5"
-	maxLog    = 16 << 10
+	// pollInterval is how often a wait asks. Each asking reads the stack's services or tasks.
+	pollInterval = 250 * time.Millisecond
+	// reportTimeout bounds how long is spent on saying why a wait failed.
+	reportTimeout = 10 * time.Second
+	// logTailLines is how many lines of a failed task's log are shown, and at most of maxLog bytes.
+	logTailLines   = "5"
+	maxLogTailSize = 16 << 10
 )
 
-// waitFlags gives a command --wait and --timeout.
-func waitFlags(cmd *cobra.Command, usage string) (wait *bool, limit *time.Duration) {
+// addWaitFlags gives a command --wait and --timeout.
+func addWaitFlags(cmd *cobra.Command, usage string) (wait *bool, timeout *time.Duration) {
 	wait = cmd.Flags().Bool("wait", false, usage)
-	limit = cmd.Flags().Duration("timeout", defaultTimeout, "Maximum time to wait with --wait")
-	return wait, limit
+	timeout = cmd.Flags().Duration("timeout", defaultTimeout, "Maximum time to wait with --wait")
+	return wait, timeout
 }
 
-// waiting bounds a command that is waited for here and not in docker/cli. The error at the end says how long it was.
-func waiting(cmd *cobra.Command, limit time.Duration) (context.Context, context.CancelFunc, error) {
-	if limit <= 0 {
+// prepareWait bounds a command that is waited for here and not in docker/cli. The error at the end says how long it was.
+func prepareWait(cmd *cobra.Command, timeout time.Duration) (context.Context, context.CancelFunc, error) {
+	if timeout <= 0 {
 		return nil, nil, errors.New("--timeout must be more than 0")
 	}
 	if err := cmd.Flags().Set("detach", "true"); err != nil {
 		return nil, nil, err
 	}
 
-	ctx, cancel := context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("timed out after %s", limit))
+	ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 	return ctx, cancel, nil
 }
 
-// waitForDeploys gives `stack deploy` its --wait.
-func waitForDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
+// addDeployWait gives `stack deploy` its --wait.
+func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 	run := deploy.RunE
-	wait, limit := waitFlags(deploy, "Wait for the stack to converge, and explain why if it does not")
+	wait, timeout := addWaitFlags(deploy, "Wait for the stack to converge, and explain why if it does not")
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if !*wait || cli.Trying() {
+		if !*wait || cli.InDryRun() {
 			return run(cmd, args)
 		}
 
-		ctx, cancel, err := waiting(cmd, *limit)
+		ctx, cancel, err := prepareWait(cmd, *timeout)
 		if err != nil {
 			return err
 		}
@@ -69,36 +69,36 @@ func waitForDeploys(deploy *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		err = poll(ctx, pollTime, func() (bool, error) {
-			late, err := unsettled(ctx, cli.Client(), args[0])
-			return len(late) == 0, err
+		err = poll(ctx, pollInterval, func() (bool, error) {
+			pending, err := pendingServices(ctx, cli.Client(), args[0])
+			return len(pending) == 0, err
 		})
 		if err == nil {
 			return nil
 		}
 
-		report, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), reportTime)
+		reportCtx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), reportTimeout)
 		defer cancel()
 
-		late, _ := unsettled(report, cli.Client(), args[0]) // the last look of the wait may have been cut off
-		why(report, cli.Err(), cli.Client(), late)
+		pending, _ := pendingServices(reportCtx, cli.Client(), args[0]) // the last look of the wait may have been cut off
+		explainPending(reportCtx, cli.Err(), cli.Client(), pending)
 		return fmt.Errorf("stack %s does not run as it was deployed: %w", args[0], err)
 	}
 }
 
-// unsettled are the services that do not run as they say. An error is for one that will not any more: its update was
+// pendingServices are the services that do not run as they say. An error is for one that will not any more: its update was
 // paused or taken back; then those that only are being updated, with all their tasks, are left out.
-func unsettled(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
-	late, err := services(ctx, api, stack)
+func pendingServices(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
+	pending, err := listServices(ctx, api, stack)
 	if err != nil {
 		return nil, err
 	}
 
 	var failed []error
-	for name, s := range late {
-		done, err := settled(ctx, api, &s)
+	for name, s := range pending {
+		done, err := hasConverged(ctx, api, &s)
 		if err != nil {
-			return late, err
+			return pending, err
 		}
 
 		switch {
@@ -106,24 +106,24 @@ func unsettled(ctx context.Context, api client.APIClient, stack string) (map[str
 			update := s.UpdateStatus
 			failed = append(failed, fmt.Errorf("service %s: %s: %s", name, update.State, update.Message))
 		case done:
-			delete(late, name)
+			delete(pending, name)
 		}
 	}
 
 	if len(failed) > 0 {
-		maps.DeleteFunc(late, func(_ string, s swarm.Service) bool {
+		maps.DeleteFunc(pending, func(_ string, s swarm.Service) bool {
 			st := s.ServiceStatus
-			return updating(&s) && st != nil && st.RunningTasks == st.DesiredTasks
+			return isUpdating(&s) && st != nil && st.RunningTasks == st.DesiredTasks
 		})
 	}
 
-	return late, errors.Join(failed...)
+	return pending, errors.Join(failed...)
 }
 
-// settled says whether the service's tasks are what it says. Of a job that is when they have completed.
-func settled(ctx context.Context, api client.APIClient, s *swarm.Service) (bool, error) {
+// hasConverged says whether the service's tasks are what it says. Of a job that is when they have completed.
+func hasConverged(ctx context.Context, api client.APIClient, s *swarm.Service) (bool, error) {
 	st := s.ServiceStatus
-	if st == nil || updating(s) {
+	if st == nil || isUpdating(s) {
 		return false, nil
 	}
 	if s.Spec.Mode.ReplicatedJob != nil && s.Spec.Mode.ReplicatedJob.TotalCompletions != nil {
@@ -142,18 +142,18 @@ func settled(ctx context.Context, api client.APIClient, s *swarm.Service) (bool,
 	// Nothing follows a task that has completed: its slot is as the service says, too.
 	filters := make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")
 	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
-	good := map[int]bool{}
+	filledSlots := map[int]bool{}
 	for _, t := range list.Items {
 		running := t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning
 		if running || t.Status.State == swarm.TaskStateComplete {
-			good[t.Slot] = true
+			filledSlots[t.Slot] = true
 		}
 	}
 
-	return uint64(len(good)) == st.DesiredTasks, err
+	return uint64(len(filledSlots)) == st.DesiredTasks, err
 }
 
-func updating(s *swarm.Service) bool {
+func isUpdating(s *swarm.Service) bool {
 	return hasUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
 }
 
@@ -167,11 +167,11 @@ func hasUpdateState(s *swarm.Service, states ...swarm.UpdateState) bool {
 	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
 }
 
-// why prints what keeps services from running: their tasks' errors and what these wrote last. What cannot be read is
+// explainPending prints what keeps services from running: their tasks' errors and what these wrote last. What cannot be read is
 // left out: it is an explanation of an error that is reported.
-func why(ctx context.Context, w io.Writer, api client.APIClient, late map[string]swarm.Service) {
-	for _, name := range slices.Sorted(maps.Keys(late)) {
-		s := late[name]
+func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pending map[string]swarm.Service) {
+	for _, name := range slices.Sorted(maps.Keys(pending)) {
+		s := pending[name]
 		if st := s.ServiceStatus; st != nil {
 			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, st.DesiredTasks)
 		}
@@ -186,49 +186,49 @@ func why(ctx context.Context, w io.Writer, api client.APIClient, late map[string
 		slices.SortFunc(list.Items, func(a, b swarm.Task) int { return b.Status.Timestamp.Compare(a.Status.Timestamp) })
 		for _, t := range list.Items {
 			text := cmp.Or(t.Status.Err, t.Status.Message)
-			works := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete ||
+			expected := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete ||
 				t.DesiredState == swarm.TaskStateShutdown
-			if t.Status.Err == "" && (works || failed) || seen[text] {
+			if t.Status.Err == "" && (expected || failed) || seen[text] {
 				continue
 			}
 
 			seen[text] = true
 			fmt.Fprintf(w, "  %s.%d is %s: %s\n", name, t.Slot, t.Status.State, text)
-			for line := range strings.Lines(lastOf(ctx, api, t.ID)) {
+			for line := range strings.Lines(taskLogTail(ctx, api, t.ID)) {
 				fmt.Fprintf(w, "    | %s\n", strings.TrimRight(line, "\r\n"))
 			}
 		}
 	}
 }
 
-// lastOf is what a task wrote last.
-func lastOf(ctx context.Context, api client.APIClient, task string) string {
-	logs, err := api.TaskLogs(ctx, task, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: lastLines})
+// taskLogTail is what a task wrote last.
+func taskLogTail(ctx context.Context, api client.APIClient, task string) string {
+	logs, err := api.TaskLogs(ctx, task, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: logTailLines})
 	if err != nil {
 		return ""
 	}
 	defer logs.Close()
 
 	var out bytes.Buffer
-	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLog)) // what there is of it
+	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLogTailSize)) // what there is of it
 	return out.String()
 }
 
-// waitForRemovals gives `stack rm` its --wait, which also takes the place of docker/cli's --detach=false: that one ends
+// addRemoveWait gives `stack rm` its --wait, which also takes the place of docker/cli's --detach=false: that one ends
 // before the tasks do.
-func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
+func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 	run := rm.RunE
-	wait, limit := waitFlags(rm, "Wait until the stack's tasks have stopped and its networks are gone")
+	wait, timeout := addWaitFlags(rm, "Wait until the stack's tasks have stopped and its networks are gone")
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
 		detach, err := cmd.Flags().GetBool("detach")
 		if err != nil {
 			return err
 		}
-		if detach && !*wait || cli.Trying() {
+		if detach && !*wait || cli.InDryRun() {
 			return run(cmd, args)
 		}
 
-		ctx, cancel, err := waiting(cmd, *limit)
+		ctx, cancel, err := prepareWait(cmd, *timeout)
 		if err != nil {
 			return err
 		}
@@ -237,12 +237,12 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 		// Tasks outlive the service that would name them: they are known before.
 		var ids []string
 		for _, stack := range args {
-			have, err := services(ctx, cli.Client(), stack)
+			services, err := listServices(ctx, cli.Client(), stack)
 			if err != nil {
 				return err
 			}
 
-			for _, s := range have {
+			for _, s := range services {
 				ids = append(ids, s.ID)
 			}
 		}
@@ -253,8 +253,8 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 
 		var left string
 		var down []string
-		err = poll(ctx, pollTime, func() (bool, error) {
-			left, down, err = remains(ctx, cli.Client(), args, ids)
+		err = poll(ctx, pollInterval, func() (bool, error) {
+			left, down, err = findLeftover(ctx, cli.Client(), args, ids)
 			return left == "", err
 		})
 		if err != nil && left != "" {
@@ -270,9 +270,9 @@ func waitForRemovals(rm *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// remains says what there is still of removed stacks, whose services were those; "" if there is nothing. Nodes that are down
+// findLeftover says what there is still of removed stacks, whose services were those; "" if there is nothing. Nodes that are down
 // say nothing of their tasks: down are those that have any.
-func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (left string, down []string, err error) {
+func findLeftover(ctx context.Context, api client.APIClient, stacks, serviceIDs []string) (left string, down []string, err error) {
 	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
 	if err != nil {
 		return "", nil, err
@@ -284,7 +284,7 @@ func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (l
 	}
 
 	for _, t := range tasks.Items {
-		if !slices.Contains(ids, t.ServiceID) || ended(t.Status.State) {
+		if !slices.Contains(serviceIDs, t.ServiceID) || isTerminal(t.Status.State) {
 			continue
 		}
 
@@ -299,7 +299,7 @@ func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (l
 	}
 
 	for _, stack := range stacks {
-		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: ofStack(stack)})
+		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: stackFilter(stack)})
 		if err != nil {
 			return "", nil, err
 		}
@@ -312,7 +312,7 @@ func remains(ctx context.Context, api client.APIClient, stacks, ids []string) (l
 	return "", down, nil
 }
 
-func ended(s swarm.TaskState) bool {
+func isTerminal(s swarm.TaskState) bool {
 	switch s {
 	case swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed,
 		swarm.TaskStateRejected, swarm.TaskStateRemove, swarm.TaskStateOrphaned:

@@ -11,17 +11,17 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// listed has the services of a stack.
-type listed struct {
+// serviceListClient has the services of a stack.
+type serviceListClient struct {
 	client.APIClient
 	all []swarm.Service
 }
 
-func (l listed) ServiceList(context.Context, client.ServiceListOptions) (client.ServiceListResult, error) {
-	return client.ServiceListResult{Items: l.all}, nil
+func (c serviceListClient) ServiceList(context.Context, client.ServiceListOptions) (client.ServiceListResult, error) {
+	return client.ServiceListResult{Items: c.all}, nil
 }
 
-func TestUnsettled(t *testing.T) {
+func TestPendingServices(t *testing.T) {
 	service := func(name string, update swarm.UpdateState, running, desired uint64) swarm.Service {
 		s := swarm.Service{ServiceStatus: &swarm.ServiceStatus{RunningTasks: running, DesiredTasks: desired}}
 		s.Spec.Name = name
@@ -45,8 +45,8 @@ func TestUnsettled(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			late, err := unsettled(t.Context(), listed{all: tt.all}, "stack")
-			if got := strings.Join(slices.Sorted(maps.Keys(late)), " "); got != tt.late {
+			pending, err := pendingServices(t.Context(), serviceListClient{all: tt.all}, "stack")
+			if got := strings.Join(slices.Sorted(maps.Keys(pending)), " "); got != tt.late {
 				t.Errorf("late are %q, want %q", got, tt.late)
 			}
 
@@ -57,27 +57,27 @@ func TestUnsettled(t *testing.T) {
 	}
 }
 
-// removed has what is left of a stack.
-type removed struct {
+// leftoverClient has what is left of a stack.
+type leftoverClient struct {
 	client.APIClient
 	tasks []swarm.Task
 	nodes []swarm.Node
 }
 
-func (r removed) TaskList(context.Context, client.TaskListOptions) (client.TaskListResult, error) {
-	return client.TaskListResult{Items: r.tasks}, nil
+func (c leftoverClient) TaskList(context.Context, client.TaskListOptions) (client.TaskListResult, error) {
+	return client.TaskListResult{Items: c.tasks}, nil
 }
 
-func (r removed) NodeList(context.Context, client.NodeListOptions) (client.NodeListResult, error) {
-	return client.NodeListResult{Items: r.nodes}, nil
+func (c leftoverClient) NodeList(context.Context, client.NodeListOptions) (client.NodeListResult, error) {
+	return client.NodeListResult{Items: c.nodes}, nil
 }
 
-func (removed) NetworkList(context.Context, client.NetworkListOptions) (client.NetworkListResult, error) {
+func (leftoverClient) NetworkList(context.Context, client.NetworkListOptions) (client.NetworkListResult, error) {
 	return client.NetworkListResult{}, nil
 }
 
 // A node that is down never says that its tasks have ended: a removal must not wait for it.
-func TestRemains(t *testing.T) {
+func TestFindLeftover(t *testing.T) {
 	node := func(name string, s swarm.NodeState) (n swarm.Node) {
 		n.ID, n.Description.Hostname, n.Status.State = name, name, s
 		return n
@@ -99,7 +99,7 @@ func TestRemains(t *testing.T) {
 		"on a node that is down": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning), task("b", "s", "off", swarm.TaskStateRunning)}, "", "off"},
 		"of another stack":       {[]swarm.Task{task("t", "other", "up", swarm.TaskStateRunning)}, "", ""},
 	} {
-		left, down, err := remains(t.Context(), removed{tasks: c.tasks, nodes: nodes}, []string{"stack"}, []string{"s"})
+		left, down, err := findLeftover(t.Context(), leftoverClient{tasks: c.tasks, nodes: nodes}, []string{"stack"}, []string{"s"})
 		if err != nil || left != c.left || strings.Join(down, " ") != c.down {
 			t.Errorf("%s: left %q, down %q, %v", name, left, down, err)
 		}

@@ -14,32 +14,32 @@ import (
 
 const flagAdvertise = "advertise-addr"
 
-// addAddress gives `swarm update` the flag with which a manager is told its own new address. The other flags are
+// addAdvertiseFlag gives `swarm update` the flag with which a manager is told its own new address. The other flags are
 // docker/cli's, and are for the whole swarm.
-func addAddress(update *cobra.Command, dockerCLI command.Cli) {
+func addAdvertiseFlag(update *cobra.Command, dockerCLI command.Cli) {
 	update.Flags().String(flagAdvertise, "",
 		`Change this manager's own advertised address (format: "<ip|interface>[:port]")`)
 
-	rest := update.RunE
+	run := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {
 		f := cmd.Flags().Lookup(flagAdvertise)
 		if !f.Changed {
-			return rest(cmd, args)
+			return run(cmd, args)
 		}
-		if err := readdress(cmd.Context(), dockerCLI, f.Value.String()); err != nil {
+		if err := setAdvertiseAddr(cmd.Context(), dockerCLI, f.Value.String()); err != nil {
 			return err
 		}
 		if cmd.Flags().NFlag() > 1 {
-			return rest(cmd, args)
+			return run(cmd, args)
 		}
 
 		return nil
 	}
 }
 
-func readdress(ctx context.Context, dockerCLI command.Cli, addr string) error {
+func setAdvertiseAddr(ctx context.Context, dockerCLI command.Cli, addr string) error {
 	path := "/shoal/v1/swarm/address?" + url.Values{"advertise": {addr}}.Encode()
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, path, "", nil)
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ Only its owner can read it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runBackup(cmd.Context(), dockerCLI, args[0])
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 }
@@ -52,14 +52,14 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 		return errors.New("cowardly refusing to save to a terminal. Name a file or redirect")
 	}
 
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/backup", "", nil)
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/backup", "", nil)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
-	if why := resp.Header.Get(daemon.StaleHeader); why != "" {
-		fmt.Fprintln(dockerCLI.Err(), "WARNING:", why)
+	if warning := resp.Header.Get(daemon.StaleHeader); warning != "" {
+		fmt.Fprintln(dockerCLI.Err(), "WARNING:", warning)
 	}
 
 	if file == "-" {
@@ -197,14 +197,14 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, file string, o resto
 	}
 
 	q := url.Values{"advertise": {o.advertise}, "listen": {o.listen}, "datapath": {o.dataPath}}
-	resp, err := daemon.Ask(ctx, dockerCLI, http.MethodPost, "/shoal/v1/swarm/restore?"+q.Encode(), backupType, f)
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, "/shoal/v1/swarm/restore?"+q.Encode(), backupType, f)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
 	var id string
-	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxRefusal)).Decode(&id); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&id); err != nil {
 		return fmt.Errorf("reading the daemon's answer: %w", err)
 	}
 

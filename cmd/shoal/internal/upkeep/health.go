@@ -24,8 +24,8 @@ const (
 	exitUnknown  = 3
 )
 
-// maxHealth is how many bytes of an answer are read: a manager is some 500.
-const maxHealth = 1 << 20
+// maxHealthSize is how many bytes of an answer are read: a manager is some 500.
+const maxHealthSize = 1 << 20
 
 // health is what the daemon answers; its fields are documented in internal/httpapi.
 type health struct {
@@ -69,19 +69,19 @@ Exit codes, for monitoring:
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runHealth(cmd.Context(), dockerCLI, format)
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }
 
 func runHealth(ctx context.Context, dockerCLI command.Cli, format string) error {
 	unknown := func(err error) error { return cli.StatusError{StatusCode: exitUnknown, Status: err.Error()} }
 	var h health
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/health", maxHealth, &h)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/health", maxHealthSize, &h)
 	if err == nil {
-		err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { h.table(w, time.Now()) }, h)
+		err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { h.print(w, time.Now()) }, h)
 	}
 	if err != nil {
 		return unknown(err)
@@ -97,7 +97,7 @@ func runHealth(ctx context.Context, dockerCLI command.Cli, format string) error 
 	return cli.StatusError{StatusCode: exitDegraded}
 }
 
-func (h *health) table(w io.Writer, now time.Time) {
+func (h *health) print(w io.Writer, now time.Time) {
 	fmt.Fprintf(w, "Status: %s\n", h.Status)
 	for _, r := range h.Reasons {
 		fmt.Fprintf(w, "  %s\n", r)

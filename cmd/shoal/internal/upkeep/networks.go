@@ -18,13 +18,13 @@ import (
 // exitDiffers is the exit code of `network check` where something differs or a node does not answer.
 const exitDiffers = 1
 
-// maxCheck is how many bytes of an answer are read: 200 networks on 100 nodes are some 4 MB.
-const maxCheck = 256 << 20
+// maxCheckSize is how many bytes of an answer are read: 200 networks on 100 nodes are some 4 MB.
+const maxCheckSize = 256 << 20
 
 // networkCheck is what the daemon answers; its fields are documented in internal/httpapi.
 type networkCheck struct {
 	Networks     []networkOnNode
-	Silent, Down []silentNode
+	Silent, Down []uncheckedNode
 }
 
 type networkOnNode struct {
@@ -33,7 +33,7 @@ type networkOnNode struct {
 	Differences      []string
 }
 
-type silentNode struct{ NodeID, Hostname, Why string }
+type uncheckedNode struct{ NodeID, Hostname, Why string }
 
 func newCheckCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -57,17 +57,17 @@ it is not down.`,
 
 			return runCheck(cmd.Context(), dockerCLI, ref, format)
 		},
-		Annotations:           daemon.OnManager(),
+		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
-	daemon.FormatFlag(cmd, &format)
+	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }
 
 func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) error {
 	var n networkCheck
 	path := "/shoal/v1/networks/check?network=" + url.QueryEscape(ref)
-	body, err := daemon.Read(ctx, dockerCLI, http.MethodGet, path, maxCheck, &n)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxCheckSize, &n)
 	if err != nil {
 		return err
 	}
@@ -77,13 +77,13 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 		values[i] = n.Networks[i]
 	}
 
-	if err := daemon.Print(dockerCLI, format, body, n.table, values...); err != nil {
+	if err := daemon.Print(dockerCLI, format, body, n.print, values...); err != nil {
 		return err
 	}
 
 	differ := len(n.Silent) > 0
-	for _, at := range n.Networks {
-		differ = differ || len(at.Differences) > 0
+	for _, result := range n.Networks {
+		differ = differ || len(result.Differences) > 0
 	}
 
 	if differ {
@@ -93,21 +93,21 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 	return nil
 }
 
-func (n *networkCheck) table(w io.Writer) {
+func (n *networkCheck) print(w io.Writer) {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "NETWORK\tNODE\tSTATE")
-	for _, at := range n.Networks {
-		name := at.Name
+	for _, result := range n.Networks {
+		name := result.Name
 		if name == "" {
 			name = "(of the node)"
 		}
 
-		if len(at.Differences) == 0 {
-			fmt.Fprintf(t, "%s\t%s\tok\n", name, at.Hostname)
+		if len(result.Differences) == 0 {
+			fmt.Fprintf(t, "%s\t%s\tok\n", name, result.Hostname)
 		}
 
-		for _, d := range at.Differences {
-			fmt.Fprintf(t, "%s\t%s\t%s\n", name, at.Hostname, d)
+		for _, d := range result.Differences {
+			fmt.Fprintf(t, "%s\t%s\t%s\n", name, result.Hostname, d)
 		}
 	}
 

@@ -21,7 +21,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 			c.AddCommand(newBackupCommand(cli), newRestoreCommand(cli), newHealthCommand(cli))
 			for _, u := range c.Commands() {
 				if u.Name() == "update" {
-					addAddress(u, cli)
+					addAdvertiseFlag(u, cli)
 				}
 			}
 		}
