@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// completionSources name docker/cli's command of each kind of object that completes the objects' names.
+// completionSources maps each kind of object to a docker/cli subcommand that completes the names of such objects.
 var completionSources = map[string]string{
 	"config":  "inspect",
 	"network": "inspect",
@@ -16,7 +16,8 @@ var completionSources = map[string]string{
 	"stack":   "ps",
 }
 
-// addCompletions has our own commands complete names as docker/cli's commands beside them do, and files where they take one.
+// addCompletions gives Shoal's own commands shell completion for their arguments: object names, borrowed from a
+// sibling command of docker/cli, or file names.
 func addCompletions(root *cobra.Command) {
 	for _, group := range root.Commands() {
 		object := strings.ToUpper(group.Name())
@@ -37,7 +38,7 @@ func addCompletions(root *cobra.Command) {
 	}
 }
 
-// findSubcommand returns the command of that name below another; nil if there is none.
+// findSubcommand returns the direct subcommand with the given name, or nil.
 func findSubcommand(parent *cobra.Command, name string) *cobra.Command {
 	for _, c := range parent.Commands() {
 		if c.Name() == name {

@@ -25,7 +25,7 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// TestDryRun runs the scripts of testdata/dryrun against a swarm that is real but for its containers.
+// TestDryRun runs the scripts in testdata/dryrun against a real control plane with simulated tasks.
 func TestDryRun(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["until"] = cmdUntil
@@ -36,7 +36,7 @@ func TestDryRun(t *testing.T) {
 	}})
 }
 
-// serveToySwarm serves the API of a swarm of three nodes, with dry runs, on a socket until the script ends.
+// serveToySwarm serves the API of a toy swarm, including dry runs, on a Unix socket until the script finishes.
 func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err error) {
 	ctl, stop, err := startToySwarm()
 	if err != nil {
@@ -74,13 +74,13 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 	return sock, ctl, nil
 }
 
-// swarmNetworks are a swarm's networks without a host's.
+// swarmNetworks implements [httpapi.Networks] for swarm-scoped networks only.
 type swarmNetworks struct {
 	unimplementedNetworks
 	control *control.Control
 }
 
-// unimplementedNetworks panic when they are called.
+// unimplementedNetworks is embedded as nil, so its methods panic.
 type unimplementedNetworks interface{ httpapi.Networks }
 
 func (n *swarmNetworks) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
@@ -109,7 +109,7 @@ func (n *swarmNetworks) RemoveNetwork(ctx context.Context, ref string) error {
 	return n.control.RemoveNetwork(ctx, ref, false)
 }
 
-// TestDryRunCommands fails when docker/cli has moved a command that has the flag.
+// TestDryRunCommands fails if an upgrade of docker/cli moves a command that should have --dry-run.
 func TestDryRunCommands(t *testing.T) {
 	prepareEnvironment()
 	dc, err := command.NewDockerCli(command.WithCombinedStreams(&bytes.Buffer{}))

@@ -31,18 +31,18 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// flagEffects is what became of a service's flags: the newest task's container as the engine was asked for it, and the records.
+// flagEffects holds everything a service's flags can affect: the records and the container of the newest task.
 type flagEffects struct {
 	Container *container.InspectResponse
-	Files     []string // where the engine put secrets and configs
+	Files     []string // target paths of secrets and configs
 	Service   *cluster.Service
 	Task      *cluster.Task
-	Tasks     int // that are meant to run
+	Tasks     int // number of tasks that should be running
 	Auth      map[string]string
 }
 
-// TestServiceFlags says of every flag of `service create` and `service update` where it arrives, with both clients: the
-// tables are checked against the commands of docker/cli, so that a new flag fails here until it has a row.
+// TestServiceFlags checks, with both clients, the effect of every flag of `service create` and `service update`. The
+// tables are compared with docker/cli's flags, so a new flag fails the test until it has a row.
 func TestServiceFlags(t *testing.T) {
 	t.Run("tables", func(t *testing.T) {
 		var create, update []string
@@ -103,15 +103,15 @@ func TestServiceFlags(t *testing.T) {
 	})
 }
 
-// flagTest is a client and a swarm.
+// flagTest runs one client binary against one swarm.
 type flagTest struct {
 	*testing.T
 	*agentSwarm
 	client, work, sock string
-	help               map[string]string // of a command
+	help               map[string]string // --help output by subcommand
 }
 
-// networksWithHost are the host's networks and the one that a service calls "host".
+// networksWithHost adds the swarm-scoped "host" network to the fake networks.
 type networksWithHost struct{ *hostNetworks }
 
 type hostNetworks = apitest.Networks
@@ -125,7 +125,7 @@ func (n networksWithHost) Network(ctx context.Context, ref, scope string, verbos
 	return i, nil
 }
 
-// serveAPI serves the swarm on a socket whose path is short enough.
+// serveAPI serves the swarm's API and returns the socket's path. t.TempDir would be too long for a socket.
 func (as *agentSwarm) serveAPI(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
@@ -190,7 +190,7 @@ func newFlagTest(t *testing.T, client string) *flagTest {
 	return f
 }
 
-// runClient runs the client and returns what it says.
+// runClient runs the client and returns its combined output.
 func (f *flagTest) runClient(stdin string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(f.Context(), time.Minute)
 	defer cancel()
@@ -209,7 +209,7 @@ func (f *flagTest) mustRunClient(stdin string, args ...string) {
 	}
 }
 
-// supportedRows are the rows of flags that the client has: a stock client may be older than the one that is linked in.
+// supportedRows drops the rows with flags the client lacks. The stock client may be older than our docker/cli.
 func (f *flagTest) supportedRows(subcommand string, rows []flagRow) []flagRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r flagRow) bool { return !f.supportsFlags(subcommand, r.args) })
 }
@@ -262,7 +262,7 @@ func (f *flagTest) run() {
 	}
 }
 
-// waitForEffects waits until every row of a service has arrived.
+// waitForEffects waits until the service shows the expected effect of every row.
 func (f *flagTest) waitForEffects(service, what string, rows []flagRow) {
 	f.Helper()
 	deadline := time.Now().Add(20 * time.Second)
@@ -291,7 +291,7 @@ func (f *flagTest) waitForEffects(service, what string, rows []flagRow) {
 	}
 }
 
-// observe finds the newest task of a service that has a container.
+// observe returns the service's current state, preferring the newest task that has a container.
 func (f *flagTest) observe(service string) *flagEffects {
 	snap := f.store.Snapshot()
 	effects := &flagEffects{
@@ -338,7 +338,7 @@ func (f *flagTest) observe(service string) *flagEffects {
 	return effects
 }
 
-// render is a template over the arrival; what it asks for and is not there is what the template says of that.
+// render executes a template on e. If that fails, it returns the error's text.
 func (e *flagEffects) render(text string) string {
 	t, err := template.New("").Funcs(template.FuncMap{
 		"has": func(list []string, s string) bool { return slices.Contains(list, s) },

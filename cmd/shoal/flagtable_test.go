@@ -1,9 +1,9 @@
 package main
 
-// flagRow is arguments of a command and where they arrive: a template over an [flagEffects], and what it becomes.
+// flagRow holds command-line arguments, a template over [flagEffects] and the template's expected output.
 type flagRow struct{ args, template, want string }
 
-// The flags of `service create`. Those of one group make one service.
+// createFlags holds the flags of `service create`. Each group creates the service named by its key.
 var createFlags = map[string][]flagRow{
 	"all": {
 		{"--name all", "{{.Service.Spec.Name}}", "all"},
@@ -37,7 +37,7 @@ var createFlags = map[string][]flagRow{
 		{"--limit-cpu 0.5", "{{.Container.HostConfig.NanoCPUs}}", "500000000"},
 		{"--limit-memory 64m", "{{.Container.HostConfig.Memory}}", "67108864"},
 		{"--limit-pids 100", "{{.Container.HostConfig.PidsLimit}}", "100"},
-		{"--memory-swap 32m", "{{.Container.HostConfig.MemorySwap}}", "100663296"}, // of both together
+		{"--memory-swap 32m", "{{.Container.HostConfig.MemorySwap}}", "100663296"}, // memory plus swap
 		{"--memory-swappiness 10", "{{.Container.HostConfig.MemorySwappiness}}", "10"},
 		{"--reserve-cpu 0.25", "{{.Task.Spec.Resources.Reservations.NanoCPUs}}", "250000000"},
 		{"--reserve-memory 16m", "{{.Task.Spec.Resources.Reservations.MemoryBytes}}", "16777216"},
@@ -97,7 +97,7 @@ var createFlags = map[string][]flagRow{
 	},
 }
 
-// createRefusals are flags that no node can do, and in which words they are refused.
+// createRefusals maps unsupported flags of `service create` to the expected error.
 var createRefusals = map[string]string{
 	"--isolation process":                "invalid isolation (process): linux only supports 'default'",
 	"--credential-spec file://spec.json": "credential specs and SELinux labels (ContainerSpec.Privileges) are not implemented by Shoal yet",
@@ -106,8 +106,7 @@ var createRefusals = map[string]string{
 	"--mount type=npipe,source=x,target=\\\\x": `mounts of type "npipe" (ContainerSpec.Mounts) are not implemented by Shoal yet`,
 }
 
-// The flags of `service update`, of the service "all": in one update those that add, and in one after it those that
-// take away.
+// updateFlags holds successive updates of the service "all". The first adds settings, the later ones remove them.
 var updateFlags = [][]flagRow{{
 	{"--detach --quiet", "", ""},
 	{"--args two", "{{.Container.Config.Cmd}}", "[two]"},
@@ -139,7 +138,7 @@ var updateFlags = [][]flagRow{{
 	{"--limit-cpu 1", "{{.Container.HostConfig.NanoCPUs}}", "1000000000"},
 	{"--limit-memory 128m", "{{.Container.HostConfig.Memory}}", "134217728"},
 	{"--limit-pids 200", "{{.Container.HostConfig.PidsLimit}}", "200"},
-	// These three docker/cli 29.9.3 takes and never sends, so that what was before stays.
+	// docker/cli 29.9.3 accepts these three but never sends them, so the old values remain.
 	{"--health-start-interval 3s", "{{.Container.Config.Healthcheck.StartInterval}}", "2s"},
 	{"--memory-swap 64m", "{{.Container.HostConfig.MemorySwap}}", "167772160"},
 	{"--memory-swappiness 20", "{{.Container.HostConfig.MemorySwappiness}}", "10"},
@@ -152,7 +151,7 @@ var updateFlags = [][]flagRow{{
 	{"--placement-pref-add spread=node.labels.rack", "{{len .Task.Spec.Placement.Preferences}}", "2"},
 	{"--publish-add mode=host,published=8081,target=81", "{{len .Container.HostConfig.PortBindings}}", "2"},
 	{"--read-only=false", "{{.Container.HostConfig.ReadonlyRootfs}}", "false"},
-	{"--replicas 2", "{{.Service.Spec.Mode.Replicated.Replicas}}", "2"}, // whose ports only one has,
+	{"--replicas 2", "{{.Service.Spec.Mode.Replicated.Replicas}}", "2"}, // only one can bind the host ports
 	{"--replicas-max-per-node 3", "{{.Task.Spec.Placement.MaxReplicas}}", "3"},
 	{"--restart-condition any", "{{.Task.Spec.RestartPolicy.Condition}}", "any"},
 	{"--restart-delay 3s", "{{.Task.Spec.RestartPolicy.Delay}}", "3s"},
@@ -201,12 +200,12 @@ var updateFlags = [][]flagRow{{
 }, {
 	{"--detach --network-rm host", "{{.Container.HostConfig.NetworkMode}}", "bridge"},
 	{"--no-healthcheck", "{{.Container.Config.Healthcheck.Test}}", "[NONE]"},
-	{"--max-concurrent 2", "", ""}, // docker/cli 29.9.3 takes it and never looks at it
+	{"--max-concurrent 2", "", ""}, // docker/cli 29.9.3 accepts and ignores it
 }, {
 	{"--detach --rollback", "{{.Container.HostConfig.NetworkMode}}", "host"},
 }}
 
-// updateRefusals are flags of `service update` that no node can do.
+// updateRefusals maps unsupported flags of `service update` to the expected error.
 var updateRefusals = map[string]string{
 	"--isolation process":                "invalid isolation (process): linux only supports 'default'",
 	"--credential-spec file://spec.json": "credential specs",

@@ -8,8 +8,8 @@ import (
 	"shoal.dev/shoal/compat/transcript"
 )
 
-// TestImport runs the scripts of testdata/import against two swarms that are real but for their containers: the one that services
-// are brought to, and $OTHER in the place of Docker's.
+// TestImport runs the scripts in testdata/import against two toy swarms: the destination, and $OTHER, which stands in
+// for a Docker swarm.
 func TestImport(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["until"] = cmdUntil

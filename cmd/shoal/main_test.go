@@ -29,11 +29,10 @@ import (
 
 func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"shoal": main}) }
 
-// TestShoal runs the scripts of testdata/shoal with the client against an API in memory.
+// TestShoal runs the scripts in testdata/shoal against a fake API.
 func TestShoal(t *testing.T) { runScripts(t, "testdata/shoal", "shoal") }
 
-// TestBoth runs the scripts of testdata/both with our client, then with the stock docker client: the results must be
-// the same.
+// TestBoth runs the scripts in testdata/both with shoal and with the stock docker client.
 func TestBoth(t *testing.T) {
 	t.Run("shoal", func(t *testing.T) { runScripts(t, "testdata/both", "shoal") })
 	t.Run("docker", func(t *testing.T) {
@@ -54,18 +53,18 @@ func runScripts(t *testing.T, dir, client string) {
 	})
 }
 
-// setupScript serves an API to a script's client; a nil control is one in memory.
+// setupScript starts an API server and points the script's environment at it. A nil control selects a fake.
 func setupScript(e *testscript.Env, client string, control httpapi.Control) error {
 	sock, err := serveFakeAPI(e, control)
 	if err != nil {
 		return err
 	}
-	// A program under the race detector sleeps a second before it ends, which is a minute over all commands.
+	// By default the race detector sleeps for a second at exit, which adds up to a minute.
 	e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "CLI="+client, "SOCK="+sock, "HOME="+filepath.Join(e.WorkDir, "home"), "DOCKER_HOST=unix://"+sock)
 	return os.Mkdir(filepath.Join(e.WorkDir, "home"), 0o700)
 }
 
-// serveFakeAPI answers with backends in memory on a socket whose path is short enough.
+// serveFakeAPI serves the API with in-memory backends and returns the socket's path.
 func serveFakeAPI(e *testscript.Env, control httpapi.Control) (string, error) {
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
@@ -125,11 +124,11 @@ func serveFakeAPI(e *testscript.Env, control httpapi.Control) (string, error) {
 	return sock, nil
 }
 
-// allowedDockerWords is what may say docker in a text of ours, and why.
+// allowedDockerWords matches the legitimate mentions of Docker in help texts.
 var allowedDockerWords = regexp.MustCompile(strings.Join([]string{
-	`docker\.io`, `docs\.docker\.com`, `com\.docker\.[\w.]+`, `DOCKER_\w+`, // names that are Docker's
+	`docker\.io`, `docs\.docker\.com`, `com\.docker\.[\w.]+`, `DOCKER_\w+`, // Docker's own identifiers
 	`Docker Hub`,              // the registry
-	`[Dd]ocker content trust`, // a thing of Docker's that is gone
+	`[Dd]ocker content trust`, // a retired Docker feature
 	`Docker image manifest`,   // the format
 	`Dockerfile`,
 	`Docker API socket`,                  // run --use-api-socket binds /var/run/docker.sock
@@ -141,7 +140,7 @@ var allowedDockerWords = regexp.MustCompile(strings.Join([]string{
 
 var dockerWord = regexp.MustCompile(`(?i)docker`)
 
-// TestHelp reads the help of every command there is.
+// TestHelp checks that no command's help mentions Docker.
 func TestHelp(t *testing.T) {
 	prepareEnvironment()
 	var out bytes.Buffer
@@ -176,7 +175,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestTexts reads what help does not show: hidden commands and flags, notes of deprecation, examples.
+// TestTexts does the same for texts that the help omits, such as deprecation notices and examples.
 func TestTexts(t *testing.T) {
 	prepareEnvironment()
 	dc, err := command.NewDockerCli(command.WithCombinedStreams(&bytes.Buffer{}))
@@ -203,7 +202,7 @@ func TestTexts(t *testing.T) {
 	visit(root)
 }
 
-// TestWrapped fails when docker/cli has moved a command whose output is changed.
+// TestWrapped fails if an upgrade of docker/cli moves a command whose output is rewritten.
 func TestWrapped(t *testing.T) {
 	dc, err := command.NewDockerCli(command.WithCombinedStreams(&bytes.Buffer{}))
 	if err != nil {

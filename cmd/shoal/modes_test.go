@@ -33,14 +33,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestModes runs the scripts of testdata/modes with both clients against a swarm of three nodes that is real but for
-// its containers: control, store and planners are the daemon's, and every node does at once what its tasks want.
+// TestModes runs the scripts in testdata/modes with both clients against a toy swarm.
 func TestModes(t *testing.T) {
 	run := func(t *testing.T, client string) {
 		t.Helper()
 		testscript.Run(t, testscript.Params{
 			Dir: "testdata/modes",
-			// [shoal] begins a line that is for our client only.
+			// Lines prefixed with [shoal] run only with our client.
 			Condition: func(cond string) (bool, error) {
 				if cond != "shoal" {
 					return false, fmt.Errorf("unknown condition %s", cond)
@@ -73,7 +72,7 @@ func TestModes(t *testing.T) {
 	})
 }
 
-// cmdUntil REGEXP COMMAND... asks again until the answer is so.
+// cmdUntil implements the script command `until REGEXP COMMAND...`, which repeats a command until its output matches.
 func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {
 	re := regexp.MustCompile("(?m)" + args[0])
 	deadline := time.Now().Add(20 * time.Second)
@@ -90,7 +89,8 @@ func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// startToySwarm is a swarm of node1, node2 and node3, until stop is called.
+// startToySwarm starts a swarm of node1, node2 and node3. Control, store and planners are real; the nodes are
+// simulated by [runToyNodes].
 func startToySwarm() (ctl *control.Control, stop func(), err error) {
 	s := store.New()
 	store.NewLocal(s)
@@ -135,7 +135,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = runner.Run(ctx) }) // it ends with ctx
+	wg.Go(func() { _ = runner.Run(ctx) }) // returns when ctx is canceled
 	wg.Go(func() { runToyNodes(ctx, s) })
 	return ctl, func() { cancel(); wg.Wait() }, nil
 }
@@ -153,8 +153,8 @@ func (o toyObserved) LeaderSince() time.Time             { return time.Time{} }
 func (o toyObserved) Usage(string) (cluster.Usage, bool) { return cluster.Usage{}, false }
 func (o toyObserved) Applied(string) uint64              { return o.s.Index() }
 
-// runToyNodes does what tasks want: those of jobs, and those whose command is true, end well after a moment, unless their
-// command is false.
+// runToyNodes stands in for the agents: it moves each task to its desired state immediately. Jobs and tasks with the
+// command "true" then complete, and tasks with the command "false" fail.
 func runToyNodes(ctx context.Context, s *store.Store) {
 	w, _ := s.Watch()
 	defer w.Close()
@@ -168,7 +168,7 @@ func runToyNodes(ctx context.Context, s *store.Store) {
 		}
 
 		if len(next) > 0 {
-			// What another writer changed at the same time is looked at again.
+			// Tasks that changed concurrently are handled in the next round.
 			_, err := s.Update(ctx, func(tx *store.Tx) error {
 				for _, id := range slices.Sorted(maps.Keys(next)) {
 					t, ok := store.Get[*cluster.Task](tx.Snapshot, id)

@@ -37,9 +37,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestNodes runs the scripts of testdata/nodes with both clients against a swarm of two nodes that is the daemon's but
-// for its engines, which are in memory; see package fake for what their containers do. What only shoal can say is under
-// the condition [shoal].
+// TestNodes runs the scripts in testdata/nodes with both clients against two nodes with real agents and fake engines
+// (see package fake). Lines prefixed with [shoal] run only with our client.
 func TestNodes(t *testing.T) {
 	run := func(t *testing.T, client string) {
 		t.Helper()
@@ -65,7 +64,7 @@ func TestNodes(t *testing.T) {
 	})
 }
 
-// cmdUntilSlow is the command until REGEXP COMMAND...: it asks again until the answer is so.
+// cmdUntilSlow is like [cmdUntil] with a longer timeout.
 func cmdUntilSlow(ts *testscript.TestScript, _ bool, args []string) {
 	re := regexp.MustCompile("(?m)" + args[0])
 	deadline := time.Now().Add(30 * time.Second)
@@ -82,7 +81,7 @@ func cmdUntilSlow(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// agentSwarm is a swarm with the daemon's control, planners, dispatch and agents.
+// agentSwarm is an in-process swarm with real control, planners, dispatch and agents.
 type agentSwarm struct {
 	control *control.Control
 	store   *store.Store
@@ -90,7 +89,7 @@ type agentSwarm struct {
 	stop    func()
 }
 
-// authorizePull lets ada into the registry private.example, and everybody into any other.
+// authorizePull requires ada's credentials for the registry private.example and none for any other.
 func authorizePull(image reference.Named, auth *registry.AuthConfig) error {
 	if reference.Domain(image) == "private.example" && (auth == nil || auth.Username != "ada" || auth.Password != "lovelace") {
 		return errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")

@@ -14,11 +14,11 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// configureSSH makes hosts of the form ssh://USER@HOST run `shoal system dial-stdio` there, as docker runs docker.
+// configureSSH makes ssh://USER@HOST addresses run `shoal system dial-stdio` on the remote host instead of docker.
 func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 	host, err := daemonHost(dc, opts)
 	if err != nil || !strings.HasPrefix(host, "ssh://") {
-		return nil // a context that is not there is reported when it is used
+		return nil // a missing context is reported when it is used
 	}
 
 	u, err := url.Parse(host)
@@ -36,7 +36,7 @@ func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 		remote = []string{"shoal", "--host=unix://" + spec.Path, "system", "dial-stdio"}
 	}
 
-	// No terminal, and a time-out unless the user's own options name one: -o options of the command line win.
+	// Limit the time to connect, and do not allocate a terminal.
 	args, err := spec.Command([]string{"-o", "ConnectTimeout=30", "-T"}, remote...)
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 	return command.WithAPIClientOptions(client.WithDialContext(helper.Dialer))(dc)
 }
 
-// daemonHost is the address that the client will speak to.
+// daemonHost returns the address of the daemon that the client will connect to.
 func daemonHost(dc *command.DockerCli, opts *cliflags.ClientOptions) (string, error) {
 	if len(opts.Hosts) == 1 {
 		return opts.Hosts[0], nil

@@ -19,8 +19,8 @@ import (
 	"shoal.dev/shoal/internal/control"
 )
 
-// TestStacks runs the scripts of testdata/stacks with our client against one swarm, $OURS, and the stock one against
-// another, $STOCK. Both swarms are real but for their containers.
+// TestStacks runs the scripts in testdata/stacks against two toy swarms: $OURS with our client and $STOCK with the
+// stock docker client.
 func TestStacks(t *testing.T) {
 	stock, err := exec.LookPath("docker")
 	if err != nil {
@@ -49,7 +49,8 @@ func TestStacks(t *testing.T) {
 	})
 }
 
-// writeStackFiles writes what is too long for a script: a stack of fifty services, and secrets and configs at their bounds.
+// writeStackFiles writes fixtures too large for a script: a stack of fifty services, and secrets and configs at their
+// size limits.
 func writeStackFiles(dir string) error {
 	var fifty strings.Builder
 	fifty.WriteString("services:\n")
@@ -72,8 +73,8 @@ func writeStackFiles(dir string) error {
 	return nil
 }
 
-// cmdBoth [REGEXP] COMMAND… runs `shoal COMMAND…` and `docker COMMAND…`, each against its own swarm. With ! both must fail and
-// say the regular expression.
+// cmdBoth implements the script command `both ARG...`, which runs shoal and docker, each against its own swarm. With
+// `! both REGEXP ARG...`, both must fail with a matching error.
 func cmdBoth(ts *testscript.TestScript, neg bool, args []string) {
 	pattern := ""
 	if neg {
@@ -92,7 +93,7 @@ func cmdBoth(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// cmdSame fails if the two swarms' services, networks, secrets or configs differ in what users say of them.
+// cmdSame implements the script command `same`, which fails if the specs in the two swarms differ.
 func cmdSame(ts *testscript.TestScript, _ bool, _ []string) {
 	swarms := ts.Value("swarms").([2]*control.Control)
 	ours, err := specsByName(swarms[0])
@@ -108,7 +109,7 @@ func cmdSame(ts *testscript.TestScript, _ bool, _ []string) {
 	}
 }
 
-// specsByName is what was said of each object of a swarm, by its kind and name, with names in the place of IDs.
+// specsByName returns the specs of a swarm's objects, keyed by kind and name, with IDs replaced by names.
 func specsByName(c *control.Control) (map[string]any, error) {
 	ctx := context.Background()
 	services, err := c.Services(ctx, nil, false)
@@ -147,7 +148,7 @@ func specsByName(c *control.Control) (map[string]any, error) {
 	}
 
 	for _, s := range configs {
-		if s.Spec.Labels["shoal.stack.revision"] == "" { // which our client keeps beside
+		if s.Spec.Labels["shoal.stack.revision"] == "" { // only our client stores revisions
 			names = append(names, s.ID, s.Spec.Name)
 			specs["config "+s.Spec.Name] = s.Spec
 		}
@@ -162,7 +163,7 @@ func specsByName(c *control.Control) (map[string]any, error) {
 	return out, json.Unmarshal([]byte(strings.NewReplacer(names...).Replace(string(data))), &out)
 }
 
-// checkMatch says how text does not match.
+// checkMatch returns an error if text does not match pattern.
 func checkMatch(pattern, text, clientName string) error {
 	re, err := regexp.Compile("(?m)" + pattern)
 	if err == nil && !re.MatchString(text) {

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// checkAPIVersion refuses a command or a flag that the daemon is too old for. The daemon is asked only if a version is
-// wanted that not every daemon has that this client can speak to.
+// checkAPIVersion rejects a command or flag that needs a newer API version than the daemon has. It contacts the
+// daemon only if the required version is above the client's minimum.
 func checkAPIVersion(cmd *cobra.Command, dc *command.DockerCli) error {
 	tooOld := func(want string) bool {
 		return want != "" && versions.GreaterThan(want, client.MinAPIVersion) &&

@@ -1,8 +1,9 @@
-// Package access gives the client flags for what Docker refuses a service: --privileged and --device of `service create`
-// and `service update`, and --allow-privileged of `swarm update`, without which the daemon refuses both.
+// Package access adds flags for host access that Docker denies to services: --privileged and --device on `service
+// create` and `service update`. It also adds `swarm update --allow-privileged`, without which the daemon refuses
+// both.
 //
-// It decides how these are written: as labels of the service and of the swarm, which every client can set; see
-// docs/adr/0004. Whether they are allowed is the daemon's part.
+// The flags only set labels on the service or the swarm, which any client can do; see docs/adr/0004. The daemon
+// enforces the policy.
 package access
 
 import (
@@ -17,14 +18,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// The labels, as internal/cluster has them.
+// These labels must match those in internal/cluster.
 const (
 	labelPrivileged = "shoal.privileged"
 	labelDevices    = "shoal.devices"
 	labelAllow      = "shoal.allow-privileged"
 )
 
-// The flags.
 const (
 	flagPrivileged = "privileged"
 	flagDevice     = "device"
@@ -33,7 +33,7 @@ const (
 	flagAllow      = "allow-privileged"
 )
 
-// AddFlags puts the flags into the commands of root.
+// AddFlags adds the package's flags to the commands under root.
 func AddFlags(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
 		"service create": addCreateFlags,
@@ -46,7 +46,7 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 	}
 }
 
-// runBefore lets f run before the command itself.
+// runBefore makes c call f first. If f fails, the command does not run.
 func runBefore(c *cobra.Command, f func(c *cobra.Command, args []string) error) {
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -111,7 +111,8 @@ func addUpdateFlags(c *cobra.Command, cli command.Cli) {
 	})
 }
 
-// editDeviceList is a list of devices with some more and some less.
+// editDeviceList returns the comma-separated list current plus the devices in add, minus those whose host path is in
+// rm.
 func editDeviceList(current string, add, rm []string) string {
 	var list []string
 	for _, d := range append(strings.Split(current, ","), add...) {
@@ -123,7 +124,7 @@ func editDeviceList(current string, add, rm []string) string {
 	return strings.Join(list, ",")
 }
 
-// setLabel writes a label of the service that is updated; "" takes it away.
+// setLabel makes `service update` set a label, or remove it if value is empty.
 func setLabel(flags *pflag.FlagSet, label, value string) error {
 	if value == "" {
 		return flags.Set("label-rm", label)
@@ -176,7 +177,8 @@ func addAllowFlag(c *cobra.Command, cli command.Cli) {
 	}
 }
 
-// warnPrivilegedServices names the services whose tasks go on with what the swarm does not allow any more.
+// warnPrivilegedServices warns about each service that uses devices or privileges, because its running tasks keep
+// them after the swarm disallows them.
 func warnPrivilegedServices(c *cobra.Command, cli command.Cli) error {
 	list, err := cli.Client().ServiceList(c.Context(), client.ServiceListOptions{})
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package anywhere lets commands reach the containers of all nodes: `ps --swarm`, `events --swarm`, `top` without a
-// container, and tasks by their IDs where docker/cli wants containers.
+// Package anywhere extends commands to the containers of all nodes: `ps --swarm`, `events --swarm`, `top` without a
+// container, and task IDs in place of container IDs.
 //
-// It decides which nodes are asked and how their answers are put together. It never decides who may ask what: that is the
-// daemon's part, which passes requests on to the node that their header names.
+// It selects the nodes to query and merges their responses. The daemon authorizes each request and forwards it to the
+// node named in a header.
 package anywhere
 
 import (
@@ -22,10 +22,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxConcurrentRequests is how many requests are under way at a time.
+// maxConcurrentRequests limits the requests in flight in one fan-out.
 const maxConcurrentRequests = 32
 
-// AddCommands puts flags into the commands of root.
+// AddCommands extends docker/cli's commands under root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
 		"ps":               extendPs,
@@ -49,11 +49,11 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 // member is a node of the swarm.
 type member struct {
 	id, name  string
-	downState string // why it is not asked, "" if it is
+	downState string // the node's state, or "" if it is ready
 	memory    int64  // bytes
 }
 
-// listMembers lists the nodes by their names.
+// listMembers returns the swarm's nodes, sorted by name.
 func listMembers(ctx context.Context, api client.APIClient) ([]member, error) {
 	list, err := api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
@@ -78,12 +78,12 @@ func listMembers(ctx context.Context, api client.APIClient) ([]member, error) {
 	return out, nil
 }
 
-// newClient is the API of a node.
+// newClient returns a client whose requests are forwarded to m. The caller must close it.
 func (m member) newClient(base client.APIClient) (*client.Client, error) {
 	return daemon.NewClient(base, daemon.HeaderNode, m.id)
 }
 
-// warnDown names the nodes that are not asked.
+// warnDown prints a warning for each node that is skipped because it is not ready.
 func warnDown(cli command.Cli, list []member) {
 	for _, m := range list {
 		if m.downState != "" {
@@ -92,7 +92,7 @@ func warnDown(cli command.Cli, list []member) {
 	}
 }
 
-// forEachNode calls ask for every node that is up, several at a time. What a node answers wrongly is in the error, with its
+// forEachNode calls fn concurrently for every ready node. It returns the joined errors, each prefixed with its node's
 // name.
 func forEachNode(
 	ctx context.Context,
@@ -127,11 +127,11 @@ func forEachNode(
 	return errors.Join(errs...)
 }
 
-// taskIDPattern is what may be the ID of a task, or the beginning that is printed of it, and cannot be that of a container.
+// taskIDPattern matches a task ID or a prefix of one. It requires a non-hexadecimal letter to rule out container IDs.
 var taskIDPattern = regexp.MustCompile(`^[0-9a-z]{0,24}[g-z][0-9a-z]{0,24}$`)
 
-// acceptTaskIDs lets a command whose first argument is a container take the ID of a task. The daemon cannot do that where a
-// command inspects the container first: to Docker's `inspect` the ID of a task means the task.
+// acceptTaskIDs lets a command take a task ID in place of the container in its first argument. The daemon cannot do
+// this for commands that inspect the container first, because `docker inspect` must resolve a task ID to the task.
 func acceptTaskIDs(c *cobra.Command, cli command.Cli) {
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {

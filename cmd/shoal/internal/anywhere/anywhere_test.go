@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// Events that come out of order, from nodes that are slow by less than the others wait, are put in order.
+// Events that arrive out of order within the reorder window are sorted.
 func TestEventsAreInTheOrderOfTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &eventWatcher{incoming: make(chan events.Message)}
@@ -53,7 +53,7 @@ func TestEventsAreInTheOrderOfTime(t *testing.T) {
 	})
 }
 
-// A list of what was is in order, also where a node is slow to answer.
+// With --until, events are sorted even if a node is slow to respond.
 func TestAListOfEventsIsInTheOrderOfTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &eventWatcher{incoming: make(chan events.Message), opts: client.EventsListOptions{Until: "1"}}

@@ -24,18 +24,19 @@ import (
 )
 
 const (
-	// reorderWindow is how long an event waits for earlier ones of other nodes.
+	// reorderWindow is how long an event is held back for earlier events from other nodes.
 	reorderWindow = 250 * time.Millisecond
-	// listReorderWindow is the same where --until asks for a list: a node that is slow to answer is waited for.
+	// listReorderWindow replaces reorderWindow with --until, where order matters more than latency.
 	listReorderWindow = 5 * time.Second
-	// retryInterval is the time between tries to reach a node.
+	// retryInterval is the delay before reconnecting to a node.
 	retryInterval = time.Second
-	// attributeNode has the name of the node that an event is of.
+	// attributeNode is the event attribute that names the node of origin.
 	attributeNode = "node"
-	// eventTimeFormat is RFC 3339 with all nine digits, as docker/cli prints it.
+	// eventTimeFormat is RFC 3339 with nine fractional digits, as docker/cli prints it.
 	eventTimeFormat = "2006-01-02T15:04:05.000000000Z07:00"
 )
 
+// extendEvents adds --swarm to `events`.
 func extendEvents(c *cobra.Command, cli command.Cli) {
 	run := c.RunE
 	all := c.Flags().Bool("swarm", false, "Show the events of all nodes of the swarm")
@@ -92,22 +93,22 @@ func showEvents(c *cobra.Command, dockerCLI command.Cli) error {
 	return w.mergeEvents(ctx, done, func(e events.Message) error { return printEvent(dockerCLI.Out(), e, tmpl) })
 }
 
-// eventWatcher follows the events of all nodes. Those of the swarm's records, which every manager has, it takes from the
-// manager that is asked.
+// eventWatcher follows the events of all nodes. Every manager emits the swarm-scoped events, so they are taken only
+// from the manager that the client is connected to.
 type eventWatcher struct {
 	api      client.APIClient
 	stderr   io.Writer
 	opts     client.EventsListOptions
-	selfID   string
+	selfID   string // ID of the manager that the client is connected to
 	fail     context.CancelCauseFunc
 	incoming chan events.Message
-	wg       sync.WaitGroup // nodes that are followed
+	wg       sync.WaitGroup // counts followNode goroutines
 
 	mu        sync.Mutex
 	following map[string]context.CancelFunc // by node ID
 }
 
-// refreshNodes begins to follow nodes that are not followed yet, and ends those that are gone.
+// refreshNodes starts following new nodes and stops following removed ones.
 func (w *eventWatcher) refreshNodes(ctx context.Context, first bool) error {
 	list, err := listMembers(ctx, w.api)
 	if err != nil {
@@ -148,7 +149,8 @@ func (w *eventWatcher) refreshNodes(ctx context.Context, first bool) error {
 	return nil
 }
 
-// followNode passes on a node's events until ctx ends or the time that was asked for comes.
+// followNode forwards a node's events until ctx is canceled or --until is reached. It reconnects after errors, except
+// that losing the connected manager fails the command.
 func (w *eventWatcher) followNode(ctx context.Context, m member, o client.EventsListOptions) {
 	warned := false
 	for {
@@ -172,7 +174,8 @@ func (w *eventWatcher) followNode(ctx context.Context, m member, o client.Events
 	}
 }
 
-// readEvents reads once from a node; nil is the end of what was asked for. o goes on behind the last event.
+// readEvents forwards the events of one connection to a node. It returns nil when --until is reached. It advances
+// o.Since past each event, so that a retry resumes there.
 func (w *eventWatcher) readEvents(ctx context.Context, m member, o *client.EventsListOptions, onEvent func()) error {
 	api := w.api
 	if m.id != w.selfID {
@@ -225,7 +228,7 @@ func (w *eventWatcher) readEvents(ctx context.Context, m member, o *client.Event
 	}
 }
 
-// mergeEvents passes events on in the order of their times, as far as their nodes' clocks agree.
+// mergeEvents calls emit for each incoming event in timestamp order. The order is only as good as the nodes' clocks.
 func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, emit func(events.Message) error) error {
 	type queuedEvent struct {
 		events.Message
@@ -259,7 +262,7 @@ func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, em
 		}
 
 		slices.SortStableFunc(queue, func(a, b queuedEvent) int { return cmp.Compare(a.TimeNano, b.TimeNano) })
-		// One that has waited long enough takes with it those that are earlier.
+		// Release every event that has waited long enough, and all events before it.
 		n := 0
 		for i, e := range queue {
 			if last || ctx.Err() != nil || time.Since(e.received) >= wait {
@@ -283,6 +286,7 @@ func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, em
 	}
 }
 
+// eventTemplate parses and validates --format. It returns nil for the default format.
 func eventTemplate(format string) (*template.Template, error) {
 	switch format {
 	case "":

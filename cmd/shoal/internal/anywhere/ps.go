@@ -18,12 +18,14 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// labelNode is how a container's node gets through docker/cli's formatter, whose heading of a label is its name.
+// labelNode is a synthetic label that carries the node's name through docker/cli's formatter, which uses a label's
+// key as the column header.
 const labelNode = "NODE"
 
-// nodeField is {{.Node}} in a format.
+// nodeField matches the field in {{.Node}}.
 var nodeField = regexp.MustCompile(`\.Node\b`)
 
+// extendPs adds --swarm to `ps`.
 func extendPs(c *cobra.Command, cli command.Cli) {
 	run := c.RunE
 	all := c.Flags().Bool("swarm", false, "Show the containers of all nodes of the swarm")
@@ -35,7 +37,7 @@ func extendPs(c *cobra.Command, cli command.Cli) {
 	}
 }
 
-// nodeContainer is a container of a node.
+// nodeContainer is a container and the node it is on.
 type nodeContainer struct {
 	container.Summary
 	node member
@@ -124,7 +126,7 @@ func writeContainers(cli command.Cli, list []nodeContainer, format string, quiet
 	return formatter.ContainerWrite(formatter.Context{Output: cli.Out(), Format: f, Trunc: trunc}, plain)
 }
 
-// writeJSON writes what docker/cli does, with the node.
+// writeJSON writes docker/cli's JSON format with an added Node field.
 func writeJSON(cli command.Cli, list []nodeContainer, trunc bool) error {
 	for _, r := range list {
 		var buf bytes.Buffer

@@ -25,7 +25,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// sampleInterval is the time between two samples, over which the use of processors is measured.
+// sampleInterval is the time between two samples, over which CPU usage is averaged.
 const sampleInterval = time.Second
 
 // The labels of a task's container.
@@ -34,7 +34,7 @@ const (
 	labelService  = "com.docker.swarm.service.name"
 )
 
-// extendTop makes `top` without a container show what the swarm uses.
+// extendTop makes `top` without a container show the swarm's resource usage.
 func extendTop(c *cobra.Command, dockerCLI command.Cli) {
 	run := c.RunE
 	c.Use = "top [OPTIONS] [CONTAINER [ps OPTIONS]]"
@@ -57,16 +57,16 @@ func extendTop(c *cobra.Command, dockerCLI command.Cli) {
 	}
 }
 
-// resourceUsage is what something uses now.
+// resourceUsage holds the current usage of a node, service or task. Its fields are visible to --format.
 type resourceUsage struct {
 	Name       string
-	Node       string  `json:",omitempty"` // of a task
-	Containers int     // that run
-	CPU        float64 // percent of one processor
-	Memory     int64   // bytes, without what the kernel can drop
-	Limit      int64   // bytes of memory that there are; 0 for a service
-	Received   int64   // bytes from networks since the containers began
-	Sent       int64   // bytes
+	Node       string  `json:",omitempty"` // tasks only
+	Containers int     // number of running containers
+	CPU        float64 // percent of one CPU
+	Memory     int64   // bytes, excluding reclaimable page cache
+	Limit      int64   // memory limit in bytes; 0 for a service
+	Received   int64   // network bytes since the containers started
+	Sent       int64   // likewise
 }
 
 func (u *resourceUsage) add(o resourceUsage) {
@@ -77,10 +77,10 @@ func (u *resourceUsage) add(o resourceUsage) {
 	u.Sent += o.Sent
 }
 
-// usageReport is what `top` shows.
+// usageReport holds the three tables that `top` prints.
 type usageReport struct{ Nodes, Services, Tasks []resourceUsage }
 
-// sample is what a container had used at a time.
+// sample holds a container's counters at one point in time.
 type sample struct {
 	labels map[string]string
 	name   string
@@ -97,7 +97,7 @@ func runTop(ctx context.Context, dockerCLI command.Cli, once bool, format string
 	}
 
 	warnDown(dockerCLI, nodes)
-	before, _ := sampleAll(ctx, dockerCLI, nodes) // what fails is told of the second sample
+	before, _ := sampleAll(ctx, dockerCLI, nodes) // errors are reported for the next sample
 	for {
 		if err := sleepContext(ctx, sampleInterval); err != nil {
 			return err
@@ -125,7 +125,7 @@ func runTop(ctx context.Context, dockerCLI command.Cli, once bool, format string
 
 		var screen bytes.Buffer
 		if dockerCLI.Out().IsTerminal() {
-			screen.WriteString("\x1b[H\x1b[2J") // as `stats` does
+			screen.WriteString("\x1b[H\x1b[2J") // clear the screen, as `stats` does
 		}
 
 		report.write(&screen)
@@ -150,7 +150,7 @@ func sleepContext(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// sampleAll asks every node once, by container.
+// sampleAll samples every running container on the nodes. The result is keyed by container ID.
 func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[string]sample, error) {
 	var mu sync.Mutex
 	out := map[string]sample{}
@@ -169,7 +169,7 @@ func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[
 				defer func() { <-sem }()
 				s, err := sampleContainer(ctx, api, c)
 				if errdefs.IsNotFound(err) || errdefs.IsConflict(err) {
-					return // it has ended meanwhile
+					return // the container has exited since it was listed
 				}
 
 				s.node = m
@@ -220,7 +220,7 @@ func sampleContainer(ctx context.Context, api client.APIClient, c container.Summ
 	return s, nil
 }
 
-// buildReport adds up what was used between two samples.
+// buildReport computes the usage between two samples and sums it by node and service.
 func buildReport(list []member, before, now map[string]sample) usageReport {
 	nodes, services := map[string]*resourceUsage{}, map[string]*resourceUsage{}
 	for _, m := range list {
@@ -273,7 +273,7 @@ func buildReport(list []member, before, now map[string]sample) usageReport {
 	return report
 }
 
-// write prints the table for people; of tasks the busiest come first.
+// write prints the report as tables.
 func (r usageReport) write(w io.Writer) {
 	tw := tabwriter.NewWriter(w, 0, 1, 3, ' ', 0)
 	writeTable := func(head string, list []resourceUsage, secondColumn func(resourceUsage) string) {

@@ -1,8 +1,8 @@
-// Package brand makes the texts of docker/cli's command tree say shoal where they say docker.
+// Package brand replaces "docker" with "shoal" in the texts of docker/cli's commands.
 //
-// It decides which words of whom are changed: help, errors, and the messages of the few commands that print advice
-// (see [Cli]). It never touches what a user's container, image or service has printed or is called, and never a name
-// that belongs to Docker: docker.io, Docker Hub, com.docker.* labels, DOCKER_* variables.
+// It rewrites help, errors and the output of the few commands that print advice (see [Cli]). It never rewrites the
+// names or output of a user's containers, images and services, nor Docker's own identifiers: docker.io, Docker Hub,
+// com.docker.* labels and DOCKER_* variables.
 package brand
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// phrases are texts that name the product without naming a command.
+// phrases rewrites mentions of the product that are not part of a command line.
 var phrases = strings.NewReplacer(
 	"Cannot connect to the Docker daemon at", "Cannot connect to the Shoal daemon at",
 	"Is the docker daemon running?", "Is shoald running?",
@@ -25,7 +25,7 @@ var phrases = strings.NewReplacer(
 	"the Docker host's", "the host's",
 	"Docker daemon", "Shoal daemon",
 	"docker daemon", "Shoal daemon",
-	"Manage Docker image manifests", "Manage Docker image manifests", // the format's name; the first match counts
+	"Manage Docker image manifests", "Manage Docker image manifests", // a format's name: shield it from the next rule
 	"Manage Docker", "Manage Shoal",
 	"Show the Docker version", "Show the Shoal version",
 	"on Docker objects", "on Shoal objects",
@@ -33,11 +33,11 @@ var phrases = strings.NewReplacer(
 	"run the same docker engine version", "run the same version of Shoal",
 )
 
-// Rewriter changes texts for one command tree. The zero value is not usable; [New] makes one.
+// Rewriter rebrands the texts of one command tree. Use [New] to create one.
 type Rewriter struct{ command *regexp.Regexp }
 
-// New makes the texts of a tree's commands: "docker image ls" becomes "shoal image ls" because the tree has a command
-// `image`. Making them costs a compiled expression, so it is done only when there is something to say.
+// New returns a Rewriter for the commands under root: "docker image ls" becomes "shoal image ls" because root has an
+// `image` command. It compiles a regular expression, so call it only when there is text to rewrite.
 func New(root *cobra.Command) *Rewriter {
 	var names []string
 	for _, c := range root.Commands() {
@@ -45,12 +45,11 @@ func New(root *cobra.Command) *Rewriter {
 	}
 	slices.Sort(names)
 
-	// Not preceded by what makes it a part of a name or a path, such as com.docker.swarm or /usr/bin/docker.
+	// Skip "docker" inside a name or path, such as com.docker.swarm or /usr/bin/docker.
 	pattern := `(^|[^\w./-])docker((?: --?\w[\w-]*(?:=\S*)?)* (?:` + strings.Join(names, "|") + `)\b)`
 	return &Rewriter{regexp.MustCompile(pattern)}
 }
 
-// rewrite changes one text.
 func (rw *Rewriter) rewrite(s string) string {
 	if !strings.Contains(s, "ocker") {
 		return s
@@ -58,14 +57,14 @@ func (rw *Rewriter) rewrite(s string) string {
 
 	s = phrases.Replace(s)
 	s = rw.command.ReplaceAllString(s, "${1}shoal${2}")
-	if rest, ok := strings.CutPrefix(s, "docker: "); ok { // how `run` begins its errors
+	if rest, ok := strings.CutPrefix(s, "docker: "); ok { // the prefix of errors from `run`
 		s = "shoal: " + rest
 	}
 
 	return s
 }
 
-// RewriteCommand changes the help of one command and what it says of its children.
+// RewriteCommand rewrites the help of c, including the summaries of its subcommands.
 func (rw *Rewriter) RewriteCommand(c *cobra.Command) {
 	rw.rewriteHelp(c)
 	for _, child := range c.Commands() {
@@ -73,7 +72,7 @@ func (rw *Rewriter) RewriteCommand(c *cobra.Command) {
 	}
 }
 
-// RewriteTree changes the help of every command.
+// RewriteTree rewrites the help of c and all commands under it.
 func (rw *Rewriter) RewriteTree(c *cobra.Command) {
 	rw.rewriteHelp(c)
 	for _, child := range c.Commands() {
@@ -97,7 +96,7 @@ func (rw *Rewriter) rewriteHelp(c *cobra.Command) {
 	c.PersistentFlags().VisitAll(flag)
 }
 
-// RewriteError changes the text of an error and keeps everything else of it: its class, its exit code.
+// RewriteError rewrites an error's message. The result wraps err, so its class and exit code are preserved.
 func (rw *Rewriter) RewriteError(err error) error {
 	if err == nil {
 		return nil

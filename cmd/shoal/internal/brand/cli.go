@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// rewrittenOutput is the commands whose output is docker/cli's own words and no data of the user's, so that it may be changed
-// as it is written. Of `image ls` that is stderr only: what it lists is the user's. Of `info` it is what the daemon says is
-// wrong, too, which names the command that helps.
+// rewrittenOutput lists, by command, the streams that are safe to rewrite because they carry docker/cli's own
+// messages rather than user data. For `info` this includes the line with the swarm's error, which suggests a command
+// to run.
 var rewrittenOutput = map[string]streamSet{
 	"swarm init":       stdout | stderr,
 	"swarm join-token": stdout | stderr,
@@ -31,30 +31,31 @@ var rewrittenOutput = map[string]streamSet{
 	"system info":      stderr | errorLines,
 }
 
+// streamSet is a bit set that selects parts of a command's output.
 type streamSet int
 
 const (
 	stdout streamSet = 1 << iota
 	stderr
-	errorLines // lines of the standard output that begin with wrongLine
+	errorLines // lines on stdout that start with errorLinePrefix
 )
 
-// errorLinePrefix is how `info` begins the line with the swarm's error.
+// errorLinePrefix starts the line on which `info` prints the swarm's error.
 const errorLinePrefix = "  Error: "
 
-// Cli is docker/cli's Cli with streams that change texts while a command of [rewrittenOutput] runs.
+// Cli wraps docker/cli's Cli and rewrites the output of the commands in [rewrittenOutput].
 type Cli struct {
 	*command.DockerCli
 	rewriter func() *Rewriter
-	out, err *streams.Out // nil: unchanged
+	out, err *streams.Out // nil if not rewritten
 }
 
-// NewCli wraps a Cli; texts is called once a command begins whose output is changed.
+// NewCli wraps c. It calls rewriter only when a command with rewritten output runs.
 func NewCli(c *command.DockerCli, rewriter func() *Rewriter) *Cli {
 	return &Cli{DockerCli: c, rewriter: rewriter}
 }
 
-// Out is the standard output.
+// Out returns the standard output stream.
 func (c *Cli) Out() *streams.Out {
 	if c.out != nil {
 		return c.out
@@ -62,7 +63,7 @@ func (c *Cli) Out() *streams.Out {
 	return c.DockerCli.Out()
 }
 
-// Err is the standard error.
+// Err returns the standard error stream.
 func (c *Cli) Err() *streams.Out {
 	if c.err != nil {
 		return c.err
@@ -70,8 +71,8 @@ func (c *Cli) Err() *streams.Out {
 	return c.DockerCli.Err()
 }
 
-// Wrap makes the commands of [rewrittenOutput] under root change their output. It returns the paths that the tree does not
-// have, which a test wants to know after an upgrade of docker/cli.
+// Wrap enables rewriting for the commands in [rewrittenOutput]. It returns those it cannot find under root, so that a
+// test can catch changes in docker/cli.
 func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
 	for path, which := range rewrittenOutput {
 		cmd := findCommand(root, strings.Fields(path))
@@ -116,15 +117,15 @@ func findCommand(c *cobra.Command, path []string) *cobra.Command {
 	return nil
 }
 
-// rewriteStream is a stream like o with other texts, or only those that begin with something. It is a terminal if o is one; the terminal's size is then that of
-// stdin, since the type takes a descriptor only from a file.
+// rewriteStream returns a stream to dst that rewrites each write starting with prefix. It counts as a terminal if dst
+// does. It then reports the terminal size of stdin, because streams.Out takes a descriptor only from a file.
 func rewriteStream(dst *streams.Out, rw *Rewriter, prefix string) *streams.Out {
 	out := streams.NewOut(rewritingWriter{dst, rw, prefix})
 	out.SetIsTerminal(dst.IsTerminal())
 	return out
 }
 
-// rewritingWriter changes each write by itself: docker/cli writes a message with one call.
+// rewritingWriter rewrites each write separately. That suffices because docker/cli writes a message in one call.
 type rewritingWriter struct {
 	dst      io.Writer
 	rewriter *Rewriter

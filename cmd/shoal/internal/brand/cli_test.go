@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Of what `info` prints the swarm's error is changed, which names commands, and nothing that is the user's.
+// In the output of `info`, the swarm's error is rewritten and user data is not.
 func TestInfoRewritesOnlyErrorLine(t *testing.T) {
 	root := &cobra.Command{Use: "shoal"}
 	root.AddCommand(&cobra.Command{Use: "swarm"})

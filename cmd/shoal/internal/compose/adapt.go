@@ -11,52 +11,55 @@ import (
 	"github.com/docker/cli/cli/compose/template"
 )
 
-// The labels by which services understand what Compose files say and docker/cli passes over; see Shoal's package cluster.
+// These service labels carry Compose settings that docker/cli ignores; see internal/cluster.
 const (
 	labelPrivileged = "shoal.privileged"
 	labelDevices    = "shoal.devices"
 	labelDependsOn  = "shoal.depends-on"
 )
 
-// conditions are those of the long form of depends_on.
+// conditions lists the valid conditions of depends_on. The first is the default.
 var conditions = []string{"service_started", "service_healthy", "service_completed_successfully"}
 
-// problem is why files are not deployed.
+// problem is an error that prevents a deploy.
 type problem struct {
-	path []string // of the key that it is about
+	path []string // path of the offending key
 	text string
 }
 
-// Options is what is around files and says what they mean.
+// Options holds the context in which Compose files are interpreted.
 type Options struct {
-	Profiles []string // those that are active, beside COMPOSE_PROFILES
-	Env      map[string]string
-	Dir      string // where relative paths begin
-	// WriteContent is given the content of a secret or a config that has it in the file or in a variable, and says which file has
-	// it while it is deployed.
+	Profiles []string          // active profiles, in addition to COMPOSE_PROFILES
+	Env      map[string]string // variables for interpolation
+	Dir      string            // base directory of relative paths
+	// WriteContent stores the content of a secret or config that is given inline or by a variable. It returns the
+	// path of a file that must exist until the deploy is done.
 	WriteContent func(content string) (file string, err error)
 }
 
-// adapter is files on their way to what docker/cli deploys.
+// adapter holds the state of one call to [Adapt].
 type adapter struct {
 	Options
 	files          []map[string]any
 	activeProfiles []string
 	problems       []problem
 	changed        bool
-	disabled       map[string][]string // services that no active profile has, with theirs
-	deps           map[string][]dependency
+	disabled       map[string][]string     // profiles of each service that has no active profile
+	deps           map[string][]dependency // by dependent service
 }
 
-// dependency is a dependency.
+// dependency is one entry of depends_on.
 type dependency struct {
 	service, condition string
 	required           bool
 }
 
-// Adapt says what the files, which are merged in their order, mean in what docker/cli deploys to a swarm: it rewrites
-// depends_on, devices, privileged, restart and profiles and what the Compose specification has grown, and refuses build. It says whether it changed anything; an error
-// names all that it refuses, and the files are of no use then.
+// Adapt rewrites parsed Compose files, given in merge order, into a form that docker/cli can deploy. It converts
+// depends_on, devices, privileged, restart, profiles and the newer syntax of the Compose specification, and rejects
+// build.
+//
+// Adapt modifies files in place and reports whether it changed anything. An error lists every problem found and
+// leaves the files unusable.
 func Adapt(files []map[string]any, opts Options) (changed bool, err error) {
 	a := runAdapter(files, opts)
 	var errs []error
@@ -92,11 +95,12 @@ func runAdapter(files []map[string]any, opts Options) *adapter {
 	return a
 }
 
+// refuse records a problem with the key at path, which is relative to "services".
 func (a *adapter) refuse(text string, path ...string) {
 	a.problems = append(a.problems, problem{append([]string{"services"}, path...), text})
 }
 
-// definitions yields the parts of a service, a file each.
+// definitions yields the service's definition from each file that has one.
 func (a *adapter) definitions(name string) func(func(map[string]any) bool) {
 	return func(yield func(map[string]any) bool) {
 		for _, f := range a.files {
@@ -108,7 +112,7 @@ func (a *adapter) definitions(name string) func(func(map[string]any) bool) {
 	}
 }
 
-// serviceNames are those of all services, sorted.
+// serviceNames returns the sorted names of the services in all files.
 func (a *adapter) serviceNames() []string {
 	all := map[string]bool{}
 	for _, f := range a.files {
@@ -120,7 +124,7 @@ func (a *adapter) serviceNames() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// takeKey removes a service's key from all files and returns its values.
+// takeKey removes a service's key from all files and returns its values in file order.
 func (a *adapter) takeKey(name, key string) (values []any) {
 	for s := range a.definitions(name) {
 		if v, ok := s[key]; ok {
@@ -132,17 +136,17 @@ func (a *adapter) takeKey(name, key string) (values []any) {
 	return values
 }
 
-// interpolate is a scalar with its variables filled in.
+// interpolate formats a scalar and substitutes its variables.
 func (a *adapter) interpolate(v any) string {
 	s := fmt.Sprint(v)
 	out, err := template.Substitute(s, func(k string) (string, bool) { v, ok := a.Env[k]; return v, ok })
 	if err != nil {
-		return s // whoever reads it says what is wrong
+		return s // the error surfaces when the value is validated
 	}
 	return out
 }
 
-// applyProfiles takes away the services of profiles that are not active.
+// applyProfiles removes the services whose profiles are all inactive.
 func (a *adapter) applyProfiles() {
 	for _, name := range a.serviceNames() {
 		var profiles []string
@@ -182,7 +186,7 @@ func (a *adapter) refuseBuild(name string) {
 	}
 }
 
-// readDependencies reads both forms of depends_on.
+// readDependencies moves the service's depends_on, in short or long form, into a.deps.
 func (a *adapter) readDependencies(name string) {
 	var all []dependency
 	for _, v := range a.takeKey(name, "depends_on") {
@@ -226,7 +230,7 @@ func (a *adapter) readDependencies(name string) {
 		profiles, disabled := a.disabled[dep.service]
 		switch {
 		case slices.Contains(known, dep.service):
-			// What a later file says of a service counts.
+			// A later file overrides an earlier one.
 			others := slices.DeleteFunc(a.deps[name], func(o dependency) bool { return o.service == dep.service })
 			a.deps[name] = append(others, dep)
 		case !dep.required:
@@ -241,7 +245,7 @@ func (a *adapter) readDependencies(name string) {
 	}
 }
 
-// refuseCycles refuses dependencies of services on themselves.
+// refuseCycles records a problem for each dependency cycle it finds.
 func (a *adapter) refuseCycles() {
 	visited := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(a.deps)) {
@@ -251,7 +255,7 @@ func (a *adapter) refuseCycles() {
 	}
 }
 
-// findCycle is a cycle that is found from a service on.
+// findCycle returns a dependency cycle reachable from the service, or nil. path holds the services that led to it.
 func (a *adapter) findCycle(name string, path []string, visited map[string]bool) []string {
 	if i := slices.Index(path, name); i >= 0 {
 		return append(slices.Clone(path[i:]), name)
@@ -270,7 +274,7 @@ func (a *adapter) findCycle(name string, path []string, visited map[string]bool)
 	return nil
 }
 
-// convertHostAccess turns devices and privileged into labels. A manager refuses them where the swarm does not allow them.
+// convertHostAccess turns devices and privileged into labels. A manager rejects them unless the swarm allows them.
 func (a *adapter) convertHostAccess(name string) {
 	var devices []string
 	for _, v := range a.takeKey(name, "devices") {
@@ -302,7 +306,7 @@ func (a *adapter) convertHostAccess(name string) {
 	}
 }
 
-// convertRestart is deploy.restart_policy where that is not given.
+// convertRestart turns restart into deploy.restart_policy, unless that is already set.
 func (a *adapter) convertRestart(name string) {
 	values := a.takeKey(name, "restart")
 	if len(values) == 0 {
@@ -342,7 +346,7 @@ func (a *adapter) convertRestart(name string) {
 	}
 
 	if hasPolicy || job && policy["condition"] == "any" {
-		return // a job that has completed is not restarted
+		return // an explicit policy wins, and a completed job is never restarted
 	}
 
 	if deploy := ensureDeploy(last); deploy != nil {
@@ -350,7 +354,8 @@ func (a *adapter) convertRestart(name string) {
 	}
 }
 
-// ensureDeploy is a service's `deploy`, made if there is none; nil if it is no mapping, which the loader refuses.
+// ensureDeploy returns the service's deploy section, creating it if needed. It returns nil if the section is not a
+// mapping, which the loader rejects later.
 func ensureDeploy(s map[string]any) map[string]any {
 	if s["deploy"] == nil {
 		s["deploy"] = map[string]any{}
@@ -359,7 +364,7 @@ func ensureDeploy(s map[string]any) map[string]any {
 	return deploy
 }
 
-// labelDependencies writes the dependencies.
+// labelDependencies stores each service's dependencies in a label.
 func (a *adapter) labelDependencies() {
 	for name, deps := range a.deps {
 		var terms []string
@@ -370,7 +375,7 @@ func (a *adapter) labelDependencies() {
 	}
 }
 
-// setLabel gives a service a label, in the last of the files that have the service.
+// setLabel adds a service label in the last file that defines the service.
 func (a *adapter) setLabel(name, label, value string) {
 	var last map[string]any
 	for s := range a.definitions(name) {

@@ -1,8 +1,7 @@
-// Package compose adds `compose validate`, which reads Compose files as `stack deploy` does and says, by line, what is
-// wrong in them and what a deploy would not do.
+// Package compose adapts Compose files for `stack deploy` (see [Adapt]) and adds `compose validate`, which reports
+// errors and ignored keys with their line numbers.
 //
-// It decides which line a finding is about. What a Compose file may say is docker/cli's part: its schema, its loader and
-// its lists of keys are asked. It speaks to no daemon.
+// It relies on docker/cli's schema, loader and key lists to decide what is valid. It never contacts a daemon.
 package compose
 
 import (
@@ -27,10 +26,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxFileSize is how many bytes a Compose file may have.
+// maxFileSize is the size limit of a Compose file, in bytes.
 const maxFileSize = 4 << 20
 
-// AddCommands puts the command below root.
+// AddCommands adds `compose` and `compose validate` to root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:                   "compose",
@@ -81,10 +80,10 @@ only warnings.`,
 	root.AddCommand(parent)
 }
 
-// finding is one thing that is said of a file.
+// finding is an error or warning about a Compose file.
 type finding struct {
 	file  string
-	line  int // 0: of the whole file
+	line  int // 0 if it applies to the whole file
 	text  string
 	fatal bool
 }
@@ -100,14 +99,14 @@ func (f finding) String() string {
 	return where + ": " + severity + ": " + f.text
 }
 
-// sourceFile is a file that is YAML.
+// sourceFile is a parsed Compose file.
 type sourceFile struct {
 	name string
-	root *yaml.Node
-	dict map[string]any
+	root *yaml.Node     // syntax tree, for line numbers
+	dict map[string]any // decoded content, for the loader
 }
 
-// validate gives the findings of files that are merged in their order. An error is for a file that cannot be read.
+// validate checks the named files, merged in order. It returns an error only if a file cannot be read.
 func validate(names []string, stdin io.Reader, profiles []string, env map[string]string) ([]finding, error) {
 	var out []finding
 	var files []sourceFile
@@ -174,7 +173,7 @@ func parseFile(name string, text []byte) (sourceFile, error) {
 
 var yamlLine = regexp.MustCompile(`line (\d+)`)
 
-// errorLine is the line that an error of the YAML parser names.
+// errorLine returns the line number in a YAML parser error, or 0.
 func errorLine(err error) int {
 	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
 		n, _ := strconv.Atoi(m[1])
@@ -183,23 +182,23 @@ func errorLine(err error) int {
 	return 0
 }
 
-// adaptedKeys are the keys that [Adapt] sees to.
+// adaptedKeys lists service keys that [Adapt] handles.
 var adaptedKeys = []string{"build", "depends_on", "devices", "privileged", "profiles", "restart", "shm_size"}
 
-// checkKeys finds the keys of services that a deploy refuses or ignores.
+// checkKeys reports the service keys that a deploy rejects or ignores.
 func (s sourceFile) checkKeys() (out []finding) {
 	for name, service := range mappingPairs(child(s.root, "services")) {
 		for key := range mappingPairs(service) {
 			path := "services." + name.Value + "." + key.Value
 			_, limit := v2Limits[key.Value]
 			switch {
-			case limit: // it is one of deploy.resources
+			case limit: // converted to deploy.resources
 			case key.Value == "tmpfs":
 				out = append(out, s.checkTmpfs(path, service, key)...)
 			case types.ForbiddenProperties[key.Value] != "":
 				msg := path + " is refused: " + types.ForbiddenProperties[key.Value]
 				out = append(out, finding{s.name, key.Line, msg, true})
-			case slices.Contains(adaptedKeys, key.Value): // what is wrong with it is found by loading
+			case slices.Contains(adaptedKeys, key.Value): // left to checkByLoading
 			case slices.Contains(types.UnsupportedProperties, key.Value), slices.Contains(composeOnlyKeys, key.Value):
 				out = append(out, finding{s.name, key.Line, path + " is ignored: a service has no such setting", false})
 			case types.DeprecatedProperties[key.Value] != "":
@@ -212,7 +211,7 @@ func (s sourceFile) checkKeys() (out []finding) {
 	return out
 }
 
-// checkTmpfs finds the options of files in memory that a deploy ignores.
+// checkTmpfs reports the tmpfs options that a deploy ignores.
 func (s sourceFile) checkTmpfs(path string, service, key *yaml.Node) (out []finding) {
 	v := child(service, key.Value)
 	entries := []*yaml.Node{v}
@@ -231,7 +230,7 @@ func (s sourceFile) checkTmpfs(path string, service, key *yaml.Node) (out []find
 	return out
 }
 
-// checkByLoading reads the files as a deploy does.
+// checkByLoading adapts and loads the files as a deploy does, and reports the errors.
 func checkByLoading(files []sourceFile, profiles []string, env map[string]string) []finding {
 	d := types.ConfigDetails{Environment: env, WorkingDir: "."}
 	if dir, err := filepath.Abs(filepath.Dir(files[0].name)); err == nil && files[0].name != "-" {
@@ -261,7 +260,7 @@ func checkByLoading(files []sourceFile, profiles []string, env map[string]string
 
 	cfg, err := loader.Load(d)
 	if forbidden := (*loader.ForbiddenPropertiesError)(nil); errors.As(err, &forbidden) {
-		return out // they are found by their keys
+		return out // already reported by checkKeys
 	}
 	if err != nil {
 		return append(out, locateLoaderError(files, err.Error()))
@@ -310,14 +309,14 @@ var (
 	extraKey   = regexp.MustCompile(`additional property '([^']+)'`)
 )
 
-// hasBuild says whether a service has an image that would be built.
+// hasBuild reports whether any file gives the service a build key.
 func hasBuild(files []sourceFile, name string) bool {
 	return slices.ContainsFunc(files, func(s sourceFile) bool {
 		return child(child(child(s.root, "services"), name), "build") != nil
 	})
 }
 
-// locateLoaderError finds the line that an error of the loader is about by the path that its text has.
+// locateLoaderError turns a loader error into a finding, using the key path in its text to find the line.
 func locateLoaderError(files []sourceFile, text string) finding {
 	m := schemaPath.FindStringSubmatch(text)
 	if m == nil {
@@ -332,7 +331,7 @@ func locateLoaderError(files []sourceFile, text string) finding {
 	return errorAt(files, path, text)
 }
 
-// errorAt is a finding at the deepest part of the path that the last of the files has.
+// errorAt returns a fatal finding at the longest prefix of path that exists in a file. On a tie, the later file wins.
 func errorAt(files []sourceFile, path []string, text string) finding {
 	best, depth := finding{files[0].name, 0, text, true}, 0
 	for _, s := range files {
@@ -353,7 +352,7 @@ func errorAt(files []sourceFile, path []string, text string) finding {
 	return best
 }
 
-// Environment is what files are filled in with.
+// Environment returns the process's environment as a map, for interpolation.
 func Environment() map[string]string {
 	env := map[string]string{}
 	for _, v := range os.Environ() {

@@ -157,7 +157,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// An error is of the file that has what it is about.
+// An error is attributed to the file that contains the offending key.
 func TestValidateMerged(t *testing.T) {
 	dir := t.TempDir()
 	var files []string

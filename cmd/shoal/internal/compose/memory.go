@@ -8,8 +8,8 @@ import (
 	"github.com/docker/go-units"
 )
 
-// convertTmpfs makes mounts of `tmpfs` and `shm_size`, which docker/cli passes over without a word: a service has its files in
-// memory as a volume of that type. What a later file mounts at the same place counts, as with all volumes.
+// convertTmpfs turns tmpfs and shm_size, which docker/cli silently ignores, into volumes of type tmpfs. As with any
+// volume, a later file's mount at the same target wins.
 func (a *adapter) convertTmpfs(name string, s map[string]any) {
 	mount := func(key, target, size string) {
 		v := map[string]any{"type": "tmpfs", "target": target}
@@ -23,7 +23,7 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 			v["tmpfs"] = map[string]any{"size": int(n)}
 		}
 
-		if list, ok := s["volumes"].([]any); ok || s["volumes"] == nil { // else the loader refuses it
+		if list, ok := s["volumes"].([]any); ok || s["volumes"] == nil { // the loader rejects anything else
 			s["volumes"] = append(list, v)
 		}
 	}
@@ -43,7 +43,7 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 	}
 }
 
-// asList is what a key says that has one value or a list.
+// asList returns v if it is a list, and otherwise a list of just v.
 func asList(v any) []any {
 	if list, ok := v.([]any); ok {
 		return list
@@ -51,10 +51,10 @@ func asList(v any) []any {
 	return []any{v}
 }
 
-// defaultTmpfsOptions are options that files in memory have anyway.
+// defaultTmpfsOptions lists the options that every tmpfs mount has anyway.
 var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
 
-// parseTmpfs reads an entry of `tmpfs`, TARGET[:OPTION[,OPTION…]]; others are the options that a service's mount cannot have.
+// parseTmpfs parses TARGET[:OPTION[,OPTION...]]. It also returns the options that a service's mount cannot express.
 func parseTmpfs(entry string) (target, size string, unsupported []string) {
 	target, options, _ := strings.Cut(entry, ":")
 	for o := range strings.SplitSeq(options, ",") {

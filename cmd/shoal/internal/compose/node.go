@@ -7,7 +7,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// resolveNode goes through a document and an alias to what they stand for.
+// resolveNode unwraps document and alias nodes.
 func resolveNode(n *yaml.Node) *yaml.Node {
 	for n != nil {
 		switch {
@@ -23,12 +23,13 @@ func resolveNode(n *yaml.Node) *yaml.Node {
 	return nil
 }
 
-// mappingPairs are the keys and values of a mapping, with those that are merged into it; nothing else has any.
+// mappingPairs yields the keys and values of a mapping, including those merged in with "<<". It yields nothing for
+// other kinds of node.
 func mappingPairs(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(*yaml.Node, *yaml.Node) bool) { walkMapping(resolveNode(n), 0, yield) }
 }
 
-// maxMergeDepth bounds how deep mappings are merged into mappings.
+// maxMergeDepth limits the nesting of YAML merge keys.
 const maxMergeDepth = 10
 
 func walkMapping(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) bool) bool {
@@ -61,7 +62,8 @@ func walkMapping(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) boo
 	return true
 }
 
-// findEntry is a mapping's key and its value, or a sequence's element twice, by its place or its text; nil if there is none.
+// findEntry returns the key and value nodes for key in a mapping. In a sequence, key is an index or an element's
+// text, and the element is returned as both. It returns nil, nil if there is no match.
 func findEntry(n *yaml.Node, key string) (k, v *yaml.Node) {
 	n = resolveNode(n)
 	if n != nil && n.Kind == yaml.SequenceNode {

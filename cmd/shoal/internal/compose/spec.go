@@ -14,7 +14,8 @@ import (
 	"github.com/docker/cli/cli/compose/schema"
 )
 
-// v2Limits are the limits of version 2, which Compose still takes, and where a deploy has them.
+// v2Limits maps the limits of Compose file version 2, which Compose still accepts, to their path under
+// deploy.resources.
 var v2Limits = map[string][2]string{
 	"mem_limit":       {"limits", "memory"},
 	"cpus":            {"limits", "cpus"},
@@ -22,11 +23,11 @@ var v2Limits = map[string][2]string{
 	"mem_reservation": {"reservations", "memory"},
 }
 
-// composeOnlyKeys are keys that say how Compose works, not what a service is.
+// composeOnlyKeys lists keys that control the Compose tool and mean nothing to a swarm service.
 var composeOnlyKeys = []string{"attach", "develop", "pull_policy"}
 
-// convertComposeSpec says in the words of docker/cli's schema what the Compose specification says otherwise since, so that
-// files which are written for Compose, and what its `config` prints, can be deployed.
+// convertComposeSpec translates newer syntax of the Compose specification into docker/cli's schema, so that files
+// written for Compose, and the output of `docker compose config`, can be deployed.
 func (a *adapter) convertComposeSpec() {
 	for _, name := range a.serviceNames() {
 		for s := range a.definitions(name) {
@@ -75,8 +76,8 @@ func (a *adapter) convertComposeSpec() {
 	}
 }
 
-// dropOutdatedVersions has files that name versions which differ, or that lack what they use, read as the newest: it is a superset,
-// and Compose ignores the key.
+// dropOutdatedVersions removes the version key if the files disagree on it or use features that their version lacks.
+// The loader then uses the newest schema, which is a superset. Compose ignores the key too.
 func (a *adapter) dropOutdatedVersions() {
 	all := map[string]bool{}
 	outdated := false
@@ -99,8 +100,8 @@ func (a *adapter) dropOutdatedVersions() {
 	}
 }
 
-// dropProjectName removes the name that Compose would give the whole, and the names that follow from it: a stack's is said when it
-// is deployed, and its objects are called after it.
+// dropProjectName removes the Compose project name and the object names derived from it. A stack gets its name at
+// deploy time, and its objects are named after that.
 func (a *adapter) dropProjectName(f map[string]any) {
 	project, ok := f["name"]
 	if !ok {
@@ -118,7 +119,7 @@ func (a *adapter) dropProjectName(f map[string]any) {
 	}
 }
 
-// writeInlineContents gives secrets or configs that are no files one each.
+// writeInlineContents converts secrets or configs given by `environment` or `content` into file-based ones.
 func (a *adapter) writeInlineContents(f map[string]any, kind string) {
 	all, _ := f[kind+"s"].(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -130,7 +131,7 @@ func (a *adapter) writeInlineContents(f map[string]any, kind string) {
 				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", a.interpolate(v), kind, name)
 				a.problems = append(a.problems, problem{[]string{kind + "s", name, "environment"}, msg})
 				a.dropKeys(o, "environment")
-				o["external"] = true // it is refused for this, not for that it is nothing
+				o["external"] = true // avoids a second error about the missing source
 				continue
 			}
 		} else if v, ok := o["content"]; ok && kind == "config" {
@@ -153,7 +154,7 @@ func (a *adapter) writeInlineContents(f map[string]any, kind string) {
 	}
 }
 
-// convertEnvFiles turns the long form into the short one.
+// convertEnvFiles turns the long form of env_file into the short form, dropping optional files that do not exist.
 func (a *adapter) convertEnvFiles(s map[string]any) {
 	list, _ := s["env_file"].([]any)
 	var out []any
@@ -186,7 +187,7 @@ func (a *adapter) convertEnvFiles(s map[string]any) {
 	}
 }
 
-// convertScale is `scale` where a deploy says nothing of replicas.
+// convertScale turns scale into deploy.replicas, unless that is already set.
 func (a *adapter) convertScale(name string) {
 	values := a.takeKey(name, "scale")
 	if len(values) == 0 {
@@ -195,7 +196,8 @@ func (a *adapter) convertScale(name string) {
 	a.setDeployDefault(name, values[len(values)-1], "replicas")
 }
 
-// convertLimits are those of version 2 where a deploy has none, and numbers of CPUs that are written as such.
+// convertLimits moves version 2 limits to deploy.resources, unless already set there. It also turns numeric CPU
+// counts into the strings that the schema requires.
 func (a *adapter) convertLimits(name string) {
 	for s := range a.definitions(name) {
 		deploy, _ := s["deploy"].(map[string]any)
@@ -222,7 +224,8 @@ func (a *adapter) convertLimits(name string) {
 	}
 }
 
-// setDeployDefault sets a value below a service's `deploy`, in the last of the files that have the service, if none has one.
+// setDeployDefault sets the value at path under the service's deploy section, unless some file already sets it. It
+// writes to the last file that defines the service.
 func (a *adapter) setDeployDefault(name string, v any, path ...string) {
 	var last map[string]any
 	for s := range a.definitions(name) {
@@ -246,12 +249,11 @@ func (a *adapter) setDeployDefault(name string, v any, path ...string) {
 		section, _ = section[key].(map[string]any)
 	}
 
-	if section != nil { // else it is no mapping, which the loader refuses
+	if section != nil { // nil if it is not a mapping, which the loader rejects
 		section[path[len(path)-1]] = v
 	}
 }
 
-// dropKeys removes keys.
 func (a *adapter) dropKeys(from map[string]any, keys ...string) {
 	for _, key := range keys {
 		if _, ok := from[key]; ok {
@@ -261,7 +263,7 @@ func (a *adapter) dropKeys(from map[string]any, keys ...string) {
 	}
 }
 
-// convertToInt makes a number of a text that is one.
+// convertToInt replaces in[key] with an int if it is a string that holds a number in the given base.
 func (a *adapter) convertToInt(in map[string]any, key string, base int) {
 	if text, ok := in[key].(string); ok {
 		if n, err := strconv.ParseUint(a.interpolate(text), base, 63); err == nil {
@@ -271,7 +273,7 @@ func (a *adapter) convertToInt(in map[string]any, key string, base int) {
 	}
 }
 
-// mappings are those of a list.
+// mappings returns the elements of the list v that are mappings.
 func mappings(v any) (out []map[string]any) {
 	list, _ := v.([]any)
 	for _, e := range list {

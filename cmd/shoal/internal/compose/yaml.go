@@ -11,8 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// ParseYAML reads a Compose file as Docker's loader does. An error of syntax names the line where reading stops: the
-// parser itself names where the mapping begins that the mistake is in, which is often the file's first line.
+// ParseYAML parses a Compose file as Docker's loader does, but reports a syntax error at the line where parsing
+// fails. The parser itself reports the start of the enclosing mapping, often line 1.
 func ParseYAML(text []byte) (map[string]any, error) {
 	dict, err := loader.ParseYAML(text)
 	if err == nil || !syntaxLine.MatchString(err.Error()) {
@@ -20,7 +20,7 @@ func ParseYAML(text []byte) (map[string]any, error) {
 	}
 
 	lines := bytes.SplitAfter(text, []byte("\n"))
-	// A part of the file fails with the same words if and only if it has the mistake in it.
+	// A prefix of the file fails with the same error if and only if it contains the mistake.
 	stops := sort.Search(len(lines), func(i int) bool {
 		part := yaml.Unmarshal(bytes.Join(lines[:i+1], nil), &yaml.Node{})
 		return part != nil && part.Error() == err.Error()
@@ -32,5 +32,5 @@ func ParseYAML(text []byte) (map[string]any, error) {
 	return nil, errors.New(syntaxLine.ReplaceAllString(err.Error(), "yaml: line "+strconv.Itoa(stops+1)+": "))
 }
 
-// syntaxLine begins the parser's errors of syntax.
+// syntaxLine matches the prefix of the parser's syntax errors.
 var syntaxLine = regexp.MustCompile(`^yaml: line \d+: `)

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// DoJSON asks as [Do] does and decodes the answer's JSON, of which at most so many bytes are read, into out. It returns
-// the JSON, too. What is old by the daemon's word is said on the standard error.
+// DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
+// If the daemon marks the response as stale, DoJSON prints a warning to stderr.
 func DoJSON(ctx context.Context, cli command.Cli, method, path string, maxBytes int64, out any) (body []byte, err error) {
 	resp, err := Do(ctx, cli, method, path, "", nil)
 	if err != nil {
@@ -36,13 +36,13 @@ func DoJSON(ctx context.Context, cli command.Cli, method, path string, maxBytes 
 	return body, nil
 }
 
-// AddFormatFlag gives a command the flag whose value [Print] takes.
+// AddFormatFlag adds the --format flag, whose value is meant for [Print].
 func AddFormatFlag(cmd *cobra.Command, format *string) {
 	cmd.Flags().StringVar(format, "format", "", "Format output using a custom template: 'json' or a Go template")
 }
 
-// Print prints an answer in the format that was asked for: "" is for people, "json" is the answer itself, and everything
-// else is a Go template for each of the values. Nothing is printed if the template is wrong.
+// Print prints a response according to --format. An empty format calls printText, "json" prints body, and anything
+// else is a Go template executed for each of values. Nothing is printed if the template fails.
 func Print(cli command.Cli, format string, body []byte, printText func(io.Writer), values ...any) error {
 	var out bytes.Buffer
 	switch format {

@@ -1,6 +1,5 @@
-// Package daemon asks the daemon at the paths of Shoal's own, for the commands that docker/cli does not have.
-//
-// It decides how such a request is sent and how a refusal reads. It owns no command.
+// Package daemon calls the API endpoints that Shoal adds to Docker's, and prints their responses. It serves the
+// packages that implement Shoal's own commands and defines no command itself.
 package daemon
 
 import (
@@ -17,19 +16,19 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// ManagerAnnotations marks a command that only managers answer, as docker/cli's own are marked.
+// ManagerAnnotations returns the annotations with which docker/cli marks commands that need a manager.
 func ManagerAnnotations() map[string]string {
 	return map[string]string{"version": "1.24", "swarm": "manager"}
 }
 
-// StaleHeader is on answers that a manager gave from what it last knew; see internal/node.
+// StaleHeader marks a response that a manager served from possibly stale state; see internal/node.
 const StaleHeader = "Shoal-Stale"
 
-// MaxShortResponse is how many bytes of a refusal are read.
+// MaxShortResponse is the read limit, in bytes, for errors and other short responses.
 const MaxShortResponse = 64 << 10
 
-// Do asks the daemon at a path of Shoal's own, over the connection that the client's context names. A refusal is an
-// error in Docker's words. Whoever gets the answer closes its body.
+// Do sends a request to the daemon of the current context. Any status other than 200 becomes an error worded like
+// Docker's. On success the caller must close the response body.
 func Do(
 	ctx context.Context,
 	cli command.Cli,
@@ -42,7 +41,7 @@ func Do(
 		return nil, err
 	}
 
-	if h, ok := cli.(interface{ Header() http.Header }); ok { // one that tries its commands
+	if h, ok := cli.(interface{ Header() http.Header }); ok { // implemented by dryrun.Cli
 		req.Header = h.Header()
 	}
 
@@ -61,7 +60,7 @@ func Do(
 	}}
 	resp, err := c.Do(req)
 	if err != nil {
-		// The client's own words for a daemon that is not there are the better ones.
+		// Prefer the API client's error for an unreachable daemon, which is more helpful.
 		if _, perr := api.Ping(ctx, client.PingOptions{}); perr != nil {
 			return nil, perr
 		}

@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// EnvNode names the node whose API is asked, through the daemon's; the flag --node sets it.
+	// EnvNode is the environment variable that selects the node to forward requests to. The --node flag sets it.
 	EnvNode = "SHOAL_NODE"
-	// HeaderNode is on every request that a manager is to pass on to the node that it names; see internal/node.
+	// HeaderNode makes a manager forward the request to the named node; see internal/node.
 	HeaderNode = "Shoal-Node"
 )
 
-// NewClient is the daemon's API over the connection of base's context, with a further header on every request. Unless that
-// names a node, it is the API of the node that EnvNode names.
+// NewClient returns a client that connects like base and adds a header to every request. It honors [EnvNode] unless
+// header is [HeaderNode].
 func NewClient(base client.APIClient, header, value string) (*client.Client, error) {
 	headers := map[string]string{header: value}
 	if node := os.Getenv(EnvNode); node != "" && header != HeaderNode {

@@ -1,7 +1,7 @@
-// Package doctor adds the command `shoal doctor`, which examines the host of the daemon.
+// Package doctor adds `shoal doctor`, which checks the daemon's host and prints a report.
 //
-// It decides who looks, the daemon or, where none runs on this host, the client itself, and how a report is printed. What
-// is looked at is package internal/doctor's part.
+// The daemon runs the checks; if a local daemon is unreachable, the client runs them itself. The checks are in
+// internal/doctor.
 package doctor
 
 import (
@@ -26,13 +26,13 @@ import (
 	"shoal.dev/shoal/internal/doctor"
 )
 
-// exitFailure is the exit code if something does not work.
+// exitFailure is the exit code if a check fails.
 const exitFailure = 1
 
-// maxReportSize is how many bytes of a report are read: a finding is some 300.
+// maxReportSize is the response's read limit. A finding takes about 300 bytes.
 const maxReportSize = 1 << 20
 
-// AddCommands puts the command below root.
+// AddCommands adds `doctor` to root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	root.AddCommand(newCommand(dockerCLI, doctor.ThisHost))
 }
@@ -104,7 +104,8 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 	return nil
 }
 
-// examineLocally looks at this host, whose daemon could not be reached at a socket.
+// examineLocally runs the checks in the client, after connecting to socket failed with connErr. It returns the report
+// and its JSON encoding.
 func examineLocally(ctx context.Context, h *doctor.Host, o options, socket string, connErr error) (doctor.Report, []byte, error) {
 	facts := doctor.DefaultFacts()
 	facts.DataRoot, facts.Peers = o.dataRoot, o.peers
@@ -124,7 +125,7 @@ func examineLocally(ctx context.Context, h *doctor.Host, o options, socket strin
 	return *report, body, err
 }
 
-// printReport is for people. Found and Remedy are of one line each.
+// printReport prints a table with one line per finding.
 func printReport(w io.Writer, r *doctor.Report) {
 	t := tabwriter.NewWriter(w, 8, 1, 2, ' ', 0)
 	fmt.Fprintln(t, "CHECK\tSTATUS\tFOUND")
@@ -137,5 +138,5 @@ func printReport(w io.Writer, r *doctor.Report) {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Check, f.Level, found)
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 }

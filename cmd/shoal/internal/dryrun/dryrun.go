@@ -1,8 +1,7 @@
 // Package dryrun adds `stack plan`, and --dry-run to the commands that change the swarm.
 //
-// It decides which commands have the flag and how changes are printed. A dry run is the command itself, spoken to a copy
-// of the swarm's records that the daemon keeps for it (see Shoal's package internal/dryrun), so that what is printed is
-// what the command would do. It never decides what a change is.
+// A dry run executes the real command against a temporary copy of the swarm's records in the daemon, so it shows
+// exactly what the command would do. The daemon computes the changes (see internal/dryrun); this package prints them.
 package dryrun
 
 import (
@@ -32,17 +31,17 @@ import (
 
 const (
 	apiPath      = "/shoal/v1/dryruns"
-	headerDryRun = "Shoal-Dry-Run" // see Shoal's package internal/dryrun
+	headerDryRun = "Shoal-Dry-Run" // holds the ID of the copy; see internal/dryrun
 
-	// ExitChanges is the exit code of a plan that would change something, as terraform's and diff's are not 0 either.
+	// ExitChanges is the exit code of a plan that has changes. It is nonzero, as with terraform and diff.
 	ExitChanges = 2
-	// maxChangesSize is how many bytes of them are read: a service that is new has some 2,000.
+	// maxChangesSize is the read limit for the list of changes. A new service takes about 2,000 bytes.
 	maxChangesSize = 64 << 20
-	// discardTimeout bounds how long the end of a dry run is told to the daemon, which forgets it anyway.
+	// discardTimeout limits the request that deletes the copy.
 	discardTimeout = 5 * time.Second
 )
 
-// commands are those that have the flag.
+// Commands lists the commands that get --dry-run. It is exported so that a test can check it against the full tree.
 var Commands = []string{
 	"service create", "service update", "service scale", "service rollback", "service rm",
 	"stack deploy", "stack rm", "stack rollback",
@@ -52,25 +51,27 @@ var Commands = []string{
 	"node update", "node promote", "node demote", "node rm", "swarm update", "swarm import",
 }
 
-// Cli is a command line whose commands can be tried: while they are, they speak to the copy, and what they say of
-// success is not shown.
+// Cli wraps docker/cli's Cli. During a dry run it directs API calls to the copy and discards standard output.
 type Cli struct {
 	command.Cli
-	api       client.APIClient
-	out       *streams.Out
-	err       *streams.Out
-	in        *streams.In
-	stdinData []byte // what in gives
-	id        string // of the dry run
+
+	// These override the wrapped Cli when they are not nil.
+	api client.APIClient
+	out *streams.Out
+	err *streams.Out
+	in  *streams.In
+
+	stdinData []byte // the content of in, kept for rewinding
+	id        string // ID of the copy during a dry run
 }
 
-// NewCli wraps a command line.
+// NewCli wraps c.
 func NewCli(c command.Cli) *Cli { return &Cli{Cli: c} }
 
-// InDryRun says whether a command is being tried.
+// InDryRun reports whether a dry run is in progress.
 func (c *Cli) InDryRun() bool { return c.api != nil }
 
-// Header is that of requests at paths of Shoal's own; see [daemon.Do].
+// Header returns the headers that [daemon.Do] must send. During a dry run they select the copy.
 func (c *Cli) Header() http.Header {
 	h := http.Header{}
 	if c.id != "" {
@@ -79,7 +80,7 @@ func (c *Cli) Header() http.Header {
 	return h
 }
 
-// Client is the daemon's API, or the copy's.
+// Client returns the API client. During a dry run it operates on the copy.
 func (c *Cli) Client() client.APIClient {
 	if c.api != nil {
 		return c.api
@@ -87,7 +88,7 @@ func (c *Cli) Client() client.APIClient {
 	return c.Cli.Client()
 }
 
-// Out is the standard output, or nothing while a command is tried.
+// Out returns the standard output stream, which is discarded during a dry run.
 func (c *Cli) Out() *streams.Out {
 	if c.out != nil {
 		return c.out
@@ -95,7 +96,7 @@ func (c *Cli) Out() *streams.Out {
 	return c.Cli.Out()
 }
 
-// Err is the standard error, or nothing while a command is rehearsed.
+// Err returns the standard error stream, which is discarded during [Cli.Preflight].
 func (c *Cli) Err() *streams.Out {
 	if c.err != nil {
 		return c.err
@@ -103,7 +104,7 @@ func (c *Cli) Err() *streams.Out {
 	return c.Cli.Err()
 }
 
-// In is the standard input, or what it was given in its place.
+// In returns the standard input stream, or its replacement from [Cli.SetStdin].
 func (c *Cli) In() *streams.In {
 	if c.in != nil {
 		return c.in
@@ -111,7 +112,8 @@ func (c *Cli) In() *streams.In {
 	return c.Cli.In()
 }
 
-// SetStdin puts a text in the place of the standard input until back is called. A command that is tried first gets it twice.
+// SetStdin replaces standard input with text until restore is called. The input is rewound after each dry run, so the
+// real run can read it again.
 func (c *Cli) SetStdin(text []byte) (restore func()) {
 	in, data := c.in, c.stdinData
 	c.stdinData = text
@@ -125,7 +127,7 @@ func (c *Cli) rewindStdin() {
 	}
 }
 
-// AddCommands adds the flag and the command to root.
+// AddCommands adds --dry-run, `stack deploy --plan` and `stack plan` under root.
 func (c *Cli) AddCommands(root *cobra.Command) {
 	for _, name := range Commands {
 		cmd := findCommand(root, name)
@@ -153,7 +155,6 @@ func findCommand(c *cobra.Command, path string) *cobra.Command {
 	return c
 }
 
-// addDryRunFlag gives a command its --dry-run.
 func (c *Cli) addDryRunFlag(cmd *cobra.Command) {
 	run := cmd.RunE
 	dry := cmd.Flags().Bool("dry-run", false, "Show what would change in the swarm without changing it")
@@ -172,7 +173,7 @@ func (c *Cli) addDryRunFlag(cmd *cobra.Command) {
 	}
 }
 
-// addPlanFlag gives `stack deploy` its --plan.
+// addPlanFlag adds --plan to `stack deploy`.
 func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 	run := deploy.RunE
 	ask := deploy.Flags().Bool("plan", false, "Show what would change and ask for confirmation")
@@ -209,10 +210,10 @@ func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 	}
 }
 
-// waitFlags are the flags of a deploy that say how it is waited for.
+// waitFlags lists the flags of `stack deploy` that control waiting and so do not apply to `stack plan`.
 var waitFlags = []string{"detach", "quiet", "timeout", "wait"}
 
-// newPlanCommand is `stack plan`: a deploy that is only tried, with its flags.
+// newPlanCommand returns `stack plan`, a dry run of deploy that shares its flags.
 func (c *Cli) newPlanCommand(deploy *cobra.Command) *cobra.Command {
 	run := deploy.RunE
 	var format string
@@ -266,7 +267,7 @@ the deploy would be refused.`,
 	return cmd
 }
 
-// DryRun runs a command against a copy of the swarm's records and returns what it changed there.
+// DryRun runs a command against a copy of the swarm's records and returns the changes it made there.
 func (c *Cli) DryRun(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) ([]Change, error) {
 	id, discard, err := c.createCopy(cmd.Context())
 	if err != nil {
@@ -283,12 +284,13 @@ func (c *Cli) DryRun(cmd *cobra.Command, args []string, run func(*cobra.Command,
 	return changes, err
 }
 
-// Preflight says why a command that makes several changes would be refused, before it makes the first. A daemon that cannot
-// try it, such as Docker's, refuses nothing here. Registries are not asked: they refuse nothing, either.
+// Preflight silently dry-runs a command and returns its error, so that a command with several steps can fail before
+// it changes anything. It returns nil if the daemon does not support dry runs, like Docker's. It skips image
+// resolution, which cannot fail a deploy.
 func (c *Cli) Preflight(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
 	id, discard, err := c.createCopy(cmd.Context())
 	if err != nil {
-		return nil // what is wrong the command says itself
+		return nil // the real run reports any connection error
 	}
 	defer discard()
 
@@ -302,7 +304,7 @@ func (c *Cli) Preflight(cmd *cobra.Command, args []string, run func(*cobra.Comma
 	return nil
 }
 
-// createCopy has the daemon make a copy, which is there until end is called.
+// createCopy makes the daemon copy the swarm's records. It returns the copy's ID and a function that deletes it.
 func (c *Cli) createCopy(ctx context.Context) (id string, discard func(), err error) {
 	var opened struct{ ID string }
 	if _, err := daemon.DoJSON(ctx, c.Cli, http.MethodPost, apiPath, daemon.MaxShortResponse, &opened); err != nil {
@@ -318,7 +320,7 @@ func (c *Cli) createCopy(ctx context.Context) (id string, discard func(), err er
 	}, nil
 }
 
-// runOnCopy runs a command against a copy, with other values of its flags.
+// runOnCopy runs a command against the copy with the given ID, temporarily overriding flags.
 func (c *Cli) runOnCopy(
 	cmd *cobra.Command,
 	args []string,
@@ -332,7 +334,7 @@ func (c *Cli) runOnCopy(
 	}
 	defer api.Close()
 
-	overrides := map[string]string{"detach": "true"} // a copy starts no tasks that could be waited for
+	overrides := map[string]string{"detach": "true"} // a copy starts no tasks to wait for
 	maps.Copy(overrides, flags)
 	for name, value := range overrides {
 		f := cmd.Flags().Lookup(name)
@@ -347,7 +349,7 @@ func (c *Cli) runOnCopy(
 
 		f.Changed = true
 		defer func() {
-			_ = f.Value.Set(oldValue) // it had it
+			_ = f.Value.Set(oldValue) // it was valid before
 			f.Changed = changed
 		}()
 	}
@@ -360,7 +362,7 @@ func (c *Cli) runOnCopy(
 	return run(cmd, args)
 }
 
-// Change is Shoal's httpapi.DryRunChange.
+// Change describes the change to one object. It mirrors httpapi.DryRunChange.
 type Change struct {
 	Kind     string
 	Action   string
@@ -369,27 +371,27 @@ type Change struct {
 	Tasks    *Tasks  `json:",omitempty"`
 }
 
-// Tasks is Shoal's httpapi.DryRunTasks.
+// Tasks describes the effect on a service's tasks. It mirrors httpapi.DryRunTasks.
 type Tasks struct {
 	Replaced, Started, Stopped int
 	Runs                       bool `json:",omitempty"`
 }
 
-// Field is Shoal's httpapi.DryRunField.
+// Field describes one changed field. It mirrors httpapi.DryRunField.
 type Field struct{ Path, From, To string }
 
 var actionSigns = map[string]string{"create": "+", "update": "~", "remove": "-"}
 
-// Tense is how changes are spoken of.
+// Tense selects the wording of the summary line of [PrintChanges].
 type Tense struct{ noChanges, countFormat string }
 
-// Changes that would be made, and those that were.
+// The wordings for future changes ("2 to create") and for past ones ("2 created").
 var (
 	planned = Tense{"Nothing would change.", "%d to %s"}
 	Applied = Tense{"Nothing has changed.", "%d %sd"}
 )
 
-// PrintChanges prints changes for people.
+// PrintChanges prints changes in human-readable form, followed by a summary line.
 func PrintChanges(w io.Writer, changes []Change, t Tense) {
 	counts := map[string]int{}
 	for _, c := range changes {
@@ -420,7 +422,7 @@ func PrintChanges(w io.Writer, changes []Change, t Tense) {
 	fmt.Fprintf(w, "\n%s.\n", strings.Join(parts, ", "))
 }
 
-// describeTaskChanges says what becomes of a service's tasks.
+// describeTaskChanges returns a suffix such as " (2 tasks replaced)", or "".
 func describeTaskChanges(c Change) string {
 	if c.Tasks == nil {
 		return ""
@@ -455,7 +457,7 @@ func describeTaskChanges(c Change) string {
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 
-// maxValueWidth is how many characters of a value are printed.
+// maxValueWidth is the number of characters after which a printed value is truncated.
 const maxValueWidth = 120
 
 func oneLine(s string) string {

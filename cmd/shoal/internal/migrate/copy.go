@@ -16,21 +16,21 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// optionVNI is the option in which Docker shows the number that it gave to a network. Here it gets another one.
+// optionVNI is the network option that holds the VXLAN ID. It is not copied: the destination assigns its own.
 const optionVNI = "com.docker.network.driver.overlay.vxlanid_list"
 
-// copier writes to the new swarm.
+// copier creates the source swarm's objects in the destination swarm.
 type copier struct {
 	*sourceSwarm
 	api  client.APIClient
 	auth func(image string) (string, error)
-	// ids leads from what the other swarm has, by ID, to the same here.
+	// ids maps IDs in the source to IDs in the destination.
 	ids map[string]string
-	// skipped is what the new swarm had already: "network shop_default".
+	// skipped lists the objects that already existed, such as "network shop_default".
 	skipped []string
 }
 
-// copyTo makes what the new swarm has not. auth gives the credentials for an image, as a request carries them.
+// copyTo creates the objects that the destination lacks. auth returns the encoded registry credentials for an image.
 func (src *sourceSwarm) copyTo(
 	ctx context.Context,
 	api client.APIClient,
@@ -58,7 +58,7 @@ func (src *sourceSwarm) copyTo(
 	return c, nil
 }
 
-// copyNodes gives the nodes of the same host names the labels that they lack.
+// copyNodes copies labels to the nodes with the same hostname. Existing labels keep their values.
 func (c *copier) copyNodes(ctx context.Context) error {
 	existing, err := c.api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
@@ -166,7 +166,7 @@ func (c *copier) copyConfigs(ctx context.Context) error {
 	return nil
 }
 
-// copySecrets takes the contents from a folder.
+// copySecrets creates the missing secrets, reading their content from the files in dir.
 func (c *copier) copySecrets(ctx context.Context, dir string) error {
 	var missing []string
 	for _, old := range c.secrets {
@@ -240,7 +240,7 @@ func (c *copier) copyServices(ctx context.Context) error {
 	return nil
 }
 
-// translateIDs puts this swarm's IDs in the place of the other's.
+// translateIDs returns a copy of s with the source's IDs replaced by the destination's.
 func (c *copier) translateIDs(s swarm.ServiceSpec) swarm.ServiceSpec {
 	t := &s.TaskTemplate
 	t.Networks = slices.Clone(t.Networks)

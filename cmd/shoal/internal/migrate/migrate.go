@@ -1,7 +1,7 @@
-// Package migrate adds `swarm import`, which brings the services of a Docker swarm to this one.
+// Package migrate adds `swarm import`, which copies the services of a Docker swarm to this one.
 //
-// It decides what is copied, in which order, and what is left as it is. It reads the other swarm by the Engine API and writes to
-// this one as any client does. It never changes the other swarm, and copies no volume's content.
+// It is an ordinary Engine API client of both swarms. It never changes the source and does not copy the content of
+// volumes.
 package migrate
 
 import (
@@ -21,10 +21,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
-// dockerHost is where Docker's daemon listens unless told otherwise.
+// dockerHost is the default address of Docker's daemon.
 const dockerHost = "unix:///var/run/docker.sock"
 
-// AddCommands puts the command below root's `swarm`.
+// AddCommands adds `swarm import` to root.
 func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() == "swarm" {
@@ -95,7 +95,7 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 		}
 
 		for i := range changes {
-			changes[i].Fields = nil // --dry-run shows them
+			changes[i].Fields = nil // only --dry-run shows the fields
 		}
 
 		dryrun.PrintChanges(dockerCLI.Out(), changes, dryrun.Applied)
@@ -114,7 +114,7 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 	return cmd
 }
 
-// connectAndRead reads the other swarm, which a host or a context names.
+// connectAndRead reads the source swarm from a manager, given by its address or by a context name.
 func connectAndRead(ctx context.Context, name string, services client.Filters, stderr io.Writer) (*sourceSwarm, error) {
 	// docker/cli reports an unknown context on the error stream.
 	other, err := command.NewDockerCli(command.WithBaseContext(ctx), command.WithErrorStream(stderr))

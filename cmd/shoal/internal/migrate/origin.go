@@ -11,19 +11,20 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// sourceSwarm is what was read of the other swarm and is to be copied.
+// sourceSwarm holds the objects to copy.
 type sourceSwarm struct {
 	services []swarm.Service
-	// networks, by ID, are those of the swarm but the routing mesh, and the host's own that services use.
+	// networks holds, by ID, the swarm's networks except ingress, and the local networks that services use.
 	networks map[string]network.Network
 	configs  []swarm.Config
 	secrets  []swarm.Secret
 	nodes    []swarm.Node
-	// missingNodes are the host names of nodes with labels that the new swarm does not have.
+	// missingNodes holds the hostnames of labeled nodes that are not in the destination. copyNodes sets it.
 	missingNodes []string
 }
 
-// readSource reads the services that the filters let through. Without filters the rest comes whole, else what they use.
+// readSource reads the services that match filters and the objects they use. Without filters it also reads unused
+// networks, configs and secrets.
 func readSource(ctx context.Context, api client.APIClient, filters client.Filters) (*sourceSwarm, error) {
 	services, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: filters})
 	if err != nil {
@@ -53,7 +54,7 @@ func readSource(ctx context.Context, api client.APIClient, filters client.Filter
 	src := &sourceSwarm{networks: map[string]network.Network{}, nodes: nodes.Items}
 	used := map[string]bool{}
 	for _, s := range services.Items {
-		if s.Spec.TaskTemplate.ContainerSpec == nil { // a plugin, or a container's place on a network
+		if s.Spec.TaskTemplate.ContainerSpec == nil { // a plugin or a network attachment
 			continue
 		}
 
@@ -85,7 +86,7 @@ func readSource(ctx context.Context, api client.APIClient, filters client.Filter
 	return src, nil
 }
 
-// referencedObjects yields the networks, by ID or name, and the IDs of configs and secrets that a task has.
+// referencedObjects returns the set of networks (by ID or name), configs and secrets (by ID) that t uses.
 func referencedObjects(t *swarm.TaskSpec) map[string]bool {
 	used := map[string]bool{}
 	for _, n := range t.Networks {
@@ -103,7 +104,7 @@ func referencedObjects(t *swarm.TaskSpec) map[string]bool {
 	return used
 }
 
-// volumes are the names of those that services mount.
+// volumes returns the sorted names of the volumes that the services mount.
 func (src *sourceSwarm) volumes() []string {
 	names := map[string]bool{}
 	for _, s := range src.services {

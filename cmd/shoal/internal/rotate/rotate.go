@@ -1,7 +1,7 @@
 // Package rotate adds `rotate` and `versions` to `secret` and `config`.
 //
-// It decides how the bytes are read and how what was done is printed. What a new version is, and which services are
-// updated to it, is the daemon's part, in one request.
+// The client only sends the new content and prints the result. The daemon creates the version and updates the
+// services in a single request.
 package rotate
 
 import (
@@ -29,13 +29,13 @@ import (
 )
 
 const (
-	// maxFileSize is how many bytes are read of a file, more than the daemon takes of a config.
+	// maxFileSize is the read limit for the new content, in bytes. The daemon's own limits are lower.
 	maxFileSize = 1 << 20
-	// maxResponseSize is how many bytes are read of an answer: a service that was updated has 30.
+	// maxResponseSize is the response's read limit. An updated service takes about 30 bytes.
 	maxResponseSize = 16 << 20
 )
 
-// AddCommands puts the commands below root's `secret` and `config`.
+// AddCommands adds the package's commands to `secret` and `config` under root.
 func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() == "secret" || c.Name() == "config" {
@@ -44,7 +44,7 @@ func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	}
 }
 
-// rotation is Shoal's control.Rotation.
+// rotation is the result of a rotation. It mirrors control.Rotation.
 type rotation struct {
 	ID       string
 	Version  uint64
@@ -147,7 +147,7 @@ func readFile(name string, stdin io.Reader) ([]byte, error) {
 	return data, err
 }
 
-// version is Shoal's control.FileVersion.
+// version describes one version of a secret or config. It mirrors control.FileVersion.
 type version struct {
 	ID, Name  string
 	Version   uint64
@@ -186,7 +186,7 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 					fmt.Fprintf(tw, "%d\t%s\t%s\t%s ago\t%s\n", v.Version, v.Name, v.ID, age, services)
 				}
 
-				_ = tw.Flush() // into memory
+				_ = tw.Flush() // w is a buffer
 			}, values...)
 		},
 	}

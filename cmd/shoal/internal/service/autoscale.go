@@ -16,10 +16,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxScaleSize is how many bytes of an answer are read: ten decisions are some 1,500.
+// maxScaleSize is the response's read limit. Ten decisions take about 1,500 bytes.
 const maxScaleSize = 1 << 20
 
-// serviceScale is what the daemon answers; its fields are documented in internal/control.
+// serviceScale is the response of the autoscale endpoint. Its fields are documented in internal/control.
 type serviceScale struct {
 	ServiceID, ServiceName string
 	Min, Max               uint64
@@ -89,5 +89,5 @@ func (s *serviceScale) print(w io.Writer) {
 		fmt.Fprintf(t, "%s\t%d\t%d\t%s\n", formatTime(d.At), d.From, d.To, d.Reason)
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 }

@@ -18,10 +18,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxExplanationSize is how many bytes of an answer are read: a node is some 300.
+// maxExplanationSize is the response's read limit. A node takes about 300 bytes.
 const maxExplanationSize = 64 << 20
 
-// explanation is what the daemon answers; its fields are documented in internal/cluster.
+// explanation is the response of the explain endpoint. Its fields are documented in internal/cluster.
 type explanation struct {
 	ServiceID, ServiceName string
 	Rebalancing            bool
@@ -87,7 +87,7 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { e.print(w, time.Now()) }, e)
 }
 
-// fetchExplanation asks the daemon for a service's explanation.
+// fetchExplanation returns a service's explanation, both decoded and as raw JSON.
 func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (*explanation, []byte, error) {
 	var e explanation
 	path := "/shoal/v1/services/" + url.PathEscape(name) + "/explain"
@@ -117,7 +117,7 @@ func (e *explanation) print(w io.Writer, now time.Time) {
 			n.name(), rank, n.Score.Own, n.Score.Tasks, strings.Join(spread, ", "), why)
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 	if len(e.Waiting) > 0 {
 		fmt.Fprintln(w, "\nWaiting:")
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// labelFlags are the flags of `create` and `update` that stand for a label of the service, which is what the daemon reads
-// and any other client may write.
+// labelFlags lists the flags of `create` and `update` that are shorthand for a service label. The daemon sees only
+// the label, which any other client can set too.
 var labelFlags = []struct {
 	flag  string
 	label string
@@ -67,7 +67,7 @@ const (
 	labelSticky    = "shoal.sticky"
 )
 
-// addLabelFlags gives `service create` and `service update` the flags.
+// addLabelFlags adds [labelFlags] to `service create` or `service update`.
 func addLabelFlags(cli command.Cli, c *cobra.Command) {
 	create := c.Name() == "create"
 	for _, l := range labelFlags {
@@ -97,14 +97,14 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 	}
 }
 
-// rawValue is a flag's value as it was written; the daemon reads it.
+// rawValue is a flag value that accepts any string and leaves parsing to the daemon.
 type rawValue struct{ value, kind string }
 
 func (v *rawValue) String() string         { return v.value }
 func (v *rawValue) Set(value string) error { v.value = value; return nil }
 func (v *rawValue) Type() string           { return v.kind }
 
-// writeLabels turns the flags that were given into those of labels.
+// writeLabels translates the label flags on the command line into --label, --label-add or --label-rm.
 func writeLabels(cmd *cobra.Command, create bool) error {
 	for _, l := range labelFlags {
 		f := cmd.Flags().Lookup(l.flag)
@@ -135,7 +135,8 @@ func writeLabels(cmd *cobra.Command, create bool) error {
 	return nil
 }
 
-// detachIfScheduled detaches from a job that is not going to run now: the client would wait for its next run.
+// detachIfScheduled makes --detach the default for a scheduled job, unless --force runs it now. Otherwise the client
+// would block until the job's next run.
 func detachIfScheduled(cli command.Cli, cmd *cobra.Command, args []string, create bool) error {
 	flags := cmd.Flags()
 	if flags.Changed("detach") {
@@ -150,7 +151,7 @@ func detachIfScheduled(cli command.Cli, cmd *cobra.Command, args []string, creat
 	}
 
 	if !create && !scheduled && !flags.Changed("force") && len(args) == 1 {
-		// What is wrong with the name is said by the command itself.
+		// If the lookup fails, the command itself reports the error.
 		if s, err := cli.Client().ServiceInspect(cmd.Context(), args[0], client.ServiceInspectOptions{}); err == nil {
 			_, scheduled = s.Service.Spec.Labels[labelSchedule]
 		}

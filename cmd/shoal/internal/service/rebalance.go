@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// rebalancePollInterval is how often it is asked whether a service is balanced.
+// rebalancePollInterval is how often the client checks whether rebalancing has finished.
 const rebalancePollInterval = 300 * time.Millisecond
 
 func newRebalanceCommand(dockerCLI command.Cli) *cobra.Command {

@@ -18,10 +18,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// maxSchedulesSize is how many bytes of an answer are read: a service with its runs is some 2,000.
+// maxSchedulesSize is the response's read limit. A service with its runs takes about 2,000 bytes.
 const maxSchedulesSize = 64 << 20
 
-// jobSchedule is what the daemon answers; its fields are documented in internal/control.
+// jobSchedule is a job's schedule and recent runs. Its fields are documented in internal/control.
 type jobSchedule struct {
 	ServiceID, ServiceName string
 	Schedule               string
@@ -101,7 +101,7 @@ func printSchedules(w io.Writer, all []jobSchedule, now time.Time) {
 		fmt.Fprintln(t, strings.Join([]string{s.ServiceName, s.Schedule, s.zone(), s.formatNextRun(now), last, result}, "\t"))
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 }
 
 func (s *jobSchedule) print(w io.Writer, now time.Time) {
@@ -124,7 +124,7 @@ func (s *jobSchedule) print(w io.Writer, now time.Time) {
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 }
 
 func (s *jobSchedule) zone() string {
@@ -144,7 +144,7 @@ func (s *jobSchedule) formatNextRun(now time.Time) string {
 	return fmt.Sprintf("%s (in %s)", formatTime(s.Next), units.HumanDuration(max(0, s.Next.Sub(now))))
 }
 
-// lastRun is the newest run that is not a time that was skipped.
+// lastRun returns the latest run that was not skipped, or nil.
 func (s *jobSchedule) lastRun() *jobRun {
 	for i := len(s.Runs) - 1; i >= 0; i-- {
 		if s.Runs[i].Run != 0 {

@@ -1,8 +1,7 @@
-// Package service adds Shoal's own commands to `service`.
+// Package service adds Shoal's own subcommands to `service`, and flags that set Shoal's labels to `service create`
+// and `service update`.
 //
-// It decides how what the scheduler says of a service is printed, and which flags of `create` and `update` stand for a
-// label. It never judges itself why a task waits: that is the
-// daemon's part.
+// It only presents what the daemon reports and contains no scheduling logic.
 package service
 
 import (
@@ -10,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// AddCommands puts the commands below root's `service`.
+// AddCommands extends `service` under root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() == "service" {

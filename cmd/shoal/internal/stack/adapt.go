@@ -16,9 +16,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
-// adaptFiles has a command that loads Compose files load them as package compose adapts them. Files that need it are given
-// to docker/cli as copies: the first as its standard input, with the working directory where relative paths begin, which
-// is the first file's, the others below a directory of their own. Files that do not need it are left alone.
+// adaptFiles makes a command pass its Compose files through [compose.Adapt] before loading them, and adds --profile.
+// If nothing needs adapting, docker/cli reads the original files.
 func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 	run := load.RunE
 	profiles := load.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
@@ -32,7 +31,7 @@ func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 		given := names.GetSlice()
 		texts, stdin, err := readFiles(given, cli.In())
 		if err != nil || len(given) == 0 {
-			return run(cmd, args) // which says what is wrong
+			return run(cmd, args) // let docker/cli report the error
 		}
 
 		files := make([]map[string]any, len(texts))
@@ -74,7 +73,8 @@ func adaptFiles(load *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// contentDir are files for what Compose files have in themselves or in the environment. Only their owner reads them.
+// contentDir is a temporary directory for inline secrets and configs. It is created on first use and readable only by
+// its owner.
 type contentDir struct {
 	dir   string
 	count int
@@ -99,7 +99,7 @@ func (c *contentDir) remove() {
 	}
 }
 
-// readFiles reads Compose files; stdin is the text of the one that is standard input, nil if none is.
+// readFiles reads Compose files. If one of them is "-", its content is also returned as stdin.
 func readFiles(names []string, in io.Reader) (texts [][]byte, stdin []byte, err error) {
 	for _, name := range names {
 		text, err := compose.ReadFile(name, in)
@@ -117,7 +117,10 @@ func readFiles(names []string, in io.Reader) (texts [][]byte, stdin []byte, err 
 	return texts, stdin, nil
 }
 
-// substituteFiles puts files in the place of those that the flag names, until back is called.
+// substituteFiles makes docker/cli load files instead of the given ones, until restore is called.
+//
+// Relative paths must still resolve against the first file's directory. So that file is passed on standard input with
+// its directory as the working directory. The others are written to a temporary directory.
 func substituteFiles(
 	names pflag.SliceValue,
 	given []string,
@@ -171,13 +174,13 @@ func substituteFiles(
 			return nil, err
 		}
 
-		undo = append(undo, func() { _ = os.Chdir(wd) }) // it was there just now
+		undo = append(undo, func() { _ = os.Chdir(wd) }) // best effort
 	}
 
 	if err := names.Replace(substitutes); err != nil {
 		return nil, err
 	}
 
-	undo = append(undo, func() { _ = names.Replace(given) }) // it took them before
+	undo = append(undo, func() { _ = names.Replace(given) }) // they were valid before
 	return restore, nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// secretAndConfigIDs are the IDs of the secrets and configs that services use.
+// secretAndConfigIDs returns the sorted IDs of the secrets and configs that the services use.
 func secretAndConfigIDs(specs map[string]swarm.ServiceSpec) []string {
 	var ids []string
 	for _, s := range specs {
@@ -33,8 +33,7 @@ func secretAndConfigIDs(specs map[string]swarm.ServiceSpec) []string {
 	return slices.Compact(ids)
 }
 
-// resolveReferences is a specification with the secrets and configs that there are: the very versions that it names or, where one
-// was removed, what has its name now, which is said.
+// resolveReferences returns a copy of s that refers only to existing secrets and configs; see [resolveID].
 func resolveReferences(ctx context.Context, cli command.Cli, s swarm.ServiceSpec) (swarm.ServiceSpec, error) {
 	if s.TaskTemplate.ContainerSpec == nil {
 		return s, nil
@@ -75,7 +74,8 @@ func resolveReferences(ctx context.Context, cli command.Cli, s swarm.ServiceSpec
 	return s, nil
 }
 
-// resolveID is the ID of what has the ID or else the name.
+// resolveID returns id if that version of a secret or config still exists. Otherwise it prints a warning and returns
+// the ID of the version that has the name now.
 func resolveID(cli command.Cli, kind, id, name string, inspect func(ref string) (string, error)) (string, error) {
 	found, err := inspect(id)
 	if !errdefs.IsNotFound(err) {

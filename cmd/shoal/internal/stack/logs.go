@@ -21,13 +21,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// colors are ANSI's for text, without black, white and the red of errors.
+// colors lists the ANSI foreground colors for service names. It omits black, white and red, which suggests an error.
 var colors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 
-// maxLineSize is how many bytes of one line are read; the daemon cuts at 16 KiB.
+// maxLineSize limits a log line, in bytes. The daemon already splits lines at 16 KiB.
 const maxLineSize = 1 << 20
 
-// logLine is one that a task wrote.
+// logLine is one line of a task's output.
 type logLine struct {
 	timestamp string // RFC 3339 timestamp, compared as a string
 	service   string // name
@@ -85,7 +85,7 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 	return cmd
 }
 
-// streamLogs calls each for every line of the services: by their times, or, of what is followed, as they come.
+// streamLogs calls emit for every log line of the services: in timestamp order, or in arrival order with o.Follow.
 func streamLogs(
 	ctx context.Context,
 	api client.APIClient,
@@ -98,7 +98,7 @@ func streamLogs(
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer cancel() // before it is waited for
+	defer cancel() // must run before wg.Wait
 
 	names := slices.Sorted(maps.Keys(services))
 	errs := make([]error, len(names))
@@ -124,14 +124,14 @@ func streamLogs(
 	return errors.Join(errs...)
 }
 
-// mergeByTime merges streams that are each in the order of time.
+// mergeByTime merges streams that are each sorted by timestamp.
 func mergeByTime(ctx context.Context, streams []chan logLine, emit func(context.Context, logLine) error) error {
 	heads := make([]*logLine, len(streams))
 	for {
 		first := -1
 		for i, s := range streams {
 			if heads[i] == nil {
-				l, ok := <-s // its reader ends with ctx
+				l, ok := <-s // closed when ctx is canceled
 				if !ok {
 					continue
 				}
@@ -155,7 +155,7 @@ func mergeByTime(ctx context.Context, streams []chan logLine, emit func(context.
 	}
 }
 
-// mergeByArrival passes on what comes.
+// mergeByArrival emits the lines of all streams as they arrive.
 func mergeByArrival(ctx context.Context, streams []chan logLine, emit func(context.Context, logLine) error) error {
 	all := make(chan logLine)
 	var wg sync.WaitGroup
@@ -183,7 +183,7 @@ func mergeByArrival(ctx context.Context, streams []chan logLine, emit func(conte
 	return context.Cause(ctx)
 }
 
-// readServiceLog reads one service's log to its end.
+// readServiceLog sends the lines of one service's log to a channel until the stream ends.
 func readServiceLog(
 	ctx context.Context,
 	api client.APIClient,
@@ -225,8 +225,8 @@ func readServiceLog(
 	return nil
 }
 
-// lineWriter cuts what is written to it. It passes each line on before Write returns, so that those of two streams keep
-// their order.
+// lineWriter splits its input into lines. It emits each complete line before Write returns, which keeps stdout and
+// stderr in order.
 type lineWriter struct {
 	emit func([]byte) error
 	buf  []byte
@@ -252,7 +252,7 @@ func (l *lineWriter) Write(b []byte) (int, error) {
 	}
 }
 
-// parseLogLine reads "TIME key=value,key=value TEXT".
+// parseLogLine parses "TIME key=value,key=value TEXT".
 func parseLogLine(b []byte) (logLine, bool) {
 	parts := bytes.SplitN(b, []byte(" "), 3)
 	if len(parts) < 3 {
@@ -270,14 +270,14 @@ func parseLogLine(b []byte) (logLine, bool) {
 	return l, true
 }
 
-// logPrinter prints lines for people.
+// logPrinter prints log lines, prefixed with the task's name.
 type logPrinter struct {
 	api        client.APIClient
 	out, err   io.Writer
 	timestamps bool
-	width      int               // of the longest service's name
+	width      int               // length of the longest service name
 	color      map[string]string // by service
-	tasks      map[string]string // their names, by ID
+	tasks      map[string]string // cache of task names by ID
 }
 
 func (p *logPrinter) print(ctx context.Context, l logLine) error {

@@ -15,11 +15,11 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// logsClient has logs of services by their IDs; a line begins with its stream.
+// logsClient serves fake logs by service ID. A line is "SECONDS TEXT", prefixed with "!" for stderr.
 type logsClient struct {
 	client.APIClient
 	lines    map[string][]string
-	keepOpen bool // the stream does not end by itself
+	keepOpen bool // keep the stream open after the last line
 }
 
 type body struct {
@@ -103,7 +103,7 @@ func TestLogsByTime(t *testing.T) {
 	}
 }
 
-// What cannot be read of one service is said, after the lines of the others.
+// An unreadable service causes an error, after the lines of the other services.
 func TestLogsWithFailingServices(t *testing.T) {
 	api := logsClient{lines: map[string][]string{"a": {"01 one"}}}
 	terminal := service("a")
@@ -117,7 +117,7 @@ func TestLogsWithFailingServices(t *testing.T) {
 	}
 }
 
-// A log that is followed comes as it is written, and ends, with all that reads it, when its reader goes.
+// Followed logs are emitted as they arrive, and cancellation stops every goroutine.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := logsClient{lines: map[string][]string{"a": {"01 one"}, "b": {"02 two"}}, keepOpen: true}

@@ -27,29 +27,29 @@ import (
 )
 
 const (
-	// labelRevision has a revision's number.
+	// labelRevision marks a config as a stack revision and holds its number.
 	labelRevision = "shoal.stack.revision"
-	// labelKeeps keeps secrets and configs that newer versions have taken the names of; see Shoal's package cluster.
+	// labelKeeps lists secret and config versions to retain even after they are rotated out; see internal/cluster.
 	labelKeeps = "shoal.keeps"
-	// maxRevisions is how many revisions are kept of a stack, as many as Helm and Kubernetes' deployments keep.
+	// maxRevisions is the number of revisions kept per stack, the same as in Helm and Kubernetes deployments.
 	maxRevisions = 10
 )
 
-// revision is a stack as it was deployed once. Services refer to networks by name, because one that is made anew has
-// another ID.
+// revision is a snapshot of a deployed stack, stored as JSON in a config. Its services refer to networks by name,
+// because a recreated network has a new ID.
 type revision struct {
 	Files    []composeFile `json:",omitempty"`
 	Services map[string]swarm.ServiceSpec
 
 	number  int
-	id      string // of the config
+	id      string // ID of the config
 	created time.Time
 }
 
 // composeFile is a Compose file that was deployed.
 type composeFile struct{ Name, Text string }
 
-// listRevisions are those of a stack, the oldest first.
+// listRevisions returns a stack's revisions, oldest first.
 func listRevisions(ctx context.Context, api client.APIClient, stack string) ([]revision, error) {
 	list, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: stackFilter(stack).Add("label", labelRevision)})
 	if err != nil {
@@ -75,7 +75,7 @@ func listRevisions(ctx context.Context, api client.APIClient, stack string) ([]r
 	return out, nil
 }
 
-// currentSpecs is the stack as it is.
+// currentSpecs returns the portable specs of the stack's services, by name.
 func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.ServiceSpec, error) {
 	services, err := listServices(ctx, api, stack)
 	if err != nil {
@@ -100,8 +100,8 @@ func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[
 	return out, nil
 }
 
-// portableSpec is a specification with the networks' names in place of their IDs. The count of forced updates is no part
-// of what somebody wants.
+// portableSpec returns s with network IDs replaced by names. It clears the ForceUpdate counter, which is not
+// configuration.
 func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpec {
 	s.TaskTemplate.ForceUpdate = 0
 	s.TaskTemplate.Networks = slices.Clone(s.TaskTemplate.Networks)
@@ -111,7 +111,8 @@ func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpe
 	return s
 }
 
-// saveRevision keeps the stack as it is now as a revision, unless the last one says the same, and forgets the oldest.
+// saveRevision stores the stack's current state as a new revision, unless it equals the latest one. It then removes
+// the oldest revisions beyond maxRevisions.
 func saveRevision(ctx context.Context, api client.APIClient, stack string, files []composeFile) error {
 	all, err := listRevisions(ctx, api, stack)
 	if err != nil {
@@ -160,7 +161,7 @@ func saveRevision(ctx context.Context, api client.APIClient, stack string, files
 	return nil
 }
 
-// equalSpecs compares as the API does: what is not there and what is empty are one.
+// equalSpecs compares specs by their JSON form, in which omitted and empty fields are equal.
 func equalSpecs(a, b map[string]swarm.ServiceSpec) bool {
 	one, err1 := roundTripJSON(a)
 	other, err2 := roundTripJSON(b)
@@ -175,7 +176,8 @@ func roundTripJSON(v any) (out any, err error) {
 	return out, err
 }
 
-// recordDeploys has every deploy that succeeds kept, and before the first one of a stack what is there already.
+// recordDeploys makes every successful deploy save a revision. If the stack exists but has no revisions, its state
+// before the deploy is saved first.
 func recordDeploys(deploy *cobra.Command, dockerCLI *dryrun.Cli) {
 	run := deploy.RunE
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
@@ -187,7 +189,7 @@ func recordDeploys(deploy *cobra.Command, dockerCLI *dryrun.Cli) {
 		api := dockerCLI.Client()
 		stack := args[0]
 
-		// A stack that cannot be read is for the deploy to say.
+		// If the stack cannot be read, the deploy itself reports the error.
 		if services, err := listServices(ctx, api, stack); err == nil && len(services) > 0 {
 			if all, err := listRevisions(ctx, api, stack); err == nil && len(all) == 0 {
 				if err := saveRevision(ctx, api, stack, nil); err != nil {
@@ -204,7 +206,7 @@ func recordDeploys(deploy *cobra.Command, dockerCLI *dryrun.Cli) {
 	}
 }
 
-// readDeployedFiles reads the Compose files again. One from standard input is gone.
+// readDeployedFiles rereads the deploy's Compose files. It skips standard input, which is already consumed.
 func readDeployedFiles(deploy *cobra.Command) (files []composeFile) {
 	names, err := deploy.Flags().GetStringSlice("compose-file")
 	if err != nil {
@@ -276,7 +278,7 @@ func errNoRevisions(stack string) error {
 	return fmt.Errorf("stack %s has no revision: revisions are made by `shoal stack deploy`", stack)
 }
 
-// findRevision is the revision of that number.
+// findRevision returns the revision with the given number.
 func findRevision(stack string, all []revision, number int) (revision, error) {
 	i := slices.IndexFunc(all, func(r revision) bool { return r.number == number })
 	if i < 0 {
@@ -291,7 +293,8 @@ func findRevision(stack string, all []revision, number int) (revision, error) {
 	return all[i], nil
 }
 
-// applyRevision makes the stack what the revision says: services are updated, made and removed. What they use must be there.
+// applyRevision updates, creates and removes services until the stack matches r. The networks, secrets and configs
+// they use must exist.
 func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision) error {
 	api := dockerCLI.Client()
 	services, err := listServices(ctx, api, stack)

@@ -56,7 +56,7 @@ The networks, secrets and configs that the revision uses must still exist.`,
 	return cmd
 }
 
-// inverseActions are those of the way back.
+// inverseActions maps each action to the one that undoes it.
 var inverseActions = map[string]string{"create": "remove", "remove": "create", "update": "update"}
 
 func newDiffCommand(dockerCLI *dryrun.Cli) *cobra.Command {
@@ -89,6 +89,7 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 				return err
 			}
 
+			// The diff is the inverse of a dry-run rollback to the revision.
 			changes, err := dockerCLI.DryRun(cmd, args, func(cmd *cobra.Command, _ []string) error {
 				return applyRevision(cmd.Context(), dockerCLI, stack, r)
 			})
@@ -96,11 +97,11 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 				return err
 			}
 
-			// A job that the way back would run has not changed.
+			// A rollback reruns jobs even if they are unchanged. That is not a difference.
 			changes = slices.DeleteFunc(changes, func(c dryrun.Change) bool {
 				return c.Action == "update" && len(c.Fields) == 0
 			})
-			for i := range changes { // they are those of the way back
+			for i := range changes {
 				c := &changes[i]
 				c.Action = inverseActions[c.Action]
 				c.Tasks = nil

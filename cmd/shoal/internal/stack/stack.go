@@ -1,8 +1,8 @@
-// Package stack adds Shoal's own commands to `stack`: history, rollback, diff and logs, and --wait to deploy and rm.
+// Package stack adds history, rollback, diff and logs to `stack`, and --wait to `stack deploy` and `stack rm`.
 //
-// It decides what a revision of a stack is and when a stack has settled. A revision is a config of the swarm's, as any
-// other, so that every manager has it and `stack rm` of any client removes it. How a Compose file becomes services is
-// docker/cli's part, and what a change of them does the daemon's.
+// It defines stack revisions and when a stack has converged. A revision is stored as an ordinary config, so it is
+// replicated to every manager and removed by any client's `stack rm`. Converting a Compose file to services is left
+// to docker/cli, and rolling out changes to the daemon.
 package stack
 
 import (
@@ -19,10 +19,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
-// defaultTimeout is how long --wait waits unless it is told otherwise: longer than images take that have to be pulled.
+// defaultTimeout is the default limit of --wait. It leaves time to pull images.
 const defaultTimeout = 5 * time.Minute
 
-// AddCommands puts the commands below root's `stack`.
+// AddCommands extends `stack` under root.
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() != "stack" {
@@ -47,7 +47,8 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// addPreflight has a deploy that would be refused change nothing, where Docker's leaves what came before the refusal.
+// addPreflight makes a deploy do a dry run first, so that a refused deploy changes nothing. Docker leaves such a
+// deploy half applied.
 func addPreflight(deploy *cobra.Command, cli *dryrun.Cli) {
 	run := deploy.RunE
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
@@ -61,12 +62,12 @@ func addPreflight(deploy *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// stackFilter filters what belongs to a stack.
+// stackFilter returns a filter that matches the objects of a stack.
 func stackFilter(name string) client.Filters {
 	return make(client.Filters).Add("label", convert.LabelNamespace+"="+name)
 }
 
-// listServices are the stack's, by name.
+// listServices returns the stack's services with their status, by name.
 func listServices(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
 	list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: stackFilter(stack), Status: true})
 	if err != nil {
@@ -83,14 +84,14 @@ func listServices(ctx context.Context, api client.APIClient, stack string) (map[
 
 func errEmptyStack(stack string) error { return fmt.Errorf("nothing found in stack: %s", stack) }
 
-// managerCommand are the marks of a command that the stack command of docker/cli has, too.
+// managerCommand gives c the settings of docker/cli's other stack commands and returns it.
 func managerCommand(c *cobra.Command) *cobra.Command {
 	c.Annotations = daemon.ManagerAnnotations()
 	c.DisableFlagsInUseLine = true
 	return c
 }
 
-// poll asks until it is told that it is done, or ctx ends.
+// poll calls done at every interval until it returns true or an error, or ctx is canceled.
 func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()

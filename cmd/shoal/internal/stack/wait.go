@@ -21,23 +21,23 @@ import (
 )
 
 const (
-	// pollInterval is how often a wait asks. Each asking reads the stack's services or tasks.
+	// pollInterval is how often --wait lists the stack's services or tasks.
 	pollInterval = 250 * time.Millisecond
-	// reportTimeout bounds how long is spent on saying why a wait failed.
+	// reportTimeout limits the time spent explaining a failed wait.
 	reportTimeout = 10 * time.Second
-	// logTailLines is how many lines of a failed task's log are shown, and at most of maxLog bytes.
+	// logTailLines and maxLogTailSize (in bytes) limit the log excerpt shown for a failed task.
 	logTailLines   = "5"
 	maxLogTailSize = 16 << 10
 )
 
-// addWaitFlags gives a command --wait and --timeout.
+// addWaitFlags adds --wait and --timeout to cmd.
 func addWaitFlags(cmd *cobra.Command, usage string) (wait *bool, timeout *time.Duration) {
 	wait = cmd.Flags().Bool("wait", false, usage)
 	timeout = cmd.Flags().Duration("timeout", defaultTimeout, "Maximum time to wait with --wait")
 	return wait, timeout
 }
 
-// prepareWait bounds a command that is waited for here and not in docker/cli. The error at the end says how long it was.
+// prepareWait turns off docker/cli's own waiting and returns a context that expires after timeout.
 func prepareWait(cmd *cobra.Command, timeout time.Duration) (context.Context, context.CancelFunc, error) {
 	if timeout <= 0 {
 		return nil, nil, errors.New("--timeout must be more than 0")
@@ -50,7 +50,7 @@ func prepareWait(cmd *cobra.Command, timeout time.Duration) (context.Context, co
 	return ctx, cancel, nil
 }
 
-// addDeployWait gives `stack deploy` its --wait.
+// addDeployWait adds --wait to `stack deploy`.
 func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 	run := deploy.RunE
 	wait, timeout := addWaitFlags(deploy, "Wait for the stack to converge, and explain why if it does not")
@@ -80,14 +80,14 @@ func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 		reportCtx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), reportTimeout)
 		defer cancel()
 
-		pending, _ := pendingServices(reportCtx, cli.Client(), args[0]) // the last look of the wait may have been cut off
+		pending, _ := pendingServices(reportCtx, cli.Client(), args[0]) // the last poll may have been cut short
 		explainPending(reportCtx, cli.Err(), cli.Client(), pending)
 		return fmt.Errorf("stack %s does not run as it was deployed: %w", args[0], err)
 	}
 }
 
-// pendingServices are the services that do not run as they say. An error is for one that will not any more: its update was
-// paused or taken back; then those that only are being updated, with all their tasks, are left out.
+// pendingServices returns the stack's services that have not converged. If an update was paused or rolled back, it
+// also returns an error, and omits services that are merely mid-update with all their tasks running.
 func pendingServices(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
 	pending, err := listServices(ctx, api, stack)
 	if err != nil {
@@ -120,7 +120,7 @@ func pendingServices(ctx context.Context, api client.APIClient, stack string) (m
 	return pending, errors.Join(failed...)
 }
 
-// hasConverged says whether the service's tasks are what it says. Of a job that is when they have completed.
+// hasConverged reports whether all of the service's desired tasks are running or, for a job, have completed.
 func hasConverged(ctx context.Context, api client.APIClient, s *swarm.Service) (bool, error) {
 	st := s.ServiceStatus
 	if st == nil || isUpdating(s) {
@@ -139,7 +139,7 @@ func hasConverged(ctx context.Context, api client.APIClient, s *swarm.Service) (
 		return st.RunningTasks == st.DesiredTasks, nil
 	}
 
-	// Nothing follows a task that has completed: its slot is as the service says, too.
+	// Under this restart policy a completed task is not replaced, so it fills its slot too.
 	filters := make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")
 	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
 	filledSlots := map[int]bool{}
@@ -167,8 +167,8 @@ func hasUpdateState(s *swarm.Service, states ...swarm.UpdateState) bool {
 	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
 }
 
-// explainPending prints what keeps services from running: their tasks' errors and what these wrote last. What cannot be read is
-// left out: it is an explanation of an error that is reported.
+// explainPending prints the task errors and last log lines of services that have not converged. It skips whatever it
+// cannot read, because the caller is already reporting an error.
 func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pending map[string]swarm.Service) {
 	for _, name := range slices.Sorted(maps.Keys(pending)) {
 		s := pending[name]
@@ -201,7 +201,7 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 	}
 }
 
-// taskLogTail is what a task wrote last.
+// taskLogTail returns the last lines of a task's log, or "" if it cannot be read.
 func taskLogTail(ctx context.Context, api client.APIClient, task string) string {
 	logs, err := api.TaskLogs(ctx, task, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: logTailLines})
 	if err != nil {
@@ -210,12 +210,12 @@ func taskLogTail(ctx context.Context, api client.APIClient, task string) string 
 	defer logs.Close()
 
 	var out bytes.Buffer
-	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLogTailSize)) // what there is of it
+	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLogTailSize)) // partial output is fine
 	return out.String()
 }
 
-// addRemoveWait gives `stack rm` its --wait, which also takes the place of docker/cli's --detach=false: that one ends
-// before the tasks do.
+// addRemoveWait adds --wait to `stack rm`. It also replaces docker/cli's --detach=false, which returns before the
+// tasks have stopped.
 func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 	run := rm.RunE
 	wait, timeout := addWaitFlags(rm, "Wait until the stack's tasks have stopped and its networks are gone")
@@ -234,7 +234,7 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 		}
 		defer cancel()
 
-		// Tasks outlive the service that would name them: they are known before.
+		// Tasks outlive their service, so collect the service IDs before removing the stack.
 		var ids []string
 		for _, stack := range args {
 			services, err := listServices(ctx, cli.Client(), stack)
@@ -270,8 +270,8 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// findLeftover says what there is still of removed stacks, whose services were those; "" if there is nothing. Nodes that are down
-// say nothing of their tasks: down are those that have any.
+// findLeftover describes a task or network that remains of the removed stacks, or returns "" if there is none. Tasks
+// on down nodes do not count, because their state is never updated; those nodes are returned in down.
 func findLeftover(ctx context.Context, api client.APIClient, stacks, serviceIDs []string) (left string, down []string, err error) {
 	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// serviceListClient has the services of a stack.
+// serviceListClient serves a fixed list of services.
 type serviceListClient struct {
 	client.APIClient
 	all []swarm.Service
@@ -57,7 +57,7 @@ func TestPendingServices(t *testing.T) {
 	}
 }
 
-// leftoverClient has what is left of a stack.
+// leftoverClient serves the tasks and nodes that remain after a stack is removed.
 type leftoverClient struct {
 	client.APIClient
 	tasks []swarm.Task
@@ -76,7 +76,7 @@ func (leftoverClient) NetworkList(context.Context, client.NetworkListOptions) (c
 	return client.NetworkListResult{}, nil
 }
 
-// A node that is down never says that its tasks have ended: a removal must not wait for it.
+// A down node never reports that its tasks have stopped, so a removal must not wait for it.
 func TestFindLeftover(t *testing.T) {
 	node := func(name string, s swarm.NodeState) (n swarm.Node) {
 		n.ID, n.Description.Hostname, n.Status.State = name, name, s

@@ -14,8 +14,8 @@ import (
 
 const flagAdvertise = "advertise-addr"
 
-// addAdvertiseFlag gives `swarm update` the flag with which a manager is told its own new address. The other flags are
-// docker/cli's, and are for the whole swarm.
+// addAdvertiseFlag adds --advertise-addr to `swarm update`. Unlike the command's other flags, it applies to this
+// manager rather than the whole swarm.
 func addAdvertiseFlag(update *cobra.Command, dockerCLI command.Cli) {
 	update.Flags().String(flagAdvertise, "",
 		`Change this manager's own advertised address (format: "<ip|interface>[:port]")`)

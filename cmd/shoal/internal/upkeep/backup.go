@@ -21,7 +21,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// A backup begins with this and ends with the SHA-256 digest of all before; see internal/store.
+// A backup starts with backupMagic and ends with the SHA-256 digest of the preceding bytes; see internal/store.
 const (
 	backupMagic = "SHOALBK1"
 	backupType  = "application/vnd.shoal.backup"
@@ -76,7 +76,7 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 	return nil
 }
 
-// writeBackup replaces the file by a backup that was read back from the disk, or leaves it as it is.
+// writeBackup writes a backup to a temporary file, verifies it by reading it back, and only then renames it to file.
 func writeBackup(file string, from io.Reader) (size int64, err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+".*") // 0600
 	if err != nil {
@@ -114,7 +114,7 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 	return size, errors.Join(dir.Sync(), dir.Close())
 }
 
-// checkBackup reads a backup to its end and says what is wrong with it.
+// checkBackup reads a whole backup and verifies its magic and digest.
 func checkBackup(r io.Reader) error {
 	var (
 		sum  = sha256.New()
@@ -170,7 +170,7 @@ Do not restore while the old swarm is still running: you would have two swarms.`
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runRestore(cmd.Context(), dockerCLI, args[0], o)
 		},
-		Annotations:           map[string]string{"version": "1.24", "swarm": ""}, // on a node in no swarm
+		Annotations:           map[string]string{"version": "1.24", "swarm": ""}, // does not require a swarm
 		DisableFlagsInUseLine: true,
 	}
 

@@ -24,10 +24,10 @@ const (
 	exitUnknown  = 3
 )
 
-// maxHealthSize is how many bytes of an answer are read: a manager is some 500.
+// maxHealthSize is the response's read limit. A manager takes about 500 bytes.
 const maxHealthSize = 1 << 20
 
-// health is what the daemon answers; its fields are documented in internal/httpapi.
+// health is the response of the health endpoint. Its fields are documented in internal/httpapi.
 type health struct {
 	Status    string
 	Reasons   []string
@@ -129,7 +129,7 @@ func (h *health) print(w io.Writer, now time.Time) {
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 }
 
 func (m *managerHealth) status() string {

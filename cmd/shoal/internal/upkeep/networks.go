@@ -15,13 +15,13 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// exitDiffers is the exit code of `network check` where something differs or a node does not answer.
+// exitDiffers is the exit code of `network check` if there is a difference or a node does not respond.
 const exitDiffers = 1
 
-// maxCheckSize is how many bytes of an answer are read: 200 networks on 100 nodes are some 4 MB.
+// maxCheckSize is the response's read limit. 200 networks on 100 nodes take about 4 MB.
 const maxCheckSize = 256 << 20
 
-// networkCheck is what the daemon answers; its fields are documented in internal/httpapi.
+// networkCheck is the response of the network check endpoint. Its fields are documented in internal/httpapi.
 type networkCheck struct {
 	Networks     []networkOnNode
 	Silent, Down []uncheckedNode
@@ -119,5 +119,5 @@ func (n *networkCheck) print(w io.Writer) {
 		fmt.Fprintf(t, "\t%s\tis down and was not asked\n", s.Hostname)
 	}
 
-	_ = t.Flush() // into memory
+	_ = t.Flush() // w is a buffer
 }

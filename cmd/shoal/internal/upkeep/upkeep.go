@@ -1,8 +1,7 @@
-// Package upkeep adds Shoal's own commands to `swarm`: backup, restore and health, and to `swarm update` a manager's own address;
-// and check to `network`.
+// Package upkeep adds the maintenance commands `swarm backup`, `swarm restore`, `swarm health` and `network check`,
+// and the flag `swarm update --advertise-addr`.
 //
-// It decides how a backup lies on the client's disk and how a swarm's health and its networks' differences are printed. It never looks into one beyond its digest: what the records mean
-// is the daemon's part.
+// It treats a backup as opaque apart from its magic and digest. Only the daemon interprets the records.
 package upkeep
 
 import (
@@ -10,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// AddCommands puts the commands below root's `swarm`.
+// AddCommands extends `swarm` and `network` under root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	for _, c := range root.Commands() {
 		if c.Name() == "network" {
