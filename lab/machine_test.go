@@ -19,10 +19,11 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// cloudEnv makes the test binary the command line of a cloud, which has the hosts of the lab that are off:
+// cloudEnv makes the test binary act as the CLI of a fake cloud whose machines are the lab's powered-off hosts. Its
+// value is the root of the repository.
 //
-//	boot ZONE[,ZONE…] FILE    a new machine in each of the zones, with that user data
-//	terminate HOST            a machine is gone for good
+//	boot ZONE[,ZONE...] FILE    boot one new machine per zone, with FILE as user data
+//	terminate HOST              destroy a machine
 const cloudEnv = "SHOAL_LAB_CLOUD"
 
 // machine is what a machine of the cloud runs. Its files are this machine's but for those that it writes itself, it has a /run
@@ -34,12 +35,7 @@ var machine string
 // bootWithin is how long a machine may take until its user data has been run.
 const bootWithin = 30 * time.Second
 
-func cloud(args []string) error {
-	root, err := lab.FindRoot()
-	if err != nil {
-		return err
-	}
-
+func cloud(root string, args []string) error {
 	l, err := lab.Open(root)
 	if err != nil {
 		return err

@@ -30,8 +30,8 @@ func TestMain(m *testing.M) {
 		return
 	}
 
-	if os.Getenv(cloudEnv) != "" {
-		if err := cloud(os.Args[1:]); err != nil {
+	if root := os.Getenv(cloudEnv); root != "" {
+		if err := cloud(root, os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -141,11 +141,47 @@ func matches(want []string, got string) error {
 	return nil
 }
 
-// runPage runs the commands of a page on a lab.
+// newPageDir returns a temporary working directory for a page, so that the files it writes stay out of the repository.
+// The directory has links to the files that `make install` needs. It links no directory, which a page could write into.
+func newPageDir(t *testing.T, root string) string {
+	t.Helper()
+	dir := t.TempDir()
+	link := func(name string) {
+		if err := os.Symlink(filepath.Join(root, name), filepath.Join(dir, name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	link("Makefile")
+	for _, sub := range []string{"bin", "dist"} {
+		if err := os.Mkdir(filepath.Join(dir, sub), 0o755); err != nil {
+			t.Fatal(err)
+		}
+
+		entries, err := os.ReadDir(filepath.Join(root, sub))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, e := range entries {
+			if !e.IsDir() {
+				link(filepath.Join(sub, e.Name()))
+			}
+		}
+	}
+
+	return dir
+}
+
+// runPage runs the commands of a page on a lab. All hosts share one temporary working directory.
 func runPage(t *testing.T, l *lab.Lab, all []command) error {
-	env := append(os.Environ(), "PATH="+filepath.Join(l.Root, "bin")+":"+filepath.Join(l.Root, "bin", "clients")+":"+os.Getenv("PATH"), "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
+	dir := newPageDir(t, l.Root)
+	path := filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" + os.Getenv("PATH")
+	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
+
 	once := func(ctx context.Context, c command) (string, error) {
-		cmd := l.Command(ctx, c.host, inside(l, c.host, "sh", "-c", c.text)...)
+		cmd := l.Command(ctx, c.host, inside(l, c.host, dir, "sh", "-c", c.text)...)
+		cmd.Dir = dir
 		cmd.Env = env
 		if c.host > 0 {
 			cmd.Env = append(cmd.Env, "DOCKER_HOST=unix://"+l.Host(c.host).Socket)
@@ -199,7 +235,7 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 }
 
 // inside is a command as a host runs it: a machine of the cloud has files of its own.
-func inside(l *lab.Lab, host int, args ...string) []string {
+func inside(l *lab.Lab, host int, dir string, args ...string) []string {
 	if host == 0 {
 		return args
 	}
@@ -210,15 +246,21 @@ func inside(l *lab.Lab, host int, args ...string) []string {
 	}
 
 	path := filepath.Join(l.Host(host).Dir, "disk", "bin") + ":" + os.Getenv("PATH")
-	return append([]string{"nsenter", fmt.Sprintf("--target=%d", pid), "--mount", "--wd=" + l.Root, "env", "PATH=" + path, "DOCKER_HOST=unix:///run/shoal.sock"}, args...)
+	enter := []string{"nsenter", fmt.Sprintf("--target=%d", pid), "--mount", "--wd=" + dir, "env", "PATH=" + path, "DOCKER_HOST=unix:///run/shoal.sock"}
+	return append(enter, args...)
 }
 
 // cloudCommands makes a folder with the commands of the cloud.
 func cloudCommands(t *testing.T) string {
 	t.Helper()
+	root, err := lab.FindRoot()
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	dir := t.TempDir()
 	for _, name := range []string{"boot", "terminate"} {
-		text := fmt.Sprintf("#!/bin/sh\n%s=1 exec %s %s \"$@\"\n", cloudEnv, os.Args[0], name)
+		text := fmt.Sprintf("#!/bin/sh\n%s=%q exec %s %s \"$@\"\n", cloudEnv, root, os.Args[0], name)
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}
