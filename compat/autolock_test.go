@@ -41,7 +41,8 @@ func unlock(t *testing.T, s *lab.Solo, key string) (string, error) {
 	t.Helper()
 	all := s.Command(filepath.Join("..", "bin", "clients", "docker"), "-H", "unix://"+s.Socket, "swarm", "unlock")
 	cmd := exec.CommandContext(t.Context(), all[0], all[1:]...)
-	cmd.Env, cmd.Stdin = append(os.Environ(), "DOCKER_CONFIG="+t.TempDir()), strings.NewReader(key+"\n")
+	cmd.Env = append(os.Environ(), "DOCKER_CONFIG="+t.TempDir())
+	cmd.Stdin = strings.NewReader(key + "\n")
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }
@@ -94,9 +95,11 @@ func TestAutolock(t *testing.T) {
 		must(t, s, "exec", "plain", "/hello", "-h")
 		must(t, s, "run", "--rm", "busybox", "true")
 	}
+
 	again(t, s, syscall.SIGTERM)
 	isLocked()
-	if out, err := unlock(t, s, "SWMKEY-1-"+strings.Repeat("A", 43)); err == nil || !strings.Contains(out, "swarm could not be unlocked: invalid key provided") {
+	if out, err := unlock(t, s, "SWMKEY-1-"+strings.Repeat("A", 43)); err == nil ||
+		!strings.Contains(out, "swarm could not be unlocked: invalid key provided") {
 		t.Errorf("the wrong key: %v: %s", err, out)
 	}
 
@@ -127,6 +130,7 @@ func TestAutolock(t *testing.T) {
 		}
 	}
 	works()
+
 	// A rotated key is the only one that opens, also after a death in the same moment.
 	next := must(t, s, "swarm", "unlock-key", "--rotate", "-q")
 	eventually(t, "the old key is worth nothing", func() error {
@@ -159,6 +163,7 @@ func TestAutolock(t *testing.T) {
 		return nil
 	})
 	works()
+
 	// A locked node can be given up.
 	must(t, s, "swarm", "update", "--autolock=true")
 	eventually(t, "it is locked again", func() error {

@@ -63,6 +63,7 @@ CMD cat /files/key /files/nets
 
 		return both.String()
 	}
+
 	must(t, s, "pull", "busybox")
 	run(docker, "build", "-t", "made:1", "--secret", "id=key,src="+filepath.Join(dir, "key"), dir)
 	if got := run(docker, "run", "--rm", "made:1"); got != "sesamelo\n" {

@@ -58,13 +58,12 @@ func eventually(t *testing.T, what string, cond func() error) {
 func authority(t *testing.T, dir, ca string, names ...string) {
 	t.Helper()
 	write := func(file, kind string, der []byte) {
-		if err := os.WriteFile(filepath.Join(dir, file), pem.EncodeToMemory(&pem.Block{
-			Type:  kind,
-			Bytes: der,
-		}), 0o600); err != nil {
+		data := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+		if err := os.WriteFile(filepath.Join(dir, file), data, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	var parent *x509.Certificate
 	var parentKey *ecdsa.PrivateKey
 	for i, name := range append([]string{ca}, names...) {
@@ -145,7 +144,8 @@ func TestTLS(t *testing.T) {
 	}
 
 	as := func(ca, cert string, args ...string) []string {
-		return append([]string{"-H", "tcp://127.0.0.1:2376", "--tlsverify", "--tlscacert", file(ca), "--tlscert", file(cert), "--tlskey", file(cert + "-key")}, args...)
+		return append([]string{"-H", "tcp://127.0.0.1:2376", "--tlsverify",
+			"--tlscacert", file(ca), "--tlscert", file(cert), "--tlskey", file(cert + "-key")}, args...)
 	}
 	if out, err := client(t, s, as("ca", "client", "info", "--format", "{{.Name}} {{len .Warnings}}")...); err != nil || out != s.Name+" 0" {
 		t.Errorf("a client with a certificate: %q, %v", out, err)
@@ -167,7 +167,8 @@ func TestTLS(t *testing.T) {
 	}
 
 	curl := s.Command("curl", "-sS", "--cacert", file("ca"), "https://127.0.0.1:2376/_ping")
-	if out, err := exec.CommandContext(t.Context(), curl[0], curl[1:]...).CombinedOutput(); err == nil || !strings.Contains(string(out), "certificate required") {
+	if out, err := exec.CommandContext(t.Context(), curl[0], curl[1:]...).CombinedOutput(); err == nil ||
+		!strings.Contains(string(out), "certificate required") {
 		t.Errorf("no client certificate: %v, %s", err, out)
 	}
 
@@ -180,7 +181,8 @@ func TestTLS(t *testing.T) {
 		t.Errorf("open by request: %v\n%s", err, out)
 	}
 
-	if log, err := os.ReadFile(s.Log); err != nil || !strings.Contains(string(log), "level=WARN msg=\"API is accessible on http://127.0.0.1:2376 without encryption") {
+	if log, err := os.ReadFile(s.Log); err != nil ||
+		!strings.Contains(string(log), "level=WARN msg=\"API is accessible on http://127.0.0.1:2376 without encryption") {
 		t.Errorf("the log does not warn: %v\n%s", err, log)
 	}
 }
@@ -212,6 +214,7 @@ func TestReload(t *testing.T) {
 	info := func() string {
 		return must(t, s, "info", "--format", "{{.Labels}} {{.Debug}} {{.RegistryConfig.Mirrors}}")
 	}
+
 	mirror := "[http://" + s.Registry + "/]"
 	if got := info(); got != "[zone=a] false "+mirror && got != "[zone=a] false "+strings.Replace(mirror, "/]", "]", 1) {
 		t.Fatalf("before: %s", got)
@@ -233,7 +236,9 @@ func TestReload(t *testing.T) {
 		t.Errorf("a mirror that is gone was asked: %s", out)
 	}
 
-	if got := must(t, s, "events", "--since", "1m", "--until", "-1s", "--filter", "event=reload", "--format", "{{.Type}} {{.Actor.Attributes.name}} {{.Actor.Attributes.labels}}"); got != `daemon `+s.Name+` ["zone=b"]` {
+	const eventFormat = "{{.Type}} {{.Actor.Attributes.name}} {{.Actor.Attributes.labels}}"
+	got := must(t, s, "events", "--since", "1m", "--until", "-1s", "--filter", "event=reload", "--format", eventFormat)
+	if got != `daemon `+s.Name+` ["zone=b"]` {
 		t.Errorf("the event: %s", got)
 	}
 

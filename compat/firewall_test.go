@@ -72,6 +72,7 @@ func TestBesideDockerd(t *testing.T) {
 		ours     = `"shoal*" counter accept comment "shoal: firewall=manage"`
 		allsWell = "nobody drops what is forwarded"
 	)
+
 	sh("shoal swarm init --advertise-addr eth0")
 	sh("shoal service create --quiet --name web --publish 8080:80 busybox sleep 1000")
 	says(doctor, allsWell)

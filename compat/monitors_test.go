@@ -55,7 +55,8 @@ func TestPrometheus(t *testing.T) {
 	must(t, s, "swarm", "init", "--advertise-addr", "eth0")
 	must(t, s, "node", "update", "--label-add", "zone=a", s.Name)
 	must(t, s, "network", "create", "--driver", "overlay", "back")
-	must(t, s, "service", "create", "--quiet", "--name", "web", "--network", "back", "--replicas", "2", "--label", "tier=front", "--publish", "8080:80", "busybox", "sleep", "1000")
+	must(t, s, "service", "create", "--quiet", "--name", "web", "--network", "back", "--replicas", "2",
+		"--label", "tier=front", "--publish", "8080:80", "busybox", "sleep", "1000")
 
 	dir := t.TempDir()
 	file := filepath.Join(dir, "prometheus.yml")
@@ -63,19 +64,22 @@ func TestPrometheus(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	start(t, s, filepath.Join(dir, "log"), program, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+monitors, "--log.level=warn")
+	start(t, s, filepath.Join(dir, "log"), program,
+		"--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+monitors, "--log.level=warn")
 	found := func(pool string, want int, labels ...string) func() error {
 		return func() error { return discovered(t.Context(), s, pool, want, labels) }
 	}
 	eventually(t, "the node is discovered", found("nodes", 1,
-		"__meta_dockerswarm_node_hostname="+s.Name, "__meta_dockerswarm_node_role=manager", "__meta_dockerswarm_node_manager_leader=true", "__meta_dockerswarm_node_label_zone=a",
+		"__meta_dockerswarm_node_hostname="+s.Name, "__meta_dockerswarm_node_role=manager",
+		"__meta_dockerswarm_node_manager_leader=true", "__meta_dockerswarm_node_label_zone=a",
 		"__meta_dockerswarm_node_availability=active", "__meta_dockerswarm_node_status=ready"))
 	eventually(t, "the service is discovered", found("services", 1,
 		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_service_mode=replicated", "__meta_dockerswarm_service_label_tier=front",
 		"__meta_dockerswarm_service_endpoint_port_publish_mode=ingress", "__meta_dockerswarm_network_name=back"))
 	// A task is a target at each of its networks.
 	eventually(t, "the tasks are discovered", found("tasks", 2*2,
-		"__meta_dockerswarm_task_state=running", "__meta_dockerswarm_task_desired_state=running", "__meta_dockerswarm_service_name=web", "__meta_dockerswarm_node_hostname="+s.Name))
+		"__meta_dockerswarm_task_state=running", "__meta_dockerswarm_task_desired_state=running",
+		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_node_hostname="+s.Name))
 	must(t, s, "service", "scale", "web=3")
 	eventually(t, "the third task is discovered", found("tasks", 3*2, "__meta_dockerswarm_task_state=running"))
 	must(t, s, "service", "rm", "web")

@@ -86,6 +86,7 @@ func composed(t *testing.T, l *lab.Lab, sep, program string) {
 			}
 		}
 	}
+
 	run("pull")
 	run("up", "-d")
 	web, store, client := "app"+sep+"web"+sep+"1", "app"+sep+"store"+sep+"1", "app"+sep+"client"+sep+"1"

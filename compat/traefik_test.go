@@ -20,7 +20,8 @@ func TestTraefik(t *testing.T) {
 	must(t, s, "service", "create", "--quiet", "--name", "web", "--network", "public", "--replicas", "2",
 		"--label", "traefik.http.routers.web.rule=Host(`web.test`)", "--label", "traefik.http.services.web.loadbalancer.server.port=80", "hello:1")
 	must(t, s, "service", "create", "--quiet", "--name", "traefik", "--network", "public", "--constraint", "node.role==manager",
-		"--mount", "type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly", "--mount", "type=bind,readonly,target=/traefik,source="+program, "busybox", "/traefik")
+		"--mount", "type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly",
+		"--mount", "type=bind,readonly,target=/traefik,source="+program, "busybox", "/traefik")
 	routed := func(servers int) func() error {
 		return func() error {
 			lines := strings.Split(strings.TrimSpace(must(t, s, "service", "logs", "--raw", "--tail", "1", "traefik")), "\n")
@@ -32,6 +33,7 @@ func TestTraefik(t *testing.T) {
 			return nil
 		}
 	}
+
 	eventually(t, "Traefik finds two tasks", routed(2))
 	again(t, s, syscall.SIGTERM)
 	must(t, s, "service", "scale", "web=3")

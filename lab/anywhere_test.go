@@ -18,7 +18,8 @@ import (
 func TestAnywhere(t *testing.T) {
 	w := newWorld(t, 4)
 	w.swarm(4, 3)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--init", "--name", "web", "--constraint", "node.hostname==node4", "busybox", "sh", "-c", "echo hello; exec sleep 1000")
+	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--init", "--name", "web", "--constraint", "node.hostname==node4",
+		"busybox", "sh", "-c", "echo hello; exec sleep 1000")
 	w.running(1, "web", 1, 20*time.Second)
 	steps := []struct {
 		name string
@@ -100,7 +101,8 @@ func anywhereTerminal(w *world) {
 		return
 	}
 
-	line := "stty cols 91 rows 17; " + docker + " -H unix://" + w.Host(2).Socket + " exec -it web.1 sh -c 'until [ \"$(stty size)\" = \"17 91\" ]; do sleep 0.1; done; tty; echo done'"
+	line := "stty cols 91 rows 17; " + docker + " -H unix://" + w.Host(2).Socket +
+		" exec -it web.1 sh -c 'until [ \"$(stty size)\" = \"17 91\" ]; do sleep 0.1; done; tty; echo done'"
 	ctx, cancel := context.WithTimeout(w.t.Context(), 20*time.Second)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, script, "-qec", line, "/dev/null").CombinedOutput()
@@ -144,7 +146,8 @@ func anywhereSwarm(w *world) {
 	begun := fmt.Sprint(time.Now().Unix() - 60)
 	w.shoal(2, "rm", "-f", "own")
 	w.shoal(3, "exec", "web.1", "true")
-	events := w.shoal(1, "events", "--swarm", "--since", begun, "--until", fmt.Sprint(time.Now().Unix()+1), "--format", "{{.TimeNano}} {{.Action}} {{.Actor.Attributes.node}}")
+	events := w.shoal(1, "events", "--swarm", "--since", begun, "--until", fmt.Sprint(time.Now().Unix()+1),
+		"--format", "{{.TimeNano}} {{.Action}} {{.Actor.Attributes.node}}")
 	lines := strings.Split(events, "\n")
 	for _, want := range []string{"destroy node2", "exec_start: true node4"} {
 		if !slices.ContainsFunc(lines, func(l string) bool { return strings.HasSuffix(l, " "+want) }) {
@@ -156,8 +159,9 @@ func anywhereSwarm(w *world) {
 		w.t.Errorf("the events are not in the order of time:\n%s", events)
 	}
 
-	if got := w.shoal(2, "top", "--no-stream", "--format", "{{range .Tasks}}{{.Node}} {{.Memory}}{{end}} {{len .Nodes}}"); !strings.HasPrefix(got, "node4 ") || strings.HasPrefix(got, "node4 0 ") || !strings.HasSuffix(got, " 4") {
-		w.t.Errorf("top: %q", got)
+	usage := w.shoal(2, "top", "--no-stream", "--format", "{{range .Tasks}}{{.Node}} {{.Memory}}{{end}} {{len .Nodes}}")
+	if !strings.HasPrefix(usage, "node4 ") || strings.HasPrefix(usage, "node4 0 ") || !strings.HasSuffix(usage, " 4") {
+		w.t.Errorf("top: %q", usage)
 	}
 }
 

@@ -13,7 +13,8 @@ import (
 func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	w := newWorld(t, 3)
 	w.swarm(3, 1)
-	w.shoal(1, "network", "create", "--driver", "overlay", "--attachable", "--subnet", "fd00:30::/64", "--subnet", "10.30.0.0/24", "--ip-range", "10.30.0.128/25", "team")
+	w.shoal(1, "network", "create", "--driver", "overlay", "--attachable",
+		"--subnet", "fd00:30::/64", "--subnet", "10.30.0.0/24", "--ip-range", "10.30.0.128/25", "team")
 	w.shoal(1, "network", "create", "--driver", "overlay", "closed")
 	w.shoal(1, "service", "create", "--detach", "--name", "web", "--replicas", "2", "--network", "team", "hello:1")
 	w.running(1, "web", 2, 30*time.Second)
@@ -33,10 +34,13 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 		t.Helper()
 		return strings.TrimSpace(w.shoal(n, "inspect", name, "--format", "{{.NetworkSettings.Networks.team.IPAddress}}"))
 	}
+
 	run(1, "one")
 	run(2, "two", "--network-alias", "zwei")
 	run(3, "three", "--ip", "10.30.0.77", "--ip6", "fd00:30::77", "--restart", "always")
-	if got, six := address(3, "three"), w.shoal(3, "inspect", "three", "--format", "{{.NetworkSettings.Networks.team.GlobalIPv6Address}}"); got != "10.30.0.77" || strings.TrimSpace(six) != "fd00:30::77" {
+	got := address(3, "three")
+	six := w.shoal(3, "inspect", "three", "--format", "{{.NetworkSettings.Networks.team.GlobalIPv6Address}}")
+	if got != "10.30.0.77" || strings.TrimSpace(six) != "fd00:30::77" {
 		t.Errorf("three has %s and %s", got, six)
 	}
 
@@ -52,9 +56,12 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	w.refused(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
 		"run", "--rm", "--network", "closed", "busybox:latest", "true")
 	w.refused(3, []string{"network nowhere not found"}, "run", "--rm", "--network", "nowhere", "busybox:latest", "true")
-	w.refused(2, []string{"Could not attach to network team: Address already in use"}, "run", "--rm", "--network", "team", "--ip", "10.30.0.77", "busybox:latest", "true")
-	w.refused(2, []string{"Could not attach to network team: Address already in use"}, "run", "--rm", "--network", "team", "--ip6", "fd00:30::77", "busybox:latest", "true")
-	w.refused(2, []string{"no configured subnet contains IP address fd00:31::1"}, "run", "--rm", "--network", "team", "--ip6", "fd00:31::1", "busybox:latest", "true")
+	w.refused(2, []string{"Could not attach to network team: Address already in use"},
+		"run", "--rm", "--network", "team", "--ip", "10.30.0.77", "busybox:latest", "true")
+	w.refused(2, []string{"Could not attach to network team: Address already in use"},
+		"run", "--rm", "--network", "team", "--ip6", "fd00:30::77", "busybox:latest", "true")
+	w.refused(2, []string{"no configured subnet contains IP address fd00:31::1"},
+		"run", "--rm", "--network", "team", "--ip6", "fd00:31::1", "busybox:latest", "true")
 	w.refused(1, []string{"is in use by"}, "network", "rm", "team")
 	if out := w.shoal(1, "node", "ps", "self", "--format", "{{.Name}}"); strings.Contains(out, "one") {
 		t.Errorf("node ps lists attachments: %s", out)

@@ -43,6 +43,7 @@ func TestAutolock(t *testing.T) {
 			return err
 		})
 	}
+
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
 	tasks := w.running(1, "hello", 3, 30*time.Second)
 	w.shoal(2, "swarm", "update", "--autolock=true")
@@ -55,6 +56,7 @@ func TestAutolock(t *testing.T) {
 
 		return nil
 	})
+
 	w.refused(3, []string{`Swarm is encrypted and needs to be unlocked before it can be used. Please use "shoal swarm unlock" to unlock it.`}, "node", "ls")
 	key := strings.TrimSpace(w.shoal(1, "swarm", "unlock-key", "--rotate", "-q"))
 	if out, err := w.unlock(3, key); err == nil {
@@ -105,6 +107,7 @@ func TestAutolock(t *testing.T) {
 
 		return nil
 	})
+
 	// Off for the one that is locked meanwhile, too.
 	w.shoal(1, "swarm", "update", "--autolock=false")
 	if out, err := w.unlock(2, key); err != nil {
@@ -121,6 +124,7 @@ func TestAutolock(t *testing.T) {
 
 		return nil
 	})
+
 	ids := map[string]bool{}
 	for _, k := range tasks {
 		ids[k.ID] = true

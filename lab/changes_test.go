@@ -26,6 +26,7 @@ func (w *world) changesBegun(at int) (ended func()) {
 
 		return path
 	}
+
 	w.shoal(at, "secret", "create", "pass", file("pass", "one"))
 	w.shoal(at, "service", "create", "--quiet", "--detach", "--name", "user", "--replicas", "0", "--secret", "pass", "busybox")
 	var stack strings.Builder
@@ -55,6 +56,7 @@ func (w *world) changesBegun(at int) (ended func()) {
 
 		return nil
 	})
+
 	return func() {
 		_, rotated := w.try(at, rotate...)
 		e := <-first

@@ -60,6 +60,7 @@ func TestChaos(t *testing.T) {
 
 	w.swarm(chaosNodes, chaosManagers)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "10", "hello:1")
+
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
 	c := &chaos{world: w, load: newLoad(w, chaosManagers)}
@@ -89,7 +90,8 @@ func (c *chaos) long(forSo string) {
 
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("SHOAL_CHAOS_SEED"); s != "" {
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
+		seed, err = strconv.ParseUint(s, 10, 64)
+		if err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -105,7 +107,8 @@ func (c *chaos) long(forSo string) {
 	all := slices.DeleteFunc(troubles(), func(tr trouble) bool { return !only.MatchString(tr.name) })
 	for until := time.Now().Add(d); time.Now().Before(until) && c.load.sound(); {
 		// Drawn before anything is waited for, so that a seed gives the same order however fast the machine is.
-		tr, hold := all[c.rand.IntN(len(all))], time.Duration(500+c.rand.IntN(6000))*time.Millisecond
+		tr := all[c.rand.IntN(len(all))]
+		hold := time.Duration(500+c.rand.IntN(6000)) * time.Millisecond
 		c.suffer(tr, hold)
 		fmt.Printf("chaos: %s\n", c.load.summary())
 	}
@@ -113,10 +116,12 @@ func (c *chaos) long(forSo string) {
 
 // calm counts the changes of leader under the load alone: there should be none.
 func (c *chaos) calm() {
-	changes, last := 0, c.leader(1, healWithin)
+	changes := 0
+	last := c.leader(1, healWithin)
 	for until := time.Now().Add(20 * time.Second); time.Now().Before(until); {
 		if now := c.leader(1+changes%chaosManagers, healWithin); now != last {
-			changes, last = changes+1, now
+			changes++
+			last = now
 		}
 	}
 	fmt.Printf("chaos: %d changes of leader in 20 s of load without trouble; %s\n", changes, c.load.summary())
@@ -126,7 +131,8 @@ func (c *chaos) calm() {
 func (c *chaos) suffer(tr trouble, hold time.Duration) {
 	c.t.Helper()
 	ctx := c.t.Context()
-	began, before := time.Now(), c.load.acknowledged()
+	began := time.Now()
+	before := c.load.acknowledged()
 	mend, err := tr.begin(ctx, c)
 	if err != nil {
 		c.t.Fatalf("%s: %v", tr.name, err)
@@ -181,7 +187,8 @@ func (c *chaos) audit() {
 			}
 
 			if !diff.Equal(configs, cs) || !diff.Equal(services, ss) {
-				return fmt.Errorf("%s has %d configs and %d services, the first %d and %d, or they differ", a.name, len(cs), len(ss), len(configs), len(services))
+				return fmt.Errorf("%s has %d configs and %d services, the first %d and %d, or they differ",
+					a.name, len(cs), len(ss), len(configs), len(services))
 			}
 		}
 

@@ -35,7 +35,8 @@ func secretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 		} else if text := fails.Load(); text != nil {
 			answer.Err = *text
 		} else {
-			answer.Value, answer.DoNotReuse = []byte(req.SecretName+" of "+req.TaskName[:strings.LastIndex(req.TaskName, ".")]), true
+			answer.Value = []byte(req.SecretName + " of " + req.TaskName[:strings.LastIndex(req.TaskName, ".")])
+			answer.DoNotReuse = true
 		}
 
 		if err := json.NewEncoder(w).Encode(answer); err != nil {
@@ -80,7 +81,8 @@ func TestSecretsOfADriver(t *testing.T) {
 		t.Errorf("secret ls: %q", got)
 	}
 
-	w.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1", "--restart-delay", "1s", "--secret", "pass",
+	w.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1",
+		"--restart-delay", "1s", "--secret", "pass",
 		"busybox:latest", "sh", "-c", "cat /run/secrets/pass; echo; exec sleep 1000")
 	says := func(text string) {
 		t.Helper()
@@ -93,8 +95,10 @@ func TestSecretsOfADriver(t *testing.T) {
 			return nil
 		})
 	}
+
 	says(`secret pass: manager node1: plugin "shoal-lab-vault" not found: there is no /run/docker/plugins/shoal-lab-vault.sock`)
-	fails, sealed := secretDriver(t, "shoal-lab-vault"), "the vault is sealed"
+	fails := secretDriver(t, "shoal-lab-vault")
+	sealed := "the vault is sealed"
 	fails.Store(&sealed)
 	says("secret pass: manager node1: plugin shoal-lab-vault: the vault is sealed")
 	fails.Store(nil)

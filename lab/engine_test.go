@@ -111,7 +111,8 @@ func engineImages(w *world) {
 
 	w.refused(1, []string{"Error response from daemon:", "nosuch"}, "pull", "nosuch:1")
 	w.refused(1, []string{"Error response from daemon:", "No such image: nosuch:1"}, "image", "inspect", "nosuch:1")
-	if out := w.shoal(1, "rmi", "198.18.0.251:5000/hello:2"); !strings.Contains(out, "Untagged: 198.18.0.251:5000/hello:2") || !strings.Contains(out, "Deleted: sha256:") {
+	if out := w.shoal(1, "rmi", "198.18.0.251:5000/hello:2"); !strings.Contains(out, "Untagged: 198.18.0.251:5000/hello:2") ||
+		!strings.Contains(out, "Deleted: sha256:") {
 		w.t.Errorf("rmi printed\n%s", out)
 	}
 
@@ -185,7 +186,8 @@ func engineContainers(w *world) {
 }
 
 func engineLogs(w *world) {
-	w.shoal(1, "run", "-d", "--name", "talk", "busybox", "sh", "-c", "for i in 1 2 3; do echo line $i; done; echo problem >&2; sleep 1.5; echo line 4; sleep 1000")
+	w.shoal(1, "run", "-d", "--name", "talk", "busybox", "sh", "-c",
+		"for i in 1 2 3; do echo line $i; done; echo problem >&2; sleep 1.5; echo line 4; sleep 1000")
 	w.until(20*time.Second, "it has said everything", func(context.Context) error {
 		out, err := w.try(1, "logs", "talk")
 		if err != nil {

@@ -15,11 +15,14 @@ const bridge = "br0"
 
 // makeFabric makes the switch between the hosts. It has no address: it is no host and routes nothing.
 func makeFabric(ctx context.Context) error {
-	if err := makeNamespace(ctx, FabricNamespace, "ipv6/conf/all/disable_ipv6=1", "ipv6/conf/default/disable_ipv6=1"); err != nil {
+	err := makeNamespace(ctx, FabricNamespace, "ipv6/conf/all/disable_ipv6=1", "ipv6/conf/default/disable_ipv6=1")
+	if err != nil {
 		return err
 	}
+
 	// Without a spanning tree a port forwards at once; without snooping no frame waits for a querier.
-	return ip(ctx, "-n "+FabricNamespace+" link add "+bridge+" type bridge stp_state 0 forward_delay 0 mcast_snooping 0",
+	return ip(ctx,
+		"-n "+FabricNamespace+" link add "+bridge+" type bridge stp_state 0 forward_delay 0 mcast_snooping 0",
 		"-n "+FabricNamespace+" link set "+bridge+" up")
 }
 
@@ -60,7 +63,8 @@ func makeHost(ctx context.Context, namespace, addr string) error {
 	mac := fmt.Sprintf("02:42:%02x:%02x:%02x:%02x", b[0], b[1], b[2], b[3])
 	port := portOf(namespace)
 	return ip(ctx,
-		fmt.Sprintf("-n %s link add %s type veth peer name eth0 address %s netns %s", FabricNamespace, port, mac, namespace),
+		fmt.Sprintf("-n %s link add %s type veth peer name eth0 address %s netns %s",
+			FabricNamespace, port, mac, namespace),
 		fmt.Sprintf("-n %s addr add %s/%d dev eth0", namespace, addr, subnetBits),
 		fmt.Sprintf("-n %s addr add %s/64 dev eth0 nodad", namespace, addr6(addr)),
 		fmt.Sprintf("-n %s link set eth0 up", namespace),

@@ -52,11 +52,17 @@ func writeConfig(h Host, logLevel string) error {
 	}
 
 	c := daemonConfig{
-		Hosts:    []string{"unix://" + h.bindPath()},
-		DataRoot: h.Data, ExecRoot: h.Run, PIDFile: h.PIDFile,
-		InsecureRegistries: []string{Registry}, RegistryMirrors: []string{"http://" + Registry},
-		CgroupParent: h.cgroup(), LogLevel: logLevel, Labels: []string{"lab.host=" + h.Name},
+		Hosts:              []string{"unix://" + h.bindPath()},
+		DataRoot:           h.Data,
+		ExecRoot:           h.Run,
+		PIDFile:            h.PIDFile,
+		InsecureRegistries: []string{Registry},
+		RegistryMirrors:    []string{"http://" + Registry},
+		CgroupParent:       h.cgroup(),
+		LogLevel:           logLevel,
+		Labels:             []string{"lab.host=" + h.Name},
 	}
+
 	data, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
 		return err
@@ -82,6 +88,7 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
+
 	err = Wait(ctx, filepath.Base(daemon)+" on "+h.Name+" answers", func(ctx context.Context) error {
 		select {
 		case err := <-exited:
@@ -136,7 +143,8 @@ func (l *Lab) spawnAs(env []string, namespace, log string, args ...string) (<-ch
 
 	// It outlives whoever starts it, so it has no context.
 	cmd := command(context.WithoutCancel(context.Background()), namespace, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = l.Root, out, out
+	cmd.Dir = l.Root
+	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Env = append(daemonEnv(), env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -170,6 +178,7 @@ func daemonEnv() []string {
 func ping(ctx context.Context, socket string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	if target, err := os.Readlink(socket); err == nil {
 		socket = target // the link's own path may be too long for an address
 	}
@@ -265,6 +274,7 @@ func (l *Lab) Kill(ctx context.Context, n int) error {
 func (h Host) clear(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, deadWithin)
 	defer cancel()
+
 	s, err := h.scope()
 	if err != nil {
 		return err

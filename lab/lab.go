@@ -86,9 +86,12 @@ func Open(root string) (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
-	if abs, err = filepath.EvalSymlinks(abs); err != nil {
+
+	abs, err = filepath.EvalSymlinks(abs)
+	if err != nil {
 		return nil, err
 	}
+
 	return &Lab{Root: abs, Shoald: filepath.Join("bin", "shoald"), Images: filepath.Join("bin", "images")}, nil
 }
 

@@ -34,7 +34,8 @@ func dummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 		t.Fatal(err)
 	}
 
-	if l.Shoald, err = os.Executable(); err != nil {
+	l.Shoald, err = os.Executable()
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -292,7 +293,8 @@ func TestLab(t *testing.T) {
 	})
 
 	t.Run("power", func(t *testing.T) {
-		pid, container, before := daemonPID(t, l, 2), containerPID(t, two), starts(t, two)
+		pid, container := daemonPID(t, l, 2), containerPID(t, two)
+		before := starts(t, two)
 		conn, err := reach(ctx, l, 2)
 		if err != nil {
 			t.Fatal(err)

@@ -237,7 +237,8 @@ func (l *load) raise(ctx context.Context, a *api, name string) {
 
 	if c.own && n < c.floor {
 		l.book(func() {
-			l.wrong = append(l.wrong, fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged", time.Now().Format(time.TimeOnly+".000"), name, n, s.Version.Index, a.name, c.floor))
+			l.wrong = append(l.wrong, fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged",
+				time.Now().Format(time.TimeOnly+".000"), name, n, s.Version.Index, a.name, c.floor))
 		}, false)
 	}
 
@@ -267,7 +268,8 @@ func (l *load) book(entry func(), acked bool) {
 	if acked {
 		now := time.Now()
 		l.ops++
-		l.gap, l.last = max(l.gap, now.Sub(l.last)), now
+		l.gap = max(l.gap, now.Sub(l.last))
+		l.last = now
 	}
 }
 

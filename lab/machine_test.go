@@ -106,7 +106,8 @@ func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 		return err
 	}
 
-	text := strings.NewReplacer("@DIR@", h.Dir, "@RUN@", h.Run, "@DATA@", h.Data, "@PIDFILE@", h.PIDFile, "@NAME@", h.Name, "@LOG@", h.Log, "@REGISTRY@", lab.Registry,
+	text := strings.NewReplacer("@DIR@", h.Dir, "@RUN@", h.Run, "@DATA@", h.Data, "@PIDFILE@", h.PIDFile,
+		"@NAME@", h.Name, "@LOG@", h.Log, "@REGISTRY@", lab.Registry,
 		"@USERDATA@", base64.StdEncoding.EncodeToString([]byte(script))).Replace(machine)
 	if err := os.WriteFile(program(h), []byte(text), 0o755); err != nil {
 		return err

@@ -37,7 +37,8 @@ func TestManyNetworks(t *testing.T) {
 	networks := 6
 	if v := os.Getenv(networksEnv); v != "" {
 		var err error
-		if networks, err = strconv.Atoi(v); err != nil {
+		networks, err = strconv.Atoi(v)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -46,6 +47,7 @@ func TestManyNetworks(t *testing.T) {
 	patience := 30*time.Second + 2*time.Duration(services)*time.Second
 	w := newWorld(t, 3)
 	w.swarm(3, 1)
+
 	begin := time.Now()
 	took := func(what string) {
 		t.Logf("%s: %s; resident memory of the daemons: %s", what, time.Since(begin).Round(10*time.Millisecond), w.memory())
@@ -60,12 +62,14 @@ func TestManyNetworks(t *testing.T) {
 
 		return answer.ID
 	}
+
 	subnets := map[string]netip.Prefix{} // by the network's ID
 	var ids []string
 	for i := range networks {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 100, byte(i), 0}), 24)
 		id := made("/networks/create", fmt.Sprintf(`{"Name": "net%d", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "%s"}]}}`, i, subnet))
-		subnets[id], ids = subnet, append(ids, id)
+		subnets[id] = subnet
+		ids = append(ids, id)
 	}
 
 	took(fmt.Sprintf("%d networks are created", networks))
@@ -74,8 +78,10 @@ func TestManyNetworks(t *testing.T) {
 	for i := range services {
 		a, b := i%networks, (i+1+i/networks)%networks
 		name := fmt.Sprintf("s%d", i)
-		names[made("/services/create", fmt.Sprintf(`{"Name": "%s", "TaskTemplate": {"Networks": [{"Target": "%s"}, {"Target": "%s"}],
-			"ContainerSpec": {"Image": "busybox", "Command": ["sh", "-c", "echo %[1]s > /tmp/index.html; exec httpd -f -h /tmp"], "StopGracePeriod": 1}}}`, name, ids[a], ids[b]))] = name
+		body := fmt.Sprintf(`{"Name": "%s", "TaskTemplate": {"Networks": [{"Target": "%s"}, {"Target": "%s"}],
+			"ContainerSpec": {"Image": "busybox", "Command": ["sh", "-c", "echo %[1]s > /tmp/index.html; exec httpd -f -h /tmp"], "StopGracePeriod": 1}}}`,
+			name, ids[a], ids[b])
+		names[made("/services/create", body)] = name
 		on[a], on[b] = append(on[a], name), append(on[b], name)
 	}
 

@@ -52,6 +52,7 @@ func TestEncryptedMesh(t *testing.T) {
 			return nil
 		})
 	}
+
 	serve("at first")
 	readable("at first")
 	if code, text := w.api(1, "DELETE", "/networks/ingress", ""); code == 204 || !strings.Contains(text, "ingress network cannot be removed because service") {

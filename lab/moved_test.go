@@ -62,7 +62,8 @@ func TestAManagerMoves(t *testing.T) {
 		t.Helper()
 		for at := 1; at <= 3; at++ {
 			w.until(30*time.Second, fmt.Sprintf("node%d sees node%d at %s", at, n, addr), func(context.Context) error {
-				out, err := w.try(at, "node", "inspect", w.Host(n).Name, "--format", "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}} {{.Status.Addr}} {{.Status.State}}")
+				out, err := w.try(at, "node", "inspect", w.Host(n).Name,
+					"--format", "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}} {{.Status.Addr}} {{.Status.State}}")
 				if want := addr + ":2377 reachable " + addr + " ready"; err == nil && strings.TrimSpace(out) != want {
 					err = fmt.Errorf("it is %s", out)
 				}
@@ -79,6 +80,7 @@ func TestAManagerMoves(t *testing.T) {
 			w.askAll(lab.ClientNamespace, "http://"+host+":8080/", 4, 30*time.Second)
 		}
 	}
+
 	w.refused(2, []string{"is not found at 198.18.0.99:2377, so its address is not changed"}, "swarm", "update", "--advertise-addr", "198.18.0.99")
 	w.refused(4, []string{"This node is not a swarm manager"}, "swarm", "update", "--advertise-addr", "198.18.0.99")
 

@@ -37,16 +37,19 @@ func TestNetworks(t *testing.T) {
 
 	w.shoal(1, "service", "create", "--detach", "--update-monitor", "1s", "--name", "web", "--replicas", "4", "--network", "name=shop,alias=www", "hello:1")
 	w.shoal(1, "service", "create", "--detach", "--init", "--name", "probe", "--mode", "global", "--network", "shop", "busybox:latest", "sleep", "1000")
-	w.shoal(1, "service", "create", "--detach", "--init", "--name", "safe", "--mode", "global", "--network", "vault", "busybox:latest", "httpd", "-f", "-p", "80")
+	w.shoal(1, "service", "create", "--detach", "--init", "--name", "safe", "--mode", "global", "--network", "vault",
+		"busybox:latest", "httpd", "-f", "-p", "80")
 	w.running(1, "web", 4, 30*time.Second)
 	w.running(1, "safe", 3, 30*time.Second)
+
 	// in runs a script in a container of a service on a host.
 	in := func(n int, service, script string) (string, error) {
 		id, err := w.try(n, "container", "ls", "-q", "--filter", "label=com.docker.swarm.service.name="+service)
 		if err != nil {
 			return "", err
 		}
-		if id = strings.TrimSpace(id); id == "" || strings.Contains(id, "\n") {
+		id = strings.TrimSpace(id)
+		if id == "" || strings.Contains(id, "\n") {
 			return "", fmt.Errorf("node%d has these containers of %s: %q", n, service, id)
 		}
 
@@ -75,6 +78,7 @@ func TestNetworks(t *testing.T) {
 			return err
 		})
 	}
+
 	for n := 1; n <= 3; n++ {
 		for _, name := range []string{"web", "www", "tasks.web"} {
 			reaches(n, name, 4)
@@ -92,7 +96,8 @@ func TestNetworks(t *testing.T) {
 	wire := w.tap(1, "said-in-the-open", "said-in-secret")
 	say := func(service, name, text string) {
 		t.Helper()
-		if out, err := in(1, service, "for i in $(seq 20); do wget -q -O - http://"+name+"/"+text+" 2>&1 | grep -q -e hostname -e 404 || exit 1; done"); err != nil {
+		script := "for i in $(seq 20); do wget -q -O - http://" + name + "/" + text + " 2>&1 | grep -q -e hostname -e 404 || exit 1; done"
+		if out, err := in(1, service, script); err != nil {
 			t.Errorf("%s does not reach all of %s: %v %s", service, name, err, out)
 		}
 	}

@@ -75,7 +75,8 @@ func parsePage(text string) ([]command, error) {
 				}
 			}
 
-			all, goesOn = append(all, c), strings.HasSuffix(line, `\`)
+			all = append(all, c)
+			goesOn = strings.HasSuffix(line, `\`)
 		case last < 0:
 			return nil, fmt.Errorf("line %d: output before the first command", i+1)
 		default:
@@ -95,7 +96,8 @@ func matches(want []string, got string) error {
 	clean := func(lines []string) []string {
 		var out []string
 		for _, l := range lines {
-			if l = strings.Join(strings.Fields(l), " "); l != "" {
+			l = strings.Join(strings.Fields(l), " ")
+			if l != "" {
 				out = append(out, l)
 			}
 		}
@@ -194,6 +196,7 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 
 		return string(out), err
 	}
+
 	for _, c := range all {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		began := time.Now()

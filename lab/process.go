@@ -68,6 +68,7 @@ func (s scope) within(pid int) bool {
 	if len(s.namespaces) == 0 {
 		return false
 	}
+
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/ns/net", pid))
 	return slices.ContainsFunc(threads, func(path string) bool {
 		var st syscall.Stat_t
@@ -103,6 +104,7 @@ func sameNamespace(pid int, kind string) bool {
 	if err != nil {
 		return false
 	}
+
 	ours, err := os.Readlink("/proc/self/ns/" + kind)
 	return err == nil && ours == theirs
 }
@@ -114,6 +116,7 @@ func alive(pid int) bool {
 	if err != nil {
 		return false
 	}
+
 	// The name, in parentheses, may hold anything (proc_pid_stat(5)).
 	f := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	const state, threads = 0, 17 // counted from behind the name
@@ -145,6 +148,7 @@ func killAll(ctx context.Context, s scope) error {
 
 			return 0
 		})
+
 		for _, pid := range pids {
 			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 				return GiveUp(fmt.Errorf("kill process %d: %w", pid, err))
@@ -267,7 +271,8 @@ func unmountBelow(dirs ...string) error {
 	}
 
 	for _, p := range slices.Backward(points) {
-		if err := syscall.Unmount(p, syscall.MNT_DETACH); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
+		err := syscall.Unmount(p, syscall.MNT_DETACH)
+		if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
 			return &os.PathError{Op: "unmount", Path: p, Err: err}
 		}
 	}

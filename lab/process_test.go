@@ -63,10 +63,8 @@ func TestAStrayFirstThreadHidesNoProcess(t *testing.T) {
 		t.Fatalf("%q %v", line, err)
 	}
 
-	if pids, err := (scope{
-		cgroup:     "/none-such",
-		namespaces: []uint64{home},
-	}).processes(); err != nil || !slices.Equal(pids, []int{cmd.Process.Pid}) {
+	s := scope{cgroup: "/none-such", namespaces: []uint64{home}}
+	if pids, err := s.processes(); err != nil || !slices.Equal(pids, []int{cmd.Process.Pid}) {
 		t.Errorf("found %v, %v; want %d", pids, err, cmd.Process.Pid)
 	}
 }

@@ -25,17 +25,21 @@ type session struct {
 func (l *Lab) Quickstart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	s := &session{l: l, start: time.Now()}
 	steps := []struct {
 		title string
 		do    func(context.Context) error
 	}{
-		{"Three hosts, each with a shoald, a registry and a client outside", func(ctx context.Context) error { return l.Up(ctx, Options{Nodes: 3}) }},
+		{"Three hosts, each with a shoald, a registry and a client outside", func(ctx context.Context) error {
+			return l.Up(ctx, Options{Nodes: 3})
+		}},
 		{"One command makes a swarm, one on each other host joins it", s.swarm},
 		{"A service of three tasks, published on port 8080 of every host", s.service},
 		{"Every host answers, whichever runs a task, and the task sees the client's own address", s.answers},
 		{"A host loses its power: its tasks come back on the others", s.loss},
 	}
+
 	for i, st := range steps {
 		l.say("\n%d. %s", i+1, st.title)
 		begin := time.Now()
@@ -63,6 +67,7 @@ func (s *session) shoal(ctx context.Context, n int, args ...string) (string, err
 	if err != nil {
 		return "", err
 	}
+
 	s.l.say("$ bin/shoal -H unix://%s %s", socket, strings.Join(args, " "))
 	out, err := s.l.Shoal(ctx, n, args...)
 	s.show(out)
@@ -171,6 +176,7 @@ func (s *session) answers(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
+
 	seen := map[string]bool{}
 	for n := 1; n <= 3; n++ {
 		url := "http://" + s.l.Host(n).Addr + ":8080"
@@ -186,7 +192,8 @@ func (s *session) answers(ctx context.Context) error {
 
 				a := parseAnswer(string(out))
 				if a["client"] != ClientAddr {
-					return GiveUp(fmt.Errorf("the task saw the client's address as %q, not %s", a["client"], ClientAddr))
+					return GiveUp(fmt.Errorf("the task saw the client's address as %q, not %s",
+						a["client"], ClientAddr))
 				}
 
 				here[a["hostname"]] = string(out)
@@ -232,6 +239,7 @@ func (s *session) loss(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	err := Wait(ctx, "six tasks run on the hosts that are left", func(ctx context.Context) error {
 		tasks, err := s.l.Tasks(ctx, 1, "hello")
 		if err != nil {
@@ -264,7 +272,13 @@ func (s *session) loss(ctx context.Context) error {
 
 // Task is a line of `service ps`.
 type Task struct {
-	ID, Name, Image, Node, Desired, State, Error string
+	ID      string
+	Name    string
+	Image   string
+	Node    string
+	Desired string
+	State   string
+	Error   string
 }
 
 // Tasks lists the tasks of a service with their history, as host n shows them.
@@ -290,7 +304,10 @@ func (l *Lab) Tasks(ctx context.Context, n int, service string) ([]Task, error) 
 
 // CheckBuilt says what is missing for a lab: programs of ours and of the distribution.
 func (l *Lab) CheckBuilt() error {
-	for _, f := range []string{"bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", "bin/shoal-init", "bin/shoal-wireguard", "bin/lab", "bin/images"} {
+	for _, f := range []string{
+		"bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", "bin/shoal-init", "bin/shoal-wireguard",
+		"bin/lab", "bin/images",
+	} {
 		if _, err := os.Stat(filepath.Join(l.Root, f)); err != nil {
 			return fmt.Errorf("%w (make build images makes it)", err)
 		}

@@ -20,16 +20,19 @@ func TestForceNewCluster(t *testing.T) {
 	ctx := t.Context()
 	w.shoal(1, "config", "create", "greeting", "/etc/hostname")
 	w.shoal(1, "network", "create", "-d", "overlay", "inner")
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "8", "--publish", "8080:80", "--network", "inner", "hello:1")
+	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "8",
+		"--publish", "8080:80", "--network", "inner", "hello:1")
 	w.running(1, "hello", 8, 30*time.Second)
 	objects := func(at int) string {
 		return w.shoal(at, "service", "ls", "--format", "{{.ID}} {{.Name}} {{.Mode}}") + w.shoal(at, "config", "ls", "-q") +
-			w.shoal(at, "network", "ls", "-q", "--no-trunc", "--filter", "scope=swarm") + w.shoal(at, "swarm", "join-token", "-q", "worker") + w.shoal(at, "swarm", "join-token", "-q", "manager")
+			w.shoal(at, "network", "ls", "-q", "--no-trunc", "--filter", "scope=swarm") +
+			w.shoal(at, "swarm", "join-token", "-q", "worker") + w.shoal(at, "swarm", "join-token", "-q", "manager")
 	}
 	containers := func(n int) string {
 		return w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}}")
 	}
-	had, onManager, onWorker, onLost := objects(1), containers(1), containers(4), containers(3)
+	had := objects(1)
+	onManager, onWorker, onLost := containers(1), containers(4), containers(3)
 
 	w.refused(1, []string{"--force-new-cluster is for one that has lost it"}, "swarm", "init", "--force-new-cluster")
 	w.refused(4, []string{"This node is not a swarm manager"}, "swarm", "init", "--force-new-cluster")
@@ -59,6 +62,7 @@ func TestForceNewCluster(t *testing.T) {
 
 		return nil
 	})
+
 	begin := time.Now()
 	w.shoal(1, "swarm", "init", "--force-new-cluster")
 	w.shoal(1, "service", "update", "-d", "--label-add", "recovered=yes", "hello")

@@ -43,7 +43,8 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 			}
 
 			// Straight into the handler: it does not listen before it has everything.
-			if err := remote.Write(ref, i.Image, remote.WithContext(ctx), remote.WithTransport(direct{h})); err != nil {
+			err = remote.Write(ref, i.Image, remote.WithContext(ctx), remote.WithTransport(direct{h}))
+			if err != nil {
 				return fmt.Errorf("image %s: %w", r, err)
 			}
 		}
@@ -57,6 +58,7 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(l) }()
+
 	select {
 	case err := <-served:
 		return err
@@ -73,6 +75,7 @@ func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
+
 	d.h.ServeHTTP(w, r)
 	resp := w.Result()
 	resp.Request = r
@@ -82,7 +85,8 @@ func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
 // startRegistry starts the lab's registry in its namespace as a process of its own, and returns when it answers. That
 // process is bin/lab, whoever the caller is.
 func (l *Lab) startRegistry(ctx context.Context) error {
-	dir, program := l.Images, filepath.Join(l.Root, "bin", "lab")
+	program := filepath.Join(l.Root, "bin", "lab")
+	dir := l.Images
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(l.Root, dir)
 	}
@@ -100,6 +104,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
+
 	client := HTTPClient(RegistryNamespace, 2*time.Second)
 	err = Wait(ctx, "the registry answers", func(ctx context.Context) error {
 		select {

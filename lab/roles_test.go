@@ -103,7 +103,8 @@ func TestRoles(t *testing.T) {
 	manages(1, "true")
 	w.running(1, "hello", 6, 10*time.Second)
 	for _, line := range strings.Split(before, "\n") {
-		if id := strings.Fields(line); len(id) > 0 && !strings.Contains(containers(), id[0]) && !strings.Contains(w.shoal(3, "container", "ls", "-aq", "--no-trunc"), id[0]) {
+		if id := strings.Fields(line); len(id) > 0 && !strings.Contains(containers(), id[0]) &&
+			!strings.Contains(w.shoal(3, "container", "ls", "-aq", "--no-trunc"), id[0]) {
 			t.Errorf("container %s ran all the time and is gone", id[0])
 		}
 	}
@@ -149,7 +150,8 @@ func TestRoles(t *testing.T) {
 			return err
 		})
 		w.refused(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
-		w.refused(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"}, "node", "rm", "--force", name(last))
+		w.refused(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"},
+			"node", "rm", "--force", name(last))
 		w.shoal(last, "node", "promote", name(first), name(second))
 		manages(first, "true")
 		manages(second, "true")
@@ -169,6 +171,7 @@ func TestRoles(t *testing.T) {
 
 		return err
 	})
-	w.refused(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"}, "node", "demote", name(others[1]))
+	w.refused(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
+		"node", "demote", name(others[1]))
 	w.shoal(leader, "node", "demote", name(others[0])) // the one that is away can
 }

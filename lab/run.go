@@ -42,6 +42,7 @@ func ip(ctx context.Context, commands ...string) error {
 func Wait(ctx context.Context, what string, cond func(context.Context) error) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	start := time.Now()
 	var last error
 	for {
@@ -93,6 +94,7 @@ func (l *Lab) Command(ctx context.Context, n int, args ...string) *exec.Cmd {
 	if n > 0 {
 		namespace = l.Host(n).Namespace
 	}
+
 	cmd := command(ctx, namespace, args...)
 	cmd.Dir = l.Root
 	cmd.WaitDelay = 5 * time.Second // what a killed shell had started may hold its output open

@@ -88,7 +88,8 @@ func sessionSwarm(w *world) {
 	}
 
 	w.nodeIs(1, 3, "Ready", 10*time.Second)
-	if got := w.shoal(1, "node", "inspect", "self", "--format", "{{.Description.Hostname}} {{.Status.Addr}} {{.ManagerStatus.Leader}}"); got != "node1 198.18.0.1 true" {
+	const format = "{{.Description.Hostname}} {{.Status.Addr}} {{.ManagerStatus.Leader}}"
+	if got := w.shoal(1, "node", "inspect", "self", "--format", format); got != "node1 198.18.0.1 true" {
 		w.t.Errorf("node inspect self: %q", got)
 	}
 }
@@ -97,12 +98,14 @@ func sessionSwarmRefusals(w *world) {
 	w.refused(1, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(1).Addr)
 	w.refused(2, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(2).Addr)
 	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"}, {"service", "create", "--name", "x", "hello:1"}} {
-		w.refused(2, []string{"Error response from daemon: This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state."}, args...)
+		w.refused(2, []string{"Error response from daemon: This node is not a swarm manager. " +
+			"Worker nodes can't be used to view or modify cluster state."}, args...)
 	}
 }
 
 func sessionService(w *world) {
-	if out := w.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1"); len(out) != 25 {
+	out := w.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
+	if len(out) != 25 {
 		w.t.Errorf("service create printed %q, not an ID", out)
 	}
 
@@ -115,7 +118,8 @@ func sessionService(w *world) {
 		w.t.Errorf("the tasks are not spread:\n%s", d)
 	}
 
-	if got := w.shoal(1, "service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}"); got != "hello replicated 3/3 hello:1 *:8080->80/tcp" {
+	got := w.shoal(1, "service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}")
+	if got != "hello replicated 3/3 hello:1 *:8080->80/tcp" {
 		w.t.Errorf("service ls: %q", got)
 	}
 
@@ -134,13 +138,15 @@ func sessionService(w *world) {
 			w.t.Fatal(err)
 		}
 
-		if got, want := w.shoal(1, "service", "inspect", "hello", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}"), "hello:1@"+digest.String(); got != want {
+		got := w.shoal(1, "service", "inspect", "hello", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}")
+		if want := "hello:1@" + digest.String(); got != want {
 			w.t.Errorf("the image is %q, not pinned as %q", got, want)
 		}
 	}
 
 	// One that the command itself waits for.
-	if out := w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000"); len(out) != 25 {
+	out = w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000")
+	if len(out) != 25 {
 		w.t.Errorf("service create printed %q, not an ID", out)
 	}
 
@@ -151,7 +157,8 @@ func sessionService(w *world) {
 func sessionServiceRefusals(w *world) {
 	before := w.shoal(1, "service", "ls", "-q")
 	w.refused(1, []string{"Error response from daemon:", "name conflicts with an existing object"}, "service", "create", "--name", "hello", "hello:1")
-	w.refused(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"}, "service", "create", "--name", "other", "--publish", "8080:80", "hello:1")
+	w.refused(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"},
+		"service", "create", "--name", "other", "--publish", "8080:80", "hello:1")
 	w.refused(1, []string{"no such service: nothing"}, "service", "ps", "nothing")
 	w.refused(1, []string{"nosuch"}, "image", "pull", "nosuch:1")
 	if after := w.shoal(1, "service", "ls", "-q"); after != before {
@@ -334,7 +341,8 @@ func sessionKilledTask(w *world) {
 }
 
 func sessionSpec(w *world) {
-	w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "spec", "--env", "COLOUR=blue", "--label", "a=b", "--container-label", "c=d",
+	w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "spec",
+		"--env", "COLOUR=blue", "--label", "a=b", "--container-label", "c=d",
 		"--restart-condition", "none", "busybox", "sh", "-c", `echo "$COLOUR $0 $1"; sleep 1000`, "one", "two words")
 	on := w.running(1, "spec", 1, time.Second)
 	var host int

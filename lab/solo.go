@@ -68,7 +68,11 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 
 	n := "-n " + s.Namespace
 	// Both ends of the wire are here: not every kernel has dummy interfaces.
-	err := ip(ctx, n+" link add eth0 type veth peer name end", n+" addr add "+soloAddr+"/24 dev eth0", n+" link set eth0 up", n+" link set end up")
+	err := ip(ctx,
+		n+" link add eth0 type veth peer name end",
+		n+" addr add "+soloAddr+"/24 dev eth0",
+		n+" link set eth0 up",
+		n+" link set end up")
 	if err != nil {
 		return s, err
 	}
@@ -85,7 +89,11 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 // Configure writes daemon.json: the keys that place the daemon, and settings over them.
 func (s *Solo) Configure(settings map[string]any) error {
 	all := map[string]any{
-		"hosts": []string{"unix://" + s.Socket}, "data-root": s.Data, "exec-root": s.Run, "pidfile": s.PIDFile, "cgroup-parent": s.cgroup,
+		"hosts":            []string{"unix://" + s.Socket},
+		"data-root":        s.Data,
+		"exec-root":        s.Run,
+		"pidfile":          s.PIDFile,
+		"cgroup-parent":    s.cgroup,
 		"registry-mirrors": []string{"http://" + s.Registry},
 	}
 	for k, v := range settings {
@@ -111,7 +119,8 @@ func (s *Solo) Start(ctx context.Context) error {
 
 func (s *Solo) startRegistry(ctx context.Context) error {
 	log := filepath.Join(s.Dir, "registry.log")
-	exited, err := s.spawn(log, filepath.Join(s.l.Root, "bin", "lab"), "registry", "-listen", s.Registry, "-images", filepath.Join(s.l.Root, s.l.Images))
+	exited, err := s.spawn(log, filepath.Join(s.l.Root, "bin", "lab"), "registry",
+		"-listen", s.Registry, "-images", filepath.Join(s.l.Root, s.l.Images))
 	if err != nil {
 		return err
 	}
@@ -131,9 +140,15 @@ func (s *Solo) spawn(log string, args ...string) (<-chan error, error) {
 	return s.l.spawnAs(nil, s.Namespace, log, args...)
 }
 
-func (s *Solo) up(ctx context.Context, what, log string, exited <-chan error, answers func(context.Context) error) error {
+func (s *Solo) up(
+	ctx context.Context,
+	what, log string,
+	exited <-chan error,
+	answers func(context.Context) error,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)
 	defer cancel()
+
 	err := Wait(ctx, what+" on "+s.Name+" answers", func(ctx context.Context) error {
 		select {
 		case err := <-exited:
@@ -173,6 +188,7 @@ func (s *Solo) Command(args ...string) []string {
 func (s *Solo) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*deadWithin)
 	defer cancel()
+
 	all := scope{cgroup: s.cgroup}
 	if ino, err := inode(s.Namespace); err == nil {
 		all.namespaces = []uint64{ino}

@@ -24,7 +24,8 @@ func (w *world) tap(n int, texts ...string) *tap {
 	fd := -1
 	err := lab.Within("/run/netns/"+w.Host(n).Namespace, func() (err error) {
 		all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL}) // in the network's order
-		if fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
+		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+		if err != nil {
 			return err
 		}
 

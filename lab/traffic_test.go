@@ -92,7 +92,8 @@ func TestUpdatesLoseNothing(t *testing.T) {
 	updates := 6
 	if v := os.Getenv(updatesEnv); v != "" {
 		var err error
-		if updates, err = strconv.Atoi(v); err != nil {
+		updates, err = strconv.Atoi(v)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -104,13 +105,15 @@ func TestUpdatesLoseNothing(t *testing.T) {
 	begin := time.Now()
 	a := w.undisturbed(fmt.Sprintf("%d updates", updates), func() {
 		for i := range updates {
-			version, order := 2-i%2, []string{"stop-first", "start-first"}[i/2%2]
+			version := 2 - i%2
+			order := []string{"stop-first", "start-first"}[i/2%2]
 			parallelism := 1 + i%3
 			from := time.Now()
 			w.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version), "--update-order", order,
 				"--update-parallelism", strconv.Itoa(parallelism), "hello")
 			w.updateIs("hello", "completed: update completed", time.Second)
-			t.Logf("%s update %d to %d, %s, %d at a time: %s", from.Format("15:04:05.000"), i+1, version, order, parallelism, time.Since(from).Round(time.Millisecond))
+			t.Logf("%s update %d to %d, %s, %d at a time: %s",
+				from.Format("15:04:05.000"), i+1, version, order, parallelism, time.Since(from).Round(time.Millisecond))
 		}
 	})
 	t.Logf("%d updates in %s: %d requests answered, %d failed, the slowest took %s; by version %v",

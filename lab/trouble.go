@@ -45,6 +45,7 @@ func (l *Lab) endDaemon(ctx context.Context, n int, s syscall.Signal) error {
 
 	ctx, cancel := context.WithTimeout(ctx, deadWithin)
 	defer cancel()
+
 	err = Wait(ctx, fmt.Sprintf("the daemon of host %d ends", n), func(context.Context) error {
 		if alive(pid) {
 			return fmt.Errorf("process %d is there", pid)
@@ -69,6 +70,13 @@ type Weather struct {
 
 const weatherTable = "lab_weather"
 
+// linkEnd is one end of the veth pair between a host and the fabric.
+type linkEnd struct{ namespace, dev string }
+
+func (h Host) linkEnds() []linkEnd {
+	return []linkEnd{{FabricNamespace, portOf(h.Namespace)}, {h.Namespace, "eth0"}}
+}
+
 // Worsen makes the link of host n a bad one, until [Lab.Clear] or until its power is lost.
 func (l *Lab) Worsen(ctx context.Context, n int, w Weather) error {
 	if err := l.Clear(ctx, n); err != nil {
@@ -76,9 +84,10 @@ func (l *Lab) Worsen(ctx context.Context, n int, w Weather) error {
 	}
 
 	h := l.Host(n)
-	for _, end := range []struct{ namespace, dev string }{{FabricNamespace, portOf(h.Namespace)}, {h.Namespace, "eth0"}} {
+	for _, end := range h.linkEnds() {
 		table := weatherTable + "_" + end.dev
-		rules := fmt.Sprintf("add table netdev %[1]s; add chain netdev %[1]s in { type filter hook ingress device %[2]s priority 0; }; "+
+		rules := fmt.Sprintf("add table netdev %[1]s; "+
+			"add chain netdev %[1]s in { type filter hook ingress device %[2]s priority 0; }; "+
 			"add rule netdev %[1]s in numgen random mod 100 < %[3]d drop", table, end.dev, w.Loss)
 		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
 			return err
@@ -100,15 +109,17 @@ func (l *Lab) Clear(ctx context.Context, n int) error {
 		return err
 	}
 
-	for _, end := range []struct{ namespace, dev string }{{FabricNamespace, portOf(h.Namespace)}, {h.Namespace, "eth0"}} {
+	for _, end := range h.linkEnds() {
 		table := weatherTable + "_" + end.dev
 		// To add what is there is no error, to delete what is not is one.
-		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", fmt.Sprintf("add table netdev %[1]s; delete table netdev %[1]s", table)); err != nil {
+		rules := fmt.Sprintf("add table netdev %[1]s; delete table netdev %[1]s", table)
+		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
 			return err
 		}
 	}
 
-	if err := run(ctx, "tc", "-n", FabricNamespace, "qdisc", "replace", "dev", portOf(h.Namespace), "root", "pfifo"); err != nil {
+	err = run(ctx, "tc", "-n", FabricNamespace, "qdisc", "replace", "dev", portOf(h.Namespace), "root", "pfifo")
+	if err != nil {
 		return err
 	}
 

@@ -112,6 +112,7 @@ func (l *Lab) Down(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
+
 	return l.down(ctx)
 }
 
@@ -130,6 +131,7 @@ func (l *Lab) down(ctx context.Context) error {
 
 	dead, cancel := context.WithTimeout(ctx, deadWithin)
 	defer cancel()
+
 	if err := killAll(dead, s); err != nil {
 		return err
 	}
@@ -217,7 +219,7 @@ func removeRunDirs() error {
 // lock keeps two commands from making and removing the lab at once. It waits for its turn until ctx ends.
 func lock(ctx context.Context) (unlock func(), err error) {
 	if os.Geteuid() != 0 {
-		return nil, errors.New("the lab makes network namespaces and containers, which needs root: run it as root or with sudo")
+		return nil, errors.New("the lab needs root to create network namespaces and containers: run it with sudo")
 	}
 	if err := os.MkdirAll(runRoot, 0o711); err != nil {
 		return nil, err
@@ -230,6 +232,7 @@ func lock(ctx context.Context) (unlock func(), err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	err = Wait(ctx, "another command is making or removing the lab", func(context.Context) error {
 		return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	})
@@ -257,19 +260,29 @@ func (l *Lab) Status(ctx context.Context) ([]Status, error) {
 
 	var all []Status
 	for _, h := range hosts {
-		st := Status{Host: h, State: "up"}
-		if h.off() {
-			st.State = "off"
-		} else if up, err := linkUp(ctx, h.Namespace); err != nil {
-			st.State = "half made"
-		} else if st.PID, err = l.DaemonPID(h.N); err != nil {
-			st.State = "daemon dead"
-		} else if !up {
-			st.State = "cut"
-		}
-
-		all = append(all, st)
+		all = append(all, l.hostStatus(ctx, h))
 	}
 
 	return all, nil
+}
+
+func (l *Lab) hostStatus(ctx context.Context, h Host) Status {
+	if h.off() {
+		return Status{Host: h, State: "off"}
+	}
+
+	up, err := linkUp(ctx, h.Namespace)
+	if err != nil {
+		return Status{Host: h, State: "half made"}
+	}
+
+	pid, err := l.DaemonPID(h.N)
+	if err != nil {
+		return Status{Host: h, State: "daemon dead"}
+	}
+	if !up {
+		return Status{Host: h, State: "cut", PID: pid}
+	}
+
+	return Status{Host: h, State: "up", PID: pid}
 }

@@ -163,7 +163,8 @@ func TestUpgrade(t *testing.T) {
 
 	// The old version is refused as a manager, taken as a worker, not promoted, and does not come back by a downgrade.
 	first := w.Host(order[0]).Addr + ":2377"
-	w.refused(4, []string{"knows feature level 1", "level 2", "install a newer version"}, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), first)
+	w.refused(4, []string{"knows feature level 1", "level 2", "install a newer version"},
+		"swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), first)
 	w.shoal(4, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), first)
 	w.nodeIs(1, 4, "Ready", 20*time.Second)
 	w.refused(1, []string{"cannot become a manager", "level 2"}, "node", "promote", "node4")

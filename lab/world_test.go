@@ -267,7 +267,8 @@ func (w *world) running(at int, service string, count int, within time.Duration,
 	var on []lab.Task
 	w.until(within, fmt.Sprintf("%d tasks of %s run", count, service), func(ctx context.Context) error {
 		var err error
-		if on, err = w.runningTasks(ctx, at, service); err != nil {
+		on, err = w.runningTasks(ctx, at, service)
+		if err != nil {
 			return err
 		}
 

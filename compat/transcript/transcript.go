@@ -40,6 +40,7 @@ func status(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) < 2 {
 		ts.Fatalf("usage: status CODE COMMAND ARGS...")
 	}
+
 	err := ts.Exec(args[1], args[2:]...)
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || strconv.Itoa(exit.ExitCode()) != args[0] {
@@ -56,6 +57,7 @@ func eventually(ts *testscript.TestScript, _ bool, args []string) {
 	was := ts.Getenv(envFile)
 	ts.Setenv(envFile, "")
 	defer ts.Setenv(envFile, was)
+
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(patience); ; <-tick.C {
@@ -87,10 +89,12 @@ func Record() {
 	var out, errs locked
 	ctx, cancel := context.WithTimeout(context.Background(), bound)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, os.Getenv(envClient), os.Args[1:]...)
 	cmd.WaitDelay = time.Second
 	cmd.Stdin = os.Stdin
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &out), io.MultiWriter(os.Stderr, &errs)
+
 	code := 0
 	if err := cmd.Run(); err != nil {
 		var exit *exec.ExitError
@@ -98,13 +102,17 @@ func Record() {
 			_, _ = io.WriteString(os.Stderr, err.Error()+"\n")
 		}
 
-		if code = cmd.ProcessState.ExitCode(); ctx.Err() != nil {
-			_, _ = io.WriteString(io.MultiWriter(os.Stderr, &errs), "the client was killed: it ran for "+bound.String()+"\n")
+		code = cmd.ProcessState.ExitCode()
+		if ctx.Err() != nil {
+			msg := "the client was killed: it ran for " + bound.String() + "\n"
+			_, _ = io.WriteString(io.MultiWriter(os.Stderr, &errs), msg)
 		}
 	}
 
 	if file := os.Getenv(envFile); file != "" {
-		text := "$ " + strings.Join(os.Args[1:], " ") + "\n" + out.String() + section("stderr", errs.String()) + "exit " + strconv.Itoa(code) + "\n"
+		text := "$ " + strings.Join(os.Args[1:], " ") + "\n" +
+			out.String() + section("stderr", errs.String()) +
+			"exit " + strconv.Itoa(code) + "\n"
 		if err := appendTo(file, text); err != nil {
 			_, _ = io.WriteString(os.Stderr, err.Error()+"\n")
 			code = 125
@@ -156,7 +164,8 @@ var noise = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[0-9.]* [+-]\d{4} \w+`), "TIME"},
 	{regexp.MustCompile(`\bsolo-[0-9a-f]+\b`), "HOST"},
 	{regexp.MustCompile(`\b\d\d:\d\d(:\d\d)?\b`), "CLOCK"},
-	{regexp.MustCompile(`([Ll]ess than a second|[Aa]bout a minute|[Aa]bout an hour|\d+ (seconds?|minutes?))( ago)?`), "AGO"},
+	{regexp.MustCompile(`([Ll]ess than a second|[Aa]bout a minute|[Aa]bout an hour|` +
+		`\d+ (seconds?|minutes?))( ago)?`), "AGO"},
 	{regexp.MustCompile(`\d+(\.\d+)?(%| ?[kMG]?i?B\b)`), "N"},
 	{regexp.MustCompile(`\b\d{3,}(\.\d+)?\b`), "NUMBER"}, // process IDs, seconds since 1970
 	{regexp.MustCompile(`\b[a-z]+_[a-z]+(_[0-9a-f]{4})?\b`), "NAME"},

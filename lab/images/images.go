@@ -49,8 +49,10 @@ func Hello(version, program string) (Image, error) {
 	}
 
 	img, err := build([]entry{
-		dir("etc"), file("etc/passwd", 0o644, []byte("root:x:0:0:root:/:/hello\nnobody:x:65534:65534:nobody:/:/hello\n")),
-		dir("tmp", 0o1777), file("hello", 0o755, bin),
+		dir("etc"),
+		file("etc/passwd", 0o644, []byte("root:x:0:0:root:/:/hello\nnobody:x:65534:65534:nobody:/:/hello\n")),
+		dir("tmp", 0o1777),
+		file("hello", 0o755, bin),
 	}, v1.Config{
 		Entrypoint:   []string{"/hello"},
 		ExposedPorts: map[string]struct{}{"80/tcp": {}, "80/udp": {}},
@@ -130,7 +132,8 @@ func build(entries []entry, config v1.Config) (v1.Image, error) {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for _, e := range entries {
-		e.header.ModTime, e.header.Format = epoch, tar.FormatPAX
+		e.header.ModTime = epoch
+		e.header.Format = tar.FormatPAX
 		if err := w.WriteHeader(&e.header); err != nil {
 			return nil, fmt.Errorf("%s: %w", e.header.Name, err)
 		}
@@ -163,7 +166,8 @@ func build(entries []entry, config v1.Config) (v1.Image, error) {
 	}
 
 	cf = cf.DeepCopy()
-	cf.Created, cf.Config = v1.Time{Time: epoch}, config
+	cf.Created = v1.Time{Time: epoch}
+	cf.Config = config
 	cf.OS, cf.Architecture = "linux", runtime.GOARCH
 	return mutate.ConfigFile(img, cf)
 }

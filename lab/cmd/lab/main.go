@@ -24,14 +24,18 @@ import (
 // command is a subcommand: its flags are set before it runs.
 type command struct {
 	name, help string
-	setup      func(*flag.FlagSet) func(context.Context, *lab.Lab) error
+	setup      func(*flag.FlagSet) action
 }
+
+// action is the body of a subcommand.
+type action func(context.Context, *lab.Lab) error
 
 var errUsage = errors.New("usage")
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	err := run(ctx, os.Args[1:])
 	switch {
 	case err == nil:
@@ -55,7 +59,7 @@ func run(ctx context.Context, args []string) error {
 	}
 
 	fs := flag.NewFlagSet("lab "+all[i].name, flag.ContinueOnError)
-	action := all[i].setup(fs)
+	do := all[i].setup(fs)
 	if err := fs.Parse(args[1:]); err != nil {
 		return errUsage
 	}
@@ -74,7 +78,7 @@ func run(ctx context.Context, args []string) error {
 	}
 
 	l.Out = os.Stdout
-	return action(ctx, l)
+	return do(ctx, l)
 }
 
 func usage(all []command) error {
@@ -87,24 +91,24 @@ func usage(all []command) error {
 
 func commands() []command {
 	return []command{
-		{"up", "make hosts with a shoald each and no swarm, in place of the lab before", up},
-		{"down", "remove everything of every lab on this machine", down},
-		{"kill", "take the power from a host: first its link, then all it runs", host((*lab.Lab).Kill, "is off")},
-		{"start", "boot a host that is off, with its data, or start its shoald if only that has died", host((*lab.Lab).Start, "is up")},
+		{"up", "create hosts that each run shoald, without a swarm; replaces any existing lab", up},
+		{"down", "remove every lab on this machine", down},
+		{"kill", "power off a host: cut its link, then kill its processes", host((*lab.Lab).Kill, "is off")},
+		{"start", "boot a host with its data, or restart its dead shoald", host((*lab.Lab).Start, "is up")},
 		{"cut", "cut a host's link", host((*lab.Lab).Cut, "has no link")},
-		{"heal", "mend a host's link", host((*lab.Lab).Heal, "has its link")},
-		{"shell", "a shell on a host; 0 is the outside client", shell},
-		{"status", "the hosts and their state", status},
-		{"env", "what to evaluate so that shoal and docker talk to a host", env},
-		{"quickstart", "the first session of the README, on a new lab", quickstart},
-		{"images", "make the images of the registry as OCI layouts", makeImages},
-		{"registry", "serve the images over HTTP; the lab starts it", registry},
+		{"heal", "restore a host's link", host((*lab.Lab).Heal, "has its link")},
+		{"shell", "open a shell on a host; 0 is the outside client", shell},
+		{"status", "list the hosts and their state", status},
+		{"env", "print shell commands that point shoal and docker at a host", env},
+		{"quickstart", "run the README's first session on a new lab", quickstart},
+		{"images", "build the registry's images as OCI layouts", makeImages},
+		{"registry", "serve the images over HTTP (started by up)", registry},
 	}
 }
 
-func up(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
-	nodes := fs.Int("nodes", 3, "how many hosts")
-	level := fs.String("log-level", "info", "of the daemons: debug, info, warn or error")
+func up(fs *flag.FlagSet) action {
+	nodes := fs.Int("nodes", 3, "number of hosts")
+	level := fs.String("log-level", "info", "log level of the daemons: debug, info, warn or error")
 	return func(ctx context.Context, l *lab.Lab) error {
 		start := time.Now()
 		if err := l.Up(ctx, lab.Options{Nodes: *nodes, LogLevel: *level}); err != nil {
@@ -114,18 +118,19 @@ func up(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 			return err
 		}
 
-		fmt.Printf("Registry http://%s; client 198.18.0.250 in namespace %s. (%.1f s)\n", lab.Registry, lab.ClientNamespace, time.Since(start).Seconds())
+		fmt.Printf("Registry http://%s; client 198.18.0.250 in namespace %s. (%.1f s)\n",
+			lab.Registry, lab.ClientNamespace, time.Since(start).Seconds())
 		return nil
 	}
 }
 
-func down(*flag.FlagSet) func(context.Context, *lab.Lab) error {
+func down(*flag.FlagSet) action {
 	return func(ctx context.Context, l *lab.Lab) error { return l.Down(ctx) }
 }
 
 // host is a subcommand that does something to one host.
-func host(do func(*lab.Lab, context.Context, int) error, done string) func(*flag.FlagSet) func(context.Context, *lab.Lab) error {
-	return func(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
+func host(do func(*lab.Lab, context.Context, int) error, done string) func(*flag.FlagSet) action {
+	return func(fs *flag.FlagSet) action {
 		n := fs.Int("node", 0, "number of the host")
 		return func(ctx context.Context, l *lab.Lab) error {
 			if *n == 0 {
@@ -141,10 +146,11 @@ func host(do func(*lab.Lab, context.Context, int) error, done string) func(*flag
 	}
 }
 
-func shell(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
+func shell(fs *flag.FlagSet) action {
 	n := fs.Int("node", 1, "number of the host; 0 is the outside client")
 	return func(ctx context.Context, l *lab.Lab) error {
-		name, vars := "client", os.Environ()
+		name := "client"
+		vars := os.Environ()
 		if *n > 0 {
 			h := l.Host(*n)
 			if _, err := os.Stat(h.Config); err != nil {
@@ -172,7 +178,7 @@ func shell(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 	}
 }
 
-func status(*flag.FlagSet) func(context.Context, *lab.Lab) error { return printStatus }
+func status(*flag.FlagSet) action { return printStatus }
 
 func printStatus(ctx context.Context, l *lab.Lab) error {
 	all, err := l.Status(ctx)
@@ -204,10 +210,11 @@ func printStatus(ctx context.Context, l *lab.Lab) error {
 	return w.Flush()
 }
 
-func env(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
+func env(fs *flag.FlagSet) action {
 	n := fs.Int("node", 1, "number of the host")
 	return func(_ context.Context, l *lab.Lab) error {
-		fmt.Printf("export DOCKER_HOST=%s\nexport PATH=%s:$PATH\n", quote("unix://"+l.Host(*n).Socket), quote(filepath.Join(l.Root, "bin")))
+		fmt.Printf("export DOCKER_HOST=%s\nexport PATH=%s:$PATH\n",
+			quote("unix://"+l.Host(*n).Socket), quote(filepath.Join(l.Root, "bin")))
 		return nil
 	}
 }
@@ -215,13 +222,13 @@ func env(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 // quote is a word for a shell.
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-func quickstart(*flag.FlagSet) func(context.Context, *lab.Lab) error {
+func quickstart(*flag.FlagSet) action {
 	return func(ctx context.Context, l *lab.Lab) error { return l.Quickstart(ctx) }
 }
 
-func makeImages(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
-	hello := fs.String("hello", filepath.Join("bin", "hello"), "the programs of hello:1 and hello:2 are this `path` with -1 and -2")
-	busybox := fs.String("busybox", "/bin/busybox", "the static busybox")
+func makeImages(fs *flag.FlagSet) action {
+	hello := fs.String("hello", filepath.Join("bin", "hello"), "`path` of the hello binaries, without -1 or -2")
+	busybox := fs.String("busybox", "/bin/busybox", "path of a static busybox")
 	return func(_ context.Context, l *lab.Lab) error {
 		var all []images.Image
 		for _, v := range []string{"1", "2"} {
@@ -248,10 +255,10 @@ func makeImages(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
 	}
 }
 
-func registry(fs *flag.FlagSet) func(context.Context, *lab.Lab) error {
+func registry(fs *flag.FlagSet) action {
 	addr := fs.String("listen", lab.Registry, "`address` to listen on")
-	dir := fs.String("images", filepath.Join("bin", "images"), "folder of the OCI layouts")
-	pidfile := fs.String("pidfile", "", "file for the process id")
+	dir := fs.String("images", filepath.Join("bin", "images"), "directory of the OCI layouts")
+	pidfile := fs.String("pidfile", "", "write the process ID to this file")
 	return func(ctx context.Context, _ *lab.Lab) error {
 		if *pidfile != "" {
 			if err := lab.WritePIDFile(*pidfile); err != nil {

@@ -14,8 +14,13 @@ import (
 
 // event is a line of go test -json (go doc test2json).
 type event struct {
-	Action, Package, ImportPath, Test, Output, FailedBuild string
-	Elapsed                                                float64
+	Action      string
+	Package     string
+	ImportPath  string
+	Test        string
+	Output      string
+	FailedBuild string
+	Elapsed     float64
 }
 
 // key names a test of a package; without a test, the package itself.
@@ -83,6 +88,7 @@ func (c *count) read(r io.Reader) (failed bool, err error) {
 func (c *count) add(e event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	k := key{e.Package, e.Test}
 	switch e.Action {
 	case "build-output":

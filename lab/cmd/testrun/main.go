@@ -44,13 +44,15 @@ type pass struct {
 }
 
 func main() {
-	race := flag.Bool("race", false, "with the race detector, where a C compiler is there for it; and without the cache")
-	short := flag.Bool("short", false, "only what needs neither root nor a lab")
-	skip := flag.String("skip", "", "leave out the package in this `folder`")
-	countFile := flag.String("count", filepath.Join("bin", "test-count"), "write the last line into this `file` as well")
+	race := flag.Bool("race", false, "use the race detector if a C compiler is available")
+	short := flag.Bool("short", false, "run only tests that need neither root nor a lab")
+	skip := flag.String("skip", "", "skip the package in this `directory`")
+	countFile := flag.String("count", filepath.Join("bin", "test-count"), "also write the summary to this `file`")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
+
 	c := newCount(os.Stdout)
 	err := run(ctx, c, *race, *short, *skip)
 	if err != nil {
@@ -227,7 +229,8 @@ func plan(all []pkg, root string, race, short bool, skip string) (lab, others []
 func withoutRace(p pkg) ([]string, error) {
 	var names []string
 	for _, f := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
-		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, f), nil, parser.ParseComments|parser.SkipObjectResolution)
+		const mode = parser.ParseComments | parser.SkipObjectResolution
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, f), nil, mode)
 		if err != nil {
 			return nil, err
 		}
@@ -237,7 +240,11 @@ func withoutRace(p pkg) ([]string, error) {
 
 		for _, d := range file.Decls {
 			fn, ok := d.(*ast.FuncDecl)
-			if ok && fn.Recv == nil && (strings.HasPrefix(fn.Name.Name, "Test") || strings.HasPrefix(fn.Name.Name, "Fuzz")) && fn.Name.Name != "TestMain" {
+			if !ok || fn.Recv != nil || fn.Name.Name == "TestMain" {
+				continue
+			}
+
+			if strings.HasPrefix(fn.Name.Name, "Test") || strings.HasPrefix(fn.Name.Name, "Fuzz") {
 				names = append(names, fn.Name.Name)
 			}
 		}

@@ -48,6 +48,7 @@ func main() {
 	addr := flag.String("addr", ":80", "`address` to listen on, TCP and UDP")
 	check := flag.Bool("check", false, "ask the server on this address for its health and exit")
 	flag.Parse()
+
 	if *check {
 		if err := probe(*addr); err != nil {
 			log.Fatal(err)
@@ -80,6 +81,7 @@ func serve(ctx context.Context, addr string) error {
 	srv := &http.Server{Handler: handler(), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(l) }()
+
 	host, _ := os.Hostname()
 	log.Printf("hello %s on %s listens on %s", version, host, addr)
 	select {

@@ -82,7 +82,8 @@ func TestDrain(t *testing.T) {
 	go func() { done <- serve(ctx, addr) }()
 	var conn net.Conn
 	for deadline := time.Now().Add(10 * time.Second); ; {
-		if conn, err = net.Dial("tcp", addr); err == nil {
+		conn, err = net.Dial("tcp", addr)
+		if err == nil {
 			break
 		}
 
