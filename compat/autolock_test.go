@@ -14,10 +14,10 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-const lockedWords = `Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`
+const lockedMessage = `Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`
 
-// again ends a host's daemon and starts it.
-func again(t *testing.T, s *lab.Solo, sig syscall.Signal) {
+// restartDaemon ends a host's daemon and starts it.
+func restartDaemon(t *testing.T, s *lab.Solo, sig syscall.Signal) {
 	t.Helper()
 	if err := s.Signal(sig); err != nil {
 		t.Fatal(err)
@@ -50,10 +50,10 @@ func unlock(t *testing.T, s *lab.Solo, key string) (string, error) {
 // TestAutolock locks a manager with the stock client, restarts and kills its daemon, and unlocks it: its tasks run on and
 // its host's own containers work meanwhile, nothing of the swarm does.
 func TestAutolock(t *testing.T) {
-	l := open(t)
-	built(t, l, "docker")
-	s := solo(t, l, nil)
-	out := must(t, s, "swarm", "init", "--autolock")
+	l := openLab(t)
+	requireClient(t, l, "docker")
+	s := startSolo(t, l, nil)
+	out := mustDocker(t, s, "swarm", "init", "--autolock")
 	key := ""
 	for f := range strings.FieldsSeq(out) {
 		if strings.HasPrefix(f, "SWMKEY-1-") {
@@ -61,21 +61,21 @@ func TestAutolock(t *testing.T) {
 		}
 	}
 
-	if got := must(t, s, "swarm", "unlock-key", "-q"); key == "" || got != key {
+	if got := mustDocker(t, s, "swarm", "unlock-key", "-q"); key == "" || got != key {
 		t.Fatalf("init printed %q, the key is %q", out, got)
 	}
 
-	must(t, s, "service", "create", "--detach=false", "--quiet", "--name", "web", "hello:1")
-	must(t, s, "run", "-d", "--name", "plain", "hello:1")
-	running := must(t, s, "ps", "-q", "--no-trunc")
+	mustDocker(t, s, "service", "create", "--detach=false", "--quiet", "--name", "web", "hello:1")
+	mustDocker(t, s, "run", "-d", "--name", "plain", "hello:1")
+	running := mustDocker(t, s, "ps", "-q", "--no-trunc")
 
-	isLocked := func() {
+	checkLocked := func() {
 		t.Helper()
-		if got := must(t, s, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != "locked false" {
+		if got := mustDocker(t, s, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != "locked false" {
 			t.Errorf("info: %s", got)
 		}
 
-		if got := must(t, s, "info"); !strings.Contains(got, "Swarm: locked") {
+		if got := mustDocker(t, s, "info"); !strings.Contains(got, "Swarm: locked") {
 			t.Errorf("info does not say that the swarm is locked:\n%s", got)
 		}
 
@@ -83,21 +83,21 @@ func TestAutolock(t *testing.T) {
 			{"node", "ls"}, {"service", "ls"}, {"service", "create", "hello:1"}, {"swarm", "update", "--autolock=false"}, {"swarm", "unlock-key"},
 			{"stack", "ls"}, {"secret", "ls"}, {"swarm", "join-token", "worker"}, {"node", "update", "--availability", "drain", "self"},
 		} {
-			if out, err := client(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...); err == nil || !strings.Contains(out, lockedWords) {
+			if out, err := runDocker(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...); err == nil || !strings.Contains(out, lockedMessage) {
 				t.Errorf("docker %v: %v: %s", args, err, out)
 			}
 		}
 
-		if now := must(t, s, "ps", "-q", "--no-trunc"); now != running {
+		if now := mustDocker(t, s, "ps", "-q", "--no-trunc"); now != running {
 			t.Errorf("running were\n%s\nand are\n%s", running, now)
 		}
 
-		must(t, s, "exec", "plain", "/hello", "-h")
-		must(t, s, "run", "--rm", "busybox", "true")
+		mustDocker(t, s, "exec", "plain", "/hello", "-h")
+		mustDocker(t, s, "run", "--rm", "busybox", "true")
 	}
 
-	again(t, s, syscall.SIGTERM)
-	isLocked()
+	restartDaemon(t, s, syscall.SIGTERM)
+	checkLocked()
 	if out, err := unlock(t, s, "SWMKEY-1-"+strings.Repeat("A", 43)); err == nil ||
 		!strings.Contains(out, "swarm could not be unlocked: invalid key provided") {
 		t.Errorf("the wrong key: %v: %s", err, out)
@@ -107,77 +107,77 @@ func TestAutolock(t *testing.T) {
 		t.Errorf("no key: %v: %s", err, out)
 	}
 
-	isLocked()
+	checkLocked()
 	if out, err := unlock(t, s, key); err != nil {
 		t.Fatalf("the key: %v: %s", err, out)
 	}
 
-	works := func() {
+	checkUnlocked := func() {
 		t.Helper()
-		if got := must(t, s, "node", "ls", "--format", "{{.ManagerStatus}}"); got != "Leader" {
+		if got := mustDocker(t, s, "node", "ls", "--format", "{{.ManagerStatus}}"); got != "Leader" {
 			t.Errorf("unlocked, the node is %q", got)
 		}
 
 		eventually(t, "the service has its task", func() error {
-			if got := must(t, s, "service", "ls", "--format", "{{.Replicas}}"); got != "1/1" {
+			if got := mustDocker(t, s, "service", "ls", "--format", "{{.Replicas}}"); got != "1/1" {
 				return fmt.Errorf("it has %s", got)
 			}
 
 			return nil
 		})
-		if now := must(t, s, "ps", "-q", "--no-trunc"); now != running {
+		if now := mustDocker(t, s, "ps", "-q", "--no-trunc"); now != running {
 			t.Errorf("running were\n%s\nand are\n%s", running, now)
 		}
 	}
-	works()
+	checkUnlocked()
 
 	// A rotated key is the only one that opens, also after a death in the same moment.
-	next := must(t, s, "swarm", "unlock-key", "--rotate", "-q")
+	next := mustDocker(t, s, "swarm", "unlock-key", "--rotate", "-q")
 	eventually(t, "the old key is worth nothing", func() error {
-		again(t, s, syscall.SIGKILL)
+		restartDaemon(t, s, syscall.SIGKILL)
 		if out, err := unlock(t, s, key); err == nil {
 			return fmt.Errorf("it opens: %s", out)
 		}
 
 		return nil
 	})
-	isLocked()
+	checkLocked()
 	if out, err := unlock(t, s, next); err != nil {
 		t.Fatalf("the new key: %v: %s", err, out)
 	}
 
-	works()
+	checkUnlocked()
 	if out, err := unlock(t, s, next); err == nil || !strings.Contains(out, "swarm is not locked") {
 		t.Errorf("unlocked twice: %v: %s", err, out)
 	}
 
 	// Switched off.
-	must(t, s, "swarm", "update", "--autolock=false")
+	mustDocker(t, s, "swarm", "update", "--autolock=false")
 	eventually(t, "a restart needs no key", func() error {
-		again(t, s, syscall.SIGTERM)
-		if got := must(t, s, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "active" {
+		restartDaemon(t, s, syscall.SIGTERM)
+		if got := mustDocker(t, s, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "active" {
 			_, err := unlock(t, s, next)
 			return fmt.Errorf("it is %s (%v)", got, err)
 		}
 
 		return nil
 	})
-	works()
+	checkUnlocked()
 
 	// A locked node can be given up.
-	must(t, s, "swarm", "update", "--autolock=true")
+	mustDocker(t, s, "swarm", "update", "--autolock=true")
 	eventually(t, "it is locked again", func() error {
-		again(t, s, syscall.SIGTERM)
-		if got := must(t, s, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "locked" {
+		restartDaemon(t, s, syscall.SIGTERM)
+		if got := mustDocker(t, s, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "locked" {
 			return fmt.Errorf("it is %s", got)
 		}
 
 		return nil
 	})
-	if out, err := client(t, s, "-H", "unix://"+s.Socket, "swarm", "leave"); err == nil || !strings.Contains(out, "Please unlock it first or use `--force`") {
+	if out, err := runDocker(t, s, "-H", "unix://"+s.Socket, "swarm", "leave"); err == nil || !strings.Contains(out, "Please unlock it first or use `--force`") {
 		t.Errorf("leaving: %v: %s", err, out)
 	}
 
-	must(t, s, "swarm", "leave", "--force")
-	must(t, s, "swarm", "init")
+	mustDocker(t, s, "swarm", "leave", "--force")
+	mustDocker(t, s, "swarm", "init")
 }

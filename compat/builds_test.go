@@ -14,9 +14,9 @@ import (
 // TestBuildx builds with the stock client and its plugin buildx, which speaks to BuildKit itself, and with Compose.
 func TestBuildx(t *testing.T) {
 	t.Parallel()
-	l := open(t)
-	docker, plugin, compose := built(t, l, "docker"), built(t, l, "docker-buildx"), built(t, l, "compose")
-	s := solo(t, l, nil)
+	l := openLab(t)
+	docker, plugin, compose := requireClient(t, l, "docker"), requireClient(t, l, "docker-buildx"), requireClient(t, l, "compose")
+	s := startSolo(t, l, nil)
 	home := t.TempDir()
 	plugins := filepath.Join(home, ".docker", "cli-plugins")
 	if err := os.MkdirAll(plugins, 0o700); err != nil {
@@ -55,16 +55,16 @@ CMD cat /files/key /files/nets
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+s.Socket, "HOME="+home, "BUILDKIT_PROGRESS=plain")
 		cmd.WaitDelay = time.Second
-		var both bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &both, &both
+		var output bytes.Buffer
+		cmd.Stdout, cmd.Stderr = &output, &output
 		if err := cmd.Run(); err != nil {
-			t.Fatalf("%v: %v\n%s", args, err, &both)
+			t.Fatalf("%v: %v\n%s", args, err, &output)
 		}
 
-		return both.String()
+		return output.String()
 	}
 
-	must(t, s, "pull", "busybox")
+	mustDocker(t, s, "pull", "busybox")
 	run(docker, "build", "-t", "made:1", "--secret", "id=key,src="+filepath.Join(dir, "key"), dir)
 	if got := run(docker, "run", "--rm", "made:1"); got != "sesamelo\n" {
 		t.Errorf("the image prints %q", got)
@@ -89,7 +89,7 @@ CMD cat /files/key /files/nets
 		t.Errorf("prune: %s", got)
 	}
 
-	if got := must(t, s, "system", "df", "--format", "{{.Type}} {{.TotalCount}}"); !strings.Contains(got, "Build Cache 0") {
+	if got := mustDocker(t, s, "system", "df", "--format", "{{.Type}} {{.TotalCount}}"); !strings.Contains(got, "Build Cache 0") {
 		t.Errorf("left after prune: %s", got)
 	}
 }

@@ -22,8 +22,8 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// client runs the stock docker client in a host's network and returns what it printed on both outputs.
-func client(t *testing.T, s *lab.Solo, args ...string) (string, error) {
+// runDocker runs the stock docker client in a host's network and returns what it printed on both outputs.
+func runDocker(t *testing.T, s *lab.Solo, args ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -34,10 +34,10 @@ func client(t *testing.T, s *lab.Solo, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// must is client that has to succeed on the host's socket.
-func must(t *testing.T, s *lab.Solo, args ...string) string {
+// mustDocker is client that has to succeed on the host's socket.
+func mustDocker(t *testing.T, s *lab.Solo, args ...string) string {
 	t.Helper()
-	out, err := client(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...)
+	out, err := runDocker(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...)
 	if err != nil {
 		t.Fatalf("docker %v: %v: %s", args, err, out)
 	}
@@ -54,8 +54,8 @@ func eventually(t *testing.T, what string, cond func() error) {
 	}
 }
 
-// authority makes a CA's certificate in dir, and with it one for each name, each as NAME.pem and NAME-key.pem.
-func authority(t *testing.T, dir, ca string, names ...string) {
+// writeCerts makes a CA's certificate in dir, and with it one for each name, each as NAME.pem and NAME-key.pem.
+func writeCerts(t *testing.T, dir, ca string, names ...string) {
 	t.Helper()
 	write := func(file, kind string, der []byte) {
 		data := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
@@ -103,13 +103,13 @@ func authority(t *testing.T, dir, ca string, names ...string) {
 }
 
 func TestTLS(t *testing.T) {
-	l := open(t)
-	built(t, l, "docker")
+	l := openLab(t)
+	requireClient(t, l, "docker")
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name+".pem") }
-	authority(t, dir, "ca", "server", "client")
-	authority(t, dir, "stranger", "intruder")
-	s := solo(t, l, nil)
+	writeCerts(t, dir, "ca", "server", "client")
+	writeCerts(t, dir, "stranger", "intruder")
+	s := startSolo(t, l, nil)
 	// A configuration that would open the API to everybody is refused unless it says so.
 	hosts := []string{"unix://" + s.Socket, "tcp://127.0.0.1:2376"}
 	restart := func(settings map[string]any) error {
@@ -143,24 +143,24 @@ func TestTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	as := func(ca, cert string, args ...string) []string {
+	tlsArgs := func(ca, cert string, args ...string) []string {
 		return append([]string{"-H", "tcp://127.0.0.1:2376", "--tlsverify",
 			"--tlscacert", file(ca), "--tlscert", file(cert), "--tlskey", file(cert + "-key")}, args...)
 	}
-	if out, err := client(t, s, as("ca", "client", "info", "--format", "{{.Name}} {{len .Warnings}}")...); err != nil || out != s.Name+" 0" {
+	if out, err := runDocker(t, s, tlsArgs("ca", "client", "info", "--format", "{{.Name}} {{len .Warnings}}")...); err != nil || out != s.Name+" 0" {
 		t.Errorf("a client with a certificate: %q, %v", out, err)
 	}
 
-	if out, err := client(t, s, as("ca", "client", "run", "--rm", "busybox", "echo", "over", "TLS")...); err != nil || !strings.HasSuffix(out, "over TLS") {
+	if out, err := runDocker(t, s, tlsArgs("ca", "client", "run", "--rm", "busybox", "echo", "over", "TLS")...); err != nil || !strings.HasSuffix(out, "over TLS") {
 		t.Errorf("attach over TLS: %q, %v", out, err)
 	}
 
 	for name, args := range map[string][]string{
-		"another CA's client": as("ca", "intruder", "ps"),
-		"another CA's server": as("stranger", "client", "ps"),
+		"another CA's client": tlsArgs("ca", "intruder", "ps"),
+		"another CA's server": tlsArgs("stranger", "client", "ps"),
 		"no TLS":              {"-H", "tcp://127.0.0.1:2376", "ps"},
 	} {
-		out, err := client(t, s, args...)
+		out, err := runDocker(t, s, args...)
 		if err == nil || !strings.Contains(out, "certificate") && !strings.Contains(out, "HTTP request to an HTTPS server") {
 			t.Errorf("%s: %v, %s", name, err, out)
 		}
@@ -176,7 +176,7 @@ func TestTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	out, err := client(t, s, "-H", "tcp://127.0.0.1:2376", "info")
+	out, err := runDocker(t, s, "-H", "tcp://127.0.0.1:2376", "info")
 	if err != nil || !strings.Contains(out, "WARNING: API is accessible on http://127.0.0.1:2376 without encryption") {
 		t.Errorf("open by request: %v\n%s", err, out)
 	}
@@ -188,9 +188,9 @@ func TestTLS(t *testing.T) {
 }
 
 func TestReload(t *testing.T) {
-	l := open(t)
-	built(t, l, "docker")
-	s := solo(t, l, map[string]any{"labels": []string{"zone=a"}})
+	l := openLab(t)
+	requireClient(t, l, "docker")
+	s := startSolo(t, l, map[string]any{"labels": []string{"zone=a"}})
 	reload := func(settings map[string]any) {
 		t.Helper()
 		if err := s.Configure(settings); err != nil {
@@ -212,7 +212,7 @@ func TestReload(t *testing.T) {
 		})
 	}
 	info := func() string {
-		return must(t, s, "info", "--format", "{{.Labels}} {{.Debug}} {{.RegistryConfig.Mirrors}}")
+		return mustDocker(t, s, "info", "--format", "{{.Labels}} {{.Debug}} {{.RegistryConfig.Mirrors}}")
 	}
 
 	mirror := "[http://" + s.Registry + "/]"
@@ -220,8 +220,8 @@ func TestReload(t *testing.T) {
 		t.Fatalf("before: %s", got)
 	}
 
-	must(t, s, "pull", "-q", "busybox")
-	id := must(t, s, "run", "-d", "busybox", "sleep", "1000")
+	mustDocker(t, s, "pull", "-q", "busybox")
+	id := mustDocker(t, s, "run", "-d", "busybox", "sleep", "1000")
 
 	reload(map[string]any{"labels": []string{"zone=b"}, "debug": true, "registry-mirrors": []string{}, "data-root": "/elsewhere"})
 	logged("keys=data-root")
@@ -232,12 +232,12 @@ func TestReload(t *testing.T) {
 
 		return nil
 	})
-	if out, err := client(t, s, "-H", "unix://"+s.Socket, "pull", "hello:1"); err == nil {
+	if out, err := runDocker(t, s, "-H", "unix://"+s.Socket, "pull", "hello:1"); err == nil {
 		t.Errorf("a mirror that is gone was asked: %s", out)
 	}
 
 	const eventFormat = "{{.Type}} {{.Actor.Attributes.name}} {{.Actor.Attributes.labels}}"
-	got := must(t, s, "events", "--since", "1m", "--until", "-1s", "--filter", "event=reload", "--format", eventFormat)
+	got := mustDocker(t, s, "events", "--since", "1m", "--until", "-1s", "--filter", "event=reload", "--format", eventFormat)
 	if got != `daemon `+s.Name+` ["zone=b"]` {
 		t.Errorf("the event: %s", got)
 	}
@@ -251,7 +251,7 @@ func TestReload(t *testing.T) {
 		t.Errorf("a bad file changed something: %s", got)
 	}
 
-	if got := must(t, s, "ps", "-q", "--no-trunc"); got != id {
+	if got := mustDocker(t, s, "ps", "-q", "--no-trunc"); got != id {
 		t.Errorf("containers: %q, want %s", got, id)
 	}
 }

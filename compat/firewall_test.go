@@ -13,7 +13,7 @@ import (
 )
 
 // dockerd's forward chain, as its own program puts it, and a table of somebody else.
-const othersRules = `
+const foreignRules = `
 iptables-nft -P FORWARD DROP
 iptables-nft -N DOCKER-USER
 iptables-nft -N DOCKER-FORWARD
@@ -24,8 +24,8 @@ iptables-nft -A DOCKER-FORWARD -i docker0 -j ACCEPT
 nft 'table ip kube-proxy { chain filter-forward { type filter hook forward priority -110; policy accept; ip daddr 10.96.0.0/12 reject; }; }'
 `
 
-// inHost runs a line of shell in a host's network, with the host's own shoal, and gives what it prints and how it ends.
-func inHost(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error) {
+// runShell runs a line of shell in a host's network, with the host's own shoal, and gives what it prints and how it ends.
+func runShell(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error) {
 	t.Helper()
 	args := s.Command("sh", "-ec", line)
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
@@ -38,25 +38,25 @@ func inHost(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error) 
 // command, in the doctor's report and in the task's status; and that the daemon opens it where it is told to, and only then.
 func TestBesideDockerd(t *testing.T) {
 	t.Parallel()
-	l := open(t)
+	l := openLab(t)
 	if _, err := exec.LookPath("iptables-nft"); err != nil {
-		unable(t, "%v (make prereqs installs iptables)", err)
+		skipOrFail(t, "%v (make prereqs installs iptables)", err)
 	}
 
-	s := solo(t, l, nil)
+	s := startSolo(t, l, nil)
 	sh := func(line string) string {
 		t.Helper()
-		out, err := inHost(t, l, s, line)
+		out, err := runShell(t, l, s, line)
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", line, err, out)
 		}
 
 		return out
 	}
-	says := func(line, text string) {
+	waitForOutput := func(line, text string) {
 		t.Helper()
 		eventually(t, fmt.Sprintf("%s says %q", line, text), func() error {
-			if out, _ := inHost(t, l, s, line); !strings.Contains(out, text) {
+			if out, _ := runShell(t, l, s, line); !strings.Contains(out, text) {
 				return fmt.Errorf("it says\n%s", out)
 			}
 
@@ -75,16 +75,16 @@ func TestBesideDockerd(t *testing.T) {
 
 	sh("shoal swarm init --advertise-addr eth0")
 	sh("shoal service create --quiet --name web --publish 8080:80 busybox sleep 1000")
-	says(doctor, allsWell)
-	says(status, "Running")
+	waitForOutput(doctor, allsWell)
+	waitForOutput(status, "Running")
 
-	sh(othersRules)
+	sh(foreignRules)
 	before := sh("nft -s list table ip filter; nft list table ip kube-proxy")
-	says(doctor, chain)
-	says(doctor, remedy)
-	says(status, chain)
-	says(status, remedy)
-	if out, err := inHost(t, l, s, doctor); err == nil || !strings.Contains(out, "firewall") {
+	waitForOutput(doctor, chain)
+	waitForOutput(doctor, remedy)
+	waitForOutput(status, chain)
+	waitForOutput(status, remedy)
+	if out, err := runShell(t, l, s, doctor); err == nil || !strings.Contains(out, "firewall") {
 		t.Errorf("the doctor's exit code is 0:\n%s", out)
 	}
 
@@ -103,8 +103,8 @@ func TestBesideDockerd(t *testing.T) {
 		}
 	}
 	manage(map[string]any{"firewall": "manage"})
-	says(filter, ours)
-	says(doctor, allsWell+`; "firewall" is "manage"`)
+	waitForOutput(filter, ours)
+	waitForOutput(doctor, allsWell+`; "firewall" is "manage"`)
 	eventually(t, "the task's status says nothing any more", func() error {
 		if out := sh(status); strings.Contains(out, "chain") {
 			return fmt.Errorf("it says %s", out)
@@ -113,15 +113,15 @@ func TestBesideDockerd(t *testing.T) {
 		return nil
 	})
 	sh("iptables-nft -F DOCKER-USER") // a reload
-	says(filter, ours)
+	waitForOutput(filter, ours)
 	manage(nil)
-	says(doctor, chain)
+	waitForOutput(doctor, chain)
 	if out := sh(filter); strings.Contains(out, "shoal") {
 		t.Errorf("rules of ours are left:\n%s", out)
 	}
 
 	sh("nft flush ruleset")
-	says("nft list table ip shoal", "chain forward")
-	says("nft list table ip shoal", "tcp . 8080")
-	says(doctor, allsWell)
+	waitForOutput("nft list table ip shoal", "chain forward")
+	waitForOutput("nft list table ip shoal", "tcp . 8080")
+	waitForOutput(doctor, allsWell)
 }

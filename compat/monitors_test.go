@@ -19,14 +19,14 @@ import (
 // TestDockerPySwarm runs testdata/dockerpyswarm.py, which asserts itself: docker-py's calls of swarms.
 func TestDockerPySwarm(t *testing.T) {
 	t.Parallel()
-	dockerPy(t, open(t), "testdata/dockerpyswarm.py")
+	runDockerPy(t, openLab(t), "testdata/dockerpyswarm.py")
 }
 
-// monitors is where Prometheus answers in a host's network.
-const monitors = "127.0.0.1:9090"
+// prometheusAddr is where Prometheus answers in a host's network.
+const prometheusAddr = "127.0.0.1:9090"
 
-// discovery has Prometheus ask the swarm for everything that it can ask for.
-const discovery = `
+// prometheusConfig has Prometheus ask the swarm for everything that it can ask for.
+const prometheusConfig = `
 global: {scrape_interval: 1s, scrape_timeout: 1s}
 scrape_configs:
 - {job_name: nodes, dockerswarm_sd_configs: [{host: "unix://SOCKET", role: nodes, refresh_interval: 1s}]}
@@ -44,30 +44,30 @@ type target struct {
 // TestPrometheus sees that Debian's Prometheus discovers the nodes, services and tasks of a swarm, and what becomes of them.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
-	l := open(t)
+	l := openLab(t)
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
-		unable(t, "%v (make prereqs installs prometheus)", err)
+		skipOrFail(t, "%v (make prereqs installs prometheus)", err)
 	}
 
-	built(t, l, "docker")
-	s := solo(t, l, nil)
-	must(t, s, "swarm", "init", "--advertise-addr", "eth0")
-	must(t, s, "node", "update", "--label-add", "zone=a", s.Name)
-	must(t, s, "network", "create", "--driver", "overlay", "back")
-	must(t, s, "service", "create", "--quiet", "--name", "web", "--network", "back", "--replicas", "2",
+	requireClient(t, l, "docker")
+	s := startSolo(t, l, nil)
+	mustDocker(t, s, "swarm", "init", "--advertise-addr", "eth0")
+	mustDocker(t, s, "node", "update", "--label-add", "zone=a", s.Name)
+	mustDocker(t, s, "network", "create", "--driver", "overlay", "back")
+	mustDocker(t, s, "service", "create", "--quiet", "--name", "web", "--network", "back", "--replicas", "2",
 		"--label", "tier=front", "--publish", "8080:80", "busybox", "sleep", "1000")
 
 	dir := t.TempDir()
 	file := filepath.Join(dir, "prometheus.yml")
-	if err := os.WriteFile(file, []byte(strings.ReplaceAll(discovery, "SOCKET", s.Socket)), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(strings.ReplaceAll(prometheusConfig, "SOCKET", s.Socket)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	start(t, s, filepath.Join(dir, "log"), program,
-		"--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+monitors, "--log.level=warn")
+	startProgram(t, s, filepath.Join(dir, "log"), program,
+		"--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+prometheusAddr, "--log.level=warn")
 	found := func(pool string, want int, labels ...string) func() error {
-		return func() error { return discovered(t.Context(), s, pool, want, labels) }
+		return func() error { return checkTargets(t.Context(), s, pool, want, labels) }
 	}
 	eventually(t, "the node is discovered", found("nodes", 1,
 		"__meta_dockerswarm_node_hostname="+s.Name, "__meta_dockerswarm_node_role=manager",
@@ -80,14 +80,14 @@ func TestPrometheus(t *testing.T) {
 	eventually(t, "the tasks are discovered", found("tasks", 2*2,
 		"__meta_dockerswarm_task_state=running", "__meta_dockerswarm_task_desired_state=running",
 		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_node_hostname="+s.Name))
-	must(t, s, "service", "scale", "web=3")
+	mustDocker(t, s, "service", "scale", "web=3")
 	eventually(t, "the third task is discovered", found("tasks", 3*2, "__meta_dockerswarm_task_state=running"))
-	must(t, s, "service", "rm", "web")
+	mustDocker(t, s, "service", "rm", "web")
 	eventually(t, "nothing is left of the service", found("services", 0))
 }
 
-// start runs a program in a host's network until the test ends. What it prints is in a file.
-func start(t *testing.T, s *lab.Solo, log string, program ...string) {
+// startProgram runs a program in a host's network until the test ends. What it prints is in a file.
+func startProgram(t *testing.T, s *lab.Solo, log string, program ...string) {
 	t.Helper()
 	out, err := os.Create(log)
 	if err != nil {
@@ -111,8 +111,8 @@ func start(t *testing.T, s *lab.Solo, log string, program ...string) {
 	})
 }
 
-// discovered says what Prometheus lacks: so many targets in a pool that all have the labels.
-func discovered(ctx context.Context, s *lab.Solo, pool string, want int, labels []string) error {
+// checkTargets says what Prometheus lacks: so many targets in a pool that all have the labels.
+func checkTargets(ctx context.Context, s *lab.Solo, pool string, want int, labels []string) error {
 	c := http.Client{
 		Timeout: 5 * time.Second,
 		Transport: &http.Transport{
@@ -122,7 +122,7 @@ func discovered(ctx context.Context, s *lab.Solo, pool string, want int, labels 
 			},
 		},
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+monitors+"/api/v1/targets?state=active", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+prometheusAddr+"/api/v1/targets?state=active", nil)
 	if err != nil {
 		return err
 	}

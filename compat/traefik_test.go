@@ -11,20 +11,20 @@ import (
 // socket, which is Shoal's here. It finds the services with its labels, and goes on when the daemon has been restarted.
 func TestTraefik(t *testing.T) {
 	t.Parallel()
-	l := open(t)
-	built(t, l, "docker")
-	program := built(t, l, "traefik")
-	s := solo(t, l, nil)
-	must(t, s, "swarm", "init", "--advertise-addr", "eth0")
-	must(t, s, "network", "create", "--driver", "overlay", "public")
-	must(t, s, "service", "create", "--quiet", "--name", "web", "--network", "public", "--replicas", "2",
+	l := openLab(t)
+	requireClient(t, l, "docker")
+	program := requireClient(t, l, "traefik")
+	s := startSolo(t, l, nil)
+	mustDocker(t, s, "swarm", "init", "--advertise-addr", "eth0")
+	mustDocker(t, s, "network", "create", "--driver", "overlay", "public")
+	mustDocker(t, s, "service", "create", "--quiet", "--name", "web", "--network", "public", "--replicas", "2",
 		"--label", "traefik.http.routers.web.rule=Host(`web.test`)", "--label", "traefik.http.services.web.loadbalancer.server.port=80", "hello:1")
-	must(t, s, "service", "create", "--quiet", "--name", "traefik", "--network", "public", "--constraint", "node.role==manager",
+	mustDocker(t, s, "service", "create", "--quiet", "--name", "traefik", "--network", "public", "--constraint", "node.role==manager",
 		"--mount", "type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly",
 		"--mount", "type=bind,readonly,target=/traefik,source="+program, "busybox", "/traefik")
 	routed := func(servers int) func() error {
 		return func() error {
-			lines := strings.Split(strings.TrimSpace(must(t, s, "service", "logs", "--raw", "--tail", "1", "traefik")), "\n")
+			lines := strings.Split(strings.TrimSpace(mustDocker(t, s, "service", "logs", "--raw", "--tail", "1", "traefik")), "\n")
 			last := lines[len(lines)-1]
 			if !strings.Contains(last, "Host(`web.test`)") || strings.Count(last, `"url":"http://10.`) != servers {
 				return fmt.Errorf("not a router with %d servers: %s", servers, last)
@@ -35,10 +35,10 @@ func TestTraefik(t *testing.T) {
 	}
 
 	eventually(t, "Traefik finds two tasks", routed(2))
-	again(t, s, syscall.SIGTERM)
-	must(t, s, "service", "scale", "web=3")
+	restartDaemon(t, s, syscall.SIGTERM)
+	mustDocker(t, s, "service", "scale", "web=3")
 	eventually(t, "Traefik finds the third through the next daemon", routed(3))
-	if got := strings.Fields(must(t, s, "service", "ps", "--quiet", "traefik")); len(got) != 1 {
+	if got := strings.Fields(mustDocker(t, s, "service", "ps", "--quiet", "traefik")); len(got) != 1 {
 		t.Errorf("the service has had the tasks %q, want one: it was to go on", got)
 	}
 }

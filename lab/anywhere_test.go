@@ -16,14 +16,14 @@ import (
 // TestAnywhere reaches a container on one node through the managers of others, with both clients, and loses the leader in
 // the middle.
 func TestAnywhere(t *testing.T) {
-	w := newWorld(t, 4)
-	w.swarm(4, 3)
+	w := newTestLab(t, 4)
+	w.createSwarm(4, 3)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--init", "--name", "web", "--constraint", "node.hostname==node4",
 		"busybox", "sh", "-c", "echo hello; exec sleep 1000")
-	w.running(1, "web", 1, 20*time.Second)
+	w.waitRunning(1, "web", 1, 20*time.Second)
 	steps := []struct {
 		name string
-		do   func(*world)
+		do   func(*testLab)
 	}{
 		{"by its name", anywhereByName},
 		{"a node by its name", anywhereByNode},
@@ -33,13 +33,13 @@ func TestAnywhere(t *testing.T) {
 		{"the node is killed", anywhereNodeLoss},
 	}
 	for _, s := range steps {
-		if !t.Run(s.name, func(t *testing.T) { s.do(w.in(t)) }) {
+		if !t.Run(s.name, func(t *testing.T) { s.do(w.forSubtest(t)) }) {
 			t.Fatal("the steps after it build on it")
 		}
 	}
 }
 
-func anywhereByName(w *world) {
+func anywhereByName(w *testLab) {
 	task := w.shoal(1, "service", "ps", "-q", "--no-trunc", "web")
 	for n := 1; n <= 3; n++ {
 		for _, name := range []string{"web.1", "web.1." + task, task, task[:12]} {
@@ -86,15 +86,15 @@ func anywhereByName(w *world) {
 		w.t.Errorf("stats: %q", got)
 	}
 
-	w.refused(2, []string{"No such container: web.2"}, "exec", "web.2", "true")
+	w.wantRefusal(2, []string{"No such container: web.2"}, "exec", "web.2", "true")
 	var failed interface{ ExitCode() int }
-	if _, err := w.try(2, "exec", "web.1", "sh", "-c", "exit 7"); err == nil || errors.As(err, &failed) && failed.ExitCode() != 7 {
+	if _, err := w.tryShoal(2, "exec", "web.1", "sh", "-c", "exit 7"); err == nil || errors.As(err, &failed) && failed.ExitCode() != 7 {
 		w.t.Errorf("the exit code of an exec: %v", err)
 	}
 }
 
 // anywhereTerminal has the stock client attach a terminal of its own size to a command on another node.
-func anywhereTerminal(w *world) {
+func anywhereTerminal(w *testLab) {
 	script, err := exec.LookPath("script")
 	docker, derr := exec.LookPath("docker")
 	if err != nil || derr != nil {
@@ -111,7 +111,7 @@ func anywhereTerminal(w *world) {
 	}
 }
 
-func anywhereByNode(w *world) {
+func anywhereByNode(w *testLab) {
 	for n := 1; n <= 3; n++ {
 		if got := w.shoal(n, "--node", "node4", "ps", "--format", "{{.Image}}"); !strings.HasPrefix(got, "busybox") {
 			w.t.Errorf("node%d, the containers of node4: %q", n, got)
@@ -128,11 +128,11 @@ func anywhereByNode(w *world) {
 	}
 
 	w.shoal(3, "--node", "node4", "rm", "-f", "alone")
-	w.refused(1, []string{"node nobody not found"}, "--node", "nobody", "ps")
-	w.refused(4, []string{"This node is not a swarm manager."}, "--node", "node1", "ps")
+	w.wantRefusal(1, []string{"node nobody not found"}, "--node", "nobody", "ps")
+	w.wantRefusal(4, []string{"This node is not a swarm manager."}, "--node", "node1", "ps")
 }
 
-func anywhereSwarm(w *world) {
+func anywhereSwarm(w *testLab) {
 	w.shoal(2, "run", "-d", "--name", "own", "busybox", "sleep", "1000")
 	got := w.shoal(1, "ps", "--swarm", "--format", "{{.Node}} {{.Names}}")
 	if lines := strings.Split(got, "\n"); len(lines) != 2 || lines[0] != "node2 own" || !strings.HasPrefix(lines[1], "node4 web.1.") {
@@ -166,46 +166,46 @@ func anywhereSwarm(w *world) {
 }
 
 // anywhereTime prints what the way to another node costs; bench has the figures of a quiet machine.
-func anywhereTime(w *world) {
+func anywhereTime(w *testLab) {
 	id := w.shoal(4, "ps", "-q")
-	took := func(at int, name string) time.Duration {
+	medianExec := func(via int, name string) time.Duration {
 		var all []time.Duration
 		for range 7 {
 			began := time.Now()
-			w.shoal(at, "exec", name, "true")
+			w.shoal(via, "exec", name, "true")
 			all = append(all, time.Since(began))
 		}
 
 		slices.Sort(all)
 		return all[len(all)/2]
 	}
-	here, there := took(4, id), took(2, "web.1")
-	w.t.Logf("an exec on its own node takes %s, through a manager %s", here, there)
+	local, remote := medianExec(4, id), medianExec(2, "web.1")
+	w.t.Logf("an exec on its own node takes %s, through a manager %s", local, remote)
 }
 
 // anywhereLeaderLoss kills the leader while a log is followed and a command runs, through another manager: they go on, or
 // end with an error where the node's connection was to the one that died.
-func anywhereLeaderLoss(w *world) {
-	leader := w.leader(2, 10*time.Second)
-	at := leader%3 + 1
-	type end struct {
+func anywhereLeaderLoss(w *testLab) {
+	leader := w.waitLeader(2, 10*time.Second)
+	via := leader%3 + 1
+	type result struct {
 		out string
 		err error
 	}
-	run := func(args ...string) <-chan end {
-		ch := make(chan end, 1)
+	run := func(args ...string) <-chan result {
+		ch := make(chan result, 1)
 		go func() {
-			out, err := w.try(at, args...)
-			ch <- end{out, err}
+			out, err := w.tryShoal(via, args...)
+			ch <- result{out, err}
 		}()
 		return ch
 	}
 	command := run("exec", "web.1", "sh", "-c", "echo begun; touch /tmp/begun; sleep 4; echo done")
 	logs := run("logs", "-f", "web.1")
 	file := filepath.Join(w.t.TempDir(), "log")
-	service := w.followInto(file, at, "service", "logs", "--raw", "-f", "web")
-	said := func(want string) {
-		w.until(20*time.Second, "the log has no gap and no line twice", func(context.Context) error {
+	service := w.shoalToFile(file, via, "service", "logs", "--raw", "-f", "web")
+	waitForLog := func(want string) {
+		w.waitFor(20*time.Second, "the log has no gap and no line twice", func(context.Context) error {
 			data, err := os.ReadFile(file)
 			if err == nil && string(data) != want {
 				err = fmt.Errorf("it is %q, want %q", data, want)
@@ -214,39 +214,39 @@ func anywhereLeaderLoss(w *world) {
 			return err
 		})
 	}
-	said("hello\n")
-	w.until(10*time.Second, "the command runs", func(context.Context) error {
-		_, err := w.try(4, "exec", w.shoal(4, "ps", "-q"), "test", "-e", "/tmp/begun")
+	waitForLog("hello\n")
+	w.waitFor(10*time.Second, "the command runs", func(context.Context) error {
+		_, err := w.tryShoal(4, "exec", w.shoal(4, "ps", "-q"), "test", "-e", "/tmp/begun")
 		return err
 	})
-	changes := w.changesBegun(at)
+	verifyChanges := w.startChanges(via)
 	if err := w.Kill(w.t.Context(), leader); err != nil {
 		w.t.Fatal(err)
 	}
 
-	changes()
+	verifyChanges()
 	e := <-command
-	if whole := strings.HasSuffix(e.out, "done"); whole != (e.err == nil) {
+	if completed := strings.HasSuffix(e.out, "done"); completed != (e.err == nil) {
 		w.t.Errorf("the exec ended silently: %q, %v", e.out, e.err)
 	}
 
 	w.t.Logf("the exec: %q, %v", e.out, e.err)
 	// It can be said again, whoever leads.
-	w.until(20*time.Second, "the container can be reached again", func(context.Context) error {
-		_, err := w.try(at, "exec", "web.1", "true")
+	w.waitFor(20*time.Second, "the container can be reached again", func(context.Context) error {
+		_, err := w.tryShoal(via, "exec", "web.1", "true")
 		return err
 	})
-	w.shoal(at, "exec", "web.1", "sh", "-c", "echo goodbye >/proc/1/fd/1")
-	said("hello\ngoodbye\n")
+	w.shoal(via, "exec", "web.1", "sh", "-c", "echo goodbye >/proc/1/fd/1")
+	waitForLog("hello\ngoodbye\n")
 	// A task follows another while a leader is new.
-	w.shoal(at, "service", "update", "--quiet", "--force", "web")
-	said("hello\ngoodbye\nhello\n")
-	w.shoal(at, "service", "rm", "web")
+	w.shoal(via, "service", "update", "--quiet", "--force", "web")
+	waitForLog("hello\ngoodbye\nhello\n")
+	w.shoal(via, "service", "rm", "web")
 	if err := <-service; err != nil {
 		w.t.Errorf("the end of the service's log: %v", err)
 	}
 
-	said("hello\ngoodbye\nhello\n")
+	waitForLog("hello\ngoodbye\nhello\n")
 	l := <-logs
 	if strings.HasSuffix(l.out, "goodbye") != (l.err == nil) {
 		w.t.Errorf("the log that was followed ended silently: %q, %v", l.out, l.err)
@@ -256,11 +256,11 @@ func anywhereLeaderLoss(w *world) {
 		w.t.Fatal(err)
 	}
 
-	w.nodeIs(at, leader, "Ready", 20*time.Second)
+	w.waitNodeStatus(via, leader, "Ready", 20*time.Second)
 }
 
-// followInto runs shoal with its output in a file.
-func (w *world) followInto(file string, n int, args ...string) <-chan error {
+// shoalToFile runs shoal with its output in a file.
+func (w *testLab) shoalToFile(file string, n int, args ...string) <-chan error {
 	w.t.Helper()
 	f, err := os.Create(file)
 	if err != nil {
@@ -281,12 +281,12 @@ func (w *world) followInto(file string, n int, args ...string) <-chan error {
 	return ended
 }
 
-func anywhereNodeLoss(w *world) {
+func anywhereNodeLoss(w *testLab) {
 	if err := w.Kill(w.t.Context(), 4); err != nil {
 		w.t.Fatal(err)
 	}
-	w.nodeIs(1, 4, "Down", downWithin+slack)
-	w.refused(1, []string{"node node4 is not available"}, "--node", "node4", "ps")
+	w.waitNodeStatus(1, 4, "Down", nodeDownTimeout+slack)
+	w.wantRefusal(1, []string{"node node4 is not available"}, "--node", "node4", "ps")
 	if out := w.shoal(1, "ps", "--swarm"); strings.Contains(out, "node4") {
 		w.t.Errorf("ps --swarm:\n%s", out)
 	}

@@ -11,13 +11,13 @@ import (
 // TestPlainContainersOnOverlayNetworks starts containers without a service on an attachable network, on a manager and on
 // workers: names lead both ways, addresses are the swarm's, and they outlive the daemon, the only manager and the host.
 func TestPlainContainersOnOverlayNetworks(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(3, 1)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 1)
 	w.shoal(1, "network", "create", "--driver", "overlay", "--attachable",
 		"--subnet", "fd00:30::/64", "--subnet", "10.30.0.0/24", "--ip-range", "10.30.0.128/25", "team")
 	w.shoal(1, "network", "create", "--driver", "overlay", "closed")
 	w.shoal(1, "service", "create", "--detach", "--name", "web", "--replicas", "2", "--network", "team", "hello:1")
-	w.running(1, "web", 2, 30*time.Second)
+	w.waitRunning(1, "web", 2, 30*time.Second)
 
 	run := func(n int, name string, args ...string) {
 		t.Helper()
@@ -25,8 +25,8 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	}
 	reaches := func(n int, from, to string) {
 		t.Helper()
-		w.until(20*time.Second, fmt.Sprintf("%s on node%d reaches %s", from, n, to), func(context.Context) error {
-			_, err := w.try(n, "exec", from, "ping", "-c", "1", "-W", "1", to)
+		w.waitFor(20*time.Second, fmt.Sprintf("%s on node%d reaches %s", from, n, to), func(context.Context) error {
+			_, err := w.tryShoal(n, "exec", from, "ping", "-c", "1", "-W", "1", to)
 			return err
 		})
 	}
@@ -53,16 +53,16 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	w.shoal(2, "exec", "two", "wget", "-q", "-O", "/dev/null", "http://web/")
 	w.shoal(2, "exec", "two", "ping", "-c", "1", "-W", "2", "198.18.0.1") // the way out
 
-	w.refused(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
+	w.wantRefusal(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
 		"run", "--rm", "--network", "closed", "busybox:latest", "true")
-	w.refused(3, []string{"network nowhere not found"}, "run", "--rm", "--network", "nowhere", "busybox:latest", "true")
-	w.refused(2, []string{"Could not attach to network team: Address already in use"},
+	w.wantRefusal(3, []string{"network nowhere not found"}, "run", "--rm", "--network", "nowhere", "busybox:latest", "true")
+	w.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
 		"run", "--rm", "--network", "team", "--ip", "10.30.0.77", "busybox:latest", "true")
-	w.refused(2, []string{"Could not attach to network team: Address already in use"},
+	w.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
 		"run", "--rm", "--network", "team", "--ip6", "fd00:30::77", "busybox:latest", "true")
-	w.refused(2, []string{"no configured subnet contains IP address fd00:31::1"},
+	w.wantRefusal(2, []string{"no configured subnet contains IP address fd00:31::1"},
 		"run", "--rm", "--network", "team", "--ip6", "fd00:31::1", "busybox:latest", "true")
-	w.refused(1, []string{"is in use by"}, "network", "rm", "team")
+	w.wantRefusal(1, []string{"is in use by"}, "network", "rm", "team")
 	if out := w.shoal(1, "node", "ps", "self", "--format", "{{.Name}}"); strings.Contains(out, "one") {
 		t.Errorf("node ps lists attachments: %s", out)
 	}
@@ -73,8 +73,8 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	reaches(1, "one", "visitor")
 	reaches(2, "guest", "three")
 	w.shoal(2, "network", "disconnect", "team", "guest")
-	w.until(10*time.Second, "the guest's name goes", func(context.Context) error {
-		if out, err := w.try(1, "exec", "one", "nslookup", "visitor", "127.0.0.11"); err == nil {
+	w.waitFor(10*time.Second, "the guest's name goes", func(context.Context) error {
+		if out, err := w.tryShoal(1, "exec", "one", "nslookup", "visitor", "127.0.0.11"); err == nil {
 			return fmt.Errorf("%s", out)
 		}
 
@@ -121,8 +121,8 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.until(60*time.Second, "three runs again", func(context.Context) error {
-		out, err := w.try(3, "ps", "-q", "--filter", "name=three")
+	w.waitFor(60*time.Second, "three runs again", func(context.Context) error {
+		out, err := w.tryShoal(3, "ps", "-q", "--filter", "name=three")
 		if err == nil && strings.TrimSpace(out) == "" {
 			err = fmt.Errorf("it does not run")
 		}
@@ -134,6 +134,6 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	w.shoal(1, "service", "rm", "web")
 	w.shoal(2, "rm", "-f", "two", "guest")
 	w.shoal(3, "rm", "-f", "three")
-	_, _ = w.try(1, "rm", "-f", "one") // it had no restart policy
+	_, _ = w.tryShoal(1, "rm", "-f", "one") // it had no restart policy
 	w.shoal(1, "network", "rm", "team")
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // unlock gives a key to the manager on host n.
-func (w *world) unlock(n int, key string) (string, error) {
+func (w *testLab) unlock(n int, key string) (string, error) {
 	cmd := w.Command(w.t.Context(), n, "bin/shoal", "-H", "unix://"+w.Host(n).Socket, "swarm", "unlock")
 	cmd.Stdin = strings.NewReader(key + "\n")
 	out, err := cmd.CombinedOutput()
@@ -19,36 +19,36 @@ func (w *world) unlock(n int, key string) (string, error) {
 // TestAutolock locks three managers. One that is off while the key is rotated needs the old key once and then the new
 // one; one that is demoted needs none; and switching it off reaches the one that was away, too.
 func TestAutolock(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(3, 3)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 3)
 	state := func(n int) string {
 		return strings.TrimSpace(w.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}}"))
 	}
 	restart := func(n int) {
 		t.Helper()
-		w.stopDaemon(n)
+		w.crashDaemon(n)
 		if err := w.Start(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
 	}
 	active := func(n int) {
 		t.Helper()
-		w.until(20*time.Second, fmt.Sprintf("node%d is a manager again", n), func(context.Context) error {
-			if _, err := w.nodes(n); err != nil {
+		w.waitFor(20*time.Second, fmt.Sprintf("node%d is a manager again", n), func(context.Context) error {
+			if _, err := w.listNodes(n); err != nil {
 				return err
 			}
 
 			// It also has a session, by which it is reached: without one for some seconds it would count as down.
-			_, err := w.try(1, "--node", w.Host(n).Name, "info")
+			_, err := w.tryShoal(1, "--node", w.Host(n).Name, "info")
 			return err
 		})
 	}
 
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
-	tasks := w.running(1, "hello", 3, 30*time.Second)
+	tasks := w.waitRunning(1, "hello", 3, 30*time.Second)
 	w.shoal(2, "swarm", "update", "--autolock=true")
 	old := strings.TrimSpace(w.shoal(3, "swarm", "unlock-key", "-q"))
-	w.until(10*time.Second, "node3 comes up locked", func(context.Context) error {
+	w.waitFor(10*time.Second, "node3 comes up locked", func(context.Context) error {
 		restart(3)
 		if s := state(3); s != "locked" {
 			return fmt.Errorf("it is %s", s)
@@ -57,7 +57,7 @@ func TestAutolock(t *testing.T) {
 		return nil
 	})
 
-	w.refused(3, []string{`Swarm is encrypted and needs to be unlocked before it can be used. Please use "shoal swarm unlock" to unlock it.`}, "node", "ls")
+	w.wantRefusal(3, []string{`Swarm is encrypted and needs to be unlocked before it can be used. Please use "shoal swarm unlock" to unlock it.`}, "node", "ls")
 	key := strings.TrimSpace(w.shoal(1, "swarm", "unlock-key", "--rotate", "-q"))
 	if out, err := w.unlock(3, key); err == nil {
 		t.Errorf("the new key opens a disk that has not heard of it: %s", out)
@@ -68,7 +68,7 @@ func TestAutolock(t *testing.T) {
 	}
 
 	active(3)
-	w.until(20*time.Second, "node3 has taken up the new key", func(context.Context) error {
+	w.waitFor(20*time.Second, "node3 has taken up the new key", func(context.Context) error {
 		restart(3)
 		out, err := w.unlock(3, old)
 		if err == nil {
@@ -84,7 +84,7 @@ func TestAutolock(t *testing.T) {
 	active(3)
 
 	w.shoal(1, "node", "demote", w.Host(2).Name)
-	w.until(20*time.Second, "node2 is a worker", func(context.Context) error {
+	w.waitFor(20*time.Second, "node2 is a worker", func(context.Context) error {
 		if w.shoal(2, "info", "--format", "{{.Swarm.ControlAvailable}}") != "false" {
 			return fmt.Errorf("it is a manager")
 		}
@@ -98,7 +98,7 @@ func TestAutolock(t *testing.T) {
 
 	w.shoal(1, "node", "promote", w.Host(2).Name)
 	active(2)
-	w.until(20*time.Second, "the promoted node2 is locked", func(context.Context) error {
+	w.waitFor(20*time.Second, "the promoted node2 is locked", func(context.Context) error {
 		restart(2)
 		if s := state(2); s != "locked" {
 			active(2)
@@ -115,7 +115,7 @@ func TestAutolock(t *testing.T) {
 	}
 
 	active(2)
-	w.until(20*time.Second, "node2 needs no key", func(context.Context) error {
+	w.waitFor(20*time.Second, "node2 needs no key", func(context.Context) error {
 		restart(2)
 		if s := state(2); s != "active" {
 			_, err := w.unlock(2, key)
@@ -126,13 +126,13 @@ func TestAutolock(t *testing.T) {
 	})
 
 	ids := map[string]bool{}
-	for _, k := range tasks {
-		ids[k.ID] = true
+	for _, task := range tasks {
+		ids[task.ID] = true
 	}
 
-	for _, k := range w.running(1, "hello", 3, 30*time.Second) {
-		if !ids[k.ID] {
-			t.Errorf("%s was restarted: %s on %s", k.Name, k.ID, k.Node)
+	for _, task := range w.waitRunning(1, "hello", 3, 30*time.Second) {
+		if !ids[task.ID] {
+			t.Errorf("%s was restarted: %s on %s", task.Name, task.ID, task.Node)
 		}
 	}
 }

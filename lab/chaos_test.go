@@ -25,24 +25,24 @@ const (
 	chaosNodes    = 10
 	// chaosClients write at the same time.
 	chaosClients = 10
-	// chaosDisk is the disk of a manager, in bytes: room for what the load writes and its log, twice.
-	chaosDisk = 256 << 20
-	// healWithin is how long a swarm that is whole again may take until it takes writes.
-	healWithin = 30 * time.Second
+	// chaosDiskSize is the disk of a manager, in bytes: room for what the load writes and its log, twice.
+	chaosDiskSize = 256 << 20
+	// healTimeout is how long a swarm that is whole again may take until it takes writes.
+	healTimeout = 30 * time.Second
 )
 
-// trouble is something that happens to the swarm, and what ends it.
-type trouble struct {
+// fault is something that happens to the swarm, and what ends it.
+type fault struct {
 	name string
-	// begin does it and returns what mends it.
-	begin func(context.Context, *chaos) (mend func(context.Context) error, err error)
-	hold  time.Duration // in the short form
+	// inject does it and returns what mends it.
+	inject func(context.Context, *chaos) (undo func(context.Context) error, err error)
+	hold   time.Duration // in the short form
 }
 
 // chaos is a swarm in trouble.
 type chaos struct {
-	*world
-	load *load
+	*testLab
+	load *writeLoad
 	rand *rand.Rand
 }
 
@@ -51,39 +51,39 @@ type chaos struct {
 // SHOAL_CHAOS=10m troubles come in an order that the seed decides (SHOAL_CHAOS_SEED), for so long, those that SHOAL_CHAOS_ONLY
 // matches; see docs/chaos.md.
 func TestChaos(t *testing.T) {
-	w := newWorld(t, chaosNodes)
+	w := newTestLab(t, chaosNodes)
 	for n := 1; n <= chaosManagers; n++ {
-		if err := w.SmallDisk(n, chaosDisk); err != nil {
+		if err := w.MountSmallDisk(n, chaosDiskSize); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	w.swarm(chaosNodes, chaosManagers)
+	w.createSwarm(chaosNodes, chaosManagers)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "10", "hello:1")
 
-	ctx, end := context.WithCancel(t.Context())
-	defer end()
-	c := &chaos{world: w, load: newLoad(w, chaosManagers)}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c := &chaos{testLab: w, load: newWriteLoad(w, chaosManagers)}
 	wait := c.load.start(ctx, t, chaosClients)
 	if long := os.Getenv("SHOAL_CHAOS"); long != "" {
-		c.long(long)
+		c.runRandomFaults(long)
 	} else {
 		c.rand = rand.New(rand.NewPCG(1, 1))
-		for _, tr := range troubles() {
-			c.suffer(tr, tr.hold)
+		for _, f := range faults() {
+			c.runFault(f, f.hold)
 		}
 	}
 
-	end()
+	cancel()
 	wait()
 	t.Log(c.load.summary())
 	c.audit()
-	w.running(1, "hello", 10, time.Minute)
+	w.waitRunning(1, "hello", 10, time.Minute)
 }
 
-// long goes on for a while.
-func (c *chaos) long(forSo string) {
-	d, err := time.ParseDuration(forSo)
+// runRandomFaults goes on for a while.
+func (c *chaos) runRandomFaults(duration string) {
+	d, err := time.ParseDuration(duration)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -98,28 +98,28 @@ func (c *chaos) long(forSo string) {
 
 	c.rand = rand.New(rand.NewPCG(seed, seed))
 	fmt.Printf("chaos: %s with SHOAL_CHAOS_SEED=%d\n", d, seed)
-	c.calm()
+	c.measureBaseline()
 	only, err := regexp.Compile(os.Getenv("SHOAL_CHAOS_ONLY"))
 	if err != nil {
 		c.t.Fatal(err)
 	}
 
-	all := slices.DeleteFunc(troubles(), func(tr trouble) bool { return !only.MatchString(tr.name) })
-	for until := time.Now().Add(d); time.Now().Before(until) && c.load.sound(); {
+	all := slices.DeleteFunc(faults(), func(f fault) bool { return !only.MatchString(f.name) })
+	for until := time.Now().Add(d); time.Now().Before(until) && c.load.consistent(); {
 		// Drawn before anything is waited for, so that a seed gives the same order however fast the machine is.
-		tr := all[c.rand.IntN(len(all))]
+		f := all[c.rand.IntN(len(all))]
 		hold := time.Duration(500+c.rand.IntN(6000)) * time.Millisecond
-		c.suffer(tr, hold)
+		c.runFault(f, hold)
 		fmt.Printf("chaos: %s\n", c.load.summary())
 	}
 }
 
-// calm counts the changes of leader under the load alone: there should be none.
-func (c *chaos) calm() {
+// measureBaseline counts the changes of leader under the load alone: there should be none.
+func (c *chaos) measureBaseline() {
 	changes := 0
-	last := c.leader(1, healWithin)
+	last := c.waitLeader(1, healTimeout)
 	for until := time.Now().Add(20 * time.Second); time.Now().Before(until); {
-		if now := c.leader(1+changes%chaosManagers, healWithin); now != last {
+		if now := c.waitLeader(1+changes%chaosManagers, healTimeout); now != last {
 			changes++
 			last = now
 		}
@@ -127,15 +127,15 @@ func (c *chaos) calm() {
 	fmt.Printf("chaos: %d changes of leader in 20 s of load without trouble; %s\n", changes, c.load.summary())
 }
 
-// suffer lets one trouble come and go, and waits until writes are taken again.
-func (c *chaos) suffer(tr trouble, hold time.Duration) {
+// runFault lets one trouble come and go, and waits until writes are taken again.
+func (c *chaos) runFault(f fault, hold time.Duration) {
 	c.t.Helper()
 	ctx := c.t.Context()
 	began := time.Now()
 	before := c.load.acknowledged()
-	mend, err := tr.begin(ctx, c)
+	undo, err := f.inject(ctx, c)
 	if err != nil {
-		c.t.Fatalf("%s: %v", tr.name, err)
+		c.t.Fatalf("%s: %v", f.name, err)
 	}
 
 	select {
@@ -144,20 +144,20 @@ func (c *chaos) suffer(tr trouble, hold time.Duration) {
 	}
 
 	during := c.load.acknowledged() - before
-	if err := mend(ctx); err != nil {
-		c.t.Fatalf("the end of %s: %v", tr.name, err)
+	if err := undo(ctx); err != nil {
+		c.t.Fatalf("the end of %s: %v", f.name, err)
 	}
 
 	healing := time.Now()
 	after := c.load.acknowledged()
-	c.until(healWithin, "writes are taken after "+tr.name, func(context.Context) error {
+	c.waitFor(healTimeout, "writes are taken after "+f.name, func(context.Context) error {
 		if now := c.load.acknowledged(); now < after+2*chaosClients {
 			return fmt.Errorf("%d were", now-after)
 		}
 
 		return nil
 	})
-	line := fmt.Sprintf("%s for %s: %d writes meanwhile; healed %s after its end", tr.name, hold, during, time.Since(healing).Round(10*time.Millisecond))
+	line := fmt.Sprintf("%s for %s: %d writes meanwhile; healed %s after its end", f.name, hold, during, time.Since(healing).Round(10*time.Millisecond))
 	c.t.Log(line)
 	if os.Getenv("SHOAL_CHAOS") != "" {
 		fmt.Printf("chaos: at %s %s\n", began.Format(time.TimeOnly), line)
@@ -167,7 +167,7 @@ func (c *chaos) suffer(tr trouble, hold time.Duration) {
 // audit waits until all managers have the same and compares that with what was acknowledged.
 func (c *chaos) audit() {
 	var configs, services []object
-	read := func(ctx context.Context, a *api) (cs, ss []object, err error) {
+	read := func(ctx context.Context, a *apiClient) (cs, ss []object, err error) {
 		err = errors.Join(a.do(ctx, http.MethodGet, "/configs", nil, &cs), a.do(ctx, http.MethodGet, "/services", nil, &ss))
 		order := func(a, b object) int { return cmp.Compare(a.ID, b.ID) }
 		slices.SortFunc(cs, order)
@@ -175,7 +175,7 @@ func (c *chaos) audit() {
 		return cs, ss, err
 	}
 	// What was under way when the clients ended may still be written.
-	c.until(healWithin, "all managers have the same", func(ctx context.Context) error {
+	c.waitFor(healTimeout, "all managers have the same", func(ctx context.Context) error {
 		for i, a := range c.load.apis {
 			cs, ss, err := read(ctx, a)
 			if err != nil {
@@ -194,15 +194,15 @@ func (c *chaos) audit() {
 
 		return nil
 	})
-	if wrong := c.load.audit(configs, services); len(wrong) > 0 {
-		c.t.Errorf("%d things are wrong, the first of them:\n%s", len(wrong), strings.Join(wrong[:min(len(wrong), 20)], "\n"))
+	if violations := c.load.audit(configs, services); len(violations) > 0 {
+		c.t.Errorf("%d things are wrong, the first of them:\n%s", len(violations), strings.Join(violations[:min(len(violations), 20)], "\n"))
 	}
 }
 
-// some are so many different managers, the leader among them if it is known.
-func (c *chaos) some(n int) []int {
+// pickManagers are so many different managers, the leader among them if it is known.
+func (c *chaos) pickManagers(n int) []int {
 	order := c.rand.Perm(chaosManagers)
-	leader := c.leader(1+order[0], healWithin)
+	leader := c.waitLeader(1+order[0], healTimeout)
 	picked := []int{leader}
 	for _, i := range order {
 		if len(picked) < n && i+1 != leader {
@@ -213,8 +213,8 @@ func (c *chaos) some(n int) []int {
 	return picked
 }
 
-// each does something to hosts and undoes it.
-func each(hosts []int, do, undo func(int) error) (func(context.Context) error, error) {
+// injectOnHosts does something to hosts and undoes it.
+func injectOnHosts(hosts []int, do, undo func(int) error) (func(context.Context) error, error) {
 	for _, n := range hosts {
 		if err := do(n); err != nil {
 			return nil, err
@@ -231,41 +231,41 @@ func each(hosts []int, do, undo func(int) error) (func(context.Context) error, e
 	}, nil
 }
 
-// to is a trouble of the leader and, with more than one manager, of others.
-func to(managers int, do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
+// onManagers is a trouble of the leader and, with more than one manager, of others.
+func onManagers(managers int, do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
 	return func(ctx context.Context, c *chaos) (func(context.Context) error, error) {
-		return each(c.some(managers), func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })
+		return injectOnHosts(c.pickManagers(managers), func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })
 	}
 }
 
-func troubles() []trouble {
+func faults() []fault {
 	kill := func(ctx context.Context, c *chaos, n int) error { return c.KillDaemon(ctx, n) }
 	start := func(ctx context.Context, c *chaos, n int) error { return c.Start(ctx, n) }
 	cut := func(ctx context.Context, c *chaos, n int) error { return c.Cut(ctx, n) }
 	heal := func(ctx context.Context, c *chaos, n int) error { return c.Heal(ctx, n) }
 	freeze := func(_ context.Context, c *chaos, n int) error { return c.Freeze(n) }
 	thaw := func(_ context.Context, c *chaos, n int) error { return c.Thaw(n) }
-	worker := func(do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
+	onWorker := func(do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
 		return func(ctx context.Context, c *chaos) (func(context.Context) error, error) {
 			n := chaosManagers + 1 + c.rand.IntN(chaosNodes-chaosManagers)
-			return each([]int{n}, func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })
+			return injectOnHosts([]int{n}, func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })
 		}
 	}
-	return []trouble{
-		{"the leader's daemon killed", to(1, kill, start), 2 * time.Second},
-		{"the leader's daemon frozen", to(1, freeze, thaw), 3 * time.Second},
-		{"the leader's link cut", to(1, cut, heal), 3 * time.Second},
-		{"the leader's daemon told to end", to(1, func(ctx context.Context, c *chaos, n int) error { return c.StopDaemon(ctx, n) }, start), time.Second},
-		{"the leader's disk full", to(1, func(_ context.Context, c *chaos, n int) error { return c.FillDisk(n) },
+	return []fault{
+		{"the leader's daemon killed", onManagers(1, kill, start), 2 * time.Second},
+		{"the leader's daemon frozen", onManagers(1, freeze, thaw), 3 * time.Second},
+		{"the leader's link cut", onManagers(1, cut, heal), 3 * time.Second},
+		{"the leader's daemon told to end", onManagers(1, func(ctx context.Context, c *chaos, n int) error { return c.StopDaemon(ctx, n) }, start), time.Second},
+		{"the leader's disk full", onManagers(1, func(_ context.Context, c *chaos, n int) error { return c.FillDisk(n) },
 			func(_ context.Context, c *chaos, n int) error { return c.FreeDisk(n) }), 3 * time.Second},
-		{"the links of two managers bad", to(2, func(ctx context.Context, c *chaos, n int) error {
-			return c.Worsen(ctx, n, lab.Weather{Loss: 10, Rate: "4mbit"})
-		}, func(ctx context.Context, c *chaos, n int) error { return c.Clear(ctx, n) }), 4 * time.Second},
-		{"the links of three managers cut", to(3, cut, heal), 2 * time.Second},
-		{"two managers frozen", to(2, freeze, thaw), 2 * time.Second},
-		{"a worker's link cut", worker(cut, heal), time.Second},
-		{"a worker's daemon killed", worker(kill, start), time.Second},
-		{"the leader without power", to(1, func(ctx context.Context, c *chaos, n int) error { return c.Kill(ctx, n) }, start), 2 * time.Second},
-		{"all managers killed", to(chaosManagers, kill, start), 0},
+		{"the links of two managers bad", onManagers(2, func(ctx context.Context, c *chaos, n int) error {
+			return c.ImpairLink(ctx, n, lab.Impairment{Loss: 10, Rate: "4mbit"})
+		}, func(ctx context.Context, c *chaos, n int) error { return c.ClearImpairment(ctx, n) }), 4 * time.Second},
+		{"the links of three managers cut", onManagers(3, cut, heal), 2 * time.Second},
+		{"two managers frozen", onManagers(2, freeze, thaw), 2 * time.Second},
+		{"a worker's link cut", onWorker(cut, heal), time.Second},
+		{"a worker's daemon killed", onWorker(kill, start), time.Second},
+		{"the leader without power", onManagers(1, func(ctx context.Context, c *chaos, n int) error { return c.Kill(ctx, n) }, start), 2 * time.Second},
+		{"all managers killed", onManagers(chaosManagers, kill, start), 0},
 	}
 }

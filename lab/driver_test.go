@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// secretDriver is a plugin as somebody would write one for Docker, on the socket where Docker looks for it. All hosts of a
+// startSecretDriver is a plugin as somebody would write one for Docker, on the socket where Docker looks for it. All hosts of a
 // lab see it. It gives each task its own value, or the error if there is one.
-func secretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
+func startSecretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 	t.Helper()
 	fails = &atomic.Pointer[string]{}
 	mux := http.NewServeMux()
@@ -74,8 +74,8 @@ func secretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 
 // TestSecretsOfADriver runs tasks on both nodes whose secret a driver keeps, which fails for a while.
 func TestSecretsOfADriver(t *testing.T) {
-	w := newWorld(t, 2)
-	w.swarm(2, 1)
+	w := newTestLab(t, 2)
+	w.createSwarm(2, 1)
 	w.shoal(1, "secret", "create", "--driver", "shoal-lab-vault", "pass")
 	if got := w.shoal(1, "secret", "ls", "--format", "{{.Name}} {{.Driver}}"); got != "pass shoal-lab-vault" {
 		t.Errorf("secret ls: %q", got)
@@ -84,9 +84,9 @@ func TestSecretsOfADriver(t *testing.T) {
 	w.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1",
 		"--restart-delay", "1s", "--secret", "pass",
 		"busybox:latest", "sh", "-c", "cat /run/secrets/pass; echo; exec sleep 1000")
-	says := func(text string) {
+	waitForTaskError := func(text string) {
 		t.Helper()
-		w.until(time.Minute, "a task says "+text, func(context.Context) error {
+		w.waitFor(time.Minute, "a task says "+text, func(context.Context) error {
 			out := w.shoal(1, "service", "ps", "--no-trunc", "--format", "{{.CurrentState}}: {{.Error}}", "web")
 			if !strings.Contains(out, "Rejected") || !strings.Contains(out, text) {
 				return fmt.Errorf("service ps: %s", out)
@@ -96,13 +96,13 @@ func TestSecretsOfADriver(t *testing.T) {
 		})
 	}
 
-	says(`secret pass: manager node1: plugin "shoal-lab-vault" not found: there is no /run/docker/plugins/shoal-lab-vault.sock`)
-	fails := secretDriver(t, "shoal-lab-vault")
+	waitForTaskError(`secret pass: manager node1: plugin "shoal-lab-vault" not found: there is no /run/docker/plugins/shoal-lab-vault.sock`)
+	fails := startSecretDriver(t, "shoal-lab-vault")
 	sealed := "the vault is sealed"
 	fails.Store(&sealed)
-	says("secret pass: manager node1: plugin shoal-lab-vault: the vault is sealed")
+	waitForTaskError("secret pass: manager node1: plugin shoal-lab-vault: the vault is sealed")
 	fails.Store(nil)
-	w.until(time.Minute, "both tasks have their values", func(context.Context) error {
+	w.waitFor(time.Minute, "both tasks have their values", func(context.Context) error {
 		out := w.shoal(1, "service", "logs", "--raw", "web")
 		if !strings.Contains(out, "pass of web.1") || !strings.Contains(out, "pass of web.2") {
 			return fmt.Errorf("they say %q", out)

@@ -20,12 +20,12 @@ import (
 
 // TestEngine is one host without a swarm: images, containers, logs and exit codes, and what of them outlives a daemon.
 func TestEngine(t *testing.T) {
-	w := newWorld(t, 1)
+	w := newTestLab(t, 1)
 	steps := []struct {
 		name string
-		do   func(*world)
+		do   func(*testLab)
 	}{
-		{"about itself", engineAbout},
+		{"about itself", engineInfo},
 		{"images", engineImages},
 		{"load", engineLoad},
 		{"containers", engineContainers},
@@ -33,12 +33,12 @@ func TestEngine(t *testing.T) {
 		{"death of the daemon", engineDaemonDeath},
 	}
 	for _, s := range steps {
-		t.Run(s.name, func(t *testing.T) { s.do(w.in(t)) })
+		t.Run(s.name, func(t *testing.T) { s.do(w.forSubtest(t)) })
 	}
 }
 
-func engineAbout(w *world) {
-	status, body := w.api(1, http.MethodGet, "/_ping", "")
+func engineInfo(w *testLab) {
+	status, body := w.callAPI(1, http.MethodGet, "/_ping", "")
 	if status != http.StatusOK || body != "OK" {
 		w.t.Errorf("_ping: %d %q", status, body)
 	}
@@ -61,25 +61,25 @@ func engineAbout(w *world) {
 	}
 }
 
-func engineImages(w *world) {
-	status, body := w.api(1, http.MethodPost, "/v1.51/images/create?fromImage=hello&tag=1", "")
+func engineImages(w *testLab) {
+	status, body := w.callAPI(1, http.MethodPost, "/v1.51/images/create?fromImage=hello&tag=1", "")
 	if status != http.StatusOK {
 		w.t.Fatalf("%d %s", status, body)
 	}
 
-	var said []string
+	var statuses []string
 	for d := json.NewDecoder(strings.NewReader(body)); d.More(); {
 		var m struct{ Status, ID string }
 		if err := d.Decode(&m); err != nil {
 			w.t.Fatalf("%v in the progress:\n%s", err, body)
 		}
 
-		said = append(said, m.Status)
+		statuses = append(statuses, m.Status)
 	}
 
-	if len(said) == 0 || said[0] != "Pulling from library/hello" || !slices.Contains(said, "Pull complete") ||
-		said[len(said)-1] != "Status: Downloaded newer image for hello:1" {
-		w.t.Errorf("the progress is not Docker's: %q", said)
+	if len(statuses) == 0 || statuses[0] != "Pulling from library/hello" || !slices.Contains(statuses, "Pull complete") ||
+		statuses[len(statuses)-1] != "Status: Downloaded newer image for hello:1" {
+		w.t.Errorf("the progress is not Docker's: %q", statuses)
 	}
 
 	if out := w.shoal(1, "pull", "hello:1"); !strings.Contains(out, "Status: Image is up to date for hello:1") {
@@ -109,8 +109,8 @@ func engineImages(w *world) {
 		w.t.Errorf("the digest is %q, want %q", got, want)
 	}
 
-	w.refused(1, []string{"Error response from daemon:", "nosuch"}, "pull", "nosuch:1")
-	w.refused(1, []string{"Error response from daemon:", "No such image: nosuch:1"}, "image", "inspect", "nosuch:1")
+	w.wantRefusal(1, []string{"Error response from daemon:", "nosuch"}, "pull", "nosuch:1")
+	w.wantRefusal(1, []string{"Error response from daemon:", "No such image: nosuch:1"}, "image", "inspect", "nosuch:1")
 	if out := w.shoal(1, "rmi", "198.18.0.251:5000/hello:2"); !strings.Contains(out, "Untagged: 198.18.0.251:5000/hello:2") ||
 		!strings.Contains(out, "Deleted: sha256:") {
 		w.t.Errorf("rmi printed\n%s", out)
@@ -121,7 +121,7 @@ func engineImages(w *world) {
 	}
 }
 
-func engineLoad(w *world) {
+func engineLoad(w *testLab) {
 	var tar bytes.Buffer
 	if err := images.Tar(&tar, filepath.Join(w.Root, w.Images, "busybox-latest")); err != nil {
 		w.t.Fatal(err)
@@ -145,15 +145,15 @@ func engineLoad(w *world) {
 	w.shoal(1, "rm", "loaded")
 }
 
-func engineContainers(w *world) {
-	w.refused(1, []string{"No such container: nothing"}, "inspect", "--type", "container", "nothing")
+func engineContainers(w *testLab) {
+	w.wantRefusal(1, []string{"No such container: nothing"}, "inspect", "--type", "container", "nothing")
 	id := w.shoal(1, "create", "--name", "one", "--label", "a=b", "busybox", "sh", "-c", "trap 'exit 3' TERM; while :; do sleep 0.1; done")
 	if len(id) != 64 {
 		w.t.Fatalf("create printed %q", id)
 	}
 
-	w.refused(1, []string{"Error response from daemon: Conflict.", `The container name "/one" is already in use`}, "create", "--name", "one", "busybox")
-	w.refused(1, []string{"is not running"}, "kill", "one")
+	w.wantRefusal(1, []string{"Error response from daemon: Conflict.", `The container name "/one" is already in use`}, "create", "--name", "one", "busybox")
+	w.wantRefusal(1, []string{"is not running"}, "kill", "one")
 	w.shoal(1, "start", "one")
 	for filter, want := range map[string]string{"status=running": "one", "label=a=b": "one", "name=on": "one", "status=exited": "", "label=a=c": ""} {
 		if got := w.shoal(1, "ps", "-a", "--filter", filter, "--format", "{{.Names}}"); got != want {
@@ -161,7 +161,7 @@ func engineContainers(w *world) {
 		}
 	}
 
-	w.refused(1, []string{"Error response from daemon:", "is running"}, "rm", "one")
+	w.wantRefusal(1, []string{"Error response from daemon:", "is running"}, "rm", "one")
 	w.shoal(1, "stop", "one")
 	if got := w.shoal(1, "wait", id[:12]); got != "3" {
 		w.t.Errorf("it ended with %q", got)
@@ -185,11 +185,11 @@ func engineContainers(w *world) {
 	}
 }
 
-func engineLogs(w *world) {
+func engineLogs(w *testLab) {
 	w.shoal(1, "run", "-d", "--name", "talk", "busybox", "sh", "-c",
 		"for i in 1 2 3; do echo line $i; done; echo problem >&2; sleep 1.5; echo line 4; sleep 1000")
-	w.until(20*time.Second, "it has said everything", func(context.Context) error {
-		out, err := w.try(1, "logs", "talk")
+	w.waitFor(20*time.Second, "it has said everything", func(context.Context) error {
+		out, err := w.tryShoal(1, "logs", "talk")
 		if err != nil {
 			return err
 		}
@@ -238,27 +238,27 @@ func engineLogs(w *world) {
 }
 
 // engineDaemonDeath kills the daemon with a container that ends while it is away and one that goes on.
-func engineDaemonDeath(w *world) {
+func engineDaemonDeath(w *testLab) {
 	w.shoal(1, "run", "-d", "--name", "ends", "busybox", "sh", "-c", "echo before; while [ ! -e /tmp/end ]; do sleep 0.05; done; echo after; exit 7")
 	w.shoal(1, "run", "-d", "--name", "goes-on", "busybox", "sh", "-c", "while :; do echo tick; sleep 0.1; done")
-	inside := w.shoal(1, "inspect", "ends", "--format", "{{.State.Pid}}")
+	pid := w.shoal(1, "inspect", "ends", "--format", "{{.State.Pid}}")
 	if err := syscall.Kill(daemonPID(w.t, w.Lab, 1), syscall.SIGKILL); err != nil {
 		w.t.Fatal(err)
 	}
 
-	w.until(10*time.Second, "the daemon is gone", func(context.Context) error {
+	w.waitFor(10*time.Second, "the daemon is gone", func(context.Context) error {
 		if _, err := w.DaemonPID(1); err == nil {
 			return errors.New("it is there")
 		}
 
 		return nil
 	})
-	if err := os.WriteFile(filepath.Join("/proc", inside, "root", "tmp", "end"), nil, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join("/proc", pid, "root", "tmp", "end"), nil, 0o644); err != nil {
 		w.t.Fatal(err)
 	}
 
-	w.until(10*time.Second, "the container has ended", func(context.Context) error {
-		if _, err := os.Stat(filepath.Join("/proc", inside, "exe")); err == nil {
+	w.waitFor(10*time.Second, "the container has ended", func(context.Context) error {
+		if _, err := os.Stat(filepath.Join("/proc", pid, "exe")); err == nil {
 			return errors.New("it runs")
 		}
 
@@ -268,8 +268,8 @@ func engineDaemonDeath(w *world) {
 		w.t.Fatal(err)
 	}
 
-	w.until(10*time.Second, "the exit code is known", func(context.Context) error {
-		got, err := w.try(1, "inspect", "ends", "--format", "{{.State.Status}} {{.State.ExitCode}}")
+	w.waitFor(10*time.Second, "the exit code is known", func(context.Context) error {
+		got, err := w.tryShoal(1, "inspect", "ends", "--format", "{{.State.Status}} {{.State.ExitCode}}")
 		if err == nil && got != "exited 7" {
 			err = fmt.Errorf("it is %q", got)
 		}
@@ -285,8 +285,8 @@ func engineDaemonDeath(w *world) {
 	}
 
 	lines := strings.Count(w.shoal(1, "logs", "goes-on"), "tick")
-	w.until(10*time.Second, "the other one is still heard", func(context.Context) error {
-		out, err := w.try(1, "logs", "goes-on")
+	w.waitFor(10*time.Second, "the other one is still heard", func(context.Context) error {
+		out, err := w.tryShoal(1, "logs", "goes-on")
 		if err == nil && strings.Count(out, "tick") <= lines {
 			err = errors.New("nothing new")
 		}

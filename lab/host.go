@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// readyWithin is how long a daemon may take from its start until it answers; with a cold page cache it is slow.
-	readyWithin = 30 * time.Second
-	// deadWithin is how long the kernel may take to end killed processes and empty their cgroups.
-	deadWithin = 15 * time.Second
+	// readyTimeout is how long a daemon may take from its start until it answers; with a cold page cache it is slow.
+	readyTimeout = 30 * time.Second
+	// killTimeout is how long the kernel may take to end killed processes and empty their cgroups.
+	killTimeout = 15 * time.Second
 )
 
 // daemonConfig is a host's daemon.json. The keys are those of dockerd's.
@@ -73,7 +73,7 @@ func writeConfig(h Host, logLevel string) error {
 
 // startDaemon starts shoald on a host whose namespace is there and returns when it answers.
 func (l *Lab) startDaemon(ctx context.Context, h Host) error {
-	daemon, err := l.daemonOf(h)
+	daemon, err := l.daemonPath(h)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 		return fmt.Errorf("start %s on %s: %w", filepath.Base(daemon), h.Name, err)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 
 	err = Wait(ctx, filepath.Base(daemon)+" on "+h.Name+" answers", func(ctx context.Context) error {
@@ -107,8 +107,8 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 // daemonFile names the daemon of a host whose daemon is not shoald.
 func (h Host) daemonFile() string { return filepath.Join(h.Dir, "daemon") }
 
-// daemonOf is the daemon of a host.
-func (l *Lab) daemonOf(h Host) (string, error) {
+// daemonPath is the daemon of a host.
+func (l *Lab) daemonPath(h Host) (string, error) {
 	if other, err := os.ReadFile(h.daemonFile()); err == nil {
 		return string(other), nil
 	} else if !errors.Is(err, os.ErrNotExist) {
@@ -130,11 +130,11 @@ func (l *Lab) daemonOf(h Host) (string, error) {
 // spawn starts a program of the lab in a namespace, as a daemon: a session of its own, no input, its output at the
 // end of a file. The channel tells how it ended, if it ends before the caller does.
 func (l *Lab) spawn(namespace, log string, args ...string) (<-chan error, error) {
-	return l.spawnAs([]string{hostMarker + "=" + portOf(namespace)}, namespace, log, args...)
+	return l.spawnWithEnv([]string{hostMarker + "=" + portName(namespace)}, namespace, log, args...)
 }
 
-// spawnAs is spawn with variables added to the environment.
-func (l *Lab) spawnAs(env []string, namespace, log string, args ...string) (<-chan error, error) {
+// spawnWithEnv is spawn with variables added to the environment.
+func (l *Lab) spawnWithEnv(env []string, namespace, log string, args ...string) (<-chan error, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
@@ -152,11 +152,11 @@ func (l *Lab) spawnAs(env []string, namespace, log string, args ...string) (<-ch
 	}
 
 	exited := make(chan error, 1)
-	go func() { exited <- wait(cmd) }()
+	go func() { exited <- exitReason(cmd) }()
 	return exited, nil
 }
 
-func wait(cmd *exec.Cmd) error {
+func exitReason(cmd *exec.Cmd) error {
 	if err := cmd.Wait(); err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func ping(ctx context.Context, socket string) error {
 
 // DaemonPID returns the process id of the shoald of host n, and an error if it does not run.
 func (l *Lab) DaemonPID(n int) (int, error) {
-	h, err := l.host(n)
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return 0, err
 	}
@@ -228,17 +228,17 @@ func (l *Lab) DaemonPID(n int) (int, error) {
 	}
 
 	// After a crash the number may be another process's by now.
-	if !alive(pid) || !isDaemon(pid) {
+	if !isAlive(pid) || !isDaemon(pid) {
 		return 0, fmt.Errorf("shoald on %s does not run (process %d is gone)", h.Name, pid)
 	}
 
 	return pid, nil
 }
 
-// scope is the processes of a host.
-func (h Host) scope() (scope, error) {
-	s := scope{cgroup: h.cgroup(), marks: []string{h.Name}}
-	ino, err := inode(h.Namespace)
+// processScope is the processes of a host.
+func (h Host) processScope() (processScope, error) {
+	s := processScope{cgroup: h.cgroup(), markers: []string{h.Name}}
+	ino, err := namespaceInode(h.Namespace)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return s, err
 	}
@@ -253,11 +253,11 @@ func (h Host) scope() (scope, error) {
 // Kill takes the power from host n: its link goes first, so that nothing tells the others, then every process of it,
 // and what it had mounted.
 func (l *Lab) Kill(ctx context.Context, n int) error {
-	h, err := l.host(n)
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
 	}
-	if h.off() {
+	if h.isOff() {
 		return fmt.Errorf("host %d is off already: make lab-start NODE=%d boots it", n, n)
 	}
 	if err := setLink(ctx, h.Namespace, false); err != nil {
@@ -267,15 +267,15 @@ func (l *Lab) Kill(ctx context.Context, n int) error {
 		return err
 	}
 
-	return h.clear(ctx)
+	return h.powerOff(ctx)
 }
 
-// clear ends everything of a host and removes what does not outlast a loss of power.
-func (h Host) clear(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, deadWithin)
+// powerOff ends everything of a host and removes what does not outlast a loss of power.
+func (h Host) powerOff(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 
-	s, err := h.scope()
+	s, err := h.processScope()
 	if err != nil {
 		return err
 	}
@@ -292,7 +292,7 @@ func (h Host) clear(ctx context.Context) error {
 	return os.RemoveAll(h.Run)
 }
 
-func (h Host) off() bool {
+func (h Host) isOff() bool {
 	_, err := os.Stat(h.offFile())
 	return err == nil
 }
@@ -301,15 +301,15 @@ func (h Host) off() bool {
 // has power but whose daemon has died it starts the daemon only, as the host's service manager would, and leaves the
 // containers alone.
 func (l *Lab) Start(ctx context.Context, n int) error {
-	h, err := l.host(n)
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
 	}
-	if pid, err := l.DaemonPID(n); err == nil && !h.off() {
+	if pid, err := l.DaemonPID(n); err == nil && !h.isOff() {
 		return fmt.Errorf("host %d is running: its shoald is process %d", n, pid)
 	}
 
-	if h.off() {
+	if h.isOff() {
 		if err := h.boot(ctx); err != nil {
 			return err
 		}
@@ -321,11 +321,11 @@ func (l *Lab) Start(ctx context.Context, n int) error {
 // Boot puts a new machine in the place of host n, which is off: with power and with nothing on its disk. It runs program, which
 // is started as shoald is elsewhere, and returns when something answers on the host's socket.
 func (l *Lab) Boot(ctx context.Context, n int, program string) error {
-	h, err := l.host(n)
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
 	}
-	if !h.off() {
+	if !h.isOff() {
 		return fmt.Errorf("host %d has power", n)
 	}
 	if err := os.RemoveAll(h.Data); err != nil {
@@ -346,7 +346,7 @@ func (h Host) boot(ctx context.Context) error {
 	if err := removeNamespace(ctx, h.Namespace); err != nil {
 		return err
 	}
-	if err := makeHost(ctx, h.Namespace, h.Addr); err != nil {
+	if err := createHostNetwork(ctx, h.Namespace, h.Addr); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(h.Run, 0o711); err != nil {
@@ -360,17 +360,17 @@ func (h Host) boot(ctx context.Context) error {
 }
 
 // Cut cuts the link of host n and leaves its processes alone.
-func (l *Lab) Cut(ctx context.Context, n int) error { return l.link(ctx, n, false) }
+func (l *Lab) Cut(ctx context.Context, n int) error { return l.setHostLink(ctx, n, false) }
 
 // Heal mends the link of host n.
-func (l *Lab) Heal(ctx context.Context, n int) error { return l.link(ctx, n, true) }
+func (l *Lab) Heal(ctx context.Context, n int) error { return l.setHostLink(ctx, n, true) }
 
-func (l *Lab) link(ctx context.Context, n int, up bool) error {
-	h, err := l.host(n)
+func (l *Lab) setHostLink(ctx context.Context, n int, up bool) error {
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
 	}
-	if h.off() {
+	if h.isOff() {
 		return fmt.Errorf("host %d is off: make lab-start NODE=%d boots it and mends its link", n, n)
 	}
 	return setLink(ctx, h.Namespace, up)

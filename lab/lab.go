@@ -25,24 +25,24 @@ import (
 // Names and addresses that scripts rely on. The addresses are those that RFC 2544 sets aside for tests of network
 // devices; they are never routed.
 const (
-	// FabricNamespace holds the bridge that joins all others.
-	FabricNamespace = prefix + "fabric"
+	// fabricNamespace holds the bridge that joins all others.
+	fabricNamespace = namespacePrefix + "fabric"
 	// ClientNamespace is a host outside of the swarm.
-	ClientNamespace = prefix + "client"
+	ClientNamespace = namespacePrefix + "client"
 	// ClientAddr is its address.
 	ClientAddr = "198.18.0.250"
 	// RegistryNamespace is where the registry runs.
-	RegistryNamespace = prefix + "registry"
-	// RegistryAddr is its address.
-	RegistryAddr = "198.18.0.251"
+	RegistryNamespace = namespacePrefix + "registry"
+	// registryAddr is its address.
+	registryAddr = "198.18.0.251"
 	// Registry is the host and port of the registry, as in the name of an image.
-	Registry = RegistryAddr + ":5000"
-	// MaxNodes is how many hosts a lab may have: their numbers are the last byte of their addresses.
-	MaxNodes = 240
+	Registry = registryAddr + ":5000"
+	// maxNodes is how many hosts a lab may have: their numbers are the last byte of their addresses.
+	maxNodes = 240
 )
 
-// prefix begins the name of every network namespace of the lab.
-const prefix = "shoal-"
+// namespacePrefix begins the name of every network namespace of the lab.
+const namespacePrefix = "shoal-"
 
 // subnetBits is the length of the prefix of the lab's network 198.18.0.0/24.
 const subnetBits = 24
@@ -144,7 +144,7 @@ func (l *Lab) Host(n int) Host {
 	return Host{
 		N:         n,
 		Name:      name,
-		Namespace: prefix + name,
+		Namespace: namespacePrefix + name,
 		Addr:      nodeAddr(n).String(),
 		Addr6:     addr6(nodeAddr(n).String()),
 		Dir:       dir,
@@ -177,7 +177,7 @@ func nodeAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, 0, byt
 // Hosts returns the hosts that the lab was made with, in order of their numbers.
 func (l *Lab) Hosts() ([]Host, error) {
 	var hosts []Host
-	for n := 1; n <= MaxNodes; n++ {
+	for n := 1; n <= maxNodes; n++ {
 		h := l.Host(n)
 		if _, err := os.Stat(h.Config); os.IsNotExist(err) {
 			break
@@ -191,8 +191,8 @@ func (l *Lab) Hosts() ([]Host, error) {
 	return hosts, nil
 }
 
-// host returns host n if the lab was made with it.
-func (l *Lab) host(n int) (Host, error) {
+// lookupHost returns host n if the lab was made with it.
+func (l *Lab) lookupHost(n int) (Host, error) {
 	hosts, err := l.Hosts()
 	if err != nil {
 		return Host{}, err
@@ -207,7 +207,7 @@ func (l *Lab) host(n int) (Host, error) {
 	return hosts[n-1], nil
 }
 
-func (l *Lab) say(format string, args ...any) {
+func (l *Lab) logf(format string, args ...any) {
 	if l.Out != nil {
 		fmt.Fprintf(l.Out, format+"\n", args...)
 	}

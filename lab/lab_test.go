@@ -24,10 +24,10 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// dummyLab makes a lab of hosts whose daemon is this test binary, in a folder of its own.
-func dummyLab(t *testing.T, root string, nodes int) *lab.Lab {
+// newDummyLab makes a lab of hosts whose daemon is this test binary, in a folder of its own.
+func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 	t.Helper()
-	need(t, nil)
+	requireLab(t, nil)
 	t.Setenv(dummyEnv, "1")
 	l, err := lab.Open(root)
 	if err != nil {
@@ -46,7 +46,7 @@ func dummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 
 	program := filepath.Join(clone, "bin", "lab")
 	if _, err := os.Stat(program); err != nil {
-		unable(t, err.Error()+" (make build makes it)")
+		skipOrFail(t, err.Error()+" (make build makes it)")
 	}
 
 	if err := os.Symlink(filepath.Join(clone, "bin"), filepath.Join(l.Root, "bin")); err != nil {
@@ -75,8 +75,8 @@ func dummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 	return l
 }
 
-// reach connects from the client to the port on which dummies listen and reads their greeting.
-func reach(ctx context.Context, l *lab.Lab, n int) (net.Conn, error) {
+// dialDummy connects from the client to the port on which dummies listen and reads their greeting.
+func dialDummy(ctx context.Context, l *lab.Lab, n int) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	c, err := lab.Dial(ctx, lab.ClientNamespace, "tcp", l.Host(n).Addr+":9000")
@@ -97,7 +97,7 @@ func reach(ctx context.Context, l *lab.Lab, n int) (net.Conn, error) {
 
 func mustReach(t *testing.T, l *lab.Lab, n int) {
 	t.Helper()
-	c, err := reach(t.Context(), l, n)
+	c, err := dialDummy(t.Context(), l, n)
 	if err != nil {
 		t.Fatalf("host %d does not answer: %v", n, err)
 	}
@@ -120,12 +120,12 @@ func containerPID(t *testing.T, h lab.Host) int {
 	return pid
 }
 
-func running(pid int) bool {
+func isRunning(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(stat), ") Z ")
 }
 
-func starts(t *testing.T, h lab.Host) int {
+func countStarts(t *testing.T, h lab.Host) int {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(h.Data, "starts"))
 	if err != nil {
@@ -161,7 +161,7 @@ func labNamespaces(t *testing.T) []string {
 
 func TestLab(t *testing.T) {
 	before := interfaces(t)
-	l := dummyLab(t, t.TempDir(), 2)
+	l := newDummyLab(t, t.TempDir(), 2)
 	ctx := t.Context()
 	one, two := l.Host(1), l.Host(2)
 
@@ -195,7 +195,7 @@ func TestLab(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if !running(pid) {
+			if !isRunning(pid) {
 				t.Errorf("the daemon of %s is not process %d", h.Name, pid)
 			}
 
@@ -234,16 +234,16 @@ func TestLab(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if c, err := reach(ctx, l, 2); err == nil {
+		if c, err := dialDummy(ctx, l, 2); err == nil {
 			c.Close()
 			t.Error("it is reached over a cut link")
 		}
 
-		if !running(pid) {
+		if !isRunning(pid) {
 			t.Error("the cut has ended the container")
 		}
 
-		if s := state(t, l, 2); s != "cut" {
+		if s := hostState(t, l, 2); s != "cut" {
 			t.Errorf("state %q", s)
 		}
 
@@ -253,7 +253,7 @@ func TestLab(t *testing.T) {
 
 		// The neighbours' addresses, asked for in vain while the link was cut, are asked for again after a second.
 		eventually(t, 20*time.Second, "it is reached again", func(ctx context.Context) error {
-			c, err := reach(ctx, l, 2)
+			c, err := dialDummy(ctx, l, 2)
 			if err == nil {
 				c.Close()
 			}
@@ -273,13 +273,13 @@ func TestLab(t *testing.T) {
 		}
 
 		eventually(t, 5*time.Second, "the daemon is gone", func(context.Context) error {
-			if running(pid) {
+			if isRunning(pid) {
 				return errors.New("it runs")
 			}
 
 			return nil
 		})
-		if s := state(t, l, 2); s != "daemon dead" {
+		if s := hostState(t, l, 2); s != "daemon dead" {
 			t.Errorf("state %q", s)
 		}
 
@@ -287,15 +287,15 @@ func TestLab(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if !running(container) || containerPID(t, two) != container {
+		if !isRunning(container) || containerPID(t, two) != container {
 			t.Error("the container has not outlived its daemon")
 		}
 	})
 
 	t.Run("power", func(t *testing.T) {
 		pid, container := daemonPID(t, l, 2), containerPID(t, two)
-		before := starts(t, two)
-		conn, err := reach(ctx, l, 2)
+		before := countStarts(t, two)
+		conn, err := dialDummy(ctx, l, 2)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -305,7 +305,7 @@ func TestLab(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if running(pid) || running(container) {
+		if isRunning(pid) || isRunning(container) {
 			t.Error("processes have outlived the loss of power")
 		}
 
@@ -326,7 +326,7 @@ func TestLab(t *testing.T) {
 			t.Errorf("cgroups are left: %q", left)
 		}
 
-		if s := state(t, l, 2); s != "off" {
+		if s := hostState(t, l, 2); s != "off" {
 			t.Errorf("state %q", s)
 		}
 
@@ -342,7 +342,7 @@ func TestLab(t *testing.T) {
 		}
 
 		mustReach(t, l, 2)
-		if got := starts(t, two); got != before+1 {
+		if got := countStarts(t, two); got != before+1 {
 			t.Errorf("%d starts are in the data, want %d", got, before+1)
 		}
 
@@ -376,7 +376,7 @@ func TestLab(t *testing.T) {
 			}
 
 			for _, pid := range pids {
-				if running(pid) {
+				if isRunning(pid) {
 					t.Errorf("process %d is left", pid)
 				}
 			}
@@ -401,15 +401,15 @@ func TestLab(t *testing.T) {
 // TestDeepClone sees that the sockets work in a clone whose path is longer than the address of a socket may be, and
 // that a lab of another clone is replaced.
 func TestDeepClone(t *testing.T) {
-	first := dummyLab(t, t.TempDir(), 1)
+	first := newDummyLab(t, t.TempDir(), 1)
 	pid := daemonPID(t, first, 1)
 	deep := filepath.Join(t.TempDir(), strings.Repeat("d/", 20), strings.Repeat("e", 80))
 	if err := os.MkdirAll(deep, 0o755); err != nil {
 		t.Fatal(err)
 	}
 
-	l := dummyLab(t, deep, 1)
-	if running(pid) {
+	l := newDummyLab(t, deep, 1)
+	if isRunning(pid) {
 		t.Error("the daemon of the lab before still runs")
 	}
 
@@ -437,7 +437,7 @@ func TestDeepClone(t *testing.T) {
 // TestFailedStart sees that a daemon that does not start is reported with the end of its log, and that what is half
 // made goes.
 func TestFailedStart(t *testing.T) {
-	need(t, nil)
+	requireLab(t, nil)
 	l, err := lab.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -488,7 +488,7 @@ func daemonPID(t *testing.T, l *lab.Lab, n int) int {
 	return pid
 }
 
-func state(t *testing.T, l *lab.Lab, n int) string {
+func hostState(t *testing.T, l *lab.Lab, n int) string {
 	t.Helper()
 	all, err := l.Status(t.Context())
 	if err != nil {

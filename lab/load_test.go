@@ -21,41 +21,41 @@ import (
 // staleHeader is on what a manager answers from its own replica while the swarm has no leader.
 const staleHeader = "Shoal-Stale"
 
-// load is clients that write through all managers at once, each as fast as it is answered, and the book of what was
+// writeLoad is clients that write through all managers at once, each as fast as it is answered, and the book of what was
 // acknowledged. A write that failed without a clear refusal may have been made or not.
-type load struct {
-	apis []*api // of the managers
+type writeLoad struct {
+	apis []*apiClient // of the managers
 
-	mu      sync.Mutex
-	acked   map[string]string // configs that were acknowledged: name to ID
-	unknown map[string]bool   // configs of which it is not known
-	counts  map[string]*count // services that are counted up, by name
-	wrong   []string
-	ops     int
-	last    time.Time     // of the last acknowledgement
-	gap     time.Duration // the longest time between two
+	mu         sync.Mutex
+	acked      map[string]string   // configs that were acknowledged: name to ID
+	unknown    map[string]bool     // configs of which it is not known
+	counters   map[string]*counter // services that are counted up, by name
+	violations []string
+	ops        int
+	lastAck    time.Time     // of the last acknowledgement
+	maxAckGap  time.Duration // the longest time between two
 }
 
-// count is a service whose label is raised by one with each update.
-type count struct {
+// counter is a service whose label is raised by one with each update.
+type counter struct {
 	id                string
-	own               bool // of one client, which waits for each answer
+	exclusive         bool // of one client, which waits for each answer
 	floor             int  // the highest number that was acknowledged to the own client
 	acked, unknown    int
 	refused, conflict int
 }
 
-// requestWithin bounds one request. Nothing that the swarm promises takes longer.
-const requestWithin = 5 * time.Second
+// requestTimeout bounds one request. Nothing that the swarm promises takes longer.
+const requestTimeout = 5 * time.Second
 
-// api is the Engine API of one manager.
-type api struct {
+// apiClient is the Engine API of one manager.
+type apiClient struct {
 	name string
 	http http.Client
 }
 
-func newAPI(name, socket string) *api {
-	return &api{name, http.Client{Timeout: requestWithin, Transport: &http.Transport{
+func newAPIClient(name, socket string) *apiClient {
+	return &apiClient{name, http.Client{Timeout: requestTimeout, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
@@ -74,7 +74,7 @@ func (r *refusal) Error() string { return fmt.Sprintf("%d: %s", r.status, r.text
 var errStale = errors.New("the answer may be old")
 
 // do asks. An error that is no *refusal says nothing about what was done.
-func (a *api) do(ctx context.Context, method, path string, in, out any) error {
+func (a *apiClient) do(ctx context.Context, method, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
 		return err
@@ -116,28 +116,28 @@ func (a *api) do(ctx context.Context, method, path string, in, out any) error {
 	return json.Unmarshal(data, out)
 }
 
-func newLoad(w *world, managers int) *load {
-	l := &load{
-		acked:   map[string]string{},
-		unknown: map[string]bool{},
-		counts:  map[string]*count{},
-		last:    time.Now(),
+func newWriteLoad(w *testLab, managers int) *writeLoad {
+	l := &writeLoad{
+		acked:    map[string]string{},
+		unknown:  map[string]bool{},
+		counters: map[string]*counter{},
+		lastAck:  time.Now(),
 	}
 	for n := 1; n <= managers; n++ {
-		l.apis = append(l.apis, newAPI(w.Host(n).Name, w.Host(n).Socket))
+		l.apis = append(l.apis, newAPIClient(w.Host(n).Name, w.Host(n).Socket))
 	}
 
 	return l
 }
 
 // start begins with count clients, spread over the managers, until ctx ends. What it returns waits for their end.
-func (l *load) start(ctx context.Context, t *testing.T, clients int) (wait func()) {
+func (l *writeLoad) start(ctx context.Context, t *testing.T, clients int) (wait func()) {
 	t.Helper()
-	l.counter(t, "shared")
+	l.createCounter(t, "shared")
 	for c := range clients {
 		own := fmt.Sprintf("own%d", c)
-		l.counter(t, own)
-		l.counts[own].own = true
+		l.createCounter(t, own)
+		l.counters[own].exclusive = true
 	}
 
 	var wg sync.WaitGroup
@@ -148,10 +148,10 @@ func (l *load) start(ctx context.Context, t *testing.T, clients int) (wait func(
 			pause := time.NewTicker(20 * time.Millisecond)
 			defer pause.Stop()
 			for i := 0; ctx.Err() == nil; i++ {
-				l.create(ctx, a, other, fmt.Sprintf("c%d-%d", c, i))
-				l.raise(ctx, a, own)
+				l.createConfig(ctx, a, other, fmt.Sprintf("c%d-%d", c, i))
+				l.increment(ctx, a, own)
 				if i%4 == c%4 {
-					l.raise(ctx, other, "shared")
+					l.increment(ctx, other, "shared")
 				}
 
 				select {
@@ -178,7 +178,7 @@ type object struct {
 	Spec    spec
 }
 
-func (l *load) counter(t *testing.T, name string) {
+func (l *writeLoad) createCounter(t *testing.T, name string) {
 	t.Helper()
 	s := spec{
 		Name:         name,
@@ -186,45 +186,45 @@ func (l *load) counter(t *testing.T, name string) {
 		Mode:         map[string]any{"Replicated": map[string]any{"Replicas": 0}},
 		TaskTemplate: map[string]any{"ContainerSpec": map[string]any{"Image": "hello:1"}},
 	}
-	var made object
-	if err := l.apis[0].do(t.Context(), http.MethodPost, "/services/create", s, &made); err != nil {
+	var created object
+	if err := l.apis[0].do(t.Context(), http.MethodPost, "/services/create", s, &created); err != nil {
 		t.Fatal(err)
 	}
 
-	l.counts[name] = &count{id: made.ID}
+	l.counters[name] = &counter{id: created.ID}
 }
 
-// create makes a config with a name of its own and reads it through another manager.
-func (l *load) create(ctx context.Context, a, other *api, name string) {
-	var made object
+// createConfig makes a config with a name of its own and reads it through another manager.
+func (l *writeLoad) createConfig(ctx context.Context, a, other *apiClient, name string) {
+	var created object
 	data := base64.StdEncoding.EncodeToString([]byte(name))
-	err := a.do(ctx, http.MethodPost, "/configs/create", map[string]any{"Name": name, "Data": data}, &made)
+	err := a.do(ctx, http.MethodPost, "/configs/create", map[string]any{"Name": name, "Data": data}, &created)
 	if err != nil {
-		var no *refusal
-		l.book(func() {
-			if !errors.As(err, &no) {
+		var refused *refusal
+		l.record(func() {
+			if !errors.As(err, &refused) {
 				l.unknown[name] = true
 			} else { // nothing is wrong with it, and the name is nobody else's
-				l.wrong = append(l.wrong, fmt.Sprintf("creating %s through %s, once: %v", name, a.name, err))
+				l.violations = append(l.violations, fmt.Sprintf("creating %s through %s, once: %v", name, a.name, err))
 			}
 		}, false)
 		return
 	}
 
-	l.book(func() { l.acked[name] = made.ID }, true)
+	l.record(func() { l.acked[name] = created.ID }, true)
 	var read object
-	err = other.do(ctx, http.MethodGet, "/configs/"+made.ID, nil, &read)
-	var no *refusal
-	if errors.As(err, &no) || err == nil && read.Spec.Name != name {
-		l.book(func() {
-			l.wrong = append(l.wrong, fmt.Sprintf("%s was acknowledged by %s, and %s reads %q, %v", name, a.name, other.name, read.Spec.Name, err))
+	err = other.do(ctx, http.MethodGet, "/configs/"+created.ID, nil, &read)
+	var refused *refusal
+	if errors.As(err, &refused) || err == nil && read.Spec.Name != name {
+		l.record(func() {
+			l.violations = append(l.violations, fmt.Sprintf("%s was acknowledged by %s, and %s reads %q, %v", name, a.name, other.name, read.Spec.Name, err))
 		}, false)
 	}
 }
 
-// raise adds one to a service's label, if nobody did meanwhile.
-func (l *load) raise(ctx context.Context, a *api, name string) {
-	c := l.counts[name]
+// increment adds one to a service's label, if nobody did meanwhile.
+func (l *writeLoad) increment(ctx context.Context, a *apiClient, name string) {
+	c := l.counters[name]
 	var s object
 	if err := a.do(ctx, http.MethodGet, "/services/"+c.id, nil, &s); err != nil {
 		return
@@ -235,116 +235,116 @@ func (l *load) raise(ctx context.Context, a *api, name string) {
 		return
 	}
 
-	if c.own && n < c.floor {
-		l.book(func() {
-			l.wrong = append(l.wrong, fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged",
+	if c.exclusive && n < c.floor {
+		l.record(func() {
+			l.violations = append(l.violations, fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged",
 				time.Now().Format(time.TimeOnly+".000"), name, n, s.Version.Index, a.name, c.floor))
 		}, false)
 	}
 
 	s.Spec.Labels["n"] = fmt.Sprint(n + 1)
 	err := a.do(ctx, http.MethodPost, fmt.Sprintf("/services/%s/update?version=%d", c.id, s.Version.Index), s.Spec, nil)
-	var no *refusal
-	l.book(func() {
+	var refused *refusal
+	l.record(func() {
 		switch {
 		case err == nil:
 			c.acked++
 			c.floor = n + 1
-		case !errors.As(err, &no):
+		case !errors.As(err, &refused):
 			c.unknown++
-		case strings.Contains(no.text, "out of sequence"):
+		case strings.Contains(refused.text, "out of sequence"):
 			c.conflict++
 		default:
 			c.refused++
-			l.wrong = append(l.wrong, fmt.Sprintf("raising %s through %s: %v", name, a.name, err))
+			l.violations = append(l.violations, fmt.Sprintf("raising %s through %s: %v", name, a.name, err))
 		}
 	}, err == nil)
 }
 
-func (l *load) book(entry func(), acked bool) {
+func (l *writeLoad) record(entry func(), acked bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	entry()
 	if acked {
 		now := time.Now()
 		l.ops++
-		l.gap = max(l.gap, now.Sub(l.last))
-		l.last = now
+		l.maxAckGap = max(l.maxAckGap, now.Sub(l.lastAck))
+		l.lastAck = now
 	}
 }
 
 // acknowledged is how many writes were.
-func (l *load) acknowledged() int {
+func (l *writeLoad) acknowledged() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.ops
 }
 
-// sound says whether nothing was seen to be wrong so far.
-func (l *load) sound() bool {
+// consistent says whether nothing was seen to be wrong so far.
+func (l *writeLoad) consistent() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.wrong) == 0
+	return len(l.violations) == 0
 }
 
 // audit compares the book with what one manager has. It is called when the clients have ended.
-func (l *load) audit(configs, services []object) []string {
-	wrong := slices.Clone(l.wrong)
-	say := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
+func (l *writeLoad) audit(configs, services []object) []string {
+	violations := slices.Clone(l.violations)
+	report := func(format string, args ...any) { violations = append(violations, fmt.Sprintf(format, args...)) }
 	found := map[string]int{}
 	for _, c := range configs {
 		name := c.Spec.Name
 		found[name]++
 		switch id := l.acked[name]; {
 		case id != "" && id != c.ID:
-			say("%s was acknowledged as %s and is %s", name, id, c.ID)
+			report("%s was acknowledged as %s and is %s", name, id, c.ID)
 		case id == "" && !l.unknown[name]:
-			say("nobody made %s", name)
+			report("nobody made %s", name)
 		case found[name] > 1:
-			say("%s is there %d times", name, found[name])
+			report("%s is there %d times", name, found[name])
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(l.acked)) {
 		if found[name] == 0 {
-			say("%s was acknowledged and is lost", name)
+			report("%s was acknowledged and is lost", name)
 		}
 	}
 
 	for _, s := range services {
-		c := l.counts[s.Spec.Name]
+		c := l.counters[s.Spec.Name]
 		if c == nil {
 			continue
 		}
 
 		var n int
 		if _, err := fmt.Sscan(s.Spec.Labels["n"], &n); err != nil || n < c.acked || n > c.acked+c.unknown {
-			say("service %s counts %d after %d acknowledged updates and %d of which it is not known", s.Spec.Name, n, c.acked, c.unknown)
+			report("service %s counts %d after %d acknowledged updates and %d of which it is not known", s.Spec.Name, n, c.acked, c.unknown)
 		}
 	}
 
-	return wrong
+	return violations
 }
 
-func (l *load) summary() string {
+func (l *writeLoad) summary() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	unknown, conflict := len(l.unknown), 0
-	for _, c := range l.counts {
+	for _, c := range l.counters {
 		unknown += c.unknown
 		conflict += c.conflict
 	}
 
 	return fmt.Sprintf("%d writes acknowledged, %d of unknown outcome, %d refused as out of sequence; longest time without an acknowledgement %s",
-		l.ops, unknown, conflict, l.gap.Round(10*time.Millisecond))
+		l.ops, unknown, conflict, l.maxAckGap.Round(10*time.Millisecond))
 }
 
 func TestAuditFindsWhatIsLostAndWhatIsDoubled(t *testing.T) {
 	config := func(id, name string) object { return object{ID: id, Spec: spec{Name: name}} }
 	service := func(n string) object { return object{Spec: spec{Name: "s", Labels: map[string]string{"n": n}}} }
-	l := &load{
+	l := &writeLoad{
 		acked: map[string]string{"a": "1", "b": "2"}, unknown: map[string]bool{"u": true},
-		counts: map[string]*count{"s": {acked: 5, unknown: 2}},
+		counters: map[string]*counter{"s": {acked: 5, unknown: 2}},
 	}
 	cases := map[string]struct {
 		configs []object

@@ -14,46 +14,46 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// downWithin is how long a node may be dead until the swarm says so, by default (the figure).
-const downWithin = 6 * time.Second
+// nodeDownTimeout is how long a node may be dead until the swarm says so, by default (the figure).
+const nodeDownTimeout = 6 * time.Second
 
 // slack is what asking takes, on a machine that does something else as well.
 const slack = 2 * time.Second
 
 // TestWorkerLoss sees a worker lose its power and come back, and lose its link and get it back.
 func TestWorkerLoss(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(3, 1)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 1)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	w.running(1, "hello", 6, time.Second)
+	w.waitRunning(1, "hello", 6, time.Second)
 
 	losses := []struct {
 		name       string
-		lose, mend func(context.Context, int) error
+		lose, restore func(context.Context, int) error
 	}{
 		{"power", w.Kill, w.Start},
 		{"link", w.Cut, w.Heal},
 	}
 	for _, l := range losses {
 		t.Run(l.name, func(t *testing.T) {
-			w := w.in(t)
+			w := w.forSubtest(t)
 			ctx := t.Context()
-			before := w.running(1, "hello", 6, 10*time.Second)
+			before := w.waitRunning(1, "hello", 6, 10*time.Second)
 			if err := l.lose(ctx, 3); err != nil {
 				t.Fatal(err)
 			}
 
-			w.nodeIs(1, 3, "Down", downWithin+slack)
-			w.running(1, "hello", 6, 20*time.Second, 3)
-			w.askAll(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
-			if err := l.mend(ctx, 3); err != nil {
+			w.waitNodeStatus(1, 3, "Down", nodeDownTimeout+slack)
+			w.waitRunning(1, "hello", 6, 20*time.Second, 3)
+			w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
+			if err := l.restore(ctx, 3); err != nil {
 				t.Fatal(err)
 			}
 
-			w.nodeIs(1, 3, "Ready", 20*time.Second)
+			w.waitNodeStatus(1, 3, "Ready", 20*time.Second)
 			// Nothing moves back, and what still ran there is stopped.
-			w.until(20*time.Second, "no task is left on the host that came back", func(context.Context) error {
-				out, err := w.try(3, "container", "ls", "-q")
+			w.waitFor(20*time.Second, "no task is left on the host that came back", func(context.Context) error {
+				out, err := w.tryShoal(3, "container", "ls", "-q")
 				if err != nil {
 					return err
 				}
@@ -64,7 +64,7 @@ func TestWorkerLoss(t *testing.T) {
 				return nil
 			})
 			kept := map[string]bool{}
-			for _, t := range w.running(1, "hello", 6, time.Second, 3) {
+			for _, t := range w.waitRunning(1, "hello", 6, time.Second, 3) {
 				kept[t.ID] = true
 			}
 
@@ -74,7 +74,7 @@ func TestWorkerLoss(t *testing.T) {
 				}
 			}
 
-			w.askAll(lab.ClientNamespace, "http://198.18.0.3:8080", 6, 20*time.Second)
+			w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 6, 20*time.Second)
 			// The next loss finds tasks there again.
 			w.shoal(1, "service", "scale", "hello=0")
 			w.shoal(1, "service", "scale", "hello=6")
@@ -84,8 +84,8 @@ func TestWorkerLoss(t *testing.T) {
 
 // TestManagerLoss sees the leader of three managers die and come back, a majority die, and all of them.
 func TestManagerLoss(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(3, 3)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 3)
 	ctx := t.Context()
 	// Writing and reading works through any of them.
 	for n := 1; n <= 3; n++ {
@@ -100,16 +100,16 @@ func TestManagerLoss(t *testing.T) {
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
 
 	t.Run("leader", func(t *testing.T) {
-		w := w.in(t)
-		lost := w.leader(1, 10*time.Second)
+		w := w.forSubtest(t)
+		lost := w.waitLeader(1, 10*time.Second)
 		other := lost%3 + 1
 		begin := time.Now()
 		if err := w.Kill(ctx, lost); err != nil {
 			t.Fatal(err)
 		}
 
-		w.until(20*time.Second, "a change is accepted", func(context.Context) error {
-			_, err := w.try(other, "service", "create", "-d", "--replicas", "0", "--name", "after", "hello:1")
+		w.waitFor(20*time.Second, "a change is accepted", func(context.Context) error {
+			_, err := w.tryShoal(other, "service", "create", "-d", "--replicas", "0", "--name", "after", "hello:1")
 			if err != nil && strings.Contains(err.Error(), "conflicts") {
 				return nil // an earlier one got through after all
 			}
@@ -117,15 +117,15 @@ func TestManagerLoss(t *testing.T) {
 			return err
 		})
 		t.Logf("a change was accepted %s after the leader's death", time.Since(begin).Round(10*time.Millisecond))
-		w.nodeIs(other, lost, "Down", 20*time.Second)
-		w.running(other, "hello", 3, 30*time.Second, lost)
+		w.waitNodeStatus(other, lost, "Down", 20*time.Second)
+		w.waitRunning(other, "hello", 3, 30*time.Second, lost)
 		if err := w.Start(ctx, lost); err != nil {
 			t.Fatal(err)
 		}
 
-		w.nodeIs(other, lost, "Ready", 30*time.Second)
-		w.until(20*time.Second, "it knows what happened without it", func(context.Context) error {
-			out, err := w.try(lost, "service", "ls", "--format", "{{.Name}}")
+		w.waitNodeStatus(other, lost, "Ready", 30*time.Second)
+		w.waitFor(20*time.Second, "it knows what happened without it", func(context.Context) error {
+			out, err := w.tryShoal(lost, "service", "ls", "--format", "{{.Name}}")
 			if err != nil {
 				return err
 			}
@@ -135,19 +135,19 @@ func TestManagerLoss(t *testing.T) {
 
 			return nil
 		})
-		w.running(lost, "hello", 3, 10*time.Second)
+		w.waitRunning(lost, "hello", 3, 10*time.Second)
 	})
 
 	t.Run("majority", func(t *testing.T) {
-		w := w.in(t)
+		w := w.forSubtest(t)
 		for _, n := range []int{2, 3} {
 			if err := w.Kill(ctx, n); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		w.until(40*time.Second, "changes are refused", func(context.Context) error {
-			_, err := w.try(1, "service", "scale", "-d", "hello=4")
+		w.waitFor(40*time.Second, "changes are refused", func(context.Context) error {
+			_, err := w.tryShoal(1, "service", "scale", "-d", "hello=4")
 			var failed *lab.ClientError
 			switch {
 			case err == nil:
@@ -171,8 +171,8 @@ func TestManagerLoss(t *testing.T) {
 			}
 		}
 
-		w.leader(1, 30*time.Second)
-		w.running(1, "hello", 3, 40*time.Second)
+		w.waitLeader(1, 30*time.Second)
+		w.waitRunning(1, "hello", 3, 40*time.Second)
 		out, err = w.Command(ctx, 1, "bin/shoal", "-H", "unix://"+w.Host(1).Socket, "service", "ls", "-q").CombinedOutput()
 		if err != nil || strings.Contains(string(out), "WARNING") {
 			t.Errorf("service ls with a majority: %v\n%s", err, out)
@@ -180,7 +180,7 @@ func TestManagerLoss(t *testing.T) {
 	})
 
 	t.Run("all", func(t *testing.T) {
-		w := w.in(t)
+		w := w.forSubtest(t)
 		before := w.shoal(1, "service", "ls", "-q")
 		for n := 1; n <= 3; n++ {
 			if err := w.Kill(ctx, n); err != nil {
@@ -194,23 +194,23 @@ func TestManagerLoss(t *testing.T) {
 			}
 		}
 
-		w.leader(2, 30*time.Second)
+		w.waitLeader(2, 30*time.Second)
 		if d := cmp.Diff(before, w.shoal(2, "service", "ls", "-q")); d != "" {
 			t.Errorf("the services are not what they were:\n%s", d)
 		}
 
-		w.running(2, "hello", 3, 40*time.Second)
-		w.askAll(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
+		w.waitRunning(2, "hello", 3, 40*time.Second)
+		w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
 	})
 }
 
 // TestDaemonDeath sees that tasks outlive the daemons, and that nothing is started twice or moved for it.
 func TestDaemonDeath(t *testing.T) {
-	w := newWorld(t, 2)
-	w.swarm(2, 1)
+	w := newTestLab(t, 2)
+	w.createSwarm(2, 1)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "--publish", "8080:80", "hello:1")
-	before := w.running(1, "hello", 4, time.Second)
-	seen := w.askAll(lab.ClientNamespace, "http://198.18.0.1:8080", 4, 20*time.Second)
+	before := w.waitRunning(1, "hello", 4, time.Second)
+	seen := w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 4, 20*time.Second)
 	for _, n := range []int{2, 1} {
 		if err := syscall.Kill(daemonPID(t, w.Lab, n), syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -218,12 +218,12 @@ func TestDaemonDeath(t *testing.T) {
 
 		// Who asks meets the same tasks while the daemon is away.
 		for range 20 {
-			if a, err := w.ask(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n)); err != nil || seen[a["hostname"]] == nil {
+			if a, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n)); err != nil || seen[a["hostname"]] == nil {
 				t.Fatalf("without its daemon node%d does not answer as before: %v, %v", n, a["hostname"], err)
 			}
 		}
 
-		w.until(10*time.Second, "the daemon is gone", func(context.Context) error {
+		w.waitFor(10*time.Second, "the daemon is gone", func(context.Context) error {
 			if _, err := w.DaemonPID(n); err == nil {
 				return errors.New("it is there")
 			}
@@ -234,8 +234,8 @@ func TestDaemonDeath(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		w.nodeIs(1, n, "Ready", 20*time.Second)
-		after := w.running(1, "hello", 4, 20*time.Second)
+		w.waitNodeStatus(1, n, "Ready", 20*time.Second)
+		after := w.waitRunning(1, "hello", 4, 20*time.Second)
 		same := map[string]bool{}
 		for _, a := range after {
 			same[a.ID] = true

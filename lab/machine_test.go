@@ -26,22 +26,22 @@ import (
 //	terminate HOST              destroy a machine
 const cloudEnv = "SHOAL_LAB_CLOUD"
 
-// machine is what a machine of the cloud runs. Its files are this machine's but for those that it writes itself, it has a /run
+// machineScript is what a machine of the cloud runs. Its files are this machine's but for those that it writes itself, it has a /run
 // and a /var/lib/shoal of its own, and something that understands what user data says to systemd.
 //
 //go:embed testdata/machine.sh
-var machine string
+var machineScript string
 
-// bootWithin is how long a machine may take until its user data has been run.
-const bootWithin = 30 * time.Second
+// bootTimeout is how long a machine may take until its user data has been run.
+const bootTimeout = 30 * time.Second
 
-func cloud(root string, args []string) error {
+func runCloud(root string, args []string) error {
 	l, err := lab.Open(root)
 	if err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), bootWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), bootTimeout)
 	defer cancel()
 	switch {
 	case len(args) == 3 && args[0] == "boot":
@@ -50,14 +50,14 @@ func cloud(root string, args []string) error {
 			return err
 		}
 
-		first, err := free(l)
+		first, err := firstUnusedHost(l)
 		if err != nil {
 			return err
 		}
 
 		g, ctx := errgroup.WithContext(ctx)
 		for i, zone := range strings.Split(args[1], ",") {
-			g.Go(func() error { return boot(ctx, l, first+i, zone, string(data)) })
+			g.Go(func() error { return bootMachine(ctx, l, first+i, zone, string(data)) })
 		}
 
 		return g.Wait()
@@ -73,15 +73,15 @@ func cloud(root string, args []string) error {
 	return fmt.Errorf("unknown: %q", args)
 }
 
-// free is the first host that was never a machine.
-func free(l *lab.Lab) (int, error) {
+// firstUnusedHost is the first host that was never a machine.
+func firstUnusedHost(l *lab.Lab) (int, error) {
 	hosts, err := l.Hosts()
 	if err != nil {
 		return 0, err
 	}
 
 	for _, h := range hosts {
-		if _, err := os.Stat(program(h)); errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(machineScriptPath(h)); errors.Is(err, os.ErrNotExist) {
 			return h.N, nil
 		}
 	}
@@ -89,10 +89,10 @@ func free(l *lab.Lab) (int, error) {
 	return 0, fmt.Errorf("all %d machines have been booted", len(hosts))
 }
 
-func program(h lab.Host) string { return filepath.Join(h.Dir, "machine") }
+func machineScriptPath(h lab.Host) string { return filepath.Join(h.Dir, "machine") }
 
-// boot boots host n as cloud-init would with the user data, and returns when that has been run.
-func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
+// bootMachine boots host n as cloud-init would with the user data, and returns when that has been run.
+func bootMachine(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 	script, err := userScript(userData, zone)
 	if err != nil {
 		return err
@@ -108,11 +108,11 @@ func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 
 	text := strings.NewReplacer("@DIR@", h.Dir, "@RUN@", h.Run, "@DATA@", h.Data, "@PIDFILE@", h.PIDFile,
 		"@NAME@", h.Name, "@LOG@", h.Log, "@REGISTRY@", lab.Registry,
-		"@USERDATA@", base64.StdEncoding.EncodeToString([]byte(script))).Replace(machine)
-	if err := os.WriteFile(program(h), []byte(text), 0o755); err != nil {
+		"@USERDATA@", base64.StdEncoding.EncodeToString([]byte(script))).Replace(machineScript)
+	if err := os.WriteFile(machineScriptPath(h), []byte(text), 0o755); err != nil {
 		return err
 	}
-	if err := l.Boot(ctx, n, program(h)); err != nil {
+	if err := l.Boot(ctx, n, machineScriptPath(h)); err != nil {
 		return err
 	}
 
@@ -123,7 +123,7 @@ func boot(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 }
 
 // bootAll boots every machine from dist/cloud-init.yaml, each as a swarm of its own.
-func (w *world) bootAll() {
+func (w *testLab) bootAll() {
 	w.t.Helper()
 	dir := w.t.TempDir()
 	archive := filepath.Join(dir, "shoal.tar")
@@ -149,11 +149,11 @@ func (w *world) bootAll() {
 		w.t.Fatal(err)
 	}
 
-	ctx, cancel := context.WithTimeout(w.t.Context(), bootWithin)
+	ctx, cancel := context.WithTimeout(w.t.Context(), bootTimeout)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
-		g.Go(func() error { return boot(ctx, w.Lab, h.N, "zone-a", userData) })
+		g.Go(func() error { return bootMachine(ctx, w.Lab, h.N, "zone-a", userData) })
 	}
 
 	if err := g.Wait(); err != nil {
@@ -161,7 +161,7 @@ func (w *world) bootAll() {
 	}
 }
 
-var variable = regexp.MustCompile(`{{ *([a-z0-9_.]+) *}}`)
+var jinjaVariable = regexp.MustCompile(`{{ *([a-z0-9_.]+) *}}`)
 
 // userScript is what cloud-init does with a cloud-config: it fills in what it knows of the machine, writes the files and runs
 // the commands as one script. Packages are on this machine.
@@ -171,8 +171,8 @@ func userScript(userData, zone string) (string, error) {
 	}
 
 	var unknown []string
-	filled := variable.ReplaceAllStringFunc(userData, func(v string) string {
-		if name := variable.FindStringSubmatch(v)[1]; name != "v1.availability_zone" {
+	filled := jinjaVariable.ReplaceAllStringFunc(userData, func(v string) string {
+		if name := jinjaVariable.FindStringSubmatch(v)[1]; name != "v1.availability_zone" {
 			unknown = append(unknown, name)
 		}
 

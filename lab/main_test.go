@@ -22,7 +22,7 @@ const dummyEnv = "SHOAL_LAB_DUMMY"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(dummyEnv) != "" {
-		if err := dummy(); err != nil {
+		if err := runDummyDaemon(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	}
 
 	if root := os.Getenv(cloudEnv); root != "" {
-		if err := cloud(root, os.Args[1:]); err != nil {
+		if err := runCloud(root, os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -42,10 +42,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// dummy does what a shoald does as far as the lab can tell: it writes its process id, answers /_ping, listens on a
+// runDummyDaemon does what a shoald does as far as the lab can tell: it writes its process id, answers /_ping, listens on a
 // port, and has a shim and a container, which has a cgroup and a network namespace of its own and a mount. A file in
 // its data tells how often it started.
-func dummy() error {
+func runDummyDaemon() error {
 	data, err := os.ReadFile(os.Args[2])
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func dummy() error {
 	fmt.Fprintln(starts, "start")
 	mark := filepath.Join(c.Run, "container")
 	if _, err := os.Stat(mark); os.IsNotExist(err) {
-		if err := dummyContainer(c.Run, c.Cgroup); err != nil {
+		if err := startDummyContainer(c.Run, c.Cgroup); err != nil {
 			return err
 		}
 	}
@@ -104,8 +104,8 @@ func dummy() error {
 	return http.Serve(l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 }
 
-// dummyContainer starts what outlives a daemon, and leaves the container's process id in a file.
-func dummyContainer(dir, cgroup string) error {
+// startDummyContainer starts what outlives a daemon, and leaves the container's process id in a file.
+func startDummyContainer(dir, cgroup string) error {
 	mnt := filepath.Join(dir, "mnt")
 	if err := os.MkdirAll(mnt, 0o755); err != nil {
 		return err
@@ -153,8 +153,8 @@ func dummyContainer(dir, cgroup string) error {
 	return os.WriteFile(filepath.Join(dir, "container"), fmt.Append(nil, container.Process.Pid), 0o644)
 }
 
-// need says that a test wants root, time and, for the lab l, everything built.
-func need(t *testing.T, l *lab.Lab) {
+// requireLab says that a test wants root, time and, for the lab l, everything built.
+func requireLab(t *testing.T, l *lab.Lab) {
 	t.Helper()
 	reason := ""
 	if os.Geteuid() != 0 {
@@ -168,12 +168,12 @@ func need(t *testing.T, l *lab.Lab) {
 	}
 
 	if reason != "" {
-		unable(t, reason)
+		skipOrFail(t, reason)
 	}
 }
 
-// unable skips a test that cannot run here, with the reason, or fails it where everything must run.
-func unable(t *testing.T, reason string) {
+// skipOrFail skips a test that cannot run here, with the reason, or fails it where everything must run.
+func skipOrFail(t *testing.T, reason string) {
 	t.Helper()
 	if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
 		t.Fatalf("SHOAL_REQUIRE_LAB is set, and %s", reason)
@@ -182,9 +182,9 @@ func unable(t *testing.T, reason string) {
 }
 
 // eventually waits for a condition.
-func eventually(t *testing.T, within time.Duration, what string, cond func(context.Context) error) {
+func eventually(t *testing.T, timeout time.Duration, what string, cond func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), within)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	defer logSlow(t, time.Now(), what)
 	if err := lab.Wait(ctx, what, cond); err != nil {

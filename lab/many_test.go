@@ -44,17 +44,17 @@ func TestManyNetworks(t *testing.T) {
 	}
 
 	services := networks * 5 / 2
-	patience := 30*time.Second + 2*time.Duration(services)*time.Second
-	w := newWorld(t, 3)
-	w.swarm(3, 1)
+	timeout := 30*time.Second + 2*time.Duration(services)*time.Second
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 1)
 
 	begin := time.Now()
-	took := func(what string) {
-		t.Logf("%s: %s; resident memory of the daemons: %s", what, time.Since(begin).Round(10*time.Millisecond), w.memory())
+	logStep := func(what string) {
+		t.Logf("%s: %s; resident memory of the daemons: %s", what, time.Since(begin).Round(10*time.Millisecond), w.daemonRSS())
 		begin = time.Now()
 	}
-	made := func(path, spec string) string {
-		status, body := w.api(1, http.MethodPost, path, spec)
+	create := func(path, spec string) string {
+		status, body := w.callAPI(1, http.MethodPost, path, spec)
 		var answer struct{ ID string }
 		if err := json.Unmarshal([]byte(body), &answer); err != nil || status != http.StatusCreated {
 			t.Fatalf("%s: %d %s", path, status, body)
@@ -67,57 +67,57 @@ func TestManyNetworks(t *testing.T) {
 	var ids []string
 	for i := range networks {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 100, byte(i), 0}), 24)
-		id := made("/networks/create", fmt.Sprintf(`{"Name": "net%d", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "%s"}]}}`, i, subnet))
+		id := create("/networks/create", fmt.Sprintf(`{"Name": "net%d", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "%s"}]}}`, i, subnet))
 		subnets[id] = subnet
 		ids = append(ids, id)
 	}
 
-	took(fmt.Sprintf("%d networks are created", networks))
-	on := make([][]string, networks) // the services of each network, by name
-	names := map[string]string{}     // by ID
+	logStep(fmt.Sprintf("%d networks are created", networks))
+	members := make([][]string, networks) // the services of each network, by name
+	names := map[string]string{}          // by ID
 	for i := range services {
 		a, b := i%networks, (i+1+i/networks)%networks
 		name := fmt.Sprintf("s%d", i)
 		body := fmt.Sprintf(`{"Name": "%s", "TaskTemplate": {"Networks": [{"Target": "%s"}, {"Target": "%s"}],
 			"ContainerSpec": {"Image": "busybox", "Command": ["sh", "-c", "echo %[1]s > /tmp/index.html; exec httpd -f -h /tmp"], "StopGracePeriod": 1}}}`,
 			name, ids[a], ids[b])
-		names[made("/services/create", body)] = name
-		on[a], on[b] = append(on[a], name), append(on[b], name)
+		names[create("/services/create", body)] = name
+		members[a], members[b] = append(members[a], name), append(members[b], name)
 	}
 
-	took(fmt.Sprintf("%d services are created", services))
-	w.nodesKnow(subnets, services, patience)
-	took(fmt.Sprintf("%d tasks run on two networks each, and nodes know where", services))
-	w.neighboursAnswer(names, on)
-	took(fmt.Sprintf("%d requests by name", 2*services))
+	logStep(fmt.Sprintf("%d services are created", services))
+	w.waitForwarding(subnets, services, timeout)
+	logStep(fmt.Sprintf("%d tasks run on two networks each, and nodes know where", services))
+	w.checkNeighbors(names, members)
+	logStep(fmt.Sprintf("%d requests by name", 2*services))
 	for range 2 {
 		for i := range min(networks, 10) {
 			w.shoal(1, "service", "update", "--quiet", "--detach", "--force", "--update-parallelism", "0", fmt.Sprintf("s%d", i))
 		}
 
-		w.nodesKnow(subnets, services, patience)
+		w.waitForwarding(subnets, services, timeout)
 	}
 
-	took("two forced updates, and nodes know where their tasks are")
-	w.neighboursAnswer(names, on)
-	took("the requests again")
-	w.networksAgree()
-	took("network check")
+	logStep("two forced updates, and nodes know where their tasks are")
+	w.checkNeighbors(names, members)
+	logStep("the requests again")
+	w.checkNetworks()
+	logStep("network check")
 
 	for id := range names {
-		if status, body := w.api(1, http.MethodDelete, "/services/"+id, ""); status != http.StatusOK {
+		if status, body := w.callAPI(1, http.MethodDelete, "/services/"+id, ""); status != http.StatusOK {
 			t.Errorf("remove service: %d %s", status, body)
 		}
 	}
 
 	for _, id := range ids {
-		if status, body := w.api(1, http.MethodDelete, "/networks/"+id, ""); status != http.StatusNoContent {
+		if status, body := w.callAPI(1, http.MethodDelete, "/networks/"+id, ""); status != http.StatusNoContent {
 			t.Errorf("remove network: %d %s", status, body)
 		}
 	}
 
-	took("services and networks are removed")
-	w.until(patience, "no host has anything of them", func(context.Context) error {
+	logStep("services and networks are removed")
+	w.waitFor(timeout, "no host has anything of them", func(context.Context) error {
 		for n := 1; n <= 3; n++ {
 			if left, err := filepath.Glob(filepath.Join(w.Host(n).Run, "netns", "*")); err != nil || len(left) > 0 {
 				return fmt.Errorf("node%d has %d network namespaces: %v", n, len(left), err)
@@ -126,11 +126,11 @@ func TestManyNetworks(t *testing.T) {
 
 		return nil
 	})
-	took("no host has anything of them")
+	logStep("no host has anything of them")
 }
 
-// memory is what each daemon has in memory.
-func (w *world) memory() string {
+// daemonRSS is what each daemon has in memory.
+func (w *testLab) daemonRSS() string {
 	var all []string
 	for n := 1; n <= 3; n++ {
 		pid, err := w.DaemonPID(n)
@@ -153,17 +153,17 @@ func (w *world) memory() string {
 	return strings.Join(all, ", ")
 }
 
-// neighboursAnswer has the task of each service ask the next service on each of its networks by its name, and one that is on none
+// checkNeighbors has the task of each service ask the next service on each of its networks by its name, and one that is on none
 // of them. names are the services' by ID, on those of each network.
-func (w *world) neighboursAnswer(names map[string]string, on [][]string) {
+func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
 	w.t.Helper()
-	_, body := w.api(1, http.MethodGet, `/tasks?filters={"desired-state":["running"]}`, "")
+	_, body := w.callAPI(1, http.MethodGet, `/tasks?filters={"desired-state":["running"]}`, "")
 	var tasks []swarm.Task
 	if err := json.Unmarshal([]byte(body), &tasks); err != nil {
 		w.t.Fatal(err)
 	}
 
-	from := map[string]string{} // the network namespace of each service's task
+	sandboxes := map[string]string{} // the network namespace of each service's task
 	for _, t := range tasks {
 		if t.Status.ContainerStatus == nil {
 			w.t.Fatalf("task %s has no container", t.ID)
@@ -172,21 +172,21 @@ func (w *world) neighboursAnswer(names map[string]string, on [][]string) {
 		for n := 1; n <= 3; n++ {
 			file := filepath.Join(w.Host(n).Run, "netns", t.Status.ContainerStatus.ContainerID)
 			if _, err := os.Stat(file); err == nil {
-				from[names[t.ServiceID]] = file
+				sandboxes[names[t.ServiceID]] = file
 			}
 		}
 	}
 
-	asking := errgroup.Group{}
-	asking.SetLimit(8)
-	for i, list := range on {
-		for j, who := range list {
-			asking.Go(func() error {
+	g := errgroup.Group{}
+	g.SetLimit(8)
+	for i, list := range members {
+		for j, service := range list {
+			g.Go(func() error {
 				next := list[(j+1)%len(list)]
 				ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 				defer cancel()
-				return lab.Wait(ctx, fmt.Sprintf("on network %d, %s is answered by %s", i, who, next), func(ctx context.Context) error {
-					got, err := askByName(ctx, from[who], next)
+				return lab.Wait(ctx, fmt.Sprintf("on network %d, %s is answered by %s", i, service, next), func(ctx context.Context) error {
+					got, err := getByName(ctx, sandboxes[service], next)
 					if err == nil && got != next {
 						return lab.GiveUp(fmt.Errorf("%q answers", got))
 					}
@@ -197,34 +197,34 @@ func (w *world) neighboursAnswer(names map[string]string, on [][]string) {
 		}
 	}
 
-	if err := asking.Wait(); err != nil {
+	if err := g.Wait(); err != nil {
 		w.t.Error(err)
 	}
 
-	strangers := slices.DeleteFunc(slices.Concat(on...), func(s string) bool {
-		return slices.ContainsFunc(on, func(list []string) bool { return slices.Contains(list, s) && slices.Contains(list, "s0") })
+	unrelated := slices.DeleteFunc(slices.Concat(members...), func(s string) bool {
+		return slices.ContainsFunc(members, func(list []string) bool { return slices.Contains(list, s) && slices.Contains(list, "s0") })
 	})
 	var unknown *net.DNSError
-	if _, err := askByName(w.t.Context(), from["s0"], strangers[0]); !errors.As(err, &unknown) {
-		w.t.Errorf("s0 finds %s, which is on none of its networks: %v", strangers[0], err)
+	if _, err := getByName(w.t.Context(), sandboxes["s0"], unrelated[0]); !errors.As(err, &unknown) {
+		w.t.Errorf("s0 finds %s, which is on none of its networks: %v", unrelated[0], err)
 	}
 }
 
-// askByName asks a web server by its name, as a container of the network namespace would, and returns what it says.
-func askByName(ctx context.Context, namespace, name string) (string, error) {
-	dial := func(ctx context.Context, network, addr string) (c net.Conn, err error) {
+// getByName asks a web server by its name, as a container of the network namespace would, and returns what it says.
+func getByName(ctx context.Context, namespace, name string) (string, error) {
+	dial := func(ctx context.Context, proto, addr string) (c net.Conn, err error) {
 		err = lab.Within(namespace, func() error {
-			c, err = (&net.Dialer{FallbackDelay: -1}).DialContext(ctx, network, addr)
+			c, err = (&net.Dialer{FallbackDelay: -1}).DialContext(ctx, proto, addr)
 			return err
 		})
 		return c, err
 	}
-	names := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return dial(ctx, network, "127.0.0.11:53")
+	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, proto, _ string) (net.Conn, error) {
+		return dial(ctx, proto, "127.0.0.11:53")
 	}}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	addrs, err := names.LookupNetIP(ctx, "ip4", name+".")
+	addrs, err := resolver.LookupNetIP(ctx, "ip4", name+".")
 	if err != nil {
 		return "", err
 	}
@@ -245,9 +245,9 @@ func askByName(ctx context.Context, namespace, name string) (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// nodesKnow waits until so many tasks run and no others are left, and each host leads to the addresses of those on other nodes
+// waitForwarding waits until so many tasks run and no others are left, and each host leads to the addresses of those on other nodes
 // that are on its networks, and to no more.
-func (w *world) nodesKnow(networks map[string]netip.Prefix, count int, within time.Duration) {
+func (w *testLab) waitForwarding(networks map[string]netip.Prefix, count int, timeout time.Duration) {
 	w.t.Helper()
 	hosts := map[string]int{} // by the node's ID
 	for line := range strings.Lines(w.shoal(1, "node", "ls", "--format", "{{.ID}} {{.Hostname}}")) {
@@ -259,12 +259,12 @@ func (w *world) nodesKnow(networks map[string]netip.Prefix, count int, within ti
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(w.t.Context(), within)
+	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
 	defer cancel()
 	pause := time.NewTicker(time.Duration(4*count) * time.Millisecond) // asking costs a manager some 80 µs a task
 	defer pause.Stop()
 	for {
-		err := w.knowing(networks, hosts, count)
+		err := w.checkForwarding(networks, hosts, count)
 		if err == nil {
 			return
 		}
@@ -272,13 +272,13 @@ func (w *world) nodesKnow(networks map[string]netip.Prefix, count int, within ti
 		select {
 		case <-pause.C:
 		case <-ctx.Done():
-			w.t.Fatalf("not after %s: %v", within, err)
+			w.t.Fatalf("not after %s: %v", timeout, err)
 		}
 	}
 }
 
-func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, count int) error {
-	status, body := w.api(1, http.MethodGet, "/tasks", "")
+func (w *testLab) checkForwarding(networks map[string]netip.Prefix, hosts map[string]int, count int) error {
+	status, body := w.callAPI(1, http.MethodGet, "/tasks", "")
 	var tasks []struct {
 		NodeID              string
 		Status              struct{ State string }
@@ -325,7 +325,7 @@ func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, 
 			if !here {
 				continue
 			}
-			if err := in(segment, func(h *netlink.Handle) error { return leadsTo(h, want) }); err != nil {
+			if err := withNetlink(segment, func(h *netlink.Handle) error { return checkSegment(h, want) }); err != nil {
 				return fmt.Errorf("node%d, %s: %w", n, subnet, err)
 			}
 		}
@@ -334,8 +334,8 @@ func (w *world) knowing(networks map[string]netip.Prefix, hosts map[string]int, 
 	return nil
 }
 
-// leadsTo says whether a network's part on a node has neighbours and forwarding entries for the addresses, and for no others.
-func leadsTo(h *netlink.Handle, want map[netip.Addr]bool) error {
+// checkSegment says whether a network's part on a node has neighbours and forwarding entries for the addresses, and for no others.
+func checkSegment(h *netlink.Handle, want map[netip.Addr]bool) error {
 	tunnel, err := h.LinkByName("vxlan0")
 	if err != nil {
 		return err
@@ -351,14 +351,14 @@ func leadsTo(h *netlink.Handle, want map[netip.Addr]bool) error {
 		return err
 	}
 
-	var asked, forwarded, expected []string
+	var permanent, forwarded, expected []string
 	for a := range want {
 		expected = append(expected, net.HardwareAddr(network.MAC(a)).String())
 	}
 
 	for _, e := range neighbours {
 		if e.State&netlink.NUD_PERMANENT != 0 {
-			asked = append(asked, e.HardwareAddr.String())
+			permanent = append(permanent, e.HardwareAddr.String())
 		}
 	}
 
@@ -368,19 +368,19 @@ func leadsTo(h *netlink.Handle, want map[netip.Addr]bool) error {
 		}
 	}
 
-	for _, l := range [][]string{asked, forwarded, expected} {
+	for _, l := range [][]string{permanent, forwarded, expected} {
 		slices.Sort(l)
 	}
 
-	if !slices.Equal(asked, expected) || !slices.Equal(forwarded, expected) {
-		return fmt.Errorf("neighbours %v and forwarding entries %v, want %v", asked, forwarded, expected)
+	if !slices.Equal(permanent, expected) || !slices.Equal(forwarded, expected) {
+		return fmt.Errorf("neighbours %v and forwarding entries %v, want %v", permanent, forwarded, expected)
 	}
 
 	return nil
 }
 
-// in looks into a network namespace.
-func in(path string, look func(*netlink.Handle) error) error {
+// withNetlink looks into a network namespace.
+func withNetlink(path string, fn func(*netlink.Handle) error) error {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
 		return err
@@ -393,5 +393,5 @@ func in(path string, look func(*netlink.Handle) error) error {
 	}
 	defer h.Close()
 
-	return look(h)
+	return fn(h)
 }

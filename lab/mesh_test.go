@@ -18,14 +18,14 @@ import (
 // be read on the wire between them without encryption and not with it. The client is seen in either case, and no request is lost
 // while nodes go over to other keys.
 func TestEncryptedMesh(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(3, 1)
-	const said = "client-port: " // part of every answer; nobody asks the second host itself
-	wire := w.tap(2, said)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 1)
+	const marker = "client-port: " // part of every answer; nobody asks the second host itself
+	wire := w.startTap(2, marker)
 	remake := func(args ...string) {
 		t.Helper()
 		name := strings.TrimSpace(w.shoal(1, "network", "ls", "--filter", "driver=overlay", "--format", "{{.Name}}"))
-		if code, text := w.api(1, "DELETE", "/networks/"+name, ""); code != 204 {
+		if code, text := w.callAPI(1, "DELETE", "/networks/"+name, ""); code != 204 {
 			t.Fatalf("remove the mesh %s: %d %s", name, code, text)
 		}
 
@@ -35,7 +35,7 @@ func TestEncryptedMesh(t *testing.T) {
 		t.Helper()
 		w.shoal(1, "service", "create", "--quiet", "--name", "hello", "--mode", "global", "--publish", "8080:80", "hello:1")
 		for _, url := range []string{"http://" + w.Host(1).Addr + ":8080", "http://[" + w.Host(1).Addr6 + "]:8080"} {
-			for host, a := range w.askAll(lab.ClientNamespace, url, 3, 20*time.Second) {
+			for host, a := range w.waitAllRespond(lab.ClientNamespace, url, 3, 20*time.Second) {
 				if c := a["client"]; !strings.HasSuffix(c, ":250") && c != lab.ClientAddr {
 					t.Errorf("%s: %s sees %s, not the client", what, host, c)
 				}
@@ -44,8 +44,8 @@ func TestEncryptedMesh(t *testing.T) {
 	}
 	readable := func(what string) {
 		t.Helper()
-		w.until(10*time.Second, what+", the wire shows the answers", func(context.Context) error {
-			if wire.saw(said) == 0 {
+		w.waitFor(10*time.Second, what+", the wire shows the answers", func(context.Context) error {
+			if wire.count(marker) == 0 {
 				return errors.New("nothing yet")
 			}
 
@@ -55,24 +55,24 @@ func TestEncryptedMesh(t *testing.T) {
 
 	serve("at first")
 	readable("at first")
-	if code, text := w.api(1, "DELETE", "/networks/ingress", ""); code == 204 || !strings.Contains(text, "ingress network cannot be removed because service") {
+	if code, text := w.callAPI(1, "DELETE", "/networks/ingress", ""); code == 204 || !strings.Contains(text, "ingress network cannot be removed because service") {
 		t.Errorf("a mesh that is in use: %d %s", code, text)
 	}
 
 	w.shoal(1, "service", "rm", "hello")
 
 	remake("--opt", "encrypted", "sealed")
-	wire.forget()
+	wire.reset()
 	serve("encrypted")
-	a := w.asking(1)
+	a := w.startTraffic(1)
 	w.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a node gets another key with its certificate
 	a.stop()
-	if len(a.failed) > 0 || a.answers < 20 {
-		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q", a.answers, len(a.failed), a.failed[:min(10, len(a.failed))])
+	if len(a.failed) > 0 || a.responses < 20 {
+		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q", a.responses, len(a.failed), a.failed[:min(10, len(a.failed))])
 	}
 
-	w.networksAgree()
-	if n := wire.saw(said); n > 0 {
+	w.checkNetworks()
+	if n := wire.count(marker); n > 0 {
 		t.Errorf("%d packets show answers on the encrypted mesh", n)
 	}
 
@@ -81,7 +81,7 @@ func TestEncryptedMesh(t *testing.T) {
 	remake("plain")
 	serve("in the open again")
 	readable("in the open again")
-	w.until(20*time.Second, "nobody encrypts any more", func(ctx context.Context) error {
+	w.waitFor(20*time.Second, "nobody encrypts any more", func(ctx context.Context) error {
 		for n := 1; n <= 3; n++ {
 			if _, err := os.Stat(filepath.Join(w.Host(n).Run, "netns", "encrypted")); !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("node%d has the namespace: %v", n, err)

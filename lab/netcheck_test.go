@@ -13,9 +13,9 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// networksAgree sees that records, agents and kernels agree on the swarm's networks. Every test of a lab ends with it. What
+// checkNetworks sees that records, agents and kernels agree on the swarm's networks. Every test of a lab ends with it. What
 // the test has just changed or broken may be named at first; of nodes that do not answer, nothing is known.
-func (w *world) networksAgree() {
+func (w *testLab) checkNetworks() {
 	w.t.Helper()
 	hosts, err := w.Hosts()
 	if err != nil {
@@ -38,7 +38,7 @@ func (w *world) networksAgree() {
 				}
 			}
 			if json.Unmarshal([]byte(out), &found) != nil {
-				return lab.GiveUp(errCannotSay)
+				return lab.GiveUp(errCannotCheck)
 			}
 
 			for _, n := range found.Networks {
@@ -49,7 +49,7 @@ func (w *world) networksAgree() {
 
 			return nil
 		})
-		if errors.Is(err, errCannotSay) {
+		if errors.Is(err, errCannotCheck) {
 			continue
 		}
 		if err != nil {
@@ -60,19 +60,19 @@ func (w *world) networksAgree() {
 	}
 }
 
-// errCannotSay is of a host that is no manager, or has no majority.
-var errCannotSay = errors.New("it cannot say")
+// errCannotCheck is of a host that is no manager, or has no majority.
+var errCannotCheck = errors.New("it cannot say")
 
 // TestNetworkCheck sees that what others break on a host is named and repaired, and that a host that does not answer is.
 func TestNetworkCheck(t *testing.T) {
-	w := newWorld(t, 2)
-	w.swarm(2, 1)
+	w := newTestLab(t, 2)
+	w.createSwarm(2, 1)
 	w.shoal(1, "network", "create", "--driver", "overlay", "shop")
 	w.shoal(1, "service", "create", "--detach", "--name", "web", "--mode", "global", "--network", "shop", "--publish", "8080:8080", "hello:1")
-	w.running(1, "web", 2, 30*time.Second)
+	w.waitRunning(1, "web", 2, 30*time.Second)
 	out := ""
-	w.until(20*time.Second, "all agree", func(context.Context) (err error) {
-		out, err = w.try(1, "network", "check")
+	w.waitFor(20*time.Second, "all agree", func(context.Context) (err error) {
+		out, err = w.tryShoal(1, "network", "check")
 		return err
 	})
 	for _, line := range []string{"ingress node1 ok", "ingress node2 ok", "shop node1 ok", "shop node2 ok"} {
@@ -85,15 +85,15 @@ func TestNetworkCheck(t *testing.T) {
 		t.Errorf("the check of one network has another: %s", out)
 	}
 
-	w.refused(1, []string{"network gone not found"}, "network", "check", "gone")
+	w.wantRefusal(1, []string{"network gone not found"}, "network", "check", "gone")
 
 	// The daemon looks by itself every 5 s: it may be faster.
-	w.until(30*time.Second, "a ruleset that was flushed is named", func(ctx context.Context) error {
+	w.waitFor(30*time.Second, "a ruleset that was flushed is named", func(ctx context.Context) error {
 		if out, err := exec.CommandContext(ctx, "ip", "netns", "exec", w.Host(2).Namespace, "nft", "flush", "ruleset").CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 
-		out, err := w.try(1, "network", "check")
+		out, err := w.tryShoal(1, "network", "check")
 		if err == nil {
 			return errors.New("nothing was found")
 		}
@@ -103,7 +103,7 @@ func TestNetworkCheck(t *testing.T) {
 
 		return nil
 	})
-	if out, err := w.try(1, "network", "check"); err != nil {
+	if out, err := w.tryShoal(1, "network", "check"); err != nil {
 		t.Errorf("once it is repaired: %v\n%s", err, out)
 	}
 
@@ -111,7 +111,7 @@ func TestNetworkCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	out, err := w.try(1, "network", "check")
+	out, err := w.tryShoal(1, "network", "check")
 	if err := w.Thaw(2); err != nil {
 		t.Fatal(err)
 	}
@@ -120,9 +120,9 @@ func TestNetworkCheck(t *testing.T) {
 		t.Errorf("of a frozen daemon: %v %s", err, out)
 	}
 
-	w.nodeIs(1, 2, "Ready", 30*time.Second)
-	w.until(20*time.Second, "all agree again", func(context.Context) error {
-		out, err := w.try(1, "network", "check")
+	w.waitNodeStatus(1, 2, "Ready", 30*time.Second)
+	w.waitFor(20*time.Second, "all agree again", func(context.Context) error {
+		out, err := w.tryShoal(1, "network", "check")
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}

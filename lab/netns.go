@@ -43,27 +43,27 @@ func Within(file string, fn func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		home, err := netns.Get()
+		original, err := netns.Get()
 		if err != nil {
 			done <- err
 			return
 		}
-		defer home.Close()
+		defer original.Close()
 
-		there, err := netns.GetFromPath(file)
+		target, err := netns.GetFromPath(file)
 		if err != nil {
 			done <- fmt.Errorf("network namespace %s: %w", file, err)
 			return
 		}
-		defer there.Close()
+		defer target.Close()
 
-		if err := netns.Set(there); err != nil {
+		if err := netns.Set(target); err != nil {
 			done <- fmt.Errorf("network namespace %s: %w", file, err)
 			return
 		}
 
 		err = fn()
-		if netns.Set(home) == nil {
+		if netns.Set(original) == nil {
 			runtime.UnlockOSThread()
 		}
 

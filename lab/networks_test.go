@@ -11,40 +11,40 @@ import (
 	"time"
 )
 
-// requests is how many requests are made of a service in a row while its tasks change.
-const requests = 200
+// requestCount is how many requests are made of a service in a row while its tasks change.
+const requestCount = 200
 
 // TestNetworks puts services on overlay networks that a manager makes which does not lead: their names and virtual
 // addresses lead to their tasks on every node, other networks' do not; while tasks go, no request is lost; a node that
 // dies takes its own tasks along and nothing else; and what was made is removed. The nodes reach each other over IPv6.
 func TestNetworks(t *testing.T) {
-	w := newWorld(t, 3)
-	w.six = true
-	w.swarm(3, 3)
+	w := newTestLab(t, 3)
+	w.ipv6 = true
+	w.createSwarm(3, 3)
 	for n := 1; n <= 3; n++ {
 		if at := strings.TrimSpace(w.shoal(1, "node", "inspect", w.Host(n).Name, "--format", "{{.Status.Addr}}")); at != w.Host(n).Addr6 {
 			t.Fatalf("node%d is reached at %s", n, at)
 		}
 	}
 
-	follower := w.leader(1, 10*time.Second)%3 + 1
+	follower := w.waitLeader(1, 10*time.Second)%3 + 1
 	w.shoal(follower, "network", "create", "--driver", "overlay", "shop")
 	w.shoal(follower, "network", "create", "--driver", "overlay", "--internal", "--opt", "encrypted", "vault")
-	w.refused(follower, []string{"network with name shop already exists"}, "network", "create", "--driver", "overlay", "shop")
+	w.wantRefusal(follower, []string{"network with name shop already exists"}, "network", "create", "--driver", "overlay", "shop")
 
-	w.refused(1, []string{"docker_gwbridge is a pre-defined network and cannot be removed"}, "network", "rm", "docker_gwbridge")
-	w.refused(1, []string{"a docker_gwbridge of one's own is not implemented"}, "network", "create", "docker_gwbridge")
+	w.wantRefusal(1, []string{"docker_gwbridge is a pre-defined network and cannot be removed"}, "network", "rm", "docker_gwbridge")
+	w.wantRefusal(1, []string{"a docker_gwbridge of one's own is not implemented"}, "network", "create", "docker_gwbridge")
 
 	w.shoal(1, "service", "create", "--detach", "--update-monitor", "1s", "--name", "web", "--replicas", "4", "--network", "name=shop,alias=www", "hello:1")
 	w.shoal(1, "service", "create", "--detach", "--init", "--name", "probe", "--mode", "global", "--network", "shop", "busybox:latest", "sleep", "1000")
 	w.shoal(1, "service", "create", "--detach", "--init", "--name", "safe", "--mode", "global", "--network", "vault",
 		"busybox:latest", "httpd", "-f", "-p", "80")
-	w.running(1, "web", 4, 30*time.Second)
-	w.running(1, "safe", 3, 30*time.Second)
+	w.waitRunning(1, "web", 4, 30*time.Second)
+	w.waitRunning(1, "safe", 3, 30*time.Second)
 
 	// in runs a script in a container of a service on a host.
-	in := func(n int, service, script string) (string, error) {
-		id, err := w.try(n, "container", "ls", "-q", "--filter", "label=com.docker.swarm.service.name="+service)
+	execIn := func(n int, service, script string) (string, error) {
+		id, err := w.tryShoal(n, "container", "ls", "-q", "--filter", "label=com.docker.swarm.service.name="+service)
 		if err != nil {
 			return "", err
 		}
@@ -53,24 +53,24 @@ func TestNetworks(t *testing.T) {
 			return "", fmt.Errorf("node%d has these containers of %s: %q", n, service, id)
 		}
 
-		return w.try(n, "exec", id, "sh", "-c", script)
+		return w.tryShoal(n, "exec", id, "sh", "-c", script)
 	}
 	// answers are how many different tasks answer at a name.
-	answers := func(n int, name string) (int, error) {
-		out, err := in(n, "probe", "for i in $(seq 40); do wget -q -O - http://"+name+"/ || exit 1; done")
-		who := map[string]bool{}
+	countBackends := func(n int, name string) (int, error) {
+		out, err := execIn(n, "probe", "for i in $(seq 40); do wget -q -O - http://"+name+"/ || exit 1; done")
+		hostnames := map[string]bool{}
 		for line := range strings.Lines(out) {
 			if h, ok := strings.CutPrefix(line, "hostname: "); ok {
-				who[h] = true
+				hostnames[h] = true
 			}
 		}
 
-		return len(who), err
+		return len(hostnames), err
 	}
 	reaches := func(n int, name string, want int) {
 		t.Helper()
-		w.until(20*time.Second, fmt.Sprintf("from node%d, %d tasks answer at %s", n, want, name), func(context.Context) error {
-			got, err := answers(n, name)
+		w.waitFor(20*time.Second, fmt.Sprintf("from node%d, %d tasks answer at %s", n, want, name), func(context.Context) error {
+			got, err := countBackends(n, name)
 			if err == nil && got != want {
 				err = fmt.Errorf("%d do", got)
 			}
@@ -87,34 +87,34 @@ func TestNetworks(t *testing.T) {
 
 	vip := strings.TrimSpace(w.shoal(1, "service", "inspect", "web", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}"))
 	for n := 1; n <= 3; n++ {
-		if out, err := in(n, "safe", "nslookup web 127.0.0.11; wget -q -O - http://"+vip+"/"); err == nil || strings.Contains(out, "hostname") {
+		if out, err := execIn(n, "safe", "nslookup web 127.0.0.11; wget -q -O - http://"+vip+"/"); err == nil || strings.Contains(out, "hostname") {
 			t.Errorf("a task of another network reaches the service: %s %v", out, err)
 		}
 	}
 
 	// What is said on the encrypted network reaches all its tasks, and no wire shows it.
-	wire := w.tap(1, "said-in-the-open", "said-in-secret")
-	say := func(service, name, text string) {
+	wire := w.startTap(1, "said-in-the-open", "said-in-secret")
+	send := func(service, name, text string) {
 		t.Helper()
 		script := "for i in $(seq 20); do wget -q -O - http://" + name + "/" + text + " 2>&1 | grep -q -e hostname -e 404 || exit 1; done"
-		if out, err := in(1, service, script); err != nil {
+		if out, err := execIn(1, service, script); err != nil {
 			t.Errorf("%s does not reach all of %s: %v %s", service, name, err, out)
 		}
 	}
-	say("probe", "web", "said-in-the-open")
-	say("safe", "safe", "said-in-secret")
-	w.until(10*time.Second, "the wire shows what is not encrypted", func(context.Context) error {
-		if wire.saw("said-in-the-open") == 0 {
+	send("probe", "web", "said-in-the-open")
+	send("safe", "safe", "said-in-secret")
+	w.waitFor(10*time.Second, "the wire shows what is not encrypted", func(context.Context) error {
+		if wire.count("said-in-the-open") == 0 {
 			return errors.New("nothing yet")
 		}
 
 		return nil
 	})
 
-	lost := func(n int) chan error {
+	startRequests := func(n int) chan error {
 		done := make(chan error, 1)
 		go func() {
-			out, err := in(n, "probe", fmt.Sprintf("for i in $(seq %d); do wget -q -O /dev/null http://web/ || echo lost $i; done", requests))
+			out, err := execIn(n, "probe", fmt.Sprintf("for i in $(seq %d); do wget -q -O /dev/null http://web/ || echo lost $i; done", requestCount))
 			if err == nil && strings.Contains(out, "lost") {
 				err = errors.New(out)
 			}
@@ -123,15 +123,15 @@ func TestNetworks(t *testing.T) {
 		}()
 		return done
 	}
-	load := lost(2)
+	load := startRequests(2)
 	w.shoal(1, "service", "scale", "--detach", "web=1")
 	if err := <-load; err != nil {
 		t.Errorf("requests while tasks go: %v", err)
 	}
 
-	w.running(1, "web", 1, 20*time.Second)
+	w.waitRunning(1, "web", 1, 20*time.Second)
 	w.shoal(1, "service", "scale", "--detach", "web=6")
-	w.running(1, "web", 6, 20*time.Second)
+	w.waitRunning(1, "web", 6, 20*time.Second)
 	reaches(1, "web", 6)
 
 	if err := w.Kill(t.Context(), 3); err != nil {
@@ -139,15 +139,15 @@ func TestNetworks(t *testing.T) {
 	}
 
 	at := 1
-	w.nodeIs(at, 3, "Down", 30*time.Second)
-	w.running(at, "web", 6, 30*time.Second, 3)
+	w.waitNodeStatus(at, 3, "Down", 30*time.Second)
+	w.waitRunning(at, "web", 6, 30*time.Second, 3)
 	reaches(1, "web", 6)
 	reaches(2, "web", 6)
 	if err := w.Start(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.nodeIs(at, 3, "Ready", 30*time.Second)
+	w.waitNodeStatus(at, 3, "Ready", 30*time.Second)
 	reaches(3, "web", 6)
 
 	// A node that is cut off while every address changes finds the new ones by itself (moby#53142), and at the end of the test
@@ -156,8 +156,8 @@ func TestNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.nodeIs(at, 3, "Down", 30*time.Second)
-	w.running(at, "web", 6, 30*time.Second, 3)
+	w.waitNodeStatus(at, 3, "Down", 30*time.Second)
+	w.waitRunning(at, "web", 6, 30*time.Second, 3)
 	for range 2 {
 		w.shoal(1, "service", "update", "--quiet", "--force", "--update-parallelism", "0", "web")
 	}
@@ -166,20 +166,20 @@ func TestNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.nodeIs(at, 3, "Ready", 30*time.Second)
+	w.waitNodeStatus(at, 3, "Ready", 30*time.Second)
 	for n := 1; n <= 3; n++ {
 		reaches(n, "web", 6)
 	}
 
-	say("safe", "safe", "said-in-secret")
-	if n := wire.saw("said-in-secret"); n > 0 {
+	send("safe", "safe", "said-in-secret")
+	if n := wire.count("said-in-secret"); n > 0 {
 		t.Errorf("%d packets show what was said on the encrypted network", n)
 	}
 
-	w.refused(follower, []string{"is in use by service"}, "network", "rm", "shop")
+	w.wantRefusal(follower, []string{"is in use by service"}, "network", "rm", "shop")
 	w.shoal(1, "service", "rm", "web", "probe", "safe")
 	w.shoal(2, "network", "rm", "shop", "vault")
-	w.until(30*time.Second, "no node has a part of the networks", func(context.Context) error {
+	w.waitFor(30*time.Second, "no node has a part of the networks", func(context.Context) error {
 		for n := 1; n <= 3; n++ {
 			var left []string
 			for _, kind := range []string{"net-*", "encrypted"} {

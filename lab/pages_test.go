@@ -33,33 +33,33 @@ type command struct {
 }
 
 var (
-	prompt     = regexp.MustCompile(`^(node([0-9]+)|client)?\$ (.*)$`)
-	assignment = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
-	machines   = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?`)
-	question   = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|service schedule|service autoscale)\b`)
+	prompt          = regexp.MustCompile(`^(node([0-9]+)|client)?\$ (.*)$`)
+	assignment      = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
+	machines        = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?`)
+	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|service schedule|service autoscale)\b`)
 )
 
-// askAgainFor is how long a page's question may go without the answer that the page shows.
-const askAgainFor = 90 * time.Second
+// retryTimeout is how long a page's question may go without the answer that the page shows.
+const retryTimeout = 90 * time.Second
 
 // parsePage returns the commands of a page.
 func parsePage(text string) ([]command, error) {
 	var all []command
-	inside, goesOn := false, false
+	inside, continued := false, false
 	for i, line := range strings.Split(text, "\n") {
 		switch {
 		case !inside:
 			inside = strings.TrimSpace(line) == "```console"
 			continue
 		case strings.TrimSpace(line) == "```":
-			inside, goesOn = false, false
+			inside, continued = false, false
 			continue
 		}
 
 		last := len(all) - 1
-		if goesOn {
+		if continued {
 			all[last].text += "\n" + line
-			goesOn = strings.HasSuffix(line, `\`)
+			continued = strings.HasSuffix(line, `\`)
 			continue
 		}
 
@@ -76,7 +76,7 @@ func parsePage(text string) ([]command, error) {
 			}
 
 			all = append(all, c)
-			goesOn = strings.HasSuffix(line, `\`)
+			continued = strings.HasSuffix(line, `\`)
 		case last < 0:
 			return nil, fmt.Errorf("line %d: output before the first command", i+1)
 		default:
@@ -91,8 +91,8 @@ func parsePage(text string) ([]command, error) {
 	return all, nil
 }
 
-// matches compares what a command printed with what its page says.
-func matches(want []string, got string) error {
+// matchOutput compares what a command printed with what its page says.
+func matchOutput(want []string, got string) error {
 	clean := func(lines []string) []string {
 		var out []string
 		for _, l := range lines {
@@ -181,8 +181,8 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 	path := filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" + os.Getenv("PATH")
 	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
 
-	once := func(ctx context.Context, c command) (string, error) {
-		cmd := l.Command(ctx, c.host, inside(l, c.host, dir, "sh", "-c", c.text)...)
+	runOnce := func(ctx context.Context, c command) (string, error) {
+		cmd := l.Command(ctx, c.host, enterMachine(l, c.host, dir, "sh", "-c", c.text)...)
 		cmd.Dir = dir
 		cmd.Env = env
 		if c.host > 0 {
@@ -202,29 +202,29 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 		began := time.Now()
 		err := func() error {
 			if m := assignment.FindStringSubmatch(c.text); m != nil {
-				out, err := once(ctx, command{host: c.host, text: `printf %s "` + m[2] + `"`})
+				out, err := runOnce(ctx, command{host: c.host, text: `printf %s "` + m[2] + `"`})
 				env = append(env, m[1]+"="+out)
 				return err
 			}
 
-			if !question.MatchString(c.text) {
-				out, err := once(ctx, c)
+			if !readOnlyCommand.MatchString(c.text) {
+				out, err := runOnce(ctx, c)
 				if err != nil {
 					return err
 				}
 
-				return matches(c.want, out)
+				return matchOutput(c.want, out)
 			}
 
-			ctx, cancel := context.WithTimeout(ctx, askAgainFor)
+			ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 			defer cancel()
 			return lab.Wait(ctx, "it answers as the page says", func(ctx context.Context) error {
-				out, err := once(ctx, c)
+				out, err := runOnce(ctx, c)
 				if err != nil {
 					return err
 				}
 
-				return matches(c.want, out)
+				return matchOutput(c.want, out)
 			})
 		}()
 		cancel()
@@ -237,14 +237,14 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 	return nil
 }
 
-// inside is a command as a host runs it: a machine of the cloud has files of its own.
-func inside(l *lab.Lab, host int, dir string, args ...string) []string {
+// enterMachine is a command as a host runs it: a machine of the cloud has files of its own.
+func enterMachine(l *lab.Lab, host int, dir string, args ...string) []string {
 	if host == 0 {
 		return args
 	}
 
 	pid, err := l.DaemonPID(host)
-	if _, machine := os.Stat(program(l.Host(host))); machine != nil || err != nil {
+	if _, statErr := os.Stat(machineScriptPath(l.Host(host))); statErr != nil || err != nil {
 		return args
 	}
 
@@ -299,7 +299,7 @@ func TestPages(t *testing.T) {
 			}
 
 			if _, err := os.Stat(filepath.Join("..", "bin", "clients", "docker")); err != nil && bytes.Contains(text, []byte("$ docker ")) {
-				unable(t, "make clients makes the stock client, which the page uses: "+err.Error())
+				skipOrFail(t, "make clients makes the stock client, which the page uses: "+err.Error())
 			}
 
 			o := lab.Options{Nodes: 3}
@@ -309,7 +309,7 @@ func TestPages(t *testing.T) {
 				t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
 			}
 
-			w := newWorldWith(t, o)
+			w := newTestLabWith(t, o)
 			if m := machines.FindSubmatch(text); m != nil && len(m[2]) > 0 {
 				w.bootAll()
 			}
@@ -360,7 +360,7 @@ func TestMatches(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if err := matches(strings.Split(tt.want, "\n"), tt.got); (err == nil) != tt.ok {
+			if err := matchOutput(strings.Split(tt.want, "\n"), tt.got); (err == nil) != tt.ok {
 				t.Errorf("matches: %v", err)
 			}
 		})

@@ -14,19 +14,19 @@ import (
 	"syscall"
 )
 
-// scope says which processes belong to a host, or to a whole lab: those in its network namespaces, in its cgroups, or
+// processScope says which processes belong to a host, or to a whole lab: those in its network namespaces, in its cgroups, or
 // with its mark in their environment. Any one is enough: containers have namespaces of their own, shims have the
 // cgroup of whoever started them, and a namespace that has lost its name is found by the mark.
-type scope struct {
+type processScope struct {
 	namespaces []uint64 // inodes
 	cgroup     string   // with all below
-	marks      []string // values of hostMarker; "" stands for any
+	markers    []string // values of hostMarker; "" stands for any
 }
 
 // processes returns the ids of the processes of the scope that are alive, and never that of the caller.
-func (s scope) processes() ([]int, error) {
+func (s processScope) processes() ([]int, error) {
 	found := map[int]bool{}
-	trees, err := cgroupTrees()
+	trees, err := cgroupMounts()
 	if err != nil {
 		return nil, err
 	}
@@ -48,12 +48,12 @@ func (s scope) processes() ([]int, error) {
 			continue
 		}
 
-		found[pid] = s.within(pid) || s.marked(pid)
+		found[pid] = s.inNamespaces(pid) || s.hasMarker(pid)
 	}
 
 	var pids []int
-	for pid, yes := range found {
-		if yes && pid > 1 && pid != os.Getpid() && alive(pid) {
+	for pid, inScope := range found {
+		if inScope && pid > 1 && pid != os.Getpid() && isAlive(pid) {
 			pids = append(pids, pid)
 		}
 	}
@@ -62,9 +62,9 @@ func (s scope) processes() ([]int, error) {
 	return pids, nil
 }
 
-// within says whether a thread of the process is in one of the namespaces. The first thread alone does not tell: a daemon enters
+// inNamespaces says whether a thread of the process is in one of the namespaces. The first thread alone does not tell: a daemon enters
 // its containers' namespaces with any of them.
-func (s scope) within(pid int) bool {
+func (s processScope) inNamespaces(pid int) bool {
 	if len(s.namespaces) == 0 {
 		return false
 	}
@@ -76,10 +76,10 @@ func (s scope) within(pid int) bool {
 	})
 }
 
-// marked says whether a process has a mark. Those of another namespace of processes, such as a container's in which
+// hasMarker says whether a process has a mark. Those of another namespace of processes, such as a container's in which
 // somebody has a lab of their own, are left alone: what a lab marks, it starts in the one that it is in.
-func (s scope) marked(pid int) bool {
-	if len(s.marks) == 0 || !sameNamespace(pid, "pid") {
+func (s processScope) hasMarker(pid int) bool {
+	if len(s.markers) == 0 || !sameNamespace(pid, "pid") {
 		return false
 	}
 
@@ -90,7 +90,7 @@ func (s scope) marked(pid int) bool {
 
 	for v := range bytes.SplitSeq(env, []byte{0}) {
 		value, ok := strings.CutPrefix(string(v), hostMarker+"=")
-		if ok && (slices.Contains(s.marks, value) || slices.Contains(s.marks, "")) {
+		if ok && (slices.Contains(s.markers, value) || slices.Contains(s.markers, "")) {
 			return true
 		}
 	}
@@ -109,9 +109,9 @@ func sameNamespace(pid int, kind string) bool {
 	return err == nil && ours == theirs
 }
 
-// alive says whether a process still runs. A zombie without other threads does not: it waits for its parent only. Threads
+// isAlive says whether a process still runs. A zombie without other threads does not: it waits for its parent only. Threads
 // that are still ending hold the process's sockets.
-func alive(pid int) bool {
+func isAlive(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
@@ -131,7 +131,7 @@ func isDaemon(pid int) bool {
 }
 
 // killAll kills everything of the scope with SIGKILL, daemons first, and returns when nothing of it is alive.
-func killAll(ctx context.Context, s scope) error {
+func killAll(ctx context.Context, s processScope) error {
 	return Wait(ctx, "kill the processes of the lab", func(context.Context) error {
 		pids, err := s.processes()
 		if err != nil {
@@ -163,8 +163,8 @@ func killAll(ctx context.Context, s scope) error {
 	})
 }
 
-// cgroupTrees returns where the machine's cgroup hierarchies are mounted, of version 1 and 2.
-func cgroupTrees() ([]string, error) {
+// cgroupMounts returns where the machine's cgroup hierarchies are mounted, of version 1 and 2.
+func cgroupMounts() ([]string, error) {
 	var trees []string
 	err := eachMount(func(point, kind string) {
 		if (kind == "cgroup" || kind == "cgroup2") && !slices.Contains(trees, point) {
@@ -202,7 +202,7 @@ func cgroupProcesses(dir string) []int {
 // removeCgroups removes a cgroup and all below, in every hierarchy. It waits until the kernel has let go of the
 // processes that were in them.
 func removeCgroups(ctx context.Context, cgroup string) error {
-	trees, err := cgroupTrees()
+	trees, err := cgroupMounts()
 	if err != nil {
 		return err
 	}

@@ -11,14 +11,14 @@ import (
 	"testing"
 )
 
-// strayMode makes the test below the process that it looks for.
-const strayMode = "SHOAL_LAB_STRAY"
+// helperEnv makes the test below the process that it looks for.
+const helperEnv = "SHOAL_LAB_STRAY"
 
-// stray takes a thread that is not the process's first into a network namespace of its own, says which, and stays there.
-func stray() {
+// unshareOnOtherThread takes a thread that is not the process's first into a network namespace of its own, says which, and stays there.
+func unshareOnOtherThread() {
 	runtime.LockOSThread()
 	if syscall.Gettid() == os.Getpid() {
-		go stray() // on another thread: this one is taken
+		go unshareOnOtherThread() // on another thread: this one is taken
 		select {}
 	}
 
@@ -32,10 +32,10 @@ func stray() {
 	select {}
 }
 
-// TestAStrayFirstThreadHidesNoProcess: a daemon is found also while its first thread is in another namespace than the host's.
-func TestAStrayFirstThreadHidesNoProcess(t *testing.T) {
-	if os.Getenv(strayMode) != "" {
-		stray()
+// TestScopeChecksAllThreads: a daemon is found also while its first thread is in another namespace than the host's.
+func TestScopeChecksAllThreads(t *testing.T) {
+	if os.Getenv(helperEnv) != "" {
+		unshareOnOtherThread()
 	}
 
 	if os.Getuid() != 0 {
@@ -43,7 +43,7 @@ func TestAStrayFirstThreadHidesNoProcess(t *testing.T) {
 	}
 
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), strayMode+"=1")
+	cmd.Env = append(os.Environ(), helperEnv+"=1")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestAStrayFirstThreadHidesNoProcess(t *testing.T) {
 		t.Fatalf("%q %v", line, err)
 	}
 
-	s := scope{cgroup: "/none-such", namespaces: []uint64{home}}
+	s := processScope{cgroup: "/none-such", namespaces: []uint64{home}}
 	if pids, err := s.processes(); err != nil || !slices.Equal(pids, []int{cmd.Process.Pid}) {
 		t.Errorf("found %v, %v; want %d", pids, err, cmd.Process.Pid)
 	}
@@ -93,7 +93,7 @@ func TestAnotherMachinesLabIsLeftAlone(t *testing.T) {
 				_ = cmd.Wait()
 			}()
 
-			pids, err := scope{cgroup: "/none-such", marks: []string{mark}}.processes()
+			pids, err := processScope{cgroup: "/none-such", markers: []string{mark}}.processes()
 			if err != nil || slices.Contains(pids, cmd.Process.Pid) != tt.found {
 				t.Errorf("found %v, %v; want process %d: %v", pids, err, cmd.Process.Pid, tt.found)
 			}

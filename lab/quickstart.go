@@ -16,7 +16,7 @@ import (
 
 // session is a user's session on a lab: each command is shown as it would be typed, then what it printed.
 type session struct {
-	l     *Lab
+	lab   *Lab
 	start time.Time
 }
 
@@ -26,7 +26,7 @@ func (l *Lab) Quickstart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 
-	s := &session{l: l, start: time.Now()}
+	s := &session{lab: l, start: time.Now()}
 	steps := []struct {
 		title string
 		do    func(context.Context) error
@@ -34,23 +34,23 @@ func (l *Lab) Quickstart(ctx context.Context) error {
 		{"Three hosts, each with a shoald, a registry and a client outside", func(ctx context.Context) error {
 			return l.Up(ctx, Options{Nodes: 3})
 		}},
-		{"One command makes a swarm, one on each other host joins it", s.swarm},
-		{"A service of three tasks, published on port 8080 of every host", s.service},
-		{"Every host answers, whichever runs a task, and the task sees the client's own address", s.answers},
-		{"A host loses its power: its tasks come back on the others", s.loss},
+		{"One command makes a swarm, one on each other host joins it", s.createSwarm},
+		{"A service of three tasks, published on port 8080 of every host", s.createService},
+		{"Every host answers, whichever runs a task, and the task sees the client's own address", s.checkRoutingMesh},
+		{"A host loses its power: its tasks come back on the others", s.killHost},
 	}
 
 	for i, st := range steps {
-		l.say("\n%d. %s", i+1, st.title)
+		l.logf("\n%d. %s", i+1, st.title)
 		begin := time.Now()
 		if err := st.do(ctx); err != nil {
 			return fmt.Errorf("quickstart, step %d (%s): %w", i+1, st.title, err)
 		}
 
-		l.say("   ✓ %.1f s", time.Since(begin).Seconds())
+		l.logf("   ✓ %.1f s", time.Since(begin).Seconds())
 	}
 
-	l.say(`
+	l.logf(`
 The swarm is up after %.0f s, and stays up. Try
 
    bin/shoal -H unix://.lab/node1/shoal.sock node ls
@@ -63,28 +63,28 @@ The swarm is up after %.0f s, and stays up. Try
 
 // shoal runs the client on host n and returns what it printed on its standard output.
 func (s *session) shoal(ctx context.Context, n int, args ...string) (string, error) {
-	socket, err := filepath.Rel(s.l.Root, s.l.Host(n).Socket)
+	socket, err := filepath.Rel(s.lab.Root, s.lab.Host(n).Socket)
 	if err != nil {
 		return "", err
 	}
 
-	s.l.say("$ bin/shoal -H unix://%s %s", socket, strings.Join(args, " "))
-	out, err := s.l.Shoal(ctx, n, args...)
-	s.show(out)
+	s.lab.logf("$ bin/shoal -H unix://%s %s", socket, strings.Join(args, " "))
+	out, err := s.lab.Shoal(ctx, n, args...)
+	s.printOutput(out)
 	return out, err
 }
 
-// progress matches what a client draws over on a terminal: only the last of such lines is worth a line here.
-var progress = regexp.MustCompile(`^(overall progress: |verify: Waiting |\d+/\d+: )`)
+// progressLine matches what a client draws over on a terminal: only the last of such lines is worth a line here.
+var progressLine = regexp.MustCompile(`^(overall progress: |verify: Waiting |\d+/\d+: )`)
 
-// show prints what a command printed, indented, without the steps of a progress that another step follows.
-func (s *session) show(out string) {
+// printOutput prints what a command printed, indented, without the steps of a progress that another step follows.
+func (s *session) printOutput(out string) {
 	lines := strings.Split(out, "\n")
 	for i, line := range lines {
-		if progress.MatchString(line) && i+1 < len(lines) {
+		if progressLine.MatchString(line) && i+1 < len(lines) {
 			continue
 		}
-		s.l.say("  %s", strings.TrimRight(line, " "))
+		s.lab.logf("  %s", strings.TrimRight(line, " "))
 	}
 }
 
@@ -95,11 +95,11 @@ func (l *Lab) Shoal(ctx context.Context, n int, args ...string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	return l.client(ctx, filepath.Join("bin", "shoal"), socket, args...)
+	return l.runClient(ctx, filepath.Join("bin", "shoal"), socket, args...)
 }
 
-// client runs a client of the Engine API in the clone's folder.
-func (l *Lab) client(ctx context.Context, program, socket string, args ...string) (string, error) {
+// runClient runs a client of the Engine API in the clone's folder.
+func (l *Lab) runClient(ctx context.Context, program, socket string, args ...string) (string, error) {
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(l.Root, program)
 	}
@@ -131,8 +131,8 @@ func (e *ClientError) Error() string {
 
 func (e *ClientError) Unwrap() error { return e.Err }
 
-func (s *session) swarm(ctx context.Context) error {
-	first := s.l.Host(1)
+func (s *session) createSwarm(ctx context.Context) error {
+	first := s.lab.Host(1)
 	if _, err := s.shoal(ctx, 1, "swarm", "init", "--advertise-addr", first.Addr); err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (s *session) swarm(ctx context.Context) error {
 	return err
 }
 
-func (s *session) service(ctx context.Context) error {
+func (s *session) createService(ctx context.Context) error {
 	for _, args := range [][]string{
 		{"service", "create", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1"},
 		{"service", "ls"},
@@ -167,9 +167,9 @@ func (s *session) service(ctx context.Context) error {
 	return nil
 }
 
-// answers asks every host from the client until it has seen several tasks answer. A task may take new connections a
+// checkRoutingMesh asks every host from the client until it has seen several tasks answer. A task may take new connections a
 // moment after the swarm says that it runs.
-func (s *session) answers(ctx context.Context) error {
+func (s *session) checkRoutingMesh(ctx context.Context) error {
 	if _, err := exec.LookPath("curl"); err != nil {
 		return err
 	}
@@ -179,48 +179,48 @@ func (s *session) answers(ctx context.Context) error {
 
 	seen := map[string]bool{}
 	for n := 1; n <= 3; n++ {
-		url := "http://" + s.l.Host(n).Addr + ":8080"
-		s.l.say("$ ip netns exec %s curl -s %s", ClientNamespace, url)
+		url := "http://" + s.lab.Host(n).Addr + ":8080"
+		s.lab.logf("$ ip netns exec %s curl -s %s", ClientNamespace, url)
 		var last string
 		err := Wait(ctx, "two tasks answer on "+url, func(ctx context.Context) error {
-			here := map[string]string{}
+			responses := map[string]string{}
 			for range 8 {
-				out, err := s.l.Command(ctx, 0, "curl", "-sS", "--max-time", "3", url).CombinedOutput()
+				out, err := s.lab.Command(ctx, 0, "curl", "-sS", "--max-time", "3", url).CombinedOutput()
 				if err != nil {
 					return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
 				}
 
-				a := parseAnswer(string(out))
+				a := parseHelloResponse(string(out))
 				if a["client"] != ClientAddr {
 					return GiveUp(fmt.Errorf("the task saw the client's address as %q, not %s",
 						a["client"], ClientAddr))
 				}
 
-				here[a["hostname"]] = string(out)
+				responses[a["hostname"]] = string(out)
 				seen[a["hostname"]] = true
 				last = fmt.Sprintf("hello %s from task %s to client %s", a["version"], a["hostname"], a["client"])
 			}
 
-			if len(here) < 2 {
-				return fmt.Errorf("only %q answered", slices.Collect(maps.Keys(here)))
+			if len(responses) < 2 {
+				return fmt.Errorf("only %q answered", slices.Collect(maps.Keys(responses)))
 			}
 
-			last += fmt.Sprintf(" (%d different tasks in 8 answers)", len(here))
+			last += fmt.Sprintf(" (%d different tasks in 8 answers)", len(responses))
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 
-		s.show(last)
+		s.printOutput(last)
 	}
 
-	s.l.say("  %d of 6 tasks have answered, on 3 hosts", len(seen))
+	s.lab.logf("  %d of 6 tasks have answered, on 3 hosts", len(seen))
 	return nil
 }
 
-// parseAnswer reads the lines "name: value" of an answer of hello.
-func parseAnswer(out string) map[string]string {
+// parseHelloResponse reads the lines "name: value" of an answer of hello.
+func parseHelloResponse(out string) map[string]string {
 	a := map[string]string{}
 	for line := range strings.Lines(out) {
 		if k, v, ok := strings.Cut(strings.TrimSpace(line), ": "); ok {
@@ -230,10 +230,10 @@ func parseAnswer(out string) map[string]string {
 	return a
 }
 
-// loss kills the third host and waits until six tasks run on the other two.
-func (s *session) loss(ctx context.Context) error {
-	s.l.say("$ make lab-kill NODE=3")
-	if err := s.l.Kill(ctx, 3); err != nil {
+// killHost kills the third host and waits until six tasks run on the other two.
+func (s *session) killHost(ctx context.Context) error {
+	s.lab.logf("$ make lab-kill NODE=3")
+	if err := s.lab.Kill(ctx, 3); err != nil {
 		return err
 	}
 
@@ -241,7 +241,7 @@ func (s *session) loss(ctx context.Context) error {
 	defer cancel()
 
 	err := Wait(ctx, "six tasks run on the hosts that are left", func(ctx context.Context) error {
-		tasks, err := s.l.Tasks(ctx, 1, "hello")
+		tasks, err := s.lab.Tasks(ctx, 1, "hello")
 		if err != nil {
 			return err
 		}

@@ -13,46 +13,46 @@ import (
 
 // TestRebalance has tasks on two nodes, and a third that joins: under load, first by hand, then by the service's policy.
 func TestRebalance(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(2, 1)
+	w := newTestLab(t, 3)
+	w.createSwarm(2, 1)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	w.spread("hello", "3 node1 3 node2")
+	w.waitSpread("hello", "3 node1 3 node2")
 	w.shoal(3, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), w.Host(1).Addr+":2377")
-	w.spread("hello", "3 node1 3 node2")
+	w.waitSpread("hello", "3 node1 3 node2")
 	if out := w.shoal(1, "service", "explain", "hello"); !strings.Contains(out, "\nnode3   1      0") {
 		t.Errorf("node3 is not where the next task would go:\n%s", out)
 	}
 
-	w.until(10*time.Second, "node3 has the port", func(context.Context) error {
-		_, err := w.ask(lab.ClientNamespace, fmt.Sprintf("http://[%s]:8080", w.Host(3).Addr6))
+	w.waitFor(10*time.Second, "node3 has the port", func(context.Context) error {
+		_, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://[%s]:8080", w.Host(3).Addr6))
 		return err
 	})
-	w.undisturbed("rebalance", func() {
+	w.underTraffic("rebalance", func() {
 		if out := w.shoal(1, "service", "rebalance", "hello"); !strings.HasSuffix(strings.TrimSpace(out), "hello balanced") {
 			t.Error(out)
 		}
 	})
-	w.spread("hello", "2 node1 2 node2 2 node3")
-	where := func() (ids []string) {
-		for _, t := range w.running(1, "hello", 6, 10*time.Second) {
+	w.waitSpread("hello", "2 node1 2 node2 2 node3")
+	placement := func() (ids []string) {
+		for _, t := range w.waitRunning(1, "hello", 6, 10*time.Second) {
 			ids = append(ids, t.ID+" "+t.Node)
 		}
 
 		slices.Sort(ids)
 		return ids
 	}
-	before := where()
+	before := placement()
 	w.shoal(1, "service", "rebalance", "hello")
-	if after := where(); !slices.Equal(before, after) {
+	if after := placement(); !slices.Equal(before, after) {
 		t.Errorf("what was balanced was moved: %v, then %v", before, after)
 	}
 
 	w.shoal(1, "service", "update", "--quiet", "--label-add", "shoal.rebalance=auto", "hello")
-	w.undisturbed("drain and return", func() {
+	w.underTraffic("drain and return", func() {
 		w.shoal(1, "node", "update", "--availability", "drain", "node3")
-		w.spread("hello", "3 node1 3 node2")
+		w.waitSpread("hello", "3 node1 3 node2")
 		w.shoal(1, "node", "update", "--availability", "active", "node3")
-		w.spread("hello", "2 node1 2 node2 2 node3")
+		w.waitSpread("hello", "2 node1 2 node2 2 node3")
 	})
 	out := w.shoal(1, "service", "inspect", "hello", "--format", "{{with .UpdateStatus}}{{.State}}{{end}}")
 	if strings.Contains(out, "updating") {
@@ -60,11 +60,11 @@ func TestRebalance(t *testing.T) {
 	}
 }
 
-// spread waits until the service's running tasks are on the nodes so: "3 node1 3 node2".
-func (w *world) spread(service, want string) {
+// waitSpread waits until the service's running tasks are on the nodes so: "3 node1 3 node2".
+func (w *testLab) waitSpread(service, want string) {
 	w.t.Helper()
-	w.until(30*time.Second, service+" is spread "+want, func(context.Context) error {
-		out, err := w.try(1, "service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}")
+	w.waitFor(30*time.Second, service+" is spread "+want, func(context.Context) error {
+		out, err := w.tryShoal(1, "service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}")
 		if err != nil {
 			return err
 		}

@@ -21,9 +21,9 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// Repositories returns the names under which the registry holds an image: its own, and the one under which a mirror of
+// repositoryNames returns the names under which the registry holds an image: its own, and the one under which a mirror of
 // docker.io is asked for it.
-func Repositories(image string) []string { return []string{image, "library/" + image} }
+func repositoryNames(image string) []string { return []string{image, "library/" + image} }
 
 // ServeRegistry serves the images of a folder of OCI layouts on an address, over plain HTTP, until ctx ends. It keeps
 // everything in memory; what is pushed to it is gone when it ends.
@@ -36,14 +36,14 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 	quiet := log.New(io.Discard, "", 0)
 	h := registry.New(registry.Logger(quiet))
 	for _, i := range all {
-		for _, r := range Repositories(i.Name) {
+		for _, r := range repositoryNames(i.Name) {
 			ref, err := name.ParseReference(addr+"/"+r, name.Insecure)
 			if err != nil {
 				return err
 			}
 
 			// Straight into the handler: it does not listen before it has everything.
-			err = remote.Write(ref, i.Image, remote.WithContext(ctx), remote.WithTransport(direct{h}))
+			err = remote.Write(ref, i.Image, remote.WithContext(ctx), remote.WithTransport(handlerTransport{h}))
 			if err != nil {
 				return fmt.Errorf("image %s: %w", r, err)
 			}
@@ -67,16 +67,16 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 	}
 }
 
-// direct is a transport that calls a handler.
-type direct struct{ h http.Handler }
+// handlerTransport is a transport that calls a handler.
+type handlerTransport struct{ handler http.Handler }
 
-func (d direct) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
 
-	d.h.ServeHTTP(w, r)
+	t.handler.ServeHTTP(w, r)
 	resp := w.Result()
 	resp.Request = r
 	return resp, nil
@@ -102,7 +102,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 		return fmt.Errorf("start the registry: %w", err)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 
 	client := HTTPClient(RegistryNamespace, 2*time.Second)

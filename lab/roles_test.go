@@ -10,10 +10,10 @@ import (
 
 // TestRoles makes workers managers and managers workers, the leader among them, and sees that no task notices.
 func TestRoles(t *testing.T) {
-	w := newWorld(t, 3)
-	w.swarm(3, 1)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 1)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	w.running(1, "hello", 6, time.Second)
+	w.waitRunning(1, "hello", 6, time.Second)
 	containers := func() string {
 		var all []string
 		for n := 1; n <= 3; n++ {
@@ -23,10 +23,10 @@ func TestRoles(t *testing.T) {
 		return strings.Join(all, "\n")
 	}
 	before := containers()
-	roles := func(ask int, want string) {
+	waitRoles := func(via int, want string) {
 		t.Helper()
-		w.until(20*time.Second, "the roles are "+want, func(context.Context) error {
-			out, err := w.try(ask, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
+		w.waitFor(20*time.Second, "the roles are "+want, func(context.Context) error {
+			out, err := w.tryShoal(via, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
 			if err != nil {
 				return err
 			}
@@ -37,10 +37,10 @@ func TestRoles(t *testing.T) {
 			return nil
 		})
 	}
-	manages := func(n int, want string) {
+	waitIsManager := func(n int, want string) {
 		t.Helper()
-		w.until(20*time.Second, fmt.Sprintf("node%d manages: %s", n, want), func(context.Context) error {
-			out, err := w.try(n, "info", "--format", "{{.Swarm.ControlAvailable}}")
+		w.waitFor(20*time.Second, fmt.Sprintf("node%d manages: %s", n, want), func(context.Context) error {
+			out, err := w.tryShoal(n, "info", "--format", "{{.Swarm.ControlAvailable}}")
 			if err == nil && strings.TrimSpace(out) != want {
 				err = fmt.Errorf("it says %s", out)
 			}
@@ -49,32 +49,32 @@ func TestRoles(t *testing.T) {
 		})
 	}
 
-	w.refused(1, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", "node1")
+	w.wantRefusal(1, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", "node1")
 	w.shoal(1, "node", "promote", "node2", "node3")
-	manages(2, "true")
-	manages(3, "true")
-	roles(3, "node1=Leader node2=Reachable node3=Reachable")
+	waitIsManager(2, "true")
+	waitIsManager(3, "true")
+	waitRoles(3, "node1=Leader node2=Reachable node3=Reachable")
 
 	// The leader hands over before it goes.
 	w.shoal(1, "node", "demote", "node1")
-	manages(1, "false")
-	w.until(20*time.Second, "another manager leads", func(context.Context) error {
-		out, err := w.try(2, "node", "ls", "--format", "{{.ManagerStatus}}")
+	waitIsManager(1, "false")
+	w.waitFor(20*time.Second, "another manager leads", func(context.Context) error {
+		out, err := w.tryShoal(2, "node", "ls", "--format", "{{.ManagerStatus}}")
 		if err == nil && (strings.Count(out, "Leader") != 1 || strings.Count(out, "Reachable") != 1) {
 			err = fmt.Errorf("they are %q", out)
 		}
 
 		return err
 	})
-	w.refused(1, []string{"This node is not a swarm manager"}, "node", "ls")
+	w.wantRefusal(1, []string{"This node is not a swarm manager"}, "node", "ls")
 
 	// Of two managers one is dead: the other must not be left without a majority.
 	if err := w.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.until(20*time.Second, "a change without a majority is refused", func(ctx context.Context) error {
-		_, err := w.try(2, "node", "demote", "node2")
+	w.waitFor(20*time.Second, "a change without a majority is refused", func(ctx context.Context) error {
+		_, err := w.tryShoal(2, "node", "demote", "node2")
 		if err == nil {
 			t.Fatal("a manager was demoted without a majority")
 		}
@@ -91,8 +91,8 @@ func TestRoles(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.until(20*time.Second, "both managers are back", func(context.Context) error {
-		out, err := w.try(2, "node", "ls", "--format", "{{.Status}}")
+	w.waitFor(20*time.Second, "both managers are back", func(context.Context) error {
+		out, err := w.tryShoal(2, "node", "ls", "--format", "{{.Status}}")
 		if err == nil && strings.Count(out, "Ready") != 3 {
 			err = fmt.Errorf("they are %q", out)
 		}
@@ -100,8 +100,8 @@ func TestRoles(t *testing.T) {
 		return err
 	})
 	w.shoal(2, "node", "promote", "node1")
-	manages(1, "true")
-	w.running(1, "hello", 6, 10*time.Second)
+	waitIsManager(1, "true")
+	w.waitRunning(1, "hello", 6, 10*time.Second)
 	for _, line := range strings.Split(before, "\n") {
 		if id := strings.Fields(line); len(id) > 0 && !strings.Contains(containers(), id[0]) &&
 			!strings.Contains(w.shoal(3, "container", "ls", "-aq", "--no-trunc"), id[0]) {
@@ -110,9 +110,9 @@ func TestRoles(t *testing.T) {
 	}
 
 	// Several at once, asked of one that is among them: the leader, then one that follows.
-	leads := func() (leader int, others []int) {
-		w.until(20*time.Second, "three managers are there", func(context.Context) error {
-			out, err := w.try(3, "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
+	waitManagers := func() (leader int, others []int) {
+		w.waitFor(20*time.Second, "three managers are there", func(context.Context) error {
+			out, err := w.tryShoal(3, "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
 			leader, others = 0, nil
 			for n := 1; n <= 3; n++ {
 				if strings.Contains(out, fmt.Sprintf("node%d Leader", n)) {
@@ -132,46 +132,46 @@ func TestRoles(t *testing.T) {
 	}
 	name := func(n int) string { return fmt.Sprintf("node%d", n) }
 	for _, way := range []string{"leader", "follower"} {
-		leader, others := leads()
+		leader, others := waitManagers()
 		first, second, last := leader, others[0], others[1]
 		if way == "follower" {
 			first, second = second, first
 		}
 
 		w.shoal(first, "node", "demote", name(first), name(second))
-		manages(first, "false")
-		manages(second, "false")
-		w.until(20*time.Second, "one manager is left", func(context.Context) error {
-			out, err := w.try(last, "node", "ls", "--format", "{{.ManagerStatus}}")
+		waitIsManager(first, "false")
+		waitIsManager(second, "false")
+		w.waitFor(20*time.Second, "one manager is left", func(context.Context) error {
+			out, err := w.tryShoal(last, "node", "ls", "--format", "{{.ManagerStatus}}")
 			if got := strings.Fields(out); err == nil && (len(got) != 1 || got[0] != "Leader") {
 				err = fmt.Errorf("they are %q", out)
 			}
 
 			return err
 		})
-		w.refused(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
-		w.refused(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"},
+		w.wantRefusal(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
+		w.wantRefusal(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"},
 			"node", "rm", "--force", name(last))
 		w.shoal(last, "node", "promote", name(first), name(second))
-		manages(first, "true")
-		manages(second, "true")
+		waitIsManager(first, "true")
+		waitIsManager(second, "true")
 	}
 
 	// Of three managers one is away: no other can go.
-	leader, others := leads()
+	leader, others := waitManagers()
 	if err := w.Cut(t.Context(), others[0]); err != nil {
 		t.Fatal(err)
 	}
 
-	w.until(20*time.Second, "the manager is missed", func(context.Context) error {
-		out, err := w.try(leader, "node", "ls", "--format", "{{.ManagerStatus}}")
+	w.waitFor(20*time.Second, "the manager is missed", func(context.Context) error {
+		out, err := w.tryShoal(leader, "node", "ls", "--format", "{{.ManagerStatus}}")
 		if err == nil && !strings.Contains(out, "Unreachable") {
 			err = fmt.Errorf("they are %q", out)
 		}
 
 		return err
 	})
-	w.refused(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
+	w.wantRefusal(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
 		"node", "demote", name(others[1]))
 	w.shoal(leader, "node", "demote", name(others[0])) // the one that is away can
 }

@@ -21,10 +21,10 @@ import (
 // TestRotation gives a swarm another root, with a node that is away and a leader that dies in the middle, and sees that
 // no task notices and that old tokens are worth nothing.
 func TestRotation(t *testing.T) {
-	w := newWorld(t, 5)
-	w.swarm(4, 3)
+	w := newTestLab(t, 5)
+	w.createSwarm(4, 3)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "hello:1")
-	w.running(1, "hello", 4, time.Second)
+	w.waitRunning(1, "hello", 4, time.Second)
 	containers := func(nodes ...int) string {
 		var all []string
 		for _, n := range nodes {
@@ -34,9 +34,9 @@ func TestRotation(t *testing.T) {
 		return strings.Join(all, "\n")
 	}
 	before := containers(1, 2, 3, 4)
-	progress := func(ask int) string {
+	progress := func(via int) string {
 		t.Helper()
-		return strings.TrimSpace(w.shoal(ask, "info", "--format", "{{.Swarm.Cluster.RootRotationInProgress}}"))
+		return strings.TrimSpace(w.shoal(via, "info", "--format", "{{.Swarm.Cluster.RootRotationInProgress}}"))
 	}
 	oldRoot, oldToken := w.shoal(1, "swarm", "ca"), w.shoal(1, "swarm", "join-token", "-q", "worker")
 
@@ -55,7 +55,7 @@ func TestRotation(t *testing.T) {
 		t.Errorf("node ls says %q", got)
 	}
 
-	w.refused(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, w.Host(1).Addr+":2377")
+	w.wantRefusal(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, w.Host(1).Addr+":2377")
 	w.shoal(5, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), w.Host(2).Addr+":2377")
 
 	// A worker is away, and the leader dies.
@@ -63,13 +63,13 @@ func TestRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.nodeIs(1, 4, "Down", 30*time.Second)
+	w.waitNodeStatus(1, 4, "Down", 30*time.Second)
 	w.shoal(1, "swarm", "ca", "--rotate", "--detach")
 	if got := progress(1); got != "true" {
 		t.Errorf("a rotation is under way: %s", got)
 	}
 
-	leader := w.leader(1, 10*time.Second)
+	leader := w.waitLeader(1, 10*time.Second)
 	if err := w.Kill(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
@@ -79,8 +79,8 @@ func TestRotation(t *testing.T) {
 	}
 
 	other := leader%3 + 1
-	w.until(40*time.Second, "all but node4 have a certificate of the new root", func(context.Context) error {
-		out, err := w.try(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
+	w.waitFor(40*time.Second, "all but node4 have a certificate of the new root", func(context.Context) error {
+		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready") != 4 || !strings.Contains(out, "node4=Needs Rotation")) {
 			err = fmt.Errorf("%s", out)
 		}
@@ -96,10 +96,10 @@ func TestRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.until(40*time.Second, "the rotation ends", func(context.Context) error {
-		under := progress(other) // before the list: nodes take up the new root once it is over
-		out, err := w.try(other, "node", "ls", "--format", "{{.Hostname}}={{.Status}}={{.TLSStatus}}")
-		if err == nil && (strings.Count(out, "=Ready=Ready") != 5 || under != "false") {
+	w.waitFor(40*time.Second, "the rotation ends", func(context.Context) error {
+		inProgress := progress(other) // before the list: nodes take up the new root once it is over
+		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.Status}}={{.TLSStatus}}")
+		if err == nil && (strings.Count(out, "=Ready=Ready") != 5 || inProgress != "false") {
 			err = fmt.Errorf("%s", out)
 		}
 
@@ -116,10 +116,10 @@ func TestRotation(t *testing.T) {
 
 	w.shoal(other, "swarm", "ca", "--rotate", "--detach")
 	w.shoal(other, "node", "rm", "--force", "node4")
-	w.until(40*time.Second, "the rotation ends without node4", func(context.Context) error {
-		under := progress(other) // before the list: nodes take up the new root once it is over
-		out, err := w.try(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
-		if err == nil && (strings.Count(out, "=Ready") != 4 || under != "false") {
+	w.waitFor(40*time.Second, "the rotation ends without node4", func(context.Context) error {
+		inProgress := progress(other) // before the list: nodes take up the new root once it is over
+		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
+		if err == nil && (strings.Count(out, "=Ready") != 4 || inProgress != "false") {
 			err = fmt.Errorf("%s", out)
 		}
 
@@ -129,7 +129,7 @@ func TestRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w.until(20*time.Second, "node4 says what to do", func(context.Context) error {
+	w.waitFor(20*time.Second, "node4 says what to do", func(context.Context) error {
 		out := w.shoal(4, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.Error}}")
 		for _, words := range []string{"error ", "rotated", "swarm leave", "swarm join --token"} {
 			if !strings.Contains(out, words) {
@@ -143,7 +143,7 @@ func TestRotation(t *testing.T) {
 	w.shoal(4, "swarm", "join", "--token", w.shoal(other, "swarm", "join-token", "-q", "worker"), w.Host(other).Addr+":2377")
 
 	// A root of the user's own, by the stock client where there is one.
-	cert, key := ownRoot(t)
+	cert, key := writeRootCA(t)
 	args := []string{"swarm", "ca", "--rotate", "--quiet", "--ca-cert", cert, "--ca-key", key}
 	if _, ok := w.docker(other, args...); !ok {
 		w.shoal(other, args...)
@@ -158,12 +158,12 @@ func TestRotation(t *testing.T) {
 		t.Errorf("the root is\n%s\nand not the one that was brought:\n%s", got, want)
 	}
 
-	w.refused(1, []string{"the --ca-cert flag requires that a --ca-key flag"}, "swarm", "ca", "--rotate", "--ca-cert", cert)
-	w.refused(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
+	w.wantRefusal(1, []string{"the --ca-cert flag requires that a --ca-key flag"}, "swarm", "ca", "--rotate", "--ca-cert", cert)
+	w.wantRefusal(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
 }
 
-// ownRoot is a root as a company has one: the names of the files of certificate and key.
-func ownRoot(t *testing.T) (certFile, keyFile string) {
+// writeRootCA is a root as a company has one: the names of the files of certificate and key.
+func writeRootCA(t *testing.T) (certFile, keyFile string) {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {

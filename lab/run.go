@@ -56,7 +56,7 @@ func Wait(ctx context.Context, what string, cond func(context.Context) error) er
 			last = err
 		}
 
-		var final giveUp
+		var final permanentError
 		if errors.As(err, &final) {
 			return fmt.Errorf("%s: %w", what, final.error)
 		}
@@ -69,12 +69,12 @@ func Wait(ctx context.Context, what string, cond func(context.Context) error) er
 	}
 }
 
-type giveUp struct{ error }
+type permanentError struct{ error }
 
-func (g giveUp) Unwrap() error { return g.error }
+func (e permanentError) Unwrap() error { return e.error }
 
 // GiveUp wraps an error that no waiting mends.
-func GiveUp(err error) error { return giveUp{err} }
+func GiveUp(err error) error { return permanentError{err} }
 
 // nsPath is the file that names a network namespace.
 func nsPath(namespace string) string { return filepath.Join("/run/netns", namespace) }
@@ -84,7 +84,7 @@ func nsPath(namespace string) string { return filepath.Join("/run/netns", namesp
 // is the named program itself, so its process id is the one that the caller sees.
 func command(ctx context.Context, namespace string, args ...string) *exec.Cmd {
 	enter := []string{"--net=" + nsPath(namespace), "unshare", "--uts", "sh", "-c", `hostname "$0" && exec "$@"`,
-		portOf(namespace)}
+		portName(namespace)}
 	return exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
 }
 

@@ -20,10 +20,10 @@ import (
 
 // TestSession is a user's way through what a swarm of one manager and two workers does.
 func TestSession(t *testing.T) {
-	w := newWorld(t, 3)
+	w := newTestLab(t, 3)
 	steps := []struct {
 		name string
-		do   func(*world)
+		do   func(*testLab)
 	}{
 		{"no swarm yet", sessionNoSwarm},
 		{"a swarm", sessionSwarm},
@@ -39,28 +39,28 @@ func TestSession(t *testing.T) {
 		{"remove", sessionRemove},
 	}
 	for _, s := range steps {
-		if !t.Run(s.name, func(t *testing.T) { s.do(w.in(t)) }) {
+		if !t.Run(s.name, func(t *testing.T) { s.do(w.forSubtest(t)) }) {
 			t.Fatal("the steps after it build on it")
 		}
 	}
 }
 
-func sessionNoSwarm(w *world) {
+func sessionNoSwarm(w *testLab) {
 	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"}, {"swarm", "join-token", "worker"}} {
-		w.refused(1, []string{"Error response from daemon: This node is not a swarm manager."}, args...)
+		w.wantRefusal(1, []string{"Error response from daemon: This node is not a swarm manager."}, args...)
 	}
 	if got := w.shoal(1, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
 		w.t.Errorf("the swarm is %q", got)
 	}
 	// A token is checked for its form before anybody is asked.
-	w.refused(2, []string{"Error response from daemon:", "join token"}, "swarm", "join", "--token", "SWMTKN-nonsense", w.Host(1).Addr+":2377")
+	w.wantRefusal(2, []string{"Error response from daemon:", "join token"}, "swarm", "join", "--token", "SWMTKN-nonsense", w.Host(1).Addr+":2377")
 }
 
-func sessionSwarm(w *world) {
-	w.swarm(2, 1)
+func sessionSwarm(w *testLab) {
+	w.createSwarm(2, 1)
 	token := w.shoal(1, "swarm", "join-token", "-q", "worker")
 	begin := time.Now()
-	w.refused(3, []string{"198.18.0.99:2377"}, "swarm", "join", "--token", token, "198.18.0.99:2377")
+	w.wantRefusal(3, []string{"198.18.0.99:2377"}, "swarm", "join", "--token", token, "198.18.0.99:2377")
 	if took := time.Since(begin); took > 40*time.Second {
 		w.t.Errorf("a join to an address where nobody is took %s to give up", took)
 	}
@@ -74,7 +74,7 @@ func sessionSwarm(w *world) {
 	for what, i := range map[string]int{"secret": 3, "digest": 2} {
 		wrong := slices.Clone(parts)
 		wrong[i] = strings.Repeat("0", len(wrong[i]))
-		w.refused(3, []string{"Error response from daemon:"}, "swarm", "join", "--token", strings.Join(wrong, "-"), w.Host(1).Addr+":2377")
+		w.wantRefusal(3, []string{"Error response from daemon:"}, "swarm", "join", "--token", strings.Join(wrong, "-"), w.Host(1).Addr+":2377")
 		if got := w.shoal(3, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
 			w.t.Errorf("after a token with a wrong %s the host is %s", what, got)
 		}
@@ -87,30 +87,30 @@ func sessionSwarm(w *world) {
 		}
 	}
 
-	w.nodeIs(1, 3, "Ready", 10*time.Second)
+	w.waitNodeStatus(1, 3, "Ready", 10*time.Second)
 	const format = "{{.Description.Hostname}} {{.Status.Addr}} {{.ManagerStatus.Leader}}"
 	if got := w.shoal(1, "node", "inspect", "self", "--format", format); got != "node1 198.18.0.1 true" {
 		w.t.Errorf("node inspect self: %q", got)
 	}
 }
 
-func sessionSwarmRefusals(w *world) {
-	w.refused(1, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(1).Addr)
-	w.refused(2, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(2).Addr)
+func sessionSwarmRefusals(w *testLab) {
+	w.wantRefusal(1, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(1).Addr)
+	w.wantRefusal(2, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(2).Addr)
 	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"}, {"service", "create", "--name", "x", "hello:1"}} {
-		w.refused(2, []string{"Error response from daemon: This node is not a swarm manager. " +
+		w.wantRefusal(2, []string{"Error response from daemon: This node is not a swarm manager. " +
 			"Worker nodes can't be used to view or modify cluster state."}, args...)
 	}
 }
 
-func sessionService(w *world) {
+func sessionService(w *testLab) {
 	out := w.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
 	if len(out) != 25 {
 		w.t.Errorf("service create printed %q, not an ID", out)
 	}
 
 	on := map[string]int{}
-	for _, t := range w.running(1, "hello", 3, 30*time.Second) {
+	for _, t := range w.waitRunning(1, "hello", 3, 30*time.Second) {
 		on[t.Node]++
 	}
 
@@ -150,17 +150,17 @@ func sessionService(w *world) {
 		w.t.Errorf("service create printed %q, not an ID", out)
 	}
 
-	w.running(1, "waits", 2, time.Second)
+	w.waitRunning(1, "waits", 2, time.Second)
 	w.shoal(1, "service", "rm", "waits")
 }
 
-func sessionServiceRefusals(w *world) {
+func sessionServiceRefusals(w *testLab) {
 	before := w.shoal(1, "service", "ls", "-q")
-	w.refused(1, []string{"Error response from daemon:", "name conflicts with an existing object"}, "service", "create", "--name", "hello", "hello:1")
-	w.refused(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"},
+	w.wantRefusal(1, []string{"Error response from daemon:", "name conflicts with an existing object"}, "service", "create", "--name", "hello", "hello:1")
+	w.wantRefusal(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"},
 		"service", "create", "--name", "other", "--publish", "8080:80", "hello:1")
-	w.refused(1, []string{"no such service: nothing"}, "service", "ps", "nothing")
-	w.refused(1, []string{"nosuch"}, "image", "pull", "nosuch:1")
+	w.wantRefusal(1, []string{"no such service: nothing"}, "service", "ps", "nothing")
+	w.wantRefusal(1, []string{"nosuch"}, "image", "pull", "nosuch:1")
 	if after := w.shoal(1, "service", "ls", "-q"); after != before {
 		w.t.Errorf("a refusal has left something: services %q, before %q", after, before)
 	}
@@ -170,7 +170,7 @@ func sessionServiceRefusals(w *world) {
 	w.shoal(1, "service", "rm", "other")
 }
 
-func sessionBadRequests(w *world) {
+func sessionBadRequests(w *testLab) {
 	const create = "/v1.51/services/create"
 	spec := func(replicas string) string {
 		return `{"Name":"bad","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}},"Mode":{"Replicated":{"Replicas":` + replicas + `}}}`
@@ -197,7 +197,7 @@ func sessionBadRequests(w *world) {
 	before := w.shoal(1, "service", "ls", "-q")
 	for _, tt := range tests {
 		w.t.Run(tt.name, func(t *testing.T) {
-			status, body := w.in(t).api(1, tt.method, tt.path, tt.body)
+			status, body := w.forSubtest(t).callAPI(1, tt.method, tt.path, tt.body)
 			if status != tt.status || !strings.Contains(body, tt.words) {
 				t.Errorf("status %d, want %d with %q:\n%s", status, tt.status, tt.words, body)
 			}
@@ -209,10 +209,10 @@ func sessionBadRequests(w *world) {
 	}
 }
 
-func sessionClientAddress(w *world) {
+func sessionClientAddress(w *testLab) {
 	for n := 1; n <= 3; n++ {
 		h := w.Host(n)
-		for task, a := range w.askAll(lab.ClientNamespace, "http://"+h.Addr+":8080", 3, 20*time.Second) {
+		for task, a := range w.waitAllRespond(lab.ClientNamespace, "http://"+h.Addr+":8080", 3, 20*time.Second) {
 			if a["client"] != lab.ClientAddr {
 				w.t.Errorf("through %s, task %s saw the client as %s", h.Name, task, a["client"])
 			}
@@ -220,12 +220,12 @@ func sessionClientAddress(w *world) {
 
 		// From the host itself, by its address, by that of the loopback, and by another host's.
 		for _, addr := range []string{h.Addr, "127.0.0.1", w.Host(n%3 + 1).Addr} {
-			w.askAll(h.Namespace, "http://"+addr+":8080", 3, 20*time.Second)
+			w.waitAllRespond(h.Namespace, "http://"+addr+":8080", 3, 20*time.Second)
 		}
 	}
 }
 
-func sessionStockClient(w *world) {
+func sessionStockClient(w *testLab) {
 	for _, args := range [][]string{
 		{"service", "ls", "--format", "{{json .}}"},
 		{"node", "ls", "--format", "{{.ID}} {{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}"},
@@ -246,30 +246,30 @@ func sessionStockClient(w *world) {
 	}
 
 	w.docker(1, "service", "create", "-d", "--name", "stock", "--replicas", "2", "busybox", "sleep", "1000")
-	w.running(1, "stock", 2, 20*time.Second)
+	w.waitRunning(1, "stock", 2, 20*time.Second)
 	w.docker(1, "service", "rm", "stock")
 }
 
 // sessionScale sees tasks come and go, and that a client notices nothing of it.
-func sessionScale(w *world) {
+func sessionScale(w *testLab) {
 	w.shoal(1, "service", "scale", "hello=6")
-	w.running(1, "hello", 6, time.Second)
-	w.askAll(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
+	w.waitRunning(1, "hello", 6, time.Second)
+	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
 	ctx, stop := context.WithCancel(w.t.Context())
 	var asked atomic.Int64
 	failed := make(chan error, 1)
 	go func() {
 		defer close(failed)
 		for ctx.Err() == nil {
-			if _, err := w.ask(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", asked.Add(1)%3+1)); err != nil {
+			if _, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", asked.Add(1)%3+1)); err != nil {
 				failed <- err
 				return
 			}
 		}
 	}()
 	w.shoal(1, "service", "scale", "hello=2")
-	left := w.running(1, "hello", 2, 30*time.Second)
-	w.askAll(lab.ClientNamespace, "http://198.18.0.3:8080", 2, 20*time.Second)
+	left := w.waitRunning(1, "hello", 2, 30*time.Second)
+	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 2, 20*time.Second)
 	stop()
 	if err := <-failed; err != nil {
 		w.t.Errorf("after %d answers, while tasks were removed: %v", asked.Load(), err)
@@ -280,22 +280,22 @@ func sessionScale(w *world) {
 	}
 
 	w.shoal(1, "service", "scale", "-d", "hello=0")
-	w.running(1, "hello", 0, 30*time.Second)
-	w.until(20*time.Second, "nobody answers any more", func(context.Context) error {
-		if a, err := w.ask(lab.ClientNamespace, "http://198.18.0.1:8080"); err == nil {
+	w.waitRunning(1, "hello", 0, 30*time.Second)
+	w.waitFor(20*time.Second, "nobody answers any more", func(context.Context) error {
+		if a, err := w.getHello(lab.ClientNamespace, "http://198.18.0.1:8080"); err == nil {
 			return fmt.Errorf("%s answers", a["hostname"])
 		}
 
 		return nil
 	})
 	w.shoal(1, "service", "scale", "hello=3")
-	if now := w.running(1, "hello", 3, time.Second); len(left) != 2 || len(now) != 3 {
+	if now := w.waitRunning(1, "hello", 3, time.Second); len(left) != 2 || len(now) != 3 {
 		w.t.Errorf("%d and %d tasks", len(left), len(now))
 	}
 }
 
-func sessionKilledTask(w *world) {
-	before := w.running(1, "hello", 3, 10*time.Second)
+func sessionKilledTask(w *testLab) {
+	before := w.waitRunning(1, "hello", 3, 10*time.Second)
 	victim := before[0]
 	var host int
 	if _, err := fmt.Sscanf(victim.Node, "node%d", &host); err != nil {
@@ -308,7 +308,7 @@ func sessionKilledTask(w *world) {
 	}
 
 	w.shoal(host, "container", "kill", id)
-	w.until(30*time.Second, "another task is in its place", func(ctx context.Context) error {
+	w.waitFor(30*time.Second, "another task is in its place", func(ctx context.Context) error {
 		on, err := w.runningTasks(ctx, 1, "hello")
 		if err != nil {
 			return err
@@ -337,14 +337,14 @@ func sessionKilledTask(w *world) {
 		}
 	}
 
-	w.askAll(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
+	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
 }
 
-func sessionSpec(w *world) {
+func sessionSpec(w *testLab) {
 	w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "spec",
 		"--env", "COLOUR=blue", "--label", "a=b", "--container-label", "c=d",
 		"--restart-condition", "none", "busybox", "sh", "-c", `echo "$COLOUR $0 $1"; sleep 1000`, "one", "two words")
-	on := w.running(1, "spec", 1, time.Second)
+	on := w.waitRunning(1, "spec", 1, time.Second)
 	var host int
 	if _, err := fmt.Sscanf(on[0].Node, "node%d", &host); err != nil {
 		w.t.Fatal(err)
@@ -362,15 +362,15 @@ func sessionSpec(w *world) {
 	w.shoal(1, "service", "rm", "spec")
 }
 
-func sessionRemove(w *world) {
+func sessionRemove(w *testLab) {
 	if got := w.shoal(1, "service", "rm", "hello"); got != "hello" {
 		w.t.Errorf("service rm printed %q", got)
 	}
 
-	w.refused(1, []string{"no such service: hello"}, "service", "ps", "hello")
+	w.wantRefusal(1, []string{"no such service: hello"}, "service", "ps", "hello")
 	for n := 1; n <= 3; n++ {
-		w.until(20*time.Second, fmt.Sprintf("no container is left on node%d", n), func(context.Context) error {
-			out, err := w.try(n, "container", "ls", "-aq")
+		w.waitFor(20*time.Second, fmt.Sprintf("no container is left on node%d", n), func(context.Context) error {
+			out, err := w.tryShoal(n, "container", "ls", "-aq")
 			if err != nil {
 				return err
 			}
@@ -380,14 +380,14 @@ func sessionRemove(w *world) {
 
 			return nil
 		})
-		if a, err := w.ask(lab.ClientNamespace, "http://"+w.Host(n).Addr+":8080"); err == nil {
+		if a, err := w.getHello(lab.ClientNamespace, "http://"+w.Host(n).Addr+":8080"); err == nil {
 			w.t.Errorf("%s still answers on node%d", a["hostname"], n)
 		}
 	}
 
 	// Its name and its port are free.
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--publish", "8080:80", "hello:2")
-	for _, a := range w.askAll(lab.ClientNamespace, "http://198.18.0.3:8080", 1, 20*time.Second) {
+	for _, a := range w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 1, 20*time.Second) {
 		if a["version"] != "2" {
 			w.t.Errorf("version %q answers", a["version"])
 		}

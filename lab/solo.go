@@ -12,7 +12,7 @@ import (
 )
 
 // soloPrefix begins the namespaces of hosts beside the lab. [Lab.Down] leaves them alone.
-const soloPrefix = prefix + "solo-"
+const soloPrefix = namespacePrefix + "solo-"
 
 // soloRegistry is where a solo's registry listens: an address that is reached without TLS by default.
 const soloRegistry = "127.0.0.1:5000"
@@ -26,7 +26,7 @@ const soloAddr = "198.18.1.1"
 type Solo struct {
 	Host
 	Registry string // host and port, as in the name of an image
-	l        *Lab
+	lab      *Lab
 	cgroup   string
 }
 
@@ -36,7 +36,7 @@ type Solo struct {
 func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any) (*Solo, error) {
 	dir := filepath.Join(os.TempDir(), "solo-"+name)
 	s := &Solo{
-		l:        l,
+		lab:      l,
 		Registry: soloRegistry,
 		cgroup:   "/shoal-solo/" + name,
 		Host: Host{
@@ -62,7 +62,7 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 		}
 	}
 
-	if err := makeNamespace(ctx, s.Namespace); err != nil {
+	if err := createNamespace(ctx, s.Namespace); err != nil {
 		return s, err
 	}
 
@@ -110,22 +110,22 @@ func (s *Solo) Configure(settings map[string]any) error {
 
 // Start starts the daemon and returns when it answers on its socket.
 func (s *Solo) Start(ctx context.Context) error {
-	exited, err := s.spawn(s.Log, filepath.Join(s.l.Root, s.l.Shoald), "--config-file", s.Config)
+	exited, err := s.spawn(s.Log, filepath.Join(s.lab.Root, s.lab.Shoald), "--config-file", s.Config)
 	if err != nil {
 		return err
 	}
-	return s.up(ctx, "shoald", s.Log, exited, func(ctx context.Context) error { return ping(ctx, s.Socket) })
+	return s.waitReady(ctx, "shoald", s.Log, exited, func(ctx context.Context) error { return ping(ctx, s.Socket) })
 }
 
 func (s *Solo) startRegistry(ctx context.Context) error {
 	log := filepath.Join(s.Dir, "registry.log")
-	exited, err := s.spawn(log, filepath.Join(s.l.Root, "bin", "lab"), "registry",
-		"-listen", s.Registry, "-images", filepath.Join(s.l.Root, s.l.Images))
+	exited, err := s.spawn(log, filepath.Join(s.lab.Root, "bin", "lab"), "registry",
+		"-listen", s.Registry, "-images", filepath.Join(s.lab.Root, s.lab.Images))
 	if err != nil {
 		return err
 	}
 
-	return s.up(ctx, "the registry", log, exited, func(ctx context.Context) error {
+	return s.waitReady(ctx, "the registry", log, exited, func(ctx context.Context) error {
 		c, err := Dial(ctx, s.Namespace, "tcp", s.Registry)
 		if err != nil {
 			return err
@@ -137,16 +137,16 @@ func (s *Solo) startRegistry(ctx context.Context) error {
 
 // spawn starts a program without the lab's mark, by which a lab that goes would end it.
 func (s *Solo) spawn(log string, args ...string) (<-chan error, error) {
-	return s.l.spawnAs(nil, s.Namespace, log, args...)
+	return s.lab.spawnWithEnv(nil, s.Namespace, log, args...)
 }
 
-func (s *Solo) up(
+func (s *Solo) waitReady(
 	ctx context.Context,
 	what, log string,
 	exited <-chan error,
-	answers func(context.Context) error,
+	probe func(context.Context) error,
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 
 	err := Wait(ctx, what+" on "+s.Name+" answers", func(ctx context.Context) error {
@@ -154,7 +154,7 @@ func (s *Solo) up(
 		case err := <-exited:
 			return GiveUp(fmt.Errorf("it ended: %v", err))
 		default:
-			return answers(ctx)
+			return probe(ctx)
 		}
 	})
 	if err != nil {
@@ -186,11 +186,11 @@ func (s *Solo) Command(args ...string) []string {
 
 // Close ends everything of the host and removes it: processes, mounts, cgroups, the namespace and the files.
 func (s *Solo) Close(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*deadWithin)
+	ctx, cancel := context.WithTimeout(ctx, 2*killTimeout)
 	defer cancel()
 
-	all := scope{cgroup: s.cgroup}
-	if ino, err := inode(s.Namespace); err == nil {
+	all := processScope{cgroup: s.cgroup}
+	if ino, err := namespaceInode(s.Namespace); err == nil {
 		all.namespaces = []uint64{ino}
 	}
 
@@ -203,7 +203,7 @@ func (s *Solo) Close(ctx context.Context) error {
 		err = removeCgroups(ctx, s.cgroup)
 	}
 
-	if _, gone := os.Stat(nsPath(s.Namespace)); gone == nil {
+	if _, statErr := os.Stat(nsPath(s.Namespace)); statErr == nil {
 		err = errors.Join(err, ip(ctx, "netns del "+s.Namespace))
 	}
 	if err != nil {

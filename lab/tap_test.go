@@ -12,14 +12,14 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// tap is how many packets that a host sends and receives hold each of some texts.
-type tap struct {
+// packetTap is how many packets that a host sends and receives hold each of some texts.
+type packetTap struct {
 	mu   sync.Mutex
 	seen map[string]int
 }
 
-// tap begins to look at the packets of a host's link, until the end of the test.
-func (w *world) tap(n int, texts ...string) *tap {
+// startTap begins to look at the packets of a host's link, until the end of the test.
+func (w *testLab) startTap(n int, texts ...string) *packetTap {
 	w.t.Helper()
 	fd := -1
 	err := lab.Within("/run/netns/"+w.Host(n).Namespace, func() (err error) {
@@ -42,7 +42,7 @@ func (w *world) tap(n int, texts ...string) *tap {
 
 	file := os.NewFile(uintptr(fd), "tap")
 	w.t.Cleanup(func() { _ = file.Close() })
-	p := &tap{seen: map[string]int{}}
+	p := &packetTap{seen: map[string]int{}}
 	go func() {
 		buf := make([]byte, 1<<16)
 		for {
@@ -63,15 +63,15 @@ func (w *world) tap(n int, texts ...string) *tap {
 	return p
 }
 
-// saw says how many packets held the text.
-func (p *tap) saw(text string) int {
+// count says how many packets held the text.
+func (p *packetTap) count(text string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.seen[text]
 }
 
-// forget begins to count anew.
-func (p *tap) forget() {
+// reset begins to count anew.
+func (p *packetTap) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	clear(p.seen)

@@ -12,36 +12,36 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// trafficPause is the time between two requests through one host: some hundreds a second through three of them, which
+// requestInterval is the time between two requests through one host: some hundreds a second through three of them, which
 // leaves the machine to what is tested.
-const trafficPause = 5 * time.Millisecond
+const requestInterval = 5 * time.Millisecond
 
 // traffic is the requests to a published port from outside, through every host at once, each over a new connection.
 type traffic struct {
-	mu       sync.Mutex
-	answers  int
-	versions map[string]int // answers by the version of who answered
-	failed   []string
-	slowest  time.Duration
-	stop     func()
+	mu        sync.Mutex
+	responses int
+	versions  map[string]int // answers by the version of who answered
+	failed    []string
+	slowest   time.Duration
+	stop      func()
 }
 
-// asking begins to ask port 8080 of the first hosts, by IPv4 and IPv6 in turn, until stop is called, which waits for the last
+// startTraffic begins to ask port 8080 of the first hosts, by IPv4 and IPv6 in turn, until stop is called, which waits for the last
 // answers.
-func (w *world) asking(nodes int) *traffic {
+func (w *testLab) startTraffic(nodes int) *traffic {
 	ctx, cancel := context.WithCancel(w.t.Context())
-	a := &traffic{versions: map[string]int{}}
+	tr := &traffic{versions: map[string]int{}}
 	var wg sync.WaitGroup
-	a.stop = func() { cancel(); wg.Wait() }
+	tr.stop = func() { cancel(); wg.Wait() }
 	for n := 1; n <= nodes; n++ {
 		urls := []string{fmt.Sprintf("http://%s:8080", w.Host(n).Addr), fmt.Sprintf("http://[%s]:8080", w.Host(n).Addr6)}
 		wg.Go(func() {
-			tick := time.NewTicker(trafficPause)
+			tick := time.NewTicker(requestInterval)
 			defer tick.Stop()
 			for i := 0; ctx.Err() == nil; i++ {
 				begin := time.Now()
-				answer, err := w.ask(lab.ClientNamespace, urls[i%2])
-				a.book(begin, answer, err)
+				answer, err := w.getHello(lab.ClientNamespace, urls[i%2])
+				tr.record(begin, answer, err)
 				select {
 				case <-tick.C:
 				case <-ctx.Done():
@@ -50,37 +50,37 @@ func (w *world) asking(nodes int) *traffic {
 		})
 	}
 
-	return a
+	return tr
 }
 
-func (a *traffic) book(begin time.Time, got answer, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.slowest = max(a.slowest, time.Since(begin))
+func (tr *traffic) record(begin time.Time, got helloResponse, err error) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.slowest = max(tr.slowest, time.Since(begin))
 	if err != nil {
-		a.failed = append(a.failed, begin.Format("15:04:05.000")+" "+err.Error())
+		tr.failed = append(tr.failed, begin.Format("15:04:05.000")+" "+err.Error())
 		return
 	}
 
-	a.answers++
-	a.versions[got["version"]]++
+	tr.responses++
+	tr.versions[got["version"]]++
 }
 
-// undisturbed does something under load; no request may fail meanwhile.
-func (w *world) undisturbed(what string, do func()) *traffic {
+// underTraffic does something under load; no request may fail meanwhile.
+func (w *testLab) underTraffic(what string, do func()) *traffic {
 	w.t.Helper()
-	a := w.asking(3)
+	tr := w.startTraffic(3)
 	do()
-	a.stop()
-	if len(a.failed) > 0 {
-		w.t.Errorf("%s: %d requests failed and %d were answered: %q", what, len(a.failed), a.answers, a.failed[:min(10, len(a.failed))])
+	tr.stop()
+	if len(tr.failed) > 0 {
+		w.t.Errorf("%s: %d requests failed and %d were answered: %q", what, len(tr.failed), tr.responses, tr.failed[:min(10, len(tr.failed))])
 	}
 
-	if a.answers < 20 {
-		w.t.Errorf("%s: only %d requests were answered", what, a.answers)
+	if tr.responses < 20 {
+		w.t.Errorf("%s: only %d requests were answered", what, tr.responses)
 	}
 
-	return a
+	return tr
 }
 
 // updatesEnv says how many updates [TestUpdatesLoseNothing] makes.
@@ -98,12 +98,12 @@ func TestUpdatesLoseNothing(t *testing.T) {
 		}
 	}
 
-	w := newWorld(t, 3)
-	w.swarm(3, 1)
+	w := newTestLab(t, 3)
+	w.createSwarm(3, 1)
 	w.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "--update-monitor", "100ms", "hello:1")
-	w.version("1", 6)
+	w.waitVersion("1", 6)
 	begin := time.Now()
-	a := w.undisturbed(fmt.Sprintf("%d updates", updates), func() {
+	tr := w.underTraffic(fmt.Sprintf("%d updates", updates), func() {
 		for i := range updates {
 			version := 2 - i%2
 			order := []string{"stop-first", "start-first"}[i/2%2]
@@ -111,14 +111,14 @@ func TestUpdatesLoseNothing(t *testing.T) {
 			from := time.Now()
 			w.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version), "--update-order", order,
 				"--update-parallelism", strconv.Itoa(parallelism), "hello")
-			w.updateIs("hello", "completed: update completed", time.Second)
+			w.waitUpdateStatus("hello", "completed: update completed", time.Second)
 			t.Logf("%s update %d to %d, %s, %d at a time: %s",
 				from.Format("15:04:05.000"), i+1, version, order, parallelism, time.Since(from).Round(time.Millisecond))
 		}
 	})
 	t.Logf("%d updates in %s: %d requests answered, %d failed, the slowest took %s; by version %v",
-		updates, time.Since(begin).Round(time.Second), a.answers, len(a.failed), a.slowest.Round(time.Millisecond), a.versions)
-	if a.versions["1"] == 0 || a.versions["2"] == 0 {
-		t.Errorf("not both versions answered: %v", a.versions)
+		updates, time.Since(begin).Round(time.Second), tr.responses, len(tr.failed), tr.slowest.Round(time.Millisecond), tr.versions)
+	if tr.versions["1"] == 0 || tr.versions["2"] == 0 {
+		t.Errorf("not both versions answered: %v", tr.versions)
 	}
 }

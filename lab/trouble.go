@@ -18,12 +18,12 @@ func (l *Lab) Thaw(n int) error { return l.signal(n, syscall.SIGCONT) }
 
 // KillDaemon kills the daemon of host n with SIGKILL and leaves the containers alone. [Lab.Start] starts it again.
 func (l *Lab) KillDaemon(ctx context.Context, n int) error {
-	return l.endDaemon(ctx, n, syscall.SIGKILL)
+	return l.signalAndWait(ctx, n, syscall.SIGKILL)
 }
 
 // StopDaemon ends the daemon of host n as its service manager would, with SIGTERM.
 func (l *Lab) StopDaemon(ctx context.Context, n int) error {
-	return l.endDaemon(ctx, n, syscall.SIGTERM)
+	return l.signalAndWait(ctx, n, syscall.SIGTERM)
 }
 
 func (l *Lab) signal(n int, s syscall.Signal) error {
@@ -34,7 +34,7 @@ func (l *Lab) signal(n int, s syscall.Signal) error {
 	return syscall.Kill(pid, s)
 }
 
-func (l *Lab) endDaemon(ctx context.Context, n int, s syscall.Signal) error {
+func (l *Lab) signalAndWait(ctx context.Context, n int, s syscall.Signal) error {
 	pid, err := l.DaemonPID(n)
 	if err != nil {
 		return err
@@ -43,11 +43,11 @@ func (l *Lab) endDaemon(ctx context.Context, n int, s syscall.Signal) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, deadWithin)
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 
 	err = Wait(ctx, fmt.Sprintf("the daemon of host %d ends", n), func(context.Context) error {
-		if alive(pid) {
+		if isAlive(pid) {
 			return fmt.Errorf("process %d is there", pid)
 		}
 
@@ -60,57 +60,57 @@ func (l *Lab) endDaemon(ctx context.Context, n int, s syscall.Signal) error {
 	return err
 }
 
-// Weather is what a bad link does to packets.
-type Weather struct {
+// Impairment is what a bad link does to packets.
+type Impairment struct {
 	// Loss is the percentage of packets that are lost, at random, in each direction.
 	Loss int
 	// Rate is how much passes towards the host, as tc writes it (4mbit); what waits for longer than 0.3 s is lost. Empty is no limit.
 	Rate string
 }
 
-const weatherTable = "lab_weather"
+const impairmentTable = "lab_weather"
 
 // linkEnd is one end of the veth pair between a host and the fabric.
 type linkEnd struct{ namespace, dev string }
 
 func (h Host) linkEnds() []linkEnd {
-	return []linkEnd{{FabricNamespace, portOf(h.Namespace)}, {h.Namespace, "eth0"}}
+	return []linkEnd{{fabricNamespace, portName(h.Namespace)}, {h.Namespace, "eth0"}}
 }
 
-// Worsen makes the link of host n a bad one, until [Lab.Clear] or until its power is lost.
-func (l *Lab) Worsen(ctx context.Context, n int, w Weather) error {
-	if err := l.Clear(ctx, n); err != nil {
+// ImpairLink makes the link of host n a bad one, until [Lab.ClearImpairment] or until its power is lost.
+func (l *Lab) ImpairLink(ctx context.Context, n int, imp Impairment) error {
+	if err := l.ClearImpairment(ctx, n); err != nil {
 		return err
 	}
 
 	h := l.Host(n)
 	for _, end := range h.linkEnds() {
-		table := weatherTable + "_" + end.dev
+		table := impairmentTable + "_" + end.dev
 		rules := fmt.Sprintf("add table netdev %[1]s; "+
 			"add chain netdev %[1]s in { type filter hook ingress device %[2]s priority 0; }; "+
-			"add rule netdev %[1]s in numgen random mod 100 < %[3]d drop", table, end.dev, w.Loss)
+			"add rule netdev %[1]s in numgen random mod 100 < %[3]d drop", table, end.dev, imp.Loss)
 		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
 			return err
 		}
 	}
 
-	if w.Rate == "" {
+	if imp.Rate == "" {
 		return nil
 	}
 
-	return run(ctx, "tc", "-n", FabricNamespace, "qdisc", "replace", "dev", portOf(h.Namespace), "root", "tbf",
-		"rate", w.Rate, "burst", "64kb", "latency", "300ms")
+	return run(ctx, "tc", "-n", fabricNamespace, "qdisc", "replace", "dev", portName(h.Namespace), "root", "tbf",
+		"rate", imp.Rate, "burst", "64kb", "latency", "300ms")
 }
 
-// Clear makes the link of host n a good one again. Where it is one, it changes nothing.
-func (l *Lab) Clear(ctx context.Context, n int) error {
-	h, err := l.host(n)
+// ClearImpairment makes the link of host n a good one again. Where it is one, it changes nothing.
+func (l *Lab) ClearImpairment(ctx context.Context, n int) error {
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
 	}
 
 	for _, end := range h.linkEnds() {
-		table := weatherTable + "_" + end.dev
+		table := impairmentTable + "_" + end.dev
 		// To add what is there is no error, to delete what is not is one.
 		rules := fmt.Sprintf("add table netdev %[1]s; delete table netdev %[1]s", table)
 		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
@@ -118,27 +118,27 @@ func (l *Lab) Clear(ctx context.Context, n int) error {
 		}
 	}
 
-	err = run(ctx, "tc", "-n", FabricNamespace, "qdisc", "replace", "dev", portOf(h.Namespace), "root", "pfifo")
+	err = run(ctx, "tc", "-n", fabricNamespace, "qdisc", "replace", "dev", portName(h.Namespace), "root", "pfifo")
 	if err != nil {
 		return err
 	}
 
-	return run(ctx, "tc", "-n", FabricNamespace, "qdisc", "del", "dev", portOf(h.Namespace), "root")
+	return run(ctx, "tc", "-n", fabricNamespace, "qdisc", "del", "dev", portName(h.Namespace), "root")
 }
 
-func (h Host) disk() string { return filepath.Join(h.Dir, "disk") }
+func (h Host) diskDir() string { return filepath.Join(h.Dir, "disk") }
 
-// SmallDisk gives what the daemon of host n keeps of its swarm a disk of its own, of so many bytes, in memory. The daemon must
+// MountSmallDisk gives what the daemon of host n keeps of its swarm a disk of its own, of so many bytes, in memory. The daemon must
 // not be in a swarm yet. The disk keeps what is on it while the host is without power.
-func (l *Lab) SmallDisk(n int, bytes int) error {
-	h, err := l.host(n)
+func (l *Lab) MountSmallDisk(n int, bytes int) error {
+	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
 	}
-	if err := os.Mkdir(h.disk(), 0o700); err != nil {
+	if err := os.Mkdir(h.diskDir(), 0o700); err != nil {
 		return err
 	}
-	if err := syscall.Mount("none", h.disk(), "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", bytes)); err != nil {
+	if err := syscall.Mount("none", h.diskDir(), "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", bytes)); err != nil {
 		return fmt.Errorf("a disk for %s: %w", h.Name, err)
 	}
 
@@ -147,12 +147,12 @@ func (l *Lab) SmallDisk(n int, bytes int) error {
 		return err
 	}
 
-	return os.Symlink(h.disk(), swarm)
+	return os.Symlink(h.diskDir(), swarm)
 }
 
-// FillDisk fills the disk of [Lab.SmallDisk] to its last byte; FreeDisk makes room again.
+// FillDisk fills the disk of [Lab.MountSmallDisk] to its last byte; FreeDisk makes room again.
 func (l *Lab) FillDisk(n int) error {
-	f, err := os.OpenFile(l.ballast(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(l.ballastFile(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -171,6 +171,6 @@ func (l *Lab) FillDisk(n int) error {
 }
 
 // FreeDisk undoes [Lab.FillDisk].
-func (l *Lab) FreeDisk(n int) error { return os.Remove(l.ballast(n)) }
+func (l *Lab) FreeDisk(n int) error { return os.Remove(l.ballastFile(n)) }
 
-func (l *Lab) ballast(n int) string { return filepath.Join(l.Host(n).disk(), "ballast") }
+func (l *Lab) ballastFile(n int) string { return filepath.Join(l.Host(n).diskDir(), "ballast") }

@@ -32,21 +32,21 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 		o.Nodes = 3
 	}
 
-	if o.Nodes < 1 || o.Nodes > MaxNodes {
-		return fmt.Errorf("a lab has 1 to %d hosts, not %d", MaxNodes, o.Nodes)
+	if o.Nodes < 1 || o.Nodes > maxNodes {
+		return fmt.Errorf("a lab has 1 to %d hosts, not %d", maxNodes, o.Nodes)
 	}
 
 	if o.LogLevel == "" {
 		o.LogLevel = "info"
 	}
 
-	unlock, err := lock(ctx)
+	unlock, err := lockLab(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	if err := l.down(ctx); err != nil {
+	if err := l.downLocked(ctx); err != nil {
 		return fmt.Errorf("remove the lab before: %w", err)
 	}
 	if err := os.MkdirAll(l.runDir(), 0o711); err != nil {
@@ -75,14 +75,14 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 		}
 	}
 
-	if err := makeFabric(ctx); err != nil {
+	if err := createFabric(ctx); err != nil {
 		return err
 	}
 
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return makeHost(ctx, ClientNamespace, ClientAddr) })
+	g.Go(func() error { return createHostNetwork(ctx, ClientNamespace, ClientAddr) })
 	g.Go(func() error {
-		if err := makeHost(ctx, RegistryNamespace, RegistryAddr); err != nil {
+		if err := createHostNetwork(ctx, RegistryNamespace, registryAddr); err != nil {
 			return err
 		}
 
@@ -107,32 +107,32 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 // Down removes every lab of the machine: processes, mounts, cgroups, namespaces and files, also those of a lab that
 // was only half made, or made by another clone. Without a lab it does nothing.
 func (l *Lab) Down(ctx context.Context) error {
-	unlock, err := lock(ctx)
+	unlock, err := lockLab(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	return l.down(ctx)
+	return l.downLocked(ctx)
 }
 
-func (l *Lab) down(ctx context.Context) error {
-	names, err := namespaces()
+func (l *Lab) downLocked(ctx context.Context) error {
+	names, err := listNamespaces()
 	if err != nil {
 		return err
 	}
 
-	s := scope{cgroup: cgroupRoot, marks: []string{""}}
+	s := processScope{cgroup: cgroupRoot, markers: []string{""}}
 	for _, n := range names {
-		if ino, err := inode(n); err == nil {
+		if ino, err := namespaceInode(n); err == nil {
 			s.namespaces = append(s.namespaces, ino)
 		}
 	}
 
-	dead, cancel := context.WithTimeout(ctx, deadWithin)
+	killCtx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 
-	if err := killAll(dead, s); err != nil {
+	if err := killAll(killCtx, s); err != nil {
 		return err
 	}
 
@@ -150,17 +150,17 @@ func (l *Lab) down(ctx context.Context) error {
 	g.Go(func() error {
 		// The fabric goes last: with a port goes the link, and with the link what a dead connection still holds.
 		for _, n := range names {
-			if n != FabricNamespace {
+			if n != fabricNamespace {
 				if err := removeNamespace(gctx, n); err != nil {
 					return err
 				}
 			}
 		}
 
-		return removeNamespace(gctx, FabricNamespace)
+		return removeNamespace(gctx, fabricNamespace)
 	})
 	g.Go(func() error {
-		ctx, cancel := context.WithTimeout(gctx, deadWithin)
+		ctx, cancel := context.WithTimeout(gctx, killTimeout)
 		defer cancel()
 		return removeCgroups(ctx, cgroupRoot)
 	})
@@ -216,8 +216,8 @@ func removeRunDirs() error {
 	return nil
 }
 
-// lock keeps two commands from making and removing the lab at once. It waits for its turn until ctx ends.
-func lock(ctx context.Context) (unlock func(), err error) {
+// lockLab keeps two commands from making and removing the lab at once. It waits for its turn until ctx ends.
+func lockLab(ctx context.Context) (unlock func(), err error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("the lab needs root to create network namespaces and containers: run it with sudo")
 	}
@@ -267,7 +267,7 @@ func (l *Lab) Status(ctx context.Context) ([]Status, error) {
 }
 
 func (l *Lab) hostStatus(ctx context.Context, h Host) Status {
-	if h.off() {
+	if h.isOff() {
 		return Status{Host: h, State: "off"}
 	}
 

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// motto is what the version with the tag shoal_next writes into a field that this one does not know.
-const motto = "a field of the next version"
+// nextVersionMarker is what the version with the tag shoal_next writes into a field that this one does not know.
+const nextVersionMarker = "a field of the next version"
 
 // buildNext builds the daemon of the next version beside that of this one, where it finds the shim.
 func buildNext(t *testing.T) string {
@@ -35,7 +35,7 @@ func buildNext(t *testing.T) string {
 }
 
 // replaceDaemon ends a host's daemon and starts another version in its place, as an upgrade does: the host stays up.
-func (w *world) replaceDaemon(n int, daemon string) error {
+func (w *testLab) replaceDaemon(n int, daemon string) error {
 	w.t.Helper()
 	pid, err := w.DaemonPID(n)
 	if err != nil {
@@ -45,7 +45,7 @@ func (w *world) replaceDaemon(n int, daemon string) error {
 		return err
 	}
 
-	w.until(20*time.Second, fmt.Sprintf("the daemon of node%d ends", n), func(context.Context) error {
+	w.waitFor(20*time.Second, fmt.Sprintf("the daemon of node%d ends", n), func(context.Context) error {
 		if now, err := w.DaemonPID(n); err == nil && now == pid {
 			return fmt.Errorf("it runs")
 		}
@@ -59,9 +59,9 @@ func (w *world) replaceDaemon(n int, daemon string) error {
 	return w.Start(w.t.Context(), n)
 }
 
-// level is the swarm's feature level as host n sees it.
-func (w *world) level(n int) (int, error) {
-	out, err := w.try(n, "swarm", "health", "--format", "json")
+// featureLevel is the swarm's feature level as host n sees it.
+func (w *testLab) featureLevel(n int) (int, error) {
+	out, err := w.tryShoal(n, "swarm", "health", "--format", "json")
 	if err != nil {
 		return 0, err
 	}
@@ -69,8 +69,8 @@ func (w *world) level(n int) (int, error) {
 	return h.Level, json.Unmarshal([]byte(out), &h)
 }
 
-// hasMotto says whether the swarm's records have what the next version writes.
-func (w *world) hasMotto(n int) bool {
+// hasNextVersionMarker says whether the swarm's records have what the next version writes.
+func (w *testLab) hasNextVersionMarker(n int) bool {
 	w.t.Helper()
 	file := filepath.Join(w.t.TempDir(), "backup")
 	w.shoal(n, "swarm", "backup", file)
@@ -78,7 +78,7 @@ func (w *world) hasMotto(n int) bool {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return bytes.Contains(data, []byte(motto))
+	return bytes.Contains(data, []byte(nextVersionMarker))
 }
 
 // TestUpgrade takes a swarm to the next version, one manager after the other: the leader first, or last. What the next
@@ -86,15 +86,15 @@ func (w *world) hasMotto(n int) bool {
 // come in afterwards.
 func TestUpgrade(t *testing.T) {
 	next := buildNext(t)
-	today, err := filepath.Abs("../bin/shoald")
+	current, err := filepath.Abs("../bin/shoald")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	w := newWorld(t, 4)
-	w.swarm(3, 3)
+	w := newTestLab(t, 4)
+	w.createSwarm(3, 3)
 	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
-	w.running(1, "hello", 3, time.Second)
+	w.waitRunning(1, "hello", 3, time.Second)
 	containers := func() string {
 		var all []string
 		for n := 1; n <= 3; n++ {
@@ -105,7 +105,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	before := containers()
 	order := []int{1, 2, 3} // node1 leads
-	if leader := w.leader(1, 10*time.Second); leader != 1 {
+	if leader := w.waitLeader(1, 10*time.Second); leader != 1 {
 		order = []int{leader, leader%3 + 1, (leader+1)%3 + 1}
 	}
 
@@ -115,22 +115,22 @@ func TestUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		w.nodeIs(order[0], n, "Ready", 20*time.Second)
+		w.waitNodeStatus(order[0], n, "Ready", 20*time.Second)
 		w.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0", "--name", fmt.Sprintf("mixed%d", i), "hello:1")
 	}
 
 	w.shoal(1, "swarm", "update", "--task-history-limit", "7")
-	if l, err := w.level(order[1]); err != nil || l != 1 || w.hasMotto(order[1]) {
+	if l, err := w.featureLevel(order[1]); err != nil || l != 1 || w.hasNextVersionMarker(order[1]) {
 		t.Errorf("with a manager of the old version the level is %d, %v", l, err)
 	}
 
-	if err := w.replaceDaemon(order[1], today); err != nil {
+	if err := w.replaceDaemon(order[1], current); err != nil {
 		t.Fatalf("going back while the level is the old one: %v", err)
 	}
 
 	// Then the leader, and who is left.
 	for _, n := range order[:2] {
-		if l, err := w.level(order[2]); err != nil || l != 1 {
+		if l, err := w.featureLevel(order[2]); err != nil || l != 1 {
 			t.Errorf("before node%d has the next version the level is %d, %v", n, l, err)
 		}
 
@@ -138,12 +138,12 @@ func TestUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		w.nodeIs(order[2], n, "Ready", 20*time.Second)
+		w.waitNodeStatus(order[2], n, "Ready", 20*time.Second)
 	}
 
-	w.until(20*time.Second, "the swarm has the next level", func(context.Context) error {
-		l, err := w.level(order[2])
-		if err == nil && (l != 2 || !w.hasMotto(order[2])) {
+	w.waitFor(20*time.Second, "the swarm has the next level", func(context.Context) error {
+		l, err := w.featureLevel(order[2])
+		if err == nil && (l != 2 || !w.hasNextVersionMarker(order[2])) {
 			err = fmt.Errorf("it is %d", l)
 		}
 
@@ -163,13 +163,13 @@ func TestUpgrade(t *testing.T) {
 
 	// The old version is refused as a manager, taken as a worker, not promoted, and does not come back by a downgrade.
 	first := w.Host(order[0]).Addr + ":2377"
-	w.refused(4, []string{"knows feature level 1", "level 2", "install a newer version"},
+	w.wantRefusal(4, []string{"knows feature level 1", "level 2", "install a newer version"},
 		"swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), first)
 	w.shoal(4, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), first)
-	w.nodeIs(1, 4, "Ready", 20*time.Second)
-	w.refused(1, []string{"cannot become a manager", "level 2"}, "node", "promote", "node4")
-	_ = w.replaceDaemon(order[1], today) // it ends soon, before it answers or after
-	w.until(20*time.Second, "the old version does not run", func(context.Context) error {
+	w.waitNodeStatus(1, 4, "Ready", 20*time.Second)
+	w.wantRefusal(1, []string{"cannot become a manager", "level 2"}, "node", "promote", "node4")
+	_ = w.replaceDaemon(order[1], current) // it ends soon, before it answers or after
+	w.waitFor(20*time.Second, "the old version does not run", func(context.Context) error {
 		if pid, err := w.DaemonPID(order[1]); err == nil {
 			return fmt.Errorf("process %d", pid)
 		}

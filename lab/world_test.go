@@ -17,21 +17,21 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// world is a lab with real daemons, and the patience of a test with it.
-type world struct {
+// testLab is a lab with real daemons, and the patience of a test with it.
+type testLab struct {
 	*lab.Lab
-	t   *testing.T
-	six bool // its nodes reach each other over IPv6
+	t    *testing.T
+	ipv6 bool // its nodes reach each other over IPv6
 }
 
-// newWorld makes a lab for one test. A test that fails shows the ends of the daemons' logs. SHOAL_KEEP_LAB leaves the
+// newTestLab makes a lab for one test. A test that fails shows the ends of the daemons' logs. SHOAL_KEEP_LAB leaves the
 // lab of a failed test for a look.
-func newWorld(t *testing.T, nodes int) *world {
+func newTestLab(t *testing.T, nodes int) *testLab {
 	t.Helper()
-	return newWorldWith(t, lab.Options{Nodes: nodes})
+	return newTestLabWith(t, lab.Options{Nodes: nodes})
 }
 
-func newWorldWith(t *testing.T, o lab.Options) *world {
+func newTestLabWith(t *testing.T, o lab.Options) *testLab {
 	t.Helper()
 	o.LogLevel = "debug"
 	root, err := lab.FindRoot()
@@ -44,8 +44,8 @@ func newWorldWith(t *testing.T, o lab.Options) *world {
 		t.Fatal(err)
 	}
 
-	need(t, l)
-	w := &world{Lab: l, t: t}
+	requireLab(t, l)
+	w := &testLab{Lab: l, t: t}
 	t.Cleanup(func() {
 		if t.Failed() {
 			w.showLogs()
@@ -53,7 +53,7 @@ func newWorldWith(t *testing.T, o lab.Options) *world {
 				return
 			}
 		} else {
-			w.networksAgree()
+			w.checkNetworks()
 		}
 
 		if err := l.Down(context.Background()); err != nil {
@@ -67,10 +67,10 @@ func newWorldWith(t *testing.T, o lab.Options) *world {
 	return w
 }
 
-// in is the world of a subtest.
-func (w *world) in(t *testing.T) *world { return &world{Lab: w.Lab, t: t, six: w.six} }
+// forSubtest is the world of a subtest.
+func (w *testLab) forSubtest(t *testing.T) *testLab { return &testLab{Lab: w.Lab, t: t, ipv6: w.ipv6} }
 
-func (w *world) showLogs() {
+func (w *testLab) showLogs() {
 	hosts, err := w.Hosts()
 	if err != nil {
 		w.t.Log(err)
@@ -87,28 +87,28 @@ func (w *world) showLogs() {
 	}
 }
 
-// try runs bin/shoal against host n, for a minute at most.
-func (w *world) try(n int, args ...string) (string, error) {
+// tryShoal runs bin/shoal against host n, for a minute at most.
+func (w *testLab) tryShoal(n int, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
 	defer cancel()
 	return w.Shoal(ctx, n, args...)
 }
 
 // shoal is try that must succeed.
-func (w *world) shoal(n int, args ...string) string {
+func (w *testLab) shoal(n int, args ...string) string {
 	w.t.Helper()
 	defer logSlow(w.t, time.Now(), fmt.Sprintf("on node%d, shoal %.100s", n, strings.Join(args, " ")))
-	out, err := w.try(n, args...)
+	out, err := w.tryShoal(n, args...)
 	if err != nil {
 		w.t.Fatalf("on node%d: %v", n, err)
 	}
 	return out
 }
 
-// refused runs what must fail with all of the words.
-func (w *world) refused(n int, words []string, args ...string) {
+// wantRefusal runs what must fail with all of the words.
+func (w *testLab) wantRefusal(n int, words []string, args ...string) {
 	w.t.Helper()
-	out, err := w.try(n, args...)
+	out, err := w.tryShoal(n, args...)
 	var failed *lab.ClientError
 	if !errors.As(err, &failed) {
 		w.t.Errorf("on node%d, shoal %s: not refused: %v\n%s", n, strings.Join(args, " "), err, out)
@@ -126,17 +126,17 @@ func (w *world) refused(n int, words []string, args ...string) {
 	}
 }
 
-// until waits until cond returns nil.
-func (w *world) until(within time.Duration, what string, cond func(context.Context) error) {
+// waitFor waits until cond returns nil.
+func (w *testLab) waitFor(timeout time.Duration, what string, cond func(context.Context) error) {
 	w.t.Helper()
-	eventually(w.t, within, what, cond)
+	eventually(w.t, timeout, what, cond)
 }
 
-// swarm makes a swarm: host 1 and the next managers-1 as managers, the rest as workers.
-func (w *world) swarm(nodes, managers int) {
+// createSwarm makes a swarm: host 1 and the next managers-1 as managers, the rest as workers.
+func (w *testLab) createSwarm(nodes, managers int) {
 	w.t.Helper()
 	first := w.Host(1).Addr
-	if w.six {
+	if w.ipv6 {
 		first = w.Host(1).Addr6
 	}
 
@@ -151,17 +151,17 @@ func (w *world) swarm(nodes, managers int) {
 		w.shoal(n, "swarm", "join", "--token", token, net.JoinHostPort(first, "2377"))
 	}
 
-	w.until(20*time.Second, "all nodes are ready", func(context.Context) error {
-		nodes_, err := w.nodes(1)
+	w.waitFor(20*time.Second, "all nodes are ready", func(context.Context) error {
+		listed, err := w.listNodes(1)
 		if err != nil {
 			return err
 		}
-		if len(nodes_) != nodes {
-			return fmt.Errorf("%d nodes", len(nodes_))
+		if len(listed) != nodes {
+			return fmt.Errorf("%d nodes", len(listed))
 		}
 
 		reachable := 0
-		for _, n := range nodes_ {
+		for _, n := range listed {
 			if n.status != "Ready" {
 				return fmt.Errorf("%s is %s", n.name, n.status)
 			}
@@ -179,34 +179,34 @@ func (w *world) swarm(nodes, managers int) {
 	})
 }
 
-// node is a line of `node ls`.
-type node struct{ name, status, manager string }
+// nodeRow is a line of `node ls`.
+type nodeRow struct{ name, status, manager string }
 
-func (w *world) nodes(at int) ([]node, error) {
-	out, err := w.try(at, "node", "ls", "--format", "{{.Hostname}}|{{.Status}}|{{.ManagerStatus}}")
+func (w *testLab) listNodes(via int) ([]nodeRow, error) {
+	out, err := w.tryShoal(via, "node", "ls", "--format", "{{.Hostname}}|{{.Status}}|{{.ManagerStatus}}")
 	if err != nil {
 		return nil, err
 	}
 
-	var all []node
+	var all []nodeRow
 	for line := range strings.Lines(out) {
 		f := strings.Split(strings.TrimSpace(line), "|")
 		if len(f) != 3 {
 			return nil, fmt.Errorf("node ls printed %q", line)
 		}
 
-		all = append(all, node{f[0], f[1], f[2]})
+		all = append(all, nodeRow{f[0], f[1], f[2]})
 	}
 
 	return all, nil
 }
 
-// nodeIs waits until host n has a status, as host at sees it.
-func (w *world) nodeIs(at, n int, status string, within time.Duration) {
+// waitNodeStatus waits until host n has a status, as host at sees it.
+func (w *testLab) waitNodeStatus(via, n int, status string, timeout time.Duration) {
 	w.t.Helper()
 	name := w.Host(n).Name
-	w.until(within, name+" is "+status, func(context.Context) error {
-		all, err := w.nodes(at)
+	w.waitFor(timeout, name+" is "+status, func(context.Context) error {
+		all, err := w.listNodes(via)
 		if err != nil {
 			return err
 		}
@@ -221,12 +221,12 @@ func (w *world) nodeIs(at, n int, status string, within time.Duration) {
 	})
 }
 
-// leader is the number of the host that leads the managers, as host at sees it.
-func (w *world) leader(at int, within time.Duration) int {
+// waitLeader is the number of the host that leads the managers, as host at sees it.
+func (w *testLab) waitLeader(via int, timeout time.Duration) int {
 	w.t.Helper()
 	leader := 0
-	w.until(within, "there is a leader", func(context.Context) error {
-		all, err := w.nodes(at)
+	w.waitFor(timeout, "there is a leader", func(context.Context) error {
+		all, err := w.listNodes(via)
 		if err != nil {
 			return err
 		}
@@ -244,36 +244,36 @@ func (w *world) leader(at int, within time.Duration) int {
 }
 
 // runningTasks are the tasks of a service that shall run and do.
-func (w *world) runningTasks(ctx context.Context, at int, service string) ([]lab.Task, error) {
-	all, err := w.Tasks(ctx, at, service)
+func (w *testLab) runningTasks(ctx context.Context, via int, service string) ([]lab.Task, error) {
+	all, err := w.Tasks(ctx, via, service)
 	if err != nil {
 		return nil, err
 	}
 
-	var on []lab.Task
+	var running []lab.Task
 	for _, t := range all {
 		if t.Desired == "Running" && strings.HasPrefix(t.State, "Running") {
-			on = append(on, t)
+			running = append(running, t)
 		}
 	}
 
-	return on, nil
+	return running, nil
 }
 
-// running waits until exactly count tasks of a service run, none on the hosts that are named as lost, each in a slot of
+// waitRunning waits until exactly count tasks of a service run, none on the hosts that are named as lost, each in a slot of
 // its own.
-func (w *world) running(at int, service string, count int, within time.Duration, lost ...int) []lab.Task {
+func (w *testLab) waitRunning(via int, service string, count int, timeout time.Duration, lost ...int) []lab.Task {
 	w.t.Helper()
-	var on []lab.Task
-	w.until(within, fmt.Sprintf("%d tasks of %s run", count, service), func(ctx context.Context) error {
+	var running []lab.Task
+	w.waitFor(timeout, fmt.Sprintf("%d tasks of %s run", count, service), func(ctx context.Context) error {
 		var err error
-		on, err = w.runningTasks(ctx, at, service)
+		running, err = w.runningTasks(ctx, via, service)
 		if err != nil {
 			return err
 		}
 
 		slots := map[string]bool{}
-		for _, t := range on {
+		for _, t := range running {
 			slots[t.Name] = true
 			for _, n := range lost {
 				if t.Node == w.Host(n).Name {
@@ -282,20 +282,20 @@ func (w *world) running(at int, service string, count int, within time.Duration,
 			}
 		}
 
-		if len(on) != count || len(slots) != count {
-			return fmt.Errorf("%d run, in %d slots", len(on), len(slots))
+		if len(running) != count || len(slots) != count {
+			return fmt.Errorf("%d run, in %d slots", len(running), len(slots))
 		}
 
 		return nil
 	})
-	return on
+	return running
 }
 
-// answer is what a task of the image hello said.
-type answer map[string]string
+// helloResponse is what a task of the image hello said.
+type helloResponse map[string]string
 
-// ask asks a URL from a namespace over a new connection.
-func (w *world) ask(namespace, url string) (answer, error) {
+// getHello asks a URL from a namespace over a new connection.
+func (w *testLab) getHello(namespace, url string) (helloResponse, error) {
 	c := lab.HTTPClient(namespace, 3*time.Second)
 	resp, err := c.Get(url)
 	if err != nil {
@@ -311,7 +311,7 @@ func (w *world) ask(namespace, url string) (answer, error) {
 		return nil, fmt.Errorf("%s: %s: %s", url, resp.Status, body)
 	}
 
-	a := answer{}
+	a := helloResponse{}
 	for line := range strings.Lines(string(body)) {
 		if k, v, ok := strings.Cut(strings.TrimSpace(line), ": "); ok {
 			a[k] = v
@@ -321,14 +321,14 @@ func (w *world) ask(namespace, url string) (answer, error) {
 	return a, nil
 }
 
-// askAll asks a URL from a namespace until count different tasks have answered, and returns the answers by hostname.
-func (w *world) askAll(namespace, url string, count int, within time.Duration) map[string]answer {
+// waitAllRespond asks a URL from a namespace until count different tasks have answered, and returns the answers by hostname.
+func (w *testLab) waitAllRespond(namespace, url string, count int, timeout time.Duration) map[string]helloResponse {
 	w.t.Helper()
-	seen := map[string]answer{}
-	w.until(within, fmt.Sprintf("%d tasks answer on %s", count, url), func(context.Context) error {
+	seen := map[string]helloResponse{}
+	w.waitFor(timeout, fmt.Sprintf("%d tasks answer on %s", count, url), func(context.Context) error {
 		clear(seen)
 		for range 20 * count {
-			a, err := w.ask(namespace, url)
+			a, err := w.getHello(namespace, url)
 			if err != nil {
 				return err
 			}
@@ -345,8 +345,8 @@ func (w *world) askAll(namespace, url string, count int, within time.Duration) m
 	return seen
 }
 
-// api sends a request to the Engine API of host n as it stands and returns the status and the body.
-func (w *world) api(n int, method, path, body string) (int, string) {
+// callAPI sends a request to the Engine API of host n as it stands and returns the status and the body.
+func (w *testLab) callAPI(n int, method, path, body string) (int, string) {
 	w.t.Helper()
 	socket := w.Host(n).Socket
 	c := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
@@ -380,7 +380,7 @@ func (w *world) api(n int, method, path, body string) (int, string) {
 }
 
 // docker runs the stock client against host n; ok is false if there is none on this machine.
-func (w *world) docker(n int, args ...string) (out string, ok bool) {
+func (w *testLab) docker(n int, args ...string) (out string, ok bool) {
 	w.t.Helper()
 	program, err := exec.LookPath("docker")
 	if err != nil {

@@ -25,18 +25,18 @@ import (
 )
 
 const (
-	// patience is how long eventually waits.
-	patience = 10 * time.Second
-	// bound is how long a recorded client may take.
-	bound = 30 * time.Second
+	// eventuallyTimeout is how long eventually waits.
+	eventuallyTimeout = 10 * time.Second
+	// clientTimeout is how long a recorded client may take.
+	clientTimeout = 30 * time.Second
 )
 
 // Commands are the commands beside testscript's own.
 func Commands() map[string]func(*testscript.TestScript, bool, []string) {
-	return map[string]func(*testscript.TestScript, bool, []string){"status": status, "eventually": eventually}
+	return map[string]func(*testscript.TestScript, bool, []string){"status": cmdStatus, "eventually": cmdEventually}
 }
 
-func status(ts *testscript.TestScript, _ bool, args []string) {
+func cmdStatus(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) < 2 {
 		ts.Fatalf("usage: status CODE COMMAND ARGS...")
 	}
@@ -48,26 +48,26 @@ func status(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-func eventually(ts *testscript.TestScript, _ bool, args []string) {
+func cmdEventually(ts *testscript.TestScript, _ bool, args []string) {
 	if len(args) < 1 {
 		ts.Fatalf("usage: eventually COMMAND ARGS...")
 	}
 
 	// What was tried in vain is no part of the transcript.
-	was := ts.Getenv(envFile)
+	file := ts.Getenv(envFile)
 	ts.Setenv(envFile, "")
-	defer ts.Setenv(envFile, was)
+	defer ts.Setenv(envFile, file)
 
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(patience); ; <-tick.C {
+	for deadline := time.Now().Add(eventuallyTimeout); ; <-tick.C {
 		err := ts.Exec(args[0], args[1:]...)
 		if err == nil {
 			return
 		}
 
 		if time.Now().After(deadline) {
-			ts.Fatalf("%v: not after %s: %v", args, patience, err)
+			ts.Fatalf("%v: not after %s: %v", args, eventuallyTimeout, err)
 		}
 	}
 }
@@ -86,8 +86,8 @@ func Env(client, file string) []string {
 // Record is the main function of a program that runs a client in its own place and writes down what it was asked, what
 // it printed and how it ended.
 func Record() {
-	var out, errs locked
-	ctx, cancel := context.WithTimeout(context.Background(), bound)
+	var out, errs lockedBuffer
+	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, os.Getenv(envClient), os.Args[1:]...)
@@ -104,7 +104,7 @@ func Record() {
 
 		code = cmd.ProcessState.ExitCode()
 		if ctx.Err() != nil {
-			msg := "the client was killed: it ran for " + bound.String() + "\n"
+			msg := "the client was killed: it ran for " + clientTimeout.String() + "\n"
 			_, _ = io.WriteString(io.MultiWriter(os.Stderr, &errs), msg)
 		}
 	}
@@ -138,13 +138,13 @@ func appendTo(file, text string) error {
 	return errors.Join(err, f.Close())
 }
 
-// locked is a buffer that a command's two copying goroutines may share.
-type locked struct {
+// lockedBuffer is a buffer that a command's two copying goroutines may share.
+type lockedBuffer struct {
 	mu sync.Mutex
 	strings.Builder
 }
 
-func (l *locked) Write(p []byte) (int, error) {
+func (l *lockedBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.Builder.Write(p)
@@ -175,8 +175,8 @@ var noise = []struct {
 	{regexp.MustCompile(`[ \t]+`), " "}, // columns are as wide as what is in them
 }
 
-// Same is a transcript without what differs between two runs, or between a client of ours and the stock one.
-func Same(text string) string {
+// Normalize is a transcript without what differs between two runs, or between a client of ours and the stock one.
+func Normalize(text string) string {
 	for _, n := range noise {
 		text = n.what.ReplaceAllString(text, n.to)
 	}

@@ -48,7 +48,7 @@ func Hello(version, program string) (Image, error) {
 		return Image{}, err
 	}
 
-	img, err := build([]entry{
+	img, err := buildImage([]entry{
 		dir("etc"),
 		file("etc/passwd", 0o644, []byte("root:x:0:0:root:/:/hello\nnobody:x:65534:65534:nobody:/:/hello\n")),
 		dir("tmp", 0o1777),
@@ -88,7 +88,7 @@ func Busybox(program string) (Image, error) {
 		}
 	}
 
-	img, err := build(entries, v1.Config{
+	img, err := buildImage(entries, v1.Config{
 		Cmd: []string{"sh"},
 		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
 	})
@@ -101,34 +101,34 @@ type entry struct {
 	data   []byte
 }
 
-func dir(name string, mode ...int64) entry {
+func dir(path string, mode ...int64) entry {
 	m := int64(0o755)
 	if len(mode) > 0 {
 		m = mode[0]
 	}
-	return entry{header: tar.Header{Typeflag: tar.TypeDir, Name: name + "/", Mode: m}}
+	return entry{header: tar.Header{Typeflag: tar.TypeDir, Name: path + "/", Mode: m}}
 }
 
-func file(name string, mode int64, data []byte) entry {
+func file(path string, mode int64, data []byte) entry {
 	return entry{header: tar.Header{
 		Typeflag: tar.TypeReg,
-		Name:     name,
+		Name:     path,
 		Mode:     mode,
 		Size:     int64(len(data)),
 	}, data: data}
 }
 
-func link(name, target string) entry {
+func link(path, target string) entry {
 	return entry{header: tar.Header{
 		Typeflag: tar.TypeSymlink,
-		Name:     name,
+		Name:     path,
 		Linkname: target,
 		Mode:     0o777,
 	}}
 }
 
-// build makes an image of one layer for this machine's platform.
-func build(entries []entry, config v1.Config) (v1.Image, error) {
+// buildImage makes an image of one layer for this machine's platform.
+func buildImage(entries []entry, config v1.Config) (v1.Image, error) {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for _, e := range entries {
@@ -262,14 +262,14 @@ func Tar(w io.Writer, dir string) error {
 }
 
 // fullName resolves a familiar name as Docker does: hello:1 is docker.io/library/hello:1.
-func fullName(familiar string) (named, error) {
+func fullName(familiar string) (dockerTag, error) {
 	t, err := name.NewTag(familiar)
-	return named{t}, err
+	return dockerTag{t}, err
 }
 
-type named struct{ name.Tag }
+type dockerTag struct{ name.Tag }
 
 // Name is the full name with Docker's own name for its registry.
-func (n named) Name() string {
+func (n dockerTag) Name() string {
 	return strings.Replace(n.Tag.Name(), name.DefaultRegistry, "docker.io", 1)
 }

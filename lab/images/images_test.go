@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// program writes a file that stands for a binary.
-func program(t *testing.T, content string) string {
+// writeProgram writes a file that stands for a binary.
+func writeProgram(t *testing.T, content string) string {
 	t.Helper()
 	f := filepath.Join(t.TempDir(), "program")
 	if err := os.WriteFile(f, []byte(content), 0o755); err != nil {
@@ -36,8 +36,8 @@ func TestReproducible(t *testing.T) {
 		name string
 		make func(content string) (Image, error)
 	}{
-		{"hello:1", func(c string) (Image, error) { return Hello("1", program(t, c)) }},
-		{"busybox:latest", func(c string) (Image, error) { return Busybox(program(t, c)) }},
+		{"hello:1", func(c string) (Image, error) { return Hello("1", writeProgram(t, c)) }},
+		{"busybox:latest", func(c string) (Image, error) { return Busybox(writeProgram(t, c)) }},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestLayout(t *testing.T) {
 	dir := t.TempDir()
 	want := map[string]string{}
 	for _, v := range []string{"1", "2", "1"} { // the last in place of the first
-		i, err := Hello(v, program(t, "version "+v))
+		i, err := Hello(v, writeProgram(t, "version "+v))
 		if err != nil {
 			t.Fatal(err)
 		}

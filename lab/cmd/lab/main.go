@@ -91,22 +91,22 @@ func usage(all []command) error {
 
 func commands() []command {
 	return []command{
-		{"up", "create hosts that each run shoald, without a swarm; replaces any existing lab", up},
-		{"down", "remove every lab on this machine", down},
-		{"kill", "power off a host: cut its link, then kill its processes", host((*lab.Lab).Kill, "is off")},
-		{"start", "boot a host with its data, or restart its dead shoald", host((*lab.Lab).Start, "is up")},
-		{"cut", "cut a host's link", host((*lab.Lab).Cut, "has no link")},
-		{"heal", "restore a host's link", host((*lab.Lab).Heal, "has its link")},
-		{"shell", "open a shell on a host; 0 is the outside client", shell},
-		{"status", "list the hosts and their state", status},
-		{"env", "print shell commands that point shoal and docker at a host", env},
-		{"quickstart", "run the README's first session on a new lab", quickstart},
-		{"images", "build the registry's images as OCI layouts", makeImages},
-		{"registry", "serve the images over HTTP (started by up)", registry},
+		{"up", "create hosts that each run shoald, without a swarm; replaces any existing lab", upCmd},
+		{"down", "remove every lab on this machine", downCmd},
+		{"kill", "power off a host: cut its link, then kill its processes", hostCmd((*lab.Lab).Kill, "is off")},
+		{"start", "boot a host with its data, or restart its dead shoald", hostCmd((*lab.Lab).Start, "is up")},
+		{"cut", "cut a host's link", hostCmd((*lab.Lab).Cut, "has no link")},
+		{"heal", "restore a host's link", hostCmd((*lab.Lab).Heal, "has its link")},
+		{"shell", "open a shell on a host; 0 is the outside client", shellCmd},
+		{"status", "list the hosts and their state", statusCmd},
+		{"env", "print shell commands that point shoal and docker at a host", envCmd},
+		{"quickstart", "run the README's first session on a new lab", quickstartCmd},
+		{"images", "build the registry's images as OCI layouts", imagesCmd},
+		{"registry", "serve the images over HTTP (started by up)", registryCmd},
 	}
 }
 
-func up(fs *flag.FlagSet) action {
+func upCmd(fs *flag.FlagSet) action {
 	nodes := fs.Int("nodes", 3, "number of hosts")
 	level := fs.String("log-level", "info", "log level of the daemons: debug, info, warn or error")
 	return func(ctx context.Context, l *lab.Lab) error {
@@ -124,12 +124,12 @@ func up(fs *flag.FlagSet) action {
 	}
 }
 
-func down(*flag.FlagSet) action {
+func downCmd(*flag.FlagSet) action {
 	return func(ctx context.Context, l *lab.Lab) error { return l.Down(ctx) }
 }
 
-// host is a subcommand that does something to one host.
-func host(do func(*lab.Lab, context.Context, int) error, done string) func(*flag.FlagSet) action {
+// hostCmd is a subcommand that does something to one host.
+func hostCmd(do func(*lab.Lab, context.Context, int) error, done string) func(*flag.FlagSet) action {
 	return func(fs *flag.FlagSet) action {
 		n := fs.Int("node", 0, "number of the host")
 		return func(ctx context.Context, l *lab.Lab) error {
@@ -146,7 +146,7 @@ func host(do func(*lab.Lab, context.Context, int) error, done string) func(*flag
 	}
 }
 
-func shell(fs *flag.FlagSet) action {
+func shellCmd(fs *flag.FlagSet) action {
 	n := fs.Int("node", 1, "number of the host; 0 is the outside client")
 	return func(ctx context.Context, l *lab.Lab) error {
 		name := "client"
@@ -178,7 +178,7 @@ func shell(fs *flag.FlagSet) action {
 	}
 }
 
-func status(*flag.FlagSet) action { return printStatus }
+func statusCmd(*flag.FlagSet) action { return printStatus }
 
 func printStatus(ctx context.Context, l *lab.Lab) error {
 	all, err := l.Status(ctx)
@@ -210,23 +210,23 @@ func printStatus(ctx context.Context, l *lab.Lab) error {
 	return w.Flush()
 }
 
-func env(fs *flag.FlagSet) action {
+func envCmd(fs *flag.FlagSet) action {
 	n := fs.Int("node", 1, "number of the host")
 	return func(_ context.Context, l *lab.Lab) error {
 		fmt.Printf("export DOCKER_HOST=%s\nexport PATH=%s:$PATH\n",
-			quote("unix://"+l.Host(*n).Socket), quote(filepath.Join(l.Root, "bin")))
+			shellQuote("unix://"+l.Host(*n).Socket), shellQuote(filepath.Join(l.Root, "bin")))
 		return nil
 	}
 }
 
-// quote is a word for a shell.
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+// shellQuote is a word for a shell.
+func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
-func quickstart(*flag.FlagSet) action {
+func quickstartCmd(*flag.FlagSet) action {
 	return func(ctx context.Context, l *lab.Lab) error { return l.Quickstart(ctx) }
 }
 
-func makeImages(fs *flag.FlagSet) action {
+func imagesCmd(fs *flag.FlagSet) action {
 	hello := fs.String("hello", filepath.Join("bin", "hello"), "`path` of the hello binaries, without -1 or -2")
 	busybox := fs.String("busybox", "/bin/busybox", "path of a static busybox")
 	return func(_ context.Context, l *lab.Lab) error {
@@ -255,7 +255,7 @@ func makeImages(fs *flag.FlagSet) action {
 	}
 }
 
-func registry(fs *flag.FlagSet) action {
+func registryCmd(fs *flag.FlagSet) action {
 	addr := fs.String("listen", lab.Registry, "`address` to listen on")
 	dir := fs.String("images", filepath.Join("bin", "images"), "directory of the OCI layouts")
 	pidfile := fs.String("pidfile", "", "write the process ID to this file")

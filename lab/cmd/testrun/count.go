@@ -23,58 +23,58 @@ type event struct {
 	Elapsed     float64
 }
 
-// key names a test of a package; without a test, the package itself.
-type key struct{ pkg, test string }
+// testKey names a test of a package; without a test, the package itself.
+type testKey struct{ pkg, test string }
 
-// count is what was seen of all passes so far, of which several may run.
-type count struct {
+// counter is what was seen of all passes so far, of which several may run.
+type counter struct {
 	mu                      sync.Mutex // held where events are counted
 	out                     io.Writer
 	passed, failed, skipped int
-	reasons                 []string // of what was skipped
-	output                  map[key]*strings.Builder
-	parents                 map[key]bool // tests with subtests
-	bad                     map[key]bool // tests that failed, and all above them
+	skipReasons             []string // of what was skipped
+	output                  map[testKey]*strings.Builder
+	parents                 map[testKey]bool // tests with subtests
+	hasFailedChild          map[testKey]bool // tests that failed, and all above them
 	tests                   map[string]int
-	times                   []timed
+	times                   []testDuration
 }
 
-// timed is how long a test took that counts.
-type timed struct {
+// testDuration is how long a test took that counts.
+type testDuration struct {
 	name string
 	took time.Duration
 }
 
-func newCount(out io.Writer) *count {
-	return &count{
-		out:     out,
-		output:  map[key]*strings.Builder{},
-		parents: map[key]bool{},
-		bad:     map[key]bool{},
-		tests:   map[string]int{},
+func newCounter(out io.Writer) *counter {
+	return &counter{
+		out:            out,
+		output:         map[testKey]*strings.Builder{},
+		parents:        map[testKey]bool{},
+		hasFailedChild: map[testKey]bool{},
+		tests:          map[string]int{},
 	}
 }
 
-func (c *count) String() string {
+func (c *counter) String() string {
 	return fmt.Sprintf("%d passed, %d failed, %d skipped", c.passed, c.failed, c.skipped)
 }
 
-// say prints a line.
-func (c *count) say(line string) {
+// printLine prints a line.
+func (c *counter) printLine(line string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fmt.Fprintln(c.out, line)
 }
 
 // read counts the events of one go test and says whether anything in it failed.
-func (c *count) read(r io.Reader) (failed bool, err error) {
+func (c *counter) read(r io.Reader) (failed bool, err error) {
 	s := bufio.NewScanner(r)
 	s.Buffer(nil, 16<<20)
 	for s.Scan() {
 		var e event
 		if err := json.Unmarshal(s.Bytes(), &e); err != nil {
 			// Not ours: what go itself has to say.
-			c.say(s.Text())
+			c.printLine(s.Text())
 			continue
 		}
 
@@ -85,11 +85,11 @@ func (c *count) read(r io.Reader) (failed bool, err error) {
 	return failed, s.Err()
 }
 
-func (c *count) add(e event) {
+func (c *counter) add(e event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	k := key{e.Package, e.Test}
+	k := testKey{e.Package, e.Test}
 	switch e.Action {
 	case "build-output":
 		io.WriteString(c.out, e.Output)
@@ -110,15 +110,15 @@ func (c *count) add(e event) {
 	}
 }
 
-func (k key) parent() (key, bool) {
+func (k testKey) parent() (testKey, bool) {
 	i := strings.LastIndexByte(k.test, '/')
 	if i < 0 {
-		return key{}, false
+		return testKey{}, false
 	}
-	return key{k.pkg, k.test[:i]}, true
+	return testKey{k.pkg, k.test[:i]}, true
 }
 
-func (c *count) buffer(k key) *strings.Builder {
+func (c *counter) buffer(k testKey) *strings.Builder {
 	b := c.output[k]
 	if b == nil {
 		b = &strings.Builder{}
@@ -127,49 +127,49 @@ func (c *count) buffer(k key) *strings.Builder {
 	return b
 }
 
-func (c *count) endTest(e event, k key) {
+func (c *counter) endTest(e event, k testKey) {
 	if e.Action == "fail" {
 		fmt.Fprintf(c.out, "FAIL  %s %s\n%s", e.Package, e.Test, indent(c.buffer(k).String()))
 	}
 
 	// A test with subtests counts through them, unless it failed by itself.
-	if c.parents[k] && (e.Action != "fail" || c.bad[k]) {
-		c.markBad(e, k)
+	if c.parents[k] && (e.Action != "fail" || c.hasFailedChild[k]) {
+		c.markAncestors(e, k)
 		return
 	}
 
 	c.tests[e.Package]++
-	c.times = append(c.times, timed{e.Package + " " + e.Test, time.Duration(e.Elapsed * float64(time.Second))})
+	c.times = append(c.times, testDuration{e.Package + " " + e.Test, time.Duration(e.Elapsed * float64(time.Second))})
 	switch e.Action {
 	case "pass":
 		c.passed++
 	case "fail":
 		c.failed++
-		c.markBad(e, k)
+		c.markAncestors(e, k)
 	case "skip":
 		c.skipped++
-		c.reasons = append(c.reasons, fmt.Sprintf("%s %s: %s", e.Package, e.Test, reason(c.buffer(k).String())))
+		c.skipReasons = append(c.skipReasons, fmt.Sprintf("%s %s: %s", e.Package, e.Test, skipReason(c.buffer(k).String())))
 	}
 }
 
-// markBad remembers that a test failed, for it and for all above it.
-func (c *count) markBad(e event, k key) {
+// markAncestors remembers that a test failed, for it and for all above it.
+func (c *counter) markAncestors(e event, k testKey) {
 	if e.Action != "fail" {
 		return
 	}
-	c.bad[key{k.pkg, ""}] = true
+	c.hasFailedChild[testKey{k.pkg, ""}] = true
 	for up, ok := k.parent(); ok; up, ok = up.parent() {
-		c.bad[up] = true
+		c.hasFailedChild[up] = true
 	}
 }
 
-func (c *count) endPackage(e event) {
+func (c *counter) endPackage(e event) {
 	took := time.Duration(e.Elapsed * float64(time.Second)).Round(10 * time.Millisecond)
-	k := key{e.Package, ""}
+	k := testKey{e.Package, ""}
 	word := "ok  "
 	if e.Action == "fail" {
 		word = "FAIL"
-		if !c.bad[k] { // it did not build, or died outside of a test
+		if !c.hasFailedChild[k] { // it did not build, or died outside of a test
 			c.failed++
 		}
 
@@ -184,50 +184,50 @@ func (c *count) endPackage(e event) {
 
 	fmt.Fprintf(c.out, "%s  %-60s %4d tests  %v\n", word, e.Package, c.tests[e.Package], took)
 	// The same package may run again in a later pass.
-	delete(c.bad, k)
+	delete(c.hasFailedChild, k)
 	delete(c.tests, e.Package)
 }
 
 // listSkipped prints why tests were skipped.
-func (c *count) listSkipped() {
-	for _, r := range c.reasons {
+func (c *counter) listSkipped() {
+	for _, r := range c.skipReasons {
 		fmt.Fprintln(c.out, "SKIP ", r)
 	}
 }
 
-// shown is how many of the slowest tests are listed, slow from how long on.
+// maxSlowTests is how many of the slowest tests are listed, slow from how long on.
 const (
-	shown = 15
-	slow  = 5 * time.Second
+	maxSlowTests  = 15
+	slowThreshold = 5 * time.Second
 )
 
 // listSlowest prints where the time goes. Tests that run beside each other each have all of theirs.
-func (c *count) listSlowest() {
-	slices.SortStableFunc(c.times, func(a, b timed) int { return cmp.Compare(b.took, a.took) })
-	for _, t := range c.times[:min(shown, len(c.times))] {
-		if t.took >= slow {
+func (c *counter) listSlowest() {
+	slices.SortStableFunc(c.times, func(a, b testDuration) int { return cmp.Compare(b.took, a.took) })
+	for _, t := range c.times[:min(maxSlowTests, len(c.times))] {
+		if t.took >= slowThreshold {
 			fmt.Fprintf(c.out, "SLOW  %6.1fs  %s\n", t.took.Seconds(), t.name)
 		}
 	}
 }
 
-// reason is what a test said when it was skipped.
-func reason(output string) string {
-	var said []string
+// skipReason is what a test said when it was skipped.
+func skipReason(output string) string {
+	var lines []string
 	for line := range strings.Lines(output) {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "=== ") || strings.HasPrefix(line, "--- ") {
 			continue
 		}
 
-		said = append(said, line)
+		lines = append(lines, line)
 	}
 
-	if len(said) == 0 {
+	if len(lines) == 0 {
 		return "it gives no reason"
 	}
 
-	return strings.Join(said, " ")
+	return strings.Join(lines, " ")
 }
 
 func indent(s string) string {

@@ -53,7 +53,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 
-	c := newCount(os.Stdout)
+	c := newCounter(os.Stdout)
 	err := run(ctx, c, *race, *short, *skip)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testrun:", err)
@@ -82,13 +82,13 @@ func writeCount(file, line string) error {
 	return os.WriteFile(file, []byte(line+"\n"), 0o644)
 }
 
-func run(ctx context.Context, c *count, race, short bool, skip string) error {
+func run(ctx context.Context, c *counter, race, short bool, skip string) error {
 	if race && !hasCompiler(ctx) {
 		fmt.Println("The race detector needs a C compiler and there is none: running without it.")
 		race = false
 	}
 
-	all, err := list(ctx)
+	all, err := listPackages(ctx)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func run(ctx context.Context, c *count, race, short bool, skip string) error {
 		return err
 	}
 
-	lab, others, err := plan(all, wd, race, short, skip)
+	lab, others, err := planPasses(all, wd, race, short, skip)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func run(ctx context.Context, c *count, race, short bool, skip string) error {
 	for _, passes := range [][]pass{lab, others} {
 		g.Go(func() error {
 			for _, p := range passes {
-				c.say("== " + p.title)
+				c.printLine("== " + p.title)
 				if err := goTest(ctx, c, p); err != nil {
 					return err
 				}
@@ -136,8 +136,8 @@ func hasCompiler(ctx context.Context) bool {
 	return err == nil
 }
 
-// list returns the packages that have tests.
-func list(ctx context.Context) ([]pkg, error) {
+// listPackages returns the packages that have tests.
+func listPackages(ctx context.Context) ([]pkg, error) {
 	cmd := exec.CommandContext(ctx, "go", "list", "-e", "-json=Dir,ImportPath,TestGoFiles,XTestGoFiles", "./...")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
@@ -160,10 +160,10 @@ func list(ctx context.Context) ([]pkg, error) {
 	}
 }
 
-// plan says which packages are tested how: the lab's, and beside them all others in passes one after the other.
-func plan(all []pkg, root string, race, short bool, skip string) (lab, others []pass, err error) {
-	var first, last []string
-	var bubbles []pass
+// planPasses says which packages are tested how: the lab's, and beside them all others in passes one after the other.
+func planPasses(all []pkg, root string, race, short bool, skip string) (lab, others []pass, err error) {
+	var otherPkgs, labPkgs []string
+	var noRacePasses []pass
 	for _, p := range all {
 		dir, err := filepath.Rel(root, p.Dir)
 		if err != nil {
@@ -174,22 +174,22 @@ func plan(all []pkg, root string, race, short bool, skip string) (lab, others []
 		case skip != "" && dir == filepath.Clean(skip):
 			continue
 		case dir == "lab":
-			last = append(last, p.ImportPath)
+			labPkgs = append(labPkgs, p.ImportPath)
 		default:
-			first = append(first, p.ImportPath)
+			otherPkgs = append(otherPkgs, p.ImportPath)
 		}
 
 		if !race {
 			continue
 		}
 
-		names, err := withoutRace(p)
+		names, err := noRaceTests(p)
 		if err != nil {
 			return nil, nil, err
 		}
 
 		if len(names) > 0 {
-			bubbles = append(bubbles, pass{"without the race detector: " + p.ImportPath, true,
+			noRacePasses = append(noRacePasses, pass{"without the race detector: " + p.ImportPath, true,
 				[]string{"-count=1", "-run", "^(" + strings.Join(names, "|") + ")$", p.ImportPath}})
 		}
 	}
@@ -208,25 +208,25 @@ func plan(all []pkg, root string, race, short bool, skip string) (lab, others []
 		title += ", with the race detector"
 	}
 
-	if len(first) > 0 {
-		others = append(others, pass{title, !short, slices.Concat(flags, []string{"-p=2"}, first)})
+	if len(otherPkgs) > 0 {
+		others = append(others, pass{title, !short, slices.Concat(flags, []string{"-p=2"}, otherPkgs)})
 	}
 
-	others = append(others, bubbles...)
-	if len(last) > 0 {
+	others = append(others, noRacePasses...)
+	if len(labPkgs) > 0 {
 		flags := []string{"-count=1", "-timeout=45m", "-p=1"}
 		if race {
 			flags = append(flags, "-race")
 		}
 
-		lab = append(lab, pass{"the lab", false, slices.Concat(flags, last)})
+		lab = append(lab, pass{"the lab", false, slices.Concat(flags, labPkgs)})
 	}
 
 	return lab, others, nil
 }
 
-// withoutRace returns the tests of a package that the race detector's build leaves out.
-func withoutRace(p pkg) ([]string, error) {
+// noRaceTests returns the tests of a package that the race detector's build leaves out.
+func noRaceTests(p pkg) ([]string, error) {
 	var names []string
 	for _, f := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
 		const mode = parser.ParseComments | parser.SkipObjectResolution
@@ -280,7 +280,7 @@ func excludedByRace(file *ast.File) bool {
 }
 
 // goTest runs go test and counts. An error means that it could not be run; tests that fail are in the count.
-func goTest(ctx context.Context, c *count, p pass) error {
+func goTest(ctx context.Context, c *counter, p pass) error {
 	args := slices.Concat([]string{"go", "test", "-json"}, p.args)
 	if p.nice {
 		args = slices.Concat([]string{"nice"}, args)

@@ -77,7 +77,7 @@ func TestCount(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out bytes.Buffer
-			c := newCount(&out)
+			c := newCounter(&out)
 			if _, err := c.read(strings.NewReader(strings.Join(tt.events, "\n"))); err != nil {
 				t.Fatal(err)
 			}
@@ -136,7 +136,7 @@ func TestPlan(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			lab, others, err := plan(all, root, tt.race, tt.short, tt.skip)
+			lab, others, err := planPasses(all, root, tt.race, tt.short, tt.skip)
 			if err != nil {
 				t.Fatal(err)
 			}

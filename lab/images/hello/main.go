@@ -37,10 +37,10 @@ const (
 
 	zerosDefault = 1 << 20
 	zerosMax     = 16 << 30
-	// lastAccepts is how long connections are accepted after the signal to end.
-	lastAccepts = 100 * time.Millisecond
-	// drainWithin bounds the wait for the last answers: the slowest that may be asked for, and some.
-	drainWithin = slowMax + 10*time.Second
+	// acceptGracePeriod is how long connections are accepted after the signal to end.
+	acceptGracePeriod = 100 * time.Millisecond
+	// drainTimeout bounds the wait for the last answers: the slowest that may be asked for, and some.
+	drainTimeout = slowMax + 10*time.Second
 )
 
 func main() {
@@ -95,10 +95,10 @@ func serve(ctx context.Context, addr string) error {
 	select {
 	case err := <-served:
 		return err
-	case <-time.After(lastAccepts):
+	case <-time.After(acceptGracePeriod):
 	}
 
-	drain, cancel := context.WithTimeout(context.Background(), drainWithin)
+	drain, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if err := srv.Shutdown(drain); err != nil {
 		return fmt.Errorf("drain: %w", err)
@@ -112,19 +112,19 @@ func handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /slow", func(w http.ResponseWriter, r *http.Request) {
-		ms, ok := number(w, r, "ms", int(slowDefault.Milliseconds()), int(slowMax.Milliseconds()))
+		ms, ok := intParam(w, r, "ms", int(slowDefault.Milliseconds()), int(slowMax.Milliseconds()))
 		if !ok {
 			return
 		}
 
 		select {
 		case <-time.After(time.Duration(ms) * time.Millisecond):
-			answer(w, r)
+			serveHello(w, r)
 		case <-r.Context().Done():
 		}
 	})
 	mux.HandleFunc("GET /zeros", func(w http.ResponseWriter, r *http.Request) {
-		n, ok := number(w, r, "bytes", zerosDefault, zerosMax)
+		n, ok := intParam(w, r, "bytes", zerosDefault, zerosMax)
 		if !ok {
 			return
 		}
@@ -139,31 +139,31 @@ func handler() http.Handler {
 			n -= k
 		}
 	})
-	mux.HandleFunc("GET /{$}", answer)
+	mux.HandleFunc("GET /{$}", serveHello)
 	return mux
 }
 
-// number is a parameter of the request, or absent if it has none; ok is false if it was refused.
-func number(w http.ResponseWriter, r *http.Request, name string, absent, most int) (n int, ok bool) {
+// intParam is a parameter of the request, or absent if it has none; ok is false if it was refused.
+func intParam(w http.ResponseWriter, r *http.Request, name string, fallback, limit int) (n int, ok bool) {
 	v := r.FormValue(name)
 	if v == "" {
-		return absent, true
+		return fallback, true
 	}
 
 	n, err := strconv.Atoi(v)
-	if err != nil || n < 0 || n > most {
-		http.Error(w, fmt.Sprintf("%s must be a number from 0 to %d, not %q", name, most, v), http.StatusBadRequest)
+	if err != nil || n < 0 || n > limit {
+		http.Error(w, fmt.Sprintf("%s must be a number from 0 to %d, not %q", name, limit, v), http.StatusBadRequest)
 		return 0, false
 	}
 
 	return n, true
 }
 
-// answer says who we are, who asked, and with what headers.
-func answer(w http.ResponseWriter, r *http.Request) {
+// serveHello says who we are, who asked, and with what headers.
+func serveHello(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	log.Printf("%s %s from %s", r.Method, r.URL.Path, r.RemoteAddr)
-	io.WriteString(w, who(r.RemoteAddr))
+	io.WriteString(w, identity(r.RemoteAddr))
 	names := make([]string, 0, len(r.Header))
 	for n := range r.Header {
 		names = append(names, n)
@@ -176,8 +176,8 @@ func answer(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// who is the first lines of every answer.
-func who(remote string) string {
+// identity is the first lines of every answer.
+func identity(remote string) string {
 	host, _ := os.Hostname()
 	addr, port, err := net.SplitHostPort(remote)
 	if err != nil {
@@ -198,7 +198,7 @@ func echo(c net.PacketConn) {
 			continue // what the kernel reports of an earlier answer, such as a port that is closed
 		}
 
-		_, _ = c.WriteTo([]byte(who(from.String())), from)
+		_, _ = c.WriteTo([]byte(identity(from.String())), from)
 	}
 }
 

@@ -37,14 +37,14 @@ const (
 )
 
 // extendEvents adds --swarm to `events`.
-func extendEvents(c *cobra.Command, cli command.Cli) {
+func extendEvents(c *cobra.Command, dockerCLI command.Cli) {
 	run := c.RunE
 	all := c.Flags().Bool("swarm", false, "Show the events of all nodes of the swarm")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if !*all {
 			return run(c, args)
 		}
-		return showEvents(c, cli)
+		return showEvents(c, dockerCLI)
 	}
 }
 
