@@ -16,7 +16,7 @@ import (
 
 const lockedMessage = `Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`
 
-// restartDaemon ends a host's daemon and starts it.
+// restartDaemon stops a host's daemon with sig and starts it again.
 func restartDaemon(t *testing.T, s *lab.Solo, sig syscall.Signal) {
 	t.Helper()
 	if err := s.Signal(sig); err != nil {
@@ -47,8 +47,8 @@ func unlock(t *testing.T, s *lab.Solo, key string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// TestAutolock locks a manager with the stock client, restarts and kills its daemon, and unlocks it: its tasks run on and
-// its host's own containers work meanwhile, nothing of the swarm does.
+// TestAutolock uses the stock client to lock a manager, restart or kill its daemon, and unlock it. While it is
+// locked, tasks keep running and local container commands work, but swarm commands fail.
 func TestAutolock(t *testing.T) {
 	l := openLab(t)
 	requireClient(t, l, "docker")
@@ -131,7 +131,7 @@ func TestAutolock(t *testing.T) {
 	}
 	checkUnlocked()
 
-	// A rotated key is the only one that opens, also after a death in the same moment.
+	// After a rotation only the new key unlocks, even if the daemon is killed right away.
 	next := mustDocker(t, s, "swarm", "unlock-key", "--rotate", "-q")
 	eventually(t, "the old key is worth nothing", func() error {
 		restartDaemon(t, s, syscall.SIGKILL)
@@ -151,7 +151,7 @@ func TestAutolock(t *testing.T) {
 		t.Errorf("unlocked twice: %v: %s", err, out)
 	}
 
-	// Switched off.
+	// Disable autolock.
 	mustDocker(t, s, "swarm", "update", "--autolock=false")
 	eventually(t, "a restart needs no key", func() error {
 		restartDaemon(t, s, syscall.SIGTERM)
@@ -164,7 +164,7 @@ func TestAutolock(t *testing.T) {
 	})
 	checkUnlocked()
 
-	// A locked node can be given up.
+	// A locked node can leave with --force.
 	mustDocker(t, s, "swarm", "update", "--autolock=true")
 	eventually(t, "it is locked again", func() error {
 		restartDaemon(t, s, syscall.SIGTERM)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestBuildx builds with the stock client and its plugin buildx, which speaks to BuildKit itself, and with Compose.
+// TestBuildx builds images with Compose and with the stock client's buildx plugin, which talks to BuildKit directly.
 func TestBuildx(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)

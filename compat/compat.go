@@ -1,6 +1,6 @@
-// Package compat holds Shoal to clients that nobody here wrote: the docker client at the version that shoal is built
-// on, the one of the machine, docker-py, and Compose, each against a shoald of its own that really runs.
+// Package compat tests Shoal against third-party clients: the docker CLI (both the version shoal is built on and the
+// one installed), buildx, docker-py, Compose, Prometheus and Traefik.
 //
-// It decides nothing. Its tests say which commands are tried (testdata/docker, one script a resource, run with every
-// docker client) and which programs stand for whom. It owns hosts beside the lab (lab.Solo) while a test runs.
+// It contains only tests. Each runs a real shoald on a standalone host (lab.Solo). testdata/docker has one script per
+// resource, which runs with every docker client.
 package compat

@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// runDocker runs the stock docker client in a host's network and returns what it printed on both outputs.
+// runDocker runs the stock docker client in a host's network namespace and returns its combined output.
 func runDocker(t *testing.T, s *lab.Solo, args ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -34,7 +34,7 @@ func runDocker(t *testing.T, s *lab.Solo, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// mustDocker is client that has to succeed on the host's socket.
+// mustDocker runs the stock client against the host's socket and fails the test on error.
 func mustDocker(t *testing.T, s *lab.Solo, args ...string) string {
 	t.Helper()
 	out, err := runDocker(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...)
@@ -44,7 +44,7 @@ func mustDocker(t *testing.T, s *lab.Solo, args ...string) string {
 	return out
 }
 
-// eventually waits for a condition.
+// eventually fails the test unless cond returns nil within 20 seconds.
 func eventually(t *testing.T, what string, cond func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -54,7 +54,7 @@ func eventually(t *testing.T, what string, cond func() error) {
 	}
 }
 
-// writeCerts makes a CA's certificate in dir, and with it one for each name, each as NAME.pem and NAME-key.pem.
+// writeCerts creates a CA and a certificate signed by it for each name, as NAME.pem and NAME-key.pem in dir.
 func writeCerts(t *testing.T, dir, ca string, names ...string) {
 	t.Helper()
 	write := func(file, kind string, der []byte) {
@@ -110,7 +110,7 @@ func TestTLS(t *testing.T) {
 	writeCerts(t, dir, "ca", "server", "client")
 	writeCerts(t, dir, "stranger", "intruder")
 	s := startSolo(t, l, nil)
-	// A configuration that would open the API to everybody is refused unless it says so.
+	// Listening on TCP without TLS is refused unless the configuration asks for it explicitly.
 	hosts := []string{"unix://" + s.Socket, "tcp://127.0.0.1:2376"}
 	restart := func(settings map[string]any) error {
 		if err := s.Configure(settings); err != nil {
@@ -242,7 +242,7 @@ func TestReload(t *testing.T) {
 		t.Errorf("the event: %s", got)
 	}
 
-	// What is wrong in one key changes none.
+	// One invalid key rejects the whole reload.
 	reload(map[string]any{"labels": []string{"zone=c"}, "registry-mirrors": []string{"nonsense"}})
 	logged(`invalid mirror: \"nonsense\" is not an http or https URL`)
 	reload(map[string]any{"labels": []string{"zone=c"}, "nonsense": true})

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// dockerd's forward chain, as its own program puts it, and a table of somebody else.
+// foreignRules installs dockerd's FORWARD chain the way dockerd does, and a table of kube-proxy.
 const foreignRules = `
 iptables-nft -P FORWARD DROP
 iptables-nft -N DOCKER-USER
@@ -24,7 +24,7 @@ iptables-nft -A DOCKER-FORWARD -i docker0 -j ACCEPT
 nft 'table ip kube-proxy { chain filter-forward { type filter hook forward priority -110; policy accept; ip daddr 10.96.0.0/12 reject; }; }'
 `
 
-// runShell runs a line of shell in a host's network, with the host's own shoal, and gives what it prints and how it ends.
+// runShell runs a shell command in a host's network namespace, with shoal pointed at the host's daemon.
 func runShell(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error) {
 	t.Helper()
 	args := s.Command("sh", "-ec", line)
@@ -34,8 +34,8 @@ func runShell(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error
 	return string(out), err
 }
 
-// TestBesideDockerd sees what a user sees of a packet filter that drops what containers get: the chain's name and the
-// command, in the doctor's report and in the task's status; and that the daemon opens it where it is told to, and only then.
+// TestBesideDockerd installs a firewall that drops container traffic. The doctor's report and the task's status must
+// name the chain and the fix. The daemon must open the firewall only if configured to.
 func TestBesideDockerd(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
@@ -112,7 +112,7 @@ func TestBesideDockerd(t *testing.T) {
 
 		return nil
 	})
-	sh("iptables-nft -F DOCKER-USER") // a reload
+	sh("iptables-nft -F DOCKER-USER") // as a firewall reload would
 	waitForOutput(filter, ours)
 	manage(nil)
 	waitForOutput(doctor, chain)

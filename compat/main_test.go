@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"client": transcript.Record})
 }
 
-// skipOrFail skips a test that cannot run here, with the reason, or fails it where everything must run.
+// skipOrFail skips a test that cannot run here, or fails it if SHOAL_REQUIRE_LAB is set.
 func skipOrFail(t *testing.T, format string, args ...any) {
 	t.Helper()
 	if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
@@ -30,7 +30,7 @@ func skipOrFail(t *testing.T, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// openLab returns the clone's lab, whose hosts beside it are used, if everything for them is there.
+// openLab returns the clone's lab, for creating standalone hosts. It skips the test if prerequisites are missing.
 func openLab(t *testing.T) *lab.Lab {
 	t.Helper()
 	if testing.Short() {
@@ -58,7 +58,7 @@ func openLab(t *testing.T) *lab.Lab {
 	return l
 }
 
-// startSolo starts a host for a test, with the images hello:1, hello:2 and busybox in its registry.
+// startSolo starts a standalone host whose registry has hello:1, hello:2 and busybox.
 func startSolo(t *testing.T, l *lab.Lab, settings map[string]any) *lab.Solo {
 	t.Helper()
 	name := fmt.Sprintf("%x", time.Now().UnixNano()&0xffffffffff)
@@ -81,7 +81,7 @@ func startSolo(t *testing.T, l *lab.Lab, settings map[string]any) *lab.Solo {
 	return s
 }
 
-// requireClient returns a client that make clients builds from its own module.
+// requireClient returns the path of a client built by `make clients`, or skips the test.
 func requireClient(t *testing.T, l *lab.Lab, name string) string {
 	t.Helper()
 	path := filepath.Join(l.Root, "bin", "clients", name)
@@ -91,8 +91,8 @@ func requireClient(t *testing.T, l *lab.Lab, name string) string {
 	return path
 }
 
-// TestDocker runs the scripts of testdata/docker with three clients, each against a daemon of its own, and compares
-// what ours and the stock one of the same version print and how they end.
+// TestDocker runs the scripts in testdata/docker with three clients, each against its own daemon. Our client's output
+// and exit codes must match those of the stock client of the same version.
 func TestDocker(t *testing.T) {
 	l := openLab(t)
 	scripts, err := filepath.Glob("testdata/docker/*.txt")
@@ -120,11 +120,11 @@ func TestDocker(t *testing.T) {
 	}
 }
 
-// runScript runs one script with one client. What the client printed is added to the file, unless its name is empty.
+// runScript runs one script with one client. It appends the transcript to file, unless that is "".
 func runScript(t *testing.T, l *lab.Lab, script, client, file string) {
 	s := startSolo(t, l, nil)
 	commands := transcript.Commands()
-	// inside runs a command in the host's network.
+	// The script command "inside" runs a program in the host's network namespace.
 	commands["inside"] = func(ts *testscript.TestScript, neg bool, args []string) {
 		args = s.Command(args...)
 		if err := ts.Exec(args[0], args[1:]...); (err == nil) == neg {
@@ -134,7 +134,7 @@ func runScript(t *testing.T, l *lab.Lab, script, client, file string) {
 	testscript.Run(t, testscript.Params{
 		Files: []string{script},
 		Cmds:  commands,
-		// One fault hides no other.
+		// Report every failure, not just the first.
 		ContinueOnError: true,
 		Setup: func(e *testscript.Env) error {
 			home := filepath.Join(e.WorkDir, "home")

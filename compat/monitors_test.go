@@ -16,16 +16,16 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestDockerPySwarm runs testdata/dockerpyswarm.py, which asserts itself: docker-py's calls of swarms.
+// TestDockerPySwarm tests docker-py's swarm API. The assertions are in the script.
 func TestDockerPySwarm(t *testing.T) {
 	t.Parallel()
 	runDockerPy(t, openLab(t), "testdata/dockerpyswarm.py")
 }
 
-// prometheusAddr is where Prometheus answers in a host's network.
+// prometheusAddr is Prometheus's listen address in the host's network namespace.
 const prometheusAddr = "127.0.0.1:9090"
 
-// prometheusConfig has Prometheus ask the swarm for everything that it can ask for.
+// prometheusConfig enables every role of Swarm service discovery.
 const prometheusConfig = `
 global: {scrape_interval: 1s, scrape_timeout: 1s}
 scrape_configs:
@@ -35,13 +35,13 @@ scrape_configs:
   dockerswarm_sd_configs: [{host: "unix://SOCKET", role: tasks, refresh_interval: 1s, filters: [{name: service, values: [web]}]}]
 `
 
-// target is what Prometheus has discovered, as its HTTP API says.
+// target is a discovered target in Prometheus's HTTP API.
 type target struct {
 	ScrapePool       string            `json:"scrapePool"`
 	DiscoveredLabels map[string]string `json:"discoveredLabels"`
 }
 
-// TestPrometheus sees that Debian's Prometheus discovers the nodes, services and tasks of a swarm, and what becomes of them.
+// TestPrometheus checks that Debian's Prometheus discovers a swarm's nodes, services and tasks, and follows changes.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
@@ -76,7 +76,7 @@ func TestPrometheus(t *testing.T) {
 	eventually(t, "the service is discovered", found("services", 1,
 		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_service_mode=replicated", "__meta_dockerswarm_service_label_tier=front",
 		"__meta_dockerswarm_service_endpoint_port_publish_mode=ingress", "__meta_dockerswarm_network_name=back"))
-	// A task is a target at each of its networks.
+	// A task yields one target per network.
 	eventually(t, "the tasks are discovered", found("tasks", 2*2,
 		"__meta_dockerswarm_task_state=running", "__meta_dockerswarm_task_desired_state=running",
 		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_node_hostname="+s.Name))
@@ -86,7 +86,7 @@ func TestPrometheus(t *testing.T) {
 	eventually(t, "nothing is left of the service", found("services", 0))
 }
 
-// startProgram runs a program in a host's network until the test ends. What it prints is in a file.
+// startProgram runs a program in a host's network namespace until the test finishes, with its output in log.
 func startProgram(t *testing.T, s *lab.Solo, log string, program ...string) {
 	t.Helper()
 	out, err := os.Create(log)
@@ -102,7 +102,7 @@ func startProgram(t *testing.T, s *lab.Solo, log string, program ...string) {
 	}
 
 	t.Cleanup(func() {
-		_ = cmd.Process.Kill() // it may have ended
+		_ = cmd.Process.Kill() // it may have exited
 		_ = cmd.Wait()
 		_ = out.Close()
 		if data, err := os.ReadFile(log); err == nil && t.Failed() {
@@ -111,7 +111,7 @@ func startProgram(t *testing.T, s *lab.Solo, log string, program ...string) {
 	})
 }
 
-// checkTargets says what Prometheus lacks: so many targets in a pool that all have the labels.
+// checkTargets returns an error unless the pool has exactly want targets, all with the given labels.
 func checkTargets(ctx context.Context, s *lab.Solo, pool string, want int, labels []string) error {
 	c := http.Client{
 		Timeout: 5 * time.Second,

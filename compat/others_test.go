@@ -14,13 +14,13 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestDockerPy runs testdata/dockerpy.py, which asserts itself, with Debian's docker-py in a host's network.
+// TestDockerPy tests docker-py's engine API. The assertions are in the script.
 func TestDockerPy(t *testing.T) { runDockerPy(t, openLab(t), "testdata/dockerpy.py") }
 
-// runDockerPy runs a program with Debian's docker-py against a host of its own.
+// runDockerPy runs a script with Debian's docker-py against a new standalone host.
 func runDockerPy(t *testing.T, l *lab.Lab, program string) {
 	t.Helper()
-	const python = "/usr/bin/python3" // Debian's, which has Debian's docker-py
+	const python = "/usr/bin/python3" // the interpreter that sees Debian's docker-py
 	if out, err := exec.CommandContext(t.Context(), python, "-c", "import docker").CombinedOutput(); err != nil {
 		skipOrFail(t, "there is no docker-py (make prereqs installs python3-docker): %v %s", err, out)
 	}
@@ -36,7 +36,7 @@ func runDockerPy(t *testing.T, l *lab.Lab, program string) {
 	}
 }
 
-// TestCompose takes an application of three services up, looks at it and takes it down.
+// TestCompose brings a three-service application up, exercises it and takes it down.
 func TestCompose(t *testing.T) {
 	l := openLab(t)
 	requireClient(t, l, "docker")
@@ -53,7 +53,7 @@ func TestCompose(t *testing.T) {
 	})
 }
 
-// testCompose joins the parts of a container's name with sep.
+// testCompose tests one Compose binary. sep is the separator it uses in container names.
 func testCompose(t *testing.T, l *lab.Lab, sep, program string) {
 	s := startSolo(t, l, nil)
 	home := t.TempDir()

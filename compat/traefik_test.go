@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestTraefik runs Traefik's provider for Swarm as people run Traefik: as a service on a manager that binds Docker's
-// socket, which is Shoal's here. It finds the services with its labels, and goes on when the daemon has been restarted.
+// TestTraefik runs Traefik's Swarm provider the usual way: as a service on a manager that bind-mounts Docker's
+// socket, which here leads to Shoal. It must discover labeled services and keep working after a daemon restart.
 func TestTraefik(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)

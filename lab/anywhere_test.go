@@ -13,8 +13,7 @@ import (
 	"time"
 )
 
-// TestAnywhere reaches a container on one node through the managers of others, with both clients, and loses the leader in
-// the middle.
+// TestAnywhere uses both clients to reach a container through managers on other nodes, also across a leader failure.
 func TestAnywhere(t *testing.T) {
 	w := newTestLab(t, 4)
 	w.createSwarm(4, 3)
@@ -58,7 +57,7 @@ func anywhereByName(w *testLab) {
 	}
 
 	anywhereTerminal(w)
-	// Docker's inspect of a task's ID is the task's.
+	// As in Docker, inspecting a task ID shows the task rather than its container.
 	if got := w.shoal(2, "inspect", "--format", "{{.DesiredState}}", task); got != "running" {
 		w.t.Errorf("inspect of the task: %q", got)
 	}
@@ -93,7 +92,7 @@ func anywhereByName(w *testLab) {
 	}
 }
 
-// anywhereTerminal has the stock client attach a terminal of its own size to a command on another node.
+// anywhereTerminal checks that the stock client's terminal size reaches an exec on another node.
 func anywhereTerminal(w *testLab) {
 	script, err := exec.LookPath("script")
 	docker, derr := exec.LookPath("docker")
@@ -165,7 +164,7 @@ func anywhereSwarm(w *testLab) {
 	}
 }
 
-// anywhereTime prints what the way to another node costs; bench has the figures of a quiet machine.
+// anywhereTime logs the overhead of forwarding to another node. See bench for figures from an idle machine.
 func anywhereTime(w *testLab) {
 	id := w.shoal(4, "ps", "-q")
 	medianExec := func(via int, name string) time.Duration {
@@ -183,8 +182,8 @@ func anywhereTime(w *testLab) {
 	w.t.Logf("an exec on its own node takes %s, through a manager %s", local, remote)
 }
 
-// anywhereLeaderLoss kills the leader while a log is followed and a command runs, through another manager: they go on, or
-// end with an error where the node's connection was to the one that died.
+// anywhereLeaderLoss kills the leader while an exec and `logs -f` run through another manager. Each must either
+// continue or, if the node's link went to the leader, fail with an error.
 func anywhereLeaderLoss(w *testLab) {
 	leader := w.waitLeader(2, 10*time.Second)
 	via := leader%3 + 1
@@ -231,14 +230,14 @@ func anywhereLeaderLoss(w *testLab) {
 	}
 
 	w.t.Logf("the exec: %q, %v", e.out, e.err)
-	// It can be said again, whoever leads.
+	// A retry succeeds under the new leader.
 	w.waitFor(20*time.Second, "the container can be reached again", func(context.Context) error {
 		_, err := w.tryShoal(via, "exec", "web.1", "true")
 		return err
 	})
 	w.shoal(via, "exec", "web.1", "sh", "-c", "echo goodbye >/proc/1/fd/1")
 	waitForLog("hello\ngoodbye\n")
-	// A task follows another while a leader is new.
+	// The service log also picks up a task that is replaced under the new leader.
 	w.shoal(via, "service", "update", "--quiet", "--force", "web")
 	waitForLog("hello\ngoodbye\nhello\n")
 	w.shoal(via, "service", "rm", "web")
@@ -259,7 +258,7 @@ func anywhereLeaderLoss(w *testLab) {
 	w.waitNodeStatus(via, leader, "Ready", 20*time.Second)
 }
 
-// shoalToFile runs shoal with its output in a file.
+// shoalToFile starts shoal with its output redirected to file. The channel receives its result.
 func (w *testLab) shoalToFile(file string, n int, args ...string) <-chan error {
 	w.t.Helper()
 	f, err := os.Create(file)

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// TestPlainContainersOnOverlayNetworks starts containers without a service on an attachable network, on a manager and on
-// workers: names lead both ways, addresses are the swarm's, and they outlive the daemon, the only manager and the host.
+// TestPlainContainersOnOverlayNetworks attaches standalone containers to an overlay network, on a manager and on
+// workers. Names resolve in both directions, the swarm assigns the addresses, and attachments survive the loss of the
+// daemon, the only manager and the host.
 func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 1)
@@ -51,7 +52,7 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	reaches(3, "three", "one")
 	reaches(3, "three", "tasks.web")
 	w.shoal(2, "exec", "two", "wget", "-q", "-O", "/dev/null", "http://web/")
-	w.shoal(2, "exec", "two", "ping", "-c", "1", "-W", "2", "198.18.0.1") // the way out
+	w.shoal(2, "exec", "two", "ping", "-c", "1", "-W", "2", "198.18.0.1") // outbound traffic
 
 	w.wantRefusal(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
 		"run", "--rm", "--network", "closed", "busybox:latest", "true")
@@ -67,7 +68,7 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 		t.Errorf("node ps lists attachments: %s", out)
 	}
 
-	// A container of the network bridge comes and goes.
+	// Connect and disconnect a container that started on the default bridge.
 	w.shoal(2, "run", "-d", "--name", "guest", "busybox:latest", "sleep", "1000")
 	w.shoal(2, "network", "connect", "--alias", "visitor", "team", "guest")
 	reaches(1, "one", "visitor")
@@ -96,7 +97,7 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 		t.Errorf("after the daemon's restart two has %s instead of %s", now, was)
 	}
 
-	// Without any manager, what runs goes on, also through a restart of its container.
+	// Without a manager, attachments keep working, even across a container restart.
 	if err := w.Kill(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +113,7 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A host that comes back starts its container once it reaches the swarm.
+	// A rebooted host restarts its container once it reaches the swarm.
 	if err := w.Kill(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}

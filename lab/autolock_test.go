@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// unlock gives a key to the manager on host n.
+// unlock runs `swarm unlock` with key on host n.
 func (w *testLab) unlock(n int, key string) (string, error) {
 	cmd := w.Command(w.t.Context(), n, "bin/shoal", "-H", "unix://"+w.Host(n).Socket, "swarm", "unlock")
 	cmd.Stdin = strings.NewReader(key + "\n")
@@ -16,8 +16,8 @@ func (w *testLab) unlock(n int, key string) (string, error) {
 	return string(out), err
 }
 
-// TestAutolock locks three managers. One that is off while the key is rotated needs the old key once and then the new
-// one; one that is demoted needs none; and switching it off reaches the one that was away, too.
+// TestAutolock locks three managers. A manager that misses a key rotation needs the old key once, then the new one. A
+// demoted manager needs no key. Disabling autolock also reaches a manager that was locked at the time.
 func TestAutolock(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 3)
@@ -38,7 +38,7 @@ func TestAutolock(t *testing.T) {
 				return err
 			}
 
-			// It also has a session, by which it is reached: without one for some seconds it would count as down.
+			// Also wait for its agent's session. Without one, it would soon be marked down.
 			_, err := w.tryShoal(1, "--node", w.Host(n).Name, "info")
 			return err
 		})
@@ -108,7 +108,7 @@ func TestAutolock(t *testing.T) {
 		return nil
 	})
 
-	// Off for the one that is locked meanwhile, too.
+	// Disable autolock while node2 is locked.
 	w.shoal(1, "swarm", "update", "--autolock=false")
 	if out, err := w.unlock(2, key); err != nil {
 		t.Fatalf("the key of before: %v: %s", err, out)

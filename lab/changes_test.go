@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// stackSize is how many services the stack of changesBegun has: more than are created until the leader is dead.
+// stackSize is the number of services that startChanges deploys: enough to still be busy when the leader dies.
 const stackSize = 200
 
-// startChanges begins to deploy a stack through a manager. What it returns is to be called when the leader has been killed:
-// it sees that the deploy, and the rotation of a secret that begins without a leader, end whole or say that they did not, and
-// that they are whole when they are said again.
+// startChanges starts deploying a stack through a manager. Call verify after killing the leader. It checks that the
+// deploy either completes or reports an error, and that it and a secret rotation started without a leader complete
+// when retried.
 func (w *testLab) startChanges(via int) (verify func()) {
 	w.t.Helper()
 	dir := w.t.TempDir()

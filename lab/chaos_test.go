@@ -23,33 +23,34 @@ import (
 const (
 	chaosManagers = 5
 	chaosNodes    = 10
-	// chaosClients write at the same time.
+	// chaosClients is the number of concurrent writers.
 	chaosClients = 10
-	// chaosDiskSize is the disk of a manager, in bytes: room for what the load writes and its log, twice.
+	// chaosDiskSize is a manager's disk size in bytes: twice what the load and its Raft log need.
 	chaosDiskSize = 256 << 20
-	// healTimeout is how long a swarm that is whole again may take until it takes writes.
+	// healTimeout is how long the swarm may take to accept writes after a fault is undone.
 	healTimeout = 30 * time.Second
 )
 
-// fault is something that happens to the swarm, and what ends it.
+// fault is a reversible failure.
 type fault struct {
 	name string
-	// inject does it and returns what mends it.
+	// inject causes the failure and returns a function that undoes it.
 	inject func(context.Context, *chaos) (undo func(context.Context) error, err error)
-	hold   time.Duration // in the short form
+	hold   time.Duration // duration in the short run
 }
 
-// chaos is a swarm in trouble.
+// chaos is a swarm under load and fault injection.
 type chaos struct {
 	*testLab
 	load *writeLoad
 	rand *rand.Rand
 }
 
-// TestChaos lets things happen to a swarm of five managers and five workers while clients write through all managers, and
-// counts the acknowledged writes that are lost or were made twice. The short form is one of each trouble. With
-// SHOAL_CHAOS=10m troubles come in an order that the seed decides (SHOAL_CHAOS_SEED), for so long, those that SHOAL_CHAOS_ONLY
-// matches; see docs/chaos.md.
+// TestChaos injects faults into a swarm of five managers and five workers while clients write through every manager.
+// No acknowledged write may be lost or applied twice.
+//
+// By default each fault runs once. SHOAL_CHAOS=10m runs random faults for that long, seeded by SHOAL_CHAOS_SEED and
+// filtered by SHOAL_CHAOS_ONLY; see docs/chaos.md.
 func TestChaos(t *testing.T) {
 	w := newTestLab(t, chaosNodes)
 	for n := 1; n <= chaosManagers; n++ {
@@ -81,7 +82,7 @@ func TestChaos(t *testing.T) {
 	w.waitRunning(1, "hello", 10, time.Minute)
 }
 
-// runRandomFaults goes on for a while.
+// runRandomFaults injects random faults for the given duration, or until a violation is found.
 func (c *chaos) runRandomFaults(duration string) {
 	d, err := time.ParseDuration(duration)
 	if err != nil {
@@ -106,7 +107,7 @@ func (c *chaos) runRandomFaults(duration string) {
 
 	all := slices.DeleteFunc(faults(), func(f fault) bool { return !only.MatchString(f.name) })
 	for until := time.Now().Add(d); time.Now().Before(until) && c.load.consistent(); {
-		// Drawn before anything is waited for, so that a seed gives the same order however fast the machine is.
+		// Draw before waiting, so that a seed gives the same sequence on any machine.
 		f := all[c.rand.IntN(len(all))]
 		hold := time.Duration(500+c.rand.IntN(6000)) * time.Millisecond
 		c.runFault(f, hold)
@@ -114,7 +115,7 @@ func (c *chaos) runRandomFaults(duration string) {
 	}
 }
 
-// measureBaseline counts the changes of leader under the load alone: there should be none.
+// measureBaseline prints the number of leader changes under load without faults. It should be zero.
 func (c *chaos) measureBaseline() {
 	changes := 0
 	last := c.waitLeader(1, healTimeout)
@@ -127,7 +128,7 @@ func (c *chaos) measureBaseline() {
 	fmt.Printf("chaos: %d changes of leader in 20 s of load without trouble; %s\n", changes, c.load.summary())
 }
 
-// runFault lets one trouble come and go, and waits until writes are taken again.
+// runFault injects a fault, undoes it after hold, and waits until writes succeed again.
 func (c *chaos) runFault(f fault, hold time.Duration) {
 	c.t.Helper()
 	ctx := c.t.Context()
@@ -164,7 +165,7 @@ func (c *chaos) runFault(f fault, hold time.Duration) {
 	}
 }
 
-// audit waits until all managers have the same and compares that with what was acknowledged.
+// audit waits until all managers agree, then compares their state with the acknowledged writes.
 func (c *chaos) audit() {
 	var configs, services []object
 	read := func(ctx context.Context, a *apiClient) (cs, ss []object, err error) {
@@ -174,7 +175,7 @@ func (c *chaos) audit() {
 		slices.SortFunc(ss, order)
 		return cs, ss, err
 	}
-	// What was under way when the clients ended may still be written.
+	// Requests that were in flight when the clients stopped may still be applied.
 	c.waitFor(healTimeout, "all managers have the same", func(ctx context.Context) error {
 		for i, a := range c.load.apis {
 			cs, ss, err := read(ctx, a)
@@ -199,7 +200,7 @@ func (c *chaos) audit() {
 	}
 }
 
-// pickManagers are so many different managers, the leader among them if it is known.
+// pickManagers returns the leader and n-1 other random managers.
 func (c *chaos) pickManagers(n int) []int {
 	order := c.rand.Perm(chaosManagers)
 	leader := c.waitLeader(1+order[0], healTimeout)
@@ -213,7 +214,7 @@ func (c *chaos) pickManagers(n int) []int {
 	return picked
 }
 
-// injectOnHosts does something to hosts and undoes it.
+// injectOnHosts calls do for each host and returns a function that calls undo for each.
 func injectOnHosts(hosts []int, do, undo func(int) error) (func(context.Context) error, error) {
 	for _, n := range hosts {
 		if err := do(n); err != nil {
@@ -231,7 +232,7 @@ func injectOnHosts(hosts []int, do, undo func(int) error) (func(context.Context)
 	}, nil
 }
 
-// onManagers is a trouble of the leader and, with more than one manager, of others.
+// onManagers returns an inject function that hits the given number of managers, always including the leader.
 func onManagers(managers int, do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
 	return func(ctx context.Context, c *chaos) (func(context.Context) error, error) {
 		return injectOnHosts(c.pickManagers(managers), func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })

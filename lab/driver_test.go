@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// startSecretDriver is a plugin as somebody would write one for Docker, on the socket where Docker looks for it. All hosts of a
-// lab see it. It gives each task its own value, or the error if there is one.
+// startSecretDriver serves a Docker secret provider plugin in Docker's plugin directory, which all lab hosts share.
+// It gives each task its own value, or the error stored in fails.
 func startSecretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]) {
 	t.Helper()
 	fails = &atomic.Pointer[string]{}
@@ -72,7 +72,7 @@ func startSecretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]
 	return fails
 }
 
-// TestSecretsOfADriver runs tasks on both nodes whose secret a driver keeps, which fails for a while.
+// TestSecretsOfADriver runs tasks on two nodes with a secret from a driver that is first missing, then failing.
 func TestSecretsOfADriver(t *testing.T) {
 	w := newTestLab(t, 2)
 	w.createSwarm(2, 1)

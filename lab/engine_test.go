@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// TestEngine is one host without a swarm: images, containers, logs and exit codes, and what of them outlives a daemon.
+// TestEngine tests one host without a swarm: images, containers, logs and exit codes, also across a daemon crash.
 func TestEngine(t *testing.T) {
 	w := newTestLab(t, 1)
 	steps := []struct {
@@ -199,7 +199,7 @@ func engineLogs(w *testLab) {
 
 		return nil
 	})
-	if got := w.shoal(1, "logs", "--tail", "2", "talk"); got != "line 4" && got != "line 3\nline 4" { // the other line may be the error
+	if got := w.shoal(1, "logs", "--tail", "2", "talk"); got != "line 4" && got != "line 3\nline 4" { // one of the two may be the stderr line
 		w.t.Errorf("the last two lines are %q", got)
 	}
 
@@ -223,7 +223,7 @@ func engineLogs(w *testLab) {
 		w.t.Errorf("the last line until %s is %q", late, got)
 	}
 
-	// Following ends when the container does.
+	// logs -f returns when the container exits.
 	followed := make(chan string, 1)
 	go func() {
 		out, err := w.Shoal(w.t.Context(), 1, "logs", "-f", "--tail", "1", "talk")
@@ -237,7 +237,7 @@ func engineLogs(w *testLab) {
 	w.shoal(1, "rm", "talk")
 }
 
-// engineDaemonDeath kills the daemon with a container that ends while it is away and one that goes on.
+// engineDaemonDeath kills the daemon. One container exits while it is down and another keeps running.
 func engineDaemonDeath(w *testLab) {
 	w.shoal(1, "run", "-d", "--name", "ends", "busybox", "sh", "-c", "echo before; while [ ! -e /tmp/end ]; do sleep 0.05; done; echo after; exit 7")
 	w.shoal(1, "run", "-d", "--name", "goes-on", "busybox", "sh", "-c", "while :; do echo tick; sleep 0.1; done")

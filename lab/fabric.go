@@ -10,24 +10,24 @@ import (
 	"syscall"
 )
 
-// bridge joins all hosts, in the fabric's namespace.
+// bridge is the bridge in the fabric namespace that connects all hosts.
 const bridge = "br0"
 
-// createFabric makes the switch between the hosts. It has no address: it is no host and routes nothing.
+// createFabric creates the switch between the hosts. It has no IP address and routes nothing.
 func createFabric(ctx context.Context) error {
 	err := createNamespace(ctx, fabricNamespace, "ipv6/conf/all/disable_ipv6=1", "ipv6/conf/default/disable_ipv6=1")
 	if err != nil {
 		return err
 	}
 
-	// Without a spanning tree a port forwards at once; without snooping no frame waits for a querier.
+	// With STP off, a port forwards immediately. With snooping off, multicast does not wait for a querier.
 	return ip(ctx,
 		"-n "+fabricNamespace+" link add "+bridge+" type bridge stp_state 0 forward_delay 0 mcast_snooping 0",
 		"-n "+fabricNamespace+" link set "+bridge+" up")
 }
 
-// createNamespace makes a network namespace with a loopback and the settings that a machine has after boot: a new
-// namespace takes its IPv4 settings from the machine's own, which may forward (ip-sysctl: devconf_inherit_init_net).
+// createNamespace creates a network namespace with loopback up and IP forwarding off, as on a freshly booted machine.
+// Otherwise it would inherit the machine's IPv4 settings (see devconf_inherit_init_net in ip-sysctl).
 func createNamespace(ctx context.Context, namespace string, sysctls ...string) error {
 	if err := ip(ctx, "netns add "+namespace, "-n "+namespace+" link set lo up"); err != nil {
 		return err
@@ -36,7 +36,7 @@ func createNamespace(ctx context.Context, namespace string, sysctls ...string) e
 	return inNamespace(namespace, func() error {
 		for _, s := range append(sysctls, "ipv4/ip_forward=0") {
 			key, value, _ := strings.Cut(s, "=")
-			// A kernel without IPv6 has none of its settings, and needs none.
+			// A kernel without IPv6 lacks the IPv6 settings, which is fine.
 			err := os.WriteFile(filepath.Join("/proc/sys/net", key), []byte(value), 0)
 			if err != nil && !os.IsNotExist(err) {
 				return err
@@ -47,9 +47,9 @@ func createNamespace(ctx context.Context, namespace string, sysctls ...string) e
 	})
 }
 
-// createHostNetwork makes the namespace of a host and its link: eth0 there, a port with the host's name at the bridge. Both
-// ends are made where they belong, so that no interface appears in the machine's own namespace. The hardware address
-// follows from the address, so that a host that was off comes back with the one that its peers remember.
+// createHostNetwork creates a host's namespace and a veth pair from its eth0 to the bridge. Both ends are created in
+// their final namespaces, so no interface appears in the machine's own. The MAC address is derived from addr, so
+// peers' ARP entries stay valid when the host reboots.
 func createHostNetwork(ctx context.Context, namespace, addr string) error {
 	if err := createNamespace(ctx, namespace); err != nil {
 		return err
@@ -71,10 +71,10 @@ func createHostNetwork(ctx context.Context, namespace, addr string) error {
 		fmt.Sprintf("-n %s link set %s master %s up", fabricNamespace, port, bridge))
 }
 
-// portName is the name of a host's port at the bridge.
+// portName returns the name of a host's bridge port, which is also its hostname.
 func portName(namespace string) string { return strings.TrimPrefix(namespace, namespacePrefix) }
 
-// setLink cuts or mends a host's link at the switch's end: the host sees its carrier go, and no process is touched.
+// setLink sets a host's bridge port up or down. The host sees only the change of carrier.
 func setLink(ctx context.Context, namespace string, up bool) error {
 	state := "down"
 	if up {
@@ -83,7 +83,7 @@ func setLink(ctx context.Context, namespace string, up bool) error {
 	return ip(ctx, fmt.Sprintf("-n %s link set %s %s", fabricNamespace, portName(namespace), state))
 }
 
-// linkUp says whether a host's port at the switch is up.
+// linkUp reports whether a host's bridge port is up.
 func linkUp(ctx context.Context, namespace string) (bool, error) {
 	out, err := output(ctx, "ip", "-n", fabricNamespace, "-o", "link", "show", portName(namespace))
 	if err != nil {
@@ -101,11 +101,11 @@ func linkUp(ctx context.Context, namespace string) (bool, error) {
 	return false, nil
 }
 
-// removeNamespace removes a host's link and its namespace. The link goes first: a namespace lives on without its name
-// while a closed connection waits for an answer that never comes, and it would keep the link.
+// removeNamespace removes a host's veth and namespace. The veth is deleted explicitly, because a closing TCP
+// connection can keep a deleted namespace and its interfaces alive.
 func removeNamespace(ctx context.Context, namespace string) error {
 	if _, err := os.Stat(nsPath(fabricNamespace)); err == nil {
-		// There is no such port if the host was only half made.
+		// The port is missing if the host was only partly created.
 		_ = ip(ctx, "-n "+fabricNamespace+" link del "+portName(namespace))
 	}
 	if _, err := os.Stat(nsPath(namespace)); os.IsNotExist(err) {
@@ -114,10 +114,10 @@ func removeNamespace(ctx context.Context, namespace string) error {
 	return ip(ctx, "netns del "+namespace)
 }
 
-// labNamespacePattern matches the namespaces of a lab, and not those that somebody else may have named shoal-something.
+// labNamespacePattern matches the lab's namespaces, but not others that start with "shoal-".
 var labNamespacePattern = regexp.MustCompile(`^shoal-(fabric|client|registry|node[0-9]{1,3})$`)
 
-// listNamespaces lists the network namespaces of the lab that is on the machine.
+// listNamespaces returns the names of the lab's network namespaces.
 func listNamespaces() ([]string, error) {
 	entries, err := os.ReadDir(nsPath(""))
 	if os.IsNotExist(err) {
@@ -137,7 +137,7 @@ func listNamespaces() ([]string, error) {
 	return names, nil
 }
 
-// namespaceInode identifies a network namespace: it is the number in /proc/PID/ns/net.
+// namespaceInode returns the inode number that identifies a network namespace in /proc/PID/ns/net.
 func namespaceInode(namespace string) (uint64, error) {
 	var st syscall.Stat_t
 	if err := syscall.Stat(nsPath(namespace), &st); err != nil {

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// readyTimeout is how long a daemon may take from its start until it answers; with a cold page cache it is slow.
+	// readyTimeout limits a daemon's startup, which is slow with a cold page cache.
 	readyTimeout = 30 * time.Second
-	// killTimeout is how long the kernel may take to end killed processes and empty their cgroups.
+	// killTimeout limits the wait for killed processes to exit and leave their cgroups.
 	killTimeout = 15 * time.Second
 )
 
-// daemonConfig is a host's daemon.json. The keys are those of dockerd's.
+// daemonConfig is a host's daemon.json. It uses only keys that dockerd knows too.
 type daemonConfig struct {
 	Hosts              []string `json:"hosts"`
 	DataRoot           string   `json:"data-root"`
@@ -37,7 +37,7 @@ type daemonConfig struct {
 	Labels             []string `json:"labels"`
 }
 
-// writeConfig writes a host's daemon.json and makes its folders.
+// writeConfig creates a host's directories and writes its daemon.json.
 func writeConfig(h Host, logLevel string) error {
 	for _, d := range []string{h.Dir, h.Data, h.Run} {
 		if err := os.MkdirAll(d, 0o711); err != nil {
@@ -71,7 +71,7 @@ func writeConfig(h Host, logLevel string) error {
 	return os.WriteFile(h.Config, append(data, '\n'), 0o644)
 }
 
-// startDaemon starts shoald on a host whose namespace is there and returns when it answers.
+// startDaemon starts a host's daemon and waits until it responds. The host's namespace must exist.
 func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 	daemon, err := l.daemonPath(h)
 	if err != nil {
@@ -104,10 +104,10 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 	return nil
 }
 
-// daemonFile names the daemon of a host whose daemon is not shoald.
+// daemonFile returns the path of an optional file that names a binary to run instead of shoald.
 func (h Host) daemonFile() string { return filepath.Join(h.Dir, "daemon") }
 
-// daemonPath is the daemon of a host.
+// daemonPath returns the daemon binary to run on h.
 func (l *Lab) daemonPath(h Host) (string, error) {
 	if other, err := os.ReadFile(h.daemonFile()); err == nil {
 		return string(other), nil
@@ -127,13 +127,13 @@ func (l *Lab) daemonPath(h Host) (string, error) {
 	return shoald, nil
 }
 
-// spawn starts a program of the lab in a namespace, as a daemon: a session of its own, no input, its output at the
-// end of a file. The channel tells how it ended, if it ends before the caller does.
+// spawn starts a background process in a namespace, marked with hostMarker. It runs in a new session and appends its
+// output to log. The channel receives a non-nil error when it exits.
 func (l *Lab) spawn(namespace, log string, args ...string) (<-chan error, error) {
 	return l.spawnWithEnv([]string{hostMarker + "=" + portName(namespace)}, namespace, log, args...)
 }
 
-// spawnWithEnv is spawn with variables added to the environment.
+// spawnWithEnv is like spawn, but adds env instead of the marker.
 func (l *Lab) spawnWithEnv(env []string, namespace, log string, args ...string) (<-chan error, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -141,7 +141,7 @@ func (l *Lab) spawnWithEnv(env []string, namespace, log string, args ...string) 
 	}
 	defer out.Close()
 
-	// It outlives whoever starts it, so it has no context.
+	// The process must outlive the caller, so its context is never canceled.
 	cmd := command(context.WithoutCancel(context.Background()), namespace, args...)
 	cmd.Dir = l.Root
 	cmd.Stdout, cmd.Stderr = out, out
@@ -156,6 +156,7 @@ func (l *Lab) spawnWithEnv(env []string, namespace, log string, args ...string) 
 	return exited, nil
 }
 
+// exitReason waits for cmd and returns how it exited. The result is never nil.
 func exitReason(cmd *exec.Cmd) error {
 	if err := cmd.Wait(); err != nil {
 		return err
@@ -163,7 +164,7 @@ func exitReason(cmd *exec.Cmd) error {
 	return errors.New("exit status 0")
 }
 
-// daemonEnv is the environment without what points a client somewhere.
+// daemonEnv returns the environment without DOCKER_* and NOTIFY_SOCKET.
 func daemonEnv() []string {
 	var env []string
 	for _, v := range os.Environ() {
@@ -174,13 +175,13 @@ func daemonEnv() []string {
 	return env
 }
 
-// ping asks the Engine API at a socket whether it is there.
+// ping calls /_ping on the Engine API at socket.
 func ping(ctx context.Context, socket string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
 	if target, err := os.Readlink(socket); err == nil {
-		socket = target // the link's own path may be too long for an address
+		socket = target // the symlink's path may be too long for a socket address
 	}
 
 	c := http.Client{Transport: &http.Transport{
@@ -210,7 +211,7 @@ func ping(ctx context.Context, socket string) error {
 	return nil
 }
 
-// DaemonPID returns the process id of the shoald of host n, and an error if it does not run.
+// DaemonPID returns the PID of host n's daemon, or an error if it is not running.
 func (l *Lab) DaemonPID(n int) (int, error) {
 	h, err := l.lookupHost(n)
 	if err != nil {
@@ -227,7 +228,7 @@ func (l *Lab) DaemonPID(n int) (int, error) {
 		return 0, fmt.Errorf("%s: %w", h.PIDFile, err)
 	}
 
-	// After a crash the number may be another process's by now.
+	// After a crash, the PID may have been reused.
 	if !isAlive(pid) || !isDaemon(pid) {
 		return 0, fmt.Errorf("shoald on %s does not run (process %d is gone)", h.Name, pid)
 	}
@@ -235,7 +236,7 @@ func (l *Lab) DaemonPID(n int) (int, error) {
 	return pid, nil
 }
 
-// processScope is the processes of a host.
+// processScope returns the scope that selects the host's processes.
 func (h Host) processScope() (processScope, error) {
 	s := processScope{cgroup: h.cgroup(), markers: []string{h.Name}}
 	ino, err := namespaceInode(h.Namespace)
@@ -250,8 +251,8 @@ func (h Host) processScope() (processScope, error) {
 	return s, nil
 }
 
-// Kill takes the power from host n: its link goes first, so that nothing tells the others, then every process of it,
-// and what it had mounted.
+// Kill simulates a power failure of host n. It cuts the link first, so that peers see no FIN or RST, then kills the
+// host's processes and removes its mounts.
 func (l *Lab) Kill(ctx context.Context, n int) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
@@ -270,7 +271,7 @@ func (l *Lab) Kill(ctx context.Context, n int) error {
 	return h.powerOff(ctx)
 }
 
-// powerOff ends everything of a host and removes what does not outlast a loss of power.
+// powerOff kills the host's processes and removes the state that does not survive a power failure.
 func (h Host) powerOff(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
@@ -297,9 +298,8 @@ func (h Host) isOff() bool {
 	return err == nil
 }
 
-// Start boots host n after [Lab.Kill], with its data and with nothing else: its network is made anew. On a host that
-// has power but whose daemon has died it starts the daemon only, as the host's service manager would, and leaves the
-// containers alone.
+// Start boots host n after [Lab.Kill], with its old data and a new network namespace. If the host is on and only its
+// daemon has died, Start restarts the daemon as systemd would and leaves the containers alone.
 func (l *Lab) Start(ctx context.Context, n int) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
@@ -318,8 +318,8 @@ func (l *Lab) Start(ctx context.Context, n int) error {
 	return l.startDaemon(ctx, h)
 }
 
-// Boot puts a new machine in the place of host n, which is off: with power and with nothing on its disk. It runs program, which
-// is started as shoald is elsewhere, and returns when something answers on the host's socket.
+// Boot replaces host n, which must be off, with a new machine with an empty disk. It runs program in place of shoald
+// and waits until the host's socket responds.
 func (l *Lab) Boot(ctx context.Context, n int, program string) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
@@ -341,7 +341,7 @@ func (l *Lab) Boot(ctx context.Context, n int, program string) error {
 	return l.Start(ctx, n)
 }
 
-// boot makes a host's network and folders as they are after power came.
+// boot recreates the host's network and runtime directory and marks the host as on.
 func (h Host) boot(ctx context.Context) error {
 	if err := removeNamespace(ctx, h.Namespace); err != nil {
 		return err
@@ -359,10 +359,10 @@ func (h Host) boot(ctx context.Context) error {
 	return nil
 }
 
-// Cut cuts the link of host n and leaves its processes alone.
+// Cut disconnects host n from the network. Its processes keep running.
 func (l *Lab) Cut(ctx context.Context, n int) error { return l.setHostLink(ctx, n, false) }
 
-// Heal mends the link of host n.
+// Heal undoes [Lab.Cut].
 func (l *Lab) Heal(ctx context.Context, n int) error { return l.setHostLink(ctx, n, true) }
 
 func (l *Lab) setHostLink(ctx context.Context, n int, up bool) error {

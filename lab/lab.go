@@ -1,14 +1,14 @@
-// Package lab makes hosts for Shoal on one machine: network namespaces that are joined by a bridge in a namespace of
-// its own, with a shoald on each, an outside client and a registry. Nothing of it is in the machine's own network
-// namespace, and nothing in it has a route to the outside.
+// Package lab simulates a cluster of Shoal hosts on one machine. Each host is a network namespace that runs shoald. A
+// bridge in a separate namespace, the fabric, connects the hosts, a registry and an outside client. The lab does not
+// touch the machine's own network namespace and has no route out.
 //
-// It decides the names, the addresses and the files of a lab, which scripts rely on, and what losing power and losing
-// the link mean. It owns the namespaces shoal-fabric, shoal-client, shoal-registry and shoal-nodeN, the cgroups below
-// /shoal-lab, /run/shoal-lab and the folder .lab of the clone. It
-// never looks into shoald: it knows its configuration file, its socket and its process, as an operator does.
+// The package defines the lab's names, addresses and files, which scripts rely on, and simulates power and link
+// failures. It owns the namespaces shoal-fabric, shoal-client, shoal-registry and shoal-nodeN, the cgroups under
+// /shoal-lab, and the directories /run/shoal-lab and .lab in the repository. Like an operator, it knows shoald only
+// by its configuration file, socket and process.
 //
-// There is one lab on a machine at a time, since the names are fixed; making one removes the one before, whichever
-// clone it came from.
+// Because the names are fixed, a machine has one lab at a time. Creating a lab removes the previous one, even if it
+// belongs to another clone of the repository.
 package lab
 
 import (
@@ -22,65 +22,64 @@ import (
 	"strings"
 )
 
-// Names and addresses that scripts rely on. The addresses are those that RFC 2544 sets aside for tests of network
-// devices; they are never routed.
+// Names and addresses that scripts rely on. The addresses are from the benchmarking range of RFC 2544, which is never
+// routed.
 const (
-	// fabricNamespace holds the bridge that joins all others.
+	// fabricNamespace holds the bridge that connects the other namespaces.
 	fabricNamespace = namespacePrefix + "fabric"
-	// ClientNamespace is a host outside of the swarm.
+	// ClientNamespace is the namespace of a client outside the swarm.
 	ClientNamespace = namespacePrefix + "client"
-	// ClientAddr is its address.
+	// ClientAddr is the outside client's address.
 	ClientAddr = "198.18.0.250"
 	// RegistryNamespace is where the registry runs.
 	RegistryNamespace = namespacePrefix + "registry"
-	// registryAddr is its address.
+	// registryAddr is the registry's address.
 	registryAddr = "198.18.0.251"
-	// Registry is the host and port of the registry, as in the name of an image.
+	// Registry is the registry's host and port, as used in image names.
 	Registry = registryAddr + ":5000"
-	// maxNodes is how many hosts a lab may have: their numbers are the last byte of their addresses.
+	// maxNodes limits the number of hosts. A host's number is the last byte of its address.
 	maxNodes = 240
 )
 
-// namespacePrefix begins the name of every network namespace of the lab.
+// namespacePrefix starts the name of each of the lab's network namespaces.
 const namespacePrefix = "shoal-"
 
-// subnetBits is the length of the prefix of the lab's network 198.18.0.0/24.
+// subnetBits is the prefix length of the lab's network, 198.18.0.0/24.
 const subnetBits = 24
 
-// addr6 is the address of IPv6 that goes with one of the lab's: in a network that RFC 5180 sets aside for the same, with the same
-// number at its end.
+// addr6 returns the IPv6 counterpart of a lab address: the same final number in the benchmarking range of RFC 5180.
 func addr6(addr string) string {
 	return "2001:2::" + addr[strings.LastIndexByte(addr, '.')+1:]
 }
 
-// cgroupRoot is the parent of the cgroups of all hosts of the lab. It is not the /shoal of a shoald that runs on the
-// machine itself: that one is not ours to kill.
+// cgroupRoot is the parent cgroup of all hosts. It differs from the default /shoal, so that removing the lab spares
+// the containers of a shoald on the machine itself.
 const cgroupRoot = "/shoal-lab"
 
-// runRoot holds, per clone, what a host loses with its power: sockets and the state of its containers. It is short
-// because the path of a unix socket has at most 107 bytes (unix(7)), however deep the clone is.
+// runRoot holds, per clone, the state that hosts lose on power failure: sockets and container state. It is outside
+// the clone to keep socket paths short.
 const runRoot = "/run/shoal-lab"
 
-// maxSocketPath is the longest path of a unix socket: sun_path has 108 bytes with its final zero, see unix(7).
+// maxSocketPath is the length limit of a Unix socket path: sun_path has 108 bytes including the NUL; see unix(7).
 const maxSocketPath = 107
 
-// hostMarker is the environment variable by which a process of the lab is known even when its namespace has lost its
-// name. Its value is the host's name.
+// hostMarker is an environment variable that identifies a lab process even after its namespace is deleted. Its value
+// is the hostname.
 const hostMarker = "SHOAL_LAB_HOST"
 
-// Lab is the lab of one clone of the repository. Its methods need root, except those that only name things.
+// Lab is the lab of one clone of the repository. Its methods need root, except those that only return names or paths.
 type Lab struct {
-	// Root is the clone: an absolute path.
+	// Root is the absolute path of the clone.
 	Root string
-	// Shoald is the daemon that is started on the hosts, absolute or below Root.
+	// Shoald is the path of the daemon binary, absolute or relative to Root.
 	Shoald string
-	// Images is the folder of the OCI layouts that the registry serves.
+	// Images is the directory of OCI layouts that the registry serves.
 	Images string
-	// Out takes a line for each step; nil is silence.
+	// Out receives progress messages. It may be nil.
 	Out io.Writer
 }
 
-// Open returns the lab of the clone at root. It makes nothing.
+// Open returns the lab of the clone at root, without creating anything.
 func Open(root string) (*Lab, error) {
 	abs, err := filepath.Abs(root)
 	if err != nil {
@@ -95,7 +94,7 @@ func Open(root string) (*Lab, error) {
 	return &Lab{Root: abs, Shoald: filepath.Join("bin", "shoald"), Images: filepath.Join("bin", "images")}, nil
 }
 
-// FindRoot returns the clone that the working directory is in: the nearest folder upwards with a go.mod.
+// FindRoot returns the nearest directory with a go.mod, searching upward from the working directory.
 func FindRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -112,32 +111,32 @@ func FindRoot() (string, error) {
 	}
 }
 
-// Dir is the folder with the files of the hosts.
+// Dir returns the directory that holds the hosts' files.
 func (l *Lab) Dir() string { return filepath.Join(l.Root, ".lab") }
 
-// runDir is where the hosts' exec-roots are.
+// runDir returns the directory that holds the hosts' exec-roots.
 func (l *Lab) runDir() string {
 	sum := sha256.Sum256([]byte(l.Dir()))
 	return filepath.Join(runRoot, hex.EncodeToString(sum[:4]))
 }
 
-// Host is one host of a lab and where its files are.
+// Host holds the names, addresses and paths of one host.
 type Host struct {
-	N         int
-	Name      string // its hostname, nodeN
-	Namespace string // its network namespace
-	Addr      string
-	Addr6     string // of IPv6
-	Dir       string // its folder .lab/nodeN
-	Socket    string // of the Engine API
-	Log       string // what its shoald printed
+	N         int    // starts at 1
+	Name      string // hostname, nodeN
+	Namespace string // network namespace
+	Addr      string // IPv4 address
+	Addr6     string // IPv6 address
+	Dir       string // .lab/nodeN
+	Socket    string // Engine API socket
+	Log       string // the daemon's output
 	PIDFile   string
-	Data      string // what it keeps without power
-	Run       string // what it loses without power: the exec-root
-	Config    string // its daemon.json
+	Data      string // data-root, which survives a power failure
+	Run       string // exec-root, which does not
+	Config    string // daemon.json
 }
 
-// Host returns host n. It says nothing about whether there is one.
+// Host returns the description of host n, whether or not it exists.
 func (l *Lab) Host(n int) Host {
 	name := fmt.Sprintf("node%d", n)
 	dir := filepath.Join(l.Dir(), name)
@@ -157,7 +156,7 @@ func (l *Lab) Host(n int) Host {
 	}
 }
 
-// bindPath is where the daemon makes its socket: Socket itself, or a path short enough that Socket then links to.
+// bindPath returns the path that the daemon listens on. If Socket is too long, it becomes a symlink to this path.
 func (h Host) bindPath() string {
 	if len(h.Socket) <= maxSocketPath {
 		return h.Socket
@@ -165,16 +164,16 @@ func (h Host) bindPath() string {
 	return filepath.Join(h.Run, "shoal.sock")
 }
 
-// offFile marks a host that has no power.
+// offFile returns the path of the file that marks the host as powered off.
 func (h Host) offFile() string { return filepath.Join(h.Dir, "off") }
 
-// cgroup is the parent of the cgroups of the host's containers.
+// cgroup returns the parent cgroup of the host's containers.
 func (h Host) cgroup() string { return cgroupRoot + "/" + h.Name }
 
-// nodeAddr is the address of host n.
+// nodeAddr returns the IPv4 address of host n.
 func nodeAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, 0, byte(n)}) }
 
-// Hosts returns the hosts that the lab was made with, in order of their numbers.
+// Hosts returns the lab's hosts, ordered by number.
 func (l *Lab) Hosts() ([]Host, error) {
 	var hosts []Host
 	for n := 1; n <= maxNodes; n++ {
@@ -191,7 +190,7 @@ func (l *Lab) Hosts() ([]Host, error) {
 	return hosts, nil
 }
 
-// lookupHost returns host n if the lab was made with it.
+// lookupHost returns host n, or an error if the lab has no such host.
 func (l *Lab) lookupHost(n int) (Host, error) {
 	hosts, err := l.Hosts()
 	if err != nil {

@@ -24,7 +24,7 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// newDummyLab makes a lab of hosts whose daemon is this test binary, in a folder of its own.
+// newDummyLab creates a lab under root whose hosts run this test binary as their daemon.
 func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 	t.Helper()
 	requireLab(t, nil)
@@ -54,7 +54,7 @@ func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 	}
 
 	l.Images = filepath.Join(root, "images")
-	hello, err := images.Hello("1", "/bin/true") // any program will do: nobody runs it
+	hello, err := images.Hello("1", "/bin/true") // the image is never run
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 	return l
 }
 
-// dialDummy connects from the client to the port on which dummies listen and reads their greeting.
+// dialDummy connects from the outside client to the dummy daemon of host n and reads its greeting.
 func dialDummy(ctx context.Context, l *lab.Lab, n int) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -104,7 +104,7 @@ func mustReach(t *testing.T, l *lab.Lab, n int) {
 	c.Close()
 }
 
-// containerPID is the process id of the dummy's container on a host.
+// containerPID returns the PID of the dummy container on a host.
 func containerPID(t *testing.T, h lab.Host) int {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(h.Run, "container"))
@@ -149,7 +149,7 @@ func interfaces(t *testing.T) []string {
 	return names
 }
 
-// labNamespaces lists what a lab has made. Hosts beside it, which other tests may have made, are none of its.
+// labNamespaces lists the lab's namespaces. It omits those of Solo hosts, which other tests may be using.
 func labNamespaces(t *testing.T) []string {
 	t.Helper()
 	names, err := filepath.Glob("/run/netns/shoal-*")
@@ -251,7 +251,7 @@ func TestLab(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// The neighbours' addresses, asked for in vain while the link was cut, are asked for again after a second.
+		// ARP requests that failed while the link was cut are retried only after a second.
 		eventually(t, 20*time.Second, "it is reached again", func(ctx context.Context) error {
 			c, err := dialDummy(ctx, l, 2)
 			if err == nil {
@@ -309,7 +309,7 @@ func TestLab(t *testing.T) {
 			t.Error("processes have outlived the loss of power")
 		}
 
-		// A peer hears nothing: neither an end nor a reset, only silence.
+		// The peer must see neither FIN nor RST.
 		if err := conn.SetReadDeadline(time.Now().Add(700 * time.Millisecond)); err != nil {
 			t.Fatal(err)
 		}
@@ -361,12 +361,12 @@ func TestLab(t *testing.T) {
 
 	t.Run("down", func(t *testing.T) {
 		pids := []int{daemonPID(t, l, 1), containerPID(t, one), containerPID(t, two)}
-		// What a lab that was only half made leaves, under a name that this one does not have.
+		// Simulate a leftover of another, partly created lab.
 		if out, err := exec.Command("ip", "netns", "add", "shoal-node77").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 
-		for range 2 { // the second has nothing to do
+		for range 2 { // Down is idempotent
 			if err := l.Down(ctx); err != nil {
 				t.Fatal(err)
 			}
@@ -398,8 +398,8 @@ func TestLab(t *testing.T) {
 	})
 }
 
-// TestDeepClone sees that the sockets work in a clone whose path is longer than the address of a socket may be, and
-// that a lab of another clone is replaced.
+// TestDeepClone checks that sockets work in a clone whose path exceeds the socket path limit, and that a new lab
+// replaces that of another clone.
 func TestDeepClone(t *testing.T) {
 	first := newDummyLab(t, t.TempDir(), 1)
 	pid := daemonPID(t, first, 1)
@@ -417,7 +417,7 @@ func TestDeepClone(t *testing.T) {
 		t.Errorf("the folder of the lab before is left: %v", err)
 	}
 
-	// As a user would reach it: by a path relative to the clone.
+	// Connect as a user would, by a path relative to the clone.
 	c := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", ".lab/node1/shoal.sock")
@@ -434,8 +434,8 @@ func TestDeepClone(t *testing.T) {
 	}
 }
 
-// TestFailedStart sees that a daemon that does not start is reported with the end of its log, and that what is half
-// made goes.
+// TestFailedStart checks that a failed daemon start is reported with the end of its log, and that Down removes the
+// partial lab.
 func TestFailedStart(t *testing.T) {
 	requireLab(t, nil)
 	l, err := lab.Open(t.TempDir())

@@ -18,37 +18,37 @@ import (
 	"time"
 )
 
-// staleHeader is on what a manager answers from its own replica while the swarm has no leader.
+// staleHeader marks a response that a manager served from its own replica while the swarm had no leader.
 const staleHeader = "Shoal-Stale"
 
-// writeLoad is clients that write through all managers at once, each as fast as it is answered, and the book of what was
-// acknowledged. A write that failed without a clear refusal may have been made or not.
+// writeLoad runs clients that write through all managers concurrently, and records which writes were acknowledged. A
+// write that fails without a clear refusal may or may not have been applied.
 type writeLoad struct {
-	apis []*apiClient // of the managers
+	apis []*apiClient // one per manager
 
 	mu         sync.Mutex
-	acked      map[string]string   // configs that were acknowledged: name to ID
-	unknown    map[string]bool     // configs of which it is not known
-	counters   map[string]*counter // services that are counted up, by name
+	acked      map[string]string   // IDs of acknowledged configs, by name
+	unknown    map[string]bool     // configs with an unknown outcome
+	counters   map[string]*counter // by service name
 	violations []string
 	ops        int
-	lastAck    time.Time     // of the last acknowledgement
-	maxAckGap  time.Duration // the longest time between two
+	lastAck    time.Time
+	maxAckGap  time.Duration // longest time between two acknowledgements
 }
 
-// counter is a service whose label is raised by one with each update.
+// counter tracks a service whose label "n" is incremented by each update.
 type counter struct {
 	id                string
-	exclusive         bool // of one client, which waits for each answer
-	floor             int  // the highest number that was acknowledged to the own client
+	exclusive         bool // updated by a single client, sequentially
+	floor             int  // last acknowledged value; an exclusive counter must never read lower
 	acked, unknown    int
 	refused, conflict int
 }
 
-// requestTimeout bounds one request. Nothing that the swarm promises takes longer.
+// requestTimeout limits one request. It exceeds every delay that the swarm guarantees.
 const requestTimeout = 5 * time.Second
 
-// apiClient is the Engine API of one manager.
+// apiClient calls the Engine API of one manager.
 type apiClient struct {
 	name string
 	http http.Client
@@ -62,7 +62,7 @@ func newAPIClient(name, socket string) *apiClient {
 	}}}
 }
 
-// refusal is an answer that says that nothing was changed.
+// refusal is an error response that guarantees nothing was changed.
 type refusal struct {
 	status int
 	text   string
@@ -70,10 +70,10 @@ type refusal struct {
 
 func (r *refusal) Error() string { return fmt.Sprintf("%d: %s", r.status, r.text) }
 
-// errStale: a manager without a leader answered from what it knows.
+// errStale means that a manager without a leader responded from its own replica.
 var errStale = errors.New("the answer may be old")
 
-// do asks. An error that is no *refusal says nothing about what was done.
+// do sends a request. After any error other than a *refusal, the outcome is unknown.
 func (a *apiClient) do(ctx context.Context, method, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -98,7 +98,7 @@ func (a *apiClient) do(ctx context.Context, method, path string, in, out any) er
 	}
 
 	switch {
-	case resp.Header.Get(staleHeader) != "": // also that there is nothing
+	case resp.Header.Get(staleHeader) != "": // even a 404 may be stale
 		return errStale
 	case resp.StatusCode >= 400 && resp.StatusCode < 500:
 		return &refusal{resp.StatusCode, string(data)}
@@ -130,7 +130,7 @@ func newWriteLoad(w *testLab, managers int) *writeLoad {
 	return l
 }
 
-// start begins with count clients, spread over the managers, until ctx ends. What it returns waits for their end.
+// start runs clients, spread over the managers, until ctx is canceled. The returned function waits for them.
 func (l *writeLoad) start(ctx context.Context, t *testing.T, clients int) (wait func()) {
 	t.Helper()
 	l.createCounter(t, "shared")
@@ -194,7 +194,7 @@ func (l *writeLoad) createCounter(t *testing.T, name string) {
 	l.counters[name] = &counter{id: created.ID}
 }
 
-// createConfig makes a config with a name of its own and reads it through another manager.
+// createConfig creates a uniquely named config and reads it back through another manager.
 func (l *writeLoad) createConfig(ctx context.Context, a, other *apiClient, name string) {
 	var created object
 	data := base64.StdEncoding.EncodeToString([]byte(name))
@@ -204,7 +204,7 @@ func (l *writeLoad) createConfig(ctx context.Context, a, other *apiClient, name 
 		l.record(func() {
 			if !errors.As(err, &refused) {
 				l.unknown[name] = true
-			} else { // nothing is wrong with it, and the name is nobody else's
+			} else { // a valid config with a unique name must not be refused
 				l.violations = append(l.violations, fmt.Sprintf("creating %s through %s, once: %v", name, a.name, err))
 			}
 		}, false)
@@ -222,7 +222,7 @@ func (l *writeLoad) createConfig(ctx context.Context, a, other *apiClient, name 
 	}
 }
 
-// increment adds one to a service's label, if nobody did meanwhile.
+// increment adds one to a counter with a versioned update, which fails on a concurrent change.
 func (l *writeLoad) increment(ctx context.Context, a *apiClient, name string) {
 	c := l.counters[name]
 	var s object
@@ -261,6 +261,7 @@ func (l *writeLoad) increment(ctx context.Context, a *apiClient, name string) {
 	}, err == nil)
 }
 
+// record calls entry with l.mu held, and counts an acknowledged write if acked is set.
 func (l *writeLoad) record(entry func(), acked bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -273,21 +274,22 @@ func (l *writeLoad) record(entry func(), acked bool) {
 	}
 }
 
-// acknowledged is how many writes were.
+// acknowledged returns the number of acknowledged writes.
 func (l *writeLoad) acknowledged() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.ops
 }
 
-// consistent says whether nothing was seen to be wrong so far.
+// consistent reports whether no violation has been seen so far.
 func (l *writeLoad) consistent() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.violations) == 0
 }
 
-// audit compares the book with what one manager has. It is called when the clients have ended.
+// audit compares the recorded outcomes with a manager's state and returns all violations. The clients must have
+// stopped.
 func (l *writeLoad) audit(configs, services []object) []string {
 	violations := slices.Clone(l.violations)
 	report := func(format string, args ...any) { violations = append(violations, fmt.Sprintf(format, args...)) }

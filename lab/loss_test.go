@@ -14,13 +14,13 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// nodeDownTimeout is how long a node may be dead until the swarm says so, by default (the figure).
+// nodeDownTimeout is how long the swarm may take, by default, to mark a dead node as down.
 const nodeDownTimeout = 6 * time.Second
 
-// slack is what asking takes, on a machine that does something else as well.
+// slack allows for polling on a busy machine.
 const slack = 2 * time.Second
 
-// TestWorkerLoss sees a worker lose its power and come back, and lose its link and get it back.
+// TestWorkerLoss checks that a worker's tasks are replaced when it loses power or its link, and that it rejoins.
 func TestWorkerLoss(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 1)
@@ -28,7 +28,7 @@ func TestWorkerLoss(t *testing.T) {
 	w.waitRunning(1, "hello", 6, time.Second)
 
 	losses := []struct {
-		name       string
+		name          string
 		lose, restore func(context.Context, int) error
 	}{
 		{"power", w.Kill, w.Start},
@@ -51,7 +51,7 @@ func TestWorkerLoss(t *testing.T) {
 			}
 
 			w.waitNodeStatus(1, 3, "Ready", 20*time.Second)
-			// Nothing moves back, and what still ran there is stopped.
+			// No task moves back, and the node's old tasks are stopped.
 			w.waitFor(20*time.Second, "no task is left on the host that came back", func(context.Context) error {
 				out, err := w.tryShoal(3, "container", "ls", "-q")
 				if err != nil {
@@ -75,19 +75,19 @@ func TestWorkerLoss(t *testing.T) {
 			}
 
 			w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 6, 20*time.Second)
-			// The next loss finds tasks there again.
+			// Put tasks on node3 again for the next subtest.
 			w.shoal(1, "service", "scale", "hello=0")
 			w.shoal(1, "service", "scale", "hello=6")
 		})
 	}
 }
 
-// TestManagerLoss sees the leader of three managers die and come back, a majority die, and all of them.
+// TestManagerLoss kills and restarts the leader of three managers, then a majority, then all of them.
 func TestManagerLoss(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 3)
 	ctx := t.Context()
-	// Writing and reading works through any of them.
+	// Any manager accepts reads and writes.
 	for n := 1; n <= 3; n++ {
 		w.shoal(n, "service", "create", "-d", "--replicas", "0", "--name", fmt.Sprintf("at%d", n), "hello:1")
 		for m := 1; m <= 3; m++ {
@@ -111,7 +111,7 @@ func TestManagerLoss(t *testing.T) {
 		w.waitFor(20*time.Second, "a change is accepted", func(context.Context) error {
 			_, err := w.tryShoal(other, "service", "create", "-d", "--replicas", "0", "--name", "after", "hello:1")
 			if err != nil && strings.Contains(err.Error(), "conflicts") {
-				return nil // an earlier one got through after all
+				return nil // an earlier attempt succeeded after all
 			}
 
 			return err
@@ -159,7 +159,7 @@ func TestManagerLoss(t *testing.T) {
 
 			return err
 		})
-		// What the survivor knows can still be asked for, and says that it may be old.
+		// The survivor still serves reads, with a warning that they may be stale.
 		out, err := w.Command(ctx, 1, "bin/shoal", "-H", "unix://"+w.Host(1).Socket, "service", "ls", "--format", "{{.Name}}").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "hello") || strings.Count(string(out), "WARNING: the swarm has no leader") != 1 {
 			t.Errorf("service ls without a majority: %v\n%s", err, out)
@@ -204,7 +204,7 @@ func TestManagerLoss(t *testing.T) {
 	})
 }
 
-// TestDaemonDeath sees that tasks outlive the daemons, and that nothing is started twice or moved for it.
+// TestDaemonDeath checks that tasks survive a daemon crash without being duplicated or moved.
 func TestDaemonDeath(t *testing.T) {
 	w := newTestLab(t, 2)
 	w.createSwarm(2, 1)
@@ -216,7 +216,7 @@ func TestDaemonDeath(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// Who asks meets the same tasks while the daemon is away.
+		// The same tasks keep serving while the daemon is down.
 		for range 20 {
 			if a, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n)); err != nil || seen[a["hostname"]] == nil {
 				t.Fatalf("without its daemon node%d does not answer as before: %v, %v", n, a["hostname"], err)

@@ -26,13 +26,13 @@ import (
 //	terminate HOST              destroy a machine
 const cloudEnv = "SHOAL_LAB_CLOUD"
 
-// machineScript is what a machine of the cloud runs. Its files are this machine's but for those that it writes itself, it has a /run
-// and a /var/lib/shoal of its own, and something that understands what user data says to systemd.
+// machineScript is the init script of a fake cloud machine. It overlays this machine's files, has a private /run and
+// /var/lib/shoal, and provides a minimal systemctl for the user data.
 //
 //go:embed testdata/machine.sh
 var machineScript string
 
-// bootTimeout is how long a machine may take until its user data has been run.
+// bootTimeout limits a machine's boot, including its user data.
 const bootTimeout = 30 * time.Second
 
 func runCloud(root string, args []string) error {
@@ -73,7 +73,7 @@ func runCloud(root string, args []string) error {
 	return fmt.Errorf("unknown: %q", args)
 }
 
-// firstUnusedHost is the first host that was never a machine.
+// firstUnusedHost returns the number of the first host that was never booted as a machine.
 func firstUnusedHost(l *lab.Lab) (int, error) {
 	hosts, err := l.Hosts()
 	if err != nil {
@@ -91,7 +91,7 @@ func firstUnusedHost(l *lab.Lab) (int, error) {
 
 func machineScriptPath(h lab.Host) string { return filepath.Join(h.Dir, "machine") }
 
-// bootMachine boots host n as cloud-init would with the user data, and returns when that has been run.
+// bootMachine boots host n with the user data, as cloud-init would, and waits until that has run.
 func bootMachine(ctx context.Context, l *lab.Lab, n int, zone, userData string) error {
 	script, err := userScript(userData, zone)
 	if err != nil {
@@ -122,7 +122,7 @@ func bootMachine(ctx context.Context, l *lab.Lab, n int, zone, userData string) 
 	})
 }
 
-// bootAll boots every machine from dist/cloud-init.yaml, each as a swarm of its own.
+// bootAll boots every machine from dist/cloud-init.yaml, each as a separate swarm.
 func (w *testLab) bootAll() {
 	w.t.Helper()
 	dir := w.t.TempDir()
@@ -163,8 +163,8 @@ func (w *testLab) bootAll() {
 
 var jinjaVariable = regexp.MustCompile(`{{ *([a-z0-9_.]+) *}}`)
 
-// userScript is what cloud-init does with a cloud-config: it fills in what it knows of the machine, writes the files and runs
-// the commands as one script. Packages are on this machine.
+// userScript converts a cloud-config into a shell script that does what cloud-init would: it expands the template,
+// writes the files and runs the commands. Packages are assumed to be installed.
 func userScript(userData, zone string) (string, error) {
 	if !strings.HasPrefix(userData, "## template: jinja\n#cloud-config\n") {
 		return "", errors.New("this is no template of a cloud-config")

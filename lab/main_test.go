@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// dummyEnv makes the test binary stand for shoald where only the lab itself is tested.
+// dummyEnv makes the test binary stand in for shoald, for tests of the lab itself.
 const dummyEnv = "SHOAL_LAB_DUMMY"
 
 func TestMain(m *testing.M) {
@@ -42,9 +42,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runDummyDaemon does what a shoald does as far as the lab can tell: it writes its process id, answers /_ping, listens on a
-// port, and has a shim and a container, which has a cgroup and a network namespace of its own and a mount. A file in
-// its data tells how often it started.
+// runDummyDaemon imitates what the lab can see of shoald. It writes a PID file, serves /_ping, listens on a port and
+// starts a dummy container. It logs each start to a file in its data-root.
 func runDummyDaemon() error {
 	data, err := os.ReadFile(os.Args[2])
 	if err != nil {
@@ -104,7 +103,8 @@ func runDummyDaemon() error {
 	return http.Serve(l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 }
 
-// startDummyContainer starts what outlives a daemon, and leaves the container's process id in a file.
+// startDummyContainer creates what survives a daemon: a mount, a shim, and a container with its own cgroup and
+// network namespace. It writes the container's PID to a file in dir.
 func startDummyContainer(dir, cgroup string) error {
 	mnt := filepath.Join(dir, "mnt")
 	if err := os.MkdirAll(mnt, 0o755); err != nil {
@@ -121,7 +121,7 @@ func startDummyContainer(dir, cgroup string) error {
 	}
 
 	container := exec.Command("sleep", "1000")
-	container.Env = []string{"PATH=/bin"} // a container has an environment of its own
+	container.Env = []string{"PATH=/bin"} // no host marker, like a real container
 	container.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWNET}
 	if err := container.Start(); err != nil {
 		return err
@@ -133,12 +133,12 @@ func startDummyContainer(dir, cgroup string) error {
 	}
 
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.procs"); err == nil {
-		trees = []string{"/sys/fs/cgroup/cgroup.procs"} // version 2 only
+		trees = []string{"/sys/fs/cgroup/cgroup.procs"} // pure cgroup v2
 	}
 
 	for _, t := range trees {
 		if strings.Contains(t, "/cpuset/") {
-			continue // takes no process before it has processors
+			continue // a cpuset without CPUs accepts no process
 		}
 
 		dir := filepath.Join(filepath.Dir(t), cgroup, "c1")
@@ -153,7 +153,7 @@ func startDummyContainer(dir, cgroup string) error {
 	return os.WriteFile(filepath.Join(dir, "container"), fmt.Append(nil, container.Process.Pid), 0o644)
 }
 
-// requireLab says that a test wants root, time and, for the lab l, everything built.
+// requireLab skips the test without root or with -short. If l is not nil, its binaries must also be built.
 func requireLab(t *testing.T, l *lab.Lab) {
 	t.Helper()
 	reason := ""
@@ -172,7 +172,7 @@ func requireLab(t *testing.T, l *lab.Lab) {
 	}
 }
 
-// skipOrFail skips a test that cannot run here, with the reason, or fails it where everything must run.
+// skipOrFail skips a test that cannot run here, or fails it if SHOAL_REQUIRE_LAB is set.
 func skipOrFail(t *testing.T, reason string) {
 	t.Helper()
 	if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
@@ -181,7 +181,7 @@ func skipOrFail(t *testing.T, reason string) {
 	t.Skip(reason)
 }
 
-// eventually waits for a condition.
+// eventually fails the test unless cond returns nil within timeout.
 func eventually(t *testing.T, timeout time.Duration, what string, cond func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -192,7 +192,7 @@ func eventually(t *testing.T, timeout time.Duration, what string, cond func(cont
 	}
 }
 
-// logSlow says what a test waited for, if that was long: it is what makes the lab's tests slow.
+// logSlow logs a step that took a second or more, to show where the lab's tests spend their time.
 func logSlow(t *testing.T, since time.Time, what string) {
 	if took := time.Since(since); took >= time.Second {
 		t.Logf("%.1f s: %s", took.Seconds(), what)

@@ -27,12 +27,13 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// networksEnv says how many networks [TestManyNetworks] makes. With 200 there are 500 services and 1,000 places on networks.
+// networksEnv sets the number of networks in [TestManyNetworks]. 200 gives 500 services and 1,000 attachments.
 const networksEnv = "SHOAL_NETWORKS"
 
-// TestManyNetworks has many networks, and services of one task that are on two of them each. Every task finds its neighbour on
-// either network by its name and is answered by it, and no one else's. Some are updated again and again; afterwards each node
-// knows the addresses of the tasks that there are on others, and no more (moby#52661). In the end all is removed.
+// TestManyNetworks creates many networks and single-task services on two networks each. Each task must reach its
+// neighbor on both networks by name, and must not resolve services on other networks. After repeated updates, each
+// node must have forwarding entries for exactly the live remote tasks (moby#52661). Removal must leave nothing
+// behind.
 func TestManyNetworks(t *testing.T) {
 	networks := 6
 	if v := os.Getenv(networksEnv); v != "" {
@@ -129,7 +130,7 @@ func TestManyNetworks(t *testing.T) {
 	logStep("no host has anything of them")
 }
 
-// daemonRSS is what each daemon has in memory.
+// daemonRSS returns the resident memory of each daemon, for logging.
 func (w *testLab) daemonRSS() string {
 	var all []string
 	for n := 1; n <= 3; n++ {
@@ -153,8 +154,8 @@ func (w *testLab) daemonRSS() string {
 	return strings.Join(all, ", ")
 }
 
-// checkNeighbors has the task of each service ask the next service on each of its networks by its name, and one that is on none
-// of them. names are the services' by ID, on those of each network.
+// checkNeighbors checks that each service reaches the next one on each of its networks by name, and that s0 cannot
+// resolve an unrelated service. names maps service IDs to names, and members lists the services on each network.
 func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
 	w.t.Helper()
 	_, body := w.callAPI(1, http.MethodGet, `/tasks?filters={"desired-state":["running"]}`, "")
@@ -191,7 +192,7 @@ func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
 						return lab.GiveUp(fmt.Errorf("%q answers", got))
 					}
 
-					return err // its server may have just begun
+					return err // the server may still be starting
 				})
 			})
 		}
@@ -210,7 +211,7 @@ func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
 	}
 }
 
-// getByName asks a web server by its name, as a container of the network namespace would, and returns what it says.
+// getByName resolves name and fetches its web page from inside a container's network namespace.
 func getByName(ctx context.Context, namespace, name string) (string, error) {
 	dial := func(ctx context.Context, proto, addr string) (c net.Conn, err error) {
 		err = lab.Within(namespace, func() error {
@@ -245,8 +246,8 @@ func getByName(ctx context.Context, namespace, name string) (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// waitForwarding waits until so many tasks run and no others are left, and each host leads to the addresses of those on other nodes
-// that are on its networks, and to no more.
+// waitForwarding waits until exactly count tasks run and each host has forwarding entries for exactly the remote
+// tasks on its networks.
 func (w *testLab) waitForwarding(networks map[string]netip.Prefix, count int, timeout time.Duration) {
 	w.t.Helper()
 	hosts := map[string]int{} // by the node's ID
@@ -261,7 +262,7 @@ func (w *testLab) waitForwarding(networks map[string]netip.Prefix, count int, ti
 
 	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
 	defer cancel()
-	pause := time.NewTicker(time.Duration(4*count) * time.Millisecond) // asking costs a manager some 80 µs a task
+	pause := time.NewTicker(time.Duration(4*count) * time.Millisecond) // a poll costs the manager about 80 µs per task
 	defer pause.Stop()
 	for {
 		err := w.checkForwarding(networks, hosts, count)
@@ -289,7 +290,7 @@ func (w *testLab) checkForwarding(networks map[string]netip.Prefix, hosts map[st
 	}
 
 	running := 0
-	live := map[netip.Addr]int{} // the number of the host
+	live := map[netip.Addr]int{} // host number by task address
 	for _, t := range tasks {
 		switch t.Status.State {
 		case "running":
@@ -334,7 +335,7 @@ func (w *testLab) checkForwarding(networks map[string]netip.Prefix, hosts map[st
 	return nil
 }
 
-// checkSegment says whether a network's part on a node has neighbours and forwarding entries for the addresses, and for no others.
+// checkSegment checks that a network segment has neighbor and forwarding entries for exactly the addresses in want.
 func checkSegment(h *netlink.Handle, want map[netip.Addr]bool) error {
 	tunnel, err := h.LinkByName("vxlan0")
 	if err != nil {
@@ -379,7 +380,7 @@ func checkSegment(h *netlink.Handle, want map[netip.Addr]bool) error {
 	return nil
 }
 
-// withNetlink looks into a network namespace.
+// withNetlink calls fn with a netlink handle in the network namespace at path.
 func withNetlink(path string, fn func(*netlink.Handle) error) error {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {

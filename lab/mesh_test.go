@@ -14,13 +14,13 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestEncryptedMesh makes the routing mesh anew, encrypted, and then as it was: what a node leads on to another one's task is to
-// be read on the wire between them without encryption and not with it. The client is seen in either case, and no request is lost
-// while nodes go over to other keys.
+// TestEncryptedMesh recreates the routing mesh with encryption and then without. Traffic forwarded between nodes must
+// be readable on the wire only without it. Tasks must see the client's address either way, and key rotation must lose
+// no request.
 func TestEncryptedMesh(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 1)
-	const marker = "client-port: " // part of every answer; nobody asks the second host itself
+	const marker = "client-port: " // in every response; node2 gets only forwarded requests
 	wire := w.startTap(2, marker)
 	remake := func(args ...string) {
 		t.Helper()
@@ -65,7 +65,7 @@ func TestEncryptedMesh(t *testing.T) {
 	wire.reset()
 	serve("encrypted")
 	a := w.startTraffic(1)
-	w.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a node gets another key with its certificate
+	w.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a new certificate also rotates a node's key
 	a.stop()
 	if len(a.failed) > 0 || a.responses < 20 {
 		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q", a.responses, len(a.failed), a.failed[:min(10, len(a.failed))])

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// replaceAddr gives host n another address in place of its own.
+// replaceAddr changes the address of eth0 on host n.
 func (w *testLab) replaceAddr(n int, addr string) {
 	w.t.Helper()
 	for _, args := range [][]string{{"addr", "del", w.Host(n).Addr + "/24", "dev", "eth0"}, {"addr", "add", addr + "/24", "dev", "eth0"}} {
@@ -22,7 +22,7 @@ func (w *testLab) replaceAddr(n int, addr string) {
 	}
 }
 
-// crashDaemon kills the daemon of host n and nothing else.
+// crashDaemon kills the daemon of host n and waits until it is gone.
 func (w *testLab) crashDaemon(n int) {
 	w.t.Helper()
 	pid, err := w.DaemonPID(n)
@@ -43,8 +43,8 @@ func (w *testLab) crashDaemon(n int) {
 	})
 }
 
-// TestAManagerMoves changes the addresses of managers: of one that is told while it runs, of one whose daemon comes up with
-// its old address gone, and of the leader, which has both for a while. Each is found again without leaving.
+// TestAManagerMoves changes the address of a running manager, of a stopped one, and of the leader, which briefly has
+// both. Each must become reachable again without leaving the swarm.
 func TestAManagerMoves(t *testing.T) {
 	w := newTestLab(t, 4)
 	w.createSwarm(4, 3)
@@ -84,7 +84,7 @@ func TestAManagerMoves(t *testing.T) {
 	w.wantRefusal(2, []string{"is not found at 198.18.0.99:2377, so its address is not changed"}, "swarm", "update", "--advertise-addr", "198.18.0.99")
 	w.wantRefusal(4, []string{"This node is not a swarm manager"}, "swarm", "update", "--advertise-addr", "198.18.0.99")
 
-	// The address went while the daemon runs.
+	// The address changes while the daemon is running.
 	w.replaceAddr(2, "198.18.0.72")
 	if out := w.shoal(2, "swarm", "update", "--advertise-addr", "198.18.0.72"); !strings.Contains(out, "new address") {
 		t.Errorf("it says %s", out)
@@ -92,7 +92,7 @@ func TestAManagerMoves(t *testing.T) {
 
 	waitReachableAt(2, "198.18.0.72")
 
-	// It went while the daemon was off. The interface's name does as well.
+	// The address changes while the daemon is down. An interface name works too.
 	w.crashDaemon(3)
 	w.replaceAddr(3, "198.18.0.73")
 	if err := w.Start(t.Context(), 3); err != nil {
@@ -102,7 +102,7 @@ func TestAManagerMoves(t *testing.T) {
 	w.shoal(3, "swarm", "update", "--advertise-addr", "eth0")
 	waitReachableAt(3, "198.18.0.73")
 
-	// A leader that moves while it still has both addresses costs no task.
+	// Moving the leader while it has both addresses restarts no task.
 	w.waitRunning(1, "hello", 4, 30*time.Second)
 	before := containers()
 	leader := w.waitLeader(1, 10*time.Second)

@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// checkNetworks sees that records, agents and kernels agree on the swarm's networks. Every test of a lab ends with it. What
-// the test has just changed or broken may be named at first; of nodes that do not answer, nothing is known.
+// checkNetworks waits until `network check` finds no differences between records, agents and kernels. It runs at the
+// end of every lab test. Unresponsive nodes are ignored.
 func (w *testLab) checkNetworks() {
 	w.t.Helper()
 	hosts, err := w.Hosts()
@@ -22,7 +22,7 @@ func (w *testLab) checkNetworks() {
 		w.t.Error(err)
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // the test's own has ended
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // t.Context is already canceled during cleanup
 	defer cancel()
 	for _, h := range hosts {
 		if _, err := w.DaemonPID(h.N); err != nil {
@@ -60,10 +60,11 @@ func (w *testLab) checkNetworks() {
 	}
 }
 
-// errCannotCheck is of a host that is no manager, or has no majority.
+// errCannotCheck means that a host is not a manager or has no quorum.
 var errCannotCheck = errors.New("it cannot say")
 
-// TestNetworkCheck sees that what others break on a host is named and repaired, and that a host that does not answer is.
+// TestNetworkCheck checks that outside damage to a host's network is reported and repaired, and that an unresponsive
+// host is reported.
 func TestNetworkCheck(t *testing.T) {
 	w := newTestLab(t, 2)
 	w.createSwarm(2, 1)
@@ -87,7 +88,7 @@ func TestNetworkCheck(t *testing.T) {
 
 	w.wantRefusal(1, []string{"network gone not found"}, "network", "check", "gone")
 
-	// The daemon looks by itself every 5 s: it may be faster.
+	// Retry, because the daemon's own repair, every 5 s, may come first.
 	w.waitFor(30*time.Second, "a ruleset that was flushed is named", func(ctx context.Context) error {
 		if out, err := exec.CommandContext(ctx, "ip", "netns", "exec", w.Host(2).Namespace, "nft", "flush", "ruleset").CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)

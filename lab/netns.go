@@ -11,11 +11,11 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Dial connects from a namespace of the lab to an IP address and port. The connection is then used from anywhere.
+// Dial connects from a lab namespace to an IP address and port. Any goroutine may use the connection.
 func Dial(ctx context.Context, namespace, network, addr string) (net.Conn, error) {
 	var conn net.Conn
 	err := inNamespace(namespace, func() error {
-		// An address that needs no look-up is dialled on this very thread, so the socket is made in the namespace.
+		// A literal IP address is dialed on the calling thread, so the socket is created in the namespace.
 		d := net.Dialer{FallbackDelay: -1}
 		var err error
 		conn, err = d.DialContext(ctx, network, addr)
@@ -24,7 +24,7 @@ func Dial(ctx context.Context, namespace, network, addr string) (net.Conn, error
 	return conn, err
 }
 
-// HTTPClient returns a client that asks from a namespace of the lab, over a new connection for every request.
+// HTTPClient returns a client that connects from a lab namespace, with a new connection for every request.
 func HTTPClient(namespace string, timeout time.Duration) *http.Client {
 	return &http.Client{Timeout: timeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -34,11 +34,11 @@ func HTTPClient(namespace string, timeout time.Duration) *http.Client {
 	}}
 }
 
-// inNamespace is Within for a namespace of the lab.
+// inNamespace is like [Within] for a named namespace.
 func inNamespace(namespace string, fn func() error) error { return Within(nsPath(namespace), fn) }
 
-// Within calls fn on a thread that is in the network namespace of a file, such as /proc/PID/ns/net. If the thread cannot
-// be brought back it ends with its goroutine, so that no other work is done in the wrong place.
+// Within calls fn on a thread in the network namespace at file, such as /proc/PID/ns/net. If the thread cannot return
+// to its original namespace, it stays locked and exits with its goroutine, so nothing else runs on it.
 func Within(file string, fn func() error) error {
 	done := make(chan error, 1)
 	go func() {

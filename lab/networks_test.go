@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// requestCount is how many requests are made of a service in a row while its tasks change.
+// requestCount is the number of consecutive requests sent to a service while its tasks change.
 const requestCount = 200
 
-// TestNetworks puts services on overlay networks that a manager makes which does not lead: their names and virtual
-// addresses lead to their tasks on every node, other networks' do not; while tasks go, no request is lost; a node that
-// dies takes its own tasks along and nothing else; and what was made is removed. The nodes reach each other over IPv6.
+// TestNetworks runs services on overlay networks created through a follower, with the nodes connected over IPv6.
+// Names and VIPs must reach tasks on every node, but only within a network. Scaling down must lose no request, a dead
+// node must affect only its own tasks, and removal must leave nothing behind.
 func TestNetworks(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.ipv6 = true
@@ -42,7 +42,7 @@ func TestNetworks(t *testing.T) {
 	w.waitRunning(1, "web", 4, 30*time.Second)
 	w.waitRunning(1, "safe", 3, 30*time.Second)
 
-	// in runs a script in a container of a service on a host.
+	// execIn runs a script in the service's container on host n.
 	execIn := func(n int, service, script string) (string, error) {
 		id, err := w.tryShoal(n, "container", "ls", "-q", "--filter", "label=com.docker.swarm.service.name="+service)
 		if err != nil {
@@ -55,7 +55,7 @@ func TestNetworks(t *testing.T) {
 
 		return w.tryShoal(n, "exec", id, "sh", "-c", script)
 	}
-	// answers are how many different tasks answer at a name.
+	// countBackends returns the number of distinct tasks that respond at name.
 	countBackends := func(n int, name string) (int, error) {
 		out, err := execIn(n, "probe", "for i in $(seq 40); do wget -q -O - http://"+name+"/ || exit 1; done")
 		hostnames := map[string]bool{}
@@ -92,7 +92,7 @@ func TestNetworks(t *testing.T) {
 		}
 	}
 
-	// What is said on the encrypted network reaches all its tasks, and no wire shows it.
+	// Traffic on the encrypted network reaches all its tasks and is unreadable on the wire.
 	wire := w.startTap(1, "said-in-the-open", "said-in-secret")
 	send := func(service, name, text string) {
 		t.Helper()
@@ -150,8 +150,8 @@ func TestNetworks(t *testing.T) {
 	w.waitNodeStatus(at, 3, "Ready", 30*time.Second)
 	reaches(3, "web", 6)
 
-	// A node that is cut off while every address changes finds the new ones by itself (moby#53142), and at the end of the test
-	// no node has kept old ones (moby#52661).
+	// A node that is partitioned while every address changes learns the new ones (moby#53142). The final
+	// checkNetworks verifies that no node keeps the old ones (moby#52661).
 	if err := w.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}

@@ -16,15 +16,18 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// A page of docs/patterns is run as it stands: the commands of its ```console blocks in order, on a new lab of three
-// hosts without a swarm. The prompt says where: "$ " and "node1$ " are the first host, "node2$ " the second, and so on,
-// "client$ " the outside client; a line that ends with a backslash goes on. What follows, up to the next prompt, is
-// what the command prints: white space is one blank, "…" in a line stands for anything, and a line with "…" alone for
-// any lines. A line "$ NAME=$(…)" keeps a value for the lines after it. A command that only asks (ls, ps, inspect, logs,
-// curl …) is asked again for a while until it answers as the page says; any other must do so at once.
+// command is one command of a page in docs/patterns, with its expected output.
 //
-// A page with a comment "machines: N" begins with N machines that are off, and with a cloud that boots them: "boot ZONES FILE"
-// and "terminate NAME" stand for the commands of one. With "each a swarm" they are booted before. See machine_test.go.
+// The commands in a page's ```console blocks run in order on a new lab of three hosts without a swarm:
+//   - The prompt selects the host: "$ " or "node1$ ", "node2$ " and so on, or "client$ " for the outside client. A
+//     trailing backslash continues the line.
+//   - The lines up to the next prompt are the expected output. White space is collapsed. "…" matches any text within
+//     a line or, on a line of its own, any number of lines.
+//   - "$ NAME=$(…)" sets a variable for later commands.
+//   - Read-only commands (ls, ps, inspect, logs, curl and so on) are retried until they match. Others run once.
+//
+// A page with the comment "machines: N" starts with N powered-off machines and a fake cloud with the commands "boot
+// ZONES FILE" and "terminate NAME". With ", each a swarm" they are booted first. See machine_test.go.
 type command struct {
 	line int
 	host int // 0 is the client
@@ -39,7 +42,7 @@ var (
 	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|service schedule|service autoscale)\b`)
 )
 
-// retryTimeout is how long a page's question may go without the answer that the page shows.
+// retryTimeout is how long a read-only command is retried.
 const retryTimeout = 90 * time.Second
 
 // parsePage returns the commands of a page.
@@ -91,7 +94,7 @@ func parsePage(text string) ([]command, error) {
 	return all, nil
 }
 
-// matchOutput compares what a command printed with what its page says.
+// matchOutput returns an error if a command's output does not match the page.
 func matchOutput(want []string, got string) error {
 	clean := func(lines []string) []string {
 		var out []string
@@ -191,7 +194,7 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 
 		out, err := cmd.CombinedOutput()
 		if _, exited := err.(*exec.ExitError); exited {
-			err = nil // what it printed tells; a page may show a refusal
+			err = nil // only the output counts; a page may show an error
 		}
 
 		return string(out), err
@@ -237,7 +240,8 @@ func runPage(t *testing.T, l *lab.Lab, all []command) error {
 	return nil
 }
 
-// enterMachine is a command as a host runs it: a machine of the cloud has files of its own.
+// enterMachine wraps a command line to run in dir inside a cloud machine's mount namespace. For other hosts it
+// returns args unchanged.
 func enterMachine(l *lab.Lab, host int, dir string, args ...string) []string {
 	if host == 0 {
 		return args
@@ -253,7 +257,7 @@ func enterMachine(l *lab.Lab, host int, dir string, args ...string) []string {
 	return append(enter, args...)
 }
 
-// cloudCommands makes a folder with the commands of the cloud.
+// cloudCommands returns a directory with the fake cloud's boot and terminate commands.
 func cloudCommands(t *testing.T) string {
 	t.Helper()
 	root, err := lab.FindRoot()

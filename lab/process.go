@@ -14,16 +14,16 @@ import (
 	"syscall"
 )
 
-// processScope says which processes belong to a host, or to a whole lab: those in its network namespaces, in its cgroups, or
-// with its mark in their environment. Any one is enough: containers have namespaces of their own, shims have the
-// cgroup of whoever started them, and a namespace that has lost its name is found by the mark.
+// processScope selects the processes of a host or a whole lab. A process matches by network namespace, cgroup or
+// environment marker. All three are needed: containers have their own namespaces, shims inherit their parent's
+// cgroup, and only the marker finds processes in a deleted namespace.
 type processScope struct {
 	namespaces []uint64 // inodes
-	cgroup     string   // with all below
-	markers    []string // values of hostMarker; "" stands for any
+	cgroup     string   // includes descendants
+	markers    []string // values of hostMarker; "" matches any
 }
 
-// processes returns the ids of the processes of the scope that are alive, and never that of the caller.
+// processes returns the sorted PIDs of the live processes in the scope, excluding the current one.
 func (s processScope) processes() ([]int, error) {
 	found := map[int]bool{}
 	trees, err := cgroupMounts()
@@ -62,8 +62,8 @@ func (s processScope) processes() ([]int, error) {
 	return pids, nil
 }
 
-// inNamespaces says whether a thread of the process is in one of the namespaces. The first thread alone does not tell: a daemon enters
-// its containers' namespaces with any of them.
+// inNamespaces reports whether any thread of the process is in one of the scope's namespaces. Checking the main
+// thread is not enough, because a daemon may have moved it into a container's namespace.
 func (s processScope) inNamespaces(pid int) bool {
 	if len(s.namespaces) == 0 {
 		return false
@@ -76,8 +76,8 @@ func (s processScope) inNamespaces(pid int) bool {
 	})
 }
 
-// hasMarker says whether a process has a mark. Those of another namespace of processes, such as a container's in which
-// somebody has a lab of their own, are left alone: what a lab marks, it starts in the one that it is in.
+// hasMarker reports whether the process carries one of the scope's markers. It ignores other PID namespaces: a marked
+// process there belongs to a different lab, such as one inside a container.
 func (s processScope) hasMarker(pid int) bool {
 	if len(s.markers) == 0 || !sameNamespace(pid, "pid") {
 		return false
@@ -98,7 +98,7 @@ func (s processScope) hasMarker(pid int) bool {
 	return false
 }
 
-// sameNamespace says whether a process is in the caller's namespace of a kind, which is a name in /proc/PID/ns.
+// sameNamespace reports whether a process shares a namespace with the current one. kind is a name in /proc/PID/ns.
 func sameNamespace(pid int, kind string) bool {
 	theirs, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/%s", pid, kind))
 	if err != nil {
@@ -109,28 +109,28 @@ func sameNamespace(pid int, kind string) bool {
 	return err == nil && ours == theirs
 }
 
-// isAlive says whether a process still runs. A zombie without other threads does not: it waits for its parent only. Threads
-// that are still ending hold the process's sockets.
+// isAlive reports whether a process is running. A zombie counts as alive while other threads are still exiting,
+// because they keep its sockets open.
 func isAlive(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
 	}
 
-	// The name, in parentheses, may hold anything (proc_pid_stat(5)).
+	// Skip the parenthesized command name, which may contain any character; see proc_pid_stat(5).
 	f := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	const state, threads = 0, 17 // counted from behind the name
+	const state, threads = 0, 17 // field indexes after the name
 	return len(f) > threads && (f[state] != "Z" && f[state] != "X" || f[state] == "Z" && f[threads] != "1")
 }
 
-// isDaemon says whether a process is a shoald: those die first, so that none sees its containers die and writes it
-// down.
+// isDaemon reports whether a process looks like a host's daemon.
 func isDaemon(pid int) bool {
 	cmd, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return err == nil && bytes.Contains(cmd, []byte("--config-file"))
 }
 
-// killAll kills everything of the scope with SIGKILL, daemons first, and returns when nothing of it is alive.
+// killAll sends SIGKILL to every process in the scope and waits until all are gone. Daemons are killed first, so that
+// they cannot record the exit of their containers.
 func killAll(ctx context.Context, s processScope) error {
 	return Wait(ctx, "kill the processes of the lab", func(context.Context) error {
 		pids, err := s.processes()
@@ -163,7 +163,7 @@ func killAll(ctx context.Context, s processScope) error {
 	})
 }
 
-// cgroupMounts returns where the machine's cgroup hierarchies are mounted, of version 1 and 2.
+// cgroupMounts returns the mount points of the cgroup v1 and v2 hierarchies.
 func cgroupMounts() ([]string, error) {
 	var trees []string
 	err := eachMount(func(point, kind string) {
@@ -174,10 +174,10 @@ func cgroupMounts() ([]string, error) {
 	return trees, err
 }
 
-// cgroupProcesses returns the processes of a cgroup and of those below.
+// cgroupProcesses returns the PIDs in a cgroup and its descendants.
 func cgroupProcesses(dir string) []int {
 	var pids []int
-	// What vanishes while we look is what we want to vanish.
+	// Ignore errors: cgroups may disappear during the walk.
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
 			return nil
@@ -199,8 +199,8 @@ func cgroupProcesses(dir string) []int {
 	return pids
 }
 
-// removeCgroups removes a cgroup and all below, in every hierarchy. It waits until the kernel has let go of the
-// processes that were in them.
+// removeCgroups removes a cgroup and its descendants from every hierarchy. It retries until the kernel has released
+// their processes.
 func removeCgroups(ctx context.Context, cgroup string) error {
 	trees, err := cgroupMounts()
 	if err != nil {
@@ -234,7 +234,7 @@ func removeCgroups(ctx context.Context, cgroup string) error {
 	return nil
 }
 
-// eachMount calls fn with the place and the kind of every mount, in the order in which they were made.
+// eachMount calls fn with the mount point and file system type of every mount, oldest first.
 func eachMount(fn func(point, kind string)) error {
 	data, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -253,10 +253,10 @@ func eachMount(fn func(point, kind string)) error {
 	return nil
 }
 
-// unescape undoes the octal escapes of blanks in mountinfo.
+// unescape decodes the octal escapes in mountinfo.
 var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 
-// unmountBelow unmounts everything at and below the folders, the last mounted first. Lazily: nobody uses it any more.
+// unmountBelow lazily unmounts everything at or under dirs, newest first.
 func unmountBelow(dirs ...string) error {
 	var points []string
 	err := eachMount(func(point, _ string) {

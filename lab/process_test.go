@@ -11,14 +11,15 @@ import (
 	"testing"
 )
 
-// helperEnv makes the test below the process that it looks for.
+// helperEnv makes TestScopeChecksAllThreads act as the helper process that it searches for.
 const helperEnv = "SHOAL_LAB_STRAY"
 
-// unshareOnOtherThread takes a thread that is not the process's first into a network namespace of its own, says which, and stays there.
+// unshareOnOtherThread moves a thread other than the main one into a new network namespace, prints the namespace's
+// inode and blocks forever.
 func unshareOnOtherThread() {
 	runtime.LockOSThread()
 	if syscall.Gettid() == os.Getpid() {
-		go unshareOnOtherThread() // on another thread: this one is taken
+		go unshareOnOtherThread() // runs on another thread, since this one is locked
 		select {}
 	}
 
@@ -32,7 +33,7 @@ func unshareOnOtherThread() {
 	select {}
 }
 
-// TestScopeChecksAllThreads: a daemon is found also while its first thread is in another namespace than the host's.
+// A daemon is found even while its main thread is outside the host's namespace.
 func TestScopeChecksAllThreads(t *testing.T) {
 	if os.Getenv(helperEnv) != "" {
 		unshareOnOtherThread()
@@ -69,7 +70,7 @@ func TestScopeChecksAllThreads(t *testing.T) {
 	}
 }
 
-// TestAnotherMachinesLabIsLeftAlone: a lab in a container, or in any other namespace of processes, is none of this machine's.
+// Marked processes in another PID namespace, such as a container, belong to a different lab.
 func TestAnotherMachinesLabIsLeftAlone(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("namespaces need root")

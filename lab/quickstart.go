@@ -14,14 +14,14 @@ import (
 	"time"
 )
 
-// session is a user's session on a lab: each command is shown as it would be typed, then what it printed.
+// session runs the quickstart. It prints each command as a user would type it, followed by its output.
 type session struct {
 	lab   *Lab
 	start time.Time
 }
 
-// Quickstart makes a lab of three hosts and runs the README's first session on it: a swarm, a service, an answer on
-// every host with the client's own address, and the loss of a host. The lab stays.
+// Quickstart creates a lab of three hosts and runs the README's first session: it creates a swarm and a service,
+// checks that every host serves it and preserves the client's address, and kills a host. It leaves the lab running.
 func (l *Lab) Quickstart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -61,7 +61,7 @@ The swarm is up after %.0f s, and stays up. Try
 	return nil
 }
 
-// shoal runs the client on host n and returns what it printed on its standard output.
+// shoal prints and runs a client command against host n, and returns its standard output.
 func (s *session) shoal(ctx context.Context, n int, args ...string) (string, error) {
 	socket, err := filepath.Rel(s.lab.Root, s.lab.Host(n).Socket)
 	if err != nil {
@@ -74,10 +74,10 @@ func (s *session) shoal(ctx context.Context, n int, args ...string) (string, err
 	return out, err
 }
 
-// progressLine matches what a client draws over on a terminal: only the last of such lines is worth a line here.
+// progressLine matches the progress lines that a terminal would overwrite.
 var progressLine = regexp.MustCompile(`^(overall progress: |verify: Waiting |\d+/\d+: )`)
 
-// printOutput prints what a command printed, indented, without the steps of a progress that another step follows.
+// printOutput prints a command's output, indented. It omits progress lines, except at the very end.
 func (s *session) printOutput(out string) {
 	lines := strings.Split(out, "\n")
 	for i, line := range lines {
@@ -88,8 +88,8 @@ func (s *session) printOutput(out string) {
 	}
 }
 
-// Shoal runs bin/shoal against host n and returns its standard output, without white space at the end. The error
-// holds what it said on its standard error.
+// Shoal runs bin/shoal against host n and returns its trimmed standard output. If the command fails, the error is a
+// [*ClientError].
 func (l *Lab) Shoal(ctx context.Context, n int, args ...string) (string, error) {
 	socket, err := filepath.Rel(l.Root, l.Host(n).Socket)
 	if err != nil {
@@ -98,7 +98,7 @@ func (l *Lab) Shoal(ctx context.Context, n int, args ...string) (string, error) 
 	return l.runClient(ctx, filepath.Join("bin", "shoal"), socket, args...)
 }
 
-// runClient runs a client of the Engine API in the clone's folder.
+// runClient runs an Engine API client in the root of the clone.
 func (l *Lab) runClient(ctx context.Context, program, socket string, args ...string) (string, error) {
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(l.Root, program)
@@ -118,10 +118,10 @@ func (l *Lab) runClient(ctx context.Context, program, socket string, args ...str
 	return text, nil
 }
 
-// ClientError is a command of a client that failed.
+// ClientError describes a failed client command.
 type ClientError struct {
 	Args   []string
-	Output string // what it said on its standard error
+	Output string // standard error
 	Err    error
 }
 
@@ -167,8 +167,8 @@ func (s *session) createService(ctx context.Context) error {
 	return nil
 }
 
-// checkRoutingMesh asks every host from the client until it has seen several tasks answer. A task may take new connections a
-// moment after the swarm says that it runs.
+// checkRoutingMesh sends requests from the outside client to each host until several tasks have responded. It
+// retries, because a task may receive connections slightly after it is reported as running.
 func (s *session) checkRoutingMesh(ctx context.Context) error {
 	if _, err := exec.LookPath("curl"); err != nil {
 		return err
@@ -219,7 +219,7 @@ func (s *session) checkRoutingMesh(ctx context.Context) error {
 	return nil
 }
 
-// parseHelloResponse reads the lines "name: value" of an answer of hello.
+// parseHelloResponse parses the "name: value" lines that the hello image serves.
 func parseHelloResponse(out string) map[string]string {
 	a := map[string]string{}
 	for line := range strings.Lines(out) {
@@ -270,7 +270,7 @@ func (s *session) killHost(ctx context.Context) error {
 	return err
 }
 
-// Task is a line of `service ps`.
+// Task is a row of `service ps`.
 type Task struct {
 	ID      string
 	Name    string
@@ -281,7 +281,7 @@ type Task struct {
 	Error   string
 }
 
-// Tasks lists the tasks of a service with their history, as host n shows them.
+// Tasks lists the current and past tasks of a service, as seen by host n.
 func (l *Lab) Tasks(ctx context.Context, n int, service string) ([]Task, error) {
 	const format = "{{.ID}}|{{.Name}}|{{.Image}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}|{{.Error}}"
 	out, err := l.Shoal(ctx, n, "service", "ps", "--no-trunc", "--format", format, service)
@@ -302,7 +302,7 @@ func (l *Lab) Tasks(ctx context.Context, n int, service string) ([]Task, error) 
 	return tasks, nil
 }
 
-// CheckBuilt says what is missing for a lab: programs of ours and of the distribution.
+// CheckBuilt returns an error if a build output or system tool that the lab needs is missing.
 func (l *Lab) CheckBuilt() error {
 	for _, f := range []string{
 		"bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", "bin/shoal-init", "bin/shoal-wireguard",

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestRebalance has tasks on two nodes, and a third that joins: under load, first by hand, then by the service's policy.
+// TestRebalance adds a third node to a service on two and rebalances under load, first manually, then by policy.
 func TestRebalance(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(2, 1)
@@ -60,7 +60,7 @@ func TestRebalance(t *testing.T) {
 	}
 }
 
-// waitSpread waits until the service's running tasks are on the nodes so: "3 node1 3 node2".
+// waitSpread waits until the service's running tasks are distributed as in want, such as "3 node1 3 node2".
 func (w *testLab) waitSpread(service, want string) {
 	w.t.Helper()
 	w.waitFor(30*time.Second, service+" is spread "+want, func(context.Context) error {

@@ -11,9 +11,9 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestForceNewCluster loses two of three managers for good and makes the third a swarm of its own: every object is there,
-// no task of the survivor or of the worker is restarted, a new manager joins, and of the lost ones the one that comes
-// back is a worker.
+// TestForceNewCluster loses two of three managers and recovers with --force-new-cluster. All objects must survive, no
+// task on the remaining nodes may restart, a new manager must be able to join, and the lost managers must return as
+// workers.
 func TestForceNewCluster(t *testing.T) {
 	w := newTestLab(t, 5)
 	w.createSwarm(4, 3) // node5 joins later
@@ -75,7 +75,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Errorf("node%d leads", now)
 	}
 
-	// The worker finds the new swarm, and the tasks of the lost ones run elsewhere.
+	// The worker reconnects, and the tasks of the lost managers are rescheduled.
 	w.waitNodeStatus(1, 4, "Ready", 20*time.Second)
 	w.waitNodeStatus(1, 2, "Down", 30*time.Second)
 	w.waitNodeStatus(1, 3, "Down", 30*time.Second)
@@ -91,7 +91,7 @@ func TestForceNewCluster(t *testing.T) {
 
 	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 8, 30*time.Second)
 
-	// A new manager joins, and the survivor's state is its state.
+	// A new manager joins and receives the survivor's state.
 	w.shoal(5, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), w.Host(1).Addr+":2377")
 	w.waitFor(20*time.Second, "there are two managers", func(context.Context) error {
 		out, err := w.tryShoal(5, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
@@ -105,7 +105,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Errorf("at the new manager the objects are\n%s\nand were\n%s", now, had)
 	}
 
-	// The lost managers come back together, a majority of the old swarm: they cannot bring it back, and become workers.
+	// The lost managers return together. Although they are a quorum of the old swarm, they must become workers.
 	for _, n := range []int{2, 3} {
 		if err := w.Start(ctx, n); err != nil {
 			t.Fatal(err)

@@ -21,12 +21,12 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// repositoryNames returns the names under which the registry holds an image: its own, and the one under which a mirror of
-// docker.io is asked for it.
+// repositoryNames returns the names under which the registry serves an image: its own, and the one used to pull it
+// through a docker.io mirror.
 func repositoryNames(image string) []string { return []string{image, "library/" + image} }
 
-// ServeRegistry serves the images of a folder of OCI layouts on an address, over plain HTTP, until ctx ends. It keeps
-// everything in memory; what is pushed to it is gone when it ends.
+// ServeRegistry serves the OCI layouts in dir over plain HTTP until ctx is canceled. Pushed images are kept only in
+// memory.
 func ServeRegistry(ctx context.Context, addr, dir string) error {
 	all, err := images.Read(dir)
 	if err != nil {
@@ -42,7 +42,7 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 				return err
 			}
 
-			// Straight into the handler: it does not listen before it has everything.
+			// Push directly to the handler, so that all images are present before the registry listens.
 			err = remote.Write(ref, i.Image, remote.WithContext(ctx), remote.WithTransport(handlerTransport{h}))
 			if err != nil {
 				return fmt.Errorf("image %s: %w", r, err)
@@ -67,7 +67,7 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 	}
 }
 
-// handlerTransport is a transport that calls a handler.
+// handlerTransport is an [http.RoundTripper] that calls a handler in process.
 type handlerTransport struct{ handler http.Handler }
 
 func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -82,8 +82,7 @@ func (t handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// startRegistry starts the lab's registry in its namespace as a process of its own, and returns when it answers. That
-// process is bin/lab, whoever the caller is.
+// startRegistry runs `bin/lab registry` in the registry's namespace and waits until it responds.
 func (l *Lab) startRegistry(ctx context.Context) error {
 	program := filepath.Join(l.Root, "bin", "lab")
 	dir := l.Images
@@ -137,7 +136,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 	return nil
 }
 
-// WritePIDFile writes the process id of the caller into a file.
+// WritePIDFile writes the current process's PID to file.
 func WritePIDFile(file string) error {
 	return os.WriteFile(file, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// TestRoles makes workers managers and managers workers, the leader among them, and sees that no task notices.
+// TestRoles promotes and demotes nodes, including the leader, and checks that no task is affected.
 func TestRoles(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 1)
@@ -55,7 +55,7 @@ func TestRoles(t *testing.T) {
 	waitIsManager(3, "true")
 	waitRoles(3, "node1=Leader node2=Reachable node3=Reachable")
 
-	// The leader hands over before it goes.
+	// A demoted leader transfers leadership first.
 	w.shoal(1, "node", "demote", "node1")
 	waitIsManager(1, "false")
 	w.waitFor(20*time.Second, "another manager leads", func(context.Context) error {
@@ -68,7 +68,7 @@ func TestRoles(t *testing.T) {
 	})
 	w.wantRefusal(1, []string{"This node is not a swarm manager"}, "node", "ls")
 
-	// Of two managers one is dead: the other must not be left without a majority.
+	// With one of two managers unreachable, a demotion is refused.
 	if err := w.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestRoles(t *testing.T) {
 		}
 	}
 
-	// Several at once, asked of one that is among them: the leader, then one that follows.
+	// Demote two managers at once, through one of them: first through the leader, then through a follower.
 	waitManagers := func() (leader int, others []int) {
 		w.waitFor(20*time.Second, "three managers are there", func(context.Context) error {
 			out, err := w.tryShoal(3, "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
@@ -157,7 +157,7 @@ func TestRoles(t *testing.T) {
 		waitIsManager(second, "true")
 	}
 
-	// Of three managers one is away: no other can go.
+	// With one of three managers unreachable, demoting a reachable one would lose the quorum.
 	leader, others := waitManagers()
 	if err := w.Cut(t.Context(), others[0]); err != nil {
 		t.Fatal(err)
@@ -173,5 +173,5 @@ func TestRoles(t *testing.T) {
 	})
 	w.wantRefusal(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
 		"node", "demote", name(others[1]))
-	w.shoal(leader, "node", "demote", name(others[0])) // the one that is away can
+	w.shoal(leader, "node", "demote", name(others[0])) // the unreachable one may be demoted
 }

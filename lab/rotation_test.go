@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// TestRotation gives a swarm another root, with a node that is away and a leader that dies in the middle, and sees that
-// no task notices and that old tokens are worth nothing.
+// TestRotation rotates the root CA, also with a node down and a leader failure midway. Tasks must be unaffected and
+// old join tokens must stop working.
 func TestRotation(t *testing.T) {
 	w := newTestLab(t, 5)
 	w.createSwarm(4, 3)
@@ -40,7 +40,7 @@ func TestRotation(t *testing.T) {
 	}
 	oldRoot, oldToken := w.shoal(1, "swarm", "ca"), w.shoal(1, "swarm", "join-token", "-q", "worker")
 
-	// All are there: the client's progress bars come to an end.
+	// With all nodes up, the client waits until the rotation completes.
 	w.shoal(1, "swarm", "ca", "--rotate", "--quiet")
 	root := w.shoal(1, "swarm", "ca")
 	if root == oldRoot || !strings.Contains(root, "BEGIN CERTIFICATE") {
@@ -58,7 +58,7 @@ func TestRotation(t *testing.T) {
 	w.wantRefusal(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, w.Host(1).Addr+":2377")
 	w.shoal(5, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), w.Host(2).Addr+":2377")
 
-	// A worker is away, and the leader dies.
+	// A worker is down, and the leader dies.
 	if err := w.Kill(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
@@ -91,13 +91,13 @@ func TestRotation(t *testing.T) {
 		t.Errorf("the rotation did not wait for node4: %s", got)
 	}
 
-	w.shoal(other, "service", "scale", "--detach", "hello=5") // and all the while changes are made
+	w.shoal(other, "service", "scale", "--detach", "hello=5") // writes still work during the rotation
 	if err := w.Start(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
 
 	w.waitFor(40*time.Second, "the rotation ends", func(context.Context) error {
-		inProgress := progress(other) // before the list: nodes take up the new root once it is over
+		inProgress := progress(other) // read first: nodes adopt the new root after the rotation ends
 		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.Status}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready=Ready") != 5 || inProgress != "false") {
 			err = fmt.Errorf("%s", out)
@@ -109,7 +109,7 @@ func TestRotation(t *testing.T) {
 		t.Error("the root is the same")
 	}
 
-	// Who is away and given up meets another root, is told so, and joins again.
+	// A node that was removed while down returns to an unknown root, reports that, and can rejoin.
 	if err := w.Kill(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +117,7 @@ func TestRotation(t *testing.T) {
 	w.shoal(other, "swarm", "ca", "--rotate", "--detach")
 	w.shoal(other, "node", "rm", "--force", "node4")
 	w.waitFor(40*time.Second, "the rotation ends without node4", func(context.Context) error {
-		inProgress := progress(other) // before the list: nodes take up the new root once it is over
+		inProgress := progress(other) // read first, as above
 		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready") != 4 || inProgress != "false") {
 			err = fmt.Errorf("%s", out)
@@ -142,7 +142,7 @@ func TestRotation(t *testing.T) {
 	w.shoal(4, "swarm", "leave")
 	w.shoal(4, "swarm", "join", "--token", w.shoal(other, "swarm", "join-token", "-q", "worker"), w.Host(other).Addr+":2377")
 
-	// A root of the user's own, by the stock client where there is one.
+	// Rotate to a user-supplied root, with the stock client if it is installed.
 	cert, key := writeRootCA(t)
 	args := []string{"swarm", "ca", "--rotate", "--quiet", "--ca-cert", cert, "--ca-key", key}
 	if _, ok := w.docker(other, args...); !ok {
@@ -162,7 +162,7 @@ func TestRotation(t *testing.T) {
 	w.wantRefusal(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
 }
 
-// writeRootCA is a root as a company has one: the names of the files of certificate and key.
+// writeRootCA creates a typical corporate root CA and returns the paths of its certificate and key.
 func writeRootCA(t *testing.T) (certFile, keyFile string) {
 	t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)

@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// run runs a command to its end. An error carries the command and what it printed.
+// run runs a command. An error includes the command line and its output.
 func run(ctx context.Context, name string, args ...string) error {
 	_, err := output(ctx, name, args...)
 	return err
 }
 
-// output is run that returns what the command printed, without white space at the end.
+// output is like run, but also returns the trimmed combined output.
 func output(ctx context.Context, name string, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	text := strings.TrimSpace(string(out))
@@ -27,7 +27,7 @@ func output(ctx context.Context, name string, args ...string) (string, error) {
 	return text, nil
 }
 
-// ip runs iproute2's ip for each of the commands, until one fails.
+// ip runs ip(8) once per command, stopping at the first failure.
 func ip(ctx context.Context, commands ...string) error {
 	for _, c := range commands {
 		if err := run(ctx, "ip", strings.Fields(c)...); err != nil {
@@ -37,8 +37,8 @@ func ip(ctx context.Context, commands ...string) error {
 	return nil
 }
 
-// Wait asks cond every 20 ms until it returns nil or ctx ends; then it returns what cond last said while there was
-// time, with what was waited for. A cond that cannot come true any more ends the wait by [GiveUp].
+// Wait polls cond every 20 ms until it returns nil. If ctx expires first, Wait returns cond's last error, prefixed
+// with what. cond can stop the wait early with [GiveUp].
 func Wait(ctx context.Context, what string, cond func(context.Context) error) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -51,7 +51,7 @@ func Wait(ctx context.Context, what string, cond func(context.Context) error) er
 			return nil
 		}
 
-		// What the end of ctx did to cond says nothing about what was waited for.
+		// An error caused by ctx expiring would hide the real reason.
 		if ctx.Err() == nil || last == nil {
 			last = err
 		}
@@ -73,15 +73,15 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// GiveUp wraps an error that no waiting mends.
+// GiveUp marks err as permanent, so that [Wait] returns it immediately.
 func GiveUp(err error) error { return permanentError{err} }
 
-// nsPath is the file that names a network namespace.
+// nsPath returns the path of a named network namespace.
 func nsPath(namespace string) string { return filepath.Join("/run/netns", namespace) }
 
-// command returns a command that runs on a host: with its network and its hostname, and with the machine's files,
-// processes and cgroups. (`ip netns exec` would mount a /sys of its own over the cgroups.) The process that it starts
-// is the named program itself, so its process id is the one that the caller sees.
+// command returns a command that runs with a host's network and hostname, but the machine's files, processes and
+// cgroups. It avoids `ip netns exec`, whose new /sys would hide the cgroups. Each wrapper execs the next, so the PID
+// that the caller sees is the program's.
 func command(ctx context.Context, namespace string, args ...string) *exec.Cmd {
 	enter := []string{"--net=" + nsPath(namespace), "unshare", "--uts", "sh", "-c", `hostname "$0" && exec "$@"`,
 		portName(namespace)}
@@ -97,11 +97,11 @@ func (l *Lab) Command(ctx context.Context, n int, args ...string) *exec.Cmd {
 
 	cmd := command(ctx, namespace, args...)
 	cmd.Dir = l.Root
-	cmd.WaitDelay = 5 * time.Second // what a killed shell had started may hold its output open
+	cmd.WaitDelay = 5 * time.Second // children of a killed shell may keep its output open
 	return cmd
 }
 
-// tail returns the last lines of a file, for a message about what failed.
+// tail returns the last lines of a file, or the text of the read error, for use in error messages.
 func tail(file string, lines int) string {
 	data, err := os.ReadFile(file)
 	if err != nil {

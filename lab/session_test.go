@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// TestSession is a user's way through what a swarm of one manager and two workers does.
+// TestSession walks through typical use of a swarm with one manager and two workers.
 func TestSession(t *testing.T) {
 	w := newTestLab(t, 3)
 	steps := []struct {
@@ -52,7 +52,7 @@ func sessionNoSwarm(w *testLab) {
 	if got := w.shoal(1, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
 		w.t.Errorf("the swarm is %q", got)
 	}
-	// A token is checked for its form before anybody is asked.
+	// A malformed token is rejected before any manager is contacted.
 	w.wantRefusal(2, []string{"Error response from daemon:", "join token"}, "swarm", "join", "--token", "SWMTKN-nonsense", w.Host(1).Addr+":2377")
 }
 
@@ -65,7 +65,7 @@ func sessionSwarm(w *testLab) {
 		w.t.Errorf("a join to an address where nobody is took %s to give up", took)
 	}
 
-	// The token's last part is its secret, the one before the digest of the swarm's root certificate.
+	// A token ends with the digest of the root certificate and the secret.
 	parts := strings.Split(token, "-")
 	if len(parts) != 4 {
 		w.t.Fatalf("token %q", token)
@@ -144,7 +144,7 @@ func sessionService(w *testLab) {
 		}
 	}
 
-	// One that the command itself waits for.
+	// Without -d, the command waits for the service to converge.
 	out = w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000")
 	if len(out) != 25 {
 		w.t.Errorf("service create printed %q, not an ID", out)
@@ -165,7 +165,7 @@ func sessionServiceRefusals(w *testLab) {
 		w.t.Errorf("a refusal has left something: services %q, before %q", after, before)
 	}
 
-	// The name of the one whose port was taken is free.
+	// The refused service did not claim its name.
 	w.shoal(1, "service", "create", "-d", "--name", "other", "--replicas", "0", "hello:1")
 	w.shoal(1, "service", "rm", "other")
 }
@@ -218,7 +218,7 @@ func sessionClientAddress(w *testLab) {
 			}
 		}
 
-		// From the host itself, by its address, by that of the loopback, and by another host's.
+		// From the host itself: through its own address, loopback and another host.
 		for _, addr := range []string{h.Addr, "127.0.0.1", w.Host(n%3 + 1).Addr} {
 			w.waitAllRespond(h.Namespace, "http://"+addr+":8080", 3, 20*time.Second)
 		}
@@ -233,7 +233,7 @@ func sessionStockClient(w *testLab) {
 		{"service", "inspect", "hello"},
 		{"node", "inspect", "self"},
 		{"container", "ls", "-a", "--no-trunc", "--format", "{{.ID}} {{.Image}} {{.Names}} {{.Labels}}"},
-		{"image", "ls", "-a", "-q", "--no-trunc"}, // without -a, from 29 on the client leaves out what has no tag
+		{"image", "ls", "-a", "-q", "--no-trunc"}, // without -a, docker 29 and later hide untagged images
 	} {
 		theirs, ok := w.docker(1, args...)
 		if !ok {
@@ -250,7 +250,7 @@ func sessionStockClient(w *testLab) {
 	w.docker(1, "service", "rm", "stock")
 }
 
-// sessionScale sees tasks come and go, and that a client notices nothing of it.
+// sessionScale scales a service up and down, and checks that no request fails as tasks are removed.
 func sessionScale(w *testLab) {
 	w.shoal(1, "service", "scale", "hello=6")
 	w.waitRunning(1, "hello", 6, time.Second)

@@ -11,28 +11,27 @@ import (
 	"syscall"
 )
 
-// soloPrefix begins the namespaces of hosts beside the lab. [Lab.Down] leaves them alone.
+// soloPrefix starts the name of a Solo's namespace. [Lab.Down] leaves these alone.
 const soloPrefix = namespacePrefix + "solo-"
 
-// soloRegistry is where a solo's registry listens: an address that is reached without TLS by default.
+// soloRegistry is the address of a Solo's registry. Loopback registries need no TLS by default.
 const soloRegistry = "127.0.0.1:5000"
 
-// soloAddr is the address of a solo's eth0, which leads nowhere.
+// soloAddr is the address of a Solo's eth0, which is not connected to anything.
 const soloAddr = "198.18.1.1"
 
-// Solo is one host beside the lab, for tests of one engine: it has a network namespace, folders and a cgroup of its
-// own, no link to any other host, and a registry of its own on [Solo.Registry], which is also docker.io's mirror. Any
-// number of them may be there at a time, and next to a lab.
+// Solo is a standalone host for single-engine tests. It has its own network namespace, directories, cgroup and
+// registry, which also mirrors docker.io. It is not connected to any other host, so any number can run at once, even
+// next to a lab.
 type Solo struct {
 	Host
-	Registry string // host and port, as in the name of an image
+	Registry string // host and port, as used in image names
 	lab      *Lab
 	cgroup   string
 }
 
-// NewSolo makes a host of that name, which must be unique on the machine and at most twelve characters, and starts a
-// shoald on it. settings are keys of daemon.json beside those that place the daemon. Close it after use, even if it
-// could not be made.
+// NewSolo creates a standalone host and starts shoald on it. name must be unique on the machine and at most twelve
+// characters long. settings holds extra keys for daemon.json. The caller must call Close, even after an error.
 func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any) (*Solo, error) {
 	dir := filepath.Join(os.TempDir(), "solo-"+name)
 	s := &Solo{
@@ -67,7 +66,7 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 	}
 
 	n := "-n " + s.Namespace
-	// Both ends of the wire are here: not every kernel has dummy interfaces.
+	// Use a veth pair with both ends in the namespace, because not every kernel has dummy interfaces.
 	err := ip(ctx,
 		n+" link add eth0 type veth peer name end",
 		n+" addr add "+soloAddr+"/24 dev eth0",
@@ -86,7 +85,7 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 	return s, s.Start(ctx)
 }
 
-// Configure writes daemon.json: the keys that place the daemon, and settings over them.
+// Configure writes daemon.json with the host's paths and mirror, overridden by settings.
 func (s *Solo) Configure(settings map[string]any) error {
 	all := map[string]any{
 		"hosts":            []string{"unix://" + s.Socket},
@@ -108,7 +107,7 @@ func (s *Solo) Configure(settings map[string]any) error {
 	return os.WriteFile(s.Config, append(data, '\n'), 0o644)
 }
 
-// Start starts the daemon and returns when it answers on its socket.
+// Start starts the daemon and waits until it responds.
 func (s *Solo) Start(ctx context.Context) error {
 	exited, err := s.spawn(s.Log, filepath.Join(s.lab.Root, s.lab.Shoald), "--config-file", s.Config)
 	if err != nil {
@@ -135,11 +134,12 @@ func (s *Solo) startRegistry(ctx context.Context) error {
 	})
 }
 
-// spawn starts a program without the lab's mark, by which a lab that goes would end it.
+// spawn starts a process without hostMarker, so that removing a lab does not kill it.
 func (s *Solo) spawn(log string, args ...string) (<-chan error, error) {
 	return s.lab.spawnWithEnv(nil, s.Namespace, log, args...)
 }
 
+// waitReady waits until probe succeeds. If the process exits or times out, the error includes the end of its log.
 func (s *Solo) waitReady(
 	ctx context.Context,
 	what, log string,
@@ -179,12 +179,12 @@ func (s *Solo) Signal(sig syscall.Signal) error {
 	return syscall.Kill(pid, sig)
 }
 
-// Command is a command and its arguments that run in the host's network, with the machine's files.
+// Command returns a command line that runs args in the host's network namespace.
 func (s *Solo) Command(args ...string) []string {
 	return append([]string{"nsenter", "--net=" + nsPath(s.Namespace)}, args...)
 }
 
-// Close ends everything of the host and removes it: processes, mounts, cgroups, the namespace and the files.
+// Close kills the host's processes and removes its mounts, cgroups, namespace and files.
 func (s *Solo) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*killTimeout)
 	defer cancel()
@@ -207,7 +207,7 @@ func (s *Solo) Close(ctx context.Context) error {
 		err = errors.Join(err, ip(ctx, "netns del "+s.Namespace))
 	}
 	if err != nil {
-		return err // what is still mounted must not be emptied
+		return err // RemoveAll must not descend into leftover mounts
 	}
 
 	return os.RemoveAll(s.Dir)

@@ -12,18 +12,18 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// packetTap is how many packets that a host sends and receives hold each of some texts.
+// packetTap counts the packets on a host's link that contain given strings.
 type packetTap struct {
 	mu   sync.Mutex
 	seen map[string]int
 }
 
-// startTap begins to look at the packets of a host's link, until the end of the test.
+// startTap captures packets on eth0 of host n until the test finishes.
 func (w *testLab) startTap(n int, texts ...string) *packetTap {
 	w.t.Helper()
 	fd := -1
 	err := lab.Within("/run/netns/"+w.Host(n).Namespace, func() (err error) {
-		all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL}) // in the network's order
+		all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL}) // network byte order
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		if err != nil {
 			return err
@@ -63,14 +63,14 @@ func (w *testLab) startTap(n int, texts ...string) *packetTap {
 	return p
 }
 
-// count says how many packets held the text.
+// count returns the number of packets that contained text.
 func (p *packetTap) count(text string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.seen[text]
 }
 
-// reset begins to count anew.
+// reset clears the counts.
 func (p *packetTap) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

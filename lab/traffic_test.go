@@ -12,22 +12,23 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// requestInterval is the time between two requests through one host: some hundreds a second through three of them, which
-// leaves the machine to what is tested.
+// requestInterval is the time between requests to one host. Three hosts get a few hundred per second, which leaves
+// CPU for the code under test.
 const requestInterval = 5 * time.Millisecond
 
-// traffic is the requests to a published port from outside, through every host at once, each over a new connection.
+// traffic holds the results of continuous requests from the outside client to a published port. Each request uses a
+// new connection.
 type traffic struct {
 	mu        sync.Mutex
 	responses int
-	versions  map[string]int // answers by the version of who answered
+	versions  map[string]int // responses by server version
 	failed    []string
 	slowest   time.Duration
 	stop      func()
 }
 
-// startTraffic begins to ask port 8080 of the first hosts, by IPv4 and IPv6 in turn, until stop is called, which waits for the last
-// answers.
+// startTraffic sends requests to port 8080 of hosts 1 to nodes, alternating IPv4 and IPv6. The result's stop function
+// ends the traffic and waits for requests in flight.
 func (w *testLab) startTraffic(nodes int) *traffic {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	tr := &traffic{versions: map[string]int{}}
@@ -66,7 +67,7 @@ func (tr *traffic) record(begin time.Time, got helloResponse, err error) {
 	tr.versions[got["version"]]++
 }
 
-// underTraffic does something under load; no request may fail meanwhile.
+// underTraffic calls do under load and fails the test if any request fails.
 func (w *testLab) underTraffic(what string, do func()) *traffic {
 	w.t.Helper()
 	tr := w.startTraffic(3)
@@ -83,11 +84,11 @@ func (w *testLab) underTraffic(what string, do func()) *traffic {
 	return tr
 }
 
-// updatesEnv says how many updates [TestUpdatesLoseNothing] makes.
+// updatesEnv sets the number of updates in [TestUpdatesLoseNothing].
 const updatesEnv = "SHOAL_UPDATES"
 
-// TestUpdatesLoseNothing updates a service again and again under load, forth and back between two versions, in either
-// order and with several at a time. Its image has no health check.
+// TestUpdatesLoseNothing repeatedly switches a service between two versions under load, varying the update order and
+// parallelism. The image has no health check.
 func TestUpdatesLoseNothing(t *testing.T) {
 	updates := 6
 	if v := os.Getenv(updatesEnv); v != "" {

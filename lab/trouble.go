@@ -9,11 +9,11 @@ import (
 	"syscall"
 )
 
-// Freeze stops the daemon of host n where it is, as a host does that swaps, is suspended or moved while it runs: its
-// connections stay open and nothing answers. Thaw lets it go on, without its knowing that time has passed.
+// Freeze suspends the daemon of host n with SIGSTOP, as if the host were swapping, suspended or being migrated. Its
+// connections stay open but it does not respond.
 func (l *Lab) Freeze(n int) error { return l.signal(n, syscall.SIGSTOP) }
 
-// Thaw lets a daemon go on that [Lab.Freeze] stopped.
+// Thaw resumes a daemon after [Lab.Freeze].
 func (l *Lab) Thaw(n int) error { return l.signal(n, syscall.SIGCONT) }
 
 // KillDaemon kills the daemon of host n with SIGKILL and leaves the containers alone. [Lab.Start] starts it again.
@@ -21,7 +21,7 @@ func (l *Lab) KillDaemon(ctx context.Context, n int) error {
 	return l.signalAndWait(ctx, n, syscall.SIGKILL)
 }
 
-// StopDaemon ends the daemon of host n as its service manager would, with SIGTERM.
+// StopDaemon stops the daemon of host n with SIGTERM, as systemd would.
 func (l *Lab) StopDaemon(ctx context.Context, n int) error {
 	return l.signalAndWait(ctx, n, syscall.SIGTERM)
 }
@@ -54,17 +54,18 @@ func (l *Lab) signalAndWait(ctx context.Context, n int, s syscall.Signal) error 
 		return nil
 	})
 	if err != nil {
-		_ = syscall.Kill(pid, syscall.SIGQUIT) // its log then says what it waits for
+		_ = syscall.Kill(pid, syscall.SIGQUIT) // dumps the stuck goroutines to the log
 	}
 
 	return err
 }
 
-// Impairment is what a bad link does to packets.
+// Impairment describes a lossy or slow link.
 type Impairment struct {
-	// Loss is the percentage of packets that are lost, at random, in each direction.
+	// Loss is the percentage of packets dropped at random in each direction.
 	Loss int
-	// Rate is how much passes towards the host, as tc writes it (4mbit); what waits for longer than 0.3 s is lost. Empty is no limit.
+	// Rate limits traffic to the host, in tc's syntax ("4mbit"). Packets that would queue for over 300 ms are
+	// dropped. Empty means unlimited.
 	Rate string
 }
 
@@ -77,7 +78,7 @@ func (h Host) linkEnds() []linkEnd {
 	return []linkEnd{{fabricNamespace, portName(h.Namespace)}, {h.Namespace, "eth0"}}
 }
 
-// ImpairLink makes the link of host n a bad one, until [Lab.ClearImpairment] or until its power is lost.
+// ImpairLink degrades the link of host n until [Lab.ClearImpairment] or [Lab.Kill].
 func (l *Lab) ImpairLink(ctx context.Context, n int, imp Impairment) error {
 	if err := l.ClearImpairment(ctx, n); err != nil {
 		return err
@@ -102,7 +103,7 @@ func (l *Lab) ImpairLink(ctx context.Context, n int, imp Impairment) error {
 		"rate", imp.Rate, "burst", "64kb", "latency", "300ms")
 }
 
-// ClearImpairment makes the link of host n a good one again. Where it is one, it changes nothing.
+// ClearImpairment undoes [Lab.ImpairLink]. It is safe to call on a healthy link.
 func (l *Lab) ClearImpairment(ctx context.Context, n int) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
@@ -111,7 +112,7 @@ func (l *Lab) ClearImpairment(ctx context.Context, n int) error {
 
 	for _, end := range h.linkEnds() {
 		table := impairmentTable + "_" + end.dev
-		// To add what is there is no error, to delete what is not is one.
+		// Add the table first, because deleting a missing table fails.
 		rules := fmt.Sprintf("add table netdev %[1]s; delete table netdev %[1]s", table)
 		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
 			return err
@@ -128,8 +129,8 @@ func (l *Lab) ClearImpairment(ctx context.Context, n int) error {
 
 func (h Host) diskDir() string { return filepath.Join(h.Dir, "disk") }
 
-// MountSmallDisk gives what the daemon of host n keeps of its swarm a disk of its own, of so many bytes, in memory. The daemon must
-// not be in a swarm yet. The disk keeps what is on it while the host is without power.
+// MountSmallDisk puts the swarm state of host n on a tmpfs of the given size, which survives [Lab.Kill]. The host
+// must not be in a swarm yet.
 func (l *Lab) MountSmallDisk(n int, bytes int) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
@@ -150,7 +151,7 @@ func (l *Lab) MountSmallDisk(n int, bytes int) error {
 	return os.Symlink(h.diskDir(), swarm)
 }
 
-// FillDisk fills the disk of [Lab.MountSmallDisk] to its last byte; FreeDisk makes room again.
+// FillDisk uses up all space on the disk from [Lab.MountSmallDisk].
 func (l *Lab) FillDisk(n int) error {
 	f, err := os.OpenFile(l.ballastFile(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

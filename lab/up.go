@@ -13,20 +13,19 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Options says what lab to make. The zero value is three hosts.
+// Options configures a new lab. The zero value creates three hosts.
 type Options struct {
 	Nodes    int
-	LogLevel string // of the daemons; "info" if empty
-	// Daemons names, by the number of the host, another daemon than shoald to compare it with: an absolute path. It is
-	// started as shoald is, with --config-file and a file of the keys that dockerd knows.
+	LogLevel string // the daemons' log level; "info" if empty
+	// Daemons maps host numbers to the absolute path of a daemon to run instead of shoald, for comparisons. It is
+	// started with --config-file and a file that dockerd accepts.
 	Daemons map[int]string
-	// Off leaves the hosts without power: [Lab.Boot] makes machines of them.
+	// Off leaves the hosts powered off, to be started with [Lab.Boot].
 	Off bool
 }
 
-// Up makes a lab: it removes the one before, whichever clone it came from, makes the network, the registry and the
-// hosts, and returns when every shoald answers. There is no swarm yet. What fails leaves the rest for a look; [Lab.Down]
-// removes it.
+// Up removes any existing lab, creates the network, registry and hosts, and waits until every daemon responds. It
+// does not create a swarm. On failure it leaves the partial lab for inspection; [Lab.Down] removes it.
 func (l *Lab) Up(ctx context.Context, o Options) error {
 	if o.Nodes == 0 {
 		o.Nodes = 3
@@ -53,7 +52,7 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 		return err
 	}
 
-	// By this file a later clone finds ours.
+	// This file lets Down in another clone find our directory.
 	if err := os.WriteFile(filepath.Join(l.runDir(), "lab"), []byte(l.Dir()), 0o644); err != nil {
 		return err
 	}
@@ -104,8 +103,8 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	return g.Wait()
 }
 
-// Down removes every lab of the machine: processes, mounts, cgroups, namespaces and files, also those of a lab that
-// was only half made, or made by another clone. Without a lab it does nothing.
+// Down removes the processes, mounts, cgroups, namespaces and files of every lab on the machine, including partial
+// ones and those of other clones. Without a lab it does nothing.
 func (l *Lab) Down(ctx context.Context) error {
 	unlock, err := lockLab(ctx)
 	if err != nil {
@@ -116,6 +115,7 @@ func (l *Lab) Down(ctx context.Context) error {
 	return l.downLocked(ctx)
 }
 
+// downLocked implements Down. The caller must hold the lock from lockLab.
 func (l *Lab) downLocked(ctx context.Context) error {
 	names, err := listNamespaces()
 	if err != nil {
@@ -148,7 +148,7 @@ func (l *Lab) downLocked(ctx context.Context) error {
 
 	g, gctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		// The fabric goes last: with a port goes the link, and with the link what a dead connection still holds.
+		// Remove the fabric last, because removeNamespace deletes each host's veth through it.
 		for _, n := range names {
 			if n != fabricNamespace {
 				if err := removeNamespace(gctx, n); err != nil {
@@ -175,7 +175,7 @@ func (l *Lab) downLocked(ctx context.Context) error {
 	return removeRunDirs()
 }
 
-// labDirs returns the folders .lab of all clones that have made a lab since the machine booted.
+// labDirs returns the .lab directories of all clones that have a lab registered under runRoot.
 func labDirs() ([]string, error) {
 	files, err := filepath.Glob(filepath.Join(runRoot, "*", "lab"))
 	if err != nil {
@@ -189,7 +189,7 @@ func labDirs() ([]string, error) {
 			return nil, err
 		}
 
-		// Only what a lab can have made is removed.
+		// The caller deletes these, so accept only paths that look like a lab's.
 		if d := strings.TrimSpace(string(data)); filepath.IsAbs(d) && filepath.Base(d) == ".lab" {
 			dirs = append(dirs, d)
 		}
@@ -198,7 +198,7 @@ func labDirs() ([]string, error) {
 	return dirs, nil
 }
 
-// removeRunDirs empties runRoot but for the lock, which somebody may be waiting for.
+// removeRunDirs empties runRoot except for the lock file, which another process may be waiting on.
 func removeRunDirs() error {
 	entries, err := os.ReadDir(runRoot)
 	if err != nil {
@@ -216,7 +216,7 @@ func removeRunDirs() error {
 	return nil
 }
 
-// lockLab keeps two commands from making and removing the lab at once. It waits for its turn until ctx ends.
+// lockLab takes the machine-wide lock that serializes Up and Down. It waits for at most a minute.
 func lockLab(ctx context.Context) (unlock func(), err error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("the lab needs root to create network namespaces and containers: run it with sudo")
@@ -247,11 +247,11 @@ func lockLab(ctx context.Context) (unlock func(), err error) {
 // Status is the state of one host.
 type Status struct {
 	Host  Host
-	State string // "up", "cut" (no link), "off" (no power) or "daemon dead"
-	PID   int    // of its shoald; 0 if it does not run
+	State string // "up", "cut" (no link), "off" (no power), "daemon dead" or "half made"
+	PID   int    // the daemon's PID, or 0 if it is not running
 }
 
-// Status returns the state of every host, as seen from outside of them.
+// Status returns the state of every host, without contacting the daemons.
 func (l *Lab) Status(ctx context.Context) ([]Status, error) {
 	hosts, err := l.Hosts()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// waitVersion waits until all tasks of the service answer with the version.
+// waitVersion waits until the given number of tasks respond, and checks that all have the version.
 func (w *testLab) waitVersion(version string, tasks int) {
 	w.t.Helper()
 	for task, a := range w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", tasks, 20*time.Second) {
@@ -20,7 +20,7 @@ func (w *testLab) waitVersion(version string, tasks int) {
 	}
 }
 
-// waitUpdateStatus waits until the state and message of the service's update begin with the text.
+// waitUpdateStatus waits until the "state: message" of the service's update starts with text.
 func (w *testLab) waitUpdateStatus(service, text string, timeout time.Duration) {
 	w.t.Helper()
 	w.waitFor(timeout, service+" is "+text, func(context.Context) error {
@@ -32,7 +32,7 @@ func (w *testLab) waitUpdateStatus(service, text string, timeout time.Duration) 
 	})
 }
 
-// TestRollingUpdate updates a service under load, forth, back, and to what does not work.
+// TestRollingUpdate runs updates, rollbacks and failing updates under load.
 func TestRollingUpdate(t *testing.T) {
 	w := newTestLab(t, 3)
 	w.createSwarm(3, 1)

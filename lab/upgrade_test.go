@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// nextVersionMarker is what the version with the tag shoal_next writes into a field that this one does not know.
+// nextVersionMarker is the value that a build with the tag shoal_next stores in a field unknown to this version.
 const nextVersionMarker = "a field of the next version"
 
-// buildNext builds the daemon of the next version beside that of this one, where it finds the shim.
+// buildNext builds the next version's daemon into bin, where it finds the shim.
 func buildNext(t *testing.T) string {
 	t.Helper()
 	path, err := filepath.Abs("../bin/shoald-next")
@@ -34,7 +34,7 @@ func buildNext(t *testing.T) string {
 	return path
 }
 
-// replaceDaemon ends a host's daemon and starts another version in its place, as an upgrade does: the host stays up.
+// replaceDaemon stops a host's daemon and starts another binary, as in an upgrade. The host stays up.
 func (w *testLab) replaceDaemon(n int, daemon string) error {
 	w.t.Helper()
 	pid, err := w.DaemonPID(n)
@@ -59,7 +59,7 @@ func (w *testLab) replaceDaemon(n int, daemon string) error {
 	return w.Start(w.t.Context(), n)
 }
 
-// featureLevel is the swarm's feature level as host n sees it.
+// featureLevel returns the swarm's feature level as seen by host n.
 func (w *testLab) featureLevel(n int) (int, error) {
 	out, err := w.tryShoal(n, "swarm", "health", "--format", "json")
 	if err != nil {
@@ -69,7 +69,7 @@ func (w *testLab) featureLevel(n int) (int, error) {
 	return h.Level, json.Unmarshal([]byte(out), &h)
 }
 
-// hasNextVersionMarker says whether the swarm's records have what the next version writes.
+// hasNextVersionMarker reports whether the swarm's records contain nextVersionMarker.
 func (w *testLab) hasNextVersionMarker(n int) bool {
 	w.t.Helper()
 	file := filepath.Join(w.t.TempDir(), "backup")
@@ -81,9 +81,8 @@ func (w *testLab) hasNextVersionMarker(n int) bool {
 	return bytes.Contains(data, []byte(nextVersionMarker))
 }
 
-// TestUpgrade takes a swarm to the next version, one manager after the other: the leader first, or last. What the next
-// version adds is held back until every manager has it, no container stops, and a manager of the old version does not
-// come in afterwards.
+// TestUpgrade upgrades a swarm one manager at a time. New features must stay off until every manager has them, no
+// container may stop, and afterwards the old version must be refused as a manager.
 func TestUpgrade(t *testing.T) {
 	next := buildNext(t)
 	current, err := filepath.Abs("../bin/shoald")
@@ -109,7 +108,7 @@ func TestUpgrade(t *testing.T) {
 		order = []int{leader, leader%3 + 1, (leader+1)%3 + 1}
 	}
 
-	// First the other way round and back: the followers are newer than the leader, and then nobody is.
+	// Upgrade the followers first, then downgrade one of them again.
 	for i, n := range order[1:] {
 		if err := w.replaceDaemon(n, next); err != nil {
 			t.Fatal(err)
@@ -128,7 +127,7 @@ func TestUpgrade(t *testing.T) {
 		t.Fatalf("going back while the level is the old one: %v", err)
 	}
 
-	// Then the leader, and who is left.
+	// Upgrade the leader and the downgraded follower.
 	for _, n := range order[:2] {
 		if l, err := w.featureLevel(order[2]); err != nil || l != 1 {
 			t.Errorf("before node%d has the next version the level is %d, %v", n, l, err)
@@ -161,14 +160,14 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("services %q", got)
 	}
 
-	// The old version is refused as a manager, taken as a worker, not promoted, and does not come back by a downgrade.
+	// The old version may join as a worker. It cannot become a manager by joining, promotion or downgrade.
 	first := w.Host(order[0]).Addr + ":2377"
 	w.wantRefusal(4, []string{"knows feature level 1", "level 2", "install a newer version"},
 		"swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), first)
 	w.shoal(4, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), first)
 	w.waitNodeStatus(1, 4, "Ready", 20*time.Second)
 	w.wantRefusal(1, []string{"cannot become a manager", "level 2"}, "node", "promote", "node4")
-	_ = w.replaceDaemon(order[1], current) // it ends soon, before it answers or after
+	_ = w.replaceDaemon(order[1], current) // it exits quickly, possibly before it responds
 	w.waitFor(20*time.Second, "the old version does not run", func(context.Context) error {
 		if pid, err := w.DaemonPID(order[1]); err == nil {
 			return fmt.Errorf("process %d", pid)

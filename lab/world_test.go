@@ -17,15 +17,16 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// testLab is a lab with real daemons, and the patience of a test with it.
+// testLab is a lab with real daemons, plus helpers that fail the test on errors and timeouts. In the helpers, via is
+// the number of the manager to query.
 type testLab struct {
 	*lab.Lab
 	t    *testing.T
-	ipv6 bool // its nodes reach each other over IPv6
+	ipv6 bool // nodes connect to each other over IPv6
 }
 
-// newTestLab makes a lab for one test. A test that fails shows the ends of the daemons' logs. SHOAL_KEEP_LAB leaves the
-// lab of a failed test for a look.
+// newTestLab creates a lab for one test. On failure it logs the end of each daemon's log, and keeps the lab for
+// inspection if SHOAL_KEEP_LAB is set.
 func newTestLab(t *testing.T, nodes int) *testLab {
 	t.Helper()
 	return newTestLabWith(t, lab.Options{Nodes: nodes})
@@ -67,7 +68,7 @@ func newTestLabWith(t *testing.T, o lab.Options) *testLab {
 	return w
 }
 
-// forSubtest is the world of a subtest.
+// forSubtest returns a copy that reports failures to t.
 func (w *testLab) forSubtest(t *testing.T) *testLab { return &testLab{Lab: w.Lab, t: t, ipv6: w.ipv6} }
 
 func (w *testLab) showLogs() {
@@ -87,14 +88,14 @@ func (w *testLab) showLogs() {
 	}
 }
 
-// tryShoal runs bin/shoal against host n, for a minute at most.
+// tryShoal runs bin/shoal against host n, with a timeout of one minute.
 func (w *testLab) tryShoal(n int, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
 	defer cancel()
 	return w.Shoal(ctx, n, args...)
 }
 
-// shoal is try that must succeed.
+// shoal is like tryShoal but fails the test on error.
 func (w *testLab) shoal(n int, args ...string) string {
 	w.t.Helper()
 	defer logSlow(w.t, time.Now(), fmt.Sprintf("on node%d, shoal %.100s", n, strings.Join(args, " ")))
@@ -105,7 +106,7 @@ func (w *testLab) shoal(n int, args ...string) string {
 	return out
 }
 
-// wantRefusal runs what must fail with all of the words.
+// wantRefusal runs a command that must fail with an error containing all of words.
 func (w *testLab) wantRefusal(n int, words []string, args ...string) {
 	w.t.Helper()
 	out, err := w.tryShoal(n, args...)
@@ -132,7 +133,7 @@ func (w *testLab) waitFor(timeout time.Duration, what string, cond func(context.
 	eventually(w.t, timeout, what, cond)
 }
 
-// createSwarm makes a swarm: host 1 and the next managers-1 as managers, the rest as workers.
+// createSwarm creates a swarm of hosts 1 to nodes and waits until all are ready. The first hosts are the managers.
 func (w *testLab) createSwarm(nodes, managers int) {
 	w.t.Helper()
 	first := w.Host(1).Addr
@@ -179,7 +180,7 @@ func (w *testLab) createSwarm(nodes, managers int) {
 	})
 }
 
-// nodeRow is a line of `node ls`.
+// nodeRow is a row of `node ls`.
 type nodeRow struct{ name, status, manager string }
 
 func (w *testLab) listNodes(via int) ([]nodeRow, error) {
@@ -201,7 +202,7 @@ func (w *testLab) listNodes(via int) ([]nodeRow, error) {
 	return all, nil
 }
 
-// waitNodeStatus waits until host n has a status, as host at sees it.
+// waitNodeStatus waits until host n has the given status.
 func (w *testLab) waitNodeStatus(via, n int, status string, timeout time.Duration) {
 	w.t.Helper()
 	name := w.Host(n).Name
@@ -221,7 +222,7 @@ func (w *testLab) waitNodeStatus(via, n int, status string, timeout time.Duratio
 	})
 }
 
-// waitLeader is the number of the host that leads the managers, as host at sees it.
+// waitLeader waits until there is a leader and returns its host number.
 func (w *testLab) waitLeader(via int, timeout time.Duration) int {
 	w.t.Helper()
 	leader := 0
@@ -243,7 +244,7 @@ func (w *testLab) waitLeader(via int, timeout time.Duration) int {
 	return leader
 }
 
-// runningTasks are the tasks of a service that shall run and do.
+// runningTasks returns the service's tasks whose desired and observed states are both running.
 func (w *testLab) runningTasks(ctx context.Context, via int, service string) ([]lab.Task, error) {
 	all, err := w.Tasks(ctx, via, service)
 	if err != nil {
@@ -260,8 +261,7 @@ func (w *testLab) runningTasks(ctx context.Context, via int, service string) ([]
 	return running, nil
 }
 
-// waitRunning waits until exactly count tasks of a service run, none on the hosts that are named as lost, each in a slot of
-// its own.
+// waitRunning waits until exactly count tasks of a service run, in distinct slots and on none of the lost hosts.
 func (w *testLab) waitRunning(via int, service string, count int, timeout time.Duration, lost ...int) []lab.Task {
 	w.t.Helper()
 	var running []lab.Task
@@ -291,10 +291,10 @@ func (w *testLab) waitRunning(via int, service string, count int, timeout time.D
 	return running
 }
 
-// helloResponse is what a task of the image hello said.
+// helloResponse holds the "name: value" lines that the hello image serves.
 type helloResponse map[string]string
 
-// getHello asks a URL from a namespace over a new connection.
+// getHello fetches url from a namespace over a new connection.
 func (w *testLab) getHello(namespace, url string) (helloResponse, error) {
 	c := lab.HTTPClient(namespace, 3*time.Second)
 	resp, err := c.Get(url)
@@ -321,7 +321,8 @@ func (w *testLab) getHello(namespace, url string) (helloResponse, error) {
 	return a, nil
 }
 
-// waitAllRespond asks a URL from a namespace until count different tasks have answered, and returns the answers by hostname.
+// waitAllRespond fetches url from a namespace until exactly count distinct tasks respond. It returns the responses by
+// hostname.
 func (w *testLab) waitAllRespond(namespace, url string, count int, timeout time.Duration) map[string]helloResponse {
 	w.t.Helper()
 	seen := map[string]helloResponse{}
@@ -345,7 +346,7 @@ func (w *testLab) waitAllRespond(namespace, url string, count int, timeout time.
 	return seen
 }
 
-// callAPI sends a request to the Engine API of host n as it stands and returns the status and the body.
+// callAPI sends a raw request to the Engine API of host n and returns the status and body.
 func (w *testLab) callAPI(n int, method, path, body string) (int, string) {
 	w.t.Helper()
 	socket := w.Host(n).Socket
@@ -361,7 +362,7 @@ func (w *testLab) callAPI(n int, method, path, body string) (int, string) {
 	}
 
 	req.Header.Set("Content-Type", "application/json")
-	if len(body) > 1<<20 { // a server that refuses a body closes the connection on whoever is still sending it
+	if len(body) > 1<<20 { // otherwise the server may close the connection mid-upload
 		req.Header.Set("Expect", "100-continue")
 	}
 
@@ -379,7 +380,7 @@ func (w *testLab) callAPI(n int, method, path, body string) (int, string) {
 	return resp.StatusCode, string(data)
 }
 
-// docker runs the stock client against host n; ok is false if there is none on this machine.
+// docker runs the stock client against host n. ok is false if it is not installed.
 func (w *testLab) docker(n int, args ...string) (out string, ok bool) {
 	w.t.Helper()
 	program, err := exec.LookPath("docker")

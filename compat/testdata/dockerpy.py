@@ -1,4 +1,4 @@
-"""Calls of docker-py against a daemon at DOCKER_HOST. It ends with status 0 if all did what they should."""
+"""Tests docker-py against a daemon at DOCKER_HOST. Exits with 0 on success."""
 import io
 import os
 import sys
@@ -177,7 +177,7 @@ def events(c):
     stream = c.events(decode=True, filters={"container": "told"})
     thread = threading.Thread(target=lambda: seen.extend(stream))
     thread.start()
-    # The stream is open once it answers; what came before is asked for by since.
+    # The stream is open once the call returns; "since" covers earlier events.
     begin = int(time.time()) - 1
     c.containers.run("busybox", ["true"], name="told", remove=True)
     until("events", lambda: any(e["Action"] == "destroy" for e in seen))

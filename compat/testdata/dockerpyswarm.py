@@ -1,4 +1,4 @@
-"""Calls of docker-py's swarm against a daemon at DOCKER_HOST. It ends with status 0 if all did what they should."""
+"""Tests docker-py's swarm API against a daemon at DOCKER_HOST. Exits with 0 on success."""
 import sys
 import time
 

@@ -1,12 +1,11 @@
-// Package transcript runs scripts of client commands and keeps what the clients printed, so that two clients can be
-// compared command by command.
+// Package transcript records the output of client commands in test scripts, so that two clients can be compared
+// command by command. IDs, times and the client's own name are ignored. It starts no daemon.
 //
-// It decides the dialect of the scripts, which is testscript's (github.com/rogpeppe/go-internal) with the commands
-// below, and what of an output counts: not IDs, times and what a client calls itself. It starts no daemon.
+// Scripts use testscript (github.com/rogpeppe/go-internal) with these commands:
 //
-//	exec $CLI ARGS...              runs the client, as testscript's exec does any program
-//	status CODE COMMAND ARGS...    is `! exec` that wants one exit code
-//	eventually COMMAND ARGS...     repeats a command until it succeeds, within 10 seconds
+//	exec $CLI ARGS...              runs the client
+//	status CODE COMMAND ARGS...    like `! exec`, but requires the given exit code
+//	eventually COMMAND ARGS...     repeats a command until it succeeds, for up to 10 seconds
 package transcript
 
 import (
@@ -25,13 +24,13 @@ import (
 )
 
 const (
-	// eventuallyTimeout is how long eventually waits.
+	// eventuallyTimeout limits the script command `eventually`.
 	eventuallyTimeout = 10 * time.Second
-	// clientTimeout is how long a recorded client may take.
+	// clientTimeout limits one recorded client command.
 	clientTimeout = 30 * time.Second
 )
 
-// Commands are the commands beside testscript's own.
+// Commands returns the script commands that this package adds to testscript.
 func Commands() map[string]func(*testscript.TestScript, bool, []string) {
 	return map[string]func(*testscript.TestScript, bool, []string){"status": cmdStatus, "eventually": cmdEventually}
 }
@@ -53,7 +52,7 @@ func cmdEventually(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Fatalf("usage: eventually COMMAND ARGS...")
 	}
 
-	// What was tried in vain is no part of the transcript.
+	// The number of attempts varies, so keep them out of the transcript.
 	file := ts.Getenv(envFile)
 	ts.Setenv(envFile, "")
 	defer ts.Setenv(envFile, file)
@@ -72,19 +71,19 @@ func cmdEventually(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// Names of the variables that tell [Record] what to run and where to write.
+// These environment variables tell [Record] which client to run and where to write.
 const (
 	envClient = "TRANSCRIPT_CLIENT"
 	envFile   = "TRANSCRIPT_FILE"
 )
 
-// Env is what a script's environment needs for [Record].
+// Env returns the environment variables that [Record] needs.
 func Env(client, file string) []string {
 	return []string{envClient + "=" + client, envFile + "=" + file}
 }
 
-// Record is the main function of a program that runs a client in its own place and writes down what it was asked, what
-// it printed and how it ended.
+// Record is the main function of a wrapper around a client. It runs the client, appends the arguments, output and
+// exit code to the transcript, and exits with that code.
 func Record() {
 	var out, errs lockedBuffer
 	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)
@@ -138,7 +137,7 @@ func appendTo(file, text string) error {
 	return errors.Join(err, f.Close())
 }
 
-// lockedBuffer is a buffer that a command's two copying goroutines may share.
+// lockedBuffer is a buffer that allows concurrent writes.
 type lockedBuffer struct {
 	mu sync.Mutex
 	strings.Builder
@@ -150,16 +149,16 @@ func (l *lockedBuffer) Write(p []byte) (int, error) {
 	return l.Builder.Write(p)
 }
 
-// noise is what differs between two runs of the same commands. The order counts.
+// noise lists replacements for output that varies between runs. They apply in order.
 var noise = []struct {
 	what *regexp.Regexp
 	to   string
 }{
 	{regexp.MustCompile(`\b[0-9a-f]{64}\b`), "ID"},
 	{regexp.MustCompile(`\bSWMTKN-1-\w+-\w+`), "TOKEN"},
-	{regexp.MustCompile(`\b([0-9a-z]{12}|[0-9a-z]{25})\b`), "ID"}, // also of the swarm's objects
+	{regexp.MustCompile(`\b([0-9a-z]{12}|[0-9a-z]{25})\b`), "ID"}, // short IDs and swarm object IDs
 	{regexp.MustCompile(`"Index": ?\d+`), "VERSION"},
-	{regexp.MustCompile(`"Addr": ?"[0-9./]+"`), "ADDRESS"}, // a service's virtual one is any that is free
+	{regexp.MustCompile(`"Addr": ?"[0-9./]+"`), "ADDRESS"}, // VIPs are arbitrary
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[0-9.]*(Z|[+-]\d\d:\d\d)`), "TIME"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[0-9.]* [+-]\d{4} \w+`), "TIME"},
 	{regexp.MustCompile(`\bsolo-[0-9a-f]+\b`), "HOST"},
@@ -171,11 +170,11 @@ var noise = []struct {
 	{regexp.MustCompile(`\b[a-z]+_[a-z]+(_[0-9a-f]{4})?\b`), "NAME"},
 	{regexp.MustCompile(`(?i)shoald?`), "docker"},
 	{regexp.MustCompile(`(?i)docker`), "docker"},
-	{regexp.MustCompile(`-{2,}`), "--"}, // rules of tables, as long as what they are under
-	{regexp.MustCompile(`[ \t]+`), " "}, // columns are as wide as what is in them
+	{regexp.MustCompile(`-{2,}`), "--"}, // table rules vary in length
+	{regexp.MustCompile(`[ \t]+`), " "}, // column widths depend on the content
 }
 
-// Normalize is a transcript without what differs between two runs, or between a client of ours and the stock one.
+// Normalize masks the parts of a transcript that vary between runs, or between our client and the stock one.
 func Normalize(text string) string {
 	for _, n := range noise {
 		text = n.what.ReplaceAllString(text, n.to)

@@ -1,8 +1,8 @@
-# What run.sh runs in the machine, at its first boot and again at the second. It ends at the first check that fails.
+# run.sh runs this in the VM at its first and second boot. It stops at the first failed check.
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
-# check NAME WANT COMMAND...: the command prints a line with WANT, at once or within a minute.
+# check NAME WANT COMMAND...: the command must print a line containing WANT within a minute.
 check() {
 	name=$1 want=$2
 	shift 2
@@ -18,7 +18,7 @@ check() {
 }
 
 cgroup() { cat "/sys/fs/cgroup$(cut -d: -f3 "/proc/$(shoal inspect "$1" --format '{{.State.Pid}}')/cgroup")/$2"; }
-waste='x=$(head -c 100000000 /dev/zero | tr "\0" x)' # more memory than it may have
+waste='x=$(head -c 100000000 /dev/zero | tr "\0" x)' # exceeds the memory limit
 
 if [ -e /root/been-here ]; then
 	check "a container is back after a reboot" running shoal inspect keep --format '{{.State.Status}}'
@@ -72,7 +72,7 @@ shoal stop -t 0 stopped >/dev/null
 
 . /share/volumes.sh
 
-# Networks on links of the host, which a developer's kernel may not have: a test that is skipped there is none here.
+# Networks on host interfaces, which a developer's kernel may not support. Tests skipped there must run here.
 parents=$(/share/overlay.test -test.v -test.run 'TestMacvlan|TestParentsThatAreMade')
 case "$parents" in
 *SKIP* | *FAIL*) echo "FAILED: $parents"; exit 1 ;;
@@ -91,7 +91,7 @@ check "a service runs" 1/1 shoal service ls --format '{{.Replicas}}'
 check "with a volume of its own on the server" "1 mounted" mounts
 . /share/firewalls.sh
 
-# Two hosts in the machine: an encrypted network by the kernel's WireGuard, and SCTP through the routing mesh.
+# Two hosts in the VM: an encrypted network over kernel WireGuard, and SCTP through the routing mesh.
 bin/lab up -nodes 2 >/tmp/lab.log 2>&1 || { cat /tmp/lab.log; exit 1; }
 on() { n=$1; shift; DOCKER_HOST=unix:///root/shoal/.lab/node$n/shoal.sock shoal "$@"; }
 on 1 swarm init --advertise-addr 198.18.0.1 >/dev/null

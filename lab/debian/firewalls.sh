@@ -1,4 +1,4 @@
-# Other programs' packet filters as those programs put them, and a client outside. checks.sh reads this; there is a swarm, with
+# Real third-party firewalls, tested from an outside client. Sourced by checks.sh, which has created a swarm with
 # the service web at port 8000.
 ip netns add outside
 ip link add up0 type veth peer name eth0 netns outside

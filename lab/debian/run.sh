@@ -1,7 +1,7 @@
 #!/bin/sh
-# Boots Debian 12 as it is installed, with systemd, cgroup v2, AppArmor and its own kernel, in an emulator without a
-# network, and runs checks.sh in it: what namespaces of a developer's machine cannot show. It needs root, and some ten
-# minutes. The machine is kept in bin/debian; remove the folder to make it anew.
+# Boots a stock Debian 12, with systemd, cgroup v2, AppArmor and its own kernel, in a VM without a network, and runs
+# checks.sh in it. This covers what namespaces on a developer's machine cannot. It needs root and about ten
+# minutes. The VM is cached in bin/debian; remove that directory to rebuild it.
 set -eu
 cd "$(dirname "$0")/../.."
 dir=bin/debian

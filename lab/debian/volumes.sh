@@ -1,4 +1,4 @@
-# Volumes of a real NFS server, which is this machine. checks.sh reads this.
+# Volumes on a real NFS server, which runs in the same VM. Sourced by checks.sh.
 mkdir -p /export && chmod 777 /export && echo there >/export/file
 echo '/export *(rw,fsid=0,no_subtree_check,no_root_squash)' >/etc/exports
 systemctl enable --quiet --now nfs-server

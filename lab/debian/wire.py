@@ -1,4 +1,4 @@
-"""Listens on the interfaces of a host for 15 s and prints the ports of the UDP packets; exits with 1 if one has a request in the clear."""
+"""Sniffs all interfaces for 15 s and prints the UDP ports seen. Exits with 1 if a packet holds a plaintext request."""
 import socket
 import time
 

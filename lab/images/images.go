@@ -1,7 +1,7 @@
-// Package images makes the images that the lab's registry serves, without a registry and without Docker: a web server
-// of ours and a shell from the distribution's static busybox, as OCI layouts.
+// Package images builds the images that the lab's registry serves: the hello web server and the distribution's static
+// busybox. It writes OCI layouts and needs neither Docker nor a registry.
 //
-// It decides what is in an image and makes it reproducibly: equal programs give equal digests. It never runs one.
+// Builds are reproducible: the same binary gives the same digest.
 package images
 
 import (
@@ -25,23 +25,22 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// epoch is the time of everything in an image, so that its digest depends on its content only: 2026-01-01.
+// epoch is the timestamp of everything in an image, so that its digest depends only on its content.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Names of the annotations by which an importer names an image of a layout: the OCI image specification's, and
-// containerd's, which holds the full name.
+// Annotations that name an image in a layout. The OCI one holds the tag and containerd's the full name.
 const (
 	annotationRef  = "org.opencontainers.image.ref.name"
 	annotationName = "io.containerd.image.name"
 )
 
-// Image is an image with the name by which Docker users know it, such as "hello:1".
+// Image is an image and its short name, such as "hello:1".
 type Image struct {
 	Name  string
 	Image v1.Image
 }
 
-// Hello makes an image of the program hello in the given version.
+// Hello builds the image hello:version from the binary at program.
 func Hello(version, program string) (Image, error) {
 	bin, err := os.ReadFile(program)
 	if err != nil {
@@ -62,7 +61,7 @@ func Hello(version, program string) (Image, error) {
 	return Image{Name: "hello:" + version, Image: img}, err
 }
 
-// Busybox makes an image of a static busybox with a link for each of its applets.
+// Busybox builds an image from a static busybox binary, with a symlink for each applet.
 func Busybox(program string) (Image, error) {
 	bin, err := os.ReadFile(program)
 	if err != nil {
@@ -127,7 +126,7 @@ func link(path, target string) entry {
 	}}
 }
 
-// buildImage makes an image of one layer for this machine's platform.
+// buildImage builds a single-layer image for this machine's platform.
 func buildImage(entries []entry, config v1.Config) (v1.Image, error) {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
@@ -172,8 +171,7 @@ func buildImage(entries []entry, config v1.Config) (v1.Image, error) {
 	return mutate.ConfigFile(img, cf)
 }
 
-// Write writes an image as an OCI layout into a folder of its own below dir, "hello-1" for hello:1, in place of what
-// was there.
+// Write writes an image as an OCI layout to a subdirectory of dir ("hello-1" for hello:1), replacing its content.
 func Write(dir string, i Image) error {
 	full, err := fullName(i.Name)
 	if err != nil {
@@ -252,7 +250,7 @@ func Read(dir string) ([]Image, error) {
 	return images, nil
 }
 
-// Tar writes the layout of an image in dir as a tar stream, as `image load` takes it.
+// Tar writes the OCI layout in dir as a tar stream for `image load`.
 func Tar(w io.Writer, dir string) error {
 	t := tar.NewWriter(w)
 	if err := t.AddFS(os.DirFS(dir)); err != nil {
@@ -269,7 +267,7 @@ func fullName(familiar string) (dockerTag, error) {
 
 type dockerTag struct{ name.Tag }
 
-// Name is the full name with Docker's own name for its registry.
+// Name returns the full name, with docker.io as the default registry.
 func (n dockerTag) Name() string {
 	return strings.Replace(n.Tag.Name(), name.DefaultRegistry, "docker.io", 1)
 }

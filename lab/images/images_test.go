@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// writeProgram writes a file that stands for a binary.
+// writeProgram writes an executable file and returns its path.
 func writeProgram(t *testing.T, content string) string {
 	t.Helper()
 	f := filepath.Join(t.TempDir(), "program")
@@ -71,11 +71,11 @@ func TestReproducible(t *testing.T) {
 	}
 }
 
-// TestLayout sees that what Write writes, Read reads, and that the tar stream of a layout holds its parts.
+// TestLayout checks that Read returns what Write wrote, and that Tar includes the layout's files.
 func TestLayout(t *testing.T) {
 	dir := t.TempDir()
 	want := map[string]string{}
-	for _, v := range []string{"1", "2", "1"} { // the last in place of the first
+	for _, v := range []string{"1", "2", "1"} { // the last replaces the first
 		i, err := Hello(v, writeProgram(t, "version "+v))
 		if err != nil {
 			t.Fatal(err)

@@ -1,9 +1,9 @@
 #!/bin/sh
-# A machine of the lab's cloud, see machine_test.go. It is started as shoald is, with a configuration that it does not need.
+# Init script of a fake cloud machine; see machine_test.go. It is started like shoald and ignores its arguments.
 [ -n "$MACHINE" ] || MACHINE=1 exec unshare --mount --propagation private "$0" "$@"
 set -e
 
-# What it writes is below its own folder, and is gone with the machine.
+# Writes go to overlays in the machine's own directory and disappear with it.
 disk=@DIR@/disk
 rm -rf $disk @DIR@/booted
 for d in /etc /usr/local /var/lib; do
@@ -13,13 +13,13 @@ done
 mkdir -p /var/lib/shoal
 mount --bind @DATA@ /var/lib/shoal
 mount --bind @RUN@ /run
-# Nothing of Shoal is installed.
+# Start without Shoal installed.
 rm -rf /etc/shoal /usr/local/bin/shoal* /usr/local/bin/containerd-shim-shoal-v1
 
 mkdir -p $disk/bin
 cat >$disk/bin/systemctl <<'EOF'
 #!/bin/sh
-# Does with Shoal's unit what systemd would, as far as it is asked; the flags give the daemon its place in the lab.
+# A minimal systemctl for Shoal's unit. The extra flags fit the daemon into the lab.
 case "$*" in
 daemon-reload) exit ;;
 "enable --now shoal") ;;

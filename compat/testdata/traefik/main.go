@@ -1,7 +1,7 @@
-// Command traefik prints what Traefik's provider for Swarm finds, a line of JSON with each change of it.
+// Command traefik prints the configuration that Traefik's Swarm provider discovers, one line of JSON per change.
 //
-// It is the provider of Traefik's own module, with its defaults: it asks the socket that a Docker host has, as the
-// Traefik that runs in a container does. It proxies nothing: what a proxy would be told is what the tests look at.
+// It runs the real provider with its defaults, so it connects to Docker's socket as a containerized Traefik does. It
+// proxies nothing.
 package main
 
 import (
@@ -20,7 +20,7 @@ import (
 func main() {
 	p := &docker.SwarmProvider{}
 	p.SetDefaults()
-	p.RefreshSeconds = ptypes.Duration(time.Second) // tests need not wait for 15
+	p.RefreshSeconds = ptypes.Duration(time.Second) // the default is 15 s
 	if err := p.Init(); err != nil {
 		log.Fatal(err)
 	}

@@ -1,5 +1,5 @@
-// Command lab makes, breaks, mends and removes a lab of Shoal hosts on this machine. The Makefile calls it; package
-// lab says what it does.
+// Command lab creates, disrupts and removes a lab of Shoal hosts on this machine. The Makefile calls it; see package
+// lab.
 package main
 
 import (
@@ -21,7 +21,7 @@ import (
 	"shoal.dev/shoal/lab/images"
 )
 
-// command is a subcommand: its flags are set before it runs.
+// command is a subcommand. setup defines its flags and returns the action to run once they are parsed.
 type command struct {
 	name, help string
 	setup      func(*flag.FlagSet) action
@@ -68,7 +68,7 @@ func run(ctx context.Context, args []string) error {
 	}
 
 	root, err := lab.FindRoot()
-	if err != nil && all[i].name != "registry" { // which serves any folder
+	if err != nil && all[i].name != "registry" { // the registry also runs outside a clone
 		return err
 	}
 
@@ -128,7 +128,7 @@ func downCmd(*flag.FlagSet) action {
 	return func(ctx context.Context, l *lab.Lab) error { return l.Down(ctx) }
 }
 
-// hostCmd is a subcommand that does something to one host.
+// hostCmd returns the setup of a subcommand that calls do for one host and then prints done.
 func hostCmd(do func(*lab.Lab, context.Context, int) error, done string) func(*flag.FlagSet) action {
 	return func(fs *flag.FlagSet) action {
 		n := fs.Int("node", 0, "number of the host")
@@ -173,7 +173,7 @@ func shellCmd(fs *flag.FlagSet) action {
 			return err
 		}
 
-		// The shell takes this process's place, so that the terminal's signals are its own.
+		// Replace this process, so that the shell receives the terminal's signals.
 		return syscall.Exec(program, cmd.Args, vars)
 	}
 }
@@ -219,7 +219,7 @@ func envCmd(fs *flag.FlagSet) action {
 	}
 }
 
-// shellQuote is a word for a shell.
+// shellQuote quotes s as one shell word.
 func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 func quickstartCmd(*flag.FlagSet) action {

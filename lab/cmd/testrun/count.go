@@ -23,23 +23,23 @@ type event struct {
 	Elapsed     float64
 }
 
-// testKey names a test of a package; without a test, the package itself.
+// testKey identifies a test, or a package if test is empty.
 type testKey struct{ pkg, test string }
 
-// counter is what was seen of all passes so far, of which several may run.
+// counter accumulates the results of all passes, which may run concurrently.
 type counter struct {
-	mu                      sync.Mutex // held where events are counted
+	mu                      sync.Mutex // guards the other fields while passes run
 	out                     io.Writer
 	passed, failed, skipped int
-	skipReasons             []string // of what was skipped
+	skipReasons             []string
 	output                  map[testKey]*strings.Builder
 	parents                 map[testKey]bool // tests with subtests
-	hasFailedChild          map[testKey]bool // tests that failed, and all above them
-	tests                   map[string]int
+	hasFailedChild          map[testKey]bool // tests and packages with a failed descendant
+	tests                   map[string]int   // number of tests by package
 	times                   []testDuration
 }
 
-// testDuration is how long a test took that counts.
+// testDuration is the running time of a counted test.
 type testDuration struct {
 	name string
 	took time.Duration
@@ -59,21 +59,20 @@ func (c *counter) String() string {
 	return fmt.Sprintf("%d passed, %d failed, %d skipped", c.passed, c.failed, c.skipped)
 }
 
-// printLine prints a line.
 func (c *counter) printLine(line string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fmt.Fprintln(c.out, line)
 }
 
-// read counts the events of one go test and says whether anything in it failed.
+// read counts the events of one go test run and reports whether anything failed.
 func (c *counter) read(r io.Reader) (failed bool, err error) {
 	s := bufio.NewScanner(r)
 	s.Buffer(nil, 16<<20)
 	for s.Scan() {
 		var e event
 		if err := json.Unmarshal(s.Bytes(), &e); err != nil {
-			// Not ours: what go itself has to say.
+			// Not an event, but output of the go command itself.
 			c.printLine(s.Text())
 			continue
 		}
@@ -132,7 +131,7 @@ func (c *counter) endTest(e event, k testKey) {
 		fmt.Fprintf(c.out, "FAIL  %s %s\n%s", e.Package, e.Test, indent(c.buffer(k).String()))
 	}
 
-	// A test with subtests counts through them, unless it failed by itself.
+	// A test with subtests is counted only if it failed while they did not.
 	if c.parents[k] && (e.Action != "fail" || c.hasFailedChild[k]) {
 		c.markAncestors(e, k)
 		return
@@ -152,7 +151,7 @@ func (c *counter) endTest(e event, k testKey) {
 	}
 }
 
-// markAncestors remembers that a test failed, for it and for all above it.
+// markAncestors records a failure in the test's parents and its package.
 func (c *counter) markAncestors(e event, k testKey) {
 	if e.Action != "fail" {
 		return
@@ -169,12 +168,12 @@ func (c *counter) endPackage(e event) {
 	word := "ok  "
 	if e.Action == "fail" {
 		word = "FAIL"
-		if !c.hasFailedChild[k] { // it did not build, or died outside of a test
+		if !c.hasFailedChild[k] { // it failed to build, or crashed
 			c.failed++
 		}
 
 		io.WriteString(c.out, indent(c.buffer(k).String()))
-		for t, b := range c.output { // tests that were running when it died
+		for t, b := range c.output { // tests that were running when it crashed
 			if t.pkg == e.Package && t.test != "" {
 				fmt.Fprintf(c.out, "FAIL  %s %s did not end\n%s", t.pkg, t.test, indent(b.String()))
 				delete(c.output, t)
@@ -195,13 +194,13 @@ func (c *counter) listSkipped() {
 	}
 }
 
-// maxSlowTests is how many of the slowest tests are listed, slow from how long on.
+// listSlowest prints up to maxSlowTests tests that took at least slowThreshold.
 const (
 	maxSlowTests  = 15
 	slowThreshold = 5 * time.Second
 )
 
-// listSlowest prints where the time goes. Tests that run beside each other each have all of theirs.
+// listSlowest prints the slowest tests. The times of parallel tests overlap.
 func (c *counter) listSlowest() {
 	slices.SortStableFunc(c.times, func(a, b testDuration) int { return cmp.Compare(b.took, a.took) })
 	for _, t := range c.times[:min(maxSlowTests, len(c.times))] {
@@ -211,7 +210,7 @@ func (c *counter) listSlowest() {
 	}
 }
 
-// skipReason is what a test said when it was skipped.
+// skipReason extracts the message from a skipped test's output.
 func skipReason(output string) string {
 	var lines []string
 	for line := range strings.Lines(output) {

@@ -1,10 +1,11 @@
-// Command testrun runs the repository's tests in the order that they need and counts them.
+// Command testrun runs the repository's tests and counts the results.
 //
-// It decides what runs with the race detector and what without (test files that say !race: large synctest bubbles
-// crash under it before Go 1.27), that the lab's tests, which mostly wait, run beside all others, which are niced
-// because the lab measures time, and what counts: a test without subtests, or a subtest without further ones, is one; a
-// package that does not build or dies is one that failed. It ends with the line "N passed, N failed, N skipped", and with
-// status 1 if anything failed or nothing ran.
+// Test files tagged !race get a separate pass without the race detector, because large synctest bubbles crash under
+// it before Go 1.27. The lab's tests mostly wait, so they run concurrently with the rest, which is niced because the
+// lab measures time.
+//
+// Each leaf test or subtest counts once. A package that fails to build or crashes counts as one failure. The last
+// line of output is "N passed, N failed, N skipped". The exit code is 1 if anything failed or nothing ran.
 package main
 
 import (
@@ -30,16 +31,16 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// pkg is what `go list` says of a package.
+// pkg is a package as described by `go list`.
 type pkg struct {
 	Dir, ImportPath           string
 	TestGoFiles, XTestGoFiles []string
 }
 
-// pass is one call of go test.
+// pass is one invocation of go test.
 type pass struct {
 	title string
-	nice  bool // it gives way to the other passes
+	nice  bool // run at low priority
 	args  []string
 }
 
@@ -120,7 +121,7 @@ func run(ctx context.Context, c *counter, race, short bool, skip string) error {
 	return g.Wait()
 }
 
-// hasCompiler says whether cgo, and with it the race detector, works here.
+// hasCompiler reports whether the C compiler that the race detector needs is installed.
 func hasCompiler(ctx context.Context) bool {
 	out, err := exec.CommandContext(ctx, "go", "env", "CC").Output()
 	if err != nil {
@@ -160,7 +161,7 @@ func listPackages(ctx context.Context) ([]pkg, error) {
 	}
 }
 
-// planPasses says which packages are tested how: the lab's, and beside them all others in passes one after the other.
+// planPasses splits the packages into two sequences of passes that run concurrently: the lab's and all others.
 func planPasses(all []pkg, root string, race, short bool, skip string) (lab, others []pass, err error) {
 	var otherPkgs, labPkgs []string
 	var noRacePasses []pass
@@ -225,7 +226,7 @@ func planPasses(all []pkg, root string, race, short bool, skip string) (lab, oth
 	return lab, others, nil
 }
 
-// noRaceTests returns the tests of a package that the race detector's build leaves out.
+// noRaceTests returns the tests of a package that are excluded from a race build.
 func noRaceTests(p pkg) ([]string, error) {
 	var names []string
 	for _, f := range slices.Concat(p.TestGoFiles, p.XTestGoFiles) {
@@ -253,7 +254,7 @@ func noRaceTests(p pkg) ([]string, error) {
 	return names, nil
 }
 
-// excludedByRace says whether the tag race takes a file out of the build.
+// excludedByRace reports whether the race tag excludes file from the build.
 func excludedByRace(file *ast.File) bool {
 	for _, g := range file.Comments {
 		if g.Pos() > file.Package {
@@ -279,7 +280,7 @@ func excludedByRace(file *ast.File) bool {
 	return false
 }
 
-// goTest runs go test and counts. An error means that it could not be run; tests that fail are in the count.
+// goTest runs one pass and adds its results to c. Failed tests are not an error; failing to run go test is.
 func goTest(ctx context.Context, c *counter, p pass) error {
 	args := slices.Concat([]string{"go", "test", "-json"}, p.args)
 	if p.nice {

@@ -1,13 +1,13 @@
-// Command hello is the web server of the image hello: it says who answers and who asked.
+// Command hello is the web server in the lab's hello image. Its responses identify the server and the client.
 //
-//	GET /              hostname, version, the client's address and the request's headers, as lines "name: value"
+//	GET /              hostname, version, client address and request headers, as "name: value" lines
 //	GET /healthz       200 "ok"
 //	GET /slow?ms=N     the same as / after N milliseconds, 1000 by default and 60000 at most
-//	GET /zeros?bytes=N so many zero bytes, 1 MiB by default and 16 GiB at most
-//	UDP                any datagram is answered with the same first lines
+//	GET /zeros?bytes=N N zero bytes, 1 MiB by default and 16 GiB at most
+//	UDP                replies to any datagram with hostname, version and client address
 //
-// SIGTERM ends it once the requests that it is answering are answered. With -check it asks a running hello for its
-// health and ends with 0 or 1: the health probe of the image, which has no other program.
+// On SIGTERM it finishes the requests in flight and exits. With -check it probes a running server and exits with 0 or
+// 1, because the image has no other program to use as a health check.
 package main
 
 import (
@@ -37,9 +37,9 @@ const (
 
 	zerosDefault = 1 << 20
 	zerosMax     = 16 << 30
-	// acceptGracePeriod is how long connections are accepted after the signal to end.
+	// acceptGracePeriod is how long connections are still accepted after SIGTERM.
 	acceptGracePeriod = 100 * time.Millisecond
-	// drainTimeout bounds the wait for the last answers: the slowest that may be asked for, and some.
+	// drainTimeout limits the wait for requests in flight. It exceeds the slowest allowed request.
 	drainTimeout = slowMax + 10*time.Second
 )
 
@@ -64,7 +64,7 @@ func main() {
 	}
 }
 
-// serve answers until ctx ends, and then until what was asked is answered.
+// serve serves until ctx is canceled, then drains the requests in flight.
 func serve(ctx context.Context, addr string) error {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -91,7 +91,7 @@ func serve(ctx context.Context, addr string) error {
 	}
 
 	log.Print("hello drains")
-	// A connection that was made before the signal may not have been accepted yet; http.Server would not wait for it.
+	// A connection established before the signal may still be in the backlog, and Shutdown would not wait for it.
 	select {
 	case err := <-served:
 		return err
@@ -143,7 +143,8 @@ func handler() http.Handler {
 	return mux
 }
 
-// intParam is a parameter of the request, or absent if it has none; ok is false if it was refused.
+// intParam returns an integer query parameter, or fallback if it is absent. If it is invalid, intParam responds with
+// 400 and returns false.
 func intParam(w http.ResponseWriter, r *http.Request, name string, fallback, limit int) (n int, ok bool) {
 	v := r.FormValue(name)
 	if v == "" {
@@ -159,7 +160,7 @@ func intParam(w http.ResponseWriter, r *http.Request, name string, fallback, lim
 	return n, true
 }
 
-// serveHello says who we are, who asked, and with what headers.
+// serveHello responds with the identity lines and the request's headers.
 func serveHello(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	log.Printf("%s %s from %s", r.Method, r.URL.Path, r.RemoteAddr)
@@ -176,7 +177,7 @@ func serveHello(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// identity is the first lines of every answer.
+// identity returns the lines that identify this server and the client.
 func identity(remote string) string {
 	host, _ := os.Hostname()
 	addr, port, err := net.SplitHostPort(remote)
@@ -186,7 +187,7 @@ func identity(remote string) string {
 	return fmt.Sprintf("hostname: %s\nversion: %s\nclient: %s\nclient-port: %s\n", host, version, addr, port)
 }
 
-// echo answers datagrams until the connection is closed.
+// echo replies to datagrams until c is closed.
 func echo(c net.PacketConn) {
 	buf := make([]byte, 1<<16)
 	for {
@@ -195,14 +196,14 @@ func echo(c net.PacketConn) {
 			return
 		}
 		if err != nil {
-			continue // what the kernel reports of an earlier answer, such as a port that is closed
+			continue // an ICMP error for an earlier reply, such as port unreachable
 		}
 
 		_, _ = c.WriteTo([]byte(identity(from.String())), from)
 	}
 }
 
-// probe asks the server at addr for its health.
+// probe calls /healthz on the server at addr.
 func probe(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

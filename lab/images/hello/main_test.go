@@ -68,7 +68,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// TestDrain sees that a request that is being answered is answered to its end after the signal to end.
+// TestDrain checks that a request in flight completes after the shutdown signal.
 func TestDrain(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -97,7 +97,7 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// An answer on a second connection means that the first request has been read as well, or will be.
+	// Once a second connection is served, the first has been accepted too.
 	if err := probe(addr); err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// TestDatagram sees that UDP names the client's address.
+// TestDatagram checks that a UDP reply contains the client's port.
 func TestDatagram(t *testing.T) {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

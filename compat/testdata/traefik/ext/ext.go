@@ -1,8 +1,8 @@
-// Package ext has what Traefik's module takes from a folder of its repository that no release of the module contains.
+// Package ext is a stub for a directory of Traefik's repository that its module imports but does not ship.
 package ext
 
-// HTTP would hold further settings of HTTP.
+// HTTP is a placeholder for extra HTTP settings.
 type HTTP struct{}
 
-// Router would hold further settings of a router.
+// Router is a placeholder for extra router settings.
 type Router struct{}
