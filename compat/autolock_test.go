@@ -174,7 +174,8 @@ func TestAutolock(t *testing.T) {
 
 		return nil
 	})
-	if out, err := runDocker(t, s, "-H", "unix://"+s.Socket, "swarm", "leave"); err == nil || !strings.Contains(out, "Please unlock it first or use `--force`") {
+	if out, err := runDocker(t, s, "-H", "unix://"+s.Socket, "swarm", "leave"); err == nil ||
+		!strings.Contains(out, "Please unlock it first or use `--force`") {
 		t.Errorf("leaving: %v: %s", err, out)
 	}
 

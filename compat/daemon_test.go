@@ -151,7 +151,8 @@ func TestTLS(t *testing.T) {
 		t.Errorf("a client with a certificate: %q, %v", out, err)
 	}
 
-	if out, err := runDocker(t, s, tlsArgs("ca", "client", "run", "--rm", "busybox", "echo", "over", "TLS")...); err != nil || !strings.HasSuffix(out, "over TLS") {
+	if out, err := runDocker(t, s, tlsArgs("ca", "client", "run", "--rm", "busybox", "echo", "over", "TLS")...); err != nil ||
+		!strings.HasSuffix(out, "over TLS") {
 		t.Errorf("attach over TLS: %q, %v", out, err)
 	}
 

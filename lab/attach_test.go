@@ -12,35 +12,35 @@ import (
 // workers. Names resolve in both directions, the swarm assigns the addresses, and attachments survive the loss of the
 // daemon, the only manager and the host.
 func TestPlainContainersOnOverlayNetworks(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 1)
-	w.shoal(1, "network", "create", "--driver", "overlay", "--attachable",
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
+	tl.shoal(1, "network", "create", "--driver", "overlay", "--attachable",
 		"--subnet", "fd00:30::/64", "--subnet", "10.30.0.0/24", "--ip-range", "10.30.0.128/25", "team")
-	w.shoal(1, "network", "create", "--driver", "overlay", "closed")
-	w.shoal(1, "service", "create", "--detach", "--name", "web", "--replicas", "2", "--network", "team", "hello:1")
-	w.waitRunning(1, "web", 2, 30*time.Second)
+	tl.shoal(1, "network", "create", "--driver", "overlay", "closed")
+	tl.shoal(1, "service", "create", "--detach", "--name", "web", "--replicas", "2", "--network", "team", "hello:1")
+	tl.waitRunning(1, "web", 2, 30*time.Second)
 
 	run := func(n int, name string, args ...string) {
 		t.Helper()
-		w.shoal(n, append(append([]string{"run", "-d", "--name", name, "--network", "team"}, args...), "busybox:latest", "sleep", "1000")...)
+		tl.shoal(n, append(append([]string{"run", "-d", "--name", name, "--network", "team"}, args...), "busybox:latest", "sleep", "1000")...)
 	}
 	reaches := func(n int, from, to string) {
 		t.Helper()
-		w.waitFor(20*time.Second, fmt.Sprintf("%s on node%d reaches %s", from, n, to), func(context.Context) error {
-			_, err := w.tryShoal(n, "exec", from, "ping", "-c", "1", "-W", "1", to)
+		tl.waitFor(20*time.Second, fmt.Sprintf("%s on node%d reaches %s", from, n, to), func(context.Context) error {
+			_, err := tl.tryShoal(n, "exec", from, "ping", "-c", "1", "-W", "1", to)
 			return err
 		})
 	}
 	address := func(n int, name string) string {
 		t.Helper()
-		return strings.TrimSpace(w.shoal(n, "inspect", name, "--format", "{{.NetworkSettings.Networks.team.IPAddress}}"))
+		return strings.TrimSpace(tl.shoal(n, "inspect", name, "--format", "{{.NetworkSettings.Networks.team.IPAddress}}"))
 	}
 
 	run(1, "one")
 	run(2, "two", "--network-alias", "zwei")
 	run(3, "three", "--ip", "10.30.0.77", "--ip6", "fd00:30::77", "--restart", "always")
 	got := address(3, "three")
-	six := w.shoal(3, "inspect", "three", "--format", "{{.NetworkSettings.Networks.team.GlobalIPv6Address}}")
+	six := tl.shoal(3, "inspect", "three", "--format", "{{.NetworkSettings.Networks.team.GlobalIPv6Address}}")
 	if got != "10.30.0.77" || strings.TrimSpace(six) != "fd00:30::77" {
 		t.Errorf("three has %s and %s", got, six)
 	}
@@ -51,31 +51,31 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	reaches(2, "two", "three")
 	reaches(3, "three", "one")
 	reaches(3, "three", "tasks.web")
-	w.shoal(2, "exec", "two", "wget", "-q", "-O", "/dev/null", "http://web/")
-	w.shoal(2, "exec", "two", "ping", "-c", "1", "-W", "2", "198.18.0.1") // outbound traffic
+	tl.shoal(2, "exec", "two", "wget", "-q", "-O", "/dev/null", "http://web/")
+	tl.shoal(2, "exec", "two", "ping", "-c", "1", "-W", "2", "198.18.0.1") // outbound traffic
 
-	w.wantRefusal(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
+	tl.wantRefusal(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
 		"run", "--rm", "--network", "closed", "busybox:latest", "true")
-	w.wantRefusal(3, []string{"network nowhere not found"}, "run", "--rm", "--network", "nowhere", "busybox:latest", "true")
-	w.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
+	tl.wantRefusal(3, []string{"network nowhere not found"}, "run", "--rm", "--network", "nowhere", "busybox:latest", "true")
+	tl.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
 		"run", "--rm", "--network", "team", "--ip", "10.30.0.77", "busybox:latest", "true")
-	w.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
+	tl.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
 		"run", "--rm", "--network", "team", "--ip6", "fd00:30::77", "busybox:latest", "true")
-	w.wantRefusal(2, []string{"no configured subnet contains IP address fd00:31::1"},
+	tl.wantRefusal(2, []string{"no configured subnet contains IP address fd00:31::1"},
 		"run", "--rm", "--network", "team", "--ip6", "fd00:31::1", "busybox:latest", "true")
-	w.wantRefusal(1, []string{"is in use by"}, "network", "rm", "team")
-	if out := w.shoal(1, "node", "ps", "self", "--format", "{{.Name}}"); strings.Contains(out, "one") {
+	tl.wantRefusal(1, []string{"is in use by"}, "network", "rm", "team")
+	if out := tl.shoal(1, "node", "ps", "self", "--format", "{{.Name}}"); strings.Contains(out, "one") {
 		t.Errorf("node ps lists attachments: %s", out)
 	}
 
 	// Connect and disconnect a container that started on the default bridge.
-	w.shoal(2, "run", "-d", "--name", "guest", "busybox:latest", "sleep", "1000")
-	w.shoal(2, "network", "connect", "--alias", "visitor", "team", "guest")
+	tl.shoal(2, "run", "-d", "--name", "guest", "busybox:latest", "sleep", "1000")
+	tl.shoal(2, "network", "connect", "--alias", "visitor", "team", "guest")
 	reaches(1, "one", "visitor")
 	reaches(2, "guest", "three")
-	w.shoal(2, "network", "disconnect", "team", "guest")
-	w.waitFor(10*time.Second, "the guest's name goes", func(context.Context) error {
-		if out, err := w.tryShoal(1, "exec", "one", "nslookup", "visitor", "127.0.0.11"); err == nil {
+	tl.shoal(2, "network", "disconnect", "team", "guest")
+	tl.waitFor(10*time.Second, "the guest's name goes", func(context.Context) error {
+		if out, err := tl.tryShoal(1, "exec", "one", "nslookup", "visitor", "127.0.0.11"); err == nil {
 			return fmt.Errorf("%s", out)
 		}
 
@@ -83,11 +83,11 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	})
 
 	was := address(2, "two")
-	if err := w.KillDaemon(t.Context(), 2); err != nil {
+	if err := tl.KillDaemon(t.Context(), 2); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := w.Start(t.Context(), 2); err != nil {
+	if err := tl.Start(t.Context(), 2); err != nil {
 		t.Fatal(err)
 	}
 
@@ -98,32 +98,32 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	}
 
 	// Without a manager, attachments keep working, even across a container restart.
-	if err := w.Kill(t.Context(), 1); err != nil {
+	if err := tl.Kill(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
 
 	reaches(2, "two", "three")
-	w.shoal(2, "restart", "-t", "0", "two")
+	tl.shoal(2, "restart", "-t", "0", "two")
 	reaches(2, "two", "three")
 	if now := address(2, "two"); now != was {
 		t.Errorf("restarted without a manager, two has %s instead of %s", now, was)
 	}
 
-	if err := w.Start(t.Context(), 1); err != nil {
+	if err := tl.Start(t.Context(), 1); err != nil {
 		t.Fatal(err)
 	}
 
 	// A rebooted host restarts its container once it reaches the swarm.
-	if err := w.Kill(t.Context(), 3); err != nil {
+	if err := tl.Kill(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := w.Start(t.Context(), 3); err != nil {
+	if err := tl.Start(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitFor(60*time.Second, "three runs again", func(context.Context) error {
-		out, err := w.tryShoal(3, "ps", "-q", "--filter", "name=three")
+	tl.waitFor(60*time.Second, "three runs again", func(context.Context) error {
+		out, err := tl.tryShoal(3, "ps", "-q", "--filter", "name=three")
 		if err == nil && strings.TrimSpace(out) == "" {
 			err = fmt.Errorf("it does not run")
 		}
@@ -132,9 +132,9 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	})
 	reaches(2, "two", "three")
 
-	w.shoal(1, "service", "rm", "web")
-	w.shoal(2, "rm", "-f", "two", "guest")
-	w.shoal(3, "rm", "-f", "three")
-	_, _ = w.tryShoal(1, "rm", "-f", "one") // it had no restart policy
-	w.shoal(1, "network", "rm", "team")
+	tl.shoal(1, "service", "rm", "web")
+	tl.shoal(2, "rm", "-f", "two", "guest")
+	tl.shoal(3, "rm", "-f", "three")
+	_, _ = tl.tryShoal(1, "rm", "-f", "one") // it had no restart policy
+	tl.shoal(1, "network", "rm", "team")
 }

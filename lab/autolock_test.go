@@ -9,8 +9,8 @@ import (
 )
 
 // unlock runs `swarm unlock` with key on host n.
-func (w *testLab) unlock(n int, key string) (string, error) {
-	cmd := w.Command(w.t.Context(), n, "bin/shoal", "-H", "unix://"+w.Host(n).Socket, "swarm", "unlock")
+func (tl *testLab) unlock(n int, key string) (string, error) {
+	cmd := tl.Command(tl.t.Context(), n, "bin/shoal", "-H", "unix://"+tl.Host(n).Socket, "swarm", "unlock")
 	cmd.Stdin = strings.NewReader(key + "\n")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -19,36 +19,36 @@ func (w *testLab) unlock(n int, key string) (string, error) {
 // TestAutolock locks three managers. A manager that misses a key rotation needs the old key once, then the new one. A
 // demoted manager needs no key. Disabling autolock also reaches a manager that was locked at the time.
 func TestAutolock(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 3)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 3)
 	state := func(n int) string {
-		return strings.TrimSpace(w.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}}"))
+		return strings.TrimSpace(tl.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}}"))
 	}
 	restart := func(n int) {
 		t.Helper()
-		w.crashDaemon(n)
-		if err := w.Start(t.Context(), n); err != nil {
+		tl.crashDaemon(n)
+		if err := tl.Start(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
 	}
 	active := func(n int) {
 		t.Helper()
-		w.waitFor(20*time.Second, fmt.Sprintf("node%d is a manager again", n), func(context.Context) error {
-			if _, err := w.listNodes(n); err != nil {
+		tl.waitFor(20*time.Second, fmt.Sprintf("node%d is a manager again", n), func(context.Context) error {
+			if _, err := tl.listNodes(n); err != nil {
 				return err
 			}
 
 			// Also wait for its agent's session. Without one, it would soon be marked down.
-			_, err := w.tryShoal(1, "--node", w.Host(n).Name, "info")
+			_, err := tl.tryShoal(1, "--node", tl.Host(n).Name, "info")
 			return err
 		})
 	}
 
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
-	tasks := w.waitRunning(1, "hello", 3, 30*time.Second)
-	w.shoal(2, "swarm", "update", "--autolock=true")
-	old := strings.TrimSpace(w.shoal(3, "swarm", "unlock-key", "-q"))
-	w.waitFor(10*time.Second, "node3 comes up locked", func(context.Context) error {
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
+	tasks := tl.waitRunning(1, "hello", 3, 30*time.Second)
+	tl.shoal(2, "swarm", "update", "--autolock=true")
+	old := strings.TrimSpace(tl.shoal(3, "swarm", "unlock-key", "-q"))
+	tl.waitFor(10*time.Second, "node3 comes up locked", func(context.Context) error {
 		restart(3)
 		if s := state(3); s != "locked" {
 			return fmt.Errorf("it is %s", s)
@@ -57,35 +57,36 @@ func TestAutolock(t *testing.T) {
 		return nil
 	})
 
-	w.wantRefusal(3, []string{`Swarm is encrypted and needs to be unlocked before it can be used. Please use "shoal swarm unlock" to unlock it.`}, "node", "ls")
-	key := strings.TrimSpace(w.shoal(1, "swarm", "unlock-key", "--rotate", "-q"))
-	if out, err := w.unlock(3, key); err == nil {
+	tl.wantRefusal(3, []string{`Swarm is encrypted and needs to be unlocked before it can be used. Please use "shoal swarm unlock" to unlock it.`},
+		"node", "ls")
+	key := strings.TrimSpace(tl.shoal(1, "swarm", "unlock-key", "--rotate", "-q"))
+	if out, err := tl.unlock(3, key); err == nil {
 		t.Errorf("the new key opens a disk that has not heard of it: %s", out)
 	}
 
-	if out, err := w.unlock(3, old); err != nil {
+	if out, err := tl.unlock(3, old); err != nil {
 		t.Fatalf("the old key: %v: %s", err, out)
 	}
 
 	active(3)
-	w.waitFor(20*time.Second, "node3 has taken up the new key", func(context.Context) error {
+	tl.waitFor(20*time.Second, "node3 has taken up the new key", func(context.Context) error {
 		restart(3)
-		out, err := w.unlock(3, old)
+		out, err := tl.unlock(3, old)
 		if err == nil {
 			return fmt.Errorf("the old one opens: %s", out)
 		}
 
 		return nil
 	})
-	if out, err := w.unlock(3, key); err != nil {
+	if out, err := tl.unlock(3, key); err != nil {
 		t.Fatalf("the new key: %v: %s", err, out)
 	}
 
 	active(3)
 
-	w.shoal(1, "node", "demote", w.Host(2).Name)
-	w.waitFor(20*time.Second, "node2 is a worker", func(context.Context) error {
-		if w.shoal(2, "info", "--format", "{{.Swarm.ControlAvailable}}") != "false" {
+	tl.shoal(1, "node", "demote", tl.Host(2).Name)
+	tl.waitFor(20*time.Second, "node2 is a worker", func(context.Context) error {
+		if tl.shoal(2, "info", "--format", "{{.Swarm.ControlAvailable}}") != "false" {
 			return fmt.Errorf("it is a manager")
 		}
 
@@ -96,9 +97,9 @@ func TestAutolock(t *testing.T) {
 		t.Errorf("the worker is %s", s)
 	}
 
-	w.shoal(1, "node", "promote", w.Host(2).Name)
+	tl.shoal(1, "node", "promote", tl.Host(2).Name)
 	active(2)
-	w.waitFor(20*time.Second, "the promoted node2 is locked", func(context.Context) error {
+	tl.waitFor(20*time.Second, "the promoted node2 is locked", func(context.Context) error {
 		restart(2)
 		if s := state(2); s != "locked" {
 			active(2)
@@ -109,16 +110,16 @@ func TestAutolock(t *testing.T) {
 	})
 
 	// Disable autolock while node2 is locked.
-	w.shoal(1, "swarm", "update", "--autolock=false")
-	if out, err := w.unlock(2, key); err != nil {
+	tl.shoal(1, "swarm", "update", "--autolock=false")
+	if out, err := tl.unlock(2, key); err != nil {
 		t.Fatalf("the key of before: %v: %s", err, out)
 	}
 
 	active(2)
-	w.waitFor(20*time.Second, "node2 needs no key", func(context.Context) error {
+	tl.waitFor(20*time.Second, "node2 needs no key", func(context.Context) error {
 		restart(2)
 		if s := state(2); s != "active" {
-			_, err := w.unlock(2, key)
+			_, err := tl.unlock(2, key)
 			return fmt.Errorf("it is %s (%v)", s, err)
 		}
 
@@ -130,7 +131,7 @@ func TestAutolock(t *testing.T) {
 		ids[task.ID] = true
 	}
 
-	for _, task := range w.waitRunning(1, "hello", 3, 30*time.Second) {
+	for _, task := range tl.waitRunning(1, "hello", 3, 30*time.Second) {
 		if !ids[task.ID] {
 			t.Errorf("%s was restarted: %s on %s", task.Name, task.ID, task.Node)
 		}

@@ -15,20 +15,20 @@ const stackSize = 200
 // startChanges starts deploying a stack through a manager. Call verify after killing the leader. It checks that the
 // deploy either completes or reports an error, and that it and a secret rotation started without a leader complete
 // when retried.
-func (w *testLab) startChanges(via int) (verify func()) {
-	w.t.Helper()
-	dir := w.t.TempDir()
+func (tl *testLab) startChanges(via int) (verify func()) {
+	tl.t.Helper()
+	dir := tl.t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			w.t.Fatal(err)
+			tl.t.Fatal(err)
 		}
 
 		return path
 	}
 
-	w.shoal(via, "secret", "create", "pass", file("pass", "one"))
-	w.shoal(via, "service", "create", "--quiet", "--detach", "--name", "user", "--replicas", "0", "--secret", "pass", "busybox")
+	tl.shoal(via, "secret", "create", "pass", file("pass", "one"))
+	tl.shoal(via, "service", "create", "--quiet", "--detach", "--name", "user", "--replicas", "0", "--secret", "pass", "busybox")
 	var stack strings.Builder
 	stack.WriteString("services:\n")
 	for i := range stackSize {
@@ -43,13 +43,13 @@ func (w *testLab) startChanges(via int) (verify func()) {
 	}
 	first := make(chan result, 1)
 	go func() {
-		out, err := w.tryShoal(via, deploy...)
+		out, err := tl.tryShoal(via, deploy...)
 		first <- result{out, err}
 	}()
 	services := func() int {
-		return len(strings.Fields(w.shoal(via, "service", "ls", "-q", "--filter", "label=com.docker.stack.namespace=many")))
+		return len(strings.Fields(tl.shoal(via, "service", "ls", "-q", "--filter", "label=com.docker.stack.namespace=many")))
 	}
-	w.waitFor(20*time.Second, "the deploy has begun", func(context.Context) error {
+	tl.waitFor(20*time.Second, "the deploy has begun", func(context.Context) error {
 		if services() == 0 {
 			return fmt.Errorf("no service of it")
 		}
@@ -58,30 +58,30 @@ func (w *testLab) startChanges(via int) (verify func()) {
 	})
 
 	return func() {
-		_, rotateErr := w.tryShoal(via, rotate...)
+		_, rotateErr := tl.tryShoal(via, rotate...)
 		e := <-first
 		have := services()
-		w.t.Logf("the deploy made %d services and ended with %v, the rotation with %v", have, e.err, rotateErr)
+		tl.t.Logf("the deploy made %d services and ended with %v, the rotation with %v", have, e.err, rotateErr)
 		if e.err == nil && have != stackSize {
-			w.t.Errorf("the deploy ended silently with %d of %d services: %s", have, stackSize, e.out)
+			tl.t.Errorf("the deploy ended silently with %d of %d services: %s", have, stackSize, e.out)
 		}
 
 		for what, args := range map[string][]string{"deploy": deploy, "rotation": rotate} {
-			w.waitFor(60*time.Second, "the "+what+" is whole when it is said again", func(context.Context) error {
-				_, err := w.tryShoal(via, args...)
+			tl.waitFor(60*time.Second, "the "+what+" completes when retried", func(context.Context) error {
+				_, err := tl.tryShoal(via, args...)
 				return err
 			})
 		}
 
 		if n := services(); n != stackSize {
-			w.t.Errorf("the stack has %d services, want %d", n, stackSize)
+			tl.t.Errorf("the stack has %d services, want %d", n, stackSize)
 		}
 
-		if got := w.shoal(via, "secret", "versions", "pass", "--format", "{{.Version}} {{.Services}}"); got != "2 [user]" && got != "2 [user]\n1 []" {
-			w.t.Errorf("the versions of the secret: %q", got)
+		if got := tl.shoal(via, "secret", "versions", "pass", "--format", "{{.Version}} {{.Services}}"); got != "2 [user]" && got != "2 [user]\n1 []" {
+			tl.t.Errorf("the versions of the secret: %q", got)
 		}
 
-		w.shoal(via, "service", "rm", "user")
-		w.shoal(via, "stack", "rm", "many")
+		tl.shoal(via, "service", "rm", "user")
+		tl.shoal(via, "stack", "rm", "many")
 	}
 }

@@ -52,19 +52,19 @@ type chaos struct {
 // By default each fault runs once. SHOAL_CHAOS=10m runs random faults for that long, seeded by SHOAL_CHAOS_SEED and
 // filtered by SHOAL_CHAOS_ONLY; see docs/chaos.md.
 func TestChaos(t *testing.T) {
-	w := newTestLab(t, chaosNodes)
+	tl := newTestLab(t, chaosNodes)
 	for n := 1; n <= chaosManagers; n++ {
-		if err := w.MountSmallDisk(n, chaosDiskSize); err != nil {
+		if err := tl.MountSmallDisk(n, chaosDiskSize); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	w.createSwarm(chaosNodes, chaosManagers)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "10", "hello:1")
+	tl.createSwarm(chaosNodes, chaosManagers)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "10", "hello:1")
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	c := &chaos{testLab: w, load: newWriteLoad(w, chaosManagers)}
+	c := &chaos{testLab: tl, load: newWriteLoad(tl, chaosManagers)}
 	wait := c.load.start(ctx, t, chaosClients)
 	if long := os.Getenv("SHOAL_CHAOS"); long != "" {
 		c.runRandomFaults(long)
@@ -79,7 +79,7 @@ func TestChaos(t *testing.T) {
 	wait()
 	t.Log(c.load.summary())
 	c.audit()
-	w.waitRunning(1, "hello", 10, time.Minute)
+	tl.waitRunning(1, "hello", 10, time.Minute)
 }
 
 // runRandomFaults injects random faults for the given duration, or until a violation is found.
@@ -256,7 +256,9 @@ func faults() []fault {
 		{"the leader's daemon killed", onManagers(1, kill, start), 2 * time.Second},
 		{"the leader's daemon frozen", onManagers(1, freeze, thaw), 3 * time.Second},
 		{"the leader's link cut", onManagers(1, cut, heal), 3 * time.Second},
-		{"the leader's daemon told to end", onManagers(1, func(ctx context.Context, c *chaos, n int) error { return c.StopDaemon(ctx, n) }, start), time.Second},
+		{"the leader's daemon told to end", onManagers(1, func(ctx context.Context, c *chaos, n int) error {
+			return c.StopDaemon(ctx, n)
+		}, start), time.Second},
 		{"the leader's disk full", onManagers(1, func(_ context.Context, c *chaos, n int) error { return c.FillDisk(n) },
 			func(_ context.Context, c *chaos, n int) error { return c.FreeDisk(n) }), 3 * time.Second},
 		{"the links of two managers bad", onManagers(2, func(ctx context.Context, c *chaos, n int) error {

@@ -74,20 +74,20 @@ func startSecretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]
 
 // TestSecretsOfADriver runs tasks on two nodes with a secret from a driver that is first missing, then failing.
 func TestSecretsOfADriver(t *testing.T) {
-	w := newTestLab(t, 2)
-	w.createSwarm(2, 1)
-	w.shoal(1, "secret", "create", "--driver", "shoal-lab-vault", "pass")
-	if got := w.shoal(1, "secret", "ls", "--format", "{{.Name}} {{.Driver}}"); got != "pass shoal-lab-vault" {
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+	tl.shoal(1, "secret", "create", "--driver", "shoal-lab-vault", "pass")
+	if got := tl.shoal(1, "secret", "ls", "--format", "{{.Name}} {{.Driver}}"); got != "pass shoal-lab-vault" {
 		t.Errorf("secret ls: %q", got)
 	}
 
-	w.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1",
+	tl.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1",
 		"--restart-delay", "1s", "--secret", "pass",
 		"busybox:latest", "sh", "-c", "cat /run/secrets/pass; echo; exec sleep 1000")
 	waitForTaskError := func(text string) {
 		t.Helper()
-		w.waitFor(time.Minute, "a task says "+text, func(context.Context) error {
-			out := w.shoal(1, "service", "ps", "--no-trunc", "--format", "{{.CurrentState}}: {{.Error}}", "web")
+		tl.waitFor(time.Minute, "a task says "+text, func(context.Context) error {
+			out := tl.shoal(1, "service", "ps", "--no-trunc", "--format", "{{.CurrentState}}: {{.Error}}", "web")
 			if !strings.Contains(out, "Rejected") || !strings.Contains(out, text) {
 				return fmt.Errorf("service ps: %s", out)
 			}
@@ -102,8 +102,8 @@ func TestSecretsOfADriver(t *testing.T) {
 	fails.Store(&sealed)
 	waitForTaskError("secret pass: manager node1: plugin shoal-lab-vault: the vault is sealed")
 	fails.Store(nil)
-	w.waitFor(time.Minute, "both tasks have their values", func(context.Context) error {
-		out := w.shoal(1, "service", "logs", "--raw", "web")
+	tl.waitFor(time.Minute, "both tasks have their values", func(context.Context) error {
+		out := tl.shoal(1, "service", "logs", "--raw", "web")
 		if !strings.Contains(out, "pass of web.1") || !strings.Contains(out, "pass of web.2") {
 			return fmt.Errorf("they say %q", out)
 		}

@@ -92,7 +92,7 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 	err = Wait(ctx, filepath.Base(daemon)+" on "+h.Name+" answers", func(ctx context.Context) error {
 		select {
 		case err := <-exited:
-			return GiveUp(fmt.Errorf("it ended: %v", err))
+			return GiveUp(fmt.Errorf("process exited: %v", err))
 		default:
 			return ping(ctx, h.Socket)
 		}
@@ -121,7 +121,7 @@ func (l *Lab) daemonPath(h Host) (string, error) {
 	}
 
 	if _, err := os.Stat(shoald); err != nil {
-		return "", fmt.Errorf("no daemon to start: %w (make build makes it)", err)
+		return "", fmt.Errorf("no daemon to start: %w (run make build)", err)
 	}
 
 	return shoald, nil
@@ -133,7 +133,7 @@ func (l *Lab) spawn(namespace, log string, args ...string) (<-chan error, error)
 	return l.spawnWithEnv([]string{hostMarker + "=" + portName(namespace)}, namespace, log, args...)
 }
 
-// spawnWithEnv is like spawn, but adds env instead of the marker.
+// spawnWithEnv works like spawn, but adds env instead of the marker.
 func (l *Lab) spawnWithEnv(env []string, namespace, log string, args ...string) (<-chan error, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -371,7 +371,7 @@ func (l *Lab) setHostLink(ctx context.Context, n int, up bool) error {
 		return err
 	}
 	if h.isOff() {
-		return fmt.Errorf("host %d is off: make lab-start NODE=%d boots it and mends its link", n, n)
+		return fmt.Errorf("host %d is off: make lab-start NODE=%d boots it and restores its link", n, n)
 	}
 	return setLink(ctx, h.Namespace, up)
 }

@@ -67,7 +67,7 @@ const maxSocketPath = 107
 // is the hostname.
 const hostMarker = "SHOAL_LAB_HOST"
 
-// Lab is the lab of one clone of the repository. Its methods need root, except those that only return names or paths.
+// Lab manages the lab of one clone of the repository. Methods that do more than return names or paths need root.
 type Lab struct {
 	// Root is the absolute path of the clone.
 	Root string

@@ -46,7 +46,7 @@ func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 
 	program := filepath.Join(clone, "bin", "lab")
 	if _, err := os.Stat(program); err != nil {
-		skipOrFail(t, err.Error()+" (make build makes it)")
+		skipOrFail(t, err.Error()+" (run make build)")
 	}
 
 	if err := os.Symlink(filepath.Join(clone, "bin"), filepath.Join(l.Root, "bin")); err != nil {
@@ -414,7 +414,7 @@ func TestDeepClone(t *testing.T) {
 	}
 
 	if _, err := os.Stat(first.Dir()); !os.IsNotExist(err) {
-		t.Errorf("the folder of the lab before is left: %v", err)
+		t.Errorf("the directory of the previous lab is left: %v", err)
 	}
 
 	// Connect as a user would, by a path relative to the clone.

@@ -116,7 +116,7 @@ func (a *apiClient) do(ctx context.Context, method, path string, in, out any) er
 	return json.Unmarshal(data, out)
 }
 
-func newWriteLoad(w *testLab, managers int) *writeLoad {
+func newWriteLoad(tl *testLab, managers int) *writeLoad {
 	l := &writeLoad{
 		acked:    map[string]string{},
 		unknown:  map[string]bool{},
@@ -124,7 +124,7 @@ func newWriteLoad(w *testLab, managers int) *writeLoad {
 		lastAck:  time.Now(),
 	}
 	for n := 1; n <= managers; n++ {
-		l.apis = append(l.apis, newAPIClient(w.Host(n).Name, w.Host(n).Socket))
+		l.apis = append(l.apis, newAPIClient(tl.Host(n).Name, tl.Host(n).Socket))
 	}
 
 	return l

@@ -22,38 +22,38 @@ const slack = 2 * time.Second
 
 // TestWorkerLoss checks that a worker's tasks are replaced when it loses power or its link, and that it rejoins.
 func TestWorkerLoss(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 1)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	w.waitRunning(1, "hello", 6, time.Second)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
+	tl.waitRunning(1, "hello", 6, time.Second)
 
 	losses := []struct {
 		name          string
 		lose, restore func(context.Context, int) error
 	}{
-		{"power", w.Kill, w.Start},
-		{"link", w.Cut, w.Heal},
+		{"power", tl.Kill, tl.Start},
+		{"link", tl.Cut, tl.Heal},
 	}
 	for _, l := range losses {
 		t.Run(l.name, func(t *testing.T) {
-			w := w.forSubtest(t)
+			tl := tl.forSubtest(t)
 			ctx := t.Context()
-			before := w.waitRunning(1, "hello", 6, 10*time.Second)
+			before := tl.waitRunning(1, "hello", 6, 10*time.Second)
 			if err := l.lose(ctx, 3); err != nil {
 				t.Fatal(err)
 			}
 
-			w.waitNodeStatus(1, 3, "Down", nodeDownTimeout+slack)
-			w.waitRunning(1, "hello", 6, 20*time.Second, 3)
-			w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
+			tl.waitNodeStatus(1, 3, "Down", nodeDownTimeout+slack)
+			tl.waitRunning(1, "hello", 6, 20*time.Second, 3)
+			tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
 			if err := l.restore(ctx, 3); err != nil {
 				t.Fatal(err)
 			}
 
-			w.waitNodeStatus(1, 3, "Ready", 20*time.Second)
+			tl.waitNodeStatus(1, 3, "Ready", 20*time.Second)
 			// No task moves back, and the node's old tasks are stopped.
-			w.waitFor(20*time.Second, "no task is left on the host that came back", func(context.Context) error {
-				out, err := w.tryShoal(3, "container", "ls", "-q")
+			tl.waitFor(20*time.Second, "no task is left on the host that came back", func(context.Context) error {
+				out, err := tl.tryShoal(3, "container", "ls", "-q")
 				if err != nil {
 					return err
 				}
@@ -64,7 +64,7 @@ func TestWorkerLoss(t *testing.T) {
 				return nil
 			})
 			kept := map[string]bool{}
-			for _, t := range w.waitRunning(1, "hello", 6, time.Second, 3) {
+			for _, t := range tl.waitRunning(1, "hello", 6, time.Second, 3) {
 				kept[t.ID] = true
 			}
 
@@ -74,42 +74,42 @@ func TestWorkerLoss(t *testing.T) {
 				}
 			}
 
-			w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 6, 20*time.Second)
+			tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 6, 20*time.Second)
 			// Put tasks on node3 again for the next subtest.
-			w.shoal(1, "service", "scale", "hello=0")
-			w.shoal(1, "service", "scale", "hello=6")
+			tl.shoal(1, "service", "scale", "hello=0")
+			tl.shoal(1, "service", "scale", "hello=6")
 		})
 	}
 }
 
 // TestManagerLoss kills and restarts the leader of three managers, then a majority, then all of them.
 func TestManagerLoss(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 3)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 3)
 	ctx := t.Context()
 	// Any manager accepts reads and writes.
 	for n := 1; n <= 3; n++ {
-		w.shoal(n, "service", "create", "-d", "--replicas", "0", "--name", fmt.Sprintf("at%d", n), "hello:1")
+		tl.shoal(n, "service", "create", "-d", "--replicas", "0", "--name", fmt.Sprintf("at%d", n), "hello:1")
 		for m := 1; m <= 3; m++ {
-			if out := w.shoal(m, "service", "ls", "--format", "{{.Name}}"); !strings.Contains(out, fmt.Sprintf("at%d", n)) {
+			if out := tl.shoal(m, "service", "ls", "--format", "{{.Name}}"); !strings.Contains(out, fmt.Sprintf("at%d", n)) {
 				t.Errorf("node%d does not show at once what node%d has written:\n%s", m, n, out)
 			}
 		}
 	}
 
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
 
 	t.Run("leader", func(t *testing.T) {
-		w := w.forSubtest(t)
-		lost := w.waitLeader(1, 10*time.Second)
+		tl := tl.forSubtest(t)
+		lost := tl.waitLeader(1, 10*time.Second)
 		other := lost%3 + 1
 		begin := time.Now()
-		if err := w.Kill(ctx, lost); err != nil {
+		if err := tl.Kill(ctx, lost); err != nil {
 			t.Fatal(err)
 		}
 
-		w.waitFor(20*time.Second, "a change is accepted", func(context.Context) error {
-			_, err := w.tryShoal(other, "service", "create", "-d", "--replicas", "0", "--name", "after", "hello:1")
+		tl.waitFor(20*time.Second, "a change is accepted", func(context.Context) error {
+			_, err := tl.tryShoal(other, "service", "create", "-d", "--replicas", "0", "--name", "after", "hello:1")
 			if err != nil && strings.Contains(err.Error(), "conflicts") {
 				return nil // an earlier attempt succeeded after all
 			}
@@ -117,15 +117,15 @@ func TestManagerLoss(t *testing.T) {
 			return err
 		})
 		t.Logf("a change was accepted %s after the leader's death", time.Since(begin).Round(10*time.Millisecond))
-		w.waitNodeStatus(other, lost, "Down", 20*time.Second)
-		w.waitRunning(other, "hello", 3, 30*time.Second, lost)
-		if err := w.Start(ctx, lost); err != nil {
+		tl.waitNodeStatus(other, lost, "Down", 20*time.Second)
+		tl.waitRunning(other, "hello", 3, 30*time.Second, lost)
+		if err := tl.Start(ctx, lost); err != nil {
 			t.Fatal(err)
 		}
 
-		w.waitNodeStatus(other, lost, "Ready", 30*time.Second)
-		w.waitFor(20*time.Second, "it knows what happened without it", func(context.Context) error {
-			out, err := w.tryShoal(lost, "service", "ls", "--format", "{{.Name}}")
+		tl.waitNodeStatus(other, lost, "Ready", 30*time.Second)
+		tl.waitFor(20*time.Second, "it knows what happened without it", func(context.Context) error {
+			out, err := tl.tryShoal(lost, "service", "ls", "--format", "{{.Name}}")
 			if err != nil {
 				return err
 			}
@@ -135,19 +135,19 @@ func TestManagerLoss(t *testing.T) {
 
 			return nil
 		})
-		w.waitRunning(lost, "hello", 3, 10*time.Second)
+		tl.waitRunning(lost, "hello", 3, 10*time.Second)
 	})
 
 	t.Run("majority", func(t *testing.T) {
-		w := w.forSubtest(t)
+		tl := tl.forSubtest(t)
 		for _, n := range []int{2, 3} {
-			if err := w.Kill(ctx, n); err != nil {
+			if err := tl.Kill(ctx, n); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		w.waitFor(40*time.Second, "changes are refused", func(context.Context) error {
-			_, err := w.tryShoal(1, "service", "scale", "-d", "hello=4")
+		tl.waitFor(40*time.Second, "changes are refused", func(context.Context) error {
+			_, err := tl.tryShoal(1, "service", "scale", "-d", "hello=4")
 			var failed *lab.ClientError
 			switch {
 			case err == nil:
@@ -160,82 +160,82 @@ func TestManagerLoss(t *testing.T) {
 			return err
 		})
 		// The survivor still serves reads, with a warning that they may be stale.
-		out, err := w.Command(ctx, 1, "bin/shoal", "-H", "unix://"+w.Host(1).Socket, "service", "ls", "--format", "{{.Name}}").CombinedOutput()
+		out, err := tl.Command(ctx, 1, "bin/shoal", "-H", "unix://"+tl.Host(1).Socket, "service", "ls", "--format", "{{.Name}}").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), "hello") || strings.Count(string(out), "WARNING: the swarm has no leader") != 1 {
 			t.Errorf("service ls without a majority: %v\n%s", err, out)
 		}
 
 		for _, n := range []int{2, 3} {
-			if err := w.Start(ctx, n); err != nil {
+			if err := tl.Start(ctx, n); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		w.waitLeader(1, 30*time.Second)
-		w.waitRunning(1, "hello", 3, 40*time.Second)
-		out, err = w.Command(ctx, 1, "bin/shoal", "-H", "unix://"+w.Host(1).Socket, "service", "ls", "-q").CombinedOutput()
+		tl.waitLeader(1, 30*time.Second)
+		tl.waitRunning(1, "hello", 3, 40*time.Second)
+		out, err = tl.Command(ctx, 1, "bin/shoal", "-H", "unix://"+tl.Host(1).Socket, "service", "ls", "-q").CombinedOutput()
 		if err != nil || strings.Contains(string(out), "WARNING") {
 			t.Errorf("service ls with a majority: %v\n%s", err, out)
 		}
 	})
 
 	t.Run("all", func(t *testing.T) {
-		w := w.forSubtest(t)
-		before := w.shoal(1, "service", "ls", "-q")
+		tl := tl.forSubtest(t)
+		before := tl.shoal(1, "service", "ls", "-q")
 		for n := 1; n <= 3; n++ {
-			if err := w.Kill(ctx, n); err != nil {
+			if err := tl.Kill(ctx, n); err != nil {
 				t.Fatal(err)
 			}
 		}
 
 		for n := 1; n <= 3; n++ {
-			if err := w.Start(ctx, n); err != nil {
+			if err := tl.Start(ctx, n); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		w.waitLeader(2, 30*time.Second)
-		if d := cmp.Diff(before, w.shoal(2, "service", "ls", "-q")); d != "" {
+		tl.waitLeader(2, 30*time.Second)
+		if d := cmp.Diff(before, tl.shoal(2, "service", "ls", "-q")); d != "" {
 			t.Errorf("the services are not what they were:\n%s", d)
 		}
 
-		w.waitRunning(2, "hello", 3, 40*time.Second)
-		w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
+		tl.waitRunning(2, "hello", 3, 40*time.Second)
+		tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
 	})
 }
 
 // TestDaemonDeath checks that tasks survive a daemon crash without being duplicated or moved.
 func TestDaemonDeath(t *testing.T) {
-	w := newTestLab(t, 2)
-	w.createSwarm(2, 1)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "--publish", "8080:80", "hello:1")
-	before := w.waitRunning(1, "hello", 4, time.Second)
-	seen := w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 4, 20*time.Second)
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "--publish", "8080:80", "hello:1")
+	before := tl.waitRunning(1, "hello", 4, time.Second)
+	seen := tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 4, 20*time.Second)
 	for _, n := range []int{2, 1} {
-		if err := syscall.Kill(daemonPID(t, w.Lab, n), syscall.SIGKILL); err != nil {
+		if err := syscall.Kill(daemonPID(t, tl.Lab, n), syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
 
 		// The same tasks keep serving while the daemon is down.
 		for range 20 {
-			if a, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n)); err != nil || seen[a["hostname"]] == nil {
+			if a, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n)); err != nil || seen[a["hostname"]] == nil {
 				t.Fatalf("without its daemon node%d does not answer as before: %v, %v", n, a["hostname"], err)
 			}
 		}
 
-		w.waitFor(10*time.Second, "the daemon is gone", func(context.Context) error {
-			if _, err := w.DaemonPID(n); err == nil {
+		tl.waitFor(10*time.Second, "the daemon is gone", func(context.Context) error {
+			if _, err := tl.DaemonPID(n); err == nil {
 				return errors.New("it is there")
 			}
 
 			return nil
 		})
-		if err := w.Start(t.Context(), n); err != nil {
+		if err := tl.Start(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
 
-		w.waitNodeStatus(1, n, "Ready", 20*time.Second)
-		after := w.waitRunning(1, "hello", 4, 20*time.Second)
+		tl.waitNodeStatus(1, n, "Ready", 20*time.Second)
+		after := tl.waitRunning(1, "hello", 4, 20*time.Second)
 		same := map[string]bool{}
 		for _, a := range after {
 			same[a.ID] = true

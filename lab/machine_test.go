@@ -123,41 +123,41 @@ func bootMachine(ctx context.Context, l *lab.Lab, n int, zone, userData string) 
 }
 
 // bootAll boots every machine from dist/cloud-init.yaml, each as a separate swarm.
-func (w *testLab) bootAll() {
-	w.t.Helper()
-	dir := w.t.TempDir()
+func (tl *testLab) bootAll() {
+	tl.t.Helper()
+	dir := tl.t.TempDir()
 	archive := filepath.Join(dir, "shoal.tar")
 	for _, args := range [][]string{
 		{"make", "-s", "install", "DESTDIR=" + filepath.Join(dir, "root")},
 		{"tar", "-cf", archive, "-C", filepath.Join(dir, "root"), "etc/systemd", "usr"},
 	} {
-		cmd := exec.CommandContext(w.t.Context(), args[0], args[1:]...)
-		cmd.Dir = w.Root
+		cmd := exec.CommandContext(tl.t.Context(), args[0], args[1:]...)
+		cmd.Dir = tl.Root
 		if out, err := cmd.CombinedOutput(); err != nil {
-			w.t.Fatalf("%s: %v\n%s", args, err, out)
+			tl.t.Fatalf("%s: %v\n%s", args, err, out)
 		}
 	}
 
-	template, err := os.ReadFile(filepath.Join(w.Root, "dist", "cloud-init.yaml"))
+	template, err := os.ReadFile(filepath.Join(tl.Root, "dist", "cloud-init.yaml"))
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	userData := strings.Replace(string(template), "SOURCE=", "SOURCE=file://"+archive, 1)
-	hosts, err := w.Hosts()
+	hosts, err := tl.Hosts()
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
-	ctx, cancel := context.WithTimeout(w.t.Context(), bootTimeout)
+	ctx, cancel := context.WithTimeout(tl.t.Context(), bootTimeout)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, h := range hosts {
-		g.Go(func() error { return bootMachine(ctx, w.Lab, h.N, "zone-a", userData) })
+		g.Go(func() error { return bootMachine(ctx, tl.Lab, h.N, "zone-a", userData) })
 	}
 
 	if err := g.Wait(); err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 }
 

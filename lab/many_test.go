@@ -46,16 +46,16 @@ func TestManyNetworks(t *testing.T) {
 
 	services := networks * 5 / 2
 	timeout := 30*time.Second + 2*time.Duration(services)*time.Second
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 1)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
 
 	begin := time.Now()
 	logStep := func(what string) {
-		t.Logf("%s: %s; resident memory of the daemons: %s", what, time.Since(begin).Round(10*time.Millisecond), w.daemonRSS())
+		t.Logf("%s: %s; resident memory of the daemons: %s", what, time.Since(begin).Round(10*time.Millisecond), tl.daemonRSS())
 		begin = time.Now()
 	}
 	create := func(path, spec string) string {
-		status, body := w.callAPI(1, http.MethodPost, path, spec)
+		status, body := tl.callAPI(1, http.MethodPost, path, spec)
 		var answer struct{ ID string }
 		if err := json.Unmarshal([]byte(body), &answer); err != nil || status != http.StatusCreated {
 			t.Fatalf("%s: %d %s", path, status, body)
@@ -87,40 +87,40 @@ func TestManyNetworks(t *testing.T) {
 	}
 
 	logStep(fmt.Sprintf("%d services are created", services))
-	w.waitForwarding(subnets, services, timeout)
+	tl.waitForwarding(subnets, services, timeout)
 	logStep(fmt.Sprintf("%d tasks run on two networks each, and nodes know where", services))
-	w.checkNeighbors(names, members)
+	tl.checkNeighbors(names, members)
 	logStep(fmt.Sprintf("%d requests by name", 2*services))
 	for range 2 {
 		for i := range min(networks, 10) {
-			w.shoal(1, "service", "update", "--quiet", "--detach", "--force", "--update-parallelism", "0", fmt.Sprintf("s%d", i))
+			tl.shoal(1, "service", "update", "--quiet", "--detach", "--force", "--update-parallelism", "0", fmt.Sprintf("s%d", i))
 		}
 
-		w.waitForwarding(subnets, services, timeout)
+		tl.waitForwarding(subnets, services, timeout)
 	}
 
 	logStep("two forced updates, and nodes know where their tasks are")
-	w.checkNeighbors(names, members)
+	tl.checkNeighbors(names, members)
 	logStep("the requests again")
-	w.checkNetworks()
+	tl.checkNetworks()
 	logStep("network check")
 
 	for id := range names {
-		if status, body := w.callAPI(1, http.MethodDelete, "/services/"+id, ""); status != http.StatusOK {
+		if status, body := tl.callAPI(1, http.MethodDelete, "/services/"+id, ""); status != http.StatusOK {
 			t.Errorf("remove service: %d %s", status, body)
 		}
 	}
 
 	for _, id := range ids {
-		if status, body := w.callAPI(1, http.MethodDelete, "/networks/"+id, ""); status != http.StatusNoContent {
+		if status, body := tl.callAPI(1, http.MethodDelete, "/networks/"+id, ""); status != http.StatusNoContent {
 			t.Errorf("remove network: %d %s", status, body)
 		}
 	}
 
 	logStep("services and networks are removed")
-	w.waitFor(timeout, "no host has anything of them", func(context.Context) error {
+	tl.waitFor(timeout, "no host has anything of them", func(context.Context) error {
 		for n := 1; n <= 3; n++ {
-			if left, err := filepath.Glob(filepath.Join(w.Host(n).Run, "netns", "*")); err != nil || len(left) > 0 {
+			if left, err := filepath.Glob(filepath.Join(tl.Host(n).Run, "netns", "*")); err != nil || len(left) > 0 {
 				return fmt.Errorf("node%d has %d network namespaces: %v", n, len(left), err)
 			}
 		}
@@ -131,10 +131,10 @@ func TestManyNetworks(t *testing.T) {
 }
 
 // daemonRSS returns the resident memory of each daemon, for logging.
-func (w *testLab) daemonRSS() string {
+func (tl *testLab) daemonRSS() string {
 	var all []string
 	for n := 1; n <= 3; n++ {
-		pid, err := w.DaemonPID(n)
+		pid, err := tl.DaemonPID(n)
 		if err != nil {
 			return err.Error()
 		}
@@ -156,22 +156,22 @@ func (w *testLab) daemonRSS() string {
 
 // checkNeighbors checks that each service reaches the next one on each of its networks by name, and that s0 cannot
 // resolve an unrelated service. names maps service IDs to names, and members lists the services on each network.
-func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
-	w.t.Helper()
-	_, body := w.callAPI(1, http.MethodGet, `/tasks?filters={"desired-state":["running"]}`, "")
+func (tl *testLab) checkNeighbors(names map[string]string, members [][]string) {
+	tl.t.Helper()
+	_, body := tl.callAPI(1, http.MethodGet, `/tasks?filters={"desired-state":["running"]}`, "")
 	var tasks []swarm.Task
 	if err := json.Unmarshal([]byte(body), &tasks); err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	sandboxes := map[string]string{} // the network namespace of each service's task
 	for _, t := range tasks {
 		if t.Status.ContainerStatus == nil {
-			w.t.Fatalf("task %s has no container", t.ID)
+			tl.t.Fatalf("task %s has no container", t.ID)
 		}
 
 		for n := 1; n <= 3; n++ {
-			file := filepath.Join(w.Host(n).Run, "netns", t.Status.ContainerStatus.ContainerID)
+			file := filepath.Join(tl.Host(n).Run, "netns", t.Status.ContainerStatus.ContainerID)
 			if _, err := os.Stat(file); err == nil {
 				sandboxes[names[t.ServiceID]] = file
 			}
@@ -184,7 +184,7 @@ func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
 		for j, service := range list {
 			g.Go(func() error {
 				next := list[(j+1)%len(list)]
-				ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
+				ctx, cancel := context.WithTimeout(tl.t.Context(), 10*time.Second)
 				defer cancel()
 				return lab.Wait(ctx, fmt.Sprintf("on network %d, %s is answered by %s", i, service, next), func(ctx context.Context) error {
 					got, err := getByName(ctx, sandboxes[service], next)
@@ -199,15 +199,15 @@ func (w *testLab) checkNeighbors(names map[string]string, members [][]string) {
 	}
 
 	if err := g.Wait(); err != nil {
-		w.t.Error(err)
+		tl.t.Error(err)
 	}
 
 	unrelated := slices.DeleteFunc(slices.Concat(members...), func(s string) bool {
 		return slices.ContainsFunc(members, func(list []string) bool { return slices.Contains(list, s) && slices.Contains(list, "s0") })
 	})
 	var unknown *net.DNSError
-	if _, err := getByName(w.t.Context(), sandboxes["s0"], unrelated[0]); !errors.As(err, &unknown) {
-		w.t.Errorf("s0 finds %s, which is on none of its networks: %v", unrelated[0], err)
+	if _, err := getByName(tl.t.Context(), sandboxes["s0"], unrelated[0]); !errors.As(err, &unknown) {
+		tl.t.Errorf("s0 finds %s, which is on none of its networks: %v", unrelated[0], err)
 	}
 }
 
@@ -248,24 +248,24 @@ func getByName(ctx context.Context, namespace, name string) (string, error) {
 
 // waitForwarding waits until exactly count tasks run and each host has forwarding entries for exactly the remote
 // tasks on its networks.
-func (w *testLab) waitForwarding(networks map[string]netip.Prefix, count int, timeout time.Duration) {
-	w.t.Helper()
+func (tl *testLab) waitForwarding(networks map[string]netip.Prefix, count int, timeout time.Duration) {
+	tl.t.Helper()
 	hosts := map[string]int{} // by the node's ID
-	for line := range strings.Lines(w.shoal(1, "node", "ls", "--format", "{{.ID}} {{.Hostname}}")) {
+	for line := range strings.Lines(tl.shoal(1, "node", "ls", "--format", "{{.ID}} {{.Hostname}}")) {
 		id, name, _ := strings.Cut(strings.TrimSpace(line), " ")
 		for n := 1; n <= 3; n++ {
-			if name == w.Host(n).Name {
+			if name == tl.Host(n).Name {
 				hosts[id] = n
 			}
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(tl.t.Context(), timeout)
 	defer cancel()
 	pause := time.NewTicker(time.Duration(4*count) * time.Millisecond) // a poll costs the manager about 80 µs per task
 	defer pause.Stop()
 	for {
-		err := w.checkForwarding(networks, hosts, count)
+		err := tl.checkForwarding(networks, hosts, count)
 		if err == nil {
 			return
 		}
@@ -273,13 +273,13 @@ func (w *testLab) waitForwarding(networks map[string]netip.Prefix, count int, ti
 		select {
 		case <-pause.C:
 		case <-ctx.Done():
-			w.t.Fatalf("not after %s: %v", timeout, err)
+			tl.t.Fatalf("timed out after %s: %v", timeout, err)
 		}
 	}
 }
 
-func (w *testLab) checkForwarding(networks map[string]netip.Prefix, hosts map[string]int, count int) error {
-	status, body := w.callAPI(1, http.MethodGet, "/tasks", "")
+func (tl *testLab) checkForwarding(networks map[string]netip.Prefix, hosts map[string]int, count int) error {
+	status, body := tl.callAPI(1, http.MethodGet, "/tasks", "")
 	var tasks []struct {
 		NodeID              string
 		Status              struct{ State string }
@@ -319,7 +319,7 @@ func (w *testLab) checkForwarding(networks map[string]netip.Prefix, hosts map[st
 				}
 			}
 
-			segment := filepath.Join(w.Host(n).Run, "netns", "net-"+id)
+			segment := filepath.Join(tl.Host(n).Run, "netns", "net-"+id)
 			if _, err := os.Stat(segment); (err == nil) != here {
 				return fmt.Errorf("node%d has a part of %s: %t, and a task on it: %t", n, subnet, !here, here)
 			}

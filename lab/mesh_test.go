@@ -18,24 +18,24 @@ import (
 // be readable on the wire only without it. Tasks must see the client's address either way, and key rotation must lose
 // no request.
 func TestEncryptedMesh(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 1)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
 	const marker = "client-port: " // in every response; node2 gets only forwarded requests
-	wire := w.startTap(2, marker)
+	wire := tl.startTap(2, marker)
 	remake := func(args ...string) {
 		t.Helper()
-		name := strings.TrimSpace(w.shoal(1, "network", "ls", "--filter", "driver=overlay", "--format", "{{.Name}}"))
-		if code, text := w.callAPI(1, "DELETE", "/networks/"+name, ""); code != 204 {
+		name := strings.TrimSpace(tl.shoal(1, "network", "ls", "--filter", "driver=overlay", "--format", "{{.Name}}"))
+		if code, text := tl.callAPI(1, "DELETE", "/networks/"+name, ""); code != 204 {
 			t.Fatalf("remove the mesh %s: %d %s", name, code, text)
 		}
 
-		w.shoal(1, append([]string{"network", "create", "--driver", "overlay", "--ingress"}, args...)...)
+		tl.shoal(1, append([]string{"network", "create", "--driver", "overlay", "--ingress"}, args...)...)
 	}
 	serve := func(what string) {
 		t.Helper()
-		w.shoal(1, "service", "create", "--quiet", "--name", "hello", "--mode", "global", "--publish", "8080:80", "hello:1")
-		for _, url := range []string{"http://" + w.Host(1).Addr + ":8080", "http://[" + w.Host(1).Addr6 + "]:8080"} {
-			for host, a := range w.waitAllRespond(lab.ClientNamespace, url, 3, 20*time.Second) {
+		tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--mode", "global", "--publish", "8080:80", "hello:1")
+		for _, url := range []string{"http://" + tl.Host(1).Addr + ":8080", "http://[" + tl.Host(1).Addr6 + "]:8080"} {
+			for host, a := range tl.waitAllRespond(lab.ClientNamespace, url, 3, 20*time.Second) {
 				if c := a["client"]; !strings.HasSuffix(c, ":250") && c != lab.ClientAddr {
 					t.Errorf("%s: %s sees %s, not the client", what, host, c)
 				}
@@ -44,7 +44,7 @@ func TestEncryptedMesh(t *testing.T) {
 	}
 	readable := func(what string) {
 		t.Helper()
-		w.waitFor(10*time.Second, what+", the wire shows the answers", func(context.Context) error {
+		tl.waitFor(10*time.Second, what+", the wire shows the answers", func(context.Context) error {
 			if wire.count(marker) == 0 {
 				return errors.New("nothing yet")
 			}
@@ -55,35 +55,36 @@ func TestEncryptedMesh(t *testing.T) {
 
 	serve("at first")
 	readable("at first")
-	if code, text := w.callAPI(1, "DELETE", "/networks/ingress", ""); code == 204 || !strings.Contains(text, "ingress network cannot be removed because service") {
+	code, text := tl.callAPI(1, "DELETE", "/networks/ingress", "")
+	if code == 204 || !strings.Contains(text, "ingress network cannot be removed because service") {
 		t.Errorf("a mesh that is in use: %d %s", code, text)
 	}
 
-	w.shoal(1, "service", "rm", "hello")
+	tl.shoal(1, "service", "rm", "hello")
 
 	remake("--opt", "encrypted", "sealed")
 	wire.reset()
 	serve("encrypted")
-	a := w.startTraffic(1)
-	w.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a new certificate also rotates a node's key
+	a := tl.startTraffic(1)
+	tl.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a new certificate also rotates a node's key
 	a.stop()
 	if len(a.failed) > 0 || a.responses < 20 {
 		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q", a.responses, len(a.failed), a.failed[:min(10, len(a.failed))])
 	}
 
-	w.checkNetworks()
+	tl.checkNetworks()
 	if n := wire.count(marker); n > 0 {
 		t.Errorf("%d packets show answers on the encrypted mesh", n)
 	}
 
-	w.shoal(1, "service", "rm", "hello")
+	tl.shoal(1, "service", "rm", "hello")
 
 	remake("plain")
 	serve("in the open again")
 	readable("in the open again")
-	w.waitFor(20*time.Second, "nobody encrypts any more", func(ctx context.Context) error {
+	tl.waitFor(20*time.Second, "nobody encrypts any more", func(ctx context.Context) error {
 		for n := 1; n <= 3; n++ {
-			if _, err := os.Stat(filepath.Join(w.Host(n).Run, "netns", "encrypted")); !errors.Is(err, fs.ErrNotExist) {
+			if _, err := os.Stat(filepath.Join(tl.Host(n).Run, "netns", "encrypted")); !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("node%d has the namespace: %v", n, err)
 			}
 		}

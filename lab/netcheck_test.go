@@ -15,22 +15,22 @@ import (
 
 // checkNetworks waits until `network check` finds no differences between records, agents and kernels. It runs at the
 // end of every lab test. Unresponsive nodes are ignored.
-func (w *testLab) checkNetworks() {
-	w.t.Helper()
-	hosts, err := w.Hosts()
+func (tl *testLab) checkNetworks() {
+	tl.t.Helper()
+	hosts, err := tl.Hosts()
 	if err != nil {
-		w.t.Error(err)
+		tl.t.Error(err)
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // t.Context is already canceled during cleanup
 	defer cancel()
 	for _, h := range hosts {
-		if _, err := w.DaemonPID(h.N); err != nil {
+		if _, err := tl.DaemonPID(h.N); err != nil {
 			continue
 		}
 
 		err := lab.Wait(ctx, "all nodes agree on the networks", func(ctx context.Context) error {
-			out, _ := w.Shoal(ctx, h.N, "network", "check", "--format", "json")
+			out, _ := tl.Shoal(ctx, h.N, "network", "check", "--format", "json")
 			var found struct {
 				Networks []struct {
 					Name, Hostname string
@@ -53,7 +53,7 @@ func (w *testLab) checkNetworks() {
 			continue
 		}
 		if err != nil {
-			w.t.Error(err)
+			tl.t.Error(err)
 		}
 
 		return
@@ -66,14 +66,14 @@ var errCannotCheck = errors.New("it cannot say")
 // TestNetworkCheck checks that outside damage to a host's network is reported and repaired, and that an unresponsive
 // host is reported.
 func TestNetworkCheck(t *testing.T) {
-	w := newTestLab(t, 2)
-	w.createSwarm(2, 1)
-	w.shoal(1, "network", "create", "--driver", "overlay", "shop")
-	w.shoal(1, "service", "create", "--detach", "--name", "web", "--mode", "global", "--network", "shop", "--publish", "8080:8080", "hello:1")
-	w.waitRunning(1, "web", 2, 30*time.Second)
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+	tl.shoal(1, "network", "create", "--driver", "overlay", "shop")
+	tl.shoal(1, "service", "create", "--detach", "--name", "web", "--mode", "global", "--network", "shop", "--publish", "8080:8080", "hello:1")
+	tl.waitRunning(1, "web", 2, 30*time.Second)
 	out := ""
-	w.waitFor(20*time.Second, "all agree", func(context.Context) (err error) {
-		out, err = w.tryShoal(1, "network", "check")
+	tl.waitFor(20*time.Second, "all agree", func(context.Context) (err error) {
+		out, err = tl.tryShoal(1, "network", "check")
 		return err
 	})
 	for _, line := range []string{"ingress node1 ok", "ingress node2 ok", "shop node1 ok", "shop node2 ok"} {
@@ -82,19 +82,19 @@ func TestNetworkCheck(t *testing.T) {
 		}
 	}
 
-	if out := w.shoal(1, "network", "check", "shop"); strings.Contains(out, "ingress") {
+	if out := tl.shoal(1, "network", "check", "shop"); strings.Contains(out, "ingress") {
 		t.Errorf("the check of one network has another: %s", out)
 	}
 
-	w.wantRefusal(1, []string{"network gone not found"}, "network", "check", "gone")
+	tl.wantRefusal(1, []string{"network gone not found"}, "network", "check", "gone")
 
 	// Retry, because the daemon's own repair, every 5 s, may come first.
-	w.waitFor(30*time.Second, "a ruleset that was flushed is named", func(ctx context.Context) error {
-		if out, err := exec.CommandContext(ctx, "ip", "netns", "exec", w.Host(2).Namespace, "nft", "flush", "ruleset").CombinedOutput(); err != nil {
+	tl.waitFor(30*time.Second, "a ruleset that was flushed is named", func(ctx context.Context) error {
+		if out, err := exec.CommandContext(ctx, "ip", "netns", "exec", tl.Host(2).Namespace, "nft", "flush", "ruleset").CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 
-		out, err := w.tryShoal(1, "network", "check")
+		out, err := tl.tryShoal(1, "network", "check")
 		if err == nil {
 			return errors.New("nothing was found")
 		}
@@ -104,16 +104,16 @@ func TestNetworkCheck(t *testing.T) {
 
 		return nil
 	})
-	if out, err := w.tryShoal(1, "network", "check"); err != nil {
+	if out, err := tl.tryShoal(1, "network", "check"); err != nil {
 		t.Errorf("once it is repaired: %v\n%s", err, out)
 	}
 
-	if err := w.Freeze(2); err != nil {
+	if err := tl.Freeze(2); err != nil {
 		t.Fatal(err)
 	}
 
-	out, err := w.tryShoal(1, "network", "check")
-	if err := w.Thaw(2); err != nil {
+	out, err := tl.tryShoal(1, "network", "check")
+	if err := tl.Thaw(2); err != nil {
 		t.Fatal(err)
 	}
 
@@ -121,9 +121,9 @@ func TestNetworkCheck(t *testing.T) {
 		t.Errorf("of a frozen daemon: %v %s", err, out)
 	}
 
-	w.waitNodeStatus(1, 2, "Ready", 30*time.Second)
-	w.waitFor(20*time.Second, "all agree again", func(context.Context) error {
-		out, err := w.tryShoal(1, "network", "check")
+	tl.waitNodeStatus(1, 2, "Ready", 30*time.Second)
+	tl.waitFor(20*time.Second, "all agree again", func(context.Context) error {
+		out, err := tl.tryShoal(1, "network", "check")
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}

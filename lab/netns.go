@@ -34,7 +34,7 @@ func HTTPClient(namespace string, timeout time.Duration) *http.Client {
 	}}
 }
 
-// inNamespace is like [Within] for a named namespace.
+// inNamespace calls fn in a named namespace; see [Within].
 func inNamespace(namespace string, fn func() error) error { return Within(nsPath(namespace), fn) }
 
 // Within calls fn on a thread in the network namespace at file, such as /proc/PID/ns/net. If the thread cannot return

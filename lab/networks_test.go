@@ -18,33 +18,33 @@ const requestCount = 200
 // Names and VIPs must reach tasks on every node, but only within a network. Scaling down must lose no request, a dead
 // node must affect only its own tasks, and removal must leave nothing behind.
 func TestNetworks(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.ipv6 = true
-	w.createSwarm(3, 3)
+	tl := newTestLab(t, 3)
+	tl.ipv6 = true
+	tl.createSwarm(3, 3)
 	for n := 1; n <= 3; n++ {
-		if at := strings.TrimSpace(w.shoal(1, "node", "inspect", w.Host(n).Name, "--format", "{{.Status.Addr}}")); at != w.Host(n).Addr6 {
+		if at := strings.TrimSpace(tl.shoal(1, "node", "inspect", tl.Host(n).Name, "--format", "{{.Status.Addr}}")); at != tl.Host(n).Addr6 {
 			t.Fatalf("node%d is reached at %s", n, at)
 		}
 	}
 
-	follower := w.waitLeader(1, 10*time.Second)%3 + 1
-	w.shoal(follower, "network", "create", "--driver", "overlay", "shop")
-	w.shoal(follower, "network", "create", "--driver", "overlay", "--internal", "--opt", "encrypted", "vault")
-	w.wantRefusal(follower, []string{"network with name shop already exists"}, "network", "create", "--driver", "overlay", "shop")
+	follower := tl.waitLeader(1, 10*time.Second)%3 + 1
+	tl.shoal(follower, "network", "create", "--driver", "overlay", "shop")
+	tl.shoal(follower, "network", "create", "--driver", "overlay", "--internal", "--opt", "encrypted", "vault")
+	tl.wantRefusal(follower, []string{"network with name shop already exists"}, "network", "create", "--driver", "overlay", "shop")
 
-	w.wantRefusal(1, []string{"docker_gwbridge is a pre-defined network and cannot be removed"}, "network", "rm", "docker_gwbridge")
-	w.wantRefusal(1, []string{"a docker_gwbridge of one's own is not implemented"}, "network", "create", "docker_gwbridge")
+	tl.wantRefusal(1, []string{"docker_gwbridge is a pre-defined network and cannot be removed"}, "network", "rm", "docker_gwbridge")
+	tl.wantRefusal(1, []string{"a docker_gwbridge of one's own is not implemented"}, "network", "create", "docker_gwbridge")
 
-	w.shoal(1, "service", "create", "--detach", "--update-monitor", "1s", "--name", "web", "--replicas", "4", "--network", "name=shop,alias=www", "hello:1")
-	w.shoal(1, "service", "create", "--detach", "--init", "--name", "probe", "--mode", "global", "--network", "shop", "busybox:latest", "sleep", "1000")
-	w.shoal(1, "service", "create", "--detach", "--init", "--name", "safe", "--mode", "global", "--network", "vault",
+	tl.shoal(1, "service", "create", "--detach", "--update-monitor", "1s", "--name", "web", "--replicas", "4", "--network", "name=shop,alias=www", "hello:1")
+	tl.shoal(1, "service", "create", "--detach", "--init", "--name", "probe", "--mode", "global", "--network", "shop", "busybox:latest", "sleep", "1000")
+	tl.shoal(1, "service", "create", "--detach", "--init", "--name", "safe", "--mode", "global", "--network", "vault",
 		"busybox:latest", "httpd", "-f", "-p", "80")
-	w.waitRunning(1, "web", 4, 30*time.Second)
-	w.waitRunning(1, "safe", 3, 30*time.Second)
+	tl.waitRunning(1, "web", 4, 30*time.Second)
+	tl.waitRunning(1, "safe", 3, 30*time.Second)
 
 	// execIn runs a script in the service's container on host n.
 	execIn := func(n int, service, script string) (string, error) {
-		id, err := w.tryShoal(n, "container", "ls", "-q", "--filter", "label=com.docker.swarm.service.name="+service)
+		id, err := tl.tryShoal(n, "container", "ls", "-q", "--filter", "label=com.docker.swarm.service.name="+service)
 		if err != nil {
 			return "", err
 		}
@@ -53,7 +53,7 @@ func TestNetworks(t *testing.T) {
 			return "", fmt.Errorf("node%d has these containers of %s: %q", n, service, id)
 		}
 
-		return w.tryShoal(n, "exec", id, "sh", "-c", script)
+		return tl.tryShoal(n, "exec", id, "sh", "-c", script)
 	}
 	// countBackends returns the number of distinct tasks that respond at name.
 	countBackends := func(n int, name string) (int, error) {
@@ -69,7 +69,7 @@ func TestNetworks(t *testing.T) {
 	}
 	reaches := func(n int, name string, want int) {
 		t.Helper()
-		w.waitFor(20*time.Second, fmt.Sprintf("from node%d, %d tasks answer at %s", n, want, name), func(context.Context) error {
+		tl.waitFor(20*time.Second, fmt.Sprintf("from node%d, %d tasks answer at %s", n, want, name), func(context.Context) error {
 			got, err := countBackends(n, name)
 			if err == nil && got != want {
 				err = fmt.Errorf("%d do", got)
@@ -85,7 +85,7 @@ func TestNetworks(t *testing.T) {
 		}
 	}
 
-	vip := strings.TrimSpace(w.shoal(1, "service", "inspect", "web", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}"))
+	vip := strings.TrimSpace(tl.shoal(1, "service", "inspect", "web", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}"))
 	for n := 1; n <= 3; n++ {
 		if out, err := execIn(n, "safe", "nslookup web 127.0.0.11; wget -q -O - http://"+vip+"/"); err == nil || strings.Contains(out, "hostname") {
 			t.Errorf("a task of another network reaches the service: %s %v", out, err)
@@ -93,7 +93,7 @@ func TestNetworks(t *testing.T) {
 	}
 
 	// Traffic on the encrypted network reaches all its tasks and is unreadable on the wire.
-	wire := w.startTap(1, "said-in-the-open", "said-in-secret")
+	wire := tl.startTap(1, "said-in-the-open", "said-in-secret")
 	send := func(service, name, text string) {
 		t.Helper()
 		script := "for i in $(seq 20); do wget -q -O - http://" + name + "/" + text + " 2>&1 | grep -q -e hostname -e 404 || exit 1; done"
@@ -103,7 +103,7 @@ func TestNetworks(t *testing.T) {
 	}
 	send("probe", "web", "said-in-the-open")
 	send("safe", "safe", "said-in-secret")
-	w.waitFor(10*time.Second, "the wire shows what is not encrypted", func(context.Context) error {
+	tl.waitFor(10*time.Second, "the wire shows what is not encrypted", func(context.Context) error {
 		if wire.count("said-in-the-open") == 0 {
 			return errors.New("nothing yet")
 		}
@@ -124,49 +124,49 @@ func TestNetworks(t *testing.T) {
 		return done
 	}
 	load := startRequests(2)
-	w.shoal(1, "service", "scale", "--detach", "web=1")
+	tl.shoal(1, "service", "scale", "--detach", "web=1")
 	if err := <-load; err != nil {
 		t.Errorf("requests while tasks go: %v", err)
 	}
 
-	w.waitRunning(1, "web", 1, 20*time.Second)
-	w.shoal(1, "service", "scale", "--detach", "web=6")
-	w.waitRunning(1, "web", 6, 20*time.Second)
+	tl.waitRunning(1, "web", 1, 20*time.Second)
+	tl.shoal(1, "service", "scale", "--detach", "web=6")
+	tl.waitRunning(1, "web", 6, 20*time.Second)
 	reaches(1, "web", 6)
 
-	if err := w.Kill(t.Context(), 3); err != nil {
+	if err := tl.Kill(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
 	at := 1
-	w.waitNodeStatus(at, 3, "Down", 30*time.Second)
-	w.waitRunning(at, "web", 6, 30*time.Second, 3)
+	tl.waitNodeStatus(at, 3, "Down", 30*time.Second)
+	tl.waitRunning(at, "web", 6, 30*time.Second, 3)
 	reaches(1, "web", 6)
 	reaches(2, "web", 6)
-	if err := w.Start(t.Context(), 3); err != nil {
+	if err := tl.Start(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitNodeStatus(at, 3, "Ready", 30*time.Second)
+	tl.waitNodeStatus(at, 3, "Ready", 30*time.Second)
 	reaches(3, "web", 6)
 
 	// A node that is partitioned while every address changes learns the new ones (moby#53142). The final
 	// checkNetworks verifies that no node keeps the old ones (moby#52661).
-	if err := w.Cut(t.Context(), 3); err != nil {
+	if err := tl.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitNodeStatus(at, 3, "Down", 30*time.Second)
-	w.waitRunning(at, "web", 6, 30*time.Second, 3)
+	tl.waitNodeStatus(at, 3, "Down", 30*time.Second)
+	tl.waitRunning(at, "web", 6, 30*time.Second, 3)
 	for range 2 {
-		w.shoal(1, "service", "update", "--quiet", "--force", "--update-parallelism", "0", "web")
+		tl.shoal(1, "service", "update", "--quiet", "--force", "--update-parallelism", "0", "web")
 	}
 
-	if err := w.Heal(t.Context(), 3); err != nil {
+	if err := tl.Heal(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitNodeStatus(at, 3, "Ready", 30*time.Second)
+	tl.waitNodeStatus(at, 3, "Ready", 30*time.Second)
 	for n := 1; n <= 3; n++ {
 		reaches(n, "web", 6)
 	}
@@ -176,14 +176,14 @@ func TestNetworks(t *testing.T) {
 		t.Errorf("%d packets show what was said on the encrypted network", n)
 	}
 
-	w.wantRefusal(follower, []string{"is in use by service"}, "network", "rm", "shop")
-	w.shoal(1, "service", "rm", "web", "probe", "safe")
-	w.shoal(2, "network", "rm", "shop", "vault")
-	w.waitFor(30*time.Second, "no node has a part of the networks", func(context.Context) error {
+	tl.wantRefusal(follower, []string{"is in use by service"}, "network", "rm", "shop")
+	tl.shoal(1, "service", "rm", "web", "probe", "safe")
+	tl.shoal(2, "network", "rm", "shop", "vault")
+	tl.waitFor(30*time.Second, "no node has a part of the networks", func(context.Context) error {
 		for n := 1; n <= 3; n++ {
 			var left []string
 			for _, kind := range []string{"net-*", "encrypted"} {
-				some, err := filepath.Glob(filepath.Join(w.Host(n).Run, "netns", kind))
+				some, err := filepath.Glob(filepath.Join(tl.Host(n).Run, "netns", kind))
 				if err != nil {
 					return err
 				}
@@ -194,7 +194,7 @@ func TestNetworks(t *testing.T) {
 			if len(left) > 0 {
 				return fmt.Errorf("node%d has %v", n, left)
 			}
-			if _, err := os.Stat(w.Host(n).Run); err != nil {
+			if _, err := os.Stat(tl.Host(n).Run); err != nil {
 				return err
 			}
 		}

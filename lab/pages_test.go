@@ -313,12 +313,12 @@ func TestPages(t *testing.T) {
 				t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
 			}
 
-			w := newTestLabWith(t, o)
+			tl := newTestLabWith(t, o)
 			if m := machines.FindSubmatch(text); m != nil && len(m[2]) > 0 {
-				w.bootAll()
+				tl.bootAll()
 			}
 
-			if err := runPage(t, w.Lab, all); err != nil {
+			if err := runPage(t, tl.Lab, all); err != nil {
 				t.Error(err)
 			}
 		})

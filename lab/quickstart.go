@@ -309,7 +309,7 @@ func (l *Lab) CheckBuilt() error {
 		"bin/lab", "bin/images",
 	} {
 		if _, err := os.Stat(filepath.Join(l.Root, f)); err != nil {
-			return fmt.Errorf("%w (make build images makes it)", err)
+			return fmt.Errorf("%w (run make build images)", err)
 		}
 	}
 

@@ -13,28 +13,28 @@ import (
 
 // TestRebalance adds a third node to a service on two and rebalances under load, first manually, then by policy.
 func TestRebalance(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(2, 1)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	w.waitSpread("hello", "3 node1 3 node2")
-	w.shoal(3, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), w.Host(1).Addr+":2377")
-	w.waitSpread("hello", "3 node1 3 node2")
-	if out := w.shoal(1, "service", "explain", "hello"); !strings.Contains(out, "\nnode3   1      0") {
+	tl := newTestLab(t, 3)
+	tl.createSwarm(2, 1)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
+	tl.waitSpread("hello", "3 node1 3 node2")
+	tl.shoal(3, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), tl.Host(1).Addr+":2377")
+	tl.waitSpread("hello", "3 node1 3 node2")
+	if out := tl.shoal(1, "service", "explain", "hello"); !strings.Contains(out, "\nnode3   1      0") {
 		t.Errorf("node3 is not where the next task would go:\n%s", out)
 	}
 
-	w.waitFor(10*time.Second, "node3 has the port", func(context.Context) error {
-		_, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://[%s]:8080", w.Host(3).Addr6))
+	tl.waitFor(10*time.Second, "node3 has the port", func(context.Context) error {
+		_, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://[%s]:8080", tl.Host(3).Addr6))
 		return err
 	})
-	w.underTraffic("rebalance", func() {
-		if out := w.shoal(1, "service", "rebalance", "hello"); !strings.HasSuffix(strings.TrimSpace(out), "hello balanced") {
+	tl.underTraffic("rebalance", func() {
+		if out := tl.shoal(1, "service", "rebalance", "hello"); !strings.HasSuffix(strings.TrimSpace(out), "hello balanced") {
 			t.Error(out)
 		}
 	})
-	w.waitSpread("hello", "2 node1 2 node2 2 node3")
+	tl.waitSpread("hello", "2 node1 2 node2 2 node3")
 	placement := func() (ids []string) {
-		for _, t := range w.waitRunning(1, "hello", 6, 10*time.Second) {
+		for _, t := range tl.waitRunning(1, "hello", 6, 10*time.Second) {
 			ids = append(ids, t.ID+" "+t.Node)
 		}
 
@@ -42,29 +42,29 @@ func TestRebalance(t *testing.T) {
 		return ids
 	}
 	before := placement()
-	w.shoal(1, "service", "rebalance", "hello")
+	tl.shoal(1, "service", "rebalance", "hello")
 	if after := placement(); !slices.Equal(before, after) {
 		t.Errorf("what was balanced was moved: %v, then %v", before, after)
 	}
 
-	w.shoal(1, "service", "update", "--quiet", "--label-add", "shoal.rebalance=auto", "hello")
-	w.underTraffic("drain and return", func() {
-		w.shoal(1, "node", "update", "--availability", "drain", "node3")
-		w.waitSpread("hello", "3 node1 3 node2")
-		w.shoal(1, "node", "update", "--availability", "active", "node3")
-		w.waitSpread("hello", "2 node1 2 node2 2 node3")
+	tl.shoal(1, "service", "update", "--quiet", "--label-add", "shoal.rebalance=auto", "hello")
+	tl.underTraffic("drain and return", func() {
+		tl.shoal(1, "node", "update", "--availability", "drain", "node3")
+		tl.waitSpread("hello", "3 node1 3 node2")
+		tl.shoal(1, "node", "update", "--availability", "active", "node3")
+		tl.waitSpread("hello", "2 node1 2 node2 2 node3")
 	})
-	out := w.shoal(1, "service", "inspect", "hello", "--format", "{{with .UpdateStatus}}{{.State}}{{end}}")
+	out := tl.shoal(1, "service", "inspect", "hello", "--format", "{{with .UpdateStatus}}{{.State}}{{end}}")
 	if strings.Contains(out, "updating") {
 		t.Errorf("the client is told of an update: %s", out)
 	}
 }
 
 // waitSpread waits until the service's running tasks are distributed as in want, such as "3 node1 3 node2".
-func (w *testLab) waitSpread(service, want string) {
-	w.t.Helper()
-	w.waitFor(30*time.Second, service+" is spread "+want, func(context.Context) error {
-		out, err := w.tryShoal(1, "service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}")
+func (tl *testLab) waitSpread(service, want string) {
+	tl.t.Helper()
+	tl.waitFor(30*time.Second, service+" is spread "+want, func(context.Context) error {
+		out, err := tl.tryShoal(1, "service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}")
 		if err != nil {
 			return err
 		}

@@ -15,35 +15,35 @@ import (
 // task on the remaining nodes may restart, a new manager must be able to join, and the lost managers must return as
 // workers.
 func TestForceNewCluster(t *testing.T) {
-	w := newTestLab(t, 5)
-	w.createSwarm(4, 3) // node5 joins later
+	tl := newTestLab(t, 5)
+	tl.createSwarm(4, 3) // node5 joins later
 	ctx := t.Context()
-	w.shoal(1, "config", "create", "greeting", "/etc/hostname")
-	w.shoal(1, "network", "create", "-d", "overlay", "inner")
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "8",
+	tl.shoal(1, "config", "create", "greeting", "/etc/hostname")
+	tl.shoal(1, "network", "create", "-d", "overlay", "inner")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "8",
 		"--publish", "8080:80", "--network", "inner", "hello:1")
-	w.waitRunning(1, "hello", 8, 30*time.Second)
+	tl.waitRunning(1, "hello", 8, 30*time.Second)
 	objects := func(at int) string {
-		return w.shoal(at, "service", "ls", "--format", "{{.ID}} {{.Name}} {{.Mode}}") + w.shoal(at, "config", "ls", "-q") +
-			w.shoal(at, "network", "ls", "-q", "--no-trunc", "--filter", "scope=swarm") +
-			w.shoal(at, "swarm", "join-token", "-q", "worker") + w.shoal(at, "swarm", "join-token", "-q", "manager")
+		return tl.shoal(at, "service", "ls", "--format", "{{.ID}} {{.Name}} {{.Mode}}") + tl.shoal(at, "config", "ls", "-q") +
+			tl.shoal(at, "network", "ls", "-q", "--no-trunc", "--filter", "scope=swarm") +
+			tl.shoal(at, "swarm", "join-token", "-q", "worker") + tl.shoal(at, "swarm", "join-token", "-q", "manager")
 	}
 	containers := func(n int) string {
-		return w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}}")
+		return tl.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}}")
 	}
 	had := objects(1)
 	onManager, onWorker, onLost := containers(1), containers(4), containers(3)
 
-	w.wantRefusal(1, []string{"--force-new-cluster is for one that has lost it"}, "swarm", "init", "--force-new-cluster")
-	w.wantRefusal(4, []string{"This node is not a swarm manager"}, "swarm", "init", "--force-new-cluster")
+	tl.wantRefusal(1, []string{"--force-new-cluster is for one that has lost it"}, "swarm", "init", "--force-new-cluster")
+	tl.wantRefusal(4, []string{"This node is not a swarm manager"}, "swarm", "init", "--force-new-cluster")
 	for _, n := range []int{2, 3} {
-		if err := w.Kill(ctx, n); err != nil {
+		if err := tl.Kill(ctx, n); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	w.waitFor(40*time.Second, "changes are refused", func(context.Context) error {
-		_, err := w.tryShoal(1, "service", "scale", "-d", "hello=9")
+	tl.waitFor(40*time.Second, "changes are refused", func(context.Context) error {
+		_, err := tl.tryShoal(1, "service", "scale", "-d", "hello=9")
 		if err == nil {
 			return errors.New("it was accepted")
 		}
@@ -53,9 +53,9 @@ func TestForceNewCluster(t *testing.T) {
 
 		return nil
 	})
-	w.waitFor(40*time.Second, "without a leader no request goes to the lost nodes", func(context.Context) error {
+	tl.waitFor(40*time.Second, "without a leader no request goes to the lost nodes", func(context.Context) error {
 		for range 20 { // half of the tasks are lost
-			if _, err := w.getHello(lab.ClientNamespace, "http://"+w.Host(4).Addr+":8080"); err != nil {
+			if _, err := tl.getHello(lab.ClientNamespace, "http://"+tl.Host(4).Addr+":8080"); err != nil {
 				return err
 			}
 		}
@@ -64,22 +64,22 @@ func TestForceNewCluster(t *testing.T) {
 	})
 
 	begin := time.Now()
-	w.shoal(1, "swarm", "init", "--force-new-cluster")
-	w.shoal(1, "service", "update", "-d", "--label-add", "recovered=yes", "hello")
+	tl.shoal(1, "swarm", "init", "--force-new-cluster")
+	tl.shoal(1, "service", "update", "-d", "--label-add", "recovered=yes", "hello")
 	t.Logf("a change was accepted %s after the command", time.Since(begin).Round(10*time.Millisecond))
 	if now := objects(1); now != had {
 		t.Errorf("the objects were\n%s\nand are\n%s", had, now)
 	}
 
-	if now := w.waitLeader(1, time.Second); now != 1 {
+	if now := tl.waitLeader(1, time.Second); now != 1 {
 		t.Errorf("node%d leads", now)
 	}
 
 	// The worker reconnects, and the tasks of the lost managers are rescheduled.
-	w.waitNodeStatus(1, 4, "Ready", 20*time.Second)
-	w.waitNodeStatus(1, 2, "Down", 30*time.Second)
-	w.waitNodeStatus(1, 3, "Down", 30*time.Second)
-	w.waitRunning(1, "hello", 8, 40*time.Second, 2, 3)
+	tl.waitNodeStatus(1, 4, "Ready", 20*time.Second)
+	tl.waitNodeStatus(1, 2, "Down", 30*time.Second)
+	tl.waitNodeStatus(1, 3, "Down", 30*time.Second)
+	tl.waitRunning(1, "hello", 8, 40*time.Second, 2, 3)
 	for n, before := range map[int]string{1: onManager, 4: onWorker} {
 		now := containers(n)
 		for _, id := range strings.Fields(before) {
@@ -89,12 +89,12 @@ func TestForceNewCluster(t *testing.T) {
 		}
 	}
 
-	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 8, 30*time.Second)
+	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 8, 30*time.Second)
 
 	// A new manager joins and receives the survivor's state.
-	w.shoal(5, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), w.Host(1).Addr+":2377")
-	w.waitFor(20*time.Second, "there are two managers", func(context.Context) error {
-		out, err := w.tryShoal(5, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
+	tl.shoal(5, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "manager"), tl.Host(1).Addr+":2377")
+	tl.waitFor(20*time.Second, "there are two managers", func(context.Context) error {
+		out, err := tl.tryShoal(5, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
 		if err == nil && (!strings.Contains(out, "node1=Leader") || !strings.Contains(out, "node5=Reachable")) {
 			err = fmt.Errorf("they are %q", out)
 		}
@@ -107,15 +107,15 @@ func TestForceNewCluster(t *testing.T) {
 
 	// The lost managers return together. Although they are a quorum of the old swarm, they must become workers.
 	for _, n := range []int{2, 3} {
-		if err := w.Start(ctx, n); err != nil {
+		if err := tl.Start(ctx, n); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	for _, n := range []int{2, 3} {
-		w.waitNodeStatus(1, n, "Ready", 60*time.Second)
-		w.waitFor(40*time.Second, fmt.Sprintf("node%d is a worker", n), func(context.Context) error {
-			out, err := w.tryShoal(n, "info", "--format", "{{.Swarm.ControlAvailable}}")
+		tl.waitNodeStatus(1, n, "Ready", 60*time.Second)
+		tl.waitFor(40*time.Second, fmt.Sprintf("node%d is a worker", n), func(context.Context) error {
+			out, err := tl.tryShoal(n, "info", "--format", "{{.Swarm.ControlAvailable}}")
 			if err == nil && strings.TrimSpace(out) != "false" {
 				err = fmt.Errorf("it says %s", out)
 			}
@@ -128,7 +128,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Errorf("after the return of a lost manager the objects are\n%s\nand were\n%s", now, had)
 	}
 
-	w.waitFor(20*time.Second, "what node3 ran and others run now has ended there", func(context.Context) error {
+	tl.waitFor(20*time.Second, "what node3 ran and others run now has ended there", func(context.Context) error {
 		now := containers(3)
 		for _, id := range strings.Fields(onLost) {
 			if strings.Contains(now, id) {
@@ -138,5 +138,5 @@ func TestForceNewCluster(t *testing.T) {
 
 		return nil
 	})
-	w.waitRunning(1, "hello", 8, 20*time.Second)
+	tl.waitRunning(1, "hello", 8, 20*time.Second)
 }

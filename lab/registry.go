@@ -91,7 +91,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 	}
 
 	if _, err := os.Stat(program); err != nil {
-		return fmt.Errorf("no registry to start: %w (make build makes it)", err)
+		return fmt.Errorf("no registry to start: %w (run make build)", err)
 	}
 
 	logFile := filepath.Join(l.Dir(), "registry.log")
@@ -108,7 +108,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 	err = Wait(ctx, "the registry answers", func(ctx context.Context) error {
 		select {
 		case err := <-exited:
-			return GiveUp(fmt.Errorf("it ended: %v", err))
+			return GiveUp(fmt.Errorf("process exited: %v", err))
 		default:
 		}
 

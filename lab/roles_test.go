@@ -10,14 +10,14 @@ import (
 
 // TestRoles promotes and demotes nodes, including the leader, and checks that no task is affected.
 func TestRoles(t *testing.T) {
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 1)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	w.waitRunning(1, "hello", 6, time.Second)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
+	tl.waitRunning(1, "hello", 6, time.Second)
 	containers := func() string {
 		var all []string
 		for n := 1; n <= 3; n++ {
-			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
+			all = append(all, tl.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
 
 		return strings.Join(all, "\n")
@@ -25,8 +25,8 @@ func TestRoles(t *testing.T) {
 	before := containers()
 	waitRoles := func(via int, want string) {
 		t.Helper()
-		w.waitFor(20*time.Second, "the roles are "+want, func(context.Context) error {
-			out, err := w.tryShoal(via, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
+		tl.waitFor(20*time.Second, "the roles are "+want, func(context.Context) error {
+			out, err := tl.tryShoal(via, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
 			if err != nil {
 				return err
 			}
@@ -39,8 +39,8 @@ func TestRoles(t *testing.T) {
 	}
 	waitIsManager := func(n int, want string) {
 		t.Helper()
-		w.waitFor(20*time.Second, fmt.Sprintf("node%d manages: %s", n, want), func(context.Context) error {
-			out, err := w.tryShoal(n, "info", "--format", "{{.Swarm.ControlAvailable}}")
+		tl.waitFor(20*time.Second, fmt.Sprintf("node%d manages: %s", n, want), func(context.Context) error {
+			out, err := tl.tryShoal(n, "info", "--format", "{{.Swarm.ControlAvailable}}")
 			if err == nil && strings.TrimSpace(out) != want {
 				err = fmt.Errorf("it says %s", out)
 			}
@@ -49,32 +49,32 @@ func TestRoles(t *testing.T) {
 		})
 	}
 
-	w.wantRefusal(1, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", "node1")
-	w.shoal(1, "node", "promote", "node2", "node3")
+	tl.wantRefusal(1, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", "node1")
+	tl.shoal(1, "node", "promote", "node2", "node3")
 	waitIsManager(2, "true")
 	waitIsManager(3, "true")
 	waitRoles(3, "node1=Leader node2=Reachable node3=Reachable")
 
 	// A demoted leader transfers leadership first.
-	w.shoal(1, "node", "demote", "node1")
+	tl.shoal(1, "node", "demote", "node1")
 	waitIsManager(1, "false")
-	w.waitFor(20*time.Second, "another manager leads", func(context.Context) error {
-		out, err := w.tryShoal(2, "node", "ls", "--format", "{{.ManagerStatus}}")
+	tl.waitFor(20*time.Second, "another manager leads", func(context.Context) error {
+		out, err := tl.tryShoal(2, "node", "ls", "--format", "{{.ManagerStatus}}")
 		if err == nil && (strings.Count(out, "Leader") != 1 || strings.Count(out, "Reachable") != 1) {
 			err = fmt.Errorf("they are %q", out)
 		}
 
 		return err
 	})
-	w.wantRefusal(1, []string{"This node is not a swarm manager"}, "node", "ls")
+	tl.wantRefusal(1, []string{"This node is not a swarm manager"}, "node", "ls")
 
 	// With one of two managers unreachable, a demotion is refused.
-	if err := w.Cut(t.Context(), 3); err != nil {
+	if err := tl.Cut(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitFor(20*time.Second, "a change without a majority is refused", func(ctx context.Context) error {
-		_, err := w.tryShoal(2, "node", "demote", "node2")
+	tl.waitFor(20*time.Second, "a change without a majority is refused", func(ctx context.Context) error {
+		_, err := tl.tryShoal(2, "node", "demote", "node2")
 		if err == nil {
 			t.Fatal("a manager was demoted without a majority")
 		}
@@ -87,32 +87,32 @@ func TestRoles(t *testing.T) {
 
 		return err
 	})
-	if err := w.Heal(t.Context(), 3); err != nil {
+	if err := tl.Heal(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitFor(20*time.Second, "both managers are back", func(context.Context) error {
-		out, err := w.tryShoal(2, "node", "ls", "--format", "{{.Status}}")
+	tl.waitFor(20*time.Second, "both managers are back", func(context.Context) error {
+		out, err := tl.tryShoal(2, "node", "ls", "--format", "{{.Status}}")
 		if err == nil && strings.Count(out, "Ready") != 3 {
 			err = fmt.Errorf("they are %q", out)
 		}
 
 		return err
 	})
-	w.shoal(2, "node", "promote", "node1")
+	tl.shoal(2, "node", "promote", "node1")
 	waitIsManager(1, "true")
-	w.waitRunning(1, "hello", 6, 10*time.Second)
+	tl.waitRunning(1, "hello", 6, 10*time.Second)
 	for _, line := range strings.Split(before, "\n") {
 		if id := strings.Fields(line); len(id) > 0 && !strings.Contains(containers(), id[0]) &&
-			!strings.Contains(w.shoal(3, "container", "ls", "-aq", "--no-trunc"), id[0]) {
+			!strings.Contains(tl.shoal(3, "container", "ls", "-aq", "--no-trunc"), id[0]) {
 			t.Errorf("container %s ran all the time and is gone", id[0])
 		}
 	}
 
 	// Demote two managers at once, through one of them: first through the leader, then through a follower.
 	waitManagers := func() (leader int, others []int) {
-		w.waitFor(20*time.Second, "three managers are there", func(context.Context) error {
-			out, err := w.tryShoal(3, "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
+		tl.waitFor(20*time.Second, "three managers are there", func(context.Context) error {
+			out, err := tl.tryShoal(3, "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
 			leader, others = 0, nil
 			for n := 1; n <= 3; n++ {
 				if strings.Contains(out, fmt.Sprintf("node%d Leader", n)) {
@@ -138,40 +138,40 @@ func TestRoles(t *testing.T) {
 			first, second = second, first
 		}
 
-		w.shoal(first, "node", "demote", name(first), name(second))
+		tl.shoal(first, "node", "demote", name(first), name(second))
 		waitIsManager(first, "false")
 		waitIsManager(second, "false")
-		w.waitFor(20*time.Second, "one manager is left", func(context.Context) error {
-			out, err := w.tryShoal(last, "node", "ls", "--format", "{{.ManagerStatus}}")
+		tl.waitFor(20*time.Second, "one manager is left", func(context.Context) error {
+			out, err := tl.tryShoal(last, "node", "ls", "--format", "{{.ManagerStatus}}")
 			if got := strings.Fields(out); err == nil && (len(got) != 1 || got[0] != "Leader") {
 				err = fmt.Errorf("they are %q", out)
 			}
 
 			return err
 		})
-		w.wantRefusal(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
-		w.wantRefusal(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"},
+		tl.wantRefusal(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
+		tl.wantRefusal(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"},
 			"node", "rm", "--force", name(last))
-		w.shoal(last, "node", "promote", name(first), name(second))
+		tl.shoal(last, "node", "promote", name(first), name(second))
 		waitIsManager(first, "true")
 		waitIsManager(second, "true")
 	}
 
 	// With one of three managers unreachable, demoting a reachable one would lose the quorum.
 	leader, others := waitManagers()
-	if err := w.Cut(t.Context(), others[0]); err != nil {
+	if err := tl.Cut(t.Context(), others[0]); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitFor(20*time.Second, "the manager is missed", func(context.Context) error {
-		out, err := w.tryShoal(leader, "node", "ls", "--format", "{{.ManagerStatus}}")
+	tl.waitFor(20*time.Second, "the manager is missed", func(context.Context) error {
+		out, err := tl.tryShoal(leader, "node", "ls", "--format", "{{.ManagerStatus}}")
 		if err == nil && !strings.Contains(out, "Unreachable") {
 			err = fmt.Errorf("they are %q", out)
 		}
 
 		return err
 	})
-	w.wantRefusal(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
+	tl.wantRefusal(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
 		"node", "demote", name(others[1]))
-	w.shoal(leader, "node", "demote", name(others[0])) // the unreachable one may be demoted
+	tl.shoal(leader, "node", "demote", name(others[0])) // the unreachable one may be demoted
 }

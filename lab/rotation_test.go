@@ -21,14 +21,14 @@ import (
 // TestRotation rotates the root CA, also with a node down and a leader failure midway. Tasks must be unaffected and
 // old join tokens must stop working.
 func TestRotation(t *testing.T) {
-	w := newTestLab(t, 5)
-	w.createSwarm(4, 3)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "hello:1")
-	w.waitRunning(1, "hello", 4, time.Second)
+	tl := newTestLab(t, 5)
+	tl.createSwarm(4, 3)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "hello:1")
+	tl.waitRunning(1, "hello", 4, time.Second)
 	containers := func(nodes ...int) string {
 		var all []string
 		for _, n := range nodes {
-			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
+			all = append(all, tl.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
 
 		return strings.Join(all, "\n")
@@ -36,13 +36,13 @@ func TestRotation(t *testing.T) {
 	before := containers(1, 2, 3, 4)
 	progress := func(via int) string {
 		t.Helper()
-		return strings.TrimSpace(w.shoal(via, "info", "--format", "{{.Swarm.Cluster.RootRotationInProgress}}"))
+		return strings.TrimSpace(tl.shoal(via, "info", "--format", "{{.Swarm.Cluster.RootRotationInProgress}}"))
 	}
-	oldRoot, oldToken := w.shoal(1, "swarm", "ca"), w.shoal(1, "swarm", "join-token", "-q", "worker")
+	oldRoot, oldToken := tl.shoal(1, "swarm", "ca"), tl.shoal(1, "swarm", "join-token", "-q", "worker")
 
 	// With all nodes up, the client waits until the rotation completes.
-	w.shoal(1, "swarm", "ca", "--rotate", "--quiet")
-	root := w.shoal(1, "swarm", "ca")
+	tl.shoal(1, "swarm", "ca", "--rotate", "--quiet")
+	root := tl.shoal(1, "swarm", "ca")
 	if root == oldRoot || !strings.Contains(root, "BEGIN CERTIFICATE") {
 		t.Fatalf("the root after the rotation:\n%s", root)
 	}
@@ -51,36 +51,36 @@ func TestRotation(t *testing.T) {
 		t.Errorf("the containers were\n%s\nand are\n%s", before, now)
 	}
 
-	if got := w.shoal(2, "node", "ls", "--format", "{{.TLSStatus}}"); strings.Count(got, "Ready") != 4 {
+	if got := tl.shoal(2, "node", "ls", "--format", "{{.TLSStatus}}"); strings.Count(got, "Ready") != 4 {
 		t.Errorf("node ls says %q", got)
 	}
 
-	w.wantRefusal(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, w.Host(1).Addr+":2377")
-	w.shoal(5, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), w.Host(2).Addr+":2377")
+	tl.wantRefusal(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, tl.Host(1).Addr+":2377")
+	tl.shoal(5, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), tl.Host(2).Addr+":2377")
 
 	// A worker is down, and the leader dies.
-	if err := w.Kill(t.Context(), 4); err != nil {
+	if err := tl.Kill(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitNodeStatus(1, 4, "Down", 30*time.Second)
-	w.shoal(1, "swarm", "ca", "--rotate", "--detach")
+	tl.waitNodeStatus(1, 4, "Down", 30*time.Second)
+	tl.shoal(1, "swarm", "ca", "--rotate", "--detach")
 	if got := progress(1); got != "true" {
 		t.Errorf("a rotation is under way: %s", got)
 	}
 
-	leader := w.waitLeader(1, 10*time.Second)
-	if err := w.Kill(t.Context(), leader); err != nil {
+	leader := tl.waitLeader(1, 10*time.Second)
+	if err := tl.Kill(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := w.Start(t.Context(), leader); err != nil {
+	if err := tl.Start(t.Context(), leader); err != nil {
 		t.Fatal(err)
 	}
 
 	other := leader%3 + 1
-	w.waitFor(40*time.Second, "all but node4 have a certificate of the new root", func(context.Context) error {
-		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
+	tl.waitFor(40*time.Second, "all but node4 have a certificate of the new root", func(context.Context) error {
+		out, err := tl.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready") != 4 || !strings.Contains(out, "node4=Needs Rotation")) {
 			err = fmt.Errorf("%s", out)
 		}
@@ -91,46 +91,46 @@ func TestRotation(t *testing.T) {
 		t.Errorf("the rotation did not wait for node4: %s", got)
 	}
 
-	w.shoal(other, "service", "scale", "--detach", "hello=5") // writes still work during the rotation
-	if err := w.Start(t.Context(), 4); err != nil {
+	tl.shoal(other, "service", "scale", "--detach", "hello=5") // writes still work during the rotation
+	if err := tl.Start(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitFor(40*time.Second, "the rotation ends", func(context.Context) error {
+	tl.waitFor(40*time.Second, "the rotation ends", func(context.Context) error {
 		inProgress := progress(other) // read first: nodes adopt the new root after the rotation ends
-		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.Status}}={{.TLSStatus}}")
+		out, err := tl.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.Status}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready=Ready") != 5 || inProgress != "false") {
 			err = fmt.Errorf("%s", out)
 		}
 
 		return err
 	})
-	if w.shoal(1, "swarm", "ca") == root {
+	if tl.shoal(1, "swarm", "ca") == root {
 		t.Error("the root is the same")
 	}
 
 	// A node that was removed while down returns to an unknown root, reports that, and can rejoin.
-	if err := w.Kill(t.Context(), 4); err != nil {
+	if err := tl.Kill(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
 
-	w.shoal(other, "swarm", "ca", "--rotate", "--detach")
-	w.shoal(other, "node", "rm", "--force", "node4")
-	w.waitFor(40*time.Second, "the rotation ends without node4", func(context.Context) error {
+	tl.shoal(other, "swarm", "ca", "--rotate", "--detach")
+	tl.shoal(other, "node", "rm", "--force", "node4")
+	tl.waitFor(40*time.Second, "the rotation ends without node4", func(context.Context) error {
 		inProgress := progress(other) // read first, as above
-		out, err := w.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
+		out, err := tl.tryShoal(other, "node", "ls", "--format", "{{.Hostname}}={{.TLSStatus}}")
 		if err == nil && (strings.Count(out, "=Ready") != 4 || inProgress != "false") {
 			err = fmt.Errorf("%s", out)
 		}
 
 		return err
 	})
-	if err := w.Start(t.Context(), 4); err != nil {
+	if err := tl.Start(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
 
-	w.waitFor(20*time.Second, "node4 says what to do", func(context.Context) error {
-		out := w.shoal(4, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.Error}}")
+	tl.waitFor(20*time.Second, "node4 says what to do", func(context.Context) error {
+		out := tl.shoal(4, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.Error}}")
 		for _, words := range []string{"error ", "rotated", "swarm leave", "swarm join --token"} {
 			if !strings.Contains(out, words) {
 				return fmt.Errorf("%s", out)
@@ -139,14 +139,14 @@ func TestRotation(t *testing.T) {
 
 		return nil
 	})
-	w.shoal(4, "swarm", "leave")
-	w.shoal(4, "swarm", "join", "--token", w.shoal(other, "swarm", "join-token", "-q", "worker"), w.Host(other).Addr+":2377")
+	tl.shoal(4, "swarm", "leave")
+	tl.shoal(4, "swarm", "join", "--token", tl.shoal(other, "swarm", "join-token", "-q", "worker"), tl.Host(other).Addr+":2377")
 
 	// Rotate to a user-supplied root, with the stock client if it is installed.
 	cert, key := writeRootCA(t)
 	args := []string{"swarm", "ca", "--rotate", "--quiet", "--ca-cert", cert, "--ca-key", key}
-	if _, ok := w.docker(other, args...); !ok {
-		w.shoal(other, args...)
+	if _, ok := tl.docker(other, args...); !ok {
+		tl.shoal(other, args...)
 	}
 
 	want, err := os.ReadFile(cert)
@@ -154,12 +154,12 @@ func TestRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if got := w.shoal(1, "swarm", "ca"); strings.TrimSpace(got) != strings.TrimSpace(string(want)) {
+	if got := tl.shoal(1, "swarm", "ca"); strings.TrimSpace(got) != strings.TrimSpace(string(want)) {
 		t.Errorf("the root is\n%s\nand not the one that was brought:\n%s", got, want)
 	}
 
-	w.wantRefusal(1, []string{"the --ca-cert flag requires that a --ca-key flag"}, "swarm", "ca", "--rotate", "--ca-cert", cert)
-	w.wantRefusal(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
+	tl.wantRefusal(1, []string{"the --ca-cert flag requires that a --ca-key flag"}, "swarm", "ca", "--rotate", "--ca-cert", cert)
+	tl.wantRefusal(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
 }
 
 // writeRootCA creates a typical corporate root CA and returns the paths of its certificate and key.

@@ -17,7 +17,7 @@ func run(ctx context.Context, name string, args ...string) error {
 	return err
 }
 
-// output is like run, but also returns the trimmed combined output.
+// output works like run, but also returns the trimmed combined output.
 func output(ctx context.Context, name string, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	text := strings.TrimSpace(string(out))
@@ -63,7 +63,7 @@ func Wait(ctx context.Context, what string, cond func(context.Context) error) er
 
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: not after %s: %w", what, time.Since(start).Round(100*time.Millisecond), last)
+			return fmt.Errorf("%s: timed out after %s: %w", what, time.Since(start).Round(100*time.Millisecond), last)
 		case <-tick.C:
 		}
 	}

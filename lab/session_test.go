@@ -20,7 +20,7 @@ import (
 
 // TestSession walks through typical use of a swarm with one manager and two workers.
 func TestSession(t *testing.T) {
-	w := newTestLab(t, 3)
+	tl := newTestLab(t, 3)
 	steps := []struct {
 		name string
 		do   func(*testLab)
@@ -39,93 +39,93 @@ func TestSession(t *testing.T) {
 		{"remove", sessionRemove},
 	}
 	for _, s := range steps {
-		if !t.Run(s.name, func(t *testing.T) { s.do(w.forSubtest(t)) }) {
-			t.Fatal("the steps after it build on it")
+		if !t.Run(s.name, func(t *testing.T) { s.do(tl.forSubtest(t)) }) {
+			t.Fatal("later steps depend on this one")
 		}
 	}
 }
 
-func sessionNoSwarm(w *testLab) {
+func sessionNoSwarm(tl *testLab) {
 	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"}, {"swarm", "join-token", "worker"}} {
-		w.wantRefusal(1, []string{"Error response from daemon: This node is not a swarm manager."}, args...)
+		tl.wantRefusal(1, []string{"Error response from daemon: This node is not a swarm manager."}, args...)
 	}
-	if got := w.shoal(1, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
-		w.t.Errorf("the swarm is %q", got)
+	if got := tl.shoal(1, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
+		tl.t.Errorf("the swarm is %q", got)
 	}
 	// A malformed token is rejected before any manager is contacted.
-	w.wantRefusal(2, []string{"Error response from daemon:", "join token"}, "swarm", "join", "--token", "SWMTKN-nonsense", w.Host(1).Addr+":2377")
+	tl.wantRefusal(2, []string{"Error response from daemon:", "join token"}, "swarm", "join", "--token", "SWMTKN-nonsense", tl.Host(1).Addr+":2377")
 }
 
-func sessionSwarm(w *testLab) {
-	w.createSwarm(2, 1)
-	token := w.shoal(1, "swarm", "join-token", "-q", "worker")
+func sessionSwarm(tl *testLab) {
+	tl.createSwarm(2, 1)
+	token := tl.shoal(1, "swarm", "join-token", "-q", "worker")
 	begin := time.Now()
-	w.wantRefusal(3, []string{"198.18.0.99:2377"}, "swarm", "join", "--token", token, "198.18.0.99:2377")
+	tl.wantRefusal(3, []string{"198.18.0.99:2377"}, "swarm", "join", "--token", token, "198.18.0.99:2377")
 	if took := time.Since(begin); took > 40*time.Second {
-		w.t.Errorf("a join to an address where nobody is took %s to give up", took)
+		tl.t.Errorf("a join to an address where nobody is took %s to give up", took)
 	}
 
 	// A token ends with the digest of the root certificate and the secret.
 	parts := strings.Split(token, "-")
 	if len(parts) != 4 {
-		w.t.Fatalf("token %q", token)
+		tl.t.Fatalf("token %q", token)
 	}
 
 	for what, i := range map[string]int{"secret": 3, "digest": 2} {
 		wrong := slices.Clone(parts)
 		wrong[i] = strings.Repeat("0", len(wrong[i]))
-		w.wantRefusal(3, []string{"Error response from daemon:"}, "swarm", "join", "--token", strings.Join(wrong, "-"), w.Host(1).Addr+":2377")
-		if got := w.shoal(3, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
-			w.t.Errorf("after a token with a wrong %s the host is %s", what, got)
+		tl.wantRefusal(3, []string{"Error response from daemon:"}, "swarm", "join", "--token", strings.Join(wrong, "-"), tl.Host(1).Addr+":2377")
+		if got := tl.shoal(3, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
+			tl.t.Errorf("after a token with a wrong %s the host is %s", what, got)
 		}
 	}
 
-	w.shoal(3, "swarm", "join", "--token", token, w.Host(1).Addr+":2377")
+	tl.shoal(3, "swarm", "join", "--token", token, tl.Host(1).Addr+":2377")
 	for n, want := range map[int]string{1: "active true", 2: "active false", 3: "active false"} {
-		if got := w.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != want {
-			w.t.Errorf("node%d is %q, want %q", n, got, want)
+		if got := tl.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != want {
+			tl.t.Errorf("node%d is %q, want %q", n, got, want)
 		}
 	}
 
-	w.waitNodeStatus(1, 3, "Ready", 10*time.Second)
+	tl.waitNodeStatus(1, 3, "Ready", 10*time.Second)
 	const format = "{{.Description.Hostname}} {{.Status.Addr}} {{.ManagerStatus.Leader}}"
-	if got := w.shoal(1, "node", "inspect", "self", "--format", format); got != "node1 198.18.0.1 true" {
-		w.t.Errorf("node inspect self: %q", got)
+	if got := tl.shoal(1, "node", "inspect", "self", "--format", format); got != "node1 198.18.0.1 true" {
+		tl.t.Errorf("node inspect self: %q", got)
 	}
 }
 
-func sessionSwarmRefusals(w *testLab) {
-	w.wantRefusal(1, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(1).Addr)
-	w.wantRefusal(2, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", w.Host(2).Addr)
+func sessionSwarmRefusals(tl *testLab) {
+	tl.wantRefusal(1, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", tl.Host(1).Addr)
+	tl.wantRefusal(2, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", tl.Host(2).Addr)
 	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"}, {"service", "create", "--name", "x", "hello:1"}} {
-		w.wantRefusal(2, []string{"Error response from daemon: This node is not a swarm manager. " +
+		tl.wantRefusal(2, []string{"Error response from daemon: This node is not a swarm manager. " +
 			"Worker nodes can't be used to view or modify cluster state."}, args...)
 	}
 }
 
-func sessionService(w *testLab) {
-	out := w.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
+func sessionService(tl *testLab) {
+	out := tl.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
 	if len(out) != 25 {
-		w.t.Errorf("service create printed %q, not an ID", out)
+		tl.t.Errorf("service create printed %q, not an ID", out)
 	}
 
 	on := map[string]int{}
-	for _, t := range w.waitRunning(1, "hello", 3, 30*time.Second) {
+	for _, t := range tl.waitRunning(1, "hello", 3, 30*time.Second) {
 		on[t.Node]++
 	}
 
 	if d := cmp.Diff(map[string]int{"node1": 1, "node2": 1, "node3": 1}, on); d != "" {
-		w.t.Errorf("the tasks are not spread:\n%s", d)
+		tl.t.Errorf("the tasks are not spread:\n%s", d)
 	}
 
-	got := w.shoal(1, "service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}")
+	got := tl.shoal(1, "service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}")
 	if got != "hello replicated 3/3 hello:1 *:8080->80/tcp" {
-		w.t.Errorf("service ls: %q", got)
+		tl.t.Errorf("service ls: %q", got)
 	}
 
-	all, err := images.Read(filepath.Join(w.Root, w.Images))
+	all, err := images.Read(filepath.Join(tl.Root, tl.Images))
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	for _, i := range all {
@@ -135,42 +135,42 @@ func sessionService(w *testLab) {
 
 		digest, err := i.Image.Digest()
 		if err != nil {
-			w.t.Fatal(err)
+			tl.t.Fatal(err)
 		}
 
-		got := w.shoal(1, "service", "inspect", "hello", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}")
+		got := tl.shoal(1, "service", "inspect", "hello", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}")
 		if want := "hello:1@" + digest.String(); got != want {
-			w.t.Errorf("the image is %q, not pinned as %q", got, want)
+			tl.t.Errorf("the image is %q, not pinned as %q", got, want)
 		}
 	}
 
 	// Without -d, the command waits for the service to converge.
-	out = w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000")
+	out = tl.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000")
 	if len(out) != 25 {
-		w.t.Errorf("service create printed %q, not an ID", out)
+		tl.t.Errorf("service create printed %q, not an ID", out)
 	}
 
-	w.waitRunning(1, "waits", 2, time.Second)
-	w.shoal(1, "service", "rm", "waits")
+	tl.waitRunning(1, "waits", 2, time.Second)
+	tl.shoal(1, "service", "rm", "waits")
 }
 
-func sessionServiceRefusals(w *testLab) {
-	before := w.shoal(1, "service", "ls", "-q")
-	w.wantRefusal(1, []string{"Error response from daemon:", "name conflicts with an existing object"}, "service", "create", "--name", "hello", "hello:1")
-	w.wantRefusal(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"},
+func sessionServiceRefusals(tl *testLab) {
+	before := tl.shoal(1, "service", "ls", "-q")
+	tl.wantRefusal(1, []string{"Error response from daemon:", "name conflicts with an existing object"}, "service", "create", "--name", "hello", "hello:1")
+	tl.wantRefusal(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"},
 		"service", "create", "--name", "other", "--publish", "8080:80", "hello:1")
-	w.wantRefusal(1, []string{"no such service: nothing"}, "service", "ps", "nothing")
-	w.wantRefusal(1, []string{"nosuch"}, "image", "pull", "nosuch:1")
-	if after := w.shoal(1, "service", "ls", "-q"); after != before {
-		w.t.Errorf("a refusal has left something: services %q, before %q", after, before)
+	tl.wantRefusal(1, []string{"no such service: nothing"}, "service", "ps", "nothing")
+	tl.wantRefusal(1, []string{"nosuch"}, "image", "pull", "nosuch:1")
+	if after := tl.shoal(1, "service", "ls", "-q"); after != before {
+		tl.t.Errorf("a refusal has left something: services %q, before %q", after, before)
 	}
 
 	// The refused service did not claim its name.
-	w.shoal(1, "service", "create", "-d", "--name", "other", "--replicas", "0", "hello:1")
-	w.shoal(1, "service", "rm", "other")
+	tl.shoal(1, "service", "create", "-d", "--name", "other", "--replicas", "0", "hello:1")
+	tl.shoal(1, "service", "rm", "other")
 }
 
-func sessionBadRequests(w *testLab) {
+func sessionBadRequests(tl *testLab) {
 	const create = "/v1.51/services/create"
 	spec := func(replicas string) string {
 		return `{"Name":"bad","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}},"Mode":{"Replicated":{"Replicas":` + replicas + `}}}`
@@ -194,38 +194,38 @@ func sessionBadRequests(w *testLab) {
 		{"unknown node", http.MethodGet, "/v1.51/nodes/nothing", "", http.StatusNotFound, "node nothing not found"},
 		{"not here", http.MethodGet, "/v1.51/plugins/privileges", "", http.StatusNotImplemented, "a plugin's privileges is not supported"},
 	}
-	before := w.shoal(1, "service", "ls", "-q")
+	before := tl.shoal(1, "service", "ls", "-q")
 	for _, tt := range tests {
-		w.t.Run(tt.name, func(t *testing.T) {
-			status, body := w.forSubtest(t).callAPI(1, tt.method, tt.path, tt.body)
+		tl.t.Run(tt.name, func(t *testing.T) {
+			status, body := tl.forSubtest(t).callAPI(1, tt.method, tt.path, tt.body)
 			if status != tt.status || !strings.Contains(body, tt.words) {
 				t.Errorf("status %d, want %d with %q:\n%s", status, tt.status, tt.words, body)
 			}
 		})
 	}
 
-	if after := w.shoal(1, "service", "ls", "-q"); after != before {
-		w.t.Errorf("a bad request has left something: services %q, before %q", after, before)
+	if after := tl.shoal(1, "service", "ls", "-q"); after != before {
+		tl.t.Errorf("a bad request has left something: services %q, before %q", after, before)
 	}
 }
 
-func sessionClientAddress(w *testLab) {
+func sessionClientAddress(tl *testLab) {
 	for n := 1; n <= 3; n++ {
-		h := w.Host(n)
-		for task, a := range w.waitAllRespond(lab.ClientNamespace, "http://"+h.Addr+":8080", 3, 20*time.Second) {
+		h := tl.Host(n)
+		for task, a := range tl.waitAllRespond(lab.ClientNamespace, "http://"+h.Addr+":8080", 3, 20*time.Second) {
 			if a["client"] != lab.ClientAddr {
-				w.t.Errorf("through %s, task %s saw the client as %s", h.Name, task, a["client"])
+				tl.t.Errorf("through %s, task %s saw the client as %s", h.Name, task, a["client"])
 			}
 		}
 
 		// From the host itself: through its own address, loopback and another host.
-		for _, addr := range []string{h.Addr, "127.0.0.1", w.Host(n%3 + 1).Addr} {
-			w.waitAllRespond(h.Namespace, "http://"+addr+":8080", 3, 20*time.Second)
+		for _, addr := range []string{h.Addr, "127.0.0.1", tl.Host(n%3 + 1).Addr} {
+			tl.waitAllRespond(h.Namespace, "http://"+addr+":8080", 3, 20*time.Second)
 		}
 	}
 }
 
-func sessionStockClient(w *testLab) {
+func sessionStockClient(tl *testLab) {
 	for _, args := range [][]string{
 		{"service", "ls", "--format", "{{json .}}"},
 		{"node", "ls", "--format", "{{.ID}} {{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}"},
@@ -235,81 +235,81 @@ func sessionStockClient(w *testLab) {
 		{"container", "ls", "-a", "--no-trunc", "--format", "{{.ID}} {{.Image}} {{.Names}} {{.Labels}}"},
 		{"image", "ls", "-a", "-q", "--no-trunc"}, // without -a, docker 29 and later hide untagged images
 	} {
-		theirs, ok := w.docker(1, args...)
+		theirs, ok := tl.docker(1, args...)
 		if !ok {
-			w.t.Skip("there is no docker client on this machine")
+			tl.t.Skip("there is no docker client on this machine")
 		}
 
-		if d := cmp.Diff(w.shoal(1, args...), theirs); d != "" {
-			w.t.Errorf("%s: docker (+) shows another thing than shoal (-):\n%s", strings.Join(args, " "), d)
+		if d := cmp.Diff(tl.shoal(1, args...), theirs); d != "" {
+			tl.t.Errorf("%s: docker (+) shows another thing than shoal (-):\n%s", strings.Join(args, " "), d)
 		}
 	}
 
-	w.docker(1, "service", "create", "-d", "--name", "stock", "--replicas", "2", "busybox", "sleep", "1000")
-	w.waitRunning(1, "stock", 2, 20*time.Second)
-	w.docker(1, "service", "rm", "stock")
+	tl.docker(1, "service", "create", "-d", "--name", "stock", "--replicas", "2", "busybox", "sleep", "1000")
+	tl.waitRunning(1, "stock", 2, 20*time.Second)
+	tl.docker(1, "service", "rm", "stock")
 }
 
 // sessionScale scales a service up and down, and checks that no request fails as tasks are removed.
-func sessionScale(w *testLab) {
-	w.shoal(1, "service", "scale", "hello=6")
-	w.waitRunning(1, "hello", 6, time.Second)
-	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
-	ctx, stop := context.WithCancel(w.t.Context())
+func sessionScale(tl *testLab) {
+	tl.shoal(1, "service", "scale", "hello=6")
+	tl.waitRunning(1, "hello", 6, time.Second)
+	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
+	ctx, stop := context.WithCancel(tl.t.Context())
 	var asked atomic.Int64
 	failed := make(chan error, 1)
 	go func() {
 		defer close(failed)
 		for ctx.Err() == nil {
-			if _, err := w.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", asked.Add(1)%3+1)); err != nil {
+			if _, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", asked.Add(1)%3+1)); err != nil {
 				failed <- err
 				return
 			}
 		}
 	}()
-	w.shoal(1, "service", "scale", "hello=2")
-	left := w.waitRunning(1, "hello", 2, 30*time.Second)
-	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 2, 20*time.Second)
+	tl.shoal(1, "service", "scale", "hello=2")
+	left := tl.waitRunning(1, "hello", 2, 30*time.Second)
+	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 2, 20*time.Second)
 	stop()
 	if err := <-failed; err != nil {
-		w.t.Errorf("after %d answers, while tasks were removed: %v", asked.Load(), err)
+		tl.t.Errorf("after %d answers, while tasks were removed: %v", asked.Load(), err)
 	}
 
 	if asked.Load() < 20 {
-		w.t.Errorf("only %d were asked while tasks were removed", asked.Load())
+		tl.t.Errorf("only %d were asked while tasks were removed", asked.Load())
 	}
 
-	w.shoal(1, "service", "scale", "-d", "hello=0")
-	w.waitRunning(1, "hello", 0, 30*time.Second)
-	w.waitFor(20*time.Second, "nobody answers any more", func(context.Context) error {
-		if a, err := w.getHello(lab.ClientNamespace, "http://198.18.0.1:8080"); err == nil {
+	tl.shoal(1, "service", "scale", "-d", "hello=0")
+	tl.waitRunning(1, "hello", 0, 30*time.Second)
+	tl.waitFor(20*time.Second, "nobody answers any more", func(context.Context) error {
+		if a, err := tl.getHello(lab.ClientNamespace, "http://198.18.0.1:8080"); err == nil {
 			return fmt.Errorf("%s answers", a["hostname"])
 		}
 
 		return nil
 	})
-	w.shoal(1, "service", "scale", "hello=3")
-	if now := w.waitRunning(1, "hello", 3, time.Second); len(left) != 2 || len(now) != 3 {
-		w.t.Errorf("%d and %d tasks", len(left), len(now))
+	tl.shoal(1, "service", "scale", "hello=3")
+	if now := tl.waitRunning(1, "hello", 3, time.Second); len(left) != 2 || len(now) != 3 {
+		tl.t.Errorf("%d and %d tasks", len(left), len(now))
 	}
 }
 
-func sessionKilledTask(w *testLab) {
-	before := w.waitRunning(1, "hello", 3, 10*time.Second)
+func sessionKilledTask(tl *testLab) {
+	before := tl.waitRunning(1, "hello", 3, 10*time.Second)
 	victim := before[0]
 	var host int
 	if _, err := fmt.Sscanf(victim.Node, "node%d", &host); err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
-	id := w.shoal(host, "container", "ls", "-q", "--filter", "label=com.docker.swarm.task.id="+victim.ID)
+	id := tl.shoal(host, "container", "ls", "-q", "--filter", "label=com.docker.swarm.task.id="+victim.ID)
 	if id == "" {
-		w.t.Fatalf("no container of task %s on %s", victim.ID, victim.Node)
+		tl.t.Fatalf("no container of task %s on %s", victim.ID, victim.Node)
 	}
 
-	w.shoal(host, "container", "kill", id)
-	w.waitFor(30*time.Second, "another task is in its place", func(ctx context.Context) error {
-		on, err := w.runningTasks(ctx, 1, "hello")
+	tl.shoal(host, "container", "kill", id)
+	tl.waitFor(30*time.Second, "another task is in its place", func(ctx context.Context) error {
+		on, err := tl.runningTasks(ctx, 1, "hello")
 		if err != nil {
 			return err
 		}
@@ -326,51 +326,51 @@ func sessionKilledTask(w *testLab) {
 
 		return nil
 	})
-	all, err := w.Tasks(w.t.Context(), 1, "hello")
+	all, err := tl.Tasks(tl.t.Context(), 1, "hello")
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	for _, t := range all {
 		if t.ID == victim.ID && (!strings.HasPrefix(t.State, "Failed") || !strings.Contains(t.Error, "137")) {
-			w.t.Errorf("the history says %q, %q", t.State, t.Error)
+			tl.t.Errorf("the history says %q, %q", t.State, t.Error)
 		}
 	}
 
-	w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
+	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 3, 20*time.Second)
 }
 
-func sessionSpec(w *testLab) {
-	w.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "spec",
+func sessionSpec(tl *testLab) {
+	tl.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "spec",
 		"--env", "COLOUR=blue", "--label", "a=b", "--container-label", "c=d",
 		"--restart-condition", "none", "busybox", "sh", "-c", `echo "$COLOUR $0 $1"; sleep 1000`, "one", "two words")
-	on := w.waitRunning(1, "spec", 1, time.Second)
+	on := tl.waitRunning(1, "spec", 1, time.Second)
 	var host int
 	if _, err := fmt.Sscanf(on[0].Node, "node%d", &host); err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
-	id := w.shoal(host, "container", "ls", "-q", "--filter", "label=c=d")
-	if got := w.shoal(host, "logs", id); got != "blue one two words" {
-		w.t.Errorf("the container said %q", got)
+	id := tl.shoal(host, "container", "ls", "-q", "--filter", "label=c=d")
+	if got := tl.shoal(host, "logs", id); got != "blue one two words" {
+		tl.t.Errorf("the container said %q", got)
 	}
 
-	if got := w.shoal(1, "service", "inspect", "spec", "--format", "{{.Spec.Labels}}"); got != "map[a:b]" {
-		w.t.Errorf("labels %q", got)
+	if got := tl.shoal(1, "service", "inspect", "spec", "--format", "{{.Spec.Labels}}"); got != "map[a:b]" {
+		tl.t.Errorf("labels %q", got)
 	}
 
-	w.shoal(1, "service", "rm", "spec")
+	tl.shoal(1, "service", "rm", "spec")
 }
 
-func sessionRemove(w *testLab) {
-	if got := w.shoal(1, "service", "rm", "hello"); got != "hello" {
-		w.t.Errorf("service rm printed %q", got)
+func sessionRemove(tl *testLab) {
+	if got := tl.shoal(1, "service", "rm", "hello"); got != "hello" {
+		tl.t.Errorf("service rm printed %q", got)
 	}
 
-	w.wantRefusal(1, []string{"no such service: hello"}, "service", "ps", "hello")
+	tl.wantRefusal(1, []string{"no such service: hello"}, "service", "ps", "hello")
 	for n := 1; n <= 3; n++ {
-		w.waitFor(20*time.Second, fmt.Sprintf("no container is left on node%d", n), func(context.Context) error {
-			out, err := w.tryShoal(n, "container", "ls", "-aq")
+		tl.waitFor(20*time.Second, fmt.Sprintf("no container is left on node%d", n), func(context.Context) error {
+			out, err := tl.tryShoal(n, "container", "ls", "-aq")
 			if err != nil {
 				return err
 			}
@@ -380,16 +380,16 @@ func sessionRemove(w *testLab) {
 
 			return nil
 		})
-		if a, err := w.getHello(lab.ClientNamespace, "http://"+w.Host(n).Addr+":8080"); err == nil {
-			w.t.Errorf("%s still answers on node%d", a["hostname"], n)
+		if a, err := tl.getHello(lab.ClientNamespace, "http://"+tl.Host(n).Addr+":8080"); err == nil {
+			tl.t.Errorf("%s still answers on node%d", a["hostname"], n)
 		}
 	}
 
 	// Its name and its port are free.
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--publish", "8080:80", "hello:2")
-	for _, a := range w.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 1, 20*time.Second) {
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--publish", "8080:80", "hello:2")
+	for _, a := range tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 1, 20*time.Second) {
 		if a["version"] != "2" {
-			w.t.Errorf("version %q answers", a["version"])
+			tl.t.Errorf("version %q answers", a["version"])
 		}
 	}
 }

@@ -152,7 +152,7 @@ func (s *Solo) waitReady(
 	err := Wait(ctx, what+" on "+s.Name+" answers", func(ctx context.Context) error {
 		select {
 		case err := <-exited:
-			return GiveUp(fmt.Errorf("it ended: %v", err))
+			return GiveUp(fmt.Errorf("process exited: %v", err))
 		default:
 			return probe(ctx)
 		}

@@ -19,10 +19,10 @@ type packetTap struct {
 }
 
 // startTap captures packets on eth0 of host n until the test finishes.
-func (w *testLab) startTap(n int, texts ...string) *packetTap {
-	w.t.Helper()
+func (tl *testLab) startTap(n int, texts ...string) *packetTap {
+	tl.t.Helper()
 	fd := -1
-	err := lab.Within("/run/netns/"+w.Host(n).Namespace, func() (err error) {
+	err := lab.Within("/run/netns/"+tl.Host(n).Namespace, func() (err error) {
 		all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL}) // network byte order
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		if err != nil {
@@ -37,11 +37,11 @@ func (w *testLab) startTap(n int, texts ...string) *packetTap {
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: all, Ifindex: link.Index})
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	file := os.NewFile(uintptr(fd), "tap")
-	w.t.Cleanup(func() { _ = file.Close() })
+	tl.t.Cleanup(func() { _ = file.Close() })
 	p := &packetTap{seen: map[string]int{}}
 	go func() {
 		buf := make([]byte, 1<<16)

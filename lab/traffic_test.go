@@ -29,19 +29,19 @@ type traffic struct {
 
 // startTraffic sends requests to port 8080 of hosts 1 to nodes, alternating IPv4 and IPv6. The result's stop function
 // ends the traffic and waits for requests in flight.
-func (w *testLab) startTraffic(nodes int) *traffic {
-	ctx, cancel := context.WithCancel(w.t.Context())
+func (tl *testLab) startTraffic(nodes int) *traffic {
+	ctx, cancel := context.WithCancel(tl.t.Context())
 	tr := &traffic{versions: map[string]int{}}
 	var wg sync.WaitGroup
 	tr.stop = func() { cancel(); wg.Wait() }
 	for n := 1; n <= nodes; n++ {
-		urls := []string{fmt.Sprintf("http://%s:8080", w.Host(n).Addr), fmt.Sprintf("http://[%s]:8080", w.Host(n).Addr6)}
+		urls := []string{fmt.Sprintf("http://%s:8080", tl.Host(n).Addr), fmt.Sprintf("http://[%s]:8080", tl.Host(n).Addr6)}
 		wg.Go(func() {
 			tick := time.NewTicker(requestInterval)
 			defer tick.Stop()
 			for i := 0; ctx.Err() == nil; i++ {
 				begin := time.Now()
-				answer, err := w.getHello(lab.ClientNamespace, urls[i%2])
+				answer, err := tl.getHello(lab.ClientNamespace, urls[i%2])
 				tr.record(begin, answer, err)
 				select {
 				case <-tick.C:
@@ -68,17 +68,17 @@ func (tr *traffic) record(begin time.Time, got helloResponse, err error) {
 }
 
 // underTraffic calls do under load and fails the test if any request fails.
-func (w *testLab) underTraffic(what string, do func()) *traffic {
-	w.t.Helper()
-	tr := w.startTraffic(3)
+func (tl *testLab) underTraffic(what string, do func()) *traffic {
+	tl.t.Helper()
+	tr := tl.startTraffic(3)
 	do()
 	tr.stop()
 	if len(tr.failed) > 0 {
-		w.t.Errorf("%s: %d requests failed and %d were answered: %q", what, len(tr.failed), tr.responses, tr.failed[:min(10, len(tr.failed))])
+		tl.t.Errorf("%s: %d requests failed and %d were answered: %q", what, len(tr.failed), tr.responses, tr.failed[:min(10, len(tr.failed))])
 	}
 
 	if tr.responses < 20 {
-		w.t.Errorf("%s: only %d requests were answered", what, tr.responses)
+		tl.t.Errorf("%s: only %d requests were answered", what, tr.responses)
 	}
 
 	return tr
@@ -99,20 +99,20 @@ func TestUpdatesLoseNothing(t *testing.T) {
 		}
 	}
 
-	w := newTestLab(t, 3)
-	w.createSwarm(3, 1)
-	w.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "--update-monitor", "100ms", "hello:1")
-	w.waitVersion("1", 6)
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
+	tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "--update-monitor", "100ms", "hello:1")
+	tl.waitVersion("1", 6)
 	begin := time.Now()
-	tr := w.underTraffic(fmt.Sprintf("%d updates", updates), func() {
+	tr := tl.underTraffic(fmt.Sprintf("%d updates", updates), func() {
 		for i := range updates {
 			version := 2 - i%2
 			order := []string{"stop-first", "start-first"}[i/2%2]
 			parallelism := 1 + i%3
 			from := time.Now()
-			w.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version), "--update-order", order,
+			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version), "--update-order", order,
 				"--update-parallelism", strconv.Itoa(parallelism), "hello")
-			w.waitUpdateStatus("hello", "completed: update completed", time.Second)
+			tl.waitUpdateStatus("hello", "completed: update completed", time.Second)
 			t.Logf("%s update %d to %d, %s, %d at a time: %s",
 				from.Format("15:04:05.000"), i+1, version, order, parallelism, time.Since(from).Round(time.Millisecond))
 		}

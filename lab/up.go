@@ -46,7 +46,7 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	defer unlock()
 
 	if err := l.downLocked(ctx); err != nil {
-		return fmt.Errorf("remove the lab before: %w", err)
+		return fmt.Errorf("remove the previous lab: %w", err)
 	}
 	if err := os.MkdirAll(l.runDir(), 0o711); err != nil {
 		return err

@@ -35,9 +35,9 @@ func buildNext(t *testing.T) string {
 }
 
 // replaceDaemon stops a host's daemon and starts another binary, as in an upgrade. The host stays up.
-func (w *testLab) replaceDaemon(n int, daemon string) error {
-	w.t.Helper()
-	pid, err := w.DaemonPID(n)
+func (tl *testLab) replaceDaemon(n int, daemon string) error {
+	tl.t.Helper()
+	pid, err := tl.DaemonPID(n)
 	if err != nil {
 		return err
 	}
@@ -45,23 +45,23 @@ func (w *testLab) replaceDaemon(n int, daemon string) error {
 		return err
 	}
 
-	w.waitFor(20*time.Second, fmt.Sprintf("the daemon of node%d ends", n), func(context.Context) error {
-		if now, err := w.DaemonPID(n); err == nil && now == pid {
+	tl.waitFor(20*time.Second, fmt.Sprintf("the daemon of node%d ends", n), func(context.Context) error {
+		if now, err := tl.DaemonPID(n); err == nil && now == pid {
 			return fmt.Errorf("it runs")
 		}
 
 		return nil
 	})
-	if err := os.WriteFile(filepath.Join(w.Host(n).Dir, "daemon"), []byte(daemon), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(tl.Host(n).Dir, "daemon"), []byte(daemon), 0o644); err != nil {
 		return err
 	}
 
-	return w.Start(w.t.Context(), n)
+	return tl.Start(tl.t.Context(), n)
 }
 
 // featureLevel returns the swarm's feature level as seen by host n.
-func (w *testLab) featureLevel(n int) (int, error) {
-	out, err := w.tryShoal(n, "swarm", "health", "--format", "json")
+func (tl *testLab) featureLevel(n int) (int, error) {
+	out, err := tl.tryShoal(n, "swarm", "health", "--format", "json")
 	if err != nil {
 		return 0, err
 	}
@@ -70,13 +70,13 @@ func (w *testLab) featureLevel(n int) (int, error) {
 }
 
 // hasNextVersionMarker reports whether the swarm's records contain nextVersionMarker.
-func (w *testLab) hasNextVersionMarker(n int) bool {
-	w.t.Helper()
-	file := filepath.Join(w.t.TempDir(), "backup")
-	w.shoal(n, "swarm", "backup", file)
+func (tl *testLab) hasNextVersionMarker(n int) bool {
+	tl.t.Helper()
+	file := filepath.Join(tl.t.TempDir(), "backup")
+	tl.shoal(n, "swarm", "backup", file)
 	data, err := os.ReadFile(file)
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 	return bytes.Contains(data, []byte(nextVersionMarker))
 }
@@ -90,59 +90,59 @@ func TestUpgrade(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	w := newTestLab(t, 4)
-	w.createSwarm(3, 3)
-	w.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
-	w.waitRunning(1, "hello", 3, time.Second)
+	tl := newTestLab(t, 4)
+	tl.createSwarm(3, 3)
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
+	tl.waitRunning(1, "hello", 3, time.Second)
 	containers := func() string {
 		var all []string
 		for n := 1; n <= 3; n++ {
-			all = append(all, w.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
+			all = append(all, tl.shoal(n, "container", "ls", "--no-trunc", "--format", "{{.ID}} {{.State}}"))
 		}
 
 		return strings.Join(all, "\n")
 	}
 	before := containers()
 	order := []int{1, 2, 3} // node1 leads
-	if leader := w.waitLeader(1, 10*time.Second); leader != 1 {
+	if leader := tl.waitLeader(1, 10*time.Second); leader != 1 {
 		order = []int{leader, leader%3 + 1, (leader+1)%3 + 1}
 	}
 
 	// Upgrade the followers first, then downgrade one of them again.
 	for i, n := range order[1:] {
-		if err := w.replaceDaemon(n, next); err != nil {
+		if err := tl.replaceDaemon(n, next); err != nil {
 			t.Fatal(err)
 		}
 
-		w.waitNodeStatus(order[0], n, "Ready", 20*time.Second)
-		w.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0", "--name", fmt.Sprintf("mixed%d", i), "hello:1")
+		tl.waitNodeStatus(order[0], n, "Ready", 20*time.Second)
+		tl.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0", "--name", fmt.Sprintf("mixed%d", i), "hello:1")
 	}
 
-	w.shoal(1, "swarm", "update", "--task-history-limit", "7")
-	if l, err := w.featureLevel(order[1]); err != nil || l != 1 || w.hasNextVersionMarker(order[1]) {
+	tl.shoal(1, "swarm", "update", "--task-history-limit", "7")
+	if l, err := tl.featureLevel(order[1]); err != nil || l != 1 || tl.hasNextVersionMarker(order[1]) {
 		t.Errorf("with a manager of the old version the level is %d, %v", l, err)
 	}
 
-	if err := w.replaceDaemon(order[1], current); err != nil {
+	if err := tl.replaceDaemon(order[1], current); err != nil {
 		t.Fatalf("going back while the level is the old one: %v", err)
 	}
 
 	// Upgrade the leader and the downgraded follower.
 	for _, n := range order[:2] {
-		if l, err := w.featureLevel(order[2]); err != nil || l != 1 {
+		if l, err := tl.featureLevel(order[2]); err != nil || l != 1 {
 			t.Errorf("before node%d has the next version the level is %d, %v", n, l, err)
 		}
 
-		if err := w.replaceDaemon(n, next); err != nil {
+		if err := tl.replaceDaemon(n, next); err != nil {
 			t.Fatal(err)
 		}
 
-		w.waitNodeStatus(order[2], n, "Ready", 20*time.Second)
+		tl.waitNodeStatus(order[2], n, "Ready", 20*time.Second)
 	}
 
-	w.waitFor(20*time.Second, "the swarm has the next level", func(context.Context) error {
-		l, err := w.featureLevel(order[2])
-		if err == nil && (l != 2 || !w.hasNextVersionMarker(order[2])) {
+	tl.waitFor(20*time.Second, "the swarm has the next level", func(context.Context) error {
+		l, err := tl.featureLevel(order[2])
+		if err == nil && (l != 2 || !tl.hasNextVersionMarker(order[2])) {
 			err = fmt.Errorf("it is %d", l)
 		}
 
@@ -152,28 +152,28 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("the containers were\n%s\nand are\n%s", before, now)
 	}
 
-	if got := w.shoal(2, "swarm", "health", "--format", "{{.Status}}"); strings.TrimSpace(got) != "ok" {
+	if got := tl.shoal(2, "swarm", "health", "--format", "{{.Status}}"); strings.TrimSpace(got) != "ok" {
 		t.Errorf("the swarm is %s", got)
 	}
 
-	if got := w.shoal(3, "service", "ls", "-q"); len(strings.Fields(got)) != 3 {
+	if got := tl.shoal(3, "service", "ls", "-q"); len(strings.Fields(got)) != 3 {
 		t.Errorf("services %q", got)
 	}
 
 	// The old version may join as a worker. It cannot become a manager by joining, promotion or downgrade.
-	first := w.Host(order[0]).Addr + ":2377"
-	w.wantRefusal(4, []string{"knows feature level 1", "level 2", "install a newer version"},
-		"swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "manager"), first)
-	w.shoal(4, "swarm", "join", "--token", w.shoal(1, "swarm", "join-token", "-q", "worker"), first)
-	w.waitNodeStatus(1, 4, "Ready", 20*time.Second)
-	w.wantRefusal(1, []string{"cannot become a manager", "level 2"}, "node", "promote", "node4")
-	_ = w.replaceDaemon(order[1], current) // it exits quickly, possibly before it responds
-	w.waitFor(20*time.Second, "the old version does not run", func(context.Context) error {
-		if pid, err := w.DaemonPID(order[1]); err == nil {
+	first := tl.Host(order[0]).Addr + ":2377"
+	tl.wantRefusal(4, []string{"knows feature level 1", "level 2", "install a newer version"},
+		"swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "manager"), first)
+	tl.shoal(4, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), first)
+	tl.waitNodeStatus(1, 4, "Ready", 20*time.Second)
+	tl.wantRefusal(1, []string{"cannot become a manager", "level 2"}, "node", "promote", "node4")
+	_ = tl.replaceDaemon(order[1], current) // it exits quickly, possibly before it responds
+	tl.waitFor(20*time.Second, "the old version does not run", func(context.Context) error {
+		if pid, err := tl.DaemonPID(order[1]); err == nil {
 			return fmt.Errorf("process %d", pid)
 		}
 
-		log, err := os.ReadFile(w.Host(order[1]).Log)
+		log, err := os.ReadFile(tl.Host(order[1]).Log)
 		if err == nil && !bytes.Contains(log, []byte("older than the swarm")) {
 			err = fmt.Errorf("its log does not say why")
 		}

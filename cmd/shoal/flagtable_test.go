@@ -50,7 +50,8 @@ var createFlags = map[string][]flagRow{
 			"volume-driver=local,volume-label=l=m,volume-opt=type=tmpfs,volume-opt=device=tmpfs",
 			`{{json (index .Container.HostConfig.Mounts 0)}}`,
 			`{"Type":"volume","Source":"data1","Target":"/data","ReadOnly":true,` +
-				`"VolumeOptions":{"NoCopy":true,"Labels":{"l":"m"},"Subpath":"sub","DriverConfig":{"Name":"local","Options":{"device":"tmpfs","type":"tmpfs"}}}}`},
+				`"VolumeOptions":{"NoCopy":true,"Labels":{"l":"m"},"Subpath":"sub",` +
+				`"DriverConfig":{"Name":"local","Options":{"device":"tmpfs","type":"tmpfs"}}}}`},
 		{"--mount type=tmpfs,target=/scratch,tmpfs-size=1m,tmpfs-mode=1770", `{{json (index .Container.HostConfig.Mounts 1)}}`,
 			`{"Type":"tmpfs","Target":"/scratch","TmpfsOptions":{"SizeBytes":1048576,"Mode":1016}}`},
 		{"--mount type=bind,source=/srv,target=/srv,bind-propagation=rslave", `{{json (index .Container.HostConfig.Mounts 2)}}`,

@@ -82,8 +82,8 @@ func Env(client, file string) []string {
 	return []string{envClient + "=" + client, envFile + "=" + file}
 }
 
-// Record is the main function of a wrapper around a client. It runs the client, appends the arguments, output and
-// exit code to the transcript, and exits with that code.
+// Record runs the client, appends its arguments, output and exit code to the transcript, and exits with that code. It
+// is meant to be the main function of a wrapper program.
 func Record() {
 	var out, errs lockedBuffer
 	ctx, cancel := context.WithTimeout(context.Background(), clientTimeout)

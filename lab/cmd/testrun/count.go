@@ -147,7 +147,8 @@ func (c *counter) endTest(e event, k testKey) {
 		c.markAncestors(e, k)
 	case "skip":
 		c.skipped++
-		c.skipReasons = append(c.skipReasons, fmt.Sprintf("%s %s: %s", e.Package, e.Test, skipReason(c.buffer(k).String())))
+		reason := skipReason(c.buffer(k).String())
+		c.skipReasons = append(c.skipReasons, fmt.Sprintf("%s %s: %s", e.Package, e.Test, reason))
 	}
 }
 

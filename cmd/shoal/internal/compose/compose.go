@@ -284,13 +284,15 @@ func checkByLoading(files []sourceFile, profiles []string, env map[string]string
 
 		for _, ref := range svc.Secrets {
 			if _, ok := cfg.Secrets[ref.Source]; !ok {
-				out = append(out, errorAt(files, append(path, "secrets"), fmt.Sprintf("undefined secret %q", ref.Source)))
+				msg := fmt.Sprintf("undefined secret %q", ref.Source)
+				out = append(out, errorAt(files, append(path, "secrets"), msg))
 			}
 		}
 
 		for _, ref := range svc.Configs {
 			if _, ok := cfg.Configs[ref.Source]; !ok {
-				out = append(out, errorAt(files, append(path, "configs"), fmt.Sprintf("undefined config %q", ref.Source)))
+				msg := fmt.Sprintf("undefined config %q", ref.Source)
+				out = append(out, errorAt(files, append(path, "configs"), msg))
 			}
 		}
 

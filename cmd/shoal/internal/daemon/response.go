@@ -14,7 +14,13 @@ import (
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
 // If the daemon marks the response as stale, DoJSON prints a warning to stderr.
-func DoJSON(ctx context.Context, cli command.Cli, method, path string, maxBytes int64, out any) (body []byte, err error) {
+func DoJSON(
+	ctx context.Context,
+	cli command.Cli,
+	method, path string,
+	maxBytes int64,
+	out any,
+) (body []byte, err error) {
 	resp, err := Do(ctx, cli, method, path, "", nil)
 	if err != nil {
 		return nil, err

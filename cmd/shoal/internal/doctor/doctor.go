@@ -94,7 +94,8 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 		values[i] = f
 	}
 
-	if err := daemon.Print(dockerCLI, o.format, body, func(w io.Writer) { printReport(w, &report) }, values...); err != nil {
+	printText := func(w io.Writer) { printReport(w, &report) }
+	if err := daemon.Print(dockerCLI, o.format, body, printText, values...); err != nil {
 		return err
 	}
 	if report.Failed() {
@@ -106,7 +107,13 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 
 // examineLocally runs the checks in the client, after connecting to socket failed with connErr. It returns the report
 // and its JSON encoding.
-func examineLocally(ctx context.Context, h *doctor.Host, o options, socket string, connErr error) (doctor.Report, []byte, error) {
+func examineLocally(
+	ctx context.Context,
+	h *doctor.Host,
+	o options,
+	socket string,
+	connErr error,
+) (doctor.Report, []byte, error) {
 	facts := doctor.DefaultFacts()
 	facts.DataRoot, facts.Peers = o.dataRoot, o.peers
 	finding := doctor.Finding{

@@ -297,7 +297,8 @@ func (c *Cli) Preflight(cmd *cobra.Command, args []string, run func(*cobra.Comma
 	c.err = streams.NewOut(io.Discard)
 	defer func() { c.err = nil }()
 
-	if err := c.runOnCopy(cmd, args, run, id, map[string]string{"resolve-image": "never"}); !errdefs.IsNotImplemented(err) {
+	err = c.runOnCopy(cmd, args, run, id, map[string]string{"resolve-image": "never"})
+	if !errdefs.IsNotImplemented(err) {
 		return err
 	}
 

@@ -98,7 +98,8 @@ func printSchedules(w io.Writer, all []jobSchedule, now time.Time) {
 			last, result = units.HumanDuration(now.Sub(r.StartedAt))+" ago", r.Result
 		}
 
-		fmt.Fprintln(t, strings.Join([]string{s.ServiceName, s.Schedule, s.zone(), s.formatNextRun(now), last, result}, "\t"))
+		cells := []string{s.ServiceName, s.Schedule, s.zone(), s.formatNextRun(now), last, result}
+		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
 	_ = t.Flush() // w is a buffer

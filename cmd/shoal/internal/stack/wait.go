@@ -272,7 +272,11 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 
 // findLeftover describes a task or network that remains of the removed stacks, or returns "" if there is none. Tasks
 // on down nodes do not count, because their state is never updated; those nodes are returned in down.
-func findLeftover(ctx context.Context, api client.APIClient, stacks, serviceIDs []string) (left string, down []string, err error) {
+func findLeftover(
+	ctx context.Context,
+	api client.APIClient,
+	stacks, serviceIDs []string,
+) (left string, down []string, err error) {
 	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
 	if err != nil {
 		return "", nil, err

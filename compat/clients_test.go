@@ -46,15 +46,15 @@ func TestCompose(t *testing.T) {
 			skipOrFail(t, "%v (make prereqs installs docker-compose)", err)
 		}
 
-		testCompose(t, l, "_", program)
+		exerciseCompose(t, l, "_", program)
 	})
 	t.Run("v2", func(t *testing.T) {
-		testCompose(t, l, "-", requireClient(t, l, "compose"))
+		exerciseCompose(t, l, "-", requireClient(t, l, "compose"))
 	})
 }
 
-// testCompose tests one Compose binary. sep is the separator it uses in container names.
-func testCompose(t *testing.T, l *lab.Lab, sep, program string) {
+// exerciseCompose tests one Compose binary. sep is the separator it uses in container names.
+func exerciseCompose(t *testing.T, l *lab.Lab, sep, program string) {
 	s := startSolo(t, l, nil)
 	home := t.TempDir()
 	try := func(args ...string) (string, error) {
@@ -132,4 +132,10 @@ func testCompose(t *testing.T, l *lab.Lab, sep, program string) {
 			t.Errorf("%s are left: %s", kind, got)
 		}
 	}
+}
+
+// TestDockerPySwarm tests docker-py's swarm API. The assertions are in the script.
+func TestDockerPySwarm(t *testing.T) {
+	t.Parallel()
+	runDockerPy(t, openLab(t), "testdata/dockerpyswarm.py")
 }

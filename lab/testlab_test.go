@@ -46,15 +46,15 @@ func newTestLabWith(t *testing.T, o lab.Options) *testLab {
 	}
 
 	requireLab(t, l)
-	w := &testLab{Lab: l, t: t}
+	tl := &testLab{Lab: l, t: t}
 	t.Cleanup(func() {
 		if t.Failed() {
-			w.showLogs()
+			tl.showLogs()
 			if os.Getenv("SHOAL_KEEP_LAB") != "" {
 				return
 			}
 		} else {
-			w.checkNetworks()
+			tl.checkNetworks()
 		}
 
 		if err := l.Down(context.Background()); err != nil {
@@ -65,95 +65,97 @@ func newTestLabWith(t *testing.T, o lab.Options) *testLab {
 		t.Fatal(err)
 	}
 
-	return w
+	return tl
 }
 
 // forSubtest returns a copy that reports failures to t.
-func (w *testLab) forSubtest(t *testing.T) *testLab { return &testLab{Lab: w.Lab, t: t, ipv6: w.ipv6} }
+func (tl *testLab) forSubtest(t *testing.T) *testLab {
+	return &testLab{Lab: tl.Lab, t: t, ipv6: tl.ipv6}
+}
 
-func (w *testLab) showLogs() {
-	hosts, err := w.Hosts()
+func (tl *testLab) showLogs() {
+	hosts, err := tl.Hosts()
 	if err != nil {
-		w.t.Log(err)
+		tl.t.Log(err)
 	}
 
 	for _, h := range hosts {
 		data, err := os.ReadFile(h.Log)
 		if err != nil {
-			w.t.Log(err)
+			tl.t.Log(err)
 			continue
 		}
 
-		w.t.Logf("The end of %s:\n%s", h.Log, data[max(0, len(data)-6000):])
+		tl.t.Logf("The end of %s:\n%s", h.Log, data[max(0, len(data)-6000):])
 	}
 }
 
 // tryShoal runs bin/shoal against host n, with a timeout of one minute.
-func (w *testLab) tryShoal(n int, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+func (tl *testLab) tryShoal(n int, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(tl.t.Context(), time.Minute)
 	defer cancel()
-	return w.Shoal(ctx, n, args...)
+	return tl.Shoal(ctx, n, args...)
 }
 
 // shoal is like tryShoal but fails the test on error.
-func (w *testLab) shoal(n int, args ...string) string {
-	w.t.Helper()
-	defer logSlow(w.t, time.Now(), fmt.Sprintf("on node%d, shoal %.100s", n, strings.Join(args, " ")))
-	out, err := w.tryShoal(n, args...)
+func (tl *testLab) shoal(n int, args ...string) string {
+	tl.t.Helper()
+	defer logSlow(tl.t, time.Now(), fmt.Sprintf("on node%d, shoal %.100s", n, strings.Join(args, " ")))
+	out, err := tl.tryShoal(n, args...)
 	if err != nil {
-		w.t.Fatalf("on node%d: %v", n, err)
+		tl.t.Fatalf("on node%d: %v", n, err)
 	}
 	return out
 }
 
 // wantRefusal runs a command that must fail with an error containing all of words.
-func (w *testLab) wantRefusal(n int, words []string, args ...string) {
-	w.t.Helper()
-	out, err := w.tryShoal(n, args...)
+func (tl *testLab) wantRefusal(n int, words []string, args ...string) {
+	tl.t.Helper()
+	out, err := tl.tryShoal(n, args...)
 	var failed *lab.ClientError
 	if !errors.As(err, &failed) {
-		w.t.Errorf("on node%d, shoal %s: not refused: %v\n%s", n, strings.Join(args, " "), err, out)
+		tl.t.Errorf("on node%d, shoal %s: not refused: %v\n%s", n, strings.Join(args, " "), err, out)
 		return
 	}
 
 	for _, word := range words {
 		if !strings.Contains(failed.Output, word) {
-			w.t.Errorf("on node%d, shoal %s: %q is not in the refusal:\n%s", n, strings.Join(args, " "), word, failed.Output)
+			tl.t.Errorf("on node%d, shoal %s: %q is not in the refusal:\n%s", n, strings.Join(args, " "), word, failed.Output)
 		}
 	}
 
 	if strings.Contains(failed.Output, "docker ") {
-		w.t.Errorf("the refusal speaks of docker:\n%s", failed.Output)
+		tl.t.Errorf("the refusal speaks of docker:\n%s", failed.Output)
 	}
 }
 
 // waitFor waits until cond returns nil.
-func (w *testLab) waitFor(timeout time.Duration, what string, cond func(context.Context) error) {
-	w.t.Helper()
-	eventually(w.t, timeout, what, cond)
+func (tl *testLab) waitFor(timeout time.Duration, what string, cond func(context.Context) error) {
+	tl.t.Helper()
+	eventually(tl.t, timeout, what, cond)
 }
 
 // createSwarm creates a swarm of hosts 1 to nodes and waits until all are ready. The first hosts are the managers.
-func (w *testLab) createSwarm(nodes, managers int) {
-	w.t.Helper()
-	first := w.Host(1).Addr
-	if w.ipv6 {
-		first = w.Host(1).Addr6
+func (tl *testLab) createSwarm(nodes, managers int) {
+	tl.t.Helper()
+	first := tl.Host(1).Addr
+	if tl.ipv6 {
+		first = tl.Host(1).Addr6
 	}
 
-	w.shoal(1, "swarm", "init", "--advertise-addr", first)
+	tl.shoal(1, "swarm", "init", "--advertise-addr", first)
 	for n := 2; n <= nodes; n++ {
 		role := "worker"
 		if n <= managers {
 			role = "manager"
 		}
 
-		token := w.shoal(1, "swarm", "join-token", "-q", role)
-		w.shoal(n, "swarm", "join", "--token", token, net.JoinHostPort(first, "2377"))
+		token := tl.shoal(1, "swarm", "join-token", "-q", role)
+		tl.shoal(n, "swarm", "join", "--token", token, net.JoinHostPort(first, "2377"))
 	}
 
-	w.waitFor(20*time.Second, "all nodes are ready", func(context.Context) error {
-		listed, err := w.listNodes(1)
+	tl.waitFor(20*time.Second, "all nodes are ready", func(context.Context) error {
+		listed, err := tl.listNodes(1)
 		if err != nil {
 			return err
 		}
@@ -183,8 +185,8 @@ func (w *testLab) createSwarm(nodes, managers int) {
 // nodeRow is a row of `node ls`.
 type nodeRow struct{ name, status, manager string }
 
-func (w *testLab) listNodes(via int) ([]nodeRow, error) {
-	out, err := w.tryShoal(via, "node", "ls", "--format", "{{.Hostname}}|{{.Status}}|{{.ManagerStatus}}")
+func (tl *testLab) listNodes(via int) ([]nodeRow, error) {
+	out, err := tl.tryShoal(via, "node", "ls", "--format", "{{.Hostname}}|{{.Status}}|{{.ManagerStatus}}")
 	if err != nil {
 		return nil, err
 	}
@@ -203,11 +205,11 @@ func (w *testLab) listNodes(via int) ([]nodeRow, error) {
 }
 
 // waitNodeStatus waits until host n has the given status.
-func (w *testLab) waitNodeStatus(via, n int, status string, timeout time.Duration) {
-	w.t.Helper()
-	name := w.Host(n).Name
-	w.waitFor(timeout, name+" is "+status, func(context.Context) error {
-		all, err := w.listNodes(via)
+func (tl *testLab) waitNodeStatus(via, n int, status string, timeout time.Duration) {
+	tl.t.Helper()
+	name := tl.Host(n).Name
+	tl.waitFor(timeout, name+" is "+status, func(context.Context) error {
+		all, err := tl.listNodes(via)
 		if err != nil {
 			return err
 		}
@@ -223,11 +225,11 @@ func (w *testLab) waitNodeStatus(via, n int, status string, timeout time.Duratio
 }
 
 // waitLeader waits until there is a leader and returns its host number.
-func (w *testLab) waitLeader(via int, timeout time.Duration) int {
-	w.t.Helper()
+func (tl *testLab) waitLeader(via int, timeout time.Duration) int {
+	tl.t.Helper()
 	leader := 0
-	w.waitFor(timeout, "there is a leader", func(context.Context) error {
-		all, err := w.listNodes(via)
+	tl.waitFor(timeout, "there is a leader", func(context.Context) error {
+		all, err := tl.listNodes(via)
 		if err != nil {
 			return err
 		}
@@ -245,8 +247,8 @@ func (w *testLab) waitLeader(via int, timeout time.Duration) int {
 }
 
 // runningTasks returns the service's tasks whose desired and observed states are both running.
-func (w *testLab) runningTasks(ctx context.Context, via int, service string) ([]lab.Task, error) {
-	all, err := w.Tasks(ctx, via, service)
+func (tl *testLab) runningTasks(ctx context.Context, via int, service string) ([]lab.Task, error) {
+	all, err := tl.Tasks(ctx, via, service)
 	if err != nil {
 		return nil, err
 	}
@@ -262,12 +264,12 @@ func (w *testLab) runningTasks(ctx context.Context, via int, service string) ([]
 }
 
 // waitRunning waits until exactly count tasks of a service run, in distinct slots and on none of the lost hosts.
-func (w *testLab) waitRunning(via int, service string, count int, timeout time.Duration, lost ...int) []lab.Task {
-	w.t.Helper()
+func (tl *testLab) waitRunning(via int, service string, count int, timeout time.Duration, lost ...int) []lab.Task {
+	tl.t.Helper()
 	var running []lab.Task
-	w.waitFor(timeout, fmt.Sprintf("%d tasks of %s run", count, service), func(ctx context.Context) error {
+	tl.waitFor(timeout, fmt.Sprintf("%d tasks of %s run", count, service), func(ctx context.Context) error {
 		var err error
-		running, err = w.runningTasks(ctx, via, service)
+		running, err = tl.runningTasks(ctx, via, service)
 		if err != nil {
 			return err
 		}
@@ -276,7 +278,7 @@ func (w *testLab) waitRunning(via int, service string, count int, timeout time.D
 		for _, t := range running {
 			slots[t.Name] = true
 			for _, n := range lost {
-				if t.Node == w.Host(n).Name {
+				if t.Node == tl.Host(n).Name {
 					return fmt.Errorf("%s is on %s", t.Name, t.Node)
 				}
 			}
@@ -295,7 +297,7 @@ func (w *testLab) waitRunning(via int, service string, count int, timeout time.D
 type helloResponse map[string]string
 
 // getHello fetches url from a namespace over a new connection.
-func (w *testLab) getHello(namespace, url string) (helloResponse, error) {
+func (tl *testLab) getHello(namespace, url string) (helloResponse, error) {
 	c := lab.HTTPClient(namespace, 3*time.Second)
 	resp, err := c.Get(url)
 	if err != nil {
@@ -323,13 +325,13 @@ func (w *testLab) getHello(namespace, url string) (helloResponse, error) {
 
 // waitAllRespond fetches url from a namespace until exactly count distinct tasks respond. It returns the responses by
 // hostname.
-func (w *testLab) waitAllRespond(namespace, url string, count int, timeout time.Duration) map[string]helloResponse {
-	w.t.Helper()
+func (tl *testLab) waitAllRespond(namespace, url string, count int, timeout time.Duration) map[string]helloResponse {
+	tl.t.Helper()
 	seen := map[string]helloResponse{}
-	w.waitFor(timeout, fmt.Sprintf("%d tasks answer on %s", count, url), func(context.Context) error {
+	tl.waitFor(timeout, fmt.Sprintf("%d tasks answer on %s", count, url), func(context.Context) error {
 		clear(seen)
 		for range 20 * count {
-			a, err := w.getHello(namespace, url)
+			a, err := tl.getHello(namespace, url)
 			if err != nil {
 				return err
 			}
@@ -347,18 +349,18 @@ func (w *testLab) waitAllRespond(namespace, url string, count int, timeout time.
 }
 
 // callAPI sends a raw request to the Engine API of host n and returns the status and body.
-func (w *testLab) callAPI(n int, method, path, body string) (int, string) {
-	w.t.Helper()
-	socket := w.Host(n).Socket
+func (tl *testLab) callAPI(n int, method, path, body string) (int, string) {
+	tl.t.Helper()
+	socket := tl.Host(n).Socket
 	c := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true, ExpectContinueTimeout: 10 * time.Second,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
 	}}
-	req, err := http.NewRequestWithContext(w.t.Context(), method, "http://localhost"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(tl.t.Context(), method, "http://localhost"+path, strings.NewReader(body))
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	req.Header.Set("Content-Type", "application/json")
@@ -368,31 +370,31 @@ func (w *testLab) callAPI(n int, method, path, body string) (int, string) {
 
 	resp, err := c.Do(req)
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 	defer resp.Body.Close()
 
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 16<<20))
 	if err != nil {
-		w.t.Fatal(err)
+		tl.t.Fatal(err)
 	}
 
 	return resp.StatusCode, string(data)
 }
 
 // docker runs the stock client against host n. ok is false if it is not installed.
-func (w *testLab) docker(n int, args ...string) (out string, ok bool) {
-	w.t.Helper()
+func (tl *testLab) docker(n int, args ...string) (out string, ok bool) {
+	tl.t.Helper()
 	program, err := exec.LookPath("docker")
 	if err != nil {
 		return "", false
 	}
 
-	cmd := exec.CommandContext(w.t.Context(), program, args...)
-	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+w.Host(n).Socket, "DOCKER_CONFIG="+filepath.Join(w.Dir(), "client"))
+	cmd := exec.CommandContext(tl.t.Context(), program, args...)
+	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tl.Host(n).Socket, "DOCKER_CONFIG="+filepath.Join(tl.Dir(), "client"))
 	data, err := cmd.CombinedOutput()
 	if err != nil {
-		w.t.Fatalf("docker %s: %v\n%s", strings.Join(args, " "), err, data)
+		tl.t.Fatalf("docker %s: %v\n%s", strings.Join(args, " "), err, data)
 	}
 
 	return strings.TrimSpace(string(data)), true

@@ -16,12 +16,6 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestDockerPySwarm tests docker-py's swarm API. The assertions are in the script.
-func TestDockerPySwarm(t *testing.T) {
-	t.Parallel()
-	runDockerPy(t, openLab(t), "testdata/dockerpyswarm.py")
-}
-
 // prometheusAddr is Prometheus's listen address in the host's network namespace.
 const prometheusAddr = "127.0.0.1:9090"
 
