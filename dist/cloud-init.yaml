@@ -1,7 +1,7 @@
 ## template: jinja
 #cloud-config
-# User data for the machines of a swarm, on every cloud whose images have cloud-init: one text for the managers and one for the
-# workers, in whatever zone each is booted. docs/patterns/03-zones.md shows how; the three values below are yours.
+# User data that installs Shoal and creates or joins a swarm. Fill in the three values below, in one copy for
+# managers and one for workers. Each copy works in any zone. See docs/patterns/03-zones.md.
 
 packages: [ca-certificates, curl, nftables, runc]
 
@@ -9,9 +9,9 @@ write_files:
   - path: /etc/shoal/boot
     permissions: "0600"
     content: |
-      # An archive of what `make install` installs.
+      # URL of a tar archive of the files from `make install`.
       SOURCE=
-      # Whom to join, by name or address, and the token that says as what. Without a token the machine makes a swarm.
+      # Manager names or addresses, and a manager or worker join token. Without a token, a new swarm is created.
       MANAGERS=
       TOKEN=
   - path: /etc/shoal/daemon.json
@@ -33,7 +33,7 @@ runcmd:
       shoal swarm init
       exit
     fi
-    # The managers may be booting, too.
+    # Retry, because the managers may still be booting.
     while :; do
       for m in $MANAGERS; do
         if shoal swarm join --token "$TOKEN" "$m"; then
