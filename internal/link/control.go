@@ -81,7 +81,8 @@ func (c *control) write(done <-chan struct{}, deadAfter time.Duration) {
 		}
 
 		var wait time.Duration
-		if out, wait = c.take(); len(out) > 0 {
+		out, wait = c.take()
+		if len(out) > 0 {
 			continue
 		}
 

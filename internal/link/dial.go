@@ -69,6 +69,7 @@ type JoinClient struct {
 	Manager Peer
 	// LocalAddr is our address on the connection: the one that the manager sees, if there is no address translation.
 	LocalAddr net.Addr
+
 	transport *http.Transport
 	first     atomic.Pointer[net.Conn]
 }

@@ -36,7 +36,8 @@ func (s *Server) epoch() uint64 {
 // checkEpoch refuses a manager of a history that was cut.
 func (s *Server) checkEpoch(p Peer, said uint64) error {
 	if have := s.epoch(); max(said, 1) < have {
-		return &superseded{fmt.Sprintf("manager %s is of epoch %s of the swarm, which goes on in epoch %s without it: make it leave and join again",
+		return &superseded{fmt.Sprintf(
+			"manager %s is of epoch %s of the swarm, which goes on in epoch %s without it: make it leave and join again",
 			p.NodeID, cluster.FormatEpoch(max(said, 1)), cluster.FormatEpoch(have))}
 	}
 	return nil

@@ -18,15 +18,18 @@ const (
 	joinHeader  = 8 << 10
 	joinBody    = 64 << 10
 
-	joinRate, joinBurst       = 100, 500 // requests a second in all
-	joinHostRate, joinHostMax = 5, 50    // from one address
+	joinRate     = 100 // requests a second, in total
+	joinBurst    = 500
+	joinHostRate = 5 // requests a second from one address
+	joinHostMax  = 50
 
 	// maxHosts is how many addresses are remembered; with more, those that were not heard for a minute are forgotten,
 	// and with none of them, all.
 	maxHosts = 10_000
 
 	// The handshakes that may be under way at once, which nobody has proved anything for.
-	maxHandshakes, maxHostHandshakes = 1024, 128
+	maxHandshakes     = 1024
+	maxHostHandshakes = 128
 )
 
 // joinServer serves strangers.
@@ -42,10 +45,13 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 	}
 
 	return &joinServer{
-		conns: make(chan net.Conn), log: log,
+		conns: make(chan net.Conn),
+		log:   log,
 		srv: &http.Server{
-			Handler:     newLimiter(http.MaxBytesHandler(h, joinBody)),
-			ReadTimeout: joinTimeout, WriteTimeout: joinTimeout, IdleTimeout: joinTimeout,
+			Handler:        newLimiter(http.MaxBytesHandler(h, joinBody)),
+			ReadTimeout:    joinTimeout,
+			WriteTimeout:   joinTimeout,
+			IdleTimeout:    joinTimeout,
 			MaxHeaderBytes: joinHeader,
 			ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		},
@@ -85,6 +91,7 @@ func (l *connListener) Accept() (net.Conn, error) {
 		return nil, net.ErrClosed
 	}
 }
+
 func (l *connListener) Close() error   { return nil }
 func (l *connListener) Addr() net.Addr { return advertised("join") }
 
@@ -115,7 +122,8 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The address first: one that asks too often does not use up what is there for all.
 	if !l.host(host, time.Now()).Allow() || !l.all.Allow() {
 		w.Header().Set("Retry-After", "1")
-		http.Error(w, fmt.Sprintf("too many requests to join from %s: try again in a second", host), http.StatusTooManyRequests)
+		msg := fmt.Sprintf("too many requests to join from %s: try again in a second", host)
+		http.Error(w, msg, http.StatusTooManyRequests)
 		return
 	}
 
@@ -177,7 +185,8 @@ func (g *gate) leave(host string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.all--
-	if g.hosts[host]--; g.hosts[host] <= 0 {
+	g.hosts[host]--
+	if g.hosts[host] <= 0 {
 		delete(g.hosts, host)
 	}
 }

@@ -55,12 +55,3 @@ func PeerFrom(ctx context.Context) (Peer, bool) {
 	p, ok := ctx.Value(peerKey{}).(Peer)
 	return p, ok
 }
-
-type linkKey struct{}
-
-// LinkFrom returns the link that the request with this context came over: whoever serves a lasting request sees there
-// when the peer was last heard, and can call it back.
-func LinkFrom(ctx context.Context) (*Link, bool) {
-	l, ok := ctx.Value(linkKey{}).(*Link)
-	return l, ok
-}

@@ -250,7 +250,8 @@ func TestJoining(t *testing.T) {
 	fake := *other
 	fake.RootPEM = s.ca.Cert
 	mitm := serve(t, ServerConfig{Identity: pki.NewHolder(&fake), Handler: who})
-	if _, err = JoinDial(t.Context(), nil, mitm.Addr().String(), tok); err == nil || !strings.Contains(err.Error(), "not of this swarm") {
+	_, err = JoinDial(t.Context(), nil, mitm.Addr().String(), tok)
+	if err == nil || !strings.Contains(err.Error(), "not of this swarm") {
 		t.Errorf("man in the middle: %v", err)
 	}
 }
@@ -279,7 +280,7 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	case <-idle:
 	}
 
-	if age := time.Since(back.LastReceived()); age > dead {
+	if age := time.Since(back.conn.lastReceived()); age > dead {
 		t.Errorf("last received %s ago", age)
 	}
 

@@ -27,10 +27,13 @@ var _ raft.StreamLayer = (*raftLayer)(nil)
 func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(r.open, timeout)
 	defer cancel()
-	s, err := dialManager(ctx, r.server.cfg.Dial, string(addr), protoRaft, r.server.cfg.Identity.Get(), r.server.cfg.DeadAfter, protoEpoch(r.server.epoch()))
+
+	cfg := &r.server.cfg
+	epoch := protoEpoch(r.server.epoch())
+	s, err := dialManager(ctx, cfg.Dial, string(addr), protoRaft, cfg.Identity.Get(), cfg.DeadAfter, epoch)
 	var refused *RefusedError
-	if errors.As(err, &refused) && refused.Superseded && r.server.cfg.OnSuperseded != nil {
-		r.server.cfg.OnSuperseded(string(addr), refused.Reason)
+	if errors.As(err, &refused) && refused.Superseded && cfg.OnSuperseded != nil {
+		cfg.OnSuperseded(string(addr), refused.Reason)
 	}
 	if err != nil {
 		return nil, err

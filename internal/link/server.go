@@ -76,7 +76,8 @@ func NewServer(c ServerConfig) (*Server, error) {
 	l := c.Listener
 	if l == nil {
 		var err error
-		if l, err = net.Listen("tcp", c.ListenAddr); err != nil {
+		l, err = net.Listen("tcp", c.ListenAddr)
+		if err != nil {
 			return nil, fmt.Errorf("listening for other nodes: %w", err)
 		}
 	}
@@ -190,12 +191,14 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 		err = s.cfg.Admit(peer)
 	}
 
-	if werr := withDeadline(ctx, conn, func() error { return writeWelcome(conn, err) }); err == nil {
-		err = werr
+	writeErr := withDeadline(ctx, conn, func() error { return writeWelcome(conn, err) })
+	if err == nil {
+		err = writeErr
 	}
 	if err != nil {
 		return err
 	}
+
 	if proto == protoRaft {
 		return s.takeRaft(ctx, newRaftConn(raw, conn, s, peer, validUntil(state.PeerCertificates[0])))
 	}

@@ -27,10 +27,9 @@ type Link struct {
 
 	mu      sync.Mutex
 	streams map[uint32]*stream
-	// highest is the highest number of an accepted stream, which are odd where we accepted the link and even where we
-	// opened it; early has those that the other end stopped reading before they were accepted here.
-	highest, parity uint32
-	early           map[uint32]struct{}
+	highest uint32              // highest ID of a stream from the peer
+	parity  uint32              // of the peer's stream IDs: 1 if it dialed the link, else 0
+	early   map[uint32]struct{} // streams that the peer stopped before they were accepted
 }
 
 // linkConfig is what both ends need.
@@ -65,14 +64,18 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	var first *yamux.Stream
 	mc := &muxConn{Conn: conn, raw: raw}
 	if c.client {
-		if l.mux, err = yamux.Client(mc, yc); err == nil {
+		l.mux, err = yamux.Client(mc, yc)
+		if err == nil {
 			first, err = l.mux.OpenStream()
 		}
-	} else if l.mux, err = yamux.Server(mc, yc); err == nil {
-		l.parity = 1
-		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
-		first, err = l.mux.AcceptStreamWithContext(ctx)
-		cancel()
+	} else {
+		l.mux, err = yamux.Server(mc, yc)
+		if err == nil {
+			l.parity = 1
+			ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
+			first, err = l.mux.AcceptStreamWithContext(ctx)
+			cancel()
+		}
 	}
 	if err != nil {
 		_ = raw.Close()
@@ -120,7 +123,7 @@ func (l *Link) serve(c linkConfig) {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(c.log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
-			return context.WithValue(WithPeer(l.ctx, l.peer), linkKey{}, l)
+			return WithPeer(l.ctx, l.peer)
 		},
 	}
 	err := srv.Serve(&streamListener{l, make(chan struct{}, maxStreams)})
@@ -140,13 +143,15 @@ func (l *Link) watch(deadAfter time.Duration, until time.Time) {
 		case <-silence.C:
 			quiet := time.Since(l.conn.lastReceived())
 			if quiet >= deadAfter {
-				l.end(fmt.Errorf("node %s at %s was not heard for %s", l.peer.NodeID, l.conn.RemoteAddr(), quiet.Round(10*time.Millisecond)))
+				l.end(fmt.Errorf("node %s at %s was not heard for %s",
+					l.peer.NodeID, l.conn.RemoteAddr(), quiet.Round(10*time.Millisecond)))
 				return
 			}
 
 			silence.Reset(deadAfter - quiet)
 		case <-expires.C:
-			l.end(fmt.Errorf("the certificate that node %s connected with expired at %s", l.peer.NodeID, until.UTC().Format(time.RFC3339)))
+			l.end(fmt.Errorf("the certificate that node %s connected with expired at %s",
+				l.peer.NodeID, until.UTC().Format(time.RFC3339)))
 			return
 		case <-l.mux.CloseChan():
 			l.end(l.conn.why())
@@ -194,9 +199,6 @@ func (l *Link) Err() error {
 	}
 	return fmt.Errorf("the link to node %s ended: %w", l.peer.NodeID, context.Cause(l.ctx))
 }
-
-// LastReceived is when the last byte came from the peer.
-func (l *Link) LastReceived() time.Time { return l.conn.lastReceived() }
 
 // Close ends the link at once; requests under way fail.
 func (l *Link) Close() error {

@@ -37,7 +37,8 @@ func newWireConn(c net.Conn, deadAfter time.Duration) *wireConn {
 		})
 		if rc, err := t.SyscallConn(); err == nil {
 			_ = rc.Control(func(fd uintptr) {
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadAfter.Milliseconds()))
+				millis := int(deadAfter.Milliseconds())
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, millis)
 			})
 		}
 	}
@@ -89,7 +90,8 @@ const (
 func (m *muxConn) Write(p []byte) (int, error) {
 	if !m.waiting {
 		if len(p) == muxHeader && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows
-			m.buf, m.waiting = append(m.buf[:0], p...), true
+			m.buf = append(m.buf[:0], p...)
+			m.waiting = true
 			return len(p), nil
 		}
 
@@ -200,7 +202,8 @@ func verify(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, e
 // baseTLS has what all our connections have in common.
 func baseTLS(proto string) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{proto},
+		MinVersion:             tls.VersionTLS13,
+		NextProtos:             []string{proto},
 		SessionTicketsDisabled: true, // every connection shows its certificate
 	}
 }
@@ -215,7 +218,14 @@ type secured struct {
 
 // dialManager opens a connection with our certificate and checks that a manager of our swarm answers. What is said in
 // hints is no protocol, see protoEpoch.
-func dialManager(ctx context.Context, dial Dialer, addr, proto string, id *pki.Identity, deadAfter time.Duration, hints ...string) (*secured, error) {
+func dialManager(
+	ctx context.Context,
+	dial Dialer,
+	addr, proto string,
+	id *pki.Identity,
+	deadAfter time.Duration,
+	hints ...string,
+) (*secured, error) {
 	if id == nil {
 		return nil, errors.New("this node has no certificate of a swarm")
 	}
@@ -238,7 +248,8 @@ func dialManager(ctx context.Context, dial Dialer, addr, proto string, id *pki.I
 		return err
 	}
 	var err error
-	if s.raw, s.conn, err = dialTLS(ctx, dial, addr, c, deadAfter); err != nil {
+	s.raw, s.conn, err = dialTLS(ctx, dial, addr, c, deadAfter)
+	if err != nil {
 		return nil, err
 	}
 
@@ -269,7 +280,13 @@ func (d Dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // dialTLS connects within handshakeTimeout or ctx, whichever ends first. Its errors name the address and the time.
-func dialTLS(ctx context.Context, dial Dialer, addr string, c *tls.Config, deadAfter time.Duration) (*wireConn, *tls.Conn, error) {
+func dialTLS(
+	ctx context.Context,
+	dial Dialer,
+	addr string,
+	c *tls.Config,
+	deadAfter time.Duration,
+) (*wireConn, *tls.Conn, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -294,7 +311,8 @@ func dialTLS(ctx context.Context, dial Dialer, addr string, c *tls.Config, deadA
 }
 
 func unreachable(addr string, began time.Time, err error) error {
-	return fmt.Errorf("the manager at %s did not answer (tried for %s): %w", addr, time.Since(began).Round(10*time.Millisecond), err)
+	return fmt.Errorf("the manager at %s did not answer (tried for %s): %w",
+		addr, time.Since(began).Round(10*time.Millisecond), err)
 }
 
 // withDeadline runs fn, which uses the connection, until ctx ends.

@@ -51,15 +51,21 @@ func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 	}
 
 	id := &Identity{
-		Cert: cert, RootPEM: bytes.Clone(rootPEM), Roots: x509.NewCertPool(),
-		keyPEM: bytes.Clone(keyPEM), certPEM: bytes.Clone(certPEM),
+		Cert:    cert,
+		RootPEM: bytes.Clone(rootPEM),
+		Roots:   x509.NewCertPool(),
+		keyPEM:  bytes.Clone(keyPEM),
+		certPEM: bytes.Clone(certPEM),
 	}
 	id.Roots.AddCert(root)
 	// The time is one at which the certificate is valid: expiry is for whoever connects to judge.
-	if id.chain, err = parseChain(cert.Certificate); err != nil {
+	id.chain, err = parseChain(cert.Certificate)
+	if err != nil {
 		return nil, err
 	}
-	if id.Peer, err = PeerOf(id.chain, id.Roots, cert.Leaf.NotBefore.Add(time.Second)); err != nil {
+
+	id.Peer, err = PeerOf(id.chain, id.Roots, cert.Leaf.NotBefore.Add(time.Second))
+	if err != nil {
 		return nil, err
 	}
 
@@ -157,7 +163,8 @@ func writeFile(path string, data []byte) (err error) {
 	defer os.Remove(f.Name()) // fails after the rename, as it should
 
 	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err != nil {
 		return err
 	}
 	if err := os.Rename(f.Name(), path); err != nil {

@@ -63,11 +63,14 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 	}
 
 	tmpl := &x509.Certificate{
-		SerialNumber: serial,
-		Subject:      pkix.Name{CommonName: rootName},
-		NotBefore:    now.Add(-backdate), NotAfter: now.Add(rootValidity),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLen: 1, // room for the root that takes its place, cross-signed
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		SerialNumber:          serial,
+		Subject:               pkix.Name{CommonName: rootName},
+		NotBefore:             now.Add(-backdate),
+		NotAfter:              now.Add(rootValidity),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLen:            1, // room for the root that takes its place, cross-signed
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
 	if err != nil {
@@ -94,7 +97,8 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("making the certificate request: %w", err)
 	}
-	if keyPEM, err = encodeKey(key); err != nil {
+	keyPEM, err = encodeKey(key)
+	if err != nil {
 		return nil, nil, err
 	}
 
@@ -104,13 +108,21 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 // Sign makes a node's certificate, in PEM with what links it to the root that the nodes trust. It takes nothing from the request but the key, after checking that the requester has
 // it. The certificate is valid from an hour before now until validity after now, and
 // not longer than the root, or than both during a rotation.
-func Sign(a *cluster.Authority, csrPEM []byte, swarmID, nodeID string, role swarm.NodeRole, validity time.Duration, now time.Time) ([]byte, error) {
+func Sign(
+	a *cluster.Authority,
+	csrPEM []byte,
+	swarmID, nodeID string,
+	role swarm.NodeRole,
+	validity time.Duration,
+	now time.Time,
+) ([]byte, error) {
 	ou, err := unitOf(role)
 	if err != nil {
 		return nil, err
 	}
 	if swarmID == "" || nodeID == "" || validity <= 0 {
-		return nil, fmt.Errorf("a certificate for node %q of swarm %q that is valid for %s cannot be signed", nodeID, swarmID, validity)
+		return nil, fmt.Errorf("a certificate for node %q of swarm %q that is valid for %s cannot be signed",
+			nodeID, swarmID, validity)
 	}
 
 	csr, err := parseRequest(csrPEM)
@@ -128,25 +140,29 @@ func Sign(a *cluster.Authority, csrPEM []byte, swarmID, nodeID string, role swar
 		return nil, err
 	}
 
-	notBefore, notAfter := later(now.Add(-backdate), root.NotBefore), earlier(now.Add(validity), root.NotAfter)
+	notBefore := later(now.Add(-backdate), root.NotBefore)
+	notAfter := earlier(now.Add(validity), root.NotAfter)
 	if a.Next != nil { // until the end it is good by way of the present root
 		trusted, err := parseRoot(a.Cert)
 		if err != nil {
 			return nil, err
 		}
 
-		notBefore, notAfter = later(notBefore, trusted.NotBefore), earlier(notAfter, trusted.NotAfter)
+		notBefore = later(notBefore, trusted.NotBefore)
+		notAfter = earlier(notAfter, trusted.NotAfter)
 	}
 
 	if !notAfter.After(now) {
-		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now", stamp(root.NotAfter), stamp(now))
+		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now",
+			stamp(root.NotAfter), stamp(now))
 	}
 
 	tmpl := &x509.Certificate{
-		SerialNumber: serial,
-		Subject:      pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{ou}, Organization: []string{swarmID}},
-		DNSNames:     []string{ou, nodeID},
-		NotBefore:    notBefore, NotAfter: notAfter,
+		SerialNumber:          serial,
+		Subject:               pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{ou}, Organization: []string{swarmID}},
+		DNSNames:              []string{ou, nodeID},
+		NotBefore:             notBefore,
+		NotAfter:              notAfter,
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
@@ -166,7 +182,8 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 		return Peer{}, errors.New("no certificate was presented")
 	}
 
-	cert, between := chain[0], x509.NewCertPool()
+	cert := chain[0]
+	between := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
@@ -176,10 +193,12 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 	switch {
 	case ok:
 	case now.Before(cert.NotBefore):
-		return Peer{}, fmt.Errorf("the certificate of node %s is valid only from %s and it is %s here: the clocks of the two hosts differ; set them by NTP",
+		return Peer{}, fmt.Errorf("the certificate of node %s is valid only from %s and it is %s here: "+
+			"the clocks of the two hosts differ; set them by NTP",
 			name, stamp(cert.NotBefore), stamp(now))
 	default:
-		return Peer{}, fmt.Errorf("the certificate of node %s expired at %s and it is %s here: the node was away for too long, or a clock is wrong; "+
+		return Peer{}, fmt.Errorf("the certificate of node %s expired at %s and it is %s here: "+
+			"the node was away for too long, or a clock is wrong; "+
 			"set the clock, or let the node leave and join again", name, stamp(cert.NotAfter), stamp(now))
 	}
 
@@ -210,7 +229,8 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 		p.Role = swarm.NodeRoleWorker
 	}
 
-	if p.NodeID == "" || p.SwarmID == "" || p.Role == "" || cert.VerifyHostname(ou) != nil || cert.VerifyHostname(p.NodeID) != nil {
+	hasSubject := p.NodeID != "" && p.SwarmID != "" && p.Role != ""
+	if !hasSubject || cert.VerifyHostname(ou) != nil || cert.VerifyHostname(p.NodeID) != nil {
 		return Peer{}, fmt.Errorf("the certificate names no node of a swarm: %s", cert.Subject)
 	}
 
@@ -229,7 +249,8 @@ func unitOf(role swarm.NodeRole) (string, error) {
 
 func parseRequest(csrPEM []byte) (*x509.CertificateRequest, error) {
 	if len(csrPEM) > maxRequest {
-		return nil, fmt.Errorf("the certificate request has %d bytes, at most %d are accepted", len(csrPEM), maxRequest)
+		return nil, fmt.Errorf("the certificate request has %d bytes, at most %d are accepted",
+			len(csrPEM), maxRequest)
 	}
 
 	block, _ := pem.Decode(csrPEM)
@@ -245,7 +266,8 @@ func parseRequest(csrPEM []byte) (*x509.CertificateRequest, error) {
 	switch k := csr.PublicKey.(type) {
 	case *ecdsa.PublicKey:
 		if k.Curve != elliptic.P256() && k.Curve != elliptic.P384() {
-			return nil, fmt.Errorf("the certificate request has a key on the curve %s; P-256 and P-384 are accepted", k.Params().Name)
+			return nil, fmt.Errorf("the certificate request has a key on the curve %s; P-256 and P-384 are accepted",
+				k.Params().Name)
 		}
 	case *rsa.PublicKey:
 		return nil, errors.New("the certificate request has an RSA key; ECDSA is accepted")

@@ -103,8 +103,8 @@ func TestTokens(t *testing.T) {
 		t.Error("String or the secret is wrong")
 	}
 
-	if tok.Fingerprint() != RootDigest(a.Cert) || !strings.HasPrefix(tok.Fingerprint(), "sha256:") {
-		t.Errorf("fingerprint %s", tok.Fingerprint())
+	if tok.Digest != sha256.Sum256(a.Cert) {
+		t.Errorf("digest %x", tok.Digest)
 	}
 
 	if !SecretEqual(text, text) || SecretEqual(text, NewToken(a.Cert)) || SecretEqual("", "") {
@@ -309,16 +309,19 @@ func TestPeerOf(t *testing.T) {
 	}{
 		{"good", good, poolOf(t, a), testNow, nil},
 		{"clock 59 minutes behind", good, poolOf(t, a), testNow.Add(-59 * time.Minute), nil},
-		{"clock too far behind", good, poolOf(t, a), testNow.Add(-2 * time.Hour), []string{"n1", "valid only from 2026-05-01T11:00:00Z", "it is 2026-05-01T10:00:00Z here", "clocks"}},
+		{"clock too far behind", good, poolOf(t, a), testNow.Add(-2 * time.Hour),
+			[]string{"n1", "valid only from 2026-05-01T11:00:00Z", "it is 2026-05-01T10:00:00Z here", "clocks"}},
 		{"expired", good, poolOf(t, a), testNow.Add(2 * time.Hour), []string{"n1", "expired at 2026-05-01T13:00:00Z", "it is 2026-05-01T14:00:00Z here"}},
 		{"other root", good, poolOf(t, other), testNow, []string{"n1", "not of this swarm"}},
 		{"none", nil, poolOf(t, a), testNow, []string{"no certificate"}},
 		{"the root itself", parse(t, a.Cert), poolOf(t, a), testNow, []string{"names no node"}},
 		{"no role", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = nil }), poolOf(t, a), testNow, []string{"names no node"}},
-		{"two roles", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = []string{"swarm-manager", "swarm-worker"} }), poolOf(t, a), testNow, []string{"names no node"}},
+		{"two roles", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = []string{"swarm-manager", "swarm-worker"} }),
+			poolOf(t, a), testNow, []string{"names no node"}},
 		{"no swarm", custom(func(c *x509.Certificate) { c.Subject.Organization = nil }), poolOf(t, a), testNow, []string{"names no node"}},
 		{"other names", custom(func(c *x509.Certificate) { c.DNSNames = []string{"swarm-worker", "n1"} }), poolOf(t, a), testNow, []string{"names no node"}},
-		{"other use", custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }), poolOf(t, a), testNow, []string{"not of this swarm"}},
+		{"other use", custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }),
+			poolOf(t, a), testNow, []string{"not of this swarm"}},
 		{"as made", custom(func(*x509.Certificate) {}), poolOf(t, a), testNow, nil},
 	}
 	for _, tt := range tests {

@@ -60,17 +60,20 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	switch k := key.(type) {
 	case *ecdsa.PrivateKey:
 		if k.Curve == elliptic.P224() {
-			return nil, errors.New("the key of the desired CA certificate is on the curve P-224; P-256, P-384 and P-521 are accepted")
+			return nil, errors.New(
+				"the key of the desired CA certificate is on the curve P-224; P-256, P-384 and P-521 are accepted")
 		}
 	case *rsa.PrivateKey:
 		if k.N.BitLen() < 2048 {
-			return nil, fmt.Errorf("the key of the desired CA certificate has %d bits; RSA keys need 2048", k.N.BitLen())
+			return nil, fmt.Errorf("the key of the desired CA certificate has %d bits; RSA keys need 2048",
+				k.N.BitLen())
 		}
 	default:
 		return nil, errors.New("the key of the desired CA certificate is neither ECDSA nor RSA")
 	}
 
-	if next.PrivateKey, err = encodeKey(key); err != nil {
+	next.PrivateKey, err = encodeKey(key)
+	if err != nil {
 		return nil, err
 	}
 
@@ -85,7 +88,8 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	case root.CheckSignatureFrom(root) != nil:
 		return nil, errors.New("the desired CA certificate is not signed by itself: a root certificate is needed")
 	case root.MaxPathLen == 0 && root.MaxPathLenZero:
-		return nil, errors.New("the desired CA certificate permits no authority beneath it (pathlen:0): it could never be rotated again")
+		return nil, errors.New(
+			"the desired CA certificate permits no authority beneath it (pathlen:0): it could never be rotated again")
 	case root.NotAfter.Before(now.Add(minRootLife)):
 		return nil, errors.New("CA certificate expires too soon")
 	case root.NotBefore.After(now):
@@ -122,7 +126,8 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 		return nil, err
 	}
 	if root.MaxPathLen == 0 && root.MaxPathLenZero {
-		return nil, errors.New("the swarm's root certificate permits no authority beneath it (pathlen:0): it cannot vouch for another root")
+		return nil, errors.New(
+			"the swarm's root certificate permits no authority beneath it (pathlen:0): it cannot vouch for another root")
 	}
 
 	next, err := parseRoot(nextPEM)
@@ -148,7 +153,8 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	if !tmpl.NotAfter.After(now) {
-		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now", stamp(root.NotAfter), stamp(now))
+		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now",
+			stamp(root.NotAfter), stamp(now))
 	}
 
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, root, next.PublicKey, key)
@@ -191,7 +197,8 @@ func parseAuthority(certPEM, keyPEM []byte) (*x509.Certificate, crypto.Signer, e
 func parseKey(keyPEM []byte) (crypto.Signer, error) {
 	var block *pem.Block
 	for rest := keyPEM; ; {
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			return nil, errors.New("it is missing, or not PEM")
 		}
 		if block.Type != "EC PARAMETERS" { // openssl writes them before the key

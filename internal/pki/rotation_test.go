@@ -97,7 +97,8 @@ func TestWhoTakesWhomDuringARotation(t *testing.T) {
 		}
 
 		got := stages[name].TLSInfo()
-		if got.TrustRoot != info.TrustRoot || string(got.CertIssuerPublicKey) != string(info.CertIssuerPublicKey) || string(got.CertIssuerSubject) != string(info.CertIssuerSubject) {
+		if got.TrustRoot != info.TrustRoot || string(got.CertIssuerPublicKey) != string(info.CertIssuerPublicKey) ||
+			string(got.CertIssuerSubject) != string(info.CertIssuerSubject) {
 			t.Errorf("%s: the node shows another authority than the swarm", name)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/subtle"
-	"encoding/hex"
 	"errors"
 	"math/big"
 	"strings"
@@ -38,16 +37,16 @@ func NewToken(rootPEM []byte) string {
 	if _, err := rand.Read(secret); err != nil { // crypto/rand does not fail on Linux
 		panic("pki: no randomness: " + err.Error())
 	}
-	return Token{Digest: sha256.Sum256(rootPEM), Secret: pad(new(big.Int).SetBytes(secret), secretLength)}.String()
+
+	t := Token{Digest: sha256.Sum256(rootPEM), Secret: pad(new(big.Int).SetBytes(secret), secretLength)}
+	return t.String()
 }
 
 // String is the token's text. It has the secret in it: not for logs.
 func (t Token) String() string {
-	return strings.Join([]string{tokenPrefix, tokenVersion, pad(new(big.Int).SetBytes(t.Digest[:]), digestLength), t.Secret}, "-")
+	digest := pad(new(big.Int).SetBytes(t.Digest[:]), digestLength)
+	return strings.Join([]string{tokenPrefix, tokenVersion, digest, t.Secret}, "-")
 }
-
-// Fingerprint is the digest as Docker prints it: sha256: and 64 hexadecimal digits.
-func (t Token) Fingerprint() string { return "sha256:" + hex.EncodeToString(t.Digest[:]) }
 
 // Matches says whether the token was made for the root certificate.
 func (t Token) Matches(rootPEM []byte) bool {
@@ -67,7 +66,10 @@ func SecretEqual(a, b string) bool {
 // ParseToken reads a token. The error is ErrToken.
 func ParseToken(s string) (Token, error) {
 	parts := strings.Split(s, "-")
-	if len(parts) != 4 || parts[0] != tokenPrefix || parts[1] != tokenVersion || len(parts[2]) != digestLength || len(parts[3]) != secretLength {
+	if len(parts) != 4 || parts[0] != tokenPrefix || parts[1] != tokenVersion {
+		return Token{}, ErrToken
+	}
+	if len(parts[2]) != digestLength || len(parts[3]) != secretLength {
 		return Token{}, ErrToken
 	}
 
@@ -92,6 +94,3 @@ func pad(n *big.Int, length int) string {
 	s := n.Text(base36)
 	return strings.Repeat("0", max(0, length-len(s))) + s
 }
-
-// RootDigest is the digest of a root certificate as Docker prints it.
-func RootDigest(rootPEM []byte) string { return Token{Digest: sha256.Sum256(rootPEM)}.Fingerprint() }

@@ -27,7 +27,10 @@ func TestUnlockKeysHaveDockersForm(t *testing.T) {
 		t.Errorf("no key is shown as %q", got)
 	}
 
-	for _, bad := range []string{"", "SWMKEY-1-", text + "A", text[:len(text)-1], strings.Replace(text, "1", "2", 1), "SWMTKN-1-x", "SWMKEY-1-" + strings.Repeat("!", 43), " " + text} {
+	for _, bad := range []string{
+		"", "SWMKEY-1-", text + "A", text[:len(text)-1], strings.Replace(text, "1", "2", 1),
+		"SWMTKN-1-x", "SWMKEY-1-" + strings.Repeat("!", 43), " " + text,
+	} {
 		if _, err := ParseUnlockKey(bad); err == nil || err.Error() != "invalid key string" {
 			t.Errorf("%q: %v", bad, err)
 		}
@@ -101,7 +104,8 @@ func TestASealedIdentity(t *testing.T) {
 	}
 
 	for line := range strings.Lines(string(key)) {
-		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "-----") && bytes.Contains(data, []byte(line)) {
+		line = strings.TrimSpace(line)
+		if !strings.HasPrefix(line, "-----") && bytes.Contains(data, []byte(line)) {
 			t.Errorf("the file has %q of the private key", line)
 		}
 	}
