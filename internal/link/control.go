@@ -14,74 +14,74 @@ import (
 const (
 	frameSize = 5
 
-	frameBeat = 1 // nothing, so that there is something to hear
-	frameStop = 2 // the sender reads no more from the stream with this number
-	frameDead = 3 // the sender closes the link after so many milliseconds of silence
+	frameKeepAlive   = 1 // nothing, so that there is something to hear
+	frameStopSending = 2 // the sender reads no more from the stream with this number
+	frameDeadTimeout = 3 // the sender closes the link after so many milliseconds of silence
 )
 
-// control writes the frames of a link.
-type control struct {
-	s    *yamux.Stream
-	wake chan struct{} // capacity 1
+// controlStream writes the frames of a link.
+type controlStream struct {
+	stream *yamux.Stream
+	wake   chan struct{} // capacity 1
 
-	mu    sync.Mutex
-	stops []uint32
-	every time.Duration // how often the other end wants to hear us
+	mu           sync.Mutex
+	pendingStops []uint32
+	keepAlive    time.Duration // how often the other end wants to hear us
 }
 
-func newControl(s *yamux.Stream) *control {
-	return &control{s: s, wake: make(chan struct{}, 1), every: beat}
+func newControlStream(s *yamux.Stream) *controlStream {
+	return &controlStream{stream: s, wake: make(chan struct{}, 1), keepAlive: keepAliveInterval}
 }
 
-// stop says, soon, that the stream is not read any more. It does not wait.
-func (c *control) stop(id uint32) {
+// queueStop says, soon, that the stream is not read any more. It does not wait.
+func (c *controlStream) queueStop(id uint32) {
 	c.mu.Lock()
-	c.stops = append(c.stops, id)
+	c.pendingStops = append(c.pendingStops, id)
 	c.mu.Unlock()
-	c.poke()
+	c.notify()
 }
 
-func (c *control) poke() {
+func (c *controlStream) notify() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// setEvery takes in how long the other end bears silence.
-func (c *control) setEvery(dead time.Duration) {
+// setPeerTimeout takes in how long the other end bears silence.
+func (c *controlStream) setPeerTimeout(timeout time.Duration) {
 	c.mu.Lock()
-	c.every = max(min(beat, dead/4), time.Millisecond)
+	c.keepAlive = max(min(keepAliveInterval, timeout/4), time.Millisecond)
 	c.mu.Unlock()
-	c.poke()
+	c.notify()
 }
 
-// take returns what there is to send, and how long to wait for more.
-func (c *control) take() ([]byte, time.Duration) {
+// takePending returns what there is to send, and how long to wait for more.
+func (c *controlStream) takePending() ([]byte, time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out []byte
-	for _, id := range c.stops {
-		out = appendFrame(out, frameStop, id)
+	for _, id := range c.pendingStops {
+		out = appendFrame(out, frameStopSending, id)
 	}
-	c.stops = nil
-	return out, c.every
+	c.pendingStops = nil
+	return out, c.keepAlive
 }
 
-// write sends until done is closed or the link breaks, which others notice.
-func (c *control) write(done <-chan struct{}, deadAfter time.Duration) {
-	out := appendFrame(nil, frameDead, uint32(max(1, deadAfter.Milliseconds())))
-	timer := time.NewTimer(beat)
+// writeLoop sends until done is closed or the link breaks, which others notice.
+func (c *controlStream) writeLoop(done <-chan struct{}, deadTimeout time.Duration) {
+	out := appendFrame(nil, frameDeadTimeout, uint32(max(1, deadTimeout.Milliseconds())))
+	timer := time.NewTimer(keepAliveInterval)
 	defer timer.Stop()
 	for {
 		if len(out) > 0 {
-			if _, err := c.s.Write(out); err != nil {
+			if _, err := c.stream.Write(out); err != nil {
 				return
 			}
 		}
 
 		var wait time.Duration
-		out, wait = c.take()
+		out, wait = c.takePending()
 		if len(out) > 0 {
 			continue
 		}
@@ -89,7 +89,7 @@ func (c *control) write(done <-chan struct{}, deadAfter time.Duration) {
 		timer.Reset(wait)
 		select {
 		case <-timer.C:
-			out = appendFrame(nil, frameBeat, 0)
+			out = appendFrame(nil, frameKeepAlive, 0)
 		case <-c.wake:
 		case <-done:
 			return
@@ -97,21 +97,21 @@ func (c *control) write(done <-chan struct{}, deadAfter time.Duration) {
 	}
 }
 
-// read handles what the other end sends until the link breaks.
-func (c *control) read(stop func(id uint32)) error {
+// readLoop handles what the other end sends until the link breaks.
+func (c *controlStream) readLoop(onStop func(id uint32)) error {
 	var f [frameSize]byte
 	for {
-		if _, err := io.ReadFull(c.s, f[:]); err != nil {
+		if _, err := io.ReadFull(c.stream, f[:]); err != nil {
 			return err
 		}
 
 		n := binary.BigEndian.Uint32(f[1:])
 		switch f[0] {
-		case frameBeat:
-		case frameStop:
-			stop(n)
-		case frameDead:
-			c.setEvery(time.Duration(n) * time.Millisecond)
+		case frameKeepAlive:
+		case frameStopSending:
+			onStop(n)
+		case frameDeadTimeout:
+			c.setPeerTimeout(time.Duration(n) * time.Millisecond)
 		default:
 			return fmt.Errorf("unknown control frame %d", f[0])
 		}

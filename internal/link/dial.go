@@ -34,28 +34,28 @@ type DialConfig struct {
 // the address.
 func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
 	if c.DeadAfter == 0 {
-		c.DeadAfter = DefaultDeadAfter
+		c.DeadAfter = defaultDeadTimeout
 	}
 
-	s, err := dialManager(ctx, c.Dial, addr, protoLink, c.Identity.Get(), c.DeadAfter)
+	conn, err := dialManager(ctx, c.Dial, addr, protoLink, c.Identity.Get(), c.DeadAfter)
 	if err != nil {
 		return nil, err
 	}
 
 	lc := linkConfig{
-		peer:      s.peer,
-		until:     s.until,
-		client:    true,
-		handler:   c.Handler,
-		deadAfter: c.DeadAfter,
-		log:       c.Log,
+		peer:        conn.peer,
+		expiresAt:   conn.expiresAt,
+		client:      true,
+		handler:     c.Handler,
+		deadTimeout: c.DeadAfter,
+		log:         c.Log,
 	}
-	l, err := newLink(s.raw, s.conn, lc)
+	l, err := newLink(conn.raw, conn.conn, lc)
 	if err != nil {
 		return nil, fmt.Errorf("opening a link to the manager at %s: %w", addr, err)
 	}
 
-	l.run(lc)
+	l.start(lc)
 	return l, nil
 }
 
@@ -71,7 +71,7 @@ type JoinClient struct {
 	LocalAddr net.Addr
 
 	transport *http.Transport
-	first     atomic.Pointer[net.Conn]
+	firstConn atomic.Pointer[net.Conn]
 }
 
 // JoinDial connects to the manager at addr (host:port) without a certificate and checks that the swarm's root
@@ -85,10 +85,10 @@ func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*Join
 	}
 
 	j.LocalAddr = conn.LocalAddr()
-	j.first.Store(&conn) // serves the first request
+	j.firstConn.Store(&conn) // serves the first request
 	j.transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			if c := j.first.Swap(nil); c != nil {
+			if c := j.firstConn.Swap(nil); c != nil {
 				return *c, nil
 			}
 
@@ -106,7 +106,7 @@ func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*Join
 
 // Close closes connections that are idle.
 func (j *JoinClient) Close() {
-	if c := j.first.Swap(nil); c != nil {
+	if c := j.firstConn.Swap(nil); c != nil {
 		_ = (*c).Close()
 	}
 	j.transport.CloseIdleConnections()
@@ -116,16 +116,16 @@ func (j *JoinClient) Close() {
 func (j *JoinClient) dial(ctx context.Context, dial Dialer, addr string, t pki.Token) (net.Conn, error) {
 	c := baseTLS(protoJoin)
 	c.InsecureSkipVerify = true // VerifyConnection does it, with the token's digest
-	c.VerifyConnection = func(cs tls.ConnectionState) error { return j.verify(cs.PeerCertificates, t) }
-	_, conn, err := dialTLS(ctx, dial, addr, c, DefaultDeadAfter)
+	c.VerifyConnection = func(cs tls.ConnectionState) error { return j.verifyChain(cs.PeerCertificates, t) }
+	_, conn, err := dialTLS(ctx, dial, addr, c, defaultDeadTimeout)
 	if err != nil {
 		return nil, err
 	}
 	return conn, nil
 }
 
-// verify checks the chain that the manager showed: its certificate, what links it to an older root, and the root.
-func (j *JoinClient) verify(certs []*x509.Certificate, t pki.Token) error {
+// verifyChain checks the chain that the manager showed: its certificate, what links it to an older root, and the root.
+func (j *JoinClient) verifyChain(certs []*x509.Certificate, t pki.Token) error {
 	if len(certs) < 2 {
 		return errors.New("what answers there is no manager of a swarm: it shows no certificate authority")
 	}

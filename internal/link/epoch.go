@@ -14,8 +14,8 @@ const epochPrefix = "shoal-epoch/"
 
 func protoEpoch(epoch uint64) string { return epochPrefix + strconv.FormatUint(epoch, 10) }
 
-// epochIn is the epoch that a peer says; 0 if it says none.
-func epochIn(protos []string) uint64 {
+// parseEpoch is the epoch that a peer says; 0 if it says none.
+func parseEpoch(protos []string) uint64 {
 	for _, p := range protos {
 		if text, ok := strings.CutPrefix(p, epochPrefix); ok {
 			if epoch, err := strconv.ParseUint(text, 10, 64); err == nil {
@@ -34,16 +34,16 @@ func (s *Server) epoch() uint64 {
 }
 
 // checkEpoch refuses a manager of a history that was cut.
-func (s *Server) checkEpoch(p Peer, said uint64) error {
-	if have := s.epoch(); max(said, 1) < have {
-		return &superseded{fmt.Sprintf(
+func (s *Server) checkEpoch(p Peer, peerEpoch uint64) error {
+	if epoch := s.epoch(); max(peerEpoch, 1) < epoch {
+		return &supersededError{fmt.Sprintf(
 			"manager %s is of epoch %s of the swarm, which goes on in epoch %s without it: make it leave and join again",
-			p.NodeID, cluster.FormatEpoch(max(said, 1)), cluster.FormatEpoch(have))}
+			p.NodeID, cluster.FormatEpoch(max(peerEpoch, 1)), cluster.FormatEpoch(epoch))}
 	}
 	return nil
 }
 
-// superseded refuses a manager whose history was cut.
-type superseded struct{ text string }
+// supersededError refuses a manager whose history was cut.
+type supersededError struct{ text string }
 
-func (e *superseded) Error() string { return e.text }
+func (e *supersededError) Error() string { return e.text }

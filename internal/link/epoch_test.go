@@ -13,9 +13,9 @@ import (
 func TestRaftOfAnEpochThatIsOverIsRefused(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	var mine, theirs atomic.Uint64
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who, Epoch: mine.Load})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer, Epoch: mine.Load})
 	layer := srv.RaftLayer()
-	other := serve(t, ServerConfig{Identity: s.manager("m2"), Handler: who, Epoch: theirs.Load}).RaftLayer()
+	other := startServer(t, ServerConfig{Identity: s.manager("m2"), Handler: echoPeer, Epoch: theirs.Load}).RaftLayer()
 	for _, tc := range []struct {
 		mine, theirs uint64
 		ok           bool
@@ -48,7 +48,7 @@ func TestRaftOfAnEpochThatIsOverIsRefused(t *testing.T) {
 	}
 
 	for protos, want := range map[string]uint64{"": 0, "shoal-raft/1": 0, "shoal-epoch/7": 7, "shoal-epoch/x": 0, "shoal-epoch/99999999999999999999": 0} {
-		if got := epochIn([]string{"shoal-raft/1", protos}); got != want {
+		if got := parseEpoch([]string{"shoal-raft/1", protos}); got != want {
 			t.Errorf("%q says epoch %d", protos, got)
 		}
 	}

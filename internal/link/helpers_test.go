@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLog = slog.New(slog.DiscardHandler)
 
 // testSwarm is a swarm's authority and what it signed.
 type testSwarm struct {
@@ -63,8 +63,8 @@ func (s *testSwarm) worker(id string) *pki.Holder {
 	return s.nodeAt(id, swarm.NodeRoleWorker, time.Hour, time.Now())
 }
 
-// who answers who asked.
-var who = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+// echoPeer answers who asked.
+var echoPeer = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	p, ok := PeerFrom(r.Context())
 	if !ok {
 		http.Error(w, "no peer", http.StatusInternalServerError)
@@ -73,14 +73,14 @@ var who = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	io.WriteString(w, p.SwarmID+"/"+p.NodeID+"/"+string(p.Role))
 })
 
-// serve runs a server until the test ends.
-func serve(t testing.TB, c ServerConfig) *Server {
+// startServer runs a server until the test ends.
+func startServer(t testing.TB, c ServerConfig) *Server {
 	t.Helper()
 	if c.Listener == nil && c.ListenAddr == "" {
 		c.ListenAddr = "127.0.0.1:0"
 	}
 
-	c.Log = quiet
+	c.Log = discardLog
 	s, err := NewServer(c)
 	if err != nil {
 		t.Fatal(err)
@@ -98,9 +98,9 @@ func serve(t testing.TB, c ServerConfig) *Server {
 	return s
 }
 
-func dial(t testing.TB, addr string, c DialConfig) *Link {
+func mustDial(t testing.TB, addr string, c DialConfig) *Link {
 	t.Helper()
-	c.Log = quiet
+	c.Log = discardLog
 	l, err := Dial(t.Context(), addr, c)
 	if err != nil {
 		t.Fatal(err)
@@ -144,9 +144,9 @@ func eventually(t testing.TB, what string, cond func() bool) {
 // drops every packet.
 type proxy struct {
 	net.Listener
-	to  string
-	mu  sync.Mutex
-	cut bool
+	to       string
+	mu       sync.Mutex
+	dropping bool
 }
 
 func newProxy(t testing.TB, to string) *proxy {
@@ -174,8 +174,8 @@ func newProxy(t testing.TB, to string) *proxy {
 
 			conns.Store(in, true)
 			conns.Store(out, true)
-			all.Go(func() { p.pass(in, out) })
-			all.Go(func() { p.pass(out, in) })
+			all.Go(func() { p.forward(in, out) })
+			all.Go(func() { p.forward(out, in) })
 		}
 	})
 	t.Cleanup(func() {
@@ -186,22 +186,22 @@ func newProxy(t testing.TB, to string) *proxy {
 	return p
 }
 
-func (p *proxy) pass(from, to net.Conn) {
+func (p *proxy) forward(from, to net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
 		p.mu.Lock()
-		cut := p.cut
+		dropping := p.dropping
 		p.mu.Unlock()
 		if err != nil {
-			if !cut {
+			if !dropping {
 				to.Close()
 			}
 
 			return
 		}
 
-		if !cut {
+		if !dropping {
 			if _, err := to.Write(buf[:n]); err != nil {
 				from.Close()
 				return
@@ -213,5 +213,5 @@ func (p *proxy) pass(from, to net.Conn) {
 func (p *proxy) blackhole() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cut = true
+	p.dropping = true
 }

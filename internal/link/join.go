@@ -14,14 +14,14 @@ import (
 
 // The bounds for strangers. A join takes two or three requests; hosts behind one address translation may join together.
 const (
-	joinTimeout = 15 * time.Second
-	joinHeader  = 8 << 10
-	joinBody    = 64 << 10
+	joinTimeout        = 15 * time.Second
+	maxJoinHeaderBytes = 8 << 10
+	maxJoinBodyBytes   = 64 << 10
 
-	joinRate     = 100 // requests a second, in total
-	joinBurst    = 500
-	joinHostRate = 5 // requests a second from one address
-	joinHostMax  = 50
+	joinRate      = 100 // requests a second, in total
+	joinBurst     = 500
+	joinHostRate  = 5 // requests a second from one address
+	joinHostBurst = 50
 
 	// maxHosts is how many addresses are remembered; with more, those that were not heard for a minute are forgotten,
 	// and with none of them, all.
@@ -48,11 +48,11 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 		conns: make(chan net.Conn),
 		log:   log,
 		srv: &http.Server{
-			Handler:        newLimiter(http.MaxBytesHandler(h, joinBody)),
+			Handler:        newJoinLimiter(http.MaxBytesHandler(h, maxJoinBodyBytes)),
 			ReadTimeout:    joinTimeout,
 			WriteTimeout:   joinTimeout,
 			IdleTimeout:    joinTimeout,
-			MaxHeaderBytes: joinHeader,
+			MaxHeaderBytes: maxJoinHeaderBytes,
 			ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		},
 	}
@@ -65,8 +65,8 @@ func (j *joinServer) run(ctx context.Context) {
 	_ = j.srv.Serve(&connListener{j.conns, ctx}) // always http.ErrServerClosed or ctx's end
 }
 
-// take hands over a connection.
-func (j *joinServer) take(ctx context.Context, c net.Conn) error {
+// serveConn hands over a connection.
+func (j *joinServer) serveConn(ctx context.Context, c net.Conn) error {
 	// Not as a *tls.Conn: net/http would look at the protocol that it does not know.
 	select {
 	case j.conns <- plainConn{c}:
@@ -93,34 +93,34 @@ func (l *connListener) Accept() (net.Conn, error) {
 }
 
 func (l *connListener) Close() error   { return nil }
-func (l *connListener) Addr() net.Addr { return advertised("join") }
+func (l *connListener) Addr() net.Addr { return advertisedAddr("join") }
 
-// limiter answers 429 to who asks too often.
-type limiter struct {
-	next http.Handler
-	all  *rate.Limiter
+// joinLimiter answers 429 to who asks too often.
+type joinLimiter struct {
+	next  http.Handler
+	total *rate.Limiter
 
 	mu    sync.Mutex
 	hosts map[string]*hostLimit
 }
 
 type hostLimit struct {
-	rate *rate.Limiter
-	last time.Time
+	rate     *rate.Limiter
+	lastSeen time.Time
 }
 
-func newLimiter(next http.Handler) *limiter {
-	return &limiter{next: next, all: rate.NewLimiter(joinRate, joinBurst), hosts: map[string]*hostLimit{}}
+func newJoinLimiter(next http.Handler) *joinLimiter {
+	return &joinLimiter{next: next, total: rate.NewLimiter(joinRate, joinBurst), hosts: map[string]*hostLimit{}}
 }
 
-func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (l *joinLimiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	host := r.RemoteAddr
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
 	}
 
 	// The address first: one that asks too often does not use up what is there for all.
-	if !l.host(host, time.Now()).Allow() || !l.all.Allow() {
+	if !l.limiterFor(host, time.Now()).Allow() || !l.total.Allow() {
 		w.Header().Set("Retry-After", "1")
 		msg := fmt.Sprintf("too many requests to join from %s: try again in a second", host)
 		http.Error(w, msg, http.StatusTooManyRequests)
@@ -130,28 +130,28 @@ func (l *limiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	l.next.ServeHTTP(w, r)
 }
 
-func (l *limiter) host(host string, now time.Time) *rate.Limiter {
+func (l *joinLimiter) limiterFor(host string, now time.Time) *rate.Limiter {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.hosts[host]
 	if h == nil {
-		l.forget(now)
-		h = &hostLimit{rate: rate.NewLimiter(joinHostRate, joinHostMax)}
+		l.evictLocked(now)
+		h = &hostLimit{rate: rate.NewLimiter(joinHostRate, joinHostBurst)}
 		l.hosts[host] = h
 	}
 
-	h.last = now
+	h.lastSeen = now
 	return h.rate
 }
 
-// forget bounds the memory.
-func (l *limiter) forget(now time.Time) {
+// evictLocked bounds the memory.
+func (l *joinLimiter) evictLocked(now time.Time) {
 	if len(l.hosts) < maxHosts {
 		return
 	}
 
 	for k, h := range l.hosts {
-		if now.Sub(h.last) > time.Minute {
+		if now.Sub(h.lastSeen) > time.Minute {
 			delete(l.hosts, k)
 		}
 	}
@@ -161,33 +161,33 @@ func (l *limiter) forget(now time.Time) {
 	}
 }
 
-// gate bounds the handshakes that are under way.
-type gate struct {
+// handshakeLimiter bounds the handshakes that are under way.
+type handshakeLimiter struct {
 	mu    sync.Mutex
-	all   int
+	total int
 	hosts map[string]int
 }
 
-func newGate() *gate { return &gate{hosts: map[string]int{}} }
+func newHandshakeLimiter() *handshakeLimiter { return &handshakeLimiter{hosts: map[string]int{}} }
 
-func (g *gate) enter(host string) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.all >= maxHandshakes || g.hosts[host] >= maxHostHandshakes {
+func (l *handshakeLimiter) acquire(host string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.total >= maxHandshakes || l.hosts[host] >= maxHostHandshakes {
 		return false
 	}
-	g.all++
-	g.hosts[host]++
+	l.total++
+	l.hosts[host]++
 	return true
 }
 
-func (g *gate) leave(host string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.all--
-	g.hosts[host]--
-	if g.hosts[host] <= 0 {
-		delete(g.hosts, host)
+func (l *handshakeLimiter) release(host string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.total--
+	l.hosts[host]--
+	if l.hosts[host] <= 0 {
+		delete(l.hosts, host)
 	}
 }
 

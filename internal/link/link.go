@@ -25,18 +25,18 @@ const (
 
 // The bounds of a connection.
 const (
-	// DefaultDeadAfter is how long a peer may be silent before its link is closed.
-	DefaultDeadAfter = 5 * time.Second
-	// beat is how often an end that is silent sends something, unless the other end wants it more often.
-	beat = time.Second
+	// defaultDeadTimeout is how long a peer may be silent before its link is closed.
+	defaultDeadTimeout = 5 * time.Second
+	// keepAliveInterval is how often an end that is silent sends something, unless the other end wants it more often.
+	keepAliveInterval = time.Second
 	// handshakeTimeout bounds all that comes before the first request.
 	handshakeTimeout = 10 * time.Second
 	// maxStreams is how many requests a peer may have open at once; further ones wait.
 	maxStreams = 512
 	// streamWindow is how much of a stream is under way, in bytes: 20 MB/s at a round trip of 50 ms.
 	streamWindow = 1 << 20
-	// maxFrame is the most of a stream that is sent at once, so that streams take turns.
-	maxFrame = 64 << 10
+	// maxWriteSize is the most of a stream that is sent at once, so that streams take turns.
+	maxWriteSize = 64 << 10
 
 	headerTimeout  = 10 * time.Second
 	idleTimeout    = 2 * time.Minute

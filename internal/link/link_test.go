@@ -23,8 +23,8 @@ import (
 
 func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: who})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: echoPeer})
 	if got := get(t, l, "/"); got != "sw1/w1/worker" {
 		t.Errorf("the manager sees %q", got)
 	}
@@ -34,20 +34,20 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 	}
 
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
-	back, _ := srv.Link("w1")
-	if got := get(t, back, "/"); got != "sw1/m1/manager" {
+	serverLink, _ := srv.Link("w1")
+	if got := get(t, serverLink, "/"); got != "sw1/m1/manager" {
 		t.Errorf("the worker sees %q", got)
 	}
 
 	// The newest counts, and the older one takes over when it is gone.
-	second := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: who})
+	second := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: echoPeer})
 	eventually(t, "both are known", func() bool { return len(srv.Links()) == 2 })
-	if newest, _ := srv.Link("w1"); newest == back {
+	if newest, _ := srv.Link("w1"); newest == serverLink {
 		t.Error("the older link counts")
 	}
 
 	second.Close()
-	eventually(t, "the older one counts again", func() bool { x, _ := srv.Link("w1"); return x == back })
+	eventually(t, "the older one counts again", func() bool { x, _ := srv.Link("w1"); return x == serverLink })
 	srv.Disconnect("w1")
 	<-l.Done()
 	if err := l.Err(); err == nil || !strings.Contains(err.Error(), "the link to node m1 ended") {
@@ -63,14 +63,14 @@ func TestWhoIsRefused(t *testing.T) {
 	s, other := newSwarm(t, "sw1"), newSwarm(t, "sw2")
 	m := s.manager("m1")
 	gone := errors.New("node gone was removed from the swarm")
-	srv := serve(t, ServerConfig{Identity: m, Handler: who, Admit: func(p Peer) error {
+	srv := startServer(t, ServerConfig{Identity: m, Handler: echoPeer, Admit: func(p Peer) error {
 		if p.NodeID == "gone" {
 			return gone
 		}
 
 		return nil
 	}})
-	worker := serve(t, ServerConfig{Identity: s.worker("w9"), Handler: who})
+	worker := startServer(t, ServerConfig{Identity: s.worker("w9"), Handler: echoPeer})
 	sameRoot := &testSwarm{t, "sw3", s.ca}
 	now := time.Now()
 	mixed := func(h *pki.Holder) *pki.Holder { // trusts s and has a certificate of another swarm
@@ -97,7 +97,7 @@ func TestWhoIsRefused(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			l, err := Dial(t.Context(), tt.addr, DialConfig{Identity: tt.id, Log: quiet})
+			l, err := Dial(t.Context(), tt.addr, DialConfig{Identity: tt.id, Log: discardLog})
 			if err == nil {
 				l.Close()
 				t.Fatal("it was let in")
@@ -118,7 +118,7 @@ func TestWhoIsRefused(t *testing.T) {
 
 func TestTLSWithoutACertificateReachesNothing(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})
 	for _, proto := range []string{protoLink, protoRaft, "h2", ""} {
 		c := &tls.Config{InsecureSkipVerify: true}
 		if proto != "" {
@@ -153,7 +153,7 @@ func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
 	free.Close()
 	for _, addr := range []string{l.Addr().String(), closed} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		_, err1 := Dial(ctx, addr, DialConfig{Identity: s.worker("w1"), Log: quiet})
+		_, err1 := Dial(ctx, addr, DialConfig{Identity: s.worker("w1"), Log: discardLog})
 		cancel()
 		ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
 		_, err2 := JoinDial(ctx, nil, addr, tok)
@@ -168,9 +168,9 @@ func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
 
 func TestJoining(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity: s.manager("m1"),
-		Handler:  who,
+		Handler:  echoPeer,
 		Join: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if _, ok := PeerFrom(r.Context()); ok {
 				t.Error("a stranger has a peer")
@@ -215,7 +215,7 @@ func TestJoining(t *testing.T) {
 		j.Close()
 	}
 
-	resp, err := j.Client.Post("http://manager/join", "text/plain", bytes.NewReader(make([]byte, joinBody+1)))
+	resp, err := j.Client.Post("http://manager/join", "text/plain", bytes.NewReader(make([]byte, maxJoinBodyBytes+1)))
 	if err == nil {
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusRequestEntityTooLarge {
@@ -224,7 +224,7 @@ func TestJoining(t *testing.T) {
 	}
 
 	var refused bool
-	for range joinHostMax + 20 {
+	for range joinHostBurst + 20 {
 		resp, err := j.Client.Get("http://manager/x")
 		if err != nil {
 			t.Fatal(err)
@@ -249,7 +249,7 @@ func TestJoining(t *testing.T) {
 	other := newSwarm(t, "sw1").manager("m1").Get()
 	fake := *other
 	fake.RootPEM = s.ca.Cert
-	mitm := serve(t, ServerConfig{Identity: pki.NewHolder(&fake), Handler: who})
+	mitm := startServer(t, ServerConfig{Identity: pki.NewHolder(&fake), Handler: echoPeer})
 	_, err = JoinDial(t.Context(), nil, mitm.Addr().String(), tok)
 	if err == nil || !strings.Contains(err.Error(), "not of this swarm") {
 		t.Errorf("man in the middle: %v", err)
@@ -259,7 +259,7 @@ func TestJoining(t *testing.T) {
 func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const dead = 400 * time.Millisecond
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity:  s.manager("m1"),
 		DeadAfter: dead,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -267,20 +267,20 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 		}),
 	})
 	p := newProxy(t, srv.Addr().String())
-	l := dial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: dead})
+	l := mustDial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: dead})
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
-	back, _ := srv.Link("w1")
+	serverLink, _ := srv.Link("w1")
 	// Idle, it lives: only beats pass.
 	idle := time.After(3 * dead)
 	select {
 	case <-l.Done():
 		t.Fatalf("an idle link died: %v", l.Err())
-	case <-back.Done():
-		t.Fatalf("an idle link died: %v", back.Err())
+	case <-serverLink.Done():
+		t.Fatalf("an idle link died: %v", serverLink.Err())
 	case <-idle:
 	}
 
-	if age := time.Since(back.conn.lastReceived()); age > dead {
+	if age := time.Since(serverLink.conn.lastReceived()); age > dead {
 		t.Errorf("last received %s ago", age)
 	}
 
@@ -291,7 +291,7 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	}()
 	p.blackhole()
 	began := time.Now()
-	for _, x := range []*Link{l, back} {
+	for _, x := range []*Link{l, serverLink} {
 		select {
 		case <-x.Done():
 		case <-time.After(10 * time.Second):
@@ -317,7 +317,7 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const size = 64 << 20
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity:  s.manager("m1"),
 		DeadAfter: time.Second,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -326,7 +326,7 @@ func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 			}
 		}),
 	})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: time.Second})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: time.Second})
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {
@@ -362,11 +362,11 @@ func TestARenewedCertificateCountsForNewConnections(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	mid := s.manager("m1")
 	wid := s.nodeAt("w1", swarm.NodeRoleWorker, 1200*time.Millisecond, time.Now())
-	srv := serve(t, ServerConfig{Identity: mid, Handler: who})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: wid})
+	srv := startServer(t, ServerConfig{Identity: mid, Handler: echoPeer})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: wid})
 	mid.Set(s.manager("m1").Get())
 	wid.Set(s.worker("w1").Get())
-	second := dial(t, srv.Addr().String(), DialConfig{Identity: wid})
+	second := mustDial(t, srv.Addr().String(), DialConfig{Identity: wid})
 	if got := get(t, second, "/"); got != "sw1/w1/worker" {
 		t.Errorf("got %q", got)
 	}
@@ -387,9 +387,9 @@ func TestARenewedCertificateCountsForNewConnections(t *testing.T) {
 
 func TestRaftLayer(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	a := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who})
-	b := serve(t, ServerConfig{Identity: s.manager("m2"), Handler: who, AdvertiseAddr: "203.0.113.7:2377"})
-	w := serve(t, ServerConfig{Identity: s.worker("w1"), Handler: who})
+	a := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})
+	b := startServer(t, ServerConfig{Identity: s.manager("m2"), Handler: echoPeer, AdvertiseAddr: "203.0.113.7:2377"})
+	w := startServer(t, ServerConfig{Identity: s.worker("w1"), Handler: echoPeer})
 	la, lb := a.RaftLayer(), b.RaftLayer()
 	if lb.Addr().String() != "203.0.113.7:2377" {
 		t.Errorf("advertised %s", lb.Addr())
@@ -436,7 +436,7 @@ func TestRaftLayer(t *testing.T) {
 	}
 
 	// The port goes on without it.
-	l := dial(t, a.Addr().String(), DialConfig{Identity: s.worker("w2")})
+	l := mustDial(t, a.Addr().String(), DialConfig{Identity: s.worker("w2")})
 	if got := get(t, l, "/"); got != "sw1/w2/worker" {
 		t.Errorf("got %q", got)
 	}
@@ -444,8 +444,8 @@ func TestRaftLayer(t *testing.T) {
 
 func TestAPortInUseIsNamed(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	a := serve(t, ServerConfig{Identity: s.manager("m1")})
-	_, err := NewServer(ServerConfig{ListenAddr: a.Addr().String(), Identity: s.manager("m1"), Log: quiet})
+	a := startServer(t, ServerConfig{Identity: s.manager("m1")})
+	_, err := NewServer(ServerConfig{ListenAddr: a.Addr().String(), Identity: s.manager("m1"), Log: discardLog})
 	if err == nil || !strings.Contains(err.Error(), a.Addr().String()) || !strings.Contains(err.Error(), "address already in use") {
 		t.Errorf("got %v", err)
 	}
@@ -453,8 +453,8 @@ func TestAPortInUseIsNamed(t *testing.T) {
 
 func TestHeadersAreBounded(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	r, _ := http.NewRequest(http.MethodGet, "http://peer/", nil)
 	r.Header.Set("X", strings.Repeat("x", 2*maxHeaderBytes))
 	resp, err := l.RoundTrip(r)
@@ -473,11 +473,11 @@ func TestHeadersAreBounded(t *testing.T) {
 func TestMoreRequestsThanStreamsWait(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	release := make(chan struct{})
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity: s.manager("m1"),
 		Handler:  http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }),
 	})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	var wg sync.WaitGroup
 	for range maxStreams + 400 {
 		wg.Go(func() {
@@ -492,15 +492,15 @@ func TestMoreRequestsThanStreamsWait(t *testing.T) {
 	}
 
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
-	back, _ := srv.Link("w1")
+	serverLink, _ := srv.Link("w1")
 	eventually(t, "all slots are taken", func() bool {
-		back.mu.Lock()
-		defer back.mu.Unlock()
-		if len(back.streams) > maxStreams+1 {
-			t.Errorf("%d streams", len(back.streams))
+		serverLink.mu.Lock()
+		defer serverLink.mu.Unlock()
+		if len(serverLink.streams) > maxStreams+1 {
+			t.Errorf("%d streams", len(serverLink.streams))
 		}
 
-		return len(back.streams) >= maxStreams
+		return len(serverLink.streams) >= maxStreams
 	})
 	close(release)
 	wg.Wait()

@@ -16,16 +16,16 @@ type raftLayer struct {
 	accepted chan net.Conn
 	done     chan struct{}
 	once     sync.Once
-	// open ends with the layer, and with it what was dialled: Raft waits for its answers, which a manager without power never gives.
-	open context.Context
-	end  context.CancelFunc
+	// ctx ends with the layer, and with it what was dialled: Raft waits for its answers, which a manager without power never gives.
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
 var _ raft.StreamLayer = (*raftLayer)(nil)
 
 // Dial opens a connection to the manager at the address.
 func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(r.open, timeout)
+	ctx, cancel := context.WithTimeout(r.ctx, timeout)
 	defer cancel()
 
 	cfg := &r.server.cfg
@@ -39,8 +39,8 @@ func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Co
 		return nil, err
 	}
 
-	c := newRaftConn(s.raw, s.conn, nil, s.peer, s.until)
-	c.stop = context.AfterFunc(r.open, func() { _ = s.raw.Close() })
+	c := newRaftConn(s.raw, s.conn, nil, s.peer, s.expiresAt)
+	c.stopAutoClose = context.AfterFunc(r.ctx, func() { _ = s.raw.Close() })
 	return c, nil
 }
 
@@ -58,7 +58,7 @@ func (r *raftLayer) Accept() (net.Conn, error) {
 func (r *raftLayer) Close() error {
 	r.once.Do(func() {
 		close(r.done)
-		r.end()
+		r.cancel()
 	})
 	return nil
 }
@@ -73,54 +73,54 @@ func (r *raftLayer) isClosed() bool {
 }
 
 // Addr is the address that other managers reach us at.
-func (r *raftLayer) Addr() net.Addr { return advertised(r.server.cfg.AdvertiseAddr) }
+func (r *raftLayer) Addr() net.Addr { return advertisedAddr(r.server.cfg.AdvertiseAddr) }
 
-type advertised string
+type advertisedAddr string
 
-func (advertised) Network() string  { return "tcp" }
-func (a advertised) String() string { return string(a) }
+func (advertisedAddr) Network() string  { return "tcp" }
+func (a advertisedAddr) String() string { return string(a) }
 
 // raftConn is a connection between two managers. Close does not say goodbye, because that waits for a peer that does not read.
 type raftConn struct {
 	net.Conn
-	raw    *wireConn
-	server *Server // nil where we dialled
-	peer   Peer
-	expiry *time.Timer
-	stop   func() bool // nil where we did not dial
+	raw           *trackedConn
+	server        *Server // nil where we dialled
+	peer          Peer
+	expiry        *time.Timer
+	stopAutoClose func() bool // nil where we did not dial
 }
 
-func newRaftConn(raw *wireConn, conn net.Conn, s *Server, p Peer, until time.Time) *raftConn {
+func newRaftConn(raw *trackedConn, conn net.Conn, s *Server, p Peer, expiresAt time.Time) *raftConn {
 	return &raftConn{
 		Conn:   conn,
 		raw:    raw,
 		server: s,
 		peer:   p,
 		// The peer dials again with the certificate that it has by then.
-		expiry: time.AfterFunc(time.Until(until), func() { _ = raw.Close() }),
+		expiry: time.AfterFunc(time.Until(expiresAt), func() { _ = raw.Close() }),
 	}
 }
 
 func (c *raftConn) Close() error {
 	c.expiry.Stop()
-	if c.stop != nil {
-		c.stop()
+	if c.stopAutoClose != nil {
+		c.stopAutoClose()
 	}
 
 	if c.server != nil {
 		c.server.mu.Lock()
-		delete(c.server.pipes, c)
+		delete(c.server.raftConns, c)
 		c.server.mu.Unlock()
 	}
 
 	return c.raw.Close()
 }
 
-// takeRaft hands a connection to Raft, if it is there.
-func (s *Server) takeRaft(ctx context.Context, c *raftConn) error {
+// acceptRaft hands a connection to Raft, if it is there.
+func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 	s.mu.Lock()
 	layer := s.raft
-	s.pipes[c] = struct{}{}
+	s.raftConns[c] = struct{}{}
 	s.mu.Unlock()
 	if layer != nil {
 		select {

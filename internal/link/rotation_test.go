@@ -24,11 +24,11 @@ func TestLinksDuringARotation(t *testing.T) {
 	s.ca = s.ca.Clone().(*cluster.Authority)
 	s.ca.Next = next
 	manager := s.manager("m1")
-	srv := serve(t, ServerConfig{Identity: manager, Root: func() []byte { return s.ca.Cert }, Handler: who})
+	srv := startServer(t, ServerConfig{Identity: manager, Root: func() []byte { return s.ca.Cert }, Handler: echoPeer})
 	addr := srv.Addr().String()
 	dial := func(id *pki.Holder) error {
 		t.Helper()
-		l, err := Dial(t.Context(), addr, DialConfig{Identity: id, Log: quiet})
+		l, err := Dial(t.Context(), addr, DialConfig{Identity: id, Log: discardLog})
 		if err == nil {
 			err = l.Close()
 		}
@@ -89,12 +89,12 @@ func TestLinksDuringARotation(t *testing.T) {
 // TestClocksThatDiffer has both ends take certificates that by their clocks are just not valid yet, or just no more.
 func TestClocksThatDiffer(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: who})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})
 	for name, id := range map[string]*pki.Holder{
 		"issued by a clock far ahead": s.nodeAt("n1", swarm.NodeRoleWorker, 3*time.Hour, time.Now().Add(time.Hour+9*time.Minute)),
 		"over for nine minutes":       s.nodeAt("n1", swarm.NodeRoleWorker, time.Hour, time.Now().Add(-time.Hour-9*time.Minute)),
 	} {
-		l, err := Dial(t.Context(), srv.Addr().String(), DialConfig{Identity: id, Log: quiet})
+		l, err := Dial(t.Context(), srv.Addr().String(), DialConfig{Identity: id, Log: discardLog})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue

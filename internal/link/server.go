@@ -53,24 +53,24 @@ type ServerConfig struct {
 
 // Server is a manager's port.
 type Server struct {
-	cfg      ServerConfig
-	listener net.Listener
-	join     *joinServer
-	gate     *gate
-	conns    sync.WaitGroup
+	cfg        ServerConfig
+	listener   net.Listener
+	join       *joinServer
+	handshakes *handshakeLimiter
+	conns      sync.WaitGroup
 
 	mu    sync.Mutex
 	links map[string][]*Link // by node, the newest last
 	raft  *raftLayer
-	// pipes are the Raft connections that were accepted.
-	pipes  map[*raftConn]struct{}
-	closed bool
+	// raftConns are the Raft connections that were accepted.
+	raftConns map[*raftConn]struct{}
+	closed    bool
 }
 
 // NewServer listens; call Run to serve. An address that is in use is an error that says so.
 func NewServer(c ServerConfig) (*Server, error) {
 	if c.DeadAfter == 0 {
-		c.DeadAfter = DefaultDeadAfter
+		c.DeadAfter = defaultDeadTimeout
 	}
 
 	l := c.Listener
@@ -87,12 +87,12 @@ func NewServer(c ServerConfig) (*Server, error) {
 	}
 
 	return &Server{
-		cfg:      c,
-		listener: l,
-		join:     newJoinServer(c.Join, c.Log),
-		gate:     newGate(),
-		links:    map[string][]*Link{},
-		pipes:    map[*raftConn]struct{}{},
+		cfg:        c,
+		listener:   l,
+		join:       newJoinServer(c.Join, c.Log),
+		handshakes: newHandshakeLimiter(),
+		links:      map[string][]*Link{},
+		raftConns:  map[*raftConn]struct{}{},
 	}, nil
 }
 
@@ -135,14 +135,14 @@ func (s *Server) Run(ctx context.Context) error {
 
 		backoff = time.Millisecond
 		host := hostOf(c.RemoteAddr())
-		if !s.gate.enter(host) {
+		if !s.handshakes.acquire(host) {
 			_ = c.Close()
 			continue
 		}
 
 		s.conns.Go(func() {
-			defer s.gate.leave(host)
-			if err := s.handle(ctx, c); err != nil {
+			defer s.handshakes.release(host)
+			if err := s.handleConn(ctx, c); err != nil {
 				s.cfg.Log.Debug("a connection was refused", "from", c.RemoteAddr().String(), "error", err)
 				_ = c.Close()
 			}
@@ -150,8 +150,8 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// handle does the handshake and hands the connection on. On an error the caller closes it.
-func (s *Server) handle(ctx context.Context, c net.Conn) error {
+// handleConn does the handshake and hands the connection on. On an error the caller closes it.
+func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	id := s.cfg.Identity.Get()
 	if id == nil {
 		return errors.New("this node has no certificate of a swarm")
@@ -159,12 +159,12 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	raw := newWireConn(c, s.cfg.DeadAfter)
+	raw := newTrackedConn(c, s.cfg.DeadAfter)
 	var epoch uint64
 	conn := tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-			epoch = epochIn(h.SupportedProtos)
+			epoch = parseEpoch(h.SupportedProtos)
 			return s.serverTLS(id, h)
 		},
 	})
@@ -175,10 +175,10 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 	state := conn.ConnectionState()
 	proto := state.NegotiatedProtocol
 	if proto == protoJoin {
-		return s.join.take(ctx, conn)
+		return s.join.serveConn(ctx, conn)
 	}
 
-	peer, err := verify(id, state.PeerCertificates, time.Now())
+	peer, err := verifyPeer(id, state.PeerCertificates, time.Now())
 	if err == nil && proto == protoRaft && peer.Role != swarm.NodeRoleManager {
 		err = fmt.Errorf("node %s is not a manager", peer.NodeID)
 	}
@@ -200,10 +200,10 @@ func (s *Server) handle(ctx context.Context, c net.Conn) error {
 	}
 
 	if proto == protoRaft {
-		return s.takeRaft(ctx, newRaftConn(raw, conn, s, peer, validUntil(state.PeerCertificates[0])))
+		return s.acceptRaft(ctx, newRaftConn(raw, conn, s, peer, connExpiry(state.PeerCertificates[0])))
 	}
 
-	return s.takeLink(raw, conn, peer, validUntil(state.PeerCertificates[0]))
+	return s.acceptLink(raw, conn, peer, connExpiry(state.PeerCertificates[0]))
 }
 
 // serverTLS is the configuration for the protocol that the client names.
@@ -231,13 +231,13 @@ func (s *Server) serverTLS(id *pki.Identity, h *tls.ClientHelloInfo) (*tls.Confi
 	return nil, errors.New("the client speaks none of our protocols")
 }
 
-func (s *Server) takeLink(raw *wireConn, conn *tls.Conn, peer Peer, until time.Time) error {
+func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expiresAt time.Time) error {
 	lc := linkConfig{
-		peer:      peer,
-		until:     until,
-		handler:   s.cfg.Handler,
-		deadAfter: s.cfg.DeadAfter,
-		log:       s.cfg.Log,
+		peer:        peer,
+		expiresAt:   expiresAt,
+		handler:     s.cfg.Handler,
+		deadTimeout: s.cfg.DeadAfter,
+		log:         s.cfg.Log,
 	}
 	l, err := newLink(raw, conn, lc)
 	if err != nil {
@@ -253,7 +253,7 @@ func (s *Server) takeLink(raw *wireConn, conn *tls.Conn, peer Peer, until time.T
 	s.links[peer.NodeID] = append(s.links[peer.NodeID], l)
 	s.mu.Unlock()
 	context.AfterFunc(l.ctx, func() { s.dropLink(l) })
-	l.run(lc) // only now: who serves its requests finds it
+	l.start(lc) // only now: who serves its requests finds it
 	return nil
 }
 
@@ -298,10 +298,10 @@ func (s *Server) Links() []*Link {
 func (s *Server) Disconnect(nodeID string) {
 	s.mu.Lock()
 	links := slices.Clone(s.links[nodeID])
-	var pipes []*raftConn
-	for p := range s.pipes {
+	var raftConns []*raftConn
+	for p := range s.raftConns {
 		if p.peer.NodeID == nodeID {
-			pipes = append(pipes, p)
+			raftConns = append(raftConns, p)
 		}
 	}
 	s.mu.Unlock()
@@ -310,7 +310,7 @@ func (s *Server) Disconnect(nodeID string) {
 		_ = l.Close()
 	}
 
-	for _, p := range pipes {
+	for _, p := range raftConns {
 		_ = p.Close()
 	}
 }
@@ -323,7 +323,7 @@ func (s *Server) closeAll() {
 		nodes = append(nodes, id)
 	}
 
-	for p := range s.pipes {
+	for p := range s.raftConns {
 		nodes = append(nodes, p.peer.NodeID)
 	}
 
@@ -344,7 +344,7 @@ func (s *Server) RaftLayer() raft.StreamLayer {
 	defer s.mu.Unlock()
 	if s.raft == nil || s.raft.isClosed() {
 		s.raft = &raftLayer{server: s, accepted: make(chan net.Conn), done: make(chan struct{})}
-		s.raft.open, s.raft.end = context.WithCancel(context.Background())
+		s.raft.ctx, s.raft.cancel = context.WithCancel(context.Background())
 	}
 	return s.raft
 }

@@ -18,33 +18,33 @@ import (
 // handler that it was opened or accepted with. It never comes back: open another. All methods are safe for concurrent use.
 type Link struct {
 	peer      Peer
-	conn      *wireConn
+	conn      *trackedConn
 	mux       *yamux.Session
-	control   *control
+	control   *controlStream
 	transport *http.Transport
 	ctx       context.Context // ends with the link; its cause is why
 	cancel    context.CancelCauseFunc
 
-	mu      sync.Mutex
-	streams map[uint32]*stream
-	highest uint32              // highest ID of a stream from the peer
-	parity  uint32              // of the peer's stream IDs: 1 if it dialed the link, else 0
-	early   map[uint32]struct{} // streams that the peer stopped before they were accepted
+	mu              sync.Mutex
+	streams         map[uint32]*stream
+	highestAccepted uint32              // highest ID of a stream from the peer
+	peerParity      uint32              // of the peer's stream IDs: 1 if it dialed the link, else 0
+	earlyStops      map[uint32]struct{} // streams that the peer stopped before they were accepted
 }
 
 // linkConfig is what both ends need.
 type linkConfig struct {
 	peer Peer
-	// until is when the peer's certificate expires: so does the link.
-	until     time.Time
-	client    bool
-	handler   http.Handler
-	deadAfter time.Duration
-	log       *slog.Logger
+	// expiresAt is when the peer's certificate expires: so does the link.
+	expiresAt   time.Time
+	client      bool
+	handler     http.Handler
+	deadTimeout time.Duration
+	log         *slog.Logger
 }
 
 // newLink makes a link of a connection whose peer was verified; run must follow. On an error the connection is closed.
-func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
+func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	yc := yamux.DefaultConfig()
 	yc.EnableKeepAlive = false // ours counts any byte
 	yc.MaxStreamWindowSize = streamWindow
@@ -55,10 +55,10 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	yc.Logger = slog.NewLogLogger(c.log.Handler(), slog.LevelDebug)
 
 	l := &Link{
-		peer:    c.peer,
-		conn:    raw,
-		streams: map[uint32]*stream{},
-		early:   map[uint32]struct{}{},
+		peer:       c.peer,
+		conn:       raw,
+		streams:    map[uint32]*stream{},
+		earlyStops: map[uint32]struct{}{},
 	}
 	var err error
 	var first *yamux.Stream
@@ -71,7 +71,7 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	} else {
 		l.mux, err = yamux.Server(mc, yc)
 		if err == nil {
-			l.parity = 1
+			l.peerParity = 1
 			ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 			first, err = l.mux.AcceptStreamWithContext(ctx)
 			cancel()
@@ -86,7 +86,7 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 		return nil, err
 	}
 
-	l.control = newControl(first)
+	l.control = newControlStream(first)
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.transport = &http.Transport{
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) },
@@ -97,15 +97,15 @@ func newLink(raw *wireConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	return l, nil
 }
 
-// run starts the link's goroutines, which all end with it.
-func (l *Link) run(c linkConfig) {
-	go l.control.write(l.ctx.Done(), c.deadAfter)
+// start starts the link's goroutines, which all end with it.
+func (l *Link) start(c linkConfig) {
+	go l.control.writeLoop(l.ctx.Done(), c.deadTimeout)
 	go func() {
-		if err := l.control.read(l.stopStream); !l.mux.IsClosed() {
-			l.end(fmt.Errorf("the other end broke the protocol: %w", err))
+		if err := l.control.readLoop(l.stopStream); !l.mux.IsClosed() {
+			l.closeWithCause(fmt.Errorf("the other end broke the protocol: %w", err))
 		}
 	}()
-	go l.watch(c.deadAfter, c.until)
+	go l.watchLiveness(c.deadTimeout, c.expiresAt)
 	go l.serve(c)
 }
 
@@ -127,34 +127,34 @@ func (l *Link) serve(c linkConfig) {
 		},
 	}
 	err := srv.Serve(&streamListener{l, make(chan struct{}, maxStreams)})
-	l.end(err)
+	l.closeWithCause(err)
 	_ = srv.Close()
 	l.transport.CloseIdleConnections()
 }
 
-// watch ends the link when the connection breaks, the peer is silent for too long or its certificate expires.
-func (l *Link) watch(deadAfter time.Duration, until time.Time) {
-	expires := time.NewTimer(time.Until(until))
+// watchLiveness ends the link when the connection breaks, the peer is silent for too long or its certificate expires.
+func (l *Link) watchLiveness(deadTimeout time.Duration, expiresAt time.Time) {
+	expires := time.NewTimer(time.Until(expiresAt))
 	defer expires.Stop()
-	silence := time.NewTimer(deadAfter)
+	silence := time.NewTimer(deadTimeout)
 	defer silence.Stop()
 	for {
 		select {
 		case <-silence.C:
-			quiet := time.Since(l.conn.lastReceived())
-			if quiet >= deadAfter {
-				l.end(fmt.Errorf("node %s at %s was not heard for %s",
-					l.peer.NodeID, l.conn.RemoteAddr(), quiet.Round(10*time.Millisecond)))
+			idle := time.Since(l.conn.lastReceived())
+			if idle >= deadTimeout {
+				l.closeWithCause(fmt.Errorf("node %s at %s was not heard for %s",
+					l.peer.NodeID, l.conn.RemoteAddr(), idle.Round(10*time.Millisecond)))
 				return
 			}
 
-			silence.Reset(deadAfter - quiet)
+			silence.Reset(deadTimeout - idle)
 		case <-expires.C:
-			l.end(fmt.Errorf("the certificate that node %s connected with expired at %s",
-				l.peer.NodeID, until.UTC().Format(time.RFC3339)))
+			l.closeWithCause(fmt.Errorf("the certificate that node %s connected with expired at %s",
+				l.peer.NodeID, expiresAt.UTC().Format(time.RFC3339)))
 			return
 		case <-l.mux.CloseChan():
-			l.end(l.conn.why())
+			l.closeWithCause(l.conn.closeReason())
 			return
 		case <-l.ctx.Done():
 			return
@@ -162,17 +162,17 @@ func (l *Link) watch(deadAfter time.Duration, until time.Time) {
 	}
 }
 
-// ErrClosed is the cause of a link's end where this end closed it.
-var ErrClosed = errors.New("the link was closed")
+// errClosed is the cause of a link's end where this end closed it.
+var errClosed = errors.New("the link was closed")
 
-// end ends the link; the first cause counts.
-func (l *Link) end(cause error) {
+// closeWithCause ends the link; the first cause counts.
+func (l *Link) closeWithCause(cause error) {
 	if l.ctx.Err() != nil {
 		return
 	}
 
 	if cause == nil {
-		cause = ErrClosed
+		cause = errClosed
 	}
 
 	l.cancel(cause)
@@ -202,7 +202,7 @@ func (l *Link) Err() error {
 
 // Close ends the link at once; requests under way fail.
 func (l *Link) Close() error {
-	l.end(ErrClosed)
+	l.closeWithCause(errClosed)
 	return nil
 }
 
@@ -254,38 +254,38 @@ func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 			return nil, errors.Join(fmt.Errorf("opening a stream to node %s: %w", l.peer.NodeID, r.err), l.Err())
 		}
 
-		return l.add(r.s, nil), nil
+		return l.addStream(r.s, nil), nil
 	case <-ctx.Done():
 		go func() {
 			if r := <-ch; r.err == nil {
-				_ = l.add(r.s, nil).Close()
+				_ = l.addStream(r.s, nil).Close()
 			}
 		}()
 		return nil, fmt.Errorf("opening a stream to node %s: %w", l.peer.NodeID, context.Cause(ctx))
 	}
 }
 
-// add registers a stream, so that the other end can stop it.
-func (l *Link) add(y *yamux.Stream, release func()) *stream {
+// addStream registers a stream, so that the other end can stop it.
+func (l *Link) addStream(y *yamux.Stream, release func()) *stream {
 	s := &stream{Stream: y, link: l, release: release}
 	id := y.StreamID()
 	l.mu.Lock()
 	l.streams[id] = s
 	if release != nil {
-		l.highest = max(l.highest, id)
+		l.highestAccepted = max(l.highestAccepted, id)
 	}
 
-	_, stopped := l.early[id]
-	delete(l.early, id)
+	_, stopped := l.earlyStops[id]
+	delete(l.earlyStops, id)
 	l.mu.Unlock()
 	if stopped {
-		s.stop()
+		s.stopWriting()
 	}
 
 	return s
 }
 
-func (l *Link) remove(s *stream) {
+func (l *Link) removeStream(s *stream) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.streams, s.StreamID())
@@ -295,41 +295,41 @@ func (l *Link) remove(s *stream) {
 func (l *Link) stopStream(id uint32) {
 	l.mu.Lock()
 	s := l.streams[id]
-	if s == nil && id%2 == l.parity && id > l.highest {
-		if len(l.early) >= maxStreams { // of streams that yamux turned away
-			clear(l.early)
+	if s == nil && id%2 == l.peerParity && id > l.highestAccepted {
+		if len(l.earlyStops) >= maxStreams { // of streams that yamux turned away
+			clear(l.earlyStops)
 		}
 
-		l.early[id] = struct{}{}
+		l.earlyStops[id] = struct{}{}
 	}
 	l.mu.Unlock()
 
 	if s != nil {
-		s.stop()
+		s.stopWriting()
 	}
 }
 
 // streamListener gives the peer's streams to an HTTP server, at most maxStreams at a time.
 type streamListener struct {
-	l     *Link
+	link  *Link
 	slots chan struct{}
 }
 
-func (a *streamListener) Accept() (net.Conn, error) {
+func (ln *streamListener) Accept() (net.Conn, error) {
 	select {
-	case a.slots <- struct{}{}:
-	case <-a.l.ctx.Done():
-		return nil, context.Cause(a.l.ctx)
+	case ln.slots <- struct{}{}:
+	case <-ln.link.ctx.Done():
+		return nil, context.Cause(ln.link.ctx)
 	}
 
-	s, err := a.l.mux.AcceptStream()
+	s, err := ln.link.mux.AcceptStream()
 	if err != nil {
-		<-a.l.ctx.Done() // watch knows why
-		return nil, context.Cause(a.l.ctx)
+		<-ln.link.ctx.Done() // watch knows why
+		return nil, context.Cause(ln.link.ctx)
 	}
 
-	return a.l.add(s, func() { <-a.slots }), nil
+	return ln.link.addStream(s, func() { <-ln.slots }), nil
 }
 
-func (a *streamListener) Close() error   { return nil }
-func (a *streamListener) Addr() net.Addr { return a.l.conn.LocalAddr() }
+func (ln *streamListener) Close() error   { return nil }
+func (ln *streamListener) Addr() net.Addr { return ln.link.conn.LocalAddr() }

@@ -23,7 +23,7 @@ type stream struct {
 	// release gives the slot of an accepted stream back; nil for one that was opened here.
 	release func()
 
-	sawEnd  atomic.Bool // the other end sends no more
+	sawEOF  atomic.Bool // the other end sends no more
 	stopped atomic.Bool // the other end reads no more
 	closed  atomic.Bool
 	once    sync.Once
@@ -31,8 +31,8 @@ type stream struct {
 
 var _ net.Conn = (*stream)(nil)
 
-// past is a deadline that is over.
-var past = time.Unix(1, 0)
+// pastDeadline is a deadline that is over.
+var pastDeadline = time.Unix(1, 0)
 
 // Read reads what the other end sent. It returns io.EOF only where that end said that it sends no more.
 func (s *stream) Read(p []byte) (int, error) {
@@ -48,19 +48,19 @@ func (s *stream) Read(p []byte) (int, error) {
 		return n, net.ErrClosed
 	case err == io.EOF && s.link.mux.IsClosed():
 		// yamux ends all streams alike when the connection breaks; that must not look like an orderly end.
-		return n, s.link.broken()
+		return n, s.link.brokenError()
 	case err == io.EOF:
-		s.sawEnd.Store(true)
+		s.sawEOF.Store(true)
 		return n, io.EOF
 	}
 
-	return n, s.translate(err)
+	return n, s.translateError(err)
 }
 
 // Write sends in parts of at most maxFrame.
 func (s *stream) Write(p []byte) (n int, err error) {
 	for {
-		part := p[n:min(len(p), n+maxFrame)]
+		part := p[n:min(len(p), n+maxWriteSize)]
 		if s.closed.Load() {
 			return n, net.ErrClosed
 		}
@@ -71,7 +71,7 @@ func (s *stream) Write(p []byte) (n int, err error) {
 		k, err := s.Stream.Write(part)
 		n += k
 		if err != nil {
-			return n, s.translate(err)
+			return n, s.translateError(err)
 		}
 		if n == len(p) {
 			return n, nil
@@ -79,13 +79,13 @@ func (s *stream) Write(p []byte) (n int, err error) {
 	}
 }
 
-// translate makes yamux's errors those of a TCP connection.
-func (s *stream) translate(err error) error {
+// translateError makes yamux's errors those of a TCP connection.
+func (s *stream) translateError(err error) error {
 	switch {
 	case s.closed.Load():
 		return net.ErrClosed
 	case s.link.mux.IsClosed():
-		return s.link.broken()
+		return s.link.brokenError()
 	case s.stopped.Load():
 		return syscall.EPIPE
 	case errors.Is(err, yamux.ErrTimeout):
@@ -107,12 +107,12 @@ func (s *stream) Close() error {
 	s.once.Do(func() {
 		s.closed.Store(true)
 		_ = s.Stream.Close() // fails only where the link is gone
-		_ = s.Stream.SetDeadline(past)
-		if !s.sawEnd.Load() {
-			s.link.control.stop(s.StreamID())
+		_ = s.Stream.SetDeadline(pastDeadline)
+		if !s.sawEOF.Load() {
+			s.link.control.queueStop(s.StreamID())
 		}
 
-		s.link.remove(s)
+		s.link.removeStream(s)
 		if s.release != nil {
 			s.release()
 		}
@@ -120,10 +120,10 @@ func (s *stream) Close() error {
 	return nil
 }
 
-// stop is called when the other end reads no more.
-func (s *stream) stop() {
+// stopWriting is called when the other end reads no more.
+func (s *stream) stopWriting() {
 	s.stopped.Store(true)
-	_ = s.Stream.SetWriteDeadline(past)
+	_ = s.Stream.SetWriteDeadline(pastDeadline)
 	// What it sent before can still be read here. Ending our direction, too, lets yamux forget the stream.
 	_ = s.Stream.Close()
 }
@@ -139,7 +139,7 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 		return err
 	}
 	if s.closed.Load() {
-		return s.Stream.SetReadDeadline(past)
+		return s.Stream.SetReadDeadline(pastDeadline)
 	}
 	return nil
 }
@@ -150,12 +150,12 @@ func (s *stream) SetWriteDeadline(t time.Time) error {
 		return err
 	}
 	if s.closed.Load() || s.stopped.Load() {
-		return s.Stream.SetWriteDeadline(past)
+		return s.Stream.SetWriteDeadline(pastDeadline)
 	}
 	return nil
 }
 
-// broken is the error of a stream whose link ended.
-func (l *Link) broken() error {
+// brokenError is the error of a stream whose link ended.
+func (l *Link) brokenError() error {
 	return fmt.Errorf("the link to node %s at %s broke: %w", l.peer.NodeID, l.conn.RemoteAddr(), io.ErrUnexpectedEOF)
 }

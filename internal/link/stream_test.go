@@ -37,12 +37,12 @@ func upgradeRequest(u string) *http.Request {
 
 func TestUpgradesPassWithHalfClose(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: echoUpgrade})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: echoUpgrade})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoUpgrade})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: echoUpgrade})
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
-	back, _ := srv.Link("w1")
+	serverLink, _ := srv.Link("w1")
 	data := bytes.Repeat([]byte("0123456789abcdef"), 300_000) // 4.8 MB: more than a window
-	for name, rt := range map[string]http.RoundTripper{"to the manager": l, "to the worker": back} {
+	for name, rt := range map[string]http.RoundTripper{"to the manager": l, "to the worker": serverLink} {
 		t.Run(name, func(t *testing.T) {
 			resp, err := rt.RoundTrip(upgradeRequest("http://peer/exec"))
 			if err != nil {
@@ -104,7 +104,7 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	stopped := make(chan error, 1)
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity: s.manager("m1"),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c, rw, _ := w.(http.Hijacker).Hijack()
@@ -119,7 +119,7 @@ func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 			}
 		}),
 	})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
 	if err != nil {
 		t.Fatal(err)
@@ -134,14 +134,14 @@ func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 	}
 
 	eventually(t, "yamux forgets the stream", func() bool { return l.mux.NumStreams() == 1 })
-	back, _ := srv.Link("w1")
-	eventually(t, "yamux forgets the stream there", func() bool { return back.mux.NumStreams() == 1 })
+	serverLink, _ := srv.Link("w1")
+	eventually(t, "yamux forgets the stream there", func() bool { return serverLink.mux.NumStreams() == 1 })
 }
 
 func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const size = 512 << 10 // fits in a window, so that the writer does not wait for the reader
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity: s.manager("m1"),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			c, rw, _ := w.(http.Hijacker).Hijack()
@@ -151,7 +151,7 @@ func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 			c.Close() // without having read the client's direction to its end
 		}),
 	})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	for range 20 {
 		resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
 		if err != nil {
@@ -170,7 +170,7 @@ func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	began, ended := make(chan struct{}), make(chan struct{})
-	srv := serve(t, ServerConfig{
+	srv := startServer(t, ServerConfig{
 		Identity: s.manager("m1"),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			close(began)
@@ -178,7 +178,7 @@ func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 			close(ended)
 		}),
 	})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	ctx, cancel := context.WithCancel(t.Context())
 	r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://peer/", nil)
 	go func() { <-began; cancel() }()
@@ -195,8 +195,8 @@ func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 
 func TestABrokenLinkIsNotTheOrderlyEndOfAStream(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	srv := serve(t, ServerConfig{Identity: s.manager("m1"), Handler: echoUpgrade})
-	l := dial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoUpgrade})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
 	if err != nil {
 		t.Fatal(err)

@@ -18,48 +18,48 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// wireConn is a TCP connection that knows when it last received a byte.
-type wireConn struct {
+// trackedConn is a TCP connection that knows when it last received a byte.
+type trackedConn struct {
 	net.Conn
-	began time.Time
-	last  atomic.Int64 // nanoseconds since began
-	err   atomic.Pointer[error]
+	createdAt time.Time
+	lastRead  atomic.Int64 // nanoseconds since began
+	readErr   atomic.Pointer[error]
 }
 
-// newWireConn sets the connection's timers: what was sent and not acknowledged for deadAfter ends it.
-func newWireConn(c net.Conn, deadAfter time.Duration) *wireConn {
+// newTrackedConn sets the connection's timers: what was sent and not acknowledged for deadAfter ends it.
+func newTrackedConn(c net.Conn, deadTimeout time.Duration) *trackedConn {
 	if t, ok := c.(*net.TCPConn); ok {
 		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{
 			Enable:   true,
-			Idle:     deadAfter,
-			Interval: deadAfter,
+			Idle:     deadTimeout,
+			Interval: deadTimeout,
 			Count:    2,
 		})
 		if rc, err := t.SyscallConn(); err == nil {
 			_ = rc.Control(func(fd uintptr) {
-				millis := int(deadAfter.Milliseconds())
+				millis := int(deadTimeout.Milliseconds())
 				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, millis)
 			})
 		}
 	}
 
-	return &wireConn{Conn: c, began: time.Now()}
+	return &trackedConn{Conn: c, createdAt: time.Now()}
 }
 
-func (c *wireConn) Read(p []byte) (int, error) {
+func (c *trackedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
-		c.last.Store(int64(time.Since(c.began)))
+		c.lastRead.Store(int64(time.Since(c.createdAt)))
 	}
 	if err != nil {
-		c.err.CompareAndSwap(nil, &err)
+		c.readErr.CompareAndSwap(nil, &err)
 	}
 	return n, err
 }
 
-// why says why nothing can be read any more.
-func (c *wireConn) why() error {
-	switch err := c.err.Load(); {
+// closeReason says why nothing can be read any more.
+func (c *trackedConn) closeReason() error {
+	switch err := c.readErr.Load(); {
 	case err == nil:
 		return errors.New("the other end broke the protocol, or what was sent to it was lost")
 	case errors.Is(*err, io.EOF):
@@ -69,42 +69,44 @@ func (c *wireConn) why() error {
 	}
 }
 
-func (c *wireConn) lastReceived() time.Time { return c.began.Add(time.Duration(c.last.Load())) }
+func (c *trackedConn) lastReceived() time.Time {
+	return c.createdAt.Add(time.Duration(c.lastRead.Load()))
+}
 
 // muxConn is what yamux writes to. yamux sends each frame's header by itself; for small frames this one joins them,
 // which saves a TLS record and a system call. Close does not say goodbye, because that waits for a peer that does not read.
 type muxConn struct {
 	*tls.Conn
-	raw *wireConn
+	raw *trackedConn
 	// buf begins with a header that waits for its body, if waiting.
-	buf     []byte
-	waiting bool
+	buf           []byte
+	headerPending bool
 }
 
 const (
-	muxHeader = 12      // bytes of yamux's frame header: version, type, flags (2), stream (4), length (4)
-	muxJoin   = 4 << 10 // the largest body that is copied
+	muxHeaderSize     = 12      // bytes of yamux's frame header: version, type, flags (2), stream (4), length (4)
+	maxCoalescedBytes = 4 << 10 // the largest body that is copied
 )
 
 // Write is called by one goroutine.
 func (m *muxConn) Write(p []byte) (int, error) {
-	if !m.waiting {
-		if len(p) == muxHeader && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows
+	if !m.headerPending {
+		if len(p) == muxHeaderSize && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows
 			m.buf = append(m.buf[:0], p...)
-			m.waiting = true
+			m.headerPending = true
 			return len(p), nil
 		}
 
 		return m.Conn.Write(p)
 	}
 
-	m.waiting = false
-	if len(p) <= muxJoin {
+	m.headerPending = false
+	if len(p) <= maxCoalescedBytes {
 		m.buf = append(m.buf, p...)
 		p = nil
 	}
 
-	n := len(m.buf) - muxHeader
+	n := len(m.buf) - muxHeaderSize
 	if _, err := m.Conn.Write(m.buf); err != nil || p == nil {
 		return n, err
 	}
@@ -121,17 +123,17 @@ const (
 	codeRefused = 1
 	// codeSuperseded refuses a manager whose history of the swarm was cut; the reason follows as with codeRefused.
 	codeSuperseded = 2
-	maxReason      = 1024
+	maxReasonBytes = 1024
 )
 
 func writeWelcome(c net.Conn, refusal error) error {
 	b := []byte{codeWelcome, 0, 0}
 	if refusal != nil {
 		text := refusal.Error()
-		text = text[:min(len(text), maxReason)]
+		text = text[:min(len(text), maxReasonBytes)]
 		b[0] = codeRefused
-		var cut *superseded
-		if errors.As(refusal, &cut) {
+		var superseded *supersededError
+		if errors.As(refusal, &superseded) {
 			b[0] = codeSuperseded
 		}
 
@@ -151,7 +153,7 @@ func readWelcome(c net.Conn) error {
 	}
 
 	n := binary.BigEndian.Uint16(head[1:])
-	if n > maxReason || head[0] > codeSuperseded {
+	if n > maxReasonBytes || head[0] > codeSuperseded {
 		return errors.New("what answers there is no manager of a swarm")
 	}
 
@@ -178,8 +180,8 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("the manager at %s refused this node: %s", e.Addr, e.Reason)
 }
 
-// verify says who a certificate names, if it is one of the identity's swarm.
-func verify(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, error) {
+// verifyPeer says who a certificate names, if it is one of the identity's swarm.
+func verifyPeer(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, error) {
 	if len(certs) == 0 {
 		return Peer{}, errors.New("no certificate was presented")
 	}
@@ -187,7 +189,7 @@ func verify(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, e
 	p, err := pki.PeerOf(certs, id.Roots, now)
 	switch {
 	case err != nil && id.Former(certs[0]):
-		return Peer{}, formerRoot(certs[0])
+		return Peer{}, formerRootError(certs[0])
 	case err != nil:
 		return Peer{}, err
 	}
@@ -208,12 +210,12 @@ func baseTLS(proto string) *tls.Config {
 	}
 }
 
-// secured is a connection to a manager that was verified.
-type secured struct {
-	raw   *wireConn
-	conn  *tls.Conn
-	peer  Peer
-	until time.Time
+// managerConn is a connection to a manager that was verified.
+type managerConn struct {
+	raw       *trackedConn
+	conn      *tls.Conn
+	peer      Peer
+	expiresAt time.Time
 }
 
 // dialManager opens a connection with our certificate and checks that a manager of our swarm answers. What is said in
@@ -223,32 +225,32 @@ func dialManager(
 	dial Dialer,
 	addr, proto string,
 	id *pki.Identity,
-	deadAfter time.Duration,
-	hints ...string,
-) (*secured, error) {
+	deadTimeout time.Duration,
+	extraProtos ...string,
+) (*managerConn, error) {
 	if id == nil {
 		return nil, errors.New("this node has no certificate of a swarm")
 	}
 
-	s := &secured{}
+	s := &managerConn{}
 	c := baseTLS(proto)
-	c.NextProtos = append(c.NextProtos, hints...)
+	c.NextProtos = append(c.NextProtos, extraProtos...)
 	c.Certificates = []tls.Certificate{id.Cert}
 	c.InsecureSkipVerify = true // VerifyConnection does it, for names that are not host names
 	c.VerifyConnection = func(cs tls.ConnectionState) (err error) {
-		s.peer, err = verify(id, cs.PeerCertificates, time.Now())
+		s.peer, err = verifyPeer(id, cs.PeerCertificates, time.Now())
 		if err == nil && s.peer.Role != swarm.NodeRoleManager {
 			err = fmt.Errorf("node %s is not a manager", s.peer.NodeID)
 		}
 
 		if err == nil {
-			s.until = validUntil(cs.PeerCertificates[0])
+			s.expiresAt = connExpiry(cs.PeerCertificates[0])
 		}
 
 		return err
 	}
 	var err error
-	s.raw, s.conn, err = dialTLS(ctx, dial, addr, c, deadAfter)
+	s.raw, s.conn, err = dialTLS(ctx, dial, addr, c, deadTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -285,23 +287,23 @@ func dialTLS(
 	dial Dialer,
 	addr string,
 	c *tls.Config,
-	deadAfter time.Duration,
-) (*wireConn, *tls.Conn, error) {
+	deadTimeout time.Duration,
+) (*trackedConn, *tls.Conn, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	raw, err := dial.dial(ctx, addr)
 	if err != nil {
-		return nil, nil, unreachable(addr, began, err)
+		return nil, nil, unreachableError(addr, began, err)
 	}
 
-	w := newWireConn(raw, deadAfter)
+	w := newTrackedConn(raw, deadTimeout)
 	conn := tls.Client(w, c)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = w.Close()
 		var ne net.Error
 		if errors.As(err, &ne) && ne.Timeout() || errors.Is(err, context.DeadlineExceeded) {
-			return nil, nil, unreachable(addr, began, err)
+			return nil, nil, unreachableError(addr, began, err)
 		}
 
 		return nil, nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
@@ -310,7 +312,7 @@ func dialTLS(
 	return w, conn, nil
 }
 
-func unreachable(addr string, began time.Time, err error) error {
+func unreachableError(addr string, began time.Time, err error) error {
 	return fmt.Errorf("the manager at %s did not answer (tried for %s): %w",
 		addr, time.Since(began).Round(10*time.Millisecond), err)
 }
@@ -326,7 +328,7 @@ func withDeadline(ctx context.Context, c net.Conn, fn func() error) error {
 		return err
 	}
 
-	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(past) })
+	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(pastDeadline) })
 	err := fn()
 	if !stop() && err == nil {
 		err = context.Cause(ctx)

@@ -91,30 +91,30 @@ const (
 
 // SaveIdentity writes the identity to the folder, which it makes (0700) if it is missing. The files are 0600. A crash leaves
 // the old identity or the new one. The private key is sealed with the key seal; nil leaves it readable.
-func SaveIdentity(dir string, id *Identity, seal []byte) error {
+func SaveIdentity(dir string, id *Identity, sealKey []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("saving the node's identity: %w", err)
 	}
 
 	// The root first: a node file without a root is useless. Where the root is another than before, the certificate before was
 	// of the new root already, by way of the cross-signed one.
-	if err := writeFile(filepath.Join(dir, rootFile), id.RootPEM); err != nil {
+	if err := writeFileAtomic(filepath.Join(dir, rootFile), id.RootPEM); err != nil {
 		return err
 	}
 
 	key := id.keyPEM
-	if seal != nil {
-		key = encodePEM(pemSealedKey, Seal(seal, key, purposeNodeKey))
+	if sealKey != nil {
+		key = encodePEM(pemSealedKey, Seal(sealKey, key, purposeNodeKey))
 	}
 
-	both := append(bytes.Clone(id.certPEM), key...)
-	return writeFile(filepath.Join(dir, nodeFile), both)
+	certAndKey := append(bytes.Clone(id.certPEM), key...)
+	return writeFileAtomic(filepath.Join(dir, nodeFile), certAndKey)
 }
 
 // LoadIdentity reads what SaveIdentity wrote; seal opens a private key that was sealed. Without files it returns an error
 // that is fs.ErrNotExist.
-func LoadIdentity(dir string, seal []byte) (*Identity, error) {
-	both, err := os.ReadFile(filepath.Join(dir, nodeFile))
+func LoadIdentity(dir string, sealKey []byte) (*Identity, error) {
+	certAndKey, err := os.ReadFile(filepath.Join(dir, nodeFile))
 	if err != nil {
 		return nil, fmt.Errorf("reading the node's identity: %w", err)
 	}
@@ -125,12 +125,12 @@ func LoadIdentity(dir string, seal []byte) (*Identity, error) {
 	}
 
 	var certPEM, keyPEM []byte
-	for block, rest := pem.Decode(both); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(certAndKey); block != nil; block, rest = pem.Decode(rest) {
 		switch block.Type {
 		case pemCertificate:
 			certPEM = append(certPEM, pem.EncodeToMemory(block)...)
 		case pemSealedKey:
-			key, err := Open(seal, block.Bytes, purposeNodeKey)
+			key, err := Open(sealKey, block.Bytes, purposeNodeKey)
 			if err != nil {
 				return nil, fmt.Errorf("the node's private key in %s: %w", filepath.Join(dir, nodeFile), err)
 			}
@@ -149,8 +149,8 @@ func LoadIdentity(dir string, seal []byte) (*Identity, error) {
 	return id, nil
 }
 
-// writeFile replaces a file: after a crash it has the old content or the new.
-func writeFile(path string, data []byte) (err error) {
+// writeFileAtomic replaces a file: after a crash it has the old content or the new.
+func writeFileAtomic(path string, data []byte) (err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("writing %s: %w", path, err)
@@ -181,7 +181,7 @@ func writeFile(path string, data []byte) (err error) {
 
 // Holder holds the node's current identity. Whoever opens or accepts a connection gets it from here, so that a renewed certificate
 // is used without a restart. The zero value is empty. It is safe for concurrent use.
-type Holder struct{ p atomic.Pointer[Identity] }
+type Holder struct{ current atomic.Pointer[Identity] }
 
 // NewHolder returns a holder of id.
 func NewHolder(id *Identity) *Holder {
@@ -191,10 +191,10 @@ func NewHolder(id *Identity) *Holder {
 }
 
 // Get returns the identity, nil if there is none.
-func (h *Holder) Get() *Identity { return h.p.Load() }
+func (h *Holder) Get() *Identity { return h.current.Load() }
 
 // Set replaces the identity; nil takes it away.
-func (h *Holder) Set(id *Identity) { h.p.Store(id) }
+func (h *Holder) Set(id *Identity) { h.current.Store(id) }
 
 // WithRoot is the certificate with a root in its chain: what is shown to a node that does not have the root yet. Without one
 // it is the identity's.

@@ -46,8 +46,8 @@ const (
 	pemPrivateKey  = "PRIVATE KEY"
 	pemRequest     = "CERTIFICATE REQUEST"
 
-	// maxRequest is the largest certificate request in bytes; one of ours has about 450.
-	maxRequest = 16 << 10
+	// maxRequestBytes is the largest certificate request in bytes; one of ours has about 450.
+	maxRequestBytes = 16 << 10
 )
 
 // NewAuthority makes a swarm's root: ECDSA P-256, self-signed, 20 years.
@@ -116,7 +116,7 @@ func Sign(
 	validity time.Duration,
 	now time.Time,
 ) ([]byte, error) {
-	ou, err := unitOf(role)
+	ou, err := ouForRole(role)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func Sign(
 		return nil, err
 	}
 
-	root, key, chain, err := signer(a)
+	root, key, chain, err := currentSigner(a)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func Sign(
 
 	if !notAfter.After(now) {
 		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now",
-			stamp(root.NotAfter), stamp(now))
+			formatTime(root.NotAfter), formatTime(now))
 	}
 
 	tmpl := &x509.Certificate{
@@ -183,28 +183,28 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 	}
 
 	cert := chain[0]
-	between := x509.NewCertPool()
+	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
-		between.AddCert(c)
+		intermediates.AddCert(c)
 	}
 
 	name := cert.Subject.CommonName
-	at, ok := lenient(cert, now)
+	at, ok := verificationTime(cert, now)
 	switch {
 	case ok:
 	case now.Before(cert.NotBefore):
 		return Peer{}, fmt.Errorf("the certificate of node %s is valid only from %s and it is %s here: "+
 			"the clocks of the two hosts differ; set them by NTP",
-			name, stamp(cert.NotBefore), stamp(now))
+			name, formatTime(cert.NotBefore), formatTime(now))
 	default:
 		return Peer{}, fmt.Errorf("the certificate of node %s expired at %s and it is %s here: "+
 			"the node was away for too long, or a clock is wrong; "+
-			"set the clock, or let the node leave and join again", name, stamp(cert.NotAfter), stamp(now))
+			"set the clock, or let the node leave and join again", name, formatTime(cert.NotAfter), formatTime(now))
 	}
 
 	_, err := cert.Verify(x509.VerifyOptions{
 		Roots:         roots,
-		Intermediates: between,
+		Intermediates: intermediates,
 		CurrentTime:   at,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
@@ -237,7 +237,7 @@ func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Pee
 	return p, nil
 }
 
-func unitOf(role swarm.NodeRole) (string, error) {
+func ouForRole(role swarm.NodeRole) (string, error) {
 	switch role {
 	case swarm.NodeRoleManager:
 		return ouManager, nil
@@ -248,9 +248,9 @@ func unitOf(role swarm.NodeRole) (string, error) {
 }
 
 func parseRequest(csrPEM []byte) (*x509.CertificateRequest, error) {
-	if len(csrPEM) > maxRequest {
+	if len(csrPEM) > maxRequestBytes {
 		return nil, fmt.Errorf("the certificate request has %d bytes, at most %d are accepted",
-			len(csrPEM), maxRequest)
+			len(csrPEM), maxRequestBytes)
 	}
 
 	block, _ := pem.Decode(csrPEM)
@@ -323,4 +323,4 @@ func newSerial() (*big.Int, error) {
 	return n.Add(n, big.NewInt(1)), nil
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

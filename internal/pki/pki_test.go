@@ -28,7 +28,7 @@ import (
 
 var testNow = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
-func authority(t testing.TB) *cluster.Authority {
+func mustAuthority(t testing.TB) *cluster.Authority {
 	t.Helper()
 	a, err := NewAuthority(testNow)
 	if err != nil {
@@ -37,7 +37,7 @@ func authority(t testing.TB) *cluster.Authority {
 	return a
 }
 
-func request(t testing.TB) (key, csr []byte) {
+func mustRequest(t testing.TB) (key, csr []byte) {
 	t.Helper()
 	key, csr, err := NewRequest()
 	if err != nil {
@@ -46,7 +46,7 @@ func request(t testing.TB) (key, csr []byte) {
 	return key, csr
 }
 
-func parse(t testing.TB, certPEM []byte) *x509.Certificate {
+func mustParseCert(t testing.TB, certPEM []byte) *x509.Certificate {
 	t.Helper()
 	b, rest := pem.Decode(certPEM)
 	if b == nil || len(rest) > 0 {
@@ -63,12 +63,12 @@ func parse(t testing.TB, certPEM []byte) *x509.Certificate {
 
 func poolOf(t testing.TB, a *cluster.Authority) *x509.CertPool {
 	p := x509.NewCertPool()
-	p.AddCert(parse(t, a.Cert))
+	p.AddCert(mustParseCert(t, a.Cert))
 	return p
 }
 
 func TestNewAuthority(t *testing.T) {
-	c := parse(t, authority(t).Cert)
+	c := mustParseCert(t, mustAuthority(t).Cert)
 	key, ok := c.PublicKey.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
 		t.Errorf("key %T", c.PublicKey)
@@ -84,7 +84,7 @@ func TestNewAuthority(t *testing.T) {
 }
 
 func TestTokens(t *testing.T) {
-	a, b := authority(t), authority(t)
+	a, b := mustAuthority(t), mustAuthority(t)
 	text := NewToken(a.Cert)
 	if !regexp.MustCompile(`^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$`).MatchString(text) {
 		t.Fatalf("token %q", text)
@@ -134,7 +134,7 @@ func TestParseTokenRefuses(t *testing.T) {
 		"not ASCII":      "SWMTKN-1-" + strings.Repeat("é", 25) + "-" + strings.Repeat("0", 25),
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := ParseToken(s); !errors.Is(err, ErrToken) || err.Error() != "invalid join token" {
+			if _, err := ParseToken(s); !errors.Is(err, errInvalidToken) || err.Error() != "invalid join token" {
 				t.Errorf("%q: %v", s, err)
 			}
 		})
@@ -158,7 +158,7 @@ func FuzzParseToken(f *testing.F) {
 }
 
 func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
-	a := authority(t)
+	a := mustAuthority(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -187,7 +187,7 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c := parse(t, certPEM)
+	c := mustParseCert(t, certPEM)
 	if c.IsCA || c.Subject.CommonName != "n1" || c.Subject.OrganizationalUnit[0] != "swarm-worker" || c.Subject.Organization[0] != "sw" ||
 		strings.Join(c.DNSNames, " ") != "swarm-worker n1" || len(c.ExtKeyUsage) != 2 || !key.PublicKey.Equal(c.PublicKey) {
 		t.Errorf("signed %s, names %v, CA %v, usage %v", c.Subject, c.DNSNames, c.IsCA, c.ExtKeyUsage)
@@ -200,8 +200,8 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 }
 
 func TestSignRefuses(t *testing.T) {
-	a, other := authority(t), authority(t)
-	_, csr := request(t)
+	a, other := mustAuthority(t), mustAuthority(t)
+	_, csr := mustRequest(t)
 	block, _ := pem.Decode(csr)
 	forged := bytes.Clone(block.Bytes)
 	forged[len(forged)-3] ^= 1 // in the signature
@@ -212,7 +212,7 @@ func TestSignRefuses(t *testing.T) {
 
 	_, edKey, _ := ed25519.GenerateKey(rand.Reader)
 	p521, _ := ecdsa.GenerateKey(elliptic.P521(), rand.Reader)
-	with := func(k any) []byte {
+	requestWith := func(k any) []byte {
 		der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, k)
 		if err != nil {
 			t.Fatal(err)
@@ -234,11 +234,11 @@ func TestSignRefuses(t *testing.T) {
 		{"no PEM", a, []byte("x"), "sw", "n", "worker", time.Hour, testNow, "not PEM"},
 		{"wrong PEM", a, a.Cert, "sw", "n", "worker", time.Hour, testNow, "not PEM"},
 		{"garbage", a, encodePEM("CERTIFICATE REQUEST", []byte("x")), "sw", "n", "worker", time.Hour, testNow, "cannot be read"},
-		{"too large", a, make([]byte, maxRequest+1), "sw", "n", "worker", time.Hour, testNow, "at most 16384"},
+		{"too large", a, make([]byte, maxRequestBytes+1), "sw", "n", "worker", time.Hour, testNow, "at most 16384"},
 		{"forged", a, encodePEM("CERTIFICATE REQUEST", forged), "sw", "n", "worker", time.Hour, testNow, "not signed with its own key"},
-		{"RSA", a, with(rsaKey), "sw", "n", "worker", time.Hour, testNow, "RSA"},
-		{"Ed25519", a, with(edKey), "sw", "n", "worker", time.Hour, testNow, "ed25519"},
-		{"P-521", a, with(p521), "sw", "n", "worker", time.Hour, testNow, "P-521"},
+		{"RSA", a, requestWith(rsaKey), "sw", "n", "worker", time.Hour, testNow, "RSA"},
+		{"Ed25519", a, requestWith(edKey), "sw", "n", "worker", time.Hour, testNow, "ed25519"},
+		{"P-521", a, requestWith(p521), "sw", "n", "worker", time.Hour, testNow, "P-521"},
 		{"role", a, csr, "sw", "n", "root", time.Hour, testNow, `unknown role of a node: "root"`},
 		{"no swarm", a, csr, "", "n", "worker", time.Hour, testNow, "cannot be signed"},
 		{"no node", a, csr, "sw", "", "worker", time.Hour, testNow, "cannot be signed"},
@@ -262,15 +262,15 @@ func TestSignRefuses(t *testing.T) {
 }
 
 func TestPeerOf(t *testing.T) {
-	a, other := authority(t), authority(t)
-	_, csr := request(t)
+	a, other := mustAuthority(t), mustAuthority(t)
+	_, csr := mustRequest(t)
 	sign := func(now time.Time, validity time.Duration) *x509.Certificate {
 		c, err := Sign(a, csr, "sw", "n1", swarm.NodeRoleManager, validity, now)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		return parse(t, c)
+		return mustParseCert(t, c)
 	}
 	good := sign(testNow, time.Hour)
 	// Signed by the authority for something else: no node may be made of it.
@@ -314,7 +314,7 @@ func TestPeerOf(t *testing.T) {
 		{"expired", good, poolOf(t, a), testNow.Add(2 * time.Hour), []string{"n1", "expired at 2026-05-01T13:00:00Z", "it is 2026-05-01T14:00:00Z here"}},
 		{"other root", good, poolOf(t, other), testNow, []string{"n1", "not of this swarm"}},
 		{"none", nil, poolOf(t, a), testNow, []string{"no certificate"}},
-		{"the root itself", parse(t, a.Cert), poolOf(t, a), testNow, []string{"names no node"}},
+		{"the root itself", mustParseCert(t, a.Cert), poolOf(t, a), testNow, []string{"names no node"}},
 		{"no role", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = nil }), poolOf(t, a), testNow, []string{"names no node"}},
 		{"two roles", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = []string{"swarm-manager", "swarm-worker"} }),
 			poolOf(t, a), testNow, []string{"names no node"}},
@@ -348,9 +348,9 @@ func TestPeerOf(t *testing.T) {
 	}
 }
 
-func identity(t testing.TB, a *cluster.Authority) *Identity {
+func mustIdentity(t testing.TB, a *cluster.Authority) *Identity {
 	t.Helper()
-	key, csr := request(t)
+	key, csr := mustRequest(t)
 	cert, err := Sign(a, csr, "sw", "n1", swarm.NodeRoleManager, time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
@@ -365,13 +365,13 @@ func identity(t testing.TB, a *cluster.Authority) *Identity {
 }
 
 func TestIdentityOnTheDisk(t *testing.T) {
-	a := authority(t)
+	a := mustAuthority(t)
 	dir := filepath.Join(t.TempDir(), "certificates")
 	if _, err := LoadIdentity(dir, nil); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without files: %v", err)
 	}
 
-	first, second := identity(t, a), identity(t, a)
+	first, second := mustIdentity(t, a), mustIdentity(t, a)
 	for _, id := range []*Identity{first, second} { // the second replaces the first
 		if err := SaveIdentity(dir, id, nil); err != nil {
 			t.Fatal(err)
@@ -414,9 +414,9 @@ func TestIdentityOnTheDisk(t *testing.T) {
 }
 
 func TestNewIdentityRefusesWhatDoesNotBelongTogether(t *testing.T) {
-	a, other := authority(t), authority(t)
-	key, csr := request(t)
-	foreign, _ := request(t)
+	a, other := mustAuthority(t), mustAuthority(t)
+	key, csr := mustRequest(t)
+	foreign, _ := mustRequest(t)
 	cert, err := Sign(a, csr, "sw", "n1", swarm.NodeRoleWorker, time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
@@ -441,14 +441,14 @@ func TestHolder(t *testing.T) {
 		t.Error("an empty holder holds something")
 	}
 
-	id := identity(t, authority(t))
+	id := mustIdentity(t, mustAuthority(t))
 	h.Set(id)
 	if h.Get() != id || NewHolder(id).Get() != id {
 		t.Error("the holder lost it")
 	}
 
 	c, err := id.WithRoot(nil)
-	if err != nil || len(c.Certificate) != 2 || sha256.Sum256(RootPEM(parse(t, encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
+	if err != nil || len(c.Certificate) != 2 || sha256.Sum256(RootPEM(mustParseCert(t, encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
 		t.Errorf("WithRoot: %v", err)
 	}
 

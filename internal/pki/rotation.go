@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// minRootLife is how long a root that a user brings must be valid, Docker's year (swarmkit controlapi.minRootExpiration).
-const minRootLife = 365 * 24 * time.Hour
+// minRootValidity is how long a root that a user brings must be valid, Docker's year (swarmkit controlapi.minRootExpiration).
+const minRootValidity = 365 * 24 * time.Hour
 
 // NewNext makes the root that takes the place of a's: signed by itself, and cross-signed by a's own root even where another
 // rotation is under way, because that is the one that every node trusts.
@@ -28,7 +28,7 @@ func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newNext(a, next, now)
+	return prepareRotation(a, next, now)
 }
 
 // BringNext is NewNext for a root that the user has: one certificate of an authority, and its key, which is not encrypted.
@@ -77,34 +77,34 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 		return nil, err
 	}
 
-	own, err := parseRoot(a.Cert)
+	current, err := parseRoot(a.Cert)
 	if err != nil {
 		return nil, err
 	}
 
 	switch {
-	case !samePublic(key.Public(), root.PublicKey):
+	case !equalPublicKeys(key.Public(), root.PublicKey):
 		return nil, errors.New("the key does not belong to the desired CA certificate")
 	case root.CheckSignatureFrom(root) != nil:
 		return nil, errors.New("the desired CA certificate is not signed by itself: a root certificate is needed")
 	case root.MaxPathLen == 0 && root.MaxPathLenZero:
 		return nil, errors.New(
 			"the desired CA certificate permits no authority beneath it (pathlen:0): it could never be rotated again")
-	case root.NotAfter.Before(now.Add(minRootLife)):
+	case root.NotAfter.Before(now.Add(minRootValidity)):
 		return nil, errors.New("CA certificate expires too soon")
 	case root.NotBefore.After(now):
-		return nil, fmt.Errorf("the desired CA certificate is valid only from %s", stamp(root.NotBefore))
-	case bytes.Equal(root.Raw, own.Raw):
+		return nil, fmt.Errorf("the desired CA certificate is valid only from %s", formatTime(root.NotBefore))
+	case bytes.Equal(root.Raw, current.Raw):
 		return nil, nil
-	case samePublic(own.PublicKey, root.PublicKey):
+	case equalPublicKeys(current.PublicKey, root.PublicKey):
 		//lint:ignore ST1005 Docker's words
 		return nil, errors.New("Cannot update to a cert with an identical key")
 	}
 
-	return newNext(a, next, now)
+	return prepareRotation(a, next, now)
 }
 
-func newNext(a, next *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
+func prepareRotation(a, next *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	cross, err := crossSign(a, next.Cert, now)
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 	}
 	if !tmpl.NotAfter.After(now) {
 		return nil, fmt.Errorf("the swarm's root certificate expired at %s and it is %s now",
-			stamp(root.NotAfter), stamp(now))
+			formatTime(root.NotAfter), formatTime(now))
 	}
 
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, root, next.PublicKey, key)
@@ -165,9 +165,9 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 	return encodePEM(pemCertificate, der), nil
 }
 
-// signer is what signs nodes' certificates now, with the certificates that link it to an older root: the next root while
+// currentSigner is what signs nodes' certificates now, with the certificates that link it to an older root: the next root while
 // there is one.
-func signer(a *cluster.Authority) (*x509.Certificate, crypto.Signer, []byte, error) {
+func currentSigner(a *cluster.Authority) (*x509.Certificate, crypto.Signer, []byte, error) {
 	if n := a.Next; n != nil {
 		root, key, err := parseAuthority(n.Cert, n.PrivateKey)
 		return root, key, n.CrossSigned, err
@@ -186,7 +186,7 @@ func parseAuthority(certPEM, keyPEM []byte) (*x509.Certificate, crypto.Signer, e
 	if err != nil {
 		return nil, nil, fmt.Errorf("the swarm's root key: %w", err)
 	}
-	if !samePublic(key.Public(), root.PublicKey) {
+	if !equalPublicKeys(key.Public(), root.PublicKey) {
 		return nil, nil, errors.New("the swarm's root key does not belong to its certificate")
 	}
 
@@ -229,22 +229,22 @@ func parseKey(keyPEM []byte) (crypto.Signer, error) {
 	return s, nil
 }
 
-func samePublic(a, b crypto.PublicKey) bool {
+func equalPublicKeys(a, b crypto.PublicKey) bool {
 	k, ok := a.(interface{ Equal(crypto.PublicKey) bool })
 	return ok && k.Equal(b)
 }
 
 // TLSInfo is what the API shows of a swarm's authority: the root that is trusted, and who signs.
 func TLSInfo(a *cluster.Authority) (swarm.TLSInfo, error) {
-	signs, _, _, err := signer(a)
+	issuer, _, _, err := currentSigner(a)
 	if err != nil {
 		return swarm.TLSInfo{}, err
 	}
 
 	return swarm.TLSInfo{
 		TrustRoot:           string(a.Cert),
-		CertIssuerSubject:   signs.RawSubject,
-		CertIssuerPublicKey: signs.RawSubjectPublicKeyInfo,
+		CertIssuerSubject:   issuer.RawSubject,
+		CertIssuerPublicKey: issuer.RawSubjectPublicKeyInfo,
 	}, nil
 }
 
@@ -290,9 +290,9 @@ func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
 // backdated by an hour, for a peer whose clock is behind.)
 const Leeway = 10 * time.Minute
 
-// lenient is the time at which to check a certificate: now, or the end of its validity that a clock within the leeway has
+// verificationTime is the time at which to check a certificate: now, or the end of its validity that a clock within the leeway has
 // not reached. ok is false if no such clock finds it valid.
-func lenient(c *x509.Certificate, now time.Time) (at time.Time, ok bool) {
+func verificationTime(c *x509.Certificate, now time.Time) (at time.Time, ok bool) {
 	switch {
 	case now.Before(c.NotBefore):
 		return c.NotBefore, !now.Add(Leeway).Before(c.NotBefore)

@@ -19,10 +19,10 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// nodeOf is a node that gets its certificate and root of a now.
-func nodeOf(t *testing.T, a *cluster.Authority, name string) *Identity {
+// issueIdentity is a node that gets its certificate and root of a now.
+func issueIdentity(t *testing.T, a *cluster.Authority, name string) *Identity {
 	t.Helper()
-	key, csr := request(t)
+	key, csr := mustRequest(t)
 	cert, err := Sign(a, csr, "sw", name, swarm.NodeRoleManager, time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +36,7 @@ func nodeOf(t *testing.T, a *cluster.Authority, name string) *Identity {
 	return id
 }
 
-func rotate(t *testing.T, a *cluster.Authority) *cluster.Authority {
+func beginRotation(t *testing.T, a *cluster.Authority) *cluster.Authority {
 	t.Helper()
 	next, err := NewNext(a, testNow)
 	if err != nil {
@@ -47,28 +47,28 @@ func rotate(t *testing.T, a *cluster.Authority) *cluster.Authority {
 	return out
 }
 
-func finish(a *cluster.Authority) (*cluster.Authority, *cluster.Swarm) {
+func finishRotation(a *cluster.Authority) (*cluster.Authority, *cluster.Swarm) {
 	out, s := a.Clone().(*cluster.Authority), &cluster.Swarm{}
 	out.Finish(s)
 	return out, s
 }
 
-// TestWhoTakesWhomDuringARotation connects nodes of every stage of a rotation with each other.
-func TestWhoTakesWhomDuringARotation(t *testing.T) {
-	a0 := authority(t)
-	a1 := rotate(t, a0)
-	a2, shown := finish(a1)
-	a3 := rotate(t, a2)
-	replaced := rotate(t, a1) // by another rotation, before it was over
+// TestTrustBetweenRotationStages connects nodes of every stage of a rotation with each other.
+func TestTrustBetweenRotationStages(t *testing.T) {
+	a0 := mustAuthority(t)
+	a1 := beginRotation(t, a0)
+	a2, shown := finishRotation(a1)
+	a3 := beginRotation(t, a2)
+	replaced := beginRotation(t, a1) // by another rotation, before it was over
 	if string(replaced.Next.Cert) == string(a1.Next.Cert) {
 		t.Fatal("the same root again")
 	}
 
 	stages := map[string]*Identity{
-		"before": nodeOf(t, a0, "before"), "during": nodeOf(t, a1, "during"), "replaced": nodeOf(t, replaced, "replaced"),
-		"after": nodeOf(t, a2, "after"), "next": nodeOf(t, a3, "next"),
+		"before": issueIdentity(t, a0, "before"), "during": issueIdentity(t, a1, "during"), "replaced": issueIdentity(t, replaced, "replaced"),
+		"after": issueIdentity(t, a2, "after"), "next": issueIdentity(t, a3, "next"),
 	}
-	apart := map[[2]string]bool{ // whose certificate (first) is not taken by whom
+	rejected := map[[2]string]bool{ // whose certificate (first) is not taken by whom
 		{"before", "after"}: true, {"before", "next"}: true, // it slept through the rotation
 		{"replaced", "after"}: true, {"replaced", "next"}: true, // of a root that never came to be
 		{"next", "before"}: true, {"next", "during"}: true, {"next", "replaced"}: true,
@@ -76,7 +76,7 @@ func TestWhoTakesWhomDuringARotation(t *testing.T) {
 	for from, a := range stages {
 		for to, b := range stages {
 			_, err := PeerOf(a.chain, b.Roots, testNow)
-			if apart[[2]string{from, to}] != (err != nil) {
+			if rejected[[2]string{from, to}] != (err != nil) {
 				t.Errorf("the certificate of a node of %q at one of %q: %v", from, to, err)
 			}
 		}
@@ -86,7 +86,7 @@ func TestWhoTakesWhomDuringARotation(t *testing.T) {
 		t.Error("a certificate of the root before is not known as such")
 	}
 
-	if stages["after"].Former(nodeOf(t, authority(t), "stranger").Cert.Leaf) || stages["before"].Former(stages["before"].Cert.Leaf) {
+	if stages["after"].Former(issueIdentity(t, mustAuthority(t), "stranger").Cert.Leaf) || stages["before"].Former(stages["before"].Cert.Leaf) {
 		t.Error("a stranger's certificate counts as one of the root before")
 	}
 
@@ -109,14 +109,14 @@ func TestWhoTakesWhomDuringARotation(t *testing.T) {
 	}
 
 	chain, err := stages["after"].WithRoot(nil)
-	if err != nil || string(chain.Certificate[len(chain.Certificate)-1]) != string(parse(t, a2.Cert).Raw) {
+	if err != nil || string(chain.Certificate[len(chain.Certificate)-1]) != string(mustParseCert(t, a2.Cert).Raw) {
 		t.Errorf("the root is not the last of the chain: %v", err)
 	}
 }
 
 // TestARotationAwayFromANewRoot has a root that is valid from now on, as one that a user makes, and rotates to one that is older.
 func TestARotationAwayFromANewRoot(t *testing.T) {
-	a := authority(t)
+	a := mustAuthority(t)
 	for _, from := range []time.Duration{0, -48 * time.Hour, 0} {
 		k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
@@ -128,26 +128,26 @@ func TestARotationAwayFromANewRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		next, err := BringNext(a, foreign(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(from) }), key, testNow)
+		next, err := BringNext(a, externalRoot(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(from) }), key, testNow)
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		during := a.Clone().(*cluster.Authority)
 		during.Next = next
-		id := nodeOf(t, during, "n1")
-		if _, err := PeerOf(id.chain, nodeOf(t, a, "n2").Roots, testNow.Add(-9*time.Minute)); err != nil { // a clock that is behind
+		id := issueIdentity(t, during, "n1")
+		if _, err := PeerOf(id.chain, issueIdentity(t, a, "n2").Roots, testNow.Add(-9*time.Minute)); err != nil { // a clock that is behind
 			t.Error(err)
 		}
 
-		a, _ = finish(during)
-		nodeOf(t, a, "n1")
+		a, _ = finishRotation(during)
+		issueIdentity(t, a, "n1")
 	}
 }
 
 func TestIdentitiesOfARotationOnTheDisk(t *testing.T) {
 	dir := t.TempDir()
-	id := nodeOf(t, rotate(t, authority(t)), "n1")
+	id := issueIdentity(t, beginRotation(t, mustAuthority(t)), "n1")
 	if err := SaveIdentity(dir, id, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -158,8 +158,8 @@ func TestIdentitiesOfARotationOnTheDisk(t *testing.T) {
 	}
 }
 
-// foreign is a root that somebody made elsewhere.
-func foreign(t *testing.T, key crypto.Signer, change func(*x509.Certificate)) []byte {
+// externalRoot is a root that somebody made elsewhere.
+func externalRoot(t *testing.T, key crypto.Signer, change func(*x509.Certificate)) []byte {
 	t.Helper()
 	c := &x509.Certificate{
 		SerialNumber:          big.NewInt(7),
@@ -179,7 +179,7 @@ func foreign(t *testing.T, key crypto.Signer, change func(*x509.Certificate)) []
 }
 
 func TestBringNext(t *testing.T) {
-	a := authority(t)
+	a := mustAuthority(t)
 	k, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -196,7 +196,7 @@ func TestBringNext(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cert, key := foreign(t, k, none), encodePEM("EC PRIVATE KEY", sec1)
+	cert, key := externalRoot(t, k, none), encodePEM("EC PRIVATE KEY", sec1)
 	pkcs1 := encodePEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(r))
 	ownKey, err := parseKey(a.PrivateKey)
 	if err != nil {
@@ -209,22 +209,22 @@ func TestBringNext(t *testing.T) {
 		want      string
 	}{
 		{"ECDSA, SEC 1", cert, append([]byte("-----BEGIN EC PARAMETERS-----\nBgUrgQQAIg==\n-----END EC PARAMETERS-----\n"), key...), ""},
-		{"RSA, PKCS #1", foreign(t, r, none), pkcs1, ""},
+		{"RSA, PKCS #1", externalRoot(t, r, none), pkcs1, ""},
 		{"no certificate", nil, key, "if a signing CA key is provided, the signing CA cert must also be provided"},
 		{"no key", cert, nil, "missing"},
 		{"nonsense", []byte("x"), key, "could not parse the desired CA certificate"},
 		{"two", append(append([]byte{}, cert...), cert...), key, "cannot contain multiple certificates"},
-		{"a leaf", foreign(t, k, func(c *x509.Certificate) { c.IsCA = false }), key, "not one of an authority"},
+		{"a leaf", externalRoot(t, k, func(c *x509.Certificate) { c.IsCA = false }), key, "not one of an authority"},
 		{"another's key", cert, pkcs1, "does not belong"},
 		{"an encrypted key", cert, pem.EncodeToMemory(&pem.Block{
 			Type:    "EC PRIVATE KEY",
 			Headers: map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"},
 			Bytes:   sec1,
 		}), "encrypted"},
-		{"soon over", foreign(t, k, func(c *x509.Certificate) { c.NotAfter = testNow.Add(300 * 24 * time.Hour) }), key, "CA certificate expires too soon"},
-		{"not yet", foreign(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(time.Hour) }), key, "valid only from"},
-		{"the end of a chain", foreign(t, k, func(c *x509.Certificate) { c.MaxPathLenZero = true }), key, "could never be rotated again"},
-		{"the same key", foreign(t, ownKey, none), a.PrivateKey, "Cannot update to a cert with an identical key"},
+		{"soon over", externalRoot(t, k, func(c *x509.Certificate) { c.NotAfter = testNow.Add(300 * 24 * time.Hour) }), key, "CA certificate expires too soon"},
+		{"not yet", externalRoot(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(time.Hour) }), key, "valid only from"},
+		{"the end of a chain", externalRoot(t, k, func(c *x509.Certificate) { c.MaxPathLenZero = true }), key, "could never be rotated again"},
+		{"the same key", externalRoot(t, ownKey, none), a.PrivateKey, "Cannot update to a cert with an identical key"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -242,9 +242,9 @@ func TestBringNext(t *testing.T) {
 
 			during := a.Clone().(*cluster.Authority)
 			during.Next = next
-			id := nodeOf(t, during, "n1")
-			after, _ := finish(during)
-			for _, other := range []*Identity{nodeOf(t, a, "n2"), nodeOf(t, after, "n3")} {
+			id := issueIdentity(t, during, "n1")
+			after, _ := finishRotation(during)
+			for _, other := range []*Identity{issueIdentity(t, a, "n2"), issueIdentity(t, after, "n3")} {
 				if _, err := PeerOf(id.chain, other.Roots, testNow); err != nil {
 					t.Error(err)
 				}
@@ -268,7 +268,7 @@ func FuzzBringNext(f *testing.F) {
 
 // TestClocks lets the clocks of two nodes be ten minutes apart, whichever is ahead.
 func TestClocks(t *testing.T) {
-	id := nodeOf(t, authority(t), "n1") // for an hour
+	id := issueIdentity(t, mustAuthority(t), "n1") // for an hour
 	for at, ok := range map[time.Duration]bool{
 		-70 * time.Minute: true, -71 * time.Minute: false, // issued ten minutes ahead, and backdated by an hour
 		70 * time.Minute: true, 71 * time.Minute: false,

@@ -20,8 +20,8 @@ const (
 	secretBytes  = 16
 )
 
-// ErrToken is what ParseToken returns, in Docker's words.
-var ErrToken = errors.New("invalid join token")
+// errInvalidToken is what ParseToken returns, in Docker's words.
+var errInvalidToken = errors.New("invalid join token")
 
 // Token is a parsed join token.
 type Token struct {
@@ -38,13 +38,13 @@ func NewToken(rootPEM []byte) string {
 		panic("pki: no randomness: " + err.Error())
 	}
 
-	t := Token{Digest: sha256.Sum256(rootPEM), Secret: pad(new(big.Int).SetBytes(secret), secretLength)}
+	t := Token{Digest: sha256.Sum256(rootPEM), Secret: formatBase36(new(big.Int).SetBytes(secret), secretLength)}
 	return t.String()
 }
 
 // String is the token's text. It has the secret in it: not for logs.
 func (t Token) String() string {
-	digest := pad(new(big.Int).SetBytes(t.Digest[:]), digestLength)
+	digest := formatBase36(new(big.Int).SetBytes(t.Digest[:]), digestLength)
 	return strings.Join([]string{tokenPrefix, tokenVersion, digest, t.Secret}, "-")
 }
 
@@ -67,21 +67,21 @@ func SecretEqual(a, b string) bool {
 func ParseToken(s string) (Token, error) {
 	parts := strings.Split(s, "-")
 	if len(parts) != 4 || parts[0] != tokenPrefix || parts[1] != tokenVersion {
-		return Token{}, ErrToken
+		return Token{}, errInvalidToken
 	}
 	if len(parts[2]) != digestLength || len(parts[3]) != secretLength {
-		return Token{}, ErrToken
+		return Token{}, errInvalidToken
 	}
 
 	for _, p := range parts[2:] {
 		if strings.Trim(p, "0123456789abcdefghijklmnopqrstuvwxyz") != "" {
-			return Token{}, ErrToken
+			return Token{}, errInvalidToken
 		}
 	}
 
 	n, ok := new(big.Int).SetString(parts[2], base36)
 	if !ok || n.BitLen() > 8*sha256.Size {
-		return Token{}, ErrToken
+		return Token{}, errInvalidToken
 	}
 
 	t := Token{Secret: parts[3]}
@@ -89,8 +89,8 @@ func ParseToken(s string) (Token, error) {
 	return t, nil
 }
 
-// pad writes n to the base 36 with leading zeros.
-func pad(n *big.Int, length int) string {
+// formatBase36 writes n to the base 36 with leading zeros.
+func formatBase36(n *big.Int, length int) string {
 	s := n.Text(base36)
 	return strings.Repeat("0", max(0, length-len(s))) + s
 }

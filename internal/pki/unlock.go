@@ -18,7 +18,7 @@ const (
 	unlockPrefix  = "SWMKEY-1-"
 	unlockKeySize = 32
 
-	sealSalt = 32
+	sealSaltSize = 32
 	// sealVersion is the first byte of what Seal writes.
 	sealVersion = 1
 )
@@ -59,7 +59,7 @@ func ParseUnlockKey(s string) ([]byte, error) {
 // Seal seals bytes with a random key of at least 16 bytes, for a purpose: what was sealed for one opens for no other.
 // Each call uses a key of its own, derived with a new salt (HKDF-SHA256, AES-256-GCM).
 func Seal(key, plain []byte, purpose string) []byte {
-	salt := make([]byte, sealSalt)
+	salt := make([]byte, sealSaltSize)
 	rand.Read(salt) // never fails
 	a, err := sealCipher(key, salt, purpose)
 	if err != nil {
@@ -70,17 +70,17 @@ func Seal(key, plain []byte, purpose string) []byte {
 
 // Open opens what Seal sealed, or returns [ErrSeal].
 func Open(key, sealed []byte, purpose string) ([]byte, error) {
-	if len(key) == 0 || len(sealed) < 1+sealSalt || sealed[0] != sealVersion {
+	if len(key) == 0 || len(sealed) < 1+sealSaltSize || sealed[0] != sealVersion {
 		return nil, ErrSeal
 	}
 
-	salt := bytes.Clone(sealed[1 : 1+sealSalt])
+	salt := bytes.Clone(sealed[1 : 1+sealSaltSize])
 	a, err := sealCipher(key, salt, purpose)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSeal, err)
 	}
 
-	plain, err := a.Open(nil, make([]byte, a.NonceSize()), sealed[1+sealSalt:], nil)
+	plain, err := a.Open(nil, make([]byte, a.NonceSize()), sealed[1+sealSaltSize:], nil)
 	if err != nil {
 		return nil, ErrSeal
 	}
