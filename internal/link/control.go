@@ -10,30 +10,30 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// The first stream of a link carries frames of 5 bytes both ways: a kind and a number.
+// A link's first stream carries control frames in both directions. Each has a one-byte kind and a 32-bit argument.
 const (
 	frameSize = 5
 
-	frameKeepAlive   = 1 // nothing, so that there is something to hear
-	frameStopSending = 2 // the sender reads no more from the stream with this number
-	frameDeadTimeout = 3 // the sender closes the link after so many milliseconds of silence
+	frameKeepAlive   = 1 // no argument
+	frameStopSending = 2 // the sender has stopped reading the stream with this ID
+	frameDeadTimeout = 3 // the sender closes the link after this many milliseconds of silence
 )
 
-// controlStream writes the frames of a link.
+// controlStream reads and writes a link's control frames.
 type controlStream struct {
 	stream *yamux.Stream
 	wake   chan struct{} // capacity 1
 
 	mu           sync.Mutex
-	pendingStops []uint32
-	keepAlive    time.Duration // how often the other end wants to hear us
+	pendingStops []uint32      // stream IDs
+	keepAlive    time.Duration // interval between keep-alives
 }
 
 func newControlStream(s *yamux.Stream) *controlStream {
 	return &controlStream{stream: s, wake: make(chan struct{}, 1), keepAlive: keepAliveInterval}
 }
 
-// queueStop says, soon, that the stream is not read any more. It does not wait.
+// queueStop asks the peer to stop sending on a stream. It does not block.
 func (c *controlStream) queueStop(id uint32) {
 	c.mu.Lock()
 	c.pendingStops = append(c.pendingStops, id)
@@ -48,7 +48,7 @@ func (c *controlStream) notify() {
 	}
 }
 
-// setPeerTimeout takes in how long the other end bears silence.
+// setPeerTimeout adapts the keep-alive interval to how long the peer tolerates silence.
 func (c *controlStream) setPeerTimeout(timeout time.Duration) {
 	c.mu.Lock()
 	c.keepAlive = max(min(keepAliveInterval, timeout/4), time.Millisecond)
@@ -56,7 +56,7 @@ func (c *controlStream) setPeerTimeout(timeout time.Duration) {
 	c.notify()
 }
 
-// takePending returns what there is to send, and how long to wait for more.
+// takePending returns the queued frames and the current keep-alive interval.
 func (c *controlStream) takePending() ([]byte, time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,7 +68,7 @@ func (c *controlStream) takePending() ([]byte, time.Duration) {
 	return out, c.keepAlive
 }
 
-// writeLoop sends until done is closed or the link breaks, which others notice.
+// writeLoop sends frames until done is closed or a write fails. [Link.watchLiveness] reports the failure.
 func (c *controlStream) writeLoop(done <-chan struct{}, deadTimeout time.Duration) {
 	out := appendFrame(nil, frameDeadTimeout, uint32(max(1, deadTimeout.Milliseconds())))
 	timer := time.NewTimer(keepAliveInterval)
@@ -97,7 +97,7 @@ func (c *controlStream) writeLoop(done <-chan struct{}, deadTimeout time.Duratio
 	}
 }
 
-// readLoop handles what the other end sends until the link breaks.
+// readLoop handles the peer's frames until the link breaks.
 func (c *controlStream) readLoop(onStop func(id uint32)) error {
 	var f [frameSize]byte
 	for {

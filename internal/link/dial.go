@@ -18,10 +18,10 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// DialConfig says how to open a link.
+// DialConfig configures [Dial].
 type DialConfig struct {
 	Identity *pki.Holder
-	// Handler serves the manager's requests to us; nil answers 404.
+	// Handler serves requests from the manager. If nil, they get a 404.
 	Handler http.Handler
 	// DeadAfter is how long the manager may be silent before the link is closed; 0 means 5 s.
 	DeadAfter time.Duration
@@ -29,9 +29,9 @@ type DialConfig struct {
 	Log       *slog.Logger
 }
 
-// Dial opens a link to the manager at addr (host:port) and checks that it is a manager of our swarm. ctx bounds only the
-// opening, which takes no longer than 10 s. A manager that does not take this node gives a *RefusedError with its reason; the text of any error names
-// the address.
+// Dial opens a link to addr (host:port) and verifies that the peer is a manager of this swarm. ctx applies only to
+// the handshake, which also has a 10 s timeout. If the manager rejects this node, the error is a [*RefusedError] with
+// the reason. Connection errors name the address.
 func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
 	if c.DeadAfter == 0 {
 		c.DeadAfter = defaultDeadTimeout
@@ -59,24 +59,24 @@ func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
 	return l, nil
 }
 
-// JoinClient speaks to a manager's Join handler. The manager's certificate was checked against the token.
+// JoinClient sends requests to the Join handler of a manager whose certificate was verified against a join token.
 type JoinClient struct {
 	// Client sends requests to the manager, whatever host the URL names: use http://manager/….
 	Client *http.Client
-	// RootPEM is the swarm's root certificate, which the token's digest vouches for.
+	// RootPEM is the swarm's root certificate. It matches the token's digest.
 	RootPEM []byte
-	// Manager is who answered.
+	// Manager identifies the manager.
 	Manager Peer
-	// LocalAddr is our address on the connection: the one that the manager sees, if there is no address translation.
+	// LocalAddr is the connection's local address. Without NAT, it is the one that the manager sees.
 	LocalAddr net.Addr
 
 	transport *http.Transport
 	firstConn atomic.Pointer[net.Conn]
 }
 
-// JoinDial connects to the manager at addr (host:port) without a certificate and checks that the swarm's root
-// certificate there has the token's digest and signed the manager's. Nothing is sent that is secret. ctx bounds the
-// connecting, which takes no longer than 10 s.
+// JoinDial connects to the manager at addr (host:port) without a client certificate. It verifies that the manager's
+// certificate chains to a root with the token's digest, and sends no secret. ctx applies only to the handshake, which
+// also has a 10 s timeout.
 func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*JoinClient, error) {
 	j := &JoinClient{}
 	conn, err := j.dial(ctx, dial, addr, t)
@@ -104,7 +104,7 @@ func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*Join
 	return j, nil
 }
 
-// Close closes connections that are idle.
+// Close closes the client's idle connections.
 func (j *JoinClient) Close() {
 	if c := j.firstConn.Swap(nil); c != nil {
 		_ = (*c).Close()
@@ -112,10 +112,10 @@ func (j *JoinClient) Close() {
 	j.transport.CloseIdleConnections()
 }
 
-// dial connects and fills in who answered.
+// dial connects to the manager and sets j.RootPEM and j.Manager.
 func (j *JoinClient) dial(ctx context.Context, dial Dialer, addr string, t pki.Token) (net.Conn, error) {
 	c := baseTLS(protoJoin)
-	c.InsecureSkipVerify = true // VerifyConnection does it, with the token's digest
+	c.InsecureSkipVerify = true // VerifyConnection checks against the token's digest instead
 	c.VerifyConnection = func(cs tls.ConnectionState) error { return j.verifyChain(cs.PeerCertificates, t) }
 	_, conn, err := dialTLS(ctx, dial, addr, c, defaultDeadTimeout)
 	if err != nil {
@@ -124,7 +124,7 @@ func (j *JoinClient) dial(ctx context.Context, dial Dialer, addr string, t pki.T
 	return conn, nil
 }
 
-// verifyChain checks the chain that the manager showed: its certificate, what links it to an older root, and the root.
+// verifyChain verifies the manager's chain: its certificate, an optional cross-signed certificate, and the root.
 func (j *JoinClient) verifyChain(certs []*x509.Certificate, t pki.Token) error {
 	if len(certs) < 2 {
 		return errors.New("what answers there is no manager of a swarm: it shows no certificate authority")

@@ -8,13 +8,13 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// epochPrefix begins the name of a protocol that nobody speaks: behind it a manager that opens a Raft connection says
-// the swarm's epoch. It travels in the handshake because Raft's streams have no room for it.
+// epochPrefix starts a pseudo-protocol in the ALPN list, by which a manager that dials a Raft connection announces
+// the swarm's epoch. Raft's own messages have no room for it.
 const epochPrefix = "shoal-epoch/"
 
 func protoEpoch(epoch uint64) string { return epochPrefix + strconv.FormatUint(epoch, 10) }
 
-// parseEpoch is the epoch that a peer says; 0 if it says none.
+// parseEpoch returns the epoch announced in an ALPN list, or 0 if there is none.
 func parseEpoch(protos []string) uint64 {
 	for _, p := range protos {
 		if text, ok := strings.CutPrefix(p, epochPrefix); ok {
@@ -33,7 +33,7 @@ func (s *Server) epoch() uint64 {
 	return s.cfg.Epoch()
 }
 
-// checkEpoch refuses a manager of a history that was cut.
+// checkEpoch rejects a manager from an older epoch. Its history was superseded when the swarm was recovered.
 func (s *Server) checkEpoch(p Peer, peerEpoch uint64) error {
 	if epoch := s.epoch(); max(peerEpoch, 1) < epoch {
 		return &supersededError{fmt.Sprintf(
@@ -43,7 +43,7 @@ func (s *Server) checkEpoch(p Peer, peerEpoch uint64) error {
 	return nil
 }
 
-// supersededError refuses a manager whose history was cut.
+// supersededError is the refusal of a manager from an older epoch.
 type supersededError struct{ text string }
 
 func (e *supersededError) Error() string { return e.text }

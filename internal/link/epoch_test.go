@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestRaftOfAnEpochThatIsOverIsRefused opens Raft connections from managers that know an older, the same and a later epoch.
+// Managers from an older, an equal and a newer epoch open Raft connections.
 func TestRaftOfAnEpochThatIsOverIsRefused(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	var mine, theirs atomic.Uint64

@@ -18,7 +18,7 @@ import (
 
 var discardLog = slog.New(slog.DiscardHandler)
 
-// testSwarm is a swarm's authority and what it signed.
+// testSwarm issues certificates from a swarm's CA.
 type testSwarm struct {
 	t  testing.TB
 	id string
@@ -34,7 +34,7 @@ func newSwarm(t testing.TB, id string) *testSwarm {
 	return &testSwarm{t, id, ca}
 }
 
-// node makes an identity that was signed at the time and is valid for so long.
+// nodeAt returns an identity issued at the given time.
 func (s *testSwarm) nodeAt(nodeID string, role swarm.NodeRole, validity time.Duration, at time.Time) *pki.Holder {
 	s.t.Helper()
 	key, csr, err := pki.NewRequest()
@@ -63,7 +63,7 @@ func (s *testSwarm) worker(id string) *pki.Holder {
 	return s.nodeAt(id, swarm.NodeRoleWorker, time.Hour, time.Now())
 }
 
-// echoPeer answers who asked.
+// echoPeer responds with the identity of the request's sender.
 var echoPeer = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	p, ok := PeerFrom(r.Context())
 	if !ok {
@@ -109,7 +109,7 @@ func mustDial(t testing.TB, addr string, c DialConfig) *Link {
 	return l
 }
 
-// get asks over a link.
+// get returns the body of a GET request over the link.
 func get(t testing.TB, l *Link, path string) string {
 	t.Helper()
 	resp, err := l.Client().Get("http://peer" + path)
@@ -140,8 +140,7 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// proxy passes connections on until it is cut: then it goes on reading and passes nothing on, like a network that
-// drops every packet.
+// proxy forwards TCP connections. After blackhole it reads and discards, like a network that drops every packet.
 type proxy struct {
 	net.Listener
 	to       string

@@ -12,7 +12,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The bounds for strangers. A join takes two or three requests; hosts behind one address translation may join together.
+// Limits for unauthenticated clients. A join takes two or three requests, and many hosts behind one NAT may join at
+// once.
 const (
 	joinTimeout        = 15 * time.Second
 	maxJoinHeaderBytes = 8 << 10
@@ -23,16 +24,15 @@ const (
 	joinHostRate  = 5 // requests a second from one address
 	joinHostBurst = 50
 
-	// maxHosts is how many addresses are remembered; with more, those that were not heard for a minute are forgotten,
-	// and with none of them, all.
+	// maxHosts is how many client addresses the rate limiter tracks.
 	maxHosts = 10_000
 
-	// The handshakes that may be under way at once, which nobody has proved anything for.
+	// The limits on concurrent handshakes, in total and from one address.
 	maxHandshakes     = 1024
 	maxHostHandshakes = 128
 )
 
-// joinServer serves strangers.
+// joinServer serves nodes that have no certificate yet.
 type joinServer struct {
 	conns chan net.Conn
 	srv   *http.Server
@@ -58,16 +58,16 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 	}
 }
 
-// run serves until ctx ends.
+// run serves until ctx is done.
 func (j *joinServer) run(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = j.srv.Close() })
 	defer stop()
-	_ = j.srv.Serve(&connListener{j.conns, ctx}) // always http.ErrServerClosed or ctx's end
+	_ = j.srv.Serve(&connListener{j.conns, ctx}) // fails only because ctx is done
 }
 
-// serveConn hands over a connection.
+// serveConn hands a connection to the HTTP server.
 func (j *joinServer) serveConn(ctx context.Context, c net.Conn) error {
-	// Not as a *tls.Conn: net/http would look at the protocol that it does not know.
+	// Hide the *tls.Conn, or net/http would drop it for its unknown ALPN protocol.
 	select {
 	case j.conns <- plainConn{c}:
 		return nil
@@ -78,6 +78,7 @@ func (j *joinServer) serveConn(ctx context.Context, c net.Conn) error {
 
 type plainConn struct{ net.Conn }
 
+// connListener is a net.Listener fed by a channel.
 type connListener struct {
 	conns <-chan net.Conn
 	ctx   context.Context
@@ -95,7 +96,7 @@ func (l *connListener) Accept() (net.Conn, error) {
 func (l *connListener) Close() error   { return nil }
 func (l *connListener) Addr() net.Addr { return advertisedAddr("join") }
 
-// joinLimiter answers 429 to who asks too often.
+// joinLimiter rate-limits requests, per address and in total, with status 429.
 type joinLimiter struct {
 	next  http.Handler
 	total *rate.Limiter
@@ -119,7 +120,7 @@ func (l *joinLimiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		host = h
 	}
 
-	// The address first: one that asks too often does not use up what is there for all.
+	// Check the address first, so that one noisy client cannot use up the total.
 	if !l.limiterFor(host, time.Now()).Allow() || !l.total.Allow() {
 		w.Header().Set("Retry-After", "1")
 		msg := fmt.Sprintf("too many requests to join from %s: try again in a second", host)
@@ -144,7 +145,7 @@ func (l *joinLimiter) limiterFor(host string, now time.Time) *rate.Limiter {
 	return h.rate
 }
 
-// evictLocked bounds the memory.
+// evictLocked makes room in a full table. It drops the addresses idle for a minute, or all if there are none.
 func (l *joinLimiter) evictLocked(now time.Time) {
 	if len(l.hosts) < maxHosts {
 		return
@@ -161,7 +162,7 @@ func (l *joinLimiter) evictLocked(now time.Time) {
 	}
 }
 
-// handshakeLimiter bounds the handshakes that are under way.
+// handshakeLimiter limits concurrent handshakes.
 type handshakeLimiter struct {
 	mu    sync.Mutex
 	total int

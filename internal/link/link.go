@@ -1,9 +1,9 @@
-// Package link makes the connections between nodes: one TCP port, mutual TLS with the swarm's own certificates, and
-// HTTP/1.1 in both directions over one connection (yamux). Raft has streams of its own on the same port, picked by
-// ALPN; a third ALPN needs no client certificate and serves only certificate requests.
+// Package link provides the connections between nodes. A link is one TCP connection with mutual TLS that carries
+// HTTP/1.1 in both directions, multiplexed by yamux. ALPN selects two more protocols on the same port: Raft, and
+// certificate requests, which need no client certificate.
 //
-// It decides who is at the other end, by certificate, and when an end is dead. It owns listeners, connections and their
-// liveness. It never looks into the store and never decides what a peer may do: handlers ask [PeerFrom].
+// The package authenticates peers by their certificates and detects dead ones. It owns listeners and connections. It
+// never reads the store, and leaves authorization to handlers, which call [PeerFrom].
 package link
 
 import (
@@ -13,29 +13,29 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// Peer is who is at the other end, as its certificate says.
+// Peer identifies the remote node, as named in its certificate.
 type Peer = pki.Peer
 
-// The protocols of the port, by ALPN.
+// The ALPN protocols of the port.
 const (
 	protoLink = "shoal-link/1"
 	protoRaft = "shoal-raft/1"
 	protoJoin = "shoal-join/1"
 )
 
-// The bounds of a connection.
+// Connection limits.
 const (
 	// defaultDeadTimeout is how long a peer may be silent before its link is closed.
 	defaultDeadTimeout = 5 * time.Second
-	// keepAliveInterval is how often an end that is silent sends something, unless the other end wants it more often.
+	// keepAliveInterval is the longest gap between keep-alives. A peer with a short timeout gets them more often.
 	keepAliveInterval = time.Second
-	// handshakeTimeout bounds all that comes before the first request.
+	// handshakeTimeout limits the setup before the first request.
 	handshakeTimeout = 10 * time.Second
 	// maxStreams is how many requests a peer may have open at once; further ones wait.
 	maxStreams = 512
-	// streamWindow is how much of a stream is under way, in bytes: 20 MB/s at a round trip of 50 ms.
+	// streamWindow is how many bytes of a stream may be in flight. It allows 20 MB/s at a round trip of 50 ms.
 	streamWindow = 1 << 20
-	// maxWriteSize is the most of a stream that is sent at once, so that streams take turns.
+	// maxWriteSize limits a single write, so that streams take turns.
 	maxWriteSize = 64 << 10
 
 	headerTimeout  = 10 * time.Second

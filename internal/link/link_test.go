@@ -39,7 +39,7 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 		t.Errorf("the worker sees %q", got)
 	}
 
-	// The newest counts, and the older one takes over when it is gone.
+	// The newest link is used, and the older one takes over when it closes.
 	second := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: echoPeer})
 	eventually(t, "both are known", func() bool { return len(srv.Links()) == 2 })
 	if newest, _ := srv.Link("w1"); newest == serverLink {
@@ -140,7 +140,7 @@ func TestTLSWithoutACertificateReachesNothing(t *testing.T) {
 }
 
 func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0") // accepts in the kernel and says nothing
+	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, but nothing responds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -245,7 +245,7 @@ func TestJoining(t *testing.T) {
 		t.Errorf("wrong digest: %v", err)
 	}
 
-	// A man in the middle shows the right root and a certificate that it did not sign.
+	// A man in the middle presents the right root with a certificate that the root did not sign.
 	other := newSwarm(t, "sw1").manager("m1").Get()
 	fake := *other
 	fake.RootPEM = s.ca.Cert
@@ -270,7 +270,7 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	l := mustDial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: dead})
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
 	serverLink, _ := srv.Link("w1")
-	// Idle, it lives: only beats pass.
+	// Keep-alives hold an idle link open.
 	idle := time.After(3 * dead)
 	select {
 	case <-l.Done():
@@ -371,7 +371,7 @@ func TestARenewedCertificateCountsForNewConnections(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 
-	// The first goes when the certificate that it was opened with does.
+	// The first link closes when the certificate that opened it expires.
 	select {
 	case <-l.Done():
 	case <-time.After(10 * time.Second):
@@ -435,7 +435,7 @@ func TestRaftLayer(t *testing.T) {
 		t.Error("a closed layer was given out")
 	}
 
-	// The port goes on without it.
+	// The port still serves links.
 	l := mustDial(t, a.Addr().String(), DialConfig{Identity: s.worker("w2")})
 	if got := get(t, l, "/"); got != "sw1/w2/worker" {
 		t.Errorf("got %q", got)

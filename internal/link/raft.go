@@ -16,7 +16,8 @@ type raftLayer struct {
 	accepted chan net.Conn
 	done     chan struct{}
 	once     sync.Once
-	// ctx ends with the layer, and with it what was dialled: Raft waits for its answers, which a manager without power never gives.
+	// ctx is canceled by Close, which closes all dialed connections. Otherwise Raft would keep waiting for responses
+	// from dead managers.
 	ctx    context.Context
 	cancel context.CancelFunc
 }
@@ -44,7 +45,7 @@ func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Co
 	return c, nil
 }
 
-// Accept returns a connection of another manager.
+// Accept waits for a connection from another manager.
 func (r *raftLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-r.accepted:
@@ -54,7 +55,7 @@ func (r *raftLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept and what Dial opened. The port stays open for the rest.
+// Close unblocks Accept and closes the dialed connections. The port stays open for the other protocols.
 func (r *raftLayer) Close() error {
 	r.once.Do(func() {
 		close(r.done)
@@ -72,7 +73,7 @@ func (r *raftLayer) isClosed() bool {
 	}
 }
 
-// Addr is the address that other managers reach us at.
+// Addr returns this manager's advertised address.
 func (r *raftLayer) Addr() net.Addr { return advertisedAddr(r.server.cfg.AdvertiseAddr) }
 
 type advertisedAddr string
@@ -80,14 +81,15 @@ type advertisedAddr string
 func (advertisedAddr) Network() string  { return "tcp" }
 func (a advertisedAddr) String() string { return string(a) }
 
-// raftConn is a connection between two managers. Close does not say goodbye, because that waits for a peer that does not read.
+// raftConn is a Raft connection between two managers. Close skips TLS's close_notify, which blocks if the peer is not
+// reading.
 type raftConn struct {
 	net.Conn
 	raw           *trackedConn
-	server        *Server // nil where we dialled
+	server        *Server // nil on a dialed connection
 	peer          Peer
 	expiry        *time.Timer
-	stopAutoClose func() bool // nil where we did not dial
+	stopAutoClose func() bool // detaches from raftLayer.ctx; nil on an accepted connection
 }
 
 func newRaftConn(raw *trackedConn, conn net.Conn, s *Server, p Peer, expiresAt time.Time) *raftConn {
@@ -96,7 +98,7 @@ func newRaftConn(raw *trackedConn, conn net.Conn, s *Server, p Peer, expiresAt t
 		raw:    raw,
 		server: s,
 		peer:   p,
-		// The peer dials again with the certificate that it has by then.
+		// Close when the peer's certificate expires. Raft reconnects with the renewed one.
 		expiry: time.AfterFunc(time.Until(expiresAt), func() { _ = raw.Close() }),
 	}
 }
@@ -116,7 +118,7 @@ func (c *raftConn) Close() error {
 	return c.raw.Close()
 }
 
-// acceptRaft hands a connection to Raft, if it is there.
+// acceptRaft hands a connection to Raft, or closes it if Raft is not running.
 func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 	s.mu.Lock()
 	layer := s.raft

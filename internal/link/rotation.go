@@ -8,14 +8,14 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// formerRootError is why a node is refused that was away while the swarm got another root. It is said to the node.
+// formerRootError returns the refusal for a node that missed a root rotation. The node receives its text.
 func formerRootError(cert *x509.Certificate) error {
 	return fmt.Errorf("the certificate of node %s is of the root that the swarm had before its authority was rotated "+
 		"(ca --rotate), and the rotation ended without the node", cert.Subject.CommonName)
 }
 
-// connExpiry is when a connection ends whose peer showed the certificate. One that was taken although it is over by our
-// clock lasts as long as the clocks may be apart.
+// connExpiry returns when a connection authenticated by cert must close. A certificate that was accepted despite
+// having just expired lasts until the end of [pki.Leeway].
 func connExpiry(cert *x509.Certificate) time.Time {
 	if time.Now().After(cert.NotAfter) {
 		return cert.NotAfter.Add(pki.Leeway)

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// TestLinksDuringARotation opens links and joins while the swarm gets another root.
+// Links and joins keep working through a root rotation.
 func TestLinksDuringARotation(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	early := s.worker("early")
@@ -86,7 +86,7 @@ func TestLinksDuringARotation(t *testing.T) {
 	}
 }
 
-// TestClocksThatDiffer has both ends take certificates that by their clocks are just not valid yet, or just no more.
+// Certificates that are not yet valid or have just expired are accepted within the leeway.
 func TestClocksThatDiffer(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})

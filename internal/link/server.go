@@ -18,31 +18,32 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// ServerConfig says how a manager listens.
+// ServerConfig configures a [Server].
 type ServerConfig struct {
-	// Listener is used if it is set; otherwise ListenAddr ("0.0.0.0:2377") is listened on.
+	// Listener is used if set. Otherwise the server listens on ListenAddr, such as "0.0.0.0:2377".
 	Listener   net.Listener
 	ListenAddr string
-	// AdvertiseAddr is host:port under which other managers reach this one: RaftLayer().Addr(). Empty: the listener's.
+	// AdvertiseAddr is the host:port at which other managers reach this one, and the address of the Raft layer. It
+	// defaults to the listener's.
 	AdvertiseAddr string
-	// Identity is this node's; a renewed one counts from the next connection on.
+	// Identity holds this node's certificate. A renewal applies to new connections.
 	Identity *pki.Holder
-	// Root is the swarm's root certificate, in PEM, which join tokens name. This node's identity has it some seconds later where
-	// it was replaced. Before it is known it is nil, as Root may be: then the identity's is shown to strangers. It must not block.
+	// Root returns the PEM root certificate that join tokens refer to, for presenting to joining nodes. After a
+	// rotation, Identity lags it by a few seconds. If Root is nil or returns nil, Identity's root is used. It must
+	// not block.
 	Root func() []byte
-	// Handler serves the requests of peers; PeerFrom(r.Context()) says who asks.
+	// Handler serves requests from peers. [PeerFrom] identifies the sender.
 	Handler http.Handler
-	// Join serves certificate requests of strangers; nil refuses them.
+	// Join serves certificate requests from unauthenticated clients. If nil, they get a 404.
 	Join http.Handler
-	// Admit is asked about every new link and Raft connection whose certificate is good; an error refuses it, and the
-	// peer is told its text. nil admits all. It must not block.
+	// Admit, if set, vets each new link and Raft connection that has a valid certificate. An error rejects the peer,
+	// which receives the error's text. It must not block.
 	Admit func(Peer) error
-	// Epoch is the swarm's as this manager knows it, sent with every Raft connection that it opens. One of a manager that
-	// says a lower epoch is refused: it belongs to a history that was cut, and would bring it back. nil is epoch 0, and
-	// 0 and 1 are as one: a manager that has no record yet says 0. It must not block.
+	// Epoch returns the swarm's epoch as this manager knows it, which it announces on each Raft connection it dials.
+	// Managers with a lower epoch are rejected, because they would revive a superseded history. 0 counts as 1, since
+	// a manager without records announces 0. A nil Epoch means 0. It must not block.
 	Epoch func() uint64
-	// OnSuperseded is called when another manager refuses a Raft connection of this one for its epoch: who, and in what words.
-	// It must return at once. It may be nil.
+	// OnSuperseded, if set, is called when the manager at addr rejects this one for its epoch. It must not block.
 	OnSuperseded func(addr, reason string)
 	// DeadAfter is how long a peer may be silent before the link is closed; 0 means 5 s.
 	DeadAfter time.Duration
@@ -51,7 +52,7 @@ type ServerConfig struct {
 	Log  *slog.Logger
 }
 
-// Server is a manager's port.
+// Server accepts connections on a manager's port.
 type Server struct {
 	cfg        ServerConfig
 	listener   net.Listener
@@ -62,12 +63,12 @@ type Server struct {
 	mu    sync.Mutex
 	links map[string][]*Link // by node, the newest last
 	raft  *raftLayer
-	// raftConns are the Raft connections that were accepted.
+	// raftConns holds the accepted Raft connections.
 	raftConns map[*raftConn]struct{}
 	closed    bool
 }
 
-// NewServer listens; call Run to serve. An address that is in use is an error that says so.
+// NewServer starts listening. Call Run to serve.
 func NewServer(c ServerConfig) (*Server, error) {
 	if c.DeadAfter == 0 {
 		c.DeadAfter = defaultDeadTimeout
@@ -96,7 +97,7 @@ func NewServer(c ServerConfig) (*Server, error) {
 	}, nil
 }
 
-// Run serves until ctx ends. Then it closes the listener and every connection, and returns nil.
+// Run serves until ctx is done, then closes the listener and every connection and returns nil.
 func (s *Server) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(ctx, func() { _ = s.listener.Close() })
@@ -122,7 +123,7 @@ func (s *Server) Run(ctx context.Context) error {
 		if errors.Is(err, net.ErrClosed) {
 			return fmt.Errorf("listening for other nodes: %w", err)
 		}
-		if err != nil { // no file descriptors, mostly: others may let go of some
+		if err != nil { // usually out of file descriptors, which is temporary
 			s.cfg.Log.Warn("cannot accept a connection", "error", err)
 			select {
 			case <-time.After(backoff):
@@ -150,7 +151,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// handleConn does the handshake and hands the connection on. On an error the caller closes it.
+// handleConn performs the handshake and dispatches the connection by protocol. On error the caller must close it.
 func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	id := s.cfg.Identity.Get()
 	if id == nil {
@@ -206,14 +207,15 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	return s.acceptLink(raw, conn, peer, connExpiry(state.PeerCertificates[0]))
 }
 
-// serverTLS is the configuration for the protocol that the client names.
+// serverTLS returns the TLS configuration for the protocol that the client requests.
 func (s *Server) serverTLS(id *pki.Identity, h *tls.ClientHelloInfo) (*tls.Config, error) {
 	for _, p := range h.SupportedProtos {
 		c := baseTLS(p)
 		switch p {
 		case protoLink, protoRaft:
 			c.Certificates = []tls.Certificate{id.Cert}
-			// The client proves here that it has the certificate's key; handle says who that is, and tells it if it is not welcome.
+			// TLS only proves that the client has the certificate's key. handleConn verifies the certificate, so that
+			// it can send the reason for a refusal.
 			c.ClientAuth = tls.RequireAnyClientCert
 			return c, nil
 		case protoJoin:
@@ -253,7 +255,7 @@ func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expires
 	s.links[peer.NodeID] = append(s.links[peer.NodeID], l)
 	s.mu.Unlock()
 	context.AfterFunc(l.ctx, func() { s.dropLink(l) })
-	l.start(lc) // only now: who serves its requests finds it
+	l.start(lc) // after registration, so that handlers can look the link up
 	return nil
 }
 
@@ -267,10 +269,10 @@ func (s *Server) dropLink(l *Link) {
 	}
 }
 
-// Addr is the address that is listened on.
+// Addr returns the listener's address.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
-// Link returns the newest live link that the node opened to us: over it we reach the node's handler.
+// Link returns the newest live link from the node, over which this manager can send it requests.
 func (s *Server) Link(nodeID string) (*Link, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -282,7 +284,7 @@ func (s *Server) Link(nodeID string) (*Link, bool) {
 	return nil, false
 }
 
-// Links returns the live links that nodes opened to us, in no order. A node may have several.
+// Links returns all accepted links, in no particular order. A node may have several.
 func (s *Server) Links() []*Link {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -293,8 +295,8 @@ func (s *Server) Links() []*Link {
 	return out
 }
 
-// Disconnect closes every connection that the node opened to us: for one that was removed, whose certificate is still
-// good. Admit keeps it away from then on.
+// Disconnect closes every connection from the node. It is meant for a removed node whose certificate is still valid;
+// Admit must keep it from reconnecting.
 func (s *Server) Disconnect(nodeID string) {
 	s.mu.Lock()
 	links := slices.Clone(s.links[nodeID])
@@ -338,7 +340,7 @@ func (s *Server) closeAll() {
 	}
 }
 
-// RaftLayer is Raft's part of the port. There is one at a time: the one that was given out before, or a new one if that was closed.
+// RaftLayer returns the stream layer for Raft on this port. It returns the same layer until that is closed.
 func (s *Server) RaftLayer() raft.StreamLayer {
 	s.mu.Lock()
 	defer s.mu.Unlock()

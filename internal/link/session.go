@@ -14,15 +14,15 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// Link is a connection between two nodes that carries requests both ways: ours by [Link.RoundTrip], the peer's to the
-// handler that it was opened or accepted with. It never comes back: open another. All methods are safe for concurrent use.
+// Link is a connection between two nodes that carries requests both ways: outgoing ones through [Link.RoundTrip],
+// incoming ones to the configured handler. A link never reconnects. All methods are safe for concurrent use.
 type Link struct {
 	peer      Peer
 	conn      *trackedConn
 	mux       *yamux.Session
 	control   *controlStream
 	transport *http.Transport
-	ctx       context.Context // ends with the link; its cause is why
+	ctx       context.Context // canceled, with the cause, when the link closes
 	cancel    context.CancelCauseFunc
 
 	mu              sync.Mutex
@@ -32,10 +32,10 @@ type Link struct {
 	earlyStops      map[uint32]struct{} // streams that the peer stopped before they were accepted
 }
 
-// linkConfig is what both ends need.
+// linkConfig configures either end of a link.
 type linkConfig struct {
 	peer Peer
-	// expiresAt is when the peer's certificate expires: so does the link.
+	// expiresAt is when the peer's certificate, and with it the link, expires.
 	expiresAt   time.Time
 	client      bool
 	handler     http.Handler
@@ -43,12 +43,13 @@ type linkConfig struct {
 	log         *slog.Logger
 }
 
-// newLink makes a link of a connection whose peer was verified; run must follow. On an error the connection is closed.
+// newLink sets up a link on a verified connection. The caller must then call start. On error it closes the
+// connection.
 func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	yc := yamux.DefaultConfig()
-	yc.EnableKeepAlive = false // ours counts any byte
+	yc.EnableKeepAlive = false // our own check counts any received byte
 	yc.MaxStreamWindowSize = streamWindow
-	yc.StreamOpenTimeout = 0  // a busy peer makes streams wait; a dead one is noticed otherwise
+	yc.StreamOpenTimeout = 0  // wait for a busy peer; watchLiveness detects a dead one
 	yc.StreamCloseTimeout = 0 // half-closed streams may live long
 	yc.ConnectionWriteTimeout = time.Minute
 	yc.LogOutput = nil
@@ -92,12 +93,12 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) },
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 8,
-		IdleConnTimeout:     idleTimeout / 2, // before the other end does, so that no request meets a closing stream
+		IdleConnTimeout:     idleTimeout / 2, // before the peer's, so no request hits a closing stream
 	}
 	return l, nil
 }
 
-// start starts the link's goroutines, which all end with it.
+// start starts the link's goroutines. They exit when it closes.
 func (l *Link) start(c linkConfig) {
 	go l.control.writeLoop(l.ctx.Done(), c.deadTimeout)
 	go func() {
@@ -109,7 +110,7 @@ func (l *Link) start(c linkConfig) {
 	go l.serve(c)
 }
 
-// serve answers the peer's requests.
+// serve handles the peer's requests.
 func (l *Link) serve(c linkConfig) {
 	h := c.handler
 	if h == nil {
@@ -132,7 +133,7 @@ func (l *Link) serve(c linkConfig) {
 	l.transport.CloseIdleConnections()
 }
 
-// watchLiveness ends the link when the connection breaks, the peer is silent for too long or its certificate expires.
+// watchLiveness closes the link when the connection breaks, the peer falls silent or its certificate expires.
 func (l *Link) watchLiveness(deadTimeout time.Duration, expiresAt time.Time) {
 	expires := time.NewTimer(time.Until(expiresAt))
 	defer expires.Stop()
@@ -162,10 +163,10 @@ func (l *Link) watchLiveness(deadTimeout time.Duration, expiresAt time.Time) {
 	}
 }
 
-// errClosed is the cause of a link's end where this end closed it.
+// errClosed is the cause when the link was closed locally.
 var errClosed = errors.New("the link was closed")
 
-// closeWithCause ends the link; the first cause counts.
+// closeWithCause closes the link. Only the first cause is kept.
 func (l *Link) closeWithCause(cause error) {
 	if l.ctx.Err() != nil {
 		return
@@ -176,23 +177,23 @@ func (l *Link) closeWithCause(cause error) {
 	}
 
 	l.cancel(cause)
-	_ = l.conn.Close() // first, so that nothing below waits for a peer that does not answer
+	_ = l.conn.Close() // first, so that yamux cannot block on an unresponsive peer
 	_ = l.mux.Close()
 }
 
-// Peer is who is at the other end.
+// Peer returns the identity of the remote node.
 func (l *Link) Peer() Peer { return l.peer }
 
-// RemoteAddr is the other end's address as the connection shows it.
+// RemoteAddr returns the connection's remote address.
 func (l *Link) RemoteAddr() net.Addr { return l.conn.RemoteAddr() }
 
-// LocalAddr is our address on the connection.
+// LocalAddr returns the connection's local address.
 func (l *Link) LocalAddr() net.Addr { return l.conn.LocalAddr() }
 
-// Done is closed when the link has ended.
+// Done returns a channel that is closed when the link is.
 func (l *Link) Done() <-chan struct{} { return l.ctx.Done() }
 
-// Err says why the link ended; nil while it lives.
+// Err returns why the link closed, or nil while it is open.
 func (l *Link) Err() error {
 	if l.ctx.Err() == nil {
 		return nil
@@ -200,14 +201,14 @@ func (l *Link) Err() error {
 	return fmt.Errorf("the link to node %s ended: %w", l.peer.NodeID, context.Cause(l.ctx))
 }
 
-// Close ends the link at once; requests under way fail.
+// Close closes the link immediately. Requests in flight fail.
 func (l *Link) Close() error {
 	l.closeWithCause(errClosed)
 	return nil
 }
 
-// RoundTrip sends a request to the peer, whatever host its URL names. Upgrades pass: the body of a response 101 is an
-// io.ReadWriteCloser with CloseWrite.
+// RoundTrip sends a request to the peer, whatever host its URL names. It supports upgrades: the body of a 101
+// response is an io.ReadWriteCloser with a CloseWrite method.
 func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := l.Err(); err != nil {
 		if r.Body != nil {
@@ -228,7 +229,7 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 	return l.transport.RoundTrip(r)
 }
 
-// Client is an HTTP client for the peer. It follows no redirects: a peer must not send us elsewhere.
+// Client returns an HTTP client for the peer. It does not follow redirects, so a peer cannot divert requests.
 func (l *Link) Client() *http.Client {
 	return &http.Client{
 		Transport:     l,
@@ -236,8 +237,8 @@ func (l *Link) Client() *http.Client {
 	}
 }
 
-// DialContext opens a stream to the peer's HTTP server, for those who write requests themselves (hijacking). The
-// connection has CloseWrite.
+// DialContext opens a raw stream to the peer's HTTP server, for callers that hijack the connection. The stream has a
+// CloseWrite method.
 func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 	type result struct {
 		s   *yamux.Stream
@@ -245,7 +246,7 @@ func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 	}
 	ch := make(chan result, 1)
 	go func() {
-		s, err := l.mux.OpenStream() // waits while the peer has too many to accept
+		s, err := l.mux.OpenStream() // blocks while the peer's accept backlog is full
 		ch <- result{s, err}
 	}()
 	select {
@@ -265,7 +266,7 @@ func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// addStream registers a stream, so that the other end can stop it.
+// addStream registers a stream, so that the peer can stop it.
 func (l *Link) addStream(y *yamux.Stream, release func()) *stream {
 	s := &stream{Stream: y, link: l, release: release}
 	id := y.StreamID()
@@ -291,12 +292,12 @@ func (l *Link) removeStream(s *stream) {
 	delete(l.streams, s.StreamID())
 }
 
-// stopStream is called when the other end reads a stream no more.
+// stopStream handles a frameStopSending from the peer.
 func (l *Link) stopStream(id uint32) {
 	l.mu.Lock()
 	s := l.streams[id]
 	if s == nil && id%2 == l.peerParity && id > l.highestAccepted {
-		if len(l.earlyStops) >= maxStreams { // of streams that yamux turned away
+		if len(l.earlyStops) >= maxStreams { // left over from streams that yamux rejected
 			clear(l.earlyStops)
 		}
 
@@ -309,7 +310,7 @@ func (l *Link) stopStream(id uint32) {
 	}
 }
 
-// streamListener gives the peer's streams to an HTTP server, at most maxStreams at a time.
+// streamListener feeds the peer's streams to an HTTP server, at most maxStreams at a time.
 type streamListener struct {
 	link  *Link
 	slots chan struct{}
@@ -324,7 +325,7 @@ func (ln *streamListener) Accept() (net.Conn, error) {
 
 	s, err := ln.link.mux.AcceptStream()
 	if err != nil {
-		<-ln.link.ctx.Done() // watch knows why
+		<-ln.link.ctx.Done() // wait for watchLiveness to set the cause
 		return nil, context.Cause(ln.link.ctx)
 	}
 

@@ -14,27 +14,27 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// stream is a yamux stream with the manners of a TCP connection, which net/http and hijackers count on: CloseWrite
-// ends one direction and leaves the other open for as long as it takes; Close ends both at once, wakes who is reading or writing, and lets
-// the other end's writes fail instead of filling a window that nobody empties. yamux alone can do only the first.
+// stream gives a yamux stream the semantics of a TCP connection, which net/http and hijackers rely on. CloseWrite
+// closes one direction and leaves the other open indefinitely; that is all yamux offers. Close closes both, unblocks
+// reads and writes, and makes the peer's writes fail instead of hanging on a full window.
 type stream struct {
 	*yamux.Stream
 	link *Link
-	// release gives the slot of an accepted stream back; nil for one that was opened here.
+	// release frees an accepted stream's listener slot. It is nil for a stream opened locally.
 	release func()
 
-	sawEOF  atomic.Bool // the other end sends no more
-	stopped atomic.Bool // the other end reads no more
+	sawEOF  atomic.Bool // the peer has finished sending
+	stopped atomic.Bool // the peer has stopped reading
 	closed  atomic.Bool
 	once    sync.Once
 }
 
 var _ net.Conn = (*stream)(nil)
 
-// pastDeadline is a deadline that is over.
+// pastDeadline interrupts blocked I/O when it is set as a deadline.
 var pastDeadline = time.Unix(1, 0)
 
-// Read reads what the other end sent. It returns io.EOF only where that end said that it sends no more.
+// Read returns io.EOF only if the peer closed its side of the stream.
 func (s *stream) Read(p []byte) (int, error) {
 	if s.closed.Load() {
 		return 0, net.ErrClosed
@@ -47,7 +47,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	case s.closed.Load():
 		return n, net.ErrClosed
 	case err == io.EOF && s.link.mux.IsClosed():
-		// yamux ends all streams alike when the connection breaks; that must not look like an orderly end.
+		// yamux also returns io.EOF when the connection breaks, which must not pass for a clean close.
 		return n, s.link.brokenError()
 	case err == io.EOF:
 		s.sawEOF.Store(true)
@@ -57,7 +57,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, s.translateError(err)
 }
 
-// Write sends in parts of at most maxFrame.
+// Write sends p in chunks of at most maxWriteSize.
 func (s *stream) Write(p []byte) (n int, err error) {
 	for {
 		part := p[n:min(len(p), n+maxWriteSize)]
@@ -79,7 +79,7 @@ func (s *stream) Write(p []byte) (n int, err error) {
 	}
 }
 
-// translateError makes yamux's errors those of a TCP connection.
+// translateError maps a yamux error to the one that a TCP connection would return.
 func (s *stream) translateError(err error) error {
 	switch {
 	case s.closed.Load():
@@ -99,14 +99,14 @@ func (s *stream) translateError(err error) error {
 	return err
 }
 
-// CloseWrite says that no more will be sent.
+// CloseWrite closes the sending direction.
 func (s *stream) CloseWrite() error { return s.Stream.Close() }
 
-// Close ends both directions. What was written before still arrives.
+// Close closes both directions. Data already written is still delivered.
 func (s *stream) Close() error {
 	s.once.Do(func() {
 		s.closed.Store(true)
-		_ = s.Stream.Close() // fails only where the link is gone
+		_ = s.Stream.Close() // fails only if the link is closed
 		_ = s.Stream.SetDeadline(pastDeadline)
 		if !s.sawEOF.Load() {
 			s.link.control.queueStop(s.StreamID())
@@ -120,20 +120,19 @@ func (s *stream) Close() error {
 	return nil
 }
 
-// stopWriting is called when the other end reads no more.
+// stopWriting makes writes fail, because the peer has stopped reading.
 func (s *stream) stopWriting() {
 	s.stopped.Store(true)
 	_ = s.Stream.SetWriteDeadline(pastDeadline)
-	// What it sent before can still be read here. Ending our direction, too, lets yamux forget the stream.
+	// Closing our direction lets yamux release the stream. Data already received can still be read.
 	_ = s.Stream.Close()
 }
 
-// SetDeadline sets both deadlines, unless the stream is closed: then they stay in the past.
+// SetDeadline sets both deadlines. On a closed stream they stay in the past.
 func (s *stream) SetDeadline(t time.Time) error {
 	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
 }
 
-// SetReadDeadline sets the deadline of reads.
 func (s *stream) SetReadDeadline(t time.Time) error {
 	if err := s.Stream.SetReadDeadline(t); err != nil {
 		return err
@@ -144,7 +143,6 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// SetWriteDeadline sets the deadline of writes.
 func (s *stream) SetWriteDeadline(t time.Time) error {
 	if err := s.Stream.SetWriteDeadline(t); err != nil {
 		return err
@@ -155,7 +153,7 @@ func (s *stream) SetWriteDeadline(t time.Time) error {
 	return nil
 }
 
-// brokenError is the error of a stream whose link ended.
+// brokenError returns the error for I/O on a stream whose link has closed.
 func (l *Link) brokenError() error {
 	return fmt.Errorf("the link to node %s at %s broke: %w", l.peer.NodeID, l.conn.RemoteAddr(), io.ErrUnexpectedEOF)
 }

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// echoUpgrade hijacks and sends back what comes, until the client ends its direction; then it says how much it was.
+// echoUpgrade hijacks the connection, echoes until the client half-closes, and then sends the byte count.
 var echoUpgrade = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	c, rw, err := w.(http.Hijacker).Hijack()
 	if err != nil {
@@ -148,7 +148,7 @@ func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 			fmt.Fprint(rw, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
 			rw.Flush()
 			c.Write(make([]byte, size))
-			c.Close() // without having read the client's direction to its end
+			c.Close() // without reading to EOF
 		}),
 	})
 	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})

@@ -18,15 +18,15 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// trackedConn is a TCP connection that knows when it last received a byte.
+// trackedConn is a connection that records when it last received data, and its first read error.
 type trackedConn struct {
 	net.Conn
 	createdAt time.Time
-	lastRead  atomic.Int64 // nanoseconds since began
+	lastRead  atomic.Int64 // nanoseconds since createdAt
 	readErr   atomic.Pointer[error]
 }
 
-// newTrackedConn sets the connection's timers: what was sent and not acknowledged for deadAfter ends it.
+// newTrackedConn wraps c. It has the kernel close a TCP connection whose data goes unacknowledged for deadTimeout.
 func newTrackedConn(c net.Conn, deadTimeout time.Duration) *trackedConn {
 	if t, ok := c.(*net.TCPConn); ok {
 		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{
@@ -57,7 +57,7 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// closeReason says why nothing can be read any more.
+// closeReason explains why yamux closed its session on this connection.
 func (c *trackedConn) closeReason() error {
 	switch err := c.readErr.Load(); {
 	case err == nil:
@@ -73,22 +73,23 @@ func (c *trackedConn) lastReceived() time.Time {
 	return c.createdAt.Add(time.Duration(c.lastRead.Load()))
 }
 
-// muxConn is what yamux writes to. yamux sends each frame's header by itself; for small frames this one joins them,
-// which saves a TLS record and a system call. Close does not say goodbye, because that waits for a peer that does not read.
+// muxConn is the connection under yamux. yamux writes a frame's header and body separately; muxConn coalesces small
+// frames, which saves a TLS record and a system call. Close skips TLS's close_notify, which blocks if the peer is not
+// reading.
 type muxConn struct {
 	*tls.Conn
 	raw *trackedConn
-	// buf begins with a header that waits for its body, if waiting.
+	// buf holds a frame header that awaits its body while headerPending is set.
 	buf           []byte
 	headerPending bool
 }
 
 const (
-	muxHeaderSize     = 12      // bytes of yamux's frame header: version, type, flags (2), stream (4), length (4)
+	muxHeaderSize     = 12      // version (1), type (1), flags (2), stream (4), length (4)
 	maxCoalescedBytes = 4 << 10 // the largest body that is copied
 )
 
-// Write is called by one goroutine.
+// Write is not safe for concurrent use. yamux calls it from one goroutine.
 func (m *muxConn) Write(p []byte) (int, error) {
 	if !m.headerPending {
 		if len(p) == muxHeaderSize && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows
@@ -116,12 +117,12 @@ func (m *muxConn) Write(p []byte) (int, error) {
 
 func (m *muxConn) Close() error { return m.raw.Close() }
 
-// The server's first bytes on a link or a Raft connection say whether it takes the peer: a code, the length of a
-// text (2 bytes), the text. So a peer learns why it was refused, which TLS could not tell it.
+// On a link or a Raft connection, the server first sends a welcome message: a code, a two-byte length and a text. It
+// gives a rejected peer the reason, which a TLS alert could not.
 const (
 	codeWelcome = 0
 	codeRefused = 1
-	// codeSuperseded refuses a manager whose history of the swarm was cut; the reason follows as with codeRefused.
+	// codeSuperseded is codeRefused for a manager from an older epoch.
 	codeSuperseded = 2
 	maxReasonBytes = 1024
 )
@@ -145,7 +146,7 @@ func writeWelcome(c net.Conn, refusal error) error {
 	return err
 }
 
-// readWelcome reads what writeWelcome wrote.
+// readWelcome reads the welcome message. It returns a [*RefusedError] for a refusal.
 func readWelcome(c net.Conn) error {
 	var head [3]byte
 	if _, err := io.ReadFull(c, head[:]); err != nil {
@@ -168,11 +169,11 @@ func readWelcome(c net.Conn) error {
 	return nil
 }
 
-// RefusedError says that a manager does not take this node.
+// RefusedError reports that a manager rejected this node.
 type RefusedError struct {
 	Addr   string
 	Reason string
-	// Superseded says that the swarm goes on there without the history that this manager is of.
+	// Superseded means that the other manager is in a newer epoch, which has replaced this manager's history.
 	Superseded bool
 }
 
@@ -180,7 +181,7 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("the manager at %s refused this node: %s", e.Addr, e.Reason)
 }
 
-// verifyPeer says who a certificate names, if it is one of the identity's swarm.
+// verifyPeer verifies that certs belong to a node of id's swarm, and returns that node.
 func verifyPeer(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Peer, error) {
 	if len(certs) == 0 {
 		return Peer{}, errors.New("no certificate was presented")
@@ -201,16 +202,16 @@ func verifyPeer(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Pee
 	return p, nil
 }
 
-// baseTLS has what all our connections have in common.
+// baseTLS returns the TLS settings common to all connections.
 func baseTLS(proto string) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{proto},
-		SessionTicketsDisabled: true, // every connection shows its certificate
+		SessionTicketsDisabled: true, // no resumption: every connection presents its certificate
 	}
 }
 
-// managerConn is a connection to a manager that was verified.
+// managerConn is a connection to a verified manager.
 type managerConn struct {
 	raw       *trackedConn
 	conn      *tls.Conn
@@ -218,8 +219,8 @@ type managerConn struct {
 	expiresAt time.Time
 }
 
-// dialManager opens a connection with our certificate and checks that a manager of our swarm answers. What is said in
-// hints is no protocol, see protoEpoch.
+// dialManager connects with id's certificate and verifies that the peer is a manager of the same swarm. extraProtos
+// are pseudo-protocols for the ALPN list; see epochPrefix.
 func dialManager(
 	ctx context.Context,
 	dial Dialer,
@@ -236,7 +237,7 @@ func dialManager(
 	c := baseTLS(proto)
 	c.NextProtos = append(c.NextProtos, extraProtos...)
 	c.Certificates = []tls.Certificate{id.Cert}
-	c.InsecureSkipVerify = true // VerifyConnection does it, for names that are not host names
+	c.InsecureSkipVerify = true // certificates name nodes, not hosts; VerifyConnection checks them
 	c.VerifyConnection = func(cs tls.ConnectionState) (err error) {
 		s.peer, err = verifyPeer(id, cs.PeerCertificates, time.Now())
 		if err == nil && s.peer.Role != swarm.NodeRoleManager {
@@ -270,8 +271,8 @@ func dialManager(
 	return s, nil
 }
 
-// Dialer opens a connection to addr (host:port); its errors are those of package net. nil opens TCP connections. The
-// simulator has another one.
+// Dialer opens a connection to addr (host:port) and returns errors like those of package net. A nil Dialer uses TCP.
+// The simulator supplies its own.
 type Dialer func(ctx context.Context, addr string) (net.Conn, error)
 
 func (d Dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -281,7 +282,8 @@ func (d Dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// dialTLS connects within handshakeTimeout or ctx, whichever ends first. Its errors name the address and the time.
+// dialTLS connects and completes the TLS handshake within handshakeTimeout. Its errors name the address and, if the
+// peer is unreachable, the time spent.
 func dialTLS(
 	ctx context.Context,
 	dial Dialer,
@@ -317,7 +319,7 @@ func unreachableError(addr string, began time.Time, err error) error {
 		addr, time.Since(began).Round(10*time.Millisecond), err)
 }
 
-// withDeadline runs fn, which uses the connection, until ctx ends.
+// withDeadline runs fn and interrupts its I/O on c when ctx is done or handshakeTimeout has passed.
 func withDeadline(ctx context.Context, c net.Conn, fn func() error) error {
 	limit := time.Now().Add(handshakeTimeout)
 	if d, ok := ctx.Deadline(); ok && d.Before(limit) {

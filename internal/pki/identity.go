@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Peer is who a certificate names.
+// Peer is the node that a certificate identifies.
 type Peer struct {
 	SwarmID string
 	NodeID  string
@@ -26,19 +26,18 @@ type Peer struct {
 // Identity is a node's key and certificate, with the swarm's root. It is immutable.
 type Identity struct {
 	Peer
-	// Cert has the node's certificate and key, with what links it to an older root and without the root.
+	// Cert holds the node's key and chain, including any cross-signed certificate but not the root.
 	Cert tls.Certificate
 	// RootPEM is the swarm's root certificate; Roots holds it.
 	RootPEM []byte
 	Roots   *x509.CertPool
 
 	keyPEM, certPEM []byte
-	chain           []*x509.Certificate // of Cert
+	chain           []*x509.Certificate // Cert.Certificate, parsed
 	tlsInfo         swarm.TLSInfo
 }
 
-// NewIdentity puts together what a certificate request gave. It checks that key, certificate and root belong together; it does
-// not look at the clock.
+// NewIdentity builds an identity and verifies that the key, certificate and root belong together. It ignores expiry.
 func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 	cert, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
@@ -58,12 +57,12 @@ func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 		certPEM: bytes.Clone(certPEM),
 	}
 	id.Roots.AddCert(root)
-	// The time is one at which the certificate is valid: expiry is for whoever connects to judge.
 	id.chain, err = parseChain(cert.Certificate)
 	if err != nil {
 		return nil, err
 	}
 
+	// Verify at a time when the certificate is valid. Expiry is checked on each connection.
 	id.Peer, err = PeerOf(id.chain, id.Roots, cert.Leaf.NotBefore.Add(time.Second))
 	if err != nil {
 		return nil, err
@@ -73,31 +72,31 @@ func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 	return id, nil
 }
 
-// NotBefore is when the certificate begins to be valid.
+// NotBefore returns when the certificate becomes valid.
 func (id *Identity) NotBefore() time.Time { return id.Cert.Leaf.NotBefore }
 
-// NotAfter is when the certificate ends to be valid.
+// NotAfter returns when the certificate expires.
 func (id *Identity) NotAfter() time.Time { return id.Cert.Leaf.NotAfter }
 
-// The names of an identity's files. Certificate and key are in one file, so that a renewal replaces both at once.
+// An identity's files. The certificate and key share one, so that a renewal replaces both atomically.
 const (
 	nodeFile = "node.pem"
 	rootFile = "root.pem"
 
-	// pemSealedKey is the block of a private key that is sealed: what Seal wrote of its PEM text.
+	// pemSealedKey is the PEM block type of a private key whose PEM text was encrypted with [Seal].
 	pemSealedKey   = "SHOAL SEALED PRIVATE KEY"
 	purposeNodeKey = "shoal node key 1"
 )
 
-// SaveIdentity writes the identity to the folder, which it makes (0700) if it is missing. The files are 0600. A crash leaves
-// the old identity or the new one. The private key is sealed with the key seal; nil leaves it readable.
+// SaveIdentity writes the identity to files with mode 0600 in dir, creating it with mode 0700 if needed. A crash
+// leaves the old identity or the new one. The private key is encrypted with sealKey, unless that is nil.
 func SaveIdentity(dir string, id *Identity, sealKey []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("saving the node's identity: %w", err)
 	}
 
-	// The root first: a node file without a root is useless. Where the root is another than before, the certificate before was
-	// of the new root already, by way of the cross-signed one.
+	// Write the root first, since the node file is useless without it. That is safe when the root changes, too: by
+	// then the new root has already issued the old certificate.
 	if err := writeFileAtomic(filepath.Join(dir, rootFile), id.RootPEM); err != nil {
 		return err
 	}
@@ -111,8 +110,8 @@ func SaveIdentity(dir string, id *Identity, sealKey []byte) error {
 	return writeFileAtomic(filepath.Join(dir, nodeFile), certAndKey)
 }
 
-// LoadIdentity reads what SaveIdentity wrote; seal opens a private key that was sealed. Without files it returns an error
-// that is fs.ErrNotExist.
+// LoadIdentity reverses [SaveIdentity], using sealKey if the private key is encrypted. If the files are missing, the
+// error wraps fs.ErrNotExist.
 func LoadIdentity(dir string, sealKey []byte) (*Identity, error) {
 	certAndKey, err := os.ReadFile(filepath.Join(dir, nodeFile))
 	if err != nil {
@@ -149,7 +148,7 @@ func LoadIdentity(dir string, sealKey []byte) (*Identity, error) {
 	return id, nil
 }
 
-// writeFileAtomic replaces a file: after a crash it has the old content or the new.
+// writeFileAtomic durably replaces a file. A crash leaves the old content or the new.
 func writeFileAtomic(path string, data []byte) (err error) {
 	defer func() {
 		if err != nil {
@@ -160,7 +159,7 @@ func writeFileAtomic(path string, data []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // fails after the rename, as it should
+	defer os.Remove(f.Name()) // a no-op after the rename
 
 	_, err = f.Write(data)
 	err = errors.Join(err, f.Sync(), f.Close())
@@ -179,8 +178,8 @@ func writeFileAtomic(path string, data []byte) (err error) {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Holder holds the node's current identity. Whoever opens or accepts a connection gets it from here, so that a renewed certificate
-// is used without a restart. The zero value is empty. It is safe for concurrent use.
+// Holder holds the node's current identity. Each new connection reads it from here, so a renewed certificate takes
+// effect without a restart. The zero value is empty. It is safe for concurrent use.
 type Holder struct{ current atomic.Pointer[Identity] }
 
 // NewHolder returns a holder of id.
@@ -190,14 +189,14 @@ func NewHolder(id *Identity) *Holder {
 	return h
 }
 
-// Get returns the identity, nil if there is none.
+// Get returns the identity, or nil if there is none.
 func (h *Holder) Get() *Identity { return h.current.Load() }
 
-// Set replaces the identity; nil takes it away.
+// Set replaces the identity. A nil id clears it.
 func (h *Holder) Set(id *Identity) { h.current.Store(id) }
 
-// WithRoot is the certificate with a root in its chain: what is shown to a node that does not have the root yet. Without one
-// it is the identity's.
+// WithRoot returns the certificate with a root appended to its chain, for presenting to a joining node. A nil rootPEM
+// means the identity's own root.
 func (id *Identity) WithRoot(rootPEM []byte) (tls.Certificate, error) {
 	if rootPEM == nil {
 		rootPEM = id.RootPEM

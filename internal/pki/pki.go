@@ -1,8 +1,7 @@
-// Package pki is the swarm's certificate authority: its root, join tokens and node certificates.
+// Package pki implements the swarm's certificate authority: its root, join tokens and node certificates.
 //
-// It decides what a certificate says and who a certificate names. It owns the formats of tokens and certificates. It
-// never speaks to the network, never looks at the clock on its own, and touches the disk only in [SaveIdentity] and [LoadIdentity].
-// What a peer may do is decided elsewhere.
+// It defines the formats of tokens and certificates, and maps a certificate to a node. It never uses the network or
+// reads the clock, and touches the disk only in [SaveIdentity] and [LoadIdentity]. Authorization happens elsewhere.
 package pki
 
 import (
@@ -32,13 +31,13 @@ const (
 	// backdate is how far a peer's clock may be behind the issuer's; Swarm's value (swarmkit ca.CertBackdate).
 	backdate = time.Hour
 
-	// DefaultValidity is how long a node's certificate is valid unless the swarm says otherwise: 90 days, as in Docker.
+	// DefaultValidity is the default lifetime of a node's certificate, as in Docker.
 	DefaultValidity = 90 * 24 * time.Hour
-	// MinValidity is the shortest that Docker accepts for a swarm's certificates.
+	// MinValidity is the shortest certificate lifetime that Docker accepts.
 	MinValidity = time.Hour
 
-	// The organisational units of node certificates, which carry the role; Swarm's (swarmkit ca.ManagerRole, ca.WorkerRole). They
-	// are DNS names of the certificate too.
+	// A node's role is its certificate's organizational unit, and also one of its DNS names. The values are Swarm's
+	// (swarmkit ca.ManagerRole, ca.WorkerRole).
 	ouManager = "swarm-manager"
 	ouWorker  = "swarm-worker"
 
@@ -46,11 +45,11 @@ const (
 	pemPrivateKey  = "PRIVATE KEY"
 	pemRequest     = "CERTIFICATE REQUEST"
 
-	// maxRequestBytes is the largest certificate request in bytes; one of ours has about 450.
+	// maxRequestBytes limits a certificate request. Ours take about 450 bytes.
 	maxRequestBytes = 16 << 10
 )
 
-// NewAuthority makes a swarm's root: ECDSA P-256, self-signed, 20 years.
+// NewAuthority generates a swarm's root CA: ECDSA P-256, self-signed, valid for 20 years.
 func NewAuthority(now time.Time) (*cluster.Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -85,8 +84,8 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 	return &cluster.Authority{ID: cluster.SingletonID, Cert: encodePEM(pemCertificate, der), PrivateKey: keyPEM}, nil
 }
 
-// NewRequest makes a node's key (ECDSA P-256, PKCS #8) and a certificate request for it. The request names nobody: who
-// the node is, the authority decides.
+// NewRequest generates a node's key (ECDSA P-256, PKCS #8) and a certificate request for it. The request has no
+// subject, because the CA assigns the node's identity.
 func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -105,9 +104,11 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	return keyPEM, encodePEM(pemRequest, der), nil
 }
 
-// Sign makes a node's certificate, in PEM with what links it to the root that the nodes trust. It takes nothing from the request but the key, after checking that the requester has
-// it. The certificate is valid from an hour before now until validity after now, and
-// not longer than the root, or than both during a rotation.
+// Sign issues a node's certificate and returns it in PEM, followed by the cross-signed certificate if there is one.
+// It uses only the request's public key, after checking the request's signature.
+//
+// The certificate is valid from an hour before now until now plus validity, but never outside the validity of the
+// root, or of either root during a rotation.
 func Sign(
 	a *cluster.Authority,
 	csrPEM []byte,
@@ -142,7 +143,7 @@ func Sign(
 
 	notBefore := later(now.Add(-backdate), root.NotBefore)
 	notAfter := earlier(now.Add(validity), root.NotAfter)
-	if a.Next != nil { // until the end it is good by way of the present root
+	if a.Next != nil { // during a rotation, peers verify it against the old root
 		trusted, err := parseRoot(a.Cert)
 		if err != nil {
 			return nil, err
@@ -175,8 +176,8 @@ func Sign(
 	return append(encodePEM(pemCertificate, der), chain...), nil
 }
 
-// PeerOf says who the first certificate of a chain names, if one of the roots vouches for it at the time now, be it by the
-// chain's other certificates. Clocks may be apart by [Leeway].
+// PeerOf verifies chain against roots and returns the node that its first certificate identifies. The others serve as
+// intermediates. It tolerates a clock skew of [Leeway].
 func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Peer, error) {
 	if len(chain) == 0 || chain[0] == nil {
 		return Peer{}, errors.New("no certificate was presented")
@@ -299,7 +300,7 @@ func parseRoot(rootPEM []byte) (*x509.Certificate, error) {
 	return root, nil
 }
 
-// RootPEM is the PEM text of a root certificate, the one that tokens have the digest of.
+// RootPEM returns a root certificate's PEM text, from which the digest in join tokens is computed.
 func RootPEM(root *x509.Certificate) []byte { return encodePEM(pemCertificate, root.Raw) }
 
 func encodeKey(key crypto.Signer) ([]byte, error) {
@@ -314,7 +315,7 @@ func encodePEM(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-// newSerial returns a random serial number of 128 bits, never 0.
+// newSerial returns a random, positive serial number of up to 128 bits.
 func newSerial() (*big.Int, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {

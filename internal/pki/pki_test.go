@@ -111,7 +111,7 @@ func TestTokens(t *testing.T) {
 		t.Error("SecretEqual is wrong")
 	}
 
-	// A digest of zeros has its 50 characters.
+	// A zero digest is padded to 50 characters.
 	if s := (Token{Secret: strings.Repeat("0", 25)}).String(); len(s) != len(text) {
 		t.Errorf("token %q", s)
 	}
@@ -164,7 +164,7 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A request that asks for everything.
+	// The request claims another name, the manager role and CA rights.
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
 		Subject: pkix.Name{
 			CommonName:         "evil",
@@ -273,7 +273,7 @@ func TestPeerOf(t *testing.T) {
 		return mustParseCert(t, c)
 	}
 	good := sign(testNow, time.Hour)
-	// Signed by the authority for something else: no node may be made of it.
+	// Certificates that the CA signed for another purpose must not identify a node.
 	root, key, err := parseAuthority(a.Cert, a.PrivateKey)
 	if err != nil {
 		t.Fatal(err)

@@ -18,11 +18,12 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// minRootValidity is how long a root that a user brings must be valid, Docker's year (swarmkit controlapi.minRootExpiration).
+// minRootValidity is the remaining lifetime that a user-supplied root needs, as in Docker (swarmkit
+// controlapi.minRootExpiration).
 const minRootValidity = 365 * 24 * time.Hour
 
-// NewNext makes the root that takes the place of a's: signed by itself, and cross-signed by a's own root even where another
-// rotation is under way, because that is the one that every node trusts.
+// NewNext generates the root that will replace a's. It is self-signed, and cross-signed by a's current root even if
+// another rotation is in progress, because that is the root that every node trusts.
 func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	next, err := NewAuthority(now)
 	if err != nil {
@@ -31,8 +32,8 @@ func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	return prepareRotation(a, next, now)
 }
 
-// BringNext is NewNext for a root that the user has: one certificate of an authority, and its key, which is not encrypted.
-// It returns nil and no error if the root is a's own.
+// BringNext is like [NewNext] for a user-supplied root: a single CA certificate and its unencrypted key. It returns
+// nil, nil if that is already a's root.
 func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cluster.NextRoot, error) {
 	if len(keyPEM) > 0 && len(certPEM) == 0 {
 		return nil, errors.New("if a signing CA key is provided, the signing CA cert must also be provided")
@@ -104,6 +105,7 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	return prepareRotation(a, next, now)
 }
 
+// prepareRotation cross-signs next with a's root and generates join tokens for it.
 func prepareRotation(a, next *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	cross, err := crossSign(a, next.Cert, now)
 	if err != nil {
@@ -119,7 +121,7 @@ func prepareRotation(a, next *cluster.Authority, now time.Time) (*cluster.NextRo
 	}, nil
 }
 
-// crossSign is the certificate for the next root's key that a's own root vouches for.
+// crossSign returns a certificate for the next root's key, signed by a's current root.
 func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, error) {
 	root, key, err := parseAuthority(a.Cert, a.PrivateKey)
 	if err != nil {
@@ -165,8 +167,8 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 	return encodePEM(pemCertificate, der), nil
 }
 
-// currentSigner is what signs nodes' certificates now, with the certificates that link it to an older root: the next root while
-// there is one.
+// currentSigner returns the root and key that sign node certificates, and the cross-signed certificate that chains
+// them to the previous root. During a rotation, the next root signs.
 func currentSigner(a *cluster.Authority) (*x509.Certificate, crypto.Signer, []byte, error) {
 	if n := a.Next; n != nil {
 		root, key, err := parseAuthority(n.Cert, n.PrivateKey)
@@ -193,7 +195,7 @@ func parseAuthority(certPEM, keyPEM []byte) (*x509.Certificate, crypto.Signer, e
 	return root, key, nil
 }
 
-// parseKey reads a private key in PEM: PKCS #8, SEC 1 or PKCS #1. Errors do not quote it.
+// parseKey parses a PEM private key in PKCS #8, SEC 1 or PKCS #1 form. Its errors never quote the key.
 func parseKey(keyPEM []byte) (crypto.Signer, error) {
 	var block *pem.Block
 	for rest := keyPEM; ; {
@@ -234,7 +236,7 @@ func equalPublicKeys(a, b crypto.PublicKey) bool {
 	return ok && k.Equal(b)
 }
 
-// TLSInfo is what the API shows of a swarm's authority: the root that is trusted, and who signs.
+// TLSInfo returns the API's description of a swarm's CA: the trust root and the current issuer.
 func TLSInfo(a *cluster.Authority) (swarm.TLSInfo, error) {
 	issuer, _, _, err := currentSigner(a)
 	if err != nil {
@@ -248,8 +250,8 @@ func TLSInfo(a *cluster.Authority) (swarm.TLSInfo, error) {
 	}, nil
 }
 
-// TLSInfo is what the API shows of a node's certificate. The issuer's key is that of whoever signed it: the link in its
-// chain, or the root. Every heartbeat asks for it; its bytes are not to be changed.
+// TLSInfo returns the API's description of a node's certificate. The issuer is the cross-signed certificate or the
+// root. The result is cached, since every heartbeat needs it, and must not be modified.
 func (id *Identity) TLSInfo() swarm.TLSInfo { return id.tlsInfo }
 
 func (id *Identity) readTLSInfo(root *x509.Certificate) swarm.TLSInfo {
@@ -262,7 +264,7 @@ func (id *Identity) readTLSInfo(root *x509.Certificate) swarm.TLSInfo {
 	return info
 }
 
-// Former says whether a certificate was signed by the root that the swarm had before the one that id trusts.
+// Former reports whether cert names the swarm's previous root as its issuer. It does not verify the signature.
 func (id *Identity) Former(cert *x509.Certificate) bool {
 	for _, c := range id.chain[1:] {
 		if cert != nil && len(c.AuthorityKeyId) > 0 && bytes.Equal(c.AuthorityKeyId, cert.AuthorityKeyId) {
@@ -286,12 +288,12 @@ func parseChain(ders [][]byte) ([]*x509.Certificate, error) {
 	return out, nil
 }
 
-// Leeway is how far the clocks of two nodes may be apart without an effect on what counts as valid. (Certificates are also
-// backdated by an hour, for a peer whose clock is behind.)
+// Leeway is the clock skew that certificate verification tolerates. Certificates are also backdated by an hour, for
+// peers with slow clocks.
 const Leeway = 10 * time.Minute
 
-// verificationTime is the time at which to check a certificate: now, or the end of its validity that a clock within the leeway has
-// not reached. ok is false if no such clock finds it valid.
+// verificationTime returns now, clamped to the certificate's validity period. ok is false if that moves it by more
+// than [Leeway].
 func verificationTime(c *x509.Certificate, now time.Time) (at time.Time, ok bool) {
 	switch {
 	case now.Before(c.NotBefore):
@@ -302,8 +304,7 @@ func verificationTime(c *x509.Certificate, now time.Time) (at time.Time, ok bool
 	return now, true
 }
 
-// ValidAt says why the identity's certificate is of no use at a time, whatever clock within the leeway looks at it; nil if
-// it is good.
+// ValidAt returns an error if the identity's certificate is invalid at now, even allowing for [Leeway].
 func ValidAt(id *Identity, now time.Time) error {
 	_, err := PeerOf(id.chain, id.Roots, now)
 	return err

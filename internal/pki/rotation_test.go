@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// issueIdentity is a node that gets its certificate and root of a now.
+// issueIdentity returns a manager identity with a's current issuer and root.
 func issueIdentity(t *testing.T, a *cluster.Authority, name string) *Identity {
 	t.Helper()
 	key, csr := mustRequest(t)
@@ -53,13 +53,13 @@ func finishRotation(a *cluster.Authority) (*cluster.Authority, *cluster.Swarm) {
 	return out, s
 }
 
-// TestTrustBetweenRotationStages connects nodes of every stage of a rotation with each other.
+// Nodes from every stage of a rotation verify each other.
 func TestTrustBetweenRotationStages(t *testing.T) {
 	a0 := mustAuthority(t)
 	a1 := beginRotation(t, a0)
 	a2, shown := finishRotation(a1)
 	a3 := beginRotation(t, a2)
-	replaced := beginRotation(t, a1) // by another rotation, before it was over
+	replaced := beginRotation(t, a1) // a second rotation before the first has finished
 	if string(replaced.Next.Cert) == string(a1.Next.Cert) {
 		t.Fatal("the same root again")
 	}
@@ -68,9 +68,9 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 		"before": issueIdentity(t, a0, "before"), "during": issueIdentity(t, a1, "during"), "replaced": issueIdentity(t, replaced, "replaced"),
 		"after": issueIdentity(t, a2, "after"), "next": issueIdentity(t, a3, "next"),
 	}
-	rejected := map[[2]string]bool{ // whose certificate (first) is not taken by whom
-		{"before", "after"}: true, {"before", "next"}: true, // it slept through the rotation
-		{"replaced", "after"}: true, {"replaced", "next"}: true, // of a root that never came to be
+	rejected := map[[2]string]bool{ // {presenter, verifier}
+		{"before", "after"}: true, {"before", "next"}: true, // missed the rotation
+		{"replaced", "after"}: true, {"replaced", "next"}: true, // issued by an abandoned root
 		{"next", "before"}: true, {"next", "during"}: true, {"next", "replaced"}: true,
 	}
 	for from, a := range stages {
@@ -114,7 +114,7 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 	}
 }
 
-// TestARotationAwayFromANewRoot has a root that is valid from now on, as one that a user makes, and rotates to one that is older.
+// Rotate from a root that is not backdated, as user-supplied ones often are not, to an older one.
 func TestARotationAwayFromANewRoot(t *testing.T) {
 	a := mustAuthority(t)
 	for _, from := range []time.Duration{0, -48 * time.Hour, 0} {
@@ -158,7 +158,7 @@ func TestIdentitiesOfARotationOnTheDisk(t *testing.T) {
 	}
 }
 
-// externalRoot is a root that somebody made elsewhere.
+// externalRoot returns a root certificate such as a user might supply.
 func externalRoot(t *testing.T, key crypto.Signer, change func(*x509.Certificate)) []byte {
 	t.Helper()
 	c := &x509.Certificate{
@@ -266,9 +266,9 @@ func FuzzBringNext(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, cert, key []byte) { _, _ = BringNext(a, cert, key, testNow) })
 }
 
-// TestClocks lets the clocks of two nodes be ten minutes apart, whichever is ahead.
+// A clock skew of ten minutes is tolerated in either direction.
 func TestClocks(t *testing.T) {
-	id := issueIdentity(t, mustAuthority(t), "n1") // for an hour
+	id := issueIdentity(t, mustAuthority(t), "n1") // valid for an hour
 	for at, ok := range map[time.Duration]bool{
 		-70 * time.Minute: true, -71 * time.Minute: false, // issued ten minutes ahead, and backdated by an hour
 		70 * time.Minute: true, 71 * time.Minute: false,

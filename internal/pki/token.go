@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// The format of join tokens is Swarm's: SWMTKN-1-<digest>-<secret> (swarmkit ca.GenerateJoinToken, ca.ParseJoinToken).
-// The digest is the SHA-256 of the root certificate's PEM text and the secret 128 random bits, both to the base 36.
+// Join tokens have Swarm's format, SWMTKN-1-<digest>-<secret> (swarmkit ca.GenerateJoinToken, ca.ParseJoinToken). The
+// digest is the SHA-256 of the root certificate's PEM text, and the secret is 128 random bits, both in base 36.
 const (
 	tokenPrefix  = "SWMTKN"
 	tokenVersion = "1"
@@ -20,18 +20,18 @@ const (
 	secretBytes  = 16
 )
 
-// errInvalidToken is what ParseToken returns, in Docker's words.
+// errInvalidToken has Docker's wording.
 var errInvalidToken = errors.New("invalid join token")
 
 // Token is a parsed join token.
 type Token struct {
 	// Digest is the SHA-256 of the root certificate's PEM text.
 	Digest [sha256.Size]byte
-	// Secret is what proves the right to join; 25 characters.
+	// Secret proves the right to join. It has 25 characters.
 	Secret string
 }
 
-// NewToken makes a token with a new secret for the swarm of the root certificate.
+// NewToken returns a join token for the root certificate, with a fresh secret.
 func NewToken(rootPEM []byte) string {
 	secret := make([]byte, secretBytes)
 	if _, err := rand.Read(secret); err != nil { // crypto/rand does not fail on Linux
@@ -42,19 +42,19 @@ func NewToken(rootPEM []byte) string {
 	return t.String()
 }
 
-// String is the token's text. It has the secret in it: not for logs.
+// String returns the token's text. It includes the secret, so do not log it.
 func (t Token) String() string {
 	digest := formatBase36(new(big.Int).SetBytes(t.Digest[:]), digestLength)
 	return strings.Join([]string{tokenPrefix, tokenVersion, digest, t.Secret}, "-")
 }
 
-// Matches says whether the token was made for the root certificate.
+// Matches reports whether the token belongs to the root certificate.
 func (t Token) Matches(rootPEM []byte) bool {
 	sum := sha256.Sum256(rootPEM)
 	return subtle.ConstantTimeCompare(t.Digest[:], sum[:]) == 1
 }
 
-// SecretEqual compares two tokens in a time that does not depend on where they differ. An empty token equals nothing.
+// SecretEqual compares two tokens in constant time. An empty token matches nothing.
 func SecretEqual(a, b string) bool {
 	if a == "" || b == "" {
 		return false
@@ -63,7 +63,7 @@ func SecretEqual(a, b string) bool {
 	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }
 
-// ParseToken reads a token. The error is ErrToken.
+// ParseToken parses a join token.
 func ParseToken(s string) (Token, error) {
 	parts := strings.Split(s, "-")
 	if len(parts) != 4 || parts[0] != tokenPrefix || parts[1] != tokenVersion {
@@ -89,7 +89,7 @@ func ParseToken(s string) (Token, error) {
 	return t, nil
 }
 
-// formatBase36 writes n to the base 36 with leading zeros.
+// formatBase36 formats n in base 36, zero-padded to length.
 func formatBase36(n *big.Int, length int) string {
 	s := n.Text(base36)
 	return strings.Repeat("0", max(0, length-len(s))) + s

@@ -19,21 +19,21 @@ const (
 	unlockKeySize = 32
 
 	sealSaltSize = 32
-	// sealVersion is the first byte of what Seal writes.
+	// sealVersion is the first byte of Seal's output.
 	sealVersion = 1
 )
 
-// ErrSeal is what [Open] returns for another key, and for bytes that were changed.
+// ErrSeal is returned by [Open] for a wrong key or modified data.
 var ErrSeal = errors.New("the seal does not open: the key is another one, or the bytes were changed")
 
-// NewUnlockKey makes the key that managers of a locked swarm need after a restart.
+// NewUnlockKey generates the key that the managers of an autolocked swarm need after a restart.
 func NewUnlockKey() []byte {
 	k := make([]byte, unlockKeySize)
-	rand.Read(k) // never fails: crypto/rand ends the program instead
+	rand.Read(k) // never returns an error
 	return k
 }
 
-// FormatUnlockKey is the key as users see it: SWMKEY-1-…, "" for none.
+// FormatUnlockKey returns the key as users see it (SWMKEY-1-…), or "" for an empty key.
 func FormatUnlockKey(key []byte) string {
 	if len(key) == 0 {
 		return ""
@@ -41,7 +41,7 @@ func FormatUnlockKey(key []byte) string {
 	return unlockPrefix + base64.RawStdEncoding.EncodeToString(key)
 }
 
-// ParseUnlockKey reads what FormatUnlockKey wrote. Its error is Docker's and does not have the text in it.
+// ParseUnlockKey reverses [FormatUnlockKey]. Its error has Docker's wording and does not quote s.
 func ParseUnlockKey(s string) ([]byte, error) {
 	text, ok := strings.CutPrefix(s, unlockPrefix)
 	if !ok || len(text) != base64.RawStdEncoding.EncodedLen(unlockKeySize) {
@@ -56,19 +56,19 @@ func ParseUnlockKey(s string) ([]byte, error) {
 	return key, nil
 }
 
-// Seal seals bytes with a random key of at least 16 bytes, for a purpose: what was sealed for one opens for no other.
-// Each call uses a key of its own, derived with a new salt (HKDF-SHA256, AES-256-GCM).
+// Seal encrypts and authenticates plain with AES-256-GCM. key must be at least 16 random bytes. The result opens only
+// for the same purpose. Each call derives its own key (HKDF-SHA256) from a fresh salt, so a zero nonce is safe.
 func Seal(key, plain []byte, purpose string) []byte {
 	salt := make([]byte, sealSaltSize)
 	rand.Read(salt) // never fails
 	a, err := sealCipher(key, salt, purpose)
 	if err != nil {
-		panic(err) // HKDF and AES refuse lengths, and these are constant
+		panic(err) // only bad lengths fail, and they are constants
 	}
 	return a.Seal(append([]byte{sealVersion}, salt...), make([]byte, a.NonceSize()), plain, nil)
 }
 
-// Open opens what Seal sealed, or returns [ErrSeal].
+// Open reverses [Seal], or returns [ErrSeal].
 func Open(key, sealed []byte, purpose string) ([]byte, error) {
 	if len(key) == 0 || len(sealed) < 1+sealSaltSize || sealed[0] != sealVersion {
 		return nil, ErrSeal

@@ -120,7 +120,7 @@ func TestASealedIdentity(t *testing.T) {
 		}
 	}
 
-	// What was sealed can be made readable, and a seal does not hinder what is.
+	// The identity can be saved unencrypted again, and then loads even if a seal key is given.
 	if err := SaveIdentity(dir, id, nil); err != nil {
 		t.Fatal(err)
 	}
