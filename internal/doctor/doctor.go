@@ -67,21 +67,30 @@ type Clock struct {
 
 // Facts are what a host is examined for. [DefaultFacts] has a plain host's, without a daemon.
 type Facts struct {
-	// Running says that a daemon runs here, and Member that it is in a swarm.
-	Running, Member bool
-	// Port is the swarm's own, Tunnels that of the tunnels.
-	Port, Tunnels uint16
-	// Encrypted is the port of encrypted networks, and Unencrypted why a running daemon cannot be on any; "" if it can.
-	Encrypted   uint16
+	// Running means that a daemon is running on the host.
+	Running bool
+	// Member means that the daemon is in a swarm.
+	Member bool
+	// Port is the swarm's TCP port.
+	Port uint16
+	// Tunnels is the UDP port for VXLAN.
+	Tunnels uint16
+	// Encrypted is the UDP port for encrypted networks.
+	Encrypted uint16
+	// Unencrypted, if set, explains why the daemon cannot join encrypted networks.
 	Unencrypted string
-	// From is where tunnels to other nodes come from; zero if there are none. Sealed says that those of the routing mesh are
-	// encrypted.
-	From   netip.Addr
+	// From is the local address of the tunnels to other nodes, or zero if there are none.
+	From netip.Addr
+	// Sealed means that the routing mesh is encrypted.
 	Sealed bool
-	// Runtime is the OCI runtime's program, DataRoot the folder of the daemon's data.
-	Runtime, DataRoot string
-	// Cleanup and Full are percent of DataRoot's disk: see daemon.json's disk-cleanup and disk-full. 0: never.
-	Cleanup, Full int
+	// Runtime is the OCI runtime's executable.
+	Runtime string
+	// DataRoot is the daemon's data directory.
+	DataRoot string
+	// Cleanup is daemon.json's disk-cleanup, in percent of DataRoot's disk. 0 disables it.
+	Cleanup int
+	// Full is daemon.json's disk-full, in percent of DataRoot's disk. 0 disables it.
+	Full int
 	// Relief is how many percent below Full a node takes tasks again.
 	Relief int
 	// Clocks are those of managers that were compared with this host's.
@@ -113,9 +122,10 @@ func DefaultFacts() Facts {
 
 // Disk is the room below a folder.
 type Disk struct {
-	Used         int    // percent
-	UsedInodes   int    // percent
-	Free, Blocks uint64 // bytes
+	Used       int    // percent
+	UsedInodes int    // percent
+	Free       uint64 // bytes
+	Blocks     uint64 // total size in bytes
 }
 
 // Host is how a host is looked at. [ThisHost] is the real one.
@@ -164,10 +174,14 @@ func ThisHost() *Host {
 
 // Examine looks at everything. It takes a few seconds at most.
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
+	checks := []func(context.Context, *Facts) []Finding{
+		h.kernel, h.devices, h.cgroups, h.programs,
+		h.ports, h.encryption, h.firewall, h.forwarding, h.conntrack, h.mtu,
+		h.clock, h.disk, h.peers,
+	}
+
 	r := &Report{Findings: []Finding{}}
-	for _, look := range []func(context.Context, *Facts) []Finding{
-		h.kernel, h.devices, h.cgroups, h.programs, h.ports, h.encryption, h.firewall, h.forwarding, h.conntrack, h.mtu, h.clock, h.disk, h.peers,
-	} {
+	for _, look := range checks {
 		r.Findings = append(r.Findings, look(ctx, &f)...)
 	}
 	return r
@@ -195,7 +209,9 @@ func run(ctx context.Context, input, name string, args ...string) ([]byte, error
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.Output()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+
+	var exit *exec.ExitError
+	if errors.As(err, &exit) {
 		err = fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(exit.Stderr))
 	}
 
@@ -214,10 +230,7 @@ func (h *Host) Question(f *Facts) firewall.Question {
 		Uplink:  h.uplink(),
 		Bridged: bridged == "1",
 		IPv6:    f.IPv6,
-		Ports: &firewall.Ports{
-			Swarm:   f.Port,
-			Tunnels: f.Tunnels,
-		},
+		Ports:   &firewall.Ports{Swarm: f.Port, Tunnels: f.Tunnels},
 	}
 }
 
@@ -236,8 +249,10 @@ func DiskOf(dir string) (Disk, error) {
 		return int((used*100 + used + left - 1) / (used + left)) // rounded up, as df does
 	}
 	return Disk{
-		Used: percent(s.Blocks-s.Bfree, s.Bavail), UsedInodes: percent(s.Files-s.Ffree, s.Ffree),
-		Free: s.Bavail * uint64(s.Bsize), Blocks: s.Blocks * uint64(s.Bsize),
+		Used:       percent(s.Blocks-s.Bfree, s.Bavail),
+		UsedInodes: percent(s.Files-s.Ffree, s.Ffree),
+		Free:       s.Bavail * uint64(s.Bsize),
+		Blocks:     s.Blocks * uint64(s.Bsize),
 	}, nil
 }
 

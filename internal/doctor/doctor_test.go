@@ -27,6 +27,9 @@ func healthy() *Host {
 		fmt.Fprintf(&config, "%s=y\n", f.option)
 	}
 
+	const routes = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n" +
+		"eth0\t00000000\t0100A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0\n"
+
 	return &Host{
 		Release: release, Superuser: true,
 		Root: fstest.MapFS{
@@ -35,7 +38,7 @@ func healthy() *Host {
 			"sys/fs/cgroup/cgroup.controllers":          {Data: []byte("cpuset cpu io memory hugetlb pids\n")},
 			"sys/fs/cgroup/cgroup.subtree_control":      {Data: []byte("cpuset cpu io memory pids\n")},
 			"proc/sys/net/ipv4/ip_forward":              {Data: []byte("1\n")},
-			"proc/net/route":                            {Data: []byte("Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\neth0\t00000000\t0100A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0\n")},
+			"proc/net/route":                            {Data: []byte(routes)},
 			"proc/sys/net/netfilter/nf_conntrack_count": {Data: []byte("100\n")},
 			"proc/sys/net/netfilter/nf_conntrack_max":   {Data: []byte("262144\n")},
 		},
@@ -107,7 +110,10 @@ func TestAllIsWell(t *testing.T) {
 		checks = append(checks, f.Check)
 	}
 
-	want := []string{"kernel", "cgroups", "runc", "nft", "port 2377/tcp", "port 4789/udp", "encryption", "firewall", "ip_forward", "bridge-nf-call", "conntrack", "MTU", "clock", "disk"}
+	want := []string{
+		"kernel", "cgroups", "runc", "nft", "port 2377/tcp", "port 4789/udp", "encryption",
+		"firewall", "ip_forward", "bridge-nf-call", "conntrack", "MTU", "clock", "disk",
+	}
 	if !slices.Equal(checks, want) || r.Failed() {
 		t.Errorf("looked at %q, failed: %v", checks, r.Failed())
 	}
@@ -161,7 +167,8 @@ func TestFindings(t *testing.T) {
 			want: Finding{"cgroups", Warning, "cpu, cpuset, io is not delegated", "echo '+cpu +cpuset +io' > /sys/fs/cgroup/cgroup.subtree_control"}},
 		"version 1": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
-			h.put("proc/cgroups", "#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
+			h.put("proc/cgroups",
+				"#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
 			for _, c := range []string{"cpuset", "cpu", "blkio", "memory", "pids"} {
 				h.put("sys/fs/cgroup/"+c+"/tasks", "")
 			}
@@ -213,7 +220,8 @@ func TestFindings(t *testing.T) {
 		},
 		"another one's port of encrypted networks": {host: func(h *Host) {
 			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
-		}, want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes", "ss -lunp 'sport = :7946'"}},
+		},
+			want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes", "ss -lunp 'sport = :7946'"}},
 		"no encryption": {
 			facts: func(f *Facts) { f.Unencrypted = "no /dev/net/tun" },
 			want:  Finding{"encryption", Warning, "go to other nodes: no /dev/net/tun", "modprobe wireguard"},
@@ -299,7 +307,8 @@ func TestFindings(t *testing.T) {
 		},
 		"a way out over IPv6 only": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "proc/net/route")
-			h.put("proc/net/ipv6_route", strings.Repeat("0", 32)+" 00 "+strings.Repeat("0", 32)+" 00 fe800000000000000000000000000001 00000400 00000001 00000000 00000003     eth0\n")
+			h.put("proc/net/ipv6_route", strings.Repeat("0", 32)+" 00 "+strings.Repeat("0", 32)+
+				" 00 fe800000000000000000000000000001 00000400 00000001 00000000 00000003     eth0\n")
 		}, want: Finding{"MTU", OK, "leaves 1430 for networks", ""}},
 		"no way out": {
 			host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/net/route") },
@@ -376,7 +385,8 @@ func TestFindings(t *testing.T) {
 			}
 
 			got := r.Findings[at]
-			if got.Level != c.want.Level || !strings.Contains(got.Found, c.want.Found) || !strings.Contains(got.Remedy, c.want.Remedy) || (got.Remedy == "") != (c.want.Remedy == "") {
+			if got.Level != c.want.Level || !strings.Contains(got.Found, c.want.Found) ||
+				!strings.Contains(got.Remedy, c.want.Remedy) || (got.Remedy == "") != (c.want.Remedy == "") {
 				t.Errorf("got  %+v\nwant %+v", got, c.want)
 			}
 

@@ -19,8 +19,10 @@ import (
 
 // feature is something of the kernel: its option, the module that brings it, and what it is for.
 type feature struct {
-	option, module, what string
-	level                Level // if it is missing
+	option string
+	module string
+	what   string
+	level  Level // if it is missing
 }
 
 // features are what the engine and the network use. The options' names are those of Linux 6.x.
@@ -55,7 +57,8 @@ func (h *Host) kernel(context.Context, *Facts) []Finding {
 	options, from := h.options()
 	modules := h.modules()
 	var missing, unknown []string
-	level, load := OK, ""
+	level := OK
+	load := ""
 	for _, f := range features() {
 		set, known := options[f.option]
 		_, loaded := modules[f.module]
@@ -110,7 +113,8 @@ func (h *Host) options() (options map[string]string, from string) {
 
 		var r io.Reader = f
 		if path.Ext(name) == ".gz" {
-			if r, err = gzip.NewReader(f); err != nil {
+			r, err = gzip.NewReader(f)
+			if err != nil {
 				continue
 			}
 		}
@@ -196,7 +200,8 @@ func (h *Host) cgroups(context.Context, *Facts) []Finding {
 	for _, c := range controllers() {
 		name := strings.Replace(c, "io", "blkio", 1)
 		if _, err := fs.Stat(h.Root, "sys/fs/cgroup/"+name); err != nil {
-			return one(check, Failure, fmt.Sprintf("mkdir -p /sys/fs/cgroup/%s && mount -t cgroup -o %s %s /sys/fs/cgroup/%s", name, name, name, name), "version 1, and %s is not mounted", name)
+			mount := fmt.Sprintf("mkdir -p /sys/fs/cgroup/%[1]s && mount -t cgroup -o %[1]s %[1]s /sys/fs/cgroup/%[1]s", name)
+			return one(check, Failure, mount, "version 1, and %s is not mounted", name)
 		}
 	}
 
@@ -205,42 +210,45 @@ func (h *Host) cgroups(context.Context, *Facts) []Finding {
 
 // enable is how a kernel is told to have controllers, at its next start.
 func enable(names []string) string {
-	return "sed -i 's/^GRUB_CMDLINE_LINUX=\"/&cgroup_enable=" + strings.Join(names, " cgroup_enable=") + " /' /etc/default/grub && update-grub && reboot"
+	args := "cgroup_enable=" + strings.Join(names, " cgroup_enable=")
+	return `sed -i 's/^GRUB_CMDLINE_LINUX="/&` + args + ` /' /etc/default/grub && update-grub && reboot`
 }
 
 // program is one that the distribution brings.
 type program struct {
-	check, name string
-	pkg         string // Debian's
-	atLeast     [2]int // the oldest version that Shoal's tests have seen work
+	check   string
+	name    string
+	pkg     string // Debian's
+	atLeast [2]int // the oldest version that Shoal's tests have seen work
 }
 
 var version = regexp.MustCompile(`v?(\d+)\.(\d+)(\.\d+)?\S*`)
 
 func (h *Host) programs(ctx context.Context, f *Facts) []Finding {
-	var all []Finding
-	for _, p := range []program{{"runc", f.Runtime, "runc", [2]int{1, 1}}, {"nft", "nft", "nftables", [2]int{1, 0}}} {
-		install := "apt-get install " + p.pkg
-		out, err := h.Run(ctx, "", p.name, "--version")
-		m := version.FindStringSubmatch(string(out))
-		switch {
-		case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-			all = append(all, one(p.check, Failure, install, "the program %s is not installed", p.name)...)
-		case err != nil:
-			all = append(all, one(p.check, Failure, install, "%s --version does not work: %s", p.name, err)...)
-		case m == nil:
-			all = append(all, one(p.check, Warning, install, "%s does not say its version", p.name)...)
-		default:
-			major, _ := strconv.Atoi(m[1])
-			minor, _ := strconv.Atoi(m[2])
-			if major < p.atLeast[0] || major == p.atLeast[0] && minor < p.atLeast[1] {
-				all = append(all, one(p.check, Warning, install, "version %s is older than %d.%d, the oldest that was tried", strings.TrimPrefix(m[0], "v"), p.atLeast[0], p.atLeast[1])...)
-				continue
-			}
+	runc := program{check: "runc", name: f.Runtime, pkg: "runc", atLeast: [2]int{1, 1}}
+	nft := program{check: "nft", name: "nft", pkg: "nftables", atLeast: [2]int{1, 0}}
+	return append(h.checkProgram(ctx, runc), h.checkProgram(ctx, nft)...)
+}
 
-			all = append(all, one(p.check, OK, "", "version %s", strings.TrimPrefix(m[0], "v"))...)
-		}
+func (h *Host) checkProgram(ctx context.Context, p program) []Finding {
+	install := "apt-get install " + p.pkg
+	out, err := h.Run(ctx, "", p.name, "--version")
+	match := version.FindStringSubmatch(string(out))
+	switch {
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		return one(p.check, Failure, install, "the program %s is not installed", p.name)
+	case err != nil:
+		return one(p.check, Failure, install, "%s --version does not work: %s", p.name, err)
+	case match == nil:
+		return one(p.check, Warning, install, "%s does not say its version", p.name)
 	}
 
-	return all
+	installed := strings.TrimPrefix(match[0], "v")
+	major, _ := strconv.Atoi(match[1])
+	minor, _ := strconv.Atoi(match[2])
+	if major < p.atLeast[0] || major == p.atLeast[0] && minor < p.atLeast[1] {
+		return one(p.check, Warning, install, "version %s is older than %d.%d, the oldest that was tried", installed, p.atLeast[0], p.atLeast[1])
+	}
+
+	return one(p.check, OK, "", "version %s", installed)
 }

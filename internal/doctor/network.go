@@ -115,7 +115,9 @@ func (h *Host) firewall(ctx context.Context, f *Facts) []Finding {
 }
 
 func (h *Host) forwarding(_ context.Context, f *Facts) []Finding {
-	const name, remedy = "net.ipv4.ip_forward", "sysctl -w net.ipv4.ip_forward=1"
+	const name = "net.ipv4.ip_forward"
+	const remedy = "sysctl -w net.ipv4.ip_forward=1"
+
 	var all []Finding
 	switch v, ok := h.read("proc/sys/net/ipv4/ip_forward"); {
 	case v == "1":
@@ -206,7 +208,8 @@ func (h *Host) uplink6() string {
 // mtu reckons with the tunnels that there are, and else with those that the way out would carry.
 func (h *Host) mtu(_ context.Context, f *Facts) []Finding {
 	const check = "MTU"
-	from, name := f.From, ""
+	from := f.From
+	name := ""
 	if from.IsValid() {
 		name = h.Holder(from) // "" behind address translation
 	}
@@ -216,7 +219,8 @@ func (h *Host) mtu(_ context.Context, f *Facts) []Finding {
 	}
 
 	if name == "" {
-		if name = h.uplink6(); !from.IsValid() {
+		name = h.uplink6()
+		if !from.IsValid() {
 			from = netip.IPv6Unspecified()
 		}
 	}
@@ -230,7 +234,8 @@ func (h *Host) mtu(_ context.Context, f *Facts) []Finding {
 		return one(check, Warning, "ip link show "+name, "that of %s cannot be read: %s", name, err)
 	}
 
-	room, sealed := under-overhead.Of(from, false), under-overhead.Of(from, true)
+	room := under - overhead.Of(from, false)
+	sealed := under - overhead.Of(from, true)
 	if room < minMTU {
 		return one(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for networks over several nodes, fewer than %d", name, under, room, minMTU)
 	}
@@ -282,10 +287,12 @@ func (h *Host) peer(ctx context.Context, peer string, f *Facts) []Finding {
 	began := time.Now()
 	c, err := h.Dial(ctx, "tcp", net.JoinHostPort(host, port))
 	if err != nil {
-		why, remedy := err.Error(), "ping -c 3 "+host
+		why := err.Error()
+		remedy := "ping -c 3 " + host
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED):
-			why, remedy = "refused: no manager listens there", fmt.Sprintf("ssh %s shoal doctor", host)
+			why = "refused: no manager listens there"
+			remedy = fmt.Sprintf("ssh %s shoal doctor", host)
 		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), isTimeout(err):
 			why = "no answer: a packet filter between, or the host is off"
 		}

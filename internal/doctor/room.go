@@ -7,7 +7,9 @@ import (
 )
 
 func (h *Host) clock(_ context.Context, f *Facts) []Finding {
-	const check, remedy = "clock", "timedatectl set-ntp true"
+	const check = "clock"
+	const remedy = "timedatectl set-ntp true"
+
 	var worst *Clock
 	for i, c := range f.Clocks {
 		if worst == nil || c.Offset.Abs() > worst.Offset.Abs() {
@@ -41,7 +43,8 @@ func (h *Host) disk(_ context.Context, f *Facts) []Finding {
 	d, err := h.Disk(f.DataRoot)
 	if err != nil {
 		if !f.Running { // there is nothing yet
-			if d, err = h.Disk("/"); err == nil {
+			d, err = h.Disk("/")
+			if err == nil {
 				return h.room(f, d, "/, where "+f.DataRoot+" will be,")
 			}
 		}
@@ -53,8 +56,12 @@ func (h *Host) disk(_ context.Context, f *Facts) []Finding {
 }
 
 func (h *Host) room(f *Facts, d Disk, where string) []Finding {
-	const check, prune = "disk", "shoal system prune --all"
-	const gb = 1e9
+	const (
+		check = "disk"
+		prune = "shoal system prune --all"
+		gb    = 1e9
+	)
+
 	state := fmt.Sprintf("%s: %.1f of %.1f GB free, %d %% used", where, float64(d.Free)/gb, float64(d.Blocks)/gb, d.Used)
 	switch {
 	case f.Full > 0 && d.Used > f.Full:

@@ -91,7 +91,8 @@ func (p *Plugins) find(name string) (endpoint, error) {
 				return e, fmt.Errorf("reading where plugin %s listens: %w", name, err)
 			}
 
-			if e.Addr = strings.TrimSpace(string(b)); strings.HasSuffix(path, ".json") {
+			e.Addr = strings.TrimSpace(string(b))
+			if strings.HasSuffix(path, ".json") {
 				if err := json.Unmarshal(b, &e); err != nil {
 					return e, fmt.Errorf("reading where plugin %s listens: %s: %w", name, path, err)
 				}
@@ -101,7 +102,8 @@ func (p *Plugins) find(name string) (endpoint, error) {
 		}
 	}
 
-	return e, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("plugin %q not found: there is no %s, nor a .spec or .json file of that name in %s",
+	return e, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+		"plugin %q not found: there is no %s, nor a .spec or .json file of that name in %s",
 		name, filepath.Join(p.sockets, name+".sock"), strings.Join(p.specs, " or ")))
 }
 

@@ -105,7 +105,10 @@ func TestADriverIsAskedAsBySwarm(t *testing.T) {
 		"SecretName": "pass", "SecretLabels": map[string]any{"path": "kv/pass"},
 		"ServiceID": "svc", "ServiceName": "web", "ServiceHostname": "h", "ServiceLabels": map[string]any{"tier": "db"},
 		"TaskID": "t1", "TaskName": "web.2.t1", "TaskImage": "hello:1", "NodeID": "n1",
-		"ServiceEndpointSpec": map[string]any{"Mode": 1.0, "Ports": []any{map[string]any{"Protocol": 1.0, "TargetPort": 53.0, "PublishedPort": 5353.0, "PublishMode": 1.0}}},
+		"ServiceEndpointSpec": map[string]any{
+			"Mode":  1.0,
+			"Ports": []any{map[string]any{"Protocol": 1.0, "TargetPort": 53.0, "PublishedPort": 5353.0, "PublishMode": 1.0}},
+		},
 	}
 	if d := cmp.Diff(want, d.asked); d != "" {
 		t.Error(d)
@@ -165,10 +168,7 @@ func TestAnswersThatAreNoSecret(t *testing.T) {
 	}{
 		{"an error", driver{answer: `{"Err":"no such key"}`}, "plugin vault: no such key"},
 		{"an error with a status", driver{answer: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
-		{"a status", driver{
-			answer: `{"Value":"Y2FuYXJ5"}`,
-			status: 500,
-		}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
+		{"a status", driver{answer: `{"Value":"Y2FuYXJ5"}`, status: 500}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
 		{"no base64", driver{answer: `{"Value":"canary!"}`}, "plugin vault: its answer to /SecretProvider.GetSecret is not as the protocol wants it"},
 		{"nothing", driver{answer: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
 		{"too much", driver{answer: strings.Repeat("canary", 1<<18)}, "plugin vault: its answer has more than 1048576 bytes"},

@@ -40,14 +40,25 @@ type portConfig struct {
 }
 
 // Secret asks the driver of a secret for the value that a task is to have. svc is the task's service, nil if it is gone.
-func (p *Plugins) Secret(ctx context.Context, s *cluster.Secret, svc *cluster.Service, t *cluster.Task) ([]byte, error) {
+func (p *Plugins) Secret(
+	ctx context.Context,
+	s *cluster.Secret,
+	svc *cluster.Service,
+	t *cluster.Task,
+) ([]byte, error) {
 	req := secretRequest{
-		SecretName: s.NameOf(s.Spec.Name), SecretLabels: s.Spec.Labels,
-		ServiceID: t.ServiceID, ServiceName: t.ServiceName, ServiceLabels: t.Labels,
-		TaskID: t.ID, TaskName: t.Name() + "." + t.ID, NodeID: t.NodeID,
+		SecretName:    s.NameOf(s.Spec.Name),
+		SecretLabels:  s.Spec.Labels,
+		ServiceID:     t.ServiceID,
+		ServiceName:   t.ServiceName,
+		ServiceLabels: t.Labels,
+		TaskID:        t.ID,
+		TaskName:      t.Name() + "." + t.ID,
+		NodeID:        t.NodeID,
 	}
 	if c := t.Spec.ContainerSpec; c != nil {
-		req.TaskImage, req.ServiceHostname = c.Image, c.Hostname
+		req.TaskImage = c.Image
+		req.ServiceHostname = c.Hostname
 	}
 
 	if svc != nil && svc.Spec.EndpointSpec != nil {
@@ -60,7 +71,8 @@ func (p *Plugins) Secret(ctx context.Context, s *cluster.Secret, svc *cluster.Se
 		return nil, err
 	}
 	if n := len(answer.Value); n < 1 || n >= cluster.MaxSecretSize {
-		return nil, fmt.Errorf("plugin %s gave %d bytes: secret data must be larger than 0 and less than %d bytes", s.Spec.Driver.Name, n, cluster.MaxSecretSize)
+		return nil, fmt.Errorf("plugin %s gave %d bytes: secret data must be larger than 0 and less than %d bytes",
+			s.Spec.Driver.Name, n, cluster.MaxSecretSize)
 	}
 
 	return answer.Value, nil

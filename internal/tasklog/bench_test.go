@@ -32,11 +32,7 @@ func (talkers) Inspect(_ context.Context, name string) (*container.InspectRespon
 func (n talkers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
 	line := []byte("a line of a log that is about as long as the lines of logs are wont to be, with a date\n")
 	for i := range int(n) {
-		if err := each(engine.LogLine{
-			Stream: "stdout",
-			Time:   time.Unix(1700000000, int64(i)*1000),
-			Line:   line,
-		}); err != nil {
+		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000, int64(i)*1000), Line: line}); err != nil {
 			return err
 		}
 	}
@@ -87,10 +83,8 @@ func BenchmarkManyLines(b *testing.B) {
 	}
 	for b.Loop() {
 		got := 0
-		err := reader.TaskLogs(b.Context(), control.LogsOf{Service: "web"}, engine.LogOptions{
-			Stdout: true,
-			Tail:   -1,
-		}, func(bool) {}, func(control.TaskLine) error {
+		opts := engine.LogOptions{Stdout: true, Tail: -1}
+		err := reader.TaskLogs(b.Context(), control.LogsOf{Service: "web"}, opts, func(bool) {}, func(control.TaskLine) error {
 			got++
 			return nil
 		})

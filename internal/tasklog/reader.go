@@ -45,7 +45,13 @@ func (r *Reader) now() time.Time { return time.Now().UTC() }
 // containers have terminals. With Follow it goes on with the tasks that come, until ctx ends, or the service or the task
 // does. A log that cannot be read is an error at the end; where logs are followed, a line in its place. An error of
 // each ends it and is returned.
-func (r *Reader) TaskLogs(ctx context.Context, of control.LogsOf, o engine.LogOptions, open func(tty bool), each func(control.TaskLine) error) error {
+func (r *Reader) TaskLogs(
+	ctx context.Context,
+	of control.LogsOf,
+	o engine.LogOptions,
+	open func(tty bool),
+	each func(control.TaskLine) error,
+) error {
 	feed, err := r.Tasks.Feed(ctx, of)
 	if err != nil {
 		return err
@@ -193,7 +199,8 @@ func (m *merger) take(ctx context.Context, tasks []*cluster.Task) {
 			since:   time.Now(),
 			patient: settleOpen,
 		}
-		s.node, s.down = name, down
+		s.node = name
+		s.down = down
 		if m.begun { // all that it wrote is new
 			s.opts.Tail = -1
 		}
@@ -292,7 +299,8 @@ func (m *merger) wait() time.Duration {
 // incomplete is the error of logs that are not whole, in Docker's words.
 func (m *merger) incomplete() error {
 	if m.omitted > 0 {
-		m.whys = append(m.whys, fmt.Sprintf("%d more tasks have logs, and at most %d are read at a time", m.omitted, maxTasks))
+		m.whys = append(m.whys,
+			fmt.Sprintf("%d more tasks have logs, and at most %d are read at a time", m.omitted, maxTasks))
 	}
 
 	if len(m.whys) == 0 {
@@ -300,8 +308,9 @@ func (m *merger) incomplete() error {
 	}
 
 	slices.Sort(m.whys)
-	return errdefs.ErrUnavailable.WithMessage("warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
-		strings.Join(slices.Compact(m.whys), ", "))
+	return errdefs.ErrUnavailable.WithMessage(
+		"warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
+			strings.Join(slices.Compact(m.whys), ", "))
 }
 
 // heads is a heap of sources by the time of their oldest line.

@@ -95,7 +95,9 @@ func (s *source) read(ctx context.Context) string {
 
 		now := time.Now()
 		if broken.IsZero() || s.last != before || s.equal != first {
-			broken, said, again = now, false, againMin
+			broken = now
+			said = false
+			again = againMin
 		}
 
 		if s.down || now.Sub(broken) >= patience {
@@ -146,7 +148,9 @@ func (s *source) stream(ctx context.Context) error {
 	o := s.opts
 	skip := 0
 	if !s.last.IsZero() { // go on behind the last line
-		o.Since, o.Tail, skip = s.last, -1, s.equal
+		o.Since = s.last
+		o.Tail = -1
+		skip = s.equal
 	}
 
 	body, err := s.open(ctx, o)
@@ -161,7 +165,8 @@ func (s *source) stream(ctx context.Context) error {
 
 	br := bufio.NewReaderSize(body, 32<<10)
 	var batch []control.TaskLine
-	size, pending := 0, false // pending: the merger has a batch
+	size := 0
+	pending := false // the merger still holds the previous batch
 	for {
 		l, err := readRecord(br)
 		if err == nil {
@@ -192,7 +197,9 @@ func (s *source) stream(ctx context.Context) error {
 				return context.Cause(ctx)
 			}
 
-			batch, size, pending = nil, 0, true
+			batch = nil
+			size = 0
+			pending = true
 		}
 		if err != nil {
 			if pending {

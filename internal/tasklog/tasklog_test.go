@@ -219,11 +219,13 @@ func TestLinesOfTwoNodesAreInTheOrderOfTime(t *testing.T) {
 			t.Errorf("%v %s", err, d)
 		}
 
-		if got, err = l.logs(t.Context(), control.LogsOf{Service: "svc"}, engine.LogOptions{Tail: 1}); !slices.Equal(got, []string{"a 5", "b 6"}) || err != nil {
+		got, err = l.logs(t.Context(), control.LogsOf{Service: "svc"}, engine.LogOptions{Tail: 1})
+		if !slices.Equal(got, []string{"a 5", "b 6"}) || err != nil {
 			t.Errorf("the last lines: %q, %v", got, err)
 		}
 
-		if got, err = l.logs(t.Context(), control.LogsOf{Task: "b"}, all); !slices.Equal(got, []string{"b 2", "b 4", "b 6"}) || err != nil {
+		got, err = l.logs(t.Context(), control.LogsOf{Task: "b"}, all)
+		if !slices.Equal(got, []string{"b 2", "b 4", "b 6"}) || err != nil {
 			t.Errorf("one task: %q, %v", got, err)
 		}
 
@@ -354,8 +356,9 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 		l.run("e", "n2", "print there, too; sleep")
 		began := time.Now()
 		got, err := l.logs(t.Context(), control.LogsOf{Service: "web"}, all)
-		if !slices.Equal(got, []string{"a here"}) || err == nil || err.Error() != "warning: incomplete log stream. some logs could not be retrieved for the following reasons: "+
-			"node host-n2 (n2) is not available: no manager has a connection to it" {
+		const wantErr = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
+			"node host-n2 (n2) is not available: no manager has a connection to it"
+		if !slices.Equal(got, []string{"a here"}) || err == nil || err.Error() != wantErr {
 			t.Errorf("%q, %v", got, err)
 		}
 
@@ -381,10 +384,7 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			path, body string
 			status     int
 		}{
-			"a worker": {link.Peer{
-				NodeID: "n2",
-				Role:   swarm.NodeRoleWorker,
-			}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
+			"a worker":          {link.Peer{NodeID: "n2", Role: swarm.NodeRoleWorker}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
 			"nobody":            {link.Peer{}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
 			"another task":      {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"TaskID":"b","ContainerID":"` + id + `"}`, 404},
 			"no task":           {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"ContainerID":"` + id + `"}`, 400},
@@ -418,7 +418,8 @@ func TestAnyBytes(t *testing.T) {
 
 	var want [][]byte
 	for i := range 40 {
-		want = append(want, slices.Repeat([]byte{byte('a' + i%26)}, 64<<10), every, []byte{0}, []byte("\xff\xfe\n"), slices.Repeat([]byte{0x1b, 0, 1, 0}, 16<<10))
+		want = append(want, slices.Repeat([]byte{byte('a' + i%26)}, 64<<10), every, []byte{0}, []byte("\xff\xfe\n"),
+			slices.Repeat([]byte{0x1b, 0, 1, 0}, 16<<10))
 	}
 
 	for name, follow := range map[string]bool{"once": false, "followed": true} {
@@ -437,11 +438,8 @@ func TestAnyBytes(t *testing.T) {
 			got := map[string][][]byte{}
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			err := r.TaskLogs(ctx, control.LogsOf{Service: "web"}, engine.LogOptions{
-				Stdout: true,
-				Follow: follow,
-				Tail:   -1,
-			}, func(bool) {}, func(line control.TaskLine) error {
+			opts := engine.LogOptions{Stdout: true, Follow: follow, Tail: -1}
+			err := r.TaskLogs(ctx, control.LogsOf{Service: "web"}, opts, func(bool) {}, func(line control.TaskLine) error {
 				got[line.TaskID] = append(got[line.TaskID], line.Line)
 				if follow && len(got["t1"]) == len(want) && len(got["t2"]) == len(want) {
 					cancel()
@@ -470,11 +468,7 @@ type writers struct {
 
 func (w writers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
 	for i, line := range w.lines {
-		if err := each(engine.LogLine{
-			Stream: "stdout",
-			Time:   time.Unix(1700000000+int64(i), 0),
-			Line:   line,
-		}); err != nil {
+		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000+int64(i), 0), Line: line}); err != nil {
 			return err
 		}
 	}

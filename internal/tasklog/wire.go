@@ -83,7 +83,8 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 		}
 	} else { // it grows with what arrives, so that a length alone allocates nothing
 		var err error
-		if l.Line, err = io.ReadAll(io.LimitReader(r, int64(n))); err != nil || len(l.Line) < int(n) {
+		l.Line, err = io.ReadAll(io.LimitReader(r, int64(n)))
+		if err != nil || len(l.Line) < int(n) {
 			return l, errCut
 		}
 	}
