@@ -151,8 +151,8 @@ type Host struct {
 	Superuser bool
 }
 
-// runTimeout bounds one program.
-const runTimeout = 20 * time.Second
+// commandTimeout bounds one program.
+const commandTimeout = 20 * time.Second
 
 // ThisHost is the host on which the process runs.
 func ThisHost() *Host {
@@ -161,12 +161,12 @@ func ThisHost() *Host {
 	return &Host{
 		Root:      os.DirFS("/"),
 		Release:   unix.ByteSliceToString(uts.Release[:]),
-		Run:       run,
+		Run:       runCommand,
 		Owner:     sockets.Owner,
 		Disk:      DiskOf,
-		Synced:    synced,
-		MTU:       mtuOf,
-		Holder:    holderOf,
+		Synced:    clockSynced,
+		MTU:       interfaceMTU,
+		Holder:    interfaceWithAddr,
 		Dial:      (&net.Dialer{Timeout: dialTimeout}).DialContext,
 		Superuser: os.Geteuid() == 0,
 	}
@@ -175,20 +175,20 @@ func ThisHost() *Host {
 // Examine looks at everything. It takes a few seconds at most.
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
-		h.kernel, h.devices, h.cgroups, h.programs,
-		h.ports, h.encryption, h.firewall, h.forwarding, h.conntrack, h.mtu,
-		h.clock, h.disk, h.peers,
+		h.checkKernel, h.checkDevNull, h.checkCgroups, h.checkPrograms,
+		h.checkPorts, h.checkEncryption, h.checkFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
+		h.checkClock, h.checkDisk, h.checkPeers,
 	}
 
 	r := &Report{Findings: []Finding{}}
-	for _, look := range checks {
-		r.Findings = append(r.Findings, look(ctx, &f)...)
+	for _, check := range checks {
+		r.Findings = append(r.Findings, check(ctx, &f)...)
 	}
 	return r
 }
 
-// one is a report of one finding.
-func one(check string, level Level, remedy, format string, args ...any) []Finding {
+// finding is a report of one finding.
+func finding(check string, level Level, remedy, format string, args ...any) []Finding {
 	return []Finding{{
 		Check:  check,
 		Level:  level,
@@ -197,14 +197,14 @@ func one(check string, level Level, remedy, format string, args ...any) []Findin
 	}}
 }
 
-// read is the content of a small file below the root, without spaces around; ok is false if it cannot be read.
-func (h *Host) read(name string) (text string, ok bool) {
+// readFile is the content of a small file below the root, without spaces around; ok is false if it cannot be read.
+func (h *Host) readFile(name string) (text string, ok bool) {
 	data, err := fs.ReadFile(h.Root, name)
 	return strings.TrimSpace(string(data)), err == nil
 }
 
-func run(ctx context.Context, input, name string, args ...string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
+func runCommand(ctx context.Context, input, name string, args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stdin = strings.NewReader(input)
@@ -220,12 +220,12 @@ func run(ctx context.Context, input, name string, args ...string) ([]byte, error
 
 // Nft runs nft on this host.
 func Nft(ctx context.Context, input string, args ...string) ([]byte, error) {
-	return run(ctx, input, "nft", args...)
+	return runCommand(ctx, input, "nft", args...)
 }
 
 // Question is what to ask of the packet filter of a host.
 func (h *Host) Question(f *Facts) firewall.Question {
-	bridged, _ := h.read("proc/sys/net/bridge/bridge-nf-call-iptables")
+	bridged, _ := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables")
 	return firewall.Question{
 		Uplink:  h.uplink(),
 		Bridged: bridged == "1",
@@ -256,8 +256,8 @@ func DiskOf(dir string) (Disk, error) {
 	}, nil
 }
 
-// synced asks the kernel, which whoever keeps the clock tells (adjtimex(2)).
-func synced() (bool, error) {
+// clockSynced asks the kernel, which whoever keeps the clock tells (adjtimex(2)).
+func clockSynced() (bool, error) {
 	var t unix.Timex
 	if _, err := unix.Adjtimex(&t); err != nil {
 		return false, err
@@ -265,7 +265,7 @@ func synced() (bool, error) {
 	return t.Status&unix.STA_UNSYNC == 0, nil
 }
 
-func mtuOf(name string) (int, error) {
+func interfaceMTU(name string) (int, error) {
 	l, err := net.InterfaceByName(name)
 	if err != nil {
 		return 0, err
@@ -273,12 +273,12 @@ func mtuOf(name string) (int, error) {
 	return l.MTU, nil
 }
 
-func holderOf(a netip.Addr) string {
+func interfaceWithAddr(a netip.Addr) string {
 	links, _ := net.Interfaces() // without them there is none
 	for _, l := range links {
 		addrs, _ := l.Addrs()
-		if slices.ContainsFunc(addrs, func(has net.Addr) bool {
-			p, err := netip.ParsePrefix(has.String())
+		if slices.ContainsFunc(addrs, func(addr net.Addr) bool {
+			p, err := netip.ParsePrefix(addr.String())
 			return err == nil && p.Addr().Unmap() == a
 		}) {
 			return l.Name

@@ -20,10 +20,10 @@ import (
 
 const release = "6.1.0-42"
 
-// healthy is a host where all is well.
-func healthy() *Host {
+// healthyHost is a host where all is well.
+func healthyHost() *Host {
 	var config strings.Builder
-	for _, f := range features() {
+	for _, f := range kernelFeatures() {
 		fmt.Fprintf(&config, "%s=y\n", f.option)
 	}
 
@@ -82,23 +82,23 @@ func zipped(text string) []byte {
 	return b.Bytes()
 }
 
-func (h *Host) put(name, text string) {
+func (h *Host) putFile(name, text string) {
 	h.Root.(fstest.MapFS)[name] = &fstest.MapFile{Data: []byte(text)}
 }
 
-// prints has one program print something else, or fail.
-func (h *Host) prints(command, text string, err error) {
-	was := h.Run
+// stubCommand has one program print something else, or fail.
+func (h *Host) stubCommand(command, text string, err error) {
+	run := h.Run
 	h.Run = func(ctx context.Context, input, name string, args ...string) ([]byte, error) {
 		if name+" "+strings.Join(args, " ") == command {
 			return []byte(text), err
 		}
-		return was(ctx, input, name, args...)
+		return run(ctx, input, name, args...)
 	}
 }
 
 func TestAllIsWell(t *testing.T) {
-	r := healthy().Examine(t.Context(), DefaultFacts())
+	r := healthyHost().Examine(t.Context(), DefaultFacts())
 	for _, f := range r.Findings {
 		if f.Level != OK || f.Remedy != "" || f.Found == "" || strings.Contains(f.Found, "\n") {
 			t.Errorf("%+v", f)
@@ -128,77 +128,77 @@ func TestFindings(t *testing.T) {
 		want  Finding // Found is a part of it
 	}{
 		"a kernel without VXLAN": {host: func(h *Host) {
-			h.put("proc/config.gz", string(zipped("CONFIG_OVERLAY_FS=y\n# CONFIG_VXLAN is not set\n")))
+			h.putFile("proc/config.gz", string(zipped("CONFIG_OVERLAY_FS=y\n# CONFIG_VXLAN is not set\n")))
 		},
 			want: Finding{"kernel", Failure, "CONFIG_VXLAN (networks over several nodes)", "apt-get install linux-image-"}},
 		"a kernel without seccomp": {host: func(h *Host) {
 			var b strings.Builder
-			for _, f := range features() {
+			for _, f := range kernelFeatures() {
 				if f.option != "CONFIG_SECCOMP_FILTER" {
 					fmt.Fprintln(&b, f.option+"=y")
 				}
 			}
 
-			h.put("proc/config.gz", string(zipped(b.String())))
+			h.putFile("proc/config.gz", string(zipped(b.String())))
 		}, want: Finding{"kernel", Warning, "has no CONFIG_SECCOMP_FILTER", "apt-get install linux-image-"}},
 		"a kernel whose modules are not here": {host: func(h *Host) {
 			var b strings.Builder
-			for _, f := range features() {
+			for _, f := range kernelFeatures() {
 				fmt.Fprintln(&b, f.option+"=m")
 			}
 
-			h.put("proc/config.gz", string(zipped(b.String())))
-			h.put("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/veth.ko.xz:\nkernel/net/bridge/bridge.ko: kernel/net/llc/llc.ko\n")
-			h.put("sys/module/overlay/refcnt", "1")
+			h.putFile("proc/config.gz", string(zipped(b.String())))
+			h.putFile("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/veth.ko.xz:\nkernel/net/bridge/bridge.ko: kernel/net/llc/llc.ko\n")
+			h.putFile("sys/module/overlay/refcnt", "1")
 		}, want: Finding{"kernel", Failure, "CONFIG_VXLAN (networks over several nodes), CONFIG_NF_TABLES", "depmod -a " + release}},
 		"a kernel that says nothing": {host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/config.gz") },
 			want: Finding{"kernel", Warning, "does not say what it can", "modprobe configs"}},
 		"a configuration that is none": {
-			host: func(h *Host) { h.put("proc/config.gz", "x") },
+			host: func(h *Host) { h.putFile("proc/config.gz", "x") },
 			want: Finding{"kernel", Warning, "does not say what it can", "modprobe configs"},
 		},
 		"a null device that was replaced": {
-			host: func(h *Host) { h.put("dev/null", "Downloaded\n") },
+			host: func(h *Host) { h.putFile("dev/null", "Downloaded\n") },
 			want: Finding{"/dev/null", Failure, "it is no device", "mknod -m 666 /dev/null c 1 3"},
 		},
-		"cgroups without memory": {host: func(h *Host) { h.put("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids") },
+		"cgroups without memory": {host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids") },
 			want: Finding{"cgroups", Failure, "version 2, without memory", "cgroup_enable=memory"}},
-		"cgroups that are not delegated": {host: func(h *Host) { h.put("sys/fs/cgroup/cgroup.subtree_control", "memory pids") },
+		"cgroups that are not delegated": {host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.subtree_control", "memory pids") },
 			want: Finding{"cgroups", Warning, "cpu, cpuset, io is not delegated", "echo '+cpu +cpuset +io' > /sys/fs/cgroup/cgroup.subtree_control"}},
 		"version 1": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
-			h.put("proc/cgroups",
+			h.putFile("proc/cgroups",
 				"#subsys_name\thierarchy\tnum_cgroups\tenabled\ncpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
 			for _, c := range []string{"cpuset", "cpu", "blkio", "memory", "pids"} {
-				h.put("sys/fs/cgroup/"+c+"/tasks", "")
+				h.putFile("sys/fs/cgroup/"+c+"/tasks", "")
 			}
 		}, want: Finding{"cgroups", OK, "version 1, with cpuset cpu io memory pids", ""}},
 		"version 1 without memory": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
-			h.put("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t0\t1\t0\npids\t5\t1\t1\n")
+			h.putFile("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t0\t1\t0\npids\t5\t1\t1\n")
 		}, want: Finding{"cgroups", Failure, "version 1, without memory", "update-grub"}},
 		"version 1 that is not mounted": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
-			h.put("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
+			h.putFile("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
 		}, want: Finding{"cgroups", Failure, "cpu is not mounted", "mount -t cgroup -o cpu cpu /sys/fs/cgroup/cpu"}},
 		"no cgroups": {
 			host: func(h *Host) { delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers") },
 			want: Finding{"cgroups", Failure, "has none", "mount -t cgroup2"},
 		},
 		"no runc": {
-			host: func(h *Host) { h.prints("runc --version", "", exec.ErrNotFound) },
+			host: func(h *Host) { h.stubCommand("runc --version", "", exec.ErrNotFound) },
 			want: Finding{"runc", Failure, "runc is not installed", "apt-get install runc"},
 		},
 		"an old runc": {
-			host: func(h *Host) { h.prints("runc --version", "runc version 1.0.0~rc93", nil) },
+			host: func(h *Host) { h.stubCommand("runc --version", "runc version 1.0.0~rc93", nil) },
 			want: Finding{"runc", Warning, "older than 1.1", "apt-get install runc"},
 		},
 		"a runc without a version": {
-			host: func(h *Host) { h.prints("runc --version", "hello", nil) },
+			host: func(h *Host) { h.stubCommand("runc --version", "hello", nil) },
 			want: Finding{"runc", Warning, "does not say its version", "apt-get install runc"},
 		},
 		"an nft that fails": {
-			host: func(h *Host) { h.prints("nft --version", "", errors.New("exit status 1")) },
+			host: func(h *Host) { h.stubCommand("nft --version", "", errors.New("exit status 1")) },
 			want: Finding{"nft", Failure, "does not work: exit status 1", "apt-get install nftables"},
 		},
 		"another one's port": {host: func(h *Host) {
@@ -230,21 +230,21 @@ func TestFindings(t *testing.T) {
 			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process shoal-wireguard (7)", true }
 		}, want: Finding{"encryption", OK, "by WireGuard in user space", ""}},
 		"encryption in the kernel": {host: func(h *Host) {
-			h.put("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/wireguard/wireguard.ko.xz:\n")
+			h.putFile("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/wireguard/wireguard.ko.xz:\n")
 		},
 			want: Finding{"encryption", OK, "by the kernel's WireGuard", ""}},
 		"a worker": {
 			facts: func(f *Facts) { f.Member = true },
 			want:  Finding{"port 2377/tcp", OK, "worker, which needs none", ""},
 		},
-		"a filter in the way": {host: func(h *Host) { h.prints("nft -j -t list ruleset", dropping, nil) },
+		"a filter in the way": {host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", dropping, nil) },
 			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops what containers send", "iptables -I FORWARD -i shoal+ -j ACCEPT"}},
 		"a filter that cannot be read": {
-			host: func(h *Host) { h.prints("nft -j -t list ruleset", "", errors.New("boom")) },
+			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", "", errors.New("boom")) },
 			want: Finding{"firewall", Warning, "boom", "nft list ruleset"},
 		},
 		"iptables-legacy": {
-			host: func(h *Host) { h.put("proc/net/ip_tables_names", "filter\n") },
+			host: func(h *Host) { h.putFile("proc/net/ip_tables_names", "filter\n") },
 			want: Finding{"firewall", Warning, "iptables-legacy", "iptables-legacy -S FORWARD"},
 		},
 		"not root": {
@@ -256,28 +256,28 @@ func TestFindings(t *testing.T) {
 			want:  Finding{"firewall", OK, `"firewall" is "manage"`, ""},
 		},
 		"no forwarding yet": {
-			host: func(h *Host) { h.put("proc/sys/net/ipv4/ip_forward", "0\n") },
+			host: func(h *Host) { h.putFile("proc/sys/net/ipv4/ip_forward", "0\n") },
 			want: Finding{"ip_forward", OK, "shoald turns it on", ""},
 		},
 		"no forwarding": {
-			host:  func(h *Host) { h.put("proc/sys/net/ipv4/ip_forward", "0\n") },
+			host:  func(h *Host) { h.putFile("proc/sys/net/ipv4/ip_forward", "0\n") },
 			facts: running,
 			want:  Finding{"ip_forward", Failure, "net.ipv4.ip_forward is 0", "sysctl -w net.ipv4.ip_forward=1"},
 		},
 		"bridged frames": {
-			host: func(h *Host) { h.put("proc/sys/net/bridge/bridge-nf-call-iptables", "1\n") },
+			host: func(h *Host) { h.putFile("proc/sys/net/bridge/bridge-nf-call-iptables", "1\n") },
 			want: Finding{"bridge-nf-call", OK, "is 1", ""},
 		},
 		"frames that are not": {
-			host: func(h *Host) { h.put("proc/sys/net/bridge/bridge-nf-call-iptables", "0\n") },
+			host: func(h *Host) { h.putFile("proc/sys/net/bridge/bridge-nf-call-iptables", "0\n") },
 			want: Finding{"bridge-nf-call", OK, "is 0", ""},
 		},
 		"many connections": {
-			host: func(h *Host) { h.put("proc/sys/net/netfilter/nf_conntrack_count", "200000") },
+			host: func(h *Host) { h.putFile("proc/sys/net/netfilter/nf_conntrack_count", "200000") },
 			want: Finding{"conntrack", Warning, "200000 of 262144 connections, 76 %", "sysctl -w net.netfilter.nf_conntrack_max=524288"},
 		},
 		"too many connections": {
-			host: func(h *Host) { h.put("proc/sys/net/netfilter/nf_conntrack_count", "262000") },
+			host: func(h *Host) { h.putFile("proc/sys/net/netfilter/nf_conntrack_count", "262000") },
 			want: Finding{"conntrack", Failure, "new ones are dropped", "sysctl -w net.netfilter.nf_conntrack_max=524288"},
 		},
 		"no limit": {
@@ -307,7 +307,7 @@ func TestFindings(t *testing.T) {
 		},
 		"a way out over IPv6 only": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "proc/net/route")
-			h.put("proc/net/ipv6_route", strings.Repeat("0", 32)+" 00 "+strings.Repeat("0", 32)+
+			h.putFile("proc/net/ipv6_route", strings.Repeat("0", 32)+" 00 "+strings.Repeat("0", 32)+
 				" 00 fe800000000000000000000000000001 00000400 00000001 00000000 00000003     eth0\n")
 		}, want: Finding{"MTU", OK, "leaves 1430 for networks", ""}},
 		"no way out": {
@@ -325,30 +325,30 @@ func TestFindings(t *testing.T) {
 			want:  Finding{"clock", OK, "3ms off that of manager a", ""},
 		},
 		"a disk to clean": {
-			host: func(h *Host) { h.Disk = used(81, 1) },
+			host: func(h *Host) { h.Disk = diskWithUsage(81, 1) },
 			want: Finding{"disk", Warning, "above 80 % images", "shoal system prune --all"},
 		},
 		"a disk that fills up": {
-			host: func(h *Host) { h.Disk = used(86, 1) },
+			host: func(h *Host) { h.Disk = diskWithUsage(86, 1) },
 			want: Finding{"disk", Warning, "above 90 % the node takes no new tasks", "shoal system prune --all"},
 		},
 		"a full disk": {
-			host: func(h *Host) { h.Disk = used(91, 1) },
+			host: func(h *Host) { h.Disk = diskWithUsage(91, 1) },
 			want: Finding{"disk", Failure, "takes no new tasks, until it is at 85 %", "shoal system prune --all"},
 		},
 		"no inodes": {
-			host: func(h *Host) { h.Disk = used(20, 99) },
+			host: func(h *Host) { h.Disk = diskWithUsage(20, 99) },
 			want: Finding{"disk", Failure, "99 % of its inodes", "shoal system prune --all"},
 		},
 		"limits that are off": {
-			host:  func(h *Host) { h.Disk = used(99, 1) },
+			host:  func(h *Host) { h.Disk = diskWithUsage(99, 1) },
 			facts: func(f *Facts) { f.Cleanup, f.Full = 0, 0 },
 			want:  Finding{"disk", OK, "99 % used", ""},
 		},
 		"no folder": {host: func(h *Host) {
 			h.Disk = func(dir string) (Disk, error) {
 				if dir == "/" {
-					return used(3, 3)(dir)
+					return diskWithUsage(3, 3)(dir)
 				}
 
 				return Disk{}, errors.New("no such file or directory")
@@ -361,15 +361,15 @@ func TestFindings(t *testing.T) {
 		},
 		"a peer that refuses": {host: func(h *Host) {
 			h.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
-		}, facts: peer("node2"),
+		}, facts: withPeer("node2"),
 			want: Finding{"peer node2", Failure, "2377/tcp: refused", "ssh node2 shoal doctor"}},
 		"a peer that is silent": {host: func(h *Host) {
 			h.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, context.DeadlineExceeded }
-		}, facts: peer("node2:2399"),
+		}, facts: withPeer("node2:2399"),
 			want: Finding{"peer node2", Failure, "2399/tcp: no answer", "ping -c 3 node2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h, f := healthy(), DefaultFacts()
+			h, f := healthyHost(), DefaultFacts()
 			if c.host != nil {
 				c.host(h)
 			}
@@ -397,7 +397,7 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-func used(percent, inodes int) func(string) (Disk, error) {
+func diskWithUsage(percent, inodes int) func(string) (Disk, error) {
 	return func(string) (Disk, error) {
 		return Disk{
 			Used:       percent,
@@ -408,10 +408,10 @@ func used(percent, inodes int) func(string) (Disk, error) {
 	}
 }
 
-func peer(addr string) func(*Facts) { return func(f *Facts) { f.Peers = []string{addr} } }
+func withPeer(addr string) func(*Facts) { return func(f *Facts) { f.Peers = []string{addr} } }
 
-// TestPeersOfTheKernel asks real sockets.
-func TestPeersOfTheKernel(t *testing.T) {
+// TestPeersWithRealSockets asks real sockets.
+func TestPeersWithRealSockets(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -426,7 +426,7 @@ func TestPeersOfTheKernel(t *testing.T) {
 	h, f := ThisHost(), DefaultFacts()
 	f.Peers = []string{l.Addr().String()}
 	f.Tunnels = netip.MustParseAddrPort(udp.LocalAddr().String()).Port()
-	if got := h.peers(t.Context(), &f); len(got) != 1 || got[0].Level != OK || !strings.Contains(got[0].Found, "/udp: not refused") {
+	if got := h.checkPeers(t.Context(), &f); len(got) != 1 || got[0].Level != OK || !strings.Contains(got[0].Found, "/udp: not refused") {
 		t.Errorf("a peer that is there: %+v", got)
 	}
 
@@ -434,7 +434,7 @@ func TestPeersOfTheKernel(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if got := h.peers(t.Context(), &f); got[0].Level != Warning || !strings.Contains(got[0].Found, "/udp: refused") {
+	if got := h.checkPeers(t.Context(), &f); got[0].Level != Warning || !strings.Contains(got[0].Found, "/udp: refused") {
 		t.Errorf("a peer without tunnels: %+v", got)
 	}
 }

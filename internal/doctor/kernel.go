@@ -17,17 +17,17 @@ import (
 	"strings"
 )
 
-// feature is something of the kernel: its option, the module that brings it, and what it is for.
-type feature struct {
-	option string
-	module string
-	what   string
-	level  Level // if it is missing
+// kernelFeature is something of the kernel: its option, the module that brings it, and what it is for.
+type kernelFeature struct {
+	option    string
+	module    string
+	neededFor string
+	level     Level // if it is missing
 }
 
-// features are what the engine and the network use. The options' names are those of Linux 6.x.
-func features() []feature {
-	return []feature{
+// kernelFeatures are what the engine and the network use. The options' names are those of Linux 6.x.
+func kernelFeatures() []kernelFeature {
+	return []kernelFeature{
 		{"CONFIG_OVERLAY_FS", "overlay", "images", Failure},
 		{"CONFIG_VETH", "veth", "containers' interfaces", Failure},
 		{"CONFIG_BRIDGE", "bridge", "networks", Failure},
@@ -43,39 +43,39 @@ func features() []feature {
 	}
 }
 
-// devices looks at /dev/null, which containers without an input read. A program that runs as root and removes or replaces what it
+// checkDevNull looks at /dev/null, which containers without an input read. A program that runs as root and removes or replaces what it
 // believes to be its own file makes it a file, in which the next program's output stays for the others to read.
-func (h *Host) devices(context.Context, *Facts) []Finding {
+func (h *Host) checkDevNull(context.Context, *Facts) []Finding {
 	null, err := fs.Stat(h.Root, "dev/null")
 	if err == nil && null.Mode()&fs.ModeCharDevice != 0 {
 		return nil
 	}
-	return one("/dev/null", Failure, "rm -f /dev/null && mknod -m 666 /dev/null c 1 3", "it is no device: containers read what other programs wrote to it")
+	return finding("/dev/null", Failure, "rm -f /dev/null && mknod -m 666 /dev/null c 1 3", "it is no device: containers read what other programs wrote to it")
 }
 
-func (h *Host) kernel(context.Context, *Facts) []Finding {
-	options, from := h.options()
-	modules := h.modules()
+func (h *Host) checkKernel(context.Context, *Facts) []Finding {
+	options, source := h.kernelConfig()
+	modules := h.kernelModules()
 	var missing, unknown []string
 	level := OK
-	load := ""
-	for _, f := range features() {
-		set, known := options[f.option]
+	modulesHint := ""
+	for _, f := range kernelFeatures() {
+		value, known := options[f.option]
 		_, loaded := modules[f.module]
 		switch {
-		case set == "y", f.module != "" && loaded:
+		case value == "y", f.module != "" && loaded:
 			continue
-		case set == "m" && f.module == "": // what is no module of its own is there with its option
+		case value == "m" && f.module == "": // what is no module of its own is there with its option
 			continue
-		case known && set == "m":
+		case known && value == "m":
 			// Built, and not on this host's disk: an image of a kernel without its modules.
-			load = " Its modules are missing below /lib/modules/" + h.Release
+			modulesHint = " Its modules are missing below /lib/modules/" + h.Release
 		case options == nil:
 			unknown = append(unknown, f.option)
 			continue
 		}
 
-		missing = append(missing, fmt.Sprintf("%s (%s)", f.option, f.what))
+		missing = append(missing, fmt.Sprintf("%s (%s)", f.option, f.neededFor))
 		if f.level == Failure {
 			level = Failure
 		} else if level == OK {
@@ -86,24 +86,24 @@ func (h *Host) kernel(context.Context, *Facts) []Finding {
 	switch {
 	case len(missing) > 0:
 		remedy := "apt-get install linux-image-" + runtime.GOARCH
-		if load != "" {
+		if modulesHint != "" {
 			remedy = "depmod -a " + h.Release
 		}
 
-		return one("kernel", level, remedy, "Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), load)
+		return finding("kernel", level, remedy, "Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), modulesHint)
 	case len(unknown) > 0:
-		return one("kernel", Warning, "modprobe configs", "Linux %s does not say what it can: neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
+		return finding("kernel", Warning, "modprobe configs", "Linux %s does not say what it can: neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
 			h.Release, h.Release, strings.Join(unknown, ", "))
 	}
 
-	return one("kernel", OK, "", "Linux %s has all that is needed, says %s", h.Release, from)
+	return finding("kernel", OK, "", "Linux %s has all that is needed, says %s", h.Release, source)
 }
 
-// maxConfig is how many bytes of a kernel's configuration are read: one is some 300 KB.
-const maxConfig = 8 << 20
+// maxKernelConfigBytes is how many bytes of a kernel's configuration are read: one is some 300 KB.
+const maxKernelConfigBytes = 8 << 20
 
-// options is the kernel's configuration; nil if it is not to be had.
-func (h *Host) options() (options map[string]string, from string) {
+// kernelConfig is the kernel's configuration; nil if it is not to be had.
+func (h *Host) kernelConfig() (options map[string]string, source string) {
 	for _, name := range []string{"proc/config.gz", "boot/config-" + h.Release} {
 		f, err := h.Root.Open(name)
 		if err != nil {
@@ -120,7 +120,7 @@ func (h *Host) options() (options map[string]string, from string) {
 		}
 
 		options = map[string]string{}
-		for lines := bufio.NewScanner(io.LimitReader(r, maxConfig)); lines.Scan(); {
+		for lines := bufio.NewScanner(io.LimitReader(r, maxKernelConfigBytes)); lines.Scan(); {
 			if k, v, ok := strings.Cut(lines.Text(), "="); ok {
 				options[k] = v
 			}
@@ -132,8 +132,8 @@ func (h *Host) options() (options map[string]string, from string) {
 	return nil, "/sys/module"
 }
 
-// modules are those that are loaded, built in or on the disk.
-func (h *Host) modules() map[string]struct{} {
+// kernelModules are those that are loaded, built in or on the disk.
+func (h *Host) kernelModules() map[string]struct{} {
 	all := map[string]struct{}{}
 	loaded, _ := fs.ReadDir(h.Root, "sys/module") // without it there are none
 	for _, d := range loaded {
@@ -141,7 +141,7 @@ func (h *Host) modules() map[string]struct{} {
 	}
 
 	for _, file := range []string{"modules.builtin", "modules.dep"} {
-		text, _ := h.read("lib/modules/" + h.Release + "/" + file)
+		text, _ := h.readFile("lib/modules/" + h.Release + "/" + file)
 		for line := range strings.Lines(text) {
 			name, _, _ := strings.Cut(strings.TrimSpace(line), ":")
 			name, _, _ = strings.Cut(path.Base(name), ".ko")
@@ -152,38 +152,38 @@ func (h *Host) modules() map[string]struct{} {
 	return all
 }
 
-// controllers are those that limits of containers need.
-func controllers() []string { return []string{"cpu", "cpuset", "io", "memory", "pids"} }
+// requiredControllers are those that limits of containers need.
+func requiredControllers() []string { return []string{"cpu", "cpuset", "io", "memory", "pids"} }
 
-func (h *Host) cgroups(context.Context, *Facts) []Finding {
+func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	const check = "cgroups"
-	missing := func(have []string) (none []string) {
-		for _, c := range controllers() {
+	missingFrom := func(have []string) (missing []string) {
+		for _, c := range requiredControllers() {
 			if !slices.Contains(have, c) {
-				none = append(none, c)
+				missing = append(missing, c)
 			}
 		}
 
-		return none
+		return missing
 	}
-	if text, ok := h.read("sys/fs/cgroup/cgroup.controllers"); ok {
+	if text, ok := h.readFile("sys/fs/cgroup/cgroup.controllers"); ok {
 		have := strings.Fields(text)
-		if none := missing(have); len(none) > 0 {
-			return one(check, Failure, enable(none), "version 2, without %s: limits of containers by them are refused", strings.Join(none, ", "))
+		if missing := missingFrom(have); len(missing) > 0 {
+			return finding(check, Failure, enableControllersCommand(missing), "version 2, without %s: limits of containers by them are refused", strings.Join(missing, ", "))
 		}
 
-		below, _ := h.read("sys/fs/cgroup/cgroup.subtree_control")
-		if none := missing(strings.Fields(below)); len(none) > 0 {
-			return one(check, Warning, "echo '+"+strings.Join(none, " +")+"' > /sys/fs/cgroup/cgroup.subtree_control",
-				"version 2, with %s; %s is not delegated to cgroups below the root yet", strings.Join(have, " "), strings.Join(none, ", "))
+		delegated, _ := h.readFile("sys/fs/cgroup/cgroup.subtree_control")
+		if missing := missingFrom(strings.Fields(delegated)); len(missing) > 0 {
+			return finding(check, Warning, "echo '+"+strings.Join(missing, " +")+"' > /sys/fs/cgroup/cgroup.subtree_control",
+				"version 2, with %s; %s is not delegated to cgroups below the root yet", strings.Join(have, " "), strings.Join(missing, ", "))
 		}
 
-		return one(check, OK, "", "version 2, with %s, delegated", strings.Join(have, " "))
+		return finding(check, OK, "", "version 2, with %s, delegated", strings.Join(have, " "))
 	}
 
-	text, ok := h.read("proc/cgroups")
+	text, ok := h.readFile("proc/cgroups")
 	if !ok {
-		return one(check, Failure, "mount -t cgroup2 cgroup2 /sys/fs/cgroup", "the kernel has none, or /proc is not mounted")
+		return finding(check, Failure, "mount -t cgroup2 cgroup2 /sys/fs/cgroup", "the kernel has none, or /proc is not mounted")
 	}
 
 	var have []string
@@ -193,62 +193,62 @@ func (h *Host) cgroups(context.Context, *Facts) []Finding {
 		}
 	}
 
-	if none := missing(have); len(none) > 0 {
-		return one(check, Failure, enable(none), "version 1, without %s: limits of containers by them are refused", strings.Join(none, ", "))
+	if missing := missingFrom(have); len(missing) > 0 {
+		return finding(check, Failure, enableControllersCommand(missing), "version 1, without %s: limits of containers by them are refused", strings.Join(missing, ", "))
 	}
 
-	for _, c := range controllers() {
+	for _, c := range requiredControllers() {
 		name := strings.Replace(c, "io", "blkio", 1)
 		if _, err := fs.Stat(h.Root, "sys/fs/cgroup/"+name); err != nil {
 			mount := fmt.Sprintf("mkdir -p /sys/fs/cgroup/%[1]s && mount -t cgroup -o %[1]s %[1]s /sys/fs/cgroup/%[1]s", name)
-			return one(check, Failure, mount, "version 1, and %s is not mounted", name)
+			return finding(check, Failure, mount, "version 1, and %s is not mounted", name)
 		}
 	}
 
-	return one(check, OK, "", "version 1, with %s", strings.Join(have, " "))
+	return finding(check, OK, "", "version 1, with %s", strings.Join(have, " "))
 }
 
-// enable is how a kernel is told to have controllers, at its next start.
-func enable(names []string) string {
+// enableControllersCommand is how a kernel is told to have controllers, at its next start.
+func enableControllersCommand(names []string) string {
 	args := "cgroup_enable=" + strings.Join(names, " cgroup_enable=")
 	return `sed -i 's/^GRUB_CMDLINE_LINUX="/&` + args + ` /' /etc/default/grub && update-grub && reboot`
 }
 
 // program is one that the distribution brings.
 type program struct {
-	check   string
-	name    string
-	pkg     string // Debian's
-	atLeast [2]int // the oldest version that Shoal's tests have seen work
+	check      string
+	name       string
+	pkg        string // Debian's
+	minVersion [2]int // the oldest version that Shoal's tests have seen work
 }
 
-var version = regexp.MustCompile(`v?(\d+)\.(\d+)(\.\d+)?\S*`)
+var versionPattern = regexp.MustCompile(`v?(\d+)\.(\d+)(\.\d+)?\S*`)
 
-func (h *Host) programs(ctx context.Context, f *Facts) []Finding {
-	runc := program{check: "runc", name: f.Runtime, pkg: "runc", atLeast: [2]int{1, 1}}
-	nft := program{check: "nft", name: "nft", pkg: "nftables", atLeast: [2]int{1, 0}}
+func (h *Host) checkPrograms(ctx context.Context, f *Facts) []Finding {
+	runc := program{check: "runc", name: f.Runtime, pkg: "runc", minVersion: [2]int{1, 1}}
+	nft := program{check: "nft", name: "nft", pkg: "nftables", minVersion: [2]int{1, 0}}
 	return append(h.checkProgram(ctx, runc), h.checkProgram(ctx, nft)...)
 }
 
 func (h *Host) checkProgram(ctx context.Context, p program) []Finding {
 	install := "apt-get install " + p.pkg
 	out, err := h.Run(ctx, "", p.name, "--version")
-	match := version.FindStringSubmatch(string(out))
+	match := versionPattern.FindStringSubmatch(string(out))
 	switch {
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return one(p.check, Failure, install, "the program %s is not installed", p.name)
+		return finding(p.check, Failure, install, "the program %s is not installed", p.name)
 	case err != nil:
-		return one(p.check, Failure, install, "%s --version does not work: %s", p.name, err)
+		return finding(p.check, Failure, install, "%s --version does not work: %s", p.name, err)
 	case match == nil:
-		return one(p.check, Warning, install, "%s does not say its version", p.name)
+		return finding(p.check, Warning, install, "%s does not say its version", p.name)
 	}
 
 	installed := strings.TrimPrefix(match[0], "v")
 	major, _ := strconv.Atoi(match[1])
 	minor, _ := strconv.Atoi(match[2])
-	if major < p.atLeast[0] || major == p.atLeast[0] && minor < p.atLeast[1] {
-		return one(p.check, Warning, install, "version %s is older than %d.%d, the oldest that was tried", installed, p.atLeast[0], p.atLeast[1])
+	if major < p.minVersion[0] || major == p.minVersion[0] && minor < p.minVersion[1] {
+		return finding(p.check, Warning, install, "version %s is older than %d.%d, the oldest that was tried", installed, p.minVersion[0], p.minVersion[1])
 	}
 
-	return one(p.check, OK, "", "version %s", installed)
+	return finding(p.check, OK, "", "version %s", installed)
 }

@@ -20,25 +20,25 @@ import (
 const (
 	// dialTimeout bounds the look at one peer.
 	dialTimeout = 3 * time.Second
-	// refusal is how long a peer's kernel has to say that nobody takes tunnels there.
-	refusal = 300 * time.Millisecond
+	// udpProbeTimeout is how long a peer's kernel has to say that nobody takes tunnels there.
+	udpProbeTimeout = 300 * time.Millisecond
 	// minMTU is what IPv6 and many a program want of a link, in bytes (RFC 8200).
 	minMTU = 1280
 )
 
-func (h *Host) ports(_ context.Context, f *Facts) []Finding {
+func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 	var all []Finding
 	swarm := fmt.Sprintf("port %d/tcp", f.Port)
 	owner, held := h.Owner("tcp", netip.IPv4Unspecified(), f.Port)
 	switch {
 	case !held && f.Member:
-		all = append(all, one(swarm, OK, "", "free: this node is a worker, which needs none")...)
+		all = append(all, finding(swarm, OK, "", "free: this node is a worker, which needs none")...)
 	case !held:
-		all = append(all, one(swarm, OK, "", "free")...)
+		all = append(all, finding(swarm, OK, "", "free")...)
 	case strings.HasPrefix(owner, "process shoald "):
-		all = append(all, one(swarm, OK, "", "held by shoald")...)
+		all = append(all, finding(swarm, OK, "", "held by shoald")...)
 	default:
-		all = append(all, one(swarm, Failure, fmt.Sprintf("ss -ltnp 'sport = :%d'", f.Port),
+		all = append(all, finding(swarm, Failure, fmt.Sprintf("ss -ltnp 'sport = :%d'", f.Port),
 			"held by %s: 'swarm init' and 'swarm join' as a manager need it, or another one by --listen-addr", cmp.Or(owner, "a process that cannot be seen from here"))...)
 	}
 
@@ -46,40 +46,40 @@ func (h *Host) ports(_ context.Context, f *Facts) []Finding {
 	owner, held = h.Owner("udp", netip.IPv4Unspecified(), f.Tunnels)
 	switch {
 	case !held:
-		all = append(all, one(tunnels, OK, "", "free")...)
+		all = append(all, finding(tunnels, OK, "", "free")...)
 	case owner == "":
 		// Tunnels of several programs share the kernel's socket; they differ in their network identifiers.
-		all = append(all, one(tunnels, OK, "", "held by the kernel, for tunnels")...)
+		all = append(all, finding(tunnels, OK, "", "held by the kernel, for tunnels")...)
 	default:
-		all = append(all, one(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: no tunnels to other nodes, or another port by 'swarm init --data-path-port'", owner)...)
+		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: no tunnels to other nodes, or another port by 'swarm init --data-path-port'", owner)...)
 	}
 
 	return all
 }
 
-// encryption says who encrypts what the swarm's encrypted networks send to other nodes.
-func (h *Host) encryption(_ context.Context, f *Facts) []Finding {
+// checkEncryption says who encrypts what the swarm's encrypted networks send to other nodes.
+func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 	const check = "encryption"
-	options, _ := h.options()
-	_, loaded := h.modules()["wireguard"]
+	options, _ := h.kernelConfig()
+	_, loaded := h.kernelModules()["wireguard"]
 	owner, held := h.Owner("udp", netip.IPv4Unspecified(), f.Encrypted)
 	switch {
 	case held && owner != "" && !strings.HasPrefix(owner, "process shoal-wireguard "):
-		return one(check, Warning, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Encrypted),
+		return finding(check, Warning, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Encrypted),
 			`%d/udp is held by %s: tasks on encrypted networks go to other nodes. Free it, or set "encrypted-port" in daemon.json`, f.Encrypted, owner)
 	case f.Unencrypted != "":
-		return one(check, Warning, "modprobe wireguard", "tasks on encrypted networks go to other nodes: %s", f.Unencrypted)
+		return finding(check, Warning, "modprobe wireguard", "tasks on encrypted networks go to other nodes: %s", f.Unencrypted)
 	case loaded || options["CONFIG_WIREGUARD"] == "y":
-		return one(check, OK, "", "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.Encrypted)
+		return finding(check, OK, "", "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.Encrypted)
 	}
 
-	return one(check, OK, "", "of encrypted networks: by WireGuard in user space, port %d/udp, which is far slower than the kernel's; this kernel has none", f.Encrypted)
+	return finding(check, OK, "", "of encrypted networks: by WireGuard in user space, port %d/udp, which is far slower than the kernel's; this kernel has none", f.Encrypted)
 }
 
-func (h *Host) firewall(ctx context.Context, f *Facts) []Finding {
+func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	const check = "firewall"
 	if !h.Superuser {
-		return one(check, Warning, "sudo shoal doctor", "only root may read the packet filter")
+		return finding(check, Warning, "sudo shoal doctor", "only root may read the packet filter")
 	}
 
 	nft := func(ctx context.Context, input string, args ...string) ([]byte, error) {
@@ -87,7 +87,7 @@ func (h *Host) firewall(ctx context.Context, f *Facts) []Finding {
 	}
 	rules, err := firewall.Read(ctx, nft)
 	if err != nil {
-		return one(check, Warning, "nft list ruleset", "%s", err)
+		return finding(check, Warning, "nft list ruleset", "%s", err)
 	}
 
 	var all []Finding
@@ -97,87 +97,87 @@ func (h *Host) firewall(ctx context.Context, f *Facts) []Finding {
 			level = Warning
 		}
 
-		all = append(all, one(check, level, o.Remedy, "%s", o.String())...)
+		all = append(all, finding(check, level, o.Remedy, "%s", o.String())...)
 	}
 
-	if legacy, _ := h.read("proc/net/ip_tables_names"); strings.Contains(legacy, "filter") {
-		all = append(all, one(check, Warning, "iptables-legacy -S FORWARD", "there are rules of iptables-legacy, which cannot be read here: look whether they let packets of shoal+ through")...)
+	if legacy, _ := h.readFile("proc/net/ip_tables_names"); strings.Contains(legacy, "filter") {
+		all = append(all, finding(check, Warning, "iptables-legacy -S FORWARD", "there are rules of iptables-legacy, which cannot be read here: look whether they let packets of shoal+ through")...)
 	}
 
 	switch {
 	case len(all) > 0:
 		return all
 	case f.Managed:
-		return one(check, OK, "", `nobody drops what is forwarded; "firewall" is "manage"`)
+		return finding(check, OK, "", `nobody drops what is forwarded; "firewall" is "manage"`)
 	}
 
-	return one(check, OK, "", "nobody drops what is forwarded")
+	return finding(check, OK, "", "nobody drops what is forwarded")
 }
 
-func (h *Host) forwarding(_ context.Context, f *Facts) []Finding {
+func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {
 	const name = "net.ipv4.ip_forward"
 	const remedy = "sysctl -w net.ipv4.ip_forward=1"
 
 	var all []Finding
-	switch v, ok := h.read("proc/sys/net/ipv4/ip_forward"); {
+	switch v, ok := h.readFile("proc/sys/net/ipv4/ip_forward"); {
 	case v == "1":
-		all = one("ip_forward", OK, "", "%s is 1", name)
+		all = finding("ip_forward", OK, "", "%s is 1", name)
 	case ok && !f.Running:
-		all = one("ip_forward", OK, "", "%s is %s; shoald turns it on", name, v)
+		all = finding("ip_forward", OK, "", "%s is %s; shoald turns it on", name, v)
 	case ok:
-		all = one("ip_forward", Failure, remedy, "%s is %s, though shoald turns it on: containers reach nothing, and nothing reaches them. Something turns it off again", name, v)
+		all = finding("ip_forward", Failure, remedy, "%s is %s, though shoald turns it on: containers reach nothing, and nothing reaches them. Something turns it off again", name, v)
 	default:
-		all = one("ip_forward", Failure, remedy, "%s cannot be read", name)
+		all = finding("ip_forward", Failure, remedy, "%s cannot be read", name)
 	}
 
 	const bridge = "net.bridge.bridge-nf-call-iptables"
-	switch v, ok := h.read("proc/sys/net/bridge/bridge-nf-call-iptables"); {
+	switch v, ok := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables"); {
 	case !ok:
-		return append(all, one("bridge-nf-call", OK, "", "br_netfilter is not loaded: frames between containers of a host are not filtered")...)
+		return append(all, finding("bridge-nf-call", OK, "", "br_netfilter is not loaded: frames between containers of a host are not filtered")...)
 	case v == "1":
-		return append(all, one("bridge-nf-call", OK, "", "%s is 1: frames between containers of a host pass its packet filter, where Shoal lets them through; see firewall", bridge)...)
+		return append(all, finding("bridge-nf-call", OK, "", "%s is 1: frames between containers of a host pass its packet filter, where Shoal lets them through; see firewall", bridge)...)
 	default:
-		return append(all, one("bridge-nf-call", OK, "", "%s is %s", bridge, v)...)
+		return append(all, finding("bridge-nf-call", OK, "", "%s is %s", bridge, v)...)
 	}
 }
 
 // The parts of the table of connections, in percent, from which it is said that it fills up, and that it is full for bursts.
 const (
-	conntrackHigh = 75
-	conntrackFull = 95
+	conntrackWarnPercent = 75
+	conntrackFailPercent = 95
 )
 
-func (h *Host) conntrack(context.Context, *Facts) []Finding {
+func (h *Host) checkConntrack(context.Context, *Facts) []Finding {
 	const check = "conntrack"
-	number := func(name string) int {
-		text, _ := h.read("proc/sys/net/netfilter/" + name)
+	readInt := func(name string) int {
+		text, _ := h.readFile("proc/sys/net/netfilter/" + name)
 		n, _ := strconv.Atoi(text)
 		return n
 	}
-	count, limit := number("nf_conntrack_count"), number("nf_conntrack_max")
+	count, limit := readInt("nf_conntrack_count"), readInt("nf_conntrack_max")
 	if limit <= 0 {
-		return one(check, OK, "", "no limit of connections, or nobody has followed one yet")
+		return finding(check, OK, "", "no limit of connections, or nobody has followed one yet")
 	}
 
 	used := count * 100 / limit
 	level := OK
 	switch {
-	case used >= conntrackFull:
+	case used >= conntrackFailPercent:
 		level = Failure
-	case used >= conntrackHigh:
+	case used >= conntrackWarnPercent:
 		level = Warning
 	default:
-		return one(check, OK, "", "%d of %d connections", count, limit)
+		return finding(check, OK, "", "%d of %d connections", count, limit)
 	}
 
-	return one(check, level, fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit), "%d of %d connections, %d %%: when all are used, new ones are dropped", count, limit, used)
+	return finding(check, level, fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit), "%d of %d connections, %d %%: when all are used, new ones are dropped", count, limit, used)
 }
 
 // uplink is the interface of the default route; "" if there is none.
 func (h *Host) uplink() string {
-	text, ok := h.read("proc/thread-self/net/route")
+	text, ok := h.readFile("proc/thread-self/net/route")
 	if !ok {
-		text, _ = h.read("proc/net/route")
+		text, _ = h.readFile("proc/net/route")
 	}
 
 	for line := range strings.Lines(text) {
@@ -191,9 +191,9 @@ func (h *Host) uplink() string {
 
 // uplink6 is the same of IPv6 (net/ipv6/route.c, rt6_info_route).
 func (h *Host) uplink6() string {
-	text, ok := h.read("proc/thread-self/net/ipv6_route")
+	text, ok := h.readFile("proc/thread-self/net/ipv6_route")
 	if !ok {
-		text, _ = h.read("proc/net/ipv6_route")
+		text, _ = h.readFile("proc/net/ipv6_route")
 	}
 
 	for line := range strings.Lines(text) {
@@ -205,8 +205,8 @@ func (h *Host) uplink6() string {
 	return ""
 }
 
-// mtu reckons with the tunnels that there are, and else with those that the way out would carry.
-func (h *Host) mtu(_ context.Context, f *Facts) []Finding {
+// checkMTU reckons with the tunnels that there are, and else with those that the way out would carry.
+func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	const check = "MTU"
 	from := f.From
 	name := ""
@@ -226,40 +226,40 @@ func (h *Host) mtu(_ context.Context, f *Facts) []Finding {
 	}
 
 	if name == "" {
-		return one(check, OK, "", "there is no default route whose interface would carry tunnels")
+		return finding(check, OK, "", "there is no default route whose interface would carry tunnels")
 	}
 
-	under, err := h.MTU(name)
+	underlay, err := h.MTU(name)
 	if err != nil {
-		return one(check, Warning, "ip link show "+name, "that of %s cannot be read: %s", name, err)
+		return finding(check, Warning, "ip link show "+name, "that of %s cannot be read: %s", name, err)
 	}
 
-	room := under - overhead.Of(from, false)
-	sealed := under - overhead.Of(from, true)
-	if room < minMTU {
-		return one(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for networks over several nodes, fewer than %d", name, under, room, minMTU)
+	plain := underlay - overhead.Of(from, false)
+	encrypted := underlay - overhead.Of(from, true)
+	if plain < minMTU {
+		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for networks over several nodes, fewer than %d", name, underlay, plain, minMTU)
 	}
 
-	mesh := room
+	mesh := plain
 	if f.Sealed {
-		mesh = sealed
+		mesh = encrypted
 	}
 
 	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > mesh {
-		return one(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh), "%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost", name, under, mesh, tunnel)
+		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh), "%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost", name, underlay, mesh, tunnel)
 	}
 
-	return one(check, OK, "", "%s has %d bytes, which leaves %d for networks over several nodes, and %d for encrypted ones", name, under, room, sealed)
+	return finding(check, OK, "", "%s has %d bytes, which leaves %d for networks over several nodes, and %d for encrypted ones", name, underlay, plain, encrypted)
 }
 
-// peers looks whether other nodes can be reached.
-func (h *Host) peers(ctx context.Context, f *Facts) []Finding {
+// checkPeers looks whether other nodes can be reached.
+func (h *Host) checkPeers(ctx context.Context, f *Facts) []Finding {
 	found := make([][]Finding, len(f.Peers))
 	done := make(chan struct{})
 	for i, p := range f.Peers {
 		go func() {
 			defer func() { done <- struct{}{} }()
-			found[i] = h.peer(ctx, p, f)
+			found[i] = h.checkPeer(ctx, p, f)
 		}()
 	}
 
@@ -275,44 +275,44 @@ func (h *Host) peers(ctx context.Context, f *Facts) []Finding {
 	return all
 }
 
-func (h *Host) peer(ctx context.Context, peer string, f *Facts) []Finding {
+func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 	host, port, err := net.SplitHostPort(peer)
 	if err != nil {
 		host, port = peer, strconv.Itoa(int(f.Port))
 	}
 
 	check := "peer " + host
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout+refusal)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout+udpProbeTimeout)
 	defer cancel()
 	began := time.Now()
 	c, err := h.Dial(ctx, "tcp", net.JoinHostPort(host, port))
 	if err != nil {
-		why := err.Error()
+		reason := err.Error()
 		remedy := "ping -c 3 " + host
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED):
-			why = "refused: no manager listens there"
+			reason = "refused: no manager listens there"
 			remedy = fmt.Sprintf("ssh %s shoal doctor", host)
 		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), isTimeout(err):
-			why = "no answer: a packet filter between, or the host is off"
+			reason = "no answer: a packet filter between, or the host is off"
 		}
 
-		return one(check, Failure, remedy, "%s/tcp: %s", port, why)
+		return finding(check, Failure, remedy, "%s/tcp: %s", port, reason)
 	}
 
 	took := time.Since(began).Round(100 * time.Microsecond)
 	_ = c.Close()
 	tunnels := strconv.Itoa(int(f.Tunnels))
-	if h.refuses(ctx, net.JoinHostPort(host, tunnels)) {
-		return one(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host), "%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no network over several nodes yet", port, took, tunnels)
+	if h.udpRefused(ctx, net.JoinHostPort(host, tunnels)) {
+		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host), "%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no network over several nodes yet", port, took, tunnels)
 	}
 
-	return one(check, OK, "", "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)
+	return finding(check, OK, "", "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)
 }
 
-// refuses says whether a host's kernel says that nobody takes tunnels there. What is sent is a VXLAN header without the flag
+// udpRefused says whether a host's kernel says that nobody takes tunnels there. What is sent is a VXLAN header without the flag
 // that makes it one, which every receiver drops.
-func (h *Host) refuses(ctx context.Context, addr string) bool {
+func (h *Host) udpRefused(ctx context.Context, addr string) bool {
 	c, err := h.Dial(ctx, "udp", addr)
 	if err != nil {
 		return false
@@ -322,7 +322,7 @@ func (h *Host) refuses(ctx context.Context, addr string) bool {
 	if _, err := c.Write(make([]byte, 8)); err != nil {
 		return false
 	}
-	if err := c.SetReadDeadline(time.Now().Add(refusal)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(udpProbeTimeout)); err != nil {
 		return false
 	}
 

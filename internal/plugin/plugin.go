@@ -28,24 +28,24 @@ import (
 )
 
 const (
-	// maxAnswer is the largest answer in bytes: a secret of the largest size in base64, and room to spare.
-	maxAnswer = 1 << 20
-	// maxCalls is how many calls wait for answers at a time.
-	maxCalls = 16
+	// maxResponseBytes is the largest answer in bytes: a secret of the largest size in base64, and room to spare.
+	maxResponseBytes = 1 << 20
+	// maxConcurrentCalls is how many calls wait for answers at a time.
+	maxConcurrentCalls = 16
 	// mimeType is what Docker says it accepts.
 	mimeType = "application/vnd.docker.plugins.v1.2+json"
 )
 
 // Plugins are those that this host can reach. Its methods are safe for concurrent use.
 type Plugins struct {
-	sockets string
-	specs   []string
-	calls   chan struct{}
+	socketDir string
+	specDirs  []string
+	callSlots chan struct{}
 }
 
 // New returns the plugins whose sockets and specifications are in the folders; Docker's are [Sockets] and [Specs].
-func New(sockets string, specs []string) *Plugins {
-	return &Plugins{sockets: sockets, specs: specs, calls: make(chan struct{}, maxCalls)}
+func New(socketDir string, specDirs []string) *Plugins {
+	return &Plugins{socketDir: socketDir, specDirs: specDirs, callSlots: make(chan struct{}, maxConcurrentCalls)}
 }
 
 // Sockets is where Docker looks for plugins' sockets.
@@ -63,26 +63,26 @@ type endpoint struct {
 	}
 }
 
-// find returns the endpoint of a plugin. A socket comes before a file, as in Docker. The error is NotFound if there is
+// findEndpoint returns the endpoint of a plugin. A socket comes before a file, as in Docker. The error is NotFound if there is
 // neither.
-func (p *Plugins) find(name string) (endpoint, error) {
+func (p *Plugins) findEndpoint(name string) (endpoint, error) {
 	var e endpoint
 	if name == "" || name != filepath.Base(name) || name[0] == '.' {
 		return e, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid name of a plugin: %q", name))
 	}
 
 	// Each may be in a folder of the plugin's name.
-	places := func(dir, ext string) []string {
+	candidates := func(dir, ext string) []string {
 		return []string{filepath.Join(dir, name+ext), filepath.Join(dir, name, name+ext)}
 	}
-	for _, path := range places(p.sockets, ".sock") {
+	for _, path := range candidates(p.socketDir, ".sock") {
 		if fi, err := os.Stat(path); err == nil && fi.Mode()&os.ModeSocket != 0 {
 			return endpoint{Addr: "unix://" + path}, nil
 		}
 	}
 
-	for _, dir := range p.specs {
-		for _, path := range slices.Concat(places(dir, ".spec"), places(dir, ".json")) {
+	for _, dir := range p.specDirs {
+		for _, path := range slices.Concat(candidates(dir, ".spec"), candidates(dir, ".json")) {
 			b, err := os.ReadFile(path)
 			switch {
 			case errors.Is(err, os.ErrNotExist):
@@ -104,11 +104,11 @@ func (p *Plugins) find(name string) (endpoint, error) {
 
 	return e, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
 		"plugin %q not found: there is no %s, nor a .spec or .json file of that name in %s",
-		name, filepath.Join(p.sockets, name+".sock"), strings.Join(p.specs, " or ")))
+		name, filepath.Join(p.socketDir, name+".sock"), strings.Join(p.specDirs, " or ")))
 }
 
-// client returns how to speak to the endpoint, and the address that its requests begin with.
-func (e endpoint) client() (*http.Transport, string, error) {
+// newTransport returns how to speak to the endpoint, and the address that its requests begin with.
+func (e endpoint) newTransport() (*http.Transport, string, error) {
 	u, err := url.Parse(e.Addr)
 	if err != nil {
 		return nil, "", err
@@ -138,32 +138,32 @@ func (e endpoint) client() (*http.Transport, string, error) {
 	return nil, "", fmt.Errorf("its address %q begins with none of unix://, tcp://, http:// and https://", e.Addr)
 }
 
-// Call asks a plugin, which must be of the kind, for the method and reads its answer into out. An answer whose field Err
+// call asks a plugin, which must be of the kind, for the method and reads its answer into out. An answer whose field Err
 // is set is an error, of that text. ctx bounds the whole call.
-func (p *Plugins) Call(ctx context.Context, name, kind, method string, in, out any) error {
+func (p *Plugins) call(ctx context.Context, name, kind, method string, in, out any) error {
 	select {
-	case p.calls <- struct{}{}:
-		defer func() { <-p.calls }()
+	case p.callSlots <- struct{}{}:
+		defer func() { <-p.callSlots }()
 	case <-ctx.Done():
 		return fmt.Errorf("plugin %s: %w", name, ctx.Err())
 	}
 
-	e, err := p.find(name)
+	e, err := p.findEndpoint(name)
 	if err != nil {
 		return err
 	}
 
-	rt, base, err := e.client()
+	rt, base, err := e.newTransport()
 	if err != nil {
 		return fmt.Errorf("plugin %s: %w", name, err)
 	}
 	defer rt.CloseIdleConnections()
 
-	var is struct{ Implements []string }
-	if err := post(ctx, rt, base+"/Plugin.Activate", nil, &is); err != nil {
+	var manifest struct{ Implements []string }
+	if err := post(ctx, rt, base+"/Plugin.Activate", nil, &manifest); err != nil {
 		return fmt.Errorf("plugin %s: %w", name, err)
 	}
-	if !slices.Contains(is.Implements, kind) {
+	if !slices.Contains(manifest.Implements, kind) {
 		return fmt.Errorf("plugin %s does not implement the requested driver: it is no %s", name, kind)
 	}
 	if err := post(ctx, rt, base+"/"+method, in, out); err != nil {
@@ -189,34 +189,34 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 	req.Header.Set("Accept", mimeType)
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
-		return unanswered(ctx, err)
+		return transportError(ctx, err)
 	}
 	defer resp.Body.Close()
 
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	switch {
 	case err != nil:
-		return unanswered(ctx, err)
-	case len(answer) > maxAnswer:
-		return fmt.Errorf("its answer has more than %d bytes", maxAnswer)
+		return transportError(ctx, err)
+	case len(data) > maxResponseBytes:
+		return fmt.Errorf("its answer has more than %d bytes", maxResponseBytes)
 	}
 
 	// What cannot be read is not shown: it may have a secret in it.
 	var failed struct{ Err string }
-	if json.Unmarshal(answer, &failed) == nil && failed.Err != "" {
+	if json.Unmarshal(data, &failed) == nil && failed.Err != "" {
 		return errors.New(failed.Err)
 	}
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("it answered %s with %s", req.URL.Path, resp.Status)
 	}
-	if json.Unmarshal(answer, out) != nil {
+	if json.Unmarshal(data, out) != nil {
 		return fmt.Errorf("its answer to %s is not as the protocol wants it", req.URL.Path)
 	}
 
 	return nil
 }
 
-func unanswered(ctx context.Context, err error) error {
+func transportError(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return errors.New("it did not answer in time")
 	}

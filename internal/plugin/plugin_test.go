@@ -22,20 +22,20 @@ import (
 	"shoal.dev/shoal/internal/plugin"
 )
 
-// driver is a plugin that speaks the protocol and answers with the text; asked is what it was asked last.
-type driver struct {
-	implements, answer string
-	status             int
-	asked              map[string]any
+// fakeDriver is a plugin that speaks the protocol and answers with the text; asked is what it was asked last.
+type fakeDriver struct {
+	implements, response string
+	status               int
+	lastRequest          map[string]any
 }
 
-func (d *driver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *fakeDriver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method + " " + r.URL.Path {
 	case "POST /Plugin.Activate":
 		fmt.Fprintf(w, `{"Implements":[%q]}`, d.implements)
 	case "POST /SecretProvider.GetSecret":
-		d.asked = nil
-		if err := json.NewDecoder(r.Body).Decode(&d.asked); err != nil {
+		d.lastRequest = nil
+		if err := json.NewDecoder(r.Body).Decode(&d.lastRequest); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
@@ -44,7 +44,7 @@ func (d *driver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(d.status)
 		}
 
-		fmt.Fprint(w, d.answer)
+		fmt.Fprint(w, d.response)
 	default:
 		http.NotFound(w, r)
 	}
@@ -75,7 +75,7 @@ func secretOf(driver string) *cluster.Secret {
 	return s
 }
 
-func aTask() (*cluster.Service, *cluster.Task) {
+func sampleTask() (*cluster.Service, *cluster.Task) {
 	svc := &cluster.Service{}
 	svc.Spec.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR, Ports: []swarm.PortConfig{
 		{
@@ -91,11 +91,11 @@ func aTask() (*cluster.Service, *cluster.Task) {
 	return svc, t
 }
 
-func TestADriverIsAskedAsBySwarm(t *testing.T) {
+func TestSecretRequestMatchesSwarm(t *testing.T) {
 	dir := t.TempDir()
-	d := &driver{implements: "secretprovider", answer: `{"Value":"aHVudGVyMg=="}`}
+	d := &fakeDriver{implements: "secretprovider", response: `{"Value":"aHVudGVyMg=="}`}
 	listen(t, d, filepath.Join(dir, "vault.sock"))
-	svc, task := aTask()
+	svc, task := sampleTask()
 	got, err := plugin.New(dir, nil).Secret(t.Context(), secretOf("vault"), svc, task)
 	if err != nil || string(got) != "hunter2" {
 		t.Errorf("the value is %q, %v", got, err)
@@ -110,24 +110,24 @@ func TestADriverIsAskedAsBySwarm(t *testing.T) {
 			"Ports": []any{map[string]any{"Protocol": 1.0, "TargetPort": 53.0, "PublishedPort": 5353.0, "PublishMode": 1.0}},
 		},
 	}
-	if d := cmp.Diff(want, d.asked); d != "" {
+	if d := cmp.Diff(want, d.lastRequest); d != "" {
 		t.Error(d)
 	}
 }
 
 func TestWhereAPluginIsFound(t *testing.T) {
 	sockets, specs := t.TempDir(), t.TempDir()
-	d := &driver{implements: "secretprovider", answer: `{"Value":"eA=="}`}
+	d := &fakeDriver{implements: "secretprovider", response: `{"Value":"eA=="}`}
 	listen(t, d, filepath.Join(sockets, "below", "below.sock"))
 	listen(t, d, filepath.Join(specs, "elsewhere"))
-	plain, safe := httptest.NewServer(d), httptest.NewTLSServer(d)
+	plain, secure := httptest.NewServer(d), httptest.NewTLSServer(d)
 	defer plain.Close()
-	defer safe.Close()
+	defer secure.Close()
 	for name, text := range map[string]string{
 		"unix.spec":      "unix://" + specs + "/elsewhere\n",
 		"tcp.spec":       strings.Replace(plain.URL, "http", "tcp", 1),
-		"tls.json":       `{"Addr":"` + safe.URL + `","TLSConfig":{"InsecureSkipVerify":true}}`,
-		"unknown.json":   `{"Addr":"` + safe.URL + `"}`,
+		"tls.json":       `{"Addr":"` + secure.URL + `","TLSConfig":{"InsecureSkipVerify":true}}`,
+		"unknown.json":   `{"Addr":"` + secure.URL + `"}`,
 		"bad.json":       "Addr",
 		"nowhere.spec":   "somewhere",
 		"not-there.spec": "unix:///nonexistent/x.sock",
@@ -147,7 +147,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 		"gone":      `plugin "gone" not found: there is no ` + sockets + "/gone.sock",
 		"../x":      "invalid name of a plugin",
 	} {
-		svc, task := aTask()
+		svc, task := sampleTask()
 		_, err := p.Secret(t.Context(), secretOf(name), svc, task)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("plugin %s: %v, want %q", name, err, want)
@@ -159,20 +159,20 @@ func TestWhereAPluginIsFound(t *testing.T) {
 	}
 }
 
-// TestAnswersThatAreNoSecret also sees that an error shows nothing of what may be one.
-func TestAnswersThatAreNoSecret(t *testing.T) {
+// TestBadResponses also sees that an error shows nothing of what may be one.
+func TestBadResponses(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		driver driver
+		driver fakeDriver
 		want   string
 	}{
-		{"an error", driver{answer: `{"Err":"no such key"}`}, "plugin vault: no such key"},
-		{"an error with a status", driver{answer: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
-		{"a status", driver{answer: `{"Value":"Y2FuYXJ5"}`, status: 500}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
-		{"no base64", driver{answer: `{"Value":"canary!"}`}, "plugin vault: its answer to /SecretProvider.GetSecret is not as the protocol wants it"},
-		{"nothing", driver{answer: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
-		{"too much", driver{answer: strings.Repeat("canary", 1<<18)}, "plugin vault: its answer has more than 1048576 bytes"},
-		{"another kind", driver{implements: "VolumeDriver"}, "plugin vault does not implement the requested driver: it is no secretprovider"},
+		{"an error", fakeDriver{response: `{"Err":"no such key"}`}, "plugin vault: no such key"},
+		{"an error with a status", fakeDriver{response: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
+		{"a status", fakeDriver{response: `{"Value":"Y2FuYXJ5"}`, status: 500}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
+		{"no base64", fakeDriver{response: `{"Value":"canary!"}`}, "plugin vault: its answer to /SecretProvider.GetSecret is not as the protocol wants it"},
+		{"nothing", fakeDriver{response: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
+		{"too much", fakeDriver{response: strings.Repeat("canary", 1<<18)}, "plugin vault: its answer has more than 1048576 bytes"},
+		{"another kind", fakeDriver{implements: "VolumeDriver"}, "plugin vault does not implement the requested driver: it is no secretprovider"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.driver.implements == "" {
@@ -181,7 +181,7 @@ func TestAnswersThatAreNoSecret(t *testing.T) {
 
 			dir := t.TempDir()
 			listen(t, &tc.driver, filepath.Join(dir, "vault.sock"))
-			svc, task := aTask()
+			svc, task := sampleTask()
 			if _, err := plugin.New(dir, nil).Secret(t.Context(), secretOf("vault"), svc, task); err == nil || err.Error() != tc.want {
 				t.Errorf("got %v, want %q", err, tc.want)
 			}
@@ -194,7 +194,7 @@ func TestADriverThatHangsIsGivenUp(t *testing.T) {
 	listen(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), filepath.Join(dir, "vault.sock"))
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	svc, task := aTask()
+	svc, task := sampleTask()
 	if _, err := plugin.New(dir, nil).Secret(ctx, secretOf("vault"), svc, task); err == nil || err.Error() != "plugin vault: it did not answer in time" {
 		t.Error(err)
 	}

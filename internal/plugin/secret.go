@@ -62,23 +62,23 @@ func (p *Plugins) Secret(
 	}
 
 	if svc != nil && svc.Spec.EndpointSpec != nil {
-		req.ServiceEndpointSpec = endpointOf(svc.Spec.EndpointSpec)
+		req.ServiceEndpointSpec = convertEndpointSpec(svc.Spec.EndpointSpec)
 	}
 
 	// The driver's DoNotReuse asks for no more than what is done anyway: each task's value is asked for by itself.
-	var answer struct{ Value []byte }
-	if err := p.Call(ctx, s.Spec.Driver.Name, "secretprovider", "SecretProvider.GetSecret", req, &answer); err != nil {
+	var resp struct{ Value []byte }
+	if err := p.call(ctx, s.Spec.Driver.Name, "secretprovider", "SecretProvider.GetSecret", req, &resp); err != nil {
 		return nil, err
 	}
-	if n := len(answer.Value); n < 1 || n >= cluster.MaxSecretSize {
+	if n := len(resp.Value); n < 1 || n >= cluster.MaxSecretSize {
 		return nil, fmt.Errorf("plugin %s gave %d bytes: secret data must be larger than 0 and less than %d bytes",
 			s.Spec.Driver.Name, n, cluster.MaxSecretSize)
 	}
 
-	return answer.Value, nil
+	return resp.Value, nil
 }
 
-func endpointOf(e *swarm.EndpointSpec) *endpointSpec {
+func convertEndpointSpec(e *swarm.EndpointSpec) *endpointSpec {
 	out := &endpointSpec{}
 	if e.Mode == swarm.ResolutionModeDNSRR {
 		out.Mode = 1

@@ -19,17 +19,17 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// talkers are containers named after their tasks that each have written many lines.
-type talkers int
+// chattyContainers are containers named after their tasks that each have written many lines.
+type chattyContainers int
 
-func (talkers) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {
+func (chattyContainers) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {
 	return &container.InspectResponse{
 		ID:     name,
 		Config: &container.Config{Labels: map[string]string{"com.docker.swarm.task.id": name}},
 	}, nil
 }
 
-func (n talkers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
+func (n chattyContainers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
 	line := []byte("a line of a log that is about as long as the lines of logs are wont to be, with a date\n")
 	for i := range int(n) {
 		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000, int64(i)*1000), Line: line}); err != nil {
@@ -68,7 +68,7 @@ func BenchmarkManyLines(b *testing.B) {
 
 	c := control.New(nil)
 	c.Activate(&control.Manager{NodeID: "m1", Store: s, ReadBarrier: func(context.Context) error { return nil }})
-	h := tasklog.Handler(talkers(lines))
+	h := tasklog.Handler(chattyContainers(lines))
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(link.WithPeer(r.Context(), link.Peer{Role: swarm.NodeRoleManager})))
 	}))

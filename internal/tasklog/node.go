@@ -18,8 +18,8 @@ import (
 // labelTask is the label of a task's container that has its task's ID; see package agent.
 const labelTask = "com.docker.swarm.task.id"
 
-// flushAfter is how long a line may wait for others before it is sent.
-const flushAfter = 10 * time.Millisecond
+// flushDelay is how long a line may wait for others before it is sent.
+const flushDelay = 10 * time.Millisecond
 
 // Containers is what a node's side needs of the engine.
 type Containers interface {
@@ -46,8 +46,8 @@ func Handler(c Containers) http.Handler {
 			return
 		}
 
-		in, err := c.Inspect(r.Context(), req.ContainerID)
-		if err == nil && (in.Config == nil || in.Config.Labels[labelTask] != req.TaskID) {
+		info, err := c.Inspect(r.Context(), req.ContainerID)
+		if err == nil && (info.Config == nil || info.Config.Labels[labelTask] != req.TaskID) {
 			err = errdefs.ErrNotFound.WithMessage("container " + req.ContainerID + " is not of task " + req.TaskID)
 		}
 		if err != nil {
@@ -60,17 +60,17 @@ func Handler(c Containers) http.Handler {
 			return
 		}
 
-		send(w, func(each func(engine.LogLine) error) error {
-			return c.Logs(r.Context(), in.ID, req.Options, each)
+		streamRecords(w, func(each func(engine.LogLine) error) error {
+			return c.Logs(r.Context(), info.ID, req.Options, each)
 		})
 	})
 }
 
-// send writes what read gives as records, and sends them soon.
-func send(w http.ResponseWriter, read func(each func(engine.LogLine) error) error) {
-	s := &sender{w: bufio.NewWriterSize(w, 32<<10), c: http.NewResponseController(w)}
+// streamRecords writes what read gives as records, and sends them soon.
+func streamRecords(w http.ResponseWriter, read func(each func(engine.LogLine) error) error) {
+	out := &flushWriter{buf: bufio.NewWriterSize(w, 32<<10), controller: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	s.flush() // the manager now knows that it was heard
+	out.flush() // the manager now knows that it was heard
 	var buf []byte
 	err := read(func(l engine.LogLine) error {
 		kind := byte(recordStdout)
@@ -79,7 +79,7 @@ func send(w http.ResponseWriter, read func(each func(engine.LogLine) error) erro
 		}
 
 		buf = appendRecord(buf[:0], kind, l.Time, l.Line)
-		return s.write(buf)
+		return out.write(buf)
 	})
 	if err != nil {
 		buf = appendRecord(buf[:0], recordError, time.Time{}, []byte(err.Error()))
@@ -87,48 +87,48 @@ func send(w http.ResponseWriter, read func(each func(engine.LogLine) error) erro
 		buf = appendRecord(buf[:0], recordEnd, time.Time{}, nil)
 	}
 
-	_ = s.write(buf) // the manager is gone if this fails, as if the flush does
-	s.close()
+	_ = out.write(buf) // the manager is gone if this fails, as if the flush does
+	out.close()
 }
 
-// sender collects records for a moment.
-type sender struct {
-	c *http.ResponseController
+// flushWriter collects records for a moment.
+type flushWriter struct {
+	controller *http.ResponseController
 
-	mu     sync.Mutex
-	w      *bufio.Writer
-	armed  bool
-	closed bool
+	mu           sync.Mutex
+	buf          *bufio.Writer
+	flushPending bool
+	closed       bool
 }
 
-func (s *sender) write(b []byte) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if _, err := s.w.Write(b); err != nil {
+func (out *flushWriter) write(b []byte) error {
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	if _, err := out.buf.Write(b); err != nil {
 		return err
 	}
 
-	if !s.armed {
-		s.armed = true
-		time.AfterFunc(flushAfter, s.flush)
+	if !out.flushPending {
+		out.flushPending = true
+		time.AfterFunc(flushDelay, out.flush)
 	}
 
 	return nil
 }
 
 // flush sends what there is, unless the answer has ended.
-func (s *sender) flush() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.armed = false
-	if !s.closed && s.w.Flush() == nil {
-		_ = s.c.Flush() // the next write fails, too
+func (out *flushWriter) flush() {
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	out.flushPending = false
+	if !out.closed && out.buf.Flush() == nil {
+		_ = out.controller.Flush() // the next write fails, too
 	}
 }
 
-func (s *sender) close() {
-	s.flush()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closed = true
+func (out *flushWriter) close() {
+	out.flush()
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	out.closed = true
 }

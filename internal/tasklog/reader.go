@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// settle is how long lines wait for those of a task that wrote some just now, where logs are followed: older ones
+	// reorderWindow is how long lines wait for those of a task that wrote some just now, where logs are followed: older ones
 	// may be on their way.
-	settle = 50 * time.Millisecond
-	// settleOpen is likewise for a node that has not answered yet.
-	settleOpen = time.Second
-	// warnAgain is how long nothing more is said of a node that cannot be reached, whatever number of tasks it has.
-	warnAgain = time.Minute
+	reorderWindow = 50 * time.Millisecond
+	// connectWindow is likewise for a node that has not answered yet.
+	connectWindow = time.Second
+	// warningInterval is how long nothing more is said of a node that cannot be reached, whatever number of tasks it has.
+	warningInterval = time.Minute
 	// maxTasks is how many tasks' logs are read at a time.
 	maxTasks = 1000
 )
@@ -33,7 +33,7 @@ const (
 type Reader struct {
 	// Tasks says which tasks are meant.
 	Tasks interface {
-		Feed(ctx context.Context, of control.LogsOf) (*control.Feed, error)
+		Feed(ctx context.Context, target control.LogsOf) (*control.Feed, error)
 	}
 	// Reach is the way to a node's [Handler].
 	Reach func(ctx context.Context, nodeID string) (http.RoundTripper, error)
@@ -47,26 +47,26 @@ func (r *Reader) now() time.Time { return time.Now().UTC() }
 // each ends it and is returned.
 func (r *Reader) TaskLogs(
 	ctx context.Context,
-	of control.LogsOf,
-	o engine.LogOptions,
-	open func(tty bool),
-	each func(control.TaskLine) error,
+	target control.LogsOf,
+	opts engine.LogOptions,
+	onOpen func(tty bool),
+	onLine func(control.TaskLine) error,
 ) error {
-	feed, err := r.Tasks.Feed(ctx, of)
+	feed, err := r.Tasks.Feed(ctx, target)
 	if err != nil {
 		return err
 	}
 	defer feed.Close()
 
-	open(feed.TTY)
+	onOpen(feed.TTY)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	m := &merger{
-		r:      r,
+		reader: r,
 		feed:   feed,
-		opts:   o,
-		each:   each,
-		in:     make(chan arrival),
+		opts:   opts,
+		onLine: onLine,
+		events: make(chan sourceEvent),
 		seen:   map[string]bool{},
 		warned: map[string]time.Time{},
 	}
@@ -75,23 +75,23 @@ func (r *Reader) TaskLogs(
 
 // merger passes on the lines of many sources in the order of their times.
 type merger struct {
-	r    *Reader
-	feed *control.Feed
-	opts engine.LogOptions
-	each func(control.TaskLine) error
-	in   chan arrival
+	reader *Reader
+	feed   *control.Feed
+	opts   engine.LogOptions
+	onLine func(control.TaskLine) error
+	events chan sourceEvent
 
-	seen    map[string]bool      // tasks whose source was begun
-	open    []*source            // sources that have not ended
-	heads   heads                // those that have a line
-	warned  map[string]time.Time // when it was said of a node that it cannot be reached
-	begun   bool                 // the tasks of the beginning are known
-	omitted int                  // tasks beyond maxTasks
-	whys    []string             // why logs are not whole
+	seen     map[string]bool      // tasks whose source was begun
+	active   []*source            // sources that have not ended
+	ready    sourceHeap           // those that have a line
+	warned   map[string]time.Time // when it was said of a node that it cannot be reached
+	started  bool                 // the tasks of the beginning are known
+	omitted  int                  // tasks beyond maxTasks
+	failures []string             // why logs are not whole
 }
 
-// news is what the feed tells.
-type news struct {
+// feedUpdate is what the feed tells.
+type feedUpdate struct {
 	tasks []*cluster.Task
 	last  bool
 	err   error
@@ -103,28 +103,28 @@ func (m *merger) run(ctx context.Context) error {
 		return err
 	}
 
-	m.take(ctx, tasks)
-	m.begun = true
-	var more chan news
+	m.startSources(ctx, tasks)
+	m.started = true
+	var updates chan feedUpdate
 	if m.opts.Follow && !last {
-		more = make(chan news)
+		updates = make(chan feedUpdate)
 		done := make(chan struct{})
 		defer func() { <-done }() // the feed is closed after
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go func() {
 			defer close(done)
-			m.watch(ctx, more)
+			m.watchFeed(ctx, updates)
 		}()
 	}
 
 	for {
-		wait, err := m.emit()
+		wait, err := m.emitLines()
 		if err != nil {
 			return err
 		}
-		if len(m.open) == 0 && len(m.heads) == 0 && more == nil {
-			return m.incomplete()
+		if len(m.active) == 0 && len(m.ready) == 0 && updates == nil {
+			return m.incompleteError()
 		}
 
 		var timer <-chan time.Time
@@ -133,16 +133,16 @@ func (m *merger) run(ctx context.Context) error {
 		}
 
 		select {
-		case a := <-m.in:
-			m.arrive(a)
-		case n := <-more:
-			if n.err != nil {
-				return n.err
+		case event := <-m.events:
+			m.handleEvent(event)
+		case update := <-updates:
+			if update.err != nil {
+				return update.err
 			}
 
-			m.take(ctx, n.tasks)
-			if n.last {
-				more = nil
+			m.startSources(ctx, update.tasks)
+			if update.last {
+				updates = nil
 			}
 		case <-timer:
 		case <-ctx.Done():
@@ -151,25 +151,25 @@ func (m *merger) run(ctx context.Context) error {
 	}
 }
 
-// watch passes on what the feed tells.
-func (m *merger) watch(ctx context.Context, out chan<- news) {
+// watchFeed passes on what the feed tells.
+func (m *merger) watchFeed(ctx context.Context, out chan<- feedUpdate) {
 	for {
-		var n news
-		n.tasks, n.last, n.err = m.feed.Next(ctx)
+		var update feedUpdate
+		update.tasks, update.last, update.err = m.feed.Next(ctx)
 		select {
-		case out <- n:
+		case out <- update:
 		case <-ctx.Done():
 			return
 		}
 
-		if n.last || n.err != nil {
+		if update.last || update.err != nil {
 			return
 		}
 	}
 }
 
-// take begins to read the tasks that have something to read.
-func (m *merger) take(ctx context.Context, tasks []*cluster.Task) {
+// startSources begins to read the tasks that have something to read.
+func (m *merger) startSources(ctx context.Context, tasks []*cluster.Task) {
 	for _, t := range tasks {
 		c := t.Status.ContainerStatus
 		if m.seen[t.ID] || t.NodeID == "" || c == nil || c.ContainerID == "" {
@@ -185,100 +185,100 @@ func (m *merger) take(ctx context.Context, tasks []*cluster.Task) {
 			continue // its log went with its node
 		}
 
-		if len(m.open) >= maxTasks {
+		if len(m.active) >= maxTasks {
 			m.omitted++
 			continue
 		}
 
 		s := &source{
-			r:       m.r,
-			task:    t,
-			opts:    m.opts,
-			out:     m.in,
-			took:    make(chan struct{}, 1),
-			since:   time.Now(),
-			patient: settleOpen,
+			reader:    m.reader,
+			task:      t,
+			opts:      m.opts,
+			events:    m.events,
+			consumed:  make(chan struct{}, 1),
+			idleSince: time.Now(),
+			window:    connectWindow,
 		}
-		s.node = name
-		s.down = down
-		if m.begun { // all that it wrote is new
+		s.nodeName = name
+		s.nodeDown = down
+		if m.started { // all that it wrote is new
 			s.opts.Tail = -1
 		}
 
-		m.open = append(m.open, s)
+		m.active = append(m.active, s)
 		go s.run(ctx)
 	}
 }
 
-func (m *merger) arrive(a arrival) {
-	s := a.from
+func (m *merger) handleEvent(event sourceEvent) {
+	s := event.from
 	switch {
-	case a.ended:
-		m.open = slices.DeleteFunc(m.open, func(o *source) bool { return o == s })
-		if a.why != "" {
-			m.whys = append(m.whys, a.why)
+	case event.ended:
+		m.active = slices.DeleteFunc(m.active, func(o *source) bool { return o == s })
+		if event.failure != "" {
+			m.failures = append(m.failures, event.failure)
 		}
-	case a.warning != "":
-		if last, said := m.warned[s.task.NodeID]; said && time.Since(last) < warnAgain {
-			s.took <- struct{}{}
+	case event.warning != "":
+		if last, warned := m.warned[s.task.NodeID]; warned && time.Since(last) < warningInterval {
+			s.consumed <- struct{}{}
 			return
 		}
 
 		m.warned[s.task.NodeID] = time.Now()
-		s.head = []control.TaskLine{s.line(engine.LogLine{Stream: "stderr", Time: m.r.now(), Line: []byte(a.warning)})}
-		heap.Push(&m.heads, s)
-	case len(a.lines) == 0:
-		s.since, s.patient = time.Now(), settle
+		s.pending = []control.TaskLine{s.taskLine(engine.LogLine{Stream: "stderr", Time: m.reader.now(), Line: []byte(event.warning)})}
+		heap.Push(&m.ready, s)
+	case len(event.lines) == 0:
+		s.idleSince, s.window = time.Now(), reorderWindow
 	default:
-		s.head = a.lines
-		heap.Push(&m.heads, s)
+		s.pending = event.lines
+		heap.Push(&m.ready, s)
 	}
 }
 
-// emit passes on the lines that no older one can come before, and says after which time to try again; 0 is never.
-func (m *merger) emit() (time.Duration, error) {
-	for len(m.heads) > 0 {
-		if wait := m.wait(); wait != 0 {
+// emitLines passes on the lines that no older one can come before, and says after which time to try again; 0 is never.
+func (m *merger) emitLines() (time.Duration, error) {
+	for len(m.ready) > 0 {
+		if wait := m.holdTime(); wait != 0 {
 			return max(wait, 0), nil
 		}
 
 		// As long as a source has the oldest line, the others need not be looked at.
-		s := m.heads[0]
+		s := m.ready[0]
 		var bound time.Time
 		for _, i := range []int{1, 2} {
-			if i < len(m.heads) && (bound.IsZero() || m.heads[i].head[0].Time.Before(bound)) {
-				bound = m.heads[i].head[0].Time
+			if i < len(m.ready) && (bound.IsZero() || m.ready[i].pending[0].Time.Before(bound)) {
+				bound = m.ready[i].pending[0].Time
 			}
 		}
 
 		for {
-			l := s.head[0]
-			s.head = s.head[1:]
-			if err := m.each(l); err != nil {
+			l := s.pending[0]
+			s.pending = s.pending[1:]
+			if err := m.onLine(l); err != nil {
 				return 0, err
 			}
-			if len(s.head) == 0 || !bound.IsZero() && s.head[0].Time.After(bound) {
+			if len(s.pending) == 0 || !bound.IsZero() && s.pending[0].Time.After(bound) {
 				break
 			}
 		}
 
-		if len(s.head) > 0 {
-			heap.Fix(&m.heads, 0)
+		if len(s.pending) > 0 {
+			heap.Fix(&m.ready, 0)
 			continue
 		}
 
-		heap.Pop(&m.heads)
-		s.since, s.patient = time.Now(), settle
-		s.took <- struct{}{}
+		heap.Pop(&m.ready)
+		s.idleSince, s.window = time.Now(), reorderWindow
+		s.consumed <- struct{}{}
 	}
 
 	return 0, nil
 }
 
-// wait is how long the lines that are there have to wait for a source that has none: 0 for none, negative for as long
+// holdTime is how long the lines that are there have to wait for a source that has none: 0 for none, negative for as long
 // as it takes.
-func (m *merger) wait() time.Duration {
-	if len(m.heads) >= len(m.open) {
+func (m *merger) holdTime() time.Duration {
+	if len(m.ready) >= len(m.active) {
 		return 0
 	}
 	if !m.opts.Follow {
@@ -287,40 +287,40 @@ func (m *merger) wait() time.Duration {
 
 	var longest time.Duration
 	now := time.Now()
-	for _, s := range m.open {
-		if len(s.head) == 0 {
-			longest = max(longest, s.patient-now.Sub(s.since))
+	for _, s := range m.active {
+		if len(s.pending) == 0 {
+			longest = max(longest, s.window-now.Sub(s.idleSince))
 		}
 	}
 
 	return longest
 }
 
-// incomplete is the error of logs that are not whole, in Docker's words.
-func (m *merger) incomplete() error {
+// incompleteError is the error of logs that are not whole, in Docker's words.
+func (m *merger) incompleteError() error {
 	if m.omitted > 0 {
-		m.whys = append(m.whys,
+		m.failures = append(m.failures,
 			fmt.Sprintf("%d more tasks have logs, and at most %d are read at a time", m.omitted, maxTasks))
 	}
 
-	if len(m.whys) == 0 {
+	if len(m.failures) == 0 {
 		return nil
 	}
 
-	slices.Sort(m.whys)
+	slices.Sort(m.failures)
 	return errdefs.ErrUnavailable.WithMessage(
 		"warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
-			strings.Join(slices.Compact(m.whys), ", "))
+			strings.Join(slices.Compact(m.failures), ", "))
 }
 
-// heads is a heap of sources by the time of their oldest line.
-type heads []*source
+// sourceHeap is a heap of sources by the time of their oldest line.
+type sourceHeap []*source
 
-func (h heads) Len() int           { return len(h) }
-func (h heads) Less(i, j int) bool { return h[i].head[0].Time.Before(h[j].head[0].Time) }
-func (h heads) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *heads) Push(x any)        { *h = append(*h, x.(*source)) }
-func (h *heads) Pop() any {
+func (h sourceHeap) Len() int           { return len(h) }
+func (h sourceHeap) Less(i, j int) bool { return h[i].pending[0].Time.Before(h[j].pending[0].Time) }
+func (h sourceHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *sourceHeap) Push(x any)        { *h = append(*h, x.(*source)) }
+func (h *sourceHeap) Pop() any {
 	old := *h
 	s := old[len(old)-1]
 	*h = old[:len(old)-1]

@@ -22,109 +22,109 @@ import (
 const (
 	// openTimeout bounds how long a node may take to answer.
 	openTimeout = 10 * time.Second
-	// againMin and againMax are the times between tries to reach a node.
-	againMin = 100 * time.Millisecond
-	againMax = 2 * time.Second
-	// patience is how long a node may be out of reach before that is said, where the log is followed, or given up.
-	patience = 3 * time.Second
-	// maxBatch bounds the lines of one task that are passed on together, in bytes. Of each task's lines at most two
+	// minBackoff and againMax are the times between tries to reach a node.
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 2 * time.Second
+	// unreachableTimeout is how long a node may be out of reach before that is said, where the log is followed, or given up.
+	unreachableTimeout = 3 * time.Second
+	// maxBatchBytes bounds the lines of one task that are passed on together, in bytes. Of each task's lines at most two
 	// such batches are in memory.
-	maxBatch = 32 << 10
+	maxBatchBytes = 32 << 10
 )
 
 // source reads the log of one task.
 type source struct {
-	r    *Reader
-	task *cluster.Task
-	node string // what to call the node
-	down bool   // the swarm takes the node for down
-	opts engine.LogOptions
-	out  chan<- arrival
-	took chan struct{} // has a value when the merger has used up what it got; capacity 1
+	reader   *Reader
+	task     *cluster.Task
+	nodeName string // what to call the node
+	nodeDown bool   // the swarm takes the node for down
+	opts     engine.LogOptions
+	events   chan<- sourceEvent
+	consumed chan struct{} // has a value when the merger has used up what it got; capacity 1
 
-	last  time.Time // time of the newest line
-	equal int       // lines of that time
+	lastTime        time.Time // time of the newest line
+	linesAtLastTime int       // lines of that time
 
 	// What follows is the merger's.
-	head    []control.TaskLine
-	since   time.Time     // when it had no line any more
-	patient time.Duration // how long the lines of others wait for it then
+	pending   []control.TaskLine
+	idleSince time.Time     // when it had no line any more
+	window    time.Duration // how long the lines of others wait for it then
 }
 
-// arrival is news of a source.
-type arrival struct {
-	from  *source
-	lines []control.TaskLine
-	ended bool
-	why   string // why the log is not whole, for a source that ended
+// sourceEvent is news of a source.
+type sourceEvent struct {
+	from    *source
+	lines   []control.TaskLine
+	ended   bool
+	failure string // why the log is not whole, for a source that ended
 	// warning stands for a line that says why there are none.
 	warning string
 }
 
 // run reads until the log ends or ctx does.
 func (s *source) run(ctx context.Context) {
-	why := s.read(ctx)
-	s.tell(ctx, arrival{from: s, ended: true, why: why})
+	failure := s.readWithRetry(ctx)
+	s.sendEvent(ctx, sourceEvent{from: s, ended: true, failure: failure})
 }
 
-func (s *source) tell(ctx context.Context, a arrival) bool {
+func (s *source) sendEvent(ctx context.Context, event sourceEvent) bool {
 	select {
-	case s.out <- a:
+	case s.events <- event:
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-// read returns why the log is not whole; "" if it is.
-func (s *source) read(ctx context.Context) string {
-	var broken time.Time // since when the node cannot be reached
-	said := false
-	for again := againMin; ; again = min(2*again, againMax) {
-		before, first := s.last, s.equal
-		err := s.stream(ctx)
+// readWithRetry returns why the log is not whole; "" if it is.
+func (s *source) readWithRetry(ctx context.Context) string {
+	var unreachableSince time.Time // since when the node cannot be reached
+	warned := false
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		prevTime, prevLines := s.lastTime, s.linesAtLastTime
+		err := s.readOnce(ctx)
 		var remote remoteError
 		switch {
 		case err == nil, ctx.Err() != nil, errdefs.IsNotFound(err): // a container that was removed has no log
 			return ""
 		case errors.As(err, &remote):
-			return fmt.Sprintf("the log of task %s on node %s: %s", s.task.ID, s.node, remote)
+			return fmt.Sprintf("the log of task %s on node %s: %s", s.task.ID, s.nodeName, remote)
 		case errdefs.IsPermissionDenied(err):
-			return fmt.Sprintf("node %s: %s", s.node, err)
+			return fmt.Sprintf("node %s: %s", s.nodeName, err)
 		}
 
 		now := time.Now()
-		if broken.IsZero() || s.last != before || s.equal != first {
-			broken = now
-			said = false
-			again = againMin
+		if unreachableSince.IsZero() || s.lastTime != prevTime || s.linesAtLastTime != prevLines {
+			unreachableSince = now
+			warned = false
+			backoff = minBackoff
 		}
 
-		if s.down || now.Sub(broken) >= patience {
-			text := fmt.Sprintf("node %s is not available: %s", s.node, err)
+		if s.nodeDown || now.Sub(unreachableSince) >= unreachableTimeout {
+			text := fmt.Sprintf("node %s is not available: %s", s.nodeName, err)
 			if !s.opts.Follow {
 				return text
 			}
 
-			if !said {
-				said = true
-				s.tell(ctx, arrival{
+			if !warned {
+				warned = true
+				s.sendEvent(ctx, sourceEvent{
 					from:    s,
 					warning: "shoal: the log of this task cannot be read now, and is tried again: " + text + "\n",
 				})
-				s.wait(ctx)
+				s.waitConsumed(ctx)
 			}
 		}
 
 		select {
-		case <-time.After(again):
+		case <-time.After(backoff):
 		case <-ctx.Done():
 			return ""
 		}
 	}
 }
 
-func (s *source) line(l engine.LogLine) control.TaskLine {
+func (s *source) taskLine(l engine.LogLine) control.TaskLine {
 	return control.TaskLine{
 		LogLine:   l,
 		NodeID:    s.task.NodeID,
@@ -133,33 +133,33 @@ func (s *source) line(l engine.LogLine) control.TaskLine {
 	}
 }
 
-// wait waits until the merger has used up what it got.
-func (s *source) wait(ctx context.Context) {
+// waitConsumed waits until the merger has used up what it got.
+func (s *source) waitConsumed(ctx context.Context) {
 	select {
-	case <-s.took:
+	case <-s.consumed:
 	case <-ctx.Done():
 	}
 }
 
-// stream reads once from the node; nil is the end of the log.
-func (s *source) stream(ctx context.Context) error {
+// readOnce reads once from the node; nil is the end of the log.
+func (s *source) readOnce(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	o := s.opts
 	skip := 0
-	if !s.last.IsZero() { // go on behind the last line
-		o.Since = s.last
+	if !s.lastTime.IsZero() { // go on behind the last line
+		o.Since = s.lastTime
 		o.Tail = -1
-		skip = s.equal
+		skip = s.linesAtLastTime
 	}
 
-	body, err := s.open(ctx, o)
+	body, err := s.openLog(ctx, o)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
 
-	if !s.tell(ctx, arrival{from: s}) {
+	if !s.sendEvent(ctx, sourceEvent{from: s}) {
 		return context.Cause(ctx)
 	}
 
@@ -176,24 +176,24 @@ func (s *source) stream(ctx context.Context) error {
 			}
 
 			skip = 0
-			if !l.Time.Equal(s.last) {
-				s.last, s.equal = l.Time, 0
+			if !l.Time.Equal(s.lastTime) {
+				s.lastTime, s.linesAtLastTime = l.Time, 0
 			}
 
-			s.equal++
-			batch = append(batch, s.line(l))
+			s.linesAtLastTime++
+			batch = append(batch, s.taskLine(l))
 			size += len(l.Line) + 100
-			if size < maxBatch && br.Buffered() > 0 {
+			if size < maxBatchBytes && br.Buffered() > 0 {
 				continue
 			}
 		}
 
 		if len(batch) > 0 {
 			if pending {
-				s.wait(ctx)
+				s.waitConsumed(ctx)
 			}
 
-			if !s.tell(ctx, arrival{from: s, lines: batch}) {
+			if !s.sendEvent(ctx, sourceEvent{from: s, lines: batch}) {
 				return context.Cause(ctx)
 			}
 
@@ -203,7 +203,7 @@ func (s *source) stream(ctx context.Context) error {
 		}
 		if err != nil {
 			if pending {
-				s.wait(ctx)
+				s.waitConsumed(ctx)
 			}
 
 			if err == io.EOF {
@@ -215,9 +215,9 @@ func (s *source) stream(ctx context.Context) error {
 	}
 }
 
-// open asks the node. The answer's body is to be closed.
-func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, error) {
-	rt, err := s.reach(ctx)
+// openLog asks the node. The answer's body is to be closed.
+func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadCloser, error) {
+	rt, err := s.nodeTransport(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -232,7 +232,7 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	late := time.AfterFunc(openTimeout, cancel)
+	timeout := time.AfterFunc(openTimeout, cancel)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+Path, bytes.NewReader(b))
 	if err != nil {
 		cancel()
@@ -240,7 +240,7 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 	}
 
 	resp, err := rt.RoundTrip(req)
-	if !late.Stop() && err == nil {
+	if !timeout.Stop() && err == nil {
 		resp.Body.Close()
 		err = fmt.Errorf("it did not answer within %s", openTimeout)
 	}
@@ -250,32 +250,32 @@ func (s *source) open(ctx context.Context, o engine.LogOptions) (io.ReadCloser, 
 	}
 
 	if resp.StatusCode == http.StatusOK {
-		return &body{resp.Body, cancel}, nil
+		return &cancelOnClose{resp.Body, cancel}, nil
 	}
 	defer cancel()
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // what there is of it
 	message := strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))
-	if class := classes[resp.StatusCode]; class != nil {
+	if class := errorsByStatus[resp.StatusCode]; class != nil {
 		return nil, fmt.Errorf("%s: %w", message, class)
 	}
 
 	return nil, fmt.Errorf("it answered %s: %s", resp.Status, message)
 }
 
-func (s *source) reach(ctx context.Context) (http.RoundTripper, error) {
+func (s *source) nodeTransport(ctx context.Context) (http.RoundTripper, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	return s.r.Reach(ctx, s.task.NodeID)
+	return s.reader.Reach(ctx, s.task.NodeID)
 }
 
-// body ends its request when it is closed.
-type body struct {
+// cancelOnClose ends its request when it is closed.
+type cancelOnClose struct {
 	io.ReadCloser
 	cancel context.CancelFunc
 }
 
-func (b *body) Close() error {
+func (b *cancelOnClose) Close() error {
 	b.cancel()
 	return b.ReadCloser.Close()
 }

@@ -27,8 +27,8 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// lab is a swarm of a manager and nodes with engines in memory.
-type lab struct {
+// testSwarm is a swarm of a manager and nodes with engines in memory.
+type testSwarm struct {
 	*testing.T
 	store   *store.Store
 	control *control.Control
@@ -39,8 +39,8 @@ type lab struct {
 	down  map[string]bool
 }
 
-func newLab(t *testing.T, nodes ...string) *lab {
-	l := &lab{
+func newTestSwarm(t *testing.T, nodes ...string) *testSwarm {
+	sw := &testSwarm{
 		T:       t,
 		store:   store.New(),
 		control: control.New(nil),
@@ -48,13 +48,13 @@ func newLab(t *testing.T, nodes ...string) *lab {
 		links:   map[string]*memhttp.Link{},
 		down:    map[string]bool{},
 	}
-	store.NewLocal(l.store)
-	l.control.Activate(&control.Manager{
+	store.NewLocal(sw.store)
+	sw.control.Activate(&control.Manager{
 		NodeID:      "m1",
-		Store:       l.store,
+		Store:       sw.store,
 		ReadBarrier: func(context.Context) error { return nil },
 	})
-	l.write(func(tx *store.Tx) {
+	sw.write(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Swarm{}))
 		s := &cluster.Service{}
 		s.ID, s.Spec.Name = "svc", "web"
@@ -74,56 +74,56 @@ func newLab(t *testing.T, nodes ...string) *lab {
 			t.Fatal(err)
 		}
 
-		l.engines[id] = e
-		l.connect(id)
+		sw.engines[id] = e
+		sw.connect(id)
 	}
 
-	return l
+	return sw
 }
 
-func (l *lab) connect(node string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.down[node] = false
-	l.links[node] = memhttp.Dial(l, tasklog.Handler(l.engines[node]), link.Peer{
+func (sw *testSwarm) connect(node string) {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	sw.down[node] = false
+	sw.links[node] = memhttp.Dial(sw, tasklog.Handler(sw.engines[node]), link.Peer{
 		NodeID: "m1",
 		Role:   swarm.NodeRoleManager,
 	})
 }
 
-// cut breaks the connection; with away, the node cannot be reached until connect.
-func (l *lab) cut(node string, away bool) {
-	l.mu.Lock()
-	old := l.links[node]
-	l.down[node] = away
-	l.mu.Unlock()
+// disconnect breaks the connection; with away, the node cannot be reached until connect.
+func (sw *testSwarm) disconnect(node string, stayDown bool) {
+	sw.mu.Lock()
+	old := sw.links[node]
+	sw.down[node] = stayDown
+	sw.mu.Unlock()
 	old.Close()
-	if !away {
-		l.connect(node)
+	if !stayDown {
+		sw.connect(node)
 	}
 }
 
-func (l *lab) reach(_ context.Context, node string) (http.RoundTripper, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.down[node] {
+func (sw *testSwarm) reach(_ context.Context, node string) (http.RoundTripper, error) {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	if sw.down[node] {
 		return nil, errors.New("no manager has a connection to it")
 	}
-	return l.links[node], nil
+	return sw.links[node], nil
 }
 
-func (l *lab) write(fn func(*store.Tx)) {
-	l.Helper()
-	if _, err := l.store.Update(l.Context(), func(tx *store.Tx) error { fn(tx); return nil }); err != nil {
-		l.Fatal(err)
+func (sw *testSwarm) write(fn func(*store.Tx)) {
+	sw.Helper()
+	if _, err := sw.store.Update(sw.Context(), func(tx *store.Tx) error { fn(tx); return nil }); err != nil {
+		sw.Fatal(err)
 	}
 }
 
-// run starts a task's container on a node.
-func (l *lab) run(task, node, command string) string {
-	l.Helper()
-	e := l.engines[node]
-	id, _, err := e.Create(l.Context(), engine.Spec{
+// runTask starts a task's container on a node.
+func (sw *testSwarm) runTask(task, node, command string) string {
+	sw.Helper()
+	e := sw.engines[node]
+	id, _, err := e.Create(sw.Context(), engine.Spec{
 		Config: &container.Config{
 			Image:  "hello:1",
 			Cmd:    strings.Fields(command),
@@ -132,13 +132,13 @@ func (l *lab) run(task, node, command string) string {
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 	})
 	if err == nil {
-		err = e.Start(l.Context(), id)
+		err = e.Start(sw.Context(), id)
 	}
 	if err != nil {
-		l.Fatal(err)
+		sw.Fatal(err)
 	}
 
-	l.write(func(tx *store.Tx) {
+	sw.write(func(tx *store.Tx) {
 		t := &cluster.Task{ServiceName: "web"}
 		t.ID, t.ServiceID, t.NodeID, t.Slot, t.DesiredState = task, "svc", node, 1, swarm.TaskStateRunning
 		t.Status = swarm.TaskStatus{
@@ -151,12 +151,12 @@ func (l *lab) run(task, node, command string) string {
 }
 
 // logs reads to the end.
-func (l *lab) logs(ctx context.Context, of control.LogsOf, o engine.LogOptions) ([]string, error) {
+func (sw *testSwarm) logs(ctx context.Context, target control.LogsOf, o engine.LogOptions) ([]string, error) {
 	var mu sync.Mutex
 	var out []string
-	r := &tasklog.Reader{Tasks: l.control, Reach: l.reach}
+	r := &tasklog.Reader{Tasks: sw.control, Reach: sw.reach}
 	o.Stdout, o.Stderr = true, true
-	err := r.TaskLogs(ctx, of, o, func(bool) {}, func(t control.TaskLine) error {
+	err := r.TaskLogs(ctx, target, o, func(bool) {}, func(t control.TaskLine) error {
 		mu.Lock()
 		defer mu.Unlock()
 		out = append(out, t.TaskID+" "+strings.TrimSpace(string(t.Line)))
@@ -167,71 +167,71 @@ func (l *lab) logs(ctx context.Context, of control.LogsOf, o engine.LogOptions) 
 
 // follower is a follow that runs.
 type follower struct {
-	l      *lab
+	swarm  *testSwarm
 	cancel context.CancelFunc
 	done   chan error
 	mu     sync.Mutex
 	lines  []string
 }
 
-func (l *lab) follow(of control.LogsOf, o engine.LogOptions) *follower {
+func (sw *testSwarm) follow(target control.LogsOf, o engine.LogOptions) *follower {
 	ctx, cancel := context.WithCancel(context.Background())
-	f := &follower{l: l, cancel: cancel, done: make(chan error, 1)}
-	r := &tasklog.Reader{Tasks: l.control, Reach: l.reach}
+	f := &follower{swarm: sw, cancel: cancel, done: make(chan error, 1)}
+	r := &tasklog.Reader{Tasks: sw.control, Reach: sw.reach}
 	o.Stdout, o.Stderr, o.Follow = true, true, true
 	go func() {
-		f.done <- r.TaskLogs(ctx, of, o, func(bool) {}, func(t control.TaskLine) error {
+		f.done <- r.TaskLogs(ctx, target, o, func(bool) {}, func(t control.TaskLine) error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.lines = append(f.lines, t.TaskID+" "+strings.TrimSpace(string(t.Line)))
 			return nil
 		})
 	}()
-	l.Cleanup(cancel)
+	sw.Cleanup(cancel)
 	return f
 }
 
-func (f *follower) have() []string {
+func (f *follower) received() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.lines)
 }
 
 func (f *follower) want(what string, want ...string) {
-	f.l.Helper()
+	f.swarm.Helper()
 	time.Sleep(10 * time.Second) // of the bubble: it costs nothing
-	if d := cmp.Diff(want, f.have()); d != "" {
-		f.l.Errorf("%s: %s", what, d)
+	if d := cmp.Diff(want, f.received()); d != "" {
+		f.swarm.Errorf("%s: %s", what, d)
 	}
 }
 
-var all = engine.LogOptions{Tail: -1}
+var allLines = engine.LogOptions{Tail: -1}
 
 func TestLinesOfTwoNodesAreInTheOrderOfTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t, "n1", "n2")
-		l.run("a", "n1", "print 1; sleep 2s; print 3; sleep 2s; print 5; sleep")
+		sw := newTestSwarm(t, "n1", "n2")
+		sw.runTask("a", "n1", "print 1; sleep 2s; print 3; sleep 2s; print 5; sleep")
 		time.Sleep(time.Second)
-		l.run("b", "n2", "print 2; sleep 2s; print 4; sleep 2s; warn 6; sleep")
+		sw.runTask("b", "n2", "print 2; sleep 2s; print 4; sleep 2s; warn 6; sleep")
 		time.Sleep(time.Minute)
-		got, err := l.logs(t.Context(), control.LogsOf{Service: "web"}, all)
+		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
 		if d := cmp.Diff([]string{"a 1", "b 2", "a 3", "b 4", "a 5", "b 6"}, got); d != "" || err != nil {
 			t.Errorf("%v %s", err, d)
 		}
 
-		got, err = l.logs(t.Context(), control.LogsOf{Service: "svc"}, engine.LogOptions{Tail: 1})
+		got, err = sw.logs(t.Context(), control.LogsOf{Service: "svc"}, engine.LogOptions{Tail: 1})
 		if !slices.Equal(got, []string{"a 5", "b 6"}) || err != nil {
 			t.Errorf("the last lines: %q, %v", got, err)
 		}
 
-		got, err = l.logs(t.Context(), control.LogsOf{Task: "b"}, all)
+		got, err = sw.logs(t.Context(), control.LogsOf{Task: "b"}, allLines)
 		if !slices.Equal(got, []string{"b 2", "b 4", "b 6"}) || err != nil {
 			t.Errorf("one task: %q, %v", got, err)
 		}
 
-		for _, of := range []control.LogsOf{{Service: "none"}, {Task: "none"}} {
-			if _, err := l.logs(t.Context(), of, all); !errdefs.IsNotFound(err) {
-				t.Errorf("%+v: %v", of, err)
+		for _, target := range []control.LogsOf{{Service: "none"}, {Task: "none"}} {
+			if _, err := sw.logs(t.Context(), target, allLines); !errdefs.IsNotFound(err) {
+				t.Errorf("%+v: %v", target, err)
 			}
 		}
 	})
@@ -239,7 +239,7 @@ func TestLinesOfTwoNodesAreInTheOrderOfTime(t *testing.T) {
 
 func TestManyLinesOfManyTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t, "n1", "n2")
+		sw := newTestSwarm(t, "n1", "n2")
 		var want []string
 		for i := range 40 {
 			id := fmt.Sprintf("t%02d", i)
@@ -249,12 +249,12 @@ func TestManyLinesOfManyTasks(t *testing.T) {
 				want = append(want, fmt.Sprintf("%s %d", id, j))
 			}
 
-			l.run(id, []string{"n1", "n2"}[i%2], strings.Join(steps, "; "))
+			sw.runTask(id, []string{"n1", "n2"}[i%2], strings.Join(steps, "; "))
 			time.Sleep(time.Millisecond)
 		}
 
 		time.Sleep(time.Minute)
-		got, err := l.logs(t.Context(), control.LogsOf{Service: "web"}, all)
+		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -275,15 +275,15 @@ func TestManyLinesOfManyTasks(t *testing.T) {
 
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t, "n1", "n2")
-		l.run("a", "n1", "print old; sleep 25s; print last; exit 0")
+		sw := newTestSwarm(t, "n1", "n2")
+		sw.runTask("a", "n1", "print old; sleep 25s; print last; exit 0")
 		time.Sleep(time.Second)
-		f := l.follow(control.LogsOf{Service: "web"}, engine.LogOptions{Tail: 0})
+		f := sw.follow(control.LogsOf{Service: "web"}, engine.LogOptions{Tail: 0})
 		f.want("at first") // Tail 0: nothing of what was
-		l.run("b", "n2", "print first; sleep 5s; print second; sleep")
+		sw.runTask("b", "n2", "print first; sleep 5s; print second; sleep")
 		f.want("of a task that came", "b first", "b second")
 		f.want("of a task that goes", "b first", "b second", "a last")
-		l.run("c", "n1", "print third; sleep")
+		sw.runTask("c", "n1", "print third; sleep")
 		f.want("after the end of a task", "b first", "b second", "a last", "c third")
 		f.cancel()
 		if err := <-f.done; !errors.Is(err, context.Canceled) {
@@ -291,38 +291,38 @@ func TestFollow(t *testing.T) {
 		}
 
 		// The follow of one task ends with it.
-		l.run("d", "n2", "print x; sleep 5s; exit 1")
-		one := l.follow(control.LogsOf{Task: "d"}, all)
+		sw.runTask("d", "n2", "print x; sleep 5s; exit 1")
+		one := sw.follow(control.LogsOf{Task: "d"}, allLines)
 		time.Sleep(10 * time.Second)
-		l.write(func(tx *store.Tx) {
+		sw.write(func(tx *store.Tx) {
 			d, _ := store.Get[*cluster.Task](tx.Snapshot, "d")
 			d = d.Clone().(*cluster.Task)
 			d.Status.State = swarm.TaskStateFailed
 			tx.Write(store.PutState(d))
 		})
-		if err := <-one.done; err != nil || !slices.Equal(one.have(), []string{"d x"}) {
-			t.Errorf("one task: %v, %q", err, one.have())
+		if err := <-one.done; err != nil || !slices.Equal(one.received(), []string{"d x"}) {
+			t.Errorf("one task: %v, %q", err, one.received())
 		}
 	})
 }
 
 func TestABrokenConnectionLosesAndDoublesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t, "n1")
-		l.run("a", "n1", "print 1; print 1; sleep 5s; print 2; sleep 5s; print 3; sleep 10s; print 4; sleep")
-		f := l.follow(control.LogsOf{Service: "web"}, all)
+		sw := newTestSwarm(t, "n1")
+		sw.runTask("a", "n1", "print 1; print 1; sleep 5s; print 2; sleep 5s; print 3; sleep 10s; print 4; sleep")
+		f := sw.follow(control.LogsOf{Service: "web"}, allLines)
 		time.Sleep(2 * time.Second)
-		l.cut("n1", false)
+		sw.disconnect("n1", false)
 		time.Sleep(5 * time.Second)
-		l.cut("n1", true)
+		sw.disconnect("n1", true)
 		time.Sleep(10 * time.Second) // it writes 3 meanwhile
-		if got := f.have(); len(got) != 4 || !strings.Contains(got[3], "node host-n1 (n1) is not available: no manager has a connection to it") {
+		if got := f.received(); len(got) != 4 || !strings.Contains(got[3], "node host-n1 (n1) is not available: no manager has a connection to it") {
 			t.Errorf("while it is away: %q", got)
 		}
 
-		l.connect("n1")
+		sw.connect("n1")
 		time.Sleep(20 * time.Second)
-		got := f.have()
+		got := f.received()
 		if len(got) == 6 {
 			got = slices.Delete(got, 3, 4)
 		}
@@ -335,16 +335,16 @@ func TestABrokenConnectionLosesAndDoublesNothing(t *testing.T) {
 
 func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t, "n1", "n2")
-		l.run("a", "n1", "print here; sleep")
-		l.run("b", "n2", "print there; sleep")
-		gone := l.run("c", "n1", "print gone; exit 0")
-		if err := l.engines["n1"].Remove(t.Context(), gone, true); err != nil {
+		sw := newTestSwarm(t, "n1", "n2")
+		sw.runTask("a", "n1", "print here; sleep")
+		sw.runTask("b", "n2", "print there; sleep")
+		gone := sw.runTask("c", "n1", "print gone; exit 0")
+		if err := sw.engines["n1"].Remove(t.Context(), gone, true); err != nil {
 			t.Fatal(err)
 		}
 
-		l.cut("n2", true)
-		l.write(func(tx *store.Tx) { // a task of a node that was removed
+		sw.disconnect("n2", true)
+		sw.write(func(tx *store.Tx) { // a task of a node that was removed
 			t := &cluster.Task{}
 			t.ID, t.ServiceID, t.NodeID = "d", "svc", "n9"
 			t.Status = swarm.TaskStatus{
@@ -353,9 +353,9 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 			}
 			tx.Write(store.Create(t))
 		})
-		l.run("e", "n2", "print there, too; sleep")
+		sw.runTask("e", "n2", "print there, too; sleep")
 		began := time.Now()
-		got, err := l.logs(t.Context(), control.LogsOf{Service: "web"}, all)
+		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
 		const wantErr = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
 			"node host-n2 (n2) is not available: no manager has a connection to it"
 		if !slices.Equal(got, []string{"a here"}) || err == nil || err.Error() != wantErr {
@@ -367,9 +367,9 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 		}
 
 		// Followed, it is said once, whatever number of tasks the node has.
-		f := l.follow(control.LogsOf{Service: "web"}, all)
+		f := sw.follow(control.LogsOf{Service: "web"}, allLines)
 		time.Sleep(20 * time.Second)
-		if got := f.have(); len(got) != 2 || got[0] != "a here" || !strings.Contains(got[1], "node host-n2 (n2) is not available") {
+		if got := f.received(); len(got) != 2 || got[0] != "a here" || !strings.Contains(got[1], "node host-n2 (n2) is not available") {
 			t.Errorf("followed: %q", got)
 		}
 	})
@@ -377,8 +377,8 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 
 func TestOnlyManagersReadLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLab(t, "n1")
-		id := l.run("a", "n1", "print secret; sleep")
+		sw := newTestSwarm(t, "n1")
+		id := sw.runTask("a", "n1", "print secret; sleep")
 		for name, c := range map[string]struct {
 			peer       link.Peer
 			path, body string
@@ -393,7 +393,7 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			"unknown container": {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"TaskID":"a","ContainerID":"none"}`, 404},
 			"another route":     {link.Peer{Role: swarm.NodeRoleManager}, "/containers/json", `{}`, 404},
 		} {
-			rt := memhttp.Dial(t, tasklog.Handler(l.engines["n1"]), c.peer)
+			rt := memhttp.Dial(t, tasklog.Handler(sw.engines["n1"]), c.peer)
 			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://node"+c.path, strings.NewReader(c.body))
 			resp, err := rt.RoundTrip(req)
 			if err != nil || resp.StatusCode != c.status {
@@ -424,16 +424,16 @@ func TestAnyBytes(t *testing.T) {
 
 	for name, follow := range map[string]bool{"once": false, "followed": true} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, "n1")
-			l.run("t1", "n1", "sleep")
-			l.run("t2", "n1", "sleep")
-			link := memhttp.Dial(t, tasklog.Handler(writers{l.engines["n1"], want}), link.Peer{
+			sw := newTestSwarm(t, "n1")
+			sw.runTask("t1", "n1", "sleep")
+			sw.runTask("t2", "n1", "sleep")
+			transport := memhttp.Dial(t, tasklog.Handler(cannedContainers{sw.engines["n1"], want}), link.Peer{
 				NodeID: "m1",
 				Role:   swarm.NodeRoleManager,
 			})
 			r := &tasklog.Reader{
-				Tasks: l.control,
-				Reach: func(context.Context, string) (http.RoundTripper, error) { return link, nil },
+				Tasks: sw.control,
+				Reach: func(context.Context, string) (http.RoundTripper, error) { return transport, nil },
 			}
 			got := map[string][][]byte{}
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -460,13 +460,13 @@ func TestAnyBytes(t *testing.T) {
 	}
 }
 
-// writers are containers that have written lines, one a second.
-type writers struct {
+// cannedContainers are containers that have written lines, one a second.
+type cannedContainers struct {
 	*fake.Engine
 	lines [][]byte
 }
 
-func (w writers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
+func (w cannedContainers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
 	for i, line := range w.lines {
 		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000+int64(i), 0), Line: line}); err != nil {
 			return err

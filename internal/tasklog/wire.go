@@ -31,10 +31,10 @@ type request struct {
 }
 
 const (
-	// maxRequest is the largest request in bytes.
-	maxRequest = 4096
-	// maxLine is the longest line in bytes that is read from a node. A container's log cuts lines far below it.
-	maxLine = 4 << 20
+	// maxRequestBytes is the largest request in bytes.
+	maxRequestBytes = 4096
+	// maxLineBytes is the longest line in bytes that is read from a node. A container's log cuts lines far below it.
+	maxLineBytes = 4 << 20
 )
 
 // A record is a kind, a time as Unix nanoseconds and the length of what follows: 1, 8 and 4 bytes, big end first. The
@@ -55,8 +55,8 @@ func appendRecord(b []byte, kind byte, at time.Time, text []byte) []byte {
 	return append(b, text...)
 }
 
-// errCut says that a stream ended without its end.
-var errCut = errors.New("the connection to the node broke")
+// errTruncated says that a stream ended without its end.
+var errTruncated = errors.New("the connection to the node broke")
 
 // remoteError is what a node said of its own log: trying again changes nothing.
 type remoteError string
@@ -67,25 +67,25 @@ func (e remoteError) Error() string { return string(e) }
 func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 	var head [headerSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return engine.LogLine{}, errCut
+		return engine.LogLine{}, errTruncated
 	}
 
 	n := binary.BigEndian.Uint32(head[9:])
-	if n > maxLine {
-		return engine.LogLine{}, fmt.Errorf("the node sent a line of %d bytes, at most %d", n, maxLine)
+	if n > maxLineBytes {
+		return engine.LogLine{}, fmt.Errorf("the node sent a line of %d bytes, at most %d", n, maxLineBytes)
 	}
 
 	l := engine.LogLine{Time: time.Unix(0, int64(binary.BigEndian.Uint64(head[1:]))).UTC()}
 	if n <= uint32(r.Size()) {
 		l.Line = make([]byte, n)
 		if _, err := io.ReadFull(r, l.Line); err != nil {
-			return l, errCut
+			return l, errTruncated
 		}
 	} else { // it grows with what arrives, so that a length alone allocates nothing
 		var err error
 		l.Line, err = io.ReadAll(io.LimitReader(r, int64(n)))
 		if err != nil || len(l.Line) < int(n) {
-			return l, errCut
+			return l, errTruncated
 		}
 	}
 
@@ -105,15 +105,15 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 	return l, nil
 }
 
-// classes are the refusals that a node tells apart.
-var classes = map[int]error{
+// errorsByStatus are the refusals that a node tells apart.
+var errorsByStatus = map[int]error{
 	http.StatusNotFound:  errdefs.ErrNotFound,
 	http.StatusForbidden: errdefs.ErrPermissionDenied,
 }
 
 func decodeRequest(w http.ResponseWriter, r *http.Request) (request, error) {
 	var req request
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequest)).Decode(&req)
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&req)
 	if err == nil && (req.ContainerID == "" || req.TaskID == "") {
 		err = errors.New("no container is named")
 	}

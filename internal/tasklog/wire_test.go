@@ -53,7 +53,7 @@ func TestAStreamWithoutAnEndWasCutOff(t *testing.T) {
 			_, err = readRecord(r)
 		}
 
-		if !errors.Is(err, errCut) {
+		if !errors.Is(err, errTruncated) {
 			t.Errorf("cut after %d bytes: %v", n, err)
 		}
 	}
