@@ -1,8 +1,8 @@
-// Package doctor examines a host for what Shoal needs of it: the kernel, cgroups, programs, ports, other programs' packet
-// filters, the clock, the disk.
+// Package doctor checks that a host meets Shoal's needs: its kernel, cgroups, programs, ports, firewall, clock and
+// disk.
 //
-// It decides what is well, what is worth knowing and what does not work, and which command helps. It works with and
-// without a daemon: what only a running daemon knows comes in [Facts]. It changes nothing and owns nothing.
+// It rates each finding and suggests a command to fix it. It works with or without a daemon; [Facts] supplies what
+// only a running daemon knows. It never changes the host.
 package doctor
 
 import (
@@ -25,31 +25,31 @@ import (
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
-// Level is how bad a finding is.
+// Level is the severity of a finding.
 type Level string
 
 // The levels.
 const (
-	OK      Level = "ok"      // as it should be
-	Warning Level = "warning" // works, and somebody should know
-	Failure Level = "failure" // something of Shoal does not work
+	OK      Level = "ok"
+	Warning Level = "warning" // works, but deserves attention
+	Failure Level = "failure" // some feature of Shoal does not work
 )
 
 // Finding is one line of a report.
 type Finding struct {
-	// Check is what was looked at: "kernel", "port 2377/tcp".
+	// Check names the subject, such as "kernel" or "port 2377/tcp".
 	Check string
 	Level Level
-	// Found is what was found, in words.
+	// Found describes the result.
 	Found string
-	// Remedy is a command that helps; "" if all is well.
+	// Remedy is a shell command that fixes or diagnoses the problem, if there is one.
 	Remedy string
 }
 
-// Report is what was found, in the order in which it is looked at.
+// Report lists the findings in the order of the checks.
 type Report struct{ Findings []Finding }
 
-// Failed says whether something does not work.
+// Failed reports whether any finding is a failure.
 func (r *Report) Failed() bool {
 	for _, f := range r.Findings {
 		if f.Level == Failure {
@@ -59,13 +59,13 @@ func (r *Report) Failed() bool {
 	return false
 }
 
-// Clock is how far another clock is ahead of this host's.
+// Clock records how far another host's clock is ahead of this one's.
 type Clock struct {
 	Of     string // "manager node2"
 	Offset time.Duration
 }
 
-// Facts are what a host is examined for. [DefaultFacts] has a plain host's, without a daemon.
+// Facts holds the daemon's configuration and state, against which a host is checked.
 type Facts struct {
 	// Running means that a daemon is running on the host.
 	Running bool
@@ -91,21 +91,21 @@ type Facts struct {
 	Cleanup int
 	// Full is daemon.json's disk-full, in percent of DataRoot's disk. 0 disables it.
 	Full int
-	// Relief is how many percent below Full a node takes tasks again.
+	// Relief is how many percentage points below Full the usage must fall for the node to accept tasks again.
 	Relief int
-	// Clocks are those of managers that were compared with this host's.
+	// Clocks holds the measured offsets of managers' clocks.
 	Clocks []Clock
-	// MaxOffset is how far clocks may be apart.
+	// MaxOffset is the largest acceptable clock offset.
 	MaxOffset time.Duration
-	// Peers are host:port of the swarm's port on other nodes.
+	// Peers lists other nodes to probe, as host or host:port.
 	Peers []string
-	// Managed says that the daemon opens other programs' chains.
+	// Managed means that the daemon adds its own accept rules to other programs' firewall chains.
 	Managed bool
-	// IPv6 says that a network of the host has IPv6.
+	// IPv6 means that a network on the host has IPv6 enabled.
 	IPv6 bool
 }
 
-// DefaultFacts are those of a host without a daemon and with the default configuration.
+// DefaultFacts returns the facts of a host with the default configuration and no running daemon.
 func DefaultFacts() Facts {
 	return Facts{
 		Port:      2377,
@@ -120,7 +120,7 @@ func DefaultFacts() Facts {
 	}
 }
 
-// Disk is the room below a folder.
+// Disk describes the usage of a file system.
 type Disk struct {
 	Used       int    // percent
 	UsedInodes int    // percent
@@ -128,33 +128,34 @@ type Disk struct {
 	Blocks     uint64 // total size in bytes
 }
 
-// Host is how a host is looked at. [ThisHost] is the real one.
+// Host gives the checks access to a machine. [ThisHost] returns the real one; tests substitute its fields.
 type Host struct {
-	// Root has proc, sys, dev and lib.
+	// Root is the root file system, with proc, sys, dev and lib.
 	Root fs.FS
-	// Release is the kernel's.
+	// Release is the kernel release, as in uname -r.
 	Release string
-	// Run runs a program and gives what it prints.
+	// Run runs a program and returns its standard output.
 	Run func(ctx context.Context, input, name string, args ...string) ([]byte, error)
 	// Owner is [sockets.Owner].
 	Owner func(protocol string, ip netip.Addr, port uint16) (owner string, held bool)
-	Disk  func(dir string) (Disk, error)
-	// Synced says whether the clock is kept by NTP or the like.
+	// Disk is [DiskOf].
+	Disk func(dir string) (Disk, error)
+	// Synced reports whether the clock is synchronized, for example by NTP.
 	Synced func() (bool, error)
-	// MTU is that of an interface, in bytes.
+	// MTU returns an interface's MTU in bytes.
 	MTU func(name string) (int, error)
-	// Holder is the interface that has an address; "" if none does.
+	// Holder returns the name of the interface with an address, or "" if there is none.
 	Holder func(netip.Addr) string
 	// Dial is [net.Dialer.DialContext].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Superuser says that it may look at everything.
+	// Superuser means that the process runs as root.
 	Superuser bool
 }
 
-// commandTimeout bounds one program.
+// commandTimeout limits each external command.
 const commandTimeout = 20 * time.Second
 
-// ThisHost is the host on which the process runs.
+// ThisHost returns the host that this process runs on.
 func ThisHost() *Host {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
@@ -172,7 +173,7 @@ func ThisHost() *Host {
 	}
 }
 
-// Examine looks at everything. It takes a few seconds at most.
+// Examine runs all checks. That normally takes a few seconds at most.
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
 		h.checkKernel, h.checkDevNull, h.checkCgroups, h.checkPrograms,
@@ -187,7 +188,7 @@ func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	return r
 }
 
-// finding is a report of one finding.
+// finding returns a single finding as a check's result.
 func finding(check string, level Level, remedy, format string, args ...any) []Finding {
 	return []Finding{{
 		Check:  check,
@@ -197,7 +198,7 @@ func finding(check string, level Level, remedy, format string, args ...any) []Fi
 	}}
 }
 
-// readFile is the content of a small file below the root, without spaces around; ok is false if it cannot be read.
+// readFile returns the trimmed content of a small file under h.Root. ok is false if it cannot be read.
 func (h *Host) readFile(name string) (text string, ok bool) {
 	data, err := fs.ReadFile(h.Root, name)
 	return strings.TrimSpace(string(data)), err == nil
@@ -223,7 +224,7 @@ func Nft(ctx context.Context, input string, args ...string) ([]byte, error) {
 	return runCommand(ctx, input, "nft", args...)
 }
 
-// Question is what to ask of the packet filter of a host.
+// Question returns the traffic that the host's firewall must let through.
 func (h *Host) Question(f *Facts) firewall.Question {
 	bridged, _ := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables")
 	return firewall.Question{
@@ -234,7 +235,7 @@ func (h *Host) Question(f *Facts) firewall.Question {
 	}
 }
 
-// DiskOf is the room on the disk of a folder, as others than root may use it.
+// DiskOf returns the usage of the file system that holds dir. Blocks reserved for root do not count as free.
 func DiskOf(dir string) (Disk, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
@@ -256,7 +257,7 @@ func DiskOf(dir string) (Disk, error) {
 	}, nil
 }
 
-// clockSynced asks the kernel, which whoever keeps the clock tells (adjtimex(2)).
+// clockSynced reads the kernel's synchronization flag, which NTP daemons maintain; see adjtimex(2).
 func clockSynced() (bool, error) {
 	var t unix.Timex
 	if _, err := unix.Adjtimex(&t); err != nil {
@@ -274,7 +275,7 @@ func interfaceMTU(name string) (int, error) {
 }
 
 func interfaceWithAddr(a netip.Addr) string {
-	links, _ := net.Interfaces() // without them there is none
+	links, _ := net.Interfaces() // an error counts as no match
 	for _, l := range links {
 		addrs, _ := l.Addrs()
 		if slices.ContainsFunc(addrs, func(addr net.Addr) bool {

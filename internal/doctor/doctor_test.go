@@ -20,7 +20,7 @@ import (
 
 const release = "6.1.0-42"
 
-// healthyHost is a host where all is well.
+// healthyHost returns a fake host that passes every check.
 func healthyHost() *Host {
 	var config strings.Builder
 	for _, f := range kernelFeatures() {
@@ -77,7 +77,7 @@ func healthyHost() *Host {
 func zipped(text string) []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
-	_, _ = w.Write([]byte(text)) // into memory
+	_, _ = w.Write([]byte(text)) // cannot fail
 	_ = w.Close()
 	return b.Bytes()
 }
@@ -86,7 +86,7 @@ func (h *Host) putFile(name, text string) {
 	h.Root.(fstest.MapFS)[name] = &fstest.MapFile{Data: []byte(text)}
 }
 
-// stubCommand has one program print something else, or fail.
+// stubCommand overrides the output and error of one command.
 func (h *Host) stubCommand(command, text string, err error) {
 	run := h.Run
 	h.Run = func(ctx context.Context, input, name string, args ...string) ([]byte, error) {
@@ -125,7 +125,7 @@ func TestFindings(t *testing.T) {
 	for name, c := range map[string]struct {
 		host  func(h *Host)
 		facts func(f *Facts)
-		want  Finding // Found is a part of it
+		want  Finding // Found and Remedy are substrings
 	}{
 		"a kernel without VXLAN": {host: func(h *Host) {
 			h.putFile("proc/config.gz", string(zipped("CONFIG_OVERLAY_FS=y\n# CONFIG_VXLAN is not set\n")))
@@ -410,7 +410,6 @@ func diskWithUsage(percent, inodes int) func(string) (Disk, error) {
 
 func withPeer(addr string) func(*Facts) { return func(f *Facts) { f.Peers = []string{addr} } }
 
-// TestPeersWithRealSockets asks real sockets.
 func TestPeersWithRealSockets(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -439,7 +438,7 @@ func TestPeersWithRealSockets(t *testing.T) {
 	}
 }
 
-// TestThisHost sees that the real seams find what is there.
+// The real Host finds a port that this test holds.
 func TestThisHost(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"strings"
 )
 
-// kernelFeature is something of the kernel: its option, the module that brings it, and what it is for.
+// kernelFeature is a kernel option that Shoal needs, and the module that provides it.
 type kernelFeature struct {
 	option    string
 	module    string
@@ -25,7 +25,7 @@ type kernelFeature struct {
 	level     Level // if it is missing
 }
 
-// kernelFeatures are what the engine and the network use. The options' names are those of Linux 6.x.
+// kernelFeatures lists what the engine and the network need. The option names are those of Linux 6.x.
 func kernelFeatures() []kernelFeature {
 	return []kernelFeature{
 		{"CONFIG_OVERLAY_FS", "overlay", "images", Failure},
@@ -43,8 +43,8 @@ func kernelFeatures() []kernelFeature {
 	}
 }
 
-// checkDevNull looks at /dev/null, which containers without an input read. A program that runs as root and removes or replaces what it
-// believes to be its own file makes it a file, in which the next program's output stays for the others to read.
+// checkDevNull checks that /dev/null is a device. A careless root program can replace it with a regular file, and
+// containers without stdin then read whatever was last written there.
 func (h *Host) checkDevNull(context.Context, *Facts) []Finding {
 	null, err := fs.Stat(h.Root, "dev/null")
 	if err == nil && null.Mode()&fs.ModeCharDevice != 0 {
@@ -65,10 +65,10 @@ func (h *Host) checkKernel(context.Context, *Facts) []Finding {
 		switch {
 		case value == "y", f.module != "" && loaded:
 			continue
-		case value == "m" && f.module == "": // what is no module of its own is there with its option
+		case value == "m" && f.module == "": // there is no module to look for
 			continue
 		case known && value == "m":
-			// Built, and not on this host's disk: an image of a kernel without its modules.
+			// Built as a module that is not installed.
 			modulesHint = " Its modules are missing below /lib/modules/" + h.Release
 		case options == nil:
 			unknown = append(unknown, f.option)
@@ -99,10 +99,11 @@ func (h *Host) checkKernel(context.Context, *Facts) []Finding {
 	return finding("kernel", OK, "", "Linux %s has all that is needed, says %s", h.Release, source)
 }
 
-// maxKernelConfigBytes is how many bytes of a kernel's configuration are read: one is some 300 KB.
+// maxKernelConfigBytes limits how much of the kernel's configuration is read. It is typically 300 KB.
 const maxKernelConfigBytes = 8 << 20
 
-// kernelConfig is the kernel's configuration; nil if it is not to be had.
+// kernelConfig returns the kernel's build options and the file they came from. If there is no such file, it returns
+// nil and the fallback source, /sys/module.
 func (h *Host) kernelConfig() (options map[string]string, source string) {
 	for _, name := range []string{"proc/config.gz", "boot/config-" + h.Release} {
 		f, err := h.Root.Open(name)
@@ -132,10 +133,10 @@ func (h *Host) kernelConfig() (options map[string]string, source string) {
 	return nil, "/sys/module"
 }
 
-// kernelModules are those that are loaded, built in or on the disk.
+// kernelModules returns the modules that are loaded, built in or installed.
 func (h *Host) kernelModules() map[string]struct{} {
 	all := map[string]struct{}{}
-	loaded, _ := fs.ReadDir(h.Root, "sys/module") // without it there are none
+	loaded, _ := fs.ReadDir(h.Root, "sys/module") // an error counts as none
 	for _, d := range loaded {
 		all[d.Name()] = struct{}{}
 	}
@@ -152,7 +153,7 @@ func (h *Host) kernelModules() map[string]struct{} {
 	return all
 }
 
-// requiredControllers are those that limits of containers need.
+// requiredControllers lists the cgroup controllers that container limits need.
 func requiredControllers() []string { return []string{"cpu", "cpuset", "io", "memory", "pids"} }
 
 func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
@@ -189,7 +190,7 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	var have []string
 	for line := range strings.Lines(text) {
 		if f := strings.Fields(line); len(f) == 4 && f[3] == "1" {
-			have = append(have, strings.Replace(f[0], "blkio", "io", 1)) // its name in version 1
+			have = append(have, strings.Replace(f[0], "blkio", "io", 1)) // version 1 calls io blkio
 		}
 	}
 
@@ -208,18 +209,18 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	return finding(check, OK, "", "version 1, with %s", strings.Join(have, " "))
 }
 
-// enableControllersCommand is how a kernel is told to have controllers, at its next start.
+// enableControllersCommand returns a command that enables cgroup controllers on the kernel command line and reboots.
 func enableControllersCommand(names []string) string {
 	args := "cgroup_enable=" + strings.Join(names, " cgroup_enable=")
 	return `sed -i 's/^GRUB_CMDLINE_LINUX="/&` + args + ` /' /etc/default/grub && update-grub && reboot`
 }
 
-// program is one that the distribution brings.
+// program is an executable that Shoal needs from the distribution.
 type program struct {
 	check      string
 	name       string
-	pkg        string // Debian's
-	minVersion [2]int // the oldest version that Shoal's tests have seen work
+	pkg        string // Debian package
+	minVersion [2]int // oldest tested major and minor version
 }
 
 var versionPattern = regexp.MustCompile(`v?(\d+)\.(\d+)(\.\d+)?\S*`)

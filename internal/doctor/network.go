@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// dialTimeout bounds the look at one peer.
+	// dialTimeout limits the TCP probe of one peer.
 	dialTimeout = 3 * time.Second
-	// udpProbeTimeout is how long a peer's kernel has to say that nobody takes tunnels there.
+	// udpProbeTimeout is how long to wait for an ICMP port unreachable from a peer.
 	udpProbeTimeout = 300 * time.Millisecond
-	// minMTU is what IPv6 and many a program want of a link, in bytes (RFC 8200).
+	// minMTU is the smallest MTU that IPv6 allows (RFC 8200) and many programs assume.
 	minMTU = 1280
 )
 
@@ -48,7 +48,7 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 	case !held:
 		all = append(all, finding(tunnels, OK, "", "free")...)
 	case owner == "":
-		// Tunnels of several programs share the kernel's socket; they differ in their network identifiers.
+		// The kernel's VXLAN socket can be shared with other programs, whose tunnels have different VNIs.
 		all = append(all, finding(tunnels, OK, "", "held by the kernel, for tunnels")...)
 	default:
 		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: no tunnels to other nodes, or another port by 'swarm init --data-path-port'", owner)...)
@@ -57,7 +57,7 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 	return all
 }
 
-// checkEncryption says who encrypts what the swarm's encrypted networks send to other nodes.
+// checkEncryption reports which WireGuard implementation serves encrypted networks, or why none can.
 func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 	const check = "encryption"
 	options, _ := h.kernelConfig()
@@ -141,7 +141,7 @@ func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {
 	}
 }
 
-// The parts of the table of connections, in percent, from which it is said that it fills up, and that it is full for bursts.
+// Usage thresholds for the conntrack table. Above the second, a burst of connections overflows it.
 const (
 	conntrackWarnPercent = 75
 	conntrackFailPercent = 95
@@ -173,7 +173,7 @@ func (h *Host) checkConntrack(context.Context, *Facts) []Finding {
 	return finding(check, level, fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit), "%d of %d connections, %d %%: when all are used, new ones are dropped", count, limit, used)
 }
 
-// uplink is the interface of the default route; "" if there is none.
+// uplink returns the interface of the IPv4 default route, or "" if there is none.
 func (h *Host) uplink() string {
 	text, ok := h.readFile("proc/thread-self/net/route")
 	if !ok {
@@ -189,7 +189,7 @@ func (h *Host) uplink() string {
 	return ""
 }
 
-// uplink6 is the same of IPv6 (net/ipv6/route.c, rt6_info_route).
+// uplink6 is like uplink for IPv6. For the file's format, see rt6_info_route in Linux's net/ipv6/route.c.
 func (h *Host) uplink6() string {
 	text, ok := h.readFile("proc/thread-self/net/ipv6_route")
 	if !ok {
@@ -205,13 +205,13 @@ func (h *Host) uplink6() string {
 	return ""
 }
 
-// checkMTU reckons with the tunnels that there are, and else with those that the way out would carry.
+// checkMTU checks the MTU of the interface that carries the tunnels or, without tunnels, of the default route.
 func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	const check = "MTU"
 	from := f.From
 	name := ""
 	if from.IsValid() {
-		name = h.Holder(from) // "" behind address translation
+		name = h.Holder(from) // "" behind NAT
 	}
 
 	if name == "" {
@@ -252,7 +252,7 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	return finding(check, OK, "", "%s has %d bytes, which leaves %d for networks over several nodes, and %d for encrypted ones", name, underlay, plain, encrypted)
 }
 
-// checkPeers looks whether other nodes can be reached.
+// checkPeers probes the other nodes in parallel.
 func (h *Host) checkPeers(ctx context.Context, f *Facts) []Finding {
 	found := make([][]Finding, len(f.Peers))
 	done := make(chan struct{})
@@ -310,8 +310,8 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 	return finding(check, OK, "", "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)
 }
 
-// udpRefused says whether a host's kernel says that nobody takes tunnels there. What is sent is a VXLAN header without the flag
-// that makes it one, which every receiver drops.
+// udpRefused reports whether the host at addr rejects UDP packets to that port. The probe is a VXLAN header without
+// the valid-VNI flag, which every receiver drops.
 func (h *Host) udpRefused(ctx context.Context, addr string) bool {
 	c, err := h.Dial(ctx, "udp", addr)
 	if err != nil {

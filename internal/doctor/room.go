@@ -35,14 +35,14 @@ func (h *Host) checkClock(_ context.Context, f *Facts) []Finding {
 	return finding(check, OK, "", "kept right; %s", comparison)
 }
 
-// maxInodePercent is from which part of a disk's inodes on, in percent, it is said that they run out.
+// maxInodePercent is the inode usage above which the disk check fails.
 const maxInodePercent = 90
 
 func (h *Host) checkDisk(_ context.Context, f *Facts) []Finding {
 	const check = "disk"
 	d, err := h.Disk(f.DataRoot)
 	if err != nil {
-		if !f.Running { // there is nothing yet
+		if !f.Running { // the daemon has not created it yet
 			d, err = h.Disk("/")
 			if err == nil {
 				return h.checkDiskUsage(f, d, "/, where "+f.DataRoot+" will be,")

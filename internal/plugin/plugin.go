@@ -1,11 +1,10 @@
-// Package plugin finds Docker's plugins of the first kind and asks them: programs that somebody runs beside the daemon
-// and that listen on a socket, such as the drivers of secrets.
+// Package plugin discovers and calls Docker's legacy plugins: programs, such as secret drivers, that run beside the
+// daemon and listen on a socket.
 //
-// It decides which file says where a plugin listens, and how long its answer may be. It owns no state: a plugin that was
-// moved or started anew is found at the next call. It never starts, installs or lists plugins, and it logs nothing,
-// because an answer may be a secret.
+// It caches nothing, so a plugin that has moved or restarted is found on the next call. It never starts, installs or
+// lists plugins. It logs nothing, because a response may be a secret.
 //
-// The protocol is https://docs.docker.com/engine/extend/plugin_api/.
+// The protocol is described at https://docs.docker.com/engine/extend/plugin_api/.
 package plugin
 
 import (
@@ -28,30 +27,30 @@ import (
 )
 
 const (
-	// maxResponseBytes is the largest answer in bytes: a secret of the largest size in base64, and room to spare.
+	// maxResponseBytes fits the largest secret in base64, with room to spare.
 	maxResponseBytes = 1 << 20
-	// maxConcurrentCalls is how many calls wait for answers at a time.
+	// maxConcurrentCalls limits the calls in flight across all plugins.
 	maxConcurrentCalls = 16
-	// mimeType is what Docker says it accepts.
+	// mimeType is the Accept header that Docker sends.
 	mimeType = "application/vnd.docker.plugins.v1.2+json"
 )
 
-// Plugins are those that this host can reach. Its methods are safe for concurrent use.
+// Plugins is a client for the plugins configured on this host. It is safe for concurrent use.
 type Plugins struct {
 	socketDir string
 	specDirs  []string
 	callSlots chan struct{}
 }
 
-// New returns the plugins whose sockets and specifications are in the folders; Docker's are [Sockets] and [Specs].
+// New returns a client that discovers plugins in the given directories. Docker's are [Sockets] and [Specs].
 func New(socketDir string, specDirs []string) *Plugins {
 	return &Plugins{socketDir: socketDir, specDirs: specDirs, callSlots: make(chan struct{}, maxConcurrentCalls)}
 }
 
-// Sockets is where Docker looks for plugins' sockets.
+// Sockets is the directory that Docker searches for plugin sockets.
 const Sockets = "/run/docker/plugins"
 
-// Specs is where Docker looks for files that name a plugin's address.
+// Specs returns the directories that Docker searches for files with a plugin's address.
 func Specs() []string { return []string{"/etc/docker/plugins", "/usr/lib/docker/plugins"} }
 
 // endpoint is where a plugin listens: a URL whose scheme is unix, tcp, http or https.
@@ -63,15 +62,15 @@ type endpoint struct {
 	}
 }
 
-// findEndpoint returns the endpoint of a plugin. A socket comes before a file, as in Docker. The error is NotFound if there is
-// neither.
+// findEndpoint returns a plugin's endpoint, or a NotFound error. As in Docker, a socket takes precedence over a spec
+// file.
 func (p *Plugins) findEndpoint(name string) (endpoint, error) {
 	var e endpoint
 	if name == "" || name != filepath.Base(name) || name[0] == '.' {
 		return e, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid name of a plugin: %q", name))
 	}
 
-	// Each may be in a folder of the plugin's name.
+	// Each file may also be in a subdirectory named after the plugin.
 	candidates := func(dir, ext string) []string {
 		return []string{filepath.Join(dir, name+ext), filepath.Join(dir, name, name+ext)}
 	}
@@ -107,7 +106,7 @@ func (p *Plugins) findEndpoint(name string) (endpoint, error) {
 		name, filepath.Join(p.socketDir, name+".sock"), strings.Join(p.specDirs, " or ")))
 }
 
-// newTransport returns how to speak to the endpoint, and the address that its requests begin with.
+// newTransport returns a transport to the endpoint and the base URL for its requests.
 func (e endpoint) newTransport() (*http.Transport, string, error) {
 	u, err := url.Parse(e.Addr)
 	if err != nil {
@@ -138,8 +137,8 @@ func (e endpoint) newTransport() (*http.Transport, string, error) {
 	return nil, "", fmt.Errorf("its address %q begins with none of unix://, tcp://, http:// and https://", e.Addr)
 }
 
-// call asks a plugin, which must be of the kind, for the method and reads its answer into out. An answer whose field Err
-// is set is an error, of that text. ctx bounds the whole call.
+// call invokes a method of the named plugin, which must implement kind, and decodes the response into out. A
+// response's Err field is returned as an error. ctx limits the whole call.
 func (p *Plugins) call(ctx context.Context, name, kind, method string, in, out any) error {
 	select {
 	case p.callSlots <- struct{}{}:
@@ -201,7 +200,7 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 		return fmt.Errorf("its answer has more than %d bytes", maxResponseBytes)
 	}
 
-	// What cannot be read is not shown: it may have a secret in it.
+	// Errors never quote a malformed response, since it may contain a secret.
 	var failed struct{ Err string }
 	if json.Unmarshal(data, &failed) == nil && failed.Err != "" {
 		return errors.New(failed.Err)

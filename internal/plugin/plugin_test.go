@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/internal/plugin"
 )
 
-// fakeDriver is a plugin that speaks the protocol and answers with the text; asked is what it was asked last.
+// fakeDriver is a secret driver with a canned response.
 type fakeDriver struct {
 	implements, response string
 	status               int
@@ -159,7 +159,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 	}
 }
 
-// TestBadResponses also sees that an error shows nothing of what may be one.
+// Errors are compared in full, so they cannot leak a response.
 func TestBadResponses(t *testing.T) {
 	for _, tc := range []struct {
 		name   string

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// secretRequest is what a driver of secrets is told. The source of the names and numbers is Swarm's own driver,
+// secretRequest is the request to a secret driver. Its field names and enum values are Swarm's; see
 // github.com/moby/swarmkit manager/drivers/secrets.go.
 type secretRequest struct {
 	SecretName          string            `json:",omitempty"`
@@ -39,7 +39,8 @@ type portConfig struct {
 	PublishMode   int32  `json:",omitempty"` // 0 ingress, 1 host
 }
 
-// Secret asks the driver of a secret for the value that a task is to have. svc is the task's service, nil if it is gone.
+// Secret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if that
+// was removed.
 func (p *Plugins) Secret(
 	ctx context.Context,
 	s *cluster.Secret,
@@ -65,7 +66,7 @@ func (p *Plugins) Secret(
 		req.ServiceEndpointSpec = convertEndpointSpec(svc.Spec.EndpointSpec)
 	}
 
-	// The driver's DoNotReuse asks for no more than what is done anyway: each task's value is asked for by itself.
+	// The response's DoNotReuse can be ignored, because values are never shared between tasks.
 	var resp struct{ Value []byte }
 	if err := p.call(ctx, s.Spec.Driver.Name, "secretprovider", "SecretProvider.GetSecret", req, &resp); err != nil {
 		return nil, err

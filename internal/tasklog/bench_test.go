@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// chattyContainers are containers named after their tasks that each have written many lines.
+// chattyContainers fakes containers that are named after their tasks and have each logged this many lines.
 type chattyContainers int
 
 func (chattyContainers) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {

@@ -15,19 +15,19 @@ import (
 	"shoal.dev/shoal/internal/link"
 )
 
-// labelTask is the label of a task's container that has its task's ID; see package agent.
+// labelTask is the container label that holds the task's ID; see package agent.
 const labelTask = "com.docker.swarm.task.id"
 
-// flushDelay is how long a line may wait for others before it is sent.
+// flushDelay is how long a line may be buffered, so that it can be sent with others.
 const flushDelay = 10 * time.Millisecond
 
-// Containers is what a node's side needs of the engine.
+// Containers is the part of the engine that [Handler] uses.
 type Containers interface {
 	Inspect(ctx context.Context, name string) (*container.InspectResponse, error)
 	Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error
 }
 
-// Handler is a node's side. Only managers may ask, and only for containers of tasks.
+// Handler serves a node's container logs. It serves only managers, and only the containers of tasks.
 func Handler(c Containers) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, ok := link.PeerFrom(r.Context()); !ok || p.Role != swarm.NodeRoleManager {
@@ -66,11 +66,11 @@ func Handler(c Containers) http.Handler {
 	})
 }
 
-// streamRecords writes what read gives as records, and sends them soon.
+// streamRecords sends each line from read as a record, followed by an end or error record.
 func streamRecords(w http.ResponseWriter, read func(each func(engine.LogLine) error) error) {
 	out := &flushWriter{buf: bufio.NewWriterSize(w, 32<<10), controller: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	out.flush() // the manager now knows that it was heard
+	out.flush() // send the headers now: the manager is waiting for them
 	var buf []byte
 	err := read(func(l engine.LogLine) error {
 		kind := byte(recordStdout)
@@ -87,11 +87,11 @@ func streamRecords(w http.ResponseWriter, read func(each func(engine.LogLine) er
 		buf = appendRecord(buf[:0], recordEnd, time.Time{}, nil)
 	}
 
-	_ = out.write(buf) // the manager is gone if this fails, as if the flush does
+	_ = out.write(buf) // fails only if the manager is gone
 	out.close()
 }
 
-// flushWriter collects records for a moment.
+// flushWriter buffers a response and flushes it at most flushDelay after a write.
 type flushWriter struct {
 	controller *http.ResponseController
 
@@ -116,13 +116,13 @@ func (out *flushWriter) write(b []byte) error {
 	return nil
 }
 
-// flush sends what there is, unless the answer has ended.
+// flush sends the buffered records, unless the writer is closed.
 func (out *flushWriter) flush() {
 	out.mu.Lock()
 	defer out.mu.Unlock()
 	out.flushPending = false
 	if !out.closed && out.buf.Flush() == nil {
-		_ = out.controller.Flush() // the next write fails, too
+		_ = out.controller.Flush() // the next write reports a failure
 	}
 }
 

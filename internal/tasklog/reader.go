@@ -18,33 +18,34 @@ import (
 )
 
 const (
-	// reorderWindow is how long lines wait for those of a task that wrote some just now, where logs are followed: older ones
-	// may be on their way.
+	// reorderWindow is how long, when following, lines are held back for a task that was just active. It may have
+	// older lines in flight.
 	reorderWindow = 50 * time.Millisecond
-	// connectWindow is likewise for a node that has not answered yet.
+	// connectWindow is the same for a task whose node has not responded yet.
 	connectWindow = time.Second
-	// warningInterval is how long nothing more is said of a node that cannot be reached, whatever number of tasks it has.
+	// warningInterval is the minimum time between warnings about one unreachable node, however many tasks it has.
 	warningInterval = time.Minute
 	// maxTasks is how many tasks' logs are read at a time.
 	maxTasks = 1000
 )
 
-// Reader is a manager's side. It is safe for concurrent use.
+// Reader runs on a manager and merges the logs of tasks. It is safe for concurrent use.
 type Reader struct {
-	// Tasks says which tasks are meant.
+	// Tasks resolves a service or task reference to a feed of tasks.
 	Tasks interface {
 		Feed(ctx context.Context, target control.LogsOf) (*control.Feed, error)
 	}
-	// Reach is the way to a node's [Handler].
+	// Reach returns a transport to a node's [Handler].
 	Reach func(ctx context.Context, nodeID string) (http.RoundTripper, error)
 }
 
 func (r *Reader) now() time.Time { return time.Now().UTC() }
 
-// TaskLogs calls each for every line of the tasks, by their times; before, it calls open once with whether their
-// containers have terminals. With Follow it goes on with the tasks that come, until ctx ends, or the service or the task
-// does. A log that cannot be read is an error at the end; where logs are followed, a line in its place. An error of
-// each ends it and is returned.
+// TaskLogs calls onOpen once, with whether the containers have a TTY, and then onLine for every log line of the
+// target's tasks, in timestamp order. It stops at the first error from onLine and returns it.
+//
+// With opts.Follow it also picks up new tasks, and runs until ctx is done or the service or task ends. Unreadable
+// logs are reported in a final error; when following, an unreachable node yields a warning line instead.
 func (r *Reader) TaskLogs(
 	ctx context.Context,
 	target control.LogsOf,
@@ -73,7 +74,7 @@ func (r *Reader) TaskLogs(
 	return m.run(ctx)
 }
 
-// merger passes on the lines of many sources in the order of their times.
+// merger merges the lines of many sources in timestamp order.
 type merger struct {
 	reader *Reader
 	feed   *control.Feed
@@ -81,16 +82,16 @@ type merger struct {
 	onLine func(control.TaskLine) error
 	events chan sourceEvent
 
-	seen     map[string]bool      // tasks whose source was begun
-	active   []*source            // sources that have not ended
-	ready    sourceHeap           // those that have a line
-	warned   map[string]time.Time // when it was said of a node that it cannot be reached
-	started  bool                 // the tasks of the beginning are known
+	seen     map[string]bool      // IDs of the tasks already handled
+	active   []*source            // sources still reading
+	ready    sourceHeap           // sources with pending lines
+	warned   map[string]time.Time // time of the last warning, by node ID
+	started  bool                 // the initial tasks have been handled
 	omitted  int                  // tasks beyond maxTasks
-	failures []string             // why logs are not whole
+	failures []string             // reasons why logs are incomplete
 }
 
-// feedUpdate is what the feed tells.
+// feedUpdate is one result of [control.Feed.Next].
 type feedUpdate struct {
 	tasks []*cluster.Task
 	last  bool
@@ -109,7 +110,7 @@ func (m *merger) run(ctx context.Context) error {
 	if m.opts.Follow && !last {
 		updates = make(chan feedUpdate)
 		done := make(chan struct{})
-		defer func() { <-done }() // the feed is closed after
+		defer func() { <-done }() // stop using the feed before the caller closes it
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go func() {
@@ -151,7 +152,7 @@ func (m *merger) run(ctx context.Context) error {
 	}
 }
 
-// watchFeed passes on what the feed tells.
+// watchFeed forwards the feed's updates to out.
 func (m *merger) watchFeed(ctx context.Context, out chan<- feedUpdate) {
 	for {
 		var update feedUpdate
@@ -168,7 +169,7 @@ func (m *merger) watchFeed(ctx context.Context, out chan<- feedUpdate) {
 	}
 }
 
-// startSources begins to read the tasks that have something to read.
+// startSources starts a source for each new task that has a container.
 func (m *merger) startSources(ctx context.Context, tasks []*cluster.Task) {
 	for _, t := range tasks {
 		c := t.Status.ContainerStatus
@@ -176,13 +177,13 @@ func (m *merger) startSources(ctx context.Context, tasks []*cluster.Task) {
 			continue
 		}
 		if m.opts.Follow && cluster.Before(t.Status.State, swarm.TaskStateRunning) {
-			continue // it is told again when it runs
+			continue // the feed delivers it again once it runs
 		}
 
 		m.seen[t.ID] = true
 		name, down, member := m.feed.Node(t.NodeID)
 		if !member && t.Ended() {
-			continue // its log went with its node
+			continue // the node was removed, and the log with it
 		}
 
 		if len(m.active) >= maxTasks {
@@ -201,7 +202,7 @@ func (m *merger) startSources(ctx context.Context, tasks []*cluster.Task) {
 		}
 		s.nodeName = name
 		s.nodeDown = down
-		if m.started { // all that it wrote is new
+		if m.started { // a task that appears later is shown in full
 			s.opts.Tail = -1
 		}
 
@@ -227,7 +228,7 @@ func (m *merger) handleEvent(event sourceEvent) {
 		m.warned[s.task.NodeID] = time.Now()
 		s.pending = []control.TaskLine{s.taskLine(engine.LogLine{Stream: "stderr", Time: m.reader.now(), Line: []byte(event.warning)})}
 		heap.Push(&m.ready, s)
-	case len(event.lines) == 0:
+	case len(event.lines) == 0: // the source has connected
 		s.idleSince, s.window = time.Now(), reorderWindow
 	default:
 		s.pending = event.lines
@@ -235,14 +236,16 @@ func (m *merger) handleEvent(event sourceEvent) {
 	}
 }
 
-// emitLines passes on the lines that no older one can come before, and says after which time to try again; 0 is never.
+// emitLines delivers the lines that no older line can still precede. It returns how long to wait before the next
+// call, or 0 to wait for an event.
 func (m *merger) emitLines() (time.Duration, error) {
 	for len(m.ready) > 0 {
 		if wait := m.holdTime(); wait != 0 {
 			return max(wait, 0), nil
 		}
 
-		// As long as a source has the oldest line, the others need not be looked at.
+		// Drain the top source up to the runner-up's oldest line. The runner-up is one of the top's children in the
+		// heap.
 		s := m.ready[0]
 		var bound time.Time
 		for _, i := range []int{1, 2} {
@@ -275,8 +278,8 @@ func (m *merger) emitLines() (time.Duration, error) {
 	return 0, nil
 }
 
-// holdTime is how long the lines that are there have to wait for a source that has none: 0 for none, negative for as long
-// as it takes.
+// holdTime returns how long the pending lines must wait for sources that have none. It is negative if they must wait
+// indefinitely.
 func (m *merger) holdTime() time.Duration {
 	if len(m.ready) >= len(m.active) {
 		return 0
@@ -296,7 +299,7 @@ func (m *merger) holdTime() time.Duration {
 	return longest
 }
 
-// incompleteError is the error of logs that are not whole, in Docker's words.
+// incompleteError returns Docker's error for incomplete logs, or nil if all were read.
 func (m *merger) incompleteError() error {
 	if m.omitted > 0 {
 		m.failures = append(m.failures,
@@ -313,7 +316,7 @@ func (m *merger) incompleteError() error {
 			strings.Join(slices.Compact(m.failures), ", "))
 }
 
-// sourceHeap is a heap of sources by the time of their oldest line.
+// sourceHeap is a min-heap of sources, ordered by their oldest pending line.
 type sourceHeap []*source
 
 func (h sourceHeap) Len() int           { return len(h) }

@@ -20,15 +20,14 @@ import (
 )
 
 const (
-	// openTimeout bounds how long a node may take to answer.
+	// openTimeout limits how long a node may take to respond.
 	openTimeout = 10 * time.Second
-	// minBackoff and againMax are the times between tries to reach a node.
+	// minBackoff and maxBackoff bound the delay between attempts to reach a node.
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 2 * time.Second
-	// unreachableTimeout is how long a node may be out of reach before that is said, where the log is followed, or given up.
+	// unreachableTimeout is how long a node may be unreachable before a source gives up or, when following, warns.
 	unreachableTimeout = 3 * time.Second
-	// maxBatchBytes bounds the lines of one task that are passed on together, in bytes. Of each task's lines at most two
-	// such batches are in memory.
+	// maxBatchBytes limits a batch of lines from a source to the merger. At most two batches per task are in memory.
 	maxBatchBytes = 32 << 10
 )
 
@@ -36,32 +35,32 @@ const (
 type source struct {
 	reader   *Reader
 	task     *cluster.Task
-	nodeName string // what to call the node
-	nodeDown bool   // the swarm takes the node for down
+	nodeName string // for messages
+	nodeDown bool   // the swarm has marked the node down
 	opts     engine.LogOptions
 	events   chan<- sourceEvent
-	consumed chan struct{} // has a value when the merger has used up what it got; capacity 1
+	consumed chan struct{} // capacity 1; signals that the merger has finished a batch
 
-	lastTime        time.Time // time of the newest line
-	linesAtLastTime int       // lines of that time
+	lastTime        time.Time // timestamp of the newest line read
+	linesAtLastTime int       // lines to skip when resuming at lastTime
 
-	// What follows is the merger's.
+	// Only the merger uses these fields.
 	pending   []control.TaskLine
-	idleSince time.Time     // when it had no line any more
-	window    time.Duration // how long the lines of others wait for it then
+	idleSince time.Time     // when pending ran empty
+	window    time.Duration // how long from then on other sources wait for this one
 }
 
-// sourceEvent is news of a source.
+// sourceEvent is a message from a source to the merger. With only from set, it means that the source has connected.
 type sourceEvent struct {
 	from    *source
 	lines   []control.TaskLine
 	ended   bool
-	failure string // why the log is not whole, for a source that ended
-	// warning stands for a line that says why there are none.
+	failure string // with ended: why the log is incomplete
+	// warning is shown as a log line while the node is unreachable.
 	warning string
 }
 
-// run reads until the log ends or ctx does.
+// run reads until the log ends or ctx is done.
 func (s *source) run(ctx context.Context) {
 	failure := s.readWithRetry(ctx)
 	s.sendEvent(ctx, sourceEvent{from: s, ended: true, failure: failure})
@@ -76,9 +75,9 @@ func (s *source) sendEvent(ctx context.Context, event sourceEvent) bool {
 	}
 }
 
-// readWithRetry returns why the log is not whole; "" if it is.
+// readWithRetry reads the log, reconnecting after network errors. It returns why the log is incomplete, or "".
 func (s *source) readWithRetry(ctx context.Context) string {
-	var unreachableSince time.Time // since when the node cannot be reached
+	var unreachableSince time.Time
 	warned := false
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		prevTime, prevLines := s.lastTime, s.linesAtLastTime
@@ -133,7 +132,7 @@ func (s *source) taskLine(l engine.LogLine) control.TaskLine {
 	}
 }
 
-// waitConsumed waits until the merger has used up what it got.
+// waitConsumed waits until the merger has delivered the last batch.
 func (s *source) waitConsumed(ctx context.Context) {
 	select {
 	case <-s.consumed:
@@ -141,13 +140,13 @@ func (s *source) waitConsumed(ctx context.Context) {
 	}
 }
 
-// readOnce reads once from the node; nil is the end of the log.
+// readOnce streams the log over one connection. It returns nil at the end of the log.
 func (s *source) readOnce(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	o := s.opts
 	skip := 0
-	if !s.lastTime.IsZero() { // go on behind the last line
+	if !s.lastTime.IsZero() { // resume after the last line read
 		o.Since = s.lastTime
 		o.Tail = -1
 		skip = s.linesAtLastTime
@@ -182,7 +181,7 @@ func (s *source) readOnce(ctx context.Context) error {
 
 			s.linesAtLastTime++
 			batch = append(batch, s.taskLine(l))
-			size += len(l.Line) + 100
+			size += len(l.Line) + 100 // plus overhead per line
 			if size < maxBatchBytes && br.Buffered() > 0 {
 				continue
 			}
@@ -215,7 +214,7 @@ func (s *source) readOnce(ctx context.Context) error {
 	}
 }
 
-// openLog asks the node. The answer's body is to be closed.
+// openLog requests the log from the node. The caller must close the result.
 func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadCloser, error) {
 	rt, err := s.nodeTransport(ctx)
 	if err != nil {
@@ -254,7 +253,7 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 	}
 	defer cancel()
 	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // what there is of it
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // best effort
 	message := strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))
 	if class := errorsByStatus[resp.StatusCode]; class != nil {
 		return nil, fmt.Errorf("%s: %w", message, class)
@@ -269,7 +268,7 @@ func (s *source) nodeTransport(ctx context.Context) (http.RoundTripper, error) {
 	return s.reader.Reach(ctx, s.task.NodeID)
 }
 
-// cancelOnClose ends its request when it is closed.
+// cancelOnClose is a response body that cancels its request when closed.
 type cancelOnClose struct {
 	io.ReadCloser
 	cancel context.CancelFunc

@@ -27,7 +27,7 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// testSwarm is a swarm of a manager and nodes with engines in memory.
+// testSwarm is a manager and some nodes with in-memory engines.
 type testSwarm struct {
 	*testing.T
 	store   *store.Store
@@ -91,7 +91,7 @@ func (sw *testSwarm) connect(node string) {
 	})
 }
 
-// disconnect breaks the connection; with away, the node cannot be reached until connect.
+// disconnect breaks the node's connection. With stayDown, the node is unreachable until connect is called.
 func (sw *testSwarm) disconnect(node string, stayDown bool) {
 	sw.mu.Lock()
 	old := sw.links[node]
@@ -165,7 +165,7 @@ func (sw *testSwarm) logs(ctx context.Context, target control.LogsOf, o engine.L
 	return out, err
 }
 
-// follower is a follow that runs.
+// follower collects the lines of a running TaskLogs call with Follow set.
 type follower struct {
 	swarm  *testSwarm
 	cancel context.CancelFunc
@@ -199,7 +199,7 @@ func (f *follower) received() []string {
 
 func (f *follower) want(what string, want ...string) {
 	f.swarm.Helper()
-	time.Sleep(10 * time.Second) // of the bubble: it costs nothing
+	time.Sleep(10 * time.Second) // fake time
 	if d := cmp.Diff(want, f.received()); d != "" {
 		f.swarm.Errorf("%s: %s", what, d)
 	}
@@ -279,7 +279,7 @@ func TestFollow(t *testing.T) {
 		sw.runTask("a", "n1", "print old; sleep 25s; print last; exit 0")
 		time.Sleep(time.Second)
 		f := sw.follow(control.LogsOf{Service: "web"}, engine.LogOptions{Tail: 0})
-		f.want("at first") // Tail 0: nothing of what was
+		f.want("at first") // Tail 0 skips existing lines
 		sw.runTask("b", "n2", "print first; sleep 5s; print second; sleep")
 		f.want("of a task that came", "b first", "b second")
 		f.want("of a task that goes", "b first", "b second", "a last")
@@ -290,7 +290,7 @@ func TestFollow(t *testing.T) {
 			t.Errorf("a client that went: %v", err)
 		}
 
-		// The follow of one task ends with it.
+		// Following a single task stops when the task does.
 		sw.runTask("d", "n2", "print x; sleep 5s; exit 1")
 		one := sw.follow(control.LogsOf{Task: "d"}, allLines)
 		time.Sleep(10 * time.Second)
@@ -366,7 +366,7 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 			t.Errorf("it took %s", d)
 		}
 
-		// Followed, it is said once, whatever number of tasks the node has.
+		// When following, there is one warning however many tasks the node has.
 		f := sw.follow(control.LogsOf{Service: "web"}, allLines)
 		time.Sleep(20 * time.Second)
 		if got := f.received(); len(got) != 2 || got[0] != "a here" || !strings.Contains(got[1], "node host-n2 (n2) is not available") {
@@ -405,11 +405,11 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			}
 		}
 
-		time.Sleep(time.Second) // the server hears out who sends too much
+		time.Sleep(time.Second) // net/http lingers after an oversized request
 	})
 }
 
-// TestAnyBytes reads lines that are long, and lines that are no text, as they were written.
+// Long lines and binary data arrive unchanged.
 func TestAnyBytes(t *testing.T) {
 	every := make([]byte, 256)
 	for i := range every {
@@ -460,7 +460,7 @@ func TestAnyBytes(t *testing.T) {
 	}
 }
 
-// cannedContainers are containers that have written lines, one a second.
+// cannedContainers fakes containers that have logged the given lines, one a second.
 type cannedContainers struct {
 	*fake.Engine
 	lines [][]byte

@@ -1,9 +1,8 @@
-// Package tasklog reads what the containers of tasks wrote, on whatever nodes they are: a node answers for its own
-// containers, and a manager asks the nodes and merges the lines by their times.
+// Package tasklog collects the logs of tasks from across the swarm. Each node serves its own containers' logs, and a
+// manager merges them by timestamp.
 //
-// It decides the order of lines, what is read again after a connection broke, and what is said of a node that cannot be
-// reached. It owns no connection and keeps no line longer than it takes to pass it on. It never decides which tasks are
-// meant: that is package control's.
+// The package orders lines, resumes after broken connections and reports unreachable nodes. It owns no connections
+// and stores no lines. Package control selects the tasks.
 package tasklog
 
 import (
@@ -21,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Path is the node's route: POST request, answered by a stream of records.
+// Path is the node's route. A POST to it returns a stream of records.
 const Path = "/tasklog/v1/read"
 
 // request asks a node for the log of a task's container.
@@ -31,21 +30,21 @@ type request struct {
 }
 
 const (
-	// maxRequestBytes is the largest request in bytes.
+	// maxRequestBytes limits a request's body.
 	maxRequestBytes = 4096
-	// maxLineBytes is the longest line in bytes that is read from a node. A container's log cuts lines far below it.
+	// maxLineBytes limits a line received from a node. Container logs split lines well below this.
 	maxLineBytes = 4 << 20
 )
 
-// A record is a kind, a time as Unix nanoseconds and the length of what follows: 1, 8 and 4 bytes, big end first. The
-// last record is an end; a stream without one was cut off.
+// A record's header holds its kind (1 byte), its time in Unix nanoseconds (8) and its payload's length (4),
+// big-endian. A stream without a final recordEnd or recordError was truncated.
 const headerSize = 13
 
 const (
-	recordEnd    = 0 // what follows is empty
+	recordEnd    = 0 // no payload
 	recordStdout = 1
 	recordStderr = 2
-	recordError  = 3 // what follows says why there is no more
+	recordError  = 3 // the payload is an error message
 )
 
 func appendRecord(b []byte, kind byte, at time.Time, text []byte) []byte {
@@ -55,10 +54,10 @@ func appendRecord(b []byte, kind byte, at time.Time, text []byte) []byte {
 	return append(b, text...)
 }
 
-// errTruncated says that a stream ended without its end.
+// errTruncated means that a stream ended without a final record.
 var errTruncated = errors.New("the connection to the node broke")
 
-// remoteError is what a node said of its own log: trying again changes nothing.
+// remoteError is a node's failure to read its own log. It is not worth retrying.
 type remoteError string
 
 func (e remoteError) Error() string { return string(e) }
@@ -81,7 +80,7 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 		if _, err := io.ReadFull(r, l.Line); err != nil {
 			return l, errTruncated
 		}
-	} else { // it grows with what arrives, so that a length alone allocates nothing
+	} else { // grow the buffer as data arrives, so that a bogus length allocates nothing
 		var err error
 		l.Line, err = io.ReadAll(io.LimitReader(r, int64(n)))
 		if err != nil || len(l.Line) < int(n) {
@@ -105,7 +104,7 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 	return l, nil
 }
 
-// errorsByStatus are the refusals that a node tells apart.
+// errorsByStatus maps a node's HTTP status codes to error classes.
 var errorsByStatus = map[int]error{
 	http.StatusNotFound:  errdefs.ErrNotFound,
 	http.StatusForbidden: errdefs.ErrPermissionDenied,
