@@ -48,7 +48,8 @@ func (l *local) running() bool { return l.state == swarm.TaskStateRunning }
 
 // connect begins a session.
 func (a *agent) connect() {
-	a.connected, a.fresh = true, false
+	a.connected = true
+	a.fresh = false
 	for _, l := range a.tasks {
 		l.reported = "" // a session begins with everything
 	}
@@ -145,7 +146,8 @@ func (a *agent) fetch() {
 			l.port = fmt.Sprint(p.Protocol, p.PublishedPort)
 		}
 
-		l.desired, l.held = t.DesiredState, t.Held()
+		l.desired = t.DesiredState
+		l.held = t.Held()
 		for _, n := range t.NetworksAttachments {
 			l.addr = n.Addresses[0].Addr().String()
 		}

@@ -21,8 +21,11 @@ func (w *world) autoscale(s *cluster.Service) string {
 
 	least := 1 + w.rng.IntN(3)
 	s.Spec.Labels = map[string]string{
-		cluster.LabelScaleMin: fmt.Sprint(least), cluster.LabelScaleMax: fmt.Sprint(least + w.rng.IntN(6)), cluster.LabelScaleCPU: "50",
-		cluster.LabelScaleDown: fmt.Sprintf("%ds", w.rng.IntN(40)), cluster.LabelScaleUp: fmt.Sprintf("%ds", w.rng.IntN(20)),
+		cluster.LabelScaleMin:  fmt.Sprint(least),
+		cluster.LabelScaleMax:  fmt.Sprint(least + w.rng.IntN(6)),
+		cluster.LabelScaleCPU:  "50",
+		cluster.LabelScaleDown: fmt.Sprintf("%ds", w.rng.IntN(40)),
+		cluster.LabelScaleUp:   fmt.Sprintf("%ds", w.rng.IntN(20)),
 	}
 	s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: nanoCPUs}}
 	return fmt.Sprintf(" --label %v", s.Spec.Labels)

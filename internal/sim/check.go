@@ -130,7 +130,7 @@ func (tr *truth) placed(snap *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
-	if !nodeReady(n) || n.Spec.Availability != swarm.NodeAvailabilityActive {
+	if !nodeSchedulable(n) {
 		tr.w.violate("task %s was placed on node %s, which is %s and %s", t.ID, n.ID, n.Status.State, n.Spec.Availability)
 	}
 
@@ -160,7 +160,7 @@ func (tr *truth) stopped(snap, after *store.Snapshot, t *cluster.Task) {
 	}
 
 	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); t.NodeID != "" {
-		if !ok || tr.unknown(n) || n.Status.State == swarm.NodeStateDown || n.Spec.Availability == swarm.NodeAvailabilityDrain {
+		if !ok || tr.unknown(n) || nodeEvictsTasks(n) {
 			return
 		}
 	}
@@ -207,7 +207,8 @@ func (tr *truth) node(e store.Event) {
 	}
 
 	tr.w.stats.Downs++
-	if silent := time.Since(a.contact); silent < liveness.Silence(liveness.DefaultPeriod) && !tr.w.o.Late {
+	silent := time.Since(a.contact)
+	if silent < liveness.Silence(liveness.DefaultPeriod) && !tr.w.o.Late {
 		tr.w.violate("node %s was declared down after %v", n.ID, silent)
 	}
 }
@@ -332,7 +333,8 @@ func (w *world) checkRoutes(a *agent) {
 
 	for addr, task := range a.routes {
 		for _, network := range []string{ingressID, overlayID} {
-			if c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(network, netip.MustParseAddr(addr))); ok && c.Owner != task {
+			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(network, netip.MustParseAddr(addr)))
+			if ok && c.Owner != task {
 				w.violate("address %s is %s's and node %s routes it to %s", addr, c.Owner, a.id, task)
 			}
 		}

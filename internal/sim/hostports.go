@@ -51,7 +51,7 @@ func inTheWay(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if !nodeReady(n) || n.Spec.Availability != swarm.NodeAvailabilityActive || !meets(n, s.Spec.TaskTemplate.Placement) {
+		if !nodeSchedulable(n) || !meets(n, s.Spec.TaskTemplate.Placement) {
 			continue
 		}
 

@@ -11,7 +11,8 @@ import (
 
 // mode picks a new service's mode and says what it is.
 func (w *world) mode(s *cluster.Service) string {
-	n, most := uint64(w.rng.IntN(8)), uint64(1+w.rng.IntN(3))
+	n := uint64(w.rng.IntN(8))
+	most := uint64(1 + w.rng.IntN(3))
 	switch w.rng.IntN(8) {
 	case 0, 1:
 		s.Spec.Mode.Global = &swarm.GlobalService{}
@@ -122,7 +123,8 @@ func (tr *truth) created(before *store.Snapshot, svc *cluster.Service, t *cluste
 
 	if svc.JobStatus != nil {
 		for o := range before.TasksByService(svc.ID) {
-			if o.SlotClaim() == t.SlotClaim() && current(svc, o) && o.Status.State == swarm.TaskStateComplete && !tr.unknown(o) {
+			sameWork := o.SlotClaim() == t.SlotClaim() && current(svc, o)
+			if sameWork && o.Status.State == swarm.TaskStateComplete && !tr.unknown(o) {
 				w.violate("task %s of %s.%s does again what task %s has done", t.ID, svc.ID, slotName(t), o.ID)
 			}
 		}
@@ -137,7 +139,8 @@ func (tr *truth) created(before *store.Snapshot, svc *cluster.Service, t *cluste
 		return
 	}
 
-	if !ok || n.Status.State == swarm.NodeStateDown || n.Spec.Availability != swarm.NodeAvailabilityActive || !suits(n, t) {
+	active := ok && n.Status.State != swarm.NodeStateDown && n.Spec.Availability == swarm.NodeAvailabilityActive
+	if !active || !suits(n, t) {
 		w.violate("task %s of global service %s was made for node %s, which is not for it", t.ID, svc.ID, t.NodeID)
 	}
 
@@ -195,12 +198,16 @@ func finished(t *cluster.Task) bool {
 		return true
 	}
 
-	return rp.MaxAttempts != nil && t.Attempt >= *rp.MaxAttempts && (t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected || t.Status.State == swarm.TaskStateComplete)
+	state := t.Status.State
+	exited := state == swarm.TaskStateFailed || state == swarm.TaskStateRejected || state == swarm.TaskStateComplete
+	return exited && rp.MaxAttempts != nil && t.Attempt >= *rp.MaxAttempts
 }
 
 // slotState is what the slots of a service are at, by claim.
 type slotState struct {
-	live, done, finished bool
+	live     bool // a task is running or about to
+	done     bool // a job's task has succeeded
+	finished bool // the restart policy allows no more attempts
 }
 
 func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
@@ -269,7 +276,7 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 		}
 
 		delete(slots, cluster.ClaimSlotNode(s.ID, n.ID))
-		wanted := nodeReady(n) && n.Spec.Availability == swarm.NodeAvailabilityActive && meets(n, s.Spec.TaskTemplate.Placement)
+		wanted := nodeSchedulable(n) && meets(n, s.Spec.TaskTemplate.Placement)
 		if s.JobStatus != nil && (n.CreatedAt.After(s.JobStatus.LastExecution) || rests(s)) {
 			wanted = false
 		}

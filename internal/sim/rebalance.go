@@ -57,7 +57,8 @@ func (tr *truth) moves(after *store.Snapshot, t *cluster.Task) {
 
 	busy := map[int]bool{}
 	for o := range after.TasksByService(svc.ID) {
-		if tr.known(o) && o.WantsToRun() && (o.Moving || o.Status.State != swarm.TaskStateRunning) || o.ID == t.ID {
+		inTransition := o.WantsToRun() && (o.Moving || o.Status.State != swarm.TaskStateRunning)
+		if tr.known(o) && inTransition || o.ID == t.ID {
 			busy[o.Slot] = true
 		}
 	}
@@ -95,11 +96,8 @@ func (w *world) unbalanced(snap *store.Snapshot) string {
 		}
 
 		for _, k := range p.AllKeys(snap) {
-			if plan := p.Plan(snap, k, reconcile.Env{
-				Now:      w.leader.store.Now(),
-				NewID:    w.newID,
-				Observed: w.leader,
-			}); len(plan.Groups) > 0 {
+			env := reconcile.Env{Now: w.leader.store.Now(), NewID: w.newID, Observed: w.leader}
+			if plan := p.Plan(snap, k, env); len(plan.Groups) > 0 {
 				return fmt.Sprintf("service %s: %s", k, plan.Groups[0].Why)
 			}
 		}
@@ -117,7 +115,9 @@ func (w *world) unbalanced(snap *store.Snapshot) string {
 // uneven finds a node that could have a task of another that has two more; written apart from package placement on
 // purpose.
 func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
-	if !s.Rebalances() || s.UpdateStatus != nil && s.UpdateStatus.State != swarm.UpdateStateCompleted && s.UpdateStatus.State != swarm.UpdateStateRollbackCompleted {
+	updateDone := s.UpdateStatus == nil ||
+		inUpdateState(s, swarm.UpdateStateCompleted, swarm.UpdateStateRollbackCompleted)
+	if !s.Rebalances() || !updateDone {
 		return ""
 	}
 
@@ -125,7 +125,7 @@ func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
 	var ts []*cluster.Task
 	for t := range snap.TasksByService(s.ID) {
 		switch {
-		case t.WantsToRun() && t.Status.State != swarm.TaskStateRunning, t.WantsToRun() && !sameTemplate(s, t), t.WantsToRun() && t.Moving:
+		case t.WantsToRun() && (t.Status.State != swarm.TaskStateRunning || !sameTemplate(s, t) || t.Moving):
 			return "" // it comes first
 		case t.WantsToRun():
 			own[t.NodeID]++
@@ -137,8 +137,9 @@ func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
 
 	for _, t := range ts {
 		from, _ := store.Get[*cluster.Node](snap, t.NodeID)
-		if rp := t.Spec.RestartPolicy; rp != nil && rp.Condition == swarm.RestartPolicyConditionNone || len(t.Spec.Placement.Preferences) > 0 ||
-			from == nil || !nodeReady(from) || from.Spec.Availability != swarm.NodeAvailabilityActive {
+		rp := t.Spec.RestartPolicy
+		neverRestarts := rp != nil && rp.Condition == swarm.RestartPolicyConditionNone
+		if neverRestarts || len(t.Spec.Placement.Preferences) > 0 || from == nil || !nodeSchedulable(from) {
 			continue
 		}
 

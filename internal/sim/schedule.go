@@ -121,7 +121,8 @@ func (tr *truth) run(before *store.Snapshot, old, s *cluster.Service) {
 		w.violate("service %s runs next at %s, before %s", s.ID, s.Schedule.Next, s.Schedule.Since)
 	}
 
-	last, had := s.Schedule.Last(), (*cluster.JobRun)(nil)
+	last := s.Schedule.Last()
+	var had *cluster.JobRun
 	if old != nil {
 		had = old.Schedule.Last()
 	}
@@ -140,12 +141,14 @@ func (tr *truth) run(before *store.Snapshot, old, s *cluster.Service) {
 		w.violate("service %s is at %+v after run %+v", s.ID, s.JobStatus, last)
 	}
 
-	if s.Spec.Labels[cluster.LabelConcurrency] == cluster.ConcurrencyReplace || tr.unknown(old) || old.Schedule.Last() == nil {
+	replaces := s.Spec.Labels[cluster.LabelConcurrency] == cluster.ConcurrencyReplace
+	if replaces || tr.unknown(old) || old.Schedule.Last() == nil {
 		return
 	}
 
 	for t := range before.TasksByService(s.ID) { // under forbid none of the run before may be at work
-		if had != nil && t.JobIteration != nil && t.JobIteration.Index == had.Run && t.WantsToRun() && !t.Ended() && !tr.unknown(t) {
+		ofPrevRun := had != nil && t.JobIteration != nil && t.JobIteration.Index == had.Run
+		if ofPrevRun && t.WantsToRun() && !t.Ended() && !tr.unknown(t) {
 			w.violate("run %d of service %s began while task %s of run %d was at work", last.Run, s.ID, t.ID, had.Run)
 		}
 	}

@@ -108,7 +108,8 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 		return ""
 	}
 
-	if t.Status.State == swarm.TaskStatePending && (strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != "") {
+	unschedulable := strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != ""
+	if t.Status.State == swarm.TaskStatePending && unschedulable {
 		for n := range store.List[*cluster.Node](snap) {
 			if (!t.Global || n.ID == t.NodeID) && fits(snap, svc, t, n) {
 				return "it fits on node " + n.ID
@@ -123,7 +124,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 
 // fits says whether a node has room for the task; written apart from package placement on purpose.
 func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
-	if !nodeReady(n) || n.Spec.Availability != swarm.NodeAvailabilityActive {
+	if !nodeSchedulable(n) {
 		return false
 	}
 	if !suits(n, t) {
@@ -198,7 +199,8 @@ func leaked(snap *store.Snapshot, c *cluster.Claim) string {
 func (w *world) checkSettled() {
 	want := persisted(w.snapshot())
 	for _, m := range w.managers {
-		if m.catchUp(); persisted(m.store.Snapshot()) != want {
+		m.catchUp()
+		if persisted(m.store.Snapshot()) != want {
 			w.violate("%s has other records than the log says", m.name)
 		}
 	}

@@ -40,7 +40,19 @@ type Options struct {
 
 // Planners are the planners of a manager, in their order.
 func Planners() []reconcile.Planner {
-	return []reconcile.Planner{liveness.Planner{}, schedule.Planner{}, autoscale.Planner{}, service.Planner{}, address.Planner{}, gate.Planner{}, placement.Planner{}, rebalance.Planner{}, reap.Planner{}, authority.Planner{}, level.Planner{}}
+	return []reconcile.Planner{
+		liveness.Planner{},
+		schedule.Planner{},
+		autoscale.Planner{},
+		service.Planner{},
+		address.Planner{},
+		gate.Planner{},
+		placement.Planner{},
+		rebalance.Planner{},
+		reap.Planner{},
+		authority.Planner{},
+		level.Planner{},
+	}
 }
 
 // settleTime is how long, in swarm time, a swarm may take to become what its users want after the last fault: restart
@@ -69,21 +81,24 @@ func (f *Failure) Error() string {
 
 // Stats counts what happened in a run, to show that a run is not empty.
 type Stats struct {
-	Entries, Conflicts, Leaders, Downs, Started, Failed int
-	// Updated counts running tasks that an update replaced, Paused and Rollbacks what became of updates.
-	Updated, Paused, Rollbacks int
-	// Runs counts further runs of jobs, Completed their tasks that ended well.
-	Runs, Completed int
-	// Moved counts tasks that moved for a better spread.
-	Moved int
-	// Scheduled counts runs that schedules began, Skipped times that they passed over.
-	Scheduled, Skipped int
-	// Scaled counts changes of the number of replicas that usage asked for.
-	Scaled int
-	// Drained and Relabeled count what users did to nodes, Modes the services of each mode that they made: replicated, global,
-	// and jobs of both.
-	Drained, Relabeled int
-	Modes              [4]int
+	Entries   int    // log entries committed
+	Conflicts int    // groups rejected by the store
+	Leaders   int    // elections
+	Downs     int    // nodes marked down
+	Started   int    // tasks started
+	Failed    int    // tasks that exited unexpectedly
+	Updated   int    // running tasks replaced by an update
+	Paused    int    // updates paused
+	Rollbacks int    // rollbacks started
+	Runs      int    // job runs started by an update
+	Completed int    // job tasks that succeeded
+	Moved     int    // tasks moved by rebalancing
+	Scheduled int    // runs started by a schedule
+	Skipped   int    // scheduled runs skipped
+	Scaled    int    // replica changes of autoscaled services
+	Drained   int    // nodes drained
+	Relabeled int    // nodes relabeled
+	Modes     [4]int // services created: replicated, global, replicated job, global job
 }
 
 // Add adds another run's counts.
@@ -208,7 +223,8 @@ func (w *world) heal() {
 	}
 
 	for i, a := range agents {
-		a.slow, a.lossy = 0, false
+		a.slow = 0
+		a.lossy = false
 		if i == dead {
 			w.note("%s is dead for good", a.id)
 			a.alive, a.connected = false, false
@@ -232,7 +248,8 @@ func (w *world) settle() {
 		}
 
 		w.plan()
-		if why = w.unsettled(); why == "" && time.Since(begun) < scaleTime && w.autoscales() {
+		why = w.unsettled()
+		if why == "" && time.Since(begun) < scaleTime && w.autoscales() {
 			why = "usage may still ask for another number of replicas"
 		}
 

@@ -56,7 +56,12 @@ func TestSimulator(t *testing.T) {
 		}
 	})
 	t.Logf("%d seeds: %+v", *seeds, sum)
-	if *seeds >= 200 && (sum.Conflicts == 0 || sum.Downs == 0 || sum.Leaders < int(*seeds)*2 || sum.Failed == 0 || sum.Updated == 0 || sum.Paused == 0 || sum.Rollbacks == 0 || sum.Runs == 0 || sum.Completed == 0 || sum.Scheduled == 0 || sum.Skipped == 0 || sum.Moved == 0 || sum.Scaled == 0) {
+
+	counts := []int{
+		sum.Conflicts, sum.Downs, sum.Failed, sum.Updated, sum.Paused, sum.Rollbacks,
+		sum.Runs, sum.Completed, sum.Scheduled, sum.Skipped, sum.Moved, sum.Scaled,
+	}
+	if *seeds >= 200 && (slices.Contains(counts, 0) || sum.Leaders < int(*seeds)*2) {
 		t.Error("the runs are too tame to show anything")
 	}
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -24,7 +25,9 @@ func (w *world) updateConfig() *swarm.UpdateConfig {
 		Delay:           time.Duration(w.rng.IntN(3)) * time.Second,
 		Monitor:         time.Duration(w.rng.IntN(3)) * 3 * time.Second,
 		MaxFailureRatio: float32(w.rng.IntN(3)) / 4,
-		Order:           []swarm.UpdateOrder{"", swarm.UpdateOrderStopFirst, swarm.UpdateOrderStartFirst, swarm.UpdateOrderStartFirst}[w.rng.IntN(4)],
+		Order: []swarm.UpdateOrder{
+			"", swarm.UpdateOrderStopFirst, swarm.UpdateOrderStartFirst, swarm.UpdateOrderStartFirst,
+		}[w.rng.IntN(4)],
 		FailureAction: []swarm.FailureAction{
 			"", swarm.UpdateFailureActionPause, swarm.UpdateFailureActionContinue, swarm.UpdateFailureActionRollback,
 		}[w.rng.IntN(4)],
@@ -38,27 +41,33 @@ func (w *world) updateService(id string) {
 	switch w.rng.IntN(9) {
 	case 8:
 		p := hostPort(uint32(w.rng.IntN(3)))
-		what, change = fmt.Sprintf("--publish-add %+v", p), func(s *swarm.ServiceSpec) {
+		what = fmt.Sprintf("--publish-add %+v", p)
+		change = func(s *swarm.ServiceSpec) {
 			if s.EndpointSpec != nil && s.EndpointSpec.Ports[0].PublishMode == swarm.PortConfigPublishModeHost {
 				s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{p}}
 			}
 		}
 	case 0:
-		what, change = "--rollback", nil
+		what = "--rollback"
+		change = nil
 	case 1:
-		what, change = "--force", func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ }
+		what = "--force"
+		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ }
 	case 2:
 		c := w.updateConfig()
-		what, change = fmt.Sprintf("--update-… %+v", c), func(s *swarm.ServiceSpec) {
+		what = fmt.Sprintf("--update-… %+v", c)
+		change = func(s *swarm.ServiceSpec) {
 			if s.Mode.ReplicatedJob == nil && s.Mode.GlobalJob == nil {
 				s.UpdateConfig = c
 			}
 		}
 	case 3:
-		what, change = "--image "+badImage, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = badImage }
+		what = "--image " + badImage
+		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = badImage }
 	default:
 		image := fmt.Sprintf("hello:%d", 1+w.rng.IntN(3))
-		what, change = "--image "+image, func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = image }
+		what = "--image " + image
+		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = image }
 	}
 
 	w.update(fmt.Sprintf("service update %s %s", what, id), func(tx *store.Tx) error {
@@ -92,7 +101,9 @@ func (w *world) updateService(id string) {
 // updateRules are how the service's tasks are replaced; written apart from package service on purpose.
 func updateRules(s *cluster.Service) swarm.UpdateConfig {
 	c := s.Spec.UpdateConfig
-	if st := s.UpdateStatus; st != nil && (st.State == swarm.UpdateStateRollbackStarted || st.State == swarm.UpdateStateRollbackPaused || st.State == swarm.UpdateStateRollbackCompleted) {
+	rollback := inUpdateState(s,
+		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+	if rollback {
 		c = s.Spec.RollbackConfig
 	}
 	if c == nil {
@@ -103,12 +114,18 @@ func updateRules(s *cluster.Service) swarm.UpdateConfig {
 
 // sameTemplate says whether the task is what the service says now; the users here change nothing else of a template.
 func sameTemplate(s *cluster.Service, t *cluster.Task) bool {
-	return samePorts(s, t) && t.Spec.ContainerSpec.Image == s.Spec.TaskTemplate.ContainerSpec.Image && t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
+	return samePorts(s, t) &&
+		t.Spec.ContainerSpec.Image == s.Spec.TaskTemplate.ContainerSpec.Image &&
+		t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
 }
 
 // rolling says whether an update of the service goes on.
 func rolling(s *cluster.Service) bool {
-	return s.UpdateStatus != nil && (s.UpdateStatus.State == swarm.UpdateStateUpdating || s.UpdateStatus.State == swarm.UpdateStateRollbackStarted)
+	return inUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
+}
+
+func inUpdateState(s *cluster.Service, states ...swarm.UpdateState) bool {
+	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
 }
 
 // stoppedByUpdate says why an update may stop a task, or not, before it has ended.
@@ -119,7 +136,8 @@ func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Ser
 		o := taskOf(after, c.Owner)
 		if had, ok := store.Get[*cluster.Claim](before, c.ID); ok && had.Owner != t.ID {
 			// It stood in for its successor, which runs or has finished, or for which it need not wait any more.
-			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning || updateRules(svc).Order != swarm.UpdateOrderStartFirst
+			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning ||
+				updateRules(svc).Order != swarm.UpdateOrderStartFirst
 		}
 
 		successor = o != nil && o.WantsToRun()
@@ -147,7 +165,10 @@ func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Ser
 // which is not another try, does not run yet.
 func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	rules := updateRules(svc)
-	if rules.Parallelism == 0 || !rolling(svc) || tr.unknown(svc) || tr.w.o.Late || !sameTemplate(svc, t) {
+	if rules.Parallelism == 0 || !rolling(svc) || !sameTemplate(svc, t) {
+		return
+	}
+	if tr.unknown(svc) || tr.w.o.Late {
 		return
 	}
 
@@ -157,16 +178,20 @@ func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t
 	}
 
 	replaced := taskOf(before, had.Owner)
-	if replaced == nil || !replaced.WantsToRun() || sameTemplate(svc, replaced) || replaced.Status.State != swarm.TaskStateRunning || tr.unknown(replaced) {
+	serving := replaced != nil && replaced.WantsToRun() && replaced.Status.State == swarm.TaskStateRunning
+	if !serving || sameTemplate(svc, replaced) || tr.unknown(replaced) {
 		return // nobody loses anything by it
 	}
-	if n, ok := store.Get[*cluster.Node](before, replaced.NodeID); !ok || tr.unknown(n) || n.Status.State == swarm.NodeStateDown || n.Spec.Availability == swarm.NodeAvailabilityDrain || !suits(n, replaced) {
+
+	n, ok := store.Get[*cluster.Node](before, replaced.NodeID)
+	if !ok || tr.unknown(n) || nodeEvictsTasks(n) || !suits(n, replaced) {
 		return
 	}
 
 	busy := map[string]bool{}
 	for o := range after.TasksByService(svc.ID) {
-		if !sameTemplate(svc, o) || o.Attempt > 0 || o.CreatedAt.Before(*svc.UpdateStatus.StartedAt) || !o.WantsToRun() || o.Global && paused(before, o.NodeID) {
+		createdByUpdate := sameTemplate(svc, o) && o.Attempt == 0 && !o.CreatedAt.Before(*svc.UpdateStatus.StartedAt)
+		if !createdByUpdate || !o.WantsToRun() || o.Global && paused(before, o.NodeID) {
 			continue // an update does not wait for a paused node
 		}
 
@@ -192,7 +217,8 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 		return ""
 	}
 
-	stuck, old := false, ""
+	stuck := false
+	old := ""
 	for t := range snap.TasksByService(s.ID) {
 		if !t.WantsToRun() || t.Global && paused(snap, t.NodeID) {
 			continue
@@ -257,7 +283,7 @@ func (tr *truth) service(before *store.Snapshot, e store.Event) {
 		tr.scaled(old, s)
 	}
 
-	if s == nil || s.UpdateStatus == nil || old != nil && old.UpdateStatus != nil && old.UpdateStatus.State == s.UpdateStatus.State {
+	if s == nil || s.UpdateStatus == nil || old != nil && inUpdateState(old, s.UpdateStatus.State) {
 		return
 	}
 

@@ -12,7 +12,10 @@ import (
 )
 
 // The IDs of the networks.
-const ingressID, overlayID = "ingress-id", "overlay-id"
+const (
+	ingressID = "ingress-id"
+	overlayID = "overlay-id"
+)
 
 // networks are the routing mesh's and one that services are on, which has addresses of both families; small ones run out of
 // addresses.
@@ -22,14 +25,23 @@ func networks(small bool) []*cluster.Network {
 		bits, bits6 = 26, 122
 	}
 
-	mesh, overlay := &cluster.Network{}, &cluster.Network{}
-	mesh.ID, overlay.ID = ingressID, overlayID
-	mesh.Spec.Name, overlay.Spec.Name = "ingress", "overlay"
+	subnet := func(addr string, bits int) swarm.IPAMConfig {
+		return swarm.IPAMConfig{Subnet: netip.PrefixFrom(netip.MustParseAddr(addr), bits)}
+	}
+
+	mesh := &cluster.Network{}
+	mesh.ID = ingressID
+	mesh.Spec.Name = "ingress"
 	mesh.Spec.Ingress = true
-	mesh.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.PrefixFrom(netip.MustParseAddr("10.0.0.0"), bits)}}}
-	overlay.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
-		{Subnet: netip.PrefixFrom(netip.MustParseAddr("10.1.0.0"), bits)}, {Subnet: netip.PrefixFrom(netip.MustParseAddr("fd00::"), bits6)},
-	}}
+	mesh.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{subnet("10.0.0.0", bits)}}
+
+	overlay := &cluster.Network{}
+	overlay.ID = overlayID
+	overlay.Spec.Name = "overlay"
+	overlay.IPAMOptions = &swarm.IPAMOptions{
+		Configs: []swarm.IPAMConfig{subnet("10.1.0.0", bits), subnet("fd00::", bits6)},
+	}
+
 	return []*cluster.Network{mesh, overlay}
 }
 
@@ -43,13 +55,8 @@ func (w *world) addNode() {
 	n.Description.Resources = swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30}
 	if w.rng.IntN(2) == 0 {
 		n.Description.Resources.GenericResources = []swarm.GenericResource{
-			{NamedResourceSpec: &swarm.NamedGenericResource{
-				Kind:  "gpu",
-				Value: "U1",
-			}}, {NamedResourceSpec: &swarm.NamedGenericResource{
-				Kind:  "gpu",
-				Value: "U2",
-			}},
+			{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "U1"}},
+			{NamedResourceSpec: &swarm.NamedGenericResource{Kind: "gpu", Value: "U2"}},
 		}
 	}
 
@@ -116,7 +123,10 @@ func (w *world) user() {
 	case k < 15:
 		w.removeService(services[w.rng.IntN(len(services))].ID)
 	case k < 18:
-		av := []swarm.NodeAvailability{swarm.NodeAvailabilityActive, swarm.NodeAvailabilityActive, swarm.NodeAvailabilityPause, swarm.NodeAvailabilityDrain}[w.rng.IntN(4)]
+		av := []swarm.NodeAvailability{
+			swarm.NodeAvailabilityActive, swarm.NodeAvailabilityActive,
+			swarm.NodeAvailabilityPause, swarm.NodeAvailabilityDrain,
+		}[w.rng.IntN(4)]
 		w.update(fmt.Sprintf("node update --availability %s %s", av, n.ID), func(tx *store.Tx) error {
 			n, ok := store.Get[*cluster.Node](tx.Snapshot, n.ID)
 			if !ok {
@@ -169,18 +179,18 @@ func (w *world) createService() {
 	case 1:
 		t.Placement.MaxReplicas = 2
 	case 2:
-		t.Placement.Preferences = []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}}}
+		byZone := &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}
+		t.Placement.Preferences = []swarm.PlacementPreference{{Spread: byZone}}
 	}
 
 	if w.rng.IntN(2) == 0 && t.Resources == nil {
-		t.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: int64(1+w.rng.IntN(3)) * 5e8}}
+		cpu := int64(1+w.rng.IntN(3)) * 5e8
+		t.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: cpu}}
 	}
 
 	if t.Resources != nil && w.rng.IntN(4) == 0 {
-		t.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{
-			Kind:  "gpu",
-			Value: 1,
-		}}}
+		gpu := &swarm.DiscreteGenericResource{Kind: "gpu", Value: 1}
+		t.Resources.Reservations.GenericResources = []swarm.GenericResource{{DiscreteResourceSpec: gpu}}
 	}
 
 	if s.JobStatus == nil {
@@ -250,7 +260,8 @@ func (w *world) scale(id string, n uint64, rival bool) {
 
 		c := s.Clone().(*cluster.Service)
 		prev := s.Clone().(*cluster.Service).Spec
-		c.PreviousSpec, c.UpdateStatus = &prev, nil
+		c.PreviousSpec = &prev
+		c.UpdateStatus = nil
 		switch m := &c.Spec.Mode; {
 		case m.Replicated != nil:
 			m.Replicated.Replicas = &n

@@ -55,7 +55,9 @@ func (w *world) note(format string, args ...any) {
 		w.onNote(fmt.Sprintf(format, args...))
 		return
 	}
-	w.trace = append(w.trace, fmt.Sprintf("%9.3fs #%d ", time.Since(w.start).Seconds(), len(w.log))+fmt.Sprintf(format, args...))
+
+	prefix := fmt.Sprintf("%9.3fs #%d ", time.Since(w.start).Seconds(), len(w.log))
+	w.trace = append(w.trace, prefix+fmt.Sprintf(format, args...))
 }
 
 func (w *world) violate(format string, args ...any) {
@@ -122,9 +124,11 @@ func (w *world) lead(m *manager) {
 
 	w.leader = m
 	m.stop()
-	m.zombie, m.begun = false, false
+	m.zombie = false
+	m.begun = false
 	m.since = m.store.Now()
-	m.heard, m.appl = map[string]time.Time{}, map[string]uint64{}
+	m.heard = map[string]time.Time{}
+	m.appl = map[string]uint64{}
 	m.runner = reconcile.NewRunner(reconcile.Config{
 		Store:    m.store,
 		Observed: m,
@@ -300,3 +304,13 @@ func taskOf(s *store.Snapshot, id string) *cluster.Task {
 }
 
 func nodeReady(n *cluster.Node) bool { return n.Status.State == swarm.NodeStateReady }
+
+// nodeSchedulable reports whether the node accepts new tasks.
+func nodeSchedulable(n *cluster.Node) bool {
+	return nodeReady(n) && n.Spec.Availability == swarm.NodeAvailabilityActive
+}
+
+// nodeEvictsTasks reports whether the node's tasks must be replaced elsewhere.
+func nodeEvictsTasks(n *cluster.Node) bool {
+	return n.Status.State == swarm.NodeStateDown || n.Spec.Availability == swarm.NodeAvailabilityDrain
+}
