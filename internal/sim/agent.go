@@ -15,27 +15,27 @@ import (
 
 // agent is a node: what its engine runs and what its kernel routes.
 type agent struct {
-	w         *world
-	id        string
-	alive     bool
-	connected bool
-	slow      int  // chance in percent that a step does nothing but heartbeat
-	lossy     bool // statuses get lost and come twice
-	fresh     bool // it has had the whole state since it was connected
-	contact   time.Time
-	beat      time.Time
-	seen      uint64 // version of the state that it knows
-	tasks     map[string]*local
-	routes    map[string]string // address to task, in its kernel
+	world         *world
+	id            string
+	alive         bool
+	connected     bool
+	stallPercent  int  // chance in percent that a step does nothing but heartbeat
+	lossy         bool // statuses get lost and come twice
+	synced        bool // it has had the whole state since it was connected
+	lastContact   time.Time
+	lastHeartbeat time.Time
+	version       uint64 // version of the state that it knows
+	tasks         map[string]*localTask
+	routes        map[string]string // address to task, in its kernel
 }
 
-// local is a task as the node knows it.
-type local struct {
+// localTask is a task as the node knows it.
+type localTask struct {
 	id       string
 	addr     string
 	port     string // that it publishes on the node
 	job      bool   // its container ends by itself
-	bad      bool   // its image is not there, until the faults are over
+	badImage bool   // its image is not there, until the faults are over
 	state    swarm.TaskState
 	desired  swarm.TaskState
 	held     bool // to be stopped, but not yet
@@ -44,14 +44,14 @@ type local struct {
 }
 
 // running says whether the task's container runs.
-func (l *local) running() bool { return l.state == swarm.TaskStateRunning }
+func (task *localTask) running() bool { return task.state == swarm.TaskStateRunning }
 
 // connect begins a session.
 func (a *agent) connect() {
 	a.connected = true
-	a.fresh = false
-	for _, l := range a.tasks {
-		l.reported = "" // a session begins with everything
+	a.synced = false
+	for _, task := range a.tasks {
+		task.reported = "" // a session begins with everything
 	}
 }
 
@@ -61,46 +61,46 @@ func (a *agent) step() {
 		return
 	}
 
-	m := a.w.leader
+	m := a.world.leader
 	now := m.store.Now()
-	if a.connected && now.Sub(a.beat) >= liveness.DefaultPeriod/2 {
-		a.beat = now
+	if a.connected && now.Sub(a.lastHeartbeat) >= liveness.DefaultPeriod/2 {
+		a.lastHeartbeat = now
 	}
 
 	if a.connected {
-		m.heard[a.id] = now
-		a.contact = now
+		m.lastHeard[a.id] = now
+		a.lastContact = now
 	}
 
-	if a.w.rng.IntN(100) < a.slow {
+	if a.world.rng.IntN(100) < a.stallPercent {
 		return
 	}
 
 	if a.connected {
-		a.fetch()
+		a.fetchAssignments()
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(a.tasks)) {
-		a.advance(a.tasks[id], now)
+		a.advanceTask(a.tasks[id], now)
 	}
 
 	if a.connected {
-		a.report(now)
+		a.reportStatuses(now)
 	}
 }
 
-// fetch takes the state from the leader or from a manager that is behind it, but never goes back.
-func (a *agent) fetch() {
-	m := a.w.leader
-	if a.w.chance(50) {
-		m = a.w.managers[a.w.rng.IntN(len(a.w.managers))]
+// fetchAssignments takes the state from the leader or from a manager that is behind it, but never goes back.
+func (a *agent) fetchAssignments() {
+	m := a.world.leader
+	if a.world.faultChance(50) {
+		m = a.world.managers[a.world.rng.IntN(len(a.world.managers))]
 	}
 
-	if a.w.chance(70) {
+	if a.world.faultChance(70) {
 		m.catchUp()
 	}
 
-	if m.store.Index() < a.seen {
+	if m.store.Index() < a.version {
 		return // it waits until the manager has caught up
 	}
 
@@ -109,10 +109,10 @@ func (a *agent) fetch() {
 		return // a manager that does not know a node tells it nothing
 	}
 
-	a.seen = snap.Index()
+	a.version = snap.Index()
 	assigned := map[string]*cluster.Task{}
 	for t := range snap.TasksByNode(a.id) {
-		if !placed(t) {
+		if !isPlaced(t) {
 			continue
 		}
 
@@ -126,36 +126,36 @@ func (a *agent) fetch() {
 	}
 
 	for id, t := range assigned {
-		l := a.tasks[id]
-		if l == nil {
+		task := a.tasks[id]
+		if task == nil {
 			if t.Ended() {
 				continue
 			}
 
-			l = &local{
+			task = &localTask{
 				id:       id,
 				job:      t.JobIteration != nil,
-				bad:      t.Spec.ContainerSpec.Image == badImage,
+				badImage: t.Spec.ContainerSpec.Image == badImage,
 				state:    swarm.TaskStateAssigned,
 				reported: swarm.TaskStateAssigned,
 			}
-			a.tasks[id] = l
+			a.tasks[id] = task
 		}
 
 		for _, p := range t.HostPorts {
-			l.port = fmt.Sprint(p.Protocol, p.PublishedPort)
+			task.port = fmt.Sprint(p.Protocol, p.PublishedPort)
 		}
 
-		l.desired = t.DesiredState
-		l.held = t.Held()
+		task.desired = t.DesiredState
+		task.held = t.Held()
 		for _, n := range t.NetworksAttachments {
-			l.addr = n.Addresses[0].Addr().String()
+			task.addr = n.Addresses[0].Addr().String()
 		}
 	}
 
 	a.routes = map[string]string{}
 	for t := range store.List[*cluster.Task](snap) {
-		if placed(t) && !t.Ended() {
+		if isPlaced(t) && !t.Ended() {
 			for _, n := range t.NetworksAttachments {
 				for _, p := range n.Addresses {
 					a.routes[p.Addr().String()] = t.ID
@@ -164,34 +164,34 @@ func (a *agent) fetch() {
 		}
 	}
 
-	a.fresh = true
-	a.w.leader.appl[a.id] = a.seen
-	a.w.checkRoutes(a)
+	a.synced = true
+	a.world.leader.applied[a.id] = a.version
+	a.world.checkRoutes(a)
 }
 
-var life = []swarm.TaskState{
+var startupStates = []swarm.TaskState{
 	swarm.TaskStateAssigned, swarm.TaskStateAccepted, swarm.TaskStatePreparing, swarm.TaskStateReady,
 	swarm.TaskStateStarting, swarm.TaskStateRunning,
 }
 
-// advance moves a task on.
-func (a *agent) advance(l *local, now time.Time) {
-	w := a.w
+// advanceTask moves a task on.
+func (a *agent) advanceTask(task *localTask, now time.Time) {
+	w := a.world
 	switch {
-	case cluster.Terminal(l.state):
-	case l.held:
-	case cluster.Before(swarm.TaskStateComplete, l.desired):
-		if !w.chance(60) { // it takes its time to stop
-			l.state = swarm.TaskStateShutdown
+	case cluster.Terminal(task.state):
+	case task.held:
+	case cluster.Before(swarm.TaskStateComplete, task.desired):
+		if !w.faultChance(60) { // it takes its time to stop
+			task.state = swarm.TaskStateShutdown
 		}
-	case l.running():
-		if !l.exitAt.IsZero() && now.After(l.exitAt) && (w.faults || l.job) {
-			l.state = swarm.TaskStateFailed
-			if w.rng.IntN(3) == 0 || l.job && !w.chance(40) {
-				l.state = swarm.TaskStateComplete
+	case task.running():
+		if !task.exitAt.IsZero() && now.After(task.exitAt) && (w.faults || task.job) {
+			task.state = swarm.TaskStateFailed
+			if w.rng.IntN(3) == 0 || task.job && !w.faultChance(40) {
+				task.state = swarm.TaskStateComplete
 			}
 
-			if l.job && l.state == swarm.TaskStateComplete {
+			if task.job && task.state == swarm.TaskStateComplete {
 				w.stats.Completed++
 				break
 			}
@@ -200,40 +200,40 @@ func (a *agent) advance(l *local, now time.Time) {
 		}
 	default:
 		for range 1 + w.rng.IntN(3) {
-			if l.state == swarm.TaskStateReady && l.desired == swarm.TaskStateReady || l.running() {
+			if task.state == swarm.TaskStateReady && task.desired == swarm.TaskStateReady || task.running() {
 				break
 			}
 
-			if l.state == swarm.TaskStatePreparing && (l.bad && w.faults || w.chance(5)) {
-				l.state = swarm.TaskStateRejected
+			if task.state == swarm.TaskStatePreparing && (task.badImage && w.faults || w.faultChance(5)) {
+				task.state = swarm.TaskStateRejected
 				break
 			}
 
-			l.state = life[slices.Index(life, l.state)+1]
+			task.state = startupStates[slices.Index(startupStates, task.state)+1]
 		}
 
-		if l.running() {
+		if task.running() {
 			w.stats.Started++
-			if w.chance(25) || l.job {
-				l.exitAt = now.Add(time.Duration(w.rng.IntN(20_000)) * time.Millisecond)
+			if w.faultChance(25) || task.job {
+				task.exitAt = now.Add(time.Duration(w.rng.IntN(20_000)) * time.Millisecond)
 			}
 
-			if l.job {
-				l.exitAt = l.exitAt.Add(-l.exitAt.Sub(now) * 3 / 4)
+			if task.job {
+				task.exitAt = task.exitAt.Add(-task.exitAt.Sub(now) * 3 / 4)
 			}
 
-			w.checkContainers(a, l)
+			w.checkContainers(a, task)
 		}
 	}
 }
 
-// report writes statuses, as dispatch does: never backwards, and only of the node's own tasks.
-func (a *agent) report(now time.Time) {
-	w := a.w
+// reportStatuses writes statuses, as dispatch does: never backwards, and only of the node's own tasks.
+func (a *agent) reportStatuses(now time.Time) {
+	w := a.world
 	states := map[string]swarm.TaskState{}
 	for _, id := range slices.Sorted(maps.Keys(a.tasks)) {
-		l := a.tasks[id]
-		if l.reported == l.state {
+		task := a.tasks[id]
+		if task.reported == task.state {
 			if !a.lossy || w.rng.IntN(4) > 0 {
 				continue // otherwise it comes twice
 			}
@@ -243,7 +243,7 @@ func (a *agent) report(now time.Time) {
 			continue // lost on the way; it is sent again
 		}
 
-		states[id] = l.state
+		states[id] = task.state
 	}
 
 	if len(states) == 0 {
@@ -267,9 +267,9 @@ func (a *agent) report(now time.Time) {
 		return nil
 	})
 	for _, id := range slices.Sorted(maps.Keys(states)) {
-		if l := a.tasks[id]; ok && l.reported != states[id] {
-			l.reported = states[id]
-			w.note("%s: task %s is %s", a.id, id, states[id])
+		if task := a.tasks[id]; ok && task.reported != states[id] {
+			task.reported = states[id]
+			w.tracef("%s: task %s is %s", a.id, id, states[id])
 		}
 	}
 }

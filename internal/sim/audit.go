@@ -12,7 +12,7 @@ import (
 // Audit checks the log of a swarm that somebody else drives: after every entry, what must never happen. It does not
 // know on which entry a plan was made, so it judges no plan, only what was committed. It is not safe for concurrent use.
 type Audit struct {
-	w *world
+	world *world
 }
 
 // NewAudit returns an auditor of an empty log. note is told what happens, violate what must not.
@@ -23,12 +23,12 @@ func NewAudit(note, violate func(string)) *Audit {
 		onNote:      note,
 		onViolation: violate,
 	}
-	w.truth = newTruth(w)
+	w.checker = newChecker(w)
 	return &Audit{w}
 }
 
 // Apply takes the log's next entry.
-func (a *Audit) Apply(index uint64, entry []byte) { a.w.truth.apply(index, entry) }
+func (a *Audit) Apply(index uint64, entry []byte) { a.world.checker.apply(index, entry) }
 
 // Rebase begins again with what is in another store: the history was cut there.
 func (a *Audit) Rebase(s *store.Store) error {
@@ -36,36 +36,36 @@ func (a *Audit) Rebase(s *store.Store) error {
 	if err := s.Snapshot().Persist(&b); err != nil {
 		return err
 	}
-	a.w.truth = newTruth(a.w)
-	return a.w.truth.store.Restore(&b)
+	a.world.checker = newChecker(a.world)
+	return a.world.checker.store.Restore(&b)
 }
 
 // Snapshot is what was committed.
-func (a *Audit) Snapshot() *store.Snapshot { return a.w.snapshot() }
+func (a *Audit) Snapshot() *store.Snapshot { return a.world.snapshot() }
 
 // Index is that of the last entry.
-func (a *Audit) Index() uint64 { return a.w.truth.store.Index() }
+func (a *Audit) Index() uint64 { return a.world.checker.store.Index() }
 
 // Compare says how a replica that should have all that the auditor has differs from it.
 func (a *Audit) Compare(s *store.Snapshot) error {
-	mine := a.w.snapshot()
-	if s.Index() < mine.Index() {
-		return fmt.Errorf("it has entry %d of %d", s.Index(), mine.Index())
+	reference := a.world.snapshot()
+	if s.Index() < reference.Index() {
+		return fmt.Errorf("it has entry %d of %d", s.Index(), reference.Index())
 	}
 
-	var x, y records
-	if err := errors.Join(mine.Persist(&x), s.Persist(&y)); err != nil {
+	var want, got recordCollector
+	if err := errors.Join(reference.Persist(&want), s.Persist(&got)); err != nil {
 		return err
 	}
 
-	for i := 1; i < max(len(x), len(y)); i++ { // the first is the header
+	for i := 1; i < max(len(want), len(got)); i++ { // the first is the header
 		var committed, has string
-		if i < len(x) {
-			committed = x[i]
+		if i < len(want) {
+			committed = want[i]
 		}
 
-		if i < len(y) {
-			has = y[i]
+		if i < len(got) {
+			has = got[i]
 		}
 
 		if committed != has {
@@ -76,10 +76,10 @@ func (a *Audit) Compare(s *store.Snapshot) error {
 	return nil
 }
 
-// records is what a snapshot writes, one string a record.
-type records []string
+// recordCollector is what a snapshot writes, one string a record.
+type recordCollector []string
 
-func (r *records) Write(p []byte) (int, error) {
+func (r *recordCollector) Write(p []byte) (int, error) {
 	*r = append(*r, string(p))
 	return len(p), nil
 }

@@ -10,38 +10,38 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// nanoCPUs is what a task of a service that is scaled by its usage reserves.
-const nanoCPUs = 1e8
+// reservedNanoCPUs is what a task of a service that is scaled by its usage reserves.
+const reservedNanoCPUs = 1e8
 
-// autoscale lets a third of the replicated services be scaled by their usage.
-func (w *world) autoscale(s *cluster.Service) string {
+// maybeAutoscale lets a third of the replicated services be scaled by their usage.
+func (w *world) maybeAutoscale(s *cluster.Service) string {
 	if w.rng.IntN(3) > 0 {
 		return ""
 	}
 
-	least := 1 + w.rng.IntN(3)
+	minReplicas := 1 + w.rng.IntN(3)
 	s.Spec.Labels = map[string]string{
-		cluster.LabelScaleMin:  fmt.Sprint(least),
-		cluster.LabelScaleMax:  fmt.Sprint(least + w.rng.IntN(6)),
+		cluster.LabelScaleMin:  fmt.Sprint(minReplicas),
+		cluster.LabelScaleMax:  fmt.Sprint(minReplicas + w.rng.IntN(6)),
 		cluster.LabelScaleCPU:  "50",
 		cluster.LabelScaleDown: fmt.Sprintf("%ds", w.rng.IntN(40)),
 		cluster.LabelScaleUp:   fmt.Sprintf("%ds", w.rng.IntN(20)),
 	}
-	s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: nanoCPUs}}
+	s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: reservedNanoCPUs}}
 	return fmt.Sprintf(" --label %v", s.Spec.Labels)
 }
 
-// load changes what all tasks of a service together use.
-func (w *world) load(id string) {
+// changeLoad changes what all tasks of a service together use.
+func (w *world) changeLoad(id string) {
 	if w.loads == nil {
 		w.loads = map[string]int64{}
 	}
-	w.loads[id] = int64(w.rng.IntN(6)) * nanoCPUs
-	w.note("the tasks of %s use %d", id, w.loads[id])
+	w.loads[id] = int64(w.rng.IntN(6)) * reservedNanoCPUs
+	w.tracef("the tasks of %s use %d", id, w.loads[id])
 }
 
-// usage is what a task uses, if the manager leads and has been told of it.
-func (w *world) usage(m *manager, id string) (cluster.Usage, bool) {
+// taskUsage is what a task uses, if the manager leads and has been told of it.
+func (w *world) taskUsage(m *manager, id string) (cluster.Usage, bool) {
 	t := taskOf(w.snapshot(), id)
 	if m != w.leader || t == nil || t.Status.State != swarm.TaskStateRunning {
 		return cluster.Usage{}, false
@@ -62,20 +62,20 @@ func (w *world) usage(m *manager, id string) (cluster.Usage, bool) {
 	return cluster.Usage{At: m.store.Now(), NanoCPUs: w.loads[t.ServiceID] / n}, true
 }
 
-// scaled checks one change of a service's number of replicas.
-func (tr *truth) scaled(old, s *cluster.Service) {
+// checkScaling checks one change of a service's number of replicas.
+func (ck *checker) checkScaling(old, s *cluster.Service) {
 	if !cluster.Autoscales(&s.Spec) || s.Replicas() == 0 {
 		return
 	}
 
-	w := tr.w
-	a, err := cluster.AutoscaleOf(&s.Spec)
+	w := ck.world
+	policy, err := cluster.AutoscaleOf(&s.Spec)
 	if err != nil {
-		w.violate("service %s: %v", s.ID, err)
+		w.failf("service %s: %v", s.ID, err)
 	}
 
-	if n := s.Replicas(); n < a.Min || n > a.Max {
-		w.violate("service %s has %d replicas, not %d to %d", s.ID, n, a.Min, a.Max)
+	if n := s.Replicas(); n < policy.Min || n > policy.Max {
+		w.failf("service %s has %d replicas, not %d to %d", s.ID, n, policy.Min, policy.Max)
 	}
 
 	if old == nil || old.Scale == nil || s.Scale == nil || s.Scale.ChangedAt.Equal(old.Scale.ChangedAt) {
@@ -83,9 +83,9 @@ func (tr *truth) scaled(old, s *cluster.Service) {
 	}
 
 	w.stats.Scaled++
-	w.note("  ~ service %s: %d replicas, had %d: %s", s.ID, s.Scale.Replicas, old.Scale.Replicas, s.Scale.Decisions[len(s.Scale.Decisions)-1].Reason)
+	w.tracef("  ~ service %s: %d replicas, had %d: %s", s.ID, s.Scale.Replicas, old.Scale.Replicas, s.Scale.Decisions[len(s.Scale.Decisions)-1].Reason)
 	if s.Version == old.Version && s.Scale.ChangedAt.Sub(old.Scale.ChangedAt) < 15*time.Second {
-		w.violate("service %s was scaled twice within %s", s.ID, s.Scale.ChangedAt.Sub(old.Scale.ChangedAt))
+		w.failf("service %s was scaled twice within %s", s.ID, s.Scale.ChangedAt.Sub(old.Scale.ChangedAt))
 	}
 
 	if s.Version != old.Version || s.Scale.Replicas >= old.Scale.Replicas {
@@ -93,17 +93,17 @@ func (tr *truth) scaled(old, s *cluster.Service) {
 	}
 
 	for _, p := range old.Scale.Wanted { // nobody wanted more within the window
-		if p.At.After(s.Scale.ChangedAt.Add(-a.DownWindow)) && p.Replicas > s.Scale.Replicas {
-			w.violate("service %s went down to %d although %d were wanted at %s", s.ID, s.Scale.Replicas, p.Replicas, p.At)
+		if p.At.After(s.Scale.ChangedAt.Add(-policy.DownWindow)) && p.Replicas > s.Scale.Replicas {
+			w.failf("service %s went down to %d although %d were wanted at %s", s.ID, s.Scale.Replicas, p.Replicas, p.At)
 		}
 	}
 }
 
-// scaleTime is how long it takes at most until usage has what it asks for: the longest window, and some steps.
-const scaleTime = 2 * time.Minute
+// autoscaleSettleTime is how long it takes at most until usage has what it asks for: the longest window, and some steps.
+const autoscaleSettleTime = 2 * time.Minute
 
-// autoscales says whether a service is scaled by its usage.
-func (w *world) autoscales() bool {
+// hasAutoscaledService says whether a service is scaled by its usage.
+func (w *world) hasAutoscaledService() bool {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		if s.Scale != nil {
 			return true

@@ -15,157 +15,157 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// truth is a replica that has every entry at once and looks at each.
-type truth struct {
-	w     *world
-	store *store.Store
-	watch *store.Watcher
-	// round is the log's length when the leader's last round began: what changed after it, the round could not know.
-	round uint64
+// checker is a replica that has every entry at once and looks at each.
+type checker struct {
+	world   *world
+	store   *store.Store
+	watcher *store.Watcher
+	// roundIndex is the log's length when the leader's last round began: what changed after it, the round could not know.
+	roundIndex uint64
 }
 
-func newTruth(w *world) *truth {
-	t := &truth{w: w, store: store.New()}
-	t.watch, _ = t.store.Watch()
-	return t
+func newChecker(w *world) *checker {
+	c := &checker{world: w, store: store.New()}
+	c.watcher, _ = c.store.Watch()
+	return c
 }
 
-func (tr *truth) apply(index uint64, entry []byte) *store.Result {
-	before := tr.store.Snapshot()
-	res := tr.store.Apply(index, entry)
+func (ck *checker) apply(index uint64, entry []byte) *store.Result {
+	before := ck.store.Snapshot()
+	res := ck.store.Apply(index, entry)
 	if res.Err != nil {
-		tr.w.violate("%v", res.Err)
+		ck.world.failf("%v", res.Err)
 	}
 
-	events, _ := tr.watch.Take()
-	after := tr.store.Snapshot()
+	events, _ := ck.watcher.Take()
+	after := ck.store.Snapshot()
 	for _, e := range events {
 		switch e.Kind {
 		case cluster.KindTask:
-			tr.task(before, after, e)
+			ck.checkTaskEvent(before, after, e)
 		case cluster.KindNode:
-			tr.node(e)
+			ck.checkNodeEvent(e)
 		case cluster.KindService:
-			tr.service(before, e)
+			ck.checkServiceEvent(before, e)
 		}
 	}
 
-	tr.state(after)
+	ck.checkState(after)
 	return res
 }
 
 // since says whether the leader's round could not know of a change of the record.
-func (tr *truth) unknown(o cluster.Object) bool {
-	return o.GetMeta().Version.Index > tr.round || *o.GetStateVersion() > tr.round
+func (ck *checker) changedSinceRound(o cluster.Object) bool {
+	return o.GetMeta().Version.Index > ck.roundIndex || *o.GetStateVersion() > ck.roundIndex
 }
 
-// task checks one change of a task.
-func (tr *truth) task(before, after *store.Snapshot, e store.Event) {
+// checkTaskEvent checks one change of a task.
+func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) {
 	old, _ := e.Old.(*cluster.Task)
 	t, _ := e.New.(*cluster.Task)
-	w := tr.w
+	w := ck.world
 	if t == nil {
-		w.note("  - task %s", old.ID)
-		if _, there := store.Get[*cluster.Node](after, old.NodeID); there && placed(old) && !old.Ended() {
-			w.violate("task %s was deleted while node %s may run it", old.ID, old.NodeID)
+		w.tracef("  - task %s", old.ID)
+		if _, exists := store.Get[*cluster.Node](after, old.NodeID); exists && isPlaced(old) && !old.Ended() {
+			w.failf("task %s was deleted while node %s may run it", old.ID, old.NodeID)
 		}
 
 		return
 	}
 
 	if old == nil {
-		w.note("  + task %s of %s.%s, desired %s, %s", t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
+		w.tracef("  + task %s of %s.%s, desired %s, %s", t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
 		if svc, ok := store.Get[*cluster.Service](after, t.ServiceID); ok {
-			tr.parallel(before, after, svc, t)
-			tr.created(before, svc, t)
+			ck.checkParallelism(before, after, svc, t)
+			ck.checkNewTask(before, svc, t)
 		}
 
-		tr.placed(after, t)
+		ck.checkPlacement(after, t)
 		return
 	}
 
 	if cluster.Before(t.DesiredState, old.DesiredState) {
-		w.violate("the desired state of task %s went back from %s to %s", t.ID, old.DesiredState, t.DesiredState)
+		w.failf("the desired state of task %s went back from %s to %s", t.ID, old.DesiredState, t.DesiredState)
 	}
 
 	if cluster.Before(t.Status.State, old.Status.State) {
-		w.violate("the state of task %s went back from %s to %s", t.ID, old.Status.State, t.Status.State)
+		w.failf("the state of task %s went back from %s to %s", t.ID, old.Status.State, t.Status.State)
 	}
 
 	if old.NodeID != "" && t.NodeID != old.NodeID {
-		w.violate("task %s moved from node %s to %s", t.ID, old.NodeID, t.NodeID)
+		w.failf("task %s moved from node %s to %s", t.ID, old.NodeID, t.NodeID)
 	}
 
 	if old.DesiredState != t.DesiredState {
-		w.note("  ~ task %s of %s.%s: desired %s, was %s (%s)", t.ID, t.ServiceID, slotName(t), t.DesiredState, old.DesiredState, t.Status.State)
+		w.tracef("  ~ task %s of %s.%s: desired %s, was %s (%s)", t.ID, t.ServiceID, slotName(t), t.DesiredState, old.DesiredState, t.Status.State)
 	}
 
 	if !old.Moving && t.Moving {
-		w.note("  ~ task %s of %s.%s: moves", t.ID, t.ServiceID, slotName(t))
-		tr.moves(after, t)
+		w.tracef("  ~ task %s of %s.%s: moves", t.ID, t.ServiceID, slotName(t))
+		ck.checkMove(after, t)
 	}
 
-	if !placed(old) {
-		tr.placed(after, t)
+	if !isPlaced(old) {
+		ck.checkPlacement(after, t)
 	}
 
 	if old.WantsToRun() && !t.WantsToRun() && !old.Ended() {
-		tr.stopped(before, after, t)
+		ck.checkStop(before, after, t)
 	}
 }
 
-// placed checks that a task that had no node may run where it was placed, if it was (invariant 4).
-func (tr *truth) placed(snap *store.Snapshot, t *cluster.Task) {
-	if !placed(t) || t.Ended() {
+// checkPlacement checks that a task that had no node may run where it was placed, if it was (invariant 4).
+func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
+	if !isPlaced(t) || t.Ended() {
 		return
 	}
 
-	tr.w.note("  ~ task %s of %s.%s: on node %s", t.ID, t.ServiceID, slotName(t), t.NodeID)
-	if tr.w.o.Late {
+	ck.world.tracef("  ~ task %s of %s.%s: on node %s", t.ID, t.ServiceID, slotName(t), t.NodeID)
+	if ck.world.opts.Late {
 		return
 	}
 
 	n, ok := store.Get[*cluster.Node](snap, t.NodeID)
-	if !ok || tr.unknown(n) {
+	if !ok || ck.changedSinceRound(n) {
 		return
 	}
 
 	if !nodeSchedulable(n) {
-		tr.w.violate("task %s was placed on node %s, which is %s and %s", t.ID, n.ID, n.Status.State, n.Spec.Availability)
+		ck.world.failf("task %s was placed on node %s, which is %s and %s", t.ID, n.ID, n.Status.State, n.Spec.Availability)
 	}
 
 	for _, e := range t.Spec.Placement.Constraints {
 		if c, err := cluster.ParseConstraint(e); err != nil || !c.Match(n) {
-			tr.w.violate("task %s was placed on node %s against %s", t.ID, n.ID, e)
+			ck.world.failf("task %s was placed on node %s against %s", t.ID, n.ID, e)
 		}
 	}
 
-	var own uint64
+	var replicas uint64
 	for o := range snap.TasksByNode(n.ID) {
-		if o.ServiceID == t.ServiceID && placed(o) && o.WantsToRun() && !o.Ended() {
-			own++
+		if o.ServiceID == t.ServiceID && isPlaced(o) && o.WantsToRun() && !o.Ended() {
+			replicas++
 		}
 	}
 
-	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && own > limit {
-		tr.w.violate("node %s runs %d tasks of service %s, at most %d", n.ID, own, t.ServiceID, limit)
+	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && replicas > limit {
+		ck.world.failf("node %s runs %d tasks of service %s, at most %d", n.ID, replicas, t.ServiceID, limit)
 	}
 }
 
-// stopped checks that a task that had not ended was stopped for a reason (invariant 5).
-func (tr *truth) stopped(snap, after *store.Snapshot, t *cluster.Task) {
+// checkStop checks that a task that had not ended was stopped for a reason (invariant 5).
+func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-	if !ok || tr.unknown(svc) || tr.w.o.Late {
+	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late {
 		return
 	}
 
 	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); t.NodeID != "" {
-		if !ok || tr.unknown(n) || nodeEvictsTasks(n) {
+		if !ok || ck.changedSinceRound(n) || nodeEvictsTasks(n) {
 			return
 		}
 	}
 
-	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok && !suits(n, t) {
+	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok && !satisfiesTask(n, t) {
 		return
 	}
 
@@ -185,37 +185,37 @@ func (tr *truth) stopped(snap, after *store.Snapshot, t *cluster.Task) {
 	if svc.JobStatus != nil && stoppedByJob(snap, svc, t) {
 		return
 	}
-	if stoppedByMove(after, svc, t) || tr.stoppedByUpdate(snap, after, svc, t) {
+	if stoppedByMove(after, svc, t) || ck.stoppedByUpdate(snap, after, svc, t) {
 		return
 	}
 
-	tr.w.violate("task %s of %s.%s was stopped (desired %s) without a reason", t.ID, t.ServiceID, slotName(t), t.DesiredState)
+	ck.world.failf("task %s of %s.%s was stopped (desired %s) without a reason", t.ID, t.ServiceID, slotName(t), t.DesiredState)
 }
 
-// node checks one change of a node.
-func (tr *truth) node(e store.Event) {
+// checkNodeEvent checks one change of a node.
+func (ck *checker) checkNodeEvent(e store.Event) {
 	old, _ := e.Old.(*cluster.Node)
 	n, _ := e.New.(*cluster.Node)
 	if n == nil || old != nil && old.Status.State == n.Status.State {
 		return
 	}
 
-	tr.w.note("  ~ node %s is %s", n.ID, n.Status.State)
-	a := tr.w.agents[n.ID]
+	ck.world.tracef("  ~ node %s is %s", n.ID, n.Status.State)
+	a := ck.world.agents[n.ID]
 	if n.Status.State != swarm.NodeStateDown || a == nil {
 		return
 	}
 
-	tr.w.stats.Downs++
-	silent := time.Since(a.contact)
-	if silent < liveness.Silence(liveness.DefaultPeriod) && !tr.w.o.Late {
-		tr.w.violate("node %s was declared down after %v", n.ID, silent)
+	ck.world.stats.Downs++
+	silent := time.Since(a.lastContact)
+	if silent < liveness.Silence(liveness.DefaultPeriod) && !ck.world.opts.Late {
+		ck.world.failf("node %s was declared down after %v", n.ID, silent)
 	}
 }
 
-// state checks what must hold of every state.
-func (tr *truth) state(snap *store.Snapshot) {
-	w := tr.w
+// checkState checks what must hold of every state.
+func (ck *checker) checkState(snap *store.Snapshot) {
+	w := ck.world
 	slots := map[string]string{}
 	addrs := map[string]string{}
 	used := map[string]int64{}
@@ -224,8 +224,8 @@ func (tr *truth) state(snap *store.Snapshot) {
 	for t := range store.List[*cluster.Task](snap) {
 		if t.WantsToRun() && !(t.JobIteration != nil && t.Ended()) {
 			k := t.SlotClaim()
-			if other := slots[k]; other != "" && !startFirst(snap, t, taskOf(snap, other)) {
-				w.violate("tasks %s and %s both hold slot %s.%s", other, t.ID, t.ServiceID, slotName(t))
+			if other := slots[k]; other != "" && !mayShareSlot(snap, t, taskOf(snap, other)) {
+				w.failf("tasks %s and %s both hold slot %s.%s", other, t.ID, t.ServiceID, slotName(t))
 			}
 
 			slots[k] = t.ID
@@ -235,12 +235,12 @@ func (tr *truth) state(snap *store.Snapshot) {
 			continue
 		}
 
-		if placed(t) && t.Spec.Resources != nil {
+		if isPlaced(t) && t.Spec.Resources != nil {
 			used[t.NodeID] += t.Spec.Resources.Reservations.NanoCPUs
 			for _, r := range t.GenericResources {
 				gpu := t.NodeID + "/" + r.NamedResourceSpec.Value
-				if other := gpus[gpu]; other != "" && !w.o.Late {
-					w.violate("tasks %s and %s share gpu %s", other, t.ID, gpu)
+				if other := gpus[gpu]; other != "" && !w.opts.Late {
+					w.failf("tasks %s and %s share gpu %s", other, t.ID, gpu)
 				}
 
 				gpus[gpu] = t.ID
@@ -249,11 +249,11 @@ func (tr *truth) state(snap *store.Snapshot) {
 
 		for _, p := range t.HostPorts {
 			port := fmt.Sprint(t.NodeID, " ", p.Protocol, p.PublishedPort)
-			if other := onPort[port]; placed(t) && other != "" && !w.o.Late {
-				w.violate("tasks %s and %s have one port of a node: %s", other, t.ID, port)
+			if other := onPort[port]; isPlaced(t) && other != "" && !w.opts.Late {
+				w.failf("tasks %s and %s have one port of a node: %s", other, t.ID, port)
 			}
 
-			if placed(t) {
+			if isPlaced(t) {
 				onPort[port] = t.ID
 			}
 		}
@@ -262,13 +262,13 @@ func (tr *truth) state(snap *store.Snapshot) {
 			for _, p := range a.Addresses {
 				addr := p.Addr()
 				if other := addrs[addr.String()]; other != "" {
-					w.violate("tasks %s and %s share address %s", other, t.ID, addr)
+					w.failf("tasks %s and %s share address %s", other, t.ID, addr)
 				}
 
 				addrs[addr.String()] = t.ID
 				c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(a.Network.ID, addr))
 				if !ok || c.Owner != t.ID || c.ReleasedAt != 0 {
-					w.violate("task %s has address %s without its claim: %+v", t.ID, addr, c)
+					w.failf("task %s has address %s without its claim: %+v", t.ID, addr, c)
 				}
 			}
 		}
@@ -276,13 +276,13 @@ func (tr *truth) state(snap *store.Snapshot) {
 
 	indexes := map[uint16]string{}
 	for n := range store.List[*cluster.Node](snap) {
-		if !w.o.Late && used[n.ID] > n.Description.Resources.NanoCPUs {
-			w.violate("node %s has %d billionths of a CPU reserved of %d", n.ID, used[n.ID], n.Description.Resources.NanoCPUs)
+		if !w.opts.Late && used[n.ID] > n.Description.Resources.NanoCPUs {
+			w.failf("node %s has %d billionths of a CPU reserved of %d", n.ID, used[n.ID], n.Description.Resources.NanoCPUs)
 		}
 
 		if n.Index != 0 {
 			if other := indexes[n.Index]; other != "" {
-				w.violate("nodes %s and %s share number %d", other, n.ID, n.Index)
+				w.failf("nodes %s and %s share number %d", other, n.ID, n.Index)
 			}
 
 			indexes[n.Index] = n.ID
@@ -290,7 +290,7 @@ func (tr *truth) state(snap *store.Snapshot) {
 
 		if n.IngressAddr.IsValid() {
 			if other := addrs[n.IngressAddr.String()]; other != "" {
-				w.violate("node %s and %s share address %s", n.ID, other, n.IngressAddr)
+				w.failf("node %s and %s share address %s", n.ID, other, n.IngressAddr)
 			}
 
 			addrs[n.IngressAddr.String()] = n.ID
@@ -307,17 +307,17 @@ func (tr *truth) state(snap *store.Snapshot) {
 
 			k := cluster.ClaimPort(string(p.Protocol), p.PublishedPort)
 			if other := ports[k]; other != "" {
-				w.violate("services %s and %s share %s", other, s.ID, k)
+				w.failf("services %s and %s share %s", other, s.ID, k)
 			}
 
 			ports[k] = s.ID
 			if c, ok := store.Get[*cluster.Claim](snap, k); !ok || c.Owner != s.ID {
-				w.violate("service %s has %s without its claim: %+v", s.ID, k, c)
+				w.failf("service %s has %s without its claim: %+v", s.ID, k, c)
 			}
 		}
 	}
 
-	for _, a := range w.sorted() {
+	for _, a := range w.sortedAgents() {
 		w.checkRoutes(a)
 	}
 }
@@ -327,7 +327,7 @@ func (tr *truth) state(snap *store.Snapshot) {
 func (w *world) checkRoutes(a *agent) {
 	snap := w.snapshot()
 	n, ok := store.Get[*cluster.Node](snap, a.id)
-	if !ok || !nodeReady(n) || !a.fresh {
+	if !ok || !nodeReady(n) || !a.synced {
 		return
 	}
 
@@ -335,35 +335,35 @@ func (w *world) checkRoutes(a *agent) {
 		for _, network := range []string{ingressID, overlayID} {
 			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(network, netip.MustParseAddr(addr)))
 			if ok && c.Owner != task {
-				w.violate("address %s is %s's and node %s routes it to %s", addr, c.Owner, a.id, task)
+				w.failf("address %s is %s's and node %s routes it to %s", addr, c.Owner, a.id, task)
 			}
 		}
 	}
 }
 
 // checkContainers checks that a container that starts shares its address with none that runs.
-func (w *world) checkContainers(a *agent, l *local) {
+func (w *world) checkContainers(a *agent, task *localTask) {
 	for _, o := range a.tasks {
-		if o != l && o.running() && l.port != "" && o.port == l.port && !w.o.Late {
-			w.violate("containers of tasks %s and %s on %s both publish %s", l.id, o.id, a.id, l.port)
+		if o != task && o.running() && task.port != "" && o.port == task.port && !w.opts.Late {
+			w.failf("containers of tasks %s and %s on %s both publish %s", task.id, o.id, a.id, task.port)
 		}
 	}
 
-	if l.addr == "" {
+	if task.addr == "" {
 		return
 	}
 
-	for _, b := range w.sorted() {
+	for _, b := range w.sortedAgents() {
 		for _, o := range b.tasks {
-			if o != l && o.running() && o.addr == l.addr && b.alive {
-				w.violate("containers of tasks %s on %s and %s on %s run with address %s", l.id, a.id, o.id, b.id, l.addr)
+			if o != task && o.running() && o.addr == task.addr && b.alive {
+				w.failf("containers of tasks %s on %s and %s on %s run with address %s", task.id, a.id, o.id, b.id, task.addr)
 			}
 		}
 	}
 }
 
-// persisted is the digest of all records. Those of a manager come from its own proposals or from the log, whichever it was.
-func persisted(s *store.Snapshot) [sha256.Size]byte {
+// snapshotDigest is the digest of all records. Those of a manager come from its own proposals or from the log, whichever it was.
+func snapshotDigest(s *store.Snapshot) [sha256.Size]byte {
 	h := sha256.New()
 	if err := s.Persist(h); err != nil {
 		panic(err) // a hash takes everything
@@ -379,7 +379,7 @@ func (w *world) checkHistory(snap *store.Snapshot, s *cluster.Service) {
 		limit = uint64(*n)
 	}
 
-	if rolling(s) {
+	if isUpdating(s) {
 		limit = max(limit, 1) // an update counts the slots whose tasks failed
 	}
 
@@ -396,7 +396,7 @@ func (w *world) checkHistory(snap *store.Snapshot, s *cluster.Service) {
 
 	for _, n := range slices.Sorted(maps.Keys(ended)) {
 		if have := ended[n]; have > limit+1 {
-			w.violate("%s has %d ended tasks, the limit is %d", n, have, limit)
+			w.failf("%s has %d ended tasks, the limit is %d", n, have, limit)
 		}
 	}
 }

@@ -18,8 +18,8 @@ func hostPort(n uint32) swarm.PortConfig {
 	}
 }
 
-// hostPorts lets a new service publish a port on its tasks' nodes.
-func (w *world) hostPorts(s *cluster.Service) {
+// addHostPort lets a new service publish a port on its tasks' nodes.
+func (w *world) addHostPort(s *cluster.Service) {
 	s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{hostPort(uint32(w.rng.IntN(3)))}}
 }
 
@@ -40,9 +40,9 @@ func sharePort(a, b *cluster.Task) bool {
 	return len(a.HostPorts) > 0 && len(b.HostPorts) > 0 && a.HostPorts[0].PublishedPort == b.HostPorts[0].PublishedPort
 }
 
-// inTheWay says whether a task's successor may have had to wait for it because of the port that both publish: every node
+// blocksSuccessorPort says whether a task's successor may have had to wait for it because of the port that both publish: every node
 // that could take the successor has a task with the port.
-func inTheWay(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
+func blocksSuccessorPort(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
 	if len(t.HostPorts) == 0 || !samePorts(s, t) {
 		return false
 	}
@@ -51,7 +51,7 @@ func inTheWay(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if !nodeSchedulable(n) || !meets(n, s.Spec.TaskTemplate.Placement) {
+		if !nodeSchedulable(n) || !satisfiesConstraints(n, s.Spec.TaskTemplate.Placement) {
 			continue
 		}
 

@@ -9,34 +9,34 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// mode picks a new service's mode and says what it is.
-func (w *world) mode(s *cluster.Service) string {
+// pickMode picks a new service's mode and says what it is.
+func (w *world) pickMode(s *cluster.Service) string {
 	n := uint64(w.rng.IntN(8))
-	most := uint64(1 + w.rng.IntN(3))
+	maxConcurrent := uint64(1 + w.rng.IntN(3))
 	switch w.rng.IntN(8) {
 	case 0, 1:
 		s.Spec.Mode.Global = &swarm.GlobalService{}
 		w.stats.Modes[1]++
 		return "--mode global"
 	case 2, 3:
-		s.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{TotalCompletions: &n, MaxConcurrent: &most}
+		s.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{TotalCompletions: &n, MaxConcurrent: &maxConcurrent}
 		s.JobStatus = &swarm.JobStatus{LastExecution: w.leader.store.Now()}
 		w.stats.Modes[2]++
-		return fmt.Sprintf("--mode replicated-job --replicas %d --max-concurrent %d", n, most) + w.schedule(s)
+		return fmt.Sprintf("--mode replicated-job --replicas %d --max-concurrent %d", n, maxConcurrent) + w.maybeSchedule(s)
 	case 4:
 		s.Spec.Mode.GlobalJob = &swarm.GlobalJob{}
 		s.JobStatus = &swarm.JobStatus{LastExecution: w.leader.store.Now()}
 		w.stats.Modes[3]++
-		return "--mode global-job" + w.schedule(s)
+		return "--mode global-job" + w.maybeSchedule(s)
 	}
 
 	s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &n}
 	w.stats.Modes[0]++
-	return fmt.Sprintf("--replicas %d", n) + w.autoscale(s)
+	return fmt.Sprintf("--replicas %d", n) + w.maybeAutoscale(s)
 }
 
-// again makes an updated service's next run, if it is a job; of one that has a schedule by force only.
-func (w *world) again(s *cluster.Service) {
+// startNextRun makes an updated service's next run, if it is a job; of one that has a schedule by force only.
+func (w *world) startNextRun(s *cluster.Service) {
 	if s.JobStatus == nil {
 		return
 	}
@@ -51,8 +51,8 @@ func (w *world) again(s *cluster.Service) {
 	w.stats.Runs++
 }
 
-// label moves a node into another zone.
-func (w *world) label(n *cluster.Node) {
+// relabelNode moves a node into another zone.
+func (w *world) relabelNode(n *cluster.Node) {
 	zone := string('a' + rune(w.rng.IntN(3)))
 	w.update("node update --label-add zone="+zone+" "+n.ID, func(tx *store.Tx) error {
 		n, ok := store.Get[*cluster.Node](tx.Snapshot, n.ID)
@@ -68,8 +68,8 @@ func (w *world) label(n *cluster.Node) {
 	})
 }
 
-// placed says whether the task was given to its node.
-func placed(t *cluster.Task) bool {
+// isPlaced says whether the task was given to its node.
+func isPlaced(t *cluster.Task) bool {
 	return t.NodeID != "" && cluster.StateOrder(t.Status.State) >= cluster.StateOrder(swarm.TaskStateAssigned)
 }
 
@@ -80,10 +80,12 @@ func slotName(t *cluster.Task) string {
 	return fmt.Sprint(t.Slot)
 }
 
-// suits says whether the node meets the task's constraints; written apart from package cluster on purpose.
-func suits(n *cluster.Node, t *cluster.Task) bool { return meets(n, t.Spec.Placement) }
+// satisfiesTask says whether the node meets the task's constraints; written apart from package cluster on purpose.
+func satisfiesTask(n *cluster.Node, t *cluster.Task) bool {
+	return satisfiesConstraints(n, t.Spec.Placement)
+}
 
-func meets(n *cluster.Node, p *swarm.Placement) bool {
+func satisfiesConstraints(n *cluster.Node, p *swarm.Placement) bool {
 	for _, c := range p.Constraints {
 		if c == "node.labels.zone != a" && n.Spec.Labels["zone"] == "a" {
 			return false
@@ -92,40 +94,40 @@ func meets(n *cluster.Node, p *swarm.Placement) bool {
 	return true
 }
 
-func paused(snap *store.Snapshot, id string) bool {
+func isNodePaused(snap *store.Snapshot, id string) bool {
 	n, ok := store.Get[*cluster.Node](snap, id)
 	return ok && n.Spec.Availability == swarm.NodeAvailabilityPause
 }
 
-// current says whether the task is of the job's current run; of a service that is no job, every task is.
-func current(s *cluster.Service, t *cluster.Task) bool {
+// inCurrentRun says whether the task is of the job's current run; of a service that is no job, every task is.
+func inCurrentRun(s *cluster.Service, t *cluster.Task) bool {
 	return s.JobStatus == nil || t.JobIteration != nil && t.JobIteration.Index == s.JobStatus.JobIteration.Index
 }
 
-// created checks a new task: that a global one is on a node that is for it, and that a job's slot is not done already.
-func (tr *truth) created(before *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
-	w := tr.w
-	if w.o.Late || tr.unknown(svc) {
+// checkNewTask checks a new task: that a global one is on a node that is for it, and that a job's slot is not done already.
+func (ck *checker) checkNewTask(before *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
+	w := ck.world
+	if w.opts.Late || ck.changedSinceRound(svc) {
 		return
 	}
 
-	if !current(svc, t) || (svc.JobStatus != nil) != (t.JobIteration != nil) {
-		w.violate("task %s is of run %v of service %s, which is at %v", t.ID, t.JobIteration, svc.ID, svc.JobStatus)
+	if !inCurrentRun(svc, t) || (svc.JobStatus != nil) != (t.JobIteration != nil) {
+		w.failf("task %s is of run %v of service %s, which is at %v", t.ID, t.JobIteration, svc.ID, svc.JobStatus)
 	}
 
 	if j := svc.Spec.Mode.ReplicatedJob; j != nil && uint64(t.Slot) >= *j.TotalCompletions {
-		w.violate("task %s has slot %d of job %s, which has %d", t.ID, t.Slot, svc.ID, *j.TotalCompletions)
+		w.failf("task %s has slot %d of job %s, which has %d", t.ID, t.Slot, svc.ID, *j.TotalCompletions)
 	}
 
-	if rests(svc) {
-		w.violate("task %s of service %s is of no run: %+v", t.ID, svc.ID, svc.Schedule)
+	if isBetweenRuns(svc) {
+		w.failf("task %s of service %s is of no run: %+v", t.ID, svc.ID, svc.Schedule)
 	}
 
 	if svc.JobStatus != nil {
 		for o := range before.TasksByService(svc.ID) {
-			sameWork := o.SlotClaim() == t.SlotClaim() && current(svc, o)
-			if sameWork && o.Status.State == swarm.TaskStateComplete && !tr.unknown(o) {
-				w.violate("task %s of %s.%s does again what task %s has done", t.ID, svc.ID, slotName(t), o.ID)
+			sameWork := o.SlotClaim() == t.SlotClaim() && inCurrentRun(svc, o)
+			if sameWork && o.Status.State == swarm.TaskStateComplete && !ck.changedSinceRound(o) {
+				w.failf("task %s of %s.%s does again what task %s has done", t.ID, svc.ID, slotName(t), o.ID)
 			}
 		}
 	}
@@ -135,28 +137,28 @@ func (tr *truth) created(before *store.Snapshot, svc *cluster.Service, t *cluste
 	}
 
 	n, ok := store.Get[*cluster.Node](before, t.NodeID)
-	if ok && tr.unknown(n) {
+	if ok && ck.changedSinceRound(n) {
 		return
 	}
 
 	active := ok && n.Status.State != swarm.NodeStateDown && n.Spec.Availability == swarm.NodeAvailabilityActive
-	if !active || !suits(n, t) {
-		w.violate("task %s of global service %s was made for node %s, which is not for it", t.ID, svc.ID, t.NodeID)
+	if !active || !satisfiesTask(n, t) {
+		w.failf("task %s of global service %s was made for node %s, which is not for it", t.ID, svc.ID, t.NodeID)
 	}
 
 	if svc.JobStatus != nil && n.CreatedAt.After(svc.JobStatus.LastExecution) {
-		w.violate("task %s of global job %s is on node %s, which came after the job began", t.ID, svc.ID, t.NodeID)
+		w.failf("task %s of global job %s is on node %s, which came after the job began", t.ID, svc.ID, t.NodeID)
 	}
 }
 
 // stoppedByJob says whether a job may stop the task: it is of an older run, or another one has done its work.
 func stoppedByJob(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
-	if j := svc.Spec.Mode.ReplicatedJob; !current(svc, t) || j != nil && uint64(t.Slot) >= *j.TotalCompletions {
+	if j := svc.Spec.Mode.ReplicatedJob; !inCurrentRun(svc, t) || j != nil && uint64(t.Slot) >= *j.TotalCompletions {
 		return true
 	}
 
 	for o := range snap.TasksByService(svc.ID) {
-		if o.SlotClaim() == t.SlotClaim() && current(svc, o) && o.Status.State == swarm.TaskStateComplete {
+		if o.SlotClaim() == t.SlotClaim() && inCurrentRun(svc, o) && o.Status.State == swarm.TaskStateComplete {
 			return true
 		}
 	}
@@ -167,25 +169,25 @@ func stoppedByJob(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) b
 // checkJob checks that no more of a job's tasks are at work at the same time than it says.
 func (w *world) checkJob(snap *store.Snapshot, s *cluster.Service) {
 	j := s.Spec.Mode.ReplicatedJob
-	if j == nil || w.o.Late {
+	if j == nil || w.opts.Late {
 		return
 	}
 
 	working := uint64(0)
 	for t := range snap.TasksByService(s.ID) {
-		if current(s, t) && t.WantsToRun() && !t.Ended() {
+		if inCurrentRun(s, t) && t.WantsToRun() && !t.Ended() {
 			working++
 		}
 	}
 
 	if working > *j.MaxConcurrent {
-		w.violate("%d tasks of job %s are at work, at most %d", working, s.ID, *j.MaxConcurrent)
+		w.failf("%d tasks of job %s are at work, at most %d", working, s.ID, *j.MaxConcurrent)
 	}
 }
 
-// finished says whether the task was the last of its slot: its restart policy wants no other. One that was stopped
+// isFinalAttempt says whether the task was the last of its slot: its restart policy wants no other. One that was stopped
 // counts only where nothing is ever restarted.
-func finished(t *cluster.Task) bool {
+func isFinalAttempt(t *cluster.Task) bool {
 	rp := t.Spec.RestartPolicy
 	switch {
 	case t.WantsToRun():
@@ -205,15 +207,15 @@ func finished(t *cluster.Task) bool {
 
 // slotState is what the slots of a service are at, by claim.
 type slotState struct {
-	live     bool // a task is running or about to
-	done     bool // a job's task has succeeded
-	finished bool // the restart policy allows no more attempts
+	live      bool // a task is running or about to
+	completed bool // a job's task has succeeded
+	exhausted bool // the restart policy allows no more attempts
 }
 
 func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
 	out := map[string]*slotState{}
 	for t := range snap.TasksByService(s.ID) {
-		if !current(s, t) || t.DesiredState == swarm.TaskStateRemove {
+		if !inCurrentRun(s, t) || t.DesiredState == swarm.TaskStateRemove {
 			continue
 		}
 
@@ -225,8 +227,8 @@ func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
 
 		c, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
 		st.live = st.live || t.WantsToRun() && !t.Ended()
-		st.done = st.done || s.JobStatus != nil && t.Status.State == swarm.TaskStateComplete
-		st.finished = st.finished || ok && c.Owner == t.ID && finished(t)
+		st.completed = st.completed || s.JobStatus != nil && t.Status.State == swarm.TaskStateComplete
+		st.exhausted = st.exhausted || ok && c.Owner == t.ID && isFinalAttempt(t)
 	}
 
 	return out
@@ -249,12 +251,12 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 			switch {
 			case st.live:
 				live++
-			case st.done, st.finished:
+			case st.completed, st.exhausted:
 				ended++
 			}
 		}
 
-		if rests(s) {
+		if isBetweenRuns(s) {
 			if live > 0 {
 				return fmt.Sprintf("job %s has %d slots at work between its runs", s.ID, live)
 			}
@@ -276,15 +278,15 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 		}
 
 		delete(slots, cluster.ClaimSlotNode(s.ID, n.ID))
-		wanted := nodeSchedulable(n) && meets(n, s.Spec.TaskTemplate.Placement)
-		if s.JobStatus != nil && (n.CreatedAt.After(s.JobStatus.LastExecution) || rests(s)) {
+		wanted := nodeSchedulable(n) && satisfiesConstraints(n, s.Spec.TaskTemplate.Placement)
+		if s.JobStatus != nil && (n.CreatedAt.After(s.JobStatus.LastExecution) || isBetweenRuns(s)) {
 			wanted = false
 		}
 
 		switch {
-		case wanted && !st.live && !st.done && !st.finished:
+		case wanted && !st.live && !st.completed && !st.exhausted:
 			return fmt.Sprintf("global service %s has no task on node %s", s.ID, n.ID)
-		case !wanted && st.live && !paused(snap, n.ID):
+		case !wanted && st.live && !isNodePaused(snap, n.ID):
 			return fmt.Sprintf("global service %s has a task on node %s, which is not for it", s.ID, n.ID)
 		}
 	}

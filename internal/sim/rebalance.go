@@ -11,15 +11,15 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// balance gives a new service the policy, or not.
-func (w *world) balance(s *cluster.Service) {
+// maybeAutoRebalance gives a new service the policy, or not.
+func (w *world) maybeAutoRebalance(s *cluster.Service) {
 	if s.Spec.Mode.Replicated != nil && w.rng.IntN(2) == 0 {
 		s.Spec.Labels = map[string]string{cluster.LabelRebalance: cluster.RebalanceAuto}
 	}
 }
 
-// rebalance asks for a service to be balanced, as control does.
-func (w *world) rebalance(id string) {
+// rebalanceService asks for a service to be balanced, as control does.
+func (w *world) rebalanceService(id string) {
 	w.update("service rebalance "+id, func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
 		if !ok || s.Spec.Mode.Replicated == nil {
@@ -33,21 +33,21 @@ func (w *world) rebalance(id string) {
 	})
 }
 
-// moves checks that a task that is marked to move is one of a service that is to be balanced, and that no more are replaced
+// checkMove checks that a task that is marked to move is one of a service that is to be balanced, and that no more are replaced
 // at a time than the service allows.
-func (tr *truth) moves(after *store.Snapshot, t *cluster.Task) {
+func (ck *checker) checkMove(after *store.Snapshot, t *cluster.Task) {
 	svc, ok := store.Get[*cluster.Service](after, t.ServiceID)
-	if !ok || tr.unknown(svc) || tr.w.o.Late {
+	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late {
 		return
 	}
 
-	tr.w.stats.Moved++
+	ck.world.stats.Moved++
 	if !svc.Rebalancing && svc.Spec.Labels[cluster.LabelRebalance] != cluster.RebalanceAuto {
-		tr.w.violate("task %s moves and nobody wants service %s to be balanced", t.ID, svc.ID)
+		ck.world.failf("task %s moves and nobody wants service %s to be balanced", t.ID, svc.ID)
 	}
 
-	if rolling(svc) {
-		tr.w.violate("task %s moves during an update of service %s", t.ID, svc.ID)
+	if isUpdating(svc) {
+		ck.world.failf("task %s moves during an update of service %s", t.ID, svc.ID)
 	}
 
 	limit := uint64(1)
@@ -58,19 +58,19 @@ func (tr *truth) moves(after *store.Snapshot, t *cluster.Task) {
 	busy := map[int]bool{}
 	for o := range after.TasksByService(svc.ID) {
 		inTransition := o.WantsToRun() && (o.Moving || o.Status.State != swarm.TaskStateRunning)
-		if tr.known(o) && inTransition || o.ID == t.ID {
+		if ck.visibleToRound(o) && inTransition || o.ID == t.ID {
 			busy[o.Slot] = true
 		}
 	}
 
 	if limit > 0 && uint64(len(busy)) > limit {
-		tr.w.violate("%d slots of service %s are being replaced or moved, at most %d: %v", len(busy), svc.ID, limit, busy)
+		ck.world.failf("%d slots of service %s are being replaced or moved, at most %d: %v", len(busy), svc.ID, limit, busy)
 	}
 }
 
-// known says whether the leader's round could know the task as it is, but for its being marked in it.
-func (tr *truth) known(t *cluster.Task) bool {
-	return !tr.unknown(t) || t.Moving && t.StateVersion <= tr.round
+// visibleToRound says whether the leader's round could know the task as it is, but for its being marked in it.
+func (ck *checker) visibleToRound(t *cluster.Task) bool {
+	return !ck.changedSinceRound(t) || t.Moving && t.StateVersion <= ck.roundIndex
 }
 
 // stoppedByMove says whether a task was stopped because it moved: after its successor ran, unless the service wants it
@@ -88,9 +88,9 @@ func stoppedByMove(after *store.Snapshot, svc *cluster.Service, t *cluster.Task)
 	return o == nil || o.Status.State == swarm.TaskStateRunning
 }
 
-// unbalanced says which service could still be spread better, or "".
-func (w *world) unbalanced(snap *store.Snapshot) string {
-	for _, p := range w.o.Planners {
+// unsettledBalance says which service could still be spread better, or "".
+func (w *world) unsettledBalance(snap *store.Snapshot) string {
+	for _, p := range w.opts.Planners {
 		if p.Name() != "rebalance" {
 			continue
 		}
@@ -104,38 +104,38 @@ func (w *world) unbalanced(snap *store.Snapshot) string {
 	}
 
 	for s := range store.List[*cluster.Service](snap) {
-		if why := w.uneven(snap, s); why != "" {
-			return why
+		if reason := w.findImbalance(snap, s); reason != "" {
+			return reason
 		}
 	}
 
 	return ""
 }
 
-// uneven finds a node that could have a task of another that has two more; written apart from package placement on
+// findImbalance finds a node that could have a task of another that has two more; written apart from package placement on
 // purpose.
-func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
+func (w *world) findImbalance(snap *store.Snapshot, s *cluster.Service) string {
 	updateDone := s.UpdateStatus == nil ||
 		inUpdateState(s, swarm.UpdateStateCompleted, swarm.UpdateStateRollbackCompleted)
 	if !s.Rebalances() || !updateDone {
 		return ""
 	}
 
-	own, failed := map[string]int{}, map[string]int{}
-	var ts []*cluster.Task
+	replicas, failed := map[string]int{}, map[string]int{}
+	var tasks []*cluster.Task
 	for t := range snap.TasksByService(s.ID) {
 		switch {
 		case t.WantsToRun() && (t.Status.State != swarm.TaskStateRunning || !sameTemplate(s, t) || t.Moving):
 			return "" // it comes first
 		case t.WantsToRun():
-			own[t.NodeID]++
-			ts = append(ts, t)
+			replicas[t.NodeID]++
+			tasks = append(tasks, t)
 		case t.Status.State == swarm.TaskStateFailed && time.Since(t.Status.Timestamp) < 10*time.Minute:
 			failed[t.NodeID]++
 		}
 	}
 
-	for _, t := range ts {
+	for _, t := range tasks {
 		from, _ := store.Get[*cluster.Node](snap, t.NodeID)
 		rp := t.Spec.RestartPolicy
 		neverRestarts := rp != nil && rp.Condition == swarm.RestartPolicyConditionNone
@@ -144,8 +144,8 @@ func (w *world) uneven(snap *store.Snapshot, s *cluster.Service) string {
 		}
 
 		for n := range store.List[*cluster.Node](snap) {
-			if own[from.ID]-own[n.ID] >= 2 && failed[n.ID] < 5 && fits(snap, s, t, n) {
-				return fmt.Sprintf("node %s has %d tasks of service %s and %s could have more than its %d", from.ID, own[from.ID], s.ID, n.ID, own[n.ID])
+			if replicas[from.ID]-replicas[n.ID] >= 2 && failed[n.ID] < 5 && fitsOnNode(snap, s, t, n) {
+				return fmt.Sprintf("node %s has %d tasks of service %s and %s could have more than its %d", from.ID, replicas[from.ID], s.ID, n.ID, replicas[n.ID])
 			}
 		}
 	}

@@ -9,32 +9,32 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// schedule puts half of the jobs on a schedule, which begins when its time comes.
-func (w *world) schedule(s *cluster.Service) string {
+// maybeSchedule puts half of the jobs on a schedule, which begins when its time comes.
+func (w *world) maybeSchedule(s *cluster.Service) string {
 	if w.rng.IntN(2) == 0 {
 		return ""
 	}
 
 	s.JobStatus = &swarm.JobStatus{}
-	l := map[string]string{cluster.LabelSchedule: fmt.Sprintf("@every %ds", 5+w.rng.IntN(30))}
+	labels := map[string]string{cluster.LabelSchedule: fmt.Sprintf("@every %ds", 5+w.rng.IntN(30))}
 	if w.rng.IntN(2) == 0 {
-		l[cluster.LabelConcurrency] = cluster.ConcurrencyReplace
+		labels[cluster.LabelConcurrency] = cluster.ConcurrencyReplace
 	}
 
 	if w.rng.IntN(3) == 0 {
-		l[cluster.LabelDeadline] = "2s"
+		labels[cluster.LabelDeadline] = "2s"
 	}
 
 	if !w.faults { // a swarm in which jobs come and go never settles
-		l[cluster.LabelSuspend] = "true"
+		labels[cluster.LabelSuspend] = "true"
 	}
 
-	s.Spec.Labels = l
-	return fmt.Sprintf(" --label %v", l)
+	s.Spec.Labels = labels
+	return fmt.Sprintf(" --label %v", labels)
 }
 
-// calm suspends all schedules for good.
-func (w *world) calm() {
+// suspendSchedules suspends all schedules for good.
+func (w *world) suspendSchedules() {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		if !cluster.Scheduled(&s.Spec) {
 			continue
@@ -54,14 +54,14 @@ func (w *world) calm() {
 	}
 }
 
-// suspend suspends or resumes a schedule, or changes it.
-func (w *world) suspend(id string) {
+// changeSchedule suspends or resumes a schedule, or changes it.
+func (w *world) changeSchedule(id string) {
 	if !w.faults {
 		return
 	}
 
-	every := fmt.Sprintf("@every %ds", 5+w.rng.IntN(30))
-	again := w.rng.IntN(3) == 0
+	schedule := fmt.Sprintf("@every %ds", 5+w.rng.IntN(30))
+	reschedule := w.rng.IntN(3) == 0
 	w.update("service update --schedule-… "+id, func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
 		if !ok || !cluster.Scheduled(&s.Spec) {
@@ -71,10 +71,10 @@ func (w *world) suspend(id string) {
 		c := s.Clone().(*cluster.Service)
 		prev := s.Clone().(*cluster.Service).Spec
 		c.PreviousSpec = &prev
-		if _, off := c.Spec.Labels[cluster.LabelSuspend]; off {
+		if _, suspended := c.Spec.Labels[cluster.LabelSuspend]; suspended {
 			delete(c.Spec.Labels, cluster.LabelSuspend)
-		} else if again {
-			c.Spec.Labels[cluster.LabelSchedule] = every
+		} else if reschedule {
+			c.Spec.Labels[cluster.LabelSchedule] = schedule
 		} else {
 			c.Spec.Labels[cluster.LabelSuspend] = "true"
 		}
@@ -84,8 +84,8 @@ func (w *world) suspend(id string) {
 	})
 }
 
-// rests says whether a scheduled job has nothing to do until its next run.
-func rests(s *cluster.Service) bool {
+// isBetweenRuns says whether a scheduled job has nothing to do until its next run.
+func isBetweenRuns(s *cluster.Service) bool {
 	if s.JobStatus == nil || s.JobStatus.LastExecution.IsZero() {
 		return s.JobStatus != nil
 	}
@@ -93,9 +93,9 @@ func rests(s *cluster.Service) bool {
 	return last != nil && last.Run == s.JobStatus.JobIteration.Index && last.Result != cluster.RunRunning
 }
 
-// run checks one change of how far a schedule is.
-func (tr *truth) run(before *store.Snapshot, old, s *cluster.Service) {
-	w := tr.w
+// checkSchedule checks one change of how far a schedule is.
+func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service) {
+	w := ck.world
 	if s.Schedule == nil {
 		return
 	}
@@ -108,48 +108,48 @@ func (tr *truth) run(before *store.Snapshot, old, s *cluster.Service) {
 
 		for _, o := range s.Schedule.Runs[:i] {
 			if r.Run != 0 && r.Run == o.Run || !r.Scheduled.IsZero() && !r.Scheduled.After(o.Scheduled) {
-				w.violate("service %s has two runs for one: %+v and %+v", s.ID, o, r)
+				w.failf("service %s has two runs for one: %+v and %+v", s.ID, o, r)
 			}
 		}
 	}
 
 	if working > 1 {
-		w.violate("service %s has %d runs at work: %+v", s.ID, working, s.Schedule.Runs)
+		w.failf("service %s has %d runs at work: %+v", s.ID, working, s.Schedule.Runs)
 	}
 
 	if s.Schedule.Next.Before(s.Schedule.Since) && !s.Schedule.Next.IsZero() {
-		w.violate("service %s runs next at %s, before %s", s.ID, s.Schedule.Next, s.Schedule.Since)
+		w.failf("service %s runs next at %s, before %s", s.ID, s.Schedule.Next, s.Schedule.Since)
 	}
 
 	last := s.Schedule.Last()
-	var had *cluster.JobRun
+	var prev *cluster.JobRun
 	if old != nil {
-		had = old.Schedule.Last()
+		prev = old.Schedule.Last()
 	}
 
 	if n := len(s.Schedule.Runs); n > 0 && s.Schedule.Runs[n-1].Result == cluster.RunSkipped {
 		w.stats.Skipped++
 	}
 
-	if last == nil || last.Scheduled.IsZero() || had != nil && had.Run == last.Run {
+	if last == nil || last.Scheduled.IsZero() || prev != nil && prev.Run == last.Run {
 		return
 	}
 
-	w.note("  ~ service %s: run %d of %s", s.ID, last.Run, last.Scheduled)
+	w.tracef("  ~ service %s: run %d of %s", s.ID, last.Run, last.Scheduled)
 	w.stats.Scheduled++
 	if last.StartedAt.Before(last.Scheduled) || s.JobStatus.JobIteration.Index != last.Run {
-		w.violate("service %s is at %+v after run %+v", s.ID, s.JobStatus, last)
+		w.failf("service %s is at %+v after run %+v", s.ID, s.JobStatus, last)
 	}
 
 	replaces := s.Spec.Labels[cluster.LabelConcurrency] == cluster.ConcurrencyReplace
-	if replaces || tr.unknown(old) || old.Schedule.Last() == nil {
+	if replaces || ck.changedSinceRound(old) || old.Schedule.Last() == nil {
 		return
 	}
 
 	for t := range before.TasksByService(s.ID) { // under forbid none of the run before may be at work
-		ofPrevRun := had != nil && t.JobIteration != nil && t.JobIteration.Index == had.Run
-		if ofPrevRun && t.WantsToRun() && !t.Ended() && !tr.unknown(t) {
-			w.violate("run %d of service %s began while task %s of run %d was at work", last.Run, s.ID, t.ID, had.Run)
+		ofPrevRun := prev != nil && t.JobIteration != nil && t.JobIteration.Index == prev.Run
+		if ofPrevRun && t.WantsToRun() && !t.Ended() && !ck.changedSinceRound(t) {
+			w.failf("run %d of service %s began while task %s of run %d was at work", last.Run, s.ID, t.ID, prev.Run)
 		}
 	}
 }

@@ -11,11 +11,11 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// unsettled says what is not yet as users want it, or "".
-func (w *world) unsettled() string {
+// unsettledReason says what is not yet as users want it, or "".
+func (w *world) unsettledReason() string {
 	snap := w.snapshot()
 	for n := range store.List[*cluster.Node](snap) {
-		if w.dead(n.ID) {
+		if w.isDead(n.ID) {
 			if n.Status.State != swarm.NodeStateDown {
 				return fmt.Sprintf("node %s is dead and %q", n.ID, n.Status.State)
 			}
@@ -29,35 +29,35 @@ func (w *world) unsettled() string {
 	}
 
 	for t := range store.List[*cluster.Task](snap) {
-		if why := w.unsettledTask(snap, t); why != "" {
-			return fmt.Sprintf("task %s of %s.%s (%s, desired %s, node %q, %q): %s", t.ID, t.ServiceID, slotName(t), t.Status.State, t.DesiredState, t.NodeID, t.Status.Err, why)
+		if reason := w.unsettledTask(snap, t); reason != "" {
+			return fmt.Sprintf("task %s of %s.%s (%s, desired %s, node %q, %q): %s", t.ID, t.ServiceID, slotName(t), t.Status.State, t.DesiredState, t.NodeID, t.Status.Err, reason)
 		}
 	}
 
 	for s := range store.List[*cluster.Service](snap) {
-		if why := unsettledUpdate(snap, s); why != "" {
-			return why
+		if reason := unsettledUpdate(snap, s); reason != "" {
+			return reason
 		}
-		if why := unsettledMode(snap, s); why != "" {
-			return why
+		if reason := unsettledMode(snap, s); reason != "" {
+			return reason
 		}
 	}
 
-	if why := w.unbalanced(snap); why != "" {
-		return why
+	if reason := w.unsettledBalance(snap); reason != "" {
+		return reason
 	}
 
 	for c := range store.List[*cluster.Claim](snap) {
-		if why := leaked(snap, c); why != "" {
-			return fmt.Sprintf("claim %s of %s: %s", c.ID, c.Owner, why)
+		if reason := leakReason(snap, c); reason != "" {
+			return fmt.Sprintf("claim %s of %s: %s", c.ID, c.Owner, reason)
 		}
 	}
 
 	return ""
 }
 
-// dead says whether the node will never come back.
-func (w *world) dead(id string) bool {
+// isDead says whether the node will never come back.
+func (w *world) isDead(id string) bool {
 	a := w.agents[id]
 	return a != nil && !a.alive
 }
@@ -66,7 +66,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 	if t.Held() {
 		return "it may not be stopped yet"
 	}
-	if !t.WantsToRun() && !t.Ended() && w.dead(t.NodeID) {
+	if !t.WantsToRun() && !t.Ended() && w.isDead(t.NodeID) {
 		return "" // nobody can stop it
 	}
 
@@ -97,7 +97,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 		if n.Spec.Availability == swarm.NodeAvailabilityDrain {
 			return "its node is drained"
 		}
-		if !suits(n, t) {
+		if !satisfiesTask(n, t) {
 			return "its node does not suit it"
 		}
 
@@ -111,7 +111,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 	unschedulable := strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != ""
 	if t.Status.State == swarm.TaskStatePending && unschedulable {
 		for n := range store.List[*cluster.Node](snap) {
-			if (!t.Global || n.ID == t.NodeID) && fits(snap, svc, t, n) {
+			if (!t.Global || n.ID == t.NodeID) && fitsOnNode(snap, svc, t, n) {
 				return "it fits on node " + n.ID
 			}
 		}
@@ -122,20 +122,20 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 	return "it does not run"
 }
 
-// fits says whether a node has room for the task; written apart from package placement on purpose.
-func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
+// fitsOnNode says whether a node has room for the task; written apart from package placement on purpose.
+func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
 	if !nodeSchedulable(n) {
 		return false
 	}
-	if !suits(n, t) {
+	if !satisfiesTask(n, t) {
 		return false
 	}
 
 	var used int64
-	var own uint64
+	var replicas uint64
 	gpus := len(n.Description.Resources.GenericResources)
 	for o := range snap.TasksByNode(n.ID) {
-		if o.Ended() || !placed(o) {
+		if o.Ended() || !isPlaced(o) {
 			continue
 		}
 
@@ -145,7 +145,7 @@ func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluste
 		}
 
 		if o.ServiceID == svc.ID && o.WantsToRun() {
-			own++
+			replicas++
 		}
 
 		if sharePort(o, t) {
@@ -153,7 +153,7 @@ func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluste
 		}
 	}
 
-	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && own >= limit {
+	if limit := t.Spec.Placement.MaxReplicas; limit > 0 && replicas >= limit {
 		return false
 	}
 	if t.Spec.Resources != nil && len(t.Spec.Resources.Reservations.GenericResources) > gpus {
@@ -163,8 +163,8 @@ func fits(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluste
 	return t.Spec.Resources == nil || used+t.Spec.Resources.Reservations.NanoCPUs <= n.Description.Resources.NanoCPUs
 }
 
-// leaked says why a claim should not be there, or "".
-func leaked(snap *store.Snapshot, c *cluster.Claim) string {
+// leakReason says why a claim should not be there, or "".
+func leakReason(snap *store.Snapshot, c *cluster.Claim) string {
 	if c.ReleasedAt != 0 {
 		return "it is released and not deleted"
 	}
@@ -197,26 +197,26 @@ func leaked(snap *store.Snapshot, c *cluster.Claim) string {
 
 // checkSettled checks that a settled swarm stays so (invariant 6) and that its policies were kept.
 func (w *world) checkSettled() {
-	want := persisted(w.snapshot())
+	want := snapshotDigest(w.snapshot())
 	for _, m := range w.managers {
 		m.catchUp()
-		if persisted(m.store.Snapshot()) != want {
-			w.violate("%s has other records than the log says", m.name)
+		if snapshotDigest(m.store.Snapshot()) != want {
+			w.failf("%s has other records than the log says", m.name)
 		}
 	}
 
 	snap := w.leader.store.Snapshot()
 	env := reconcile.Env{Now: w.leader.store.Now(), NewID: w.newID, Observed: w.leader}
-	for _, a := range w.sorted() {
+	for _, a := range w.sortedAgents() {
 		if a.alive {
-			w.leader.heard[a.id] = env.Now
+			w.leader.lastHeard[a.id] = env.Now
 		}
 	}
 
-	for _, p := range w.o.Planners {
+	for _, p := range w.opts.Planners {
 		for _, k := range p.AllKeys(snap) {
 			for _, g := range p.Plan(snap, k, env).Groups {
-				w.violate("%s %s plans a settled swarm: %s %v", p.Name(), k, g.Why, g.Changes)
+				w.failf("%s %s plans a settled swarm: %s %v", p.Name(), k, g.Why, g.Changes)
 			}
 		}
 	}
@@ -225,27 +225,27 @@ func (w *world) checkSettled() {
 		for t := range snap.TasksByService(s.ID) {
 			rp := t.Spec.RestartPolicy
 			if rp != nil && rp.MaxAttempts != nil && t.Attempt > *rp.MaxAttempts {
-				w.violate("task %s is attempt %d of at most %d", t.ID, t.Attempt, *rp.MaxAttempts)
+				w.failf("task %s is attempt %d of at most %d", t.ID, t.Attempt, *rp.MaxAttempts)
 			}
 		}
 
 		w.checkHistory(snap, s)
 	}
 
-	for _, a := range w.sorted() {
+	for _, a := range w.sortedAgents() {
 		if !a.alive {
 			continue
 		}
 
-		for _, l := range a.tasks {
-			t := taskOf(snap, l.id)
-			if l.running() && (t == nil || t.NodeID != a.id || !t.WantsToRun()) {
-				w.violate("node %s runs task %s, which it should not", a.id, l.id)
+		for _, task := range a.tasks {
+			t := taskOf(snap, task.id)
+			if task.running() && (t == nil || t.NodeID != a.id || !t.WantsToRun()) {
+				w.failf("node %s runs task %s, which it should not", a.id, task.id)
 			}
 		}
 
-		if a.seen == 0 {
-			w.violate("node %s has never had the state", a.id)
+		if a.version == 0 {
+			w.failf("node %s has never had the state", a.id)
 		}
 	}
 }

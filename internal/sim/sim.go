@@ -55,24 +55,24 @@ func Planners() []reconcile.Planner {
 	}
 }
 
-// settleTime is how long, in swarm time, a swarm may take to become what its users want after the last fault: restart
+// settleTimeout is how long, in swarm time, a swarm may take to become what its users want after the last fault: restart
 // delays, two minutes of waiting for tasks that do not stop, and room to spare.
-const settleTime = 4 * time.Minute
+const settleTimeout = 4 * time.Minute
 
-// Failure is something that must never happen, with how it came to that.
-type Failure struct {
+// runFailure is something that must never happen, with how it came to that.
+type runFailure struct {
 	Seed  uint64
 	What  string
 	Steps []string
 }
 
-// maxSteps is how many of the last steps Error prints.
-const maxSteps = 400
+// maxTraceLines is how many of the last steps Error prints.
+const maxTraceLines = 400
 
-func (f *Failure) Error() string {
+func (f *runFailure) Error() string {
 	steps := f.Steps
 	more := ""
-	if n := len(steps) - maxSteps; n > 0 {
+	if n := len(steps) - maxTraceLines; n > 0 {
 		steps, more = steps[n:], fmt.Sprintf("… %d earlier steps\n", n)
 	}
 	return fmt.Sprintf("seed %d: %s\n%s%s\nreplay: go test ./internal/sim -run TestSimulator -sim.seed=%d",
@@ -126,26 +126,26 @@ func (s *Stats) Add(o Stats) {
 }
 
 // Run is one run. Its error is a *Failure.
-func Run(seed uint64, o Options) (stats Stats, err error) {
-	if o.Steps == 0 {
-		o.Steps = 100
+func Run(seed uint64, opts Options) (stats Stats, err error) {
+	if opts.Steps == 0 {
+		opts.Steps = 100
 	}
 
-	if o.Managers == 0 {
-		o.Managers = 3
+	if opts.Managers == 0 {
+		opts.Managers = 3
 	}
 
-	if o.Nodes == 0 {
-		o.Nodes = 5
+	if opts.Nodes == 0 {
+		opts.Nodes = 5
 	}
 
-	if o.Planners == nil {
-		o.Planners = Planners()
+	if opts.Planners == nil {
+		opts.Planners = Planners()
 	}
 
 	w := &world{
 		rng:    rand.New(rand.NewPCG(seed, 1)),
-		o:      o,
+		opts:   opts,
 		start:  time.Now(),
 		agents: map[string]*agent{},
 	}
@@ -157,19 +157,19 @@ func Run(seed uint64, o Options) (stats Stats, err error) {
 				panic(fmt.Sprintf("seed %d: %v", seed, r))
 			}
 
-			err = &Failure{Seed: seed, What: string(v), Steps: w.trace}
+			err = &runFailure{Seed: seed, What: string(v), Steps: w.trace}
 		}
 	}()
 	w.boot()
 	w.faults = true
-	for range o.Steps {
+	for range opts.Steps {
 		w.step()
 	}
 
-	w.heal()
+	w.healFaults()
 	w.settle()
 	for range 2 { // and it still does what users say, now that nothing else happens that could wake it
-		w.user()
+		w.runUserCommand()
 		w.settle()
 	}
 
@@ -181,52 +181,52 @@ type violation string
 
 // step is a little time and a little of everything.
 func (w *world) step() {
-	w.sleep(w.rng.IntN(600))
+	w.sleepMillis(w.rng.IntN(600))
 	switch n := w.rng.IntN(100); {
 	case n < 25:
-		w.user()
+		w.runUserCommand()
 	case n < 40:
-		w.fault()
+		w.injectFault()
 	case n < 43:
 		w.changeLeader()
 	}
 
-	w.deliverLate()
+	w.deliverLateEntries()
 	for range w.rng.IntN(4) {
-		w.plan()
+		w.runPlanners()
 	}
 
-	for _, a := range w.sorted() {
+	for _, a := range w.sortedAgents() {
 		if w.rng.IntN(3) > 0 {
 			a.step()
 		}
 	}
 
 	for range w.rng.IntN(3) {
-		w.plan()
+		w.runPlanners()
 	}
 }
 
-// sleep lets milliseconds of swarm time pass.
-func (w *world) sleep(ms int) { time.Sleep(time.Duration(ms) * time.Millisecond) }
+// sleepMillis lets milliseconds of swarm time pass.
+func (w *world) sleepMillis(ms int) { time.Sleep(time.Duration(ms) * time.Millisecond) }
 
-// heal ends all faults but one: in half of the runs a node stays dead for good, and the others must do without it.
-func (w *world) heal() {
-	w.note("healing")
+// healFaults ends all faults but one: in half of the runs a node stays dead for good, and the others must do without it.
+func (w *world) healFaults() {
+	w.tracef("healing")
 	w.faults = false
-	w.calm()
-	w.lates = nil
-	agents := w.sorted()
+	w.suspendSchedules()
+	w.lateEntries = nil
+	agents := w.sortedAgents()
 	dead := -1
 	if len(agents) > 2 && w.rng.IntN(2) == 0 {
 		dead = w.rng.IntN(len(agents))
 	}
 
 	for i, a := range agents {
-		a.slow = 0
+		a.stallPercent = 0
 		a.lossy = false
 		if i == dead {
-			w.note("%s is dead for good", a.id)
+			w.tracef("%s is dead for good", a.id)
 			a.alive, a.connected = false, false
 			continue
 		}
@@ -239,29 +239,29 @@ func (w *world) heal() {
 // settle lets the swarm come to rest and checks that it is what its users want.
 func (w *world) settle() {
 	begun := time.Now()
-	deadline := begun.Add(settleTime)
-	var why string
+	deadline := begun.Add(settleTimeout)
+	var reason string
 	for time.Now().Before(deadline) {
-		w.plan()
-		for _, a := range w.sorted() {
+		w.runPlanners()
+		for _, a := range w.sortedAgents() {
 			a.step()
 		}
 
-		w.plan()
-		why = w.unsettled()
-		if why == "" && time.Since(begun) < scaleTime && w.autoscales() {
-			why = "usage may still ask for another number of replicas"
+		w.runPlanners()
+		reason = w.unsettledReason()
+		if reason == "" && time.Since(begun) < autoscaleSettleTime && w.hasAutoscaledService() {
+			reason = "usage may still ask for another number of replicas"
 		}
 
-		if why == "" {
+		if reason == "" {
 			break
 		}
 
-		w.sleep(200)
+		w.sleepMillis(200)
 	}
 
-	if why != "" {
-		w.violate("not settled %v after the last fault: %s", settleTime, why)
+	if reason != "" {
+		w.failf("not settled %v after the last fault: %s", settleTimeout, reason)
 	}
 
 	w.checkSettled()

@@ -18,8 +18,8 @@ var (
 	seeds = flag.Uint64("sim.seeds", 200, "how many seeds to run")
 )
 
-// run is one seed in a bubble of its own. One in four has entries that arrive late.
-func run(t *testing.T, seed uint64, o sim.Options) (stats sim.Stats, err error) {
+// runSeed is one seed in a bubble of its own. One in four has entries that arrive late.
+func runSeed(t *testing.T, seed uint64, o sim.Options) (stats sim.Stats, err error) {
 	o.Late = seed%4 == 3
 	synctest.Test(t, func(*testing.T) { stats, err = sim.Run(seed, o) })
 	return stats, err
@@ -27,7 +27,7 @@ func run(t *testing.T, seed uint64, o sim.Options) (stats sim.Stats, err error) 
 
 func TestSimulator(t *testing.T) {
 	if *seed != 0 {
-		_, err := run(t, *seed, sim.Options{})
+		_, err := runSeed(t, *seed, sim.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,7 +43,7 @@ func TestSimulator(t *testing.T) {
 			t.Run(fmt.Sprint(shard), func(t *testing.T) {
 				t.Parallel()
 				for s := shard + 1; s <= *seeds; s += shards {
-					stats, err := run(t, s, sim.Options{})
+					stats, err := runSeed(t, s, sim.Options{})
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -69,7 +69,7 @@ func TestSimulator(t *testing.T) {
 // A long run has everything in it, so that everything meets everything: all modes, updates that end, pause and go back,
 // drains, losses and leader changes.
 func TestALongRunHasEverything(t *testing.T) {
-	stats, err := run(t, 1, sim.Options{Steps: 3000})
+	stats, err := runSeed(t, 1, sim.Options{Steps: 3000})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,16 +89,16 @@ func TestALongRunHasEverything(t *testing.T) {
 // A run is the same to the byte when it is replayed; otherwise a seed is worth nothing.
 func TestARunIsRepeatable(t *testing.T) {
 	for s := uint64(1); s <= 5; s++ {
-		a, errA := run(t, s, sim.Options{Planners: broken(t)})
-		b, errB := run(t, s, sim.Options{Planners: broken(t)})
+		a, errA := runSeed(t, s, sim.Options{Planners: plannersWithoutReap(t)})
+		b, errB := runSeed(t, s, sim.Options{Planners: plannersWithoutReap(t)})
 		if a != b || fmt.Sprint(errA) != fmt.Sprint(errB) {
 			t.Fatalf("seed %d: %+v and %+v\n%v\n\n%v", s, a, b, errA, errB)
 		}
 	}
 }
 
-// broken is the planners without the one that deletes, so that runs fail and leave a trace to compare.
-func broken(t *testing.T) []reconcile.Planner {
+// plannersWithoutReap is the planners without the one that deletes, so that runs fail and leave a trace to compare.
+func plannersWithoutReap(t *testing.T) []reconcile.Planner {
 	t.Helper()
 	return slices.DeleteFunc(sim.Planners(), func(p reconcile.Planner) bool { return p.Name() == "reap" })
 }

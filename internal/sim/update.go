@@ -14,8 +14,8 @@ import (
 // badImage is one whose containers never start.
 const badImage = "hello:nope"
 
-// updateConfig is how a service is updated; nil: as the defaults say.
-func (w *world) updateConfig() *swarm.UpdateConfig {
+// randomUpdateConfig is how a service is updated; nil: as the defaults say.
+func (w *world) randomUpdateConfig() *swarm.UpdateConfig {
 	if w.rng.IntN(4) == 0 {
 		return nil
 	}
@@ -36,41 +36,41 @@ func (w *world) updateConfig() *swarm.UpdateConfig {
 
 // updateService changes what a service runs or how it is updated, or goes back, as control does.
 func (w *world) updateService(id string) {
-	var what string
+	var flags string
 	var change func(*swarm.ServiceSpec)
 	switch w.rng.IntN(9) {
 	case 8:
 		p := hostPort(uint32(w.rng.IntN(3)))
-		what = fmt.Sprintf("--publish-add %+v", p)
+		flags = fmt.Sprintf("--publish-add %+v", p)
 		change = func(s *swarm.ServiceSpec) {
 			if s.EndpointSpec != nil && s.EndpointSpec.Ports[0].PublishMode == swarm.PortConfigPublishModeHost {
 				s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{p}}
 			}
 		}
 	case 0:
-		what = "--rollback"
+		flags = "--rollback"
 		change = nil
 	case 1:
-		what = "--force"
+		flags = "--force"
 		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ }
 	case 2:
-		c := w.updateConfig()
-		what = fmt.Sprintf("--update-… %+v", c)
+		c := w.randomUpdateConfig()
+		flags = fmt.Sprintf("--update-… %+v", c)
 		change = func(s *swarm.ServiceSpec) {
 			if s.Mode.ReplicatedJob == nil && s.Mode.GlobalJob == nil {
 				s.UpdateConfig = c
 			}
 		}
 	case 3:
-		what = "--image " + badImage
+		flags = "--image " + badImage
 		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = badImage }
 	default:
 		image := fmt.Sprintf("hello:%d", 1+w.rng.IntN(3))
-		what = "--image " + image
+		flags = "--image " + image
 		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = image }
 	}
 
-	w.update(fmt.Sprintf("service update %s %s", what, id), func(tx *store.Tx) error {
+	w.update(fmt.Sprintf("service update %s %s", flags, id), func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
 		if !ok {
 			return fmt.Errorf("no such service")
@@ -92,7 +92,7 @@ func (w *world) updateService(id string) {
 		}
 
 		c.PreviousSpec = &prev
-		w.again(c)
+		w.startNextRun(c)
 		tx.Write(store.PutBoth(c))
 		return nil
 	})
@@ -119,8 +119,8 @@ func sameTemplate(s *cluster.Service, t *cluster.Task) bool {
 		t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
 }
 
-// rolling says whether an update of the service goes on.
-func rolling(s *cluster.Service) bool {
+// isUpdating says whether an update of the service goes on.
+func isUpdating(s *cluster.Service) bool {
 	return inUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
 }
 
@@ -129,12 +129,12 @@ func inUpdateState(s *cluster.Service, states ...swarm.UpdateState) bool {
 }
 
 // stoppedByUpdate says why an update may stop a task, or not, before it has ended.
-func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
+func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
 	old := taskOf(before, t.ID)
 	successor := false // somebody else has the slot
 	if c, ok := store.Get[*cluster.Claim](after, t.SlotClaim()); ok && c.Owner != t.ID {
 		o := taskOf(after, c.Owner)
-		if had, ok := store.Get[*cluster.Claim](before, c.ID); ok && had.Owner != t.ID {
+		if oldClaim, ok := store.Get[*cluster.Claim](before, c.ID); ok && oldClaim.Owner != t.ID {
 			// It stood in for its successor, which runs or has finished, or for which it need not wait any more.
 			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning ||
 				updateRules(svc).Order != swarm.UpdateOrderStartFirst
@@ -146,7 +146,7 @@ func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Ser
 	if !successor || sameTemplate(svc, t) {
 		return false
 	}
-	if !rolling(svc) {
+	if !isUpdating(svc) {
 		return updateRules(svc).Order == swarm.UpdateOrderStartFirst // a successor that did not run gave the slot back
 	}
 	if old.Status.State != swarm.TaskStateRunning {
@@ -154,44 +154,44 @@ func (tr *truth) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Ser
 	}
 
 	rules := updateRules(svc)
-	if rules.Order == swarm.UpdateOrderStartFirst && !inTheWay(before, svc, old) {
-		tr.w.violate("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
+	if rules.Order == swarm.UpdateOrderStartFirst && !blocksSuccessorPort(before, svc, old) {
+		ck.world.failf("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
 	}
 
 	return true
 }
 
-// parallel checks that an update has no more slots in work than it may: those whose new task, which the update made and
+// checkParallelism checks that an update has no more slots in work than it may: those whose new task, which the update made and
 // which is not another try, does not run yet.
-func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
+func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	rules := updateRules(svc)
-	if rules.Parallelism == 0 || !rolling(svc) || !sameTemplate(svc, t) {
+	if rules.Parallelism == 0 || !isUpdating(svc) || !sameTemplate(svc, t) {
 		return
 	}
-	if tr.unknown(svc) || tr.w.o.Late {
+	if ck.changedSinceRound(svc) || ck.world.opts.Late {
 		return
 	}
 
-	had, ok := store.Get[*cluster.Claim](before, t.SlotClaim())
+	oldClaim, ok := store.Get[*cluster.Claim](before, t.SlotClaim())
 	if !ok {
 		return
 	}
 
-	replaced := taskOf(before, had.Owner)
+	replaced := taskOf(before, oldClaim.Owner)
 	serving := replaced != nil && replaced.WantsToRun() && replaced.Status.State == swarm.TaskStateRunning
-	if !serving || sameTemplate(svc, replaced) || tr.unknown(replaced) {
+	if !serving || sameTemplate(svc, replaced) || ck.changedSinceRound(replaced) {
 		return // nobody loses anything by it
 	}
 
 	n, ok := store.Get[*cluster.Node](before, replaced.NodeID)
-	if !ok || tr.unknown(n) || nodeEvictsTasks(n) || !suits(n, replaced) {
+	if !ok || ck.changedSinceRound(n) || nodeEvictsTasks(n) || !satisfiesTask(n, replaced) {
 		return
 	}
 
 	busy := map[string]bool{}
 	for o := range after.TasksByService(svc.ID) {
 		createdByUpdate := sameTemplate(svc, o) && o.Attempt == 0 && !o.CreatedAt.Before(*svc.UpdateStatus.StartedAt)
-		if !createdByUpdate || !o.WantsToRun() || o.Global && paused(before, o.NodeID) {
+		if !createdByUpdate || !o.WantsToRun() || o.Global && isNodePaused(before, o.NodeID) {
 			continue // an update does not wait for a paused node
 		}
 
@@ -205,10 +205,10 @@ func (tr *truth) parallel(before, after *store.Snapshot, svc *cluster.Service, t
 	}
 
 	if uint64(len(busy)) > rules.Parallelism {
-		tr.w.violate("service %s has %d slots in work, at most %d: %v since %v by %s", svc.ID, len(busy), rules.Parallelism, busy, svc.UpdateStatus.StartedAt.Sub(tr.w.start), t.ID)
+		ck.world.failf("service %s has %d slots in work, at most %d: %v since %v by %s", svc.ID, len(busy), rules.Parallelism, busy, svc.UpdateStatus.StartedAt.Sub(ck.world.start), t.ID)
 	}
 
-	tr.w.stats.Updated++
+	ck.world.stats.Updated++
 }
 
 // unsettledUpdate says what is not as the service's update wants it, or "".
@@ -220,7 +220,7 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 	stuck := false
 	old := ""
 	for t := range snap.TasksByService(s.ID) {
-		if !t.WantsToRun() || t.Global && paused(snap, t.NodeID) {
+		if !t.WantsToRun() || t.Global && isNodePaused(snap, t.NodeID) {
 			continue
 		}
 
@@ -233,7 +233,7 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 
 	switch st := s.UpdateStatus; {
 	case st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused), stuck:
-	case rolling(s):
+	case isUpdating(s):
 		return fmt.Sprintf("service %s is %s", s.ID, st.State)
 	case old != "" && updateRules(s).Order != swarm.UpdateOrderStartFirst:
 		return fmt.Sprintf("task %s of service %s has an older template", old, s.ID)
@@ -242,11 +242,11 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 	return ""
 }
 
-// startFirst says whether two tasks may hold a slot: one has the claim, and the other stands in for it. A third there
+// mayShareSlot says whether two tasks may hold a slot: one has the claim, and the other stands in for it. A third there
 // never is.
-func startFirst(snap *store.Snapshot, a, b *cluster.Task) bool {
+func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 	c, ok := store.Get[*cluster.Claim](snap, a.SlotClaim())
-	svc, there := store.Get[*cluster.Service](snap, a.ServiceID)
+	svc, exists := store.Get[*cluster.Service](snap, a.ServiceID)
 	if !ok || c.Owner != a.ID && c.Owner != b.ID {
 		return false
 	}
@@ -261,7 +261,7 @@ func startFirst(snap *store.Snapshot, a, b *cluster.Task) bool {
 	if a.Moving || b.Moving {
 		return holders == 2
 	}
-	if holders > 2 || !there {
+	if holders > 2 || !exists {
 		return holders == 2 // the service is gone, and they soon are
 	}
 
@@ -274,24 +274,24 @@ func startFirst(snap *store.Snapshot, a, b *cluster.Task) bool {
 	return svc.PreviousSpec == nil || allowed(svc.PreviousSpec.UpdateConfig) || allowed(svc.PreviousSpec.RollbackConfig)
 }
 
-// service notes a change of an update's state.
-func (tr *truth) service(before *store.Snapshot, e store.Event) {
+// checkServiceEvent notes a change of an update's state.
+func (ck *checker) checkServiceEvent(before *store.Snapshot, e store.Event) {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
 	if s != nil {
-		tr.run(before, old, s)
-		tr.scaled(old, s)
+		ck.checkSchedule(before, old, s)
+		ck.checkScaling(old, s)
 	}
 
 	if s == nil || s.UpdateStatus == nil || old != nil && inUpdateState(old, s.UpdateStatus.State) {
 		return
 	}
 
-	tr.w.note("  ~ service %s: %s", s.ID, s.UpdateStatus.State)
+	ck.world.tracef("  ~ service %s: %s", s.ID, s.UpdateStatus.State)
 	switch s.UpdateStatus.State {
 	case swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused:
-		tr.w.stats.Paused++
+		ck.world.stats.Paused++
 	case swarm.UpdateStateRollbackStarted:
-		tr.w.stats.Rollbacks++
+		ck.world.stats.Rollbacks++
 	}
 }

@@ -17,9 +17,9 @@ const (
 	overlayID = "overlay-id"
 )
 
-// networks are the routing mesh's and one that services are on, which has addresses of both families; small ones run out of
+// newNetworks are the routing mesh's and one that services are on, which has addresses of both families; small ones run out of
 // addresses.
-func networks(small bool) []*cluster.Network {
+func newNetworks(small bool) []*cluster.Network {
 	bits, bits6 := 24, 64
 	if small {
 		bits, bits6 = 26, 122
@@ -63,12 +63,12 @@ func (w *world) addNode() {
 	w.update("node "+n.ID+" joins", func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil })
 	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); ok { // also if the answer was lost
 		w.agents[n.ID] = &agent{
-			w:         w,
-			id:        n.ID,
-			alive:     true,
-			connected: true,
-			contact:   time.Now(),
-			tasks:     map[string]*local{},
+			world:       w,
+			id:          n.ID,
+			alive:       true,
+			connected:   true,
+			lastContact: time.Now(),
+			tasks:       map[string]*localTask{},
 		}
 	}
 }
@@ -92,8 +92,8 @@ func (w *world) removeNode(n *cluster.Node) {
 	}
 }
 
-// user is one command.
-func (w *world) user() {
+// runUserCommand is one command.
+func (w *world) runUserCommand() {
 	var services []*cluster.Service
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		services = append(services, s)
@@ -105,44 +105,44 @@ func (w *world) user() {
 	}
 
 	n := nodes[w.rng.IntN(len(nodes))]
-	switch k := w.rng.IntN(20); {
+	switch roll := w.rng.IntN(20); {
 	case len(services) > 0 && w.faults && w.rng.IntN(4) == 0:
-		w.load(services[w.rng.IntN(len(services))].ID)
-	case len(services) == 0 || k < 5 && len(services) < 6:
+		w.changeLoad(services[w.rng.IntN(len(services))].ID)
+	case len(services) == 0 || roll < 5 && len(services) < 6:
 		w.createService()
-	case k < 9:
+	case roll < 9:
 		w.updateService(services[w.rng.IntN(len(services))].ID)
-	case k < 10 && w.rng.IntN(2) == 0:
-		w.rebalance(services[w.rng.IntN(len(services))].ID)
-	case k < 11:
-		w.scale(services[w.rng.IntN(len(services))].ID, uint64(w.rng.IntN(9)), true)
-	case k < 12 && w.rng.IntN(3) == 0:
-		w.suspend(services[w.rng.IntN(len(services))].ID)
-	case k < 12:
-		w.label(n)
-	case k < 15:
+	case roll < 10 && w.rng.IntN(2) == 0:
+		w.rebalanceService(services[w.rng.IntN(len(services))].ID)
+	case roll < 11:
+		w.scaleService(services[w.rng.IntN(len(services))].ID, uint64(w.rng.IntN(9)), true)
+	case roll < 12 && w.rng.IntN(3) == 0:
+		w.changeSchedule(services[w.rng.IntN(len(services))].ID)
+	case roll < 12:
+		w.relabelNode(n)
+	case roll < 15:
 		w.removeService(services[w.rng.IntN(len(services))].ID)
-	case k < 18:
-		av := []swarm.NodeAvailability{
+	case roll < 18:
+		availability := []swarm.NodeAvailability{
 			swarm.NodeAvailabilityActive, swarm.NodeAvailabilityActive,
 			swarm.NodeAvailabilityPause, swarm.NodeAvailabilityDrain,
 		}[w.rng.IntN(4)]
-		w.update(fmt.Sprintf("node update --availability %s %s", av, n.ID), func(tx *store.Tx) error {
+		w.update(fmt.Sprintf("node update --availability %s %s", availability, n.ID), func(tx *store.Tx) error {
 			n, ok := store.Get[*cluster.Node](tx.Snapshot, n.ID)
 			if !ok {
 				return nil
 			}
 
 			c := n.Clone().(*cluster.Node)
-			c.Spec.Availability = av
-			if av == swarm.NodeAvailabilityDrain {
+			c.Spec.Availability = availability
+			if availability == swarm.NodeAvailabilityDrain {
 				w.stats.Drained++
 			}
 
 			tx.Write(store.PutSpec(c))
 			return nil
 		})
-	case k == 18 && len(nodes) < 9:
+	case roll == 18 && len(nodes) < 9:
 		w.addNode()
 	case len(nodes) > 3:
 		w.removeNode(n)
@@ -154,8 +154,8 @@ func (w *world) createService() {
 	s := &cluster.Service{}
 	s.ID = w.newID()
 	s.Spec.Name = fmt.Sprintf("svc%d", w.rng.IntN(8))
-	what := w.mode(s)
-	w.balance(s)
+	flags := w.pickMode(s)
+	w.maybeAutoRebalance(s)
 	t := &s.Spec.TaskTemplate
 	t.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
 	delay := time.Duration(w.rng.IntN(3)) * 2500 * time.Millisecond
@@ -194,13 +194,13 @@ func (w *world) createService() {
 	}
 
 	if s.JobStatus == nil {
-		s.Spec.UpdateConfig, s.Spec.RollbackConfig = w.updateConfig(), w.updateConfig()
+		s.Spec.UpdateConfig, s.Spec.RollbackConfig = w.randomUpdateConfig(), w.randomUpdateConfig()
 	}
 
 	var claims []store.Change
 	switch w.rng.IntN(4) {
 	case 2:
-		w.hostPorts(s)
+		w.addHostPort(s)
 	case 0:
 		p := uint32(8080 + w.rng.IntN(6))
 		s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
@@ -229,7 +229,7 @@ func (w *world) createService() {
 		Owner:     s.ID,
 		OwnerName: s.Spec.Name,
 	}))
-	w.update(fmt.Sprintf("service create %s %s (%s)", s.Spec.Name, what, s.ID), func(tx *store.Tx) error {
+	w.update(fmt.Sprintf("service create %s %s (%s)", s.Spec.Name, flags, s.ID), func(tx *store.Tx) error {
 		for _, c := range claims {
 			if old, ok := store.Get[*cluster.Claim](tx.Snapshot, c.ID); ok {
 				return fmt.Errorf("%s is in use by %s", c.ID, old.OwnerName)
@@ -245,12 +245,12 @@ func (w *world) createService() {
 	})
 }
 
-// scale changes the replicas; another user may be quicker.
-func (w *world) scale(id string, n uint64, rival bool) {
+// scaleService changes the replicas; another user may be quicker.
+func (w *world) scaleService(id string, n uint64, mayRace bool) {
 	w.update(fmt.Sprintf("service scale %s=%d", id, n), func(tx *store.Tx) error {
-		if rival && w.chance(30) {
-			rival = false
-			w.scale(id, uint64(w.rng.IntN(9)), false)
+		if mayRace && w.faultChance(30) {
+			mayRace = false
+			w.scaleService(id, uint64(w.rng.IntN(9)), false)
 		}
 
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
@@ -279,7 +279,7 @@ func (w *world) scale(id string, n uint64, rival bool) {
 			return fmt.Errorf("scale can only be used with replicated or replicated-job mode")
 		}
 
-		w.again(c)
+		w.startNextRun(c)
 		tx.Write(store.PutBoth(c))
 		return nil
 	})
@@ -304,42 +304,42 @@ func (w *world) removeService(id string) {
 	})
 }
 
-// fault is something that goes wrong, or right again.
-func (w *world) fault() {
-	as := w.sorted()
-	a := as[w.rng.IntN(len(as))]
+// injectFault is something that goes wrong, or right again.
+func (w *world) injectFault() {
+	agents := w.sortedAgents()
+	a := agents[w.rng.IntN(len(agents))]
 	switch w.rng.IntN(7) {
 	case 0:
-		w.note("%s loses power", a.id)
+		w.tracef("%s loses power", a.id)
 		a.alive, a.connected = false, false
 	case 1, 2:
 		if a.alive {
-			w.note("%s is cut off", a.id)
+			w.tracef("%s is cut off", a.id)
 			a.connected = false
 		}
 	case 3:
-		a.slow = w.rng.IntN(95)
-		w.note("%s is slow: %d%%", a.id, a.slow)
+		a.stallPercent = w.rng.IntN(95)
+		w.tracef("%s is slow: %d%%", a.id, a.stallPercent)
 	case 4:
 		a.lossy = !a.lossy
-		w.note("%s loses statuses: %v", a.id, a.lossy)
+		w.tracef("%s loses statuses: %v", a.id, a.lossy)
 	default:
-		w.back(a)
+		w.reviveNode(a)
 	}
 }
 
-// back brings a node back, with what it knew: after a power cut its containers are gone and it does not know how they
+// reviveNode brings a node back, with what it knew: after a power cut its containers are gone and it does not know how they
 // ended.
-func (w *world) back(a *agent) {
+func (w *world) reviveNode(a *agent) {
 	if a.connected {
 		return
 	}
 
-	w.note("%s is back (power was out: %v)", a.id, !a.alive)
+	w.tracef("%s is back (power was out: %v)", a.id, !a.alive)
 	if !a.alive {
-		for _, l := range a.tasks {
-			if !cluster.Terminal(l.state) {
-				l.state = swarm.TaskStateFailed
+		for _, task := range a.tasks {
+			if !cluster.Terminal(task.state) {
+				task.state = swarm.TaskStateFailed
 			}
 		}
 

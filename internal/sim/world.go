@@ -19,38 +19,38 @@ import (
 
 // world is everything in a run.
 type world struct {
-	rng      *rand.Rand
-	o        Options
-	start    time.Time
-	log      [][]byte // committed entries; an entry's index is its place, from 1
-	managers []*manager
-	leader   *manager
-	agents   map[string]*agent
-	lates    [][]byte // those that will still come
-	truth    *truth
-	faults   bool
-	loads    map[string]int64 // by service, what its tasks together use of a billionth of a CPU
-	ids      int
-	trace    []string
-	stats    Stats
+	rng         *rand.Rand
+	opts        Options
+	start       time.Time
+	log         [][]byte // committed entries; an entry's index is its place, from 1
+	managers    []*manager
+	leader      *manager
+	agents      map[string]*agent
+	lateEntries [][]byte // those that will still come
+	checker     *checker
+	faults      bool
+	loads       map[string]int64 // by service, what its tasks together use of a billionth of a CPU
+	idCount     int
+	trace       []string
+	stats       Stats
 	// onNote and onViolation take the place of the trace and of the end of the run, for an [Audit].
 	onNote, onViolation func(string)
 }
 
 // manager is one manager: a replica, and a runner while it leads.
 type manager struct {
-	w      *world
-	name   string
-	store  *store.Store
-	runner *reconcile.Runner
-	since  time.Time // when it became the leader
-	begun  bool
-	heard  map[string]time.Time
-	appl   map[string]uint64
-	zombie bool // it still believes to be the leader
+	world         *world
+	name          string
+	store         *store.Store
+	runner        *reconcile.Runner
+	leaderSince   time.Time // when it became the leader
+	runnerStarted bool
+	lastHeard     map[string]time.Time
+	applied       map[string]uint64
+	deposed       bool // it still believes to be the leader
 }
 
-func (w *world) note(format string, args ...any) {
+func (w *world) tracef(format string, args ...any) {
 	if w.onNote != nil {
 		w.onNote(fmt.Sprintf(format, args...))
 		return
@@ -60,40 +60,40 @@ func (w *world) note(format string, args ...any) {
 	w.trace = append(w.trace, prefix+fmt.Sprintf(format, args...))
 }
 
-func (w *world) violate(format string, args ...any) {
+func (w *world) failf(format string, args ...any) {
 	if w.onViolation != nil {
 		w.onViolation(fmt.Sprintf(format, args...))
 		return
 	}
-	w.note("VIOLATION: "+format, args...)
+	w.tracef("VIOLATION: "+format, args...)
 	panic(violation(fmt.Sprintf(format, args...)))
 }
 
-func (w *world) chance(percent int) bool { return w.faults && w.rng.IntN(100) < percent }
+func (w *world) faultChance(percent int) bool { return w.faults && w.rng.IntN(100) < percent }
 
 // newID is unique and not in the order of creation, like the real ones.
 func (w *world) newID() string {
-	w.ids++
-	return fmt.Sprintf("%06x-%d", w.rng.IntN(1<<24), w.ids)
+	w.idCount++
+	return fmt.Sprintf("%06x-%d", w.rng.IntN(1<<24), w.idCount)
 }
 
-func (w *world) sorted() []*agent {
-	var as []*agent
+func (w *world) sortedAgents() []*agent {
+	var agents []*agent
 	for _, id := range slices.Sorted(maps.Keys(w.agents)) {
-		as = append(as, w.agents[id])
+		agents = append(agents, w.agents[id])
 	}
-	return as
+	return agents
 }
 
 func (w *world) boot() {
-	w.truth = newTruth(w)
-	for i := range w.o.Managers {
-		m := &manager{w: w, name: fmt.Sprintf("m%d", i+1), store: store.New()}
+	w.checker = newChecker(w)
+	for i := range w.opts.Managers {
+		m := &manager{world: w, name: fmt.Sprintf("m%d", i+1), store: store.New()}
 		m.store.SetProposer(m)
 		w.managers = append(w.managers, m)
 	}
 
-	w.lead(w.managers[0])
+	w.electLeader(w.managers[0])
 	s := &cluster.Swarm{}
 	s.ID = "swarm-id"
 	if n := int64(w.rng.IntN(4)); n < 3 {
@@ -101,7 +101,7 @@ func (w *world) boot() {
 	}
 
 	w.update("swarm init", func(tx *store.Tx) error { tx.Write(store.Create(s)); return nil })
-	all := networks(w.rng.IntN(4) == 0)
+	all := newNetworks(w.rng.IntN(4) == 0)
 	w.update("networks", func(tx *store.Tx) error {
 		for _, n := range all {
 			tx.Write(store.Create(n.Clone()))
@@ -109,41 +109,41 @@ func (w *world) boot() {
 
 		return nil
 	})
-	for range w.o.Nodes {
+	for range w.opts.Nodes {
 		w.addNode()
 	}
 }
 
-// lead makes m the leader. What an earlier one believes does not matter to the log.
-func (w *world) lead(m *manager) {
+// electLeader makes m the leader. What an earlier one believes does not matter to the log.
+func (w *world) electLeader(m *manager) {
 	w.stats.Leaders++
-	w.note("%s leads", m.name)
+	w.tracef("%s leads", m.name)
 	if old := w.leader; old != nil && old != m {
-		old.zombie = true
+		old.deposed = true
 	}
 
 	w.leader = m
-	m.stop()
-	m.zombie = false
-	m.begun = false
-	m.since = m.store.Now()
-	m.heard = map[string]time.Time{}
-	m.appl = map[string]uint64{}
+	m.stopRunner()
+	m.deposed = false
+	m.runnerStarted = false
+	m.leaderSince = m.store.Now()
+	m.lastHeard = map[string]time.Time{}
+	m.applied = map[string]uint64{}
 	m.runner = reconcile.NewRunner(reconcile.Config{
 		Store:    m.store,
 		Observed: m,
-		Planners: w.o.Planners,
+		Planners: w.opts.Planners,
 		NewID:    w.newID,
 		Log:      slog.New(slog.DiscardHandler),
 	})
-	for _, a := range w.sorted() {
+	for _, a := range w.sortedAgents() {
 		if a.connected {
 			a.connect() // a session with the new leader; it may take a while
 		}
 	}
 }
 
-func (m *manager) stop() {
+func (m *manager) stopRunner() {
 	if m.runner != nil {
 		m.runner.Close()
 		m.runner = nil
@@ -159,58 +159,58 @@ func (w *world) changeLeader() {
 	}
 
 	if w.rng.IntN(4) == 0 || len(others) == 0 {
-		w.lead(w.leader) // it lost leadership and won again
+		w.electLeader(w.leader) // it lost leadership and won again
 		return
 	}
 
-	w.lead(others[w.rng.IntN(len(others))])
+	w.electLeader(others[w.rng.IntN(len(others))])
 }
 
-// plan is one round of the leader's runner, and sometimes one of a manager that does not know better.
-func (w *world) plan() {
+// runPlanners is one round of the leader's runner, and sometimes one of a manager that does not know better.
+func (w *world) runPlanners() {
 	for _, m := range w.managers {
-		if m != w.leader && m.runner != nil && (!m.zombie || w.rng.IntN(3) == 0) {
+		if m != w.leader && m.runner != nil && (!m.deposed || w.rng.IntN(3) == 0) {
 			if _, err := m.runner.Step(context.Background(), m.store.Now()); err != nil || w.rng.IntN(2) == 0 {
-				m.stop()
+				m.stopRunner()
 			}
 		}
 	}
 
 	m := w.leader
-	if !m.begun {
+	if !m.runnerStarted {
 		if _, err := m.runner.Begin(context.Background()); err != nil {
 			return
 		}
 
-		m.begun = true
+		m.runnerStarted = true
 	}
 
 	for range 4 { // the rounds that follow each other at once
 		m.catchUp()
-		w.truth.round = uint64(len(w.log))
+		w.checker.roundIndex = uint64(len(w.log))
 		next, err := m.runner.Step(context.Background(), m.store.Now())
 		if err != nil || m != w.leader || m.runner == nil {
 			return
 		}
 
 		if next.IsZero() || next.After(m.store.Now()) {
-			if m.store.Index() == w.truth.round {
+			if m.store.Index() == w.checker.roundIndex {
 				return
 			}
 		}
 	}
 }
 
-var errUnknown = errors.New("the outcome is not known")
+var errUnknownOutcome = errors.New("the outcome is not known")
 
 // Propose is the log. It is where the world gets between a plan and its commit.
 func (m *manager) Propose(_ context.Context, entry []byte) (*store.Result, error) {
-	w := m.w
+	w := m.world
 	if m != w.leader {
-		if w.o.Late && m.zombie && w.faults {
-			w.lates = append(w.lates, entry)
-			w.note("%s: an old leader's entry is on its way", m.name)
-			return nil, errUnknown
+		if w.opts.Late && m.deposed && w.faults {
+			w.lateEntries = append(w.lateEntries, entry)
+			w.tracef("%s: an old leader's entry is on its way", m.name)
+			return nil, errUnknownOutcome
 		}
 
 		return nil, store.ErrNotLeader
@@ -218,30 +218,30 @@ func (m *manager) Propose(_ context.Context, entry []byte) (*store.Result, error
 
 	m.catchUp()
 	switch {
-	case w.chance(1):
-		w.note("an entry is lost")
-		return nil, errUnknown
-	case w.chance(1):
-		w.note("an entry is lost with its leader")
+	case w.faultChance(1):
+		w.tracef("an entry is lost")
+		return nil, errUnknownOutcome
+	case w.faultChance(1):
+		w.tracef("an entry is lost with its leader")
 		w.changeLeader()
-		return nil, errUnknown
-	case w.chance(1):
-		w.append(entry)
-		w.note("an entry is committed and its leader does not learn it")
+		return nil, errUnknownOutcome
+	case w.faultChance(1):
+		w.commitEntry(entry)
+		w.tracef("an entry is committed and its leader does not learn it")
 		w.changeLeader()
-		return nil, errUnknown
+		return nil, errUnknownOutcome
 	}
 
-	res := w.append(entry)
+	res := w.commitEntry(entry)
 	m.catchUp()
 	return res, nil
 }
 
-// append commits an entry.
-func (w *world) append(entry []byte) *store.Result {
+// commitEntry commits an entry.
+func (w *world) commitEntry(entry []byte) *store.Result {
 	w.log = append(w.log, entry)
 	w.stats.Entries++
-	res := w.truth.apply(uint64(len(w.log)), entry)
+	res := w.checker.apply(uint64(len(w.log)), entry)
 	for _, err := range res.Groups {
 		if err != nil {
 			w.stats.Conflicts++
@@ -253,29 +253,29 @@ func (w *world) append(entry []byte) *store.Result {
 
 // catchUp applies what was committed.
 func (m *manager) catchUp() {
-	for i := m.store.Index(); i < uint64(len(m.w.log)); i++ {
-		m.store.Apply(i+1, m.w.log[i])
+	for i := m.store.Index(); i < uint64(len(m.world.log)); i++ {
+		m.store.Apply(i+1, m.world.log[i])
 	}
 }
 
-func (w *world) deliverLate() {
-	for len(w.lates) > 0 && w.rng.IntN(2) == 0 {
-		e := w.lates[0]
-		w.lates = w.lates[1:]
-		w.note("an old leader's entry arrives")
-		w.append(e)
+func (w *world) deliverLateEntries() {
+	for len(w.lateEntries) > 0 && w.rng.IntN(2) == 0 {
+		e := w.lateEntries[0]
+		w.lateEntries = w.lateEntries[1:]
+		w.tracef("an old leader's entry arrives")
+		w.commitEntry(e)
 	}
 }
 
 // update is a user's or an agent's write through the leader.
-func (w *world) update(what string, fn func(*store.Tx) error) bool {
+func (w *world) update(command string, fn func(*store.Tx) error) bool {
 	w.leader.catchUp()
 	_, err := w.leader.store.Update(context.Background(), fn)
-	if what != "" {
+	if command != "" {
 		if err != nil {
-			w.note("%s: %v", what, err)
+			w.tracef("%s: %v", command, err)
 		} else {
-			w.note("%s", what)
+			w.tracef("%s", command)
 		}
 	}
 
@@ -284,19 +284,19 @@ func (w *world) update(what string, fn func(*store.Tx) error) bool {
 
 // LastHeard, LeaderSince, Applied and Usage are the manager's Observed.
 func (m *manager) LastHeard(id string) (time.Time, bool) {
-	t, ok := m.heard[id]
+	t, ok := m.lastHeard[id]
 	return t, ok
 }
 
-func (m *manager) LeaderSince() time.Time { return m.since }
+func (m *manager) LeaderSince() time.Time { return m.leaderSince }
 
-func (m *manager) Applied(id string) uint64 { return m.appl[id] }
+func (m *manager) Applied(id string) uint64 { return m.applied[id] }
 
-// Usage is made up from the load of the task's service; see [world.usage].
-func (m *manager) Usage(id string) (cluster.Usage, bool) { return m.w.usage(m, id) }
+// Usage is made up from the load of the task's service; see [world.taskUsage].
+func (m *manager) Usage(id string) (cluster.Usage, bool) { return m.world.taskUsage(m, id) }
 
 // snapshot is a consistent view of what is committed.
-func (w *world) snapshot() *store.Snapshot { return w.truth.store.Snapshot() }
+func (w *world) snapshot() *store.Snapshot { return w.checker.store.Snapshot() }
 
 func taskOf(s *store.Snapshot, id string) *cluster.Task {
 	t, _ := store.Get[*cluster.Task](s, id)
