@@ -13,37 +13,37 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// agent is a node: what its engine runs and what its kernel routes.
+// agent simulates a node: the containers it runs and the routes in its kernel.
 type agent struct {
 	world         *world
 	id            string
 	alive         bool
 	connected     bool
-	stallPercent  int  // chance in percent that a step does nothing but heartbeat
-	lossy         bool // statuses get lost and come twice
-	synced        bool // it has had the whole state since it was connected
+	stallPercent  int  // chance that a step only sends a heartbeat
+	lossy         bool // statuses are dropped and duplicated
+	synced        bool // it has fetched its assignments since it connected
 	lastContact   time.Time
 	lastHeartbeat time.Time
-	version       uint64 // version of the state that it knows
+	version       uint64 // store version of its assignments
 	tasks         map[string]*localTask
-	routes        map[string]string // address to task, in its kernel
+	routes        map[string]string // task ID by address
 }
 
-// localTask is a task as the node knows it.
+// localTask is a node's view of a task.
 type localTask struct {
 	id       string
 	addr     string
-	port     string // that it publishes on the node
-	job      bool   // its container ends by itself
-	badImage bool   // its image is not there, until the faults are over
+	port     string // published in host mode
+	job      bool   // its container exits by itself
+	badImage bool   // its pull fails while faults are enabled
 	state    swarm.TaskState
 	desired  swarm.TaskState
-	held     bool // to be stopped, but not yet
+	held     bool // see cluster.Task.Held
 	reported swarm.TaskState
-	exitAt   time.Time // zero: it runs on
+	exitAt   time.Time // zero: never
 }
 
-// running says whether the task's container runs.
+// running reports whether the task's container is running.
 func (task *localTask) running() bool { return task.state == swarm.TaskStateRunning }
 
 // connect begins a session.
@@ -51,11 +51,11 @@ func (a *agent) connect() {
 	a.connected = true
 	a.synced = false
 	for _, task := range a.tasks {
-		task.reported = "" // a session begins with everything
+		task.reported = "" // a new session resends every status
 	}
 }
 
-// step is a heartbeat, new assignments, a little progress and reports.
+// step sends a heartbeat, fetches assignments, advances the tasks and reports their statuses.
 func (a *agent) step() {
 	if !a.alive {
 		return
@@ -89,7 +89,7 @@ func (a *agent) step() {
 	}
 }
 
-// fetchAssignments takes the state from the leader or from a manager that is behind it, but never goes back.
+// fetchAssignments reads from the leader or a possibly stale follower, but never goes back to an older version.
 func (a *agent) fetchAssignments() {
 	m := a.world.leader
 	if a.world.faultChance(50) {
@@ -101,12 +101,12 @@ func (a *agent) fetchAssignments() {
 	}
 
 	if m.store.Index() < a.version {
-		return // it waits until the manager has caught up
+		return // wait for the manager to catch up
 	}
 
 	snap := m.store.Snapshot()
 	if _, ok := store.Get[*cluster.Node](snap, a.id); !ok {
-		return // a manager that does not know a node tells it nothing
+		return // a manager sends nothing to an unknown node
 	}
 
 	a.version = snap.Index()
@@ -121,7 +121,7 @@ func (a *agent) fetchAssignments() {
 
 	for id := range a.tasks { // the order does not matter
 		if assigned[id] == nil {
-			delete(a.tasks, id) // it stops and removes what it is not to run
+			delete(a.tasks, id) // stop and remove its container
 		}
 	}
 
@@ -174,14 +174,14 @@ var startupStates = []swarm.TaskState{
 	swarm.TaskStateStarting, swarm.TaskStateRunning,
 }
 
-// advanceTask moves a task on.
+// advanceTask moves a task a few states toward its desired state, or makes it fail.
 func (a *agent) advanceTask(task *localTask, now time.Time) {
 	w := a.world
 	switch {
 	case cluster.Terminal(task.state):
 	case task.held:
 	case cluster.Before(swarm.TaskStateComplete, task.desired):
-		if !w.faultChance(60) { // it takes its time to stop
+		if !w.faultChance(60) { // stopping may take several steps
 			task.state = swarm.TaskStateShutdown
 		}
 	case task.running():
@@ -227,7 +227,7 @@ func (a *agent) advanceTask(task *localTask, now time.Time) {
 	}
 }
 
-// reportStatuses writes statuses, as dispatch does: never backwards, and only of the node's own tasks.
+// reportStatuses writes statuses as package dispatch does: only forward, and only for the node's own tasks.
 func (a *agent) reportStatuses(now time.Time) {
 	w := a.world
 	states := map[string]swarm.TaskState{}
@@ -235,12 +235,12 @@ func (a *agent) reportStatuses(now time.Time) {
 		task := a.tasks[id]
 		if task.reported == task.state {
 			if !a.lossy || w.rng.IntN(4) > 0 {
-				continue // otherwise it comes twice
+				continue // otherwise, send a duplicate
 			}
 		}
 
 		if a.lossy && w.rng.IntN(2) == 0 {
-			continue // lost on the way; it is sent again
+			continue // dropped; a later step resends it
 		}
 
 		states[id] = task.state

@@ -9,13 +9,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Audit checks the log of a swarm that somebody else drives: after every entry, what must never happen. It does not
-// know on which entry a plan was made, so it judges no plan, only what was committed. It is not safe for concurrent use.
+// Audit checks the invariants after every log entry of a swarm that runs elsewhere. It cannot tell which snapshot a
+// plan was based on, so it checks only the committed state. It is not safe for concurrent use.
 type Audit struct {
 	world *world
 }
 
-// NewAudit returns an auditor of an empty log. note is told what happens, violate what must not.
+// NewAudit returns an audit of an empty log. It sends trace lines to note and invariant violations to violate.
 func NewAudit(note, violate func(string)) *Audit {
 	w := &world{
 		start:       time.Now(),
@@ -27,10 +27,10 @@ func NewAudit(note, violate func(string)) *Audit {
 	return &Audit{w}
 }
 
-// Apply takes the log's next entry.
+// Apply applies and checks the log's next entry.
 func (a *Audit) Apply(index uint64, entry []byte) { a.world.checker.apply(index, entry) }
 
-// Rebase begins again with what is in another store: the history was cut there.
+// Rebase restarts the audit from the records of s, after the swarm has begun a new epoch.
 func (a *Audit) Rebase(s *store.Store) error {
 	var b bytes.Buffer
 	if err := s.Snapshot().Persist(&b); err != nil {
@@ -40,13 +40,13 @@ func (a *Audit) Rebase(s *store.Store) error {
 	return a.world.checker.store.Restore(&b)
 }
 
-// Snapshot is what was committed.
+// Snapshot returns the committed records.
 func (a *Audit) Snapshot() *store.Snapshot { return a.world.snapshot() }
 
-// Index is that of the last entry.
+// Index returns the index of the last applied entry.
 func (a *Audit) Index() uint64 { return a.world.checker.store.Index() }
 
-// Compare says how a replica that should have all that the auditor has differs from it.
+// Compare returns an error that describes the first difference between a replica and the committed records.
 func (a *Audit) Compare(s *store.Snapshot) error {
 	reference := a.world.snapshot()
 	if s.Index() < reference.Index() {
@@ -76,7 +76,7 @@ func (a *Audit) Compare(s *store.Snapshot) error {
 	return nil
 }
 
-// recordCollector is what a snapshot writes, one string a record.
+// recordCollector collects the output of [store.Snapshot.Persist], one string per record.
 type recordCollector []string
 
 func (r *recordCollector) Write(p []byte) (int, error) {

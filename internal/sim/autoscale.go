@@ -10,10 +10,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// reservedNanoCPUs is what a task of a service that is scaled by its usage reserves.
+// reservedNanoCPUs is the CPU reservation of each task of an autoscaled service.
 const reservedNanoCPUs = 1e8
 
-// maybeAutoscale lets a third of the replicated services be scaled by their usage.
+// maybeAutoscale enables autoscaling for one in three services. It returns the flags for the trace.
 func (w *world) maybeAutoscale(s *cluster.Service) string {
 	if w.rng.IntN(3) > 0 {
 		return ""
@@ -31,7 +31,7 @@ func (w *world) maybeAutoscale(s *cluster.Service) string {
 	return fmt.Sprintf(" --label %v", s.Spec.Labels)
 }
 
-// changeLoad changes what all tasks of a service together use.
+// changeLoad sets the total CPU usage of a service's tasks to a random value.
 func (w *world) changeLoad(id string) {
 	if w.loads == nil {
 		w.loads = map[string]int64{}
@@ -40,7 +40,7 @@ func (w *world) changeLoad(id string) {
 	w.tracef("the tasks of %s use %d", id, w.loads[id])
 }
 
-// taskUsage is what a task uses, if the manager leads and has been told of it.
+// taskUsage returns a task's share of its service's load, if m is the leader and the task's node is connected.
 func (w *world) taskUsage(m *manager, id string) (cluster.Usage, bool) {
 	t := taskOf(w.snapshot(), id)
 	if m != w.leader || t == nil || t.Status.State != swarm.TaskStateRunning {
@@ -62,7 +62,7 @@ func (w *world) taskUsage(m *manager, id string) (cluster.Usage, bool) {
 	return cluster.Usage{At: m.store.Now(), NanoCPUs: w.loads[t.ServiceID] / n}, true
 }
 
-// checkScaling checks one change of a service's number of replicas.
+// checkScaling checks a change to an autoscaled service's replica count.
 func (ck *checker) checkScaling(old, s *cluster.Service) {
 	if !cluster.Autoscales(&s.Spec) || s.Replicas() == 0 {
 		return
@@ -92,17 +92,16 @@ func (ck *checker) checkScaling(old, s *cluster.Service) {
 		return
 	}
 
-	for _, p := range old.Scale.Wanted { // nobody wanted more within the window
+	for _, p := range old.Scale.Wanted { // no higher recommendation within the scale-down window
 		if p.At.After(s.Scale.ChangedAt.Add(-policy.DownWindow)) && p.Replicas > s.Scale.Replicas {
 			w.failf("service %s went down to %d although %d were wanted at %s", s.ID, s.Scale.Replicas, p.Replicas, p.At)
 		}
 	}
 }
 
-// autoscaleSettleTime is how long it takes at most until usage has what it asks for: the longest window, and some steps.
+// autoscaleSettleTime is the longest that autoscaling takes to converge: the longest window plus a few steps.
 const autoscaleSettleTime = 2 * time.Minute
 
-// hasAutoscaledService says whether a service is scaled by its usage.
 func (w *world) hasAutoscaledService() bool {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		if s.Scale != nil {

@@ -15,12 +15,12 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// checker is a replica that has every entry at once and looks at each.
+// checker is a replica that applies every entry as it commits, and checks the invariants after each.
 type checker struct {
 	world   *world
 	store   *store.Store
 	watcher *store.Watcher
-	// roundIndex is the log's length when the leader's last round began: what changed after it, the round could not know.
+	// roundIndex is the log's last index at the start of the leader's latest planning round.
 	roundIndex uint64
 }
 
@@ -54,12 +54,12 @@ func (ck *checker) apply(index uint64, entry []byte) *store.Result {
 	return res
 }
 
-// since says whether the leader's round could not know of a change of the record.
+// changedSinceRound reports whether o changed too late for the latest planning round to have seen it.
 func (ck *checker) changedSinceRound(o cluster.Object) bool {
 	return o.GetMeta().Version.Index > ck.roundIndex || *o.GetStateVersion() > ck.roundIndex
 }
 
-// checkTaskEvent checks one change of a task.
+// checkTaskEvent checks the creation, update or deletion of a task.
 func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) {
 	old, _ := e.Old.(*cluster.Task)
 	t, _ := e.New.(*cluster.Task)
@@ -114,7 +114,7 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 	}
 }
 
-// checkPlacement checks that a task that had no node may run where it was placed, if it was (invariant 4).
+// checkPlacement checks that a newly placed task may run on its node.
 func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 	if !isPlaced(t) || t.Ended() {
 		return
@@ -152,7 +152,7 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 	}
 }
 
-// checkStop checks that a task that had not ended was stopped for a reason (invariant 5).
+// checkStop checks that there was a reason to stop a live task.
 func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late {
@@ -192,7 +192,7 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 	ck.world.failf("task %s of %s.%s was stopped (desired %s) without a reason", t.ID, t.ServiceID, slotName(t), t.DesiredState)
 }
 
-// checkNodeEvent checks one change of a node.
+// checkNodeEvent checks that a node is not marked down too early.
 func (ck *checker) checkNodeEvent(e store.Event) {
 	old, _ := e.Old.(*cluster.Node)
 	n, _ := e.New.(*cluster.Node)
@@ -213,7 +213,8 @@ func (ck *checker) checkNodeEvent(e store.Event) {
 	}
 }
 
-// checkState checks what must hold of every state.
+// checkState checks the invariants of every snapshot: slots, addresses, ports and GPUs have one owner, and no node is
+// overcommitted.
 func (ck *checker) checkState(snap *store.Snapshot) {
 	w := ck.world
 	slots := map[string]string{}
@@ -322,8 +323,8 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 	}
 }
 
-// checkRoutes checks that no ready node routes an address to a task that does not own it any more while another does
-// (invariant 3). A node that has just come back has not had the state yet.
+// checkRoutes checks that a ready node routes no address to its former task once another task owns it. A node that
+// has just reconnected is exempt until it has synced.
 func (w *world) checkRoutes(a *agent) {
 	snap := w.snapshot()
 	n, ok := store.Get[*cluster.Node](snap, a.id)
@@ -341,7 +342,7 @@ func (w *world) checkRoutes(a *agent) {
 	}
 }
 
-// checkContainers checks that a container that starts shares its address with none that runs.
+// checkContainers checks that a starting container shares neither its host port nor its address with a running one.
 func (w *world) checkContainers(a *agent, task *localTask) {
 	for _, o := range a.tasks {
 		if o != task && o.running() && task.port != "" && o.port == task.port && !w.opts.Late {
@@ -362,17 +363,17 @@ func (w *world) checkContainers(a *agent, task *localTask) {
 	}
 }
 
-// snapshotDigest is the digest of all records. Those of a manager come from its own proposals or from the log, whichever it was.
+// snapshotDigest hashes all records. Replicas must agree whether they proposed an entry or decoded it.
 func snapshotDigest(s *store.Snapshot) [sha256.Size]byte {
 	h := sha256.New()
 	if err := s.Persist(h); err != nil {
-		panic(err) // a hash takes everything
+		panic(err) // writes to a hash never fail
 	}
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// checkHistory checks that no slot keeps more ended tasks than the swarm's settings say, besides the one that says
-// that the slot has finished and those that the restart policy counts.
+// checkHistory checks that no slot keeps more terminal tasks than the history limit. Exempt are the task that marks a
+// slot as finished, and those that the restart policy counts.
 func (w *world) checkHistory(snap *store.Snapshot, s *cluster.Service) {
 	limit := uint64(5)
 	if n := snap.Swarm().Spec.Orchestration.TaskHistoryRetentionLimit; n != nil {

@@ -7,8 +7,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// hostPort is a port that a service publishes on its tasks' nodes: few, so that services get into each other's way, and
-// none that the routing mesh has.
+// hostPort returns the nth host-mode port. Callers use only a few, so that services collide. None overlaps with the
+// routing mesh's.
 func hostPort(n uint32) swarm.PortConfig {
 	return swarm.PortConfig{
 		Protocol:      "tcp",
@@ -18,12 +18,12 @@ func hostPort(n uint32) swarm.PortConfig {
 	}
 }
 
-// addHostPort lets a new service publish a port on its tasks' nodes.
+// addHostPort makes a new service publish a port in host mode.
 func (w *world) addHostPort(s *cluster.Service) {
 	s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{hostPort(uint32(w.rng.IntN(3)))}}
 }
 
-// samePorts says whether the task publishes what the service says; the services here have one port at most.
+// samePorts reports whether the task has its service's current host port. Simulated services have at most one.
 func samePorts(s *cluster.Service, t *cluster.Task) bool {
 	var want, have uint32
 	if e := s.Spec.EndpointSpec; e != nil && e.Ports[0].PublishMode == swarm.PortConfigPublishModeHost {
@@ -35,13 +35,14 @@ func samePorts(s *cluster.Service, t *cluster.Task) bool {
 	return want == have
 }
 
-// sharePort says whether two tasks publish one port; written apart from package placement on purpose.
+// sharePort reports whether two tasks publish the same host port. It is deliberately independent of package
+// placement.
 func sharePort(a, b *cluster.Task) bool {
 	return len(a.HostPorts) > 0 && len(b.HostPorts) > 0 && a.HostPorts[0].PublishedPort == b.HostPorts[0].PublishedPort
 }
 
-// blocksSuccessorPort says whether a task's successor may have had to wait for it because of the port that both publish: every node
-// that could take the successor has a task with the port.
+// blocksSuccessorPort reports whether t must stop before its successor can start, because their host port is taken on
+// every eligible node.
 func blocksSuccessorPort(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
 	if len(t.HostPorts) == 0 || !samePorts(s, t) {
 		return false

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// pickMode picks a new service's mode and says what it is.
+// pickMode gives a new service a random mode. It returns the flags for the trace.
 func (w *world) pickMode(s *cluster.Service) string {
 	n := uint64(w.rng.IntN(8))
 	maxConcurrent := uint64(1 + w.rng.IntN(3))
@@ -35,7 +35,7 @@ func (w *world) pickMode(s *cluster.Service) string {
 	return fmt.Sprintf("--replicas %d", n) + w.maybeAutoscale(s)
 }
 
-// startNextRun makes an updated service's next run, if it is a job; of one that has a schedule by force only.
+// startNextRun starts a new run of an updated job. A scheduled job runs only if the update was forced.
 func (w *world) startNextRun(s *cluster.Service) {
 	if s.JobStatus == nil {
 		return
@@ -51,7 +51,7 @@ func (w *world) startNextRun(s *cluster.Service) {
 	w.stats.Runs++
 }
 
-// relabelNode moves a node into another zone.
+// relabelNode moves a node to a random zone.
 func (w *world) relabelNode(n *cluster.Node) {
 	zone := string('a' + rune(w.rng.IntN(3)))
 	w.update("node update --label-add zone="+zone+" "+n.ID, func(tx *store.Tx) error {
@@ -68,7 +68,7 @@ func (w *world) relabelNode(n *cluster.Node) {
 	})
 }
 
-// isPlaced says whether the task was given to its node.
+// isPlaced reports whether the task has been assigned to its node.
 func isPlaced(t *cluster.Task) bool {
 	return t.NodeID != "" && cluster.StateOrder(t.Status.State) >= cluster.StateOrder(swarm.TaskStateAssigned)
 }
@@ -80,7 +80,8 @@ func slotName(t *cluster.Task) string {
 	return fmt.Sprint(t.Slot)
 }
 
-// satisfiesTask says whether the node meets the task's constraints; written apart from package cluster on purpose.
+// satisfiesTask reports whether the node meets the task's constraints. It is deliberately independent of package
+// cluster.
 func satisfiesTask(n *cluster.Node, t *cluster.Task) bool {
 	return satisfiesConstraints(n, t.Spec.Placement)
 }
@@ -99,12 +100,12 @@ func isNodePaused(snap *store.Snapshot, id string) bool {
 	return ok && n.Spec.Availability == swarm.NodeAvailabilityPause
 }
 
-// inCurrentRun says whether the task is of the job's current run; of a service that is no job, every task is.
+// inCurrentRun reports whether the task belongs to its job's current run. It is always true for other services.
 func inCurrentRun(s *cluster.Service, t *cluster.Task) bool {
 	return s.JobStatus == nil || t.JobIteration != nil && t.JobIteration.Index == s.JobStatus.JobIteration.Index
 }
 
-// checkNewTask checks a new task: that a global one is on a node that is for it, and that a job's slot is not done already.
+// checkNewTask checks that a job's task is still needed, and that a global task's node is eligible.
 func (ck *checker) checkNewTask(before *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	w := ck.world
 	if w.opts.Late || ck.changedSinceRound(svc) {
@@ -151,7 +152,8 @@ func (ck *checker) checkNewTask(before *store.Snapshot, svc *cluster.Service, t 
 	}
 }
 
-// stoppedByJob says whether a job may stop the task: it is of an older run, or another one has done its work.
+// stoppedByJob reports whether a job may stop the task: it is from an older run, its slot was scaled away, or another
+// task has completed the slot.
 func stoppedByJob(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
 	if j := svc.Spec.Mode.ReplicatedJob; !inCurrentRun(svc, t) || j != nil && uint64(t.Slot) >= *j.TotalCompletions {
 		return true
@@ -166,7 +168,7 @@ func stoppedByJob(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) b
 	return false
 }
 
-// checkJob checks that no more of a job's tasks are at work at the same time than it says.
+// checkJob checks that a job does not exceed its maximum concurrency.
 func (w *world) checkJob(snap *store.Snapshot, s *cluster.Service) {
 	j := s.Spec.Mode.ReplicatedJob
 	if j == nil || w.opts.Late {
@@ -185,8 +187,8 @@ func (w *world) checkJob(snap *store.Snapshot, s *cluster.Service) {
 	}
 }
 
-// isFinalAttempt says whether the task was the last of its slot: its restart policy wants no other. One that was stopped
-// counts only where nothing is ever restarted.
+// isFinalAttempt reports whether the restart policy rules out a successor to the task. A task that was shut down
+// counts only under the condition "none".
 func isFinalAttempt(t *cluster.Task) bool {
 	rp := t.Spec.RestartPolicy
 	switch {
@@ -205,13 +207,14 @@ func isFinalAttempt(t *cluster.Task) bool {
 	return exited && rp.MaxAttempts != nil && t.Attempt >= *rp.MaxAttempts
 }
 
-// slotState is what the slots of a service are at, by claim.
+// slotState summarizes the tasks of one slot.
 type slotState struct {
 	live      bool // a task is running or about to
 	completed bool // a job's task has succeeded
 	exhausted bool // the restart policy allows no more attempts
 }
 
+// slotsOf returns the state of a service's slots, by claim ID.
 func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
 	out := map[string]*slotState{}
 	for t := range snap.TasksByService(s.ID) {
@@ -234,7 +237,7 @@ func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
 	return out
 }
 
-// unsettledMode says what the service's tasks, taken together, are not as its mode wants, or "".
+// unsettledMode describes how the service's tasks differ from what its mode requires, or returns "".
 func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 	slots := slotsOf(snap, s)
 	m := s.Spec.Mode

@@ -11,14 +11,14 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// maybeAutoRebalance gives a new service the policy, or not.
+// maybeAutoRebalance enables automatic rebalancing for half of the replicated services.
 func (w *world) maybeAutoRebalance(s *cluster.Service) {
 	if s.Spec.Mode.Replicated != nil && w.rng.IntN(2) == 0 {
 		s.Spec.Labels = map[string]string{cluster.LabelRebalance: cluster.RebalanceAuto}
 	}
 }
 
-// rebalanceService asks for a service to be balanced, as control does.
+// rebalanceService requests a rebalance, as package control does.
 func (w *world) rebalanceService(id string) {
 	w.update("service rebalance "+id, func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
@@ -33,8 +33,7 @@ func (w *world) rebalanceService(id string) {
 	})
 }
 
-// checkMove checks that a task that is marked to move is one of a service that is to be balanced, and that no more are replaced
-// at a time than the service allows.
+// checkMove checks that a task is moved only if its service wants rebalancing, and within the update parallelism.
 func (ck *checker) checkMove(after *store.Snapshot, t *cluster.Task) {
 	svc, ok := store.Get[*cluster.Service](after, t.ServiceID)
 	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late {
@@ -68,13 +67,13 @@ func (ck *checker) checkMove(after *store.Snapshot, t *cluster.Task) {
 	}
 }
 
-// visibleToRound says whether the leader's round could know the task as it is, but for its being marked in it.
+// visibleToRound reports whether the latest round saw the task as it is now, apart from marking it as moving.
 func (ck *checker) visibleToRound(t *cluster.Task) bool {
 	return !ck.changedSinceRound(t) || t.Moving && t.StateVersion <= ck.roundIndex
 }
 
-// stoppedByMove says whether a task was stopped because it moved: after its successor ran, unless the service wants it
-// stopped first.
+// stoppedByMove reports whether a move justifies stopping the task. Its successor must be running, unless the update
+// order is stop-first.
 func stoppedByMove(after *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
 	c, ok := store.Get[*cluster.Claim](after, t.SlotClaim())
 	if !t.Moving || !ok || c.Owner == t.ID {
@@ -88,7 +87,7 @@ func stoppedByMove(after *store.Snapshot, svc *cluster.Service, t *cluster.Task)
 	return o == nil || o.Status.State == swarm.TaskStateRunning
 }
 
-// unsettledBalance says which service could still be spread better, or "".
+// unsettledBalance describes a service that could still be spread more evenly, or returns "".
 func (w *world) unsettledBalance(snap *store.Snapshot) string {
 	for _, p := range w.opts.Planners {
 		if p.Name() != "rebalance" {
@@ -112,8 +111,8 @@ func (w *world) unsettledBalance(snap *store.Snapshot) string {
 	return ""
 }
 
-// findImbalance finds a node that could have a task of another that has two more; written apart from package placement on
-// purpose.
+// findImbalance describes a task that could move to a node with at least two fewer replicas, or returns "". It is
+// deliberately independent of package placement.
 func (w *world) findImbalance(snap *store.Snapshot, s *cluster.Service) string {
 	updateDone := s.UpdateStatus == nil ||
 		inUpdateState(s, swarm.UpdateStateCompleted, swarm.UpdateStateRollbackCompleted)
@@ -126,7 +125,7 @@ func (w *world) findImbalance(snap *store.Snapshot, s *cluster.Service) string {
 	for t := range snap.TasksByService(s.ID) {
 		switch {
 		case t.WantsToRun() && (t.Status.State != swarm.TaskStateRunning || !sameTemplate(s, t) || t.Moving):
-			return "" // it comes first
+			return "" // rebalancing waits for this task
 		case t.WantsToRun():
 			replicas[t.NodeID]++
 			tasks = append(tasks, t)

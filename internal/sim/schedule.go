@@ -9,7 +9,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// maybeSchedule puts half of the jobs on a schedule, which begins when its time comes.
+// maybeSchedule puts half of the jobs on a schedule, so that they first run when due. It returns the flags for the
+// trace.
 func (w *world) maybeSchedule(s *cluster.Service) string {
 	if w.rng.IntN(2) == 0 {
 		return ""
@@ -25,7 +26,7 @@ func (w *world) maybeSchedule(s *cluster.Service) string {
 		labels[cluster.LabelDeadline] = "2s"
 	}
 
-	if !w.faults { // a swarm in which jobs come and go never settles
+	if !w.faults { // a swarm with active schedules never settles
 		labels[cluster.LabelSuspend] = "true"
 	}
 
@@ -33,7 +34,7 @@ func (w *world) maybeSchedule(s *cluster.Service) string {
 	return fmt.Sprintf(" --label %v", labels)
 }
 
-// suspendSchedules suspends all schedules for good.
+// suspendSchedules suspends all schedules, in previous specs too, so that no rollback resumes one.
 func (w *world) suspendSchedules() {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		if !cluster.Scheduled(&s.Spec) {
@@ -54,7 +55,7 @@ func (w *world) suspendSchedules() {
 	}
 }
 
-// changeSchedule suspends or resumes a schedule, or changes it.
+// changeSchedule suspends, resumes or replaces a job's schedule.
 func (w *world) changeSchedule(id string) {
 	if !w.faults {
 		return
@@ -84,7 +85,7 @@ func (w *world) changeSchedule(id string) {
 	})
 }
 
-// isBetweenRuns says whether a scheduled job has nothing to do until its next run.
+// isBetweenRuns reports whether a scheduled job is idle until its next run.
 func isBetweenRuns(s *cluster.Service) bool {
 	if s.JobStatus == nil || s.JobStatus.LastExecution.IsZero() {
 		return s.JobStatus != nil
@@ -93,7 +94,7 @@ func isBetweenRuns(s *cluster.Service) bool {
 	return last != nil && last.Run == s.JobStatus.JobIteration.Index && last.Result != cluster.RunRunning
 }
 
-// checkSchedule checks one change of how far a schedule is.
+// checkSchedule checks a change to a scheduled job's runs.
 func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service) {
 	w := ck.world
 	if s.Schedule == nil {
@@ -146,7 +147,7 @@ func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service
 		return
 	}
 
-	for t := range before.TasksByService(s.ID) { // under forbid none of the run before may be at work
+	for t := range before.TasksByService(s.ID) { // with "forbid", the previous run must have no live tasks
 		ofPrevRun := prev != nil && t.JobIteration != nil && t.JobIteration.Index == prev.Run
 		if ofPrevRun && t.WantsToRun() && !t.Ended() && !ck.changedSinceRound(t) {
 			w.failf("run %d of service %s began while task %s of run %d was at work", last.Run, s.ID, t.ID, prev.Run)

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// unsettledReason says what is not yet as users want it, or "".
+// unsettledReason describes one way in which the swarm has not reached its desired state, or returns "".
 func (w *world) unsettledReason() string {
 	snap := w.snapshot()
 	for n := range store.List[*cluster.Node](snap) {
@@ -56,7 +56,7 @@ func (w *world) unsettledReason() string {
 	return ""
 }
 
-// isDead says whether the node will never come back.
+// isDead reports whether the node is powered off. After healFaults, that is permanent.
 func (w *world) isDead(id string) bool {
 	a := w.agents[id]
 	return a != nil && !a.alive
@@ -67,7 +67,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 		return "it may not be stopped yet"
 	}
 	if !t.WantsToRun() && !t.Ended() && w.isDead(t.NodeID) {
-		return "" // nobody can stop it
+		return "" // its node cannot stop it
 	}
 
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
@@ -122,7 +122,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 	return "it does not run"
 }
 
-// fitsOnNode says whether a node has room for the task; written apart from package placement on purpose.
+// fitsOnNode reports whether the node could run the task. It is deliberately independent of package placement.
 func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
 	if !nodeSchedulable(n) {
 		return false
@@ -163,7 +163,7 @@ func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *
 	return t.Spec.Resources == nil || used+t.Spec.Resources.Reservations.NanoCPUs <= n.Description.Resources.NanoCPUs
 }
 
-// leakReason says why a claim should not be there, or "".
+// leakReason returns why a claim should have been deleted, or "".
 func leakReason(snap *store.Snapshot, c *cluster.Claim) string {
 	if c.ReleasedAt != 0 {
 		return "it is released and not deleted"
@@ -184,7 +184,7 @@ func leakReason(snap *store.Snapshot, c *cluster.Claim) string {
 		return ""
 	}
 
-	if strings.HasPrefix(c.ID, "slot/") { // the slot's last task takes it along
+	if strings.HasPrefix(c.ID, "slot/") { // deleted with the slot's last task
 		for t := range store.List[*cluster.Task](snap) {
 			if c.ID == t.SlotClaim() {
 				return ""
@@ -195,7 +195,8 @@ func leakReason(snap *store.Snapshot, c *cluster.Claim) string {
 	return "its owner is gone"
 }
 
-// checkSettled checks that a settled swarm stays so (invariant 6) and that its policies were kept.
+// checkSettled checks a settled swarm: replicas agree, no planner wants a change, policies were respected, and nodes
+// run no stray containers.
 func (w *world) checkSettled() {
 	want := snapshotDigest(w.snapshot())
 	for _, m := range w.managers {

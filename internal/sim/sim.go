@@ -1,9 +1,9 @@
-// Package sim is a simulated swarm: the real store and the real planners in the real runner, with agents, users and
-// faults made up from one seed, step by step, without goroutines.
+// Package sim simulates a swarm deterministically. It runs the real store, planners and runner against simulated
+// agents, users and faults, step by step on one goroutine.
 //
-// It decides what happens when, all from the seed, and checks after every log entry what must never happen (DESIGN.md).
-// A run is repeatable to the byte: it must be called in a testing/synctest bubble, whose clock it moves by sleeping.
-// Nothing in the daemon imports it.
+// One seed determines every event, and the invariants are checked after every log entry. A run is exactly repeatable.
+// It must be inside a testing/synctest bubble, whose clock it advances by sleeping. The daemon does not import this
+// package.
 package sim
 
 import (
@@ -26,19 +26,19 @@ import (
 	"shoal.dev/shoal/internal/reconcile/service"
 )
 
-// Options says how hard a run is. The zero value of a number is its default.
+// Options configures a run. Zero fields take their defaults.
 type Options struct {
-	Steps    int // of the part with faults; default 100
+	Steps    int // while faults are enabled; default 100
 	Managers int // default 3
-	Nodes    int // at the beginning; default 5
-	// Late lets entries of an old leader reach the log after the new one has begun, which Raft does not do. What
-	// claims protect must hold even then; room on nodes, which one serial planner protects, is not checked.
+	Nodes    int // initial number; default 5
+	// Late commits a deposed leader's entries after its successor has started, which Raft never does. Invariants that
+	// claims protect must hold even then. Node capacity relies on a single planner and is not checked.
 	Late bool
 	// Planners replaces the real ones, in tests of the simulator.
 	Planners []reconcile.Planner
 }
 
-// Planners are the planners of a manager, in their order.
+// Planners returns a manager's planners, in the order they run.
 func Planners() []reconcile.Planner {
 	return []reconcile.Planner{
 		liveness.Planner{},
@@ -55,18 +55,18 @@ func Planners() []reconcile.Planner {
 	}
 }
 
-// settleTimeout is how long, in swarm time, a swarm may take to become what its users want after the last fault: restart
-// delays, two minutes of waiting for tasks that do not stop, and room to spare.
+// settleTimeout is how long the swarm may take to converge after the last fault, in swarm time. It covers restart
+// delays and the two-minute wait for tasks that do not stop, with room to spare.
 const settleTimeout = 4 * time.Minute
 
-// runFailure is something that must never happen, with how it came to that.
+// runFailure is an invariant violation, with the trace that led to it.
 type runFailure struct {
 	Seed  uint64
 	What  string
 	Steps []string
 }
 
-// maxTraceLines is how many of the last steps Error prints.
+// maxTraceLines is how much of the trace's end an error shows.
 const maxTraceLines = 400
 
 func (f *runFailure) Error() string {
@@ -79,7 +79,7 @@ func (f *runFailure) Error() string {
 		f.Seed, f.What, more, strings.Join(steps, "\n"), f.Seed)
 }
 
-// Stats counts what happened in a run, to show that a run is not empty.
+// Stats counts the events in a run, so that tests can verify their coverage.
 type Stats struct {
 	Entries   int    // log entries committed
 	Conflicts int    // groups rejected by the store
@@ -125,7 +125,7 @@ func (s *Stats) Add(o Stats) {
 	}
 }
 
-// Run is one run. Its error is a *Failure.
+// Run simulates one seed. If an invariant is violated, the error includes the trace and how to replay it.
 func Run(seed uint64, opts Options) (stats Stats, err error) {
 	if opts.Steps == 0 {
 		opts.Steps = 100
@@ -168,7 +168,7 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 
 	w.healFaults()
 	w.settle()
-	for range 2 { // and it still does what users say, now that nothing else happens that could wake it
+	for range 2 { // an idle swarm must still react to commands
 		w.runUserCommand()
 		w.settle()
 	}
@@ -176,10 +176,10 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 	return w.stats, nil
 }
 
-// violation is what a check panics with; Run recovers it.
+// violation is the panic value of a failed check. Run recovers it.
 type violation string
 
-// step is a little time and a little of everything.
+// step advances time, may trigger a command, fault or election, and runs the planners and agents.
 func (w *world) step() {
 	w.sleepMillis(w.rng.IntN(600))
 	switch n := w.rng.IntN(100); {
@@ -207,10 +207,10 @@ func (w *world) step() {
 	}
 }
 
-// sleepMillis lets milliseconds of swarm time pass.
+// sleepMillis advances the fake clock.
 func (w *world) sleepMillis(ms int) { time.Sleep(time.Duration(ms) * time.Millisecond) }
 
-// healFaults ends all faults but one: in half of the runs a node stays dead for good, and the others must do without it.
+// healFaults clears all faults, except that in half of the runs one node stays dead permanently.
 func (w *world) healFaults() {
 	w.tracef("healing")
 	w.faults = false
@@ -236,7 +236,7 @@ func (w *world) healFaults() {
 	}
 }
 
-// settle lets the swarm come to rest and checks that it is what its users want.
+// settle runs the swarm until it converges, and fails if it does not.
 func (w *world) settle() {
 	begun := time.Now()
 	deadline := begun.Add(settleTimeout)

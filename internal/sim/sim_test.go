@@ -18,7 +18,7 @@ var (
 	seeds = flag.Uint64("sim.seeds", 200, "how many seeds to run")
 )
 
-// runSeed is one seed in a bubble of its own. One in four has entries that arrive late.
+// runSeed runs one seed in its own synctest bubble. Every fourth seed has late entries.
 func runSeed(t *testing.T, seed uint64, o sim.Options) (stats sim.Stats, err error) {
 	o.Late = seed%4 == 3
 	synctest.Test(t, func(*testing.T) { stats, err = sim.Run(seed, o) })
@@ -66,8 +66,8 @@ func TestSimulator(t *testing.T) {
 	}
 }
 
-// A long run has everything in it, so that everything meets everything: all modes, updates that end, pause and go back,
-// drains, losses and leader changes.
+// One long run makes all features interact: every mode, updates, pauses, rollbacks, drains, node losses and
+// elections.
 func TestALongRunHasEverything(t *testing.T) {
 	stats, err := runSeed(t, 1, sim.Options{Steps: 3000})
 	if err != nil {
@@ -86,7 +86,7 @@ func TestALongRunHasEverything(t *testing.T) {
 	}
 }
 
-// A run is the same to the byte when it is replayed; otherwise a seed is worth nothing.
+// Replaying a seed must reproduce its run exactly.
 func TestARunIsRepeatable(t *testing.T) {
 	for s := uint64(1); s <= 5; s++ {
 		a, errA := runSeed(t, s, sim.Options{Planners: plannersWithoutReap(t)})
@@ -97,7 +97,7 @@ func TestARunIsRepeatable(t *testing.T) {
 	}
 }
 
-// plannersWithoutReap is the planners without the one that deletes, so that runs fail and leave a trace to compare.
+// plannersWithoutReap makes runs fail, so that they leave a trace to compare.
 func plannersWithoutReap(t *testing.T) []reconcile.Planner {
 	t.Helper()
 	return slices.DeleteFunc(sim.Planners(), func(p reconcile.Planner) bool { return p.Name() == "reap" })

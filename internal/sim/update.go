@@ -11,10 +11,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// badImage is one whose containers never start.
+// badImage cannot be pulled while faults are enabled.
 const badImage = "hello:nope"
 
-// randomUpdateConfig is how a service is updated; nil: as the defaults say.
+// randomUpdateConfig returns a random update configuration, or nil for the defaults.
 func (w *world) randomUpdateConfig() *swarm.UpdateConfig {
 	if w.rng.IntN(4) == 0 {
 		return nil
@@ -34,7 +34,7 @@ func (w *world) randomUpdateConfig() *swarm.UpdateConfig {
 	}
 }
 
-// updateService changes what a service runs or how it is updated, or goes back, as control does.
+// updateService makes a random update to a service, or rolls it back, as package control does.
 func (w *world) updateService(id string) {
 	var flags string
 	var change func(*swarm.ServiceSpec)
@@ -98,7 +98,8 @@ func (w *world) updateService(id string) {
 	})
 }
 
-// updateRules are how the service's tasks are replaced; written apart from package service on purpose.
+// updateRules returns the update or rollback configuration in effect. It is deliberately independent of package
+// service.
 func updateRules(s *cluster.Service) swarm.UpdateConfig {
 	c := s.Spec.UpdateConfig
 	rollback := inUpdateState(s,
@@ -112,14 +113,14 @@ func updateRules(s *cluster.Service) swarm.UpdateConfig {
 	return *c
 }
 
-// sameTemplate says whether the task is what the service says now; the users here change nothing else of a template.
+// sameTemplate reports whether the task is up to date. It compares only the fields that simulated users change.
 func sameTemplate(s *cluster.Service, t *cluster.Task) bool {
 	return samePorts(s, t) &&
 		t.Spec.ContainerSpec.Image == s.Spec.TaskTemplate.ContainerSpec.Image &&
 		t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
 }
 
-// isUpdating says whether an update of the service goes on.
+// isUpdating reports whether an update or rollback of the service is in progress.
 func isUpdating(s *cluster.Service) bool {
 	return inUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
 }
@@ -128,14 +129,15 @@ func inUpdateState(s *cluster.Service, states ...swarm.UpdateState) bool {
 	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
 }
 
-// stoppedByUpdate says why an update may stop a task, or not, before it has ended.
+// stoppedByUpdate reports whether an update justifies stopping a live task.
 func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
 	old := taskOf(before, t.ID)
-	successor := false // somebody else has the slot
+	successor := false // another task holds the slot
 	if c, ok := store.Get[*cluster.Claim](after, t.SlotClaim()); ok && c.Owner != t.ID {
 		o := taskOf(after, c.Owner)
 		if oldClaim, ok := store.Get[*cluster.Claim](before, c.ID); ok && oldClaim.Owner != t.ID {
-			// It stood in for its successor, which runs or has finished, or for which it need not wait any more.
+			// The task was covering for its successor. That must be running or finished, unless the order has
+			// changed.
 			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning ||
 				updateRules(svc).Order != swarm.UpdateOrderStartFirst
 		}
@@ -147,7 +149,7 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 		return false
 	}
 	if !isUpdating(svc) {
-		return updateRules(svc).Order == swarm.UpdateOrderStartFirst // a successor that did not run gave the slot back
+		return updateRules(svc).Order == swarm.UpdateOrderStartFirst // a failed successor gave the slot back
 	}
 	if old.Status.State != swarm.TaskStateRunning {
 		return true
@@ -161,8 +163,8 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 	return true
 }
 
-// checkParallelism checks that an update has no more slots in work than it may: those whose new task, which the update made and
-// which is not another try, does not run yet.
+// checkParallelism checks that an update stays within its parallelism. A slot is busy until the first attempt of its
+// new task is running and the update delay has passed.
 func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	rules := updateRules(svc)
 	if rules.Parallelism == 0 || !isUpdating(svc) || !sameTemplate(svc, t) {
@@ -180,7 +182,7 @@ func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.
 	replaced := taskOf(before, oldClaim.Owner)
 	serving := replaced != nil && replaced.WantsToRun() && replaced.Status.State == swarm.TaskStateRunning
 	if !serving || sameTemplate(svc, replaced) || ck.changedSinceRound(replaced) {
-		return // nobody loses anything by it
+		return // the update takes no capacity away
 	}
 
 	n, ok := store.Get[*cluster.Node](before, replaced.NodeID)
@@ -211,7 +213,7 @@ func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.
 	ck.world.stats.Updated++
 }
 
-// unsettledUpdate says what is not as the service's update wants it, or "".
+// unsettledUpdate describes what remains of the service's update, or returns "".
 func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 	if s.JobStatus != nil {
 		return ""
@@ -228,7 +230,7 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 			old = t.ID
 		}
 
-		stuck = stuck || t.Status.State != swarm.TaskStateRunning // a task without room holds the update up
+		stuck = stuck || t.Status.State != swarm.TaskStateRunning // an unschedulable task blocks the update
 	}
 
 	switch st := s.UpdateStatus; {
@@ -242,8 +244,8 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 	return ""
 }
 
-// mayShareSlot says whether two tasks may hold a slot: one has the claim, and the other stands in for it. A third there
-// never is.
+// mayShareSlot reports whether two live tasks may be in one slot, as in a start-first update or a move. One must hold
+// the claim, and there must be no third.
 func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 	c, ok := store.Get[*cluster.Claim](snap, a.SlotClaim())
 	svc, exists := store.Get[*cluster.Service](snap, a.ServiceID)
@@ -262,7 +264,7 @@ func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 		return holders == 2
 	}
 	if holders > 2 || !exists {
-		return holders == 2 // the service is gone, and they soon are
+		return holders == 2 // the tasks of a removed service are about to be stopped
 	}
 
 	allowed := func(c *swarm.UpdateConfig) bool { return c != nil && c.Order == swarm.UpdateOrderStartFirst }
@@ -270,11 +272,11 @@ func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 		return true
 	}
 
-	// The configuration has just changed, and no plan knows it yet.
+	// The configuration has just changed, and the planners may not have seen it yet.
 	return svc.PreviousSpec == nil || allowed(svc.PreviousSpec.UpdateConfig) || allowed(svc.PreviousSpec.RollbackConfig)
 }
 
-// checkServiceEvent notes a change of an update's state.
+// checkServiceEvent checks a service's schedule and scaling, and traces changes of its update state.
 func (ck *checker) checkServiceEvent(before *store.Snapshot, e store.Event) {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)

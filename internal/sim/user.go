@@ -17,8 +17,7 @@ const (
 	overlayID = "overlay-id"
 )
 
-// newNetworks are the routing mesh's and one that services are on, which has addresses of both families; small ones run out of
-// addresses.
+// newNetworks returns the ingress network and a dual-stack overlay for services. Small ones can run out of addresses.
 func newNetworks(small bool) []*cluster.Network {
 	bits, bits6 := 24, 64
 	if small {
@@ -45,7 +44,7 @@ func newNetworks(small bool) []*cluster.Network {
 	return []*cluster.Network{mesh, overlay}
 }
 
-// addNode joins a node.
+// addNode joins a new worker to the swarm.
 func (w *world) addNode() {
 	n := &cluster.Node{}
 	n.ID = w.newID()
@@ -61,7 +60,7 @@ func (w *world) addNode() {
 	}
 
 	w.update("node "+n.ID+" joins", func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil })
-	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); ok { // also if the answer was lost
+	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); ok { // the write may have committed despite an error
 		w.agents[n.ID] = &agent{
 			world:       w,
 			id:          n.ID,
@@ -92,7 +91,7 @@ func (w *world) removeNode(n *cluster.Node) {
 	}
 }
 
-// runUserCommand is one command.
+// runUserCommand runs one random command.
 func (w *world) runUserCommand() {
 	var services []*cluster.Service
 	for s := range store.List[*cluster.Service](w.snapshot()) {
@@ -149,7 +148,7 @@ func (w *world) runUserCommand() {
 	}
 }
 
-// createService makes a service as control does: with claims of its name and its ports.
+// createService creates a random service and claims its name and ports, as package control does.
 func (w *world) createService() {
 	s := &cluster.Service{}
 	s.ID = w.newID()
@@ -245,7 +244,7 @@ func (w *world) createService() {
 	})
 }
 
-// scaleService changes the replicas; another user may be quicker.
+// scaleService sets the replica count. With mayRace, another user sometimes scales the service first.
 func (w *world) scaleService(id string, n uint64, mayRace bool) {
 	w.update(fmt.Sprintf("service scale %s=%d", id, n), func(tx *store.Tx) error {
 		if mayRace && w.faultChance(30) {
@@ -285,7 +284,7 @@ func (w *world) scaleService(id string, n uint64, mayRace bool) {
 	})
 }
 
-// removeService removes the service, its name and its ports, as control does; the tasks stay.
+// removeService deletes the service and its claims, as package control does. Its tasks are left to the planners.
 func (w *world) removeService(id string) {
 	w.update("service rm "+id, func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, id)
@@ -304,7 +303,7 @@ func (w *world) removeService(id string) {
 	})
 }
 
-// injectFault is something that goes wrong, or right again.
+// injectFault gives a random node a fault, or clears one.
 func (w *world) injectFault() {
 	agents := w.sortedAgents()
 	a := agents[w.rng.IntN(len(agents))]
@@ -328,8 +327,7 @@ func (w *world) injectFault() {
 	}
 }
 
-// reviveNode brings a node back, with what it knew: after a power cut its containers are gone and it does not know how they
-// ended.
+// reviveNode reconnects a node. After a power loss its routes are gone and its containers count as failed.
 func (w *world) reviveNode(a *agent) {
 	if a.connected {
 		return

@@ -17,37 +17,37 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// world is everything in a run.
+// world holds the whole state of a run.
 type world struct {
 	rng         *rand.Rand
 	opts        Options
 	start       time.Time
-	log         [][]byte // committed entries; an entry's index is its place, from 1
+	log         [][]byte // committed entries; log[0] has index 1
 	managers    []*manager
 	leader      *manager
 	agents      map[string]*agent
-	lateEntries [][]byte // those that will still come
+	lateEntries [][]byte // from deposed leaders, still to be committed
 	checker     *checker
-	faults      bool
-	loads       map[string]int64 // by service, what its tasks together use of a billionth of a CPU
+	faults      bool             // fault injection is enabled
+	loads       map[string]int64 // total CPU usage in billionths, by service ID
 	idCount     int
 	trace       []string
 	stats       Stats
-	// onNote and onViolation take the place of the trace and of the end of the run, for an [Audit].
+	// onNote and onViolation replace the trace and the panic in an [Audit].
 	onNote, onViolation func(string)
 }
 
-// manager is one manager: a replica, and a runner while it leads.
+// manager simulates a manager: a replica, plus a runner while it is the leader.
 type manager struct {
 	world         *world
 	name          string
 	store         *store.Store
 	runner        *reconcile.Runner
-	leaderSince   time.Time // when it became the leader
+	leaderSince   time.Time
 	runnerStarted bool
 	lastHeard     map[string]time.Time
 	applied       map[string]uint64
-	deposed       bool // it still believes to be the leader
+	deposed       bool // it lost leadership, but its runner may still be planning
 }
 
 func (w *world) tracef(format string, args ...any) {
@@ -60,6 +60,7 @@ func (w *world) tracef(format string, args ...any) {
 	w.trace = append(w.trace, prefix+fmt.Sprintf(format, args...))
 }
 
+// failf reports an invariant violation. Outside an [Audit], it aborts the run.
 func (w *world) failf(format string, args ...any) {
 	if w.onViolation != nil {
 		w.onViolation(fmt.Sprintf(format, args...))
@@ -69,9 +70,10 @@ func (w *world) failf(format string, args ...any) {
 	panic(violation(fmt.Sprintf(format, args...)))
 }
 
+// faultChance returns true with the given probability while faults are enabled, and false otherwise.
 func (w *world) faultChance(percent int) bool { return w.faults && w.rng.IntN(100) < percent }
 
-// newID is unique and not in the order of creation, like the real ones.
+// newID returns a unique ID. Like real IDs, they do not sort in order of creation.
 func (w *world) newID() string {
 	w.idCount++
 	return fmt.Sprintf("%06x-%d", w.rng.IntN(1<<24), w.idCount)
@@ -114,7 +116,7 @@ func (w *world) boot() {
 	}
 }
 
-// electLeader makes m the leader. What an earlier one believes does not matter to the log.
+// electLeader makes m the leader, without telling its predecessor.
 func (w *world) electLeader(m *manager) {
 	w.stats.Leaders++
 	w.tracef("%s leads", m.name)
@@ -138,7 +140,7 @@ func (w *world) electLeader(m *manager) {
 	})
 	for _, a := range w.sortedAgents() {
 		if a.connected {
-			a.connect() // a session with the new leader; it may take a while
+			a.connect() // start a session with the new leader
 		}
 	}
 }
@@ -166,7 +168,7 @@ func (w *world) changeLeader() {
 	w.electLeader(others[w.rng.IntN(len(others))])
 }
 
-// runPlanners is one round of the leader's runner, and sometimes one of a manager that does not know better.
+// runPlanners steps the leader's runner, and sometimes that of a deposed leader.
 func (w *world) runPlanners() {
 	for _, m := range w.managers {
 		if m != w.leader && m.runner != nil && (!m.deposed || w.rng.IntN(3) == 0) {
@@ -185,7 +187,7 @@ func (w *world) runPlanners() {
 		m.runnerStarted = true
 	}
 
-	for range 4 { // the rounds that follow each other at once
+	for range 4 { // a round that writes is followed by another at once
 		m.catchUp()
 		w.checker.roundIndex = uint64(len(w.log))
 		next, err := m.runner.Step(context.Background(), m.store.Now())
@@ -203,7 +205,7 @@ func (w *world) runPlanners() {
 
 var errUnknownOutcome = errors.New("the outcome is not known")
 
-// Propose is the log. It is where the world gets between a plan and its commit.
+// Propose implements [store.Proposer]. It injects faults between a plan and its commit.
 func (m *manager) Propose(_ context.Context, entry []byte) (*store.Result, error) {
 	w := m.world
 	if m != w.leader {
@@ -237,7 +239,7 @@ func (m *manager) Propose(_ context.Context, entry []byte) (*store.Result, error
 	return res, nil
 }
 
-// commitEntry commits an entry.
+// commitEntry appends an entry to the log and checks it.
 func (w *world) commitEntry(entry []byte) *store.Result {
 	w.log = append(w.log, entry)
 	w.stats.Entries++
@@ -251,7 +253,7 @@ func (w *world) commitEntry(entry []byte) *store.Result {
 	return res
 }
 
-// catchUp applies what was committed.
+// catchUp applies the committed entries that the replica lacks.
 func (m *manager) catchUp() {
 	for i := m.store.Index(); i < uint64(len(m.world.log)); i++ {
 		m.store.Apply(i+1, m.world.log[i])
@@ -267,7 +269,7 @@ func (w *world) deliverLateEntries() {
 	}
 }
 
-// update is a user's or an agent's write through the leader.
+// update writes through the leader and reports success. It traces command unless that is empty.
 func (w *world) update(command string, fn func(*store.Tx) error) bool {
 	w.leader.catchUp()
 	_, err := w.leader.store.Update(context.Background(), fn)
@@ -282,7 +284,7 @@ func (w *world) update(command string, fn func(*store.Tx) error) bool {
 	return err == nil
 }
 
-// LastHeard, LeaderSince, Applied and Usage are the manager's Observed.
+// LastHeard, LeaderSince, Applied and Usage implement [reconcile.Observed].
 func (m *manager) LastHeard(id string) (time.Time, bool) {
 	t, ok := m.lastHeard[id]
 	return t, ok
@@ -292,10 +294,9 @@ func (m *manager) LeaderSince() time.Time { return m.leaderSince }
 
 func (m *manager) Applied(id string) uint64 { return m.applied[id] }
 
-// Usage is made up from the load of the task's service; see [world.taskUsage].
 func (m *manager) Usage(id string) (cluster.Usage, bool) { return m.world.taskUsage(m, id) }
 
-// snapshot is a consistent view of what is committed.
+// snapshot returns the committed records.
 func (w *world) snapshot() *store.Snapshot { return w.checker.store.Snapshot() }
 
 func taskOf(s *store.Snapshot, id string) *cluster.Task {
