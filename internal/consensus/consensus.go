@@ -86,7 +86,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 
 	cfg = cfg.withDefaults()
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("the folder of the swarm's log: %w", err)
+		return nil, fmt.Errorf("creating the directory for the swarm's log: %w", err)
 	}
 
 	log := cfg.Log.With("node", cfg.NodeID)
@@ -205,7 +205,7 @@ func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 func (c *Consensus) Bootstrap() error {
 	err := c.raft.BootstrapCluster(c.cfg.soleVoterConfiguration()).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
-		return fmt.Errorf("the folder %s has the log of a swarm already", c.cfg.Dir)
+		return fmt.Errorf("the directory %s already contains a swarm's log", c.cfg.Dir)
 	}
 	if err != nil {
 		return fmt.Errorf("starting a new log: %w", err)
@@ -228,7 +228,7 @@ func (c *Consensus) checkHeartbeatNow() {
 	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat
 	rc.ElectionTimeout = c.cfg.Tuning.Election
 	if err := errors.Join(err, c.raft.ReloadConfig(rc)); err != nil {
-		c.log.Warn("an election waits for raft's own timer", "error", err)
+		c.log.Warn("cannot start an election early; waiting for raft's timer", "error", err)
 	}
 }
 

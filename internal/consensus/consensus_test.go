@@ -36,7 +36,7 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 		t.Error("the first notice is a loss")
 	}
 
-	if err := m.Bootstrap(); err == nil || !strings.Contains(err.Error(), "has the log of a swarm already") {
+	if err := m.Bootstrap(); err == nil || !strings.Contains(err.Error(), "already contains a swarm's log") {
 		t.Errorf("second Bootstrap: %v", err)
 	}
 

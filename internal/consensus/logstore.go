@@ -249,7 +249,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 
 		for i, l := range logs {
 			if l.Index != first+uint64(i) {
-				return fmt.Errorf("entry %d follows on %d", l.Index, first+uint64(i)-1)
+				return fmt.Errorf("entry %d does not follow %d", l.Index, first+uint64(i)-1)
 			}
 			if err := b.Put(indexKey(l.Index), s.sealEntry(l)); err != nil {
 				return err
@@ -389,7 +389,7 @@ func (s *logStore) sealBytes(plain, binding []byte) []byte {
 // openBytes reverses sealBytes.
 func (s *logStore) openBytes(v, binding []byte) ([]byte, error) {
 	if len(v) < sealPrefixSize+tagSize {
-		return nil, fmt.Errorf("it is cut off after %d bytes", len(v))
+		return nil, fmt.Errorf("it is truncated after %d bytes", len(v))
 	}
 
 	c := s.ciphers[binary.BigEndian.Uint32(v)]

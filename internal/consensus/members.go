@@ -128,7 +128,7 @@ func (c *Consensus) rollBackAdd(id raft.ServerID) error {
 	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout) // the caller's context has expired
 	defer cancel()
 	if err := c.waitFuture(ctx, c.raft.RemoveServer(id, 0, rollbackTimeout)); err != nil {
-		return fmt.Errorf("taking it out again: %w", err)
+		return fmt.Errorf("removing it again: %w", err)
 	}
 	c.transport.forgetContact(id)
 	return nil

@@ -104,12 +104,12 @@ func validMeta(m []byte) bool {
 // readPage reads a page and its overflow pages.
 func (p *pageReader) readPage(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.pageCount {
-		return nil, fmt.Errorf("page %d is not one of its %d", id, p.pageCount)
+		return nil, fmt.Errorf("page %d is out of range (%d pages)", id, p.pageCount)
 	}
 
 	head := make([]byte, pageHeaderSize)
 	if _, err := p.file.ReadAt(head, int64(id)*int64(p.pageSize)); err != nil {
-		return nil, fmt.Errorf("it is cut off at page %d of %d: %w", id, p.pageCount, err)
+		return nil, fmt.Errorf("it is truncated at page %d of %d: %w", id, p.pageCount, err)
 	}
 
 	overflow := uint64(byteOrder.Uint32(head[12:]))
@@ -127,7 +127,7 @@ func (p *pageReader) readPage(id uint64) ([]byte, error) {
 
 	b := make([]byte, int(overflow+1)*p.pageSize)
 	if _, err := p.file.ReadAt(b, int64(id)*int64(p.pageSize)); err != nil {
-		return nil, fmt.Errorf("it is cut off in page %d of %d: %w", id, p.pageCount, err)
+		return nil, fmt.Errorf("it is truncated in page %d of %d: %w", id, p.pageCount, err)
 	}
 
 	return b, nil
@@ -141,7 +141,7 @@ func (p *pageReader) walk(root uint64, fn func(leafElement) error) error {
 // walkBucket is like walk for a nested bucket, given its value in the parent.
 func (p *pageReader) walkBucket(value []byte, fn func(leafElement) error) error {
 	if len(value) < bucketSize {
-		return errors.New("a bucket is cut off")
+		return errors.New("a bucket is truncated")
 	}
 	if root := byteOrder.Uint64(value); root != 0 {
 		return p.walk(root, fn)
@@ -161,7 +161,7 @@ func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(le
 		return p.walkLeaf(b, id, low, high, fn)
 	case flagBranch:
 	default:
-		return fmt.Errorf("page %d is of no known kind", id)
+		return fmt.Errorf("page %d has an unknown type", id)
 	}
 
 	if depth >= maxDepth {
@@ -209,7 +209,7 @@ func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(le
 // walkLeaf walks the elements of the leaf page b. id is used only in errors.
 func (p *pageReader) walkLeaf(b []byte, id uint64, low, high []byte, fn func(leafElement) error) error {
 	if len(b) < pageHeaderSize || byteOrder.Uint16(b[8:]) != flagLeaf {
-		return fmt.Errorf("page %d is no leaf", id)
+		return fmt.Errorf("page %d is not a leaf", id)
 	}
 
 	var last []byte
@@ -264,7 +264,7 @@ func (p *pageReader) checkFreeList() error {
 
 	n := int(byteOrder.Uint16(b[10:]))
 	if byteOrder.Uint16(b[8:]) != flagFree || n == 0xffff || pageHeaderSize+8*n > len(b) {
-		return fmt.Errorf("page %d is no list of free pages", p.freeList)
+		return fmt.Errorf("page %d is not a free list", p.freeList)
 	}
 
 	for i := range n {

@@ -34,7 +34,7 @@ func Recover(ctx context.Context, c Config, amend Amend) error {
 		f := &amendingFSM{fsm{store.New()}, ctx, amend}
 		raftConfig := c.withDefaults().raftConfig(newHclog(c.Log), nil)
 		if err := raft.RecoverCluster(raftConfig, f, logs, logs, snaps, t, c.soleVoterConfiguration()); err != nil {
-			return fmt.Errorf("making the swarm's log in %s that of this manager alone: %w", c.Dir, err)
+			return fmt.Errorf("making this manager the only member in the swarm's log in %s: %w", c.Dir, err)
 		}
 
 		return nil
@@ -50,7 +50,7 @@ func Seed(c Config, s *store.Store) error {
 			return err
 		}
 		if exists {
-			return fmt.Errorf("the folder %s has the log of a swarm already", c.Dir)
+			return fmt.Errorf("the directory %s already contains a swarm's log", c.Dir)
 		}
 
 		const term = 1
@@ -71,10 +71,10 @@ func Seed(c Config, s *store.Store) error {
 // withOfflineStores opens the log and the snapshots, without starting Raft, and passes them to do.
 func (c Config) withOfflineStores(do func(*logStore, *snapshotStore, raft.Transport) error) (err error) {
 	if c.NodeID == "" || c.Addr == "" || c.Dir == "" || c.Log == nil || len(c.Key) != keySize {
-		return errors.New("consensus: folder, node ID, address, key and log are needed")
+		return errors.New("consensus: directory, node ID, address, key and log are needed")
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return fmt.Errorf("the folder of the swarm's log: %w", err)
+		return fmt.Errorf("creating the directory for the swarm's log: %w", err)
 	}
 
 	logs, err := openLogStore(filepath.Join(c.Dir, "log.db"), c.Key)

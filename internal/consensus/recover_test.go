@@ -262,7 +262,7 @@ func TestSeed(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := Seed(m.config(m.addr), s); err == nil || !strings.Contains(err.Error(), "has the log of a swarm already") {
+	if err := Seed(m.config(m.addr), s); err == nil || !strings.Contains(err.Error(), "already contains a swarm's log") {
 		t.Errorf("a second seed: %v", err)
 	}
 

@@ -57,7 +57,7 @@ func (s *snapshotStore) setRetained(old uint64) error {
 
 	inner, err := raft.NewFileSnapshotStoreWithLogger(s.parent, keep, s.log)
 	if err != nil {
-		return fmt.Errorf("the folder of the snapshots: %w", err)
+		return fmt.Errorf("opening the snapshot directory: %w", err)
 	}
 	if err := inner.ReapSnapshots(); err != nil {
 		return fmt.Errorf("removing old snapshots: %w", err)

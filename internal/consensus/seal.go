@@ -42,4 +42,4 @@ func nonce(kind byte, counter uint64) []byte {
 	return n
 }
 
-var errSeal = errors.New("its seal is broken: the bytes were changed, or the key is another one")
+var errSeal = errors.New("it cannot be decrypted: the data was modified, or the key is wrong")

@@ -49,7 +49,7 @@ var _ raft.SnapshotStore = (*snapshotStore)(nil)
 func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshotStore, error) {
 	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, minRetained, log)
 	if err != nil {
-		return nil, fmt.Errorf("the folder of the snapshots: %w", err)
+		return nil, fmt.Errorf("opening the snapshot directory: %w", err)
 	}
 
 	s := &snapshotStore{
@@ -252,7 +252,7 @@ func newSealReader(r io.Reader, key, binding []byte) (*sealReader, error) {
 	br := bufio.NewReaderSize(r, chunkSize)
 	head := make([]byte, len(snapshotMagic)+saltSize)
 	if _, err := io.ReadFull(br, head); err != nil {
-		return nil, errors.New("it is cut off in its header")
+		return nil, errors.New("its header is truncated")
 	}
 	if !bytes.HasPrefix(head, []byte(snapshotMagic)) {
 		return nil, errors.New("it is not a snapshot of this version")
@@ -308,7 +308,7 @@ func (s *sealReader) readChunk() error {
 	plain, err := s.aead.Open(s.in[:0], nonce(kind, s.chunk), s.in[:k], s.binding)
 	if err != nil {
 		if kind == chunkLast {
-			return fmt.Errorf("it is cut off, or its last part (%d) was changed, or the key is another one", s.chunk)
+			return fmt.Errorf("it is truncated, its last part (%d) was modified, or the key is wrong", s.chunk)
 		}
 
 		return fmt.Errorf("part %d: %w", s.chunk, errSeal)

@@ -188,7 +188,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 		return s.verifyKey(v)
 	})
 	if err == nil && !checked {
-		err = errors.New("the check of its key is missing")
+		err = errors.New("its key check is missing")
 	}
 
 	read(bucketEpochs, s.addEpoch)
@@ -222,7 +222,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 // verifyKey checks that the file was written with s.key.
 func (s *logStore) verifyKey(check []byte) error {
 	if len(check) != saltSize+tagSize {
-		return errors.New("the check of its key is cut off")
+		return errors.New("its key check is truncated")
 	}
 
 	want, err := newKeyCheck(s.key, check[:saltSize])
@@ -230,7 +230,7 @@ func (s *logStore) verifyKey(check []byte) error {
 		return err
 	}
 	if !bytes.Equal(want, check) {
-		return fmt.Errorf("the check of its key fails: was it written with another key?")
+		return fmt.Errorf("its key check failed: was it written with another key?")
 	}
 
 	return nil

@@ -96,7 +96,7 @@ func (t *transport) AppendEntries(
 	return err
 }
 
-var errAddrChanged = errors.New("a manager has another address")
+var errAddrChanged = errors.New("a manager's address changed")
 
 // notifyAddrChanged interrupts all pending appends, since one to a stale address could hang for [rpcTimeout]. Raft
 // retries them.

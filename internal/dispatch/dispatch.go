@@ -83,7 +83,7 @@ func New(cfg Config) *Server {
 
 	if cfg.Secret == nil {
 		cfg.Secret = func(context.Context, *cluster.Secret, *cluster.Service, *cluster.Task) ([]byte, error) {
-			return nil, errors.New("it can ask no drivers of secrets")
+			return nil, errors.New("secret drivers are not available")
 		}
 	}
 

@@ -197,7 +197,7 @@ func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if s.isCutOff(cutOffPeriods * heartbeatPeriod(snap)) {
-		writeError(w, http.StatusServiceUnavailable, errors.New("this manager does not reach the leader of the swarm"))
+		writeError(w, http.StatusServiceUnavailable, errors.New("this manager cannot reach the leader of the swarm"))
 		return
 	}
 
@@ -243,7 +243,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 
 	var req protocol.HeardRequest
 	if err := protocol.Decode(w, r, &req); err != nil {
-		writeError(w, http.StatusBadRequest, fmt.Errorf("reading whom a manager hears: %w", err))
+		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a liveness report: %w", err))
 		return
 	}
 
@@ -296,7 +296,7 @@ func (s *Server) runLivenessReports(ctx context.Context) error {
 			s.liveness.lastReport = time.Now()
 			s.liveness.mu.Unlock()
 		} else if ctx.Err() == nil {
-			s.log.Debug("the leader does not take whom this manager hears", "error", err)
+			s.log.Debug("cannot send the liveness report to the leader", "error", err)
 		}
 	}
 }

@@ -278,7 +278,7 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 		}
 	}
 
-	return fmt.Errorf("other writers of the same records always won: %w", conflict)
+	return fmt.Errorf("too many conflicts with other writers: %w", conflict)
 }
 
 // planReports returns the changes for a batch. It skips duplicates, stale statuses and unknown tasks.

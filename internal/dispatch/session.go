@@ -30,11 +30,11 @@ const (
 )
 
 var (
-	errStopping = errors.New("this manager stops")
+	errStopping = errors.New("this manager is stopping")
 	errReset    = errors.New("this manager's state was replaced")
 	errRemoved  = errors.New("the node was removed from the swarm")
 	errReplaced = errors.New("the node has a newer session")
-	errSilent   = errors.New("the node was not heard for a long time")
+	errSilent   = errors.New("the node's heartbeats timed out")
 )
 
 // session is one agent's stream of frames. The fields after dirty record what the agent was sent, and only the
@@ -137,7 +137,7 @@ func (s *Server) admitSession(ctx context.Context, node string, req *protocol.Se
 	switch {
 	case epoch < req.Epoch:
 		return http.StatusServiceUnavailable, fmt.Errorf(
-			"this manager is of epoch %s of the swarm, the node has seen epoch %s",
+			"this manager is in epoch %s of the swarm, the node has seen epoch %s",
 			cluster.FormatEpoch(epoch), cluster.FormatEpoch(req.Epoch))
 	case epoch == req.Epoch:
 		if err := s.waitView(catchUpCtx, req.Version); err != nil {

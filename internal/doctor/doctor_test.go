@@ -130,7 +130,7 @@ func TestFindings(t *testing.T) {
 		"a kernel without VXLAN": {host: func(h *Host) {
 			h.putFile("proc/config.gz", string(zipped("CONFIG_OVERLAY_FS=y\n# CONFIG_VXLAN is not set\n")))
 		},
-			want: Finding{"kernel", Failure, "CONFIG_VXLAN (networks over several nodes)", "apt-get install linux-image-"}},
+			want: Finding{"kernel", Failure, "CONFIG_VXLAN (overlay networks)", "apt-get install linux-image-"}},
 		"a kernel without seccomp": {host: func(h *Host) {
 			var b strings.Builder
 			for _, f := range kernelFeatures() {
@@ -150,16 +150,16 @@ func TestFindings(t *testing.T) {
 			h.putFile("proc/config.gz", string(zipped(b.String())))
 			h.putFile("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/veth.ko.xz:\nkernel/net/bridge/bridge.ko: kernel/net/llc/llc.ko\n")
 			h.putFile("sys/module/overlay/refcnt", "1")
-		}, want: Finding{"kernel", Failure, "CONFIG_VXLAN (networks over several nodes), CONFIG_NF_TABLES", "depmod -a " + release}},
+		}, want: Finding{"kernel", Failure, "CONFIG_VXLAN (overlay networks), CONFIG_NF_TABLES", "depmod -a " + release}},
 		"a kernel that says nothing": {host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/config.gz") },
-			want: Finding{"kernel", Warning, "does not say what it can", "modprobe configs"}},
+			want: Finding{"kernel", Warning, "has an unknown configuration", "modprobe configs"}},
 		"a configuration that is none": {
 			host: func(h *Host) { h.putFile("proc/config.gz", "x") },
-			want: Finding{"kernel", Warning, "does not say what it can", "modprobe configs"},
+			want: Finding{"kernel", Warning, "has an unknown configuration", "modprobe configs"},
 		},
 		"a null device that was replaced": {
 			host: func(h *Host) { h.putFile("dev/null", "Downloaded\n") },
-			want: Finding{"/dev/null", Failure, "it is no device", "mknod -m 666 /dev/null c 1 3"},
+			want: Finding{"/dev/null", Failure, "it is not a device", "mknod -m 666 /dev/null c 1 3"},
 		},
 		"cgroups without memory": {host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids") },
 			want: Finding{"cgroups", Failure, "version 2, without memory", "cgroup_enable=memory"}},
@@ -195,7 +195,7 @@ func TestFindings(t *testing.T) {
 		},
 		"a runc without a version": {
 			host: func(h *Host) { h.stubCommand("runc --version", "hello", nil) },
-			want: Finding{"runc", Warning, "does not say its version", "apt-get install runc"},
+			want: Finding{"runc", Warning, "does not report its version", "apt-get install runc"},
 		},
 		"an nft that fails": {
 			host: func(h *Host) { h.stubCommand("nft --version", "", errors.New("exit status 1")) },
@@ -295,7 +295,7 @@ func TestFindings(t *testing.T) {
 		"tunnels over IPv6": {
 			host:  func(h *Host) { h.Holder = func(netip.Addr) string { return "eth0" } },
 			facts: func(f *Facts) { f.From = netip.MustParseAddr("2001:db8::1") },
-			want:  Finding{"MTU", OK, "leaves 1430 for networks over several nodes, and 1370 for encrypted ones", ""},
+			want:  Finding{"MTU", OK, "leaves 1430 for overlay networks, and 1370 for encrypted ones", ""},
 		},
 		"too wide an encrypted tunnel": {
 			host: func(h *Host) {
@@ -316,7 +316,7 @@ func TestFindings(t *testing.T) {
 		},
 		"a clock nobody keeps": {
 			host: func(h *Host) { h.Synced = func() (bool, error) { return false, nil } },
-			want: Finding{"clock", Warning, "nobody keeps it right", "timedatectl set-ntp true"},
+			want: Finding{"clock", Warning, "not synchronized", "timedatectl set-ntp true"},
 		},
 		"a clock that is off": {facts: func(f *Facts) { f.Clocks = []Clock{{"manager a", time.Second}, {"manager b", -time.Minute}} },
 			want: Finding{"clock", Failure, "1m0s off that of manager b", "timedatectl set-ntp true"}},

@@ -31,10 +31,10 @@ func kernelFeatures() []kernelFeature {
 		{"CONFIG_OVERLAY_FS", "overlay", "images", Failure},
 		{"CONFIG_VETH", "veth", "containers' interfaces", Failure},
 		{"CONFIG_BRIDGE", "bridge", "networks", Failure},
-		{"CONFIG_VXLAN", "vxlan", "networks over several nodes", Failure},
+		{"CONFIG_VXLAN", "vxlan", "overlay networks", Failure},
 		{"CONFIG_NF_TABLES", "nf_tables", "published ports", Failure},
 		{"CONFIG_NFT_NAT", "nft_chain_nat", "published ports", Failure},
-		{"CONFIG_NFT_MASQ", "nft_masq", "the way out of containers", Failure},
+		{"CONFIG_NFT_MASQ", "nft_masq", "outbound container traffic", Failure},
 		{"CONFIG_NFT_FIB_IPV4", "nft_fib_ipv4", "published ports", Failure},
 		{"CONFIG_NF_TABLES_NETDEV", "nf_tables", "the routing mesh", Failure},
 		{"CONFIG_NF_CONNTRACK_ZONES", "nf_conntrack", "the routing mesh", Failure},
@@ -50,7 +50,7 @@ func (h *Host) checkDevNull(context.Context, *Facts) []Finding {
 	if err == nil && null.Mode()&fs.ModeCharDevice != 0 {
 		return nil
 	}
-	return finding("/dev/null", Failure, "rm -f /dev/null && mknod -m 666 /dev/null c 1 3", "it is no device: containers read what other programs wrote to it")
+	return finding("/dev/null", Failure, "rm -f /dev/null && mknod -m 666 /dev/null c 1 3", "it is not a device: containers read what other programs wrote to it")
 }
 
 func (h *Host) checkKernel(context.Context, *Facts) []Finding {
@@ -92,11 +92,11 @@ func (h *Host) checkKernel(context.Context, *Facts) []Finding {
 
 		return finding("kernel", level, remedy, "Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), modulesHint)
 	case len(unknown) > 0:
-		return finding("kernel", Warning, "modprobe configs", "Linux %s does not say what it can: neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
+		return finding("kernel", Warning, "modprobe configs", "Linux %s has an unknown configuration: neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
 			h.Release, h.Release, strings.Join(unknown, ", "))
 	}
 
-	return finding("kernel", OK, "", "Linux %s has all that is needed, says %s", h.Release, source)
+	return finding("kernel", OK, "", "Linux %s has all required features, according to %s", h.Release, source)
 }
 
 // maxKernelConfigBytes limits how much of the kernel's configuration is read. It is typically 300 KB.
@@ -170,7 +170,7 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	if text, ok := h.readFile("sys/fs/cgroup/cgroup.controllers"); ok {
 		have := strings.Fields(text)
 		if missing := missingFrom(have); len(missing) > 0 {
-			return finding(check, Failure, enableControllersCommand(missing), "version 2, without %s: limits of containers by them are refused", strings.Join(missing, ", "))
+			return finding(check, Failure, enableControllersCommand(missing), "version 2, without %s: container limits that need them are refused", strings.Join(missing, ", "))
 		}
 
 		delegated, _ := h.readFile("sys/fs/cgroup/cgroup.subtree_control")
@@ -195,7 +195,7 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	}
 
 	if missing := missingFrom(have); len(missing) > 0 {
-		return finding(check, Failure, enableControllersCommand(missing), "version 1, without %s: limits of containers by them are refused", strings.Join(missing, ", "))
+		return finding(check, Failure, enableControllersCommand(missing), "version 1, without %s: container limits that need them are refused", strings.Join(missing, ", "))
 	}
 
 	for _, c := range requiredControllers() {
@@ -241,14 +241,14 @@ func (h *Host) checkProgram(ctx context.Context, p program) []Finding {
 	case err != nil:
 		return finding(p.check, Failure, install, "%s --version does not work: %s", p.name, err)
 	case match == nil:
-		return finding(p.check, Warning, install, "%s does not say its version", p.name)
+		return finding(p.check, Warning, install, "%s does not report its version", p.name)
 	}
 
 	installed := strings.TrimPrefix(match[0], "v")
 	major, _ := strconv.Atoi(match[1])
 	minor, _ := strconv.Atoi(match[2])
 	if major < p.minVersion[0] || major == p.minVersion[0] && minor < p.minVersion[1] {
-		return finding(p.check, Warning, install, "version %s is older than %d.%d, the oldest that was tried", installed, p.minVersion[0], p.minVersion[1])
+		return finding(p.check, Warning, install, "version %s is older than %d.%d, the oldest tested version", installed, p.minVersion[0], p.minVersion[1])
 	}
 
 	return finding(p.check, OK, "", "version %s", installed)

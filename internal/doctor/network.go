@@ -39,7 +39,7 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 		all = append(all, finding(swarm, OK, "", "held by shoald")...)
 	default:
 		all = append(all, finding(swarm, Failure, fmt.Sprintf("ss -ltnp 'sport = :%d'", f.Port),
-			"held by %s: 'swarm init' and 'swarm join' as a manager need it, or another one by --listen-addr", cmp.Or(owner, "a process that cannot be seen from here"))...)
+			"held by %s: 'swarm init' and 'swarm join' as a manager need it; or choose another port with --listen-addr", cmp.Or(owner, "a process that cannot be seen from here"))...)
 	}
 
 	tunnels := fmt.Sprintf("port %d/udp", f.Tunnels)
@@ -51,7 +51,7 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 		// The kernel's VXLAN socket can be shared with other programs, whose tunnels have different VNIs.
 		all = append(all, finding(tunnels, OK, "", "held by the kernel, for tunnels")...)
 	default:
-		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: no tunnels to other nodes, or another port by 'swarm init --data-path-port'", owner)...)
+		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: tunnels to other nodes need it; or choose another port with 'swarm init --data-path-port'", owner)...)
 	}
 
 	return all
@@ -101,7 +101,7 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	}
 
 	if legacy, _ := h.readFile("proc/net/ip_tables_names"); strings.Contains(legacy, "filter") {
-		all = append(all, finding(check, Warning, "iptables-legacy -S FORWARD", "there are rules of iptables-legacy, which cannot be read here: look whether they let packets of shoal+ through")...)
+		all = append(all, finding(check, Warning, "iptables-legacy -S FORWARD", "iptables-legacy has rules that cannot be read here: check that they accept packets on shoal+")...)
 	}
 
 	switch {
@@ -156,7 +156,7 @@ func (h *Host) checkConntrack(context.Context, *Facts) []Finding {
 	}
 	count, limit := readInt("nf_conntrack_count"), readInt("nf_conntrack_max")
 	if limit <= 0 {
-		return finding(check, OK, "", "no limit of connections, or nobody has followed one yet")
+		return finding(check, OK, "", "no limit on connections, or none has been tracked yet")
 	}
 
 	used := count * 100 / limit
@@ -231,13 +231,13 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 
 	underlay, err := h.MTU(name)
 	if err != nil {
-		return finding(check, Warning, "ip link show "+name, "that of %s cannot be read: %s", name, err)
+		return finding(check, Warning, "ip link show "+name, "the MTU of %s cannot be read: %s", name, err)
 	}
 
 	plain := underlay - overhead.Of(from, false)
 	encrypted := underlay - overhead.Of(from, true)
 	if plain < minMTU {
-		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for networks over several nodes, fewer than %d", name, underlay, plain, minMTU)
+		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for overlay networks, fewer than %d", name, underlay, plain, minMTU)
 	}
 
 	mesh := plain
@@ -249,7 +249,7 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh), "%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost", name, underlay, mesh, tunnel)
 	}
 
-	return finding(check, OK, "", "%s has %d bytes, which leaves %d for networks over several nodes, and %d for encrypted ones", name, underlay, plain, encrypted)
+	return finding(check, OK, "", "%s has %d bytes, which leaves %d for overlay networks, and %d for encrypted ones", name, underlay, plain, encrypted)
 }
 
 // checkPeers probes the other nodes in parallel.
@@ -294,7 +294,7 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 			reason = "refused: no manager listens there"
 			remedy = fmt.Sprintf("ssh %s shoal doctor", host)
 		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), isTimeout(err):
-			reason = "no answer: a packet filter between, or the host is off"
+			reason = "no answer: a firewall drops the packets, or the host is down"
 		}
 
 		return finding(check, Failure, remedy, "%s/tcp: %s", port, reason)
@@ -304,7 +304,7 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 	_ = c.Close()
 	tunnels := strconv.Itoa(int(f.Tunnels))
 	if h.udpRefused(ctx, net.JoinHostPort(host, tunnels)) {
-		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host), "%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no network over several nodes yet", port, took, tunnels)
+		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host), "%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no overlay network yet", port, took, tunnels)
 	}
 
 	return finding(check, OK, "", "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)

@@ -27,12 +27,12 @@ func (h *Host) checkClock(_ context.Context, f *Facts) []Finding {
 
 	switch ok, err := h.Synced(); {
 	case err != nil:
-		return finding(check, Warning, "timedatectl", "the kernel does not say whether anybody keeps it: %s; %s", err, comparison)
+		return finding(check, Warning, "timedatectl", "cannot tell whether it is synchronized: %s; %s", err, comparison)
 	case !ok:
-		return finding(check, Warning, remedy, "nobody keeps it right, says the kernel; %s", comparison)
+		return finding(check, Warning, remedy, "not synchronized, according to the kernel; %s", comparison)
 	}
 
-	return finding(check, OK, "", "kept right; %s", comparison)
+	return finding(check, OK, "", "synchronized; %s", comparison)
 }
 
 // maxInodePercent is the inode usage above which the disk check fails.
@@ -49,7 +49,7 @@ func (h *Host) checkDisk(_ context.Context, f *Facts) []Finding {
 			}
 		}
 
-		return finding(check, Failure, "mkdir -p "+f.DataRoot, "%s cannot be looked at: %s", f.DataRoot, err)
+		return finding(check, Failure, "mkdir -p "+f.DataRoot, "%s cannot be accessed: %s", f.DataRoot, err)
 	}
 
 	return h.checkDiskUsage(f, d, f.DataRoot)
@@ -67,7 +67,7 @@ func (h *Host) checkDiskUsage(f *Facts, d Disk, where string) []Finding {
 	case f.Full > 0 && d.Used > f.Full:
 		return finding(check, Failure, prune, "%s; above %d %% the node takes no new tasks, until it is at %d %%", state, f.Full, f.Full-f.Relief)
 	case d.UsedInodes > maxInodePercent:
-		return finding(check, Failure, prune, "%s; %d %% of its inodes are used, and without one no file can be made", state, d.UsedInodes)
+		return finding(check, Failure, prune, "%s; %d %% of its inodes are used, and no file can be created once they run out", state, d.UsedInodes)
 	case f.Full > 0 && d.Used > f.Full-f.Relief:
 		return finding(check, Warning, prune, "%s; above %d %% the node takes no new tasks", state, f.Full)
 	case f.Cleanup > 0 && d.Used > f.Cleanup:

@@ -127,7 +127,7 @@ func (j *JoinClient) dial(ctx context.Context, dial Dialer, addr string, t pki.T
 // verifyChain verifies the manager's chain: its certificate, an optional cross-signed certificate, and the root.
 func (j *JoinClient) verifyChain(certs []*x509.Certificate, t pki.Token) error {
 	if len(certs) < 2 {
-		return errors.New("what answers there is no manager of a swarm: it shows no certificate authority")
+		return errors.New("the peer is not a swarm manager: it presented no CA certificate")
 	}
 
 	root := certs[len(certs)-1]

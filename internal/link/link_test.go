@@ -298,7 +298,7 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 			t.Fatal("the dead peer is not noticed")
 		}
 
-		if err := x.Err(); !strings.Contains(err.Error(), "was not heard for") {
+		if err := x.Err(); !strings.Contains(err.Error(), "has been silent for") {
 			t.Errorf("Err: %v", err)
 		}
 	}

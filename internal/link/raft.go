@@ -133,5 +133,5 @@ func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 		}
 	}
 
-	return errors.Join(errors.New("this manager takes no part in Raft now"), c.Close())
+	return errors.Join(errors.New("Raft is not running on this manager"), c.Close())
 }

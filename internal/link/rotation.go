@@ -10,7 +10,7 @@ import (
 
 // formerRootError returns the refusal for a node that missed a root rotation. The node receives its text.
 func formerRootError(cert *x509.Certificate) error {
-	return fmt.Errorf("the certificate of node %s is of the root that the swarm had before its authority was rotated "+
+	return fmt.Errorf("the certificate of node %s was issued by the swarm's root from before the CA was rotated "+
 		"(ca --rotate), and the rotation ended without the node", cert.Subject.CommonName)
 }
 

@@ -155,7 +155,7 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	id := s.cfg.Identity.Get()
 	if id == nil {
-		return errors.New("this node has no certificate of a swarm")
+		return errors.New("this node has no certificate for a swarm")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)

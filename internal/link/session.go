@@ -144,7 +144,7 @@ func (l *Link) watchLiveness(deadTimeout time.Duration, expiresAt time.Time) {
 		case <-silence.C:
 			idle := time.Since(l.conn.lastReceived())
 			if idle >= deadTimeout {
-				l.closeWithCause(fmt.Errorf("node %s at %s was not heard for %s",
+				l.closeWithCause(fmt.Errorf("node %s at %s has been silent for %s",
 					l.peer.NodeID, l.conn.RemoteAddr(), idle.Round(10*time.Millisecond)))
 				return
 			}

@@ -155,7 +155,7 @@ func readWelcome(c net.Conn) error {
 
 	n := binary.BigEndian.Uint16(head[1:])
 	if n > maxReasonBytes || head[0] > codeSuperseded {
-		return errors.New("what answers there is no manager of a swarm")
+		return errors.New("the peer is not a swarm manager")
 	}
 
 	text := make([]byte, n)
@@ -196,7 +196,7 @@ func verifyPeer(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Pee
 	}
 
 	if p.SwarmID != id.SwarmID {
-		return Peer{}, fmt.Errorf("node %s is one of swarm %s, not of %s", p.NodeID, p.SwarmID, id.SwarmID)
+		return Peer{}, fmt.Errorf("node %s is a member of swarm %s, not of %s", p.NodeID, p.SwarmID, id.SwarmID)
 	}
 
 	return p, nil
@@ -230,7 +230,7 @@ func dialManager(
 	extraProtos ...string,
 ) (*managerConn, error) {
 	if id == nil {
-		return nil, errors.New("this node has no certificate of a swarm")
+		return nil, errors.New("this node has no certificate for a swarm")
 	}
 
 	s := &managerConn{}
@@ -262,7 +262,7 @@ func dialManager(
 		if errors.As(err, &refused) {
 			refused.Addr = addr
 		} else {
-			err = fmt.Errorf("the manager at %s did not take this node: %w", addr, err)
+			err = fmt.Errorf("the manager at %s did not accept this node: %w", addr, err)
 		}
 
 		return nil, errors.Join(err, s.raw.Close())

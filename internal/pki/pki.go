@@ -53,7 +53,7 @@ const (
 func NewAuthority(now time.Time) (*cluster.Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("making the swarm's root key: %w", err)
+		return nil, fmt.Errorf("generating the swarm's root key: %w", err)
 	}
 
 	serial, err := newSerial()
@@ -89,12 +89,12 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, fmt.Errorf("making the node's key: %w", err)
+		return nil, nil, fmt.Errorf("generating the node's key: %w", err)
 	}
 
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("making the certificate request: %w", err)
+		return nil, nil, fmt.Errorf("creating the certificate request: %w", err)
 	}
 	keyPEM, err = encodeKey(key)
 	if err != nil {
@@ -245,7 +245,7 @@ func ouForRole(role swarm.NodeRole) (string, error) {
 	case swarm.NodeRoleWorker:
 		return ouWorker, nil
 	}
-	return "", fmt.Errorf("unknown role of a node: %q", role)
+	return "", fmt.Errorf("unknown node role: %q", role)
 }
 
 func parseRequest(csrPEM []byte) (*x509.CertificateRequest, error) {
@@ -294,7 +294,7 @@ func parseRoot(rootPEM []byte) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("the swarm's root certificate cannot be read: %w", err)
 	}
 	if !root.IsCA {
-		return nil, fmt.Errorf("the certificate %q is not one of an authority", root.Subject.CommonName)
+		return nil, fmt.Errorf("the certificate %q is not a CA certificate", root.Subject.CommonName)
 	}
 
 	return root, nil
@@ -319,7 +319,7 @@ func encodePEM(kind string, der []byte) []byte {
 func newSerial() (*big.Int, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return nil, fmt.Errorf("making a serial number: %w", err)
+		return nil, fmt.Errorf("generating a serial number: %w", err)
 	}
 	return n.Add(n, big.NewInt(1)), nil
 }

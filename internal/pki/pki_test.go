@@ -239,7 +239,7 @@ func TestSignRefuses(t *testing.T) {
 		{"RSA", a, requestWith(rsaKey), "sw", "n", "worker", time.Hour, testNow, "RSA"},
 		{"Ed25519", a, requestWith(edKey), "sw", "n", "worker", time.Hour, testNow, "ed25519"},
 		{"P-521", a, requestWith(p521), "sw", "n", "worker", time.Hour, testNow, "P-521"},
-		{"role", a, csr, "sw", "n", "root", time.Hour, testNow, `unknown role of a node: "root"`},
+		{"role", a, csr, "sw", "n", "root", time.Hour, testNow, `unknown node role: "root"`},
 		{"no swarm", a, csr, "", "n", "worker", time.Hour, testNow, "cannot be signed"},
 		{"no node", a, csr, "sw", "", "worker", time.Hour, testNow, "cannot be signed"},
 		{"no validity", a, csr, "sw", "n", "worker", 0, testNow, "cannot be signed"},

@@ -87,10 +87,10 @@ func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cl
 	case !equalPublicKeys(key.Public(), root.PublicKey):
 		return nil, errors.New("the key does not belong to the desired CA certificate")
 	case root.CheckSignatureFrom(root) != nil:
-		return nil, errors.New("the desired CA certificate is not signed by itself: a root certificate is needed")
+		return nil, errors.New("the desired CA certificate is not self-signed: a root certificate is needed")
 	case root.MaxPathLen == 0 && root.MaxPathLenZero:
 		return nil, errors.New(
-			"the desired CA certificate permits no authority beneath it (pathlen:0): it could never be rotated again")
+			"the desired CA certificate allows no intermediate CA (pathlen:0): it could never be rotated again")
 	case root.NotAfter.Before(now.Add(minRootValidity)):
 		return nil, errors.New("CA certificate expires too soon")
 	case root.NotBefore.After(now):
@@ -129,7 +129,7 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 	}
 	if root.MaxPathLen == 0 && root.MaxPathLenZero {
 		return nil, errors.New(
-			"the swarm's root certificate permits no authority beneath it (pathlen:0): it cannot vouch for another root")
+			"the swarm's root certificate allows no intermediate CA (pathlen:0): it cannot cross-sign a new root")
 	}
 
 	next, err := parseRoot(nextPEM)

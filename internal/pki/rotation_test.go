@@ -214,7 +214,7 @@ func TestBringNext(t *testing.T) {
 		{"no key", cert, nil, "missing"},
 		{"nonsense", []byte("x"), key, "could not parse the desired CA certificate"},
 		{"two", append(append([]byte{}, cert...), cert...), key, "cannot contain multiple certificates"},
-		{"a leaf", externalRoot(t, k, func(c *x509.Certificate) { c.IsCA = false }), key, "not one of an authority"},
+		{"a leaf", externalRoot(t, k, func(c *x509.Certificate) { c.IsCA = false }), key, "not a CA certificate"},
 		{"another's key", cert, pkcs1, "does not belong"},
 		{"an encrypted key", cert, pem.EncodeToMemory(&pem.Block{
 			Type:    "EC PRIVATE KEY",

@@ -24,7 +24,7 @@ const (
 )
 
 // ErrSeal is returned by [Open] for a wrong key or modified data.
-var ErrSeal = errors.New("the seal does not open: the key is another one, or the bytes were changed")
+var ErrSeal = errors.New("decryption failed: the key is wrong, or the data was modified")
 
 // NewUnlockKey generates the key that the managers of an autolocked swarm need after a restart.
 func NewUnlockKey() []byte {

@@ -67,7 +67,7 @@ type endpoint struct {
 func (p *Plugins) findEndpoint(name string) (endpoint, error) {
 	var e endpoint
 	if name == "" || name != filepath.Base(name) || name[0] == '.' {
-		return e, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid name of a plugin: %q", name))
+		return e, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid plugin name: %q", name))
 	}
 
 	// Each file may also be in a subdirectory named after the plugin.
@@ -163,7 +163,7 @@ func (p *Plugins) call(ctx context.Context, name, kind, method string, in, out a
 		return fmt.Errorf("plugin %s: %w", name, err)
 	}
 	if !slices.Contains(manifest.Implements, kind) {
-		return fmt.Errorf("plugin %s does not implement the requested driver: it is no %s", name, kind)
+		return fmt.Errorf("plugin %s does not implement the requested driver: it is not a %s", name, kind)
 	}
 	if err := post(ctx, rt, base+"/"+method, in, out); err != nil {
 		return fmt.Errorf("plugin %s: %w", name, err)
@@ -197,7 +197,7 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 	case err != nil:
 		return transportError(ctx, err)
 	case len(data) > maxResponseBytes:
-		return fmt.Errorf("its answer has more than %d bytes", maxResponseBytes)
+		return fmt.Errorf("its response exceeds %d bytes", maxResponseBytes)
 	}
 
 	// Errors never quote a malformed response, since it may contain a secret.
@@ -209,7 +209,7 @@ func post(ctx context.Context, rt http.RoundTripper, addr string, in, out any) e
 		return fmt.Errorf("it answered %s with %s", req.URL.Path, resp.Status)
 	}
 	if json.Unmarshal(data, out) != nil {
-		return fmt.Errorf("its answer to %s is not as the protocol wants it", req.URL.Path)
+		return fmt.Errorf("its response to %s is malformed", req.URL.Path)
 	}
 
 	return nil

@@ -145,7 +145,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 		"nowhere":   `"somewhere" begins with none of`,
 		"not-there": "no such file",
 		"gone":      `plugin "gone" not found: there is no ` + sockets + "/gone.sock",
-		"../x":      "invalid name of a plugin",
+		"../x":      "invalid plugin name",
 	} {
 		svc, task := sampleTask()
 		_, err := p.Secret(t.Context(), secretOf(name), svc, task)
@@ -169,10 +169,10 @@ func TestBadResponses(t *testing.T) {
 		{"an error", fakeDriver{response: `{"Err":"no such key"}`}, "plugin vault: no such key"},
 		{"an error with a status", fakeDriver{response: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
 		{"a status", fakeDriver{response: `{"Value":"Y2FuYXJ5"}`, status: 500}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
-		{"no base64", fakeDriver{response: `{"Value":"canary!"}`}, "plugin vault: its answer to /SecretProvider.GetSecret is not as the protocol wants it"},
+		{"no base64", fakeDriver{response: `{"Value":"canary!"}`}, "plugin vault: its response to /SecretProvider.GetSecret is malformed"},
 		{"nothing", fakeDriver{response: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
-		{"too much", fakeDriver{response: strings.Repeat("canary", 1<<18)}, "plugin vault: its answer has more than 1048576 bytes"},
-		{"another kind", fakeDriver{implements: "VolumeDriver"}, "plugin vault does not implement the requested driver: it is no secretprovider"},
+		{"too much", fakeDriver{response: strings.Repeat("canary", 1<<18)}, "plugin vault: its response exceeds 1048576 bytes"},
+		{"another kind", fakeDriver{implements: "VolumeDriver"}, "plugin vault does not implement the requested driver: it is not a secretprovider"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.driver.implements == "" {

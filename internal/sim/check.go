@@ -251,7 +251,7 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 		for _, p := range t.HostPorts {
 			port := fmt.Sprint(t.NodeID, " ", p.Protocol, p.PublishedPort)
 			if other := onPort[port]; isPlaced(t) && other != "" && !w.opts.Late {
-				w.failf("tasks %s and %s have one port of a node: %s", other, t.ID, port)
+				w.failf("tasks %s and %s share a host port: %s", other, t.ID, port)
 			}
 
 			if isPlaced(t) {

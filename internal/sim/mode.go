@@ -121,14 +121,14 @@ func (ck *checker) checkNewTask(before *store.Snapshot, svc *cluster.Service, t 
 	}
 
 	if isBetweenRuns(svc) {
-		w.failf("task %s of service %s is of no run: %+v", t.ID, svc.ID, svc.Schedule)
+		w.failf("task %s of service %s belongs to no run: %+v", t.ID, svc.ID, svc.Schedule)
 	}
 
 	if svc.JobStatus != nil {
 		for o := range before.TasksByService(svc.ID) {
 			sameWork := o.SlotClaim() == t.SlotClaim() && inCurrentRun(svc, o)
 			if sameWork && o.Status.State == swarm.TaskStateComplete && !ck.changedSinceRound(o) {
-				w.failf("task %s of %s.%s does again what task %s has done", t.ID, svc.ID, slotName(t), o.ID)
+				w.failf("task %s of %s.%s repeats the work of task %s", t.ID, svc.ID, slotName(t), o.ID)
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func (ck *checker) checkNewTask(before *store.Snapshot, svc *cluster.Service, t 
 
 	active := ok && n.Status.State != swarm.NodeStateDown && n.Spec.Availability == swarm.NodeAvailabilityActive
 	if !active || !satisfiesTask(n, t) {
-		w.failf("task %s of global service %s was made for node %s, which is not for it", t.ID, svc.ID, t.NodeID)
+		w.failf("task %s of global service %s was made for node %s, which is not eligible", t.ID, svc.ID, t.NodeID)
 	}
 
 	if svc.JobStatus != nil && n.CreatedAt.After(svc.JobStatus.LastExecution) {
@@ -183,7 +183,7 @@ func (w *world) checkJob(snap *store.Snapshot, s *cluster.Service) {
 	}
 
 	if working > *j.MaxConcurrent {
-		w.failf("%d tasks of job %s are at work, at most %d", working, s.ID, *j.MaxConcurrent)
+		w.failf("%d tasks of job %s are active, at most %d", working, s.ID, *j.MaxConcurrent)
 	}
 }
 
@@ -261,14 +261,14 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 
 		if isBetweenRuns(s) {
 			if live > 0 {
-				return fmt.Sprintf("job %s has %d slots at work between its runs", s.ID, live)
+				return fmt.Sprintf("job %s has %d active slots between its runs", s.ID, live)
 			}
 
 			return ""
 		}
 
 		if want := min(*m.ReplicatedJob.TotalCompletions-ended, *m.ReplicatedJob.MaxConcurrent); live != want {
-			return fmt.Sprintf("job %s has %d slots at work and %d that have ended, of %d", s.ID, live, ended, *m.ReplicatedJob.TotalCompletions)
+			return fmt.Sprintf("job %s has %d active slots and %d that have ended, of %d", s.ID, live, ended, *m.ReplicatedJob.TotalCompletions)
 		}
 
 		return ""
@@ -290,7 +290,7 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 		case wanted && !st.live && !st.completed && !st.exhausted:
 			return fmt.Sprintf("global service %s has no task on node %s", s.ID, n.ID)
 		case !wanted && st.live && !isNodePaused(snap, n.ID):
-			return fmt.Sprintf("global service %s has a task on node %s, which is not for it", s.ID, n.ID)
+			return fmt.Sprintf("global service %s has a task on node %s, which is not eligible", s.ID, n.ID)
 		}
 	}
 

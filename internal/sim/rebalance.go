@@ -42,7 +42,7 @@ func (ck *checker) checkMove(after *store.Snapshot, t *cluster.Task) {
 
 	ck.world.stats.Moved++
 	if !svc.Rebalancing && svc.Spec.Labels[cluster.LabelRebalance] != cluster.RebalanceAuto {
-		ck.world.failf("task %s moves and nobody wants service %s to be balanced", t.ID, svc.ID)
+		ck.world.failf("task %s moves although service %s is not being rebalanced", t.ID, svc.ID)
 	}
 
 	if isUpdating(svc) {

@@ -109,13 +109,13 @@ func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service
 
 		for _, o := range s.Schedule.Runs[:i] {
 			if r.Run != 0 && r.Run == o.Run || !r.Scheduled.IsZero() && !r.Scheduled.After(o.Scheduled) {
-				w.failf("service %s has two runs for one: %+v and %+v", s.ID, o, r)
+				w.failf("service %s has duplicate runs: %+v and %+v", s.ID, o, r)
 			}
 		}
 	}
 
 	if working > 1 {
-		w.failf("service %s has %d runs at work: %+v", s.ID, working, s.Schedule.Runs)
+		w.failf("service %s has %d active runs: %+v", s.ID, working, s.Schedule.Runs)
 	}
 
 	if s.Schedule.Next.Before(s.Schedule.Since) && !s.Schedule.Next.IsZero() {
@@ -150,7 +150,7 @@ func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service
 	for t := range before.TasksByService(s.ID) { // with "forbid", the previous run must have no live tasks
 		ofPrevRun := prev != nil && t.JobIteration != nil && t.JobIteration.Index == prev.Run
 		if ofPrevRun && t.WantsToRun() && !t.Ended() && !ck.changedSinceRound(t) {
-			w.failf("run %d of service %s began while task %s of run %d was at work", last.Run, s.ID, t.ID, prev.Run)
+			w.failf("run %d of service %s began while task %s of run %d was active", last.Run, s.ID, t.ID, prev.Run)
 		}
 	}
 }

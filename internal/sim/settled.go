@@ -202,7 +202,7 @@ func (w *world) checkSettled() {
 	for _, m := range w.managers {
 		m.catchUp()
 		if snapshotDigest(m.store.Snapshot()) != want {
-			w.failf("%s has other records than the log says", m.name)
+			w.failf("%s has records that differ from the log", m.name)
 		}
 	}
 
@@ -246,7 +246,7 @@ func (w *world) checkSettled() {
 		}
 
 		if a.version == 0 {
-			w.failf("node %s has never had the state", a.id)
+			w.failf("node %s never fetched its assignments", a.id)
 		}
 	}
 }

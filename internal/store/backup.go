@@ -50,7 +50,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 		return err
 	}
 	if !bytes.Equal(restoredSum.Sum(nil), sum.Sum(nil)) {
-		return errors.New("the backup was read back with other records than it was written with")
+		return errors.New("the backup failed verification: the records read back differ from those written")
 	}
 
 	_, err = w.Write(sum.Sum(nil))
@@ -67,7 +67,7 @@ func ReadBackup(r io.Reader) (*Store, error) {
 			return nil, body.err
 		}
 
-		return nil, fmt.Errorf("%w: it does not begin as a backup of Shoal does", ErrNoBackup)
+		return nil, fmt.Errorf("%w: it has no Shoal backup header", ErrNoBackup)
 	}
 
 	s := New()
@@ -82,9 +82,9 @@ func ReadBackup(r io.Reader) (*Store, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrNoBackup, err)
 	case !bytes.Equal(body.trailer, body.sum.Sum(nil)):
-		return nil, fmt.Errorf("%w: its digest is not that of its content: it was changed", ErrNoBackup)
+		return nil, fmt.Errorf("%w: its digest does not match its content: it was modified", ErrNoBackup)
 	case s.Index() == 0:
-		return nil, fmt.Errorf("%w: it is of no version of a swarm", ErrNoBackup)
+		return nil, fmt.Errorf("%w: it contains no swarm state", ErrNoBackup)
 	}
 
 	return s, nil

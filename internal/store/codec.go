@@ -127,7 +127,7 @@ func encodeEntry(e *decodedEntry, in *interner) (data []byte, decoded *decodedEn
 
 	data, err = encMode.Marshal(w)
 	if err == nil && !validUTF8Strings(data) {
-		err = errors.New("the change has a text that is not UTF-8")
+		err = errors.New("the change contains a string that is not valid UTF-8")
 	}
 
 	return data, decoded, err

@@ -75,7 +75,7 @@ func (s *Store) Restore(r io.Reader) error {
 		for n = 0; n < len(batch); n++ {
 			batch[n] = snapshotRecord{Data: batch[n].Data[:0]} // reuse the previous batch's buffer
 			if err := dec.Decode(&batch[n]); err != nil {
-				return fmt.Errorf("the snapshot is cut off or damaged: %w", err)
+				return fmt.Errorf("the snapshot is truncated or damaged: %w", err)
 			}
 			if batch[n].Kind == "" {
 				break

@@ -48,7 +48,7 @@ func Handler(c Containers) http.Handler {
 
 		info, err := c.Inspect(r.Context(), req.ContainerID)
 		if err == nil && (info.Config == nil || info.Config.Labels[labelTask] != req.TaskID) {
-			err = errdefs.ErrNotFound.WithMessage("container " + req.ContainerID + " is not of task " + req.TaskID)
+			err = errdefs.ErrNotFound.WithMessage("container " + req.ContainerID + " does not belong to task " + req.TaskID)
 		}
 		if err != nil {
 			status := http.StatusInternalServerError

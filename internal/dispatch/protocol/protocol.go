@@ -136,7 +136,7 @@ func (m *Mesh) Resolve(old *network.Ingress) (*network.Ingress, error) {
 		return in, nil
 	case m.Delta != nil:
 		if old == nil {
-			return nil, errors.New("a change of the routing mesh, but there is none")
+			return nil, errors.New("received a routing mesh delta without a mesh to apply it to")
 		}
 
 		d := &network.Delta{}
