@@ -1,17 +1,13 @@
 package consensus
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
-	berrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/sys/unix"
 )
 
@@ -103,135 +99,4 @@ func (s *logStore) GetUint64(key []byte) (uint64, error) {
 	}
 
 	return binary.BigEndian.Uint64(v), nil
-}
-
-// verify checks an existing file completely before bbolt opens it.
-func (s *logStore) verify() (err error) {
-	f, err := os.Open(s.path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer f.Close() // also releases the lock
-
-	if fi, err := f.Stat(); err != nil || fi.Size() == 0 { // empty after a crash before the first write
-		return err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
-		return s.openError(berrors.ErrTimeout)
-	}
-
-	p, err := newPageReader(f)
-	if err == nil {
-		err = s.verifyPages(p)
-	}
-
-	var named *damageError
-	if err != nil && !errors.As(err, &named) {
-		err = &damageError{fmt.Sprintf("the swarm's log %s", s.path), err}
-	}
-
-	return err
-}
-
-// ErrDamaged matches the error of [Open] when the log or the snapshots are unusable. That error names the damage.
-var ErrDamaged = errors.New("the swarm's log is damaged")
-
-// historyError makes an error of checkHistory match [ErrDamaged].
-type historyError struct{ error }
-
-func (historyError) Is(target error) bool { return target == ErrDamaged }
-func (e historyError) Unwrap() error      { return e.error }
-
-// damageError names a damaged part of the log.
-type damageError struct {
-	what string
-	err  error
-}
-
-func (d *damageError) Error() string { return d.what + " is damaged: " + d.err.Error() }
-func (d *damageError) Unwrap() error { return d.err }
-
-// Is makes the error match [ErrDamaged].
-func (d *damageError) Is(target error) bool { return target == ErrDamaged }
-
-func (s *logStore) verifyPages(p *pageReader) error {
-	buckets := map[string][]byte{}
-	err := p.walk(p.root, func(e leafElement) error {
-		if !e.bucket {
-			return fmt.Errorf("it has %q beside its buckets", e.key)
-		}
-
-		buckets[string(e.key)] = bytes.Clone(e.value)
-		return nil
-	})
-	if err != nil || len(buckets) == 0 { // no buckets after a crash between bbolt's first write and ours
-		return err
-	}
-
-	read := func(name []byte, fn func(k, v []byte) error) {
-		if err == nil {
-			err = p.walkBucket(buckets[string(name)], func(e leafElement) error {
-				if e.bucket {
-					return fmt.Errorf("it has a bucket %q in %q", e.key, name)
-				}
-
-				return fn(e.key, e.value)
-			})
-		}
-	}
-	checked := false
-	read(bucketMeta, func(_, v []byte) error {
-		checked = true
-		return s.verifyKey(v)
-	})
-	if err == nil && !checked {
-		err = errors.New("its key check is missing")
-	}
-
-	read(bucketEpochs, s.addEpoch)
-	read(bucketStable, func(k, v []byte) error {
-		_, err := s.openStable(k, v)
-		return err
-	})
-
-	var prev uint64
-	var l raft.Log
-	read(bucketLog, func(k, v []byte) error {
-		if len(k) != 8 {
-			return fmt.Errorf("it has an entry under %q", k)
-		}
-
-		i := binary.BigEndian.Uint64(k)
-		if prev != 0 && i != prev+1 {
-			return fmt.Errorf("entry %d is missing", prev+1)
-		}
-
-		prev = i
-		return s.openEntry(i, v, &l)
-	})
-	if err != nil {
-		return err
-	}
-
-	return p.checkFreeList()
-}
-
-// verifyKey checks that the file was written with s.key.
-func (s *logStore) verifyKey(check []byte) error {
-	if len(check) != saltSize+tagSize {
-		return errors.New("its key check is truncated")
-	}
-
-	want, err := newKeyCheck(s.key, check[:saltSize])
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(want, check) {
-		return fmt.Errorf("its key check failed: was it written with another key?")
-	}
-
-	return nil
 }

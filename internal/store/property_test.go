@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -311,4 +312,12 @@ func checkIndexes(t *rapid.T, s *store.Store, m model) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Fatal(d)
 	}
+}
+
+// recordingProposer records the entry instead of committing it.
+type recordingProposer struct{ entry []byte }
+
+func (p *recordingProposer) Propose(_ context.Context, entry []byte) (*store.Result, error) {
+	p.entry = entry
+	return &store.Result{}, nil
 }

@@ -9,113 +9,12 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
-	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/pki"
 )
-
-// trackedConn is a connection that records when it last received data, and its first read error.
-type trackedConn struct {
-	net.Conn
-	createdAt time.Time
-	lastRead  atomic.Int64 // nanoseconds since createdAt
-	readErr   atomic.Pointer[error]
-}
-
-// newTrackedConn wraps c. It has the kernel close a TCP connection whose data goes unacknowledged for deadTimeout.
-func newTrackedConn(c net.Conn, deadTimeout time.Duration) *trackedConn {
-	if t, ok := c.(*net.TCPConn); ok {
-		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{
-			Enable:   true,
-			Idle:     deadTimeout,
-			Interval: deadTimeout,
-			Count:    2,
-		})
-		if rc, err := t.SyscallConn(); err == nil {
-			_ = rc.Control(func(fd uintptr) {
-				millis := int(deadTimeout.Milliseconds())
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, millis)
-			})
-		}
-	}
-
-	return &trackedConn{Conn: c, createdAt: time.Now()}
-}
-
-func (c *trackedConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n > 0 {
-		c.lastRead.Store(int64(time.Since(c.createdAt)))
-	}
-	if err != nil {
-		c.readErr.CompareAndSwap(nil, &err)
-	}
-	return n, err
-}
-
-// closeReason explains why yamux closed its session on this connection.
-func (c *trackedConn) closeReason() error {
-	switch err := c.readErr.Load(); {
-	case err == nil:
-		return errors.New("the other end broke the protocol, or what was sent to it was lost")
-	case errors.Is(*err, io.EOF):
-		return errors.New("the other end closed it")
-	default:
-		return fmt.Errorf("the connection broke: %w", *err)
-	}
-}
-
-func (c *trackedConn) lastReceived() time.Time {
-	return c.createdAt.Add(time.Duration(c.lastRead.Load()))
-}
-
-// muxConn is the connection under yamux. yamux writes a frame's header and body separately; muxConn coalesces small
-// frames, which saves a TLS record and a system call. Close skips TLS's close_notify, which blocks if the peer is not
-// reading.
-type muxConn struct {
-	*tls.Conn
-	raw *trackedConn
-	// buf holds a frame header that awaits its body while headerPending is set.
-	buf           []byte
-	headerPending bool
-}
-
-const (
-	muxHeaderSize     = 12      // version (1), type (1), flags (2), stream (4), length (4)
-	maxCoalescedBytes = 4 << 10 // the largest body that is copied
-)
-
-// Write is not safe for concurrent use. yamux calls it from one goroutine.
-func (m *muxConn) Write(p []byte) (int, error) {
-	if !m.headerPending {
-		if len(p) == muxHeaderSize && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows
-			m.buf = append(m.buf[:0], p...)
-			m.headerPending = true
-			return len(p), nil
-		}
-
-		return m.Conn.Write(p)
-	}
-
-	m.headerPending = false
-	if len(p) <= maxCoalescedBytes {
-		m.buf = append(m.buf, p...)
-		p = nil
-	}
-
-	n := len(m.buf) - muxHeaderSize
-	if _, err := m.Conn.Write(m.buf); err != nil || p == nil {
-		return n, err
-	}
-
-	return m.Conn.Write(p)
-}
-
-func (m *muxConn) Close() error { return m.raw.Close() }
 
 // On a link or a Raft connection, the server first sends a welcome message: a code, a two-byte length and a text. It
 // gives a rejected peer the reason, which a TLS alert could not.
