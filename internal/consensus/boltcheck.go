@@ -98,7 +98,9 @@ func newPageReader(r io.ReaderAt) (*pageReader, error) {
 func validMeta(m []byte) bool {
 	h := fnv.New64a()
 	h.Write(m[:56])
-	return byteOrder.Uint32(m) == boltMagic && byteOrder.Uint32(m[4:]) == boltVersion && byteOrder.Uint64(m[56:]) == h.Sum64()
+	return byteOrder.Uint32(m) == boltMagic &&
+		byteOrder.Uint32(m[4:]) == boltVersion &&
+		byteOrder.Uint64(m[56:]) == h.Sum64()
 }
 
 // readPage reads a page and its overflow pages.
@@ -138,7 +140,7 @@ func (p *pageReader) walk(root uint64, fn func(leafElement) error) error {
 	return p.walkTree(root, nil, nil, 0, fn)
 }
 
-// walkBucket is like walk for a nested bucket, given its value in the parent.
+// walkBucket walks a nested bucket, given its value in the parent.
 func (p *pageReader) walkBucket(value []byte, fn func(leafElement) error) error {
 	if len(value) < bucketSize {
 		return errors.New("a bucket is truncated")

@@ -70,6 +70,7 @@ func TestEntriesAreReplacedOnceThereIsRoom(t *testing.T) {
 
 		return resp.Success
 	}
+
 	if !send(1, 0, 0, 9) {
 		t.Fatal("the first entries were not taken")
 	}

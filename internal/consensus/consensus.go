@@ -77,7 +77,8 @@ type Consensus struct {
 // A damaged log or snapshot yields an [ErrDamaged] that names the file and the damage. If there are other managers,
 // the remedy is to remove the directory and join again.
 func Open(cfg Config) (_ *Consensus, err error) {
-	if cfg.NodeID == "" || cfg.Addr == "" || cfg.Store == nil || cfg.Log == nil || (cfg.Layer == nil && cfg.Transport == nil) {
+	hasTransport := cfg.Layer != nil || cfg.Transport != nil
+	if cfg.NodeID == "" || cfg.Addr == "" || cfg.Store == nil || cfg.Log == nil || !hasTransport {
 		return nil, errors.New("consensus: node ID, address, store, log and layer are needed")
 	}
 	if len(cfg.Key) != keySize {
@@ -181,8 +182,8 @@ func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 		}
 
 		if first > m.Index+1 {
-			return errors.Join(damage, fmt.Errorf(
-				"the swarm's log in %s begins with entry %d and the newest good snapshot ends with %d: entries are missing",
+			return errors.Join(damage, fmt.Errorf("the swarm's log in %s begins with entry %d "+
+				"and the newest good snapshot ends with %d: entries are missing",
 				logs.path, first, m.Index))
 		}
 
@@ -220,6 +221,7 @@ func (c *Consensus) Bootstrap() error {
 func (c *Consensus) checkHeartbeatNow() {
 	c.reloadMu.Lock()
 	defer c.reloadMu.Unlock()
+
 	rc := c.raft.ReloadableConfig()
 	rc.HeartbeatTimeout = c.cfg.Tuning.Heartbeat + timeoutNudge
 	rc.ElectionTimeout = c.cfg.Tuning.Election + timeoutNudge
@@ -310,5 +312,6 @@ func (c *Consensus) Close() error {
 		c.leadership.close()
 		c.closeErr = errors.Join(err, c.logs.Close())
 	})
+
 	return c.closeErr
 }

@@ -183,6 +183,7 @@ func TestProposeHonoursItsDeadline(t *testing.T) {
 	ms := startGroup(t, 2, func(c *Config) {
 		c.Tuning.Heartbeat, c.Tuning.Lease, c.Tuning.Election = 5*time.Second, 5*time.Second, 5*time.Second
 	})
+
 	ms[1].Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
@@ -336,6 +337,7 @@ func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
 func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 	ms := startGroup(t, 2, nil)
 	late := startMember(t, "late", "127.0.0.1:0", t.TempDir(), nil)
+
 	// On a busy machine, leadership may change during writes this large.
 	byLeader := func(what string, do func(*member) error) {
 		t.Helper()
@@ -356,6 +358,7 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 			return false
 		})
 	}
+
 	for i := range 12 {
 		byLeader("a large entry is written", func(m *member) error {
 			if hasTask(m, fmt.Sprint("big", i)) { // written by an unacknowledged attempt

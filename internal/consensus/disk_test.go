@@ -188,6 +188,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 			}
 		}
 	}
+
 	tests := []struct {
 		name   string
 		damage func(*testing.T, string)
@@ -249,6 +250,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
+
 	t.Run("an empty file of a crash", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "log.db")
 		if err := os.WriteFile(path, nil, 0o600); err != nil {
@@ -399,6 +401,7 @@ func TestASealedStreamShowsEveryChange(t *testing.T) {
 
 		return err
 	}
+
 	good := b.Bytes()
 	if err := read(good, testKey(), "binding"); err != nil {
 		t.Fatal(err)

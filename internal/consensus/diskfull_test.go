@@ -29,6 +29,7 @@ func mountSmallDisk(t *testing.T, size int) string {
 			t.Error(err)
 		}
 	})
+
 	return dir
 }
 
@@ -87,6 +88,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 			mustWrite(t, ms[0], "before")
 			free := fillDisk(t, disk)
 			done := 0
+
 			// Write enough to make the log file grow, and change leaders along the way.
 			for done < 60 {
 				id := fmt.Sprint("t", done)
@@ -110,6 +112,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 
 					return false
 				})
+
 				done++
 				if done%20 == 0 {
 					for _, m := range ms {
@@ -128,7 +131,9 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 			}
 
 			free()
-			eventually(t, "the full one has all again", func() bool { return hasTask(ms[full], "t59") && hasTask(ms[full], "t0") && hasTask(ms[full], "before") })
+			eventually(t, "the full one has all again", func() bool {
+				return hasTask(ms[full], "t59") && hasTask(ms[full], "t0") && hasTask(ms[full], "before")
+			})
 		})
 	}
 }

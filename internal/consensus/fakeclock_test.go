@@ -77,6 +77,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 				}
 			}
 		}()
+
 		began := time.Now()
 		if err := ms[0].Bootstrap(); err != nil {
 			t.Fatal(err)
@@ -110,18 +111,21 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 
 		disconnect(transports, 0)
 		began = time.Now()
+
 		// The old leader has not noticed the partition yet.
 		lost, read := make(chan error, 1), make(chan error, 1)
 		go func() {
 			_, err := ms[0].ReadIndex(t.Context())
 			read <- err
 		}()
+
 		go func() {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			_, err := writeTask(ctx, ms[0], "lost")
 			lost <- err
 		}()
+
 		var leader *member
 		for leader == nil {
 			time.Sleep(10 * time.Millisecond)
@@ -257,6 +261,7 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 	}
 
 	t.Logf("mean %s, worst %s", sum/runs, worst)
+
 	// One heartbeat timeout plus an occasional split vote averages 1.2 s, give or take 0.1 s over this many runs.
 	if mean := sum / runs; mean > 1600*time.Millisecond || worst > 4*time.Second {
 		t.Errorf("a leader's death is healed after %s on average, %s at worst", mean, worst)
@@ -339,6 +344,7 @@ func TestAReadWhileAMemberIsRemovedUnderAFakeClock(t *testing.T) {
 
 			read <- err
 		}()
+
 		time.Sleep(10 * time.Millisecond)
 		if err := ms[0].Remove(t.Context(), ms[1].id); err != nil {
 			t.Fatal(err)

@@ -44,8 +44,10 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 			tx.Write(store.PutBoth(task))
 			return nil
 		})
+
 		return n, err
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	for i := range counters {

@@ -152,6 +152,7 @@ func waitForLeader(t testing.TB, ms []*member) *member {
 
 		return false
 	})
+
 	return l
 }
 

@@ -24,9 +24,11 @@ func newFutureTracker() *futureTracker { return &futureTracker{idle: make(chan s
 func (f *futureTracker) begin() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.draining {
 		return false
 	}
+
 	f.count++
 	return true
 }
@@ -34,6 +36,7 @@ func (f *futureTracker) begin() bool {
 func (f *futureTracker) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.count--
 	if f.count == 0 && f.draining {
 		close(f.idle)
@@ -46,12 +49,14 @@ func (f *futureTracker) drain(timeout time.Duration) {
 	f.draining = true
 	none := f.count == 0
 	f.mu.Unlock()
+
 	if none {
 		return
 	}
 
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
+
 	select {
 	case <-f.idle:
 	case <-timer.C:

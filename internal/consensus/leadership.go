@@ -30,6 +30,7 @@ func newLeadershipQueue() *leadershipQueue {
 func (l *leadershipQueue) run() {
 	defer close(l.done)
 	defer close(l.out)
+
 	var queue []bool
 	for {
 		var out chan bool

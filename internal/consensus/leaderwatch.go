@@ -24,6 +24,7 @@ func (c *Consensus) watchLeader() {
 	interval := timeout / checksPerTimeout
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+
 	timer := silenceTimer{timeout: timeout, maxStep: maxIntervalsPerCheck * interval}
 	last := time.Now()
 	for {
@@ -69,6 +70,7 @@ func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed ti
 
 	before := s.sum
 	s.sum += min(elapsed, s.maxStep)
+
 	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
 	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
 	return before < limit && s.sum >= limit

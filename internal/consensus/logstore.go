@@ -206,9 +206,11 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 func (s *logStore) getRecent(index uint64, l *raft.Log) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+
 	if len(s.recent) == 0 || index < s.recent[0].Index || index > s.last {
 		return false
 	}
+
 	*l = *s.recent[index-s.recent[0].Index]
 	return true
 }
@@ -227,6 +229,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.mu.RLock()
 	last := s.last
 	s.mu.RUnlock()
+
 	first := logs[0].Index
 	gap := last != 0 && first > last+1
 	err := s.db.Update(func(tx *bbolt.Tx) error {
@@ -264,6 +267,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.first == 0 || gap || first < s.first {
 		s.first = first
 	}
@@ -310,6 +314,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	s.mu.Lock()
 	first, last := s.first, s.last
 	s.mu.Unlock()
+
 	low, high = max(low, first), min(high, last)
 	if first == 0 || low > high {
 		return nil
@@ -327,6 +332,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	s.mu.Lock()
 	s.clearRecentLocked()
 	s.mu.Unlock()
+
 	for low <= high {
 		to := min(high, low+deleteBatchSize-1)
 		err := s.db.Update(func(tx *bbolt.Tx) error { return deleteEntries(tx.Bucket(bucketLog), low, to) })
@@ -349,6 +355,7 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 
 func deleteEntries(b *bbolt.Bucket, from, to uint64) error {
 	c := b.Cursor()
+
 	// Delete moves the cursor, so seek again each time.
 	for k, _ := c.Seek(indexKey(from)); k != nil && binary.BigEndian.Uint64(k) <= to; k, _ = c.Seek(indexKey(from)) {
 		if err := c.Delete(); err != nil {
@@ -424,7 +431,9 @@ func (s *logStore) openEntry(index uint64, v []byte, l *raft.Log) error {
 	}
 
 	*l = raft.Log{Index: index, Type: raft.LogType(plain[0]), Term: binary.BigEndian.Uint64(plain[1:])}
-	if sec, nsec := int64(binary.BigEndian.Uint64(plain[9:])), binary.BigEndian.Uint32(plain[17:]); sec != 0 || nsec != 0 {
+	sec := int64(binary.BigEndian.Uint64(plain[9:]))
+	nsec := binary.BigEndian.Uint32(plain[17:])
+	if sec != 0 || nsec != 0 {
 		l.AppendedAt = time.Unix(sec, int64(nsec))
 	}
 

@@ -50,6 +50,7 @@ func (c *Consensus) Reachable(id string) bool {
 	if id == c.cfg.NodeID {
 		return true
 	}
+
 	last, ok := c.transport.lastContact(raft.ServerID(id))
 	return ok && c.IsLeader() && time.Since(last.at) < 2*c.cfg.Tuning.Heartbeat
 }
@@ -95,6 +96,7 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 	}
 
 	sid, saddr := raft.ServerID(id), raft.ServerAddress(addr)
+
 	// Only responses from now on count as progress.
 	c.transport.forgetContact(sid)
 	if !known {
@@ -127,9 +129,11 @@ func (c *Consensus) AddVoter(ctx context.Context, id, addr string) error {
 func (c *Consensus) rollBackAdd(id raft.ServerID) error {
 	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout) // the caller's context has expired
 	defer cancel()
+
 	if err := c.waitFuture(ctx, c.raft.RemoveServer(id, 0, rollbackTimeout)); err != nil {
 		return fmt.Errorf("removing it again: %w", err)
 	}
+
 	c.transport.forgetContact(id)
 	return nil
 }
@@ -139,6 +143,7 @@ func (c *Consensus) waitCaughtUp(ctx context.Context, id raft.ServerID) error {
 	target := c.raft.LastIndex()
 	t := time.NewTicker(catchUpPollInterval)
 	defer t.Stop()
+
 	for {
 		if last, ok := c.transport.lastContact(id); ok && last.lastLog >= target {
 			return nil
@@ -241,6 +246,7 @@ func (c *Consensus) lockMembership(
 		<-c.membershipLock
 		cancel()
 	}
+
 	servers, err = c.Servers()
 	if err == nil && !c.IsLeader() {
 		err = store.ErrNotLeader

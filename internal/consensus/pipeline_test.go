@@ -24,6 +24,7 @@ func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 			}
 		}
 	}()
+
 	leader := newTransport(raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil))
 	defer leader.Close()
 	p, err := leader.AppendEntriesPipeline("there", follower.LocalAddr())
@@ -43,6 +44,7 @@ func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 
 		sent <- nil
 	}()
+
 	select {
 	case err := <-sent:
 		if err != nil {

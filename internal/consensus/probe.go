@@ -57,6 +57,7 @@ func (d *probedDisk) write(w Write, do func() error) error {
 	if err := do(); err != nil {
 		return err
 	}
+
 	d.probe.AfterWrite(w)
 	return nil
 }

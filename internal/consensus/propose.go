@@ -22,6 +22,7 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 
 	ctx, cancel, timeout := withDeadline(ctx)
 	defer cancel()
+
 	f := c.raft.Apply(entry, timeout)
 	if err := c.waitFuture(ctx, f); err != nil {
 		switch {
@@ -59,6 +60,7 @@ func withDeadline(ctx context.Context) (context.Context, context.CancelFunc, tim
 	if d, ok := ctx.Deadline(); ok {
 		return ctx, func() {}, max(time.Until(d), time.Millisecond)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	return ctx, cancel, operationTimeout
 }
@@ -73,8 +75,10 @@ func (c *Consensus) waitFuture(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
 	go func() {
 		defer c.inflight.end()
+
 		done <- f.Error()
 	}()
+
 	select {
 	case err := <-done:
 		return err

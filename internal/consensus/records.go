@@ -74,5 +74,6 @@ func Records(ctx context.Context, c Config) (*store.Store, error) {
 
 		return nil
 	})
+
 	return f.store, err
 }

@@ -30,6 +30,7 @@ func raiseEpoch(ctx context.Context, s *store.Store) error {
 		tx.Write(store.PutState(sw))
 		return nil
 	})
+
 	return err
 }
 

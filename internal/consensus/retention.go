@@ -30,6 +30,7 @@ func (c *Consensus) SetRetention(r Retention) error {
 
 	c.reloadMu.Lock()
 	defer c.reloadMu.Unlock()
+
 	rc := c.raft.ReloadableConfig()
 	rc.SnapshotThreshold, rc.TrailingLogs = r.Interval, max(r.Trailing, r.Interval)
 	if c.cfg.Tuning.TrailingLogs != 0 {
@@ -51,6 +52,7 @@ func (s *snapshotStore) setRetained(old uint64) error {
 	keep := max(minRetained, int(min(old, maxRetained))+1)
 	s.keepMu.Lock()
 	defer s.keepMu.Unlock()
+
 	if keep == s.keep {
 		return nil
 	}

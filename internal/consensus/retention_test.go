@@ -18,6 +18,7 @@ func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
 
 		return len(dirs)
 	}
+
 	writes := 0
 	snapshot := func() {
 		t.Helper()
@@ -28,6 +29,7 @@ func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
 			return m.Stats().SnapshotIndex > before
 		})
 	}
+
 	for range 30 {
 		writes++
 		mustWrite(t, m, fmt.Sprintf("t%d", writes))

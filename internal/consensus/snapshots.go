@@ -60,6 +60,7 @@ func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshotStore, er
 		keep:   minRetained,
 	}
 	s.inner.Store(inner)
+
 	// Raft neither lists nor removes the partial snapshots that a crash leaves behind.
 	partial, err := filepath.Glob(filepath.Join(s.dir, "*.tmp"))
 	if err != nil {
@@ -127,6 +128,7 @@ func (s *snapshotStore) verify(id string) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(io.Discard, rc)
 	return errors.Join(err, rc.Close())
 }

@@ -66,6 +66,7 @@ func (s *logStore) Get(key []byte) (val []byte, err error) {
 		val, err = s.openStable(key, v)
 		return err
 	})
+
 	return val, err
 }
 

@@ -59,6 +59,7 @@ func newTransport(inner raft.Transport) *transport {
 func (t *transport) lastContact(id raft.ServerID) (contact, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	c, ok := t.peers[id]
 	return c, ok
 }
@@ -86,6 +87,7 @@ func (t *transport) AppendEntries(
 		sent := *args // Raft reuses args
 		return t.Transport.AppendEntries(id, target, &sent, resp)
 	})
+
 	switch {
 	case err == nil:
 		t.recordResponse(id, resp.LastLog, heartbeat)
@@ -103,6 +105,7 @@ var errAddrChanged = errors.New("a manager's address changed")
 func (t *transport) notifyAddrChanged() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	close(t.addrChanged)
 	t.addrChanged = make(chan struct{})
 }
@@ -115,6 +118,7 @@ func (t *transport) sendInterruptibly(
 	t.mu.Lock()
 	addrChanged := t.addrChanged
 	t.mu.Unlock()
+
 	var got raft.AppendEntriesResponse
 	done := make(chan error, 1)
 	go func() { done <- send(&got) }() // bounded by rpcTimeout
@@ -150,6 +154,7 @@ func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 func (t *transport) recordHeartbeatSent(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	b := t.heartbeats[id]
 	b.sent = time.Now()
 	t.heartbeats[id] = b
@@ -158,6 +163,7 @@ func (t *transport) recordHeartbeatSent(id raft.ServerID) {
 func (t *transport) recordResponse(id raft.ServerID, lastLog uint64, heartbeat bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.peers[id] = contact{time.Now(), lastLog}
 	if b := t.heartbeats[id]; heartbeat && b.acked != nil {
 		close(b.acked)
@@ -179,6 +185,7 @@ func (t *transport) waitReachable(id raft.ServerID) {
 
 	ticker := time.NewTicker(peerGoneTimeout)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-b.acked:
@@ -189,6 +196,7 @@ func (t *transport) waitReachable(id raft.ServerID) {
 			t.mu.Lock()
 			gone := time.Since(t.heartbeats[id].sent) >= peerGoneTimeout
 			t.mu.Unlock()
+
 			if gone {
 				return
 			}
@@ -202,8 +210,10 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	if err != nil {
 		return nil, err
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	return newPipeline(p, t.addrChanged), nil
 }
 

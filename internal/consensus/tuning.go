@@ -66,6 +66,7 @@ func (t Tuning) withDefaults() Tuning {
 			*d = v
 		}
 	}
+
 	setDefault(&t.Heartbeat, defaultHeartbeatTimeout)
 	setDefault(&t.Election, max(defaultElectionTimeout, t.Heartbeat))
 	setDefault(&t.Lease, min(defaultLeaseTimeout, t.Heartbeat))

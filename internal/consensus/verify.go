@@ -91,6 +91,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 			})
 		}
 	}
+
 	checked := false
 	read(bucketMeta, func(_, v []byte) error {
 		checked = true

@@ -50,6 +50,7 @@ func TestAVoteSurvivesACrash(t *testing.T) {
 
 		return resp.Granted
 	}
+
 	if !requestVote("a") {
 		t.Fatal("the first candidate of the term does not get the vote")
 	}

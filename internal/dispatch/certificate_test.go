@@ -25,6 +25,7 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 				tx.Write(store.PutState(n))
 			})
 		}
+
 		setTLSInfo("m1", old)
 		setTLSInfo("n1", old)
 		w.update(func(tx *store.Tx) {
@@ -32,6 +33,7 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 			sw.TLSInfo, sw.RootRotationInProgress = next, true
 			tx.Write(store.PutState(sw))
 		})
+
 		srv := w.startLeader()
 		certificateOf := func(id string) protocol.Certificate {
 			t.Helper()
@@ -42,6 +44,7 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 
 			return *resp.Certificate
 		}
+
 		if c := certificateOf("m1"); !c.Wants(old) || c.Wants(next) || !c.Knows(old) || c.Spread <= 0 {
 			t.Errorf("a manager: %+v", c)
 		}

@@ -48,6 +48,7 @@ func (s *Server) setClockOffset(node string, offset time.Duration) bool {
 func (s *Server) ClockOffset(nodeID string) time.Duration {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
+
 	if contact := s.liveness.nodes[nodeID]; contact != nil {
 		return contact.clockOffset
 	}

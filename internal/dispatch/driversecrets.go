@@ -70,6 +70,7 @@ func (d *driverSecrets) resolveIDs(snap *store.Snapshot, t *cluster.Task, ids []
 func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *cluster.Secret, t *cluster.Task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if _, ok := d.files[fileID]; ok {
 		return
 	}
@@ -78,10 +79,12 @@ func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *clust
 	go func() {
 		ctx, cancel := context.WithTimeout(d.ctx, driverTimeout)
 		defer cancel()
+
 		f := d.fetch(ctx, snap, s, t)
 		f.ID = fileID
 		d.mu.Lock()
 		defer d.mu.Unlock()
+
 		if _, wanted := d.files[fileID]; wanted {
 			d.files[fileID] = f
 			d.fetched[fileID] = struct{}{}
@@ -90,10 +93,11 @@ func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *clust
 	}()
 }
 
-// forget drops a file that no task needs any more.
+// forget drops a file that is no longer needed.
 func (d *driverSecrets) forget(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	delete(d.files, id)
 	delete(d.fetched, id)
 }
@@ -102,6 +106,7 @@ func (d *driverSecrets) forget(id string) {
 func (d *driverSecrets) takeFetched() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	ids := slices.Collect(maps.Keys(d.fetched))
 	clear(d.fetched)
 	return ids
@@ -111,6 +116,7 @@ func (d *driverSecrets) takeFetched() []string {
 func (d *driverSecrets) takePayload(id string) (f protocol.File, version uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	f, ok = d.files[id]
 	if ok && !f.Pending {
 		d.files[id] = protocol.File{ID: id}
@@ -119,7 +125,7 @@ func (d *driverSecrets) takePayload(id string) (f protocol.File, version uint64,
 	return f, version, ok
 }
 
-// fetchFromDriver is the server's [fetchFunc].
+// fetchFromDriver implements [fetchFunc] with Config.Secret. Its errors name this manager.
 func (s *Server) fetchFromDriver(
 	ctx context.Context,
 	snap *store.Snapshot,

@@ -128,6 +128,7 @@ func TestASecretReachesNoOtherNode(t *testing.T) {
 			s.Spec.Labels = map[string]string{"a": "b"}
 			tx.Write(store.PutSpec(s))
 		})
+
 		time.Sleep(10 * time.Second)
 		count := func(s *stream) (n int) {
 			for {
@@ -144,6 +145,7 @@ func TestASecretReachesNoOtherNode(t *testing.T) {
 				}
 			}
 		}
+
 		if n := count(other); n != 0 {
 			t.Errorf("node n2 was sent the secret %d times", n)
 		}
@@ -190,6 +192,7 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 			o.ServiceID = "another"
 			tx.Write(store.PutBoth(o))
 		})
+
 		service := w.task("a").ServiceID
 		srv := w.startLeader()
 		sess, elsewhere := mustOpen(t, w.dial(srv, "n1")), mustOpen(t, w.dial(srv, "n2"))
@@ -211,6 +214,7 @@ func TestCredentialsGoWhereTheirTasksAre(t *testing.T) {
 
 			return all["docker.io/library/hello"]
 		}
+
 		w.create(&cluster.Credentials{ID: service, Auth: map[string]string{"docker.io/library/hello": "canary-1"}})
 		if got := auth(sess.next()); got != "canary-1" {
 			t.Errorf("new credentials are %q", got)

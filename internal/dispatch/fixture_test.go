@@ -50,6 +50,7 @@ func newWorld(t testing.TB, nodes ...string) *world {
 			tx.Write(store.Create(n))
 		}
 	})
+
 	return w
 }
 
@@ -124,6 +125,7 @@ func (w *world) startServer(rt http.RoundTripper) *dispatch.Server {
 		Leader:   func() (http.RoundTripper, bool, error) { return rt, rt == nil, nil },
 		Managers: func() []swarm.Peer { return []swarm.Peer{{NodeID: "m1", Addr: "198.18.0.1:2377"}} },
 	})
+
 	w.run(s)
 	if rt == nil {
 		s.BecomeLeader()
@@ -140,6 +142,7 @@ func (w *world) run(s *dispatch.Server) {
 			w.t.Error(err)
 		}
 	})
+
 	w.t.Cleanup(func() {
 		cancel()
 		wg.Wait()
@@ -184,6 +187,7 @@ func openSession(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest
 			s.frames <- f
 		}
 	}()
+
 	return s, nil
 }
 

@@ -67,6 +67,7 @@ func (l *livenessTracker) reportNow() {
 func (l *livenessTracker) record(node string, at time.Time, applied *uint64, local, left bool) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	contact := l.nodes[node]
 	if contact == nil {
 		contact = &nodeContact{}
@@ -92,6 +93,7 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, loc
 func (l *livenessTracker) age(node string) (time.Duration, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	contact, ok := l.nodes[node]
 	if !ok {
 		return 0, false
@@ -121,6 +123,7 @@ func (s *Server) BecomeLeader() {
 func (s *Server) LastHeard(nodeID string) (at time.Time, ok bool) {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
+
 	contact := s.liveness.nodes[nodeID]
 	if contact == nil || s.liveness.leaderSince.IsZero() || contact.at.Before(s.liveness.leaderSince) {
 		return time.Time{}, false
@@ -132,6 +135,7 @@ func (s *Server) LastHeard(nodeID string) (at time.Time, ok bool) {
 func (s *Server) LeaderSince() time.Time {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
+
 	if s.liveness.leaderSince.IsZero() {
 		return time.Time{}
 	}
@@ -142,6 +146,7 @@ func (s *Server) LeaderSince() time.Time {
 func (s *Server) Applied(nodeID string) uint64 {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
+
 	if contact := s.liveness.nodes[nodeID]; contact != nil {
 		return contact.applied
 	}
@@ -152,6 +157,7 @@ func (s *Server) Applied(nodeID string) uint64 {
 func (s *Server) Gone(nodeID string) bool {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
+
 	contact := s.liveness.nodes[nodeID]
 	return contact != nil && contact.left
 }
@@ -276,6 +282,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 func (s *Server) runLivenessReports(ctx context.Context) error {
 	tick := time.NewTicker(livenessReportInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:
@@ -314,6 +321,7 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, leaderCallTimeout)
 	defer cancel()
+
 	for len(req.Nodes) > 0 {
 		part := req.Nodes[:min(len(req.Nodes), maxNodesPerReport)]
 		req.Nodes = req.Nodes[len(part):]
@@ -332,6 +340,7 @@ const maxNodesPerReport = 20_000
 func (l *livenessTracker) buildReport() protocol.HeardRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var req protocol.HeardRequest
 	for id, contact := range l.nodes {
 		age := time.Since(contact.at)

@@ -151,6 +151,7 @@ func TestAJumpOfTimeMakesNobodySilent(t *testing.T) {
 		s := w.startLeader()
 		heartbeat(t, w.dial(s, "n1"), 0)
 		time.Sleep(time.Second)
+
 		// An entry from a manager whose clock is an hour fast moves swarm time forward.
 		before := w.store.Now()
 		type entry struct {
@@ -192,6 +193,7 @@ func TestNotifyOnNews(t *testing.T) {
 			Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
 			Notify: func(string) { mu.Lock(); calls++; mu.Unlock() },
 		})
+
 		w.run(s)
 		l := w.dial(s, "n1")
 		expect := func(what string, want int) {
@@ -205,6 +207,7 @@ func TestNotifyOnNews(t *testing.T) {
 
 			calls = 0
 		}
+
 		sess := mustOpen(t, l)
 		expect("a session begins", 1)
 		for range 5 {

@@ -107,6 +107,7 @@ func (s *Server) Network(node string) *network.Desired {
 	s.mu.Lock()
 	v := s.view
 	s.mu.Unlock()
+
 	if v == nil {
 		return nil
 	}

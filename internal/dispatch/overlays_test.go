@@ -40,6 +40,7 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 			withNetwork(newTask("t1", "n1", 0), "a", "10.1.0.5"), withNetwork(newTask("t2", "n2", 0), "b", "10.2.0.5"))
 		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 		var have []*network.Overlay
+
 		// nextNetworks reads frames until the node's networks change, and formats each as "NETWORK: ENDPOINTS".
 		nextNetworks := func() []string {
 			t.Helper()
@@ -68,17 +69,20 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 				return out
 			}
 		}
+
 		expect := func(got []string, want ...string) {
 			t.Helper()
 			if !slices.Equal(got, want) {
 				t.Errorf("the node knows %q, want %q", got, want)
 			}
 		}
+
 		expect(nextNetworks(), "a: 10.1.0.5")
 		w.create(withNetwork(newTask("t3", "n2", 0), "a", "10.1.0.6")) // another node's task on the same network
 		expect(nextNetworks(), "a: 10.1.0.5 10.1.0.6")
 		w.create(withNetwork(newTask("t4", "n1", 0), "b", "10.2.0.6"))
 		expect(nextNetworks(), "a: 10.1.0.5 10.1.0.6", "b: 10.2.0.5 10.2.0.6")
+
 		// A terminal task's network is dropped, although the task's record remains.
 		w.update(func(tx *store.Tx) {
 			task, _ := store.Get[*cluster.Task](tx.Snapshot, "t1")
@@ -86,7 +90,9 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 			task.Status.State = swarm.TaskStateFailed
 			tx.Write(store.PutState(task))
 		})
+
 		expect(nextNetworks(), "b: 10.2.0.5 10.2.0.6")
+
 		// The node gets changes only for networks that it has a task on.
 		w.create(withNetwork(newTask("t5", "n2", 0), "a", "10.1.0.7"))
 		w.create(withNetwork(newTask("t6", "n2", 0), "b", "10.2.0.7"))
@@ -134,6 +140,7 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 				task.Status.State = []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
 				return task
 			}
+
 			for range 60 {
 				w.update(func(tx *store.Tx) {
 					id := []string{pick("a", 3), pick("s", 3), pick("t", 9), pick("t", 9), pick("t", 9), pick("n", 3)}[r.IntN(6)]
@@ -160,6 +167,7 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 						tx.Write(store.Delete(old))
 					}
 				})
+
 				time.Sleep(time.Second)
 				snap := w.store.Snapshot()
 				all := network.DeriveOverlays(network.Input{

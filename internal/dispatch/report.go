@@ -53,6 +53,7 @@ func newReportQueue() reportQueue { return reportQueue{wake: make(chan struct{},
 func (q *reportQueue) add(r *report) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if len(q.queue) >= maxQueuedReports {
 		return errors.New("this manager has too many statuses to write")
 	}
@@ -70,6 +71,7 @@ func (q *reportQueue) add(r *report) error {
 func (q *reportQueue) takeBatch() []*report {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	n, i := 0, 0
 	for ; i < len(q.queue); i++ {
 		n += q.queue[i].size()
@@ -272,6 +274,7 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 		if err != nil {
 			return err
 		}
+
 		conflict = errors.Join(errs...)
 		if conflict == nil {
 			return nil

@@ -112,6 +112,7 @@ func TestReportAuthorization(t *testing.T) {
 					}},
 					Forwarded: tc.forwarded,
 				})
+
 				took := w.task("a").Status.State == swarm.TaskStateRunning
 				if tc.refusal == "" && (err != nil || !took) {
 					t.Errorf("not taken: %v", err)
@@ -136,6 +137,7 @@ func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 			n.Spec.Role = swarm.NodeRoleWorker
 			tx.Write(store.PutSpec(n))
 		})
+
 		l := w.dial(w.startLeader(), "m2")
 		err := protocol.Post(t.Context(), l, protocol.PathStatus, protocol.StatusRequest{Forwarded: true,
 			Nodes: []protocol.NodeReport{{
@@ -346,6 +348,7 @@ func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 				return nil, false, errors.New("no quorum")
 			},
 		})
+
 		w.run(s)
 		l := w.dial(s, "n1")
 		err := report(l, "n1", statusAt("a", swarm.TaskStateRunning, 1))
@@ -357,6 +360,7 @@ func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 		beat := func() error {
 			return protocol.Post(t.Context(), l, protocol.PathHeartbeat, protocol.HeartbeatRequest{})
 		}
+
 		if err := beat(); err != nil {
 			t.Errorf("a heartbeat at first: %v", err)
 		}

@@ -58,6 +58,7 @@ func (sess *session) markDirtyLocked(taskID string) {
 	if sess.dirty == nil {
 		sess.dirty = map[string]struct{}{}
 	}
+
 	sess.dirty[taskID] = struct{}{}
 	sess.notify()
 }
@@ -122,6 +123,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 func (s *Server) admitSession(ctx context.Context, node string, req *protocol.SessionRequest) (int, error) {
 	catchUpCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
+
 	if err := s.waitView(catchUpCtx, 0); err != nil {
 		return http.StatusServiceUnavailable, errors.New("this manager is starting")
 	}
@@ -147,6 +149,7 @@ func (s *Server) admitSession(ctx context.Context, node string, req *protocol.Se
 
 	recordCtx, cancel := context.WithTimeout(ctx, nodeRecordTimeout)
 	defer cancel()
+
 	for {
 		snap := s.cfg.Store.Snapshot()
 		if _, ok := store.Get[*cluster.Node](snap, node); ok {
@@ -176,9 +179,11 @@ func epochOf(snap *store.Snapshot) uint64 {
 func (s *Server) registerSession(sess *session) *view {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if old := s.sessions[sess.node]; old != nil {
 		old.cancel(errReplaced)
 	}
+
 	s.sessions[sess.node] = sess
 	return s.view
 }
@@ -200,6 +205,7 @@ func (s *Server) unregisterSession(sess *session) {
 func (s *Server) cancelSessions(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, sess := range s.sessions {
 		sess.cancel(cause)
 	}
@@ -218,6 +224,7 @@ func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *
 
 	keepAlive := time.NewTimer(sess.period / 2)
 	defer keepAlive.Stop()
+
 	for {
 		idle := false
 		select {
@@ -235,6 +242,7 @@ func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *
 		v, dirty := s.view, sess.dirty
 		sess.dirty = nil // take ownership of the map
 		s.mu.Unlock()
+
 		f, changed, err := sess.incrementalFrame(v, dirty)
 		if err != nil {
 			return err

@@ -72,6 +72,7 @@ func TestSessionSendsAllThenWhatChanges(t *testing.T) {
 		}
 
 		w.updateTask("a", func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
+
 		// The status is not echoed, so the next frame carries the desired state.
 		if f := sess.next(); !slices.Equal(taskIDs(f.Tasks), []string{"a"}) || f.Tasks[0].DesiredState != swarm.TaskStateShutdown {
 			t.Errorf("after a stop: %+v", f)
@@ -165,6 +166,7 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 						}
 					}
 				}
+
 				for i := range 60 {
 					id := fmt.Sprint("t", rng.IntN(6))
 					old, ok := store.Get[*cluster.Task](w.store.Snapshot(), id)
@@ -338,6 +340,7 @@ func TestWhoMayHaveASession(t *testing.T) {
 			n.ID, n.Spec.Role = "new", swarm.NodeRoleWorker
 			w.create(n)
 		})
+
 		mustOpen(t, w.dial(srv, "new"))
 
 		sess := mustOpen(t, w.dial(srv, "n1"))

@@ -35,6 +35,7 @@ type usageTracker struct {
 func (u *usageTracker) record(task string, m cluster.Usage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if u.tasks == nil {
 		u.tasks = map[string]cluster.Usage{}
 	}
@@ -50,6 +51,7 @@ func (u *usageTracker) record(task string, m cluster.Usage) {
 func (s *Server) Usage(taskID string) (cluster.Usage, bool) {
 	s.usage.mu.Lock()
 	defer s.usage.mu.Unlock()
+
 	u, ok := s.usage.tasks[taskID]
 	if ok {
 		u.At = s.cfg.Store.Now().Add(-time.Since(u.At))
@@ -72,6 +74,7 @@ func (s *Server) servicesToMeasure(snap *store.Snapshot, node string) []string {
 
 	scaled := s.usage.autoscaled
 	s.usage.mu.Unlock()
+
 	if len(scaled) == 0 {
 		return nil
 	}
@@ -127,6 +130,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 	if !self {
 		ctx, cancel := context.WithTimeout(r.Context(), leaderCallTimeout)
 		defer cancel()
+
 		req.Forwarded = true
 		if err := protocol.Post(ctx, rt, protocol.PathUsage, req); err != nil {
 			writeError(w, http.StatusServiceUnavailable, err)

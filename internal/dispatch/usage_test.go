@@ -22,6 +22,7 @@ func TestUsageReachesTheLeader(t *testing.T) {
 		postUsage := func(node string, req protocol.UsageRequest) error {
 			return protocol.Post(t.Context(), w.dial(follower, node), protocol.PathUsage, req)
 		}
+
 		if err := postUsage("n1", protocol.UsageRequest{NodeID: "n1", Tasks: []protocol.TaskUsage{
 			{TaskID: "a", NanoCPUs: 5, MemoryBytes: 7, Connections: 2.5},
 			{TaskID: "b", NanoCPUs: 9},
@@ -89,6 +90,7 @@ func TestNodesAreToldWhatToMeasure(t *testing.T) {
 
 			return r.Measure
 		}
+
 		if got := toMeasure("n1"); got != nil {
 			t.Errorf("of a service that is scaled by hand: %v", got)
 		}

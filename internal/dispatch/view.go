@@ -49,6 +49,7 @@ type meshView struct {
 func (s *Server) runViews(ctx context.Context) error {
 	w, snap := s.cfg.Store.Watch()
 	defer w.Close()
+
 	v, err := s.buildView(nil, snap, snap.Index(), dirtyNetworks{all: true})
 	if err != nil {
 		return err
@@ -58,6 +59,7 @@ func (s *Server) runViews(ctx context.Context) error {
 
 	tick := time.NewTicker(time.Second) // the list of managers may change without a record
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-w.Ready():
@@ -68,6 +70,7 @@ func (s *Server) runViews(ctx context.Context) error {
 		}
 
 		began := time.Now()
+
 		// The order matters. Reading the index first ensures that Take returns all events up to it. Taking the
 		// snapshot last ensures that it covers those events. Anything newer in it is reported again by later events.
 		version := s.cfg.Store.Index()
@@ -125,6 +128,7 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 
 		return strings.Compare(a.Addr, b.Addr)
 	})
+
 	if old != nil {
 		v.mesh = old.mesh
 		v.overlays = old.overlays
@@ -166,6 +170,7 @@ func nextMesh(old meshView, in *network.Ingress) (meshView, error) {
 		if d == nil {
 			return old, nil
 		}
+
 		m.delta, err = store.Marshal(d)
 		if err != nil {
 			return old, fmt.Errorf("encoding a change of the routing mesh: %w", err)
@@ -184,6 +189,7 @@ func (m *meshView) fullUpdate() (*protocol.Mesh, error) {
 	if m.ingress == nil {
 		return &protocol.Mesh{}, nil
 	}
+
 	b, err := m.encoded()
 	if err != nil {
 		return nil, fmt.Errorf("encoding the routing mesh: %w", err)
@@ -286,6 +292,7 @@ func (s *Server) waitView(ctx context.Context, version uint64) error {
 		s.mu.Lock()
 		v, next := s.view, s.viewChanged
 		s.mu.Unlock()
+
 		if v != nil && v.version >= version {
 			return nil
 		}

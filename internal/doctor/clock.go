@@ -21,7 +21,8 @@ func (h *Host) checkClock(_ context.Context, f *Facts) []Finding {
 	if worst != nil {
 		comparison = fmt.Sprintf("%s off that of %s", worst.Offset.Abs().Round(time.Millisecond), worst.Of)
 		if worst.Offset.Abs() > f.MaxOffset {
-			return finding(check, Failure, remedy, "%s, more than %s: certificates and the order of logs suffer", comparison, f.MaxOffset)
+			return finding(check, Failure, remedy,
+				"%s, more than %s: certificates and the order of logs suffer", comparison, f.MaxOffset)
 		}
 	}
 
@@ -32,5 +33,5 @@ func (h *Host) checkClock(_ context.Context, f *Facts) []Finding {
 		return finding(check, Warning, remedy, "not synchronized, according to the kernel; %s", comparison)
 	}
 
-	return finding(check, OK, "", "synchronized; %s", comparison)
+	return okFinding(check, "synchronized; %s", comparison)
 }

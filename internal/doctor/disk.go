@@ -32,17 +32,21 @@ func (h *Host) checkDiskUsage(f *Facts, d Disk, where string) []Finding {
 		gb    = 1e9
 	)
 
-	state := fmt.Sprintf("%s: %.1f of %.1f GB free, %d %% used", where, float64(d.Free)/gb, float64(d.Blocks)/gb, d.Used)
+	state := fmt.Sprintf("%s: %.1f of %.1f GB free, %d %% used",
+		where, float64(d.Free)/gb, float64(d.Blocks)/gb, d.Used)
 	switch {
 	case f.Full > 0 && d.Used > f.Full:
-		return finding(check, Failure, prune, "%s; above %d %% the node takes no new tasks, until it is at %d %%", state, f.Full, f.Full-f.Relief)
+		return finding(check, Failure, prune,
+			"%s; above %d %% the node takes no new tasks, until it is at %d %%", state, f.Full, f.Full-f.Relief)
 	case d.UsedInodes > maxInodePercent:
-		return finding(check, Failure, prune, "%s; %d %% of its inodes are used, and no file can be created once they run out", state, d.UsedInodes)
+		return finding(check, Failure, prune,
+			"%s; %d %% of its inodes are used, and no file can be created once they run out", state, d.UsedInodes)
 	case f.Full > 0 && d.Used > f.Full-f.Relief:
 		return finding(check, Warning, prune, "%s; above %d %% the node takes no new tasks", state, f.Full)
 	case f.Cleanup > 0 && d.Used > f.Cleanup:
-		return finding(check, Warning, prune, "%s; above %d %% images that no container has used for a day are removed", state, f.Cleanup)
+		return finding(check, Warning, prune,
+			"%s; above %d %% images that no container has used for a day are removed", state, f.Cleanup)
 	}
 
-	return finding(check, OK, "", "%s", state)
+	return okFinding(check, "%s", state)
 }

@@ -198,6 +198,11 @@ func finding(check string, level Level, remedy, format string, args ...any) []Fi
 	}}
 }
 
+// okFinding returns the result of a check that passed.
+func okFinding(check, format string, args ...any) []Finding {
+	return finding(check, OK, "", format, args...)
+}
+
 // readFile returns the trimmed content of a small file under h.Root. ok is false if it cannot be read.
 func (h *Host) readFile(name string) (text string, ok bool) {
 	data, err := fs.ReadFile(h.Root, name)
@@ -207,6 +212,7 @@ func (h *Host) readFile(name string) (text string, ok bool) {
 func runCommand(ctx context.Context, input, name string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.Output()
@@ -249,6 +255,7 @@ func DiskOf(dir string) (Disk, error) {
 
 		return int((used*100 + used + left - 1) / (used + left)) // rounded up, as df does
 	}
+
 	return Disk{
 		Used:       percent(s.Blocks-s.Bfree, s.Bavail),
 		UsedInodes: percent(s.Files-s.Ffree, s.Ffree),

@@ -221,7 +221,8 @@ func TestFindings(t *testing.T) {
 		"another one's port of encrypted networks": {host: func(h *Host) {
 			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
 		},
-			want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes", "ss -lunp 'sport = :7946'"}},
+			want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes",
+				"ss -lunp 'sport = :7946'"}},
 		"no encryption": {
 			facts: func(f *Facts) { f.Unencrypted = "no /dev/net/tun" },
 			want:  Finding{"encryption", Warning, "go to other nodes: no /dev/net/tun", "modprobe wireguard"},

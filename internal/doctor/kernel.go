@@ -50,7 +50,8 @@ func (h *Host) checkDevNull(context.Context, *Facts) []Finding {
 	if err == nil && null.Mode()&fs.ModeCharDevice != 0 {
 		return nil
 	}
-	return finding("/dev/null", Failure, "rm -f /dev/null && mknod -m 666 /dev/null c 1 3", "it is not a device: containers read what other programs wrote to it")
+	return finding("/dev/null", Failure, "rm -f /dev/null && mknod -m 666 /dev/null c 1 3",
+		"it is not a device: containers read what other programs wrote to it")
 }
 
 func (h *Host) checkKernel(context.Context, *Facts) []Finding {
@@ -90,13 +91,15 @@ func (h *Host) checkKernel(context.Context, *Facts) []Finding {
 			remedy = "depmod -a " + h.Release
 		}
 
-		return finding("kernel", level, remedy, "Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), modulesHint)
+		return finding("kernel", level, remedy,
+			"Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), modulesHint)
 	case len(unknown) > 0:
-		return finding("kernel", Warning, "modprobe configs", "Linux %s has an unknown configuration: neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
+		return finding("kernel", Warning, "modprobe configs", "Linux %s has an unknown configuration: "+
+			"neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
 			h.Release, h.Release, strings.Join(unknown, ", "))
 	}
 
-	return finding("kernel", OK, "", "Linux %s has all required features, according to %s", h.Release, source)
+	return okFinding("kernel", "Linux %s has all required features, according to %s", h.Release, source)
 }
 
 // maxKernelConfigBytes limits how much of the kernel's configuration is read. It is typically 300 KB.
@@ -167,24 +170,29 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 
 		return missing
 	}
+
 	if text, ok := h.readFile("sys/fs/cgroup/cgroup.controllers"); ok {
 		have := strings.Fields(text)
 		if missing := missingFrom(have); len(missing) > 0 {
-			return finding(check, Failure, enableControllersCommand(missing), "version 2, without %s: container limits that need them are refused", strings.Join(missing, ", "))
+			return finding(check, Failure, enableControllersCommand(missing),
+				"version 2, without %s: container limits that need them are refused", strings.Join(missing, ", "))
 		}
 
 		delegated, _ := h.readFile("sys/fs/cgroup/cgroup.subtree_control")
 		if missing := missingFrom(strings.Fields(delegated)); len(missing) > 0 {
-			return finding(check, Warning, "echo '+"+strings.Join(missing, " +")+"' > /sys/fs/cgroup/cgroup.subtree_control",
-				"version 2, with %s; %s is not delegated to cgroups below the root yet", strings.Join(have, " "), strings.Join(missing, ", "))
+			return finding(check, Warning, "echo '+"+strings.Join(missing, " +")+
+				"' > /sys/fs/cgroup/cgroup.subtree_control",
+				"version 2, with %s; %s is not delegated to cgroups below the root yet",
+				strings.Join(have, " "), strings.Join(missing, ", "))
 		}
 
-		return finding(check, OK, "", "version 2, with %s, delegated", strings.Join(have, " "))
+		return okFinding(check, "version 2, with %s, delegated", strings.Join(have, " "))
 	}
 
 	text, ok := h.readFile("proc/cgroups")
 	if !ok {
-		return finding(check, Failure, "mount -t cgroup2 cgroup2 /sys/fs/cgroup", "the kernel has none, or /proc is not mounted")
+		return finding(check, Failure, "mount -t cgroup2 cgroup2 /sys/fs/cgroup",
+			"the kernel has none, or /proc is not mounted")
 	}
 
 	var have []string
@@ -195,18 +203,20 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	}
 
 	if missing := missingFrom(have); len(missing) > 0 {
-		return finding(check, Failure, enableControllersCommand(missing), "version 1, without %s: container limits that need them are refused", strings.Join(missing, ", "))
+		return finding(check, Failure, enableControllersCommand(missing),
+			"version 1, without %s: container limits that need them are refused", strings.Join(missing, ", "))
 	}
 
 	for _, c := range requiredControllers() {
 		name := strings.Replace(c, "io", "blkio", 1)
 		if _, err := fs.Stat(h.Root, "sys/fs/cgroup/"+name); err != nil {
-			mount := fmt.Sprintf("mkdir -p /sys/fs/cgroup/%[1]s && mount -t cgroup -o %[1]s %[1]s /sys/fs/cgroup/%[1]s", name)
+			mount := fmt.Sprintf("mkdir -p /sys/fs/cgroup/%[1]s && mount -t cgroup -o %[1]s %[1]s /sys/fs/cgroup/%[1]s",
+				name)
 			return finding(check, Failure, mount, "version 1, and %s is not mounted", name)
 		}
 	}
 
-	return finding(check, OK, "", "version 1, with %s", strings.Join(have, " "))
+	return okFinding(check, "version 1, with %s", strings.Join(have, " "))
 }
 
 // enableControllersCommand returns a command that enables cgroup controllers on the kernel command line and reboots.
@@ -226,8 +236,19 @@ type program struct {
 var versionPattern = regexp.MustCompile(`v?(\d+)\.(\d+)(\.\d+)?\S*`)
 
 func (h *Host) checkPrograms(ctx context.Context, f *Facts) []Finding {
-	runc := program{check: "runc", name: f.Runtime, pkg: "runc", minVersion: [2]int{1, 1}}
-	nft := program{check: "nft", name: "nft", pkg: "nftables", minVersion: [2]int{1, 0}}
+	runc := program{
+		check:      "runc",
+		name:       f.Runtime,
+		pkg:        "runc",
+		minVersion: [2]int{1, 1},
+	}
+	nft := program{
+		check:      "nft",
+		name:       "nft",
+		pkg:        "nftables",
+		minVersion: [2]int{1, 0},
+	}
+
 	return append(h.checkProgram(ctx, runc), h.checkProgram(ctx, nft)...)
 }
 
@@ -248,8 +269,9 @@ func (h *Host) checkProgram(ctx context.Context, p program) []Finding {
 	major, _ := strconv.Atoi(match[1])
 	minor, _ := strconv.Atoi(match[2])
 	if major < p.minVersion[0] || major == p.minVersion[0] && minor < p.minVersion[1] {
-		return finding(p.check, Warning, install, "version %s is older than %d.%d, the oldest tested version", installed, p.minVersion[0], p.minVersion[1])
+		return finding(p.check, Warning, install,
+			"version %s is older than %d.%d, the oldest tested version", installed, p.minVersion[0], p.minVersion[1])
 	}
 
-	return finding(p.check, OK, "", "version %s", installed)
+	return okFinding(p.check, "version %s", installed)
 }

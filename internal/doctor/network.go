@@ -32,26 +32,29 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 	owner, held := h.Owner("tcp", netip.IPv4Unspecified(), f.Port)
 	switch {
 	case !held && f.Member:
-		all = append(all, finding(swarm, OK, "", "free: this node is a worker, which needs none")...)
+		all = append(all, okFinding(swarm, "free: this node is a worker, which needs none")...)
 	case !held:
-		all = append(all, finding(swarm, OK, "", "free")...)
+		all = append(all, okFinding(swarm, "free")...)
 	case strings.HasPrefix(owner, "process shoald "):
-		all = append(all, finding(swarm, OK, "", "held by shoald")...)
+		all = append(all, okFinding(swarm, "held by shoald")...)
 	default:
 		all = append(all, finding(swarm, Failure, fmt.Sprintf("ss -ltnp 'sport = :%d'", f.Port),
-			"held by %s: 'swarm init' and 'swarm join' as a manager need it; or choose another port with --listen-addr", cmp.Or(owner, "a process that cannot be seen from here"))...)
+			"held by %s: 'swarm init' and 'swarm join' as a manager need it; or choose another port with --listen-addr",
+			cmp.Or(owner, "a process that cannot be seen from here"))...)
 	}
 
 	tunnels := fmt.Sprintf("port %d/udp", f.Tunnels)
 	owner, held = h.Owner("udp", netip.IPv4Unspecified(), f.Tunnels)
 	switch {
 	case !held:
-		all = append(all, finding(tunnels, OK, "", "free")...)
+		all = append(all, okFinding(tunnels, "free")...)
 	case owner == "":
 		// The kernel's VXLAN socket can be shared with other programs, whose tunnels have different VNIs.
-		all = append(all, finding(tunnels, OK, "", "held by the kernel, for tunnels")...)
+		all = append(all, okFinding(tunnels, "held by the kernel, for tunnels")...)
 	default:
-		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels), "held by %s: tunnels to other nodes need it; or choose another port with 'swarm init --data-path-port'", owner)...)
+		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels),
+			"held by %s: tunnels to other nodes need it; or choose another port with 'swarm init --data-path-port'",
+			owner)...)
 	}
 
 	return all
@@ -66,14 +69,17 @@ func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 	switch {
 	case held && owner != "" && !strings.HasPrefix(owner, "process shoal-wireguard "):
 		return finding(check, Warning, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Encrypted),
-			`%d/udp is held by %s: tasks on encrypted networks go to other nodes. Free it, or set "encrypted-port" in daemon.json`, f.Encrypted, owner)
+			`%d/udp is held by %s: tasks on encrypted networks go to other nodes. `+
+				`Free it, or set "encrypted-port" in daemon.json`, f.Encrypted, owner)
 	case f.Unencrypted != "":
-		return finding(check, Warning, "modprobe wireguard", "tasks on encrypted networks go to other nodes: %s", f.Unencrypted)
+		return finding(check, Warning, "modprobe wireguard",
+			"tasks on encrypted networks go to other nodes: %s", f.Unencrypted)
 	case loaded || options["CONFIG_WIREGUARD"] == "y":
-		return finding(check, OK, "", "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.Encrypted)
+		return okFinding(check, "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.Encrypted)
 	}
 
-	return finding(check, OK, "", "of encrypted networks: by WireGuard in user space, port %d/udp, which is far slower than the kernel's; this kernel has none", f.Encrypted)
+	return okFinding(check, "of encrypted networks: by WireGuard in user space, port %d/udp, "+
+		"which is far slower than the kernel's; this kernel has none", f.Encrypted)
 }
 
 func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
@@ -85,6 +91,7 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	nft := func(ctx context.Context, input string, args ...string) ([]byte, error) {
 		return h.Run(ctx, input, "nft", args...)
 	}
+
 	rules, err := firewall.Read(ctx, nft)
 	if err != nil {
 		return finding(check, Warning, "nft list ruleset", "%s", err)
@@ -101,17 +108,18 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	}
 
 	if legacy, _ := h.readFile("proc/net/ip_tables_names"); strings.Contains(legacy, "filter") {
-		all = append(all, finding(check, Warning, "iptables-legacy -S FORWARD", "iptables-legacy has rules that cannot be read here: check that they accept packets on shoal+")...)
+		all = append(all, finding(check, Warning, "iptables-legacy -S FORWARD",
+			"iptables-legacy has rules that cannot be read here: check that they accept packets on shoal+")...)
 	}
 
 	switch {
 	case len(all) > 0:
 		return all
 	case f.Managed:
-		return finding(check, OK, "", `nobody drops what is forwarded; "firewall" is "manage"`)
+		return okFinding(check, `nobody drops what is forwarded; "firewall" is "manage"`)
 	}
 
-	return finding(check, OK, "", "nobody drops what is forwarded")
+	return okFinding(check, "nobody drops what is forwarded")
 }
 
 func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {
@@ -121,11 +129,12 @@ func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {
 	var all []Finding
 	switch v, ok := h.readFile("proc/sys/net/ipv4/ip_forward"); {
 	case v == "1":
-		all = finding("ip_forward", OK, "", "%s is 1", name)
+		all = okFinding("ip_forward", "%s is 1", name)
 	case ok && !f.Running:
-		all = finding("ip_forward", OK, "", "%s is %s; shoald turns it on", name, v)
+		all = okFinding("ip_forward", "%s is %s; shoald turns it on", name, v)
 	case ok:
-		all = finding("ip_forward", Failure, remedy, "%s is %s, though shoald turns it on: containers reach nothing, and nothing reaches them. Something turns it off again", name, v)
+		all = finding("ip_forward", Failure, remedy, "%s is %s, though shoald turns it on: "+
+			"containers reach nothing, and nothing reaches them. Something turns it off again", name, v)
 	default:
 		all = finding("ip_forward", Failure, remedy, "%s cannot be read", name)
 	}
@@ -133,11 +142,13 @@ func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {
 	const bridge = "net.bridge.bridge-nf-call-iptables"
 	switch v, ok := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables"); {
 	case !ok:
-		return append(all, finding("bridge-nf-call", OK, "", "br_netfilter is not loaded: frames between containers of a host are not filtered")...)
+		return append(all, okFinding("bridge-nf-call",
+			"br_netfilter is not loaded: frames between containers of a host are not filtered")...)
 	case v == "1":
-		return append(all, finding("bridge-nf-call", OK, "", "%s is 1: frames between containers of a host pass its packet filter, where Shoal lets them through; see firewall", bridge)...)
+		return append(all, okFinding("bridge-nf-call", "%s is 1: frames between containers of a host "+
+			"pass its packet filter, where Shoal lets them through; see firewall", bridge)...)
 	default:
-		return append(all, finding("bridge-nf-call", OK, "", "%s is %s", bridge, v)...)
+		return append(all, okFinding("bridge-nf-call", "%s is %s", bridge, v)...)
 	}
 }
 
@@ -154,9 +165,10 @@ func (h *Host) checkConntrack(context.Context, *Facts) []Finding {
 		n, _ := strconv.Atoi(text)
 		return n
 	}
+
 	count, limit := readInt("nf_conntrack_count"), readInt("nf_conntrack_max")
 	if limit <= 0 {
-		return finding(check, OK, "", "no limit on connections, or none has been tracked yet")
+		return okFinding(check, "no limit on connections, or none has been tracked yet")
 	}
 
 	used := count * 100 / limit
@@ -167,10 +179,11 @@ func (h *Host) checkConntrack(context.Context, *Facts) []Finding {
 	case used >= conntrackWarnPercent:
 		level = Warning
 	default:
-		return finding(check, OK, "", "%d of %d connections", count, limit)
+		return okFinding(check, "%d of %d connections", count, limit)
 	}
 
-	return finding(check, level, fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit), "%d of %d connections, %d %%: when all are used, new ones are dropped", count, limit, used)
+	return finding(check, level, fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit),
+		"%d of %d connections, %d %%: when all are used, new ones are dropped", count, limit, used)
 }
 
 // uplink returns the interface of the IPv4 default route, or "" if there is none.
@@ -189,7 +202,7 @@ func (h *Host) uplink() string {
 	return ""
 }
 
-// uplink6 is like uplink for IPv6. For the file's format, see rt6_info_route in Linux's net/ipv6/route.c.
+// uplink6 does the same for IPv6. For the file's format, see rt6_info_route in Linux's net/ipv6/route.c.
 func (h *Host) uplink6() string {
 	text, ok := h.readFile("proc/thread-self/net/ipv6_route")
 	if !ok {
@@ -226,7 +239,7 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	}
 
 	if name == "" {
-		return finding(check, OK, "", "there is no default route whose interface would carry tunnels")
+		return okFinding(check, "there is no default route whose interface would carry tunnels")
 	}
 
 	underlay, err := h.MTU(name)
@@ -237,7 +250,8 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	plain := underlay - overhead.Of(from, false)
 	encrypted := underlay - overhead.Of(from, true)
 	if plain < minMTU {
-		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name), "%s has %d bytes and leaves %d for overlay networks, fewer than %d", name, underlay, plain, minMTU)
+		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name),
+			"%s has %d bytes and leaves %d for overlay networks, fewer than %d", name, underlay, plain, minMTU)
 	}
 
 	mesh := plain
@@ -246,10 +260,13 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	}
 
 	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > mesh {
-		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh), "%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost", name, underlay, mesh, tunnel)
+		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh),
+			"%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost",
+			name, underlay, mesh, tunnel)
 	}
 
-	return finding(check, OK, "", "%s has %d bytes, which leaves %d for overlay networks, and %d for encrypted ones", name, underlay, plain, encrypted)
+	return okFinding(check, "%s has %d bytes, which leaves %d for overlay networks, and %d for encrypted ones",
+		name, underlay, plain, encrypted)
 }
 
 // checkPeers probes the other nodes in parallel.
@@ -259,6 +276,7 @@ func (h *Host) checkPeers(ctx context.Context, f *Facts) []Finding {
 	for i, p := range f.Peers {
 		go func() {
 			defer func() { done <- struct{}{} }()
+
 			found[i] = h.checkPeer(ctx, p, f)
 		}()
 	}
@@ -284,6 +302,7 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 	check := "peer " + host
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout+udpProbeTimeout)
 	defer cancel()
+
 	began := time.Now()
 	c, err := h.Dial(ctx, "tcp", net.JoinHostPort(host, port))
 	if err != nil {
@@ -304,10 +323,12 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 	_ = c.Close()
 	tunnels := strconv.Itoa(int(f.Tunnels))
 	if h.udpRefused(ctx, net.JoinHostPort(host, tunnels)) {
-		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host), "%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no overlay network yet", port, took, tunnels)
+		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host),
+			"%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no overlay network yet",
+			port, took, tunnels)
 	}
 
-	return finding(check, OK, "", "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)
+	return okFinding(check, "%s/tcp: connected within %s; %s/udp: not refused", port, took, tunnels)
 }
 
 // udpRefused reports whether the host at addr rejects UDP packets to that port. The probe is a VXLAN header without

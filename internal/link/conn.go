@@ -30,6 +30,7 @@ func newTrackedConn(c net.Conn, deadTimeout time.Duration) *trackedConn {
 			Interval: deadTimeout,
 			Count:    2,
 		})
+
 		if rc, err := t.SyscallConn(); err == nil {
 			_ = rc.Control(func(fd uintptr) {
 				millis := int(deadTimeout.Milliseconds())
@@ -84,7 +85,7 @@ const (
 	maxCoalescedBytes = 4 << 10 // the largest body that is copied
 )
 
-// Write is not safe for concurrent use. yamux calls it from one goroutine.
+// Write holds back a data frame's header until its body arrives. yamux calls it from one goroutine.
 func (m *muxConn) Write(p []byte) (int, error) {
 	if !m.headerPending {
 		if len(p) == muxHeaderSize && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows

@@ -60,10 +60,12 @@ func (c *controlStream) setPeerTimeout(timeout time.Duration) {
 func (c *controlStream) takePending() ([]byte, time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var out []byte
 	for _, id := range c.pendingStops {
 		out = appendFrame(out, frameStopSending, id)
 	}
+
 	c.pendingStops = nil
 	return out, c.keepAlive
 }
@@ -73,6 +75,7 @@ func (c *controlStream) writeLoop(done <-chan struct{}, deadTimeout time.Duratio
 	out := appendFrame(nil, frameDeadTimeout, uint32(max(1, deadTimeout.Milliseconds())))
 	timer := time.NewTimer(keepAliveInterval)
 	defer timer.Stop()
+
 	for {
 		if len(out) > 0 {
 			if _, err := c.stream.Write(out); err != nil {

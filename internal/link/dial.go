@@ -109,6 +109,7 @@ func (j *JoinClient) Close() {
 	if c := j.firstConn.Swap(nil); c != nil {
 		_ = (*c).Close()
 	}
+
 	j.transport.CloseIdleConnections()
 }
 

@@ -37,7 +37,8 @@ func (s *Server) epoch() uint64 {
 func (s *Server) checkEpoch(p Peer, peerEpoch uint64) error {
 	if epoch := s.epoch(); max(peerEpoch, 1) < epoch {
 		return &supersededError{fmt.Sprintf(
-			"manager %s is of epoch %s of the swarm, which goes on in epoch %s without it: make it leave and join again",
+			"manager %s is of epoch %s of the swarm, which goes on in epoch %s without it: "+
+				"make it leave and join again",
 			p.NodeID, cluster.FormatEpoch(max(peerEpoch, 1)), cluster.FormatEpoch(epoch))}
 	}
 	return nil

@@ -31,6 +31,7 @@ func TestRaftOfAnEpochThatIsOverIsRefused(t *testing.T) {
 				}
 			}
 		}()
+
 		c, err := other.Dial(raft.ServerAddress(srv.Addr().String()), 5*time.Second)
 		if err == nil {
 			c.Close()

@@ -193,6 +193,7 @@ func dialTLS(
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
+
 	raw, err := dial.dial(ctx, addr)
 	if err != nil {
 		return nil, nil, unreachableError(addr, began, err)

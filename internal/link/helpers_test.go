@@ -95,6 +95,7 @@ func startServer(t testing.TB, c ServerConfig) *Server {
 			t.Errorf("Run: %v", err)
 		}
 	})
+
 	return s
 }
 
@@ -177,11 +178,13 @@ func newProxy(t testing.TB, to string) *proxy {
 			all.Go(func() { p.forward(out, in) })
 		}
 	})
+
 	t.Cleanup(func() {
 		l.Close()
 		conns.Range(func(c, _ any) bool { c.(net.Conn).Close(); return true })
 		all.Wait()
 	})
+
 	return p
 }
 

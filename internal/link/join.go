@@ -134,6 +134,7 @@ func (l *joinLimiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (l *joinLimiter) limiterFor(host string, now time.Time) *rate.Limiter {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	h := l.hosts[host]
 	if h == nil {
 		l.evictLocked(now)
@@ -174,9 +175,11 @@ func newHandshakeLimiter() *handshakeLimiter { return &handshakeLimiter{hosts: m
 func (l *handshakeLimiter) acquire(host string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.total >= maxHandshakes || l.hosts[host] >= maxHostHandshakes {
 		return false
 	}
+
 	l.total++
 	l.hosts[host]++
 	return true
@@ -185,6 +188,7 @@ func (l *handshakeLimiter) acquire(host string) bool {
 func (l *handshakeLimiter) release(host string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.total--
 	l.hosts[host]--
 	if l.hosts[host] <= 0 {

@@ -78,6 +78,7 @@ func TestWhoIsRefused(t *testing.T) {
 		id.RootPEM, id.Roots, id.SwarmID = m.Get().RootPEM, m.Get().Roots, "sw1"
 		return pki.NewHolder(&id)
 	}
+
 	tests := []struct {
 		name string
 		addr string
@@ -185,6 +186,7 @@ func TestJoining(t *testing.T) {
 			fmt.Fprintf(w, "%s %d", r.URL.Path, len(b))
 		}),
 	})
+
 	tok, err := pki.ParseToken(pki.NewToken(s.ca.Cert))
 	if err != nil {
 		t.Fatal(err)
@@ -266,10 +268,12 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 			<-r.Context().Done()
 		}),
 	})
+
 	p := newProxy(t, srv.Addr().String())
 	l := mustDial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: dead})
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
 	serverLink, _ := srv.Link("w1")
+
 	// Keep-alives hold an idle link open.
 	idle := time.After(3 * dead)
 	select {
@@ -289,6 +293,7 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 		_, err := l.Client().Get("http://peer/")
 		failed <- err
 	}()
+
 	p.blackhole()
 	began := time.Now()
 	for _, x := range []*Link{l, serverLink} {
@@ -326,6 +331,7 @@ func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 			}
 		}),
 	})
+
 	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: time.Second})
 	var wg sync.WaitGroup
 	for range 3 {
@@ -402,6 +408,7 @@ func TestRaftLayer(t *testing.T) {
 			c.Close()
 		}
 	}()
+
 	c, err := lb.Dial(raft.ServerAddress(a.Addr().String()), 5*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -477,6 +484,7 @@ func TestMoreRequestsThanStreamsWait(t *testing.T) {
 		Identity: s.manager("m1"),
 		Handler:  http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }),
 	})
+
 	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	var wg sync.WaitGroup
 	for range maxStreams + 400 {
@@ -502,6 +510,7 @@ func TestMoreRequestsThanStreamsWait(t *testing.T) {
 
 		return len(serverLink.streams) >= maxStreams
 	})
+
 	close(release)
 	wg.Wait()
 }

@@ -124,6 +124,7 @@ func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 	layer := s.raft
 	s.raftConns[c] = struct{}{}
 	s.mu.Unlock()
+
 	if layer != nil {
 		select {
 		case layer.accepted <- c:

@@ -35,6 +35,7 @@ func TestLinksDuringARotation(t *testing.T) {
 
 		return err
 	}
+
 	join := func(root []byte) error {
 		t.Helper()
 		tok, err := pki.ParseToken(pki.NewToken(root))
@@ -49,6 +50,7 @@ func TestLinksDuringARotation(t *testing.T) {
 
 		return err
 	}
+
 	carried := s.worker("carried")
 	for name, id := range map[string]*pki.Holder{"of the old root": early, "of the new one": carried} {
 		if err := dial(id); err != nil {

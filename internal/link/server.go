@@ -108,6 +108,7 @@ func (s *Server) Run(ctx context.Context) error {
 		s.closeAll()
 		s.conns.Wait()
 	}()
+
 	s.conns.Go(func() { s.join.run(ctx) })
 	backoff := time.Millisecond
 	for {
@@ -143,6 +144,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 		s.conns.Go(func() {
 			defer s.handshakes.release(host)
+
 			if err := s.handleConn(ctx, c); err != nil {
 				s.cfg.Log.Debug("a connection was refused", "from", c.RemoteAddr().String(), "error", err)
 				_ = c.Close()
@@ -160,6 +162,7 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
+
 	raw := newTrackedConn(c, s.cfg.DeadAfter)
 	var epoch uint64
 	conn := tls.Server(raw, &tls.Config{
@@ -169,6 +172,7 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 			return s.serverTLS(id, h)
 		},
 	})
+
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return err
 	}
@@ -214,6 +218,7 @@ func (s *Server) serverTLS(id *pki.Identity, h *tls.ClientHelloInfo) (*tls.Confi
 		switch p {
 		case protoLink, protoRaft:
 			c.Certificates = []tls.Certificate{id.Cert}
+
 			// TLS only proves that the client has the certificate's key. handleConn verifies the certificate, so that
 			// it can send the reason for a refusal.
 			c.ClientAuth = tls.RequireAnyClientCert
@@ -254,6 +259,7 @@ func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expires
 
 	s.links[peer.NodeID] = append(s.links[peer.NodeID], l)
 	s.mu.Unlock()
+
 	context.AfterFunc(l.ctx, func() { s.dropLink(l) })
 	l.start(lc) // after registration, so that handlers can look the link up
 	return nil
@@ -262,6 +268,7 @@ func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expires
 func (s *Server) dropLink(l *Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	id := l.peer.NodeID
 	s.links[id] = slices.DeleteFunc(s.links[id], func(o *Link) bool { return o == l })
 	if len(s.links[id]) == 0 {
@@ -276,6 +283,7 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 func (s *Server) Link(nodeID string) (*Link, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, l := range slices.Backward(s.links[nodeID]) {
 		if l.ctx.Err() == nil {
 			return l, true
@@ -288,6 +296,7 @@ func (s *Server) Link(nodeID string) (*Link, bool) {
 func (s *Server) Links() []*Link {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var out []*Link
 	for _, ls := range s.links {
 		out = append(out, ls...)
@@ -331,6 +340,7 @@ func (s *Server) closeAll() {
 
 	layer := s.raft
 	s.mu.Unlock()
+
 	for _, id := range nodes {
 		s.Disconnect(id)
 	}
@@ -344,6 +354,7 @@ func (s *Server) closeAll() {
 func (s *Server) RaftLayer() raft.StreamLayer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.raft == nil || s.raft.isClosed() {
 		s.raft = &raftLayer{server: s, accepted: make(chan net.Conn), done: make(chan struct{})}
 		s.raft.ctx, s.raft.cancel = context.WithCancel(context.Background())

@@ -137,8 +137,10 @@ func (l *Link) serve(c linkConfig) {
 func (l *Link) watchLiveness(deadTimeout time.Duration, expiresAt time.Time) {
 	expires := time.NewTimer(time.Until(expiresAt))
 	defer expires.Stop()
+
 	silence := time.NewTimer(deadTimeout)
 	defer silence.Stop()
+
 	for {
 		select {
 		case <-silence.C:
@@ -249,6 +251,7 @@ func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 		s, err := l.mux.OpenStream() // blocks while the peer's accept backlog is full
 		ch <- result{s, err}
 	}()
+
 	select {
 	case r := <-ch:
 		if r.err != nil {
@@ -262,6 +265,7 @@ func (l *Link) DialContext(ctx context.Context) (net.Conn, error) {
 				_ = l.addStream(r.s, nil).Close()
 			}
 		}()
+
 		return nil, fmt.Errorf("opening a stream to node %s: %w", l.peer.NodeID, context.Cause(ctx))
 	}
 }
@@ -279,6 +283,7 @@ func (l *Link) addStream(y *yamux.Stream, release func()) *stream {
 	_, stopped := l.earlyStops[id]
 	delete(l.earlyStops, id)
 	l.mu.Unlock()
+
 	if stopped {
 		s.stopWriting()
 	}

@@ -117,6 +117,7 @@ func (s *stream) Close() error {
 			s.release()
 		}
 	})
+
 	return nil
 }
 

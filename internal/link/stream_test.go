@@ -55,6 +55,7 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 				c.Write(data)
 				c.(interface{ CloseWrite() error }).CloseWrite()
 			}()
+
 			got, err := io.ReadAll(c)
 			if err != nil {
 				t.Fatal(err)
@@ -94,6 +95,7 @@ func TestUpgradesPassWithHalfClose(t *testing.T) {
 			c.Write(data)
 			c.(*net.TCPConn).CloseWrite()
 		}()
+
 		got, err := io.ReadAll(br)
 		if err != nil || len(got) != len(data)+len("end 4800000") {
 			t.Errorf("%d bytes, %v", len(got), err)
@@ -119,6 +121,7 @@ func TestClosingAStreamStopsTheOtherEndsWrites(t *testing.T) {
 			}
 		}),
 	})
+
 	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
 	if err != nil {
@@ -151,6 +154,7 @@ func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 			c.Close() // without reading to EOF
 		}),
 	})
+
 	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	for range 20 {
 		resp, err := l.RoundTrip(upgradeRequest("http://peer/"))
@@ -178,6 +182,7 @@ func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 			close(ended)
 		}),
 	})
+
 	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 	ctx, cancel := context.WithCancel(t.Context())
 	r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://peer/", nil)

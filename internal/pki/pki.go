@@ -96,6 +96,7 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating the certificate request: %w", err)
 	}
+
 	keyPEM, err = encodeKey(key)
 	if err != nil {
 		return nil, nil, err
@@ -159,8 +160,12 @@ func Sign(
 	}
 
 	tmpl := &x509.Certificate{
-		SerialNumber:          serial,
-		Subject:               pkix.Name{CommonName: nodeID, OrganizationalUnit: []string{ou}, Organization: []string{swarmID}},
+		SerialNumber: serial,
+		Subject: pkix.Name{
+			CommonName:         nodeID,
+			OrganizationalUnit: []string{ou},
+			Organization:       []string{swarmID},
+		},
 		DNSNames:              []string{ou, nodeID},
 		NotBefore:             notBefore,
 		NotAfter:              notAfter,

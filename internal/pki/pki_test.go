@@ -220,6 +220,7 @@ func TestSignRefuses(t *testing.T) {
 
 		return encodePEM("CERTIFICATE REQUEST", der)
 	}
+
 	tests := []struct {
 		name     string
 		a        *cluster.Authority
@@ -272,7 +273,9 @@ func TestPeerOf(t *testing.T) {
 
 		return mustParseCert(t, c)
 	}
+
 	good := sign(testNow, time.Hour)
+
 	// Certificates that the CA signed for another purpose must not identify a node.
 	root, key, err := parseAuthority(a.Cert, a.PrivateKey)
 	if err != nil {
@@ -300,6 +303,7 @@ func TestPeerOf(t *testing.T) {
 		out, _ := x509.ParseCertificate(der)
 		return out
 	}
+
 	tests := []struct {
 		name  string
 		cert  *x509.Certificate
@@ -448,7 +452,8 @@ func TestHolder(t *testing.T) {
 	}
 
 	c, err := id.WithRoot(nil)
-	if err != nil || len(c.Certificate) != 2 || sha256.Sum256(RootPEM(mustParseCert(t, encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
+	if err != nil || len(c.Certificate) != 2 ||
+		sha256.Sum256(RootPEM(mustParseCert(t, encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
 		t.Errorf("WithRoot: %v", err)
 	}
 

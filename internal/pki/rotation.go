@@ -174,6 +174,7 @@ func currentSigner(a *cluster.Authority) (*x509.Certificate, crypto.Signer, []by
 		root, key, err := parseAuthority(n.Cert, n.PrivateKey)
 		return root, key, n.CrossSigned, err
 	}
+
 	root, key, err := parseAuthority(a.Cert, a.PrivateKey)
 	return root, key, a.CrossSigned, err
 }

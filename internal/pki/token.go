@@ -59,6 +59,7 @@ func SecretEqual(a, b string) bool {
 	if a == "" || b == "" {
 		return false
 	}
+
 	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
 	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }

@@ -74,6 +74,7 @@ func (p *Plugins) findEndpoint(name string) (endpoint, error) {
 	candidates := func(dir, ext string) []string {
 		return []string{filepath.Join(dir, name+ext), filepath.Join(dir, name, name+ext)}
 	}
+
 	for _, path := range candidates(p.socketDir, ".sock") {
 		if fi, err := os.Stat(path); err == nil && fi.Mode()&os.ModeSocket != 0 {
 			return endpoint{Addr: "unix://" + path}, nil
@@ -131,6 +132,7 @@ func (e endpoint) newTransport() (*http.Transport, string, error) {
 			CertFile:           t.CertFile,
 			KeyFile:            t.KeyFile,
 		})
+
 		return rt, "https://" + u.Host, err
 	}
 

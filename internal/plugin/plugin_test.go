@@ -168,7 +168,8 @@ func TestBadResponses(t *testing.T) {
 	}{
 		{"an error", fakeDriver{response: `{"Err":"no such key"}`}, "plugin vault: no such key"},
 		{"an error with a status", fakeDriver{response: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
-		{"a status", fakeDriver{response: `{"Value":"Y2FuYXJ5"}`, status: 500}, "plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
+		{"a status", fakeDriver{response: `{"Value":"Y2FuYXJ5"}`, status: 500},
+			"plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
 		{"no base64", fakeDriver{response: `{"Value":"canary!"}`}, "plugin vault: its response to /SecretProvider.GetSecret is malformed"},
 		{"nothing", fakeDriver{response: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
 		{"too much", fakeDriver{response: strings.Repeat("canary", 1<<18)}, "plugin vault: its response exceeds 1048576 bytes"},

@@ -266,6 +266,7 @@ func (a *agent) reportStatuses(now time.Time) {
 
 		return nil
 	})
+
 	for _, id := range slices.Sorted(maps.Keys(states)) {
 		if task := a.tasks[id]; ok && task.reported != states[id] {
 			task.reported = states[id]

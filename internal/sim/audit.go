@@ -36,6 +36,7 @@ func (a *Audit) Rebase(s *store.Store) error {
 	if err := s.Snapshot().Persist(&b); err != nil {
 		return err
 	}
+
 	a.world.checker = newChecker(a.world)
 	return a.world.checker.store.Restore(&b)
 }

@@ -27,7 +27,9 @@ func (w *world) maybeAutoscale(s *cluster.Service) string {
 		cluster.LabelScaleDown: fmt.Sprintf("%ds", w.rng.IntN(40)),
 		cluster.LabelScaleUp:   fmt.Sprintf("%ds", w.rng.IntN(20)),
 	}
-	s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: reservedNanoCPUs}}
+	s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{
+		Reservations: &swarm.Resources{NanoCPUs: reservedNanoCPUs},
+	}
 	return fmt.Sprintf(" --label %v", s.Spec.Labels)
 }
 
@@ -36,6 +38,7 @@ func (w *world) changeLoad(id string) {
 	if w.loads == nil {
 		w.loads = map[string]int64{}
 	}
+
 	w.loads[id] = int64(w.rng.IntN(6)) * reservedNanoCPUs
 	w.tracef("the tasks of %s use %d", id, w.loads[id])
 }
@@ -83,7 +86,8 @@ func (ck *checker) checkScaling(old, s *cluster.Service) {
 	}
 
 	w.stats.Scaled++
-	w.tracef("  ~ service %s: %d replicas, had %d: %s", s.ID, s.Scale.Replicas, old.Scale.Replicas, s.Scale.Decisions[len(s.Scale.Decisions)-1].Reason)
+	w.tracef("  ~ service %s: %d replicas, had %d: %s",
+		s.ID, s.Scale.Replicas, old.Scale.Replicas, s.Scale.Decisions[len(s.Scale.Decisions)-1].Reason)
 	if s.Version == old.Version && s.Scale.ChangedAt.Sub(old.Scale.ChangedAt) < 15*time.Second {
 		w.failf("service %s was scaled twice within %s", s.ID, s.Scale.ChangedAt.Sub(old.Scale.ChangedAt))
 	}
@@ -94,7 +98,8 @@ func (ck *checker) checkScaling(old, s *cluster.Service) {
 
 	for _, p := range old.Scale.Wanted { // no higher recommendation within the scale-down window
 		if p.At.After(s.Scale.ChangedAt.Add(-policy.DownWindow)) && p.Replicas > s.Scale.Replicas {
-			w.failf("service %s went down to %d although %d were wanted at %s", s.ID, s.Scale.Replicas, p.Replicas, p.At)
+			w.failf("service %s went down to %d although %d were wanted at %s",
+				s.ID, s.Scale.Replicas, p.Replicas, p.At)
 		}
 	}
 }

@@ -74,7 +74,8 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 	}
 
 	if old == nil {
-		w.tracef("  + task %s of %s.%s, desired %s, %s", t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
+		w.tracef("  + task %s of %s.%s, desired %s, %s",
+			t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
 		if svc, ok := store.Get[*cluster.Service](after, t.ServiceID); ok {
 			ck.checkParallelism(before, after, svc, t)
 			ck.checkNewTask(before, svc, t)
@@ -97,7 +98,8 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 	}
 
 	if old.DesiredState != t.DesiredState {
-		w.tracef("  ~ task %s of %s.%s: desired %s, was %s (%s)", t.ID, t.ServiceID, slotName(t), t.DesiredState, old.DesiredState, t.Status.State)
+		w.tracef("  ~ task %s of %s.%s: desired %s, was %s (%s)",
+			t.ID, t.ServiceID, slotName(t), t.DesiredState, old.DesiredState, t.Status.State)
 	}
 
 	if !old.Moving && t.Moving {
@@ -131,7 +133,8 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 	}
 
 	if !nodeSchedulable(n) {
-		ck.world.failf("task %s was placed on node %s, which is %s and %s", t.ID, n.ID, n.Status.State, n.Spec.Availability)
+		ck.world.failf("task %s was placed on node %s, which is %s and %s",
+			t.ID, n.ID, n.Status.State, n.Spec.Availability)
 	}
 
 	for _, e := range t.Spec.Placement.Constraints {
@@ -189,7 +192,8 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
-	ck.world.failf("task %s of %s.%s was stopped (desired %s) without a reason", t.ID, t.ServiceID, slotName(t), t.DesiredState)
+	ck.world.failf("task %s of %s.%s was stopped (desired %s) without a reason",
+		t.ID, t.ServiceID, slotName(t), t.DesiredState)
 }
 
 // checkNodeEvent checks that a node is not marked down too early.
@@ -278,7 +282,8 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 	indexes := map[uint16]string{}
 	for n := range store.List[*cluster.Node](snap) {
 		if !w.opts.Late && used[n.ID] > n.Description.Resources.NanoCPUs {
-			w.failf("node %s has %d billionths of a CPU reserved of %d", n.ID, used[n.ID], n.Description.Resources.NanoCPUs)
+			w.failf("node %s has %d billionths of a CPU reserved of %d",
+				n.ID, used[n.ID], n.Description.Resources.NanoCPUs)
 		}
 
 		if n.Index != 0 {
@@ -357,7 +362,8 @@ func (w *world) checkContainers(a *agent, task *localTask) {
 	for _, b := range w.sortedAgents() {
 		for _, o := range b.tasks {
 			if o != task && o.running() && o.addr == task.addr && b.alive {
-				w.failf("containers of tasks %s on %s and %s on %s run with address %s", task.id, a.id, o.id, b.id, task.addr)
+				w.failf("containers of tasks %s on %s and %s on %s run with address %s",
+					task.id, a.id, o.id, b.id, task.addr)
 			}
 		}
 	}

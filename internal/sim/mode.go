@@ -22,7 +22,8 @@ func (w *world) pickMode(s *cluster.Service) string {
 		s.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{TotalCompletions: &n, MaxConcurrent: &maxConcurrent}
 		s.JobStatus = &swarm.JobStatus{LastExecution: w.leader.store.Now()}
 		w.stats.Modes[2]++
-		return fmt.Sprintf("--mode replicated-job --replicas %d --max-concurrent %d", n, maxConcurrent) + w.maybeSchedule(s)
+		return fmt.Sprintf("--mode replicated-job --replicas %d --max-concurrent %d",
+			n, maxConcurrent) + w.maybeSchedule(s)
 	case 4:
 		s.Spec.Mode.GlobalJob = &swarm.GlobalJob{}
 		s.JobStatus = &swarm.JobStatus{LastExecution: w.leader.store.Now()}
@@ -268,7 +269,8 @@ func unsettledMode(snap *store.Snapshot, s *cluster.Service) string {
 		}
 
 		if want := min(*m.ReplicatedJob.TotalCompletions-ended, *m.ReplicatedJob.MaxConcurrent); live != want {
-			return fmt.Sprintf("job %s has %d active slots and %d that have ended, of %d", s.ID, live, ended, *m.ReplicatedJob.TotalCompletions)
+			return fmt.Sprintf("job %s has %d active slots and %d that have ended, of %d",
+				s.ID, live, ended, *m.ReplicatedJob.TotalCompletions)
 		}
 
 		return ""

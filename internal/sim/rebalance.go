@@ -63,7 +63,8 @@ func (ck *checker) checkMove(after *store.Snapshot, t *cluster.Task) {
 	}
 
 	if limit > 0 && uint64(len(busy)) > limit {
-		ck.world.failf("%d slots of service %s are being replaced or moved, at most %d: %v", len(busy), svc.ID, limit, busy)
+		ck.world.failf("%d slots of service %s are being replaced or moved, at most %d: %v",
+			len(busy), svc.ID, limit, busy)
 	}
 }
 
@@ -144,7 +145,8 @@ func (w *world) findImbalance(snap *store.Snapshot, s *cluster.Service) string {
 
 		for n := range store.List[*cluster.Node](snap) {
 			if replicas[from.ID]-replicas[n.ID] >= 2 && failed[n.ID] < 5 && fitsOnNode(snap, s, t, n) {
-				return fmt.Sprintf("node %s has %d tasks of service %s and %s could have more than its %d", from.ID, replicas[from.ID], s.ID, n.ID, replicas[n.ID])
+				return fmt.Sprintf("node %s has %d tasks of service %s and %s could have more than its %d",
+					from.ID, replicas[from.ID], s.ID, n.ID, replicas[n.ID])
 			}
 		}
 	}

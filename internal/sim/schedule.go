@@ -90,6 +90,7 @@ func isBetweenRuns(s *cluster.Service) bool {
 	if s.JobStatus == nil || s.JobStatus.LastExecution.IsZero() {
 		return s.JobStatus != nil
 	}
+
 	last := s.Schedule.Last()
 	return last != nil && last.Run == s.JobStatus.JobIteration.Index && last.Result != cluster.RunRunning
 }

@@ -24,13 +24,15 @@ func (w *world) unsettledReason() string {
 		}
 
 		if !nodeReady(n) || n.Index == 0 || !n.IngressAddr.IsValid() {
-			return fmt.Sprintf("node %s is %q with number %d and address %v", n.ID, n.Status.State, n.Index, n.IngressAddr)
+			return fmt.Sprintf("node %s is %q with number %d and address %v",
+				n.ID, n.Status.State, n.Index, n.IngressAddr)
 		}
 	}
 
 	for t := range store.List[*cluster.Task](snap) {
 		if reason := w.unsettledTask(snap, t); reason != "" {
-			return fmt.Sprintf("task %s of %s.%s (%s, desired %s, node %q, %q): %s", t.ID, t.ServiceID, slotName(t), t.Status.State, t.DesiredState, t.NodeID, t.Status.Err, reason)
+			return fmt.Sprintf("task %s of %s.%s (%s, desired %s, node %q, %q): %s",
+				t.ID, t.ServiceID, slotName(t), t.Status.State, t.DesiredState, t.NodeID, t.Status.Err, reason)
 		}
 	}
 

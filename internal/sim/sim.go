@@ -160,6 +160,7 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 			err = &runFailure{Seed: seed, What: string(v), Steps: w.trace}
 		}
 	}()
+
 	w.boot()
 	w.faults = true
 	for range opts.Steps {

@@ -55,6 +55,7 @@ func TestSimulator(t *testing.T) {
 			})
 		}
 	})
+
 	t.Logf("%d seeds: %+v", *seeds, sum)
 
 	counts := []int{

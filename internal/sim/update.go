@@ -207,7 +207,8 @@ func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.
 	}
 
 	if uint64(len(busy)) > rules.Parallelism {
-		ck.world.failf("service %s has %d busy slots, at most %d: %v since %v by %s", svc.ID, len(busy), rules.Parallelism, busy, svc.UpdateStatus.StartedAt.Sub(ck.world.start), t.ID)
+		ck.world.failf("service %s has %d busy slots, at most %d: %v since %v by %s",
+			svc.ID, len(busy), rules.Parallelism, busy, svc.UpdateStatus.StartedAt.Sub(ck.world.start), t.ID)
 	}
 
 	ck.world.stats.Updated++

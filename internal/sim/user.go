@@ -86,6 +86,7 @@ func (w *world) removeNode(n *cluster.Node) {
 
 		return nil
 	})
+
 	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); !ok {
 		delete(w.agents, n.ID)
 	}

@@ -66,6 +66,7 @@ func (w *world) failf(format string, args ...any) {
 		w.onViolation(fmt.Sprintf(format, args...))
 		return
 	}
+
 	w.tracef("VIOLATION: "+format, args...)
 	panic(violation(fmt.Sprintf(format, args...)))
 }
@@ -111,6 +112,7 @@ func (w *world) boot() {
 
 		return nil
 	})
+
 	for range w.opts.Nodes {
 		w.addNode()
 	}
@@ -138,6 +140,7 @@ func (w *world) electLeader(m *manager) {
 		NewID:    w.newID,
 		Log:      slog.New(slog.DiscardHandler),
 	})
+
 	for _, a := range w.sortedAgents() {
 		if a.connected {
 			a.connect() // start a session with the new leader
@@ -284,7 +287,7 @@ func (w *world) update(command string, fn func(*store.Tx) error) bool {
 	return err == nil
 }
 
-// LastHeard, LeaderSince, Applied and Usage implement [reconcile.Observed].
+// LastHeard implements [reconcile.Observed], as do the next three methods.
 func (m *manager) LastHeard(id string) (time.Time, bool) {
 	t, ok := m.lastHeard[id]
 	return t, ok

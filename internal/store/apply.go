@@ -45,6 +45,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	t := s.tables.forWriting()
 	deltas := loadDeltas{}
 
@@ -126,6 +127,7 @@ func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 
 			return nil // keep decoding the other entries
 		}
+
 		if len(entries) == 1 {
 			_ = read()
 		} else {
@@ -141,6 +143,7 @@ func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 func (s *Store) Advance(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if index > s.index {
 		s.advanceLocked(index, s.entryTime)
 	}
@@ -151,6 +154,7 @@ func (s *Store) advanceLocked(index uint64, at time.Time) {
 	if at.After(s.entryTime) {
 		s.entryTime, s.appliedAt = at, time.Now()
 	}
+
 	close(s.changed)
 	s.changed = make(chan struct{})
 }

@@ -29,6 +29,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 		pipeReader.CloseWithError(err) // after a successful restore the writer has nothing left to write
 		restored <- err
 	}()
+
 	_, err := io.WriteString(io.MultiWriter(w, sum), backupMagic)
 	if err == nil {
 		err = s.Persist(io.MultiWriter(w, sum, pipeWriter))

@@ -25,6 +25,7 @@ func TestSwarmTimeComesBackToTheClock(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		write("first")
 		ahead = 0
 		last := s.Now()

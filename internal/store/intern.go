@@ -114,6 +114,7 @@ func (in *interner) decode(k cluster.Kind, data []byte) (cluster.Object, error) 
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	spec, err := decodeInterned(in.specs, w.Spec, in.limit)
 	if err != nil {
 		return nil, err

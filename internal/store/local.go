@@ -41,6 +41,7 @@ func (l *Local) Propose(ctx context.Context, entry []byte) (*Result, error) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if queued.result == nil {
 		l.applyQueue()
 	}
@@ -53,6 +54,7 @@ func (l *Local) applyQueue() {
 	batch := l.queue
 	l.queue = nil
 	l.queueMu.Unlock()
+
 	entries := make([]Entry, len(batch))
 	for i, queued := range batch {
 		entries[i] = Entry{l.store.Index() + 1 + uint64(i), queued.data}

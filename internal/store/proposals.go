@@ -33,8 +33,10 @@ func (p *proposalCache) take(data []byte) *decodedEntry {
 	if len(data) == 0 {
 		return nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	e := p.entries[&data[0]]
 	delete(p.entries, &data[0])
 	return e

@@ -52,6 +52,7 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 			instant := time.Unix(rapid.Int64Range(0, 2e9).Draw(t, "s"), rapid.Int64Range(0, 999_999_999).Draw(t, "ns"))
 			return instant.In(time.FixedZone("", rapid.IntRange(-12, 12).Draw(t, "zone")*3600))
 		})
+
 		fill := func(o cluster.Object) {
 			switch o := o.(type) {
 			case *cluster.Task:
@@ -82,6 +83,7 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 				o.UpdateStatus = &swarm.UpdateStatus{Message: text.Draw(rt, "message")}
 			}
 		}
+
 		stored := map[cluster.Kind]map[string]cluster.Object{}
 		for range rapid.IntRange(1, 10).Draw(rt, "entries") {
 			var groups []store.Group

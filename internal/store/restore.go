@@ -61,11 +61,13 @@ func (s *Store) Restore(r io.Reader) error {
 		return fmt.Errorf("reading the snapshot's header: %w", err)
 	}
 	if header.Format != snapshotFormat {
-		return fmt.Errorf("the snapshot has format %d; this version of Shoal reads format %d", header.Format, snapshotFormat)
+		return fmt.Errorf("the snapshot has format %d; this version of Shoal reads format %d",
+			header.Format, snapshotFormat)
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	t := newTables()
 	deltas := loadDeltas{}
 	in := newInterner(math.MaxInt)

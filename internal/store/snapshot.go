@@ -144,6 +144,7 @@ func getByName[T cluster.Object](s *Snapshot, name string) (T, bool) {
 			return o, true
 		}
 	}
+
 	var zero T
 	return zero, false
 }

@@ -126,6 +126,7 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 		s.mu.Lock()
 		have, ch := s.index, s.changed
 		s.mu.Unlock()
+
 		if have >= index {
 			return nil
 		}
@@ -184,11 +185,13 @@ func (s *Store) Propose(ctx context.Context, groups []Group) (index uint64, errs
 	s.proposerMu.RLock()
 	p := s.proposer
 	s.proposerMu.RUnlock()
+
 	if p == nil {
 		return 0, nil, ErrNotLeader
 	}
 
-	data, decoded, err := encodeEntry(&decodedEntry{At: s.Now(), Request: once.WriterID(ctx), Groups: groups}, s.interner)
+	entry := &decodedEntry{At: s.Now(), Request: once.WriterID(ctx), Groups: groups}
+	data, decoded, err := encodeEntry(entry, s.interner)
 	if err != nil {
 		return 0, nil, err
 	}

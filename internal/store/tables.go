@@ -138,6 +138,7 @@ func (s *tableSet) tableFor(k cluster.Kind) *table {
 			return &s.tables[i]
 		}
 	}
+
 	panic("store: no table for records of kind " + string(k))
 }
 
@@ -176,6 +177,7 @@ func newTables() *tables {
 func (t *tables) fork() *tables {
 	t.copyMu.Lock()
 	defer t.copyMu.Unlock()
+
 	return &tables{
 		trees:  append([]*tree(nil), t.trees...),
 		owned:  make([]bool, len(t.trees)),

@@ -31,6 +31,7 @@ type Watcher struct {
 func (s *Store) Watch() (*Watcher, *Snapshot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	w := &Watcher{store: s, ready: make(chan struct{}, 1), index: s.index}
 	s.watchers[w] = struct{}{}
 	return w, s.snapshotLocked()
@@ -51,10 +52,11 @@ func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 // Ready returns a channel that signals queued events, for use in a select. Follow a receive with [Watcher.Take].
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
 
-// Take is like [Watcher.Next] but does not wait.
+// Take returns the queued events like [Watcher.Next], but does not wait.
 func (w *Watcher) Take() ([]Event, uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	q := w.queue
 	w.queue = nil
 	if len(q) == 1 {
@@ -80,6 +82,7 @@ func (s *Store) notifyLocked(index uint64, events []Event) {
 		w.queue = append(w.queue, events)
 		w.index = index
 		w.mu.Unlock()
+
 		select {
 		case w.ready <- struct{}{}:
 		default:

@@ -77,6 +77,7 @@ func BenchmarkManyLines(b *testing.B) {
 		r.URL.Host = srv.Listener.Addr().String()
 		return http.DefaultTransport.RoundTrip(r)
 	})
+
 	reader := &tasklog.Reader{
 		Tasks: c,
 		Reach: func(context.Context, string) (http.RoundTripper, error) { return to, nil },

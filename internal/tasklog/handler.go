@@ -48,7 +48,8 @@ func Handler(c Containers) http.Handler {
 
 		info, err := c.Inspect(r.Context(), req.ContainerID)
 		if err == nil && (info.Config == nil || info.Config.Labels[labelTask] != req.TaskID) {
-			err = errdefs.ErrNotFound.WithMessage("container " + req.ContainerID + " does not belong to task " + req.TaskID)
+			err = errdefs.ErrNotFound.WithMessage(
+				"container " + req.ContainerID + " does not belong to task " + req.TaskID)
 		}
 		if err != nil {
 			status := http.StatusInternalServerError
@@ -104,6 +105,7 @@ type flushWriter struct {
 func (out *flushWriter) write(b []byte) error {
 	out.mu.Lock()
 	defer out.mu.Unlock()
+
 	if _, err := out.buf.Write(b); err != nil {
 		return err
 	}
@@ -120,6 +122,7 @@ func (out *flushWriter) write(b []byte) error {
 func (out *flushWriter) flush() {
 	out.mu.Lock()
 	defer out.mu.Unlock()
+
 	out.flushPending = false
 	if !out.closed && out.buf.Flush() == nil {
 		_ = out.controller.Flush() // the next write reports a failure
@@ -130,5 +133,6 @@ func (out *flushWriter) close() {
 	out.flush()
 	out.mu.Lock()
 	defer out.mu.Unlock()
+
 	out.closed = true
 }

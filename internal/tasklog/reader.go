@@ -62,6 +62,7 @@ func (r *Reader) TaskLogs(
 	onOpen(feed.TTY)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	m := &merger{
 		reader: r,
 		feed:   feed,
@@ -111,10 +112,13 @@ func (m *merger) run(ctx context.Context) error {
 		updates = make(chan feedUpdate)
 		done := make(chan struct{})
 		defer func() { <-done }() // stop using the feed before the caller closes it
+
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+
 		go func() {
 			defer close(done)
+
 			m.watchFeed(ctx, updates)
 		}()
 	}
@@ -226,7 +230,8 @@ func (m *merger) handleEvent(event sourceEvent) {
 		}
 
 		m.warned[s.task.NodeID] = time.Now()
-		s.pending = []control.TaskLine{s.taskLine(engine.LogLine{Stream: "stderr", Time: m.reader.now(), Line: []byte(event.warning)})}
+		warning := engine.LogLine{Stream: "stderr", Time: m.reader.now(), Line: []byte(event.warning)}
+		s.pending = []control.TaskLine{s.taskLine(warning)}
 		heap.Push(&m.ready, s)
 	case len(event.lines) == 0: // the source has connected
 		s.idleSince, s.window = time.Now(), reorderWindow

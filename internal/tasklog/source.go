@@ -111,6 +111,7 @@ func (s *source) readWithRetry(ctx context.Context) string {
 					from:    s,
 					warning: "shoal: the log of this task cannot be read now, and is tried again: " + text + "\n",
 				})
+
 				s.waitConsumed(ctx)
 			}
 		}
@@ -144,6 +145,7 @@ func (s *source) waitConsumed(ctx context.Context) {
 func (s *source) readOnce(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	o := s.opts
 	skip := 0
 	if !s.lastTime.IsZero() { // resume after the last line read
@@ -253,6 +255,7 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 	}
 	defer cancel()
 	defer resp.Body.Close()
+
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // best effort
 	message := strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))
 	if class := errorsByStatus[resp.StatusCode]; class != nil {

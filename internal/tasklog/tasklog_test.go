@@ -54,6 +54,7 @@ func newTestSwarm(t *testing.T, nodes ...string) *testSwarm {
 		Store:       sw.store,
 		ReadBarrier: func(context.Context) error { return nil },
 	})
+
 	sw.write(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Swarm{}))
 		s := &cluster.Service{}
@@ -66,6 +67,7 @@ func newTestSwarm(t *testing.T, nodes ...string) *testSwarm {
 			tx.Write(store.Create(n))
 		}
 	})
+
 	for _, id := range nodes {
 		e := fake.New()
 		e.AnyImage = true
@@ -147,6 +149,7 @@ func (sw *testSwarm) runTask(task, node, command string) string {
 		}
 		tx.Write(store.Create(t))
 	})
+
 	return id
 }
 
@@ -162,6 +165,7 @@ func (sw *testSwarm) logs(ctx context.Context, target control.LogsOf, o engine.L
 		out = append(out, t.TaskID+" "+strings.TrimSpace(string(t.Line)))
 		return nil
 	})
+
 	return out, err
 }
 
@@ -187,6 +191,7 @@ func (sw *testSwarm) follow(target control.LogsOf, o engine.LogOptions) *followe
 			return nil
 		})
 	}()
+
 	sw.Cleanup(cancel)
 	return f
 }
@@ -353,6 +358,7 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 			}
 			tx.Write(store.Create(t))
 		})
+
 		sw.runTask("e", "n2", "print there, too; sleep")
 		began := time.Now()
 		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
@@ -431,6 +437,7 @@ func TestAnyBytes(t *testing.T) {
 				NodeID: "m1",
 				Role:   swarm.NodeRoleManager,
 			})
+
 			r := &tasklog.Reader{
 				Tasks: sw.control,
 				Reach: func(context.Context, string) (http.RoundTripper, error) { return transport, nil },

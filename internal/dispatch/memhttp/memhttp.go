@@ -73,6 +73,7 @@ func (l *Link) Close() {
 func (l *Link) Stall() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.stalled == nil {
 		l.stalled = make(chan struct{})
 	}
@@ -82,6 +83,7 @@ func (l *Link) Stall() {
 func (l *Link) Resume() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.stalled != nil {
 		close(l.stalled)
 		l.stalled = nil
@@ -100,6 +102,7 @@ func (c *stallingConn) waitResumed() error {
 	c.link.mu.Lock()
 	stalled := c.link.stalled
 	c.link.mu.Unlock()
+
 	if stalled == nil {
 		return nil
 	}

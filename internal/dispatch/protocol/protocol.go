@@ -41,8 +41,8 @@ const DefaultHeartbeat = 2 * time.Second
 const (
 	// MaxFrame is the largest frame in bytes: the mesh of a million tasks at 60 bytes an endpoint, doubled.
 	MaxFrame = 128 << 20
-	// MaxRequest is the largest request body in bytes. It is below the store's limit for one entry.
-	MaxRequest = 3 << 20
+	// maxRequestBytes is the largest request body in bytes. It is below the store's limit for one entry.
+	maxRequestBytes = 3 << 20
 	// MaxStatuses is how many task statuses safely fit in one request.
 	MaxStatuses = 1000
 )
@@ -84,7 +84,7 @@ type Frame struct {
 	Removed []string `json:",omitempty"`
 	// Files holds the secrets, configs and credentials that the node's tasks need and this session has not yet sent.
 	Files []File `json:",omitempty"`
-	// DroppedFiles lists the IDs of files that no task on the node uses any more.
+	// DroppedFiles lists the IDs of files that the node's tasks no longer use.
 	DroppedFiles []string `json:",omitempty"`
 	// Mesh updates the routing mesh. It is nil if the mesh is unchanged.
 	Mesh *Mesh `json:",omitempty"`
@@ -365,12 +365,13 @@ func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*htt
 	return nil, &StatusError{resp.StatusCode, strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))}
 }
 
-// Post is like [Open] but discards the response.
+// Post sends a request like [Open] and discards the response.
 func Post(ctx context.Context, rt http.RoundTripper, path string, msg any) error {
 	resp, err := Open(ctx, rt, path, msg)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, 4096)) // drain, so the connection can be reused
 	return errors.Join(err, resp.Body.Close())
 }
@@ -397,7 +398,7 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 
 // Decode decodes a request's body into msg, enforcing the size limit.
 func Decode(w http.ResponseWriter, r *http.Request, msg any) error {
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxRequest))
+	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	if err != nil {
 		return err
 	}

@@ -194,7 +194,7 @@ func TestRequests(t *testing.T) {
 		t.Errorf("an answer to try again: %v", err)
 	}
 
-	err = protocol.Post(t.Context(), rt, "/x", strings.Repeat("x", protocol.MaxRequest+1))
+	err = protocol.Post(t.Context(), rt, "/x", strings.Repeat("x", protocol.MaxRequestBytes+1))
 	if !protocol.Refused(err) || !strings.Contains(err.Error(), "too large") {
 		t.Errorf("a large request: %v", err)
 	}

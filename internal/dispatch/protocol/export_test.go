@@ -1,0 +1,3 @@
+package protocol
+
+const MaxRequestBytes = maxRequestBytes
