@@ -1,4 +1,4 @@
-// Package consensus replicates the swarm's log across managers, using hashicorp/raft with its own log and snapshot
+// Package consensus replicates the swarm's log across managers, using hashicorp/raft with custom log and snapshot
 // stores.
 //
 // It determines the leader, the membership and the order of entries. It owns the manager's raft directory, in which
@@ -133,6 +133,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		stopWatcher:    make(chan struct{}),
 		closed:         make(chan struct{}),
 	}
+
 	disk, machine := cfg.wrapWithProbe(logs)
 	c.raft, err = raft.NewRaft(cfg.raftConfig(hlog, c.leadership.notify), machine, disk, disk, snaps, c.transport)
 	if err != nil {

@@ -46,8 +46,8 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 // StoreConfiguration advances the store's index past a membership change.
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.Advance(index) }
 
-// Snapshot is cheap because records are immutable. It fails if the swarm's feature level is newer than this version
-// of Shoal, since the snapshot would drop the fields that this version does not know.
+// Snapshot captures the records, which is cheap because they are immutable. It fails if the swarm's feature level is
+// newer than this version of Shoal, since the snapshot would drop the fields that this version does not know.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.Beyond() {

@@ -9,8 +9,7 @@ import (
 const (
 	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with the leader.
 	checksPerTimeout = 20
-	// maxIntervalsPerCheck caps the silence that one late check can add. Any more is put down to a stall of this
-	// host.
+	// maxIntervalsPerCheck caps the silence that one late check can add. The excess counts as a local stall.
 	maxIntervalsPerCheck = 3
 )
 

@@ -55,8 +55,8 @@ type Tuning struct {
 	Commit time.Duration
 	// SnapshotCheck is how often Raft checks whether a snapshot is due (10 s).
 	SnapshotCheck time.Duration
-	// TrailingLogs is how many entries before a snapshot stay in the log for lagging followers (the snapshot
-	// interval).
+	// TrailingLogs is how many entries before a snapshot stay in the log for lagging followers. It defaults to the
+	// snapshot interval.
 	TrailingLogs uint64
 }
 

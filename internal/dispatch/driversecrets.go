@@ -82,6 +82,7 @@ func (d *driverSecrets) startFetch(snap *store.Snapshot, fileID string, s *clust
 
 		f := d.fetch(ctx, snap, s, t)
 		f.ID = fileID
+
 		d.mu.Lock()
 		defer d.mu.Unlock()
 

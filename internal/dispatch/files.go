@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// fileTracker tracks which files (secrets, configs and registry credentials) an agent has. An agent gets exactly
-// those that its tasks may still need. The maps are allocated on first use.
+// fileTracker tracks which files (secrets, configs and registry credentials) an agent has. An agent gets only the
+// files that its tasks may still need. The maps are allocated on first use.
 type fileTracker struct {
 	byTask  map[string][]string            // file IDs by task ID
 	users   map[string]map[string]struct{} // task IDs by file ID

@@ -25,8 +25,7 @@ const (
 	factsRetryInterval = time.Second
 )
 
-// reportQueue batches node reports. Those that arrive during one log entry, or one request to the leader, share the
-// next.
+// reportQueue batches node reports. Reports that arrive while one batch is being written form the next batch.
 type reportQueue struct {
 	mu    sync.Mutex
 	queue []*report
@@ -289,6 +288,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 	tasks := map[string]*cluster.Task{}
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
+
 	var changes []store.Change
 	for _, r := range batch {
 		for _, st := range r.Statuses {

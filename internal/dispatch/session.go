@@ -263,6 +263,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 	sess.mesh = v.mesh
 	sess.managers = v.managers
 	sess.period = v.period
+
 	m, err := v.mesh.fullUpdate()
 	if err != nil {
 		return nil, err
@@ -326,6 +327,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 
 	slices.SortFunc(f.Tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
 	slices.Sort(f.Removed)
+
 	var more bool
 	f.Files, f.DroppedFiles, more = sess.files.takeChanges(v.snap)
 	if more {

@@ -143,6 +143,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 
 	for _, u := range req.Tasks {
 		t, ok := store.Get[*cluster.Task](snap, u.TaskID)
+		// The last condition also rejects NaN.
 		if !ok || t.NodeID != req.NodeID || u.NanoCPUs < 0 || u.MemoryBytes < 0 || !(u.Connections >= 0) {
 			continue
 		}

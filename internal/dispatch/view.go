@@ -148,6 +148,7 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	in.Network, _ = snap.IngressNetwork()
 	next, err := nextMesh(v.mesh, network.Derive(in))
 	v.mesh = next
+
 	derived := network.DeriveOverlays(in, slices.Collect(changed.filter(store.List[*cluster.Network](snap))))
 	if o := nextOverlays(v.overlays, derived, changed, v.overlaySerial+1); !maps.Equal(o, v.overlays) {
 		v.overlays = o
@@ -230,6 +231,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 	s.view = v
 	close(s.viewChanged)
 	s.viewChanged = make(chan struct{})
+
 	for _, e := range events {
 		switch e.Kind {
 		case cluster.KindTask:

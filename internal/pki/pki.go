@@ -68,7 +68,7 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 		NotAfter:              now.Add(rootValidity),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
-		MaxPathLen:            1, // room for the root that takes its place, cross-signed
+		MaxPathLen:            1, // allows for a cross-signed successor in a rotation
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)

@@ -32,8 +32,8 @@ func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	return prepareRotation(a, next, now)
 }
 
-// BringNext is like [NewNext] for a user-supplied root: a single CA certificate and its unencrypted key. It returns
-// nil, nil if that is already a's root.
+// BringNext prepares a user-supplied root as [NewNext] does a generated one. It takes a single CA certificate and its
+// unencrypted key, and returns nil, nil if that is already a's root.
 func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cluster.NextRoot, error) {
 	if len(keyPEM) > 0 && len(certPEM) == 0 {
 		return nil, errors.New("if a signing CA key is provided, the signing CA cert must also be provided")

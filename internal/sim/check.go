@@ -379,7 +379,7 @@ func snapshotDigest(s *store.Snapshot) [sha256.Size]byte {
 }
 
 // checkHistory checks that no slot keeps more terminal tasks than the history limit. Exempt are the task that marks a
-// slot as finished, and those that the restart policy counts.
+// slot as finished, and the attempts that the restart policy counts.
 func (w *world) checkHistory(snap *store.Snapshot, s *cluster.Service) {
 	limit := uint64(5)
 	if n := snap.Swarm().Spec.Orchestration.TaskHistoryRetentionLimit; n != nil {

@@ -153,7 +153,7 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 		stats = w.stats
 		if r := recover(); r != nil {
 			v, ok := r.(violation)
-			if !ok { // keep the stack
+			if !ok { // not a violation; panic again here to keep the stack
 				panic(fmt.Sprintf("seed %d: %v", seed, r))
 			}
 

@@ -110,6 +110,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 	decoded := make([]*decodedEntry, len(entries))
 	results := make([]*Result, len(entries))
+
 	var workers errgroup.Group
 	workers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, e := range entries {
@@ -176,7 +177,9 @@ func checkVersions(t *tables, g Group) (first cluster.Object, err error) {
 		if (c.Delete || c.Parts&PartSpec != 0) && spec != c.Expect {
 			return nil, &ConflictError{c.Kind, c.ID, c.Expect, spec}
 		}
-		if c.Delete || c.Parts&PartState == 0 || old == nil && c.Parts&PartSpec != 0 {
+
+		creates := old == nil && c.Parts&PartSpec != 0
+		if c.Delete || c.Parts&PartState == 0 || creates {
 			continue
 		}
 		if old == nil || state != c.ExpectState {

@@ -61,7 +61,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 // ReadBackup reads a backup into a new store without a proposer. It returns [ErrNoBackup] for incomplete or corrupt
 // input. Any other error comes from r.
 func ReadBackup(r io.Reader) (*Store, error) {
-	body := &digestReader{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
+	body := &digestReader{src: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	magic := make([]byte, len(backupMagic))
 	if _, err := io.ReadFull(body, magic); err != nil || string(magic) != backupMagic {
 		if err != nil && body.err != nil && !errors.Is(body.err, ErrNoBackup) {
@@ -93,39 +93,39 @@ func ReadBackup(r io.Reader) (*Store, error) {
 
 // digestReader reads and hashes a stream, holding back the digest at its end.
 type digestReader struct {
-	r       *bufio.Reader
+	src     *bufio.Reader
 	sum     hash.Hash
 	trailer []byte
 	err     error // a read error, or ErrNoBackup if the stream is truncated
 }
 
-func (body *digestReader) Read(p []byte) (int, error) {
-	if body.err != nil {
-		return 0, body.err
+func (d *digestReader) Read(p []byte) (int, error) {
+	if d.err != nil {
+		return 0, d.err
 	}
-	if body.trailer != nil {
+	if d.trailer != nil {
 		return 0, io.EOF
 	}
 
-	want := min(len(p), body.r.Size()-sha256.Size)
-	ahead, err := body.r.Peek(want + sha256.Size)
+	want := min(len(p), d.src.Size()-sha256.Size)
+	ahead, err := d.src.Peek(want + sha256.Size)
 	if err != nil && !errors.Is(err, io.EOF) {
-		body.err = err
+		d.err = err
 		return 0, err
 	}
 
 	if len(ahead) < sha256.Size {
-		body.err = fmt.Errorf("%w: it is cut off", ErrNoBackup)
-		return 0, body.err
+		d.err = fmt.Errorf("%w: it is cut off", ErrNoBackup)
+		return 0, d.err
 	}
 
 	n := copy(p, ahead[:len(ahead)-sha256.Size])
 	if n == 0 && len(p) > 0 {
-		body.trailer = bytes.Clone(ahead)
+		d.trailer = bytes.Clone(ahead)
 		return 0, io.EOF
 	}
 
-	body.sum.Write(p[:n])
-	_, err = body.r.Discard(n)
+	d.sum.Write(p[:n])
+	_, err = d.src.Discard(n)
 	return n, err
 }

@@ -89,6 +89,7 @@ func (c Change) String() string {
 	case c.Expect == 0 && c.Parts&PartSpec != 0:
 		return fmt.Sprintf("create %s %s", c.Kind, c.ID)
 	}
+
 	parts := [...]string{"", "spec", "state", "spec+state"}[c.Parts&3]
 	return fmt.Sprintf("write %s of %s %s", parts, c.Kind, c.ID)
 }

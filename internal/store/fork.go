@@ -15,6 +15,7 @@ func (s *Store) Fork() *Store {
 		interner:  s.interner,
 		proposals: newProposalCache(),
 	}
+
 	s.mu.Lock()
 	f.tables = s.tables.publish()
 	f.index = s.index

@@ -34,8 +34,16 @@ type specKey struct {
 
 func newSpecKey(s *swarm.TaskSpec) specKey {
 	k := specKey{
-		s.ContainerSpec, s.PluginSpec, s.NetworkAttachmentSpec, s.Resources, s.RestartPolicy, s.Placement, s.LogDriver,
-		nil, len(s.Networks), s.ForceUpdate, s.Runtime,
+		container:    s.ContainerSpec,
+		plugin:       s.PluginSpec,
+		attachment:   s.NetworkAttachmentSpec,
+		resources:    s.Resources,
+		restart:      s.RestartPolicy,
+		placement:    s.Placement,
+		log:          s.LogDriver,
+		networkCount: len(s.Networks),
+		forceUpdate:  s.ForceUpdate,
+		runtime:      s.Runtime,
 	}
 	if len(s.Networks) > 0 {
 		k.firstNetwork = &s.Networks[0]

@@ -73,7 +73,7 @@ func (s *Store) Restore(r io.Reader) error {
 	in := newInterner(math.MaxInt)
 
 	batch := make([]snapshotRecord, restoreBatchSize)
-	for n := len(batch); n == len(batch); {
+	for n := len(batch); n == len(batch); { // until a short batch
 		for n = 0; n < len(batch); n++ {
 			batch[n] = snapshotRecord{Data: batch[n].Data[:0]} // reuse the previous batch's buffer
 			if err := dec.Decode(&batch[n]); err != nil {

@@ -153,7 +153,7 @@ func (s *Store) snapshotLocked() *Snapshot {
 
 // Update runs fn in a transaction and commits its writes as one group. After a conflict it runs fn again on the
 // current records, so fn must have no side effects. It returns the index of the new entry, or of the last applied
-// entry if fn wrote nothing. If fn fails, Update writes nothing and returns the error unwrapped.
+// entry if fn wrote nothing. If fn fails, Update writes nothing and returns the error as is.
 func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) {
 	var conflict error
 	for range maxUpdateAttempts {

@@ -97,6 +97,7 @@ func newSchema() (s tableSet) {
 			value: func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name },
 		}},
 	}
+
 	for _, k := range cluster.Kinds() {
 		t := table{kind: k, primaryTree: s.treeCount}
 		s.treeCount++
@@ -260,11 +261,12 @@ func (i *index) key(o cluster.Object) string {
 	}
 
 	if t, ok := o.(*cluster.Task); ok {
-		service, slot := t.ServiceID, [4]byte{}
+		service := t.ServiceID
 		if i.name == byService {
 			service = ""
 		}
 
+		var slot [4]byte
 		binary.BigEndian.PutUint32(slot[:], uint32(t.Slot))
 		return v + "\x00" + service + string(slot[:]) + t.ID
 	}

@@ -45,6 +45,7 @@ func (w *Watcher) Next(ctx context.Context) ([]Event, uint64, error) {
 	case <-ctx.Done():
 		return nil, 0, context.Cause(ctx)
 	}
+
 	events, index := w.Take()
 	return events, index, nil
 }

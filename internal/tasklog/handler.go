@@ -102,37 +102,37 @@ type flushWriter struct {
 	closed       bool
 }
 
-func (out *flushWriter) write(b []byte) error {
-	out.mu.Lock()
-	defer out.mu.Unlock()
+func (w *flushWriter) write(b []byte) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	if _, err := out.buf.Write(b); err != nil {
+	if _, err := w.buf.Write(b); err != nil {
 		return err
 	}
 
-	if !out.flushPending {
-		out.flushPending = true
-		time.AfterFunc(flushDelay, out.flush)
+	if !w.flushPending {
+		w.flushPending = true
+		time.AfterFunc(flushDelay, w.flush)
 	}
 
 	return nil
 }
 
 // flush sends the buffered records, unless the writer is closed.
-func (out *flushWriter) flush() {
-	out.mu.Lock()
-	defer out.mu.Unlock()
+func (w *flushWriter) flush() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	out.flushPending = false
-	if !out.closed && out.buf.Flush() == nil {
-		_ = out.controller.Flush() // the next write reports a failure
+	w.flushPending = false
+	if !w.closed && w.buf.Flush() == nil {
+		_ = w.controller.Flush() // the next write reports a failure
 	}
 }
 
-func (out *flushWriter) close() {
-	out.flush()
-	out.mu.Lock()
-	defer out.mu.Unlock()
+func (w *flushWriter) close() {
+	w.flush()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	out.closed = true
+	w.closed = true
 }

@@ -137,17 +137,17 @@ func (c *stallingConn) Close() error {
 
 type listener struct{ link *Link }
 
-func (n listener) Accept() (net.Conn, error) {
+func (ln listener) Accept() (net.Conn, error) {
 	select {
-	case c := <-n.link.conns:
+	case c := <-ln.link.conns:
 		return c, nil
-	case <-n.link.done:
+	case <-ln.link.done:
 		return nil, net.ErrClosed
 	}
 }
 
-func (n listener) Close() error   { return nil }
-func (n listener) Addr() net.Addr { return addr{} }
+func (ln listener) Close() error   { return nil }
+func (ln listener) Addr() net.Addr { return addr{} }
 
 type addr struct{}
 

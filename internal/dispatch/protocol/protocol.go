@@ -388,8 +388,8 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 	}
 
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxHeartbeatResponseBytes))
-	err = errors.Join(err, resp.Body.Close()) // an empty response is valid
-	if err != nil || len(b) == 0 {            // a manager may have nothing to say
+	err = errors.Join(err, resp.Body.Close())
+	if err != nil || len(b) == 0 { // an empty response is valid
 		return out, err
 	}
 
