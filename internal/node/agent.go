@@ -15,9 +15,9 @@ import (
 
 // agentHost implements [agent.Host]. A simulated machine lacks some probes; their answers then hold nothing up.
 type agentHost struct {
-	node   *Node
+	node   *localNode
 	member *member
-	disk   *room
+	disk   *diskMonitor
 }
 
 func (h agentHost) Describe(ctx context.Context) swarm.NodeDescription {
@@ -49,12 +49,12 @@ func (h agentHost) Listens(pid int) (bool, error) {
 }
 
 func (h agentHost) Reachable(ctx context.Context, addr netip.AddrPort) bool {
-	return h.node.machine.Answers == nil || h.node.machine.Answers(ctx, addr)
+	return h.node.machine.Reachable == nil || h.node.machine.Reachable(ctx, addr)
 }
 
 // agentMembership implements [agent.Membership].
 type agentMembership struct {
-	node   *Node
+	node   *localNode
 	member *member
 }
 
@@ -66,7 +66,7 @@ func (a agentMembership) OnManagers(managers []swarm.Peer)     { a.member.saveMa
 func (a agentMembership) OnNodes(mesh *network.Ingress)        { a.member.onNodes(mesh) }
 func (a agentMembership) OnRole(desired swarm.NodeRole)        { a.member.onRole(a.node, desired) }
 func (a agentMembership) OnCertificate(c protocol.Certificate) { a.member.onCertificate(a.node, c) }
-func (a agentMembership) OnClock(ahead time.Duration)          { a.member.ahead.Store(&ahead) }
+func (a agentMembership) OnClock(ahead time.Duration)          { a.member.clockAhead.Store(&ahead) }
 
 func (a agentMembership) OnAttachments(attachments []cluster.Attachment) {
 	if a.node.machine.Attach != nil {

@@ -19,8 +19,8 @@ import (
 // headerTimeout bounds how long a client may take to send its request's head.
 const headerTimeout = 10 * time.Second
 
-// listen opens the API's sockets. A socket that another daemon answers on is not taken from it.
-func (n *Node) listen() ([]net.Listener, error) {
+// listenAPI opens the API's sockets. A socket that another daemon answers on is not taken from it.
+func (n *localNode) listenAPI() ([]net.Listener, error) {
 	var out []net.Listener
 	for _, h := range n.cfg.Hosts {
 		l, err := n.listenAt(h)
@@ -38,7 +38,7 @@ func (n *Node) listen() ([]net.Listener, error) {
 	return out, nil
 }
 
-func (n *Node) listenAt(host string) (net.Listener, error) {
+func (n *localNode) listenAt(host string) (net.Listener, error) {
 	if path, ok := strings.CutPrefix(host, "unix://"); ok {
 		return listenUnix(path, n.cfg.SocketGroup)
 	}
@@ -94,17 +94,17 @@ func listenUnix(path, group string) (net.Listener, error) {
 	return l, nil
 }
 
-// serve serves the handler until ctx ends, then gives requests a second to end.
-func serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
+// serveAPI serves the handler until ctx ends, then gives requests a second to end.
+func serveAPI(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: headerTimeout, MaxHeaderBytes: 1 << 20,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelWarn), // who fails to connect: an operator wants to know
 	}
 	stop := context.AfterFunc(ctx, func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		if s.Shutdown(end) != nil {
+		if s.Shutdown(shutdownCtx) != nil {
 			s.Close()
 		}
 	})

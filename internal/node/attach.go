@@ -12,13 +12,13 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// attachments is the swarm as package attach sees it: it asks the manager that the node's agent has a link to.
-type attachments struct{ n *Node }
+// attachClient is the swarm as package attach sees it: it asks the manager that the node's agent has a link to.
+type attachClient struct{ node *localNode }
 
-func (s attachments) ask(ctx context.Context, r rpc.AttachRequest) (out rpc.AttachResponse, err error) {
-	m := s.n.member.Load()
+func (c attachClient) call(ctx context.Context, r rpc.AttachRequest) (out rpc.AttachResponse, err error) {
+	m := c.node.member.Load()
 	switch {
-	case m == nil && s.n.locked.Load() != nil:
+	case m == nil && c.node.suspended.Load() != nil:
 		return out, fmt.Errorf("the swarm of this node is locked: %w", attach.ErrAway)
 	case m == nil:
 		return out, errdefs.ErrNotFound.WithMessage("this node is not part of a swarm")
@@ -39,8 +39,8 @@ func (s attachments) ask(ctx context.Context, r rpc.AttachRequest) (out rpc.Atta
 }
 
 // Find implements attach.Swarm.
-func (s attachments) Find(ctx context.Context, ref string) (*network.Inspect, error) {
-	out, err := s.ask(ctx, rpc.AttachRequest{Find: ref})
+func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, error) {
+	out, err := c.call(ctx, rpc.AttachRequest{Find: ref})
 	if err == nil && out.Network == nil {
 		err = fmt.Errorf("the manager's answer has no network")
 	}
@@ -48,8 +48,8 @@ func (s attachments) Find(ctx context.Context, ref string) (*network.Inspect, er
 }
 
 // Attach implements attach.Swarm.
-func (s attachments) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error) {
-	out, err := s.ask(ctx, rpc.AttachRequest{Attach: &r})
+func (c attachClient) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error) {
+	out, err := c.call(ctx, rpc.AttachRequest{Attach: &r})
 	if err == nil && out.Attachment == nil {
 		err = fmt.Errorf("the manager's answer has no attachment")
 	}
@@ -57,13 +57,13 @@ func (s attachments) Attach(ctx context.Context, r cluster.AttachRequest) (*clus
 }
 
 // Detach implements attach.Swarm.
-func (s attachments) Detach(ctx context.Context, taskIDs []string) error {
-	_, err := s.ask(ctx, rpc.AttachRequest{Detach: taskIDs})
+func (c attachClient) Detach(ctx context.Context, taskIDs []string) error {
+	_, err := c.call(ctx, rpc.AttachRequest{Detach: taskIDs})
 	return err
 }
 
 // leaveNetworks takes plain containers off the networks of a swarm that the node is to leave.
-func (n *Node) leaveNetworks(ctx context.Context) {
+func (n *localNode) leaveNetworks(ctx context.Context) {
 	for _, i := range n.engine.LocalNetworks() {
 		if i.Scope != "swarm" {
 			continue

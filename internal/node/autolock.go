@@ -37,8 +37,8 @@ type Lock struct {
 
 const (
 	purposeRaftKey = "shoal raft key 1"
-	// relockAgain is the wait after the disk refused a new lock.
-	relockAgain = time.Second
+	// autolockRetryInterval is the wait after the disk refused a new lock.
+	autolockRetryInterval = time.Second
 )
 
 // onDisk is what of the state may be written.
@@ -71,19 +71,19 @@ func (s *state) unlock(key []byte) (*state, error) {
 	return &open, nil
 }
 
-// identitySeal is what the node's private key is sealed with on the disk; nil: with nothing.
-func (s *state) identitySeal() []byte {
+// identityKey is what the node's private key is sealed with on the disk; nil: with nothing.
+func (s *state) identityKey() []byte {
 	if len(s.UnlockKey) == 0 {
 		return nil
 	}
 	return s.RaftKey
 }
 
-// writes are the steps that bring the disk to the state: after each of them, and after a crash in one, what is there opens
+// saveSteps are the steps that bring the disk to the state: after each of them, and after a crash in one, what is there opens
 // with the old key or with the new one. The private key is sealed before RaftKey is taken from the disk in the clear, and
 // readable before RaftKey goes for good.
-func (s *state) writes(dir string, id *pki.Identity) []func() error {
-	identity := func() error { return pki.SaveIdentity(dir, id, s.identitySeal()) }
+func (s *state) saveSteps(dir string, id *pki.Identity) []func() error {
+	identity := func() error { return pki.SaveIdentity(dir, id, s.identityKey()) }
 	save := func() error { return s.save(dir) }
 	if len(s.UnlockKey) == 0 && len(s.RaftKey) > 0 {
 		return []func() error{save, identity}
@@ -91,20 +91,20 @@ func (s *state) writes(dir string, id *pki.Identity) []func() error {
 	return []func() error{identity, save}
 }
 
-func (s *state) write(dir string, id *pki.Identity) error {
-	for _, w := range s.writes(dir, id) {
-		if err := w(); err != nil {
+func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
+	for _, step := range s.saveSteps(dir, id) {
+		if err := step(); err != nil {
 			return err
 		}
 	}
 
 	// A write that a crash cut off may have left a key that is readable.
-	left, err := filepath.Glob(filepath.Join(dir, ".node.pem.*"))
+	leftovers, err := filepath.Glob(filepath.Join(dir, ".node.pem.*"))
 	if err != nil {
 		return err
 	}
 
-	for _, f := range left {
+	for _, f := range leftovers {
 		if err := os.Remove(f); err != nil {
 			return err
 		}
@@ -113,38 +113,38 @@ func (s *state) write(dir string, id *pki.Identity) error {
 	return nil
 }
 
-// becomes makes the state and the disk those of a node of another role, whose certificate is id. A worker has no log and
+// switchRole makes the state and the disk those of a node of another role, whose certificate is id. A worker has no log and
 // no lock.
-func (s *state) becomes(role swarm.NodeRole, dir string, id *pki.Identity) error {
+func (s *state) switchRole(role swarm.NodeRole, dir string, id *pki.Identity) error {
 	s.Role, s.Lock, s.HasLog = role, Lock{}, false
-	log := filepath.Join(dir, "raft")
+	raftDir := filepath.Join(dir, "raft")
 	if role == swarm.NodeRoleManager {
 		s.RaftKey = newRaftKey()
-		return errors.Join(os.RemoveAll(log), s.write(dir, id)) // a log from before is of another key
+		return errors.Join(os.RemoveAll(raftDir), s.saveWithIdentity(dir, id)) // a log from before is of another key
 	}
 
 	s.RaftKey, s.Bootstrap = nil, false
-	if err := s.write(dir, id); err != nil {
+	if err := s.saveWithIdentity(dir, id); err != nil {
 		return err
 	}
 
-	return os.RemoveAll(log)
+	return os.RemoveAll(raftDir)
 }
 
-// keepIdentity saves a new certificate, sealed if the swarm locks its managers, and has it used from the next connection on.
-func (m *member) keepIdentity(id *pki.Identity) error {
+// saveIdentity saves a new certificate, sealed if the swarm locks its managers, and has it used from the next connection on.
+func (m *member) saveIdentity(id *pki.Identity) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := pki.SaveIdentity(m.dir, id, m.st.identitySeal()); err != nil {
+	if err := pki.SaveIdentity(m.dir, id, m.state.identityKey()); err != nil {
 		return err
 	}
 	m.identity.Set(id)
 	return nil
 }
 
-// relock brings this manager's disk to the swarm's unlock key, if that is newer than what the disk has. It says whether a
+// applyUnlockKey brings this manager's disk to the swarm's unlock key, if that is newer than what the disk has. It says whether a
 // disk that was readable is sealed now.
-func (m *member) relock() (sealed bool, err error) {
+func (m *member) applyUnlockKey() (sealed bool, err error) {
 	if m.manager == nil {
 		return false, nil
 	}
@@ -156,36 +156,36 @@ func (m *member) relock() (sealed bool, err error) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if k.Version.Index <= m.st.LockVersion {
+	if k.Version.Index <= m.state.LockVersion {
 		return false, nil
 	}
 
-	next := m.st
+	next := m.state
 	next.UnlockKey, next.LockVersion = slices.Clone(k.Bytes), k.Version.Index
-	if err := next.write(m.dir, m.identity.Get()); err != nil {
+	if err := next.saveWithIdentity(m.dir, m.identity.Get()); err != nil {
 		return false, fmt.Errorf("taking up the swarm's unlock key: %w", err)
 	}
 
-	sealed = len(m.st.UnlockKey) == 0 && len(next.UnlockKey) > 0
-	m.st.Lock = next.Lock
+	sealed = len(m.state.UnlockKey) == 0 && len(next.UnlockKey) > 0
+	m.state.Lock = next.Lock
 	return sealed, nil
 }
 
-// keepLocked takes up every change of the swarm's unlock key until ctx ends.
-func (m *member) keepLocked(ctx context.Context, n *Node) error {
+// watchUnlockKey takes up every change of the swarm's unlock key until ctx ends.
+func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 	w, _ := m.manager.Store().Watch()
 	defer w.Close()
 	for {
 		var retry <-chan time.Time
-		sealed, err := m.relock()
+		sealed, err := m.applyUnlockKey()
 		switch {
 		case err != nil:
-			n.log.Error("this manager's disk is not locked as the swarm wants", "node", m.st.NodeID, "error", err, "again", relockAgain)
-			retry = time.After(relockAgain)
+			n.log.Error("this manager's disk is not locked as the swarm wants", "node", m.state.NodeID, "error", err, "again", autolockRetryInterval)
+			retry = time.After(autolockRetryInterval)
 		case sealed:
 			// The private key lay on the disk in the clear until now. The next renewal comes anyway, so one try is enough.
-			if _, err := m.renew(ctx, m.askAny); err != nil && ctx.Err() == nil {
-				n.log.Info("the certificate was not replaced when the manager was locked; it is when it is next renewed", "node", m.st.NodeID, "error", err)
+			if _, err := m.renewCertificate(ctx, m.callAnyManager); err != nil && ctx.Err() == nil {
+				n.log.Info("the certificate was not replaced when the manager was locked; it is when it is next renewed", "node", m.state.NodeID, "error", err)
 			}
 		}
 
@@ -199,37 +199,37 @@ func (m *member) keepLocked(ctx context.Context, n *Node) error {
 	}
 }
 
-// comeUpLocked leaves a manager's membership where it is until its key comes. Its tasks run on. n.mu is held.
-func (n *Node) comeUpLocked(st *state) {
-	n.locked.Store(st)
+// suspendLocked leaves a manager's membership where it is until its key comes. Its tasks run on. n.mu is held.
+func (n *localNode) suspendLocked(st *state) {
+	n.suspended.Store(st)
 	n.control.Deactivate(control.Locked)
 	n.log.Warn("this manager is locked: its tasks run on, and it takes part in the swarm again once it is unlocked", "node", st.NodeID)
 }
 
-// comeUpDamaged leaves the membership of a manager where it is whose log cannot be used. Its tasks run on, and the host's own
+// suspendDamaged leaves the membership of a manager where it is whose log cannot be used. Its tasks run on, and the host's own
 // containers can be used. n.mu is held.
-func (n *Node) comeUpDamaged(st *state, why error) {
-	st.damage = fmt.Sprintf("This manager takes no part in the swarm: %s. If others are left: \"docker swarm leave --force\" here, \"docker node demote %s\" and "+
-		"\"docker node rm %s\" there, and join again. If not, leave and restore a backup (shoal swarm restore).", why, st.NodeID, st.NodeID)
-	n.locked.Store(st)
-	n.control.Deactivate(st.damage)
-	n.log.Error("this manager's log of the swarm cannot be used: its tasks run on, and it takes no part in the swarm", "node", st.NodeID, "error", why)
+func (n *localNode) suspendDamaged(st *state, cause error) {
+	st.logDamage = fmt.Sprintf("This manager takes no part in the swarm: %s. If others are left: \"docker swarm leave --force\" here, \"docker node demote %s\" and "+
+		"\"docker node rm %s\" there, and join again. If not, leave and restore a backup (shoal swarm restore).", cause, st.NodeID, st.NodeID)
+	n.suspended.Store(st)
+	n.control.Deactivate(st.logDamage)
+	n.log.Error("this manager's log of the swarm cannot be used: its tasks run on, and it takes no part in the swarm", "node", st.NodeID, "error", cause)
 }
 
-// absence is why a membership waits that was left where it is.
-func (s *state) absence() string {
-	if s.damage != "" {
-		return s.damage
+// suspensionReason is why a membership waits that was left where it is.
+func (s *state) suspensionReason() string {
+	if s.logDamage != "" {
+		return s.logDamage
 	}
 	return control.Locked
 }
 
 // Unlock takes up the membership of a locked manager.
-func (n *Node) Unlock(_ context.Context, r swarm.UnlockRequest) error {
+func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	st := n.locked.Load()
-	if st == nil || st.damage != "" {
+	st := n.suspended.Load()
+	if st == nil || st.logDamage != "" {
 		switch m := n.member.Load(); {
 		case st != nil:
 		case m == nil:
@@ -254,56 +254,56 @@ func (n *Node) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	id, err := pki.LoadIdentity(n.swarmDir(), open.RaftKey)
 	var m *member
 	if err == nil {
-		m, err = n.start(open, id)
+		m, err = n.startMembership(open, id)
 	}
 	if err != nil {
 		return fmt.Errorf("swarm component could not be started: %w", err)
 	}
 
-	n.locked.Store(nil)
-	m.resumeVote(n)
+	n.suspended.Store(nil)
+	m.resumeJoinRaft(n)
 	n.log.Info("this manager was unlocked", "node", st.NodeID)
 	return nil
 }
 
-// leaveLocked ends the membership of a locked manager. n.mu is held.
-func (n *Node) leaveLocked(ctx context.Context, st *state, force bool) error {
-	if !force && st.damage != "" {
-		return errdefs.ErrUnavailable.WithMessage(st.damage)
+// leaveSuspended ends the membership of a locked manager. n.mu is held.
+func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) error {
+	if !force && st.logDamage != "" {
+		return errdefs.ErrUnavailable.WithMessage(st.logDamage)
 	}
 	if !force {
 		return errdefs.ErrUnavailable.WithMessage("Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")
 	}
 
 	n.control.Deactivate(control.NotInSwarm)
-	n.locked.Store(nil)
-	return n.forgetSwarm(ctx)
+	n.suspended.Store(nil)
+	return n.removeSwarmState(ctx)
 }
 
-// inNoSwarm refuses what only a node can do that is in none. n.mu is held.
-func (n *Node) inNoSwarm() error {
-	if st := n.locked.Load(); st != nil {
-		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(alreadyInSwarm + " " + st.damage))
+// checkNotInSwarm refuses what only a node can do that is in none. n.mu is held.
+func (n *localNode) checkNotInSwarm() error {
+	if st := n.suspended.Load(); st != nil {
+		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + st.logDamage))
 	}
 	if m := n.member.Load(); m != nil {
-		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(alreadyInSwarm + " " + m.trouble()))
+		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + m.refusalMessage()))
 	}
 	return nil
 }
 
-// lockedInfo is the view of the swarm of a manager that is locked, or whose log is damaged.
-func lockedInfo(st *state) swarm.Info {
+// suspendedInfo is the view of the swarm of a manager that is locked, or whose log is damaged.
+func suspendedInfo(st *state) swarm.Info {
 	host, _, _ := net.SplitHostPort(st.AdvertiseAddr)
-	how := swarm.LocalNodeStateLocked
-	if st.damage != "" {
-		how = swarm.LocalNodeStateError
+	nodeState := swarm.LocalNodeStateLocked
+	if st.logDamage != "" {
+		nodeState = swarm.LocalNodeStateError
 	}
 
 	return swarm.Info{
 		NodeID:         st.NodeID,
 		NodeAddr:       host,
-		LocalNodeState: how,
-		Error:          st.absence(),
+		LocalNodeState: nodeState,
+		Error:          st.suspensionReason(),
 		RemoteManagers: slices.Clone(st.Managers),
 	}
 }

@@ -25,8 +25,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// restart reads what the disk has as a daemon does that starts: with the key if it is locked, and opens the log.
-func restart(t *testing.T, dir string, key []byte) (*state, *pki.Identity, error) {
+// reopenFromDisk reads what the disk has as a daemon does that starts: with the key if it is locked, and opens the log.
+func reopenFromDisk(t *testing.T, dir string, key []byte) (*state, *pki.Identity, error) {
 	t.Helper()
 	st, err := loadState(dir)
 	if err != nil {
@@ -63,8 +63,8 @@ func restart(t *testing.T, dir string, key []byte) (*state, *pki.Identity, error
 	})
 }
 
-// files are the contents of all files below a folder.
-func files(t *testing.T, dir string) map[string]string {
+// readAllFiles are the contents of all files below a folder.
+func readAllFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -94,17 +94,17 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 		for cut := range 3 {
 			for _, torn := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%s, after %d writes, torn %v", c.name, cut, torn), func(t *testing.T) {
-					m := foundSwarm(t)
+					m := newTestSwarm(t)
 					m.stop()
 					st := *m.st
 					st.UnlockKey, st.LockVersion = c.from, 7
-					if err := st.write(m.dir, m.id); err != nil {
+					if err := st.saveWithIdentity(m.dir, m.id); err != nil {
 						t.Fatal(err)
 					}
 
 					next := st
 					next.UnlockKey, next.LockVersion = c.to, 8
-					steps := next.writes(m.dir, m.id)
+					steps := next.saveSteps(m.dir, m.id)
 					if len(steps) != 2 {
 						t.Fatalf("%d steps: this test wants to cut all of them", len(steps))
 					}
@@ -137,7 +137,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 						t.Error("the disk counts as locked and the private key lies there in the clear: nobody would seal it any more")
 					}
 
-					got, id, err := restart(t, m.dir, key)
+					got, id, err := reopenFromDisk(t, m.dir, key)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -148,11 +148,11 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 
 					// What was cut off is done again, and then the old key is worth nothing.
 					got.UnlockKey, got.LockVersion = c.to, 8
-					if err := got.write(m.dir, id); err != nil {
+					if err := got.saveWithIdentity(m.dir, id); err != nil {
 						t.Fatal(err)
 					}
 
-					if _, _, err := restart(t, m.dir, c.to); err != nil {
+					if _, _, err := reopenFromDisk(t, m.dir, c.to); err != nil {
 						t.Fatal(err)
 					}
 
@@ -161,12 +161,12 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 					}
 
 					if len(c.to) > 0 {
-						before := files(t, m.dir)
-						if _, _, err := restart(t, m.dir, k1[:31]); !errors.Is(err, pki.ErrSeal) {
+						before := readAllFiles(t, m.dir)
+						if _, _, err := reopenFromDisk(t, m.dir, k1[:31]); !errors.Is(err, pki.ErrSeal) {
 							t.Errorf("a wrong key: %v", err)
 						}
 
-						if !maps.Equal(before, files(t, m.dir)) {
+						if !maps.Equal(before, readAllFiles(t, m.dir)) {
 							t.Error("a wrong key changed the disk")
 						}
 					}
@@ -178,18 +178,18 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 
 // TestALockedDiskHasNoKey looks for the key of the log and for the private key in every file of a locked manager.
 func TestALockedDiskHasNoKey(t *testing.T) {
-	m := foundSwarm(t)
+	m := newTestSwarm(t)
 	me := &member{
-		st:       *m.st,
+		state:    *m.st,
 		dir:      m.dir,
 		identity: pki.NewHolder(m.id),
 		manager:  m.Manager,
 	}
-	if err := me.st.write(m.dir, m.id); err != nil {
+	if err := me.state.saveWithIdentity(m.dir, m.id); err != nil {
 		t.Fatal(err)
 	}
 
-	if sealed, err := me.relock(); sealed || err != nil {
+	if sealed, err := me.applyUnlockKey(); sealed || err != nil {
 		t.Fatalf("without a key: %v, %v", sealed, err)
 	}
 
@@ -214,7 +214,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 	}
 	key := pki.NewUnlockKey()
 	set(func(k *cluster.UnlockKey) { k.Bytes = key })
-	if sealed, err := me.relock(); !sealed || err != nil {
+	if sealed, err := me.applyUnlockKey(); !sealed || err != nil {
 		t.Fatalf("locked: %v, %v", sealed, err)
 	}
 
@@ -228,7 +228,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for name, data := range files(t, m.dir) {
+	for name, data := range readAllFiles(t, m.dir) {
 		for what, secret := range map[string]string{
 			"the log's key": strings.Trim(string(raftKey), `"`), "the unlock key": strings.Trim(string(unlockKey), `"`),
 			"the unlock key's bytes": string(key), "a private key": "BEGIN PRIVATE KEY",
@@ -240,11 +240,11 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 	}
 
 	// A certificate that is renewed and a list of managers that changes stay sealed.
-	if err := me.keepIdentity(m.id); err != nil {
+	if err := me.saveIdentity(m.id); err != nil {
 		t.Fatal(err)
 	}
 
-	me.saveManagers(m.n, []swarm.Peer{{NodeID: "m2", Addr: "198.51.100.2:2377"}})
+	me.saveManagers(m.owner, []swarm.Peer{{NodeID: "m2", Addr: "198.51.100.2:2377"}})
 	st, err := loadState(m.dir)
 	if err != nil || !st.isLocked() || len(st.RaftKey) > 0 || len(st.Managers) != 1 || len(st.UnlockKey) > 0 {
 		t.Fatalf("%+v, %v", st, err)
@@ -255,11 +255,11 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 	}
 
 	// A key that the disk has had already, as a log that is read again shows it, changes nothing.
-	newer := me.st.LockVersion
-	me.st.LockVersion = newer + 5
+	newer := me.state.LockVersion
+	me.state.LockVersion = newer + 5
 	set(func(k *cluster.UnlockKey) { k.Bytes = pki.NewUnlockKey() })
 	for me.manager.Store().Snapshot().Index() <= newer+5 {
-		if sealed, err := me.relock(); sealed || err != nil || !bytes.Equal(me.st.UnlockKey, key) {
+		if sealed, err := me.applyUnlockKey(); sealed || err != nil || !bytes.Equal(me.state.UnlockKey, key) {
 			t.Fatalf("an old key was taken up: %v, %v", sealed, err)
 		}
 
@@ -268,7 +268,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 
 	// Switched off.
 	set(func(k *cluster.UnlockKey) { k.Bytes = nil })
-	if sealed, err := me.relock(); sealed || err != nil {
+	if sealed, err := me.applyUnlockKey(); sealed || err != nil {
 		t.Fatalf("unlocked: %v, %v", sealed, err)
 	}
 
@@ -283,25 +283,25 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 
 // TestADemotedManagerForgetsTheLock looks at each step of the way from a locked manager to a worker and back.
 func TestADemotedManagerForgetsTheLock(t *testing.T) {
-	m := foundSwarm(t)
+	m := newTestSwarm(t)
 	m.stop()
 	st := *m.st
 	st.UnlockKey, st.LockVersion = pki.NewUnlockKey(), 7
-	if err := st.write(m.dir, m.id); err != nil {
+	if err := st.saveWithIdentity(m.dir, m.id); err != nil {
 		t.Fatal(err)
 	}
 
 	worker := st
 	worker.Role, worker.RaftKey, worker.Lock = swarm.NodeRoleWorker, nil, Lock{}
-	if err := worker.writes(m.dir, m.id)[0](); err != nil { // the crash comes after the first write
+	if err := worker.saveSteps(m.dir, m.id)[0](); err != nil { // the crash comes after the first write
 		t.Fatal(err)
 	}
 
-	if _, _, err := restart(t, m.dir, st.UnlockKey); err != nil {
+	if _, _, err := reopenFromDisk(t, m.dir, st.UnlockKey); err != nil {
 		t.Errorf("cut off in the middle: %v", err)
 	}
 
-	if err := st.becomes(swarm.NodeRoleWorker, m.dir, m.id); err != nil {
+	if err := st.switchRole(swarm.NodeRoleWorker, m.dir, m.id); err != nil {
 		t.Fatal(err)
 	}
 
@@ -318,7 +318,7 @@ func TestADemotedManagerForgetsTheLock(t *testing.T) {
 		t.Errorf("the log is still there: %v", err)
 	}
 
-	if err := st.becomes(swarm.NodeRoleManager, m.dir, m.id); err != nil {
+	if err := st.switchRole(swarm.NodeRoleManager, m.dir, m.id); err != nil {
 		t.Fatal(err)
 	}
 
@@ -328,13 +328,13 @@ func TestADemotedManagerForgetsTheLock(t *testing.T) {
 }
 
 func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
-	m := foundSwarm(t)
+	m := newTestSwarm(t)
 	m.stop()
-	n := &Node{log: m.n.log, control: control.New(nil), cfg: config.Config{DataRoot: filepath.Dir(m.dir)}}
+	n := &localNode{log: m.owner.log, control: control.New(nil), cfg: config.Config{DataRoot: filepath.Dir(m.dir)}}
 	st := *m.st
 	st.UnlockKey = pki.NewUnlockKey()
 	st.Managers = []swarm.Peer{{NodeID: "m2", Addr: "198.51.100.2:2377"}}
-	if err := st.write(m.dir, m.id); err != nil {
+	if err := st.saveWithIdentity(m.dir, m.id); err != nil {
 		t.Fatal(err)
 	}
 
@@ -343,7 +343,7 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n.comeUpLocked(locked)
+	n.suspendLocked(locked)
 	const words = `Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`
 	_, swarmErr := n.control.Swarm(t.Context())
 	_, keyErr := n.control.UnlockKey(t.Context())
@@ -358,7 +358,7 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 		}
 	}
 
-	if _, err := n.Init(t.Context(), swarm.InitRequest{}); err == nil || err.Error() != alreadyInSwarm {
+	if _, err := n.Init(t.Context(), swarm.InitRequest{}); err == nil || err.Error() != msgAlreadyInSwarm {
 		t.Errorf("init: %v", err)
 	}
 
@@ -370,7 +370,7 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 		t.Errorf("info: %+v", i)
 	}
 
-	before := files(t, m.dir)
+	before := readAllFiles(t, m.dir)
 	if err := n.Unlock(t.Context(), swarm.UnlockRequest{UnlockKey: "x"}); err == nil || err.Error() != "invalid key string" || !errdefs.IsInvalidArgument(err) {
 		t.Errorf("no key: %v", err)
 	}
@@ -380,11 +380,11 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 		t.Errorf("the wrong key: %v", err)
 	}
 
-	if !maps.Equal(before, files(t, m.dir)) || n.locked.Load() == nil {
+	if !maps.Equal(before, readAllFiles(t, m.dir)) || n.suspended.Load() == nil {
 		t.Error("a wrong key changed something")
 	}
 
-	n.locked.Store(nil)
+	n.suspended.Store(nil)
 	if err := n.Unlock(t.Context(), swarm.UnlockRequest{}); err == nil || err.Error() != control.NotInSwarm {
 		t.Errorf("in no swarm: %v", err)
 	}

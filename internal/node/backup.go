@@ -18,7 +18,7 @@ import (
 )
 
 // Backup writes all records of the swarm, see [store.Snapshot.Backup].
-func (n *Node) Backup(ctx context.Context, w io.Writer) error {
+func (n *localNode) Backup(ctx context.Context, w io.Writer) error {
 	snap, err := n.control.Snapshot(ctx)
 	if err != nil {
 		return err
@@ -28,10 +28,10 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 
 // Restore makes a swarm of this node alone that has every record of a backup, the authority and the tokens included: the
 // nodes of the old swarm that know this address, or are told of it by a new join, go on as its members.
-func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.Reader) (string, error) {
+func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.Reader) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.inNoSwarm(); err != nil {
+	if err := n.checkNotInSwarm(); err != nil {
 		return "", err
 	}
 
@@ -51,12 +51,12 @@ func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.
 		return "", fmt.Errorf("reading the backup: %w", err)
 	}
 
-	id, err := restored(st, records.Snapshot())
+	id, err := identityFromBackup(st, records.Snapshot())
 	if err != nil {
 		return "", err
 	}
 
-	m, err := n.begin(st, id, func() error {
+	m, err := n.createMembership(st, id, func() error {
 		return manager.Restore(ctx, n.managerConfig(n.swarmDir(), st, pki.NewHolder(id)), records, n.describe(ctx))
 	})
 	if err != nil {
@@ -64,18 +64,18 @@ func (n *Node) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.
 	}
 
 	if err := m.manager.WaitLeading(ctx); err != nil {
-		return "", errors.Join(fmt.Errorf("becoming the leader of the restored swarm: %w", err), n.abandon(m))
+		return "", errors.Join(fmt.Errorf("becoming the leader of the restored swarm: %w", err), n.abortMembership(m))
 	}
 
 	n.log.Warn("the swarm was restored from a backup", "node", st.NodeID, "version", records.Index())
 	return st.NodeID, nil
 }
 
-// restored makes the records those of a swarm whose only manager is the node of st, a new one, and gives it a certificate
+// identityFromBackup makes the records those of a swarm whose only manager is the node of st, a new one, and gives it a certificate
 // of the swarm's authority.
-func restored(st *state, old *store.Snapshot) (*pki.Identity, error) {
-	s := old.Swarm()
-	ca, ok := store.Get[*cluster.Authority](old, cluster.SingletonID)
+func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error) {
+	s := backup.Swarm()
+	ca, ok := store.Get[*cluster.Authority](backup, cluster.SingletonID)
 	if s == nil || !ok {
 		return nil, errdefs.ErrInvalidArgument.WithMessage("the backup has no swarm: its settings or its certificate authority are missing")
 	}
@@ -84,7 +84,7 @@ func restored(st *state, old *store.Snapshot) (*pki.Identity, error) {
 	}
 
 	st.SwarmID, st.Bootstrap = s.ID, false
-	if k, ok := store.Get[*cluster.UnlockKey](old, cluster.SingletonID); ok {
+	if k, ok := store.Get[*cluster.UnlockKey](backup, cluster.SingletonID); ok {
 		st.UnlockKey, st.LockVersion = k.Bytes, k.Version.Index
 	}
 

@@ -39,19 +39,19 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// flood is everything that was written to it.
-type flood struct {
+// syncBuffer is everything that was written to it.
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (f *flood) Write(p []byte) (int, error) {
+func (f *syncBuffer) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.b.Write(p)
 }
 
-func (f *flood) text() string {
+func (f *syncBuffer) text() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.b.String()
@@ -61,7 +61,7 @@ type noNetwork struct{}
 
 func (noNetwork) Apply(context.Context, network.Desired) error { return nil }
 
-func until(t *testing.T, what string, is func() bool) {
+func waitUntil(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !is(); {
 		if time.Now().After(deadline) {
@@ -78,9 +78,9 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	canary := strings.Repeat("canary-d3e9f1", 3) // a multiple of three bytes, so that it has one form in base64
 	encoded := base64.StdEncoding.EncodeToString([]byte(canary))
 	auth := base64.URLEncoding.EncodeToString([]byte(`{"username":"u","password":"` + canary + `"}`))
-	var logged, answered flood
+	var logged, answered syncBuffer
 	log := slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	clean := func(where, text string) {
+	checkNoSecret := func(where, text string) {
 		t.Helper()
 		if strings.Contains(text, canary) || strings.Contains(text, encoded) || strings.Contains(text, auth) {
 			t.Errorf("%s has the secret", where)
@@ -149,7 +149,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	until(t, "the manager leads", cons.IsLeader)
+	waitUntil(t, "the manager leads", cons.IsLeader)
 	write := func(objects ...cluster.Object) {
 		t.Helper()
 		if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
@@ -231,7 +231,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) { return agent.Session{RoundTripper: own}, nil }),
 	})
 	run(a.Run)
-	var sent flood
+	var sent syncBuffer
 	run(func(ctx context.Context) error {
 		resp, err := protocol.Open(ctx, other, protocol.PathSession, protocol.SessionRequest{})
 		if err != nil {
@@ -273,7 +273,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	task.Status.State, task.Spec = swarm.TaskStateAssigned, svc.Spec.TaskTemplate
 	write(task)
 	container := ""
-	until(t, "the task runs", func() bool {
+	waitUntil(t, "the task runs", func() bool {
 		got, _ := store.Get[*cluster.Task](s.Snapshot(), "task1")
 		if got.Status.ContainerStatus != nil {
 			container = got.Status.ContainerStatus.ContainerID
@@ -302,17 +302,17 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		write(&cluster.Claim{ID: fmt.Sprint("filler", i)})
 	}
 
-	until(t, "there is a snapshot", func() bool { return cons.Stats().SnapshotIndex > 20 })
+	waitUntil(t, "there is a snapshot", func() bool { return cons.Stats().SnapshotIndex > 20 })
 	for range s.Snapshot().TasksByNode("n2") {
 		t.Fatal("node n2 has a task")
 	}
 
-	until(t, "node n2 heard something", func() bool { return sent.text() != "" })
+	waitUntil(t, "node n2 heard something", func() bool { return sent.text() != "" })
 	stopLog()
 
-	clean("an answer of the API", answered.text())
-	clean("a log", logged.text())
-	clean("what another node was sent", sent.text())
+	checkNoSecret("an answer of the API", answered.text())
+	checkNoSecret("a log", logged.text())
+	checkNoSecret("what another node was sent", sent.text())
 	if logged.text() == "" {
 		t.Error("nothing was logged")
 	}
@@ -326,7 +326,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 
 			b, err := os.ReadFile(path)
 			files++
-			clean(path, string(b))
+			checkNoSecret(path, string(b))
 			return err
 		})
 		if err != nil {

@@ -20,139 +20,139 @@ import (
 )
 
 const (
-	// reissueAgain is the least time between two certificates that a node asks for because the swarm wants another: a manager
+	// minRenewalInterval is the least time between two certificates that a node asks for because the swarm wants another: a manager
 	// that is behind may want one that is gone.
-	reissueAgain = 2 * time.Second
-	// factsTimeout bounds the telling of the swarm what certificate the node has.
-	factsTimeout = 5 * time.Second
+	minRenewalInterval = 2 * time.Second
+	// reportTimeout bounds the telling of the swarm what certificate the node has.
+	reportTimeout = 5 * time.Second
 )
 
-// certificates is what a member does about its certificate when the swarm says something of it.
-type certificates struct {
-	mu      sync.Mutex
-	next    time.Time   // before which no certificate is asked for
-	waiting bool        // for the node's turn
-	telling atomic.Bool // what certificate the node has
+// certState is what a member does about its certificate when the swarm says something of it.
+type certState struct {
+	mu        sync.Mutex
+	notBefore time.Time   // before which no certificate is asked for
+	scheduled bool        // for the node's turn
+	reporting atomic.Bool // what certificate the node has
 }
 
 // onCertificate renews the certificate where the swarm wants another, at a random moment so that not all nodes ask at
 // once, and tells the swarm what the node has where it does not know. It is told again with every heartbeat, so nothing is
 // lost for good that fails.
-func (m *member) onCertificate(n *Node, c protocol.Certificate) {
+func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 	have := m.identity.Get().TLSInfo()
 	if c.Wants(have) {
-		m.reissueWithin(c.Spread)
+		m.scheduleRenewal(c.Spread)
 		return
 	}
 
-	if c.Knows(have) || !m.certs.telling.CompareAndSwap(false, true) {
+	if c.Knows(have) || !m.certs.reporting.CompareAndSwap(false, true) {
 		return
 	}
 
-	n.run(func(ctx context.Context) error {
-		defer m.certs.telling.Store(false)
-		if err := m.tellFacts(ctx, n); err != nil && ctx.Err() == nil {
-			n.log.Debug("the swarm was not told of the node's certificate", "node", m.st.NodeID, "error", err)
+	n.spawn(func(ctx context.Context) error {
+		defer m.certs.reporting.Store(false)
+		if err := m.reportFacts(ctx, n); err != nil && ctx.Err() == nil {
+			n.log.Debug("the swarm was not told of the node's certificate", "node", m.state.NodeID, "error", err)
 		}
 
 		return nil
 	})
 }
 
-// reissueWithin has the certificate renewed once, at a random moment.
-func (m *member) reissueWithin(spread time.Duration) {
+// scheduleRenewal has the certificate renewed once, at a random moment.
+func (m *member) scheduleRenewal(spread time.Duration) {
 	m.certs.mu.Lock()
 	defer m.certs.mu.Unlock()
 	now := time.Now()
-	if m.certs.waiting || now.Before(m.certs.next) {
+	if m.certs.scheduled || now.Before(m.certs.notBefore) {
 		return
 	}
 
-	m.certs.waiting = true
+	m.certs.scheduled = true
 	time.AfterFunc(rand.N(max(spread, 1)), func() {
 		m.certs.mu.Lock()
-		m.certs.waiting, m.certs.next = false, time.Now().Add(reissueAgain)
+		m.certs.scheduled, m.certs.notBefore = false, time.Now().Add(minRenewalInterval)
 		m.certs.mu.Unlock()
 		select {
-		case m.reissue <- struct{}{}:
+		case m.renewNow <- struct{}{}:
 		default: // it is about to be renewed
 		}
 	})
 }
 
-// tellFacts tells the swarm what the node is, its certificate among it, over the agent's link.
-func (m *member) tellFacts(ctx context.Context, n *Node) error {
+// reportFacts tells the swarm what the node is, its certificate among it, over the agent's link.
+func (m *member) reportFacts(ctx context.Context, n *localNode) error {
 	l, a := m.link.Load(), m.agent.Load()
 	if l == nil || a == nil {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	facts := a.Facts()
 	facts.Description = m.describe(ctx, n)
 	return protocol.Post(ctx, l, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
-		NodeID: m.st.NodeID, Facts: &facts,
+		NodeID: m.state.NodeID, Facts: &facts,
 	}}})
 }
 
-// renewAt is when to renew a certificate: at a random point between a half and four fifths of its life, as in Swarm, so
+// renewalTime is when to renew a certificate: at a random point between a half and four fifths of its life, as in Swarm, so
 // that the nodes of a swarm do not all ask at once.
-func renewAt(id *pki.Identity) time.Time {
+func renewalTime(id *pki.Identity) time.Time {
 	life := id.NotAfter().Sub(id.NotBefore())
 	return id.NotBefore().Add(life/2 + rand.N(3*life/10+1))
 }
 
-// renewals renews the node's certificate until ctx ends.
-func (m *member) renewals(ctx context.Context, n *Node) error {
-	at := renewAt(m.identity.Get())
+// runRenewals renews the node's certificate until ctx ends.
+func (m *member) runRenewals(ctx context.Context, n *localNode) error {
+	at := renewalTime(m.identity.Get())
 	for {
-		if n.machine.wait(ctx, at, m.reissue) != nil {
+		if n.machine.sleepUntil(ctx, at, m.renewNow) != nil {
 			return nil // the membership ends
 		}
 
-		role, err := m.renew(ctx, m.askAny)
+		role, err := m.renewCertificate(ctx, m.callAnyManager)
 		if err != nil && m.manager != nil && pki.ValidAt(m.identity.Get(), n.machine.now()) != nil {
-			role, err = m.renewAlone()
+			role, err = m.renewFromReplica()
 		}
 
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil:
-			n.log.Warn("the node's certificate was not renewed", "node", m.st.NodeID, "expires", m.identity.Get().NotAfter(), "error", err)
-			at = n.machine.now().Add(renewAgain/2 + rand.N(renewAgain))
+			n.log.Warn("the node's certificate was not renewed", "node", m.state.NodeID, "expires", m.identity.Get().NotAfter(), "error", err)
+			at = n.machine.now().Add(renewRetryInterval/2 + rand.N(renewRetryInterval))
 		default:
-			n.log.Info("the node's certificate was renewed", "node", m.st.NodeID, "role", role, "expires", m.identity.Get().NotAfter())
-			at = renewAt(m.identity.Get())
+			n.log.Info("the node's certificate was renewed", "node", m.state.NodeID, "role", role, "expires", m.identity.Get().NotAfter())
+			at = renewalTime(m.identity.Get())
 			if err := n.kernel.RenewKey(); err != nil {
-				n.log.Warn("the node's key for encrypted networks was not renewed", "node", m.st.NodeID, "error", err)
+				n.log.Warn("the node's key for encrypted networks was not renewed", "node", m.state.NodeID, "error", err)
 			}
 		}
 	}
 }
 
-// renew gets a new certificate and uses it from the next connection on. It returns the role that it says.
-func (m *member) renew(ctx context.Context, ask asker) (swarm.NodeRole, error) {
+// renewCertificate gets a new certificate and uses it from the next connection on. It returns the role that it says.
+func (m *member) renewCertificate(ctx context.Context, call callFunc) (swarm.NodeRole, error) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	m.renewing.Lock()
-	defer m.renewing.Unlock()
+	m.renewMu.Lock()
+	defer m.renewMu.Unlock()
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return "", err
 	}
 
 	var resp rpc.RenewResponse
-	if err := ask(ctx, rpc.PathRenew, rpc.RenewRequest{CSR: csr}, &resp); err != nil {
+	if err := call(ctx, rpc.PathRenew, rpc.RenewRequest{CSR: csr}, &resp); err != nil {
 		return "", err
 	}
 
-	return m.use(key, &resp)
+	return m.installCertificate(key, &resp)
 }
 
-// use makes a certificate that was granted the node's.
-func (m *member) use(key []byte, resp *rpc.RenewResponse) (swarm.NodeRole, error) {
+// installCertificate makes a certificate that was granted the node's.
+func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.NodeRole, error) {
 	if len(resp.Root) == 0 {
 		resp.Root = m.identity.Get().RootPEM
 	}
@@ -161,46 +161,46 @@ func (m *member) use(key []byte, resp *rpc.RenewResponse) (swarm.NodeRole, error
 	if err != nil {
 		return "", fmt.Errorf("the manager's answer: %w", err)
 	}
-	if id.NodeID != m.st.NodeID || id.SwarmID != m.st.SwarmID {
+	if id.NodeID != m.state.NodeID || id.SwarmID != m.state.SwarmID {
 		return "", fmt.Errorf("the manager's answer is a certificate of node %s of swarm %s", id.NodeID, id.SwarmID)
 	}
-	if err := m.keepIdentity(id); err != nil {
+	if err := m.saveIdentity(id); err != nil {
 		return "", err
 	}
 
 	return id.Role, nil
 }
 
-// renewAlone makes this manager a certificate of its own replica's authority. It is for when no manager can be asked,
+// renewFromReplica makes this manager a certificate of its own replica's authority. It is for when no manager can be asked,
 // because without certificates that are good none can reach another: see docs/adr.
-func (m *member) renewAlone() (swarm.NodeRole, error) {
-	m.renewing.Lock()
-	defer m.renewing.Unlock()
-	key, resp, err := certify(m.manager.Store().Snapshot(), &m.st)
+func (m *member) renewFromReplica() (swarm.NodeRole, error) {
+	m.renewMu.Lock()
+	defer m.renewMu.Unlock()
+	key, resp, err := signOwnCertificate(m.manager.Store().Snapshot(), &m.state)
 	if err != nil {
 		return "", err
 	}
-	return m.use(key, resp)
+	return m.installCertificate(key, resp)
 }
 
-// certifyAlone is renewAlone for a manager that starts: what it knows is in its log. A manager that cannot starts anyway.
-func (n *Node) certifyAlone(dir string, st *state, holder *pki.Holder) {
-	why := pki.ValidAt(holder.Get(), time.Now())
-	if why == nil {
+// ensureValidCertificate is renewAlone for a manager that starts: what it knows is in its log. A manager that cannot starts anyway.
+func (n *localNode) ensureValidCertificate(dir string, st *state, holder *pki.Holder) {
+	invalid := pki.ValidAt(holder.Get(), time.Now())
+	if invalid == nil {
 		return
 	}
 
-	id, err := n.certifyFromLog(dir, st)
+	id, err := n.renewFromLog(dir, st)
 	if err != nil {
-		n.log.Error("this manager's certificate is of no use, and it could not make itself another", "node", st.NodeID, "because", why, "error", err)
+		n.log.Error("this manager's certificate is of no use, and it could not make itself another", "node", st.NodeID, "because", invalid, "error", err)
 		return
 	}
 
 	holder.Set(id)
-	n.log.Warn("this manager made itself a certificate with the authority's key in its log", "node", st.NodeID, "because", why, "expires", id.NotAfter())
+	n.log.Warn("this manager made itself a certificate with the authority's key in its log", "node", st.NodeID, "because", invalid, "expires", id.NotAfter())
 }
 
-func (n *Node) certifyFromLog(dir string, st *state) (*pki.Identity, error) {
+func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), recoverTimeout)
 	defer cancel()
 	records, err := manager.ReadRecords(ctx, n.managerConfig(dir, st, nil))
@@ -208,7 +208,7 @@ func (n *Node) certifyFromLog(dir string, st *state) (*pki.Identity, error) {
 		return nil, err
 	}
 
-	key, resp, err := certify(records.Snapshot(), st)
+	key, resp, err := signOwnCertificate(records.Snapshot(), st)
 	if err != nil {
 		return nil, err
 	}
@@ -218,11 +218,11 @@ func (n *Node) certifyFromLog(dir string, st *state) (*pki.Identity, error) {
 		return nil, err
 	}
 
-	return id, pki.SaveIdentity(dir, id, st.identitySeal())
+	return id, pki.SaveIdentity(dir, id, st.identityKey())
 }
 
-// certify makes a manager's certificate.
-func certify(snap *store.Snapshot, st *state) (key []byte, resp *rpc.RenewResponse, err error) {
+// signOwnCertificate makes a manager's certificate.
+func signOwnCertificate(snap *store.Snapshot, st *state) (key []byte, resp *rpc.RenewResponse, err error) {
 	s := snap.Swarm()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
 	if s == nil || !ok {

@@ -35,7 +35,7 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 
 	seen := map[time.Time]bool{}
 	for range 1000 {
-		at := renewAt(id)
+		at := renewalTime(id)
 		life := id.NotAfter().Sub(id.NotBefore())
 		if at.Before(id.NotBefore().Add(life/2)) || at.After(id.NotBefore().Add(4*life/5)) {
 			t.Fatalf("a certificate from %s to %s is renewed at %s", id.NotBefore(), id.NotAfter(), at)
@@ -51,11 +51,11 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 
 // TestAManagerThatWasOffForLongCertifiesItself is a swarm of which every certificate expired while it was switched off.
 func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
-	m := foundSwarm(t)
+	m := newTestSwarm(t)
 	ca, _ := store.Get[*cluster.Authority](m.Store().Snapshot(), cluster.SingletonID)
 	m.stop()
 	// The authority of foundSwarm is an hour old; this certificate ended 30 minutes ago.
-	old := issued(t, ca, "m1", swarm.NodeRoleManager, 90*time.Minute)
+	old := identityIssuedAgo(t, ca, "m1", swarm.NodeRoleManager, 90*time.Minute)
 	if pki.ValidAt(old, time.Now()) == nil {
 		t.Fatal("the certificate is good")
 	}
@@ -84,12 +84,12 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 
 	// One that runs while its certificate ends, and can ask nobody, does the same.
 	running := &member{
-		st:       *m.st,
+		state:    *m.st,
 		dir:      m.dir,
 		identity: pki.NewHolder(old),
 		manager:  again.Manager,
 	}
-	if role, err := running.renewAlone(); err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
+	if role, err := running.renewFromReplica(); err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
 		t.Errorf("it has none: %s, %v", role, err)
 	}
 
@@ -97,9 +97,9 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	// One that is no manager by its own log gets nothing.
 	st := *m.st
 	st.NodeID = "w1"
-	worker := issued(t, ca, "w1", swarm.NodeRoleManager, 90*time.Minute)
+	worker := identityIssuedAgo(t, ca, "w1", swarm.NodeRoleManager, 90*time.Minute)
 	h := pki.NewHolder(worker)
-	(&Node{log: slog.New(slog.DiscardHandler)}).certifyAlone(m.dir, &st, h)
+	(&localNode{log: slog.New(slog.DiscardHandler)}).ensureValidCertificate(m.dir, &st, h)
 	if h.Get() != worker {
 		t.Error("a worker made itself a manager's certificate")
 	}

@@ -12,33 +12,33 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// nextAfter is how long a manager may take to answer before the next one is asked as well. One that is there answers within
+// dialStagger is how long a manager may take to answer before the next one is asked as well. One that is there answers within
 // milliseconds; one whose host has no power never does, and several of those in a row must not keep a node from the swarm
 // for as long as makes it count as lost.
-const nextAfter = 500 * time.Millisecond
+const dialStagger = 500 * time.Millisecond
 
 // connect opens the agent's link to the first manager that answers.
-func (m *member) connect(ctx context.Context, n *Node) (agent.Session, error) {
+func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
-	addrs := m.nextManagers()
+	addrs := m.rotateManagerAddrs()
 	var others []string
-	if misses := m.misses.Add(1); m.manager == nil && misses > missesBeforeOthers {
-		others = m.elsewhere()
+	if misses := m.connectAttempts.Add(1); m.manager == nil && misses > fallbackAfterFailures {
+		others = m.nextFallbackAddrs()
 		if addrs = slices.Concat(addrs, others); misses%2 == 0 { // managers without power take up the time for a try
 			addrs = slices.Concat(others, addrs[:len(addrs)-len(others)])
 		}
 	}
 
-	l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
+	l, err := dialFirst(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
 		l, err := link.Dial(ctx, addr, link.DialConfig{
 			Identity: m.identity,
-			Handler:  n.serveManagers(),
+			Handler:  n.linkHandler(),
 			Dial:     n.machine.Dial,
 			Log:      n.log,
 		})
 		if err == nil || !slices.Contains(others, addr) {
-			m.judge(n, err)
+			m.recordContact(n, err)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
@@ -50,26 +50,26 @@ func (m *member) connect(ctx context.Context, n *Node) (agent.Session, error) {
 		return agent.Session{}, err
 	}
 
-	m.misses.Store(0)
+	m.connectAttempts.Store(0)
 	m.link.Store(l)
 	return agent.Session{RoundTripper: l, Done: l.Done(), Close: func() { l.Close() }}, nil
 }
 
-// firstOf dials addresses one after the other, the next one as soon as one fails or has not answered for [nextAfter], and
+// dialFirst dials addresses one after the other, the next one as soon as one fails or has not answered for [dialStagger], and
 // returns the first link that there is. Links that come later are closed. The error is of all.
-func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, dial func(context.Context, string) (L, error)) (first L, err error) {
+func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string, dial func(context.Context, string) (L, error)) (first L, err error) {
 	type result struct {
 		link L
 		err  error
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	answers := make(chan result, len(addrs))
-	waiting := 0
+	results := make(chan result, len(addrs))
+	pending := 0
 	defer func() {
 		cancel()
 		go func() { // ends with the dials, which ctx ends
-			for range waiting {
-				if r := <-answers; r.err == nil {
+			for range pending {
+				if r := <-results; r.err == nil {
 					r.link.Close()
 				}
 			}
@@ -77,11 +77,11 @@ func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, 
 	}()
 	next := time.NewTimer(0)
 	defer next.Stop()
-	for len(addrs) > 0 || waiting > 0 {
+	for len(addrs) > 0 || pending > 0 {
 		select {
 		case <-next.C:
-		case r := <-answers:
-			waiting--
+		case r := <-results:
+			pending--
 			if r.err == nil {
 				return r.link, nil
 			}
@@ -96,12 +96,12 @@ func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, 
 		if len(addrs) > 0 {
 			addr := addrs[0]
 			addrs = addrs[1:]
-			waiting++
+			pending++
 			go func() {
 				l, err := dial(ctx, addr)
-				answers <- result{l, err}
+				results <- result{l, err}
 			}()
-			next.Reset(nextAfter)
+			next.Reset(dialStagger)
 		}
 	}
 
@@ -112,40 +112,40 @@ func firstOf[L interface{ Close() error }](ctx context.Context, addrs []string, 
 	return first, err
 }
 
-// nextManagers are the managers' addresses, each time another one first. A manager has itself only.
-func (m *member) nextManagers() []string {
+// rotateManagerAddrs are the managers' addresses, each time another one first. A manager has itself only.
+func (m *member) rotateManagerAddrs() []string {
 	if m.manager != nil {
 		return []string{m.manager.LocalAddr()}
 	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.st.Managers) == 0 {
+	if len(m.state.Managers) == 0 {
 		return nil
 	}
 
-	at := int(m.nextAddr.Add(1)) % len(m.st.Managers)
+	at := int(m.nextManager.Add(1)) % len(m.state.Managers)
 	var addrs []string
-	for _, p := range slices.Concat(m.st.Managers[at:], m.st.Managers[:at]) {
+	for _, p := range slices.Concat(m.state.Managers[at:], m.state.Managers[:at]) {
 		addrs = append(addrs, p.Addr)
 	}
 
 	return addrs
 }
 
-// asker asks some manager.
-type asker func(ctx context.Context, path string, in, out any) error
+// callFunc asks some manager.
+type callFunc func(ctx context.Context, path string, in, out any) error
 
-// askAt asks the manager at an address.
-func (m *member) askAt(addr string) asker {
+// callerFor asks the manager at an address.
+func (m *member) callerFor(addr string) callFunc {
 	return func(ctx context.Context, path string, in, out any) error {
 		return m.manager.Call(ctx, addr, path, in, out)
 	}
 }
 
-// askAny asks the managers one after the other: a worker the one that its agent is connected to, a manager the others
+// callAnyManager asks the managers one after the other: a worker the one that its agent is connected to, a manager the others
 // first, because a manager that was demoted may not know who leads any more.
-func (m *member) askAny(ctx context.Context, path string, in, out any) error {
+func (m *member) callAnyManager(ctx context.Context, path string, in, out any) error {
 	if m.manager == nil {
 		l := m.link.Load()
 		if l == nil {
@@ -156,17 +156,17 @@ func (m *member) askAny(ctx context.Context, path string, in, out any) error {
 	}
 
 	m.mu.Lock()
-	peers := m.st.Managers
+	peers := m.state.Managers
 	m.mu.Unlock()
 	var addrs []string
 	for _, p := range peers {
-		if p.NodeID != m.st.NodeID {
+		if p.NodeID != m.state.NodeID {
 			addrs = append(addrs, p.Addr)
 		}
 	}
 
 	var errs []error
-	for _, addr := range slices.Concat(addrs, m.elsewhere()) {
+	for _, addr := range slices.Concat(addrs, m.nextFallbackAddrs()) {
 		err := m.manager.Call(ctx, addr, path, in, out)
 		if err == nil {
 			return nil

@@ -33,10 +33,10 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 		late  string // a link that comes too late
 	}{
 		{"the first", map[string]time.Duration{"a": time.Millisecond, "b": 0}, []string{"a", "b"}, "a", time.Millisecond, "", ""},
-		{"two without power", map[string]time.Duration{"a": never, "b": never, "c": time.Millisecond}, []string{"a", "b", "c"}, "c", 2*nextAfter + time.Millisecond, "", ""},
+		{"two without power", map[string]time.Duration{"a": never, "b": never, "c": time.Millisecond}, []string{"a", "b", "c"}, "c", 2*dialStagger + time.Millisecond, "", ""},
 		{"one that fails at once", map[string]time.Duration{"a": -1, "b": time.Millisecond}, []string{"a", "b"}, "b", time.Millisecond + 1, "", ""},
 		{"a slow one is not given up", map[string]time.Duration{"a": 2 * time.Second, "b": -1}, []string{"a", "b"}, "a", 2 * time.Second, "", ""},
-		{"both are slow", map[string]time.Duration{"a": nextAfter + 2, "b": 1}, []string{"a", "b"}, "b", nextAfter + 1, "", "a"},
+		{"both are slow", map[string]time.Duration{"a": dialStagger + 2, "b": 1}, []string{"a", "b"}, "b", dialStagger + 1, "", "a"},
 		{"all fail", map[string]time.Duration{"a": -1, "b": -2}, []string{"a", "b"}, "", 3, "no a; no b", ""},
 		{"none answers", map[string]time.Duration{"a": never}, []string{"a"}, "", rpc.DialTimeout, "no a", ""},
 		{"there is none", nil, nil, "", 0, "this node knows no manager of its swarm", ""},
@@ -47,7 +47,7 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 				defer cancel()
 				closed := make(chan string, len(c.addrs))
 				began := time.Now()
-				l, err := firstOf(ctx, c.addrs, func(ctx context.Context, addr string) (fakeLink, error) {
+				l, err := dialFirst(ctx, c.addrs, func(ctx context.Context, addr string) (fakeLink, error) {
 					takes := c.takes[addr]
 					if addr != c.late {
 						select {

@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	// roomEvery is how often the disk and the images are looked at.
-	roomEvery = time.Minute
-	// imageIdle is how long no container may have used an image before it is removed for room.
-	imageIdle = 24 * time.Hour
-	// diskRelief is how many percent of the disk must be free again before a full node takes tasks, so that it does not
+	// diskCheckInterval is how often the disk and the images are looked at.
+	diskCheckInterval = time.Minute
+	// minImageIdleTime is how long no container may have used an image before it is removed for room.
+	minImageIdleTime = 24 * time.Hour
+	// diskHysteresis is how many percent of the disk must be free again before a full node takes tasks, so that it does not
 	// change its mind with every file.
-	diskRelief = 5
+	diskHysteresis = 5
 )
 
-// room watches the disk of a member of a swarm. Above cleanup percent it removes images that no container has used for
-// [imageIdle] while it has looked, the longest unused first; above full percent the node takes no tasks, until it is
-// [diskRelief] percent below. What runs is left alone.
-type room struct {
-	cleanup, full int // percent; 0: never
-	engine        interface {
+// diskMonitor watches the disk of a member of a swarm. Above cleanup percent it removes images that no container has used for
+// [minImageIdleTime] while it has looked, the longest unused first; above full percent the node takes no tasks, until it is
+// [diskHysteresis] percent below. What runs is left alone.
+type diskMonitor struct {
+	cleanupPercent, fullPercent int // percent; 0: never
+	engine                      interface {
 		List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
 		Images(ctx context.Context, o engine.ImageListOptions) ([]imagetypes.Summary, error)
 		RemoveImage(ctx context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error)
@@ -40,18 +40,18 @@ type room struct {
 	now  func() time.Time
 	log  *slog.Logger
 
-	refused atomic.Int64         // the percentage with which the node was found full; 0: it is not
-	idle    map[string]time.Time // by ID, the images that are not used, since when
+	fullAt    atomic.Int64         // the percentage with which the node was found full; 0: it is not
+	idleSince map[string]time.Time // by ID, the images that are not used, since when
 }
 
-func newRoom(n *Node) *room {
-	return &room{
-		cleanup: n.cfg.DiskCleanup,
-		full:    n.cfg.DiskFull,
-		engine:  n.engine,
-		used:    func() (int, error) { return diskUsed(n.cfg.DataRoot) },
-		now:     time.Now,
-		log:     n.log,
+func newDiskMonitor(n *localNode) *diskMonitor {
+	return &diskMonitor{
+		cleanupPercent: n.cfg.DiskCleanup,
+		fullPercent:    n.cfg.DiskFull,
+		engine:         n.engine,
+		used:           func() (int, error) { return diskUsed(n.cfg.DataRoot) },
+		now:            time.Now,
+		log:            n.log,
 	}
 }
 
@@ -62,12 +62,12 @@ func diskUsed(dir string) (int, error) {
 }
 
 // run looks again and again until ctx ends.
-func (r *room) run(ctx context.Context) error {
-	tick := time.NewTicker(roomEvery)
+func (m *diskMonitor) run(ctx context.Context) error {
+	tick := time.NewTicker(diskCheckInterval)
 	defer tick.Stop()
 	for {
-		if err := r.look(ctx); err != nil && ctx.Err() == nil {
-			r.log.Warn("making room on the disk", "error", err)
+		if err := m.check(ctx); err != nil && ctx.Err() == nil {
+			m.log.Warn("making room on the disk", "error", err)
 		}
 
 		select {
@@ -79,35 +79,35 @@ func (r *room) run(ctx context.Context) error {
 }
 
 // diskFull is the percentage of the disk that was used when the node was found full; 0: it takes tasks.
-func (r *room) diskFull() int { return int(r.refused.Load()) }
+func (m *diskMonitor) diskFull() int { return int(m.fullAt.Load()) }
 
-func (r *room) look(ctx context.Context) error {
-	used, err := r.used()
+func (m *diskMonitor) check(ctx context.Context) error {
+	used, err := m.used()
 	if err != nil {
 		return err
 	}
 
-	err = r.clean(ctx, used)
-	if again, e := r.used(); e == nil {
+	err = m.pruneImages(ctx, used)
+	if again, e := m.used(); e == nil {
 		used = again // what was removed counts
 	}
 
-	was := r.diskFull()
+	was := m.diskFull()
 	switch {
-	case r.full > 0 && used > r.full && was == 0:
-		r.refused.Store(int64(used))
-		r.log.Warn("the disk is nearly full: the node takes no new tasks", "used", used, "limit", r.full)
-	case was > 0 && (r.full == 0 || used <= r.full-diskRelief):
-		r.refused.Store(0)
-		r.log.Info("the disk has room: the node takes tasks again", "used", used)
+	case m.fullPercent > 0 && used > m.fullPercent && was == 0:
+		m.fullAt.Store(int64(used))
+		m.log.Warn("the disk is nearly full: the node takes no new tasks", "used", used, "limit", m.fullPercent)
+	case was > 0 && (m.fullPercent == 0 || used <= m.fullPercent-diskHysteresis):
+		m.fullAt.Store(0)
+		m.log.Info("the disk has room: the node takes tasks again", "used", used)
 	}
 
 	return err
 }
 
-// clean notes which images are not used and, if the disk is that full, removes those that have not been for long.
-func (r *room) clean(ctx context.Context, used int) error {
-	containers, err := r.engine.List(ctx, engine.ListOptions{All: true})
+// pruneImages notes which images are not used and, if the disk is that full, removes those that have not been for long.
+func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
+	containers, err := m.engine.List(ctx, engine.ListOptions{All: true})
 	if err != nil {
 		return err
 	}
@@ -117,50 +117,50 @@ func (r *room) clean(ctx context.Context, used int) error {
 		inUse[c.ImageID] = true
 	}
 
-	images, err := r.engine.Images(ctx, engine.ImageListOptions{})
+	images, err := m.engine.Images(ctx, engine.ImageListOptions{})
 	if err != nil {
 		return err
 	}
 
 	idle := map[string]time.Time{}
 	var old []imagetypes.Summary
-	for _, i := range images {
-		if inUse[i.ID] {
+	for _, img := range images {
+		if inUse[img.ID] {
 			continue
 		}
 
-		since, ok := r.idle[i.ID]
+		since, ok := m.idleSince[img.ID]
 		if !ok {
-			since = r.now()
+			since = m.now()
 		}
 
-		idle[i.ID] = since
-		if r.now().Sub(since) >= imageIdle {
-			old = append(old, i)
+		idle[img.ID] = since
+		if m.now().Sub(since) >= minImageIdleTime {
+			old = append(old, img)
 		}
 	}
 
-	r.idle = idle
-	if r.cleanup == 0 {
+	m.idleSince = idle
+	if m.cleanupPercent == 0 {
 		return nil
 	}
 
 	slices.SortFunc(old, func(a, b imagetypes.Summary) int {
 		return cmp.Or(idle[a.ID].Compare(idle[b.ID]), cmp.Compare(a.ID, b.ID))
 	})
-	for _, i := range old {
-		if used <= r.cleanup {
+	for _, img := range old {
+		if used <= m.cleanupPercent {
 			return nil
 		}
 
-		if err := r.remove(ctx, i); err != nil {
+		if err := m.removeImage(ctx, img); err != nil {
 			// A container may have begun to use it; the next one may still go.
-			r.log.Warn("removing an image that nobody uses", "image", i.ID, "error", err)
+			m.log.Warn("removing an image that nobody uses", "image", img.ID, "error", err)
 			continue
 		}
 
-		r.log.Info("removed an image that nobody uses: the disk is nearly full", "image", i.ID, "names", i.RepoTags, "used", used)
-		if used, err = r.used(); err != nil {
+		m.log.Info("removed an image that nobody uses: the disk is nearly full", "image", img.ID, "names", img.RepoTags, "used", used)
+		if used, err = m.used(); err != nil {
 			return err
 		}
 	}
@@ -168,17 +168,17 @@ func (r *room) clean(ctx context.Context, used int) error {
 	return nil
 }
 
-// remove removes an image with all its names: what a service pins has a digest and often no tag, and one digest may have
+// removeImage removes an image with all its names: what a service pins has a digest and often no tag, and one digest may have
 // come from several repositories. Without force, so that a container that uses it since keeps it.
-func (r *room) remove(ctx context.Context, i imagetypes.Summary) error {
-	refs := slices.Concat(i.RepoTags, i.RepoDigests)
+func (m *diskMonitor) removeImage(ctx context.Context, img imagetypes.Summary) error {
+	refs := slices.Concat(img.RepoTags, img.RepoDigests)
 	if len(refs) == 0 {
-		refs = []string{i.ID}
+		refs = []string{img.ID}
 	}
 
 	for _, ref := range refs {
 		// A repository's last tag takes its digest along.
-		if _, err := r.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
+		if _, err := m.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}
 	}

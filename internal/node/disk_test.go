@@ -16,18 +16,18 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// disk is an engine whose images take one percent of the disk each.
-type disk struct {
-	other  int // percent that others take
-	images []imagetypes.Summary
-	using  []string // IDs of the images of containers
-	refuse string   // the image that cannot be removed
-	gone   []string // what was removed, in order
+// fakeDisk is an engine whose images take one percent of the disk each.
+type fakeDisk struct {
+	other   int // percent that others take
+	images  []imagetypes.Summary
+	using   []string // IDs of the images of containers
+	refuse  string   // the image that cannot be removed
+	removed []string // what was removed, in order
 }
 
-func (d *disk) used() (int, error) { return d.other + len(d.images), nil }
+func (d *fakeDisk) used() (int, error) { return d.other + len(d.images), nil }
 
-func (d *disk) List(_ context.Context, o engine.ListOptions) ([]container.Summary, error) {
+func (d *fakeDisk) List(_ context.Context, o engine.ListOptions) ([]container.Summary, error) {
 	if !o.All {
 		return nil, errors.New("stopped containers use their images, too")
 	}
@@ -38,12 +38,12 @@ func (d *disk) List(_ context.Context, o engine.ListOptions) ([]container.Summar
 	return out, nil
 }
 
-func (d *disk) Images(context.Context, engine.ImageListOptions) ([]imagetypes.Summary, error) {
+func (d *fakeDisk) Images(context.Context, engine.ImageListOptions) ([]imagetypes.Summary, error) {
 	return slices.Clone(d.images), nil
 }
 
 // RemoveImage removes a name, as the engine does: a repository's last tag takes its digest along, the last name the image.
-func (d *disk) RemoveImage(_ context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error) {
+func (d *fakeDisk) RemoveImage(_ context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error) {
 	at := slices.IndexFunc(d.images, func(i imagetypes.Summary) bool {
 		return i.ID == ref || slices.Contains(i.RepoTags, ref) || slices.Contains(i.RepoDigests, ref)
 	})
@@ -56,7 +56,7 @@ func (d *disk) RemoveImage(_ context.Context, ref string, force bool) ([]imagety
 		return nil, errors.New("conflict")
 	}
 
-	d.gone = append(d.gone, ref)
+	d.removed = append(d.removed, ref)
 	repo := func(name string) string { return name[:strings.IndexAny(name, ":@")] }
 	i.RepoTags = slices.DeleteFunc(slices.Clone(i.RepoTags), func(t string) bool { return t == ref })
 	i.RepoDigests = slices.DeleteFunc(slices.Clone(i.RepoDigests), func(g string) bool {
@@ -69,8 +69,8 @@ func (d *disk) RemoveImage(_ context.Context, ref string, force bool) ([]imagety
 	return nil, nil
 }
 
-func TestRoom(t *testing.T) {
-	d := &disk{other: 60, images: []imagetypes.Summary{
+func TestDiskMonitor(t *testing.T) {
+	d := &fakeDisk{other: 60, images: []imagetypes.Summary{
 		{
 			ID:       "used",
 			RepoTags: []string{"used:1"},
@@ -84,23 +84,23 @@ func TestRoom(t *testing.T) {
 		}, {ID: "untagged"},
 	}}
 	now := time.Now()
-	r := &room{
-		cleanup: 80,
-		full:    90,
-		engine:  d,
-		used:    d.used,
-		now:     func() time.Time { return now },
-		log:     slog.New(slog.DiscardHandler),
+	r := &diskMonitor{
+		cleanupPercent: 80,
+		fullPercent:    90,
+		engine:         d,
+		used:           d.used,
+		now:            func() time.Time { return now },
+		log:            slog.New(slog.DiscardHandler),
 	}
 	step := func(after time.Duration, other int, using []string, full int, gone ...string) {
 		t.Helper()
-		now, d.other, d.using, d.gone = now.Add(after), other, using, nil
-		if err := r.look(t.Context()); err != nil {
+		now, d.other, d.using, d.removed = now.Add(after), other, using, nil
+		if err := r.check(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
-		if !slices.Equal(d.gone, gone) || r.diskFull() != full {
-			t.Errorf("removed %v, want %v; full: %d, want %d", d.gone, gone, r.diskFull(), full)
+		if !slices.Equal(d.removed, gone) || r.diskFull() != full {
+			t.Errorf("removed %v, want %v; full: %d, want %d", d.removed, gone, r.diskFull(), full)
 		}
 	}
 	used := []string{"used"}
@@ -133,7 +133,7 @@ func TestRoom(t *testing.T) {
 	d.using = append(used, "a")
 	step(time.Hour, 70, d.using, 0)
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")
-	r.cleanup, r.full = 0, 0
+	r.cleanupPercent, r.fullPercent = 0, 0
 	step(25*time.Hour, 97, used, 0) // neither is wanted
 }
 

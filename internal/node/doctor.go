@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// newKeeper makes what looks at other programs' packet filters.
-func (n *Node) newKeeper() *firewall.Keeper {
+// newFirewallKeeper makes what looks at other programs' packet filters.
+func (n *localNode) newFirewallKeeper() *firewall.Keeper {
 	return firewall.NewKeeper(firewall.Config{
 		Nft: doctor.Nft, Generation: ruleset.Generation, Log: n.log,
 		Question: func() firewall.Question {
@@ -29,10 +29,10 @@ func (n *Node) newKeeper() *firewall.Keeper {
 }
 
 // hasIPv6 says whether a network of this host has IPv6, or others can reach it and the swarm's routing mesh over IPv6.
-func (n *Node) hasIPv6() bool {
+func (n *localNode) hasIPv6() bool {
 	if m := n.member.Load(); m != nil && m.agent.Load() != nil && n.machine.Addrs != nil {
-		told, _ := m.agent.Load().Network()
-		if told.Ingress != nil && told.Ingress.Subnet6.IsValid() && slices.ContainsFunc(n.machine.Addrs(), func(a netip.Addr) bool { return a.Is6() && !a.IsLoopback() }) {
+		desired, _ := m.agent.Load().Network()
+		if desired.Ingress != nil && desired.Ingress.Subnet6.IsValid() && slices.ContainsFunc(n.machine.Addrs(), func(a netip.Addr) bool { return a.Is6() && !a.IsLoopback() }) {
 			return true
 		}
 	}
@@ -40,39 +40,39 @@ func (n *Node) hasIPv6() bool {
 }
 
 // Examine examines this host.
-func (n *Node) Examine(ctx context.Context, peers []string) *doctor.Report {
+func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report {
 	f := doctor.DefaultFacts()
-	f.Running, f.Runtime, f.DataRoot, f.Cleanup, f.Full, f.Relief = true, n.cfg.Runtime, n.cfg.DataRoot, n.cfg.DiskCleanup, n.cfg.DiskFull, diskRelief
-	f.MaxOffset, f.Managed, f.IPv6 = protocol.MaxClockOffset, n.current().ManagesFirewall(), n.hasIPv6()
+	f.Running, f.Runtime, f.DataRoot, f.Cleanup, f.Full, f.Relief = true, n.cfg.Runtime, n.cfg.DataRoot, n.cfg.DiskCleanup, n.cfg.DiskFull, diskHysteresis
+	f.MaxOffset, f.Managed, f.IPv6 = protocol.MaxClockOffset, n.currentConfig().ManagesFirewall(), n.hasIPv6()
 	f.Peers, f.Encrypted, f.Unencrypted = peers, uint16(n.cfg.EncryptedPort), n.encryption().Failure
 	if m := n.member.Load(); m != nil {
-		f.Member, f.Tunnels = true, m.st.DataPathPort
-		if at, err := netip.ParseAddrPort(m.st.ListenAddr); err == nil {
+		f.Member, f.Tunnels = true, m.state.DataPathPort
+		if at, err := netip.ParseAddrPort(m.state.ListenAddr); err == nil {
 			f.Port = at.Port()
 		}
 
-		f.Peers = append(f.Peers, m.others()...)
-		f.Clocks = n.clocks(ctx, m)
+		f.Peers = append(f.Peers, m.otherManagerAddrs()...)
+		f.Clocks = n.clockOffsets(ctx, m)
 		if a := m.agent.Load(); a != nil {
-			told, _ := a.Network()
-			if i := told.OnMesh(); i >= 0 {
-				f.From, f.Sealed = told.Ingress.Nodes[i].Underlay, told.Ingress.Encrypted
+			desired, _ := a.Network()
+			if i := desired.OnMesh(); i >= 0 {
+				f.From, f.Sealed = desired.Ingress.Nodes[i].Underlay, desired.Ingress.Encrypted
 			}
 		}
 	}
 
 	report := doctor.ThisHost().Examine(ctx, f)
-	report.Findings = append([]doctor.Finding{n.self()}, report.Findings...)
+	report.Findings = append([]doctor.Finding{n.daemonFinding()}, report.Findings...)
 	return report
 }
 
-// others are the addresses of the other managers that this node knows.
-func (m *member) others() []string {
+// otherManagerAddrs are the addresses of the other managers that this node knows.
+func (m *member) otherManagerAddrs() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var all []string
-	for _, p := range m.st.Managers {
-		if p.NodeID != m.st.NodeID {
+	for _, p := range m.state.Managers {
+		if p.NodeID != m.state.NodeID {
 			all = append(all, p.Addr)
 		}
 	}
@@ -80,13 +80,13 @@ func (m *member) others() []string {
 	return all
 }
 
-// self is what the daemon says of itself.
-func (n *Node) self() doctor.Finding {
+// daemonFinding is what the daemon says of itself.
+func (n *localNode) daemonFinding() doctor.Finding {
 	found := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
 	switch m := n.member.Load(); {
-	case n.locked.Load() != nil && n.locked.Load().damage != "":
-		found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+". "+n.locked.Load().damage, "shoal swarm leave --force"
-	case n.locked.Load() != nil:
+	case n.suspended.Load() != nil && n.suspended.Load().logDamage != "":
+		found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+". "+n.suspended.Load().logDamage, "shoal swarm leave --force"
+	case n.suspended.Load() != nil:
 		found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+", and is locked: nothing of the swarm works here", "shoal swarm unlock"
 	case m == nil:
 		found.Found += ", in no swarm"
@@ -102,10 +102,10 @@ func (n *Node) self() doctor.Finding {
 	return found
 }
 
-// clocks compares this host's clock with those of managers.
-func (n *Node) clocks(ctx context.Context, m *member) []doctor.Clock {
+// clockOffsets compares this host's clock with those of managers.
+func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock {
 	if m.manager == nil {
-		if ahead := m.ahead.Load(); ahead != nil {
+		if ahead := m.clockAhead.Load(); ahead != nil {
 			return []doctor.Clock{{Of: "the manager that this node is connected to", Offset: -*ahead}}
 		}
 
@@ -119,7 +119,7 @@ func (n *Node) clocks(ctx context.Context, m *member) []doctor.Clock {
 
 	var all []doctor.Clock
 	for _, o := range h.Managers {
-		if o.Reachable && o.ID != m.st.NodeID {
+		if o.Reachable && o.ID != m.state.NodeID {
 			all = append(all, doctor.Clock{Of: "manager " + o.Hostname, Offset: o.ClockOffset})
 		}
 	}
@@ -128,11 +128,11 @@ func (n *Node) clocks(ctx context.Context, m *member) []doctor.Clock {
 }
 
 // Health asks every manager how it is.
-func (n *Node) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
+func (n *localNode) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	m := n.member.Load()
 	switch {
-	case n.locked.Load() != nil:
-		return nil, errdefs.ErrUnavailable.WithMessage(n.locked.Load().absence())
+	case n.suspended.Load() != nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
 	case m == nil:
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
 	case m.manager == nil:

@@ -30,8 +30,8 @@ import (
 //	go test ./internal/node -run TestEveryFormatLoads -format.write format-2
 var writeFormat = flag.String("format.write", "", "the name of a folder in testdata to write with what a manager has on its disk")
 
-// specimens are a record of every kind but those that a swarm begins with, with values that encodings like to lose.
-func specimens() []cluster.Object {
+// sampleRecords are a record of every kind but those that a swarm begins with, with values that encodings like to lose.
+func sampleRecords() []cluster.Object {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 123456789, time.UTC)
 	zero, interval := uint64(0), 1500*time.Millisecond
 	s := &cluster.Service{}
@@ -53,7 +53,7 @@ func specimens() []cluster.Object {
 	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: &at, CompletedAt: &at}
 	global := &cluster.Service{}
 	global.ID, global.Spec.Name, global.Spec.Mode.Global = "service2", "agent", &swarm.GlobalService{}
-	k := &cluster.Task{
+	task := &cluster.Task{
 		ServiceName: "web",
 		SpecVersion: 7,
 		StartAt:     at,
@@ -63,8 +63,8 @@ func specimens() []cluster.Object {
 		EndedAt:     at,
 		HostPorts:   []swarm.PortConfig{{TargetPort: 53}},
 	}
-	k.ID, k.ServiceID, k.Slot, k.NodeID, k.DesiredState = "task1", "service1", 1, "w1", swarm.TaskStateRunning
-	k.Status = swarm.TaskStatus{
+	task.ID, task.ServiceID, task.Slot, task.NodeID, task.DesiredState = "task1", "service1", 1, "w1", swarm.TaskStateRunning
+	task.Status = swarm.TaskStatus{
 		Timestamp: at,
 		State:     swarm.TaskStateRunning,
 		Message:   "started",
@@ -73,7 +73,7 @@ func specimens() []cluster.Object {
 			PID:         9,
 		},
 	}
-	k.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")}}}
+	task.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")}}}
 	n := &cluster.Network{}
 	n.ID, n.Spec.Name, n.DriverState.Options = "network1", "backend", map[string]string{"vni": "4097"}
 	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{
@@ -90,7 +90,7 @@ func specimens() []cluster.Object {
 	secret.ID, secret.Spec.Name = "secret1", "password"
 	config := &cluster.Config{}
 	config.ID, config.Spec.Name, config.Spec.Data = "config1", "settings", []byte{0, 1, 0xff, '\n'}
-	return []cluster.Object{s, global, k, n, c, secret, &cluster.SecretData{
+	return []cluster.Object{s, global, task, n, c, secret, &cluster.SecretData{
 		ID:   "secret1",
 		Data: []byte("of no use to anybody\x00\xff"),
 	}, config,
@@ -98,11 +98,11 @@ func specimens() []cluster.Object {
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 
-// writeFolder writes what a manager has on its disk: half of the records in a snapshot, half in the log behind it.
-func writeFolder(t *testing.T, dir string) {
+// writeFormatDir writes what a manager has on its disk: half of the records in a snapshot, half in the log behind it.
+func writeFormatDir(t *testing.T, dir string) {
 	t.Helper()
-	m := foundSwarm(t)
-	all := specimens()
+	m := newTestSwarm(t)
+	all := sampleRecords()
 	write := func(s *store.Store, objects []cluster.Object) {
 		t.Helper()
 		if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
@@ -134,7 +134,7 @@ func writeFolder(t *testing.T, dir string) {
 		NodeID: st.NodeID,
 		Addr:   st.AdvertiseAddr,
 		Key:    st.RaftKey,
-		Log:    m.n.log,
+		Log:    m.owner.log,
 	}, records)); err != nil {
 		t.Fatal(err)
 	}
@@ -156,9 +156,9 @@ func writeFolder(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 
-	text := asText(t, again.Store().Snapshot())
+	text := recordsJSON(t, again.Store().Snapshot())
 	have := map[cluster.Kind]bool{}
-	each(again.Store().Snapshot(), func(o cluster.Object) { have[o.Kind()] = true })
+	forEachRecord(again.Store().Snapshot(), func(o cluster.Object) { have[o.Kind()] = true })
 	for _, k := range cluster.Kinds() {
 		if !have[k] {
 			t.Fatalf("there is no %s: add one to specimens", k)
@@ -166,14 +166,14 @@ func writeFolder(t *testing.T, dir string) {
 	}
 
 	again.stop()
-	trim(t, filepath.Join(dir, "raft", "log.db"))
+	trimLogFile(t, filepath.Join(dir, "raft", "log.db"))
 	if err := os.WriteFile(filepath.Join(dir, "records.json"), text, 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// trim cuts off the pages that a log's file is longer than what is in it: the file grows by 16 MB at a time.
-func trim(t *testing.T, path string) {
+// trimLogFile cuts off the pages that a log's file is longer than what is in it: the file grows by 16 MB at a time.
+func trimLogFile(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -187,12 +187,12 @@ func trim(t *testing.T, path string) {
 	}
 }
 
-// asText is every record of a snapshot, in JSON.
-func asText(t *testing.T, snap *store.Snapshot) []byte {
+// recordsJSON is every record of a snapshot, in JSON.
+func recordsJSON(t *testing.T, snap *store.Snapshot) []byte {
 	t.Helper()
 	out := map[string]any{}
 	add := func(o cluster.Object) { out[string(o.Kind())+" "+o.Key()] = o }
-	each(snap, add)
+	forEachRecord(snap, add)
 	if len(out) == 0 {
 		t.Fatal("there are no records")
 	}
@@ -205,7 +205,7 @@ func asText(t *testing.T, snap *store.Snapshot) []byte {
 	return append(text, '\n')
 }
 
-func each(snap *store.Snapshot, add func(cluster.Object)) {
+func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Swarm](snap, add)
 	addAll[*cluster.Authority](snap, add)
 	addAll[*cluster.Node](snap, add)
@@ -226,8 +226,8 @@ func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {
 	}
 }
 
-// takeUp copies a folder and starts a manager on it, as a daemon does.
-func takeUp(t *testing.T, from string, damage func(dir string)) (dir string, m *testManager, err error) {
+// startFromCopy copies a folder and starts a manager on it, as a daemon does.
+func startFromCopy(t *testing.T, from string, damage func(dir string)) (dir string, m *testManager, err error) {
 	t.Helper()
 	dir = t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(from)); err != nil {
@@ -269,7 +269,7 @@ func TestEveryFormatLoads(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		writeFolder(t, dir)
+		writeFormatDir(t, dir)
 	}
 
 	folders, err := filepath.Glob("testdata/format-*")
@@ -279,7 +279,7 @@ func TestEveryFormatLoads(t *testing.T) {
 
 	for _, from := range folders {
 		t.Run(filepath.Base(from), func(t *testing.T) {
-			_, m, err := takeUp(t, from, nil)
+			_, m, err := startFromCopy(t, from, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -293,7 +293,7 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if d := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(string(asText(t, m.Store().Snapshot())), "\n")); d != "" {
+			if d := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(string(recordsJSON(t, m.Store().Snapshot())), "\n")); d != "" {
 				t.Errorf("records are not as they were:\n%s", d)
 			}
 
@@ -306,12 +306,12 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		t.Run(filepath.Base(from)+" damaged", func(t *testing.T) { damaged(t, from) })
+		t.Run(filepath.Base(from)+" damaged", func(t *testing.T) { testDamagedFiles(t, from) })
 	}
 }
 
-// damaged cuts off and changes each file in turn: the error says so, and the damage is left for a look.
-func damaged(t *testing.T, from string) {
+// testDamagedFiles cuts off and changes each file in turn: the error says so, and the damage is left for a look.
+func testDamagedFiles(t *testing.T, from string) {
 	var files []string
 	if err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() && d.Name() != "records.json" {
@@ -336,7 +336,7 @@ func damaged(t *testing.T, from string) {
 		} {
 			t.Run(file+" "+name, func(t *testing.T) {
 				var before []byte
-				dir, m, err := takeUp(t, from, func(dir string) {
+				dir, m, err := startFromCopy(t, from, func(dir string) {
 					path := filepath.Join(dir, file)
 					b, err := os.ReadFile(path)
 					if err != nil {

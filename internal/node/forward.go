@@ -8,13 +8,13 @@ import (
 	"shoal.dev/shoal/internal/node/manager"
 )
 
-// forward passes changes of the swarm from a manager that follows to the one that leads. Everything else is answered
+// forwardWrites passes changes of the swarm from a manager that follows to the one that leads. Everything else is answered
 // here.
-func (n *Node) forward(next http.Handler) http.Handler {
+func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m := n.manager()
 		if m == nil || !manager.NeedsLeader(r) {
-			serveStale(next, w, r)
+			allowStaleReads(next, w, r)
 			return
 		}
 
@@ -25,37 +25,37 @@ func (n *Node) forward(next http.Handler) http.Handler {
 // StaleHeader is set on answers that a manager gave from its own replica while the swarm had no leader.
 const StaleHeader = "Shoal-Stale"
 
-// serveStale lets reads be answered from this manager's own replica while the swarm has no leader, and says so.
-func serveStale(next http.Handler, w http.ResponseWriter, r *http.Request) {
+// allowStaleReads lets reads be answered from this manager's own replica while the swarm has no leader, and says so.
+func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		next.ServeHTTP(w, r)
 		return
 	}
 	var mark atomic.Bool
-	next.ServeHTTP(&staleWriter{ResponseWriter: w, mark: &mark}, r.WithContext(control.AllowStale(r.Context(), &mark)))
+	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &mark}, r.WithContext(control.AllowStale(r.Context(), &mark)))
 }
 
 // staleWriter adds the header where the mark was set before the answer began.
 type staleWriter struct {
 	http.ResponseWriter
-	mark  *atomic.Bool
-	begun bool
+	stale   *atomic.Bool
+	started bool
 }
 
-func (w *staleWriter) begin() {
-	if !w.begun && w.mark.Load() {
+func (w *staleWriter) addHeader() {
+	if !w.started && w.stale.Load() {
 		w.Header().Set(StaleHeader, "the swarm has no leader: this manager's own knowledge, which may be old")
 	}
-	w.begun = true
+	w.started = true
 }
 
 func (w *staleWriter) WriteHeader(status int) {
-	w.begin()
+	w.addHeader()
 	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *staleWriter) Write(p []byte) (int, error) {
-	w.begin()
+	w.addHeader()
 	return w.ResponseWriter.Write(p)
 }
 

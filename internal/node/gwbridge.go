@@ -17,9 +17,9 @@ import (
 const gwbridge = "docker_gwbridge"
 
 // withGwbridge adds the network bridge under Docker's name for it on a node of a swarm.
-func (s networks) withGwbridge(all []network.Inspect) []network.Inspect {
+func (b networkBackend) withGwbridge(all []network.Inspect) []network.Inspect {
 	i := slices.IndexFunc(all, func(n network.Inspect) bool { return n.Name == local.Bridge })
-	if i < 0 || s.n.member.Load() == nil && s.n.locked.Load() == nil || slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == gwbridge }) {
+	if i < 0 || b.node.member.Load() == nil && b.node.suspended.Load() == nil || slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == gwbridge }) {
 		return all
 	}
 

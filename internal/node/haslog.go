@@ -4,10 +4,10 @@ import (
 	"context"
 )
 
-// noteLog keeps in the state that this manager has entries of the swarm's log, once it has any. A log that is empty after
+// recordHasLog keeps in the state that this manager has entries of the swarm's log, once it has any. A log that is empty after
 // that was lost or emptied. Without the note the manager would begin anew: it would have forgotten for whom it voted and
 // what it confirmed, and the one that made the swarm would take itself for a swarm without a record.
-func (m *member) noteLog(ctx context.Context, n *Node) error {
+func (m *member) recordHasLog(ctx context.Context, n *localNode) error {
 	w, _ := m.manager.Store().Watch()
 	defer w.Close()
 	for {
@@ -17,7 +17,7 @@ func (m *member) noteLog(ctx context.Context, n *Node) error {
 				return nil
 			}
 
-			n.log.Warn("it is not noted yet that this manager has the swarm's log", "node", m.st.NodeID, "error", err)
+			n.log.Warn("it is not noted yet that this manager has the swarm's log", "node", m.state.NodeID, "error", err)
 		}
 
 		select {
@@ -32,16 +32,16 @@ func (m *member) noteLog(ctx context.Context, n *Node) error {
 func (m *member) saveHasLog() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.st.HasLog {
+	if m.state.HasLog {
 		return nil
 	}
 
-	next := m.st
+	next := m.state
 	next.HasLog = true
 	if err := next.save(m.dir); err != nil {
 		return err
 	}
 
-	m.st.HasLog = true
+	m.state.HasLog = true
 	return nil
 }

@@ -23,13 +23,13 @@ import (
 )
 
 // hostInfo says what this machine is.
-func (n *Node) hostInfo(context.Context) (system.Info, error) {
+func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	var uts unix.Utsname
 	if err := unix.Uname(&uts); err != nil {
 		return system.Info{}, err
 	}
 
-	cpus, mem := resources()
+	cpus, mem := hostResources()
 	info := system.Info{
 		ID:                 n.id,
 		Name:               hostname(),
@@ -40,13 +40,13 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 		KernelVersion:      unix.ByteSliceToString(uts.Release[:]),
 		OperatingSystem:    osName(),
 		OSType:             runtime.GOOS,
-		Architecture:       machine(uts),
+		Architecture:       architecture(uts),
 		NCPU:               cpus,
 		MemTotal:           mem,
 		DockerRootDir:      n.cfg.DataRoot,
 		DefaultRuntime:     n.cfg.Runtime,
 		InitBinary:         filepath.Base(n.cfg.InitPath),
-		Labels:             n.current().Labels,
+		Labels:             n.currentConfig().Labels,
 		MemoryLimit:        true,
 		SwapLimit:          true,
 		CPUShares:          true,
@@ -68,13 +68,13 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 		InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 		IndexConfigs: map[string]*registry.IndexInfo{"docker.io": {
 			Name:     "docker.io",
-			Mirrors:  n.current().RegistryMirrors,
+			Mirrors:  n.currentConfig().RegistryMirrors,
 			Secure:   true,
 			Official: true,
 		}},
-		Mirrors: n.current().RegistryMirrors,
+		Mirrors: n.currentConfig().RegistryMirrors,
 	}
-	for _, r := range n.current().InsecureRegistries {
+	for _, r := range n.currentConfig().InsecureRegistries {
 		if p, err := netip.ParsePrefix(r); err == nil {
 			info.RegistryConfig.InsecureRegistryCIDRs = append(info.RegistryConfig.InsecureRegistryCIDRs, p)
 			continue
@@ -83,10 +83,10 @@ func (n *Node) hostInfo(context.Context) (system.Info, error) {
 		info.RegistryConfig.IndexConfigs[r] = &registry.IndexInfo{Name: r, Mirrors: []string{}}
 	}
 
-	info.ContainerdCommit.ID, info.RuncCommit.ID, info.InitCommit.ID = n.parts.containerd, n.parts.runtime, n.version
-	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxies()
-	info.NFd = openFiles()
-	info.Debug = n.current().Debug
+	info.ContainerdCommit.ID, info.RuncCommit.ID, info.InitCommit.ID = n.versions.containerd, n.versions.runtime, n.version
+	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxySettings()
+	info.NFd = countOpenFiles()
+	info.Debug = n.currentConfig().Debug
 	for _, w := range n.cfg.SecurityWarnings() {
 		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print them as they are
 	}
@@ -115,8 +115,8 @@ func hostname() string {
 	return h
 }
 
-// resources is what the machine has: processors and bytes of memory.
-func resources() (cpus int, mem int64) {
+// hostResources is what the machine has: processors and bytes of memory.
+func hostResources() (cpus int, mem int64) {
 	var si unix.Sysinfo_t
 	if unix.Sysinfo(&si) == nil {
 		mem = int64(si.Totalram) * int64(si.Unit)
@@ -124,7 +124,7 @@ func resources() (cpus int, mem int64) {
 	return runtime.NumCPU(), mem
 }
 
-func machine(uts unix.Utsname) string { return unix.ByteSliceToString(uts.Machine[:]) }
+func architecture(uts unix.Utsname) string { return unix.ByteSliceToString(uts.Machine[:]) }
 
 func cgroupVersion() string {
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
@@ -152,10 +152,10 @@ func osName() string {
 }
 
 // describe is what the node tells the swarm about itself.
-func (n *Node) describe(context.Context) swarm.NodeDescription {
+func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
-	cpus, mem := resources()
+	cpus, mem := hostResources()
 	generic, _ := cluster.ParseGenericResources(n.cfg.GenericResources) // Validate has read them
 	plugins := []swarm.PluginDescription{
 		{Type: "Log", Name: "json-file"}, {Type: "Network", Name: "bridge"}, {Type: "Network", Name: "host"},
@@ -167,24 +167,24 @@ func (n *Node) describe(context.Context) swarm.NodeDescription {
 
 	return swarm.NodeDescription{
 		Hostname:  hostname(),
-		Platform:  swarm.Platform{Architecture: machine(uts), OS: runtime.GOOS},
+		Platform:  swarm.Platform{Architecture: architecture(uts), OS: runtime.GOOS},
 		Resources: swarm.Resources{NanoCPUs: int64(cpus) * 1e9, MemoryBytes: mem, GenericResources: generic},
-		Engine:    swarm.EngineDescription{EngineVersion: n.version, Labels: n.current().LabelMap(), Plugins: plugins},
+		Engine:    swarm.EngineDescription{EngineVersion: n.version, Labels: n.currentConfig().LabelMap(), Plugins: plugins},
 	}
 }
 
-// host is the node as httpapi's Host.
-type host struct{ n *Node }
+// hostBackend is the node as httpapi's Host.
+type hostBackend struct{ node *localNode }
 
-func (h host) Info(ctx context.Context) (system.Info, error) { return h.n.hostInfo(ctx) }
+func (h hostBackend) Info(ctx context.Context) (system.Info, error) { return h.node.hostInfo(ctx) }
 
 // Info is this node's view of the swarm, for httpapi's Swarm.
-func (n *Node) Info(context.Context) swarm.Info { return n.swarmInfo() }
+func (n *localNode) Info(context.Context) swarm.Info { return n.swarmInfo() }
 
 // swarmInfo is this node's view of the swarm. It never waits.
-func (n *Node) swarmInfo() swarm.Info {
-	if st := n.locked.Load(); st != nil {
-		return lockedInfo(st)
+func (n *localNode) swarmInfo() swarm.Info {
+	if st := n.suspended.Load(); st != nil {
+		return suspendedInfo(st)
 	}
 
 	m := n.member.Load()
@@ -193,16 +193,16 @@ func (n *Node) swarmInfo() swarm.Info {
 	}
 
 	m.mu.Lock()
-	host, _, _ := net.SplitHostPort(m.st.AdvertiseAddr)
+	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
 	info := swarm.Info{
-		NodeID: m.st.NodeID, NodeAddr: host, LocalNodeState: swarm.LocalNodeStateActive,
-		ControlAvailable: m.manager != nil, RemoteManagers: slices.Clone(m.st.Managers),
+		NodeID: m.state.NodeID, NodeAddr: host, LocalNodeState: swarm.LocalNodeStateActive,
+		ControlAvailable: m.manager != nil, RemoteManagers: slices.Clone(m.state.Managers),
 	}
 	m.mu.Unlock()
-	if info.Error = m.trouble(); info.Error != "" {
+	if info.Error = m.refusalMessage(); info.Error != "" {
 		info.LocalNodeState = swarm.LocalNodeStateError
 	} else {
-		info.Error = m.hindered()
+		info.Error = m.roleErrorMessage()
 	}
 
 	if m.manager == nil {

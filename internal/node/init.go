@@ -17,18 +17,18 @@ import (
 )
 
 // Init makes a swarm of this node alone.
-func (n *Node) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
+func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if m := n.member.Load(); m != nil && r.ForceNewCluster {
 		return n.forceNewCluster(ctx, m, r)
-	} else if n.locked.Load() != nil && r.ForceNewCluster {
-		return "", errdefs.ErrUnavailable.WithMessage(n.locked.Load().absence())
+	} else if n.suspended.Load() != nil && r.ForceNewCluster {
+		return "", errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, initTimeout)
 	defer cancel()
-	if err := n.inNoSwarm(); err != nil {
+	if err := n.checkNotInSwarm(); err != nil {
 		return "", err
 	}
 
@@ -67,7 +67,7 @@ func (n *Node) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 		return "", err
 	}
 
-	m, err := n.begin(st, id, nil)
+	m, err := n.createMembership(st, id, nil)
 	if err != nil {
 		return "", err
 	}
@@ -80,14 +80,14 @@ func (n *Node) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 		Description:   n.describe(ctx),
 	}
 	if err := m.manager.Bootstrap(ctx, seed); err != nil {
-		return "", errors.Join(err, n.abandon(m))
+		return "", errors.Join(err, n.abortMembership(m))
 	}
 
 	return st.NodeID, nil
 }
 
 // initPools fills in the request's address pools and returns the routing mesh's part of them.
-func (n *Node) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err error) {
+func (n *localNode) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err error) {
 	var routed []netip.Prefix
 	if n.machine.Routed != nil {
 		if routed, err = n.machine.Routed(); err != nil {
@@ -99,7 +99,7 @@ func (n *Node) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err error)
 }
 
 // initState checks the request and says what the node will remember.
-func (n *Node) initState(r *swarm.InitRequest) (*state, error) {
+func (n *localNode) initState(r *swarm.InitRequest) (*state, error) {
 	dataPort, err := control.DataPathPort(r.DataPathPort)
 	if err == nil {
 		err = control.CheckSwarmSpec(r.Spec)

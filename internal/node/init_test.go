@@ -39,9 +39,9 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			r := good
 			tc.change(&r)
-			_, err := (&Node{}).initState(&r)
+			_, err := (&localNode{}).initState(&r)
 			if err == nil {
-				_, err = (&Node{}).initPools(&r)
+				_, err = (&localNode{}).initPools(&r)
 			}
 
 			if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.HasPrefix(err.Error(), tc.want)) {
@@ -54,7 +54,7 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 		})
 	}
 
-	if _, _, err := (&Node{}).joinRequest(swarm.JoinRequest{Availability: "asleep"}); err == nil || err.Error() != `invalid Availability: "asleep"` {
+	if _, _, err := (&localNode{}).newJoinRequest(swarm.JoinRequest{Availability: "asleep"}); err == nil || err.Error() != `invalid Availability: "asleep"` {
 		t.Errorf("joining: %v", err)
 	}
 }

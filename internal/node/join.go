@@ -30,17 +30,17 @@ const (
 	initTimeout = 20 * time.Second
 )
 
-var listTasks = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}
+var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}
 
-const alreadyInSwarm = `This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`
+const msgAlreadyInSwarm = `This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`
 
 // Join makes this node a member of the swarm that one of the remote addresses belongs to.
-func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
+func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.inNoSwarm(); err != nil {
+	if err := n.checkNotInSwarm(); err != nil {
 		return err
 	}
 
@@ -52,7 +52,7 @@ func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
 		return errdefs.ErrInvalidArgument.WithMessage("at least 1 RemoteAddr is required to join")
 	}
 
-	req, listen, err := n.joinRequest(r)
+	req, listen, err := n.newJoinRequest(r)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
 	var refused []string
 	for _, remote := range r.RemoteAddrs {
 		host, port := hostaddr.SplitPort(remote)
-		resp, root, err := n.askToJoin(ctx, net.JoinHostPort(host, port), token, req)
+		resp, root, err := n.sendJoinRequest(ctx, net.JoinHostPort(host, port), token, req)
 		if err == nil {
 			return n.becomeMember(ctx, key, root, listen, r.RemoteAddrs, req, resp)
 		}
@@ -82,7 +82,7 @@ func (n *Node) Join(ctx context.Context, r swarm.JoinRequest) error {
 	return errdefs.ErrUnavailable.WithMessage(strings.Join(refused, "; "))
 }
 
-func (n *Node) joinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, string, error) {
+func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, string, error) {
 	listen, err := hostaddr.ResolveListen(r.ListenAddr)
 	if err != nil {
 		return nil, "", err
@@ -116,11 +116,11 @@ func (n *Node) joinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, string, error
 	}, listen, nil
 }
 
-// askToJoin asks one manager. Nothing is kept of an attempt that fails.
-func (n *Node) askToJoin(ctx context.Context, addr string, token pki.Token, req *rpc.JoinRequest) (*rpc.JoinResponse, []byte, error) {
-	dial, cancel := context.WithTimeout(ctx, joinDialTimeout)
+// sendJoinRequest asks one manager. Nothing is kept of an attempt that fails.
+func (n *localNode) sendJoinRequest(ctx context.Context, addr string, token pki.Token, req *rpc.JoinRequest) (*rpc.JoinResponse, []byte, error) {
+	dialCtx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 	defer cancel()
-	c, err := link.JoinDial(dial, n.machine.Dial, addr, token)
+	c, err := link.JoinDial(dialCtx, n.machine.Dial, addr, token)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -135,7 +135,7 @@ func (n *Node) askToJoin(ctx context.Context, addr string, token pki.Token, req 
 }
 
 // becomeMember starts the membership that a manager granted.
-func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string, by []string, req *rpc.JoinRequest, resp *rpc.JoinResponse) error {
+func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen string, remoteAddrs []string, req *rpc.JoinRequest, resp *rpc.JoinResponse) error {
 	id, err := pki.NewIdentity(key, resp.Cert, root)
 	if err != nil {
 		return fmt.Errorf("the manager's answer: %w", err)
@@ -151,7 +151,7 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 		DataPathPort:  resp.DataPathPort,
 		Managers:      resp.Managers,
 	}
-	for _, remote := range by {
+	for _, remote := range remoteAddrs {
 		host, port := hostaddr.SplitPort(remote)
 		st.JoinedBy = append(st.JoinedBy, net.JoinHostPort(host, port))
 	}
@@ -164,7 +164,7 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 		n.log.Warn("the clock of this node differs from the manager's: set both by NTP", "node", st.NodeID, "ahead", off.Round(time.Second))
 	}
 
-	m, err := n.begin(st, id, nil)
+	m, err := n.createMembership(st, id, nil)
 	if err != nil {
 		return err
 	}
@@ -172,9 +172,9 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 		return nil
 	}
 
-	m.changing.Store(true) // this is its way to a vote: it looks for no other
+	m.changingRole.Store(true) // this is its way to a vote: it looks for no other
 	err = m.manager.JoinRaft(ctx, st.Managers)
-	m.changing.Store(false)
+	m.changingRole.Store(false)
 	switch {
 	case err == nil:
 		return nil
@@ -184,17 +184,17 @@ func (n *Node) becomeMember(ctx context.Context, key, root []byte, listen string
 			n.log.Warn("the swarm keeps a record of this node, which did not join it", "node", st.NodeID, "error", err)
 		}
 
-		return errors.Join(fmt.Errorf("joining the swarm's managers: %w", err), n.abandon(m))
+		return errors.Join(fmt.Errorf("joining the swarm's managers: %w", err), n.abortMembership(m))
 	}
 
 	// The others may count on its vote already, and lack a majority for ever if it forgot the swarm now.
 	n.log.Warn("joining the swarm's managers takes longer than the request may: it goes on", "node", st.NodeID, "error", err)
-	n.run(func(ctx context.Context) error {
-		m.enlistLater(ctx, n)
+	n.spawn(func(ctx context.Context) error {
+		m.retryJoinRaft(ctx, n)
 		return nil
 	})
-	return errdefs.ErrUnavailable.WithMessage(joinGoesOn)
+	return errdefs.ErrUnavailable.WithMessage(msgJoinTimeout)
 }
 
-// joinGoesOn are Docker's words (moby cluster.errSwarmJoinTimeoutReached).
-const joinGoesOn = "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the \"docker info\" command to see the current swarm status of your node."
+// msgJoinTimeout are Docker's words (moby cluster.errSwarmJoinTimeoutReached).
+const msgJoinTimeout = "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the \"docker info\" command to see the current swarm status of your node."

@@ -20,12 +20,12 @@ import (
 )
 
 // Leave ends the membership: the node's tasks are stopped, and what it knew of the swarm is deleted.
-func (n *Node) Leave(ctx context.Context, force bool) error {
+func (n *localNode) Leave(ctx context.Context, force bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m := n.member.Load()
-	if locked := n.locked.Load(); locked != nil {
-		return n.leaveLocked(ctx, locked, force)
+	if locked := n.suspended.Load(); locked != nil {
+		return n.leaveSuspended(ctx, locked, force)
 	}
 	if m == nil {
 		return errdefs.ErrUnavailable.WithMessage("This node is not part of a swarm")
@@ -36,7 +36,7 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 
 	if m.manager != nil {
 		if err := m.manager.Resign(ctx); err != nil {
-			n.log.Warn("the other managers go on counting this one towards their majority", "node", m.st.NodeID, "error", err)
+			n.log.Warn("the other managers go on counting this one towards their majority", "node", m.state.NodeID, "error", err)
 		}
 	}
 
@@ -50,36 +50,36 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	}
 
 	n.member.Store(nil)
-	if err := m.sayGoodbye(ctx, n); err != nil {
-		n.log.Info("the managers will miss this node's heartbeats", "node", m.st.NodeID, "error", err)
+	if err := m.announceLeave(ctx, n); err != nil {
+		n.log.Info("the managers will miss this node's heartbeats", "node", m.state.NodeID, "error", err)
 	}
 
-	return n.forgetSwarm(ctx)
+	return n.removeSwarmState(ctx)
 }
 
-// forgetSwarm removes what a membership left.
-func (n *Node) forgetSwarm(ctx context.Context) error {
-	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), emptyDir(n.swarmDir()))
+// removeSwarmState removes what a membership left.
+func (n *localNode) removeSwarmState(ctx context.Context) error {
+	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), clearDir(n.swarmDir()))
 }
 
 func leaveWarning(m *manager.Manager) string {
 	text := "You are attempting to leave the swarm on a node that is participating as a manager. "
 	if rest := len(m.Managers()) - 1; rest > 0 {
-		return text + fmt.Sprintf("With `--force` it hands over and leaves %s, of which %d must be reachable for changes.", counted(rest, "manager"), rest/2+1)
+		return text + fmt.Sprintf("With `--force` it hands over and leaves %s, of which %d must be reachable for changes.", pluralize(rest, "manager"), rest/2+1)
 	}
 	return text + "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. "
 }
 
-func counted(n int, what string) string {
+func pluralize(n int, noun string) string {
 	if n != 1 {
-		what += "s"
+		noun += "s"
 	}
-	return fmt.Sprint(n, " ", what)
+	return fmt.Sprint(n, " ", noun)
 }
 
 // removeTasks removes the containers that tasks left.
-func (n *Node) removeTasks(ctx context.Context) error {
-	list, err := n.engine.List(ctx, listTasks)
+func (n *localNode) removeTasks(ctx context.Context) error {
+	list, err := n.engine.List(ctx, taskContainers)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (n *Node) removeTasks(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func emptyDir(dir string) error {
+func clearDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -111,21 +111,21 @@ func emptyDir(dir string) error {
 const (
 	// goodbyeTimeout bounds how long a node that leaves tries to say so; the managers miss its heartbeats then.
 	goodbyeTimeout = 2 * time.Second
-	// killsTogether is how many containers are killed at a time.
-	killsTogether = 8
+	// maxParallelKills is how many containers are killed at a time.
+	maxParallelKills = 8
 )
 
-// sayGoodbye ends the node's tasks and tells the managers that it is gone, so that they replace them at once. The agent has
+// announceLeave ends the node's tasks and tells the managers that it is gone, so that they replace them at once. The agent has
 // ended. Without an answer the managers find out by themselves, so an error ends nothing.
-func (m *member) sayGoodbye(ctx context.Context, n *Node) error {
+func (m *member) announceLeave(ctx context.Context, n *localNode) error {
 	// In this order: what is replaced must not run here as well.
 	if err := n.killTasks(ctx); err != nil {
 		return err
 	}
 
 	var addrs []string
-	for _, p := range m.st.Managers {
-		if p.NodeID != m.st.NodeID {
+	for _, p := range m.state.Managers {
+		if p.NodeID != m.state.NodeID {
 			addrs = append(addrs, p.Addr)
 		}
 	}
@@ -136,7 +136,7 @@ func (m *member) sayGoodbye(ctx context.Context, n *Node) error {
 
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	l, err := firstOf(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
+	l, err := dialFirst(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
 		return link.Dial(ctx, addr, link.DialConfig{Identity: m.identity, Dial: n.machine.Dial, Log: n.log})
 	})
 	if err != nil {
@@ -147,14 +147,14 @@ func (m *member) sayGoodbye(ctx context.Context, n *Node) error {
 }
 
 // killTasks kills the containers of tasks.
-func (n *Node) killTasks(ctx context.Context) error {
-	list, err := n.engine.List(ctx, listTasks)
+func (n *localNode) killTasks(ctx context.Context) error {
+	list, err := n.engine.List(ctx, taskContainers)
 	if err != nil {
 		return err
 	}
 
 	var group errgroup.Group
-	group.SetLimit(killsTogether)
+	group.SetLimit(maxParallelKills)
 	for _, c := range list {
 		if c.State != container.StateRunning {
 			continue

@@ -36,8 +36,8 @@ type Machine struct {
 	Routed func() ([]netip.Prefix, error)
 	// Addrs are the host's own addresses, see cluster.Node; nil is a host without any that matter.
 	Addrs func() []netip.Addr
-	// Answers says whether somebody is at an address on the routing mesh, if only to refuse; it may be nil.
-	Answers func(context.Context, netip.AddrPort) bool
+	// Reachable says whether somebody is at an address on the routing mesh, if only to refuse; it may be nil.
+	Reachable func(context.Context, netip.AddrPort) bool
 	// Attach is what the engine has for its network; nil if plain containers are not on the swarm's.
 	Attach *attach.Sandboxes
 	// Dial and Listen reach other nodes; nil is TCP.
@@ -58,12 +58,12 @@ func (m *Machine) now() time.Time {
 	return time.Now()
 }
 
-// clockLook is how often the host's clock is looked at by who waits for a time that it is to say.
-const clockLook = time.Minute
+// clockPollInterval is how often the host's clock is looked at by who waits for a time that it is to say.
+const clockPollInterval = time.Minute
 
-// wait returns when the host's clock says at, or soon after something comes from wake. The clock may be set meanwhile: that
+// sleepUntil returns when the host's clock says at, or soon after something comes from wake. The clock may be set meanwhile: that
 // of a host without a battery after its start, or of one that slept. The error is ctx's.
-func (m *Machine) wait(ctx context.Context, at time.Time, wake <-chan struct{}) error {
+func (m *Machine) sleepUntil(ctx context.Context, at time.Time, wake <-chan struct{}) error {
 	for {
 		left := at.Sub(m.now())
 		if left <= 0 {
@@ -71,7 +71,7 @@ func (m *Machine) wait(ctx context.Context, at time.Time, wake <-chan struct{}) 
 		}
 
 		select {
-		case <-time.After(min(left, clockLook)):
+		case <-time.After(min(left, clockPollInterval)):
 		case <-wake:
 			return nil
 		case <-ctx.Done():
@@ -104,8 +104,8 @@ type Kernel interface {
 	Close() error
 }
 
-// answers asks the kernel's way. What is filtered or has no host does not answer.
-func answers(ctx context.Context, addr netip.AddrPort) bool {
+// probeTCP asks the kernel's way. What is filtered or has no host does not answer.
+func probeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
 		return errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ECONNRESET)
@@ -132,19 +132,19 @@ func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, 
 		return err
 	}
 
-	id, err := engineID(cfg.DataRoot)
+	id, err := loadOrCreateEngineID(cfg.DataRoot)
 	if err != nil {
 		return err
 	}
 
-	n := &Node{
+	n := &localNode{
 		cfg:     cfg,
 		version: "simulated",
 		log:     log,
 		id:      id,
 	}
-	n.live.Store(&cfg)
-	n.wire(m)
+	n.liveCfg.Store(&cfg)
+	n.wireAPI(m)
 	defer n.close()
-	return n.work(ctx, ready)
+	return n.run(ctx, ready)
 }

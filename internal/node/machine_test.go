@@ -18,7 +18,7 @@ func TestAClockThatIsSetWhileSomethingWaits(t *testing.T) {
 		m := Machine{Clock: func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }}
 		wait := func(ctx context.Context, at time.Time, wake <-chan struct{}) chan error {
 			done := make(chan error, 1)
-			go func() { done <- m.wait(ctx, at, wake) }()
+			go func() { done <- m.sleepUntil(ctx, at, wake) }()
 			synctest.Wait()
 			return done
 		}

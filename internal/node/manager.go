@@ -18,8 +18,8 @@ import (
 )
 
 // openManager opens the manager whose state is in dir, replacing its certificate first if that is no longer valid.
-func (n *Node) openManager(dir string, st *state, id *pki.Holder) (*manager.Manager, error) {
-	n.certifyAlone(dir, st, id)
+func (n *localNode) openManager(dir string, st *state, id *pki.Holder) (*manager.Manager, error) {
+	n.ensureValidCertificate(dir, st, id)
 
 	listener, err := n.machine.listen(st.ListenAddr)
 	if err != nil {
@@ -28,14 +28,14 @@ func (n *Node) openManager(dir string, st *state, id *pki.Holder) (*manager.Mana
 
 	cfg := n.managerConfig(dir, st, id)
 	cfg.Listener = listener
-	cfg.NodeHandler = n.serveManagers()
+	cfg.NodeHandler = n.linkHandler()
 	cfg.OnEvent = n.engine.Announce
 
 	return manager.Open(cfg)
 }
 
 // managerConfig translates a node's state for package manager. openManager adds what only a running manager needs.
-func (n *Node) managerConfig(dir string, st *state, id *pki.Holder) manager.Config {
+func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager.Config {
 	return manager.Config{
 		Dir:           dir,
 		SwarmID:       st.SwarmID,

@@ -21,7 +21,7 @@ import (
 // testManager is a manager opened as a node opens it, but without an engine, an agent or planners.
 type testManager struct {
 	*manager.Manager
-	n        *Node
+	owner    *localNode
 	st       *state
 	dir      string
 	id       *pki.Identity // the certificate it was opened with
@@ -35,7 +35,7 @@ func startTestManager(t *testing.T, dir string, st *state, id *pki.Identity) (*t
 	eng := fake.New()
 	t.Cleanup(eng.Close)
 
-	n := &Node{log: slog.New(slog.DiscardHandler), control: control.New(nil), engine: wholeEngine{Engine: eng}}
+	n := &localNode{log: slog.New(slog.DiscardHandler), control: control.New(nil), engine: fakeEngine{Engine: eng}}
 	holder := pki.NewHolder(id)
 	m, err := n.openManager(dir, st, holder)
 	if err != nil {
@@ -68,11 +68,11 @@ func openTestManager(t *testing.T, dir string, st *state, id *pki.Identity) *tes
 // renewCertificate requests a certificate for another node, as a follower would.
 func (m *testManager) renewCertificate(t *testing.T, nodeID string) (resp rpc.RenewResponse, err error) {
 	t.Helper()
-	err = m.Call(t.Context(), m.LocalAddr(), rpc.PathReissue, rpc.RenewRequest{NodeID: nodeID, CSR: request(t)}, &resp)
+	err = m.Call(t.Context(), m.LocalAddr(), rpc.PathReissue, rpc.RenewRequest{NodeID: nodeID, CSR: newCSR(t)}, &resp)
 	return resp, err
 }
 
-func identity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.Identity {
+func newManagerIdentity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.Identity {
 	t.Helper()
 	key, csr, err := pki.NewRequest()
 	if err != nil {
@@ -92,15 +92,15 @@ func identity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.
 	return id
 }
 
-// foundSwarm makes a swarm of one manager whose records also have another manager, a worker and a task on each.
-func foundSwarm(t *testing.T) *testManager {
+// newTestSwarm makes a swarm of one manager whose records also have another manager, a worker and a task on each.
+func newTestSwarm(t *testing.T) *testManager {
 	t.Helper()
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	id := identity(t, ca, "sw", "m1")
+	id := newManagerIdentity(t, ca, "sw", "m1")
 	st := &state{
 		SwarmID:       "sw",
 		NodeID:        "m1",
@@ -136,10 +136,10 @@ func foundSwarm(t *testing.T) *testManager {
 		}
 
 		for _, node := range []string{"m1", "m2", "w1"} {
-			k := &cluster.Task{}
-			k.ID, k.NodeID, k.DesiredState = "task-"+node, node, swarm.TaskStateRunning
-			k.Status.State = swarm.TaskStateRunning
-			tx.Write(store.Create(k))
+			task := &cluster.Task{}
+			task.ID, task.NodeID, task.DesiredState = "task-"+node, node, swarm.TaskStateRunning
+			task.Status.State = swarm.TaskStateRunning
+			tx.Write(store.Create(task))
 		}
 
 		return nil
@@ -160,7 +160,7 @@ func (m *testManager) node(t *testing.T, id string) *cluster.Node {
 	return n
 }
 
-func request(t *testing.T) []byte {
+func newCSR(t *testing.T) []byte {
 	t.Helper()
 	_, csr, err := pki.NewRequest()
 	if err != nil {

@@ -28,46 +28,46 @@ const labelTask = "com.docker.swarm.task.id"
 
 // member is this node's membership in a swarm, from its start to its end or the daemon's.
 type member struct {
-	st       state // guarded by mu after start, as far as it changes: Managers, Lock
-	mu       sync.Mutex
-	dir      string
-	identity *pki.Holder
-	manager  *manager.Manager // nil on a worker
-	nextAddr atomic.Uint32
-	// nodes are other nodes' addresses, nextOther the place of the next that is asked, misses counts tries to reach a manager.
-	nodes     atomic.Pointer[[]string]
-	moreNodes chan struct{} // capacity 1
-	nextOther atomic.Uint32
-	misses    atomic.Uint32
-	link      atomic.Pointer[link.Link] // the agent's, nil while there is none
-	agent     atomic.Pointer[agent.Agent]
-	changing  atomic.Bool // the role is being changed
-	want      atomic.Pointer[swarm.NodeRole]
-	// hindrance is why the node has not got that role yet; nil while nothing is in the way.
-	hindrance atomic.Pointer[string]
-	renewing  sync.Mutex    // held while a certificate is asked for
-	reissue   chan struct{} // capacity 1: the certificate is to be renewed before its time
-	certs     certificates
+	state       state // guarded by mu after start, as far as it changes: Managers, Lock
+	mu          sync.Mutex
+	dir         string
+	identity    *pki.Holder
+	manager     *manager.Manager // nil on a worker
+	nextManager atomic.Uint32
+	// nodeAddrs are other nodes' addresses, nextOther the place of the next that is asked, misses counts tries to reach a manager.
+	nodeAddrs       atomic.Pointer[[]string]
+	nodesChanged    chan struct{} // capacity 1
+	nextFallback    atomic.Uint32
+	connectAttempts atomic.Uint32
+	link            atomic.Pointer[link.Link] // the agent's, nil while there is none
+	agent           atomic.Pointer[agent.Agent]
+	changingRole    atomic.Bool // the role is being changed
+	desiredRole     atomic.Pointer[swarm.NodeRole]
+	// roleError is why the node has not got that role yet; nil while nothing is in the way.
+	roleError atomic.Pointer[string]
+	renewMu   sync.Mutex    // held while a certificate is asked for
+	renewNow  chan struct{} // capacity 1: the certificate is to be renewed before its time
+	certs     certState
 	refusal   refusal
 	cancel    context.CancelFunc
 	done      chan struct{}
 	err       error // why it ended; read after done
-	// ahead is how far this host's clock was ahead of its manager's at the last heartbeat.
-	ahead atomic.Pointer[time.Duration]
+	// clockAhead is how far this host's clock was ahead of its manager's at the last heartbeat.
+	clockAhead atomic.Pointer[time.Duration]
 }
 
-func (n *Node) swarmDir() string { return filepath.Join(n.cfg.DataRoot, "swarm") }
+func (n *localNode) swarmDir() string { return filepath.Join(n.cfg.DataRoot, "swarm") }
 
 // manager returns the manager's part, nil if this node has none.
-func (n *Node) manager() *manager.Manager {
+func (n *localNode) manager() *manager.Manager {
 	if m := n.member.Load(); m != nil {
 		return m.manager
 	}
 	return nil
 }
 
-// resume takes up the membership of the daemon's last life.
-func (n *Node) resume(context.Context) error {
+// resumeMembership takes up the membership of the daemon's last life.
+func (n *localNode) resumeMembership(context.Context) error {
 	st, err := loadState(n.swarmDir())
 	if err != nil || st == nil {
 		return err
@@ -76,7 +76,7 @@ func (n *Node) resume(context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if st.isLocked() {
-		n.comeUpLocked(st)
+		n.suspendLocked(st)
 		return nil
 	}
 
@@ -85,27 +85,27 @@ func (n *Node) resume(context.Context) error {
 		return err
 	}
 
-	m, err := n.start(st, id)
+	m, err := n.startMembership(st, id)
 	switch {
 	case err == nil:
-		m.resumeVote(n)
+		m.resumeJoinRaft(n)
 	case errors.Is(err, consensus.ErrDamaged):
-		n.comeUpDamaged(st, err)
+		n.suspendDamaged(st, err)
 		return nil
 	}
 
 	return err
 }
 
-// start begins a membership whose state and identity are on disk. n.mu is held.
-func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
+// startMembership begins a membership whose state and identity are on disk. n.mu is held.
+func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error) {
 	m := &member{
-		st:        *st,
-		dir:       n.swarmDir(),
-		identity:  pki.NewHolder(id),
-		reissue:   make(chan struct{}, 1),
-		moreNodes: make(chan struct{}, 1),
-		done:      make(chan struct{}),
+		state:        *st,
+		dir:          n.swarmDir(),
+		identity:     pki.NewHolder(id),
+		renewNow:     make(chan struct{}, 1),
+		nodesChanged: make(chan struct{}, 1),
+		done:         make(chan struct{}),
 	}
 	if st.Role == swarm.NodeRoleManager {
 		var err error
@@ -129,9 +129,9 @@ func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
 	}()
 	// The membership ends with the daemon, and a membership that fails ends the daemon: systemd starts it anew, and
 	// no container notices.
-	n.run(func(daemon context.Context) error {
+	n.spawn(func(daemonCtx context.Context) error {
 		select {
-		case <-daemon.Done():
+		case <-daemonCtx.Done():
 			if m.manager != nil {
 				m.manager.HandOver(ctx)
 			}
@@ -152,37 +152,37 @@ func (n *Node) start(st *state, id *pki.Identity) (*member, error) {
 }
 
 // run runs the manager and the agent until ctx ends.
-func (m *member) run(ctx context.Context, n *Node) error {
+func (m *member) run(ctx context.Context, n *localNode) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if m.manager != nil {
 		group.Go(func() error { return m.manager.Run(ctx) })
-		group.Go(func() error { return m.lookForSuccessor(ctx, n) })
-		group.Go(func() error { return m.keepLocked(ctx, n) })
-		group.Go(func() error { return m.noteLog(ctx, n) })
+		group.Go(func() error { return m.watchForSuccessor(ctx, n) })
+		group.Go(func() error { return m.watchUnlockKey(ctx, n) })
+		group.Go(func() error { return m.recordHasLog(ctx, n) })
 	}
 
-	host, _, _ := net.SplitHostPort(m.st.AdvertiseAddr)
-	room := newRoom(n)
-	group.Go(func() error { return room.run(ctx) })
+	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
+	disk := newDiskMonitor(n)
+	group.Go(func() error { return disk.run(ctx) })
 	a := agent.New(agent.Config{
-		NodeID:     m.st.NodeID,
+		NodeID:     m.state.NodeID,
 		Addr:       host,
 		Engine:     n.engine,
 		Network:    n.kernel,
-		Host:       agentHost{node: n, member: m, disk: room},
+		Host:       agentHost{node: n, member: m, disk: disk},
 		Membership: agentMembership{node: n, member: m},
 		StateDir:   m.dir,
 		Log:        n.log,
 	})
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })
-	group.Go(func() error { return m.renewals(ctx, n) })
-	group.Go(func() error { return m.keepNodes(ctx, n) })
+	group.Go(func() error { return m.runRenewals(ctx, n) })
+	group.Go(func() error { return m.persistNodeAddrs(ctx, n) })
 	return group.Wait()
 }
 
 // describe adds the certificate's facts to the machine's.
-func (m *member) describe(ctx context.Context, n *Node) swarm.NodeDescription {
+func (m *member) describe(ctx context.Context, n *localNode) swarm.NodeDescription {
 	d := n.describe(ctx)
 	d.TLSInfo = m.identity.Get().TLSInfo()
 	return d
@@ -190,7 +190,7 @@ func (m *member) describe(ctx context.Context, n *Node) swarm.NodeDescription {
 
 // saveManagers keeps the list of managers for the next connection and the next start. Each node has its own order, so
 // that agents spread over the managers.
-func (m *member) saveManagers(n *Node, managers []swarm.Peer) {
+func (m *member) saveManagers(n *localNode, managers []swarm.Peer) {
 	if len(managers) == 0 {
 		return
 	}
@@ -199,39 +199,39 @@ func (m *member) saveManagers(n *Node, managers []swarm.Peer) {
 	rand.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.st.Managers = managers
-	if err := m.st.save(m.dir); err != nil {
+	m.state.Managers = managers
+	if err := m.state.save(m.dir); err != nil {
 		n.log.Warn("keeping the list of managers", "error", err)
 	}
 }
 
-// begin writes a new membership to disk, with the log that seed makes, and starts it. What fails leaves nothing, and of
+// createMembership writes a new membership to disk, with the log that seed makes, and starts it. What fails leaves nothing, and of
 // one that a crash cut off nothing is taken.
-func (n *Node) begin(st *state, id *pki.Identity, seed func() error) (*member, error) {
-	err := emptyDir(n.swarmDir())
+func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() error) (*member, error) {
+	err := clearDir(n.swarmDir())
 	if err == nil && seed != nil {
 		err = seed()
 	}
 
 	if err == nil {
-		err = errors.Join(pki.SaveIdentity(n.swarmDir(), id, st.identitySeal()), st.save(n.swarmDir()))
+		err = errors.Join(pki.SaveIdentity(n.swarmDir(), id, st.identityKey()), st.save(n.swarmDir()))
 	}
 
 	if err == nil {
 		var m *member
-		if m, err = n.start(st, id); err == nil {
+		if m, err = n.startMembership(st, id); err == nil {
 			return m, nil
 		}
 	}
 
-	return nil, errors.Join(err, emptyDir(n.swarmDir()))
+	return nil, errors.Join(err, clearDir(n.swarmDir()))
 }
 
-// abandon takes a membership back that could not be completed.
-func (n *Node) abandon(m *member) error {
+// abortMembership takes a membership back that could not be completed.
+func (n *localNode) abortMembership(m *member) error {
 	n.control.Deactivate(control.NotInSwarm)
 	m.cancel()
 	<-m.done
 	n.member.Store(nil)
-	return emptyDir(n.swarmDir())
+	return clearDir(n.swarmDir())
 }

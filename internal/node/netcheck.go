@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-func (n *Node) ownNetwork(w http.ResponseWriter, r *http.Request) {
-	if p, ok := link.PeerFrom(r.Context()); !ok || !n.trusts(p) {
+func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) {
+	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
 		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
 		return
 	}
@@ -27,8 +27,8 @@ func (n *Node) ownNetwork(w http.ResponseWriter, r *http.Request) {
 
 	var out rpc.NetworkReport
 	found, err := n.kernel.Check(r.Context())
-	told, failed := m.agent.Load().Network()
-	out.Told, out.Found = told, found
+	desired, failed := m.agent.Load().Network()
+	out.Told, out.Found = desired, found
 	if err = cmp.Or(err, failed); err != nil {
 		out.Failed = err.Error()
 	}
@@ -37,7 +37,7 @@ func (n *Node) ownNetwork(w http.ResponseWriter, r *http.Request) {
 }
 
 // CheckNetworks implements [httpapi.Upkeep].
-func (n *Node) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkCheck, error) {
+func (n *localNode) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkCheck, error) {
 	m := n.manager()
 	if m == nil {
 		_, err := n.control.Networks(ctx)

@@ -14,22 +14,22 @@ import (
 	"shoal.dev/shoal/internal/node/manager"
 )
 
-// networks is the node as httpapi's Networks: the host's networks, which are the engine's, and the swarm's.
-type networks struct{ n *Node }
+// networkBackend is the node as httpapi's Networks: the host's networks, which are the engine's, and the swarm's.
+type networkBackend struct{ node *localNode }
 
-// all are the host's networks and, on a manager, the swarm's.
-func (s networks) all(ctx context.Context) []network.Inspect {
-	all := s.withGwbridge(s.n.engine.LocalNetworks())
-	ofSwarm, err := s.n.control.Networks(ctx)
+// listAll are the host's networks and, on a manager, the swarm's.
+func (b networkBackend) listAll(ctx context.Context) []network.Inspect {
+	all := b.withGwbridge(b.node.engine.LocalNetworks())
+	swarmNets, err := b.node.control.Networks(ctx)
 	if err != nil {
 		return all // with those of the swarm that are on this host
 	}
 
 	// One that was removed stays on this host until its last container has ended. Its name may be another one's by now.
 	all = slices.DeleteFunc(all, func(l network.Inspect) bool {
-		return l.Scope == "swarm" && !slices.ContainsFunc(ofSwarm, func(i network.Inspect) bool { return i.ID == l.ID })
+		return l.Scope == "swarm" && !slices.ContainsFunc(swarmNets, func(i network.Inspect) bool { return i.ID == l.ID })
 	})
-	for _, i := range ofSwarm {
+	for _, i := range swarmNets {
 		at := slices.IndexFunc(all, func(l network.Inspect) bool { return l.ID == i.ID })
 		if at < 0 {
 			all = append(all, i)
@@ -44,14 +44,14 @@ func (s networks) all(ctx context.Context) []network.Inspect {
 }
 
 // Networks implements httpapi.Networks.
-func (s networks) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
+func (b networkBackend) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
 	f, err := local.NewFilter(filters)
 	if err != nil {
 		return nil, err
 	}
 
 	out := []network.Inspect{}
-	for _, i := range s.all(ctx) {
+	for _, i := range b.listAll(ctx) {
 		if f.Match(&i) {
 			out = append(out, i)
 		}
@@ -61,7 +61,7 @@ func (s networks) Networks(ctx context.Context, filters map[string][]string) ([]
 }
 
 // Network implements httpapi.Networks.
-func (s networks) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
+func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
 	if scope == "swarm" && cluster.OfNode(ref) {
 		// Of every node the same, as a service that is to use it says.
 		i := &network.Inspect{}
@@ -69,12 +69,12 @@ func (s networks) Network(ctx context.Context, ref, scope string, verbose bool) 
 		return i, nil
 	}
 
-	i, err := local.Pick(s.all(ctx), ref, scope)
+	i, err := local.Pick(b.listAll(ctx), ref, scope)
 	if err != nil || i.Scope != "swarm" {
 		return i, err
 	}
 
-	if more, err := s.n.control.Network(ctx, i.ID, verbose); err == nil {
+	if more, err := b.node.control.Network(ctx, i.ID, verbose); err == nil {
 		i.Peers, i.Services = more.Peers, more.Services
 	}
 
@@ -82,9 +82,9 @@ func (s networks) Network(ctx context.Context, ref, scope string, verbose bool) 
 }
 
 // CreateNetwork implements httpapi.Networks. A network of the driver overlay is the swarm's.
-func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
+func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
 	if r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress {
-		id, err := s.n.onLeader(ctx, manager.NetworkChange{Create: &r})
+		id, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Create: &r})
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +96,7 @@ func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*
 		return nil, err
 	}
 
-	if all, err := s.n.control.Networks(ctx); err == nil {
+	if all, err := b.node.control.Networks(ctx); err == nil {
 		for _, i := range all {
 			if i.Name == r.Name {
 				return nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf("network with name %s already exists", r.Name))
@@ -104,7 +104,7 @@ func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*
 		}
 	}
 
-	i, err := s.n.engine.CreateNetwork(ctx, r)
+	i, err := b.node.engine.CreateNetwork(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -113,14 +113,14 @@ func (s networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (*
 }
 
 // RemoveNetwork implements httpapi.Networks.
-func (s networks) RemoveNetwork(ctx context.Context, ref string) error {
-	i, err := s.Network(ctx, ref, "", false)
+func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {
+	i, err := b.Network(ctx, ref, "", false)
 	if err != nil {
 		return err
 	}
 
 	if i.Scope == "swarm" {
-		_, err := s.n.onLeader(ctx, manager.NetworkChange{Remove: i.ID})
+		_, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Remove: i.ID})
 		return err
 	}
 
@@ -128,17 +128,17 @@ func (s networks) RemoveNetwork(ctx context.Context, ref string) error {
 		return errdefs.ErrPermissionDenied.WithMessage(gwbridge + " is a pre-defined network and cannot be removed")
 	}
 
-	return s.n.engine.RemoveNetwork(ctx, i.ID)
+	return b.node.engine.RemoveNetwork(ctx, i.ID)
 }
 
 // PruneNetworks implements httpapi.Networks.
-func (s networks) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
-	out, err := s.n.engine.PruneNetworks(ctx, filters)
+func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
+	out, err := b.node.engine.PruneNetworks(ctx, filters)
 	if err != nil {
 		return nil, err
 	}
 
-	all, err := s.n.control.Networks(ctx)
+	all, err := b.node.control.Networks(ctx)
 	if err != nil {
 		return out, nil // a worker, or no swarm
 	}
@@ -149,7 +149,7 @@ func (s networks) PruneNetworks(ctx context.Context, filters map[string][]string
 	}
 
 	for _, i := range list {
-		switch _, err := s.n.onLeader(ctx, manager.NetworkChange{Remove: i.ID, Unused: true}); {
+		switch _, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Remove: i.ID, Unused: true}); {
 		case err == nil:
 			out.NetworksDeleted = append(out.NetworksDeleted, i.Name)
 		case ctx.Err() != nil:
@@ -161,17 +161,17 @@ func (s networks) PruneNetworks(ctx context.Context, filters map[string][]string
 }
 
 // Connect implements httpapi.Networks.
-func (s networks) Connect(ctx context.Context, ref, container string, settings *network.EndpointSettings) error {
-	return s.n.engine.Connect(ctx, ref, container, settings)
+func (b networkBackend) Connect(ctx context.Context, ref, container string, settings *network.EndpointSettings) error {
+	return b.node.engine.Connect(ctx, ref, container, settings)
 }
 
 // Disconnect implements httpapi.Networks.
-func (s networks) Disconnect(ctx context.Context, ref, container string, force bool) error {
-	return s.n.engine.Disconnect(ctx, ref, container, force)
+func (b networkBackend) Disconnect(ctx context.Context, ref, container string, force bool) error {
+	return b.node.engine.Disconnect(ctx, ref, container, force)
 }
 
-// onLeader has a network of the swarm changed: by this node, or by the manager that leads.
-func (n *Node) onLeader(ctx context.Context, change manager.NetworkChange) (id string, err error) {
+// changeSwarmNetwork has a network of the swarm changed: by this node, or by the manager that leads.
+func (n *localNode) changeSwarmNetwork(ctx context.Context, change manager.NetworkChange) (id string, err error) {
 	m := n.manager()
 	if m == nil {
 		return change.Apply(ctx, n.control) // fails with the right message for this node's state

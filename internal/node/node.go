@@ -33,30 +33,30 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// Node is a running daemon.
-type Node struct {
-	cfg     config.Config // that the daemon was started with
-	live    atomic.Pointer[config.Config]
-	parts   parts
-	version string
-	log     *slog.Logger
-	id      string // the engine's ID, for `info`
+// localNode is a running daemon.
+type localNode struct {
+	cfg      config.Config // that the daemon was started with
+	liveCfg  atomic.Pointer[config.Config]
+	versions componentVersions
+	version  string
+	log      *slog.Logger
+	id       string // the engine's ID, for `info`
 
 	machine Machine
 	engine  Engine // the machine's, as the kernel is
 	kernel  Kernel
 	control *control.Control
 	api     http.Handler // the Engine API without forwarding
-	tried   *dryrun.Runs
+	dryRuns *dryrun.Runs
 	// planners run while this node is the leader.
 	planners []reconcile.Planner
 	// firewall looks at other programs' packet filters; nil on a machine that has no kernel.
 	firewall *firewall.Keeper
 
-	mu     longLock // held while the membership changes
-	run    func(func(context.Context) error)
-	member atomic.Pointer[member] // nil: in no swarm
-	locked atomic.Pointer[state]  // what this manager needs its swarm's unlock key for; nil: it is not locked
+	mu        yieldingMutex // held while the membership changes
+	spawn     func(func(context.Context) error)
+	member    atomic.Pointer[member] // nil: in no swarm
+	suspended atomic.Pointer[state]  // what this manager needs its swarm's unlock key for; nil: it is not locked
 }
 
 // Run runs a daemon until ctx ends. The configuration has been validated. Containers go on when it returns.
@@ -67,7 +67,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		}
 	}
 
-	id, err := engineID(cfg.DataRoot)
+	id, err := loadOrCreateEngineID(cfg.DataRoot)
 	if err != nil {
 		return err
 	}
@@ -80,55 +80,55 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 
 	containerd.RedirectLogs(log)
-	n := &Node{
+	n := &localNode{
 		cfg:     cfg,
 		version: version,
 		log:     log,
 		id:      id,
 	}
-	n.live.Store(&cfg)
-	n.firewall = n.newKeeper()
-	n.parts = findParts(ctx, cfg.Runtime)
+	n.liveCfg.Store(&cfg)
+	n.firewall = n.newFirewallKeeper()
+	n.versions = detectVersions(ctx, cfg.Runtime)
 	for _, w := range append(cfg.SecurityWarnings(), cfg.IgnoredKeyWarnings()...) {
 		log.Warn(w)
 	}
 
-	listeners, err := n.listen()
+	listeners, err := n.listenAPI()
 	if err != nil {
 		return err
 	}
-	if err := n.open(ctx); err != nil {
+	if err := n.openMachine(ctx); err != nil {
 		return err
 	}
 	defer n.close()
 
-	return n.work(ctx, func(api http.Handler) {
-		n.run(n.firewall.Run)
-		n.run(func(ctx context.Context) error { return n.reloads(ctx, reload) })
+	return n.run(ctx, func(api http.Handler) {
+		n.spawn(n.firewall.Run)
+		n.spawn(func(ctx context.Context) error { return n.runReloads(ctx, reload) })
 		for _, l := range listeners {
-			n.run(func(ctx context.Context) error { return serve(ctx, l, api, log) })
+			n.spawn(func(ctx context.Context) error { return serveAPI(ctx, l, api, log) })
 		}
 
 		log.Info("shoald is ready", "version", version, "hosts", cfg.Hosts)
 	})
 }
 
-// work runs all parts until ctx ends. ready is called once, with the API, when the node has taken up its membership.
-func (n *Node) work(ctx context.Context, ready func(http.Handler)) error {
+// run runs all parts until ctx ends. ready is called once, with the API, when the node has taken up its membership.
+func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	group, ctx := errgroup.WithContext(ctx)
-	n.run = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
-	n.run(n.engine.Run)
-	n.run(n.kernel.Run)
-	if err := n.resume(ctx); err != nil {
+	n.spawn = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
+	n.spawn(n.engine.Run)
+	n.spawn(n.kernel.Run)
+	if err := n.resumeMembership(ctx); err != nil {
 		return fmt.Errorf("taking up the membership in the swarm: %w", err)
 	}
 
 	if a := n.machine.Attach; a != nil {
-		a.Begin(attachments{n})
-		n.run(a.Run)
+		a.Begin(attachClient{n})
+		n.spawn(a.Run)
 	}
 
-	ready(n.anywhere(n.own()))
+	ready(n.routeToNodes(n.localAPI()))
 	err := group.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -137,11 +137,11 @@ func (n *Node) work(ctx context.Context, ready func(http.Handler)) error {
 	return err
 }
 
-// own is the Engine API of this node alone.
-func (n *Node) own() http.Handler { return n.tried.Wrap(n.forward(n.api)) }
+// localAPI is the Engine API of this node alone.
+func (n *localNode) localAPI() http.Handler { return n.dryRuns.Wrap(n.forwardWrites(n.api)) }
 
-// open opens what every node has: the network, the engine and the API.
-func (n *Node) open(ctx context.Context) error {
+// openMachine opens what every node has: the network, the engine and the API.
+func (n *localNode) openMachine(ctx context.Context) error {
 	kernel, err := overlay.Open(ctx, overlay.Config{
 		StateDir:      filepath.Join(n.cfg.DataRoot, "network"),
 		NetnsDir:      filepath.Join(n.cfg.ExecRoot, "netns"),
@@ -196,26 +196,26 @@ func (n *Node) open(ctx context.Context) error {
 		return fmt.Errorf("opening the engine: %w", err)
 	}
 
-	n.wire(Machine{
-		Engine:  eng,
-		Builder: eng.Builder(),
-		Kernel:  kernel,
-		Attach:  sandboxes,
-		Listens: sockets.Listens,
-		Routed:  kernel.Routed,
-		Addrs:   kernel.Addrs,
-		Answers: answers,
+	n.wireAPI(Machine{
+		Engine:    eng,
+		Builder:   eng.Builder(),
+		Kernel:    kernel,
+		Attach:    sandboxes,
+		Listens:   sockets.Listens,
+		Routed:    kernel.Routed,
+		Addrs:     kernel.Addrs,
+		Reachable: probeTCP,
 	})
 	return nil
 }
 
-// wire puts the API on a machine.
-func (n *Node) wire(m Machine) {
+// wireAPI puts the API on a machine.
+func (n *localNode) wireAPI(m Machine) {
 	eng := m.Engine
 	n.machine, n.engine, n.kernel = m, eng, m.Kernel
 	n.control = control.New(eng)
 	n.planners = allPlanners()
-	n.tried = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
+	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
 		Version:    n.version,
 		Containers: eng,
@@ -225,31 +225,31 @@ func (n *Node) wire(m Machine) {
 		Events:     eng,
 		Usage:      eng,
 		Builder:    m.Builder,
-		Host:       host{n},
+		Host:       hostBackend{n},
 		Swarm:      n,
 		Upkeep:     n,
 		Scheduler:  n,
 		Jobs:       n.control,
 		Control:    n.control,
-		Networks:   networks{n},
+		Networks:   networkBackend{n},
 		Doctor:     n,
 		TaskLogs: &tasklog.Reader{
 			Tasks: n.control,
 			Reach: n.reachNode,
 		},
-		DryRuns: n.tried,
+		DryRuns: n.dryRuns,
 		Log:     n.log,
 	})
 }
 
-func (n *Node) close() {
+func (n *localNode) close() {
 	if err := n.kernel.Close(); err != nil {
 		n.log.Warn("closing the network", "error", err)
 	}
 }
 
 // encryption is this node's part in encrypted networks, for the swarm's records.
-func (n *Node) encryption() cluster.Encryption {
+func (n *localNode) encryption() cluster.Encryption {
 	s, err := n.kernel.Seal()
 	e := cluster.Encryption{Key: s.Key, Port: s.Port}
 	if err != nil {
@@ -258,8 +258,8 @@ func (n *Node) encryption() cluster.Encryption {
 	return e
 }
 
-// engineID is made at the first start and kept.
-func engineID(root string) (string, error) {
+// loadOrCreateEngineID is made at the first start and kept.
+func loadOrCreateEngineID(root string) (string, error) {
 	path := filepath.Join(root, "engine-id")
 	data, err := os.ReadFile(path)
 	if err == nil {
@@ -270,7 +270,7 @@ func engineID(root string) (string, error) {
 	}
 
 	id := cluster.NewID()
-	return id, writeFile(path, []byte(id+"\n"))
+	return id, writeFileAtomic(path, []byte(id+"\n"))
 }
 
 // certsDirs are the folders of registries' certificates: Docker's, so that what is there goes on to count, and ours.

@@ -14,18 +14,18 @@ import (
 	"shoal.dev/shoal/internal/node/hostaddr"
 )
 
-const passOn = 2 * time.Second
+const addressPropagationDelay = 2 * time.Second
 
 // Readdress has a manager be found at another address, and the swarm know it, without leaving. The running membership tells
 // the swarm if it can; then it is ended and begun again at the new address, and that one tells it for as long as it takes.
 // No task notices.
-func (n *Node) Readdress(ctx context.Context, addr string) error {
+func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m := n.member.Load()
 	switch {
-	case n.locked.Load() != nil:
-		return errdefs.ErrUnavailable.WithMessage(n.locked.Load().absence())
+	case n.suspended.Load() != nil:
+		return errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
 	case m == nil:
 		return errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
 	case m.manager == nil:
@@ -35,16 +35,16 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 	}
 
 	m.mu.Lock()
-	next := m.st
+	next := m.state
 	m.mu.Unlock()
 	advertise, err := hostaddr.ResolveAdvertise(addr, next.ListenAddr)
 	if err != nil || advertise == next.AdvertiseAddr {
 		return err
 	}
 
-	stays := next.ListenAddr
-	next.move(advertise, hostaddr.IsAssigned)
-	if next.ListenAddr == stays {
+	oldListenAddr := next.ListenAddr
+	next.setAdvertiseAddr(advertise, hostaddr.IsAssigned)
+	if next.ListenAddr == oldListenAddr {
 		err := m.manager.AnnounceAddress(ctx, advertise)
 		switch {
 		case errdefs.IsInvalidArgument(err):
@@ -53,7 +53,7 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 			n.log.Info("the swarm is told this manager's new address later", "node", next.NodeID, "addr", advertise, "error", err)
 		case len(m.manager.Managers()) == 1:
 			select {
-			case <-time.After(passOn):
+			case <-time.After(addressPropagationDelay):
 			case <-ctx.Done():
 			}
 		}
@@ -63,16 +63,16 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 	m.cancel()
 	<-m.done
 	m.mu.Lock()
-	next.Lock = m.st.Lock
+	next.Lock = m.state.Lock
 	m.mu.Unlock()
 	if err := next.save(m.dir); err != nil {
-		next = m.st // as before
+		next = m.state // as before
 		n.log.Error("keeping this manager's new address", "node", next.NodeID, "error", err)
 	}
 
-	began, err := n.start(&next, m.identity.Get())
+	restarted, err := n.startMembership(&next, m.identity.Get())
 	if err != nil {
-		n.beginAnew(err)
+		n.exitForRestart(err)
 		return err
 	}
 
@@ -81,12 +81,12 @@ func (n *Node) Readdress(ctx context.Context, addr string) error {
 	}
 
 	n.log.Info("this manager has another address", "node", next.NodeID, "addr", advertise)
-	return began.manager.WaitAddressKnown(ctx)
+	return restarted.manager.WaitAddressKnown(ctx)
 }
 
-// move changes the addresses of a manager that is found elsewhere. One that listens on one address only listens on the new
+// setAdvertiseAddr changes the addresses of a manager that is found elsewhere. One that listens on one address only listens on the new
 // one where that is the host's, and on all where it is not.
-func (s *state) move(advertise string, onHost func(netip.Addr) bool) {
+func (s *state) setAdvertiseAddr(advertise string, onHost func(netip.Addr) bool) {
 	oldHost, _, _ := net.SplitHostPort(s.AdvertiseAddr)
 	host, _, _ := net.SplitHostPort(advertise)
 	listen, port, _ := net.SplitHostPort(s.ListenAddr)

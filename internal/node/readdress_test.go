@@ -30,7 +30,7 @@ func TestWhereAManagerListensThatMoves(t *testing.T) {
 				s.DataPathAddr = netip.MustParseAddr(tc.data)
 			}
 
-			s.move(tc.to, onHost)
+			s.setAdvertiseAddr(tc.to, onHost)
 			if s.ListenAddr != tc.wantListen || s.AdvertiseAddr != tc.to || s.DataPathAddr.String() != tc.wantData ||
 				s.Managers[0].Addr != tc.to || s.Managers[1].Addr != "198.51.100.7:2377" || old[0].Addr != "198.51.100.1:2377" {
 				t.Errorf("%+v", s)

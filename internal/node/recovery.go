@@ -17,26 +17,26 @@ import (
 const (
 	// recoverTimeout bounds the way from a lost quorum to a swarm that takes changes: the whole state is read and written once.
 	recoverTimeout = 2 * time.Minute
-	// successorAfter is for how long a manager hears of no leader before it asks whether the swarm goes on without it, and the
+	// successorCheckInterval is for how long a manager hears of no leader before it asks whether the swarm goes on without it, and the
 	// time between two such questions. An election takes three seconds.
-	successorAfter = 10 * time.Second
+	successorCheckInterval = 10 * time.Second
 )
 
 // forceNewCluster makes the swarm one of this manager alone, with all its records, where a majority is lost for good.
 // The tasks notice nothing. n.mu is held.
-func (n *Node) forceNewCluster(ctx context.Context, m *member, r swarm.InitRequest) (string, error) {
+func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.InitRequest) (string, error) {
 	if m.manager == nil {
 		return "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
 
 	m.mu.Lock()
-	old := m.st
+	old := m.state
 	m.mu.Unlock()
 	if err := m.manager.CheckQuorumLost(); err != nil {
 		return "", err
 	}
 
-	next, err := aloneState(old, &r)
+	next, err := soleManagerState(old, &r)
 	if err != nil {
 		return "", err
 	}
@@ -48,7 +48,7 @@ func (n *Node) forceNewCluster(ctx context.Context, m *member, r swarm.InitReque
 	m.cancel()
 	<-m.done
 	m.mu.Lock()
-	old.Lock, next.Lock = m.st.Lock, m.st.Lock // it may have changed until now
+	old.Lock, next.Lock = m.state.Lock, m.state.Lock // it may have changed until now
 	m.mu.Unlock()
 	err = manager.Recover(ctx, n.managerConfig(m.dir, &next, m.identity))
 	if err == nil {
@@ -60,24 +60,24 @@ func (n *Node) forceNewCluster(ctx context.Context, m *member, r swarm.InitReque
 		st = &old // what is on the disk is the old swarm, or the new one at the address that it has anyway
 	}
 
-	began, startErr := n.start(st, m.identity.Get())
+	restarted, startErr := n.startMembership(st, m.identity.Get())
 	if startErr != nil {
 		// There is no membership now that could be ended or repaired: the daemon starts anew.
-		n.beginAnew(startErr)
+		n.exitForRestart(startErr)
 		return "", errors.Join(err, startErr)
 	}
 	if err != nil {
 		return "", err
 	}
-	if err := began.manager.WaitLeading(ctx); err != nil {
+	if err := restarted.manager.WaitLeading(ctx); err != nil {
 		return "", fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
 
 	return next.NodeID, nil
 }
 
-// aloneState is what the node remembers once it is the only manager. It keeps its addresses unless others are asked for.
-func aloneState(st state, r *swarm.InitRequest) (state, error) {
+// soleManagerState is what the node remembers once it is the only manager. It keeps its addresses unless others are asked for.
+func soleManagerState(st state, r *swarm.InitRequest) (state, error) {
 	const clientsDefault = "0.0.0.0:" + hostaddr.DefaultPort
 	if r.ListenAddr != "" && r.ListenAddr != clientsDefault {
 		listen, err := hostaddr.ResolveListen(r.ListenAddr)
@@ -110,16 +110,16 @@ func aloneState(st state, r *swarm.InitRequest) (state, error) {
 	return st, nil
 }
 
-// lookForSuccessor asks whether the swarm goes on without this manager: while this one hears of no leader, and when another
+// watchForSuccessor asks whether the swarm goes on without this manager: while this one hears of no leader, and when another
 // manager has said so. Where another manager was made a swarm of its own, this node is a worker there, and becomes one with
 // all its tasks.
-func (m *member) lookForSuccessor(ctx context.Context, n *Node) error {
+func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 	for ctx.Err() == nil {
 		successor, superseded := m.manager.Successor()
-		if !superseded && m.manager.WaitForLeader(ctx, successorAfter) {
-			m.judge(n, nil)
+		if !superseded && m.manager.WaitForLeader(ctx, successorCheckInterval) {
+			m.recordContact(n, nil)
 			select {
-			case <-time.After(successorAfter):
+			case <-time.After(successorCheckInterval):
 			case <-m.manager.Superseded():
 			case <-ctx.Done():
 			}
@@ -127,24 +127,24 @@ func (m *member) lookForSuccessor(ctx context.Context, n *Node) error {
 			continue
 		}
 
-		if ctx.Err() == nil && n.member.Load() == m && m.changing.CompareAndSwap(false, true) {
-			ask := m.askAny
+		if ctx.Err() == nil && n.member.Load() == m && m.changingRole.CompareAndSwap(false, true) {
+			call := m.callAnyManager
 			if superseded {
-				ask = m.askAt(successor) // others of the past would say that all is well
+				call = m.callerFor(successor) // others of the past would say that all is well
 			}
 
 			// Not as part of this membership, which it would end.
-			n.run(func(ctx context.Context) error {
-				defer m.changing.Store(false)
-				err := n.changeRole(ctx, m, swarm.NodeRoleWorker, ask)
+			n.spawn(func(ctx context.Context) error {
+				defer m.changingRole.Store(false)
+				err := n.changeRole(ctx, m, swarm.NodeRoleWorker, call)
 				if err == nil {
 					return nil
 				}
 
-				m.judge(n, err)
-				n.log.Debug("no manager says that the swarm goes on without this one", "node", m.st.NodeID, "error", err)
+				m.recordContact(n, err)
+				n.log.Debug("no manager says that the swarm goes on without this one", "node", m.state.NodeID, "error", err)
 				if !superseded {
-					m.voteAgain(ctx, n, err)
+					m.rejoinRaft(ctx, n, err)
 				}
 
 				return nil
@@ -153,7 +153,7 @@ func (m *member) lookForSuccessor(ctx context.Context, n *Node) error {
 
 		if superseded {
 			select {
-			case <-time.After(roleAgain):
+			case <-time.After(roleRetryInterval):
 			case <-ctx.Done():
 			}
 		}

@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// records are what must be as it was: all but the swarm and the nodes.
-func records(m *manager.Manager) map[string]cluster.Object {
+// stableRecords are what must be as it was: all but the swarm and the nodes.
+func stableRecords(m *manager.Manager) map[string]cluster.Object {
 	out := map[string]cluster.Object{}
 	snap := m.Store().Snapshot()
 	for o := range store.List[*cluster.Task](snap) {
@@ -39,14 +39,14 @@ func records(m *manager.Manager) map[string]cluster.Object {
 	return out
 }
 
-var addrs = cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
-var prefixes = cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })
+var equateAddrs = cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
+var equatePrefixes = cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })
 
 func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
-	m := foundSwarm(t)
-	before, tokens := records(m.Manager), m.Store().Snapshot().Swarm().JoinTokens
+	m := newTestSwarm(t)
+	before, tokens := stableRecords(m.Manager), m.Store().Snapshot().Swarm().JoinTokens
 	m.stop()
-	next, err := aloneState(*m.st, &swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "127.0.0.2:2399"})
+	next, err := soleManagerState(*m.st, &swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "127.0.0.2:2399"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
 		t.Errorf("it will listen on %s and be found at %s", next.ListenAddr, next.AdvertiseAddr)
 	}
 
-	if err := manager.Recover(t.Context(), m.n.managerConfig(m.dir, &next, m.identity)); err != nil {
+	if err := manager.Recover(t.Context(), m.owner.managerConfig(m.dir, &next, m.identity)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -64,7 +64,7 @@ func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if d := cmp.Diff(before, records(alone.Manager), addrs, prefixes); d != "" {
+	if d := cmp.Diff(before, stableRecords(alone.Manager), equateAddrs, equatePrefixes); d != "" {
 		t.Errorf("records changed:\n%s", d)
 	}
 
@@ -100,8 +100,8 @@ func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
 }
 
 func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
-	m := foundSwarm(t)
-	before := records(m.Manager)
+	m := newTestSwarm(t)
+	before := stableRecords(m.Manager)
 	var file bytes.Buffer
 	if err := m.Store().Snapshot().Backup(&file); err != nil {
 		t.Fatal(err)
@@ -113,12 +113,12 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	st, err := (&Node{}).initState(&swarm.InitRequest{ListenAddr: "127.0.0.1:0", AdvertiseAddr: "127.0.0.3:2399"})
+	st, err := (&localNode{}).initState(&swarm.InitRequest{ListenAddr: "127.0.0.1:0", AdvertiseAddr: "127.0.0.3:2399"})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	id, err := restored(st, backup.Snapshot())
+	id, err := identityFromBackup(st, backup.Snapshot())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	cfg := m.n.managerConfig(dir, st, pki.NewHolder(id))
+	cfg := m.owner.managerConfig(dir, st, pki.NewHolder(id))
 	if err := manager.Restore(t.Context(), cfg, backup, swarm.NodeDescription{Hostname: "node9"}); err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if d := cmp.Diff(before, records(next.Manager), addrs, prefixes); d != "" {
+	if d := cmp.Diff(before, stableRecords(next.Manager), equateAddrs, equatePrefixes); d != "" {
 		t.Errorf("records changed:\n%s", d)
 	}
 
@@ -160,14 +160,14 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 	join := rpc.JoinRequest{
 		Token:         next.Store().Snapshot().Swarm().JoinTokens.Worker,
 		AdvertiseAddr: "198.51.100.9:2377",
-		CSR:           request(t),
+		CSR:           newCSR(t),
 	}
 	if err := next.Call(t.Context(), next.LocalAddr(), rpc.PathIssue, join, nil); err != nil {
 		t.Error(err)
 	}
 
 	empty := store.New()
-	if _, err := restored(st, empty.Snapshot()); err == nil || !strings.Contains(err.Error(), "the backup has no swarm") {
+	if _, err := identityFromBackup(st, empty.Snapshot()); err == nil || !strings.Contains(err.Error(), "the backup has no swarm") {
 		t.Errorf("a backup of nothing: %v", err)
 	}
 }

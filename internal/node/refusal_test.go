@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// issued is a certificate that was issued so long ago, for an hour.
-func issued(t *testing.T, ca *cluster.Authority, nodeID string, role swarm.NodeRole, ago time.Duration) *pki.Identity {
+// identityIssuedAgo is a certificate that was issued so long ago, for an hour.
+func identityIssuedAgo(t *testing.T, ca *cluster.Authority, nodeID string, role swarm.NodeRole, ago time.Duration) *pki.Identity {
 	t.Helper()
 	key, csr, err := pki.NewRequest()
 	if err != nil {
@@ -48,10 +48,10 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	mixed := *issued(t, ca, "n1", swarm.NodeRoleWorker, 0)
-	mixed.Roots = issued(t, other, "m9", swarm.NodeRoleManager, 0).Roots
+	mixed := *identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0)
+	mixed.Roots = identityIssuedAgo(t, other, "m9", swarm.NodeRoleManager, 0).Roots
 	unknown := pki.ValidAt(&mixed, time.Now())
-	good, over := issued(t, ca, "n1", swarm.NodeRoleWorker, 0), issued(t, ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
+	good, over := identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0), identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
 	refused := fmt.Errorf("connecting: %w", &link.RefusedError{
 		Addr:   "198.51.100.1:2377",
 		Reason: "node n1 was removed from the swarm",
@@ -71,10 +71,10 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log bytes.Buffer
-			n := &Node{log: slog.New(slog.NewTextHandler(&log, nil))}
-			m := &member{st: state{NodeID: "n1", Role: swarm.NodeRoleWorker}, identity: pki.NewHolder(tt.id)}
+			n := &localNode{log: slog.New(slog.NewTextHandler(&log, nil))}
+			m := &member{state: state{NodeID: "n1", Role: swarm.NodeRoleWorker}, identity: pki.NewHolder(tt.id)}
 			for range 3 {
-				m.judge(n, tt.err)
+				m.recordContact(n, tt.err)
 			}
 
 			n.member.Store(m)
@@ -105,8 +105,8 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 				t.Errorf("a join says %v", err)
 			}
 
-			m.judge(n, nil)
-			if tt.id == good && m.trouble() != "" {
+			m.recordContact(n, nil)
+			if tt.id == good && m.refusalMessage() != "" {
 				t.Error("it is not over when a manager takes the node")
 			}
 		})

@@ -13,12 +13,12 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// serveManagers is what a node serves to the managers that it holds links to: the logs of tasks, its Engine API and
+// linkHandler is what a node serves to the managers that it holds links to: the logs of tasks, its Engine API and
 // what its network is.
-func (n *Node) serveManagers() http.Handler {
+func (n *localNode) linkHandler() http.Handler {
 	rest := http.NewServeMux()
 	rest.Handle("/", tasklog.Handler(n.engine))
-	rest.HandleFunc("POST "+rpc.PathNetworkReport, n.ownNetwork)
+	rest.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)
@@ -29,8 +29,8 @@ func (n *Node) serveManagers() http.Handler {
 	})
 }
 
-// trusts says whether the peer is a manager, by its certificate and, on a manager, by its record.
-func (n *Node) trusts(p link.Peer) bool {
+// isManagerPeer says whether the peer is a manager, by its certificate and, on a manager, by its record.
+func (n *localNode) isManagerPeer(p link.Peer) bool {
 	if m := n.manager(); m != nil {
 		return m.IsManager(p)
 	}
@@ -38,7 +38,7 @@ func (n *Node) trusts(p link.Peer) bool {
 }
 
 // reachNode is [manager.reachVia] of whatever manager this node is now.
-func (n *Node) reachNode(ctx context.Context, nodeID string) (http.RoundTripper, error) {
+func (n *localNode) reachNode(ctx context.Context, nodeID string) (http.RoundTripper, error) {
 	m := n.manager()
 	if m == nil {
 		return nil, errdefs.ErrUnavailable.WithMessage("this node is not a manager any more")

@@ -22,11 +22,11 @@ type Reloader struct {
 	Level *slog.LevelVar
 }
 
-// current is the configuration as it was last reloaded.
-func (n *Node) current() *config.Config { return n.live.Load() }
+// currentConfig is the configuration as it was last reloaded.
+func (n *localNode) currentConfig() *config.Config { return n.liveCfg.Load() }
 
-// reloads takes up new configurations until ctx ends. One that is wrong in any key changes nothing.
-func (n *Node) reloads(ctx context.Context, r Reloader) error {
+// runReloads takes up new configurations until ctx ends. One that is wrong in any key changes nothing.
+func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -43,17 +43,17 @@ func (n *Node) reloads(ctx context.Context, r Reloader) error {
 			continue
 		}
 
-		if later := config.KeysNeedingRestart(&n.cfg, &next); len(later) > 0 {
-			n.log.Warn("configuration that takes effect only when shoald is restarted", "keys", strings.Join(later, ", "))
+		if keys := config.KeysNeedingRestart(&n.cfg, &next); len(keys) > 0 {
+			n.log.Warn("configuration that takes effect only when shoald is restarted", "keys", strings.Join(keys, ", "))
 		}
 
-		now := n.cfg.Reloaded(&next)
-		n.live.Store(&now)
-		n.firewall.Manage(now.ManagesFirewall())
-		r.Level.Set(now.Level())
-		n.log.Info("configuration reloaded", "labels", now.Labels, "log-level", now.Level())
+		live := n.cfg.Reloaded(&next)
+		n.liveCfg.Store(&live)
+		n.firewall.Manage(live.ManagesFirewall())
+		r.Level.Set(live.Level())
+		n.log.Info("configuration reloaded", "labels", live.Labels, "log-level", live.Level())
 
-		attrs := now.ReloadableValues()
+		attrs := live.ReloadableValues()
 		attrs["name"] = hostname()
 		n.engine.Announce(engine.Event{
 			Type:       string(events.DaemonEventType),

@@ -21,58 +21,60 @@ import (
 // go to that node's own API, over the link that it holds to a manager. There they are not looked at for names again, so
 // that none goes round.
 const (
-	// NodeHeader names the node, by its ID, its name or a prefix of its ID, whose API a request is for.
-	NodeHeader = "Shoal-Node"
+	// nodeHeader names the node, by its ID, its name or a prefix of its ID, whose API a request is for.
+	nodeHeader = "Shoal-Node"
 
 	// enginePrefix is where a node serves its Engine API to managers over a link.
 	enginePrefix = "/engine"
-	// maxExec is how many bytes of an answer about an exec are read: one with its whole command line has a few thousand.
-	maxExec = 1 << 20
+	// maxExecResponse is how many bytes of an answer about an exec are read: one with its whole command line has a few thousand.
+	maxExecResponse = 1 << 20
 )
 
 // destination is where a request goes.
 type destination struct {
-	nodeID, name string // of the node
-	path         string
+	nodeID, nodeName string // of the node
+	path             string
 	// exec says that the answer is about an exec, whose ID gets the node's added.
 	exec bool
 }
 
-// anywhere passes on what other nodes have to answer, and gives the rest to next.
-func (n *Node) anywhere(next http.Handler) http.Handler {
+// routeToNodes passes on what other nodes have to answer, and gives the rest to next.
+func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m := n.manager()
-		d, err := n.destination(m, r)
+		dest, err := n.findDestination(m, r)
 		switch {
 		case err != nil:
 			rpc.Respond(w, nil, err)
 			return
-		case d == nil:
+		case dest == nil:
 			next.ServeHTTP(w, r)
 			return
-		case d.nodeID == m.NodeID():
+		case dest.nodeID == m.NodeID():
 			r = r.Clone(r.Context())
-			r.Header.Del(NodeHeader)
-			r.URL.Path, r.URL.RawPath = d.path, ""
+			r.Header.Del(nodeHeader)
+			r.URL.Path, r.URL.RawPath = dest.path, ""
 			next.ServeHTTP(w, r)
 			return
 		}
 
-		to, err := m.Reach(r.Context(), d.nodeID)
+		transport, err := m.Reach(r.Context(), dest.nodeID)
 		if err != nil {
-			rpc.RespondUnavailable(w, d.gone(err))
+			rpc.RespondUnavailable(w, dest.unavailableMessage(err))
 			return
 		}
 
-		p := rpc.NewProxy(to, enginePrefix+d.path)
-		p.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) { rpc.RespondUnavailable(w, d.gone(err)) }
-		p.ModifyResponse = d.answered
-		p.ServeHTTP(w, r)
+		proxy := rpc.NewProxy(transport, enginePrefix+dest.path)
+		proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
+			rpc.RespondUnavailable(w, dest.unavailableMessage(err))
+		}
+		proxy.ModifyResponse = dest.modifyResponse
+		proxy.ServeHTTP(w, r)
 	})
 }
 
-func (d *destination) gone(err error) string {
-	return fmt.Sprintf("node %s is not available: %s", d.name, err)
+func (d *destination) unavailableMessage(err error) string {
+	return fmt.Sprintf("node %s is not available: %s", d.nodeName, err)
 }
 
 // containerPath has the API's version, the container's name or ID and what is asked of it; execPath likewise.
@@ -81,10 +83,10 @@ var (
 	execPath      = regexp.MustCompile(`^((?:/v[0-9]+\.[0-9]+)?/exec/)([0-9a-f]+)\.([0-9a-z]+)(/[a-z]+)$`)
 )
 
-// destination says where a request goes that does not belong to this node without question; nil is here.
-func (n *Node) destination(m *manager.Manager, r *http.Request) (*destination, error) {
-	if name := r.Header.Get(NodeHeader); name != "" {
-		id, shown, err := n.control.LocateNode(r.Context(), name)
+// findDestination says where a request goes that does not belong to this node without question; nil is here.
+func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*destination, error) {
+	if name := r.Header.Get(nodeHeader); name != "" {
+		id, nodeName, err := n.control.LocateNode(r.Context(), name)
 		if err == nil && m == nil {
 			err = errdefs.ErrUnavailable.WithMessage(control.NotManager)
 		}
@@ -92,7 +94,7 @@ func (n *Node) destination(m *manager.Manager, r *http.Request) (*destination, e
 			return nil, err // of a node that is not a manager, too
 		}
 
-		return &destination{nodeID: id, name: shown, path: r.URL.Path}, nil
+		return &destination{nodeID: id, nodeName: nodeName, path: r.URL.Path}, nil
 	}
 
 	if m == nil || r.Header.Get(dryrun.Header) != "" {
@@ -114,7 +116,7 @@ func (n *Node) destination(m *manager.Manager, r *http.Request) (*destination, e
 	}
 
 	// Docker's `inspect` asks for a container first, and then for a task: the ID of a task is that of the task.
-	at, err := n.control.LocateTask(r.Context(), ref, p[3] != "/json")
+	loc, err := n.control.LocateTask(r.Context(), ref, p[3] != "/json")
 	switch {
 	case errdefs.IsConflict(err), errdefs.IsInvalidArgument(err):
 		return nil, err
@@ -122,21 +124,21 @@ func (n *Node) destination(m *manager.Manager, r *http.Request) (*destination, e
 		return nil, nil // this node has the words for a container that is not there
 	}
 
-	shown := control.NameOfNode(m.Store().Snapshot(), at.NodeID)
-	return &destination{at.NodeID, shown, p[1] + at.ContainerID + p[3], p[3] == "/exec"}, nil
+	nodeName := control.NameOfNode(m.Store().Snapshot(), loc.NodeID)
+	return &destination{loc.NodeID, nodeName, p[1] + loc.ContainerID + p[3], p[3] == "/exec"}, nil
 }
 
-// answered looks at an answer before it is passed on.
-func (d *destination) answered(resp *http.Response) error {
+// modifyResponse looks at an answer before it is passed on.
+func (d *destination) modifyResponse(resp *http.Response) error {
 	if d.exec && resp.StatusCode < http.StatusMultipleChoices {
-		return d.nameExec(resp)
+		return d.qualifyExecID(resp)
 	}
 	return rpc.ExplainBrokenStream(resp)
 }
 
-// nameExec adds the node's ID to the ID of an exec, so that every manager knows where it is.
-func (d *destination) nameExec(resp *http.Response) error {
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxExec))
+// qualifyExecID adds the node's ID to the ID of an exec, so that every manager knows where it is.
+func (d *destination) qualifyExecID(resp *http.Response) error {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxExecResponse))
 	if err != nil {
 		return err
 	}
@@ -164,15 +166,15 @@ func (d *destination) nameExec(resp *http.Response) error {
 }
 
 // serveEngine serves this node's API to managers, which may do all that root on this node may.
-func (n *Node) serveEngine(w http.ResponseWriter, r *http.Request, path string) {
+func (n *localNode) serveEngine(w http.ResponseWriter, r *http.Request, path string) {
 	p, ok := link.PeerFrom(r.Context())
-	if !ok || !n.trusts(p) {
+	if !ok || !n.isManagerPeer(p) {
 		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may use a node's API"))
 		return
 	}
 
 	r = r.Clone(r.Context())
-	r.Header.Del(NodeHeader)
+	r.Header.Del(nodeHeader)
 	r.URL.Path, r.URL.RawPath = path, ""
-	n.own().ServeHTTP(w, r)
+	n.localAPI().ServeHTTP(w, r)
 }

@@ -27,33 +27,33 @@ import (
 	"shoal.dev/shoal/internal/node/config"
 )
 
-// wholeEngine and wholeKernel are fakes with what a daemon wants beside the contracts.
-type wholeEngine struct {
+// fakeEngine and wholeKernel are fakes with what a daemon wants beside the contracts.
+type fakeEngine struct {
 	*fake.Engine
 	followed chan struct{} // has a value for each log that is followed no more
 }
 
-func (e wholeEngine) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
+func (e fakeEngine) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
 	if o.Follow {
 		defer func() { e.followed <- struct{}{} }()
 	}
 	return e.Engine.Logs(ctx, name, o, each)
 }
 
-func (wholeEngine) Run(ctx context.Context) error     { <-ctx.Done(); return nil }
-func (wholeEngine) SetRegistries(_, _ []string) error { return nil }
+func (fakeEngine) Run(ctx context.Context) error     { <-ctx.Done(); return nil }
+func (fakeEngine) SetRegistries(_, _ []string) error { return nil }
 
-type wholeKernel struct{ *networkfake.Network }
+type fakeKernel struct{ *networkfake.Network }
 
-func (wholeKernel) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (wholeKernel) Close() error                  { return nil }
+func (fakeKernel) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (fakeKernel) Close() error                  { return nil }
 
-// daemon is a whole daemon on a machine in memory whose links are on this host's loopback.
-type daemon struct {
+// testDaemon is a whole daemon on a machine in memory whose links are on this host's loopback.
+type testDaemon struct {
 	t    *testing.T
 	id   string
 	addr string // of the swarm's port
-	eng  wholeEngine
+	eng  fakeEngine
 	api  *httptest.Server
 	stop func()
 
@@ -61,7 +61,7 @@ type daemon struct {
 	links []net.Conn // that it opened
 }
 
-func (d *daemon) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (d *testDaemon) dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err == nil {
 		d.mu.Lock()
@@ -71,8 +71,8 @@ func (d *daemon) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// cut breaks its links; it opens others.
-func (d *daemon) cut() {
+// closeLinks breaks its links; it opens others.
+func (d *testDaemon) closeLinks() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, c := range d.links {
@@ -80,14 +80,14 @@ func (d *daemon) cut() {
 	}
 }
 
-func newDaemon(t *testing.T) *daemon {
+func newTestDaemon(t *testing.T) *testDaemon {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	d := &daemon{t: t, addr: l.Addr().String(), eng: wholeEngine{fake.New(), make(chan struct{}, 16)}}
+	d := &testDaemon{t: t, addr: l.Addr().String(), eng: fakeEngine{fake.New(), make(chan struct{}, 16)}}
 	l.Close()
 	d.eng.AnyImage = true
 	kernel := &networkfake.Network{}
@@ -98,7 +98,7 @@ func newDaemon(t *testing.T) *daemon {
 		defer close(done)
 		if err := RunOn(ctx, Machine{
 			Engine: d.eng,
-			Kernel: wholeKernel{kernel},
+			Kernel: fakeKernel{kernel},
 			Dial:   d.dial,
 		}, config.Config{DataRoot: t.TempDir()}, slog.New(slog.DiscardHandler), func(h http.Handler) { ready <- h }); err != nil && ctx.Err() == nil {
 			t.Error(err)
@@ -115,8 +115,8 @@ func newDaemon(t *testing.T) *daemon {
 	return d
 }
 
-// ask asks the daemon's API as the node that is named, "" for its own, with further headers: a name, a value.
-func (d *daemon) ask(method, path string, body any, node string, headers ...string) (int, string) {
+// request asks the daemon's API as the node that is named, "" for its own, with further headers: a name, a value.
+func (d *testDaemon) request(method, path string, body any, node string, headers ...string) (int, string) {
 	d.t.Helper()
 	var in io.Reader
 	if s, raw := body.(string); raw {
@@ -139,7 +139,7 @@ func (d *daemon) ask(method, path string, body any, node string, headers ...stri
 
 	r.Header.Set("Content-Type", "application/json")
 	if node != "" {
-		r.Header.Set(NodeHeader, node)
+		r.Header.Set(nodeHeader, node)
 	}
 
 	for i := 0; i+1 < len(headers); i += 2 {
@@ -160,9 +160,9 @@ func (d *daemon) ask(method, path string, body any, node string, headers ...stri
 	return resp.StatusCode, string(out)
 }
 
-func (d *daemon) must(method, path string, body any) string {
+func (d *testDaemon) mustRequest(method, path string, body any) string {
 	d.t.Helper()
-	status, out := d.ask(method, path, body, "")
+	status, out := d.request(method, path, body, "")
 	if status >= 300 || status == 0 {
 		d.t.Fatalf("%s %s: %d %s", method, path, status, out)
 	}
@@ -170,7 +170,7 @@ func (d *daemon) must(method, path string, body any) string {
 }
 
 // hijack sends a request that takes its connection over and returns the connection, after the head of the answer.
-func (d *daemon) hijack(path, body string) (net.Conn, *bufio.Reader) {
+func (d *testDaemon) hijack(path, body string) (net.Conn, *bufio.Reader) {
 	d.t.Helper()
 	c, err := net.Dial("tcp", d.api.Listener.Addr().String())
 	if err != nil {
@@ -190,10 +190,10 @@ func (d *daemon) hijack(path, body string) (net.Conn, *bufio.Reader) {
 }
 
 // newSwarmOfThree has two managers, of which the first leads, and a worker, in this order, and a service web whose only task is on the worker.
-func newSwarmOfThree(t *testing.T) (ds []*daemon, task swarm.Task) {
+func newSwarmOfThree(t *testing.T) (ds []*testDaemon, task swarm.Task) {
 	t.Helper()
 	for range 3 {
-		ds = append(ds, newDaemon(t))
+		ds = append(ds, newTestDaemon(t))
 	}
 
 	t.Cleanup(func() {
@@ -201,14 +201,14 @@ func newSwarmOfThree(t *testing.T) (ds []*daemon, task swarm.Task) {
 			d.stop()
 		}
 	})
-	ds[0].must("POST", "/swarm/init", swarm.InitRequest{ListenAddr: ds[0].addr, AdvertiseAddr: ds[0].addr})
+	ds[0].mustRequest("POST", "/swarm/init", swarm.InitRequest{ListenAddr: ds[0].addr, AdvertiseAddr: ds[0].addr})
 	var sw swarm.Swarm
-	if err := json.Unmarshal([]byte(ds[0].must("GET", "/swarm", nil)), &sw); err != nil {
+	if err := json.Unmarshal([]byte(ds[0].mustRequest("GET", "/swarm", nil)), &sw); err != nil {
 		t.Fatal(err)
 	}
 
 	for i, token := range []string{sw.JoinTokens.Manager, sw.JoinTokens.Worker} {
-		ds[i+1].must("POST", "/swarm/join", swarm.JoinRequest{
+		ds[i+1].mustRequest("POST", "/swarm/join", swarm.JoinRequest{
 			ListenAddr:    ds[i+1].addr,
 			AdvertiseAddr: ds[i+1].addr,
 			RemoteAddrs:   []string{ds[0].addr},
@@ -218,7 +218,7 @@ func newSwarmOfThree(t *testing.T) (ds []*daemon, task swarm.Task) {
 
 	for _, d := range ds {
 		var info struct{ Swarm swarm.Info }
-		if err := json.Unmarshal([]byte(d.must("GET", "/info", nil)), &info); err != nil {
+		if err := json.Unmarshal([]byte(d.mustRequest("GET", "/info", nil)), &info); err != nil {
 			t.Fatal(err)
 		}
 
@@ -230,9 +230,9 @@ func newSwarmOfThree(t *testing.T) (ds []*daemon, task swarm.Task) {
 	spec.Name = "web"
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1", Args: strings.Fields("print hello; sleep")}
 	spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.role==worker"}}
-	ds[0].must("POST", "/services/create", spec)
-	until(t, "the task runs", func() bool {
-		_, out := ds[0].ask("GET", "/tasks", nil, "")
+	ds[0].mustRequest("POST", "/services/create", spec)
+	waitUntil(t, "the task runs", func() bool {
+		_, out := ds[0].request("GET", "/tasks", nil, "")
 		var tasks []swarm.Task
 		if json.Unmarshal([]byte(out), &tasks) != nil || len(tasks) != 1 {
 			return false
@@ -251,24 +251,24 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 	name := "web.1." + task.ID
 
 	t.Run("names", func(t *testing.T) {
-		for _, d := range []*daemon{m1, m2} {
+		for _, d := range []*testDaemon{m1, m2} {
 			for _, ref := range []string{"web.1", name, id, id[:12]} {
 				var got container.InspectResponse
-				status, out := d.ask("GET", "/v1.51/containers/"+ref+"/json", nil, "")
+				status, out := d.request("GET", "/v1.51/containers/"+ref+"/json", nil, "")
 				if err := json.Unmarshal([]byte(out), &got); err != nil || status != 200 || got.ID != id || got.Name != "/"+name {
 					t.Errorf("inspect of %s: %d %.200s", ref, status, out)
 				}
 			}
 
 			for _, ref := range []string{"web.1", task.ID, task.ID[:12]} {
-				if status, out := d.ask("GET", "/containers/"+ref+"/logs?stdout=1", nil, ""); status != 200 || !strings.Contains(out, "hello") {
+				if status, out := d.request("GET", "/containers/"+ref+"/logs?stdout=1", nil, ""); status != 200 || !strings.Contains(out, "hello") {
 					t.Errorf("logs of %s: %d %q", ref, status, out)
 				}
 			}
 		}
 
 		for ref, want := range map[string]string{"web.2": "No such container: web.2", "web.1.nothing": "No such container", id[:6]: "No such container: " + id[:6], task.ID: "No such container"} {
-			if status, out := m1.ask("GET", "/containers/"+ref+"/json", nil, ""); status != 404 || !strings.Contains(out, want) {
+			if status, out := m1.request("GET", "/containers/"+ref+"/json", nil, ""); status != 404 || !strings.Contains(out, want) {
 				t.Errorf("inspect of %s: %d %s", ref, status, out)
 			}
 		}
@@ -293,15 +293,15 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 		}()
 
-		if _, out := m2.ask("GET", "/containers/web.1/json", nil, ""); !strings.Contains(out, own) {
+		if _, out := m2.request("GET", "/containers/web.1/json", nil, ""); !strings.Contains(out, own) {
 			t.Errorf("the container of this node is not the one that its name means: %.200s", out)
 		}
 	})
 
 	t.Run("exec", func(t *testing.T) {
-		for i, d := range []*daemon{m1, m2} {
+		for i, d := range []*testDaemon{m1, m2} {
 			var created container.ExecCreateResponse
-			out := d.must("POST", "/containers/web.1/exec", container.ExecCreateRequest{
+			out := d.mustRequest("POST", "/containers/web.1/exec", container.ExecCreateRequest{
 				Cmd:          []string{"cat"},
 				AttachStdin:  true,
 				AttachStdout: true,
@@ -312,7 +312,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 
 			other := ds[1-i] // has never heard of it
 			c, br := other.hijack("/v1.51/exec/"+created.ID+"/start", `{}`)
-			if status, out := d.ask("POST", "/exec/"+created.ID+"/resize?h=1&w=1", nil, ""); status != 200 {
+			if status, out := d.request("POST", "/exec/"+created.ID+"/resize?h=1&w=1", nil, ""); status != 200 {
 				t.Errorf("resize: %d %s", status, out)
 			}
 
@@ -321,64 +321,64 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if said, err := io.ReadAll(br); err != nil || string(said[8:]) != "far away" {
-				t.Errorf("exec said %q, %v", said, err)
+			if output, err := io.ReadAll(br); err != nil || string(output[8:]) != "far away" {
+				t.Errorf("exec said %q, %v", output, err)
 			}
 
 			var ended container.ExecInspectResponse
-			if err := json.Unmarshal([]byte(d.must("GET", "/exec/"+created.ID+"/json", nil)), &ended); err != nil || ended.ID != created.ID || ended.ExitCode == nil || *ended.ExitCode != 0 {
+			if err := json.Unmarshal([]byte(d.mustRequest("GET", "/exec/"+created.ID+"/json", nil)), &ended); err != nil || ended.ID != created.ID || ended.ExitCode == nil || *ended.ExitCode != 0 {
 				t.Errorf("the exec: %+v, %v", ended, err)
 			}
 		}
 
-		if status, out := m1.ask("POST", "/containers/web.1/exec", "{}", ""); status != 400 || !strings.Contains(out, "No exec command specified") {
+		if status, out := m1.request("POST", "/containers/web.1/exec", "{}", ""); status != 400 || !strings.Contains(out, "No exec command specified") {
 			t.Errorf("a bad exec: %d %s", status, out)
 		}
 
-		if status, out := m1.ask("GET", "/exec/00."+w.id+"/json", nil, ""); status != 404 || !strings.Contains(out, "No such exec instance") {
+		if status, out := m1.request("GET", "/exec/00."+w.id+"/json", nil, ""); status != 404 || !strings.Contains(out, "No such exec instance") {
 			t.Errorf("no exec: %d %s", status, out)
 		}
 
-		if status, out := m1.ask("GET", "/exec/00.gone/json", nil, ""); status != 503 || !strings.Contains(out, "node gone is not available") {
+		if status, out := m1.request("GET", "/exec/00.gone/json", nil, ""); status != 503 || !strings.Contains(out, "node gone is not available") {
 			t.Errorf("an exec of no node: %d %s", status, out)
 		}
 	})
 
 	t.Run("a node by name", func(t *testing.T) {
-		for _, d := range []*daemon{m1, m2} {
-			for node, of := range map[string]*daemon{w.id: w, w.id[:8]: w, m1.id: m1, m2.id: m2} {
+		for _, d := range []*testDaemon{m1, m2} {
+			for node, of := range map[string]*testDaemon{w.id: w, w.id[:8]: w, m1.id: m1, m2.id: m2} {
 				var info struct{ Swarm swarm.Info }
-				status, out := d.ask("GET", "/info", nil, node)
+				status, out := d.request("GET", "/info", nil, node)
 				if err := json.Unmarshal([]byte(out), &info); err != nil || status != 200 || info.Swarm.NodeID != of.id {
 					t.Errorf("info of %s: %d %.300s", node, status, out)
 				}
 			}
 
-			if status, out := d.ask("GET", "/containers/json", nil, "nobody"); status != 404 || !strings.Contains(out, "node nobody not found") {
+			if status, out := d.request("GET", "/containers/json", nil, "nobody"); status != 404 || !strings.Contains(out, "node nobody not found") {
 				t.Errorf("a node that is not there: %d %s", status, out)
 			}
 		}
 
 		// A change of the swarm through a manager that follows goes on to the one that leads.
-		if status, out := m1.ask("POST", "/configs/create", map[string]any{"Name": "c1", "Data": "eA=="}, m2.id); status != 201 {
+		if status, out := m1.request("POST", "/configs/create", map[string]any{"Name": "c1", "Data": "eA=="}, m2.id); status != 201 {
 			t.Errorf("a change through another manager: %d %s", status, out)
 		}
 	})
 
 	t.Run("dry runs", func(t *testing.T) {
 		var tried struct{ ID string }
-		if _, out := m1.ask("POST", "/shoal/v1/dryruns", nil, m2.id); json.Unmarshal([]byte(out), &tried) != nil || tried.ID == "" {
+		if _, out := m1.request("POST", "/shoal/v1/dryruns", nil, m2.id); json.Unmarshal([]byte(out), &tried) != nil || tried.ID == "" {
 			t.Fatal(out)
 		}
 
 		dry := func(method, path, body, node string) (int, string) {
-			return m1.ask(method, path, body, node, dryrun.Header, tried.ID)
+			return m1.request(method, path, body, node, dryrun.Header, tried.ID)
 		}
 		if status, out := dry("POST", "/configs/create", `{"Name":"tried","Data":"eA=="}`, m2.id); status != 201 {
 			t.Errorf("a change that is tried on another manager: %d %s", status, out)
 		}
 
-		if out := m1.must("GET", "/configs", nil); strings.Contains(out, "tried") {
+		if out := m1.mustRequest("GET", "/configs", nil); strings.Contains(out, "tried") {
 			t.Error("what was tried was done")
 		}
 
@@ -388,17 +388,17 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 		}
 
-		if status, out := m1.ask("GET", "/containers/web.1/json", nil, ""); status != 200 {
+		if status, out := m1.request("GET", "/containers/web.1/json", nil, ""); status != 200 {
 			t.Errorf("the container after that: %d %s", status, out)
 		}
 	})
 
 	t.Run("workers may not", func(t *testing.T) {
-		if status, out := w.ask("GET", "/containers/json", nil, m1.id); status != 503 || !strings.Contains(out, "This node is not a swarm manager.") {
+		if status, out := w.request("GET", "/containers/json", nil, m1.id); status != 503 || !strings.Contains(out, "This node is not a swarm manager.") {
 			t.Errorf("a worker asks for a manager's containers: %d %s", status, out)
 		}
 
-		if status, out := w.ask("GET", "/containers/nothing.1/json", nil, ""); status != 404 || !strings.Contains(out, "No such container: nothing.1") {
+		if status, out := w.request("GET", "/containers/nothing.1/json", nil, ""); status != 404 || !strings.Contains(out, "No such container: nothing.1") {
 			t.Errorf("a worker asks for a task elsewhere: %d %s", status, out)
 		}
 	})
@@ -429,7 +429,7 @@ func TestAStreamFromANodeThatDiesEndsWithTheReason(t *testing.T) {
 	ds, _ := newSwarmOfThree(t)
 	m1, w := ds[0], ds[2]
 	var created container.ExecCreateResponse
-	if err := json.Unmarshal([]byte(m1.must("POST", "/containers/web.1/exec", container.ExecCreateRequest{
+	if err := json.Unmarshal([]byte(m1.mustRequest("POST", "/containers/web.1/exec", container.ExecCreateRequest{
 		Cmd:          strings.Fields("print here ; sleep"),
 		AttachStdout: true,
 	})), &created); err != nil {
@@ -448,9 +448,9 @@ func TestAStreamFromANodeThatDiesEndsWithTheReason(t *testing.T) {
 	}
 	defer resp.Body.Close()
 
-	w.cut()
-	if said, _ := io.ReadAll(br); !strings.Contains(string(said), "the stream broke off: the link to node "+w.id) {
-		t.Errorf("the exec ends with %q", said)
+	w.closeLinks()
+	if output, _ := io.ReadAll(br); !strings.Contains(string(output), "the stream broke off: the link to node "+w.id) {
+		t.Errorf("the exec ends with %q", output)
 	}
 
 	if _, err := io.ReadAll(resp.Body); err == nil {
@@ -459,13 +459,13 @@ func TestAStreamFromANodeThatDiesEndsWithTheReason(t *testing.T) {
 }
 
 func TestANodesAPIIsForManagers(t *testing.T) {
-	n := &Node{}
+	n := &localNode{}
 	for who, ctx := range map[string]context.Context{
 		"nobody":   t.Context(),
 		"a worker": link.WithPeer(t.Context(), link.Peer{NodeID: "w1", Role: swarm.NodeRoleWorker}),
 	} {
 		rec := httptest.NewRecorder()
-		n.serveManagers().ServeHTTP(rec, httptest.NewRequestWithContext(ctx, "GET", enginePrefix+"/containers/json", nil))
+		n.linkHandler().ServeHTTP(rec, httptest.NewRequestWithContext(ctx, "GET", enginePrefix+"/containers/json", nil))
 		if rec.Code != http.StatusForbidden {
 			t.Errorf("%s is answered %d %s", who, rec.Code, rec.Body)
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // Explain says what the scheduler thinks of a service, from this manager's replica; for httpapi's Scheduler.
-func (n *Node) Explain(ctx context.Context, ref string) (*cluster.Explanation, error) {
+func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanation, error) {
 	m, snap, svc, err := n.serviceRecord(ctx, ref)
 	if err != nil {
 		return nil, err
@@ -24,12 +24,12 @@ func (n *Node) Explain(ctx context.Context, ref string) (*cluster.Explanation, e
 }
 
 // Rebalance is for httpapi's Scheduler.
-func (n *Node) Rebalance(ctx context.Context, ref string) error {
+func (n *localNode) Rebalance(ctx context.Context, ref string) error {
 	return n.control.RebalanceService(ctx, ref)
 }
 
 // Autoscale is how a service is scaled by its usage; what usage says now is known to the leader.
-func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale, error) {
+func (n *localNode) Autoscale(ctx context.Context, ref string) (*control.ServiceScale, error) {
 	m, _, svc, err := n.serviceRecord(ctx, ref)
 	if err != nil {
 		return nil, err
@@ -40,9 +40,9 @@ func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale
 		return nil, err
 	}
 
-	for _, why := range m.PlannerReasons() {
-		if why.Planner == (autoscale.Planner{}).Name() && string(why.Key) == svc.ID {
-			out.Why = why.Text
+	for _, reason := range m.PlannerReasons() {
+		if reason.Planner == (autoscale.Planner{}).Name() && string(reason.Key) == svc.ID {
+			out.Why = reason.Text
 		}
 	}
 
@@ -50,7 +50,7 @@ func (n *Node) Autoscale(ctx context.Context, ref string) (*control.ServiceScale
 }
 
 // serviceRecord is a service as this manager's replica has it, with every acknowledged write.
-func (n *Node) serviceRecord(ctx context.Context, ref string) (*manager.Manager, *store.Snapshot, *cluster.Service, error) {
+func (n *localNode) serviceRecord(ctx context.Context, ref string) (*manager.Manager, *store.Snapshot, *cluster.Service, error) {
 	found, err := n.control.Service(ctx, ref, false)
 	if err != nil {
 		return nil, nil, nil, err

@@ -31,8 +31,8 @@ type state struct {
 	Lock
 	// HasLog says that this manager has had entries of the swarm's log: one that is empty then was lost.
 	HasLog bool `json:",omitempty"`
-	// damage says that this manager's log cannot be used, and the way out; see comeUpDamaged.
-	damage string
+	// logDamage says that this manager's log cannot be used, and the way out; see comeUpDamaged.
+	logDamage string
 	// Bootstrap says that this node made the swarm; it starts a log of its own if there is none.
 	Bootstrap bool `json:",omitempty"`
 }
@@ -69,11 +69,11 @@ func (s *state) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(statePath(dir), data)
+	return writeFileAtomic(statePath(dir), data)
 }
 
-// writeFile replaces a file so that after a crash it is the old one or the new one, whole.
-func writeFile(path string, data []byte) error {
+// writeFileAtomic replaces a file so that after a crash it is the old one or the new one, whole.
+func writeFileAtomic(path string, data []byte) error {
 	tmp := path + ".new"
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {

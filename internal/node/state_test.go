@@ -45,7 +45,7 @@ func TestStateIsKeptAndDamageIsNamed(t *testing.T) {
 		t.Error(d)
 	}
 
-	if err := writeFile(statePath(dir), []byte(`{"SwarmID": "s`)); err != nil {
+	if err := writeFileAtomic(statePath(dir), []byte(`{"SwarmID": "s`)); err != nil {
 		t.Fatal(err)
 	}
 

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// parts are the versions of what the engine is made of, for `info` and `version`.
-type parts struct {
+// componentVersions are the versions of what the engine is made of, for `info` and `version`.
+type componentVersions struct {
 	containerd string // of the module that is linked in
 	runtime    string // as the OCI runtime says
 }
 
-// findParts asks the runtime; one that does not answer has no version.
-func findParts(ctx context.Context, runtime string) parts {
-	var p parts
+// detectVersions asks the runtime; one that does not answer has no version.
+func detectVersions(ctx context.Context, runtime string) componentVersions {
+	var p componentVersions
 	if build, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range build.Deps {
 			if m.Path == "github.com/containerd/containerd/v2" {
@@ -42,8 +42,8 @@ func firstLine(s string) string {
 	return line
 }
 
-// proxies are those that the daemon pulls through. Passwords in them are not shown.
-func proxies() (http, https, no string) {
+// proxySettings are those that the daemon pulls through. Passwords in them are not shown.
+func proxySettings() (http, https, no string) {
 	get := func(name string) string {
 		v := os.Getenv(name)
 		if v == "" {
@@ -72,8 +72,8 @@ func withoutPassword(proxy string) string {
 	return rest
 }
 
-// openFiles counts the daemon's file descriptors, 0 if it cannot.
-func openFiles() int {
+// countOpenFiles counts the daemon's file descriptors, 0 if it cannot.
+func countOpenFiles() int {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return 0

@@ -19,7 +19,7 @@ type reply struct {
 	text   string
 }
 
-var repeated = map[string]struct {
+var retryCases = map[string]struct {
 	replies []reply // the last one is given again and again
 	tries   int     // 0: for as long as it is repeated
 	want    int     // the reply that the client gets
@@ -27,64 +27,64 @@ var repeated = map[string]struct {
 	"made at once":                  {[]reply{{http.StatusCreated, `{"ID":"x"}`}}, 1, 0},
 	"no leader":                     {[]reply{leaderless}, 1, 0},
 	"refused":                       {[]reply{{http.StatusConflict, "exists"}}, 1, 0},
-	"the leader does not know":      {[]reply{sealed, leaderless, {http.StatusCreated, `{"ID":"x"}`}}, 3, 2},
-	"the leader died":               {[]reply{unanswered, {http.StatusNoContent, ""}}, 2, 1},
-	"the leader died, and the next": {[]reply{unanswered, unanswered, {http.StatusConflict, "exists"}}, 3, 2},
-	"nobody leads any more":         {[]reply{sealed, leaderless}, 0, 0},
+	"the leader does not know":      {[]reply{unknownOutcome, leaderless, {http.StatusCreated, `{"ID":"x"}`}}, 3, 2},
+	"the leader died":               {[]reply{noResponse, {http.StatusNoContent, ""}}, 2, 1},
+	"the leader died, and the next": {[]reply{noResponse, noResponse, {http.StatusConflict, "exists"}}, 3, 2},
+	"nobody leads any more":         {[]reply{unknownOutcome, leaderless}, 0, 0},
 }
 
 var (
-	sealed     = reply{http.StatusInternalServerError, ErrUnknownOutcome.Error()}
-	unanswered = reply{http.StatusServiceUnavailable, ErrUnknownOutcome.Error() + ": unexpected EOF"}
-	leaderless = reply{http.StatusServiceUnavailable, "no leader"}
+	unknownOutcome = reply{http.StatusInternalServerError, ErrUnknownOutcome.Error()}
+	noResponse     = reply{http.StatusServiceUnavailable, ErrUnknownOutcome.Error() + ": unexpected EOF"}
+	leaderless     = reply{http.StatusServiceUnavailable, "no leader"}
 )
 
-// tries checks that every try of a change has one identity.
-type tries struct {
-	t  *testing.T
-	id string
-	n  int
+// attemptChecker checks that every try of a change has one identity.
+type attemptChecker struct {
+	t        *testing.T
+	id       string
+	attempts int
 }
 
-func (c *tries) next(ctx context.Context, of []reply) reply {
+func (c *attemptChecker) next(ctx context.Context, replies []reply) reply {
 	got, ok := FromContext(ctx)
-	if !ok || c.id != "" && got.ID != c.id || got.Since != 7 || got.Attempt != c.n {
-		c.t.Errorf("try %d has the identity %+v", c.n, got)
+	if !ok || c.id != "" && got.ID != c.id || got.Since != 7 || got.Attempt != c.attempts {
+		c.t.Errorf("try %d has the identity %+v", c.attempts, got)
 	}
 	c.id = got.ID
-	c.n++
-	return of[min(c.n, len(of))-1]
+	c.attempts++
+	return replies[min(c.attempts, len(replies))-1]
 }
 
-// TestChangesAreRepeated makes a change while leaders change: who asked learns what became of it.
-func TestChangesAreRepeated(t *testing.T) {
-	for name, tc := range repeated {
+// TestServeRetries makes a change while leaders change: who asked learns what became of it.
+func TestServeRetries(t *testing.T) {
+	for name, tc := range retryCases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := httptest.NewRecorder(), tries{t: t}
+				w, c := httptest.NewRecorder(), attemptChecker{t: t}
 				Serve(w, httptest.NewRequest(http.MethodPost, "/v1.44/services/create", strings.NewReader("{}")), 7, func(w http.ResponseWriter, r *http.Request) {
 					if b, err := io.ReadAll(r.Body); err != nil || string(b) != "{}" || r.ContentLength != 2 {
-						t.Errorf("try %d has the body %q of %d, %v", c.n, b, r.ContentLength, err)
+						t.Errorf("try %d has the body %q of %d, %v", c.attempts, b, r.ContentLength, err)
 					}
 
 					a := c.next(r.Context(), tc.replies)
 					w.WriteHeader(a.status)
 					_, _ = io.WriteString(w, a.text)
 				})
-				if want := tc.replies[tc.want]; w.Code != want.status || w.Body.String() != want.text || tc.tries != 0 && c.n != tc.tries {
-					t.Errorf("%d %s after %d tries, want %+v after %d", w.Code, w.Body, c.n, want, tc.tries)
+				if want := tc.replies[tc.want]; w.Code != want.status || w.Body.String() != want.text || tc.tries != 0 && c.attempts != tc.tries {
+					t.Errorf("%d %s after %d tries, want %+v after %d", w.Code, w.Body, c.attempts, want, tc.tries)
 				}
 			})
 		})
 	}
 }
 
-// TestWhatManagersAskIsRepeated is the same for what is not of the Engine API.
-func TestWhatManagersAskIsRepeated(t *testing.T) {
-	for name, tc := range repeated {
+// TestDoRetries is the same for what is not of the Engine API.
+func TestDoRetries(t *testing.T) {
+	for name, tc := range retryCases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := tries{t: t}
+				c := attemptChecker{t: t}
 				err := Do(t.Context(), 7, func(ctx context.Context) error {
 					switch a := c.next(ctx, tc.replies); {
 					case a.status < http.StatusBadRequest:
@@ -96,28 +96,28 @@ func TestWhatManagersAskIsRepeated(t *testing.T) {
 					}
 				})
 				want := tc.replies[tc.want]
-				if (err == nil) != (want.status < http.StatusBadRequest) || err != nil && err.Error() != want.text || tc.tries != 0 && c.n != tc.tries {
-					t.Errorf("%v after %d tries, want %+v after %d", err, c.n, want, tc.tries)
+				if (err == nil) != (want.status < http.StatusBadRequest) || err != nil && err.Error() != want.text || tc.tries != 0 && c.attempts != tc.tries {
+					t.Errorf("%v after %d tries, want %+v after %d", err, c.attempts, want, tc.tries)
 				}
 			})
 		})
 	}
 }
 
-// TestARequestsIdentityTravels between managers, and only there.
-func TestARequestsIdentityTravels(t *testing.T) {
+// TestRequestHeader between managers, and only there.
+func TestRequestHeader(t *testing.T) {
 	want := Request{ID: strings.Repeat("a", 25), Since: 9, Attempt: 2}
 	r := httptest.NewRequest(http.MethodPost, "/", nil)
 	r = r.WithContext(withRequest(r.Context(), want))
 	SetHeader(r)
-	there := httptest.NewRequest(http.MethodPost, "/", nil)
-	there.Header = r.Header
-	if got, ok := FromContext(AdoptHeader(there).Context()); !ok || got != want {
+	received := httptest.NewRequest(http.MethodPost, "/", nil)
+	received.Header = r.Header
+	if got, ok := FromContext(AdoptHeader(received).Context()); !ok || got != want {
 		t.Errorf("got %+v", got)
 	}
 
-	SetHeader(there) // as of a client that made one up
-	if _, ok := FromContext(AdoptHeader(there).Context()); ok {
+	SetHeader(received) // as of a client that made one up
+	if _, ok := FromContext(AdoptHeader(received).Context()); ok {
 		t.Error("a client chose its request's identity")
 	}
 }

@@ -77,8 +77,8 @@ type Config struct {
 	// SocketGroup owns the API's socket.
 	SocketGroup string `json:"group"`
 	ContainerDefaults
-	// Unneeded are the keys of Docker's that the file had and that mean nothing here.
-	Unneeded []string `json:"-"`
+	// ignoredKeys are the keys of Docker's that the file had and that mean nothing here.
+	ignoredKeys []string `json:"-"`
 }
 
 // addFlags defines the flags that set c's fields, in the order of the fields. The current values are the defaults.

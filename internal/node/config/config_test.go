@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-func valid(t *testing.T) Config {
+func validConfig(t *testing.T) Config {
 	t.Helper()
 	shim := filepath.Join(t.TempDir(), "shim")
 	if err := os.WriteFile(shim, nil, 0o755); err != nil {
@@ -26,7 +26,7 @@ func valid(t *testing.T) Config {
 }
 
 func TestConfigIsRefusedByName(t *testing.T) {
-	ok := valid(t)
+	ok := validConfig(t)
 	if err := ok.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		"shim":      {func(c *Config) { c.Shim = "/nowhere/shim" }, "the shim is missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := valid(t)
+			c := validConfig(t)
 			tc.change(&c)
 			if err := c.Validate(); err == nil || !strings.Contains(err.Error(), tc.text) {
 				t.Errorf("got %v, want %q", err, tc.text)

@@ -22,22 +22,22 @@ func (c *Config) loadFile(path string) error {
 		return nil
 	}
 
-	given := map[string]json.RawMessage{}
-	if err := json.Unmarshal(data, &given); err != nil {
+	unknown := map[string]json.RawMessage{}
+	if err := json.Unmarshal(data, &unknown); err != nil {
 		return fail(err)
 	}
 
-	byKey(c, func(key string, _ any) { delete(given, key) })
-	var passed []string
-	for _, key := range slices.Sorted(maps.Keys(given)) {
-		if unneeded()[key] != "" {
-			passed = append(passed, key)
-			delete(given, key)
+	forEachKey(c, func(key string, _ any) { delete(unknown, key) })
+	var ignored []string
+	for _, key := range slices.Sorted(maps.Keys(unknown)) {
+		if ignoredKeyReasons()[key] != "" {
+			ignored = append(ignored, key)
+			delete(unknown, key)
 		}
 	}
 
-	if len(given) > 0 {
-		return fail(fmt.Errorf("the following directives don't match any configuration option: %s", strings.Join(slices.Sorted(maps.Keys(given)), ", ")))
+	if len(unknown) > 0 {
+		return fail(fmt.Errorf("the following directives don't match any configuration option: %s", strings.Join(slices.Sorted(maps.Keys(unknown)), ", ")))
 	}
 
 	next := *c
@@ -46,13 +46,13 @@ func (c *Config) loadFile(path string) error {
 	}
 
 	*c = next
-	c.Unneeded = passed
+	c.ignoredKeys = ignored
 	return nil
 }
 
-// unneeded are keys of Docker's daemon.json that mean nothing here whatever their value is, and why. They are passed over,
+// ignoredKeyReasons are keys of Docker's daemon.json that mean nothing here whatever their value is, and why. They are passed over,
 // so that a file that served dockerd serves shoald, and named in the log.
-func unneeded() map[string]string {
+func ignoredKeyReasons() map[string]string {
 	return map[string]string{
 		"live-restore":             "containers always outlive the daemon",
 		"shutdown-timeout":         "containers always outlive the daemon",
@@ -75,8 +75,8 @@ func unneeded() map[string]string {
 // IgnoredKeyWarnings are what the log says of keys that were passed over.
 func (c *Config) IgnoredKeyWarnings() []string {
 	var list []string
-	for _, key := range c.Unneeded {
-		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, unneeded()[key]))
+	for _, key := range c.ignoredKeys {
+		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, ignoredKeyReasons()[key]))
 	}
 	return list
 }

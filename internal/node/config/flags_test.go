@@ -24,7 +24,7 @@ func TestFlagsOverrideTheFile(t *testing.T) {
 
 	// The second round is a reload.
 	for _, level := range []string{"warn", "error"} {
-		want := valid(t)
+		want := validConfig(t)
 		want.LogLevel = level
 		want.Labels = []string{"a=1", "b=2"}
 		want.LogOpts = map[string]string{"max-size": "1m", "max-file": "3"}

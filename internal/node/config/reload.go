@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// liveKeys are the keys of daemon.json that take effect without a restart; each is one of Docker's but firewall and log-level.
-var liveKeys = []string{"debug", "firewall", "insecure-registries", "labels", "log-level", "registry-mirrors"}
+// reloadableKeys are the keys of daemon.json that take effect without a restart; each is one of Docker's but firewall and log-level.
+var reloadableKeys = []string{"debug", "firewall", "insecure-registries", "labels", "log-level", "registry-mirrors"}
 
 // Reloaded returns a copy of c with the reloadable settings of next.
 func (c *Config) Reloaded(next *Config) Config {
@@ -22,8 +22,8 @@ func (c *Config) Reloaded(next *Config) Config {
 	return out
 }
 
-// byKey calls fn with each key of daemon.json and its value.
-func byKey(c *Config, fn func(key string, value any)) {
+// forEachKey calls fn with each key of daemon.json and its value.
+func forEachKey(c *Config, fn func(key string, value any)) {
 	for _, v := range []reflect.Value{reflect.ValueOf(c).Elem(), reflect.ValueOf(&c.ContainerDefaults).Elem()} {
 		for i := range v.NumField() {
 			if key := v.Type().Field(i).Tag.Get("json"); key != "" && key != "-" {
@@ -34,12 +34,12 @@ func byKey(c *Config, fn func(key string, value any)) {
 }
 
 // KeysNeedingRestart are the keys that differ and are not live.
-func KeysNeedingRestart(old, now *Config) []string {
-	was := map[string]any{}
-	byKey(old, func(k string, v any) { was[k] = v })
+func KeysNeedingRestart(old, next *Config) []string {
+	oldValues := map[string]any{}
+	forEachKey(old, func(k string, v any) { oldValues[k] = v })
 	var keys []string
-	byKey(now, func(k string, v any) {
-		if !slices.Contains(liveKeys, k) && !reflect.DeepEqual(was[k], v) {
+	forEachKey(next, func(k string, v any) {
+		if !slices.Contains(reloadableKeys, k) && !reflect.DeepEqual(oldValues[k], v) {
 			keys = append(keys, k)
 		}
 	})
@@ -49,14 +49,14 @@ func KeysNeedingRestart(old, now *Config) []string {
 
 // liveAttributes are those of the daemon's reload event: its name and the live keys as JSON.
 func (c *Config) ReloadableValues() map[string]string {
-	a := map[string]string{}
-	byKey(c, func(k string, v any) {
-		if s, isText := v.(string); isText && slices.Contains(liveKeys, k) {
-			a[k] = s
-		} else if slices.Contains(liveKeys, k) {
+	values := map[string]string{}
+	forEachKey(c, func(k string, v any) {
+		if s, isText := v.(string); isText && slices.Contains(reloadableKeys, k) {
+			values[k] = s
+		} else if slices.Contains(reloadableKeys, k) {
 			data, _ := json.Marshal(v) // lists of text and truth values
-			a[k] = string(data)
+			values[k] = string(data)
 		}
 	})
-	return a
+	return values
 }

@@ -16,13 +16,13 @@ const (
 	tlsPort   = "2376"
 )
 
-// secured says whether the API on TCP has TLS.
-func (c *Config) secured() bool { return c.TLSVerify || c.TLS != nil && *c.TLS }
+// usesTLS says whether the API on TCP has TLS.
+func (c *Config) usesTLS() bool { return c.TLSVerify || c.TLS != nil && *c.TLS }
 
 // ServerTLS is how the API on TCP is secured, nil if it is not: with tlsverify only clients with a certificate of
 // tlscacert are served.
 func (c *Config) ServerTLS() (*tls.Config, error) {
-	if !c.secured() {
+	if !c.usesTLS() {
 		return nil, nil
 	}
 
@@ -53,7 +53,7 @@ func (c *Config) ServerTLS() (*tls.Config, error) {
 // TCPAddr reads a host tcp://ADDRESS[:PORT]. Without TLS it is refused unless that was asked for in so many words.
 func (c *Config) TCPAddr(host string) (string, error) {
 	addr := strings.TrimPrefix(host, "tcp://")
-	if !c.secured() && c.TLS == nil {
+	if !c.usesTLS() && c.TLS == nil {
 		return "", fmt.Errorf(`host %q: whoever reaches the API is root on this machine: set "tlsverify" with "tlscacert", "tlscert" and "tlskey", or, to open it to everybody, "tls": false (--tls=false)`, host)
 	}
 
@@ -64,7 +64,7 @@ func (c *Config) TCPAddr(host string) (string, error) {
 	name, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		name, port = strings.Trim(addr, "[]"), plainPort
-		if c.secured() {
+		if c.usesTLS() {
 			port = tlsPort
 		}
 	}
@@ -83,7 +83,7 @@ func (c *Config) SecurityWarnings() []string {
 		addr, isTCP := strings.CutPrefix(h, "tcp://")
 		switch {
 		case !isTCP || c.TLSVerify:
-		case c.secured():
+		case c.usesTLS():
 			all = append(all, "API is accessible on https://"+addr+" without TLS client verification: access to it is equivalent to root access on the host")
 		default:
 			all = append(all, "API is accessible on http://"+addr+" without encryption: access to it is equivalent to root access on the host")

@@ -20,17 +20,17 @@ const DefaultPort = "2377"
 
 // Docker's words for addresses that are none.
 const (
-	badListen    = "listen address must be an IP address or network interface (with optional port number)"
-	badAdvertise = "advertise address must be a non-zero IP address or network interface (with optional port number)"
-	badDataPath  = "data path address must be a non-zero IP address or network interface (without a port number)"
+	msgInvalidListen    = "listen address must be an IP address or network interface (with optional port number)"
+	msgInvalidAdvertise = "advertise address must be a non-zero IP address or network interface (with optional port number)"
+	msgInvalidDataPath  = "data path address must be a non-zero IP address or network interface (without a port number)"
 )
 
-func badAddress(text, value string) error {
+func invalidAddress(text, value string) error {
 	return errdefs.ErrInvalidArgument.WithMessage(text + ": " + strconv.Quote(value))
 }
 
 // InvalidAdvertise returns Docker's error for an unusable advertise address.
-func InvalidAdvertise(addr string) error { return badAddress(badAdvertise, addr) }
+func InvalidAdvertise(addr string) error { return invalidAddress(msgInvalidAdvertise, addr) }
 
 // ResolveListen reads a listen address: ADDR, INTERFACE or either with :PORT. "" is all addresses.
 func ResolveListen(s string) (string, error) {
@@ -39,12 +39,12 @@ func ResolveListen(s string) (string, error) {
 	}
 
 	host, port := SplitPort(s)
-	a, err := hostAddr(host, badListen)
+	a, err := resolveHost(host, msgInvalidListen)
 	if err != nil {
 		return "", err
 	}
 	if port != "0" && !validPort(port) { // 0 is any: tests
-		return "", badAddress(badListen, s)
+		return "", invalidAddress(msgInvalidListen, s)
 	}
 
 	return net.JoinHostPort(a.String(), port), nil
@@ -58,7 +58,7 @@ func ResolveAdvertise(s, listen string) (string, error) {
 			return listen, nil
 		}
 
-		a, err := onlyAddr()
+		a, err := detectAddr()
 		if err != nil {
 			return "", err
 		}
@@ -71,12 +71,12 @@ func ResolveAdvertise(s, listen string) (string, error) {
 		host, port = h, p
 	}
 
-	a, err := hostAddr(host, badAdvertise)
+	a, err := resolveHost(host, msgInvalidAdvertise)
 	if err != nil {
 		return "", err
 	}
 	if a.IsUnspecified() || !validPort(port) {
-		return "", badAddress(badAdvertise, s)
+		return "", invalidAddress(msgInvalidAdvertise, s)
 	}
 
 	return net.JoinHostPort(a.String(), port), nil
@@ -87,9 +87,9 @@ func ResolveDataPath(s string) (netip.Addr, error) {
 	if s == "" {
 		return netip.Addr{}, nil
 	}
-	a, err := hostAddr(s, badDataPath)
+	a, err := resolveHost(s, msgInvalidDataPath)
 	if err == nil && a.IsUnspecified() {
-		err = badAddress(badDataPath, s)
+		err = invalidAddress(msgInvalidDataPath, s)
 	}
 	return a, err
 }
@@ -106,20 +106,20 @@ func validPort(s string) bool {
 	return err == nil && n > 0
 }
 
-// hostAddr is an address, or that of the interface of the name; bad is what to say of anything else.
-func hostAddr(s, bad string) (netip.Addr, error) {
+// resolveHost is an address, or that of the interface of the name; bad is what to say of anything else.
+func resolveHost(s, invalidMsg string) (netip.Addr, error) {
 	if ifi, err := net.InterfaceByName(s); err == nil {
 		return interfaceAddr(ifi)
 	}
 	a, err := netip.ParseAddr(s)
 	if err != nil {
-		return netip.Addr{}, badAddress(bad, s)
+		return netip.Addr{}, invalidAddress(invalidMsg, s)
 	}
 	return a.Unmap(), nil
 }
 
 func interfaceAddr(ifi *net.Interface) (netip.Addr, error) {
-	found, err := hostAddrs(ifi)
+	found, err := usableAddrs(ifi)
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -136,14 +136,14 @@ func interfaceAddr(ifi *net.Interface) (netip.Addr, error) {
 
 // candidate is an address that others could use.
 type candidate struct {
-	addr netip.Addr
-	on   string // its interface
+	addr  netip.Addr
+	iface string // its interface
 }
 
-func (c candidate) String() string { return c.addr.String() + " on " + c.on }
+func (c candidate) String() string { return c.addr.String() + " on " + c.iface }
 
-// onlyAddr is the host's address, if it has exactly one that others could use.
-func onlyAddr() (netip.Addr, error) {
+// detectAddr is the host's address, if it has exactly one that others could use.
+func detectAddr() (netip.Addr, error) {
 	all, err := net.Interfaces()
 	if err != nil {
 		return netip.Addr{}, err
@@ -155,7 +155,7 @@ func onlyAddr() (netip.Addr, error) {
 			continue
 		}
 
-		addrs, err := hostAddrs(&ifi)
+		addrs, err := usableAddrs(&ifi)
 		if err != nil {
 			continue // the interface went away
 		}
@@ -165,11 +165,11 @@ func onlyAddr() (netip.Addr, error) {
 		}
 	}
 
-	return choose(found)
+	return pickOnlyCandidate(found)
 }
 
-// choose takes the only candidate. The client adds to Docker's words that --advertise-addr chooses one.
-func choose(found []candidate) (netip.Addr, error) {
+// pickOnlyCandidate takes the only candidate. The client adds to Docker's words that --advertise-addr chooses one.
+func pickOnlyCandidate(found []candidate) (netip.Addr, error) {
 	if len(found) == 1 {
 		return found[0].addr, nil
 	}
@@ -177,15 +177,15 @@ func choose(found []candidate) (netip.Addr, error) {
 	text := "could not find the system's IP address"
 	if len(found) > 1 {
 		text = "could not choose an IP address to advertise since this system has multiple addresses "
-		one := true
+		sameInterface := true
 		var addrs []netip.Addr
 		for _, c := range found {
-			one = one && c.on == found[0].on
+			sameInterface = sameInterface && c.iface == found[0].iface
 			addrs = append(addrs, c.addr)
 		}
 
-		if one {
-			text += fmt.Sprintf("on interface %s (%s)", found[0].on, joinAnd(addrs))
+		if sameInterface {
+			text += fmt.Sprintf("on interface %s (%s)", found[0].iface, joinAnd(addrs))
 		} else {
 			text += fmt.Sprintf("on different interfaces (%s)", joinAnd(found))
 		}
@@ -212,29 +212,29 @@ func joinAnd[T fmt.Stringer](all []T) string {
 	return b.String()
 }
 
-// hostAddrs are the interface's IPv4 addresses that are not link-local; where it has none, those of IPv6, as in Docker.
-func hostAddrs(ifi *net.Interface) ([]netip.Addr, error) {
+// usableAddrs are the interface's IPv4 addresses that are not link-local; where it has none, those of IPv6, as in Docker.
+func usableAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 	addrs, err := ifi.Addrs()
 	if err != nil {
 		return nil, err
 	}
 
-	var four, six []netip.Addr
+	var v4, v6 []netip.Addr
 	for _, a := range addrs {
 		switch p, err := netip.ParsePrefix(a.String()); {
 		case err != nil || p.Addr().IsLinkLocalUnicast():
 		case p.Addr().Is4():
-			four = append(four, p.Addr())
+			v4 = append(v4, p.Addr())
 		default:
-			six = append(six, p.Addr())
+			v6 = append(v6, p.Addr())
 		}
 	}
 
-	if len(four) > 0 {
-		return four, nil
+	if len(v4) > 0 {
+		return v4, nil
 	}
 
-	return six, nil
+	return v6, nil
 }
 
 // IsAssigned says whether an interface of the host has the address.

@@ -22,7 +22,7 @@ func TestTheAdvertisedAddressIsChosenOrAskedFor(t *testing.T) {
 			"could not choose an IP address to advertise since this system has multiple addresses on different interfaces (198.51.100.1 on eth0, 198.51.100.2 on eth0 and 203.0.113.1 on eth1)"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			got, err := choose(tc.found)
+			got, err := pickOnlyCandidate(tc.found)
 			if err != nil && (err.Error() != tc.want || !errdefs.IsInvalidArgument(err)) || err == nil && got.String() != tc.want {
 				t.Errorf("%s, %v; want %s", got, err, tc.want)
 			}

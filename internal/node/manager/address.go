@@ -27,18 +27,18 @@ const (
 	// pathAddress is where managers say under which address they are found now: POST addressRequest.
 	pathAddress = "/manager/v1/address"
 
-	// tellTimeout bounds one try to tell the swarm a new address, tellAgain is the wait for the next.
-	tellTimeout = 5 * time.Second
-	tellAgain   = time.Second
-	// moveTimeout bounds the wait for a manager's first word from the swarm at its new address.
-	moveTimeout = 15 * time.Second
+	// announceTimeout bounds one try to tell the swarm a new address, tellAgain is the wait for the next.
+	announceTimeout       = 5 * time.Second
+	announceRetryInterval = time.Second
+	// addressChangeTimeout bounds the wait for a manager's first word from the swarm at its new address.
+	addressChangeTimeout = 15 * time.Second
 )
 
 type addressRequest struct{ NodeID, Addr string }
 
 // AnnounceAddress tells the leader an address, by way of another manager if this one hears of no leader: it may be the reason itself.
 func (m *Manager) AnnounceAddress(ctx context.Context, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 
 	req := addressRequest{NodeID: m.cfg.NodeID, Addr: addr}
@@ -46,7 +46,7 @@ func (m *Manager) AnnounceAddress(ctx context.Context, addr string) error {
 		return m.setAddress(ctx, req)
 	}
 
-	m.peers.dropHomeless(hostaddr.IsAssigned)
+	m.peers.closeFromLostAddrs(hostaddr.IsAssigned)
 	errs := []error{errdefs.ErrUnavailable.WithMessage(control.NoLeader)}
 	for _, p := range m.Managers() {
 		if p.NodeID == m.cfg.NodeID {
@@ -71,7 +71,7 @@ func (m *Manager) handleAddress(w http.ResponseWriter, r *http.Request) {
 	}
 
 	set := func(ctx context.Context) error { return m.setAddress(ctx, req) }
-	rpc.Respond(w, struct{}{}, m.onLeader(r.Context(), set, pathAddress, req, nil))
+	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), set, pathAddress, req, nil))
 }
 
 // setAddress takes up a manager's new address. It must run on the leader.
@@ -86,7 +86,7 @@ func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 		return hostaddr.InvalidAdvertise(req.Addr)
 	}
 
-	l, err := m.peers.to(ctx, req.Addr)
+	l, err := m.peers.get(ctx, req.Addr)
 	if err != nil {
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("manager %s is not found at %s, so its address is not changed: %s", req.NodeID, req.Addr, err))
 	}
@@ -122,8 +122,8 @@ func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 	return err
 }
 
-// ownAddr is where the others look for this manager, as far as it knows; ok is false before it is one of them.
-func (m *Manager) ownAddr() (addr string, ok bool) {
+// raftAddr is where the others look for this manager, as far as it knows; ok is false before it is one of them.
+func (m *Manager) raftAddr() (addr string, ok bool) {
 	for _, p := range m.Managers() {
 		if p.NodeID == m.cfg.NodeID {
 			return p.Addr, true
@@ -132,10 +132,10 @@ func (m *Manager) ownAddr() (addr string, ok bool) {
 	return "", false
 }
 
-// keepAddress tells the swarm where this manager is until it looks for it there, or ctx ends.
-func (m *Manager) keepAddress(ctx context.Context) error {
+// syncAddress tells the swarm where this manager is until it looks for it there, or ctx ends.
+func (m *Manager) syncAddress(ctx context.Context) error {
 	for {
-		addr, ok := m.ownAddr()
+		addr, ok := m.raftAddr()
 		if ok && addr == m.cfg.AdvertiseAddr {
 			return nil
 		}
@@ -143,12 +143,12 @@ func (m *Manager) keepAddress(ctx context.Context) error {
 		if ok {
 			if err := m.AnnounceAddress(ctx, m.cfg.AdvertiseAddr); err != nil && ctx.Err() == nil {
 				m.log.Warn("the swarm looks for this manager at its old address and could not be told the new one", "node", m.cfg.NodeID, "old", addr,
-					"new", m.cfg.AdvertiseAddr, "error", err, "again", tellAgain)
+					"new", m.cfg.AdvertiseAddr, "error", err, "again", announceRetryInterval)
 			}
 		}
 
 		select {
-		case <-time.After(tellAgain):
+		case <-time.After(announceRetryInterval):
 		case <-ctx.Done():
 			return nil
 		}
@@ -157,12 +157,12 @@ func (m *Manager) keepAddress(ctx context.Context) error {
 
 // WaitAddressKnown waits until the swarm knows this manager's address and this manager the swarm's state.
 func (m *Manager) WaitAddressKnown(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, addressChangeTimeout)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if addr, ok := m.ownAddr(); ok && addr == m.cfg.AdvertiseAddr && m.readBarrier(ctx) == nil {
+		if addr, ok := m.raftAddr(); ok && addr == m.cfg.AdvertiseAddr && m.readBarrier(ctx) == nil {
 			return nil
 		}
 

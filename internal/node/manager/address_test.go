@@ -17,7 +17,7 @@ import (
 // TestAManagerThatMovedIsFound moves one of three managers, and then the leader, to another address: each tells the swarm
 // after it came up there, by way of whoever it reaches, and a wrong address is refused.
 func TestAManagerThatMovedIsFound(t *testing.T) {
-	m1 := foundSwarm(t)
+	m1 := newTestSwarm(t)
 	addr := map[string]string{"m2": freeAddr(t, "127.0.0.1"), "m3": freeAddr(t, "127.0.0.1")}
 	ca, _ := store.Get[*cluster.Authority](m1.store.Snapshot(), cluster.SingletonID)
 	all := map[string]*testManager{"m1": m1}
@@ -25,22 +25,22 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 		t.Helper()
 		old := all[id]
 		old.stop()
-		st := old.cfg
-		st.AdvertiseAddr = freeAddr(t, "127.0.0.1")
-		st.ListenAddr = st.AdvertiseAddr
-		now := startManager(t, st)
+		cfg := old.cfg
+		cfg.AdvertiseAddr = freeAddr(t, "127.0.0.1")
+		cfg.ListenAddr = cfg.AdvertiseAddr
+		now := startManager(t, cfg)
 		all[id] = now
-		go func() { _ = now.keepAddress(t.Context()) }()
+		go func() { _ = now.syncAddress(t.Context()) }()
 		if err := now.WaitAddressKnown(t.Context()); err != nil {
 			t.Fatalf("%s: %v", id, err)
 		}
 
 		for other, m := range all {
-			until(t, other+" looks for "+id+" at its new address", func() bool {
+			waitUntil(t, other+" looks for "+id+" at its new address", func() bool {
 				for _, p := range m.Managers() {
-					if p.NodeID == id && p.Addr == st.AdvertiseAddr {
+					if p.NodeID == id && p.Addr == cfg.AdvertiseAddr {
 						n, ok := store.Get[*cluster.Node](m.store.Snapshot(), id)
-						return ok && n.ManagerStatus != nil && n.ManagerStatus.Addr == st.AdvertiseAddr && n.Status.Addr == "127.0.0.1"
+						return ok && n.ManagerStatus != nil && n.ManagerStatus.Addr == cfg.AdvertiseAddr && n.Status.Addr == "127.0.0.1"
 					}
 				}
 
@@ -53,7 +53,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 	for _, id := range []string{"m2", "m3"} {
 		all[id] = startManager(t, newConfig(t, ca, id, addr[id]))
 		if id == "m3" {
-			n, err := newNode(id, swarm.NodeRoleManager, &rpc.JoinRequest{AdvertiseAddr: addr[id]})
+			n, err := newNodeRecord(id, swarm.NodeRoleManager, &rpc.JoinRequest{AdvertiseAddr: addr[id]})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +95,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 		}
 	}
 
-	until(t, "the swarm takes changes", func() bool {
+	waitUntil(t, "the swarm takes changes", func() bool {
 		for _, m := range all {
 			if m.raft.IsLeader() {
 				return m.setManagerStatus(t.Context(), "w1", nil) == nil && m.readBarrier(t.Context()) == nil
@@ -109,27 +109,27 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 // TestAManagerWhoseListenAddressIsGoneComesUp opens a manager on an address that this host does not have, which only one
 // that has been a manager survives.
 func TestAManagerWhoseListenAddressIsGoneComesUp(t *testing.T) {
-	m := foundSwarm(t)
+	m := newTestSwarm(t)
 	m.stop()
-	st := m.cfg
-	st.ListenAddr = "198.51.100.99:0"
-	again := startManager(t, st)
+	cfg := m.cfg
+	cfg.ListenAddr = "198.51.100.99:0"
+	again := startManager(t, cfg)
 	if host, _, _ := net.SplitHostPort(again.server.Addr().String()); host != "127.0.0.1" {
 		t.Errorf("it listens on %s", again.server.Addr())
 	}
 
-	if err := again.waitToLead(t.Context()); err != nil {
+	if err := again.waitElected(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	st.Dir = t.TempDir()
-	if _, err := Open(st); err == nil {
+	cfg.Dir = t.TempDir()
+	if _, err := Open(cfg); err == nil {
 		t.Error("a new manager listens on an address that is not the host's")
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := again.keepAddress(ctx); err != nil {
+	if err := again.syncAddress(ctx); err != nil {
 		t.Error(err)
 	}
 }

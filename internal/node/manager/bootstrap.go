@@ -29,7 +29,7 @@ func (m *Manager) Bootstrap(ctx context.Context, seed NewSwarm) error {
 	if err := m.raft.Bootstrap(); err != nil {
 		return fmt.Errorf("starting the swarm's log: %w", err)
 	}
-	if err := m.waitToLead(ctx); err != nil {
+	if err := m.waitElected(ctx); err != nil {
 		return fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
 
@@ -76,7 +76,7 @@ func (m *Manager) Bootstrap(ctx context.Context, seed NewSwarm) error {
 // newFirstManager returns the node record of the manager that creates or restores a swarm.
 func newFirstManager(cfg *Config, avail swarm.NodeAvailability, desc swarm.NodeDescription) (*cluster.Node, error) {
 	desc.TLSInfo = cfg.Identity.Get().TLSInfo()
-	node, err := newNode(cfg.NodeID, swarm.NodeRoleManager, &rpc.JoinRequest{
+	node, err := newNodeRecord(cfg.NodeID, swarm.NodeRoleManager, &rpc.JoinRequest{
 		Availability:  avail,
 		AdvertiseAddr: cfg.AdvertiseAddr,
 		DataPathAddr:  cfg.DataPathAddr,
@@ -93,14 +93,14 @@ func newFirstManager(cfg *Config, avail swarm.NodeAvailability, desc swarm.NodeD
 
 // WaitLeading waits until this manager is the leader and has applied every committed entry.
 func (m *Manager) WaitLeading(ctx context.Context) error {
-	if err := m.waitToLead(ctx); err != nil {
+	if err := m.waitElected(ctx); err != nil {
 		return err
 	}
 
 	return m.catchUp(ctx)
 }
 
-func (m *Manager) waitToLead(ctx context.Context) error {
+func (m *Manager) waitElected(ctx context.Context) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for !m.raft.IsLeader() {

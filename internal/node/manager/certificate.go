@@ -31,11 +31,11 @@ func (m *Manager) handleRenew(w http.ResponseWriter, r *http.Request) {
 
 	var resp rpc.RenewResponse
 	sign := func(context.Context) (err error) {
-		resp, err = m.reissue(req)
+		resp, err = m.signRenewal(req)
 		return err
 	}
 
-	err := m.onLeader(r.Context(), sign, rpc.PathReissue, &req, &resp)
+	err := m.runOnLeader(r.Context(), sign, rpc.PathReissue, &req, &resp)
 	rpc.Respond(w, resp, err)
 }
 
@@ -45,12 +45,12 @@ func (m *Manager) handleReissue(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	resp, err := m.reissue(req)
+	resp, err := m.signRenewal(req)
 	rpc.Respond(w, resp, err)
 }
 
-// reissue signs a member's new certificate. It must run on the leader.
-func (m *Manager) reissue(req rpc.RenewRequest) (rpc.RenewResponse, error) {
+// signRenewal signs a member's new certificate. It must run on the leader.
+func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 	snap := m.store.Snapshot()
 	s := snap.Swarm()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
@@ -62,7 +62,7 @@ func (m *Manager) reissue(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 	// A manager that is demoted stays one until it is out of the consensus: if it stopped before, the others might lack
 	// the majority to take it out.
 	role := node.Spec.Role
-	if m.counts(node.ID) {
+	if m.inRaftGroup(node.ID) {
 		role = swarm.NodeRoleManager
 	}
 

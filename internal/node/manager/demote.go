@@ -25,9 +25,9 @@ const (
 	demotionTimeout = 10 * time.Second
 )
 
-// mayDemote says why the swarm cannot do without the manager. Those that are to go already do not count. It must run on
+// checkDemotion says why the swarm cannot do without the manager. Those that are to go already do not count. It must run on
 // the leader.
-func (m *Manager) mayDemote(id string) error {
+func (m *Manager) checkDemotion(id string) error {
 	m.raft.Meet()
 	servers, err := m.raft.Servers()
 	if err != nil {
@@ -37,7 +37,7 @@ func (m *Manager) mayDemote(id string) error {
 	snap := m.store.Snapshot()
 	rest, reachable := 0, 0
 	for _, s := range servers {
-		if s.ID == id || !s.Voter || demoted(snap, s.ID) {
+		if s.ID == id || !s.Voter || isDemoted(snap, s.ID) {
 			continue
 		}
 
@@ -58,9 +58,9 @@ func (m *Manager) mayDemote(id string) error {
 	return nil
 }
 
-// retired waits until a node that is to be a worker is out of the consensus, which [manager.dismiss] sees to. If this manager
+// waitDemoted waits until a node that is to be a worker is out of the consensus, which [manager.dismiss] sees to. If this manager
 // hands over meanwhile, the next leader is asked again.
-func (m *Manager) retired(ctx context.Context, id string) error {
+func (m *Manager) waitDemoted(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, demotionTimeout)
 	defer cancel()
 	for {
@@ -76,16 +76,16 @@ func (m *Manager) retired(ctx context.Context, id string) error {
 		}
 
 		select {
-		case <-time.After(leaderPoll):
+		case <-time.After(leaderPollInterval):
 		case <-ctx.Done():
 			return errdefs.ErrFailedPrecondition.WithMessage("node " + id + " is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
 		}
 	}
 }
 
-// dismiss takes managers out of the consensus that are to be workers, while this manager leads. One that is to be
+// watchDemotions takes managers out of the consensus that are to be workers, while this manager leads. One that is to be
 // dismissed itself hands over, and its successor does the rest.
-func (m *Manager) dismiss(ctx context.Context) {
+func (m *Manager) watchDemotions(ctx context.Context) {
 	w, _ := m.store.Watch()
 	defer w.Close()
 	known := 0
@@ -94,25 +94,25 @@ func (m *Manager) dismiss(ctx context.Context) {
 		select {
 		case <-w.Ready():
 			w.Take()
-			if n := len(m.leaving()); n != known {
+			if n := len(m.demotedMembers()); n != known {
 				known, due = n, time.After(removalDelay)
 			}
 		case <-due:
 			due = nil
-			if m.dismissAll(ctx) {
+			if m.removeDemoted(ctx) {
 				due = time.After(removalRetryInterval)
 			}
 
-			known = len(m.leaving())
+			known = len(m.demotedMembers())
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// leaving are the managers of the consensus that are to be workers, in the order in which they go: first those that cannot be
+// demotedMembers are the managers of the consensus that are to be workers, in the order in which they go: first those that cannot be
 // reached, so that the others never lack a majority, and this one last.
-func (m *Manager) leaving() []string {
+func (m *Manager) demotedMembers() []string {
 	servers, err := m.raft.Servers()
 	if err != nil {
 		return nil // it does not lead any more
@@ -121,12 +121,12 @@ func (m *Manager) leaving() []string {
 	snap := m.store.Snapshot()
 	var out []string
 	for _, s := range servers {
-		if demoted(snap, s.ID) {
+		if isDemoted(snap, s.ID) {
 			out = append(out, s.ID)
 		}
 	}
 
-	place := func(id string) int {
+	rank := func(id string) int {
 		switch {
 		case id == m.cfg.NodeID:
 			return 2
@@ -136,13 +136,13 @@ func (m *Manager) leaving() []string {
 
 		return 0
 	}
-	slices.SortStableFunc(out, func(a, b string) int { return place(a) - place(b) })
+	slices.SortStableFunc(out, func(a, b string) int { return rank(a) - rank(b) })
 	return out
 }
 
-// dismissAll says whether something is left to do.
-func (m *Manager) dismissAll(ctx context.Context) (again bool) {
-	for _, id := range m.leaving() {
+// removeDemoted says whether something is left to do.
+func (m *Manager) removeDemoted(ctx context.Context) (retry bool) {
+	for _, id := range m.demotedMembers() {
 		var err error
 		if id == m.cfg.NodeID {
 			err = m.raft.Transfer(ctx)
@@ -152,11 +152,11 @@ func (m *Manager) dismissAll(ctx context.Context) (again bool) {
 
 		if err != nil && ctx.Err() == nil {
 			m.log.Warn("dismissing a manager", "node", id, "error", err, "again", removalRetryInterval)
-			again = true
+			retry = true
 		}
 	}
 
-	return again
+	return retry
 }
 
 func (m *Manager) setManagerStatus(ctx context.Context, id string, status *swarm.ManagerStatus) error {
@@ -174,9 +174,9 @@ func (m *Manager) setManagerStatus(ctx context.Context, id string, status *swarm
 	return err
 }
 
-// demoted says whether a node is to be no manager by the records: it is a worker, or was removed since, perhaps before it was
+// isDemoted says whether a node is to be no manager by the records: it is a worker, or was removed since, perhaps before it was
 // taken out of the consensus. One that joins has no record yet.
-func demoted(snap *store.Snapshot, id string) bool {
+func isDemoted(snap *store.Snapshot, id string) bool {
 	if node, ok := store.Get[*cluster.Node](snap, id); ok {
 		return node.Spec.Role != swarm.NodeRoleManager
 	}

@@ -13,7 +13,7 @@ import (
 
 // "node demote a b" by way of a, or of the leader: each is asked for while those before it are still in the consensus.
 func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
-	ms := foundGroup(t)
+	ms := newThreeManagers(t)
 	leader := ms[0].Manager
 	role := func(id string, r swarm.NodeRole) {
 		t.Helper()
@@ -42,9 +42,9 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 		role(id, swarm.NodeRoleManager)
 	}
 
-	until(t, "the others are heard", func() bool { return leader.raft.Reachable("m2") && leader.raft.Reachable("m3") })
+	waitUntil(t, "the others are heard", func() bool { return leader.raft.Reachable("m2") && leader.raft.Reachable("m3") })
 	for _, id := range []string{"m2", "m3"} {
-		if err := leader.mayDemote(id); err != nil {
+		if err := leader.checkDemotion(id); err != nil {
 			t.Fatalf("%s: %v", id, err)
 		}
 
@@ -54,11 +54,11 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 		}
 	}
 
-	if err := leader.mayDemote("m1"); !errdefs.IsFailedPrecondition(err) || err.Error() != "attempting to demote the last manager of the swarm" {
+	if err := leader.checkDemotion("m1"); !errdefs.IsFailedPrecondition(err) || err.Error() != "attempting to demote the last manager of the swarm" {
 		t.Errorf("the last one: %v", err)
 	}
 
-	if leader.dismissAll(t.Context()) {
+	if leader.removeDemoted(t.Context()) {
 		t.Error("not all were dismissed")
 	}
 

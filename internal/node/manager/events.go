@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// announce reports what happens to the swarm's records as events, on every manager. It begins once this replica has
+// publishEvents reports what happens to the swarm's records as events, on every manager. It begins once this replica has
 // what was committed before: the log that a manager reads again at its start is no news.
-func (m *Manager) announce(ctx context.Context, report func(engine.Event)) error {
+func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) error {
 	for {
 		index, err := m.readIndex(ctx)
 		if err == nil && m.store.WaitIndex(ctx, index) == nil {
@@ -41,7 +41,7 @@ func (m *Manager) announce(ctx context.Context, report func(engine.Event)) error
 				report(e)
 			}
 
-			for _, e := range runEvents(c) {
+			for _, e := range jobRunEvents(c) {
 				report(e)
 			}
 		}
@@ -66,7 +66,7 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 		e.Action = string(events.ActionCreate)
 	}
 
-	a := attributes(e.Attributes)
+	a := eventAttributes(e.Attributes)
 	switch now := now.(type) {
 	case *cluster.Node:
 		e.Type = string(events.NodeEventType)
@@ -75,13 +75,13 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 		}
 
 		if old, _ := c.Old.(*cluster.Node); old != nil && c.New != nil {
-			a.ofNode(old, now)
+			a.addNodeChanges(old, now)
 		}
 	case *cluster.Service:
 		e.Type = string(events.ServiceEventType)
 		a["name"] = now.Spec.Name
 		if old, _ := c.Old.(*cluster.Service); old != nil && c.New != nil {
-			a.ofService(old, now)
+			a.addServiceChanges(old, now)
 		}
 	case *cluster.Network:
 		e.Type = string(events.NetworkEventType)
@@ -99,42 +99,42 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 	return e, true
 }
 
-// attributes are those of an event: what changed stands in them twice, as KEY.old and KEY.new.
-type attributes map[string]string
+// eventAttributes are those of an event: what changed stands in them twice, as KEY.old and KEY.new.
+type eventAttributes map[string]string
 
-func (a attributes) changed(key, old, now string) {
-	if old != now {
-		a[key+".old"], a[key+".new"] = old, now
+func (a eventAttributes) addIfChanged(key, old, cur string) {
+	if old != cur {
+		a[key+".old"], a[key+".new"] = old, cur
 	}
 }
 
-func (a attributes) ofNode(old, now *cluster.Node) {
-	a.changed("availability", string(old.Spec.Availability), string(now.Spec.Availability))
-	a.changed("role", string(old.Spec.Role), string(now.Spec.Role))
-	a.changed("state", string(old.Status.State), string(now.Status.State))
+func (a eventAttributes) addNodeChanges(old, cur *cluster.Node) {
+	a.addIfChanged("availability", string(old.Spec.Availability), string(cur.Spec.Availability))
+	a.addIfChanged("role", string(old.Spec.Role), string(cur.Spec.Role))
+	a.addIfChanged("state", string(old.Status.State), string(cur.Status.State))
 }
 
-func (a attributes) ofService(old, now *cluster.Service) {
-	a.changed("image", image(old), image(now))
-	if o, n := old.Spec.Mode.Replicated, now.Spec.Mode.Replicated; o != nil && n != nil {
-		a.changed("replicas", strconv.FormatUint(old.Replicas(), 10), strconv.FormatUint(now.Replicas(), 10))
-		if st := now.Scale; st != nil && len(st.Decisions) > 0 && old.Replicas() != now.Replicas() {
+func (a eventAttributes) addServiceChanges(old, cur *cluster.Service) {
+	a.addIfChanged("image", serviceImage(old), serviceImage(cur))
+	if o, n := old.Spec.Mode.Replicated, cur.Spec.Mode.Replicated; o != nil && n != nil {
+		a.addIfChanged("replicas", strconv.FormatUint(old.Replicas(), 10), strconv.FormatUint(cur.Replicas(), 10))
+		if st := cur.Scale; st != nil && len(st.Decisions) > 0 && old.Replicas() != cur.Replicas() {
 			a["reason"] = st.Decisions[len(st.Decisions)-1].Reason
 		}
 	}
 
-	if now.UpdateStatus == nil {
+	if cur.UpdateStatus == nil {
 		return
 	}
 
 	if old.UpdateStatus == nil {
-		a["updatestate.new"] = string(now.UpdateStatus.State)
+		a["updatestate.new"] = string(cur.UpdateStatus.State)
 	} else {
-		a.changed("updatestate", string(old.UpdateStatus.State), string(now.UpdateStatus.State))
+		a.addIfChanged("updatestate", string(old.UpdateStatus.State), string(cur.UpdateStatus.State))
 	}
 }
 
-func image(s *cluster.Service) string {
+func serviceImage(s *cluster.Service) string {
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil {
 		return c.Image
 	}

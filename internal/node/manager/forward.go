@@ -41,31 +41,31 @@ func NeedsLeader(r *http.Request) bool {
 // ServeWrite serves a request for which [NeedsLeader] is true: with local if this manager leads, otherwise by
 // forwarding it. It retries across leader changes, and the write takes effect at most once.
 func (m *Manager) ServeWrite(local http.Handler, w http.ResponseWriter, r *http.Request) {
-	once.Serve(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.change(local, w, r) })
+	once.Serve(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.serveWriteAttempt(local, w, r) })
 }
 
-// change has the leader make a change, which may be this manager; next is the API of it.
-func (m *Manager) change(next http.Handler, w http.ResponseWriter, r *http.Request) {
+// serveWriteAttempt has the leader make a change, which may be this manager; next is the API of it.
+func (m *Manager) serveWriteAttempt(local http.Handler, w http.ResponseWriter, r *http.Request) {
 	if err := m.CheckWritable(); err != nil {
 		rpc.RespondUnavailable(w, err.Error())
 		return
 	}
 
-	if !m.WaitForLeader(r.Context(), m.patience()) {
-		rpc.RespondUnavailable(w, m.noLeader(r.Context()))
+	if !m.WaitForLeader(r.Context(), m.leaderWaitTime()) {
+		rpc.RespondUnavailable(w, m.noLeaderMessage(r.Context()))
 		return
 	}
 
 	if m.raft.IsLeader() {
-		next.ServeHTTP(w, r)
+		local.ServeHTTP(w, r)
 		return
 	}
 
-	m.toItsAPI().ServeHTTP(w, r)
+	m.leaderProxy().ServeHTTP(w, r)
 }
 
-// toItsAPI passes requests to the leader's Engine API.
-func (m *Manager) toItsAPI() http.Handler {
+// leaderProxy passes requests to the leader's Engine API.
+func (m *Manager) leaderProxy() http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "leader"
@@ -85,8 +85,8 @@ func (m *Manager) toItsAPI() http.Handler {
 	}
 }
 
-// serveForwarded serves the Engine API to a manager that forwards a change. It is not forwarded again.
-func (m *Manager) serveForwarded(w http.ResponseWriter, r *http.Request) {
+// handleForwarded serves the Engine API to a manager that forwards a change. It is not forwarded again.
+func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 	p, ok := link.PeerFrom(r.Context())
 	if !ok || !m.IsManager(p) {
 		http.Error(w, "only managers forward requests", http.StatusForbidden)

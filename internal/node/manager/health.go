@@ -26,8 +26,8 @@ const (
 	// maxLag is how many entries a manager may lack before it is said: two seconds of writing as fast as it goes. Whoever
 	// asks during a burst sees some at any time.
 	maxLag = 5000
-	// diskLow is the part of the disk that must be free; a node with less takes no more tasks.
-	diskLow = 0.1
+	// minDiskFree is the part of the disk that must be free; a node with less takes no more tasks.
+	minDiskFree = 0.1
 	// maxClockOffset is how far clocks may be apart before it is said. Certificates and the order of logs suffer first.
 	maxClockOffset = protocol.MaxClockOffset
 )
@@ -35,8 +35,8 @@ const (
 // pathHealth is where a manager says how it is: POST, answered with a selfReport.
 const pathHealth = "/manager/v1/health"
 
-// selfReport is what a manager says of itself.
-type selfReport struct {
+// healthReport is what a manager says of itself.
+type healthReport struct {
 	LastIndex   uint64
 	Leader      string
 	LastContact time.Duration // negative: never
@@ -47,11 +47,11 @@ type selfReport struct {
 	Now         time.Time
 }
 
-// report is this manager's. dir is on the disk that is looked at.
-func (m *Manager) report() selfReport {
+// localHealth is this manager's. dir is on the disk that is looked at.
+func (m *Manager) localHealth() healthReport {
 	id := m.cfg.Identity.Get()
 	stats := m.raft.Stats()
-	r := selfReport{
+	r := healthReport{
 		LastIndex:   stats.LastIndex,
 		LastContact: -1,
 		NotBefore:   id.NotBefore(),
@@ -72,7 +72,7 @@ func (m *Manager) report() selfReport {
 }
 
 func (m *Manager) handleHealth(w http.ResponseWriter, _ *http.Request) {
-	rpc.Respond(w, m.report(), nil)
+	rpc.Respond(w, m.localHealth(), nil)
 }
 
 // Health collects a report from every manager and assesses the swarm. It needs no leader.
@@ -82,19 +82,19 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 		return nil, err
 	}
 
-	self := m.report()
+	self := m.localHealth()
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
-	reports := make([]*selfReport, len(servers))
-	var asked sync.WaitGroup
+	reports := make([]*healthReport, len(servers))
+	var wg sync.WaitGroup
 	for i, s := range servers {
 		if s.ID == m.cfg.NodeID {
 			reports[i] = &self
 			continue
 		}
 
-		asked.Go(func() {
-			var r selfReport
+		wg.Go(func() {
+			var r healthReport
 			err := m.Call(ctx, s.Addr, pathHealth, struct{}{}, &r)
 			if err == nil {
 				reports[i] = &r
@@ -102,8 +102,8 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 		})
 	}
 
-	asked.Wait()
-	h := judge(m.store.Snapshot(), servers, reports, time.Now())
+	wg.Wait()
+	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
 	if err := m.CheckWritable(); err != nil {
 		h.Status, h.Reasons = httpapi.StatusNoQuorum, slices.Insert(h.Reasons, 0, err.Error())
 	}
@@ -111,15 +111,15 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	return h, nil
 }
 
-// judge puts together what the managers said; who did not answer has nil.
-func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfReport, now time.Time) *httpapi.SwarmHealth {
+// assessHealth puts together what the managers said; who did not answer has nil.
+func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*healthReport, now time.Time) *httpapi.SwarmHealth {
 	h := &httpapi.SwarmHealth{Reasons: []string{}, Managers: []httpapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
 		h.Epoch, h.Level = cluster.EpochNumber(s.Epoch), s.LevelOf()
 	}
 
 	var newest uint64
-	says := map[string]int{} // how many say who leads
+	leaderVotes := map[string]int{} // how many say who leads
 	for i, r := range reports {
 		if r == nil {
 			continue
@@ -127,7 +127,7 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 
 		newest = max(newest, r.LastIndex)
 		if r.Leader != "" && servers[i].Voter {
-			says[r.Leader]++
+			leaderVotes[r.Leader]++
 		}
 	}
 
@@ -153,7 +153,7 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 			}
 
 			m.Lag, m.LastContact = newest-r.LastIndex, r.LastContact
-			m.CertificateNotAfter, m.CertificateLate = r.NotAfter, late(r, now)
+			m.CertificateNotAfter, m.CertificateLate = r.NotAfter, renewalOverdue(r, now)
 			m.DiskFree, m.DiskTotal, m.ClockOffset = r.DiskFree, r.DiskTotal, r.Now.Sub(now)
 		}
 
@@ -162,7 +162,7 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 
 	h.Quorum = h.Voters/2 + 1
 	h.Tolerance = max(0, h.Reachable-h.Quorum)
-	for id, n := range says {
+	for id, n := range leaderVotes {
 		if n >= h.Quorum {
 			h.Leader = id
 		}
@@ -171,10 +171,10 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 	for i := range h.Managers {
 		m := &h.Managers[i]
 		m.Leader = m.ID == h.Leader
-		h.Reasons = append(h.Reasons, complaints(m)...)
+		h.Reasons = append(h.Reasons, managerProblems(m)...)
 	}
 
-	h.Reasons = append(h.Reasons, expected(snap, servers)...)
+	h.Reasons = append(h.Reasons, pendingPromotions(snap, servers)...)
 	slices.SortFunc(h.Managers, func(a, b httpapi.ManagerHealth) int {
 		if a.Hostname != b.Hostname {
 			return strings.Compare(a.Hostname, b.Hostname)
@@ -199,8 +199,8 @@ func judge(snap *store.Snapshot, servers []consensus.Server, reports []*selfRepo
 	return h
 }
 
-// expected are the nodes that were promoted and are no managers yet.
-func expected(snap *store.Snapshot, servers []consensus.Server) (out []string) {
+// pendingPromotions are the nodes that were promoted and are no managers yet.
+func pendingPromotions(snap *store.Snapshot, servers []consensus.Server) (out []string) {
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Spec.Role == swarm.NodeRoleManager && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == n.ID }) {
 			out = append(out, fmt.Sprintf("node %s was promoted and is no manager yet: \"shoal --node %s info\" says what is in the way", n.Description.Hostname, n.Description.Hostname))
@@ -209,14 +209,14 @@ func expected(snap *store.Snapshot, servers []consensus.Server) (out []string) {
 	return out
 }
 
-// late says whether a certificate should have been renewed: that is tried from half its life on, and by four fifths at the
+// renewalOverdue says whether a certificate should have been renewed: that is tried from half its life on, and by four fifths at the
 // latest for the first time.
-func late(r *selfReport, now time.Time) bool {
+func renewalOverdue(r *healthReport, now time.Time) bool {
 	return now.After(r.NotBefore.Add(r.NotAfter.Sub(r.NotBefore) / 10 * 9))
 }
 
-// complaints are what is wrong with one manager.
-func complaints(m *httpapi.ManagerHealth) []string {
+// managerProblems are what is wrong with one manager.
+func managerProblems(m *httpapi.ManagerHealth) []string {
 	name := m.Hostname
 	if name == "" {
 		name = m.ID
@@ -227,15 +227,15 @@ func complaints(m *httpapi.ManagerHealth) []string {
 	}
 
 	var out []string
-	say := func(bad bool, format string, args ...any) {
+	addIf := func(bad bool, format string, args ...any) {
 		if bad {
 			out = append(out, fmt.Sprintf("manager %s "+format, append([]any{name}, args...)...))
 		}
 	}
-	say(!m.Voter, "has no vote yet: it is catching up")
-	say(m.Lag > maxLag, "lacks %d entries of the log", m.Lag)
-	say(m.CertificateLate, "has not renewed its certificate, which ends at %s", m.CertificateNotAfter.UTC().Format(time.RFC3339))
-	say(m.DiskTotal > 0 && float64(m.DiskFree) < diskLow*float64(m.DiskTotal), "has %.0f %% of its disk free", 100*float64(m.DiskFree)/float64(max(m.DiskTotal, 1)))
-	say(m.ClockOffset.Abs() > maxClockOffset, "has a clock that is %s off this one's", m.ClockOffset.Round(time.Second))
+	addIf(!m.Voter, "has no vote yet: it is catching up")
+	addIf(m.Lag > maxLag, "lacks %d entries of the log", m.Lag)
+	addIf(m.CertificateLate, "has not renewed its certificate, which ends at %s", m.CertificateNotAfter.UTC().Format(time.RFC3339))
+	addIf(m.DiskTotal > 0 && float64(m.DiskFree) < minDiskFree*float64(m.DiskTotal), "has %.0f %% of its disk free", 100*float64(m.DiskFree)/float64(max(m.DiskTotal, 1)))
+	addIf(m.ClockOffset.Abs() > maxClockOffset, "has a clock that is %s off this one's", m.ClockOffset.Round(time.Second))
 	return out
 }

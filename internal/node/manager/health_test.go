@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func TestHowASwarmIsJudged(t *testing.T) {
+func TestAssessHealth(t *testing.T) {
 	s := store.New()
 	store.NewLocal(s)
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
@@ -30,8 +30,8 @@ func TestHowASwarmIsJudged(t *testing.T) {
 	}
 
 	now := time.Now()
-	good := func() *selfReport {
-		return &selfReport{
+	good := func() *healthReport {
+		return &healthReport{
 			LastIndex: 10_000,
 			Leader:    "a",
 			NotBefore: now.Add(-time.Hour),
@@ -56,40 +56,40 @@ func TestHowASwarmIsJudged(t *testing.T) {
 	}}
 	for name, c := range map[string]struct {
 		servers   []consensus.Server
-		change    func(r []*selfReport)
+		change    func(r []*healthReport)
 		status    string
 		tolerance int
 		reasons   []string // their parts, in turn
 	}{
-		"all well":            {three, func([]*selfReport) {}, httpapi.StatusOK, 1, nil},
-		"one manager":         {three[1:2], func([]*selfReport) {}, httpapi.StatusOK, 0, nil},
-		"one lost":            {three, func(r []*selfReport) { r[2] = nil }, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
-		"two lost":            {three, func(r []*selfReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
-		"nobody leads":        {three, func(r []*selfReport) { r[0].Leader, r[1].Leader, r[2].Leader = "", "", "" }, httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
-		"one hears no leader": {three, func(r []*selfReport) { r[0].Leader = "" }, httpapi.StatusOK, 1, nil},
-		"they do not agree":   {three, func(r []*selfReport) { r[0].Leader, r[2].Leader = "c", "" }, httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
-		"one is behind":       {three, func(r []*selfReport) { r[0].LastIndex = 10 }, httpapi.StatusDegraded, 1, []string{"manager host-c lacks 9990 entries"}},
-		"a little behind":     {three, func(r []*selfReport) { r[0].LastIndex = 9000 }, httpapi.StatusOK, 1, nil},
-		"a late certificate":  {three, func(r []*selfReport) { r[1].NotAfter = now.Add(time.Minute) }, httpapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
-		"a full disk":         {three, func(r []*selfReport) { r[1].DiskFree = 9 }, httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
-		"a clock that is off": {three, func(r []*selfReport) { r[2].Now = now.Add(-10 * time.Minute) }, httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
+		"all well":            {three, func([]*healthReport) {}, httpapi.StatusOK, 1, nil},
+		"one manager":         {three[1:2], func([]*healthReport) {}, httpapi.StatusOK, 0, nil},
+		"one lost":            {three, func(r []*healthReport) { r[2] = nil }, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
+		"two lost":            {three, func(r []*healthReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
+		"nobody leads":        {three, func(r []*healthReport) { r[0].Leader, r[1].Leader, r[2].Leader = "", "", "" }, httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
+		"one hears no leader": {three, func(r []*healthReport) { r[0].Leader = "" }, httpapi.StatusOK, 1, nil},
+		"they do not agree":   {three, func(r []*healthReport) { r[0].Leader, r[2].Leader = "c", "" }, httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
+		"one is behind":       {three, func(r []*healthReport) { r[0].LastIndex = 10 }, httpapi.StatusDegraded, 1, []string{"manager host-c lacks 9990 entries"}},
+		"a little behind":     {three, func(r []*healthReport) { r[0].LastIndex = 9000 }, httpapi.StatusOK, 1, nil},
+		"a late certificate":  {three, func(r []*healthReport) { r[1].NotAfter = now.Add(time.Minute) }, httpapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
+		"a full disk":         {three, func(r []*healthReport) { r[1].DiskFree = 9 }, httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
+		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = now.Add(-10 * time.Minute) }, httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
 		"one that catches up": {append(three[:3:3], consensus.Server{
 			ID:   "d",
 			Addr: "4:1",
-		}), func([]*selfReport) {}, httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
+		}), func([]*healthReport) {}, httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
 		"its vote counts none": {append(three[:3:3], consensus.Server{
 			ID:   "d",
 			Addr: "4:1",
-		}), func(r []*selfReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
+		}), func(r []*healthReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var reports []*selfReport
+			var reports []*healthReport
 			for range c.servers {
 				reports = append(reports, good())
 			}
 
 			c.change(reports)
-			h := judge(s.Snapshot(), c.servers, reports, now)
+			h := assessHealth(s.Snapshot(), c.servers, reports, now)
 			if h.Status != c.status || h.Tolerance != c.tolerance || h.Epoch != 4 || len(h.Managers) != len(c.servers) {
 				t.Errorf("%s, %d may be lost: %+v", h.Status, h.Tolerance, h)
 			}
@@ -106,7 +106,7 @@ func TestHowASwarmIsJudged(t *testing.T) {
 		})
 	}
 
-	h := judge(s.Snapshot(), three, []*selfReport{good(), good(), good()}, now)
+	h := assessHealth(s.Snapshot(), three, []*healthReport{good(), good(), good()}, now)
 	var order []string
 	for _, m := range h.Managers {
 		order = append(order, m.Hostname)
@@ -121,8 +121,8 @@ func TestHowASwarmIsJudged(t *testing.T) {
 }
 
 func TestAManagerReportsItself(t *testing.T) {
-	m := foundSwarm(t)
-	r := m.report()
+	m := newTestSwarm(t)
+	r := m.localHealth()
 	if r.Leader != "m1" || r.LastIndex == 0 || r.LastContact < 0 || r.NotAfter != m.cfg.Identity.Get().NotAfter() || r.DiskTotal == 0 || r.DiskFree > r.DiskTotal {
 		t.Errorf("%+v", r)
 	}

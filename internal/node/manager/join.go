@@ -31,8 +31,8 @@ func (m *Manager) joinRoutes() http.Handler {
 
 		req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, r.RemoteAddr)
 		var out rpc.JoinResponse
-		err := m.onLeader(r.Context(), func(ctx context.Context) error {
-			got, err := m.issue(ctx, &req)
+		err := m.runOnLeader(r.Context(), func(ctx context.Context) error {
+			got, err := m.registerNode(ctx, &req)
 			if err == nil {
 				out = *got
 			}
@@ -62,12 +62,12 @@ func (m *Manager) handleIssue(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	resp, err := m.issue(r.Context(), &req)
+	resp, err := m.registerNode(r.Context(), &req)
 	rpc.Respond(w, resp, err)
 }
 
-// issue makes a member: its record and its certificate. It must run on the leader.
-func (m *Manager) issue(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
+// registerNode makes a member: its record and its certificate. It must run on the leader.
+func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
 	id := once.RecordID(ctx)
 	var out *rpc.JoinResponse
 	err := m.backend.Update(ctx, func(tx *store.Tx) error {
@@ -76,19 +76,19 @@ func (m *Manager) issue(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinRes
 			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
 
-		role, err := roleOf(s, req.Token)
+		role, err := roleForToken(s, req.Token)
 		if err != nil {
 			return err
 		}
-		if err := checkLevel(s, role, req.Level); err != nil {
+		if err := checkFeatureLevel(s, role, req.Level); err != nil {
 			return err
 		}
 
-		node, err := newNode(id, role, req)
+		node, err := newNodeRecord(id, role, req)
 		if err != nil {
 			return err
 		}
-		if out, err = m.admission(tx.Snapshot, node, req); err != nil {
+		if out, err = m.newJoinResponse(tx.Snapshot, node, req); err != nil {
 			return err
 		}
 
@@ -102,7 +102,7 @@ func (m *Manager) issue(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinRes
 			return nil, errdefs.ErrNotFound.WithMessage("node " + id + " was removed while it joined")
 		}
 
-		out, err = m.admission(snap, node, req)
+		out, err = m.newJoinResponse(snap, node, req)
 	}
 	if err != nil {
 		return nil, err
@@ -112,8 +112,8 @@ func (m *Manager) issue(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinRes
 	return out, nil
 }
 
-// admission is what a new member is told, with its certificate.
-func (m *Manager) admission(snap *store.Snapshot, node *cluster.Node, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
+// newJoinResponse is what a new member is told, with its certificate.
+func (m *Manager) newJoinResponse(snap *store.Snapshot, node *cluster.Node, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
 	s, now := snap.Swarm(), time.Now()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
 	if s == nil || !ok {
@@ -142,8 +142,8 @@ func (m *Manager) admission(snap *store.Snapshot, node *cluster.Node, req *rpc.J
 	return out, nil
 }
 
-// roleOf says what the token makes of its holder.
-func roleOf(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
+// roleForToken says what the token makes of its holder.
+func roleForToken(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
 	switch {
 	case pki.SecretEqual(token, s.JoinTokens.Manager):
 		return swarm.NodeRoleManager, nil
@@ -154,8 +154,8 @@ func roleOf(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
 		"see 'swarm join-token' on a manager")
 }
 
-// newNode is the record of a new member.
-func newNode(id string, role swarm.NodeRole, req *rpc.JoinRequest) (*cluster.Node, error) {
+// newNodeRecord is the record of a new member.
+func newNodeRecord(id string, role swarm.NodeRole, req *rpc.JoinRequest) (*cluster.Node, error) {
 	host, _, err := net.SplitHostPort(req.AdvertiseAddr)
 	if err != nil {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("advertise address %q: %s", req.AdvertiseAddr, err))

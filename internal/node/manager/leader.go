@@ -17,40 +17,40 @@ import (
 )
 
 const (
-	// leaderPoll is how often a request that waits for its answer looks whether the one that it was sent to still leads.
-	leaderPoll = 50 * time.Millisecond
-	// leaderGrace is for how long it waits once that one leads no more: a leader that hands over answers what it has begun.
-	leaderGrace = 100 * time.Millisecond
+	// leaderPollInterval is how often a request that waits for its answer looks whether the one that it was sent to still leads.
+	leaderPollInterval = 50 * time.Millisecond
+	// leaderGracePeriod is for how long it waits once that one leads no more: a leader that hands over answers what it has begun.
+	leaderGracePeriod = 100 * time.Millisecond
 	// handOverTimeout bounds the handing over of leadership by a daemon that is told to end. Without it the others need an
 	// election time-out.
 	handOverTimeout = 2 * time.Second
 )
 
-// errDeposed ends what waits for a manager that leads no more.
-var errDeposed = errors.New("the manager leads no more")
+// errLeaderChanged ends what waits for a manager that leads no more.
+var errLeaderChanged = errors.New("the manager leads no more")
 
 // leaderTransport sends requests to whoever leads when they are made. A leader that dies in between answers nothing and its
 // connection may look sound for seconds, so a request waits only as long as this manager takes that one for the leader.
 type leaderTransport struct{ m *Manager }
 
 func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	id, l, err := t.m.toLeader(r.Context())
+	id, l, err := t.m.dialLeader(r.Context())
 	if err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithCancelCause(r.Context())
-	stop := t.m.whileLeads(ctx, id, cancel)
+	stop := t.m.cancelOnLeaderChange(ctx, id, cancel)
 	resp, err := l.RoundTrip(r.WithContext(ctx))
 	stop()
 	if err != nil {
-		deposed := context.Cause(ctx) == errDeposed
+		deposed := context.Cause(ctx) == errLeaderChanged
 		cancel(nil)
 		if deposed {
-			return nil, errUnheard
+			return nil, errNoResponse
 		}
 
-		return nil, unheard(err)
+		return nil, wrapNoResponse(err)
 	}
 
 	if resp.StatusCode == http.StatusSwitchingProtocols {
@@ -58,38 +58,38 @@ func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return resp, nil
 	}
 
-	resp.Body = &lastRead{resp.Body, cancel}
+	resp.Body = &leaderResponseBody{resp.Body, cancel}
 	return resp, nil
 }
 
-// errUnheard says that a request may have reached the leader, whose answer did not come.
-var errUnheard = errdefs.ErrUnavailable.WithMessage(once.ErrUnknownOutcome.Error())
+// errNoResponse says that a request may have reached the leader, whose answer did not come.
+var errNoResponse = errdefs.ErrUnavailable.WithMessage(once.ErrUnknownOutcome.Error())
 
-func unheard(err error) error { return fmt.Errorf("%w (%w)", errUnheard, err) }
+func wrapNoResponse(err error) error { return fmt.Errorf("%w (%w)", errNoResponse, err) }
 
-// lastRead frees what belongs to a request once its answer is read.
-type lastRead struct {
+// leaderResponseBody frees what belongs to a request once its answer is read.
+type leaderResponseBody struct {
 	io.ReadCloser
-	free context.CancelCauseFunc
+	cancel context.CancelCauseFunc
 }
 
-func (b *lastRead) Read(p []byte) (int, error) {
+func (b *leaderResponseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {
-		err = unheard(err)
+		err = wrapNoResponse(err)
 	}
 	return n, err
 }
 
-func (b *lastRead) Close() error {
-	defer b.free(nil)
+func (b *leaderResponseBody) Close() error {
+	defer b.cancel(nil)
 	return b.ReadCloser.Close()
 }
 
-// toLeader returns a link to the manager that leads. Nothing is sent before there is one, so it waits for the next leader
+// dialLeader returns a link to the manager that leads. Nothing is sent before there is one, so it waits for the next leader
 // where the last one cannot be reached.
-func (m *Manager) toLeader(ctx context.Context) (string, *link.Link, error) {
-	within, cancel := context.WithTimeout(ctx, leaderWait)
+func (m *Manager) dialLeader(ctx context.Context) (string, *link.Link, error) {
+	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
 		id, addr, ok := m.raft.Leader()
@@ -97,32 +97,32 @@ func (m *Manager) toLeader(ctx context.Context) (string, *link.Link, error) {
 			return "", nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
 
-		dial, abandon := context.WithCancelCause(within)
-		stop := m.whileLeads(dial, id, abandon)
-		l, err := m.peers.to(dial, addr)
+		dialCtx, cancelDial := context.WithCancelCause(waitCtx)
+		stop := m.cancelOnLeaderChange(dialCtx, id, cancelDial)
+		l, err := m.peers.get(dialCtx, addr)
 		stop()
-		abandon(nil)
+		cancelDial(nil)
 		if err == nil {
 			return id, l, nil
 		}
 
 		select {
-		case <-time.After(leaderPoll):
-		case <-within.Done():
+		case <-time.After(leaderPollInterval):
+		case <-waitCtx.Done():
 		}
 
-		if within.Err() != nil || !m.WaitForLeader(within, leaderWait) {
+		if waitCtx.Err() != nil || !m.WaitForLeader(waitCtx, leaderTimeout) {
 			return "", nil, errdefs.ErrUnavailable.WithMessage("the swarm's leader at " + addr + " cannot be reached: " + err.Error())
 		}
 	}
 }
 
-// whileLeads calls end with errDeposed when the manager leads no more, until ctx ends or stop is called.
-func (m *Manager) whileLeads(ctx context.Context, id string, end context.CancelCauseFunc) (stop func()) {
+// cancelOnLeaderChange calls end with errDeposed when the manager leads no more, until ctx ends or stop is called.
+func (m *Manager) cancelOnLeaderChange(ctx context.Context, id string, abort context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	// Most requests are over before the first look.
-	first := time.AfterFunc(leaderPoll, func() {
-		tick := time.NewTicker(leaderPoll)
+	timer := time.AfterFunc(leaderPollInterval, func() {
+		tick := time.NewTicker(leaderPollInterval)
 		defer tick.Stop()
 		var since time.Time
 		for {
@@ -131,8 +131,8 @@ func (m *Manager) whileLeads(ctx context.Context, id string, end context.CancelC
 				since = time.Time{}
 			} else if since.IsZero() {
 				since = now
-			} else if now.Sub(since) >= leaderGrace {
-				end(errDeposed)
+			} else if now.Sub(since) >= leaderGracePeriod {
+				abort(errLeaderChanged)
 				return
 			}
 
@@ -144,7 +144,7 @@ func (m *Manager) whileLeads(ctx context.Context, id string, end context.CancelC
 		}
 	})
 	return func() {
-		first.Stop()
+		timer.Stop()
 		cancel()
 	}
 }
@@ -161,16 +161,16 @@ func (m *Manager) HandOver(ctx context.Context) {
 	}
 }
 
-// leaderWait is how long a change waits for a leader: an election takes a second, with a split vote three.
-const leaderWait = 4 * time.Second
+// leaderTimeout is how long a change waits for a leader: an election takes a second, with a split vote three.
+const leaderTimeout = 4 * time.Second
 
-// leaderGlance is how long it waits where there has been no leader for longer than an election takes: one that is there
+// minLeaderTimeout is how long it waits where there has been no leader for longer than an election takes: one that is there
 // again is heard every 0.2 s.
-const leaderGlance = 300 * time.Millisecond
+const minLeaderTimeout = 300 * time.Millisecond
 
-// patience is how long to wait for a leader: as long as an election may still be under way.
-func (m *Manager) patience() time.Duration {
-	return max(leaderWait-m.raft.Leaderless(), leaderGlance)
+// leaderWaitTime is how long to wait for a leader: as long as an election may still be under way.
+func (m *Manager) leaderWaitTime() time.Duration {
+	return max(leaderTimeout-m.raft.Leaderless(), minLeaderTimeout)
 }
 
 // WaitForLeader waits until a leader is known.
@@ -192,26 +192,26 @@ func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// onLeader runs here if this manager leads, else asks the leader at path. It repeats that as [once.Do] does.
-func (m *Manager) onLeader(ctx context.Context, here func(context.Context) error, path string, in, out any) error {
+// runOnLeader runs here if this manager leads, else asks the leader at path. It repeats that as [once.Do] does.
+func (m *Manager) runOnLeader(ctx context.Context, local func(context.Context) error, path string, in, out any) error {
 	return once.Do(ctx, m.store.Index(), func(ctx context.Context) error {
-		if !m.WaitForLeader(ctx, m.patience()) {
+		if !m.WaitForLeader(ctx, m.leaderWaitTime()) {
 			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
 		if m.raft.IsLeader() {
-			return here(ctx)
+			return local(ctx)
 		}
 
-		return m.askLeader(ctx, path, in, out)
+		return m.callLeader(ctx, path, in, out)
 	})
 }
 
-func (m *Manager) askLeader(ctx context.Context, path string, in, out any) error {
+func (m *Manager) callLeader(ctx context.Context, path string, in, out any) error {
 	return rpc.Post(ctx, &http.Client{Transport: leaderTransport{m}}, path, in, out)
 }
 
-// leader is what the dispatcher asks.
-func (m *Manager) leader() (http.RoundTripper, bool, error) {
+// leaderRoute is what the dispatcher asks.
+func (m *Manager) leaderRoute() (http.RoundTripper, bool, error) {
 	if m.raft.IsLeader() {
 		return nil, true, nil
 	}

@@ -15,14 +15,14 @@ import (
 )
 
 func TestAManagerThatEndsHandsOver(t *testing.T) {
-	ms := foundGroup(t)
+	ms := newThreeManagers(t)
 	ms[0].HandOver(t.Context())
 	if ms[0].raft.IsLeader() {
 		t.Error("it still leads")
 	}
 
-	until(t, "another leads", func() bool { return ms[1].raft.IsLeader() || ms[2].raft.IsLeader() })
-	alone := foundSwarm(t)
+	waitUntil(t, "another leads", func() bool { return ms[1].raft.IsLeader() || ms[2].raft.IsLeader() })
+	alone := newTestSwarm(t)
 	began := time.Now()
 	alone.HandOver(t.Context())
 	if d := time.Since(began); !alone.raft.IsLeader() || d > time.Second {
@@ -32,30 +32,30 @@ func TestAManagerThatEndsHandsOver(t *testing.T) {
 
 // A manager that has lost the others goes on telling agents that begin what it knows, but not after it has begun anew itself: then
 // it knows what was in its last snapshot.
-func TestWhoMayTellAnAgentThatBegins(t *testing.T) {
-	ms := foundGroup(t)
+func TestSessionBarrierWithoutLeader(t *testing.T) {
+	ms := newThreeManagers(t)
 	m := ms[2]
-	if err := m.current(t.Context()); err != nil {
+	if err := m.sessionBarrier(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
 	ms[0].stop()
 	ms[1].stop()
-	until(t, "nobody leads", func() bool { _, _, ok := m.raft.Leader(); return !ok })
-	if err := m.current(t.Context()); err != nil {
+	waitUntil(t, "nobody leads", func() bool { _, _, ok := m.raft.Leader(); return !ok })
+	if err := m.sessionBarrier(t.Context()); err != nil {
 		t.Errorf("one that knew everything: %v", err)
 	}
 
 	m.stop()
 	m = startManager(t, m.cfg)
-	if err := m.current(t.Context()); !errors.Is(err, control.ErrStale) {
+	if err := m.sessionBarrier(t.Context()); !errors.Is(err, control.ErrStale) {
 		t.Errorf("one that has begun anew: %v", err)
 	}
 }
 
 // A leader that is frozen or cut off answers nothing, and its connection is not closed for seconds.
 func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
-	ms := foundGroup(t)
+	ms := newThreeManagers(t)
 	asked := make(chan struct{})
 	frozen, err := link.NewServer(link.ServerConfig{
 		ListenAddr:    "127.0.0.1:0",
@@ -82,7 +82,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	defer l.Close()
 
 	_, addr, _ := ms[1].raft.Leader()
-	ms[1].peers.byAddr[addr] = &peerLink{link: l, dialing: make(chan struct{}, 1)}
+	ms[1].peers.byAddr[addr] = &pooledLink{link: l, busy: make(chan struct{}, 1)}
 
 	failed := make(chan error, 1)
 	go func() {
@@ -110,7 +110,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	}
 
 	// What is asked next goes to the new one, and an answer can be read to its end.
-	until(t, "the new leader answers", func() bool {
+	waitUntil(t, "the new leader answers", func() bool {
 		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://leader"+pathReadIndex, nil)
 		resp, err := leaderTransport{ms[1].Manager}.RoundTrip(r)
 		if err != nil {

@@ -10,9 +10,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// keepLevel ends a manager whose version is older than what the swarm's records may have: it would drop what it does not
+// watchFeatureLevel ends a manager whose version is older than what the swarm's records may have: it would drop what it does not
 // know.
-func (m *Manager) keepLevel(ctx context.Context) error {
+func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 	w, snap := m.store.Watch()
 	defer w.Close()
 	for {
@@ -27,8 +27,8 @@ func (m *Manager) keepLevel(ctx context.Context) error {
 	}
 }
 
-// checkLevel refuses a manager that is too old for the swarm.
-func checkLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
+// checkFeatureLevel refuses a manager that is too old for the swarm.
+func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 	if level = max(level, 1); role != swarm.NodeRoleManager || level >= s.LevelOf() {
 		return nil
 	}

@@ -104,7 +104,7 @@ type Manager struct {
 	server   *link.Server
 	dispatch *dispatch.Server
 	backend  *control.Manager
-	peers    *peers
+	peers    *linkPool
 
 	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
 	synced atomic.Bool                      // a read barrier has succeeded since Open
@@ -120,7 +120,7 @@ func Open(cfg Config) (*Manager, error) {
 		cfg:        cfg,
 		log:        cfg.Log,
 		store:      store.New(),
-		peers:      newPeers(cfg.Identity, cfg.NodeHandler, cfg.Dial, cfg.Log),
+		peers:      newLinkPool(cfg.Identity, cfg.NodeHandler, cfg.Dial, cfg.Log),
 		superseded: make(chan struct{}),
 	}
 	m.store.SetClock(cfg.Clock)
@@ -129,8 +129,8 @@ func Open(cfg Config) (*Manager, error) {
 		NodeID:      cfg.NodeID,
 		Store:       m.store,
 		ReadBarrier: m.readBarrier,
-		MayDemote:   m.mayDemote,
-		Retired:     m.retired,
+		MayDemote:   m.checkDemotion,
+		Retired:     m.waitDemoted,
 		Routed:      cfg.Routed,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()
@@ -141,11 +141,11 @@ func Open(cfg Config) (*Manager, error) {
 	m.dispatch = dispatch.New(dispatch.Config{
 		Store:        m.store,
 		NodeID:       cfg.NodeID,
-		Leader:       m.leader,
+		Leader:       m.leaderRoute,
 		DataPathPort: cfg.DataPathPort,
 		Managers:     m.Managers,
-		Notify:       m.poke,
-		Current:      m.current,
+		Notify:       m.replanForNode,
+		Current:      m.sessionBarrier,
 		Secret:       plugin.New(plugin.Sockets, plugin.Specs()).Secret,
 		Log:          cfg.Log,
 	})
@@ -157,10 +157,10 @@ func Open(cfg Config) (*Manager, error) {
 		Dial:          cfg.Dial,
 		AdvertiseAddr: cfg.AdvertiseAddr,
 		Identity:      cfg.Identity,
-		Root:          m.root,
+		Root:          m.rootCert,
 		Handler:       m.routes(),
 		Join:          m.joinRoutes(),
-		Admit:         m.admit,
+		Admit:         m.admitPeer,
 		Epoch:         m.epoch,
 		OnSuperseded:  m.onSuperseded,
 		Log:           cfg.Log,
@@ -184,8 +184,8 @@ func Open(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// root is the swarm's root certificate by its records, nil before there are any.
-func (m *Manager) root() []byte {
+// rootCert is the swarm's root certificate by its records, nil before there are any.
+func (m *Manager) rootCert() []byte {
 	if ca, ok := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID); ok {
 		return ca.Cert
 	}
@@ -198,12 +198,12 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.server.Run(ctx) })
 	group.Go(func() error { return m.raft.Run(ctx) })
 	group.Go(func() error { return m.dispatch.Run(ctx) })
-	group.Go(func() error { return m.lead(ctx) })
-	group.Go(func() error { return m.expel(ctx) })
-	group.Go(func() error { return m.keepLevel(ctx) })
-	group.Go(func() error { return m.keepRetention(ctx) })
-	group.Go(func() error { return m.keepAddress(ctx) })
-	group.Go(func() error { return m.announce(ctx, m.cfg.OnEvent) })
+	group.Go(func() error { return m.watchLeadership(ctx) })
+	group.Go(func() error { return m.disconnectRemoved(ctx) })
+	group.Go(func() error { return m.watchFeatureLevel(ctx) })
+	group.Go(func() error { return m.syncRetention(ctx) })
+	group.Go(func() error { return m.syncAddress(ctx) })
+	group.Go(func() error { return m.publishEvents(ctx, m.cfg.OnEvent) })
 	group.Go(func() error {
 		<-ctx.Done()
 		m.peers.close()
@@ -245,10 +245,10 @@ func (m *Manager) Managers() []swarm.Peer {
 	return out
 }
 
-// admit refuses the certificates of nodes that were removed. One that this replica does not know is admitted: it may
+// admitPeer refuses the certificates of nodes that were removed. One that this replica does not know is admitted: it may
 // have joined a moment ago, and a manager that was away for long needs the log of managers that it never heard of.
 // What a node may do is decided by each route.
-func (m *Manager) admit(p link.Peer) error {
+func (m *Manager) admitPeer(p link.Peer) error {
 	snap := m.store.Snapshot()
 	if _, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(p.NodeID)); removed {
 		return fmt.Errorf("node %s was removed from the swarm", p.NodeID)
@@ -256,8 +256,8 @@ func (m *Manager) admit(p link.Peer) error {
 	return nil
 }
 
-// expel closes the connections of nodes that are removed.
-func (m *Manager) expel(ctx context.Context) error {
+// disconnectRemoved closes the connections of nodes that are removed.
+func (m *Manager) disconnectRemoved(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()
 	for {

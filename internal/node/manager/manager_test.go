@@ -32,7 +32,7 @@ func newConfig(t *testing.T, ca *cluster.Authority, nodeID, addr string) Config 
 		Dir:           t.TempDir(),
 		SwarmID:       "sw",
 		NodeID:        nodeID,
-		Identity:      pki.NewHolder(identity(t, ca, "sw", nodeID)),
+		Identity:      pki.NewHolder(newManagerIdentity(t, ca, "sw", nodeID)),
 		ListenAddr:    addr,
 		AdvertiseAddr: addr,
 		DataPathPort:  4789,
@@ -64,14 +64,14 @@ func startManager(t *testing.T, cfg Config) *testManager {
 	return tm
 }
 
-// foundSwarm creates a swarm with one running manager, m1, and records of a manager m2 and a worker w1.
-func foundSwarm(t *testing.T) *testManager {
+// newTestSwarm creates a swarm with one running manager, m1, and records of a manager m2 and a worker w1.
+func newTestSwarm(t *testing.T) *testManager {
 	t.Helper()
-	return foundSwarmAt(t, "127.0.0.1:0")
+	return newTestSwarmAt(t, "127.0.0.1:0")
 }
 
-// foundSwarmAt also sets the listen address. With port 0, other managers cannot dial m1.
-func foundSwarmAt(t *testing.T, listen string) *testManager {
+// newTestSwarmAt also sets the listen address. With port 0, other managers cannot dial m1.
+func newTestSwarmAt(t *testing.T, listen string) *testManager {
 	t.Helper()
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
 	if err != nil {
@@ -90,7 +90,7 @@ func foundSwarmAt(t *testing.T, listen string) *testManager {
 
 	_, err = m.store.Update(t.Context(), func(tx *store.Tx) error {
 		for id, role := range map[string]swarm.NodeRole{"m2": swarm.NodeRoleManager, "w1": swarm.NodeRoleWorker} {
-			node, err := newNode(id, role, &rpc.JoinRequest{AdvertiseAddr: "198.51.100.7:2377"})
+			node, err := newNodeRecord(id, role, &rpc.JoinRequest{AdvertiseAddr: "198.51.100.7:2377"})
 			if err != nil {
 				return err
 			}
@@ -108,7 +108,7 @@ func foundSwarmAt(t *testing.T, listen string) *testManager {
 	return m
 }
 
-func identity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.Identity {
+func newManagerIdentity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.Identity {
 	t.Helper()
 	key, csr, err := pki.NewRequest()
 	if err != nil {
@@ -128,7 +128,7 @@ func identity(t *testing.T, ca *cluster.Authority, swarmID, nodeID string) *pki.
 	return id
 }
 
-func request(t *testing.T) []byte {
+func newCSR(t *testing.T) []byte {
 	t.Helper()
 	_, csr, err := pki.NewRequest()
 	if err != nil {
@@ -137,7 +137,7 @@ func request(t *testing.T) []byte {
 	return csr
 }
 
-func until(t *testing.T, what string, is func() bool) {
+func waitUntil(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !is(); {
 		if time.Now().After(deadline) {
@@ -147,10 +147,10 @@ func until(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// foundGroup makes a swarm of three managers; the first leads.
-func foundGroup(t *testing.T) []*testManager {
+// newThreeManagers makes a swarm of three managers; the first leads.
+func newThreeManagers(t *testing.T) []*testManager {
 	t.Helper()
-	all := []*testManager{foundSwarmAt(t, freeAddr(t, "127.0.0.1"))}
+	all := []*testManager{newTestSwarmAt(t, freeAddr(t, "127.0.0.1"))}
 	ca, _ := store.Get[*cluster.Authority](all[0].store.Snapshot(), cluster.SingletonID)
 	for _, id := range []string{"m2", "m3"} {
 		addr := freeAddr(t, "127.0.0.1")
@@ -159,7 +159,7 @@ func foundGroup(t *testing.T) []*testManager {
 			t.Fatal(err)
 		}
 
-		until(t, id+" knows who leads", func() bool { got, _, _ := m.raft.Leader(); return got == "m1" })
+		waitUntil(t, id+" knows who leads", func() bool { got, _, _ := m.raft.Leader(); return got == "m1" })
 		all = append(all, m)
 	}
 

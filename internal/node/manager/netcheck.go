@@ -24,10 +24,10 @@ import (
 )
 
 const (
-	// checkTime bounds the asking of one node. What differs for less is on its way.
-	checkTime = 5 * time.Second
-	// checkAgain is the time between two questions.
-	checkAgain = 200 * time.Millisecond
+	// networkCheckTimeout bounds the asking of one node. What differs for less is on its way.
+	networkCheckTimeout = 5 * time.Second
+	// networkCheckInterval is the time between two questions.
+	networkCheckInterval = 200 * time.Millisecond
 )
 
 // CheckNetworks compares the network state of every node with the records. A non-empty ref selects one network.
@@ -47,41 +47,41 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		only = i.ID
 	}
 
-	c := &checking{
-		only:  only,
-		names: map[string]string{},
-		down:  map[string]bool{},
-		out:   &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{}},
+	c := &checkCollector{
+		onlyID: only,
+		names:  map[string]string{},
+		down:   map[string]bool{},
+		out:    &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{}},
 	}
 	for _, i := range all {
 		c.names[i.ID] = i.Name
 		if i.Ingress {
-			c.ingress = i.ID
+			c.ingressID = i.ID
 		}
 	}
 
 	var up []httpapi.SilentNode
 	for node := range store.List[*cluster.Node](m.store.Snapshot()) {
-		who := httpapi.SilentNode{NodeID: node.ID, Hostname: node.Description.Hostname}
+		entry := httpapi.SilentNode{NodeID: node.ID, Hostname: node.Description.Hostname}
 		if node.Status.State == swarm.NodeStateDown {
-			who.Why = node.Status.Message
-			c.out.Down = append(c.out.Down, who)
+			entry.Why = node.Status.Message
+			c.out.Down = append(c.out.Down, entry)
 			c.down[node.ID] = true
 			continue
 		}
 
-		up = append(up, who)
+		up = append(up, entry)
 	}
 
-	var asked sync.WaitGroup
-	for _, who := range up {
-		asked.Go(func() {
-			found, want, err := m.compareNetwork(ctx, who.NodeID)
-			c.add(who, found, want, err)
+	var wg sync.WaitGroup
+	for _, entry := range up {
+		wg.Go(func() {
+			found, want, err := m.compareNetwork(ctx, entry.NodeID)
+			c.add(entry, found, want, err)
 		})
 	}
 
-	asked.Wait()
+	wg.Wait()
 	slices.SortFunc(c.out.Networks, func(a, b httpapi.NetworkOnNode) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.NodeID, b.NodeID))
 	})
@@ -95,46 +95,46 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 // compareNetwork asks a node until it agrees with the records, or its time is over. What its kernel had lost counts even
 // though it is there again.
 func (m *Manager) compareNetwork(ctx context.Context, nodeID string) (found []network.Finding, want *network.Desired, err error) {
-	ctx, cancel := context.WithTimeout(ctx, checkTime)
+	ctx, cancel := context.WithTimeout(ctx, networkCheckTimeout)
 	defer cancel()
-	again := time.NewTicker(checkAgain)
-	defer again.Stop()
+	tick := time.NewTicker(networkCheckInterval)
+	defer tick.Stop()
 	for {
-		var own rpc.NetworkReport
-		if own, err = m.askNetwork(ctx, nodeID); err != nil && ctx.Err() == nil {
+		var report rpc.NetworkReport
+		if report, err = m.fetchNetworkReport(ctx, nodeID); err != nil && ctx.Err() == nil {
 			return nil, nil, err
 		}
 		if want = m.dispatch.Network(nodeID); want == nil {
 			return nil, nil, errdefs.ErrUnavailable.WithMessage("this manager is starting")
 		}
 
-		var differ []network.Finding
+		var diffs []network.Finding
 		if err == nil {
-			found = append(found, own.Found...)
-			differ = network.Differences(*want, own.Told)
-			if own.Failed != "" {
-				differ = append(differ, network.Finding{What: "the kernel does not hold what the node was told: " + own.Failed})
+			found = append(found, report.Found...)
+			diffs = network.Differences(*want, report.Told)
+			if report.Failed != "" {
+				diffs = append(diffs, network.Finding{What: "the kernel does not hold what the node was told: " + report.Failed})
 			}
 
-			if len(differ) == 0 {
+			if len(diffs) == 0 {
 				return found, want, nil
 			}
 		}
 
 		select {
-		case <-again.C:
+		case <-tick.C:
 		case <-ctx.Done():
 			if err != nil {
 				return nil, nil, err
 			}
 
-			return append(found, differ...), want, nil
+			return append(found, diffs...), want, nil
 		}
 	}
 }
 
-func (m *Manager) askNetwork(ctx context.Context, nodeID string) (out rpc.NetworkReport, err error) {
-	to, err := m.Reach(ctx, nodeID)
+func (m *Manager) fetchNetworkReport(ctx context.Context, nodeID string) (out rpc.NetworkReport, err error) {
+	transport, err := m.Reach(ctx, nodeID)
 	if err != nil {
 		return out, err
 	}
@@ -144,7 +144,7 @@ func (m *Manager) askNetwork(ctx context.Context, nodeID string) (out rpc.Networ
 		return out, err
 	}
 
-	resp, err := to.RoundTrip(req)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return out, err
 	}
@@ -157,33 +157,33 @@ func (m *Manager) askNetwork(ctx context.Context, nodeID string) (out rpc.Networ
 	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrame)).Decode(&out)
 }
 
-// checking puts together what nodes answer.
-type checking struct {
-	only    string // the ID of the one network that is asked for, or ""
-	ingress string // the routing mesh's ID
-	names   map[string]string
-	down    map[string]bool // nodes, by ID: that others do not reach them says nothing
+// checkCollector puts together what nodes answer.
+type checkCollector struct {
+	onlyID    string // the ID of the one network that is asked for, or ""
+	ingressID string // the routing mesh's ID
+	names     map[string]string
+	down      map[string]bool // nodes, by ID: that others do not reach them says nothing
 
 	mu  sync.Mutex
 	out *httpapi.NetworkCheck
 }
 
-func (c *checking) add(who httpapi.SilentNode, found []network.Finding, want *network.Desired, err error) {
+func (c *checkCollector) add(node httpapi.SilentNode, found []network.Finding, want *network.Desired, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		who.Why = err.Error()
-		c.out.Silent = append(c.out.Silent, who)
+		node.Why = err.Error()
+		c.out.Silent = append(c.out.Silent, node)
 		return
 	}
 
-	by := map[string][]string{}
+	byNetwork := map[string][]string{}
 	if want.Ingress != nil {
-		by[c.ingress] = []string{}
+		byNetwork[c.ingressID] = []string{}
 	}
 
 	for _, o := range want.Overlays {
-		by[o.ID] = []string{}
+		byNetwork[o.ID] = []string{}
 	}
 
 	for _, f := range found {
@@ -193,20 +193,20 @@ func (c *checking) add(who httpapi.SilentNode, found []network.Finding, want *ne
 
 		id := f.Network
 		if id == network.MeshNetwork {
-			id = c.ingress
+			id = c.ingressID
 		}
 
-		by[id] = append(by[id], f.What)
+		byNetwork[id] = append(byNetwork[id], f.What)
 	}
 
-	for id, what := range by {
-		if c.only == "" || id == c.only {
+	for id, diffs := range byNetwork {
+		if c.onlyID == "" || id == c.onlyID {
 			c.out.Networks = append(c.out.Networks, httpapi.NetworkOnNode{
 				ID:          id,
 				Name:        cmp.Or(c.names[id], id),
-				NodeID:      who.NodeID,
-				Hostname:    who.Hostname,
-				Differences: what,
+				NodeID:      node.NodeID,
+				Hostname:    node.Hostname,
+				Differences: diffs,
 			})
 		}
 	}

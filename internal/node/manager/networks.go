@@ -39,7 +39,7 @@ func (m *Manager) ChangeNetwork(ctx context.Context, change NetworkChange) (id s
 		return err
 	}
 
-	err = m.onLeader(ctx, apply, pathNetwork, &change, &resp)
+	err = m.runOnLeader(ctx, apply, pathNetwork, &change, &resp)
 	return resp.ID, err
 }
 
@@ -66,29 +66,29 @@ func (m *Manager) handleAttach(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	passed := req.NodeID != "" && m.IsManager(peer)
-	if !passed {
+	forwarded := req.NodeID != "" && m.IsManager(peer)
+	if !forwarded {
 		req.NodeID = peer.NodeID
 	}
 
 	var out rpc.AttachResponse
-	here := func(ctx context.Context) (err error) {
-		out, err = m.serveAttach(ctx, req)
+	local := func(ctx context.Context) (err error) {
+		out, err = m.applyAttach(ctx, req)
 		return err
 	}
-	if passed {
+	if forwarded {
 		r = once.AdoptHeader(r)
 	}
 
-	if passed || req.Find != "" {
-		rpc.Respond(w, &out, here(r.Context()))
+	if forwarded || req.Find != "" {
+		rpc.Respond(w, &out, local(r.Context()))
 		return
 	}
 
-	rpc.Respond(w, &out, m.onLeader(r.Context(), here, rpc.PathAttach, &req, &out))
+	rpc.Respond(w, &out, m.runOnLeader(r.Context(), local, rpc.PathAttach, &req, &out))
 }
 
-func (m *Manager) serveAttach(ctx context.Context, r rpc.AttachRequest) (out rpc.AttachResponse, err error) {
+func (m *Manager) applyAttach(ctx context.Context, r rpc.AttachRequest) (out rpc.AttachResponse, err error) {
 	switch {
 	case r.Attach != nil:
 		out.Attachment, err = m.cfg.Control.Attach(ctx, r.NodeID, *r.Attach)

@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// lead runs the planners while this manager leads.
-func (m *Manager) lead(ctx context.Context) error {
+// watchLeadership runs the planners while this manager leads.
+func (m *Manager) watchLeadership(ctx context.Context) error {
 	var stop func()
 	defer func() {
 		if stop != nil {
@@ -70,7 +70,7 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 
 		// Nodes are heard from here on: none can have a session with a manager that is behind it.
 		m.dispatch.BecomeLeader()
-		go m.dismiss(ctx)
+		go m.watchDemotions(ctx)
 		if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
 			m.log.Error("the planners stopped", "error", err)
 		}
@@ -90,8 +90,8 @@ func (m *Manager) PlannerReasons() []reconcile.Reason {
 	return nil
 }
 
-// poke has planned at once what depends on news of a node: its liveness, and the tasks that wait for its kernel.
-func (m *Manager) poke(nodeID string) {
+// replanForNode has planned at once what depends on news of a node: its liveness, and the tasks that wait for its kernel.
+func (m *Manager) replanForNode(nodeID string) {
 	if r := m.runner.Load(); r != nil {
 		r.Poke(liveness.Planner{}.Name(), reconcile.Key(nodeID))
 		r.Poke(address.Planner{}.Name(), address.KeyHeld)

@@ -90,7 +90,7 @@ func Recover(ctx context.Context, cfg Config) error {
 			}
 
 			self := old.Clone().(*cluster.Node)
-			if err := placeManager(self, &cfg); err != nil {
+			if err := setManagerRecord(self, &cfg); err != nil {
 				return err
 			}
 
@@ -125,14 +125,14 @@ func Restore(ctx context.Context, cfg Config, records *store.Store, desc swarm.N
 	return consensus.Seed(cfg.raftConfig(), records)
 }
 
-// placeManager makes a node's record that of a manager at the addresses of st.
-func placeManager(node *cluster.Node, st *Config) error {
-	host, _, err := net.SplitHostPort(st.AdvertiseAddr)
+// setManagerRecord makes a node's record that of a manager at the addresses of st.
+func setManagerRecord(node *cluster.Node, cfg *Config) error {
+	host, _, err := net.SplitHostPort(cfg.AdvertiseAddr)
 	if err != nil {
 		return err
 	}
 
-	if node.ManagerStatus == nil || node.ManagerStatus.Addr != st.AdvertiseAddr {
+	if node.ManagerStatus == nil || node.ManagerStatus.Addr != cfg.AdvertiseAddr {
 		dataPath, err := hostaddr.ResolveDataPath(host)
 		if err != nil {
 			return err
@@ -141,19 +141,19 @@ func placeManager(node *cluster.Node, st *Config) error {
 		node.DataPathAddr = dataPath
 	}
 
-	if st.DataPathAddr.IsValid() {
-		node.DataPathAddr = st.DataPathAddr
+	if cfg.DataPathAddr.IsValid() {
+		node.DataPathAddr = cfg.DataPathAddr
 	}
 
 	node.Spec.Role = swarm.NodeRoleManager
 	node.Status.State, node.Status.Addr = swarm.NodeStateReady, host
-	node.ManagerStatus = &swarm.ManagerStatus{Addr: st.AdvertiseAddr}
+	node.ManagerStatus = &swarm.ManagerStatus{Addr: cfg.AdvertiseAddr}
 	return nil
 }
 
 // beginEpoch raises the epoch and makes workers of all managers but one. They keep their records and their tasks until they
 // are found to be down: one that lives comes back as a worker (lookForSuccessor), one that does not is removed by its user.
-func beginEpoch(tx *store.Tx, manager string) error {
+func beginEpoch(tx *store.Tx, survivorID string) error {
 	old := tx.Swarm()
 	if old == nil {
 		return errors.New("the records have no swarm's settings")
@@ -163,7 +163,7 @@ func beginEpoch(tx *store.Tx, manager string) error {
 	s.Epoch = cluster.NextEpoch(s.Epoch, rand.Uint32())
 	tx.Write(store.PutState(s))
 	for node := range store.List[*cluster.Node](tx.Snapshot) {
-		if node.ID == manager || node.Spec.Role != swarm.NodeRoleManager && node.ManagerStatus == nil {
+		if node.ID == survivorID || node.Spec.Role != swarm.NodeRoleManager && node.ManagerStatus == nil {
 			continue
 		}
 

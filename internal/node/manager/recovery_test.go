@@ -13,9 +13,9 @@ import (
 
 // Two of three managers are lost, the third is made a swarm of its own, and the two come back together: they are a majority
 // of what they know.
-func TestAMajorityOfAPastThatWasCutTakesNoChanges(t *testing.T) {
-	ms := foundGroup(t)
-	until(t, "all know the swarm", func() bool { return ms[1].epoch() == 1 && ms[2].epoch() == 1 })
+func TestSupersededManagersRejectWrites(t *testing.T) {
+	ms := newThreeManagers(t)
+	waitUntil(t, "all know the swarm", func() bool { return ms[1].epoch() == 1 && ms[2].epoch() == 1 })
 	for _, m := range ms {
 		m.stop()
 	}
@@ -39,7 +39,7 @@ func TestAMajorityOfAPastThatWasCutTakesNoChanges(t *testing.T) {
 		past = append(past, startManager(t, m.cfg))
 	}
 
-	until(t, "one of the past is told", func() bool { return past[0].successor.Load() != nil || past[1].successor.Load() != nil })
+	waitUntil(t, "one of the past is told", func() bool { return past[0].successor.Load() != nil || past[1].successor.Load() != nil })
 	for _, m := range past {
 		if s := m.successor.Load(); s != nil {
 			if s.addr != alone.AdvertiseAddr || !strings.Contains(s.reason, "is of epoch 1 of the swarm, which goes on in epoch 2-") {
@@ -58,15 +58,15 @@ func TestAMajorityOfAPastThatWasCutTakesNoChanges(t *testing.T) {
 
 	// Asked there, the way back is a worker's certificate.
 	for _, id := range []string{"m2", "m3"} {
-		r, err := survivor.reissue(rpc.RenewRequest{NodeID: id, CSR: request(t)})
+		r, err := survivor.signRenewal(rpc.RenewRequest{NodeID: id, CSR: newCSR(t)})
 		if id == "m2" && (err != nil || r.Role != swarm.NodeRoleWorker) {
 			t.Errorf("%s asks for a certificate: %s, %v", id, r.Role, err)
 		}
 	}
 }
 
-func TestASwarmThatDecidesIsNotCut(t *testing.T) {
-	m := foundSwarm(t)
+func TestForceNewClusterNeedsLostQuorum(t *testing.T) {
+	m := newTestSwarm(t)
 	if err := m.CheckQuorumLost(); err != nil {
 		t.Errorf("a swarm of one manager: %v", err)
 	}
@@ -83,5 +83,5 @@ func TestASwarmThatDecidesIsNotCut(t *testing.T) {
 	}
 
 	other.stop()
-	until(t, "without a majority it may", func() bool { return m.CheckQuorumLost() == nil })
+	waitUntil(t, "without a majority it may", func() bool { return m.CheckQuorumLost() == nil })
 }

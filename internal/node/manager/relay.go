@@ -26,8 +26,8 @@ type linkedRequest struct{ NodeID string }
 
 type linkedResponse struct{ Linked bool }
 
-// routeNodes adds the routes by which managers reach nodes through each other.
-func (m *Manager) routeNodes(mux *http.ServeMux) {
+// addRelayRoutes adds the routes by which managers reach nodes through each other.
+func (m *Manager) addRelayRoutes(mux *http.ServeMux) {
 	mux.Handle("POST "+pathLinked, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
 		var req linkedRequest
 		if !rpc.ReadRequest(w, r, &req) {
@@ -49,13 +49,13 @@ func (m *Manager) routeNodes(mux *http.ServeMux) {
 	}))
 }
 
-// relayed sends requests to a node through another manager.
-type relayed struct {
+// relayTransport sends requests to a node through another manager.
+type relayTransport struct {
 	via    *link.Link
 	nodeID string
 }
 
-func (t relayed) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t relayTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.URL.Path, r.URL.RawPath = relayPrefix+t.nodeID+r.URL.Path, ""
 	return t.via.RoundTrip(r)
@@ -87,7 +87,7 @@ func (m *Manager) reachVia(ctx context.Context, nodeID string, managers []swarm.
 		asked++
 		go func() {
 			var out linkedResponse
-			l, err := m.peers.to(ctx, p.Addr)
+			l, err := m.peers.get(ctx, p.Addr)
 			if err == nil {
 				err = rpc.Post(ctx, l.Client(), pathLinked, linkedRequest{nodeID}, &out)
 			}
@@ -102,7 +102,7 @@ func (m *Manager) reachVia(ctx context.Context, nodeID string, managers []swarm.
 
 	for range asked {
 		if l := <-found; l != nil {
-			return relayed{l, nodeID}, nil
+			return relayTransport{l, nodeID}, nil
 		}
 	}
 

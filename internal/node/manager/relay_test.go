@@ -105,10 +105,10 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			cfg:   Config{NodeID: name},
 			store: s,
 			log:   log,
-			peers: newPeers(holder, nil, nil, log),
+			peers: newLinkPool(holder, nil, nil, log),
 		}
 		mux := http.NewServeMux()
-		m.routeNodes(mux)
+		m.addRelayRoutes(mux)
 		if m.server, err = link.NewServer(link.ServerConfig{
 			ListenAddr: "127.0.0.1:0",
 			Identity:   holder,
@@ -184,7 +184,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		}
 	}
 
-	to, err := managers["m1"].peers.to(t.Context(), peers[1].Addr)
+	to, err := managers["m1"].peers.get(t.Context(), peers[1].Addr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,8 +41,8 @@ func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
 		req.NodeID = p.NodeID
 	}
 
-	rpc.Respond(w, struct{}{}, m.onLeader(r.Context(), func(ctx context.Context) error {
-		err := m.release(ctx, req)
+	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), func(ctx context.Context) error {
+		err := m.removeResigned(ctx, req)
 		if err == nil && req.Forget {
 			err = m.cfg.Control.RemoveNode(ctx, req.NodeID, true)
 		}
@@ -51,12 +51,12 @@ func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
 	}, pathResign, req, nil))
 }
 
-// release takes a manager that leaves out of the consensus: the others no longer count on it. It must run on the leader.
-func (m *Manager) release(ctx context.Context, req resignRequest) error {
+// removeResigned takes a manager that leaves out of the consensus: the others no longer count on it. It must run on the leader.
+func (m *Manager) removeResigned(ctx context.Context, req resignRequest) error {
 	if req.NodeID == m.cfg.NodeID {
 		return errdefs.ErrUnavailable.WithMessage("this manager leads: it hands over first")
 	}
-	if err := m.mayDemote(req.NodeID); err != nil {
+	if err := m.checkDemotion(req.NodeID); err != nil {
 		return err
 	}
 
@@ -94,11 +94,11 @@ func (m *Manager) Resign(ctx context.Context) error {
 	defer cancel()
 	for {
 		if m.raft.IsLeader() {
-			err = m.mayDemote(m.cfg.NodeID)
+			err = m.checkDemotion(m.cfg.NodeID)
 			if err == nil {
 				err = m.raft.Transfer(ctx)
 			}
-		} else if err = m.askOthers(ctx, pathResign, resignRequest{}); err == nil {
+		} else if err = m.callOtherManagers(ctx, pathResign, resignRequest{}); err == nil {
 			return nil
 		}
 
@@ -110,16 +110,16 @@ func (m *Manager) Resign(ctx context.Context) error {
 		}
 
 		select {
-		case <-time.After(leaderPoll):
+		case <-time.After(leaderPollInterval):
 		case <-ctx.Done():
 			return errors.Join(err, context.Cause(ctx))
 		}
 	}
 }
 
-// askOthers asks the other managers, one after the other, until one does it or refuses it for good.
-func (m *Manager) askOthers(ctx context.Context, path string, in any) error {
-	others := m.others()
+// callOtherManagers asks the other managers, one after the other, until one does it or refuses it for good.
+func (m *Manager) callOtherManagers(ctx context.Context, path string, in any) error {
+	others := m.otherManagers()
 	if len(others) == 0 {
 		return errdefs.ErrUnavailable.WithMessage("this manager knows no other")
 	}
@@ -137,8 +137,8 @@ func (m *Manager) askOthers(ctx context.Context, path string, in any) error {
 	return errors.Join(errs...)
 }
 
-// others are the other managers: those of the consensus, or, for one that is not in it yet, those that it was told when it joined.
-func (m *Manager) others() []swarm.Peer {
+// otherManagers are the other managers: those of the consensus, or, for one that is not in it yet, those that it was told when it joined.
+func (m *Manager) otherManagers() []swarm.Peer {
 	self := func(p swarm.Peer) bool { return p.NodeID == m.cfg.NodeID }
 	if others := slices.DeleteFunc(m.Managers(), self); len(others) > 0 {
 		return others

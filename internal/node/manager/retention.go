@@ -9,11 +9,11 @@ import (
 	"shoal.dev/shoal/internal/consensus"
 )
 
-// retentionAgain is the wait after a change of the snapshots' settings that failed.
-const retentionAgain = 10 * time.Second
+// retentionRetryInterval is the wait after a change of the snapshots' settings that failed.
+const retentionRetryInterval = 10 * time.Second
 
-// retention is how the swarm wants its log kept.
-func retention(r swarm.RaftConfig) consensus.Retention {
+// retentionFromSpec is how the swarm wants its log kept.
+func retentionFromSpec(r swarm.RaftConfig) consensus.Retention {
 	out := consensus.Retention{Interval: r.SnapshotInterval, Trailing: r.LogEntriesForSlowFollowers}
 	if r.KeepOldSnapshots != nil {
 		out.OldSnapshots = *r.KeepOldSnapshots
@@ -21,18 +21,18 @@ func retention(r swarm.RaftConfig) consensus.Retention {
 	return out
 }
 
-// keepRetention has this manager's log follow the swarm's settings until ctx ends.
-func (m *Manager) keepRetention(ctx context.Context) error {
+// syncRetention has this manager's log follow the swarm's settings until ctx ends.
+func (m *Manager) syncRetention(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()
 	var have *consensus.Retention
 	for {
 		var retry <-chan time.Time
 		if s := m.store.Snapshot().Swarm(); s != nil {
-			if want := retention(s.Spec.Raft); have == nil || *have != want {
+			if want := retentionFromSpec(s.Spec.Raft); have == nil || *have != want {
 				if err := m.raft.SetRetention(want); err != nil {
-					m.log.Warn("the settings of the log's snapshots are not in effect", "node", m.cfg.NodeID, "error", err, "again", retentionAgain)
-					retry = time.After(retentionAgain)
+					m.log.Warn("the settings of the log's snapshots are not in effect", "node", m.cfg.NodeID, "error", err, "again", retentionRetryInterval)
+					retry = time.After(retentionRetryInterval)
 				} else {
 					have = &want
 				}

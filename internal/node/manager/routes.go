@@ -34,8 +34,8 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+pathResign, m.managersOnly(m.handleResign))
 	mux.Handle("POST "+pathNetwork, m.managersOnly(m.handleNetwork))
 	mux.Handle("POST "+pathHealth, m.managersOnly(m.handleHealth))
-	mux.HandleFunc(apiPrefix+"/", m.serveForwarded)
-	m.routeNodes(mux)
+	mux.HandleFunc(apiPrefix+"/", m.handleForwarded)
+	m.addRelayRoutes(mux)
 
 	return mux
 }
@@ -55,10 +55,10 @@ func (m *Manager) managersOnly(h http.HandlerFunc) http.Handler {
 // IsManager says whether a peer may act as a manager, by its certificate and its record. One that is demoted may until it is
 // out of the consensus: the command that demotes several is perhaps asked of it.
 func (m *Manager) IsManager(p link.Peer) bool {
-	return p.Role == swarm.NodeRoleManager && (!demoted(m.store.Snapshot(), p.NodeID) || m.counts(p.NodeID))
+	return p.Role == swarm.NodeRoleManager && (!isDemoted(m.store.Snapshot(), p.NodeID) || m.inRaftGroup(p.NodeID))
 }
 
-// counts says whether a node is in the consensus.
-func (m *Manager) counts(id string) bool {
+// inRaftGroup says whether a node is in the consensus.
+func (m *Manager) inRaftGroup(id string) bool {
 	return slices.ContainsFunc(m.Managers(), func(p swarm.Peer) bool { return p.NodeID == id })
 }

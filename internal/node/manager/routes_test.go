@@ -49,7 +49,7 @@ func TestTokensMakeRoles(t *testing.T) {
 	s := &cluster.Swarm{}
 	s.JoinTokens = swarm.JoinTokens{Worker: "SWMTKN-1-a-w", Manager: "SWMTKN-1-a-m"}
 	for token, want := range map[string]swarm.NodeRole{"SWMTKN-1-a-w": "worker", "SWMTKN-1-a-m": "manager", "": "", "SWMTKN-1-a": ""} {
-		role, err := roleOf(s, token)
+		role, err := roleForToken(s, token)
 		if role != want || (err == nil) != (want != "") {
 			t.Errorf("token %q: %s, %v", token, role, err)
 		}
@@ -79,7 +79,7 @@ func TestAManagersRoutesAreForManagers(t *testing.T) {
 }
 
 func TestNewNode(t *testing.T) {
-	n, err := newNode("id", swarm.NodeRoleManager, &rpc.JoinRequest{AdvertiseAddr: "198.18.0.2:2377"})
+	n, err := newNodeRecord("id", swarm.NodeRoleManager, &rpc.JoinRequest{AdvertiseAddr: "198.18.0.2:2377"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,21 +89,21 @@ func TestNewNode(t *testing.T) {
 		t.Errorf("%+v", n)
 	}
 
-	if _, err := newNode("id", swarm.NodeRoleWorker, &rpc.JoinRequest{AdvertiseAddr: "example:2377"}); !errdefs.IsInvalidArgument(err) {
+	if _, err := newNodeRecord("id", swarm.NodeRoleWorker, &rpc.JoinRequest{AdvertiseAddr: "example:2377"}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a name is no address: %v", err)
 	}
 }
 
 // TestANodeJoinsOnce repeats the request of a node that got no answer, because the leader died.
 func TestANodeJoinsOnce(t *testing.T) {
-	m := foundSwarm(t)
+	m := newTestSwarm(t)
 	joins := once.Request{ID: cluster.NewID(), Since: m.store.Index(), Attempt: 1}
 	before := len(slices.Collect(store.List[*cluster.Node](m.store.Snapshot())))
 	for range 2 {
-		out, err := m.issue(oncetest.WithRequest(t.Context(), joins), &rpc.JoinRequest{
+		out, err := m.registerNode(oncetest.WithRequest(t.Context(), joins), &rpc.JoinRequest{
 			Token:         m.store.Snapshot().Swarm().JoinTokens.Worker,
 			AdvertiseAddr: "198.51.100.9:2377",
-			CSR:           request(t),
+			CSR:           newCSR(t),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -141,7 +141,7 @@ func TestARemovedNodeIsNotAdmitted(t *testing.T) {
 		{link.Peer{NodeID: "gone", Role: swarm.NodeRoleWorker}, false},
 		{link.Peer{NodeID: "new", Role: swarm.NodeRoleManager}, true},
 	} {
-		if err := m.admit(tc.peer); (err == nil) != tc.ok {
+		if err := m.admitPeer(tc.peer); (err == nil) != tc.ok {
 			t.Errorf("%+v: %v", tc.peer, err)
 		}
 	}

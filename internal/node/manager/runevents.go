@@ -18,22 +18,22 @@ const (
 	actionRunSkip  = "run_skip"  // a time of its schedule passed without a run; reason says why
 )
 
-// runEvents is what a record's change says of the runs of a job on a schedule.
-func runEvents(c store.Event) []engine.Event {
+// jobRunEvents is what a record's change says of the runs of a job on a schedule.
+func jobRunEvents(c store.Event) []engine.Event {
 	s, _ := c.New.(*cluster.Service)
 	if s == nil || s.Schedule == nil {
 		return nil
 	}
 
-	var had []cluster.JobRun
+	var oldRuns []cluster.JobRun
 	if old, _ := c.Old.(*cluster.Service); old != nil && old.Schedule != nil {
-		had = old.Schedule.Runs
+		oldRuns = old.Schedule.Runs
 	}
 
 	var out []engine.Event
 	for _, r := range s.Schedule.Runs {
 		old, known := cluster.JobRun{}, false
-		for _, o := range had {
+		for _, o := range oldRuns {
 			if o.Run == r.Run && o.Scheduled.Equal(r.Scheduled) {
 				old, known = o, true
 			}

@@ -55,7 +55,7 @@ func TestRunEvents(t *testing.T) {
 			e.Old = c.old
 		}
 
-		if d := cmp.Diff(c.want, runEvents(e)); d != "" {
+		if d := cmp.Diff(c.want, jobRunEvents(e)); d != "" {
 			t.Errorf("%s: %s", name, d)
 		}
 	}

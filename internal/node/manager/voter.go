@@ -53,18 +53,18 @@ func (m *Manager) AbortJoin(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
 
-	return m.askOthers(ctx, pathResign, resignRequest{Forget: true})
+	return m.callOtherManagers(ctx, pathResign, resignRequest{Forget: true})
 }
 
 // LacksVote reports whether this manager still has to call [Manager.JoinRaft]: it knew of other managers when it was
 // opened, and it is not a voter.
 func (m *Manager) LacksVote() bool {
 	servers, err := m.raft.Servers()
-	return err == nil && lacksVote(m.cfg.NodeID, m.cfg.Managers, servers)
+	return err == nil && needsVote(m.cfg.NodeID, m.cfg.Managers, servers)
 }
 
-// lacksVote says whether a manager knows of others and not of a vote of its own.
-func lacksVote(id string, known []swarm.Peer, servers []consensus.Server) bool {
+// needsVote says whether a manager knows of others and not of a vote of its own.
+func needsVote(id string, known []swarm.Peer, servers []consensus.Server) bool {
 	others := slices.ContainsFunc(known, func(p swarm.Peer) bool { return p.NodeID != id })
 	return others && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id && s.Voter })
 }
@@ -80,7 +80,7 @@ func (m *Manager) handleVoter(w http.ResponseWriter, r *http.Request) {
 
 // addVoter makes a manager that has its certificate a member of the consensus.
 func (m *Manager) addVoter(ctx context.Context, req voterRequest) error {
-	return m.onLeader(ctx, func(ctx context.Context) error {
+	return m.runOnLeader(ctx, func(ctx context.Context) error {
 		node, ok := store.Get[*cluster.Node](m.store.Snapshot(), req.NodeID)
 		if !ok || node.Spec.Role != swarm.NodeRoleManager {
 			return errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a manager of this swarm")
@@ -92,7 +92,7 @@ func (m *Manager) addVoter(ctx context.Context, req voterRequest) error {
 			defer cancel()
 		}
 
-		if id, err := m.peers.at(ctx, req.Addr); err != nil || id != req.NodeID {
+		if id, err := m.peers.identify(ctx, req.Addr); err != nil || id != req.NodeID {
 			if err == nil {
 				err = errors.New("that is node " + id)
 			}

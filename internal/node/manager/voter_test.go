@@ -21,7 +21,7 @@ func TestWhoAsksForAVoteAfterARestart(t *testing.T) {
 		"one that heard nothing": {both, nil, true},
 		"the first one":          {[]swarm.Peer{{NodeID: "m2"}}, nil, false},
 	} {
-		if got := lacksVote("m2", tc.known, tc.servers); got != tc.want {
+		if got := needsVote("m2", tc.known, tc.servers); got != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

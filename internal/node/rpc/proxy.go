@@ -11,13 +11,13 @@ import (
 )
 
 // NewProxy passes a request on over a link.
-func NewProxy(l http.RoundTripper, path string) *httputil.ReverseProxy {
+func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "node", "node"
 			p.Out.URL.Path, p.Out.URL.RawPath = path, ""
 		},
-		Transport:      l,
+		Transport:      transport,
 		FlushInterval:  -1,
 		ModifyResponse: ExplainBrokenStream,
 		ErrorHandler:   func(w http.ResponseWriter, _ *http.Request, err error) { RespondUnavailable(w, err.Error()) },
@@ -29,7 +29,7 @@ func NewProxy(l http.RoundTripper, path string) *httputil.ReverseProxy {
 func ExplainBrokenStream(resp *http.Response) error {
 	rwc, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode == http.StatusSwitchingProtocols && ok {
-		resp.Body = &breakable{
+		resp.Body = &hijackedStream{
 			ReadWriteCloser: rwc,
 			muxed:           resp.Header.Get("Content-Type") == types.MediaTypeMultiplexedStream,
 		}
@@ -37,27 +37,27 @@ func ExplainBrokenStream(resp *http.Response) error {
 	return nil
 }
 
-// breakable is a hijacked stream from a node. It is read by one goroutine.
-type breakable struct {
+// hijackedStream is a hijacked stream from a node. It is read by one goroutine.
+type hijackedStream struct {
 	io.ReadWriteCloser
-	muxed bool
-	last  []byte // what is still to be said
-	err   error
+	muxed   bool
+	trailer []byte // what is still to be said
+	err     error
 }
 
 // Read reads from the node and, when that fails, the reason.
-func (b *breakable) Read(p []byte) (int, error) {
-	if b.err == nil {
-		n, err := b.ReadWriteCloser.Read(p)
+func (s *hijackedStream) Read(p []byte) (int, error) {
+	if s.err == nil {
+		n, err := s.ReadWriteCloser.Read(p)
 		if err == nil || err == io.EOF || errors.Is(err, context.Canceled) {
 			return n, err
 		}
 
-		b.err = err
-		b.last = []byte("\r\nshoal: the stream broke off: " + err.Error() + "\r\n")
-		if b.muxed { // a frame on stderr, see httpapi
-			head := []byte{2, 0, 0, 0, 0, 0, byte(len(b.last) >> 8), byte(len(b.last))}
-			b.last = append(head, b.last...)
+		s.err = err
+		s.trailer = []byte("\r\nshoal: the stream broke off: " + err.Error() + "\r\n")
+		if s.muxed { // a frame on stderr, see httpapi
+			head := []byte{2, 0, 0, 0, 0, 0, byte(len(s.trailer) >> 8), byte(len(s.trailer))}
+			s.trailer = append(head, s.trailer...)
 		}
 
 		if n > 0 {
@@ -65,18 +65,18 @@ func (b *breakable) Read(p []byte) (int, error) {
 		}
 	}
 
-	if len(b.last) == 0 {
-		return 0, b.err
+	if len(s.trailer) == 0 {
+		return 0, s.err
 	}
 
-	n := copy(p, b.last)
-	b.last = b.last[n:]
+	n := copy(p, s.trailer)
+	s.trailer = s.trailer[n:]
 	return n, nil
 }
 
 // CloseWrite ends the direction to the node.
-func (b *breakable) CloseWrite() error {
-	if c, ok := b.ReadWriteCloser.(interface{ CloseWrite() error }); ok {
+func (s *hijackedStream) CloseWrite() error {
+	if c, ok := s.ReadWriteCloser.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()
 	}
 	return nil

@@ -43,8 +43,8 @@ func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
 	return err == nil
 }
 
-// classes are the error classes that travel between nodes, as HTTP statuses.
-var classes = []struct {
+// errorClasses are the error classes that travel between nodes, as HTTP statuses.
+var errorClasses = []struct {
 	status int
 	class  interface {
 		error
@@ -63,7 +63,7 @@ func Respond(w http.ResponseWriter, v any, err error) {
 	status := http.StatusOK
 	if err != nil {
 		status = http.StatusInternalServerError
-		for _, c := range classes {
+		for _, c := range errorClasses {
 			if errors.Is(err, c.class) {
 				status = c.status
 			}
@@ -97,9 +97,9 @@ func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	once.SetHeader(req)
 	resp, err := c.Do(req)
 	if err != nil {
-		var where *url.Error
-		if errors.As(err, &where) {
-			return where.Err // the URL says nothing: the connection chose the peer
+		var urlErr *url.Error
+		if errors.As(err, &urlErr) {
+			return urlErr.Err // the URL says nothing: the connection chose the peer
 		}
 
 		return err
@@ -117,7 +117,7 @@ func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 			e.Message = fmt.Sprintf("the manager answered %s", resp.Status)
 		}
 
-		for _, c := range classes {
+		for _, c := range errorClasses {
 			if c.status == resp.StatusCode {
 				return c.class.WithMessage(e.Message)
 			}

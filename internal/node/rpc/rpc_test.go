@@ -9,10 +9,10 @@ import (
 )
 
 func TestRefusalsTravelWithTheirClassAndWords(t *testing.T) {
-	for _, class := range classes {
+	for _, class := range errorClasses {
 		want := class.class.WithMessage("no: " + class.class.Error())
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { Respond(w, nil, want) }))
-		client := &http.Client{Transport: rewrite{srv.URL}}
+		client := &http.Client{Transport: redirectTransport{srv.URL}}
 		err := Post(t.Context(), client, "/x", struct{}{}, nil)
 		srv.Close()
 		if !errors.Is(err, class.class) || err.Error() != want.Error() {
@@ -21,10 +21,10 @@ func TestRefusalsTravelWithTheirClassAndWords(t *testing.T) {
 	}
 }
 
-// rewrite sends every request to one server.
-type rewrite struct{ to string }
+// redirectTransport sends every request to one server.
+type redirectTransport struct{ to string }
 
-func (t rewrite) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t redirectTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.URL.Host = strings.TrimPrefix(t.to, "http://")
 	return http.DefaultTransport.RoundTrip(r)
 }

@@ -19,7 +19,7 @@ import (
 // ends at the first refusal, as the client does.
 func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page string) error {
 	send := func(path string, body any) error {
-		a, err := h.ask(ctx, http.MethodPost, path, body)
+		a, err := h.request(ctx, http.MethodPost, path, body)
 		if err == nil && a.status >= http.StatusMultipleChoices {
 			err = fmt.Errorf("%s: %d %s", path, a.status, a.message())
 		}
@@ -66,19 +66,19 @@ func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page str
 // The leader dies at one write or another of a stack's deploy: the client is told, and the same deploy again completes it,
 // with one new version of the file that has changed.
 func TestTheLeaderDiesInADeploy(t *testing.T) {
-	every := int64(1)
+	stride := int64(1)
 	if testing.Short() {
-		every = 3
+		stride = 3
 	}
 
-	for write := int64(1); write <= 7; write += every {
-		scenario(t, 3, 1, func(t *testing.T, w *world) {
-			services := []swarm.ServiceSpec{(&load{w: w}).spec("shop_a", "x", 2), (&load{w: w}).spec("shop_b", "x", 2)}
+	for write := int64(1); write <= 7; write += stride {
+		runScenario(t, 3, 1, func(t *testing.T, w *world) {
+			services := []swarm.ServiceSpec{(&workload{world: w}).spec("shop_a", "x", 2), (&workload{world: w}).spec("shop_b", "x", 2)}
 			again := func(page string) {
 				t.Helper()
 				var err error
-				for began := time.Now(); time.Since(began) < time.Minute; pass(100 * time.Millisecond) {
-					for _, h := range w.up() {
+				for began := time.Now(); time.Since(began) < time.Minute; advanceTime(100 * time.Millisecond) {
+					for _, h := range w.runningHosts() {
 						if err = deploy(t.Context(), h, services, page); err == nil {
 							return
 						}
@@ -89,7 +89,7 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 			}
 			again("one")
 			w.mustSettle(t)
-			leader := w.mustLead(t)
+			leader := w.waitForLeader(t)
 			leader.crashAt.Store(write)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			err := deploy(ctx, leader, services, "two")
@@ -100,8 +100,8 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 			again("two")
 			w.mustSettle(t)
 			page, ok := w.snapshot().ConfigByName("shop_page")
-			if !ok || page.NumberOf() != 2 || string(page.Spec.Data) != "two" || w.users(page.ID) != len(services) {
-				t.Errorf("write %d, %v: %+v, used by %d", write, err, page, w.users(page.ID))
+			if !ok || page.NumberOf() != 2 || string(page.Spec.Data) != "two" || w.countServicesUsing(page.ID) != len(services) {
+				t.Errorf("write %d, %v: %+v, used by %d", write, err, page, w.countServicesUsing(page.ID))
 			}
 
 			n := 0

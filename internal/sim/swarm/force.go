@@ -11,20 +11,20 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// comeBack bounds the time until a manager of the past that has met the new swarm is a worker of it.
-const comeBack = 90 * time.Second
+// rejoinTimeout bounds the time until a manager of the past that has met the new swarm is a worker of it.
+const rejoinTimeout = 90 * time.Second
 
-// within keeps the hosts of a schedule to those that there are.
-func within(faults []fault, hosts int) []fault {
+// clampHosts keeps the hosts of a schedule to those that there are.
+func clampHosts(faults []fault, hosts int) []fault {
 	for i := range faults {
 		f := &faults[i]
-		f.a %= hosts
-		if f.b %= hosts; f.b == f.a {
-			f.b = (f.a + 1) % hosts
+		f.host %= hosts
+		if f.otherHost %= hosts; f.otherHost == f.host {
+			f.otherHost = (f.host + 1) % hosts
 		}
 
-		for j := range f.set {
-			f.set[j] %= hosts
+		for j := range f.side {
+			f.side[j] %= hosts
 		}
 	}
 
@@ -34,10 +34,10 @@ func within(faults []fault, hosts int) []fault {
 // forceNewCluster takes all managers but one from the swarm for good and makes that one a swarm of its own. The others come
 // back then and must become its workers. What was acknowledged must be there: clients rest until every manager has it, as
 // nobody can ask more of a manager that is alone. It says whether there were managers to lose.
-func (w *world) forceNewCluster(work *load) bool {
+func (w *world) forceNewCluster(work *workload) bool {
 	work.paused.Store(true)
 	defer work.paused.Store(false)
-	time.Sleep(patience) // what was asked is answered by then
+	time.Sleep(requestTimeout) // what was asked is answered by then
 	w.settle()
 	var managers []*host
 	for n := range store.List[*cluster.Node](w.snapshot()) {
@@ -55,12 +55,12 @@ func (w *world) forceNewCluster(work *load) bool {
 
 	rng := rand.New(rand.NewPCG(w.seed, 0xf04ce))
 	rng.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
-	left, lost := managers[0], managers[1:]
-	w.note("%s loses the other managers for good", left.name)
+	survivor, lost := managers[0], managers[1:]
+	w.tracef("%s loses the other managers for good", survivor.name)
 	w.mu.Lock()
 	w.stats.Forced++
 	for _, h := range lost {
-		h.retire = true
+		h.superseded = true
 	}
 	w.mu.Unlock()
 
@@ -68,12 +68,12 @@ func (w *world) forceNewCluster(work *load) bool {
 		h.crash(rng.IntN(2) == 0)
 	}
 
-	time.Sleep(between(rng, time.Second, 8*time.Second))
+	time.Sleep(randomDuration(rng, time.Second, 8*time.Second))
 	w.mu.Lock()
-	w.forcing = left
+	w.forcing = survivor
 	w.mu.Unlock()
-	if err := w.init(left, true); err != nil {
-		w.violate("--force-new-cluster on %s: %v", left.name, err)
+	if err := w.initSwarm(survivor, true); err != nil {
+		w.failf("--force-new-cluster on %s: %v", survivor.name, err)
 		return false
 	}
 
@@ -82,26 +82,26 @@ func (w *world) forceNewCluster(work *load) bool {
 		h.start()
 		began := time.Now()
 		for !w.isWorker(h) {
-			if time.Since(began) > comeBack {
-				w.violate("%s is not a worker of the new swarm %v after it came back", h.name, comeBack)
+			if time.Since(began) > rejoinTimeout {
+				w.failf("%s is not a worker of the new swarm %v after it came back", h.name, rejoinTimeout)
 				return false
 			}
 
-			time.Sleep(glance)
+			time.Sleep(pollInterval)
 		}
 
 		w.mu.Lock()
-		h.retire = false
+		h.superseded = false
 		w.mu.Unlock()
 	}
 
 	for _, h := range lost {
 		if rng.IntN(4) > 0 {
-			w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
+			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 		}
 	}
 
-	time.Sleep(between(rng, 0, 5*time.Second))
+	time.Sleep(randomDuration(rng, 0, 5*time.Second))
 	return true
 }
 

@@ -9,51 +9,51 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// kind is a verb of the control API.
-type kind int
+// opKind is a verb of the control API.
+type opKind int
 
 const (
-	create kind = iota
-	inspect
-	update
-	remove
+	opCreate opKind = iota
+	opInspect
+	opUpdate
+	opRemove
 )
 
-func (k kind) String() string { return [...]string{"create", "inspect", "update", "remove"}[k] }
+func (k opKind) String() string { return [...]string{"create", "inspect", "update", "remove"}[k] }
 
-// result is what a request's answer says.
-type result int
+// outcome is what a request's answer says.
+type outcome int
 
 const (
-	done    result = iota
-	missing        // there is no such service
-	taken          // the name is in use
-	passed         // the version is an old one
-	unknown        // nobody knows what became of it
+	outcomeOK            outcome = iota
+	outcomeNotFound              // there is no such service
+	outcomeExists                // the name is in use
+	outcomeOutOfSequence         // the version is an old one
+	outcomeUnknown               // nobody knows what became of it
 )
 
-func (r result) String() string {
+func (r outcome) String() string {
 	return [...]string{"done", "not found", "exists already", "out of sequence", "unknown"}[r]
 }
 
 // input is one request about the service of a name. Every value is written once, so a value stands for a version.
 type input struct {
-	kind   kind
+	kind   opKind
 	value  string // that is written
 	expect string // update: the value of the version that the request names
 }
 
 type output struct {
-	result result
+	result outcome
 	value  string // inspect: what was read
 }
 
 // history is what clients asked and heard. It is safe for concurrent use.
 type history struct {
-	mu   sync.Mutex
-	tick int64
-	byID map[string]string // "ID@version" -> value, as they were read
-	ops  map[string][]porcupine.Operation
+	mu             sync.Mutex
+	tick           int64
+	valueByVersion map[string]string // "ID@version" -> value, as they were read
+	ops            map[string][]porcupine.Operation
 	// counts
 	acked, reads, stale, refused, lost int
 }
@@ -71,11 +71,11 @@ func (h *history) end(client int, host, name string, call int64, in input, out o
 	defer h.mu.Unlock()
 	h.tick++
 	switch {
-	case out.result == unknown && in.kind == inspect:
+	case out.result == outcomeUnknown && in.kind == opInspect:
 		return
-	case out.result == unknown:
+	case out.result == outcomeUnknown:
 		h.lost++
-	case in.kind == inspect:
+	case in.kind == opInspect:
 		h.reads++
 	default:
 		h.acked++
@@ -91,58 +91,58 @@ func (h *history) end(client int, host, name string, call int64, in input, out o
 	})
 }
 
-// saw checks that a version has one value only.
-func (h *history) saw(id string, version uint64, value string) error {
+// checkVersion checks that a version has one value only.
+func (h *history) checkVersion(id string, version uint64, value string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	key := fmt.Sprintf("%s@%d", id, version)
-	if had, ok := h.byID[key]; ok && had != value {
+	if had, ok := h.valueByVersion[key]; ok && had != value {
 		return fmt.Errorf("service %s has two values at version %d: %q and %q", id, version, had, value)
 	}
-	h.byID[key] = value
+	h.valueByVersion[key] = value
 	return nil
 }
 
-// service is the model: a name's service, or none.
-type service struct {
+// serviceState is the model: a name's service, or none.
+type serviceState struct {
 	exists bool
 	value  string
 }
 
-// model says what a service may answer when requests follow each other.
-func model() porcupine.Model {
+// serviceModel says what a service may answer when requests follow each other.
+func serviceModel() porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return service{} },
-		Step: func(state, in, out any) (bool, any) { return step(state.(service), in.(input), out.(output)) },
+		Init: func() any { return serviceState{} },
+		Step: func(state, in, out any) (bool, any) { return stepModel(state.(serviceState), in.(input), out.(output)) },
 		DescribeOperation: func(in, out any) string {
 			return fmt.Sprintf("%v -> %v", in, out)
 		},
 	}
 }
 
-// step is a request. One of unknown outcome takes effect at its place in the order, which may be the last.
-func step(s service, in input, out output) (bool, service) {
-	if in.kind == inspect {
-		return out == output{result: missing} && !s.exists || out.result == done && s.exists && out.value == s.value, s
+// stepModel is a request. One of unknown outcome takes effect at its place in the order, which may be the last.
+func stepModel(s serviceState, in input, out output) (bool, serviceState) {
+	if in.kind == opInspect {
+		return out == output{result: outcomeNotFound} && !s.exists || out.result == outcomeOK && s.exists && out.value == s.value, s
 	}
 
-	want, next := done, service{true, in.value}
+	want, next := outcomeOK, serviceState{true, in.value}
 	switch {
-	case in.kind == create && s.exists:
-		want, next = taken, s
-	case in.kind != create && !s.exists:
-		want, next = missing, s
-	case in.kind == update && in.expect != s.value:
-		want, next = passed, s
-	case in.kind == remove:
-		next = service{}
+	case in.kind == opCreate && s.exists:
+		want, next = outcomeExists, s
+	case in.kind != opCreate && !s.exists:
+		want, next = outcomeNotFound, s
+	case in.kind == opUpdate && in.expect != s.value:
+		want, next = outcomeOutOfSequence, s
+	case in.kind == opRemove:
+		next = serviceState{}
 	}
 
-	return out.result == want || out.result == unknown, next
+	return out.result == want || out.result == outcomeUnknown, next
 }
 
-// checkTime bounds the search for an order, in real time.
-const checkTime = 20 * time.Second
+// checkTimeout bounds the search for an order, in real time.
+const checkTimeout = 20 * time.Second
 
 // check says which service's history no order explains. It must not be called in a bubble: it uses real time.
 func (h *history) check() error {
@@ -152,23 +152,23 @@ func (h *history) check() error {
 		ops = slices.Clone(ops)
 		end := h.tick + 1
 		for i := range ops {
-			if ops[i].Output.(output).result == unknown {
+			if ops[i].Output.(output).result == outcomeUnknown {
 				ops[i].Return = end // it may take effect whenever
 			}
 		}
 
-		switch porcupine.CheckOperationsTimeout(model(), ops, checkTime) {
+		switch porcupine.CheckOperationsTimeout(serviceModel(), ops, checkTimeout) {
 		case porcupine.Illegal:
-			return fmt.Errorf("the history of service %s is not linearizable:\n%s", name, describe(ops))
+			return fmt.Errorf("the history of service %s is not linearizable:\n%s", name, formatOperations(ops))
 		case porcupine.Unknown:
-			return fmt.Errorf("the history of service %s, %d requests, was not checked in %v", name, len(ops), checkTime)
+			return fmt.Errorf("the history of service %s, %d requests, was not checked in %v", name, len(ops), checkTimeout)
 		}
 	}
 
 	return nil
 }
 
-func describe(ops []porcupine.Operation) string {
+func formatOperations(ops []porcupine.Operation) string {
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 	var s string
 	for _, o := range ops {

@@ -30,46 +30,46 @@ import (
 
 // host is a machine: its disk, its containers and, while it runs, its daemon.
 type host struct {
-	w    *world
-	name string
-	ip   string
+	world *world
+	name  string
+	ip    string
 
-	mu     sync.Mutex
-	disk   string // the folder of its data, another one after each crash
-	disks  int
-	engine *enginefake.Engine // nil without power
-	kernel *networkfake.Network
-	nodeID string // in the swarm; "" before it is in one
-	life   *life  // nil while the daemon is down
-	last   *life  // the latest
-	retire bool   // it belongs to a history that was cut: its log is not compared any more
+	mu         sync.Mutex
+	disk       string // the folder of its data, another one after each crash
+	diskCopies int
+	engine     *enginefake.Engine // nil without power
+	kernel     *networkfake.Network
+	nodeID     string   // in the swarm; "" before it is in one
+	proc       *process // nil while the daemon is down
+	lastProc   *process // the latest
+	superseded bool     // it belongs to a history that was cut: its log is not compared any more
 
 	// crashAt is the number of writes to the disk after which the host crashes; 0 is never.
 	crashAt atomic.Int64
 	diskLag atomic.Int64 // nanoseconds that a write takes
 	// entryLag is how many nanoseconds more a write of entries takes: votes are quick, and what is decided is not.
-	entryLag atomic.Int64
-	full     atomic.Bool  // entries cannot be written
-	clock    atomic.Int64 // nanoseconds that the host's clock is ahead
+	entryLag    atomic.Int64
+	diskFull    atomic.Bool  // entries cannot be written
+	clockOffset atomic.Int64 // nanoseconds that the host's clock is ahead
 }
 
-// life is one run of a daemon.
-type life struct {
-	host   *host
-	cancel context.CancelFunc
-	dead   chan struct{} // closed when nothing of it counts any more
-	kept   chan struct{} // closed then, too, once the disk is kept as it was
-	done   chan struct{} // closed when all of it has ended
-	ready  chan struct{} // closed when the API is there
-	api    http.Handler
-	err    error
-	store  atomic.Pointer[store.Store] // of its part as a manager, as far as anything was applied
-	once   sync.Once
+// process is one run of a daemon.
+type process struct {
+	host      *host
+	cancel    context.CancelFunc
+	dead      chan struct{} // closed when nothing of it counts any more
+	diskSaved chan struct{} // closed then, too, once the disk is kept as it was
+	done      chan struct{} // closed when all of it has ended
+	ready     chan struct{} // closed when the API is there
+	api       http.Handler
+	err       error
+	store     atomic.Pointer[store.Store] // of its part as a manager, as far as anything was applied
+	once      sync.Once
 }
 
-func (l *life) isDead() bool {
+func (proc *process) isDead() bool {
 	select {
-	case <-l.dead:
+	case <-proc.dead:
 		return true
 	default:
 		return false
@@ -77,14 +77,14 @@ func (l *life) isDead() bool {
 }
 
 func newHost(w *world, i int) *host {
-	h := &host{w: w, name: fmt.Sprintf("h%d", i), ip: fmt.Sprintf("10.1.0.%d", i)}
-	h.disk = filepath.Join(w.o.Dir, h.name+"-0")
-	h.boot()
+	h := &host{world: w, name: fmt.Sprintf("h%d", i), ip: fmt.Sprintf("10.1.0.%d", i)}
+	h.disk = filepath.Join(w.opts.Dir, h.name+"-0")
+	h.powerOn()
 	return h
 }
 
-// boot gives the host power: an engine without a running container.
-func (h *host) boot() {
+// powerOn gives the host power: an engine without a running container.
+func (h *host) powerOn() {
 	h.mu.Lock()
 	h.kernel = &networkfake.Network{}
 	h.engine = enginefake.New()
@@ -92,22 +92,22 @@ func (h *host) boot() {
 	h.engine.PullTime, h.engine.StartTime = 50*time.Millisecond, 20*time.Millisecond
 	h.engine.Sandboxes = h.kernel
 	h.mu.Unlock()
-	h.w.net.alter(func() { h.w.net.up[h.ip] = true })
+	h.world.net.update(func() { h.world.net.up[h.ip] = true })
 }
 
 // start starts the daemon if it does not run, on a host that has power from then on.
 func (h *host) start() {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &life{
-		host:   h,
-		cancel: cancel,
-		dead:   make(chan struct{}),
-		kept:   make(chan struct{}),
-		done:   make(chan struct{}),
-		ready:  make(chan struct{}),
+	proc := &process{
+		host:      h,
+		cancel:    cancel,
+		dead:      make(chan struct{}),
+		diskSaved: make(chan struct{}),
+		done:      make(chan struct{}),
+		ready:     make(chan struct{}),
 	}
 	h.mu.Lock()
-	last, runs := h.last, h.life != nil
+	last, runs := h.lastProc, h.proc != nil
 	h.mu.Unlock()
 	if runs {
 		cancel()
@@ -119,89 +119,89 @@ func (h *host) start() {
 	}
 
 	h.mu.Lock()
-	if h.life != nil { // somebody else was quicker
+	if h.proc != nil { // somebody else was quicker
 		h.mu.Unlock()
 		cancel()
 		return
 	}
 
-	h.life, h.last = l, l
+	h.proc, h.lastProc = proc, proc
 	h.mu.Unlock()
-	if h.machine() == nil {
-		h.boot()
+	if h.currentEngine() == nil {
+		h.powerOn()
 	}
 
 	h.mu.Lock()
 	machine := node.Machine{
-		Engine: machineEngine{h.engine}, Kernel: machineKernel{h.kernel}, Probe: probe{l},
-		Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return h.w.net.dial(ctx, l, addr) },
-		Listen: func(addr string) (net.Listener, error) { return h.w.net.listen(l, addr) },
-		Clock:  func() time.Time { return time.Now().Add(time.Duration(h.clock.Load())) },
+		Engine: machineEngine{h.engine}, Kernel: machineKernel{h.kernel}, Probe: logProbe{proc},
+		Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return h.world.net.dial(ctx, proc, addr) },
+		Listen: func(addr string) (net.Listener, error) { return h.world.net.listen(proc, addr) },
+		Clock:  func() time.Time { return time.Now().Add(time.Duration(h.clockOffset.Load())) },
 	}
 	disk := h.disk
 	h.mu.Unlock()
 	go func() {
-		defer close(l.done)
-		l.err = node.RunOn(ctx, machine, config.Config{DataRoot: disk}, h.w.logger(h), func(api http.Handler) {
-			l.api = api
-			close(l.ready)
+		defer close(proc.done)
+		proc.err = node.RunOn(ctx, machine, config.Config{DataRoot: disk}, h.world.logger(h), func(api http.Handler) {
+			proc.api = api
+			close(proc.ready)
 		})
-		if l.err != nil && !l.isDead() {
-			h.w.violate("the daemon of %s ended: %v", h.name, l.err)
+		if proc.err != nil && !proc.isDead() {
+			h.world.failf("the daemon of %s ended: %v", h.name, proc.err)
 		}
 	}()
 }
 
-// alive returns the daemon that runs, nil if none does.
-func (h *host) alive() *life {
+// daemon returns the daemon that runs, nil if none does.
+func (h *host) daemon() *process {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.life
+	return h.proc
 }
 
 // stop ends the daemon as a package update does; its containers go on.
 func (h *host) stop() {
-	l := h.alive()
-	if l == nil {
+	proc := h.daemon()
+	if proc == nil {
 		return
 	}
 
 	h.mu.Lock()
-	h.life = nil
+	h.proc = nil
 	h.mu.Unlock()
-	l.once.Do(func() {
-		close(l.dead)
-		close(l.kept)
+	proc.once.Do(func() {
+		close(proc.dead)
+		close(proc.diskSaved)
 	})
-	l.cancel()
-	<-l.done
-	h.w.net.kill(l)
+	proc.cancel()
+	<-proc.done
+	h.world.net.closeSockets(proc)
 }
 
 // crash ends the daemon in the middle of whatever it does: nothing that it does from now on reaches its disk or
 // another host. With power, the whole host is gone: its containers, and its kernel, which would reset connections.
-func (h *host) crash(power bool) {
-	l := h.alive()
-	if l == nil {
+func (h *host) crash(powerLoss bool) {
+	proc := h.daemon()
+	if proc == nil {
 		return
 	}
 
-	h.crashLife(l)
-	if power {
-		h.w.net.alter(func() { h.w.net.up[h.ip] = false })
-		h.machine().Close()
+	h.crashProcess(proc)
+	if powerLoss {
+		h.world.net.update(func() { h.world.net.up[h.ip] = false })
+		h.currentEngine().Close()
 	}
 
-	<-l.done
-	if power {
+	<-proc.done
+	if powerLoss {
 		h.mu.Lock()
 		h.engine = nil
 		h.mu.Unlock()
 	}
 }
 
-// machine is the host's engine; nil without power.
-func (h *host) machine() *enginefake.Engine {
+// currentEngine is the host's engine; nil without power.
+func (h *host) currentEngine() *enginefake.Engine {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.engine
@@ -219,23 +219,23 @@ func (h *host) setID(id string) {
 	h.nodeID = id
 }
 
-// crashLife cuts a daemon off from the world. It is also called by the daemon's own goroutines.
-func (h *host) crashLife(l *life) {
-	l.once.Do(func() {
-		close(l.dead)
+// crashProcess cuts a daemon off from the world. It is also called by the daemon's own goroutines.
+func (h *host) crashProcess(proc *process) {
+	proc.once.Do(func() {
+		close(proc.dead)
 		h.mu.Lock()
-		h.life = nil
-		h.disks++
-		to := filepath.Join(h.w.o.Dir, fmt.Sprintf("%s-%d", h.name, h.disks))
+		h.proc = nil
+		h.diskCopies++
+		to := filepath.Join(h.world.opts.Dir, fmt.Sprintf("%s-%d", h.name, h.diskCopies))
 		if err := copyTree(h.disk, to); err != nil {
-			h.w.violate("copying the disk of %s: %v", h.name, err)
+			h.world.failf("copying the disk of %s: %v", h.name, err)
 		}
 
 		h.disk = to
 		h.mu.Unlock()
-		close(l.kept)
-		h.w.net.kill(l)
-		l.cancel()
+		close(proc.diskSaved)
+		h.world.net.closeSockets(proc)
+		proc.cancel()
 	})
 }
 
@@ -270,8 +270,8 @@ func copyTree(from, to string) error {
 	})
 }
 
-// page is the unit in which a file system leaves out what was never written.
-const page = 4096
+// pageSize is the unit in which a file system leaves out what was never written.
+const pageSize = 4096
 
 // writeSparse writes a file without its empty pages, of which a log's file has megabytes.
 func writeSparse(name string, data []byte) (err error) {
@@ -281,9 +281,9 @@ func writeSparse(name string, data []byte) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 
-	var empty [page]byte
-	for at := 0; at < len(data); at += page {
-		if p := data[at:min(at+page, len(data))]; !bytes.Equal(p, empty[:len(p)]) {
+	var empty [pageSize]byte
+	for at := 0; at < len(data); at += pageSize {
+		if p := data[at:min(at+pageSize, len(data))]; !bytes.Equal(p, empty[:len(p)]) {
 			if _, err := f.WriteAt(p, int64(at)); err != nil {
 				return err
 			}
@@ -293,15 +293,15 @@ func writeSparse(name string, data []byte) (err error) {
 	return f.Truncate(int64(len(data)))
 }
 
-// answer is what the API said.
-type answer struct {
+// response is what the API said.
+type response struct {
 	status int
 	body   []byte
 	stale  bool
 }
 
 // message is the text of an error.
-func (a answer) message() string {
+func (a response) message() string {
 	var m struct{ Message string }
 	if json.Unmarshal(a.body, &m) != nil {
 		return string(a.body)
@@ -313,26 +313,26 @@ var errDied = errors.New("the daemon died before it answered")
 
 var errDown = errors.New("the daemon is down")
 
-// ask asks the host's own API, as a client on the host does. An error says that nothing is known of what became of it.
-func (h *host) ask(ctx context.Context, method, path string, body any) (answer, error) {
-	l := h.alive()
-	if l == nil {
-		return answer{}, errDown
+// request asks the host's own API, as a client on the host does. An error says that nothing is known of what became of it.
+func (h *host) request(ctx context.Context, method, path string, body any) (response, error) {
+	proc := h.daemon()
+	if proc == nil {
+		return response{}, errDown
 	}
 
 	select {
-	case <-l.ready:
-	case <-l.dead:
-		return answer{}, errDown
+	case <-proc.ready:
+	case <-proc.dead:
+		return response{}, errDown
 	case <-ctx.Done():
-		return answer{}, ctx.Err()
+		return response{}, ctx.Err()
 	}
 
 	var in io.Reader = http.NoBody
 	if body != nil {
 		data, err := json.Marshal(body)
 		if err != nil {
-			return answer{}, err
+			return response{}, err
 		}
 
 		in = bytes.NewReader(data)
@@ -346,29 +346,29 @@ func (h *host) ask(ctx context.Context, method, path string, body any) (answer, 
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		l.api.ServeHTTP(rec, r)
+		proc.api.ServeHTTP(rec, r)
 	}()
 	select {
 	case <-served:
-	case <-l.dead:
-		<-l.kept // a request that ends cleans up, which a crash does not
+	case <-proc.dead:
+		<-proc.diskSaved // a request that ends cleans up, which a crash does not
 		cancel()
 		<-served
 	}
 
-	if l.isDead() {
-		return answer{}, errDied
+	if proc.isDead() {
+		return response{}, errDied
 	}
 	if ctx.Err() != nil {
-		return answer{}, ctx.Err()
+		return response{}, ctx.Err()
 	}
 
-	return answer{rec.Code, rec.Body.Bytes(), rec.Header().Get(node.StaleHeader) != ""}, nil
+	return response{rec.Code, rec.Body.Bytes(), rec.Header().Get(node.StaleHeader) != ""}, nil
 }
 
 // get decodes an answer.
 func (h *host) get(ctx context.Context, path string, out any) error {
-	a, err := h.ask(ctx, http.MethodGet, path, nil)
+	a, err := h.request(ctx, http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}
@@ -378,17 +378,17 @@ func (h *host) get(ctx context.Context, path string, out any) error {
 	return json.Unmarshal(a.body, out)
 }
 
-// running are the containers of tasks that run on the host, by task.
-func (h *host) running() map[string]container.Summary {
+// runningTasks are the containers of tasks that run on the host, by task.
+func (h *host) runningTasks() map[string]container.Summary {
 	out := map[string]container.Summary{}
-	e := h.machine()
+	e := h.currentEngine()
 	if e == nil {
 		return out
 	}
 
 	list, err := e.List(context.Background(), engine.ListOptions{Filters: map[string][]string{"label": {"com.docker.swarm.task.id"}}})
 	if err != nil {
-		h.w.violate("listing the containers of %s: %v", h.name, err)
+		h.world.failf("listing the containers of %s: %v", h.name, err)
 	}
 
 	for _, c := range list {
@@ -408,13 +408,13 @@ type machineKernel struct{ *networkfake.Network }
 func (machineKernel) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (machineKernel) Close() error                  { return nil }
 
-// probe is the host's disk and the auditor's ear.
-type probe struct{ l *life }
+// logProbe is the host's disk and the auditor's ear.
+type logProbe struct{ proc *process }
 
-var _ consensus.Probe = probe{}
+var _ consensus.Probe = logProbe{}
 
-func (p probe) BeforeWrite(w consensus.Write) error {
-	h := p.l.host
+func (p logProbe) BeforeWrite(w consensus.Write) error {
+	h := p.proc.host
 	lag := h.diskLag.Load()
 	if len(w.Entries) > 0 {
 		lag += h.entryLag.Load()
@@ -424,33 +424,33 @@ func (p probe) BeforeWrite(w consensus.Write) error {
 		time.Sleep(time.Duration(lag))
 	}
 
-	p.count()
-	if h.full.Load() && len(w.Entries) > 0 {
+	p.countWrite()
+	if h.diskFull.Load() && len(w.Entries) > 0 {
 		return errors.New("no space left on device")
 	}
 
 	return nil
 }
 
-func (p probe) AfterWrite(consensus.Write) { p.count() }
+func (p logProbe) AfterWrite(consensus.Write) { p.countWrite() }
 
-// count crashes the host if that was planned for this write.
-func (p probe) count() {
-	if p.l.isDead() {
+// countWrite crashes the host if that was planned for this write.
+func (p logProbe) countWrite() {
+	if p.proc.isDead() {
 		return
 	}
-	if h := p.l.host; h.crashAt.Load() > 0 && h.crashAt.Add(-1) == 0 {
-		h.w.note("%s crashes in the middle of a write", h.name)
-		h.crashLife(p.l)
+	if h := p.proc.host; h.crashAt.Load() > 0 && h.crashAt.Add(-1) == 0 {
+		h.world.tracef("%s crashes in the middle of a write", h.name)
+		h.crashProcess(p.proc)
 	}
 }
 
-func (p probe) Applied(s *store.Store, index uint64, entry []byte) {
-	p.l.store.Store(s)
-	p.l.host.w.applied(p.l, index, entry)
+func (p logProbe) Applied(s *store.Store, index uint64, entry []byte) {
+	p.proc.store.Store(s)
+	p.proc.host.world.onApplied(p.proc, index, entry)
 }
 
-func (p probe) Restored(s *store.Store) {
-	p.l.store.Store(s)
-	p.l.host.w.restored(p.l, s)
+func (p logProbe) Restored(s *store.Store) {
+	p.proc.store.Store(s)
+	p.proc.host.world.onRestored(p.proc, s)
 }

@@ -18,18 +18,18 @@ import (
 
 // A worker's host may have a program on the port that managers use. Promoting it must not cost the swarm the node.
 func TestAPromotionWhosePortIsTaken(t *testing.T) {
-	scenario(t, 1, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 4)
+	runScenario(t, 1, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 4)
 		w.mustSettle(t)
 		before := w.containers()
 		h := w.hosts[1]
-		other, err := w.net.listen(h.alive(), "0.0.0.0:2377")
+		other, err := w.net.listen(h.daemon(), "0.0.0.0:2377")
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
-		pass(20 * time.Second)
+		w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
+		advanceTime(20 * time.Second)
 		var n swarm.Node
 		if err := w.hosts[0].get(t.Context(), "/nodes/"+h.id(), &n); err != nil || n.Status.State != swarm.NodeStateReady {
 			t.Errorf("the node is %s, %v", n.Status.State, err)
@@ -54,7 +54,7 @@ func TestAPromotionWhosePortIsTaken(t *testing.T) {
 		}
 
 		w.mustSettle(t)
-		if a, err := h.ask(t.Context(), http.MethodGet, "/nodes", nil); err != nil || a.status != http.StatusOK {
+		if a, err := h.request(t.Context(), http.MethodGet, "/nodes", nil); err != nil || a.status != http.StatusOK {
 			t.Errorf("the node is no manager: %d %v", a.status, err)
 		}
 	})
@@ -63,20 +63,20 @@ func TestAPromotionWhosePortIsTaken(t *testing.T) {
 // Whoever gives up a join may do so when the swarm counts on the new manager's vote already. Were that one to forget its
 // membership then, a swarm of two would lack a majority for ever. Found by seed 3712.
 func TestAJoinThatIsGivenUp(t *testing.T) {
-	scenario(t, 1, 1, func(t *testing.T, w *world) {
+	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		h := w.hosts[1]
 		for after := 10 * time.Millisecond; after < 700*time.Millisecond; after += 30 * time.Millisecond {
-			w.leave(h)
-			w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil)
+			w.leaveAndRejoin(h)
+			w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil)
 			r := swarm.JoinRequest{
 				ListenAddr:    "0.0.0.0:2377",
 				AdvertiseAddr: h.ip + ":2377",
 				JoinToken:     w.joinToken.Manager,
 				RemoteAddrs:   []string{w.hosts[0].ip + ":2377"},
 			}
-			_, err := w.do(h, after, http.MethodPost, "/swarm/join", r)
-			pass(5 * time.Second)
-			if a, err2 := w.do(w.hosts[0], patience, http.MethodPost, "/services/create", (&load{w: w}).spec(after.String(), after.String(), 0)); err2 != nil || a.status >= 300 {
+			_, err := w.call(h, after, http.MethodPost, "/swarm/join", r)
+			advanceTime(5 * time.Second)
+			if a, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", (&workload{world: w}).spec(after.String(), after.String(), 0)); err2 != nil || a.status >= 300 {
 				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v", after, err, a.status, a.message(), err2)
 			}
 		}
@@ -85,17 +85,17 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 
 // Of two managers the one that leads leaves. The other must not go on counting it: it would lack a majority for ever.
 func TestTheLeaderOfTwoLeaves(t *testing.T) {
-	scenario(t, 2, 0, func(t *testing.T, w *world) {
-		h := w.mustLead(t)
-		if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave", nil); err != nil || !strings.Contains(a.message(), "leaves 1 manager, of which 1 must be reachable") {
+	runScenario(t, 2, 0, func(t *testing.T, w *world) {
+		h := w.waitForLeader(t)
+		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil || !strings.Contains(a.message(), "leaves 1 manager, of which 1 must be reachable") {
 			t.Errorf("leaving without force: %d %s, %v", a.status, a.message(), err)
 		}
 
-		if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
+		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
 		}
 
-		if d := w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec("web", "web", 1), h); d > 5*time.Second {
+		if d := w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec("web", "web", 1), h); d > 5*time.Second {
 			t.Errorf("the other takes changes after %v", d)
 		}
 	})
@@ -104,17 +104,17 @@ func TestTheLeaderOfTwoLeaves(t *testing.T) {
 // A node that leaves says so: it is down and its tasks are replaced before a heartbeat of it could have been missed.
 func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 	for _, manager := range []bool{false, true} {
-		scenario(t, 3, 2, func(t *testing.T, w *world) {
-			w.create(t, "web", 5)
+		runScenario(t, 3, 2, func(t *testing.T, w *world) {
+			w.createService(t, "web", 5)
 			w.mustSettle(t)
-			leader := w.mustLead(t)
+			leader := w.waitForLeader(t)
 			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h != leader && w.isWorker(h) != manager })]
 			id := h.id()
-			if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
+			if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
 				t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
 			}
 
-			pass(1500 * time.Millisecond)
+			advanceTime(1500 * time.Millisecond)
 			var n swarm.Node
 			if err := leader.get(t.Context(), "/nodes/"+id, &n); err != nil || n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
 				t.Errorf("the node is %+v, %v", n.Status, err)
@@ -136,17 +136,17 @@ func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 
 // A manager that the others do not find where it says is refused, and leaves nothing in the swarm's records.
 func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
-	scenario(t, 1, 1, func(t *testing.T, w *world) {
+	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		h := w.hosts[1]
-		w.leave(h)
-		w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil)
+		w.leaveAndRejoin(h)
+		w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil)
 		r := swarm.JoinRequest{
 			ListenAddr:    "0.0.0.0:2377",
 			AdvertiseAddr: "10.9.9.9:2377",
 			JoinToken:     w.joinToken.Manager,
 			RemoteAddrs:   []string{w.hosts[0].ip + ":2377"},
 		}
-		if a, err := w.do(h, membership, http.MethodPost, "/swarm/join", r); err != nil || !strings.Contains(a.message(), "is not found at 10.9.9.9:2377") {
+		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r); err != nil || !strings.Contains(a.message(), "is not found at 10.9.9.9:2377") {
 			t.Errorf("%d %s, %v", a.status, a.message(), err)
 		}
 
@@ -166,11 +166,11 @@ func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
 // moby/moby#24132: certificates end while their nodes are off. Managers make themselves new ones, each alone, since none could
 // reach another without. A worker says what happened and the way back, and joins again.
 func TestCertificatesEndWhileAllAreOff(t *testing.T) {
-	scenarioWith(t, Options{Certificates: time.Hour}, 3, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 4)
+	runScenarioWith(t, runOptions{CertValidity: time.Hour}, 3, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 4)
 		w.mustSettle(t)
 		w.downFor(3*time.Hour, true, w.hosts...)
-		if d := w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec("after", "after", 1), w.hosts[3]); d > 10*time.Second {
+		if d := w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec("after", "after", 1), w.hosts[3]); d > 10*time.Second {
 			t.Errorf("the managers take changes after %v", d)
 		}
 
@@ -181,7 +181,7 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 			t.Errorf("the worker is %s and says %q, %v", info.Swarm.LocalNodeState, info.Swarm.Error, err)
 		}
 
-		if a, err := w.do(worker, membership, http.MethodPost, "/swarm/leave", nil); err != nil || a.status != http.StatusOK {
+		if a, err := w.call(worker, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("the worker does not leave: %s %v", a.message(), err)
 		}
 
@@ -196,18 +196,18 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 // While a host is off, every manager that it knows is replaced by another and has no power when it comes back. It finds the
 // new ones among the nodes that it knew.
 func TestEveryManagerIsReplacedWhileANodeIsOff(t *testing.T) {
-	scenario(t, 1, 2, func(t *testing.T, w *world) {
-		w.create(t, "web", 3)
+	runScenario(t, 1, 2, func(t *testing.T, w *world) {
+		w.createService(t, "web", 3)
 		w.mustSettle(t)
 		first, second, away := w.hosts[0], w.hosts[1], w.hosts[2]
 		away.crash(true)
-		w.setNode(second, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
-		pass(10 * time.Second)
-		w.setNode(first, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-		pass(10 * time.Second)
+		w.updateNode(second, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
+		advanceTime(10 * time.Second)
+		w.updateNode(first, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
+		advanceTime(10 * time.Second)
 		first.crash(true)
 		away.start()
-		pass(time.Minute)
+		advanceTime(time.Minute)
 		var n swarm.Node
 		if err := second.get(t.Context(), "/nodes/"+away.id(), &n); err != nil || n.Status.State != swarm.NodeStateReady {
 			t.Errorf("the node is %s, %v", n.Status.State, err)
@@ -221,26 +221,26 @@ func TestEveryManagerIsReplacedWhileANodeIsOff(t *testing.T) {
 // A manager is lost for good: a script demotes and removes its node in one go, and a new machine takes its place and its address.
 // The swarm must not go on counting the lost one, whose record is gone before it was taken out of the consensus.
 func TestALostManagerIsRemovedAtOnce(t *testing.T) {
-	scenario(t, 3, 0, func(t *testing.T, w *world) {
-		leader := w.mustLead(t)
+	runScenario(t, 3, 0, func(t *testing.T, w *world) {
+		leader := w.waitForLeader(t)
 		h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h != leader })]
 		lost := h.id()
 		h.crash(true)
-		pass(10 * time.Second) // until it is down
-		w.setNodeID(lost, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-		if a, err := w.do(leader, patience, http.MethodDelete, "/nodes/"+lost, nil); err != nil || a.status != http.StatusOK {
+		advanceTime(10 * time.Second) // until it is down
+		w.updateNodeByID(lost, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
+		if a, err := w.call(leader, requestTimeout, http.MethodDelete, "/nodes/"+lost, nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("removing it: %d %s, %v", a.status, a.message(), err)
 		}
 
-		pass(5 * time.Second)
+		advanceTime(5 * time.Second)
 		var health struct{ Voters int }
 		if err := leader.get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil || health.Voters != 2 {
 			t.Errorf("the swarm counts on %d managers, %v", health.Voters, err)
 		}
 
 		h.start()
-		pass(time.Second)
-		if a, err := w.do(h, membership, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
+		advanceTime(time.Second)
+		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
 			t.Fatalf("the machine does not forget the swarm: %d %s, %v", a.status, a.message(), err)
 		}
 
@@ -256,16 +256,16 @@ func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 // its certificate be refused before, there would be no majority for ever. Found by seed 5021.
 func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 	for _, leads := range []bool{false, true} {
-		scenario(t, 2, 0, func(t *testing.T, w *world) {
-			leader := w.mustLead(t)
+		runScenario(t, 2, 0, func(t *testing.T, w *world) {
+			leader := w.waitForLeader(t)
 			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return (h == leader) == leads })]
 			rest := w.hosts[slices.IndexFunc(w.hosts, func(o *host) bool { return o != h })]
-			w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-			if a, err := w.do(rest, patience, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil); err != nil || a.status != http.StatusOK {
+			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
+			if a, err := w.call(rest, requestTimeout, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil); err != nil || a.status != http.StatusOK {
 				t.Errorf("removing it, leader %t: %d %s, %v", leads, a.status, a.message(), err)
 			}
 
-			if d := w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec("web", "web", 1), h); d > 5*time.Second {
+			if d := w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec("web", "web", 1), h); d > 5*time.Second {
 				t.Errorf("leader %t: the other takes changes after %v", leads, d)
 			}
 		})

@@ -2,9 +2,7 @@ package swarm
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"sync"
@@ -13,11 +11,11 @@ import (
 )
 
 const (
-	// unacked is how long what was sent may stay unacknowledged before its connection breaks, as TCP_USER_TIMEOUT does
+	// ackTimeout is how long what was sent may stay unacknowledged before its connection breaks, as TCP_USER_TIMEOUT does
 	// for a daemon's connections.
-	unacked = 5 * time.Second
-	// upkeep is how often connections are looked at for it.
-	upkeep = 250 * time.Millisecond
+	ackTimeout = 5 * time.Second
+	// connCheckInterval is how often connections are looked at for it.
+	connCheckInterval = 250 * time.Millisecond
 	// backlog is how many connections wait for their listener.
 	backlog = 64
 )
@@ -54,8 +52,8 @@ func newFabric(seed uint64) *fabric {
 	}
 }
 
-// alter changes the network and lets everybody who waits look again.
-func (f *fabric) alter(change func()) {
+// update changes the network and lets everybody who waits look again.
+func (f *fabric) update(change func()) {
 	f.mu.Lock()
 	change()
 	close(f.changed)
@@ -67,23 +65,23 @@ func (f *fabric) alter(change func()) {
 	f.mu.Unlock()
 
 	for _, c := range conns {
-		c.in.poke()
+		c.in.wakeReader()
 	}
 }
 
-// open says whether segments of the path arrive now.
-func (f *fabric) open(p path) bool {
+// isOpen says whether segments of the path arrive now.
+func (f *fabric) isOpen(p path) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.openLocked(p)
+	return f.isOpenLocked(p)
 }
 
-func (f *fabric) openLocked(p path) bool {
+func (f *fabric) isOpenLocked(p path) bool {
 	return p.from == p.to || f.cut[p] == 0 && f.up[p.to]
 }
 
-// lag is how long the n-th segment of a connection takes: a function of the seed.
-func (f *fabric) lag(p path, id, n uint64) time.Duration {
+// latency is how long the n-th segment of a connection takes: a function of the seed.
+func (f *fabric) latency(p path, id, n uint64) time.Duration {
 	if p.from == p.to {
 		return 20 * time.Microsecond
 	}
@@ -116,7 +114,7 @@ func mix(values ...uint64) uint64 {
 
 // run looks after connections until ctx ends.
 func (f *fabric) run(ctx context.Context) {
-	tick := time.NewTicker(upkeep)
+	tick := time.NewTicker(connCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -133,28 +131,28 @@ func (f *fabric) run(ctx context.Context) {
 		f.mu.Unlock()
 
 		for _, c := range conns {
-			c.upkeep()
+			c.checkLiveness()
 		}
 	}
 }
 
 // listen opens a port of a daemon.
-func (f *fabric) listen(l *life, addr string) (net.Listener, error) {
+func (f *fabric) listen(proc *process, addr string) (net.Listener, error) {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
 
-	at := net.JoinHostPort(l.host.ip, port)
+	at := net.JoinHostPort(proc.host.ip, port)
 	ln := &listener{
-		f:      f,
-		l:      l,
+		fabric: f,
+		proc:   proc,
 		addr:   tcpAddr(at),
 		conns:  make(chan *conn, backlog),
 		closed: make(chan struct{}),
 	}
 	var taken bool
-	f.alter(func() {
+	f.update(func() {
 		if _, taken = f.listeners[at]; !taken {
 			f.listeners[at] = ln
 		}
@@ -167,14 +165,14 @@ func (f *fabric) listen(l *life, addr string) (net.Listener, error) {
 }
 
 // dial connects a daemon to an address.
-func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, error) {
+func (f *fabric) dial(ctx context.Context, proc *process, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
 
 	if host == "127.0.0.1" {
-		host = l.host.ip
+		host = proc.host.ip
 	}
 
 	fail := func(err error) (net.Conn, error) {
@@ -185,21 +183,21 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 			Err:  err,
 		}
 	}
-	there, back := path{l.host.ip, host}, path{host, l.host.ip}
+	forward, back := path{proc.host.ip, host}, path{host, proc.host.ip}
 	for {
-		if l.isDead() {
+		if proc.isDead() {
 			return fail(net.ErrClosed)
 		}
 
 		f.mu.Lock()
 		f.opened++
 		id := f.opened
-		changed, open := f.changed, f.openLocked(there) && f.openLocked(back)
+		changed, open := f.changed, f.isOpenLocked(forward) && f.isOpenLocked(back)
 		ln := f.listeners[net.JoinHostPort(host, port)]
 		f.mu.Unlock()
 		if open {
 			select {
-			case <-time.After(f.lag(there, id, 0) + f.lag(back, id, 1)):
+			case <-time.After(f.latency(forward, id, 0) + f.latency(back, id, 1)):
 			case <-ctx.Done():
 				return fail(ctx.Err())
 			}
@@ -208,7 +206,7 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 				return fail(os.NewSyscallError("connect", syscall.ECONNREFUSED))
 			}
 
-			a, b := f.pair(l, ln, id)
+			a, b := f.newConnPair(proc, ln, id)
 			select {
 			case ln.conns <- b:
 				return a, nil
@@ -227,27 +225,27 @@ func (f *fabric) dial(ctx context.Context, l *life, addr string) (net.Conn, erro
 	}
 }
 
-// pair makes the two ends of a connection.
-func (f *fabric) pair(l *life, ln *listener, id uint64) (*conn, *conn) {
-	here := fmt.Sprintf("%s:%d", l.host.ip, 32768+id%28000)
-	there, back := newStream(f, path{l.host.ip, ln.l.host.ip}, 2*id), newStream(f, path{ln.l.host.ip, l.host.ip}, 2*id+1)
+// newConnPair makes the two ends of a connection.
+func (f *fabric) newConnPair(proc *process, ln *listener, id uint64) (*conn, *conn) {
+	localAddr := fmt.Sprintf("%s:%d", proc.host.ip, 32768+id%28000)
+	forward, back := newStream(f, path{proc.host.ip, ln.proc.host.ip}, 2*id), newStream(f, path{ln.proc.host.ip, proc.host.ip}, 2*id+1)
 	a := &conn{
-		f:      f,
-		life:   l,
+		fabric: f,
+		proc:   proc,
 		in:     back,
-		out:    there,
-		local:  tcpAddr(here),
+		out:    forward,
+		local:  tcpAddr(localAddr),
 		remote: ln.addr,
 	}
 	b := &conn{
-		f:      f,
-		life:   ln.l,
-		in:     there,
+		fabric: f,
+		proc:   ln.proc,
+		in:     forward,
 		out:    back,
 		local:  ln.addr,
-		remote: tcpAddr(here),
+		remote: tcpAddr(localAddr),
 	}
-	a.other, b.other = b, a
+	a.peer, b.peer = b, a
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.conns[a], f.conns[b] = struct{}{}, struct{}{}
@@ -256,31 +254,31 @@ func (f *fabric) pair(l *life, ln *listener, id uint64) (*conn, *conn) {
 
 // reset breaks the connections between two hosts, as a firewall that forgets them does.
 func (f *fabric) reset(a, b string) {
-	f.each(func(c *conn) {
+	f.forEachConn(func(c *conn) {
 		if p := c.out.path; p == (path{a, b}) || p == (path{b, a}) {
 			c.fail(syscall.ECONNRESET)
 		}
 	})
 }
 
-// kill ends what a daemon that died has. Its kernel closes its connections, if it has power.
-func (f *fabric) kill(l *life) {
-	f.alter(func() {
+// closeSockets ends what a daemon that died has. Its kernel closes its connections, if it has power.
+func (f *fabric) closeSockets(proc *process) {
+	f.update(func() {
 		for at, ln := range f.listeners {
-			if ln.l == l {
+			if ln.proc == proc {
 				delete(f.listeners, at)
 				ln.once.Do(func() { close(ln.closed) })
 			}
 		}
 	})
-	f.each(func(c *conn) {
-		if c.life == l {
+	f.forEachConn(func(c *conn) {
+		if c.proc == proc {
 			c.fail(net.ErrClosed)
 		}
 	})
 }
 
-func (f *fabric) each(do func(*conn)) {
+func (f *fabric) forEachConn(do func(*conn)) {
 	f.mu.Lock()
 	conns := make([]*conn, 0, len(f.conns))
 	for c := range f.conns {
@@ -294,39 +292,39 @@ func (f *fabric) each(do func(*conn)) {
 }
 
 type listener struct {
-	f      *fabric
-	l      *life
+	fabric *fabric
+	proc   *process
 	addr   tcpAddr
 	conns  chan *conn
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (n *listener) Accept() (net.Conn, error) {
+func (ln *listener) Accept() (net.Conn, error) {
 	select {
-	case <-n.closed:
+	case <-ln.closed:
 		return nil, net.ErrClosed
 	default:
 	}
 
 	select {
-	case c := <-n.conns:
+	case c := <-ln.conns:
 		return c, nil
-	case <-n.closed:
+	case <-ln.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (n *listener) Close() error {
-	n.f.alter(func() {
-		if n.f.listeners[string(n.addr)] == n {
-			delete(n.f.listeners, string(n.addr))
+func (ln *listener) Close() error {
+	ln.fabric.update(func() {
+		if ln.fabric.listeners[string(ln.addr)] == ln {
+			delete(ln.fabric.listeners, string(ln.addr))
 		}
 	})
-	n.once.Do(func() { close(n.closed) })
+	ln.once.Do(func() { close(ln.closed) })
 	for {
 		select {
-		case c := <-n.conns:
+		case c := <-ln.conns:
 			_ = c.Close()
 		default:
 			return nil
@@ -334,244 +332,9 @@ func (n *listener) Close() error {
 	}
 }
 
-func (n *listener) Addr() net.Addr { return n.addr }
+func (ln *listener) Addr() net.Addr { return ln.addr }
 
 type tcpAddr string
 
 func (tcpAddr) Network() string  { return "tcp" }
 func (a tcpAddr) String() string { return string(a) }
-
-// stream is one direction of a connection.
-type stream struct {
-	f    *fabric
-	path path
-	id   uint64
-	wake chan struct{} // capacity 1; for the reader
-
-	mu    sync.Mutex
-	ready []byte // what has arrived
-	queue []segment
-	sent  uint64
-	wrote time.Time // when the last segment was sent
-	last  time.Time // when it arrives, at the earliest
-	fin   bool      // nothing more comes after the queue
-}
-
-// arrive takes in what has arrived by now: all that was sent at one time together. yamux holds a lock from a frame's first
-// byte to its last, so time could not go on if a frame came in parts.
-func (s *stream) arrive(now time.Time) {
-	n := 0
-	for n < len(s.queue) && !s.queue[n].at.After(now) {
-		s.ready = append(s.ready, s.queue[n].data...)
-		n++
-	}
-	s.queue = s.queue[n:]
-}
-
-type segment struct {
-	data []byte
-	at   time.Time // when it arrives, if the path is open then
-	sent time.Time
-}
-
-func newStream(f *fabric, p path, id uint64) *stream {
-	return &stream{
-		f:    f,
-		path: p,
-		id:   id,
-		wake: make(chan struct{}, 1),
-	}
-}
-
-func (s *stream) poke() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (s *stream) push(p []byte, fin bool) {
-	s.mu.Lock()
-	s.sent++
-	lag := s.f.lag(s.path, s.id, s.sent)
-	now := time.Now()
-	if !now.Equal(s.wrote) {
-		s.last, s.wrote = later(s.last, now.Add(lag)), now
-	}
-
-	if !s.fin {
-		s.queue = append(s.queue, segment{append([]byte(nil), p...), s.last, now})
-		s.fin = fin
-	}
-	s.mu.Unlock()
-
-	s.poke()
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
-
-// conn is one end of a connection. Writes never wait: the receive buffer has no bound.
-type conn struct {
-	f             *fabric
-	life          *life
-	in, out       *stream
-	other         *conn
-	local, remote tcpAddr
-
-	mu                          sync.Mutex
-	err                         error // why nothing goes any more
-	readDeadline, writeDeadline time.Time
-}
-
-func (c *conn) fail(err error) {
-	c.mu.Lock()
-	if c.err == nil {
-		c.err = err
-	}
-	c.mu.Unlock()
-	c.in.poke()
-}
-
-func (c *conn) state() (read, write time.Time, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.readDeadline, c.writeDeadline, c.err
-}
-
-func (c *conn) Read(p []byte) (int, error) {
-	for {
-		deadline, _, err := c.state()
-		now := time.Now()
-		switch {
-		case err != nil:
-			return 0, c.opError("read", err)
-		case !deadline.IsZero() && !deadline.After(now):
-			return 0, c.opError("read", os.ErrDeadlineExceeded)
-		}
-
-		until := deadline
-		open := c.f.open(c.in.path)
-		s := c.in
-		s.mu.Lock()
-		if open {
-			s.arrive(now)
-		}
-
-		if len(s.ready) > 0 {
-			n := copy(p, s.ready)
-			s.ready = s.ready[n:]
-			s.mu.Unlock()
-			return n, nil
-		}
-
-		if s.fin && len(s.queue) == 0 {
-			s.mu.Unlock()
-			return 0, io.EOF
-		}
-
-		if open && len(s.queue) > 0 && (until.IsZero() || s.queue[0].at.Before(until)) {
-			until = s.queue[0].at
-		}
-		s.mu.Unlock()
-
-		var timer *time.Timer
-		var expired <-chan time.Time
-		if !until.IsZero() {
-			timer = time.NewTimer(until.Sub(now))
-			expired = timer.C
-		}
-
-		select {
-		case <-s.wake:
-		case <-expired:
-		}
-
-		if timer != nil {
-			timer.Stop()
-		}
-	}
-}
-
-func (c *conn) Write(p []byte) (int, error) {
-	_, deadline, err := c.state()
-	switch {
-	case err != nil:
-		return 0, c.opError("write", err)
-	case !deadline.IsZero() && !deadline.After(time.Now()):
-		return 0, c.opError("write", os.ErrDeadlineExceeded)
-	}
-
-	c.out.push(p, false)
-	return len(p), nil
-}
-
-// upkeep breaks the connection if the other end does not acknowledge, or is gone and its kernel says so.
-func (c *conn) upkeep() {
-	if _, _, err := c.state(); err != nil {
-		c.f.mu.Lock()
-		delete(c.f.conns, c)
-		c.f.mu.Unlock()
-		return
-	}
-
-	back := path{c.out.path.to, c.out.path.from}
-	open := c.f.open(c.out.path) && c.f.open(back)
-	_, _, otherErr := c.other.state()
-	switch {
-	case open && otherErr != nil && !errors.Is(otherErr, errFin):
-		c.fail(syscall.ECONNRESET)
-	case !open:
-		c.out.mu.Lock()
-		stuck := len(c.out.queue) > 0 && time.Since(c.out.queue[0].sent) > unacked
-		c.out.mu.Unlock()
-		if stuck {
-			c.fail(syscall.ETIMEDOUT)
-		}
-	}
-}
-
-var errFin = fmt.Errorf("closed by this end: %w", net.ErrClosed)
-
-func (c *conn) Close() error {
-	if _, _, err := c.state(); err == nil {
-		c.out.push(nil, true)
-	}
-	c.fail(errFin)
-	return nil
-}
-
-func (c *conn) opError(op string, err error) error {
-	return &net.OpError{
-		Op:   op,
-		Net:  "tcp",
-		Addr: c.remote,
-		Err:  err,
-	}
-}
-
-func (c *conn) LocalAddr() net.Addr  { return c.local }
-func (c *conn) RemoteAddr() net.Addr { return c.remote }
-
-func (c *conn) SetDeadline(t time.Time) error {
-	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
-}
-
-func (c *conn) SetReadDeadline(t time.Time) error {
-	c.mu.Lock()
-	c.readDeadline = t
-	c.mu.Unlock()
-	c.in.poke()
-	return nil
-}
-
-func (c *conn) SetWriteDeadline(t time.Time) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.writeDeadline = t
-	return nil
-}

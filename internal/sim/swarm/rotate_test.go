@@ -15,8 +15,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// users are how many services have the secret or config.
-func (w *world) users(file string) (n int) {
+// countServicesUsing are how many services have the secret or config.
+func (w *world) countServicesUsing(file string) (n int) {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
 			if id == file {
@@ -30,15 +30,15 @@ func (w *world) users(file string) (n int) {
 // The leader dies at one write or another of a rotation: all of it is there or nothing, it can be repeated, and there is
 // one new version however often that is done.
 func TestTheLeaderDiesInARotation(t *testing.T) {
-	every := int64(1)
+	stride := int64(1)
 	if testing.Short() {
-		every = 2
+		stride = 2
 	}
 
-	for write := int64(1); write <= 4; write += every {
-		scenario(t, 3, 1, func(t *testing.T, w *world) {
+	for write := int64(1); write <= 4; write += stride {
+		runScenario(t, 3, 1, func(t *testing.T, w *world) {
 			const services = 3
-			w.request(t, http.MethodPost, "/secrets/create", swarm.SecretSpec{
+			w.retryRequest(t, http.MethodPost, "/secrets/create", swarm.SecretSpec{
 				Annotations: swarm.Annotations{Name: "pass"},
 				Data:        []byte("one"),
 			})
@@ -48,37 +48,37 @@ func TestTheLeaderDiesInARotation(t *testing.T) {
 			}
 
 			for i := range services {
-				spec := (&load{w: w}).spec(fmt.Sprint("web", i), "x", 2)
+				spec := (&workload{world: w}).spec(fmt.Sprint("web", i), "x", 2)
 				spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{
 					SecretID:   first.ID,
 					SecretName: "pass",
 					File:       &swarm.SecretReferenceFileTarget{Name: "pass"},
 				}}
-				w.request(t, http.MethodPost, "/services/create", spec)
+				w.retryRequest(t, http.MethodPost, "/services/create", spec)
 			}
 
 			w.mustSettle(t)
 
-			leader := w.mustLead(t)
+			leader := w.waitForLeader(t)
 			leader.crashAt.Store(write)
 			rotation := struct{ Data []byte }{[]byte("two")}
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-			_, err := leader.ask(ctx, http.MethodPost, "/shoal/v1/secrets/pass/rotate", rotation)
+			_, err := leader.request(ctx, http.MethodPost, "/shoal/v1/secrets/pass/rotate", rotation)
 			cancel()
 			leader.crashAt.Store(0)
 			leader.crash(false)
 			leader.start()
 			w.mustSettle(t)
 			now, _ := w.snapshot().SecretByName("pass")
-			if got := w.users(now.ID); got != services {
+			if got := w.countServicesUsing(now.ID); got != services {
 				t.Errorf("write %d, %v: %d services have the secret that has the name", write, err, got)
 			}
 
-			w.request(t, http.MethodPost, "/shoal/v1/secrets/pass/rotate", rotation)
+			w.retryRequest(t, http.MethodPost, "/shoal/v1/secrets/pass/rotate", rotation)
 			w.mustSettle(t)
 			now, _ = w.snapshot().SecretByName("pass")
-			if now.ID == first.ID || now.Number != 2 || w.users(now.ID) != services {
-				t.Errorf("write %d: version %d, %d services have it", write, now.Number, w.users(now.ID))
+			if now.ID == first.ID || now.Number != 2 || w.countServicesUsing(now.ID) != services {
+				t.Errorf("write %d: version %d, %d services have it", write, now.Number, w.countServicesUsing(now.ID))
 			}
 
 			for s := range store.List[*cluster.Service](w.snapshot()) {

@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// settleTime is how long a swarm may take after the last fault to become what its users want: an election, a
+	// settleTimeout is how long a swarm may take after the last fault to become what its users want: an election, a
 	// heartbeat's three periods for each node, restart delays, and managers that come back as workers, who ask every 10 s.
-	settleTime = 90 * time.Second
-	// calmTime is for how long nothing may be written before a swarm counts as settled: addresses become free when every
+	settleTimeout = 90 * time.Second
+	// quietPeriod is for how long nothing may be written before a swarm counts as settled: addresses become free when every
 	// node has let go of them, and old tasks go.
-	calmTime = 8 * time.Second
-	// restTime is for how long nothing may change afterwards.
-	restTime = 20 * time.Second
-	// glance is how often a swarm that settles is looked at.
-	glance = 250 * time.Millisecond
+	quietPeriod = 8 * time.Second
+	// stablePeriod is for how long nothing may change afterwards.
+	stablePeriod = 20 * time.Second
+	// pollInterval is how often a swarm that settles is looked at.
+	pollInterval = 250 * time.Millisecond
 )
 
 // heal ends all faults and makes every host a member.
 func (w *world) heal() {
-	w.note("all faults end")
-	w.net.alter(func() {
+	w.tracef("all faults end")
+	w.net.update(func() {
 		clear(w.net.cut)
 		clear(w.net.slow)
 		clear(w.net.lossy)
@@ -37,8 +37,8 @@ func (w *world) heal() {
 	for _, h := range w.hosts {
 		h.crashAt.Store(0)
 		h.diskLag.Store(0)
-		h.full.Store(false)
-		h.clock.Store(0)
+		h.diskFull.Store(false)
+		h.clockOffset.Store(0)
 		h.start()
 	}
 }
@@ -46,56 +46,56 @@ func (w *world) heal() {
 // settle waits until the swarm is what its users want and checks that it stays so.
 func (w *world) settle() {
 	began := time.Now()
-	var why string
+	var reason string
 	var index uint64
 	since := began
-	for time.Since(began) < settleTime {
+	for time.Since(began) < settleTimeout {
 		w.mu.Lock()
 		if now := w.audit.Index(); now != index {
 			index, since = now, time.Now()
 		}
 		w.mu.Unlock()
 
-		if why = w.unsettled(); why == "" {
-			if time.Since(since) >= calmTime {
+		if reason = w.unsettledReason(); reason == "" {
+			if time.Since(since) >= quietPeriod {
 				break
 			}
 
-			why = "it goes on writing"
+			reason = "it goes on writing"
 		}
 
-		time.Sleep(glance)
+		time.Sleep(pollInterval)
 	}
 
-	if why != "" {
-		w.violate("not settled %v after the last fault: %s", settleTime, why)
+	if reason != "" {
+		w.failf("not settled %v after the last fault: %s", settleTimeout, reason)
 		return
 	}
 
-	w.note("settled after %v", time.Since(began).Round(time.Millisecond))
+	w.tracef("settled after %v", time.Since(began).Round(time.Millisecond))
 	w.mu.Lock()
 	w.stats.Slowest = max(w.stats.Slowest, time.Since(began))
 	before := w.audit.Index()
 	w.mu.Unlock()
-	time.Sleep(restTime)
+	time.Sleep(stablePeriod)
 	w.mu.Lock()
 	after := w.audit.Index()
 	w.mu.Unlock()
 	if after != before {
-		w.violate("a settled swarm wrote %d entries in %v", after-before, restTime)
+		w.failf("a settled swarm wrote %d entries in %v", after-before, stablePeriod)
 	}
 
-	if why := w.unsettled(); why != "" {
-		w.violate("the swarm did not stay settled: %s", why)
+	if reason := w.unsettledReason(); reason != "" {
+		w.failf("the swarm did not stay settled: %s", reason)
 	}
 
-	w.compare()
+	w.compareReplicas()
 }
 
-// admit makes members of those that are none, and takes out nodes that are no host's any more.
-func (w *world) admit() string {
+// repairMembership makes members of those that are none, and takes out nodes that are no host's any more.
+func (w *world) repairMembership() string {
 	for i, h := range w.hosts {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 		var info struct{ Swarm swarm.Info }
 		err := h.get(ctx, "/info", &info)
 		cancel()
@@ -105,7 +105,7 @@ func (w *world) admit() string {
 
 		h.setID(info.Swarm.NodeID)
 		if strings.Contains(info.Swarm.Error, "was removed from the swarm") {
-			w.forget(h)
+			w.forceLeave(h)
 			return h.name + " was removed"
 		}
 
@@ -131,11 +131,11 @@ func (w *world) admit() string {
 		}
 
 		if n.Spec.Role == swarm.NodeRoleManager { // its host lost it before it was a voter
-			w.setNodeID(n.ID, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
+			w.updateNodeByID(n.ID, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
 		}
 
-		w.anyManager(0, func(m *host) bool {
-			a, err := w.do(m, patience, http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil)
+		w.tryHosts(0, func(m *host) bool {
+			a, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil)
 			return err == nil && a.status == http.StatusOK
 		})
 		return "node " + n.ID + " is no host's"
@@ -144,17 +144,17 @@ func (w *world) admit() string {
 	return ""
 }
 
-// unsettled says what is not yet as users want it, or "".
-func (w *world) unsettled() string {
+// unsettledReason says what is not yet as users want it, or "".
+func (w *world) unsettledReason() string {
 	for _, h := range w.hosts {
-		l := h.alive()
-		if l == nil {
+		proc := h.daemon()
+		if proc == nil {
 			return h.name + " does not run"
 		}
 	}
 
-	if why := w.admit(); why != "" {
-		return why
+	if reason := w.repairMembership(); reason != "" {
+		return reason
 	}
 
 	snap := w.snapshot()
@@ -169,14 +169,14 @@ func (w *world) unsettled() string {
 		}
 
 		if n.Spec.Availability != swarm.NodeAvailabilityActive {
-			w.setNode(w.hostOf(n.ID), func(s *swarm.NodeSpec) { s.Availability = swarm.NodeAvailabilityActive })
+			w.updateNode(w.hostOf(n.ID), func(s *swarm.NodeSpec) { s.Availability = swarm.NodeAvailabilityActive })
 			return fmt.Sprintf("node %s is %s", n.ID, n.Spec.Availability)
 		}
 	}
 
 	for _, h := range w.hosts {
-		if why := w.unsettledHost(snap, h, managers); why != "" {
-			return h.name + " " + why
+		if reason := w.unsettledHost(snap, h, managers); reason != "" {
+			return h.name + " " + reason
 		}
 	}
 
@@ -190,7 +190,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 		return "has no record"
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	var info struct{ Swarm swarm.Info }
 	if err := h.get(ctx, "/info", &info); err != nil {
@@ -206,7 +206,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 		return fmt.Sprintf("knows %d managers of %d", len(info.Swarm.RemoteManagers), managers)
 	}
 
-	a, err := h.ask(ctx, http.MethodGet, "/services", nil)
+	a, err := h.request(ctx, http.MethodGet, "/services", nil)
 	switch {
 	case err != nil:
 		return err.Error()
@@ -220,14 +220,14 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 // unsettledTasks checks that every service has its replicas, that each of them runs once, where its record says, and that
 // nothing else runs.
 func (w *world) unsettledTasks(snap *store.Snapshot) string {
-	at := map[string]*host{}
+	hostByTask := map[string]*host{}
 	for _, h := range w.hosts {
-		for task := range h.running() {
-			if other := at[task]; other != nil {
+		for task := range h.runningTasks() {
+			if other := hostByTask[task]; other != nil {
 				return fmt.Sprintf("task %s runs on %s and on %s", task, other.name, h.name)
 			}
 
-			at[task] = h
+			hostByTask[task] = h
 		}
 	}
 
@@ -243,7 +243,7 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 			}
 
 			slots[t.Slot], wanted[t.ID] = t.ID, true
-			if h := at[t.ID]; h == nil || h.id() != t.NodeID || t.Status.State != swarm.TaskStateRunning {
+			if h := hostByTask[t.ID]; h == nil || h.id() != t.NodeID || t.Status.State != swarm.TaskStateRunning {
 				return fmt.Sprintf("task %s of %s.%d is %s (%s)", t.ID, s.Spec.Name, t.Slot, t.Status.State, t.Status.Err)
 			}
 		}
@@ -253,7 +253,7 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 		}
 	}
 
-	for task, h := range at {
+	for task, h := range hostByTask {
 		if !wanted[task] {
 			return fmt.Sprintf("task %s runs on %s and is not to", task, h.name)
 		}
@@ -262,16 +262,16 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 	return ""
 }
 
-// compare checks that all managers have what was committed.
-func (w *world) compare() {
+// compareReplicas checks that all managers have what was committed.
+func (w *world) compareReplicas() {
 	for _, h := range w.hosts {
-		l := h.alive()
-		if l == nil || h.retire {
+		proc := h.daemon()
+		if proc == nil || h.superseded {
 			continue
 		}
 
 		n, ok := store.Get[*cluster.Node](w.snapshot(), h.id())
-		s := l.store.Load()
+		s := proc.store.Load()
 		if !ok || n.Spec.Role != swarm.NodeRoleManager || s == nil {
 			continue
 		}
@@ -280,14 +280,14 @@ func (w *world) compare() {
 		err := w.audit.Compare(s.Snapshot())
 		w.mu.Unlock()
 		if err != nil {
-			w.violate("manager %s has other records than were committed: %v", h.name, err)
+			w.failf("manager %s has other records than were committed: %v", h.name, err)
 		}
 	}
 }
 
-// watch looks at all containers until the end: no two that run may have one address.
-func (w *world) watch(ctx context.Context) {
-	tick := time.NewTicker(glance)
+// watchAddresses looks at all containers until the end: no two that run may have one address.
+func (w *world) watchAddresses(ctx context.Context) {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -296,9 +296,9 @@ func (w *world) watch(ctx context.Context) {
 			return
 		}
 
-		has := map[string]string{}
+		owners := map[string]string{}
 		for _, h := range w.hosts {
-			for task, c := range h.running() {
+			for task, c := range h.runningTasks() {
 				h.mu.Lock()
 				a, ok := h.kernel.Ingress(c.ID)
 				h.mu.Unlock()
@@ -306,12 +306,12 @@ func (w *world) watch(ctx context.Context) {
 					continue
 				}
 
-				me := "task " + task + " on " + h.name
-				if other := has[a.String()]; other != "" {
-					w.violate("%s and %s run with address %s", other, me, a)
+				owner := "task " + task + " on " + h.name
+				if other := owners[a.String()]; other != "" {
+					w.failf("%s and %s run with address %s", other, owner, a)
 				}
 
-				has[a.String()] = me
+				owners[a.String()] = owner
 			}
 		}
 	}

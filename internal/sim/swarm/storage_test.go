@@ -24,8 +24,8 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 		"deleted": os.Remove,
 		"emptied": func(name string) error { return os.Truncate(name, 0) },
 	}
-	scenario(t, 3, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 2)
+	runScenario(t, 3, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 2)
 		w.mustSettle(t)
 		for how, do := range lose {
 			for _, h := range w.hosts[:2] { // the one that made the swarm, and one that joined it
@@ -47,7 +47,7 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 					t.Errorf("%s of %s: %s %q, %v", how, h.name, info.Swarm.LocalNodeState, info.Swarm.Error, err)
 				}
 
-				if a, err := w.do(h, patience, http.MethodGet, "/nodes", nil); err != nil || !strings.Contains(a.message(), "docker swarm leave --force") {
+				if a, err := w.call(h, requestTimeout, http.MethodGet, "/nodes", nil); err != nil || !strings.Contains(a.message(), "docker swarm leave --force") {
 					t.Errorf("%s of %s: it answers %d %s, %v", how, h.name, a.status, a.message(), err)
 				}
 
@@ -66,8 +66,8 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 // A new leader may need long until it has what the last one acknowledged. Nobody can have a session meanwhile, so whom it
 // has not heard is not absent: no task may be moved.
 func TestALeaderThatIsLongBehindMissesNobody(t *testing.T) {
-	scenario(t, 3, 2, func(t *testing.T, w *world) {
-		w.create(t, "web", 5)
+	runScenario(t, 3, 2, func(t *testing.T, w *world) {
+		w.createService(t, "web", 5)
 		w.mustSettle(t)
 		before := w.containers()
 		quick := make(chan struct{})
@@ -87,13 +87,13 @@ func TestALeaderThatIsLongBehindMissesNobody(t *testing.T) {
 // A swarm that is restored from the backup of one that locks its managers locks its own with the same key: nobody else has
 // one to hand out.
 func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
-	scenario(t, 1, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 1)
+	runScenario(t, 1, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 1)
 		w.mustSettle(t)
 		old, h := w.hosts[0], w.hosts[1]
-		must := func(h *host, method, path string, body any) answer {
+		must := func(h *host, method, path string, body any) response {
 			t.Helper()
-			a, err := w.do(h, membership, method, path, body)
+			a, err := w.call(h, membershipTimeout, method, path, body)
 			if err != nil || a.status != http.StatusOK {
 				t.Fatalf("%s %s: %d %s, %v", method, path, a.status, a.message(), err)
 			}
@@ -120,12 +120,12 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 
 		must(h, http.MethodPost, "/swarm/leave?force=1", nil)
 		w.mu.Lock()
-		h.retire = true // what it applies is another history
+		h.superseded = true // what it applies is another history
 		w.mu.Unlock()
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/shoal/v1/swarm/restore?advertise="+h.ip+":2377", bytes.NewReader(backup))
 		r.Header.Set("Content-Type", "application/vnd.shoal.backup")
 		rec := httptest.NewRecorder()
-		h.alive().api.ServeHTTP(rec, r)
+		h.daemon().api.ServeHTTP(rec, r)
 		if rec.Code != http.StatusOK {
 			t.Fatalf("restoring: %d %s", rec.Code, rec.Body)
 		}

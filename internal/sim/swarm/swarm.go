@@ -26,20 +26,20 @@ import (
 	"shoal.dev/shoal/internal/sim"
 )
 
-// Options says how a run goes.
-type Options struct {
+// runOptions says how a run goes.
+type runOptions struct {
 	// Dir is where the hosts' disks are.
 	Dir string
 	// Length is how long things go wrong; 0 is a minute.
 	Length time.Duration
-	// Certificates is for how long nodes' certificates are good; 0 is the swarm's default.
-	Certificates time.Duration
+	// CertValidity is for how long nodes' certificates are good; 0 is the swarm's default.
+	CertValidity time.Duration
 	// Log gets what daemons log; it may be nil.
 	Log *slog.Logger
 }
 
-// Stats counts what happened, to show that a run is not empty.
-type Stats struct {
+// runStats counts what happened, to show that a run is not empty.
+type runStats struct {
 	Entries, Faults, Crashes, Forced int
 	// Forced are swarms that lost their majority for good and went on with a manager that was forced.
 	// Writes were acknowledged or refused for a reason, Reads answered, Stale answered without a quorum, Refused for want
@@ -50,7 +50,7 @@ type Stats struct {
 }
 
 // Add adds another run's counts.
-func (s *Stats) Add(o Stats) {
+func (s *runStats) Add(o runStats) {
 	s.Entries += o.Entries
 	s.Faults += o.Faults
 	s.Crashes += o.Crashes
@@ -63,21 +63,21 @@ func (s *Stats) Add(o Stats) {
 	s.Slowest = max(s.Slowest, o.Slowest)
 }
 
-// Result is a run that is over.
-type Result struct {
-	Stats Stats
+// runResult is a run that is over.
+type runResult struct {
+	Stats runStats
 	Seed  uint64
-	w     *world
+	world *world
 }
 
 // Trace is what happened, in the order of time.
-func (r *Result) Trace() []string { return r.w.trace }
+func (r *runResult) Trace() []string { return r.world.trace }
 
 // Check says what must not have happened, nil if nothing did. It searches for an order of the requests, in real time, so
 // it must be called outside of the bubble.
-func (r *Result) Check() error {
-	what := r.w.violations
-	if err := r.w.hist.check(); err != nil {
+func (r *runResult) Check() error {
+	what := r.world.violations
+	if err := r.world.hist.check(); err != nil {
 		what = append(what, err.Error())
 	}
 	if len(what) == 0 {
@@ -87,16 +87,16 @@ func (r *Result) Check() error {
 }
 
 // newWorld makes hosts whose daemons run and that are in no swarm.
-func newWorld(seed uint64, hosts int, o Options) *world {
+func newWorld(seed uint64, hosts int, o runOptions) *world {
 	w := &world{
-		o:     o,
+		opts:  o,
 		seed:  seed,
 		start: time.Now(),
 		net:   newFabric(seed),
 		log:   map[uint64][32]byte{},
 	}
-	w.hist.ops, w.hist.byID = map[string][]porcupine.Operation{}, map[string]string{}
-	w.audit = sim.NewAudit(w.noteLocked, w.violateLocked)
+	w.hist.ops, w.hist.valueByVersion = map[string][]porcupine.Operation{}, map[string]string{}
+	w.audit = sim.NewAudit(w.traceLocked, w.failLocked)
 	ctx, cancel := context.WithCancel(context.Background())
 	var helpers sync.WaitGroup
 	helpers.Go(func() { w.net.run(ctx) })
@@ -106,16 +106,16 @@ func newWorld(seed uint64, hosts int, o Options) *world {
 		h.start()
 	}
 
-	helpers.Go(func() { w.watch(ctx) })
+	helpers.Go(func() { w.watchAddresses(ctx) })
 	w.close = func() {
-		w.over.Store(true)
+		w.closed.Store(true)
 		for _, h := range w.hosts {
 			h.stop()
 			h.mu.Lock()
-			last := h.last
+			last := h.lastProc
 			h.mu.Unlock()
 			<-last.done
-			if e := h.machine(); e != nil {
+			if e := h.currentEngine(); e != nil {
 				e.Close()
 			}
 		}
@@ -126,9 +126,9 @@ func newWorld(seed uint64, hosts int, o Options) *world {
 	return w
 }
 
-// found makes the hosts a swarm, the first of them managers.
-func (w *world) found(managers int) error {
-	if err := w.init(w.hosts[0], false); err != nil {
+// createSwarm makes the hosts a swarm, the first of them managers.
+func (w *world) createSwarm(managers int) error {
+	if err := w.initSwarm(w.hosts[0], false); err != nil {
 		return err
 	}
 
@@ -141,47 +141,47 @@ func (w *world) found(managers int) error {
 	return nil
 }
 
-// Run is one run of a seed. Its error says that the run could not begin.
-func Run(seed uint64, o Options) (*Result, error) {
+// runSeed is one run of a seed. Its error says that the run could not begin.
+func runSeed(seed uint64, o runOptions) (*runResult, error) {
 	if o.Length == 0 {
 		o.Length = time.Minute
 	}
 
-	s := plan(seed, o.Length)
+	s := newSchedule(seed, o.Length)
 	w := newWorld(seed, s.managers+s.workers, o)
 	defer w.close()
-	w.note("seed %d: %d managers, %d workers", seed, s.managers, s.workers)
-	if err := w.found(s.managers); err != nil {
+	w.tracef("seed %d: %d managers, %d workers", seed, s.managers, s.workers)
+	if err := w.createSwarm(s.managers); err != nil {
 		return nil, fmt.Errorf("seed %d: making the swarm: %w", seed, err)
 	}
 
-	work := w.work()
-	w.perform(s.faults)
+	work := w.startWorkload()
+	w.injectFaults(s.faults)
 	w.heal()
 	w.stats.Faults = len(s.faults)
 	if s.force && w.forceNewCluster(work) {
-		after := plan(mix(seed, uint64(s.managers)), o.Length/2).faults
-		w.perform(within(after, len(w.hosts)))
+		after := newSchedule(mix(seed, uint64(s.managers)), o.Length/2).faults
+		w.injectFaults(clampHosts(after, len(w.hosts)))
 		w.heal()
 		w.stats.Faults += len(after)
 	}
 
-	w.rest(work)
+	w.finish(work)
 	return w.result(), nil
 }
 
-// rest ends the load and waits until the swarm has settled.
-func (w *world) rest(work *load) {
+// finish ends the load and waits until the swarm has settled.
+func (w *world) finish(work *workload) {
 	time.Sleep(10 * time.Second) // the load goes on for a while without faults
 	work.stop()
 	w.settle()
-	work.finally()
+	work.inspectAll()
 }
 
-func (w *world) result() *Result {
+func (w *world) result() *runResult {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := &w.stats
 	s.Writes, s.Reads, s.Stale, s.Refused, s.Lost = w.hist.acked, w.hist.reads, w.hist.stale, w.hist.refused, w.hist.lost
-	return &Result{Stats: *s, Seed: w.seed, w: w}
+	return &runResult{Stats: *s, Seed: w.seed, world: w}
 }

@@ -19,9 +19,9 @@ var (
 	debug = flag.Bool("swarm.debug", false, "print what the daemons log")
 )
 
-// disks is a folder for the hosts' disks: in memory where there is such a file system, since nobody pulls the plug here.
+// makeDiskDir is a folder for the hosts' disks: in memory where there is such a file system, since nobody pulls the plug here.
 // It must be removed when the run is over: thousands of runs do not fit.
-func disks(t *testing.T) (dir string, remove func()) {
+func makeDiskDir(t *testing.T) (dir string, remove func()) {
 	parent := "/dev/shm"
 	if _, err := os.Stat(parent); err != nil {
 		parent = ""
@@ -46,12 +46,12 @@ func logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-func run(t *testing.T, seed uint64) (stats Stats, err error) {
-	dir, remove := disks(t)
+func checkSeed(t *testing.T, seed uint64) (stats runStats, err error) {
+	dir, remove := makeDiskDir(t)
 	defer remove()
-	o := Options{Dir: dir, Log: logger()}
-	var r *Result
-	bubble(t, func(t *testing.T) { r, err = Run(seed, o) })
+	o := runOptions{Dir: dir, Log: logger()}
+	var r *runResult
+	inBubble(t, func(t *testing.T) { r, err = runSeed(seed, o) })
 	if err != nil {
 		return stats, err
 	}
@@ -75,13 +75,13 @@ func TestSwarm(t *testing.T) {
 		n = min(n, 2)
 	}
 
-	var sum Stats
+	var sum runStats
 	began := time.Now()
 	ran := uint64(0)
 	for ; ran < n || time.Since(began) < *soak; ran++ {
 		s := from + ran
 		start := time.Now()
-		stats, err := run(t, s)
+		stats, err := checkSeed(t, s)
 		if err != nil {
 			t.Errorf("%v\nagain: go test ./internal/sim/swarm -run 'TestSwarm$' -count=5 -swarm.seed=%d", err, s)
 			if *soak == 0 {

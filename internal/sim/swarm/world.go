@@ -19,7 +19,7 @@ import (
 
 // world is everything in a run.
 type world struct {
-	o     Options
+	opts  runOptions
 	seed  uint64
 	start time.Time
 	net   *fabric
@@ -33,50 +33,50 @@ type world struct {
 	log        map[uint64][sha256.Size]byte // what was committed, by index
 	joinToken  swarm.JoinTokens
 	forcing    *host // the one that is being made a swarm of its own
-	stats      Stats
-	over       atomic.Bool
+	stats      runStats
+	closed     atomic.Bool
 	close      func()
 }
 
-func (w *world) note(format string, args ...any) {
+func (w *world) tracef(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.noteLocked(fmt.Sprintf(format, args...))
+	w.traceLocked(fmt.Sprintf(format, args...))
 }
 
-func (w *world) noteLocked(text string) {
+func (w *world) traceLocked(text string) {
 	w.trace = append(w.trace, fmt.Sprintf("%9.3fs %s", time.Since(w.start).Seconds(), text))
 }
 
-// violate notes what must not happen. The run goes on to its end, so that everything is closed.
-func (w *world) violate(format string, args ...any) {
+// failf notes what must not happen. The run goes on to its end, so that everything is closed.
+func (w *world) failf(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.violateLocked(fmt.Sprintf(format, args...))
+	w.failLocked(fmt.Sprintf(format, args...))
 }
 
-func (w *world) violateLocked(text string) {
+func (w *world) failLocked(text string) {
 	if len(w.violations) < maxViolations {
 		w.violations = append(w.violations, text)
-		w.noteLocked("VIOLATION: " + text)
+		w.traceLocked("VIOLATION: " + text)
 	}
 }
 
 // maxViolations is how many are kept: the first says what is wrong.
 const maxViolations = 5
 
-// applied is called with every entry that a manager's store has applied.
-func (w *world) applied(l *life, index uint64, entry []byte) {
+// onApplied is called with every entry that a manager's store has applied.
+func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if l.isDead() || l.host.retire || w.over.Load() {
+	if proc.isDead() || proc.host.superseded || w.closed.Load() {
 		return
 	}
 
 	sum := sha256.Sum256(entry)
 	if have, ok := w.log[index]; ok {
 		if have != sum {
-			w.violateLocked(fmt.Sprintf("%s applied another entry %d than the managers before it", l.host.name, index))
+			w.failLocked(fmt.Sprintf("%s applied another entry %d than the managers before it", proc.host.name, index))
 		}
 
 		return
@@ -91,18 +91,18 @@ func (w *world) applied(l *life, index uint64, entry []byte) {
 	w.audit.Apply(index, entry)
 }
 
-// restored is called when a manager's store was replaced by a snapshot.
-func (w *world) restored(l *life, s *store.Store) {
+// onRestored is called when a manager's store was replaced by a snapshot.
+func (w *world) onRestored(proc *process, s *store.Store) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.forcing != l.host || l.isDead() {
+	if w.forcing != proc.host || proc.isDead() {
 		return
 	}
 
 	w.forcing = nil
 	clear(w.log)
 	if err := w.audit.Rebase(s); err != nil {
-		w.violateLocked(fmt.Sprintf("reading the state of %s: %v", l.host.name, err))
+		w.failLocked(fmt.Sprintf("reading the state of %s: %v", proc.host.name, err))
 	}
 }
 
@@ -113,42 +113,42 @@ func (w *world) snapshot() *store.Snapshot {
 	return w.audit.Snapshot()
 }
 
-// up are the hosts whose daemons run.
-func (w *world) up() []*host {
+// runningHosts are the hosts whose daemons run.
+func (w *world) runningHosts() []*host {
 	var out []*host
 	for _, h := range w.hosts {
-		if h.alive() != nil {
+		if h.daemon() != nil {
 			out = append(out, h)
 		}
 	}
 	return out
 }
 
-// do asks a host's API for something of the swarm's life and notes it.
-func (w *world) do(h *host, timeout time.Duration, method, path string, body any) (answer, error) {
+// call asks a host's API for something of the swarm's life and notes it.
+func (w *world) call(h *host, timeout time.Duration, method, path string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	a, err := h.ask(ctx, method, path, body)
+	a, err := h.request(ctx, method, path, body)
 	switch {
 	case err != nil:
-		w.note("%s: %s %s: %v", h.name, method, path, err)
+		w.tracef("%s: %s %s: %v", h.name, method, path, err)
 	case a.status >= 300:
-		w.note("%s: %s %s: %d %s", h.name, method, path, a.status, a.message())
+		w.tracef("%s: %s %s: %d %s", h.name, method, path, a.status, a.message())
 	default:
-		w.note("%s: %s %s", h.name, method, path)
+		w.tracef("%s: %s %s", h.name, method, path)
 	}
 
 	return a, err
 }
 
-// membership bounds what changes a host's membership.
-const membership = 40 * time.Second
+// membershipTimeout bounds what changes a host's membership.
+const membershipTimeout = 40 * time.Second
 
-// init makes a swarm of a host alone; with force, of one that has lost the others.
-func (w *world) init(h *host, force bool) error {
+// initSwarm makes a swarm of a host alone; with force, of one that has lost the others.
+func (w *world) initSwarm(h *host, force bool) error {
 	r := swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: h.ip + ":2377", ForceNewCluster: force}
-	r.Spec.CAConfig.NodeCertExpiry = w.o.Certificates
-	a, err := w.do(h, membership, http.MethodPost, "/swarm/init", r)
+	r.Spec.CAConfig.NodeCertExpiry = w.opts.CertValidity
+	a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/init", r)
 	if err == nil && a.status != http.StatusOK {
 		err = fmt.Errorf("%d %s", a.status, a.message())
 	}
@@ -156,12 +156,12 @@ func (w *world) init(h *host, force bool) error {
 		return err
 	}
 
-	return w.learn(h)
+	return w.readMembership(h)
 }
 
-// learn reads the host's ID and the join tokens.
-func (w *world) learn(h *host) error {
-	ctx, cancel := context.WithTimeout(context.Background(), membership)
+// readMembership reads the host's ID and the join tokens.
+func (w *world) readMembership(h *host) error {
+	ctx, cancel := context.WithTimeout(context.Background(), membershipTimeout)
 	defer cancel()
 	var info struct{ Swarm swarm.Info }
 	if err := h.get(ctx, "/info", &info); err != nil {
@@ -201,7 +201,7 @@ func (w *world) join(h *host, manager bool, through ...*host) error {
 		r.RemoteAddrs = append(r.RemoteAddrs, t.ip+":2377")
 	}
 
-	a, err := w.do(h, membership, http.MethodPost, "/swarm/join", r)
+	a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r)
 	if err == nil && a.status != http.StatusOK && !strings.Contains(a.message(), "will continue in the background") {
 		err = fmt.Errorf("%d %s", a.status, a.message())
 	}
@@ -209,13 +209,13 @@ func (w *world) join(h *host, manager bool, through ...*host) error {
 		return err
 	}
 
-	return w.learn(h)
+	return w.readMembership(h)
 }
 
 // logger keeps what a daemon logs, for the trace of a failure.
 func (w *world) logger(h *host) *slog.Logger {
-	if w.o.Log == nil {
+	if w.opts.Log == nil {
 		return slog.New(slog.DiscardHandler)
 	}
-	return w.o.Log.With("host", h.name)
+	return w.opts.Log.With("host", h.name)
 }

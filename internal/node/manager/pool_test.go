@@ -15,16 +15,16 @@ import (
 
 // A manager that ends waits for a dial that is under way; who asks for a link meanwhile is not held up. Seed 1062 of
 // sim/swarm stood still here.
-func TestNobodyWaitsForTheEndOfLinks(t *testing.T) {
+func TestClosingThePoolBlocksNoCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := func(ctx context.Context, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		p := newPeers(pki.NewHolder(&pki.Identity{}), nil, dial, slog.New(slog.DiscardHandler))
+		p := newLinkPool(pki.NewHolder(&pki.Identity{}), nil, dial, slog.New(slog.DiscardHandler))
 		dialed, closed := make(chan error, 1), make(chan struct{})
 		go func() {
-			_, err := p.to(t.Context(), "192.0.2.1:2377")
+			_, err := p.get(t.Context(), "192.0.2.1:2377")
 			dialed <- err
 		}()
 		synctest.Wait()
@@ -34,7 +34,7 @@ func TestNobodyWaitsForTheEndOfLinks(t *testing.T) {
 		}()
 		synctest.Wait()
 		began := time.Now()
-		if _, err := p.to(t.Context(), "192.0.2.2:2377"); !errors.Is(err, errPeersClosed) || time.Since(began) > 0 {
+		if _, err := p.get(t.Context(), "192.0.2.2:2377"); !errors.Is(err, errPoolClosed) || time.Since(began) > 0 {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}
 

@@ -18,7 +18,7 @@ import (
 
 // Call sends a request to the manager at addr over a pooled link; see [rpc.Post].
 func (m *Manager) Call(ctx context.Context, addr, path string, in, out any) error {
-	l, err := m.peers.to(ctx, addr)
+	l, err := m.peers.get(ctx, addr)
 	if err != nil {
 		return err
 	}
@@ -26,51 +26,51 @@ func (m *Manager) Call(ctx context.Context, addr, path string, in, out any) erro
 	return rpc.Post(ctx, l.Client(), path, in, out)
 }
 
-// peers holds this manager's own links to the other managers: what it asks the leader goes over them.
-type peers struct {
+// linkPool holds this manager's own links to the other managers: what it asks the leader goes over them.
+type linkPool struct {
 	identity *pki.Holder
 	handler  http.Handler // what other managers may ask this node over its links
 	dial     link.Dialer
 	log      *slog.Logger
 
 	mu     sync.Mutex // never held while anything is waited for
-	byAddr map[string]*peerLink
+	byAddr map[string]*pooledLink
 	closed bool
 }
 
-type peerLink struct {
-	dialing chan struct{} // capacity 1; has a value while somebody dials or looks
-	link    *link.Link
+type pooledLink struct {
+	busy chan struct{} // capacity 1; has a value while somebody dials or looks
+	link *link.Link
 }
 
-func newPeers(id *pki.Holder, handler http.Handler, dial link.Dialer, log *slog.Logger) *peers {
-	return &peers{
+func newLinkPool(id *pki.Holder, handler http.Handler, dial link.Dialer, log *slog.Logger) *linkPool {
+	return &linkPool{
 		identity: id,
 		handler:  handler,
 		dial:     dial,
 		log:      log,
-		byAddr:   map[string]*peerLink{},
+		byAddr:   map[string]*pooledLink{},
 	}
 }
 
-// to returns a live link to the manager at addr.
-func (p *peers) to(ctx context.Context, addr string) (*link.Link, error) {
+// get returns a live link to the manager at addr.
+func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
-		return nil, errPeersClosed
+		return nil, errPoolClosed
 	}
 
 	pl := p.byAddr[addr]
 	if pl == nil {
-		pl = &peerLink{dialing: make(chan struct{}, 1)}
+		pl = &pooledLink{busy: make(chan struct{}, 1)}
 		p.byAddr[addr] = pl
 	}
 	p.mu.Unlock()
 
 	select {
-	case pl.dialing <- struct{}{}:
-		defer func() { <-pl.dialing }()
+	case pl.busy <- struct{}{}:
+		defer func() { <-pl.busy }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("connecting to the manager at %s, which somebody else tries already: %w", addr, context.Cause(ctx))
 	}
@@ -79,7 +79,7 @@ func (p *peers) to(ctx context.Context, addr string) (*link.Link, error) {
 	closed := p.closed
 	p.mu.Unlock()
 	if closed {
-		return nil, errPeersClosed
+		return nil, errPoolClosed
 	}
 
 	if pl.link != nil {
@@ -106,15 +106,15 @@ func (p *peers) to(ctx context.Context, addr string) (*link.Link, error) {
 	return l, nil
 }
 
-// dropHomeless closes the links that begin at an address which the host has no more: nothing comes back over them, which shows
+// closeFromLostAddrs closes the links that begin at an address which the host has no more: nothing comes back over them, which shows
 // after seconds only.
-func (p *peers) dropHomeless(onHost func(netip.Addr) bool) {
+func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 	p.mu.Lock()
 	all := slices.Collect(maps.Values(p.byAddr))
 	p.mu.Unlock()
 	for _, pl := range all {
 		select {
-		case pl.dialing <- struct{}{}:
+		case pl.busy <- struct{}{}:
 		default:
 			continue // it is being made anew
 		}
@@ -125,12 +125,12 @@ func (p *peers) dropHomeless(onHost func(netip.Addr) bool) {
 			}
 		}
 
-		<-pl.dialing
+		<-pl.busy
 	}
 }
 
-// at says which node is at an address now, over a connection of its own: a link that is there may be to one that left.
-func (p *peers) at(ctx context.Context, addr string) (nodeID string, err error) {
+// identify says which node is at an address now, over a connection of its own: a link that is there may be to one that left.
+func (p *linkPool) identify(ctx context.Context, addr string) (nodeID string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
 	l, err := link.Dial(ctx, addr, link.DialConfig{
@@ -147,20 +147,20 @@ func (p *peers) at(ctx context.Context, addr string) (nodeID string, err error) 
 	return l.Peer().NodeID, nil
 }
 
-var errPeersClosed = errors.New("this manager ends")
+var errPoolClosed = errors.New("this manager ends")
 
 // close closes all links; there are none afterwards.
-func (p *peers) close() {
+func (p *linkPool) close() {
 	p.mu.Lock()
 	p.closed = true
 	all := slices.Collect(maps.Values(p.byAddr))
 	p.mu.Unlock()
 	for _, pl := range all {
-		pl.dialing <- struct{}{} // a dial ends within dialTimeout
+		pl.busy <- struct{}{} // a dial ends within dialTimeout
 		if pl.link != nil {
 			pl.link.Close()
 		}
 
-		<-pl.dialing
+		<-pl.busy
 	}
 }

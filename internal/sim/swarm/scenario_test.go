@@ -19,33 +19,33 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// bubble runs fn in a bubble of its own. yamux keeps timers in a pool of the process; one of another bubble must not come
+// inBubble runs fn in a bubble of its own. yamux keeps timers in a pool of the process; one of another bubble must not come
 // back, and what was collected twice does not.
-func bubble(t *testing.T, fn func(*testing.T)) {
+func inBubble(t *testing.T, fn func(*testing.T)) {
 	runtime.GC()
 	runtime.GC()
 	synctest.Test(t, fn)
 }
 
-// pass lets time pass in a bubble.
-func pass(d time.Duration) { time.Sleep(d) }
+// advanceTime lets time pass in a bubble.
+func advanceTime(d time.Duration) { time.Sleep(d) }
 
-// scenario makes a swarm and lets do do what it wants with it; then nothing may have happened that must not.
-func scenario(t *testing.T, managers, workers int, do func(t *testing.T, w *world)) {
+// runScenario makes a swarm and lets do do what it wants with it; then nothing may have happened that must not.
+func runScenario(t *testing.T, managers, workers int, do func(t *testing.T, w *world)) {
 	t.Helper()
-	scenarioWith(t, Options{}, managers, workers, do)
+	runScenarioWith(t, runOptions{}, managers, workers, do)
 }
 
-func scenarioWith(t *testing.T, o Options, managers, workers int, do func(t *testing.T, w *world)) {
+func runScenarioWith(t *testing.T, o runOptions, managers, workers int, do func(t *testing.T, w *world)) {
 	t.Helper()
-	dir, remove := disks(t)
+	dir, remove := makeDiskDir(t)
 	defer remove()
 	var w *world
-	bubble(t, func(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
 		o.Dir, o.Log = dir, logger()
 		w = newWorld(1, managers+workers, o)
 		defer w.close()
-		if err := w.found(managers); err != nil {
+		if err := w.createSwarm(managers); err != nil {
 			t.Error(err)
 			return
 		}
@@ -63,18 +63,18 @@ func scenarioWith(t *testing.T, o Options, managers, workers int, do func(t *tes
 	}
 }
 
-// request asks any host but some for something until it is done, and says how long that took.
-func (w *world) request(t *testing.T, method, path string, body any, not ...*host) time.Duration {
+// retryRequest asks any host but some for something until it is done, and says how long that took.
+func (w *world) retryRequest(t *testing.T, method, path string, body any, except ...*host) time.Duration {
 	t.Helper()
 	began := time.Now()
 	for time.Since(began) < time.Minute {
-		for _, h := range w.up() {
-			if slices.Contains(not, h) {
+		for _, h := range w.runningHosts() {
+			if slices.Contains(except, h) {
 				continue
 			}
 
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			a, err := h.ask(ctx, method, path, body)
+			a, err := h.request(ctx, method, path, body)
 			cancel()
 			if err == nil && (a.status < 300 || a.status == http.StatusConflict) {
 				return time.Since(began)
@@ -88,9 +88,9 @@ func (w *world) request(t *testing.T, method, path string, body any, not ...*hos
 	return 0
 }
 
-func (w *world) create(t *testing.T, name string, replicas uint64) time.Duration {
+func (w *world) createService(t *testing.T, name string, replicas uint64) time.Duration {
 	t.Helper()
-	return w.request(t, http.MethodPost, "/services/create", (&load{w: w}).spec(name, name, replicas))
+	return w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec(name, name, replicas))
 }
 
 // mustSettle waits until the swarm is what its users want.
@@ -102,7 +102,7 @@ func (w *world) mustSettle(t *testing.T) {
 	}
 }
 
-func (w *world) mustLead(t *testing.T) *host {
+func (w *world) waitForLeader(t *testing.T) *host {
 	t.Helper()
 	for range 200 {
 		if h := w.leader(); h != nil {
@@ -120,7 +120,7 @@ func (w *world) mustLead(t *testing.T) *host {
 func (w *world) containers() map[string]string {
 	out := map[string]string{}
 	for _, h := range w.hosts {
-		for task, c := range h.running() {
+		for task, c := range h.runningTasks() {
 			out[task] = c.ID
 		}
 	}
@@ -129,26 +129,26 @@ func (w *world) containers() map[string]string {
 
 // moby/moby#34384: a leader that is demoted leaves the swarm without one. Ours hands over first, and its tasks notice nothing.
 func TestTheLeaderIsDemoted(t *testing.T) {
-	scenario(t, 3, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 4)
+	runScenario(t, 3, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 4)
 		w.mustSettle(t)
 		before := w.containers()
 		for range 2 {
-			leader := w.mustLead(t)
-			if !w.setNode(leader, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) {
+			leader := w.waitForLeader(t)
+			if !w.updateNode(leader, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) {
 				t.Fatal("the leader cannot be demoted")
 			}
 
-			if d := w.create(t, "after-"+leader.name, 0); d > 6*time.Second {
+			if d := w.createService(t, "after-"+leader.name, 0); d > 6*time.Second {
 				t.Errorf("%v until a change was taken", d)
 			}
 
 			w.mustSettle(t)
-			if w.mustLead(t) == leader {
+			if w.waitForLeader(t) == leader {
 				t.Error("a worker leads")
 			}
 
-			if !w.setNode(leader, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
+			if !w.updateNode(leader, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
 				t.Fatal("it cannot be promoted again")
 			}
 
@@ -163,17 +163,17 @@ func TestTheLeaderIsDemoted(t *testing.T) {
 
 // moby/moby#30847: the swarm survives the first leader's death and not the second one's, although the first is back.
 func TestTheLeaderDiesAgainAndAgain(t *testing.T) {
-	scenario(t, 3, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 2)
+	runScenario(t, 3, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 2)
 		for i := range 4 {
-			leader := w.mustLead(t)
+			leader := w.waitForLeader(t)
 			leader.crash(i%2 == 1)
-			if d := w.create(t, fmt.Sprint("after", i), 0); d > 8*time.Second {
+			if d := w.createService(t, fmt.Sprint("after", i), 0); d > 8*time.Second {
 				t.Errorf("death %d: %v until a change was taken", i, d)
 			}
 
 			leader.start()
-			w.request(t, http.MethodGet, "/services/web", nil)
+			w.retryRequest(t, http.MethodGet, "/services/web", nil)
 			time.Sleep(3 * time.Second)
 		}
 
@@ -183,21 +183,21 @@ func TestTheLeaderDiesAgainAndAgain(t *testing.T) {
 
 // moby/moby#25431: after all managers were rebooted there is no leader, or the state is gone.
 func TestAllManagersAreRebooted(t *testing.T) {
-	scenario(t, 3, 1, func(t *testing.T, w *world) {
+	runScenario(t, 3, 1, func(t *testing.T, w *world) {
 		for i := range 3 {
-			w.create(t, fmt.Sprint("web", i), 2)
+			w.createService(t, fmt.Sprint("web", i), 2)
 		}
 
 		w.mustSettle(t)
 		for _, power := range []bool{true, false} {
 			w.downFor(2*time.Second, power, w.hosts[:3]...)
-			if d := w.create(t, fmt.Sprint("after", power), 1); d > 10*time.Second {
+			if d := w.createService(t, fmt.Sprint("after", power), 1); d > 10*time.Second {
 				t.Errorf("%v until a change was taken", d)
 			}
 
 			w.mustSettle(t)
 			for i := range 3 {
-				w.request(t, http.MethodGet, fmt.Sprint("/services/web", i), nil)
+				w.retryRequest(t, http.MethodGet, fmt.Sprint("/services/web", i), nil)
 			}
 		}
 	})
@@ -205,10 +205,10 @@ func TestAllManagersAreRebooted(t *testing.T) {
 
 // moby/swarmkit#1741: after a partition two tasks run in one slot for good.
 func TestASlotIsThereOnceAfterAPartition(t *testing.T) {
-	scenario(t, 3, 2, func(t *testing.T, w *world) {
-		w.create(t, "web", 5)
+	runScenario(t, 3, 2, func(t *testing.T, w *world) {
+		w.createService(t, "web", 5)
 		w.mustSettle(t)
-		for _, cutOff := range [][]*host{w.hosts[3:4], {w.mustLead(t)}, w.hosts[3:5]} {
+		for _, cutOff := range [][]*host{w.hosts[3:4], {w.waitForLeader(t)}, w.hosts[3:5]} {
 			var ps []path
 			for _, a := range cutOff {
 				for _, b := range w.hosts {
@@ -220,7 +220,7 @@ func TestASlotIsThereOnceAfterAPartition(t *testing.T) {
 
 			before := 0
 			for _, h := range cutOff {
-				before += len(h.running())
+				before += len(h.runningTasks())
 			}
 
 			w.cutFor(20*time.Second, ps)
@@ -235,13 +235,13 @@ func TestASlotIsThereOnceAfterAPartition(t *testing.T) {
 
 // moby/moby#34280: a node that is dead is shown as ready, also when the leader died with it.
 func TestADeadNodeIsShownDown(t *testing.T) {
-	scenario(t, 3, 2, func(t *testing.T, w *world) {
+	runScenario(t, 3, 2, func(t *testing.T, w *world) {
 		w.mustSettle(t)
 		for _, with := range []bool{false, true} {
 			dead, limit := w.hosts[3], 8*time.Second
 			down := []*host{dead}
 			if with {
-				down, limit = append(down, w.mustLead(t)), 14*time.Second // an election, and a period in which nobody counts as absent
+				down, limit = append(down, w.waitForLeader(t)), 14*time.Second // an election, and a period in which nobody counts as absent
 			}
 
 			for _, h := range down {
@@ -250,9 +250,9 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 
 			began := time.Now()
 			for _, m := range w.hosts[:3] {
-				for m.alive() != nil {
+				for m.daemon() != nil {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-					a, err := m.ask(ctx, http.MethodGet, "/nodes/"+dead.id(), nil)
+					a, err := m.request(ctx, http.MethodGet, "/nodes/"+dead.id(), nil)
 					cancel()
 					var n swarm.Node
 					if err == nil && a.status == http.StatusOK && !a.stale && json.Unmarshal(a.body, &n) == nil && n.Status.State == swarm.NodeStateDown {
@@ -280,21 +280,21 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 // moby/moby#33795: a new leader gives out addresses that tasks have. Every run looks for that after every entry and on
 // every host; here with leaders that change while services grow and shrink.
 func TestAddressesAreGivenOnceByEveryLeader(t *testing.T) {
-	scenario(t, 3, 1, func(t *testing.T, w *world) {
+	runScenario(t, 3, 1, func(t *testing.T, w *world) {
 		for i := range 5 {
-			w.create(t, fmt.Sprint("web", i), 3)
-			leader := w.mustLead(t)
-			w.create(t, fmt.Sprint("more", i), 2)
+			w.createService(t, fmt.Sprint("web", i), 3)
+			leader := w.waitForLeader(t)
+			w.createService(t, fmt.Sprint("more", i), 2)
 			leader.crash(i%2 == 0)
-			w.create(t, fmt.Sprint("new", i), 2)
-			w.request(t, http.MethodDelete, fmt.Sprint("/services/web", i), nil)
+			w.createService(t, fmt.Sprint("new", i), 2)
+			w.retryRequest(t, http.MethodDelete, fmt.Sprint("/services/web", i), nil)
 			leader.start()
 		}
 
 		w.mustSettle(t)
 		has := map[string]bool{}
 		for _, h := range w.hosts {
-			for _, c := range h.running() {
+			for _, c := range h.runningTasks() {
 				if a, ok := h.kernel.Ingress(c.ID); ok {
 					if has[a.String()] {
 						t.Errorf("%v is there twice", a)
@@ -314,19 +314,19 @@ func TestAddressesAreGivenOnceByEveryLeader(t *testing.T) {
 // A manager whose daemon dies on its way to a vote comes back with a manager's certificate and no place among the
 // managers; it must ask for one again. Found by seed 5.
 func TestACrashOnTheWayToAVote(t *testing.T) {
-	every := int64(5)
+	stride := int64(5)
 	if testing.Short() {
-		every = 15
+		stride = 15
 	}
 
-	for write := int64(1); write <= 46; write += every {
-		scenario(t, 1, 1, func(t *testing.T, w *world) {
+	for write := int64(1); write <= 46; write += stride {
+		runScenario(t, 1, 1, func(t *testing.T, w *world) {
 			h := w.hosts[1]
-			w.create(t, "web", 2)
+			w.createService(t, "web", 2)
 			w.mustSettle(t)
 			before := w.containers()
 			h.crashAt.Store(write)
-			w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
+			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 			time.Sleep(3 * time.Second)
 			h.crashAt.Store(0)
 			h.start()
@@ -341,34 +341,34 @@ func TestACrashOnTheWayToAVote(t *testing.T) {
 // A majority that is lost for good: reads say that they may be old, changes are refused, and --force-new-cluster on the
 // manager that is left keeps every record and every task. The others come back as workers and can be managers again.
 func TestAMajorityIsLostForGood(t *testing.T) {
-	scenario(t, 3, 2, func(t *testing.T, w *world) {
+	runScenario(t, 3, 2, func(t *testing.T, w *world) {
 		for i := range 4 {
-			w.create(t, fmt.Sprint("web", i), 2)
+			w.createService(t, fmt.Sprint("web", i), 2)
 		}
 
 		w.mustSettle(t)
-		left, lost := w.hosts[0], w.hosts[1:3]
+		survivor, lost := w.hosts[0], w.hosts[1:3]
 		before := map[string]string{}
-		for _, h := range []*host{left, w.hosts[3], w.hosts[4]} {
-			for task, c := range h.running() {
+		for _, h := range []*host{survivor, w.hosts[3], w.hosts[4]} {
+			for task, c := range h.runningTasks() {
 				before[task] = c.ID
 			}
 		}
 
 		for _, h := range lost {
-			h.retire = true
+			h.superseded = true
 			h.crash(true)
 		}
 
 		time.Sleep(3 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		if a, err := left.ask(ctx, http.MethodGet, "/services/web0", nil); err != nil || a.status != http.StatusOK || !a.stale {
+		if a, err := survivor.request(ctx, http.MethodGet, "/services/web0", nil); err != nil || a.status != http.StatusOK || !a.stale {
 			t.Errorf("a read without a quorum: %v, stale %v, %v", a.status, a.stale, err)
 		}
 
 		began := time.Now()
-		if a, err := left.ask(ctx, http.MethodPost, "/services/create", (&load{w: w}).spec("lost", "lost", 0)); err != nil || a.status != http.StatusServiceUnavailable {
+		if a, err := survivor.request(ctx, http.MethodPost, "/services/create", (&workload{world: w}).spec("lost", "lost", 0)); err != nil || a.status != http.StatusServiceUnavailable {
 			t.Errorf("a change without a quorum: %v %v", a.status, err)
 		}
 
@@ -378,15 +378,15 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 
 		var gone swarm.Node
 		began = time.Now()
-		if err := left.get(ctx, "/nodes/"+lost[0].id(), &gone); err != nil || gone.Status.State != swarm.NodeStateUnknown || time.Since(began) > 500*time.Millisecond {
+		if err := survivor.get(ctx, "/nodes/"+lost[0].id(), &gone); err != nil || gone.Status.State != swarm.NodeStateUnknown || time.Since(began) > 500*time.Millisecond {
 			t.Errorf("a node that nobody judges is %s, %v, after %v", gone.Status.State, err, time.Since(began))
 		}
 
 		w.mu.Lock()
-		w.forcing = left
+		w.forcing = survivor
 		w.mu.Unlock()
 		began = time.Now()
-		if err := w.init(left, true); err != nil {
+		if err := w.initSwarm(survivor, true); err != nil {
 			t.Fatal(err)
 		}
 
@@ -394,7 +394,7 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 			t.Errorf("it was a swarm of its own after %v", d)
 		}
 
-		w.create(t, "after", 1)
+		w.createService(t, "after", 1)
 		for _, h := range lost { // one at a time: two of three would go on with the old swarm
 			h.start()
 			for range 60 {
@@ -407,12 +407,12 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 
 		w.mustSettle(t)
 		for _, h := range lost {
-			w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
+			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 			w.mustSettle(t)
 		}
 
 		for i := range 4 {
-			w.request(t, http.MethodGet, fmt.Sprint("/services/web", i), nil)
+			w.retryRequest(t, http.MethodGet, fmt.Sprint("/services/web", i), nil)
 		}
 
 		after := w.containers()
@@ -427,12 +427,12 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 // A manager that is cut off is demoted, and promoted again before it hears of that. It was taken out of the consensus and
 // does not know it: it must get its vote again. Found by seed 1505.
 func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
-	scenario(t, 3, 1, func(t *testing.T, w *world) {
-		w.create(t, "web", 2)
+	runScenario(t, 3, 1, func(t *testing.T, w *world) {
+		w.createService(t, "web", 2)
 		w.mustSettle(t)
 		var h *host
 		for _, m := range w.hosts[:3] {
-			if m != w.mustLead(t) {
+			if m != w.waitForLeader(t) {
 				h = m
 			}
 		}
@@ -449,12 +449,12 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 			defer close(healed)
 			w.cutFor(8*time.Second, ps)
 		}()
-		if !w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) {
+		if !w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) {
 			t.Fatal("it cannot be demoted")
 		}
 
 		time.Sleep(2 * time.Second)
-		if !w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
+		if !w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
 			t.Fatal("it cannot be promoted again")
 		}
 
@@ -463,63 +463,63 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 	})
 }
 
-// works are what clients of a swarm do. Each is done over and over, with another name, by one client through one manager, and
+// clientOperations are what clients of a swarm do. Each is done over and over, with another name, by one client through one manager, and
 // fails where that is told anything but that it was done.
-var works = map[string]func(c *client, name string){
+var clientOperations = map[string]func(c *client, name string){
 	"service": func(c *client, name string) {
-		c.must(http.MethodPost, "/services/create", (&load{w: c.w}).spec(name, name, 0))
-		c.must(http.MethodDelete, "/services/"+name, nil)
+		c.mustRequest(http.MethodPost, "/services/create", (&workload{world: c.world}).spec(name, name, 0))
+		c.mustRequest(http.MethodDelete, "/services/"+name, nil)
 	},
 	"network": func(c *client, name string) {
-		c.must(http.MethodPost, "/networks/create", network.CreateRequest{Name: name, Driver: "overlay"})
-		c.must(http.MethodDelete, "/networks/"+name, nil)
+		c.mustRequest(http.MethodPost, "/networks/create", network.CreateRequest{Name: name, Driver: "overlay"})
+		c.mustRequest(http.MethodDelete, "/networks/"+name, nil)
 	},
 	"secret": func(c *client, name string) {
-		c.must(http.MethodPost, "/secrets/create", swarm.SecretSpec{
+		c.mustRequest(http.MethodPost, "/secrets/create", swarm.SecretSpec{
 			Annotations: swarm.Annotations{Name: name},
 			Data:        []byte(name),
 		})
-		c.must(http.MethodDelete, "/secrets/"+name, nil)
+		c.mustRequest(http.MethodDelete, "/secrets/"+name, nil)
 	},
 	"job": func(c *client, name string) {
-		spec := (&load{w: c.w}).spec(name, name, 0)
+		spec := (&workload{world: c.world}).spec(name, name, 0)
 		spec.Mode, spec.EndpointSpec = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}, nil
-		c.must(http.MethodPost, "/services/create", spec)
+		c.mustRequest(http.MethodPost, "/services/create", spec)
 		var run struct{ Run uint64 }
-		if c.read(c.must(http.MethodPost, "/shoal/v1/services/"+name+"/run", nil), &run); run.Run != 1 {
+		if c.decode(c.mustRequest(http.MethodPost, "/shoal/v1/services/"+name+"/run", nil), &run); run.Run != 1 {
 			c.t.Errorf("the second run of %s is %d", name, run.Run)
 		}
 	},
 	"node": func(c *client, name string) {
 		var n swarm.Node
-		c.read(c.must(http.MethodGet, "/nodes/"+c.at.id(), nil), &n)
+		c.decode(c.mustRequest(http.MethodGet, "/nodes/"+c.host.id(), nil), &n)
 		n.Spec.Labels = map[string]string{"last": name}
-		c.must(http.MethodPost, fmt.Sprintf("/nodes/%s/update?version=%d", n.ID, n.Version.Index), n.Spec)
+		c.mustRequest(http.MethodPost, fmt.Sprintf("/nodes/%s/update?version=%d", n.ID, n.Version.Index), n.Spec)
 	},
 	"tokens": func(c *client, _ string) {
 		var s swarm.Swarm
-		c.read(c.must(http.MethodGet, "/swarm", nil), &s)
-		c.must(http.MethodPost, fmt.Sprintf("/swarm/update?rotateWorkerToken=true&version=%d", s.Version.Index), s.Spec)
+		c.decode(c.mustRequest(http.MethodGet, "/swarm", nil), &s)
+		c.mustRequest(http.MethodPost, fmt.Sprintf("/swarm/update?rotateWorkerToken=true&version=%d", s.Version.Index), s.Spec)
 	},
 }
 
 // client asks one manager.
 type client struct {
-	t  *testing.T
-	w  *world
-	at *host
+	t     *testing.T
+	world *world
+	host  *host
 }
 
-// must makes a request that is to succeed.
-func (c *client) must(method, path string, body any) answer {
-	a, err := c.w.do(c.at, time.Minute, method, path, body)
+// mustRequest makes a request that is to succeed.
+func (c *client) mustRequest(method, path string, body any) response {
+	a, err := c.world.call(c.host, time.Minute, method, path, body)
 	if err != nil || a.status >= http.StatusMultipleChoices {
 		c.t.Errorf("%s %s: %d %s, %v", method, path, a.status, a.message(), err)
 	}
 	return a
 }
 
-func (c *client) read(a answer, into any) {
+func (c *client) decode(a response, into any) {
 	if err := json.Unmarshal(a.body, into); err != nil {
 		c.t.Errorf("reading %q: %v", a.body, err)
 	}
@@ -528,7 +528,7 @@ func (c *client) read(a answer, into any) {
 // TestChangesWhoseLeaderGoes has clients change all that there is in a swarm while the leader dies, is cut off or hands over:
 // every change is made, once, and whoever asked is told so.
 func TestChangesWhoseLeaderGoes(t *testing.T) {
-	scenario(t, 3, 0, func(t *testing.T, w *world) {
+	runScenario(t, 3, 0, func(t *testing.T, w *world) {
 		for _, h := range w.hosts {
 			h.diskLag.Store(int64(20 * time.Millisecond)) // so that there is always something under way
 		}
@@ -536,13 +536,13 @@ func TestChangesWhoseLeaderGoes(t *testing.T) {
 		for round, trouble := range []func(*host){
 			func(h *host) { w.downFor(5*time.Second, true, h) },
 			func(h *host) { w.downFor(5*time.Second, false, h) },
-			func(h *host) { w.setNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) },
+			func(h *host) { w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker }) },
 		} {
-			leader := w.mustLead(t)
+			leader := w.waitForLeader(t)
 			at := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h != leader && !w.isWorker(h) })]
 			stop := make(chan struct{})
 			var clients sync.WaitGroup
-			for what, work := range works {
+			for what, work := range clientOperations {
 				clients.Go(func() {
 					for i := 0; ; i++ {
 						select {
@@ -555,7 +555,7 @@ func TestChangesWhoseLeaderGoes(t *testing.T) {
 				})
 			}
 
-			pass(100 * time.Millisecond)
+			advanceTime(100 * time.Millisecond)
 			trouble(leader)
 			close(stop)
 			clients.Wait()

@@ -1,0 +1,177 @@
+package swarm
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// fault is something that goes wrong, or a change of the members, at a time. A schedule of faults is a function of the
+// seed and of nothing else.
+type fault struct {
+	at              time.Duration // since the load began
+	kind            string
+	host, otherHost int           // hosts, by their place
+	side            []int         // the hosts of one side
+	duration        time.Duration // for how long
+	amount          int64
+}
+
+func (f fault) String() string {
+	s := fmt.Sprintf("%7.2fs %s h%d", f.at.Seconds(), f.kind, f.host+1)
+	switch f.kind {
+	case cutOneWay, cutBoth, resetConns, swapRoles:
+		s += fmt.Sprintf(" h%d", f.otherHost+1)
+	case partition:
+		var names []string
+		for _, i := range f.side {
+			names = append(names, fmt.Sprintf("h%d", i+1))
+		}
+
+		s = fmt.Sprintf("%7.2fs %s {%s}", f.at.Seconds(), f.kind, strings.Join(names, " "))
+	case crashInWrite:
+		s += fmt.Sprintf(" at write %d", f.amount)
+	case slowNet, slowDisk:
+		s += fmt.Sprintf(" by %d ms", f.amount)
+	case setClock:
+		s += fmt.Sprintf(" by %d s", f.amount)
+	case lossyNet:
+		s += fmt.Sprintf(" %d%%", f.amount)
+	}
+
+	if f.duration > 0 {
+		s += fmt.Sprintf(" for %.2fs", f.duration.Seconds())
+	}
+
+	return s
+}
+
+// What can happen.
+const (
+	isolate      = "is cut off"
+	dropInbound  = "hears nothing"
+	dropOutbound = "is not heard"
+	cutOneWay    = "is not heard by"
+	cutBoth      = "is cut off from"
+	partition    = "are cut off from the rest:"
+	slowNet      = "is far away,"
+	lossyNet     = "loses segments,"
+	resetConns   = "loses its connections to"
+	kill         = "is killed"
+	losePower    = "loses power"
+	crashInWrite = "crashes in a write,"
+	restart      = "restarts its daemon"
+	slowDisk     = "has a slow disk,"
+	fullDisk     = "has a full disk"
+	blackout     = "and all other hosts lose power"
+	killLeader   = "(whoever leads) is killed"
+	cutLeader    = "(whoever leads) is cut off"
+	promote      = "is promoted"
+	demote       = "is demoted"
+	swapRoles    = "is demoted and promoted instead:"
+	demoteLeader = "(whoever leads) is demoted"
+	drain        = "is drained"
+	leave        = "leaves, is removed and joins again"
+	crashTask    = "has a container that fails"
+	setClock     = "has a clock that is set wrong,"
+	replace      = "dies for good, is removed at once and replaced"
+)
+
+// faultWeights say how often what happens.
+var faultWeights = []struct {
+	what string
+	n    int
+}{
+	{isolate, 6}, {dropInbound, 4}, {dropOutbound, 4}, {cutOneWay, 6}, {cutBoth, 6}, {partition, 8}, {slowNet, 4}, {lossyNet, 4}, {resetConns, 4},
+	{kill, 6}, {losePower, 5}, {crashInWrite, 8}, {restart, 3}, {slowDisk, 3}, {fullDisk, 2}, {blackout, 1},
+	{killLeader, 6}, {cutLeader, 8}, {promote, 5}, {demote, 3}, {swapRoles, 3}, {demoteLeader, 4}, {drain, 2}, {leave, 2}, {crashTask, 3},
+}
+
+// schedule is what happens in a run.
+type schedule struct {
+	managers, workers int
+	faults            []fault
+	// force says that the majority is lost for good after the faults, and that a survivor is made a swarm of its own
+	// (--force-new-cluster), to which other faults happen then.
+	force bool
+}
+
+// randomDuration draws a duration.
+func randomDuration(rng *rand.Rand, lo, hi time.Duration) time.Duration {
+	return lo + time.Duration(rng.Int64N(int64(hi-lo)))
+}
+
+// newSchedule draws a schedule from a seed.
+func newSchedule(seed uint64, length time.Duration) schedule {
+	rng := rand.New(rand.NewPCG(seed, 0x5eed))
+	s := schedule{managers: 3, workers: 1 + rng.IntN(3), force: rng.IntN(8) == 0}
+	if rng.IntN(4) == 0 {
+		s.managers = 5
+	}
+
+	total := 0
+	for _, w := range faultWeights {
+		total += w.n
+	}
+
+	hosts := s.managers + s.workers
+	// Some runs are wild and some leave time to recover.
+	pace := randomDuration(rng, time.Second, 6*time.Second)
+	for at := randomDuration(rng, 0, pace); at < length; at += randomDuration(rng, pace/4, 2*pace) {
+		f := fault{at: at, host: rng.IntN(hosts), duration: randomDuration(rng, 200*time.Millisecond, 8*time.Second)}
+		if rng.IntN(3) > 0 { // what concerns managers is more likely to show something
+			f.host = rng.IntN(s.managers)
+		}
+
+		f.otherHost = (f.host + 1 + rng.IntN(hosts-1)) % hosts
+		k := rng.IntN(total)
+		i := slices.IndexFunc(faultWeights, func(w struct {
+			what string
+			n    int
+		}) bool {
+			k -= w.n
+			return k < 0
+		})
+		f.kind = faultWeights[i].what
+		switch f.kind {
+		case partition:
+			f.side = rng.Perm(hosts)[:1+rng.IntN(hosts-1)]
+			slices.Sort(f.side)
+		case slowNet, slowDisk:
+			f.amount = int64(5 + rng.IntN(600))
+		case lossyNet:
+			f.amount = int64(5 + rng.IntN(60))
+		case crashInWrite:
+			f.amount = int64(1 + rng.IntN(40))
+		case resetConns, restart, promote, demote, swapRoles, demoteLeader, crashTask:
+			f.duration = 0
+		}
+
+		s.faults = append(s.faults, f)
+	}
+
+	// Clocks and replacements are drawn apart from the rest, which came before them and whose schedules are known by their seeds.
+	rng = rand.New(rand.NewPCG(seed, 0xc10c))
+	for range rng.IntN(5) {
+		s.faults = append(s.faults, fault{
+			at:     randomDuration(rng, 0, length),
+			kind:   setClock,
+			host:   rng.IntN(s.managers),
+			amount: rng.Int64N(2*maxClockSkew+1) - maxClockSkew,
+		})
+	}
+
+	rng = rand.New(rand.NewPCG(seed, 0xdead))
+	for range rng.IntN(3) {
+		s.faults = append(s.faults, fault{at: randomDuration(rng, 0, length), kind: replace, host: rng.IntN(s.managers)})
+	}
+
+	slices.SortStableFunc(s.faults, func(a, b fault) int { return cmp.Compare(a.at, b.at) })
+	return s
+}
+
+// maxClockSkew is how many seconds a clock is wrong at most: what a swarm puts up with.
+const maxClockSkew = 600
